@@ -81,10 +81,11 @@ const bodiesFolder = "bodies"
 type folderBodies struct {
 	dir     string
 	syncDir func(string) error
+	remover *remover
 }
 
 func openFolderBodies(o Options) (*folderBodies, error) {
-	b := &folderBodies{dir: filepath.Join(o.Dir, bodiesFolder), syncDir: o.hooks.syncDir}
+	b := &folderBodies{dir: filepath.Join(o.Dir, bodiesFolder), syncDir: o.hooks.syncDir, remover: o.remover}
 	return b, makeDir(b.dir, b.syncDir)
 }
 
@@ -105,7 +106,8 @@ func (b *folderBodies) Names() ([]string, error) {
 
 // Remove implements body.Files.
 func (b *folderBodies) Remove(name string) error {
-	err := os.Remove(filepath.Join(b.dir, name))
+	path := filepath.Join(b.dir, name)
+	err := b.remover.remove(path, func() error { return os.Remove(path) })
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -123,7 +125,7 @@ func (b *folderBodies) Open(name string) (io.ReaderAt, int64, error) {
 	if err != nil {
 		return nil, 0, errors.Join(err, f.Close())
 	}
-	return f, info.Size(), nil
+	return &sequentialFile{File: f}, info.Size(), nil
 }
 
 // Create implements body.Files.
@@ -148,6 +150,7 @@ func (f *folderBody) Write(p []byte) (int, error) {
 	if f.dirty += n; err == nil && f.dirty >= flushEvery {
 		f.dirty = 0
 		err = fdatasync(f.file)
+		dropCache(f.file, 0, 0) // the whole file
 	}
 	return n, err
 }
@@ -161,7 +164,7 @@ func (f *folderBody) Close(name string) (io.ReaderAt, error) {
 	}
 	file := f.file
 	f.file = nil
-	return file, f.of.syncDir(f.of.dir)
+	return &sequentialFile{File: file}, f.of.syncDir(f.of.dir)
 }
 
 func (f *folderBody) Cancel() {

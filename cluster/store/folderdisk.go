@@ -299,7 +299,7 @@ func openWAL(o Options, p Failures) (backend, error) {
 	if err := makeDir(dir, o.hooks.syncDir); err != nil {
 		return backend{}, err
 	}
-	files := newWalFS(o.hooks.syncDir, p.Fail)
+	files := newWalFS(o, p.Fail)
 	segments := segment.NewFiler(dir, files)
 	meta := &walMeta{segments: segments, segmentBytes: o.SegmentBytes, fail: p.Fail}
 	log := walLog{codec: new(walCodec)}

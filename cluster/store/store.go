@@ -170,6 +170,7 @@ func (s *Store) close() error {
 		errs = append(errs, err)
 	}
 	if !hung {
+		s.opts.remover.close()
 		errs = append(errs, s.lock.Close())
 	}
 	return errors.Join(errs...)
@@ -257,7 +258,8 @@ type Options struct {
 	// SnapshotsRetained is the number of snapshots to keep (default 2).
 	SnapshotsRetained int
 
-	hooks hooks
+	hooks   hooks
+	remover *remover
 }
 
 func (o Options) withDefaults() Options {
@@ -273,6 +275,7 @@ func (o Options) withDefaults() Options {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, DefaultSegmentBytes)
 	o.SnapshotsRetained = cmp.Or(o.SnapshotsRetained, defaultSnapshotsRetained)
 	o.hooks = o.hooks.withDefaults()
+	o.remover = new(remover)
 	return o
 }
 

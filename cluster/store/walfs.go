@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 
@@ -13,7 +15,7 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// walFS adds four functions to raft-wal's file system:
+// walFS adds five functions to raft-wal's file system:
 //
 // It fsyncs the folder when a file is created or opened for writing. raft-wal does this
 // only with the first fsync of a file that it has created itself, so the name of a file
@@ -24,19 +26,23 @@ import (
 //
 // It closes the files that raft-wal leaves open when it fails to open a log.
 //
+// It frees the space of deleted files in the background: raft-wal appends nothing while
+// it deletes.
+//
 // It reads only the necessary part of a file (readFrame).
 type walFS struct {
 	types.VFS
 	syncDir func(string) error
 	fail    func(error)
+	remover *remover
 	opened  atomic.Bool // the log is open, so reads are for single entries
 
 	mu   sync.Mutex
 	open map[io.Closer]struct{}
 }
 
-func newWalFS(sync func(string) error, fail func(error)) *walFS {
-	return &walFS{VFS: walfs.New(), syncDir: sync, fail: fail, open: map[io.Closer]struct{}{}}
+func newWalFS(o Options, fail func(error)) *walFS {
+	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, fail: fail, open: map[io.Closer]struct{}{}}
 }
 
 func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
@@ -72,9 +78,16 @@ func (w *walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	if plain, ok := f.(*os.File); ok {
+		f = &sequentialFile{File: plain}
+	}
 	file := &walReader{ReadableFile: f, fs: w}
 	w.track(file)
 	return file, nil
+}
+
+func (w *walFS) Delete(dir, name string) error {
+	return w.remover.remove(filepath.Join(dir, name), func() error { return w.VFS.Delete(dir, name) })
 }
 
 func (w *walFS) readAt(f io.ReaderAt, p []byte, off int64) (int, error) {
@@ -113,7 +126,8 @@ func (w *walFS) closeAll() error {
 
 type walFile struct {
 	types.WritableFile
-	fs *walFS
+	fs         *walFS
+	cachedFrom int64 // earlier parts were removed from the page cache
 }
 
 func (f *walFile) ReadAt(p []byte, off int64) (int, error) {
@@ -121,6 +135,10 @@ func (f *walFile) ReadAt(p []byte, off int64) (int, error) {
 }
 
 func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
+	if file, ok := f.WritableFile.(descriptor); ok && off-f.cachedFrom >= cacheStep {
+		f.cachedFrom = off
+		dropCache(file, 0, off)
+	}
 	n, err := f.WritableFile.WriteAt(p, off)
 	if err != nil && !errors.Is(err, io.EOF) {
 		f.fs.fail(err)

@@ -153,6 +153,13 @@ func (l *watermarkLog) Scanned() (last raft.Log, configurations []raft.Log) {
 	return l.found.last, l.found.configurations
 }
 
+// AddChecksum adds the checksum to an entry that is sent to followers before it is stored.
+func (*watermarkLog) AddChecksum(log *raft.Log) {
+	if !stamped(log) {
+		stamp(log)
+	}
+}
+
 func (l *watermarkLog) IsMonotonic() bool { return isMonotonic(l.LogStore) }
 
 func (l *watermarkLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }

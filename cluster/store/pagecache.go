@@ -1,0 +1,39 @@
+package store
+
+import (
+	"os"
+	"sync/atomic"
+)
+
+// The log and the message bodies pass through the page cache, but do not stay there. Most of them
+// are never read. If they stayed, each write would need new memory, which took a third of the
+// processor time of a virtual machine under load, and would displace the files of other programs.
+
+// cacheStep is the size of the parts of a file that enter and leave the page cache together.
+const cacheStep = 1 << 20
+
+// descriptor is an open file.
+type descriptor interface{ Fd() uintptr }
+
+// sequentialFile is a file that is mostly read in order. It keeps the parts near the reader in the
+// page cache.
+type sequentialFile struct {
+	*os.File
+	step atomic.Int64 // number of the furthest part that the reader has reached
+}
+
+const (
+	stepsAhead  = 2
+	stepsBehind = 4 // consumers of one queue read at slightly different positions
+)
+
+func (f *sequentialFile) ReadAt(p []byte, off int64) (int, error) {
+	step, last := off/cacheStep, f.step.Load()
+	if (step > last || step < last-stepsBehind) && f.step.CompareAndSwap(last, step) && step == last+1 {
+		if from := max(0, step-3*stepsBehind); step > stepsBehind { // parts overlap, as a page may be larger than one
+			dropCache(f.File, from*cacheStep, (step-stepsBehind-from)*cacheStep)
+		}
+		prefetch(f.File, (step+1)*cacheStep, stepsAhead*cacheStep)
+	}
+	return f.File.ReadAt(p, off)
+}

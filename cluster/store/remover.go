@@ -1,0 +1,75 @@
+package store
+
+import (
+	"os"
+	"sync"
+	"time"
+)
+
+// remover frees the space of removed files in the background, one file after the other and with
+// pauses. Freeing 64 MiB occupies a disk for up to 30 ms, and the log cannot be written meanwhile.
+// The system frees a removed file when it is closed, or when the process ends. The zero value is
+// ready for use.
+type remover struct {
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	files   []*os.File // including the one that is being closed
+	closing bool
+}
+
+const (
+	removedMax      = 48 // further files are freed at once
+	removePauseMax  = 250 * time.Millisecond
+	removePauseTime = 3 // a pause is this many times as long as the work before it
+)
+
+// remove calls unlink, which removes the file at path.
+func (r *remover) remove(path string, unlink func() error) error {
+	f, notOpen := os.Open(path)
+	err := unlink()
+	if notOpen == nil && !r.add(f) {
+		_ = f.Close() // nothing was written
+	}
+	return err
+}
+
+func (r *remover) add(f *os.File) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closing || len(r.files) == removedMax {
+		return false
+	}
+	if r.files = append(r.files, f); len(r.files) == 1 {
+		r.running.Go(func() { r.free(f) })
+	}
+	return true
+}
+
+func (r *remover) free(f *os.File) {
+	for pauses := true; f != nil; f, pauses = r.next() {
+		began := time.Now()
+		_ = f.Close() // nothing was written
+		if pauses {
+			time.Sleep(min(removePauseTime*time.Since(began), removePauseMax))
+		}
+	}
+}
+
+// next returns the next file, or nil.
+func (r *remover) next() (f *os.File, pauses bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.files = r.files[1:]; len(r.files) == 0 {
+		return nil, false
+	}
+	return r.files[0], !r.closing
+}
+
+// close frees the remaining files without pauses.
+func (r *remover) close() {
+	r.mu.Lock()
+	r.closing = true
+	r.mu.Unlock()
+	r.running.Wait()
+}
