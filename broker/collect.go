@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"sync"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -30,6 +31,7 @@ func (d *dispatcher) collect() {
 			d.answerEntry(g, p.batch, applied.Results)
 		}
 		g.effects(applied.Effects)
+		applied.Release()
 		// entryDone must come before flush. A client may act on an answer at once, and must
 		// then meet the new figures, not those of the previous entry.
 		d.entryDone(p.batch)
@@ -88,7 +90,7 @@ func (d *dispatcher) entryDone(b *batch) {
 	d.bodyBytes = bodies
 	d.backlog.update(backlog, d.b.o.BacklogLimit)
 	if b != nil {
-		d.queue.spare.put(b)
+		d.queue.free(b)
 	}
 	d.mu.Unlock()
 	d.signal()
@@ -217,6 +219,16 @@ type output struct {
 	restarted bool  // of another node: this node started to lead again in the same term
 }
 
+var outputs = sync.Pool{New: func() any { return new(output) }}
+
+// release keeps the memory of the output for a later entry.
+func (o *output) release() {
+	clear(o.results)
+	clear(o.deliveries)
+	*o = output{results: o.results[:0], deliveries: o.deliveries[:0]}
+	outputs.Put(o)
+}
+
 // delivery is a message for a client. Its record is set if the message came from another
 // node. Otherwise it is loaded from ref when there is room for it.
 type delivery struct {
@@ -293,7 +305,7 @@ func (g *grouping) conn(c *conn) *output {
 	}
 	item := g.conns[c]
 	if item == nil {
-		item = &output{}
+		item = outputs.Get().(*output)
 		g.conns[c] = item
 	}
 	g.lastConn, g.lastItem = c, item

@@ -31,8 +31,9 @@ type conn struct {
 	queries chan struct{} // has one element for each read in flight
 	reads   sync.WaitGroup
 
-	settles []api.SettleItem // reused by the reader for decoding
-	rate    *publishRate     // used by the reader
+	settles   []api.SettleItem // reused by the reader for decoding
+	rate      *publishRate     // used by the reader
+	bulkUntil int64            // broker time until which it counts as publishing much; used by the reader
 
 	wake chan struct{} // capacity 1: there is work for the sender
 
@@ -230,7 +231,7 @@ func (c *conn) read() error {
 }
 
 // keepBuffer is the size of the largest read buffer that a connection keeps between frames.
-const keepBuffer = 256 << 10
+const keepBuffer = 288 << 10 // a full batch of the Go client fits
 
 // reuse returns the buffer for the next frame. Idle connections keep no large buffers.
 func reuse(payload, before []byte) []byte {

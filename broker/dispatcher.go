@@ -71,8 +71,10 @@ const (
 	// ownMax limits the waiting commands of the broker itself. The first entry of a new
 	// leader makes them unnecessary anyway.
 	ownMax = 1 << 14
-	// bulkFactor is how many times more entries are in flight while all clients publish much.
-	bulkFactor = 2
+	// bulkFactor is how many times larger entries are while all clients publish much.
+	bulkFactor = 4
+	// joinMax is how long after an entry the next one may wait for more commands.
+	joinMax = 5 * time.Millisecond
 	// holdNanos is how long a dispatcher waits after a failure. Clients and the broker
 	// retry soon after a failure, and a retry should not fail as well.
 	holdNanos = int64(20e6)
@@ -82,7 +84,7 @@ func newDispatcher(b *Broker, g Group) *dispatcher {
 	d := &dispatcher{
 		b: b, group: g, id: g.ID(),
 		wake:      make(chan struct{}, 1),
-		proposals: make(chan proposal, bulkFactor*b.o.EntriesInFlight+1),
+		proposals: make(chan proposal, b.o.EntriesInFlight+1),
 		refused:   map[*peer]uint64{},
 		sessions:  newSessions(),
 		sent:      forwarded{ops: map[uint64]op{}},
@@ -248,7 +250,7 @@ func (d *dispatcher) dispatch() time.Duration {
 // only advances the clocks. The caller holds d.mu.
 func (d *dispatcher) nextEntry() (*batch, time.Duration) {
 	take, now := d.queue.take, d.b.now()
-	switch full := d.entriesMax(now); {
+	switch full := d.b.o.EntriesInFlight; {
 	case d.largeInFlight >= full && d.inFlight == d.largeInFlight:
 		take = d.queue.takeSmall // a small entry need not wait for large ones
 	case d.largeInFlight >= full, d.inFlight > full, d.inFlight == full && d.largeInFlight == 0:
@@ -258,6 +260,10 @@ func (d *dispatcher) nextEntry() (*batch, time.Duration) {
 		return nil, time.Duration(left)
 	}
 	d.requeueOwn()
+	if wait := d.joinWait(now); wait > 0 {
+		return nil, wait
+	}
+	d.queue.limit = d.entryBytes(now)
 	if b := take(); b != nil {
 		if d.queue.small {
 			d.queue.small, d.smallSeen = false, now
@@ -282,17 +288,25 @@ func (d *dispatcher) nextEntry() (*batch, time.Duration) {
 	return nil, 0
 }
 
-// onlyBulk is how long no client may have published little before more entries are in flight.
+// joinWait returns how long few commands wait for the entry in flight, so that they share the next
+// one with others. Each entry costs every node an fsync, and would wait there for the one before it.
+func (d *dispatcher) joinWait(now int64) time.Duration {
+	if d.inFlight != 1 || d.queue.bytes == 0 || d.queue.bytes >= d.b.o.EntryBytes/2 {
+		return 0
+	}
+	return joinMax - time.Duration(now-d.clock.lastEntry)
+}
+
+// onlyBulk is how long no client may have published little before entries become larger.
 const onlyBulk = time.Second
 
-// entriesMax returns how many entries may be in flight. An entry waits for all before it. So
-// there are few, unless all clients publish more than fits into them: then more entries in
-// flight make them faster, and nobody waits longer.
-func (d *dispatcher) entriesMax(now int64) int {
-	if d.queue.bytes >= d.b.o.EntryBytes && now-d.smallSeen > int64(onlyBulk) {
-		return bulkFactor * d.b.o.EntriesInFlight
+// entryBytes returns the largest size of the next entry. Large entries cost less for each message,
+// but a client that publishes little would wait for them.
+func (d *dispatcher) entryBytes(now int64) int {
+	if now-d.smallSeen > int64(onlyBulk) {
+		return bulkFactor * d.b.o.EntryBytes
 	}
-	return d.b.o.EntriesInFlight
+	return d.b.o.EntryBytes
 }
 
 // requeueOwn queues the waiting commands of the broker itself. The caller holds d.mu.
@@ -349,6 +363,7 @@ type op struct {
 	own *ownCommand // a command of the broker itself
 
 	needsRoom bool // needs room, so it is refused while there is an alarm; only with conn
+	bulk      bool // its connection has just published much; only with conn
 	kind      command.Kind
 	items     uint32 // number of messages, settles or changed messages
 	cost      int32  // bytes that conn counts for the operation

@@ -71,6 +71,7 @@ func (d *dispatcher) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 		return nil, 0, time.Duration(left)
 	}
 	d.requeueOwn()
+	d.queue.limit = d.b.o.EntryBytes
 	if b = take(); b == nil {
 		return nil, 0, idleWake
 	}
@@ -84,7 +85,7 @@ func (d *dispatcher) forward(leader string, b *batch, first uint64) {
 	s := transport.PeerSubmit{Group: d.id, First: first, Count: uint32(len(b.ops)), Commands: b.commands, Sessions: true}
 	frame := transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(make([]byte, 0, len(s.Commands)+submitHead))}
 	d.mu.Lock()
-	d.queue.spare.put(b) // sent has its operations, and the frame has its commands
+	d.queue.free(b) // sent has its operations, and the frame has its commands
 	d.mu.Unlock()
 	if err := d.b.o.Peers.Send(d.b.ctx, leader, frame); err != nil {
 		d.b.log.Debug("commands not forwarded", "group", d.id, "leader", leader, "err", err)

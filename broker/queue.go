@@ -31,7 +31,9 @@ type queue struct {
 	arrivals uint64            // number of the last session that began to wait
 	sweepAt  int               // number of sessions at which sweep removes idle ones
 	small    bool              // a client that publishes little had a turn
-	spare    spareBatches
+
+	spare       spareBatches
+	spareJoined spareBatches // separate, so that only few batches grow to the size of an entry
 }
 
 // flowKey identifies a session, and the link over which its commands arrive; nil for a
@@ -133,13 +135,32 @@ func (q *queue) next(left int) *flow {
 // fill adds turns to an entry until the next one would pass the limit.
 func (q *queue) fill(entry *batch, limit int) *batch {
 	for f := q.next(limit - len(entry.commands)); f != nil; f = q.next(limit - len(entry.commands)) {
-		b := q.takeTurn(f)
-		entry.commands = append(entry.commands, b.commands...)
-		entry.ops = append(entry.ops, b.ops...)
-		q.spare.put(b)
+		if !entry.joined {
+			first := entry
+			entry = q.spareJoined.take()
+			entry.joined = true
+			q.join(entry, first)
+		}
+		q.join(entry, q.takeTurn(f))
 	}
 	q.sweep()
 	return entry
+}
+
+// join moves the commands of a turn to an entry.
+func (q *queue) join(entry, turn *batch) {
+	entry.commands = append(entry.commands, turn.commands...)
+	entry.ops = append(entry.ops, turn.ops...)
+	q.free(turn)
+}
+
+// free keeps the memory of a batch that is no longer used.
+func (q *queue) free(b *batch) {
+	if b.joined {
+		q.spareJoined.put(b)
+	} else {
+		q.spare.put(b)
+	}
 }
 
 // takeTurn removes and returns the first batch of the session with the next turn.
@@ -152,7 +173,7 @@ func (q *queue) takeTurn(f *flow) *batch {
 	f.bytes -= len(b.commands)
 	q.bytes -= len(b.commands)
 	f.position += int64(len(b.commands))
-	if n == 0 && len(b.commands) <= littleBytes && !b.ops[0].frees() {
+	if n == 0 && len(b.commands) <= littleBytes && !b.ops[0].frees() && !b.ops[0].bulk {
 		q.small = true
 	}
 	if n > 0 {
@@ -191,9 +212,8 @@ func (q *queue) takeAll() []*batch {
 	for _, f := range q.turns {
 		all = append(all, f.batches...)
 	}
-	spare := q.spare
-	*q = newQueue(q.limit)
-	q.spare = spare
+	q.first, q.turns, q.bytes = nil, nil, 0
+	q.sweep()
 	return all
 }
 
@@ -262,15 +282,16 @@ func (t *turns) Pop() any {
 }
 
 const (
-	spareMax   = 64        // spare batches of a queue
-	spareBytes = 512 << 10 // memory of a spare batch
-	sparesFull = 4 << 20   // memory of all spare batches
+	spareMax   = 64         // spare batches of a queue
+	spareBytes = 1536 << 10 // memory of a spare batch
+	sparesFull = 4 << 20    // memory of all spare batches
 )
 
 // batch holds consecutive commands for an entry or a PeerSubmit.
 type batch struct {
 	commands []byte
 	ops      []op
+	joined   bool // it has the commands of several turns
 }
 
 // add appends a command and returns its size. encode writes directly into the entry.

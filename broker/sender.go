@@ -107,6 +107,7 @@ func (w *eventWriter) write(items []*output) error {
 		if err := w.answers(item); err != nil {
 			return err
 		}
+		item.release()
 		if len(w.e.Deliveries)+len(w.e.Closed)+len(w.e.Answers) > 0 {
 			if err := w.flush(); err != nil {
 				return err
@@ -198,6 +199,6 @@ func (w *eventWriter) frame() error {
 		w.scratch = w.e.AppendTo(w.scratch[:0])
 		return w.c.t.Send(ctx, transport.Frame{Op: transport.OpEvents, Payload: w.scratch})
 	}
-	b, start := transport.BeginFrame(make([]byte, 0, w.size+transport.HeaderSize+headBytes))
+	b, start := transport.BeginFrame(transport.FrameBuffer(w.size + headBytes))
 	return w.c.t.SendBuilt(ctx, transport.EndFrame(w.e.AppendTo(b), start, transport.OpEvents, 0, 0))
 }

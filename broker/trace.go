@@ -11,8 +11,9 @@ import (
 const (
 	traceTextBytes = 64   // average size of the details for each event
 	traceStep      = 4096 // events that a search checks before it lets new ones in
+	traceSources   = 16   // sources that are compared with that of a new event
 	traceReplyMax  = 1000 // events in a reply
-	traceBlock     = 512  // events in a block of 70 KB; blocks are allocated one by one, so that no entry waits long
+	traceBlock     = 512  // events in a block of 28 KB; blocks are allocated one by one, so that no entry waits long
 )
 
 // Trace keeps the last events of the messages of a group, as this node's replica derives
@@ -23,18 +24,53 @@ type Trace struct {
 	max int
 
 	mu       sync.Mutex
-	blocks   [][]fsm.TraceEvent // ring buffer of max events; a block is allocated for its first event
-	first    uint64             // number of the oldest event; number n is at n % max
-	next     uint64             // number of the next event
-	text     int                // size of the details
-	from     uint64             // all events since this entry are here
+	blocks   []*eventBlock // ring buffer
+	first    uint64        // number of the oldest event
+	next     uint64        // number of the next event
+	text     int           // size of the details
+	from     uint64        // all events since this entry are here
 	fromWall int64
+}
+
+// eventBlock has traceBlock events. An event has no pointers, so the garbage collector does not
+// read it. Its texts are in a source, which many events share.
+type eventBlock struct {
+	sources []eventSource
+	events  [traceBlock]storedEvent
+}
+
+type storedEvent struct {
+	index, token uint64
+	wallMillis   int64
+	id           api.MessageID
+	source       uint16
+}
+
+// eventSource is the part of an event that repeats. One with a detail belongs to a single event.
+type eventSource struct {
+	session                   api.SessionID
+	consumer                  uint32
+	kind, queue, node, detail string
+}
+
+// source returns the number of a recent equal source, or adds one.
+func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
+	n := len(b.sources)
+	for i := n - 1; i >= max(0, n-traceSources) && e.Detail == ""; i-- {
+		s := &b.sources[i]
+		if s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue && s.node == e.Node && s.detail == "" {
+			return uint16(i)
+		}
+	}
+	b.sources = append(b.sources, eventSource{e.Session, e.Consumer, e.Kind, e.Queue, e.Node, e.Detail})
+	return uint16(n)
 }
 
 // NewTrace returns a Trace for the given number of events, at least one.
 func NewTrace(events int) *Trace {
 	events = max(1, events)
-	return &Trace{max: events, from: 1, blocks: make([][]fsm.TraceEvent, (events+traceBlock-1)/traceBlock)}
+	// One more block, because a block is used again only when all its events are removed.
+	return &Trace{max: events, from: 1, blocks: make([]*eventBlock, (events+traceBlock-1)/traceBlock+1)}
 }
 
 // Add adds an event and removes the oldest ones if there is no room.
@@ -44,24 +80,37 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 	for t.next-t.first == uint64(t.max) || t.next > t.first && t.text+len(e.Detail) > traceTextBytes*t.max {
 		t.forget()
 	}
-	if b := &t.blocks[t.next%uint64(t.max)/traceBlock]; *b == nil {
-		*b = make([]fsm.TraceEvent, traceBlock)
+	b := t.block(t.next)
+	if t.next%traceBlock == 0 {
+		clear(b.events[:]) // loads them into the processor's cache together
+		clear(b.sources)
+		b.sources = b.sources[:0]
 	}
-	*t.at(t.next) = e
+	b.events[t.next%traceBlock] = storedEvent{e.Index, e.Token, e.WallMillis, e.ID, b.source(&e)}
 	t.next++
 	t.text += len(e.Detail)
 }
 
-func (t *Trace) at(number uint64) *fsm.TraceEvent {
-	i := number % uint64(t.max)
-	return &t.blocks[i/traceBlock][i%traceBlock]
+// block returns the block of an event, and allocates it for its first one.
+func (t *Trace) block(number uint64) *eventBlock {
+	b := &t.blocks[number/traceBlock%uint64(len(t.blocks))]
+	if *b == nil {
+		*b = new(eventBlock)
+	}
+	return *b
+}
+
+func (t *Trace) at(number uint64) (*storedEvent, *eventSource) {
+	b := t.block(number)
+	e := &b.events[number%traceBlock]
+	return e, &b.sources[e.source]
 }
 
 func (t *Trace) forget() {
-	e := t.at(t.first)
-	t.text -= len(e.Detail)
-	t.from, t.fromWall = e.Index+1, e.WallMillis
-	*e = fsm.TraceEvent{}
+	e, s := t.at(t.first)
+	t.text -= len(s.detail)
+	s.detail = ""
+	t.from, t.fromWall = e.index+1, e.wallMillis
 	t.first++
 }
 
@@ -78,14 +127,16 @@ func (t *Trace) Restored(index uint64, wallMillis int64) {
 // find returns the last traceReplyMax events of a message. The replica can add events in
 // the meantime.
 func (t *Trace) find(id api.MessageID) (r transport.TraceReply) {
-	var found []fsm.TraceEvent
 	t.mu.Lock()
 	number, end := t.first, t.next
 	for number < end {
 		number = max(number, t.first)
 		for stop := min(number+traceStep, end); number < stop; number++ {
-			if e := t.at(number); e.ID == id {
-				found = append(found, *e)
+			if e, s := t.at(number); e.id == id {
+				r.Events = append(r.Events, transport.TraceEvent{
+					Index: e.index, WallMs: e.wallMillis, Queue: s.queue, Kind: s.kind, Token: e.token,
+					Session: s.session, Consumer: s.consumer, Node: s.node, Detail: s.detail,
+				})
 			}
 		}
 		t.mu.Unlock()
@@ -94,11 +145,6 @@ func (t *Trace) find(id api.MessageID) (r transport.TraceReply) {
 	}
 	r.FromIndex, r.FromMs = t.from, t.fromWall
 	t.mu.Unlock()
-	for _, e := range found[max(0, len(found)-traceReplyMax):] {
-		r.Events = append(r.Events, transport.TraceEvent{
-			Index: e.Index, WallMs: e.WallMillis, Queue: e.Queue, Kind: e.Kind, Token: e.Token,
-			Session: e.Session, Consumer: e.Consumer, Node: e.Node, Detail: e.Detail,
-		})
-	}
+	r.Events = r.Events[max(0, len(r.Events)-traceReplyMax):]
 	return r
 }

@@ -54,9 +54,9 @@ func TestTraceGrowsInPlace(t *testing.T) {
 	const events = 3*traceBlock + 1
 	tr := NewTrace(events)
 	tr.Add(fsm.TraceEvent{Index: 1})
-	first := tr.at(0)
+	first := tr.block(0)
 	for i := uint64(2); i <= 2*events; i++ {
-		if tr.Add(fsm.TraceEvent{Index: i}); tr.at(0) != first {
+		if tr.Add(fsm.TraceEvent{Index: i}); tr.block(0) != first {
 			t.Fatalf("event %d moved the first", i)
 		}
 		blocks := 0
@@ -65,10 +65,10 @@ func TestTraceGrowsInPlace(t *testing.T) {
 				blocks++
 			}
 		}
-		if want := (min(i, events) + traceBlock - 1) / traceBlock; blocks != int(want) {
+		if want := (min(i, events+traceBlock) + traceBlock - 1) / traceBlock; blocks != int(want) {
 			t.Fatalf("%d blocks for %d events", blocks, i)
 		}
-		if tr.at(i-1).Index != i {
+		if e, _ := tr.at(i - 1); e.index != i {
 			t.Fatalf("event %d is not there", i)
 		}
 	}

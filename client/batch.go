@@ -18,7 +18,7 @@ const (
 	batchBytes    = 256 << 10
 	// While batchesInFlight batches of a queue are unanswered, the next one keeps growing,
 	// so that more messages share a frame. The nodes build log entries in the same way.
-	batchesInFlight = 2
+	batchesInFlight = 8
 	// pooledBytes is the size of the largest buffer that is reused.
 	pooledBytes = 2 * batchBytes
 )

@@ -267,10 +267,7 @@ func (k *Consumer) work() {
 
 // handle runs the handler and settles the delivery according to its result.
 func (k *Consumer) handle(d *Delivery) {
-	ctx := d.Context()
-	began := time.Now()
-	err := k.callHandler(ctx, d)
-	k.recordWork(time.Since(began))
+	err := k.callHandler(handlerContext{d}, d)
 	if k.opts.noAck {
 		if err != nil {
 			k.opts.errorFunc(fmt.Errorf("handler of %s: %w", d.ID, err))
@@ -289,13 +286,8 @@ func (k *Consumer) handle(d *Delivery) {
 	if !open {
 		return // settled by the handler, or lost, which cancelled its context
 	}
-	report := func(err error) {
-		if err != nil && !errors.Is(err, ErrClosed) {
-			k.opts.errorFunc(err)
-		}
-	}
 	// These settles have no deadline, because no other code would settle the message.
-	settle := func(op string, item api.SettleItem) { d.settleAsync(op, item, time.Time{}, report) }
+	settle := func(op string, item api.SettleItem) { d.settleAsync(op, item, time.Time{}, k.settled) }
 	if own != nil && own.failed != nil && err == nil {
 		err = own.failed // acking would lose the publishes of the failed Tx or Reply
 	}
@@ -319,6 +311,10 @@ func cutShort(err error) bool { return errors.Is(err, context.Canceled) && !isPe
 
 // callHandler runs the handler and converts a panic to an error.
 func (k *Consumer) callHandler(ctx context.Context, d *Delivery) (err error) {
+	if k.opts.adaptive {
+		began := time.Now()
+		defer func() { k.recordWork(time.Since(began)) }()
+	}
 	defer func() {
 		if p := recover(); p != nil {
 			k.c.opts.logger.Error("handler panicked", "queue", k.queue, "id", d.ID.String(), "panic", p)

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,6 +34,7 @@ type Consumer struct {
 	ctx      context.Context // parent of the contexts of deliveries
 	cancel   context.CancelCauseFunc
 	unwatch  func() bool
+	settled  func(error)   // gets the result of each settle that follows a handler
 	wake     chan struct{} // capacity 1: ready or state has changed
 	aborted  chan struct{} // closed when the consumer no longer waits for its handlers
 	drained  chan struct{} // closed when no handler runs and no settle is unanswered
@@ -84,6 +86,11 @@ func newConsumer(ctx context.Context, c *Conn, queue string, h Handler, o consum
 	k.pace.credit, k.pace.limit = o.prefetch, fastPrefetch
 	if o.adaptive {
 		k.pace.credit = o.concurrency
+	}
+	k.settled = func(err error) {
+		if err != nil && !errors.Is(err, ErrClosed) {
+			k.opts.errorFunc(err)
+		}
 	}
 	k.ctx, k.cancel = context.WithCancelCause(ctx)
 	return k

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -97,6 +98,7 @@ type Delivery struct {
 	lost            *Error      // why the lease was lost
 	ctx             context.Context
 	cancel          context.CancelCauseFunc
+	hasContext      uint32 // 1: ctx is set; no atomic.Bool, so that programs may copy a Delivery
 }
 
 // messageKey identifies a message: the ID of its queue and its sequence number there.
@@ -117,14 +119,37 @@ const (
 func (d *Delivery) Context() context.Context {
 	d.k.mu.Lock()
 	defer d.k.mu.Unlock()
+	return d.context()
+}
+
+// context returns the delivery's context, and creates it at the first call. The consumer's mutex
+// is held.
+func (d *Delivery) context() context.Context {
 	if d.ctx == nil {
 		d.ctx, d.cancel = context.WithCancelCause(d.k.ctx)
 		if d.state == stateSettled || d.state == stateLost {
 			d.endContext()
 		}
+		atomic.StoreUint32(&d.hasContext, 1)
 	}
 	return d.ctx
 }
+
+// handlerContext is the context that a handler gets. It creates the context of the delivery when
+// it is first used, because that takes longer than a short handler.
+type handlerContext struct{ d *Delivery }
+
+func (c handlerContext) get() context.Context {
+	if atomic.LoadUint32(&c.d.hasContext) == 1 {
+		return c.d.ctx
+	}
+	return c.d.Context()
+}
+
+func (c handlerContext) Deadline() (time.Time, bool) { return c.get().Deadline() }
+func (c handlerContext) Done() <-chan struct{}       { return c.get().Done() }
+func (c handlerContext) Err() error                  { return c.get().Err() }
+func (c handlerContext) Value(key any) any           { return c.get().Value(key) }
 
 // endContext cancels the delivery's context. The consumer's mutex is held.
 func (d *Delivery) endContext() {

@@ -167,7 +167,7 @@ func (k *Consumer) checkLease(d *Delivery, now, grace time.Time) {
 		d.until, d.inGrace = grace, true
 		return
 	}
-	if d.ctx != nil && d.ctx.Err() == nil {
+	if (d.ctx != nil || k.handler != nil) && d.context().Err() == nil {
 		why := localError(api.CodeLeaseLost, "", d.Queue, "", context.DeadlineExceeded)
 		why.Cause = api.CauseExpired
 		d.cancel(why)

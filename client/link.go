@@ -203,7 +203,7 @@ func (l *link) hasRoom() bool {
 // means that the link is dead. The reader reports that to the manager, which resends the
 // frame on the next link.
 func (l *link) send(op transport.Op, stream uint32, size int, body func(dst []byte) []byte) error {
-	dst, start := transport.BeginFrame(make([]byte, 0, size+smallFrame/16))
+	dst, start := transport.BeginFrame(transport.FrameBuffer(size + smallFrame/16))
 	dst = body(dst)
 	return l.conn.SendBuilt(l.ctx, transport.EndFrame(dst, start, op, 0, stream))
 }

@@ -105,8 +105,9 @@ func (o *outbox) nextSettles(flush bool) *settleBatch {
 	if time.Now().Before(o.settles.notBefore) || n == 0 || !flush && len(o.settles.inFlight) >= settlesInFlight && n < settleItems {
 		return nil
 	}
-	b, bytes := &settleBatch{}, 0
-	for _, s := range o.settles.waiting[:min(n, settleItems)] {
+	n = min(n, settleItems)
+	b, bytes := &settleBatch{entries: make([]*settle, 0, n), list: make([]api.SettleItem, 0, n)}, 0
+	for _, s := range o.settles.waiting[:n] {
 		if bytes += len(s.item.Error); bytes > batchBytes {
 			break
 		}

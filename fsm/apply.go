@@ -49,9 +49,6 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 	if s.broken != nil {
 		return Applied{}, s.broken
 	}
-	if n := len(w.effects); n > 0 {
-		w.expected = n
-	}
 	a := Applied{Index: index, Results: results, Effects: w.effects, Checkpoint: w.checkpoint}
 	s.digest = w.digestOf(s.digest, &a)
 	w.release()
@@ -99,7 +96,6 @@ func advance(now, at command.Clock, v command.Version) command.Clock {
 
 // endEntry does the work that follows the commands of every entry.
 func (s *State) endEntry() {
-	s.bodies.Settled(s.index)
 	s.expire()
 	s.moveGroups(s.moveParked(s.bounds.Move))
 	s.evictBacklogs()
@@ -109,14 +105,16 @@ func (s *State) endEntry() {
 			s.deliverReady(q)
 		}
 	}
+	s.bodies.Settled(s.index)
 	s.countMemory()
 }
 
-// emit adds an effect to the result of the entry. The caller of Apply keeps the list, so
-// each entry allocates one, for as many effects as the last entry had.
+// emit adds an effect to the result of the entry.
 func (w *work) emit(e *Effect) {
 	if w.effects == nil {
-		w.effects = make([]Effect, 0, min(w.expected, 256)+1)
+		if list, ok := effectLists.Get().(*[]Effect); ok {
+			w.effects = *list
+		}
 	}
 	w.effects = append(w.effects, *e)
 }

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"strings"
+	"sync"
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -18,6 +19,18 @@ type Applied struct {
 	Effects []Effect
 	// Checkpoint asks for the full hash of the state right after this entry.
 	Checkpoint bool
+}
+
+// effectLists has the memory of released effects, as *[]Effect.
+var effectLists sync.Pool
+
+// Release frees the effects for use by a later entry. Calling it is optional.
+func (a *Applied) Release() {
+	if len(a.Effects) > 0 {
+		clear(a.Effects)
+		effectLists.Put(new(a.Effects[:0]))
+		a.Effects = nil
+	}
 }
 
 // Result is the result of a command.

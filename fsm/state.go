@@ -65,7 +65,6 @@ type State struct {
 type work struct {
 	effects     []Effect
 	entry       []byte
-	expected    int      // number of effects of the last entry that had any
 	position    uint32   // next one that a command gets, see at
 	deliverFrom []uint64 // queues to deliver from at the end of the entry, in order
 	changed     []uint64 // queues that the entry may have changed

@@ -227,7 +227,7 @@ func (o ConnOptions) Validate() error {
 // *FrameError with the offset in the stream after the preface; no more frames can be
 // read then.
 func (c *Conn) ReadFrame(buf []byte) (Frame, error) {
-	f, err := readFrame(c.in, c.header[:], buf, c.limit.Load())
+	f, err := readFrame(c.in, c.header[:], buf, c.limit.Load(), int(min(max(readStep, c.offset), readStepMax)))
 	if err == nil {
 		c.offset += int64(f.Size())
 		return f, nil

@@ -166,7 +166,7 @@ func (o *outbox) push(f Frame) error {
 		if err := o.tryRoom(); err != nil { // check before copying the frame
 			return err
 		}
-		return o.pushBuilt(AppendFrame(make([]byte, 0, f.Size()), f))
+		return o.pushBuilt(AppendFrame(FrameBuffer(len(f.Payload)), f))
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -191,6 +191,7 @@ func (o *outbox) pushBuilt(b []byte) error {
 	} else {
 		s := o.tail(len(b))
 		s.b = append(s.b, b...)
+		freeFrameBuffer(b)
 	}
 	o.added(len(b))
 	return nil
@@ -280,6 +281,8 @@ func (o *outbox) release(batch []segment) {
 		bytes += len(batch[i].b)
 		if chunk := batch[i].chunk; chunk != nil {
 			chunks.Put(chunk)
+		} else {
+			freeFrameBuffer(batch[i].b)
 		}
 		batch[i] = segment{}
 	}

@@ -25,7 +25,11 @@ const HeaderSize = 16
 
 // readStep is the memory that is allocated for a payload before any of it has arrived.
 // So connections that announce large frames and send no data cannot exhaust the memory.
-const readStep = 64 << 10
+// A connection that has sent more than that gets as much at once, up to readStepMax.
+const (
+	readStep    = 64 << 10
+	readStepMax = 512 << 10
+)
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
@@ -76,14 +80,14 @@ func checksum(header, payload []byte) uint32 {
 // otherwise the error of r.
 func ReadFrame(r io.Reader, buf []byte, limit uint32) (Frame, error) {
 	if cap(buf) < HeaderSize {
-		return readFrame(r, make([]byte, HeaderSize), buf, limit)
+		return readFrame(r, make([]byte, HeaderSize), buf, limit, readStep)
 	}
-	return readFrame(r, buf[:HeaderSize], buf, limit)
+	return readFrame(r, buf[:HeaderSize], buf, limit, readStep)
 }
 
 // readFrame implements ReadFrame. h is the memory for the header, which may be part of
-// buf.
-func readFrame(r io.Reader, h, buf []byte, limit uint32) (Frame, error) {
+// buf. first is the most memory that is allocated before any of the payload has arrived.
+func readFrame(r io.Reader, h, buf []byte, limit uint32, first int) (Frame, error) {
 	if _, err := io.ReadFull(r, h); err != nil {
 		if err == io.ErrUnexpectedEOF {
 			err = frameError(ErrTruncated, 0, "stream ends inside a header")
@@ -95,7 +99,7 @@ func readFrame(r io.Reader, h, buf []byte, limit uint32) (Frame, error) {
 		return Frame{}, err
 	}
 	sum := crc32.Update(0, castagnoli, h[:12])
-	if f.Payload, err = readPayload(r, buf, length); err != nil {
+	if f.Payload, err = readPayload(r, buf, length, first); err != nil {
 		return Frame{}, err
 	}
 	if crc32.Update(sum, castagnoli, f.Payload) != want {
@@ -137,8 +141,8 @@ func parseHeader(h []byte, limit uint32) (f Frame, length int, sum uint32, err e
 }
 
 // readPayload reads n bytes, into buf if it is large enough.
-func readPayload(r io.Reader, buf []byte, n int) ([]byte, error) {
-	if n <= cap(buf) || n <= readStep {
+func readPayload(r io.Reader, buf []byte, n, first int) ([]byte, error) {
+	if n <= cap(buf) || n <= first {
 		if n > cap(buf) {
 			buf = make([]byte, n)
 		}
@@ -146,7 +150,7 @@ func readPayload(r io.Reader, buf []byte, n int) ([]byte, error) {
 	}
 	have := 0
 	for have < n {
-		step := min(n, max(readStep, 2*have))
+		step := min(n, max(first, 2*have))
 		if step > cap(buf) {
 			buf = append(make([]byte, 0, step), buf[:have]...)
 		}

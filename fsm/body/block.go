@@ -48,7 +48,10 @@ func (b *block) find(position uint32) int {
 	if b == nil {
 		return -1
 	}
-	i := sort.Search(len(b.slots), func(i int) bool { return b.slots[i].position >= position })
+	i := int(position - b.slots[0].position) // mostly the positions have no gaps
+	if i < 0 || i >= len(b.slots) || b.slots[i].position != position {
+		i = sort.Search(len(b.slots), func(i int) bool { return b.slots[i].position >= position })
+	}
 	if i == len(b.slots) || b.slots[i].position != position || b.slots[i].offset == dead {
 		return -1
 	}
@@ -90,6 +93,9 @@ func (b *block) bytes(s slot) []byte {
 	end := s.offset + s.length
 	return b.data[s.offset:end:end]
 }
+
+// sparse reports whether the live records should be copied.
+func (b *block) sparse() bool { return b.liveBytes*liveShare < uint64(len(b.data)) }
 
 // compact copies the live records, so that the entry can be freed.
 func (b *block) compact() {

@@ -52,6 +52,7 @@ type Store struct {
 	held     uint64 // bytes of all slices in memory
 	last     *block // newest block, which is written and often read
 	lastAt   uint64
+	sparse   []uint64 // indexes of the blocks that became sparse since Settled
 
 	storedTo uint64 // index of the last entry in a segment
 	move     move
@@ -121,12 +122,17 @@ func (s *Store) Add(index uint64, position uint32, entry []byte, offset, length 
 	return nil
 }
 
-// Settled ends the additions for an index. If the entry has few live bytes, the store
-// copies them and frees the entry.
+// Settled ends the changes of the entry at index. If that entry or an earlier one has few live
+// bytes now, the store copies them and frees the entry. Drop does not copy, because mostly the
+// next acks remove the other records too.
 func (s *Store) Settled(index uint64) {
 	if s.last != nil && s.lastAt == index {
 		s.shrink(s.last)
 	}
+	for _, earlier := range s.sparse {
+		s.shrink(s.block(earlier))
+	}
+	s.sparse = s.sparse[:0]
 }
 
 // Get returns the body of an ID.
@@ -193,7 +199,7 @@ func (s *Store) Drop(index uint64, position uint32) error {
 		}
 		return nil
 	}
-	n := uint64(b.slots[i].length)
+	n, wasSparse := uint64(b.slots[i].length), b.sparse()
 	b.slots[i].offset = dead
 	b.live--
 	b.liveBytes -= n
@@ -203,7 +209,9 @@ func (s *Store) Drop(index uint64, position uint32) error {
 		s.free(index, b)
 		return nil
 	}
-	s.shrink(b)
+	if b.sparse() && !wasSparse {
+		s.sparse = append(s.sparse, index)
+	}
 	return nil
 }
 
@@ -275,7 +283,7 @@ func (s *Store) block(index uint64) *block {
 }
 
 func (s *Store) shrink(b *block) {
-	if b.liveBytes*liveShare < uint64(len(b.data)) {
+	if b != nil && b.sparse() {
 		s.held -= uint64(len(b.data))
 		b.compact()
 		s.held += uint64(len(b.data))

@@ -55,6 +55,7 @@ func TestBlockShrinksAndGoes(t *testing.T) {
 	if err := s.Drop(1, 6); err != nil {
 		t.Fatal(err)
 	}
+	s.Settled(2)
 	if s.Held() != 100 || s.Bytes() != 100 || s.Len() != 1 {
 		t.Fatalf("%d held, %d live, %d bodies", s.Held(), s.Bytes(), s.Len())
 	}
@@ -194,6 +195,7 @@ func TestStoreAgainstMap(t *testing.T) {
 				t.Fatalf("%v: %v", k, err)
 			}
 		}
+		s.Settled(0)
 		if s.Len() != uint64(len(model)) || s.Bytes() != uint64(10*len(model)) || s.Bytes()*liveShare < s.Held() {
 			t.Fatalf("%d bodies, want %d; %d live, %d held", s.Len(), len(model), s.Bytes(), s.Held())
 		}

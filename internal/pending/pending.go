@@ -33,6 +33,13 @@ func (c *Calls) End() {
 	}
 }
 
+// Any reports whether a call is in progress.
+func (c *Calls) Any() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.count > 0
+}
+
 // Wait returns at the first moment without calls in progress, or with an error when ctx
 // ends.
 func (c *Calls) Wait(ctx context.Context) error {
