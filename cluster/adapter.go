@@ -25,13 +25,14 @@ const installsMax = 2
 // Snapshot and Restore from one goroutine. All others have to read the state through
 // view.
 type adapter struct {
-	group   uint32
-	log     *slog.Logger
-	metrics *Metrics
-	onFatal func(error)
-	onStuck func(error)
-	tracer  Tracer // nil: no tracer
-	clock   *clocks
+	group    uint32
+	log      *slog.Logger
+	metrics  *Metrics
+	onFatal  func(error)
+	onStuck  func(error)
+	proposes func() bool // reports whether this node waits for the outcome of any entry
+	tracer   Tracer      // nil: no tracer
+	clock    *clocks
 
 	mu    sync.Mutex // guards state; held while an entry is applied
 	state *fsm.State
@@ -72,6 +73,7 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 	a := &adapter{
 		group: group, log: log, metrics: m, clock: clock,
 		state:    fsm.New(group),
+		proposes: func() bool { return true },
 		closing:  make(chan struct{}),
 		installs: make(map[uint64]int),
 	}
@@ -123,6 +125,9 @@ func (a *adapter) Apply(l *raft.Log) any {
 	}
 	a.applied.advance(l.Index)
 	a.metrics.applied(a.group, l.Index, time.Since(began))
+	if !a.proposes() {
+		applied.Release()
+	}
 	return &outcome{applied: applied}
 }
 

@@ -17,7 +17,9 @@
 //	failover.go        an immediate election when the leader's process has ended
 //	quorum.go          reachable voters, and how many more nodes may fail
 //	raftlog.go         caches raft's log and measures its writes
+//	leaderlog.go       the leader writes its log while the followers write theirs
 //	rafttransport.go   raft's messages between nodes; streamlayer.go: its connections
+//	entrystream.go     entries for a follower that keeps up, without copies
 //	bodies.go          message bodies in files: when they are written, sent and removed
 //	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
 //	backup.go          a backup that a client reads; restore.go: one that it restores

@@ -25,7 +25,9 @@ type Group struct {
 	fsm   *adapter
 	raft  *raft.Raft
 	clock *clocks
-	timed *timedLog
+
+	timed     *timedLog
+	leaderLog *leaderLog
 
 	snapshots   *snapshotStore
 	sent        sentSnapshots
@@ -76,6 +78,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	}
 	g.fsm.onFatal = g.reportFatal
 	g.fsm.onStuck = g.reportStuck
+	g.fsm.proposes = g.pending.Any
 	steady, err := loadSteadyClock(opts.Stores.Stable)
 	if err != nil {
 		return nil, fmt.Errorf("open group %d: %w", opts.ID, err)
@@ -102,7 +105,8 @@ func (g *Group) startRaft(steady savedClock) error {
 	g.addressChanges, g.silent = &wrapped(inner).addressChanges, &wrapped(inner).silent
 	g.silent.replicates = g.replicates
 	g.timed = newTimedLog(g.opts.Stores.Log, g.opts.Metrics, g.opts.ID)
-	cache := newLogCache(g.timed, logCacheEntriesMax, logCacheBytesMax)
+	g.leaderLog = g.openLeaderLog()
+	cache := newLogCache(g.leaderLog, logCacheEntriesMax, logCacheBytesMax)
 	snapshots := newSnapshotStore(g.opts.Stores.Snapshots, g.fsm.files, g.log, g.fsm.growth.require)
 	g.snapshots = snapshots
 	if err := snapshots.decodeNewest(cache); err != nil {
@@ -125,8 +129,8 @@ func (g *Group) startRaft(steady savedClock) error {
 	if err != nil {
 		return err
 	}
-	receiver.onScanned = log.endScan
-	g.raft, err = raft.NewRaft(g.conf, g.fsm, clockLog{log, g.clock}, g.opts.Stores.Stable, snapshots, receiver)
+	receiver.onScanned, receiver.flushLog = log.endScan, g.leaderLog.flush
+	g.raft, err = raft.NewRaft(g.conf, g.fsm, clockLog{log, g.clock}, g.opts.Stores.Stable, snapshots, durableAnswers{receiver, g.leaderLog})
 	if err != nil {
 		return err
 	}
@@ -270,6 +274,7 @@ func (g *Group) close() error {
 	g.stop()
 	g.loops.Wait()
 	errRaft := g.shutDown()
+	g.leaderLog.writer.Wait()
 	g.fsm.applied.close()
 	if errDrain != nil {
 		errDrain = fmt.Errorf("close group %d: %w", g.opts.ID, errDrain)

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -70,9 +71,8 @@ func (g *Group) refused(err *transport.Error) func() (fsm.Applied, error) {
 
 // append passes an entry to raft. The caller has called begin of l.proposals.
 func (g *Group) append(l *leadership, at command.Clock, commands []byte, count int) func() (fsm.Applied, error) {
-	data := make([]byte, 0, command.EntryHeaderMax+len(commands))
-	data = command.AppendEntryHeader(data, command.Version(g.fsm.version.Load()), at, count)
-	data = append(data, commands...)
+	header := command.AppendEntryHeader(make([]byte, 0, command.EntryHeaderMax), command.Version(g.fsm.version.Load()), at, count)
+	data := bytes.Join([][]byte{header, commands}, nil) // unlike make, Join does not clear the memory first
 	g.pending.Begin()
 	asked := time.Now()
 	future := g.raft.ApplyLog(raft.Log{Data: data, Extensions: fence(l.term)}, g.opts.EnqueueTimeout)

@@ -34,8 +34,10 @@ func newLogCache(store raft.LogStore, entriesMax, bytesMax int) *logCache {
 }
 
 // IsMonotonic reports whether the store refuses gaps.
-func (c *logCache) IsMonotonic() bool {
-	m, ok := c.LogStore.(raft.MonotonicLogStore)
+func (c *logCache) IsMonotonic() bool { return isMonotonic(c.LogStore) }
+
+func isMonotonic(store raft.LogStore) bool {
+	m, ok := store.(raft.MonotonicLogStore)
 	return ok && m.IsMonotonic()
 }
 
@@ -158,7 +160,7 @@ func (l *startLog) GetLog(index uint64, out *raft.Log) error {
 	return nil
 }
 
-// A leader writes an entry to its own log before it sends the entry to the followers.
+// A leader commits an entry only when it is in its own log (leaderLog).
 // So a slow disk of the leader delays every confirm, even if the followers' disks are
 // fast. All members write the same entries, so each of them can measure its own disk.
 const (
@@ -199,10 +201,7 @@ func newTimedLog(store raft.LogStore, metrics *Metrics, group uint32) *timedLog 
 }
 
 // IsMonotonic reports whether the store refuses gaps.
-func (l *timedLog) IsMonotonic() bool {
-	m, ok := l.LogStore.(raft.MonotonicLogStore)
-	return ok && m.IsMonotonic()
-}
+func (l *timedLog) IsMonotonic() bool { return isMonotonic(l.LogStore) }
 
 func (l *timedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 

@@ -34,7 +34,7 @@ func NewRaftTransport(layer raft.StreamLayer, dir Directory, logger *slog.Logger
 		Timeout:         raftIOTimeout,
 		Logger:          hclogger.New(logger, "raft-net"),
 	}
-	inner := raft.NewNetworkTransportWithConfig(&c)
+	inner := newStreamingTransport(c)
 	return &networkTransport{wrapTransport: wrapTransport{innerTransport: inner, dir: dir}, net: inner, snapshots: newSnapshotSender(layer, c)}
 }
 
@@ -55,7 +55,7 @@ type innerTransport interface {
 
 type networkTransport struct {
 	wrapTransport
-	net       *raft.NetworkTransport
+	net       *streamingTransport
 	snapshots *raft.NetworkTransport // sends snapshots only
 	receivers sync.Map               // raft.ServerID of each server that is receiving a snapshot
 }

@@ -41,6 +41,7 @@ type snapshotReceiver struct {
 	entries   raft.LogStore
 	log       *transport.LimitedLog // rate limited: a leader retries all the time
 	onScanned func()                // called after raft has read its log and before it starts
+	flushLog  func() error          // waits until the log is durable, see leaderLog
 	onRefused func(index uint64)    // called when a leader waits for a snapshot that this replica must not install
 
 	hasFiles func(server string, names []string) []string           // returns which files with message bodies a server has
@@ -57,6 +58,7 @@ func newSnapshotReceiver(inner innerTransport, store *snapshotStore, entries raf
 	_, layered := inner.(*networkTransport)
 	r := &snapshotReceiver{
 		innerTransport: inner, layered: layered, store: store, entries: entries, log: transport.NewLimitedLog(log),
+		flushLog: func() error { return nil },
 		hasFiles: func(string, []string) []string { return nil },
 		sending:  func(raft.ServerID, uint64) func() { return func() {} },
 		rpcs:     make(chan raft.RPC), calls: make(chan *raftCall),
@@ -145,6 +147,10 @@ func (r *snapshotReceiver) forward() {
 }
 
 func (r *snapshotReceiver) toRaft(rpc raft.RPC) bool {
+	if err := r.flushLog(); err != nil {
+		rpc.Respond(nil, err)
+		return true
+	}
 	select {
 	case r.rpcs <- rpc:
 		return true
