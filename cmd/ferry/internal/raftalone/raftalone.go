@@ -115,7 +115,8 @@ func (n *node) steady(q Request, a *Answer) error {
 		if err := pace.Wait(context.Background()); err != nil {
 			return err
 		}
-		flights <- flight{n.raft.Apply(make([]byte, q.Size), applyTimeout), time.Now()}
+		sent := time.Now() // Apply waits while raft writes earlier entries
+		flights <- flight{n.raft.Apply(make([]byte, q.Size), applyTimeout), sent}
 	}
 	close(flights)
 	err := <-result
