@@ -137,6 +137,35 @@ func TestCommitOfASharedRecordUnderAlarm(t *testing.T) {
 	})
 }
 
+// TestCommitUnderBacklogAlarm: while a group has too many messages, a commit is accepted only if it
+// stores no more messages than it acks. Each matching subscription stores one.
+func TestCommitUnderBacklogAlarm(t *testing.T) {
+	p := newPair(t, func(o *Options) { o.BacklogLimit = 2400 })
+	near, far := attached(t, p.a, 1), attached(t, p.b, 2)
+	near.create("out")
+	near.wantCode(near.send(transport.OpTopicCreate, transport.TopicCreate{OpHeader: near.header(), Topic: "t"}), api.CodeOK)
+	for name, filter := range map[string]string{"s1": ">", "s2": ">", "s3": "other"} {
+		near.wantCode(near.send(transport.OpSubscribe, transport.Subscribe{OpHeader: near.header(), Topic: "t", Filter: filter, Queue: name}), api.CodeOK)
+	}
+	held := map[*testClient][]transport.Delivery{}
+	for name, c := range map[string]*testClient{"near": near, "far": far} {
+		c.create(name)
+		c.consume(name, 1)
+		c.wantCode(c.publish(name, strings.Repeat("x", 4000), "x", "x"), api.CodeOK)
+		held[c] = []transport.Delivery{c.delivery(), c.delivery(), c.delivery()}
+	}
+	near.wantCode(near.publish("out", make([]string, 300)...), api.CodeOK)
+	for c, d := range held {
+		if r := c.wantCode(c.commit(d[:1], "t", "x"), api.CodeBusy); !strings.Contains(r.Detail, "too many messages") {
+			t.Fatalf("%+v", r)
+		}
+		c.wantCode(c.commit(d[:1], "out", "x", "x"), api.CodeBusy)
+		c.wantCode(c.commit(d[:1], "out", "x"), api.CodeOK)
+		c.wantCode(c.commit(d[1:], "t", "x"), api.CodeOK)
+		c.wantCode(c.commit(d[:1], "t", "x"), api.CodeLeaseLost)
+	}
+}
+
 // TestWeightUnderAlarm: during an alarm, no commit increases the total weight of the
 // messages, and no commit that would not increase it is refused.
 func TestWeightUnderAlarm(t *testing.T) {

@@ -186,12 +186,13 @@ func (b *Broker) Alarms(group uint32) []string {
 	return names
 }
 
-// underAlarm reports whether this node leads and has an alarm.
-func (d *dispatcher) underAlarm() bool {
+// underAlarm reports whether this node leads and has an alarm, and whether the group has too many
+// messages.
+func (d *dispatcher) underAlarm() (pressed, backlogFull bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	_, pressed := d.alarmRefusal()
-	return pressed
+	_, pressed = d.alarmRefusal()
+	return pressed, pressed && d.hasAlarm(alarmBacklog)
 }
 
 // alarmRefusal returns the refusal of a command that needs room, if this node leads and has
@@ -231,9 +232,21 @@ func mayNeedRoom(c *command.Commit) bool { return weightOf(c.Publishes) > minWei
 // exception: the record is stored once and deleted with its last ack, but each ack counts
 // the minimum. needsRoom accepts a commit with lost leases, because the state machine
 // refuses it, or already has its result.
-func needsRoom(s *fsm.View, c *command.Commit) bool {
+//
+// If the backlog is full, the number of messages must not grow either, whatever they weigh.
+func needsRoom(s *fsm.View, c *command.Commit, backlogFull bool) bool {
 	freed, leased := s.AckedBytes(c.Settles, minWeight)
-	return leased && weightOf(c.Publishes) > freed
+	return leased && (weightOf(c.Publishes) > freed || backlogFull && s.StoresMoreThan(c.Publishes, acksOf(c.Settles)))
+}
+
+// commitNeedsRoom reports whether an alarm refuses the commit of a client of this node. The caller
+// must not hold d.mu, because an entry may block the state.
+func (d *dispatcher) commitNeedsRoom(c *command.Commit) bool {
+	needs := mayNeedRoom(c)
+	if pressed, backlogFull := d.underAlarm(); backlogFull || pressed && needs {
+		d.group.View(func(s *fsm.View) { needs = needsRoom(s, c, backlogFull) })
+	}
+	return needs
 }
 
 // weightOf returns the weight of a commit's messages. A message for a topic counts once.
@@ -284,7 +297,8 @@ func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool)
 // if there is no alarm. The caller must not hold d.mu, because an entry may block the
 // state.
 func (d *dispatcher) submitNeedsRoom(s *transport.PeerSubmit) (all []bool) {
-	if !d.underAlarm() {
+	pressed, backlogFull := d.underAlarm()
+	if !pressed {
 		return nil
 	}
 	var commits []*command.Commit // nil for other commands
@@ -300,7 +314,9 @@ func (d *dispatcher) submitNeedsRoom(s *transport.PeerSubmit) (all []bool) {
 	}
 	d.group.View(func(s *fsm.View) {
 		for i, commit := range commits {
-			all[i] = all[i] && (commit == nil || needsRoom(s, commit))
+			if commit != nil && (all[i] || backlogFull) {
+				all[i] = needsRoom(s, commit, backlogFull)
+			}
 		}
 	})
 	return all

@@ -8,7 +8,6 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -138,10 +137,7 @@ func (c *conn) commit(f transport.Frame) error {
 	for _, p := range m.Publishes {
 		x.Publishes = append(x.Publishes, command.CommitPublish(p))
 	}
-	d := o.handle.dispatcher
-	if o.needsRoom = mayNeedRoom(x); o.needsRoom && d.underAlarm() {
-		d.group.View(func(s *fsm.View) { o.needsRoom = needsRoom(s, x) }) // without d.mu, because an entry may block the state
-	}
+	o.needsRoom = o.handle.dispatcher.commitNeedsRoom(x)
 	c.b.metrics.settling(m.Settles) // before the answer can be sent
 	o.handle.work.settled(o.since, m.Settles)
 	c.countPublished(o.since, messages)

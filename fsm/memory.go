@@ -1,5 +1,12 @@
 package fsm
 
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
 // Memory that the state needs for a message besides its record, about.
 const (
 	packedBytes   = 12  // never delivered, and without a time
@@ -11,6 +18,36 @@ const (
 // MessageMemory returns about how much memory the messages of the group take besides their
 // records. Details of failed attempts are not counted. It is the same on every replica.
 func (s *View) MessageMemory() uint64 { return s.messageMemory }
+
+// StoresMoreThan reports whether publishes may store more messages than a limit. A message for a
+// topic counts once for each matching subscription. It also returns true if it would have to compare
+// more words of filters than an entry may.
+func (s *View) StoresMoreThan(publishes []command.CommitPublish, limit uint64) bool {
+	var count uint64
+	var matched []uint64
+	wordsLeft := api.MaxFilterWords
+	for _, p := range publishes {
+		id, isTopic := s.topicNames.Get(p.Queue)
+		if !isTopic {
+			count += uint64(p.Count)
+			continue
+		}
+		t, _ := s.topics.Get(id)
+		for c := wire.NewCursor(p.Records); c.Left() > 0 && count <= limit; {
+			var info record.Info
+			if info.Peek(c.Bytes()) != nil || c.Err() != nil {
+				break // Apply refuses the commit
+			}
+			var words int
+			matched, words = t.filters.collect(matched[:0], string(info.Subject), wordsLeft)
+			if wordsLeft -= words; wordsLeft < 0 {
+				return true
+			}
+			count += uint64(len(matched))
+		}
+	}
+	return count > limit
+}
 
 // memory returns the part of messageMemory that these messages have.
 func (h *messages) memory() uint64 {
