@@ -216,26 +216,31 @@ type fsmSnapshot struct {
 func (c *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
 	w := newPacedWriter(sink, c.adapter.closing, nil)
-	if err := c.write(sink, w); err != nil {
+	indexBytes, err := c.write(sink, w)
+	if err != nil {
 		return fmt.Errorf("snapshot of group %d: %w", c.adapter.group, err)
 	}
-	c.adapter.growth.persisted(c.mark, w.n)
+	c.adapter.growth.persisted(c.mark, w.n+indexBytes) // the next snapshot reads the index files
 	c.adapter.metrics.snapshot(c.adapter.group, w.n, time.Since(began))
 	return nil
 }
 
-// write writes the snapshot, and stores which files it needs.
-func (c *fsmSnapshot) write(sink raft.SnapshotSink, w io.Writer) error {
-	segments, err := c.writeTo(w)
-	if err == nil && c.adapter.files != nil {
-		c.adapter.files.needs(sink.ID(), c.snap.Version(), filesOfSegments(segments))
+// write writes the snapshot, and stores which files it needs. It returns the size of its index files.
+func (c *fsmSnapshot) write(sink raft.SnapshotSink, w io.Writer) (indexBytes int64, err error) {
+	index, err := c.adapter.saveIndex(c.snap)
+	if err != nil {
+		return 0, err
 	}
-	return err
+	segments, err := c.writeTo(w, index)
+	if err == nil && c.adapter.files != nil {
+		c.adapter.files.needs(sink.ID(), c.snap.Version(), filesOfSegments(append(segments, index.Files...)))
+	}
+	return filesOfSegments(index.Files).size(), err
 }
 
 // writeTo writes the snapshot, and returns the segments with its message bodies. Nodes of the
 // first release need a snapshot with all message bodies, which has no segments.
-func (c *fsmSnapshot) writeTo(w io.Writer) ([]*body.Segment, error) {
+func (c *fsmSnapshot) writeTo(w io.Writer, index fsm.SavedIndex) ([]*body.Segment, error) {
 	a := c.adapter
 	if a.files == nil || !c.snap.Version().SavesBodies() {
 		_, err := c.snap.WriteTo(w)
@@ -243,7 +248,7 @@ func (c *fsmSnapshot) writeTo(w io.Writer) ([]*body.Segment, error) {
 	}
 	segments, err := a.saveBodies(c.state, c.snap.Bodies())
 	if err == nil {
-		_, err = c.snap.WriteIndex(w, segments)
+		_, err = c.snap.WriteIndex(w, segments, index)
 	}
 	return segments, err
 }

@@ -145,7 +145,7 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) error {
 	}
 	defer f.Cancel()
 	w := newPacedWriter(f, a.closing, nil)
-	segments, err := c.writeTo(w)
+	segments, err := c.writeTo(w, fsm.SavedIndex{}) // the index comes from memory, so a damaged index file cannot harm
 	if err != nil {
 		return err
 	}

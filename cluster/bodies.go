@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"slices"
 	"sync"
@@ -24,14 +25,15 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// bodyFiles has the files with the message bodies of a replica. The state and the snapshots
-// need some of them; removeUnused removes the others.
+// bodyFiles has the files with the message bodies of a replica, and its index files. The state
+// and the snapshots need some of them; removeUnused removes the others.
 type bodyFiles struct {
 	body.Files
 	fetch func(index uint64, position uint32) ([]byte, error)
 
 	mu          sync.Mutex
 	ofSnapshots map[string]neededFiles // by ID of the snapshot
+	index       filesOf                // index files of the snapshot that was written or decoded last
 	received    map[string]bool        // of a snapshot that is not installed yet
 	receivedAt  time.Time              // when the last of them was received
 }
@@ -58,6 +60,13 @@ func filesOfSegments(all []*body.Segment) filesOf {
 	return files
 }
 
+func (f filesOf) size() (bytes int64) {
+	for _, n := range f {
+		bytes += n
+	}
+	return bytes
+}
+
 func newBodyFiles(files body.Files) *bodyFiles {
 	return &bodyFiles{Files: files, ofSnapshots: make(map[string]neededFiles), received: make(map[string]bool)}
 }
@@ -72,6 +81,15 @@ func (b *bodyFiles) needs(snapshot string, of command.Version, files filesOf) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.ofSnapshots[snapshot] = neededFiles{filesOf: files, since: time.Now(), hasBodies: !of.SavesBodies()}
+	b.index = maps.Clone(files)
+	maps.DeleteFunc(b.index, func(name string, _ int64) bool { return !body.IsIndexFile(name) })
+}
+
+// indexFiles returns the index files that the next snapshot can use again.
+func (b *bodyFiles) indexFiles() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Sorted(maps.Keys(b.index))
 }
 
 // of returns the files that a snapshot needs. It is false if they are not known yet.
@@ -88,6 +106,7 @@ func (b *bodyFiles) wasted(snapshots []*raft.SnapshotMeta, ofState filesOf) (byt
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	seen := maps.Clone(ofState)
+	maps.Copy(seen, b.index) // a new snapshot may need them again
 	for _, m := range snapshots {
 		x := b.ofSnapshots[m.ID]
 		if x.hasBodies {
@@ -147,6 +166,7 @@ func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofSt
 	names, err := b.Names()
 	for _, name := range names {
 		if _, ok := needed[name]; !ok && !b.received[name] {
+			delete(b.index, name) // its snapshot was cancelled
 			err = errors.Join(err, b.Remove(name))
 		}
 	}
@@ -234,11 +254,37 @@ func (b *bodyFiles) attach(files filesOf, has []string, snapshot io.ReadCloser, 
 	return s, nil
 }
 
+// checkForSending returns an error if a file of a snapshot is missing, or an index file is damaged.
+func (b *bodyFiles) checkForSending(snapshot string) error {
+	if b == nil {
+		return nil
+	}
+	files, _ := b.of(snapshot)
+	for name := range files {
+		if _, _, err := b.Open(name); errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("%w %s: the file is missing", body.ErrSegment, name)
+		}
+		if err := b.checkIndex(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkIndex returns an error if the file is an index file, and is missing or damaged. Unlike a
+// damaged body, a damaged chunk cannot be fetched later.
+func (b *bodyFiles) checkIndex(name string) error {
+	if !body.IsIndexFile(name) {
+		return nil
+	}
+	return body.CheckIndexFile(b, name)
+}
+
 // keep returns which of the files this node has. They are not removed before the next snapshot
 // is installed.
 func (b *bodyFiles) keep(names []string) (has []string) {
 	for _, name := range names {
-		if _, err := body.OpenSegment(b, name); err == nil {
+		if _, err := body.OpenSegment(b, name); err == nil && b.checkIndex(name) == nil {
 			b.receives(name)
 			has = append(has, name)
 		}
@@ -305,6 +351,22 @@ func (a *adapter) saveBodies(state *fsm.State, v *body.View) ([]*body.Segment, e
 	})
 }
 
+// inlineIndexShare is the part of GroupOptions.BodyBytes up to which new chunks of the index are not
+// worth a file.
+const inlineIndexShare = 1024
+
+// saveIndex writes the chunks of a snapshot that are in no intact index file yet.
+func (a *adapter) saveIndex(p *fsm.Snapshot) (fsm.SavedIndex, error) {
+	if a.files == nil || !p.Version().SavesBodies() {
+		return fsm.SavedIndex{}, nil
+	}
+	index, err := p.SaveIndex(pacedFiles{a.files, a}, a.files.indexFiles(), a.bodiesMax/inlineIndexShare)
+	if index.Damage != nil {
+		a.log.Error("an index file is missing or damaged: the new snapshot replaces it from memory", "error", index.Damage)
+	}
+	return index, err
+}
+
 func (a *adapter) adopt(state *fsm.State, g *body.Segment, from, until uint64) error {
 	err := a.change(state, func(s *body.Store) error { return s.Adopt(g, from, until) })
 	for more := err == nil; more && err == nil; {
@@ -350,6 +412,9 @@ func (g *Group) keepBodies() error {
 			return err
 		}
 	}
+	if err := a.replaceMissing(); err != nil {
+		return err
+	}
 	look()
 	for from, until, ok := view.Damaged(0); ok; from, until, ok = view.Damaged(until) {
 		switch err := a.rewrite(state, view, from, until); {
@@ -369,6 +434,29 @@ func (g *Group) keepBodies() error {
 		}
 	}
 	return a.files.removeUnused(g.snapshots.List, a.stateFiles)
+}
+
+// replaceMissing writes files of the state again that were deleted from the folder. They are still
+// open, so deliveries do not notice the loss, but a transfer and the next start would fail.
+func (a *adapter) replaceMissing() error {
+	var segments []*body.Segment
+	a.view(func(s *fsm.View) { segments = s.Bodies().Segments() })
+	names, err := a.files.Names()
+	if err != nil {
+		return err
+	}
+	slices.Sort(names)
+	for _, g := range segments {
+		if _, found := slices.BinarySearch(names, g.Name()); found {
+			continue
+		}
+		a.log.Error("a file with message bodies is missing: writing it again", "file", g.Name())
+		err := body.Copy(pacedFiles{a.files, a}, g.Reader(), g.Name(), g.Size())
+		if err != nil && !errors.Is(err, body.ErrSegment) { // keepBodies mends a damaged file
+			return err
+		}
+	}
+	return nil
 }
 
 // rewrite replaces the files with the bodies of some entries by one without removed bodies.
@@ -399,11 +487,8 @@ func (g *Group) snapshotsWaste() bool {
 	if err != nil {
 		return false // the next snapshot returns the error
 	}
-	files, size := g.fsm.stateFiles(), int64(0)
-	for _, n := range files {
-		size += n
-	}
-	return g.fsm.files.wasted(snapshots, files) >= max(4*g.fsm.bodiesMax, size/4)
+	files := g.fsm.stateFiles()
+	return g.fsm.files.wasted(snapshots, files) >= max(4*g.fsm.bodiesMax, files.size()/4)
 }
 
 // fetchBody returns a record that cannot be read here from another node, and makes keepBodies

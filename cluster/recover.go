@@ -162,7 +162,7 @@ func (r *StoppedReplica) writeSnapshot(w io.Writer, bodies body.Files) error {
 			return fmt.Errorf("copy message bodies: %w", err)
 		}
 	}
-	_, err = snapshot.WriteIndex(w, segments)
+	_, err = snapshot.WriteIndex(w, segments, fsm.SavedIndex{}) // the next snapshot writes index files
 	return err
 }
 

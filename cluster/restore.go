@@ -222,7 +222,7 @@ func (g *Group) replaceState(state *fsm.State) error {
 	}
 	defer func() { _ = sink.Cancel() }() // has no effect after Close
 	c := &fsmSnapshot{snap: state.Snapshot(), state: state, adapter: g.fsm}
-	err = c.write(sink, sink)
+	_, err = c.write(sink, sink)
 	c.Release()
 	if p, ok := sink.(interface{ Prepare() error }); ok && err == nil {
 		err = p.Prepare()

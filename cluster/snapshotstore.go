@@ -122,6 +122,10 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	if d != nil && d.id == id {
 		return s.openDecoded(id)
 	}
+	if err := s.files.checkForSending(id); err != nil {
+		s.discard(id, err)
+		return nil, nil, err
+	}
 	meta, r, err := s.openWithFiles(id)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // it may have been removed since List
 		s.discard(id, err)

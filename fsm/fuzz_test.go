@@ -219,7 +219,10 @@ func copyOf(t testing.TB, s *State) *State {
 	p := s.Snapshot()
 	defer p.Release()
 	if s.index%2 == 1 {
-		_, err = p.WriteIndex(&b, segments)
+		var index SavedIndex
+		if index, err = p.SaveIndex(&files, nil, 0); err == nil {
+			_, err = p.WriteIndex(&b, segments, index)
+		}
 	} else {
 		_, err = p.WriteTo(&b)
 	}

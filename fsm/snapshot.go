@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/tidwall/btree"
 
@@ -25,7 +26,7 @@ import (
 // sequence of msgpack values.
 //
 // Format 1 has the bodies of the messages. Format 2 has the names of the segments with the
-// bodies instead, see package body.
+// bodies instead, see package body, and may name index files, see snapshot_index.go.
 const (
 	snapshotMagic  = "FERRYFSM"
 	formatBodies   = 1
@@ -109,19 +110,20 @@ func (p *Snapshot) Bodies() *body.View { return p.bodies }
 // WriteTo writes the snapshot with all bodies. It needs no more memory than the largest item.
 func (p *Snapshot) WriteTo(w io.Writer) (int64, error) {
 	f := newFrameWriter(w, formatBodies)
-	p.write(f, p.writeBodies)
+	p.write(f, SavedIndex{})
 	return f.n, f.err
 }
 
-// WriteIndex writes the snapshot with the names of the segments that have all bodies.
-func (p *Snapshot) WriteIndex(w io.Writer, segments []*body.Segment) (int64, error) {
+// WriteIndex writes the snapshot with the names of the segments that have all bodies, and of
+// the index files that SaveIndex has returned for this snapshot.
+func (p *Snapshot) WriteIndex(w io.Writer, segments []*body.Segment, index SavedIndex) (int64, error) {
 	f := newFrameWriter(w, formatSegments)
-	for _, g := range segments {
+	for _, g := range slices.Concat(segments, index.Files) {
 		if f.item(tagSegment) {
 			f.b = wire.AppendString(f.b, g.Name())
 		}
 	}
-	p.write(f, func(*frameWriter) {})
+	p.write(f, index)
 	return f.n, f.err
 }
 
@@ -130,7 +132,7 @@ func (p *Snapshot) WriteIndex(w io.Writer, segments []*body.Segment) (int64, err
 func (p *Snapshot) Hash() (sum [32]byte) {
 	h := sha256.New()
 	f := newFrameWriter(h, formatBodies)
-	p.write(f, p.writeBodies)
+	p.write(f, SavedIndex{})
 	h.Sum(sum[:0])
 	return sum
 }
@@ -147,7 +149,7 @@ func (s *State) Hash() [32]byte {
 // (counts, the messages that a consumer holds, the timers) are left out; restore.go derives
 // them again. The functions that write and read an item are side by side in
 // snapshot_items.go and snapshot_messages.go.
-func (p *Snapshot) write(f *frameWriter, bodies func(*frameWriter)) {
+func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	f.version = p.head.version
 	p.writeHead(f)
 	p.topics.Scan(func(_ uint64, t *topic) bool { return f.item(tagTopic) && f.topic(t) })
@@ -160,15 +162,18 @@ func (p *Snapshot) write(f *frameWriter, bodies func(*frameWriter)) {
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.tenants(q) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.subqueues(q) })
 	p.discarded.Scan(func(_ uint64, j *discarded) bool { return f.item(tagDiscarded) && f.discarded(j) })
-	p.queues.Scan(func(_ uint64, q *queue) bool { return f.packedLists(owner{number: q.incarnation}, q.messages) })
-	p.discarded.Scan(func(_ uint64, j *discarded) bool {
-		return f.packedLists(owner{discarded: true, number: j.serial}, &j.messages)
-	})
+	if f.format == formatBodies {
+		p.eachPackedList(f.packedList)
+	} else {
+		p.writeChunks(f, index.chunks)
+	}
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.messages(owner{number: q.incarnation}, q.messages) })
 	p.discarded.Scan(func(_ uint64, j *discarded) bool {
 		return f.messages(owner{discarded: true, number: j.serial}, &j.messages)
 	})
-	bodies(f)
+	if f.format == formatBodies {
+		p.writeBodies(f)
+	}
 	if f.item(tagEnd) {
 		f.b = wire.AppendUint(f.b, p.bodies.Len())
 		f.flush()
@@ -237,7 +242,7 @@ func Restore(r io.Reader, files body.Files) (*State, error) {
 	return x.s, nil
 }
 
-// SegmentNames returns the names of the segments that a snapshot needs.
+// SegmentNames returns the names of the segments that a snapshot needs, index files included.
 func SegmentNames(r io.Reader) (names []string, err error) {
 	f, err := newFrameReader(r)
 	if err != nil || f.format == formatBodies {
@@ -291,6 +296,7 @@ type restorer struct {
 	isDiscarded map[*messages]bool       // messages of purged and deleted queues, whose subqueues are in no snapshot
 	body        []byte                   // bodies of one entry, one after the other
 	bodies      []bodyRange
+	indexFiles  []*body.Segment
 }
 
 type bodyRange struct {
@@ -343,6 +349,9 @@ func (x *restorer) item(tag byte, c *wire.Cursor) error {
 	case tagDiscarded:
 		return x.discarded(c)
 	case tagWaiting:
+		if c.Nil() {
+			return x.run(c)
+		}
 		return x.waiting(c)
 	case tagMessage:
 		return x.message(c)

@@ -18,9 +18,8 @@ type owner struct {
 	number    uint64
 }
 
-func (f *frameWriter) owner(o owner) {
-	f.b = wire.AppendBool(f.b, o.discarded)
-	f.b = wire.AppendUint(f.b, o.number)
+func (o owner) append(b []byte) []byte {
+	return wire.AppendUint(wire.AppendBool(b, o.discarded), o.number)
 }
 
 // readOwner reads the owner of the next messages, and returns where to put them.
@@ -68,34 +67,30 @@ func (x *restorer) discarded(c *wire.Cursor) error {
 	return nil
 }
 
-func (f *frameWriter) packedLists(o owner, h *messages) bool {
-	h.eachPackedList(func(n uint32, l *packedList) bool { return f.packedList(o, n, l) })
-	return f.err == nil
+// eachPackedList visits the packed lists of all queues and discarded messages, until visit returns
+// false.
+func (p *Snapshot) eachPackedList(visit func(o owner, subqueue uint32, l *packedList) bool) {
+	more := true
+	lists := func(o owner, h *messages) bool {
+		h.eachPackedList(func(n uint32, l *packedList) bool {
+			more = more && visit(o, n, l)
+			return more
+		})
+		return more
+	}
+	p.queues.Scan(func(_ uint64, q *queue) bool { return lists(owner{number: q.incarnation}, q.messages) })
+	p.discarded.Scan(func(_ uint64, j *discarded) bool { return lists(owner{discarded: true, number: j.serial}, &j.messages) })
 }
 
-// packedList writes the messages of a packed list in chunks of at most chunkMax. In format 1,
-// the bytes do not depend on where the chunks of the list begin, as the hash of a state is that
-// of its snapshot. In format 2, most chunks are copied as they are.
+// packedList writes the messages of a packed list in format 1, in chunks of at most chunkMax. The
+// bytes do not depend on where the chunks of the list begin, as the hash of a state is that of its
+// snapshot.
 func (f *frameWriter) packedList(o owner, n uint32, l *packedList) bool {
-	write := func(c *chunk) bool {
-		if c.count == 0 || !f.item(tagWaiting) {
-			return f.err == nil
-		}
-		f.owner(o)
-		f.b = wire.AppendUint(f.b, uint64(n))
-		f.b = wire.AppendUint(f.b, c.first)
-		f.b = wire.AppendUint(f.b, uint64(c.count))
-		f.b = wire.AppendBytes(f.b, c.data)
-		return true
-	}
-	if f.format == formatSegments {
-		return l.eachChunk(write)
-	}
 	var c chunk
 	var at cursor
 	l.each(func(place uint64, m packed) bool {
 		if c.count == chunkMax {
-			if !write(&c) {
+			if !f.chunk(o, n, &c) {
 				return false
 			}
 			c, at = chunk{data: c.data[:0]}, cursor{}
@@ -103,7 +98,21 @@ func (f *frameWriter) packedList(o owner, n uint32, l *packedList) bool {
 		c.append(&at, place, m)
 		return true
 	})
-	return write(&c)
+	return f.chunk(o, n, &c)
+}
+
+func (f *frameWriter) chunk(o owner, subqueue uint32, c *chunk) bool {
+	if c.count > 0 && f.item(tagWaiting) {
+		f.b = appendChunk(f.b, o, subqueue, c)
+	}
+	return f.err == nil
+}
+
+func appendChunk(b []byte, o owner, subqueue uint32, c *chunk) []byte {
+	b = wire.AppendUint(o.append(b), uint64(subqueue))
+	b = wire.AppendUint(b, c.first)
+	b = wire.AppendUint(b, uint64(c.count))
+	return wire.AppendBytes(b, c.data)
 }
 
 // waiting reads a chunk of packed messages, and appends each message to its packed list.
@@ -123,8 +132,11 @@ func (x *restorer) waiting(c *wire.Cursor) error {
 	if err != nil {
 		return err
 	}
-	if k.packed.count > 0 && k.packed.nextPlace() > place || place == 0 {
+	if k.packed.count > 0 && k.packed.nextPlace() > place || place == 0 || count == 0 {
 		return fmt.Errorf("chunk at message %d", place)
+	}
+	if k.packed.tail.count > 0 {
+		k.packed.seal() // the chunks keep their borders, so that the next snapshot finds them in the index files
 	}
 	at := cursor{place: place}
 	for range count {
@@ -191,8 +203,7 @@ func (f *frameWriter) message(o owner, part uint64, place uint64, m *message) bo
 	if !f.item(tagMessage) {
 		return false
 	}
-	f.owner(o)
-	b := f.b
+	b := o.append(f.b)
 	for _, v := range [...]uint64{part, place, m.index, uint64(m.position), uint64(m.wall.int64()), uint64(m.size),
 		uint64(m.attempts), uint64(m.failures), m.lastToken, uint64(m.lastEnd),
 		uint64(m.at.int64()), uint64(m.expires.int64()), uint64(m.subqueue), uint64(m.flags)} {
@@ -324,6 +335,10 @@ func (x *restorer) segment(c *wire.Cursor) error {
 	g, err := body.OpenSegment(x.files, name)
 	if err != nil {
 		return err
+	}
+	if body.IsIndexFile(name) {
+		x.indexFiles = append(x.indexFiles, g)
+		return nil
 	}
 	return x.s.bodies.Attach(g)
 }

@@ -19,7 +19,7 @@
 //	wal/         the log, if it is raft-wal
 //	log.db       the log, if it is raft-boltdb
 //	snapshots/   raft.FileSnapshotStore, and a checksum of each snapshot's metadata
-//	bodies/      message bodies that snapshots refer to, see package fsm/body
+//	bodies/      message bodies and index files that snapshots refer to, see package fsm/body
 //
 // Invariants:
 //   - A vote is granted only after the watermark and the vote are durable.

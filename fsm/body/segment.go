@@ -53,6 +53,7 @@ var ErrSegment = errors.New("damaged segment")
 type Segment struct {
 	id      uint64 // of this object, in this process
 	name    string
+	magic   string // segmentMagic or indexMagic
 	file    io.ReaderAt
 	damaged atomic.Bool // a record could not be read
 	lost    Fetcher     // nil: there is no other copy
@@ -118,6 +119,7 @@ func Copy(to Files, in io.Reader, name string, size int64) error {
 // segmentWriter writes a segment.
 type segmentWriter struct {
 	w         *bufio.Writer
+	magic     string
 	directory directoryWriter
 	kept      []byte // attributes of the current record
 	sum       [sumBytes]byte
@@ -126,10 +128,10 @@ type segmentWriter struct {
 
 const writeBuffer = 256 << 10
 
-func newSegmentWriter(w io.Writer) (*segmentWriter, error) {
-	s := &segmentWriter{w: bufio.NewWriterSize(w, writeBuffer)}
+func newSegmentWriter(w io.Writer, magic string) (*segmentWriter, error) {
+	s := &segmentWriter{w: bufio.NewWriterSize(w, writeBuffer), magic: magic}
 	s.directory.end.end = segmentHead
-	_, err := s.w.Write(binary.BigEndian.AppendUint16([]byte(segmentMagic), segmentFormat))
+	_, err := s.w.Write(binary.BigEndian.AppendUint16([]byte(magic), segmentFormat))
 	return s, err
 }
 
@@ -137,7 +139,11 @@ func (s *segmentWriter) add(index uint64, position uint32, data []byte) (err err
 	if s.kept, err = record.AppendAttributes(s.kept[:0], data, ruled); err != nil {
 		return fmt.Errorf("body %d-%d: %w", index, position, err)
 	}
-	s.directory.add(index, position, len(data), s.kept)
+	return s.write(index, position, data, s.kept)
+}
+
+func (s *segmentWriter) write(index uint64, position uint32, data, attributes []byte) (err error) {
+	s.directory.add(index, position, len(data), attributes)
 	binary.BigEndian.PutUint32(s.sum[:], crc32.Checksum(data, castagnoli))
 	s.sums = crc64.Update(s.sums, crc64Table, s.sum[:])
 	if _, err = s.w.Write(s.sum[:]); err == nil {
@@ -163,7 +169,7 @@ func (s *segmentWriter) finish() (*Segment, error) {
 			return nil, err
 		}
 	}
-	g := &Segment{size: int64(d.end.end) + int64(len(d.data)+len(d.attributes)+len(foot))}
+	g := &Segment{magic: s.magic, size: int64(d.end.end) + int64(len(d.data)+len(d.attributes)+len(foot))}
 	g.setDirectory(d.directory, foot)
 	return g, s.w.Flush()
 }
@@ -178,7 +184,7 @@ func directorySum(data, attributes, foot []byte) uint32 {
 // CheckName returns an error if no segment can have the name. Names may come from another node
 // or a backup, and must not lead to other folders.
 func CheckName(name string) error {
-	if name == "" || strings.Trim(name, "0123456789abcdef-") != "" {
+	if name == "" || strings.Trim(strings.TrimPrefix(name, indexPrefix), "0123456789abcdef-") != "" {
 		return fmt.Errorf("%w: invalid name %q", ErrSegment, name)
 	}
 	return nil
@@ -217,7 +223,8 @@ func (g *Segment) open() error {
 	if err := g.read(head[:], 0); err != nil {
 		return err
 	}
-	if format := binary.BigEndian.Uint16(head[len(segmentMagic):]); string(head[:len(segmentMagic)]) != segmentMagic || format != segmentFormat {
+	g.magic = string(head[:len(segmentMagic)])
+	if format := binary.BigEndian.Uint16(head[len(segmentMagic):]); g.magic != segmentMagic && g.magic != indexMagic || format != segmentFormat {
 		return fmt.Errorf("%w: no segment of format %d", ErrSegment, segmentFormat)
 	}
 	end := g.size - segmentFoot
@@ -255,7 +262,11 @@ func (g *Segment) setDirectory(d directory, foot []byte) {
 	for c = d.marks[len(d.marks)-1]; c.ordinal < d.count; {
 		g.last = d.next(&c).index
 	}
-	g.name = fmt.Sprintf("%d-%d-%x", g.first, g.last, foot[segmentFoot-sumBytes-8:]) // both checksums
+	sums := foot[segmentFoot-sumBytes-8:] // both checksums
+	g.name = fmt.Sprintf("%d-%d-%x", g.first, g.last, sums)
+	if g.magic == indexMagic {
+		g.name = fmt.Sprintf("%s%x", indexPrefix, sums)
+	}
 }
 
 func (g *Segment) read(b []byte, from int64) error {

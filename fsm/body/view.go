@@ -164,7 +164,7 @@ func (v *View) Write(files Files, from, until uint64) (*Segment, error) {
 		return nil, err
 	}
 	defer f.Cancel()
-	w, err := newSegmentWriter(f)
+	w, err := newSegmentWriter(f, segmentMagic)
 	if err != nil {
 		return nil, err
 	}

@@ -315,7 +315,7 @@ func (h *history) copied(t *rapid.T, s *fsm.State) *fsm.State {
 	snapshot := s.Snapshot()
 	defer snapshot.Release()
 	var file bytes.Buffer
-	if _, err := snapshot.WriteIndex(&file, segments); err != nil {
+	if _, err := snapshot.WriteIndex(&file, segments, fsm.SavedIndex{}); err != nil {
 		t.Fatalf("snapshot at %d: %v", h.index, err)
 	}
 	names, err := fsm.SegmentNames(bytes.NewReader(file.Bytes()))

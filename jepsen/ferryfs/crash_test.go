@@ -53,8 +53,9 @@ type crashes struct {
 	max   int
 	found chan crash
 
-	mu    sync.Mutex
-	count int
+	mu         sync.Mutex
+	count      int
+	indexFiles map[string]bool // names in any copy
 }
 
 // crash is the result of a crash.
@@ -86,6 +87,10 @@ func (c *crashes) changed(path string) {
 		panic(err) // the memory is full
 	}
 	p.to = c.confirmed()
+	paths, _ := filepath.Glob(filepath.Join(p.dir, "group", "bodies", "index-*")) // the pattern is valid
+	for _, path := range paths {
+		c.indexFiles[filepath.Base(path)] = true
+	}
 	c.found <- p
 }
 
@@ -118,12 +123,12 @@ func (p crash) check() error {
 }
 
 // crashEach runs a replica, and checks its files after up to n crashes: one after each write,
-// fsync, rename and removal of message bodies and snapshots.
+// fsync, rename and removal of message bodies, index files and snapshots.
 func crashEach(t *testing.T, n int, faults ...Fault) (errs []error) {
 	memory := t.TempDir()
 	require.NoError(t, syscall.Mount("tmpfs", memory, "tmpfs", 0, "size=1g")) // a disk would take most of the time
 	defer func() { require.NoError(t, syscall.Unmount(memory, syscall.MNT_DETACH)) }()
-	c := &crashes{dir: memory, mount: filepath.Join(memory, "mount"), max: n, found: make(chan crash)}
+	c := &crashes{dir: memory, mount: filepath.Join(memory, "mount"), max: n, found: make(chan crash), indexFiles: map[string]bool{}}
 	backing := filepath.Join(memory, "backing")
 	require.NoError(t, errors.Join(os.Mkdir(backing, 0o700), os.Mkdir(c.mount, 0o700)))
 
@@ -154,6 +159,9 @@ func crashEach(t *testing.T, n int, faults ...Fault) (errs []error) {
 	checks.Wait()
 	require.Empty(t, last)
 	require.Equal(t, n, c.count)
+	if len(faults) == 0 {
+		require.Greater(t, len(c.indexFiles), 2, "index files that were written between the crashes")
+	}
 	return errs
 }
 

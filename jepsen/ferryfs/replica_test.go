@@ -160,7 +160,7 @@ var replicaQueues = []string{"a", "b", "c"}
 // Each operation publishes messages, or removes those of a queue. The first ones create the
 // queues.
 const (
-	messagesEach = 4
+	messagesEach = 100 // enough for index files
 	purgeEvery   = 7
 )
 
@@ -181,7 +181,7 @@ func operation(n int) command.Command {
 
 // bodyOf returns the body of a message by its number.
 func bodyOf(number int) []byte {
-	return bytes.Repeat(binary.BigEndian.AppendUint32(nil, uint32(number)), 250)
+	return bytes.Repeat(binary.BigEndian.AppendUint32(nil, uint32(number)), 8)
 }
 
 // queuesAfter returns the numbers of the messages in each queue after n operations.

@@ -86,7 +86,7 @@ func stoppedCluster(t *testing.T) (folders []string) {
 	snapshots := func() int {
 		found, err := filepath.Glob(filepath.Join(folders[0], "group-0", "snapshots", "*", "meta.sum"))
 		require.NoError(t, err)
-		bodies, err := filepath.Glob(filepath.Join(folders[0], "group-0", "bodies", "*"))
+		bodies, err := filepath.Glob(filepath.Join(folders[0], "group-0", "bodies", "[0-9]*"))
 		require.NoError(t, err)
 		return min(len(found), len(bodies))
 	}
@@ -146,7 +146,7 @@ func TestDoctorNamesDamage(t *testing.T) {
 	edit := func(f func([]byte) []byte) func(*testing.T, string) {
 		return func(t *testing.T, path string) { rewrite(t, path, f) }
 	}
-	state, bodies := newest("snapshots/*/state.bin"), newest("bodies/*")
+	state, bodies := newest("snapshots/*/state.bin"), newest("bodies/[0-9]*")
 	for _, c := range []struct {
 		name, file string
 		damage     func(t *testing.T, path string)
@@ -188,6 +188,28 @@ func TestDoctorNamesDamage(t *testing.T) {
 			}))
 		})
 	}
+}
+
+// A missing or damaged index file is named.
+func TestDoctorNamesADamagedIndexFile(t *testing.T) {
+	t.Parallel()
+	o := newOneNode(t)
+	o.args = append(o.args, "--log-store", "boltdb", "--snapshot-bytes", "64KiB")
+	p, data := o.start(t), o.args[4]
+	asked(t, o.url, "", "queue", "create", "q")
+	var found []string
+	for begin := time.Now(); len(found) == 0; {
+		require.Less(t, time.Since(begin), time.Minute, "there is no index file")
+		asked(t, o.url, strings.Repeat("message\n", 5000), "publish", "q", "--lines")
+		found, _ = filepath.Glob(filepath.Join(data, "group-0", "bodies", "index-*")) // the pattern is valid
+	}
+	endAll(t, []*program{p}, syscall.SIGTERM)
+	require.Equal(t, doctor.Good, diagnose(t, data, ExitOK).Verdict)
+	named := func(f doctor.Finding) bool { return f.Damage && filepath.Join(data, f.File) == found[0] }
+	rewrite(t, found[0], func(raw []byte) []byte { raw[len(raw)/2] ^= 1; return raw })
+	require.True(t, slices.ContainsFunc(diagnose(t, data, ExitStorage).Findings, named))
+	require.NoError(t, os.Remove(found[0]))
+	require.True(t, slices.ContainsFunc(diagnose(t, data, ExitStorage).Findings, named))
 }
 
 // Folders of the first release have no files with message bodies. Their node is alone, so its

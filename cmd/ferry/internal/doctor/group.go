@@ -181,21 +181,33 @@ func (g *group) snapshot(s *store.InspectedSnapshot, file string) error {
 // damagedShown limits the messages and log entries that a finding names.
 const damagedShown = 5
 
-// bodyFile checks a file with message bodies. It reports whether the file can be opened.
+// bodyFile checks a file with message bodies, or an index file. It reports whether the file can be
+// opened.
 func (g *group) bodyFile(name string) bool {
 	if usable, known := g.files[name]; known {
 		return usable
 	}
 	file := filepath.Join("bodies", name)
+	kind, what := "bodies", "file with message bodies"
 	segment, err := body.OpenSegment(g.bodies, name)
+	if body.IsIndexFile(name) {
+		kind, what = "snapshot", "index file"
+	}
 	g.files[name] = err == nil
 	if err != nil {
 		if isSystem(err) {
-			g.lost("bodies", file, err, "")
+			g.lost(kind, file, err, "")
 		} else {
-			g.damaged("bodies", file, err, "The file with message bodies is missing or damaged, and a snapshot needs it.")
+			g.damaged(kind, file, err, "The "+what+" is missing or damaged, and a snapshot needs it.")
 		}
 		return false
+	}
+	if body.IsIndexFile(name) {
+		err := segment.ReadChunks(0, segment.Len(), func(_ uint32, data []byte) error { return g.read(len(data)) })
+		if err != nil && g.ctx.Err() == nil {
+			g.damaged(kind, file, err, "The index file is damaged, and a snapshot needs it.")
+		}
+		return true // a snapshot that needs none of the damaged chunks can be restored
 	}
 	var damaged list
 	var reason error

@@ -1,0 +1,130 @@
+package cluster
+
+import (
+	"bytes"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+func withIndexFiles(_ string, o *NodeOptions) {
+	o.Group.SnapshotBytes, o.Group.TrailingBytes, o.Group.BodyBytes = 256<<10, 1024, 32<<10
+}
+
+// sharedIndexFile cuts the leader's log with two snapshots, and returns an index file that both need.
+func (b *backlog) sharedIndexFile(h *host) string {
+	b.t.Helper()
+	for n := range uint64(2 * trailingEntriesMin) {
+		_, err := propose(h.Group(0), n)
+		require.NoError(b.t, err)
+	}
+	var names [2][]string
+	for i := range names {
+		time.Sleep(time.Second)
+		h.Group(0).resizeTrailingLog(trailingEntriesMin)
+		require.NoError(b.t, h.Group(0).Snapshot())
+		names[i] = h.Group(0).fsm.files.indexFiles()
+	}
+	first, err := h.log.FirstIndex()
+	require.NoError(b.t, err)
+	require.Greater(b.t, first, uint64(50), "the log must not replace the snapshots")
+	require.NotEmpty(b.t, names[0])
+	require.Equal(b.t, names[0], names[1])
+	return names[0][0]
+}
+
+// eachIndexDamage runs a test with a function that removes a file, and with one that changes a byte
+// in each of its chunks.
+func eachIndexDamage(t *testing.T, test func(t *testing.T, damage func(body.Files, string) error)) {
+	change := func(files body.Files, name string) error {
+		file, size, err := files.Open(name)
+		if err != nil {
+			return err
+		}
+		data, err := io.ReadAll(io.NewSectionReader(file, 0, size))
+		if err != nil {
+			return err
+		}
+		for i := 100; i < len(data)-100; i += 100 {
+			data[i]++
+		}
+		return body.Copy(files, bytes.NewReader(data), name, size)
+	}
+	for name, damage := range map[string]func(body.Files, string) error{"missing": body.Files.Remove, "changed": change} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, damage) }) })
+	}
+}
+
+// A leader with a damaged index file makes a good backup, and writes the file again when a follower
+// needs its snapshot.
+func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
+	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
+		b, l := newBacklog(t, 10, withIndexFiles)
+		defer b.close()
+		far := b.others(l)[0]
+		b.stop(far)
+		b.publish(2000)
+		name, files := b.sharedIndexFile(l), l.Group(0).fsm.files
+		require.NoError(t, damage(b.snaps(l), name))
+		require.Empty(t, files.keep([]string{name}), "a receiver must ask for the file again")
+		snapshots, err := l.snaps.List()
+		require.NoError(t, err)
+		require.ErrorContains(t, files.checkForSending(snapshots[0].ID), name)
+
+		data, err := readBackup(l.Node, 1)
+		require.NoError(t, err)
+		f, err := backup.Open(bytes.NewReader(data), int64(len(data)))
+		require.NoError(t, err)
+		s, err := f.State()
+		require.NoError(t, err)
+		require.EqualValues(t, b.sent, s.Bodies().Len())
+
+		b.start(far)
+		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		require.Equal(t, files.indexFiles(), far.Group(0).fsm.files.indexFiles())
+		for _, name := range files.indexFiles() {
+			require.NoError(t, body.CheckIndexFile(files, name))
+		}
+	})
+}
+
+// A leader whose files with bodies were deleted writes them again when a follower needs its snapshot.
+func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newBacklog(t, 10, withIndexFiles)
+		defer b.close()
+		far := b.others(l)[0]
+		b.stop(far)
+		b.publish(1000)
+		b.sharedIndexFile(l)
+		for name := range l.Group(0).fsm.stateFiles() {
+			require.NoError(t, b.snaps(l).Remove(name))
+		}
+		b.start(far)
+		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+	})
+}
+
+// A replica whose snapshots share a damaged index file names it at the start, and must be rebuilt.
+func TestStartNamesADamagedIndexFile(t *testing.T) {
+	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
+		b, l := newBacklog(t, 2000, withIndexFiles)
+		defer b.close()
+		name := b.sharedIndexFile(l)
+		b.stop(l)
+		start := func() error {
+			return newSnapshotStore(l.snaps, newBodyFiles(b.snaps(l)), testLogger(), nil).decodeNewest(l.log)
+		}
+		require.NoError(t, start())
+		require.NoError(t, damage(b.snaps(l), name))
+		err := start()
+		require.ErrorIs(t, err, ErrRebuild)
+		require.ErrorContains(t, err, name)
+	})
+}

@@ -1,0 +1,94 @@
+package body
+
+import (
+	"bufio"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"iter"
+	"strings"
+)
+
+// An index file is a segment whose records are chunks of a snapshot's index, not messages. It has
+// another magic, and its records have the IDs 1-0, 1-1 and so on. It lies among the files with
+// bodies, and is transferred and removed like them.
+const (
+	indexMagic  = "FERRYIDX"
+	indexPrefix = "index-"
+	indexEntry  = 1
+)
+
+// IsIndexFile reports whether a name is that of an index file.
+func IsIndexFile(name string) bool { return strings.HasPrefix(name, indexPrefix) }
+
+// WriteIndexFile writes an index file. There must be at least one chunk.
+func WriteIndexFile(files Files, chunks iter.Seq[[]byte]) (*Segment, error) {
+	f, err := files.Create()
+	if err != nil {
+		return nil, err
+	}
+	defer f.Cancel()
+	w, err := newSegmentWriter(f, indexMagic)
+	if err != nil {
+		return nil, err
+	}
+	for data := range chunks {
+		if err := w.write(indexEntry, w.directory.count, data, nil); err != nil {
+			return nil, err
+		}
+	}
+	g, err := w.finish()
+	if err != nil {
+		return nil, err
+	}
+	g.file, err = f.Close(g.name)
+	return g, err
+}
+
+// CheckIndexFile reads a whole index file, and returns an error if it is missing or damaged.
+func CheckIndexFile(files Files, name string) error {
+	g, err := OpenSegment(files, name)
+	if err != nil {
+		return err
+	}
+	return g.ReadChunks(0, g.Len(), func(uint32, []byte) error { return nil })
+}
+
+// Len returns the number of records.
+func (g *Segment) Len() uint32 { return g.count }
+
+// ReadChunks reads count consecutive chunks of an index file, and verifies their checksums. The
+// data are valid during the call of visit.
+func (g *Segment) ReadChunks(first, count uint32, visit func(number uint32, data []byte) error) error {
+	if count == 0 || first >= g.count || count > g.count-first {
+		return fmt.Errorf("%w %s: it has %d chunks, not %d from %d on", ErrSegment, g.name, g.count, count, first)
+	}
+	c := g.cursorAt(first)
+	size := int64(g.cursorAt(first+count).end - c.end)
+	in := bufio.NewReaderSize(io.NewSectionReader(g.file, int64(c.end), size), int(min(size, partBytes)))
+	var b []byte
+	for range count {
+		e := g.next(&c)
+		b = append(b[:0], make([]byte, sumBytes+int(e.length))...)
+		if _, err := io.ReadFull(in, b); err != nil {
+			return fmt.Errorf("%w %s: chunk %d: %w", ErrSegment, g.name, e.ordinal, err)
+		}
+		if crc32.Checksum(b[sumBytes:], castagnoli) != binary.BigEndian.Uint32(b) {
+			return fmt.Errorf("%w %s: wrong checksum of chunk %d", ErrSegment, g.name, e.ordinal)
+		}
+		if err := visit(e.ordinal, b[sumBytes:]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// cursorAt returns the cursor after the first n records.
+func (d *directory) cursorAt(n uint32) cursor {
+	c := d.marks[min(int(n/markEvery), len(d.marks)-1)]
+	for c.ordinal < n {
+		d.next(&c)
+	}
+	return c
+}

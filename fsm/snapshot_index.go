@@ -1,0 +1,222 @@
+package fsm
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// The chunks of packed messages are most of a large snapshot, and few of them change from one
+// snapshot to the next. So they are written to index files, which later snapshots name again. A
+// record of an index file is an item of tagWaiting. In its place, the snapshot has a run:
+//
+//	| nil | number of the index file in the snapshot | first record | number of records |
+//
+// Chunks are recognized by their content. So the state knows nothing of index files, and a chunk
+// whose file is missing or damaged is written like a new one.
+const (
+	largeChunk    = chunkMax / 4 // chunks with fewer messages stay in the snapshot
+	indexMergeMax = 4 << 20      // files with more live bytes are not merged with new chunks
+)
+
+// SavedIndex says which index files have the chunks of a snapshot. The zero value leaves all
+// chunks in the snapshot.
+type SavedIndex struct {
+	Files  []*body.Segment // that the snapshot needs
+	Damage error           // why files of the previous snapshot could not be used, or nil
+
+	chunks []chunkLocation // of each large chunk, in the order of the snapshot
+}
+
+// indexFile is an index file that a snapshot may use.
+type indexFile struct {
+	*body.Segment
+	live   int64 // bytes of the snapshot's chunks in it
+	used   bool
+	number int // in SavedIndex.Files, if it is used
+}
+
+type chunkLocation struct {
+	file   *indexFile // nil: the chunk is in no file
+	record uint32
+}
+
+func (l chunkLocation) saved() bool { return l.file != nil && l.file.used }
+
+// chunkKey identifies the content of a chunk within this process.
+type chunkKey [2]uint64
+
+var chunkSeeds = [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
+
+func chunkKeyOf(item []byte) chunkKey {
+	return chunkKey{maphash.Bytes(chunkSeeds[0], item), maphash.Bytes(chunkSeeds[1], item)}
+}
+
+// SaveIndex reads the index files of the previous snapshot, and writes the chunks that they lack to
+// one new file. If these chunks have at most inlineMax bytes, they stay in the snapshot.
+func (p *Snapshot) SaveIndex(files body.Files, previous []string, inlineMax int64) (SavedIndex, error) {
+	old, known, damage := readIndexFiles(files, previous)
+	x := SavedIndex{Damage: damage}
+	var unsaved int64
+	for _, item := range p.largeChunks {
+		at := known[chunkKeyOf(item)]
+		x.chunks = append(x.chunks, at)
+		if at.file == nil {
+			unsaved += int64(len(item))
+		} else {
+			at.file.live += int64(len(item))
+		}
+	}
+	old, unsaved = chooseIndexFiles(old, unsaved, inlineMax)
+	for _, f := range old {
+		f.used, f.number = true, len(x.Files)
+		x.Files = append(x.Files, f.Segment)
+	}
+	if unsaved <= inlineMax {
+		return x, nil
+	}
+	g, err := body.WriteIndexFile(files, func(write func([]byte) bool) {
+		next := chunkLocation{file: &indexFile{used: true, number: len(x.Files)}}
+		for i, item := range p.largeChunks {
+			if x.chunks[i].saved() {
+				continue
+			}
+			if !write(item) {
+				return
+			}
+			x.chunks[i] = next
+			next.record++
+		}
+	})
+	if err != nil {
+		return SavedIndex{}, fmt.Errorf("write index file: %w", err)
+	}
+	x.Files = append(x.Files, g)
+	return x, nil
+}
+
+// readIndexFiles returns the intact files, the locations of their chunks, and the errors of the
+// other files.
+func readIndexFiles(files body.Files, names []string) (intact []*indexFile, known map[chunkKey]chunkLocation, damage error) {
+	known = make(map[chunkKey]chunkLocation)
+	for _, name := range names {
+		var keys []chunkKey
+		g, err := body.OpenSegment(files, name)
+		if err == nil {
+			err = g.ReadChunks(0, g.Len(), func(_ uint32, item []byte) error {
+				keys = append(keys, chunkKeyOf(item))
+				return nil
+			})
+		}
+		if err != nil {
+			damage = errors.Join(damage, err)
+			continue
+		}
+		f := &indexFile{Segment: g}
+		intact = append(intact, f)
+		for i, key := range keys {
+			known[key] = chunkLocation{f, uint32(i)}
+		}
+	}
+	return intact, known, damage
+}
+
+// chooseIndexFiles returns the files to use again, and the bytes of all chunks outside them. It
+// drops files that are less than half live, which bounds the waste. It also drops small files until
+// each is more than twice as large as the new file, which bounds their number.
+func chooseIndexFiles(all []*indexFile, unsaved, inlineMax int64) (used []*indexFile, outside int64) {
+	for _, f := range all {
+		if 2*f.live < f.Size() {
+			unsaved += f.live
+		} else {
+			used = append(used, f)
+		}
+	}
+	slices.SortStableFunc(used, func(a, b *indexFile) int { return cmp.Compare(a.live, b.live) })
+	for unsaved > inlineMax && len(used) > 0 && used[0].live <= min(2*unsaved, indexMergeMax) {
+		unsaved += used[0].live
+		used = used[1:]
+	}
+	return used, unsaved
+}
+
+// eachChunk visits all chunks in the order of the snapshot, until visit returns false.
+func (p *Snapshot) eachChunk(visit func(o owner, subqueue uint32, c *chunk) bool) {
+	p.eachPackedList(func(o owner, n uint32, l *packedList) bool {
+		return l.eachChunk(func(c *chunk) bool { return c.count == 0 || visit(o, n, c) })
+	})
+}
+
+// largeChunks iterates over the items of the chunks that may go to index files. An item is valid
+// until the next one.
+func (p *Snapshot) largeChunks(yield func(i int, item []byte) bool) {
+	var item []byte
+	i := -1
+	p.eachChunk(func(o owner, n uint32, c *chunk) bool {
+		if c.count < largeChunk {
+			return true
+		}
+		i++
+		item = appendChunk(item[:0], o, n, c)
+		return yield(i, item)
+	})
+}
+
+// writeChunks writes the packed messages in format 2: runs for the chunks in index files, and the
+// other chunks as they are.
+func (p *Snapshot) writeChunks(f *frameWriter, locations []chunkLocation) {
+	var first chunkLocation // of the current run
+	var count uint32
+	endRun := func() {
+		if count > 0 && f.item(tagWaiting) {
+			f.b = wire.AppendNil(f.b)
+			f.b = wire.AppendUint(f.b, uint64(first.file.number))
+			f.b = wire.AppendUint(f.b, uint64(first.record))
+			f.b = wire.AppendUint(f.b, uint64(count))
+		}
+	}
+	p.eachChunk(func(o owner, n uint32, c *chunk) bool {
+		var at chunkLocation
+		if c.count >= largeChunk && len(locations) > 0 {
+			at, locations = locations[0], locations[1:]
+		}
+		if at != (chunkLocation{first.file, first.record + count}) {
+			endRun()
+			first, count = at, 0
+		}
+		if !at.saved() {
+			return f.chunk(o, n, c)
+		}
+		count++
+		return f.err == nil
+	})
+	endRun()
+}
+
+// run reads the chunks of a run from their index file.
+func (x *restorer) run(c *wire.Cursor) error {
+	file, first, count := c.Uint(), c.Uint32(), c.Uint32()
+	if c.Err() != nil {
+		return c.Err()
+	}
+	if file >= uint64(len(x.indexFiles)) {
+		return fmt.Errorf("index file %d of %d", file, len(x.indexFiles))
+	}
+	g := x.indexFiles[file]
+	return g.ReadChunks(first, count, func(number uint32, item []byte) error {
+		c := wire.NewCursor(item)
+		err := x.waiting(&c)
+		if err == nil && c.Left() > 0 {
+			err = wire.ErrTrailing
+		}
+		if err != nil {
+			return fmt.Errorf("chunk %d of %s: %w", number, g.Name(), err)
+		}
+		return nil
+	})
+}
