@@ -2,7 +2,6 @@ package store
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -12,63 +11,48 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
 
-// bodies wraps the body files of a Disk. It poisons the store when the system fails to write.
-// A file that cannot be read is no reason to stop: other nodes have the same messages.
+// bodies wraps the body files of a Disk. It poisons the store when a write fails or hangs. A file
+// that cannot be read is no reason to stop: other nodes have the same messages.
 type bodies struct {
 	body.Files
-	poison *poison
+	guard *guard
 }
+
+const storeBodies = "store message bodies"
 
 // Create implements body.Files.
 func (b bodies) Create() (body.File, error) {
-	if err := b.poison.Err(); err != nil {
+	f, err := call(b.guard, storeBodies, b.Files.Create)
+	if err != nil {
 		return nil, err
 	}
-	f, err := b.Files.Create()
-	if err != nil {
-		return nil, b.failed(err)
-	}
-	return bodyFile{f, b}, nil
+	return bodyFile{f, b.guard}, nil
 }
 
 // Remove implements body.Files.
 func (b bodies) Remove(name string) error {
-	if err := b.Files.Remove(name); err != nil {
-		return b.failed(err)
-	}
-	return nil
-}
-
-func (b bodies) failed(err error) error {
-	err = fmt.Errorf("store message bodies: %w", err)
-	if isIO(err) {
-		b.poison.Fail(err)
-	}
-	return err
+	return b.guard.do(storeBodies, func() error { return b.Files.Remove(name) })
 }
 
 type bodyFile struct {
-	body.File
-	of bodies
+	file  body.File
+	guard *guard
 }
 
 func (f bodyFile) Write(p []byte) (int, error) {
-	n, err := f.File.Write(p)
-	if err != nil {
-		err = f.of.failed(err)
-	}
-	return n, err
+	return call(f.guard, storeBodies, func() (int, error) { return f.file.Write(p) })
 }
 
 func (f bodyFile) Close(name string) (io.ReaderAt, error) {
-	if err := f.of.poison.Err(); err != nil {
-		return nil, err
-	}
-	r, err := f.File.Close(name)
-	if err != nil {
-		return nil, f.of.failed(err)
-	}
-	return r, nil
+	return call(f.guard, storeBodies, func() (io.ReaderAt, error) { return f.file.Close(name) })
+}
+
+// Cancel leaves the file to the next start if the store has failed: a write may still be running.
+func (f bodyFile) Cancel() {
+	_ = f.guard.do(storeBodies, func() error {
+		f.file.Cancel()
+		return nil
+	})
 }
 
 const bodiesFolder = "bodies"

@@ -179,3 +179,27 @@ func TestBoltDeletesInSlices(t *testing.T) {
 	}
 	requireEntries(t, s.Log(), sliceEntries+11, sliceEntries+19)
 }
+
+func TestHangingWriteOfBodiesPoisons(t *testing.T) {
+	var hangs atomic.Bool
+	release, named := make(chan struct{}), make(chan string, 1)
+	defer close(release)
+	o := options(t.TempDir(), LogStoreWAL)
+	o.Deadline = time.Second
+	o.OnHang = func(op string, _ time.Duration) { named <- op }
+	o.hooks.syncDir = func(string) error {
+		if hangs.Load() {
+			<-release
+		}
+		return nil
+	}
+	s := open(t, o)
+	f, err := s.Bodies().Create()
+	require.NoError(t, err)
+	hangs.Store(true)
+	_, err = f.Close("1-1-0")
+	require.ErrorIs(t, err, ErrHung)
+	require.Equal(t, "store message bodies", <-named)
+	f.Cancel()
+	requirePoisoned(t, s)
+}

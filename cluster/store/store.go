@@ -18,6 +18,9 @@ import (
 
 const watermarkFile = "watermark"
 
+// bodyWorkers lets a replica write its own files with bodies while it receives others.
+const bodyWorkers = 2
+
 // Store has the durable stores of one Raft group. Its methods may be called from any
 // goroutine. Call Close after raft has shut down.
 type Store struct {
@@ -62,7 +65,7 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
-	s.bodies = bodies{files, s.poison}
+	s.bodies = bodies{files, newGuard(s.poison, s.opts.Deadline, bodyWorkers, false)}
 	if err := s.openLog(promised); err != nil {
 		return err
 	}
@@ -158,6 +161,7 @@ func (s *Store) close() error {
 	if s.backend != nil {
 		errs = append(errs, end(s.logGuards[:], s.backend.Close))
 	}
+	errs = append(errs, end([]*guard{s.bodies.guard}, func() error { return nil }))
 	if s.sliced != nil {
 		s.sliced.running.Wait() // its calls now return an error
 	}
@@ -236,7 +240,8 @@ type Options struct {
 	// folder has a log.
 	LogStore string
 
-	// Deadline limits every call of the log and of the vote (default 10 s). Without it,
+	// Deadline limits every call of the log and of the vote, and every write of message
+	// bodies (default 10 s). Without it,
 	// a hung disk would stop a leader's log but not its heartbeats, and no other leader
 	// would be elected.
 	Deadline time.Duration

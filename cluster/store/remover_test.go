@@ -1,0 +1,31 @@
+package store
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+func TestRemovedFilesLoseTheirNamesAtOnceAndAreClosed(t *testing.T) {
+	var r remover
+	var open []*os.File
+	dir := t.TempDir()
+	for i := range 3 * removedMax {
+		path := filepath.Join(dir, fmt.Sprint(i))
+		require.NoError(t, os.WriteFile(path, []byte("x"), 0o600))
+		require.NoError(t, r.remove(path, func() error { return os.Remove(path) }))
+		require.NoFileExists(t, path)
+		r.mu.Lock()
+		require.LessOrEqual(t, len(r.files), removedMax)
+		open = append(open, r.files...)
+		r.mu.Unlock()
+	}
+	r.close()
+	require.NotEmpty(t, open)
+	for _, f := range open {
+		require.ErrorIs(t, f.Close(), os.ErrClosed)
+	}
+}
