@@ -122,6 +122,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	a.growth.add(len(l.Data))
 	if a.savesBodies() && a.bodiesDue() {
 		signal(a.growth.due)
+		a.waitForBodies(len(l.Data))
 	}
 	a.applied.advance(l.Index)
 	a.metrics.applied(a.group, l.Index, time.Since(began))

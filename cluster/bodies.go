@@ -606,3 +606,17 @@ func (f pacedFile) Write(b []byte) (int, error) { return f.pacedWriter.Write(b) 
 
 // hurry reports whether much more memory than planned has bodies that wait to be written.
 func (a *adapter) hurry() bool { return a.unsaved.Load() >= 2*a.bodiesMax }
+
+// behindRate is the bytes of entries that are applied in a second while bodies wait to be written.
+const behindRate = 16 << 20
+
+// waitForBodies slows publishers down if bodies arrive faster than they are written. The wait is
+// limited, because the writer may itself wait for raft to capture a snapshot.
+func (a *adapter) waitForBodies(entryBytes int) {
+	for left := time.Duration(entryBytes) * time.Second / behindRate; left >= time.Millisecond; left -= time.Millisecond {
+		if a.unsaved.Load() < 4*a.bodiesMax {
+			return
+		}
+		time.Sleep(time.Millisecond)
+	}
+}

@@ -106,7 +106,7 @@ func (g *Group) startRaft(steady savedClock) error {
 	g.silent.replicates = g.replicates
 	g.timed = newTimedLog(g.opts.Stores.Log, g.opts.Metrics, g.opts.ID)
 	g.leaderLog = g.openLeaderLog()
-	cache := newLogCache(g.leaderLog, logCacheEntriesMax, logCacheBytesMax)
+	cache := newLogCache(g.leaderLog, logCacheEntriesMax, int(min(max(g.opts.BodyBytes/2, appendEntriesBytesMax), logCacheBytesMax)))
 	snapshots := newSnapshotStore(g.opts.Stores.Snapshots, g.fsm.files, g.log, g.fsm.growth.require)
 	g.snapshots = snapshots
 	if err := snapshots.decodeNewest(cache); err != nil {

@@ -159,11 +159,14 @@ func TestBacklogIsLargerThanMemory(t *testing.T) {
 	t.Parallel()
 	o, p, check := smallNode(t)
 	const messages = 80
-	for i := range messages {
-		body := fmt.Sprintf("%d %s", i, strings.Repeat("x", 1000<<10))
-		require.Equal(t, ExitOK, o.ferry(t, body, "publish", "q").code)
+	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
+	require.NoError(t, err)
+	for i := range messages { // as fast as one connection can
+		_, err := conn.Publish(t.Context(), "q", client.Message{Body: fmt.Appendf(nil, "%d %s", i, strings.Repeat("x", 1000<<10))})
+		require.NoError(t, err)
 		check()
 	}
+	require.NoError(t, conn.Close())
 	for range 2 {
 		require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 		require.Equal(t, ExitOK, p.exit(t), p.err.String())

@@ -48,7 +48,7 @@ func messagesLimit(c *config.Config) int64 {
 // Sizes of message bodies in memory that are then written to files. With more of them in memory,
 // publishing is slower, because the process always needs new memory.
 const (
-	bodyShare    = 8 // part of the memory limit
+	bodyShare    = 16 // part of the memory limit
 	bodyBytesMin = 4 << 20
 	bodyBytesMax = 32 << 20
 )
