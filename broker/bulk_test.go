@@ -9,16 +9,15 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// TestMoreEntriesWithoutSmallClients: more entries are in flight while all clients publish
-// much, because nobody else has to wait for them.
-func TestMoreEntriesWithoutSmallClients(t *testing.T) {
+// Entries are larger while all clients publish much, because no other client waits for them.
+func TestLargerEntriesWithoutSmallClients(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
 		since time.Duration // since the last small publish
-		want  int
+		want  int           // most publishes in an entry
 	}{
-		{"a small client is active", onlyBulk / 2, 2},
-		{"there are only bulk producers", onlyBulk * 2, 4},
+		{"a small client is active", onlyBulk / 2, 1},
+		{"there are only bulk producers", onlyBulk * 2, 6},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -29,20 +28,48 @@ func TestMoreEntriesWithoutSmallClients(t *testing.T) {
 				small.wantCode(small.publish("q", "x"), api.CodeOK)
 				time.Sleep(tc.since)
 				g.hold()
-				streams := make(chan uint32, 20)
-				for range cap(streams) {
-					streams <- bulk.publish("q", strings.Repeat("x", 40<<10))
+				var streams []uint32
+				for range 20 {
+					streams = append(streams, bulk.publish("q", strings.Repeat("x", 40<<10)))
 				}
-				close(streams)
 				synctest.Wait()
-				if got := g.heldCount(); got != tc.want {
-					t.Errorf("%d entries in flight, want %d", got, tc.want)
-				}
 				g.release(nil)
-				for s := range streams {
-					bulk.wantCode(s, api.CodeOK)
+				entries, most := map[uint64]int{}, 0
+				for _, s := range streams {
+					index := bulk.wantCode(s, api.CodeOK).Index
+					entries[index]++
+					most = max(most, entries[index])
+				}
+				if most != tc.want {
+					t.Errorf("at most %d publishes in an entry, want %d", most, tc.want)
 				}
 			})
 		})
 	}
+}
+
+// Small commands wait for the entry in flight to share the next one, but not for a slow entry.
+func TestSmallCommandsShareAnEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLeading(t, "a")
+		c := attached(t, startBroker(t, "a", g, nil, func(*Options) {}), 1)
+		c.create("q")
+		g.hold()
+		var streams []uint32
+		for range 3 {
+			streams = append(streams, c.publish("q", "x"))
+			synctest.Wait()
+		}
+		before := g.heldCount()
+		time.Sleep(joinMax)
+		synctest.Wait()
+		if after := g.heldCount(); before != 1 || after != 2 {
+			t.Errorf("%d entries in flight, and %d after %v", before, after, joinMax)
+		}
+		g.release(nil)
+		c.wantCode(streams[0], api.CodeOK)
+		if a, b := c.wantCode(streams[1], api.CodeOK), c.wantCode(streams[2], api.CodeOK); a.Index != b.Index {
+			t.Errorf("they are in the entries %d and %d", a.Index, b.Index)
+		}
+	})
 }

@@ -198,18 +198,18 @@ func TestFramesInFlightMayOvertakeRefusedMessages(t *testing.T) {
 			stored = append(stored, bodies...)
 			return nil
 		})
-		for i := range 5 {
+		for i := range batchesInFlight + 3 {
 			if err := conn.PublishAsync(t.Context(), "q", Message{Body: fmt.Append(nil, i)}, nil); err != nil {
 				t.Fatal(err)
 			}
-			if i < 2 {
+			if i < batchesInFlight {
 				time.Sleep(time.Microsecond) // each message gets a separate frame
 			}
 		}
 		if err := conn.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		equal(t, "stored", stored, []string{"(0 is refused)", "1", "0", "2", "3", "4"})
+		equal(t, "stored", stored, []string{"(0 is refused)", "1", "2", "3", "4", "5", "6", "7", "0", "8", "9", "10"})
 	})
 }
 

@@ -347,3 +347,18 @@ func TestLogIsKeptForAFollowerWithASnapshot(t *testing.T) {
 		}
 	})
 }
+
+func TestBodiesThatLeaveSoonAreOnlyInTheLog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newBacklog(t, 0, func(_ string, o *NodeOptions) { o.Group.BodyBytes = 64 << 10 })
+		defer b.close()
+		for range 20 {
+			b.publish(30)
+			synctest.Wait()
+			if n := b.filesOf(l); n != 0 {
+				t.Fatalf("%d files with bodies after %d messages", n, b.sent)
+			}
+			b.run(func(h command.OpHeader) command.Command { return &command.QueuePurge{OpHeader: h, Queue: "q"} })
+		}
+	})
+}

@@ -20,6 +20,10 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// oldOperations are in a snapshot of the first release. So the first crashes interrupt the change
+// of the format.
+const oldOperations = 6
+
 // groupWrite runs operations on a replica until the test has enough crashes. After each one it
 // writes to a file beside the mount how many are confirmed.
 func groupWrite(mount string) error {
@@ -34,6 +38,11 @@ func groupWrite(mount string) error {
 	for n := 0; ; n++ {
 		if _, err := os.Stat(mount + ".enough"); !errors.Is(err, fs.ErrNotExist) {
 			return errors.Join(err, r.differs(n), r.close(), progress.Close())
+		}
+		if n == oldOperations {
+			if err := errors.Join(r.Snapshot(), r.raiseVersion()); err != nil {
+				return err
+			}
 		}
 		if err := r.run(operation(n)); err != nil {
 			return err
@@ -112,7 +121,7 @@ func (p crash) check() error {
 			}
 		}
 		if err == nil && p.loss.Seed%3 == 0 { // it takes longer than the rest
-			err = r.frees()
+			err = errors.Join(r.raiseVersion(), r.frees())
 		}
 		err = errors.Join(err, r.close())
 	}
@@ -167,12 +176,12 @@ func crashEach(t *testing.T, n int, faults ...Fault) (errs []error) {
 
 // A crash at any moment loses no confirmed message, and leaves no file that stays for ever.
 func TestCrashAfterEachChangeOfBodies(t *testing.T) {
-	for _, err := range crashEach(t, 320) {
+	for _, err := range crashEach(t, 340) {
 		t.Error(err)
 	}
 }
 
 // The same test notices that the files with message bodies are not fsynced.
 func TestCrashLosesBodiesWithoutFsync(t *testing.T) {
-	require.NotEmpty(t, crashEach(t, 80, DropSync))
+	require.NotEmpty(t, crashEach(t, 100, DropSync))
 }

@@ -114,8 +114,13 @@ func (r *replica) begin() error {
 			return errors.New("the node does not lead")
 		}
 	}
-	commands := command.Append(nil, &command.SetVersion{Version: command.VersionCurrent})
-	_, err := r.Propose(command.Append(commands, &command.Open{Session: r.session, Principal: "test"}), 2)()
+	_, err := r.Propose(command.Append(nil, &command.Open{Session: r.session, Principal: "test"}), 1)()
+	return err
+}
+
+// raiseVersion makes the replica move its message bodies to files.
+func (r *replica) raiseVersion() error {
+	_, err := r.Propose(command.Append(nil, &command.SetVersion{Version: command.VersionCurrent}), 1)()
 	return err
 }
 
