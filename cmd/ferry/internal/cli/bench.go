@@ -46,7 +46,7 @@ func (a *app) bench() *cobra.Command {
 	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(load.Workloads(), cobra.ShellCompDirectiveNoFileComp))
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runBench(cmd.Context(), o) }
 	c = a.remote(c)
-	c.AddCommand(a.benchSuite(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog())
+	c.AddCommand(a.benchSuite(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth())
 	return c
 }
 
@@ -95,6 +95,7 @@ func (a *app) benchSuite() *cobra.Command {
 	nodeFlags(f, &o)
 	f.DurationVar(&o.Duration, "duration", 5*time.Second, "of each measurement")
 	f.IntVar(&o.Connections, "connections", 8, "connections of the publish workload")
+	f.IntVar(&o.Size, "size", 0, "measure only messages of 128, 1024 or 16384 bytes (default: all three)")
 	f.StringVar(&out, "out", "", "also write the figures to this file, as one JSON object")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := o.Validate(); err != nil {
@@ -117,6 +118,33 @@ func (a *app) benchSuite() *cobra.Command {
 		}
 		_, err = a.Out.Write(text)
 		return err
+	}
+	return c
+}
+
+func (a *app) benchGrowth() *cobra.Command {
+	var o suite.Options
+	c := &cobra.Command{
+		Use:   "growth",
+		Short: "Measure how cost grows with message size, queues, consumers and nodes",
+		Long: `Starts a new cluster on this machine for each of seven loads, and measures the
+messages that are published, delivered and acked in a second, and their processor
+time. It prints the figures as JSON.`,
+		Example: "  ferry bench growth --duration 10s",
+		Args:    cobra.NoArgs,
+	}
+	nodeFlags(c.Flags(), &o)
+	c.Flags().DurationVar(&o.Duration, "duration", 5*time.Second, "of each measurement")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := o.Validate(); err != nil {
+			return usageError{err}
+		}
+		o.Say = a.say
+		rows, err := suite.Growth(cmd.Context(), o)
+		if err != nil {
+			return err
+		}
+		return json.NewEncoder(a.Out).Encode(rows)
 	}
 	return c
 }

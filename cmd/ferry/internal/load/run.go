@@ -25,7 +25,7 @@ func Run(ctx context.Context, o Options, tick func(messages uint64)) (Result, er
 		return Result{}, err
 	}
 	o = o.withDefaults()
-	r := &run{o: o, queue: o.Queue, flow: flow{moved: make(chan struct{}, 1)}, pace: rate.NewLimiter(rate.Inf, 0)}
+	r := &run{o: o, flow: flow{moved: make(chan struct{}, 1)}, pace: rate.NewLimiter(rate.Inf, 0)}
 	if o.Rate > 0 {
 		r.pace = rate.NewLimiter(rate.Limit(o.Rate), max(1, o.Rate/burstsPerSecond))
 	}
@@ -53,18 +53,17 @@ func Run(ctx context.Context, o Options, tick func(messages uint64)) (Result, er
 	if first := r.meter.first; first != nil {
 		result.FirstError = first.Error()
 	}
-	return result, errors.Join(err, r.removeQueue(ctx))
+	return result, errors.Join(err, r.removeQueues(ctx))
 }
 
 // run is the state of a run.
 type run struct {
-	o     Options
-	queue string
-	own   bool // the run created the queue
-	conns []*client.Conn
-	meter *meter
-	flow  flow
-	pace  *rate.Limiter // of publishes
+	o      Options
+	queues []string // connections use them in turn
+	conns  []*client.Conn
+	meter  *meter
+	flow   flow
+	pace   *rate.Limiter // of publishes
 }
 
 // burstsPerSecond limits the messages that are sent together at a fixed rate: a timer is not
@@ -83,22 +82,37 @@ func (r *run) open(ctx context.Context) error {
 	if r.conns, err = dial(ctx, r.o, connections); err != nil {
 		return err
 	}
-	if r.queue != "" {
-		_, err := r.conns[0].Queue(ctx, r.queue)
+	if r.o.Queue != "" {
+		r.queues = []string{r.o.Queue}
+		_, err := r.conns[0].Queue(ctx, r.o.Queue)
 		return err
 	}
-	if r.queue, err = newQueue(ctx, r.conns[0], client.QueueSettings{}); err != nil {
-		return err
+	for range max(r.o.Queues, 1) {
+		queue, err := newQueue(ctx, r.conns[0], client.QueueSettings{})
+		if err != nil {
+			return errors.Join(err, r.removeQueues(ctx))
+		}
+		r.queues = append(r.queues, queue)
 	}
-	r.own = true
 	return nil
 }
 
-func (r *run) removeQueue(ctx context.Context) error {
-	if !r.own {
+// queueOf returns the queue of a producer or consumer.
+func (r *run) queueOf(c *client.Conn) string {
+	return r.queues[slices.Index(r.conns, c)%r.o.Connections%len(r.queues)]
+}
+
+// removeQueues deletes the queues that the run has created.
+func (r *run) removeQueues(ctx context.Context) error {
+	if r.o.Queue != "" {
 		return nil
 	}
-	return deleteQueue(ctx, r.conns[0], r.queue, r.o.Timeout)
+	for _, queue := range r.queues {
+		if err := deleteQueue(ctx, r.conns[0], queue, r.o.Timeout); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // dial opens connections. After an error it returns those that are open.
@@ -224,6 +238,7 @@ type Options struct {
 	Window      int           // messages in flight on a connection; 2,048
 	Prefetch    int           // of each consumer in RunNeighbours; 0: the client's default
 	Queue       string        // default: a new one, deleted at the end
+	Queues      int           // number of new queues, without Queue; 1
 	Timeout     time.Duration // of connecting and of a request; 10 s
 }
 

@@ -22,12 +22,13 @@ var errTooManyErrors = errors.New("too many errors")
 
 // publish sends as fast as the window permits.
 func (r *run) publish(ctx context.Context, c *client.Conn, l latency.Set) error {
+	queue := r.queueOf(c)
 	for ctx.Err() == nil && r.next(ctx) {
 		if r.meter.errors.Load() > errorsMax {
 			return errTooManyErrors
 		}
 		sent := time.Now()
-		err := c.PublishAsync(ctx, r.queue, client.Message{Body: r.body()}, func(_ client.Receipt, err error) {
+		err := c.PublishAsync(ctx, queue, client.Message{Body: r.body()}, func(_ client.Receipt, err error) {
 			now := time.Now()
 			if err != nil {
 				r.meter.fail(err)
@@ -51,9 +52,10 @@ func (r *run) flush(ctx context.Context, c *client.Conn) error {
 
 // single waits for each confirm.
 func (r *run) single(ctx context.Context, c *client.Conn, l latency.Set) error {
+	queue := r.queueOf(c)
 	for ctx.Err() == nil && r.next(ctx) {
 		sent := time.Now()
-		_, err := c.Publish(ctx, r.queue, client.Message{Body: r.body()})
+		_, err := c.Publish(ctx, queue, client.Message{Body: r.body()})
 		now := time.Now()
 		if err != nil {
 			r.meter.fail(err)
@@ -86,12 +88,13 @@ func (r *run) endToEnd(ctx context.Context, producer, consumer *client.Conn, l l
 
 // produce publishes, and waits while the backlog is full.
 func (r *run) produce(ctx context.Context, c *client.Conn) error {
+	queue := r.queueOf(c)
 	for ctx.Err() == nil && r.next(ctx) {
 		if err := r.room(ctx); err != nil {
 			return err
 		}
 		r.flow.published.Add(1)
-		err := c.PublishAsync(ctx, r.queue, client.Message{Body: r.body()}, func(_ client.Receipt, err error) {
+		err := c.PublishAsync(ctx, queue, client.Message{Body: r.body()}, func(_ client.Receipt, err error) {
 			if err != nil {
 				r.flow.published.Add(-1)
 				r.meter.fail(err)
@@ -123,7 +126,7 @@ func (r *run) drain(ctx context.Context, c *client.Conn, l latency.Set) error {
 
 // consume acks all messages. A message counts when its ack is confirmed.
 func (r *run) consume(ctx context.Context, c *client.Conn, l latency.Set) error {
-	for d, err := range c.Messages(ctx, r.queue, client.WithPrefetch(prefetch), client.WithPrefetchBytes(32<<20)) {
+	for d, err := range c.Messages(ctx, r.queueOf(c), client.WithPrefetch(prefetch), client.WithPrefetchBytes(32<<20)) {
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil // the run has ended

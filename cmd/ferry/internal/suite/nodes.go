@@ -19,13 +19,13 @@ const (
 	stopMax = 20 * time.Second
 )
 
-// startNodes starts three nodes of this program and waits until they are ready.
+// startNodes starts the nodes of this program and waits until they are ready.
 func startNodes(ctx context.Context, o Options) (*nodes.Cluster, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	c, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: o.Dir, Args: append([]string{"--log-store", o.LogStore}, o.args...)})
+	c, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: o.Dir, Nodes: o.nodes, Args: append([]string{"--log-store", o.LogStore}, o.args...)})
 	if err != nil {
 		return nil, err
 	}

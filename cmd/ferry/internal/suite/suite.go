@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
@@ -29,9 +30,11 @@ type Options struct {
 	LogStore    string        // wal
 	Duration    time.Duration // of each measurement; 5 s
 	Connections int           // 8
+	Size        int           // only this size of messages; 0: all
 	Say         func(format string, args ...any)
 
-	args []string // further arguments of the nodes
+	nodes int      // 0: three
+	args  []string // further arguments of the nodes
 }
 
 func (o Options) withDefaults() Options {
@@ -57,14 +60,19 @@ func (o Options) Validate() error {
 	if o.LogStore != config.LogStoreWAL && o.LogStore != config.LogStoreBolt {
 		errs = append(errs, fmt.Errorf("--log-store: %q is neither %q nor %q", o.LogStore, config.LogStoreWAL, config.LogStoreBolt))
 	}
+	if o.Size != 0 && !slices.ContainsFunc(sizes, func(s namedSize) bool { return s.bytes == o.Size }) {
+		errs = append(errs, fmt.Errorf("--size: %d is none of 128, 1024 and 16384", o.Size))
+	}
 	measured := load.Options{Connections: o.Connections, Duration: o.Duration}
 	return errors.Join(append(errs, measured.Validate())...)
 }
 
-var sizes = []struct {
+type namedSize struct {
 	name  string
 	bytes int
-}{{"1k", 1024}, {"128", 128}, {"16k", 16 << 10}}
+}
+
+var sizes = []namedSize{{"1k", 1024}, {"128", 128}, {"16k", 16 << 10}}
 
 // suite is the state of a run.
 type suite struct {
@@ -116,6 +124,9 @@ func (s *suite) run(ctx context.Context) (err error) {
 	}
 	defer func() { err = errors.Join(err, s.raft.stop()) }()
 	for _, size := range sizes {
+		if s.o.Size != 0 && s.o.Size != size.bytes {
+			continue
+		}
 		for _, step := range []func(context.Context, string, int) error{s.single, s.publish, s.endToEnd, s.steady} {
 			if err := errors.Join(ctx.Err(), step(ctx, size.name, size.bytes)); err != nil {
 				return err
