@@ -40,7 +40,7 @@ type dispatcher struct {
 	closed        bool
 	inFlight      int   // number of proposals in flight
 	largeInFlight int   // number of those with more than smallBytes
-	smallSeen     int64 // broker time of the last turn of a client that publishes little
+	mixedSeen     int64 // broker time of the last turn with other commands than bulk publishes
 	holdTill      int64 // broker time until which nothing is proposed after a failure
 	clock         clockState
 	ledTerm       uint64       // the last term in which this node led
@@ -255,6 +255,8 @@ func (d *dispatcher) nextEntry() (*batch, time.Duration) {
 		take = d.queue.takeSmall // a small entry need not wait for large ones
 	case d.largeInFlight >= full, d.inFlight > full, d.inFlight == full && d.largeInFlight == 0:
 		return nil, idleWake // the collector wakes the runner
+	case now-d.mixedSeen > int64(onlyBulk):
+		take = d.queue.takeBulk
 	}
 	if left := d.holdTill - now; left > 0 {
 		return nil, time.Duration(left)
@@ -263,10 +265,9 @@ func (d *dispatcher) nextEntry() (*batch, time.Duration) {
 	if wait := d.joinWait(now); wait > 0 {
 		return nil, wait
 	}
-	d.queue.limit = d.entryBytes(now)
 	if b := take(); b != nil {
-		if d.queue.small {
-			d.queue.small, d.smallSeen = false, now
+		if d.queue.mixed {
+			d.queue.mixed, d.mixedSeen = false, now
 		}
 		d.roomMade()
 		d.inFlight++
@@ -297,17 +298,13 @@ func (d *dispatcher) joinWait(now int64) time.Duration {
 	return joinMax - time.Duration(now-d.clock.lastEntry)
 }
 
-// onlyBulk is how long no client may have published little before entries become larger.
-const onlyBulk = time.Second
-
-// entryBytes returns the largest size of the next entry. Large entries cost less for each message,
-// but a client that publishes little would wait for them.
-func (d *dispatcher) entryBytes(now int64) int {
-	if now-d.smallSeen > int64(onlyBulk) {
-		return bulkFactor * d.b.o.EntryBytes
-	}
-	return d.b.o.EntryBytes
-}
+// Entries become larger when there were only bulk publishes for some time. Large entries cost less
+// for each message, but consumers and clients that publish little would wait for them. Small
+// messages do not count as bulk, because the work of one entry is limited.
+const (
+	onlyBulk         = 250 * time.Millisecond
+	bulkMessageBytes = 512
+)
 
 // requeueOwn queues the waiting commands of the broker itself. The caller holds d.mu.
 func (d *dispatcher) requeueOwn() {
@@ -363,7 +360,7 @@ type op struct {
 	own *ownCommand // a command of the broker itself
 
 	needsRoom bool // needs room, so it is refused while there is an alarm; only with conn
-	bulk      bool // its connection has just published much; only with conn
+	bulk      bool // a bulk publish: large messages of a connection that has just published much; only with conn
 	kind      command.Kind
 	items     uint32 // number of messages, settles or changed messages
 	cost      int32  // bytes that conn counts for the operation

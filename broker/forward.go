@@ -71,7 +71,6 @@ func (d *dispatcher) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 		return nil, 0, time.Duration(left)
 	}
 	d.requeueOwn()
-	d.queue.limit = d.b.o.EntryBytes
 	if b = take(); b == nil {
 		return nil, 0, idleWake
 	}

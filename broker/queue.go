@@ -3,6 +3,7 @@ package broker
 import (
 	"container/heap"
 	"math"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -11,7 +12,6 @@ const (
 	turnBytes    = 64 << 10 // limit of a session's turn, unless its first command is larger
 	settleLead   = 1 << 20  // bytes by which a session may be ahead of the others and still settle first
 	smallBytes   = 16 << 10 // limit of a batch that need not wait for large ones
-	littleBytes  = 4 << 10  // limit of the waiting commands of a client that publishes little
 	idleSessions = 256      // sessions that are kept before sweep removes any
 )
 
@@ -30,7 +30,7 @@ type queue struct {
 	clock    int64             // position at which the last turn began
 	arrivals uint64            // number of the last session that began to wait
 	sweepAt  int               // number of sessions at which sweep removes idle ones
-	small    bool              // a client that publishes little had a turn
+	mixed    bool              // a turn had other commands than bulk publishes
 
 	spare       spareBatches
 	spareJoined spareBatches // separate, so that only few batches grow to the size of an entry
@@ -114,6 +114,15 @@ func (q *queue) take() *batch {
 	return q.fill(q.takeTurn(f), q.limit)
 }
 
+// takeBulk is like take, but adds further turns of bulk publishes, up to bulkFactor times the limit.
+func (q *queue) takeBulk() *batch {
+	first, entry := len(q.first) > 0, q.take()
+	for n := 2; n <= bulkFactor && entry != nil && !first && !q.mixed; n++ {
+		entry = q.fill(entry, n*q.limit)
+	}
+	return entry
+}
+
 // takeSmall is like take, for an entry of at most smallBytes. It returns nil if the next
 // turn has more.
 func (q *queue) takeSmall() *batch {
@@ -173,9 +182,7 @@ func (q *queue) takeTurn(f *flow) *batch {
 	f.bytes -= len(b.commands)
 	q.bytes -= len(b.commands)
 	f.position += int64(len(b.commands))
-	if n == 0 && len(b.commands) <= littleBytes && !b.ops[0].frees() && !b.ops[0].bulk {
-		q.small = true
-	}
+	q.mixed = q.mixed || slices.ContainsFunc(b.ops, func(o op) bool { return !o.bulk })
 	if n > 0 {
 		q.turns.fix(f)
 	} else {

@@ -44,6 +44,7 @@ type adapter struct {
 	files         *bodyFiles     // nil: all message bodies are in memory and in the snapshots
 	bodiesMax     int64          // bytes of bodies in memory that are written to files
 	unsaved       atomic.Int64   // bytes of bodies in memory
+	pause         time.Duration  // that waitForBodies has not waited yet
 	digests       digestRing     // of recent entries
 	growth        logGrowth      // of the log since the last snapshot
 	closing       chan struct{}  // closed when the group closes, so that a running snapshot ends soon

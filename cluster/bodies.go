@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"slices"
 	"sync"
@@ -260,8 +259,12 @@ func (b *bodyFiles) checkForSending(snapshot string) error {
 		return nil
 	}
 	files, _ := b.of(snapshot)
+	names, err := b.Names()
+	if err != nil {
+		return err
+	}
 	for name := range files {
-		if _, _, err := b.Open(name); errors.Is(err, fs.ErrNotExist) {
+		if !slices.Contains(names, name) {
 			return fmt.Errorf("%w %s: the file is missing", body.ErrSegment, name)
 		}
 		if err := b.checkIndex(name); err != nil {
@@ -613,8 +616,9 @@ const behindRate = 16 << 20
 // waitForBodies slows publishers down if bodies arrive faster than they are written. The wait is
 // limited, because the writer may itself wait for raft to capture a snapshot.
 func (a *adapter) waitForBodies(entryBytes int) {
-	for left := time.Duration(entryBytes) * time.Second / behindRate; left >= time.Millisecond; left -= time.Millisecond {
+	for a.pause += time.Duration(entryBytes) * time.Second / behindRate; a.pause >= time.Millisecond; a.pause -= time.Millisecond {
 		if a.unsaved.Load() < 4*a.bodiesMax {
+			a.pause = 0
 			return
 		}
 		time.Sleep(time.Millisecond)

@@ -252,7 +252,7 @@ const (
 	neverEntries  = uint64(1) << 62
 	neverInterval = 24 * time.Hour
 
-	trailingEntriesMin  = 256
+	trailingEntriesMin  = 64
 	trailingEntriesMax  = 1 << 20
 	trailingEntriesFrom = 4096 // until the average size of an entry is known
 )

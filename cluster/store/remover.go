@@ -19,7 +19,7 @@ type remover struct {
 }
 
 const (
-	removedMax      = 48 // further files are freed at once
+	removedMax      = 24 // further files are freed at once
 	removePauseMax  = 250 * time.Millisecond
 	removePauseTime = 3 // a pause is this many times as long as the work before it
 )

@@ -190,6 +190,7 @@ func (n *node) openBroker() error {
 		MemoryLimit:      messagesLimit(n.conf),
 		BacklogLimit:     messagesLimit(n.conf),
 		SubmitQueueBytes: int(bodyBytes(n.conf) / 4),
+		ForwardBytes:     int(bodyBytes(n.conf) / 4),
 		PublishRate:      n.conf.PublishRate,
 		PublishBurst:     n.conf.PublishBurst,
 		Heap:             heapOf(n.conf),
