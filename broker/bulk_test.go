@@ -16,7 +16,7 @@ func TestLargerEntriesWithoutSmallClients(t *testing.T) {
 		since time.Duration // since the last small publish
 		want  int           // most publishes in an entry
 	}{
-		{"a small client is active", onlyBulk / 2, 1},
+		{"a small client is active", onlyBulk / 2, 2},
 		{"there are only bulk producers", onlyBulk * 2, 6},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -72,4 +72,17 @@ func TestSmallCommandsShareAnEntry(t *testing.T) {
 			t.Errorf("they are in the entries %d and %d", a.Index, b.Index)
 		}
 	})
+}
+
+// Many messages in one entry would exceed the work that it may do for timers and topics.
+func TestEntriesWithManyMessagesDoNotGrow(t *testing.T) {
+	for items, want := range map[uint32]int{100: 12, 1000: 4, 0: 4} { // 0: forwarded
+		q := newQueue(256 << 10)
+		for range 20 {
+			q.add(flowKey{}, op{items: items}, func(b []byte) []byte { return append(b, make([]byte, 64<<10)...) })
+		}
+		if got := len(q.takeUpTo(1 << 20).ops); got != want {
+			t.Errorf("%d commands of %d messages in an entry, want %d", got, items, want)
+		}
+	}
 }

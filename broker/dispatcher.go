@@ -249,14 +249,13 @@ func (d *dispatcher) dispatch() time.Duration {
 // nextEntry returns the next batch to propose. A nil batch without a wait is an entry that
 // only advances the clocks. The caller holds d.mu.
 func (d *dispatcher) nextEntry() (*batch, time.Duration) {
-	take, now := d.queue.take, d.b.now()
+	now := d.b.now()
+	take := func() *batch { return d.queue.takeUpTo(d.entryBytes(now)) }
 	switch full := d.b.o.EntriesInFlight; {
 	case d.largeInFlight >= full && d.inFlight == d.largeInFlight:
 		take = d.queue.takeSmall // a small entry need not wait for large ones
 	case d.largeInFlight >= full, d.inFlight > full, d.inFlight == full && d.largeInFlight == 0:
 		return nil, idleWake // the collector wakes the runner
-	case now-d.mixedSeen > int64(onlyBulk):
-		take = d.queue.takeBulk
 	}
 	if left := d.holdTill - now; left > 0 {
 		return nil, time.Duration(left)
@@ -298,13 +297,17 @@ func (d *dispatcher) joinWait(now int64) time.Duration {
 	return joinMax - time.Duration(now-d.clock.lastEntry)
 }
 
-// Entries become larger when there were only bulk publishes for some time. Large entries cost less
-// for each message, but consumers and clients that publish little would wait for them. Small
-// messages do not count as bulk, because the work of one entry is limited.
-const (
-	onlyBulk         = 250 * time.Millisecond
-	bulkMessageBytes = 512
-)
+// onlyBulk is how long there must have been only bulk publishes before entries become larger.
+const onlyBulk = 250 * time.Millisecond
+
+// entryBytes returns the largest size of the next entry. Large entries cost less for each message,
+// but consumers and clients that publish little wait for them.
+func (d *dispatcher) entryBytes(now int64) int {
+	if now-d.mixedSeen > int64(onlyBulk) {
+		return bulkFactor * d.b.o.EntryBytes
+	}
+	return d.b.o.EntryBytes * 3 / 2 // a full batch of a client fits beside the acks of others
+}
 
 // requeueOwn queues the waiting commands of the broker itself. The caller holds d.mu.
 func (d *dispatcher) requeueOwn() {
@@ -360,7 +363,7 @@ type op struct {
 	own *ownCommand // a command of the broker itself
 
 	needsRoom bool // needs room, so it is refused while there is an alarm; only with conn
-	bulk      bool // a bulk publish: large messages of a connection that has just published much; only with conn
+	bulk      bool // a publish of a connection that has just published much; only with conn
 	kind      command.Kind
 	items     uint32 // number of messages, settles or changed messages
 	cost      int32  // bytes that conn counts for the operation

@@ -51,7 +51,7 @@ type Options struct {
 	HandlesMax     int           // sessions attached through one connection; 64
 	QueriesMax     int           // concurrent reads of one connection; 16
 
-	EntryBytes        int   // largest size of an entry with several commands, or four times as much while all clients publish much; 256 KiB
+	EntryBytes        int   // size of a full entry; one with few messages may have up to four times as much; 256 KiB
 	EntriesInFlight   int   // concurrent proposals of a group; 2
 	SubmitQueueBytes  int   // waiting commands of a group; at the limit the readers wait; 8 MiB
 	SessionQueueBytes int   // waiting commands of a session; at the limit its reader waits; 512 KiB

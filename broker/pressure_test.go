@@ -112,7 +112,7 @@ func TestSubmitQueueBound(t *testing.T) {
 			c.wantCode(s, api.CodeOK)
 		}
 		for _, size := range g.sizes {
-			if size > 16<<10 {
+			if size > 16<<10*3/2 { // see entryBytes
 				t.Fatalf("an entry of %d bytes", size)
 			}
 		}

@@ -36,7 +36,7 @@ func (c *conn) publish(f transport.Frame) error {
 	if o.cost > smallBytes {
 		c.bulkUntil = o.since + int64(onlyBulk)
 	}
-	o.bulk = o.since < c.bulkUntil && len(m.Records) >= bulkMessageBytes*int(m.Count)
+	o.bulk = o.since < c.bulkUntil
 	c.countPublished(o.since, int(m.Count))
 	c.submit(o, &command.Publish{OpHeader: head, Queue: m.Queue, Count: m.Count, Records: m.Records})
 	return nil

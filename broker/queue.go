@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"container/heap"
 	"math"
 	"slices"
@@ -12,6 +13,8 @@ const (
 	turnBytes    = 64 << 10 // limit of a session's turn, unless its first command is larger
 	settleLead   = 1 << 20  // bytes by which a session may be ahead of the others and still settle first
 	smallBytes   = 16 << 10 // limit of a batch that need not wait for large ones
+	fewItems     = 1280     // messages and settles of a large entry; the state machine limits the work of an entry
+	itemBytes    = 64       // assumed size of a message in a forwarded command
 	idleSessions = 256      // sessions that are kept before sweep removes any
 )
 
@@ -100,7 +103,10 @@ func (q *queue) push(o op, command []byte) {
 }
 
 // take removes and returns the commands of the next entry, or nil if there are none.
-func (q *queue) take() *batch {
+func (q *queue) take() *batch { return q.takeUpTo(q.limit) }
+
+// takeUpTo is like take, but an entry with few messages may grow beyond the limit of the queue.
+func (q *queue) takeUpTo(limit int) *batch {
 	if len(q.first) > 0 {
 		b := q.first[0]
 		q.first = q.first[1:]
@@ -111,16 +117,7 @@ func (q *queue) take() *batch {
 	if f == nil {
 		return nil
 	}
-	return q.fill(q.takeTurn(f), q.limit)
-}
-
-// takeBulk is like take, but adds further turns of bulk publishes, up to bulkFactor times the limit.
-func (q *queue) takeBulk() *batch {
-	first, entry := len(q.first) > 0, q.take()
-	for n := 2; n <= bulkFactor && entry != nil && !first && !q.mixed; n++ {
-		entry = q.fill(entry, n*q.limit)
-	}
-	return entry
+	return q.fill(q.takeTurn(f), limit)
 }
 
 // takeSmall is like take, for an entry of at most smallBytes. It returns nil if the next
@@ -144,6 +141,9 @@ func (q *queue) next(left int) *flow {
 // fill adds turns to an entry until the next one would pass the limit.
 func (q *queue) fill(entry *batch, limit int) *batch {
 	for f := q.next(limit - len(entry.commands)); f != nil; f = q.next(limit - len(entry.commands)) {
+		if next := f.batches[0]; len(entry.commands)+len(next.commands) > q.limit && entry.items()+next.items() > fewItems {
+			break
+		}
 		if !entry.joined {
 			first := entry
 			entry = q.spareJoined.take()
@@ -308,6 +308,14 @@ func (b *batch) add(o op, encode func([]byte) []byte) int {
 	o.bytes = int32(len(b.commands) - start)
 	b.ops = append(b.ops, o)
 	return int(o.bytes)
+}
+
+// items returns about how many messages and settles the batch has.
+func (b *batch) items() (n int) {
+	for i := range b.ops {
+		n += cmp.Or(int(b.ops[i].items), 1+int(b.ops[i].bytes)/itemBytes)
+	}
+	return n
 }
 
 // large reports whether small batches need not wait for this one.

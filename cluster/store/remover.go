@@ -20,8 +20,8 @@ type remover struct {
 
 const (
 	removedMax      = 24 // further files are freed at once
-	removePauseMax  = 250 * time.Millisecond
-	removePauseTime = 3 // a pause is this many times as long as the work before it
+	removePauseMax  = 500 * time.Millisecond
+	removePauseTime = 15 // a pause is this many times as long as the work before it
 )
 
 // remove calls unlink, which removes the file at path.
