@@ -34,11 +34,17 @@ type RestoreWrite struct {
 	Size    uint64   // of the whole backup
 	Offset  uint64
 	Data    []byte `body:"required"`
+	Access  bool   // replace the users of the cluster by those of the backup, if it has any
 }
 
 // RestoreReply answers a RestoreWrite.
 type RestoreReply struct {
 	Done bool `body:"required"` // the cluster has the state of the backup
+
+	// With Done:
+
+	Users   uint32 // in the backup, without "anonymous"; restored only with RestoreWrite.Access
+	Stopped uint32 // subscriptions that are stopped, because their owners lack the right in this cluster
 }
 
 func (q BackupRead) AppendTo(dst []byte) []byte     { return appendBody(dst, &q) }

@@ -22,9 +22,9 @@ type Hello struct {
 	Name        string // name of the application; for information only
 	FrameMax    uint32 // largest payload that the client accepts, in bytes
 	HeartbeatMs uint32 // proposal of the client; HelloOK has the actual value
-	TLS         bool   // reserved: true is refused with CodeUnsupported
-	Auth        string // reserved: any value except "" is refused
-	AuthData    []byte // reserved
+	TLS         bool   // refuse the client with CodeUnsupported unless the connection is encrypted
+	Auth        string // AuthToken, or "" for a certificate or no credentials
+	AuthData    []byte // the token
 	Compression string `body:"required"` // reserved: any value except "" is refused
 }
 
@@ -40,6 +40,10 @@ type HelloOK struct {
 	HeartbeatMs uint32 // either side may close the connection after three intervals without data
 	Groups      []GroupInfo
 	Nodes       []NodeInfo `body:"required"`
+
+	// Added later:
+
+	Principal string // the user that the client is logged in as
 }
 
 // GroupInfo has the leader of a group, as far as this node knows.
@@ -266,20 +270,20 @@ const (
 	QueryExplain       = "explain"       // ExplainReply: for the queue Name
 	QueryTrace         = "trace"         // TraceReply
 	QueryConsumers     = "consumers"     // ConsumerList: consumers of the queue Name, or of all queues; After is the last ID in decimal
-	QueryConnections   = "connections"   // ConnectionList: clients of all nodes; After is the last one's node, a slash and its number
+	QueryConnections   = "connections"   // ConnectionList: clients of all nodes, or only those of the user Name; After is the last one's node, a slash and its number
 	QueryCluster       = "cluster"       // ClusterInfo
 	QueryNodes         = "nodes"         // []NodeInfo
 )
 
 // Control changes the members or the leader of a group, or copies its whole state.
 type Control struct {
-	Kind  string // "transfer-leader", "remove", "find-server", "backup", "restore", "close-connection"
+	Kind  string // "transfer-leader", "remove", "find-server", "backup", "restore", "close-connection", "set-access"
 	Group uint32
 	Node  string `body:"required"` // name of a node, or "" for any with transfer-leader; remove and find-server also accept a server ID
 
 	// Added later:
 
-	Body []byte // BackupRead, RestoreWrite, ConnectionClose, or empty
+	Body []byte // BackupRead, RestoreWrite, ConnectionClose, AccessDocument, or empty
 }
 
 // ControlReply is the body of the reply to "remove" and "find-server".

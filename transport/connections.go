@@ -35,6 +35,7 @@ type ConnectionInfo struct {
 	Published              uint64
 	PublishedPerKilosecond uint64   // at the speed of the last 10 to 20 s, like Workload
 	Work                   Workload `body:"required"`
+	User                   string
 }
 
 // NodeFault is a node whose connections are missing in a list.

@@ -39,6 +39,9 @@ type QueueInfo struct {
 	Session  bool // deleted when its session ends
 
 	ConsumersDetached uint32 // consumers whose client is disconnected; included in Consumers
+
+	Owner   string // of a subscription: the user who made it; "" if the cluster had no users then
+	Stopped bool   // the subscription gets no messages, because its owner may not consume the topic
 }
 
 // BreakerState is the state of a queue's circuit breaker.

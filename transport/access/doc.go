@@ -1,0 +1,12 @@
+// Package access has the users of a cluster, their rights and their tokens.
+//
+// A Document lists the users. It is part of the replicated state. Compile makes Rules of it,
+// which never change, and Rules.May is the only function that decides on a right. Rules only
+// allow: there is no rule that denies.
+//
+// The package does no I/O and does not read the clock. The state machine uses Parse, Compile,
+// May and Narrows, so a change of their results needs a new machine version.
+//
+// Start reading at document.go, then rules.go and pattern.go. Tokens are in token.go, and the
+// logins of the console in login.go.
+package access

@@ -1,0 +1,243 @@
+package access
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Users with a special meaning.
+const (
+	// AdminUser logs in by certificate only, has every right, and is in no document.
+	AdminUser = "admin"
+	// AnonymousUser is every client without credentials.
+	AnonymousUser = "anonymous"
+)
+
+// Limits of a document.
+const (
+	MaxDocumentBytes = 256 << 10            // as Encode returns it
+	MaxTextBytes     = 8 * MaxDocumentBytes // as Parse accepts it, with white space
+	MaxUserNameBytes = 64
+	MaxPatterns      = 256 // of one verb of a user
+	MaxTokens        = 2   // of a user
+	MaxLimit         = 1_000_000_000
+)
+
+// Document lists all users of a cluster. Its format is JSON.
+type Document struct {
+	Users []User `json:"users"`
+}
+
+// User has the rights, limits and tokens of a user. The lists have patterns of names.
+type User struct {
+	Name    string   `json:"name"`
+	Admin   bool     `json:"admin,omitempty"` // has every right
+	Publish []string `json:"publish,omitempty"`
+	Consume []string `json:"consume,omitempty"`
+	Manage  []string `json:"manage,omitempty"`
+	Look    []string `json:"look,omitempty"`
+
+	PublishRate int `json:"publish_rate,omitempty"` // messages per second at each node; 0: no limit
+	Connections int `json:"connections,omitempty"`  // at each node; 0: no limit
+
+	Tokens []Token `json:"tokens,omitempty"`
+}
+
+// Patterns returns the patterns of a verb. Admin and Any have none.
+func (u *User) Patterns(v Verb) []string {
+	switch v {
+	case Publish:
+		return u.Publish
+	case Consume:
+		return u.Consume
+	case Manage:
+		return u.Manage
+	case Look:
+		return u.Look
+	}
+	return nil
+}
+
+// OpenDocument returns the document of a cluster without users: every client has every right.
+func OpenDocument() Document { return Document{Users: []User{{Name: AnonymousUser, Admin: true}}} }
+
+// User returns a user for reading or changing, or nil.
+func (d *Document) User(name string) *User {
+	for i := range d.Users {
+		if d.Users[i].Name == name {
+			return &d.Users[i]
+		}
+	}
+	return nil
+}
+
+// Remove removes a user, and reports whether the user existed.
+func (d *Document) Remove(name string) bool {
+	n := len(d.Users)
+	d.Users = slices.DeleteFunc(d.Users, func(u User) bool { return u.Name == name })
+	return len(d.Users) < n
+}
+
+// Encode returns the document as compact JSON, with the users ordered by name. It returns nil
+// if a token has a time that Validate refuses.
+func (d Document) Encode() []byte {
+	d.Users = append([]User{}, d.Users...)
+	slices.SortStableFunc(d.Users, func(a, b User) int { return strings.Compare(a.Name, b.Name) })
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false) // patterns have ">"
+	if e.Encode(d) != nil {
+		return nil
+	}
+	return bytes.TrimSpace(b.Bytes())
+}
+
+// Parse decodes and validates a document. It refuses unknown and repeated fields.
+func Parse(text []byte) (Document, error) {
+	text = bytes.TrimPrefix(text, []byte("\xef\xbb\xbf"))
+	switch {
+	case len(text) > MaxTextBytes:
+		return Document{}, fmt.Errorf("the access document has %d bytes, at most %d", len(text), MaxTextBytes)
+	case bytes.IndexByte(text[:min(len(text), 4)], 0) >= 0:
+		return Document{}, errors.New("the access document is UTF-16 or binary: save it as UTF-8")
+	case len(bytes.TrimSpace(text)) == 0:
+		return Document{}, errors.New("the access document is empty")
+	}
+	var d Document
+	in := json.NewDecoder(bytes.NewReader(text))
+	in.DisallowUnknownFields()
+	if err := in.Decode(&d); err != nil {
+		return Document{}, jsonError(text, err)
+	}
+	if _, err := in.Token(); err != io.EOF {
+		return Document{}, errors.New("the access document has text after its last brace")
+	}
+	if err := checkRepeats(json.NewDecoder(bytes.NewReader(text))); err != nil {
+		return Document{}, err
+	}
+	if d.Users == nil {
+		return Document{}, errors.New(`the access document has no list "users"`)
+	}
+	return d, d.Validate()
+}
+
+func jsonError(text []byte, err error) error {
+	line := func(offset int64) int { return 1 + bytes.Count(text[:min(int(offset), len(text))], []byte("\n")) }
+	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
+		return fmt.Errorf("the access document is not JSON: line %d: %w", line(e.Offset), err)
+	}
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return fmt.Errorf("the access document, line %d: unexpected %.40s in %q", line(e.Offset), e.Value, e.Field)
+	}
+	return fmt.Errorf("the access document: %.200s", strings.TrimPrefix(err.Error(), "json: "))
+}
+
+// checkRepeats reads one value, and returns an error if an object in it has a field twice.
+// Package json would silently use the last one.
+func checkRepeats(in *json.Decoder) error {
+	first, err := in.Token()
+	if _, nested := first.(json.Delim); err != nil || !nested {
+		return err
+	}
+	var fields []string
+	for in.More() {
+		if first == json.Delim('{') {
+			key, err := in.Token()
+			if err != nil {
+				return err
+			}
+			name, _ := key.(string)
+			if slices.ContainsFunc(fields, func(f string) bool { return strings.EqualFold(f, name) }) {
+				return fmt.Errorf("the access document has the field %q twice in one object", name)
+			}
+			fields = append(fields, name)
+		}
+		if err := checkRepeats(in); err != nil {
+			return err
+		}
+	}
+	_, err = in.Token()
+	return err
+}
+
+// Validate returns the first mistake in the document.
+func (d Document) Validate() error {
+	seen := make(map[string]bool, len(d.Users))
+	for i := range d.Users {
+		u := &d.Users[i]
+		if err := CheckUserName(u.Name); err != nil {
+			return err
+		}
+		if seen[u.Name] {
+			return fmt.Errorf("user %s is listed twice", u.Name)
+		}
+		seen[u.Name] = true
+		if err := u.validate(); err != nil {
+			return fmt.Errorf("user %s: %w", u.Name, err)
+		}
+	}
+	if n := len(d.Encode()); n > MaxDocumentBytes {
+		return fmt.Errorf("the users take %d bytes, at most %d", n, MaxDocumentBytes)
+	}
+	return nil
+}
+
+// CheckUserName returns why the name of a user is invalid, or nil.
+func CheckUserName(name string) error {
+	if len(name) > MaxUserNameBytes || !isWord(name) {
+		// The name may be a token that was pasted in the wrong place.
+		return fmt.Errorf("invalid user name %.20q: use 1 to %d of A-Z a-z 0-9 _ -", name, MaxUserNameBytes)
+	}
+	return nil
+}
+
+func isWord(text string) bool {
+	for i := range len(text) {
+		if text[i] == '.' || !api.NameByte(text[i]) {
+			return false
+		}
+	}
+	return text != ""
+}
+
+func (u *User) validate() error {
+	switch {
+	case u.Name == AdminUser:
+		return errors.New("this user is built in and logs in by certificate only: choose another name")
+	case u.Name == AnonymousUser && len(u.Tokens) > 0:
+		return errors.New("clients without credentials cannot have a token")
+	case len(u.Tokens) > MaxTokens:
+		return fmt.Errorf("%d tokens, at most %d: remove one first", len(u.Tokens), MaxTokens)
+	case u.PublishRate < 0 || u.PublishRate > MaxLimit:
+		return fmt.Errorf("publish_rate %d is not within 0 and %d", u.PublishRate, MaxLimit)
+	case u.Connections < 0 || u.Connections > MaxLimit:
+		return fmt.Errorf("connections %d is not within 0 and %d", u.Connections, MaxLimit)
+	}
+	for _, v := range NameVerbs {
+		if n := len(u.Patterns(v)); n > MaxPatterns {
+			return fmt.Errorf("%v: %d patterns, at most %d", v, n, MaxPatterns)
+		}
+		for _, p := range u.Patterns(v) {
+			if err := CheckPattern(p); err != nil {
+				return fmt.Errorf("%v: %w", v, err)
+			}
+		}
+	}
+	for i := range u.Tokens {
+		t := &u.Tokens[i]
+		if err := t.validate(); err != nil {
+			return fmt.Errorf("token %d: %w", i+1, err)
+		}
+		if u.token(t.ID) != t {
+			return fmt.Errorf("token %s is listed twice", t.ID)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+package access
+
+import "slices"
+
+// Verb is a kind of right.
+type Verb uint8
+
+// No verb includes another one, except that Admin includes all.
+const (
+	Publish Verb = iota + 1
+	Consume
+	Manage
+	Look
+	Admin // does not depend on a name
+	Any   // only for Rules.May: one of the other verbs
+)
+
+// NameVerbs are the verbs that are given for patterns of names.
+var NameVerbs = [...]Verb{Publish, Consume, Manage, Look}
+
+var verbNames = map[Verb]string{Publish: "publish", Consume: "consume", Manage: "manage", Look: "look", Admin: "admin", Any: "any"}
+
+func (v Verb) String() string { return verbNames[v] }
+
+// Principal is a user who has logged in.
+type Principal struct {
+	User  string
+	Token string // ID of the token; "" with a certificate or without credentials
+}
+
+// Rules are a compiled document. They never change, so all goroutines may use them.
+type Rules struct {
+	revision uint64
+	text     []byte
+	users    map[string]*User
+}
+
+var (
+	builtInAdmin = &User{Name: AdminUser, Admin: true}
+	openRules, _ = Compile(0, OpenDocument().Encode())
+	noRules, _   = Compile(0, Document{}.Encode())
+)
+
+// OpenRules returns the rules of a cluster without users. Their revision is 0.
+func OpenRules() *Rules { return openRules }
+
+// ClosedRules returns rules that let in only AdminUser. Their revision is 0.
+func ClosedRules() *Rules { return noRules }
+
+// Compile returns the rules of an encoded document.
+func Compile(revision uint64, text []byte) (*Rules, error) {
+	d, err := Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	r := &Rules{revision: revision, text: slices.Clone(text), users: map[string]*User{AdminUser: builtInAdmin}}
+	for i := range d.Users {
+		r.users[d.Users[i].Name] = &d.Users[i]
+	}
+	return r, nil
+}
+
+// Revision returns the revision of the document. It is 0 if the cluster has never had one.
+func (r *Rules) Revision() uint64 { return r.revision }
+
+// Text returns the encoded document. The caller must not change it.
+func (r *Rules) Text() []byte { return r.text }
+
+// Document returns a copy of the document.
+func (r *Rules) Document() Document {
+	d, _ := Parse(r.text) // Compile has checked it
+	return d
+}
+
+// User returns a user, or nil. The caller must not change it.
+func (r *Rules) User(name string) *User { return r.users[name] }
+
+// May reports whether a user has a right on the name of a queue or topic, or on All.
+func (r *Rules) May(user string, verb Verb, name string) bool {
+	u := r.users[user]
+	switch {
+	case u == nil:
+		return false
+	case u.Admin:
+		return true
+	case verb == Any:
+		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return r.May(user, v, name) })
+	}
+	return slices.ContainsFunc(u.Patterns(verb), func(p string) bool { return allows(p, name) })
+}
+
+// MaySome reports whether a user has a right of NameVerbs on at least one name.
+func (r *Rules) MaySome(user string, verb Verb) bool {
+	u := r.users[user]
+	return u != nil && (u.Admin || len(u.Patterns(verb)) > 0)
+}
+
+// Narrows reports whether r removes a user of the old rules, or a right of that user. A pattern
+// counts as kept if a single new pattern includes it.
+func (r *Rules) Narrows(old *Rules, user string) bool {
+	was, is := old.users[user], r.users[user]
+	switch {
+	case was == nil:
+		return false
+	case is == nil:
+		return true
+	case was.Admin:
+		return !is.Admin
+	}
+	for _, v := range NameVerbs {
+		if !slices.Equal(was.Patterns(v), is.Patterns(v)) &&
+			slices.ContainsFunc(was.Patterns(v), func(p string) bool { return !r.May(user, v, p) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Revoked returns the users for which Narrows is true. It also reports whether r removes or
+// changes a token of the old rules.
+func (r *Rules) Revoked(old *Rules) (users map[string]bool, tokens bool) {
+	users = map[string]bool{}
+	for name, was := range old.users {
+		if r.Narrows(old, name) {
+			users[name] = true
+		}
+		for _, t := range was.Tokens {
+			is := r.users[name].token(t.ID)
+			tokens = tokens || is == nil || is.Hash != t.Hash || !is.Expires.Equal(t.Expires)
+		}
+	}
+	return users, tokens
+}

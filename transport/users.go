@@ -1,0 +1,23 @@
+package transport
+
+// AuthToken is the value of Hello.Auth for a token in Hello.AuthData.
+const AuthToken = "token"
+
+// Kinds of Query and Control for the users of a cluster, with the types of the bodies.
+const (
+	QueryAccess = "access" // -> AccessDocument
+
+	// ControlSetAccess replaces the document if the cluster still has the given revision.
+	// Otherwise the error is CodeConflict. The reply has the new revision.
+	ControlSetAccess = "set-access" // AccessDocument -> AccessDocument
+)
+
+// AccessDocument has the users of a cluster. A cluster without users has revision 0 and
+// access.OpenDocument.
+type AccessDocument struct {
+	Revision uint64
+	Document []byte `body:"required"` // see access.Parse
+}
+
+func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }
+func (d *AccessDocument) Decode(payload []byte) error { return Unmarshal(payload, d) }
