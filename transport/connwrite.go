@@ -53,6 +53,9 @@ func (c *Conn) writeBatch(to net.Conn, buffers net.Buffers) error {
 		_, err := to.Write(buffers[0])
 		return err
 	}
+	if encrypted, ok := to.(*tlsConn); ok {
+		return encrypted.writeAll(buffers...)
+	}
 	_, err := buffers.WriteTo(to)
 	return err
 }

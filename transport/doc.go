@@ -4,11 +4,12 @@
 // authors of clients in other languages.
 //
 // The package knows nothing of sessions, queues or Raft: it only transports their
-// messages. Of FerryMQ's packages, it imports transport/api and transport/wire.
+// messages. Of FerryMQ's packages, it imports transport/api, transport/certs and
+// transport/wire.
 //
 // Where to start reading: op.go, body.go (with the files that it lists) and peer.go
 // define the messages. frame.go and preface.go define the bytes around them.
 // encode.go and events.go encode frequent bodies by hand, marshal.go and unmarshal.go
 // all others. conn.go is a connection, mux.go the shared port, network.go the
-// interface to the network.
+// interface to the network. tls.go encrypts the connections of a node.
 package transport

@@ -1,10 +1,12 @@
 package transport
 
 import (
+	"bytes"
 	"cmp"
 	"container/list"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"sync"
@@ -109,7 +111,7 @@ func (m *Mux) Serve() error {
 // connections, it closes the oldest one.
 func (m *Mux) admit(nc net.Conn) {
 	m.awaitRoom()
-	c := &muxConn{Conn: nc, mux: m, since: time.Now()}
+	c := &muxConn{Conn: nc, socket: nc, mux: m, since: time.Now()}
 	m.mu.Lock()
 	if m.closed {
 		m.mu.Unlock()
@@ -126,7 +128,7 @@ func (m *Mux) admit(nc net.Conn) {
 	m.wg.Add(1)
 	m.mu.Unlock()
 	if oldest != nil {
-		m.opts.Log.Debug("too many connections without a handshake", "closed", oldest.RemoteAddr())
+		m.opts.Log.Debug("too many connections without a handshake", "closed", oldest.socket.RemoteAddr())
 		oldest.Close()
 	}
 	go m.serve(c)
@@ -148,6 +150,10 @@ func (m *Mux) serve(c *muxConn) {
 		return
 	}
 	h, refusal := m.dispatch(c, p.Kind)
+	if insecure := m.opts.TLS.refusal(c, p.Kind); insecure != nil {
+		LogRefusal(c, insecure)
+		refusal = insecure
+	}
 	if refusal != nil {
 		if refusal.Code == api.CodeLimit {
 			LogRefusal(c, refusal)
@@ -158,15 +164,48 @@ func (m *Mux) serve(c *muxConn) {
 	h(c, p)
 }
 
+// preface reads the preface, after a TLS handshake if the connection begins with one.
 func (m *Mux) preface(c *muxConn) (Preface, error) {
-	if err := c.SetDeadline(time.Now().Add(m.opts.PrefaceTimeout)); err != nil {
+	deadline := time.Now().Add(m.opts.PrefaceTimeout)
+	first, err := readFirstByte(c, deadline)
+	if err != nil {
 		return Preface{}, err
 	}
-	p, err := ReadPreface(c)
+	if first[0] == tlsFirstByte {
+		if err := m.encrypt(c, first, deadline); err != nil {
+			return Preface{}, err
+		}
+		first = nil
+	}
+	p, err := ReadPreface(io.MultiReader(bytes.NewReader(first), c))
 	if err != nil {
 		return Preface{}, err
 	}
 	return p, c.SetDeadline(time.Time{})
+}
+
+// encrypt does the TLS handshake. From then on, c reads and writes through TLS.
+func (m *Mux) encrypt(c *muxConn, first []byte, deadline time.Time) error {
+	if m.opts.TLS == nil {
+		return prefaceError(ErrMagic, 0, "a TLS handshake, but this node has no certificate")
+	}
+	encrypted, err := m.opts.TLS.accept(c.socket, first, deadline)
+	if err != nil {
+		if !errors.Is(err, net.ErrClosed) {
+			LogRefusal(c, err)
+			linger(c, refuseTimeout, func() { c.Close() }) // so that the other side gets the alert
+		}
+		return err
+	}
+	m.mu.Lock()
+	_, open := m.conns[c]
+	c.Conn = encrypted
+	m.mu.Unlock()
+	if !open {
+		encrypted.Close()
+		return net.ErrClosed
+	}
+	return nil
 }
 
 // dispatch returns the handler for a kind. The connection stays pending until
@@ -275,6 +314,9 @@ func (m *Mux) forget(c *muxConn) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.conns, c)
+	if encrypted, ok := c.Conn.(*tlsConn); ok {
+		m.opts.TLS.forget(encrypted.records)
+	}
 	if c.place != nil {
 		m.leavePending(c)
 	}
@@ -308,7 +350,9 @@ func (m *Mux) Close() error {
 
 // MuxOptions configures a Mux. Zero values mean the defaults.
 type MuxOptions struct {
-	// PrefaceTimeout is the time limit for the preface of a connection. Default 5 s.
+	// TLS encrypts connections that begin with a TLS handshake. Default: they are refused.
+	TLS *TLS
+	// PrefaceTimeout is the time limit for the TLS handshake and the preface. Default 5 s.
 	PrefaceTimeout time.Duration
 	// PendingMax is the number of connections without a completed handshake, including
 	// refused ones that are not closed yet. One more closes the oldest. Default 2,048.
@@ -325,8 +369,10 @@ type MuxOptions struct {
 	Refusals *LimitedLog
 }
 
+const prefaceTimeout = 5 * time.Second
+
 func (o MuxOptions) withDefaults() MuxOptions {
-	o.PrefaceTimeout = cmp.Or(o.PrefaceTimeout, 5*time.Second)
+	o.PrefaceTimeout = cmp.Or(o.PrefaceTimeout, prefaceTimeout)
 	o.PendingMax = cmp.Or(o.PendingMax, 2048)
 	o.ClientsMax = cmp.Or(o.ClientsMax, 16384)
 	o.NodesMax = cmp.Or(o.NodesMax, 1024)
@@ -353,20 +399,21 @@ func (o MuxOptions) Validate() error {
 
 // muxConn is a connection that is registered in its Mux until it is closed.
 type muxConn struct {
-	net.Conn
-	mux     *Mux
-	since   time.Time
-	once    sync.Once
-	err     error
-	kind    Kind          // 0 before the preface was read; guarded by mux.mu
-	place   *list.Element // in mux.pending; guarded by mux.mu
-	counted *int          // the counter that includes it; guarded by mux.mu
+	net.Conn // socket, or a *tlsConn on it; replaced under mux.mu before the handler is called
+	socket   net.Conn
+	mux      *Mux
+	since    time.Time
+	once     sync.Once
+	err      error
+	kind     Kind          // 0 before the preface was read; guarded by mux.mu
+	place    *list.Element // in mux.pending; guarded by mux.mu
+	counted  *int          // the counter that includes it; guarded by mux.mu
 }
 
 // Close closes the connection and removes it from the Mux.
 func (c *muxConn) Close() error {
 	c.once.Do(func() {
-		c.err = c.Conn.Close()
+		c.err = c.socket.Close()
 		c.mux.forget(c)
 	})
 	return c.err

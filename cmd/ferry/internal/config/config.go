@@ -30,7 +30,7 @@ type Config struct {
 	AdvertiseClient string // address for clients; "": Advertise
 	Gossip          string
 	AdvertiseGossip string // "": Gossip
-	HTTP            string // metrics and health
+	HTTP            string // metrics and health, or HTTPOff
 
 	Join            []string // gossip addresses of other nodes
 	BootstrapExpect int      // nodes that form a new cluster; 0: never form one
@@ -38,6 +38,16 @@ type Config struct {
 
 	// WithoutClusterKey permits no ClusterKeyFile outside loopback.
 	WithoutClusterKey bool
+	// ClusterKeyAccept is the file of a second key that other nodes may use. It need not exist.
+	ClusterKeyAccept string
+
+	Secure      string // folder from which Load takes the name, the certificates and the cluster key
+	TLSCert     string // "": no TLS
+	TLSKey      string
+	TLSCA       string
+	TLS         string // TLSAccept or TLSRequire; "": TLSRequire if there is a certificate
+	WithoutAuth bool   // no warning that clients need no credentials
+	AuditLog    string // file; "": the log
 
 	LogStore      string // LogStoreWAL or LogStoreBolt
 	StoreDeadline time.Duration
@@ -139,6 +149,9 @@ func (c *Config) derive() {
 	}
 	if c.AdvertiseGossip == "" {
 		c.AdvertiseGossip = c.Gossip
+	}
+	if c.TLS == "" && c.TLSCert != "" {
+		c.TLS = TLSRequire
 	}
 	if c.Console == "" {
 		c.Console = ConsoleOff

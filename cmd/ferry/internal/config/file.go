@@ -194,6 +194,7 @@ func Load(flags *Flags, lookupEnv func(string) (string, bool)) (*Config, error) 
 			mistakes = append(mistakes, fmt.Errorf("%s: %w", source, err))
 		}
 	}
+	mistakes = append(mistakes, c.useSecureFolder())
 	if c.Node == "" {
 		name, err := os.Hostname()
 		if err != nil {

@@ -31,18 +31,26 @@ func (o *option) env() string {
 // options returns the table of all settings of c.
 func options(c *Config) []*option {
 	return []*option{
-		text("node", &c.Node, "name of this node, unique in the cluster (default: the host name)"),
+		text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
 		text("data", &c.Data, "data folder"),
 		text("listen", &c.Listen, "address for clients, nodes and Raft"),
 		text("advertise", &c.Advertise, "address for connections of other nodes (default: --listen)"),
 		text("advertise-client", &c.AdvertiseClient, "address for connections of clients (default: --advertise)"),
 		text("gossip", &c.Gossip, "address for gossip, TCP and UDP"),
 		text("advertise-gossip", &c.AdvertiseGossip, "address for gossip of other nodes (default: --gossip)"),
-		text("http", &c.HTTP, "address for /metrics, /livez and /readyz"),
+		text("http", &c.HTTP, "address for /metrics, /livez and /readyz, or off"),
 		list("join", &c.Join, "gossip addresses of other nodes"),
 		number("bootstrap-expect", &c.BootstrapExpect, "form a new cluster when this number of nodes have found each other; 0: never"),
 		text("cluster-key-file", &c.ClusterKeyFile, "file with the secret with which nodes authenticate each other (at least 32 bytes)"),
 		boolean("without-cluster-key", &c.WithoutClusterKey, "accept every node that reaches the ports, also outside loopback"),
+		text("cluster-key-accept", &c.ClusterKeyAccept, "file with a second cluster key that is accepted but not used, to change the key without a restart; it may be missing or empty"),
+		text("secure", &c.Secure, "this node's folder from ferry secure init: sets its name, certificates and cluster key; clients of a new cluster need credentials"),
+		text("tls-cert", &c.TLSCert, "PEM file with this node's certificate and its intermediates; read again every 10s"),
+		text("tls-key", &c.TLSKey, "PEM file with the key of --tls-cert"),
+		text("tls-ca", &c.TLSCA, "PEM file with the CAs that issue the certificates of nodes and users"),
+		text("tls", &c.TLS, "require, or accept to allow plain connections too while a cluster moves to TLS (default: require if there is a certificate)"),
+		boolean("without-auth", &c.WithoutAuth, "do not warn that clients without credentials may do everything"),
+		text("audit-log", &c.AuditLog, "file for the audit log, as JSON lines (default: the log, with audit=true)"),
 		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; 1 on one node keeps a downgrade to an older build possible; 0: no limit"),
 		text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
 		duration("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
@@ -165,6 +173,7 @@ func (c *Config) Validate() error {
 	}
 	c.validateAddresses(&m)
 	c.validateCluster(&m)
+	c.validateSecurity(&m)
 	c.validateLimits(&m)
 	c.validateTimeouts(&m)
 	return errors.Join(m...)
@@ -180,6 +189,9 @@ func (c *Config) validateAddresses(m *mistakes) {
 	for _, a := range []struct{ name, addr string }{
 		{"listen", c.Listen}, {"gossip", c.Gossip}, {"http", c.HTTP},
 	} {
+		if a.name == "http" && a.addr == HTTPOff {
+			continue
+		}
 		if _, err := splitAddr(a.addr); err != nil {
 			m.add(a.name, "%w", err)
 		}

@@ -1,0 +1,176 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// nodeProtocol is the ALPN name that a dialing node offers. It proves nothing: it only selects the
+// queue in which the handshake waits.
+const nodeProtocol = "ferry-node"
+
+// TLS encrypts the connections that a node accepts and dials, on all its ports. It remembers the
+// certificates of open connections, to close those that lose its trust. A nil *TLS is a node
+// without certificates, for Dial, Listener and Required.
+type TLS struct {
+	holder   *certs.Holder
+	required bool
+
+	clientTurns, nodeTurns chan struct{} // see awaitTurn
+
+	mu   sync.Mutex
+	open map[*recordConn][]*x509.Certificate // the other side's certificates, or nil
+}
+
+// NewTLS returns the TLS of a node. If it is not required, the node also accepts plain
+// connections, and dials plain ones to nodes without TLS.
+func NewTLS(holder *certs.Holder, required bool) *TLS {
+	turns := max(1, runtime.GOMAXPROCS(0)/2)
+	return &TLS{
+		holder: holder, required: required, open: map[*recordConn][]*x509.Certificate{},
+		clientTurns: make(chan struct{}, turns), nodeTurns: make(chan struct{}, turns),
+	}
+}
+
+// Required reports whether plain connections are refused.
+func (t *TLS) Required() bool { return t != nil && t.required }
+
+// Dial connects to another node.
+func (t *TLS) Dial(ctx context.Context, network Network, addr string) (net.Conn, error) {
+	nc, err := network.Dial(ctx, addr)
+	if t == nil || err != nil {
+		return nc, err
+	}
+	host, _, _ := net.SplitHostPort(addr) // without a host, only a role is trusted
+	config := t.holder.DialConfig(host)
+	config.NextProtos = []string{nodeProtocol}
+	nc, err = dialTLS(ctx, t.track(nc, config), config)
+	switch {
+	case !errors.Is(err, ErrNoTLS):
+		return nc, err
+	case t.required:
+		return nil, fmt.Errorf("the node at %s does not use TLS: use --tls accept until all nodes have certificates", addr)
+	}
+	return network.Dial(ctx, addr)
+}
+
+// accept does the handshake on a connection whose first bytes were read. nc has the deadline
+// already. The caller closes nc after an error.
+func (t *TLS) accept(nc net.Conn, first []byte, deadline time.Time) (*tlsConn, error) {
+	config := t.holder.ServerConfig()
+	records := t.track(nc, config)
+	records.unread = first
+	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {
+		records.endTurn, err = t.awaitTurn(hello, deadline)
+		return nil, err
+	}
+	c := &tlsConn{Conn: tls.Server(records, config), records: records}
+	if err := c.Handshake(); err != nil {
+		if records.endTurn != nil {
+			records.endTurn()
+		}
+		t.forget(records)
+		return nil, fmt.Errorf("TLS handshake: %w", err)
+	}
+	records.established = true
+	return c, nil
+}
+
+// awaitTurn limits the handshakes that compute at once, so that thousands of reconnecting clients
+// leave processors for Raft. A turn lasts from the complete ClientHello until just before the
+// answer is written. It includes no I/O, so a silent connection cannot hold one.
+func (t *TLS) awaitTurn(hello *tls.ClientHelloInfo, deadline time.Time) (end func(), err error) {
+	turns := t.clientTurns
+	if slices.Contains(hello.SupportedProtos, nodeProtocol) {
+		turns = t.nodeTurns
+	}
+	select {
+	case turns <- struct{}{}:
+		return func() { <-turns }, nil
+	case <-time.After(time.Until(deadline)):
+		return nil, errors.New("too many handshakes at once")
+	}
+}
+
+// track registers a connection until it is closed, and makes config store its certificates.
+func (t *TLS) track(nc net.Conn, config *tls.Config) *recordConn {
+	c := &recordConn{Conn: nc, owner: t}
+	verify := config.VerifyConnection
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		if err := verify(s); err != nil {
+			return err
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if _, open := t.open[c]; open {
+			t.open[c] = s.PeerCertificates
+		}
+		return nil
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.open[c] = nil
+	return c
+}
+
+func (t *TLS) forget(c *recordConn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.open, c)
+}
+
+// CloseUntrusted closes the connections whose certificates fail certs.Holder.Recheck, and returns
+// their number.
+func (t *TLS) CloseUntrusted() (closed int) {
+	t.mu.Lock()
+	open := maps.Clone(t.open)
+	t.mu.Unlock()
+	trusted := map[string]bool{} // many connections share a certificate
+	var key []byte
+	for c, chain := range open {
+		if len(chain) == 0 {
+			continue
+		}
+		key = key[:0]
+		for _, cert := range chain {
+			key = append(key, cert.Raw...)
+		}
+		if _, known := trusted[string(key)]; !known {
+			trusted[string(key)] = t.holder.Recheck(chain) == nil
+		}
+		if !trusted[string(key)] {
+			c.Close()
+			closed++
+		}
+	}
+	return closed
+}
+
+// refusal returns why an accepted connection may not be of the kind, or nil. A certificate
+// without a role, as a company issues it, passes as a node's: the cluster key decides then.
+func (t *TLS) refusal(nc net.Conn, kind Kind) *Error {
+	state := tlsState(nc)
+	switch {
+	case state == nil && !t.Required():
+		return nil
+	case state == nil && kind == KindClient:
+		return Errorf(api.CodeDenied, "this node requires TLS: connect with ferrys:// and a credentials file (FERRY_CREDENTIALS)")
+	case state == nil:
+		return Errorf(api.CodeHandshake, "this node requires TLS: use --tls accept until all nodes have certificates")
+	case kind != KindClient && (len(state.PeerCertificates) == 0 || certs.PeerRole(state).Kind == certs.KindUser):
+		return Errorf(api.CodeHandshake, "a %s connection needs the certificate of a node", kind)
+	}
+	return nil
+}
