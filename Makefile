@@ -18,7 +18,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-long test-console test-upgrade jepsen jepsen-long test-power sim mutants mutants-fsm gap false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-long test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -45,6 +45,9 @@ $(OLD): # the program of the last release
 
 test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
 	scripts/test-console.sh
+
+test-access: build $(OLD) ## TLS, users and rights with real processes (3 min; root)
+	FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(abspath $(OLD))' go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
 test-upgrade: $(OLD) ## upgrade a cluster of the last release under load, and go back (1 min)
 	FERRY_RELEASED='$(abspath $(OLD))' go test -tags upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
@@ -74,6 +77,9 @@ mutants-fsm: ## those of the state machine that its tests must find, without a c
 
 gap: ## kill twenty leaders and measure how long nothing is confirmed
 	go test ./jepsen -count=1 -v -run '^TestGapAtLeaderKill$$' -gap-kills 20
+
+gap-secure: build ## the same gap while 2,000 clients reconnect, with and without TLS and users (idle machine)
+	FERRY_BINARY='$(abspath bin/ferry)' go test -tags access,gap -count=1 -v -timeout 20m ./jepsen/access -run '^TestGapWithTLS'
 
 false-election: ## watch a busy cluster for ten minutes: its term must not change
 	go test -tags long ./jepsen -count=1 -v -run '^TestNoFalseElection$$' -timeout 30m

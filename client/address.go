@@ -54,8 +54,15 @@ func (b *addressBook) failed(addr string, now time.Time) {
 }
 
 // refuse excludes the address of a node that refuses this client from the next rounds.
-func (b *addressBook) refuse(addr string, now time.Time) {
-	until(b.refused, addr, now, refusedFor)
+func (b *addressBook) refuse(addr string, refusal error, now time.Time) {
+	d := refusedFor
+	switch {
+	case errors.Is(refusal, ErrCredentials): // the file may be in the middle of a change
+		d = shunFor
+	case isLoginRefusal(refusal):
+		d = loginRefusedFor
+	}
+	until(b.refused, addr, now, d)
 }
 
 // until adds an address to the list for the duration d and removes expired ones.
@@ -190,6 +197,9 @@ const (
 	// refusedFor is how long the client does not dial an address again after a final
 	// refusal. The node may be upgraded in the meantime.
 	refusedFor = 30 * time.Second
+	// loginRefusedFor replaces refusedFor if new credentials, users or certificates can help. It
+	// keeps one client below a node's limit of failed logins.
+	loginRefusedFor = 5 * time.Second
 	// refusalsMax is how many links in a row may end with a final refusal. After that, the
 	// cause must be an operation that the session sends again on each link.
 	refusalsMax = 3
@@ -236,7 +246,7 @@ func (m *manager) refusedBy(addr string, err error, now time.Time) {
 		return
 	}
 	m.opts.logger.Error("connection refused", "addr", addr, "error", refusal)
-	m.addresses.refuse(addr, now)
+	m.addresses.refuse(addr, refusal, now)
 	if !m.everConnected && len(m.addresses.round("", now)) == 0 {
 		select {
 		case m.conn.refused <- refusal:
@@ -248,7 +258,7 @@ func (m *manager) refusedBy(addr string, err error, now time.Time) {
 // linkRefused handles an error with which a node closed the link. After refusalsMax final
 // refusals in a row it also ends the session.
 func (m *manager) linkRefused(err *Error, now time.Time) {
-	if isFinal(err.Code) {
+	if isFinal(err.Code) && err.Code != api.CodeDenied { // a node closes the link whenever its user loses a right
 		m.refusals++
 	}
 	if m.refusals >= refusalsMax && !m.refused {

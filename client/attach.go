@@ -26,7 +26,7 @@ func (m *manager) openOrAttach(now time.Time) {
 	}
 	m.control, m.answerBy = m.newStream(), now.Add(answerTimeout)
 	if !s.opened {
-		m.phase = phaseOpen
+		m.phase, s.user = phaseOpen, m.link.hello.Principal
 		open := transport.Open{Group: s.group, Session: s.id, Secret: s.secret, IdleExpiryMs: uint32(m.opts.sessionExpiry.Milliseconds())}
 		m.sendFrame(transport.OpOpen, m.control, 0, open.AppendTo)
 		return
@@ -78,6 +78,10 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 		m.openOrAttach(now)
 	case r.Code == api.CodeInvalid && !opening && s.epoch == 0:
 		s.epoch = nextEpoch(0) // opened, but never attached
+		m.openOrAttach(now)
+	case r.Code == api.CodeDenied && !s.taken && s.user != m.link.hello.Principal:
+		// The credentials file now names another user, who cannot continue the session.
+		m.sessionExpired(nil, now)
 		m.openOrAttach(now)
 	case isFinal(r.Code):
 		m.sessionRefused(m.resultError("attach", "", r), now)

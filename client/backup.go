@@ -55,15 +55,40 @@ func (c *Conn) stopBackup(ctx context.Context, op string, id [16]byte) {
 	_ = c.copyPiece(ctx, op, transport.ControlBackup, false, q.AppendTo(nil), &transport.BackupPiece{})
 }
 
+// RestoreOption is an option of Restore.
+type RestoreOption func(*restoreOptions)
+
+type restoreOptions struct {
+	access bool
+	report *RestoreReport
+}
+
+// RestoreAccess replaces the users, rights and tokens of the cluster by those of the backup, if it
+// has any. Without it, the cluster keeps its users.
+func RestoreAccess() RestoreOption { return func(o *restoreOptions) { o.access = true } }
+
+// RestoreReport describes the users of a restored backup.
+type RestoreReport struct {
+	Users   int // in the backup; restored only with RestoreAccess
+	Stopped int // subscriptions that get no messages, because their owners lack the right in this cluster
+}
+
+// ReportRestore fills r after a successful Restore.
+func ReportRestore(r *RestoreReport) RestoreOption { return func(o *restoreOptions) { o.report = r } }
+
 // Restore replaces the state of an empty cluster by a backup of size bytes. It has no effect if
 // the cluster has a queue or topic, or if the backup is damaged. Sessions of the backup have
 // ended, and messages that consumers held are ready. Restore calls progress, if it is not nil,
 // with the number of bytes that were sent.
 //
 // After ErrUnknownOutcome, the cluster has either the whole backup or nothing of it.
-func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress func(sent int64)) error {
+func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress func(sent int64), opts ...RestoreOption) error {
 	const op = "restore"
-	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size)}
+	o := restoreOptions{report: new(RestoreReport)}
+	for _, opt := range opts {
+		opt(&o)
+	}
+	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size), Access: o.access}
 	piece := make([]byte, transport.BackupPieceMax)
 	for {
 		q.Data = piece[:min(transport.BackupPieceMax, q.Size-q.Offset)]
@@ -77,6 +102,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 			return localError(api.CodeUnknownOutcome, op, "", "", err)
 		}
 		if err != nil || reply.Done {
+			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped)}
 			return err
 		}
 		q.Offset += uint64(len(q.Data))

@@ -3,12 +3,8 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
-	"net"
-	"net/url"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -62,14 +58,16 @@ type Conn struct {
 
 	state atomic.Int32
 	node  atomic.Pointer[string]
+	user  atomic.Pointer[string]
 	owner atomic.Pointer[identity]
 
 	inboxes inboxes
 }
 
 // Dial connects to a cluster. url has the form ferry://host:port,host:port and lists one or
-// more nodes. Dial returns after the first node has answered, after all nodes have refused
-// the client with a final error, or when ctx ends.
+// more nodes. With ferrys:// every connection uses TLS. With WithCredentials, url may be ""
+// for the URL in the file. Dial returns after the first node has answered, after all nodes
+// have refused the client with a final error, or when ctx ends.
 func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 	var o options
 	for _, opt := range opts {
@@ -77,9 +75,9 @@ func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 	}
 	o.fillDefaults()
 	if err := o.validate(); err != nil {
-		return nil, localError(api.CodeInvalid, "dial", url, "", err)
+		return nil, localError(api.CodeInvalid, "dial", shownURL(url), "", err)
 	}
-	addrs, err := parseURL(url)
+	url, addrs, err := o.resolve(url)
 	if err != nil {
 		return nil, err
 	}
@@ -122,6 +120,10 @@ func (c *Conn) Session() (id, secret [16]byte) {
 
 // Node returns the name of the connected node, or "" while there is none.
 func (c *Conn) Node() string { return *c.node.Load() }
+
+// User returns the user that the last connected node has logged in: "anonymous" without
+// credentials, and "" if the node runs a build without users.
+func (c *Conn) User() string { return *c.user.Load() }
 
 // Ping sends a ping to the connected node and returns the round-trip time.
 func (c *Conn) Ping(ctx context.Context) (time.Duration, error) {
@@ -265,56 +267,4 @@ func (c *Conn) renewIdentity() identity {
 	id := newIdentity()
 	c.owner.Store(&id)
 	return id
-}
-
-const (
-	scheme      = "ferry"
-	defaultPort = "7700"
-	// maxAddresses limits the nodes in a URL.
-	maxAddresses = 64
-)
-
-func parseURL(raw string) ([]string, error) {
-	invalid := func(detail string) error {
-		return errorf(api.CodeInvalid, "dial", raw, "%s", detail)
-	}
-	rest, ok := strings.CutPrefix(raw, scheme+"://")
-	if !ok {
-		return nil, invalid("a URL looks like ferry://host:port,host:port")
-	}
-	rest = strings.TrimSuffix(rest, "/")
-	if strings.ContainsAny(rest, "/?#@") {
-		return nil, invalid("only hosts and ports are possible")
-	}
-	seen := map[string]bool{}
-	var addrs []string
-	for _, part := range strings.Split(rest, ",") {
-		addr, err := parseAddress(strings.TrimSpace(part))
-		if err != nil {
-			return nil, invalid(err.Error())
-		}
-		if !seen[addr] {
-			seen[addr] = true
-			addrs = append(addrs, addr)
-		}
-	}
-	if len(addrs) > maxAddresses {
-		return nil, invalid(fmt.Sprintf("%d addresses, at most %d are allowed", len(addrs), maxAddresses))
-	}
-	return addrs, nil
-}
-
-func parseAddress(part string) (string, error) {
-	u, err := url.Parse(scheme + "://" + part)
-	if err != nil {
-		return "", fmt.Errorf("address %q: %w", part, err)
-	}
-	if u.Hostname() == "" {
-		return "", fmt.Errorf("address %q has no host", part)
-	}
-	port := u.Port()
-	if port == "" {
-		port = defaultPort
-	}
-	return net.JoinHostPort(u.Hostname(), port), nil
 }

@@ -62,7 +62,8 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.addresses.failed(d.addr, now)
 		m.refusedBy(d.addr, d.err, now)
 		m.setStalled(d.err)
-		if m.conn.State() == Connected { // it was following a hint
+		// It was following a hint, or the program must learn that its login no longer works.
+		if m.conn.State() == Connected || m.everConnected && isLoginRefusal(d.err) {
 			m.conn.setState(Reconnecting, d.err)
 		}
 		m.dialNext(now)
@@ -77,6 +78,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.windowMax = api.WindowOperations
 	}
 	m.out.setLimits(hello.MessageMax, hello.MessagesMax)
+	m.conn.user.Store(new(hello.Principal))
 	m.conn.linked(hello.Node)
 	group, known := homeGroup(hello.Groups)
 	if known && m.followLeader(group, now) {

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -26,6 +28,7 @@ type ConnectionInfo struct {
 	ID           string // for CloseConnection: the node, a slash and a number
 	Node         string
 	Name         string // set with WithName; "" if the program set none
+	User         string // "anonymous" without credentials
 	Client       string // name and version of the client library
 	Addr         string
 	Since        time.Time
@@ -85,8 +88,13 @@ func (o *readOptions) addMissing(faults []transport.NodeFault) {
 // connected node answers from its own state, as with Stale. If Connections fails, the last
 // pair has the error. It Is ErrUnsupported if the connected node runs an older build.
 func (c *Conn) Connections(ctx context.Context, opts ...ReadOption) iter.Seq2[ConnectionInfo, error] {
+	return c.ConnectionsOf(ctx, "", opts...)
+}
+
+// ConnectionsOf is like Connections for the clients of one user, or of all if user is "".
+func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOption) iter.Seq2[ConnectionInfo, error] {
 	const op = "list connections"
-	return paged(transport.Query{Kind: transport.QueryConnections}, func(q transport.Query) ([]transport.ConnectionInfo, bool, error) {
+	return paged(transport.Query{Kind: transport.QueryConnections, Name: user}, func(q transport.Query) ([]transport.ConnectionInfo, bool, error) {
 		var list transport.ConnectionList
 		err := c.query(ctx, op, q, &list, opts)
 		readOptionsOf(opts).addMissing(list.Faults)
@@ -94,7 +102,7 @@ func (c *Conn) Connections(ctx context.Context, opts ...ReadOption) iter.Seq2[Co
 	}, func(i transport.ConnectionInfo) (ConnectionInfo, string) {
 		id := connectionID(i.Node, i.Number)
 		return ConnectionInfo{
-			ID: id, Node: i.Node, Name: i.Name, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
+			ID: id, Node: i.Node, Name: i.Name, User: cmp.Or(i.User, access.AnonymousUser), Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
 			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work),
 		}, id

@@ -4,14 +4,15 @@
 // follows the leader of the cluster and reconnects by itself. Its operations are numbered,
 // so the cluster applies each one once, even if the client has to repeat it.
 //
-// The package uses only the protocol packages of FerryMQ (transport, transport/api and
-// transport/record). It does not know how nodes replicate or store messages.
+// The package uses only the protocol packages of FerryMQ (transport and those below
+// it). It does not know how nodes replicate or store messages.
 //
 // # Where to start reading
 //
 //   - conn.go has Conn, Dial and Close.
 //   - manager.go has the goroutine that owns the link and the session. link.go is the
 //     connection to one node, connect.go and address.go choose the node.
+//   - credentials.go is the credentials file, login.go uses it for TLS and for the login.
 //   - session.go numbers the operations, attach.go attaches the session, receive.go handles
 //     answers.
 //   - outbox.go queues messages, settles and other operations for the manager.
@@ -21,7 +22,8 @@
 //     settle and publish in one step.
 //   - request.go, response.go and inbox.go implement requests and responses. rpc.go has reads
 //     and pings, which need no session.
-//   - admin.go, amend.go, browse.go, redrive.go, connections.go and info.go are for operators.
+//   - admin.go, access.go, amend.go, browse.go, redrive.go, connections.go and info.go are for
+//     operators.
 //
 // # Goroutines
 //

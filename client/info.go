@@ -42,7 +42,9 @@ type QueueInfo struct {
 	Topic    string // of a subscription; otherwise "", as Filter
 	Filter   string
 	Required bool
-	Session  bool // the subscription ends with the session that created it
+	Owner    string // the user who made the subscription; "" if the cluster had no users then
+	Stopped  bool   // it gets no messages, because Owner may not consume the topic
+	Session  bool   // the subscription ends with the session that created it
 
 	// ConsumersDetached is the number of Consumers whose client is not connected. It
 	// crashed or lost its connection, and may return until its session expires. Older nodes
@@ -108,7 +110,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 			Downstream: int(q.Breaker.Downstream), Probes: int(q.Breaker.Probes),
 			Cause: q.Breaker.Cause(), LastError: q.Breaker.LastError, LastErrorAt: timeOf(q.Breaker.LastErrorMs),
 		},
-		Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session,
+		Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
 		ConsumersDetached: int(q.ConsumersDetached),
 	}
 }

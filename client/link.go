@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -50,24 +51,37 @@ var eventPool = sync.Pool{New: func() any { return new(transport.Events) }}
 
 // dialLink connects to a node and performs the handshake.
 func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) (*link, error) {
+	credentials, err := o.readCredentials()
+	if err == nil {
+		err = o.checkUse(credentials, addr)
+	}
+	if err != nil {
+		return nil, err
+	}
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	nc, err := o.dialer(dialCtx, addr)
+	raw, err := o.dialer(dialCtx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
-	stop := context.AfterFunc(ctx, func() { nc.Close() })
+	stop := context.AfterFunc(ctx, func() { raw.Close() })
 	defer stop()
+	nc := raw
 	if err := nc.SetDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return nil, errors.Join(fmt.Errorf("dial %s: %w", addr, err), nc.Close())
+	}
+	if o.encrypted {
+		if nc, err = startTLS(ctx, raw, addr, credentials); err != nil {
+			return nil, err
+		}
 	}
 	if err := transport.WritePreface(nc, transport.Preface{Kind: transport.KindClient}); err != nil {
 		return nil, errors.Join(fmt.Errorf("preface to %s: %w", addr, err), nc.Close())
 	}
 	conn := transport.NewConn(nc, transport.ConnOptions{OutboxMax: linkOutbox})
-	hello, err := shakeHands(ctx, conn, o)
+	hello, err := shakeHands(ctx, conn, o, credentials.Token)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("hello to %s: %w", addr, err), conn.Close())
+		return nil, errors.Join(helloError(addr, err), conn.Close())
 	}
 	l := &link{
 		conn: conn, addr: addr, hello: hello,
@@ -86,11 +100,14 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 // clientVersion identifies this library to the node.
 const clientVersion = "ferrymq-go/1"
 
-func shakeHands(ctx context.Context, conn *transport.Conn, o *options) (ok transport.HelloOK, err error) {
+func shakeHands(ctx context.Context, conn *transport.Conn, o *options, token access.Secret) (ok transport.HelloOK, err error) {
 	hello := transport.Hello{
 		VersionMin: transport.Version, VersionMax: transport.Version,
 		Client: clientVersion, Name: o.name, FrameMax: transport.FrameMax,
-		HeartbeatMs: uint32(o.heartbeat.Milliseconds()),
+		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted,
+	}
+	if !token.IsZero() {
+		hello.Auth, hello.AuthData = transport.AuthToken, []byte(token.Reveal())
 	}
 	conn.SetReadDeadline(time.Now().Add(handshakeTimeout))
 	if err := conn.Send(ctx, transport.Frame{Op: transport.OpHello, Payload: hello.AppendTo(nil)}); err != nil {

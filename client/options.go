@@ -35,6 +35,8 @@ type Option func(*options)
 
 type options struct {
 	name           string
+	credentials    string // path of the file
+	encrypted      bool   // the URL asks for TLS
 	logger         *slog.Logger
 	dialer         func(ctx context.Context, addr string) (net.Conn, error)
 	requestTimeout time.Duration
@@ -52,10 +54,18 @@ type options struct {
 // and consumers. Nodes keep its first 128 bytes and replace control characters.
 func WithName(name string) Option { return func(o *options) { o.name = name } }
 
+// WithCredentials sets the path of a credentials file (see Credentials), or "" for none. The
+// client reads the file for each connection to a node, so a new token, certificate or CA needs
+// no restart. The URL in it is read only by Dial.
+//
+// Except for loopback addresses, the client sends a token only with TLS, and refuses a file with
+// a secret that all users of the machine can read.
+func WithCredentials(path string) Option { return func(o *options) { o.credentials = path } }
+
 // WithLogger sets a logger for events of the connection. By default nothing is logged.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l } }
 
-// WithDialer replaces the function that opens TCP connections.
+// WithDialer replaces the function that opens TCP connections. For ferrys:// the client adds TLS.
 func WithDialer(d func(ctx context.Context, addr string) (net.Conn, error)) Option {
 	return func(o *options) { o.dialer = d }
 }

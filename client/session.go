@@ -51,10 +51,11 @@ type session struct {
 	group   uint32
 	handle  uint32
 	epoch   uint64
-	opened  bool // the group has created it
-	resumed bool // it is to be taken over from another process
-	taken   bool // it was taken over, and may have consumers of another process
-	used    bool // was attached at least once
+	user    string // who opened it, as the node reported
+	opened  bool   // the group has created it
+	resumed bool   // it is to be taken over from another process
+	taken   bool   // it was taken over, and may have consumers of another process
+	used    bool   // was attached at least once
 
 	last            uint64 // the last number used
 	answeredThrough uint64

@@ -37,7 +37,7 @@ formatted() {
 long="./fsm ./fsm/modeltest ./cluster/store ./jepsen ./jepsen/logcheck ./jepsen/report ./jepsen/sim/replay"
 vet() {
 	go vet ./... && go vet -tags invariants,long $long && go vet -tags console ./docs/monitoring ./console && go vet -tags record ./fsm ./fsm/modeltest &&
-		(cd scripts/peers && go vet .)
+		go vet -tags access,gap ./jepsen/access && (cd scripts/peers && go vet .)
 }
 
 # The packages that will run in a simulation may not depend on a disk.

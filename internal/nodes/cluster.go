@@ -14,12 +14,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/secure"
 )
 
 // Options of a cluster of processes. Binary is required.
@@ -41,6 +43,8 @@ type Options struct {
 	Data func(name string) string
 	// Start starts a node's process; nil: StartProcess.
 	Start Starter
+	// Secure runs every node with --secure. Clients then need Cluster.Credentials.
+	Secure bool
 }
 
 // nodesMax bounds a cluster on one machine.
@@ -76,6 +80,7 @@ func (o Options) validate() error {
 // Cluster is a set of nodes. It is used from one goroutine.
 type Cluster struct {
 	dir     string
+	secure  secure.Folder // "" without Options.Secure
 	ownsDir bool
 	nodes   []*Node
 }
@@ -104,7 +109,39 @@ func NewCluster(o Options) (*Cluster, error) {
 	for i, n := range c.nodes {
 		n.join, n.expect, n.extra = c.gossipOfOthers(n), o.Nodes, slices.Concat(o.Args, o.ArgsOf(i))
 	}
+	if o.Secure {
+		if err := c.makeSecure(); err != nil {
+			return nil, errors.Join(err, c.Close())
+		}
+	}
 	return c, nil
+}
+
+// makeSecure gives each node a folder for --secure. It replaces those of an earlier run in the same
+// folder, whose addresses were different.
+func (c *Cluster) makeSecure() error {
+	c.secure = secure.Folder(filepath.Join(c.dir, "certificates-of-nodes"))
+	var all []secure.Node
+	for _, n := range c.nodes {
+		all = append(all, secure.Node{Name: n.Name, Hosts: []string{n.Addr, n.http}})
+		n.Secure = c.secure.Node(n.Name)
+	}
+	if err := os.RemoveAll(string(c.secure)); err != nil {
+		return err
+	}
+	return c.secure.Init(all, 0)
+}
+
+// Secure returns the folder with certificates and keys, "" without Options.Secure.
+func (c *Cluster) Secure() secure.Folder { return c.secure }
+
+// Credentials returns the path of the administrator's credentials, for client.WithCredentials. It
+// is "" without Options.Secure.
+func (c *Cluster) Credentials() string {
+	if c.secure == "" {
+		return ""
+	}
+	return c.secure.Admin()
 }
 
 func (c *Cluster) gossipOfOthers(self *Node) []string {
@@ -180,7 +217,7 @@ func (c *Cluster) URL(i int) string {
 	for k := range c.nodes {
 		addresses = append(addresses, c.nodes[(i+k)%len(c.nodes)].Addr)
 	}
-	return "ferry://" + strings.Join(addresses, ",")
+	return c.nodes[0].scheme() + strings.Join(addresses, ",")
 }
 
 // Close kills all running nodes and removes the folder if NewCluster created it.

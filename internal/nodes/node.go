@@ -24,6 +24,7 @@ type Node struct {
 
 	Data   string // folder
 	Log    string // file
+	Secure string // folder for --secure from the next start on; "": none
 	gossip string
 	http   string
 	binary string
@@ -72,6 +73,9 @@ func (n *Node) arguments() []string {
 		"server", "--node", n.Name, "--data", n.Data, "--listen", n.Addr,
 		"--gossip", n.gossip, "--http", n.http, "--bootstrap-expect", fmt.Sprint(n.expect),
 	}
+	if n.Secure != "" {
+		args = append(args, "--secure", n.Secure)
+	}
 	if len(n.join) > 0 {
 		args = append(args, "--join", strings.Join(n.join, ","))
 	}
@@ -80,6 +84,19 @@ func (n *Node) arguments() []string {
 	}
 	return slices.Concat(args, n.extra, n.last)
 }
+
+// URL returns the URL of this node alone.
+func (n *Node) URL() string { return n.scheme() + n.Addr }
+
+func (n *Node) scheme() string {
+	if n.Secure != "" {
+		return "ferrys://"
+	}
+	return "ferry://"
+}
+
+// Gossip returns the address of gossip.
+func (n *Node) Gossip() string { return n.gossip }
 
 // MoveTo sets the addresses that the node uses from its next start on.
 func (n *Node) MoveTo(a Addresses) { n.Addr, n.gossip, n.http = a.Clients, a.Gossip, a.HTTP }

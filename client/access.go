@@ -1,0 +1,97 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Access has the users of a cluster with their rights and the hashes of their tokens.
+type Access struct {
+	access.Document
+	Revision uint64 // grows with each change; 0 before the first one
+}
+
+// Access returns the users of the cluster. It needs the right admin.
+func (c *Conn) Access(ctx context.Context, opts ...ReadOption) (Access, error) {
+	const op = "read users"
+	var reply transport.AccessDocument
+	if err := c.query(ctx, op, transport.Query{Kind: transport.QueryAccess}, &reply, opts); err != nil {
+		return Access{}, olderNode(err, op)
+	}
+	d, err := access.Parse(reply.Document)
+	if err != nil {
+		return Access{}, localError(api.CodeUnsupported, op, "", "this client may be older than the cluster", err)
+	}
+	return Access{Document: d, Revision: reply.Revision}, nil
+}
+
+const opChangeUsers = "change users"
+
+// ChangeAccess reads the users, calls change, and stores and returns the result. If another client
+// has changed the users in between, it starts again, so change may be called several times. An
+// error of change ends the call, and nothing is stored. It needs the right admin.
+//
+// A user who loses a right loses all sessions. A Conn of that user opens a new one by itself.
+func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) error) (Access, error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	for {
+		a, err := c.Access(ctx)
+		if err != nil {
+			return Access{}, err
+		}
+		before := a.Encode()
+		if err := change(&a.Document); err != nil {
+			return Access{}, err
+		}
+		if err := a.Validate(); err != nil {
+			return Access{}, localError(api.CodeInvalid, opChangeUsers, "", "", err)
+		}
+		if a.Revision > 0 && bytes.Equal(before, a.Encode()) {
+			return a, nil
+		}
+		switch a.Revision, err = c.storeAccess(ctx, a); {
+		case err == nil:
+			return a, nil
+		case !errors.Is(err, ErrConflict):
+			return Access{}, err
+		}
+	}
+}
+
+// storeAccess replaces revision a.Revision and returns the new one. After a lost answer it reads
+// the outcome, because a new token would be lost with an unknown one.
+func (c *Conn) storeAccess(ctx context.Context, a Access) (uint64, error) {
+	revision, unknown := c.sendAccess(ctx, a)
+	if !errors.Is(unknown, ErrUnknownOutcome) {
+		return revision, unknown
+	}
+	if revision, err := c.sendAccess(ctx, a); err == nil { // the revision lets only one of both succeed
+		return revision, nil
+	}
+	if now, err := c.Access(ctx); err == nil && bytes.Equal(now.Encode(), a.Encode()) {
+		return now.Revision, nil
+	}
+	return 0, unknown
+}
+
+func (c *Conn) sendAccess(ctx context.Context, a Access) (uint64, error) {
+	d := transport.AccessDocument{Revision: a.Revision, Document: a.Encode()}
+	payload, err := c.askControl(ctx, opChangeUsers, transport.Control{Kind: transport.ControlSetAccess, Body: d.AppendTo(nil)}, false)
+	if err != nil {
+		return 0, err
+	}
+	var reply transport.QueryReply
+	if err = reply.Decode(payload); err == nil {
+		err = d.Decode(reply.Body)
+	}
+	if err != nil {
+		return 0, about(err, opChangeUsers, "")
+	}
+	return d.Revision, nil
+}

@@ -1,0 +1,200 @@
+package client
+
+import (
+	"bytes"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/wholefile"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// Credentials are the content of a credentials file: everything that a client needs to reach a
+// secured cluster. `ferry user add` and `ferry secure` write such files. Each part is optional:
+//
+//	# a comment
+//	url: ferrys://a,b,c
+//	token: USER.ID.SECRET
+//	the user's certificate with its intermediates, then its key, in PEM format
+//	the certificates of the trusted authorities, in PEM format
+//
+// So ca.pem alone is the credentials file of an anonymous client, and curl accepts a credentials
+// file for --cert and --cacert.
+type Credentials struct {
+	URL   string
+	Token access.Secret
+	Cert  []byte        // PEM; a user has a token or a certificate, not both
+	Key   access.Secret // PEM
+	CA    []byte        // PEM; empty: the authorities of the system
+}
+
+// ErrCredentials means that a credentials file is missing, damaged, or readable by all users of
+// the machine. The error also Is ErrInvalid.
+var ErrCredentials = errors.New("ferry: unusable credentials")
+
+// credentialsFault is an ErrCredentials with the text of its reason.
+type credentialsFault struct{ error }
+
+func (f credentialsFault) Unwrap() []error { return []error{ErrCredentials, f.error} }
+
+func credentialsError(reason error) error {
+	return localError(api.CodeInvalid, "credentials", "", "", credentialsFault{reason})
+}
+
+// ReadCredentials reads and checks a credentials file. No error quotes a secret of the file.
+func ReadCredentials(path string) (Credentials, error) {
+	if isToken(path) || strings.Contains(path, "\n") || strings.Contains(path, pemBegin) {
+		return Credentials{}, credentialsError(errors.New("expected the path of a credentials file, not a token or the content of the file"))
+	}
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() { // a pipe can be read only once
+		return Credentials{}, credentialsError(fmt.Errorf("%s is not a regular file", path))
+	}
+	text, err := certs.ReadFile(path)
+	if err != nil {
+		return Credentials{}, credentialsError(err)
+	}
+	c, err := parseCredentials(string(text))
+	if err == nil {
+		err = c.validate()
+	}
+	if err != nil {
+		return Credentials{}, credentialsError(fmt.Errorf("%s: %w", path, err))
+	}
+	return c, nil
+}
+
+func isToken(text string) bool {
+	_, err := access.ParseToken(access.NewSecret(strings.TrimSpace(text)))
+	return err == nil
+}
+
+const (
+	pemBegin = "-----BEGIN "
+	pemEnd   = "-----END "
+)
+
+func parseCredentials(text string) (c Credentials, err error) {
+	if strings.ContainsRune(text, 0) {
+		return c, errors.New("the file is UTF-16 or binary: save it as UTF-8")
+	}
+	var block []byte // the PEM block that has begun
+	number, first := 0, 0
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF"))
+		if number++; block == nil {
+			first = number
+		}
+		switch {
+		case block != nil || strings.HasPrefix(line, pemBegin):
+			block = append(append(block, line...), '\n')
+			if strings.HasPrefix(line, pemEnd) {
+				err, block = c.addBlock(block), nil
+			}
+		case line != "" && line[0] != '#':
+			err = c.addField(line)
+		}
+		if err != nil {
+			return c, fmt.Errorf("line %d: %w", first, err)
+		}
+	}
+	if block != nil {
+		return c, fmt.Errorf("line %d: the PEM block is cut off", first)
+	}
+	return c, nil
+}
+
+func (c *Credentials) addField(line string) error {
+	name, value, _ := strings.Cut(line, ":")
+	switch value = strings.TrimSpace(value); {
+	case name != "url" && name != "token":
+		return errors.New(`expected "url:", "token:", a PEM block or a comment`)
+	case value == "":
+		return fmt.Errorf("%s has no value", name)
+	case name == "url" && c.URL == "":
+		c.URL = value
+	case name == "token" && c.Token.IsZero():
+		c.Token = access.NewSecret(value)
+	default:
+		return fmt.Errorf("%s is given twice", name)
+	}
+	return nil
+}
+
+// addBlock adds a PEM block. A key turns the certificates before it into the user's.
+func (c *Credentials) addBlock(text []byte) error {
+	switch block, _ := pem.Decode(text); {
+	case block == nil || bytes.Count(text, []byte(pemBegin)) > 1:
+		return errors.New("the PEM block is damaged")
+	case block.Type == "CERTIFICATE":
+		c.CA = append(c.CA, text...)
+	case block.Type == "EC PARAMETERS": // openssl writes them before a key, which repeats them
+	case !strings.HasSuffix(block.Type, "PRIVATE KEY"):
+		return errors.New("the PEM block is neither a certificate nor a private key")
+	case !c.Key.IsZero():
+		return errors.New("a second private key")
+	case len(c.CA) == 0:
+		return errors.New("the key must follow the user's certificate")
+	default:
+		c.Cert, c.Key, c.CA = c.CA, access.NewSecret(string(text)), nil
+	}
+	return nil
+}
+
+func (c Credentials) validate() error {
+	switch {
+	case c.URL == "" && !c.hasSecret() && !c.needTLS():
+		return errors.New("the file is empty")
+	case !c.Token.IsZero() && len(c.Cert) > 0:
+		return errors.New("it has a token and a user's certificate: remove one of them")
+	case !c.Token.IsZero() && !isToken(c.Token.Reveal()):
+		return access.ErrMalformed
+	}
+	if c.URL != "" {
+		if _, err := parseURL(c.URL); err != nil {
+			return fmt.Errorf("url: %s", asError(err).Detail)
+		}
+	}
+	_, err := c.tlsConfig("")
+	return err
+}
+
+func (c Credentials) hasSecret() bool { return !c.Token.IsZero() || !c.Key.IsZero() }
+func (c Credentials) needTLS() bool   { return len(c.CA) > 0 || len(c.Cert) > 0 }
+
+// Encode returns the text of the credentials file, with its secrets.
+func (c Credentials) Encode() []byte {
+	b := []byte("# FerryMQ credentials. Keep this file private, and put its path in FERRY_CREDENTIALS.\n")
+	add := func(label, text string) {
+		if text != "" {
+			b = fmt.Appendf(b, "%s%s\n", label, strings.TrimSpace(text))
+		}
+	}
+	add("url: ", c.URL)
+	add("token: ", c.Token.Reveal())
+	add("# The user's certificate and key:\n", onlyBlocks(string(c.Cert))+onlyBlocks(c.Key.Reveal()))
+	add("# Trusted authorities:\n", onlyBlocks(string(c.CA)))
+	return b
+}
+
+// onlyBlocks removes the descriptions that some tools write between PEM blocks.
+func onlyBlocks(text string) string {
+	var blocks []byte
+	for block, rest := pem.Decode([]byte(strings.ReplaceAll(text, "\uFEFF", ""))); block != nil; block, rest = pem.Decode(rest) {
+		blocks = append(blocks, pem.EncodeToMemory(block)...)
+	}
+	return string(blocks)
+}
+
+// Write writes the credentials to a file that only its owner can read. It replaces an existing
+// file in one step, so a running client never reads a part.
+func (c Credentials) Write(path string) error {
+	if err := c.validate(); err != nil {
+		return credentialsError(fmt.Errorf("%s: %w", path, err))
+	}
+	return wholefile.Write(path, c.Encode(), 0o600)
+}

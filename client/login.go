@@ -1,0 +1,112 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// Each link reads the credentials file again, starts TLS if the URL asks for it, and sends the
+// token in its Hello.
+
+// resolve returns the URL to dial and its addresses, and sets o.encrypted. It returns the mistakes
+// in the credentials that would fail every link.
+func (o *options) resolve(given string) (url string, addrs []string, err error) {
+	c, err := o.readCredentials()
+	if err != nil {
+		return "", nil, err
+	}
+	if url = cmp.Or(given, c.URL); url == "" && o.credentials != "" {
+		return "", nil, credentialsError(fmt.Errorf("%s has no url, and none was given", o.credentials))
+	}
+	if addrs, err = parseURL(url); err != nil {
+		return "", nil, err
+	}
+	o.encrypted = strings.HasPrefix(url, tlsScheme)
+	for _, addr := range addrs {
+		if err := o.checkUse(c, addr); err != nil {
+			return "", nil, err
+		}
+	}
+	return url, addrs, nil
+}
+
+func (o *options) readCredentials() (Credentials, error) {
+	if o.credentials == "" {
+		return Credentials{}, nil
+	}
+	return ReadCredentials(o.credentials)
+}
+
+// checkUse returns why the credentials must not be used for an address, or nil.
+func (o *options) checkUse(c Credentials, addr string) error {
+	switch {
+	case !o.encrypted && c.needTLS():
+		return credentialsError(fmt.Errorf("%s is for TLS: connect with %s", o.credentials, tlsScheme))
+	case !c.hasSecret() || isLoopback(addr):
+		return nil
+	case !o.encrypted:
+		return credentialsError(fmt.Errorf("a token is sent to %s only with TLS: connect with %s", addr, tlsScheme))
+	}
+	if err := certs.CheckPrivate(o.credentials); err != nil {
+		return credentialsError(err)
+	}
+	return nil
+}
+
+func isLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	return strings.EqualFold(host, "localhost") || net.ParseIP(host).IsLoopback()
+}
+
+func (c Credentials) tlsConfig(host string) (*tls.Config, error) {
+	return certs.ClientConfig(c.CA, c.Cert, []byte(c.Key.Reveal()), host)
+}
+
+// startTLS does the TLS handshake. After an error, nc is closed.
+func startTLS(ctx context.Context, nc net.Conn, addr string, c Credentials) (net.Conn, error) {
+	host, _, _ := net.SplitHostPort(addr)
+	config, err := c.tlsConfig(host)
+	if err != nil {
+		return nil, errors.Join(credentialsError(err), nc.Close())
+	}
+	nc, err = transport.ClientTLS(ctx, nc, config)
+	switch untrusted := errors.Is(err, certs.ErrUntrusted); {
+	case untrusted && len(c.CA) == 0:
+		return nil, localError(api.CodeHandshake, "hello", addr, "use a credentials file that has the CA of the cluster (FERRY_CREDENTIALS)", err)
+	case untrusted, errors.Is(err, transport.ErrNoTLS), isAlert(err):
+		return nil, localError(api.CodeHandshake, "hello", addr, "", err)
+	case err != nil:
+		return nil, fmt.Errorf("dial %s: %w", addr, err)
+	}
+	return nc, nil
+}
+
+// isAlert reports whether the node has refused the TLS handshake. crypto/tls does not export the
+// type of a received alert. A node that is only overloaded sends "internal error".
+func isAlert(err error) bool {
+	e, ok := errors.AsType[*net.OpError](err)
+	return ok && e.Op == "remote error" && !strings.Contains(e.Error(), "internal error")
+}
+
+// helloError describes a failed Hello. With TLS 1.3, a client learns only from its first read that
+// the node has refused its certificate.
+func helloError(addr string, err error) error {
+	if isAlert(err) {
+		return localError(api.CodeDenied, "hello", addr, "the node refuses the user's certificate: it has expired, or the node does not trust its CA", err)
+	}
+	return fmt.Errorf("hello to %s: %w", addr, err)
+}
+
+// isLoginRefusal reports whether new credentials, users or certificates can end a refusal.
+func isLoginRefusal(err error) bool {
+	return errors.Is(err, ErrDenied) || errors.Is(err, certs.ErrUntrusted) || errors.Is(err, transport.ErrNoTLS)
+}

@@ -1,0 +1,91 @@
+package client
+
+import (
+	"fmt"
+	"net"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	plainScheme = "ferry://"
+	tlsScheme   = "ferrys://"
+	defaultPort = "7700"
+	// maxAddresses limits the nodes in a URL.
+	maxAddresses = 64
+)
+
+// CheckURL returns an ErrInvalid if Dial would not accept the URL.
+func CheckURL(url string) error {
+	_, err := parseURL(url)
+	return err
+}
+
+// urlSecrets matches the parts in which the URLs of other systems have a password or token.
+var urlSecrets = regexp.MustCompile(`(?s)^(\w+://)?.*(@)|([?#]).+`)
+
+// shownURL returns an invalid URL for an error, without a secret that was put there by mistake.
+func shownURL(raw string) string {
+	if isToken(raw) {
+		return "[secret]"
+	}
+	return urlSecrets.ReplaceAllString(raw, "${1}${3}[secret]${2}")
+}
+
+func parseURL(raw string) ([]string, error) {
+	invalid := func(detail string) error {
+		return errorf(api.CodeInvalid, "dial", shownURL(raw), "%s", detail)
+	}
+	rest, ok := strings.CutPrefix(raw, plainScheme)
+	if !ok {
+		rest, ok = strings.CutPrefix(raw, tlsScheme)
+	}
+	if !ok {
+		return nil, invalid("a URL looks like ferry://host:port,host:port, or ferrys://host:port,host:port with TLS")
+	}
+	rest = strings.TrimSuffix(rest, "/")
+	if strings.Contains(rest, "@") {
+		return nil, invalid("only hosts and ports are possible: a token belongs in a credentials file")
+	}
+	if strings.ContainsAny(rest, "/?#") {
+		return nil, invalid("only hosts and ports are possible")
+	}
+	seen := map[string]bool{}
+	var addrs []string
+	for _, part := range strings.Split(rest, ",") {
+		addr, err := parseAddress(strings.TrimSpace(part))
+		if err != nil {
+			return nil, invalid(err.Error())
+		}
+		if !seen[addr] {
+			seen[addr] = true
+			addrs = append(addrs, addr)
+		}
+	}
+	if len(addrs) > maxAddresses {
+		return nil, invalid(fmt.Sprintf("%d addresses, at most %d are allowed", len(addrs), maxAddresses))
+	}
+	return addrs, nil
+}
+
+func parseAddress(part string) (string, error) {
+	u, err := url.Parse(plainScheme + part)
+	if err != nil {
+		return "", fmt.Errorf("address %q: %w", part, err)
+	}
+	if u.Hostname() == "" {
+		return "", fmt.Errorf("address %q has no host", part)
+	}
+	port := u.Port()
+	if port == "" {
+		port = defaultPort
+	}
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
+		return "", fmt.Errorf("address %q: the port is above 65535", part)
+	}
+	return net.JoinHostPort(u.Hostname(), port), nil
+}
