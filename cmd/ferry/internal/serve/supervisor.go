@@ -83,6 +83,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 		stop: make(chan struct{}), done: make(chan struct{}),
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
+	s.base.MustRegister(cluster.RaftMetrics()...)
 	from := sources{node: s, queues: s.queueMetrics, ready: s.Ready}
 	from.web, s.endConsole = newConsole(c, s.log)
 	if s.http, err = startHTTP(c.HTTP, filesOf(c).http, from, c.Pprof, s.log); err != nil {
