@@ -34,6 +34,8 @@ type metrics struct {
 	entryOps    prometheus.Histogram
 	commit      prometheus.Histogram
 	answerTime  prometheus.Histogram
+	waiting     *timeHistogram
+	handling    *timeHistogram
 	lateness    map[string]prometheus.Observer // by clock
 	connections prometheus.Gauge
 	opened      prometheus.Counter // connections
@@ -102,6 +104,9 @@ func newMetrics(b *Broker) *metrics {
 	m.entryOps = histogram("entry_operations", "Operations in proposed entries.", prometheus.ExponentialBuckets(1, 4, 7))
 	m.commit = histogram("commit_seconds", "From the proposal of an entry until it was applied here.", prometheus.ExponentialBuckets(0.000_25, 2, 16))
 	m.answerTime = histogram("operation_seconds", "From the arrival of an operation until its result.", prometheus.ExponentialBuckets(0.000_25, 2, 16))
+	m.waiting = newTimeHistogram("message_wait_seconds", "From the publish of a message until its first delivery to a consumer of this node.")
+	m.handling = newTimeHistogram("message_handling_seconds", "From a delivery to a consumer of this node until its ack, reply or failure arrived.")
+	m.all = append(m.all, m.waiting, m.handling)
 	lateness := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Namespace: "ferry", Subsystem: "broker", Name: "timer_lateness_seconds",
 		Help:    "From a deadline until this leader handled it, by clock.",

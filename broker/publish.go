@@ -56,10 +56,16 @@ func (c *conn) settle(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	c.b.metrics.settling(m.Items) // before the answer can be sent
-	o.handle.work.settled(o.since, m.Items)
+	c.countSettles(&o, m.Items)
 	c.submit(o, &command.Settle{OpHeader: head, Items: m.Items})
 	return nil
+}
+
+// countSettles counts the settles of an operation. Call it before the answer can be sent.
+func (c *conn) countSettles(o *op, items []api.SettleItem) {
+	c.b.metrics.settling(items)
+	o.handle.work.settled(o.since, items)
+	o.handle.leases.settled(o.since, items, c.b.metrics.handling)
 }
 
 func (c *conn) checkSettle(m *transport.Settle) (transport.Result, bool) {
@@ -138,8 +144,7 @@ func (c *conn) commit(f transport.Frame) error {
 		x.Publishes = append(x.Publishes, command.CommitPublish(p))
 	}
 	o.needsRoom = o.handle.dispatcher.commitNeedsRoom(x)
-	c.b.metrics.settling(m.Settles) // before the answer can be sent
-	o.handle.work.settled(o.since, m.Settles)
+	c.countSettles(&o, m.Settles)
 	c.countPublished(o.since, messages)
 	c.submit(o, x)
 	return nil
@@ -228,6 +233,7 @@ func (c *conn) reply(f transport.Frame) error {
 	x := &command.Reply{OpHeader: head, Incarnation: m.Incarnation, Place: m.Place, Token: m.Token, Records: m.Records}
 	c.b.metrics.replies.Inc() // before the answer can be sent
 	o.handle.work.add(o.since, m.Incarnation, 1, 0)
+	o.handle.leases.settled(o.since, []api.SettleItem{{Token: m.Token, Action: api.ActionAck}}, c.b.metrics.handling)
 	c.submit(o, x)
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -118,7 +119,11 @@ func (w *eventWriter) write(items []*output) error {
 }
 
 func (w *eventWriter) deliveries(item *output) error {
+	if len(item.deliveries) == 0 {
+		return nil
+	}
 	now := w.c.b.now()
+	w.c.b.metrics.sending(item.deliveries, now, time.Now().UnixMilli())
 	for i := range item.deliveries {
 		d := &item.deliveries[i]
 		if d.handle.replaced.Load() {

@@ -23,7 +23,9 @@ type handle struct {
 	connection atomic.Uint32 // see command.Attach; 0: no number yet
 	attached   atomic.Bool   // an Attach was accepted
 
-	work workload // messages that the client has handled
+	work      workload // messages that the client has handled
+	leases    sentLeases
+	lastToken uint64 // of the newest lease that was sent; the connection's sender owns it
 
 	broken bool // an operation failed outside of the state machine; guarded by dispatcher.mu
 

@@ -86,8 +86,7 @@ func (w *workload) settled(now int64, items []api.SettleItem) {
 			switch it := &items[i]; {
 			case it.Action == api.ActionAck:
 				settled++
-			case it.Action == api.ActionReject,
-				it.Action == api.ActionNack && (it.Reason == api.ReasonMessage || it.Reason == api.ReasonDownstream):
+			case isFailure(it):
 				settled++
 				failed++
 			}
@@ -95,6 +94,12 @@ func (w *workload) settled(now int64, items []api.SettleItem) {
 		w.add(now, queue, settled, failed)
 		from = i
 	}
+}
+
+// isFailure reports whether a settle says that the handler has failed.
+func isFailure(it *api.SettleItem) bool {
+	return it.Action == api.ActionReject ||
+		it.Action == api.ActionNack && (it.Reason == api.ReasonMessage || it.Reason == api.ReasonDownstream)
 }
 
 func (w *workload) add(now int64, queue, settled, failed uint64) {
