@@ -143,9 +143,12 @@ func (d *dispatcher) index() (index uint64) {
 
 // ownConnections returns the connections of this node that belong on the page of a query.
 func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transport.ConnectionList, err error) {
-	after, number, err := splitConnection(q.After)
-	if err != nil || b.o.Node < after {
-		return list, err
+	after, number, ok := transport.SplitConnectionID(q.After)
+	if !ok && q.After != "" {
+		return list, transport.Errorf(api.CodeInvalid, "connection %q is no node, slash and number", q.After)
+	}
+	if b.o.Node < after {
+		return list, nil
 	}
 	if b.o.Node > after {
 		number = 0
@@ -170,19 +173,6 @@ func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transpo
 		list.Connections = append(list.Connections, c.info(d, handles[c]))
 	}
 	return list, nil
-}
-
-// splitConnection splits the name of a connection, "node/number".
-func splitConnection(text string) (node string, number uint32, err error) {
-	if text == "" {
-		return "", 0, nil
-	}
-	i := strings.LastIndexByte(text, '/')
-	n, err := strconv.ParseUint(text[i+1:], 10, 32)
-	if i < 0 || err != nil {
-		return "", 0, transport.Errorf(api.CodeInvalid, "connection %q is no node, slash and number", text)
-	}
-	return text[:i], uint32(n), nil
 }
 
 // info describes a connection and what its sessions hold.

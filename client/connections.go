@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"slices"
 	"strconv"
@@ -92,7 +91,7 @@ func (c *Conn) Connections(ctx context.Context, opts ...ReadOption) iter.Seq2[Co
 		readOptionsOf(opts).addMissing(list.Faults)
 		return list.Connections, list.More, olderNode(err, op)
 	}, func(i transport.ConnectionInfo) (ConnectionInfo, string) {
-		id := connectionID(i.Node, i.Number)
+		id := transport.ConnectionID(i.Node, i.Number)
 		return ConnectionInfo{
 			ID: id, Node: i.Node, Name: i.Name, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
@@ -118,7 +117,7 @@ func (c *Conn) Consumers(ctx context.Context, queue string, opts ...ReadOption) 
 			Held: int(i.Held), HeldBytes: int(i.HeldBytes), HeldSince: timeOf(i.HeldSinceMs), Workload: workloadFrom(i.Work),
 		}
 		if i.Connection != 0 {
-			info.Connection = connectionID(i.Node, i.Connection)
+			info.Connection = transport.ConnectionID(i.Node, i.Connection)
 		}
 		return info, strconv.FormatUint(i.ID, 10)
 	})
@@ -162,15 +161,12 @@ func CheckConnectionID(id string) error {
 }
 
 func splitConnectionID(op, id string) (node string, number uint32, err error) {
-	i := strings.LastIndexByte(id, '/')
-	n, err := strconv.ParseUint(id[i+1:], 10, 32)
-	if i <= 0 || err != nil {
+	node, number, ok := transport.SplitConnectionID(id)
+	if !ok {
 		return "", 0, errorf(api.CodeInvalid, op, id, "the ID of a connection is a node, a slash and a number")
 	}
-	return id[:i], uint32(n), nil
+	return node, number, nil
 }
-
-func connectionID(node string, number uint32) string { return fmt.Sprintf("%s/%d", node, number) }
 
 func perSecond(perKilosecond uint64) float64 { return float64(perKilosecond) / 1000 }
 

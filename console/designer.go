@@ -111,12 +111,8 @@ func (c *Console) design(r *http.Request) (view, error) {
 func (d *designData) fill(s *design.Setup) {
 	d.Setup, d.Forecast, d.Handlers = s, s.Forecast(), s.Processes*s.Concurrency
 	d.Patterns = s.Needs.Patterns()
-	reasons := map[string]string{}
-	for _, r := range s.Reasons {
-		reasons[r.Name] = r.Text
-	}
 	for _, o := range design.Options(s.Settings) {
-		d.Settings = append(d.Settings, setting{"--" + o.Flag + " " + o.Value, reasons[o.Flag]})
+		d.Settings = append(d.Settings, setting{"--" + o.Flag + " " + o.Value, s.ReasonFor(o.Flag)})
 	}
 	var points []point
 	for _, p := range d.Forecast.Backlog.Points {

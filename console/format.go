@@ -5,7 +5,6 @@ import (
 	"html/template"
 	"net/url"
 	"regexp"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
@@ -55,11 +54,7 @@ func count[N ~int | ~uint64](n N) string {
 	if n >= 10_000_000 {
 		return fmt.Sprintf("%.1f M", float64(n)/1e6)
 	}
-	text := strconv.FormatInt(int64(n), 10)
-	for i := len(text) - 3; i > 0 && text[i-1] != '-'; i -= 3 {
-		text = text[:i] + "," + text[i:]
-	}
-	return text
+	return design.Number(float64(n))
 }
 
 func plural[N ~int | ~uint64](n N, one string) string {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,6 +27,16 @@ type Setup struct {
 
 // Reason says why a value was chosen. Name is the flag of the value.
 type Reason struct{ Name, Text string }
+
+// ReasonFor returns why a setting, named by its flag, or "handlers" has its value, or "".
+func (s *Setup) ReasonFor(name string) string {
+	for _, r := range slices.Backward(s.Reasons) {
+		if r.Name == name {
+			return r.Text
+		}
+	}
+	return ""
+}
 
 const (
 	busyMax = 0.8 // share of the time in which handlers work; above it, waiting times grow fast

@@ -1,6 +1,25 @@
 package transport
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// ConnectionID returns the ID of a connection, "node/number".
+func ConnectionID(node string, number uint32) string { return fmt.Sprintf("%s/%d", node, number) }
+
+// SplitConnectionID returns the parts of a ConnectionID, and whether the text is one.
+func SplitConnectionID(id string) (node string, number uint32, ok bool) {
+	i := strings.LastIndexByte(id, '/')
+	n, err := strconv.ParseUint(id[i+1:], 10, 32)
+	if i <= 0 || err != nil {
+		return "", 0, false
+	}
+	return id[:i], uint32(n), true
+}
 
 // ControlCloseConnection is the value of Control.Kind that ends the sessions of a
 // connection and then closes it. Control.Node is the node of the connection. The body is a

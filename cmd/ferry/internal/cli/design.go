@@ -209,22 +209,16 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 // choices returns the number of handlers and the settings that differ from the defaults, with the
 // reason for each.
 func choices(s *design.Setup, flags *pflag.FlagSet) []choiceView {
-	reasons := map[string]string{}
-	for _, r := range s.Reasons {
-		reasons[r.Name] = r.Text
-	}
-	all := []choiceView{{Name: "handlers", Value: strconv.Itoa(s.Processes * s.Concurrency)}}
-	if flags.Changed("processes") && flags.Changed("concurrency") {
-		reasons["handlers"] = "given"
-	}
-	for _, o := range design.Options(s.Settings) {
-		all = append(all, choiceView{Name: o.Flag, Value: cmp.Or(o.Value, "on")})
-		if flags.Changed(o.Flag) {
-			reasons[o.Flag] = "given"
+	reason := func(name string, given bool) string {
+		if given {
+			return "given"
 		}
+		return s.ReasonFor(name)
 	}
-	for i := range all {
-		all[i].Reason = reasons[all[i].Name]
+	handlers := reason("handlers", flags.Changed("processes") && flags.Changed("concurrency"))
+	all := []choiceView{{"handlers", strconv.Itoa(s.Processes * s.Concurrency), handlers}}
+	for _, o := range design.Options(s.Settings) {
+		all = append(all, choiceView{o.Flag, cmp.Or(o.Value, "on"), reason(o.Flag, flags.Changed(o.Flag))})
 	}
 	return all
 }
