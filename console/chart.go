@@ -3,6 +3,7 @@ package console
 import (
 	"fmt"
 	"html/template"
+	"strconv"
 	"strings"
 )
 
@@ -68,13 +69,21 @@ func path(points []point, of func(point) float32, most float32, width, height in
 	if len(points) < 2 {
 		return ""
 	}
-	var b strings.Builder
+	b := make([]byte, 0, 12*len(points))
 	for i, p := range points {
 		y := float32(height - 1)
 		if most > 0 {
 			y -= of(p) / most * float32(height-2)
 		}
-		fmt.Fprintf(&b, "%c%.1f %.1f", "ML"[min(i, 1)], float32(i)*float32(width)/float32(len(points)-1), y)
+		b = appendTenths(append(b, "ML"[min(i, 1)]), float32(i)*float32(width)/float32(len(points)-1))
+		b = appendTenths(append(b, ' '), y)
 	}
-	return b.String()
+	return string(b)
+}
+
+// appendTenths appends a coordinate with one decimal. A page of queues has 24,000 of them, for
+// which fmt is too slow.
+func appendTenths(b []byte, v float32) []byte {
+	n := int64(max(0, v)*10 + 0.5)
+	return append(strconv.AppendInt(b, n/10, 10), '.', byte('0'+n%10))
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"html/template"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -127,15 +128,7 @@ func (c *Console) overview(*http.Request) (view, error) {
 	if s == nil {
 		return view{}, errConnecting
 	}
-	d := overviewData{Findings: s.findings, In: s.total.in, Out: s.total.out}
-	for i := range s.queues {
-		if q := &s.queues[i]; q.DeadLetter == "" {
-			d.Dead += backlog(q)
-		} else {
-			d.Backlog += backlog(q)
-			d.Queues++
-		}
-	}
+	d := overviewData{Findings: s.findings, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
 	up, all := 0, 0
 	for _, g := range s.cluster.Groups {
 		for _, m := range g.Members {
@@ -146,12 +139,8 @@ func (c *Console) overview(*http.Request) (view, error) {
 	}
 	d.Nodes = fmt.Sprintf("%d of %d", up, all)
 	d.Charts = charts(c.sampler.history(""))
-	rows := c.rows(s, "")
-	slices.SortStableFunc(rows, func(a, b queueRow) int {
-		return cmp.Compare(b.In+b.Out+float32(b.Backlog), a.In+a.Out+float32(a.Backlog))
-	})
-	d.Busiest = rows[:min(8, len(rows))]
-	c.sparks(d.Busiest)
+	queues := s.sortedBy("busiest", func(q *client.QueueInfo, p point) float64 { return float64(p.in+p.out) + float64(backlog(q)) })
+	d.Queues, d.Busiest = len(queues), c.rows(s, queues[:min(8, len(queues))])
 	return view{Page: "overview", Title: "Overview", Live: true, Data: d}, nil
 }
 
@@ -168,18 +157,16 @@ type queueRow struct {
 	Spark     template.HTML
 }
 
-func (c *Console) rows(s *sample, filter string) (rows []queueRow) {
-	for i := range s.queues {
-		q := &s.queues[i]
-		if !strings.Contains(strings.ToLower(q.Name), strings.ToLower(filter)) || q.DeadLetter == "" {
-			continue
-		}
+func (c *Console) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
+	for _, q := range queues {
 		p := s.rates[q.Name]
 		r := queueRow{Name: q.Name, Path: queuePath(q.Name), Backlog: backlog(q), Ready: q.Ready, Consumers: q.Consumers - q.ConsumersDetached, In: p.in, Out: p.out}
 		if !q.OldestReady.IsZero() {
 			r.Age = max(0, s.at.Sub(q.OldestReady))
 		}
 		r.State, r.Class = stateOf(q, r.Consumers)
+		recent, _ := c.sampler.history(q.Name)
+		r.Spark = spark(recent, pointBacklog)
 		rows = append(rows, r)
 	}
 	return rows
@@ -204,13 +191,6 @@ func stateOf(q *client.QueueInfo, consumers int) (text, class string) {
 	return "works", "good"
 }
 
-func (c *Console) sparks(rows []queueRow) {
-	for i := range rows {
-		recent, _ := c.sampler.history(rows[i].Name)
-		rows[i].Spark = spark(recent, pointBacklog)
-	}
-}
-
 const rowsPerPage = 100
 
 type queuesData struct {
@@ -225,12 +205,42 @@ type queuesData struct {
 // pager links to the pages before and after.
 type pager struct{ Before, After string }
 
-var sorts = map[string]func(a, b *queueRow) int{
-	"name":      func(a, b *queueRow) int { return cmp.Compare(a.Name, b.Name) },
-	"backlog":   func(a, b *queueRow) int { return cmp.Compare(b.Backlog, a.Backlog) },
-	"published": func(a, b *queueRow) int { return cmp.Compare(b.In, a.In) },
-	"age":       func(a, b *queueRow) int { return cmp.Compare(b.Age, a.Age) },
-	"growth":    func(a, b *queueRow) int { return cmp.Compare(b.In-b.Out, a.In-a.Out) },
+// rank returns the value by which a queue with these rates is sorted. The highest comes first.
+type rank func(q *client.QueueInfo, rates point) float64
+
+var sorts = map[string]rank{
+	"name":      func(*client.QueueInfo, point) float64 { return 0 },
+	"backlog":   func(q *client.QueueInfo, _ point) float64 { return float64(backlog(q)) },
+	"published": func(_ *client.QueueInfo, p point) float64 { return float64(p.in) },
+	"growth":    func(_ *client.QueueInfo, p point) float64 { return float64(p.in - p.out) },
+	"age": func(q *client.QueueInfo, _ point) float64 {
+		if q.OldestReady.IsZero() {
+			return math.Inf(-1)
+		}
+		return -float64(q.OldestReady.UnixMilli())
+	},
+}
+
+// sortedBy returns the queues, without dead-letter queues, by rank and then by name. Each order
+// is calculated once for all browsers, so the caller must not change the result.
+func (s *sample) sortedBy(order string, of rank) []*client.QueueInfo {
+	if known, ok := s.sorted.Load(order); ok {
+		return known.([]*client.QueueInfo)
+	}
+	var indexes []int
+	ranks := make([]float64, len(s.queues))
+	for i := range s.queues {
+		if q := &s.queues[i]; q.DeadLetter != "" {
+			indexes, ranks[i] = append(indexes, i), of(q, s.rates[q.Name])
+		}
+	}
+	slices.SortFunc(indexes, func(a, b int) int { return cmp.Or(cmp.Compare(ranks[b], ranks[a]), a-b) })
+	queues := make([]*client.QueueInfo, len(indexes))
+	for i, at := range indexes {
+		queues[i] = &s.queues[at]
+	}
+	s.sorted.Store(order, queues)
+	return queues
 }
 
 func (c *Console) queues(r *http.Request) (view, error) {
@@ -247,13 +257,14 @@ func (c *Console) queues(r *http.Request) (view, error) {
 	if order == nil {
 		return view{}, inputf("queues cannot be sorted by %q", d.Sort)
 	}
-	rows := c.rows(s, d.Filter)
-	slices.SortStableFunc(rows, func(a, b queueRow) int { return order(&a, &b) })
+	rows := s.sortedBy(d.Sort, order)
+	if filter := strings.ToLower(d.Filter); filter != "" {
+		rows = slices.DeleteFunc(slices.Clone(rows), func(q *client.QueueInfo) bool { return !strings.Contains(strings.ToLower(q.Name), filter) })
+	}
 	d.All = len(rows)
 	from, _ := strconv.Atoi(values.Get("from"))
 	from = min(max(from, 0), len(rows))
-	d.Rows = rows[from:min(from+rowsPerPage, len(rows))]
-	c.sparks(d.Rows)
+	d.Rows = c.rows(s, rows[from:min(from+rowsPerPage, len(rows))])
 	at := func(from int) string {
 		values.Set("from", strconv.Itoa(from))
 		return Path + "queues?" + values.Encode()

@@ -12,7 +12,8 @@ import (
 
 const (
 	sampleEvery = 5 * time.Second
-	sampleRest  = 20 // the sampler rests this many times longer than it took to list the queues
+	sampleRest  = 20                     // the sampler rests this many times longer than it took to list the queues
+	queueRest   = 500 * time.Microsecond // and at least this long for each queue and dead-letter queue
 	seriesMax   = 1000
 	reconnect   = time.Second
 )
@@ -33,7 +34,7 @@ type sampler struct {
 	queues map[string]*series // of the queues that were used last
 }
 
-// sample is the state at one time. It is never changed.
+// sample is the state at one time. Only sorted changes after it was read.
 type sample struct {
 	at       time.Time
 	took     time.Duration      // to list the queues
@@ -42,6 +43,9 @@ type sample struct {
 	findings []finding
 	rates    map[string]point
 	total    point
+	backlog  uint64   // messages of all queues
+	dead     uint64   // messages of all dead-letter queues
+	sorted   sync.Map // results of sortedBy
 }
 
 func startSampler(o Options) *sampler {
@@ -75,7 +79,7 @@ func (s *sampler) run(ctx context.Context) {
 		s.mu.Unlock()
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
-			rest = max(rest, sampleRest*next.took)
+			rest = max(rest, sampleRest*next.took, time.Duration(len(next.queues))*queueRest)
 		}
 		if !pause(ctx, rest) {
 			return
@@ -146,6 +150,10 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	next := &sample{at: time.Now(), rates: map[string]point{}}
+	last := s.now // only this goroutine changes it
+	if last != nil {
+		next.queues = make([]client.QueueInfo, 0, len(last.queues)+len(last.queues)/16)
+	}
 	for q, err := range conn.Queues(ctx, "", client.Stale()) {
 		if err != nil {
 			return nil, err
@@ -158,7 +166,6 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 		return nil, err
 	}
 	s.mu.Lock()
-	last := s.now
 	s.add(last, next)
 	s.mu.Unlock()
 	next.findings = find(ctx, conn, next, s.changesOf)
@@ -177,40 +184,51 @@ func clusterOf(ctx context.Context, conn *client.Conn) (client.ClusterInfo, erro
 
 // add calculates the rates since the last sample. The caller holds s.mu.
 func (s *sampler) add(last, next *sample) {
-	var before map[string]*client.QueueInfo
+	var before []client.QueueInfo
 	var seconds float32
 	if last != nil {
 		seconds = float32(next.at.Sub(last.at).Seconds())
-		before = make(map[string]*client.QueueInfo, len(last.queues))
-		for i := range last.queues {
-			before[last.queues[i].Name] = &last.queues[i]
-		}
+		before = last.queues
 	}
+	full := false // no further queue can get a history
 	seen := make(map[string]bool, len(s.queues))
 	for i := range next.queues {
 		q := &next.queues[i]
+		for len(before) > 0 && before[0].Name < q.Name {
+			before = before[1:]
+		}
+		var b *client.QueueInfo
+		if len(before) > 0 && before[0].Name == q.Name {
+			b = &before[0]
+		}
 		p := point{backlog: float32(backlog(q)), dead: q.Dead}
 		if !q.OldestReady.IsZero() {
 			p.age = float32(max(0, next.at.Sub(q.OldestReady).Seconds()))
 		}
-		if b := before[q.Name]; b != nil && b.Incarnation == q.Incarnation && seconds > 0 {
+		if b != nil && b.Incarnation == q.Incarnation && seconds > 0 {
 			p.in, p.out = float32(less(q.Published, b.Published))/seconds, float32(less(q.Acked, b.Acked))/seconds
 		}
 		if q.DeadLetter != "" { // a dead-letter queue has the same messages once more
 			next.total.in, next.total.out = next.total.in+p.in, next.total.out+p.out
 			next.total.backlog += p.backlog
 			next.total.age = max(next.total.age, p.age)
+			next.backlog += backlog(q)
+		} else {
+			next.dead += backlog(q)
 		}
 		if p.in+p.out > 0 {
 			next.rates[q.Name] = p
 		}
 		x := s.queues[q.Name]
 		if x == nil || x.incarnation != q.Incarnation {
-			if p.in+p.out+p.backlog == 0 || !s.room(next) {
+			if p.in+p.out+p.backlog == 0 || full {
+				continue
+			}
+			if full = !s.room(next); full {
 				continue
 			}
 			x = &series{incarnation: q.Incarnation}
-			if b := before[q.Name]; b != nil {
+			if b != nil {
 				x.add(point{dead: b.Dead}, last.at)
 			} else if last != nil { // the queue is new
 				x.add(point{}, last.at)

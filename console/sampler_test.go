@@ -20,3 +20,19 @@ func TestChangesOverLongRests(t *testing.T) {
 	}
 	require.Equal(t, changes{dead: 2, grown: 2, over: 2 * time.Minute}, s.changesOf("orders"))
 }
+
+func TestQueuesAreSortedByRankThenName(t *testing.T) {
+	s := &sample{rates: map[string]point{"c": {in: 5, out: 9}}, queues: []client.QueueInfo{
+		{Name: "a", DeadLetter: "a.dlq"},
+		{Name: "a.dlq", Ready: 9},
+		{Name: "b", DeadLetter: "b.dlq", Ready: 2, OldestReady: time.Unix(20, 0)},
+		{Name: "c", DeadLetter: "c.dlq", Ready: 1, OldestReady: time.Unix(10, 0)},
+	}}
+	for order, want := range map[string]string{"name": "abc", "backlog": "bca", "age": "cba", "published": "cab", "growth": "abc"} {
+		got := ""
+		for _, q := range s.sortedBy(order, sorts[order]) {
+			got += q.Name
+		}
+		require.Equal(t, want, got, order)
+	}
+}

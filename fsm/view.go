@@ -23,6 +23,9 @@ func (s *View) Queue(name string) (api.QueueInfo, bool) {
 // Queues returns the queues whose names begin with prefix and are greater than after, in
 // order of their names, at most limit. more reports whether there are others.
 func (s *View) Queues(prefix, after string, limit int) (page []api.QueueInfo, more bool) {
+	if n := min(limit, s.names.Len()); prefix == "" && n > 0 {
+		page = make([]api.QueueInfo, 0, n)
+	}
 	s.names.Ascend(max(prefix, after), func(name string, incarnation uint64) bool {
 		switch {
 		case name <= after && after != "":
