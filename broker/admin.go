@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"unicode/utf8"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
 // textShown is how many bytes of a text a refusal quotes if the text is too long.
@@ -129,18 +131,19 @@ func (c *conn) amend(f transport.Frame) error {
 	if !ok {
 		return nil
 	}
-	if r, bad := c.checkAmend(&m); bad {
+	if r, bad := c.checkAmend(o.handle.dispatcher, &m); bad {
 		c.answer(&o, r)
 		return nil
 	}
+	o.needsRoom = m.Action == api.AmendEdit
 	c.submit(o, &command.Amend{
 		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
-		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items,
+		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
 	})
 	return nil
 }
 
-func (c *conn) checkAmend(m *transport.Amend) (transport.Result, bool) {
+func (c *conn) checkAmend(d *dispatcher, m *transport.Amend) (transport.Result, bool) {
 	switch {
 	case len(m.Items) == 0:
 		return refusal(api.CodeInvalid, "no messages"), true
@@ -148,8 +151,22 @@ func (c *conn) checkAmend(m *transport.Amend) (transport.Result, bool) {
 		return refusal(api.CodeTooLarge, fmt.Sprintf("%d messages, at most %d", len(m.Items), c.b.o.MessagesMax)), true
 	case len(m.Queue) > api.MaxSystemNameBytes, len(m.To) > api.MaxSystemNameBytes:
 		return refusal(api.CodeInvalid, "a queue's name is too long"), true
+	case m.Action == api.AmendEdit:
+		return c.checkEdit(d, m)
 	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
 		return refusal(api.CodeInvalid, fmt.Sprintf("unknown action %d", m.Action)), true
 	}
 	return transport.Result{}, false
+}
+
+// checkEdit checks the new record. It refuses edits in machine version 1, because a node with an
+// older build could not decode the command, and would stop.
+func (c *conn) checkEdit(d *dispatcher, m *transport.Amend) (transport.Result, bool) {
+	supported := false
+	d.group.View(func(s *fsm.View) { supported = s.Version().EditsMessages() })
+	if !supported {
+		return refusal(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes"), true
+	}
+	var check recordCheck
+	return check.all(&c.b.o, wire.AppendBytes(nil, m.Record), 1)
 }

@@ -217,6 +217,7 @@ func TestBadRequests(t *testing.T) {
 		{"await of an unknown handle", transport.OpAwait, transport.Await{Handle: 5}, api.CodeInvalid},
 		{"empty amend", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Action: api.AmendDelete}, api.CodeInvalid},
 		{"amend without action", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Items: make([]api.AmendItem, 1)}, api.CodeInvalid},
+		{"edit in machine version 1", transport.OpAmend, transport.Amend{OpHeader: good.OpHeader, Queue: "q", Action: api.AmendEdit, Items: make([]api.AmendItem, 1)}, api.CodeUnsupported},
 		{"long group", transport.OpGroupResume, transport.GroupResume{OpHeader: good.OpHeader, Queue: "q", GroupKey: string(make([]byte, 300))}, api.CodeInvalid},
 		{"group that is no text", transport.OpGroupResume, transport.GroupResume{OpHeader: good.OpHeader, Queue: "q", GroupKey: "caf\xe9"}, api.CodeInvalid},
 		{"long filter", transport.OpSubscribe, transport.Subscribe{OpHeader: good.OpHeader, Topic: "t", Queue: "s", Filter: string(make([]byte, 300))}, api.CodeInvalid},

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // Commands for operators: they change messages, circuit breakers, message groups and
@@ -64,6 +65,40 @@ func (c *Conn) ScheduleMessages(ctx context.Context, queue string, at time.Time,
 		a.AtMs = at.Add(time.Millisecond - 1).UnixMilli()
 	}
 	return c.amend(ctx, "schedule messages", a, refs)
+}
+
+// EditMessage replaces the content of a message or dead letter in one step, and returns its new
+// ID. The message keeps its position, state, age, delivery time, expiry, attempts and history.
+// Trace links the old and the new ID. In other subscriptions of a topic the message is unchanged.
+//
+// Get m from BrowseMessages and change it. The error Is ErrInvalid if GroupKey, Tenant or Priority
+// differ, or if the message is a request. It Is ErrInUse for a leased message, ErrNotFound if
+// the message is gone or was edited in the meantime, and ErrBusy if the queue has no room for
+// the additional bytes.
+func (c *Conn) EditMessage(ctx context.Context, queue string, ref MessageRef, m Message) (MessageRef, error) {
+	const name = "edit message"
+	if err := checkQueue(name, queue); err != nil {
+		return MessageRef{}, err
+	}
+	a := transport.Amend{Queue: queue, Action: api.AmendEdit}
+	content, err := recordOf(&m)
+	if err != nil {
+		return MessageRef{}, about(err, name, queue)
+	}
+	if a.Record, err = record.Append(nil, &content); err != nil {
+		return MessageRef{}, about(recordError(queue, err), name, queue)
+	}
+	refs, err := c.locate(ctx, queue, []MessageRef{ref})
+	if err != nil {
+		return MessageRef{}, about(err, name, queue)
+	}
+	ctl := amendControl(name, a, refs)
+	ctl.messages, ctl.bytes = 1, len(a.Record)
+	r, err := c.operate(ctx, ctl, nil)
+	if err != nil {
+		return MessageRef{}, err
+	}
+	return MessageRef{Place: refs[0].Place, ID: MessageID{ctl.group, r.Index, r.Position}}, nil
 }
 
 // amend changes the messages in operations of at most 1,000 each, one after the other. If
@@ -174,20 +209,25 @@ func (c *Conn) locate(ctx context.Context, queue string, refs []MessageRef) ([]M
 	return refs, nil
 }
 
-// amendOnce sends one operation and returns an error, or nil, for each message.
-func (c *Conn) amendOnce(ctx context.Context, name string, a transport.Amend, refs []MessageRef) ([]error, error) {
+// amendControl returns the operation that changes the messages.
+func amendControl(name string, a transport.Amend, refs []MessageRef) *control {
 	a.Items = make([]api.AmendItem, len(refs))
 	for i, ref := range refs {
 		a.Items[i] = api.AmendItem{Place: ref.Place, Index: ref.ID.Index, Position: ref.ID.Position}
 	}
-	r, err := c.operate(ctx, &control{
+	return &control{
 		op: transport.OpAmend, name: name, resource: a.Queue, count: len(refs),
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			a.OpHeader = h
 			return a.AppendTo(dst)
 		},
 		describe: func(answer *Answer) { answer.Amended = refs },
-	}, nil)
+	}
+}
+
+// amendOnce sends one operation and returns an error, or nil, for each message.
+func (c *Conn) amendOnce(ctx context.Context, name string, a transport.Amend, refs []MessageRef) ([]error, error) {
+	r, err := c.operate(ctx, amendControl(name, a, refs), nil)
 	errs := make([]error, len(refs))
 	if err != nil && len(r.Items) == 0 {
 		return errs, err

@@ -77,7 +77,7 @@ type MessageID struct {
 }
 
 // String returns "group-index-position".
-func (id MessageID) String() string { return fmt.Sprintf("%d-%d-%d", id.Group, id.Index, id.Position) }
+func (id MessageID) String() string { return api.MessageID(id).Text() }
 
 // ParseMessageID parses "group-index-position". The error Is ErrInvalid.
 func ParseMessageID(text string) (id MessageID, err error) {

@@ -179,8 +179,7 @@ func typed(what string) doer {
 	}
 }
 
-// edit publishes a dead letter with another body to the queue that it came from, and then deletes
-// the dead letter. If the second step fails, both exist, and the error says so.
+// edit replaces the body of a message, and leads to the page of its new ID.
 func edit(r *http.Request, conn *client.Conn) (string, error) {
 	queue := r.PostForm.Get("queue")
 	ref, err := refOf(r.PostForm)
@@ -191,21 +190,18 @@ func edit(r *http.Request, conn *client.Conn) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if m == nil || m.Message == nil || m.Death == nil {
+	if m == nil || m.Message == nil || m.ID != ref.ID {
 		return "", inputf("the message is no longer in %s", shown(queue))
 	}
-	receipt, err := conn.Publish(r.Context(), m.Death.Queue, mended(*m.Message, r.PostForm.Get("body")))
+	edited, err := conn.EditMessage(r.Context(), queue, m.MessageRef, mended(*m.Message, r.PostForm.Get("body")))
 	if err != nil {
 		return "", err
 	}
-	errs, err := conn.DeleteMessages(r.Context(), queue, ref)
-	if err = errors.Join(append(errs, err)...); err != nil {
-		return "", fmt.Errorf("the message was published as %v, but the dead letter still exists: %w", receipt.ID, err)
-	}
-	return fmt.Sprintf("The message was published to %s as %v.", shown(m.Death.Queue), receipt.ID), nil
+	r.PostForm.Set("back", messagePath(queue, edited.ID.String()))
+	return fmt.Sprintf("The message is saved. Its ID is now %v.", edited.ID), nil
 }
 
-// mended returns a message with another body that is ready at once, and else like the old one.
+// mended returns the message with the body from a form.
 func mended(m client.Message, text string) client.Message {
 	// Browsers send the ends of lines as CR LF.
 	body := []byte(strings.ReplaceAll(text, "\r\n", "\n"))
@@ -217,8 +213,6 @@ func mended(m client.Message, text string) client.Message {
 		}
 	}
 	m.Body = body
-	m.DedupID = "" // with another body, it would be a conflict
-	m.Delay, m.DeliverAt = 0, time.Time{}
 	return m
 }
 

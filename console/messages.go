@@ -175,6 +175,7 @@ func (c *Console) message(r *http.Request) (view, error) {
 			d.Found, d.Actions = &row, messageActions(d.Queue, m)
 			if m.Message != nil && !c.o.HideBodies {
 				d.show(m.Message)
+				d.Editable = d.Editable && m.State != client.Leased
 			}
 		}
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// message is a message that was delivered, has a time, or is a dead letter. All others are
-// packed.
+// message is a message that was delivered, was edited, has a time, or is a dead letter. All
+// others are packed.
 type message struct {
 	index     uint64 // its ID is (group, index, position)
 	lastToken uint64 // of its last lease; lastEnd says how that ended

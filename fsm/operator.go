@@ -85,6 +85,9 @@ func (s *State) amendAll(c *command.Amend) Result {
 	if x == nil {
 		return r
 	}
+	if c.Action == api.AmendEdit && len(c.Record) > 0 && s.version.EditsMessages() && x.inOrder(&c.OpHeader) {
+		return s.storeResult(x, &c.OpHeader, items, s.at(s.edit(c), 1))
+	}
 	q, r := s.amendable(x, c)
 	if r.Code != api.CodeOK {
 		return s.storeResult(x, &c.OpHeader, items, s.at(r, 1))

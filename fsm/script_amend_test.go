@@ -5,13 +5,19 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // amend parses the commands of operators for messages.
 func (l *scriptLine) amend(h command.OpHeader) *command.Amend {
-	actions := map[string]api.AmendAction{"remove": api.AmendDelete, "move": api.AmendMove, "requeue": api.AmendRequeue, "schedule": api.AmendSchedule}
+	actions := map[string]api.AmendAction{"remove": api.AmendDelete, "move": api.AmendMove, "requeue": api.AmendRequeue, "schedule": api.AmendSchedule, "edit": api.AmendEdit}
 	a := &command.Amend{OpHeader: h, Queue: l.word(2), Action: actions[l.words[0]], To: l.text("to"),
 		AtMillis: int64(l.num("at", 0)), Reset: l.flag("reset")}
+	if a.Action == api.AmendEdit {
+		var m record.Message
+		m.Body, m.GroupKey = append([]byte(l.text("body")), make([]byte, l.num("size", 0))...), l.text("group")
+		a.Record, _ = record.Append(nil, &m)
+	}
 	for i, w := range l.words[3:] {
 		p := strings.Split(w, "-")
 		if len(p) != 3 {

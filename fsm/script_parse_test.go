@@ -221,7 +221,7 @@ func (l *scriptLine) operation() command.Command {
 		it := l.items()[0]
 		return &command.Reply{OpHeader: h, Incarnation: it.Incarnation, Place: it.Place, Token: it.Token,
 			Records: testRecords(1, int(l.num("size", 10)))}
-	case "remove", "move", "requeue", "schedule": // remove s1 q place-index-position ... [to=q] [at=wall] [reset]
+	case "remove", "move", "requeue", "schedule", "edit": // remove s1 q place-index-position ... [to=q] [at=wall] [reset]
 		return l.amend(h)
 	case "breaker": // breaker s1 q open|close
 		return &command.Breaker{OpHeader: h, Queue: l.word(2), Action: breakerActions[l.word(3)]}

@@ -434,6 +434,12 @@ func (s *State) takeReady(q *queue, n uint32) (place uint64, m message) {
 
 // takePacked removes a ready message that was never delivered.
 func (s *State) takePacked(q *queue, n uint32, place uint64) {
+	q.removePacked(n, place)
+	s.relist(q, n)
+}
+
+// removePacked removes a message from the packed list of a subqueue. The caller calls relist.
+func (q *queue) removePacked(n uint32, place uint64) {
 	if n == 0 {
 		q.packed.remove(place)
 	} else {
@@ -441,7 +447,6 @@ func (s *State) takePacked(q *queue, n uint32, place uint64) {
 		q.subqueues.packed--
 		q.subqueues.where.Delete(place)
 	}
-	s.relist(q, n)
 }
 
 // takeWaiting removes a message that is not ready, and frees the consumer that is reserved

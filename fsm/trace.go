@@ -63,6 +63,18 @@ func (t *tracer) duplicate(to *target, v api.Verdict) {
 	}
 }
 
+// edit reports an edit under the old and the new ID. Each event names the other ID.
+func (t *tracer) edit(q *queue, old, m *message) {
+	if t.to == nil {
+		return
+	}
+	from := t.event(api.TraceReplaced, q.name, messageID{old.index, old.position})
+	to := t.event(api.TraceEdited, q.name, messageID{m.index, m.position})
+	from.Detail, to.Detail = to.ID.Text(), from.ID.Text()
+	t.to(from)
+	t.to(to)
+}
+
 // leaseEnd reports how a lease ended.
 func (t *tracer) leaseEnd(q *queue, l *lease, c *consumer, e *ending) {
 	if t.to == nil {

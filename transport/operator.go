@@ -18,6 +18,10 @@ type Amend struct {
 	AtMs   int64           // AmendSchedule: Unix milliseconds; a time in the past means now
 	Reset  bool            // AmendMove, AmendRequeue: reset attempts, failures and history
 	Items  []api.AmendItem `body:"required"`
+
+	// Added later; sent only with AmendEdit:
+
+	Record []byte // AmendEdit: the new record; aliases the frame
 }
 
 // QueueBreaker opens or closes the circuit breaker of a queue.
@@ -44,7 +48,11 @@ type TenantWeight struct {
 
 // AppendTo appends the encoded body.
 func (a Amend) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 7)
+	fields := 7
+	if a.Action == api.AmendEdit {
+		fields++
+	}
+	b = wire.AppendArrayLen(b, fields)
 	b = a.OpHeader.AppendTo(b)
 	b = wire.AppendString(b, a.Queue)
 	b = wire.AppendUint(b, uint64(a.Action))
@@ -54,6 +62,9 @@ func (a Amend) AppendTo(b []byte) []byte {
 	b = wire.AppendArrayLen(b, len(a.Items))
 	for i := range a.Items {
 		b = a.Items[i].AppendTo(b)
+	}
+	if a.Action == api.AmendEdit {
+		b = wire.AppendBytes(b, a.Record)
 	}
 	return b
 }
@@ -71,6 +82,13 @@ func (a *Amend) Decode(payload []byte) error {
 	a.Items = resize(a.Items, c.ArrayLenOf(api.MaxItems, amendItemLeast))
 	for i := range a.Items {
 		a.Items[i].Read(&c)
+	}
+	a.Record = nil
+	if more > 0 && a.Action == api.AmendEdit {
+		if r := c.Bytes(); len(r) > 0 {
+			a.Record = r
+		}
+		more--
 	}
 	c.SkipN(more)
 	return decoded(&c, "Amend")

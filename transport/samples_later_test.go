@@ -24,6 +24,8 @@ func commitSamples(record, rich []byte) []sample {
 				{Queue: "events", Count: 1, Records: wire.AppendBytes(nil, record)}}}),
 		of("commit-settle", OpCommit, 21, Commit{OpHeader: head(49), Settles: []api.SettleItem{{Incarnation: 12, Place: 5, Token: 99, Action: api.ActionAck}}}),
 		of("request", OpRequest, 22, Request{OpHeader: head(50), Queue: "prices", NoRetry: true, Records: wire.AppendBytes(nil, rich), Taken: []uint64{44, 46}, WithinMs: 5000}),
+		of("amend-edit", OpAmend, 27, Amend{OpHeader: head(55), Queue: "jobs", Action: api.AmendEdit,
+			Items: []api.AmendItem{{Place: 5, Index: 1001}}, Record: record}),
 		of("reply", OpReply, 23, Reply{OpHeader: head(51), Incarnation: 12, Place: 7, Token: 101, Records: wire.AppendBytes(nil, record)}),
 		of("await", OpAwait, 24, Await{Handle: 1, Number: 50}),
 		of("events-answers", OpEvents, 0, Events{Results: []Result{repeated}, Deliveries: []Delivery{asked},

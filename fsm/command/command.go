@@ -414,6 +414,7 @@ type Amend struct {
 	AtMillis int64  // AmendSchedule: wall clock; at or before the state's is now
 	Reset    bool   // AmendMove: forget attempts, failures and history
 	Items    []api.AmendItem
+	Record   []byte // AmendEdit: the new record
 }
 
 func (*Amend) Kind() Kind { return KindAmend }
@@ -429,6 +430,9 @@ func (x *Amend) fields(f *codec) {
 		f.uint(&it.Place)
 		f.uint(&it.Index)
 		f.uint32(&it.Position)
+	}
+	if x.Action == api.AmendEdit {
+		f.rest(&x.Record)
 	}
 }
 

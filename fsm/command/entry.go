@@ -74,6 +74,9 @@ func (v Version) CountsDeliveries() bool { return v >= 2 }
 // outcomes that opened it.
 func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 
+// EditsMessages reports whether an Amend can replace the record of a message.
+func (v Version) EditsMessages() bool { return v >= 2 }
+
 // Mistakes of an entry, wrapped with the place where they are. No client can cause
 // one: a node that meets one must stop.
 var (

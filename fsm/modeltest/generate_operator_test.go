@@ -21,7 +21,7 @@ func (g *generator) amend(t *rapid.T) Command {
 		}
 	}
 	if percent(t, "wrong action") < 2 {
-		x.Action = choose(t, "action", 0, api.AmendSchedule+1)
+		x.Action = choose(t, "action", 0, api.AmendEdit+1)
 	}
 	switch n := percent(t, "many"); n {
 	case 0:
@@ -34,6 +34,25 @@ func (g *generator) amend(t *rapid.T) Command {
 		x.Items = append(x.Items, g.amended(t, x.Queue))
 	}
 	return Command{Command: x}
+}
+
+// edit mostly keeps the attributes that an edit must not change.
+func (g *generator) edit(t *rapid.T) Command {
+	x := &command.Amend{OpHeader: g.header(t), Queue: g.queue(t), Action: api.AmendEdit}
+	it := g.amended(t, x.Queue)
+	if percent(t, "no message") >= 2 {
+		x.Items = []api.AmendItem{it}
+	}
+	g.unique++
+	d := g.draft(t, 0)
+	if q := g.m.queues[x.Queue]; q != nil && d.Fault == api.CodeOK && percent(t, "same order") < 90 {
+		if msg := q.find(it.Place); msg != nil {
+			d.Group, d.Tenant, d.Priority = msg.draft.Group, msg.draft.Tenant, msg.draft.Priority
+			d = d.sealed("")
+		}
+	}
+	x.Record = d.Record
+	return Command{Command: x, Drafts: []Draft{d}}
 }
 
 // amended identifies a message, which mostly exists.

@@ -95,6 +95,7 @@ var weights = []struct {
 	{18, func(*generator, *rapid.T) Command { return Command{Command: &command.Checkpoint{}} }},
 	{50, (*generator).commit},
 	{60, (*generator).amend},
+	{30, (*generator).edit},
 	{24, (*generator).breaker},
 	{20, (*generator).resume},
 	{20, (*generator).weight},

@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -73,6 +74,40 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 		q.updateTurns()
 	}
 	return api.Verdict{}
+}
+
+// edit gives a message another record and a new ID, and changes nothing else.
+func (m *Model) edit(x *command.Amend, d Draft, got fsm.Result) Outcome {
+	q := m.queues[x.Queue]
+	switch {
+	case len(x.Items) != 1, m.fault(target{}, d) != api.CodeOK:
+		return answer(api.CodeInvalid)
+	case q == nil:
+		return answer(api.CodeNotFound)
+	}
+	it := x.Items[0]
+	msg := q.find(it.Place)
+	switch {
+	case msg == nil || msg.id.Index != it.Index || msg.id.Position != it.Position:
+		return answer(api.CodeNotFound)
+	case msg.status == leased:
+		return answer(api.CodeInUse)
+	case msg.request, d.Group != msg.draft.Group, d.Tenant != msg.draft.Tenant, d.priority() != msg.draft.priority():
+		return answer(api.CodeInvalid)
+	case d.Size > msg.size() && q.neverHolds(d.Size):
+		return answer(api.CodeTooLarge)
+	case d.Size > msg.size() && q.neverHolds(q.bytes()-msg.size()+d.Size):
+		return busy(api.CauseBytes)
+	}
+	msg.id.Index, msg.id.Position, msg.draft = m.index, got.Position, d
+	return answer(api.CodeOK)
+}
+
+func (d Draft) priority() uint8 {
+	if d.Priority == nil {
+		return api.DefaultPriority
+	}
+	return *d.Priority
 }
 
 // deadlineOf returns the deadline of a request, 0 for other messages.

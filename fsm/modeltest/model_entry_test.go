@@ -182,7 +182,12 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 	case *command.Commit:
 		return run(&x.OpHeader, commitItems(x), func() Outcome { return m.commit(x, c, got) })
 	case *command.Amend:
-		return run(&x.OpHeader, len(x.Items), func() Outcome { return m.amend(x) })
+		return run(&x.OpHeader, len(x.Items), func() Outcome {
+			if x.Action == api.AmendEdit && m.version >= 2 {
+				return m.edit(x, c.Drafts[0], got)
+			}
+			return m.amend(x)
+		})
 	case *command.Breaker:
 		return run(&x.OpHeader, 0, func() Outcome { return m.switchBreaker(x) })
 	case *command.GroupResume:

@@ -54,6 +54,8 @@ const (
 	TraceQueueDeleted = "queue_deleted"
 	TraceRequeued     = "requeued"
 	TraceScheduled    = "scheduled"
+	TraceReplaced     = "replaced" // by an edit; the detail is the new ID
+	TraceEdited       = "edited"   // the detail is the former ID
 	TraceAnswered     = "answered"
 	TraceDropped      = "dropped"
 	TraceMissed       = "missed"

@@ -1,6 +1,10 @@
 package api
 
-import "github.com/ferrymq/ferrymq/transport/wire"
+import (
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
 
 // SessionID identifies a session. The client generates it at random.
 type SessionID [16]byte
@@ -23,6 +27,9 @@ type MessageID struct {
 	Index    uint64
 	Position uint32
 }
+
+// Text returns "group-index-position".
+func (id MessageID) Text() string { return fmt.Sprintf("%d-%d-%d", id.Group, id.Index, id.Position) }
 
 // Action is the action of a SettleItem.
 type Action uint8
@@ -113,6 +120,7 @@ const (
 	AmendMove     AmendAction = 2 // move to another queue; the message keeps its ID; not for a leased message
 	AmendRequeue  AmendAction = 3 // make it ready now, at the end of the queue; ends its lease
 	AmendSchedule AmendAction = 4 // make it ready at another time; not for a leased message
+	AmendEdit     AmendAction = 5 // replace the record of one message, which gets a new ID; not for a leased message
 )
 
 // AmendItem identifies a message by its sequence number and its ID. Both must match, so

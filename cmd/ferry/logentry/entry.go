@@ -119,7 +119,7 @@ var (
 	causes = [...]string{command.DetachConnection: "connection", command.DetachNodeLost: "node"}
 
 	amendments = [...]string{api.AmendDelete: "delete", api.AmendMove: "move", api.AmendRequeue: "requeue",
-		api.AmendSchedule: "schedule"}
+		api.AmendSchedule: "schedule", api.AmendEdit: "edit"}
 	breakerActions = [...]string{api.BreakerOpen: "open", api.BreakerClose: "close"}
 )
 

@@ -127,6 +127,9 @@ func administration(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Queue, c.To, c.AtMillis, c.Reset = x.Queue, x.To, x.AtMillis, x.Reset
 		c.Action = named(amendments[:], uint8(x.Action))
+		if len(x.Record) > 0 {
+			c.Messages = messages(wire.AppendBytes(nil, x.Record), 1)
+		}
 		for _, t := range x.Items {
 			c.Targets = append(c.Targets, logjson.Target{Place: t.Place, Index: t.Index, Position: t.Position})
 		}

@@ -53,7 +53,7 @@ type Command struct {
 	IfEmpty        bool               `json:"if_empty,omitempty"`
 	IfUnused       bool               `json:"if_unused,omitempty"`
 	Paused         bool               `json:"paused,omitempty"`
-	Action         string             `json:"action,omitempty"` // amend, breaker: "delete", "move", "requeue", "schedule"; "open", "close"
+	Action         string             `json:"action,omitempty"` // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
 	To             string             `json:"to,omitempty"`     // amend
 	AtMillis       int64              `json:"at,omitempty"`     // amend
 	Reset          bool               `json:"reset,omitempty"`  // amend

@@ -64,6 +64,30 @@ func TestChangeMessages(t *testing.T) {
 	require.Contains(t, v.Failed[0].Error, "in use")
 }
 
+func TestEditMessage(t *testing.T) {
+	n := newFakeNode(t)
+	n.replies[transport.QueryBrowse] = someMessages(t)
+	n.results[transport.OpAmend] = transport.Result{Index: 100, Position: 2}
+	sent := func() client.Message {
+		var a transport.Amend
+		n.lastOp(transport.OpAmend, &a)
+		require.Equal(t, []api.AmendItem{{Place: 1, Index: 11}}, a.Items)
+		m, _, err := client.MessageOf(a.Record)
+		require.NoError(t, err)
+		return m
+	}
+	require.Contains(t, n.run(ExitOK, "mended", "message", "edit", "orders", "0-11-0").out, "its ID is now 0-100-2")
+	require.Equal(t, "mended", string(sent().Body))
+	n.run(ExitOK, "", "message", "edit", "orders", "0-11-0", "--keep-body", "--header", "region=eu")
+	require.Equal(t, "eu", sent().Header.Get("region"))
+	require.NotEmpty(t, sent().Body)
+
+	n.run(ExitUsage, "", "message", "edit", "orders", "0-11-0", "--header", "region=eu")
+	n.run(ExitUsage, "", "message", "edit", "orders", "0-11-0", "body", "--keep-body")
+	n.run(ExitNotFound, "", "message", "edit", "orders", "0-0-0", "body")
+	require.Equal(t, 2, n.countOps(transport.OpAmend))
+}
+
 func TestRedrive(t *testing.T) {
 	n := newFakeNode(t)
 	n.replies["queue"] = transport.QueueReply{Name: "orders", DeadLetter: "orders.dlq"}

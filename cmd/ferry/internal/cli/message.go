@@ -18,7 +18,7 @@ import (
 
 func (a *app) message() *cobra.Command {
 	return group("message", "List and change messages in queues",
-		a.messageBrowse(), a.messageDelete(), a.messageMove(), a.messageRequeue(), a.messageSchedule())
+		a.messageBrowse(), a.messageDelete(), a.messageEdit(), a.messageMove(), a.messageRequeue(), a.messageSchedule())
 }
 
 func (a *app) messageDelete() *cobra.Command {

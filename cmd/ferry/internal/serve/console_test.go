@@ -253,6 +253,10 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	require.NotNil(t, link, page)
 	status, done := n.post("/console/do/message-edit", url.Values{"queue": {"orders.dlq"}, "id": {link[1]}, "body": {"good\r\nagain"}})
 	require.Equal(t, http.StatusSeeOther, status, done)
+	_, page = n.get(done)
+	require.Contains(t, page, `its ID was <a href="/console/messages/`+link[1])
+	status, done = n.post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: cannot read: worse"}})
+	require.Equal(t, http.StatusSeeOther, status, done)
 	status, done = n.post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: cannot read: bad …"}})
 	require.Equal(t, http.StatusSeeOther, status, done)
 	require.Eventually(t, func() bool {
@@ -265,6 +269,11 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 		bodies[string(m.Message.Body)] = m.Message.Header.Get("customer")
 	}
 	require.Equal(t, map[string]string{"bad 1": "7", "bad 2": "7", "good\nagain": "7"}, bodies)
+
+	_, page = n.get("/metrics")
+	require.Contains(t, page, "ferry_broker_message_wait_seconds_count 3\n")
+	require.Contains(t, page, "ferry_broker_message_handling_seconds_count 3\n")
+	require.Regexp(t, "ferry_raft_commit_seconds_count [1-9]", page)
 
 	status, text := n.post("/console/do/purge", url.Values{"queue": {"orders"}, "typed": {"order"}})
 	require.Equal(t, http.StatusBadRequest, status)

@@ -1,0 +1,93 @@
+package fsm
+
+import (
+	"bytes"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// edit replaces the record of a message. An ID is the position of a record in the log, so the
+// message gets the ID of this command. Everything else stays: sequence number, state, times,
+// attempts and history. Other subscriptions with the same message keep the old record.
+func (s *State) edit(c *command.Amend) Result {
+	var info record.Info
+	if fault := s.editFault(c, &info); fault != "" {
+		return Result{Code: api.CodeInvalid, Detail: fault}
+	}
+	q := s.queueNamed(c.Queue)
+	if q == nil {
+		return Result{Code: api.CodeNotFound}
+	}
+	old, at := s.find(q, &c.Items[0])
+	if r := s.editable(q, &old, at, &info); r.Code != api.CodeOK {
+		return r
+	}
+	m := old
+	m.index, m.position, m.size = s.index, s.work.position, uint32(info.Logical)
+	if err := s.bodies.Add(m.index, m.position, s.work.entry, s.work.recordsAt(c.Record), len(c.Record)); err != nil {
+		s.fail(err)
+		return Result{}
+	}
+	s.drop(old.index, old.position)
+	q.bytes = q.bytes - uint64(old.size) + uint64(m.size)
+	s.overwrite(q, c.Items[0].Place, m, at)
+	s.markMovable(q) // a smaller message leaves space, and may fit a consumer
+	s.deliverLater(q)
+	s.trace.edit(q, &old, &m)
+	return Result{}
+}
+
+// editFault reads the new record into info. It returns why the command is invalid, or "".
+func (s *State) editFault(c *command.Amend, info *record.Info) string {
+	if len(c.Items) != 1 {
+		return "an edit changes exactly one message"
+	}
+	if err := info.Peek(c.Record); err != nil {
+		return err.Error()
+	}
+	return whenFault(s.clock, info)
+}
+
+// editable returns why a message cannot get a new record, or CodeOK.
+func (s *State) editable(q *queue, m *message, at held, info *record.Info) Result {
+	switch {
+	case at == heldNowhere:
+		return Result{Code: api.CodeNotFound, Detail: "the message is not in the queue"}
+	case at == heldLeased:
+		return Result{Code: api.CodeInUse, Detail: "a consumer holds the message"}
+	case m.flags&flagRequest != 0:
+		return Result{Code: api.CodeInvalid, Detail: "a request cannot be edited"}
+	}
+	size := uint32(info.Logical)
+	switch old, err := s.infoOf(m.index, m.position); {
+	case err != nil:
+		s.fail(err)
+	case !bytes.Equal(old.Group, info.Group) || !bytes.Equal(old.Tenant, info.Tenant) || priorityOf(old) != priorityOf(info):
+		return Result{Code: api.CodeInvalid, Detail: "an edit cannot change the group, tenant or priority of a message"}
+	case size <= m.size: // also in a queue that is above its limit
+	case !q.holds(size):
+		return Result{Code: api.CodeTooLarge, Detail: "the message is larger than the byte limit of the queue"}
+	case q.settings.MaxBytes > 0 && q.bytes+uint64(size-m.size) > q.settings.MaxBytes:
+		return Result{Code: api.CodeBusy, Cause: api.CauseBytes, RetryAfterMs: api.RetryFullMillis}
+	}
+	return Result{}
+}
+
+// overwrite replaces the message with a sequence number. Its subqueue is never listed as empty
+// in between, so that its tenant keeps its turn.
+func (s *State) overwrite(q *queue, place uint64, m message, at held) {
+	switch at {
+	case heldWaiting:
+		q.waiting.Set(place, m)
+	case heldParked:
+		q.parked.Set(place, m)
+		s.markMovable(s.queue(q.deadLetter))
+	case heldPacked: // the IDs in a packed list must ascend
+		q.removePacked(m.subqueue, place)
+		s.putReady(q, place, m)
+	default:
+		s.putReady(q, place, m)
+	}
+}
