@@ -56,7 +56,7 @@ func (d *diskNode) start(t *testing.T, b *cluster.MemoryDiscovery) {
 	d.Node, err = cluster.NewNode(cluster.NodeOptions{
 		Name: d.name, Meta: cluster.FileMeta{Path: filepath.Join(d.dir, "node.json")},
 		Mux: d.mux, Network: transport.TCP{}, PeerAddr: d.addr, ClientAddr: d.addr,
-		Key: []byte("key"), Discovery: b.Of(d.name), Expect: 3, Logger: log,
+		Keys: transport.NewKeyring([]byte("key")), Discovery: b.Of(d.name), Expect: 3, Logger: log,
 		MembershipEvery: 50 * time.Millisecond,
 		OpenStores: func(g uint32, fatal func(error)) (cluster.GroupStores, error) {
 			st, err := store.Open(store.Options{Dir: groupDir(g), LogStore: d.logStore, OnFatal: fatal, Logger: log, SegmentBytes: 1 << 20})

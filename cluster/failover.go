@@ -139,7 +139,8 @@ func (n *Node) processEnded(r *replica, l closedLink) bool {
 
 // portClosed reports whether no process listens at the address. The address of a
 // container is unreachable once the container is gone. This also counts, because a
-// broken network closes no link and so does not get here.
+// broken network closes no link and so does not get here. The probe uses no TLS: only the
+// kernel's answer counts, and a failed handshake means that a process is there.
 func (n *Node) portClosed(addr string) bool {
 	ctx, cancel := context.WithTimeout(n.ctx, probeTimeout)
 	defer cancel()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
 // CheckPreface compares the cluster ID in a preface with this node's. They must be equal.
@@ -38,11 +39,11 @@ func CheckPreface(p transport.Preface, own [16]byte, adopt func([16]byte) error)
 // server, so it must not answer for it.
 
 // DialRaft connects to a server of a group.
-func DialRaft(ctx context.Context, network transport.Network, serverID, addr string, p transport.Preface, key []byte) (net.Conn, error) {
+func DialRaft(ctx context.Context, network transport.Network, tls *transport.TLS, serverID, addr string, p transport.Preface, keys *transport.Keyring) (net.Conn, error) {
 	if len(serverID) > serverIDMax {
 		return nil, fmt.Errorf("cluster: a server id of %d bytes", len(serverID))
 	}
-	nc, err := DialNode(ctx, network, addr, p, key)
+	nc, err := DialNode(ctx, network, tls, addr, p, keys)
 	if err != nil {
 		return nil, err
 	}
@@ -58,8 +59,8 @@ func DialRaft(ctx context.Context, network transport.Network, serverID, addr str
 // AcceptRaft checks the preface and the proof of an accepted raft connection. It calls
 // accepts with the server ID that the dialer sent. After an error, the connection is
 // closed.
-func AcceptRaft(nc net.Conn, p transport.Preface, key []byte, own [16]byte, adopt func([16]byte) error, accepts func(meant string) error) error {
-	if err := prove(nc, p, key); err != nil {
+func AcceptRaft(nc net.Conn, p transport.Preface, keys *transport.Keyring, own [16]byte, adopt func([16]byte) error, accepts func(meant string) error) error {
+	if err := prove(nc, p, keys); err != nil {
 		return errors.Join(err, nc.Close())
 	}
 	if err := CheckPreface(p, own, adopt); err != nil {
@@ -97,26 +98,27 @@ func readServerID(nc net.Conn) (string, error) {
 }
 
 // prove verifies that the dialer has the cluster key.
-func prove(nc net.Conn, p transport.Preface, key []byte) error {
-	if len(key) == 0 {
+func prove(nc net.Conn, p transport.Preface, keys *transport.Keyring) error {
+	if keys == nil {
 		return nil
 	}
-	return transport.Verify(nc, key, p, handshakeTimeout)
+	return transport.Verify(nc, keys, p, handshakeTimeout)
 }
 
-// DialNode connects to a node, sends the preface and proves the cluster key.
-func DialNode(ctx context.Context, network transport.Network, addr string, p transport.Preface, key []byte) (net.Conn, error) {
-	nc, err := network.Dial(ctx, addr)
+// DialNode connects to a node, sends the preface and proves the cluster key. tls and keys may be
+// nil.
+func DialNode(ctx context.Context, network transport.Network, tls *transport.TLS, addr string, p transport.Preface, keys *transport.Keyring) (net.Conn, error) {
+	nc, err := tls.Dial(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}
-	if err := introduce(nc, p, key); err != nil {
+	if err := introduce(nc, p, keys); err != nil {
 		return nil, errors.Join(err, nc.Close())
 	}
 	return nc, nil
 }
 
-func introduce(nc net.Conn, p transport.Preface, key []byte) error {
+func introduce(nc net.Conn, p transport.Preface, keys *transport.Keyring) error {
 	if err := nc.SetWriteDeadline(time.Now().Add(handshakeTimeout)); err != nil {
 		return err
 	}
@@ -126,16 +128,16 @@ func introduce(nc net.Conn, p transport.Preface, key []byte) error {
 	if err := nc.SetWriteDeadline(time.Time{}); err != nil {
 		return err
 	}
-	if len(key) == 0 {
+	if keys == nil {
 		return nil
 	}
-	return transport.Prove(&refusableConn{Conn: nc}, key, p, handshakeTimeout)
+	return transport.Prove(&refusableConn{Conn: nc}, keys, p, handshakeTimeout)
 }
 
 // accept does the acceptor's part of the handshake. The dialer sends its PeerHello
 // first.
 func (p *Peers) accept(nc net.Conn, preface transport.Preface) (*transport.Conn, transport.PeerHello, error) {
-	if err := prove(nc, preface, p.opts.Key); err != nil {
+	if err := prove(nc, preface, p.opts.Keys); err != nil {
 		return nil, transport.PeerHello{}, errors.Join(err, nc.Close())
 	}
 	if err := CheckPreface(preface, p.opts.Cluster(), p.opts.Adopt); err != nil {
@@ -171,7 +173,7 @@ func (p *Peers) dial(ctx context.Context, node, addr string) (*transport.Conn, t
 	ctx, cancel := context.WithTimeout(ctx, linkDialTimeout)
 	defer cancel()
 	preface := transport.Preface{Kind: transport.KindPeer, ClusterID: p.opts.Cluster()}
-	nc, err := DialNode(ctx, p.opts.Network, addr, preface, p.opts.Key)
+	nc, err := DialNode(ctx, p.opts.Network, p.opts.TLS, addr, preface, p.opts.Keys)
 	if err != nil {
 		return nil, transport.PeerHello{}, err
 	}
@@ -222,6 +224,9 @@ func (p *Peers) readHello(conn *transport.Conn) (h transport.PeerHello, err erro
 	}
 	if h.Node == "" || h.Node == p.opts.Node {
 		return h, fmt.Errorf("%w: a node named %q", ErrWrongCluster, h.Node)
+	}
+	if role, _ := transport.Peer(conn.NetConn()); role.Name != "" && role.Name != h.Node {
+		return h, fmt.Errorf("%w: node %s has the certificate of %s", certs.ErrUntrusted, h.Node, role.Name)
 	}
 	conn.SetReadDeadline(time.Time{})
 	conn.SetFrameMax(transport.PeerFrameMax)

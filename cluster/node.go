@@ -112,7 +112,7 @@ func (n *Node) openPeers() error {
 	o.Node, o.ServerID = n.opts.Name, n.id.get().ServerID
 	o.PeerAddr, o.ClientAddr, o.Build = n.opts.PeerAddr, n.opts.ClientAddr, n.opts.Build
 	o.MachineVersionHeld = n.opts.MachineVersion
-	o.Network, o.Key, o.WallSkew = n.opts.Network, n.opts.Key, n.opts.WallSkew
+	o.Network, o.TLS, o.Keys, o.WallSkew = n.opts.Network, n.opts.TLS, n.opts.Keys, n.opts.WallSkew
 	o.Cluster = n.ClusterID
 	o.Adopt = n.id.adopt
 	o.HasState = n.HasState
@@ -151,7 +151,7 @@ func (n *Node) openReplica(group uint32) error {
 		if err != nil {
 			return nil, err
 		}
-		return DialRaft(ctx, n.opts.Network, meant, addr, p, n.opts.Key)
+		return DialRaft(ctx, n.opts.Network, n.opts.TLS, meant, addr, p, n.opts.Keys)
 	})
 	o := n.opts.Group
 	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
@@ -323,7 +323,7 @@ func (n *Node) requireRebuild(err error) {
 }
 
 func (n *Node) acceptRaft(nc net.Conn, p transport.Preface) {
-	if err := AcceptRaft(nc, p, n.opts.Key, n.ClusterID(), n.id.adopt, func(meant string) error { return n.checkLinkTarget(p.Group, meant) }); err != nil {
+	if err := AcceptRaft(nc, p, n.opts.Keys, n.ClusterID(), n.id.adopt, func(meant string) error { return n.checkLinkTarget(p.Group, meant) }); err != nil {
 		transport.LogRefusal(nc, err)
 		return
 	}
@@ -424,9 +424,10 @@ type NodeOptions struct {
 
 	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
 	Network    transport.Network
-	PeerAddr   string // address for other nodes
-	ClientAddr string // address for clients
-	Key        []byte // cluster key
+	PeerAddr   string             // address for other nodes
+	ClientAddr string             // address for clients
+	Keys       *transport.Keyring // nil: links are not authenticated
+	TLS        *transport.TLS     // the same as that of Mux; nil: links are not encrypted
 	Build      string
 
 	MachineVersion command.Version // newest machine version that the operator allows; 0: no limit

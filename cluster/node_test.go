@@ -132,9 +132,9 @@ func TestClusterKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		key := []byte("the cluster's secret")
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
-			o.Key = key
+			o.Keys = transport.NewKeyring(key)
 			if name == "x" {
-				o.Key = []byte("another one")
+				o.Keys = transport.NewKeyring([]byte("another one"))
 			}
 		})
 		defer s.close()

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
 // peer is another node and the link to it. One goroutine opens and serves the links one
@@ -19,7 +21,8 @@ import (
 type peer struct {
 	peers   *Peers
 	node    string
-	running bool // guarded by Peers.mu
+	running bool      // guarded by Peers.mu
+	warned  time.Time // of the last warning about an untrusted certificate; used by run only
 
 	ctx         context.Context
 	cancel      context.CancelFunc
@@ -184,7 +187,11 @@ func (x *peer) dial(addr string) *link {
 	conn, hello, err := x.peers.dial(x.ctx, x.node, addr)
 	x.peers.opts.Metrics.connected(x.node, err == nil)
 	if err != nil {
-		x.peers.opts.Logger.Debug("could not connect", "peer", x.node, "addr", addr, "error", err)
+		level := slog.LevelDebug
+		if errors.Is(err, certs.ErrUntrusted) && time.Since(x.warned) > time.Minute { // only this side knows the reason
+			level, x.warned = slog.LevelWarn, time.Now()
+		}
+		x.peers.opts.Logger.Log(x.ctx, level, "could not connect", "peer", x.node, "addr", addr, "error", err)
 		return nil
 	}
 	x.setHello(hello)

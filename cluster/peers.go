@@ -324,7 +324,8 @@ type PeersOptions struct {
 	MachineVersionHeld command.Version // newest that the operator allows; 0: no limit
 
 	Network transport.Network
-	Key     []byte // cluster key; nil: links are not authenticated
+	Keys    *transport.Keyring // nil: links are not authenticated
+	TLS     *transport.TLS     // nil: dialed links are not encrypted
 
 	// Cluster returns the ID of this node's cluster, or zero. While it is zero, Adopt
 	// is called with the cluster ID of each node that has one. If Adopt returns an

@@ -255,7 +255,7 @@ func TestANewLinkReplacesADeadOne(t *testing.T) {
 		defer m.close()
 		m.up("a", "b")
 		old := m.nodes["b"].link("a")
-		nc, err := DialNode(t.Context(), m.network.Host("a"), "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
+		nc, err := DialNode(t.Context(), m.network.Host("a"), nil, "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -347,7 +347,7 @@ func TestWrongHello(t *testing.T) {
 			"this node itself":    {Op: transport.OpPeerHello, Payload: transport.PeerHello{Node: "b"}.AppendTo(nil)},
 			"garbage":             {Op: transport.OpPeerHello, Payload: []byte{0xc1}},
 		} {
-			nc, err := DialNode(t.Context(), m.network.Host("x"), "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
+			nc, err := DialNode(t.Context(), m.network.Host("x"), nil, "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -361,7 +361,7 @@ func TestWrongHello(t *testing.T) {
 			nc.Close()
 		}
 		// Silence is closed by its deadline.
-		nc, err := DialNode(t.Context(), m.network.Host("x"), "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
+		nc, err := DialNode(t.Context(), m.network.Host("x"), nil, "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,10 +15,10 @@ import (
 
 // The node that dialed gets the reason of a refusal as text.
 func TestRefusedRaftLinkNamesTheReason(t *testing.T) {
-	key := bytes.Repeat([]byte{7}, 32)
+	key := transport.NewKeyring(bytes.Repeat([]byte{7}, 32))
 	for _, c := range []struct {
 		name     string
-		key      []byte
+		key      *transport.Keyring
 		starting bool // the node does not accept raft links yet
 		want     api.Code
 	}{
@@ -45,7 +45,7 @@ func TestRefusedRaftLinkNamesTheReason(t *testing.T) {
 				defer func() { mux.Close(); <-served }()
 
 				p := transport.Preface{Kind: transport.KindRaft, ClusterID: [16]byte{1}}
-				nc, err := DialRaft(context.Background(), n.Host("a"), "b-00000001", "b:1", p, c.key)
+				nc, err := DialRaft(context.Background(), n.Host("a"), nil, "b-00000001", "b:1", p, c.key)
 				if err == nil {
 					_, err = nc.Read(make([]byte, 4))
 					nc.Close()

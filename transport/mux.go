@@ -128,7 +128,7 @@ func (m *Mux) admit(nc net.Conn) {
 	m.wg.Add(1)
 	m.mu.Unlock()
 	if oldest != nil {
-		m.opts.Log.Debug("too many connections without a handshake", "closed", oldest.socket.RemoteAddr())
+		m.opts.Refusals.Log(slog.LevelWarn, "pending", "too many connections without a handshake: the oldest is closed", oldest.socket.RemoteAddr().String())
 		oldest.Close()
 	}
 	go m.serve(c)
@@ -363,8 +363,6 @@ type MuxOptions struct {
 	// together. It is separate from ClientsMax, so that clients cannot block nodes.
 	// Default 1,024.
 	NodesMax int
-	// Log receives errors of connections, at debug level. Default: none.
-	Log *slog.Logger
 	// Refusals receives the reasons for which connections are refused. Default: none.
 	Refusals *LimitedLog
 }
@@ -376,7 +374,6 @@ func (o MuxOptions) withDefaults() MuxOptions {
 	o.PendingMax = cmp.Or(o.PendingMax, 2048)
 	o.ClientsMax = cmp.Or(o.ClientsMax, 16384)
 	o.NodesMax = cmp.Or(o.NodesMax, 1024)
-	o.Log = cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return o
 }
 

@@ -10,6 +10,7 @@ import (
 	"hash/crc32"
 	"io"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -135,7 +136,7 @@ func prefaceError(err error, offset int, detail string) error {
 // HMAC is HMAC-SHA256 over the label, a zero byte, the 32 bytes of the preface, the
 // dialer's nonce and the acceptor's nonce. The labels differ, so that neither side's
 // proof can be sent back to it. The proof includes the preface, so it is not valid for
-// another kind, cluster or group. The connection is authenticated but not encrypted.
+// another kind, cluster or group. The proof does not encrypt the connection; TLS does.
 
 const (
 	proofMark  = "PRV1"
@@ -145,7 +146,7 @@ const (
 
 // Prove does the dialer's part after the preface p was sent. It takes at most timeout.
 // ErrProof means that the other side does not have the key.
-func Prove(nc net.Conn, key []byte, p Preface, timeout time.Duration) error {
+func Prove(nc net.Conn, ring *Keyring, p Preface, timeout time.Duration) error {
 	if err := nc.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}
@@ -161,10 +162,14 @@ func Prove(nc net.Conn, key []byte, p Preface, timeout time.Duration) error {
 		return err
 	}
 	acceptor := answer[:nonceSize]
-	if !hmac.Equal(answer[nonceSize:], proof(key, "acceptor", p, dialer[:], acceptor)) {
+	keys := ring.all()
+	fits := slices.IndexFunc(keys, func(key []byte) bool {
+		return hmac.Equal(answer[nonceSize:], proof(key, "acceptor", p, dialer[:], acceptor))
+	})
+	if fits < 0 {
 		return proofError("the acceptor's proof is wrong")
 	}
-	if err := writeProof(nc, proof(key, "dialer", p, dialer[:], acceptor)); err != nil {
+	if err := writeProof(nc, proof(keys[fits], "dialer", p, dialer[:], acceptor)); err != nil {
 		return err
 	}
 	return nc.SetDeadline(time.Time{})
@@ -172,7 +177,8 @@ func Prove(nc net.Conn, key []byte, p Preface, timeout time.Duration) error {
 
 // Verify does the acceptor's part after the preface p was read. It takes at most
 // timeout. ErrProof means that the other side does not have the key.
-func Verify(nc net.Conn, key []byte, p Preface, timeout time.Duration) error {
+func Verify(nc net.Conn, ring *Keyring, p Preface, timeout time.Duration) error {
+	key := ring.all()[0]
 	if err := nc.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
@@ -31,8 +32,8 @@ func prove(t *testing.T, dial, accept func(net.Conn) error) (dialer, acceptor er
 	return dialer, <-done
 }
 
-func half(f func(net.Conn, []byte, Preface, time.Duration) error, key string, p Preface) func(net.Conn) error {
-	return func(c net.Conn) error { return f(c, []byte(key), p, time.Second) }
+func half(f func(net.Conn, *Keyring, Preface, time.Duration) error, key string, p Preface) func(net.Conn) error {
+	return func(c net.Conn) error { return f(c, NewKeyring(bytes.Fields([]byte(key))...), p, time.Second) }
 }
 
 func TestProof(t *testing.T) {
@@ -42,12 +43,16 @@ func TestProof(t *testing.T) {
 		dial, accept func(net.Conn) error
 		ok           bool
 	}{
-		"same key":        {half(Prove, "secret", peer), half(Verify, "secret", peer), true},
-		"other key":       {half(Prove, "guess", peer), half(Verify, "secret", peer), false},
-		"other cluster":   {half(Prove, "secret", other), half(Verify, "secret", peer), false},
-		"both dial":       {half(Prove, "secret", peer), half(Prove, "secret", peer), false},
-		"both accept":     {half(Verify, "secret", peer), half(Verify, "secret", peer), false},
-		"acceptor silent": {half(Prove, "secret", peer), func(c net.Conn) error { _, err := io.Copy(io.Discard, c); return err }, false},
+		"same key":         {half(Prove, "secret", peer), half(Verify, "secret", peer), true},
+		"new key added":    {half(Prove, "old", peer), half(Verify, "old new", peer), true},
+		"dialer swapped":   {half(Prove, "new old", peer), half(Verify, "old new", peer), true},
+		"acceptor swapped": {half(Prove, "old new", peer), half(Verify, "new old", peer), true},
+		"old key removed":  {half(Prove, "old", peer), half(Verify, "new", peer), false},
+		"other key":        {half(Prove, "guess", peer), half(Verify, "secret", peer), false},
+		"other cluster":    {half(Prove, "secret", other), half(Verify, "secret", peer), false},
+		"both dial":        {half(Prove, "secret", peer), half(Prove, "secret", peer), false},
+		"both accept":      {half(Verify, "secret", peer), half(Verify, "secret", peer), false},
+		"acceptor silent":  {half(Prove, "secret", peer), func(c net.Conn) error { _, err := io.Copy(io.Discard, c); return err }, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			dialer, acceptor := prove(t, test.dial, test.accept)

@@ -43,6 +43,7 @@ type Gossip struct {
 	opts        Options
 	addr        string // at which the other nodes reach this one
 	list        *memberlist.Memberlist
+	keyring     *memberlist.Keyring // nil without encryption
 	table       *table
 	delegate    *delegate
 	rejoinEvery time.Duration
@@ -89,7 +90,7 @@ func start(opts Options, rejoin time.Duration) (*Gossip, error) {
 	local := list.LocalNode()
 	g := &Gossip{
 		opts: opts, addr: hostPort(local.Addr, local.Port), list: list, table: t, delegate: d, rejoinEvery: rejoin,
-		changed: make(chan struct{}, 1), busy: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), busy: make(chan struct{}, 1), keyring: conf.Keyring,
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	var joining context.Context
@@ -154,6 +155,24 @@ func (g *Gossip) UpdateMeta(meta []byte) error {
 		return fmt.Errorf("update meta: %w", err)
 	}
 	return nil
+}
+
+// SetKeys replaces Options.Keys. It cannot turn encryption on or off.
+func (g *Gossip) SetKeys(keys [][]byte) error {
+	if g.keyring == nil || len(keys) == 0 {
+		return errors.New("gossip: encryption cannot be turned on or off without a restart")
+	}
+	errs := []error{g.keyring.AddKey(keys[0]), g.keyring.UseKey(keys[0])}
+	// From the end, because RemoveKey shifts the rest of a list that receivers read without a lock.
+	for _, old := range slices.Backward(g.keyring.GetKeys()) {
+		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
+			errs = append(errs, g.keyring.RemoveKey(old))
+		}
+	}
+	for _, key := range keys[1:] {
+		errs = append(errs, g.keyring.AddKey(key))
+	}
+	return errors.Join(errs...)
 }
 
 // Leave informs the other nodes that this one stops, so that they do not have to detect it.

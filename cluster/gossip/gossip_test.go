@@ -96,7 +96,7 @@ func TestNodeThatStartsFirstIsFoundLater(t *testing.T) {
 func TestWrongKeyIsRefused(t *testing.T) {
 	keyed := func(id string, fill byte, join ...string) Options {
 		o := options(id, join...)
-		o.Key = bytes.Repeat([]byte{fill}, KeyBytes)
+		o.Keys = [][]byte{bytes.Repeat([]byte{fill}, KeyBytes)}
 		return o
 	}
 	a := run(t, keyed("a", 1))
@@ -139,7 +139,7 @@ func TestCloseEndsEverything(t *testing.T) {
 func TestBadPackets(t *testing.T) {
 	var out logs
 	o := options("a")
-	o.Key, o.StreamsMax = bytes.Repeat([]byte{1}, KeyBytes), 2
+	o.Keys, o.StreamsMax = [][]byte{bytes.Repeat([]byte{1}, KeyBytes)}, 2
 	o.Refusals = transport.NewLimitedLog(slog.New(slog.NewTextHandler(&out, nil)))
 	o.tune = func(c *memberlist.Config) { fast(c); c.TCPTimeout = 10 * time.Minute }
 	a := run(t, o)
@@ -164,7 +164,7 @@ func TestBadPackets(t *testing.T) {
 	require.Error(t, err, "the oldest is closed")
 
 	b := options("b", a.addr)
-	b.Key = o.Key
+	b.Keys = o.Keys
 	run(t, b)
 	eventually(t, "a sees b", func() bool { return sees(a, map[string]bool{"a": true, "b": true}) })
 	require.NoError(t, a.Close())

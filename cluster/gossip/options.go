@@ -18,7 +18,7 @@ import (
 const (
 	// MetaBytesMax is the largest size of Meta.
 	MetaBytesMax = memberlist.MetaMaxSize
-	// KeyBytes is the length of Key, for AES-256.
+	// KeyBytes is the length of a key, for AES-256.
 	KeyBytes = 32
 
 	nodeIDBytesMax = 128
@@ -51,10 +51,10 @@ type Options struct {
 	// of this node is ignored.
 	Join []string
 
-	// Key encrypts and authenticates all gossip. It has KeyBytes bytes and is the same
-	// on all nodes. Without a key, every client that can reach the port can add nodes
-	// or report them as dead.
-	Key []byte
+	// Keys encrypt and authenticate all gossip. Each has KeyBytes bytes. This node sends
+	// with the first and accepts all. Without a key, every client that can reach the port
+	// can add nodes or report them as dead.
+	Keys [][]byte
 
 	// AllowUnencrypted allows gossip without a key to other machines.
 	AllowUnencrypted bool
@@ -114,7 +114,7 @@ func (o Options) Validate() error {
 	ip, _, err := splitBind(o.BindAddr)
 	if err != nil {
 		errs = append(errs, fmt.Errorf("gossip: BindAddr: %w", err))
-	} else if len(o.Key) == 0 && !o.AllowUnencrypted && !ip.IsLoopback() {
+	} else if len(o.Keys) == 0 && !o.AllowUnencrypted && !ip.IsLoopback() {
 		errs = append(errs, fmt.Errorf("%w: BindAddr is %q (or set AllowUnencrypted)", ErrKeyRequired, o.BindAddr))
 	}
 	if o.AdvertiseAddr != "" {
@@ -130,8 +130,10 @@ func (o Options) Validate() error {
 			errs = append(errs, fmt.Errorf("gossip: Join: %w", err))
 		}
 	}
-	if len(o.Key) != 0 && len(o.Key) != KeyBytes {
-		errs = append(errs, fmt.Errorf("gossip: Key has %d bytes, must have %d", len(o.Key), KeyBytes))
+	for _, key := range o.Keys {
+		if len(key) != KeyBytes {
+			errs = append(errs, fmt.Errorf("gossip: Key has %d bytes, must have %d", len(key), KeyBytes))
+		}
 	}
 	if len(o.Meta) > MetaBytesMax {
 		errs = append(errs, fmt.Errorf("%w: %d bytes, at most %d", ErrMetaTooLong, len(o.Meta), MetaBytesMax))
@@ -192,7 +194,11 @@ func (o Options) config() (*memberlist.Config, error) {
 		}
 		c.AdvertiseAddr, c.AdvertisePort = adv.IP.String(), adv.Port
 	}
-	c.SecretKey = o.Key
+	if len(o.Keys) > 0 {
+		if c.Keyring, err = memberlist.NewKeyring(o.Keys, o.Keys[0]); err != nil {
+			return nil, fmt.Errorf("gossip: Keys: %w", err)
+		}
+	}
 	c.SuspicionMult = suspicionMult
 	c.ProbeTimeout = probeTimeout
 	c.ProbeInterval = o.ProbeInterval

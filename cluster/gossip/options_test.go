@@ -10,7 +10,7 @@ import (
 
 func TestOptionsNameEveryMistake(t *testing.T) {
 	err := Options{
-		BindAddr: "nowhere", AdvertiseAddr: "x", Join: []string{"y"}, Key: []byte("short"),
+		BindAddr: "nowhere", AdvertiseAddr: "x", Join: []string{"y"}, Keys: [][]byte{[]byte("short")},
 		Meta: make([]byte, MetaBytesMax+1), ProbeInterval: 1,
 	}.Validate()
 	for _, field := range []string{"NodeID", "BindAddr", "AdvertiseAddr", "Join", "Key", "ProbeInterval"} {
@@ -32,7 +32,7 @@ func TestKeyIsRequiredOutsideLoopback(t *testing.T) {
 		require.ErrorIs(t, o.Validate(), ErrKeyRequired, bind)
 		o.AllowUnencrypted = true
 		require.NoError(t, o.Validate(), bind)
-		o.AllowUnencrypted, o.Key = false, make([]byte, KeyBytes)
+		o.AllowUnencrypted, o.Keys = false, [][]byte{make([]byte, KeyBytes)}
 		require.NoError(t, o.Validate(), bind)
 	}
 }

@@ -67,7 +67,7 @@ func (h *Host) live() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.mux = transport.NewMux(listener, transport.MuxOptions{Log: h.world.logger})
+	l.mux = transport.NewMux(listener, transport.MuxOptions{})
 	go func() { l.served <- l.mux.Serve() }()
 	if err := l.open(); err != nil {
 		return nil, errors.Join(err, l.stop())

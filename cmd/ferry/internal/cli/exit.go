@@ -89,6 +89,7 @@ var exits = []struct {
 	{store.ErrLocked, ExitLocked},
 	{store.ErrCorrupt, ExitStorage},
 	{serve.ErrKey, ExitUsage},
+	{serve.ErrSecurity, ExitUsage},
 	{serve.ErrLocked, ExitLocked},
 	{serve.ErrStorage, ExitStorage},
 	{serve.ErrState, ExitState},

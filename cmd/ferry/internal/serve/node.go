@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -26,6 +27,9 @@ type node struct {
 	failed   chan error // gets one value if the node cannot continue
 	files    openFiles
 	refusals *transport.LimitedLog
+	security *security
+	keys     atomic.Pointer[keys] // in use
+	linkKeys *transport.Keyring   // nil without a cluster key
 
 	mux      *transport.Mux
 	served   chan struct{} // closed when mux has ended
@@ -40,15 +44,16 @@ type node struct {
 
 // startNode starts all parts, each after those that it needs. plain is a log without
 // the name of the node.
-func startNode(c *config.Config, plain *slog.Logger, version string) (*node, error) {
+func startNode(c *config.Config, sec *security, plain *slog.Logger, version string) (*node, error) {
 	n := &node{
 		conf: c, log: plain.With("node", c.Node), plain: plain, registry: prometheus.NewRegistry(),
 		failed: make(chan error, 1), quit: make(chan struct{}),
 		traces:   map[uint32]*broker.Trace{},
 		caughtUp: catchUp{target: map[uint32]uint64{}, done: map[uint32]bool{}},
 		files:    filesOf(c),
+		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
 	}
-	n.refusals = transport.NewLimitedLog(n.log)
+	n.keys.Store(new(sec.keys))
 	if err := n.start(version); err != nil {
 		return nil, errors.Join(err, n.close())
 	}
@@ -56,17 +61,13 @@ func startNode(c *config.Config, plain *slog.Logger, version string) (*node, err
 }
 
 func (n *node) start(version string) error {
-	k, err := readKeys(n.conf.ClusterKeyFile)
-	if err != nil {
-		return err
-	}
 	if err := n.listen(); err != nil {
 		return err
 	}
-	if err := n.startGossip(k); err != nil {
+	if err := n.startGossip(); err != nil {
 		return err
 	}
-	if err := n.openCluster(k, version); err != nil {
+	if err := n.openCluster(version); err != nil {
 		return err
 	}
 	if err := n.openBroker(); err != nil {
@@ -93,7 +94,7 @@ func (n *node) listen() error {
 		ClientsMax: n.files.clients + n.files.spare,
 		NodesMax:   n.files.nodes,
 		PendingMax: n.files.pending,
-		Log:        n.log,
+		TLS:        n.security.tls,
 		Refusals:   n.refusals,
 	})
 	n.served = make(chan struct{})
@@ -106,13 +107,13 @@ func (n *node) listen() error {
 	return nil
 }
 
-func (n *node) startGossip(k keys) error {
+func (n *node) startGossip() error {
 	g, err := gossip.Start(gossip.Options{
 		NodeID:           n.conf.Node,
 		BindAddr:         n.conf.Gossip,
 		AdvertiseAddr:    n.conf.AdvertiseGossip,
 		Join:             n.conf.Join,
-		Key:              k.gossip,
+		Keys:             n.keys.Load().gossip,
 		AllowUnencrypted: n.conf.WithoutClusterKey,
 		Logger:           n.log.With("part", "gossip"),
 		StreamsMax:       n.files.streams,
@@ -125,7 +126,7 @@ func (n *node) startGossip(k keys) error {
 	return nil
 }
 
-func (n *node) openCluster(k keys, version string) error {
+func (n *node) openCluster(version string) error {
 	metrics := cluster.NewMetrics()
 	c := n.conf
 	var err error
@@ -138,7 +139,8 @@ func (n *node) openCluster(k keys, version string) error {
 		Network:    transport.TCP{},
 		PeerAddr:   c.Advertise,
 		ClientAddr: c.AdvertiseClient,
-		Key:        k.link,
+		Keys:       n.linkKeys,
+		TLS:        n.security.tls,
 		Build:      version,
 
 		MachineVersion: command.Version(c.MachineVersion),
@@ -164,7 +166,7 @@ func (n *node) openCluster(k keys, version string) error {
 	if err != nil {
 		return err
 	}
-	return n.registry.Register(metrics)
+	return errors.Join(n.registry.Register(metrics), n.registry.Register(prometheus.CollectorFunc(n.collectSecurity)))
 }
 
 // digestMismatch logs that two replicas of a log differ, which needs an operator.
@@ -279,5 +281,6 @@ var (
 	ErrKey     = errors.New("--cluster-key-file") // invalid
 	ErrRemoved = cluster.ErrRemoved
 
+	ErrSecurity  = errors.New("invalid certificate or key")
 	ErrNameInUse = cluster.ErrNameInUse
 )

@@ -110,6 +110,5 @@ func (n *node) close() error {
 		errs = append(errs, n.mux.Close())
 		<-n.served
 	}
-	n.refusals.Close()
 	return errors.Join(errs...)
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"runtime"
 	"sync"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
@@ -28,7 +29,7 @@ var (
 )
 
 // Supervisor owns the parts that survive a rebuild of the node: the lock of the data
-// folder and the HTTP server.
+// folder, the certificates and keys, and the HTTP server.
 type Supervisor struct {
 	conf    *config.Config
 	log     *slog.Logger
@@ -37,6 +38,7 @@ type Supervisor struct {
 	lock    *store.DirLock
 	http    *httpServer
 
+	security   *security
 	endConsole func()
 
 	base *prometheus.Registry
@@ -66,7 +68,8 @@ func Run(ctx context.Context, c *config.Config, log *slog.Logger, version string
 func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor, error) {
 	limitMemory(c) // before the state is read, which may be as large as the limit
 
-	if _, err := readKeys(c.ClusterKeyFile); err != nil { // startNode reads it again
+	sec, err := loadSecurity(c, log.With("node", c.Node))
+	if err != nil {
 		return nil, err
 	}
 	lock, err := store.Lock(c.Data)
@@ -80,7 +83,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
-		stop: make(chan struct{}), done: make(chan struct{}),
+		stop: make(chan struct{}), done: make(chan struct{}), security: sec,
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
@@ -105,13 +108,13 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 // open starts the node. If the node finds that its replica must be rebuilt, open starts
 // it again with empty stores.
 func (s *Supervisor) open() (*node, error) {
-	n, err := startNode(s.conf, s.plain, s.version)
+	n, err := startNode(s.conf, s.security, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
 		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
 		if err := markRebuild(s.conf, err); err != nil {
 			return nil, err
 		}
-		n, err = startNode(s.conf, s.plain, s.version)
+		n, err = startNode(s.conf, s.security, s.plain, s.version)
 	}
 	if err != nil {
 		return nil, err
@@ -127,6 +130,7 @@ func (s *Supervisor) run(n *node) {
 	err := s.supervise(n)
 	s.endConsole()
 	s.err = errors.Join(err, s.http.stop(), s.lock.Close())
+	s.security.refusals.Close()
 	if s.err == nil {
 		s.log.Info("stopped")
 	} else {
@@ -136,8 +140,13 @@ func (s *Supervisor) run(n *node) {
 }
 
 func (s *Supervisor) supervise(n *node) error {
-	for rebuilds := 0; ; rebuilds++ {
+	reload := time.NewTicker(reloadEvery)
+	defer reload.Stop()
+	for rebuilds := 0; ; {
 		select {
+		case <-reload.C:
+			s.security.reload(n)
+			continue
 		case <-s.stop:
 			s.forget(true)
 			s.endConsole()
@@ -153,6 +162,7 @@ func (s *Supervisor) supervise(n *node) error {
 				return fmt.Errorf("rebuild: %w", err)
 			}
 		}
+		rebuilds++
 		var err error
 		if n, err = s.open(); err != nil {
 			return fmt.Errorf("start after the rebuild: %w", err)
