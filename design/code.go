@@ -239,7 +239,6 @@ var program = template.Must(template.New("program").Parse(`// This program consu
 package main
 
 import (
-	"cmp"
 	"context"
 	"log"
 	"os"
@@ -260,8 +259,11 @@ func main() {
 
 // run processes messages until ctx ends.
 func run(ctx context.Context) error {
-	url := cmp.Or(os.Getenv("FERRY_URL"), "ferry://127.0.0.1:7700")
-	conn, err := client.Dial(ctx, url, client.WithName("{{.Queue}}"))
+	url, credentials := os.Getenv("FERRY_URL"), os.Getenv("FERRY_CREDENTIALS")
+	if url == "" && credentials == "" {
+		url = "ferry://127.0.0.1:7700"
+	}
+	conn, err := client.Dial(ctx, url, client.WithCredentials(credentials), client.WithName("{{.Queue}}"))
 	if err != nil {
 		return err
 	}

@@ -53,6 +53,8 @@ func argumentFault(word, arg string) string {
 		return textFault(arg)
 	case "CONNECTION":
 		return detailOf(client.CheckConnectionID(arg))
+	case "USER":
+		return userFault(arg)
 	case "TENANT":
 		return textFault(arg)
 	}

@@ -184,13 +184,14 @@ func (a *app) withFollower(ctx context.Context, f func(*client.Conn) error) erro
 		if err != nil {
 			return err
 		}
+		scheme, _, _ := strings.Cut(a.flags.url, "://")
 		for _, g := range info.Groups {
 			for _, m := range g.Members {
 				if m.Leader || !m.Healthy || m.ClientAddr == "" {
 					continue
 				}
 				soon, cancel := context.WithTimeout(ctx, followerWait)
-				follower, err := a.connectTo(soon, "ferry://"+m.ClientAddr, client.WithFollowLeader(false))
+				follower, err := a.connectTo(soon, scheme+"://"+m.ClientAddr, client.WithFollowLeader(false))
 				cancel()
 				if err == nil {
 					return errors.Join(f(follower), follower.Close())
@@ -280,7 +281,8 @@ func (a *app) backupRestore() *cobra.Command {
 		Long: "Restore a backup into a new cluster of any size, which has no queues and no topics yet.\n" +
 			"A damaged backup is refused before anything in the cluster changes.\n\n" +
 			"Messages keep their order, groups, delays and attempts. Those that consumers held are\n" +
-			"ready again, which is no failure. Clients of the old cluster open new sessions.\n\n" +
+			"ready again, which is no failure. Clients of the old cluster open new sessions.\n" +
+			"The cluster keeps its own users, rights and tokens, unless --access is given.\n\n" +
 			"With --queues the cluster may have data. The command creates the queues that are missing,\n" +
 			"and publishes the messages of the backup again, behind those that are there. They get new\n" +
 			"IDs and begin without attempts. If the command is interrupted or killed, run it again: it\n" +
@@ -291,12 +293,15 @@ func (a *app) backupRestore() *cobra.Command {
 	}
 	pattern := addPattern(c, "restore only these queues")
 	to := c.Flags().String("to", "", "with --queues for one queue: publish its messages to this queue")
+	users := c.Flags().Bool("access", false, "also replace the users, rights and tokens by those of the backup")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		f := c.Flags()
 		if err := mistakes(empty(f, "queues", "to"), checkPattern(f, *pattern), name(f, "to")); err != nil {
 			return err
 		}
 		switch {
+		case *users && *pattern != "":
+			return usagef("--access and --queues exclude each other")
 		case *to != "" && *pattern == "":
 			return usagef("--to: it needs --queues")
 		case strings.HasSuffix(*to, api.DeadLetterSuffix):
@@ -306,7 +311,7 @@ func (a *app) backupRestore() *cobra.Command {
 			if *pattern != "" {
 				return a.restoreQueues(cmd.Context(), args[0], h, *pattern, *to)
 			}
-			if err := a.upload(cmd.Context(), f, h.Size); err != nil {
+			if err := a.upload(cmd.Context(), f, h.Size, *users); err != nil {
 				return err
 			}
 			return a.done("backup", args[0], "restored")
@@ -315,17 +320,34 @@ func (a *app) backupRestore() *cobra.Command {
 	return a.remote(c)
 }
 
-// upload restores a backup.
-func (a *app) upload(ctx context.Context, f *os.File, size int64) error {
-	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
+// upload restores a backup, with or without its users.
+func (a *app) upload(ctx context.Context, f *os.File, size int64, users bool) error {
+	var report client.RestoreReport
+	opts := []client.RestoreOption{client.ReportRestore(&report)}
+	if users {
+		opts = append(opts, client.RestoreAccess())
+	}
+	err := a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		b := a.progress(size, "restore")
 		defer b.finish()
-		err := conn.Restore(ctx, io.NewSectionReader(f, 0, size), size, func(sent int64) { b.set(uint64(sent)) })
+		err := conn.Restore(ctx, io.NewSectionReader(f, 0, size), size, func(sent int64) { b.set(uint64(sent)) }, opts...)
 		if errors.Is(err, client.ErrNotFound) {
 			return fmt.Errorf("%w: the leader has changed, and nothing was restored: try again", errUnavailable)
 		}
 		return err
 	})
+	switch {
+	case err != nil:
+		return err
+	case users:
+		a.say("Restored %s with rights and tokens.", api.Count(report.Users, "user"))
+	case report.Users > 0:
+		a.say("Not restored: %s with rights and tokens. That needs --access.", api.Count(report.Users, "user"))
+	}
+	if report.Stopped > 0 {
+		a.say("Stopped: %s whose owner may not consume the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))
+	}
+	return nil
 }
 
 // backupView is a backup as JSON for programs.

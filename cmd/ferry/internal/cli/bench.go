@@ -51,7 +51,7 @@ func (a *app) bench() *cobra.Command {
 }
 
 func (a *app) runBench(ctx context.Context, o load.Options) error {
-	o.URL, o.Timeout = a.flags.url, a.flags.timeout
+	o.URL, o.Credentials, o.Timeout = a.flags.url, a.flags.credentials, a.flags.timeout
 	var queue error
 	if o.Queue != "" {
 		queue = quoted("queue", o.Queue, nameFault(o.Queue))
@@ -96,6 +96,7 @@ func (a *app) benchSuite() *cobra.Command {
 	f.DurationVar(&o.Duration, "duration", 5*time.Second, "of each measurement")
 	f.IntVar(&o.Connections, "connections", 8, "connections of the publish workload")
 	f.IntVar(&o.Size, "size", 0, "measure only messages of 128, 1024 or 16384 bytes (default: all three)")
+	f.BoolVar(&o.Secure, "secure", false, "with TLS, and clients that log in with a token; hashicorp/raft alone stays plain")
 	f.StringVar(&out, "out", "", "also write the figures to this file, as one JSON object")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := o.Validate(); err != nil {
@@ -191,7 +192,7 @@ func (a *app) benchNeighbours() *cobra.Command {
 	f.IntVar(&o.Window, "window", 8192, "messages in flight on a connection")
 	f.IntVar(&o.Prefetch, "prefetch", 0, "of each consumer; 0: the client's default, which follows how fast they are")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		o.URL, o.Timeout = a.flags.url, a.flags.timeout
+		o.URL, o.Credentials, o.Timeout = a.flags.url, a.flags.credentials, a.flags.timeout
 		if err := mistakes(o.Validate()); err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // handledView is the JSON of the messages that a client holds and has handled.
@@ -30,6 +31,7 @@ func viewHandled(held int, since time.Time, w client.Workload) handledView {
 type connectionView struct {
 	ID           string  `json:"id"`
 	Name         string  `json:"name"`
+	User         string  `json:"user"`
 	Node         string  `json:"node"`
 	Addr         string  `json:"addr"`
 	Client       string  `json:"client"`
@@ -76,11 +78,15 @@ func (a *app) connectionList() *cobra.Command {
 			"them. Speeds are messages a second in the last 10 to 20 s.",
 	}
 	stale := staleFlag(c)
+	user := c.Flags().String("user", "", "only the clients of this user; anonymous: those without credentials")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := access.CheckUserName(*user); err != nil && c.Flags().Changed("user") {
+			return bad("user", err.Error())
+		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			var missing []client.MissingNode
 			var list []client.ConnectionInfo
-			for i, err := range conn.Connections(ctx, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
+			for i, err := range conn.ConnectionsOf(ctx, *user, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
 				if err != nil {
 					return err
 				}
@@ -90,18 +96,18 @@ func (a *app) connectionList() *cobra.Command {
 			now, views, rows := time.Now(), []connectionView{}, [][]string{}
 			for _, i := range list {
 				views = append(views, connectionView{
-					ID: i.ID, Name: i.Name, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: timeText(i.Since),
+					ID: i.ID, Name: i.Name, User: i.User, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: timeText(i.Since),
 					Sessions: i.Sessions, Consumers: i.Consumers, Published: i.Published, PublishSpeed: i.PublishSpeed,
 					handledView: viewHandled(i.Held, i.HeldSince, i.Workload),
 				})
-				rows = append(rows, []string{i.ID, i.Name, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
+				rows = append(rows, []string{i.ID, i.Name, i.User, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
 					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed)})
 			}
 			a.warnMissing(missing)
 			if a.json() {
 				return printJSON(a.Out, views)
 			}
-			return table(a.Out, []string{"CONNECTION", "NAME", "ADDRESS", "AGE", "CONSUMERS", "HELD", "OLDEST", "SETTLED/S", "PUBLISHED/S"}, rows)
+			return table(a.Out, []string{"CONNECTION", "NAME", "USER", "ADDRESS", "AGE", "CONSUMERS", "HELD", "OLDEST", "SETTLED/S", "PUBLISHED/S"}, rows)
 		})
 	}
 	return a.remote(c)

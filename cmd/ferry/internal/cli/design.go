@@ -122,7 +122,7 @@ func (a *app) runDesign(ctx context.Context, s *design.Setup, o *designFlags, fl
 	if f.Wait.Grows {
 		return usagef("--try: the backlog of this setup grows for ever")
 	}
-	r, err := a.try(ctx, s, load.TryOptions{URL: a.flags.url, Timeout: a.flags.timeout, Duration: o.try, Seed: o.seed})
+	r, err := a.try(ctx, s, load.TryOptions{URL: a.flags.url, Credentials: a.flags.credentials, Timeout: a.flags.timeout, Duration: o.try, Seed: o.seed})
 	if err != nil {
 		return err
 	}

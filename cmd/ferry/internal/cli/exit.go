@@ -72,6 +72,7 @@ var exits = []struct {
 	{client.ErrShuttingDown, ExitUnavailable},
 	{client.ErrTimeout, ExitUnavailable},
 	{errUnavailable, ExitUnavailable},
+	{client.ErrCredentials, ExitUsage},
 	{client.ErrConflict, ExitRefused},
 	{client.ErrInUse, ExitRefused},
 	{client.ErrTooLarge, ExitRefused},

@@ -70,6 +70,12 @@ func (s subscriptionView) text() string {
 	if s.Session {
 		text += ", until its session ends"
 	}
+	if s.Owner != "" {
+		text += ", made by " + s.Owner
+	}
+	if s.Stopped {
+		text += "; stopped, because this user may not consume the topic"
+	}
 	return text
 }
 
@@ -248,6 +254,8 @@ type subscriptionView struct {
 	Filter   string `json:"filter"`
 	Required bool   `json:"required"`
 	Session  bool   `json:"session"`
+	Owner    string `json:"owner,omitempty"`
+	Stopped  bool   `json:"stopped,omitempty"` // the owner may not consume the topic
 }
 
 func viewQueue(q client.QueueInfo) queueView {
@@ -262,7 +270,7 @@ func viewQueue(q client.QueueInfo) queueView {
 		Breaker: viewBreaker(q.Breaker), settingsView: viewSettings(q.Settings),
 	}
 	if q.Topic != "" {
-		v.Subscription = &subscriptionView{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session}
+		v.Subscription = &subscriptionView{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
 	}
 	return v
 }
@@ -302,6 +310,8 @@ func (q queueView) consumersText() string {
 // state returns the first reason why the queue delivers nothing, or "running".
 func (q queueView) state() string {
 	switch {
+	case q.Subscription != nil && q.Subscription.Stopped:
+		return "stopped"
 	case q.Paused:
 		return "paused"
 	case q.Breaker.State == client.BreakerOpen.String():

@@ -71,7 +71,7 @@ func Run(ctx context.Context, args []string, s Streams) int {
 		err = usageError{err}
 	}
 	if err != nil && !errors.Is(err, errQuiet) {
-		fmt.Fprintln(s.Err, "ferry:", oneLine(err))
+		fmt.Fprintln(s.Err, "ferry:", hideTokens(oneLine(err)))
 	}
 	return exitCode(err)
 }
@@ -100,7 +100,8 @@ type app struct {
 	path  string // of the command, as its connection is named
 	ran   bool   // the command has started: later errors are not about usage
 
-	unapplied uint64 // log entries that are missing in the answer to --stale
+	allowLockout bool   // --force of a command that changes users
+	unapplied    uint64 // log entries that are missing in the answer to --stale
 }
 
 func (a *app) root() *cobra.Command {
@@ -132,9 +133,9 @@ func (a *app) root() *cobra.Command {
 			root.AddCommand(c)
 		}
 	}
-	add("nodes", a.dev(), a.server(), a.health(), a.doctor(), a.jepsen())
+	add("nodes", a.dev(), a.server(), a.secure(), a.health(), a.doctor(), a.jepsen())
 	add("messages", a.publish(), a.consume(), a.request(), a.reply(), a.message(), a.dlq(), a.bench())
-	add("admin", a.choose(), a.design(), a.queue(), a.topic(), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), a.explain(), a.trace(), a.cluster(), a.console(), a.backup(), a.log())
+	add("admin", a.choose(), a.design(), a.queue(), a.topic(), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), a.explain(), a.trace(), a.cluster(), a.user(), a.access(), a.console(), a.backup(), a.log())
 	add("", a.version(), a.raftAlone())
 	checkAllArguments(root)
 	return root
@@ -170,8 +171,9 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 }
 
 const (
-	defaultURL     = "ferry://127.0.0.1:7700"
-	defaultTimeout = 10 * time.Second
+	defaultURL          = "ferry://127.0.0.1:7700"
+	credentialsVariable = "FERRY_CREDENTIALS"
+	defaultTimeout      = 10 * time.Second
 	// sessionExpiry is short because no command resumes its session: what belongs
 	// to the session of a killed command is removed soon.
 	sessionExpiry = time.Minute
@@ -179,9 +181,10 @@ const (
 
 // globals are the flags of every command that connects to a cluster.
 type globals struct {
-	url     string
-	timeout time.Duration
-	output  string
+	url         string
+	credentials string // path of the file; "": none
+	timeout     time.Duration
+	output      string
 }
 
 // Output formats.
@@ -194,6 +197,7 @@ const (
 func (a *app) remote(c *cobra.Command) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&a.flags.url, "url", a.env("FERRY_URL", defaultURL), "addresses of the cluster (FERRY_URL)")
+	f.StringVar(&a.flags.credentials, "credentials", "", "credentials `file`; its URL replaces the default ("+credentialsVariable+")")
 	timeout := f.String("timeout", a.env("FERRY_TIMEOUT", defaultTimeout.String()), "limit of connecting and of each request (FERRY_TIMEOUT)")
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -201,11 +205,27 @@ func (a *app) remote(c *cobra.Command) *cobra.Command {
 		if a.flags.timeout, err = parseTimeout(*timeout); err != nil {
 			return err
 		}
+		a.useCredentials(cmd)
 		a.path = cmd.CommandPath()
 		defer a.warnUnapplied()
 		return run(cmd, args)
 	}
 	return a.formatted(c)
+}
+
+// useCredentials chooses the credentials file, and takes its URL unless another one is given. Dial
+// reports a mistake in the file.
+func (a *app) useCredentials(c *cobra.Command) {
+	if !c.Flags().Changed("credentials") {
+		a.flags.credentials = a.env(credentialsVariable, "")
+	}
+	given := a.flags.url != "" && (c.Flags().Changed("url") || a.env("FERRY_URL", "") != "")
+	if a.flags.credentials == "" || given {
+		return
+	}
+	if file, err := client.ReadCredentials(a.flags.credentials); err == nil {
+		a.flags.url = cmp.Or(file.URL, a.flags.url)
+	}
 }
 
 // formatted adds the flag for the format of the output.
@@ -260,10 +280,13 @@ func (a *app) connectTo(ctx context.Context, url string, opts ...client.Option) 
 	defer cancel()
 	expiry := min(max(sessionExpiry, d), client.MaxSessionExpiry) // the session must outlive a request
 	opts = append([]client.Option{client.WithName(cmp.Or(a.path, "ferry")), client.WithRequestTimeout(d), client.WithSessionExpiry(expiry)}, opts...)
-	c, err := client.Dial(dial, url, opts...)
+	c, err := client.Dial(dial, url, append(opts, client.WithCredentials(a.flags.credentials))...)
+	if errors.Is(err, client.ErrCredentials) {
+		return nil, err
+	}
 	var e *client.Error
 	if errors.As(err, &e) && e.Code == api.CodeInvalid && e.Node == "" { // from the client, not from a node
-		return nil, usagef("--url: %q: %s", url, e.Detail)
+		return nil, usagef("--url: %q: %s", e.Resource, e.Detail)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("connect: %w", err)

@@ -50,13 +50,17 @@ func (a *app) health() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "health",
 		Short: "Check whether a node is ready",
-		Long:  "Check whether a node is ready: exit code 0 if it is, 1 if it is not.",
+		Long: "Check whether a node is ready: exit code 0 if it is, 1 if it is not. It needs no\n" +
+			"credentials: a node with TLS and users answers this request in plain HTTP, too.",
 	}
 	addr := c.Flags().String("http", a.env("FERRY_HTTP", config.Default().HTTP), "the node's HTTP address (FERRY_HTTP)")
 	timeout := c.Flags().Duration("timeout", defaultTimeout/2, "limit of the request")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *timeout <= 0 {
 			return usagef("--timeout: %v is not above 0", *timeout)
+		}
+		if *addr == config.HTTPOff {
+			return usagef("--http: a node with --http off has no health page: give it a loopback address, or use ferry cluster status")
 		}
 		ctx, cancel := context.WithTimeout(cmd.Context(), *timeout)
 		defer cancel()

@@ -162,11 +162,19 @@ func boolean(name string, p *bool, usage string) *option {
 
 var nodeName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]*$`)
 
+// CheckNodeName returns why the name of a node is invalid, or nil.
+func CheckNodeName(name string) error {
+	if !nodeName.MatchString(name) || len(name) > NodeNameMax {
+		return fmt.Errorf("%q is not a valid name: 1 to %d of A-Z a-z 0-9 _ . -, beginning with a letter or digit", name, NodeNameMax)
+	}
+	return nil
+}
+
 // Validate returns all mistakes, joined.
 func (c *Config) Validate() error {
 	var m mistakes
-	if !nodeName.MatchString(c.Node) || len(c.Node) > NodeNameMax {
-		m.add("node", "%q is not a valid name: 1 to %d of A-Z a-z 0-9 _ . -, beginning with a letter or digit", c.Node, NodeNameMax)
+	if err := CheckNodeName(c.Node); err != nil {
+		m.add("node", "%v", err)
 	}
 	if c.Data == "" {
 		m.add("data", "is empty")

@@ -120,10 +120,10 @@ func dial(ctx context.Context, o Options, connections int) (conns []*client.Conn
 	for range connections {
 		within, cancel := context.WithTimeout(ctx, o.Timeout)
 		c, err := client.Dial(within, o.URL, client.WithName("ferry-bench"), client.WithRequestTimeout(o.Timeout),
-			client.WithMaxInFlight(o.Window, max(windowBytes, 2*o.Size)))
+			client.WithMaxInFlight(o.Window, max(windowBytes, 2*o.Size)), client.WithCredentials(o.Credentials))
 		cancel()
 		if err != nil {
-			return conns, fmt.Errorf("connect to %s: %w", o.URL, err)
+			return conns, fmt.Errorf("connect: %w", err)
 		}
 		conns = append(conns, c)
 	}
@@ -229,6 +229,7 @@ const (
 // Options of a run. Zero is the default where the comment names one.
 type Options struct {
 	URL         string
+	Credentials string // path of the file; "": none
 	Workload    string
 	Size        int           // of a body, bytes; 1,024
 	Connections int           // 8; 1 for publish-single

@@ -16,10 +16,11 @@ import (
 
 // TryOptions are the options of Try.
 type TryOptions struct {
-	URL      string
-	Timeout  time.Duration // of connecting and of a request
-	Duration time.Duration // for which messages are published
-	Seed     uint64        // of the times between them and of the handlers' times
+	URL         string
+	Credentials string        // path of the file; "": none
+	Timeout     time.Duration // of connecting and of a request
+	Duration    time.Duration // for which messages are published
+	Seed        uint64        // of the times between them and of the handlers' times
 }
 
 // Bounds of Try.
@@ -91,7 +92,7 @@ func Try(ctx context.Context, s *design.Setup, o TryOptions, tick func(messages 
 	if err := o.Validate(s); err != nil {
 		return r, err
 	}
-	conns, err := dial(ctx, Options{URL: o.URL, Timeout: o.Timeout}.withDefaults(), s.Processes+1)
+	conns, err := dial(ctx, Options{URL: o.URL, Credentials: o.Credentials, Timeout: o.Timeout}.withDefaults(), s.Processes+1)
 	defer closeAll(conns)
 	if err != nil {
 		return r, err

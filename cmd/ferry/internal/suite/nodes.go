@@ -9,7 +9,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 const (
@@ -25,7 +27,7 @@ func startNodes(ctx context.Context, o Options) (*nodes.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: o.Dir, Nodes: o.nodes, Args: append([]string{"--log-store", o.LogStore}, o.args...)})
+	c, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: o.Dir, Nodes: o.nodes, Secure: o.Secure, Args: append([]string{"--log-store", o.LogStore}, o.args...)})
 	if err != nil {
 		return nil, err
 	}
@@ -35,6 +37,32 @@ func startNodes(ctx context.Context, o Options) (*nodes.Cluster, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	return c, nil
+}
+
+// addUser adds the user of a secured run and returns the path of its credentials. It is no
+// administrator, so that the nodes compare names with patterns as they do for a service.
+func addUser(ctx context.Context, c *nodes.Cluster) (string, error) {
+	admin, err := client.ReadCredentials(c.Credentials())
+	if err != nil {
+		return "", err
+	}
+	conn, err := client.Dial(ctx, c.URL(0), client.WithCredentials(c.Credentials()))
+	if err != nil {
+		return "", err
+	}
+	defer conn.Close()
+	const name = "bench"
+	token, secret := access.NewToken(name, time.Now(), time.Time{})
+	queues := []string{"*", "*.>"}
+	_, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
+		d.Users = []access.User{{Name: name, Publish: queues, Consume: queues, Manage: queues, Tokens: []access.Token{token}}}
+		return nil
+	})
+	if err != nil {
+		return "", err
+	}
+	path := c.Secure().User(name)
+	return path, client.Credentials{Token: secret, CA: admin.CA}.Write(path)
 }
 
 func stopNodes(c *nodes.Cluster) error {

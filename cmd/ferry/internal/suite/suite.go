@@ -31,6 +31,7 @@ type Options struct {
 	Duration    time.Duration // of each measurement; 5 s
 	Connections int           // 8
 	Size        int           // only this size of messages; 0: all
+	Secure      bool          // only for Run: with TLS and a user
 	Say         func(format string, args ...any)
 
 	nodes int      // 0: three
@@ -76,10 +77,11 @@ var sizes = []namedSize{{"1k", 1024}, {"128", 128}, {"16k", 16 << 10}}
 
 // suite is the state of a run.
 type suite struct {
-	o       Options
-	ferry   *nodes.Cluster
-	raft    raftGroup
-	figures map[string]float64
+	o           Options
+	ferry       *nodes.Cluster
+	credentials string // of the clients; "" without Options.Secure
+	raft        raftGroup
+	figures     map[string]float64
 }
 
 // Run measures everything and returns the figures by name. It removes its
@@ -119,6 +121,11 @@ func (s *suite) run(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, stopNodes(s.ferry)) }()
+	if s.o.Secure {
+		if s.credentials, err = addUser(ctx, s.ferry); err != nil {
+			return err
+		}
+	}
 	if s.raft, err = startRaft(ctx, s.o); err != nil {
 		return err
 	}
@@ -139,7 +146,8 @@ func (s *suite) run(ctx context.Context) (err error) {
 // load runs a workload. With a rate of 0 it publishes as many messages as possible.
 func (s *suite) load(ctx context.Context, workload string, size, connections, rate int) (load.Result, error) {
 	r, err := load.Run(ctx, load.Options{
-		URL: s.ferry.URL(0), Workload: workload, Size: size, Connections: connections, Rate: rate, Duration: s.o.Duration,
+		URL: s.ferry.URL(0), Credentials: s.credentials,
+		Workload: workload, Size: size, Connections: connections, Rate: rate, Duration: s.o.Duration,
 	}, nil)
 	if err == nil {
 		err = r.Err()

@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func (a *app) access() *cobra.Command {
+	return group("access", "Print or replace all users and rights, as one file", a.accessShow(), a.accessApply())
+}
+
+func (a *app) readAccess(ctx context.Context, stale bool) (now client.Access, err error) {
+	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
+		now, err = conn.Access(ctx, a.readOptions(stale)...)
+		return err
+	})
+	return now, err
+}
+
+// addLockoutFlag adds --force to a command that can remove the last administrator.
+func (a *app) addLockoutFlag(c *cobra.Command) {
+	c.Flags().BoolVar(&a.allowLockout, "force", false, "also if only a certificate can administer the cluster afterwards")
+}
+
+// changeAccess changes the users. It refuses to remove the last administrator, unless the caller has the
+// certificate of admin: a cluster without TLS has no other way back in.
+func (a *app) changeAccess(ctx context.Context, change func(*access.Document) error) (now client.Access, err error) {
+	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
+		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
+			guarded := hasAdministrator(d) && !a.allowLockout && conn.User() != access.AdminUser
+			if err := change(d); err != nil {
+				return err
+			}
+			if guarded && !hasAdministrator(d) {
+				return fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
+					"use admin.cred, first add a user with --admin, or give --force", client.ErrInUse)
+			}
+			return nil
+		})
+		return err
+	})
+	return now, err
+}
+
+// hasAdministrator reports whether an administrator can log in without a certificate.
+func hasAdministrator(d *access.Document) bool {
+	valid := func(t access.Token) bool { return !t.Expired(time.Now()) }
+	return slices.ContainsFunc(d.Users, func(u access.User) bool {
+		return u.Admin && (u.Name == access.AnonymousUser || slices.ContainsFunc(u.Tokens, valid))
+	})
+}
+
+func (a *app) accessShow() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "show",
+		Short: "Print all users and rights as JSON",
+		Long: "Print all users with their rights and limits, as JSON for `ferry access apply`. Tokens are\n" +
+			"left out, so that an old file cannot bring a removed token back.",
+		Example: "  ferry access show > access.json",
+	}
+	stale := staleFlag(c)
+	tokens := c.Flags().Bool("tokens", false, "include the hashes of the tokens, to make them valid in another cluster")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		now, err := a.readAccess(cmd.Context(), *stale)
+		if err != nil {
+			return err
+		}
+		if !*tokens {
+			for i := range now.Users {
+				now.Users[i].Tokens = nil
+			}
+		}
+		if a.json() {
+			return printJSON(a.Out, now.Document)
+		}
+		var text bytes.Buffer
+		if err := json.Indent(&text, now.Encode(), "", "  "); err != nil {
+			return err
+		}
+		_, err = fmt.Fprintln(a.Out, &text)
+		return err
+	}
+	return a.remote(c)
+}
+
+func (a *app) accessApply() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "apply",
+		Short: "Replace all users and rights by those of a file",
+		Long: "Replace all users by those of a file, in one step. Users who are not in the file are removed.\n" +
+			"A user without the field \"tokens\" keeps the present ones. `ferry user token` makes the\n" +
+			"credentials of a new user.",
+		Example: "  ferry access apply -f access.json --dry-run\n  ferry access apply -f access.json",
+	}
+	file := c.Flags().StringP("file", "f", "", "JSON as ferry access show prints it; - for standard input")
+	dry := c.Flags().Bool("dry-run", false, "print the changes without making them")
+	a.addLockoutFlag(c)
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		if *file == "" {
+			return usagef("access apply: --file is missing")
+		}
+		wanted, err := a.readDocument(*file)
+		if err != nil {
+			return usagef("--file %s: %w", *file, err)
+		}
+		var v appliedView
+		var now client.Access
+		if *dry {
+			now, err = a.readAccess(cmd.Context(), false)
+			v = replaceUsers(&now.Document, wanted)
+		} else {
+			now, err = a.changeAccess(cmd.Context(), func(d *access.Document) error {
+				v = replaceUsers(d, wanted)
+				return nil
+			})
+		}
+		if err != nil {
+			return err
+		}
+		v.Revision, v.DryRun = now.Revision, *dry
+		return a.printApplied(v)
+	}
+	return a.remote(c)
+}
+
+func (a *app) readDocument(path string) (access.Document, error) {
+	in := a.In
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return access.Document{}, err
+		}
+		defer f.Close()
+		in = f
+	}
+	text, err := io.ReadAll(io.LimitReader(in, access.MaxTextBytes+1))
+	if err != nil {
+		return access.Document{}, err
+	}
+	if len(text) > access.MaxTextBytes {
+		return access.Document{}, fmt.Errorf("it is larger than %s", bytesText(access.MaxTextBytes))
+	}
+	return access.Parse(text)
+}
+
+// appliedView is the JSON of the changes of `ferry access apply`.
+type appliedView struct {
+	Revision uint64   `json:"revision"`
+	DryRun   bool     `json:"dry_run"`
+	Added    []string `json:"added"`
+	Changed  []string `json:"changed"`
+	Removed  []string `json:"removed"`
+}
+
+// replaceUsers replaces the users of d and returns the differences.
+func replaceUsers(d *access.Document, wanted access.Document) appliedView {
+	v := appliedView{Added: []string{}, Changed: []string{}, Removed: []string{}}
+	encoded := func(u *access.User) []byte { return access.Document{Users: []access.User{*u}}.Encode() }
+	users := slices.Clone(wanted.Users)
+	for i := range users {
+		u, old := &users[i], d.User(users[i].Name)
+		if old == nil {
+			v.Added = append(v.Added, u.Name)
+			continue
+		}
+		if u.Tokens == nil {
+			u.Tokens = old.Tokens
+		}
+		if !bytes.Equal(encoded(u), encoded(old)) {
+			v.Changed = append(v.Changed, u.Name)
+		}
+	}
+	for _, old := range d.Users {
+		if wanted.User(old.Name) == nil {
+			v.Removed = append(v.Removed, old.Name)
+		}
+	}
+	d.Users = users
+	return v
+}
+
+func (a *app) printApplied(v appliedView) error {
+	if a.json() {
+		return printJSON(a.Out, v)
+	}
+	var b bytes.Buffer
+	list := func(what string, names []string) {
+		if v.DryRun {
+			what = "would be " + what
+		}
+		for _, name := range names {
+			fmt.Fprintln(&b, "user", name, what)
+		}
+	}
+	list("added", v.Added)
+	list("changed", v.Changed)
+	list("removed", v.Removed)
+	if b.Len() == 0 {
+		b.WriteString("no changes\n")
+	}
+	_, err := a.Out.Write(b.Bytes())
+	return err
+}
