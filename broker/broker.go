@@ -29,6 +29,11 @@ type Broker struct {
 	loops  sync.WaitGroup // runners and collectors
 	serves sync.WaitGroup // calls of Serve
 
+	rules    nodeRules
+	limits   userLimits
+	failures loginFailures
+	auditLog auditLog
+
 	peersMu sync.Mutex
 	peers   map[string]*peer
 
@@ -60,12 +65,21 @@ func New(o Options) (*Broker, error) {
 		conns:     map[*conn]struct{}{},
 		sockets:   map[net.Conn]bool{},
 		connEnded: make(chan struct{}, 1),
+		rules:     nodeRules{changed: make(chan struct{}, 1), compare: make(chan struct{}, 1)},
+		limits:    userLimits{users: map[string]*usage{}},
+		failures:  loginFailures{counts: map[failureKey]failureCount{}},
 	}
 	b.metrics = newMetrics(b)
+	b.auditLog = auditLog{
+		to: o.Audit.Handler(), faults: o.Refusals, lost: b.metrics.auditLost,
+		wake: make(chan struct{}, 1), repeats: map[string]map[AuditEvent]int{},
+	}
 	for _, g := range o.Groups {
 		d := newDispatcher(b, g)
 		b.dispatchers[d.id] = d
 	}
+	b.rules.home = b.dispatchers[o.Groups[0].ID()]
+	b.rules.refresh()
 	for _, d := range b.dispatchers {
 		b.loops.Go(d.run)
 		b.loops.Go(d.collect)
@@ -76,6 +90,9 @@ func New(o Options) (*Broker, error) {
 		info, self := d.group.Leader()
 		b.LeaderChanged(d.id, info, self)
 	}
+	b.loops.Go(b.watchRules)
+	b.loops.Go(b.watchLeader)
+	b.loops.Go(func() { b.auditLog.run(ctx) })
 	return b, nil
 }
 
@@ -105,12 +122,16 @@ func signal(c chan<- struct{}) {
 // Serve serves a client's connection after its preface was read. It returns when the
 // connection is closed.
 func (b *Broker) Serve(nc net.Conn, p transport.Preface) {
+	b.accept(nc, p, caller{door: DoorTCP, remote: nc.RemoteAddr().String()})
+}
+
+func (b *Broker) accept(nc net.Conn, p transport.Preface, from caller) {
 	if !b.addConn(nc) {
 		b.refuseStopping(nc)
 		return
 	}
 	defer b.removeConn(nc)
-	b.serve(nc, p)
+	b.serve(nc, p, from)
 }
 
 // addConn registers a connection. It returns false if the broker is stopping.
@@ -223,6 +244,8 @@ func (b *Broker) Close() error {
 	b.connsMu.Unlock()
 	b.serves.Wait()
 	b.loops.Wait()
+	b.auditLog.endWindow()
+	b.auditLog.flush()
 	b.peersMu.Lock()
 	peers := b.peers
 	b.peers = map[string]*peer{}

@@ -53,6 +53,8 @@ func (d *dispatcher) answerEntry(g *grouping, b *batch, results []fsm.Result) {
 		case o.conn != nil:
 			d.updateHandle(o, &r)
 			g.result(o, r)
+		case o.own != nil && o.own.result != nil:
+			o.own.result <- r
 		}
 	}
 }
@@ -167,7 +169,7 @@ func (d *dispatcher) keepOwn(ops []op) {
 	for i := range ops {
 		again := ops[i].own
 		switch {
-		case again == nil:
+		case again == nil, again.result != nil:
 		case again.kind == command.KindDetachNode:
 			if d.mode == modeLead && !d.closed {
 				d.queue.push(op{own: again, kind: again.kind, since: d.b.now()}, again.command)
@@ -192,6 +194,8 @@ func (d *dispatcher) report(f failure) {
 		case o.conn != nil:
 			g.result(o, refusal(toClient(f.code), ""))
 			d.b.metrics.refused(toClient(f.code))
+		case o.own != nil && o.own.result != nil:
+			o.own.result <- refusal(toClient(f.code), "")
 		}
 	}
 	g.flush()
@@ -340,6 +344,12 @@ func (g *grouping) result(o *op, r transport.Result) {
 	item.cost += int(o.cost)
 	if o.kind == command.KindCredit {
 		return
+	}
+	if o.event != nil || r.Code != api.CodeOK {
+		o.auditResult(&r)
+	}
+	if r.Detail != "" {
+		r.Detail = o.conn.visibleDetail(r.Detail)
 	}
 	r.Stream = o.stream
 	item.results = append(item.results, transport.PeerResult{Result: r})

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -21,6 +22,11 @@ type conn struct {
 	t    *transport.Conn
 	done <-chan struct{} // closed when the connection has ended
 	ctx  context.Context // ends with serve; for requests in flight
+
+	caller
+	rights  rights // used by the reader
+	usage   *usage
+	evicted atomic.Pointer[transport.Error] // why the connection is being closed
 
 	version   uint16
 	frameMax  int // largest payload that the client accepts
@@ -47,19 +53,20 @@ type conn struct {
 	published meter
 }
 
-func (b *Broker) serve(nc net.Conn, p transport.Preface) {
+func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	t := transport.NewConn(nc, transport.ConnOptions{
 		OutboxMax: b.o.OutboxBytes, FrameMax: transport.HelloFrameMax, WriteTimeout: b.o.SendTimeout,
 	})
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	c := &conn{
-		b: b, t: t, done: t.Done(), ctx: ctx,
+		b: b, t: t, done: t.Done(), ctx: ctx, caller: from,
 		handles: map[uint32]*handle{},
 		queries: make(chan struct{}, b.o.QueriesMax),
 		rate:    newPublishRate(&b.o),
 		wake:    make(chan struct{}, 1),
 	}
+	defer func() { b.limits.disconnect(c.usage) }()
 	if err := c.hello(p); err != nil {
 		b.end(t, err)
 		return
@@ -120,6 +127,9 @@ func (c *conn) hello(p transport.Preface) error {
 	if err := c.negotiate(&h); err != nil {
 		return err
 	}
+	if err := c.login(&h); err != nil {
+		return err
+	}
 	c.identify(&h)
 	if err := c.b.acceptHello(c.t.NetConn()); err != nil {
 		transport.LogRefusal(c.t.NetConn(), err)
@@ -133,7 +143,7 @@ func (c *conn) hello(p transport.Preface) error {
 		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
-		Groups:      c.b.groupInfos(), Nodes: o.Peers.Nodes(),
+		Groups:      c.b.groupInfos(), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
 }
@@ -147,10 +157,6 @@ func (c *conn) negotiate(h *transport.Hello) error {
 	case h.VersionMin > transport.Version || h.VersionMax < transport.Version:
 		return transport.Errorf(api.CodeVersion, "this node speaks version %d, the client %d to %d",
 			transport.Version, h.VersionMin, h.VersionMax)
-	case h.TLS:
-		return transport.Errorf(api.CodeUnsupported, "TLS is not supported yet")
-	case h.Auth != "" || len(h.AuthData) > 0:
-		return transport.Errorf(api.CodeUnsupported, "authentication is not supported yet")
 	case h.Compression != "":
 		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
 	}
@@ -179,7 +185,9 @@ func (b *Broker) end(t *transport.Conn, err error) {
 		return
 	}
 	b.metrics.refused(e.Code)
-	b.log.Debug("connection refused", "remote", t.RemoteAddr(), "code", e.Code.String(), "why", e.Message)
+	if e.Code != api.CodeDenied { // the audit log has failed logins, with a limit
+		b.log.Debug("connection refused", "remote", t.RemoteAddr(), "code", e.Code.String(), "why", e.Message)
+	}
 	if err := t.Abort(e, closeTimeout); err != nil {
 		b.log.Debug("close of a connection", "remote", t.RemoteAddr(), "err", err)
 	}
@@ -293,6 +301,7 @@ func (c *conn) wakeSender() { signal(c.wake) }
 // answer sends the result of an operation that was not submitted.
 func (c *conn) answer(o *op, r transport.Result) {
 	c.b.metrics.refusedWith(&r)
+	o.auditResult(&r)
 	r.Stream = o.stream
 	item := &output{results: []transport.PeerResult{{Result: r}}, requests: 1, cost: int(o.cost)}
 	c.push(item)

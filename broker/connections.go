@@ -156,7 +156,7 @@ func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transpo
 	var conns []*conn
 	b.connsMu.Lock()
 	for c := range b.conns {
-		if c.identity.number > number {
+		if c.identity.number > number && (q.Name == "" || q.Name == c.principal.User) {
 			conns = append(conns, c)
 		}
 	}
@@ -180,7 +180,7 @@ func (c *conn) info(d *dispatcher, handles []*handle) transport.ConnectionInfo {
 	now := c.b.now()
 	i := transport.ConnectionInfo{
 		Node: c.b.o.Node, Number: c.identity.number, Name: c.identity.name, Client: c.identity.library,
-		Addr: c.t.RemoteAddr().String(), SinceMs: c.identity.since.UnixMilli(), Sessions: uint32(len(handles)),
+		User: c.principal.User, Addr: c.remote, SinceMs: c.identity.since.UnixMilli(), Sessions: uint32(len(handles)),
 	}
 	c.mu.Lock()
 	i.Published, i.PublishedPerKilosecond = c.published.total, c.published.perKilosecond(now)
@@ -238,7 +238,7 @@ func (d *dispatcher) ownClients(refs []clientRef) []attachedClient {
 	for i, r := range refs {
 		if h := d.sessions.bound[r.Session]; h != nil {
 			id := &h.conn.identity
-			list[i] = attachedClient{Connection: id.number, Name: id.name, Addr: h.conn.t.RemoteAddr().String(), Work: h.work.of(now, r.Queue)}
+			list[i] = attachedClient{Connection: id.number, Name: id.name, Addr: h.conn.remote, Work: h.work.of(now, r.Queue)}
 		}
 	}
 	return list

@@ -354,8 +354,9 @@ func (d *dispatcher) decided(b *batch) {
 // is set.
 type op struct {
 	conn   *conn
-	handle *handle // of conn; nil for Open
-	stream uint32  // of the request on conn
+	handle *handle     // of conn; nil for Open
+	stream uint32      // of the request on conn
+	event  *AuditEvent // for the audit log, without its outcome; nil for publishing and consuming
 
 	peer   *peer  // the link to the node that forwarded the command
 	number uint64 // number that the forwarding node gave the command
@@ -386,6 +387,7 @@ type ownCommand struct {
 	kind    command.Kind
 	session api.SessionID // the session that it concerns; empty for a node
 	command []byte
+	result  chan transport.Result // capacity 1; if it is set, the command is not repeated
 }
 
 // refusal returns the result of an operation that did not reach the state machine or has an

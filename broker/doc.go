@@ -9,6 +9,10 @@
 // client, dispatcher.go sends the commands of a group to its leader, queue.go decides whose
 // commands are next, and collect.go returns the output of the log entries.
 //
+// For users: login.go finds the user of a connection, rights.go lists what each request needs,
+// visible.go filters replies, rules.go keeps the rules current, revoke.go closes connections,
+// users.go changes the users, limits.go limits them, and audit.go writes what they did.
+//
 // Goroutines:
 //
 //   - A connection has three. The reader is the caller of Serve; it decodes frames and

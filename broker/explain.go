@@ -31,9 +31,7 @@ func (b *Broker) explain(ctx context.Context, d *dispatcher, q *transport.Query)
 	if q.Stale {
 		return d.addUnapplied(d.explainLocally(q))
 	}
-	d.mu.Lock()
-	mode, leader := d.mode, d.info.Leader
-	d.mu.Unlock()
+	mode, leader := d.route()
 	switch mode {
 	case modeLead:
 		reply, err := d.explainAsLeader(ctx, q)
@@ -245,6 +243,9 @@ func reasonText(y *fsm.ExplainedCause) string {
 	switch y.Kind {
 	case api.ExplainEmpty:
 		return "the queue has no waiting messages"
+	case api.ExplainStopped:
+		return "the subscription is stopped: its owner " + y.Note + " lacks the right consume on topic " + y.Name +
+			". Give the right back, or subscribe again as a user who has it"
 	case api.ExplainPaused:
 		return "the queue is paused"
 	case api.ExplainNoConsumer:

@@ -299,6 +299,7 @@ func (d *dispatcher) resetRoute() {
 		d.ledTerm = d.info.Term
 	}
 	mode, info := d.mode, d.info
+	d.b.rules.routeChanged()
 	d.roomMade()
 	d.mu.Unlock()
 	d.report(sent)

@@ -43,6 +43,9 @@ type metrics struct {
 	diskLow     prometheus.Gauge
 	queues      *queueMetrics
 
+	failedLogins *prometheus.CounterVec // by door
+	auditLost    prometheus.Counter
+
 	all       []prometheus.Collector
 	descs     []*prometheus.Desc // of the metrics that Collect reads from the state
 	inFlight  *prometheus.Desc
@@ -100,6 +103,11 @@ func newMetrics(b *Broker) *metrics {
 	m.answers = vec("answers_total", "Answers to requests sent to clients of this node, by code.", "code")
 	m.busy = vec("busy_total", "Operations and messages refused as busy to clients of this node, by cause.", "cause")
 	m.refusals = vec("refusals_total", "Requests and connections refused, by code.", "code")
+	m.failedLogins = vec("failed_logins_total", "Logins with missing or wrong credentials, by door.", "door")
+	for _, door := range []Door{DoorTCP, DoorHTTP, DoorConsole} {
+		m.failedLogins.WithLabelValues(string(door))
+	}
+	m.auditLost = counter("audit_lines_lost_total", "Lines of the audit log that could not be written.")
 	m.entryBytes = histogram("entry_bytes", "Size of proposed entries.", prometheus.ExponentialBuckets(256, 4, 7))
 	m.entryOps = histogram("entry_operations", "Operations in proposed entries.", prometheus.ExponentialBuckets(1, 4, 7))
 	m.commit = histogram("commit_seconds", "From the proposal of an entry until it was applied here.", prometheus.ExponentialBuckets(0.000_25, 2, 16))

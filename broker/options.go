@@ -25,7 +25,7 @@ type Options struct {
 	// ClusterID returns the ID of the cluster, or zero while it is unknown.
 	ClusterID func() [16]byte
 
-	// Groups are the groups that this node has a replica of. Required.
+	// Groups are the groups that this node has a replica of. The first has the users. Required.
 	Groups []Group
 
 	// Peers is the connection to the other nodes. Required.
@@ -40,6 +40,17 @@ type Options struct {
 	// Refusals logs events that other nodes and clients can cause without limit: refused
 	// frames of other nodes, and messages whose body cannot be read. Default: Logger.
 	Refusals *transport.LimitedLog
+
+	// Audit gets the lines of the audit log, at level info. By default there are none.
+	Audit *slog.Logger
+
+	// ExpectUsers is set if the cluster may have users although this node's state has none yet.
+	// The node then lets in only the built-in administrator until it has caught up with a leader.
+	ExpectUsers bool
+
+	// OnRules is called by one goroutine, after a change of users and several times a second.
+	// open is the result of Broker.OpenToAll.
+	OnRules func(hasUsers, open bool)
 
 	MessageMax     int           // bytes of a message, headers included; 1 MiB
 	FrameMax       int           // bytes of a frame's payload; 2 MiB
@@ -117,6 +128,12 @@ func withDefaults(o Options) Options {
 	}
 	if o.Refusals == nil {
 		o.Refusals = transport.NewLimitedLog(o.Logger)
+	}
+	if o.Audit == nil {
+		o.Audit = slog.New(slog.DiscardHandler)
+	}
+	if o.OnRules == nil {
+		o.OnRules = func(_, _ bool) {}
 	}
 	if o.Trace == nil {
 		o.Trace = func(uint32) *Trace { return nil }

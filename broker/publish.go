@@ -28,7 +28,7 @@ func (c *conn) publish(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	if r, ok := c.rate.take(int(m.Count), time.Now()); !ok {
+	if r, ok := c.takeRate(int(m.Count)); !ok {
 		c.answer(&o, r)
 		return nil
 	}
@@ -135,7 +135,7 @@ func (c *conn) commit(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	if r, ok := c.rate.take(messages, time.Now()); !ok {
+	if r, ok := c.takeRate(messages); !ok {
 		c.answer(&o, r)
 		return nil
 	}
@@ -184,7 +184,7 @@ func (c *conn) request(f transport.Frame) error {
 	}
 	r, bad := c.checkRequest(&m)
 	if !bad {
-		r, ok = c.rate.take(1, time.Now())
+		r, ok = c.takeRate(1)
 		bad = !ok
 	}
 	if bad {
@@ -296,18 +296,18 @@ func (k *recordCheck) one(o *Options, r []byte) error {
 	return nil
 }
 
-// publishRate limits the messages that one connection publishes per second. It belongs to
-// the connection's reader, so it delays no other client, and it does not apply to settles.
-// Nil means no limit.
+// publishRate limits the messages that one connection or user publishes per second. It does
+// not apply to settles. Nil means no limit.
 type publishRate struct {
 	bucket *rate.Limiter
+	of     string // "this connection", or a user
 }
 
 func newPublishRate(o *Options) *publishRate {
 	if o.PublishRate == 0 {
 		return nil
 	}
-	return &publishRate{bucket: rate.NewLimiter(rate.Limit(o.PublishRate), o.PublishBurst)}
+	return &publishRate{bucket: rate.NewLimiter(rate.Limit(o.PublishRate), o.PublishBurst), of: "this connection"}
 }
 
 // take takes n messages from the token bucket, or returns a refusal with the necessary
@@ -321,7 +321,7 @@ func (p *publishRate) take(n int, now time.Time) (transport.Result, bool) {
 	first := p.bucket.ReserveN(now, min(n, burst))
 	if wait := first.DelayFrom(now); wait > 0 {
 		first.CancelAt(now)
-		r := refusal(api.CodeBusy, fmt.Sprintf("this connection publishes more than %g messages a second", float64(p.bucket.Limit())))
+		r := refusal(api.CodeBusy, fmt.Sprintf("%s publishes more than %g messages a second", p.of, float64(p.bucket.Limit())))
 		r.Cause = api.CauseRate
 		r.RetryAfterMs = uint32(max(1, (wait+time.Millisecond-1)/time.Millisecond))
 		return r, false

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -27,7 +28,23 @@ func (c *conn) query(f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
-		return c.b.query(ctx, &q)
+		if !q.Stale && c.principal.User != access.AdminUser {
+			_ = c.b.compareRules(ctx) // without a leader, the query fails or is answered as a stale one
+		}
+		r, err := c.currentRights(ctx)
+		if err != nil {
+			return transport.QueryReply{}, err
+		}
+		event, audited := queryEvent(&q)
+		if why := r.checkQuery(&q); why != "" {
+			return transport.QueryReply{}, c.deny(event, why)
+		}
+		reply, err := c.b.visibleQuery(ctx, r, q)
+		if audited {
+			event.Code = outcomeOf(err)
+			c.audit(event)
+		}
+		return reply, err
 	})
 }
 
@@ -37,11 +54,33 @@ func (c *conn) control(f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
-		if m.Kind == transport.ControlCloseConnection {
-			return transport.QueryReply{}, c.b.closeConnection(ctx, &m)
+		// A control waits for a leader, which may know that the user has lost the right.
+		if c.principal.User != access.AdminUser {
+			if err := c.b.compareRules(ctx); err != nil && c.b.rules.hasUsers() {
+				return transport.QueryReply{}, err
+			}
 		}
-		return c.b.o.Admin.Control(ctx, m)
+		r, err := c.currentRights(ctx)
+		if err != nil {
+			return transport.QueryReply{}, err
+		}
+		if why := r.need("", access.Admin); why != "" {
+			return transport.QueryReply{}, c.deny(controlEvent(&m), why)
+		}
+		reply, err := c.b.control(ctx, &m)
+		c.auditControl(&m, r.rules, reply.Body, err)
+		return reply, err
 	})
+}
+
+func (b *Broker) control(ctx context.Context, m *transport.Control) (transport.QueryReply, error) {
+	switch m.Kind {
+	case transport.ControlCloseConnection:
+		return transport.QueryReply{}, b.closeConnection(ctx, m)
+	case transport.ControlSetAccess:
+		return b.setAccess(ctx, m.Body)
+	}
+	return b.o.Admin.Control(ctx, *m)
 }
 
 // respond answers a request in a new goroutine. The number of these goroutines is limited
@@ -100,6 +139,12 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 		return reply, err
 	case transport.QueryNodes:
 		return transport.QueryReply{Stale: true, Body: transport.Marshal(b.o.Peers.Nodes())}, nil
+	case transport.QueryAccess:
+		if d := b.rules.home; !q.Stale && !d.keepsUsers() && b.compareRules(ctx) == nil && !b.rules.hasUsers() {
+			reply := d.readAccess() // a leader with an older build would answer with a list of queues
+			reply.Stale = false
+			return reply, nil
+		}
 	case transport.QueryQueues, transport.QueryQueue, transport.QueryTopics, transport.QueryTopic,
 		transport.QuerySubscriptions, transport.QueryTenants, transport.QueryTrace, transport.QueryExplain, transport.QueryBrowse,
 		transport.QueryConsumers, transport.QueryConnections:
@@ -121,10 +166,7 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 	if q.Stale {
 		return d.addUnapplied(d.read(ctx, q))
 	}
-	d.mu.Lock()
-	mode, leader := d.mode, d.info.Leader
-	d.mu.Unlock()
-	switch mode {
+	switch mode, leader := d.route(); mode {
 	case modeLead:
 		return d.readVerified(ctx, q)
 	case modeForward:
@@ -160,7 +202,7 @@ func (d *dispatcher) addUnapplied(reply transport.QueryReply, err error) (transp
 
 // PeerRequests returns the kinds of requests between nodes that a broker answers.
 func PeerRequests() []string {
-	return []string{requestQuery, requestAlarms, requestConnections, requestClients, requestCloseConnection}
+	return []string{requestQuery, requestAlarms, requestConnections, requestClients, requestCloseConnection, requestRevision, requestSetAccess}
 }
 
 // HandlePeerRequest answers a request of another node.
@@ -168,6 +210,10 @@ func (b *Broker) HandlePeerRequest(ctx context.Context, kind string, body []byte
 	switch kind {
 	case requestQuery:
 		return b.onQuery(ctx, body)
+	case requestRevision:
+		return b.onRevision(ctx, body)
+	case requestSetAccess:
+		return b.onSetAccess(ctx, body)
 	case requestAlarms:
 		return b.onAlarms(body)
 	case requestConnections, requestClients, requestCloseConnection:
@@ -215,6 +261,8 @@ func (d *dispatcher) read(ctx context.Context, q *transport.Query) (transport.Qu
 	switch q.Kind {
 	case transport.QuerySubscriptions:
 		return d.readSubscriptions(q)
+	case transport.QueryAccess:
+		return d.readAccess(), nil
 	case transport.QueryBrowse:
 		return d.readBrowse(ctx, q)
 	case transport.QueryTrace:

@@ -11,6 +11,9 @@ import (
 
 // take handles a frame. An error ends the connection.
 func (c *conn) take(f transport.Frame) error {
+	if err := c.useRules(); err != nil {
+		return err
+	}
 	switch f.Op {
 	case transport.OpPublish:
 		return c.publish(f)
@@ -70,8 +73,16 @@ func (c *conn) begin(f *transport.Frame, items int) (op, bool) {
 }
 
 // submit passes the command of an attached session to the dispatcher of its group. If the
-// dispatcher refuses it, submit answers it.
+// user lacks a right, or the dispatcher refuses it, submit answers it.
 func (c *conn) submit(o op, x command.Command) {
+	if why := c.rights.checkCommand(x); why != "" {
+		e := c.deny(commandEvent(x), why)
+		c.answer(&o, refusal(e.Code, e.Message))
+		return
+	}
+	if !isTraffic(x.Kind()) {
+		o.event = new(commandEvent(x))
+	}
 	if r, taken := o.handle.dispatcher.submit(o, o.handle.session, x); !taken {
 		c.answer(&o, r)
 	}
@@ -111,7 +122,7 @@ func (c *conn) open(f transport.Frame) error {
 		return nil
 	}
 	secret := sha256.Sum256(m.Secret[:])
-	x := &command.Open{Session: m.Session, Secret: secret, IdleExpiryMillis: m.IdleExpiryMs}
+	x := &command.Open{Session: m.Session, Secret: secret, Principal: c.sessionPrincipal(), IdleExpiryMillis: m.IdleExpiryMs}
 	if r, taken := d.submit(o, m.Session, x); !taken {
 		c.answer(&o, r)
 	}
@@ -138,10 +149,15 @@ func (c *conn) attach(f transport.Frame) error {
 	}
 	o.handle = h
 	h.drawConnection()
+	revision := c.rights.rules.Revision()
+	if !h.attached.Load() {
+		h.revision.Store(revision)
+	}
 	secret := sha256.Sum256(m.Secret[:])
 	c.submit(o, &command.Attach{
 		Session: h.session, Connection: h.connection.Load(), Again: h.attached.Load(),
 		Secret: secret, Epoch: h.epoch, Node: c.b.o.Node, Resume: m.Resume, Tokens: m.Tokens,
+		Revision: revision, Principal: c.sessionPrincipal(),
 	})
 	return nil
 }

@@ -23,6 +23,9 @@ type handle struct {
 	connection atomic.Uint32 // see command.Attach; 0: no number yet
 	attached   atomic.Bool   // an Attach was accepted
 
+	revision atomic.Uint64 // of the rules at its first Attach
+	reviewed uint64        // the last revocation that it was checked for; used by watchRules
+
 	work      workload // messages that the client has handled
 	leases    sentLeases
 	lastToken uint64 // of the newest lease that was sent; the connection's sender owns it

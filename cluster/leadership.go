@@ -180,9 +180,7 @@ func (g *Group) endLeadership(last *announcement) {
 func (g *Group) beginLeadership(last *announcement) {
 	for failures := 0; g.raft.State() == raft.Leader && g.lead.Load() == nil && !g.closing.Load() && !g.suspended.Load() && !g.fsm.stopped.Load(); {
 		l := &leadership{term: g.raft.CurrentTerm()}
-		l.proposals.begin()
-		first := command.Append(nil, &command.Leader{Node: g.opts.Node})
-		_, err := g.append(l, command.Clock{}, first, 1)()
+		err := g.proposeFirst(l)
 		if err == nil {
 			var at command.Clock
 			g.fsm.view(func(s *fsm.View) { at = s.Clock() })

@@ -91,6 +91,10 @@ type GroupOptions struct {
 	Transport raft.Transport // the group closes it
 	Directory Directory      // default: no address is known
 
+	// StartClosed makes a new cluster refuse clients without credentials. It has no effect on a
+	// cluster that has entries.
+	StartClosed bool
+
 	HeartbeatTimeout time.Duration // see Timeouts for the defaults of these three
 	ElectionTimeout  time.Duration
 	LeaderLease      time.Duration

@@ -29,6 +29,9 @@ type receivedBackup struct {
 	in   *pieces
 	done chan struct{} // closed when err is set
 	err  error
+
+	withUsers bool
+	reply     transport.RestoreReply // set before done is closed
 }
 
 // startRestore begins to receive a backup, if the cluster is empty.
@@ -43,10 +46,11 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
 		ctx, stop := context.WithCancelCause(r.ctx)
 		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: make(turn, 1)}, done: make(chan struct{})}
+		b.withUsers = q.Access
 		r.loops.Go(func() {
 			defer close(b.done)
 			defer stop(nil)
-			if b.err = n.restoreBackup(r, b.in); b.err != nil {
+			if b.err = n.restoreBackup(r, b); b.err != nil {
 				r.log.Warn("a backup was not restored", "error", b.err)
 				signal(r.fsm.growth.due) // removes the files
 			}
@@ -71,6 +75,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	select {
 	case <-b.done:
 		err = b.err
+		reply.Users, reply.Stopped = b.reply.Users, b.reply.Stopped
 	default:
 	}
 	return transport.Marshal(&reply), err
@@ -127,7 +132,7 @@ func (p *pieces) Read(b []byte) (int, error) {
 }
 
 // restoreBackup receives a backup and installs it.
-func (n *Node) restoreBackup(r *replica, in io.Reader) error {
+func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	files := r.fsm.files
 	if files == nil {
 		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
@@ -138,7 +143,7 @@ func (n *Node) restoreBackup(r *replica, in io.Reader) error {
 		}
 		return err
 	}
-	d, err := backup.NewDecoder(in)
+	d, err := backup.NewDecoder(b.in)
 	if err != nil {
 		return invalid(err)
 	}
@@ -162,11 +167,15 @@ func (n *Node) restoreBackup(r *replica, in io.Reader) error {
 	if state.Group() != r.ID() {
 		return transport.Errorf(api.CodeInvalid, "the backup is of group %d, not %d", state.Group(), r.ID())
 	}
+	users := r.access()
+	if b.reply, err = restoreAccess(state, users, b.withUsers); err != nil {
+		return err
+	}
 	if err := fsm.StartNewCluster(state, r.raft.LastIndex()); err != nil {
 		return err
 	}
 	for try := 1; ; try++ {
-		err := r.replaceState(state)
+		err := r.replaceState(state, users.Rules.Revision())
 		if !errors.Is(err, errMoved) {
 			return err
 		}
@@ -199,8 +208,8 @@ func (g *Group) checkEmpty() (err error) {
 }
 
 // replaceState replaces the state of an empty cluster. The index of the new state is above that
-// of the log.
-func (g *Group) replaceState(state *fsm.State) error {
+// of the log. The users of the cluster must still be at the given revision.
+func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	g.snapshotsMu.Lock()
 	defer g.snapshotsMu.Unlock()
 	configuration := g.raft.GetConfiguration()
@@ -234,6 +243,9 @@ func (g *Group) replaceState(state *fsm.State) error {
 	defer resume()
 	if err == nil {
 		err = g.checkEmpty()
+	}
+	if err == nil && g.access().Rules.Revision() != revision {
+		err = transport.Errorf(api.CodeConflict, "nothing was restored: the users were changed during the restore")
 	}
 	if err != nil {
 		return err

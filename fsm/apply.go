@@ -187,8 +187,9 @@ var handlers = [command.Kinds + 1]handler{
 		s.work.checkpoint = true
 		return Result{}
 	}),
-	command.KindVersion: (*State).setVersion,
-	command.KindUnread:  system(unread),
+	command.KindVersion:   (*State).setVersion,
+	command.KindUnread:    system(unread),
+	command.KindAccessSet: system((*State).setAccess),
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),
@@ -238,16 +239,20 @@ func operation[C interface {
 	}
 }
 
-// setVersion raises the machine version. The steady clock starts at the lease clock's time,
-// but at 1 at least: 0 means that there is no steady clock.
 func (s *State) setVersion(c command.Command) (Result, error) {
 	v := c.(*command.SetVersion).Version
 	if v > command.VersionCurrent {
 		return Result{}, fmt.Errorf("%w: raised to %d, known up to %d", command.ErrVersion, v, command.VersionCurrent)
 	}
+	s.raiseVersion(v)
+	return s.at(Result{Value: uint64(s.version)}, 1), nil
+}
+
+// raiseVersion raises the machine version. The steady clock starts at the lease clock's time,
+// but at 1 at least: 0 means that there is no steady clock.
+func (s *State) raiseVersion(v command.Version) {
 	if !s.version.SteadyTimes() && v.SteadyTimes() {
 		s.clock.SteadyMillis = max(1, s.clock.LeaseMillis)
 	}
 	s.version = max(s.version, v)
-	return s.at(Result{Value: uint64(s.version)}, 1), nil
 }

@@ -313,7 +313,7 @@ func (s *checker) checkTopics() (err error) {
 			err = fmt.Errorf("topic %d: name %q is of %d, or of a queue too", incarnation, t.name, at)
 		case dedupFault(t.settings.DedupMs, t.settings.DedupCapacity) != "":
 			err = fmt.Errorf("topic %d: settings %+v", incarnation, t.settings)
-		case t.subscriptions.Len() != t.filters.count() || t.subscriptions.Len() > api.MaxSubscriptions:
+		case t.subscriptions.Len() != t.filters.count()+t.stopped || t.subscriptions.Len() > api.MaxSubscriptions:
 			err = fmt.Errorf("topic %d: %d subscriptions, %d filters", incarnation, t.subscriptions.Len(), t.filters.count())
 		default:
 			err = checkWindow(incarnation, t.window)
@@ -388,6 +388,9 @@ func (s *checker) checkSubscription(q *queue) error {
 	}
 	if x, ok := s.sessions.Get(sub.session); sub.session != 0 && (!ok || x.serial > s.serials) {
 		return fmt.Errorf("subscription %d: session %d is gone", q.incarnation, sub.session)
+	}
+	if sub.stopped != s.mustStop(sub) {
+		return fmt.Errorf("subscription %d of user %q: stopped is %v", q.incarnation, sub.owner, sub.stopped)
 	}
 	if sub.required && q.missed > 0 {
 		return fmt.Errorf("required subscription %d: missed %d", q.incarnation, q.missed)

@@ -22,7 +22,7 @@ func everyCommand() []command.Command {
 	return []command.Command{
 		&command.Leader{Node: "n1"}, &command.DetachNode{Node: "n2"},
 		&command.Open{Session: h.Session, Secret: command.SecretHash{1, 31: 2}, Principal: "p", IdleExpiryMillis: 77},
-		&command.Attach{Session: h.Session, Connection: 1, Again: true, Secret: command.SecretHash{9}, Epoch: 4, Node: "n", Resume: true, Tokens: []uint64{1, 200, 1 << 60}},
+		&command.Attach{Session: h.Session, Connection: 1, Again: true, Secret: command.SecretHash{9}, Epoch: 4, Node: "n", Resume: true, Tokens: []uint64{1, 200, 1 << 60}, Revision: 7, Principal: "p"},
 		&command.Detach{Session: h.Session, Connection: 2, Epoch: 5, Node: "n", Cause: command.DetachNodeLost},
 		&command.End{Session: h.Session, Connection: 3, Epoch: 6},
 		&command.Publish{OpHeader: h, Queue: "q", Count: 2, Records: testRecords(2, 300)},
@@ -50,6 +50,7 @@ func everyCommand() []command.Command {
 		&command.Reply{OpHeader: h, Incarnation: 1, Place: 2, Token: 1 << 40, Records: testRecords(1, 9)},
 		&command.Await{Session: h.Session, Connection: 5, Epoch: 4, Number: 9},
 		&command.Unread{Incarnation: 1, Place: 2, Token: 1 << 40, Node: "n1"},
+		&command.AccessSet{Revision: 1 << 40, Document: []byte(`{"users":[]}`)},
 	}
 }
 

@@ -37,6 +37,7 @@
 //	subqueue.go, group.go, turns.go            subqueues: message groups, priorities and fair tenants
 //	rotation.go                                which consumer gets a message
 //	overflow.go                                full queues
+//	access.go                                  users, and what ends when they lose a right
 //	dedup.go                                   deduplication
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	throttle.go                                circuit breakers and rate limits

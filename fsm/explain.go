@@ -32,6 +32,7 @@ type ExplainedCause struct {
 	Breaker api.BreakerInfo // ExplainBreakerOpen, ExplainBreakerProbing
 
 	// ExplainUnreadable: the message that is tried next, and which node could not read it.
+	// ExplainStopped: Note is the owner.
 	ID   api.MessageID
 	Note string
 }
@@ -50,6 +51,7 @@ func (s *View) Explain(name string, largest uint32) (Explanation, bool) {
 	}
 	q, _ := s.queues.Get(incarnation)
 	e := explainer{s: s, q: q, now: s.clock.LeaseMillis, largest: largest, scansLeft: explainScans}
+	e.stopped()
 	e.queueState()
 	e.consumers()
 	e.messageGroups()
@@ -71,6 +73,13 @@ type explainer struct {
 func (e *explainer) add(when bool, y ExplainedCause) {
 	if when {
 		e.reasons = append(e.reasons, y)
+	}
+}
+
+func (e *explainer) stopped() {
+	if sub := e.q.subscription; sub != nil && sub.stopped {
+		t, _ := e.s.topics.Get(sub.topic)
+		e.add(true, ExplainedCause{Kind: api.ExplainStopped, Name: t.name, Note: sub.owner})
 	}
 }
 
@@ -362,7 +371,7 @@ func (e *explainer) topic() {
 	refuses, unseen := ExplainedCause{Kind: api.ExplainTopicRefuses}, ExplainedCause{Kind: api.ExplainTopicUnseen, Name: t.name}
 	t.subscriptions.Scan(func(incarnation uint64, _ struct{}) bool {
 		q, _ := e.s.queues.Get(incarnation)
-		if !q.subscription.required {
+		if !q.subscription.required || q.subscription.stopped {
 			return true
 		}
 		takes, full, seen := e.largestAccepted(q)

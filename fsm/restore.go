@@ -271,6 +271,7 @@ func (x *restorer) deriveTopics() (err error) {
 			err = fmt.Errorf("subscription %d to topic %d by %q", incarnation, sub.topic, sub.filter)
 			return false
 		}
+		sub.stopped = s.mustStop(sub)
 		t.bind(q, s.boundSubscriptions)
 		return true
 	})

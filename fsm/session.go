@@ -58,7 +58,9 @@ func (s *State) sessionAt(id api.SessionID, epoch uint64, connection uint32) (*s
 	if x == nil {
 		return nil, Result{Code: api.CodeSessionExpired}
 	}
-	if epoch != x.epoch || x.lost(connection) {
+	// With users, only a connection whose Attach was accepted may use a session.
+	unproved := (x.epoch == 0 || x.connection != connection) && s.access.HasUsers()
+	if epoch != x.epoch || x.lost(connection) || unproved {
 		return nil, Result{Code: api.CodeFenced, Value: x.epoch}
 	}
 	return x, Result{}
@@ -168,6 +170,11 @@ func (s *State) attach(c *command.Attach) Result {
 		return Result{Code: api.CodeSessionExpired}
 	case x.secret != c.Secret:
 		return Result{Code: api.CodeDenied}
+	}
+	if r := s.checkAttachUser(x, c); r.Code != api.CodeOK {
+		return r
+	}
+	switch {
 	case c.Epoch < x.epoch, c.Epoch == x.epoch && c.Again && x.lost(c.Connection):
 		return Result{Code: api.CodeFenced, Value: x.epoch}
 	case c.Epoch == 0:

@@ -78,6 +78,7 @@ type snapshotHead struct {
 	tokens       uint64
 	incarnations uint64
 	serials      uint64
+	access       Access
 }
 
 // Snapshot returns a snapshot of the state, in constant time. The first change of a queue,
@@ -86,7 +87,7 @@ func (s *State) Snapshot() *Snapshot {
 	s.gen++
 	return &Snapshot{
 		head: snapshotHead{group: s.group, version: s.version, index: s.index, clock: s.clock, digest: s.digest,
-			tokens: s.tokens, incarnations: s.incarnations, serials: s.serials},
+			tokens: s.tokens, incarnations: s.incarnations, serials: s.serials, access: s.access},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
 		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(),
 	}
@@ -150,7 +151,7 @@ func (s *State) Hash() [32]byte {
 // them again. The functions that write and read an item are side by side in
 // snapshot_items.go and snapshot_messages.go.
 func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
-	f.version = p.head.version
+	f.version, f.hasUsers = p.head.version, p.head.access.HasUsers()
 	p.writeHead(f)
 	p.topics.Scan(func(_ uint64, t *topic) bool { return f.item(tagTopic) && f.topic(t) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.item(tagQueue) && f.queue(q) })
@@ -191,6 +192,7 @@ func (p *Snapshot) writeHead(f *frameWriter) {
 	if h.version >= command.VersionSteadyTimes {
 		f.b = wire.AppendUint(f.b, uint64(h.clock.SteadyMillis))
 	}
+	f.b = h.access.append(f.b)
 }
 
 func (x *restorer) head(c *wire.Cursor) error {
@@ -214,7 +216,7 @@ func (x *restorer) head(c *wire.Cursor) error {
 	if s.version.SteadyTimes() {
 		s.clock.SteadyMillis = int64(c.UintMax(command.MaxClock))
 	}
-	return nil
+	return x.access(c)
 }
 
 // Restore reads a snapshot and returns its state. For bytes that are no valid snapshot it
@@ -379,8 +381,9 @@ type frameWriter struct {
 	n   int64
 	err error
 
-	format  uint16
-	version command.Version // version of the state, which decides the fields of an item
+	format   uint16
+	version  command.Version // version of the state, which decides the fields of an item
+	hasUsers bool            // subscriptions have an owner
 }
 
 func newFrameWriter(w io.Writer, format uint16) *frameWriter {

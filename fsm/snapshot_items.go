@@ -26,6 +26,9 @@ func (f *frameWriter) queue(q *queue) bool {
 	}
 	b = q.bucket.append(q.breaker.append(b, f.version))
 	f.b = appendSubscription(b, q)
+	if f.hasUsers && q.subscription != nil {
+		f.b = wire.AppendString(f.b, q.subscription.owner)
+	}
 	return true
 }
 
@@ -125,6 +128,9 @@ func (x *restorer) subscription(c *wire.Cursor, q *queue) {
 	q.overflowed, q.missed, q.duplicates = c.Uint(), c.Uint(), c.Uint()
 	if !c.Nil() {
 		q.subscription = &subscription{topic: c.Uint(), filter: c.String(), required: c.Bool(), session: c.Uint()}
+		if x.s.access.HasUsers() {
+			q.subscription.owner = c.StringMax(api.MaxPrincipalBytes)
+		}
 	}
 	x.windows[q.incarnation] = &q.window
 }

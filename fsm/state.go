@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -34,6 +35,7 @@ type View struct {
 	topics    btree.Map[uint64, *topic]     // by incarnation
 	bodies    body.Store
 	requests  requests
+	access    Access
 
 	// The rest is derived from the fields above and in no snapshot.
 	gen                uint64 // generation, see queue below
@@ -90,7 +92,7 @@ var noLocks = btree.Options{NoLocks: true}
 // New returns the empty state of a group.
 func New(group uint32) *State {
 	return &State{View: View{group: group, version: command.VersionFirst, byID: map[api.SessionID]uint64{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{}, timers: newTimers(), detached: newDues(),
-		requests: newRequests(), bounds: defaultBounds()}}
+		requests: newRequests(), bounds: defaultBounds(), access: Access{Rules: access.OpenRules()}}}
 }
 
 // Group returns the number of the Raft group.

@@ -25,7 +25,8 @@ type topic struct {
 	// Derived from the queues and in no snapshot. They must not be read from a topic in a
 	// Snapshot, as they are changed in place.
 	subscriptions btree.Map[uint64, struct{}] // by the ID of the queue
-	filters       filters
+	filters       filters                     // without the stopped subscriptions
+	stopped       int                         // number of those
 }
 
 // subscription has the fields that a queue has as the subscription of a topic. It is never
@@ -35,6 +36,8 @@ type subscription struct {
 	filter   string
 	required bool
 	session  uint64 // serial of the session with which it is deleted; 0: none
+	owner    string // the user whose right it needs; "": it was made before the cluster had users
+	stopped  bool   // the owner lacks that right; derived, and in no snapshot
 }
 
 func (s *State) topic(incarnation uint64) *topic {
@@ -126,7 +129,14 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	}
 	sub.topic = t.incarnation
 	if q := s.queueNamed(c.Queue); q != nil {
-		return exists(q.incarnation, c.IfMissing, s.conflictWith(q, &sub, &settings))
+		if have := q.subscription; have != nil {
+			sub.owner, sub.stopped = have.owner, have.stopped // another owner is no conflict
+		}
+		r := exists(q.incarnation, c.IfMissing, s.conflictWith(q, &sub, &settings))
+		if r.Code.Accepted() && q.subscription != nil {
+			s.adopt(q, x)
+		}
+		return r
 	}
 	if s.isTopic(c.Queue) {
 		return Result{Code: api.CodeConflict, Detail: "the name is a topic's"}
@@ -140,6 +150,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	q := s.newPair(c.Queue, settings)
 	q.subscription = &sub
 	t.bind(q, s.boundSubscriptions)
+	s.setOwner(q, x.user())
 	return Result{Value: q.incarnation}
 }
 
@@ -189,7 +200,11 @@ func (sub *subscription) adjustSettings(t api.QueueSettings) (api.QueueSettings,
 func (t *topic) bind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 	sub := q.subscription
 	t.subscriptions.Set(q.incarnation, struct{}{})
-	t.filters.set(sub.filter, q.incarnation, true)
+	if sub.stopped {
+		t.stopped++
+	} else {
+		t.filters.set(sub.filter, q.incarnation, true)
+	}
 	if sub.session != 0 {
 		if bound[sub.session] == nil {
 			bound[sub.session] = &btree.Map[uint64, struct{}]{}
@@ -202,7 +217,11 @@ func (t *topic) bind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 func (t *topic) unbind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 	sub := q.subscription
 	t.subscriptions.Delete(q.incarnation)
-	t.filters.set(sub.filter, q.incarnation, false)
+	if sub.stopped {
+		t.stopped--
+	} else {
+		t.filters.set(sub.filter, q.incarnation, false)
+	}
 	if sub.session == 0 {
 		return
 	}

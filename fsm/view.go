@@ -468,6 +468,7 @@ func (s *View) info(q *queue) api.QueueInfo {
 	if sub := q.subscription; sub != nil {
 		t, _ := s.topics.Get(sub.topic)
 		i.Topic, i.Filter, i.Required, i.Session = t.name, sub.filter, sub.required, sub.session != 0
+		i.Owner, i.Stopped = sub.owner, sub.stopped
 	}
 	return i
 }

@@ -45,6 +45,7 @@ const (
 	KindReply        Kind = 28
 	KindAwait        Kind = 29
 	KindUnread       Kind = 30
+	KindAccessSet    Kind = 31
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -82,6 +83,7 @@ var table = [...]struct {
 	KindReply:        {"reply", func() Command { return new(Reply) }},
 	KindAwait:        {"await", func() Command { return new(Await) }},
 	KindUnread:       {"unread", func() Command { return new(Unread) }},
+	KindAccessSet:    {"accessset", func() Command { return new(AccessSet) }},
 }
 
 // Kinds is the number of kinds; the first is 1.
@@ -134,7 +136,7 @@ func (x *DetachNode) fields(f *codec) { f.text(&x.Node) }
 type Open struct {
 	Session          api.SessionID
 	Secret           SecretHash
-	Principal        string // not looked at by the state machine
+	Principal        string // the user; "" without credentials
 	IdleExpiryMillis uint32 // 0: an hour
 }
 
@@ -158,6 +160,11 @@ type Attach struct {
 	Node       string
 	Resume     bool
 	Tokens     []uint64 // held by the client; ascending
+
+	// Only with a Connection, in a cluster with users:
+
+	Revision  uint64 // of the rules by which the node has let the client in
+	Principal string // as in Open
 }
 
 func (*Attach) Kind() Kind { return KindAttach }
@@ -170,6 +177,10 @@ func (x *Attach) fields(f *codec) {
 	f.numbers(&x.Tokens)
 	if f.version >= VersionConnections {
 		f.bool(&x.Again)
+		if x.Revision > 0 || f.reads && f.in.Left() > 0 {
+			f.uint(&x.Revision)
+			f.text(&x.Principal)
+		}
 	}
 }
 
@@ -607,4 +618,17 @@ func (x *Unread) fields(f *codec) {
 	f.uint(&x.Place)
 	f.uint(&x.Token)
 	f.text(&x.Node)
+}
+
+// AccessSet replaces the users if they are still at the given revision. Only the leader creates
+// this command, from machine version 2 on.
+type AccessSet struct {
+	Revision uint64
+	Document []byte // see package access
+}
+
+func (*AccessSet) Kind() Kind { return KindAccessSet }
+func (x *AccessSet) fields(f *codec) {
+	f.uint(&x.Revision)
+	f.binary(&x.Document)
 }

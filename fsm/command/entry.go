@@ -25,11 +25,16 @@ const (
 	// VersionSteadyTimes is the first version with the steady clock. The wall clock of
 	// the state follows the leader's back, and only times of delivery go by it.
 	VersionSteadyTimes Version = 2
+	// VersionUsers is the first version with the command AccessSet.
+	VersionUsers Version = 2
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
 // where a rule applies names it. A state that is raised has the zero value of what its
 // old version did not store. This means "not known".
+
+// KeepsUsers reports whether the state can have users.
+func (v Version) KeepsUsers() bool { return v >= VersionUsers }
 
 // ChecksContents reports whether an operation number that is used again with other
 // contents is a conflict. Version 1 returns the first result.

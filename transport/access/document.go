@@ -20,6 +20,14 @@ const (
 	AnonymousUser = "anonymous"
 )
 
+// WarningOpen is the warning of a node that other machines can reach while AnonymousUser is an
+// administrator.
+const (
+	WarningOpen = "open"
+	OpenProblem = "every client that reaches this node is an administrator"
+	OpenRemedy  = "use ferry secure init and --secure, add users, then run ferry user remove anonymous; --without-auth silences this warning"
+)
+
 // Limits of a document.
 const (
 	MaxDocumentBytes = 256 << 10            // as Encode returns it

@@ -22,12 +22,11 @@ var examples = []command.Command{
 	&command.Consume{}, &command.Cancel{}, &command.Credit{}, &command.QueueCreate{}, &command.QueueUpdate{}, &command.QueueDelete{},
 	&command.QueuePurge{}, &command.QueuePause{}, &command.SetVersion{}, &command.Checkpoint{}, &command.Commit{}, &command.Amend{}, &command.Breaker{},
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
-	&command.Reply{}, &command.Await{},
+	&command.Reply{}, &command.Await{}, &command.AccessSet{},
 }
 
 // The conversion keeps every field of a command, so that two logs that differ
-// anywhere differ after it. Exceptions are fields that the state machine ignores,
-// and secrets.
+// anywhere differ after it. Secrets are the exception.
 func TestEveryFieldIsTranslated(t *testing.T) {
 	kinds := map[command.Kind]bool{}
 	for _, c := range examples {
@@ -37,7 +36,7 @@ func TestEveryFieldIsTranslated(t *testing.T) {
 		want := describe(c)
 		require.NotEmpty(t, want.Kind, "%T", c)
 		eachField(full, fmt.Sprintf("%T", c), func(path string, f reflect.Value) {
-			if strings.HasSuffix(path, ".Principal") || strings.HasSuffix(path, ".Secret") {
+			if strings.HasSuffix(path, ".Secret") {
 				return
 			}
 			old := reflect.New(f.Type()).Elem()
@@ -48,7 +47,7 @@ func TestEveryFieldIsTranslated(t *testing.T) {
 		})
 		require.Equal(t, want, describe(c))
 	}
-	require.Len(t, kinds, int(command.KindAwait), "every kind has an example")
+	require.Len(t, kinds, command.Kinds-1, "every kind except Unread has an example")
 }
 
 // fill sets every field to something.

@@ -5,6 +5,7 @@
 package logentry
 
 import (
+	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
 	"strconv"
@@ -46,10 +47,10 @@ func describe(x command.Command) (c logjson.Command) {
 	case *command.DetachNode:
 		c.Node = x.Node
 	case *command.Open:
-		c.Session, c.IdleMillis = id(x.Session), x.IdleExpiryMillis
+		c.Session, c.IdleMillis, c.User = id(x.Session), x.IdleExpiryMillis, x.Principal
 	case *command.Attach:
 		c.Session, c.Epoch, c.Node, c.Resume, c.Tokens = id(x.Session), x.Epoch, x.Node, x.Resume, x.Tokens
-		c.Connection, c.Again = x.Connection, x.Again
+		c.Connection, c.Again, c.User, c.Revision = x.Connection, x.Again, x.Principal, x.Revision
 	case *command.Detach:
 		c.Session, c.Connection, c.Epoch, c.Node, c.Cause = id(x.Session), x.Connection, x.Epoch, x.Node, cause(x.Cause)
 	case *command.End:
@@ -59,6 +60,8 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Consumer, c.Through = x.Consumer, x.Through
 	case *command.Await:
 		c.Session, c.Connection, c.Epoch, c.Number = id(x.Session), x.Connection, x.Epoch, x.Number
+	case *command.AccessSet:
+		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(x.Document))
 	case *command.SetVersion:
 		c.Version = uint16(x.Version)
 	default:

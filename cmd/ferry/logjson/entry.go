@@ -70,6 +70,10 @@ type Command struct {
 	Taken          []uint64           `json:"taken,omitempty"`    // request: numbers of earlier requests that are answered
 	WithinMillis   uint32             `json:"within,omitempty"`   // request: time until its deadline
 	Version        uint16             `json:"version,omitempty"`  // version: new machine version
+
+	User     string `json:"user,omitempty"`     // open, attach
+	Revision uint64 `json:"revision,omitempty"` // of the users; attach: at the node; accessset: before the change
+	Document string `json:"document,omitempty"` // accessset: its SHA-256
 }
 
 // Messages are the messages of a command. Every field has one value for each message.

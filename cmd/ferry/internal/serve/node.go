@@ -158,6 +158,7 @@ func (n *node) openCluster(version string) error {
 			TrailingBytes:    int64(c.TrailingBytes),
 			BodyBytes:        bodyBytes(c),
 			Disk:             DiskSpace(c),
+			StartClosed:      c.Secure != "",
 		},
 		Logger:           n.plain, // it adds the name
 		Metrics:          metrics,
@@ -179,6 +180,10 @@ func (n *node) openBroker() error {
 	for _, g := range n.cluster.Groups() {
 		groups = append(groups, g)
 	}
+	audit, err := n.auditLogger()
+	if err != nil {
+		return err
+	}
 	b, err := broker.New(broker.Options{
 		Node:             n.conf.Node,
 		ClusterID:        n.cluster.ClusterID,
@@ -187,6 +192,9 @@ func (n *node) openBroker() error {
 		Admin:            n.admin(),
 		Logger:           n.log,
 		Refusals:         n.refusals,
+		Audit:            audit,
+		ExpectUsers:      expectsUsers(n.conf),
+		OnRules:          n.onRules(),
 		MessageMax:       int(n.conf.MessageMax),
 		ConnectionsMax:   n.files.clients,
 		MemoryLimit:      messagesLimit(n.conf),

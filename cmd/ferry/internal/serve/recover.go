@@ -95,11 +95,11 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 	if s.replica, err = readStopped(ctx, s.stores); err != nil {
 		return err
 	}
-	if s.replica.LastIndex == 0 {
+	if s.replica.State.Index() == 0 { // not even the entry that closes a secured cluster
 		return fmt.Errorf("%w: the log of node %s is empty", ErrNothingToRecover, s.id.Name)
 	}
 	s.describe()
-	return nil
+	return s.keepClosed()
 }
 
 // nodeNameIn returns the name of the node that uses a folder. Unlike Load, it repairs nothing.

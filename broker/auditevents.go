@@ -1,0 +1,168 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// isTraffic reports whether a command belongs to publishing or consuming. It is audited only if it
+// is denied.
+func isTraffic(k command.Kind) bool {
+	return k >= command.KindOpen && k <= command.KindCredit || k == command.KindCommit || k >= command.KindRequest && k <= command.KindAwait
+}
+
+var amendOps = map[api.AmendAction]string{
+	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
+	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
+}
+
+// commandEvent describes a command.
+func commandEvent(x command.Command) AuditEvent {
+	switch x := x.(type) {
+	case *command.Publish:
+		return AuditEvent{Op: "publish", Name: x.Queue}
+	case *command.Request:
+		return AuditEvent{Op: "request", Name: x.Queue}
+	case *command.Consume:
+		return AuditEvent{Op: "consume", Name: x.Queue}
+	case *command.QueueCreate:
+		return AuditEvent{Op: "queue create", Name: x.Queue}
+	case *command.QueueUpdate:
+		return AuditEvent{Op: "queue update", Name: x.Queue}
+	case *command.QueueDelete:
+		return AuditEvent{Op: "queue delete", Name: x.Queue}
+	case *command.QueuePurge:
+		return AuditEvent{Op: "queue purge", Name: x.Queue}
+	case *command.QueuePause:
+		if x.Paused {
+			return AuditEvent{Op: "queue pause", Name: x.Queue}
+		}
+		return AuditEvent{Op: "queue resume", Name: x.Queue}
+	case *command.Breaker:
+		if x.Action == api.BreakerOpen {
+			return AuditEvent{Op: "breaker open", Name: x.Queue}
+		}
+		return AuditEvent{Op: "breaker close", Name: x.Queue}
+	case *command.GroupResume:
+		return AuditEvent{Op: "group resume", Name: x.Queue, Detail: "group " + x.Group}
+	case *command.TenantWeight:
+		return AuditEvent{Op: "tenant weight", Name: x.Queue, Detail: fmt.Sprintf("tenant %s, weight %d", x.Tenant, x.Weight)}
+	case *command.TopicCreate:
+		return AuditEvent{Op: "topic create", Name: x.Topic}
+	case *command.TopicDelete:
+		return AuditEvent{Op: "topic delete", Name: x.Topic}
+	case *command.Subscribe:
+		return AuditEvent{Op: "subscribe", Name: x.Queue, Detail: "topic " + x.Topic + ", filter " + x.Filter}
+	case *command.Amend:
+		e := AuditEvent{Op: amendOps[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
+		if len(x.Items) == 1 {
+			e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
+		}
+		if x.Action == api.AmendMove {
+			e.Detail += " to " + moveTarget(x)
+		}
+		return e
+	}
+	return AuditEvent{Op: x.Kind().String()}
+}
+
+// auditResult audits the outcome of a client's operation, if it needs a line.
+func (o *op) auditResult(r *transport.Result) {
+	if o.event == nil {
+		if r.Code == api.CodeDenied && (o.kind == command.KindOpen || o.kind == command.KindAttach) {
+			o.conn.audit(AuditEvent{Op: "session " + o.kind.String(), Code: r.Code, Detail: "the session has another user or secret"})
+		}
+		return
+	}
+	e, failed := *o.event, 0
+	e.Code = r.Code
+	for _, v := range r.Items {
+		if !v.Code.Accepted() {
+			failed++
+		}
+	}
+	if failed > 0 {
+		e.Detail += fmt.Sprintf(", %d not changed", failed)
+	}
+	o.conn.audit(e)
+}
+
+// queryEvent describes a query, and reports whether it is audited even if it is allowed.
+func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
+	switch q.Kind {
+	case transport.QueryAccess:
+		return AuditEvent{Op: "access show"}, false
+	case transport.QueryBrowse:
+		queue, contents := browseTarget(q)
+		if contents {
+			return AuditEvent{Op: "message read", Name: queue}, true
+		}
+		return AuditEvent{Op: "query browse", Name: queue}, false
+	}
+	return AuditEvent{Op: "query " + q.Kind, Name: q.Name}, false
+}
+
+var controlOps = map[string]string{
+	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
+	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change",
+}
+
+func controlEvent(m *transport.Control) AuditEvent {
+	return AuditEvent{Op: cmp.Or(controlOps[m.Kind], "cluster "+m.Kind), Name: m.Node}
+}
+
+// auditControl audits a control that was allowed. Backups and restores consist of many controls, of
+// which few get a line. before are the rules before the control.
+func (c *conn) auditControl(m *transport.Control, before *access.Rules, reply []byte, err error) {
+	e, wanted := controlEvent(m), true
+	switch m.Kind {
+	case "find-server": // only reads
+		return
+	case transport.ControlSetAccess:
+		if err != nil {
+			reply = m.Body
+		}
+		e.Name, e.Detail = describeChange(before, reply)
+	case transport.ControlCloseConnection:
+		var q transport.ConnectionClose
+		if q.Decode(m.Body) == nil {
+			e.Name = fmt.Sprintf("%s/%d", m.Node, q.Number)
+		}
+	case transport.ControlBackup:
+		var q transport.BackupRead
+		var piece transport.BackupPiece
+		wanted = q.Decode(m.Body) == nil && q.Offset == 0 && piece.Decode(reply) == nil && piece.Size > 0
+	case transport.ControlRestore:
+		var q transport.RestoreWrite
+		var r transport.RestoreReply
+		wanted = q.Decode(m.Body) == nil && r.Decode(reply) == nil && (q.Offset == 0 || r.Done)
+		if wanted && !r.Done {
+			e.Op = "restore start"
+		}
+		if q.Access {
+			e.Detail = "with users"
+		}
+	}
+	if e.Code = outcomeOf(err); wanted || err != nil {
+		c.audit(e)
+	}
+}
+
+// outcomeOf returns the code of a query or control. One that was not answered may have had its
+// effect.
+func outcomeOf(err error) api.Code {
+	switch {
+	case err == nil:
+		return api.CodeOK
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, api.CodeTimeout):
+		return api.CodeUnknownOutcome
+	}
+	return toClient(transport.AsError(err).Code)
+}

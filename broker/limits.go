@@ -1,0 +1,144 @@
+package broker
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// userLimits has the usage of each user at this node. A user keeps it without connections, so that
+// a new connection does not begin with a new burst.
+type userLimits struct {
+	mu    sync.Mutex
+	users map[string]*usage
+}
+
+// usage is shared by the connections of a user.
+type usage struct {
+	connections int // guarded by userLimits.mu
+
+	mu   sync.Mutex
+	rate *publishRate
+}
+
+// connect counts a connection, or returns why the user cannot have another one.
+func (l *userLimits) connect(user *access.User) (*usage, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	u := l.users[user.Name]
+	if u == nil {
+		u = &usage{}
+		l.users[user.Name] = u
+	}
+	if user.Connections > 0 && u.connections >= user.Connections {
+		return nil, transport.Errorf(api.CodeLimit, "user %s has reached the limit of %s at this node", user.Name, api.Count(user.Connections, "connection"))
+	}
+	u.connections++
+	return u, nil
+}
+
+// disconnect undoes connect. u may be nil.
+func (l *userLimits) disconnect(u *usage) {
+	if u != nil {
+		l.mu.Lock()
+		u.connections--
+		l.mu.Unlock()
+	}
+}
+
+// forget removes the users that no longer exist.
+func (l *userLimits) forget(rules *access.Rules) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.users, func(name string, u *usage) bool { return u.connections == 0 && rules.User(name) == nil })
+}
+
+// takeRate counts n messages against the publish rates of the connection and of its user.
+func (c *conn) takeRate(n int) (transport.Result, bool) {
+	r, ok := c.rate.take(n, time.Now())
+	limit := c.rights.user.PublishRate
+	if !ok || limit == 0 {
+		return r, ok
+	}
+	u := c.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.rate == nil || u.rate.bucket.Burst() != limit {
+		u.rate = &publishRate{bucket: rate.NewLimiter(rate.Limit(limit), limit), of: "user " + c.principal.User}
+	}
+	return u.rate.take(n, time.Now())
+}
+
+// An address that has failed failuresMax logins within failuresWindow must wait for the end of that
+// time. Each token that exists is counted separately, and all others together. So a service with a
+// wrong token does not lock out the services behind the same address.
+const (
+	failuresMax    = 5
+	failuresWindow = 10 * time.Second
+	failureKeysMax = 1 << 14 // above it, new addresses are not counted
+)
+
+var errTooManyFailures = fmt.Errorf("too many failed logins from this address: check the token, and wait %v", failuresWindow)
+
+// loginFailures counts the failed logins with tokens.
+type loginFailures struct {
+	mu     sync.Mutex
+	counts map[failureKey]failureCount
+}
+
+type failureKey struct {
+	host  string
+	token access.Principal
+}
+
+type failureCount struct {
+	n     int
+	until time.Time
+}
+
+// verify verifies a token unless its address has to wait. With an error, the principal has the user
+// that the token names, if that user exists.
+func (f *loginFailures) verify(rules *access.Rules, token access.Secret, remote string, now time.Time) (p access.Principal, wait time.Duration, err error) {
+	if p, _ = access.ParseToken(token); rules.User(p.User) == nil {
+		p = access.Principal{}
+	}
+	key := failureKey{host: hostOf(remote)}
+	if rules.Valid(p, time.Time{}) {
+		key.token = p
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	count, counted := f.counts[key]
+	if !now.Before(count.until) {
+		count = failureCount{until: now.Add(failuresWindow)}
+	}
+	if count.n >= failuresMax {
+		return p, count.until.Sub(now), errTooManyFailures
+	}
+	if _, err = rules.VerifyToken(token, now); err != nil && (counted || len(f.counts) < failureKeysMax) {
+		count.n++
+		f.counts[key] = count
+	}
+	return p, 0, err
+}
+
+func (f *loginFailures) forget(now time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.counts, func(_ failureKey, c failureCount) bool { return !now.Before(c.until) })
+}
+
+func hostOf(address string) string {
+	if host, _, err := net.SplitHostPort(address); err == nil {
+		return host
+	}
+	return address
+}

@@ -1,0 +1,158 @@
+package broker
+
+import (
+	"errors"
+	"net"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// Door is the way by which a request has reached a node.
+type Door string
+
+// The doors.
+const (
+	DoorTCP     Door = "tcp"
+	DoorHTTP    Door = "http"
+	DoorConsole Door = "console"
+)
+
+// Credentials identify a client. A token takes precedence. Without both, the client is anonymous.
+type Credentials struct {
+	Token access.Secret
+	Role  certs.Role // of a verified certificate
+}
+
+// caller is the client of a connection. It does not change after Hello.
+type caller struct {
+	principal access.Principal
+	door      Door
+	remote    string
+}
+
+// sessionPrincipal returns the user as sessions store it.
+func (c *caller) sessionPrincipal() string {
+	if c.principal.User == access.AnonymousUser {
+		return ""
+	}
+	return c.principal.User
+}
+
+// Authenticate returns the principal of a client, and audits a failure. The error is a
+// *transport.Error: CodeNoLeader while this node does not know the users, otherwise CodeDenied.
+// After too many failed logins, CodeDenied has a RetryAfterMs.
+func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.Principal, error) {
+	if c == (Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}) {
+		return access.Principal{User: access.AdminUser}, nil
+	}
+	rules, err := b.awaitRules(b.ctx, c != Credentials{})
+	if err != nil {
+		return access.Principal{}, err
+	}
+	var p access.Principal
+	var wait time.Duration
+	if c.Token.IsZero() {
+		p, err = verifyRole(rules, c.Role)
+	} else {
+		p, wait, err = b.failures.verify(rules, c.Token, remote, time.Now())
+	}
+	if err == nil {
+		return p, nil
+	}
+	b.metrics.failedLogins.WithLabelValues(string(door)).Inc()
+	b.Audit(AuditEvent{User: p.User, Address: remote, Door: door, Op: "login", Code: api.CodeDenied, Detail: err.Error()})
+	e := transport.Errorf(api.CodeDenied, "%v", err)
+	e.RetryAfterMs = uint32((wait + time.Millisecond - 1).Milliseconds())
+	return access.Principal{}, e
+}
+
+// verifyRole returns the principal of a client without a token, also with an error.
+func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) {
+	p, why := access.Principal{User: role.Name}, "the user of the certificate does not exist: see ferry user add"
+	switch role.Kind {
+	case certs.KindUser:
+	case "":
+		p.User, why = access.AnonymousUser, "this cluster needs credentials: set FERRY_CREDENTIALS to a file from ferry user add"
+	default:
+		p.User, why = "", "the certificate of a node cannot be used by a client"
+	}
+	if rules.User(p.User) == nil {
+		return p, errors.New(why)
+	}
+	return p, nil
+}
+
+// SignLogin returns a login for a token that Authenticate has accepted. Every node accepts the
+// login until the given time, or until the token ends.
+func (b *Broker) SignLogin(token access.Secret, until time.Time) (access.Secret, error) {
+	rules, err := b.awaitRules(b.ctx, true)
+	if err != nil {
+		return access.Secret{}, err
+	}
+	login, err := rules.SignLogin(token, time.Now(), until)
+	return login, asDenied(err)
+}
+
+// VerifyLogin returns the principal of a login. Its errors have the codes of Authenticate.
+func (b *Broker) VerifyLogin(login access.Secret) (access.Principal, error) {
+	rules, err := b.awaitRules(b.ctx, true)
+	if err != nil {
+		return access.Principal{}, err
+	}
+	p, err := rules.VerifyLogin(login, time.Now())
+	return p, asDenied(err)
+}
+
+func asDenied(err error) error {
+	if err == nil {
+		return nil
+	}
+	return transport.Errorf(api.CodeDenied, "%v", err)
+}
+
+// ServeAs serves a client inside of this process with the rights of a principal that the caller has
+// authenticated. It reads the preface, and returns when the connection is closed. remote is the
+// address for the audit log.
+func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote string) {
+	timeout := time.AfterFunc(b.o.HelloTimeout, func() { _ = nc.Close() })
+	preface, err := transport.ReadPreface(nc)
+	timeout.Stop()
+	if err == nil && p.User == "" {
+		err = asDenied(access.ErrLogin)
+	}
+	if err != nil {
+		b.end(transport.NewConn(nc, transport.ConnOptions{}), err)
+		return
+	}
+	b.accept(nc, preface, caller{principal: p, door: door, remote: remote})
+}
+
+// login finds the user of a connection, and counts the connection for that user.
+func (c *conn) login(h *transport.Hello) (err error) {
+	role, encrypted := transport.Peer(c.t.NetConn())
+	switch {
+	case c.principal.User != "": // from ServeAs
+	case h.TLS && !encrypted:
+		return transport.Errorf(api.CodeUnsupported, "the client wants TLS, but this connection is not encrypted")
+	case h.Auth != transport.AuthToken && (h.Auth != "" || len(h.AuthData) > 0):
+		return transport.Errorf(api.CodeUnsupported, "unknown kind of authentication: this node supports %q", transport.AuthToken)
+	case h.Auth == transport.AuthToken && len(h.AuthData) == 0:
+		return asDenied(access.ErrMalformed)
+	default:
+		credentials := Credentials{Token: access.NewSecret(string(h.AuthData)), Role: role}
+		if c.principal, err = c.b.Authenticate(credentials, c.door, c.remote); err != nil {
+			return err
+		}
+	}
+	if c.useRules() != nil {
+		return asDenied(access.ErrLogin)
+	}
+	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {
+		c.audit(AuditEvent{Op: "login", Code: api.CodeLimit, Detail: transport.AsError(err).Message})
+	}
+	return err
+}

@@ -1,0 +1,110 @@
+package broker
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// watchRules follows the rules of the state, and closes the connections that they no longer allow.
+func (b *Broker) watchRules() {
+	tick := time.NewTicker(rulesEvery)
+	defer tick.Stop()
+	usableAt := time.Now()
+	for {
+		a := b.rules.refresh()
+		if _, usable := b.usableRules(false); usable {
+			usableAt = time.Now()
+		}
+		if b.rules.hasUsers() {
+			b.closeLoggedOut(time.Since(usableAt) > rulesWait)
+			b.closeRevoked(a.Revoked)
+			b.limits.forget(a.Rules)
+		}
+		b.failures.forget(time.Now())
+		b.o.OnRules(b.rules.hasUsers(), b.OpenToAll())
+		select {
+		case <-tick.C:
+		case <-b.rules.changed:
+		case <-b.ctx.Done():
+			return
+		}
+	}
+}
+
+// errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
+// token for its next Hello.
+func (c *conn) errLoggedOut() *transport.Error {
+	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, or the token has expired", c.principal.User)
+}
+
+// closeLoggedOut closes the connections whose user or token is gone. If the rules are outdated,
+// that may be true for any user.
+func (b *Broker) closeLoggedOut(outdated bool) {
+	b.connsMu.Lock()
+	conns := slices.Collect(maps.Keys(b.conns))
+	b.connsMu.Unlock()
+	rules, now := b.rules.applied.Load().Rules, time.Now() // not older than those of any login above
+	for _, c := range conns {
+		switch {
+		case !rules.Valid(c.principal, now):
+			c.evict(c.errLoggedOut())
+		case outdated && c.principal.User != access.AdminUser:
+			c.evict(transport.Errorf(api.CodeNoLeader, "node %s has not applied the last change of users", b.o.Node))
+		}
+	}
+}
+
+// closeRevoked closes the connections whose sessions a change of rights has ended. A client that
+// only waits for deliveries would not notice otherwise.
+func (b *Broker) closeRevoked(revoked uint64) {
+	d := b.rules.home
+	handles := slices.DeleteFunc(d.sessions.all(), func(h *handle) bool { return !h.attached.Load() || h.reviewed >= revoked })
+	if len(handles) == 0 {
+		return
+	}
+	d.group.View(func(s *fsm.View) {
+		for _, h := range handles {
+			// A session that was attached by older rules was attached before that change, so this
+			// replica has applied its Open.
+			if h.reviewed = revoked; h.revision.Load() < revoked && !s.HasSession(h.session) {
+				h.conn.evict(transport.Errorf(api.CodeSessionExpired, "the rights of user %s have changed", h.conn.principal.User))
+			}
+		}
+	})
+}
+
+// evict closes the connection in the background. Requests in flight get some time for their
+// replies, because one of them may be the change that ends this connection.
+func (c *conn) evict(why *transport.Error) {
+	if !c.evicted.CompareAndSwap(nil, why) {
+		return
+	}
+	c.b.loops.Go(func() {
+		pollUntil(c.ctx, rulesWait+rulesEvery, func() bool { return len(c.queries) == 0 })
+		if err := c.t.Abort(why, closeTimeout); err != nil {
+			c.b.log.Debug("close of a connection", "remote", c.remote, "err", err)
+		}
+	})
+}
+
+// useRules makes the reader use the applied rules. An error ends the connection.
+func (c *conn) useRules() error {
+	if why := c.evicted.Load(); why != nil {
+		return why
+	}
+	rules := c.b.rules.applied.Load().Rules
+	if rules == c.rights.rules {
+		return nil
+	}
+	if !rules.Valid(c.principal, time.Now()) {
+		return c.errLoggedOut()
+	}
+	c.rights = newRights(rules, c.principal.User)
+	return nil
+}

@@ -1,0 +1,214 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A node takes its rules from its own replica, which can be behind the cluster. So it compares
+// revisions with the leader: before the first client after a start, once a second, and before it
+// passes on a query or control. Operations need no comparison, see fsm/access.go.
+
+const (
+	// requestRevision is the kind of PeerRequest in which two nodes exchange their revisions.
+	requestRevision = "access-revision"
+
+	rulesEvery   = 250 * time.Millisecond // how often the rules are read from the state
+	compareEvery = time.Second
+	rulesWait    = time.Second // how long a request waits for current rules
+	rulesPoll    = 5 * time.Millisecond
+)
+
+// nodeRules has the rules that a node uses, and what it knows about newer ones.
+type nodeRules struct {
+	home *dispatcher // of the group with the users
+
+	applied   atomic.Pointer[fsm.Access]
+	needed    atomic.Uint64 // rules with a lower revision are outdated
+	confirmed atomic.Bool   // a leader has reported its revision since the start
+	compared  atomic.Bool   // and since the leader or the link to it has changed
+
+	changed chan struct{} // capacity 1: wakes watchRules
+	compare chan struct{} // capacity 1: wakes watchLeader
+}
+
+// revisions is the body of requestRevision and of its reply.
+type revisions struct {
+	Applied uint64 // the receiver of a request waits for it
+	Revoked uint64 // see fsm.Access
+	Leads   bool   `body:"required"`
+}
+
+func (r *revisions) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
+
+// refresh reads the rules from the state.
+func (n *nodeRules) refresh() (a fsm.Access) {
+	n.home.group.View(func(s *fsm.View) {
+		a = s.Access()
+		if old := n.applied.Load(); old == nil || *old != a {
+			n.applied.Store(new(a)) // inside of View, so that older rules never replace newer ones
+			signal(n.changed)
+		}
+	})
+	return a
+}
+
+func (n *nodeRules) need(revision uint64) {
+	for old := n.needed.Load(); old < revision && !n.needed.CompareAndSwap(old, revision); {
+		old = n.needed.Load()
+	}
+}
+
+// hasUsers reports whether the cluster is known to have users.
+func (n *nodeRules) hasUsers() bool { return n.applied.Load().HasUsers() || n.needed.Load() > 0 }
+
+// routeChanged causes a new comparison with the leader.
+func (n *nodeRules) routeChanged() {
+	n.compared.Store(false)
+	signal(n.compare)
+}
+
+// usableRules returns the applied rules, and whether they may be used. A node that has no sign of
+// users does not wait for a leader. Credentials of a client are such a sign.
+func (b *Broker) usableRules(credentials bool) (*access.Rules, bool) {
+	confirmed := b.rules.confirmed.Load() // first, because it is set last
+	a := b.rules.applied.Load()
+	return a.Rules, a.Rules.Revision() >= b.rules.needed.Load() && (confirmed || !a.HasUsers() && !b.o.ExpectUsers && !credentials)
+}
+
+// awaitRules returns the rules. If they are outdated and there is a leader, it waits for newer
+// ones. With an error it returns access.ClosedRules.
+func (b *Broker) awaitRules(ctx context.Context, credentials bool) (rules *access.Rules, err error) {
+	rules, usable := b.usableRules(credentials)
+	if !usable {
+		pollUntil(ctx, rulesWait, func() bool {
+			b.rules.refresh()
+			rules, usable = b.usableRules(credentials)
+			mode, _ := b.rules.home.route()
+			return usable || mode == modeNone
+		})
+	}
+	if !usable {
+		e := transport.Errorf(api.CodeNoLeader, "node %s has not caught up with a leader, so it does not know the current users yet", b.o.Node)
+		e.RetryAfterMs = retryAfterMillis
+		return access.ClosedRules(), e
+	}
+	return rules, nil
+}
+
+// Rules returns the current rules. While this node does not know them, only the built-in
+// administrator has rights.
+func (b *Broker) Rules() *access.Rules {
+	rules, _ := b.awaitRules(b.ctx, false)
+	return rules
+}
+
+// OpenToAll reports whether clients without credentials are administrators.
+func (b *Broker) OpenToAll() bool {
+	rules, usable := b.usableRules(false)
+	return usable && rules.May(access.AnonymousUser, access.Admin, "")
+}
+
+// pollUntil reports whether done returned true within the limit.
+func pollUntil(ctx context.Context, limit time.Duration, done func() bool) bool {
+	for end := time.Now().Add(limit); !done(); time.Sleep(rulesPoll) {
+		if ctx.Err() != nil || time.Now().After(end) {
+			return false
+		}
+	}
+	return true
+}
+
+func (d *dispatcher) route() (_ mode, leader string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.mode, d.info.Leader
+}
+
+// compareRules finds out from the leader whether this node's rules are outdated.
+func (b *Broker) compareRules(ctx context.Context) error {
+	n := &b.rules
+	if n.compared.Load() && !n.hasUsers() {
+		return nil // the leader announces the first users
+	}
+	var theirs revisions
+	switch mode, leader := n.home.route(); mode {
+	case modeLead:
+		theirs.Leads = true
+	case modeForward:
+		ctx, cancel := context.WithTimeout(ctx, rulesWait)
+		defer cancel()
+		if err := b.askNode(ctx, leader, requestRevision, &revisions{}, &theirs); err != nil {
+			theirs = revisions{Leads: errors.Is(err, api.CodeUnsupported)} // a build without users
+		}
+	}
+	if !theirs.Leads {
+		return transport.Errorf(api.CodeNoLeader, "node %s reaches no leader", b.o.Node)
+	}
+	n.need(theirs.Revoked)
+	if !n.confirmed.Load() {
+		n.need(theirs.Applied)
+	}
+	n.refresh()
+	n.confirmed.Store(true)
+	n.compared.Store(true)
+	return nil
+}
+
+// watchLeader compares revisions with the leader regularly.
+func (b *Broker) watchLeader() {
+	for {
+		pause := compareEvery
+		if b.compareRules(b.ctx) != nil {
+			pause = rulesEvery
+		}
+		select {
+		case <-time.After(pause):
+		case <-b.rules.compare:
+		case <-b.ctx.Done():
+			return
+		}
+	}
+}
+
+// announceRules waits until the connected nodes use this node's rules, so that a new user can log
+// in at each of them. A node that is too slow learns that its rules are outdated.
+func (b *Broker) announceRules(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, rulesWait)
+	defer cancel()
+	a := b.rules.refresh()
+	ours := revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}
+	var asked sync.WaitGroup
+	for _, p := range b.allPeers() {
+		asked.Go(func() {
+			if err := b.askNode(ctx, p.name, requestRevision, &ours, &revisions{}); err != nil {
+				b.log.Debug("another node has not confirmed the new users", "peer", p.name, "err", err)
+			}
+		})
+	}
+	asked.Wait()
+}
+
+// onRevision answers requestRevision.
+func (b *Broker) onRevision(ctx context.Context, body []byte) ([]byte, error) {
+	var theirs revisions
+	if err := transport.Unmarshal(body, &theirs); err != nil {
+		return nil, err
+	}
+	b.rules.need(theirs.Revoked)
+	ours := revisions{Leads: b.rules.home.leads()}
+	pollUntil(ctx, rulesWait, func() bool {
+		a := b.rules.refresh()
+		ours.Applied, ours.Revoked = a.Rules.Revision(), a.Revoked
+		return ours.Applied >= theirs.Applied
+	})
+	return ours.AppendTo(nil), nil
+}

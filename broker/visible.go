@@ -1,0 +1,141 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// hiddenName replaces the name of a queue or topic on which the user has no right.
+const hiddenName = "(hidden)"
+
+func (r rights) shown(name string) string {
+	if name == "" || r.may(access.Any, name) {
+		return name
+	}
+	return hiddenName
+}
+
+// visibleQuery answers a query without the queues and topics that the user may not see.
+func (b *Broker) visibleQuery(ctx context.Context, r rights, q transport.Query) (transport.QueryReply, error) {
+	if r.may(access.Look, access.All) {
+		return b.query(ctx, &q)
+	}
+	switch q.Kind {
+	case transport.QueryQueues, transport.QuerySubscriptions:
+		var l transport.QueueList
+		return visiblePage(ctx, b, q, &l, &l.Queues, &l.More, func(i *api.QueueInfo) (string, bool) {
+			i.Topic = r.shown(i.Topic)
+			return i.Name, r.may(access.Any, i.Name)
+		})
+	case transport.QueryTopics:
+		var l transport.TopicList
+		return visiblePage(ctx, b, q, &l, &l.Topics, &l.More, func(i *api.TopicInfo) (string, bool) {
+			return i.Name, r.may(access.Any, i.Name)
+		})
+	case transport.QueryConsumers:
+		var l transport.ConsumerList
+		return visiblePage(ctx, b, q, &l, &l.Consumers, &l.More, func(i *transport.ConsumerInfo) (string, bool) {
+			return strconv.FormatUint(i.ID, 10), r.may(access.Look, i.Queue)
+		})
+	case transport.QueryQueue:
+		return editedReply(ctx, b, &q, func(i *transport.QueueReply) { i.Topic = r.shown(i.Topic) })
+	case transport.QueryExplain:
+		return editedReply(ctx, b, &q, r.hideReasons)
+	case transport.QueryTrace:
+		return editedReply(ctx, b, &q, r.hideEvents)
+	case transport.QueryConnections:
+		q.Name = r.user.Name
+	}
+	return b.query(ctx, &q)
+}
+
+// visiblePage reads a list until it has a full page of visible items, because a client continues
+// after the last item that it got. items and more are fields of list. visit returns the key of an
+// item for paging, and whether it is visible.
+func visiblePage[L, T any](ctx context.Context, b *Broker, q transport.Query, list *L, items *[]T, more *bool,
+	visit func(*T) (after string, visible bool)) (transport.QueryReply, error) {
+	limit := page(q.Limit)
+	q.Limit = pageMax
+	var found []T
+	for ctx.Err() == nil {
+		*list = *new(L)
+		reply, err := b.query(ctx, &q)
+		if err == nil {
+			err = transport.Unmarshal(reply.Body, list)
+		}
+		if err != nil {
+			return transport.QueryReply{}, err
+		}
+		for _, item := range *items {
+			var visible bool
+			if q.After, visible = visit(&item); visible {
+				found = append(found, item)
+			}
+		}
+		if len(found) > limit || !*more {
+			*items, *more = found[:min(len(found), limit)], len(found) > limit
+			reply.Body = transport.Marshal(list)
+			return reply, nil
+		}
+	}
+	return transport.QueryReply{}, ctx.Err()
+}
+
+func editedReply[T any](ctx context.Context, b *Broker, q *transport.Query, edit func(*T)) (transport.QueryReply, error) {
+	var body T
+	reply, err := b.query(ctx, q)
+	if err == nil {
+		err = transport.Unmarshal(reply.Body, &body)
+	}
+	if err != nil {
+		return transport.QueryReply{}, err
+	}
+	edit(&body)
+	reply.Body = transport.Marshal(&body)
+	return reply, nil
+}
+
+// namedAfter has the reasons that name another queue or a topic, with the words before that name in
+// their text.
+var namedAfter = map[string]string{
+	api.ExplainMissed: "of topic ", api.ExplainTopicUnseen: "of topic ", api.ExplainStopped: "on topic ",
+	api.ExplainTopicRefuses: "required subscription ",
+}
+
+func (r rights) hideReasons(x *transport.ExplainReply) {
+	for i := range x.Reasons {
+		y := &x.Reasons[i]
+		if before, ok := namedAfter[y.Kind]; ok {
+			y.Text, y.Name = strings.Replace(y.Text, before+y.Name, before+r.shown(y.Name), 1), r.shown(y.Name)
+		}
+	}
+}
+
+func (r rights) hideEvents(x *transport.TraceReply) {
+	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.may(access.Look, e.Queue) })
+	for i := range x.Events {
+		if e := &x.Events[i]; e.Kind == api.TraceMoved {
+			e.Detail = r.shown(e.Detail)
+		}
+	}
+}
+
+// visibleDetail returns the text of a result of the state machine. Two of them name something that
+// the client has not named: the full subscription of a topic, and the topic of an existing queue.
+func (c *conn) visibleDetail(detail string) string {
+	for _, before := range [...]string{"subscription ", "the queue is a subscription of topic "} {
+		if rest, ok := strings.CutPrefix(detail, before); ok {
+			name, _, _ := strings.Cut(rest, " ")
+			if !c.b.rules.applied.Load().Rules.May(c.principal.User, access.Any, name) {
+				return before + hiddenName + rest[len(name):]
+			}
+		}
+	}
+	return detail
+}

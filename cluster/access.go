@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// proposeFirst proposes the first entry of a leadership, and waits for it. With
+// GroupOptions.StartClosed, the very first entry of a cluster also sets an access document without
+// users. So no state of that cluster lets in a client without credentials.
+func (g *Group) proposeFirst(l *leadership) error {
+	commands, count := command.Append(nil, &command.Leader{Node: g.opts.Node}), 1
+	if g.opts.StartClosed && g.stateIsNew() {
+		// After a restart, the state of an old cluster looks new until its log is applied.
+		g.pending.Begin()
+		err := g.raft.Barrier(g.opts.EnqueueTimeout).Error()
+		g.pending.End()
+		if err != nil {
+			return err
+		}
+		if g.stateIsNew() {
+			commands = command.Append(commands, &command.SetVersion{Version: command.VersionUsers})
+			commands = command.Append(commands, &command.AccessSet{Document: access.Document{}.Encode()})
+			count += 2
+		}
+	}
+	l.proposals.begin()
+	_, err := g.append(l, command.Clock{}, commands, count)()
+	return err
+}
+
+func (g *Group) stateIsNew() (is bool) {
+	g.View(func(s *fsm.View) { is = s.Index() == 0 })
+	return is
+}
+
+func (g *Group) access() (a fsm.Access) {
+	g.View(func(s *fsm.View) { a = s.Access() })
+	return a
+}
+
+// restoreAccess gives the state of a backup the users of the cluster. With fromBackup it keeps the
+// users of the backup, if it has any. Even then, clients without credentials get no right that they
+// lack in the cluster.
+func restoreAccess(state *fsm.State, current fsm.Access, fromBackup bool) (transport.RestoreReply, error) {
+	saved := state.Access()
+	d := saved.Rules.Document()
+	d.Remove(access.AnonymousUser)
+	reply := transport.RestoreReply{Users: uint32(len(d.Users))}
+	if fromBackup && saved.HasUsers() {
+		anonymous := saved.Rules.User(access.AnonymousUser)
+		if current.Rules.Narrows(saved.Rules, access.AnonymousUser) {
+			anonymous = current.Rules.User(access.AnonymousUser)
+		}
+		if anonymous != nil {
+			d.Users = append(d.Users, *anonymous)
+		}
+		// Nodes rely on revisions that only rise.
+		rules, err := access.Compile(max(current.Rules.Revision(), saved.Rules.Revision())+1, d.Encode())
+		if err != nil {
+			return reply, err
+		}
+		current = fsm.Access{Rules: rules, Revoked: rules.Revision()}
+	}
+	reply.Stopped = uint32(fsm.ReplaceAccess(state, current))
+	return reply, nil
+}

@@ -1,0 +1,73 @@
+package serve
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// usersMark returns the path of an empty file that exists if the cluster has users. After a start,
+// the state does not show that until a leader has committed the log.
+func usersMark(c *config.Config) string { return filepath.Join(c.Data, "has-users") }
+
+func hasUsersMark(c *config.Config) bool {
+	_, err := os.Stat(usersMark(c))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// expectsUsers reports whether the node must catch up with a leader before it lets clients in.
+func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMark(c) }
+
+// warnsIfOpen reports whether the node warns that clients without credentials may do everything.
+func warnsIfOpen(c *config.Config) bool { return c.OffLoopback() && !c.WithoutAuth }
+
+// isOpen reports whether the node has the warning access.WarningOpen.
+func (n *node) isOpen() bool { return warnsIfOpen(n.conf) && n.broker.OpenToAll() }
+
+// onRules returns the function for broker.Options.OnRules.
+func (n *node) onRules() func(hasUsers, open bool) {
+	marked, wasOpen := hasUsersMark(n.conf), false
+	return func(hasUsers, open bool) {
+		if hasUsers && !marked {
+			err := writeUsersMark(n.conf)
+			if marked = err == nil; !marked {
+				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
+			}
+		}
+		if open && !wasOpen && warnsIfOpen(n.conf) {
+			n.log.Warn(access.OpenProblem+": "+access.OpenRemedy, "warning", access.WarningOpen)
+		}
+		wasOpen = open
+	}
+}
+
+func writeUsersMark(c *config.Config) error {
+	f, err := os.OpenFile(usersMark(c), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	if dir, err := os.Open(c.Data); err == nil {
+		_ = dir.Sync() // not every system can sync a folder
+		_ = dir.Close()
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// keepClosed closes a recovered cluster to all but the built-in administrator, if the lost cluster
+// had users and this node's log ends before them.
+func (s *Survivor) keepClosed() error {
+	if s.replica.State.Access().HasUsers() || !hasUsersMark(s.conf) {
+		return nil
+	}
+	rules, err := access.Compile(1, access.Document{}.Encode())
+	if err == nil {
+		fsm.ReplaceAccess(s.replica.State, fsm.Access{Rules: rules, Revoked: rules.Revision()})
+	}
+	return err
+}

@@ -1,0 +1,178 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// The node of a client checks its rights. The state machine only ends what outlives that check.
+// The entry that takes a right away ends the user's sessions and stops the subscriptions that
+// needed the right. After it, no session can be attached through a node with the old rules.
+
+// Access has the users of a cluster.
+type Access struct {
+	Rules   *access.Rules
+	Revoked uint64 // the last revision that took away a right or a token; 0: none
+}
+
+// HasUsers reports whether the cluster has ever had an access document.
+func (a Access) HasUsers() bool { return a.Rules.Revision() > 0 }
+
+// Access returns the users. The result never changes, and may be kept.
+func (s *View) Access() Access { return s.access }
+
+// HasSession reports whether a session exists and has not ended.
+func (s *View) HasSession(id api.SessionID) bool { return s.byID[id] != 0 }
+
+func (x *session) user() string { return cmp.Or(x.principal, access.AnonymousUser) }
+
+// setAccess replaces the document. The value of its result is the revision afterwards.
+func (s *State) setAccess(c *command.AccessSet) Result {
+	old := s.access.Rules
+	switch {
+	case !s.version.KeepsUsers():
+		return Result{Code: api.CodeUnsupported, Detail: "users need machine version 2"}
+	case len(c.Document) > access.MaxDocumentBytes:
+		return Result{Code: api.CodeTooLarge, Detail: "the access document is larger than 256 KiB"}
+	case s.access.HasUsers() && c.Revision == old.Revision()-1 && bytes.Equal(c.Document, old.Text()):
+		return Result{Value: old.Revision()} // repeated after an unknown outcome
+	case c.Revision != old.Revision():
+		return Result{Code: api.CodeConflict, Value: old.Revision(),
+			Detail: fmt.Sprintf("the users are at revision %d, not %d: read them again", old.Revision(), c.Revision)}
+	}
+	rules, err := access.Compile(c.Revision+1, c.Document)
+	if err != nil { // its text depends on the version of Go
+		return Result{Code: api.CodeInvalid, Detail: "the access document is invalid"}
+	}
+	users, tokens := rules.Revoked(old)
+	s.access.Rules = rules
+	if len(users) > 0 || tokens {
+		s.access.Revoked = rules.Revision()
+	}
+	s.retireSessionsOf(users)
+	s.reviewSubscriptions()
+	return Result{Value: rules.Revision()}
+}
+
+func (s *State) retireSessionsOf(users map[string]bool) {
+	var serials []uint64
+	s.sessions.Scan(func(serial uint64, x *session) bool {
+		if !x.ending && users[x.user()] {
+			serials = append(serials, serial)
+		}
+		return true
+	})
+	for _, serial := range serials {
+		s.retire(s.session(serial))
+	}
+}
+
+// checkAttachUser refuses an Attach that was checked by outdated rules, or is of another user.
+func (s *View) checkAttachUser(x *session, c *command.Attach) Result {
+	switch {
+	case !s.access.HasUsers():
+	case c.Revision < s.access.Revoked, c.Revision == 0 && x.principal != "":
+		return Result{Code: api.CodeBusy, Cause: api.CauseLag, RetryAfterMs: api.RetryEntryMillis,
+			Detail: "the node has not applied the last change of users yet"}
+	case c.Principal != x.principal:
+		return Result{Code: api.CodeDenied}
+	}
+	return Result{}
+}
+
+// mustStop reports whether the owner of a subscription lacks the right to consume its topic.
+func (s *View) mustStop(sub *subscription) bool {
+	t, _ := s.topics.Get(sub.topic)
+	return sub.owner != "" && !s.access.Rules.May(sub.owner, access.Consume, t.name)
+}
+
+// reviewSubscriptions stops and restarts subscriptions after a change of the rules. It returns
+// the number of stopped ones. In a cluster without users, no subscription has an owner.
+func (s *State) reviewSubscriptions() (stopped int) {
+	var changed []uint64
+	s.queues.Scan(func(id uint64, q *queue) bool {
+		if sub := q.subscription; sub != nil && sub.owner != "" {
+			stop := s.access.HasUsers() && s.mustStop(sub)
+			if stop {
+				stopped++
+			}
+			if stop != sub.stopped || !s.access.HasUsers() {
+				changed = append(changed, id)
+			}
+		}
+		return true
+	})
+	for _, id := range changed {
+		q := s.queue(id)
+		s.setOwner(q, q.subscription.owner)
+	}
+	return stopped
+}
+
+// setOwner sets the owner of a subscription, and stops or restarts it by that user's rights.
+func (s *State) setOwner(q *queue, user string) {
+	sub := *q.subscription
+	sub.owner = ""
+	if s.access.HasUsers() {
+		sub.owner = user
+	}
+	if sub.stopped = s.mustStop(&sub); sub.stopped == q.subscription.stopped {
+		q.subscription = &sub
+		return
+	}
+	t := s.topic(sub.topic)
+	t.unbind(q, s.boundSubscriptions)
+	q.subscription = &sub
+	t.bind(q, s.boundSubscriptions)
+}
+
+// adopt makes the user who subscribes again the owner of a subscription that is stopped, or was
+// made without credentials.
+func (s *State) adopt(q *queue, x *session) {
+	if sub := q.subscription; sub.stopped || x.principal != "" && (sub.owner == "" || sub.owner == access.AnonymousUser) {
+		s.setOwner(q, x.user())
+	}
+}
+
+// ReplaceAccess replaces the users of a state that StartNewCluster gets next. It returns the
+// number of subscriptions that are stopped.
+func ReplaceAccess(s *State, a Access) (stopped int) {
+	if s.access = a; a.HasUsers() {
+		s.raiseVersion(command.VersionUsers)
+	}
+	return s.reviewSubscriptions()
+}
+
+// append appends the users to the head of a snapshot, if there are any.
+func (a Access) append(b []byte) []byte {
+	if !a.HasUsers() {
+		return b
+	}
+	b = wire.AppendUint(wire.AppendUint(b, a.Rules.Revision()), a.Revoked)
+	return wire.AppendBytes(b, a.Rules.Text())
+}
+
+func (x *restorer) access(c *wire.Cursor) error {
+	if !x.s.version.KeepsUsers() || c.Left() == 0 {
+		return nil
+	}
+	revision, revoked, text := readCounter(c), readCounter(c), c.BytesMax(access.MaxDocumentBytes)
+	if c.Err() != nil {
+		return c.Err()
+	}
+	if revision == 0 || revoked > revision {
+		return fmt.Errorf("users of revision %d, revoked in %d", revision, revoked)
+	}
+	rules, err := access.Compile(revision, text)
+	if err != nil {
+		return err
+	}
+	x.s.access = Access{rules, revoked}
+	return nil
+}
