@@ -89,7 +89,7 @@ func (f Folder) Init(nodes []Node, validity time.Duration) error {
 	}
 	url := "ferrys://" + strings.Join(addrs, ",")
 	if err := client.CheckURL(url); err != nil {
-		return err
+		return fmt.Errorf("clients cannot use these hosts: %w", err)
 	}
 	admin, err := userCredentials(ca, access.AdminUser, url, validity)
 	if err != nil {
@@ -151,7 +151,7 @@ func (f Folder) nodeFiles(ca *certs.Authority, n Node, validity time.Duration) (
 	}
 	var hosts []string
 	for _, host := range n.Hosts {
-		if bare, _, err := net.SplitHostPort(host); err == nil {
+		if bare, port, err := net.SplitHostPort(host); err == nil && strings.Trim(port, "0123456789") == "" {
 			host = bare
 		}
 		hosts = append(hosts, strings.Trim(host, "[]"))

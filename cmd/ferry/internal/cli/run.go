@@ -279,8 +279,9 @@ func (a *app) connectTo(ctx context.Context, url string, opts ...client.Option) 
 	dial, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
 	expiry := min(max(sessionExpiry, d), client.MaxSessionExpiry) // the session must outlive a request
-	opts = append([]client.Option{client.WithName(cmp.Or(a.path, "ferry")), client.WithRequestTimeout(d), client.WithSessionExpiry(expiry)}, opts...)
-	c, err := client.Dial(dial, url, append(opts, client.WithCredentials(a.flags.credentials))...)
+	opts = append([]client.Option{client.WithName(cmp.Or(a.path, "ferry")), client.WithRequestTimeout(d), client.WithSessionExpiry(expiry),
+		client.WithCredentials(a.flags.credentials), client.WithStateFunc(a.loginWarning())}, opts...)
+	c, err := client.Dial(dial, url, opts...)
 	if errors.Is(err, client.ErrCredentials) {
 		return nil, err
 	}
@@ -292,6 +293,21 @@ func (a *app) connectTo(ctx context.Context, url string, opts ...client.Option) 
 		return nil, fmt.Errorf("connect: %w", err)
 	}
 	return c, nil
+}
+
+// loginWarning returns a function that reports once that a running command was shut out. The command
+// would otherwise wait silently for new credentials.
+func (a *app) loginWarning() func(client.State, error) {
+	warned := false
+	return func(s client.State, err error) {
+		switch {
+		case s == client.Connected:
+			warned = false
+		case s == client.Reconnecting && !warned && (errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrHandshake)):
+			warned = true
+			a.say("Trying to log in again: %s", plainText(oneLine(err)))
+		}
+	}
 }
 
 // with connects and runs f within the timeout.

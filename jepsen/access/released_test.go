@@ -1,0 +1,145 @@
+//go:build linux && access
+
+package access
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/secure"
+)
+
+func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Nodes: 1, Binary: releasedBuild(t)})
+	env := []string{"FERRY_URL=" + c.URL(0)}
+	old := func(line string) string {
+		return run(t, command(t, releasedBuild(t), env, strings.Fields(line)...)).ok(t)
+	}
+	old("topic create events")
+	old("topic subscribe events work")
+	old("publish events before --subject a")
+
+	n := c.Nodes()[0]
+	n.Use(thisBuild(t), nil)
+	c.restart(n)
+	c.awaitUsersPossible()
+	old("health --http " + n.HTTP())
+	old("publish events after --subject a")
+	require.Contains(t, old("message browse work"), "before")
+	require.Equal(t, "before\nafter\n", old("consume work --count 2 --idle 1m"))
+	for _, line := range []string{"queue create other", "queue list", "explain other", "queue purge other", "queue delete other", "cluster status"} {
+		old(line)
+	}
+}
+
+// awaitUsersPossible waits for the machine version that has users.
+func (c *cluster) awaitUsersPossible() {
+	c.t.Helper()
+	await(c.t, patience, "machine version 2", func() bool {
+		_, g, err := c.Leader(step(c.t), c.admin)
+		return err == nil && g.MachineVersion >= 2
+	})
+}
+
+// restartAsLeader restarts a node, makes it the leader, and requires that no node has ended.
+func (c *cluster) restartAsLeader(n *nodes.Node) {
+	c.t.Helper()
+	c.restart(n)
+	await(c.t, patience, "leadership of "+n.Name, func() bool {
+		return c.leader() == n || c.admin.TransferLeader(step(c.t), n.Name) == nil && c.leader() == n
+	})
+	for _, other := range c.Nodes() {
+		require.True(c.t, other.Running(), "%s has ended", other.Name)
+	}
+}
+
+func TestUsersCanBeAddedAfterARollingUpgrade(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Binary: releasedBuild(t)})
+	c.createQueues("orders")
+	p := produce(t, dial(t, c.URL(0), ""), "orders", "shop")
+	for i, n := range c.Nodes() {
+		early := c.ferry("user", "add", "billing", "--publish", "orders")
+		early.fails(t, exitRefused, "unsupported")
+		require.Empty(t, early.out)
+		if i > 0 {
+			require.Contains(t, early.err, n.Name, "the error names an old node")
+		}
+		n.Use(thisBuild(t), nil)
+		c.restartAsLeader(n)
+		p.continues()
+	}
+	c.awaitUsersPossible()
+	billing := c.addUser("billing", "--publish", "orders")
+	ferry(t, billing, "publish", "orders", "hi").ok(t)
+	ferry(t, billing, "queue", "purge", "orders").fails(t, exitRefused, "denied")
+	c.ferry("user", "remove", "anonymous").fails(t, exitRefused, "--force")
+	p.continues()
+	requireStoredOnce(t, c.admin, "orders", p)
+}
+
+func TestReleasedClusterGetsTLSAndUsersWithoutAFailedPublish(t *testing.T) {
+	t.Parallel()
+	key := filepath.Join(t.TempDir(), "key")
+	require.NoError(t, os.WriteFile(key, []byte(strings.Repeat("k", 32)), 0o600))
+	c := startCluster(t, nodes.Options{Binary: releasedBuild(t), Args: []string{"--cluster-key-file", key}})
+	c.createQueues("orders")
+	plainConn, plainURL := dial(t, c.URL(0), ""), c.URL(0)
+	plain := produce(t, plainConn, "orders", "plain")
+
+	folder := secure.Folder(t.TempDir())
+	args := []string{"secure", "init", "--dir", string(folder)}
+	for _, n := range c.Nodes() {
+		args = append(args, n.Name+"="+n.Addr)
+	}
+	ferry(t, "", args...).ok(t)
+	for _, n := range c.Nodes() {
+		n.Secure = folder.Node(n.Name)
+		n.Use(thisBuild(t), []string{"--tls", "accept"})
+		c.restartAsLeader(n)
+		plain.continues()
+	}
+
+	// Clients move to TLS while the nodes accept both.
+	anonymousConn := dial(t, c.URL(0), folder.CA(), client.WithName("forgotten"))
+	anonymous := produce(t, anonymousConn, "orders", "anonymous")
+	anonymous.continues()
+	plain.stop()
+	require.Nil(t, plain.failure.Load())
+	plainConn.Close()
+	c.admin.Close()
+	c.admin = dial(t, "", folder.Admin())
+	for _, n := range c.Nodes() {
+		n.Use(thisBuild(t), nil)
+		c.restart(n)
+		anonymous.continues()
+	}
+	ferry(t, "", "publish", "orders", "no", "--url", plainURL).fails(t, exitRefused, "ferrys://")
+
+	credentials := filepath.Join(t.TempDir(), "billing.cred")
+	ferry(t, folder.Admin(), "user", "add", "billing", "--publish", "orders", "--out", credentials).ok(t)
+	billing := produce(t, dial(t, "", credentials), "orders", "billing")
+	billing.continues()
+	left := ferry(t, folder.Admin(), "connection", "list", "--user", "anonymous").ok(t)
+	require.Contains(t, left, "forgotten")
+	require.NotContains(t, left, "billing")
+	anonymous.continues()
+
+	ferry(t, folder.Admin(), "user", "remove", "anonymous").ok(t)
+	time.Sleep(2 * time.Second) // the promised time
+	last := anonymous.confirmed.Load()
+	ferry(t, folder.CA(), "publish", "orders", "no", "--url", c.URL(0)).fails(t, exitRefused, "denied")
+	c.restart(c.leader())
+	billing.continues()
+	require.Equal(t, last, anonymous.confirmed.Load())
+	anonymousConn.Close()
+	requireStoredOnce(t, c.admin, "orders", plain, anonymous, billing)
+}
