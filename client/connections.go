@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -11,7 +10,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -101,7 +99,7 @@ func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOptio
 	}, func(i transport.ConnectionInfo) (ConnectionInfo, string) {
 		id := transport.ConnectionID(i.Node, i.Number)
 		return ConnectionInfo{
-			ID: id, Node: i.Node, Name: i.Name, User: cmp.Or(i.User, access.AnonymousUser), Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
+			ID: id, Node: i.Node, Name: i.Name, User: i.User, Client: i.Client, Addr: i.Addr, Since: timeOf(i.SinceMs),
 			Sessions: int(i.Sessions), Consumers: int(i.Consumers), Held: int(i.Held), HeldSince: timeOf(i.HeldSinceMs),
 			Published: int(i.Published), PublishSpeed: perSecond(i.PublishedPerKilosecond), Workload: workloadFrom(i.Work),
 		}, id
