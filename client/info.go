@@ -137,7 +137,11 @@ type ClusterInfo struct {
 	ClusterID string // hex
 	Node      string // the node that answered
 	Groups    []GroupInfo
+	Warnings  []NodeWarning // with Stale, only those of the connected node
 }
+
+// NodeWarning is a problem in the setup of a node, such as a certificate that expires soon.
+type NodeWarning = api.NodeWarning
 
 // GroupInfo describes a Raft group.
 type GroupInfo struct {
@@ -185,7 +189,7 @@ type MemberInfo struct {
 }
 
 func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
-	info := ClusterInfo{ClusterID: hex.EncodeToString(c.ClusterID[:]), Node: c.Node}
+	info := ClusterInfo{ClusterID: hex.EncodeToString(c.ClusterID[:]), Node: c.Node, Warnings: c.Warnings}
 	for _, g := range c.Groups {
 		voters, healthy := g.Voters()
 		group := GroupInfo{

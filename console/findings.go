@@ -88,6 +88,10 @@ var alarms = map[string][2]string{
 
 func clusterFindings(c client.ClusterInfo) (all []finding) {
 	link := Path + "cluster"
+	for _, w := range c.Warnings {
+		all = append(all, finding{Level: notice, Key: "warning " + w.Node + " " + w.Kind, Link: link,
+			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
+	}
 	for _, g := range c.Groups {
 		if g.Leader == "" {
 			all = append(all, finding{Level: urgent, Key: "leader", Title: "The cluster has no leader", Link: link,

@@ -307,6 +307,10 @@ type ClusterInfo struct {
 	ClusterID [16]byte
 	Node      string        // the node that answers
 	Groups    []GroupStatus `body:"required"`
+
+	// Added later:
+
+	Warnings []api.NodeWarning // of all nodes that answer; if stale, of this one
 }
 
 // GroupStatus is the status of a group, as its leader or another node sees it.

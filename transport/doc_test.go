@@ -150,7 +150,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
-		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{},
+		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{},
 	} {
 		sent[reflect.TypeOf(s).Name()] = reflect.TypeOf(s).NumField()
 	}

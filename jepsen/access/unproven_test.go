@@ -85,7 +85,9 @@ func TestBadPacketsAndLoginsAreCountedButHardlyLogged(t *testing.T) {
 			nc.Close()
 		}
 	}
-	await(t, 5*time.Second, "all are counted", func() bool { return c.metricSum(n, "ferry_server_refused_total") >= rounds*perRound })
+	await(t, 5*time.Second, "all are counted", func() bool {
+		return c.metricSum(n, "ferry_server_refused_total") >= rounds*(perRound-1) && c.metricSum(n, "ferry_broker_failed_logins_total") == rounds
+	})
 	require.NoError(t, n.Stop(step(t))) // which logs the last counts
 	lines = c.logged("\n") - lines
 	t.Logf("%d log lines", lines)

@@ -128,3 +128,11 @@ func StatesOf(states ...MessageState) (set MessageStates) {
 
 // Has reports whether the set has the state or is empty.
 func (m MessageStates) Has(s MessageState) bool { return m == 0 || m&(1<<s) != 0 }
+
+// NodeWarning is a problem in the setup of a node that an operator should solve.
+type NodeWarning struct {
+	Node    string
+	Kind    string // open, certificate_expires, reload_failed; later versions can add more
+	Problem string
+	Remedy  string `body:"required"`
+}

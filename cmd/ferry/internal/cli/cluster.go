@@ -70,6 +70,9 @@ func (a *app) printCluster(info client.ClusterInfo) error {
 			return err
 		}
 	}
+	for _, w := range info.Warnings {
+		fmt.Fprintf(&b, "\nwarning %s on %s: %s\n  %s\n", w.Kind, w.Node, w.Problem, w.Remedy)
+	}
 	_, err := a.Out.Write(b.Bytes())
 	return err
 }
@@ -178,10 +181,18 @@ func (a *app) removed(node, serverID string) error {
 
 // clusterView is the cluster as JSON for programs.
 type clusterView struct {
-	ClusterID string      `json:"cluster_id"`
-	Node      string      `json:"answered_by"`
-	Groups    []groupView `json:"groups"`
-	Unapplied uint64      `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+	ClusterID string            `json:"cluster_id"`
+	Node      string            `json:"answered_by"`
+	Groups    []groupView       `json:"groups"`
+	Warnings  []nodeWarningView `json:"warnings,omitempty"`
+	Unapplied uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+}
+
+type nodeWarningView struct {
+	Node    string `json:"node"`
+	Kind    string `json:"kind"`
+	Problem string `json:"problem"`
+	Remedy  string `json:"remedy"`
 }
 
 type groupView struct {
@@ -218,6 +229,9 @@ type memberView struct {
 
 func viewCluster(info client.ClusterInfo) clusterView {
 	v := clusterView{ClusterID: info.ClusterID, Node: info.Node, Groups: []groupView{}}
+	for _, w := range info.Warnings {
+		v.Warnings = append(v.Warnings, nodeWarningView(w))
+	}
 	for _, g := range info.Groups {
 		w := groupView{Group: g.Group, Leader: g.Leader, Term: g.Term, CommitIndex: g.CommitIndex,
 			AppliedIndex: g.AppliedIndex, Digest: g.Digest, Alarms: append([]string{}, g.Alarms...),

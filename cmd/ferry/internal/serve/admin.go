@@ -24,6 +24,7 @@ type admin struct {
 func (a admin) Status(ctx context.Context, stale bool) (transport.ClusterInfo, error) {
 	info := a.status()
 	if stale {
+		info.Warnings = a.warningsOf(ctx, transport.MemberInfo{Node: info.Node})
 		return info, nil
 	}
 	for i := range info.Groups {
@@ -33,6 +34,7 @@ func (a admin) Status(ctx context.Context, stale bool) (transport.ClusterInfo, e
 		}
 		info.Groups[i] = group
 	}
+	info.Warnings = a.warningsOf(ctx, info.Groups[0].Members...)
 	return info, nil
 }
 

@@ -219,7 +219,9 @@ func (n *node) openBroker() error {
 		})
 	}
 	n.cluster.Peers().Handle(requestStatus, n.admin().onStatus)
-	return errors.Join(n.registry.Register(b.Collector()), n.registry.Register(newLimits(n)))
+	n.cluster.Peers().Handle(requestWarnings, n.onWarnings)
+	return errors.Join(n.registry.Register(b.Collector()), n.registry.Register(newLimits(n)),
+		n.registry.Register(prometheus.CollectorFunc(n.collectWarnings)))
 }
 
 // tracer returns the trace of a group, nil if traces are off.

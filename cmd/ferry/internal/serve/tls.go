@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -19,7 +20,8 @@ import (
 const (
 	// reloadEvery is how often certificates and cluster keys are read. They are polled because
 	// mounted secrets change by a swapped link, and SIGHUP ends a server.
-	reloadEvery = 10 * time.Second
+	reloadEvery   = 10 * time.Second
+	reloadProblem = "changed certificates or keys are invalid, so the old ones stay in use"
 
 	day           = 24 * time.Hour
 	expiryWarning = 30 * day
@@ -85,10 +87,10 @@ func (s *security) exposed(paths ...string) (refused, tolerated error) {
 func (s *security) reload(n *node) {
 	reason := ""
 	if err := errors.Join(s.reloadCertificates(), s.reloadKeys(n)); err != nil {
-		reason = err.Error()
+		reason = strings.ReplaceAll(err.Error(), "\n", "; ")
 	}
 	if s.notReloaded.Swap(reason) != reason && reason != "" {
-		s.log.Warn("changed certificates or keys are invalid, so the old ones stay in use", "error", reason)
+		s.log.Warn(reloadProblem, "warning", warningReload, "error", reason)
 	}
 	if s.tls == nil {
 		return
@@ -136,17 +138,17 @@ func isPipe(path string) bool {
 }
 
 // expiry returns a warning from 30 days before the certificate expires, or "".
-func (s *security) expiry() string {
+func (s *security) expiry() (problem, remedy string) {
 	if s.holder == nil || time.Until(s.holder.Expires()) > expiryWarning {
-		return ""
+		return "", ""
 	}
-	return fmt.Sprintf("the certificate or its CA is only valid until %s: renew it (ferry secure cert %s) and replace the files, without a restart",
-		s.holder.Expires().UTC().Format(time.RFC3339), s.conf.Node)
+	return "the certificate or its CA is only valid until " + s.holder.Expires().UTC().Format(time.RFC3339),
+		"renew it (ferry secure cert " + s.conf.Node + ") and replace the files, without a restart"
 }
 
 func (s *security) logExpiry() {
-	if text := s.expiry(); text != "" && time.Since(s.expiryLogged) >= day {
-		s.log.Warn(text)
+	if problem, remedy := s.expiry(); problem != "" && time.Since(s.expiryLogged) >= day {
+		s.log.Warn(problem+": "+remedy, "warning", warningExpiry)
 		s.expiryLogged = time.Now()
 	}
 }

@@ -1,0 +1,86 @@
+package serve
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The warnings of a node are about its setup. Unlike those of a group, they do not move leadership.
+const (
+	warningExpiry = "certificate_expires"
+	warningReload = "reload_failed"
+
+	requestWarnings = "warnings"             // answered with a warningsReply
+	warningsTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
+)
+
+type warningsReply struct {
+	Warnings []api.NodeWarning
+}
+
+// warnings returns the warnings of this node.
+func (n *node) warnings() (all []api.NodeWarning) {
+	add := func(kind, problem, remedy string) {
+		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
+	}
+	if n.isOpen() {
+		add(access.WarningOpen, access.OpenProblem, access.OpenRemedy)
+	}
+	if problem, remedy := n.security.expiry(); problem != "" {
+		add(warningExpiry, problem, remedy)
+	}
+	if reason := n.security.notReloaded.Load().(string); reason != "" {
+		add(warningReload, reloadProblem+" ("+reason+")", "correct the files, or the next start fails")
+	}
+	return all
+}
+
+// onWarnings answers requestWarnings.
+func (n *node) onWarnings(context.Context, string, []byte) ([]byte, error) {
+	return transport.Marshal(&warningsReply{n.warnings()}), nil
+}
+
+// warningsOf returns the warnings of the members that answer in time. Older builds have none.
+func (a admin) warningsOf(ctx context.Context, members ...transport.MemberInfo) []api.NodeWarning {
+	ctx, cancel := context.WithTimeout(ctx, warningsTimeout)
+	defer cancel()
+	var nodes []string
+	for _, m := range members {
+		nodes = append(nodes, m.Node)
+	}
+	slices.Sort(nodes)
+	nodes = slices.Compact(nodes) // a node that is being replaced has two servers
+	found := make([][]api.NodeWarning, len(nodes))
+	var asking sync.WaitGroup
+	for i, node := range nodes {
+		asking.Go(func() {
+			var reply warningsReply
+			if body, err := a.node.Peers().Request(ctx, node, requestWarnings, nil); err == nil && transport.Unmarshal(body, &reply) == nil {
+				found[i] = reply.Warnings
+			}
+		})
+	}
+	asking.Wait()
+	return slices.Concat(found...)
+}
+
+var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of this node needs attention, by kind. It refuses nothing.", []string{"kind"}, nil)
+
+// collectWarnings is a prometheus.CollectorFunc.
+func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
+	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningReload: 0}
+	for _, w := range n.warnings() {
+		values[w.Kind] = 1
+	}
+	for kind, value := range values {
+		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
+	}
+}
