@@ -33,7 +33,7 @@ func TestSixLinesSecureAClusterOfThreeMachines(t *testing.T) {
 		disk := t.TempDir() // a machine has only its own folder
 		shell(fmt.Sprintf("cp -r secure/%s %s/ferry", node, disk)).ok(t)
 		background(t, command(t, thisBuild(t), nil, "server", "--secure", disk+"/ferry", "--data", disk+"/data",
-			"--listen", host+":7700", "--gossip", host+":7701", "--http", host+":7702", "--join", "a:7701,b:7701,c:7701", "--bootstrap-expect", "3"))
+			"--listen", host+":7700", "--gossip", machines[host]+":7701", "--http", host+":7702", "--join", "a:7701,b:7701,c:7701", "--bootstrap-expect", "3"))
 	}
 	shell(`export FERRY_CREDENTIALS=secure/admin.cred
 		ferry queue create orders.new

@@ -33,7 +33,7 @@ func TestReleasedClientAndDataWorkWithANodeWithoutUsers(t *testing.T) {
 	c.awaitUsersPossible()
 	old("health --http " + n.HTTP())
 	old("publish events after --subject a")
-	require.Contains(t, old("message browse work"), "before")
+	require.Contains(t, old("message browse work -o json"), "ready")
 	require.Equal(t, "before\nafter\n", old("consume work --count 2 --idle 1m"))
 	for _, line := range []string{"queue create other", "queue list", "explain other", "queue purge other", "queue delete other", "cluster status"} {
 		old(line)

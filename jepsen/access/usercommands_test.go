@@ -81,6 +81,16 @@ func TestTokenIsReplacedWithoutAGap(t *testing.T) {
 	requireStoredOnce(t, c.admin, "orders", running, fresh)
 }
 
+func TestNewCredentialsWorkAtOnceOnEveryNode(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Secure: true})
+	for _, n := range c.Nodes() {
+		for _, user := range []string{"first-" + n.Name, "second-" + n.Name, "third-" + n.Name} {
+			require.Equal(t, user, dial(t, n.URL(), c.addUser(user), client.WithFollowLeader(false)).User())
+		}
+	}
+}
+
 func TestClientContinuesAsTheNewUserOfItsFile(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
@@ -159,6 +169,16 @@ func TestEveryKindOfCommandUsesTheCredentials(t *testing.T) {
 		ferry(t, c.Credentials(), "user", "limit", "reader", "--connections", "7").ok(t)
 		ferry(t, c.Secure().User("reader"), "queue", "list").ok(t)
 		require.Regexp(t, `reader +look > +7`, ferry(t, c.Credentials(), "user", "list").ok(t))
+	})
+	t.Run("certificate of another cluster", func(t *testing.T) {
+		path := newCluster(t, nodes.Options{Nodes: 1, Secure: true}).Credentials()
+		ferry(t, path, "queue", "list", "--url", c.URL(0)).fails(t, exitRefused, "not trusted")
+		foreign := readCredentials(t, path)
+		foreign.URL, foreign.CA = c.URL(0), readCredentials(t, tester).CA
+		require.NoError(t, foreign.Write(path))
+		for range 10 { // the node's alert races with the client's first frames
+			ferry(t, path, "queue", "list").fails(t, exitRefused, "refuses the user's certificate")
+		}
 	})
 	t.Run("unwritable file", func(t *testing.T) {
 		before := ferry(t, c.Credentials(), "user", "list").ok(t)
