@@ -48,7 +48,7 @@ func messageActions(queue string, m *client.BrowsedMessage) []action {
 	fields := []headerRow{{"queue", queue}, {"id", id}, {"place", strconv.FormatUint(m.Place, 10)}}
 	all := []action{{Name: "message-requeue", Label: "Requeue", Command: command("ferry", "message", "requeue", queue, id), Fields: fields}}
 	if m.Death != nil && m.State != client.Parked {
-		all[0] = action{Name: "message-return", Label: "Return to " + shown(m.Death.Queue), Command: command("ferry", "message", "move", queue, id), Fields: fields}
+		all[0] = action{Name: "message-return", Label: "Return to " + shown(m.Death.Queue), Command: command("ferry", "message", "move", queue, id, "--reset"), Fields: fields}
 	}
 	if m.State == client.Scheduled || m.State == client.Retrying {
 		all = append(all, action{Name: "message-now", Label: "Deliver now", Command: command("ferry", "message", "schedule", queue, id, "--now"), Fields: fields})

@@ -17,3 +17,18 @@ func TestFindingsOfAQueue(t *testing.T) {
 	require.Equal(t, "failed", all[0].deadLetter)
 	require.NotEqual(t, all[1].Key, all[2].Key, "the page finds its parts by this key")
 }
+
+func TestShortOutageOfANodeIsAFinding(t *testing.T) {
+	// One character for each poll: + is healthy.
+	for polls, want := range map[string]int{"+----+": 1, "+-+-+": 0, "----+": 0, "+----": 0} {
+		var o outages
+		now, members := time.Unix(0, 0), []client.MemberInfo{{Node: "n2", ServerID: "n2/1"}}
+		for _, c := range polls {
+			now, members[0].Healthy = now.Add(outagePoll), c == '+'
+			o.update(members, "n1", now)
+		}
+		info := client.ClusterInfo{Groups: []client.GroupInfo{{Members: members}}}
+		require.Len(t, o.findings(info, now), want, polls)
+		require.Empty(t, o.findings(info, now.Add(outageShown)), polls)
+	}
+}

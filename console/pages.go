@@ -128,7 +128,9 @@ func (c *Console) overview(*http.Request) (view, error) {
 	if s == nil {
 		return view{}, errConnecting
 	}
-	d := overviewData{Findings: s.findings, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
+	findings := append(c.sampler.outages.findings(s.cluster, time.Now()), s.findings...)
+	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
+	d := overviewData{Findings: findings, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
 	up, all := 0, 0
 	for _, g := range s.cluster.Groups {
 		for _, m := range g.Members {

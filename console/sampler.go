@@ -22,9 +22,10 @@ const (
 // own replica, so that the leader has no work with it, and the history survives a change of
 // leader.
 type sampler struct {
-	o      Options
-	cancel context.CancelFunc
-	done   chan struct{}
+	o       Options
+	cancel  context.CancelFunc
+	done    chan struct{}
+	outages outages
 
 	mu     sync.Mutex
 	conn   *client.Conn // nil until it is connected
@@ -48,6 +49,13 @@ type sample struct {
 	sorted   sync.Map // results of sortedBy
 }
 
+// upToDate reports whether the node had caught up. If not, queues may be missing in the sample.
+func (s *sample) upToDate() bool {
+	return len(s.cluster.Groups) > 0 && slices.ContainsFunc(s.cluster.Groups[0].Members, func(m client.MemberInfo) bool {
+		return m.Node == s.cluster.Node && m.Healthy
+	})
+}
+
 func startSampler(o Options) *sampler {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &sampler{o: o, cancel: cancel, done: make(chan struct{}), queues: map[string]*series{}}
@@ -69,6 +77,9 @@ func (s *sampler) run(ctx context.Context) {
 		return
 	}
 	defer conn.Close()
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	watching.Go(func() { s.outages.watch(ctx, conn) })
 	for {
 		began := time.Now()
 		next, err := s.read(ctx, conn)
@@ -200,6 +211,8 @@ func (s *sampler) add(last, next *sample) {
 		var b *client.QueueInfo
 		if len(before) > 0 && before[0].Name == q.Name {
 			b = &before[0]
+		} else if last != nil && last.upToDate() { // the queue is new
+			b = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
 		p := point{backlog: float32(backlog(q)), dead: q.Dead}
 		if !q.OldestReady.IsZero() {
@@ -230,7 +243,7 @@ func (s *sampler) add(last, next *sample) {
 			x = &series{incarnation: q.Incarnation}
 			if b != nil {
 				x.add(point{dead: b.Dead}, last.at)
-			} else if last != nil { // the queue is new
+			} else if last != nil {
 				x.add(point{}, last.at)
 			}
 			s.queues[q.Name] = x

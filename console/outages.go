@@ -1,0 +1,76 @@
+package console
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/design"
+)
+
+const (
+	outagePoll  = 500 * time.Millisecond
+	outageMin   = 900 * time.Millisecond // an election makes nodes unhealthy for a shorter time
+	outageShown = 10 * time.Minute
+)
+
+// outages remembers the last outage of each other node. A node that crashes and is restarted at
+// once is back before the next sample.
+type outages struct {
+	mu    sync.Mutex
+	nodes map[string]outage // by server ID; only members that were healthy once
+}
+
+type outage struct {
+	since       time.Time // start of the current outage; zero: the node is healthy
+	from, until time.Time // of the last outage that lasted for outageMin
+}
+
+// watch asks the connected node until ctx ends. The node answers without asking other nodes.
+func (o *outages) watch(ctx context.Context, conn *client.Conn) {
+	for pause(ctx, outagePoll) {
+		if info, err := conn.Cluster(ctx, client.Stale()); err == nil && len(info.Groups) > 0 {
+			o.update(info.Groups[0].Members, info.Node, time.Now())
+		}
+	}
+}
+
+func (o *outages) update(members []client.MemberInfo, self string, now time.Time) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	next := make(map[string]outage, len(members))
+	for _, m := range members {
+		x, known := o.nodes[m.ServerID]
+		switch {
+		case m.Healthy || m.Node == self:
+			x.since = time.Time{}
+		case !known: // it is still starting
+			continue
+		case x.since.IsZero():
+			x.since = now
+		case now.Sub(x.since) >= outageMin:
+			x.from, x.until = x.since, now
+		}
+		next[m.ServerID] = x
+	}
+	o.nodes = next
+}
+
+// findings returns the recent outages of the nodes that are healthy in a sample. clusterFindings
+// reports the other nodes.
+func (o *outages) findings(c client.ClusterInfo, now time.Time) (all []finding) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, g := range c.Groups {
+		for _, m := range g.Members {
+			if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
+				length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
+				all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: Path + "cluster",
+					Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + agoText(now.Sub(x.until)),
+					Remedy: "If you did not restart it, look for the cause in its log.", Command: command("ferry", "cluster", "status")})
+			}
+		}
+	}
+	return all
+}
