@@ -131,7 +131,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 
 // A real Prometheus scrapes a cluster under load: each query of the dashboard returns data, each
 // alert can be evaluated, the sum of all queues is right before and after a change of leader, and
-// a failed node causes the right alerts.
+// a failed node and a full queue cause the right alerts.
 func TestPrometheus(t *testing.T) {
 	c, conn := startCluster(t)
 	p := startPrometheus(t, c)
@@ -178,6 +178,11 @@ func TestPrometheus(t *testing.T) {
 		}
 	}
 	p.wantAlerts(t, "FerryDeadLetters", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown")
+
+	require.NoError(t, conn.CreateQueue(t.Context(), "small", client.QueueSettings{MaxMessages: 1}))
+	_, err = conn.Publish(t.Context(), "small", client.Message{})
+	require.NoError(t, err)
+	p.wantAlerts(t, "FerryDeadLetters", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown", "FerryQueueNearlyFull")
 }
 
 // wantAlerts waits until these alerts fire and no others.
