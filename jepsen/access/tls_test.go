@@ -48,9 +48,13 @@ func TestRelaySeesNoSecretAndCannotChangeAByte(t *testing.T) {
 	}
 	_, err := conn.PublishBatch(step(t), queue, batch)
 	require.NoError(t, err)
-	for d, err := range conn.Messages(step(t), queue, client.WithLimit(messages), client.WithoutAcks()) {
+	received := 0
+	for d, err := range conn.Messages(step(t), queue, client.WithoutAcks()) {
 		require.NoError(t, err)
 		require.Equal(t, body, string(d.Body))
+		if received++; received == messages {
+			break
+		}
 	}
 	for _, taps := range [][]*tap{ofNodes, ofClients} {
 		var all []byte
