@@ -146,7 +146,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	for _, s := range []any{
 		OpHeader{}, GroupInfo{}, NodeInfo{}, Result{}, Delivery{}, Closed{}, Answer{}, ClusterInfo{}, GroupStatus{}, MemberInfo{},
 		BrowseQuery{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
-		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{},
+		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
