@@ -18,7 +18,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-long test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -57,6 +57,9 @@ jepsen: build $(OLD) ## break real clusters in 26 ways, with both sets of worklo
 
 jepsen-long: build $(OLD) ## the same for an hour: other seeds, longer faults, every pair of them
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --rounds $(ROUNDS) --time 20s --dir build/jepsen-long
+
+jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (10 min; root)
+	bin/ferry jepsen run --secure --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen-secure
 
 test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with a backlog (30 min; root); ROUNDS=n
 	runs=$$((($(POWER) + 39) / 40)); \

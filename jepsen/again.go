@@ -29,6 +29,7 @@ const (
 	keepNodes   = "nodes"
 	keepSet     = "set"    // reports without it are of the core workloads
 	keepFaults  = "faults" // missing in older reports
+	keepSecure  = "secure" // missing in older reports
 )
 
 // savedOptions returns the options that repeat the run.
@@ -41,6 +42,7 @@ func (s *session) savedOptions(p plan) map[string]string {
 		keepRate:    strconv.FormatFloat(s.o.Rate, 'g', -1, 64),
 		keepNodes:   strconv.Itoa(s.o.Nodes),
 		keepFaults:  strconv.Itoa(s.o.Faults),
+		keepSecure:  strconv.FormatBool(s.o.Secure),
 	}
 }
 
@@ -54,7 +56,7 @@ func OptionsOf(dir string) (o Options, err error) {
 }
 
 func optionsOf(d report.Data) (o Options, err error) {
-	var errs [5]error
+	var errs [6]error
 	o.Nemeses = []string{d.Options[keepNemesis]}
 	o.Set = cmp.Or(d.Options[keepSet], string(workload.SetCore))
 	o.Seed, errs[0] = strconv.ParseUint(d.Options[keepSeed], 10, 64)
@@ -62,6 +64,7 @@ func optionsOf(d report.Data) (o Options, err error) {
 	o.Rate, errs[2] = strconv.ParseFloat(d.Options[keepRate], 64)
 	o.Nodes, errs[3] = strconv.Atoi(d.Options[keepNodes])
 	o.Faults, errs[4] = strconv.Atoi(cmp.Or(d.Options[keepFaults], "0"))
+	o.Secure, errs[5] = strconv.ParseBool(cmp.Or(d.Options[keepSecure], "false"))
 	if err := errors.Join(errs[:]...); err != nil {
 		return o, fmt.Errorf("the report's options: %w", err)
 	}

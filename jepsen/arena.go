@@ -73,6 +73,8 @@ type arena struct {
 	clients  clients
 	crew     *crew // nil before the traffic starts
 
+	credentials credentials
+
 	faults     []history.Fault
 	lastLeader string
 }
@@ -167,7 +169,7 @@ func (a *arena) startCluster(reportDir string) error {
 	var err error
 	a.cluster, err = nodes.NewCluster(nodes.Options{
 		Binary: a.o.Binary, Nodes: len(a.machines), Dir: reportDir,
-		Args: args,
+		Args: args, Secure: a.o.Secure,
 		ArgsOf: func(i int) []string {
 			switch {
 			case i < len(a.machines)-1:
@@ -192,17 +194,22 @@ func (a *arena) startCluster(reportDir string) error {
 			n.Use(a.o.oldProgram())
 		}
 	}
+	a.prepareSecurity()
 	err = bounded(a.ctx, startsIn, func(ctx context.Context) error {
 		if err := a.cluster.Start(ctx); err != nil {
 			return err
 		}
-		a.admin, err = client.Dial(ctx, a.cluster.URL(0), client.WithName("harness"), client.WithRequestTimeout(adminTimeout))
+		a.admin, err = client.Dial(ctx, a.cluster.URL(0), client.WithName("harness"), client.WithRequestTimeout(adminTimeout),
+			client.WithCredentials(a.credentials.harness))
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return bounded(a.ctx, startsIn, a.whole)
+	if err := bounded(a.ctx, startsIn, a.whole); err != nil || a.credentials.workloads == "" {
+		return err
+	}
+	return bounded(a.ctx, startsIn, a.closeCluster)
 }
 
 // addressesOn returns the addresses of a node that runs on the host.
@@ -224,7 +231,7 @@ func (a *arena) close() error {
 			m.disk.Calm() // a process with a call in a hanging disk cannot end
 		}
 		_, err := a.cluster.CloseKeeping()
-		errs = append(errs, err)
+		errs = append(errs, err, os.RemoveAll(string(a.cluster.Secure()))) // a report has no keys
 	}
 	for _, m := range a.machines {
 		errs = append(errs, m.disk.Close())
@@ -260,7 +267,7 @@ func names(ms []*machine) []string {
 func (a *arena) urls() map[string]string {
 	urls := map[string]string{}
 	for _, m := range a.machines {
-		urls[m.Name] = "ferry://" + m.Addr
+		urls[m.Name] = m.URL()
 	}
 	return urls
 }

@@ -28,7 +28,7 @@ const replicasPoll = 50 * time.Millisecond
 
 // replicas waits until every node has applied the same index, and returns each
 // node's digest and queues at that index.
-func replicas(ctx context.Context, urls map[string]string) ([]history.Replica, error) {
+func replicas(ctx context.Context, urls map[string]string, credentials string) ([]history.Replica, error) {
 	conns := map[string]*client.Conn{}
 	defer func() {
 		for _, c := range conns {
@@ -36,7 +36,7 @@ func replicas(ctx context.Context, urls map[string]string) ([]history.Replica, e
 		}
 	}()
 	for name, url := range urls {
-		c, err := client.Dial(ctx, url, client.WithFollowLeader(false), client.WithName("collector"))
+		c, err := client.Dial(ctx, url, client.WithFollowLeader(false), client.WithName("collector"), client.WithCredentials(credentials))
 		if err != nil {
 			return nil, fmt.Errorf("ask %s for its queues: %w", name, err)
 		}

@@ -268,7 +268,7 @@ func upgrade(_ context.Context, a *arena) error {
 		if err := bounded(a.ctx, stopsIn, m.Stop); err != nil {
 			return err
 		}
-		m.Use(a.o.Binary, nil)
+		m.Use(a.o.Binary, a.upgradedArgs(m))
 		if err := a.up(m); err != nil {
 			return err
 		}
@@ -284,6 +284,9 @@ func upgrade(_ context.Context, a *arena) error {
 			return err == nil && version > 1 && g.VersionNote == ""
 		})
 	})
+	if err == nil && a.o.Secure {
+		err = bounded(a.ctx, startsIn, a.addUser)
+	}
 	f.end(history.Bite{What: "nodes upgraded", Count: int64(len(a.machines))}, history.Bite{What: "machine version", Count: int64(version)})
 	return err
 }

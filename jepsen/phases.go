@@ -50,7 +50,7 @@ func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (
 			return agreement, fmt.Errorf("set up %s: %w", w.Name(), err)
 		}
 	}
-	probing := startProber(a.ctx, a.rec, a.urls())
+	probing := startProber(a.ctx, a.rec, a.urls(), a.credentials.harness)
 	err = a.untilDrained(n, loads, envs, run)
 	run.Probes = probing.end()
 	if err != nil {
@@ -75,7 +75,7 @@ func (a *arena) untilDrained(n nemesis, loads []workload.Workload, envs []*workl
 	}
 	run.Drained = a.rec.Now()
 	return bounded(a.ctx, agreesIn, func(ctx context.Context) (err error) {
-		if run.Replicas, err = replicas(ctx, a.urls()); err != nil {
+		if run.Replicas, err = replicas(ctx, a.urls(), a.credentials.harness); err != nil {
 			err = fmt.Errorf("the replicas do not agree on an end: %w", err)
 		}
 		return err
@@ -167,7 +167,7 @@ func (a *arena) environments(loads []workload.Workload) []*workload.Env {
 	for i := range loads {
 		envs = append(envs, &workload.Env{
 			Dial: func(ctx context.Context, i int, opts ...client.Option) (*client.Conn, error) {
-				opts = append([]client.Option{client.WithHeartbeat(heartbeat)}, opts...)
+				opts = append([]client.Option{client.WithHeartbeat(heartbeat), client.WithCredentials(a.credentials.workloads)}, opts...)
 				return a.clients.dial(ctx, a.cluster.URL(i), opts...)
 			},
 			Recorder: a.rec,
@@ -313,7 +313,8 @@ const probeEvery = 200 * time.Millisecond
 // prober reads the leader and the indexes from every node during the whole run. Each
 // of its connections stays at one node.
 type prober struct {
-	rec *history.Recorder
+	rec         *history.Recorder
+	credentials string
 
 	mu     sync.Mutex
 	probes []history.Probe
@@ -323,8 +324,8 @@ type prober struct {
 }
 
 // startProber starts to probe the nodes; urls has their URLs by name.
-func startProber(ctx context.Context, rec *history.Recorder, urls map[string]string) *prober {
-	p := &prober{rec: rec}
+func startProber(ctx context.Context, rec *history.Recorder, urls map[string]string, credentials string) *prober {
+	p := &prober{rec: rec, credentials: credentials}
 	ctx, p.stop = context.WithCancel(ctx)
 	for name, url := range urls {
 		p.ended.Go(func() { p.watch(ctx, name, url) })
@@ -335,7 +336,7 @@ func startProber(ctx context.Context, rec *history.Recorder, urls map[string]str
 func (p *prober) watch(ctx context.Context, name, url string) {
 	var conn *client.Conn
 	for conn == nil {
-		c, err := client.Dial(ctx, url, client.WithFollowLeader(false), client.WithName("prober"))
+		c, err := client.Dial(ctx, url, client.WithFollowLeader(false), client.WithName("prober"), client.WithCredentials(p.credentials))
 		switch {
 		case err == nil:
 			conn = c

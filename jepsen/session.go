@@ -283,6 +283,8 @@ type Options struct {
 	Rounds int
 	// Nodes of the cluster, 3 or 5; 0: as many as the nemesis needs.
 	Nodes int
+	// Secure runs the nodes with TLS, and the workloads as a user with a token.
+	Secure bool
 	// Budget ends the session before a run that would exceed it; 0: no limit.
 	Budget time.Duration
 	// Args are additional arguments for every node.

@@ -205,7 +205,7 @@ func (s *stage) sameEverywhere() []history.Replica {
 	for _, n := range s.cluster.Nodes() {
 		urls[n.Name] = "ferry://" + n.Addr
 	}
-	all, err := replicas(s.ctx, urls)
+	all, err := replicas(s.ctx, urls, s.cluster.Credentials())
 	require.NoError(s.t, err, "all replicas at one index")
 	pairs := int64(len(urls) * (len(urls) - 1) / 2)
 	v := check.Digests{Floor: pairs}.Check(&history.Run{Replicas: all})

@@ -52,6 +52,7 @@ func (a *app) jepsenRun() *cobra.Command {
 	f.Float64Var(&o.Rate, "rate", 0, "messages per second of all workloads together (default 6000)")
 	f.IntVar(&o.Rounds, "rounds", 0, "number of runs for each fault (default 1)")
 	f.IntVar(&o.Nodes, "nodes", 0, "number of nodes, 3 or 5 (default: as the fault requires)")
+	f.BoolVar(&o.Secure, "secure", false, "run the nodes with TLS, and the workloads as a user with a token")
 	f.DurationVar(&o.Budget, "budget", 0, "start no run that would end after this time; a missing run is a failure (default: no limit)")
 	f.StringVar(&o.Binary, "ferry", "", "program to test (default: this one)")
 	f.StringVar(&o.Old, "old-ferry", "", "program with which the run \"upgrade\" begins (default: this one, held at machine version 1)")
