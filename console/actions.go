@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // action is a button, with the command that does the same.
@@ -57,99 +58,80 @@ func messageActions(queue string, m *client.BrowsedMessage) []action {
 }
 
 // act does what a form asks for, and returns to the page that it came from.
-func (c *Console) act(w http.ResponseWriter, r *http.Request) {
-	if !c.o.Write {
+func (c *caller) act(w http.ResponseWriter, r *http.Request, do doer) {
+	if !c.console.o.Write {
 		http.Error(w, "This console only shows. Start it with --console write to change something.", http.StatusForbidden)
 		return
 	}
-	conn, _, err := c.sampler.connected()
+	_, err := c.connected(r.Context())
 	if e := r.ParseForm(); e != nil {
 		err = inputf("%v", e)
 	}
-	f := c.does(r.PathValue("action"))
-	if err == nil && f == nil {
-		err = errNoPage
-	}
 	done := ""
 	if err == nil {
-		done, err = f(r, conn)
+		done, err = do(c, r)
 	}
 	if err != nil {
-		c.show(w, r, func(*http.Request) (view, error) { return view{}, err })
+		c.show(w, r, view{}, err)
 		return
 	}
-	back, err := url.Parse(r.PostForm.Get("back"))
-	if err != nil || !strings.HasPrefix(back.Path, Path) || back.Host != "" || back.Scheme != "" {
-		back = &url.URL{Path: Path}
-	}
+	back := backTo(r.PostForm.Get("back"))
 	values := back.Query()
 	values.Set("done", done)
-	http.Redirect(w, r, (&url.URL{Path: back.Path, RawQuery: values.Encode()}).String(), http.StatusSeeOther)
+	back.RawQuery = values.Encode()
+	http.Redirect(w, r, back.String(), http.StatusSeeOther)
 }
 
-type doer func(r *http.Request, conn *client.Conn) (done string, err error)
+// doer does an action for a caller that is connected.
+type doer func(c *caller, r *http.Request) (done string, err error)
 
-func (c *Console) does(name string) doer {
-	onQueue := func(done string, f func(conn *client.Conn, ctx context.Context, queue string) error) doer {
-		return func(r *http.Request, conn *client.Conn) (string, error) {
-			queue := r.PostForm.Get("queue")
-			return shown(queue) + " " + done, f(conn, r.Context(), queue)
-		}
+var doers = map[string]doer{
+	"create": onQueue("is created.", func(conn *client.Conn, ctx context.Context, queue string) error {
+		return conn.CreateQueue(ctx, queue, client.QueueSettings{})
+	}),
+	"pause":         onQueue("is paused.", (*client.Conn).PauseQueue),
+	"resume":        onQueue("delivers again.", (*client.Conn).ResumeQueue),
+	"breaker-open":  onQueue("has an open breaker.", (*client.Conn).OpenBreaker),
+	"breaker-close": onQueue("has a closed breaker.", (*client.Conn).CloseBreaker),
+	"purge":         typed("purge"),
+	"delete":        typed("delete"),
+	"message-requeue": onMessage("is ready again, behind all others.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
+		return conn.RequeueMessages(ctx, queue, false, m)
+	}),
+	"message-now": onMessage("is ready.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
+		return conn.ScheduleMessages(ctx, queue, time.Now(), m)
+	}),
+	"message-return": onMessage("is back in its queue.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
+		return conn.MoveMessages(ctx, queue, client.Move{Reset: true}, m)
+	}),
+	"message-delete": onMessage("is deleted.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
+		return conn.DeleteMessages(ctx, queue, m)
+	}),
+	"message-edit":     (*caller).edit,
+	"redrive":          (*caller).redrive,
+	"connection-close": (*caller).closeConnection,
+	"transfer-leader": func(c *caller, r *http.Request) (string, error) {
+		node := r.PostForm.Get("node")
+		return "Node " + shown(node) + " leads.", c.conn.TransferLeader(r.Context(), node)
+	},
+}
+
+func onQueue(done string, f func(conn *client.Conn, ctx context.Context, queue string) error) doer {
+	return func(c *caller, r *http.Request) (string, error) {
+		queue := r.PostForm.Get("queue")
+		return shown(queue) + " " + done, f(c.conn, r.Context(), queue)
 	}
-	onMessage := func(done string, f func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error)) doer {
-		return func(r *http.Request, conn *client.Conn) (string, error) {
-			ref, err := refOf(r.PostForm)
-			if err != nil {
-				return "", err
-			}
-			errs, err := f(conn, r.Context(), r.PostForm.Get("queue"), ref)
-			return "The message " + done, errors.Join(append(errs, err)...)
+}
+
+func onMessage(done string, f func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error)) doer {
+	return func(c *caller, r *http.Request) (string, error) {
+		ref, err := refOf(r.PostForm)
+		if err != nil {
+			return "", err
 		}
+		errs, err := f(c.conn, r.Context(), r.PostForm.Get("queue"), ref)
+		return "The message " + done, errors.Join(append(errs, err)...)
 	}
-	switch name {
-	case "create":
-		return onQueue("is created.", func(conn *client.Conn, ctx context.Context, queue string) error {
-			return conn.CreateQueue(ctx, queue, client.QueueSettings{})
-		})
-	case "pause":
-		return onQueue("is paused.", (*client.Conn).PauseQueue)
-	case "resume":
-		return onQueue("delivers again.", (*client.Conn).ResumeQueue)
-	case "breaker-open":
-		return onQueue("has an open breaker.", (*client.Conn).OpenBreaker)
-	case "breaker-close":
-		return onQueue("has a closed breaker.", (*client.Conn).CloseBreaker)
-	case "purge", "delete":
-		return typed(name)
-	case "message-requeue":
-		return onMessage("is ready again, behind all others.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-			return conn.RequeueMessages(ctx, queue, false, m)
-		})
-	case "message-now":
-		return onMessage("is ready.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-			return conn.ScheduleMessages(ctx, queue, time.Now(), m)
-		})
-	case "message-return":
-		return onMessage("is back in its queue.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-			return conn.MoveMessages(ctx, queue, client.Move{Reset: true}, m)
-		})
-	case "message-delete":
-		return onMessage("is deleted.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-			return conn.DeleteMessages(ctx, queue, m)
-		})
-	case "message-edit":
-		return edit
-	case "redrive":
-		return c.redrive
-	case "connection-close":
-		return closeConnection
-	case "transfer-leader":
-		return func(r *http.Request, conn *client.Conn) (string, error) {
-			node := r.PostForm.Get("node")
-			return "Node " + shown(node) + " leads.", conn.TransferLeader(r.Context(), node)
-		}
-	}
-	return nil
 }
 
 func refOf(form url.Values) (ref client.MessageRef, err error) {
@@ -166,34 +148,34 @@ func refOf(form url.Values) (ref client.MessageRef, err error) {
 
 // typed purges or deletes a queue if the user has typed its name.
 func typed(what string) doer {
-	return func(r *http.Request, conn *client.Conn) (string, error) {
+	return func(c *caller, r *http.Request) (string, error) {
 		queue := r.PostForm.Get("queue")
 		if r.PostForm.Get("typed") != queue {
 			return "", inputf("nothing was done: type the name of the queue, %s, to %s it", shown(queue), what)
 		}
 		if what == "delete" {
-			return shown(queue) + " is deleted.", conn.DeleteQueue(r.Context(), queue)
+			return shown(queue) + " is deleted.", c.conn.DeleteQueue(r.Context(), queue)
 		}
-		n, err := conn.PurgeQueue(r.Context(), queue)
+		n, err := c.conn.PurgeQueue(r.Context(), queue)
 		return plural(n, "message") + " deleted.", err
 	}
 }
 
 // edit replaces the body of a message, and leads to the page of its new ID.
-func edit(r *http.Request, conn *client.Conn) (string, error) {
+func (c *caller) edit(r *http.Request) (string, error) {
 	queue := r.PostForm.Get("queue")
 	ref, err := refOf(r.PostForm)
 	if err != nil {
 		return "", err
 	}
-	m, err := find1(r, conn, queue, ref.ID)
+	m, err := find1(r, c.conn, queue, ref.ID, true)
 	if err != nil {
 		return "", err
 	}
 	if m == nil || m.Message == nil || m.ID != ref.ID {
 		return "", inputf("the message is no longer in %s", shown(queue))
 	}
-	edited, err := conn.EditMessage(r.Context(), queue, m.MessageRef, mended(*m.Message, r.PostForm.Get("body")))
+	edited, err := c.conn.EditMessage(r.Context(), queue, m.MessageRef, mended(*m.Message, r.PostForm.Get("body")))
 	if err != nil {
 		return "", err
 	}
@@ -223,13 +205,13 @@ const (
 )
 
 // redrive returns the dead letters with one error to their queues, beside the page.
-func (c *Console) redrive(r *http.Request, conn *client.Conn) (string, error) {
+func (c *caller) redrive(r *http.Request) (string, error) {
 	queue, key := r.PostForm.Get("queue"), r.PostForm.Get("error")
 	rate, err := strconv.ParseFloat(cmp.Or(r.PostForm.Get("rate"), "0"), 64)
 	if err != nil || rate < 0 || rate > redriveMax {
 		return "", inputf("%q is no number of messages a second up to %d", r.PostForm.Get("rate"), redriveMax)
 	}
-	all, _, _, err := byError(r, conn, queue)
+	all, _, _, err := byError(r, c.conn, queue)
 	if err != nil {
 		return "", err
 	}
@@ -238,9 +220,14 @@ func (c *Console) redrive(r *http.Request, conn *client.Conn) (string, error) {
 			continue
 		}
 		o := client.RedriveOptions{From: queue, IDs: e.refs, Rate: rate, Reset: true}
-		if !c.jobs.start(conn, "Redrive of "+plural(e.Count, "dead letter")+" of "+shown(queue), o) {
+		if !c.moves(queue) { // the node refuses it at once, and the page shows why
+			_, err := c.conn.Redrive(r.Context(), o)
+			return "The redrive has ended.", err
+		}
+		if !c.console.jobs.start(c.conn, c.release, "Redrive of "+plural(e.Count, "dead letter")+" of "+shown(queue), o) {
 			return "", fmt.Errorf("%d redrives are running already", jobsMax)
 		}
+		c.release = nil
 		return "The redrive has begun.", nil
 	}
 	return "", inputf("no dead letter has this error any more")
@@ -252,26 +239,50 @@ type job struct {
 	Done, Total int
 	Ended       bool
 	Result      string
+
+	queue  string
+	cancel context.CancelFunc
 }
 
 type jobs struct {
-	mu  sync.Mutex
-	all []*job
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	all     []*job
+	stopped bool
 }
 
-func (j *jobs) list() (all []job) {
+// list returns the jobs of the queues that a user may look at.
+func (j *jobs) list(may rights) (all []job) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, x := range j.all {
-		all = append(all, *x)
+		if may(access.Look, x.queue) {
+			all = append(all, *x)
+		}
 	}
 	return all
 }
 
-func (j *jobs) start(conn *client.Conn, title string, o client.RedriveOptions) bool {
-	x := &job{Title: title, Total: len(o.IDs)}
+// stop ends all jobs and waits for them.
+func (j *jobs) stop() {
+	j.mu.Lock()
+	j.stopped = true
+	for _, x := range j.all {
+		x.cancel()
+	}
+	j.mu.Unlock()
+	j.running.Wait()
+}
+
+// start reports whether it has started a job, which then calls release at its end.
+func (j *jobs) start(conn *client.Conn, release func(), title string, o client.RedriveOptions) bool {
+	x := &job{Title: title, Total: len(o.IDs), queue: o.From}
 	j.mu.Lock()
 	defer j.mu.Unlock()
+	if j.stopped {
+		return false
+	}
 	if len(j.all) >= jobsMax {
 		if !j.all[0].Ended {
 			return false
@@ -285,8 +296,10 @@ func (j *jobs) start(conn *client.Conn, title string, o client.RedriveOptions) b
 		f()
 	}
 	o.Progress = func(done, total int) { change(func() { x.Done, x.Total = done, total }) }
-	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), jobTime)
+	ctx, cancel := context.WithTimeout(context.Background(), jobTime)
+	x.cancel = cancel
+	j.running.Go(func() {
+		defer release()
 		defer cancel()
 		result, err := conn.Redrive(ctx, o)
 		change(func() {
@@ -296,6 +309,6 @@ func (j *jobs) start(conn *client.Conn, title string, o client.RedriveOptions) b
 				x.Result += ": " + shown(err.Error())
 			}
 		})
-	}()
+	})
 	return true
 }

@@ -118,10 +118,10 @@ func listClients[T any](all iter.Seq2[T, error], missing *[]client.MissingNode, 
 	return l
 }
 
-func closeConnection(r *http.Request, conn *client.Conn) (string, error) {
+func (c *caller) closeConnection(r *http.Request) (string, error) {
 	id := r.PostForm.Get("connection")
 	if err := client.CheckConnectionID(id); err != nil {
 		return "", inputf("%v", err)
 	}
-	return "Connection " + shown(id) + " is closed. Its messages go to other consumers.", conn.CloseConnection(r.Context(), id)
+	return "Connection " + shown(id) + " is closed. Its messages go to other consumers.", c.conn.CloseConnection(r.Context(), id)
 }

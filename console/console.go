@@ -8,6 +8,7 @@ import (
 	"html/template"
 	"io/fs"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -33,14 +34,16 @@ const (
 
 // Options configures a console.
 type Options struct {
-	// Connect connects to the cluster. It is called until it succeeds.
-	Connect func(ctx context.Context) (*client.Conn, error)
+	// Users gives each browser the rights of its own user. Without it, all browsers use Conn, which
+	// the console does not close.
+	Users Users
+	Conn  *client.Conn
 	// Write allows changes. Without it, the console only shows.
 	Write bool
 	// HideBodies hides headers and bodies of messages.
 	HideBodies bool
 	// Hosts are the names under which browsers may reach the console, beside localhost and IP
-	// addresses. Other names are refused: a foreign website could lead its name here.
+	// addresses. Without TLS, other names are refused: a foreign website could lead its name here.
 	Hosts []string
 	// Key, if it is not empty, must be in the first address that a browser opens.
 	Key string
@@ -48,26 +51,36 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// Console serves the pages. Close it to end its connection.
+// Console serves the pages. Close it to end its work.
 type Console struct {
-	o       Options
-	sampler *sampler
-	jobs    jobs
-	pages   map[string]*template.Template
-	handler http.Handler
+	o        Options
+	samplers *samplers
+	jobs     jobs
+	pages    map[string]*template.Template
+	handler  http.Handler
 }
 
 // New returns a console that begins to connect to the cluster.
 func New(o Options) *Console {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	c := &Console{o: o, pages: parsePages()}
-	c.sampler = startSampler(o)
-	c.handler = c.guard(c.routes())
+	c.samplers = startSamplers(&c.o)
+	mux := http.NewServeMux()
+	for pattern, handler := range c.routes() {
+		mux.Handle(pattern, handler)
+	}
+	c.handler = c.guard(mux)
 	return c
 }
 
-// Close ends the connection to the cluster.
-func (c *Console) Close() { c.sampler.stop() }
+// Close ends the samplers and the redrives. It may be repeated.
+func (c *Console) Close() {
+	c.samplers.stop()
+	c.jobs.stop()
+}
+
+// Routes returns the patterns of everything that the console serves, as http.ServeMux takes them.
+func (c *Console) Routes() []string { return slices.Sorted(maps.Keys(c.routes())) }
 
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
 
@@ -84,33 +97,39 @@ func parsePages() map[string]*template.Template {
 	return pages
 }
 
-func (c *Console) routes() http.Handler {
-	mux := http.NewServeMux()
+func (c *Console) routes() map[string]http.HandlerFunc {
+	all := map[string]http.HandlerFunc{}
 	static, _ := fs.Sub(web, "web")
 	files := http.StripPrefix(Path+"static/", http.FileServerFS(static))
 	for _, name := range []string{"console.css", "console.js", "icon.svg"} {
-		mux.Handle("GET "+Path+"static/"+name, files)
+		all["GET "+Path+"static/"+name] = files.ServeHTTP
 	}
-	for pattern, page := range map[string]func(*http.Request) (view, error){
-		"{$}":                     c.overview,
-		"queues":                  c.queues,
-		"queues/{queue}":          c.queue,
-		"queues/{queue}/messages": c.messages,
-		"messages/{id}":           c.message,
-		"dead":                    c.dead,
-		"dead/{queue}":            c.deadLetters,
-		"topics":                  c.topics,
-		"topics/{topic}":          c.topic,
-		"cluster":                 c.cluster,
-		"design":                  c.design,
+	for pattern, page := range map[string]func(*caller, *http.Request) (view, error){
+		"{$}":                     (*caller).overview,
+		"queues":                  (*caller).queues,
+		"queues/{queue}":          (*caller).queue,
+		"queues/{queue}/messages": (*caller).messages,
+		"messages/{id}":           (*caller).message,
+		"dead":                    (*caller).dead,
+		"dead/{queue}":            (*caller).deadLetters,
+		"topics":                  (*caller).topics,
+		"topics/{topic}":          (*caller).topic,
+		"cluster":                 (*caller).cluster,
+		"design":                  (*caller).design,
 	} {
-		mux.HandleFunc("GET "+Path+pattern, func(w http.ResponseWriter, r *http.Request) { c.show(w, r, page) })
+		all["GET "+Path+pattern] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) {
+			v, err := page(from, r)
+			from.show(w, r, v, err)
+		})
 	}
-	mux.HandleFunc("POST "+Path+"do/{action}", c.act)
-	mux.HandleFunc(Path, func(w http.ResponseWriter, r *http.Request) {
-		c.show(w, r, func(*http.Request) (view, error) { return view{}, errNoPage })
-	})
-	return mux
+	for name, do := range doers {
+		all["POST "+Path+"do/"+name] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { from.act(w, r, do) })
+	}
+	all[Path] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { from.show(w, r, view{}, errNoPage) })
+	if c.o.Users != nil {
+		all["GET "+Path+"login"], all["POST "+Path+"login"], all["POST "+Path+"logout"] = c.loginPage, c.logIn, logOut
+	}
+	return all
 }
 
 // guard refuses requests that a foreign website could cause, and those without the key.
@@ -122,7 +141,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("X-Content-Type-Options", "nosniff")
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		if !c.knownHost(r.Host) {
+		if r.TLS == nil && !c.knownHost(r.Host) { // with TLS, the browser has checked the name
 			http.Error(w, "The console does not answer under this name. Open it with an IP address, as localhost, or under the name that the node advertises.", http.StatusForbidden)
 			return
 		}

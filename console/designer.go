@@ -67,7 +67,7 @@ const (
 )
 
 // design shows a design. The needs are in the address, so that it can be sent to a colleague.
-func (c *Console) design(r *http.Request) (view, error) {
+func (c *caller) design(r *http.Request) (view, error) {
 	values, needs := r.URL.Query(), design.Defaults()
 	d := designData{Queue: cmp.Or(values.Get("queue"), "jobs")}
 	if len(values) == 0 {

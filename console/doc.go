@@ -1,8 +1,9 @@
 // Package console is the web console: what happens in a cluster, why, and what to do about it.
 //
 // It is a client like any other. A node serves it on its HTTP address, and `ferry console` on
-// the machine of its user. One sampler reads the queues every few seconds for all browsers, so
-// that many open pages cost no more than one.
+// the machine of its user. It has no rights of its own: it reads and acts as the user of each
+// request (caller.go, login.go). One sampler reads the queues every few seconds for all browsers
+// of a user, so that many open pages cost no more than one.
 //
 // Start with New. The pages are in pages.go and their templates in web; findings.go decides what
 // the overview warns of.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -57,7 +58,7 @@ func find(ctx context.Context, conn *client.Conn, s *sample, changesOf func(stri
 		q := &s.queues[i]
 		all = append(all, queueFindings(q, s, changesOf(q.Name))...)
 		stands := q.Ready+q.Parked > 0 && s.rates[q.Name].out == 0
-		if q.DeadLetter != "" && (stands || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
+		if q.DeadLetter != "" && (stands || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) && s.may(access.Look, q.Name) {
 			waiting = append(waiting, q)
 		}
 	}
@@ -69,7 +70,7 @@ func find(ctx context.Context, conn *client.Conn, s *sample, changesOf func(stri
 		return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(b.size, a.size))
 	})
 	for i := range all[:min(len(all), explainMax)] {
-		if f := &all[i]; f.deadLetter != "" {
+		if f := &all[i]; f.deadLetter != "" && s.may(access.Look, f.deadLetter) {
 			f.Detail = newestDeadLetter(ctx, conn, f.deadLetter, f.over)
 		}
 	}

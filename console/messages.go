@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"net/http"
 	"net/url"
@@ -18,6 +19,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -87,27 +89,23 @@ func filterOf(v url.Values) (f client.Filter, err error) {
 	return f, nil
 }
 
-func (c *Console) messages(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) messages(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
 	queue, values := r.PathValue("queue"), r.URL.Query()
-	d := messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: c.o.HideBodies}
+	d := messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue)}
 	f, err := filterOf(values)
 	if err != nil {
 		return view{}, err
 	}
 	text := []byte(values.Get("text"))
-	if len(text) > 0 && c.o.HideBodies {
-		return view{}, inputf("this console does not show bodies, so it does not search them")
+	if d.Hidden && (len(text) > 0 || f.Header != "") {
+		return view{}, inputf("this console does not show you headers and bodies, so it does not search them")
 	}
-	browse, began := conn.BrowseMessages, time.Now()
-	if c.o.HideBodies {
-		browse = conn.Browse
-	}
-	last := uint64(0)
-	for m, err := range browse(r.Context(), queue, f) {
+	last, began := uint64(0), time.Now()
+	for m, err := range browse(r, conn, queue, f, !d.Hidden) {
 		if err != nil {
 			return view{}, err
 		}
@@ -122,6 +120,13 @@ func (c *Console) messages(r *http.Request) (view, error) {
 		}
 	}
 	return view{Page: "messages", Title: "Messages of " + shown(queue), Data: d}, nil
+}
+
+func browse(r *http.Request, conn *client.Conn, queue string, f client.Filter, bodies bool) iter.Seq2[client.BrowsedMessage, error] {
+	if bodies {
+		return conn.BrowseMessages(r.Context(), queue, f)
+	}
+	return conn.Browse(r.Context(), queue, f)
 }
 
 func rowOf(queue string, m client.BrowsedMessage) messageRow {
@@ -155,8 +160,8 @@ type messageData struct {
 
 type headerRow struct{ Name, Value string }
 
-func (c *Console) message(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) message(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
@@ -164,18 +169,19 @@ func (c *Console) message(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, inputf("%v", err)
 	}
-	d := messageData{Queue: r.URL.Query().Get("queue"), ID: id.String(), Hidden: c.o.HideBodies}
+	d := messageData{Queue: r.URL.Query().Get("queue"), ID: id.String()}
 	if d.Queue != "" {
-		m, err := find1(r, conn, d.Queue, id)
+		d.Hidden = !c.seesBodies(d.Queue)
+		m, err := find1(r, conn, d.Queue, id, !d.Hidden)
 		if err != nil {
 			return view{}, err
 		}
 		if m != nil {
 			row := rowOf(d.Queue, *m)
 			d.Found, d.Actions = &row, messageActions(d.Queue, m)
-			if m.Message != nil && !c.o.HideBodies {
+			if m.Message != nil && !d.Hidden {
 				d.show(m.Message)
-				d.Editable = d.Editable && m.State != client.Leased
+				d.Editable = d.Editable && m.State != client.Leased && c.moves(d.Queue)
 			}
 		}
 	}
@@ -184,12 +190,12 @@ func (c *Console) message(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d.Events, d.Commands = t.Events, []string{command("ferry", "trace", d.ID)}
-	return view{Page: "message", Title: "Message " + d.ID, Data: d}, nil
+	return view{Page: "message", Title: "Message " + d.ID, Write: c.may(access.Manage, d.Queue), Data: d}, nil
 }
 
 // find1 returns a message of a queue, nil if it is not there.
-func find1(r *http.Request, conn *client.Conn, queue string, id client.MessageID) (*client.BrowsedMessage, error) {
-	for m, err := range conn.BrowseMessages(r.Context(), queue, client.Filter{ID: id}) {
+func find1(r *http.Request, conn *client.Conn, queue string, id client.MessageID, body bool) (*client.BrowsedMessage, error) {
+	for m, err := range browse(r, conn, queue, client.Filter{ID: id}, body) {
 		if err != nil {
 			return nil, err
 		}
@@ -238,13 +244,10 @@ type deadRow struct {
 	Oldest   time.Time
 }
 
-func (c *Console) dead(*http.Request) (view, error) {
-	_, s, err := c.sampler.connected()
+func (c *caller) dead(r *http.Request) (view, error) {
+	s, err := c.sampler.await(r.Context())
 	if err != nil {
 		return view{}, err
-	}
-	if s == nil {
-		return view{}, errConnecting
 	}
 	var d deadData
 	for i := range s.queues {
@@ -339,12 +342,12 @@ func byError(r *http.Request, conn *client.Conn, queue string) (all []*deadError
 	return all, looked, more, nil
 }
 
-func (c *Console) deadLetters(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) deadLetters(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
-	d := deadLettersData{Queue: r.PathValue("queue"), Jobs: c.jobs.list()}
+	d := deadLettersData{Queue: r.PathValue("queue"), Jobs: c.console.jobs.list(c.may)}
 	if d.Errors, d.Looked, d.More, err = byError(r, conn, d.Queue); err != nil {
 		return view{}, err
 	}
@@ -365,5 +368,6 @@ func (c *Console) deadLetters(r *http.Request) (view, error) {
 			return other != e && other.Reason == e.Reason && strings.Contains(other.Error, part)
 		})
 	}
-	return view{Page: "deadletters", Title: "Dead letters of " + shown(strings.TrimSuffix(d.Queue, api.DeadLetterSuffix)), Live: true, Data: d}, nil
+	return view{Page: "deadletters", Title: "Dead letters of " + shown(strings.TrimSuffix(d.Queue, api.DeadLetterSuffix)), Live: true,
+		Write: c.moves(d.Queue), Data: d}, nil
 }

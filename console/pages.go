@@ -16,53 +16,57 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // view is a page before it is written.
 type view struct {
-	Page    string // name of its template
-	Title   string
-	Live    bool // the browser reads it again every few seconds
-	Data    any
-	Nav     string
-	Node    string
-	Leader  string
-	Write   bool
-	Done    string // result of the last action
-	Failure string
-	Old     string // why the values are old
+	Page     string // name of its template
+	Title    string
+	Live     bool // the browser reads it again every few seconds
+	Data     any
+	Nav      string
+	Node     string
+	Leader   string
+	User     string // "" if the console has no login
+	Login    bool   // the user can log in
+	Logout   bool
+	Write    bool   // the page shows its forms
+	ReadOnly bool   // the console changes nothing, for any user
+	Done     string // result of the last action
+	Failure  string
+	Old      string // why the values are old
 }
 
 var errNoPage = errors.New("there is no such page")
 
 // show writes a page, or an error in place of its content.
-func (c *Console) show(w http.ResponseWriter, r *http.Request, page func(*http.Request) (view, error)) {
-	v, err := page(r)
+func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error) {
 	status := http.StatusOK
 	if err != nil {
-		v = view{Page: "failure", Title: "This page cannot be shown", Failure: shown(err.Error()), Live: r.Method == http.MethodGet}
-		switch {
-		case errors.Is(err, errNoPage), errors.Is(err, client.ErrNotFound):
-			status = http.StatusNotFound
-		case errors.Is(err, errInput), errors.Is(err, client.ErrInvalid):
-			status = http.StatusBadRequest
-		default:
-			status = http.StatusServiceUnavailable
-		}
+		status, v = statusOf(err), failureView(r, err)
 	}
-	c.write(w, r, status, v)
+	o := &c.console.o
+	v.Write, v.ReadOnly = v.Write && o.Write, !o.Write
+	v.Done, v.Old = cmp.Or(v.Done, r.URL.Query().Get("done")), c.sampler.old()
+	v.Node, v.Leader = c.sampler.nodes()
+	if c.principal.User == access.AnonymousUser {
+		v.Login = o.Users.Rules().Revision() > 0
+	} else {
+		v.User, v.Logout = c.principal.User, !loginOf(r).IsZero()
+	}
+	c.console.write(w, r, status, v)
+}
+
+func failureView(r *http.Request, err error) view {
+	// A refused page is not read again, because each refusal goes into the audit log.
+	live := r.Method == http.MethodGet && statusOf(err) != http.StatusForbidden
+	return view{Page: "failure", Title: "This page cannot be shown", Failure: shown(err.Error()), Live: live}
 }
 
 func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v view) {
-	v.Write, v.Nav = c.o.Write, nav(r.URL.Path)
-	v.Done = cmp.Or(v.Done, r.URL.Query().Get("done"))
-	if conn, s, err := c.sampler.connected(); err == nil {
-		if v.Node = conn.Node(); s != nil && len(s.cluster.Groups) > 0 {
-			v.Leader = s.cluster.Groups[0].Leader
-		}
-	}
-	v.Old = c.sampler.old()
+	v.Nav = nav(r.URL.Path)
 	var b bytes.Buffer
 	if err := c.pages[v.Page].ExecuteTemplate(&b, "layout.html", v); err != nil {
 		c.o.Logger.Error("console", "page", r.URL.Path, "err", err)
@@ -120,13 +124,10 @@ type overviewData struct {
 	Busiest  []queueRow
 }
 
-func (c *Console) overview(*http.Request) (view, error) {
-	_, s, err := c.sampler.connected()
+func (c *caller) overview(r *http.Request) (view, error) {
+	s, err := c.sampler.await(r.Context())
 	if err != nil {
 		return view{}, err
-	}
-	if s == nil {
-		return view{}, errConnecting
 	}
 	findings := append(c.sampler.outages.findings(s.cluster, time.Now()), s.findings...)
 	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
@@ -159,7 +160,7 @@ type queueRow struct {
 	Spark     template.HTML
 }
 
-func (c *Console) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
+func (c *caller) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
 	for _, q := range queues {
 		p := s.rates[q.Name]
 		r := queueRow{Name: q.Name, Path: queuePath(q.Name), Backlog: backlog(q), Ready: q.Ready, Consumers: q.Consumers - q.ConsumersDetached, In: p.in, Out: p.out}
@@ -245,13 +246,10 @@ func (s *sample) sortedBy(order string, of rank) []*client.QueueInfo {
 	return queues
 }
 
-func (c *Console) queues(r *http.Request) (view, error) {
-	_, s, err := c.sampler.connected()
+func (c *caller) queues(r *http.Request) (view, error) {
+	s, err := c.sampler.await(r.Context())
 	if err != nil {
 		return view{}, err
-	}
-	if s == nil {
-		return view{}, errConnecting
 	}
 	values := r.URL.Query()
 	d := queuesData{Filter: values.Get("filter"), Sort: cmp.Or(values.Get("sort"), "backlog"), Sorts: []string{"backlog", "published", "growth", "age", "name"}}
@@ -277,7 +275,7 @@ func (c *Console) queues(r *http.Request) (view, error) {
 	if from+rowsPerPage < len(rows) {
 		d.After = at(from + rowsPerPage)
 	}
-	return view{Page: "queues", Title: "Queues", Live: true, Data: d}, nil
+	return view{Page: "queues", Title: "Queues", Live: true, Write: c.managesSome(), Data: d}, nil
 }
 
 type queueData struct {
@@ -293,8 +291,8 @@ type queueData struct {
 	Clients  clientList
 }
 
-func (c *Console) queue(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) queue(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
@@ -308,12 +306,15 @@ func (c *Console) queue(r *http.Request) (view, error) {
 	if d.Charts = charts(c.sampler.history(name)); q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
 	}
-	e, err := conn.Explain(r.Context(), name)
-	if err != nil {
-		return view{}, err
+	d.Clients.Missing = []string{"you lack the right look on this queue"}
+	if c.may(access.Look, name) {
+		e, err := conn.Explain(r.Context(), name)
+		if err != nil {
+			return view{}, err
+		}
+		d.Reasons, d.Clients = e.Reasons, consumersOf(r.Context(), conn, name)
 	}
-	d.Reasons, d.Clients = e.Reasons, consumersOf(r.Context(), conn, name)
-	return view{Page: "queue", Title: shown(name), Live: true, Data: d}, nil
+	return view{Page: "queue", Title: shown(name), Live: true, Write: c.may(access.Manage, name), Data: d}, nil
 }
 
 type topicsData struct {
@@ -323,8 +324,8 @@ type topicsData struct {
 
 const topicsMax = 1000
 
-func (c *Console) topics(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) topics(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
@@ -356,8 +357,8 @@ type subscriptionRow struct {
 	Gets    bool // a message with the subject
 }
 
-func (c *Console) topic(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) topic(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
@@ -391,8 +392,8 @@ type clusterData struct {
 	Clients  clientList
 }
 
-func (c *Console) cluster(r *http.Request) (view, error) {
-	conn, _, err := c.sampler.connected()
+func (c *caller) cluster(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
@@ -400,5 +401,5 @@ func (c *Console) cluster(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	return view{Page: "cluster", Title: "Cluster", Live: true, Data: clusterData{info, clusterFindings(info), connectionsOf(r.Context(), conn)}}, nil
+	return view{Page: "cluster", Title: "Cluster", Live: true, Write: c.may(access.Admin, ""), Data: clusterData{info, clusterFindings(info), connectionsOf(r.Context(), conn)}}, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 const (
@@ -18,13 +19,13 @@ const (
 	reconnect   = time.Second
 )
 
-// sampler reads all queues of the connected node at regular intervals. A node answers from its
+// sampler reads the queues that one user may see at regular intervals. A node answers from its
 // own replica, so that the leader has no work with it, and the history survives a change of
 // leader.
 type sampler struct {
-	o       Options
-	cancel  context.CancelFunc
-	done    chan struct{}
+	o       *Options
+	user    string
+	tried   chan struct{} // closed after the first attempt to read
 	outages outages
 
 	mu     sync.Mutex
@@ -41,6 +42,7 @@ type sample struct {
 	took     time.Duration      // to list the queues
 	queues   []client.QueueInfo // by name
 	cluster  client.ClusterInfo
+	may      rights // of its user; nil: all
 	findings []finding
 	rates    map[string]point
 	total    point
@@ -56,27 +58,33 @@ func (s *sample) upToDate() bool {
 	})
 }
 
-func startSampler(o Options) *sampler {
-	ctx, cancel := context.WithCancel(context.Background())
-	s := &sampler{o: o, cancel: cancel, done: make(chan struct{}), queues: map[string]*series{}}
-	go func() {
-		defer close(s.done)
-		s.run(ctx)
-	}()
-	return s
+// couldSee reports whether a queue would be in the sample if it had existed. s may be nil.
+func (s *sample) couldSee(queue string) bool {
+	return s != nil && (s.may == nil || s.may(access.Any, queue))
 }
 
-func (s *sampler) stop() {
-	s.cancel()
-	<-s.done
+func newSampler(o *Options, user string) *sampler {
+	return &sampler{o: o, user: user, tried: make(chan struct{}), queues: map[string]*series{}}
 }
 
 func (s *sampler) run(ctx context.Context) {
-	conn := s.connect(ctx)
-	if conn == nil {
-		return
+	tried := sync.OnceFunc(func() { close(s.tried) })
+	for {
+		conn, release, err := s.o.connect(ctx, access.Principal{User: s.user}, "")
+		s.mu.Lock()
+		s.conn, s.err = conn, err
+		s.mu.Unlock()
+		if err == nil {
+			s.readRepeatedly(ctx, conn, tried)
+			release()
+		}
+		if tried(); !pause(ctx, reconnect) {
+			return
+		}
 	}
-	defer conn.Close()
+}
+
+func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried func()) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { s.outages.watch(ctx, conn) })
@@ -88,27 +96,13 @@ func (s *sampler) run(ctx context.Context) {
 			s.now = next
 		}
 		s.mu.Unlock()
+		tried()
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
 			rest = max(rest, sampleRest*next.took, time.Duration(len(next.queues))*queueRest)
 		}
 		if !pause(ctx, rest) {
 			return
-		}
-	}
-}
-
-func (s *sampler) connect(ctx context.Context) *client.Conn {
-	for {
-		conn, err := s.o.Connect(ctx)
-		s.mu.Lock()
-		s.conn, s.err = conn, err
-		s.mu.Unlock()
-		if err == nil {
-			return conn
-		}
-		if !pause(ctx, reconnect) {
-			return nil
 		}
 	}
 }
@@ -134,14 +128,31 @@ func (s *sampler) old() string {
 	return "These values are from " + agoText(time.Since(s.now.at)) + ", because the node does not answer: " + shown(s.err.Error())
 }
 
-// connected returns the connection and the last sample, which can be nil.
-func (s *sampler) connected() (*client.Conn, *sample, error) {
+// await returns the last sample. It waits for the first one.
+func (s *sampler) await(ctx context.Context) (*sample, error) {
+	select {
+	case <-s.tried:
+	case <-ctx.Done():
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.conn == nil {
-		return nil, nil, errors.Join(errConnecting, s.err)
+	if s.now == nil {
+		return nil, errors.Join(errConnecting, s.err)
 	}
-	return s.conn, s.now, nil
+	return s.now, nil
+}
+
+// nodes returns the names of the connected node and of the leader, or "".
+func (s *sampler) nodes() (connected, leader string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.conn != nil {
+		connected = s.conn.Node()
+	}
+	if s.now != nil && len(s.now.cluster.Groups) > 0 {
+		leader = s.now.cluster.Groups[0].Leader
+	}
+	return connected, leader
 }
 
 // history returns copies of the series of a queue, or of all queues together for "".
@@ -160,7 +171,7 @@ func (s *sampler) history(queue string) (recent, hour []point) {
 func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	next := &sample{at: time.Now(), rates: map[string]point{}}
+	next := &sample{at: time.Now(), may: s.o.rightsOf(s.user), rates: map[string]point{}}
 	last := s.now // only this goroutine changes it
 	if last != nil {
 		next.queues = make([]client.QueueInfo, 0, len(last.queues)+len(last.queues)/16)
@@ -211,7 +222,7 @@ func (s *sampler) add(last, next *sample) {
 		var b *client.QueueInfo
 		if len(before) > 0 && before[0].Name == q.Name {
 			b = &before[0]
-		} else if last != nil && last.upToDate() { // the queue is new
+		} else if last.couldSee(q.Name) && last.upToDate() { // the queue is new
 			b = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
 		p := point{backlog: float32(backlog(q)), dead: q.Dead}
@@ -243,7 +254,7 @@ func (s *sampler) add(last, next *sample) {
 			x = &series{incarnation: q.Incarnation}
 			if b != nil {
 				x.add(point{dead: b.Dead}, last.at)
-			} else if last != nil {
+			} else if last.couldSee(q.Name) {
 				x.add(point{}, last.at)
 			}
 			s.queues[q.Name] = x

@@ -39,6 +39,7 @@
     const lost = document.getElementById("lost");
     try {
       const answer = await fetch(address, {signal: AbortSignal.timeout(10000)});
+      if (answer.status === 401) return location.reload(); // the login has ended
       const next = new DOMParser().parseFromString(await answer.text(), "text/html");
       const main = next.querySelector("main");
       if (!main) throw new Error("no page");

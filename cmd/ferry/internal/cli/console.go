@@ -14,7 +14,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 )
 
@@ -54,10 +53,11 @@ func (a *app) console() *cobra.Command {
 		if err != nil {
 			return errors.Join(fmt.Errorf("console: %w", err), conn.Close())
 		}
+		defer conn.Close()
 		key := rand.Text()
 		w := console.New(console.Options{
-			Connect: func(context.Context) (*client.Conn, error) { return conn, nil },
-			Write:   *write, HideBodies: !*bodies, Key: key,
+			Conn:  conn,
+			Write: *write, HideBodies: !*bodies, Key: key,
 			Logger: slog.New(slog.NewTextHandler(a.Err, nil)),
 		})
 		defer w.Close()

@@ -5,32 +5,79 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"time"
 
+	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // newConsole returns the web console of the node, and what ends it. It returns nil if the console
 // is off.
-func newConsole(c *config.Config, log *slog.Logger) (web http.Handler, end func()) {
-	if c.Console != config.ConsoleRead && c.Console != config.ConsoleWrite {
+func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func()) {
+	c := a.conf
+	if c.HTTP == config.HTTPOff || c.Console != config.ConsoleRead && c.Console != config.ConsoleWrite {
 		return nil, func() {}
 	}
 	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
 	w := console.New(console.Options{
-		// It stays at its own node, which answers from its own replica. So a change of leader
-		// does not interrupt it.
-		Connect: func(ctx context.Context) (*client.Conn, error) {
-			local, err := config.LocalAddr(c.Listen)
-			if err != nil {
-				return nil, err
-			}
-			return client.Dial(ctx, "ferry://"+local, client.WithName("console of "+c.Node), client.WithFollowLeader(false))
-		},
+		Users: consoleUsers{a},
 		Write: c.Console == config.ConsoleWrite, HideBodies: !c.ConsoleBodies,
 		Hosts:  []string{advertised},
 		Logger: log,
 	})
 	return w, w.Close
+}
+
+// consoleUsers implements console.Users.
+type consoleUsers struct{ httpAccess }
+
+func (u consoleUsers) Identify(r *http.Request, login access.Secret) (access.Principal, error) {
+	// Without users, a cookie is that of another cluster on the same host.
+	if login.IsZero() || u.Rules().Revision() == 0 {
+		return u.identify(r, broker.DoorConsole)
+	}
+	if !isConfidential(r) {
+		return access.Principal{}, errPlainToken
+	}
+	b, err := u.broker()
+	if err != nil {
+		return access.Principal{}, err
+	}
+	p, err := b.VerifyLogin(login)
+	return p, asRefusal(err)
+}
+
+func (u consoleUsers) LogIn(r *http.Request, token access.Secret, until time.Time) (access.Secret, error) {
+	b, err := u.broker()
+	if err != nil {
+		return access.Secret{}, err
+	}
+	p, err := u.authenticate(r, broker.Credentials{Token: token}, broker.DoorConsole)
+	if err != nil {
+		return access.Secret{}, err
+	}
+	login, err := b.SignLogin(token, until)
+	if err == nil {
+		b.Audit(broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Door: broker.DoorConsole, Op: "login"})
+	}
+	return login, asRefusal(err)
+}
+
+// Connect connects inside of the process. The client stays at this node, which answers from its own
+// replica, so a change of leader does not interrupt it.
+func (u consoleUsers) Connect(ctx context.Context, p access.Principal, remote string) (*client.Conn, error) {
+	dial := func(context.Context, string) (net.Conn, error) {
+		b, err := u.broker()
+		if err != nil {
+			return nil, err
+		}
+		ours, theirs := net.Pipe()
+		go b.ServeAs(theirs, p, broker.DoorConsole, remote) // it ends when either side closes
+		return ours, nil
+	}
+	return client.Dial(ctx, "ferry://"+u.conf.AdvertiseClient,
+		client.WithDialer(dial), client.WithName("console of "+u.conf.Node), client.WithFollowLeader(false))
 }

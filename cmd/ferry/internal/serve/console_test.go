@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -22,12 +23,23 @@ import (
 // consoleNode is a node with a web console.
 type consoleNode struct {
 	*testing.T
-	http string
-	url  string // for clients
-	conn *client.Conn
+	http   string
+	url    string // for clients
+	conn   *client.Conn
+	conf   *config.Config
+	web    http.Client
+	header http.Header // of each request
 }
 
 func startConsoleNode(t *testing.T, mode string) *consoleNode {
+	t.Helper()
+	c := consoleConfig(t, mode)
+	n := runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, "")
+	n.waitFor("/console/", "Nothing needs you")
+	return n
+}
+
+func consoleConfig(t *testing.T, mode string) *config.Config {
 	t.Helper()
 	c := config.Default()
 	var addrs [3]string
@@ -40,25 +52,30 @@ func startConsoleNode(t *testing.T, mode string) *consoleNode {
 	c.Listen, c.Gossip, c.HTTP = addrs[0], addrs[1], addrs[2]
 	c.Advertise, c.AdvertiseClient, c.AdvertiseGossip = c.Listen, c.Listen, c.Gossip
 	c.SizeMemoryLimit()
+	return c
+}
+
+func runConsoleNode(t *testing.T, c *config.Config, web, url, credentials string) *consoleNode {
+	t.Helper()
 	s, err := Supervise(c, slog.New(slog.DiscardHandler), "test")
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		s.Stop()
 		require.NoError(t, s.Wait())
 	})
-	conn, err := client.Dial(t.Context(), "ferry://"+c.Listen)
+	conn, err := client.Dial(t.Context(), url, client.WithCredentials(credentials))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	n := &consoleNode{t, "http://" + c.HTTP, "ferry://" + c.Listen, conn}
-	n.waitFor("/console/", "Nothing needs you")
-	return n
+	return &consoleNode{T: t, http: web, url: url, conn: conn, conf: c, web: http.Client{
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 20 * time.Second,
+	}}
 }
 
 // do returns the status and the text of an answer, without following redirections.
 func (n *consoleNode) do(r *http.Request) (int, string) {
 	n.Helper()
-	c := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 20 * time.Second}
-	answer, err := c.Do(r)
+	maps.Copy(r.Header, n.header)
+	answer, err := n.web.Do(r)
 	require.NoError(n, err)
 	defer answer.Body.Close()
 	body, err := io.ReadAll(answer.Body)

@@ -16,8 +16,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Limits of the HTTP server, which serves monitoring and the console.
@@ -33,8 +35,8 @@ const (
 
 // httpServer serves metrics, health and the console.
 type httpServer struct {
-	server *http.Server
-	addr   net.Addr
+	server *http.Server // nil with --http off
+	addr   string
 	done   chan struct{}
 }
 
@@ -43,18 +45,22 @@ type sources struct {
 	node   prometheus.Gatherer
 	queues func(prefix string) (prometheus.Gatherer, error) // metrics of the queues whose names begin with prefix
 	ready  func() error                                     // returns why the node is not ready, or nil
-	web    http.Handler                                     // the console, or nil
+	web    *console.Console                                 // the console, or nil
+	access httpAccess
 }
 
-// startHTTP starts the server with a limit of connections.
-func startHTTP(addr string, connections int, s sources, withPprof bool, log *slog.Logger) (*httpServer, error) {
-	l, err := net.Listen("tcp", addr)
+// startHTTP starts the server, unless it is turned off.
+func startHTTP(c *config.Config, sec *security, s sources, log *slog.Logger) (*httpServer, error) {
+	if c.HTTP == config.HTTPOff {
+		return &httpServer{addr: c.HTTP}, nil
+	}
+	l, err := net.Listen("tcp", c.HTTP)
 	if err != nil {
 		return nil, fmt.Errorf("listen for HTTP: %w", err)
 	}
 	h := &httpServer{
 		server: &http.Server{
-			Handler:           newMux(s, withPprof),
+			Handler:           newHandler(s.routes(c.Pprof), sec.tls.Required()),
 			ReadHeaderTimeout: httpHeaderTimeout,
 			ReadTimeout:       httpReadTimeout,
 			WriteTimeout:      httpWriteTimeout,
@@ -62,12 +68,13 @@ func startHTTP(addr string, connections int, s sources, withPprof bool, log *slo
 			MaxHeaderBytes:    httpHeaderBytes,
 			ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		},
-		addr: l.Addr(),
+		addr: l.Addr().String(),
 		done: make(chan struct{}),
 	}
+	l = sec.tls.Listener(transport.NewConnLimit(filesOf(c).http).Listener(l), sec.refusals)
 	go func() {
 		defer close(h.done)
-		if err := h.server.Serve(transport.NewConnLimit(connections).Listener(l)); !errors.Is(err, http.ErrServerClosed) {
+		if err := h.server.Serve(l); !errors.Is(err, http.ErrServerClosed) {
 			log.Error("HTTP stopped", "err", err)
 		}
 	}()
@@ -75,6 +82,9 @@ func startHTTP(addr string, connections int, s sources, withPprof bool, log *slo
 }
 
 func (h *httpServer) stop() error {
+	if h.server == nil {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), httpStopTimeout)
 	defer cancel()
 	err := h.server.Shutdown(ctx)
@@ -85,58 +95,95 @@ func (h *httpServer) stop() error {
 	return err
 }
 
-func newMux(s sources, withPprof bool) *http.ServeMux {
+// The probes need neither TLS nor credentials, because orchestrators send none.
+const (
+	livePath  = "/livez"
+	readyPath = "/readyz"
+)
+
+func newHandler(routes map[string]http.HandlerFunc, requireTLS bool) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.node, promhttp.HandlerOpts{MaxRequestsInFlight: scrapesMax}))
-	mux.Handle("GET /metrics/queues", queuesHandler(s.queues))
-	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { say(w, http.StatusOK, "live") })
-	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
-		if err := s.ready(); err != nil {
-			say(w, http.StatusServiceUnavailable, "not ready: "+err.Error())
+	for pattern, handler := range routes {
+		mux.Handle(pattern, handler)
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if requireTLS && r.TLS == nil && r.URL.Path != livePath && r.URL.Path != readyPath {
+			// No redirect: a scraper would follow it, and go on sending its token in plain text first.
+			say(w, http.StatusForbidden, "this node requires TLS: use https://"+r.Host+r.URL.EscapedPath())
 			return
 		}
-		say(w, http.StatusOK, "ready")
+		mux.ServeHTTP(w, r)
 	})
-	if s.web != nil {
-		mux.Handle(console.Path, s.web)
-		// Without "GET" it would conflict with the routes of pprof, and without "{$}" with all.
-		mux.Handle("GET /{$}", http.RedirectHandler(console.Path, http.StatusFound))
-	}
-	if withPprof {
-		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
-		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
-	}
-	return mux
 }
 
-// queuesHandler serves the metrics of the queues that a request selects by ?prefix=.
-func queuesHandler(queues func(prefix string) (prometheus.Gatherer, error)) http.Handler {
-	running := make(chan struct{}, scrapesMax)
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		query := r.URL.Query()
-		for name, values := range query {
-			if name != "prefix" || len(values) != 1 {
-				say(w, http.StatusBadRequest, fmt.Sprintf("the only parameter is prefix, once: %q", r.URL.RawQuery))
-				return
-			}
+// routes returns all handlers by pattern.
+func (s sources) routes(withPprof bool) map[string]http.HandlerFunc {
+	all := map[string]http.HandlerFunc{
+		"GET /metrics":        s.access.need(access.Look, "metrics", limitScrapes(s.serveNodeMetrics)),
+		"GET /metrics/queues": s.access.need(access.Look, "metrics", limitScrapes(s.serveQueueMetrics)),
+		"GET " + livePath:     func(w http.ResponseWriter, _ *http.Request) { say(w, http.StatusOK, "live") },
+		"GET " + readyPath:    s.serveReady,
+	}
+	if s.web != nil {
+		all[console.Path] = s.web.ServeHTTP // it identifies users itself, with consoleUsers
+		// Without "GET" it would conflict with the routes of pprof, and without "{$}" with all.
+		all["GET /{$}"] = http.RedirectHandler(console.Path, http.StatusFound).ServeHTTP
+	}
+	if withPprof {
+		for name, serve := range map[string]http.HandlerFunc{
+			"": pprof.Index, "cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace,
+		} {
+			all["/debug/pprof/"+name] = s.access.need(access.Admin, "pprof", func(w http.ResponseWriter, r *http.Request, _ string) { serve(w, r) })
 		}
+	}
+	return all
+}
+
+func (s sources) serveReady(w http.ResponseWriter, _ *http.Request) {
+	if err := s.ready(); err != nil {
+		say(w, http.StatusServiceUnavailable, "not ready: "+err.Error())
+		return
+	}
+	say(w, http.StatusOK, "ready")
+}
+
+// limitScrapes refuses more than scrapesMax requests at once.
+func limitScrapes(serve userHandler) userHandler {
+	running := make(chan struct{}, scrapesMax)
+	return func(w http.ResponseWriter, r *http.Request, user string) {
 		select {
 		case running <- struct{}{}:
 			defer func() { <-running }()
+			serve(w, r, user)
 		default:
 			say(w, http.StatusServiceUnavailable, "too many requests for metrics at once, try again later")
+		}
+	}
+}
+
+func (s sources) serveNodeMetrics(w http.ResponseWriter, r *http.Request, user string) {
+	s.writeMetrics(w, r, s.node, user)
+}
+
+// serveQueueMetrics serves the metrics of the queues that a request selects by ?prefix=.
+func (s sources) serveQueueMetrics(w http.ResponseWriter, r *http.Request, user string) {
+	query := r.URL.Query()
+	for name, values := range query {
+		if name != "prefix" || len(values) != 1 {
+			say(w, http.StatusBadRequest, fmt.Sprintf("the only parameter is prefix, once: %q", r.URL.RawQuery))
 			return
 		}
-		of, err := queues(query.Get("prefix"))
-		if err != nil {
-			say(w, http.StatusServiceUnavailable, err.Error())
-			return
-		}
-		promhttp.HandlerFor(of, promhttp.HandlerOpts{}).ServeHTTP(w, r)
-	})
+	}
+	of, err := s.queues(query.Get("prefix"))
+	if err != nil {
+		say(w, http.StatusServiceUnavailable, err.Error())
+		return
+	}
+	s.writeMetrics(w, r, of, user)
+}
+
+func (s sources) writeMetrics(w http.ResponseWriter, r *http.Request, of prometheus.Gatherer, user string) {
+	promhttp.HandlerFor(visibleMetrics(of, s.access.Rules(), user), promhttp.HandlerOpts{}).ServeHTTP(w, r)
 }
 
 // say writes a response of one line. It ignores clients that have disconnected.

@@ -10,6 +10,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 )
 
 func TestHTTP(t *testing.T) {
@@ -25,11 +28,14 @@ func TestHTTP(t *testing.T) {
 		of.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: prefix}))
 		return of, nil
 	}}
-	h, err := startHTTP("127.0.0.1:0", 8, from, false, slog.New(slog.DiscardHandler))
+	c := config.Default()
+	c.HTTP, c.Data = "127.0.0.1:0", t.TempDir()
+	from.access = httpAccess{c, func() (*broker.Broker, error) { return nil, errNotStarted }}
+	h, err := startHTTP(c, &security{}, from, slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	get := func(path string) (int, string) {
 		t.Helper()
-		r, err := http.Get("http://" + h.addr.String() + path)
+		r, err := http.Get("http://" + h.addr + path)
 		require.NoError(t, err)
 		body, err := io.ReadAll(r.Body)
 		require.NoError(t, err)
@@ -60,6 +66,10 @@ func TestHTTP(t *testing.T) {
 	require.Contains(t, body, "prefix")
 	status, _ = get("/debug/pprof/")
 	require.Equal(t, http.StatusNotFound, status, "only with --pprof")
+
+	require.NoError(t, writeUsersMark(c))
+	status, _ = get("/metrics")
+	require.Equal(t, http.StatusServiceUnavailable, status, "a node with users is closed while it starts")
 	http.DefaultClient.CloseIdleConnections()
 	require.NoError(t, h.stop())
 }

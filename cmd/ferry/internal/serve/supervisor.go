@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	dto "github.com/prometheus/client_model/go"
 
+	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
@@ -87,9 +88,9 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
-	from := sources{node: s, queues: s.queueMetrics, ready: s.Ready}
-	from.web, s.endConsole = newConsole(c, s.log)
-	if s.http, err = startHTTP(c.HTTP, filesOf(c).http, from, c.Pprof, s.log); err != nil {
+	from := sources{node: s, queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.runningBroker}}
+	from.web, s.endConsole = newConsole(from.access, s.log)
+	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
 		return nil, errors.Join(err, lock.Close())
 	}
@@ -100,7 +101,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s.log.Info("started", "version", version, "pid", os.Getpid(), "data", c.Data,
 		"listen", c.Listen, "advertise", c.Advertise, "advertise_client", c.AdvertiseClient,
-		"gossip", c.AdvertiseGossip, "http", s.http.addr.String(), "log_store", c.LogStore)
+		"gossip", c.AdvertiseGossip, "http", s.http.addr, "log_store", c.LogStore)
 	go s.run(first)
 	return s, nil
 }
@@ -210,6 +211,14 @@ func (s *Supervisor) Gather() ([]*dto.MetricFamily, error) {
 
 // queueMetrics returns the metrics of the queues whose names begin with prefix.
 func (s *Supervisor) queueMetrics(prefix string) (prometheus.Gatherer, error) {
+	b, err := s.runningBroker()
+	if err != nil {
+		return nil, err
+	}
+	return b.QueueMetricsOf(prefix), nil
+}
+
+func (s *Supervisor) runningBroker() (*broker.Broker, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -218,7 +227,7 @@ func (s *Supervisor) queueMetrics(prefix string) (prometheus.Gatherer, error) {
 	case s.node == nil:
 		return nil, errNotStarted
 	}
-	return s.node.broker.QueueMetricsOf(prefix), nil
+	return s.node.broker, nil
 }
 
 // buildInfo returns a metric whose labels say which program runs.
