@@ -70,10 +70,10 @@ var routeRows = map[string]routeRow{
 	"POST /console/do/breaker-close":    {needs: "manage", changes: true, values: "queue={stopped}"},
 	"POST /console/do/purge":            {needs: "manage", changes: true, values: "queue={queue}&typed={queue}"},
 	"POST /console/do/delete":           {needs: "manage", changes: true, values: "queue={queue}&typed={queue}"},
-	"POST /console/do/message-requeue":  {needs: "manage", changes: true, values: "queue={queue}&id={id}"},
-	"POST /console/do/message-now":      {needs: "manage", changes: true, values: "queue={queue}&id={id}"},
-	"POST /console/do/message-delete":   {needs: "manage", changes: true, values: "queue={queue}&id={id}"},
-	"POST /console/do/message-return":   {needs: "manage consume publish", changes: true, values: "queue={queue}.dlq&id={dead}"},
+	"POST /console/do/message-requeue":  {needs: "manage", changes: true, values: "queue={queue}&id={id}&place={place}"},
+	"POST /console/do/message-now":      {needs: "manage", changes: true, values: "queue={queue}&id={id}&place={place}"},
+	"POST /console/do/message-delete":   {needs: "manage", changes: true, values: "queue={queue}&id={id}&place={place}"},
+	"POST /console/do/message-return":   {needs: "manage consume publish", changes: true, values: "queue={queue}.dlq&id={dead}&place={dead place}"},
 	"POST /console/do/message-edit":     {needs: "look manage consume publish", changes: true, values: "queue={queue}&id={id}&body=new"},
 	"POST /console/do/redrive":          {needs: "look manage consume publish", changes: true, values: "queue={queue}.dlq&error=rejected:+wrong"},
 	"POST /console/do/connection-close": {needs: "admin", values: "connection={connection}"},
@@ -124,13 +124,22 @@ func (s *routeScene) prepare() {
 	require.NoError(s, s.conn.PauseQueue(ctx, stopped))
 	require.NoError(s, s.conn.OpenBreaker(ctx, stopped))
 	require.NoError(s, s.conn.CreateTopic(ctx, topic, client.TopicSettings{}))
-	dead, err := s.conn.Publish(ctx, queue, client.Message{})
-	require.NoError(s, err)
+	s.publish(queue, "1")
 	s.kill(queue, func(string) string { return "wrong" })
-	delayed, err := s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour})
+	_, err := s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour})
 	require.NoError(s, err)
+	delayed, dead := s.message(queue), s.message(queue+".dlq")
 	s.words = strings.NewReplacer("{$}", "", "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{token}", s.token,
-		"{id}", delayed.ID.String(), "{dead}", dead.ID.String(), "{connection}", s.adminConnection())
+		"{id}", delayed.ID.String(), "{dead}", dead.ID.String(), "{connection}", s.adminConnection(),
+		"{place}", fmt.Sprint(delayed.Place), "{dead place}", fmt.Sprint(dead.Place))
+}
+
+func (s *routeScene) message(queue string) (only client.MessageRef) {
+	for m, err := range s.conn.Browse(s.Context(), queue, client.Filter{}) {
+		require.NoError(s, err)
+		only = m.MessageRef
+	}
+	return only
 }
 
 func (s *routeScene) adminConnection() (id string) {
