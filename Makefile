@@ -111,7 +111,7 @@ image: static ## build the image ferrymq:local
 	cp Dockerfile build/image/Dockerfile
 	docker build -q -t '$(IMAGE)' build/image
 
-compose-test: build image ## three containers: publish, kill the leader, lose nothing
+compose-test: build image ## three secured containers: publish, kill the leader, lose nothing
 	FERRY_IMAGE='$(IMAGE)' scripts/compose-test.sh
 
 fuzz: ## fuzz every target for FUZZTIME (1m)

@@ -1,12 +1,14 @@
-# Three nodes on this machine. `make image` builds ferrymq:local first.
+# Three secured nodes on this machine:
 #
+#   make build image
+#   bin/ferry secure init node1=127.0.0.1:7700 node2=127.0.0.1:7710 node3=127.0.0.1:7720
 #   docker compose up -d          (or docker-compose up -d)
-#   ferry --help; ferry cluster status --url ferry://127.0.0.1:7700
+#   FERRY_CREDENTIALS=secure/admin.cred bin/ferry cluster status
 #
-# Clients on this machine connect to 127.0.0.1; the nodes connect to each other by the
-# names below. Their network is private, so they need no cluster key; on a shared network
-# set FERRY_CLUSTER_KEY_FILE instead. The nodes share this machine's memory; a container
-# with a mem_limit needs no --memory-limit.
+# Each node gets only its own folder of ./secure. Clients on this machine connect to
+# 127.0.0.1; the nodes connect to each other by the names below. The nodes share this
+# machine's memory; a container with a mem_limit needs no --memory-limit.
+# docs/operating.md has more, and the form without TLS and users.
 version: "3.7"
 
 x-node: &node
@@ -32,7 +34,7 @@ services:
       - --advertise-client=127.0.0.1:${FERRY_PORT1:-7700}
       - --join=node1:7701,node2:7701,node3:7701
       - --bootstrap-expect=3
-      - --without-cluster-key
+      - --secure=/secure
       - --memory-limit=25%
       - --console=read
     ports:
@@ -40,6 +42,7 @@ services:
       - "127.0.0.1:${FERRY_HTTP_PORT1:-7702}:7702" # console and metrics
     volumes:
       - node1:/data
+      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node1", target: /secure, read_only: true}
 
   node2:
     <<: *node
@@ -52,7 +55,7 @@ services:
       - --advertise-client=127.0.0.1:${FERRY_PORT2:-7710}
       - --join=node1:7701,node2:7701,node3:7701
       - --bootstrap-expect=3
-      - --without-cluster-key
+      - --secure=/secure
       - --memory-limit=25%
       - --console=read
     ports:
@@ -60,6 +63,7 @@ services:
       - "127.0.0.1:${FERRY_HTTP_PORT2:-7712}:7702" # console and metrics
     volumes:
       - node2:/data
+      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node2", target: /secure, read_only: true}
 
   node3:
     <<: *node
@@ -72,7 +76,7 @@ services:
       - --advertise-client=127.0.0.1:${FERRY_PORT3:-7720}
       - --join=node1:7701,node2:7701,node3:7701
       - --bootstrap-expect=3
-      - --without-cluster-key
+      - --secure=/secure
       - --memory-limit=25%
       - --console=read
     ports:
@@ -80,6 +84,7 @@ services:
       - "127.0.0.1:${FERRY_HTTP_PORT3:-7722}:7702" # console and metrics
     volumes:
       - node3:/data
+      - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node3", target: /secure, read_only: true}
 
 volumes:
   node1:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Start docker-compose.yml, publish and consume from this host, kill the
+# Start docker-compose.yml, publish and consume from this host as a user, kill the
 # leader's container in between, and account for every confirmed message.
 # Takes everything down again. Needs bin/ferry and the image (make does both).
 set -eu
@@ -9,7 +9,8 @@ ferry=${FERRY:-bin/ferry}
 messages=${MESSAGES:-2000}
 project=ferrycheck$$
 export FERRY_PORT1="${FERRY_PORT1:-17700}" FERRY_PORT2="${FERRY_PORT2:-17710}" FERRY_PORT3="${FERRY_PORT3:-17720}"
-url="ferry://127.0.0.1:$FERRY_PORT1,127.0.0.1:$FERRY_PORT2,127.0.0.1:$FERRY_PORT3"
+export FERRY_HTTP_PORT1="${FERRY_HTTP_PORT1:-17702}" FERRY_HTTP_PORT2="${FERRY_HTTP_PORT2:-17712}" FERRY_HTTP_PORT3="${FERRY_HTTP_PORT3:-17722}"
+unset FERRY_URL
 work=""
 
 fail() {
@@ -56,22 +57,40 @@ healthy() {
 	done
 }
 
+# refused ARGUMENT...: the command must end with the exit code of a refusal.
+refused() {
+	code=0
+	"$ferry" "$@" --timeout 15s 2>/dev/null || code=$?
+	[ "$code" -eq 6 ] || fail "ferry $* was not refused: exit code $code"
+}
+
 # leader: the name of the node that leads.
 leader() {
-	"$ferry" cluster status -o json --url "$url" --timeout 15s |
+	"$ferry" cluster status -o json --timeout 15s |
 		sed -n 's/.*"groups":\[{"group":[0-9]*,"leader":"\([^"]*\)".*/\1/p'
 }
 
 work=$(mktemp -d)
 echo "compose-test: $engine, project $project"
+export FERRY_SECURE_DIR="$work/secure" FERRY_CREDENTIALS="$work/secure/admin.cred"
+"$ferry" secure init "node1=127.0.0.1:$FERRY_PORT1" "node2=127.0.0.1:$FERRY_PORT2" "node3=127.0.0.1:$FERRY_PORT3" \
+	--dir "$FERRY_SECURE_DIR" >/dev/null
 compose up -d
 healthy node1 node2 node3
 echo "compose-test: three nodes are healthy"
 
-"$ferry" queue create orders --url "$url" --timeout 15s
+"$ferry" queue create orders --timeout 15s
+"$ferry" user add shop --publish orders --consume orders --out "$work/shop.cred" --timeout 15s
+unset FERRY_CREDENTIALS
+refused publish orders plain --url "ferry://127.0.0.1:$FERRY_PORT1"
+refused publish orders anonymous --url "ferrys://127.0.0.1:$FERRY_PORT1" --credentials "$FERRY_SECURE_DIR/ca.pem"
+export FERRY_CREDENTIALS="$work/shop.cred"
+refused queue pause orders
+echo "compose-test: refused without TLS, without credentials and without the right"
+
 seq 1 "$messages" | sed 's/^/before-/' >"$work/before"
 seq 1 "$messages" | sed 's/^/during-/' >"$work/during"
-"$ferry" publish orders --lines --file "$work/before" --url "$url" --timeout 60s
+"$ferry" publish orders --lines --file "$work/before" --timeout 60s
 
 victim=$(leader)
 [ -n "$victim" ] || fail "no node leads"
@@ -83,14 +102,14 @@ killed=$(container "$victim")
 	head -n "$half" "$work/during"
 	docker kill "$killed" >/dev/null
 	tail -n +"$((half + 1))" "$work/during"
-} | "$ferry" publish orders --lines --url "$url" --timeout 60s || fail "publishing through the loss of $victim"
+} | "$ferry" publish orders --lines --timeout 60s || fail "publishing through the loss of $victim"
 echo "compose-test: killed the leader's container, $victim, in the middle of publishing"
 
 heir=$(leader)
 [ -n "$heir" ] && [ "$heir" != "$victim" ] || fail "no other node leads: '$heir'"
 echo "compose-test: $heir leads now"
 
-timeout 120 "$ferry" consume orders --idle 3s --url "$url" --timeout 30s >"$work/consumed" || fail "consuming"
+timeout 120 "$ferry" consume orders --idle 3s --timeout 30s >"$work/consumed" || fail "consuming"
 sort -u "$work/consumed" >"$work/got"
 sort "$work/before" "$work/during" >"$work/want"
 lost=$(comm -13 "$work/got" "$work/want" | wc -l)

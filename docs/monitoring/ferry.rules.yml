@@ -71,6 +71,32 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has a clock that is wrong by {{ $value | humanizeDuration }}"
 
+      - alert: FerryNodeOpen
+        expr: max by (job, instance) (ferry_node_warning{kind="open"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "every client that reaches {{ $labels.instance }} is an administrator"
+
+      - alert: FerryCertificateExpires
+        expr: ceil(ferry_server_certificate_days_left) <= 30 > 7
+        labels: {severity: warning}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires within {{ $value }} days"
+
+      - alert: FerryCertificateExpires
+        expr: ceil(ferry_server_certificate_days_left) <= 7
+        labels: {severity: critical}
+        annotations:
+          summary: "the certificate of {{ $labels.instance }} expires within {{ $value }} days"
+
+      - alert: FerryReloadFailed
+        expr: max by (job, instance) (ferry_node_warning{kind="reload_failed"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its changed certificates or keys"
+
       # The second half finds a counter that did not exist an hour ago.
       - alert: FerryReplicasDiffer
         expr: |

@@ -158,3 +158,31 @@ tests:
       - eval_time: 6m
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
+
+  - name: an open node, certificates that expire, and one that is renewed
+    interval: 1m
+    input_series:
+      - {series: 'ferry_node_warning{job="ferry",instance="n1",kind="open"}', values: '1x10'}
+      - {series: 'ferry_node_warning{job="ferry",instance="n2",kind="open"}', values: '0x10'}
+      - {series: 'ferry_node_warning{job="ferry",instance="n2",kind="reload_failed"}', values: '1x10'}
+      - {series: 'ferry_server_certificate_days_left{job="ferry",instance="n1"}', values: '29.5x10'}
+      - {series: 'ferry_server_certificate_days_left{job="ferry",instance="n2"}', values: '6.5x10'}
+      - {series: 'ferry_server_certificate_days_left{job="ferry",instance="n3"}', values: '3x2 730x8'}
+    alert_rule_test:
+      - alertname: FerryNodeOpen
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ferry, instance: n1}
+            exp_annotations: {summary: every client that reaches n1 is an administrator}
+      - alertname: FerryCertificateExpires
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ferry, instance: n1}
+            exp_annotations: {summary: the certificate of n1 expires within 30 days}
+          - exp_labels: {severity: critical, job: ferry, instance: n2}
+            exp_annotations: {summary: the certificate of n2 expires within 7 days}
+      - alertname: FerryReloadFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ferry, instance: n2}
+            exp_annotations: {summary: n2 cannot use its changed certificates or keys}

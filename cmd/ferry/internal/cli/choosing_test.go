@@ -15,7 +15,7 @@ import (
 // there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
 	var lines []string
-	for _, page := range []string{"README.md", "docs/choosing.md", "docs/cluster.md", "docs/semantics.md", "docs/performance.md", "docs/decisions.md"} {
+	for _, page := range []string{"README.md", "docs/choosing.md", "docs/cluster.md", "docs/operating.md", "docs/semantics.md", "docs/performance.md", "docs/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		joined := strings.ReplaceAll(string(text), "\\\n", "")
@@ -40,7 +40,7 @@ func TestCommandsOfPages(t *testing.T) {
 			continue // the name of a command, in the text
 		}
 		assert.NoError(t, c.ValidateArgs(c.Flags().Args()), line)
-		if c.Flag("url") != nil {
+		if c.Flag("url") != nil && c.Parent().Name() != "secure" {
 			r := ferry(t, map[string]string{"FERRY_URL": "ferry://127.0.0.1:1"}, "", append(args, "--timeout", "1ms")...)
 			want := ExitUnavailable
 			if try := c.Flag("try"); try != nil && !try.Changed {
