@@ -35,9 +35,9 @@ type tab struct {
 	ctx context.Context
 }
 
-func startBrowser(t *testing.T) tab {
+func startBrowser(t *testing.T, more ...chromedp.ExecAllocatorOption) tab {
 	t.Helper()
-	options := chromedp.DefaultExecAllocatorOptions[:]
+	options := append(chromedp.DefaultExecAllocatorOptions[:], more...)
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
 	}
@@ -104,7 +104,7 @@ func startCluster(t *testing.T) (*nodes.Cluster, *client.Conn) {
 
 func dial(t *testing.T, c *nodes.Cluster, name string) *client.Conn {
 	t.Helper()
-	conn, err := client.Dial(t.Context(), c.URL(0), client.WithName(name))
+	conn, err := client.Dial(t.Context(), c.URL(0), client.WithName(name), client.WithCredentials(c.Credentials()))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	return conn

@@ -90,9 +90,6 @@ var alarms = map[string][2]string{
 func clusterFindings(c client.ClusterInfo) (all []finding) {
 	link := Path + "cluster"
 	for _, w := range c.Warnings {
-		all = append(all, finding{Level: blocked, Key: w.Kind + " " + w.Node, Title: shown("Node " + w.Node + ": " + w.Problem), Remedy: shown(w.Remedy), Link: link})
-	}
-	for _, w := range c.Warnings {
 		all = append(all, finding{Level: notice, Key: "warning " + w.Node + " " + w.Kind, Link: link,
 			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
 	}

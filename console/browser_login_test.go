@@ -1,0 +1,55 @@
+//go:build console
+
+package console_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func TestLoginInABrowser(t *testing.T) {
+	binary, err := nodes.Build(t.TempDir())
+	require.NoError(t, err)
+	c, err := nodes.NewCluster(nodes.Options{Binary: binary, Nodes: 1, Secure: true})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, c.Close()) })
+	require.NoError(t, c.Start(t.Context()))
+	conn := dial(t, c, "test")
+	require.NoError(t, conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
+	setUsers := func(users ...access.User) {
+		_, err := conn.ChangeAccess(t.Context(), func(d *access.Document) error {
+			d.Users = users
+			return nil
+		})
+		require.NoError(t, err)
+	}
+	token, secret := access.NewToken("ann", time.Now(), time.Time{})
+	setUsers(access.User{Name: "ann", Look: []string{"orders"}, Tokens: []access.Token{token}})
+
+	b := startBrowser(t, chromedp.IgnoreCertErrors) // the browser does not know the CA of this test
+	await := func(condition string) {
+		require.Eventually(t, func() bool { // an error means that the next page is loading
+			met, err := chromedp.Run(b.ctx, chromedp.Evaluate[bool]("!!("+condition+")"))
+			return err == nil && met
+		}, shownWithin, 100*time.Millisecond, condition)
+	}
+	const loginPage = `document.activeElement.id === "token"`
+	b.do(chromedp.Navigate("https://" + c.Nodes()[0].HTTP() + "/console/queues"))
+	await(loginPage)
+	b.do(chromedp.KeyEvent(secret.Reveal() + kb.Enter))
+	await(`location.pathname === "/console/queues" && document.getElementById("row-orders") && document.cookie === ""`)
+	b.eval(`document.querySelector("#user button").click(); []`)
+	await(loginPage)
+	b.do(chromedp.KeyEvent(secret.Reveal() + kb.Enter))
+	await(`document.getElementById("user").innerText.includes("ann")`)
+	setUsers()
+	await(loginPage)
+}
