@@ -97,7 +97,7 @@ func (a *app) printSecure(f secure.Folder, nodes []secure.Node) error {
 	var rows [][]string
 	for _, n := range nodes {
 		v.Nodes[n.Name] = f.Node(n.Name)
-		rows = append(rows, []string{f.Node(n.Name), "copy this folder to " + n.Hosts[0] + ", and run there: ferry server --secure FOLDER ..."})
+		rows = append(rows, []string{f.Node(n.Name), "copy this folder to its node, and run there: ferry server --secure FOLDER ..."})
 	}
 	if a.json() {
 		return printJSON(a.Out, v)
