@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +38,7 @@ type tab struct {
 
 func startBrowser(t *testing.T, more ...chromedp.ExecAllocatorOption) tab {
 	t.Helper()
-	options := append(chromedp.DefaultExecAllocatorOptions[:], more...)
+	options := slices.Concat(chromedp.DefaultExecAllocatorOptions[:], more)
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
 	}

@@ -156,8 +156,8 @@ func TestConsoleLoginEndsWithItsToken(t *testing.T) {
 	ann.post("/console/do/create", url.Values{"queue": {"bills"}})
 	n.with("Authorization", "Bearer "+token).want(http.StatusForbidden, "/metrics")
 	n.waitForAudit("ann", "console", "login", "", "ok")
-	n.waitForAudit("ann", "console", "queue.create", "orders", "ok")
-	n.waitForAudit("ann", "console", "queue.create", "bills", "denied")
+	n.waitForAudit("ann", "console", "queue create", "orders", "ok")
+	n.waitForAudit("ann", "console", "queue create", "bills", "denied")
 	n.waitForAudit("ann", "http", "metrics", "/metrics", "denied")
 
 	n.addUser(&u)
