@@ -28,8 +28,9 @@ func (c *conn) query(f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
+		var notCompared error
 		if !q.Stale && c.principal.User != access.AdminUser {
-			_ = c.b.compareRules(ctx) // without a leader, the query fails or is answered as a stale one
+			notCompared = c.b.compareRules(ctx) // without a leader, the query fails or is answered as a stale one
 		}
 		r, err := c.currentRights(ctx)
 		if err != nil {
@@ -40,6 +41,9 @@ func (c *conn) query(f transport.Frame) error {
 			return transport.QueryReply{}, c.deny(event, why)
 		}
 		reply, err := c.b.visibleQuery(ctx, r, q)
+		if err == nil && !reply.Stale {
+			err = notCompared // a leader has answered after all, and may have newer rules
+		}
 		if audited {
 			event.Code = outcomeOf(err)
 			c.audit(event)
@@ -54,9 +58,8 @@ func (c *conn) control(f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
-		// A control waits for a leader, which may know that the user has lost the right.
 		if c.principal.User != access.AdminUser {
-			if err := c.b.compareRules(ctx); err != nil && c.b.rules.hasUsers() {
+			if err := c.b.compareForControl(ctx, &m); err != nil {
 				return transport.QueryReply{}, err
 			}
 		}

@@ -163,6 +163,26 @@ func (b *Broker) compareRules(ctx context.Context) error {
 	return nil
 }
 
+// compareForControl compares the rules before a control. Admin.Control would wait for a leader, and
+// that leader may know that the user has lost the right. So the control waits here instead.
+func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) error {
+	var next transport.BackupRead
+	if m.Kind == transport.ControlBackup && next.Decode(m.Body) == nil && next.Offset > 0 {
+		return nil // a backup that has begun needs no leader
+	}
+	for {
+		err := b.compareRules(ctx)
+		if err == nil || m.Kind == transport.ControlCloseConnection {
+			return err
+		}
+		select {
+		case <-time.After(retryAfterMillis * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
 // watchLeader compares revisions with the leader regularly.
 func (b *Broker) watchLeader() {
 	for {

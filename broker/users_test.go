@@ -1,0 +1,285 @@
+package broker
+
+import (
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// secured is a leader with users, for tests inside of synctest. root is a client of an administrator.
+type secured struct {
+	t       *testing.T
+	g       *fakeGroup
+	b       *Broker
+	peers   *fakePeers
+	admin   fakeAdmin
+	root    *testClient
+	users   access.Document
+	secrets map[string]access.Secret
+
+	mu    sync.Mutex
+	lines []string // of the audit log
+}
+
+func newSecured(t *testing.T, users ...access.User) *secured {
+	s := &secured{t: t, g: newLeading(t, "a"), peers: newFakePeers(t, "a"), secrets: map[string]access.Secret{}}
+	for _, u := range append(users, access.User{Name: "root", Admin: true}) {
+		u.Tokens = make([]access.Token, 1)
+		u.Tokens[0], s.secrets[u.Name] = access.NewToken(u.Name, time.Now(), time.Time{})
+		s.users.Users = append(s.users.Users, u)
+	}
+	s.applyUsers(s.g)
+	s.b = startBroker(t, "a", s.g, s.peers, func(o *Options) {
+		o.Admin, o.Audit = &s.admin, slog.New(slog.NewTextHandler(s, nil))
+		o.Trace = func(uint32) *Trace { return NewTrace(1) }
+	})
+	s.root = s.attach(s.b, "root", 1)
+	return s
+}
+
+// applyUsers changes the users of a replica without its broker.
+func (s *secured) applyUsers(g *fakeGroup) {
+	g.raise(command.VersionUsers)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.apply(command.Append(nil, &command.AccessSet{Revision: g.state.Access().Rules.Revision(), Document: s.users.Encode()}), 1, command.Clock{})
+}
+
+// change returns the control that makes s.users the users of the cluster.
+func (s *secured) change() transport.Control {
+	body := transport.AccessDocument{Revision: s.b.Rules().Revision(), Document: s.users.Encode()}
+	return transport.Control{Kind: transport.ControlSetAccess, Body: body.AppendTo(nil)}
+}
+
+func (s *secured) Write(line []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.lines = append(s.lines, string(line))
+	return len(line), nil
+}
+
+// audited returns the audit lines that contain all the texts.
+func (s *secured) audited(texts ...string) []string {
+	synctest.Wait()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(s.lines), func(line string) bool {
+		return slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(line, text) })
+	})
+}
+
+func (s *secured) hash() [32]byte {
+	synctest.Wait()
+	s.g.mu.Lock()
+	defer s.g.mu.Unlock()
+	return s.g.state.Hash()
+}
+
+func (s *secured) greet(b *Broker, user string) *testClient {
+	c := connectTo(s.t, b)
+	c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, Auth: transport.AuthToken, AuthData: []byte(s.secrets[user].Reveal())})
+	return c
+}
+
+func (s *secured) attach(b *Broker, user string, session byte) *testClient {
+	c := s.greet(b, user)
+	c.nextOp(transport.OpHelloOK)
+	c.ok(transport.OpOpen, transport.Open{Session: sessionID(session)})
+	c.attach(session, 1)
+	return c
+}
+
+// follower starts node b on a replica that gets no entries by itself. link connects it to the leader.
+func (s *secured) follower(g *fakeGroup, change ...func(*Options)) (b *Broker, link func()) {
+	info, _ := s.g.Leader()
+	peers := newFakePeers(s.t, "b")
+	b = startBroker(s.t, "b", &follower{fakeGroup: g, leader: info}, peers, change...)
+	return b, func() {
+		connect(s.peers, peers, s.b, b)
+		s.t.Cleanup(func() { disconnect(s.peers, peers, s.b, b) })
+		synctest.Wait()
+	}
+}
+
+// outcome sends any request and returns the code of its answer.
+func (c *testClient) outcome(op transport.Op, m payload) api.Code {
+	c.t.Helper()
+	stream := c.send(op, m)
+	switch op {
+	case transport.OpCredit: // it has no answer, but the connection stays open
+		return c.outcome(transport.OpPing, nil)
+	case transport.OpPing, transport.OpQuery, transport.OpControl:
+		var e transport.Error
+		if f := c.next("a reply", func(f transport.Frame) bool { return f.Stream == stream }); f.Op == transport.OpError {
+			require.NoError(c.t, e.Decode(f.Payload))
+		}
+		return e.Code
+	}
+	return c.result(stream).Code
+}
+
+func (c *testClient) ok(op transport.Op, m payload) {
+	c.t.Helper()
+	require.Equal(c.t, "ok", c.outcome(op, m).String(), "%+v", m)
+}
+
+func TestStartedNodeLetsInOnlyAdminUntilItHasTheCurrentUsers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, replica := newSecured(t), newFakeGroup(t)
+		plain, _ := s.follower(newFakeGroup(t))
+		require.Equal(t, access.AnonymousUser, connectTo(t, plain).hello().Principal, "no sign of users")
+
+		b, link := s.follower(replica, func(o *Options) { o.ExpectUsers = true })
+		for _, next := range []func(){link, func() { s.applyUsers(replica) }} {
+			_, err := b.Authenticate(Credentials{}, DoorTCP, "")
+			require.ErrorIs(t, err, api.CodeNoLeader)
+			require.False(t, b.Rules().May(access.AnonymousUser, access.Any, "q"))
+			s.greet(b, "root").wantError(api.CodeNoLeader)
+			_, err = b.Authenticate(Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}, DoorTCP, "")
+			require.NoError(t, err)
+			next()
+		}
+		s.attach(b, "root", 2).create("q")
+		for _, role := range []certs.Role{{}, {Kind: certs.KindNode, Name: access.AdminUser}, {Kind: certs.KindUser, Name: "unknown"}} {
+			_, err := b.Authenticate(Credentials{Role: role}, DoorTCP, "")
+			require.ErrorIs(t, err, api.CodeDenied)
+		}
+	})
+}
+
+func TestLaggingNodeCannotKeepARightAlive(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, replica := newSecured(t, userWith("admin")), newFakeGroup(t)
+		s.applyUsers(replica)
+		b, link := s.follower(replica)
+		link()
+		c := s.attach(b, "u", 2)
+		c.create("q")
+		s.users.Remove("u")
+		s.applyUsers(s.g)
+		c.wantCode(c.publish("q", "m"), api.CodeSessionExpired)
+		c.ok(transport.OpOpen, transport.Open{Session: sessionID(2)})
+		require.Equal(t, api.CodeBusy, c.outcome(transport.OpAttach, transport.Attach{Handle: 1, Session: sessionID(2)}))
+		c.wantCode(c.publish("q", "m"), api.CodeFenced)
+		require.Equal(t, api.CodeNoLeader, c.outcome(transport.OpControl, transport.Control{Kind: "remove"}))
+		c.wantError(api.CodeNoLeader)
+	})
+}
+
+func TestIdleConnectionEndsWithItsRightOrToken(t *testing.T) {
+	for name, change := range map[string]func(*access.User){
+		"right":   func(u *access.User) { u.Consume = nil },
+		"removed": func(u *access.User) { u.Tokens = nil },
+		"expired": func(u *access.User) { u.Tokens[0].Expires = time.Now().Add(time.Second) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newSecured(t, userWith("consume:q"))
+				c, began := s.attach(s.b, "u", 2), time.Now()
+				change(s.users.User("u"))
+				s.root.ok(transport.OpControl, s.change())
+				c.wantError(api.CodeSessionExpired)
+				require.Less(t, time.Since(began), 2*time.Second)
+				s.root.create("q")
+				require.Len(t, s.audited("user=root", "revision 2, changed u"), 1)
+			})
+		})
+	}
+}
+
+func TestConnectionsOfAUserAreLimited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, access.User{Name: "u", Connections: 1})
+		first := s.attach(s.b, "u", 2)
+		s.greet(s.b, "u").wantError(api.CodeLimit)
+		first.close()
+		synctest.Wait()
+		s.attach(s.b, "u", 3)
+	})
+}
+
+func TestAddressWaitsAfterFiveFailedLogins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith())
+		login := func(token access.Secret, from string) error {
+			_, err := s.b.Authenticate(Credentials{Token: token}, DoorTCP, from)
+			return err
+		}
+		wrong := access.NewSecret("u." + s.users.User("u").Tokens[0].ID + "." + strings.Repeat("A", 43))
+		for i := range 100 {
+			require.Equal(t, i >= failuresMax, transport.AsError(login(wrong, fmt.Sprint("x:", i))).RetryAfterMs > 0)
+		}
+		require.ErrorContains(t, login(s.secrets["u"], "x:1"), "too many failed logins")
+		require.NoError(t, login(s.secrets["u"], "y:1"))
+		require.NoError(t, login(s.secrets["root"], "x:1"))
+		time.Sleep(failuresWindow)
+		require.NoError(t, login(s.secrets["u"], "x:1"))
+		require.Len(t, s.audited("op=login"), 4)
+		require.Len(t, s.audited("too many", "count=95"), 1)
+
+		for i := range 10_000 {
+			require.Error(t, login(access.NewSecret(fmt.Sprint("guess", i)), fmt.Sprint(i, ":1")))
+		}
+		time.Sleep(auditWindow)
+		require.Len(t, s.audited(`user=""`), auditRefusalsMax+1)
+		require.Empty(t, s.audited("guess"))
+	})
+}
+
+func TestUnknownOutcomeIsAudited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t)
+		s.g.failWith(api.CodeUnknownOutcome)
+		require.Equal(t, api.CodeUnknownOutcome, s.root.outcome(transport.OpQueueDelete, transport.QueueDelete{OpHeader: s.root.header(), Queue: "q"}))
+		require.Equal(t, api.CodeUnknownOutcome, s.root.outcome(transport.OpControl, s.change()))
+		require.Len(t, s.audited("outcome=unknown"), 2)
+	})
+}
+
+func TestPagesSkipHiddenQueues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith("publish:z"))
+		for i := range 600 {
+			s.root.create(fmt.Sprint("hidden", i))
+		}
+		s.root.create("z")
+		c, after := s.attach(s.b, "u", 2), ""
+		for _, want := range []string{"z", "z.dlq"} {
+			var list transport.QueueList
+			c.ask(transport.Query{Kind: transport.QueryQueues, After: after, Limit: 1}, &list)
+			require.Len(t, list.Queues, 1)
+			after = list.Queues[0].Name
+			require.Equal(t, want, after)
+			require.Equal(t, want == "z", list.More)
+		}
+	})
+}
+
+func TestControlAtANodeThatMissedTheFirstUsersIsNotPassedOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, admin := newSecured(t), &fakeAdmin{}
+		s.g.View(func(v *fsm.View) { require.NotZero(t, v.Access().Revoked) })
+		b, link := s.follower(newFakeGroup(t), func(o *Options) { o.Admin = admin })
+		c := connectTo(t, b)
+		c.hello()
+		c.send(transport.OpControl, transport.Control{Kind: "remove", Node: "a"})
+		time.Sleep(time.Second)
+		link()
+		c.wantEnd()
+		require.Empty(t, admin.controls)
+	})
+}

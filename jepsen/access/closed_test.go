@@ -1,0 +1,121 @@
+//go:build linux && access
+
+package access
+
+import (
+	"errors"
+	"net"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// anonymousHello returns the answer of a node to a client without TLS and credentials.
+func anonymousHello(n *nodes.Node) error {
+	nc, err := net.DialTimeout("tcp", n.Addr, patience)
+	if err != nil {
+		return err
+	}
+	defer nc.Close()
+	return greet(nc, "")
+}
+
+// startAlone starts a node, and returns its first answer to anonymousHello once it serves clients.
+func startAlone(t *testing.T, n *nodes.Node) (err error) {
+	t.Helper()
+	require.NoError(t, n.Start())
+	await(t, patience, "an answer", func() bool {
+		err = anonymousHello(n)
+		return err == nil || errors.Is(err, api.CodeDenied) || errors.Is(err, api.CodeNoLeader)
+	})
+	return err
+}
+
+func TestSecuredClusterIsClosedFromItsStartAndAfterRecovery(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, nodes.Options{Secure: true, Args: []string{"--tls", "accept"}})
+	n := c.Nodes()[0]
+	require.ErrorIs(t, startAlone(t, n), api.CodeNoLeader)
+	for _, other := range c.Nodes()[1:] {
+		require.NoError(t, other.Start())
+	}
+	staysClosed := func() bool {
+		err := anonymousHello(n)
+		require.Error(t, err)
+		return errors.Is(err, api.CodeDenied)
+	}
+	await(t, patience, "the first entry", staysClosed)
+	require.NoError(t, c.Ready(step(t)))
+	user := c.addUser("u", "--manage=q")
+	for _, n := range c.Nodes() {
+		require.NoError(t, n.Kill())
+	}
+	ferry(t, "", "cluster", "recover", "--force", "--data", n.Data).ok(t)
+	require.NoError(t, n.Start())
+	await(t, patience, "the recovered cluster", staysClosed)
+	ferry(t, user, "queue", "create", "q").ok(t)
+}
+
+func TestRestartedNodeWithoutALeaderIsOpenOnlyIfItHasNoUsers(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Nodes: 2})
+	restartAlone := func() error {
+		for _, n := range c.Nodes() {
+			require.NoError(t, n.Kill())
+		}
+		return startAlone(t, c.Nodes()[0])
+	}
+	require.NoError(t, restartAlone())
+	c.restart(c.Nodes()[1])
+	c.addUser("root", "--admin")
+	c.ferry("user", "remove", "anonymous").ok(t)
+	require.ErrorIs(t, restartAlone(), api.CodeNoLeader)
+}
+
+func TestUnusedClusterKeepsAnonymousWhenItGetsTLS(t *testing.T) {
+	t.Parallel()
+	n := newCluster(t, nodes.Options{Nodes: 1, Secure: true}).Nodes()[0]
+	folder := n.Secure
+	n.Secure = ""
+	for range 2 {
+		require.NoError(t, n.Start())
+		require.NoError(t, n.Ready(step(t)))
+		require.NoError(t, anonymousHello(n))
+		require.NoError(t, n.Kill())
+		n.Secure = folder
+		n.Use(thisBuild(t), []string{"--tls", "accept"})
+	}
+}
+
+func TestRestoreNeverOpensAClosedCluster(t *testing.T) {
+	t.Parallel()
+	backups := map[string]string{}
+	for name, args := range map[string][]string{"old": {"--machine-version", "1"}, "users": nil} {
+		c := startCluster(t, nodes.Options{Nodes: 1, Args: args})
+		c.createQueues("q")
+		c.store("q")
+		if name == "users" {
+			c.addUser("saved", "--look=q") // anonymous stays an administrator
+		}
+		backups[name] = filepath.Join(t.TempDir(), name)
+		c.ferry("backup", "create", backups[name]).ok(t)
+	}
+	c := startCluster(t, nodes.Options{Secure: true, Args: []string{"--tls", "accept"}})
+	c.addUser("present", "--look=q")
+	for _, x := range []struct{ backup, flag, user string }{{"old", "--access", "present"}, {"users", "--access=false", "present"}, {"users", "--access", "saved"}} {
+		c.ferry("backup", "restore", backups[x.backup], x.flag).ok(t)
+		require.EqualValues(t, 1, c.queueInfo("q").Ready)
+		a, err := c.admin.Access(step(t))
+		require.NoError(t, err)
+		require.Len(t, a.Document.Users, 1)
+		require.Equal(t, x.user, a.Document.Users[0].Name)
+		for _, n := range c.Nodes() {
+			require.Error(t, anonymousHello(n))
+		}
+		c.ferry("queue", "delete", "q").ok(t)
+	}
+}
