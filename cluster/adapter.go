@@ -34,8 +34,9 @@ type adapter struct {
 	tracer   Tracer      // nil: no tracer
 	clock    *clocks
 
-	mu    sync.Mutex // guards state; held while an entry is applied
-	state *fsm.State
+	mu        sync.Mutex // guards state; held while an entry is applied
+	state     *fsm.State
+	restoring *fsm.State // of a backup that will replace state, or nil
 
 	applied       appliedIndex   // last index that the state includes
 	configuration atomic.Uint64  // index of the last configuration entry

@@ -385,6 +385,9 @@ func (a *adapter) adopt(state *fsm.State, g *body.Segment, from, until uint64) e
 func (a *adapter) change(state *fsm.State, f func(*body.Store) error) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if state == a.restoring { // a backup of machine version 1 has its bodies in memory
+		return f(state.Bodies())
+	}
 	if a.state != state {
 		return errReplaced
 	}

@@ -231,7 +231,9 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	}
 	defer func() { _ = sink.Cancel() }() // has no effect after Close
 	c := &fsmSnapshot{snap: state.Snapshot(), state: state, adapter: g.fsm}
+	g.fsm.setRestoring(state)
 	_, err = c.write(sink, sink)
+	g.fsm.setRestoring(nil)
 	c.Release()
 	if p, ok := sink.(interface{ Prepare() error }); ok && err == nil {
 		err = p.Prepare()
@@ -273,6 +275,12 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 		return transport.Errorf(api.CodeUnknownOutcome, "the leader has the backup, but no majority has confirmed it: %v", err)
 	}
 	return nil
+}
+
+func (a *adapter) setRestoring(state *fsm.State) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.restoring = state
 }
 
 // suspend ends the leadership, and waits for its proposals. This node proposes nothing until

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -108,7 +109,8 @@ func TestRestoreNeverOpensAClosedCluster(t *testing.T) {
 	c.addUser("present", "--look=q")
 	for _, x := range []struct{ backup, flag, user string }{{"old", "--access", "present"}, {"users", "--access=false", "present"}, {"users", "--access", "saved"}} {
 		c.ferry("backup", "restore", backups[x.backup], x.flag).ok(t)
-		require.EqualValues(t, 1, c.queueInfo("q").Ready)
+		c.restart(c.leader())
+		require.Equal(t, "m", strings.TrimSpace(c.ferry("consume", "q", "--count", "1").ok(t)))
 		a, err := c.admin.Access(step(t))
 		require.NoError(t, err)
 		require.Len(t, a.Document.Users, 1)
