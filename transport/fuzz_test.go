@@ -13,7 +13,7 @@ import (
 // for the body itself. During decoding, the msgpack library has a second copy of each
 // string in its own buffer.
 const (
-	heldPerByte = 26 // a QueueInfo whose later fields are missing comes closest
+	heldPerByte = 28 // a QueueInfo whose later fields are missing comes closest
 	heldBase    = 1 << 10
 )
 
@@ -73,6 +73,7 @@ func bodies(t testing.TB) map[Op]func() body {
 		1011: func() body { return new(TenantList) },
 		1012: func() body { return new(ConnectionList) },
 		1013: func() body { return new(ConsumerList) },
+		1014: func() body { return new(AccessDocument) },
 	}
 	for _, s := range samples(t) {
 		if s.body != nil {
@@ -102,6 +103,7 @@ func FuzzBodies(f *testing.F) {
 	f.Add(uint16(1011), sampleTenants.AppendTo(nil))
 	f.Add(uint16(1012), sampleConnections.AppendTo(nil))
 	f.Add(uint16(1013), sampleConsumers.AppendTo(nil))
+	f.Add(uint16(1014), AccessDocument{Revision: 1, Document: []byte("{}")}.AppendTo(nil))
 	f.Add(uint16(OpCommit), append([]byte{0x93, 0x95, 0, 0, 0, 0xc2, 0, 0x90, 0xdc, 0x03, 0xe8}, bytes.Repeat([]byte{0x92, 0xa0, 0x90}, 1000)...))
 	f.Add(uint16(OpEvents), append([]byte{0x93, 0xdc, 0xff, 0xff}, make([]byte, 600)...))
 	f.Add(uint16(OpPublish), []byte{0x93, 0x95, 0, 0, 0, 0xc2, 0, 0xa0, 0xdd, 0xff, 0xff, 0xff, 0xff})
