@@ -12,6 +12,8 @@ import (
 // for leases, the steady clock for delays, times to live and the deadlines of requests, and
 // the wall clock for times that users see or set.
 type clocks struct {
+	newTerm chan struct{} // capacity 1: the steady clock belongs to another term now
+
 	mu     sync.Mutex
 	lease  leaseClock
 	steady steadyClock
@@ -19,7 +21,7 @@ type clocks struct {
 }
 
 func newClocks(skew func() time.Duration, u Uptime) *clocks {
-	c := &clocks{wall: newWallClock(), steady: newSteadyClock(u)}
+	c := &clocks{wall: newWallClock(), steady: newSteadyClock(u), newTerm: make(chan struct{}, 1)}
 	c.wall.skew = skew
 	return c
 }
@@ -31,6 +33,7 @@ func (c *clocks) start(term uint64, at command.Clock, now time.Time) {
 	defer c.mu.Unlock()
 	c.lease.start(at.LeaseMillis, now)
 	c.steady.start(term, at.SteadyMillis)
+	signal(c.newTerm)
 	c.wall.start(at.WallMillis)
 }
 
@@ -59,6 +62,9 @@ func (c *clocks) clock(d wallDecision, now time.Time) command.Clock {
 func (c *clocks) followSteady(term uint64, steadyMillis int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if term > c.steady.term {
+		signal(c.newTerm)
+	}
 	c.steady.follow(term, steadyMillis)
 }
 

@@ -17,7 +17,7 @@ const (
 	// than 1 ms in steadyDrift ms.
 	steadyDrift = 1000
 
-	steadySaveEvery = time.Second            // at most
+	steadySaveEvery = time.Second            // at most, within a term
 	steadySaveStep  = 100 * time.Millisecond // smaller changes are not saved
 )
 
@@ -157,6 +157,7 @@ func (g *Group) steadyLoop(last savedClock) {
 		case <-g.ctx.Done():
 			open = false
 		case <-every.C:
+		case <-g.clock.newTerm: // a restart cannot use the clock of an earlier term
 		}
 		x, changed := g.clock.savedSteady(last)
 		if !changed {

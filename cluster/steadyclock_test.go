@@ -185,3 +185,17 @@ func TestSteadyClockIsSaved(t *testing.T) {
 		require.Zero(t, x)
 	})
 }
+
+// If all nodes are killed soon after an election, the time until their restart still counts.
+func TestSteadyClockIsSavedAtOnceInANewTerm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSim(t, 1, func(_ int, o *GroupOptions) { o.Uptime = Uptime{Boot: "a", Now: processUptime().Now} })
+		defer s.close()
+		r := s.replicas[0]
+		r.clock.followSteady(3, 5000)
+		synctest.Wait()
+		x, err := loadSteadyClock(r.log)
+		require.NoError(t, err)
+		require.EqualValues(t, 3, x.Term)
+	})
+}
