@@ -122,7 +122,7 @@ func Default() *Config {
 		HTTP:            "127.0.0.1:7702",
 		LogStore:        LogStoreWAL,
 		StoreDeadline:   10 * time.Second,
-		SnapshotBytes:   256 << 20,
+		SnapshotBytes:   DefaultSnapshotBytes,
 		TrailingBytes:   256 << 20,
 		MemoryLimit:     Mark{Percent: memory.DefaultPercent},
 		DiskLow:         Mark{Percent: 5, Bytes: 1 << 30},
@@ -253,3 +253,6 @@ func (m Mark) Of(total uint64) uint64 {
 	}
 	return min(share, uint64(m.Bytes))
 }
+
+// DefaultSnapshotBytes is the default of --snapshot-bytes.
+const DefaultSnapshotBytes = 256 << 20

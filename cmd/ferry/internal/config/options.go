@@ -54,7 +54,7 @@ func options(c *Config) []*option {
 		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; 1 on one node keeps a downgrade to an older build possible; 0: no limit"),
 		text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
 		duration("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
-		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots"),
+		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
 		size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
 		mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: publishes are refused when message bodies in memory, or messages without their bodies, use half of it, or all live data three quarters; a size, or a percentage of the memory of the cgroup or machine; 0: none"),
 		mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data folder has less free space: 5%, 1GiB, or the smaller of both; 0: never"),

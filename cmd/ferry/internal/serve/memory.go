@@ -63,6 +63,15 @@ func bodyBytes(c *config.Config) int64 {
 	return min(max(limit/bodyShare/int64(max(1, c.Nodes)), bodyBytesMin), bodyBytesMax)
 }
 
+// snapshotBytes returns the size of the log between two snapshots. At a start, raft may read all of
+// it into memory before it is applied.
+func snapshotBytes(c *config.Config) int64 {
+	if limit := messagesLimit(c); limit > 0 && c.SnapshotBytes == config.DefaultSnapshotBytes {
+		return min(config.DefaultSnapshotBytes, limit/2)
+	}
+	return int64(c.SnapshotBytes)
+}
+
 // limitMemory makes the runtime collect more often, most of all near the limit.
 func limitMemory(c *config.Config) {
 	if os.Getenv("GOGC") == "" {

@@ -154,7 +154,7 @@ func (n *node) openCluster(version string) error {
 			ElectionTimeout:  c.ElectionTimeout,
 			LeaderLease:      c.LeaderLeaseTimeout,
 			CommitTimeout:    c.CommitTimeout,
-			SnapshotBytes:    int64(c.SnapshotBytes),
+			SnapshotBytes:    snapshotBytes(c),
 			TrailingBytes:    int64(c.TrailingBytes),
 			BodyBytes:        bodyBytes(c),
 			Disk:             DiskSpace(c),
