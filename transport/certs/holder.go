@@ -117,5 +117,8 @@ func (h *Holder) Recheck(chain []*x509.Certificate) error {
 	if RoleOf(chain[0]).Kind != KindUser && chain[0].NotAfter.Before(at) {
 		at = chain[0].NotAfter
 	}
+	if at.Before(chain[0].NotBefore) { // it was valid at the handshake, so the clock was set back
+		at = chain[0].NotBefore
+	}
 	return verifyPeer(chain, h.current.Load().roots, at)
 }
