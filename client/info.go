@@ -42,7 +42,7 @@ type QueueInfo struct {
 	Topic    string // of a subscription; otherwise "", as Filter
 	Filter   string
 	Required bool
-	Owner    string // the user who made the subscription; "" if the cluster had no users then
+	Owner    string // the user who subscribed last; "" if the cluster had no users then
 	Stopped  bool   // it gets no messages, because Owner may not consume the topic
 	Session  bool   // the subscription ends with the session that created it
 

@@ -133,6 +133,11 @@ func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
 	if q.DeadLetter == "" {
 		return nil
 	}
+	if q.Stopped {
+		add(urgent, "stopped", "The subscription "+name+" is stopped, and misses all new messages",
+			fmt.Sprintf("Its owner %s lacks the right consume on the topic %s.", shown(q.Owner), shown(q.Topic)),
+			"Give the right back, subscribe again as a user who has it, or delete the queue.", command("ferry", "queue", "show", q.Name))
+	}
 	if c.dead > 0 {
 		add(blocked, "dead", fmt.Sprintf("%s of %s in the last %s", plural(c.dead, "new dead letter"), name, design.About(c.over)), "",
 			"Look at their errors, and redrive them when the cause is gone.", command("ferry", "dlq", "redrive", q.DeadLetter, "--all", "--dry-run"))
@@ -190,7 +195,7 @@ func explained(ctx context.Context, conn *client.Conn, q *client.QueueInfo, deli
 	}
 	for i := range e.Reasons {
 		r := &e.Reasons[i]
-		if slices.Contains(waits, r.Kind) {
+		if slices.Contains(waits, r.Kind) || r.Kind == api.ExplainStopped { // queueFindings reports a stop
 			continue
 		}
 		f := finding{Level: blocked, Key: "explain " + q.Name, Link: queuePath(q.Name), size: backlog(q),

@@ -32,3 +32,11 @@ func TestShortOutageOfANodeIsAFinding(t *testing.T) {
 		require.Empty(t, o.findings(info, now.Add(outageShown)), polls)
 	}
 }
+
+func TestStoppedSubscriptionIsAFindingEvenIfEmpty(t *testing.T) {
+	q := client.QueueInfo{Name: "work", DeadLetter: "work.dlq", Topic: "events", Owner: "ann", Stopped: true}
+	all := queueFindings(&q, &sample{}, changes{})
+	require.Len(t, all, 1)
+	require.Equal(t, urgent, all[0].Level)
+	require.Contains(t, all[0].Detail, "owner ann")
+}

@@ -132,10 +132,10 @@ func (s *State) setOwner(q *queue, user string) {
 	t.bind(q, s.boundSubscriptions)
 }
 
-// adopt makes the user who subscribes again the owner of a subscription that is stopped, or was
-// made without credentials.
+// adopt makes the user who subscribes again the owner of a subscription, so that the old owner can
+// be removed without a gap. A client without credentials adopts only a stopped one.
 func (s *State) adopt(q *queue, x *session) {
-	if sub := q.subscription; sub.stopped || x.principal != "" && (sub.owner == "" || sub.owner == access.AnonymousUser) {
+	if q.subscription.stopped || x.principal != "" {
 		s.setOwner(q, x.user())
 	}
 }

@@ -62,7 +62,7 @@ func TestSessionNeedsAnAttachOfItsUserByCurrentRules(t *testing.T) {
 	require.Equal(t, api.CodeFenced, d.code(&command.End{Connection: 2, Epoch: 1}))
 }
 
-func TestSubscribingAgainAdoptsAStoppedSubscription(t *testing.T) {
+func TestSubscribingAgainAdoptsASubscription(t *testing.T) {
 	d := newUsersDriver(t)
 	subscribe := func(user, queue string) {
 		require.True(t, d.code(&command.Subscribe{OpHeader: d.as(user), Topic: "t", Queue: queue, Filter: ">"}).Accepted())
@@ -76,8 +76,10 @@ func TestSubscribingAgainAdoptsAStoppedSubscription(t *testing.T) {
 	x, _ := d.s.Explain("after", 1)
 	require.Equal(t, ExplainedCause{Kind: api.ExplainStopped, Name: "t", Note: access.AnonymousUser}, x.Reasons[0])
 	subscribe("u", "after")
-	subscribe(access.AdminUser, "after")
 	require.Equal(t, "u", d.queue("after").Owner)
+	require.False(t, d.queue("after").Stopped)
+	subscribe(access.AdminUser, "after")
+	d.setUsers()
 	require.False(t, d.queue("after").Stopped)
 }
 

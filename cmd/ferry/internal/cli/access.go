@@ -4,16 +4,19 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (a *app) access() *cobra.Command {
@@ -28,29 +31,76 @@ func (a *app) readAccess(ctx context.Context, stale bool) (now client.Access, er
 	return now, err
 }
 
-// addLockoutFlag adds --force to a command that can remove the last administrator.
-func (a *app) addLockoutFlag(c *cobra.Command) {
-	c.Flags().BoolVar(&a.allowLockout, "force", false, "also if only a certificate can administer the cluster afterwards")
+// addAccessForceFlag adds --force to a command that can take rights away.
+func (a *app) addAccessForceFlag(c *cobra.Command) {
+	c.Flags().BoolVar(&a.forceAccess, "force", false, "also if subscriptions stop, or only a certificate can administer the cluster afterwards")
 }
 
 // changeAccess changes the users. It refuses to remove the last administrator, unless the caller has the
-// certificate of admin: a cluster without TLS has no other way back in.
+// certificate of admin: a cluster without TLS has no other way back in. It also refuses to stop
+// subscriptions. --force permits both.
 func (a *app) changeAccess(ctx context.Context, change func(*access.Document) error) (now client.Access, err error) {
 	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
 		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
-			guarded := hasAdministrator(d) && !a.allowLockout && conn.User() != access.AdminUser
+			guarded := hasAdministrator(d) && !a.forceAccess && conn.User() != access.AdminUser
+			before := d.Encode()
 			if err := change(d); err != nil {
 				return err
 			}
+			var lockout, stops error // --force permits both, so the user must see both
 			if guarded && !hasAdministrator(d) {
-				return fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
+				lockout = fmt.Errorf("%w: only a certificate could administer the cluster afterwards: "+
 					"use admin.cred, first add a user with --admin, or give --force", client.ErrInUse)
 			}
-			return nil
+			if !a.forceAccess {
+				stops = checkSubscriptions(ctx, conn, before, d)
+			}
+			return errors.Join(lockout, stops)
 		})
 		return err
 	})
 	return now, err
+}
+
+// stoppingShownMax is the number of subscriptions that the error of checkSubscriptions names.
+const stoppingShownMax = 50
+
+// checkSubscriptions returns client.ErrInUse with the subscriptions that a change of the users would
+// stop. Session subscriptions do not count: they end with their sessions.
+func checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
+	old, err := access.Compile(0, before)
+	if err != nil {
+		return err
+	}
+	next, err := access.Compile(0, after.Encode())
+	if err != nil {
+		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
+	}
+	if users, _ := next.Revoked(old); len(users) == 0 {
+		return nil
+	}
+	var list strings.Builder
+	count := 0
+	for q, err := range conn.Queues(ctx, "") {
+		if err != nil {
+			return err
+		}
+		if q.Owner == "" || q.Stopped || q.Session || next.May(q.Owner, access.Consume, q.Topic) {
+			continue
+		}
+		if count++; count <= stoppingShownMax {
+			fmt.Fprintf(&list, "  %s (topic %s, owner %s)\n", q.Name, q.Topic, q.Owner)
+		}
+	}
+	if count == 0 {
+		return nil
+	}
+	if count > stoppingShownMax {
+		fmt.Fprintf(&list, "  and %d more\n", count-stoppingShownMax)
+	}
+	return fmt.Errorf("%w: %s would stop and miss all new messages:\n%s"+
+		"to keep one, first subscribe again as another user (ferry topic subscribe TOPIC QUEUE --if-missing, "+
+		"with the same --filter and --required); to stop them, give --force", client.ErrInUse, api.Count(count, "subscription"), &list)
 }
 
 // hasAdministrator reports whether an administrator can log in without a certificate.
@@ -105,7 +155,7 @@ func (a *app) accessApply() *cobra.Command {
 	}
 	file := c.Flags().StringP("file", "f", "", "JSON as ferry access show prints it; - for standard input")
 	dry := c.Flags().Bool("dry-run", false, "print the changes without making them")
-	a.addLockoutFlag(c)
+	a.addAccessForceFlag(c)
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *file == "" {
 			return usagef("access apply: --file is missing")
@@ -117,8 +167,18 @@ func (a *app) accessApply() *cobra.Command {
 		var v appliedView
 		var now client.Access
 		if *dry {
-			now, err = a.readAccess(cmd.Context(), false)
-			v = replaceUsers(&now.Document, wanted)
+			err = a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) (err error) {
+				if now, err = conn.Access(ctx); err != nil {
+					return err
+				}
+				before := now.Encode()
+				v = replaceUsers(&now.Document, wanted)
+				if err = checkSubscriptions(ctx, conn, before, &now.Document); errors.Is(err, client.ErrInUse) {
+					a.say("%v", err)
+					return nil
+				}
+				return err
+			})
 		} else {
 			now, err = a.changeAccess(cmd.Context(), func(d *access.Document) error {
 				v = replaceUsers(d, wanted)

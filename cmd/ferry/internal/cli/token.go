@@ -60,7 +60,7 @@ func (a *app) userToken() *cobra.Command {
 	}
 	token := addTokenFlags(c)
 	remove := c.Flags().String("remove", "", "remove the token with this `ID`, and close its connections")
-	a.addLockoutFlag(c)
+	a.addAccessForceFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := mistakes(empty(c.Flags(), "remove"), token.check(c, args[0], *remove == "")); err != nil {
 			return err

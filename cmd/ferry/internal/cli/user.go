@@ -139,7 +139,7 @@ func (a *app) userRemove() *cobra.Command {
 			"Without the user anonymous, every client needs credentials. Before you remove it, check\n" +
 			"`ferry connection list --user anonymous`.",
 	}
-	a.addLockoutFlag(c)
+	a.addAccessForceFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.changeUser(cmd.Context(), args[0], "removed", func(d *access.Document) error {
 			if !d.Remove(args[0]) {
@@ -169,7 +169,7 @@ func (a *app) userRevoke() *cobra.Command {
 			"themselves with the remaining rights.",
 		Example: "  ferry user revoke billing --consume refunds",
 	}
-	a.addLockoutFlag(c)
+	a.addAccessForceFlag(c)
 	return a.rightsCommand(c, revoke)
 }
 
