@@ -156,7 +156,7 @@ func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transpo
 	var conns []*conn
 	b.connsMu.Lock()
 	for c := range b.conns {
-		if c.identity.number > number && (q.Name == "" || q.Name == c.principal.User) {
+		if c.identity.number > number && !c.isSampler() && (q.Name == "" || q.Name == c.principal.User) {
 			conns = append(conns, c)
 		}
 	}

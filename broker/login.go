@@ -34,6 +34,10 @@ type caller struct {
 	remote    string
 }
 
+// isSampler reports whether the console uses the connection to read in the background. Such a
+// connection has the rights of a user, but is neither listed nor counted for that user.
+func (c *caller) isSampler() bool { return c.door == DoorConsole && c.remote == "" }
+
 // sessionPrincipal returns the user as sessions store it.
 func (c *caller) sessionPrincipal() string {
 	if c.principal.User == access.AnonymousUser {
@@ -116,7 +120,7 @@ func asDenied(err error) error {
 
 // ServeAs serves a client inside of this process with the rights of a principal that the caller has
 // authenticated. It reads the preface, and returns when the connection is closed. remote is the
-// address for the audit log.
+// address for the audit log, and "" for a sampler of the console.
 func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote string) {
 	timeout := time.AfterFunc(b.o.HelloTimeout, func() { _ = nc.Close() })
 	preface, err := transport.ReadPreface(nc)
@@ -150,6 +154,10 @@ func (c *conn) login(h *transport.Hello) (err error) {
 	}
 	if c.useRules() != nil {
 		return asDenied(access.ErrLogin)
+	}
+	if c.isSampler() {
+		c.usage = &usage{connections: 1}
+		return nil
 	}
 	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {
 		c.audit(AuditEvent{Op: "login", Code: api.CodeLimit, Detail: transport.AsError(err).Message})

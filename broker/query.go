@@ -29,7 +29,7 @@ func (c *conn) query(f transport.Frame) error {
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
 		var notCompared error
-		if !q.Stale && c.principal.User != access.AdminUser {
+		if c.principal.User != access.AdminUser && (!q.Stale || c.b.withholdsContents(&q)) {
 			notCompared = c.b.compareRules(ctx) // without a leader, the query fails or is answered as a stale one
 		}
 		r, err := c.currentRights(ctx)
@@ -40,7 +40,12 @@ func (c *conn) query(f transport.Frame) error {
 		if why := r.checkQuery(&q); why != "" {
 			return transport.QueryReply{}, c.deny(event, why)
 		}
-		reply, err := c.b.visibleQuery(ctx, r, q)
+		var reply transport.QueryReply
+		if notCompared != nil && c.b.withholdsContents(&q) {
+			err = transport.Errorf(api.CodeNoLeader, "node %s has reached no leader for %v, so it shows contents of messages only to the user admin", c.b.o.Node, contentsLease)
+		} else {
+			reply, err = c.b.visibleQuery(ctx, r, q)
+		}
 		if err == nil && !reply.Stale {
 			err = notCompared // a leader has answered after all, and may have newer rules
 		}

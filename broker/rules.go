@@ -25,6 +25,10 @@ const (
 	compareEvery = time.Second
 	rulesWait    = time.Second // how long a request waits for current rules
 	rulesPoll    = 5 * time.Millisecond
+
+	// contentsLease is how long after a comparison the node returns contents of messages. A node
+	// that is cut off cannot learn of a revocation.
+	contentsLease = 2 * time.Second
 )
 
 // nodeRules has the rules that a node uses, and what it knows about newer ones.
@@ -35,6 +39,7 @@ type nodeRules struct {
 	needed    atomic.Uint64 // rules with a lower revision are outdated
 	confirmed atomic.Bool   // a leader has reported its revision since the start
 	compared  atomic.Bool   // and since the leader or the link to it has changed
+	leaseEnd  atomic.Int64  // of contentsLease, by Broker.now
 
 	changed chan struct{} // capacity 1: wakes watchRules
 	compare chan struct{} // capacity 1: wakes watchLeader
@@ -139,6 +144,7 @@ func (b *Broker) compareRules(ctx context.Context) error {
 	if n.compared.Load() && !n.hasUsers() {
 		return nil // the leader announces the first users
 	}
+	began := b.now()
 	var theirs revisions
 	switch mode, leader := n.home.route(); mode {
 	case modeLead:
@@ -160,7 +166,17 @@ func (b *Broker) compareRules(ctx context.Context) error {
 	n.refresh()
 	n.confirmed.Store(true)
 	n.compared.Store(true)
+	n.leaseEnd.Store(began + int64(contentsLease))
 	return nil
+}
+
+// withholdsContents reports whether a query would reveal contents of messages after contentsLease.
+func (b *Broker) withholdsContents(q *transport.Query) bool {
+	if q.Kind != transport.QueryBrowse || !b.rules.hasUsers() || b.now() < b.rules.leaseEnd.Load() {
+		return false
+	}
+	_, contents := browseTarget(q)
+	return contents
 }
 
 // compareForControl compares the rules before a control. Admin.Control would wait for a leader, and

@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -177,6 +178,55 @@ func TestLaggingNodeCannotKeepARightAlive(t *testing.T) {
 		c.wantCode(c.publish("q", "m"), api.CodeFenced)
 		require.Equal(t, api.CodeNoLeader, c.outcome(transport.OpControl, transport.Control{Kind: "remove"}))
 		c.wantError(api.CodeNoLeader)
+	})
+}
+
+// consoleClient returns a client that connects as the console does.
+func consoleClient(t *testing.T, b *Broker, user, remote string) *testClient {
+	ours, theirs := net.Pipe()
+	go b.ServeAs(theirs, access.Principal{User: user}, DoorConsole, remote)
+	require.NoError(t, transport.WritePreface(ours, transport.Preface{Kind: transport.KindClient}))
+	c := newTestClient(t, ours)
+	t.Cleanup(c.close)
+	c.hello()
+	return c
+}
+
+func TestCutOffNodeShowsContentsOnlyToAdmin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t)
+		s.root.create("q")
+		info, _ := s.g.Leader()
+		peers := newFakePeers(t, "b")
+		b := startBroker(t, "b", &follower{fakeGroup: s.g, leader: info}, peers)
+		connect(s.peers, peers, s.b, b)
+		time.Sleep(2 * contentsLease)
+		browse := func(user string, m transport.BrowseQuery) api.Code {
+			m.Queue = "q"
+			q := transport.Query{Kind: transport.QueryBrowse, Stale: true, Body: m.AppendTo(nil)}
+			return consoleClient(t, b, user, "browser").outcome(transport.OpQuery, q)
+		}
+		require.Equal(t, api.CodeOK, browse("root", transport.BrowseQuery{Bodies: true}))
+		disconnect(s.peers, peers, s.b, b)
+		time.Sleep(contentsLease)
+		require.Equal(t, api.CodeNoLeader, browse("root", transport.BrowseQuery{Bodies: true}))
+		require.Equal(t, api.CodeNoLeader, browse("root", transport.BrowseQuery{HeaderKey: "k"}))
+		require.Equal(t, api.CodeOK, browse("root", transport.BrowseQuery{}))
+		require.Equal(t, api.CodeOK, browse(access.AdminUser, transport.BrowseQuery{Bodies: true}))
+	})
+}
+
+func TestSamplerOfTheConsoleIsNeitherCountedNorListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, access.User{Name: "u", Connections: 1})
+		consoleClient(t, s.b, "u", "")
+		consoleClient(t, s.b, "u", "browser")
+		consoleClient(t, s.b, "u", "").close()
+		synctest.Wait()
+		s.greet(s.b, "u").wantError(api.CodeLimit)
+		list, err := s.b.ownConnections(s.b.rules.home, &transport.Query{Name: "u"})
+		require.NoError(t, err)
+		require.Len(t, list.Connections, 1)
 	})
 }
 

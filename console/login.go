@@ -23,7 +23,8 @@ type Users interface {
 	Identify(r *http.Request, login access.Secret) (access.Principal, error)
 	// LogIn verifies a token and returns a login that every node accepts until the given time.
 	LogIn(r *http.Request, token access.Secret, until time.Time) (access.Secret, error)
-	// Connect returns a connection with the rights of a user. remote is for the audit log.
+	// Connect returns a connection with the rights of a user. remote is for the audit log. It is ""
+	// for a sampler, whose connection must not count as one of the user.
 	Connect(ctx context.Context, p access.Principal, remote string) (*client.Conn, error)
 	// Rules returns the current rules. The console reads them only to avoid requests that the node
 	// would refuse, and to drop samples when a user loses a right.
