@@ -25,6 +25,10 @@ const nodeProtocol = "ferry-node"
 // certificates of open connections, to close those that lose its trust. A nil *TLS is a node
 // without certificates, for Dial, Listener and Required.
 type TLS struct {
+	// Keyless is set, before the first use, if the node has no cluster key. Only the role in a
+	// certificate proves a node then.
+	Keyless bool
+
 	holder   *certs.Holder
 	required bool
 
@@ -58,6 +62,9 @@ func (t *TLS) Dial(ctx context.Context, network Network, addr string) (net.Conn,
 	config.NextProtos = []string{nodeProtocol}
 	nc, err = dialTLS(ctx, t.track(nc, config), config)
 	switch {
+	case err == nil && t.lacksRole(tlsState(nc)):
+		nc.Close()
+		return nil, fmt.Errorf("the node at %s: %s", addr, roleNeeded)
 	case !errors.Is(err, ErrNoTLS):
 		return nc, err
 	case t.required:
@@ -159,7 +166,7 @@ func (t *TLS) CloseUntrusted() (closed int) {
 }
 
 // refusal returns why an accepted connection may not be of the kind, or nil. A certificate
-// without a role, as a company issues it, passes as a node's: the cluster key decides then.
+// without a role, as a company issues it, passes as a node's only if a cluster key is checked next.
 func (t *TLS) refusal(nc net.Conn, kind Kind) *Error {
 	state := tlsState(nc)
 	switch {
@@ -171,6 +178,15 @@ func (t *TLS) refusal(nc net.Conn, kind Kind) *Error {
 		return Errorf(api.CodeHandshake, "this node requires TLS: use --tls accept until all nodes have certificates")
 	case kind != KindClient && (len(state.PeerCertificates) == 0 || certs.PeerRole(state).Kind == certs.KindUser):
 		return Errorf(api.CodeHandshake, "a %s connection needs the certificate of a node", kind)
+	case kind != KindClient && t.lacksRole(state):
+		return Errorf(api.CodeHandshake, roleNeeded)
 	}
 	return nil
+}
+
+const roleNeeded = "without a cluster key, the certificate of a node needs the URI ferry://node/NAME: give all nodes --cluster-key-file"
+
+// lacksRole reports whether the other side of a link needs the role of a node, and does not have it.
+func (t *TLS) lacksRole(state *tls.ConnectionState) bool {
+	return t.Keyless && certs.PeerRole(state).Kind != certs.KindNode
 }

@@ -21,7 +21,7 @@ const (
 )
 
 // WarningOpen is the warning of a node that other machines can reach while AnonymousUser is an
-// administrator.
+// administrator, or while it accepts links with neither a cluster key nor a certificate.
 const (
 	WarningOpen = "open"
 	OpenProblem = "every client that reaches this node is an administrator"

@@ -67,3 +67,10 @@ func (c *Config) OffLoopback() bool {
 	}
 	return false
 }
+
+// AcceptsAnyNode reports whether other machines can connect as nodes with neither a cluster key nor
+// a certificate.
+func (c *Config) AcceptsAnyNode() bool {
+	host, err := splitAddr(c.Listen)
+	return err == nil && !loopback(host) && c.ClusterKeyFile == "" && (c.TLSCert == "" || c.TLS == TLSAccept)
+}

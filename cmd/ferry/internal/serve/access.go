@@ -24,15 +24,22 @@ func hasUsersMark(c *config.Config) bool {
 // expectsUsers reports whether the node must catch up with a leader before it lets clients in.
 func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMark(c) }
 
-// warnsIfOpen reports whether the node warns that clients without credentials may do everything.
-func warnsIfOpen(c *config.Config) bool { return c.OffLoopback() && !c.WithoutAuth }
-
-// isOpen reports whether the node has the warning access.WarningOpen.
-func (n *node) isOpen() bool { return warnsIfOpen(n.conf) && n.broker.OpenToAll() }
+// openWarning returns the texts of the warning access.WarningOpen, or "" if the node does not have it.
+func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
+	switch {
+	case c.WithoutAuth:
+	case openToAll && c.OffLoopback():
+		return access.OpenProblem, access.OpenRemedy
+	case c.AcceptsAnyNode():
+		return "every machine that reaches this node can connect as a node, which has all rights",
+			"restart all nodes at once with --cluster-key-file, or require TLS (--secure without --tls accept)"
+	}
+	return "", ""
+}
 
 // onRules returns the function for broker.Options.OnRules.
 func (n *node) onRules() func(hasUsers, open bool) {
-	marked, wasOpen := hasUsersMark(n.conf), false
+	marked, logged := hasUsersMark(n.conf), ""
 	return func(hasUsers, open bool) {
 		if hasUsers && !marked {
 			err := writeUsersMark(n.conf)
@@ -40,10 +47,11 @@ func (n *node) onRules() func(hasUsers, open bool) {
 				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
 			}
 		}
-		if open && !wasOpen && warnsIfOpen(n.conf) {
-			n.log.Warn(access.OpenProblem+": "+access.OpenRemedy, "warning", access.WarningOpen)
+		problem, remedy := openWarning(n.conf, open)
+		if problem != "" && problem != logged {
+			n.log.Warn(problem+": "+remedy, "warning", access.WarningOpen)
 		}
-		wasOpen = open
+		logged = problem
 	}
 }
 

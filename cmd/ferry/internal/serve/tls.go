@@ -62,6 +62,7 @@ func loadSecurity(c *config.Config, log *slog.Logger) (_ *security, err error) {
 		return nil, fmt.Errorf("%w: %w", ErrSecurity, err)
 	}
 	s.tls = transport.NewTLS(s.holder, c.TLS != config.TLSAccept)
+	s.tls.Keyless = c.ClusterKeyFile == ""
 	log.Info("TLS is on", "required", s.tls.Required(), "expires", s.holder.Expires())
 	s.logExpiry()
 	return s, nil

@@ -31,8 +31,8 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	add := func(kind, problem, remedy string) {
 		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
 	}
-	if n.isOpen() {
-		add(access.WarningOpen, access.OpenProblem, access.OpenRemedy)
+	if problem, remedy := openWarning(n.conf, n.broker.OpenToAll()); problem != "" {
+		add(access.WarningOpen, problem, remedy)
 	}
 	if problem, remedy := n.security.expiry(); problem != "" {
 		add(warningExpiry, problem, remedy)
