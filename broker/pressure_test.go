@@ -87,7 +87,7 @@ func TestSubmitQueueBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const bound = 64 << 10
 		g := newLeading(t, "a")
-		b := startBroker(t, "a", g, nil, func(o *Options) { o.SessionQueueBytes, o.EntryBytes = bound, 16<<10 })
+		b := startBroker(t, "a", g, nil, func(o *Options) { o.SessionQueueBytes, o.EntryBytes = bound, 10<<10 }) // all entries are small
 		c := attached(t, b, 1)
 		c.create("q")
 		g.hold()
@@ -112,7 +112,7 @@ func TestSubmitQueueBound(t *testing.T) {
 			c.wantCode(s, api.CodeOK)
 		}
 		for _, size := range g.sizes {
-			if size > 16<<10*3/2 { // see entryBytes
+			if size > 15<<10 { // see entryBytes
 				t.Fatalf("an entry of %d bytes", size)
 			}
 		}
