@@ -58,7 +58,7 @@ func Defaults() Needs {
 }
 
 // publishedThroughput is the figure of docs/performance.md for three nodes on one machine.
-const publishedThroughput = 43_000
+const publishedThroughput = 66_600
 
 // Bounds of needs.
 const (
