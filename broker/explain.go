@@ -244,8 +244,8 @@ func reasonText(y *fsm.ExplainedCause) string {
 	case api.ExplainEmpty:
 		return "the queue has no waiting messages"
 	case api.ExplainStopped:
-		return "the subscription is stopped: its owner " + y.Note + " lacks the right consume on topic " + y.Name +
-			". Give the right back, or subscribe again as a user who has it"
+		return "the subscription is stopped: its owner " + y.Note + " lacks a right on topic " + y.Name +
+			" (consume; for a required subscription also manage). Give the right back, or subscribe again as a user who has it"
 	case api.ExplainPaused:
 		return "the queue is paused"
 	case api.ExplainNoConsumer:

@@ -65,11 +65,7 @@ func (r rights) checkCommand(x command.Command) string {
 	case *command.Consume:
 		return r.need(x.Queue, access.Consume)
 	case *command.Subscribe:
-		why := cmp.Or(r.need(x.Topic, access.Consume), r.need(x.Queue, access.Manage))
-		if x.Required { // it can hold up all publishers
-			why = cmp.Or(why, r.need(x.Topic, access.Manage))
-		}
-		return why
+		return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.need(x.Queue, access.Manage))
 	case *command.TopicDelete:
 		if !x.IfUnused && !r.may(access.Manage, access.All) {
 			return r.need(access.All, access.Manage) + ", which deleting a topic with all its subscriptions needs: delete it only if unused"

@@ -43,7 +43,7 @@ type QueueInfo struct {
 	Filter   string
 	Required bool
 	Owner    string // the user who subscribed last; "" if the cluster had no users then
-	Stopped  bool   // it gets no messages, because Owner may not consume the topic
+	Stopped  bool   // it gets no messages, because Owner lacks a right on the topic
 	Session  bool   // the subscription ends with the session that created it
 
 	// ConsumersDetached is the number of Consumers whose client is not connected. It

@@ -135,7 +135,7 @@ func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
 	}
 	if q.Stopped {
 		add(urgent, "stopped", "The subscription "+name+" is stopped, and misses all new messages",
-			fmt.Sprintf("Its owner %s lacks the right consume on the topic %s.", shown(q.Owner), shown(q.Topic)),
+			fmt.Sprintf("Its owner %s lacks a right on the topic %s: consume, or manage for a required subscription.", shown(q.Owner), shown(q.Topic)),
 			"Give the right back, subscribe again as a user who has it, or delete the queue.", command("ferry", "queue", "show", q.Name))
 	}
 	if c.dead > 0 {

@@ -50,6 +50,9 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	if err != nil { // its text depends on the version of Go
 		return Result{Code: api.CodeInvalid, Detail: "the access document is invalid"}
 	}
+	if err := rules.CheckChange(old); err != nil {
+		return Result{Code: api.CodeInvalid, Detail: err.Error()}
+	}
 	users, tokens := rules.Revoked(old)
 	s.access.Rules = rules
 	if len(users) > 0 || tokens {
@@ -86,10 +89,10 @@ func (s *View) checkAttachUser(x *session, c *command.Attach) Result {
 	return Result{}
 }
 
-// mustStop reports whether the owner of a subscription lacks the right to consume its topic.
+// mustStop reports whether the owner of a subscription lacks a right on its topic.
 func (s *View) mustStop(sub *subscription) bool {
 	t, _ := s.topics.Get(sub.topic)
-	return sub.owner != "" && !s.access.Rules.May(sub.owner, access.Consume, t.name)
+	return sub.owner != "" && !s.access.Rules.MaySubscribe(sub.owner, t.name, sub.required)
 }
 
 // reviewSubscriptions stops and restarts subscriptions after a change of the rules. It returns

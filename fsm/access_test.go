@@ -2,9 +2,11 @@ package fsm
 
 import (
 	"bytes"
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -85,7 +87,7 @@ func TestSubscribingAgainAdoptsASubscription(t *testing.T) {
 
 func TestSessionsAndSubscriptionsFollowRandomChangesOfRights(t *testing.T) {
 	d, random := newUsersDriver(t), rand.New(rand.NewPCG(1, 2))
-	users := []access.User{{Name: "a", Consume: []string{">"}}, {Name: "b", Consume: []string{">"}}, {Name: "c", Consume: []string{">"}}}
+	users := []access.User{{Name: "a", Consume: []string{">"}, Manage: []string{"t"}}, {Name: "b", Consume: []string{">"}}, {Name: "c", Consume: []string{">"}}}
 	d.setUsers(users...)
 	d.ok(&command.TopicCreate{OpHeader: d.as(access.AdminUser), Topic: "t"})
 	for i, u := range users {
@@ -121,4 +123,60 @@ func TestSessionsAndSubscriptionsFollowRandomChangesOfRights(t *testing.T) {
 			require.Equal(t, u.Consume == nil, d.queue(u.Name).Stopped)
 		}
 	}
+}
+
+func TestRequiredSubscriptionStopsWithoutManageOnItsTopic(t *testing.T) {
+	d := newUsersDriver(t)
+	u := access.User{Name: "u", Consume: []string{"t"}, Manage: []string{"t"}}
+	d.setUsers(u)
+	d.ok(&command.TopicCreate{OpHeader: d.as("u"), Topic: "t"})
+	d.ok(&command.Subscribe{OpHeader: d.as("u"), Topic: "t", Queue: "plain", Filter: ">"})
+	d.ok(&command.Subscribe{OpHeader: d.as("u"), Topic: "t", Queue: "required", Filter: ">", Required: true, Settings: api.QueueSettings{MaxMessages: 1}})
+	publish := func() api.Code {
+		return d.code(&command.Publish{OpHeader: d.as(access.AdminUser), Queue: "t", Count: 1, Records: testRecords(1, 4)})
+	}
+	require.Equal(t, api.CodeOK, publish())
+	require.NotEqual(t, api.CodeOK, publish())
+	d.setUsers(access.User{Name: "u", Consume: u.Consume})
+	require.Equal(t, api.CodeOK, publish())
+	require.False(t, d.queue("plain").Stopped)
+	require.True(t, d.queue("required").Stopped)
+	d.setUsers(u)
+	require.False(t, d.queue("required").Stopped)
+}
+
+// Connections know only the ID of their token, so those with the old secret would stay open.
+func TestTokenCannotGetAnotherHash(t *testing.T) {
+	d := newUsersDriver(t)
+	old, _ := access.NewToken("u", time.Time{}, time.Time{})
+	next, _ := access.NewToken("u", time.Time{}, time.Time{})
+	d.setUsers(access.User{Name: "u", Tokens: []access.Token{old}})
+	forged := access.Document{Users: []access.User{{Name: "u", Tokens: []access.Token{{ID: old.ID, Hash: next.Hash}}}}}
+	r := d.do(&command.AccessSet{Revision: 1, Document: forged.Encode()}).Results[0]
+	require.Equal(t, api.CodeInvalid, r.Code)
+	require.Contains(t, r.Detail, "token "+old.ID+" of user u")
+	d.setUsers(access.User{Name: "u", Tokens: []access.Token{next}})
+}
+
+func TestOneUserCannotTakeAllSessions(t *testing.T) {
+	d := newUsersDriver(t)
+	d.setUsers(access.User{Name: "greedy"}, access.User{Name: "other"})
+	open := func(user, name string) command.Command {
+		return &command.Open{Session: sessionID(name), Principal: user}
+	}
+	d.ok(open("other", "detached"))
+	d.many(api.MaxUserSessions, func(i int) command.Command { return open("greedy", fmt.Sprint("s", i)) })
+	d.many(api.MaxUserSessions-1, func(i int) command.Command {
+		return &command.Attach{Session: sessionID(fmt.Sprint("s", i+1)), Connection: 1, Epoch: 1, Node: "n", Principal: "greedy", Revision: 1}
+	})
+	d.s = copyOf(t, d.s)
+	last := d.as("greedy")
+	require.False(t, d.s.HasSession(sessionID("s0")), "the user's own detached session makes room")
+	r := d.do(open("greedy", "too many")).Results[0]
+	require.Equal(t, []any{api.CodeBusy, api.CauseSessions}, []any{r.Code, r.Cause})
+	require.Contains(t, r.Detail, "user greedy")
+	require.True(t, d.s.HasSession(sessionID("detached")))
+	d.as("other")
+	d.ok(&command.End{Session: last.Session, Connection: 1, Epoch: 1})
+	d.as("greedy")
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -84,7 +85,7 @@ func (s *checker) checkQueues(all *tally) (err error) {
 }
 
 func (s *checker) checkSessions() (err error) {
-	known, members := 0, 0
+	known, members, counts := 0, 0, map[string]int{}
 	s.sessions.Scan(func(serial uint64, x *session) bool {
 		if err = s.checkSession(x); err != nil || serial != x.serial || serial > s.serials {
 			err = fmt.Errorf("session %d: %w", serial, cmp.Or(err, ErrBroken))
@@ -92,12 +93,16 @@ func (s *checker) checkSessions() (err error) {
 		}
 		if !x.ending {
 			known++
+			counts[x.principal]++
 		}
 		members += len(x.consumers)
 		return true
 	})
 	if err == nil && (known != len(s.byID) || members != s.consumers.Len()) {
 		err = fmt.Errorf("%d sessions, %d ids; %d consumers, %d of sessions", known, len(s.byID), s.consumers.Len(), members)
+	}
+	if err == nil && !maps.Equal(counts, s.sessionCounts) {
+		err = fmt.Errorf("sessions by user: %v, counted: %v", counts, s.sessionCounts)
 	}
 	return err
 }

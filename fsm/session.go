@@ -1,9 +1,12 @@
 package fsm
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -85,8 +88,8 @@ func (s *State) open(c *command.Open) Result {
 		}
 		return Result{Value: x.lastNumber}
 	}
-	if s.sessions.Len() >= api.MaxSessions && !(s.version.EvictsSessions() && s.evict()) {
-		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
+	if r := s.makeRoomForSession(c.Principal); r.Code != api.CodeOK {
+		return r
 	}
 	x := &session{gen: s.gen, serial: s.nextSerial(), id: c.Session, secret: c.Secret,
 		principal: c.Principal, idleMillis: c.IdleExpiryMillis}
@@ -94,11 +97,24 @@ func (s *State) open(c *command.Open) Result {
 		x.idleMillis = api.DefaultIdleExpiryMillis
 	}
 	s.sessions.Set(x.serial, x)
-	s.byID[x.id] = x.serial
+	s.register(x)
 	x.since = s.detachTime()
 	s.detached.Set(due{x.since, x.serial})
 	s.timers.move(timerIdle, x.serial, &x.idleAt, s.clock.LeaseMillis+int64(x.idleMillis))
 	return Result{}
+}
+
+// register makes a session known by its ID, and counts it for its user.
+func (s *State) register(x *session) {
+	s.byID[x.id] = x.serial
+	s.sessionCounts[x.principal]++
+}
+
+func (s *State) unregister(x *session) {
+	delete(s.byID, x.id)
+	if s.sessionCounts[x.principal]--; s.sessionCounts[x.principal] == 0 {
+		delete(s.sessionCounts, x.principal)
+	}
 }
 
 // end ends a session. Its ID is free at once. Its leases end without a failure, over
@@ -123,7 +139,7 @@ func (s *State) retire(x *session) {
 	s.stopDeliveries(x)
 	x.ending = true
 	x.results, x.resultItems = nil, 0
-	delete(s.byID, x.id)
+	s.unregister(x)
 	s.endRequests(x)
 	s.timers.move(timerGrace, x.serial, &x.graceAt, 0)
 	s.timers.move(timerIdle, x.serial, &x.idleAt, endNow)
@@ -362,15 +378,32 @@ func (s *View) detachTime() int64 {
 	return s.clock.LeaseMillis
 }
 
-// evict ends the session that has been detached longest among those without consumers,
+// makeRoomForSession evicts a session if the group or the user has the most that are possible. It
+// returns a refusal if none can be evicted.
+func (s *State) makeRoomForSession(principal string) Result {
+	full := Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
+	if s.access.HasUsers() && s.sessionCounts[principal] >= api.MaxUserSessions && !s.evict(func(x *session) bool { return x.principal == principal }) {
+		full.Detail = fmt.Sprintf("user %s has %d sessions, which is the limit", cmp.Or(principal, access.AnonymousUser), api.MaxUserSessions)
+		return full
+	}
+	if s.sessions.Len() >= api.MaxSessions && !(s.version.EvictsSessions() && s.evict(func(*session) bool { return true })) {
+		return full
+	}
+	return Result{}
+}
+
+// evict ends the session that has been detached longest among the eligible ones without consumers,
 // subscriptions and requests. It reports whether there was one. A session with stored
 // results that its client may still ask for is ended only if all others have such results
 // too.
-func (s *State) evict() bool {
+func (s *State) evict(eligible func(*session) bool) bool {
 	var found uint64
 	looked := 0
 	s.detached.Scan(func(d due) bool {
 		x, _ := s.sessions.Get(d.place)
+		if !eligible(x) {
+			return true // other users have at most MaxSessions - MaxUserSessions
+		}
 		if len(x.consumers) == 0 && s.boundSubscriptions[x.serial] == nil && s.requests.count[x.serial] == 0 {
 			if found == 0 || len(x.results) == 0 {
 				found = x.serial

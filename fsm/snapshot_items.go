@@ -364,7 +364,7 @@ func (x *restorer) session(c *wire.Cursor) error {
 		s.detached.Set(due{y.since, y.serial})
 	}
 	if !y.ending {
-		s.byID[y.id] = y.serial
+		s.register(y)
 	}
 	s.timers.move(timerGrace, y.serial, &y.graceAt, graceAt)
 	s.timers.move(timerIdle, y.serial, &y.idleAt, idleAt)

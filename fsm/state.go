@@ -42,6 +42,7 @@ type View struct {
 	names              btree.Map[string, uint64]
 	topicNames         btree.Map[string, uint64]
 	byID               map[api.SessionID]uint64
+	sessionCounts      map[string]int                          // of the sessions in byID, by principal
 	boundSubscriptions map[uint64]*btree.Map[uint64, struct{}] // subscriptions that are deleted with a session, by its serial
 	timers             timers
 	detached           *btree.BTreeG[due]          // detached sessions, by the time when they were detached
@@ -91,8 +92,11 @@ var noLocks = btree.Options{NoLocks: true}
 
 // New returns the empty state of a group.
 func New(group uint32) *State {
-	return &State{View: View{group: group, version: command.VersionFirst, byID: map[api.SessionID]uint64{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{}, timers: newTimers(), detached: newDues(),
-		requests: newRequests(), bounds: defaultBounds(), access: Access{Rules: access.OpenRules()}}}
+	return &State{View: View{
+		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()},
+		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
+		timers: newTimers(), detached: newDues(), bounds: defaultBounds(),
+	}}
 }
 
 // Group returns the number of the Raft group.

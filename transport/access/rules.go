@@ -1,6 +1,10 @@
 package access
 
-import "slices"
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
 
 // Verb is a kind of right.
 type Verb uint8
@@ -95,6 +99,20 @@ func (r *Rules) MaySome(user string, verb Verb) bool {
 	return u != nil && (u.Admin || len(u.Patterns(verb)) > 0)
 }
 
+// MaySubscribe reports whether a user may own a subscription of a topic.
+func (r *Rules) MaySubscribe(user, topic string, required bool) bool {
+	return !slices.ContainsFunc(SubscribeVerbs(required), func(v Verb) bool { return !r.May(user, v, topic) })
+}
+
+// SubscribeVerbs returns the rights on a topic that the owner of a subscription needs. A required
+// subscription can hold up all publishers.
+func SubscribeVerbs(required bool) []Verb {
+	if required {
+		return []Verb{Consume, Manage}
+	}
+	return []Verb{Consume}
+}
+
 // Narrows reports whether r removes a user of the old rules, or a right of that user. A pattern
 // counts as kept if a single new pattern includes it.
 func (r *Rules) Narrows(old *Rules, user string) bool {
@@ -130,4 +148,17 @@ func (r *Rules) Revoked(old *Rules) (users map[string]bool, tokens bool) {
 		}
 	}
 	return users, tokens
+}
+
+// CheckChange returns why r cannot follow the old rules, or nil. An open connection knows only the
+// ID of its token, so a new secret needs a new ID.
+func (r *Rules) CheckChange(old *Rules) error {
+	for _, name := range slices.Sorted(maps.Keys(old.users)) {
+		for _, was := range old.users[name].Tokens {
+			if is := r.users[name].token(was.ID); is != nil && is.Hash != was.Hash {
+				return fmt.Errorf("token %s of user %s has another hash: give a new token a new id", was.ID, name)
+			}
+		}
+	}
+	return nil
 }

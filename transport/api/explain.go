@@ -23,7 +23,7 @@ const (
 	ExplainMissed            = "missed"        // of a subscription: messages of its topic that it could not accept
 	ExplainTopicRefuses      = "topic_refuses" // the topic refuses messages because a required subscription is too full for them
 	ExplainTopicUnseen       = "topic_unseen"  // required subscriptions of the topic that were not checked; they may refuse messages, too
-	ExplainStopped           = "stopped"       // the owner of the subscription may not consume its topic
+	ExplainStopped           = "stopped"       // the owner of the subscription lacks a right on its topic
 	ExplainParked            = "parked_dlq_full"
 	ExplainNoLeader          = "no_leader"
 	ExplainNoQuorum          = "no_quorum"

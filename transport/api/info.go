@@ -41,7 +41,7 @@ type QueueInfo struct {
 	ConsumersDetached uint32 // consumers whose client is disconnected; included in Consumers
 
 	Owner   string // of a subscription: the user who made it; "" if the cluster had no users then
-	Stopped bool   // the subscription gets no messages, because its owner may not consume the topic
+	Stopped bool   // the subscription gets no messages, because its owner lacks a right on the topic
 }
 
 // BreakerState is the state of a queue's circuit breaker.

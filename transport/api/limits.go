@@ -15,7 +15,8 @@ const (
 	MaxItems           = 1000    // messages of a publish, items of a settle or amend; sum of both for a commit
 
 	MaxSessions            = 32768
-	MaxQueues              = 262144 // dead-letter queues included
+	MaxUserSessions        = MaxSessions - 4096 // of one user, in a cluster with users
+	MaxQueues              = 262144             // dead-letter queues included
 	MaxTopics              = 65536
 	MaxSubscriptions       = 10_000  // of a topic
 	MaxFanOut              = 100_000 // messages that one operation adds to queues

@@ -85,7 +85,7 @@ func checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, a
 		if err != nil {
 			return err
 		}
-		if q.Owner == "" || q.Stopped || q.Session || next.May(q.Owner, access.Consume, q.Topic) {
+		if q.Owner == "" || q.Stopped || q.Session || next.MaySubscribe(q.Owner, q.Topic, q.Required) {
 			continue
 		}
 		if count++; count <= stoppingShownMax {

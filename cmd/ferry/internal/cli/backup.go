@@ -345,7 +345,7 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users bool) er
 		a.say("Not restored: %s with rights and tokens. That needs --access.", api.Count(report.Users, "user"))
 	}
 	if report.Stopped > 0 {
-		a.say("Stopped: %s whose owner may not consume the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))
+		a.say("Stopped: %s whose owner lacks a right on the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))
 	}
 	return nil
 }

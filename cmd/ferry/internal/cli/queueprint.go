@@ -74,7 +74,7 @@ func (s subscriptionView) text() string {
 		text += ", made by " + s.Owner
 	}
 	if s.Stopped {
-		text += "; stopped, because this user may not consume the topic"
+		text += "; stopped, because this user lacks a right on the topic"
 	}
 	return text
 }
@@ -255,7 +255,7 @@ type subscriptionView struct {
 	Required bool   `json:"required"`
 	Session  bool   `json:"session"`
 	Owner    string `json:"owner,omitempty"`
-	Stopped  bool   `json:"stopped,omitempty"` // the owner may not consume the topic
+	Stopped  bool   `json:"stopped,omitempty"` // the owner lacks a right on the topic
 }
 
 func viewQueue(q client.QueueInfo) queueView {
