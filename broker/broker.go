@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -146,12 +147,20 @@ func (b *Broker) addConn(nc net.Conn) bool {
 	return true
 }
 
+// adminReserve is the number of connections above ConnectionsMax that only the built-in administrator
+// can open, to close the connections of others.
+const adminReserve = 4
+
 // acceptHello counts a connection with a valid Hello. It returns an error if there are too
 // many connections.
-func (b *Broker) acceptHello(nc net.Conn) error {
+func (b *Broker) acceptHello(nc net.Conn, user string) error {
+	limit := b.o.ConnectionsMax
+	if user == access.AdminUser {
+		limit += adminReserve
+	}
 	b.connsMu.Lock()
 	defer b.connsMu.Unlock()
-	if b.helloCount >= b.o.ConnectionsMax {
+	if b.helloCount >= limit {
 		return transport.Errorf(api.CodeLimit, "too many connections")
 	}
 	if err := transport.HandshakeDone(nc); err != nil {

@@ -24,9 +24,10 @@ type conn struct {
 	ctx  context.Context // ends with serve; for requests in flight
 
 	caller
-	rights  rights // used by the reader
-	usage   *usage
-	evicted atomic.Pointer[transport.Error] // why the connection is being closed
+	rights   rights // used by the reader
+	usage    *usage
+	evicted  atomic.Pointer[transport.Error] // why the connection is being closed
+	controls atomic.Int32                    // allowed controls whose replies are not sent yet
 
 	version   uint16
 	frameMax  int // largest payload that the client accepts
@@ -131,7 +132,7 @@ func (c *conn) hello(p transport.Preface) error {
 		return err
 	}
 	c.identify(&h)
-	if err := c.b.acceptHello(c.t.NetConn()); err != nil {
+	if err := c.b.acceptHello(c.t.NetConn(), c.principal.User); err != nil {
 		transport.LogRefusal(c.t.NetConn(), err)
 		return err
 	}

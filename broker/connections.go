@@ -167,7 +167,9 @@ func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transpo
 	}
 	handles := map[*conn][]*handle{}
 	for _, h := range d.sessions.all() {
-		handles[h.conn] = append(handles[h.conn], h)
+		if h.attached.Load() { // a refused Attach may name the session of another user
+			handles[h.conn] = append(handles[h.conn], h)
+		}
 	}
 	for _, c := range conns {
 		list.Connections = append(list.Connections, c.info(d, handles[c]))
@@ -412,6 +414,8 @@ func (d *dispatcher) endSessions(ctx context.Context, c *conn) error {
 		end := command.End{Session: h.session, Connection: h.connection.Load(), Epoch: h.epoch}
 		d.submitOwn(ownCommand{kind: command.KindEnd, session: h.session, command: command.Append(nil, &end)})
 	}
+	// The End of a refused Attach is fenced, so its session may never end.
+	handles = slices.DeleteFunc(handles, func(h *handle) bool { return !h.attached.Load() })
 	poll := time.NewTicker(endPoll)
 	defer poll.Stop()
 	for {

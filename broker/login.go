@@ -67,11 +67,16 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 	if err == nil {
 		return p, nil
 	}
-	b.metrics.failedLogins.WithLabelValues(string(door)).Inc()
-	b.Audit(AuditEvent{User: p.User, Address: remote, Door: door, Op: "login", Code: api.CodeDenied, Detail: err.Error()})
+	b.LoginFailed(p.User, door, remote, err)
 	e := transport.Errorf(api.CodeDenied, "%v", err)
 	e.RetryAfterMs = uint32((wait + time.Millisecond - 1).Milliseconds())
 	return access.Principal{}, e
+}
+
+// LoginFailed counts and audits a refused login. user is "" if it is not known.
+func (b *Broker) LoginFailed(user string, door Door, remote string, why error) {
+	b.metrics.failedLogins.WithLabelValues(string(door)).Inc()
+	b.Audit(AuditEvent{User: user, Address: remote, Door: door, Op: "login", Code: api.CodeDenied, Detail: why.Error()})
 }
 
 // verifyRole returns the principal of a client without a token, also with an error.
@@ -101,13 +106,17 @@ func (b *Broker) SignLogin(token access.Secret, until time.Time) (access.Secret,
 	return login, asDenied(err)
 }
 
-// VerifyLogin returns the principal of a login. Its errors have the codes of Authenticate.
-func (b *Broker) VerifyLogin(login access.Secret) (access.Principal, error) {
+// VerifyLogin returns the principal of a login of the console, and audits a failure. Its errors have
+// the codes of Authenticate.
+func (b *Broker) VerifyLogin(login access.Secret, remote string) (access.Principal, error) {
 	rules, err := b.awaitRules(b.ctx, true)
 	if err != nil {
 		return access.Principal{}, err
 	}
 	p, err := rules.VerifyLogin(login, time.Now())
+	if err != nil {
+		b.LoginFailed("", DoorConsole, remote, err)
+	}
 	return p, asDenied(err)
 }
 

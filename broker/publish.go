@@ -28,16 +28,11 @@ func (c *conn) publish(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	if r, ok := c.takeRate(int(m.Count)); !ok {
-		c.answer(&o, r)
-		return nil
-	}
 	o.needsRoom = true
 	if o.cost > smallBytes {
 		c.bulkUntil = o.since + int64(onlyBulk)
 	}
 	o.bulk = o.since < c.bulkUntil
-	c.countPublished(o.since, int(m.Count))
 	c.submit(o, &command.Publish{OpHeader: head, Queue: m.Queue, Count: m.Count, Records: m.Records})
 	return nil
 }
@@ -56,16 +51,35 @@ func (c *conn) settle(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	c.countSettles(&o, m.Items)
 	c.submit(o, &command.Settle{OpHeader: head, Items: m.Items})
 	return nil
 }
 
-// countSettles counts the settles of an operation. Call it before the answer can be sent.
-func (c *conn) countSettles(o *op, items []api.SettleItem) {
-	c.b.metrics.settling(items)
-	o.handle.work.settled(o.since, items)
-	o.handle.leases.settled(o.since, items, c.b.metrics.handling)
+// count counts the messages that an allowed command publishes and settles, or returns a refusal if
+// they exceed a publish rate. Call it before the answer can be sent.
+func (c *conn) count(o *op, x command.Command) (transport.Result, bool) {
+	var settles []api.SettleItem
+	published := 0
+	switch x := x.(type) {
+	case *command.Publish, *command.Request:
+		published = int(o.items)
+	case *command.Commit:
+		published, settles = int(o.items), x.Settles
+	case *command.Settle:
+		settles = x.Items
+	}
+	if published > 0 {
+		if r, ok := c.takeRate(published); !ok {
+			return r, false
+		}
+		c.countPublished(o.since, published)
+	}
+	if len(settles) > 0 {
+		c.b.metrics.settling(settles)
+		o.handle.work.settled(o.since, settles)
+		o.handle.leases.settled(o.since, settles, c.b.metrics.handling)
+	}
+	return transport.Result{}, true
 }
 
 func (c *conn) checkSettle(m *transport.Settle) (transport.Result, bool) {
@@ -135,17 +149,11 @@ func (c *conn) commit(f transport.Frame) error {
 		c.answer(&o, r)
 		return nil
 	}
-	if r, ok := c.takeRate(messages); !ok {
-		c.answer(&o, r)
-		return nil
-	}
 	x := &command.Commit{OpHeader: head, Settles: m.Settles}
 	for _, p := range m.Publishes {
 		x.Publishes = append(x.Publishes, command.CommitPublish(p))
 	}
 	o.needsRoom = o.handle.dispatcher.commitNeedsRoom(x)
-	c.countSettles(&o, m.Settles)
-	c.countPublished(o.since, messages)
 	c.submit(o, x)
 	return nil
 }
@@ -182,17 +190,11 @@ func (c *conn) request(f transport.Frame) error {
 	if !ok {
 		return nil
 	}
-	r, bad := c.checkRequest(&m)
-	if !bad {
-		r, ok = c.takeRate(1)
-		bad = !ok
-	}
-	if bad {
+	if r, bad := c.checkRequest(&m); bad {
 		c.answer(&o, r)
 		return nil
 	}
 	o.needsRoom = true
-	c.countPublished(o.since, 1)
 	x := &command.Request{OpHeader: head, Queue: m.Queue, NoRetry: m.NoRetry, Taken: m.Taken, WithinMillis: m.WithinMs, Records: m.Records}
 	c.submit(o, x)
 	return nil

@@ -75,6 +75,8 @@ func (c *conn) control(f transport.Frame) error {
 		if why := r.need("", access.Admin); why != "" {
 			return transport.QueryReply{}, c.deny(controlEvent(&m), why)
 		}
+		c.controls.Add(1)
+		context.AfterFunc(ctx, func() { c.controls.Add(-1) }) // respond cancels ctx after the reply
 		reply, err := c.b.control(ctx, &m)
 		c.auditControl(&m, r.rules, reply.Body, err)
 		return reply, err

@@ -73,11 +73,15 @@ func (c *conn) begin(f *transport.Frame, items int) (op, bool) {
 }
 
 // submit passes the command of an attached session to the dispatcher of its group. If the
-// user lacks a right, or the dispatcher refuses it, submit answers it.
+// user lacks a right or exceeds a rate, or the dispatcher refuses it, submit answers it.
 func (c *conn) submit(o op, x command.Command) {
 	if why := c.rights.checkCommand(x); why != "" {
 		e := c.deny(commandEvent(x), why)
 		c.answer(&o, refusal(e.Code, e.Message))
+		return
+	}
+	if r, ok := c.count(&o, x); !ok {
+		c.answer(&o, r)
 		return
 	}
 	if !isTraffic(x.Kind()) {

@@ -79,14 +79,14 @@ func (b *Broker) closeRevoked(revoked uint64) {
 	})
 }
 
-// evict closes the connection in the background. Requests in flight get some time for their
+// evict closes the connection in the background. Controls in flight get some time for their
 // replies, because one of them may be the change that ends this connection.
 func (c *conn) evict(why *transport.Error) {
 	if !c.evicted.CompareAndSwap(nil, why) {
 		return
 	}
 	c.b.loops.Go(func() {
-		pollUntil(c.ctx, rulesWait+rulesEvery, func() bool { return len(c.queries) == 0 })
+		pollUntil(c.ctx, rulesWait+rulesEvery, func() bool { return c.controls.Load() == 0 })
 		if err := c.t.Abort(why, closeTimeout); err != nil {
 			c.b.log.Debug("close of a connection", "remote", c.remote, "err", err)
 		}

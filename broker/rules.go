@@ -199,12 +199,14 @@ func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) er
 	}
 }
 
-// watchLeader compares revisions with the leader regularly.
+// watchLeader compares revisions with the leader regularly. Without a leader, other nodes may know of
+// a revocation.
 func (b *Broker) watchLeader() {
 	for {
 		pause := compareEvery
 		if b.compareRules(b.ctx) != nil {
 			pause = rulesEvery
+			b.exchangeRevisions(b.ctx, revisions{}, rulesEvery)
 		}
 		select {
 		case <-time.After(pause):
@@ -218,16 +220,23 @@ func (b *Broker) watchLeader() {
 // announceRules waits until the connected nodes use this node's rules, so that a new user can log
 // in at each of them. A node that is too slow learns that its rules are outdated.
 func (b *Broker) announceRules(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, rulesWait)
-	defer cancel()
 	a := b.rules.refresh()
-	ours := revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}
+	b.exchangeRevisions(ctx, revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}, rulesWait)
+}
+
+// exchangeRevisions sends revisions to all connected nodes, and notes the revocations that they know.
+func (b *Broker) exchangeRevisions(ctx context.Context, ours revisions, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
 	var asked sync.WaitGroup
 	for _, p := range b.allPeers() {
 		asked.Go(func() {
-			if err := b.askNode(ctx, p.name, requestRevision, &ours, &revisions{}); err != nil {
-				b.log.Debug("another node has not confirmed the new users", "peer", p.name, "err", err)
+			var theirs revisions
+			if err := b.askNode(ctx, p.name, requestRevision, &ours, &theirs); err != nil {
+				b.log.Debug("another node has not reported the revision of its users", "peer", p.name, "err", err)
+				return
 			}
+			b.rules.need(theirs.Revoked)
 		})
 	}
 	asked.Wait()

@@ -333,3 +333,87 @@ func TestControlAtANodeThatMissedTheFirstUsersIsNotPassedOn(t *testing.T) {
 		require.Empty(t, admin.controls)
 	})
 }
+
+func TestDeniedPublishesUseNoRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, access.User{Name: "u", Publish: []string{"q"}, PublishRate: 1})
+		s.root.create("q")
+		c := s.attach(s.b, "u", 2)
+		c.wantCode(c.publish("other", "m"), api.CodeDenied)
+		c.wantCode(c.publish("q", "m"), api.CodeOK)
+		c.wantCode(c.publish("q", "m"), api.CodeBusy)
+		c.wantCode(c.publish("other", "m"), api.CodeDenied)
+		require.EqualValues(t, 1, c.connections().Connections[0].Published)
+	})
+}
+
+func TestRefusedAttachDoesNotKeepAConnectionOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith())
+		s.root.create("q")
+		s.root.consume("q", 1)
+		c := s.greet(s.b, "u")
+		c.nextOp(transport.OpHelloOK)
+		c.ok(transport.OpOpen, transport.Open{Session: sessionID(2)})
+		require.Equal(t, api.CodeInvalid, c.outcome(transport.OpAttach, transport.Attach{Handle: 1, Session: sessionID(2)}))
+		require.Equal(t, api.CodeDenied, c.outcome(transport.OpAttach, transport.Attach{Handle: 2, Session: sessionID(1), Epoch: 1}))
+		info := c.connections().Connections[0]
+		require.Zero(t, info.Sessions)
+		require.Zero(t, info.Consumers, "those of another user")
+		s.root.ok(transport.OpControl, transport.Control{Kind: transport.ControlCloseConnection, Node: "a",
+			Body: transport.ConnectionClose{Number: info.Number}.AppendTo(nil)})
+		c.wantError(api.CodeSessionExpired)
+		s.root.create("other") // its own session is untouched
+	})
+}
+
+func TestAdminGetsInAtTheLimitOfConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startBroker(t, "a", newLeading(t, "a"), newFakePeers(t, "a"), func(o *Options) { o.ConnectionsMax = 1 })
+		connectTo(t, b).hello()
+		for range adminReserve {
+			consoleClient(t, b, access.AdminUser, "browser")
+		}
+		c := connectTo(t, b)
+		c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1})
+		c.wantError(api.CodeLimit)
+	})
+}
+
+func TestNodeWithoutALeaderLearnsFromOthersThatTheClusterIsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, peers := newSecured(t), newFakePeers(t, "b")
+		b := startBroker(t, "b", &follower{fakeGroup: newFakeGroup(t)}, peers)
+		c := connectTo(t, b)
+		c.hello()
+		connect(s.peers, peers, s.b, b)
+		defer disconnect(s.peers, peers, s.b, b)
+		time.Sleep(2 * rulesEvery)
+		_, err := b.Authenticate(Credentials{}, DoorTCP, "")
+		require.ErrorIs(t, err, api.CodeNoLeader)
+		c.wantError(api.CodeNoLeader)
+	})
+}
+
+func TestSlowQueryDoesNotDelayTheEndOfALogin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith())
+		c := s.attach(s.b, "u", 2)
+		queries := s.b.connection(c.connections().Connections[0].Number).queries
+		queries <- struct{}{}
+		began := time.Now()
+		s.users.User("u").Tokens = nil
+		s.root.ok(transport.OpControl, s.change())
+		c.wantError(api.CodeSessionExpired)
+		require.Less(t, time.Since(began), rulesEvery)
+	})
+}
+
+func TestRefusedLoginOfTheConsoleIsAudited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t)
+		_, err := s.b.VerifyLogin(access.NewSecret("forged"), "x:1")
+		require.ErrorIs(t, err, api.CodeDenied)
+		require.Len(t, s.audited("op=login", "door=console", "address=x:1", "outcome=denied"), 1)
+	})
+}

@@ -39,14 +39,11 @@ func (u consoleUsers) Identify(r *http.Request, login access.Secret) (access.Pri
 	if login.IsZero() || u.Rules().Revision() == 0 {
 		return u.identify(r, broker.DoorConsole)
 	}
-	if !isConfidential(r) {
-		return access.Principal{}, errPlainToken
-	}
-	b, err := u.broker()
+	b, err := u.brokerFor(r, login, broker.DoorConsole)
 	if err != nil {
 		return access.Principal{}, err
 	}
-	p, err := b.VerifyLogin(login)
+	p, err := b.VerifyLogin(login, r.RemoteAddr)
 	return p, asRefusal(err)
 }
 

@@ -23,12 +23,13 @@ import (
 // consoleNode is a node with a web console.
 type consoleNode struct {
 	*testing.T
-	http   string
-	url    string // for clients
-	conn   *client.Conn
-	conf   *config.Config
-	web    http.Client
-	header http.Header // of each request
+	http       string
+	url        string // for clients
+	conn       *client.Conn
+	conf       *config.Config
+	supervisor *Supervisor
+	web        http.Client
+	header     http.Header // of each request
 }
 
 func startConsoleNode(t *testing.T, mode string) *consoleNode {
@@ -66,7 +67,7 @@ func runConsoleNode(t *testing.T, c *config.Config, web, url, credentials string
 	conn, err := client.Dial(t.Context(), url, client.WithCredentials(credentials))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	return &consoleNode{T: t, http: web, url: url, conn: conn, conf: c, web: http.Client{
+	return &consoleNode{T: t, http: web, url: url, conn: conn, conf: c, supervisor: s, web: http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 20 * time.Second,
 	}}
 }

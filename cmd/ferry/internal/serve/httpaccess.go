@@ -63,10 +63,7 @@ func (a httpAccess) identify(r *http.Request, door broker.Door) (access.Principa
 }
 
 func (a httpAccess) authenticate(r *http.Request, c broker.Credentials, door broker.Door) (access.Principal, error) {
-	if !c.Token.IsZero() && !isConfidential(r) {
-		return access.Principal{}, errPlainToken
-	}
-	b, err := a.broker()
+	b, err := a.brokerFor(r, c.Token, door)
 	if err != nil {
 		return access.Principal{}, err
 	}
@@ -75,6 +72,19 @@ func (a httpAccess) authenticate(r *http.Request, c broker.Credentials, door bro
 		return p, errNoCredentials
 	}
 	return p, asRefusal(err)
+}
+
+// brokerFor returns the broker that verifies the secret of a request. It refuses a secret that other
+// machines can have read.
+func (a httpAccess) brokerFor(r *http.Request, secret access.Secret, door broker.Door) (*broker.Broker, error) {
+	b, err := a.broker()
+	if secret.IsZero() || isConfidential(r) {
+		return b, err
+	}
+	if err == nil {
+		b.LoginFailed("", door, r.RemoteAddr, errPlainToken)
+	}
+	return nil, errPlainToken
 }
 
 // asRefusal adds the HTTP status to a login that the broker has denied.

@@ -90,7 +90,7 @@ func (n *consoleNode) want(status int, path string) string {
 
 func (n *consoleNode) waitForAudit(user, door, op, name, outcome string) {
 	n.Helper()
-	line := regexp.MustCompile(`"user":"` + user + `","address":"127\.0\.0\.1:\d+","door":"` + door + `","op":"` + op +
+	line := regexp.MustCompile(`"user":"` + user + `","address":"(127\.0\.0|192\.0\.2)\.1:\d+","door":"` + door + `","op":"` + op +
 		`","name":"` + name + `","outcome":"` + outcome + `"`)
 	require.Eventually(n, func() bool {
 		text, _ := os.ReadFile(n.conf.AuditLog)
@@ -162,6 +162,7 @@ func TestConsoleLoginEndsWithItsToken(t *testing.T) {
 
 	n.addUser(&u)
 	require.Contains(t, ann.want(http.StatusUnauthorized, "/console/"), "Your login has ended")
+	n.waitForAudit("", "console", "login", "", "denied")
 	var statuses []int
 	for range 10 {
 		status, page := n.post("/console/login", url.Values{"token": {token}})
@@ -182,8 +183,12 @@ func TestNodeWithoutUsersIgnoresForeignCredentials(t *testing.T) {
 func TestTokenFromAnotherMachineNeedsTLS(t *testing.T) {
 	r := httptest.NewRequest(http.MethodGet, "/metrics", nil) // its address is not loopback
 	_, token := access.NewToken("ann", time.Now(), time.Time{})
-	_, err := httpAccess{}.authenticate(r, broker.Credentials{Token: token}, broker.DoorHTTP)
+	c := consoleConfig(t, config.ConsoleRead)
+	c.AuditLog = filepath.Join(t.TempDir(), "audit")
+	n := runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, "")
+	_, err := httpAccess{c, n.supervisor.runningBroker}.authenticate(r, broker.Credentials{Token: token}, broker.DoorHTTP)
 	require.ErrorIs(t, err, errPlainToken)
+	n.waitForAudit("", "http", "login", "", "denied")
 }
 
 func TestNodeRunsWithHTTPOff(t *testing.T) {
