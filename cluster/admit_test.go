@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,6 +11,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
 // staleDiscovery is gossip that keeps reporting outdated members.
@@ -194,4 +200,29 @@ func TestVoterTakesItsNameBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A client would send its token to that address, if the machine has any certificate of a company's CA.
+func TestGossipWithoutAKeyGivesClientsOfTLSNoAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		folder := secure.Folder(t.TempDir())
+		require.NoError(t, folder.Init([]secure.Node{{Name: "a", Hosts: []string{"a"}}}, 0))
+		holder, err := certs.NewHolder(certs.Files{CA: folder.CA(),
+			Cert: filepath.Join(folder.Node("a"), certs.NodeCertFile), Key: filepath.Join(folder.Node("a"), certs.NodeKeyFile)}, "a")
+		require.NoError(t, err)
+		s := newNodeSim(t, func(name string, o *NodeOptions) {
+			if name == "a" {
+				o.TLS = transport.NewTLS(holder, false)
+			}
+		})
+		defer s.close()
+		s.formed("a", "b", "c")
+		meta, err := NodeMeta{Node: "x", ServerID: "x-1", PeerAddr: "x:7700", ClientAddr: "x:7700"}.Encode()
+		require.NoError(t, err)
+		require.NoError(t, s.hub.Of("x").UpdateMeta(meta))
+		peers := s.hosts["a"].Peers()
+		eventually(t, "it has heard of x", func() bool { return peers.PeerAddr("x-1") != "" })
+		require.Empty(t, peers.ClientAddr("x"))
+		require.Equal(t, "client.b:7700", peers.ClientAddr("b"))
+	})
 }

@@ -135,6 +135,9 @@ func (m *membership) discover() []NodeMeta {
 			m.warn("ignoring a node of another cluster: check the addresses to join", "other", meta.Node, "addr", meta.PeerAddr)
 			continue
 		}
+		if n.opts.TLS != nil && n.opts.Keys == nil {
+			meta.ClientAddr = "" // any machine can gossip, so only a link may name the address that gets tokens
+		}
 		// Discovery can return the old address of a node for a minute after it moved.
 		// So use an address only when it is new and there is no link.
 		if meta != m.found[meta.Node] && !n.peers.Up(meta.Node) {
