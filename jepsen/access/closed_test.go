@@ -55,7 +55,9 @@ func TestSecuredClusterIsClosedFromItsStartAndAfterRecovery(t *testing.T) {
 	for _, n := range c.Nodes() {
 		require.NoError(t, n.Kill())
 	}
-	ferry(t, "", "cluster", "recover", "--force", "--data", n.Data).ok(t)
+	recovered := ferry(t, "", "cluster", "recover", "--force", "--data", n.Data)
+	recovered.ok(t)
+	require.Contains(t, recovered.err, "It has 1 user, at revision 2. Clients need credentials.")
 	require.NoError(t, n.Start())
 	await(t, patience, "the recovered cluster", staysClosed)
 	ferry(t, user, "queue", "create", "q").ok(t)
@@ -71,6 +73,7 @@ func TestRestartedNodeWithoutALeaderIsOpenOnlyIfItHasNoUsers(t *testing.T) {
 		return startAlone(t, c.Nodes()[0])
 	}
 	require.NoError(t, restartAlone())
+	ferry(t, "", "cluster", "recover", "--data", c.Nodes()[1].Data).fails(t, 1, "the new cluster is open to all")
 	c.restart(c.Nodes()[1])
 	c.addUser("root", "--admin")
 	c.ferry("user", "remove", "anonymous").ok(t)

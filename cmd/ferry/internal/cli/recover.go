@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -60,6 +61,7 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 		"in term %d, from %s.\n\n",
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
 		s.LastTime.UTC().Format(time.RFC3339))
+	fmt.Fprint(a.Err, describeUsers(s.Rules))
 	if s.Rebuild != "" {
 		fmt.Fprintf(a.Err, "This data may be wrong. The next start would have replaced it: %s\n\n", plainText(s.Rebuild))
 	}
@@ -69,6 +71,20 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 		"have been confirmed, but are used as well.\n\n"+
 		"This makes a new cluster. Nodes of the old one cannot join it with their data, and must\n"+
 		"not run any more.\n\n")
+}
+
+// describeUsers returns which users a recovered cluster lets in.
+func describeUsers(rules *access.Rules) string {
+	if rules.Revision() == 0 {
+		return "This node knows no users, so the new cluster is open to all.\n\n"
+	}
+	anonymous := "Clients need credentials."
+	if rules.User(access.AnonymousUser) != nil {
+		anonymous = "Clients without credentials get in as the user anonymous."
+	}
+	return fmt.Sprintf("It has %s, at revision %d. %s\n"+
+		"Users, rights and tokens that were removed later come back: check `ferry user list`.\n\n",
+		api.Count(len(rules.Document().Users), "user"), rules.Revision(), anonymous)
 }
 
 var errNotConfirmed = errors.New("the answer is not yes")

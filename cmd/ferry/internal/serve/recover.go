@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -40,7 +41,8 @@ type Survivor struct {
 	LastTime  time.Time
 	Queues    int
 	Messages  uint64
-	Rebuild   string // why the next start would have wiped the data, or ""
+	Rules     *access.Rules // of the new cluster
+	Rebuild   string        // why the next start would have wiped the data, or ""
 
 	conf     *config.Config
 	id       cluster.Identity
@@ -98,8 +100,11 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 	if s.replica.State.Index() == 0 { // not even the entry that closes a secured cluster
 		return fmt.Errorf("%w: the log of node %s is empty", ErrNothingToRecover, s.id.Name)
 	}
+	if err := s.keepClosed(); err != nil {
+		return err
+	}
 	s.describe()
-	return s.keepClosed()
+	return nil
 }
 
 // nodeNameIn returns the name of the node that uses a folder. Unlike Load, it repairs nothing.
@@ -134,7 +139,7 @@ func readStopped(ctx context.Context, s *store.Store) (*cluster.StoppedReplica, 
 
 func (s *Survivor) describe() {
 	s.Node, s.Cluster, s.Rebuild = s.id.Name, hex.EncodeToString(s.id.ClusterID[:]), s.id.Rebuild
-	s.LastIndex, s.LastTerm = s.replica.LastIndex, s.replica.LastTerm
+	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
 	queues, _ := s.replica.State.Queues("", "", api.MaxQueues)
 	s.Queues = len(queues)
