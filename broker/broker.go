@@ -34,6 +34,7 @@ type Broker struct {
 	limits   userLimits
 	failures loginFailures
 	auditLog auditLog
+	slots    slots // of the encrypted connections
 
 	peersMu sync.Mutex
 	peers   map[string]*peer

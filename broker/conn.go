@@ -68,7 +68,9 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 		wake:    make(chan struct{}, 1),
 	}
 	defer func() { b.limits.disconnect(c.usage) }()
-	if err := c.hello(p); err != nil {
+	delay, release := b.reserveReconnectDelay(nc)
+	defer release()
+	if err := c.hello(p, delay); err != nil {
 		b.end(t, err)
 		return
 	}
@@ -104,7 +106,7 @@ const (
 )
 
 // hello reads the Hello frame, answers it and applies its settings to the connection.
-func (c *conn) hello(p transport.Preface) error {
+func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 	o := &c.b.o
 	cluster := o.ClusterID()
 	if p.ClusterID != ([16]byte{}) && p.ClusterID != cluster {
@@ -145,6 +147,7 @@ func (c *conn) hello(p transport.Preface) error {
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
 		Groups:      c.b.groupInfos(), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
+		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
 }

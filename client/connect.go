@@ -85,6 +85,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		return
 	}
 	m.setLeader(group, now)
+	m.setRestExtra(millis(hello.ReconnectDelayMs))
 	if known && group.Leader == "" {
 		m.leaderUnknown(now)
 	}

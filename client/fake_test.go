@@ -23,23 +23,24 @@ import (
 type fakeCluster struct {
 	t *testing.T
 
-	mu       sync.Mutex
-	nodes    map[string]*fakeNode // by address
-	leader   string               // name
-	sessions map[api.SessionID]*fakeSession
-	opens    []transport.Open
-	index    uint64
-	applied  []appliedMessage
-	settled  []api.SettleItem
-	credits  []transport.Credit
-	consumes []transport.Consume
-	cancels  []transport.Cancel
-	attaches []transport.Attach
-	ended    int
-	seen     []transport.OpHeader // of every operation that arrived
-	hook     func(c *fakeConn, f transport.Frame) bool
-	verdict  func(op transport.Op, payload []byte) *transport.Result // nil: accept
-	leaseMs  uint32                                                  // lease of delivered messages
+	mu               sync.Mutex
+	nodes            map[string]*fakeNode // by address
+	leader           string               // name
+	sessions         map[api.SessionID]*fakeSession
+	opens            []transport.Open
+	index            uint64
+	applied          []appliedMessage
+	settled          []api.SettleItem
+	credits          []transport.Credit
+	consumes         []transport.Consume
+	cancels          []transport.Cancel
+	attaches         []transport.Attach
+	ended            int
+	seen             []transport.OpHeader // of every operation that arrived
+	hook             func(c *fakeConn, f transport.Frame) bool
+	verdict          func(op transport.Op, payload []byte) *transport.Result // nil: accept
+	leaseMs          uint32                                                  // lease of delivered messages
+	reconnectDelayMs uint32
 
 	fakeOps
 }
@@ -179,7 +180,7 @@ func (fc *fakeConn) take(f transport.Frame) {
 		ok := transport.HelloOK{
 			Version: 1, Node: fc.node.name, FrameMax: transport.FrameMax, MessageMax: api.MaxMessageBytes,
 			MessagesMax: api.MaxItems, WindowMax: api.WindowOperations, HeartbeatMs: 2000,
-			Groups: []transport.GroupInfo{fc.node.group()},
+			Groups: []transport.GroupInfo{fc.node.group()}, ReconnectDelayMs: c.reconnectDelayMs,
 		}
 		for _, addr := range slices.Sorted(maps.Keys(c.nodes)) {
 			ok.Nodes = append(ok.Nodes, transport.NodeInfo{Node: c.nodes[addr].name, ClientAddr: addr})

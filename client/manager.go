@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"time"
 
@@ -77,8 +78,9 @@ type manager struct {
 	stream    uint32
 	control   uint32 // stream of the Open or Attach in flight
 	retryAt   time.Time
-	restUntil time.Time // when an idle connection attaches again; zero: not resting
-	closeBy   time.Time // deadline of Close for ending the session of a resting connection
+	restUntil time.Time     // when an idle connection attaches again; zero: not resting
+	restExtra time.Duration // added to a rest, as the last node has asked
+	closeBy   time.Time     // deadline of Close for ending the session of a resting connection
 	answerBy  time.Time
 	downAt    time.Time // since when no operations are sent
 	reason    error     // why no operations are sent
@@ -333,6 +335,15 @@ const (
 	restWaiting = 750 * time.Millisecond
 )
 
+// restExtraMax limits the time that a node can add to a rest.
+const restExtraMax = 15 * time.Second
+
+// setRestExtra takes the delay that a node with many clients asks for. The session must not expire
+// during it.
+func (m *manager) setRestExtra(delay time.Duration) {
+	m.restExtra = min(delay, restExtraMax, cmp.Or(m.opts.sessionExpiry/4, restExtraMax))
+}
+
 // rest starts the rest of an idle connection, unless it waits for its first session. It is
 // called when the session is detached or could not be attached, because nodes answer slowly
 // when many clients return at the same time.
@@ -344,7 +355,7 @@ func (m *manager) rest(now time.Time) {
 	if len(m.consumers) > 0 {
 		most = restWaiting
 	}
-	m.restUntil = now.Add(restMin + rand.N(most-restMin))
+	m.restUntil = now.Add(restMin + rand.N(most-restMin) + m.restExtra)
 }
 
 // isResting reports whether the connection rests. If so, it sets the phase for the time

@@ -167,3 +167,39 @@ func TestRestEndsWithWork(t *testing.T) {
 		})
 	}
 }
+
+func TestNodeDelaysTheReturnOfIdleClientsOnly(t *testing.T) {
+	for name, x := range map[string]struct {
+		asked, expiry, want time.Duration
+	}{
+		"as asked":           {asked: 5 * time.Second, expiry: time.Hour, want: 5 * time.Second},
+		"with a limit":       {asked: time.Hour, expiry: time.Hour, want: restExtraMax},
+		"within the session": {asked: 5 * time.Second, expiry: 4 * time.Second, want: time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newFakeCluster(t, "n1", "n2")
+				c.reconnectDelayMs = uint32(x.asked.Milliseconds())
+				waiting, publishing := c.connect(WithSessionExpiry(x.expiry)), c.connect()
+				defer waiting.Close()
+				defer publishing.Close()
+				consume(t, waiting, new(gather).handle)
+				publish(t, publishing, "a")
+				synctest.Wait()
+
+				at := c.attachTimes()
+				c.setLeader("n2")
+				c.setDown("n1", true)
+				synctest.Wait()
+				publish(t, publishing, "b")
+				time.Sleep(x.want + restMax)
+				if after := at(publishing); after == 0 || after > restMin/2 {
+					t.Errorf("a producer attached after %v", after)
+				}
+				if after := at(waiting) - x.want; after < restMin || after > restWaiting+restMin/2 {
+					t.Errorf("a waiting consumer attached after %v", at(waiting))
+				}
+			})
+		})
+	}
+}

@@ -44,6 +44,8 @@ type HelloOK struct {
 	// Added later:
 
 	Principal string // the user that the client is logged in as
+	// ReconnectDelayMs is an additional pause before the client connects again without work.
+	ReconnectDelayMs uint32
 }
 
 // GroupInfo has the leader of a group, as far as this node knows.

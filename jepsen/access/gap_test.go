@@ -23,8 +23,8 @@ var gapKills = flag.Int("gap-kills", 15, "leaders that are killed in each of bot
 
 const (
 	crowdSize = 2000
-	// crowdReturn is the time after a kill in which idle clients connect again.
-	crowdReturn = 3 * time.Second
+	// crowdReturn is the time after a kill in which idle clients connect again, with TLS on two cores.
+	crowdReturn = 6500 * time.Millisecond
 )
 
 // The gap is the longest time between two confirms of one producer, from the death of the leader until
@@ -62,29 +62,33 @@ func medianGap(t *testing.T, secured bool) time.Duration {
 		killed := time.Now()
 		require.NoError(t, victim.Kill())
 		time.Sleep(crowdReturn)
-		c.awaitCrowd()
-		back := time.Since(killed).Round(100 * time.Millisecond)
+		back := c.awaitCrowd().Sub(killed).Round(100 * time.Millisecond)
 		p.continues()
 		gaps = append(gaps, time.Duration(p.gap.Load()).Round(time.Millisecond))
-		t.Logf("killed %s: gap %v, all clients back within %v", victim.Name, gaps[len(gaps)-1], back)
+		t.Logf("killed %s: gap %v, the last client was back after %v", victim.Name, gaps[len(gaps)-1], back)
 		c.restart(victim)
 	}
 	slices.Sort(gaps)
 	return gaps[len(gaps)/2]
 }
 
-// awaitCrowd waits until every client of the crowd has attached its session.
-func (c *cluster) awaitCrowd() {
+// awaitCrowd waits until every client of the crowd has attached its session. It returns when the last
+// one has connected.
+func (c *cluster) awaitCrowd() (last time.Time) {
 	await(c.t, patience, fmt.Sprint(crowdSize, " clients"), func() bool {
 		time.Sleep(200 * time.Millisecond) // the list costs the nodes time
 		attached := 0
 		for i, err := range c.admin.Connections(step(c.t)) {
 			if err == nil && i.Name == "crowd" && i.Sessions > 0 {
 				attached++
+				if i.Since.After(last) {
+					last = i.Since
+				}
 			}
 		}
 		return attached >= crowdSize
 	})
+	return last
 }
 
 // runCrowd connects the clients, and waits until its process is killed.
