@@ -3,11 +3,13 @@ package certs
 import (
 	"bytes"
 	"crypto/tls"
+	"crypto/x509"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -84,4 +86,37 @@ func TestReloadNamesTheMistakeAndKeepsTheOldCertificate(t *testing.T) {
 		require.Equal(t, want, changed)
 	}
 	require.Equal(t, ca.cert.NotAfter, h.Expires(), "the authority expires first")
+}
+
+func TestOpenConnectionsSurviveAWrongClockAndARenewalButNotTheEndOfAUser(t *testing.T) {
+	var ca *Authority
+	var h *Holder
+	chainOf := func(certPEM, _ []byte, err error) []*x509.Certificate {
+		require.NoError(t, err)
+		chain, err := Parse(certPEM)
+		require.NoError(t, err)
+		return chain
+	}
+	synctest.Test(t, func(t *testing.T) {
+		var err error
+		ca, err = NewAuthority()
+		require.NoError(t, err)
+		h = new(Holder)
+		h.current.Store(&loaded{roots: poolOf([]*x509.Certificate{ca.cert})})
+		node, user := chainOf(ca.IssueNode("n2", nil, time.Hour)), chainOf(ca.IssueUser("u", time.Hour))
+		require.NoError(t, h.Recheck(user))
+		time.Sleep(2 * time.Hour)
+		require.NoError(t, h.Recheck(node))
+		require.ErrorIs(t, h.Recheck(user), ErrUntrusted)
+	})
+	var later []*x509.Certificate
+	synctest.Test(t, func(*testing.T) {
+		time.Sleep(year)
+		later = chainOf(ca.IssueUser("u", 0))
+	})
+	synctest.Test(t, func(t *testing.T) { // each bubble begins at the same time: the clock is set back
+		require.NoError(t, h.Recheck(later))
+		h.current.Store(&loaded{roots: x509.NewCertPool()})
+		require.ErrorIs(t, h.Recheck(later), ErrUntrusted)
+	})
 }
