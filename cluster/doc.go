@@ -20,7 +20,9 @@
 //	leaderlog.go       the leader writes its log while the followers write theirs
 //	rafttransport.go   raft's messages between nodes; streamlayer.go: its connections
 //	entrystream.go     entries for a follower that keeps up, without copies
-//	bodies.go          message bodies in files: when they are written, sent and removed
+//	bodies.go          the files with message bodies, and which of them are still needed
+//	bodysave.go        when bodies are written; bodysend.go: sent with a snapshot
+//	bodyfetch.go       a damaged body comes from another node
 //	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
 //	backup.go          a backup that a client reads; restore.go: one that it restores
 //	peers.go           links between nodes; peer.go, link.go
