@@ -63,6 +63,7 @@ spec:
             - --join=ferry:7701
             - --bootstrap-expect=3
           resources:
+            requests: {cpu: 500m} # a node that gets no CPU time causes elections
             limits: {memory: 1Gi}
           securityContext:
             readOnlyRootFilesystem: true

@@ -1,0 +1,24 @@
+# A client that publishes one message, with credentials from the secret billing.
+# Put the name of your image in it.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: billing
+spec:
+  template:
+    spec:
+      restartPolicy: Never
+      securityContext:
+        runAsUser: 65532
+        fsGroup: 65532
+      containers:
+        - name: billing
+          image: ferrymq:local
+          args: [publish, orders.new, hi]
+          env:
+            - {name: FERRY_CREDENTIALS, value: /credentials/billing.cred}
+          volumeMounts:
+            - {name: credentials, mountPath: /credentials, readOnly: true}
+      volumes:
+        - name: credentials
+          secret: {secretName: billing, defaultMode: 0440}
