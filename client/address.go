@@ -2,6 +2,7 @@ package client
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -253,6 +254,17 @@ func (m *manager) refusedBy(addr string, err error, now time.Time) {
 		default: // it was reported
 		}
 	}
+}
+
+// dialFailure returns why there is no link after a failed dial. A node that has refused is not dialled
+// for a while, so the errors of a dead node would hide its refusal.
+func (m *manager) dialFailure(err error) error {
+	if refusal := refusalOf(err); refusal != nil {
+		m.lastRefusal = refusal
+	} else if m.lastRefusal != nil {
+		return fmt.Errorf("%w; %w", m.lastRefusal, err)
+	}
+	return err
 }
 
 // linkRefused handles an error with which a node closed the link. After refusalsMax final

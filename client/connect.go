@@ -61,7 +61,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.opts.logger.Debug("cannot connect", "addr", d.addr, "error", d.err)
 		m.addresses.failed(d.addr, now)
 		m.refusedBy(d.addr, d.err, now)
-		m.setStalled(d.err)
+		m.setStalled(m.dialFailure(d.err))
 		// It was following a hint, or the program must learn that its login no longer works.
 		if m.conn.State() == Connected || m.everConnected && isLoginRefusal(d.err) {
 			m.conn.setState(Reconnecting, d.err)
@@ -69,7 +69,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.dialNext(now)
 		return
 	}
-	m.link, m.linkedAt, m.everConnected = d.link, now, true
+	m.link, m.linkedAt, m.everConnected, m.lastRefusal = d.link, now, true, nil
 	m.phase, m.epochSet, m.tries = phaseIdle, false, 0
 	hello := &d.link.hello
 	m.addresses.learn(hello.Nodes)

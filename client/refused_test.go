@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,4 +126,21 @@ func TestAnotherProgramListens(t *testing.T) {
 	if err := notFerry(&transport.FrameError{Err: transport.ErrTruncated}); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestDeadNodeDoesNotHideTheRefusalOfTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1", "n2")
+		c.setDown("n2", true)
+		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeDenied, "wrong token"))
+			return true
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 4*second)
+		defer cancel()
+		_, err := Dial(ctx, "ferry://n1:7700,n2:7700", WithDialer(c.dial))
+		if !errors.Is(err, ErrTimeout) || !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), "dial n2:7700") {
+			t.Errorf("%v", err)
+		}
+	})
 }
