@@ -345,14 +345,14 @@ func (p *prober) watch(ctx context.Context, name, url string) {
 		}
 	}
 	defer conn.Close() // it was never used for messages
-	tick := time.NewTicker(probeEvery)
-	defer tick.Stop()
 	for {
 		p.note(probe(ctx, p.rec, conn, name))
+		// All nodes are asked at the same moments. Otherwise two busy nodes rarely report the same
+		// index, and too few digests can be compared.
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-time.After(probeEvery - time.Duration(p.rec.Now())%probeEvery):
 		}
 	}
 }
