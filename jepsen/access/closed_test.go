@@ -4,7 +4,9 @@ package access
 
 import (
 	"errors"
+	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -55,6 +57,14 @@ func TestSecuredClusterIsClosedFromItsStartAndAfterRecovery(t *testing.T) {
 	for _, n := range c.Nodes() {
 		require.NoError(t, n.Kill())
 	}
+	ownData := func(uid int) {
+		require.NoError(t, filepath.WalkDir(n.Data, func(path string, _ fs.DirEntry, err error) error {
+			return errors.Join(err, os.Chown(path, uid, -1))
+		}))
+	}
+	ownData(65532)
+	ferry(t, "", "cluster", "recover", "--force", "--data", n.Data).fails(t, 1, "belongs to another user")
+	ownData(os.Geteuid())
 	recovered := ferry(t, "", "cluster", "recover", "--force", "--data", n.Data)
 	recovered.ok(t)
 	require.Contains(t, recovered.err, "It has 1 user, at revision 2. Clients need credentials.")

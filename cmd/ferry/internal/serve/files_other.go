@@ -2,4 +2,8 @@
 
 package serve
 
+import "io/fs"
+
 func openFilesMax() int { return 0 }
+
+func ownedByOther(fs.FileInfo) bool { return false }

@@ -3,7 +3,10 @@
 package serve
 
 import (
+	"io/fs"
 	"math"
+	"os"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -15,4 +18,10 @@ func openFilesMax() int {
 		return 0
 	}
 	return int(min(uint64(limit.Cur), math.MaxInt32))
+}
+
+// ownedByOther reports whether a file belongs to a user other than root and that of this process.
+func ownedByOther(info fs.FileInfo) bool {
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	return ok && stat.Uid != 0 && int(stat.Uid) != os.Geteuid()
 }

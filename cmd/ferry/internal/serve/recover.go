@@ -58,8 +58,11 @@ const recoveredGroup = 0
 // OpenSurvivor reads the data folder of a stopped node, and applies its whole log.
 func OpenSurvivor(ctx context.Context, data string) (*Survivor, error) {
 	s := &Survivor{conf: &config.Config{Data: data}}
-	if _, err := os.Stat(meta(s.conf).Path); errors.Is(err, fs.ErrNotExist) {
+	switch info, err := os.Stat(meta(s.conf).Path); {
+	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: %s is not the data folder of a node", ErrNothingToRecover, data)
+	case err == nil && ownedByOther(info):
+		return nil, fmt.Errorf("%s belongs to another user, whose node could not read the new files: run this as that user, for example with runuser", data)
 	}
 	if err := s.open(ctx); err != nil {
 		return nil, errors.Join(err, s.Close())
