@@ -129,10 +129,16 @@ func (a *arena) between(least, most time.Duration) time.Duration {
 	return least + time.Duration(a.rand.Int64N(int64(most-least)+1))
 }
 
+// retriesMax is the number of additional faults if the others had no effect. Whether a disk has
+// unsynced data or needs more space at one moment is luck, especially with little traffic.
+const retriesMax = 5
+
 // each injects faults until ctx ends, and at least least of them, or as many as the options
 // say. It always completes a fault that has begun.
 func (a *arena) each(ctx context.Context, least int, one func(i int) error) error {
-	more := func(i int) bool { return ctx.Err() == nil || i < least }
+	more := func(i int) bool {
+		return ctx.Err() == nil || i < least || i < least+retriesMax && a.ctx.Err() == nil && !history.EachKindBit(a.faults)
+	}
 	if a.o.Faults > 0 {
 		ctx, more = a.ctx, func(i int) bool { return i < a.o.Faults }
 	}

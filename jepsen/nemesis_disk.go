@@ -92,15 +92,19 @@ func (a *arena) exited(m *machine, within time.Duration) error {
 	}
 }
 
+// fullWithin is how much longer a disk stays full while no write has failed.
+const fullWithin = 8 * time.Second
+
 // diskFull fills a node's disk. The node may end; the other nodes must continue.
 func diskFull(ctx context.Context, a *arena) error {
 	return a.each(ctx, 2, func(i int) error {
 		m := a.leaderOr(i%2 == 0)
 		f := a.begin("disk full", []*machine{m})
 		armed := m.arm(ferryfs.NoSpace, ferryfs.Arming{Bytes: a.rand.Int64N(64 << 10)})
-		// Files are allocated in advance, so it takes a while until the node
-		// notices.
 		a.wait(a.ctx, a.between(2*time.Second, 3*time.Second))
+		// Files are allocated in advance, so with little traffic no write has failed yet.
+		for end := time.Now().Add(fullWithin); armed.bites() == 0 && time.Now().Before(end) && a.wait(a.ctx, 100*time.Millisecond); {
+		}
 		f.end(armed.lift())
 		return a.up(m)
 	})
@@ -303,5 +307,8 @@ func (a activeFault) lift() history.Bite {
 	if a.err != nil {
 		return history.Bite{What: a.err.Error()}
 	}
-	return history.Bite{What: a.fault.String(), Count: a.m.disk.Counters().Bites[a.fault] - a.before}
+	return history.Bite{What: a.fault.String(), Count: a.bites()}
 }
+
+// bites returns how often the fault has had an effect so far.
+func (a activeFault) bites() int64 { return a.m.disk.Counters().Bites[a.fault] - a.before }

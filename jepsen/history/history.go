@@ -262,3 +262,17 @@ type Replica struct {
 	Digest  string  `json:"digest"`
 	Queues  []Queue `json:"queues"` // in its own state, not the leader's
 }
+
+// EachKindBit reports whether at least one fault of each name had an observed effect.
+func EachKindBit(faults []Fault) bool {
+	kinds := map[string]bool{}
+	for _, f := range faults {
+		kinds[f.Name] = kinds[f.Name] || f.Bitten()
+	}
+	for _, bit := range kinds {
+		if !bit {
+			return false
+		}
+	}
+	return true
+}

@@ -104,16 +104,7 @@ func bitten(run *history.Run) bool {
 	if len(run.Faults) == 0 {
 		return run.Nemesis == "" || run.Nemesis == Calm
 	}
-	kinds := map[string]bool{}
-	for _, f := range run.Faults {
-		kinds[f.Name] = kinds[f.Name] || f.Bitten()
-	}
-	for _, bit := range kinds {
-		if !bit {
-			return false
-		}
-	}
-	return true
+	return history.EachKindBit(run.Faults)
 }
 
 // cellsOf joins the verdicts on each workload; the worst decides.
