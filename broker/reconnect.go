@@ -9,18 +9,18 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A TLS handshake makes a new connection about three times as expensive. If thousands of idle
-// clients return at once after a failover, they take the processors from those that publish. So a
-// node gives each encrypted connection a different delay, which the client adds when it reconnects
-// without work. The delays grow with the number of connections: few clients do not notice them.
+// If thousands of idle clients return at once after a failover, their TLS handshakes take the
+// processors from the clients that publish. So a node gives each encrypted connection a different
+// delay, which the client adds when it reconnects without work. The delays grow with the number of
+// connections: few clients do not notice them.
 
 const (
 	// reconnectCost is the processor time that is set aside for one returning client.
-	reconnectCost = 4 * time.Millisecond
-	// reconnectDelayMax is well below the time for which sessions survive a failover.
-	reconnectDelayMax = 15 * time.Second
+	reconnectCost     = 4 * time.Millisecond
+	reconnectDelayMax = api.MaxReconnectDelayMillis * time.Millisecond
 )
 
 // reserveReconnectDelay returns the delay of a connection. Call release when it has ended.

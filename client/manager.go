@@ -337,7 +337,7 @@ const (
 )
 
 // restExtraMax limits the time that a node can add to a rest.
-const restExtraMax = 15 * time.Second
+const restExtraMax = api.MaxReconnectDelayMillis * time.Millisecond
 
 // setRestExtra takes the delay that a node with many clients asks for. The session must not expire
 // during it.

@@ -75,6 +75,10 @@ const (
 
 	GraceConnectionMillis = 5_000
 	GraceNodeMillis       = 30_000
+
+	// MaxReconnectDelayMillis limits the delay that a node gives to an idle client. It is well below
+	// GraceNodeMillis, so that sessions survive a failover.
+	MaxReconnectDelayMillis = 15_000
 )
 
 // RetryAfterMs of refused operations.
