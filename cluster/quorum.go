@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -57,6 +58,11 @@ func (n *Node) NotReady() error {
 		}
 	}
 	return nil
+}
+
+// Votes reports whether the node is a voter in every group.
+func (n *Node) Votes() bool {
+	return !slices.ContainsFunc(n.groups, func(r *replica) bool { return r.roleOf(n.ServerID()) != voter })
 }
 
 // quorumLoop logs when a majority of a group's voters becomes unreachable, and when it

@@ -73,7 +73,7 @@ spec:
             httpGet: {path: /livez, port: 7702}
             timeoutSeconds: 3
           readinessProbe:
-            httpGet: {path: /readyz, port: 7702}
+            httpGet: {path: "/readyz?voter", port: 7702}
             periodSeconds: 2
             timeoutSeconds: 3
           volumeMounts:

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -99,4 +100,31 @@ func TestProbesStayHealthyWhenTLSIsTurnedOn(t *testing.T) {
 	healthy()
 	status, _ := get(t, n, c.Secure().CA(), "/metrics")
 	require.Equal(t, http.StatusUnauthorized, status)
+}
+
+// A rollout that stopped the next node before the new one votes would stop the cluster.
+func TestNodeWithANewDiskIsReadyAsAVoterOnlyWhenItVotes(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Secure: true})
+	n := c.Nodes()[2]
+	votes := func() bool {
+		status, _ := get(t, n, "", "/readyz?voter")
+		return status == http.StatusOK
+	}
+	await(t, patience, "a voter is ready", votes)
+
+	require.NoError(t, n.Kill())
+	require.NoError(t, os.RemoveAll(n.Data))
+	require.NoError(t, n.Start())
+	require.NoError(t, n.Ready(step(t)))
+	await(t, patience, "the new server is not ready as a voter", func() bool {
+		status, page := get(t, n, "", "/readyz?voter")
+		require.Equal(t, http.StatusServiceUnavailable, status, "its old server still has the vote")
+		return page == "not ready: this node is not a voter yet\n"
+	})
+
+	c.ferry("cluster", "remove", n.Name).ok(t) // the leader would wait for a minute
+	await(t, patience, "the new server is ready as a voter", votes)
+	require.NoError(t, c.Nodes()[0].Kill())
+	c.createQueues("two.nodes.are.a.majority")
 }

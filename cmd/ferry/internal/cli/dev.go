@@ -225,7 +225,7 @@ func (d *devCluster) ready(ctx context.Context) (bool, error) {
 	defer tick.Stop()
 	for _, n := range d.nodes {
 		for {
-			err := n.Ready()
+			err := n.Ready(false)
 			if err == nil {
 				break
 			}

@@ -44,7 +44,7 @@ type httpServer struct {
 type sources struct {
 	node   prometheus.Gatherer
 	queues func(prefix string) (prometheus.Gatherer, error) // metrics of the queues whose names begin with prefix
-	ready  func() error                                     // returns why the node is not ready, or nil
+	ready  func(asVoter bool) error                         // returns why the node is not ready, or nil
 	web    *console.Console                                 // the console, or nil
 	access httpAccess
 }
@@ -139,8 +139,8 @@ func (s sources) routes(withPprof bool) map[string]http.HandlerFunc {
 	return all
 }
 
-func (s sources) serveReady(w http.ResponseWriter, _ *http.Request) {
-	if err := s.ready(); err != nil {
+func (s sources) serveReady(w http.ResponseWriter, r *http.Request) {
+	if err := s.ready(r.URL.Query().Has("voter")); err != nil {
 		say(w, http.StatusServiceUnavailable, "not ready: "+err.Error())
 		return
 	}
@@ -193,7 +193,10 @@ func say(w http.ResponseWriter, status int, line string) {
 	_, _ = io.WriteString(w, line+"\n")
 }
 
-var errCatchesUp = errors.New("this node is catching up")
+var (
+	errCatchesUp = errors.New("this node is catching up")
+	errNoVote    = errors.New("this node is not a voter yet")
+)
 
 // readyTimeout bounds the requests to this node and to the leader.
 const readyTimeout = time.Second
@@ -207,8 +210,8 @@ type catchUp struct {
 	done   map[uint32]bool
 }
 
-// ready returns nil once every group has a leader and this node has caught up.
-func (n *node) ready() error {
+// ready implements Supervisor.Ready.
+func (n *node) ready(asVoter bool) error {
 	if err := n.cluster.NotReady(); err != nil {
 		return err
 	}
@@ -218,6 +221,9 @@ func (n *node) ready() error {
 		if err := n.caughtUp.check(ctx, n.admin(), g); err != nil {
 			return err
 		}
+	}
+	if asVoter && !n.cluster.Votes() {
+		return errNoVote
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ func TestHTTP(t *testing.T) {
 	reg.MustRegister(collectors.NewGoCollector())
 	notReady := errors.New("no leader (1 of 3 voters reachable)")
 	var why error
-	from := sources{node: reg, ready: func() error { return why }, queues: func(prefix string) (prometheus.Gatherer, error) {
+	from := sources{node: reg, ready: func(bool) error { return why }, queues: func(prefix string) (prometheus.Gatherer, error) {
 		if prefix == "" {
 			return nil, errNotStarted
 		}

@@ -177,8 +177,9 @@ func (s *Supervisor) forget(stopping bool) {
 	s.node, s.stopping = nil, stopping
 }
 
-// Ready returns nil once every group has a leader and this node has caught up.
-func (s *Supervisor) Ready() error {
+// Ready returns nil once every group has a leader and this node has caught up. With asVoter,
+// the node must also vote: only then may a rollout stop the next node.
+func (s *Supervisor) Ready(asVoter bool) error {
 	s.mu.Lock()
 	n, stopping := s.node, s.stopping
 	s.mu.Unlock()
@@ -188,7 +189,7 @@ func (s *Supervisor) Ready() error {
 	case n == nil:
 		return errNotStarted
 	}
-	return n.ready()
+	return n.ready(asVoter)
 }
 
 // Gather implements prometheus.Gatherer with the metrics of the process and of the running
