@@ -387,7 +387,7 @@ type frameWriter struct {
 }
 
 func newFrameWriter(w io.Writer, format uint16) *frameWriter {
-	f := &frameWriter{w: w, b: make([]byte, frameHead, 2*frameFull), format: format}
+	f := &frameWriter{w: w, b: make([]byte, frameHead), format: format}
 	f.put(binary.BigEndian.AppendUint16([]byte(snapshotMagic), format))
 	return f
 }

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"math"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -128,8 +129,12 @@ type segmentWriter struct {
 
 const writeBuffer = 256 << 10
 
+// writeBuffers has the buffers of finished segments.
+var writeBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, writeBuffer) }}
+
 func newSegmentWriter(w io.Writer, magic string) (*segmentWriter, error) {
-	s := &segmentWriter{w: bufio.NewWriterSize(w, writeBuffer), magic: magic}
+	s := &segmentWriter{w: writeBuffers.Get().(*bufio.Writer), magic: magic}
+	s.w.Reset(w)
 	s.directory.end.end = segmentHead
 	_, err := s.w.Write(binary.BigEndian.AppendUint16([]byte(magic), segmentFormat))
 	return s, err
@@ -152,7 +157,8 @@ func (s *segmentWriter) write(index uint64, position uint32, data, attributes []
 	return err
 }
 
-// finish writes the rest of the file, and returns the segment without its file.
+// finish writes the rest of the file, and returns the segment without its file. Do not use s
+// afterwards.
 func (s *segmentWriter) finish() (*Segment, error) {
 	d := &s.directory
 	foot := make([]byte, 0, segmentFoot)
@@ -171,7 +177,10 @@ func (s *segmentWriter) finish() (*Segment, error) {
 	}
 	g := &Segment{magic: s.magic, size: int64(d.end.end) + int64(len(d.data)+len(d.attributes)+len(foot))}
 	g.setDirectory(d.directory, foot)
-	return g, s.w.Flush()
+	err := s.w.Flush()
+	s.w.Reset(nil)
+	writeBuffers.Put(s.w)
+	return g, err
 }
 
 // directorySum returns the last checksum of the file. foot is the foot before it.
