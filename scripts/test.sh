@@ -78,8 +78,9 @@ part vet vet
 part staticcheck go tool staticcheck ./...
 part wasip1 wasip1
 # Many tests wait most of the time: run twice as many packages as there are cores. With -race,
-# garbage collection takes a quarter of the processor time, unless it is less frequent.
-part tests env GOGC=400 FERRY_BINARY="$dir/ferry" go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
+# garbage collection takes a quarter of the processor time, unless it is less frequent. Freed memory
+# stays with its process until the system needs it, which saves page faults.
+part tests env GOGC=400 GODEBUG=madvdontneed=0 FERRY_BINARY="$dir/ferry" go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
 part jepsen sliced
 
 echo

@@ -36,8 +36,7 @@ func threeNodes(t *testing.T, args ...string) (url string, all []*program) {
 			"--listen", a.Clients, "--gossip", a.Gossip, "--http", a.HTTP, "--bootstrap-expect", "3", "--join", strings.Join(gossip, ",")}, args...)...))
 	}
 	for _, a := range addresses {
-		require.Eventually(t, func() bool { return ferry(t, nil, "", "health", "--http", a.HTTP).code == ExitOK },
-			time.Minute, 20*time.Millisecond, "a node is not ready")
+		awaitReady(t, a.HTTP)
 	}
 	return "ferry://" + strings.Join(clients, ","), all
 }

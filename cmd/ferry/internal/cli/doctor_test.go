@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -52,12 +53,18 @@ func contentOf(t *testing.T, dir string) map[string]string {
 			return err
 		}
 		all[path] = fmt.Sprint(info.ModTime().UnixNano(), info.Mode())
-		if e.Type().IsRegular() {
-			raw, err := os.ReadFile(path)
-			all[path] += fmt.Sprintf(" %x", sha256.Sum256(raw))
+		if !e.Type().IsRegular() {
+			return nil
+		}
+		f, err := os.Open(path)
+		if err != nil {
 			return err
 		}
-		return nil
+		defer f.Close()
+		hash := sha256.New()
+		_, err = io.Copy(hash, f)
+		all[path] += fmt.Sprintf(" %x", hash.Sum(nil))
+		return err
 	}))
 	return all
 }

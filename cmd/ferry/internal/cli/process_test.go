@@ -101,9 +101,17 @@ func newOneNode(t *testing.T) *oneNode {
 func (o *oneNode) start(t *testing.T) *program {
 	t.Helper()
 	p := startProgram(t, o.args...)
-	require.Eventually(t, func() bool { return ferry(t, nil, "", "health", "--http", o.http).code == ExitOK },
-		time.Minute, 20*time.Millisecond, "the node is not ready")
+	awaitReady(t, o.http)
 	return p
+}
+
+// awaitReady waits until the node with an HTTP address is ready.
+func awaitReady(t *testing.T, addr string) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		_, err := askReady(t.Context(), "http://"+addr+"/readyz")
+		return err == nil
+	}, time.Minute, 50*time.Millisecond, "the node is not ready")
 }
 
 // TestServerProcess: a clean stop, a kill, and the lock on the data folder.
@@ -112,6 +120,7 @@ func TestServerProcess(t *testing.T) {
 	o := newOneNode(t)
 	env := map[string]string{"FERRY_URL": o.url, "FERRY_TIMEOUT": patience}
 	p := o.start(t)
+	require.Equal(t, ExitOK, ferry(t, nil, "", "health", "--http", o.http).code)
 	require.Equal(t, ExitOK, ferry(t, env, "", "queue", "create", "q").code)
 	require.Equal(t, ExitOK, ferry(t, env, "", "publish", "q", "before the stop").code)
 
@@ -161,8 +170,10 @@ func TestBacklogIsLargerThanMemory(t *testing.T) {
 	const messages = 80
 	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
+	body := bytes.Repeat([]byte("x"), 1000<<10)
 	for i := range messages { // as fast as one connection can
-		_, err := conn.Publish(t.Context(), "q", client.Message{Body: fmt.Appendf(nil, "%d %s", i, strings.Repeat("x", 1000<<10))})
+		copy(body, fmt.Sprint(i, " "))
+		_, err := conn.Publish(t.Context(), "q", client.Message{Body: body})
 		require.NoError(t, err)
 		check()
 	}
@@ -173,12 +184,18 @@ func TestBacklogIsLargerThanMemory(t *testing.T) {
 		p = o.start(t)
 		check()
 	}
-	r := o.ferry(t, "", "consume", "q", "--count", strconv.Itoa(messages))
-	lines := strings.Split(strings.TrimSpace(r.out), "\n")
-	require.Len(t, lines, messages)
-	for i, line := range lines {
-		require.True(t, strings.HasPrefix(line, fmt.Sprint(i, " xxx")), "message %d: %.20s", i, line)
+	out, w, err := os.Pipe()
+	require.NoError(t, err)
+	defer out.Close()
+	consumer := startProgramTo(t, w, "consume", "q", "--count", strconv.Itoa(messages), "--url", o.url, "--timeout", patience, "--idle", patience)
+	require.NoError(t, w.Close())
+	line := make([]byte, len(body)+1)
+	for i := range messages {
+		_, err := io.ReadFull(out, line)
+		require.NoError(t, err)
+		require.True(t, bytes.HasPrefix(line, fmt.Append(nil, i, " xxx")), "message %d: %.20s", i, line)
 	}
+	require.Equal(t, ExitOK, consumer.exit(t), consumer.err.String())
 	check()
 	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())

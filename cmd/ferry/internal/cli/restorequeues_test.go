@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
 )
 
 // backedUp returns a backup of a node after f has filled it.
@@ -148,19 +150,18 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 	})
 	o := newOneNode(t)
 	o.start(t)
+	conn, err := client.Dial(t.Context(), o.url, client.WithRequestTimeout(time.Minute))
+	require.NoError(t, err)
+	defer conn.Close()
 	progress, held := "", 0 // its name, and the messages that consumers hold
 	ready := func() (n int) {
-		var queues []struct {
-			Name          string
-			Ready, Leased int
-		}
-		require.NoError(t, json.Unmarshal([]byte(asked(t, o.url, "", "queue", "list", "-o", "json")), &queues))
-		for _, q := range queues {
+		for q, err := range conn.Queues(t.Context(), "") {
+			require.NoError(t, err)
 			switch {
 			case !strings.HasPrefix(q.Name, "restore."):
-				n += q.Ready
+				n += int(q.Ready)
 			case !strings.HasSuffix(q.Name, ".dlq"):
-				progress, held = q.Name, q.Leased
+				progress, held = q.Name, int(q.Leased)
 			}
 		}
 		return n
@@ -168,7 +169,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 	for _, how := range []os.Signal{os.Kill, os.Kill, syscall.SIGINT} {
 		had := ready()
 		p := startProgram(t, "backup", "restore", file, "--queues", "*", "--url", o.url, "--timeout", patience)
-		require.Eventually(t, func() bool { return ready() > had }, time.Minute, time.Millisecond)
+		require.Eventually(t, func() bool { return ready() > had }, time.Minute, 5*time.Millisecond)
 		require.NoError(t, p.cmd.Process.Signal(how))
 		p.exit(t)
 	}
@@ -188,11 +189,13 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 	}
 	require.Less(t, left, uint64(messages))
 	for _, queue := range []string{"first", "second"} {
-		all := browsed(t, o.url, queue)
-		require.Len(t, all, messages/2)
-		for i, m := range all {
-			require.Equal(t, strconv.Itoa(i), m["body"])
+		n := 0
+		for m, err := range conn.BrowseMessages(t.Context(), queue, client.Filter{}) {
+			require.NoError(t, err)
+			require.Equal(t, strconv.Itoa(n), string(m.Message.Body))
+			n++
 		}
+		require.Equal(t, messages/2, n)
 	}
 }
 
