@@ -196,6 +196,8 @@ func TestBacklogIsLargerThanMemory(t *testing.T) {
 		require.True(t, bytes.HasPrefix(line, fmt.Append(nil, i, " xxx")), "message %d: %.20s", i, line)
 	}
 	require.Equal(t, ExitOK, consumer.exit(t), consumer.err.String())
+	_, err = out.Read(line)
+	require.ErrorIs(t, err, io.EOF, "output after the last message")
 	check()
 	require.NoError(t, p.cmd.Process.Signal(os.Interrupt))
 	require.Equal(t, ExitOK, p.exit(t), p.err.String())
