@@ -135,19 +135,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 func TestPrometheus(t *testing.T) {
 	c, conn := startCluster(t)
 	p := startPrometheus(t, c)
-	for range 5 { // counters have to rise while they are scraped
-		work(t, conn, 100)
-		time.Sleep(time.Second)
-	}
-
-	for title, queries := range dashboardQueries(t) {
-		for _, expr := range queries {
-			assert.Eventually(t, func() bool {
-				result, err := p.query(expr)
-				return assert.NoError(t, err, title) && len(result) > 0 && result[0].Value[1] != "NaN"
-			}, 8*time.Second, 200*time.Millisecond, "%s: no data for %s", title, expr)
-		}
-	}
+	p.wantDashboardData(t, conn)
 
 	var rules struct {
 		Groups []struct {
@@ -183,6 +171,29 @@ func TestPrometheus(t *testing.T) {
 	_, err = conn.Publish(t.Context(), "small", client.Message{})
 	require.NoError(t, err)
 	p.wantAlerts(t, "FerryDeadLetters", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown", "FerryQueueNearlyFull")
+}
+
+// wantDashboardData publishes and consumes until each query of the dashboard has returned data. A
+// rate needs counters that rise between two scrapes, and the first scrape comes about 5 s after the
+// start of Prometheus, so a load of fixed length can end too early.
+func (p prometheus) wantDashboardData(t *testing.T, conn *client.Conn) {
+	t.Helper()
+	empty := dashboardQueries(t)
+	for deadline := time.Now().Add(time.Minute); len(empty) > 0; {
+		require.True(t, time.Now().Before(deadline), "queries without data, by panel: %q", empty)
+		work(t, conn, 100)
+		time.Sleep(time.Second)
+		for title, queries := range empty {
+			empty[title] = slices.DeleteFunc(queries, func(expr string) bool {
+				result, err := p.query(expr)
+				require.NoError(t, err, title)
+				return len(result) > 0 && result[0].Value[1] != "NaN"
+			})
+			if len(empty[title]) == 0 {
+				delete(empty, title)
+			}
+		}
+	}
 }
 
 // wantAlerts waits until these alerts fire and no others.
