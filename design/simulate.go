@@ -77,7 +77,7 @@ func Steady(d time.Duration) Latency { return func(time.Duration) time.Duration 
 // Simulate returns how long each message waits from its publish to its first attempt, if the
 // processes of the setup consume the queue. It follows the state machine: the oldest ready
 // message goes to the processes in turn, as far as their prefetch allows, and the messages of a
-// group go one after the other.
+// group go one after the other. The messages must be sorted by the time of their publish.
 func (s *Setup) Simulate(messages []Message, latency Latency) []time.Duration {
 	r := simulation{
 		messages: messages, latency: latency, waits: make([]time.Duration, len(messages)),
@@ -88,11 +88,14 @@ func (s *Setup) Simulate(messages []Message, latency Latency) []time.Duration {
 		r.processes[i] = process{free: s.Concurrency, credit: max(s.Prefetch, s.Concurrency)}
 		r.turns = append(r.turns, i)
 	}
-	for i, m := range messages {
-		r.events = append(r.events, event{at: m.At + latency(m.At), kind: published, message: i})
-	}
-	heap.Init(&r.events)
-	for len(r.events) > 0 {
+	for next := 0; next < len(messages) || len(r.events) > 0; {
+		// A message enters the heap only when its time has come, which keeps the heap small.
+		if next < len(messages) && (len(r.events) == 0 || messages[next].At <= r.events[0].at) {
+			at := messages[next].At
+			heap.Push(&r.events, event{at: at + latency(at), kind: published, message: next})
+			next++
+			continue
+		}
 		e := heap.Pop(&r.events).(event)
 		r.now = e.at
 		r.happen(e)
