@@ -79,8 +79,11 @@ part staticcheck go tool staticcheck ./...
 part wasip1 wasip1
 # Many tests wait most of the time: run twice as many packages as there are cores. With -race,
 # garbage collection takes a quarter of the processor time, unless it is less frequent. Freed memory
-# stays with its process until the system needs it, which saves page faults.
-part tests env GOGC=400 GODEBUG=madvdontneed=0 FERRY_BINARY="$dir/ferry" go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
+# stays with its process until the system needs it, which saves page faults. So do the settings of
+# the race detector: it reuses its own memory instead of mapping it again, and uses huge pages.
+race="clear_shadow_mmap_threshold=1073741824 no_huge_pages_for_shadow=0 ${GORACE:-}"
+part tests env GOGC=400 GODEBUG=madvdontneed=0 GORACE="$race" FERRY_BINARY="$dir/ferry" \
+	go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
 part jepsen sliced
 
 echo

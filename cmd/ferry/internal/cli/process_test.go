@@ -51,7 +51,7 @@ func startProgramTo(t *testing.T, out io.Writer, args ...string) *program {
 	require.NoError(t, err)
 	p := &program{cmd: exec.Command(self, args...)}
 	// With -race a process sleeps for a second before it exits, unless this is set.
-	p.cmd.Env = append(os.Environ(), "FERRY_TEST_IS_PROGRAM=1", "GORACE=atexit_sleep_ms=0")
+	p.cmd.Env = append(os.Environ(), "FERRY_TEST_IS_PROGRAM=1", "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
 	p.cmd.Stdout, p.cmd.Stderr = out, &p.err
 	require.NoError(t, p.cmd.Start())
 	t.Cleanup(func() {
