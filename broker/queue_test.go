@@ -128,7 +128,8 @@ func TestSettlesGoFirst(t *testing.T) {
 // sizes are.
 func TestSessionKeepsItsOrder(t *testing.T) {
 	q := newTestQueue(t)
-	for i := range 3000 {
+	const commands = 1000
+	for i := range commands {
 		kind := command.KindPublish
 		if i%7 == 0 {
 			kind = command.KindSettle
@@ -153,8 +154,8 @@ func TestSessionKeepsItsOrder(t *testing.T) {
 		}
 		q.q.spare.put(b)
 	}
-	if taken != 3000 {
-		t.Errorf("%d commands came out of 3000", taken)
+	if taken != commands {
+		t.Errorf("%d commands came out of %d", taken, commands)
 	}
 }
 

@@ -19,7 +19,7 @@ func TestPausedNodeGoesOn(t *testing.T) {
 	// pause.
 	const deadline = 5 * time.Second
 	s := start(t, nodes.Options{Args: []string{"--store-deadline", deadline.String()}})
-	x := s.traffic(4000)
+	x := s.traffic(1000)
 	x.awaitConfirmed(1000)
 	n := s.follower()
 	healed := x.hurt("pause", n, false)

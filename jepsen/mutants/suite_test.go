@@ -29,7 +29,7 @@ func TestFatesByTests(t *testing.T) {
 		{"another one fails", []string{"2 * a", "3 * a"}, otherwise, "of TestAdd/small, 0 failed and 1 passed"},
 		{"ends before the test does", []string{sum, "os.Exit(1)\n\treturn a"}, otherwise, "of TestAdd/small, 0 failed and 0 passed"},
 		{"does not build", []string{sum, "return a + missing"}, notBuilt, "undefined: missing"},
-		{"hangs", []string{sum, "for {\n\t}"}, tooLong, ""},
+		{"hangs", []string{sum, "time.Sleep(time.Hour)\n\treturn a", `import "os"`, "import (\n\t\"os\"\n\t\"time\"\n)"}, tooLong, ""},
 		{"is gone from the copy", []string{sum, "return a - b + fixed"}, killed, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -36,7 +36,7 @@ func TestReplayOfANode(t *testing.T) {
 	lock := check.Lock{Workload: "fencing", Operations: 40, Windows: 3}
 	require.Eventually(t, func() bool { // on a busy machine, the others may settle most messages
 		return lock.Check(&history.Run{Ops: r.Ops(), Ended: r.Now()}).Result == check.Valid
-	}, time.Minute, 100*time.Millisecond, "enough operations with fencing tokens")
+	}, time.Minute, 500*time.Millisecond, "enough operations with fencing tokens")
 	finish()
 	run := &history.Run{Replicas: []history.Replica{replicaOf(t, o)}, Ops: r.Ops(), Ended: r.Now()}
 	require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
