@@ -81,6 +81,8 @@ part wasip1 wasip1
 # garbage collection takes a quarter of the processor time, unless it is less frequent. Freed memory
 # stays with its process until the system needs it, which saves page faults. So do the settings of
 # the race detector: it reuses its own memory instead of mapping it again, and uses huge pages.
+# On two cores the tests then need up to 9 GB; with GORACE=no_huge_pages_for_shadow=1 they need
+# 6 GB and take a tenth longer.
 race="clear_shadow_mmap_threshold=1073741824 no_huge_pages_for_shadow=0 ${GORACE:-}"
 part tests env GOGC=400 GODEBUG=madvdontneed=0 GORACE="$race" FERRY_BINARY="$dir/ferry" \
 	go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
