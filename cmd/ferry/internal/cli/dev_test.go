@@ -129,10 +129,8 @@ func testQueues(t *testing.T, d *devServer) {
 
 	d.run(t, ExitOK, "", "queue", "create", "small", "--max-messages", "1")
 	d.run(t, ExitOK, "", "publish", "small", "a")
-	require.Eventually(t, func() bool { // the outcome is unknown if the time ends during an attempt
-		r := ferry(t, map[string]string{"FERRY_URL": d.url}, "b\nc", "publish", "small", "--lines", "--timeout", "2s")
-		return r.code == ExitUnavailable && strings.Contains(r.out, "not stored: lines 1-2\n")
-	}, time.Minute, time.Millisecond)
+	full := refusedUntilTimeout(t, d.url, "message limit", "b\nc", "publish", "small", "--lines", "--timeout", "2s")
+	require.Contains(t, full.out, "not stored: lines 1-2\n")
 	d.run(t, ExitRefused, strings.Repeat("x", 2<<20), "publish", "small")
 	d.run(t, ExitOK, "", "queue", "create", "tiny", "--max-bytes", "10B")
 	require.Contains(t, d.run(t, ExitRefused, "", "publish", "tiny", "eleven byte").err, "queue tiny cannot hold a message that large: its limit is 10 bytes")
@@ -295,7 +293,7 @@ func testTopics(t *testing.T, d *devServer) {
 	require.Regexp(t, `events +2 +2 +0\n`, d.run(t, ExitOK, "", "topic", "list").out)
 	require.Regexp(t, `Subscriptions: +2\n`, d.run(t, ExitOK, "", "topic", "show", "events").out)
 	require.Regexp(t, `paid +order\.\*\.paid +required +1 `, d.run(t, ExitOK, "", "topic", "subscriptions", "events").out)
-	d.run(t, ExitUnavailable, "z", "publish", "events", "--lines", "--subject", "order.8.paid", "--timeout", "2s")
+	refusedUntilTimeout(t, d.url, "message limit", "z", "publish", "events", "--lines", "--subject", "order.8.paid", "--timeout", "2s")
 	require.Equal(t, "x\ny\n", d.run(t, ExitOK, "", "consume", "all", "--count", "2").out)
 	require.Equal(t, "x\n", d.run(t, ExitOK, "", "consume", "paid", "--count", "1").out)
 	testWatch(t, d)

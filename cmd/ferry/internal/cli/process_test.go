@@ -256,9 +256,8 @@ func TestTooManyMessagesForTheMemory(t *testing.T) {
 	}
 	check()
 	require.Equal(t, []string{"backlog"}, alarms())
-	refused := o.ferry(t, "x", "publish", "q", "--timeout", "500ms")
-	require.Equal(t, ExitUnavailable, refused.code)
-	require.Contains(t, refused.err, "too many messages for the node's memory; consume or delete some, or raise --memory-limit")
+	refusedUntilTimeout(t, o.url, "too many messages for the node's memory; consume or delete some, or raise --memory-limit",
+		"x", "publish", "q", "--timeout", "500ms")
 	require.Contains(t, o.ferry(t, "", "explain", "q").out, "too many messages for the node's memory")
 
 	require.Equal(t, ExitOK, o.ferry(t, "", "consume", "q", "--count", strconv.Itoa(published/6)).code)

@@ -177,9 +177,7 @@ func TestInterruptedRestoreContinues(t *testing.T) {
 
 	other := startProgram(t, "consume", progress, "--ack=false", "--follow", "--url", o.url)
 	require.Eventually(t, func() bool { ready(); return held == 1 }, time.Minute, 20*time.Millisecond)
-	r := o.ferry(t, "", "backup", "restore", file, "--queues", "*", "--timeout", "1s")
-	require.Equal(t, ExitUnavailable, r.code, r.err)
-	require.Contains(t, r.err, "another command restores these queues")
+	refusedUntilTimeout(t, o.url, "another command restores these queues", "", "backup", "restore", file, "--queues", "*", "--timeout", "1s")
 	endAll(t, []*program{other}, syscall.SIGTERM)
 
 	left := uint64(0)
@@ -215,8 +213,7 @@ func TestRestoreToASmallQueue(t *testing.T) {
 	asked(t, o.url, "", "publish", "q", "one", "--dedup-id", "same")
 	asked(t, o.url, "", "publish", "q", "three", "--dedup-id", "conflict")
 
-	r := o.ferry(t, "", "backup", "restore", file, "--queues", "q", "--timeout", "1s")
-	require.Equal(t, ExitUnavailable, r.code, r.err)
+	r := refusedUntilTimeout(t, o.url, "message limit", "", "backup", "restore", file, "--queues", "q", "--timeout", "1s")
 	require.Contains(t, r.err, "run the same command again")
 	consumer := startProgram(t, "consume", "q", "--follow", "--url", o.url)
 	r = o.ferry(t, "", "backup", "restore", file, "--queues", "q", "-o", "json")
