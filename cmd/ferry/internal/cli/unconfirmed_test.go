@@ -79,7 +79,8 @@ func testUnconfirmed(t *testing.T, d *devServer) {
 	for i := every / 2; i < messages; i += every {
 		p.cuts = append(p.cuts, fmt.Sprintf("<once %03d>", i))
 	}
-	conn, err := client.Dial(t.Context(), d.url, client.WithDialer(p.dial))
+	// A move to the leader would be another end of a link.
+	conn, err := client.Dial(t.Context(), d.url, client.WithDialer(p.dial), client.WithFollowLeader(false))
 	require.NoError(t, err)
 	defer conn.Close()
 	again := 0
@@ -89,11 +90,13 @@ func testUnconfirmed(t *testing.T, d *devServer) {
 		require.NoError(t, conn.PublishUnconfirmed(t.Context(), "pings", client.Message{Body: fmt.Appendf(nil, "<once %03d>", i)}))
 		if i%every == every-1 { // messages of one frame are lost together
 			require.NoError(t, conn.Flush(t.Context()))
+			// This confirm comes over the link after the cut. Without it, the message of the next
+			// cut could be lost in the old link before it is written.
+			_, err := conn.Publish(t.Context(), "pings", client.Message{Body: []byte("<behind all of them>")})
+			require.NoError(t, err)
 		}
 	}
 	require.Zero(t, p.cutsLeft())
-	_, err = conn.Publish(t.Context(), "pings", client.Message{Body: []byte("<last>")}) // behind all of them
-	require.NoError(t, err)
 	stored := map[string]int{}
 	for m, err := range conn.BrowseMessages(t.Context(), "pings", client.Filter{}) {
 		require.NoError(t, err)
