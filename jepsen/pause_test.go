@@ -24,10 +24,12 @@ func TestPausedNodeGoesOn(t *testing.T) {
 	n := s.follower()
 	healed := x.hurt("pause", n, false)
 	require.NoError(t, n.Process().Pause())
-	<-time.After(deadline + 300*time.Millisecond)
+	longEnough := time.After(deadline + 300*time.Millisecond)
+	x.awaitConfirmed(3000) // by the other two nodes
+	<-longEnough
 	require.NoError(t, n.Process().Resume())
 	require.NoError(t, s.cluster.Settled(s.ctx, s.admin))
 	require.True(t, n.Running(), "%s ended: %s", n.Name, n.Tail())
 	healed()
-	x.finish(1000)
+	x.finish(4000)
 }
