@@ -25,8 +25,8 @@ const historiesFile = "testdata/version2/histories.gob.gz"
 // logs. testdata/version2/README.md describes the logs, and how to record them again.
 func TestRecordedLogsGiveEqualOutcomes(t *testing.T) {
 	seen := replayLogs(t, readLogs(t, recordedFiles...), func(t *testing.T, s *State) {
-		if s.Version() != command.VersionCurrent {
-			t.Errorf("machine version %d, want %d", s.Version(), command.VersionCurrent)
+		if s.Version() != 2 {
+			t.Errorf("machine version %d, want 2", s.Version())
 		}
 	})
 	seen.check(t, command.KindAwait, api.Code(len(codeNames)-1))
