@@ -180,10 +180,9 @@ func (a *adapter) writesBodies() (size uint64) {
 
 // checkDisk returns an error if this node's disk has no room for so many more bytes.
 func (g *Group) checkDisk(size uint64) error {
-	free, low, err := g.opts.Disk()
-	if err == nil && (free < low || free-low < size) {
-		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: %d bytes are needed, %d are free, and %d of them must stay free",
-			g.opts.Node, size, free, low)
+	if room := g.opts.Room().BeforeAlarm; room == 0 || uint64(room) < size {
+		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: %d bytes are needed, and %d are left before the disk alarm",
+			g.opts.Node, size, room)
 	}
 	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"reflect"
 	"time"
 
@@ -109,9 +108,9 @@ type GroupOptions struct {
 	// (default 64 MiB).
 	BodyBytes int64
 
-	// Disk returns the free bytes of the file system with the stores, and the minimum that must
-	// stay free. Default: there is always room.
-	Disk func() (free, low uint64, err error)
+	// Room returns how many more bytes the disk with the stores takes. It may be called from any
+	// goroutine, and costs a system call. Default: there is always room.
+	Room func() Room
 
 	// WallSkew returns an error that is added to this node's wall clock and to no other
 	// clock. Simulations use it. Default: none.
@@ -173,7 +172,7 @@ func (o GroupOptions) withDefaults() GroupOptions {
 		o.Metrics = NewMetrics()
 	}
 	setDefault(&o.Directory, Directory(unknownDirectory{}))
-	setDefault(&o.Disk, func() (free, low uint64, err error) { return math.MaxUint64, 0, nil })
+	setDefault(&o.Room, unlimitedRoom)
 	setDefault(&o.WallSkew, noSkew)
 	if o.Uptime.Now == nil {
 		o.Uptime = processUptime()

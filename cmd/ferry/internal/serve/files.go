@@ -11,7 +11,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
-	"github.com/ferrymq/ferrymq/internal/diskspace"
 )
 
 // openFiles divides the open files of a node between its connections. The rest is for
@@ -157,17 +156,5 @@ func (l *limits) Collect(ch chan<- prometheus.Metric) {
 	gauge(l.connections, float64(l.node.files.clients))
 	for kind, n := range l.node.refusals.Totals() {
 		ch <- prometheus.MustNewConstMetric(l.refused, prometheus.CounterValue, float64(n), kind)
-	}
-}
-
-// DiskSpace returns a function that returns the free disk space and the limit below
-// which publishes are refused; nil without a limit.
-func DiskSpace(c *config.Config) func() (free, low uint64, err error) {
-	if c.DiskLow == (config.Mark{}) || !diskspace.Known {
-		return nil
-	}
-	return func() (free, low uint64, err error) {
-		free, total, err := diskspace.Of(c.Data)
-		return free, c.DiskLow.Of(total), err
 	}
 }

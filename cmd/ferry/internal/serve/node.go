@@ -157,7 +157,7 @@ func (n *node) openCluster(version string) error {
 			SnapshotBytes:    snapshotBytes(c),
 			TrailingBytes:    int64(c.TrailingBytes),
 			BodyBytes:        bodyBytes(c),
-			Disk:             DiskSpace(c),
+			Room:             roomOf(c),
 			StartClosed:      c.Secure != "",
 		},
 		Logger:           n.plain, // it adds the name
