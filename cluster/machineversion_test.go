@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -40,25 +41,34 @@ func (s *nodeSim) atVersion(v command.Version) bool {
 	return true
 }
 
+// withOldVersions runs a test on a fake clock for each machine version before the newest.
+func withOldVersions(t *testing.T, test func(t *testing.T, old command.Version)) {
+	for old := command.VersionFirst; old < command.VersionCurrent; old++ {
+		t.Run(fmt.Sprint("version ", old), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { test(t, old) })
+		})
+	}
+}
+
 // While one member runs the old build, the group keeps the old machine version. The
 // version is raised after the last member is replaced.
 func TestMachineVersionIsRaisedWhenEveryMemberSupportsIt(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	withOldVersions(t, func(t *testing.T, version command.Version) {
 		b := newBuilds()
-		b.supports["c"] = 1
+		b.supports["c"] = version
 		s := newNodeSim(t, b.tweak)
 		defer s.close()
 		s.formed("a", "b", "c")
 		time.Sleep(10 * time.Second)
-		if !s.atVersion(1) {
+		if !s.atVersion(version) {
 			t.Fatal("raised while node c does not support it")
 		}
-		if note := s.note(); !strings.Contains(note, `node c runs build "build-of-c", which supports machine version 1`) {
+		if note := s.note(); !strings.Contains(note, fmt.Sprint(`node c runs build "build-of-c", which supports machine version `, version)) {
 			t.Errorf("the reason is %q", note)
 		}
 		s.stop(s.hosts["c"])
 		time.Sleep(10 * time.Second)
-		if !s.atVersion(1) {
+		if !s.atVersion(version) {
 			t.Fatal("raised while the build of node c is not known")
 		}
 		if note := s.note(); !strings.Contains(note, "node c is not connected") {
@@ -76,7 +86,7 @@ func TestMachineVersionIsRaisedWhenEveryMemberSupportsIt(t *testing.T) {
 // After the version is raised, a node with the old build gets no entries, whether it
 // is a returning member or a new node. It follows again when it has the new build.
 func TestOldBuildsAreRefusedAfterTheRaise(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	withOldVersions(t, func(t *testing.T, version command.Version) {
 		b := newBuilds()
 		s := newNodeSim(t, b.tweak)
 		defer s.close()
@@ -84,7 +94,7 @@ func TestOldBuildsAreRefusedAfterTheRaise(t *testing.T) {
 		eventually(t, "the new version on every node", func() bool { return s.atVersion(command.VersionCurrent) })
 		old := s.others(s.leader())[0]
 		s.stop(old)
-		b.supports[old.name], b.supports["d"] = 1, 1
+		b.supports[old.name], b.supports["d"] = version, version
 		if _, err := propose(s.leader().Group(0), 1); err != nil {
 			t.Fatal(err)
 		}
@@ -113,20 +123,20 @@ func TestOldBuildsAreRefusedAfterTheRaise(t *testing.T) {
 // One node that is started with a lower version holds the whole group at that
 // version.
 func TestOperatorHoldsTheMachineVersion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	withOldVersions(t, func(t *testing.T, version command.Version) {
 		b := newBuilds()
-		b.held["b"] = 1
+		b.held["b"] = version
 		s := newNodeSim(t, b.tweak)
 		defer s.close()
 		s.formed("a", "b", "c")
 		time.Sleep(10 * time.Second)
-		if note := s.note(); !s.atVersion(1) || !strings.Contains(note, "node b was started with --machine-version 1") {
+		if note := s.note(); !s.atVersion(version) || !strings.Contains(note, fmt.Sprint("node b was started with --machine-version ", version)) {
 			t.Fatalf("not held, or without a reason: %q", note)
 		}
 		delete(b.held, "b")
 		s.restart(s.hosts["b"])
 		eventually(t, "the new version on every node", func() bool { return s.atVersion(command.VersionCurrent) })
-		b.held["b"] = 1 // too late: the version is already raised, and the node takes part
+		b.held["b"] = version // too late: the version is already raised, and the node takes part
 		s.restart(s.hosts["b"])
 		eventually(t, "a member again", func() bool { return s.hosts["b"].Ready() && s.atVersion(command.VersionCurrent) })
 	})
@@ -136,9 +146,9 @@ func TestOperatorHoldsTheMachineVersion(t *testing.T) {
 // version yet. It must not be mistaken for an old build, although its links have
 // ended.
 func TestNodeThatMissedTheRaiseIsNotTooOld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	withOldVersions(t, func(t *testing.T, version command.Version) {
 		b := newBuilds()
-		b.held["a"] = 1
+		b.held["a"] = version
 		s := newNodeSim(t, b.tweak)
 		defer s.close()
 		l := s.formed("a", "b", "c")

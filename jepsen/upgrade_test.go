@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/nodes"
 )
 
@@ -128,7 +129,9 @@ func TestRollingUpgrade(t *testing.T) {
 	})
 	u.replaceAll(lastRelease)
 	u.replaceAll(thisBuild)
-	u.awaitGroup("machine version 2", func(g client.GroupInfo) bool { return g.MachineVersion == 2 && g.VersionNote == "" })
+	u.awaitGroup("the newest machine version", func(g client.GroupInfo) bool {
+		return g.MachineVersion == int(command.VersionCurrent) && g.VersionNote == ""
+	})
 
 	late := u.follower()
 	healed := u.hurt("replaced", late, false)

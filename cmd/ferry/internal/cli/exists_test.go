@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -10,13 +11,17 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	machine "github.com/ferrymq/ferrymq/fsm/command"
 )
 
-// --if-missing changes no existing queue, topic or subscription, in both machine versions.
+// newestVersion is what ferry cluster status prints once the machine version is raised.
+var newestVersion = fmt.Sprintf("machine version %d\n", machine.VersionCurrent)
+
+// --if-missing changes no existing queue, topic or subscription, in every machine version.
 // It refuses a name that belongs to something else.
 func TestIfMissing(t *testing.T) {
 	t.Parallel()
-	for _, version := range []string{"1", "2"} {
+	for _, version := range []string{"1", "2", "3"} {
 		t.Run("machine version "+version, func(t *testing.T) {
 			o := newOneNode(t)
 			o.args = append(o.args, "--machine-version", version)
@@ -98,7 +103,7 @@ func TestExistsHelp(t *testing.T) {
 	t.Parallel()
 	d := startDev(t)
 	require.Eventually(t, func() bool {
-		return strings.Contains(d.run(t, ExitOK, "", "cluster", "status", "-o", "json").out, `"machine_version":2,"machine_version_note"`)
+		return strings.Contains(d.run(t, ExitOK, "", "cluster", "status").out, newestVersion)
 	}, time.Minute, 20*time.Millisecond)
 	for _, create := range []string{"topic create t", "topic create other", "queue create q", "topic subscribe t s"} {
 		d.run(t, ExitOK, "", strings.Fields(create)...)

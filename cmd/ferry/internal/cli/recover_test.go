@@ -183,7 +183,7 @@ func TestKilledRecovery(t *testing.T) {
 	o := newOneNode(t)
 	o.args = append(o.args, "--log-store", "boltdb", "--snapshot-bytes", "1MiB") // boltdb has small files
 	p := o.start(t)
-	require.Eventually(t, func() bool { return strings.Contains(o.ferry(t, "", "cluster", "status").out, "machine version 2\n") },
+	require.Eventually(t, func() bool { return strings.Contains(o.ferry(t, "", "cluster", "status").out, newestVersion) },
 		time.Minute, 50*time.Millisecond)
 	require.Equal(t, ExitOK, o.ferry(t, "", "queue", "create", "q").code)
 	long := strings.Repeat("x", 1<<19) + "\n"

@@ -51,7 +51,7 @@ func options(c *Config) []*option {
 		text("tls", &c.TLS, "require, or accept to allow plain connections too while a cluster moves to TLS (default: require if there is a certificate)"),
 		boolean("without-auth", &c.WithoutAuth, "do not warn that clients without credentials may do everything"),
 		text("audit-log", &c.AuditLog, "file for the audit log, as JSON lines (default: the log, with audit=true)"),
-		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; 1 on one node keeps a downgrade to an older build possible; 0: no limit"),
+		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; the version in force, on one node, keeps a downgrade possible; 0: no limit"),
 		text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
 		duration("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
 		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
