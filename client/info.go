@@ -186,6 +186,7 @@ type MemberInfo struct {
 
 	Build          string // "": unknown
 	MachineVersion int    // newest version that the build supports; 0: unknown
+	Unfit          string // why a member that answers is not healthy, or ""
 }
 
 func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
@@ -203,7 +204,7 @@ func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
 				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr,
 				Voter: m.Voter, Leader: m.Leader, Healthy: m.Healthy, LastIndex: m.LastIndex,
 				LastContact: time.Duration(m.LastContactMs) * time.Millisecond,
-				Build:       m.Build, MachineVersion: int(m.MachineVersion),
+				Build:       m.Build, MachineVersion: int(m.MachineVersion), Unfit: m.Unfit,
 			})
 		}
 		info.Groups = append(info.Groups, group)

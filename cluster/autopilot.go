@@ -148,7 +148,7 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 	out := make(map[raft.ServerID]*autopilot.ServerStats, len(replies))
 	for id, s := range replies {
 		contact := time.Duration(s.LastContactMs) * time.Millisecond
-		if s.LastContactMs < 0 {
+		if s.LastContactMs < 0 || s.Unfit != "" { // autopilot has no other way to learn that a server is unhealthy
 			contact = math.MaxInt64
 		}
 		out[raftID(id)] = &autopilot.ServerStats{LastContact: contact, LastTerm: s.LastTerm, LastIndex: s.LastIndex}
@@ -168,6 +168,7 @@ func (p *pilot) ask(ctx context.Context, servers map[raft.ServerID]*autopilot.Se
 	out := make(map[string]StatsReply, len(nodes))
 	for _, r := range askAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, StatsRequest{Group: p.r.ID()}) {
 		if servers[raftID(r.ServerID)] != nil {
+			r.markAhead(p.r.raft.LastIndex())
 			out[r.ServerID] = r
 		}
 	}
@@ -200,9 +201,12 @@ func (p *pilot) members() []transport.MemberInfo {
 			m.Build, m.MachineVersion = b.name, uint16(b.supports)
 		}
 		if reply, known := replies[m.ServerID]; known {
-			m.LastIndex, m.LastContactMs = reply.LastIndex, reply.LastContactMs
+			m.LastIndex, m.LastContactMs, m.Unfit = reply.LastIndex, reply.LastContactMs, reply.Unfit
 		} else if m.ServerID == p.r.ServerID() {
 			m.LastIndex = p.r.raft.LastIndex()
+			if err := p.r.unfit(); err != nil {
+				m.Unfit = err.Error()
+			}
 		}
 		if state != nil {
 			server := state.Servers[s.ID]
@@ -210,6 +214,7 @@ func (p *pilot) members() []transport.MemberInfo {
 		} else if m.ServerID == p.r.ServerID() {
 			m.Healthy = leader.Leader != ""
 		}
+		m.Healthy = m.Healthy && m.Unfit == ""
 		out = append(out, m)
 	}
 	return out

@@ -16,6 +16,7 @@
 //	clocks.go          the three clocks of entries; steadyclock.go, wallclock.go
 //	failover.go        an immediate election when the leader's process has ended
 //	quorum.go          reachable voters, and how many more nodes may fail
+//	unfit.go           why the cluster must not rely on a replica that runs
 //	raftlog.go         caches raft's log and measures its writes
 //	leaderlog.go       the leader writes its log while the followers write theirs
 //	rafttransport.go   raft's messages between nodes; streamlayer.go: its connections

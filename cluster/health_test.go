@@ -56,3 +56,30 @@ func TestReturningNodeIsUnhealthyUntilItHasCaughtUp(t *testing.T) {
 		eventually(t, "it has caught up", func() bool { return l.member(h.name).Healthy })
 	})
 }
+
+func TestUnfitReplicaIsNeitherHealthyNorReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newNodeSim(t, nil)
+		defer s.close()
+		l := s.formed("a", "b", "c")
+		h := s.others(l)[0]
+		time.Sleep(2 * pilotStableFor)
+		if m := l.member(h.name); !m.Healthy || m.Unfit != "" || h.Unfit() != nil {
+			t.Fatalf("%+v, %v", m, h.Unfit())
+		}
+		h.Group(0).fsm.cannotFollow.Store(true)
+		time.Sleep(2 * pilotUpdateEvery)
+		for _, asked := range []*host{l, h} {
+			if m := asked.member(h.name); m.Healthy || m.Unfit != ErrCannotFollow.Error() {
+				t.Errorf("%s reports %+v", asked.name, m)
+			}
+		}
+		if !errors.Is(h.Unfit(), ErrCannotFollow) || h.Ready() {
+			t.Errorf("unfit: %v, ready: %t", h.Unfit(), h.Ready())
+		}
+		if _, err := propose(l.Group(0), 1); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "it is fit again", func() bool { return l.member(h.name).Healthy && h.Ready() && h.Unfit() == nil })
+	})
+}

@@ -11,7 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 )
 
-// NotReady returns an error that wraps ErrNoLeader or ErrNotMember.
+// NotReady returns an error that wraps ErrNoLeader, ErrNotMember or ErrCannotFollow.
 var (
 	ErrNoLeader  = errors.New("no leader")
 	ErrNotMember = errors.New("this node is not a member of the cluster yet")
@@ -46,7 +46,7 @@ func (n *Node) quorum(r *replica, without raft.ServerID) (q quorum) {
 }
 
 // NotReady returns the reason why the node cannot serve, or nil. A node can serve when
-// it is a member of every group and every group has a leader.
+// it is a member of every group, and every group has a leader that it can follow.
 func (n *Node) NotReady() error {
 	for _, r := range n.groups {
 		q := n.quorum(r, "")
@@ -55,6 +55,9 @@ func (n *Node) NotReady() error {
 		}
 		if !r.member(n.ServerID()) {
 			return ErrNotMember
+		}
+		if r.fsm.cannotFollow.Load() {
+			return ErrCannotFollow
 		}
 	}
 	return nil

@@ -159,7 +159,7 @@ func (n *Node) onGiveUp(ctx context.Context, from string, q GiveUpRequest) (empt
 		}
 		voters++
 		x, ok := replies[string(s.ID)]
-		if ok && string(s.ID) != q.ServerID && !x.CannotFollow && x.AppliedIndex+pilotTrailingMax >= applied {
+		if ok && string(s.ID) != q.ServerID && !x.CannotFollow && x.Unfit == "" && x.AppliedIndex+pilotTrailingMax >= applied {
 			follow++
 		}
 	}

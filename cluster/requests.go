@@ -43,7 +43,9 @@ type StatsReply struct {
 	AppliedIndex  uint64
 	DigestIndex   uint64 // 0: no digest yet
 	Digest        [32]byte
-	CannotFollow  bool `body:"required"` // the leader sends the same snapshot again and again
+	CannotFollow  bool `body:"required"` // it refuses the entries of the leader
+
+	Unfit string // why the cluster must not rely on the replica (unfit.go), or ""
 }
 
 func (n *Node) handleRequests() {
@@ -124,6 +126,9 @@ func (g *Group) stats() (s StatsReply, failure error) {
 		ServerID: g.opts.ServerID, LastIndex: g.raft.LastIndex(),
 		CommitIndex: g.raft.CommitIndex(), AppliedIndex: g.fsm.applied.get(), LastContactMs: -1,
 		CannotFollow: g.fsm.cannotFollow.Load(),
+	}
+	if err := g.unfit(); err != nil {
+		s.Unfit = err.Error()
 	}
 	stats := g.raft.Stats()
 	number := func(name string) uint64 {

@@ -369,4 +369,5 @@ type MemberInfo struct {
 
 	Build          string // "" while the node is not connected
 	MachineVersion uint16 // newest version that the build supports; 0 means unknown
+	Unfit          string // why a member that answers is not healthy, or ""
 }

@@ -69,6 +69,11 @@ func (a *app) printCluster(info client.ClusterInfo) error {
 		if err := table(&b, head, rows); err != nil {
 			return err
 		}
+		for _, m := range g.Members {
+			if m.Unfit != "" {
+				fmt.Fprintf(&b, "%s is unhealthy: %s\n", m.Node, m.Unfit)
+			}
+		}
 	}
 	for _, w := range info.Warnings {
 		fmt.Fprintf(&b, "\nwarning %s on %s: %s\n  %s\n", w.Kind, w.Node, w.Problem, w.Remedy)
@@ -225,6 +230,7 @@ type memberView struct {
 
 	Build          string `json:"build"`           // "": unknown
 	MachineVersion int    `json:"machine_version"` // the newest that the build supports; 0: unknown
+	Unfit          string `json:"unfit,omitempty"` // why a member that answers is not healthy
 }
 
 func viewCluster(info client.ClusterInfo) clusterView {
@@ -241,7 +247,7 @@ func viewCluster(info client.ClusterInfo) clusterView {
 			w.Members = append(w.Members, memberView{
 				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr, Voter: m.Voter,
 				Leader: m.Leader, Healthy: m.Healthy, LastIndex: m.LastIndex, LastContactMs: contactMillis(m),
-				Build: m.Build, MachineVersion: m.MachineVersion,
+				Build: m.Build, MachineVersion: m.MachineVersion, Unfit: m.Unfit,
 			})
 		}
 		v.Groups = append(v.Groups, w)

@@ -222,10 +222,13 @@ func (n *node) ready(asVoter bool) error {
 			return err
 		}
 	}
-	if asVoter && !n.cluster.Votes() {
+	if !asVoter {
+		return nil
+	}
+	if !n.cluster.Votes() {
 		return errNoVote
 	}
-	return nil
+	return n.cluster.Unfit()
 }
 
 func (c *catchUp) check(ctx context.Context, a admin, g *cluster.Group) error {
@@ -235,17 +238,20 @@ func (c *catchUp) check(ctx context.Context, a admin, g *cluster.Group) error {
 	if done {
 		return nil
 	}
+	own, err := a.stats(ctx, a.node.Name(), g.ID())
+	if err != nil {
+		return fmt.Errorf("this node does not report its progress: %w", err)
+	}
 	if target == 0 {
 		leader, _ := g.Leader()
 		of, err := a.stats(ctx, leader.Leader, g.ID())
 		if err != nil {
 			return fmt.Errorf("the leader does not report its progress: %w", err)
 		}
+		if own.LastIndex > of.LastIndex {
+			return fmt.Errorf("this node is at entry %d of group %d, ahead of its leader at %d", own.LastIndex, g.ID(), of.LastIndex)
+		}
 		target = of.CommitIndex
-	}
-	own, err := a.stats(ctx, a.node.Name(), g.ID())
-	if err != nil {
-		return fmt.Errorf("this node does not report its progress: %w", err)
 	}
 	reached := target > 0 && own.AppliedIndex >= target
 	c.mu.Lock()
