@@ -218,3 +218,46 @@ func TestDurableReply(t *testing.T) {
 		}
 	})
 }
+
+// A response that no further attempt could send dead-letters its request, and the worker is told.
+func TestResponseThatCannotBeSentIsPermanent(t *testing.T) {
+	for _, tc := range []struct {
+		replyTo string
+		code    api.Code
+		settle  string
+		want    error
+	}{
+		{"inbox", api.CodeDenied, "reject 10", ErrDenied},
+		{"inbxo", api.CodeNotFound, "reject 10", ErrNotFound},
+		{"in box", api.CodeOK, "reject 10", ErrInvalid},
+		{"inbox.dlq", api.CodeInvalid, "reject 10", ErrInvalid},
+		{"inbox", api.CodeConflict, "nack 10", ErrConflict},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, "n1")
+			conn := c.connect()
+			defer conn.Close()
+			c.setVerdict(func(op transport.Op, _ []byte) *transport.Result {
+				if op == transport.OpCommit {
+					return &transport.Result{Code: tc.code}
+				}
+				return nil
+			})
+			reported := make(chan error, 2)
+			_, err := conn.Respond(t.Context(), "q", func(context.Context, *Delivery) (Message, error) { return Message{}, nil },
+				WithErrorFunc(func(err error) { reported <- err }))
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.deliverRequest(1, 10, record.Message{ReplyTo: tc.replyTo})
+			synctest.Wait()
+			equal(t, "settles", actions(c.settles()), []string{tc.settle})
+			if len(reported) != 1 {
+				t.Fatalf("%v: %d errors were reported", tc.want, len(reported))
+			}
+			if err := <-reported; !errors.Is(err, tc.want) || !strings.Contains(err.Error(), tc.replyTo) {
+				t.Errorf("reported %v, want %v and the name of the queue", err, tc.want)
+			}
+		})
+	}
+}

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
+	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -289,11 +291,8 @@ func (q *requestCall) interrupted(ctx context.Context) *Error {
 // Permanent. In the latter case, Request returns ErrDeadLettered.
 type Responder func(ctx context.Context, d *Delivery) (Message, error)
 
-// Respond consumes a queue and sends the result of f as the response to each request. If
-// the request has a ReplyTo, Respond publishes the response to that queue and acks the
-// request in one Tx. Otherwise it calls Reply. For messages that are not requests it drops
-// the result and acks them. A response without a CorrelationID gets that of the request. If
-// a response is too large, its request is dead-lettered.
+// Respond consumes a queue and sends the result of f as the response to each request, see
+// Delivery.Respond. If a response cannot be sent, the function of WithErrorFunc gets the error.
 //
 // Respond accepts the options of Consume except WithoutAcks.
 func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...ConsumeOption) (*Consumer, error) {
@@ -312,13 +311,22 @@ func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...C
 		if err != nil {
 			return err
 		}
-		return permanentIfTooLarge(d.respond(ctx, m))
+		if err = d.Respond(ctx, m); err != nil && !errors.Is(err, ErrSettled) { // f may settle the message itself
+			d.k.opts.errorFunc(fmt.Errorf("response to %s: %w", d.ID, err))
+		}
+		return err
 	}, opts...)
 }
 
-// respond sends the response in the way that the request needs. It retries for as long as
-// the lease holds, because no other consumer would respond in that time.
-func (d *Delivery) respond(ctx context.Context, m Message) error {
+// Respond sends a response in the way that the message asks for. If it has a ReplyTo, Respond
+// publishes the response to that queue and acks the message in one Tx. If it is a request, Respond
+// calls Reply. Otherwise it does nothing. A response without a CorrelationID gets that of the
+// request. Respond retries until ctx ends, because no other consumer would respond while the lease
+// holds.
+//
+// A Handler should return the error. It is Permanent if another attempt would only repeat the work:
+// the response is too large, the reply queue does not exist, or the user may not publish to it.
+func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 	switch {
 	case d.ReplyTo != "":
 		if m.CorrelationID == "" {
@@ -327,21 +335,24 @@ func (d *Delivery) respond(ctx context.Context, m Message) error {
 		tx := d.k.c.NewTx()
 		tx.Ack(d)
 		tx.Publish(d.ReplyTo, m)
-		_, err := tx.commit(ctx, true)
-		return err
+		_, err = tx.commit(ctx, true)
+		if hasCode(err, api.CodeInvalid) { // no message can be published under this name
+			return Permanent(err)
+		}
 	case d.IsRequest:
-		return d.reply(ctx, m, true)
+		err = d.reply(ctx, m, true)
 	}
-	return nil
-}
-
-// permanentIfTooLarge marks an error as permanent if the response is too large, because a
-// retry would fail as well.
-func permanentIfTooLarge(err error) error {
-	if errors.Is(err, ErrTooLarge) {
+	if hasCode(err, api.CodeTooLarge, api.CodeDenied, api.CodeNotFound) {
 		return Permanent(err)
 	}
 	return err
+}
+
+// hasCode reports whether an error has one of the codes. Unlike errors.Is, it ignores the errors that
+// a timeout or an unknown outcome wraps.
+func hasCode(err error, codes ...api.Code) bool {
+	var e *Error
+	return errors.As(err, &e) && slices.Contains(codes, e.Code)
 }
 
 // Reply sends the response to a request and acks its delivery in one step. It waits for the

@@ -50,6 +50,11 @@ func TestRequest(t *testing.T) {
 func replying(t *testing.T, n *fakeNode, bodies []string, args ...string) ran {
 	t.Helper()
 	requested(t, n, bodies)
+	return replyingUntilSettled(t, n, len(bodies), args...)
+}
+
+func replyingUntilSettled(t *testing.T, n *fakeNode, messages int, args ...string) ran {
+	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ended := make(chan ran, 1)
@@ -57,7 +62,7 @@ func replying(t *testing.T, n *fakeNode, bodies []string, args ...string) ran {
 		ended <- ferryContext(ctx, map[string]string{"FERRY_URL": n.url}, "", append([]string{"reply", "prices"}, args...)...)
 	}()
 	require.Eventually(t, func() bool {
-		return n.countOps(transport.OpReply)+len(settled(t, n)) == len(bodies)
+		return n.countOps(transport.OpReply)+len(settled(t, n)) == messages
 	}, time.Minute, time.Millisecond)
 	cancel()
 	return <-ended
@@ -147,4 +152,21 @@ func TestReplyFailures(t *testing.T) {
 	n = newFakeNode(t)
 	replying(t, n, []string{"x"}, "--exec", "yes | head -c 2000000")
 	require.Equal(t, api.ActionReject, settled(t, n)[0].Action, "no attempt would make it shorter")
+}
+
+// A worker prints that its answer was refused, and does not ask for the work to be done again.
+func TestReplyThatIsRefusedIsPrinted(t *testing.T) {
+	for code, text := range map[api.Code]string{api.CodeDenied: "denied", api.CodeNotFound: "not found"} {
+		n := newFakeNode(t)
+		n.results[transport.OpCommit] = transport.Result{Index: 100, Code: code}
+		n.deliver = []transport.Delivery{{
+			Incarnation: 5, Place: 1, Index: 1, Token: 1, Attempt: 1, LeaseMs: 60_000,
+			Record: recordOf(t, &record.Message{ReplyTo: "answers"}),
+		}}
+		r := replyingUntilSettled(t, n, 1, "--echo")
+		require.Equal(t, ExitOK, r.code, r.err)
+		require.Regexp(t, `^0-1-0 +\S+ +failed: .*"answers".*`+text+`.*\n$`, r.out)
+		require.Equal(t, api.ActionReject, settled(t, n)[0].Action)
+		require.Contains(t, settled(t, n)[0].Error, text)
+	}
 }

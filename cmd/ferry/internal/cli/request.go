@@ -180,7 +180,7 @@ func (a *app) runReply(ctx context.Context, r *replyFlags, queue string) error {
 		opts := append([]client.ConsumeOption{
 			client.WithConcurrency(r.concurrency), client.WithPrefetch(r.concurrency), client.WithErrorFunc(w.report),
 		}, r.consumer...)
-		k, err := conn.Respond(going, queue, w.answer, opts...)
+		k, err := conn.Consume(going, queue, w.answer, opts...)
 		if err != nil {
 			return err
 		}
@@ -219,10 +219,16 @@ type workView struct {
 	Error   string `json:"error,omitempty"`
 }
 
-func (w *worker) answer(ctx context.Context, d *client.Delivery) (client.Message, error) {
+// answer does the work for a message, sends the answer, and prints the result of both.
+func (w *worker) answer(ctx context.Context, d *client.Delivery) error {
 	began := time.Now()
 	m, err := w.work(ctx, d)
 	took := time.Since(began)
+	if err == nil {
+		if err = d.Respond(ctx, m); err != nil {
+			err = fmt.Errorf("answer not sent: %w", err)
+		}
+	}
 	v := workView{Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Millis: took.Milliseconds()}
 	text := "worked"
 	if err != nil {
@@ -241,7 +247,7 @@ func (w *worker) answer(ctx context.Context, d *client.Delivery) (client.Message
 		w.err = wrote
 		close(w.broke)
 	}
-	return m, err
+	return err
 }
 
 // report prints an error that belongs to no message.
