@@ -74,10 +74,10 @@ func (f *family) add(value float64, labels []*dto.LabelPair) {
 type queueFamilies struct {
 	leftOut                                  family
 	messages, ready, leased, bytes           family
-	consumers, age                           family
+	consumers, age, leaseAge                 family
 	maxMessages, maxBytes, breaker           family
 	published, delivered, redelivered, acked family
-	dead, missed                             family
+	dead, missed, expired, dropped           family
 }
 
 func newQueueFamilies() *queueFamilies {
@@ -92,7 +92,8 @@ func newQueueFamilies() *queueFamilies {
 		leased:      gauge("messages_leased", "Messages that consumers have and did not settle yet."),
 		bytes:       gauge("bytes", "Size of the messages in the queue."),
 		consumers:   gauge("consumers", "Connected consumers."),
-		age:         gauge("oldest_message_age_seconds", "Time since the oldest ready message was published; 0: there is none."),
+		age:         gauge("oldest_message_age_seconds", "Time since the oldest ready message was published, or since its delay ended; 0: there is none."),
+		leaseAge:    gauge("oldest_lease_age_seconds", "Time since the oldest unsettled message was delivered, however often its lease was extended; 0: there is none."),
 		maxMessages: gauge("limit_messages", "Limit of messages in the queue, if it has one."),
 		maxBytes:    gauge("limit_bytes", "Limit of the size of all messages in the queue, if it has one."),
 		breaker:     gauge("breaker_open", "1 while the queue's circuit breaker is open or probing, if it has one."),
@@ -102,6 +103,8 @@ func newQueueFamilies() *queueFamilies {
 		acked:       counter("acked", "Messages that consumers have acked."),
 		dead:        counter("dead", "Messages that became dead letters, by reason. Those from before machine version 2 have the reason unknown."),
 		missed:      counter("missed", "Messages of its topic that a subscription could not accept."),
+		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer."),
+		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters (drop-oldest)."),
 	}
 }
 
@@ -113,8 +116,8 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 			m.addGroup(f, d)
 		}
 	}
-	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.age, &f.maxMessages, &f.maxBytes,
-		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed} {
+	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
+		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped} {
 		if len(x.metrics) == 0 {
 			continue
 		}
@@ -151,7 +154,7 @@ func (m *queueMetrics) addGroup(f *queueFamilies, d *dispatcher) {
 			}
 		})
 		for i := range page {
-			f.addQueue(&page[i], []*dto.LabelPair{group, labelPair("queue", page[i].Name)}, now)
+			f.addQueue(&page[i], []*dto.LabelPair{group, labelPair("queue", page[i].Name)}, now, &d.leases)
 		}
 	}
 }
@@ -194,17 +197,14 @@ func (m *queueMetrics) choose(group uint32, loads []fsm.QueueLoad) []uint64 {
 	return c.choose(loads, m.max, time.Duration(m.b.now()))
 }
 
-func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, now int64) {
+func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, now int64, leases *leaseClock) {
 	f.messages.add(float64(q.Messages), labels)
 	f.ready.add(float64(q.Ready), labels)
 	f.leased.add(float64(q.Leased), labels)
 	f.bytes.add(float64(q.Bytes), labels)
 	f.consumers.add(float64(q.Consumers), labels)
-	age := int64(0)
-	if q.OldestReadyMs != 0 {
-		age = max(0, now-q.OldestReadyMs)
-	}
-	f.age.add(float64(age)/1000, labels)
+	f.age.add(secondsSince(q.OldestReadyMs, now), labels)
+	f.leaseAge.add(secondsSince(leases.began(q.OldestToken, now), now), labels)
 	if q.MaxMessages != 0 {
 		f.maxMessages.add(float64(q.MaxMessages), labels)
 	}
@@ -218,6 +218,10 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	f.delivered.add(float64(q.Delivered), labels)
 	f.redelivered.add(float64(q.Redelivered), labels)
 	f.acked.add(float64(q.Acked), labels)
+	if !q.DeadLetters {
+		f.expired.add(float64(q.Expired), labels)
+		f.dropped.add(float64(q.Overflowed), labels)
+	}
 	if q.Subscription {
 		f.missed.add(float64(q.Missed), labels)
 	}
@@ -231,6 +235,14 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	if unknown > 0 {
 		f.dead.add(float64(unknown), append(labels[:2:2], unknownReason))
 	}
+}
+
+// secondsSince returns the age of a time in Unix milliseconds, and 0 for none.
+func secondsSince(then, now int64) float64 {
+	if then == 0 {
+		return 0
+	}
+	return float64(max(0, now-then)) / 1000
 }
 
 // queueChoice has the queues of a group with metrics, if there are too many for all.

@@ -2,11 +2,13 @@ package broker
 
 import (
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,7 +16,9 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // gathered returns the sums of the metrics by name and labels, without the group.
@@ -80,6 +84,46 @@ func TestQueueMetrics(t *testing.T) {
 	if _, ok := got["ferry_queue_messages q"]; ok {
 		t.Error("q does not begin with ot")
 	}
+}
+
+func TestMetricsOfLostMessagesAndOfAges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLeading(t, "a")
+		g.raise(command.VersionCurrent)
+		b := startBroker(t, "a", g, nil)
+		c := attached(t, b, 1)
+		for queue, s := range map[string]api.QueueSettings{
+			"short": {TTLMs: 1000}, "full": {MaxMessages: 1, Overflow: api.OverflowDropNew},
+			"ring": {MaxMessages: 1, Overflow: api.OverflowDropOldest}, "held": {LeaseMs: 600_000},
+		} {
+			c.wantCode(c.send(transport.OpQueueCreate, transport.QueueCreate{OpHeader: c.header(), Queue: queue, Settings: s}), api.CodeOK)
+			c.result(c.publish(queue, "1", "2", "3"))
+		}
+		c.create("later")
+		later := publishOf(c.header(), "later")
+		later.Count, later.Records = 1, appendRecord(nil, &record.Message{DelayMillis: 6000})
+		c.wantCode(c.send(transport.OpPublish, later), api.CodeOK)
+		c.consume("held", 1)
+		held := []transport.Delivery{c.delivery(), c.delivery()}
+		time.Sleep(4 * time.Second)
+		c.wantCode(c.settle(api.ActionExtend, held...), api.CodeOK)
+		time.Sleep(4 * time.Second)
+
+		got := gathered(t, b.QueueMetrics())
+		wantMetrics(t, got, map[string]float64{
+			"ferry_queue_expired_messages_total short": 3, "ferry_queue_dropped_messages_total short": 0,
+			"ferry_queue_dropped_messages_total full": 2, "ferry_queue_dropped_messages_total ring": 2,
+			"ferry_queue_expired_messages_total full": 0, "ferry_queue_oldest_lease_age_seconds full": 0,
+		})
+		for name, want := range map[string]float64{
+			"ferry_queue_oldest_lease_age_seconds held": 8, "ferry_queue_oldest_message_age_seconds full": 8,
+			"ferry_queue_oldest_message_age_seconds later": 2,
+		} {
+			if math.Abs(got[name]-want) > 1 {
+				t.Errorf("%s: %v, want about %v", name, got[name], want)
+			}
+		}
+	})
 }
 
 // Dead letters from before machine version 2 have no reason.

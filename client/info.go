@@ -32,7 +32,7 @@ type QueueInfo struct {
 	Missed      uint64    // messages of the topic that a subscription did not get because it was full
 	Duplicates  uint64    // dropped because the deduplication window had their DedupID
 	DeadLetter  string    // name of the dead-letter queue; "" for a dead-letter queue
-	OldestReady time.Time // when the oldest ready message was enqueued; zero if there is none
+	OldestReady time.Time // when the oldest ready message was enqueued, or its delay ended; zero if there is none
 
 	Groups       uint64 // message groups with messages, and parked ones
 	GroupsParked uint64 // stopped until ResumeGroup

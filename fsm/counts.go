@@ -90,13 +90,16 @@ type QueueCounts struct {
 	MaxMessages   uint64 // 0: no limit
 	MaxBytes      uint64 // 0: no limit
 	Consumers     int    // connected
-	OldestReadyMs int64  // Unix milliseconds; 0: no message is ready
+	OldestReadyMs int64  // since when the oldest ready message has waited, in Unix milliseconds; 0: there is none
+	OldestToken   uint64 // of the oldest lease; 0: there is none
 	Breaker       api.BreakerState
 
 	// Since the queue was created. Those from Delivered on count since machine version 2.
 	Published   uint64
 	Acked       uint64
 	Missed      uint64
+	Expired     uint64
+	Overflowed  uint64
 	Dead        uint64
 	Delivered   uint64
 	Redelivered uint64
@@ -113,8 +116,8 @@ func (s *View) QueueCounts(id uint64) (_ QueueCounts, ok bool) {
 		Name: q.name, DeadLetters: q.deadLetter == 0, Subscription: q.subscription != nil,
 		Messages: q.messageCount(), Ready: q.ready() + q.reservedCount(), Leased: uint64(q.leased.Len()), Bytes: q.bytes,
 		MaxMessages: q.settings.MaxMessages, MaxBytes: q.settings.MaxBytes,
-		Consumers: q.members.Len() - q.detached, OldestReadyMs: q.oldestMillis(),
-		Published: q.published, Acked: q.acked, Missed: q.missed, Dead: q.dead,
+		Consumers: q.members.Len() - q.detached, OldestReadyMs: q.oldestMillis(), OldestToken: s.oldestToken(q),
+		Published: q.published, Acked: q.acked, Missed: q.missed, Expired: q.expired, Overflowed: q.overflowed, Dead: q.dead,
 		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead,
 	}
 	if q.breaker != nil {

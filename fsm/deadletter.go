@@ -21,7 +21,7 @@ func (s *State) deadLetter(q *queue, place uint64, m message, reason, note strin
 	if m.more != nil {
 		d.History, d.Forgotten = m.more.history, m.more.forgotten
 	}
-	m.more = &more{death: d}
+	m.more = &more{death: d, delayEnded: m.more.delayEnd()}
 	m.at, m.expires, m.flags = millis{}, millis{}, m.flags&^(flagsOfTime|flagRequest|flagNoRetry)
 	to := s.queue(q.deadLetter)
 	m.flags &^= flagSuspect

@@ -65,6 +65,8 @@ type more struct {
 	history   []api.Attempt // the last attempts that ended without success, oldest first
 	forgotten uint32        // attempts before those
 	death     *api.Death    // of a dead letter, also while it is parked
+
+	delayEnded int64 // wall clock; 0: it was never delayed or scheduled, see age.go
 }
 
 func (m *message) death() *api.Death {
@@ -118,8 +120,8 @@ func (m *message) restoreFromDLQ(q *queue) {
 		m.attempts, m.failures = m.attempts+d.Attempts, m.failures+d.Failures
 	}
 	m.more = nil
-	if len(d.History) > 0 || d.Forgotten > 0 {
-		m.more = &more{history: d.History, forgotten: d.Forgotten}
+	if len(d.History) > 0 || d.Forgotten > 0 || since.delayEnded != 0 {
+		m.more = &more{history: d.History, forgotten: d.Forgotten, delayEnded: since.delayEnded}
 	}
 	for _, a := range since.history {
 		m.remember(a)
@@ -131,7 +133,11 @@ func (m *message) restoreFromDLQ(q *queue) {
 
 // reset removes attempts, failures and history.
 func (m *message) reset() {
+	end := m.more.delayEnd()
 	m.attempts, m.failures, m.more = 0, 0, nil
+	if end != 0 {
+		m.more = &more{delayEnded: end}
+	}
 	m.flags &^= flagSuspect
 }
 

@@ -210,6 +210,9 @@ func (f *frameWriter) message(o owner, part uint64, place uint64, m *message) bo
 		b = wire.AppendUint(b, v)
 	}
 	f.b = m.more.append(b)
+	if f.version.KeepsDelayEnds() {
+		f.b = wire.AppendUint(f.b, uint64(m.more.delayEnd()))
+	}
 	return true
 }
 
@@ -223,6 +226,11 @@ func (x *restorer) message(c *wire.Cursor) error {
 		size: uint32(c.UintMax(api.MaxMessageBytes)), attempts: c.Uint32(), failures: c.Uint32(),
 		lastToken: c.Uint(), lastEnd: api.Cause(c.Uint8()), at: readMillis(c, deadlineMax),
 		expires: readMillis(c, deadlineMax), subqueue: uint32(c.UintMax(api.MaxGroups)), flags: flags(c.Uint8()), more: readMore(c)}
+	if x.s.version.KeepsDelayEnds() {
+		if end := int64(c.UintMax(command.MaxClock)); end != 0 {
+			m.more = x.s.work.delayEnds.with(m.more, end)
+		}
+	}
 	switch part {
 	case partReturned:
 		k, err := x.readyListOf(h, m.subqueue)
@@ -255,7 +263,7 @@ func insert[M any](set *pages.Map[M], place uint64, m M, c *wire.Cursor) error {
 }
 
 func (m *more) append(b []byte) []byte {
-	if m == nil {
+	if m == nil || m.hasOnlyDelayEnd() {
 		return wire.AppendNil(b)
 	}
 	b = appendAttempts(b, m.history)

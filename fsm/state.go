@@ -74,6 +74,7 @@ type work struct {
 	checkpoint  bool
 	budget      budget
 	backlogs    []backlog // queues that must drop messages, in the order in which they were found
+	delayEnds   delayEnds
 
 	// Of the current command.
 	content  []byte // as it is in the entry

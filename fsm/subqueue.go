@@ -470,6 +470,9 @@ func (s *State) takeWaiting(q *queue, place uint64) (message, bool) {
 		}
 		s.relistSubqueue(q, l)
 	}
+	if m.flags&flagScheduled != 0 && s.version.KeepsDelayEnds() {
+		m.more = s.work.delayEnds.with(m.more, s.clock.WallMillis)
+	}
 	if m.flags&flagReserved != 0 {
 		m.flags &^= flagReserved
 		s.freeReserved(q, place)

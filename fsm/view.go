@@ -64,23 +64,6 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	return i
 }
 
-// oldestMillis returns when the first ready message was published, 0 if there is none. A
-// message that waits for a reserved consumer is ready, too.
-func (q *queue) oldestMillis() (wall int64) {
-	place, n, ok := q.oldestReady()
-	if ok {
-		_, m, _ := q.readyListOf(n).front()
-		wall = m.wall.int64()
-	}
-	if q.reservations != nil {
-		if at, _, _ := q.reservations.Min(); !ok || at < place {
-			m, _ := q.waiting.Get(at)
-			wall = m.wall.int64()
-		}
-	}
-	return wall
-}
-
 // MessageInfo is the state of one message, for tests and tools.
 type MessageInfo struct {
 	State          api.MessageState
@@ -331,13 +314,7 @@ func (c *consumer) info() ConsumerInfo {
 func (s *View) holder(c *consumer) Holder {
 	x, _ := s.sessions.Get(c.session)
 	q, _ := s.queues.Get(c.queue)
-	h := Holder{ConsumerInfo: c.info(), Serial: c.serial, Session: x.id, Node: x.node, Queue: q.name}
-	c.held.Scan(func(_, place uint64) bool {
-		l, _ := q.leased.Get(place)
-		h.OldestToken = l.token
-		return false
-	})
-	return h
+	return Holder{ConsumerInfo: c.info(), Serial: c.serial, Session: x.id, Node: x.node, Queue: q.name, OldestToken: c.oldestToken(q)}
 }
 
 // Holders returns the consumers of a session.

@@ -82,6 +82,10 @@ func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 // EditsMessages reports whether an Amend can replace the record of a message.
 func (v Version) EditsMessages() bool { return v >= 2 }
 
+// KeepsDelayEnds reports whether a message remembers when its delay ended, so that the age of
+// a queue's oldest message does not include the delay.
+func (v Version) KeepsDelayEnds() bool { return v >= 3 }
+
 // Mistakes of an entry, wrapped with the place where they are. No client can cause
 // one: a node that meets one must stop.
 var (

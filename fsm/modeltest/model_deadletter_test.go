@@ -14,6 +14,7 @@ import (
 // timers end are moved at the end of the entry, in the order that the machine chose.
 func (m *Model) deadLetter(q *queue, msg *message, reason, note string) {
 	m.answerRequest(msg, api.CodeDeadLettered)
+	m.release(msg)
 	if q.dlq == nil {
 		q.dead++
 		q.remove(msg)
@@ -49,7 +50,7 @@ func (m *Model) moveOrPark(q *queue, msg *message) {
 func (m *Model) moveToDLQ(q *queue, msg *message) {
 	q.remove(msg)
 	q.dead++
-	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, status: ready, death: msg.death})
+	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, released: msg.released, status: ready, death: msg.death})
 }
 
 // moveParked moves parked messages to their dead-letter queues in order, as many as fit.

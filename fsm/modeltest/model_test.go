@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -72,6 +73,7 @@ type message struct {
 	draft    Draft
 	subqueue *subqueue
 	enqueued int64 // wall clock
+	released int64 // wall clock at which it last stopped being scheduled; 0: never
 	status   status
 	at       int64 // scheduled: wall clock, or steady clock if delayed; retrying: lease clock
 	delayed  bool  // scheduled by the steady clock
@@ -323,14 +325,20 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	return i
 }
 
-// oldestReady returns when the ready message with the lowest sequence number was published.
-func (q *queue) oldestReady() int64 {
+// oldestReady returns the earliest time since which one of the first ready messages has waited:
+// of at most 64, up to the first that had no delay.
+func (q *queue) oldestReady() (since int64) {
+	var times []int64
 	for _, msg := range q.messages {
-		if msg.status == ready {
-			return msg.enqueued
+		if msg.status != ready {
+			continue
+		}
+		times = append(times, cmp.Or(msg.released, msg.enqueued))
+		if since = slices.Min(times); msg.released == 0 || len(times) == 64 {
+			break
 		}
 	}
-	return 0
+	return since
 }
 
 func (msg *message) info(now command.Clock) fsm.MessageInfo {

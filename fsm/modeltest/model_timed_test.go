@@ -37,6 +37,7 @@ func ttlOf(s api.QueueSettings, d Draft) int64 {
 // setTimes sets the state and the times of a message: it is ready after wait, and expires
 // after its TTL or at the deadline, whichever is first.
 func (m *Model) setTimes(msg *message, wait int64, forWall bool, life, deadline int64) {
+	m.release(msg)
 	ready := m.now() + wait
 	msg.status, msg.at, msg.expires, msg.delayed, msg.steady = status(api.MessageReady), 0, deadline, false, false
 	if life != 0 && (deadline == 0 || ready+life < deadline) {
@@ -52,6 +53,13 @@ func (m *Model) setTimes(msg *message, wait int64, forWall bool, life, deadline 
 	if wait > 0 && forWall {
 		msg.at = m.clock.WallMillis + wait
 		msg.expires = max(0, msg.expires-ready)
+	}
+}
+
+// release notes the end of a message's delay. It is called before the state of a message changes.
+func (m *Model) release(msg *message) {
+	if msg.status == scheduled && m.version >= 3 {
+		msg.released = m.clock.WallMillis
 	}
 }
 
@@ -103,6 +111,7 @@ func (m *Model) runQueueTimers(q *queue, wall bool, now int64) {
 		if msg.steady && !msg.delayed {
 			msg.expires += m.clock.SteadyMillis
 		}
+		m.release(msg)
 		msg.status, msg.at, msg.delayed = ready, 0, false
 		q.updateTurns()
 	}

@@ -18,7 +18,7 @@ type QueueInfo struct {
 	Dead          uint64
 	Purged        uint64
 	DeadLetter    string // name of its dead-letter queue; "" for a dead-letter queue
-	OldestReadyMs int64  `body:"required"` // time when the oldest ready message was enqueued, Unix milliseconds; 0: there is none
+	OldestReadyMs int64  `body:"required"` // time when the oldest ready message was enqueued or its delay ended, Unix milliseconds; 0: there is none
 
 	// Added later:
 

@@ -1,0 +1,126 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A message waits for a consumer from when it was published, or from the end of its delay.
+
+// waitsSince returns when a message began to wait for a consumer, and whether it was delayed
+// or scheduled until then.
+func (m *message) waitsSince() (wall int64, delayed bool) {
+	if end := m.more.delayEnd(); end != 0 {
+		return end, true
+	}
+	return m.wall.int64(), false
+}
+
+// delayEnd returns the wall clock at which a message's delay ended, 0 if it had none.
+func (m *more) delayEnd() int64 {
+	if m == nil {
+		return 0
+	}
+	return m.delayEnded
+}
+
+func (m *more) hasOnlyDelayEnd() bool {
+	return m.delayEnded != 0 && len(m.history) == 0 && m.forgotten == 0 && m.death == nil
+}
+
+// delayEnds lets the messages whose delays end at the same time share one more, so that they
+// need no more memory than others.
+type delayEnds struct{ last *more }
+
+// with returns a message's more with another end of its delay. old may be nil.
+func (d *delayEnds) with(old *more, wall int64) *more {
+	if old != nil {
+		x := *old
+		x.delayEnded = wall
+		return &x
+	}
+	if d.last.delayEnd() != wall {
+		d.last = &more{delayEnded: wall}
+	}
+	return d.last
+}
+
+// ageLooks is the most ready messages among which the oldest is searched.
+const ageLooks = 64
+
+// oldestMillis returns since when the oldest ready message has waited, 0 if there is none. A
+// message for which a consumer is reserved counts as ready. The search goes by sequence number
+// and ends with the first message that had no delay, as those behind it were published later.
+func (q *queue) oldestMillis() (wall int64) {
+	type candidate struct {
+		place   uint64
+		since   int64
+		delayed bool
+	}
+	first, from := make([]candidate, 0, 4), 0
+	// add reports whether the next message of the same list is needed too.
+	add := func(place uint64, m message) bool {
+		since, delayed := m.waitsSince()
+		first = append(first, candidate{place, since, delayed})
+		if delayed && len(first)-from < ageLooks {
+			return true
+		}
+		from = len(first)
+		return false
+	}
+	if place, p, ok := q.packed.front(); ok {
+		add(place, p.message())
+	}
+	if q.returned.Len() > 0 {
+		q.returned.Scan(add)
+	}
+	if from = len(first); q.subqueues != nil {
+		q.subqueues.where.Scan(func(place uint64, n uint32) bool {
+			list := q.readyListOf(n)
+			m, returned := list.returned.Get(place)
+			if !returned { // no packed message is before it
+				_, p, _ := list.packed.front()
+				m = p.message()
+			}
+			return add(place, m)
+		})
+	}
+	if from = len(first); q.reservations != nil {
+		q.reservations.Scan(func(place, _ uint64) bool {
+			m, _ := q.waiting.Get(place)
+			return add(place, m)
+		})
+	}
+	slices.SortFunc(first, func(a, b candidate) int { return cmp.Compare(a.place, b.place) })
+	for _, c := range first[:min(len(first), ageLooks)] {
+		if wall = sooner(wall, c.since); !c.delayed {
+			break
+		}
+	}
+	return wall
+}
+
+// oldestToken returns the token of the queue's oldest lease, 0 if it has none.
+func (s *View) oldestToken(q *queue) (token uint64) {
+	if q.leased.Len() == 0 {
+		return 0
+	}
+	q.members.Scan(func(serial uint64, _ struct{}) bool {
+		c, _ := s.consumers.Get(serial)
+		if t := c.oldestToken(q); t != 0 && (token == 0 || t < token) {
+			token = t
+		}
+		return true
+	})
+	return token
+}
+
+// oldestToken returns the token of the lease that a consumer has held longest, 0 if it has none.
+func (c *consumer) oldestToken(q *queue) uint64 {
+	_, place, ok := c.held.Min()
+	if !ok {
+		return 0
+	}
+	l, _ := q.leased.Get(place)
+	return l.token
+}
