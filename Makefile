@@ -2,8 +2,10 @@
 
 VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Version=$(VERSION)
-RELEASED  := a5fe9ad
+RELEASED  := 80cf660b
 OLD       := build/released-$(RELEASED)
+OLDEST    := build/released-a5fe9ad
+RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_FIRST_RELEASE='$(abspath $(OLDEST))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
 BENCH_OUT ?=
@@ -40,17 +42,17 @@ test-long: ## the long forms of tests that make test keeps short (30 min)
 	go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 
-$(OLD): # the program of the last release
-	scripts/build-release.sh $(RELEASED) $@
+build/released-%: # the program of a release
+	scripts/build-release.sh $* $@
 
 test-console: ## the web console in Chromium, alerts and dashboard in Prometheus (installed from Debian if missing)
 	scripts/test-console.sh
 
-test-access: build $(OLD) ## TLS, users and rights with real processes (3 min; root)
-	FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(abspath $(OLD))' go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
+test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
+	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
-test-upgrade: $(OLD) ## upgrade a cluster of the last release under load, and go back (1 min)
-	FERRY_RELEASED='$(abspath $(OLD))' go test -tags upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
+test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first release under load, and go back (2 min)
+	$(RELEASES) go test -tags upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 
 jepsen: build $(OLD) ## break real clusters in 26 ways, with both sets of workloads (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen

@@ -17,6 +17,9 @@ import (
 
 func newUsersDriver(t *testing.T) *driver {
 	d := &driver{t: t, s: New(1)}
+	if recordDriver != nil {
+		recordDriver(d)
+	}
 	d.ok(&command.SetVersion{Version: command.VersionUsers})
 	return d
 }

@@ -15,23 +15,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// recordedFiles have the logs of machine version 2.
-var recordedFiles = []string{"testdata/version2/scripts.gob.gz", "testdata/version2/traffic.gob.gz",
-	"testdata/version2/limits.gob.gz", historiesFile}
-
-const historiesFile = "testdata/version2/histories.gob.gz"
-
-// A refactoring does not change the results, effects, deadlines and snapshots of the recorded
-// logs. testdata/version2/README.md describes the logs, and how to record them again.
-func TestRecordedLogsGiveEqualOutcomes(t *testing.T) {
-	seen := replayLogs(t, readLogs(t, recordedFiles...), func(t *testing.T, s *State) {
-		if s.Version() != 2 {
-			t.Errorf("machine version %d, want 2", s.Version())
-		}
-	})
-	seen.check(t, command.KindAwait, api.Code(len(codeNames)-1))
-}
-
 func readLogs(t *testing.T, files ...string) (all []recorded.Log) {
 	t.Helper()
 	for _, name := range files {
@@ -131,7 +114,7 @@ func namesOf(commands []command.Command) string {
 }
 
 // difference compares the outcome of an entry with the recorded one, and names the first part
-// that is not the same. Released logs have no texts.
+// that is not the same. The logs of version 1 have no texts.
 func difference(want, got *recorded.Entry) error {
 	if want.Deadline != "" {
 		for _, x := range []struct{ part, got, want string }{
@@ -243,27 +226,26 @@ func (c *coverage) add(commands []command.Command, a *Applied) {
 	}
 }
 
-// check reports each command, code and cause that no log has. last and lastCode are the last of
-// the machine version; without lists the causes that the logs cannot have. The machine never
+// check reports each command, code and cause of a release that no log has. The machine never
 // answers Unsupported.
-func (c *coverage) check(t *testing.T, last command.Kind, lastCode api.Code, without ...api.Cause) {
+func (c *coverage) check(t *testing.T, r release) {
 	t.Helper()
 	if c.missing > 0 {
 		t.Logf("%d logs failed or were not replayed: commands and codes are not counted", c.missing)
 		return
 	}
-	for k := command.KindLeader; k <= last; k++ {
+	for k := command.KindLeader; k <= r.lastKind; k++ {
 		if !c.kinds[k] {
 			t.Errorf("no log has a command of kind %d", k)
 		}
 	}
-	for code := api.CodeOK; code <= lastCode; code++ {
+	for code := api.CodeOK; code <= api.CodeDeadLettered; code++ {
 		if !c.codes[code] && code != api.CodeUnsupported {
 			t.Errorf("no log has the code %s", codeNames[code])
 		}
 	}
 	for cause, name := range causeNames {
-		if !c.causes[cause] && !slices.Contains(without, cause) {
+		if !c.causes[cause] && cause <= r.lastCause && !slices.Contains(r.without, cause) {
 			t.Errorf("no log has the cause %s", name)
 		}
 	}

@@ -18,10 +18,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// TestRecordLogs writes the logs that TestRecordedLogsGiveEqualOutcomes replays, and prints which
-// outcomes have changed. testdata/version2/README.md says when to record them again:
-//
-//	go test -tags record ./fsm -run '^TestRecordLogs$' -v
+// TestRecordLogs writes the logs of the newest machine version when it is released.
+// testdata/released/README.md has the steps.
 func TestRecordLogs(t *testing.T) {
 	var scripts []recorded.Log
 	files, err := filepath.Glob("testdata/*.txt")
@@ -31,23 +29,18 @@ func TestRecordLogs(t *testing.T) {
 	for _, file := range files {
 		scripts = append(scripts, recordScript(t, file, false), recordScript(t, file, true))
 	}
-	histories, err := recorded.Read(historiesFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for i, logs := range [][]recorded.Log{scripts, recordTraffic(t), recordLimits(t), histories} {
+	folder := fmt.Sprint("testdata/released/version", command.VersionCurrent)
+	for name, logs := range map[string][]recorded.Log{
+		"scripts": scripts, "traffic": recordTraffic(t), "limits": recordTests(t, testsOfLimits), "users": recordTests(t, testsOfUsers),
+		"histories": readLogs(t, filepath.Join(folder, "histories.gob.gz")),
+	} {
 		for k := range logs {
-			setOutcomes(t, &logs[k])
+			setOutcomes(t, &logs[k], name == "users")
 		}
 		if t.Failed() {
 			t.FailNow()
 		}
-		before, err := recorded.Read(recordedFiles[i])
-		if err != nil && !os.IsNotExist(err) {
-			t.Fatal(err)
-		}
-		reportChanges(t, before, logs)
-		if err := recorded.Write(recordedFiles[i], logs); err != nil {
+		if err := recorded.Write(filepath.Join(folder, name+".gob.gz"), logs); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -74,8 +67,9 @@ func recordEntry(l *recorded.Log) func(*State, []byte) {
 // digestBytes is the length of the recorded digests and hashes.
 const digestBytes = 4
 
-// setOutcomes applies a log and records the outcome of each entry.
-func setOutcomes(t *testing.T, l *recorded.Log) {
+// setOutcomes applies a log and records the outcome of each entry. With snapshot, it also records
+// the snapshot in the middle.
+func setOutcomes(t *testing.T, l *recorded.Log, snapshot bool) {
 	s := New(l.Group)
 	for i := range l.Entries {
 		e := &l.Entries[i]
@@ -89,45 +83,24 @@ func setOutcomes(t *testing.T, l *recorded.Log) {
 		setOutcome(e, s, &a)
 		hash := s.Hash()
 		e.Digest, e.Hash = e.Digest[:digestBytes], hash[:digestBytes]
+		if snapshot && i == len(l.Entries)/2 {
+			var b bytes.Buffer
+			if _, err := s.Snapshot().WriteTo(&b); err != nil {
+				t.Fatal(err)
+			}
+			l.Snapshot, l.SnapshotAt = b.Bytes(), i+1
+		}
 	}
 	if err := s.Check(); err != nil {
 		t.Fatalf("%s: %v", l.Name, err)
 	}
 }
 
-// reportChanges prints the first entry of each log whose outcome has changed, and the number of
-// entries with other texts. Digests and snapshots do not count: after the first change all differ.
-func reportChanges(t *testing.T, before, now []recorded.Log) {
-	old := map[string][]recorded.Entry{}
-	for _, l := range before {
-		old[l.Name] = l.Entries
-	}
-	for _, l := range now {
-		first, changed := "", 0
-		for i, was := range old[l.Name] {
-			if i == len(l.Entries) || !bytes.Equal(was.Entry, l.Entries[i].Entry) {
-				t.Logf("%s: the commands are different from entry %d on", l.Name, i+1)
-				break
-			}
-			if err := difference(&was, &l.Entries[i]); err != nil && first == "" {
-				first = fmt.Sprintf("entry %d: %v", i+1, err)
-			}
-			was.Digest, was.Hash = nil, nil
-			if difference(&was, &l.Entries[i]) != nil {
-				changed++
-			}
-		}
-		if first != "" {
-			t.Logf("%s: results, effects or deadlines of %d entries are different; first %s", l.Name, changed, first)
-		}
-	}
-}
-
 // changing matches the input of a block that makes an entry.
 var changing = regexp.MustCompile(`(?m)^(at |[a-z-]+ s\d)`)
 
-// recordScript runs a script at version 2. A raised one begins at version 1 and is raised in the
-// middle.
+// recordScript runs a script at the newest version. A raised one begins at version 1 and is raised
+// in the middle.
 func recordScript(t *testing.T, file string, raised bool) recorded.Log {
 	text, err := os.ReadFile(file)
 	if err != nil {
@@ -136,17 +109,18 @@ func recordScript(t *testing.T, file string, raised bool) recorded.Log {
 	l := recorded.Log{Name: filepath.Base(file), Group: 7}
 	r := newScript(t)
 	r.sent = recordEntry(&l)
+	raise := fmt.Sprint("version ", command.VersionCurrent)
 	if raised {
 		l.Name += " raised"
 	} else {
-		r.block("version 2")
+		r.block(raise)
 		r.shifted = 1
 	}
 	blocks := strings.Split(string(text), "\n\n")
 	for i, block := range blocks {
 		input, _, _ := strings.Cut(block, "----")
 		if raised && i >= len(blocks)/2 && changing.MatchString(input) {
-			input += "\nversion 2"
+			input += "\n" + raise
 			raised = false
 		}
 		r.block(input)
@@ -154,8 +128,41 @@ func recordScript(t *testing.T, file string, raised bool) recorded.Log {
 	return l
 }
 
-// recordLimits runs tests that reach limits which no test can lower, and records their entries.
-func recordLimits(t *testing.T) (logs []recorded.Log) {
+type namedTest struct {
+	name string
+	test func(*testing.T)
+}
+
+// testsOfLimits reach limits which no test can lower.
+var testsOfLimits = []namedTest{
+	{"detached consumers", TestDetachedConsumersAreCounted},
+	{"end of grace", TestAttachStopsTheEndOfGrace},
+	{"history", TestHistoryIsCut},
+	{"long queue", changeLongQueue},
+	{"looks", TestLooksInVainAreBounded},
+	{"missed", TestMissedAsPlanned},
+	{"of a session", reachLimitsOfSession},
+	{"refusals", refuseEverything},
+	{"refused by several", TestRefusedBySeveral},
+	{"sessions", TestDetachedSessionsMakeRoom},
+	{"subscriptions", TestSubscribeSaysWhatIsDifferent},
+	{"unused queue", TestQueueWithDetachedConsumersIsUnused},
+	{"words", TestFilterWordsAreBounded},
+}
+
+// testsOfUsers have the commands that neither scripts nor histories have.
+var testsOfUsers = []namedTest{
+	{"revisions", TestUsersChangeOnlyFromTheRevisionThatWasRead},
+	{"attach", TestSessionNeedsAnAttachOfItsUserByCurrentRules},
+	{"adoption", TestSubscribingAgainAdoptsASubscription},
+	{"changes of rights", TestSessionsAndSubscriptionsFollowRandomChangesOfRights},
+	{"required subscription", TestRequiredSubscriptionStopsWithoutManageOnItsTopic},
+	{"tokens", TestTokenCannotGetAnotherHash},
+	{"unreadable", TestUnreadableMessagesWait},
+}
+
+// recordTests runs tests, and records the entries of their drivers.
+func recordTests(t *testing.T, tests []namedTest) (logs []recorded.Log) {
 	var all []*recorded.Log
 	recordDriver = func(d *driver) {
 		_, name, _ := strings.Cut(d.t.Name(), "/")
@@ -165,24 +172,7 @@ func recordLimits(t *testing.T) (logs []recorded.Log) {
 		d.do(&command.SetVersion{Version: command.VersionCurrent})
 	}
 	defer func() { recordDriver = nil }()
-	for _, x := range []struct {
-		name string
-		test func(*testing.T)
-	}{
-		{"detached consumers", TestDetachedConsumersAreCounted},
-		{"end of grace", TestAttachStopsTheEndOfGrace},
-		{"history", TestHistoryIsCut},
-		{"long queue", changeLongQueue},
-		{"looks", TestLooksInVainAreBounded},
-		{"missed", TestMissedAsPlanned},
-		{"of a session", reachLimitsOfSession},
-		{"refusals", refuseEverything},
-		{"refused by several", TestRefusedBySeveral},
-		{"sessions", TestDetachedSessionsMakeRoom},
-		{"subscriptions", TestSubscribeSaysWhatIsDifferent},
-		{"unused queue", TestQueueWithDetachedConsumersIsUnused},
-		{"words", TestFilterWordsAreBounded},
-	} {
+	for _, x := range tests {
 		t.Run(x.name, x.test)
 	}
 	for _, l := range all {

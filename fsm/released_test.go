@@ -2,6 +2,8 @@ package fsm
 
 import (
 	"bytes"
+	"fmt"
+	"path/filepath"
 	"testing"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -9,22 +11,61 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// release describes the logs of a released machine version in testdata/released.
+type release struct {
+	version   command.Version
+	lastKind  command.Kind
+	lastCause api.Cause
+	without   []api.Cause // that the logs cannot have
+}
+
+var releases = []release{
+	{1, command.KindAwait, api.CauseRequeued, []api.Cause{api.CauseSessions, api.CauseRequests}},
+	{2, command.KindAccessSet, api.CauseUnreadable, nil},
+}
+
 // A log of a released build has the same results, effects and snapshots in this one. During
-// an upgrade replicas compare them, and one that differs is rebuilt.
+// an upgrade replicas compare them, and one that differs is rebuilt. The state at its end can
+// be raised to the newest machine version.
 func TestReleasedLogsGiveEqualDigests(t *testing.T) {
-	seen := replayLogs(t, releasedLogs(t), func(t *testing.T, s *State) {
-		if s.Version() != command.VersionFirst {
-			t.Errorf("machine version %d, want %d", s.Version(), command.VersionFirst)
-		}
-	})
-	seen.check(t, command.KindAwait, api.CodeDeadLettered, api.CauseSessions, api.CauseRequests, api.CauseSettings, api.CauseFilter, api.CauseOtherTopic, api.CausePlainQueue)
+	for _, r := range releases {
+		t.Run(fmt.Sprint("version ", r.version), func(t *testing.T) {
+			replayLogs(t, r.logs(t), func(t *testing.T, s *State) {
+				if s.Version() != r.version {
+					t.Errorf("machine version %d, want %d", s.Version(), r.version)
+				}
+				checkRaise(t, s)
+			}).check(t, r)
+		})
+	}
+}
+
+// checkRaise raises a state to the newest version, and checks it and its snapshot.
+func checkRaise(t *testing.T, s *State) {
+	t.Helper()
+	_, err := s.Apply(s.Index()+1, entryOf(s.Clock(), &command.SetVersion{Version: command.VersionCurrent}))
+	if err == nil {
+		err = s.Check()
+	}
+	if err != nil {
+		t.Fatalf("raised: %v", err)
+	}
+	if copyOf(t, s).Hash() != s.Hash() {
+		t.Error("the raised state is different after a snapshot")
+	}
 }
 
 // A snapshot of a released build is restored, has the same bytes when it is written again,
 // and can apply the rest of the log.
 func TestReleasedSnapshotsAreRestored(t *testing.T) {
+	for _, r := range releases {
+		t.Run(fmt.Sprint("version ", r.version), func(t *testing.T) { restoreSnapshots(t, r.logs(t)) })
+	}
+}
+
+func restoreSnapshots(t *testing.T, logs []recorded.Log) {
 	restored := 0
-	for _, l := range releasedLogs(t) {
+	for _, l := range logs {
 		if len(l.Snapshot) == 0 {
 			continue
 		}
@@ -51,6 +92,11 @@ func TestReleasedSnapshotsAreRestored(t *testing.T) {
 	}
 }
 
-func releasedLogs(t *testing.T) []recorded.Log {
-	return readLogs(t, "testdata/released/scripts.gob.gz", "testdata/released/histories.gob.gz")
+func (r release) logs(t *testing.T) []recorded.Log {
+	t.Helper()
+	files, err := filepath.Glob(fmt.Sprintf("testdata/released/version%d/*.gob.gz", r.version))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("no logs of version %d: %v", r.version, err)
+	}
+	return readLogs(t, files...)
 }

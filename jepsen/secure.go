@@ -15,7 +15,7 @@ import (
 // With Options.Secure, the nodes require TLS and credentials. The harness logs in with the
 // administrator's certificate, and the workloads with the token of workloadUser.
 //
-// An upgrade is different, because the old program has neither TLS nor users. Each upgraded node
+// An upgrade is different, because it also moves the cluster to TLS and users. Each upgraded node
 // gets its certificate with --tls accept, and the user is added at the end. The workloads keep
 // their plain connections.
 

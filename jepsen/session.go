@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
@@ -257,7 +258,7 @@ type Options struct {
 	// Binary is the ferry program under test. Required.
 	Binary string
 	// Old is the program with which the run "upgrade" begins; "": Binary with
-	// machine version 1.
+	// the machine version before its newest.
 	Old string
 	// Dir is the folder for the report. Required.
 	Dir string
@@ -366,7 +367,7 @@ func (o Options) oldProgram() (binary string, args []string) {
 	if o.Old != "" {
 		return o.Old, nil
 	}
-	return o.Binary, []string{"--machine-version", "1"}
+	return o.Binary, []string{"--machine-version", fmt.Sprint(command.VersionCurrent - 1)}
 }
 
 // Validate returns every mistake, after defaults.

@@ -3,6 +3,7 @@
 package jepsen
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"strings"
@@ -19,18 +20,10 @@ import (
 
 const upgradeMax = 8 * time.Minute
 
-// releasedBinary returns the program of the last release, which make test-upgrade
-// builds.
-func releasedBinary(t *testing.T) string {
-	t.Helper()
-	path := os.Getenv("FERRY_RELEASED")
-	require.NotEmpty(t, path, "FERRY_RELEASED does not name the program of the last release; use make test-upgrade")
-	return path
-}
-
 // fleet starts each node with its own edition of the program.
 type fleet struct {
-	released string
+	released string // the program
+	version  int    // its newest machine version
 	mu       sync.Mutex
 	runs     map[string]edition // by node
 }
@@ -38,8 +31,8 @@ type fleet struct {
 type edition int
 
 const (
-	lastRelease edition = iota
-	thisHeld            // this build, which holds the cluster at machine version 1
+	theRelease edition = iota
+	thisHeld           // this build, which holds the cluster at the machine version of the release
 	thisBuild
 )
 
@@ -53,10 +46,10 @@ func (f *fleet) start(name, binary string, args []string, log string) (*nodes.Pr
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch f.runs[name] {
-	case lastRelease:
+	case theRelease:
 		binary = f.released
 	case thisHeld:
-		args = append(args[:len(args):len(args)], "--machine-version", "1")
+		args = append(args[:len(args):len(args)], "--machine-version", fmt.Sprint(f.version))
 	}
 	return nodes.StartProcess(name, binary, args, log)
 }
@@ -113,21 +106,27 @@ func (u *rollout) awaitGroup(what string, met func(client.GroupInfo) bool) {
 	}, what)
 }
 
-// Under load, a cluster of the last release is upgraded, downgraded while its
-// machine version is held, and upgraded again. No message is lost, no node fails,
-// and no replica is rebuilt. After the version is raised, the cluster refuses a node
-// of the last release.
+// Under load, a cluster of a release is upgraded, downgraded while its machine version is
+// held, and upgraded again. No message is lost, no node fails, and no replica is rebuilt.
+// After the version is raised, the cluster refuses a node of the release.
 func TestRollingUpgrade(t *testing.T) {
-	f := &fleet{released: releasedBinary(t), runs: map[string]edition{}}
+	t.Run("last release", func(t *testing.T) { rollingUpgrade(t, "FERRY_RELEASED", 2) })
+	t.Run("first release", func(t *testing.T) { rollingUpgrade(t, "FERRY_FIRST_RELEASE", 1) })
+}
+
+func rollingUpgrade(t *testing.T, variable string, version int) {
+	f := &fleet{released: os.Getenv(variable), version: version, runs: map[string]edition{}}
+	require.NotEmpty(t, f.released, "%s does not name the program of a release; use make test-upgrade", variable)
 	s := startFor(t, nodes.Options{Start: f.start}, upgradeMax)
 	u := &rollout{traffic: s.traffic(300), fleet: f}
 	u.servers = maps.Clone(u.serverIDs())
+	u.awaitGroup("the machine version of the release", func(g client.GroupInfo) bool { return g.MachineVersion == version })
 
 	u.replaceAll(thisHeld)
 	u.awaitGroup("why the version is held", func(g client.GroupInfo) bool {
-		return g.MachineVersion == 1 && strings.Contains(g.VersionNote, "was started with --machine-version 1")
+		return g.MachineVersion == version && strings.Contains(g.VersionNote, fmt.Sprint("was started with --machine-version ", version))
 	})
-	u.replaceAll(lastRelease)
+	u.replaceAll(theRelease)
 	u.replaceAll(thisBuild)
 	u.awaitGroup("the newest machine version", func(g client.GroupInfo) bool {
 		return g.MachineVersion == int(command.VersionCurrent) && g.VersionNote == ""
@@ -136,7 +135,7 @@ func TestRollingUpgrade(t *testing.T) {
 	late := u.follower()
 	healed := u.hurt("replaced", late, false)
 	require.NoError(t, late.Stop(u.ctx))
-	f.set(late.Name, lastRelease)
+	f.set(late.Name, theRelease)
 	require.NoError(t, late.Start())
 	u.awaitGroup("the name of the refused node", func(g client.GroupInfo) bool {
 		return strings.Contains(g.VersionNote, "node "+late.Name+" runs build")

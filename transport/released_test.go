@@ -14,11 +14,17 @@ import (
 // TestReleasedFramesAreUnderstood decodes the frames of a released build and encodes
 // them again. Each value must be where it was; only new values may follow.
 func TestReleasedFramesAreUnderstood(t *testing.T) {
+	for _, release := range []string{"a5fe9ad", "80cf660b"} {
+		t.Run(release, func(t *testing.T) { checkReleasedFrames(t, "testdata/released-"+release+".txt") })
+	}
+}
+
+func checkReleasedFrames(t *testing.T, path string) {
 	known := map[string]sample{}
 	for _, s := range samples(t) {
 		known[s.name] = s
 	}
-	f, err := os.Open("testdata/released-a5fe9ad.txt")
+	f, err := os.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ package modeltest
 import (
 	"flag"
 	"fmt"
+	"os"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -14,10 +15,8 @@ import (
 )
 
 // TestRecordHistories writes random histories for the replay test of package fsm. From 300
-// histories it takes one after the other while the next adds at least two new outcomes or states. New
-// histories are needed only for a new command:
-//
-//	go test -tags record ./fsm/modeltest -run '^TestRecordHistories$'
+// histories it takes one after the other while the next adds at least two new outcomes or states.
+// ../testdata/released/README.md says when.
 func TestRecordHistories(t *testing.T) {
 	for name, value := range map[string]string{"rapid.seed": "1", "rapid.checks": "300"} {
 		if err := flag.Set(name, value); err != nil {
@@ -58,7 +57,11 @@ func TestRecordHistories(t *testing.T) {
 		}
 		logs = append(logs, all[best].recorded(fmt.Sprint("history ", best)))
 	}
-	if err := recorded.Write("../testdata/version2/histories.gob.gz", logs); err != nil {
+	folder := fmt.Sprint("../testdata/released/version", command.VersionCurrent)
+	if err := os.MkdirAll(folder, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	if err := recorded.Write(folder+"/histories.gob.gz", logs); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -63,7 +63,7 @@ func (c *cluster) restartAsLeader(n *nodes.Node) {
 
 func TestUsersCanBeAddedAfterARollingUpgrade(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nodes.Options{Binary: releasedBuild(t)})
+	c := startCluster(t, nodes.Options{Binary: firstRelease(t)})
 	c.createQueues("orders")
 	p := produce(t, dial(t, c.URL(0), ""), "orders", "shop")
 	for i, n := range c.Nodes() {

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -16,25 +15,65 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vmihailenco/msgpack/v5"
 
+	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // A program that was built with the Go client of a released build gets the answers that it
-// knows. testdata/released/session has a session of commit a5fe9ad's client with a node of
-// that commit, and the program that recorded it. Here the same frames go to a node of this
-// build, under the machine version of that commit. Each answer must be equal; only values at
-// the end of an array may be added.
+// knows. testdata/released has a session of each release's client with a node of that release,
+// and the program that recorded them. Here the same frames go to a node of this build. Each
+// answer must be equal; only values at the end of an array may be added.
 func TestReleasedClientSession(t *testing.T) {
 	t.Parallel()
-	o := newOneNode(t)
-	o.args = append(o.args, "--machine-version", "1")
-	o.start(t)
+	for _, c := range []struct {
+		release string
+		version machine.Version
+		before  uint64 // entries before the session; 0: as in every new node
+	}{{"a5fe9ad", 1, 0}, {"80cf660b", 2, 17}, {"80cf660b", machine.VersionCurrent, 17}} {
+		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
+			o := newOneNode(t)
+			o.args = append(o.args, "--machine-version", fmt.Sprint(c.version))
+			o.start(t)
+			require.Eventually(t, func() bool { return o.machineVersion(t) == c.version }, time.Minute, 20*time.Millisecond)
+			replaySession(t, o, released(c.release, "session.txt"), c.before)
+		})
+	}
+}
+
+// machineVersion returns the version in force. It opens no session, which would be an entry.
+func (o *oneNode) machineVersion(t *testing.T) (v machine.Version) {
+	if _, rest, found := strings.Cut(o.ferry(t, "", "cluster", "status").out, "machine version "); found {
+		_, _ = fmt.Sscanf(rest, "%d", &v)
+	}
+	return v
+}
+
+// fillLog adds entries that change nothing, until the log has a given length. Raising the machine
+// version takes one entry or several, and the answers of a session have the indexes.
+func fillLog(t *testing.T, conn net.Conn, length uint64) {
+	for index := uint64(0); index != length; {
+		unknown := transport.Attach{Handle: 100, Session: api.SessionID{1}, Epoch: 1}
+		_, err := conn.Write(transport.AppendFrame(nil, transport.Frame{Op: transport.OpAttach, Stream: 1000, Payload: unknown.AppendTo(nil)}))
+		require.NoError(t, err)
+		frame, err := transport.ReadFrame(conn, nil, transport.PeerFrameMax)
+		require.NoError(t, err)
+		var events transport.Events
+		require.NoError(t, events.Decode(frame.Payload))
+		require.Len(t, events.Results, 1)
+		require.Greater(t, events.Results[0].Index, index)
+		index = events.Results[0].Index
+		require.LessOrEqual(t, index, length)
+	}
+}
+
+func replaySession(t *testing.T, o *oneNode, path string, before uint64) {
 	conn, err := net.Dial("tcp", strings.TrimPrefix(o.url, "ferry://"))
 	require.NoError(t, err)
 	defer conn.Close()
 	require.NoError(t, conn.SetDeadline(time.Now().Add(time.Minute)))
 
-	f, err := os.Open(filepath.Join("testdata", "released", "session", "session.txt"))
+	f, err := os.Open(path)
 	require.NoError(t, err)
 	defer f.Close()
 	answers := map[string]any{} // of this node, that the recording has not had yet
@@ -66,6 +105,9 @@ func TestReleasedClientSession(t *testing.T) {
 			}
 			delete(answers, key)
 			compared++
+		}
+		if recorded.Op == transport.OpHelloOK {
+			fillLog(t, conn, before)
 		}
 	}
 	require.NoError(t, lines.Err())

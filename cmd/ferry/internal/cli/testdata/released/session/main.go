@@ -1,6 +1,8 @@
 // Command session records the frames between a node and the Go client that this command is
 // compiled with. It prints one frame per line: ">" from the client, "<" from the node. The
-// node must be new, and the only one of its cluster. Run it in a checkout of the released build:
+// node must be without data, the only one of its cluster, and at its newest machine version.
+// Purge a missing queue three times first, so that its log is longer than a new one. Run the
+// command in a checkout of the released build, without the files for later builds:
 //
 //	go run ./cmd/ferry/internal/cli/testdata/released/session ferry://127.0.0.1:7700 > session.txt
 package main
@@ -69,6 +71,8 @@ func printFrames(from string, b []byte) []byte {
 	return b
 }
 
+var steps = []func(context.Context, *client.Conn){queues, messages, topics, operators}
+
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -79,10 +83,9 @@ func main() {
 			return &recorder{Conn: conn, mu: &mu}, err
 		}))
 	must(err)
-	queues(ctx, c)
-	messages(ctx, c)
-	topics(ctx, c)
-	operators(ctx, c)
+	for _, step := range steps {
+		step(ctx, c)
+	}
 	must(c.Close())
 }
 
