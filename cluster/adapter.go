@@ -17,10 +17,6 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
-// installsMax is how often a running replica may install the same snapshot. If the
-// leader sends it again, the replica cannot follow (raft#697).
-const installsMax = 2
-
 // adapter implements raft.FSM with an fsm.State. Raft calls Apply, StoreConfiguration,
 // Snapshot and Restore from one goroutine. All others have to read the state through
 // view.
@@ -29,7 +25,6 @@ type adapter struct {
 	log      *slog.Logger
 	metrics  *Metrics
 	onFatal  func(error)
-	onStuck  func(error)
 	proposes func() bool // reports whether this node waits for the outcome of any entry
 	tracer   Tracer      // nil: no tracer
 	clock    *clocks
@@ -38,21 +33,20 @@ type adapter struct {
 	state     *fsm.State
 	restoring *fsm.State // of a backup that will replace state, or nil
 
-	applied       appliedIndex   // last index that the state includes
-	configuration atomic.Uint64  // index of the last configuration entry
-	version       atomic.Uint32  // the active machine version
-	wallMillis    atomic.Int64   // wall clock of the state, in milliseconds
-	files         *bodyFiles     // nil: all message bodies are in memory and in the snapshots
-	bodiesMax     int64          // bytes of bodies in memory that are written to files
-	unsaved       atomic.Int64   // bytes of bodies in memory
-	pause         time.Duration  // that waitForBodies has not waited yet
-	digests       digestRing     // of recent entries
-	growth        logGrowth      // of the log since the last snapshot
-	closing       chan struct{}  // closed when the group closes, so that a running snapshot ends soon
-	stopped       atomic.Bool    // an entry could not be applied; no more entries or snapshots follow
-	running       atomic.Bool    // raft has started, so Restore installs a snapshot from the leader
-	installs      map[uint64]int // by index of the snapshot; used only while a snapshot is installed or refused
-	cannotFollow  atomic.Bool    // the leader sent a snapshot too often, and no entry was applied since
+	applied       appliedIndex  // last index that the state includes
+	configuration atomic.Uint64 // index of the last configuration entry
+	version       atomic.Uint32 // the active machine version
+	wallMillis    atomic.Int64  // wall clock of the state, in milliseconds
+	files         *bodyFiles    // nil: all message bodies are in memory and in the snapshots
+	bodiesMax     int64         // bytes of bodies in memory that are written to files
+	unsaved       atomic.Int64  // bytes of bodies in memory
+	pause         time.Duration // that waitForBodies has not waited yet
+	digests       digestRing    // of recent entries
+	growth        logGrowth     // of the log since the last snapshot
+	closing       chan struct{} // closed when the group closes, so that a running snapshot ends soon
+	stopped       atomic.Bool   // an entry could not be applied; no more entries or snapshots follow
+	running       atomic.Bool   // raft has started, so Restore installs a snapshot from the leader
+	cannotFollow  atomic.Bool   // the leader lacks the snapshot of this replica, and no entry was applied since
 }
 
 // setTracer sends the events of messages to t from now on.
@@ -77,7 +71,6 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 		state:    fsm.New(group),
 		proposes: func() bool { return true },
 		closing:  make(chan struct{}),
-		installs: make(map[uint64]int),
 	}
 	a.version.Store(uint32(a.state.Version()))
 	a.growth.init(threshold)
@@ -180,23 +173,8 @@ func (a *adapter) Restore(r io.ReadCloser) error {
 	if a.running.Load() {
 		a.clock.forgetSteady()
 		a.metrics.installed(a.group)
-		a.countInstall(index)
 	}
 	return nil
-}
-
-// countInstall detects a replica that gets the same snapshot again and again, because
-// its log after the snapshot differs from the leader's.
-func (a *adapter) countInstall(index uint64) {
-	if a.installs[index] == 0 {
-		clear(a.installs) // another snapshot: the replica makes progress
-	}
-	a.installs[index]++
-	if a.installs[index] > installsMax {
-		a.cannotFollow.Store(true)
-		a.onStuck(fmt.Errorf("%w: group %d: the snapshot at %d was sent %d times",
-			ErrRebuild, a.group, index, a.installs[index]))
-	}
 }
 
 // view calls f with the state. No entry is applied during the call.

@@ -36,11 +36,13 @@ type pilot struct {
 	stats map[string]StatsReply // of the last round, by server ID
 	state *autopilot.State      // of the last round
 
+	givenUp map[raft.ServerID]bool // members whose rebuild this leader has agreed to; guarded by mu
+
 	stuckIndex uint64 // see unstick; used by autopilot's goroutine only
 }
 
 func newPilot(n *Node, r *replica) *pilot {
-	p := &pilot{node: n, r: r, wakeUp: make(chan struct{}, 1)}
+	p := &pilot{node: n, r: r, wakeUp: make(chan struct{}, 1), givenUp: make(map[raft.ServerID]bool)}
 	p.auto = autopilot.New(r.raft, p,
 		autopilot.WithLogger(hclogger.New(n.log.With("group", r.ID()), "")),
 		autopilot.WithPromoter(newPromoter()),

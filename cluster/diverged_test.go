@@ -1,18 +1,33 @@
 package cluster
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
+
+	"github.com/hashicorp/raft"
 )
 
+// gaplessLog is a log that raft empties when it installs a snapshot.
+type gaplessLog struct{ raft.LogStore }
+
+func (gaplessLog) IsMonotonic() bool { return true }
+
 // raft#697: the log of a deposed leader is longer than the snapshot that a new
-// leader sends, and differs from the new leader's log. hashicorp/raft keeps the tail
-// of that log, refuses the entries after the snapshot, and receives the same
-// snapshot again and again. The replica has to notice.
+// leader sends, and differs from the new leader's log. hashicorp/raft would refuse the
+// entries after the snapshot, and receive the same snapshot again and again.
 func TestInstallSnapshotOverDivergentLog(t *testing.T) {
+	t.Run("log with gaps", func(t *testing.T) { installOverDivergentLog(t, false) })
+	t.Run("log without gaps", func(t *testing.T) { installOverDivergentLog(t, true) })
+}
+
+func installOverDivergentLog(t *testing.T, gapless bool) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSim(t, 3, func(_ int, o *GroupOptions) { o.SnapshotBytes, o.TrailingBytes = 1<<40, 1 })
+		s := newSim(t, 3, func(_ int, o *GroupOptions) {
+			o.SnapshotBytes, o.TrailingBytes = 1<<40, 1
+			if gapless {
+				o.Stores.Log = gaplessLog{o.Stores.Log}
+			}
+		})
 		defer s.close()
 		s.bootstrap()
 		old := s.leader()
@@ -57,15 +72,8 @@ func TestInstallSnapshotOverDivergentLog(t *testing.T) {
 		s.connect()
 		eventually(t, "the snapshot arrives", func() bool { return old.fsm.applied.get() > 1000 })
 		s.mustPropose(next, 999_999) // an entry after the snapshot
-		eventually(t, "the replica notices, or follows", func() bool {
-			d, _ := next.fsm.digests.last()
-			o, _ := old.fsm.digests.last()
-			return old.rebuilds() > 0 || d == o && o.Index != 0
-		})
-		if old.rebuilds() == 0 {
-			t.Fatal("hashicorp/raft has got over it: revisit the decision record")
-		}
-		if !errors.Is(old.wiping[0], ErrRebuild) {
+		s.same()
+		if old.rebuilds() > 0 {
 			t.Error(old.wiping[0])
 		}
 	})

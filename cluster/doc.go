@@ -11,6 +11,7 @@
 //
 //	group.go           one replica of one group: open, close, snapshots by size
 //	propose.go         proposals, the meaning of their errors, linearizable reads
+//	confirm.go         the answers of followers that such a read needs
 //	leadership.go      the beginning and end of a leadership, leadership transfer
 //	adapter.go         raft.FSM for an fsm.State
 //	clocks.go          the three clocks of entries; steadyclock.go, wallclock.go
@@ -25,6 +26,7 @@
 //	bodysave.go        when bodies are written; bodysend.go: sent with a snapshot
 //	bodyfetch.go       a damaged body comes from another node
 //	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
+//	snapshotrules.go   keeps Raft's rules where the log meets a snapshot
 //	backup.go          a backup that a client reads; restore.go: one that it restores
 //	peers.go           links between nodes; peer.go, link.go
 //	node.go            identity and lifecycle; bootstrap.go: the first start

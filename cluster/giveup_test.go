@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// makeStuck simulates replicas that repeatedly receive the same snapshot. Each call of
-// again simulates another snapshot.
+// makeStuck simulates replicas that refuse the requests of their leader. Each call of
+// again simulates another request.
 func makeStuck(t *testing.T, l *host, hosts ...*host) (again func()) {
 	t.Helper()
 	eventually(t, "all is applied", func() bool {
@@ -95,7 +95,7 @@ func TestStuckReplicasKeepTheMajority(t *testing.T) {
 
 // Both followers can follow again, and one of them applies an entry first. The
 // leader then has a majority without the other follower. But that follower no longer
-// receives the same snapshot, so it must not be rebuilt.
+// refuses requests, so it must not be rebuilt.
 func TestReplicaThatFollowsAgainIsNotRebuilt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNodeSim(t, nil)
@@ -107,7 +107,7 @@ func TestReplicaThatFollowsAgainIsNotRebuilt(t *testing.T) {
 		if both[1].Err() != nil {
 			t.Fatalf("%s stops to be rebuilt: %v", both[1].name, both[1].Err())
 		}
-		awaitRebuild(t, both[1], makeStuck(t, l, both[1])) // now it does receive the same snapshot again
+		awaitRebuild(t, both[1], makeStuck(t, l, both[1])) // now it does refuse them again
 		if both[0].Err() != nil {
 			t.Error(both[0].Err())
 		}

@@ -40,6 +40,7 @@ type Group struct {
 	suspended atomic.Bool                // no leadership may begin
 	wake      chan struct{}              // wakes leadLoop
 	verifies  chan *verifyRequest
+	confirmed *confirmations
 
 	copies copies // backups and restores
 
@@ -68,6 +69,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		verifies: make(chan *verifyRequest, verifiesMax),
 
 		snapshotsMu: make(turn, 1),
+		confirmed:   newConfirmations(),
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, opts.SnapshotBytes, g.clock)
@@ -77,7 +79,6 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		g.fsm.files.fetch = g.fetchBody
 	}
 	g.fsm.onFatal = g.reportFatal
-	g.fsm.onStuck = g.reportStuck
 	g.fsm.proposes = g.pending.Any
 	steady, err := loadSteadyClock(opts.Stores.Stable)
 	if err != nil {
@@ -120,17 +121,21 @@ func (g *Group) startRaft(steady savedClock) error {
 	if len(metas) > 0 {
 		g.fsm.growth.setSnapshotSize(metas[0].Size)
 		snapshotTerm = metas[0].Term
+		if err := snapshots.rules.startFrom(metas[0], cache); err != nil {
+			return fmt.Errorf("compare the log with the snapshot: %w", err)
+		}
 	}
 	g.clock.steady.restore(steady, snapshotTerm)
 	receiver := newSnapshotReceiver(inner, snapshots, cache, g.log)
-	receiver.onRefused = g.fsm.countInstall
+	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
 	receiver.hasFiles, receiver.sending = g.opts.HasBodyFiles, g.sent.begin
 	log, err := newStartLog(g.opts.Stores.Log, cache)
 	if err != nil {
 		return err
 	}
 	receiver.onScanned, receiver.flushLog = log.endScan, g.leaderLog.flush
-	g.raft, err = raft.NewRaft(g.conf, g.fsm, clockLog{log, g.clock}, g.opts.Stores.Stable, snapshots, durableAnswers{receiver, g.leaderLog})
+	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{log, g.clock}, snapshots.rules, log.scanned},
+		g.opts.Stores.Stable, snapshots, durableAnswers{confirmingTransport{receiver, g.confirmed}, g.leaderLog})
 	if err != nil {
 		return err
 	}
@@ -211,7 +216,9 @@ func (g *Group) reportFatal(err error) {
 
 // reportStuck is called when the replica cannot follow its leader.
 func (g *Group) reportStuck(err error) {
-	g.log.Error("replica cannot follow its leader: it got the same snapshot too often", "error", err)
+	if !g.fsm.cannotFollow.Swap(true) {
+		g.log.Error("replica cannot follow its leader", "error", err)
+	}
 	if g.opts.OnStuck != nil {
 		g.opts.OnStuck(err)
 		return

@@ -12,38 +12,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-func TestSameSnapshotAgainAndAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSim(t, 1, nil)
-		defer s.close()
-		s.bootstrap()
-		l := s.leader()
-		s.mustPropose(l, 1)
-		if err := l.Snapshot(); err != nil {
-			t.Fatal(err)
-		}
-		metas, err := l.snaps.List()
-		if err != nil || len(metas) == 0 {
-			t.Fatal(metas, err)
-		}
-		for n := 1; n <= installsMax+1; n++ {
-			_, r, err := l.snaps.Open(metas[0].ID)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := l.fsm.Restore(r); err != nil {
-				t.Fatal(err)
-			}
-			if want := n > installsMax; (l.rebuilds() > 0) != want {
-				t.Fatalf("after %d installs: %d", n, l.rebuilds())
-			}
-		}
-		if !errors.Is(l.wiping[0], ErrRebuild) {
-			t.Error(l.wiping[0])
-		}
-	})
-}
-
 func TestUndecodableEntryStopsTheReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSim(t, 1, nil)

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"io/fs"
@@ -78,6 +79,9 @@ func (x *memorySnapshot) Close() error {
 	defer x.store.mu.Unlock()
 	x.meta.Size = int64(x.Len())
 	x.store.snaps = slices.Insert(x.store.snaps, 0, x)
+	slices.SortStableFunc(x.store.snaps, func(a, b *memorySnapshot) int { // like the store on disk
+		return cmp.Or(cmp.Compare(b.meta.Term, a.meta.Term), cmp.Compare(b.meta.Index, a.meta.Index))
+	})
 	x.store.snaps = x.store.snaps[:min(2, len(x.store.snaps))]
 	return nil
 }

@@ -140,8 +140,8 @@ type GroupOptions struct {
 	// replica must be wiped. The rules of OnFatal apply.
 	OnRebuild func(error)
 
-	// OnStuck is called with an ErrRebuild each time when the leader sends a snapshot
-	// again that this replica cannot continue from. It must return at once. Without
+	// OnStuck is called with an ErrRebuild for each request of a leader that lacks
+	// this replica's snapshot. It must return at once. Without
 	// OnStuck, the replica calls OnRebuild, which is safe only if the other replicas
 	// have a majority.
 	OnStuck func(error)

@@ -244,11 +244,8 @@ func (g *Group) verifyRound() error {
 		return transport.Errorf(api.CodeNotLeader, "this node does not lead group %d", g.opts.ID)
 	}
 	index := g.raft.CommitIndex()
-	if err := g.raft.VerifyLeader().Error(); err != nil {
+	if err := g.confirmLeader(l.term); err != nil {
 		return transport.Errorf(api.CodeNotLeader, "group %d: %v", g.opts.ID, err)
-	}
-	if g.raft.CurrentTerm() != l.term {
-		return transport.Errorf(api.CodeNotLeader, "group %d: %v", g.opts.ID, raft.ErrLeadershipLost)
 	}
 	if err := g.fsm.applied.wait(g.ctx, index); err != nil {
 		if errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed) {

@@ -114,7 +114,8 @@ func (c *logCache) clear() {
 // result with Scanned.
 type startLog struct {
 	*logCache
-	scan atomic.Pointer[configurationScan]
+	scan  atomic.Pointer[configurationScan]
+	ended atomic.Bool
 }
 
 type configurationScan struct {
@@ -141,7 +142,13 @@ func newStartLog(store raft.LogStore, cache *logCache) (*startLog, error) {
 }
 
 // endScan makes GetLog return complete entries.
-func (l *startLog) endScan() { l.scan.Store(nil) }
+func (l *startLog) endScan() {
+	l.scan.Store(nil)
+	l.ended.Store(true)
+}
+
+// scanned reports whether raft has read the log at its start.
+func (l *startLog) scanned() bool { return l.ended.Load() }
 
 // GetLog implements raft.LogStore. During raft's scan, it returns entries other than
 // configurations without data, and all except the last one without a term.

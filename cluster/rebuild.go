@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -114,11 +115,11 @@ func (n *Node) onRebuild(_ context.Context, from string, q RebuildRequest) (empt
 // The leader has to agree because the same fault can affect all replicas. If each of them
 // wiped its state, all messages would be lost.
 //
-// The replica sends one request each time it has received the same snapshot too often. It
-// does not repeat a refused request by itself. If it still cannot follow, the leader sends
-// the snapshot again, and the replica asks again. If the leader sends no more snapshots,
-// the replica has caught up or soon will, even if it has not applied an entry yet. With a
-// repeated request, it would still be wiped as soon as the other replicas follow.
+// The replica asks once each time it has refused a request of the leader (requestFilter). It
+// does not repeat the question by itself. If it still cannot follow, the leader sends its
+// request again, and the replica asks again. If it refuses no more requests, it has caught up
+// or soon will, even if it has not applied an entry yet. With a repeated question, it would
+// still be wiped as soon as the other replicas follow.
 func (n *Node) rebuildIfStuck(r *replica) error {
 	why := r.stuckErr.Swap(nil)
 	if why == nil || !r.fsm.cannotFollow.Load() || n.Err() != nil {
@@ -167,5 +168,21 @@ func (n *Node) onGiveUp(ctx context.Context, from string, q GiveUpRequest) (empt
 		return emptyReply{}, transport.Errorf(api.CodeConflict,
 			"cannot rebuild server %s: only %d of %d voters of group %d follow the leader without it", q.ServerID, follow, voters, q.Group)
 	}
+	r.pilot.giveUp(raftID(q.ServerID))
 	return emptyReply{}, nil
+}
+
+// giveUp notes that a server wipes its state. It will not come back, so the next server of its node
+// gets its vote without waiting for that.
+func (p *pilot) giveUp(id raft.ServerID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.givenUp[id] = true
+	maps.DeleteFunc(p.givenUp, func(id raft.ServerID, _ bool) bool { return !p.r.member(string(id)) })
+}
+
+func (p *pilot) hasGivenUp(id raft.ServerID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.givenUp[id]
 }

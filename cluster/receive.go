@@ -42,7 +42,8 @@ type snapshotReceiver struct {
 	log       *transport.LimitedLog // rate limited: a leader retries all the time
 	onScanned func()                // called after raft has read its log and before it starts
 	flushLog  func() error          // waits until the log is durable, see leaderLog
-	onRefused func(index uint64)    // called when a leader waits for a snapshot that this replica must not install
+
+	admit func(request any) (any, error) // see requestFilter
 
 	hasFiles func(server string, names []string) []string           // returns which files with message bodies a server has
 	sending  func(to raft.ServerID, index uint64) (finished func()) // called when this leader sends a snapshot
@@ -58,6 +59,7 @@ func newSnapshotReceiver(inner innerTransport, store *snapshotStore, entries raf
 	_, layered := inner.(*networkTransport)
 	r := &snapshotReceiver{
 		innerTransport: inner, layered: layered, store: store, entries: entries, log: transport.NewLimitedLog(log),
+		admit:    func(request any) (any, error) { return request, nil },
 		flushLog: func() error { return nil },
 		hasFiles: func(string, []string) []string { return nil },
 		sending:  func(raft.ServerID, uint64) func() { return func() {} },
@@ -147,7 +149,11 @@ func (r *snapshotReceiver) forward() {
 }
 
 func (r *snapshotReceiver) toRaft(rpc raft.RPC) bool {
-	if err := r.flushLog(); err != nil {
+	err := r.flushLog()
+	if err == nil {
+		rpc.Command, err = r.admit(rpc.Command)
+	}
+	if err != nil {
 		rpc.Respond(nil, err)
 		return true
 	}
@@ -203,22 +209,11 @@ func (r *snapshotReceiver) install(x *incomingSnapshot, t *snapshotStream) (*raf
 	if err != nil {
 		return none, err
 	}
-	has, err := r.hasAll(x.req.LastLogIndex, x.req.LastLogTerm)
-	if err != nil {
-		return none, err
-	}
-	if has || resp.Success || resp.Term > x.req.Term {
+	if resp.Success || resp.Term > x.req.Term {
 		if _, err := io.Copy(io.Discard, t); err != nil { // the leader reads the answer only after it has sent everything
 			return none, err
 		}
-		if resp, err = r.compare(x); err != nil || resp.Success || resp.Term > x.req.Term {
-			return resp, err
-		}
-		if !t.senderWaits() {
-			return resp, errSenderGone
-		}
-		r.onRefused(x.req.LastLogIndex)
-		return resp, errHaveMore
+		return r.compare(x)
 	}
 	d, err := r.decode(x, t)
 	if err != nil {
@@ -231,7 +226,7 @@ func (r *snapshotReceiver) install(x *incomingSnapshot, t *snapshotStream) (*raf
 	return r.handToRaft(x, d)
 }
 
-// compare asks raft whether its log already has the last entry of the snapshot. It
+// compare asks raft whether it already has the last entry of the snapshot. It
 // sends an AppendEntries without entries. If raft has the entry, the leader can
 // continue after it.
 func (r *snapshotReceiver) compare(x *incomingSnapshot) (*raft.InstallSnapshotResponse, error) {

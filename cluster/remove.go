@@ -305,7 +305,8 @@ const silentMax = time.Minute
 
 // replaceSilent removes a server that has been silent for a minute if its node has a
 // newer server that has caught up. Autopilot then promotes the newer one. Without such
-// a successor, the silent server stays, because its node may only be unreachable.
+// a successor, the silent server stays, because its node may only be unreachable. A server
+// that was given up for a rebuild need not be silent for so long.
 //
 // The old server is removed before the new one becomes a voter. Otherwise a cluster of
 // three nodes would have four voters for a while, one of them dead, and would need all
@@ -317,7 +318,7 @@ func (p *pilot) replaceSilent() {
 	}
 	for _, old := range servers {
 		silent := p.r.silent.silentFor(old.ID)
-		if silent < silentMax || p.node.connected(old.ID) {
+		if silent < silentMax && !p.hasGivenUp(old.ID) || p.node.connected(old.ID) {
 			continue
 		}
 		successor, found := p.successor(servers, old.ID)

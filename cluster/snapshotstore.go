@@ -27,6 +27,7 @@ type snapshotStore struct {
 	files   *bodyFiles // nil: the snapshots have all message bodies
 	log     *slog.Logger
 	require func() // makes a new snapshot due; returns at once
+	rules   *snapshotRules
 
 	refusals rate.Sometimes // limits the snapshots that are taken because a follower refused one
 
@@ -53,6 +54,7 @@ type snapshotAt struct{ index, term, configuration uint64 }
 func newSnapshotStore(s raft.SnapshotStore, files *bodyFiles, log *slog.Logger, require func()) *snapshotStore {
 	return &snapshotStore{
 		SnapshotStore: s, files: files, log: log, require: require, refusals: rate.Sometimes{Interval: refusedEvery}, bad: make(map[string]bool),
+		rules: newSnapshotRules(),
 	}
 }
 
@@ -182,6 +184,7 @@ type snapshotSink struct {
 	store             *snapshotStore
 	at                snapshotAt
 	create            func() (raft.SnapshotSink, error)
+	installs          bool // the snapshot is not of this replica's state
 }
 
 func (k *snapshotSink) Write(p []byte) (int, error) {
@@ -195,7 +198,7 @@ func (k *snapshotSink) Write(p []byte) (int, error) {
 		if err := d.check(k.at); err != nil {
 			return 0, err
 		}
-		k.SnapshotSink = d.sink
+		k.SnapshotSink, k.installs = d.sink, true
 		return len(p), nil
 	}
 	if err := k.begin(); err != nil {
@@ -215,7 +218,11 @@ func (k *snapshotSink) Close() error {
 			return err
 		}
 	}
-	return k.SnapshotSink.Close()
+	at := position{k.at.index, k.at.term}
+	if k.installs {
+		return k.store.rules.commitInstalled(at, k.SnapshotSink)
+	}
+	return k.store.rules.commitOwn(at, k.SnapshotSink)
 }
 
 func (k *snapshotSink) Cancel() error {

@@ -1,0 +1,101 @@
+package cluster
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// confirmations records which followers have accepted a request of this leader, and in which round
+// of Verify the request was sent.
+//
+// Raft's VerifyLeader counts every answer that it gets during the call. But an answer to an earlier
+// request proves nothing: it may have waited in the network or for the leader's write (leaderLog),
+// while its sender has elected another leader. Raft also counts servers without a vote.
+type confirmations struct {
+	round   atomic.Uint64
+	changed chan struct{} // has a value after an answer; only verifyLoop receives
+
+	mu   sync.Mutex
+	term uint64
+	last map[raft.ServerID]uint64 // the newest round that each server has answered in the term
+}
+
+func newConfirmations() *confirmations {
+	return &confirmations{changed: make(chan struct{}, 1), last: make(map[raft.ServerID]uint64)}
+}
+
+// begin starts a round. Only requests that are sent from now on count for it.
+func (c *confirmations) begin() (round uint64) { return c.round.Add(1) }
+
+func (c *confirmations) add(id raft.ServerID, term, round uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.term {
+		c.term = term
+		clear(c.last)
+	}
+	if term == c.term && round > c.last[id] {
+		c.last[id] = round
+		signal(c.changed)
+	}
+}
+
+// majority reports whether most voters have answered in the round. The leader counts as one.
+func (c *confirmations) majority(servers []raft.Server, leader raft.ServerID, term, round uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	voters, answered := 0, 0
+	for _, s := range servers {
+		if s.Suffrage != raft.Voter {
+			continue
+		}
+		voters++
+		if s.ID == leader || c.term == term && c.last[s.ID] >= round {
+			answered++
+		}
+	}
+	return answered > voters/2
+}
+
+// confirmingTransport adds the answers of followers to the confirmations. Heartbeats take no
+// pipeline, and VerifyLeader sends one to each follower, so pipelines are not watched.
+type confirmingTransport struct {
+	innerTransport
+	to *confirmations
+}
+
+func (t confirmingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	round := t.to.round.Load()
+	err := t.innerTransport.AppendEntries(id, to, req, resp)
+	if err == nil && resp.Success {
+		t.to.add(id, req.Term, round)
+	}
+	return err
+}
+
+// confirmCheckEvery is how soon a round notices that the leadership has ended.
+const confirmCheckEvery = 20 * time.Millisecond
+
+// confirmLeader waits until most voters have accepted a request of the term that was sent after the
+// call. So no other leader was elected before the call.
+func (g *Group) confirmLeader(term uint64) error {
+	round := g.confirmed.begin()
+	if err := g.raft.VerifyLeader().Error(); err != nil { // sends heartbeats at once
+		return err
+	}
+	for g.raft.State() == raft.Leader && g.raft.CurrentTerm() == term {
+		if g.confirmed.majority(g.servers(), raftID(g.opts.ServerID), term, round) {
+			return nil
+		}
+		select {
+		case <-g.confirmed.changed:
+		case <-time.After(confirmCheckEvery):
+		case <-g.ctx.Done():
+			return ErrClosed
+		}
+	}
+	return raft.ErrLeadershipLost
+}
