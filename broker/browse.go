@@ -35,10 +35,16 @@ func (d *dispatcher) readBrowse(ctx context.Context, q *transport.Query) (transp
 	if err := b.q.Decode(q.Body); err != nil {
 		return transport.QueryReply{}, err
 	}
+	if len(b.q.IDs) > api.MaxItems {
+		return transport.QueryReply{}, transport.Errorf(api.CodeTooLarge, "%d IDs in one browse, at most %d", len(b.q.IDs), api.MaxItems)
+	}
 	now := d.group.Now().WallMillis
 	b.where = fsm.BrowseQuery{
 		After: b.q.After, States: api.MessageStates(b.q.States),
 		Index: b.q.Index, Position: b.q.Position, Group: b.q.GroupKey, Tenant: b.q.Tenant,
+	}
+	for _, id := range b.q.IDs {
+		b.where.IDs = append(b.where.IDs, api.MessageID{Index: id.Index, Position: id.Position})
 	}
 	if b.q.YoungerThanMs != 0 {
 		b.where.SinceMillis = ago(now, b.q.YoungerThanMs)

@@ -154,6 +154,28 @@ func TestSmallerMessages(t *testing.T) {
 	other.wantCode(other.publish("q", strings.Repeat("x", 2049)), api.CodeOK)
 }
 
+// One reply has the messages with some IDs, although the queue has more messages than it may look at.
+func TestBrowseByIDs(t *testing.T) {
+	c := attached(t, newPair(t).b, 1)
+	c.create("q")
+	for range 6 {
+		c.wantCode(c.publish("q", make([]string, 1000)...), api.CodeOK)
+	}
+	browse := func(q transport.BrowseQuery) (reply transport.BrowseReply) {
+		q.Queue = "q"
+		c.ask(transport.Query{Kind: transport.QueryBrowse, Body: q.AppendTo(nil)}, &reply)
+		return reply
+	}
+	first, last := browse(transport.BrowseQuery{Limit: 1}).Messages[0], browse(transport.BrowseQuery{After: 5999}).Messages[0]
+	reply := browse(transport.BrowseQuery{IDs: []transport.BrowseID{{Index: last.Index, Position: last.Position}, {Index: first.Index, Position: first.Position}}})
+	if len(reply.Messages) != 2 || reply.Messages[0].Place != 1 || reply.Messages[1].Place != 6000 || reply.More {
+		t.Errorf("two IDs: %+v", reply)
+	}
+	if reply = browse(transport.BrowseQuery{Index: last.Index, Position: last.Position}); len(reply.Messages) != 1 || reply.More {
+		t.Errorf("one ID: %+v", reply)
+	}
+}
+
 // TestBrowse: browse finds messages by their attributes, in pages, and changes nothing.
 func TestBrowse(t *testing.T) {
 	p := newPair(t, func(o *Options) { o.MessageMax, o.FrameMax = 64<<10, 1<<20 })

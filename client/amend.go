@@ -173,32 +173,25 @@ func (c *Conn) amendPart(ctx context.Context, name string, a transport.Amend, re
 	return nil
 }
 
-// locate fills in the missing sequence numbers of refs by browsing the queue. For a message
-// that is not there the number stays 0, which no message has.
+// locate fills in the missing sequence numbers of refs. For a message that is not there the
+// number stays 0, which no message has.
 func (c *Conn) locate(ctx context.Context, queue string, refs []MessageRef) ([]MessageRef, error) {
-	missing := map[MessageID]bool{}
-	var look Filter
+	var missing []MessageID
 	for _, ref := range refs {
 		if ref.Place == 0 {
-			missing[ref.ID], look.ID = true, ref.ID
+			missing = append(missing, ref.ID)
 		}
 	}
 	if len(missing) == 0 {
 		return refs, nil
 	}
-	if len(missing) > 1 {
-		look.ID = MessageID{}
+	found, err := newIDSearch(c, missing, nil).locate(ctx, queue)
+	if err != nil {
+		return nil, err
 	}
 	places := map[MessageID]uint64{}
-	for m, err := range c.Browse(ctx, queue, look) {
-		if err != nil {
-			return nil, err
-		}
-		if missing[m.ID] {
-			if places[m.ID] = m.Place; len(places) == len(missing) {
-				break
-			}
-		}
+	for _, ref := range slices.Backward(found) { // the first of several messages with one ID
+		places[ref.ID] = ref.Place
 	}
 	refs = slices.Clone(refs)
 	for i := range refs {

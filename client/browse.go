@@ -30,8 +30,9 @@ func (s MessageState) String() string {
 type Filter struct {
 	States      []MessageState // one of these
 	ID          MessageID
-	Header      string // name of a header that the message has
-	HeaderValue string // value of that header
+	IDs         []MessageID // one of these. The node finds them, like ID, without reading the queue
+	Header      string      // name of a header that the message has
+	HeaderValue string      // value of that header
 	Group       string
 	Tenant      string
 	OlderThan   time.Duration // enqueued at least this long ago
@@ -46,7 +47,7 @@ type Filter struct {
 }
 
 // MessageRef identifies a message in a queue. ID, as in a Receipt, is sufficient. If Place
-// is 0, the client first browses the queue to find the message.
+// is 0, the client first asks for it, which takes no longer in a longer queue.
 type MessageRef struct {
 	Place uint64 // sequence number in the queue; 0: unknown
 	ID    MessageID
@@ -105,25 +106,38 @@ func (c *Conn) BrowseMessages(ctx context.Context, queue string, f Filter, opts 
 func (c *Conn) browse(ctx context.Context, queue string, f Filter, bodies bool, opts []ReadOption) iter.Seq2[BrowsedMessage, error] {
 	return func(yield func(BrowsedMessage, error) bool) {
 		q, err := f.wire(queue, bodies)
-		for err == nil {
-			var page browsed
-			if page, err = c.browsePage(ctx, q, opts); err != nil {
-				break
+		if err != nil {
+			yield(BrowsedMessage{}, err)
+			return
+		}
+		messages := c.browseAll(ctx, q, opts)
+		if len(f.IDs) > 0 {
+			messages = newIDSearch(c, f.IDs, opts).messages(ctx, q)
+		}
+		for m, err := range messages {
+			if (err != nil || f.fits(m.Death)) && !yield(m, err) {
+				return
+			}
+		}
+	}
+}
+
+// browseAll returns the messages of all pages of a query. If a page fails, the last pair has the error.
+func (c *Conn) browseAll(ctx context.Context, q transport.BrowseQuery, opts []ReadOption) iter.Seq2[BrowsedMessage, error] {
+	return func(yield func(BrowsedMessage, error) bool) {
+		for more := true; more; {
+			page, err := c.browsePage(ctx, q, opts)
+			if err != nil {
+				yield(BrowsedMessage{}, err)
+				return
 			}
 			for _, m := range page.messages {
-				if !f.fits(m.Death) {
-					continue
-				}
 				if !yield(m, nil) {
 					return
 				}
 			}
-			if !page.more {
-				return
-			}
-			q.After = page.next
+			q.After, more = page.next, page.more
 		}
-		yield(BrowsedMessage{}, err)
 	}
 }
 

@@ -13,13 +13,15 @@ import (
 
 // fakeOps records these operations.
 type fakeOps struct {
-	commits  []transport.Commit
-	amends   []transport.Amend
-	replies  []fakeReply
-	requests map[requestKey]*fakeRequest
-	awaits   []transport.Await
-	browsed  []transport.BrowsedMessage // messages to browse
-	ops      []transport.Op             // of the operations that were applied
+	commits     []transport.Commit
+	amends      []transport.Amend
+	replies     []fakeReply
+	requests    map[requestKey]*fakeRequest
+	awaits      []transport.Await
+	browsed     []transport.BrowsedMessage // messages to browse
+	browsedSent int                        // messages in the replies to browses
+	ignoresIDs  bool                       // of a browse, like an older node
+	ops         []transport.Op             // of the operations that were applied
 }
 
 type fakeReply struct {
@@ -202,10 +204,15 @@ func (c *fakeCluster) lookMore(q transport.Query) []byte {
 func (c *fakeCluster) browse(body []byte) (reply transport.BrowseReply) {
 	var q transport.BrowseQuery
 	c.must(q.Decode(body))
+	named := map[transport.BrowseID]bool{}
+	for _, id := range q.IDs {
+		named[id] = true
+	}
 	for _, m := range c.browsed {
 		switch {
 		case m.Place <= q.After, !q.States.Has(m.State), q.Index != 0 && q.Index != m.Index,
-			q.GroupKey != "" && q.GroupKey != m.GroupKey:
+			q.GroupKey != "" && q.GroupKey != m.GroupKey,
+			len(q.IDs) > 0 && !c.ignoresIDs && !named[transport.BrowseID{Index: m.Index, Position: m.Position}]:
 			continue
 		case len(reply.Messages) == 3:
 			reply.More = true
@@ -216,6 +223,7 @@ func (c *fakeCluster) browse(body []byte) (reply transport.BrowseReply) {
 		}
 		reply.Messages = append(reply.Messages, m)
 		reply.Next = m.Place
+		c.browsedSent++
 	}
 	return reply
 }

@@ -78,8 +78,8 @@ func (c *Conn) Redrive(ctx context.Context, o RedriveOptions) (RedriveResult, er
 		for _, id := range o.IDs {
 			r.wanted[id] = true
 		}
-		if len(r.wanted) == 1 && o.Filter.ID == (MessageID{}) {
-			r.o.Filter.ID = o.IDs[0]
+		if len(o.Filter.IDs) == 0 {
+			r.o.Filter.IDs = o.IDs
 		}
 	}
 	err := r.count(ctx)

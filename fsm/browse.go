@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/tidwall/btree"
 
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -24,10 +27,11 @@ type BrowseQuery struct {
 	States      api.MessageStates
 	Index       uint64 // with Position, the ID of one message
 	Position    uint32
-	Group       string // excludes messages that are known to be of other groups; Tenant is the same.
-	Tenant      string // The caller checks the records of the others
-	SinceMillis int64  // published then or later, by the wall clock
-	UntilMillis int64  // published then or before
+	IDs         []api.MessageID // one of these; their groups are ignored
+	Group       string          // excludes messages that are known to be of other groups; Tenant is the same.
+	Tenant      string          // The caller checks the records of the others
+	SinceMillis int64           // published then or later, by the wall clock
+	UntilMillis int64           // published then or before
 }
 
 // BrowsePage has messages in order of their sequence numbers. It may be empty although
@@ -36,6 +40,8 @@ type BrowsePage struct {
 	Messages []BrowsedMessage
 	Next     uint64 // After of the next page
 	More     bool
+
+	looked int // messages that were looked at, see browseMax
 }
 
 // BrowsedMessage is a message with its record.
@@ -48,7 +54,8 @@ type BrowsedMessage struct {
 
 // Browse returns a page of a queue's messages. It looks at a bounded number of them, in
 // however many subqueues they are, so it may be called while the state is locked. Each page
-// gets further. It is not ok if there is no such queue.
+// gets further. A search for IDs looks only at the messages near them. It is not ok if there
+// is no such queue.
 func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 	incarnation, ok := s.names.Get(name)
 	if !ok {
@@ -56,17 +63,38 @@ func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 	}
 	q, _ := s.queues.Get(incarnation)
 	page.Next = c.After
-	b := s.browse(q, c.After)
-	for looked := 0; ; looked++ {
-		x, waits := b.next()
-		if !waits {
-			return page, true
+	if c.After >= q.places {
+		return page, true
+	}
+	ids := c.sortedIDs()
+	spans, through := []span{{c.After, q.places}}, uint64(0)
+	if len(ids) > 0 {
+		spans, through = q.ids.search(ids, c.After)
+	}
+	last := cmp.Or(through, q.places)
+	for _, in := range spans {
+		if in = (span{max(in.after, page.Next), min(in.last, last)}); in.after < in.last && !page.More {
+			s.browseSpan(q, in, &c, ids, &page)
 		}
-		if looked+b.passed()/browsePassed >= browseMax || len(page.Messages) >= max(c.Limit, 1) {
+	}
+	page.More = page.More || last < q.places
+	return page, true
+}
+
+// browseSpan adds the matching messages of a span to a page. It sets More if the page is full before
+// the end of the span.
+func (s *View) browseSpan(q *queue, in span, c *BrowseQuery, ids []messageID, page *BrowsePage) {
+	b := s.browse(q, in.after)
+	for x, ok := b.next(); ok && x.place <= in.last; x, ok = b.next() {
+		if page.looked+b.passed()/browsePassed >= browseMax || len(page.Messages) >= max(c.Limit, 1) {
 			page.More = true
-			return page, true
+			break
 		}
+		page.looked++
 		page.Next = x.place
+		if _, wanted := slices.BinarySearchFunc(ids, x.id(), messageID.compare); len(ids) > 0 && !wanted {
+			continue
+		}
 		i := s.browsed(q, &x)
 		if !c.matches(q, &i) {
 			continue
@@ -78,6 +106,20 @@ func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 		m.Body, _ = s.bodies.Get(x.index, x.position) // Check: each message has a body
 		page.Messages = append(page.Messages, m)
 	}
+	page.looked += b.passed() / browsePassed
+}
+
+// sortedIDs returns the IDs of which a message must have one, none for a query without IDs.
+func (c *BrowseQuery) sortedIDs() []messageID {
+	ids := make([]messageID, 0, len(c.IDs))
+	for _, id := range c.IDs {
+		ids = append(ids, messageID{id.Index, id.Position})
+	}
+	if len(ids) == 0 && c.Index != 0 {
+		ids = append(ids, messageID{c.Index, c.Position})
+	}
+	slices.SortFunc(ids, messageID.compare)
+	return slices.Compact(ids)
 }
 
 func (c *BrowseQuery) matches(q *queue, i *MessageInfo) bool {

@@ -45,6 +45,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 		return fmt.Errorf("queue %d: %d messages, %d bytes counted, %d and %d found",
 			q.incarnation, q.messageCount(), q.bytes, found.messages, found.bytes)
 	}
+	if n := q.ids.len(); n != found.messages {
+		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.incarnation, n, found.messages)
+	}
 	if q.deadLetter == 0 {
 		q.returned.Scan(func(place uint64, m message) bool { // a dead-letter queue has no other subqueues
 			if m.death() == nil {

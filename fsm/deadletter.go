@@ -9,7 +9,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 func (s *State) deadLetter(q *queue, place uint64, m message, reason, note string) {
 	if q.deadLetter == 0 {
 		s.countDead(q, reason)
-		s.endMessage(q, &m, api.CodeDeadLettered)
+		s.endMessage(q, place, &m, api.CodeDeadLettered)
 		return
 	}
 	if reason == api.DeathFailures || reason == api.DeathRejected {
@@ -30,20 +30,19 @@ func (s *State) deadLetter(q *queue, place uint64, m message, reason, note strin
 		s.trace.message(api.TraceParked, q, m.index, m.position, nil, 0, "the dead-letter queue is full")
 		return
 	}
-	s.moveToDLQ(q, to, m)
+	s.moveToDLQ(q, to, place, m)
 }
 
 // moveToDLQ puts a message into the dead-letter queue, as a new message with the same ID.
-func (s *State) moveToDLQ(q, d *queue, m message) {
+func (s *State) moveToDLQ(q, d *queue, place uint64, m message) {
 	s.countDead(q, m.more.death.Reason)
-	s.removeFromQueue(q, &m)
+	s.removeFromQueue(q, place, &m)
 	m.attempts, m.failures, m.lastToken, m.lastEnd = 0, 0, 0, api.CauseNone
 	m.expires, m.subqueue, m.flags = millis{}, 0, 0
 	d.ownMessages()
-	d.places++
 	d.published++
 	d.bytes += uint64(m.size)
-	s.putReady(d, d.places, m)
+	s.putReady(d, d.nextPlace(m.id()), m)
 	s.deliverLater(d)
 	s.trace.message(api.TraceDead, q, m.index, m.position, nil, 0, m.more.death.Reason)
 }
@@ -65,7 +64,7 @@ func (s *State) moveParked(budget int) int {
 				break
 			}
 			q.parked.Delete(place)
-			s.moveToDLQ(q, d, m)
+			s.moveToDLQ(q, d, place, m)
 		}
 	}
 	return budget

@@ -138,7 +138,7 @@ func (s *State) assign(q *queue, c *consumer, place uint64, m message) {
 	s.startLease(q, m.subqueue, c)
 	if c.noAck {
 		q.acked++
-		s.endMessage(q, &m, api.CodeOK)
+		s.endMessage(q, place, &m, api.CodeOK)
 	}
 	s.endTurn(q, c)
 }

@@ -32,7 +32,10 @@ func (s *State) edit(c *command.Amend) Result {
 	}
 	s.drop(old.index, old.position)
 	q.bytes = q.bytes - uint64(old.size) + uint64(m.size)
-	s.overwrite(q, c.Items[0].Place, m, at)
+	place := c.Items[0].Place
+	q.ids.remove(old.id(), place)
+	q.ids.add(m.id(), place)
+	s.overwrite(q, place, m, at)
 	s.markMovable(q) // a smaller message leaves space, and may fit a consumer
 	s.deliverLater(q)
 	s.trace.edit(q, &old, &m)

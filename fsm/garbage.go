@@ -37,6 +37,7 @@ func (s *State) discard(q *queue, h messages, reason discardReason) {
 	if h.messageCount() == 0 {
 		return
 	}
+	h.ids = idIndex{}
 	j := &discarded{gen: s.gen, serial: s.nextSerial(), queue: q.name, index: s.index, reason: reason, actor: s.trace.actor, messages: h}
 	s.setMemory(&j.memoryCounted, j.memory())
 	s.discarded.Set(j.serial, j)

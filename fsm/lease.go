@@ -65,12 +65,12 @@ func (s *State) endLease(q *queue, place uint64, e ending) {
 	switch {
 	case e.outcome == toDone:
 		q.acked++
-		s.endMessage(q, &m, api.CodeOK)
+		s.endMessage(q, place, &m, api.CodeOK)
 	case e.lost && m.flags&flagNoRetry != 0: // the requester gets "responder lost"
 		q.expired++
-		s.endMessage(q, &m, api.CodeResponderLost)
+		s.endMessage(q, place, &m, api.CodeResponderLost)
 	case e.outcome == toBack:
-		s.requeue(q, m, e.reset)
+		s.requeue(q, place, m, e.reset)
 	case e.outcome == toDead:
 		s.deadLetter(q, place, m, api.DeathRejected, e.note)
 	case blamed && q.failuresUsed(m.failures), (e.failed || e.downstream) && m.flags&flagNoRetry != 0:
@@ -107,14 +107,15 @@ func (q *queue) failuresUsed(failures uint32) bool {
 // endMessage ends a message that was removed from messages. It answers the request, if
 // the message is one, and deletes the body if no other subscription needs it. Messages
 // that are purged or deleted with their queue end in garbage.go.
-func (s *State) endMessage(q *queue, m *message, code api.Code) {
+func (s *State) endMessage(q *queue, place uint64, m *message, code api.Code) {
 	s.settleRequest(m, code)
-	s.removeFromQueue(q, m)
+	s.removeFromQueue(q, place, m)
 	s.drop(m.index, m.position)
 }
 
 // removeFromQueue updates the counts of a queue after a message left it.
-func (s *State) removeFromQueue(q *queue, m *message) {
+func (s *State) removeFromQueue(q *queue, place uint64, m *message) {
+	q.ids.remove(m.id(), place)
 	q.bytes -= uint64(m.size)
 	if m.subqueue != 0 {
 		s.leaveSubqueue(q, m.subqueue)

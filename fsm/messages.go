@@ -48,6 +48,7 @@ type messages struct {
 	leased    pages.Map[lease]   // by sequence number
 	waiting   pages.Map[message] // scheduled, waiting for a retry, or reserved
 	parked    pages.Map[message] // dead-lettered, but the dead-letter queue is full
+	ids       idIndex            // derived; discarded messages have none
 }
 
 // noMessages is shared by all queues that never had a message, so that many such queues
@@ -150,11 +151,10 @@ const carried = record.Set(1<<record.TagContentType | 1<<record.TagCorrelationID
 func (s *State) enter(q *queue, m message, info *record.Info) {
 	q.ownMessages()
 	m.subqueue = q.subqueueFor(info)
-	q.places++
 	q.countInSubqueue(m.subqueue)
 	q.bytes += uint64(m.size)
 	q.published++
-	s.putReady(q, q.places, m)
+	s.putReady(q, q.nextPlace(m.id()), m)
 	s.deliverLater(q)
 }
 
@@ -163,7 +163,7 @@ func (s *State) enter(q *queue, m message, info *record.Info) {
 func (s *State) arrive(q *queue, a *arrival) {
 	q.ownMessages()
 	n := q.subqueueFor(a.info)
-	q.places++
+	place := q.nextPlace(messageID{a.index, a.position})
 	q.countInSubqueue(n)
 	p := packed{index: a.index, wall: a.wall, position: a.position, size: a.size}
 	m := p.message()
@@ -172,11 +172,11 @@ func (s *State) arrive(q *queue, a *arrival) {
 	s.setTimes(&m, wait, forWall, q.life(a.info), a.deadline)
 	switch {
 	case m.flags&flagScheduled != 0:
-		s.putWaiting(q, q.places, m)
+		s.putWaiting(q, place, m)
 	case !m.expires.zero():
-		s.putReady(q, q.places, m)
+		s.putReady(q, place, m)
 	default:
-		q.messages.append(n, q.places, p)
+		q.messages.append(n, place, p)
 		s.relist(q, n)
 	}
 	q.bytes += uint64(a.size)
@@ -396,5 +396,5 @@ func (s *State) expireMessage(q *queue, place uint64) {
 		s.deadLetter(q, place, m, api.DeathExpired, "")
 		return
 	}
-	s.endMessage(q, &m, api.CodeExpired)
+	s.endMessage(q, place, &m, api.CodeExpired)
 }

@@ -178,7 +178,7 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 	case api.AmendDelete:
 		s.takeOut(q, it.Place, &m, at)
 		q.purged++
-		s.endMessage(q, &m, api.CodeDeadLettered)
+		s.endMessage(q, it.Place, &m, api.CodeDeadLettered)
 		s.trace.message(api.TraceDeleted, q, m.index, m.position, nil, 0, "")
 	case api.AmendMove:
 		return s.moveTo(q, c, it.Place, m, at)
@@ -187,7 +187,7 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 		if at == heldParked || m.flags&flagScheduled != 0 {
 			s.restartTTL(q, &m)
 		}
-		s.requeue(q, m, c.Reset)
+		s.requeue(q, it.Place, m, c.Reset)
 	case api.AmendSchedule:
 		return s.reschedule(q, it.Place, m, at, c.AtMillis)
 	}
@@ -195,13 +195,13 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 }
 
 // requeue makes a message ready behind all others.
-func (s *State) requeue(q *queue, m message, reset bool) {
+func (s *State) requeue(q *queue, place uint64, m message, reset bool) {
 	m.restoreFromDLQ(q)
 	if reset {
 		m.reset()
 	}
-	q.places++
-	s.putReady(q, q.places, m)
+	q.ids.remove(m.id(), place)
+	s.putReady(q, q.nextPlace(m.id()), m)
 	s.trace.message(api.TraceRequeued, q, m.index, m.position, nil, 0, "")
 }
 
@@ -281,7 +281,7 @@ func (s *State) moveTo(q *queue, c *command.Amend, place uint64, m message, at h
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}
 	}
 	s.takeOut(q, place, &m, at)
-	s.removeFromQueue(q, &m)
+	s.removeFromQueue(q, place, &m)
 	s.settleRequest(&m, api.CodeDeadLettered)
 	m.restoreFromDLQ(q)
 	if c.Reset {

@@ -338,6 +338,7 @@ func (s *State) purge(_ *session, c *command.QueuePurge) Result {
 	if kept.Len() > 0 {
 		q.messages = &messages{leased: kept}
 	}
+	q.indexKept(&away)
 	s.keepSubqueues(q, away.subqueues)
 	s.discard(q, away, discardPurged)
 	q.bytes = q.leasedBytes

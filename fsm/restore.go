@@ -56,6 +56,9 @@ func (x *restorer) derive() error {
 		return err
 	}
 	s.queues.Scan(func(_ uint64, q *queue) bool {
+		if q.messageCount() > 0 {
+			q.ids = newIDIndex(q.messages)
+		}
 		s.setMemory(&q.memoryCounted, q.memory())
 		s.markMovable(q)
 		return true

@@ -19,6 +19,15 @@ type BrowseQuery struct {
 	OlderThanMs   uint64 // minimum time since it was enqueued
 	YoungerThanMs uint64 // maximum time since it was enqueued
 	Bodies        bool   `body:"required"` // return the records, too
+
+	// Added later, so that an older node returns the other messages, too:
+	IDs []BrowseID // only messages with one of these IDs; at most api.MaxItems
+}
+
+// BrowseID is the ID of a message in the queried group.
+type BrowseID struct {
+	Index    uint64
+	Position uint32 `body:"required"`
 }
 
 // BrowseReply is the reply to the query "browse". A page can be short or even empty

@@ -145,7 +145,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	}
 	for _, s := range []any{
 		OpHeader{}, GroupInfo{}, NodeInfo{}, Result{}, Delivery{}, Closed{}, Answer{}, ClusterInfo{}, GroupStatus{}, MemberInfo{},
-		BrowseQuery{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
+		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
 		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},

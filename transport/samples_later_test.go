@@ -93,7 +93,8 @@ func inspectSamples(record []byte) []sample {
 
 var (
 	sampleBrowse = BrowseQuery{Queue: "jobs", After: 4, Limit: 50, States: api.StatesOf(api.MessageReady, api.MessageRetrying), Index: 1001, Position: 2,
-		HeaderKey: "trace", HeaderValue: "abc", GroupKey: "customer-7", Tenant: "acme", OlderThanMs: 60000, YoungerThanMs: 3600000, Bodies: true}
+		HeaderKey: "trace", HeaderValue: "abc", GroupKey: "customer-7", Tenant: "acme", OlderThanMs: 60000, YoungerThanMs: 3600000, Bodies: true,
+		IDs: []BrowseID{{Index: 1001, Position: 2}}}
 	sampleTenants = TenantList{Tenants: []api.TenantInfo{{Name: "acme", Weight: 3}, {Name: "globex", Weight: 2}}, More: true}
 	sampleTopic   = api.TopicInfo{Name: "events", Incarnation: 14, Settings: api.TopicSettings{DedupMs: 60000, DedupCapacity: 1000},
 		Subscriptions: 2, Published: 40, Duplicates: 3, DedupIDs: 7}

@@ -142,7 +142,8 @@ func (a *app) messageBrowse() *cobra.Command {
 		if err := atLeast("limit", *limit, 0); err != nil {
 			return err
 		}
-		b := browse{filter: f, ids: idsOf(refs), limit: *limit, bodies: *body, opts: a.readOptions(*stale)}
+		f.IDs = idsOf(refs)
+		b := browse{filter: f, limit: *limit, bodies: *body, opts: a.readOptions(*stale)}
 		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			return a.printBrowsed(ctx, conn, args[0], &b)
 		})
@@ -153,8 +154,7 @@ func (a *app) messageBrowse() *cobra.Command {
 // browse is a query for the messages of a queue.
 type browse struct {
 	filter client.Filter
-	ids    map[client.MessageID]bool // empty: all
-	limit  int                       // 0: none
+	limit  int // 0: none
 	bodies bool
 	opts   []client.ReadOption
 }
@@ -165,26 +165,14 @@ func (b *browse) each(ctx context.Context, conn *client.Conn, queue string, f fu
 	if b.bodies {
 		look = conn.BrowseMessages
 	}
-	filter, left := b.filter, len(b.ids)
-	if left == 1 {
-		for id := range b.ids {
-			filter.ID = id
-		}
-	}
 	found := 0
-	for m, err := range look(ctx, queue, filter, b.opts...) {
+	for m, err := range look(ctx, queue, b.filter, b.opts...) {
 		if err != nil {
 			return err
 		}
-		if len(b.ids) > 0 {
-			if !b.ids[m.ID] {
-				continue
-			}
-			left--
-		}
 		found++
 		more, err := f(&m)
-		if err != nil || !more || found == b.limit || len(b.ids) > 0 && left == 0 {
+		if err != nil || !more || found == b.limit {
 			return err
 		}
 	}

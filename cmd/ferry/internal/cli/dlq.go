@@ -66,9 +66,7 @@ func (r *redriveFlags) options(from string) (client.RedriveOptions, error) {
 		return o, err
 	}
 	refs, err := parseRefs(r.filter.ids)
-	for _, ref := range refs {
-		o.IDs = append(o.IDs, ref.ID)
-	}
+	o.IDs = idsOf(refs)
 	if err != nil {
 		err = fmt.Errorf("--id: %w", err)
 	}

@@ -108,8 +108,8 @@ func (a *app) messageSchedule() *cobra.Command {
 	})
 }
 
-const idsHelp = "IDs are those that `ferry message browse` and other commands print. ID@PLACE is found\n" +
-	"faster in a long queue. - reads IDs from standard input, one on each line, at most\n" +
+const idsHelp = "IDs are those that `ferry message browse` and other commands print. ID@PLACE saves one\n" +
+	"query. - reads IDs from standard input, one on each line, at most\n" +
 	"100,000. The exit code is 0 only if all messages were changed."
 
 // change changes messages and returns an error for each, nil for success.
@@ -182,8 +182,8 @@ func printChanged(w io.Writer, text string, failed []failedView, alone bool) err
 	return table(w, []string{"ID", "ERROR"}, rows)
 }
 
-// parseRef reads ID or ID@PLACE, like 0-17-3@42. With its place a message is found
-// at once in a long queue.
+// parseRef reads ID or ID@PLACE, like 0-17-3@42. With its place a message is changed
+// without a query before.
 func parseRef(text string) (client.MessageRef, error) {
 	name, at, located := strings.Cut(text, "@")
 	id, err := client.ParseMessageID(name)
@@ -238,10 +238,9 @@ func (a *app) refsOf(args []string) ([]client.MessageRef, error) {
 	return parseRefs(texts)
 }
 
-func idsOf(refs []client.MessageRef) map[client.MessageID]bool {
-	ids := make(map[client.MessageID]bool, len(refs))
+func idsOf(refs []client.MessageRef) (ids []client.MessageID) {
 	for _, ref := range refs {
-		ids[ref.ID] = true
+		ids = append(ids, ref.ID)
 	}
 	return ids
 }

@@ -97,13 +97,11 @@ func (a *app) runEdit(ctx context.Context, e *editFlags, args []string) error {
 
 // readMessage returns a message of a queue with its content.
 func readMessage(ctx context.Context, conn *client.Conn, queue string, ref client.MessageRef) (client.BrowsedMessage, error) {
-	for m, err := range conn.BrowseMessages(ctx, queue, client.Filter{ID: ref.ID, After: max(ref.Place, 1) - 1}) {
+	for m, err := range conn.BrowseMessages(ctx, queue, client.Filter{IDs: []client.MessageID{ref.ID}, After: max(ref.Place, 1) - 1}) {
 		if err != nil {
 			return m, err
 		}
-		if m.ID == ref.ID { // the ID 0-0-0 is no filter
-			return m, m.Err
-		}
+		return m, m.Err
 	}
 	return client.BrowsedMessage{}, fmt.Errorf("message %v of queue %s: %w", ref.ID, queue, client.ErrNotFound)
 }
