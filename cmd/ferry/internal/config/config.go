@@ -53,6 +53,7 @@ type Config struct {
 	StoreDeadline time.Duration
 	SnapshotBytes Bytes  // log written between two snapshots
 	TrailingBytes Bytes  // log kept behind a snapshot for slow nodes
+	LogFileBytes  Bytes  // size of each file of the log
 	MemoryLimit   Mark   // of message bodies and of the Go runtime; Load turns a percentage into a size
 	DiskLow       Mark   // free disk space below which publishes are refused
 	MessageMax    Bytes  // headers included
@@ -124,6 +125,7 @@ func Default() *Config {
 		StoreDeadline:   10 * time.Second,
 		SnapshotBytes:   DefaultSnapshotBytes,
 		TrailingBytes:   256 << 20,
+		LogFileBytes:    LogFileBytesMax,
 		MemoryLimit:     Mark{Percent: memory.DefaultPercent},
 		DiskLow:         Mark{Percent: 5, Bytes: 1 << 30},
 		MessageMax:      1 << 20,
@@ -256,3 +258,9 @@ func (m Mark) Of(total uint64) uint64 {
 
 // DefaultSnapshotBytes is the default of --snapshot-bytes.
 const DefaultSnapshotBytes = 256 << 20
+
+// Bounds of Config.LogFileBytes. The larger one is the default.
+const (
+	LogFileBytesMin Bytes = 1 << 20
+	LogFileBytesMax Bytes = 64 << 20
+)

@@ -104,6 +104,8 @@ func TestMistakes(t *testing.T) {
 		{args: []string{"--trace-events", "-1"}, want: "--trace-events: -1 is not between"},
 		{args: []string{"--snapshot-bytes", "0"}, want: "--snapshot-bytes"},
 		{args: []string{"--trailing-bytes", "0"}, want: "--trailing-bytes"},
+		{args: []string{"--log-file-bytes", "0"}, want: "is not between 1MiB and 64MiB"},
+		{args: []string{"--log-file-bytes", "1GiB"}, want: "--log-file-bytes: 1GiB is not between"},
 		{args: []string{"--gossip", "10.0.0.1:1"}, want: "--cluster-key-file: required, because other machines can reach 10.0.0.1:1"},
 		{args: []string{"--without-cluster-key", "--cluster-key-file", "key"}, want: "--without-cluster-key: cannot be used"},
 		{args: []string{"--shutdown-timeout", "1h"}, want: "--shutdown-timeout: 1h0m0s is not between"},

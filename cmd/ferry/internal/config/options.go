@@ -56,6 +56,7 @@ func options(c *Config) []*option {
 		duration("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
 		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
 		size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
+		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB"),
 		mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: publishes are refused when message bodies in memory, or messages without their bodies, use half of it, or all live data three quarters; a size, or a percentage of the memory of the cgroup or machine; 0: none"),
 		mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data folder has less free space: 5%, 1GiB, or the smaller of both; 0: never"),
 		size("message-max", &c.MessageMax, "largest message, headers included: 1KiB to 1MiB"),
@@ -300,6 +301,9 @@ func (c *Config) validateLimits(m *mistakes) {
 	}
 	if c.TrailingBytes == 0 {
 		m.add("trailing-bytes", "must be above 0")
+	}
+	if c.LogFileBytes < LogFileBytesMin || c.LogFileBytes > LogFileBytesMax {
+		m.add("log-file-bytes", "%s is not between %s and %s", c.LogFileBytes, LogFileBytesMin, LogFileBytesMax)
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 )
 
@@ -64,7 +63,7 @@ func divideFiles(limit int, c *config.Config) openFiles {
 // segments returns the largest number of log files: those kept behind a snapshot, and
 // those written until the next snapshot is finished.
 func segments(c *config.Config) int {
-	n := uint64(c.TrailingBytes)/store.DefaultSegmentBytes + 2*(uint64(c.SnapshotBytes)/store.DefaultSegmentBytes)
+	n := uint64(c.TrailingBytes/c.LogFileBytes) + 2*uint64(c.SnapshotBytes/c.LogFileBytes)
 	return int(min(n, math.MaxInt32)) + 4
 }
 

@@ -42,6 +42,8 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 		},
 		OnFatal: fatal,
 		Logger:  n.log.With("group", group),
+
+		SegmentBytes: int(n.conf.LogFileBytes),
 	})
 	switch {
 	case errors.Is(err, store.ErrDataLost):
