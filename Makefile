@@ -13,6 +13,7 @@ SEED      ?= 1
 SEEDS     ?= 500
 SIMTIME   ?= 20m
 ROUNDS    ?= 3
+BUDGET    ?= 1h
 POWER     := $(if $(filter command line environment,$(origin ROUNDS)),$(ROUNDS),200)
 MUTANTS   ?=
 ORDERS    ?=
@@ -20,7 +21,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -62,6 +63,9 @@ jepsen-long: build $(OLD) ## the same for an hour: other seeds, longer faults, e
 
 jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (10 min; root)
 	bin/ferry jepsen run --secure --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen-secure
+
+jepsen-storage: build ## a backlog in files under two faults that overlap, with checks of resources (1 h; root); BUDGET=10m
+	bin/ferry jepsen run --set storage --seed $(SEED) --rounds 100 --budget $(BUDGET) --dir build/jepsen-storage
 
 test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with a backlog (30 min; root); ROUNDS=n
 	runs=$$((($(POWER) + 39) / 40)); \

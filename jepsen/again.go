@@ -17,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/logcheck"
 	"github.com/ferrymq/ferrymq/jepsen/report"
+	"github.com/ferrymq/ferrymq/jepsen/storage"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
 
@@ -126,6 +127,10 @@ func recheck(dir, name string) (report.Summary, error) {
 	o, err := optionsOf(d)
 	if err != nil {
 		return report.Summary{}, err
+	}
+	if o.Set == Storage {
+		d.Verdicts = check.All(d.Run, storage.Checkers())
+		return report.Summarize(name, d), report.Redraw(dir, d)
 	}
 	loads := loadsOf(d.Run)
 	all := checkers(d.Run.Nemesis, workload.Set(o.Set), loads, scale(o, len(loads)))

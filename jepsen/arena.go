@@ -20,6 +20,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
+	"github.com/ferrymq/ferrymq/jepsen/watch"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
 
@@ -338,40 +339,5 @@ func (a *arena) minority() (few, rest []*machine) {
 	return others[:n], append(others[n:], leader)
 }
 
-// wholePoll is the interval between two checks of a cluster that recovers.
-const wholePoll = 50 * time.Millisecond
-
-// whole waits until every node is a healthy voter. A rebuilt node is a new server,
-// and becomes a voter only when its dead predecessor is removed, normally by an
-// operator. whole removes it.
-func (a *arena) whole(ctx context.Context) error {
-	for {
-		err := bounded(ctx, wholeLook, func(ctx context.Context) error { return a.cluster.Settled(ctx, a.admin) })
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		a.removeDead(ctx)
-		a.wait(ctx, wholePoll)
-	}
-}
-
-// wholeLook is how long whole waits for the cluster before it removes dead servers.
-const wholeLook = 500 * time.Millisecond
-
-// removeDead removes the dead servers of nodes that were rebuilt.
-func (a *arena) removeDead(ctx context.Context) {
-	_, g, err := a.cluster.Leader(ctx, a.admin)
-	if err != nil {
-		return
-	}
-	alive := map[string]bool{}
-	for _, m := range g.Members {
-		alive[m.Node] = alive[m.Node] || m.Healthy
-	}
-	for _, m := range g.Members {
-		if !m.Healthy && alive[m.Node] {
-			_, err := a.admin.RemoveServer(ctx, m.ServerID)
-			a.logf("a person removes the dead server %s: %v", m.ServerID, err)
-		}
-	}
-}
+// whole waits until every node is a healthy voter.
+func (a *arena) whole(ctx context.Context) error { return watch.Whole(ctx, a.cluster, a.admin, a.logf) }

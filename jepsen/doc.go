@@ -15,6 +15,8 @@
 //   - check: checkers that use only what clients saw
 //   - logcheck: the committed log, replayed through the state machine
 //   - workload: what clients do
+//   - watch: what the nodes report during a run and at its end
+//   - storage: runs with a backlog in files under two faults that overlap
 //   - lab: namespaces, the network between them, their clocks
 //   - ferryfs: disks that fail
 //   - report: the folder of a run and its pages

@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/jepsen/watch"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
 
@@ -50,9 +51,9 @@ func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (
 			return agreement, fmt.Errorf("set up %s: %w", w.Name(), err)
 		}
 	}
-	probing := startProber(a.ctx, a.rec, a.urls(), a.credentials.harness)
+	probing := watch.StartProber(a.ctx, a.rec, a.urls(), a.credentials.harness)
 	err = a.untilDrained(n, loads, envs, run)
-	run.Probes = probing.end()
+	run.Probes = probing.End()
 	if err != nil {
 		return agreement, err
 	}
@@ -75,7 +76,7 @@ func (a *arena) untilDrained(n nemesis, loads []workload.Workload, envs []*workl
 	}
 	run.Drained = a.rec.Now()
 	return bounded(a.ctx, agreesIn, func(ctx context.Context) (err error) {
-		if run.Replicas, err = replicas(ctx, a.urls(), a.credentials.harness); err != nil {
+		if run.Replicas, err = watch.Replicas(ctx, a.urls(), a.credentials.harness); err != nil {
 			err = fmt.Errorf("the replicas do not agree on an end: %w", err)
 		}
 		return err
@@ -305,88 +306,4 @@ func (a *arena) endClients() error {
 		return fmt.Errorf("%w: %w", errLeftOver, err)
 	}
 	return nil
-}
-
-// probeEvery is the interval between two probes of a node.
-const probeEvery = 200 * time.Millisecond
-
-// prober reads the leader and the indexes from every node during the whole run. Each
-// of its connections stays at one node.
-type prober struct {
-	rec         *history.Recorder
-	credentials string
-
-	mu     sync.Mutex
-	probes []history.Probe
-
-	stop  context.CancelFunc
-	ended sync.WaitGroup
-}
-
-// startProber starts to probe the nodes; urls has their URLs by name.
-func startProber(ctx context.Context, rec *history.Recorder, urls map[string]string, credentials string) *prober {
-	p := &prober{rec: rec, credentials: credentials}
-	ctx, p.stop = context.WithCancel(ctx)
-	for name, url := range urls {
-		p.ended.Go(func() { p.watch(ctx, name, url) })
-	}
-	return p
-}
-
-func (p *prober) watch(ctx context.Context, name, url string) {
-	var conn *client.Conn
-	for conn == nil {
-		c, err := client.Dial(ctx, url, client.WithFollowLeader(false), client.WithName("prober"), client.WithCredentials(p.credentials))
-		switch {
-		case err == nil:
-			conn = c
-		case ctx.Err() != nil:
-			return
-		}
-	}
-	defer conn.Close() // it was never used for messages
-	for {
-		p.note(probe(ctx, p.rec, conn, name))
-		// All nodes are asked at the same moments. Otherwise two busy nodes rarely report the same
-		// index, and too few digests can be compared.
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(probeEvery - time.Duration(p.rec.Now())%probeEvery):
-		}
-	}
-}
-
-func (p *prober) note(x history.Probe) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.probes = append(p.probes, x)
-}
-
-// end stops the prober and returns the results.
-func (p *prober) end() []history.Probe {
-	p.stop()
-	p.ended.Wait()
-	return p.probes
-}
-
-// probeWithin is the time-out of a probe. A probe without a response is recorded,
-// too.
-const probeWithin = time.Second
-
-func probe(ctx context.Context, rec *history.Recorder, conn *client.Conn, name string) history.Probe {
-	ctx, cancel := context.WithTimeout(ctx, probeWithin)
-	defer cancel()
-	x := history.Probe{At: rec.Now(), Node: name}
-	info, err := conn.Cluster(ctx, client.Stale())
-	switch {
-	case err != nil:
-		x.Error = err.Error()
-	case len(info.Groups) == 0:
-		x.Error = "no group"
-	default:
-		g := info.Groups[0]
-		x.Leader, x.Term, x.Applied, x.Commit, x.Digest = g.Leader, g.Term, g.AppliedIndex, g.CommitIndex, g.Digest
-	}
-	return x
 }

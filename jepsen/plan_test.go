@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/jepsen/report"
+	"github.com/ferrymq/ferrymq/jepsen/storage"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
 
@@ -98,4 +99,31 @@ func TestOptionsOfSets(t *testing.T) {
 		require.GreaterOrEqual(t, Options{}.of(plan{set: set}).Time, timeMin)
 	}
 	require.Equal(t, timeMin, Options{Time: timeMin}.of(plan{set: workload.SetCore}).Time)
+}
+
+// A budget may end a session of the set storage, and the report of each run repeats it.
+func TestPlansOfTheSetStorage(t *testing.T) {
+	s := session{o: Options{Binary: "ferry", Dir: "report", Set: Storage, Seed: 7, Rounds: 2}.withDefaults()}
+	require.NoError(t, s.o.Validate())
+	runs := map[string]int{}
+	for i, p := range s.o.plans() {
+		runs[p.nemesis.name]++
+		require.Equal(t, i > 0, p.spare)
+		again, err := optionsOf(report.Data{Options: s.savedOptions(p)})
+		require.NoError(t, err)
+		again.Binary, again.Dir = "ferry", "again"
+		require.NoError(t, again.Validate())
+		all := again.withDefaults().plans()
+		require.Len(t, all, 1)
+		require.Equal(t, p.name(), all[0].name())
+		require.Equal(t, p.seed, all[0].seed)
+		require.False(t, all[0].spare)
+	}
+	for _, pair := range storage.Pairs() {
+		require.Equal(t, 2, runs[pair.String()], pair)
+	}
+
+	o := Options{Binary: "ferry", Dir: "report", Set: Storage, Nemeses: []string{"kill-one"}, Secure: true}
+	require.ErrorContains(t, o.Validate(), `no pair of faults is called "kill-one"`)
+	require.ErrorContains(t, o.Validate(), "without TLS")
 }

@@ -34,7 +34,7 @@ func SetNames() []string {
 	for _, s := range workload.Sets() {
 		names = append(names, string(s))
 	}
-	return names
+	return append(names, Storage)
 }
 
 // SetTexts returns a line with the workloads of each set.
@@ -121,7 +121,11 @@ func (s *session) runOne(ctx context.Context, p plan) error {
 	}
 	began := time.Now()
 	d := report.Data{Version: s.o.Version, Options: s.savedOptions(p)}
-	run, verdicts, failed := s.makeRun(ctx, p, dir)
+	makeRun := s.makeRun
+	if p.set == Storage {
+		makeRun = s.makeStorageRun
+	}
+	run, verdicts, failed := makeRun(ctx, p, dir)
 	d.Run, d.Verdicts, d.Logs = run, verdicts, logsIn(dir)
 	var summary report.Summary
 	if run == nil {
@@ -158,6 +162,9 @@ func (s *session) printResult(p plan, r report.Summary, took time.Duration) {
 		p.name(), r.Seed, cells, r.Bites, r.Faults, r.Confirmed, r.Gap.Round(time.Millisecond), took.Round(100*time.Millisecond))
 	for _, f := range r.Failures() {
 		s.screen.Say("    %s", f)
+	}
+	if p.set == Storage {
+		s.screen.Say("    to repeat it: ferry jepsen run --set %s --nemesis %s --seed %d", Storage, p.nemesis.name, p.seed)
 	}
 }
 
@@ -221,6 +228,9 @@ func (p plan) name() string {
 // workloads. The runs with the core workloads come first, then those of important
 // nemeses with the other workloads, then the rest as far as there is time.
 func (o Options) plans() []plan {
+	if o.Set == Storage {
+		return o.storagePlans()
+	}
 	var all, telling, spare []plan
 	for range o.Rounds {
 		for _, name := range o.Nemeses {
@@ -266,8 +276,8 @@ type Options struct {
 	Seed uint64
 	// Nemeses by name, one run each, in this order; empty: all of them.
 	Nemeses []string
-	// Set of workloads that a run has: the name of a workload.Set, or Both, which
-	// makes runs with each and is the default.
+	// Set of workloads that a run has: the name of a workload.Set; Both, which
+	// makes runs with each and is the default; or Storage, which has its own nemeses.
 	Set string
 	// Workloads by name; empty: all of the set.
 	Workloads []string
@@ -323,7 +333,7 @@ func (o Options) withDefaults() Options {
 	if o.Rounds == 0 {
 		o.Rounds = 1
 	}
-	if len(o.Nemeses) == 0 {
+	if len(o.Nemeses) == 0 && o.Set != Storage {
 		o.Nemeses = NemesisNames()
 	}
 	if len(o.Workloads) == 0 {
@@ -387,12 +397,14 @@ func (o Options) Validate() error {
 	bad(o.Faults >= 0 && o.Faults <= faultsMax, "there are %d faults, not 0 to %d", o.Faults, faultsMax)
 	bad(o.Nodes == 0 || o.Nodes == 3 || o.Nodes == 5, "a cluster has 3 or 5 nodes, not %d", o.Nodes)
 	bad(o.Budget >= 0, "the budget %v is negative", o.Budget)
+	if o.Set == Storage {
+		return errors.Join(append(wrong, o.validateStorage())...)
+	}
 	for _, name := range o.Nemeses {
 		_, found := nemesisOf(name)
 		bad(found, "no nemesis is called %q: there are %q", name, NemesisNames())
 	}
-	bad(o.Set == Both || slices.Contains(workload.Sets(), workload.Set(o.Set)),
-		"no set of workloads is called %q: there are %q, and %q of them", o.Set, workload.Sets(), Both)
+	bad(slices.Contains(SetNames(), o.Set), "no set of workloads is called %q: there are %q", o.Set, SetNames())
 	for _, name := range o.Workloads {
 		bad(slices.Contains(WorkloadNames(), name), "no workload is called %q: there are %q", name, WorkloadNames())
 		bad(slices.ContainsFunc(o.sets(), func(s workload.Set) bool { return slices.Contains(namesOf(s.Workloads()), name) }),

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/nodes"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/jepsen/watch"
 )
 
 // running lists the clusters that must be stopped when the tests are interrupted.
@@ -205,7 +206,7 @@ func (s *stage) sameEverywhere() []history.Replica {
 	for _, n := range s.cluster.Nodes() {
 		urls[n.Name] = "ferry://" + n.Addr
 	}
-	all, err := replicas(s.ctx, urls, s.cluster.Credentials())
+	all, err := watch.Replicas(s.ctx, urls, s.cluster.Credentials())
 	require.NoError(s.t, err, "all replicas at one index")
 	pairs := int64(len(urls) * (len(urls) - 1) / 2)
 	v := check.Digests{Floor: pairs}.Check(&history.Run{Replicas: all})

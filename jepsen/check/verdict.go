@@ -247,5 +247,18 @@ const (
 	KindStarved   = "starved"             // a lower priority, passed by when it was its turn
 	KindTurn      = "out_of_turn"         // more, or less, of a tenant than its turn while another waited
 
+	// Of storage.
+	KindDamaged   = "damaged"    // a body that cannot be read, or a folder that cannot be repaired
+	KindSpread    = "spread"     // damage on a node whose files no fault has touched
+	KindChanged   = "changed"    // a listed message with another ID, queue, group or delay
+	KindBackup    = "backup"     // no backup could be made and restored
+	KindStuck     = "stuck"      // the cluster did not recover
+	KindDisk      = "disk"       // more disk space than the live data allows
+	KindMemory    = "memory"     // more memory than the limit
+	KindOpenFiles = "open_files" // more open files than the limit
+	KindRebuilt   = "rebuilt"    // a new server ID without need
+	KindCrash     = "crash"      // a process ended without a cause
+	KindNoStart   = "no_start"   // a node does not start
+
 	KindVacuous = "vacuous" // too little was checked
 )

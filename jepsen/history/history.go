@@ -212,6 +212,8 @@ type Run struct {
 	Probes   []Probe         `json:"-"`
 	Log      []logjson.Entry `json:"-"` // committed, by index; entries may be missing
 	Replicas []Replica       `json:"replicas"`
+
+	Storage *Storage `json:"storage,omitempty"` // only of runs of package storage
 }
 
 // Fault is one fault, from its start to its end.

@@ -37,6 +37,8 @@ func (a *app) jepsenRun() *cobra.Command {
 		Long: "Run the tests, one run for each fault and set of workloads, and write a report.\n\n" +
 			"Faults: " + strings.Join(jepsen.NemesisNames(), ", ") + ", none.\n" +
 			jepsen.SetTexts() + "\n" +
+			"The set storage has a backlog in files under two faults that overlap, and checks disk space,\n" +
+			"memory and open files too. Its faults are pairs, such as record+replace or restore+kill.\n\n" +
 			"With a budget, the less important runs come last, and may be left out.\n\n" +
 			"The last line is for programs, and the exit code is 1 if a check failed.",
 		Example: "  ferry jepsen run\n" +
@@ -44,7 +46,7 @@ func (a *app) jepsenRun() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringSliceVar(&o.Nemeses, "nemesis", nil, "faults, one run each (default: all)")
-	f.StringVar(&o.Set, "set", jepsen.Both, "workloads of a run: core, features, both of these in turn, or backlog")
+	f.StringVar(&o.Set, "set", jepsen.Both, "workloads of a run: core, features, both of these in turn, backlog, or storage")
 	f.StringSliceVar(&o.Workloads, "workload", nil, "workloads that run together, all of one set (default: all)")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of all random choices (default: the time)")
 	f.DurationVar(&o.Time, "time", 0, "time of each run with faults (default 5s with core, 4s with others)")

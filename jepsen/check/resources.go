@@ -1,0 +1,101 @@
+package check
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/jepsen/history"
+)
+
+// Resources checks what the nodes have used, and what has become of them: disk space follows the
+// live data, memory and open files stay within their limits, damage stays on the node that had
+// it, no node is rebuilt or ends without a cause, and every node can start.
+type Resources struct {
+	DiskConstant int64 // see DiskLimit
+	Memory       int64
+	OpenFiles    int64
+
+	Nodes int64 // that must have been checked
+	Rests int64 // measurements of all disks
+}
+
+// backlogFactor is how many times the live data must exceed the constant. With less, the
+// constant would hide a disk that does not follow the data.
+const backlogFactor = 4
+
+// DiskLimit returns the disk space that a node may use without traffic: 1.5 times the live data,
+// and the constant.
+func (c Resources) DiskLimit(live int64) int64 { return live + live/2 + c.DiskConstant }
+
+func (c Resources) Name() string { return "resources" }
+
+// Check takes time linear in the nodes.
+func (c Resources) Check(run *history.Run) Verdict {
+	v := NewVerdict(c.Name(), "")
+	s := run.Storage
+	if s == nil {
+		s = &history.Storage{}
+	}
+	if s.Stuck != "" {
+		v.Add(KindStuck, run.Ended, "%s", s.Stuck)
+	}
+	if s.BadBackup != "" {
+		v.Add(KindBackup, run.Ended, "%s", s.BadBackup)
+	}
+	var measured, examined, started, disks int64
+	for _, n := range s.Nodes {
+		c.node(v, n)
+		measured += one(n.Memory > 0 && n.OpenFiles > 0)
+		examined += one(n.Doctor != "")
+		started += one(n.Started)
+	}
+	for _, r := range s.Rests {
+		v.Saw("live bytes "+r.Name, r.Live, backlogFactor*c.DiskConstant)
+		for _, node := range slices.Sorted(maps.Keys(r.Disk)) {
+			disks++
+			if used, limit := r.Disk[node], c.DiskLimit(r.Live); used > limit {
+				v.Add(KindDisk, r.At, "%s uses %.1f MiB %s; %.1f MiB of messages allow %.1f MiB", node, mib(used), r.Name, mib(r.Live), mib(limit))
+			}
+		}
+	}
+	v.Saw("nodes measured", measured, c.Nodes)
+	v.Saw("folders examined", examined, c.Nodes)
+	v.Saw("nodes started", started, c.Nodes)
+	v.Saw("disks", disks, c.Nodes*c.Rests)
+	return v.Done()
+}
+
+func (c Resources) node(v *Verdict, n history.NodeUse) {
+	if n.Memory > c.Memory {
+		v.Add(KindMemory, 0, "%s used %.1f MiB of memory; its limit is %.1f MiB", n.Node, mib(n.Memory), mib(c.Memory))
+	}
+	if n.OpenFiles > c.OpenFiles {
+		v.Add(KindOpenFiles, 0, "%s had %d open files; the limit is %d", n.Node, n.OpenFiles, c.OpenFiles)
+	}
+	for _, id := range n.Rebuilt {
+		v.Add(KindRebuilt, 0, "%s was rebuilt as server %s, although it had its log and vote", n.Node, id)
+	}
+	for _, crash := range n.Crashes {
+		v.Add(KindCrash, 0, "%s ended: %s", n.Node, crash)
+	}
+	if n.NotStart != "" {
+		v.Add(KindNoStart, 0, "%s does not start: %s", n.Node, n.NotStart)
+	}
+	switch {
+	case n.Doctor == "" || n.Doctor == "good":
+	case !n.Damaged:
+		v.Add(KindSpread, 0, "no fault has damaged %s, but the verdict of ferry doctor is %q", n.Node, n.Doctor)
+	case n.Doctor != "repairs":
+		v.Add(KindDamaged, 0, "only message bodies of %s were damaged, but the verdict of ferry doctor is %q", n.Node, n.Doctor)
+	}
+}
+
+func mib(bytes int64) float64 { return float64(bytes) / (1 << 20) }
+
+// one counts a condition that is true.
+func one(met bool) int64 {
+	if met {
+		return 1
+	}
+	return 0
+}
