@@ -123,11 +123,23 @@ func TestMistakes(t *testing.T) {
 		{file: "node:\n", want: "has no value"},
 		{file: "- node\n", want: "want `name: value` lines"},
 		{file: "a: b: c\n", want: "ferry.yaml"},
+		{file: "node: a\n---\nsecure: /etc/ferry\n", want: "ferry.yaml:2: `---` begins a second YAML document"},
+		{file: "---\nnode: a\n---\n# none\n---\n\nsecure: /etc/ferry\n", want: "ferry.yaml:5: `---` begins a second YAML document"},
+		{file: "node: a\n...\nsecure: /etc/ferry\n", want: "did not find expected <document start>"},
+		{file: "node: a\n---\na: b: c\n", want: "ferry.yaml: yaml: line 3"},
 	} {
 		t.Run(c.want, func(t *testing.T) {
 			_, err := load(t, c.args, c.env, c.file)
 			require.ErrorContains(t, err, c.want)
 		})
+	}
+}
+
+func TestEmptyDocumentsDoNotCount(t *testing.T) {
+	for _, file := range []string{"---\nnode: a\n", "node: a\n---\n", "---\n# header\n---\nnode: a\n...\n", "node: a\r\n---\r\n# end\r\n"} {
+		c, err := load(t, nil, nil, file)
+		require.NoError(t, err, file)
+		require.Equal(t, "a", c.Node, file)
 	}
 }
 

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -28,14 +29,13 @@ func readFile(path string, table []*option) (map[string]fileValue, []error) {
 	if err != nil {
 		return nil, []error{fmt.Errorf("--config: %w", err)}
 	}
-	var doc yaml.Node
-	if err := yaml.Unmarshal(data, &doc); err != nil {
-		return nil, []error{fmt.Errorf("%s: %w", path, err)}
+	root, err := onlyDocument(path, data)
+	if err != nil {
+		return nil, []error{err}
 	}
-	if len(doc.Content) == 0 {
-		return nil, nil // empty, or comments only
+	if root == nil {
+		return nil, nil
 	}
-	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
 		return nil, []error{fmt.Errorf("%s:%d: want `name: value` lines", path, root.Line)}
 	}
@@ -59,6 +59,25 @@ func readFile(path string, table []*option) (map[string]fileValue, []error) {
 		values[key.Value] = fileValue{text: text, where: where}
 	}
 	return values, mistakes
+}
+
+// onlyDocument returns the content of a YAML file, or nil if it has only comments. A second document
+// is a mistake: it may be meant for this node or for another one. Empty documents do not count.
+func onlyDocument(path string, data []byte) (root *yaml.Node, err error) {
+	for in := yaml.NewDecoder(bytes.NewReader(data)); ; {
+		var doc yaml.Node
+		switch err := in.Decode(&doc); {
+		case err == io.EOF:
+			return root, nil
+		case err != nil:
+			return nil, fmt.Errorf("%s: %w", path, err)
+		case len(doc.Content) == 0 || doc.Content[0].Tag == "!!null":
+		case root != nil:
+			return nil, fmt.Errorf("%s:%d: `---` begins a second YAML document, but all settings must be in one: remove this line", path, doc.Line)
+		default:
+			root = doc.Content[0]
+		}
+	}
 }
 
 // scalar returns the text of a value. A sequence becomes a list.
