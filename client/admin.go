@@ -69,7 +69,8 @@ func (c *Conn) createQueue(ctx context.Context, name string, s QueueSettings, if
 	return c.result(ctx, transport.OpQueueCreate, "create queue", name, &m, &m.OpHeader)
 }
 
-// UpdateQueue replaces the settings of a queue.
+// UpdateQueue replaces the settings of a queue. A new TTL applies to messages that are published
+// afterwards: those in the queue keep their expiry, or none.
 func (c *Conn) UpdateQueue(ctx context.Context, name string, s QueueSettings) error {
 	settings, err := s.wire()
 	if err != nil {

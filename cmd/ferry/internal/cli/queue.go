@@ -54,7 +54,9 @@ func (a *app) queueUpdate() *cobra.Command {
 		Use:   "update NAME",
 		Short: "Change settings of a queue",
 		Long: "Change settings of a queue, or of a subscription. Those that are not given stay as\n" +
-			"they are. --fair can be changed only while the queue is empty.",
+			"they are. --fair can be changed only while the queue is empty.\n\n" +
+			"--ttl applies to messages that are published afterwards. Waiting messages keep the expiry\n" +
+			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.",
 	}
 	s := addSettings(c).addDedup()
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -80,6 +82,10 @@ func (a *app) queueUpdate() *cobra.Command {
 			}
 			if err := conn.UpdateQueue(ctx, args[0], settings); err != nil {
 				return err
+			}
+			if n := info.Ready + info.Leased + info.Scheduled + info.Retrying + info.Parked; n > 0 && settings.TTL != info.Settings.TTL {
+				a.say("The new time to live applies only to messages that are published from now on. It does not change the expiry of the %s in the queue.",
+					api.Count(n, "message"))
 			}
 			return a.done("queue", args[0], "updated")
 		})
