@@ -7,6 +7,19 @@
 groups:
   - name: ferry-cluster
     rules:
+      # Like up, for the targets that are FerryMQ nodes. A node that is down exports nothing by which it
+      # could be recognized, so this rule remembers it for as long as it is a target.
+      - record: ferry:node_up
+        expr: up{job="ferry"} or (up and on (job, instance) (ferry_build_info or last_over_time(ferry:node_up[1d])))
+
+      # It also fires for a day if all nodes stop being targets, as with service discovery.
+      - alert: FerryClusterDown
+        expr: group by (job) (last_over_time(ferry:node_up[1d])) unless on (job) ferry:node_up == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "no node of {{ $labels.job }} answers"
+
       - alert: FerryNoLeader
         expr: sum by (job, group) (ferry_cluster_leader) == 0
         for: 15s
@@ -15,7 +28,7 @@ groups:
           summary: "{{ $labels.job }} has no leader: nothing is published or delivered"
 
       - alert: FerryNodeDown
-        expr: up == 0 and on (job, instance) last_over_time(ferry_build_info[1h])
+        expr: ferry:node_up == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -124,6 +137,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the oldest message of {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}"
+
+      - alert: FerryMessageHeldLong
+        expr: max by (job, group, queue) (ferry_queue_oldest_lease_age_seconds) > 3600
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a consumer of {{ $labels.queue }} has held a message for {{ $value | humanizeDuration }}"
+
+      - alert: FerryMessagesExpire
+        expr: sum by (job, group, queue) (increase(ferry_queue_expired_messages_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "messages of {{ $labels.queue }} expire before they are handled"
+
+      - alert: FerryMessagesDropped
+        expr: sum by (job, group, queue) (increase(ferry_queue_dropped_messages_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.queue }} is full and drops messages"
 
       - alert: FerryDeadLetters
         expr: sum by (job, group, queue) (ferry_queue_messages{queue=~".+[.]dlq"}) > 0

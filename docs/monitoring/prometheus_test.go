@@ -131,7 +131,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 
 // A real Prometheus scrapes a cluster under load: each query of the dashboard returns data, each
 // alert can be evaluated, the sum of all queues is right before and after a change of leader, and
-// a failed node and a full queue cause the right alerts.
+// a failed node, a full queue and the end of all nodes cause the right alerts.
 func TestPrometheus(t *testing.T) {
 	c, conn := startCluster(t)
 	p := startPrometheus(t, c)
@@ -171,6 +171,11 @@ func TestPrometheus(t *testing.T) {
 	_, err = conn.Publish(t.Context(), "small", client.Message{})
 	require.NoError(t, err)
 	p.wantAlerts(t, "FerryDeadLetters", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown", "FerryQueueNearlyFull")
+
+	for _, n := range c.Nodes() {
+		require.NoError(t, n.Kill())
+	}
+	p.wantAlerts(t, "FerryClusterDown", "FerryNodeDown")
 }
 
 // wantDashboardData publishes and consumes until each query of the dashboard has returned data. A

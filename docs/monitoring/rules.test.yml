@@ -34,6 +34,9 @@ tests:
       - {series: 'ferry_queue_oldest_message_age_seconds{job="ferry",instance="n1",group="0",queue="orders"}', values: '3x960'}
       - {series: 'ferry_queue_breaker_open{job="ferry",instance="n1",group="0",queue="orders"}', values: '0x960'}
       - {series: 'ferry_queue_missed_messages_total{job="ferry",instance="n1",group="0",queue="orders"}', values: '12x960'}
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="orders"}', values: '12x960'}
+      - {series: 'ferry_queue_dropped_messages_total{job="ferry",instance="n1",group="0",queue="orders"}', values: '12x960'}
+      - {series: 'ferry_queue_oldest_lease_age_seconds{job="ferry",instance="n1",group="0",queue="orders"}', values: '90x960'}
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 4h, exp_samples: [{labels: '{}', value: 0}]}
 
@@ -71,6 +74,55 @@ tests:
       - eval_time: 8m
         alertname: FerryNoLeader
         exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered"}}]
+
+  - name: all nodes fail, and return after more than a day
+    interval: 1m
+    input_series:
+      - {series: 'up{job="shop",instance="n1"}', values: '1x10 0x1480 1x10'}
+      - {series: 'up{job="shop",instance="n2"}', values: '1x10 0x1500'}
+      - {series: 'ferry_build_info{job="shop",instance="n1",version="v1"}', values: '1x10 stale'}
+      - {series: 'ferry_build_info{job="shop",instance="n2",version="v1"}', values: '1x10 stale'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: FerryClusterDown, exp_alerts: []}
+      - eval_time: 13m
+        alertname: FerryClusterDown
+        exp_alerts: &down [{exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers"}}]
+      - {eval_time: 1485m, alertname: FerryClusterDown, exp_alerts: *down}
+      - {eval_time: 1495m, alertname: FerryClusterDown, exp_alerts: []}
+      - eval_time: 1495m
+        alertname: FerryNodeDown
+        exp_alerts: [{exp_labels: {severity: warning, job: shop, instance: n2}, exp_annotations: {summary: "n2 does not answer"}}]
+
+  - name: all nodes stop being targets, or never answer
+    interval: 1m
+    input_series:
+      - {series: 'up{job="shop",instance="n1"}', values: '1x10 stale'}
+      - {series: 'ferry_build_info{job="shop",instance="n1",version="v1"}', values: '1x10 stale'}
+      - {series: 'up{job="ferry",instance="n1"}', values: '0x90'}
+    alert_rule_test:
+      - eval_time: 90m
+        alertname: FerryClusterDown
+        exp_alerts:
+          - {exp_labels: {severity: critical, job: shop}, exp_annotations: {summary: "no node of shop answers"}}
+          - {exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "no node of ferry answers"}}
+
+  - name: messages expire, are dropped, and are held for hours
+    interval: 15s
+    input_series:
+      - {series: 'ferry_queue_expired_messages_total{job="ferry",instance="n1",group="0",queue="codes"}', values: '0x10 5x80'}
+      - {series: 'ferry_queue_dropped_messages_total{job="ferry",instance="n1",group="0",queue="ticks"}', values: '0x10 5x80'}
+      - {series: 'ferry_queue_oldest_lease_age_seconds{job="ferry",instance="n1",group="0",queue="mail"}', values: '7200x40'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: FerryMessagesExpire
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: codes}, exp_annotations: {summary: "messages of codes expire before they are handled"}}]
+      - eval_time: 6m
+        alertname: FerryMessagesDropped
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: ticks}, exp_annotations: {summary: "ticks is full and drops messages"}}]
+      - eval_time: 6m
+        alertname: FerryMessageHeldLong
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: mail}, exp_annotations: {summary: "a consumer of mail has held a message for 2h 0m 0s"}}]
+      - {eval_time: 20m, alertname: FerryMessagesExpire, exp_alerts: []}
 
   - name: a leader refuses publishes, has a slow disk and a wrong clock
     interval: 15s
