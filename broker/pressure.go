@@ -33,9 +33,9 @@ var alarmKinds = [alarms]struct {
 	text  string
 }{
 	alarmBacklog: {api.ExplainBacklog, api.CauseMemory,
-		"the queues have too many messages for the node's memory; consume or delete some, or raise --memory-limit"},
+		"the queues have too many messages for the node's memory; let consumers drain them, or raise --memory-limit"},
 	alarmMemory: {api.ExplainMemory, api.CauseMemory,
-		"the node's memory limit is reached; consume or delete messages, or raise --memory-limit"},
+		"the node's memory limit is reached; let consumers drain the queues, or raise --memory-limit"},
 	alarmDisk: {api.ExplainDisk, api.CauseDisk, "the node's disk is nearly full"},
 	alarmLag:  {api.ExplainLag, api.CauseLag, "the node's state is far behind its log"},
 }

@@ -68,7 +68,7 @@ func (r rights) checkCommand(x command.Command) string {
 		return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.need(x.Queue, access.Manage))
 	case *command.TopicDelete:
 		if !x.IfUnused && !r.may(access.Manage, access.All) {
-			return r.need(access.All, access.Manage) + ", which deleting a topic with all its subscriptions needs: delete it only if unused"
+			return r.need(access.All, access.Manage) + ", which deleting a topic with all its subscriptions needs; with --if-unused, the right on the topic is enough"
 		}
 		return r.need(x.Topic, access.Manage)
 	case *command.Amend:

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -22,39 +23,39 @@ import (
 type action struct {
 	Name    string
 	Label   string
-	Command string
+	Command *remedy.Command
 	Type    string // a name that the user has to type first; "": none
 	Fields  []headerRow
 }
 
 func queueActions(q *client.QueueInfo) []action {
 	name := []headerRow{{"queue", q.Name}}
-	all := []action{{Name: "pause", Label: "Pause", Command: command("ferry", "queue", "pause", q.Name), Fields: name}}
+	all := []action{{Name: "pause", Label: "Pause", Command: remedy.Ferry("queue pause", q.Name), Fields: name}}
 	if q.Paused {
-		all[0] = action{Name: "resume", Label: "Resume", Command: command("ferry", "queue", "resume", q.Name), Fields: name}
+		all[0] = action{Name: "resume", Label: "Resume", Command: remedy.Ferry("queue resume", q.Name), Fields: name}
 	}
 	switch q.Breaker.State {
 	case client.BreakerClosed:
-		all = append(all, action{Name: "breaker-open", Label: "Open the breaker", Command: command("ferry", "breaker", "open", q.Name), Fields: name})
+		all = append(all, action{Name: "breaker-open", Label: "Open the breaker", Command: remedy.Ferry("breaker open", q.Name), Fields: name})
 	case client.BreakerOpen, client.BreakerHalfOpen:
-		all = append(all, action{Name: "breaker-close", Label: "Close the breaker", Command: command("ferry", "breaker", "close", q.Name), Fields: name})
+		all = append(all, action{Name: "breaker-close", Label: "Close the breaker", Command: remedy.Ferry("breaker close", q.Name), Fields: name})
 	}
 	return append(all,
-		action{Name: "purge", Label: "Purge", Command: command("ferry", "queue", "purge", q.Name), Type: q.Name, Fields: name},
-		action{Name: "delete", Label: "Delete", Command: command("ferry", "queue", "delete", q.Name), Type: q.Name, Fields: name})
+		action{Name: "purge", Label: "Purge", Command: remedy.Ferry("queue purge", q.Name), Type: q.Name, Fields: name},
+		action{Name: "delete", Label: "Delete", Command: remedy.Ferry("queue delete", q.Name), Type: q.Name, Fields: name})
 }
 
 func messageActions(queue string, m *client.BrowsedMessage) []action {
 	id := m.ID.String()
 	fields := []headerRow{{"queue", queue}, {"id", id}, {"place", strconv.FormatUint(m.Place, 10)}}
-	all := []action{{Name: "message-requeue", Label: "Requeue", Command: command("ferry", "message", "requeue", queue, id), Fields: fields}}
+	all := []action{{Name: "message-requeue", Label: "Requeue", Command: remedy.Ferry("message requeue", queue, id), Fields: fields}}
 	if m.Death != nil && m.State != client.Parked {
-		all[0] = action{Name: "message-return", Label: "Return to " + shown(m.Death.Queue), Command: command("ferry", "message", "move", queue, id, "--reset"), Fields: fields}
+		all[0] = action{Name: "message-return", Label: "Return to " + shown(m.Death.Queue), Command: remedy.Ferry("message move", queue, id).Flag("--reset"), Fields: fields}
 	}
 	if m.State == client.Scheduled || m.State == client.Retrying {
-		all = append(all, action{Name: "message-now", Label: "Deliver now", Command: command("ferry", "message", "schedule", queue, id, "--now"), Fields: fields})
+		all = append(all, action{Name: "message-now", Label: "Deliver now", Command: remedy.Ferry("message schedule", queue, id).Flag("--now"), Fields: fields})
 	}
-	return append(all, action{Name: "message-delete", Label: "Delete", Command: command("ferry", "message", "delete", queue, id), Fields: fields})
+	return append(all, action{Name: "message-delete", Label: "Delete", Command: remedy.Ferry("message delete", queue, id), Fields: fields})
 }
 
 // act does what a form asks for, and returns to the page that it came from.
@@ -208,29 +209,29 @@ const (
 func (c *caller) redrive(r *http.Request) (string, error) {
 	queue, key := r.PostForm.Get("queue"), r.PostForm.Get("error")
 	rate, err := strconv.ParseFloat(cmp.Or(r.PostForm.Get("rate"), "0"), 64)
-	if err != nil || rate < 0 || rate > redriveMax {
+	if err != nil || !(rate >= 0 && rate <= redriveMax) {
 		return "", inputf("%q is no number of messages a second up to %d", r.PostForm.Get("rate"), redriveMax)
 	}
-	all, _, _, err := byError(r, c.conn, queue)
+	letters, _, err := readDeadLetters(r, c.conn, queue)
 	if err != nil {
 		return "", err
 	}
-	for _, e := range all {
+	for _, e := range byError(letters) {
 		if e.Key != key {
 			continue
 		}
-		o := client.RedriveOptions{From: queue, IDs: e.refs, Rate: rate, Reset: true}
+		o := client.RedriveOptions{From: queue, IDs: e.IDs, Rate: rate, Reset: true}
 		if !c.moves(queue) { // the node refuses it at once, and the page shows why
 			_, err := c.conn.Redrive(r.Context(), o)
 			return "The redrive has ended.", err
 		}
-		if !c.console.jobs.start(c.conn, c.release, "Redrive of "+plural(e.Count, "dead letter")+" of "+shown(queue), o) {
+		if !c.console.jobs.start(c.conn, c.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+shown(queue), o) {
 			return "", fmt.Errorf("%d redrives are running already", jobsMax)
 		}
 		c.release = nil
 		return "The redrive has begun.", nil
 	}
-	return "", inputf("no dead letter has this error any more")
+	return "", inputf("nothing was done: these dead letters are gone, or are now grouped differently; look at the page again")
 }
 
 // job is a redrive that runs beside the pages.

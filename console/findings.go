@@ -3,12 +3,14 @@ package console
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -32,9 +34,9 @@ type finding struct {
 	Title   string
 	Detail  string
 	Remedy  string
-	Command string
-	Link    string // page with more
-	size    uint64 // messages that it concerns
+	Command *remedy.Command // the page adds what it destroys
+	Link    string          // page with more
+	size    uint64          // messages that it concerns
 
 	deadLetter string        // the newest message of this dead-letter queue belongs in Detail
 	over       time.Duration // for which deadLetter is searched
@@ -58,13 +60,21 @@ func find(ctx context.Context, conn *client.Conn, s *sample, changesOf func(stri
 		q := &s.queues[i]
 		all = append(all, queueFindings(q, s, changesOf(q.Name))...)
 		stands := q.Ready+q.Parked > 0 && s.rates[q.Name].out == 0
-		if q.DeadLetter != "" && (stands || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) && s.may(access.Look, q.Name) {
+		if q.DeadLetter != "" && (stands || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
 			waiting = append(waiting, q)
 		}
 	}
 	slices.SortStableFunc(waiting, func(a, b *client.QueueInfo) int { return cmp.Compare(b.Ready, a.Ready) })
-	for _, q := range waiting[:min(len(waiting), explainMax)] {
-		all = append(all, explained(ctx, conn, q, s.rates[q.Name].out > 0)...)
+	for i, q := range waiting {
+		delivers := s.rates[q.Name].out > 0
+		switch {
+		case !s.may(access.Look, q.Name):
+			all = append(all, unexplained(q, delivers, noLook)...)
+		case i < explainMax:
+			all = append(all, explained(ctx, conn, q, delivers)...)
+		case i < explainMax+findingsMax:
+			all = append(all, unexplained(q, delivers, "")...)
+		}
 	}
 	slices.SortStableFunc(all, func(a, b finding) int {
 		return cmp.Or(cmp.Compare(a.Level, b.Level), cmp.Compare(b.size, a.size))
@@ -77,56 +87,9 @@ func find(ctx context.Context, conn *client.Conn, s *sample, changesOf func(stri
 	return all[:min(len(all), findingsMax)]
 }
 
-// What an alarm or a warning of a node means, and what to do.
-var alarms = map[string][2]string{
-	api.ExplainBacklog: {"There are too many messages for the memory, so publishes are refused", "Consume or purge messages, or start the nodes with a higher --memory-limit."},
-	api.ExplainMemory:  {"The memory is nearly full, so publishes are refused", "Consume messages, or start the nodes with a higher --memory-limit."},
-	api.ExplainDisk:    {"The disk is nearly full, so publishes are refused", "Free disk space. Acks are still accepted, and consumed messages free space too."},
-	api.ExplainLag:     {"The leader applies its log too slowly, so publishes are refused", "Look for other programs that use its processors."},
-	"slow_disk":        {"Writes to the log are slow", "Look for other programs that use the disk, or replace it."},
-	"open_files":       {"The node can hardly open more files, so clients may be refused", "Raise ulimit -n, or LimitNOFILE of systemd."},
-}
-
-func clusterFindings(c client.ClusterInfo) (all []finding) {
-	link := Path + "cluster"
-	for _, w := range c.Warnings {
-		all = append(all, finding{Level: notice, Key: "warning " + w.Node + " " + w.Kind, Link: link,
-			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
-	}
-	for _, g := range c.Groups {
-		if g.Leader == "" {
-			all = append(all, finding{Level: urgent, Key: "leader", Title: "The cluster has no leader", Link: link,
-				Detail: "Nothing is published or delivered.", Remedy: "Start the nodes that are down: a majority has to run."})
-		}
-		for _, name := range append(slices.Clone(g.Alarms), g.Warnings...) {
-			text, known := alarms[name]
-			if !known {
-				text[0] = "The leader reports: " + name
-			}
-			l := blocked
-			if slices.Contains(g.Alarms, name) {
-				l = urgent
-			}
-			all = append(all, finding{Level: l, Key: "alarm " + name, Title: text[0], Remedy: text[1], Link: link})
-		}
-		for _, m := range g.Members {
-			if m.Healthy {
-				continue
-			}
-			f := finding{Level: blocked, Key: "node " + m.ServerID, Title: "Node " + m.Node + " does not answer", Link: link,
-				Remedy: "Start it. If it will not come back, remove it.", Command: command("ferry", "cluster", "remove", m.Node)}
-			if g.Leader != "" && g.FailureTolerance == 0 && m.Voter {
-				f.Level, f.Detail = urgent, "If one more node fails, the cluster stops."
-			}
-			all = append(all, f)
-		}
-	}
-	return all
-}
-
 func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
-	add := func(l level, kind, title, detail, remedy, line string) {
-		all = append(all, finding{Level: l, Key: kind + " " + q.Name, Title: title, Detail: detail, Remedy: remedy, Command: line,
+	add := func(l level, kind, title, detail, advice string, command *remedy.Command) {
+		all = append(all, finding{Level: l, Key: kind + " " + q.Name, Title: title, Detail: detail, Remedy: advice, Command: command,
 			Link: queuePath(q.Name), size: backlog(q)})
 	}
 	name := shown(q.Name)
@@ -136,11 +99,11 @@ func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
 	if q.Stopped {
 		add(urgent, "stopped", "The subscription "+name+" is stopped, and misses all new messages",
 			fmt.Sprintf("Its owner %s lacks a right on the topic %s: consume, or manage for a required subscription.", shown(q.Owner), shown(q.Topic)),
-			"Give the right back, subscribe again as a user who has it, or delete the queue.", command("ferry", "queue", "show", q.Name))
+			"Give the right back, or subscribe again as a user who has it.", remedy.Ferry("queue show", q.Name))
 	}
 	if c.dead > 0 {
 		add(blocked, "dead", fmt.Sprintf("%s of %s in the last %s", plural(c.dead, "new dead letter"), name, design.About(c.over)), "",
-			"Look at their errors, and redrive them when the cause is gone.", command("ferry", "dlq", "redrive", q.DeadLetter, "--all", "--dry-run"))
+			"Look at their errors, and redrive them when the cause is gone.", remedy.Ferry("dlq redrive", q.DeadLetter).Flag("--all").Flag("--dry-run"))
 		f := &all[len(all)-1]
 		f.Link, f.deadLetter, f.over = Path+"dead/"+pathOf(q.DeadLetter), q.DeadLetter, c.over
 	}
@@ -151,35 +114,39 @@ func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
 		if limit.most > 0 && float64(limit.now) >= limitNear*float64(limit.most) {
 			add(urgent, "limit of "+limit.what, fmt.Sprintf("%s is %.0f %% full", name, 100*float64(limit.now)/float64(limit.most)),
 				fmt.Sprintf("It has %s of %s %s.", count(limit.now), count(limit.most), limit.what),
-				"Start more consumers, or raise the limit.", command("ferry", "queue", "update", q.Name, "--max-"+limit.what, fmt.Sprint(2*limit.most)))
+				"Start more consumers, or raise the limit.", remedy.Ferry("queue update", q.Name).Flag("--max-"+limit.what, fmt.Sprint(2*limit.most)))
 		}
 	}
 	rates := s.rates[q.Name]
 	if rates.out > 0 && c.grown >= growthMin && rates.in > rates.out {
 		add(notice, "grows", name+" grows", fmt.Sprintf("%s a second come in, and %s go out.", rateText(rates.in), rateText(rates.out)),
-			"Start more consumers, or let each handle more messages at once.", command("ferry", "consumer", "list", q.Name))
+			"Start more consumers, or let each handle more messages at once.", remedy.Ferry("consumer list", q.Name))
 	} else if age := s.at.Sub(q.OldestReady); rates.out > 0 && !q.OldestReady.IsZero() && age > oldAge {
-		add(notice, "old", "The oldest message of "+name+" has waited for "+design.About(age), "", "", command("ferry", "explain", q.Name))
+		add(notice, "old", "The oldest message of "+name+" has waited for "+design.About(age), "", "", remedy.Ferry("explain", q.Name))
 	}
 	return all
 }
 
-// remedies are commands against the causes of `ferry explain`.
-var remedies = map[string]func(queue string, r *client.Reasoned) (remedy, line string){
-	api.ExplainPaused: func(queue string, _ *client.Reasoned) (string, string) {
-		return "Resume the queue.", command("ferry", "queue", "resume", queue)
+// remedies say what to do about the causes of `ferry explain`.
+var remedies = map[string]func(queue string, r *client.Reasoned) (advice string, command *remedy.Command){
+	api.ExplainPaused: func(queue string, _ *client.Reasoned) (string, *remedy.Command) {
+		return "Resume the queue, if the reason for the pause is gone.", remedy.Ferry("queue resume", queue)
 	},
-	api.ExplainNoConsumer: func(queue string, _ *client.Reasoned) (string, string) {
-		return "Start a consumer.", command("ferry", "consume", queue, "--follow")
+	api.ExplainNoConsumer: func(queue string, _ *client.Reasoned) (string, *remedy.Command) {
+		return "Start the program that handles these messages. This command shows them, and changes nothing.", remedy.Ferry("message browse", queue)
 	},
-	api.ExplainBreakerOpen: func(queue string, _ *client.Reasoned) (string, string) {
-		return "Repair what the handlers need. The breaker tests it by itself.", command("ferry", "breaker", "show", queue)
+	api.ExplainBreakerOpen: func(queue string, _ *client.Reasoned) (string, *remedy.Command) {
+		return "Repair what the handlers need. The breaker tests it by itself, unless an operator has opened it.", remedy.Ferry("breaker show", queue)
 	},
-	api.ExplainGroupsParked: func(queue string, r *client.Reasoned) (string, string) {
-		return "Remove the cause, and resume the group.", command("ferry", "group", "resume", queue, r.Name)
+	api.ExplainGroupsParked: func(queue string, r *client.Reasoned) (string, *remedy.Command) {
+		const advice = "Remove the cause, and resume the group. It goes on without its failed message, which is a dead letter."
+		if !remedy.Fits(r.Name) {
+			return advice, remedy.Ferry("explain", queue)
+		}
+		return advice, remedy.Ferry("group resume", queue, r.Name)
 	},
-	api.ExplainParked: func(queue string, _ *client.Reasoned) (string, string) {
-		return "Make room in the dead-letter queue.", command("ferry", "queue", "show", queue)
+	api.ExplainParked: func(queue string, _ *client.Reasoned) (string, *remedy.Command) {
+		return "Redrive dead letters, or raise --dlq-max-messages or --dlq-max-bytes of the queue.", remedy.Ferry("queue show", queue)
 	},
 }
 
@@ -187,29 +154,52 @@ var remedies = map[string]func(queue string, r *client.Reasoned) (remedy, line s
 var waits = []string{api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainNoLeader, api.ExplainNoQuorum,
 	api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag}
 
+// standstill returns the finding of a queue that delivers nothing, or less than it could.
+func standstill(q *client.QueueInfo, delivers bool, why string) finding {
+	f := finding{Level: blocked, Key: "explain " + q.Name, Link: queuePath(q.Name), size: backlog(q), Command: remedy.Ferry("explain", q.Name),
+		Title: fmt.Sprintf("%s delivers nothing, and has %s", shown(q.Name), plural(backlog(q), "message")), Detail: why}
+	if delivers {
+		f.Title = "A part of " + shown(q.Name) + " is held up"
+	}
+	return f
+}
+
 // explained returns why a queue delivers nothing, or less than it could.
 func explained(ctx context.Context, conn *client.Conn, q *client.QueueInfo, delivers bool) []finding {
 	e, err := conn.Explain(ctx, q.Name, client.Stale())
-	if err != nil {
-		return nil // it was deleted, or the next sample reports the error
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		return nil
+	case errors.Is(err, client.ErrDenied):
+		return unexplained(q, delivers, noLook)
+	case err != nil:
+		return unexplained(q, delivers, "")
 	}
 	for i := range e.Reasons {
 		r := &e.Reasons[i]
 		if slices.Contains(waits, r.Kind) || r.Kind == api.ExplainStopped { // queueFindings reports a stop
 			continue
 		}
-		f := finding{Level: blocked, Key: "explain " + q.Name, Link: queuePath(q.Name), size: backlog(q),
-			Title: fmt.Sprintf("%s delivers nothing, and has %s", shown(q.Name), plural(backlog(q), "message")), Detail: shown(r.Text)}
-		if delivers {
-			f.Title = "A part of " + shown(q.Name) + " is held up"
-		}
-		f.Command = command("ferry", "explain", q.Name)
-		if remedy := remedies[r.Kind]; remedy != nil {
-			f.Remedy, f.Command = remedy(q.Name, r)
+		f := standstill(q, delivers, shown(r.Text))
+		if advise := remedies[r.Kind]; advise != nil {
+			f.Remedy, f.Command = advise(q.Name, r)
 		}
 		return []finding{f}
 	}
 	return nil
+}
+
+const noLook = "Ask a user with the right look on this queue, who sees more."
+
+// unexplained returns what the counts of a queue say about why it is held up.
+func unexplained(q *client.QueueInfo, delivers bool, advice string) []finding {
+	state, class := stateOf(q, q.Consumers-q.ConsumersDetached)
+	if class != blocked.Class() {
+		return nil
+	}
+	f := standstill(q, delivers, "Its state: "+state+".")
+	f.Remedy = advice
+	return []finding{f}
 }
 
 // newestDeadLetter describes the last message that came into a dead-letter queue in this time.

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
 var functions = template.FuncMap{
@@ -31,7 +32,9 @@ var functions = template.FuncMap{
 	"uint":    func(n int) uint64 { return uint64(n) },
 	"behind":  less,
 	"newest":  newest,
-	"command": command,
+	"ferry":   remedy.Ferry,
+	"answers": answers,
+	"message": messagePath,
 	"pattern": regexp.QuoteMeta,
 	"nav":     func(path, text, here string) navLink { return navLink{path, text, path == here} },
 	"actions": func(write bool, all []action) any { return actionList{write, all} },
@@ -108,16 +111,4 @@ func shown(s string) string {
 		i += n
 	}
 	return b.String()
-}
-
-// command returns a line for a shell.
-func command(words ...string) string {
-	quoted := make([]string, len(words))
-	for i, w := range words {
-		quoted[i] = w
-		if w == "" || strings.Trim(w, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,=@") != "" {
-			quoted[i] = "'" + strings.ReplaceAll(shown(w), "'", `'\''`) + "'"
-		}
-	}
-	return strings.Join(quoted, " ")
 }

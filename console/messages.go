@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"maps"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,7 +18,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -29,7 +26,6 @@ const (
 	searchTime      = 3 * time.Second // for which it is searched
 	previewBytes    = 120
 	bodyShownMax    = 64 << 10
-	deadMax         = 10_000 // dead letters that are sorted by error for a page
 )
 
 // errInput means that a form or an address has a wrong value.
@@ -154,7 +150,6 @@ type messageData struct {
 	Headers  []headerRow
 	Events   []client.TraceEvent
 	Actions  []action
-	Commands []string
 	Hidden   bool
 }
 
@@ -189,7 +184,7 @@ func (c *caller) message(r *http.Request) (view, error) {
 	if err != nil && !errors.Is(err, client.ErrNotFound) {
 		return view{}, err
 	}
-	d.Events, d.Commands = t.Events, []string{command("ferry", "trace", d.ID)}
+	d.Events = t.Events
 	return view{Page: "message", Title: "Message " + d.ID, Write: c.may(access.Manage, d.Queue), Data: d}, nil
 }
 
@@ -209,11 +204,10 @@ func (d *messageData) show(m *client.Message) {
 	if d.Cut = len(body) > bodyShownMax; d.Cut {
 		body = body[:bodyShownMax]
 	}
-	var indented bytes.Buffer
-	switch {
-	case !d.Cut && len(body) > 0 && json.Indent(&indented, body, "", "  ") == nil:
-		d.Kind, d.Body = "JSON", shown(indented.String())
-		d.Editable = d.Body == indented.String()
+	switch lines, isJSON := indented(body); {
+	case isJSON && !d.Cut:
+		d.Kind, d.Body = "JSON", shown(lines)
+		d.Editable = d.Body == lines
 	case utf8.Valid(body) || d.Cut && utf8.ValidString(strings.ToValidUTF8(string(body), "")):
 		d.Kind, d.Body = "text", shown(string(body))
 		d.Editable = !d.Cut && d.Body == string(body)
@@ -233,141 +227,4 @@ func (d *messageData) show(m *client.Message) {
 			d.Headers = append(d.Headers, headerRow{x.Name, shown(x.Value)})
 		}
 	}
-}
-
-type deadData struct{ Queues []deadRow }
-
-type deadRow struct {
-	Name     string // of the dead-letter queue
-	Path     string
-	Messages uint64
-	Oldest   time.Time
-}
-
-func (c *caller) dead(r *http.Request) (view, error) {
-	s, err := c.sampler.await(r.Context())
-	if err != nil {
-		return view{}, err
-	}
-	var d deadData
-	for i := range s.queues {
-		if q := &s.queues[i]; q.DeadLetter == "" && backlog(q) > 0 {
-			d.Queues = append(d.Queues, deadRow{q.Name, Path + "dead/" + pathOf(q.Name), backlog(q), q.OldestReady})
-		}
-	}
-	slices.SortStableFunc(d.Queues, func(a, b deadRow) int { return cmp.Compare(b.Messages, a.Messages) })
-	return view{Page: "dead", Title: "Dead letters", Live: true, Data: d}, nil
-}
-
-type deadLettersData struct {
-	Queue  string
-	Errors []*deadError
-	Looked int
-	More   bool // there are more than deadMax
-	Jobs   []job
-}
-
-// publishedHere is in place of the reason of a message that a program published to the
-// dead-letter queue.
-const publishedHere = "published here"
-
-// deadError are the dead letters with the same error.
-type deadError struct {
-	Error       string
-	Reason      string
-	Key         string
-	Count       int
-	First, Last time.Time
-	Samples     []messageRow
-	Command     string
-	Wide        bool // Command also redrives dead letters with other errors
-	same        bool // they have the same error, with the same numbers
-	refs        []client.MessageID
-}
-
-var digits = regexp.MustCompile(`[0-9a-fA-F]*[0-9][0-9a-fA-F]*`)
-
-// errorKey is the same for errors that differ only in numbers, such as "order 17 is unknown".
-func errorKey(d *client.Death) string {
-	return d.Reason + ": " + digits.ReplaceAllString(d.Error, "…")
-}
-
-// longest returns the longest part of an error without numbers.
-func longest(parts []string) (most string) {
-	for _, p := range parts {
-		if p = strings.TrimSpace(p); len(p) > len(most) {
-			most = p
-		}
-	}
-	return most
-}
-
-// byError sorts the dead letters of a queue by their error, the most frequent first.
-func byError(r *http.Request, conn *client.Conn, queue string) (all []*deadError, looked int, more bool, err error) {
-	known := map[string]*deadError{}
-	for m, err := range conn.Browse(r.Context(), queue, client.Filter{}) {
-		if err != nil {
-			return nil, 0, false, err
-		}
-		if looked == deadMax {
-			more = true
-			break
-		}
-		looked++
-		death := m.Death
-		if death == nil { // published to the dead-letter queue by a program
-			death = &client.Death{Reason: publishedHere, At: m.EnqueuedAt}
-		}
-		key := errorKey(death)
-		e := known[key]
-		if e == nil {
-			e = &deadError{Error: shown(death.Error), Reason: death.Reason, Key: key, First: death.At, Last: death.At, same: true}
-			known[key] = e
-			all = append(all, e)
-		}
-		e.Count++
-		e.same = e.same && shown(death.Error) == e.Error
-		e.refs = append(e.refs, m.ID)
-		if death.At.Before(e.First) {
-			e.First = death.At
-		}
-		if death.At.After(e.Last) {
-			e.Last = death.At
-		}
-		if len(e.Samples) < 3 {
-			e.Samples = append(e.Samples, rowOf(queue, m))
-		}
-	}
-	slices.SortStableFunc(all, func(a, b *deadError) int { return cmp.Compare(b.Count, a.Count) })
-	return all, looked, more, nil
-}
-
-func (c *caller) deadLetters(r *http.Request) (view, error) {
-	conn, err := c.connected(r.Context())
-	if err != nil {
-		return view{}, err
-	}
-	d := deadLettersData{Queue: r.PathValue("queue"), Jobs: c.console.jobs.list(c.may)}
-	if d.Errors, d.Looked, d.More, err = byError(r, conn, d.Queue); err != nil {
-		return view{}, err
-	}
-	for _, e := range d.Errors {
-		if e.Reason == publishedHere {
-			continue // there is no queue to return to
-		}
-		part := e.Error
-		if !e.same {
-			part = longest(digits.Split(e.Error, -1))
-		}
-		words := []string{"ferry", "dlq", "redrive", d.Queue, "--reset", "--reason", e.Reason}
-		if part != "" {
-			words = append(words, "--error", part)
-		}
-		e.Command = command(words...)
-		e.Wide = slices.ContainsFunc(d.Errors, func(other *deadError) bool {
-			return other != e && other.Reason == e.Reason && strings.Contains(other.Error, part)
-		})
-	}
-	return view{Page: "deadletters", Title: "Dead letters of " + shown(strings.TrimSuffix(d.Queue, api.DeadLetterSuffix)), Live: true,
-		Write: c.moves(d.Queue), Data: d}, nil
 }

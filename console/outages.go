@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
 const (
@@ -66,9 +67,9 @@ func (o *outages) findings(c client.ClusterInfo, now time.Time) (all []finding) 
 		for _, m := range g.Members {
 			if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
 				length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
-				all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: Path + "cluster",
+				all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: clusterPath,
 					Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + agoText(now.Sub(x.until)),
-					Remedy: "If you did not restart it, look for the cause in its log.", Command: command("ferry", "cluster", "status")})
+					Remedy: "If you did not restart it, look for the cause in its log.", Command: remedy.Ferry("cluster status")})
 			}
 		}
 	}

@@ -115,6 +115,7 @@ func charts(recent, hour []point) (all []template.HTML) {
 
 type overviewData struct {
 	Findings []finding
+	SeesAll  bool // the user may look at every queue
 	Charts   []template.HTML
 	Backlog  uint64
 	In, Out  float32
@@ -129,16 +130,12 @@ func (c *caller) overview(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	findings := append(c.sampler.outages.findings(s.cluster, time.Now()), s.findings...)
+	findings := append(c.sampler.outages.findings(s.cluster.ClusterInfo, time.Now()), s.findings...)
 	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
-	d := overviewData{Findings: findings, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
+	d := overviewData{Findings: findings, SeesAll: s.seesAll, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
 	up, all := 0, 0
 	for _, g := range s.cluster.Groups {
-		for _, m := range g.Members {
-			if all++; m.Healthy {
-				up++
-			}
-		}
+		up, all = up+answering(g.Members), all+len(g.Members)
 	}
 	d.Nodes = fmt.Sprintf("%d of %d", up, all)
 	d.Charts = charts(c.sampler.history(""))
@@ -387,7 +384,7 @@ func (c *caller) topic(r *http.Request) (view, error) {
 }
 
 type clusterData struct {
-	client.ClusterInfo
+	clusterState
 	Findings []finding
 	Clients  clientList
 }

@@ -41,8 +41,9 @@ type sample struct {
 	at       time.Time
 	took     time.Duration      // to list the queues
 	queues   []client.QueueInfo // by name
-	cluster  client.ClusterInfo
+	cluster  clusterState
 	may      rights // of its user; nil: all
+	seesAll  bool   // its user may look at every queue
 	findings []finding
 	rates    map[string]point
 	total    point
@@ -190,18 +191,25 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	s.mu.Lock()
 	s.add(last, next)
 	s.mu.Unlock()
+	next.seesAll = s.seesAll(ctx, conn, last)
 	next.findings = find(ctx, conn, next, s.changesOf)
 	return next, nil
 }
 
-// clusterOf asks the leader, and the connected node if there is none.
-func clusterOf(ctx context.Context, conn *client.Conn) (client.ClusterInfo, error) {
-	short, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if info, err := conn.Cluster(short); err == nil {
-		return info, nil
+// seesAll reports whether the user may look at every queue. A console without users does not know the
+// rights of its connection, and asks for a list that needs this right. It stops at the first refusal,
+// because each goes into the audit log.
+func (s *sampler) seesAll(ctx context.Context, conn *client.Conn, last *sample) bool {
+	if s.o.Users != nil {
+		return s.o.rightsOf(s.user)(access.Look, access.All)
 	}
-	return conn.Cluster(ctx, client.Stale())
+	if last != nil && !last.seesAll {
+		return false
+	}
+	for _, err := range conn.ConnectionsOf(ctx, access.AdminUser, client.Stale()) {
+		return !errors.Is(err, client.ErrDenied)
+	}
+	return true
 }
 
 // add calculates the rates since the last sample. The caller holds s.mu.

@@ -40,7 +40,7 @@ func TestQueuesAreSortedByRankThenName(t *testing.T) {
 func TestFirstMessagesOfANewQueueAreCounted(t *testing.T) {
 	for healthy, want := range map[bool]float32{true: 10, false: 0} {
 		s, last := &sampler{queues: map[string]*series{}}, &sample{at: time.Unix(0, 0)}
-		last.cluster = client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{{Members: []client.MemberInfo{{Node: "n1", Healthy: healthy}}}}}
+		last.cluster.ClusterInfo = client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{{Members: []client.MemberInfo{{Node: "n1", Healthy: healthy}}}}}
 		next := &sample{at: time.Unix(5, 0), rates: map[string]point{}}
 		next.queues = []client.QueueInfo{{Name: "orders", DeadLetter: "orders.dlq", Incarnation: 1, Published: 50, Acked: 47, Dead: 3}}
 		s.add(last, next)

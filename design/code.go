@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
 // Option is a setting of a queue that differs from the default.
@@ -138,31 +139,28 @@ func (s *Setup) Topic() string {
 func (s *Setup) Commands() []string {
 	set := s.Settings
 	if s.Topic() == "" {
-		return []string{"ferry queue create " + s.Queue + flagsText(Options(set))}
+		return []string{withOptions(remedy.Ferry("queue create", s.Queue), set)}
 	}
 	dedup := client.QueueSettings{Dedup: set.Dedup, DedupCapacity: set.DedupCapacity}
 	set.Dedup, set.DedupCapacity = 0, 0
-	required := ""
+	subscribe := remedy.Ferry("topic subscribe", s.Topic(), s.Queue)
 	if s.required() {
-		required = " --required"
+		subscribe = subscribe.Flag("--required")
 	}
-	return []string{
-		"ferry topic create " + s.Topic() + flagsText(Options(dedup)),
-		"ferry topic subscribe " + s.Topic() + " " + s.Queue + required + flagsText(Options(set)),
-	}
+	return []string{withOptions(remedy.Ferry("topic create", s.Topic()), dedup), withOptions(subscribe, set)}
 }
 
 func (s *Setup) required() bool { return s.Needs.Loss == LossNone }
 
-func flagsText(all []Option) string {
-	var b strings.Builder
-	for _, o := range all {
-		b.WriteString(" --" + o.Flag)
-		if o.Value != "" {
-			b.WriteString(" " + o.Value)
+func withOptions(c *remedy.Command, set client.QueueSettings) string {
+	for _, o := range Options(set) {
+		if o.Value == "" {
+			c = c.Flag("--" + o.Flag)
+		} else {
+			c = c.Flag("--"+o.Flag, o.Value)
 		}
 	}
-	return b.String()
+	return c.String()
 }
 
 // Program returns a Go program that creates the queue and consumes it. It is one of the

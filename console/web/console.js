@@ -18,12 +18,12 @@
       if (have !== at) old.insertBefore(have, at);
       at = have.nextSibling;
       if (have.isEqualNode(want)) continue;
-      if (have.contains(document.activeElement) && have.matches("form, details")) continue;
+      if (have.contains(document.activeElement) && have.matches("form")) continue;
       if (have.nodeType !== Node.ELEMENT_NODE) {
         have.nodeValue = want.nodeValue;
         continue;
       }
-      if (have.matches("form, details")) continue;
+      if (have.matches("details")) want.open = have.open;
       for (const a of [...have.attributes]) if (!want.hasAttribute(a.name)) have.removeAttribute(a.name);
       for (const a of want.attributes) if (have.getAttribute(a.name) !== a.value) have.setAttribute(a.name, a.value);
       update(have, want);
@@ -35,12 +35,14 @@
     }
   };
 
+  let reads = 0;
   const read = async address => {
-    const lost = document.getElementById("lost");
+    const lost = document.getElementById("lost"), number = ++reads;
     try {
       const answer = await fetch(address, {signal: AbortSignal.timeout(10000)});
       if (answer.status === 401) return location.reload(); // the login has ended
       const next = new DOMParser().parseFromString(await answer.text(), "text/html");
+      if (number !== reads) return; // a later answer may have overtaken this one
       const main = next.querySelector("main");
       if (!main) throw new Error("no page");
       lost.hidden = true;

@@ -25,7 +25,7 @@ const (
 const (
 	WarningOpen = "open"
 	OpenProblem = "every client that reaches this node is an administrator"
-	OpenRemedy  = "use ferry secure init and --secure, add users, then run ferry user remove anonymous; --without-auth silences this warning"
+	OpenRemedy  = "use ferry secure init and --secure, add users, then run ferry user remove anonymous, which locks out clients without credentials; --without-auth silences this warning"
 )
 
 // Limits of a document.

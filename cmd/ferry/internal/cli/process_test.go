@@ -256,7 +256,7 @@ func TestTooManyMessagesForTheMemory(t *testing.T) {
 	}
 	check()
 	require.Equal(t, []string{"backlog"}, alarms())
-	refusedUntilTimeout(t, o.url, "too many messages for the node's memory; consume or delete some, or raise --memory-limit",
+	refusedUntilTimeout(t, o.url, "too many messages for the node's memory; let consumers drain them, or raise --memory-limit",
 		"x", "publish", "q", "--timeout", "500ms")
 	require.Contains(t, o.ferry(t, "", "explain", "q").out, "too many messages for the node's memory")
 

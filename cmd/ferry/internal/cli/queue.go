@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -298,11 +299,11 @@ func (a *app) created(kind, name string, found client.Creation) error {
 func existsHelp(err error, kind, name string) error {
 	switch {
 	case errors.Is(err, client.ErrOtherSettings) && kind == "topic":
-		return fmt.Errorf("%w; `ferry topic show %s` shows them, --if-missing accepts them", err, name)
+		return fmt.Errorf("%w; `%v` shows them, --if-missing accepts them", err, remedy.Ferry("topic show", name))
 	case errors.Is(err, client.ErrOtherSettings):
-		return fmt.Errorf("%w; `ferry queue show %s` shows them, `ferry queue update %[2]s` changes them, --if-missing accepts them", err, name)
+		return fmt.Errorf("%w; `%v` shows them, `%v` changes them, --if-missing accepts them", err, remedy.Ferry("queue show", name), remedy.Ferry("queue update", name))
 	case errors.Is(err, client.ErrOtherFilter):
-		return fmt.Errorf("%w; this cannot be changed: subscribe another queue, or first delete this one with its messages by `ferry queue delete %s`", err, name)
+		return fmt.Errorf("%w; this cannot be changed: subscribe another queue, or first delete this one and its messages permanently by `%v`", err, remedy.Ferry("queue delete", name))
 	case errors.Is(err, client.ErrOtherTopic), errors.Is(err, client.ErrPlainQueue):
 		return fmt.Errorf("%w; subscribe a queue with another name", err)
 	}

@@ -336,7 +336,7 @@ func (r *queuesRestore) resume(at position) {
 		total, earlier = total+q.Messages, earlier+q.Earlier
 	}
 	if earlier > 0 {
-		r.note("An interrupted restore has handled %d of %s. This one continues. To start from the beginning, delete the queue %s first.", earlier, api.Count(total, "message"), r.progress)
+		r.note("An interrupted restore has handled %d of %s. This one continues. To start from the beginning, delete the queue %s first: the record of what was restored is lost, so messages may be restored twice.", earlier, api.Count(total, "message"), r.progress)
 	}
 	r.bar = *r.app.progressCount(int64(total), "publishing")
 	r.bar.set(earlier)

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -80,7 +81,8 @@ func (a *app) userToken() *cobra.Command {
 func makeRoomForToken(u *access.User) error {
 	u.Tokens = slices.DeleteFunc(u.Tokens, func(t access.Token) bool { return t.Expired(time.Now()) })
 	if len(u.Tokens) >= access.MaxTokens {
-		return fmt.Errorf("%w: %s has the tokens %s: first run ferry user token %[2]s --remove ID", client.ErrLimit, u.Name, tokensText(u))
+		return fmt.Errorf("%w: %s has the tokens %s: first run %v, which locks out the clients with that token",
+			client.ErrLimit, u.Name, tokensText(u), remedy.Ferry("user token", u.Name).Flag("--remove", "ID"))
 	}
 	return nil
 }
@@ -126,14 +128,14 @@ func (a *app) issueToken(ctx context.Context, user string, f *tokenFlags, prepar
 	}
 	if err := a.writeCredentials(issuedView{User: user, TokenID: token.ID, File: f.out}, credentials); err != nil {
 		_, undo := a.changeAccess(ctx, removeToken(user, token.ID))
-		return errors.Join(fmt.Errorf("user %s exists, but got no credentials (try ferry user token %[1]s): %w", user, err), undo)
+		return errors.Join(fmt.Errorf("user %s exists, but got no credentials (try %v): %w", user, remedy.Ferry("user token", user), err), undo)
 	}
 	a.say("User %s has the new token %s.", user, token.ID)
 	if old := now.User(user).Tokens[0]; old.ID != token.ID {
-		a.say("When every client has it: ferry user token %s --remove %s", user, old.ID)
+		a.say("When every client has it: %v", remedy.Ferry("user token", user).Flag("--remove", old.ID))
 	}
 	if now.User(access.AnonymousUser) != nil {
-		a.say("Clients without credentials still get in, until: ferry user remove %s", access.AnonymousUser)
+		a.say("Clients without credentials still get in, until: %v", remedy.Ferry("user remove", access.AnonymousUser))
 	}
 	return nil
 }

@@ -57,7 +57,12 @@ const (
 	Removed  = "removed"  // the node is no member of its cluster any more
 )
 
-const newFolder = "Start the node with an empty data folder and its old name, so that it gets all messages from the other nodes. Keep this folder until then."
+// The doctor sees one folder. It cannot know whether the other nodes still have their data.
+const (
+	newFolder = "Check with `ferry cluster status` that the other nodes are healthy: what only this folder has is lost in the next step. " +
+		"Then start the node with an empty data folder and its old name, so that it gets all messages from them. Keep this folder until then."
+	fromBackup = "If you restore a backup instead, all that happened after it is lost."
+)
 
 // Effects that do not depend on other findings.
 var (
@@ -76,19 +81,19 @@ var (
 	wasRemoved = Effect{
 		"The cluster does not need this data.",
 		"The node ends with exit code 13.",
-		"To let it join again, start it with an empty data folder.",
+		"To let it join again, start it with an empty data folder. What only this folder has is lost then, so keep it until the node is healthy.",
 	}
 	littleSpace = Effect{
 		"A leader refuses publishes when its disk is almost full.",
 		"The node starts.",
-		"Free some space, or let consumers drain the queues.",
+		"Free some space outside the data folder, or let consumers drain the queues.",
 	}
-	hiddenSnapshot = Effect{"The node does not need it.", "The node ignores it.", "Delete it to free the space."}
+	hiddenSnapshot = Effect{"The node does not need it.", "The node ignores it.", "Delete it to free the space. Only the evidence of the damage is lost."}
 	tornLog        = Effect{"A crash leaves such an end. No confirmed entry is affected.", "The node removes the incomplete entries.", "Nothing."}
 	recovery       = Effect{"The node belongs to the new cluster.", "The node completes the recovery and uses this data.", "Nothing."}
 	removedAtStart = Effect{"The node does not need it.", "The node removes it.", "Nothing."}
 	unusedBodies   = Effect{"They are newer than the snapshots, or left over. The log has the same messages.", "The node removes them when it does not need them.", "Nothing."}
-	movedAside     = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "Delete it to free the space, when all other nodes are healthy."}
+	movedAside     = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
 )
 
 // add adds findings: damage before everything else.
@@ -142,9 +147,9 @@ func risk(others []string, known bool) string {
 	case last < 0:
 		return "Messages may be lost: this is the only node of its cluster."
 	case last == 0:
-		return fmt.Sprintf("No message is lost: node %s has the same ones.", others[0])
+		return fmt.Sprintf("No message is lost: node %s has the same ones, unless its data is damaged too.", others[0])
 	}
-	return fmt.Sprintf("No message is lost: the nodes %s and %s have the same ones.", strings.Join(others[:last], ", "), others[last])
+	return fmt.Sprintf("No message is lost: the nodes %s and %s have the same ones, unless their data is damaged too.", strings.Join(others[:last], ", "), others[last])
 }
 
 // effect explains damage. Without a Meaning, it depends on the other nodes.
@@ -156,7 +161,7 @@ func (g *group) effect(kind string, alone bool) Effect {
 		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file. If it stays unreadable, use another disk. " + newFolder}
 	case g.next == rebuilds && alone:
 		return Effect{"", "The node moves this data aside and waits for other nodes, which do not exist.",
-			"Do not start the node. Copy the folder, and restore a backup if you have one. `ferry log dump` prints the readable part of the log."}
+			"Do not start the node. Copy the folder: `ferry log dump` prints the readable part of the log. " + fromBackup}
 	case g.next == rebuilds:
 		return Effect{"", "The node gets everything from the other nodes, and moves this data aside.",
 			"Check with `ferry cluster status` that the other nodes are healthy. Then start this node."}
@@ -164,7 +169,7 @@ func (g *group) effect(kind string, alone bool) Effect {
 		return oneCopy
 	case kind == "messages" && alone:
 		return Effect{"", "The node starts, but cannot deliver these messages.",
-			"Restore a backup if you have one, or delete these messages with `ferry message delete`."}
+			"Copy the folder. `ferry message delete` gives these messages up permanently. " + fromBackup}
 	case kind == "messages":
 		return Effect{"", "The node gets these messages from another node when it needs them, and mends the file.", "Start the node while the other nodes run. Check the disk if this happens again."}
 	case g.used == 0:

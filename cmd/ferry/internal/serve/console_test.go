@@ -140,7 +140,8 @@ func TestConsoleShowsWhatIsWrong(t *testing.T) {
 	n.publish("orders", `{"order": 1, "note": "<script>alert(1)</script>"}`, "two\x1b[31m")
 
 	page := n.waitFor("/console/", "orders delivers nothing, and has 2 messages")
-	require.Contains(t, page, "ferry consume orders --follow")
+	require.Contains(t, page, "ferry message browse orders")
+	require.NotContains(t, page, "ferry consume ", "it would ack the messages")
 	for path, want := range map[string]string{
 		"/console/queues?sort=age":                            "no consumer",
 		"/console/queues/orders":                              "--lease",
@@ -259,7 +260,7 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	status, _ = n.post("/console/do/create", url.Values{"queue": {"orders"}, "back": {"//foreign.example/console/"}})
 	require.Equal(t, http.StatusSeeOther, status)
 
-	n.publish("orders", "bad 1", "bad 2", "worse")
+	n.publish("orders", "bad 1", "bad 1", "worse")
 	n.kill("orders", func(body string) string { return "cannot read: " + body })
 	page := n.waitFor("/console/dead/orders.dlq", "2 × cannot read: bad 1")
 	require.Contains(t, page, "1 × cannot read: worse")
@@ -275,7 +276,7 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	require.Contains(t, page, `its ID was <a href="/console/messages/`+link[1])
 	status, done = n.post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: cannot read: worse"}})
 	require.Equal(t, http.StatusSeeOther, status, done)
-	status, done = n.post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: cannot read: bad …"}})
+	status, done = n.post("/console/do/redrive", url.Values{"queue": {"orders.dlq"}, "error": {"rejected: cannot read: bad 1"}})
 	require.Equal(t, http.StatusSeeOther, status, done)
 	require.Eventually(t, func() bool {
 		q, err := n.conn.Queue(t.Context(), "orders")
@@ -286,7 +287,7 @@ func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 		require.NoError(t, err)
 		bodies[string(m.Message.Body)] = m.Message.Header.Get("customer")
 	}
-	require.Equal(t, map[string]string{"bad 1": "7", "bad 2": "7", "good\nagain": "7"}, bodies)
+	require.Equal(t, map[string]string{"bad 1": "7", "good\nagain": "7"}, bodies)
 
 	_, page = n.get("/metrics")
 	require.Contains(t, page, "ferry_broker_message_wait_seconds_count 3\n")

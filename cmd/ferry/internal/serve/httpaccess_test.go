@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -132,6 +133,43 @@ func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {
 	boss.Look, boss.Consume = []string{"orders"}, nil
 	n.setUser(boss)
 	seesOnlyOrders(all)
+}
+
+func TestConsoleTellsNobodyWhoMayNotLookThatAllIsWell(t *testing.T) {
+	n := startSecureConsole(t)
+	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
+	n.publish("orders", "a table")
+	for want, u := range map[string]*access.User{
+		"There is no queue on which you have a right": {Name: "stranger", Look: []string{"other"}},
+		"Its state: no consumer":                      {Name: "shop", Publish: []string{"orders"}},
+	} {
+		token := n.addUser(u)
+		page := n.logIn(token).waitFor("/console/", want)
+		require.NotContains(t, page, "Nothing needs you")
+		require.Contains(t, page, "You lack the right look on all queues")
+
+		// `ferry console` does not know the rights of its connection.
+		ca, err := os.ReadFile(n.conf.TLSCA)
+		require.NoError(t, err)
+		file := filepath.Join(t.TempDir(), "credentials")
+		require.NoError(t, os.WriteFile(file, []byte("token: "+token+"\n"+string(ca)), 0o600))
+		conn, err := client.Dial(t.Context(), n.url, client.WithCredentials(file))
+		require.NoError(t, err)
+		defer conn.Close()
+		page = overviewOf(t, conn)
+		require.Contains(t, page, want)
+		require.Contains(t, page, "You lack the right look on all queues")
+	}
+	require.NotContains(t, overviewOf(t, n.conn), "You lack")
+}
+
+// overviewOf returns the first page of a console without users.
+func overviewOf(t *testing.T, conn *client.Conn) string {
+	c := console.New(console.Options{Conn: conn})
+	defer c.Close()
+	page := httptest.NewRecorder()
+	c.ServeHTTP(page, httptest.NewRequest(http.MethodGet, "http://localhost/console/", nil))
+	return page.Body.String()
 }
 
 func TestConsoleLoginEndsWithItsToken(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
@@ -139,12 +140,12 @@ func isPipe(path string) bool {
 }
 
 // expiry returns a warning from 30 days before the certificate expires, or "".
-func (s *security) expiry() (problem, remedy string) {
+func (s *security) expiry() (problem, advice string) {
 	if s.holder == nil || time.Until(s.holder.Expires()) > expiryWarning {
 		return "", ""
 	}
 	return "the certificate or its CA is only valid until " + s.holder.Expires().UTC().Format(time.RFC3339),
-		"renew it (ferry secure cert " + s.conf.Node + ") and replace the files, without a restart"
+		"renew it (" + remedy.Ferry("secure cert", s.conf.Node).String() + ") and replace the files, without a restart"
 }
 
 func (s *security) logExpiry() {

@@ -1,0 +1,83 @@
+package console
+
+import (
+	"bytes"
+	"html"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// threeNodes returns the state that n1 reports. Each node is + (healthy), ~ (connected, but
+// unhealthy) or - (not connected).
+func threeNodes(leader, nodes string) clusterState {
+	g := client.GroupInfo{Leader: leader}
+	for i, name := range []string{"n1", "n2", "n3"} {
+		m := client.MemberInfo{Node: name, ServerID: name + "-0a", Voter: true, Healthy: nodes[i] == '+'}
+		if nodes[i] != '-' {
+			m.MachineVersion = 3
+		}
+		g.Members = append(g.Members, m)
+	}
+	return clusterState{client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{g}}, leader != ""}
+}
+
+func render(t *testing.T, v view) string {
+	t.Helper()
+	var b bytes.Buffer
+	require.NoError(t, parsePages()[v.Page].ExecuteTemplate(&b, "layout.html", v))
+	return html.UnescapeString(b.String())
+}
+
+func clusterPage(t *testing.T, c clusterState) string {
+	return render(t, view{Page: "cluster", Data: clusterData{clusterState: c, Findings: clusterFindings(c)}})
+}
+
+func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
+	cutOff, replaced := threeNodes("n2", "++-"), threeNodes("n1", "++-")
+	cutOff.Confirmed = false
+	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
+	for want, c := range map[string]clusterState{
+		"Node n1 is connected, but not in step": threeNodes("n1", "~~~"),
+		"3 of 3 voters answer":                  threeNodes("", "~++"),
+		"Start the nodes that are down":         threeNodes("", "~--"),
+		"The leader n2 does not answer":         cutOff,
+		"the leader removes the old server":     replaced,
+	} {
+		page := clusterPage(t, c)
+		require.Contains(t, page, want)
+		require.NotRegexp(t, "cluster remove|Node n1 does not answer|cluster continues", page, want)
+	}
+	page := clusterPage(t, threeNodes("n1", "++-"))
+	require.Contains(t, page, "ferry cluster remove n3-0a")
+	require.Contains(t, page, "removes the node permanently")
+}
+
+func TestRemediesOfQueuesDestroyNothing(t *testing.T) {
+	for kind, advise := range remedies {
+		_, command := advise("--force", &client.Reasoned{Name: "a b"})
+		require.Empty(t, command.Loss(), kind)
+		require.Contains(t, command.String(), " -- --force", kind)
+	}
+}
+
+func TestButtonsSayWhatTheyDestroy(t *testing.T) {
+	q := client.QueueInfo{Name: "orders"}
+	page := render(t, view{Page: "queue", Write: true, Data: queueData{QueueInfo: q, Actions: queueActions(&q)}})
+	require.Contains(t, page, "permanently deletes all messages")
+	require.Contains(t, page, "permanently deletes the queue")
+	m := client.BrowsedMessage{Death: &client.Death{Queue: "orders"}}
+	page = render(t, view{Page: "message", Write: true, Data: messageData{Found: &messageRow{BrowsedMessage: m}, Editable: true, Actions: messageActions("orders.dlq", &m)}})
+	for _, loss := range []string{"permanently deletes the message", "earlier attempts are lost", "old body is lost"} {
+		require.Contains(t, page, loss)
+	}
+}
+
+func TestAllIsWellOnlyIfEverythingWasSeenJustNow(t *testing.T) {
+	const well = "Nothing needs you"
+	require.Contains(t, render(t, view{Page: "overview", Data: overviewData{SeesAll: true}}), well)
+	require.NotContains(t, render(t, view{Page: "overview", Data: overviewData{}}), well)
+	require.NotContains(t, render(t, view{Page: "overview", Old: "These values are old", Data: overviewData{SeesAll: true}}), well)
+}
