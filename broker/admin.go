@@ -151,12 +151,21 @@ func (c *conn) checkAmend(d *dispatcher, m *transport.Amend) (transport.Result, 
 		return refusal(api.CodeTooLarge, fmt.Sprintf("%d messages, at most %d", len(m.Items), c.b.o.MessagesMax)), true
 	case len(m.Queue) > api.MaxSystemNameBytes, len(m.To) > api.MaxSystemNameBytes:
 		return refusal(api.CodeInvalid, "a queue's name is too long"), true
+	case lacksAttributes(d.group, m.Items):
+		return refusal(api.CodeConflict, "the file with one of the messages is lost on node "+c.b.o.Node+": try again when it has "+
+			"come from another node. If no other node has it, `ferry cluster recover` gives its messages up"), true
 	case m.Action == api.AmendEdit:
 		return c.checkEdit(d, m)
 	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
 		return refusal(api.CodeInvalid, fmt.Sprintf("unknown action %d", m.Action)), true
 	}
 	return transport.Result{}, false
+}
+
+// lacksAttributes reports whether this replica could not apply a change of the messages now.
+func lacksAttributes(g Group, items []api.AmendItem) (lacks bool) {
+	g.View(func(s *fsm.View) { lacks = len(s.LackedAttributes(items)) > 0 })
+	return lacks
 }
 
 // checkEdit checks the new record. It refuses edits in machine version 1, because a node with an

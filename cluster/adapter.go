@@ -25,7 +25,9 @@ type adapter struct {
 	log      *slog.Logger
 	metrics  *Metrics
 	onFatal  func(error)
+	onStuck  func(error)
 	proposes func() bool // reports whether this node waits for the outcome of any entry
+	leads    func() bool // reports whether raft leads
 	tracer   Tracer      // nil: no tracer
 	clock    *clocks
 
@@ -46,7 +48,7 @@ type adapter struct {
 	closing       chan struct{} // closed when the group closes, so that a running snapshot ends soon
 	stopped       atomic.Bool   // an entry could not be applied; no more entries or snapshots follow
 	running       atomic.Bool   // raft has started, so Restore installs a snapshot from the leader
-	cannotFollow  atomic.Bool   // the leader lacks the snapshot of this replica, and no entry was applied since
+	cannotFollow  atomic.Bool   // the leader lacks this replica's snapshot, or an entry lacks attributes; no entry was applied since
 }
 
 // setTracer sends the events of messages to t from now on.
@@ -87,6 +89,9 @@ func (a *adapter) Apply(l *raft.Log) any {
 		a.applied.advance(l.Index)
 		return &outcome{err: errFenced}
 	}
+	if err := a.learnAttributes(l); err != nil {
+		return a.stopAt(l, err)
+	}
 	began := time.Now()
 	head, _ := command.DecodeEntryHeader(l.Data) // state.Apply returns the error
 	a.mu.Lock()
@@ -106,13 +111,10 @@ func (a *adapter) Apply(l *raft.Log) any {
 	}
 	a.mu.Unlock()
 	if err != nil {
-		a.stopped.Store(true)
-		err = fmt.Errorf("%w: group %d, entry %d: %w", ErrCorruptState, a.group, l.Index, err)
-		a.log.Error("an entry could not be applied", "index", l.Index, "error", err)
-		a.onFatal(err)
-		return &outcome{err: err}
+		return a.stopAt(l, err)
 	}
 	a.cannotFollow.Store(false)
+	a.files.follows()
 	a.digests.add(l.Index, digest)
 	a.growth.add(len(l.Data))
 	if a.savesBodies() && a.bodiesDue() {
@@ -125,6 +127,28 @@ func (a *adapter) Apply(l *raft.Log) any {
 		applied.Release()
 	}
 	return &outcome{applied: applied}
+}
+
+// stopAt stops the replica at an entry that it cannot apply.
+func (a *adapter) stopAt(l *raft.Log, err error) *outcome {
+	a.stopped.Store(true)
+	if errors.Is(err, ErrClosed) {
+		return &outcome{err: err}
+	}
+	err = fmt.Errorf("%w: group %d, entry %d: %w", ErrCorruptState, a.group, l.Index, err)
+	a.log.Error("an entry could not be applied", "index", l.Index, "error", err)
+	a.onFatal(err)
+	return &outcome{err: err}
+}
+
+// isClosing reports whether the group is closing.
+func (a *adapter) isClosing() bool {
+	select {
+	case <-a.closing:
+		return true
+	default:
+		return false
+	}
 }
 
 // StoreConfiguration implements raft.ConfigurationStore. Without it, the state machine
@@ -212,26 +236,27 @@ func (c *fsmSnapshot) write(sink raft.SnapshotSink, w io.Writer) (indexBytes int
 	if err != nil {
 		return 0, err
 	}
-	segments, err := c.writeTo(w, index)
+	bodies, err := c.writeTo(w, index)
 	if err == nil && c.adapter.files != nil {
-		c.adapter.files.needs(sink.ID(), c.snap.Version(), filesOfSegments(append(segments, index.Files...)))
+		c.adapter.files.needs(sink.ID(), bodies, filesOfSegments(index.Files))
 	}
 	return filesOfSegments(index.Files).size(), err
 }
 
-// writeTo writes the snapshot, and returns the segments with its message bodies. Nodes of the
-// first release need a snapshot with all message bodies, which has no segments.
-func (c *fsmSnapshot) writeTo(w io.Writer, index fsm.SavedIndex) ([]*body.Segment, error) {
+// writeTo writes the snapshot, and returns its message bodies, which are in files then. Nodes of the
+// first release need a snapshot that has all bodies itself. For such a snapshot it returns nil.
+func (c *fsmSnapshot) writeTo(w io.Writer, index fsm.SavedIndex) (*body.View, error) {
 	a := c.adapter
 	if a.files == nil || !c.snap.Version().SavesBodies() {
 		_, err := c.snap.WriteTo(w)
 		return nil, err
 	}
 	segments, err := a.saveBodies(c.state, c.snap.Bodies())
-	if err == nil {
-		_, err = c.snap.WriteIndex(w, segments, index)
+	if err != nil {
+		return nil, err
 	}
-	return segments, err
+	_, err = c.snap.WriteIndex(w, segments, index)
+	return c.snap.Bodies().Saved(segments), err
 }
 
 // savesBodies reports whether message bodies are written to files.

@@ -42,8 +42,8 @@ func (n *Node) startCopy(r *replica, id [16]byte, c transport.Control) (*running
 				r.copies.remove(id)
 			}
 			if errors.Is(err, body.ErrSegment) {
-				signal(r.fsm.growth.due) // keepBodies mends it
-				err = transport.Errorf(api.CodeInternal, "node %s has a damaged file, and gets its messages from other nodes: try again: %v", n.opts.Name, err)
+				err = transport.Errorf(api.CodeInternal, "node %s has a damaged file, and could not get all its messages from other nodes. "+
+					"Start the nodes that are down, and try again: %v", n.opts.Name, err)
 			}
 			return reply, err
 		}}
@@ -132,6 +132,9 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) error {
 	if err := g.checkDisk(a.writesBodies()); err != nil {
 		return err
 	}
+	if err := g.keeper.mend(); err != nil { // damage that is found later is mended on the way
+		return err
+	}
 	captured, err := a.Snapshot()
 	if err != nil {
 		return err
@@ -145,7 +148,7 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) error {
 	}
 	defer f.Cancel()
 	w := newPacedWriter(f, a.closing, nil)
-	segments, err := c.writeTo(w, fsm.SavedIndex{}) // the index comes from memory, so a damaged index file cannot harm
+	bodies, err := c.writeTo(w, fsm.SavedIndex{}) // the index comes from memory, so a damaged index file cannot harm
 	if err != nil {
 		return err
 	}
@@ -159,6 +162,10 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) error {
 	}
 	h.Snapshot = uint64(w.n)
 	var contents []io.Reader
+	var segments []*body.Segment
+	if bodies != nil {
+		segments = bodies.Segments()
+	}
 	for _, s := range segments {
 		h.Files = append(h.Files, backup.BodyFile{Name: s.Name(), Size: uint64(s.Size())})
 		contents = append(contents, s.Reader())

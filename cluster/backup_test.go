@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -140,47 +139,6 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 		}
 		if err := restoreBackup(l.Node, id+1, data); err != nil {
 			t.Error(err)
-		}
-	})
-}
-
-// A damaged file of the leader does not get into a backup. The leader gets the messages from the
-// other nodes, and then the backup succeeds.
-func TestBackupHasNoDamagedMessages(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 1000, withBodyFiles)
-		defer b.close()
-		if _, err := readBackup(l.Node, 1); err != nil {
-			t.Fatal(err)
-		}
-		b.snaps(l).Damage()
-		if _, err := readBackup(l.Node, 2); !errors.Is(err, api.CodeInternal) {
-			t.Errorf("a backup with a damaged file: %v", err)
-		}
-		var data []byte
-		eventually(t, "a backup after the file was mended", func() (ok bool) {
-			var err error
-			data, err = readBackup(l.Node, byte(rand.IntN(256)))
-			return err == nil
-		})
-		f, err := backup.Open(bytes.NewReader(data), int64(len(data)))
-		if err == nil {
-			err = f.Verify(func(int) error { return nil })
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		s, err := f.State()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, g := range s.Bodies().Segments() {
-			g.Check(func(_ uint64, _ uint32, _ int, err error) bool {
-				if err != nil {
-					t.Error(err)
-				}
-				return true
-			})
 		}
 	})
 }

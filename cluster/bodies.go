@@ -1,43 +1,59 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
-	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
 // bodyFiles has the files with the message bodies of a replica, and its index files. The state
-// and the snapshots need some of them; removeUnused removes the others.
+// and the snapshots need some of them, and an incoming snapshot may need others; removeUnused
+// removes the rest.
 type bodyFiles struct {
 	body.Files
-	fetch func(index uint64, position uint32) ([]byte, error)
+	*bodyMender
+
+	room func() Room
 
 	mu          sync.Mutex
 	ofSnapshots map[string]neededFiles // by ID of the snapshot
 	index       filesOf                // index files of the snapshot that was written or decoded last
-	received    map[string]bool        // of a snapshot that is not installed yet
-	receivedAt  time.Time              // when the last of them was received
+	incoming    incomingFiles
 }
 
 // neededFiles are the files that a snapshot needs.
 type neededFiles struct {
 	filesOf
-	since     time.Time
-	hasBodies bool // it has the message bodies itself, and needs no files
+	bodies    *body.View // nil: the snapshot was not written or decoded by this process
+	hasBodies bool       // it has the message bodies itself, and needs no files
 }
 
-// receivedKeep is how long received files stay after the last one, so that an interrupted
-// transfer can continue.
-const receivedKeep = time.Hour
+// incomingFiles are files that the next snapshot from a leader may need: those of a transfer that was
+// interrupted, and those that the replica had before its start. They are kept until a snapshot is
+// installed or the replica follows the log, but not for longer than incomingKeep.
+type incomingFiles struct {
+	names     map[string]bool
+	since     time.Time // of the last change
+	receiving int       // snapshots that are being received or restored
+
+	// These need no lock, which is held while files are removed.
+	followed atomic.Bool           // an entry was applied since the last change
+	noRoom   atomic.Pointer[error] // why the last transfer was refused, or nil
+}
+
+const incomingKeep = time.Hour
 
 // filesOf are the files that a state or a snapshot needs: their names and sizes.
 type filesOf map[string]int64
@@ -57,22 +73,56 @@ func (f filesOf) size() (bytes int64) {
 	return bytes
 }
 
+// newBodyFiles returns files that know no other node, on a disk that always has room.
 func newBodyFiles(files body.Files) *bodyFiles {
-	return &bodyFiles{Files: files, ofSnapshots: make(map[string]neededFiles), received: make(map[string]bool)}
+	return &bodyFiles{Files: files, bodyMender: &bodyMender{wake: func() {}}, room: unlimitedRoom, ofSnapshots: make(map[string]neededFiles)}
 }
 
-// Fetch implements body.Fetcher.
-func (b *bodyFiles) Fetch(index uint64, position uint32) ([]byte, error) {
-	return b.fetch(index, position)
+// start finds out which files the snapshots need that were not decoded, and keeps all others for an
+// incoming snapshot. A snapshot that cannot be read needs no files.
+func (b *bodyFiles) start(snapshots raft.SnapshotStore) error {
+	metas, err := snapshots.List()
+	if err != nil {
+		return err
+	}
+	for _, m := range metas {
+		if _, known := b.of(m.ID); known {
+			continue
+		}
+		var names []string
+		_, r, err := snapshots.Open(m.ID)
+		if err == nil {
+			names, err = fsm.SegmentNames(r)
+			err = errors.Join(err, r.Close())
+		}
+		if isSystemError(err) && !errors.Is(err, fs.ErrNotExist) {
+			return fmt.Errorf("read snapshot %s: %w", m.ID, err)
+		}
+		x := neededFiles{filesOf: make(filesOf), hasBodies: len(names) == 0}
+		for _, name := range names {
+			_, x.filesOf[name], _ = b.Open(name) // a missing file has no size
+		}
+		b.mu.Lock()
+		b.ofSnapshots[m.ID] = x
+		b.mu.Unlock()
+	}
+	names, err := b.Names()
+	if b.room().BeforeAlarm > 0 { // else the replica needs their space to apply its log
+		b.expect(names...)
+	}
+	return err
 }
 
-// needs stores which files a snapshot of a state needs.
-func (b *bodyFiles) needs(snapshot string, of command.Version, files filesOf) {
+// needs stores which files a snapshot needs. bodies is nil if it has its message bodies itself.
+func (b *bodyFiles) needs(snapshot string, bodies *body.View, index filesOf) {
+	x := neededFiles{filesOf: make(filesOf), bodies: bodies, hasBodies: bodies == nil}
+	if bodies != nil {
+		x.filesOf = filesOfSegments(bodies.Segments())
+	}
+	maps.Copy(x.filesOf, index)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.ofSnapshots[snapshot] = neededFiles{filesOf: files, since: time.Now(), hasBodies: !of.SavesBodies()}
-	b.index = maps.Clone(files)
-	maps.DeleteFunc(b.index, func(name string, _ int64) bool { return !body.IsIndexFile(name) })
+	b.ofSnapshots[snapshot], b.index = x, index
 }
 
 // indexFiles returns the index files that the next snapshot can use again.
@@ -82,12 +132,12 @@ func (b *bodyFiles) indexFiles() []string {
 	return slices.Sorted(maps.Keys(b.index))
 }
 
-// of returns the files that a snapshot needs. It is false if they are not known yet.
-func (b *bodyFiles) of(snapshot string) (files filesOf, known bool) {
+// of returns the files that a snapshot needs. It is false if they are not known.
+func (b *bodyFiles) of(snapshot string) (x neededFiles, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	x, known := b.ofSnapshots[snapshot]
-	return x.filesOf, known
+	x, known = b.ofSnapshots[snapshot]
+	return x, known
 }
 
 // wasted returns the size of what only snapshots need: files, and the bodies in snapshots that
@@ -112,23 +162,88 @@ func (b *bodyFiles) wasted(snapshots []*raft.SnapshotMeta, ofState filesOf) (byt
 	return bytes
 }
 
-// receives prevents that a file of an incoming snapshot is removed before its installation.
-func (b *bodyFiles) receives(name string) {
+// expect keeps files for an incoming snapshot.
+func (b *bodyFiles) expect(names ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.received[name], b.receivedAt = true, time.Now()
+	in := &b.incoming
+	if in.names == nil {
+		in.names = make(map[string]bool)
+	}
+	for _, name := range names {
+		in.names[name] = true
+	}
+	in.since = time.Now()
+	in.followed.Store(false)
 }
 
-// installed ends the protection of received files: the state and the snapshots have them now.
-func (b *bodyFiles) installed() {
+// expectOnly is like expect, but no longer keeps other files for an incoming snapshot.
+func (b *bodyFiles) expectOnly(names []string) {
+	b.expect(names...)
+	slices.Sort(names)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	clear(b.received)
+	if b.incoming.receiving == 0 {
+		maps.DeleteFunc(b.incoming.names, func(name string, _ bool) bool {
+			_, found := slices.BinarySearch(names, name)
+			return !found
+		})
+	}
 }
 
-// removeUnused removes the files that neither the state nor a snapshot needs. It does nothing
-// while it does not know the files of a snapshot, which was then made before the last start. It
-// lists the snapshots under the lock, so that an incoming one is listed, or still protected.
+// receiving keeps the files of an incoming snapshot or backup, at least until done is called.
+func (b *bodyFiles) receiving() (done func()) {
+	if b == nil {
+		return func() {}
+	}
+	add := func(n int) {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		b.incoming.receiving += n
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// follows is called when the replica has applied an entry or installed a snapshot.
+func (b *bodyFiles) follows() {
+	if b != nil && !b.incoming.followed.Load() {
+		b.incoming.followed.Store(true)
+		b.incoming.noRoom.Store(nil)
+		b.wake()
+	}
+}
+
+// checkRoom returns an error if the disk has no room for a snapshot. The replica is unfit then.
+func (b *bodyFiles) checkRoom(bytes int64) error {
+	room := b.room().BeforeFull
+	if room >= bytes {
+		b.incoming.noRoom.Store(nil)
+		return nil
+	}
+	err := fmt.Errorf("%w: it needs %d MiB for the messages that it lacks, has %d MiB, and waits. "+
+		"Free some space, enlarge the disk, or let consumers drain the queues", errNoRoom, bytes>>20+1, room>>20)
+	b.expect()
+	b.incoming.noRoom.Store(&err)
+	return err
+}
+
+var errNoRoom = errors.New("this replica cannot catch up, because its disk is too full")
+
+// unfit returns the reason why the cluster must not rely on these files, or nil.
+func (b *bodyFiles) unfit() error {
+	if b == nil {
+		return nil
+	}
+	if err := cmp.Or(b.incoming.noRoom.Load(), b.damaged.Load()); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// removeUnused removes the files that neither the state nor a snapshot needs. No snapshot of this
+// replica's own may be under way. It lists the snapshots under the lock, so that an incoming one is
+// listed, or still being received.
 func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofState func() filesOf) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -140,22 +255,23 @@ func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofSt
 	listed := make(map[string]bool)
 	for _, m := range snapshots {
 		x, ok := b.ofSnapshots[m.ID]
-		if !ok {
+		if !ok { // the store has more snapshots than it lists, and has just removed a newer one
 			return nil
 		}
 		listed[m.ID] = true
 		maps.Copy(needed, x.filesOf)
 	}
 	maps.Copy(needed, ofState())
-	if time.Since(b.receivedAt) >= receivedKeep {
-		clear(b.received)
+	in := &b.incoming
+	if in.receiving == 0 {
+		maps.DeleteFunc(b.ofSnapshots, func(id string, _ neededFiles) bool { return !listed[id] })
+		if in.followed.Load() || time.Since(in.since) >= incomingKeep {
+			in.names = nil
+		}
 	}
-	maps.DeleteFunc(b.ofSnapshots, func(id string, x neededFiles) bool { // an incoming one is not listed yet
-		return !listed[id] && time.Since(x.since) >= receivedKeep
-	})
 	names, err := b.Names()
 	for _, name := range names {
-		if _, ok := needed[name]; !ok && !b.received[name] {
+		if _, ok := needed[name]; !ok && !in.names[name] {
 			delete(b.index, name) // its snapshot was cancelled
 			err = errors.Join(err, b.Remove(name))
 		}
@@ -163,29 +279,42 @@ func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofSt
 	return err
 }
 
-// openedFiles notes which files are opened.
-type openedFiles struct {
+// openedIndexFiles notes which index files are opened.
+type openedIndexFiles struct {
 	*bodyFiles
 	opened filesOf
 }
 
-func (o openedFiles) Open(name string) (io.ReaderAt, int64, error) {
+func (o openedIndexFiles) Open(name string) (io.ReaderAt, int64, error) {
 	r, size, err := o.bodyFiles.Open(name)
-	if err == nil {
+	if err == nil && body.IsIndexFile(name) {
 		o.opened[name] = size
 	}
 	return r, size, err
 }
 
-// restore decodes a snapshot, and stores which files it needs.
+// restore decodes a snapshot whose files are all intact, and stores which files it needs.
 func (b *bodyFiles) restore(id string, r io.Reader) (*fsm.State, error) {
+	return b.decode(fsm.Restore, id, r)
+}
+
+// decoder is fsm.Restore or fsm.Salvage.
+type decoder func(io.Reader, body.Files) (*fsm.State, error)
+
+// decode decodes a snapshot, and stores which files it needs.
+func (b *bodyFiles) decode(with decoder, id string, r io.Reader) (*fsm.State, error) {
 	if b == nil {
 		return fsm.Restore(r, nil)
 	}
-	files := openedFiles{b, make(filesOf)}
-	state, err := fsm.Restore(r, files)
-	if err == nil {
-		b.needs(id, state.Version(), files.opened)
+	files := openedIndexFiles{b, make(filesOf)}
+	state, err := with(r, files)
+	if err != nil {
+		return nil, err
 	}
-	return state, err
+	var bodies *body.View
+	if state.Version().SavesBodies() && state.Bodies().Held() == 0 {
+		bodies = state.Bodies().View()
+	}
+	b.needs(id, bodies, files.opened)
+	return state, nil
 }

@@ -2,11 +2,7 @@ package cluster
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
-	"io"
-	"maps"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -126,31 +122,6 @@ func (b *backlog) filesOf(h *host) int {
 	return len(names)
 }
 
-// A node whose files are damaged gets the bodies from the others, and mends the files.
-func TestDamagedBodiesComeFromOtherNodes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 300, withBodyFiles)
-		defer b.close()
-		eventually(t, "there are files", func() bool { return b.filesOf(l) > 0 })
-		time.Sleep(time.Second) // no file is being written any more, and all nodes have applied the log
-		b.snaps(l).Damage()
-		eventually(t, "the files are mended", func() bool {
-			damaged := b.missing(l) != "" // also reads files that were written meanwhile
-			if damaged {
-				return false
-			}
-			l.Group(0).View(func(s *fsm.View) { _, _, damaged = s.Bodies().View().Damaged(0) })
-			return !damaged
-		})
-		for _, h := range b.others(l) {
-			b.stop(h)
-		}
-		if fault := b.missing(l); fault != "" {
-			t.Fatal(fault)
-		}
-	})
-}
-
 // A backlog is in files on each node, also after a restart and on a node that needed a
 // snapshot. When it is gone, the files are gone, too.
 func TestBacklogIsInFiles(t *testing.T) {
@@ -184,61 +155,13 @@ func TestBacklogIsInFiles(t *testing.T) {
 
 		b.run(func(h command.OpHeader) command.Command { return &command.QueuePurge{OpHeader: h, Queue: "q"} })
 		b.sent = 0
-		time.Sleep(3 * wasteEvery)
+		time.Sleep(3 * keepEvery)
 		for _, h := range b.hosts {
 			if n := b.filesOf(h); n > 0 || b.missing(h) != "" {
 				t.Errorf("%s: %d files for no message, %s", h.name, n, b.missing(h))
 			}
 		}
 	})
-}
-
-// A transfer that broke off continues with the files that are missing.
-func TestInterruptedTransferContinues(t *testing.T) {
-	from, to := newBodyFiles(new(body.MemoryFiles)), newBodyFiles(new(body.MemoryFiles))
-	files := make(filesOf)
-	for i := range 3 {
-		var s body.Store
-		r, err := record.Append(nil, &record.Message{Body: bodyOf(i)})
-		if err == nil {
-			err = s.Add(uint64(i+1), 0, r, 0, len(r))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		segments, err := s.SaveAll(from)
-		if err != nil {
-			t.Fatal(err)
-		}
-		maps.Copy(files, filesOfSegments(segments))
-	}
-	const snapshot = "the snapshot"
-	send := func(has []string) *sentSnapshot {
-		s, err := from.attach(files, has, io.NopCloser(strings.NewReader(snapshot)), int64(len(snapshot)))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return s
-	}
-	whole := send(nil)
-	if _, err := to.detach(io.LimitReader(whole, whole.size/2)); !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-		t.Fatal(err)
-	}
-	has := to.keep(slices.Collect(maps.Keys(files)))
-	rest := send(has)
-	if len(has) != 1 || rest.size >= whole.size {
-		t.Fatalf("%d files were received; %d bytes are left of %d", len(has), rest.size, whole.size)
-	}
-	r, err := to.detach(rest)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got, err := io.ReadAll(r); err != nil || string(got) != snapshot {
-		t.Fatalf("%q, %v", got, err)
-	}
-	if has := to.keep(slices.Collect(maps.Keys(files))); len(has) != len(files) {
-		t.Fatalf("%d files, want %d", len(has), len(files))
-	}
 }
 
 // A node that was upgraded has snapshots with all message bodies. They are replaced soon, as the
@@ -271,7 +194,7 @@ func TestOldSnapshotsWithBodiesAreReplaced(t *testing.T) {
 			eventually(t, "the node is back", func() bool { return h.Ready() })
 		}
 		eventually(t, "machine version 2", func() bool { return b.leader().Group(0).fsm.savesBodies() })
-		time.Sleep(4 * wasteEvery)
+		time.Sleep(4 * keepEvery)
 		for _, h := range b.hosts {
 			if n := space(h); n > 20<<10 || b.missing(h) != "" {
 				t.Errorf("%s: the snapshots have %d bytes, %s", h.name, n, b.missing(h))
@@ -296,7 +219,7 @@ func TestReceivedFilesOfAnAbandonedTransferAreRemoved(t *testing.T) {
 			if err := b.receive(strings.NewReader("content"), name, 7); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(receivedKeep - time.Second)
+			time.Sleep(incomingKeep - time.Second)
 			if n := left(); n != i+1 {
 				t.Fatalf("%d files are left, want %d", n, i+1)
 			}

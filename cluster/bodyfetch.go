@@ -3,6 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -11,17 +17,158 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// fetchBody returns a record that cannot be read here from another node, and makes keepBodies
-// mend the file.
-func (g *Group) fetchBody(index uint64, position uint32) ([]byte, error) {
-	data, err := g.opts.FetchBody(index, position)
-	if err == nil {
-		signal(g.fsm.growth.due)
-	}
-	return data, err
+// bodyMender gets the records that are damaged on this node from the other nodes. It needs no leader.
+// It implements body.Mender.
+type bodyMender struct {
+	ctx     context.Context
+	peers   *Peers // nil: there is no other node
+	group   uint32
+	applied func() uint64 // returns this replica's last applied entry
+	wake    func()        // wakes the bodyKeeper
+
+	damaged atomic.Pointer[error]  // why the replica is unfit, or nil
+	helped  atomic.Pointer[string] // the node that answered last
 }
 
-// BodyRequest asks for the record of a message.
+var errNoOtherNode = errors.New("none is connected")
+
+// Damaged implements body.Mender.
+func (m *bodyMender) Damaged(g *body.Segment) {
+	m.setDamage([]*body.Segment{g})
+	m.wake()
+}
+
+// setDamage stores which files are not mended yet.
+func (m *bodyMender) setDamage(damaged []*body.Segment) {
+	if len(damaged) == 0 {
+		m.damaged.Store(nil)
+		return
+	}
+	err := fmt.Errorf("this replica has %s with message bodies, such as %s, and gets their messages from the other nodes",
+		api.Count(len(damaged), "damaged file"), damaged[0].Name())
+	m.damaged.Store(&err)
+}
+
+// Fetch implements body.Mender.
+func (m *bodyMender) Fetch(ids []body.ID) (records [][]byte, err error) {
+	err = errNoOtherNode
+	for _, node := range m.others() {
+		if records, err = m.fetchFrom(node, ids); err == nil {
+			m.helped.Store(&node)
+			return records, nil
+		}
+		err = fmt.Errorf("node %s: %w", node, err)
+	}
+	return nil, err
+}
+
+// others returns the connected nodes. The one that answered last is first, so that a frozen node does
+// not delay each request.
+func (m *bodyMender) others() (nodes []string) {
+	if m.peers == nil {
+		return nil
+	}
+	helped := m.helped.Load()
+	for _, other := range m.peers.Nodes() {
+		switch {
+		case !m.peers.Up(other.Node):
+		case helped != nil && other.Node == *helped:
+			nodes = slices.Insert(nodes, 0, other.Node)
+		default:
+			nodes = append(nodes, other.Node)
+		}
+	}
+	return nodes
+}
+
+func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
+	ctx, cancel := context.WithTimeout(m.ctx, requestTimeout)
+	defer cancel()
+	r, err := ask[BodiesRequest, BodiesReply](ctx, m.peers, node, RequestBodies, BodiesRequest{m.group, m.applied(), ids})
+	if isUnsupported(err) {
+		var one BodyReply
+		one, err = ask[BodyRequest, BodyReply](ctx, m.peers, node, RequestBody, BodyRequest{m.group, ids[0].Index, ids[0].Position})
+		r.Records = [][]byte{one.Record}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(r.Records) == 0 || len(r.Records) > len(ids) {
+		return nil, fmt.Errorf("%d records for %d IDs", len(r.Records), len(ids))
+	}
+	for i, data := range r.Records {
+		if err := record.Check(data); err != nil && i == 0 {
+			return nil, err
+		} else if err != nil {
+			r.Records[i] = nil
+		}
+	}
+	return r.Records, nil
+}
+
+// isUnsupported reports whether a node does not know a request, because its build is older.
+func isUnsupported(err error) bool {
+	return err != nil && transport.AsError(err).Code == api.CodeUnsupported
+}
+
+// BodiesRequest asks for the records of messages.
+type BodiesRequest struct {
+	Group   uint32
+	Applied uint64    // last entry that the sender has applied
+	IDs     []body.ID `body:"required"`
+}
+
+// BodiesReply answers a BodiesRequest.
+type BodiesReply struct {
+	Records [][]byte `body:"required"` // of the first IDs; empty for one that the node does not have
+}
+
+const (
+	bodiesIDsMax   = 4096    // IDs of a BodiesRequest that are looked up
+	bodiesBytesMax = 1 << 20 // a BodiesReply ends with the record that reaches this size
+
+	// restoreApart is a distance between two replicas that only a restore causes. The same ID means
+	// another message before and after it.
+	restoreApart = 1 << 31
+)
+
+// onBodies handles a BodiesRequest. It returns an error if it does not have the first record.
+func (n *Node) onBodies(_ context.Context, _ string, q BodiesRequest) (BodiesReply, error) {
+	r, err := n.findReplica(q.Group)
+	if err != nil {
+		return BodiesReply{}, err
+	}
+	if own := r.fsm.applied.get(); max(own, q.Applied)-min(own, q.Applied) >= restoreApart {
+		return BodiesReply{}, transport.Errorf(api.CodeConflict, "only one of the two nodes has the restored backup")
+	}
+	records, err := ownRecords(r.fsm, q.IDs[:min(len(q.IDs), bodiesIDsMax)])
+	return BodiesReply{Records: records}, err
+}
+
+// ownRecords returns the verified records of the first IDs, and never asks another node.
+func ownRecords(a *adapter, ids []body.ID) (records [][]byte, _ error) {
+	refs, errs := make([]body.Ref, len(ids)), make([]error, len(ids))
+	a.view(func(s *fsm.View) {
+		for i, id := range ids {
+			refs[i], errs[i] = s.Bodies().Copy(id)
+		}
+	})
+	for i, size := 0, 0; i < len(ids) && size < bodiesBytesMax; i++ {
+		var data []byte
+		code, err := api.CodeNotFound, errs[i]
+		if err == nil {
+			code = api.CodeInternal
+			data, err = refs[i].LoadOwn()
+		}
+		if err != nil && i == 0 {
+			return nil, transport.Errorf(code, "%v", err)
+		}
+		records, size = append(records, data), size+len(data)
+	}
+	return records, nil
+}
+
+// BodyRequest asks for the record of one message. Nodes of older releases know no BodiesRequest.
 type BodyRequest struct {
 	Group    uint32
 	Index    uint64 `body:"required"`
@@ -33,40 +180,64 @@ type BodyReply struct {
 	Record []byte `body:"required"`
 }
 
-// fetchBody asks the other nodes for the record of a message.
-func (n *Node) fetchBody(group uint32, index uint64, position uint32) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
-	defer cancel()
-	err := errors.New("none is connected")
-	for _, other := range n.peers.Nodes() {
-		if !n.peers.Up(other.Node) {
-			continue
-		}
-		var r BodyReply
-		if r, err = ask[BodyRequest, BodyReply](ctx, n.peers, other.Node, RequestBody, BodyRequest{group, index, position}); err != nil {
-			continue
-		}
-		if err = record.Check(r.Record); err == nil {
-			return r.Record, nil
-		}
-	}
-	return nil, err
-}
-
 // onBody handles a BodyRequest.
 func (n *Node) onBody(_ context.Context, _ string, q BodyRequest) (BodyReply, error) {
 	r, err := n.findReplica(q.Group)
 	if err != nil {
 		return BodyReply{}, err
 	}
-	var ref body.Ref
-	r.View(func(s *fsm.View) { ref, err = s.Bodies().Get(q.Index, q.Position) })
+	records, err := ownRecords(r.fsm, []body.ID{{Index: q.Index, Position: q.Position}})
 	if err != nil {
-		return BodyReply{}, transport.Errorf(api.CodeNotFound, "%v", err)
+		return BodyReply{}, err
 	}
-	data, err := ref.LoadOwn()
-	if err != nil {
-		return BodyReply{}, transport.Errorf(api.CodeInternal, "%v", err)
+	return BodyReply{Record: records[0]}, nil
+}
+
+// An entry waits for attributes that no other node sends. After each attributesWait, the replica
+// reports that it cannot go on.
+const (
+	attributesRetry = 250 * time.Millisecond
+	attributesWait  = 10 * time.Second
+)
+
+// learnAttributes gets the attributes that an entry needs from other nodes, if the file with them is
+// lost. It returns an error if the entry must not be applied.
+//
+// The other nodes may have removed the message since. Then a follower asks to be rebuilt. A leader
+// ends, so that another node can lead.
+func (a *adapter) learnAttributes(l *raft.Log) error {
+	for reported := time.Now(); ; {
+		var ids []body.ID
+		a.view(func(s *fsm.View) { ids = s.LackedBy(l.Data) })
+		if len(ids) == 0 {
+			return nil
+		}
+		records, err := a.files.Fetch(ids)
+		a.view(func(s *fsm.View) {
+			for i, data := range records {
+				if data != nil {
+					err = errors.Join(err, s.Bodies().Learn(ids[i], data))
+				}
+			}
+		})
+		if err == nil {
+			continue
+		}
+		if time.Since(reported) >= attributesWait {
+			reported = time.Now()
+			err = fmt.Errorf("entry %d changes message %d-%v, whose file is lost, and no other node has it (%w)", l.Index, a.group, ids[0], err)
+			if a.leads() {
+				return fmt.Errorf("%w. Start the other nodes. If there are none, `ferry cluster recover` gives the lost messages up", err)
+			}
+			a.onStuck(fmt.Errorf("%w: group %d: %w", ErrRebuild, a.group, err))
+		}
+		select {
+		case <-time.After(attributesRetry):
+		case <-a.closing:
+			return ErrClosed
+		}
+		if a.stopped.Load() {
+			return ErrClosed
+		}
 	}
-	return BodyReply{Record: data}, nil
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -67,104 +66,6 @@ func (a *adapter) change(state *fsm.State, f func(*body.Store) error) error {
 
 // bodiesDue reports whether so many bodies are in memory that they should be written to files.
 func (a *adapter) bodiesDue() bool { return a.unsaved.Load() >= a.bodiesMax }
-
-// keepBodies writes the bodies that are in memory to files if there are too many. It also
-// writes files with many removed bodies again, and removes unused files.
-func (g *Group) keepBodies() error {
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	a := g.fsm
-	var state *fsm.State
-	var view *body.View
-	look := func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		state, view = a.state, a.state.Bodies().View()
-	}
-	if a.bodiesDue() {
-		look()
-		if _, err := a.saveBodies(state, view); err != nil {
-			return err
-		}
-	}
-	if err := a.replaceMissing(); err != nil {
-		return err
-	}
-	look()
-	for from, until, ok := view.Damaged(0); ok; from, until, ok = view.Damaged(until) {
-		switch err := a.rewrite(state, view, from, until); {
-		case errors.Is(err, body.ErrSegment):
-			g.log.Error("a file with message bodies is damaged, and no other node has all of them", "error", err)
-		case err != nil:
-			return err
-		default:
-			g.log.Warn("a damaged file with message bodies was mended", "from", from, "until", until)
-		}
-	}
-	look()
-	if from, until, ok := view.Wasted(); ok {
-		err := a.rewrite(state, view, from, until)
-		if err != nil && !errors.Is(err, body.ErrSegment) { // the next call finds the damage, and logs it
-			return err
-		}
-	}
-	return a.files.removeUnused(g.snapshots.List, a.stateFiles)
-}
-
-// replaceMissing writes files of the state again that were deleted from the folder. They are still
-// open, so deliveries do not notice the loss, but a transfer and the next start would fail.
-func (a *adapter) replaceMissing() error {
-	var segments []*body.Segment
-	a.view(func(s *fsm.View) { segments = s.Bodies().Segments() })
-	names, err := a.files.Names()
-	if err != nil {
-		return err
-	}
-	slices.Sort(names)
-	for _, g := range segments {
-		if _, found := slices.BinarySearch(names, g.Name()); found {
-			continue
-		}
-		a.log.Error("a file with message bodies is missing: writing it again", "file", g.Name())
-		err := body.Copy(pacedFiles{a.files, a}, g.Reader(), g.Name(), g.Size())
-		if err != nil && !errors.Is(err, body.ErrSegment) { // keepBodies mends a damaged file
-			return err
-		}
-	}
-	return nil
-}
-
-// rewrite replaces the files with the bodies of some entries by one without removed bodies.
-func (a *adapter) rewrite(state *fsm.State, v *body.View, from, until uint64) error {
-	segment, err := v.Write(pacedFiles{a.files, a}, from, until)
-	if err != nil || segment == nil {
-		return err
-	}
-	return a.adopt(state, segment, from, until)
-}
-
-// stateFiles returns the files that the state needs.
-func (a *adapter) stateFiles() (files filesOf) {
-	a.view(func(s *fsm.View) { files = filesOfSegments(s.Bodies().Segments()) })
-	return files
-}
-
-// wasteEvery is how often a replica looks for files that only snapshots need.
-const wasteEvery = 10 * time.Second
-
-// snapshotsWaste reports whether new snapshots would free much space: old ones may need the
-// bodies of many messages that were consumed or deleted since, or have all bodies themselves.
-func (g *Group) snapshotsWaste() bool {
-	if !g.fsm.savesBodies() {
-		return false
-	}
-	snapshots, err := g.snapshots.List()
-	if err != nil {
-		return false // the next snapshot returns the error
-	}
-	files := g.fsm.stateFiles()
-	return g.fsm.files.wasted(snapshots, files) >= max(4*g.fsm.bodiesMax, files.size()/4)
-}
 
 // pacedFiles writes files with pauses, unless much memory waits for them.
 type pacedFiles struct {

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -19,6 +20,9 @@ import (
 // A snapshot whose bodies are in files is sent together with these files:
 //
 //	| magic "FERRYSND" | length u32 | sentFiles | contents of the files | snapshot |
+//
+// Before that, the sender finds out which records the receiver has (bodyplan.go). The snapshot that
+// it sends names the files that the receiver will have then.
 const (
 	sentMagic   = "FERRYSND"
 	sentHeadMax = 16 << 20
@@ -26,90 +30,98 @@ const (
 
 // sentFiles are the files in front of a snapshot.
 type sentFiles struct {
-	Files []backup.BodyFile // the size is 0 if the receiver has the file from an interrupted transfer
+	Files   []backup.BodyFile // with the size of their contents; 0: the receiver has the file
+	Patches []sentPatch       // never for a receiver of an older release
 }
 
-// sentSnapshot reads a snapshot with its files.
+// sentPatch says that the content of a file is a patch, see package body.
+type sentPatch struct {
+	Name string
+	Base string
+}
+
+// sentSnapshot is a snapshot that raft has opened for a follower.
 type sentSnapshot struct {
-	io.Reader
-	size int64 // of everything
-
-	files    filesOf
-	snapshot io.ReadCloser
-	alone    int64 // size of the snapshot without files
+	io.ReadCloser
+	id string
 }
 
-func (s *sentSnapshot) Close() error { return s.snapshot.Close() }
+func (s *sentSnapshot) snapshotID() string { return s.id }
 
-// attach adds the files of a snapshot to it, except those that the receiver has.
-func (b *bodyFiles) attach(files filesOf, has []string, snapshot io.ReadCloser, size int64) (*sentSnapshot, error) {
-	s := &sentSnapshot{size: size, files: files, snapshot: snapshot, alone: size}
+// attach returns a snapshot with the files that a node lacks, and the size of everything.
+func (b *bodyFiles) attach(ctx context.Context, node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
+	x, known := b.of(id)
+	if !known || x.bodies == nil && len(x.filesOf) > 0 {
+		return nil, 0, fmt.Errorf("the files of snapshot %s are not known", id)
+	}
+	if len(x.filesOf) == 0 {
+		return snapshot, size, nil
+	}
+	var index []*body.Segment
+	for _, name := range slices.Sorted(maps.Keys(x.filesOf)) {
+		if !body.IsIndexFile(name) {
+			continue
+		}
+		g, err := body.OpenSegment(b, name)
+		if err != nil {
+			return nil, 0, err
+		}
+		index = append(index, g)
+	}
+	plan, err := bodyPlanner{ctx, b.peers, b.group, node}.plan(x.bodies, index, size)
+	if err != nil {
+		return nil, 0, err
+	}
+	var names []string
+	for _, s := range plan {
+		if !body.IsIndexFile(s.Name) {
+			names = append(names, s.Name)
+		}
+	}
+	if snapshot, size, err = fsm.WithBodyFiles(snapshot, size, names); err != nil {
+		return nil, 0, err
+	}
+	return withFiles(plan, snapshot, size)
+}
+
+// withFiles puts files in front of a snapshot.
+func withFiles(plan []body.Shipment, snapshot io.Reader, size int64) (io.Reader, int64, error) {
 	var head sentFiles
 	parts := []io.Reader{nil}
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		f := backup.BodyFile{Name: name}
-		if !slices.Contains(has, name) {
-			file, size, err := b.Open(name)
-			if err != nil {
-				return nil, fmt.Errorf("send snapshot: %w", err)
-			}
-			f.Size = uint64(size)
-			parts = append(parts, io.NewSectionReader(file, 0, size))
+	for _, s := range plan {
+		head.Files = append(head.Files, backup.BodyFile{Name: s.Name, Size: uint64(s.Sent)})
+		if s.Patch {
+			head.Patches = append(head.Patches, sentPatch{s.Name, s.Base})
 		}
-		head.Files = append(head.Files, f)
-		s.size += int64(f.Size)
+		if s.Sent > 0 {
+			parts, size = append(parts, s.Content), size+s.Sent
+		}
 	}
 	encoded := transport.Marshal(&head)
 	if len(encoded) > sentHeadMax {
-		return nil, fmt.Errorf("send snapshot: %d files are too many", len(files))
+		return nil, 0, fmt.Errorf("%d files are too many", len(plan))
 	}
 	first := append(binary.BigEndian.AppendUint32([]byte(sentMagic), uint32(len(encoded))), encoded...)
 	parts[0] = bytes.NewReader(first)
-	s.size += int64(len(first))
-	s.Reader = io.MultiReader(append(parts, snapshot)...)
-	return s, nil
+	return io.MultiReader(append(parts, snapshot)...), size + int64(len(first)), nil
 }
 
-// checkForSending returns an error if a file of a snapshot is missing, or an index file is damaged.
+// checkForSending returns an error if an index file of a snapshot is missing or damaged. Unlike a
+// damaged body, a damaged chunk cannot come from another node.
 func (b *bodyFiles) checkForSending(snapshot string) error {
 	if b == nil {
 		return nil
 	}
-	files, _ := b.of(snapshot)
-	names, err := b.Names()
-	if err != nil {
-		return err
-	}
-	for name := range files {
-		if !slices.Contains(names, name) {
-			return fmt.Errorf("%w %s: the file is missing", body.ErrSegment, name)
+	x, _ := b.of(snapshot)
+	for name := range x.filesOf {
+		if !body.IsIndexFile(name) {
+			continue
 		}
-		if err := b.checkIndex(name); err != nil {
+		if err := body.CheckIndexFile(b, name); errors.Is(err, body.ErrSegment) {
 			return err
 		}
 	}
 	return nil
-}
-
-// checkIndex returns an error if the file is an index file, and is missing or damaged. Unlike a
-// damaged body, a damaged chunk cannot be fetched later.
-func (b *bodyFiles) checkIndex(name string) error {
-	if !body.IsIndexFile(name) {
-		return nil
-	}
-	return body.CheckIndexFile(b, name)
-}
-
-// keep returns which of the files this node has. They are not removed before the next snapshot
-// is installed.
-func (b *bodyFiles) keep(names []string) (has []string) {
-	for _, name := range names {
-		if _, err := body.OpenSegment(b, name); err == nil && b.checkIndex(name) == nil {
-			b.receives(name)
-			has = append(has, name)
-		}
-	}
-	return has
 }
 
 // detach writes the files of an incoming snapshot, and returns the snapshot.
@@ -122,69 +134,60 @@ func (b *bodyFiles) detach(r io.Reader) (io.Reader, error) {
 	if b == nil {
 		return nil, errors.New("this replica has no files for message bodies")
 	}
-	var fixed [len(sentMagic) + 4]byte
-	if _, err := io.ReadFull(in, fixed[:]); err != nil {
-		return nil, err
-	}
-	length := binary.BigEndian.Uint32(fixed[len(sentMagic):])
-	if length > sentHeadMax {
-		return nil, fmt.Errorf("the list of files has %d bytes", length)
-	}
-	encoded := make([]byte, length)
-	if _, err := io.ReadFull(in, encoded); err != nil {
-		return nil, err
-	}
-	var head sentFiles
-	if err := transport.Unmarshal(encoded, &head); err != nil {
+	head, err := readSentFiles(in)
+	if err != nil {
 		return nil, fmt.Errorf("list of files: %w", err)
 	}
+	var size int64
 	for _, f := range head.Files {
-		if err := b.receive(in, f.Name, int64(f.Size)); err != nil {
+		size += int64(f.Size)
+	}
+	if err := b.checkRoom(size); err != nil { // a leader of an older release has not asked
+		return nil, err
+	}
+	bases := make(map[string]string)
+	for _, p := range head.Patches {
+		bases[p.Name] = p.Base
+	}
+	for _, f := range head.Files {
+		if base, isPatch := bases[f.Name]; isPatch {
+			b.expect(f.Name)
+			err = body.ApplyPatch(b, io.LimitReader(in, int64(f.Size)), f.Name, base)
+		} else {
+			err = b.receive(in, f.Name, int64(f.Size))
+		}
+		if err != nil {
 			return nil, fmt.Errorf("receive %s: %w", f.Name, err)
 		}
 	}
 	return in, nil
 }
 
+func readSentFiles(in io.Reader) (head sentFiles, _ error) {
+	var fixed [len(sentMagic) + 4]byte
+	if _, err := io.ReadFull(in, fixed[:]); err != nil {
+		return head, err
+	}
+	length := binary.BigEndian.Uint32(fixed[len(sentMagic):])
+	if length > sentHeadMax {
+		return head, fmt.Errorf("it has %d bytes", length)
+	}
+	encoded := make([]byte, length)
+	if _, err := io.ReadFull(in, encoded); err != nil {
+		return head, err
+	}
+	err := transport.Unmarshal(encoded, &head)
+	return head, err
+}
+
+// receive writes a whole file of an incoming snapshot or backup. The size is 0 if this node has it.
 func (b *bodyFiles) receive(in io.Reader, name string, size int64) error {
 	if err := body.CheckName(name); err != nil {
 		return err
 	}
-	b.receives(name)
+	b.expect(name)
 	if size == 0 {
 		return nil
 	}
 	return body.Copy(b, in, name, size)
-}
-
-// BodyFilesRequest asks which files with message bodies the receiver has already, before a
-// snapshot is sent to it.
-type BodyFilesRequest struct {
-	Group uint32
-	Names []string `body:"required"`
-}
-
-// BodyFilesReply answers a BodyFilesRequest.
-type BodyFilesReply struct {
-	Names []string
-}
-
-// onBodyFiles handles a BodyFilesRequest.
-func (n *Node) onBodyFiles(_ context.Context, _ string, q BodyFilesRequest) (BodyFilesReply, error) {
-	r, err := n.findReplica(q.Group)
-	if err != nil || r.fsm.files == nil {
-		return BodyFilesReply{}, err
-	}
-	return BodyFilesReply{Names: r.fsm.files.keep(q.Names)}, nil
-}
-
-// bodyFilesOf asks a server which files it has. If it does not answer, all are sent.
-func (n *Node) bodyFilesOf(serverID string, group uint32, names []string) []string {
-	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
-	defer cancel()
-	r, err := ask[BodyFilesRequest, BodyFilesReply](ctx, n.peers, nodeOf(raftID(serverID)), RequestBodyFiles, BodyFilesRequest{group, names})
-	if err != nil {
-		return nil
-	}
-	return r.Names
 }

@@ -23,8 +23,10 @@
 //	rafttransport.go   raft's messages between nodes; streamlayer.go: its connections
 //	entrystream.go     entries for a follower that keeps up, without copies
 //	bodies.go          the files with message bodies, and which of them are still needed
-//	bodysave.go        when bodies are written; bodysend.go: sent with a snapshot
+//	bodysave.go        writes bodies to files; bodykeeper.go: mends, shrinks and removes them
+//	bodycheck.go       reads all files in the background, to find damage
 //	bodyfetch.go       a damaged body comes from another node
+//	bodysend.go        files are sent with a snapshot; bodyplan.go: only what the receiver lacks
 //	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
 //	snapshotrules.go   keeps Raft's rules where the log meets a snapshot
 //	backup.go          a backup that a client reads; restore.go: one that it restores

@@ -30,6 +30,7 @@ type Group struct {
 	leaderLog *leaderLog
 
 	snapshots   *snapshotStore
+	keeper      *bodyKeeper // nil: there are no files; guarded by snapshotsMu
 	sent        sentSnapshots
 	snapshotsMu turn // held while a snapshot is taken, and while bodies are written to files
 
@@ -75,11 +76,11 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, opts.SnapshotBytes, g.clock)
 	g.fsm.setTracer(opts.Tracer)
 	if opts.Stores.Bodies != nil {
-		g.fsm.files, g.fsm.bodiesMax = newBodyFiles(opts.Stores.Bodies), opts.BodyBytes
-		g.fsm.files.fetch = g.fetchBody
+		g.keeper = newBodyKeeper(g.ctx, g.fsm, &opts)
 	}
-	g.fsm.onFatal = g.reportFatal
+	g.fsm.onFatal, g.fsm.onStuck = g.reportFatal, g.reportStuck
 	g.fsm.proposes = g.pending.Any
+	g.fsm.leads = func() bool { return g.fsm.running.Load() && g.raft.State() == raft.Leader }
 	steady, err := loadSteadyClock(opts.Stores.Stable)
 	if err != nil {
 		return nil, fmt.Errorf("open group %d: %w", opts.ID, err)
@@ -92,6 +93,9 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.loops.Go(func() { g.steadyLoop(steady) })
 	g.loops.Go(g.verifyLoop)
 	g.loops.Go(g.compactLoop)
+	if g.keeper != nil {
+		g.loops.Go(func() { (&bodyChecker{a: g.fsm}).run(g.ctx) })
+	}
 	return g, nil
 }
 
@@ -113,6 +117,11 @@ func (g *Group) startRaft(steady savedClock) error {
 	if err := snapshots.decodeNewest(cache); err != nil {
 		return err
 	}
+	if g.keeper != nil {
+		if err := g.fsm.files.start(g.opts.Stores.Snapshots); err != nil {
+			return err
+		}
+	}
 	metas, err := snapshots.List()
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
@@ -128,7 +137,7 @@ func (g *Group) startRaft(steady savedClock) error {
 	g.clock.steady.restore(steady, snapshotTerm)
 	receiver := newSnapshotReceiver(inner, snapshots, cache, g.log)
 	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
-	receiver.hasFiles, receiver.sending = g.opts.HasBodyFiles, g.sent.begin
+	receiver.sending = g.sent.begin
 	log, err := newStartLog(g.opts.Stores.Log, cache)
 	if err != nil {
 		return err
@@ -140,6 +149,9 @@ func (g *Group) startRaft(steady savedClock) error {
 		return err
 	}
 	snapshots.setDecoded(nil)
+	if g.keeper != nil {
+		g.keeper.report() // before the node can be ready
+	}
 	g.fsm.running.Store(true)
 	receiver.start()
 	return nil
@@ -387,22 +399,19 @@ func (g *logGrowth) entriesFor(bytes int64) (n uint64, ok bool) {
 	return uint64(bytes / average), true
 }
 
-// compactLoop takes a snapshot when one is due, and writes message bodies to files when there
-// are too many in memory.
+// compactLoop takes a snapshot when one is due, and lets the bodyKeeper work.
 func (g *Group) compactLoop() {
 	trailing := uint64(trailingEntriesFrom)
-	look := time.NewTicker(wasteEvery)
+	look := time.NewTicker(keepEvery)
 	defer look.Stop()
 	for {
+		frees := 0 // snapshots that may be taken only to free space
 		select {
 		case <-g.ctx.Done():
 			return
 		case <-g.fsm.growth.due:
 		case <-look.C:
-			if !g.snapshotsWaste() {
-				continue
-			}
-			g.fsm.growth.require()
+			frees = snapshotsKept
 		}
 		for !g.fsm.stopped.Load() {
 			var err error
@@ -410,18 +419,35 @@ func (g *Group) compactLoop() {
 				trailing = g.resizeTrailingLog(trailing)
 				err = g.Snapshot()
 			}
-			if err == nil && g.fsm.savesBodies() {
-				err = g.keepBodies()
+			waste, errKeep := g.keepBodies() // also if the snapshot has failed: it may lack room
+			if err = errors.Join(err, errKeep); err != nil {
+				g.log.Warn("snapshot failed", "error", err)
+				if !pause(g.ctx, snapshotRetryEvery) {
+					return
+				}
 			}
-			if err == nil {
+			if waste && frees > 0 {
+				frees--
+				g.fsm.growth.require()
+			} else if err == nil {
 				break
-			}
-			g.log.Warn("snapshot failed", "error", err)
-			if !pause(g.ctx, snapshotRetryEvery) {
-				return
 			}
 		}
 	}
+}
+
+// snapshotsKept is the number of snapshots that a store keeps.
+const snapshotsKept = 2
+
+// keepBodies lets the bodyKeeper work, and reports whether a new snapshot would help to free space.
+func (g *Group) keepBodies() (waste bool, _ error) {
+	if !g.fsm.savesBodies() {
+		return false, nil
+	}
+	g.snapshotsMu.Lock()
+	defer g.snapshotsMu.Unlock()
+	err := g.keeper.keep()
+	return g.keeper.snapshotsWaste(), err
 }
 
 // Snapshot takes a snapshot now.

@@ -103,11 +103,24 @@ func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
 		b.stop(far)
 		b.publish(1000)
 		b.sharedIndexFile(l)
-		for name := range l.Group(0).fsm.stateFiles() {
+		for name := range l.Group(0).keeper.stateFiles() {
 			require.NoError(t, b.snaps(l).Remove(name))
 		}
 		b.start(far)
 		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+	})
+}
+
+// A running replica finds a damaged index file by itself, so that its next start does not.
+func TestDamagedIndexFileIsFoundInTheBackground(t *testing.T) {
+	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
+		b, l := newBacklog(t, 2000, withIndexFiles)
+		defer b.close()
+		require.NoError(t, damage(b.snaps(l), b.sharedIndexFile(l)))
+		time.Sleep(2 * checkPauseMin)
+		b.stop(l)
+		b.start(l)
+		eventually(t, "the node has the backlog", func() bool { return b.missing(l) == "" })
 	})
 }
 

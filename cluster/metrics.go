@@ -23,6 +23,9 @@ type Metrics struct {
 	snapBytes   *prometheus.GaugeVec
 	snapSecs    *prometheus.HistogramVec
 	installs    *prometheus.CounterVec
+	checked     *prometheus.CounterVec
+	damaged     *prometheus.GaugeVec
+	mended      *prometheus.CounterVec
 	changes     *prometheus.CounterVec
 	clockSkew   *prometheus.GaugeVec
 	tolerates   *prometheus.GaugeVec
@@ -85,6 +88,9 @@ func NewMetrics() *Metrics {
 	m.snapBytes = gauge("snapshot_bytes", "Size of the last snapshot taken.", "group")
 	m.snapSecs = seconds("snapshot_seconds", "Time to write a snapshot.", 1e-3, "group")
 	m.installs = counter("snapshot_installs_total", "Snapshots received from a leader.", "group")
+	m.checked = counter("body_checked_bytes_total", "Bytes of waiting messages that the check in the background has read.", "group")
+	m.damaged = gauge("body_files_damaged", "Files with message bodies that are damaged or missing, and not mended yet.", "group")
+	m.mended = counter("body_files_mended_total", "Damaged files with message bodies that were mended.", "group")
 	m.changes = counter("leader_changes_total", "Changes of leadership seen by this node.", "group")
 	m.clockSkew = gauge("clock_skew_seconds", "This leader's wall clock minus the median of all.", "group")
 	m.tolerates = gauge("failure_tolerance", "Voters that may fail before the group stops, as this node sees it.", "group")
@@ -143,6 +149,16 @@ func (m *Metrics) snapshot(group uint32, bytes int64, took time.Duration) {
 }
 
 func (m *Metrics) installed(group uint32) { m.installs.WithLabelValues(label(group)).Inc() }
+
+func (m *Metrics) checkedBodies(group uint32, bytes int) {
+	m.checked.WithLabelValues(label(group)).Add(float64(bytes))
+}
+
+func (m *Metrics) damagedFiles(group uint32, damaged, mended int) {
+	g := label(group)
+	m.damaged.WithLabelValues(g).Set(float64(damaged))
+	m.mended.WithLabelValues(g).Add(float64(mended))
+}
 
 func (m *Metrics) leadership(group uint32, term uint64, self bool) {
 	g := label(group)

@@ -155,7 +155,7 @@ func (n *Node) openReplica(group uint32) error {
 	})
 	o := n.opts.Group
 	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
-	o.Stores, o.Directory = stores.Stores, n.peers
+	o.Stores, o.Directory, o.Peers = stores.Stores, n.peers, n.peers
 	o.Logger, o.Metrics, o.WallSkew, o.Uptime = n.log, n.opts.Metrics, n.opts.WallSkew, n.opts.Uptime
 	o.Transport = NewRaftTransport(r.layer, n.peers, o.Logger)
 	if n.opts.Tracer != nil {
@@ -165,8 +165,6 @@ func (n *Node) openReplica(group uint32) error {
 	o.OnFatal = n.fail
 	o.OnRebuild = n.requireRebuild
 	o.OnStuck = func(err error) { r.stuckErr.Store(&err) }
-	o.FetchBody = func(index uint64, position uint32) ([]byte, error) { return n.fetchBody(group, index, position) }
-	o.HasBodyFiles = func(serverID string, names []string) []string { return n.bodyFilesOf(serverID, group, names) }
 	o.OnClockAlarm = func(alarm bool, skew time.Duration) { n.opts.OnClockAlarm(group, alarm, skew) }
 	if r.Group, err = OpenGroup(o); err != nil {
 		if errors.Is(err, ErrRebuild) {

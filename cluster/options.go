@@ -146,13 +146,9 @@ type GroupOptions struct {
 	// have a majority.
 	OnStuck func(error)
 
-	// FetchBody returns the record of a message from another node. It is called when this
-	// replica's copy is damaged. Default: no other node has it.
-	FetchBody func(index uint64, position uint32) ([]byte, error)
-
-	// HasBodyFiles returns which files with message bodies a server has, so that a snapshot is
-	// sent to it without them. Default: none.
-	HasBodyFiles func(serverID string, names []string) []string
+	// Peers are the links on which this replica gets damaged records from other nodes, and finds out
+	// which records a follower lacks. Default: none, and followers get whole files.
+	Peers *Peers
 
 	// OnClockAlarm is called when the wall clock of this leader differs too much from
 	// the clocks of the other nodes, and when it agrees with them again.
@@ -180,8 +176,6 @@ func (o GroupOptions) withDefaults() GroupOptions {
 	setDefault(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
 	setDefault(&o.OnFatal, func(error) {})
 	setDefault(&o.OnRebuild, func(error) {})
-	setDefault(&o.FetchBody, func(uint64, uint32) ([]byte, error) { return nil, errors.New("there is no other node") })
-	setDefault(&o.HasBodyFiles, func(string, []string) []string { return nil })
 	setDefault(&o.OnClockAlarm, func(bool, time.Duration) {})
 	return o
 }

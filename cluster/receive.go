@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 
@@ -45,8 +43,7 @@ type snapshotReceiver struct {
 
 	admit func(request any) (any, error) // see requestFilter
 
-	hasFiles func(server string, names []string) []string           // returns which files with message bodies a server has
-	sending  func(to raft.ServerID, index uint64) (finished func()) // called when this leader sends a snapshot
+	sending func(to raft.ServerID, index uint64) (finished func()) // called when this leader sends a snapshot
 
 	rpcs    chan raft.RPC
 	calls   chan *raftCall
@@ -61,7 +58,6 @@ func newSnapshotReceiver(inner innerTransport, store *snapshotStore, entries raf
 		innerTransport: inner, layered: layered, store: store, entries: entries, log: transport.NewLimitedLog(log),
 		admit:    func(request any) (any, error) { return request, nil },
 		flushLog: func() error { return nil },
-		hasFiles: func(string, []string) []string { return nil },
 		sending:  func(raft.ServerID, uint64) func() { return func() {} },
 		rpcs:     make(chan raft.RPC), calls: make(chan *raftCall),
 	}
@@ -81,17 +77,16 @@ func (r *snapshotReceiver) SetHeartbeatHandler(func(raft.RPC)) { r.onScanned() }
 
 // InstallSnapshot implements raft.Transport.
 func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	if s, ok := data.(*sentSnapshot); ok {
-		has := r.hasFiles(string(id), slices.Sorted(maps.Keys(s.files)))
-		rest, err := r.store.files.attach(s.files, has, s.snapshot, s.alone)
+	defer r.sending(id, req.LastLogIndex)()
+	if s, ok := data.(interface{ snapshotID() string }); ok && r.store.files != nil {
+		all, size, err := r.store.files.attach(r.ctx, nodeOf(id), s.snapshotID(), data, req.Size)
 		if err != nil {
-			return err
+			return fmt.Errorf("send snapshot: %w", err)
 		}
 		q := *req
-		q.Size = rest.size
-		req, data = &q, rest
+		q.Size = size
+		req, data = &q, all
 	}
-	defer r.sending(id, req.LastLogIndex)()
 	err := r.innerTransport.InstallSnapshot(id, to, req, resp, data)
 	if err != nil && strings.Contains(err.Error(), errUndecoded.Error()) { // raft sends errors as text
 		r.store.refused(req.LastLogIndex, err)
@@ -215,6 +210,7 @@ func (r *snapshotReceiver) install(x *incomingSnapshot, t *snapshotStream) (*raf
 		}
 		return r.compare(x)
 	}
+	defer r.store.files.receiving()()
 	d, err := r.decode(x, t)
 	if err != nil {
 		return none, err
@@ -345,8 +341,8 @@ func (r *snapshotReceiver) handToRaft(x *incomingSnapshot, d *decodedSnapshot) (
 	req := *x.req
 	req.Size = int64(len(d.reference))
 	a, err := r.call(x.ctx, &req, bytes.NewReader(d.reference))
-	if err == nil && r.store.files != nil {
-		r.store.files.installed()
+	if err == nil {
+		r.store.files.follows()
 	}
 	if s, ok := r.store.SnapshotStore.(interface{ ReapSnapshots() error }); ok && err == nil {
 		err = s.ReapSnapshots()

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
@@ -21,13 +22,19 @@ type StoppedReplica struct {
 	LastIndex uint64     // of the log
 	LastTerm  uint64     // of the entry at LastIndex
 
+	// Lost are the messages whose bodies are damaged. The new cluster does not have them.
+	Lost []fsm.LostMessages
+	// Guessed is true if the log changes lost messages. Their attributes are not known, so entries
+	// from there on may have other results than they had in the old cluster.
+	Guessed bool
+
+	lost    []body.ID
 	term    uint64 // in which the replica has voted, or 0
 	servers raft.Configuration
 	steady  savedClock
-	bodies  body.Files
 }
 
-// ReadReplica reads the newest snapshot of a group and applies the log after it.
+// ReadReplica reads the newest snapshot of a group, applies the log after it, and verifies all bodies.
 func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) (*StoppedReplica, error) {
 	r, err := readReplica(ctx, group, s, log)
 	if err != nil {
@@ -37,7 +44,7 @@ func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) 
 }
 
 func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) (*StoppedReplica, error) {
-	r := &StoppedReplica{State: fsm.New(group), bodies: s.Bodies}
+	r := &StoppedReplica{State: fsm.New(group)}
 	var err error
 	if r.term, err = s.Stable.GetUint64(currentTerm); err != nil && err.Error() != "not found" {
 		return nil, err
@@ -61,7 +68,12 @@ func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) 
 		m := metas[0]
 		r.State, r.LastIndex, r.LastTerm, r.servers = snapshots.takeState(m.ID), m.Index, m.Term, m.Configuration
 	}
-	return r, r.applyLog(ctx, s.Log)
+	if err := r.applyLog(ctx, s.Log); err != nil {
+		return nil, err
+	}
+	r.lost, err = r.State.Bodies().View().Unreadable(func(int) error { return ctx.Err() })
+	r.Lost = r.State.MessagesOf(r.lost)
+	return r, err
 }
 
 // currentTerm is raft's key of the term in the stable store.
@@ -84,6 +96,10 @@ func (r *StoppedReplica) applyLog(ctx context.Context, log raft.LogStore) error 
 		case l.Type == raft.LogConfiguration:
 			r.servers = raft.DecodeConfiguration(l.Data)
 		case l.Type == raft.LogCommand && !Skipped(l):
+			for _, id := range r.State.LackedBy(l.Data) {
+				r.Guessed = true
+				_ = r.State.Bodies().Learn(id, nil) // fails only for a record
+			}
 			if _, err := r.State.Apply(l.Index, l.Data); err != nil {
 				return fmt.Errorf("%w: %w", ErrCorruptState, err)
 			}
@@ -97,6 +113,9 @@ func (r *StoppedReplica) applyLog(ctx context.Context, log raft.LogStore) error 
 // only voter. The StoppedReplica must not be used afterwards.
 func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string) error {
 	if err := fsm.StartNewCluster(r.State, r.LastIndex); err != nil {
+		return err
+	}
+	if err := fsm.GiveUp(r.State, r.lost); err != nil {
 		return err
 	}
 	// Clients and nodes take a higher term for a newer one.
@@ -142,28 +161,30 @@ func (r *StoppedReplica) writeSnapshot(w io.Writer, bodies body.Files) error {
 	if err != nil {
 		return err
 	}
-	names, err := bodies.Names()
-	if err != nil {
-		return err
-	}
-	have := make(map[string]bool)
-	for _, name := range names {
-		have[name] = true
-	}
-	for _, g := range segments {
-		if have[g.Name()] {
-			continue
-		}
-		in, size, err := r.bodies.Open(g.Name())
-		if err == nil {
-			err = body.Copy(bodies, io.NewSectionReader(in, 0, size), g.Name(), size)
-		}
-		if err != nil {
-			return fmt.Errorf("copy message bodies: %w", err)
-		}
+	if segments, err = copyIntact(snapshot.Bodies().Saved(segments), bodies); err != nil {
+		return fmt.Errorf("copy message bodies: %w", err)
 	}
 	_, err = snapshot.WriteIndex(w, segments, fsm.SavedIndex{}) // the next snapshot writes index files
 	return err
+}
+
+// copyIntact makes other files have all bodies of a view and no damage, and returns their segments. The
+// files may have some of the view's files already.
+func copyIntact(v *body.View, to body.Files) (segments []*body.Segment, _ error) {
+	have, err := to.Names()
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(have)
+	for _, g := range v.Segments() {
+		if _, found := slices.BinarySearch(have, g.Name()); !found || g.Damage() != nil {
+			if g, err = v.Write(to, g.Range().From, g.Range().Until); err != nil {
+				return nil, err
+			}
+		}
+		segments = append(segments, g)
+	}
+	return segments, nil
 }
 
 // peerEncoder is the transport that raft's snapshot stores need for the format of old

@@ -24,6 +24,9 @@ const (
 	RequestAlive     = "alive"     // empty -> empty; shows that the process is running
 	RequestFailover  = "failover"  // FailoverRequest -> FailoverReply
 	RequestBody      = "body"      // BodyRequest -> BodyReply
+	RequestBodies    = "bodies"    // BodiesRequest -> BodiesReply
+	RequestBodyRoom  = "bodyroom"  // BodyRoomRequest -> BodyFilesReply
+	RequestBodyList  = "bodylist"  // BodyListRequest -> BodyListReply
 	RequestBodyFiles = "bodyfiles" // BodyFilesRequest -> BodyFilesReply
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
@@ -59,6 +62,9 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestAlive, n.onAlive)
 	n.peers.Handle(RequestFailover, answer(n.onFailover))
 	n.peers.Handle(RequestBody, answer(n.onBody))
+	n.peers.Handle(RequestBodies, answer(n.onBodies))
+	n.peers.Handle(RequestBodyRoom, answer(n.onBodyRoom))
+	n.peers.Handle(RequestBodyList, answer(n.onBodyList))
 	n.peers.Handle(RequestBodyFiles, answer(n.onBodyFiles))
 	n.peers.Handle(RequestVerify, answer(n.onVerify))
 }

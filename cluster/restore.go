@@ -151,7 +151,8 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	if next, why := n.nextVersion(r.servers()); next < needs {
 		return transport.Errorf(api.CodeUnsupported, "the backup needs machine version %d: %s", needs, why)
 	}
-	defer files.installed()
+	defer files.follows()
+	defer files.receiving()()
 	for _, f := range d.Files {
 		if err := files.receive(d, f.Name, int64(f.Size)); err != nil {
 			return invalid(err)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
@@ -128,41 +129,22 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		s.discard(id, err)
 		return nil, nil, err
 	}
-	meta, r, err := s.openWithFiles(id)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // it may have been removed since List
-		s.discard(id, err)
+	meta, r, err := s.SnapshotStore.Open(id)
+	if err != nil {
+		if !errors.Is(err, fs.ErrNotExist) { // it may have been removed since List
+			s.discard(id, err)
+		}
+		return nil, nil, err
 	}
-	return meta, r, err
+	return meta, &sentSnapshot{r, id}, nil
 }
 
 func (s *snapshotStore) openDecoded(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, r, err := s.openWithFiles(id) // only for the size
+	meta, r, err := s.SnapshotStore.Open(id) // only for the size
 	if err != nil {
 		return nil, nil, err
 	}
 	return meta, &decodedReader{store: s, id: id}, r.Close()
-}
-
-// openWithFiles opens a snapshot for sending, with its files.
-func (s *snapshotStore) openWithFiles(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, r, err := s.SnapshotStore.Open(id)
-	if err != nil || s.files == nil {
-		return meta, r, err
-	}
-	files, known := s.files.of(id)
-	if !known {
-		return nil, nil, errors.Join(fmt.Errorf("open snapshot %s: its files are not known", id), r.Close())
-	}
-	if len(files) == 0 {
-		return meta, r, nil
-	}
-	all := *meta
-	with, err := s.files.attach(files, nil, r, meta.Size)
-	if err != nil {
-		return nil, nil, errors.Join(err, r.Close())
-	}
-	all.Size = with.size
-	return &all, with, nil
 }
 
 // takeState returns the state of a decoded snapshot, once.
@@ -242,7 +224,7 @@ type decodedReader struct {
 
 func (r *decodedReader) Read(p []byte) (int, error) {
 	if r.file == nil {
-		_, file, err := r.store.openWithFiles(r.id)
+		_, file, err := r.store.SnapshotStore.Open(r.id)
 		if err != nil {
 			return 0, err
 		}
@@ -250,6 +232,8 @@ func (r *decodedReader) Read(p []byte) (int, error) {
 	}
 	return r.file.Read(p)
 }
+
+func (r *decodedReader) snapshotID() string { return r.id }
 
 func (r *decodedReader) Close() error {
 	if r.file == nil {
@@ -265,7 +249,7 @@ func restoreState(r io.ReadCloser) (*fsm.State, error) {
 			if state := d.store.takeState(d.id); state != nil {
 				return state, nil
 			}
-			return d.store.decode(d.id)
+			return d.store.decode(fsm.Salvage, d.id)
 		}
 	}
 	return fsm.Restore(r, nil)
@@ -275,37 +259,57 @@ func restoreState(r io.ReadCloser) (*fsm.State, error) {
 // cannot be decoded, raft would use an older one and vote with that state. This is
 // correct only if the log continues from there. Otherwise the replica has lost
 // acknowledged entries, and decodeNewest returns ErrRebuild.
+//
+// Damaged files with message bodies are accepted if there is no way without them. Their
+// records then come from other nodes.
 func (s *snapshotStore) decodeNewest(log raft.LogStore) error {
 	metas, err := s.SnapshotStore.List()
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
 	}
-	var failed error // why the newest snapshot cannot be decoded
-	for _, m := range metas {
-		state, err := s.decode(m.ID)
-		if err == nil {
-			s.setDecoded(&decodedSnapshot{id: m.ID, state: state})
-			return checkContinuation(log, m.Index, metas[0].Index, failed)
-		}
-		if file := (*fs.PathError)(nil); errors.As(err, &file) || errors.Is(err, command.ErrVersion) {
-			return fmt.Errorf("read snapshot %s: %w", m.ID, err)
-		}
-		s.log.Error("snapshot is damaged: using an older one or the log", "id", m.ID, "index", m.Index, "error", err)
-		s.bad[m.ID] = true
-		failed = errors.Join(failed, err)
+	failed, err := s.decodeFirst(fsm.Restore, metas, log)
+	if errors.Is(err, ErrRebuild) && errors.Is(err, body.ErrSegment) {
+		s.setDecoded(nil)
+		failed, err = s.decodeFirst(fsm.Salvage, metas, log)
 	}
-	if failed == nil {
-		return nil
+	for i, why := range failed {
+		s.log.Error("snapshot is damaged: using an older one or the log", "id", metas[i].ID, "index", metas[i].Index, "error", why)
+		s.bad[metas[i].ID] = true
 	}
-	return checkContinuation(log, 0, metas[0].Index, failed)
+	return err
 }
 
-func (s *snapshotStore) decode(id string) (*fsm.State, error) {
+// decodeFirst decodes the first snapshot that it can, and returns the errors of those before it.
+func (s *snapshotStore) decodeFirst(with decoder, metas []*raft.SnapshotMeta, log raft.LogStore) (failed []error, _ error) {
+	for _, m := range metas {
+		state, err := s.decode(with, m.ID)
+		if err == nil {
+			s.setDecoded(&decodedSnapshot{id: m.ID, state: state})
+			return failed, checkContinuation(log, m.Index, metas[0].Index, errors.Join(failed...))
+		}
+		if isSystemError(err) || errors.Is(err, command.ErrVersion) {
+			return failed, fmt.Errorf("read snapshot %s: %w", m.ID, err)
+		}
+		failed = append(failed, err)
+	}
+	if failed == nil {
+		return nil, nil
+	}
+	return failed, checkContinuation(log, 0, metas[0].Index, errors.Join(failed...))
+}
+
+// isSystemError reports whether a file could not be read for another reason than damage.
+func isSystemError(err error) bool {
+	var file *fs.PathError
+	return errors.As(err, &file) && !errors.Is(err, body.ErrSegment)
+}
+
+func (s *snapshotStore) decode(with decoder, id string) (*fsm.State, error) {
 	_, r, err := s.SnapshotStore.Open(id)
 	if err != nil {
 		return nil, err
 	}
-	state, err := s.files.restore(id, r)
+	state, err := s.files.decode(with, id, r)
 	return state, errors.Join(err, r.Close())
 }
 

@@ -18,7 +18,7 @@ func (g *Group) unfit() error {
 	if g.fsm.cannotFollow.Load() {
 		return ErrCannotFollow
 	}
-	return nil
+	return g.fsm.files.unfit()
 }
 
 // Unfit returns the reason why a replica of this node is unfit, or nil.

@@ -28,6 +28,7 @@
 //	memory.go                                  how much memory the messages take
 //	garbage.go                                 messages of purged and deleted queues are removed in pieces
 //	snapshot.go, snapshot_*.go, restore.go     the whole state as bytes, and back
+//	salvage.go                                 a state whose files are damaged
 //	view.go, browse.go, explain.go, trace.go   what readers see
 //	check.go, check_queue.go, invariants_*.go  what must always hold
 //

@@ -42,7 +42,7 @@ func (x *restorer) derive() error {
 	})
 	s.requests.all.Scan(func(_ uint64, a *requestState) bool {
 		if err == nil && a.answer.index != 0 {
-			err = s.bodies.Claim(a.answer.index, a.answer.position)
+			err = s.bodies.Claim(a.answer.index, a.answer.position, api.MaxMessageBytes)
 		}
 		return err == nil
 	})
@@ -83,7 +83,7 @@ func (x *restorer) indexTimes(q *queue) {
 func (x *restorer) claimBodies(h *messages) (bytes uint64, err error) {
 	one := func(index uint64, position, size uint32) bool {
 		bytes += uint64(size)
-		err = x.s.bodies.Claim(index, position)
+		err = x.s.bodies.Claim(index, position, size)
 		return err == nil
 	}
 	own := func(_ uint64, m message) bool { return one(m.index, m.position, m.size) }

@@ -120,9 +120,7 @@ func (p *Snapshot) WriteTo(w io.Writer) (int64, error) {
 func (p *Snapshot) WriteIndex(w io.Writer, segments []*body.Segment, index SavedIndex) (int64, error) {
 	f := newFrameWriter(w, formatSegments)
 	for _, g := range slices.Concat(segments, index.Files) {
-		if f.item(tagSegment) {
-			f.b = wire.AppendString(f.b, g.Name())
-		}
+		f.segment(g.Name())
 	}
 	p.write(f, index)
 	return f.n, f.err
@@ -224,11 +222,15 @@ func (x *restorer) head(c *wire.Cursor) error {
 // than the length of the input justifies. The files have the segments; a snapshot with bodies
 // needs none.
 func Restore(r io.Reader, files body.Files) (*State, error) {
+	return restore(r, files, body.OpenSegment)
+}
+
+func restore(r io.Reader, files body.Files, open segmentOpener) (*State, error) {
 	f, err := newFrameReader(r)
 	if err != nil {
 		return nil, err
 	}
-	x := restorer{s: New(0), files: files, format: f.format}
+	x := restorer{s: New(0), files: files, open: open, format: f.format}
 	for x.stage != tagEnd {
 		tag, payload, err := f.next()
 		if err != nil {
@@ -242,27 +244,6 @@ func Restore(r io.Reader, files body.Files) (*State, error) {
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 	return x.s, nil
-}
-
-// SegmentNames returns the names of the segments that a snapshot needs, index files included.
-func SegmentNames(r io.Reader) (names []string, err error) {
-	f, err := newFrameReader(r)
-	if err != nil || f.format == formatBodies {
-		return nil, err
-	}
-	for {
-		tag, payload, err := f.next()
-		if err != nil || tag != tagSegment {
-			return names, err
-		}
-		for c := wire.NewCursor(payload); c.Left() > 0; {
-			name := c.String()
-			if c.Err() != nil {
-				return names, fmt.Errorf("%w: %w", ErrSnapshot, c.Err())
-			}
-			names = append(names, name)
-		}
-	}
 }
 
 // Limits of counters and deadlines in a snapshot. They prevent overflows in sums.
@@ -287,6 +268,7 @@ func readDeadline(c *wire.Cursor) int64 {
 type restorer struct {
 	s        *State
 	files    body.Files
+	open     segmentOpener
 	format   uint16
 	stage    byte   // tag of the last frame
 	headRead bool   // the head has been read

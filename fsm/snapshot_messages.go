@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/pages"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -329,26 +328,6 @@ func (p *Snapshot) writeBodies(f *frameWriter) {
 	if f.err == nil {
 		f.err = err
 	}
-}
-
-// segment opens a segment.
-func (x *restorer) segment(c *wire.Cursor) error {
-	name := c.String()
-	if c.Err() != nil {
-		return c.Err()
-	}
-	if x.files == nil {
-		return fmt.Errorf("segment %s: no files", name)
-	}
-	g, err := body.OpenSegment(x.files, name)
-	if err != nil {
-		return err
-	}
-	if body.IsIndexFile(name) {
-		x.indexFiles = append(x.indexFiles, g)
-		return nil
-	}
-	return x.s.bodies.Attach(g)
 }
 
 // bodyItem reads a body. It collects the bodies of one entry, as the store keeps them in

@@ -62,14 +62,15 @@ const bodiesFolder = "bodies"
 //
 //	bodies/<random>.tmp  while it is written
 //	bodies/<name>        after Close
+//	bodies/removed-*.tmp after Remove, while it still has a reader
 type folderBodies struct {
 	dir     string
 	syncDir func(string) error
-	remover *remover
+	open    *openBodies
 }
 
 func openFolderBodies(o Options) (*folderBodies, error) {
-	b := &folderBodies{dir: filepath.Join(o.Dir, bodiesFolder), syncDir: o.hooks.syncDir, remover: o.remover}
+	b := &folderBodies{dir: filepath.Join(o.Dir, bodiesFolder), syncDir: o.hooks.syncDir, open: o.openBodies}
 	return b, makeDir(b.dir, b.syncDir)
 }
 
@@ -90,26 +91,17 @@ func (b *folderBodies) Names() ([]string, error) {
 
 // Remove implements body.Files.
 func (b *folderBodies) Remove(name string) error {
-	path := filepath.Join(b.dir, name)
-	err := b.remover.remove(path, func() error { return os.Remove(path) })
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	return err
+	return b.open.remove(filepath.Join(b.dir, name))
 }
 
-// Open implements body.Files. The file is closed when it is garbage collected, because
-// deliveries may still read it after its removal.
+// Open implements body.Files.
 func (b *folderBodies) Open(name string) (io.ReaderAt, int64, error) {
-	f, err := os.Open(filepath.Join(b.dir, name))
+	path := filepath.Join(b.dir, name)
+	info, err := os.Stat(path)
 	if err != nil {
 		return nil, 0, err
 	}
-	info, err := f.Stat()
-	if err != nil {
-		return nil, 0, errors.Join(err, f.Close())
-	}
-	return &sequentialFile{File: f}, info.Size(), nil
+	return b.open.reader(path, false), info.Size(), nil
 }
 
 // Create implements body.Files.
@@ -143,12 +135,13 @@ func (f *folderBody) Close(name string) (io.ReaderAt, error) {
 	if err := f.file.Sync(); err != nil {
 		return nil, err
 	}
-	if err := os.Rename(f.file.Name(), filepath.Join(f.of.dir, name)); err != nil {
+	path := filepath.Join(f.of.dir, name)
+	if err := os.Rename(f.file.Name(), path); err != nil {
 		return nil, err
 	}
-	file := f.file
+	err := f.file.Close() // first, because the sync needs a descriptor too
 	f.file = nil
-	return &sequentialFile{File: file}, f.of.syncDir(f.of.dir)
+	return f.of.open.reader(path, true), errors.Join(err, f.of.syncDir(f.of.dir))
 }
 
 func (f *folderBody) Cancel() {

@@ -308,7 +308,7 @@ func (r countedReader) Read(p []byte) (int, error) {
 
 // Bodies returns the files with message bodies. They cannot be changed.
 func (x *Inspection) Bodies() body.Files {
-	return readBodies{&folderBodies{dir: x.path(bodiesFolder)}}
+	return readBodies{&folderBodies{dir: x.path(bodiesFolder), open: newOpenBodies(nil)}}
 }
 
 type readBodies struct{ *folderBodies }

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -72,7 +73,7 @@ func (l *DirLock) Close() error {
 }
 
 // Reset renames the folder of a group to <dir>.old-<n>, so that the replica can be
-// rebuilt, and removes the folders that it renamed earlier. It returns the new path, or
+// rebuilt, and removes the folders that it renamed earlier, except that of an unfinished Rebuild. It returns the new path, or
 // "" if the folder does not exist. The store must be closed.
 func Reset(dir string) (string, error) {
 	dir = filepath.Clean(dir)
@@ -108,6 +109,13 @@ func moveAside(dir string) (string, error) {
 	olds, highest, err := movedAside(dir)
 	if err != nil {
 		return "", err
+	}
+	unfinished, err := unfinishedRebuilds(dir)
+	if err != nil {
+		return "", err
+	}
+	if len(unfinished) > 0 { // the first one has the last complete state
+		olds = slices.DeleteFunc(olds, func(old string) bool { return old == unfinished[0] })
 	}
 	to := fmt.Sprintf("%s.old-%d", dir, highest+1)
 	if err := os.Rename(dir, to); err != nil {

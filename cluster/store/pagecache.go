@@ -23,13 +23,14 @@ type sequentialFile struct {
 }
 
 const (
-	stepsAhead  = 2
-	stepsBehind = 4 // consumers of one queue read at slightly different positions
+	sequentialMin = 64 << 10 // a shorter read is for one record, whose neighbours may never be read
+	stepsAhead    = 2
+	stepsBehind   = 4 // consumers of one queue read at slightly different positions
 )
 
 func (f *sequentialFile) ReadAt(p []byte, off int64) (int, error) {
 	step, last := off/cacheStep, f.step.Load()
-	if (step > last || step < last-stepsBehind) && f.step.CompareAndSwap(last, step) && step == last+1 {
+	if len(p) >= sequentialMin && (step > last || step < last-stepsBehind) && f.step.CompareAndSwap(last, step) && step == last+1 {
 		if from := max(0, step-3*stepsBehind); step > stepsBehind { // parts overlap, as a page may be larger than one
 			dropCache(f.File, from*cacheStep, (step-stepsBehind-from)*cacheStep)
 		}

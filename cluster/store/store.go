@@ -174,6 +174,7 @@ func (s *Store) close() error {
 		errs = append(errs, err)
 	}
 	if !hung {
+		s.opts.openBodies.close()
 		s.opts.remover.close()
 		errs = append(errs, s.lock.Close())
 	}
@@ -263,8 +264,9 @@ type Options struct {
 	// SnapshotsRetained is the number of snapshots to keep (default 2).
 	SnapshotsRetained int
 
-	hooks   hooks
-	remover *remover
+	hooks      hooks
+	remover    *remover
+	openBodies *openBodies
 }
 
 func (o Options) withDefaults() Options {
@@ -281,6 +283,7 @@ func (o Options) withDefaults() Options {
 	o.SnapshotsRetained = cmp.Or(o.SnapshotsRetained, defaultSnapshotsRetained)
 	o.hooks = o.hooks.withDefaults()
 	o.remover = new(remover)
+	o.openBodies = newOpenBodies(o.remover)
 	return o
 }
 

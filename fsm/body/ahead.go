@@ -2,45 +2,70 @@ package body
 
 import "sync/atomic"
 
-// Messages are mostly delivered in their order. So when a second record is read from the same
-// part of a file, the whole part is read, and the next deliveries find it in memory.
+// Messages are mostly delivered in their order, so one read of a part of a file serves many
+// deliveries. But a file also has the messages of other queues. So a part is read whole only when a
+// third of it was read record by record, or two thirds of the part before it were used. Then at most
+// four bytes are read for each one that is used.
 const (
 	partBytes = 128 << 10
-	partsKept = 16 // of all files together
+	partsKept = 16 // for the deliveries from all files together
 )
 
 // part is a part of a segment in memory.
 type part struct {
 	segment uint64 // its id
 	number  uint64 // its offset, in parts
-	data    []byte // nil: only one record was read from it so far
+	data    []byte // nil: only single records were read from it so far
+	used    atomic.Int64
 }
 
+// readAhead has the parts that were read last.
+type readAhead []atomic.Pointer[part]
+
 var (
-	parts       [partsKept]atomic.Pointer[part]
-	lastSegment atomic.Uint64
+	deliveriesAhead = make(readAhead, partsKept)
+	lastSegment     atomic.Uint64
 )
 
-// readAhead returns bytes of the file if they are in a part in memory, or if it is time to read
-// that part. It returns nil if the caller has to read them.
-func (g *Segment) readAhead(from uint64, size int) []byte {
+// newReadAhead returns the parts for one reader that reads in order.
+func newReadAhead() readAhead { return make(readAhead, 2) }
+
+func (a readAhead) slot(g *Segment, number uint64) *atomic.Pointer[part] {
+	return &a[(g.id+number)%uint64(len(a))]
+}
+
+// find returns a part, or nil if another one has taken its slot.
+func (a readAhead) find(g *Segment, number uint64) *part {
+	if p := a.slot(g, number).Load(); p != nil && p.segment == g.id && p.number == number {
+		return p
+	}
+	return nil
+}
+
+// read returns bytes of the file if they are in a part in memory, or if it is time to read that
+// part. It returns nil if the caller has to read them.
+func (a readAhead) read(g *Segment, from uint64, size int) []byte {
 	number, at := from/partBytes, int(from%partBytes)
 	if at+size > partBytes {
 		return nil
 	}
-	place := &parts[(g.id+number)%partsKept]
-	p := place.Load()
-	if p == nil || p.segment != g.id || p.number != number {
-		place.Store(&part{segment: g.id, number: number})
-		return nil
+	p := a.find(g, number)
+	if p == nil {
+		p = &part{segment: g.id, number: number}
+		a.slot(g, number).Store(p)
 	}
+	used := p.used.Add(int64(size))
 	if p.data == nil {
-		data := make([]byte, min(partBytes, uint64(g.size)-number*partBytes))
-		if g.read(data, int64(number*partBytes)) != nil {
+		before := a.find(g, number-1)
+		if 3*used < partBytes && (before == nil || 3*before.used.Load() < 2*partBytes) {
+			return nil
+		}
+		p = &part{segment: g.id, number: number, data: make([]byte, min(partBytes, uint64(g.size)-number*partBytes))}
+		if g.read(p.data, int64(number*partBytes)) != nil {
 			return nil // perhaps only another record is damaged
 		}
-		p = &part{segment: g.id, number: number, data: data}
-		place.Store(p)
+		p.used.Store(used)
+		a.slot(g, number).Store(p)
 	}
 	if at+size > len(p.data) {
 		return nil

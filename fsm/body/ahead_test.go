@@ -12,6 +12,7 @@ import (
 type countingFile struct {
 	io.ReaderAt
 	reads int
+	bytes int
 	bad   int64
 }
 
@@ -19,6 +20,7 @@ var errBadSector = errors.New("bad sector")
 
 func (f *countingFile) ReadAt(p []byte, from int64) (int, error) {
 	f.reads++
+	f.bytes += len(p)
 	if f.bad > 0 && from <= f.bad && f.bad < from+int64(len(p)) {
 		return 0, errBadSector
 	}
@@ -47,15 +49,37 @@ func largeSegment(t *testing.T, records int) (*Segment, *countingFile) {
 }
 
 func TestRecordsAreReadAhead(t *testing.T) {
-	g, f := largeSegment(t, 1000)
-	g.Check(func(index uint64, _ uint32, _ int, err error) bool {
+	g, f := largeSegment(t, 10_000)
+	g.Check(func(id ID, _ int, err error) bool {
 		if err != nil {
-			t.Fatalf("record %d: %v", index, err)
+			t.Fatalf("record %v: %v", id, err)
 		}
 		return true
 	})
-	if f.reads > 30 {
-		t.Fatalf("%d reads for 1 MB in order", f.reads)
+	if f.reads > 300 {
+		t.Fatalf("%d reads for 10 MB in order", f.reads)
+	}
+}
+
+// The messages of many queues lie between each other, one by one or in batches.
+func TestDeliveriesReadAtMostFourTimesTheirBytes(t *testing.T) {
+	for _, queues := range []int{1, 2, 3, 4, 5, 50} {
+		for _, batch := range []int{1, 10, 43, 90, 200} {
+			g, f := largeSegment(t, 5000)
+			delivered := 0
+			for c := g.marks[0]; c.ordinal < g.count; {
+				if e := g.next(&c); int(e.ordinal)/batch%queues == 0 {
+					data, err := Ref{segment: g, offset: e.offset, length: e.length}.Load()
+					if err != nil {
+						t.Fatal(err)
+					}
+					delivered += sumBytes + len(data)
+				}
+			}
+			if f.bytes > 4*delivered {
+				t.Errorf("%d queues, batches of %d: %d bytes were read for %d", queues, batch, f.bytes, delivered)
+			}
+		}
 	}
 }
 
@@ -63,9 +87,9 @@ func TestUnreadableRecordDoesNotAffectItsNeighbours(t *testing.T) {
 	g, f := largeSegment(t, 300)
 	f.bad = 50_000
 	var lost []uint64
-	g.Check(func(index uint64, _ uint32, _ int, err error) bool {
+	g.Check(func(id ID, _ int, err error) bool {
 		if errors.Is(err, errBadSector) {
-			lost = append(lost, index)
+			lost = append(lost, id.Index)
 		} else if err != nil {
 			t.Fatal(err)
 		}

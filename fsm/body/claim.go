@@ -15,18 +15,14 @@ func (s *Store) Attach(g *Segment) error {
 	return nil
 }
 
-// Claim counts a reference to a restored body. Drop must not be called before Claimed.
-func (s *Store) Claim(index uint64, position uint32) error {
+// Claim counts a reference to a restored body, whose headers and body have at most size bytes. No other
+// method may be called before Claimed.
+func (s *Store) Claim(index uint64, position, size uint32) error {
 	if x := s.segment(index); x != nil {
-		e, ok := s.find(x, index, position)
-		if !ok {
-			return fmt.Errorf("claim %d-%d: %w", index, position, ErrMissing)
+		if x.standIn == nil || index < x.first {
+			return s.claimStored(x, index, position)
 		}
-		if !x.lives(e.ordinal) {
-			s.count++
-			s.live += uint64(e.length)
-		}
-		x.retain(&e, 1)
+		x.standIn.claims = append(x.standIn.claims, claim{ID{index, position}, size})
 		return nil
 	}
 	b := s.block(index)
@@ -44,9 +40,45 @@ func (s *Store) Claim(index uint64, position uint32) error {
 	return nil
 }
 
+func (s *Store) claimStored(x *stored, index uint64, position uint32) error {
+	e, ok := s.find(x, index, position)
+	if !ok {
+		return fmt.Errorf("claim %d-%d: %w", index, position, ErrMissing)
+	}
+	if !x.lives(e.ordinal) {
+		s.count++
+		s.live += uint64(e.length)
+	}
+	x.retain(&e, 1)
+	return nil
+}
+
+// fillStandIns gives the stand-ins their directories, and counts their claims.
+func (s *Store) fillStandIns() error {
+	for _, x := range s.segments.Values() {
+		if x.standIn == nil || len(x.standIn.claims) == 0 {
+			continue
+		}
+		claims, err := x.fill()
+		if err != nil {
+			return err
+		}
+		*x = *newStored(x.Segment, x.gen)
+		for _, c := range claims {
+			if err := s.claimStored(x, c.Index, c.Position); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // Claimed ends the claims. It returns an error if a body in memory was not claimed. A segment
 // may have bodies that were removed before the snapshot.
 func (s *Store) Claimed() (err error) {
+	if err := s.fillStandIns(); err != nil {
+		return err
+	}
 	s.blocks.Scan(func(index uint64, b *block) bool {
 		for i := range b.slots {
 			if b.claimed == nil || !b.claimed[i] {

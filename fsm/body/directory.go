@@ -48,6 +48,8 @@ type entry struct {
 	attributes uint32 // offset of its attributes, plus 1; 0: none
 }
 
+func (e *entry) id() ID { return ID{e.index, e.position} }
+
 // next returns the record after the cursor, and moves the cursor behind it.
 func (d *directory) next(c *cursor) (e entry) {
 	b := d.data[c.at:]

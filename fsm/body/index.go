@@ -24,26 +24,14 @@ func IsIndexFile(name string) bool { return strings.HasPrefix(name, indexPrefix)
 
 // WriteIndexFile writes an index file. There must be at least one chunk.
 func WriteIndexFile(files Files, chunks iter.Seq[[]byte]) (*Segment, error) {
-	f, err := files.Create()
-	if err != nil {
-		return nil, err
-	}
-	defer f.Cancel()
-	w, err := newSegmentWriter(f, indexMagic)
-	if err != nil {
-		return nil, err
-	}
-	for data := range chunks {
-		if err := w.write(indexEntry, w.directory.count, data, nil); err != nil {
-			return nil, err
+	return writeSegment(files, indexMagic, "", func(w *segmentWriter) error {
+		for data := range chunks {
+			if err := w.write(indexEntry, w.directory.count, data, nil); err != nil {
+				return err
+			}
 		}
-	}
-	g, err := w.finish()
-	if err != nil {
-		return nil, err
-	}
-	g.file, err = f.Close(g.name)
-	return g, err
+		return nil
+	})
 }
 
 // CheckIndexFile reads a whole index file, and returns an error if it is missing or damaged.
@@ -72,7 +60,7 @@ func (g *Segment) ReadChunks(first, count uint32, visit func(number uint32, data
 		e := g.next(&c)
 		b = append(b[:0], make([]byte, sumBytes+int(e.length))...)
 		if _, err := io.ReadFull(in, b); err != nil {
-			return fmt.Errorf("%w %s: chunk %d: %w", ErrSegment, g.name, e.ordinal, err)
+			return fmt.Errorf("chunk %d of %s: %w", e.ordinal, g.name, asDamage(err))
 		}
 		if crc32.Checksum(b[sumBytes:], castagnoli) != binary.BigEndian.Uint32(b) {
 			return fmt.Errorf("%w %s: wrong checksum of chunk %d", ErrSegment, g.name, e.ordinal)

@@ -39,6 +39,16 @@ func (m *MemoryFiles) Damage() {
 	}
 }
 
+// Change replaces the content of a file by the result of a function. Open readers see the change.
+func (m *MemoryFiles) Change(name string, change func(content []byte) []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c := m.files[name]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.data = change(c.data)
+}
+
 // Create implements Files.
 func (m *MemoryFiles) Create() (File, error) { return &memoryFile{files: m}, nil }
 

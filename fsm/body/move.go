@@ -67,7 +67,7 @@ func (s *Store) moveStored(x *stored, n int) (done int) {
 		}
 		at = e.index
 		done++
-		m.take(e.index, e.position, x.references(e.ordinal))
+		s.live += uint64(m.take(e.index, e.position, x.references(e.ordinal))) - uint64(e.length) // a stand-in guesses the length
 		return true
 	})
 	if m.moved = at; m.source.ordinal == x.count {
@@ -88,12 +88,12 @@ func (s *Store) moveBlock(index uint64, b *block) int {
 }
 
 // take gives the references of a body to the new segment. That segment has every body which
-// is still live, in the same order.
-func (m *move) take(index uint64, position uint32, references uint64) {
+// is still live, in the same order. take returns the length of the record.
+func (m *move) take(index uint64, position uint32, references uint64) uint32 {
 	for {
 		if e := m.to.next(&m.target); e.index == index && e.position == position {
 			m.to.retain(&e, references)
-			return
+			return e.length
 		}
 	}
 }
@@ -102,7 +102,7 @@ func (m *move) take(index uint64, position uint32, references uint64) {
 // became empty during the move.
 func (s *Store) endMove() {
 	m := s.move
-	s.move = move{}
+	s.move, s.near = move{}, [len(s.near)]near{}
 	s.removeSegments(func(x *stored) bool { return x.liveCount == 0 || x.first >= m.from && x.last <= m.until })
 	if m.to.liveCount > 0 {
 		s.segments.Set(m.to.last, m.to)

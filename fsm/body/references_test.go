@@ -45,17 +45,17 @@ func TestReferencesAreClaimedAnew(t *testing.T) {
 	fill(t, &s, 1, 2, 10, 0)
 	fill(t, &s, 2, 1, 10, 0)
 	for _, id := range [][2]uint64{{1, 1}, {2, 0}, {1, 1}} {
-		if err := s.Claim(id[0], uint32(id[1])); err != nil {
+		if err := s.Claim(id[0], uint32(id[1]), 10); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if err := s.Claimed(); err == nil {
 		t.Fatal("a body without references")
 	}
-	if err := s.Claim(1, 0); err != nil {
+	if err := s.Claim(1, 0, 10); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Claim(1, 2); !errors.Is(err, ErrMissing) {
+	if err := s.Claim(1, 2, 10); !errors.Is(err, ErrMissing) {
 		t.Fatal(err)
 	}
 	if err := s.Claimed(); err != nil {

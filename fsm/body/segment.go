@@ -8,9 +8,7 @@ import (
 	"hash/crc32"
 	"hash/crc64"
 	"io"
-	"io/fs"
 	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -33,8 +31,9 @@ const (
 	segmentFoot   = 24
 	sumBytes      = 4
 
-	// SegmentMax limits the size of a segment's records, except for a single entry.
-	SegmentMax = 256 << 20
+	// SegmentMax limits the size of a new segment's records, except for a single entry. A file is
+	// written again beside the old one, so this much free space is enough to mend or shrink it.
+	SegmentMax = 40 << 20
 )
 
 // ruled are the attributes that a queue may need after the publish, for example when a dead
@@ -43,11 +42,7 @@ const (
 const ruled = record.Set(1<<record.TagGroupKey | 1<<record.TagPriority | 1<<record.TagTTL |
 	1<<record.TagTenant | 1<<record.TagDeadline)
 
-// ErrSegment means that a segment is damaged.
-var ErrSegment = errors.New("damaged segment")
-
-// Segment reads the records of a file. It may be used by several goroutines. The file is
-// closed when nothing refers to the segment any more.
+// Segment reads the records of a file. It may be used by several goroutines.
 //
 // The name of the file is made of its entries and its checksums. So files with the same name have
 // the same content, on every node.
@@ -56,11 +51,13 @@ type Segment struct {
 	name    string
 	magic   string // segmentMagic or indexMagic
 	file    io.ReaderAt
-	damaged atomic.Bool // a record could not be read
-	lost    Fetcher     // nil: there is no other copy
+	damage  atomic.Pointer[error] // the first one that was found
+	mender  Mender                // nil: there is no other copy
+	standIn *standIn              // nil: the directory is that of the file
 	size    int64
 	first   uint64 // index of the first record's entry
 	last    uint64
+	foot    []byte
 	directory
 }
 
@@ -74,48 +71,6 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 	crc64Table = crc64.MakeTable(crc64.ECMA)
 )
-
-// Files has the files of the segments. Its methods may be called from any goroutine.
-type Files interface {
-	// Create creates a file that has no name yet.
-	Create() (File, error)
-	// Open opens a file, and returns its size.
-	Open(name string) (io.ReaderAt, int64, error)
-	// Names returns the names of all files.
-	Names() ([]string, error)
-	// Remove removes a file. Readers that are open can still read it.
-	Remove(name string) error
-}
-
-// Fetcher is implemented by Files that can get a record from another node when it cannot be
-// read here.
-type Fetcher interface {
-	Fetch(index uint64, position uint32) ([]byte, error)
-}
-
-// File is a new file.
-type File interface {
-	io.Writer
-	// Close makes the file durable, gives it its name, and opens it for reading. It replaces
-	// a file with this name.
-	Close(name string) (io.ReaderAt, error)
-	// Cancel removes the file. It has no effect after Close.
-	Cancel()
-}
-
-// Copy writes a file that comes from elsewhere.
-func Copy(to Files, in io.Reader, name string, size int64) error {
-	f, err := to.Create()
-	if err != nil {
-		return err
-	}
-	defer f.Cancel()
-	if _, err := io.CopyN(f, in, size); err != nil {
-		return err
-	}
-	_, err = f.Close(name)
-	return err
-}
 
 // segmentWriter writes a segment.
 type segmentWriter struct {
@@ -136,8 +91,42 @@ func newSegmentWriter(w io.Writer, magic string) (*segmentWriter, error) {
 	s := &segmentWriter{w: writeBuffers.Get().(*bufio.Writer), magic: magic}
 	s.w.Reset(w)
 	s.directory.end.end = segmentHead
-	_, err := s.w.Write(binary.BigEndian.AppendUint16([]byte(magic), segmentFormat))
+	_, err := s.w.Write(appendHead(nil, magic))
 	return s, err
+}
+
+func appendHead(b []byte, magic string) []byte {
+	return binary.BigEndian.AppendUint16(append(b, magic...), segmentFormat)
+}
+
+// writeSegment writes a file with the records that fill adds. If a name is given, the file must have
+// this one. It returns nil if there are no records and no name.
+func writeSegment(files Files, magic, name string, fill func(*segmentWriter) error) (*Segment, error) {
+	f, err := files.Create()
+	if err != nil {
+		return nil, err
+	}
+	defer f.Cancel()
+	w, err := newSegmentWriter(f, magic)
+	if err == nil {
+		err = fill(w)
+	}
+	if err != nil || w.directory.count == 0 && name == "" {
+		return nil, err
+	}
+	if w.directory.count == 0 {
+		return nil, fmt.Errorf("%w %s: it has no records", ErrSegment, name)
+	}
+	g, err := w.finish()
+	if err != nil {
+		return nil, err
+	}
+	if name != "" && g.name != name {
+		return nil, fmt.Errorf("%w %s: its content is that of %s", ErrSegment, name, g.name)
+	}
+	g.useMender(files)
+	g.file, err = f.Close(g.name)
+	return g, err
 }
 
 func (s *segmentWriter) add(index uint64, position uint32, data []byte) (err error) {
@@ -190,36 +179,22 @@ func directorySum(data, attributes, foot []byte) uint32 {
 	return crc32.Update(sum, castagnoli, foot)
 }
 
-// CheckName returns an error if no segment can have the name. Names may come from another node
-// or a backup, and must not lead to other folders.
-func CheckName(name string) error {
-	if name == "" || strings.Trim(strings.TrimPrefix(name, indexPrefix), "0123456789abcdef-") != "" {
-		return fmt.Errorf("%w: invalid name %q", ErrSegment, name)
-	}
-	return nil
-}
-
 // OpenSegment reads the directory of a segment.
 func OpenSegment(files Files, name string) (*Segment, error) {
 	if err := CheckName(name); err != nil {
 		return nil, err
 	}
-	file, size, err := files.Open(name)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w %s: the file is missing", ErrSegment, name)
-	}
-	if err != nil {
-		return nil, err
-	}
-	g := &Segment{file: file, size: size}
-	g.lost, _ = files.(Fetcher)
-	err = g.open()
-	if err == nil && g.name != name {
+	g := new(Segment)
+	var err error
+	if g.file, g.size, err = files.Open(name); err != nil {
+		err = asDamage(err)
+	} else if err = g.open(); err == nil && g.name != name {
 		err = fmt.Errorf("%w: it should be named %s", ErrSegment, g.name)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("segment %s: %w", name, err)
 	}
+	g.useMender(files)
 	return g, nil
 }
 
@@ -236,19 +211,31 @@ func (g *Segment) open() error {
 	if format := binary.BigEndian.Uint16(head[len(segmentMagic):]); g.magic != segmentMagic && g.magic != indexMagic || format != segmentFormat {
 		return fmt.Errorf("%w: no segment of format %d", ErrSegment, segmentFormat)
 	}
-	end := g.size - segmentFoot
-	if err := g.read(foot[:], end); err != nil {
+	if err := g.read(foot[:], g.size-segmentFoot); err != nil {
 		return err
 	}
-	data, attributes := int64(binary.BigEndian.Uint32(foot[:])), int64(binary.BigEndian.Uint32(foot[4:]))
-	count := binary.BigEndian.Uint32(foot[8:])
-	from := end - data - attributes
-	if from < segmentHead || count == 0 {
-		return fmt.Errorf("%w: directory of %d bytes for %d records", ErrSegment, data+attributes, count)
+	from := g.size - segmentFoot - directoryBytes(foot[:])
+	if from < segmentHead {
+		return fmt.Errorf("%w: directory of %d bytes", ErrSegment, directoryBytes(foot[:]))
 	}
-	b := make([]byte, data+attributes)
-	if err := g.read(b, from); err != nil {
+	tail := make([]byte, g.size-from)
+	if err := g.read(tail, from); err != nil {
 		return err
+	}
+	return g.readTail(tail)
+}
+
+// directoryBytes returns the length of the directory with its attributes.
+func directoryBytes(foot []byte) int64 {
+	return int64(binary.BigEndian.Uint32(foot)) + int64(binary.BigEndian.Uint32(foot[4:]))
+}
+
+// readTail decodes and keeps the bytes behind the records.
+func (g *Segment) readTail(tail []byte) error {
+	b, foot := tail[:len(tail)-segmentFoot], tail[len(tail)-segmentFoot:]
+	data, count := binary.BigEndian.Uint32(foot), binary.BigEndian.Uint32(foot[8:])
+	if directoryBytes(foot) != int64(len(b)) || count == 0 {
+		return fmt.Errorf("%w: directory of %d bytes for %d records", ErrSegment, directoryBytes(foot), count)
 	}
 	if directorySum(b[:data], b[data:], foot[:segmentFoot-sumBytes]) != binary.BigEndian.Uint32(foot[segmentFoot-sumBytes:]) {
 		return fmt.Errorf("%w: wrong checksum of its directory", ErrSegment)
@@ -257,15 +244,16 @@ func (g *Segment) open() error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrSegment, err)
 	}
+	from := g.size - int64(len(tail))
 	if want := segmentHead + int64(d.bytes) + sumBytes*int64(count); want != from {
 		return fmt.Errorf("%w: records up to %d, want %d", ErrSegment, from, want)
 	}
-	g.setDirectory(*d, foot[:])
+	g.setDirectory(*d, foot)
 	return nil
 }
 
 func (g *Segment) setDirectory(d directory, foot []byte) {
-	g.id, g.directory = lastSegment.Add(1), d
+	g.id, g.directory, g.foot = lastSegment.Add(1), d, foot
 	c := d.marks[0]
 	g.first = d.next(&c).index
 	for c = d.marks[len(d.marks)-1]; c.ordinal < d.count; {
@@ -286,53 +274,5 @@ func (g *Segment) read(b []byte, from int64) error {
 	if err == nil || errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w: it ends at %d", ErrSegment, from+int64(n))
 	}
-	return err
-}
-
-// load reads a record. If it cannot be read, load gets it from another node.
-func (g *Segment) load(offset uint64, length uint32) ([]byte, error) {
-	data, err := g.loadOwn(offset, length)
-	if err == nil {
-		return data, nil
-	}
-	g.damaged.Store(true)
-	if g.lost == nil {
-		return nil, err
-	}
-	e := g.entryAt(offset)
-	if data, failed := g.lost.Fetch(e.index, e.position); failed == nil {
-		return data, nil
-	} else if !errors.Is(err, ErrSegment) {
-		return nil, fmt.Errorf("%w: %w; other nodes: %w", ErrSegment, err, failed)
-	} else {
-		return nil, fmt.Errorf("%w; other nodes: %w", err, failed)
-	}
-}
-
-// loadOwn reads a record from the file.
-func (g *Segment) loadOwn(offset uint64, length uint32) ([]byte, error) {
-	b := g.readAhead(offset, int(sumBytes+length))
-	if b == nil {
-		b = make([]byte, sumBytes+length)
-		if err := g.read(b, int64(offset)); err != nil {
-			return nil, fmt.Errorf("segment %s: %w", g.name, err)
-		}
-	}
-	data := b[sumBytes:]
-	if crc32.Checksum(data, castagnoli) != binary.BigEndian.Uint32(b) {
-		return nil, fmt.Errorf("%w %s: wrong checksum of the record at %d", ErrSegment, g.name, offset)
-	}
-	return data, nil
-}
-
-// Check reads all records and calls visit for each one, with an error if the record cannot be
-// read or has a wrong checksum. It stops when visit returns false.
-func (g *Segment) Check(visit func(index uint64, position uint32, length int, err error) bool) {
-	for c := g.marks[0]; c.ordinal < g.count; {
-		e := g.next(&c)
-		_, err := g.loadOwn(e.offset, e.length)
-		if !visit(e.index, e.position, int(e.length), err) {
-			return
-		}
-	}
+	return asDamage(err)
 }

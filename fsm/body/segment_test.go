@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"runtime"
 	"slices"
 	"testing"
 	"testing/iotest"
+	"weak"
 
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -150,28 +152,39 @@ func (b *bodies) save(v *View, from, until uint64) {
 
 // restore makes a store like this one from its segments, as a snapshot does.
 func (b *bodies) restore() {
-	segments, err := b.store.View().Save(&b.files, func(g *Segment, from, until uint64) error {
+	b.restoreWith(OpenSegment, &b.files, b.saved().Segments())
+	b.check()
+	b.checkReferences()
+}
+
+// saved writes all bodies to files, and returns them.
+func (b *bodies) saved() *View {
+	v := b.store.View()
+	segments, err := v.Save(&b.files, func(g *Segment, from, until uint64) error {
 		err := b.store.Adopt(g, from, until)
 		for b.store.Move(10) {
 		}
 		return err
 	})
 	b.must(err)
+	return v.Saved(segments)
+}
+
+// restoreWith replaces the store by one that has opened the files of the segments.
+func (b *bodies) restoreWith(open func(Files, string) (*Segment, error), files Files, segments []*Segment) {
 	restored := &Store{}
 	for _, saved := range segments {
-		g, err := OpenSegment(&b.files, saved.Name())
+		g, err := open(files, saved.Name())
 		b.must(err)
 		b.must(restored.Attach(g))
 	}
 	for id, m := range b.model {
 		for range m.references {
-			b.must(restored.Claim(id.index, id.position))
+			b.must(restored.Claim(id.index, id.position, uint32(len(m.data))))
 		}
 	}
 	b.must(restored.Claimed())
 	b.store = restored
-	b.check()
-	b.checkReferences()
 }
 
 // Bodies move to files, are merged there and restored, and stay the same all the time.
@@ -211,6 +224,29 @@ func TestSegmentsAgainstMap(t *testing.T) {
 	}
 }
 
+// A file keeps its space while anything refers to its segment.
+func TestStoreForgetsEmptySegments(t *testing.T) {
+	b := newBodies(t, 1)
+	var all []weak.Pointer[Segment]
+	for range 50 {
+		for range 20 {
+			b.add()
+		}
+		b.saved()
+		for _, g := range b.store.Segments() {
+			all = append(all, weak.Make(g))
+		}
+	}
+	for id := range b.model {
+		b.must(b.store.Drop(id.index, id.position))
+	}
+	runtime.GC()
+	if i := slices.IndexFunc(all, func(g weak.Pointer[Segment]) bool { return g.Value() != nil }); i >= 0 {
+		t.Errorf("segment %d of %d is still there", i, len(all))
+	}
+	runtime.KeepAlive(b)
+}
+
 // sample returns a segment with some records.
 func sample(t testing.TB) (name string, content []byte) {
 	var s Store
@@ -239,7 +275,7 @@ func TestDamagedSegmentIsFound(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		g.Check(func(_ uint64, _ uint32, _ int, fault error) bool {
+		g.Check(func(_ ID, _ int, fault error) bool {
 			err = fault
 			return err == nil
 		})
@@ -283,7 +319,7 @@ func FuzzSegment(f *testing.F) {
 				t.Fatalf("%+v, found %+v", e, again)
 			}
 			_ = g.attributesAt(e)
-			_, _ = g.load(e.offset, e.length)
+			_, _ = Ref{segment: g, offset: e.offset, length: e.length}.Load()
 		}
 	})
 }
@@ -307,7 +343,7 @@ func TestReaderFindsDamagedRecords(t *testing.T) {
 		t.Error("the copy differs from the file")
 	}
 	b.files.Damage()
-	if _, err := io.ReadAll(g.Reader()); !errors.Is(err, ErrSegment) || !g.damaged.Load() {
+	if _, err := io.ReadAll(g.Reader()); !errors.Is(err, ErrSegment) || g.Damage() == nil {
 		t.Errorf("read a damaged file: %v", err)
 	}
 }

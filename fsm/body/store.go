@@ -21,10 +21,17 @@
 // references have the generation in which they were made, and are copied before a change if
 // a View shares them.
 //
-// The package must not know of queues or logs, and of records only their attributes. Start reading at store.go; segment.go has the format of the files.
+// Damage costs only the damaged records. They come from other nodes by their ID, and the file is
+// then written again in the same three steps. Every byte that is read from a file is verified.
+//
+// The package must not know of queues or logs, and of records only their length and attributes.
+// Start reading at store.go. segment.go has the format of the files, compact.go chooses those to
+// write again, damage.go and salvage.go deal with damaged ones, and transfer.go finds the records
+// that another node lacks.
 package body
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -37,6 +44,19 @@ import (
 
 // ErrMissing means that there is no body with an ID.
 var ErrMissing = errors.New("body missing")
+
+// ID is the ID of a body: the index of its entry, and its position there.
+type ID struct {
+	Index    uint64
+	Position uint32
+}
+
+// Compare orders IDs like the log.
+func (id ID) Compare(other ID) int {
+	return cmp.Or(cmp.Compare(id.Index, other.Index), cmp.Compare(id.Position, other.Position))
+}
+
+func (id ID) String() string { return fmt.Sprintf("%d-%d", id.Index, id.Position) }
 
 // liveShare decides when live records are copied: when they are less than 1/liveShare of
 // the block's bytes.
@@ -55,6 +75,7 @@ type Store struct {
 	sparse   []uint64 // indexes of the blocks that became sparse since Settled
 
 	storedTo uint64 // index of the last entry in a segment
+	standIns int    // at least the number of segments that are stand-ins
 	move     move
 	near     [2]near
 	turn     int // which near is replaced next
@@ -155,7 +176,14 @@ func (s *Store) Attributes(index uint64, position uint32, info *record.Info) err
 		if err != nil {
 			return err
 		}
-		return info.PeekAttributes(x.attributesAt(e))
+		if x.standIn == nil {
+			return info.PeekAttributes(x.attributesAt(e))
+		}
+		attributes, known := x.standIn.attributes[e.id()]
+		if !known {
+			return fmt.Errorf("body %v: %w", e.id(), ErrAttributes)
+		}
+		return info.PeekAttributes(attributes)
 	}
 	r, err := s.peek(index).get(index, position)
 	if err != nil {
@@ -327,24 +355,32 @@ func (s *Store) dropStored(x *stored, index uint64, position uint32) error {
 	s.count--
 	s.live -= uint64(e.length)
 	if x.liveCount == 0 && s.move.to == nil {
-		s.segments.Delete(x.last)
-		s.storedTo, _, _ = s.segments.Max()
+		s.removeSegment(x.last)
 	}
 	return nil
 }
 
 func (s *Store) removeSegments(which func(*stored) bool) {
 	var gone []uint64
+	s.standIns = 0
 	s.segments.Scan(func(last uint64, x *stored) bool {
 		if which(x) {
 			gone = append(gone, last)
+		} else if x.standIn != nil {
+			s.standIns++
 		}
 		return true
 	})
 	for _, last := range gone {
-		s.segments.Delete(last)
+		s.removeSegment(last)
 	}
+}
+
+// removeSegment removes every reference to a segment, because its file keeps its space until then.
+func (s *Store) removeSegment(last uint64) {
+	s.segments.Delete(last)
 	s.storedTo, _, _ = s.segments.Max()
+	s.near = [len(s.near)]near{}
 }
 
 // Segments returns the segments that have live bodies.
@@ -357,6 +393,15 @@ func (s *Store) Segments() (all []*Segment) {
 		all = append(all, s.move.to.Segment)
 	}
 	return all
+}
+
+// SegmentAfter returns the first segment that ends behind an entry, or nil.
+func (s *Store) SegmentAfter(index uint64) (g *Segment) {
+	s.segments.Ascend(index+1, func(_ uint64, x *stored) bool {
+		g = x.Segment
+		return false
+	})
+	return g
 }
 
 // Len returns the number of bodies.

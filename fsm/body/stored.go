@@ -1,6 +1,7 @@
 package body
 
 import (
+	"math"
 	"math/bits"
 	"slices"
 )
@@ -18,6 +19,16 @@ type stored struct {
 
 func newStored(g *Segment, gen uint64) *stored {
 	return &stored{Segment: g, gen: gen, live: make([]uint64, (g.count+63)/64)}
+}
+
+// allLive returns a segment in which each record has one reference. It belongs to no store.
+func allLive(g *Segment) *stored {
+	x := newStored(g, 0)
+	for i := range x.live {
+		x.live[i] = math.MaxUint64
+	}
+	x.liveCount, x.liveBytes = uint64(g.count), g.directory.bytes
+	return x
 }
 
 func (x *stored) clone(gen uint64) *stored {

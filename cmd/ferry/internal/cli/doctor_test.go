@@ -226,7 +226,7 @@ func TestDoctorOfReleasedFolder(t *testing.T) {
 	for _, store := range []string{"wal", "boltdb"} {
 		t.Run(store, func(t *testing.T) {
 			dir := t.TempDir()
-			out, err := exec.Command("tar", "-xzf", filepath.Join("testdata", "released", store+".tar.gz"), "-C", dir).CombinedOutput()
+			out, err := exec.Command("tar", "-xzf", released("a5fe9ad", store+".tar.gz"), "-C", dir).CombinedOutput()
 			require.NoError(t, err, string(out))
 			data := filepath.Join(dir, store)
 			r := diagnose(t, data, ExitOK)

@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -23,6 +25,8 @@ func (a *app) clusterRecover() *cobra.Command {
 		Long: "Make a new cluster of one node from the data folder of a stopped node. Use it only if\n" +
 			"the majority of the nodes has lost its data, because confirmed messages that this node\n" +
 			"does not have are then lost. Otherwise start the other nodes again.\n\n" +
+			"It is also the way to give up messages whose bodies are damaged on every node, or on the\n" +
+			"only one. It lists them first.\n\n" +
 			"The command shows what the node has, and asks before it changes anything. If it is\n" +
 			"interrupted, run it again, or start the node. The old data is kept in group-0.old-N.\n" +
 			"Other nodes join the new cluster with empty data folders.\n\n" +
@@ -62,6 +66,7 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
 		s.LastTime.UTC().Format(time.RFC3339))
 	fmt.Fprint(a.Err, describeUsers(s.Rules))
+	describeLost(a.Err, s)
 	if s.Rebuild != "" {
 		fmt.Fprintf(a.Err, "This data may be wrong. The next start would have replaced it: %s\n\n", plainText(s.Rebuild))
 	}
@@ -71,6 +76,36 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 		"have been confirmed, but are used as well.\n\n"+
 		"This makes a new cluster. Nodes of the old one cannot join it with their data, and must\n"+
 		"not run any more.\n\n")
+}
+
+// describeLost lists the messages that the new cluster will not have. It writes a range for IDs that
+// follow each other in one entry.
+func describeLost(w io.Writer, s *serve.Survivor) {
+	if len(s.Lost) == 0 && !s.Guessed {
+		return
+	}
+	fmt.Fprint(w, "The bodies of these messages are damaged or missing. They are given up, so try the folder of\n"+
+		"another node first, if there is one:\n")
+	for _, q := range s.Lost {
+		fmt.Fprintf(w, "  %s in %s:\n", api.Count(len(q.IDs), "message"), plainText(q.Queue))
+		for ids := q.IDs; len(ids) > 0; {
+			n := 1
+			for n < len(ids) && ids[n].Index == ids[0].Index && ids[n].Position == ids[n-1].Position+1 {
+				n++
+			}
+			text := client.MessageID(ids[0]).String()
+			if n > 1 {
+				text += " to " + client.MessageID(ids[n-1]).String()
+			}
+			fmt.Fprintf(w, "    %s\n", text)
+			ids = ids[n:]
+		}
+	}
+	if s.Guessed {
+		fmt.Fprint(w, "An operator has moved or changed a message whose file is lost. The log cannot be applied exactly\n"+
+			"from there on: later acks, and publishes that were committed with them, may be missing.\n")
+	}
+	fmt.Fprintln(w)
 }
 
 // describeUsers returns which users a recovered cluster lets in.

@@ -18,7 +18,7 @@ import (
 func released(t *testing.T) string {
 	t.Helper()
 	dir := t.TempDir()
-	out, err := exec.Command("tar", "-xzf", filepath.Join("..", "cli", "testdata", "released", "boltdb.tar.gz"), "-C", dir).CombinedOutput()
+	out, err := exec.Command("tar", "-xzf", filepath.Join("..", "cli", "testdata", "released", "a5fe9ad", "boltdb.tar.gz"), "-C", dir).CombinedOutput()
 	require.NoError(t, err, string(out))
 	return filepath.Join(dir, "boltdb")
 }

@@ -122,7 +122,7 @@ func (r *Report) addGroup(g *group) {
 		if f.Meaning == "" {
 			f.Meaning = risk(others, known)
 		}
-		if alone && (g.next != starts || f.Kind == "messages") {
+		if alone && (g.next != starts || f.Kind == "messages" || g.mends && g.loses) {
 			r.atRisk = true
 		}
 	}
@@ -171,7 +171,14 @@ func (g *group) effect(kind string, alone bool) Effect {
 		return Effect{"", "The node starts, but cannot deliver these messages.",
 			"Copy the folder. `ferry message delete` gives these messages up permanently. " + fromBackup}
 	case kind == "messages":
-		return Effect{"", "The node gets these messages from another node when it needs them, and mends the file.", "Start the node while the other nodes run. Check the disk if this happens again."}
+		return Effect{"", "The node gets these messages from another node and mends the file.", "Start the node while the other nodes run. Check the disk if this happens again."}
+	case kind == "bodies" && g.mends && !g.loses:
+		return Effect{"No data is lost: the directory of the file follows from its other contents.", "The node writes the file again.", "Start the node. Check the disk if this happens again."}
+	case kind == "bodies" && g.mends && alone:
+		return Effect{"", "The node starts and delivers all other messages, but not those in this file.",
+			"Copy the folder. Put the file back if you have a copy of it. If not, `ferry cluster recover` lists the lost messages and deletes them for good."}
+	case kind == "bodies" && g.mends:
+		return Effect{"", "The node keeps its log and its vote, and gets the messages of this file from another node.", "Start the node while the other nodes run. Check the disk if this happens again."}
 	case g.used == 0:
 		return Effect{"No data is lost: the log has everything.", "The node uses its log.", "Start the node. Check the disk if this happens again."}
 	}

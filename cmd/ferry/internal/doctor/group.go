@@ -33,6 +33,9 @@ type group struct {
 	findings []Finding
 
 	used      uint64              // end of the newest snapshot that can be restored; 0: none
+	salvaged  uint64              // the same with damaged files with message bodies
+	loses     bool                // that snapshot has messages whose file is lost
+	mends     bool                // the next start uses that snapshot
 	members   *raft.Configuration // the newest one; nil: unknown
 	membersAt uint64
 	files     map[string]bool // files with message bodies that a snapshot needs: whether they can be opened
@@ -146,7 +149,7 @@ func (g *group) snapshots() error {
 
 // snapshot restores a snapshot.
 func (g *group) snapshot(s *store.InspectedSnapshot, file string) error {
-	complete, named := true, false
+	complete, named, loses := true, false, false
 	err := s.Read(g.read, func(r io.Reader) error {
 		var begin bytes.Buffer
 		names, err := fsm.SegmentNames(io.TeeReader(r, &begin))
@@ -156,10 +159,14 @@ func (g *group) snapshot(s *store.InspectedSnapshot, file string) error {
 				return g.ctx.Err()
 			}
 		}
-		if named = err == nil; !named || !complete {
+		if named = err == nil; !named {
 			return err
 		}
-		_, err = fsm.Restore(io.MultiReader(&begin, r), g.bodies)
+		state, err := fsm.Salvage(io.MultiReader(&begin, r), g.bodies)
+		if !complete && errors.Is(err, body.ErrSegment) { // an index file, which has its own finding
+			return errSkipped
+		}
+		loses = err == nil && state.Bodies().HasStandIns()
 		return err
 	})
 	g.allNamed = g.allNamed && named
@@ -168,15 +175,20 @@ func (g *group) snapshot(s *store.InspectedSnapshot, file string) error {
 		return g.ctx.Err()
 	case errors.Is(err, command.ErrVersion):
 		return fmt.Errorf("%s was written by a newer build, check it with that one: %w", g.relative(s.Dir), err)
-	case isSystem(err):
+	case errors.Is(err, errSkipped):
+	case isSystem(err) && !errors.Is(err, body.ErrSegment):
 		g.lost("snapshot", file, err, "")
 	case err != nil:
 		g.damaged("snapshot", file, err, fmt.Sprintf("The snapshot up to log entry %d is damaged.", s.Index))
 	case complete:
 		g.used = max(g.used, s.Index)
+	case s.Index > g.salvaged:
+		g.salvaged, g.loses = s.Index, loses
 	}
 	return nil
 }
+
+var errSkipped = errors.New("the snapshot lacks an index file")
 
 // damagedShown limits the messages and log entries that a finding names.
 const damagedShown = 5
@@ -195,7 +207,7 @@ func (g *group) bodyFile(name string) bool {
 	}
 	g.files[name] = err == nil
 	if err != nil {
-		if isSystem(err) {
+		if !errors.Is(err, body.ErrSegment) {
 			g.lost(kind, file, err, "")
 		} else {
 			g.damaged(kind, file, err, "The "+what+" is missing or damaged, and a snapshot needs it.")
@@ -211,9 +223,9 @@ func (g *group) bodyFile(name string) bool {
 	}
 	var damaged list
 	var reason error
-	segment.Check(func(index uint64, position uint32, length int, err error) bool {
+	segment.Check(func(id body.ID, length int, err error) bool {
 		if err != nil {
-			damaged.add(client.MessageID{Group: g.number, Index: index, Position: position}.String())
+			damaged.add(client.MessageID{Group: g.number, Index: id.Index, Position: id.Position}.String())
 			reason = err
 		}
 		return g.read(length) == nil
@@ -233,6 +245,10 @@ func (g *group) log() error {
 		}
 	}
 	r, err := g.stores.Log(g.used, g.read)
+	if err != nil && g.salvaged > g.used && (r.First == 0 || r.First > g.used+1 || r.Last < g.salvaged) {
+		g.used, g.mends = g.salvaged, true
+		r, err = g.stores.Log(g.used, g.read)
+	}
 	if r.Members != nil && r.MembersAt >= g.membersAt {
 		g.members, g.membersAt = r.Members, r.MembersAt
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -43,6 +44,9 @@ type Survivor struct {
 	Messages  uint64
 	Rules     *access.Rules // of the new cluster
 	Rebuild   string        // why the next start would have wiped the data, or ""
+
+	Lost    []fsm.LostMessages // their bodies are damaged, and the new cluster does not have them
+	Guessed bool               // the log changes lost messages, so later entries may have other results
 
 	conf     *config.Config
 	id       cluster.Identity
@@ -144,6 +148,7 @@ func (s *Survivor) describe() {
 	s.Node, s.Cluster, s.Rebuild = s.id.Name, hex.EncodeToString(s.id.ClusterID[:]), s.id.Rebuild
 	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
+	s.Lost, s.Guessed = s.replica.Lost, s.replica.Guessed
 	queues, _ := s.replica.State.Queues("", "", api.MaxQueues)
 	s.Queues = len(queues)
 	for _, q := range queues {

@@ -61,11 +61,25 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 
 // wipeStores moves the stores of a group to another folder.
 func wipeStores(c *config.Config, group uint32, log *slog.Logger) error {
-	to, err := store.Reset(groupDir(c, group))
+	to, err := store.Rebuild(groupDir(c, group))
 	if err == nil && to != "" {
 		log.Warn("the state of the group was moved", "group", group, "to", to)
 	}
 	return err
+}
+
+// finishRebuilds frees the space of the bodies that a rebuild has moved aside, once the node has all
+// messages again and votes.
+func (n *node) finishRebuilds() {
+	for _, g := range n.cluster.Groups() {
+		dir := groupDir(n.conf, g.ID())
+		if !store.IsRebuilding(dir) || n.ready(true) != nil {
+			continue
+		}
+		if err := store.FinishRebuild(dir); err != nil {
+			n.log.Warn("could not delete the message bodies from before the rebuild", "group", g.ID(), "error", err)
+		}
+	}
 }
 
 // markRebuild makes the next start use empty stores and a new server ID.

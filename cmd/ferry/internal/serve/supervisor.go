@@ -147,6 +147,7 @@ func (s *Supervisor) supervise(n *node) error {
 		select {
 		case <-reload.C:
 			s.security.reload(n)
+			n.finishRebuilds()
 			continue
 		case <-s.stop:
 			s.forget(true)

@@ -1,0 +1,80 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+// bodyChecker reads the files of a replica in the background. A message may wait for months, and its
+// damage must be found while other nodes still have it. The bodyKeeper mends the files.
+type bodyChecker struct {
+	a    *adapter
+	read int // bytes since the last pause
+}
+
+// A pass over all files reads checkRate bytes a second. The pause before the next pass is checkRest times
+// as long as the pass, and at least checkPauseMin.
+const (
+	checkRate     = 8 << 20
+	checkStep     = 512 << 10 // bytes between two pauses of a pass
+	checkRest     = 4
+	checkPauseMin = 15 * time.Second
+)
+
+// run checks the files until ctx ends.
+func (c *bodyChecker) run(ctx context.Context) {
+	for rest := keepEvery; pause(ctx, rest); {
+		began := time.Now()
+		c.checkIndexFiles(ctx)
+		// Files that are written during the pass wait for the next one, so that the pass ends.
+		until := c.a.applied.get()
+		for g := c.after(0); g != nil && g.Range().From <= until && ctx.Err() == nil; g = c.after(g.Range().Until) {
+			c.check(ctx, g)
+		}
+		rest = max(checkPauseMin, checkRest*time.Since(began))
+	}
+}
+
+// after returns the first segment behind an entry, or nil.
+func (c *bodyChecker) after(index uint64) (g *body.Segment) {
+	c.a.view(func(s *fsm.View) { g = s.Bodies().SegmentAfter(index) })
+	return g
+}
+
+// check reads a file. The segment remembers its damage and wakes the bodyKeeper.
+func (c *bodyChecker) check(ctx context.Context, g *body.Segment) {
+	if g.Damage() == nil && g.CheckDirectory(c.a.files) == nil {
+		g.Check(func(_ body.ID, length int, err error) bool { return err == nil && c.worked(ctx, length) })
+	}
+}
+
+// checkIndexFiles asks for a snapshot if an index file is damaged. The snapshot replaces it from memory.
+func (c *bodyChecker) checkIndexFiles(ctx context.Context) {
+	for _, name := range c.a.files.indexFiles() {
+		g, err := body.OpenSegment(c.a.files, name)
+		if err == nil {
+			err = g.ReadChunks(0, g.Len(), func(_ uint32, chunk []byte) error {
+				c.worked(ctx, len(chunk))
+				return ctx.Err()
+			})
+		}
+		if errors.Is(err, body.ErrSegment) {
+			c.a.growth.require()
+		}
+	}
+}
+
+// worked counts bytes, and pauses when it is time. It returns false if ctx has ended.
+func (c *bodyChecker) worked(ctx context.Context, bytes int) bool {
+	if c.read += bytes; c.read < checkStep {
+		return true
+	}
+	read := c.read
+	c.read = 0
+	c.a.metrics.checkedBodies(c.a.group, read)
+	return pause(ctx, time.Duration(read)*time.Second/checkRate)
+}

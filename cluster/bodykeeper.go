@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+// bodyKeeper makes the files of a replica follow its messages, with or without traffic. It writes
+// bodies from memory to files, mends damaged files, writes sparse ones again, and removes unused ones.
+// It changes a file by writing a new one. The old one stays until no snapshot names it.
+//
+// One goroutine uses it, and no snapshot of this replica's own may be taken meanwhile.
+type bodyKeeper struct {
+	a         *adapter
+	snapshots raft.SnapshotStore // with the damaged ones, which are on the disk too
+	log       *slog.Logger
+
+	damaged map[*body.Segment]*body.LostError // the state or the newest snapshot has them; the value is why the last repair failed, or nil
+}
+
+// newBodyKeeper gives the adapter its files, and returns their keeper.
+func newBodyKeeper(ctx context.Context, a *adapter, o *GroupOptions) *bodyKeeper {
+	a.files, a.bodiesMax = newBodyFiles(o.Stores.Bodies), o.BodyBytes
+	a.files.room = o.Room
+	a.files.bodyMender = &bodyMender{ctx: ctx, peers: o.Peers, group: o.ID, applied: a.applied.get, wake: func() { signal(a.growth.due) }}
+	return &bodyKeeper{a: a, snapshots: o.Stores.Snapshots, log: a.log}
+}
+
+// keepEvery is how often a bodyKeeper looks at the files if nothing wakes it.
+const keepEvery = 5 * time.Second
+
+// The files of the state may waste BodyBytes or one part in sparseShare, and the files that only
+// snapshots need BodyBytes or one part in snapshotsShare. So the files take at most 1.35 times the
+// live bodies, and 2.2 times BodyBytes. Near the disk alarm, they may waste only wasteMin each.
+const (
+	sparseShare    = 5
+	snapshotsShare = 8
+	wasteMin       = 256 << 10
+)
+
+// keep does the work that is due.
+func (k *bodyKeeper) keep() error {
+	if err := k.removeUnused(); err != nil { // first, because the rest needs room
+		return err
+	}
+	var err error
+	if k.a.bodiesDue() {
+		_, err = k.a.saveBodies(k.look())
+	}
+	return errors.Join(err, k.mend(), k.shrink(), k.removeUnused())
+}
+
+func (k *bodyKeeper) look() (state *fsm.State, v *body.View) {
+	k.a.mu.Lock()
+	defer k.a.mu.Unlock()
+	return k.a.state, k.a.state.Bodies().View()
+}
+
+func (k *bodyKeeper) segments() (all []*body.Segment) {
+	k.a.view(func(s *fsm.View) { all = s.Bodies().Segments() })
+	return all
+}
+
+func (k *bodyKeeper) stateFiles() filesOf { return filesOfSegments(k.segments()) }
+
+func (k *bodyKeeper) removeUnused() error {
+	return k.a.files.removeUnused(k.snapshots.List, k.stateFiles)
+}
+
+// rewrite replaces the files with the bodies of some entries by one without removed bodies. The
+// state must be the one that the range was chosen from.
+func (k *bodyKeeper) rewrite(of *fsm.State, r body.Range) error {
+	state, v := k.look()
+	if state != of {
+		return errReplaced
+	}
+	segment, err := v.Write(pacedFiles{k.a.files, k.a}, r.From, r.Until)
+	if err != nil || segment == nil {
+		return err
+	}
+	return k.a.adopt(state, segment, r.From, r.Until)
+}
+
+// allowedWaste returns how many bytes may be wasted beside the live ones.
+func (k *bodyKeeper) allowedWaste(live, share int64) int64 {
+	return min(max(k.a.bodiesMax, live/share), max(k.a.files.room().BeforeAlarm, wasteMin))
+}
+
+// shrink writes files with many removed bodies again. The next two snapshots free the old files, so on
+// a full disk each round makes room for a larger one. A round needs room for the live bodies of one file.
+func (k *bodyKeeper) shrink() error {
+	state, v := k.look()
+	room := k.a.files.room().BeforeFull
+	room -= room / 8 // for the snapshots
+	ranges := v.Sparse(uint64(k.allowedWaste(int64(v.Stored()), sparseShare)), uint64(room))
+	for i, r := range ranges {
+		if i > 0 && (k.a.bodiesDue() || k.a.growth.stillDue()) || k.a.isClosing() {
+			break
+		}
+		if err := k.rewrite(state, r); err != nil && !errors.Is(err, body.ErrSegment) { // mend deals with damage
+			return err
+		}
+	}
+	return nil
+}
+
+// snapshotsWaste reports whether a new snapshot would help to free much space: old ones may need the
+// bodies of many messages that were consumed or deleted since, or have all bodies themselves.
+func (k *bodyKeeper) snapshotsWaste() bool {
+	snapshots, err := k.snapshots.List()
+	if err != nil {
+		return false // the next snapshot returns the error
+	}
+	files := k.stateFiles()
+	return k.a.files.wasted(snapshots, files) > k.allowedWaste(files.size(), snapshotsShare)
+}
+
+// mend writes damaged files again, with records from other nodes. A file is mended only when the newest
+// snapshot no longer needs the old one, because the next start would find the damage again.
+func (k *bodyKeeper) mend() (err error) {
+	state, v := k.look()
+	segments := v.Segments()
+	if err := k.findMissing(segments); err != nil {
+		return err
+	}
+	k.report()
+	for _, g := range segments {
+		if g.Damage() == nil || k.stillLost(k.damaged[g]) || k.a.isClosing() {
+			continue
+		}
+		if k.a.bodiesDue() { // many files may be damaged, and memory must not wait for them
+			if _, err := k.a.saveBodies(k.look()); err != nil {
+				return err
+			}
+			k.a.files.wake() // the ranges may have changed
+			break
+		}
+		var lost *body.LostError
+		switch failed := k.rewrite(state, g.Range()); {
+		case errors.As(failed, &lost):
+			if k.damaged[g] == nil {
+				k.log.Error("a file with message bodies is damaged, and no other node has sent all of them. Start the other nodes if they are down",
+					"file", g.Name(), "error", lost)
+			}
+			k.damaged[g] = lost
+		case failed != nil:
+			err = errors.Join(err, failed)
+		}
+	}
+	k.report()
+	return err
+}
+
+// stillLost reports whether the record is still needed at which the last repair has failed, and no other
+// node has it. Then another repair would only write the file in vain.
+func (k *bodyKeeper) stillLost(lost *body.LostError) bool {
+	if lost == nil {
+		return false
+	}
+	var ref body.Ref
+	var gone error
+	k.a.view(func(s *fsm.View) { ref, gone = s.Bodies().Get(lost.ID.Index, lost.ID.Position) })
+	if gone != nil {
+		return false
+	}
+	_, err := ref.Load()
+	return err != nil
+}
+
+// findMissing marks the segments as damaged whose files were deleted.
+func (k *bodyKeeper) findMissing(segments []*body.Segment) error {
+	names, err := k.a.files.Names()
+	if err != nil {
+		return err
+	}
+	slices.Sort(names)
+	for _, g := range segments {
+		if _, found := slices.BinarySearch(names, g.Name()); !found && g.Damage() == nil {
+			_ = g.CheckDirectory(k.a.files) // the segment remembers the damage
+		}
+	}
+	return nil
+}
+
+// report logs which files were damaged or mended since the last call, and makes the replica unfit while
+// any is damaged. It asks for a snapshot if only the newest one still needs a damaged file.
+func (k *bodyKeeper) report() {
+	now := make(map[*body.Segment]*body.LostError)
+	add := func(segments []*body.Segment) {
+		for _, g := range segments {
+			if g.Damage() != nil {
+				now[g] = k.damaged[g]
+			}
+		}
+	}
+	add(k.segments())
+	inState := len(now)
+	if metas, err := k.snapshots.List(); err == nil && len(metas) > 0 {
+		if x, _ := k.a.files.of(metas[0].ID); x.bodies != nil {
+			add(x.bodies.Segments())
+		}
+	}
+	if len(now) > inState && !k.a.growth.stillDue() {
+		k.a.growth.require()
+	}
+	all := slices.SortedFunc(maps.Keys(now), func(a, b *body.Segment) int { return strings.Compare(a.Name(), b.Name()) })
+	for _, g := range all {
+		if _, known := k.damaged[g]; !known {
+			k.log.Error("a file with message bodies is damaged: writing it again, with the damaged messages from other nodes", "file", g.Name(), "error", g.Damage())
+		}
+	}
+	mended := 0
+	for g := range k.damaged {
+		if _, still := now[g]; !still {
+			mended++
+		}
+	}
+	if mended > 0 {
+		k.log.Warn("damaged files with message bodies were mended", "files", mended, "left", len(now))
+	}
+	k.damaged = now
+	k.a.files.setDamage(all)
+	k.a.metrics.damagedFiles(k.a.group, len(now), mended)
+}

@@ -1,0 +1,222 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// bodyPlanner finds out which files a node needs for a snapshot, before the snapshot is sent. The
+// receiver keeps nothing in memory for it, so a new leader can go on where another one has stopped.
+//
+//  1. The receiver names its files, and keeps them all.
+//  2. It keeps only those that may be useful, and refuses if it has no room for the rest. So a
+//     receiver that waits for room makes neither node read a file.
+//  3. It verifies each useful file, and lists the IDs and checksums of the intact records.
+//  4. It keeps the files of the plan, and refuses if it has no room for the new ones.
+type bodyPlanner struct {
+	ctx   context.Context
+	peers *Peers // nil: the receiver cannot be asked
+	group uint32
+	node  string // the receiver
+}
+
+// plan returns the files with bodies and the index files for a snapshot of a size.
+func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) ([]body.Shipment, error) {
+	if p.peers == nil {
+		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
+	}
+	theirs, err := p.prepare(BodyRoomRequest{})
+	if isUnsupported(err) {
+		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	useful, lacking := bodies.Estimate(theirs)
+	keep := slices.Clone(useful)
+	for _, g := range index {
+		keep = append(keep, g.Name())
+	}
+	if _, err := p.prepare(BodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep}); err != nil {
+		return nil, err
+	}
+	plan, err := bodies.Plan(useful, p.list)
+	if err != nil {
+		return nil, err
+	}
+	plan = append(plan, p.wholeFiles(index)...)
+	q := BodyRoomRequest{Bytes: uint64(size)}
+	for _, s := range plan {
+		if s.Sent == 0 {
+			q.Keep = append(q.Keep, s.Name)
+			continue
+		}
+		if q.Bytes += uint64(s.Size); s.Base != "" {
+			q.Keep = append(q.Keep, s.Base)
+		}
+	}
+	_, err = p.prepare(q)
+	return plan, err
+}
+
+// wholeFiles returns the files as they are. Those that the receiver has under the same name have no
+// content. If it does not answer, all are sent.
+func (p bodyPlanner) wholeFiles(files []*body.Segment) (plan []body.Shipment) {
+	q := BodyFilesRequest{Group: p.group}
+	for _, g := range files {
+		q.Names = append(q.Names, g.Name())
+	}
+	var has BodyFilesReply
+	if p.peers != nil && len(files) > 0 {
+		has, _ = askReceiver[BodyFilesRequest, BodyFilesReply](p, RequestBodyFiles, q)
+	}
+	slices.Sort(has.Names)
+	for _, g := range files {
+		if _, found := slices.BinarySearch(has.Names, g.Name()); found {
+			plan = append(plan, body.Shipment{Name: g.Name()})
+		} else {
+			plan = append(plan, g.Whole())
+		}
+	}
+	return plan
+}
+
+func askReceiver[Q, R any](p bodyPlanner, kind string, q Q) (R, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, transferStallMax)
+	defer cancel()
+	return ask[Q, R](ctx, p.peers, p.node, kind, q)
+}
+
+// filesOf returns the files of this node's replica for a request of a leader.
+func (n *Node) filesOf(group uint32, from string) (*replica, error) {
+	r, err := n.findReplica(group)
+	if err != nil {
+		return nil, err
+	}
+	if r.fsm.files == nil {
+		return nil, transport.Errorf(api.CodeUnsupported, "this node keeps no files")
+	}
+	if info, _ := r.Leader(); info.Leader != "" && info.Leader != from {
+		return nil, transport.Errorf(api.CodeNotLeader, "node %s does not lead group %d", from, group)
+	}
+	return r, nil
+}
+
+// BodyRoomRequest prepares the receiver of a snapshot.
+type BodyRoomRequest struct {
+	Group uint32
+	Bytes uint64   // for which it needs room; 0: it keeps all files, and names them
+	Keep  []string `body:"required"` // files that the snapshot may need
+}
+
+func (p bodyPlanner) prepare(q BodyRoomRequest) (names []string, _ error) {
+	q.Group = p.group
+	r, err := askReceiver[BodyRoomRequest, BodyFilesReply](p, RequestBodyRoom, q)
+	return r.Names, err
+}
+
+// onBodyRoom handles a BodyRoomRequest.
+func (n *Node) onBodyRoom(_ context.Context, from string, q BodyRoomRequest) (BodyFilesReply, error) {
+	r, err := n.filesOf(q.Group, from)
+	if err != nil {
+		return BodyFilesReply{}, err
+	}
+	files := r.fsm.files
+	if q.Bytes == 0 {
+		names, err := files.Names()
+		files.expect(names...)
+		return BodyFilesReply{Names: names}, err
+	}
+	files.expectOnly(q.Keep)
+	files.wake() // removes the others
+	if err := files.checkRoom(int64(min(q.Bytes, 1<<62))); err != nil {
+		n.refusals.Log(slog.LevelError, "", err.Error(), from)
+		return BodyFilesReply{}, transport.Errorf(api.CodeTooLarge, "node %s: %v", n.opts.Name, err)
+	}
+	return BodyFilesReply{}, nil
+}
+
+// BodyListRequest asks for the intact records of a file.
+type BodyListRequest struct {
+	Group uint32
+	Name  string
+	First uint32 `body:"required"` // number of the first record
+}
+
+// BodyListReply answers a BodyListRequest with the results of body.ListIntact.
+type BodyListReply struct {
+	List []byte
+	Next uint32 `body:"required"`
+}
+
+// list returns all lists of a file of the receiver.
+func (p bodyPlanner) list(name string) (lists [][]byte, _ error) {
+	for q := (BodyListRequest{Group: p.group, Name: name}); ; {
+		r, err := askReceiver[BodyListRequest, BodyListReply](p, RequestBodyList, q)
+		if err != nil {
+			return nil, fmt.Errorf("list the records of %s: %w", name, err)
+		}
+		if lists = append(lists, r.List); r.Next == 0 {
+			return lists, nil
+		}
+		if r.Next <= q.First {
+			return nil, errors.New("the list of records does not end")
+		}
+		q.First = r.Next
+	}
+}
+
+// onBodyList handles a BodyListRequest.
+func (n *Node) onBodyList(_ context.Context, from string, q BodyListRequest) (reply BodyListReply, _ error) {
+	r, err := n.filesOf(q.Group, from)
+	if err != nil {
+		return reply, err
+	}
+	r.fsm.files.expect() // the transfer goes on
+	reply.List, reply.Next, err = body.ListIntact(r.fsm.files, q.Name, q.First)
+	return reply, err
+}
+
+// BodyFilesRequest asks which of these files the receiver of a snapshot has already.
+type BodyFilesRequest struct {
+	Group uint32
+	Names []string `body:"required"`
+}
+
+// BodyFilesReply answers a BodyFilesRequest or a BodyRoomRequest.
+type BodyFilesReply struct {
+	Names []string
+}
+
+// onBodyFiles handles a BodyFilesRequest.
+func (n *Node) onBodyFiles(_ context.Context, from string, q BodyFilesRequest) (BodyFilesReply, error) {
+	r, err := n.filesOf(q.Group, from)
+	if err != nil {
+		return BodyFilesReply{}, err
+	}
+	return BodyFilesReply{Names: r.fsm.files.keep(q.Names)}, nil
+}
+
+// keep returns which of the files this node has, and keeps them for an incoming snapshot. It verifies
+// index files. Only a leader of an older release asks for files with bodies, and does not wait while
+// they are read: the bodyChecker finds their damaged records.
+func (b *bodyFiles) keep(names []string) (has []string) {
+	for _, name := range names {
+		_, err := body.OpenSegment(b, name)
+		if err == nil && body.IsIndexFile(name) {
+			err = body.CheckIndexFile(b, name)
+		}
+		if err == nil {
+			b.expect(name)
+			has = append(has, name)
+		}
+	}
+	return has
+}

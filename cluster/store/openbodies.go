@@ -1,0 +1,272 @@
+package store
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+	"weak"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
+)
+
+// OpenBodiesMax is the number of files with message bodies that a store has open for reading,
+// however many there are.
+const OpenBodiesMax = 16
+
+// openBodies has the readers of the files with message bodies. A reader knows the path of its file,
+// and uses one of a few descriptors for each read.
+//
+// A delivery, a transfer or a backup may still read a file after its removal. So a file with a reader
+// is renamed to a temporary name, and deleted when the garbage collector has found the reader unused.
+type openBodies struct {
+	remover *remover
+
+	mu       sync.Mutex // also held while a file is opened or renamed, so that no read misses a rename
+	idle     sync.Cond  // a descriptor has no more readers
+	files    map[string]*bodyPath
+	open     []*bodyDescriptor // the one that was used last is last
+	removed  []*bodyPath
+	deleting *time.Timer // nil: no file waits
+	wait     time.Duration
+	closed   bool
+}
+
+// Removed files are looked at after deleteAfter. If a reader stays, the wait doubles.
+const (
+	deleteAfter    = 250 * time.Millisecond
+	deleteAfterMax = time.Minute
+)
+
+func newOpenBodies(r *remover) *openBodies {
+	o := &openBodies{remover: r, files: make(map[string]*bodyPath)}
+	o.idle.L = &o.mu
+	return o
+}
+
+// bodyPath is a file that has or had a reader.
+type bodyPath struct {
+	path       string
+	reader     weak.Pointer[bodyReader]
+	descriptor *bodyDescriptor // nil: the file is not open
+}
+
+type bodyDescriptor struct {
+	sequentialFile
+	of    *bodyPath // nil: the next read needs another descriptor
+	reads int       // that are running
+}
+
+// bodyReader reads a file. All users of the file share it.
+type bodyReader struct {
+	all *openBodies
+	of  *bodyPath
+}
+
+// reader returns the reader of a file. replaced means that the file has just been written.
+func (o *openBodies) reader(path string, replaced bool) io.ReaderAt {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p := o.files[path]
+	if p == nil {
+		p = &bodyPath{path: path}
+		o.files[path] = p
+	}
+	if replaced {
+		o.detach(p)
+	}
+	r := p.reader.Value()
+	if r == nil {
+		r = &bodyReader{o, p}
+		p.reader = weak.Make(r)
+	}
+	return r
+}
+
+// ReadAt implements io.ReaderAt.
+func (r *bodyReader) ReadAt(b []byte, from int64) (int, error) {
+	d, err := r.all.acquire(r.of)
+	if err != nil {
+		return 0, err
+	}
+	defer r.all.release(d)
+	defer runtime.KeepAlive(r)
+	return d.ReadAt(b, from)
+}
+
+// acquire returns a descriptor of a file. It waits while all descriptors are in use for other files.
+func (o *openBodies) acquire(p *bodyPath) (*bodyDescriptor, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for p.descriptor == nil {
+		if o.closed {
+			return nil, fs.ErrClosed
+		}
+		if len(o.open) == OpenBodiesMax && !o.closeOldest() {
+			o.idle.Wait()
+			continue
+		}
+		f, err := os.Open(p.path)
+		if shortage.Is(err) && o.closeOldest() {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		p.descriptor = &bodyDescriptor{sequentialFile: sequentialFile{File: f}, of: p}
+		o.open = append(o.open, p.descriptor)
+	}
+	d := p.descriptor
+	d.reads++
+	if i := slices.Index(o.open, d); i < len(o.open)-1 {
+		o.open = append(slices.Delete(o.open, i, i+1), d)
+	}
+	return d, nil
+}
+
+func (o *openBodies) release(d *bodyDescriptor) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if d.reads--; d.reads > 0 {
+		return
+	}
+	if d.of == nil {
+		o.closeDescriptor(d)
+	}
+	o.idle.Broadcast()
+}
+
+// closeOldest closes the idle descriptor that was used least recently. It returns false if none is
+// idle. The caller holds mu, as for the next two methods.
+func (o *openBodies) closeOldest() bool {
+	i := slices.IndexFunc(o.open, func(d *bodyDescriptor) bool { return d.reads == 0 })
+	if i >= 0 {
+		o.detach(o.open[i].of)
+	}
+	return i >= 0
+}
+
+// detach closes the descriptor of a file, at once or after the reads that are running.
+func (o *openBodies) detach(p *bodyPath) {
+	d := p.descriptor
+	if d == nil {
+		return
+	}
+	if p.descriptor, d.of = nil, nil; d.reads == 0 {
+		o.closeDescriptor(d)
+	}
+}
+
+func (o *openBodies) closeDescriptor(d *bodyDescriptor) {
+	o.open = slices.DeleteFunc(o.open, func(x *bodyDescriptor) bool { return x == d })
+	_ = d.Close() // nothing was written
+}
+
+// remove removes a file. Its reader can still read it.
+func (o *openBodies) remove(path string) error {
+	renamed, err := o.rename(path)
+	if renamed || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	// After an error the disk may be too full for a new name, and then its space counts more.
+	return o.unlink(path)
+}
+
+// rename gives a file that has a reader a temporary name, under which it waits to be deleted.
+func (o *openBodies) rename(path string) (renamed bool, _ error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	p := o.files[path]
+	if p == nil {
+		return false, nil
+	}
+	delete(o.files, path)
+	o.detach(p)
+	if p.reader.Value() == nil || o.closed {
+		return false, nil
+	}
+	to := filepath.Join(filepath.Dir(path), "removed-"+strconv.FormatUint(rand.Uint64(), 16)+tmpSuffix)
+	if err := os.Rename(path, to); err != nil {
+		return false, err
+	}
+	p.path, o.removed = to, append(o.removed, p)
+	if o.deleting == nil {
+		o.deleting = time.AfterFunc(deleteAfter, o.deleteUnread)
+	} else if o.wait > deleteAfter {
+		o.deleting.Reset(deleteAfter)
+	}
+	o.wait = deleteAfter
+	return true, nil
+}
+
+func (o *openBodies) unlink(path string) error {
+	err := o.remover.remove(path, func() error { return os.Remove(path) })
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// deleteUnread deletes the removed files that have no reader. A node without traffic collects no
+// garbage by itself.
+func (o *openBodies) deleteUnread() {
+	unread := func(p *bodyPath) bool { return p.reader.Value() == nil }
+	if o.deleteRemoved(unread) > 0 {
+		runtime.GC()
+		o.deleteRemoved(unread)
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	switch {
+	case o.deleting == nil:
+	case len(o.removed) == 0:
+		o.deleting.Stop()
+		o.deleting = nil
+	default:
+		o.wait = min(2*o.wait, deleteAfterMax)
+		o.deleting.Reset(o.wait)
+	}
+}
+
+// deleteRemoved deletes some of the removed files, and returns how many are left.
+func (o *openBodies) deleteRemoved(which func(*bodyPath) bool) (left int) {
+	var paths []string
+	o.mu.Lock()
+	o.removed = slices.DeleteFunc(o.removed, func(p *bodyPath) bool {
+		if !which(p) {
+			return false
+		}
+		o.detach(p)
+		paths = append(paths, p.path)
+		return true
+	})
+	left = len(o.removed)
+	o.mu.Unlock()
+	for _, path := range paths {
+		_ = o.unlink(path) // else the next start removes it
+	}
+	return left
+}
+
+// close closes all files and deletes the removed ones. Reads fail from now on.
+func (o *openBodies) close() {
+	o.mu.Lock()
+	o.closed = true
+	if o.deleting != nil {
+		o.deleting.Stop()
+		o.deleting = nil
+	}
+	for _, p := range o.files {
+		o.detach(p)
+	}
+	o.idle.Broadcast()
+	o.mu.Unlock()
+	o.deleteRemoved(func(*bodyPath) bool { return true })
+}

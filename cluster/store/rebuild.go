@@ -1,0 +1,70 @@
+package store
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// rebuildMark is a file in a folder that Rebuild has moved aside. It stays until the replica has its
+// new state.
+const rebuildMark = "rebuilding"
+
+// Rebuild moves the folder of a group aside like Reset, and makes a new one that has only its files
+// with message bodies. The leader then sends only the records that they lack. It can be repeated after a
+// crash, and returns the new name of the old folder, or "" if there was none.
+//
+// Nothing that the old state needs is deleted before FinishRebuild, even by a second rebuild.
+func Rebuild(dir string) (moved string, err error) {
+	dir = filepath.Clean(dir)
+	switch err := os.WriteFile(filepath.Join(dir, rebuildMark), nil, 0o640); {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		return "", err
+	}
+	if moved, err = Reset(dir); err != nil {
+		return "", err
+	}
+	olds, err := unfinishedRebuilds(dir)
+	if err == nil && len(olds) > 0 {
+		err = makeDir(filepath.Join(dir, bodiesFolder), syncDir)
+	}
+	for _, old := range slices.Backward(olds) { // a newer file of the same name may be a mended one
+		err = errors.Join(err, LinkBodies(old, dir))
+	}
+	return moved, err
+}
+
+// unfinishedRebuilds returns the folders that were moved aside and have the mark, oldest first.
+func unfinishedRebuilds(dir string) ([]string, error) {
+	olds, _, err := movedAside(dir)
+	slices.SortFunc(olds, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	return slices.DeleteFunc(olds, func(old string) bool {
+		marked, err := exists(filepath.Join(old, rebuildMark))
+		return !marked && err == nil
+	}), err
+}
+
+// IsRebuilding reports whether FinishRebuild has something to do.
+func IsRebuilding(dir string) bool {
+	olds, _ := unfinishedRebuilds(filepath.Clean(dir))
+	return len(olds) > 0
+}
+
+// FinishRebuild deletes the message bodies in the folders that Rebuild has moved aside. Call it when
+// the new state is durable. Otherwise they would take their space for ever. The logs stay.
+func FinishRebuild(dir string) error {
+	olds, err := unfinishedRebuilds(filepath.Clean(dir))
+	for _, old := range olds {
+		if err == nil {
+			err = os.RemoveAll(filepath.Join(old, bodiesFolder))
+		}
+		if err == nil {
+			err = os.Remove(filepath.Join(old, rebuildMark))
+		}
+	}
+	return err
+}

@@ -1,0 +1,160 @@
+package body
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
+)
+
+// ErrSegment means that a segment is damaged or missing. It never means that the process lacks
+// memory, open files or rights.
+var ErrSegment = errors.New("damaged segment")
+
+// asDamage wraps an error of a file in ErrSegment, unless it says nothing about the file's content.
+func asDamage(err error) error {
+	if errors.Is(err, ErrSegment) || shortage.Is(err) || errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrClosed) {
+		return err
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w: the file is missing", ErrSegment)
+	}
+	return fmt.Errorf("%w: %w", ErrSegment, err)
+}
+
+// Mender is implemented by Files that can get records from other nodes.
+type Mender interface {
+	// Fetch returns the records of the first IDs, with nil for those that it did not get. It returns
+	// an error if it did not get the first one.
+	Fetch(ids []ID) ([][]byte, error)
+	// Damaged is called when a segment is found damaged for the first time. It must return at once.
+	Damaged(g *Segment)
+}
+
+// useMender makes a segment get damaged records from other nodes, if the files can. The IDs in an
+// index file are not those of messages.
+func (g *Segment) useMender(files Files) {
+	if g.magic == segmentMagic {
+		g.mender, _ = files.(Mender)
+	}
+}
+
+// LostError means that a record can be read neither here nor on another node.
+type LostError struct {
+	ID    ID
+	Own   error // why the record cannot be read here
+	Other error // why it did not come from another node; nil: there is none
+}
+
+func (e *LostError) Error() string {
+	if e.Other == nil {
+		return fmt.Sprintf("body %v: %v", e.ID, e.Own)
+	}
+	return fmt.Sprintf("body %v: %v; other nodes: %v", e.ID, e.Own, e.Other)
+}
+
+func (e *LostError) Unwrap() error { return e.Own }
+
+// Damage returns the first damage that was found in the file, or nil.
+func (g *Segment) Damage() error {
+	if err := g.damage.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// found returns its argument, and remembers it if it is damage.
+func (g *Segment) found(err error) error {
+	if errors.Is(err, ErrSegment) && g.damage.CompareAndSwap(nil, &err) && g.mender != nil {
+		g.mender.Damaged(g)
+	}
+	return err
+}
+
+// loadOwn reads a record from the file, and verifies its checksum.
+func (g *Segment) loadOwn(ahead readAhead, offset uint64, length uint32) ([]byte, error) {
+	if g.standIn != nil {
+		return nil, g.Damage()
+	}
+	b := ahead.read(g, offset, int(sumBytes+length))
+	if b == nil {
+		b = make([]byte, sumBytes+length)
+		if err := g.read(b, int64(offset)); err != nil {
+			return nil, g.found(fmt.Errorf("segment %s: %w", g.name, err))
+		}
+	}
+	data := b[sumBytes:]
+	if crc32.Checksum(data, castagnoli) != binary.BigEndian.Uint32(b) {
+		return nil, g.found(fmt.Errorf("%w %s: wrong checksum of the record at %d", ErrSegment, g.name, offset))
+	}
+	return data, nil
+}
+
+// fetch gets records from other nodes. The first one is e, which cannot be read here because of own.
+func (g *Segment) fetch(e *entry, own error, more []ID) ([][]byte, error) {
+	if g.mender == nil {
+		return nil, &LostError{ID: e.id(), Own: own}
+	}
+	records, err := g.mender.Fetch(append([]ID{e.id()}, more...))
+	if err == nil && !g.fits(e, records[0]) {
+		err = fmt.Errorf("their record has %d bytes, not %d", len(records[0]), e.length)
+	}
+	if err != nil {
+		return nil, &LostError{ID: e.id(), Own: own, Other: err}
+	}
+	return records, nil
+}
+
+// fits reports whether a record from another node can be that of e.
+func (g *Segment) fits(e *entry, data []byte) bool {
+	return data != nil && (g.standIn != nil || len(data) == int(e.length))
+}
+
+// Check reads all records and calls visit for each one, with an error if the record cannot be
+// read or has a wrong checksum. It stops when visit returns false.
+func (g *Segment) Check(visit func(id ID, length int, err error) bool) {
+	ahead := newReadAhead()
+	for c := g.marks[0]; c.ordinal < g.count; {
+		e := g.next(&c)
+		_, err := g.loadOwn(ahead, e.offset, e.length)
+		if !visit(e.id(), int(e.length), err) {
+			return
+		}
+	}
+}
+
+// CheckDirectory reads the directory from the file again, and returns an error if the next start could
+// not do so.
+func (g *Segment) CheckDirectory(files Files) error {
+	_, err := OpenSegment(files, g.name)
+	return g.found(err)
+}
+
+// Unreadable reads all bodies that are in files, and returns the IDs of the damaged ones. It asks
+// no other node. It calls progress after each record, and stops if that returns an error.
+func (v *View) Unreadable(progress func(bytes int) error) (ids []ID, err error) {
+	s := v.scan(0, moveAll)
+	for e, ok := s.next(); ok && err == nil; e, ok = s.next() {
+		if _, err = s.segments[0].loadOwn(s.ahead, e.offset, e.length); errors.Is(err, ErrSegment) {
+			ids, err = append(ids, e.id()), nil
+		}
+		if err == nil {
+			err = progress(int(e.length))
+		}
+	}
+	return ids, err
+}
+
+// Copy returns this node's record of an ID for another node. A file may still have the record of a
+// removed body, and a node that is behind needs it.
+func (s *Store) Copy(id ID) (Ref, error) {
+	if x := s.segment(id.Index); x != nil {
+		if e, ok := s.find(x, id.Index, id.Position); ok {
+			return Ref{segment: x.Segment, offset: e.offset, length: e.length}, nil
+		}
+	}
+	return s.Get(id.Index, id.Position)
+}

@@ -1,0 +1,239 @@
+package body
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// A node starts although the directory of a file is damaged, or the whole file is gone. It has three
+// ways to go on, and the name of the file proves the first two, because it has the checksums:
+//
+//  1. One wrong byte in the directory is corrected with the checksum.
+//  2. If all records are intact and live, the directory follows from them and the snapshot's IDs.
+//  3. A stand-in takes the place of the segment. It has the IDs from the snapshot, but neither
+//     records nor their attributes: these come from other nodes.
+//
+// In each case the segment has Damage, so that its owner writes the file again.
+
+// standIn is the part of a segment that has no usable directory.
+type standIn struct {
+	claims     []claim       // until Store.Claimed
+	attributes map[ID][]byte // learned from other nodes; used by the owner of the store only
+}
+
+// claim is a reference of a restored message to its body.
+type claim struct {
+	ID
+	size uint32 // of headers and body
+}
+
+// ErrAttributes means that the attributes of a body are not known, because its file is damaged.
+var ErrAttributes = errors.New("the attributes of a damaged body are not known")
+
+// OpenDamaged is like OpenSegment, but also returns a segment for a file with message bodies that is
+// damaged or missing, and for an index file whose directory can be corrected.
+func OpenDamaged(files Files, name string) (*Segment, error) {
+	g, damage := OpenSegment(files, name)
+	n, valid := parseName(name)
+	if !errors.Is(damage, ErrSegment) || !valid {
+		return g, damage
+	}
+	g = &Segment{name: name, magic: segmentMagic, first: n.first, last: n.last}
+	if IsIndexFile(name) {
+		g.magic = indexMagic
+	}
+	g.useMender(files)
+	g.damage.Store(&damage)
+	var err error
+	if g.file, g.size, err = files.Open(name); err == nil {
+		err = g.correct(n.sum)
+	}
+	if err == nil {
+		return g, nil
+	}
+	if err = asDamage(err); !errors.Is(err, ErrSegment) {
+		return nil, fmt.Errorf("segment %s: %w", name, err)
+	}
+	if IsIndexFile(name) {
+		return nil, damage
+	}
+	g.standIn = &standIn{attributes: make(map[ID][]byte)}
+	return g, nil
+}
+
+// correct reads a directory that has at most one wrong byte. sum is its right checksum.
+func (g *Segment) correct(sum uint32) error {
+	var foot [segmentFoot]byte
+	if g.size < segmentHead+segmentFoot {
+		return ErrSegment
+	}
+	if err := g.read(foot[:], g.size-segmentFoot); err != nil {
+		return err
+	}
+	err := g.correctFrom(g.size-segmentFoot-directoryBytes(foot[:]), sum)
+	if !errors.Is(err, ErrSegment) {
+		return err
+	}
+	end, err := g.readRecords(func([]byte) bool { return true }) // the wrong byte may be in the foot
+	if err != nil {
+		return err
+	}
+	return g.correctFrom(end, sum)
+}
+
+// correctedMax limits the memory for a directory whose length may be wrong.
+const correctedMax = 64 << 20
+
+// correctFrom tries a directory that begins at an offset.
+func (g *Segment) correctFrom(from int64, sum uint32) error {
+	if from < segmentHead || from > g.size-segmentFoot || g.size-from > correctedMax {
+		return ErrSegment
+	}
+	tail := make([]byte, g.size-from)
+	if err := g.read(tail, from); err != nil {
+		return err
+	}
+	summed := tail[:len(tail)-sumBytes]
+	binary.BigEndian.PutUint32(tail[len(summed):], sum)
+	try := func() bool {
+		found := &Segment{magic: g.magic, size: g.size}
+		if found.readTail(tail) != nil || found.name != g.name {
+			return false
+		}
+		g.setDirectory(found.directory, found.foot)
+		return true
+	}
+	// The difference of the checksums depends only on the error. Going back through the bytes, it
+	// shrinks to one byte at the position of the error, and is then the error itself.
+	difference := crc32.Checksum(summed, castagnoli) ^ sum
+	if difference == 0 && try() {
+		return nil
+	}
+	for i := len(summed) - 1; i >= 0 && difference != 0; i-- {
+		for range 8 {
+			if difference>>31 != 0 {
+				difference = (difference^crc32.Castagnoli)<<1 | 1
+			} else {
+				difference <<= 1
+			}
+		}
+		if difference < 1<<8 {
+			if summed[i] ^= byte(difference); try() {
+				return nil
+			}
+			summed[i] ^= byte(difference)
+		}
+	}
+	return ErrSegment
+}
+
+// readRecords reads the records without the directory, by their own lengths, while they are intact
+// and visit returns true. It returns where the last of them ends.
+func (g *Segment) readRecords(visit func(data []byte) bool) (end int64, _ error) {
+	end = segmentHead
+	in := bufio.NewReaderSize(io.NewSectionReader(g.file, end, max(0, g.size-end)), partBytes)
+	var b []byte
+	for {
+		head, err := in.Peek(sumBytes + 4) // a record begins with its length
+		if err == nil {
+			length := binary.BigEndian.Uint32(head[sumBytes:])
+			if length < record.HeadSize || length > record.Max {
+				return end, nil
+			}
+			b = slices.Grow(b[:0], sumBytes+int(length))[:sumBytes+length]
+			_, err = io.ReadFull(in, b)
+		}
+		if err != nil {
+			if err = asDamage(err); errors.Is(err, ErrSegment) {
+				err = nil
+			}
+			return end, err
+		}
+		if crc32.Checksum(b[sumBytes:], castagnoli) != binary.BigEndian.Uint32(b) || !visit(b[sumBytes:]) {
+			return end, nil
+		}
+		end += int64(len(b))
+	}
+}
+
+// restoreDirectory makes the directory from the records and the IDs of the live ones. It reports
+// whether the result is the directory that the file had.
+func (g *Segment) restoreDirectory(claims []claim) (bool, error) {
+	if g.file == nil {
+		return false, nil
+	}
+	w, err := newSegmentWriter(io.Discard, segmentMagic)
+	if err != nil {
+		return false, err
+	}
+	_, err = g.readRecords(func(data []byte) bool {
+		if len(claims) == 0 || w.add(claims[0].Index, claims[0].Position, data) != nil {
+			return false
+		}
+		claims = claims[1:]
+		return true
+	})
+	if err != nil || len(claims) > 0 {
+		return false, err
+	}
+	found, err := w.finish()
+	if err != nil || found.name != g.name {
+		return false, err
+	}
+	g.standIn, g.size = nil, found.size
+	g.setDirectory(found.directory, found.foot)
+	return true, nil
+}
+
+// recordOverhead is the guess of how much longer a record is than its headers and body.
+const recordOverhead = 256
+
+// fill gives a stand-in a directory, and returns the claims to its bodies.
+func (g *Segment) fill() ([]claim, error) {
+	claims := g.standIn.claims
+	g.standIn.claims = nil
+	slices.SortFunc(claims, func(a, b claim) int { return a.Compare(b.ID) })
+	once := slices.CompactFunc(slices.Clone(claims), func(a, b claim) bool { return a.ID == b.ID })
+	if ok, err := g.restoreDirectory(once); ok || err != nil {
+		return claims, err
+	}
+	var w directoryWriter
+	w.end.end = segmentHead
+	for _, c := range once {
+		w.add(c.Index, c.Position, int(c.size)+recordOverhead, nil)
+	}
+	g.id, g.directory = lastSegment.Add(1), w.directory
+	return claims, nil
+}
+
+// HasStandIns reports whether the attributes of some bodies may not be known.
+func (s *Store) HasStandIns() bool { return s.standIns > 0 }
+
+// LacksAttributes reports whether Attributes would return ErrAttributes.
+func (s *Store) LacksAttributes(id ID) bool {
+	return s.HasStandIns() && errors.Is(s.Attributes(id.Index, id.Position, new(record.Info)), ErrAttributes)
+}
+
+// Learn stores the attributes of a body that lacks them, from another node's record. Without a
+// record, the body has none from now on. Then the state may differ from that of other replicas.
+func (s *Store) Learn(id ID, data []byte) (err error) {
+	x := s.segment(id.Index)
+	if x == nil || x.standIn == nil {
+		return nil
+	}
+	var attributes []byte
+	if data != nil {
+		attributes, err = record.AppendAttributes(nil, data, ruled)
+	}
+	if err == nil {
+		x.standIn.attributes[id] = attributes
+	}
+	return err
+}

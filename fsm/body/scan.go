@@ -1,0 +1,142 @@
+package body
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"io"
+)
+
+// scan reads the live records of a range of entries from segments, in order. Damaged records come
+// from other nodes.
+type scan struct {
+	segments    []*stored // the first one is being read
+	from, until uint64
+	at          cursor
+
+	ahead   readAhead
+	fetched map[ID][]byte // records that came with the last damaged one
+	batch   int           // how many are requested with the next one
+}
+
+// fetchMax is the number of records that are requested from other nodes at once.
+const fetchMax = 4096
+
+func newScan(segments []*stored, from, until uint64) *scan {
+	return &scan{segments: segments, from: from, until: until, ahead: newReadAhead()}
+}
+
+// overlapping returns the segments that have entries of a range.
+func (v *View) overlapping(from, until uint64) (all []*stored) {
+	v.segments.Ascend(from, func(_ uint64, x *stored) bool {
+		if x.first <= until {
+			all = append(all, x)
+		}
+		return x.last < until
+	})
+	return all
+}
+
+func (v *View) scan(from, until uint64) *scan {
+	return newScan(v.overlapping(from, until), from, until)
+}
+
+// next returns the next record of segments[0], without reading it.
+func (s *scan) next() (e entry, ok bool) {
+	for ; len(s.segments) > 0; s.segments, s.at = s.segments[1:], (cursor{}) {
+		x := s.segments[0]
+		if s.at.ordinal == 0 {
+			s.at = x.marks[0]
+		}
+		s.at = x.each(s.at, func(e *entry) bool { return e.index < s.from })
+		if s.at.ordinal < x.count {
+			e = x.next(&s.at)
+			return e, e.index <= s.until
+		}
+	}
+	return e, false
+}
+
+// load returns the verified bytes of the record that next has returned.
+func (s *scan) load(e *entry) ([]byte, error) {
+	x := s.segments[0]
+	if data := s.fetched[e.id()]; x.fits(e, data) {
+		return data, nil
+	}
+	data, err := x.loadOwn(s.ahead, e.offset, e.length)
+	if err == nil {
+		return data, nil
+	}
+	// Damage is mostly one record or a whole file. So each request is larger than the one before.
+	var more []ID
+	x.each(s.at, func(e *entry) bool {
+		if len(more) < s.batch {
+			more = append(more, e.id())
+		}
+		return len(more) < s.batch
+	})
+	s.batch = min(2*s.batch+1, fetchMax-1)
+	records, err := x.fetch(e, err, more)
+	if err != nil {
+		return nil, err
+	}
+	s.fetched = make(map[ID][]byte, len(records))
+	for i, data := range records[1:] {
+		s.fetched[more[i]] = data
+	}
+	return records[0], nil
+}
+
+// pieces is a reader of the slices that a function returns. The function ends with io.EOF.
+type pieces struct {
+	next func() ([][]byte, error)
+	rest [][]byte
+	err  error
+}
+
+func (r *pieces) Read(p []byte) (n int, _ error) {
+	for n < len(p) {
+		if len(r.rest) == 0 {
+			if r.err != nil {
+				return n, r.err
+			}
+			r.rest, r.err = r.next()
+			continue
+		}
+		k := copy(p[n:], r.rest[0])
+		if n, r.rest[0] = n+k, r.rest[0][k:]; len(r.rest[0]) == 0 {
+			r.rest = r.rest[1:]
+		}
+	}
+	return n, nil
+}
+
+// Reader returns a reader of the file as it was written, so that no copy has the damage of this
+// one. The directory comes from memory, each record is verified, and damaged records come from
+// other nodes.
+func (g *Segment) Reader() io.Reader {
+	var s *scan // made with the first read, because a transfer has the readers of all files
+	var sum [sumBytes]byte
+	var two [2][]byte
+	return &pieces{next: func() ([][]byte, error) {
+		switch {
+		case g.standIn != nil:
+			return nil, fmt.Errorf("copy of a file that is not mended yet: %w", g.Damage())
+		case s == nil:
+			s = newScan([]*stored{allLive(g)}, 0, moveAll)
+			return [][]byte{appendHead(nil, g.magic)}, nil
+		}
+		e, ok := s.next()
+		if !ok {
+			s = &scan{}
+			return [][]byte{g.data, g.attributes, g.foot}, io.EOF
+		}
+		data, err := s.load(&e)
+		if err != nil {
+			return nil, err
+		}
+		binary.BigEndian.PutUint32(sum[:], crc32.Checksum(data, castagnoli))
+		two = [2][]byte{sum[:], data}
+		return two[:], nil
+	}}
+}

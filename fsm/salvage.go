@@ -1,0 +1,138 @@
+package fsm
+
+import (
+	"io"
+	"math"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Salvage is like Restore, but also accepts files with bodies that are damaged or missing. The state
+// has all messages. Before each entry, the caller must let the bodies learn the attributes that
+// LackedBy returns.
+func Salvage(r io.Reader, files body.Files) (*State, error) {
+	return restore(r, files, body.OpenDamaged)
+}
+
+// LackedAttributes returns the bodies of those messages whose attributes are not known.
+func (s *View) LackedAttributes(items []api.AmendItem) (ids []body.ID) {
+	for _, it := range items {
+		if id := (body.ID{Index: it.Index, Position: it.Position}); s.bodies.LacksAttributes(id) {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// LackedBy returns the bodies whose attributes an entry may need, and that are not known. Only the
+// commands of operators read attributes after a publish.
+func (s *View) LackedBy(entry []byte) (ids []body.ID) {
+	if !s.bodies.HasStandIns() {
+		return nil
+	}
+	_, commands, _ := command.DecodeEntry(entry) // Apply returns the error
+	for _, c := range commands {
+		if amend, ok := c.(*command.Amend); ok {
+			ids = append(ids, s.LackedAttributes(amend.Items)...)
+		}
+	}
+	return ids
+}
+
+// LostMessages are the messages of a queue whose bodies are lost.
+type LostMessages struct {
+	Queue string
+	IDs   []api.MessageID // ascending
+}
+
+func isLost(lost []body.ID, index uint64, position uint32) bool {
+	_, found := slices.BinarySearchFunc(lost, body.ID{Index: index, Position: position}, body.ID.Compare)
+	return found
+}
+
+// MessagesOf returns the messages that have one of the bodies, whose IDs must ascend.
+func (s *View) MessagesOf(lost []body.ID) (all []LostMessages) {
+	if len(lost) == 0 {
+		return nil
+	}
+	s.queues.Scan(func(_ uint64, q *queue) bool {
+		var ids []body.ID
+		s.Messages(q.name, func(m MessageInfo) bool {
+			if isLost(lost, m.ID.Index, m.ID.Position) {
+				ids = append(ids, body.ID{Index: m.ID.Index, Position: m.ID.Position})
+			}
+			return true
+		})
+		slices.SortFunc(ids, body.ID.Compare)
+		l := LostMessages{Queue: q.name}
+		for _, id := range ids {
+			l.IDs = append(l.IDs, api.MessageID{Group: s.group, Index: id.Index, Position: id.Position})
+		}
+		if len(ids) > 0 {
+			all = append(all, l)
+		}
+		return true
+	})
+	return all
+}
+
+// GiveUp deletes the messages that have one of the bodies, whose IDs must ascend. It is for a state
+// that StartNewCluster has returned, which has no leases and no requests.
+func GiveUp(s *State, lost []body.ID) error {
+	if len(lost) == 0 {
+		return nil
+	}
+	bounds := s.bounds
+	s.bounds.Collect = math.MaxInt // messages of purged queues may have lost bodies too
+	defer func() { s.bounds = bounds }()
+	s.work.begin(nil, s.bounds)
+	for _, incarnation := range s.queues.Keys() {
+		q := s.queue(incarnation)
+		for _, x := range q.lostMessages(lost) {
+			s.takeOut(q, x.place, &x.message, x.at)
+			q.purged++
+			s.endMessage(q, x.place, &x.message, api.CodeDeadLettered)
+		}
+	}
+	s.endEntry()
+	s.work.release()
+	if s.broken != nil {
+		return s.broken
+	}
+	return s.Check()
+}
+
+// located is a message with the part of its queue that has it.
+type located struct {
+	message
+	place uint64
+	at    held
+}
+
+// lostMessages returns the messages that no consumer holds, and that have one of the bodies.
+func (h *messages) lostMessages(lost []body.ID) (all []located) {
+	in := func(at held) func(uint64, message) bool {
+		return func(place uint64, m message) bool {
+			if isLost(lost, m.index, m.position) {
+				all = append(all, located{m, place, at})
+			}
+			return true
+		}
+	}
+	h.eachPackedList(func(subqueue uint32, l *packedList) bool {
+		add := in(heldPacked)
+		l.each(func(place uint64, p packed) bool {
+			m := p.message()
+			m.subqueue = subqueue
+			return add(place, m)
+		})
+		return true
+	})
+	h.eachReturned(in(heldReturned))
+	h.waiting.Scan(in(heldWaiting))
+	h.parked.Scan(in(heldParked))
+	return all
+}

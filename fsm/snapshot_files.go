@@ -1,0 +1,94 @@
+package fsm
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// A snapshot of format 2 begins with the names of its files: those with bodies in the order of their
+// entries, and then the index files. Nothing else in it depends on which file has a body.
+
+// segmentOpener is body.OpenSegment or body.OpenDamaged.
+type segmentOpener func(files body.Files, name string) (*body.Segment, error)
+
+func (f *frameWriter) segment(name string) {
+	if f.item(tagSegment) {
+		f.b = wire.AppendString(f.b, name)
+	}
+}
+
+// segment opens a segment.
+func (x *restorer) segment(c *wire.Cursor) error {
+	name := c.String()
+	if c.Err() != nil {
+		return c.Err()
+	}
+	if x.files == nil {
+		return fmt.Errorf("segment %s: no files", name)
+	}
+	g, err := x.open(x.files, name)
+	if err != nil {
+		return err
+	}
+	if body.IsIndexFile(name) {
+		x.indexFiles = append(x.indexFiles, g)
+		return nil
+	}
+	return x.s.bodies.Attach(g)
+}
+
+// SegmentNames returns the names of the segments that a snapshot needs, index files included.
+func SegmentNames(r io.Reader) ([]string, error) {
+	f, err := newFrameReader(r)
+	if err != nil || f.format == formatBodies {
+		return nil, err
+	}
+	return f.segmentNames()
+}
+
+// segmentNames reads the frames with names, and the one after them.
+func (f *frameReader) segmentNames() (names []string, _ error) {
+	for {
+		tag, payload, err := f.next()
+		if err != nil || tag != tagSegment {
+			return names, err
+		}
+		for c := wire.NewCursor(payload); c.Left() > 0; {
+			name := c.String()
+			if c.Err() != nil {
+				return names, fmt.Errorf("%w: %w", ErrSnapshot, c.Err())
+			}
+			names = append(names, name)
+		}
+	}
+}
+
+// WithBodyFiles returns a snapshot of format 2 with other names of files with bodies, and its new
+// size. These files must have all its bodies.
+func WithBodyFiles(snapshot io.Reader, size int64, names []string) (io.Reader, int64, error) {
+	in := &io.LimitedReader{R: snapshot, N: size}
+	f, err := newFrameReader(in)
+	if err != nil {
+		return nil, 0, err
+	}
+	if f.format != formatSegments {
+		return nil, 0, fmt.Errorf("%w: format %d names no files", ErrSnapshot, f.format)
+	}
+	old, err := f.segmentNames()
+	if err != nil {
+		return nil, 0, err
+	}
+	var begin bytes.Buffer
+	w := newFrameWriter(&begin, formatSegments)
+	for _, name := range slices.Concat(names, slices.DeleteFunc(old, func(name string) bool { return !body.IsIndexFile(name) })) {
+		w.segment(name)
+	}
+	w.flush()
+	w.put(f.b)
+	return io.MultiReader(&begin, in), w.n + in.N, nil
+}
