@@ -110,6 +110,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot use its changed certificates or keys"
 
+      - alert: FerryFilesDamaged
+        expr: ferry_cluster_body_files_damaged > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged messages that it cannot get from another node"
+
       # The second half finds a counter that did not exist an hour ago.
       - alert: FerryReplicasDiffer
         expr: |

@@ -166,7 +166,12 @@ tests:
     interval: 1m
     input_series:
       - {series: 'ferry_cluster_digest_mismatches_total{job="ferry",instance="n1",group="0",node="n3"}', values: '_x10 1x120'}
+      - {series: 'ferry_cluster_body_files_damaged{job="ferry",instance="n1",group="0"}', values: '0 1 0x8 1x20 0x100'}
     alert_rule_test:
+      - {eval_time: 9m, alertname: FerryFilesDamaged, exp_alerts: []}
+      - eval_time: 20m
+        alertname: FerryFilesDamaged
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0", instance: n1}, exp_annotations: {summary: "n1 has damaged messages that it cannot get from another node"}}]
       - {eval_time: 9m, alertname: FerryReplicasDiffer, exp_alerts: []}
       - eval_time: 15m
         alertname: FerryReplicasDiffer
