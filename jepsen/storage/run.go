@@ -45,10 +45,11 @@ const heartbeat = 400 * time.Millisecond
 // run is one run in progress.
 type run struct {
 	Options
-	site    *site
-	stock   *workload.Stock
-	history *history.Run
-	rested  time.Duration // the part of restsIn that is used up
+	site     *site
+	stock    *workload.Stock
+	history  *history.Run
+	replicas []history.Replica // when the cluster was whole last
+	rested   time.Duration     // the part of restsIn that is used up
 }
 
 // Run makes a run in the lab. It returns the history also after an error, which ends the run early.
@@ -124,7 +125,7 @@ func bounded(ctx context.Context, within time.Duration, f func(context.Context) 
 
 // heal waits until the cluster is whole, and records that it is stuck otherwise.
 func (r *run) heal(ctx context.Context) (err error) {
-	if r.history.Replicas, err = r.site.heal(ctx); err != nil && ctx.Err() == nil {
+	if r.replicas, err = r.site.heal(ctx); err != nil && ctx.Err() == nil {
 		r.history.Storage.Stuck = err.Error()
 	}
 	return err
@@ -252,5 +253,7 @@ func (r *run) drain(ctx context.Context) error {
 		return err
 	}
 	r.history.Drained = r.Recorder.Now()
-	return r.heal(ctx)
+	err = r.heal(ctx)
+	r.history.Replicas = r.replicas
+	return err
 }
