@@ -19,7 +19,7 @@ import (
 type guard struct {
 	poison   *poison
 	deadline time.Duration
-	fatalAny bool // every error of a write is fatal; of a read, only errors of the system
+	fatal    func(error) bool // reports whether an error poisons the store
 
 	jobs chan *job
 	stop chan struct{}
@@ -32,21 +32,22 @@ type job struct {
 	done chan error // buffered, so that a late worker never blocks
 }
 
-// newWriteGuard has one worker, so that writes keep their order.
+// newWriteGuard has one worker, so that writes keep their order. Every error is fatal, except that
+// of a write which has changed nothing.
 func newWriteGuard(p *poison, deadline time.Duration) *guard {
-	return newGuard(p, deadline, 1, true)
+	return newGuard(p, deadline, 1, func(err error) bool { return !errors.Is(err, ErrNoRoom) })
 }
 
 func newReadGuard(p *poison, deadline time.Duration) *guard {
-	return newGuard(p, deadline, readWorkers, false)
+	return newGuard(p, deadline, readWorkers, isIO)
 }
 
 // readWorkers is the number of concurrent reads. With more than one, a follower that
 // catches up does not wait for each fsync of the log.
 const readWorkers = 4
 
-func newGuard(p *poison, deadline time.Duration, workers int, fatalAny bool) *guard {
-	g := &guard{poison: p, deadline: deadline, fatalAny: fatalAny, jobs: make(chan *job), stop: make(chan struct{})}
+func newGuard(p *poison, deadline time.Duration, workers int, fatal func(error) bool) *guard {
+	g := &guard{poison: p, deadline: deadline, fatal: fatal, jobs: make(chan *job), stop: make(chan struct{})}
 	for range workers {
 		g.wg.Go(g.work)
 	}
@@ -116,7 +117,7 @@ func (g *guard) checkResult(op string, err error) error {
 	if err == nil || errors.Is(err, raft.ErrLogNotFound) || errors.Is(err, ErrNotFound) {
 		return err // unwrapped: raft compares these with ==
 	}
-	if g.fatalAny || isIO(err) {
+	if g.fatal(err) {
 		err = fmt.Errorf("%s: %w", op, err)
 		g.poison.Fail(err)
 	}

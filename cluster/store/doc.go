@@ -23,6 +23,9 @@
 //
 // Invariants:
 //   - A vote is granted only after the watermark and the vote are durable.
+//   - A lack of space, open files or memory is never damage. A snapshot or a body file that
+//     fails because of it is discarded, and the store stays usable. On a full disk, writes
+//     use the Reserve of the data folder; after that, the log returns ErrNoRoom.
 //   - After a store has failed or hung, this process never uses it again. The content
 //     of the disk is then unknown, and only a restart reads it.
 //   - A replica that has lost an acknowledged entry or a vote does not start: Open

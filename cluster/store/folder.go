@@ -1,6 +1,8 @@
 package store
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -8,10 +10,12 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/internal/hclogger"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // syncDir makes the file names in a folder durable. Without it, a file can be missing
@@ -100,9 +104,11 @@ const (
 // complete snapshot or a folder that Sweep removes.
 type folderSnapshots struct {
 	*raft.FileSnapshotStore
-	dir     string
-	syncDir func(string) error
-	logger  *slog.Logger
+	dir      string
+	retained int
+	syncDir  func(string) error
+	logger   *slog.Logger
+	reserve  *Reserve
 }
 
 func openFolderSnapshots(o Options) (*folderSnapshots, error) {
@@ -114,13 +120,56 @@ func openFolderSnapshots(o Options) (*folderSnapshots, error) {
 		return nil, err
 	}
 	dir := filepath.Join(o.Dir, snapshotsFolder)
-	s := &folderSnapshots{FileSnapshotStore: files, dir: dir, syncDir: o.hooks.syncDir, logger: o.Logger}
+	s := &folderSnapshots{FileSnapshotStore: files, dir: dir, retained: o.SnapshotsRetained, syncDir: o.hooks.syncDir, logger: o.Logger, reserve: o.Reserve}
 	return s, s.hideDamaged()
+}
+
+// List implements raft.SnapshotStore. The library skips a snapshot whose metadata it cannot open,
+// also for lack of open files. The snapshot would then count as lost, and its body files as unused.
+func (s *folderSnapshots) List() ([]*raft.SnapshotMeta, error) {
+	entries, err := os.ReadDir(s.dir)
+	if err != nil {
+		return nil, err
+	}
+	var metas []*raft.SnapshotMeta
+	for _, e := range entries {
+		if !e.IsDir() || filepath.Ext(e.Name()) == tmpSuffix {
+			continue
+		}
+		raw, err := os.ReadFile(filepath.Join(s.dir, e.Name(), snapshotMeta))
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+		meta := new(raft.SnapshotMeta)
+		if json.Unmarshal(raw, meta) == nil && meta.Version >= raft.SnapshotVersionMin && meta.Version <= raft.SnapshotVersionMax {
+			metas = append(metas, meta)
+		}
+	}
+	slices.SortFunc(metas, func(a, b *raft.SnapshotMeta) int { // as the library, which removes the last ones
+		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
+	})
+	return metas[:min(len(metas), s.retained)], nil
+}
+
+// RemoveBefore removes the snapshots that end before index. A snapshot loses its metadata first,
+// so that Sweep finishes an interrupted removal.
+func (s *folderSnapshots) RemoveBefore(index uint64) error {
+	if err := s.ReapSnapshots(); err != nil {
+		return err
+	}
+	metas, err := s.List()
+	for _, m := range metas {
+		if folder := filepath.Join(s.dir, m.ID); m.Index < index && err == nil {
+			err = errors.Join(os.RemoveAll(filepath.Join(folder, snapshotMeta)), os.RemoveAll(folder))
+		}
+	}
+	return err
 }
 
 // Create implements raft.SnapshotStore.
 func (s *folderSnapshots) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
+	s.reserve.ensure(0, forSnapshots)
 	tmp, err := os.MkdirTemp(s.dir, "new-*"+tmpSuffix)
 	if err != nil {
 		return nil, err
@@ -163,6 +212,7 @@ func (k *folderSink) create(version raft.SnapshotVersion, index, term uint64, co
 func (k *folderSink) folder() string { return filepath.Join(k.tmp, snapshotsFolder, k.ID()) }
 
 func (k *folderSink) Write(p []byte) (int, error) {
+	k.store.reserve.ensure(int64(len(p)), forSnapshots)
 	n, err := k.SnapshotSink.Write(p)
 	if k.dirty += n; err == nil && k.dirty >= flushEvery {
 		k.dirty = 0
@@ -175,12 +225,13 @@ func (k *folderSink) Write(p []byte) (int, error) {
 // afterwards, and does not remove older snapshots: ReapSnapshots does.
 func (k *folderSink) Prepare() error {
 	k.prepared = true
+	k.store.reserve.ensure(0, forSnapshots)
+	if err := k.SnapshotSink.Close(); err != nil {
+		return err
+	}
 	state := k.state
 	k.state = nil
 	if err := state.Close(); err != nil {
-		return err
-	}
-	if err := k.SnapshotSink.Close(); err != nil {
 		return err
 	}
 	return sumSnapshot(k.folder(), k.store.syncDir)
@@ -198,12 +249,14 @@ func (k *folderSink) Close() error {
 		}
 	}
 	k.over = true
-	if err := os.Rename(k.folder(), filepath.Join(k.store.dir, k.ID())); err != nil {
+	visible := filepath.Join(k.store.dir, k.ID())
+	if err := os.Rename(k.folder(), visible); err != nil {
 		return errors.Join(err, os.RemoveAll(k.tmp))
 	}
-	if err := errors.Join(k.store.syncDir(k.store.dir), os.RemoveAll(k.tmp)); err != nil {
-		return err
+	if err := k.store.syncDir(k.store.dir); err != nil { // a snapshot that may not be durable must not be listed
+		return errors.Join(err, os.Rename(visible, k.folder()), os.RemoveAll(k.tmp))
 	}
+	_ = os.RemoveAll(k.tmp) // it is empty; else Sweep removes it
 	if reap {
 		return k.store.ReapSnapshots()
 	}
@@ -216,11 +269,14 @@ func (k *folderSink) Cancel() error {
 		return nil
 	}
 	k.over = true
-	var err error
-	if k.state != nil {
-		err = k.state.Close()
+	err := k.SnapshotSink.Cancel()
+	if shortage.Is(err) { // it has tried to complete the file
+		err = nil
 	}
-	return errors.Join(err, k.SnapshotSink.Cancel(), os.RemoveAll(k.tmp))
+	if k.state != nil { // after an error the library leaves its file open, which would keep the space
+		err = errors.Join(err, k.state.Truncate(0), k.state.Close())
+	}
+	return errors.Join(err, os.RemoveAll(k.tmp))
 }
 
 // raft.FileSnapshotStore has a checksum of a snapshot's state, but none of its

@@ -24,6 +24,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // Open opens or creates the stores in opts.Dir and verifies them. It returns
@@ -90,7 +91,7 @@ func (d folderDisk) OpenStable() (StableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return boltStable{db}, nil
+	return reservedStable{boltStable{db}, d.o.Reserve}, nil
 }
 
 // OpenLog implements Disk.
@@ -99,7 +100,17 @@ func (d folderDisk) OpenLog(background Failures) (LogFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b, nil
+	return &reservedLog{backend: b, reserve: d.o.Reserve}, nil
+}
+
+// LogBytes returns the size of the files of the log.
+func (s *Store) LogBytes() int64 {
+	bytes := fileSize(filepath.Join(s.opts.Dir, boltFile))
+	segments, _ := os.ReadDir(filepath.Join(s.opts.Dir, walFolder)) // the log has them in one place only
+	for _, e := range segments {
+		bytes += fileSize(filepath.Join(s.opts.Dir, walFolder, e.Name()))
+	}
+	return bytes
 }
 
 // OpenSnapshots implements Disk.
@@ -111,7 +122,7 @@ func (d folderDisk) OpenBodies() (body.Files, error) {
 	if err != nil {
 		return nil, err
 	}
-	return b, nil
+	return reservedBodies{b, d.o.Reserve}, nil
 }
 
 // Sweep implements Disk.
@@ -240,7 +251,7 @@ func (b backend) Close() error { return b.close() }
 
 func openBackend(o Options, p Failures) (backend, error) {
 	if o.LogStore == LogStoreBolt {
-		db, err := openBolt(filepath.Join(o.Dir, boltFile), o)
+		db, err := openBoltLog(filepath.Join(o.Dir, boltFile), o)
 		if err != nil {
 			return backend{}, err
 		}
@@ -288,7 +299,7 @@ var damagedErrors = []error{
 // openError returns the error for a file that a library cannot open: ErrDataLost if the
 // data is damaged or missing, otherwise the error of the system.
 func openError(what string, err error) error {
-	if slices.ContainsFunc(damagedErrors, func(known error) bool { return errors.Is(err, known) }) {
+	if !shortage.Is(err) && slices.ContainsFunc(damagedErrors, func(known error) bool { return errors.Is(err, known) }) {
 		return fmt.Errorf("%w: open %s: %w", ErrDataLost, what, err)
 	}
 	return fmt.Errorf("open %s: %w", what, err)
@@ -301,7 +312,7 @@ func openWAL(o Options, p Failures) (backend, error) {
 	}
 	files := newWalFS(o, p.Fail)
 	segments := segment.NewFiler(dir, files)
-	meta := &walMeta{segments: segments, segmentBytes: o.SegmentBytes, fail: p.Fail}
+	meta := &walMeta{segments: segments, segmentBytes: o.SegmentBytes, fail: p.Fail, reserve: o.Reserve}
 	log := walLog{codec: new(walCodec)}
 	err := safely(func() (err error) {
 		log.WAL, err = wal.Open(dir,

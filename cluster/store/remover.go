@@ -1,7 +1,9 @@
 package store
 
 import (
+	"cmp"
 	"os"
+	"path/filepath"
 	"sync"
 	"time"
 )
@@ -11,21 +13,29 @@ import (
 // The system frees a removed file when it is closed, or when the process ends. The zero value is
 // ready for use.
 type remover struct {
-	running sync.WaitGroup
+	filesMax int // 0: DefaultRemovedMax
+	running  sync.WaitGroup
 
 	mu      sync.Mutex
 	files   []*os.File // including the one that is being closed
 	closing bool
 }
 
+// DefaultRemovedMax is the number of removed files that wait to be freed. Further files are freed
+// at once.
+const DefaultRemovedMax = 24
+
 const (
-	removedMax      = 24 // further files are freed at once
+	removeAtOnce    = 512 << 20 // with less free space, no file waits
 	removePauseMax  = 500 * time.Millisecond
 	removePauseTime = 15 // a pause is this many times as long as the work before it
 )
 
 // remove calls unlink, which removes the file at path.
 func (r *remover) remove(path string, unlink func() error) error {
+	if freeBytes(filepath.Dir(path)) < removeAtOnce {
+		return unlink()
+	}
 	f, notOpen := os.Open(path)
 	err := unlink()
 	if notOpen == nil && !r.add(f) {
@@ -37,7 +47,7 @@ func (r *remover) remove(path string, unlink func() error) error {
 func (r *remover) add(f *os.File) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closing || len(r.files) == removedMax {
+	if r.closing || len(r.files) == cmp.Or(r.filesMax, DefaultRemovedMax) {
 		return false
 	}
 	if r.files = append(r.files, f); len(r.files) == 1 {

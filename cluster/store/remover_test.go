@@ -13,13 +13,13 @@ func TestRemovedFilesLoseTheirNamesAtOnceAndAreClosed(t *testing.T) {
 	var r remover
 	var open []*os.File
 	dir := t.TempDir()
-	for i := range 3 * removedMax {
+	for i := range 3 * DefaultRemovedMax {
 		path := filepath.Join(dir, fmt.Sprint(i))
 		require.NoError(t, os.WriteFile(path, []byte("x"), 0o600))
 		require.NoError(t, r.remove(path, func() error { return os.Remove(path) }))
 		require.NoFileExists(t, path)
 		r.mu.Lock()
-		require.LessOrEqual(t, len(r.files), removedMax)
+		require.LessOrEqual(t, len(r.files), DefaultRemovedMax)
 		open = append(open, r.files...)
 		r.mu.Unlock()
 	}

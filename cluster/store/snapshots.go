@@ -96,10 +96,22 @@ func (s *snapshots) ReapSnapshots() error {
 	return nil
 }
 
-// failed wraps the error, and poisons the store if it is an error of the system.
+// RemoveBefore removes the snapshots that end before index.
+func (s *snapshots) RemoveBefore(index uint64) error {
+	r, ok := s.SnapshotStore.(interface{ RemoveBefore(uint64) error })
+	if !ok {
+		return nil
+	}
+	if err := r.RemoveBefore(index); err != nil {
+		return s.failed("remove old snapshots", err)
+	}
+	return nil
+}
+
+// failed wraps the error, and poisons the store if the disk has failed.
 func (s *snapshots) failed(op string, err error) error {
 	err = fmt.Errorf("%s: %w", op, err)
-	if isIO(err) {
+	if isDiskFault(err) {
 		s.poison.Fail(err)
 	}
 	return err

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 const watermarkFile = "watermark"
@@ -65,7 +66,7 @@ func (s *Store) open() error {
 	if err != nil {
 		return err
 	}
-	s.bodies = bodies{files, newGuard(s.poison, s.opts.Deadline, bodyWorkers, false)}
+	s.bodies = bodies{files, newGuard(s.poison, s.opts.Deadline, bodyWorkers, isDiskFault)}
 	if err := s.openLog(promised); err != nil {
 		return err
 	}
@@ -111,7 +112,7 @@ func (s *Store) openLog(promised mark) error {
 		log = s.sliced
 	}
 	log = &checksumLog{LogStore: log, poison: s.poison}
-	s.log = &watermarkLog{LogStore: log, mark: s.mark, snapshots: s.snaps}
+	s.log = &watermarkLog{LogStore: log, mark: s.mark, snapshots: s.snaps, reserve: s.opts.Reserve}
 	end, err := verify(s.log, s.snaps.lastIndex(), promised, &s.log.found, s.opts.Logger)
 	if err != nil {
 		return err
@@ -219,6 +220,14 @@ const (
 // DefaultSegmentBytes is the size of the files that hold the log.
 const DefaultSegmentBytes = 64 << 20
 
+// segmentsFree is how many times its size must be free, so that a segment is allocated in advance.
+// Otherwise it grows with each write, which is a little slower.
+const segmentsFree = 8
+
+// NextSegmentBytes returns the most that a new segment takes at once from a disk with so many free
+// bytes.
+func NextSegmentBytes(free uint64) uint64 { return min(DefaultSegmentBytes, free/segmentsFree) }
+
 const (
 	defaultDeadline          = 10 * time.Second
 	defaultSnapshotsRetained = 2
@@ -264,6 +273,13 @@ type Options struct {
 	// SnapshotsRetained is the number of snapshots to keep (default 2).
 	SnapshotsRetained int
 
+	// Reserve is the space that writes may use when the disk is full (default: none).
+	Reserve *Reserve
+
+	// RemovedMax is the number of removed files that may stay open, so that their space is freed
+	// with pauses (default DefaultRemovedMax).
+	RemovedMax int
+
 	hooks      hooks
 	remover    *remover
 	openBodies *openBodies
@@ -282,7 +298,7 @@ func (o Options) withDefaults() Options {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, DefaultSegmentBytes)
 	o.SnapshotsRetained = cmp.Or(o.SnapshotsRetained, defaultSnapshotsRetained)
 	o.hooks = o.hooks.withDefaults()
-	o.remover = new(remover)
+	o.remover = &remover{filesMax: o.RemovedMax}
 	o.openBodies = newOpenBodies(o.remover)
 	return o
 }
@@ -322,6 +338,9 @@ var (
 	// ErrHung is the error of a call that exceeded the deadline. Its write may still
 	// happen later, so the store is poisoned.
 	ErrHung = errors.New("disk did not respond before the deadline")
+
+	// ErrNoRoom means that the disk is full, and that the log is unchanged. The store stays usable.
+	ErrNoRoom = errors.New("the disk is full: free some space")
 
 	// ErrPoisoned is the error of every call after the first failure or hang.
 	ErrPoisoned = errors.New("store is closed after an earlier disk error")
@@ -372,3 +391,7 @@ func isIO(err error) bool {
 	var errno syscall.Errno
 	return errors.As(err, &path) || errors.As(err, &errno) || errors.Is(err, errFault)
 }
+
+// isDiskFault reports whether the failed write of a snapshot or a body file poisons the store. After
+// a shortage, the file is discarded and written again later.
+func isDiskFault(err error) bool { return isIO(err) && !shortage.Is(err) }

@@ -13,9 +13,11 @@ import (
 
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
-// walFS adds five functions to raft-wal's file system:
+// walFS adds six functions to raft-wal's file system:
 //
 // It fsyncs the folder when a file is created or opened for writing. raft-wal does this
 // only with the first fsync of a file that it has created itself, so the name of a file
@@ -29,12 +31,16 @@ import (
 // It frees the space of deleted files in the background: raft-wal appends nothing while
 // it deletes.
 //
+// It allocates a segment in advance only if the disk has much room, and undoes a write
+// for which it has none.
+//
 // It reads only the necessary part of a file (readFrame).
 type walFS struct {
 	types.VFS
 	syncDir func(string) error
 	fail    func(error)
 	remover *remover
+	reserve *Reserve
 	opened  atomic.Bool // the log is open, so reads are for single entries
 
 	mu   sync.Mutex
@@ -42,11 +48,22 @@ type walFS struct {
 }
 
 func newWalFS(o Options, fail func(error)) *walFS {
-	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, fail: fail, open: map[io.Closer]struct{}{}}
+	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, reserve: o.Reserve, fail: fail, open: map[io.Closer]struct{}{}}
 }
 
 func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	f, err := w.VFS.Create(dir, name, size)
+	if uint64(freeBytes(dir)) >= segmentsFree*size {
+		f, err := w.VFS.Create(dir, name, size)
+		if !shortage.OfSpace(err) {
+			return w.writable(dir, f, err)
+		}
+		_ = os.Remove(filepath.Join(dir, name)) // else it cannot be created again
+	}
+	var f types.WritableFile
+	err := w.reserve.retry(forSurvival, func() (err error) {
+		f, err = w.VFS.Create(dir, name, 0)
+		return err
+	})
 	return w.writable(dir, f, err)
 }
 
@@ -140,6 +157,14 @@ func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
 		dropCache(file, 0, off)
 	}
 	n, err := f.WritableFile.WriteAt(p, off)
+	if file, ok := f.WritableFile.(interface{ Truncate(int64) error }); ok && refused(err) {
+		// A part may be written. A shorter commit would leave the rest of it behind its end.
+		cut := file.Truncate(off)
+		if cut == nil {
+			return 0, err
+		}
+		err = cut
+	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		f.fs.fail(err)
 	}

@@ -172,11 +172,12 @@ type walMeta struct {
 	segments     types.SegmentFiler
 	segmentBytes int
 	fail         func(error)
+	reserve      *Reserve
 }
 
 // CommitState implements types.MetaStore.
 func (m *walMeta) CommitState(s types.PersistentState) error {
-	err := m.walList.CommitState(withCodec(s, wal.CodecBinaryV1))
+	err := m.reserve.retry(forSurvival, func() error { return m.walList.CommitState(withCodec(s, wal.CodecBinaryV1)) })
 	if err != nil {
 		m.fail(err)
 	}

@@ -145,7 +145,11 @@ type watermarkLog struct {
 	mark      *watermark
 	snapshots interface{ lastIndex() uint64 }
 	found     scan // result of verify
+	reserve   *Reserve
 }
+
+// ShortOfRoom reports whether the log lives on its reserve, and may soon return ErrNoRoom.
+func (l *watermarkLog) ShortOfRoom() bool { return l.reserve.lacks(logShare) }
 
 // Scanned returns the last entry, without data, and all configurations. raft would
 // otherwise read the whole log to find them.

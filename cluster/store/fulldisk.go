@@ -1,0 +1,106 @@
+//go:build !wasip1
+
+package store
+
+import (
+	"fmt"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+// The wrappers in this file let the writes of a folder use the Reserve when the disk is full.
+
+// reservedLog is a log that refuses entries with ErrNoRoom when the disk and its share of the
+// reserve are full. Both libraries undo a failed append, so the log stays usable. Its writes do
+// not overlap.
+type reservedLog struct {
+	backend
+	reserve *Reserve
+
+	// cut is true between a deletion of the end of the log and the next append. That append must
+	// not be refused: raft would go on as if the log still had the deleted entries.
+	cut bool
+}
+
+// deleteRoom is enough for the list of segments, or for the pages of a slice of log.db.
+const deleteRoom = 2 << 20
+
+func (l *reservedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+
+func (l *reservedLog) StoreLogs(entries []*raft.Log) error {
+	store := func() error { return l.backend.StoreLogs(entries) }
+	if l.cut {
+		l.cut = false
+		return l.reserve.retry(forSurvival, store)
+	}
+	return noRoom(l.reserve.retry(forEntries, store))
+}
+
+func (l *reservedLog) DeleteRange(from, to uint64) error {
+	last, err := l.LastIndex()
+	if err != nil {
+		return err
+	}
+	l.reserve.ensure(deleteRoom, forSurvival)
+	err = l.backend.DeleteRange(from, to)
+	if to < last {
+		return noRoom(err)
+	}
+	l.cut = true
+	return err
+}
+
+// noRoom marks the error of a write that has changed nothing for lack of space.
+func noRoom(err error) error {
+	if refused(err) {
+		return fmt.Errorf("%w: %w", ErrNoRoom, err)
+	}
+	return err
+}
+
+// reservedStable is the store of term and vote. Raft cannot go on without it.
+type reservedStable struct {
+	StableFile
+	reserve *Reserve
+}
+
+func (s reservedStable) Set(key, val []byte) error {
+	return s.reserve.retry(forSurvival, func() error { return s.StableFile.Set(key, val) })
+}
+
+func (s reservedStable) SetUint64(key []byte, val uint64) error {
+	return s.reserve.retry(forSurvival, func() error { return s.StableFile.SetUint64(key, val) })
+}
+
+// reservedBodies creates body files that may use the reserve.
+type reservedBodies struct {
+	body.Files
+	reserve *Reserve
+}
+
+func (b reservedBodies) Create() (body.File, error) {
+	b.reserve.ensure(0, forSnapshots)
+	f, err := b.Files.Create()
+	if err != nil {
+		return nil, err
+	}
+	return &reservedFile{File: f, reserve: b.reserve}, nil
+}
+
+// reservedFile is a body file that is being written.
+type reservedFile struct {
+	body.File
+	reserve *Reserve
+	size    int64
+}
+
+func (f *reservedFile) Write(p []byte) (int, error) {
+	from := forBodies
+	if f.size += int64(len(p)); f.size <= smallFile {
+		from = forSnapshots
+	}
+	f.reserve.ensure(int64(len(p)), from)
+	return f.File.Write(p)
+}

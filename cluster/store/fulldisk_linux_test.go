@@ -1,0 +1,221 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/smalldisk"
+)
+
+// onSmallDisk runs a test with each log store on a disk of 60 MiB, whose reserve has 6 MiB.
+func onSmallDisk(t *testing.T, test func(t *testing.T, disk string, o Options)) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	both(t, func(t *testing.T, kind string) {
+		disk := smalldisk.Mount(t, 60<<20)
+		o := options(filepath.Join(disk, "group"), kind)
+		o.Reserve = OpenReserve(disk)
+		t.Cleanup(o.Reserve.Close)
+		o.OnFatal = func(err error) { t.Errorf("the store has failed: %v", err) }
+		require.EqualValues(t, 2<<20, ReservedForLog(disk))
+		test(t, disk, o)
+	})
+}
+
+func largeEntry(index uint64) *raft.Log {
+	return &raft.Log{Index: index, Term: 3, Type: raft.LogCommand, Data: bytes.Repeat(payload(index), 2000)}
+}
+
+// appendUntilRefused returns the last entry that the log has taken.
+func appendUntilRefused(t *testing.T, s *Store, last uint64) uint64 {
+	t.Helper()
+	for ; ; last++ {
+		if err := s.Log().StoreLog(largeEntry(last + 1)); err != nil {
+			require.ErrorIs(t, err, ErrNoRoom)
+			return last
+		}
+	}
+}
+
+func writeSnapshot(s *Store, index uint64, size int) error {
+	_, trans := raft.NewInmemTransport("")
+	sink, err := s.Snapshots().Create(1, index, 3, raft.Configuration{}, 1, trans)
+	if err != nil {
+		return err
+	}
+	for part := make([]byte, 1<<10); size > 0 && err == nil; size -= len(part) {
+		_, err = sink.Write(part)
+	}
+	if err != nil {
+		return errors.Join(err, sink.Cancel())
+	}
+	return sink.Close()
+}
+
+func writeBodies(s *Store, name string, size int) error {
+	f, err := s.Bodies().Create()
+	if err != nil {
+		return err
+	}
+	defer f.Cancel()
+	for part := make([]byte, 64<<10); size > 0 && err == nil; size -= len(part) {
+		_, err = f.Write(part)
+	}
+	if err == nil {
+		_, err = f.Close(name)
+	}
+	return err
+}
+
+func TestLogUsesItsReserveAndThenRefusesEntries(t *testing.T) {
+	onSmallDisk(t, func(t *testing.T, disk string, o Options) {
+		s := open(t, o)
+		fill(t, s, 1, 3)
+		require.False(t, s.log.ShortOfRoom())
+		free := smalldisk.Fill(t, disk)
+		last := appendUntilRefused(t, s, 3)
+		require.Greater(t, last, uint64(30), "2 MiB are reserved for the log")
+		require.True(t, s.log.ShortOfRoom())
+
+		// Votes and snapshots have their own room, also after a start.
+		require.NoError(t, s.Close())
+		smalldisk.Fill(t, disk)
+		s = open(t, o)
+		require.NoError(t, s.Stable().SetUint64([]byte(keyTerm), 9))
+		require.NoError(t, s.Stable().Set([]byte("large"), make([]byte, 100<<10)))
+		require.NoError(t, writeSnapshot(s, last, 1<<20))
+
+		// A short entry follows a refused one that was partly written.
+		last = appendUntilRefused(t, s, last)
+		free()
+		fill(t, s, last+1, last+1)
+		require.Eventually(t, func() bool { return ReservedForLog(disk) == 2<<20 }, time.Minute, 10*time.Millisecond)
+		require.NoError(t, s.Close())
+		s = open(t, o)
+		var entry raft.Log
+		require.NoError(t, s.Log().GetLog(last, &entry))
+		require.Equal(t, largeEntry(last).Data, entry.Data)
+		require.NoError(t, s.Log().DeleteRange(1, last))
+		requireEntries(t, s.Log(), last+1, last+1)
+	})
+}
+
+func TestFilesThatDoNotFitAreWrittenLater(t *testing.T) {
+	onSmallDisk(t, func(t *testing.T, disk string, o Options) {
+		s := open(t, o)
+		fill(t, s, 1, 3)
+		free := smalldisk.Fill(t, disk)
+		require.NoError(t, writeBodies(s, "small", 1<<20), "from the reserve")
+		require.ErrorIs(t, writeBodies(s, "large", 10<<20), syscall.ENOSPC)
+		require.ErrorIs(t, writeSnapshot(s, 3, 10<<20), syscall.ENOSPC)
+		require.NoError(t, writeSnapshot(s, 2, 1<<20), "the failed writes have left nothing")
+		fill(t, s, 4, 6)
+		free()
+		require.NoError(t, writeBodies(s, "large", 10<<20))
+		require.NoError(t, writeSnapshot(s, 3, 10<<20))
+	})
+}
+
+// Earlier releases have no reserve.
+func TestFolderWithoutReserveOpensOnAFullDisk(t *testing.T) {
+	onSmallDisk(t, func(t *testing.T, disk string, o Options) {
+		o.Reserve = nil
+		s := open(t, o)
+		for term := range uint64(3) {
+			require.NoError(t, s.Stable().SetUint64([]byte(keyTerm), term+1))
+		}
+		last := appendUntilRefused(t, s, 0)
+		require.NoError(t, s.Close())
+		smalldisk.Fill(t, disk)
+		s = open(t, o)
+		require.NoError(t, s.Stable().SetUint64([]byte(keyTerm), 9))
+		require.NoError(t, s.Log().DeleteRange(1, last/2))
+		require.Greater(t, appendUntilRefused(t, s, last), last+last/4)
+	})
+}
+
+func TestLackOfOpenFilesIsNoDamage(t *testing.T) {
+	if !smalldisk.Enter(t) { // the limit is that of the whole process
+		return
+	}
+	var limit syscall.Rlimit
+	require.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	withFiles := func(n uint64, f func()) {
+		require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Cur: n, Max: limit.Max}))
+		defer func() { require.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }()
+		f()
+	}
+	for _, kind := range []string{LogStoreWAL, LogStoreBolt} {
+		o := options(t.TempDir(), kind)
+		s := open(t, o)
+		fill(t, s, 1, 10)
+		for n, err := uint64(0), error(syscall.EMFILE); err != nil; n++ {
+			withFiles(n, func() { err = errors.Join(writeBodies(s, "name", 1), writeSnapshot(s, 5, 1)) })
+			require.NoError(t, s.Err(), "with %d files", n)
+		}
+		require.NoError(t, s.Log().DeleteRange(1, 5))
+		require.NoError(t, s.Close())
+		for n, err := uint64(0), error(syscall.EMFILE); err != nil; n++ {
+			withFiles(n, func() { s, err = Open(o) })
+			require.NotErrorIs(t, err, ErrDataLost, "with %d files", n)
+			require.Less(t, n, uint64(200))
+		}
+		requireEntries(t, s.Log(), 6, 10)
+		require.EqualValues(t, 5, s.snaps.lastIndex())
+		require.NoError(t, s.Close())
+	}
+	require.True(t, shortage.Is(openError("log", errors.Join(syscall.ENFILE, os.ErrNotExist))))
+	require.NotErrorIs(t, openError("log", errors.Join(syscall.ENFILE, os.ErrNotExist)), ErrDataLost)
+}
+
+// Another goroutine may take the last open file between the reading of the folder and of a
+// snapshot's metadata. A link to itself fails in the same place.
+func TestSnapshotThatCannotBeOpenedIsNotLeftOut(t *testing.T) {
+	o := options(t.TempDir(), LogStoreWAL)
+	s := open(t, o)
+	snapshot(t, s, 5, 3)
+	metas, err := s.Snapshots().List()
+	require.NoError(t, err)
+	meta := filepath.Join(o.Dir, snapshotsFolder, metas[0].ID, snapshotMeta)
+	require.NoError(t, errors.Join(os.Remove(meta), os.Symlink(snapshotMeta, meta)))
+	_, err = s.Snapshots().List()
+	require.ErrorIs(t, err, syscall.ELOOP)
+}
+
+func TestLogGivesItsSpaceBack(t *testing.T) {
+	both(t, func(t *testing.T, kind string) {
+		o := options(t.TempDir(), kind)
+		s := open(t, o)
+		var large []*raft.Log
+		for i := range uint64(1000) {
+			if large = append(large, largeEntry(i+1)); len(large) == 100 {
+				require.NoError(t, s.Log().StoreLogs(large))
+				large = nil
+			}
+		}
+		fill(t, s, 1001, 1003)
+		snapshot(t, s, 500, 3)
+		snapshot(t, s, 1000, 3)
+		require.Greater(t, s.LogBytes(), int64(40<<20))
+		require.NoError(t, s.Log().DeleteRange(1, 1000))
+		require.NoError(t, s.snaps.RemoveBefore(1000))
+		require.Less(t, s.LogBytes(), int64(2<<20))
+		fill(t, s, 1004, 1005)
+		o.Dir = crash(t, o.Dir)
+		s = open(t, o)
+		requireEntries(t, s.Log(), 1001, 1005)
+		metas, err := s.Snapshots().List()
+		require.NoError(t, err)
+		require.Len(t, metas, 1)
+	})
+}
