@@ -87,6 +87,7 @@ func New(o Options) (*Broker, error) {
 		b.loops.Go(d.collect)
 	}
 	b.loops.Go(b.watchPressure)
+	b.loops.Go(b.watchDisk)
 	b.loops.Go(b.watchAlarms)
 	for _, d := range b.dispatchers {
 		info, self := d.group.Leader()

@@ -85,6 +85,10 @@ type Options struct {
 	// below which messages are refused. Nil: no minimum.
 	Disk func() (free, low uint64, err error)
 
+	// OthersFull reports whether the leader of a group needs a node whose disk is nearly full
+	// for its majority. Messages are then refused. It must return at once. Nil: never.
+	OthersFull func(group uint32) bool
+
 	// Files returns how many more files the process can open, and the minimum below which
 	// another node should lead. Nil: no minimum.
 	Files func() (left, low int, err error)

@@ -36,7 +36,7 @@ var alarmKinds = [alarms]struct {
 		"the queues have too many messages for the node's memory; let consumers drain them, or raise --memory-limit"},
 	alarmMemory: {api.ExplainMemory, api.CauseMemory,
 		"the node's memory limit is reached; let consumers drain the queues, or raise --memory-limit"},
-	alarmDisk: {api.ExplainDisk, api.CauseDisk, "the node's disk is nearly full"},
+	alarmDisk: {api.ExplainDisk, api.CauseDisk, "the disk is nearly full, on the leader or on nodes that it needs for a majority"},
 	alarmLag:  {api.ExplainLag, api.CauseLag, "the node's state is far behind its log"},
 }
 
@@ -46,7 +46,6 @@ func (b *Broker) watchPressure() {
 	defer tick.Stop()
 	for n := 0; ; n++ {
 		b.sampleHeap()
-		b.sampleDisk()
 		if n%int(sampleFilesEvery/sampleEvery) == 0 {
 			b.sampleFiles()
 		}
@@ -91,20 +90,44 @@ func hold(on *atomic.Bool, begins, lasts bool) (is, changed bool) {
 	return is, is != was
 }
 
-func (b *Broker) sampleDisk() {
-	if b.o.Disk == nil {
-		return
+// The disk is checked again before publishes at fillRate could have reached the alarm.
+const (
+	fillRate      = 2 << 30 // bytes a second; a message is written to the log and to a body file
+	sampleDiskMin = 10 * time.Millisecond
+)
+
+// watchDisk checks the free disk space, the more often the closer the alarm is.
+func (b *Broker) watchDisk() {
+	for b.o.Disk != nil {
+		wait := sampleEvery
+		if room := b.sampleDisk(); room > 0 && room < fillRate {
+			wait = min(max(time.Duration(room)*time.Second/fillRate, sampleDiskMin), sampleEvery)
+		}
+		select {
+		case <-time.After(wait):
+		case <-b.ctx.Done():
+			return
+		}
 	}
+}
+
+// sampleDisk sets the disk alarm. It returns the bytes that are left before it; 0 during it.
+func (b *Broker) sampleDisk() (room uint64) {
 	free, low, err := b.o.Disk()
 	if err != nil {
 		b.log.Warn("the disk's free space is not known", "err", err)
-		return
+		return 0
 	}
 	b.metrics.diskFree.Set(float64(free))
 	b.metrics.diskLow.Set(float64(low))
-	if is, changed := hold(&b.diskLow, free < low, free < low+low/8); changed {
+	is, changed := hold(&b.diskLow, free < low, free < low+low/8)
+	if changed {
 		b.log.Warn("disk alarm", "on", is, "free_bytes", free, "low_bytes", low)
 	}
+	if is {
+		return 0
+	}
+	return free - low + 1
 }
 
 // sampleBodies logs when the message bodies of the group reach their limit, and when they
@@ -162,7 +185,7 @@ func (d *dispatcher) hasAlarm(a alarm) bool {
 	case alarmBacklog:
 		return d.backlog.full
 	case alarmDisk:
-		return d.b.diskLow.Load()
+		return d.b.diskLow.Load() || d.b.o.OthersFull != nil && d.b.o.OthersFull(d.id)
 	case alarmLag:
 		return d.lagging.Load()
 	}

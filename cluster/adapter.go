@@ -34,6 +34,8 @@ type adapter struct {
 	mu        sync.Mutex // guards state; held while an entry is applied
 	state     *fsm.State
 	restoring *fsm.State // of a backup that will replace state, or nil
+	unloaded  *unloaded  // see unload.go
+	applying  turn       // held during Apply, and while the state is unloaded or loaded again
 
 	applied       appliedIndex  // last index that the state includes
 	configuration atomic.Uint64 // index of the last configuration entry
@@ -73,6 +75,7 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 		state:    fsm.New(group),
 		proposes: func() bool { return true },
 		closing:  make(chan struct{}),
+		applying: make(turn, 1),
 	}
 	a.version.Store(uint32(a.state.Version()))
 	a.growth.init(threshold)
@@ -82,6 +85,11 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 // Apply implements raft.FSM. If an entry cannot be applied, the node stops. The other
 // replicas may have applied the entry, so this one would differ from them.
 func (a *adapter) Apply(l *raft.Log) any {
+	a.applying.Lock()
+	defer a.applying.Unlock()
+	if a.skips(l) {
+		return &outcome{err: errUnloaded}
+	}
 	if a.stopped.Load() {
 		return &outcome{err: ErrCorruptState}
 	}
@@ -185,10 +193,7 @@ func (a *adapter) Restore(r io.ReadCloser) error {
 		state.SetTrace(a.tracer.Add)
 	}
 	a.mu.Lock()
-	a.state = state
-	a.version.Store(uint32(state.Version()))
-	a.wallMillis.Store(state.Clock().WallMillis)
-	a.unsaved.Store(int64(state.Bodies().Unsaved()))
+	a.setState(state)
 	a.mu.Unlock()
 	a.digests.reset()
 	a.digests.add(index, digest)
@@ -201,10 +206,19 @@ func (a *adapter) Restore(r io.ReadCloser) error {
 	return nil
 }
 
+// setState replaces the state. The caller holds mu.
+func (a *adapter) setState(state *fsm.State) {
+	a.state = state
+	a.version.Store(uint32(state.Version()))
+	a.wallMillis.Store(state.Clock().WallMillis)
+	a.unsaved.Store(int64(state.Bodies().Unsaved()))
+}
+
 // view calls f with the state. No entry is applied during the call.
 func (a *adapter) view(f func(*fsm.View)) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.awaitState()
 	f(&a.state.View)
 }
 

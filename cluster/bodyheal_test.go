@@ -287,7 +287,9 @@ func TestTransferDoesNotSpreadDamage(t *testing.T) {
 		l = b.leader()
 		damage(b.snaps(l), b.fileWith(l, 500))
 		b.start(far)
-		eventually(t, "the node has a snapshot", func() bool { return b.filesOf(far) > 1 && far.Group(0).Lag() == 0 && far.Group(0).fsm.applied.get() > 200 })
+		eventually(t, "the node has a snapshot", func() bool {
+			return b.filesOf(far) > 1 && far.Group(0).Lag() == 0 && far.Group(0).fsm.applied.get() > 200
+		})
 		names, _ := b.bodyFilesOf(far)
 		for _, name := range names {
 			g, err := body.OpenSegment(b.snaps(far), name)

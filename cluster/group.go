@@ -44,6 +44,7 @@ type Group struct {
 	confirmed *confirmations
 
 	copies copies // backups and restores
+	space  Space
 
 	closing atomic.Bool
 	failed  atomic.Bool
@@ -96,6 +97,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	if g.keeper != nil {
 		g.loops.Go(func() { (&bodyChecker{a: g.fsm}).run(g.ctx) })
 	}
+	g.space.start(g)
 	return g, nil
 }
 
@@ -138,6 +140,7 @@ func (g *Group) startRaft(steady savedClock) error {
 	receiver := newSnapshotReceiver(inner, snapshots, cache, g.log)
 	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
 	receiver.sending = g.sent.begin
+	receiver.unload, receiver.room, receiver.onFatal = unloader{g}.unload, g.opts.Room, g.reportFatal
 	log, err := newStartLog(g.opts.Stores.Log, cache)
 	if err != nil {
 		return err

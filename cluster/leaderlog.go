@@ -5,6 +5,8 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // leaderLog writes a leader's entries to its disk while the followers write them to theirs
@@ -221,13 +223,22 @@ func (p *durablePipeline) Close() error {
 // openLeaderLog returns the leaderLog of the group.
 func (g *Group) openLeaderLog() *leaderLog {
 	l := newLeaderLog(g.timed)
+	disk, _ := g.opts.Stores.Log.(interface{ ShortOfRoom() bool })
 	l.needsFollowers = func() bool {
+		if disk != nil && disk.ShortOfRoom() { // raft must learn at once that an entry is refused
+			return false
+		}
 		return g.fsm.running.Load() && g.raft.State() == raft.Leader && len(g.otherVoters()) > 0
 	}
 	if store, ok := g.opts.Stores.Log.(interface{ AddChecksum(*raft.Log) }); ok {
 		l.addChecksum = store.AddChecksum
 	}
 	// Raft gets the error when it stores the next entry, and steps down.
-	l.onFailure = func() { g.raft.Barrier(g.opts.EnqueueTimeout) }
+	l.onFailure = func() {
+		if err := l.flush(); shortage.Is(err) { // the store goes on, but raft counts entries that it lacks
+			g.reportFatal(err)
+		}
+		g.raft.Barrier(g.opts.EnqueueTimeout)
+	}
 	return l
 }

@@ -161,6 +161,9 @@ func (n *Node) openReplica(group uint32) error {
 	if n.opts.Tracer != nil {
 		o.Tracer = n.opts.Tracer(group)
 	}
+	if o.Room != nil {
+		o.RoomOf = askRoom(n.peers)
+	}
 	o.OnLeader = n.leaderChanged
 	o.OnFatal = n.fail
 	o.OnRebuild = n.requireRebuild

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -49,6 +50,9 @@ type Stores struct {
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
 	Bodies    body.Files // nil: all message bodies stay in memory
+
+	// LogBytes returns the size of the log on the disk. nil: the log is never trimmed, see trimmer.
+	LogBytes func() int64
 }
 
 // getStable returns the value of a key, or nil if the store does not have it. The stores
@@ -112,6 +116,14 @@ type GroupOptions struct {
 	// goroutine, and costs a system call. Default: there is always room.
 	Room func() Room
 
+	// RoomOf returns Room.BeforeAlarm of another node, or false if it does not answer. Default:
+	// other nodes are not asked.
+	RoomOf func(ctx context.Context, node string) (bytes int64, answered bool)
+
+	// MemoryShort reports whether a second state may not fit in memory. A follower then unloads
+	// its state while it decodes a snapshot from the leader. Default: never.
+	MemoryShort func() bool
+
 	// WallSkew returns an error that is added to this node's wall clock and to no other
 	// clock. Simulations use it. Default: none.
 	WallSkew func() time.Duration
@@ -169,6 +181,7 @@ func (o GroupOptions) withDefaults() GroupOptions {
 	}
 	setDefault(&o.Directory, Directory(unknownDirectory{}))
 	setDefault(&o.Room, unlimitedRoom)
+	setDefault(&o.MemoryShort, func() bool { return false })
 	setDefault(&o.WallSkew, noSkew)
 	if o.Uptime.Now == nil {
 		o.Uptime = processUptime()

@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -45,6 +47,10 @@ type snapshotReceiver struct {
 
 	sending func(to raft.ServerID, index uint64) (finished func()) // called when this leader sends a snapshot
 
+	unload  func(ctx context.Context, cancel func()) (end func(), err error) // see unloader
+	room    func() Room
+	onFatal func(error)
+
 	rpcs    chan raft.RPC
 	calls   chan *raftCall
 	ctx     context.Context
@@ -58,6 +64,8 @@ func newSnapshotReceiver(inner innerTransport, store *snapshotStore, entries raf
 		innerTransport: inner, layered: layered, store: store, entries: entries, log: transport.NewLimitedLog(log),
 		admit:    func(request any) (any, error) { return request, nil },
 		flushLog: func() error { return nil },
+		unload:   func(context.Context, func()) (func(), error) { return func() {}, nil },
+		room:     unlimitedRoom,
 		sending:  func(raft.ServerID, uint64) func() { return func() {} },
 		rpcs:     make(chan raft.RPC), calls: make(chan *raftCall),
 	}
@@ -112,6 +120,8 @@ type incomingSnapshot struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	over   chan struct{}
+
+	loaded func() // ends the time without a state, see unloader
 }
 
 // raftCall is a request from the receiver itself to raft.
@@ -171,7 +181,7 @@ func senderMovedOn(command any, term uint64) bool {
 
 // begin receives a snapshot in a new goroutine and cancels the previous one.
 func (r *snapshotReceiver) begin(rpc raft.RPC, req *raft.InstallSnapshotRequest, last *incomingSnapshot) *incomingSnapshot {
-	x := &incomingSnapshot{rpc: rpc, req: req, over: make(chan struct{})}
+	x := &incomingSnapshot{rpc: rpc, req: req, over: make(chan struct{}), loaded: func() {}}
 	x.ctx, x.cancel = context.WithCancelCause(r.ctx)
 	if last != nil {
 		last.cancel(errSenderGone)
@@ -192,6 +202,7 @@ func (r *snapshotReceiver) receive(x *incomingSnapshot) {
 	}
 	t.finish()
 	x.rpc.Respond(resp, err)
+	x.loaded()
 }
 
 // install receives the snapshot and returns the answer for the leader.
@@ -304,16 +315,16 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *de
 	var state *fsm.State
 	rest, err := r.store.files.detach(t)
 	if err == nil {
-		both := io.TeeReader(rest, sink)
-		if state, err = r.store.files.restore(sink.ID(), both); err == nil {
-			_, err = io.Copy(io.Discard, both)
-		}
+		state, err = r.decodeState(x, rest, t.left, sink)
 	}
 	if t.err != nil {
 		return nil, t.err
 	}
 	if err != nil {
-		_, _ = io.Copy(io.Discard, t) // so that the leader reads the reason
+		_, _ = io.Copy(io.Discard, t)               // so that the leader reads the reason
+		if shortage.Is(err) || x.ctx.Err() != nil { // the leader's snapshot is not to blame
+			return nil, err
+		}
 		return nil, fmt.Errorf("%w: %w", errUndecoded, err)
 	}
 	if p, ok := sink.(interface{ Prepare() error }); ok {
@@ -325,6 +336,25 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *de
 		id: sink.ID(), state: state, sink: sink,
 		reference: fmt.Appendf(nil, "ferry received snapshot %s", sink.ID()),
 	}, nil
+}
+
+// decodeState copies the snapshot that follows the files to sink, and returns its state. At least
+// size bytes are still to come.
+func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from io.Reader, size int64, sink raft.SnapshotSink) (*fsm.State, error) {
+	if room := r.room().BeforeFull; room < size { // before the state is unloaded in vain
+		return nil, fmt.Errorf("it needs %d more bytes, and the disk has %d: %w", size, room, syscall.ENOSPC)
+	}
+	end, err := r.unload(x.ctx, func() { x.cancel(ErrClosed) })
+	if err != nil {
+		return nil, err
+	}
+	x.loaded = end
+	both := io.TeeReader(from, sink)
+	state, err := r.store.files.restore(sink.ID(), both)
+	if err == nil {
+		_, err = io.Copy(io.Discard, both)
+	}
+	return state, err
 }
 
 // handToRaft makes raft install the decoded snapshot.
@@ -341,6 +371,9 @@ func (r *snapshotReceiver) handToRaft(x *incomingSnapshot, d *decodedSnapshot) (
 	req := *x.req
 	req.Size = int64(len(d.reference))
 	a, err := r.call(x.ctx, &req, bytes.NewReader(d.reference))
+	if err != nil && r.ctx.Err() == nil && r.store.isNewest(d.id) { // the disk is ahead of the state, and only a start mends that
+		r.onFatal(fmt.Errorf("the snapshot at %d is stored, but was not installed: %w", req.LastLogIndex, err))
+	}
 	if err == nil {
 		r.store.files.follows()
 	}

@@ -28,6 +28,7 @@ const (
 	RequestBodyRoom  = "bodyroom"  // BodyRoomRequest -> BodyFilesReply
 	RequestBodyList  = "bodylist"  // BodyListRequest -> BodyListReply
 	RequestBodyFiles = "bodyfiles" // BodyFilesRequest -> BodyFilesReply
+	RequestRoom      = "room"      // empty -> RoomReply
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
 
@@ -66,6 +67,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestBodyRoom, answer(n.onBodyRoom))
 	n.peers.Handle(RequestBodyList, answer(n.onBodyList))
 	n.peers.Handle(RequestBodyFiles, answer(n.onBodyFiles))
+	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group.Room))
 	n.peers.Handle(RequestVerify, answer(n.onVerify))
 }
 

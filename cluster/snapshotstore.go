@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // snapshotStore is the snapshot store of a group that raft uses. It shows raft only
@@ -85,6 +86,12 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	return metas, err
 }
 
+// isNewest reports whether a snapshot is the newest one.
+func (s *snapshotStore) isNewest(id string) bool {
+	metas, err := s.List()
+	return err == nil && len(metas) > 0 && metas[0].ID == id
+}
+
 // refusedEvery limits the snapshots that are taken because a follower refused one: the
 // fault may be the follower's.
 const refusedEvery = 10 * time.Minute
@@ -98,8 +105,11 @@ func (s *snapshotStore) refused(index uint64, reason error) {
 	s.refusals.Do(func() { s.discard(metas[0].ID, reason) })
 }
 
-// discard hides a damaged snapshot and takes a new one.
+// discard hides a damaged snapshot and takes a new one. A shortage is no damage.
 func (s *snapshotStore) discard(id string, reason error) {
+	if shortage.Is(reason) {
+		return
+	}
 	s.mu.Lock()
 	s.damaged = id
 	s.mu.Unlock()
@@ -301,7 +311,7 @@ func (s *snapshotStore) decodeFirst(with decoder, metas []*raft.SnapshotMeta, lo
 // isSystemError reports whether a file could not be read for another reason than damage.
 func isSystemError(err error) bool {
 	var file *fs.PathError
-	return errors.As(err, &file) && !errors.Is(err, body.ErrSegment)
+	return shortage.Is(err) || errors.As(err, &file) && !errors.Is(err, body.ErrSegment)
 }
 
 func (s *snapshotStore) decode(with decoder, id string) (*fsm.State, error) {

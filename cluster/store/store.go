@@ -224,9 +224,9 @@ const DefaultSegmentBytes = 64 << 20
 // Otherwise it grows with each write, which is a little slower.
 const segmentsFree = 8
 
-// NextSegmentBytes returns the most that a new segment takes at once from a disk with so many free
-// bytes.
-func NextSegmentBytes(free uint64) uint64 { return min(DefaultSegmentBytes, free/segmentsFree) }
+// NextSegmentBytes returns the most that a new segment of a size takes at once from a disk with so
+// many free bytes.
+func NextSegmentBytes(size, free uint64) uint64 { return min(size, free/segmentsFree) }
 
 const (
 	defaultDeadline          = 10 * time.Second

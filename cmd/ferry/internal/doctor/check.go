@@ -137,10 +137,19 @@ func (c *check) disk() {
 	if c.Disk == nil {
 		return
 	}
-	if free, low, err := c.Disk(); err == nil && free < low {
-		c.report.add(Finding{Kind: "disk", File: ".", Bytes: free, Problem: "Little disk space is free.", Effect: littleSpace})
+	free, low, err := c.Disk()
+	if err != nil || free >= low {
+		return
 	}
+	f := Finding{Kind: "disk", File: ".", Bytes: free, Problem: "Little disk space is free.", Effect: littleSpace}
+	if c.report.full = free+store.ReservedForLog(c.Data) < logRoomMin; c.report.full {
+		f.Problem, f.Effect = "The disk is full, and the node has no reserve for its log.", noSpace
+	}
+	c.report.add(f)
 }
+
+// logRoomMin is the space without which a node may be unable to write its log.
+const logRoomMin = 1 << 20
 
 // relative returns a path within the data folder.
 func (c *check) relative(path string) string {

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 )
 
@@ -29,6 +30,20 @@ func TestLittleDiskSpaceIsNoDamage(t *testing.T) {
 	require.Equal(t, Good, r.Verdict)
 	require.Len(t, r.Findings, 1)
 	require.Equal(t, "disk", r.Findings[0].Kind)
+}
+
+func TestFullDiskWithoutReserveIsNamed(t *testing.T) {
+	o := Options{Data: released(t), Disk: func() (free, low uint64, err error) { return 0, 2, nil }}
+	r, err := Check(t.Context(), o)
+	require.NoError(t, err)
+	require.Contains(t, r.Summary, "the disk is full")
+	require.Equal(t, noSpace, r.Findings[0].Effect)
+
+	store.OpenReserve(o.Data).Close()
+	r, err = Check(t.Context(), o)
+	require.NoError(t, err)
+	require.Contains(t, r.Summary, "can start")
+	require.Equal(t, littleSpace, r.Findings[0].Effect)
 }
 
 // A check stops wherever it is interrupted.

@@ -16,6 +16,7 @@ type Report struct {
 	Findings []Finding `json:"findings"` // damage first
 
 	next   outcome
+	full   bool // the node may be unable to write
 	atRisk bool // no other node has the damaged messages
 }
 
@@ -85,8 +86,13 @@ var (
 	}
 	littleSpace = Effect{
 		"A leader refuses publishes when its disk is almost full.",
-		"The node starts.",
+		"The node starts, and takes acks. It gets missing messages from other nodes only as far as they fit.",
 		"Free some space outside the data folder, or let consumers drain the queues.",
+	}
+	noSpace = Effect{
+		"No data is lost, but even an ack needs a little space.",
+		"The node may take no acks until there is space, or end with exit code 11.",
+		"Free 100 MiB or more outside the data folder, or make the disk larger.",
 	}
 	hiddenSnapshot = Effect{"The node does not need it.", "The node ignores it.", "Delete it to free the space. Only the evidence of the damage is lost."}
 	tornLog        = Effect{"A crash leaves such an end. No confirmed entry is affected.", "The node removes the incomplete entries.", "Nothing."}
@@ -197,6 +203,8 @@ func (r *Report) conclude() {
 	switch {
 	case r.next == removed:
 		r.Verdict, r.Summary = Removed, node+" was removed from its cluster and cannot start with this folder"
+	case !damage && r.full:
+		r.Verdict, r.Summary = Good, "no damage, but the disk is full: free some space before you start "+node
 	case !damage:
 		r.Verdict, r.Summary = Good, "no damage: "+node+" can start"
 	case r.atRisk:

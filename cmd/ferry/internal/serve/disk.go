@@ -2,31 +2,79 @@ package serve
 
 import (
 	"math"
+	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/internal/diskspace"
 )
 
-// DiskSpace returns a function that returns the free disk space and the limit below
-// which publishes are refused; nil without a limit.
-func DiskSpace(c *config.Config) func() (free, low uint64, err error) {
-	if c.DiskLow == (config.Mark{}) || !diskspace.Known {
-		return nil
-	}
-	return func() (free, low uint64, err error) {
-		free, total, err := diskspace.Of(c.Data)
-		return free, c.DiskLow.Of(total), err
-	}
+// Publishes that are accepted when the alarm begins take inFlightBytes in the log and in body
+// files, but count for at most one part in inFlightPart of a small disk.
+const (
+	inFlightBytes = 32 << 20
+	inFlightPart  = 16
+)
+
+// disk is the file system of a node's data folder.
+type disk struct {
+	conf    *config.Config
+	reserve *store.Reserve
+	groups  atomic.Pointer[[]*cluster.Group] // nil until they are open
 }
 
-// roomOf implements cluster.GroupOptions.Room.
-func roomOf(c *config.Config) func() cluster.Room {
-	return func() cluster.Room {
-		free, total, err := diskspace.Of(c.Data)
-		if err != nil { // a write finds out
-			return cluster.Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64}
-		}
-		return cluster.Room{BeforeAlarm: int64(free - min(free, c.DiskLow.Of(total))), BeforeFull: int64(free)}
+// DiskSpace returns a function that returns the free disk space of a node that does not run, and
+// the limit below which it would refuse publishes; nil without a limit.
+func DiskSpace(c *config.Config) func() (free, low uint64, err error) {
+	return (&disk{conf: c}).alarm()
+}
+
+// alarm implements broker.Options.Disk.
+func (d *disk) alarm() func() (free, low uint64, err error) {
+	if d.conf.DiskLow == (config.Mark{}) || !diskspace.Known {
+		return nil
 	}
+	return d.space
+}
+
+// space returns the free bytes, and the limit below which publishes are refused: --disk-low is
+// still free when all that is under way has been written.
+func (d *disk) space() (free, low uint64, err error) {
+	free, total, err := diskspace.Of(d.conf.Data)
+	if err != nil || d.conf.DiskLow == (config.Mark{}) {
+		return free, 0, err
+	}
+	low = d.conf.DiskLow.Of(total) + min(inFlightBytes, total/inFlightPart) + store.NextSegmentBytes(uint64(d.conf.LogFileBytes), free)
+	for _, g := range d.open() {
+		low += uint64(g.Space().UnderWay())
+	}
+	return free, low, nil
+}
+
+func (d *disk) open() []*cluster.Group {
+	if groups := d.groups.Load(); groups != nil {
+		return *groups
+	}
+	return nil
+}
+
+// room implements cluster.GroupOptions.Room.
+func (d *disk) room() cluster.Room {
+	free, low, err := d.space()
+	if err != nil { // a write finds out
+		return cluster.Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64}
+	}
+	low += low / 8 // the broker's alarm lasts until so much is free
+	return cluster.Room{BeforeAlarm: int64(free - min(free, low)), BeforeFull: int64(free) + d.reserve.ForBodies()}
+}
+
+// othersFull implements broker.Options.OthersFull.
+func (d *disk) othersFull(group uint32) bool {
+	for _, g := range d.open() {
+		if g.ID() == group {
+			return g.Space().OthersFull()
+		}
+	}
+	return false
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/internal/diskspace"
 )
@@ -17,7 +18,8 @@ func TestDiskSpace(t *testing.T) {
 	c := &config.Config{Data: t.TempDir(), DiskLow: config.Mark{Percent: 5, Bytes: 1 << 20}}
 	free, low, err := DiskSpace(c)()
 	require.NoError(t, err)
-	require.EqualValues(t, 1<<20, low)
+	require.Greater(t, low, uint64(1<<20), "with what is under way")
+	require.LessOrEqual(t, low, uint64(1<<20+inFlightBytes+store.DefaultSegmentBytes))
 	require.Positive(t, free)
 	c.Data += "/nowhere"
 	_, _, err = DiskSpace(c)()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 )
 
@@ -22,6 +23,7 @@ type openFiles struct {
 	nodes   int // links from other nodes
 	streams int // of gossip
 	http    int
+	removed int // files whose space is freed with pauses
 }
 
 // Limits of connections other than clients, for any number of files.
@@ -34,7 +36,9 @@ const (
 	httpMax    = 64
 )
 
-// filesReserved is for listeners, links to other nodes, snapshots and the Go runtime.
+// filesReserved is for store.OpenBodiesMax body files that are read, 16 files that are always open
+// (listeners, locks, the vote, those of the Go runtime), and the rest for links to other nodes and for the snapshots
+// and body files that are written.
 const filesReserved = 64
 
 // filesOf divides the open files of the process. The Go runtime has raised the soft
@@ -45,18 +49,20 @@ func filesOf(c *config.Config) openFiles {
 
 func divideFiles(limit int, c *config.Config) openFiles {
 	f := openFiles{limit: limit, clients: c.Connections,
-		spare: spareMax, pending: pendingMax, nodes: nodesMax, streams: streamsMax, http: httpMax}
+		spare: spareMax, pending: pendingMax, nodes: nodesMax, streams: streamsMax, http: httpMax, removed: store.DefaultRemovedMax}
 	if limit == 0 {
 		return f
 	}
 	left := max(0, limit-filesReserved-segments(c))
 	share := func(most, part, least int) int { return min(most, max(least, left/part)) }
-	f.pending = share(pendingMax, 4, 8)
 	f.nodes = share(nodesMax, 8, nodesMin)
+	left -= f.nodes
+	f.pending = share(pendingMax, 4, 8)
 	f.spare = share(spareMax, 16, 4)
 	f.streams = share(streamsMax, 16, 4)
 	f.http = share(httpMax, 16, 4)
-	f.clients = max(1, min(c.Connections, left-f.pending-f.nodes-f.spare-f.streams-f.http))
+	f.removed = share(store.DefaultRemovedMax, 64, 1)
+	f.clients = max(1, min(c.Connections, left-f.pending-f.spare-f.streams-f.http-f.removed))
 	return f
 }
 

@@ -14,11 +14,11 @@ import (
 // and clients get most of the rest.
 func TestOpenFiles(t *testing.T) {
 	c := config.Default()
-	for limit, clients := range map[int]int{0: 10_000, 256: 75, 1024: 413, 4096: 2_318, 20_000: 10_000, 1 << 20: 10_000} {
+	for limit, clients := range map[int]int{0: 10_000, 128: 3, 256: 85, 1024: 455, 4096: 2_420, 20_000: 10_000, 1 << 20: 10_000} {
 		f := divideFiles(limit, c)
 		require.Equal(t, clients, f.clients, limit)
 		if limit > 0 {
-			open := f.clients + f.spare + f.pending + f.nodes + f.streams + f.http
+			open := f.clients + f.spare + f.pending + f.nodes + f.streams + f.http + f.removed
 			require.LessOrEqual(t, open+filesReserved+segments(c), limit)
 		}
 	}
@@ -34,5 +34,5 @@ func TestLoweredConnectionsAreLogged(t *testing.T) {
 	divideFiles(1<<20, c).log(c, log)
 	require.Empty(t, out.String())
 	divideFiles(256, c).log(c, log)
-	require.Contains(t, out.String(), "connections=75 asked_for=10000 open_files=256")
+	require.Contains(t, out.String(), "connections=85 asked_for=10000 open_files=256")
 }

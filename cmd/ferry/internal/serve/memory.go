@@ -72,6 +72,18 @@ func snapshotBytes(c *config.Config) int64 {
 	return int64(c.SnapshotBytes)
 }
 
+// secondStateShare is the part of the memory limit beside which a second state always fits. That
+// state may take half of the limit, and the garbage collector needs room too.
+const secondStateShare = 8
+
+// memoryShort implements cluster.GroupOptions.MemoryShort.
+func memoryShort(c *config.Config) func() bool {
+	return func() bool {
+		live, _ := liveHeap()
+		return memoryLimit(c) > 0 && live > memoryLimit(c)/secondStateShare
+	}
+}
+
 // limitMemory makes the runtime collect more often, most of all near the limit.
 func limitMemory(c *config.Config) {
 	if os.Getenv("GOGC") == "" {

@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/gossip"
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -26,6 +27,7 @@ type node struct {
 	registry *prometheus.Registry
 	failed   chan error // gets one value if the node cannot continue
 	files    openFiles
+	disk     *disk
 	refusals *transport.LimitedLog
 	security *security
 	keys     atomic.Pointer[keys] // in use
@@ -44,13 +46,14 @@ type node struct {
 
 // startNode starts all parts, each after those that it needs. plain is a log without
 // the name of the node.
-func startNode(c *config.Config, sec *security, plain *slog.Logger, version string) (*node, error) {
+func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *slog.Logger, version string) (*node, error) {
 	n := &node{
 		conf: c, log: plain.With("node", c.Node), plain: plain, registry: prometheus.NewRegistry(),
 		failed: make(chan error, 1), quit: make(chan struct{}),
 		traces:   map[uint32]*broker.Trace{},
 		caughtUp: catchUp{target: map[uint32]uint64{}, done: map[uint32]bool{}},
 		files:    filesOf(c),
+		disk:     &disk{conf: c, reserve: reserve},
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
 	}
 	n.keys.Store(new(sec.keys))
@@ -157,7 +160,8 @@ func (n *node) openCluster(version string) error {
 			SnapshotBytes:    snapshotBytes(c),
 			TrailingBytes:    int64(c.TrailingBytes),
 			BodyBytes:        bodyBytes(c),
-			Room:             roomOf(c),
+			Room:             n.disk.room,
+			MemoryShort:      memoryShort(c),
 			StartClosed:      c.Secure != "",
 		},
 		Logger:           n.plain, // it adds the name
@@ -167,6 +171,7 @@ func (n *node) openCluster(version string) error {
 	if err != nil {
 		return err
 	}
+	n.disk.groups.Store(new(n.cluster.Groups()))
 	return errors.Join(n.registry.Register(metrics), n.registry.Register(prometheus.CollectorFunc(n.collectSecurity)))
 }
 
@@ -204,7 +209,8 @@ func (n *node) openBroker() error {
 		PublishRate:      n.conf.PublishRate,
 		PublishBurst:     n.conf.PublishBurst,
 		Heap:             heapOf(n.conf),
-		Disk:             DiskSpace(n.conf),
+		Disk:             n.disk.alarm(),
+		OthersFull:       n.disk.othersFull,
 		Files:            filesLeft(),
 		MetricQueues:     n.conf.MetricQueues,
 		Trace:            func(group uint32) *broker.Trace { return n.traces[group] },

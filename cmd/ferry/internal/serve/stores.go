@@ -33,10 +33,12 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 		return cluster.GroupStores{}, err
 	}
 	s, err := store.Open(store.Options{
-		Dir:      groupDir(n.conf, group),
-		Existing: id.HasStores(group),
-		LogStore: n.conf.LogStore,
-		Deadline: n.conf.StoreDeadline,
+		Dir:        groupDir(n.conf, group),
+		Existing:   id.HasStores(group),
+		LogStore:   n.conf.LogStore,
+		Deadline:   n.conf.StoreDeadline,
+		Reserve:    n.disk.reserve,
+		RemovedMax: n.files.removed,
 		OnHang: func(op string, took time.Duration) {
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
@@ -54,7 +56,7 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 		return cluster.GroupStores{}, fmt.Errorf("%w: %w", ErrStorage, err)
 	}
 	return cluster.GroupStores{
-		Stores: cluster.Stores{Log: s.Log(), Stable: s.Stable(), Snapshots: s.Snapshots(), Bodies: s.Bodies()},
+		Stores: cluster.Stores{Log: s.Log(), Stable: s.Stable(), Snapshots: s.Snapshots(), Bodies: s.Bodies(), LogBytes: s.LogBytes},
 		Close:  s.Close,
 	}, nil
 }

@@ -29,14 +29,15 @@ var (
 	errStopping   = errors.New("the node is stopping")
 )
 
-// Supervisor owns the parts that survive a rebuild of the node: the lock of the data
-// folder, the certificates and keys, and the HTTP server.
+// Supervisor owns the parts that survive a rebuild of the node: the lock and the reserve of
+// the data folder, the certificates and keys, and the HTTP server.
 type Supervisor struct {
 	conf    *config.Config
 	log     *slog.Logger
 	plain   *slog.Logger // without the node's name, for packages that add it
 	version string
 	lock    *store.DirLock
+	reserve *store.Reserve
 	http    *httpServer
 
 	security   *security
@@ -79,12 +80,12 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	} else if err != nil {
 		return nil, fmt.Errorf("data folder: %w", err)
 	}
-	if err := finishRecovery(c); err != nil {
-		return nil, errors.Join(fmt.Errorf("data folder: %w", err), lock.Close())
-	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
-		stop: make(chan struct{}), done: make(chan struct{}), security: sec,
+		stop: make(chan struct{}), done: make(chan struct{}), security: sec, reserve: store.OpenReserve(c.Data),
+	}
+	if err := finishRecovery(c); err != nil {
+		return nil, errors.Join(fmt.Errorf("data folder: %w", err), s.leaveFolder())
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
@@ -92,12 +93,12 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
-		return nil, errors.Join(err, lock.Close())
+		return nil, errors.Join(err, s.leaveFolder())
 	}
 	first, err := s.open()
 	if err != nil {
 		s.endConsole()
-		return nil, errors.Join(err, s.http.stop(), lock.Close())
+		return nil, errors.Join(err, s.http.stop(), s.leaveFolder())
 	}
 	s.log.Info("started", "version", version, "pid", os.Getpid(), "data", c.Data,
 		"listen", c.Listen, "advertise", c.Advertise, "advertise_client", c.AdvertiseClient,
@@ -106,16 +107,22 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	return s, nil
 }
 
+// leaveFolder ends the use of the data folder.
+func (s *Supervisor) leaveFolder() error {
+	s.reserve.Close()
+	return s.lock.Close()
+}
+
 // open starts the node. If the node finds that its replica must be rebuilt, open starts
 // it again with empty stores.
 func (s *Supervisor) open() (*node, error) {
-	n, err := startNode(s.conf, s.security, s.plain, s.version)
+	n, err := startNode(s.conf, s.security, s.reserve, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
 		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
 		if err := markRebuild(s.conf, err); err != nil {
 			return nil, err
 		}
-		n, err = startNode(s.conf, s.security, s.plain, s.version)
+		n, err = startNode(s.conf, s.security, s.reserve, s.plain, s.version)
 	}
 	if err != nil {
 		return nil, err
@@ -130,7 +137,7 @@ func (s *Supervisor) open() (*node, error) {
 func (s *Supervisor) run(n *node) {
 	err := s.supervise(n)
 	s.endConsole()
-	s.err = errors.Join(err, s.http.stop(), s.lock.Close())
+	s.err = errors.Join(err, s.http.stop(), s.leaveFolder())
 	s.security.refusals.Close()
 	if s.err == nil {
 		s.log.Info("stopped")
