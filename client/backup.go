@@ -60,6 +60,7 @@ type RestoreOption func(*restoreOptions)
 
 type restoreOptions struct {
 	access bool
+	freeze bool
 	report *RestoreReport
 }
 
@@ -67,10 +68,17 @@ type restoreOptions struct {
 // has any. Without it, the cluster keeps its users.
 func RestoreAccess() RestoreOption { return func(o *restoreOptions) { o.access = true } }
 
-// RestoreReport describes the users of a restored backup.
+// RestoreFrozen lets delays and TTLs continue where they were when the backup was made. Without it,
+// the age of the backup counts: messages may have become ready or have expired.
+func RestoreFrozen() RestoreOption { return func(o *restoreOptions) { o.freeze = true } }
+
+// RestoreReport describes a restored backup.
 type RestoreReport struct {
 	Users   int // in the backup; restored only with RestoreAccess
 	Stopped int // subscriptions that get no messages, because their owners lack the right in this cluster
+
+	// Aged is true if the age of the backup was counted. A leader with an older build never does that.
+	Aged bool
 }
 
 // ReportRestore fills r after a successful Restore.
@@ -88,7 +96,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 	for _, opt := range opts {
 		opt(&o)
 	}
-	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size), Access: o.access}
+	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size), Access: o.access, Freeze: o.freeze}
 	piece := make([]byte, transport.BackupPieceMax)
 	for {
 		q.Data = piece[:min(transport.BackupPieceMax, q.Size-q.Offset)]
@@ -102,7 +110,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 			return localError(api.CodeUnknownOutcome, op, "", "", err)
 		}
 		if err != nil || reply.Done {
-			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped)}
+			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped), Aged: reply.Aged}
 			return err
 		}
 		q.Offset += uint64(len(q.Data))

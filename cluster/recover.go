@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -112,7 +113,7 @@ func (r *StoppedReplica) applyLog(ctx context.Context, log raft.LogStore) error 
 // StartNewCluster writes the data for a new cluster to empty stores. The server becomes its
 // only voter. The StoppedReplica must not be used afterwards.
 func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string) error {
-	if err := fsm.StartNewCluster(r.State, r.LastIndex); err != nil {
+	if err := fsm.StartNewCluster(r.State, r.LastIndex, time.Now().UnixMilli()); err != nil {
 		return err
 	}
 	if err := fsm.GiveUp(r.State, r.lost); err != nil {

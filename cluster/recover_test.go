@@ -66,7 +66,10 @@ func TestNewClusterFromStoppedReplica(t *testing.T) {
 		if err := r.StartNewCluster(to, string(r.servers.Servers[0].ID), server); err != nil {
 			t.Fatal(err)
 		}
-		from, last, term = to, last+1<<32, term+1
+		if r.State.Index() <= max(last, 1<<32) {
+			t.Errorf("the new cluster begins at %d, the old one ended at %d", r.State.Index(), last)
+		}
+		from, last, term = to, r.State.Index(), term+1
 		metas, err := to.Snapshots.List()
 		if err != nil || len(metas) != 1 {
 			t.Fatal(metas, err)

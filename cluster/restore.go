@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,6 +23,10 @@ import (
 // changes the state to that of a new cluster, and writes a snapshot. Then it stops all
 // proposals, and raft installs the snapshot in place of the empty state. The other nodes get it
 // like any follower that is far behind.
+//
+// The restore is committed with the first entry after the snapshot. If the leader is lost before
+// that, the next one has the whole backup or nothing of it. In the second case, the nodes that have
+// the snapshot cannot follow, and are rebuilt (snapshotrules.go).
 
 // receivedBackup is a backup that a client sends.
 type receivedBackup struct {
@@ -30,7 +35,12 @@ type receivedBackup struct {
 	done chan struct{} // closed when err is set
 	err  error
 
+	// asked gets a value when the client asks for the result. Before that nothing changes, so a
+	// client that loses its leader while it sends knows that nothing was restored.
+	asked chan struct{}
+
 	withUsers bool
+	freeze    bool
 	reply     transport.RestoreReply // set before done is closed
 }
 
@@ -46,7 +56,7 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
 		ctx, stop := context.WithCancelCause(r.ctx)
 		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: make(turn, 1)}, done: make(chan struct{})}
-		b.withUsers = q.Access
+		b.withUsers, b.freeze, b.asked = q.Access, q.Freeze, make(chan struct{}, 1)
 		r.loops.Go(func() {
 			defer close(b.done)
 			defer stop(nil)
@@ -70,12 +80,13 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	if len(q.Data) > 0 {
 		err = b.in.put(ctx, q.Offset, q.Data)
 	} else {
+		signal(b.asked)
 		reply.Done, err = waitFor(ctx, b.done)
 	}
 	select {
 	case <-b.done:
 		err = b.err
-		reply.Users, reply.Stopped = b.reply.Users, b.reply.Stopped
+		reply.Users, reply.Stopped, reply.Aged = b.reply.Users, b.reply.Stopped, !b.freeze
 	default:
 	}
 	return transport.Marshal(&reply), err
@@ -168,12 +179,23 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	if state.Group() != r.ID() {
 		return transport.Errorf(api.CodeInvalid, "the backup is of group %d, not %d", state.Group(), r.ID())
 	}
+	select {
+	case <-b.asked:
+	case <-b.in.ctx.Done():
+		return context.Cause(b.in.ctx)
+	}
 	users := r.access()
 	if b.reply, err = restoreAccess(state, users, b.withUsers); err != nil {
 		return err
 	}
-	if err := fsm.StartNewCluster(state, r.raft.LastIndex()); err != nil {
+	now := r.clock.peek(time.Now()).WallMillis
+	if err := fsm.StartNewCluster(state, r.raft.LastIndex(), now); err != nil {
 		return err
+	}
+	if !b.freeze {
+		if err := fsm.CountAge(state, now); err != nil {
+			return err
+		}
 	}
 	for try := 1; ; try++ {
 		err := r.replaceState(state, users.Rules.Revision())
@@ -253,6 +275,7 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	if err != nil {
 		return err
 	}
+	var stored atomic.Bool // raft has accepted the snapshot, so it may be on the disk
 	d := &decodedSnapshot{
 		id: sink.ID(), state: state, sink: sink,
 		reference: fmt.Appendf(nil, "ferry restored backup %s", sink.ID()),
@@ -260,6 +283,7 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 			if now != at {
 				return fmt.Errorf("raft has continued to %+v, the snapshot is for %+v", now, at)
 			}
+			stored.Store(true)
 			return nil
 		},
 	}
@@ -270,7 +294,7 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	g.pending.Begin()
 	defer g.pending.End()
 	if err := g.raft.Restore(meta, bytes.NewReader(d.reference), requestTimeout); err != nil {
-		if g.fsm.applied.get() < at.index {
+		if !stored.Load() {
 			return fmt.Errorf("%w: %w", errMoved, err)
 		}
 		return transport.Errorf(api.CodeUnknownOutcome, "the leader has the backup, but no majority has confirmed it: %v", err)

@@ -3,30 +3,55 @@ package fsm
 import (
 	"fmt"
 	"math"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
-// newClusterGap is the distance between the last index and token that are known of a lost
-// cluster and the first ones of the new cluster.
-const newClusterGap = 1 << 32
+const (
+	// numbersPerMilli is more than the indexes, or tokens, that any cluster uses in a millisecond.
+	numbersPerMilli = 1 << 11
 
-// StartNewCluster changes the state of a lost cluster, so that a new cluster can start with
-// it. lastIndex is the highest index that is known of the lost cluster's log. The snapshot of
-// the new state must be stored at its index.
+	// newClusterGap is the least distance from the last known number if the clock is of no use.
+	newClusterGap = 1 << 32
+
+	// firstNumberMax leaves a new cluster 2^48 numbers below 2^53, up to which readers of JSON are
+	// exact. The clock reaches it in the year 2105.
+	firstNumberMax = 1<<53 - 1<<48
+)
+
+// firstNumber returns the index or token above which a new cluster begins. known is the highest
+// one that is known of the old cluster.
 //
-// The lost cluster may have used higher indexes and tokens, which are not known any more. If
-// the new cluster used them again, consumers would take new messages for old ones, and the
-// holder of an old lease could settle another message. So both numbers continue newClusterGap
-// above the last ones. Messages keep their IDs.
+// The number is the time, in a unit so small that no cluster catches up with it. So it is above all
+// numbers of every cluster that began earlier, whichever state they were copied from. If known is
+// higher, one of the clocks was wrong. A later start is then still higher than an earlier one.
+func firstNumber(known uint64, nowMillis int64) uint64 {
+	now := uint64(min(max(nowMillis, 0), command.MaxClock))
+	if byClock := now * numbersPerMilli; byClock > known {
+		return byClock
+	}
+	return known + newClusterGap + now
+}
+
+// StartNewCluster changes a copied state, so that a new cluster can start with it. lastIndex is the
+// highest index that is known of the log, and nowMillis the wall clock. The snapshot of the new
+// state must be stored at its index.
+//
+// The old cluster, and others that began with the same copy, may have used higher indexes and
+// tokens. If the new cluster used them again, consumers would take new messages for old ones, and
+// the holder of an old lease could settle another message. So both numbers continue far above
+// (firstNumber). Messages keep their IDs.
 //
 // All sessions end as if their clients had ended them: their leases return and do not count
 // as failures.
-func StartNewCluster(s *State, lastIndex uint64) error {
+func StartNewCluster(s *State, lastIndex uint64, nowMillis int64) error {
 	if s.broken != nil {
 		return s.broken
 	}
-	index, token := max(s.index, lastIndex)+newClusterGap, s.tokens+newClusterGap
-	if index > counterMax || token > counterMax {
-		return fmt.Errorf("start a new cluster: index %d or token %d is above %d", index, token, uint64(counterMax))
+	index, token := firstNumber(max(s.index, lastIndex), nowMillis), firstNumber(s.tokens, nowMillis)
+	if index > firstNumberMax || token > firstNumberMax {
+		return fmt.Errorf("start a new cluster: index %d or token %d is above %d: check the clock of this machine",
+			index, token, uint64(firstNumberMax))
 	}
 	s.index, s.tokens = index, token
 	noLimits := s.bounds
@@ -48,5 +73,31 @@ func StartNewCluster(s *State, lastIndex uint64) error {
 	s.work.budget = budget{limits: s.bounds}
 	s.endEntry()
 	s.work.release()
+	return s.Check()
+}
+
+// CountAge lets the time pass from the wall clock of a copied state until nowMillis, if that is
+// later: delays end and messages expire. Call it after StartNewCluster. The lease clock stands
+// still, as always without a leader. The index of the state rises.
+func CountAge(s *State, nowMillis int64) error {
+	if s.clock.WallMillis == 0 { // no entry had a time yet
+		return nil
+	}
+	for due := s.clock.WallMillis < nowMillis; due && s.broken == nil; {
+		// The TTL of a message for a fixed time begins when it becomes ready, so stop at that time.
+		next := nowMillis
+		if t, waits := s.timers.wall.Min(); waits {
+			next = min(max(t.deadline, s.clock.WallMillis), nowMillis)
+		}
+		s.clock = advance(s.clock, command.Clock{WallMillis: next, SteadyMillis: s.clock.SteadyMillis + next - s.clock.WallMillis}, s.version)
+		s.index++ // each step is like an entry: queues note by the index what it has done to them
+		s.work.begin(nil, s.bounds)
+		s.endEntry()
+		s.work.release()
+		due = next < nowMillis || s.work.budget.spent[workTimed] >= s.bounds.Due
+	}
+	if s.broken != nil {
+		return s.broken
+	}
 	return s.Check()
 }

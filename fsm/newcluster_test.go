@@ -1,9 +1,15 @@
 package fsm
 
 import (
+	"bytes"
 	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
 // Consumers recognize messages by their IDs, and leases by their tokens. So a new cluster must
@@ -20,7 +26,7 @@ func TestNewClusterUsesNewIDsAndTokens(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	d.publish("q", 2)
 	before := consume()
-	if err := StartNewCluster(d.s, 100); err != nil {
+	if err := StartNewCluster(d.s, 100, 0); err != nil {
 		t.Fatal(err)
 	}
 	if q := d.queue("q"); q.Ready != 2 || q.Consumers != 0 {
@@ -36,7 +42,70 @@ func TestNewClusterUsesNewIDsAndTokens(t *testing.T) {
 }
 
 func TestNewClusterRefusesNumbersOutOfRange(t *testing.T) {
-	if err := StartNewCluster(New(1), counterMax); err == nil {
-		t.Error("the index is higher than a snapshot can have")
+	year := func(y int) int64 { return time.Date(y, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli() }
+	require.Error(t, StartNewCluster(New(1), 1<<53, year(2030)))
+	require.ErrorContains(t, StartNewCluster(New(1), 1, year(2110)), "check the clock")
+	s := New(1)
+	require.NoError(t, StartNewCluster(s, 1, year(2100)))
+	require.Less(t, max(s.index, s.tokens), uint64(1<<53))
+}
+
+func TestLaterNewClusterStartsHigher(t *testing.T) {
+	const now, perSecond = 1_800_000_000_000, 1_000_000
+	start := func(known uint64, atMillis int64) uint64 {
+		s := New(1)
+		s.index, s.tokens = known, known
+		require.NoError(t, StartNewCluster(s, 0, atMillis))
+		require.Equal(t, s.index, s.tokens)
+		require.Greater(t, s.index, known)
+		return s.index
+	}
+	first := start(100, now)
+	require.Greater(t, start(100, now+1000), first+perSecond, "the same backup again")
+	require.Greater(t, start(50, now+1000), first+perSecond, "an older backup")
+	second := start(first+100, now+1000)
+	require.Greater(t, start(first+100, now+2000), second+perSecond, "a backup of the restored cluster, twice")
+	behind := start(first, now-time.Hour.Milliseconds())
+	require.Greater(t, behind, first+1<<32, "with a clock that is behind")
+	require.Greater(t, start(first, now-time.Minute.Milliseconds()), behind, "again with that clock")
+}
+
+func TestAgeOfACopyEndsDelaysAndMessages(t *testing.T) {
+	const made, minute = 1_800_000_000_000, 60_000
+	for _, version := range []command.Version{command.VersionFirst, command.VersionCurrent} {
+		for _, c := range []struct {
+			age                       int64
+			ready, scheduled, expired uint64
+		}{
+			{-30 * minute, 5001, 3, 0},
+			{9 * minute, 5001, 3, 0},
+			{10 * minute, 1, 3, 5000},
+			{25 * minute, 4, 0, 5000},
+			{31 * minute, 2, 0, 5002},
+		} {
+			d := newDriver(t)
+			d.lease = made
+			d.do(&command.SetVersion{Version: version})
+			d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+			publish := func(count int, m record.Message) {
+				r, err := record.Append(nil, &m)
+				require.NoError(t, err)
+				d.ok(&command.Publish{OpHeader: d.op(), Queue: "q", Count: uint32(count), Records: bytes.Repeat(wire.AppendBytes(nil, r), count)})
+			}
+			publish(1, record.Message{})
+			for range 5 { // more than one entry can expire
+				publish(1000, record.Message{TTLMillis: 10 * minute})
+			}
+			publish(1, record.Message{DelayMillis: 20 * minute})
+			publish(1, record.Message{DelayMillis: 20 * minute, TTLMillis: 10 * minute})
+			publish(1, record.Message{DeliverAtMillis: made + 20*minute, TTLMillis: 10 * minute})
+			before := d.s.Clock()
+			require.NoError(t, StartNewCluster(d.s, 0, made+c.age))
+			require.NoError(t, CountAge(d.s, made+c.age))
+			q := d.queue("q")
+			require.Equal(t, [3]uint64{c.ready, c.scheduled, c.expired}, [3]uint64{q.Ready, q.Scheduled, q.Expired}, "version %d, %+v", version, c)
+			require.Equal(t, before.WallMillis+max(c.age, 0), d.s.Clock().WallMillis)
+			require.Equal(t, before.LeaseMillis, d.s.Clock().LeaseMillis)
+		}
 	}
 }

@@ -35,6 +35,7 @@ type RestoreWrite struct {
 	Offset  uint64
 	Data    []byte `body:"required"`
 	Access  bool   // replace the users of the cluster by those of the backup, if it has any
+	Freeze  bool   // delays and TTLs continue where they were: the age of the backup does not count
 }
 
 // RestoreReply answers a RestoreWrite.
@@ -45,6 +46,7 @@ type RestoreReply struct {
 
 	Users   uint32 // in the backup, without "anonymous"; restored only with RestoreWrite.Access
 	Stopped uint32 // subscriptions that are stopped, because their owners lack the right in this cluster
+	Aged    bool   // the age of the backup was counted; nodes of older builds never do that
 }
 
 func (q BackupRead) AppendTo(dst []byte) []byte     { return appendBody(dst, &q) }

@@ -26,13 +26,14 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 		h.apply(t, nil) // an entry that raises the version does not use the steady clock
 		next, again := bounded(h.copied(t, h.state), h.bounds), bounded(h.copied(t, h.state), h.bounds)
 		lastIndex := h.index + uint64(percent(t, "entries of raft"))
+		const now = 1_800_000_000_000
 		for _, s := range []*fsm.State{next, again} {
-			if err := fsm.StartNewCluster(s, lastIndex); err != nil {
+			if err := fsm.StartNewCluster(s, lastIndex, now); err != nil {
 				t.Fatal(err)
 			}
 		}
 		sameHash(t, next, again, "new cluster")
-		if next.Index() != lastIndex+1<<32 {
+		if next.Index() < lastIndex+1<<32 || next.Index() >= 1<<53 {
 			t.Fatalf("the new cluster starts at %d after %d", next.Index(), lastIndex)
 		}
 		sameHash(t, next, h.copied(t, next), "new cluster, restored")

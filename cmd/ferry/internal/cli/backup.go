@@ -283,6 +283,8 @@ func (a *app) backupRestore() *cobra.Command {
 			"Messages keep their order, groups, delays and attempts. Those that consumers held are\n" +
 			"ready again, which is no failure. Clients of the old cluster open new sessions.\n" +
 			"The cluster keeps its own users, rights and tokens, unless --access is given.\n\n" +
+			"The age of the backup counts for delays and TTLs. The command first prints how many messages\n" +
+			"expire by it. With --freeze, and always with --queues, they continue where they were.\n\n" +
 			"With --queues the cluster may have data. The command creates the queues that are missing,\n" +
 			"and publishes the messages of the backup again, behind those that are there. They get new\n" +
 			"IDs and begin without attempts. If the command is interrupted or killed, run it again: it\n" +
@@ -294,6 +296,7 @@ func (a *app) backupRestore() *cobra.Command {
 	pattern := addPattern(c, "restore only these queues")
 	to := c.Flags().String("to", "", "with --queues for one queue: publish its messages to this queue")
 	users := c.Flags().Bool("access", false, "also replace the users, rights and tokens by those of the backup")
+	freeze := c.Flags().Bool("freeze", false, "do not count the age of the backup: delays and TTLs continue where they were")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		f := c.Flags()
 		if err := mistakes(empty(f, "queues", "to"), checkPattern(f, *pattern), name(f, "to")); err != nil {
@@ -302,6 +305,8 @@ func (a *app) backupRestore() *cobra.Command {
 		switch {
 		case *users && *pattern != "":
 			return usagef("--access and --queues exclude each other")
+		case *pattern != "" && f.Changed("freeze") && !*freeze:
+			return usagef("--freeze=false: with --queues, the age of the backup never counts")
 		case *to != "" && *pattern == "":
 			return usagef("--to: it needs --queues")
 		case strings.HasSuffix(*to, api.DeadLetterSuffix):
@@ -311,7 +316,8 @@ func (a *app) backupRestore() *cobra.Command {
 			if *pattern != "" {
 				return a.restoreQueues(cmd.Context(), args[0], h, *pattern, *to)
 			}
-			if err := a.upload(cmd.Context(), f, h.Size, *users); err != nil {
+			a.sayExpiring(h, *freeze, time.Now())
+			if err := a.upload(cmd.Context(), f, h.Size, *users, *freeze); err != nil {
 				return err
 			}
 			return a.done("backup", args[0], "restored")
@@ -320,12 +326,46 @@ func (a *app) backupRestore() *cobra.Command {
 	return a.remote(c)
 }
 
+// sayExpiring prints how many messages of a backup expire because of its age.
+func (a *app) sayExpiring(h *backup.File, freeze bool, now time.Time) {
+	s, err := h.State()
+	if err != nil { // the cluster may have a newer build, and decides
+		a.say("This program cannot tell how many messages expire by the age of the backup: %v", err)
+		return
+	}
+	expired := 0
+	queues, _ := s.Queues("", "", math.MaxInt)
+	for _, q := range queues {
+		s.Messages(q.Name, func(m fsm.MessageInfo) bool {
+			if m.ExpiresMillis != 0 && m.ExpiresMillis <= now.UnixMilli() {
+				expired++
+			}
+			return true
+		})
+	}
+	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
+	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))
+	switch {
+	case !s.Version().SteadyTimes():
+		a.say("%s. A backup of machine version 1 cannot be frozen.", text)
+	case freeze:
+		a.say("%s. With --freeze, that time does not count.", text)
+	case expired > 0:
+		a.say("%s: the restore lets them expire, and --freeze would keep them.", text)
+	default:
+		a.say("%s.", text)
+	}
+}
+
 // upload restores a backup, with or without its users.
-func (a *app) upload(ctx context.Context, f *os.File, size int64, users bool) error {
+func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze bool) error {
 	var report client.RestoreReport
 	opts := []client.RestoreOption{client.ReportRestore(&report)}
 	if users {
 		opts = append(opts, client.RestoreAccess())
+	}
+	if freeze {
+		opts = append(opts, client.RestoreFrozen())
 	}
 	err := a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		b := a.progress(size, "restore")
@@ -343,6 +383,9 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users bool) er
 		a.say("Restored %s with rights and tokens.", api.Count(report.Users, "user"))
 	case report.Users > 0:
 		a.say("Not restored: %s with rights and tokens. That needs --access.", api.Count(report.Users, "user"))
+	}
+	if !freeze && !report.Aged {
+		a.say("The age of the backup was not counted, because the leader has an older build: delays and TTLs continue where they were.")
 	}
 	if report.Stopped > 0 {
 		a.say("Stopped: %s whose owner lacks a right on the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))

@@ -68,7 +68,7 @@ func browsed(t *testing.T, url, queue string) (all []map[string]any) {
 		if m["state"] == "leased" { // its consumer is gone
 			m["state"] = "ready"
 		}
-		if at, ok := m["ready_at"].(string); ok { // the time without a cluster does not count
+		if at, ok := m["ready_at"].(string); ok { // the time without a cluster does not count for retries
 			when, err := time.Parse(time.RFC3339Nano, at)
 			require.NoError(t, err)
 			require.WithinDuration(t, time.Now().Add(50*time.Minute), when, 15*time.Minute, "retries are up to a quarter earlier")

@@ -154,7 +154,7 @@ func TestRecoverLostMajority(t *testing.T) {
 	c.voters(t, 1)
 	requireSameMessages(t, before, c.browsed(t, "q"))
 	require.Contains(t, c.ok(t, "publish", "q", "once", "--dedup-id", "d"), "duplicate")
-	require.Contains(t, c.ok(t, "publish", "q", "new"), "0-42949")
+	require.Regexp(t, `0-\d{16}-`, c.ok(t, "publish", "q", "new"))
 	var tokens []float64
 	for line := range strings.Lines(c.ok(t, "consume", "q", "--count", "4", "-o", "json")) {
 		var v map[string]any
