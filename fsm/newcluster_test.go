@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/wire"
@@ -108,4 +109,14 @@ func TestAgeOfACopyEndsDelaysAndMessages(t *testing.T) {
 			require.Equal(t, before.LeaseMillis, d.s.Clock().LeaseMillis)
 		}
 	}
+}
+
+func TestMessagesAreGivenUpInAQueueThatHadAConsumer(t *testing.T) {
+	d := newDriver(t)
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+	d.publish("q", 2)
+	id := d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 1, CreditMessages: 1}).Effects[0].ID
+	require.NoError(t, StartNewCluster(d.s, 0, 0))
+	require.NoError(t, GiveUp(d.s, []body.ID{{Index: id.Index, Position: id.Position}}))
+	require.EqualValues(t, 1, d.queue("q").Ready)
 }

@@ -88,6 +88,7 @@ func GiveUp(s *State, lost []body.ID) error {
 	bounds := s.bounds
 	s.bounds.Collect = math.MaxInt // messages of purged queues may have lost bodies too
 	defer func() { s.bounds = bounds }()
+	s.index++ // like an entry: queues note by the index what it has done to them
 	s.work.begin(nil, s.bounds)
 	for _, incarnation := range s.queues.Keys() {
 		q := s.queue(incarnation)
