@@ -89,7 +89,8 @@ func ReportRestore(r *RestoreReport) RestoreOption { return func(o *restoreOptio
 // ended, and messages that consumers held are ready. Restore calls progress, if it is not nil,
 // with the number of bytes that were sent.
 //
-// After ErrUnknownOutcome, the cluster has either the whole backup or nothing of it.
+// After ErrUnknownOutcome, the cluster has either the whole backup or nothing of it. After
+// ErrNotFound it has nothing, and Restore can be called again.
 func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress func(sent int64), opts ...RestoreOption) error {
 	const op = "restore"
 	o := restoreOptions{report: new(RestoreReport)}
@@ -107,7 +108,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 		all := len(q.Data) == 0
 		err := c.copyPiece(ctx, op, transport.ControlRestore, all, q.AppendTo(nil), &reply)
 		if all && errors.Is(err, ErrNotFound) { // the leader has changed after it had everything
-			return localError(api.CodeUnknownOutcome, op, "", "", err)
+			return errorf(api.CodeUnknownOutcome, op, "", "the leader has changed: the cluster has the whole backup or nothing of it")
 		}
 		if err != nil || reply.Done {
 			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped), Aged: reply.Aged}

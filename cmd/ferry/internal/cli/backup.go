@@ -345,6 +345,9 @@ func (a *app) sayExpiring(h *backup.File, freeze bool, now time.Time) {
 	}
 	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
 	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))
+	if expired == 0 {
+		text = fmt.Sprintf("The backup is %v old. No message has expired in that time", age)
+	}
 	switch {
 	case !s.Version().SteadyTimes():
 		a.say("%s. A backup of machine version 1 cannot be frozen.", text)
