@@ -219,7 +219,9 @@ func reasonsOf(s *fsm.View, name string, messageMax int) (reasons []transport.Ex
 		r := transport.ExplainReason{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(y), AtMs: y.WallMillis, TakesBytes: y.Takes}
 		switch y.Kind {
 		case api.ExplainAloneWaits:
-			r.Name = fmt.Sprintf("%x/%d", y.Session, y.Consumer)
+			if y.Session != (api.SessionID{}) {
+				r.Name = fmt.Sprintf("%x/%d", y.Session, y.Consumer)
+			}
 		case api.ExplainUnreadable:
 			r.Name = fmt.Sprintf("%d-%d-%d", y.ID.Group, y.ID.Index, y.ID.Position)
 		}

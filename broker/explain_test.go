@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -120,8 +121,10 @@ func TestExplainExclusive(t *testing.T) {
 func TestExplainSuspectMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
+		p.g.raise(command.VersionCurrent)
 		near, far := attached(t, p.a, 1), attached(t, p.b, 2)
-		near.create("q")
+		near.wantCode(near.send(transport.OpQueueCreate, transport.QueueCreate{OpHeader: near.header(), Queue: "q",
+			Settings: api.QueueSettings{FailureLimit: 2}}), api.CodeOK)
 		far.consume("q", 1)
 		near.wantCode(near.publish("q", "poison"), api.CodeOK)
 		far.delivery()
@@ -146,6 +149,10 @@ func TestExplainSuspectMessage(t *testing.T) {
 		r := await(api.ExplainAloneWaits)
 		if r.Count != 1 || r.Name != fmt.Sprintf("%x/7", sessionID(1)) || !strings.Contains(r.Text, "2 in total") {
 			t.Fatalf("%+v", r)
+		}
+		time.Sleep(2 * api.ReservationMillis * time.Millisecond)
+		if r := await(api.ExplainAloneWaits); r.Count != 1 || r.Name != "" {
+			t.Fatalf("after the end of the reservation: %+v", r)
 		}
 		near.wantCode(near.settle(api.ActionAck, x, y), api.CodeOK)
 		near.wantCode(near.publish("q", "z"), api.CodeOK)

@@ -254,5 +254,9 @@ func (s *State) raiseVersion(v command.Version) {
 	if !s.version.SteadyTimes() && v.SteadyTimes() {
 		s.clock.SteadyMillis = max(1, s.clock.LeaseMillis)
 	}
-	s.version = max(s.version, v)
+	was := s.version
+	s.version = max(was, v)
+	if !was.LimitsIsolation() && v.LimitsIsolation() {
+		s.adoptSuspects()
+	}
 }

@@ -37,13 +37,15 @@ const (
 type Bounds struct {
 	Due, Move, Collect, Subqueues, FanOut, Held, Words, Evictions int // in one entry, see budget
 
-	Tenants int // of a queue
-	Groups  int // of a queue
+	Tenants  int // of a queue
+	Groups   int // of a queue
+	Suspects int // that a queue sets aside
 }
 
 func defaultBounds() Bounds {
 	return Bounds{Due: dueMax, Move: moveMax, Collect: collectMax, Subqueues: api.MaxGroups, FanOut: api.MaxFanOut,
-		Held: api.MaxSessionCredit, Words: api.MaxFilterWords, Evictions: evictionsMax, Tenants: api.MaxTenants, Groups: api.MaxGroups}
+		Held: api.MaxSessionCredit, Words: api.MaxFilterWords, Evictions: evictionsMax, Tenants: api.MaxTenants, Groups: api.MaxGroups,
+		Suspects: suspectsMax}
 }
 
 // Bounds returns the bounds of the state.

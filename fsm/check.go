@@ -191,7 +191,7 @@ func (s *checker) checkConsumer(c *consumer) error {
 	if c.creditMessages == 0 || c.creditMessages > api.MaxCreditMessages || c.creditBytes > api.MaxCreditBytes || leaseFault(c.leaseMillis) != "" {
 		return fmt.Errorf("credit %d, %d bytes, lease %d", c.creditMessages, c.creditBytes, c.leaseMillis)
 	}
-	can := c.present() && c.reservedFor == 0 && !c.holdsSuspect && c.outstanding() < int(c.creditMessages)
+	can := c.present() && !q.isReserved(c) && !c.holdsSuspect && c.outstanding() < int(c.creditMessages)
 	if at, in := q.available.Get(c.turn); can != (c.turn != 0) || can && (!in || at != c.serial) || c.turn > q.turns {
 		return fmt.Errorf("turn %d of %d, can take %v", c.turn, q.turns, can)
 	}
@@ -281,6 +281,7 @@ func (s *checker) checkTimers() (err error) {
 		has(timerQueue, incarnation, q.timersAt.lease)
 		has(timerSteady, incarnation, q.timersAt.steady)
 		has(timerWall, incarnation, q.timersAt.wall)
+		has(timerReserved, incarnation, q.isolation.until)
 		if q.breaker != nil {
 			has(timerBreaker, incarnation, q.breaker.until)
 		}

@@ -71,7 +71,7 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if err = s.checkSubqueues(q); err != nil {
 		return fmt.Errorf("queue %d: %w", q.incarnation, err)
 	}
-	if err = s.checkThrottling(q); err != nil {
+	if err = cmp.Or(s.checkThrottling(q), s.checkIsolation(q)); err != nil {
 		return fmt.Errorf("queue %d: %w", q.incarnation, err)
 	}
 	return nil
@@ -97,7 +97,7 @@ func (q *queue) checkTimed() (err error) {
 	var scheduled, counted uint64
 	visit := func(place uint64, m message, waits bool) bool {
 		reserved := m.flags&flagReserved != 0
-		if serial, _ := q.reservedFor(place); reserved != (serial != 0) {
+		if serial, listed := q.reservedFor(place); reserved != listed {
 			err = fmt.Errorf("message %d: reserved %v, reserved consumer %d", place, reserved, serial)
 			return false
 		}
@@ -319,13 +319,13 @@ func (s *checker) checkEachSubqueue(q *queue, found map[uint32]*subqueue) (err e
 			f = &subqueue{}
 		}
 		front, m, ok := l.readyList.front()
-		can := ok && s.servable(q, l, m.size)
+		can := ok && s.servable(q, l, &m)
 		switch {
 		case l.number != n || o.named[l.key()] != n || q.subqueueFault(l) != "":
 			err = fmt.Errorf("subqueue %d: %s", n, q.subqueueFault(l))
 		case l.messages != f.messages+l.readyList.ready() || l.messages == 0 && (!l.parked || l.deadLettering):
 			err = fmt.Errorf("subqueue %d: %d messages counted, %d found", n, l.messages, f.messages+l.readyList.ready())
-		case l.leased != f.leased || l.retrying != f.retrying || l.reserved != f.reserved:
+		case l.leased != f.leased || l.retrying != f.retrying || l.group != "" && l.reserved != f.reserved:
 			err = fmt.Errorf("subqueue %d: %d leased, %d retrying, reserved %v; found %+v", n, l.leased, l.retrying, l.reserved, f)
 		case l.group != "" && (l.given < l.leased || l.leased == 0 && l.given > 0 || l.last > s.serials):
 			err = fmt.Errorf("subqueue %d: %d of the batch given, %d leased, by %d", n, l.given, l.leased, l.last)
@@ -443,6 +443,44 @@ func checkSuspect(q *queue, c *consumer) error {
 		}
 	}
 	return nil
+}
+
+// checkIsolation checks that a consumer is reserved only for a limited time, while suspects wait and
+// none is leased, and that the group of a suspect that is set aside is stopped by nothing else.
+func (s *checker) checkIsolation(q *queue) (err error) {
+	x, limits, leased := q.isolation, s.version.LimitsIsolation(), uint32(0)
+	q.members.Scan(func(serial uint64, _ struct{}) bool {
+		if c, _ := s.consumers.Get(serial); c.holdsSuspect {
+			leased++
+		} else if c.reservedFor != 0 && limits {
+			err = fmt.Errorf("consumer %d is reserved without an end", serial)
+		}
+		return err == nil
+	})
+	c, found := s.consumers.Get(x.consumer)
+	reserved := x.consumer != 0
+	switch {
+	case err != nil:
+		return err
+	case leased != x.leased, reserved != (x.until != 0), x.until < 0, x.until > s.clock.LeaseMillis+api.ReservationMillis,
+		(reserved || x.lapsed) && q.reservations == nil,
+		reserved && (!found || c.queue != q.incarnation || !c.present() || c.noAck || x.lapsed || leased > 0):
+		return fmt.Errorf("%d suspects are leased and %d wait: %+v", leased, q.reservedCount(), x)
+	case q.reservations == nil:
+		return nil
+	}
+	q.reservations.Scan(func(place, serial uint64) bool {
+		m, waits := q.waiting.Get(place)
+		if !waits || limits != (serial == 0) {
+			err = fmt.Errorf("suspect %d: waits %v, for consumer %d", place, waits, serial)
+		} else if limits && m.subqueue != 0 {
+			if l, _ := q.subqueues.all.Get(m.subqueue); l.group != "" && (l.leased > 0 || l.parked || l.blocked(q)) {
+				err = fmt.Errorf("suspect %d is set aside, and its group %q has leases, or is parked or blocked", place, l.group)
+			}
+		}
+		return err == nil
+	})
+	return err
 }
 
 // checkThrottling checks that a queue has a breaker and a rate limit if its settings ask

@@ -13,7 +13,7 @@ import (
 // updateAvailable adds a consumer to the available ones of its queue if it can take a
 // message, and removes it if not.
 func (s *State) updateAvailable(q *queue, c *consumer) {
-	can := c.present() && c.reservedFor == 0 && !c.holdsSuspect && c.outstanding() < int(c.creditMessages)
+	can := c.present() && !q.isReserved(c) && !c.holdsSuspect && c.outstanding() < int(c.creditMessages)
 	switch {
 	case can && c.turn == 0:
 		q.turns++
@@ -34,13 +34,26 @@ func (s *State) deliverReady(q *queue) {
 		defer s.awaitToken(q)
 	}
 	s.electActive(q)
-	if !s.deliverReserved(q) {
-		return
+	switch {
+	case s.version.LimitsIsolation():
+		s.deliverAroundSuspects(q)
+	case s.deliverReserved(q):
+		s.deliverInOrder(q)
 	}
+}
+
+// deliverInOrder delivers from the front of a queue until a message finds no consumer.
+func (s *State) deliverInOrder(q *queue) {
 	for q.available.Len() > 0 && s.mayDeliver(q) {
 		n, ok := q.next()
 		if !ok || n.message.isExpired(s.clock) {
 			return // a message whose TTL has ended is not delivered: it expires in the next entry
+		}
+		if q.isolates(&n.message) && s.version.LimitsIsolation() {
+			if !s.setAside(q, &n) {
+				return
+			}
+			continue
 		}
 		serial, ok := s.consumerFor(q, &n)
 		if !ok {
@@ -124,7 +137,9 @@ func (s *State) assign(q *queue, c *consumer, place uint64, m message) {
 		if q.breaker != nil {
 			q.breaker.addProbe(l.token)
 		}
-		c.holdsSuspect = l.flags&flagSuspect != 0
+		if c.holdsSuspect = l.flags&flagSuspect != 0; c.holdsSuspect {
+			q.isolation.leased++
+		}
 		if c.armedAt == 0 || deadline < c.armedAt {
 			s.timers.move(timerLease, c.serial, &c.armedAt, deadline)
 		}

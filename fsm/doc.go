@@ -37,6 +37,8 @@
 //	deadletter.go                              messages that failed finally
 //	subqueue.go, group.go, turns.go            subqueues: message groups, priorities and fair tenants
 //	rotation.go                                which consumer gets a message
+//	isolation.go                               messages that may crash their consumers
+//	idindex.go                                 where the message with an ID is
 //	overflow.go                                full queues
 //	access.go                                  users, and what ends when they lose a right
 //	dedup.go                                   deduplication

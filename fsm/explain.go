@@ -25,7 +25,7 @@ type ExplainedCause struct {
 	WallMillis  int64  // the same by the wall clock
 	Name        string // name of a message group, queue or topic; "": does not apply
 
-	// ExplainAloneWaits: the first consumer that has to settle its other messages.
+	// ExplainAloneWaits: the first consumer that is reserved; zero: none is.
 	Session  api.SessionID
 	Consumer uint32
 
@@ -122,7 +122,7 @@ func (e *explainer) throttling() {
 		e.add(b.state == api.BreakerIsOpen, ExplainedCause{Kind: api.ExplainBreakerOpen, LeaseMillis: b.until, ByHand: b.byHand, Breaker: b.info(e.s.clock)})
 		e.add(b.state == api.BreakerHalfOpen && !b.allows(), ExplainedCause{Kind: api.ExplainBreakerProbing, Count: uint64(b.running), Breaker: b.info(e.s.clock)})
 	}
-	_, _, vacant := e.s.readyReservation(e.q)
+	_, vacant := e.s.consumerOfSuspect(e.q)
 	if e.q.bucket != nil && (e.q.ready() > 0 || vacant) && e.q.tokensAt(e.now) < wholeToken {
 		e.add(true, ExplainedCause{Kind: api.ExplainRate, LeaseMillis: e.q.nextToken(e.now)})
 	}
@@ -192,6 +192,8 @@ type consumerCounts struct {
 	live    uint64 // connected, and not standby
 	standby uint64
 
+	held uint64 // unsettled messages of the live consumers
+
 	// Live consumers, by the cause.
 	withoutCredit, unsettled uint64 // consumers without credit, and their unsettled messages
 	reserved                 uint64 // reserved for a message that is suspected of a crash
@@ -221,8 +223,9 @@ func (e *explainer) countConsumers() (t consumerCounts) {
 			return true
 		}
 		t.live++
+		t.held += uint64(c.outstanding())
 		switch {
-		case c.reservedFor != 0:
+		case e.q.isReserved(c):
 			t.reserved++
 		case c.holdsSuspect:
 			t.withSuspect++
@@ -242,13 +245,29 @@ func (e *explainer) consumers() {
 	t := e.countConsumers()
 	e.add(t.all == 0, ExplainedCause{Kind: api.ExplainNoConsumer})
 	e.add(t.all > 0 && t.live+t.standby == 0, ExplainedCause{Kind: api.ExplainConsumersDetached, Count: t.all})
-	if e.q.ready() > 0 && t.noneAvailable() {
+	aside := e.q.reservations != nil && e.s.version.LimitsIsolation()
+	if (e.q.ready() > 0 || aside) && t.noneAvailable() {
 		e.add(t.withoutCredit > 0, ExplainedCause{Kind: api.ExplainNoCredit, Count: t.withoutCredit, Of: t.live, Held: t.unsettled})
 		e.add(t.withSuspect > 0, ExplainedCause{Kind: api.ExplainAloneHeld, Count: t.withSuspect})
 		e.add(t.withoutAcks > 0, ExplainedCause{Kind: api.ExplainBreakerNeedsAcks, Count: t.withoutAcks})
 		e.add(t.standby > 0, ExplainedCause{Kind: api.ExplainExclusiveWaits, Count: t.standby, LeaseMillis: e.activeUntil()})
 	}
-	e.reserved()
+	if aside {
+		e.setAside(t.held)
+	} else {
+		e.reserved()
+	}
+}
+
+// setAside adds the suspects that wait for an idle consumer, while the consumers hold some messages.
+func (e *explainer) setAside(held uint64) {
+	y := ExplainedCause{Kind: api.ExplainAloneWaits, Count: e.q.reservedCount(), Held: held}
+	if c, ok := e.s.consumers.Get(e.q.isolation.consumer); ok {
+		x, _ := e.s.sessions.Get(c.session)
+		y.Session, y.Consumer = x.id, c.number
+	}
+	_, idle := e.s.idleConsumer(e.q)
+	e.add(!idle && held > 0, y)
 }
 
 // reserved adds the messages whose reserved consumers still have to settle others.

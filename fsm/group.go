@@ -14,7 +14,7 @@ import (
 // it, or stay parked until an operator resumes the group.
 
 // servable reports whether the first ready message of a subqueue can be delivered.
-func (s *View) servable(q *queue, l *subqueue, size uint32) bool {
+func (s *View) servable(q *queue, l *subqueue, first *message) bool {
 	switch {
 	case l.group == "":
 		return true
@@ -26,7 +26,10 @@ func (s *View) servable(q *queue, l *subqueue, size uint32) bool {
 		return false
 	}
 	c, ok := s.consumers.Get(l.last)
-	return ok && uint64(size) < s.batchRoom(q, c)
+	if first.flags&flagSuspect != 0 && s.version.LimitsIsolation() {
+		return false // it is delivered alone, so it waits for the end of the batch
+	}
+	return ok && uint64(first.size) < s.batchRoom(q, c)
 }
 
 // blocked reports whether the messages of a group wait for the retry of one of them.

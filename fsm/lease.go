@@ -24,7 +24,7 @@ type ending struct {
 	attempt    bool       // added to the message's history
 	delay      uint32     // time until the next attempt; 0: by the queue's policy
 	cause      api.Cause  // the answer to a late settle with this token
-	crashed    bool       // the session was lost: a message that fails with it is suspected
+	crashed    bool       // the session was lost: a message that fails with it may become a suspect
 	lost       bool       // the work may have begun, and its result is not known
 	note       string     // error text for the history and the dead letter
 	reason     api.Reason // of a nack; 0: it is not one
@@ -42,7 +42,10 @@ func (s *State) endLease(q *queue, place uint64, e ending) {
 	c := s.consumer(l.consumer)
 	c.held.Delete(uint64(l.number))
 	c.heldBytes -= uint64(l.size)
-	c.holdsSuspect = false
+	if c.holdsSuspect {
+		c.holdsSuspect = false
+		q.isolation.leased--
+	}
 	s.updateAvailable(q, c) // first, because the credit that is free now may open a batch
 
 	s.trace.leaseEnd(q, &l, c, &e)
@@ -58,7 +61,7 @@ func (s *State) endLease(q *queue, place uint64, e ending) {
 	if blamed {
 		m.failures++
 	}
-	q.suspect(&m, &e)
+	q.suspect(s.version, &m, &e)
 	if e.attempt {
 		m.remember(s.attempt(&l, c, e.note))
 	}

@@ -42,7 +42,7 @@ const (
 	flagSuspect                     // suspected of crashing its consumer: delivered only to a consumer that holds nothing else
 	flagRequest                     // asks for an answer
 	flagNoRetry                     // request that is not tried again when its responder is lost
-	flagReserved                    // a consumer is reserved for it
+	flagReserved                    // a suspect that waits for an idle consumer
 	flagExtended                    // the lease was extended
 	flagDelayed                     // scheduled, by the steady clock
 	flagSteady                      // expires by the steady clock; while it waits for the wall clock, expires is its TTL
@@ -64,6 +64,7 @@ func (f flags) awaitsWall() bool { return f&(flagScheduled|flagDelayed) == flagS
 type more struct {
 	history   []api.Attempt // the last attempts that ended without success, oldest first
 	forgotten uint32        // attempts before those
+	inCrash   bool          // a consumer was lost while it worked on the message, see isolation.go
 	death     *api.Death    // of a dead letter, also while it is parked
 
 	delayEnded int64 // wall clock; 0: it was never delayed or scheduled, see age.go

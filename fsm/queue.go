@@ -33,6 +33,7 @@ type queue struct {
 	deliveries                     deliveries
 	recalled                       []uint64 // see settle.go
 
+	isolation    isolation     // see isolation.go
 	breaker      *breaker      // nil: none
 	bucket       *bucket       // nil: no dispatch rate
 	subscription *subscription // nil: it is not a subscription
@@ -47,7 +48,7 @@ type queue struct {
 	deliverAt    uint64                      // last entry that put it into work.deliverFrom
 	changedAt    uint64                      // last entry that put it into work.changed
 	backlogAt    uint64                      // last entry in which it had to drop more messages than allowed, see overflow.go
-	reservations *btree.Map[uint64, uint64]  // sequence number of a message to consumer, see rotation.go; nil: none
+	reservations *btree.Map[uint64, uint64]  // suspects that wait: sequence number to reserved consumer, or to 0; nil: none
 
 	// Derived from the messages, with the same rules.
 	timed    *timed  // messages that wait for a clock; nil: none
@@ -227,11 +228,14 @@ func (s *State) update(_ *session, c *command.QueueUpdate) Result {
 	s.resetThrottling(q, &was)
 	if settings.Exclusive && !was.Exclusive || was.GroupFailure == api.GroupSkip && settings.GroupFailure != api.GroupSkip {
 		for q.reservations != nil { // a reserved consumer may not be the active one, or its message may be behind a retry
-			_, serial, _ := q.reservations.Min()
-			s.unreserve(q, s.consumer(serial))
+			place, _, _ := q.reservations.Min()
+			s.putBack(q, place)
 		}
 	}
 	if settings.Exclusive != was.Exclusive || settings.StarvationGuard != was.StarvationGuard { // another consumer or message may be next
+		s.deliverLater(q)
+	}
+	if settings.FailureLimit != was.FailureLimit && s.version.LimitsIsolation() { // the next message may be a suspect now
 		s.deliverLater(q)
 	}
 	d := s.queue(q.deadLetter)

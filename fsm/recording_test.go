@@ -57,8 +57,8 @@ func recordEntry(l *recorded.Log) func(*State, []byte) {
 		}
 		if b := s.Bounds(); b != bounds {
 			bounds = b
-			e.Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d move=%d due=%d reclaim=%d words=%d",
-				b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Move, b.Due, b.Collect, b.Words)
+			e.Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d move=%d due=%d reclaim=%d words=%d suspects=%d",
+				b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Move, b.Due, b.Collect, b.Words, b.Suspects)
 		}
 		l.Entries = append(l.Entries, e)
 	}

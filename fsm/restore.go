@@ -67,9 +67,12 @@ func (x *restorer) derive() error {
 }
 
 // indexTimes adds the messages with a delay, a retry or a TTL to the queue's index of
-// times.
+// times, and the suspects that are set aside to theirs.
 func (x *restorer) indexTimes(q *queue) {
 	watch := func(place uint64, m message) bool {
+		if m.flags&flagReserved != 0 && x.s.version.LimitsIsolation() {
+			q.addReservation(place, 0)
+		}
 		q.addTimes(place, &m)
 		return true
 	}
@@ -155,7 +158,10 @@ func (x *restorer) deriveLeases() (err error) {
 			}
 			all = append(all, held{l.token, place})
 			c.heldBytes += uint64(l.size)
-			c.holdsSuspect = c.holdsSuspect || l.flags&flagSuspect != 0
+			if l.flags&flagSuspect != 0 {
+				c.holdsSuspect = true
+				q.isolation.leased++
+			}
 			q.leasedBytes += uint64(l.size)
 			return true
 		})

@@ -4,18 +4,10 @@ import (
 	"github.com/tidwall/btree"
 )
 
-// When a session is lost, the messages that its consumers had begun are suspected of the
-// crash. From then on such a message is delivered only to a consumer that holds nothing
-// else, so that it cannot take other messages down with it. When every consumer is busy,
-// one is reserved for it: this consumer gets no other message until it has settled all it
-// holds. The others go on with the messages behind.
-
-// suspect marks a message whose lease ended with a lost session.
-func (q *queue) suspect(m *message, e *ending) {
-	if e.crashed && e.failed && q.deadLetter != 0 {
-		m.flags |= flagSuspect
-	}
-}
+// In machine versions 1 and 2 every message that a consumer had begun when its session was lost
+// is a suspect, see isolation.go. When every consumer is busy, one is reserved for each suspect:
+// this consumer gets no other message until it has settled all it holds. The others go on with
+// the messages behind.
 
 // pickForSuspect returns the consumer that gets a suspected message: the first in turn
 // that holds nothing or, without acks, has credit. If there is none, it returns the first
@@ -55,31 +47,41 @@ func (q *queue) addReservation(place, serial uint64) {
 	q.reservations.Set(place, serial)
 }
 
-// freeReserved frees the consumer that was reserved for a message. The message was removed
-// from messages.
+// freeReserved frees the consumer that was reserved for a suspect, or for all suspects if this
+// was the last one. The message was removed from messages.
 func (s *State) freeReserved(q *queue, place uint64) {
 	serial, _ := q.reservations.Delete(place)
 	if q.reservations.Len() == 0 {
 		q.reservations = nil
+		s.endReservation(q)
 	}
-	c := s.consumer(serial)
-	c.reservedFor = 0
-	s.updateAvailable(q, c)
+	if serial != 0 {
+		c := s.consumer(serial)
+		c.reservedFor = 0
+		s.updateAvailable(q, c)
+	}
 }
 
-// unreserve makes the message that a consumer is reserved for ready for any consumer.
+// unreserve ends the reservation of a consumer, so that another one can get its suspect.
 func (s *State) unreserve(q *queue, c *consumer) {
-	if c.reservedFor == 0 {
-		return
+	switch {
+	case c.reservedFor != 0:
+		s.putBack(q, c.reservedFor)
+	case q.isolation.consumer == c.serial:
+		s.endReservation(q)
+		s.deliverLater(q)
 	}
-	place := c.reservedFor
+}
+
+// putBack returns a suspect that waits for a consumer to the ready messages.
+func (s *State) putBack(q *queue, place uint64) {
 	m, _ := s.takeWaiting(q, place)
 	s.putReady(q, place, m)
 	s.setTimers(q)
 	s.deliverLater(q)
 }
 
-// unreserveBehind does this if the message belongs to a group of which another message was
+// unreserveBehind ends a reservation if its message belongs to a group of which another message was
 // not done. That one may be before it, or its retry may block the group.
 func (s *State) unreserveBehind(q *queue, c *consumer, n uint32) {
 	if c.reservedFor == 0 || n == 0 {
@@ -123,7 +125,7 @@ func (s *State) deliverReserved(q *queue) bool {
 	return true
 }
 
-// reservedCount returns the number of messages with a reserved consumer.
+// reservedCount returns the number of suspects that wait for a reserved or an idle consumer.
 func (q *queue) reservedCount() uint64 {
 	if q.reservations == nil {
 		return 0
@@ -139,15 +141,33 @@ func (q *queue) reservedFor(place uint64) (serial uint64, ok bool) {
 	return q.reservations.Get(place)
 }
 
-// nextConsumer returns the consumer that would get a message now.
+// consumerOfSuspect returns the consumer that a waiting suspect can go to now.
+func (s *View) consumerOfSuspect(q *queue) (serial uint64, ok bool) {
+	if s.version.LimitsIsolation() {
+		return s.idleConsumer(q)
+	}
+	_, serial, ok = s.readyReservation(q)
+	return serial, ok
+}
+
+// nextConsumer returns the consumer that would get a message now, or be reserved for one.
 func (s *View) nextConsumer(q *queue) (serial uint64, ok bool) {
-	if place, consumer, free := s.readyReservation(q); free {
-		m, _ := q.waiting.Get(place)
-		return consumer, !m.isExpired(s.clock)
+	limits := s.version.LimitsIsolation()
+	if serial, ok = s.consumerOfSuspect(q); ok {
+		c, _ := s.consumers.Get(serial)
+		m, _ := q.waiting.Get(c.reservedFor)
+		return serial, !m.isExpired(s.clock)
+	}
+	if serial, ok = s.consumerToReserve(q); ok && limits {
+		return serial, true
 	}
 	n, ok := q.next()
-	if !ok || n.message.isExpired(s.clock) {
+	switch {
+	case !ok || n.message.isExpired(s.clock):
 		return 0, false
+	case limits && q.isolates(&n.message): // it is set aside, whichever consumer is available
+		_, serial, ok = q.available.Min()
+		return serial, ok && q.reservations == nil
 	}
 	return s.consumerFor(q, &n)
 }

@@ -25,6 +25,9 @@ func (f *frameWriter) queue(q *queue) bool {
 		b = wire.AppendUint(b, token)
 	}
 	b = q.bucket.append(q.breaker.append(b, f.version))
+	if f.version.LimitsIsolation() {
+		b = wire.AppendBool(wire.AppendInt(wire.AppendUint(b, q.isolation.consumer), q.isolation.until), q.isolation.lapsed)
+	}
 	f.b = appendSubscription(b, q)
 	if f.hasUsers && q.subscription != nil {
 		f.b = wire.AppendString(f.b, q.subscription.owner)
@@ -48,6 +51,11 @@ func (x *restorer) queue(c *wire.Cursor) error {
 		q.recalled = append(q.recalled, c.Uint())
 	}
 	x.throttling(c, q)
+	if s.version.LimitsIsolation() {
+		q.isolation.consumer = c.Uint()
+		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, readDeadline(c))
+		q.isolation.lapsed = c.Bool()
+	}
 	x.subscription(c, q)
 	if last, _, ok := s.queues.Max(); ok && last >= q.incarnation {
 		return fmt.Errorf("queue %d after %d", q.incarnation, last)

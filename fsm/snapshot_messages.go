@@ -212,6 +212,9 @@ func (f *frameWriter) message(o owner, part uint64, place uint64, m *message) bo
 	if f.version.KeepsDelayEnds() {
 		f.b = wire.AppendUint(f.b, uint64(m.more.delayEnd()))
 	}
+	if f.version.LimitsIsolation() {
+		f.b = wire.AppendBool(f.b, m.more.crashed())
+	}
 	return true
 }
 
@@ -229,6 +232,12 @@ func (x *restorer) message(c *wire.Cursor) error {
 		if end := int64(c.UintMax(command.MaxClock)); end != 0 {
 			m.more = x.s.work.delayEnds.with(m.more, end)
 		}
+	}
+	if x.s.version.LimitsIsolation() && c.Bool() {
+		if m.more == nil || len(m.more.history) == 0 {
+			return fmt.Errorf("message %d was in a crash, and has no history", place)
+		}
+		m.noteCrash()
 	}
 	switch part {
 	case partReturned:

@@ -125,7 +125,7 @@ type subqueue struct {
 
 	leased   uint32 // derived, like the following fields
 	retrying uint32
-	reserved bool                         // a consumer is reserved for its first message
+	reserved bool                         // of a group: its first message is a suspect that waits for a consumer
 	open     bool                         // the batch has space for more messages, see updateBatches
 	size     uint32                       // of the first message, if so
 	waits    *btree.Map[uint64, struct{}] // messages that are not ready, by sequence number
@@ -344,7 +344,7 @@ func (s *State) survey(q *queue, l *subqueue) (front uint64, listed bool) {
 	} else {
 		s.closeBatch(l)
 	}
-	return front, ok && s.servable(q, l, m.size)
+	return front, ok && s.servable(q, l, &m)
 }
 
 // list moves a subqueue to its new position in the tenant's list.

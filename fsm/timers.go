@@ -11,18 +11,19 @@ import (
 type timerKind uint8
 
 const (
-	timerLease   timerKind = 1  // the earliest lease of a consumer may have run out
-	timerGrace   timerKind = 2  // a detached session loses its leases
-	timerIdle    timerKind = 3  // a detached session is removed, or an ended one is cleaned up
-	timerQueue   timerKind = 4  // a message of a queue waits for its next attempt
-	timerDedup   timerKind = 5  // message IDs leave a deduplication window
-	timerBreaker timerKind = 6  // an open circuit breaker starts to probe
-	timerRate    timerKind = 7  // a queue with a dispatch rate has a token again
-	timerWall    timerKind = 8  // a message of a queue waits for the wall clock
-	timerAsked   timerKind = 9  // a request ends
-	timerAnswer  timerKind = 10 // the same, on the steady clock
-	timerSteady  timerKind = 11 // a message of a queue waits for the steady clock
-	timerKinds             = 12
+	timerLease    timerKind = 1  // the earliest lease of a consumer may have run out
+	timerGrace    timerKind = 2  // a detached session loses its leases
+	timerIdle     timerKind = 3  // a detached session is removed, or an ended one is cleaned up
+	timerQueue    timerKind = 4  // a message of a queue waits for its next attempt
+	timerDedup    timerKind = 5  // message IDs leave a deduplication window
+	timerBreaker  timerKind = 6  // an open circuit breaker starts to probe
+	timerRate     timerKind = 7  // a queue with a dispatch rate has a token again
+	timerWall     timerKind = 8  // a message of a queue waits for the wall clock
+	timerAsked    timerKind = 9  // a request ends
+	timerAnswer   timerKind = 10 // the same, on the steady clock
+	timerSteady   timerKind = 11 // a message of a queue waits for the steady clock
+	timerReserved timerKind = 12 // a consumer is no longer reserved for the suspects of a queue
+	timerKinds              = 13
 )
 
 type timer struct {
@@ -34,8 +35,8 @@ type timer struct {
 // timers is the index of all deadlines, by clock. It is derived: each deadline is also a
 // field of its owner, so no snapshot has it. A consumer has one timer for all its leases.
 // It is set to the earliest one or before, and corrected when it fires, so that deliveries
-// and acks change no timer. A queue has one timer for each clock, one for its breaker and
-// one for its rate.
+// and acks change no timer. A queue has one timer for each clock, and one each for its
+// breaker, its rate and its reserved consumer.
 type timers struct {
 	lease, steady, wall *btree.BTreeG[timer]
 	count               [timerKinds]int
@@ -128,7 +129,7 @@ func dueNow(clock int64) int64 {
 // the last entry.
 func (s *View) NeedsClock() bool {
 	n := &s.timers.count
-	return n[timerLease]+n[timerGrace]+n[timerQueue]+n[timerDedup]+n[timerBreaker]+n[timerRate]+n[timerAnswer]+n[timerSteady] > 0
+	return n[timerLease]+n[timerGrace]+n[timerQueue]+n[timerDedup]+n[timerBreaker]+n[timerRate]+n[timerAnswer]+n[timerSteady]+n[timerReserved] > 0
 }
 
 // expire carries out everything that is due on the three clocks, by deadline, kind and ID,
@@ -165,6 +166,8 @@ func (s *State) fire(t timer) bool {
 		return s.wakeThrottled(s.queue(t.id), t.kind)
 	case timerAsked, timerAnswer:
 		return s.endRequest(t.id)
+	case timerReserved:
+		return s.lapseReservation(s.queue(t.id))
 	case timerDedup:
 		return s.expireIDs(t.id)
 	}

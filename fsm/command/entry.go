@@ -86,6 +86,11 @@ func (v Version) EditsMessages() bool { return v >= 2 }
 // a queue's oldest message does not include the delay.
 func (v Version) KeepsDelayEnds() bool { return v >= 3 }
 
+// LimitsIsolation reports whether a message is delivered alone only from its second crash on, or
+// before its last attempt, and whether the reservation of a consumer for it ends by time. In older
+// versions one crash is enough, and each such message reserves a consumer without an end.
+func (v Version) LimitsIsolation() bool { return v >= 3 }
+
 // Mistakes of an entry, wrapped with the place where they are. No client can cause
 // one: a node that meets one must stop.
 var (

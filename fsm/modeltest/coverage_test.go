@@ -70,6 +70,8 @@ func (c *coverage) look(m *Model) {
 			c.see(msg.suspect && msg.status == leased, "messages leased alone")
 			c.see(msg.reservedFor != nil, "messages that wait for a consumer")
 			c.see(msg.reservedFor != nil && msg.subqueue.group != "" && q.holder(msg.subqueue) == msg.reservedFor, "such behind one of their group")
+			c.see(msg.crashed && !msg.suspect, "messages after one crash")
+			c.see(msg.aside, "suspects that are set aside")
 			if msg.death != nil {
 				c.seen["dead: "+msg.death.Reason]++
 			}
@@ -80,6 +82,8 @@ func (c *coverage) look(m *Model) {
 			c.see(l.deadLettering, "dead-lettering groups")
 			c.see(l.given > 1, "batches of a group")
 		}
+		c.see(q.reservation.consumer != nil, "reservations with an end")
+		c.see(q.reservation.lapsed, "reservations that lapsed")
 		c.see(len(q.ring) > 1, "tenants that take turns")
 		c.see(q.active != nil, "exclusive queues with a consumer")
 		c.see(len(q.window.entries) > 0, "windows with ids")

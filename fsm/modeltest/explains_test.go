@@ -58,6 +58,9 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 		all.add(b.probing() && !b.allows(), fsm.ExplainedCause{Kind: api.ExplainBreakerProbing, Count: b.running})
 	}
 	vacant, _ := q.readyReservation()
+	if q.idleConsumer() != nil {
+		vacant = q.setAside()[0]
+	}
 	all.add(!q.hasToken() && (q.readyWithoutReservation() > 0 || vacant != nil), fsm.ExplainedCause{Kind: api.ExplainRate})
 	all.some(api.ExplainScheduled, q.count(scheduled))
 	unreadable := uint64(0)
@@ -125,7 +128,7 @@ func (x *reasons) some(kind string, n uint64) { x.add(n > 0, fsm.ExplainedCause{
 // consumerCauses adds the causes why no consumer can get the next message.
 func (q *queue) consumerCauses(all *reasons) {
 	next := q.nextMessage()
-	var members, live, standby, full, held, alone, unacked, others uint64
+	var members, live, standby, full, held, alone, unacked, others, unsettled uint64
 	for _, c := range q.consumers {
 		switch {
 		case c.closing:
@@ -141,8 +144,9 @@ func (q *queue) consumerCauses(all *reasons) {
 		}
 		live++
 		used := len(c.held) + len(c.untaken)
+		unsettled += uint64(used)
 		switch {
-		case c.reservedMessage() != nil:
+		case c.isReserved():
 			others++
 		case c.hasSuspect():
 			alone++
@@ -156,7 +160,8 @@ func (q *queue) consumerCauses(all *reasons) {
 	}
 	all.add(members == 0, fsm.ExplainedCause{Kind: api.ExplainNoConsumer})
 	all.add(members > 0 && live+standby == 0, fsm.ExplainedCause{Kind: api.ExplainConsumersDetached, Count: members})
-	if q.readyWithoutReservation() > 0 && full+alone+unacked+others == live {
+	aside := uint64(len(q.setAside()))
+	if q.readyWithoutReservation()+aside > 0 && full+alone+unacked+others == live {
 		all.add(full > 0, fsm.ExplainedCause{Kind: api.ExplainNoCredit, Count: full, Of: live, Held: held})
 		all.some(api.ExplainAloneHeld, alone)
 		all.some(api.ExplainBreakerNeedsAcks, unacked)
@@ -169,13 +174,16 @@ func (q *queue) consumerCauses(all *reasons) {
 			waits.Held += uint64(len(msg.reservedFor.held))
 		}
 	}
+	if aside > 0 && unsettled > 0 && q.idleConsumer() == nil {
+		waits.Count, waits.Held = aside, unsettled
+	}
 	all.add(waits.Count > 0, waits)
 }
 
 // readyWithoutReservation returns the number of ready messages that do not wait for a reserved consumer.
 func (q *queue) readyWithoutReservation() (n uint64) {
 	for _, msg := range q.messages {
-		if msg.status == ready && msg.reservedFor == nil {
+		if msg.status == ready && !msg.waitsForConsumer() {
 			n++
 		}
 	}
@@ -189,7 +197,7 @@ func (q *queue) groupCauses(all *reasons) {
 		mine := q.messagesOf(l)
 		switch {
 		case l.group == "", l.parked, l.deadLettering,
-			slices.ContainsFunc(mine, func(msg *message) bool { return msg.reservedFor != nil }),
+			slices.ContainsFunc(mine, (*message).waitsForConsumer),
 			!slices.ContainsFunc(mine, func(msg *message) bool { return msg.status == ready }):
 		case q.blocked(l):
 			blocked++

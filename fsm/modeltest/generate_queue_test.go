@@ -11,7 +11,7 @@ func (g *generator) settings(t *rapid.T) api.QueueSettings {
 	s := api.QueueSettings{
 		MaxMessages:  uint64(choose(t, "max messages", 0, 3, 10)),
 		MaxBytes:     uint64(choose(t, "max bytes", 0, 0, 100, 40)),
-		FailureLimit: int32(choose(t, "failures", 0, 1, 2, -1)),
+		FailureLimit: int32(choose(t, "failures", 0, 1, 2, 2, 3, -1)),
 		LeaseMs:      uint32(choose(t, "lease", 0, 1000, 2000)),
 		DLQMessages:  uint64(choose(t, "dlq messages", 0, 1, 3)),
 		DLQBytes:     uint64(choose(t, "dlq bytes", 0, 0, 60)),

@@ -56,6 +56,7 @@ type generator struct {
 	newest command.Version // last version that the group will have
 
 	group     string // if not empty, the group of all messages that are published
+	crashes   bool   // most commands are from crashCommand
 	reordered bool   // this entry has changed the order of deliveries of groups
 }
 
@@ -150,6 +151,9 @@ func (g *generator) again(t *rapid.T, c Command) Command {
 }
 
 func (g *generator) newCommand(t *rapid.T) Command {
+	if g.crashes && percent(t, "about crashes") < 85 {
+		return g.crashCommand(t)
+	}
 	if c := g.createMissing(t); c.Command != nil {
 		return c
 	}

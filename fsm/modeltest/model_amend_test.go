@@ -50,7 +50,7 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 		return m.move(q, to, msg, x)
 	case api.AmendRequeue:
 		if msg.status != leased {
-			m.unreserveMessage(msg)
+			m.unreserveMessage(q, msg)
 			if msg.status == scheduled || msg.status == parked {
 				m.setTimes(msg, 0, false, ttlOf(q.settings, msg.draft), m.deadlineOf(msg))
 			}
@@ -65,7 +65,7 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 		if msg.status == parked || timed {
 			return api.Verdict{Code: api.CodeInvalid}
 		}
-		m.unreserveMessage(msg)
+		m.unreserveMessage(q, msg)
 		if wait > 0 || msg.status == scheduled {
 			m.setTimes(msg, wait, true, ttlOf(q.settings, msg.draft), deadline)
 		} else {
@@ -127,15 +127,16 @@ func (m *Model) deadlineOf(msg *message) int64 {
 	return max(1, m.clock.SteadyMillis+deadline-m.clock.WallMillis)
 }
 
-// unreserveMessage ends the reservation of a message's consumer.
-func (m *Model) unreserveMessage(msg *message) {
+// unreserveMessage ends the reservation of a message's consumer, or its wait for an idle one.
+func (m *Model) unreserveMessage(q *queue, msg *message) {
+	m.putBack(q, msg)
 	if c := msg.reservedFor; c != nil {
 		m.unreserve(c)
 	}
 }
 
 func (m *Model) takeAway(q *queue, msg *message) {
-	m.unreserveMessage(msg)
+	m.unreserveMessage(q, msg)
 	q.remove(msg)
 }
 
@@ -194,7 +195,7 @@ func (msg *message) restoreFromDLQ(q *queue) {
 
 // reset removes the attempts, failures and history.
 func (msg *message) reset() {
-	msg.attempts, msg.failures, msg.history, msg.forgotten, msg.suspect = 0, 0, nil, 0, false
+	msg.attempts, msg.failures, msg.history, msg.forgotten, msg.suspect, msg.crashed = 0, 0, nil, 0, false, false
 }
 
 // requeue makes a message without a lease ready, behind all others.

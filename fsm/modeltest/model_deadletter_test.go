@@ -25,8 +25,8 @@ func (m *Model) deadLetter(q *queue, msg *message, reason, note string) {
 		Error: truncate(note), AtMs: m.clock.WallMillis, History: msg.history, Forgotten: msg.forgotten,
 	}
 	msg.history, msg.forgotten = nil, 0 // death has them
-	m.unreserveMessage(msg)
-	msg.at, msg.expires, msg.suspect, msg.delayed, msg.steady = 0, 0, false, false, false
+	m.unreserveMessage(q, msg)
+	msg.at, msg.expires, msg.suspect, msg.crashed, msg.delayed, msg.steady = 0, 0, false, false, false, false
 	if m.commandsDone {
 		m.deadByTime[q] = append(m.deadByTime[q], msg)
 		msg.status = parked
@@ -127,7 +127,7 @@ func rank(seqs map[api.MessageID]uint64, msg *message) int {
 // retry or for a reserved consumer.
 func (q *queue) blocked(l *subqueue) bool {
 	for _, msg := range q.messagesOf(l) {
-		if msg.status == retrying && q.settings.GroupFailure != api.GroupSkip || msg.reservedFor != nil {
+		if msg.status == retrying && q.settings.GroupFailure != api.GroupSkip || msg.waitsForConsumer() {
 			return true
 		}
 	}

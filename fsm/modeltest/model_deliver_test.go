@@ -63,6 +63,9 @@ func (m *Model) checkQueueDeliveries(q *queue, got []fsm.Effect) ([]fsm.Effect, 
 func (m *Model) nextDelivery(q *queue) (*message, *consumer) {
 	q.fillBucket(m.clock.LeaseMillis)
 	q.electActive()
+	if m.version >= 3 {
+		return m.nextAroundSuspects(q)
+	}
 	for !q.paused && q.breaker.allows() && q.hasToken() {
 		if msg, c := q.readyReservation(); msg != nil {
 			return msg, c
@@ -90,7 +93,7 @@ func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 	q.countDelivery(msg)
 	q.takeToken()
 	msg.attempts++
-	msg.reservedFor = nil
+	msg.reservedFor, msg.aside = nil, false
 	msg.subqueue.last = c
 	if c.options.NoAck {
 		return m.assign(c, msg, e)
@@ -179,6 +182,8 @@ func (q *queue) servable(l *subqueue) *message {
 	c := q.holder(l)
 	switch {
 	case l.group == "", c == nil:
+	case msg.suspect && q.limitsIsolation:
+		return nil
 	case l.given >= q.settings.GroupBatch, !slices.Contains(q.available, c), !c.hasRoom(msg.size()), !q.mayReceive(c):
 		return nil
 	}
@@ -237,7 +242,7 @@ func before(a, b *message) bool {
 
 // countDelivery counts a delivery for the starvation guard and the tenant's turn.
 func (q *queue) countDelivery(msg *message) {
-	if msg.reservedFor != nil {
+	if msg.waitsForConsumer() {
 		return
 	}
 	tenant := ""
@@ -333,8 +338,8 @@ func (q *queue) leaseEnded(l *subqueue) {
 }
 
 // A message that is suspected of crashing its consumer is delivered only to a consumer
-// without other unsettled messages. If every consumer is busy, one is reserved for the
-// message.
+// without other unsettled messages. Before version 3, one consumer is reserved for the
+// message if all are busy. model_isolation_test.go has the later rules.
 
 // hasSuspect reports whether the consumer has a suspected message, or is reserved for one.
 func (c *consumer) hasSuspect() bool {
@@ -343,7 +348,7 @@ func (c *consumer) hasSuspect() bool {
 			return true
 		}
 	}
-	return c.reservedMessage() != nil
+	return c.isReserved()
 }
 
 // reservedMessage returns the message for which the consumer is reserved, or nil.
@@ -396,6 +401,9 @@ func (q *queue) readyReservation() (*message, *consumer) {
 func (m *Model) unreserve(c *consumer) {
 	if msg := c.reservedMessage(); msg != nil {
 		msg.reservedFor = nil
+	}
+	if c.queue.reservation.consumer == c {
+		c.queue.reservation = reservation{}
 	}
 	m.updateAvailable(c)
 }

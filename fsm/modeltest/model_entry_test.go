@@ -140,7 +140,10 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		if m.version < 2 && x.Version >= 2 {
 			m.clock.SteadyMillis = max(1, m.clock.LeaseMillis)
 		}
-		m.version = max(m.version, x.Version)
+		was := m.version
+		if m.version = max(was, x.Version); was < 3 && m.version >= 3 {
+			m.limitIsolation()
+		}
 		return Outcome{Code: api.CodeOK, Value: uint64(m.version)}
 	case *command.Checkpoint:
 		return answer(api.CodeOK)

@@ -24,7 +24,8 @@ func (m *Model) makeRoom(q *queue, size uint64) api.Cause {
 // evict evicts one message.
 func (m *Model) evict(q *queue, msg *message) {
 	q.overflowed++
-	m.unreserveMessage(msg)
+	m.release(msg)
+	m.unreserveMessage(q, msg)
 	m.answerRequest(msg, api.CodeDeadLettered)
 	msg.death = &api.Death{
 		Queue: q.name, Reason: api.DeathOverflow, Attempts: msg.attempts, Failures: msg.failures,

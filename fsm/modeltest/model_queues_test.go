@@ -61,6 +61,7 @@ func (m *Model) newPair(name string, s api.QueueSettings) *queue {
 func (m *Model) newQueue(name string, s api.QueueSettings) *queue {
 	m.incarnation++
 	q := &queue{name: name, incarnation: m.incarnation, settings: s, passedOver: map[string]int32{}, weights: map[string]uint32{}}
+	q.limitsIsolation = m.version >= 3
 	q.setBreaker()
 	q.fullBucket(m.clock.LeaseMillis)
 	m.queues[name], m.incarnations[m.incarnation] = q, q
@@ -119,7 +120,7 @@ func (m *Model) applySettings(q *queue, s api.QueueSettings) {
 	}
 	if s.Exclusive && !old.Exclusive || old.GroupFailure == api.GroupSkip && s.GroupFailure != api.GroupSkip {
 		for _, msg := range slices.Clone(q.messages) {
-			m.unreserveMessage(msg)
+			m.unreserveMessage(q, msg)
 		}
 	}
 	q.updateTurns()

@@ -157,6 +157,9 @@ func (m *Model) removeConsumer(c *consumer) {
 	}
 	c.queue.consumers = slices.DeleteFunc(c.queue.consumers, func(x *consumer) bool { return x == c })
 	c.queue.removeAvailable(c)
+	if c.queue.reservation.consumer == c {
+		c.queue.reservation = reservation{}
+	}
 	for _, msg := range c.queue.messages {
 		if msg.reservedFor == c {
 			msg.reservedFor = nil

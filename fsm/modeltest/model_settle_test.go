@@ -182,9 +182,11 @@ func (m *Model) endLease(msg *message, e ending) {
 	if e.failed && !e.uncounted {
 		msg.failures++
 	}
-	if e.crash {
-		msg.suspect = q.dlq != nil
+	if e.crash && q.dlq != nil {
+		msg.suspect = msg.suspect || msg.crashed || m.version < 3
+		msg.crashed = m.version >= 3
 	}
+	msg.suspect = q.mustIsolate(msg)
 	m.moveMessage(q, msg, e)
 	q.leaseEnded(msg.subqueue)
 	m.removeIfDone(c)

@@ -187,7 +187,7 @@ func (q *queue) front(l *subqueue) *message {
 		return nil
 	}
 	for _, msg := range q.messagesOf(l) {
-		if msg.status == ready && msg.reservedFor == nil {
+		if msg.status == ready && !msg.waitsForConsumer() {
 			return msg
 		}
 	}

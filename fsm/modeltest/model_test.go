@@ -87,6 +87,8 @@ type message struct {
 	death     *api.Death
 
 	suspect     bool      // suspected of crashing a consumer
+	crashed     bool      // a consumer was lost while it processed the message; from version 3 on
+	aside       bool      // the message is ready, and waits for any idle consumer; from version 3 on
 	reservedFor *consumer // the message is ready, and waits for this consumer
 	request     bool      // it was published as a request
 	noRetry     bool      // a request that is delivered only once
@@ -121,6 +123,8 @@ type queue struct {
 	consumers   []*consumer
 	available   []*consumer // consumers that can take a message, the next one first
 
+	limitsIsolation  bool // the machine version is 3 or later
+	reservation      reservation
 	active           *consumer        // of an exclusive queue
 	passedOver       map[string]int32 // by tenant: deliveries since one of a lower priority
 	ring             []*turn          // tenants of a fair queue, in turn

@@ -181,6 +181,7 @@ func (m *Model) earliest() (do func()) {
 		if b := q.breaker; b != nil {
 			consider(b.until, 6, int64(q.incarnation), func() { b.begin(1) })
 		}
+		consider(q.reservation.until, 12, int64(q.incarnation), func() { m.lapse(q) })
 	}
 	return do
 }

@@ -111,6 +111,7 @@ func bounds(t *rapid.T) fsm.Bounds {
 		Subqueues: choose(t, "lines", 1, 2, 4, b.Subqueues),
 		FanOut:    choose(t, "fan-out", 2, 2, 3, 3, 4, 5, b.FanOut),
 		Held:      choose(t, "held", 1, 3, b.Held),
+		Suspects:  choose(t, "suspects", 1, 2, b.Suspects, b.Suspects),
 		Words:     b.Words,
 		Move:      b.Move,
 		Due:       b.Due,

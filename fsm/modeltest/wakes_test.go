@@ -83,6 +83,7 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 			await(q.breaker.until)
 		}
 		await(q.nextToken(m.clock.LeaseMillis))
+		await(q.reservation.until)
 	}
 	for _, t := range m.topics {
 		for _, e := range t.window.entries {

@@ -11,16 +11,21 @@ const Crashed = "crashed"
 
 // Poison checks a queue with messages that crash their consumers, which have
 // prefetched other messages, too: in the end the poison messages are dead letters,
-// and no others are. One crash may be counted against another message, but a second
-// one only if a fault disconnected its consumer.
+// and no others are. Another message may be in two crashes, or in fewer if the next
+// failure would dead-letter it. From then on it is delivered alone, so it fails again
+// only if a fault disconnected its consumer.
 type Poison struct {
-	Workload string
-	Queue    string
-	Poison   func(history.Key) bool
-	Grace    time.Duration // of a session that lost its connection; 0: 5 s
+	Workload     string
+	Queue        string
+	Poison       func(history.Key) bool
+	FailureLimit int           // of the queue
+	Grace        time.Duration // of a session that lost its connection; 0: 5 s
 
 	Floors PoisonFloors
 }
+
+// sharedCrashes is the number of crashes after which a message is delivered alone.
+const sharedCrashes = 2
 
 // PoisonFloors is how many confirmed messages the run must have.
 type PoisonFloors struct{ Poison, Bystanders int64 }
@@ -69,16 +74,17 @@ type crashes struct {
 // bystander checks the death of a message that is not poison.
 func (p Poison) bystander(v *Verdict, x *crashes, m *message) {
 	d := m.dead.deliveries[0]
-	from, blamed := m.publish.Call, 0
+	from, crashedWith := m.publish.Call, map[uint32]bool{}
 	for i, s := range m.source.deliveries {
 		if i == 0 {
 			from = x.grants.earliest(s)
 		}
 		if at, crashed := x.at[s.Client]; crashed && s.Call <= at {
-			blamed++
+			crashedWith[s.Client] = true
 		}
 	}
-	if blamed <= 1 && x.disconnected(from, d.Call) {
+	blamed := len(crashedWith)
+	if blamed <= min(sharedCrashes, p.FailureLimit-1) && x.disconnected(from, d.Call) {
 		v.Notes["kept away by a fault"]++
 		return
 	}

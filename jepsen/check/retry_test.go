@@ -98,7 +98,7 @@ func TestHistoryOfDeadLetters(t *testing.T) {
 
 func TestPoison(t *testing.T) {
 	poison := func(k history.Key) bool { return k.Seq%3 == 1 }
-	c := Poison{Workload: "w", Queue: testQueue, Poison: poison, Floors: PoisonFloors{Poison: 15, Bystanders: 30}}
+	c := Poison{Workload: "w", Queue: testQueue, Poison: poison, FailureLimit: 2, Floors: PoisonFloors{Poison: 15, Bystanders: 30}}
 	kill := func(t *testing.T, run *history.Run) *history.Op {
 		d := *find(t, run, 0, func(o *history.Op) bool { return attempts(1)(o) && !poison(o.Key) })
 		d.Queue, d.Dead, d.Call = testQueue+deadLetterSuffix, "failures", run.Ended
@@ -122,5 +122,10 @@ func TestPoison(t *testing.T) {
 	for _, client := range []uint32{3, 7} {
 		run.Ops = append(run.Ops, history.Op{Workload: "w", Kind: history.Gone, Client: client, Error: Crashed, Call: run.Ended, Return: run.Ended})
 	}
-	require.NotZero(t, c.Check(run).Found[KindBystander], "it was there at two crashes")
+	require.NotZero(t, c.Check(run).Found[KindBystander], "it was there at two crashes, and had one attempt left after the first")
+	c.FailureLimit = 10
+	require.Zero(t, c.Check(run).Found[KindBystander], "a message with more attempts is alone from its second crash on")
+	again.Token, again.Attempt, again.Client = again.Token+1000, 3, 8
+	run.Ops = append(run.Ops, again, history.Op{Workload: "w", Kind: history.Gone, Client: 8, Error: Crashed, Call: run.Ended, Return: run.Ended})
+	require.NotZero(t, c.Check(run).Found[KindBystander], "it was there at three crashes")
 }

@@ -180,7 +180,7 @@ func (w *Retry) Checkers(scale float64) []check.Checker {
 		check.Outcomes{Workload: w.Name(), Queues: []string{retryMain}, Deaths: deaths, Floors: check.OutcomesFloors{
 			Confirmed: floor(2000, scale), Delivered: floor(2000, scale), Dead: floor(50, scale),
 		}},
-		check.Poison{Workload: w.Name(), Queue: retryPoison, Poison: poisonous, Floors: check.PoisonFloors{
+		check.Poison{Workload: w.Name(), Queue: retryPoison, Poison: poisonous, FailureLimit: poisonLimit, Floors: check.PoisonFloors{
 			Poison: 1, Bystanders: poisonCrowd / 2,
 		}},
 		check.Outcomes{Workload: w.Name(), Queues: []string{retryPoison}, Deaths: deaths, Floors: check.OutcomesFloors{

@@ -76,6 +76,10 @@ const (
 	GraceConnectionMillis = 5_000
 	GraceNodeMillis       = 30_000
 
+	// ReservationMillis is the longest time for which a consumer gets no messages, so that it becomes
+	// idle for one that is suspected of a crash.
+	ReservationMillis = 5_000
+
 	// MaxReconnectDelayMillis limits the delay that a node gives to an idle client. It is well below
 	// GraceNodeMillis, so that sessions survive a failover.
 	MaxReconnectDelayMillis = 15_000

@@ -1,0 +1,209 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A message that may crash its consumer is a suspect. It is delivered only to a consumer that holds
+// nothing else, so that it takes no other message to the dead-letter queue. That costs a whole
+// consumer, so from machine version 3 on these rules limit it (rotation.go has the older ones):
+//
+//  1. A message becomes a suspect when its consumer crashes for the second time while working on it.
+//     After one crash it becomes a suspect only if its next failure would dead-letter it.
+//  2. A suspect whose turn has come is set aside, and the messages behind it go on. It does not join
+//     the batch of its message group, and the rest of the group waits for it.
+//  3. While no suspect of the queue is leased, the oldest one goes to an idle consumer before all
+//     other messages. While one is leased, the others get only consumers that have nothing else to do.
+//  4. If no suspect is leased and no consumer is idle, one consumer is reserved: it gets no more
+//     messages, so that it becomes idle. After api.ReservationMillis it is free again, and the suspects
+//     wait for an idle consumer. No consumer is reserved again until one of them is delivered.
+//
+// A message that is set aside is in messages.waiting with flagReserved, and in queue.reservations
+// without a consumer.
+
+// isolation is what a queue knows about its suspects, besides those that are set aside.
+type isolation struct {
+	consumer uint64 // that is reserved; 0: none
+	until    int64  // end of the reservation on the lease clock; 0: none
+	lapsed   bool   // a reservation ended by its time, and no suspect was delivered since
+	leased   uint32 // number of suspects that are leased; derived
+}
+
+// suspectsMax is the most suspects that a queue sets aside. The next one stays at the front of the
+// queue, and holds back the messages behind it until a consumer is idle.
+const suspectsMax = api.MaxCreditMessages
+
+// crashed reports whether a consumer was lost while it worked on a message.
+func (m *more) crashed() bool { return m != nil && m.inCrash }
+
+func (m *message) noteCrash() {
+	x := more{}
+	if m.more != nil {
+		x = *m.more
+	}
+	x.inCrash = true
+	m.more = &x
+}
+
+// suspect decides whether a message is a suspect after its lease has ended and its failure is counted.
+func (q *queue) suspect(v command.Version, m *message, e *ending) {
+	if e.crashed && e.failed && q.deadLetter != 0 {
+		if !v.LimitsIsolation() || m.more.crashed() {
+			m.flags |= flagSuspect
+		} else {
+			m.noteCrash()
+		}
+	}
+	if q.isolates(m) {
+		m.flags |= flagSuspect
+	}
+}
+
+// isolates reports whether a message must be delivered alone. It may lack flagSuspect, if the failure
+// limit was lowered or the message was moved from another queue.
+func (q *queue) isolates(m *message) bool {
+	return m.flags&flagSuspect != 0 || m.more.crashed() && q.failuresUsed(m.failures+1)
+}
+
+// isReserved reports whether a consumer gets no messages until it is idle.
+func (q *queue) isReserved(c *consumer) bool {
+	return c.reservedFor != 0 || q.isolation.consumer == c.serial
+}
+
+// deliverAroundSuspects delivers the messages of a queue, and its suspects by the rules above.
+func (s *State) deliverAroundSuspects(q *queue) {
+	for more := true; more; more = s.deliverSuspect(q) {
+		s.serveFirstSuspect(q)
+		s.deliverInOrder(q)
+	}
+}
+
+// setAside takes the chosen message, which must be delivered alone, out of the way of the others. It
+// returns false if the queue has set aside as many as it may.
+func (s *State) setAside(q *queue, n *choice) bool {
+	switch {
+	case n.message.flags&flagSuspect == 0: // with the flag it may have to wait for the batch of its group
+		n.message.flags |= flagSuspect
+		s.putReady(q, n.place, n.message)
+		return true
+	case q.reservedCount() >= uint64(s.bounds.Suspects):
+		return false
+	}
+	s.takeNext(q, n)
+	q.addReservation(n.place, 0)
+	n.message.flags |= flagReserved
+	s.putWaiting(q, n.place, n.message)
+	s.relist(q, n.subqueue)
+	s.serveFirstSuspect(q)
+	return true
+}
+
+// serveFirstSuspect finds a consumer for the oldest suspect unless another one is leased: it delivers
+// the suspect, or reserves a consumer.
+func (s *State) serveFirstSuspect(q *queue) {
+	for q.isolation.leased == 0 && s.deliverSuspect(q) { // more than once only for consumers without acks
+	}
+	if serial, ok := s.consumerToReserve(q); ok && s.mayDeliver(q) {
+		q.isolation.consumer = serial
+		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, s.clock.LeaseMillis+api.ReservationMillis)
+		s.updateAvailable(q, s.consumer(serial))
+	}
+}
+
+// deliverSuspect delivers the oldest suspect to an idle consumer, and reports whether it could.
+func (s *State) deliverSuspect(q *queue) bool {
+	serial, ok := s.idleConsumer(q)
+	if !ok || !s.mayDeliver(q) {
+		return false
+	}
+	s.endReservation(q)
+	place, _, _ := q.reservations.Min()
+	m, _ := s.takeWaiting(q, place)
+	s.setTimers(q)
+	s.assign(q, s.consumer(serial), place, m)
+	return true
+}
+
+// firstSuspect returns the oldest suspect that is set aside. It is false if there is none, or if its TTL
+// has ended: it expires in the next entry.
+func (s *View) firstSuspect(q *queue) (m message, ok bool) {
+	if q.reservations == nil {
+		return m, false
+	}
+	place, _, _ := q.reservations.Min()
+	m, _ = q.waiting.Get(place)
+	return m, !m.isExpired(s.clock)
+}
+
+// idleConsumer returns the consumer that can get the oldest suspect now: the reserved one, or the next
+// in turn that holds nothing or, without acks, has credit.
+func (s *View) idleConsumer(q *queue) (serial uint64, ok bool) {
+	m, ok := s.firstSuspect(q)
+	if !ok {
+		return 0, false
+	}
+	if c, reserved := s.consumers.Get(q.isolation.consumer); reserved && c.held.Len() == 0 {
+		return c.serial, true
+	}
+	serial, ok = s.pickForSuspect(q, m.size)
+	c, _ := s.consumers.Get(serial)
+	return serial, ok && c.held.Len() == 0
+}
+
+// consumerToReserve returns the consumer to reserve, if the queue needs one. It is the available one
+// whose oldest lease is the youngest, as that is likely to be idle first.
+func (s *View) consumerToReserve(q *queue) (serial uint64, ok bool) {
+	if _, waits := s.firstSuspect(q); !waits || q.isolation != (isolation{}) {
+		return 0, false
+	}
+	youngest := uint64(0)
+	q.available.Scan(func(_, at uint64) bool {
+		c, _ := s.consumers.Get(at)
+		if token := c.oldestToken(q); token > youngest && s.eligible(q, c) {
+			serial, youngest = at, token
+		}
+		return true
+	})
+	return serial, serial != 0
+}
+
+// endReservation frees the reserved consumer, if there is one, and allows another reservation.
+func (s *State) endReservation(q *queue) {
+	serial := q.isolation.consumer
+	q.isolation.consumer, q.isolation.lapsed = 0, false
+	if serial != 0 {
+		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, 0)
+		s.updateAvailable(q, s.consumer(serial))
+	}
+}
+
+// lapseReservation frees a reserved consumer that has not become idle in time. It returns false if the
+// entry's budget is used up.
+func (s *State) lapseReservation(q *queue) bool {
+	if !s.work.budget.take(workTimed, 1) {
+		return false
+	}
+	s.endReservation(q)
+	q.isolation.lapsed = true
+	s.deliverLater(q)
+	return true
+}
+
+// adoptSuspects applies these rules to a state whose version was just raised: suspects leave the batches
+// of their groups, and the reservations without an end are given up. Suspects stay suspects.
+func (s *State) adoptSuspects() {
+	serials := s.consumers.Keys()
+	for _, serial := range serials {
+		c := s.consumer(serial)
+		for _, key := range c.openBatches.Keys() {
+			s.relist(s.queue(c.queue), uint32(key))
+		}
+	}
+	for _, serial := range serials {
+		c := s.consumer(serial)
+		q := s.queue(c.queue)
+		s.unreserve(q, c)
+		s.deliverLater(q)
+	}
+}

@@ -1,0 +1,80 @@
+package modeltest
+
+import (
+	"slices"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+)
+
+// Histories of one queue whose consumers crash often reach the rules for suspects, which other histories
+// seldom do. Some begin at version 2, and are raised while suspects wait.
+func TestCrashesAgainstModel(t *testing.T) {
+	c := newCoverage()
+	rapid.Check(t, func(t *rapid.T) {
+		h := newHistory(t, c)
+		h.generate.newest, h.generate.crashes = 2, true
+		h.apply(t, []Command{{Command: &command.SetVersion{Version: 2}}})
+		raisedAt := choose(t, "raised at", 0, 0, entries/4, entries/2)
+		for i := range entries {
+			if i == raisedAt {
+				h.generate.newest = command.VersionCurrent
+				h.apply(t, []Command{{Command: &command.SetVersion{Version: command.VersionCurrent}}})
+			}
+			h.step(t)
+		}
+		h.unpin(t)
+		h.compare(t)
+		h.replay(t)
+	})
+	for what, least := range map[string]int{
+		"messages after one crash": 1, "messages leased alone": 1, "suspects that are set aside": 1,
+		"reservations with an end": seenMin, "reservations that lapsed": seenMin,
+	} {
+		if t.Logf("%s: %d", what, c.seen[what]); c.seen[what] < least && !t.Failed() {
+			t.Errorf("the run did not reach %s", what)
+		}
+	}
+}
+
+// crashCommand returns a command that keeps the consumers of one queue busy, or loses their session.
+func (g *generator) crashCommand(t *rapid.T) Command {
+	name := names[0]
+	i := pick(t, 0, 2, "worker")
+	s, q := g.m.sessions[sessionID(i)], g.m.queues[name]
+	switch {
+	case s == nil:
+		return Command{Command: &command.Open{Session: sessionID(i), Secret: secret(i), Principal: "p"}}
+	case !s.attached():
+		if s.graceEnd != 0 && len(g.held(s)) > 0 {
+			return Command{Command: &command.Checkpoint{}} // it stays away until its leases end
+		}
+		return g.attachOf(t, i)
+	case q == nil, q.settings.FailureLimit == 1, q.settings.MaxBytes > 0, q.settings.MaxMessages == 3:
+		set := g.settings(t)
+		set.MaxMessages, set.MaxBytes, set.LeaseMs, set.FailureLimit = 20, 0, 0, int32(choose(t, "failures", 2, 2, 3, 5))
+		if percent(t, "plain") < 60 {
+			set.TTLMs, set.Exclusive, set.Breaker = 0, false, false
+		}
+		if q == nil {
+			return Command{Command: &command.QueueCreate{OpHeader: g.headerOf(t, s.id), Queue: name, Settings: set}}
+		}
+		return Command{Command: &command.QueueUpdate{OpHeader: g.headerOf(t, s.id), Queue: name, Settings: set}}
+	case q.paused:
+		return Command{Command: &command.QueuePause{OpHeader: g.headerOf(t, s.id), Queue: name}}
+	case !slices.ContainsFunc(s.consumerList(), func(c *consumer) bool { return c.queue == q }):
+		return Command{Command: &command.Consume{OpHeader: g.headerOf(t, s.id), Consumer: uint32(pick(t, 1, 8, "consumer")), Queue: name,
+			CreditMessages: uint32(choose(t, "credit", 3, 8, 20)), Concurrency: 2}}
+	case len(g.held(s)) > 0 && percent(t, "crash") < 12:
+		return Command{Command: &command.Detach{Session: s.id, Connection: s.connection, Epoch: s.epoch, Node: s.node, Cause: command.DetachConnection}}
+	case len(g.held(s)) > 0 && percent(t, "settle") < 25:
+		return g.settleOf(t, g.held(s)[0].holder, g.held(s))
+	}
+	c := g.publish(t)
+	if p, ok := c.Command.(*command.Publish); ok {
+		p.Queue = name
+	}
+	return c
+}
