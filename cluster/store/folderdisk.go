@@ -324,7 +324,7 @@ func openWAL(o Options, p Failures) (backend, error) {
 		return err
 	})
 	if err != nil {
-		return backend{}, errors.Join(openError("log", err), files.closeAll(), meta.Close())
+		return backend{}, errors.Join(openError("log", err), files.segments.closeAll(), meta.Close())
 	}
 	files.opened.Store(true)
 	return backend{log, log.Close}, nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -218,4 +219,37 @@ func TestLogGivesItsSpaceBack(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, metas, 1)
 	})
+}
+
+func TestLongLogNeedsFewOpenFiles(t *testing.T) {
+	o := options(t.TempDir(), LogStoreWAL)
+	o.SegmentBytes = segmentBytesMin
+	const last = 6 * OpenSegmentsMax // two fill a segment
+	check := func(s *Store) {
+		for i := range uint64(last) {
+			var entry raft.Log
+			require.NoError(t, s.Log().GetLog(i+1, &entry))
+			require.Equal(t, largeEntry(i+1).Data, entry.Data)
+		}
+		links, err := filepath.Glob("/proc/self/fd/*")
+		require.NoError(t, err)
+		segments := 0
+		for _, link := range links {
+			if to, _ := os.Readlink(link); strings.HasPrefix(to, s.opts.Dir) && strings.HasSuffix(to, ".wal") {
+				segments++
+			}
+		}
+		require.Positive(t, segments)
+		require.LessOrEqual(t, segments, OpenSegmentsMax+1, "with one that is being created")
+	}
+	s := open(t, o)
+	for i := range uint64(last) {
+		require.NoError(t, s.Log().StoreLog(largeEntry(i+1)))
+	}
+	check(s)
+	require.NoError(t, s.Close())
+	s = open(t, o)
+	check(s)
+	require.NoError(t, s.Log().DeleteRange(4, last))
+	fill(t, s, 4, 5)
 }

@@ -220,6 +220,9 @@ const (
 // DefaultSegmentBytes is the size of the files that hold the log.
 const DefaultSegmentBytes = 64 << 20
 
+// OpenSegmentsMax is the number of the log's files that are open, however long the log is.
+const OpenSegmentsMax = 16
+
 // segmentsFree is how many times its size must be free, so that a segment is allocated in advance.
 // Otherwise it grows with each write, which is a little slower.
 const segmentsFree = 8

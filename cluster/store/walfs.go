@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 
 	walfs "github.com/hashicorp/raft-wal/fs"
@@ -26,7 +25,8 @@ import (
 // It reports I/O errors, because raft-wal creates segments in the background and only
 // logs a failure there.
 //
-// It closes the files that raft-wal leaves open when it fails to open a log.
+// It limits the open files, and closes those that raft-wal leaves open when it fails to
+// open a log.
 //
 // It frees the space of deleted files in the background: raft-wal appends nothing while
 // it deletes.
@@ -43,19 +43,18 @@ type walFS struct {
 	reserve *Reserve
 	opened  atomic.Bool // the log is open, so reads are for single entries
 
-	mu   sync.Mutex
-	open map[io.Closer]struct{}
+	segments openSegments
 }
 
 func newWalFS(o Options, fail func(error)) *walFS {
-	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, reserve: o.Reserve, fail: fail, open: map[io.Closer]struct{}{}}
+	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, reserve: o.Reserve, fail: fail}
 }
 
 func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	if uint64(freeBytes(dir)) >= segmentsFree*size {
 		f, err := w.VFS.Create(dir, name, size)
 		if !shortage.OfSpace(err) {
-			return w.writable(dir, f, err)
+			return w.writable(dir, name, f, err)
 		}
 		_ = os.Remove(filepath.Join(dir, name)) // else it cannot be created again
 	}
@@ -64,7 +63,7 @@ func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error
 		f, err = w.VFS.Create(dir, name, 0)
 		return err
 	})
-	return w.writable(dir, f, err)
+	return w.writable(dir, name, f, err)
 }
 
 func (w *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
@@ -73,10 +72,10 @@ func (w *walFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 		// raft-wal also opens the last segment if a crash has left it uncreated.
 		return nil, err
 	}
-	return w.writable(dir, f, nil)
+	return w.writable(dir, name, f, nil)
 }
 
-func (w *walFS) writable(dir string, f types.WritableFile, err error) (types.WritableFile, error) {
+func (w *walFS) writable(dir, name string, f types.WritableFile, err error) (types.WritableFile, error) {
 	if err != nil {
 		w.fail(err)
 		return nil, err
@@ -85,79 +84,66 @@ func (w *walFS) writable(dir string, f types.WritableFile, err error) (types.Wri
 		w.fail(err)
 		return nil, errors.Join(err, f.Close())
 	}
-	file := &walFile{WritableFile: f, fs: w}
-	w.track(file)
-	return file, nil
+	reopen := func() (types.ReadableFile, error) { return w.VFS.OpenWriter(dir, name) }
+	return &walFile{walReader: walReader{w.segments.add(f, true, reopen), w}}, nil
 }
 
 func (w *walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
-	f, err := w.VFS.OpenReader(dir, name)
+	open := func() (types.ReadableFile, error) {
+		f, err := w.VFS.OpenReader(dir, name)
+		if plain, ok := f.(*os.File); ok && err == nil {
+			f = &sequentialFile{File: plain}
+		}
+		return f, err
+	}
+	f, err := open()
 	if err != nil {
 		return nil, err
 	}
-	if plain, ok := f.(*os.File); ok {
-		f = &sequentialFile{File: plain}
-	}
-	file := &walReader{ReadableFile: f, fs: w}
-	w.track(file)
-	return file, nil
+	return walReader{w.segments.add(f, false, open), w}, nil
 }
 
 func (w *walFS) Delete(dir, name string) error {
 	return w.remover.remove(filepath.Join(dir, name), func() error { return w.VFS.Delete(dir, name) })
 }
 
-func (w *walFS) readAt(f io.ReaderAt, p []byte, off int64) (int, error) {
-	if !w.opened.Load() {
+// walReader is a segment that is read.
+type walReader struct {
+	*segmentFile
+	fs *walFS
+}
+
+func (r walReader) ReadAt(p []byte, off int64) (int, error) {
+	f, err := r.acquire()
+	if err != nil {
+		return 0, err
+	}
+	defer r.release()
+	if !r.fs.opened.Load() {
 		return f.ReadAt(p, off)
 	}
 	return readFrame(f, p, off)
 }
 
-func (w *walFS) track(c io.Closer) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.open[c] = struct{}{}
-}
-
-func (w *walFS) forget(c io.Closer) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	delete(w.open, c)
-}
-
-// closeAll closes the files that remain open after the log failed to open.
-func (w *walFS) closeAll() error {
-	w.mu.Lock()
-	left := make([]io.Closer, 0, len(w.open))
-	for c := range w.open {
-		left = append(left, c)
-	}
-	w.mu.Unlock()
-	var errs []error
-	for _, c := range left {
-		errs = append(errs, c.Close())
-	}
-	return errors.Join(errs...)
-}
-
+// walFile is a segment that was opened for writing.
 type walFile struct {
-	types.WritableFile
-	fs         *walFS
+	walReader
 	cachedFrom int64 // earlier parts were removed from the page cache
 }
 
-func (f *walFile) ReadAt(p []byte, off int64) (int, error) {
-	return f.fs.readAt(f.WritableFile, p, off)
-}
-
 func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
-	if file, ok := f.WritableFile.(descriptor); ok && off-f.cachedFrom >= cacheStep {
+	open, err := f.acquire()
+	if err != nil {
+		f.fs.fail(err)
+		return 0, err
+	}
+	defer f.release()
+	if file, ok := open.(descriptor); ok && off-f.cachedFrom >= cacheStep {
 		f.cachedFrom = off
 		dropCache(file, 0, off)
 	}
-	n, err := f.WritableFile.WriteAt(p, off)
-	if file, ok := f.WritableFile.(interface{ Truncate(int64) error }); ok && refused(err) {
+	n, err := open.(io.WriterAt).WriteAt(p, off)
+	if file, ok := open.(interface{ Truncate(int64) error }); ok && refused(err) {
 		// A part may be written. A shorter commit would leave the rest of it behind its end.
 		cut := file.Truncate(off)
 		if cut == nil {
@@ -172,30 +158,15 @@ func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
 }
 
 func (f *walFile) Sync() error {
-	err := f.WritableFile.Sync()
+	open, err := f.acquire()
+	if err == nil {
+		defer f.release()
+		err = open.(types.WritableFile).Sync()
+	}
 	if err != nil {
 		f.fs.fail(err)
 	}
 	return err
-}
-
-func (f *walFile) Close() error {
-	f.fs.forget(f)
-	return f.WritableFile.Close()
-}
-
-type walReader struct {
-	types.ReadableFile
-	fs *walFS
-}
-
-func (r *walReader) ReadAt(p []byte, off int64) (int, error) {
-	return r.fs.readAt(r.ReadableFile, p, off)
-}
-
-func (r *walReader) Close() error {
-	r.fs.forget(r)
-	return r.ReadableFile.Close()
 }
 
 // raft-wal reads 64 KiB for each entry: 4 GB to read a log of 64 MiB with small entries

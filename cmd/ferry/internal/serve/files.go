@@ -3,7 +3,6 @@ package serve
 import (
 	"errors"
 	"log/slog"
-	"math"
 	"os"
 	"syscall"
 
@@ -53,7 +52,7 @@ func divideFiles(limit int, c *config.Config) openFiles {
 	if limit == 0 {
 		return f
 	}
-	left := max(0, limit-filesReserved-segments(c))
+	left := max(0, limit-filesReserved-store.OpenSegmentsMax)
 	share := func(most, part, least int) int { return min(most, max(least, left/part)) }
 	f.nodes = share(nodesMax, 8, nodesMin)
 	left -= f.nodes
@@ -64,13 +63,6 @@ func divideFiles(limit int, c *config.Config) openFiles {
 	f.removed = share(store.DefaultRemovedMax, 64, 1)
 	f.clients = max(1, min(c.Connections, left-f.pending-f.spare-f.streams-f.http-f.removed))
 	return f
-}
-
-// segments returns the largest number of log files: those kept behind a snapshot, and
-// those written until the next snapshot is finished.
-func segments(c *config.Config) int {
-	n := uint64(c.TrailingBytes/c.LogFileBytes) + 2*uint64(c.SnapshotBytes/c.LogFileBytes)
-	return int(min(n, math.MaxInt32)) + 4
 }
 
 // log logs a warning if the open files limit the connections.

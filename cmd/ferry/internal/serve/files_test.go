@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 )
 
@@ -19,12 +20,12 @@ func TestOpenFiles(t *testing.T) {
 		require.Equal(t, clients, f.clients, limit)
 		if limit > 0 {
 			open := f.clients + f.spare + f.pending + f.nodes + f.streams + f.http + f.removed
-			require.LessOrEqual(t, open+filesReserved+segments(c), limit)
+			require.LessOrEqual(t, open+filesReserved+store.OpenSegmentsMax, limit)
 		}
 	}
 	require.Equal(t, 1, divideFiles(10, c).clients)
-	c.SnapshotBytes = 1 << 62 // its segments are bounded, too
-	require.Equal(t, 1, divideFiles(1<<20, c).clients)
+	c.SnapshotBytes = 1 << 62 // a long log needs no more open files
+	require.Equal(t, 10_000, divideFiles(1<<20, c).clients)
 }
 
 func TestLoweredConnectionsAreLogged(t *testing.T) {
