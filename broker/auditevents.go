@@ -112,6 +112,7 @@ func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
 var controlOps = map[string]string{
 	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
 	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change",
+	transport.ControlSetCertificates: "user certificates",
 }
 
 func controlEvent(m *transport.Control) AuditEvent {
@@ -130,6 +131,11 @@ func (c *conn) auditControl(m *transport.Control, before *access.Rules, reply []
 			reply = m.Body
 		}
 		e.Name, e.Detail = describeChange(before, reply)
+	case transport.ControlSetCertificates:
+		var q transport.UserCertificates
+		if q.Decode(m.Body) == nil && access.CheckUserName(q.User) == nil {
+			e.Name, e.Detail = q.User, map[bool]string{true: "allowed", false: "refused"}[q.Allowed]
+		}
 	case transport.ControlCloseConnection:
 		var q transport.ConnectionClose
 		if q.Decode(m.Body) == nil {

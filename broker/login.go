@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"fmt"
 	"net"
 	"time"
 
@@ -81,7 +82,7 @@ func (b *Broker) LoginFailed(user string, door Door, remote string, why error) {
 
 // verifyRole returns the principal of a client without a token, also with an error.
 func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) {
-	p, why := access.Principal{User: role.Name}, "the user of the certificate does not exist: see ferry user add"
+	p, why := access.Principal{User: role.Name, Certificate: role.Kind == certs.KindUser}, "the user of the certificate does not exist: see ferry user add"
 	switch role.Kind {
 	case certs.KindUser:
 	case "":
@@ -91,6 +92,10 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 	}
 	if rules.User(p.User) == nil {
 		return p, errors.New(why)
+	}
+	if rules.RefusesCertificates(p.User) {
+		return p, fmt.Errorf("the certificates of user %s are refused, because an earlier user had this name or an administrator "+
+			"has refused them: use a token, or see ferry user certificates %[1]s --allow", p.User)
 	}
 	return p, nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -87,8 +88,8 @@ func (b *Broker) control(ctx context.Context, m *transport.Control) (transport.Q
 	switch m.Kind {
 	case transport.ControlCloseConnection:
 		return transport.QueryReply{}, b.closeConnection(ctx, m)
-	case transport.ControlSetAccess:
-		return b.setAccess(ctx, m.Body)
+	case transport.ControlSetAccess, transport.ControlSetCertificates:
+		return b.changeUsers(ctx, m.Kind, m.Body)
 	}
 	return b.o.Admin.Control(ctx, *m)
 }
@@ -150,7 +151,7 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 	case transport.QueryNodes:
 		return transport.QueryReply{Stale: true, Body: transport.Marshal(b.o.Peers.Nodes())}, nil
 	case transport.QueryAccess:
-		if d := b.rules.home; !q.Stale && !d.keepsUsers() && b.compareRules(ctx) == nil && !b.rules.hasUsers() {
+		if d := b.rules.home; !q.Stale && !d.hasVersion(command.VersionUsers) && b.compareRules(ctx) == nil && !b.rules.hasUsers() {
 			reply := d.readAccess() // a leader with an older build would answer with a list of queues
 			reply.Stale = false
 			return reply, nil
@@ -212,7 +213,8 @@ func (d *dispatcher) addUnapplied(reply transport.QueryReply, err error) (transp
 
 // PeerRequests returns the kinds of requests between nodes that a broker answers.
 func PeerRequests() []string {
-	return []string{requestQuery, requestAlarms, requestConnections, requestClients, requestCloseConnection, requestRevision, requestSetAccess}
+	return []string{requestQuery, requestAlarms, requestConnections, requestClients, requestCloseConnection, requestRevision,
+		transport.ControlSetAccess, transport.ControlSetCertificates}
 }
 
 // HandlePeerRequest answers a request of another node.
@@ -222,8 +224,8 @@ func (b *Broker) HandlePeerRequest(ctx context.Context, kind string, body []byte
 		return b.onQuery(ctx, body)
 	case requestRevision:
 		return b.onRevision(ctx, body)
-	case requestSetAccess:
-		return b.onSetAccess(ctx, body)
+	case transport.ControlSetAccess, transport.ControlSetCertificates:
+		return b.onChangeUsers(ctx, kind, body)
 	case requestAlarms:
 		return b.onAlarms(body)
 	case requestConnections, requestClients, requestCloseConnection:

@@ -40,7 +40,7 @@ func (b *Broker) watchRules() {
 // errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
 // token for its next Hello.
 func (c *conn) errLoggedOut() *transport.Error {
-	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, or the token has expired", c.principal.User)
+	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, the token has expired, or the certificate is refused", c.principal.User)
 }
 
 // closeLoggedOut closes the connections whose user or token is gone. If the rules are outdated,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -157,6 +158,10 @@ func rightsRows(t *testing.T) []rightsRow {
 
 		{transport.OpControl, "admin", func(s scene) payload { return s.change() }},
 		{transport.OpControl, "admin", func(s scene) payload {
+			s.g.raise(command.VersionCertificates)
+			return setCertificates("root", false)
+		}},
+		{transport.OpControl, "admin", func(s scene) payload {
 			var list transport.ConnectionList
 			s.root.ask(transport.Query{Kind: transport.QueryConnections, Name: "root"}, &list)
 			return transport.Control{Kind: "close-connection", Node: "a", Body: transport.ConnectionClose{Number: list.Connections[0].Number}.AppendTo(nil)}
@@ -203,8 +208,9 @@ func TestEveryRequestNeedsExactlyItsRights(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for right := range strings.FieldsSeq(row.needs) {
 					s := newRightsScene(t, userWithout(right))
+					body := row.body(s)
 					before := s.hash()
-					require.Equal(t, api.CodeDenied, s.user.outcome(row.op, row.body(s)), "without %s", right)
+					require.Equal(t, api.CodeDenied, s.user.outcome(row.op, body), "without %s", right)
 					require.Equal(t, before, s.hash(), "the hash includes the index of the log")
 					require.Empty(t, s.admin.controls)
 					require.Len(t, s.audited("user=u", "outcome=denied"), 1)

@@ -16,40 +16,23 @@ import (
 )
 
 const (
-	// requestSetAccess is the kind of PeerRequest with an AccessDocument for the leader.
-	requestSetAccess = "set-access"
-
 	// versionWait is how long the first change of users waits for the machine version, which the
 	// leader raises shortly after a cluster was formed or upgraded.
 	versionWait = 3 * time.Second
 )
 
-// readAccess answers the query "access".
-func (d *dispatcher) readAccess() transport.QueryReply {
-	rules := d.b.rules.refresh().Rules
-	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text()}
-	return transport.QueryReply{Stale: true, Index: d.index(), Body: body.AppendTo(nil)}
+// userControls are the controls that change users, with the machine version that each needs. A
+// follower passes one on to the leader, as a PeerRequest of the same kind.
+var userControls = map[string]struct {
+	what    string
+	version command.Version
+	parse   func(body []byte) (command.Command, error)
+}{
+	transport.ControlSetAccess:       {"users need", command.VersionUsers, parseAccessSet},
+	transport.ControlSetCertificates: {"refusing and allowing certificates needs", command.VersionCertificates, parseCertificates},
 }
 
-// setAccess answers the control "set-access".
-func (b *Broker) setAccess(ctx context.Context, body []byte) (reply transport.QueryReply, err error) {
-	switch mode, leader := b.rules.home.route(); mode {
-	case modeForward:
-		if err = b.awaitUsersVersion(ctx); err != nil {
-			return reply, err
-		}
-		reply.Body, err = b.o.Peers.Request(ctx, leader, requestSetAccess, body)
-	default:
-		reply.Body, err = b.onSetAccess(ctx, body)
-	}
-	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, api.CodeTimeout) {
-		err = transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
-	}
-	return reply, err
-}
-
-// onSetAccess replaces the access document on the leader.
-func (b *Broker) onSetAccess(ctx context.Context, body []byte) ([]byte, error) {
+func parseAccessSet(body []byte) (command.Command, error) {
 	var m transport.AccessDocument
 	if err := m.Decode(body); err != nil {
 		return nil, err
@@ -58,42 +41,90 @@ func (b *Broker) onSetAccess(ctx context.Context, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
 	}
-	if err := b.awaitUsersVersion(ctx); err != nil {
+	return &command.AccessSet{Revision: m.Revision, Document: document.Encode()}, nil
+}
+
+func parseCertificates(body []byte) (command.Command, error) {
+	var m transport.UserCertificates
+	if err := m.Decode(body); err != nil {
 		return nil, err
 	}
-	m.Document = document.Encode()
-	select {
-	case r := <-b.rules.home.submitOnce(&command.AccessSet{Revision: m.Revision, Document: m.Document}):
-		if r.Code != api.CodeOK {
-			return nil, transport.Errorf(r.Code, "%s", r.Detail)
+	if err := access.CheckUserName(m.User); err != nil {
+		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	return &command.Certificates{User: m.User, Allowed: m.Allowed}, nil
+}
+
+// readAccess answers the query "access".
+func (d *dispatcher) readAccess() transport.QueryReply {
+	rules := d.b.rules.refresh().Rules
+	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
+	return transport.QueryReply{Stale: true, Index: d.index(), Body: body.AppendTo(nil)}
+}
+
+// changeUsers answers one of userControls.
+func (b *Broker) changeUsers(ctx context.Context, kind string, body []byte) (reply transport.QueryReply, err error) {
+	switch mode, leader := b.rules.home.route(); mode {
+	case modeForward:
+		if err = b.awaitUsersVersion(ctx, kind); err != nil {
+			return reply, err
 		}
-		m.Revision = r.Value
+		reply.Body, err = b.o.Peers.Request(ctx, leader, kind, body)
+	default:
+		reply.Body, err = b.onChangeUsers(ctx, kind, body)
+	}
+	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, api.CodeTimeout) {
+		err = transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
+	}
+	return reply, err
+}
+
+// onChangeUsers proposes one of userControls on the leader.
+func (b *Broker) onChangeUsers(ctx context.Context, kind string, body []byte) ([]byte, error) {
+	c, err := userControls[kind].parse(body)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.awaitUsersVersion(ctx, kind); err != nil {
+		return nil, err
+	}
+	var r transport.Result
+	select {
+	case r = <-b.rules.home.submitOnce(c):
 	case <-ctx.Done():
 		return nil, transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
 	}
+	if r.Code != api.CodeOK {
+		return nil, transport.Errorf(r.Code, "%s", r.Detail)
+	}
 	b.announceRules(ctx)
-	return m.AppendTo(nil), nil
+	set, ok := c.(*command.AccessSet)
+	if !ok {
+		return nil, nil
+	}
+	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: b.rules.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
 }
 
-// awaitUsersVersion returns an error that names an old node if the machine version has no users.
-// Such a node could not decode the command, and would stop.
-func (b *Broker) awaitUsersVersion(ctx context.Context) error {
+// awaitUsersVersion returns an error that names an old node if the machine version lacks one of
+// userControls. Such a node could not decode the command, and would stop.
+func (b *Broker) awaitUsersVersion(ctx context.Context, kind string) error {
+	needs := userControls[kind]
 	d := b.rules.home
 	if mode, _ := d.route(); mode == modeNone {
 		return transport.Errorf(api.CodeNoLeader, "no leader is known")
 	}
-	if pollUntil(ctx, versionWait, d.keepsUsers) {
+	if pollUntil(ctx, versionWait, func() bool { return d.hasVersion(needs.version) }) {
 		return nil
 	}
 	note := "upgrade all nodes"
 	if info, err := b.o.Admin.Status(ctx, true); err == nil && len(info.Groups) > 0 && info.Groups[0].VersionNote != "" {
 		note = info.Groups[0].VersionNote
 	}
-	return transport.Errorf(api.CodeUnsupported, "users need machine version %d (%s)", command.VersionUsers, note)
+	return transport.Errorf(api.CodeUnsupported, "%s machine version %d (%s)", needs.what, needs.version, note)
 }
 
-func (d *dispatcher) keepsUsers() (ok bool) {
-	d.group.View(func(s *fsm.View) { ok = s.Version().KeepsUsers() })
+func (d *dispatcher) hasVersion(v command.Version) (ok bool) {
+	d.group.View(func(s *fsm.View) { ok = s.Version() >= v })
 	return ok
 }
 

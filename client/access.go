@@ -14,6 +14,8 @@ import (
 type Access struct {
 	access.Document
 	Revision uint64 // grows with each change; 0 before the first one
+	// CertificatesRefused are the users who cannot log in by certificate: see AllowCertificates.
+	CertificatesRefused []string
 }
 
 // Access returns the users of the cluster. It needs the right admin.
@@ -27,7 +29,7 @@ func (c *Conn) Access(ctx context.Context, opts ...ReadOption) (Access, error) {
 	if err != nil {
 		return Access{}, localError(api.CodeUnsupported, op, "", "this client may be older than the cluster", err)
 	}
-	return Access{Document: d, Revision: reply.Revision}, nil
+	return Access{Document: d, Revision: reply.Revision, CertificatesRefused: reply.CertificatesRefused}, nil
 }
 
 const opChangeUsers = "change users"
@@ -55,7 +57,7 @@ func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) e
 		if a.Revision > 0 && bytes.Equal(before, a.Encode()) {
 			return a, nil
 		}
-		switch a.Revision, err = c.storeAccess(ctx, a); {
+		switch a, err = c.storeAccess(ctx, a); {
 		case err == nil:
 			return a, nil
 		case !errors.Is(err, ErrConflict):
@@ -64,34 +66,58 @@ func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) e
 	}
 }
 
-// storeAccess replaces revision a.Revision and returns the new one. After a lost answer it reads
+// storeAccess replaces revision a.Revision and returns the new users. After a lost answer it reads
 // the outcome, because a new token would be lost with an unknown one.
-func (c *Conn) storeAccess(ctx context.Context, a Access) (uint64, error) {
-	revision, unknown := c.sendAccess(ctx, a)
+func (c *Conn) storeAccess(ctx context.Context, a Access) (Access, error) {
+	stored, unknown := c.sendAccess(ctx, a)
 	if !errors.Is(unknown, ErrUnknownOutcome) {
-		return revision, unknown
+		return stored, unknown
 	}
-	if revision, err := c.sendAccess(ctx, a); err == nil { // the revision lets only one of both succeed
-		return revision, nil
+	if stored, err := c.sendAccess(ctx, a); err == nil { // the revision lets only one of both succeed
+		return stored, nil
 	}
 	if now, err := c.Access(ctx); err == nil && bytes.Equal(now.Encode(), a.Encode()) {
-		return now.Revision, nil
+		return now, nil
 	}
-	return 0, unknown
+	return Access{}, unknown
 }
 
-func (c *Conn) sendAccess(ctx context.Context, a Access) (uint64, error) {
+func (c *Conn) sendAccess(ctx context.Context, a Access) (Access, error) {
 	d := transport.AccessDocument{Revision: a.Revision, Document: a.Encode()}
 	payload, err := c.askControl(ctx, opChangeUsers, transport.Control{Kind: transport.ControlSetAccess, Body: d.AppendTo(nil)}, false)
 	if err != nil {
-		return 0, err
+		return Access{}, err
 	}
 	var reply transport.QueryReply
 	if err = reply.Decode(payload); err == nil {
 		err = d.Decode(reply.Body)
 	}
 	if err != nil {
-		return 0, about(err, opChangeUsers, "")
+		return Access{}, about(err, opChangeUsers, "")
 	}
-	return d.Revision, nil
+	return Access{Document: a.Document, Revision: d.Revision, CertificatesRefused: d.CertificatesRefused}, nil
+}
+
+// AllowCertificates lets a user log in by certificate again. A certificate has only the name of its
+// user. So the cluster refuses the certificates of a name from the removal of its user on, also when
+// another user gets the name. Afterwards every certificate with the name that has not expired logs in,
+// including those of the earlier user. It needs the right admin and machine version 3.
+func (c *Conn) AllowCertificates(ctx context.Context, user string) error {
+	return c.setCertificates(ctx, "allow certificates", transport.UserCertificates{User: user, Allowed: true})
+}
+
+// RefuseCertificates refuses all certificates of a user, and closes the connections that use one. The
+// user's tokens and sessions stay. It needs the right admin and machine version 3.
+func (c *Conn) RefuseCertificates(ctx context.Context, user string) error {
+	return c.setCertificates(ctx, "refuse certificates", transport.UserCertificates{User: user})
+}
+
+func (c *Conn) setCertificates(ctx context.Context, op string, m transport.UserCertificates) error {
+	if err := access.CheckUserName(m.User); err != nil {
+		return localError(api.CodeInvalid, op, "", "", err)
+	}
+	if _, err := c.askControl(ctx, op, transport.Control{Kind: transport.ControlSetCertificates, Body: m.AppendTo(nil)}, false); err != nil {
+		return about(err, op, m.User)
+	}
+	return nil
 }

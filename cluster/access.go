@@ -43,8 +43,9 @@ func (g *Group) access() (a fsm.Access) {
 
 // restoreAccess gives the state of a backup the users of the cluster. With fromBackup it keeps the
 // users of the backup, if it has any. Even then, clients without credentials get no right that they
-// lack in the cluster.
-func restoreAccess(state *fsm.State, current fsm.Access, fromBackup bool) (transport.RestoreReply, error) {
+// lack in the cluster, and the certificates that either refuses stay refused. v is the machine version
+// of the cluster.
+func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, fromBackup bool) (transport.RestoreReply, error) {
 	saved := state.Access()
 	d := saved.Rules.Document()
 	d.Remove(access.AnonymousUser)
@@ -62,6 +63,10 @@ func restoreAccess(state *fsm.State, current fsm.Access, fromBackup bool) (trans
 		if err != nil {
 			return reply, err
 		}
+		if v.RefusesCertificates() {
+			rules = rules.After(current.Rules)
+		}
+		rules = rules.WithRefusals(saved.Rules.Refusals())
 		current = fsm.Access{Rules: rules, Revoked: rules.Revision()}
 	}
 	reply.Stopped = uint32(fsm.ReplaceAccess(state, current))

@@ -185,7 +185,7 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 		return context.Cause(b.in.ctx)
 	}
 	users := r.access()
-	if b.reply, err = restoreAccess(state, users, b.withUsers); err != nil {
+	if b.reply, err = restoreAccess(state, users, r.MachineVersion(), b.withUsers); err != nil {
 		return err
 	}
 	now := r.clock.peek(time.Now()).WallMillis

@@ -18,7 +18,7 @@ import (
 // Access has the users of a cluster.
 type Access struct {
 	Rules   *access.Rules
-	Revoked uint64 // the last revision that took away a right or a token; 0: none
+	Revoked uint64 // the last revision that took away a right, a token or certificates; 0: none
 }
 
 // HasUsers reports whether the cluster has ever had an access document.
@@ -52,6 +52,9 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	}
 	if err := rules.CheckChange(old); err != nil {
 		return Result{Code: api.CodeInvalid, Detail: err.Error()}
+	}
+	if s.version.RefusesCertificates() {
+		rules = rules.After(old)
 	}
 	users, tokens := rules.Revoked(old)
 	s.access.Rules = rules
@@ -149,16 +152,23 @@ func ReplaceAccess(s *State, a Access) (stopped int) {
 	if s.access = a; a.HasUsers() {
 		s.raiseVersion(command.VersionUsers)
 	}
+	if !a.Rules.Refusals().IsZero() {
+		s.raiseVersion(command.VersionCertificates)
+	}
 	return s.reviewSubscriptions()
 }
 
 // append appends the users to the head of a snapshot, if there are any.
-func (a Access) append(b []byte) []byte {
+func (a Access) append(b []byte, v command.Version) []byte {
 	if !a.HasUsers() {
 		return b
 	}
 	b = wire.AppendUint(wire.AppendUint(b, a.Rules.Revision()), a.Revoked)
-	return wire.AppendBytes(b, a.Rules.Text())
+	b = wire.AppendBytes(b, a.Rules.Text())
+	if v.RefusesCertificates() {
+		b = appendRefusals(b, a.Rules.Refusals())
+	}
+	return b
 }
 
 func (x *restorer) access(c *wire.Cursor) error {
@@ -173,6 +183,9 @@ func (x *restorer) access(c *wire.Cursor) error {
 		return fmt.Errorf("users of revision %d, revoked in %d", revision, revoked)
 	}
 	rules, err := access.Compile(revision, text)
+	if err == nil && x.s.version.RefusesCertificates() {
+		rules, err = readRefusals(c, rules)
+	}
 	if err != nil {
 		return err
 	}

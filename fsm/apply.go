@@ -187,9 +187,10 @@ var handlers = [command.Kinds + 1]handler{
 		s.work.checkpoint = true
 		return Result{}
 	}),
-	command.KindVersion:   (*State).setVersion,
-	command.KindUnread:    system(unread),
-	command.KindAccessSet: system((*State).setAccess),
+	command.KindVersion:      (*State).setVersion,
+	command.KindUnread:       system(unread),
+	command.KindAccessSet:    system((*State).setAccess),
+	command.KindCertificates: system(setCertificates),
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),

@@ -51,6 +51,7 @@ func everyCommand() []command.Command {
 		&command.Await{Session: h.Session, Connection: 5, Epoch: 4, Number: 9},
 		&command.Unread{Incarnation: 1, Place: 2, Token: 1 << 40, Node: "n1"},
 		&command.AccessSet{Revision: 1 << 40, Document: []byte(`{"users":[]}`)},
+		&command.Certificates{User: "u", Allowed: true},
 	}
 }
 

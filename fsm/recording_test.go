@@ -158,6 +158,7 @@ var testsOfUsers = []namedTest{
 	{"changes of rights", TestSessionsAndSubscriptionsFollowRandomChangesOfRights},
 	{"required subscription", TestRequiredSubscriptionStopsWithoutManageOnItsTopic},
 	{"tokens", TestTokenCannotGetAnotherHash},
+	{"certificates", TestCertificatesOfARemovedNameAreRefusedUntilAllowed},
 	{"unreadable", TestUnreadableMessagesWait},
 }
 

@@ -190,7 +190,7 @@ func (p *Snapshot) writeHead(f *frameWriter) {
 	if h.version >= command.VersionSteadyTimes {
 		f.b = wire.AppendUint(f.b, uint64(h.clock.SteadyMillis))
 	}
-	f.b = h.access.append(f.b)
+	f.b = h.access.append(f.b, h.version)
 }
 
 func (x *restorer) head(c *wire.Cursor) error {

@@ -279,7 +279,7 @@ const (
 
 // Control changes the members or the leader of a group, or copies its whole state.
 type Control struct {
-	Kind  string // "transfer-leader", "remove", "find-server", "backup", "restore", "close-connection", "set-access"
+	Kind  string // "transfer-leader", "remove", "find-server", "backup", "restore", "close-connection", "set-access", "set-certificates"
 	Group uint32
 	Node  string `body:"required"` // name of a node, or "" for any with transfer-leader; remove and find-server also accept a server ID
 

@@ -10,6 +10,9 @@ const (
 	// ControlSetAccess replaces the document if the cluster still has the given revision.
 	// Otherwise the error is CodeConflict. The reply has the new revision.
 	ControlSetAccess = "set-access" // AccessDocument -> AccessDocument
+
+	// ControlSetCertificates allows or refuses the certificates of a user.
+	ControlSetCertificates = "set-certificates" // UserCertificates -> nothing
 )
 
 // AccessDocument has the users of a cluster. A cluster without users has revision 0 and
@@ -17,7 +20,22 @@ const (
 type AccessDocument struct {
 	Revision uint64
 	Document []byte `body:"required"` // see access.Parse
+
+	// Added later:
+
+	// CertificatesRefused are the users of the document whose certificates are refused. Only replies
+	// have it.
+	CertificatesRefused []string
 }
 
 func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }
 func (d *AccessDocument) Decode(payload []byte) error { return Unmarshal(payload, d) }
+
+// UserCertificates says whether a user may log in by certificate.
+type UserCertificates struct {
+	User    string
+	Allowed bool `body:"required"`
+}
+
+func (c UserCertificates) AppendTo(dst []byte) []byte   { return appendBody(dst, &c) }
+func (c *UserCertificates) Decode(payload []byte) error { return Unmarshal(payload, c) }

@@ -46,6 +46,7 @@ const (
 	KindAwait        Kind = 29
 	KindUnread       Kind = 30
 	KindAccessSet    Kind = 31
+	KindCertificates Kind = 32
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -84,6 +85,7 @@ var table = [...]struct {
 	KindAwait:        {"await", func() Command { return new(Await) }},
 	KindUnread:       {"unread", func() Command { return new(Unread) }},
 	KindAccessSet:    {"accessset", func() Command { return new(AccessSet) }},
+	KindCertificates: {"certificates", func() Command { return new(Certificates) }},
 }
 
 // Kinds is the number of kinds; the first is 1.
@@ -631,4 +633,17 @@ func (*AccessSet) Kind() Kind { return KindAccessSet }
 func (x *AccessSet) fields(f *codec) {
 	f.uint(&x.Revision)
 	f.binary(&x.Document)
+}
+
+// Certificates allows or refuses the certificates of a user. Only the leader creates this command,
+// from machine version 3 on.
+type Certificates struct {
+	User    string
+	Allowed bool
+}
+
+func (*Certificates) Kind() Kind { return KindCertificates }
+func (x *Certificates) fields(f *codec) {
+	f.text(&x.User)
+	f.bool(&x.Allowed)
 }

@@ -27,6 +27,8 @@ const (
 	VersionSteadyTimes Version = 2
 	// VersionUsers is the first version with the command AccessSet.
 	VersionUsers Version = 2
+	// VersionCertificates is the first version with the command Certificates.
+	VersionCertificates Version = 3
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
@@ -35,6 +37,10 @@ const (
 
 // KeepsUsers reports whether the state can have users.
 func (v Version) KeepsUsers() bool { return v >= VersionUsers }
+
+// RefusesCertificates reports whether the state remembers the names of removed users, whose
+// certificates are refused until an administrator allows them.
+func (v Version) RefusesCertificates() bool { return v >= VersionCertificates }
 
 // ChecksContents reports whether an operation number that is used again with other
 // contents is a conflict. Version 1 returns the first result.

@@ -137,7 +137,7 @@ func (c *coverage) check(t *testing.T) {
 	}
 	line("commands", c.commands, commandsMin)
 	for k := command.KindLeader; int(k) <= command.Kinds; k++ {
-		if k == command.KindAccessSet {
+		if k == command.KindAccessSet || k == command.KindCertificates {
 			continue // the model has no users; fsm/access_test.go has random changes of them
 		}
 		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/100)

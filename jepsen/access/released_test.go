@@ -143,3 +143,52 @@ func TestReleasedClusterGetsTLSAndUsersWithoutAFailedPublish(t *testing.T) {
 	anonymousConn.Close()
 	requireStoredOnce(t, c.admin, "orders", plain, anonymous, billing)
 }
+
+// A secured cluster of the last release keeps its users through a rolling upgrade. From then on it
+// refuses the certificate of a removed user, also after a restart and in a restored backup.
+func TestRemovedUsersCertificateStaysRefusedAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Binary: releasedBuild(t), Secure: true})
+	c.createQueues("orders")
+	p := produce(t, dial(t, "", c.addUser("billing", "--publish", "orders")), "orders", "shop")
+	c.ferry("user", "add", "scraper", "--no-token", "--look", ">").ok(t)
+	ferry(t, "", "secure", "cert", "scraper", "--user", "--dir", string(c.Secure())).ok(t)
+	certificate := c.Secure().User("scraper")
+	for _, n := range c.Nodes() {
+		require.Equal(t, exitRefused, c.ferry("user", "certificates", "scraper", "--refuse").code)
+		n.Use(thisBuild(t), nil)
+		c.restartAsLeader(n)
+		p.continues()
+		ferry(t, certificate, "queue", "show", "orders").ok(t)
+	}
+	c.ferry("user", "certificates", "scraper", "--allow").ok(t) // waits for the machine version
+
+	// The released program administers the users, and cannot lift the refusal.
+	old := func(args ...string) {
+		run(t, command(t, releasedBuild(t), []string{"FERRY_CREDENTIALS=" + c.Credentials()}, args...)).ok(t)
+	}
+	old("user", "remove", "scraper")
+	added := c.ferry("user", "add", "scraper", "--no-token", "--look", ">")
+	added.ok(t)
+	require.Contains(t, added.err, "ferry user certificates scraper --allow")
+	old("user", "grant", "scraper", "--admin")
+	require.Regexp(t, "scraper .* refused", c.ferry("user", "list").ok(t))
+	for _, n := range c.Nodes() {
+		c.restart(n)
+		ferry(t, certificate, "queue", "purge", "orders", "--url", n.URL()).fails(t, exitRefused, "certificates of user scraper are refused")
+	}
+	p.continues()
+	requireStoredOnce(t, c.admin, "orders", p)
+
+	backup := filepath.Join(t.TempDir(), "backup")
+	c.ferry("backup", "create", backup).ok(t)
+	restored := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
+	restored.ferry("backup", "restore", backup, "--access").ok(t)
+	require.Contains(t, restored.ferry("user", "list", "-o", "json").ok(t), `"certificates_refused":true`)
+
+	c.ferry("user", "certificates", "scraper", "--allow").ok(t)
+	conn := dial(t, "", certificate)
+	require.Equal(t, "scraper", conn.User())
+	c.ferry("user", "certificates", "scraper", "--refuse").ok(t)
+	await(t, patience, "the end of the connection", func() bool { return conn.State() != client.Connected })
+}

@@ -96,7 +96,7 @@ func TestLoginEndsWithItsTimeOrItsToken(t *testing.T) {
 		require.NoError(t, err)
 		p, err := rulesOf(t, r.Document().Users...).VerifyLogin(login, testNow)
 		require.NoError(t, err)
-		require.Equal(t, Principal{"u", token.ID}, p)
+		require.Equal(t, Principal{User: "u", Token: token.ID}, p)
 		_, err = r.VerifyLogin(login, testNow.Add(min(lasts, time.Hour)))
 		require.ErrorIs(t, err, ErrLogin)
 		_, err = rulesOf(t, User{Name: "u"}).VerifyLogin(login, testNow)
@@ -111,7 +111,7 @@ func TestLoginEndsWithItsTimeOrItsToken(t *testing.T) {
 func TestDocumentIsNotEnoughForALogin(t *testing.T) {
 	token, _ := NewToken("u", testNow, time.Time{})
 	r := rulesOf(t, User{Name: "u", Tokens: []Token{token}})
-	c, err := r.loginCipher(Principal{"u", token.ID})
+	c, err := r.loginCipher(Principal{User: "u", Token: token.ID})
 	require.NoError(t, err)
 	var hash []byte
 	_, err = fmt.Sscanf(token.Hash, "%x", &hash)

@@ -5,8 +5,8 @@
 // allow: there is no rule that denies.
 //
 // The package does no I/O and does not read the clock. The state machine uses Parse, Compile,
-// May and Narrows, so a change of their results needs a new machine version.
+// May, Narrows and the Refusals, so a change of their results needs a new machine version.
 //
-// Start reading at document.go, then rules.go and pattern.go. Tokens are in token.go, and the
-// logins of the console in login.go.
+// Start reading at document.go, then rules.go and pattern.go. Tokens are in token.go, refused
+// certificates in certificates.go, and the logins of the console in login.go.
 package access

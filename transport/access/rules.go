@@ -30,6 +30,8 @@ func (v Verb) String() string { return verbNames[v] }
 type Principal struct {
 	User  string
 	Token string // ID of the token; "" with a certificate or without credentials
+	// Certificate is set if the login was by certificate, and ends when the user's are refused.
+	Certificate bool
 }
 
 // Rules are a compiled document. They never change, so all goroutines may use them.
@@ -37,6 +39,7 @@ type Rules struct {
 	revision uint64
 	text     []byte
 	users    map[string]*User
+	refusals Refusals
 }
 
 var (

@@ -135,11 +135,12 @@ func (r *Rules) verifyProof(p Principal, proof []byte, now time.Time) error {
 	return nil
 }
 
-// Valid reports whether the user of a principal still exists, and its token is still valid.
+// Valid reports whether the user of a principal still exists, and its token or certificate is
+// still accepted.
 func (r *Rules) Valid(p Principal, now time.Time) bool {
 	u := r.users[p.User]
 	if p.Token == "" {
-		return u != nil
+		return u != nil && !(p.Certificate && r.RefusesCertificates(p.User))
 	}
 	t := u.token(p.Token)
 	return t != nil && !t.Expired(now)

@@ -62,6 +62,8 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Session, c.Connection, c.Epoch, c.Number = id(x.Session), x.Connection, x.Epoch, x.Number
 	case *command.AccessSet:
 		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(x.Document))
+	case *command.Certificates:
+		c.User, c.Allowed = x.User, x.Allowed
 	case *command.SetVersion:
 		c.Version = uint16(x.Version)
 	default:

@@ -71,7 +71,8 @@ type Command struct {
 	WithinMillis   uint32             `json:"within,omitempty"`   // request: time until its deadline
 	Version        uint16             `json:"version,omitempty"`  // version: new machine version
 
-	User     string `json:"user,omitempty"`     // open, attach
+	User     string `json:"user,omitempty"`     // open, attach, certificates
+	Allowed  bool   `json:"allowed,omitempty"`  // certificates
 	Revision uint64 `json:"revision,omitempty"` // of the users; attach: at the node; accessset: before the change
 	Document string `json:"document,omitempty"` // accessset: its SHA-256
 }

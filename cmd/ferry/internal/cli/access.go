@@ -38,12 +38,14 @@ func (a *app) addAccessForceFlag(c *cobra.Command) {
 
 // changeAccess changes the users. It refuses to remove the last administrator, unless the caller has the
 // certificate of admin: a cluster without TLS has no other way back in. It also refuses to stop
-// subscriptions. --force permits both.
+// subscriptions. --force permits both. It names the new users who cannot log in.
 func (a *app) changeAccess(ctx context.Context, change func(*access.Document) error) (now client.Access, err error) {
+	var old access.Document
 	err = a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
 		now, err = conn.ChangeAccess(ctx, func(d *access.Document) error {
 			guarded := hasAdministrator(d) && !a.forceAccess && conn.User() != access.AdminUser
 			before := d.Encode()
+			old.Users = slices.Clone(d.Users)
 			if err := change(d); err != nil {
 				return err
 			}
@@ -59,6 +61,12 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 		})
 		return err
 	})
+	for _, name := range now.CertificatesRefused {
+		if u := now.User(name); u != nil && old.User(name) == nil && len(u.Tokens) == 0 {
+			a.say("The certificates of %s are refused, because an earlier user may have had this name. "+
+				"To accept them, those of the earlier user too: ferry user certificates %[1]s --allow", name)
+		}
+	}
 	return now, err
 }
 

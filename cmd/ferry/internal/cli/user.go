@@ -16,7 +16,7 @@ import (
 
 func (a *app) user() *cobra.Command {
 	return group("user", "Administer users, their rights and their tokens",
-		a.userAdd(), a.userList(), a.userGrant(), a.userRevoke(), a.userLimit(), a.userToken(), a.userRemove())
+		a.userAdd(), a.userList(), a.userGrant(), a.userRevoke(), a.userLimit(), a.userToken(), a.userCertificates(), a.userRemove())
 }
 
 const patternsHelp = "A right is given for names of queues and topics, or for patterns: * is one word, and > at\n" +
@@ -135,7 +135,8 @@ func (a *app) userRemove() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "remove USER",
 		Short: "Remove a user and close the user's connections",
-		Long: "Remove a user. The user's connections and sessions end within 2 s.\n\n" +
+		Long: "Remove a user. The user's connections and sessions end within 2 s. Certificates with the name\n" +
+			"stay refused if it is used again, until `ferry user certificates USER --allow`.\n\n" +
 			"Without the user anonymous, every client needs credentials. Before you remove it, check\n" +
 			"`ferry connection list --user anonymous`.",
 	}
@@ -190,7 +191,7 @@ func (a *app) rightsCommand(c *cobra.Command, change func(u, rights *access.User
 			return err
 		}
 		if a.json() {
-			return printJSON(a.Out, viewUser(now.User(args[0])))
+			return printJSON(a.Out, viewUser(now, now.User(args[0])))
 		}
 		_, err = fmt.Fprintf(a.Out, "rights of %s: %s\n", args[0], orNone(rightsText(now.User(args[0]))))
 		return err
@@ -258,6 +259,37 @@ func (a *app) userLimit() *cobra.Command {
 	return a.remote(c)
 }
 
+func (a *app) userCertificates() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "certificates USER",
+		Short: "Allow or refuse that a user logs in by certificate",
+		Long: "Allow or refuse that a user logs in by certificate. A certificate has only the name of its\n" +
+			"user. So when a user is removed, the certificates with that name stay refused, also for a\n" +
+			"new user with the name. Tokens are not affected.\n\n" +
+			"--allow lets in every certificate with the name that has not expired, including those of\n" +
+			"the removed user. If one may be in the wrong hands, choose another name.",
+		Example: "  ferry user certificates prometheus --allow",
+	}
+	allow := c.Flags().Bool("allow", false, "accept all certificates with this name, old ones too")
+	refuse := c.Flags().Bool("refuse", false, "refuse them, and close their connections")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if *allow == *refuse {
+			return usagef("user certificates: give either --allow or --refuse")
+		}
+		set, what := (*client.Conn).RefuseCertificates, "refused"
+		if *allow {
+			set, what = (*client.Conn).AllowCertificates, "allowed"
+		}
+		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			if err := set(conn, ctx, args[0]); err != nil {
+				return err
+			}
+			return a.done("certificates", args[0], what)
+		})
+	}
+	return a.remote(c)
+}
+
 // changeUser changes the document and prints what was done to the user.
 func (a *app) changeUser(ctx context.Context, name, what string, change func(*access.Document) error) error {
 	if _, err := a.changeAccess(ctx, change); err != nil {
@@ -269,7 +301,8 @@ func (a *app) changeUser(ctx context.Context, name, what string, change func(*ac
 // userView is the JSON of a user, without the hashes of the tokens.
 type userView struct {
 	access.User
-	Tokens []tokenView `json:"tokens"`
+	Tokens              []tokenView `json:"tokens"`
+	CertificatesRefused bool        `json:"certificates_refused,omitempty"`
 }
 
 type tokenView struct {
@@ -278,8 +311,8 @@ type tokenView struct {
 	Expires string `json:"expires,omitempty"`
 }
 
-func viewUser(u *access.User) userView {
-	v := userView{User: *u, Tokens: []tokenView{}}
+func viewUser(all client.Access, u *access.User) userView {
+	v := userView{User: *u, Tokens: []tokenView{}, CertificatesRefused: slices.Contains(all.CertificatesRefused, u.Name)}
 	for _, t := range u.Tokens {
 		v.Tokens = append(v.Tokens, tokenView{ID: t.ID, Created: timeText(t.Created), Expires: timeText(t.Expires)})
 	}
@@ -316,13 +349,17 @@ func (a *app) userList() *cobra.Command {
 		}
 		views, rows := []userView{}, [][]string{}
 		for _, u := range now.Users {
-			views = append(views, viewUser(&u))
-			rows = append(rows, []string{u.Name, orNone(rightsText(&u)), some(u.PublishRate), some(u.Connections), tokensText(&u)})
+			v, certificates := viewUser(now, &u), ""
+			if v.CertificatesRefused {
+				certificates = "refused"
+			}
+			views = append(views, v)
+			rows = append(rows, []string{u.Name, orNone(rightsText(&u)), some(u.PublishRate), some(u.Connections), tokensText(&u), certificates})
 		}
 		if a.json() {
 			return printJSON(a.Out, views)
 		}
-		return tableUsed(a.Out, []string{"USER", "RIGHTS", "PUBLISH RATE", "CONNECTIONS", "TOKENS"}, rows)
+		return tableUsed(a.Out, []string{"USER", "RIGHTS", "PUBLISH RATE", "CONNECTIONS", "TOKENS", "CERTIFICATES"}, rows)
 	}
 	return a.remote(c)
 }

@@ -1,0 +1,56 @@
+package cluster
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// stateWithUsers returns a state that had each list of users, one after the other.
+func stateWithUsers(t *testing.T, v command.Version, lists ...[]string) *fsm.State {
+	entry := command.Append(command.AppendEntryHeader(nil, v, command.Clock{}, 1+len(lists)), &command.SetVersion{Version: v})
+	for i, names := range lists {
+		var d access.Document
+		for _, name := range names {
+			d.Users = append(d.Users, access.User{Name: name})
+		}
+		entry = command.Append(entry, &command.AccessSet{Revision: uint64(i), Document: d.Encode()})
+	}
+	s := fsm.New(0)
+	_, err := s.Apply(1, entry)
+	require.NoError(t, err)
+	return s
+}
+
+func TestRestoreLetsNoRefusedCertificateIn(t *testing.T) {
+	for name, c := range map[string]struct {
+		backup, cluster command.Version
+		withUsers       bool
+		refused         []string
+	}{
+		"users of the cluster":            {3, 3, false, []string{"removed-here"}},
+		"users of the cluster, version 2": {2, 3, false, []string{"removed-here"}},
+		"users of the backup":             {3, 3, true, []string{"only-here", "removed-here", "removed-there"}},
+		"users of a backup of version 2":  {2, 3, true, []string{"only-here", "removed-here"}},
+		"both of version 2":               {2, 2, true, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			state := stateWithUsers(t, c.backup, []string{"removed-there"}, []string{"both", "removed-here"})
+			current := stateWithUsers(t, c.cluster, []string{"removed-here"}, []string{"both", "only-here"})
+			_, err := restoreAccess(state, current.Access(), c.cluster, c.withUsers)
+			require.NoError(t, err)
+			var snapshot bytes.Buffer
+			_, err = state.Snapshot().WriteTo(&snapshot)
+			require.NoError(t, err)
+			restored, err := fsm.Restore(&snapshot, nil)
+			require.NoError(t, err)
+			require.Equal(t, c.refused, restored.Access().Rules.Refusals().Names)
+			require.Equal(t, c.cluster, restored.Version())
+		})
+	}
+}
