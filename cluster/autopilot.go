@@ -35,6 +35,7 @@ type pilot struct {
 	mu    sync.Mutex
 	stats map[string]StatsReply // of the last round, by server ID
 	state *autopilot.State      // of the last round
+	first bool                  // it was the first round of this leadership
 
 	givenUp map[raft.ServerID]bool // members whose rebuild this leader has agreed to; guarded by mu
 
@@ -109,7 +110,7 @@ func (p *pilot) AutopilotConfig() *autopilot.Config {
 func (p *pilot) NotifyState(s *autopilot.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.state = s
+	p.state, p.first = s, p.state == nil
 }
 
 // KnownServers implements autopilot.ApplicationIntegration. It returns the servers of
@@ -189,7 +190,7 @@ func (p *pilot) members() []transport.MemberInfo {
 	var out []transport.MemberInfo
 	leader, _ := p.r.Leader()
 	p.mu.Lock()
-	replies, state := p.stats, p.state
+	replies, state, first := p.stats, p.state, p.first
 	p.mu.Unlock()
 	for _, s := range p.r.servers() {
 		node := nodeOf(s.ID)
@@ -212,7 +213,7 @@ func (p *pilot) members() []transport.MemberInfo {
 		}
 		if state != nil {
 			server := state.Servers[s.ID]
-			m.Healthy = server != nil && server.Health.Healthy
+			m.Healthy = server != nil && (server.Health.Healthy || first && healthyButForTerm(server, p.r.raft.LastIndex()))
 		} else if m.ServerID == p.r.ServerID() {
 			m.Healthy = leader.Leader != ""
 		}
@@ -220,6 +221,14 @@ func (p *pilot) members() []transport.MemberInfo {
 		out = append(out, m)
 	}
 	return out
+}
+
+// healthyButForTerm reports whether a server is healthy, except that its log may end in another
+// term than the leader's. Autopilot's first round comes while the first entries of a new leader are
+// still being written, and would call healthy servers unhealthy, the leader included.
+func healthyButForTerm(s *autopilot.ServerState, leaderIndex uint64) bool {
+	return s.Server.NodeStatus == autopilot.NodeAlive && s.Stats.LastTerm != 0 &&
+		s.Stats.LastContact <= pilotContactMax && s.Stats.LastIndex+pilotTrailingMax >= leaderIndex
 }
 
 // promoter promotes the same nodes as autopilot's default promoter, with two exceptions.

@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -81,5 +83,49 @@ func TestUnfitReplicaIsNeitherHealthyNorReady(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, "it is fit again", func() bool { return l.member(h.name).Healthy && h.Ready() && h.Unfit() == nil })
+	})
+}
+
+// lateLog takes some time for each write.
+type lateLog struct {
+	raft.LogStore
+	takes time.Duration
+}
+
+func (l lateLog) StoreLogs(entries []*raft.Log) error {
+	time.Sleep(l.takes)
+	return l.LogStore.StoreLogs(entries)
+}
+
+func TestNodesStayHealthyWhenLeadershipIsTransferred(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newNodeSim(t, func(name string, o *NodeOptions) {
+			open, takes := o.OpenStores, time.Millisecond
+			if name == "c" { // the others commit the first entry of a term without it
+				takes = 50 * time.Millisecond
+			}
+			o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
+				stores, err := open(group, fatal)
+				stores.Log = lateLog{stores.Log, takes}
+				return stores, err
+			}
+		})
+		defer s.close()
+		l := s.formed("a", "b", "c")
+		for range 5 {
+			time.Sleep(2 * pilotStableFor)
+			to := s.others(l)[0]
+			if _, err := l.Control(t.Context(), transport.Control{Kind: ControlTransferLeader, Node: to.name}); err != nil {
+				t.Fatal(err)
+			}
+			eventually(t, "the named node leads", func() bool { _, self := to.Group(0).Leader(); return self })
+			l = to
+			for range 100 {
+				if status := l.Status().Groups[0]; status.FailureTolerance() != 1 {
+					t.Fatalf("%+v", status.Members)
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
 	})
 }

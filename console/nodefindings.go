@@ -108,10 +108,12 @@ func memberFinding(c clusterState, g *client.GroupInfo, m client.MemberInfo) fin
 		Command: remedy.Ferry("cluster status")}
 	replaced := slices.ContainsFunc(g.Members, func(other client.MemberInfo) bool { return other.Node == m.Node && answers(other) })
 	switch {
+	case m.Unfit != "":
+		f.Title = "Node " + m.Node + " answers, but is not healthy: " + shown(m.Unfit)
+		f.Remedy = "Keep the other nodes running, so that it can repair itself. If this lasts, read its log."
 	case answers(m):
 		f.Title = "Node " + m.Node + " is connected, but not in step with the leader"
 		f.Remedy = "Wait: this is usual after a start, and after a change of leader. If it lasts, read the node's log."
-		return f
 	case !c.Confirmed:
 		f.Title = "Node " + m.Node + " does not answer node " + c.Node
 		f.Remedy, f.Command = "Start it with its data folder, or repair the network.", nil

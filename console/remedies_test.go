@@ -38,9 +38,12 @@ func clusterPage(t *testing.T, c clusterState) string {
 func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	cutOff, replaced := threeNodes("n2", "++-"), threeNodes("n1", "++-")
 	cutOff.Confirmed = false
+	unfit := threeNodes("n1", "++~")
+	unfit.Groups[0].Members[2].Unfit = "its log is ahead"
 	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
 	for want, c := range map[string]clusterState{
 		"Node n1 is connected, but not in step": threeNodes("n1", "~~~"),
+		"its log is ahead":                      unfit,
 		"3 of 3 voters answer":                  threeNodes("", "~++"),
 		"Start the nodes that are down":         threeNodes("", "~--"),
 		"The leader n2 does not answer":         cutOff,
