@@ -125,7 +125,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	a.files.follows()
 	a.digests.add(l.Index, digest)
 	a.growth.add(len(l.Data))
-	if a.savesBodies() && a.bodiesDue() {
+	if a.bodiesDue() {
 		signal(a.growth.due)
 		a.waitForBodies(len(l.Data))
 	}

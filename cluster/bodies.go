@@ -80,7 +80,8 @@ func newBodyFiles(files body.Files) *bodyFiles {
 
 // start finds out which files the snapshots need that were not decoded, and keeps all others for an
 // incoming snapshot. A snapshot that cannot be read needs no files.
-func (b *bodyFiles) start(snapshots raft.SnapshotStore) error {
+func (b *bodyFiles) start(stores Stores) error {
+	snapshots := stores.Snapshots
 	metas, err := snapshots.List()
 	if err != nil {
 		return err
@@ -106,11 +107,14 @@ func (b *bodyFiles) start(snapshots raft.SnapshotStore) error {
 		b.ofSnapshots[m.ID] = x
 		b.mu.Unlock()
 	}
-	names, err := b.Names()
-	if b.room().BeforeAlarm > 0 { // else the replica needs their space to apply its log
+	names, errNames := b.Names()
+	last, errLast := stores.Log.LastIndex()
+	if last > 0 && b.room().BeforeFull < body.SegmentMax { // it needs their space to apply its log
+		b.wake()
+	} else {
 		b.expect(names...)
 	}
-	return err
+	return errors.Join(errNames, errLast)
 }
 
 // needs stores which files a snapshot needs. bodies is nil if it has its message bodies itself.

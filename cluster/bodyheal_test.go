@@ -528,3 +528,20 @@ func TestOldNodeGetsWholeFiles(t *testing.T) {
 		require.Equal(t, b.leader().Group(0).keeper.stateFiles(), far.Group(0).keeper.stateFiles())
 	})
 }
+
+// The files of an earlier transfer must not keep a new node out of room for ever.
+func TestNewNodeRemovesUselessFilesForRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := new(smallDisk)
+		b, far := lagging(t, disk.on("c"))
+		defer b.close()
+		far.meta, far.log, far.snaps = &MemoryMeta{}, raft.NewInmemStore(), &memorySnapshots{}
+		const useless = 4 << 20
+		require.NoError(t, body.Copy(b.snaps(far), bytes.NewReader(make([]byte, useless)), "1-1-000000000000000000000000", useless))
+		disk.of.Store(b.snaps(far))
+		disk.size.Store(6 << 20)
+		b.start(far)
+		time.Sleep(2 * time.Minute) // the leader replaces the old server
+		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+	})
+}

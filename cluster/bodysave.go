@@ -65,7 +65,7 @@ func (a *adapter) change(state *fsm.State, f func(*body.Store) error) error {
 }
 
 // bodiesDue reports whether so many bodies are in memory that they should be written to files.
-func (a *adapter) bodiesDue() bool { return a.unsaved.Load() >= a.bodiesMax }
+func (a *adapter) bodiesDue() bool { return a.savesBodies() && a.unsaved.Load() >= a.bodiesMax }
 
 // pacedFiles writes files with pauses, unless much memory waits for them.
 type pacedFiles struct {

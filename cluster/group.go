@@ -120,7 +120,7 @@ func (g *Group) startRaft(steady savedClock) error {
 		return err
 	}
 	if g.keeper != nil {
-		if err := g.fsm.files.start(g.opts.Stores.Snapshots); err != nil {
+		if err := g.fsm.files.start(g.opts.Stores); err != nil {
 			return err
 		}
 	}
@@ -424,6 +424,7 @@ func (g *Group) compactLoop() {
 			}
 			waste, errKeep := g.keepBodies() // also if the snapshot has failed: it may lack room
 			if err = errors.Join(err, errKeep); err != nil {
+				frees = max(frees, 1) // the disk may be full of files that only snapshots need
 				g.log.Warn("snapshot failed", "error", err)
 				if !pause(g.ctx, snapshotRetryEvery) {
 					return
@@ -444,13 +445,13 @@ const snapshotsKept = 2
 
 // keepBodies lets the bodyKeeper work, and reports whether a new snapshot would help to free space.
 func (g *Group) keepBodies() (waste bool, _ error) {
-	if !g.fsm.savesBodies() {
+	if g.keeper == nil {
 		return false, nil
 	}
 	g.snapshotsMu.Lock()
 	defer g.snapshotsMu.Unlock()
 	err := g.keeper.keep()
-	return g.keeper.snapshotsWaste(), err
+	return g.fsm.savesBodies() && g.keeper.snapshotsWaste(), err
 }
 
 // Snapshot takes a snapshot now.

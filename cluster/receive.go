@@ -321,8 +321,8 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *de
 		return nil, t.err
 	}
 	if err != nil {
-		_, _ = io.Copy(io.Discard, t)               // so that the leader reads the reason
-		if shortage.Is(err) || x.ctx.Err() != nil { // the leader's snapshot is not to blame
+		_, _ = io.Copy(io.Discard, t)                                            // so that the leader reads the reason
+		if shortage.Is(err) || errors.Is(err, errNoRoom) || x.ctx.Err() != nil { // the leader's snapshot is not to blame
 			return nil, err
 		}
 		return nil, fmt.Errorf("%w: %w", errUndecoded, err)
