@@ -6,6 +6,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -95,7 +96,7 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 	}
 	if rules.RefusesCertificates(p.User) {
 		return p, fmt.Errorf("the certificates of user %s are refused, because an earlier user had this name or an administrator "+
-			"has refused them: use a token, or see ferry user certificates %[1]s --allow", p.User)
+			"has refused them: use a token, or see %v", p.User, remedy.Ferry("user certificates", p.User).Flag("--allow"))
 	}
 	return p, nil
 }

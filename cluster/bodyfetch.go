@@ -227,7 +227,7 @@ func (a *adapter) learnAttributes(l *raft.Log) error {
 			reported = time.Now()
 			err = fmt.Errorf("entry %d changes message %d-%v, whose file is lost, and no other node has it (%w)", l.Index, a.group, ids[0], err)
 			if a.leads() {
-				return fmt.Errorf("%w. Start the other nodes. If there are none, `ferry cluster recover` gives the lost messages up", err)
+				return fmt.Errorf("%w. Start the other nodes. If there are none, `ferry cluster recover` gives the lost messages up permanently", err)
 			}
 			a.onStuck(fmt.Errorf("%w: group %d: %w", ErrRebuild, a.group, err))
 		}

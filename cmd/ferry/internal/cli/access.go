@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -64,7 +65,7 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 	for _, name := range now.CertificatesRefused {
 		if u := now.User(name); u != nil && old.User(name) == nil && len(u.Tokens) == 0 {
 			a.say("The certificates of %s are refused, because an earlier user may have had this name. "+
-				"To accept them, those of the earlier user too: ferry user certificates %[1]s --allow", name)
+				"To accept them, those of the earlier user too: %v", name, remedy.Ferry("user certificates", name).Flag("--allow"))
 		}
 	}
 	return now, err
