@@ -30,9 +30,9 @@ const (
 )
 
 // resources are the limits of each node. The constant of the disk is for the log, the snapshots
-// and the dead bytes that are not worth a rewrite. The open files are 32 with message bodies, and
+// and the dead bytes that are not worth a rewrite. The open files are 16 with message bodies, and
 // 64 for the log, snapshots and connections.
-var resources = check.Resources{DiskConstant: 16 << 20, Memory: memoryLimit, OpenFiles: 32 + 64, Nodes: Nodes, Rests: 2}
+var resources = check.Resources{DiskConstant: 16 << 20, Memory: memoryLimit, OpenFiles: 16 + 64, Nodes: Nodes, Rests: 2}
 
 // Checkers returns the checkers of a run.
 func Checkers() []check.Checker {
