@@ -12,6 +12,7 @@ import (
 // it, no node is rebuilt or ends without a cause, and every node can start.
 type Resources struct {
 	DiskConstant int64 // see DiskLimit
+	Reserve      int64 // most space that a node may hold empty, beside DiskLimit
 	Memory       int64
 	OpenFiles    int64
 
@@ -26,6 +27,11 @@ const backlogFactor = 4
 // DiskLimit returns the disk space that a node may use without traffic: 1.5 times the live data,
 // and the constant.
 func (c Resources) DiskLimit(live int64) int64 { return live + live/2 + c.DiskConstant }
+
+// DiskUsed returns the disk space of a node, without the reserve that it may have.
+func (c Resources) DiskUsed(r history.Rest, node string) int64 {
+	return r.Disk[node] - min(r.Reserve[node], c.Reserve)
+}
 
 func (c Resources) Name() string { return "resources" }
 
@@ -53,7 +59,7 @@ func (c Resources) Check(run *history.Run) Verdict {
 		v.Saw("live bytes "+r.Name, r.Live, backlogFactor*c.DiskConstant)
 		for _, node := range slices.Sorted(maps.Keys(r.Disk)) {
 			disks++
-			if used, limit := r.Disk[node], c.DiskLimit(r.Live); used > limit {
+			if used, limit := c.DiskUsed(r, node), c.DiskLimit(r.Live); used > limit {
 				v.Add(KindDisk, r.At, "%s uses %.1f MiB %s; %.1f MiB of messages allow %.1f MiB", node, mib(used), r.Name, mib(r.Live), mib(limit))
 			}
 		}

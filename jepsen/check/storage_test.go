@@ -18,14 +18,14 @@ func requireKinds(t *testing.T, v Verdict, kinds ...string) {
 }
 
 func TestResourcesFindsEachProblem(t *testing.T) {
-	c := Resources{DiskConstant: 10, Memory: 100, OpenFiles: 20, Nodes: 2, Rests: 1}
+	c := Resources{DiskConstant: 10, Reserve: 5, Memory: 100, OpenFiles: 20, Nodes: 2, Rests: 1}
 	atLimits := func() *history.Storage {
 		return &history.Storage{
 			Nodes: []history.NodeUse{
 				{Node: "n1", Memory: 100, OpenFiles: 20, Doctor: "good", Started: true},
 				{Node: "n2", Memory: 1, OpenFiles: 1, Damaged: true, Doctor: "repairs", Started: true},
 			},
-			Rests: []history.Rest{{Live: 40, Disk: map[string]int64{"n1": 70, "n2": 1}}},
+			Rests: []history.Rest{{Live: 40, Disk: map[string]int64{"n1": 75, "n2": 1}, Reserve: map[string]int64{"n1": 5}}},
 		}
 	}
 	requireKinds(t, c.Check(&history.Run{Storage: atLimits()}))
@@ -35,6 +35,8 @@ func TestResourcesFindsEachProblem(t *testing.T) {
 		plant func(*history.Storage)
 	}{
 		{KindDisk, func(s *history.Storage) { s.Rests[0].Disk["n2"] = 71 }},
+		{KindDisk, func(s *history.Storage) { s.Rests[0].Reserve["n1"] = 4 }},
+		{KindDisk, func(s *history.Storage) { s.Rests[0].Disk["n1"], s.Rests[0].Reserve["n1"] = 76, 6 }},
 		{KindMemory, func(s *history.Storage) { s.Nodes[0].Memory++ }},
 		{KindOpenFiles, func(s *history.Storage) { s.Nodes[0].OpenFiles++ }},
 		{KindRebuilt, func(s *history.Storage) { s.Nodes[1].Rebuilt = []string{"n2-b"} }},

@@ -20,7 +20,7 @@ type NodeUse struct {
 
 	Damaged bool     `json:"damaged,omitempty"` // a fault has damaged its files
 	Rebuilt []string `json:"rebuilt,omitempty"` // server IDs that it took although it had its log and vote
-	Crashes []string `json:"crashes,omitempty"` // ends of its process that no fault excuses
+	Crashes []string `json:"crashes,omitempty"` // ends of its process that the run did not cause
 
 	Doctor   string `json:"doctor,omitempty"`    // the verdict of `ferry doctor` after the faults
 	Started  bool   `json:"started,omitempty"`   // it was a ready voter again after its last stop
@@ -33,6 +33,9 @@ type Rest struct {
 	At   int64            `json:"at"`
 	Live int64            `json:"live"` // bytes of the messages in all queues
 	Disk map[string]int64 `json:"disk"` // bytes in use, by node
+
+	// Reserve is the part of Disk in files without content, which a node gives up when its disk is full.
+	Reserve map[string]int64 `json:"reserve,omitempty"`
 }
 
 // Listing has all messages of a cluster. Its state is that of one moment between From and To:

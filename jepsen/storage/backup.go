@@ -187,7 +187,7 @@ func (in *injector) restoreUnder(ctx context.Context, first, second Fault) (err 
 		return err
 	}
 	in.quiet = false
-	return in.publish(ctx)
+	return in.publish(ctx, missedBytes)
 }
 
 // restore sends the backup to the empty cluster. If that fails, the leader may be left with a

@@ -28,7 +28,7 @@ func (in *injector) damage(ctx context.Context, f Fault, m *machine, middle func
 	var err error
 	until(ctx, savesIn, healPause, func() bool {
 		if len(folder.with(in.victim)) == 0 {
-			err = m.start() // a full disk may have ended it
+			err = m.start() // it may have crashed
 			return err != nil
 		}
 		if f.Restart {

@@ -115,14 +115,14 @@ const (
 	reactEvery = 2 * time.Millisecond
 )
 
-// publish adds more to the backlog than a node keeps of its log, if the cluster accepts it.
-func (in *injector) publish(ctx context.Context) error {
+// publish adds to the backlog, as far as the cluster accepts it.
+func (in *injector) publish(ctx context.Context, bytes int64) error {
 	if in.quiet {
 		sleep(ctx, lengthMin)
 		return nil
 	}
 	return bounded(ctx, publishesIn, func(ctx context.Context) error {
-		added, err := in.run.stock.Add(ctx, missedBytes)
+		added, err := in.run.stock.Add(ctx, bytes)
 		in.run.logf("%d more bytes are confirmed", added)
 		return err
 	})
@@ -142,12 +142,11 @@ const fullRoomMax = 1 << 20
 
 // fillDisk leaves a node almost no room while clients publish.
 func (in *injector) fillDisk(ctx context.Context, f Fault, m *machine, middle func() error) (history.Bite, error) {
-	m.full = true
 	err := m.disk.leave(in.rand.Int64N(fullRoomMax))
 	_, free := m.disk.space()
 	bite := history.Bite{What: "bytes below the alarm", Count: diskLow - free}
 	if err == nil {
-		err = in.publish(ctx)
+		err = in.publish(ctx, fullBytes)
 	}
 	if err == nil && f.Restart {
 		err = errors.Join(m.kill(), in.startAndWait(ctx, m))
@@ -158,14 +157,14 @@ func (in *injector) fillDisk(ctx context.Context, f Fault, m *machine, middle fu
 	return bite, errors.Join(err, m.disk.enlarge())
 }
 
-// absentRoomMin is the least room of a node that was absent: enough for the messages that it has
-// missed, and for the alarm.
-const absentRoomMin = 2*missedBytes + 2*diskLow
+// alarmRoom is enough room for the disk alarm, which counts the writes that are under way.
+const alarmRoom = 4 * diskLow
 
-// absence keeps a node down until it needs a snapshot. Its disk is then two thirds full.
+// absence keeps a node down until it needs a snapshot. Its disk then has room for half of its
+// data, but at least for the messages that are published during the faults.
 func (in *injector) absence(ctx context.Context, f Fault, m *machine, middle func() error) (history.Bite, error) {
 	bite := history.Bite{What: "processes killed", Count: 1}
-	if err := errors.Join(m.kill(), in.publish(ctx)); err != nil {
+	if err := errors.Join(m.kill(), in.publish(ctx, missedBytes)); err != nil {
 		return bite, err
 	}
 	if !f.Late {
@@ -174,7 +173,7 @@ func (in *injector) absence(ctx context.Context, f Fault, m *machine, middle fun
 		}
 	}
 	if !in.quiet { // during a restore it has missed the whole backlog
-		if err := m.disk.leave(max(m.disk.used()/2, absentRoomMin)); err != nil {
+		if err := m.disk.leave(max((m.disk.used()-m.reserve())/2, in.run.Plan.published()+alarmRoom)); err != nil {
 			return bite, err
 		}
 	}
@@ -208,14 +207,14 @@ func (in *injector) awaitBodies(ctx context.Context, ms ...*machine) {
 
 // kill kills a node, and starts it again later.
 func (in *injector) kill(ctx context.Context, f Fault, m *machine, _ func() error) (history.Bite, error) {
-	err := errors.Join(m.start(), m.kill()) // a full disk may have ended it
+	err := errors.Join(m.start(), m.kill()) // it may have crashed
 	sleep(ctx, f.Length)
 	return history.Bite{What: "processes killed", Count: 1}, errors.Join(err, m.start())
 }
 
 // freeze stops a node's process for a while.
 func (in *injector) freeze(ctx context.Context, f Fault, m *machine, _ func() error) (history.Bite, error) {
-	if err := m.start(); err != nil { // a full disk may have ended it
+	if err := m.start(); err != nil { // it may have crashed
 		return history.Bite{}, err
 	}
 	err := m.Process().Pause()

@@ -25,6 +25,8 @@ const (
 	// missedBytes is published during a fault. It is more than a node keeps of its log, which is
 	// at least 64 entries.
 	missedBytes = 16 << 20
+	// fullBytes is published while a disk is full. It is more than the reserve has for bodies.
+	fullBytes = 32 << 20
 	// diskBytes is the size of a disk without a fault.
 	diskBytes = 512 << 20
 )
@@ -32,7 +34,9 @@ const (
 // resources are the limits of each node. The constant of the disk is for the log, the snapshots
 // and the dead bytes that are not worth a rewrite. The open files are 16 with message bodies, and
 // 64 for the log, snapshots and connections.
-var resources = check.Resources{DiskConstant: 16 << 20, Memory: memoryLimit, OpenFiles: 16 + 64, Nodes: Nodes, Rests: 2}
+var resources = check.Resources{
+	DiskConstant: 16 << 20, Reserve: diskBytes / 10, Memory: memoryLimit, OpenFiles: 16 + 64, Nodes: Nodes, Rests: 2,
+}
 
 // Checkers returns the checkers of a run.
 func Checkers() []check.Checker {

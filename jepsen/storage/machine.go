@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"sync"
 	"time"
@@ -27,7 +28,6 @@ type machine struct {
 	use   history.NodeUse
 
 	up       bool   // the run has started the process, and has not seen it end
-	full     bool   // the disk is full, or was during the life of this process: it may end
 	serverID string // when the cluster was whole last; "": the node may get a new one
 }
 
@@ -54,29 +54,36 @@ func (m *machine) stop(ctx context.Context) {
 	}
 	m.up = false
 	if err := m.Stop(ctx); err != nil {
-		m.use.Crashes = append(m.use.Crashes, fmt.Sprintf("%v: %s", err, m.lastLine()))
+		m.noteCrash(err)
 	}
 }
-
-// statusPanic is the exit code of a Go program that panics.
-const statusPanic = 2
 
 // crashesMax bounds the crashes that are recorded of a node.
 const crashesMax = 5
 
-// noteEnd records that the process has ended by itself. Only a full disk excuses that, and it
-// excuses no panic.
+// noteEnd records that the process has ended by itself. No fault excuses that.
 func (m *machine) noteEnd() {
-	if !m.up || m.Running() {
-		return
+	if m.up && !m.Running() {
+		m.up = false
+		m.noteCrash(m.Process().Err())
 	}
-	err := m.Process().Err()
-	var exit *exec.ExitError
-	orderly := errors.As(err, &exit) && exit.Exited() && exit.ExitCode() != statusPanic
-	if !(m.full && orderly) && len(m.use.Crashes) < crashesMax {
+}
+
+func (m *machine) noteCrash(err error) {
+	if len(m.use.Crashes) < crashesMax {
 		m.use.Crashes = append(m.use.Crashes, fmt.Sprintf("%v: %s", err, m.lastLine()))
 	}
-	m.up = false
+}
+
+// reserve returns the bytes of the files with which the node holds space for a full disk.
+func (m *machine) reserve() (bytes int64) {
+	files, _ := os.ReadDir(filepath.Join(m.Data, "reserve")) // older programs have none
+	for _, f := range files {
+		if info, err := f.Info(); err == nil {
+			bytes += info.Size()
+		}
+	}
+	return bytes
 }
 
 // lastLine returns the last line of the node's log, for the text of a problem.
@@ -99,7 +106,7 @@ func (m *machine) sawServer(id string) {
 	if m.serverID != "" && m.serverID != id {
 		m.use.Rebuilt = append(m.use.Rebuilt, id)
 	}
-	m.serverID, m.full = id, false
+	m.serverID = id
 }
 
 // askWithin bounds a request to a node.

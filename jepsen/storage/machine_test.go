@@ -25,25 +25,14 @@ func scripted(t *testing.T, script string) *machine {
 	return &machine{Node: c.Nodes()[0]}
 }
 
-func TestOnlyAFullDiskExcusesTheEndOfANode(t *testing.T) {
-	for _, c := range []struct {
-		script      string
-		full, crash bool
-	}{
-		{"exit 1", false, true}, {"exit 0", false, true}, {"exit 1", true, false},
-		{"exit 2", true, true}, {"kill -9 $$", true, true},
-	} {
-		m := scripted(t, "echo last words; "+c.script)
-		m.full = c.full
+func TestEveryEndOfANodeIsACrash(t *testing.T) {
+	for _, script := range []string{"exit 0", "exit 1", "kill -9 $$"} {
+		m := scripted(t, "echo last words; "+script)
 		require.NoError(t, m.start())
 		<-m.Process().Done()
 		require.NoError(t, m.kill())
 		m.noteEnd()
-		if !c.crash {
-			require.Empty(t, m.use.Crashes, "%+v", c)
-			continue
-		}
-		require.Len(t, m.use.Crashes, 1, "%+v", c)
+		require.Len(t, m.use.Crashes, 1, script)
 		require.Contains(t, m.use.Crashes[0], "last words")
 	}
 }

@@ -172,3 +172,9 @@ func (p Plan) lastReplaced() (node int, ok bool) {
 		(first.Kind.damages() && second.Kind == Replace || first.Kind == Replace && second.Kind.damages())
 	return 0 + 1 + 2 - first.Node - second.Node, ok
 }
+
+// published returns the bytes that are added to the backlog during the faults.
+func (p Plan) published() int64 {
+	bytes := map[Kind]int64{Absence: missedBytes, Full: fullBytes}
+	return bytes[p.First.Kind] + bytes[p.Second.Kind]
+}

@@ -172,7 +172,7 @@ func (r *run) rest(ctx context.Context) error {
 
 // measureDisks waits until all disks are within their limit or the time is over, and records them.
 func (r *run) measureDisks(ctx context.Context, name string) error {
-	rest := history.Rest{Name: name, Disk: map[string]int64{}}
+	rest := history.Rest{Name: name, Disk: map[string]int64{}, Reserve: map[string]int64{}}
 	err := r.site.ask(ctx, func(admin *client.Conn) error {
 		for q, err := range admin.Queues(ctx, "") {
 			if err != nil {
@@ -189,15 +189,16 @@ func (r *run) measureDisks(ctx context.Context, name string) error {
 	until(ctx, restsIn-r.rested, restEvery, func() bool {
 		most := int64(0)
 		for _, m := range r.site.machines {
-			rest.Disk[m.Name] = m.disk.used()
-			most = max(most, rest.Disk[m.Name])
+			rest.Disk[m.Name], rest.Reserve[m.Name] = m.disk.used(), m.reserve()
+			most = max(most, resources.DiskUsed(rest, m.Name))
 		}
 		return most <= resources.DiskLimit(rest.Live)
 	})
 	r.rested += time.Since(began)
 	rest.At = r.Recorder.Now()
 	r.history.Storage.Rests = append(r.history.Storage.Rests, rest)
-	r.logf("%s, %d bytes of messages allow %d bytes on disk: %v", name, rest.Live, resources.DiskLimit(rest.Live), rest.Disk)
+	r.logf("%s, %d bytes of messages allow %d bytes on disk; used: %v, of which reserve: %v",
+		name, rest.Live, resources.DiskLimit(rest.Live), rest.Disk, rest.Reserve)
 	return ctx.Err()
 }
 
