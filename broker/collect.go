@@ -352,6 +352,7 @@ func (g *grouping) result(o *op, r transport.Result) {
 		r.Detail = o.conn.visibleDetail(r.Detail)
 	}
 	r.Stream = o.stream
+	o.terms.addTo(&r)
 	item.results = append(item.results, transport.PeerResult{Result: r})
 }
 

@@ -307,6 +307,7 @@ func (c *conn) answer(o *op, r transport.Result) {
 	c.b.metrics.refusedWith(&r)
 	o.auditResult(&r)
 	r.Stream = o.stream
+	o.terms.addTo(&r)
 	item := &output{results: []transport.PeerResult{{Result: r}}, requests: 1, cost: int(o.cost)}
 	c.push(item)
 }

@@ -363,8 +363,9 @@ type op struct {
 
 	own *ownCommand // a command of the broker itself
 
-	needsRoom bool // needs room, so it is refused while there is an alarm; only with conn
-	bulk      bool // a publish of a connection that has just published much; only with conn
+	needsRoom bool  // needs room, so it is refused while there is an alarm; only with conn
+	bulk      bool  // a publish of a connection that has just published much; only with conn
+	terms     terms // for the result; only with conn
 	kind      command.Kind
 	items     uint32 // number of messages, settles or changed messages
 	cost      int32  // bytes that conn counts for the operation

@@ -23,6 +23,11 @@ func (c *conn) publish(f transport.Frame) error {
 	if !ok {
 		return nil
 	}
+	o.terms = termsOf(&o, m.Stop != api.StopNever)
+	if r, bad := checkChain(&m, o.terms); bad {
+		c.answer(&o, r)
+		return nil
+	}
 	var check recordCheck
 	if r, bad := check.all(&c.b.o, m.Records, m.Count); bad {
 		c.answer(&o, r)
@@ -33,7 +38,7 @@ func (c *conn) publish(f transport.Frame) error {
 		c.bulkUntil = o.since + int64(onlyBulk)
 	}
 	o.bulk = o.since < c.bulkUntil
-	c.submit(o, &command.Publish{OpHeader: head, Queue: m.Queue, Count: m.Count, Records: m.Records})
+	c.submit(o, &command.Publish{OpHeader: head, Stop: m.Stop, Queue: m.Queue, Count: m.Count, Records: m.Records})
 	return nil
 }
 
@@ -145,6 +150,7 @@ func (c *conn) commit(f transport.Frame) error {
 	if !ok {
 		return nil
 	}
+	o.terms = termsOf(&o, false)
 	if r, bad := c.checkCommit(&m, messages); bad {
 		c.answer(&o, r)
 		return nil

@@ -153,6 +153,7 @@ func (c *conn) attach(f transport.Frame) error {
 	}
 	o.handle = h
 	h.drawConnection()
+	o.terms = termsOf(&o, true)
 	revision := c.rights.rules.Revision()
 	if !h.attached.Load() {
 		h.revision.Store(revision)

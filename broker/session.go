@@ -30,6 +30,8 @@ type handle struct {
 	leases    sentLeases
 	lastToken uint64 // of the newest lease that was sent; the connection's sender owns it
 
+	chains chainSupport
+
 	broken bool // an operation failed outside of the state machine; guarded by dispatcher.mu
 
 	replaced atomic.Bool // a later attachment replaced the handle: it gets no deliveries

@@ -23,7 +23,7 @@ func hashOf(b []byte) (h hash) {
 // dedupEntry is a message ID in a deduplication window, with the message that had it first.
 type dedupEntry struct {
 	id       hash
-	content  hash // of headers and body
+	content  hash // of headers and body; from version 3 on without the trace headers
 	index    uint64
 	position uint32
 	due      int64 // lease clock at which it is removed
@@ -96,9 +96,34 @@ func (t *target) window() idWindow {
 	return idWindow{t.topic.incarnation, t.topic.settings.DedupMs, t.topic.settings.DedupCapacity, &t.topic.window, &t.topic.duplicates}
 }
 
+// newID is the ID of a message that is being published.
+type newID struct {
+	dedupEntry
+	traced []byte // headers and body, if content leaves out some headers; aliases the entry
+}
+
+// repeats reports whether the message has the content of an earlier one. The hash of a message
+// from before version 3 includes its trace headers.
+func (x *newID) repeats(old *dedupEntry) bool {
+	return old.content == x.content || x.traced != nil && old.content == hashOf(x.traced)
+}
+
+// untracedHash returns the hash of a record's headers and body without the trace headers, and
+// the number of these bytes.
+func untracedHash(rec []byte) (h hash, size int) {
+	digest := sha256.New()
+	for piece := range record.Untraced(rec) {
+		digest.Write(piece)
+		size += len(piece)
+	}
+	var sum [sha256.Size]byte
+	copy(h[:], digest.Sum(sum[:0]))
+	return h, size
+}
+
 // dedupID returns the entry for a message in the deduplication window. It is false if the
 // message has no ID or its queue or topic has no window.
-func (b *batch) dedupID(m *newMessage, a *arrival) (x dedupEntry, ok bool) {
+func (b *batch) dedupID(m *newMessage, a *arrival) (x newID, ok bool) {
 	if !m.present.Has(record.TagDedupID) {
 		return x, false
 	}
@@ -106,14 +131,23 @@ func (b *batch) dedupID(m *newMessage, a *arrival) (x dedupEntry, ok bool) {
 	if w.millis == 0 {
 		return x, false
 	}
-	end := m.offset + m.length
-	return dedupEntry{id: hashOf(a.info.DedupID), content: hashOf(b.s.work.entry[end-int(m.size) : end]), index: a.index,
-		position: a.position, due: b.s.clock.LeaseMillis + int64(w.millis)}, true
+	x.dedupEntry = dedupEntry{id: hashOf(a.info.DedupID), index: a.index, position: a.position,
+		due: b.s.clock.LeaseMillis + int64(w.millis)}
+	content := b.record(m)[m.length-int(m.size):]
+	if !b.s.version.IgnoresTraceHeaders() {
+		x.content = hashOf(content)
+		return x, true
+	}
+	var size int
+	if x.content, size = untracedHash(b.record(m)); size < len(content) {
+		x.traced = content
+	}
+	return x, true
 }
 
 // checkID returns whether a message ID is new, a duplicate or a conflict. p has the IDs
 // that are planned in the same operation; it may be nil.
-func (t *target) checkID(p *plan, x *dedupEntry) api.Verdict {
+func (t *target) checkID(p *plan, x *newID) api.Verdict {
 	w := t.window()
 	old, ok := (*w.window).get(x.id)
 	n := (*w.window).len()
@@ -122,7 +156,7 @@ func (t *target) checkID(p *plan, x *dedupEntry) api.Verdict {
 		n += len(planned)
 	}
 	switch {
-	case ok && old.content == x.content:
+	case ok && x.repeats(&old):
 		return api.Verdict{Code: api.CodeDuplicate, FirstIndex: old.index, FirstPosition: old.position}
 	case ok:
 		return api.Verdict{Code: api.CodeConflict}
@@ -133,15 +167,15 @@ func (t *target) checkID(p *plan, x *dedupEntry) api.Verdict {
 }
 
 // storeID adds the ID of a stored message to the deduplication window.
-func (s *State) storeID(t *target, x *dedupEntry) {
+func (s *State) storeID(t *target, x *newID) {
 	i := t.window()
 	w := *i.window
 	if w == nil {
 		w = newDedupWindow()
 		*i.window = w
 	}
-	w.ids.Set(*x)
-	w.due.Set(*x)
+	w.ids.Set(x.dedupEntry)
+	w.due.Set(x.dedupEntry)
 	if w.armedAt == 0 || x.due < w.armedAt {
 		s.timers.move(timerDedup, i.incarnation, &w.armedAt, x.due)
 	}

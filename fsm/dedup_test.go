@@ -81,3 +81,41 @@ func TestIDsAreForgottenInBatches(t *testing.T) {
 		t.Errorf("%d entries, window %v", entries, d.s.queueNamed("q").window)
 	}
 }
+
+// A producer that publishes again does so in another trace.
+func TestTraceHeadersAreNoContent(t *testing.T) {
+	d := newDriver(t)
+	d.do(&command.SetVersion{Version: 2})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{DedupMs: api.MaxDedupMillis, DedupCapacity: 9}})
+	publish := func(want api.Code, id string, size int, headers ...string) {
+		t.Helper()
+		m := record.Message{DedupID: id}
+		for i := 0; i < len(headers); i += 2 {
+			m.Headers = append(m.Headers, record.Header{Key: headers[i], Value: headers[i+1]})
+		}
+		r := d.do(&command.Publish{OpHeader: d.op(), Queue: "q", Count: 1, Records: recordsOfKind(1, size, m)}).Results[0]
+		if len(r.Items) > 0 {
+			r.Code = r.Items[0].Code
+		}
+		if r.Code != want {
+			t.Errorf("version %d, %s with %q: %v, want %v", d.s.Version(), id, headers, r.Code, want)
+		}
+	}
+	publish(api.CodeOK, "traced", 9, "h", "1", "traceparent", "a")
+	publish(api.CodeConflict, "traced", 9, "h", "1", "traceparent", "b")
+	publish(api.CodeOK, "plain", 9, "h", "1")
+
+	d.do(&command.SetVersion{Version: 3})
+	publish(api.CodeDuplicate, "traced", 9, "h", "1", "traceparent", "a")
+	publish(api.CodeConflict, "traced", 8, "h", "1", "traceparent", "a")
+	publish(api.CodeDuplicate, "plain", 9, "h", "1")
+	publish(api.CodeDuplicate, "plain", 9, "h", "1", "traceparent", "a")
+
+	publish(api.CodeOK, "new", 9, "h", "1", "traceparent", "a", "z", "2")
+	publish(api.CodeDuplicate, "new", 9, "h", "1", "traceparent", "b", "z", "2")
+	publish(api.CodeDuplicate, "new", 9, "Traceparent", "c", "h", "1", "z", "2", "tracestate", "d")
+	publish(api.CodeDuplicate, "new", 9, "h", "1", "z", "2")
+	publish(api.CodeConflict, "new", 9, "h", "1", "traceparent", "a", "z", "3")
+	publish(api.CodeConflict, "new", 9, "h", "1", "traceparents", "a", "z", "2")
+	publish(api.CodeConflict, "new", 8, "h", "1", "traceparent", "a", "z", "2")
+}

@@ -219,14 +219,14 @@ func (p *plan) idsOf(incarnation uint64) map[hash]dedupEntry {
 	return p.ids[incarnation]
 }
 
-func (p *plan) addID(incarnation uint64, x *dedupEntry) {
+func (p *plan) addID(incarnation uint64, x *newID) {
 	if p.ids == nil {
 		p.ids = map[uint64]map[hash]dedupEntry{}
 	}
 	if p.ids[incarnation] == nil {
 		p.ids[incarnation] = map[hash]dedupEntry{}
 	}
-	p.ids[incarnation][x.id] = *x
+	p.ids[incarnation][x.id] = x.dedupEntry
 }
 
 // neverFits reports whether the queue that refused a message as full would refuse one of

@@ -17,6 +17,7 @@ type batch struct {
 	targets  []target
 	messages []newMessage
 	verdicts []api.Verdict // one for each message
+	stop     api.Stop      // of a chained publish
 
 	matched   []uint64 // subscriptions that messages match, see newMessage
 	subject   string   // of the last message that was matched
@@ -58,8 +59,8 @@ type newMessage struct {
 	from, until    int32
 }
 
-// publish stores messages. Each has its own result; if the publish names its predecessor,
-// all are stored or none.
+// publish stores messages. Each has its own result; if the publish is ordered, all are
+// stored or none.
 func (s *State) publish(c *command.Publish) Result {
 	items := int(min(c.Count, api.MaxItems))
 	x, r := s.admit(&c.OpHeader, items)
@@ -69,7 +70,11 @@ func (s *State) publish(c *command.Publish) Result {
 	if !x.inOrder(&c.OpHeader) {
 		return s.storeResult(x, &c.OpHeader, items, s.at(Result{Code: api.CodeOutOfOrder}, 1))
 	}
+	if r = x.checkChain(c, s.version); r.Code != api.CodeOK {
+		return s.storeResult(x, &c.OpHeader, items, s.at(r, 1))
+	}
 	b := s.newBatch()
+	b.stop = c.Stop
 	if r = b.prepare(c); r.Code != api.CodeOK {
 		return s.storeResult(x, &c.OpHeader, items, s.at(r, 1))
 	}
@@ -84,7 +89,7 @@ func (s *State) publish(c *command.Publish) Result {
 // newBatch returns the state's batch, empty.
 func (s *State) newBatch() *batch {
 	b := &s.work.batch
-	b.s = s
+	b.s, b.stop = s, api.StopNever
 	b.targets, b.messages, b.verdicts, b.matched = b.targets[:0], b.messages[:0], b.verdicts[:0], b.matched[:0]
 	b.fanOut, b.fannedOut, b.words, b.gaveUp = 0, 0, 0, false
 	b.refusedBy, b.refusers, b.missed = nil, false, nil
@@ -269,12 +274,19 @@ func (b *batch) storeAll() Result {
 	return b.storeEach()
 }
 
-// storeEach stores each message that can be stored.
+// storeEach stores each message that can be stored, until a refusal stops the chain.
 func (b *batch) storeEach() Result {
+	stopped := false
 	for i := range b.verdicts {
-		if v := &b.verdicts[i]; v.Code == api.CodeOK {
+		v := &b.verdicts[i]
+		switch {
+		case v.Code != api.CodeOK:
+		case stopped:
+			v.Code = api.CodeOutOfOrder
+		default:
 			*v = b.store(i)
 		}
+		stopped = stopped || b.stop.At(*v)
 	}
 	r := verdict(b.verdicts, b.refusal())
 	r.Value = b.fannedOut

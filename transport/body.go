@@ -100,7 +100,7 @@ type OpHeader struct {
 	Number          uint64 // from 1, increases by one for each operation of the session in the group
 	AnsweredThrough uint64
 	Ordered         bool
-	Predecessor     uint64 `body:"required"` // with Ordered: number of the last accepted ordered operation, or 0
+	Predecessor     uint64 `body:"required"` // with Ordered: number of the last accepted ordered operation, or 0; with Publish.Stop: number of the publish that it follows, or 0
 }
 
 // Publish publishes messages to one queue or topic. Each record (package record) is one
@@ -110,6 +110,10 @@ type Publish struct {
 	Queue   string
 	Count   uint32
 	Records []byte `body:"required"` // Count msgpack binaries; aliases the frame
+
+	// Added later; sent only if it is set:
+
+	Stop api.Stop // makes it a chained publish; only after a Result with Chains
 }
 
 // Settle settles deliveries. Each item has its own result.
@@ -187,6 +191,11 @@ type Result struct {
 	Value        uint64 // Attach: last processed operation number; CodeFenced: the current epoch; purge and GroupResume: number of messages; Consume, creates and Subscribe: ID of the queue or topic; publish to a topic: number of queues that got a message; Await: 1 if there is an answer
 	Detail       string
 	Items        []api.Verdict `body:"required"` // one for each message, settle item or amended message; empty if all have the result Code
+
+	// Added later, in results of Attach, Publish and Commit; sent only if one of them is set:
+
+	Chains bool   // the group takes chained publishes
+	Burst  uint32 // most messages in one operation that the publish rates allow; 0: no limit
 }
 
 // Delivery delivers a message to a consumer.

@@ -67,11 +67,19 @@ func DecodeOpHeader(payload []byte) (h OpHeader, err error) {
 
 // AppendTo appends the encoded body. Records must have Count binaries.
 func (p Publish) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 3)
+	n := 3
+	if p.Stop != api.StopNever {
+		n = 4
+	}
+	b = wire.AppendArrayLen(b, n)
 	b = p.OpHeader.AppendTo(b)
 	b = wire.AppendString(b, p.Queue)
 	b = wire.AppendArrayLen(b, int(p.Count))
-	return append(b, p.Records...)
+	b = append(b, p.Records...)
+	if n == 4 {
+		b = wire.AppendUint(b, uint64(p.Stop))
+	}
+	return b
 }
 
 // Decode decodes the body. Records aliases the payload and has Count binaries. Their
@@ -82,6 +90,11 @@ func (p *Publish) Decode(payload []byte) error {
 	p.OpHeader.read(&c)
 	p.Queue = c.StringMax(api.MaxSystemNameBytes)
 	p.Count, p.Records = readBinaries(&c, payload, api.MaxItems)
+	p.Stop = api.StopNever
+	if more > 0 {
+		p.Stop = api.Stop(c.Uint8())
+		more--
+	}
 	c.SkipN(more)
 	return decoded(&c, "Publish")
 }

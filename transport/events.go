@@ -18,7 +18,11 @@ const (
 
 // AppendTo appends the encoded result.
 func (r *Result) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 9)
+	n := 9
+	if r.Chains || r.Burst != 0 {
+		n = 11
+	}
+	b = wire.AppendArrayLen(b, n)
 	b = wire.AppendUint(b, uint64(r.Stream))
 	b = wire.AppendUint(b, uint64(r.Code))
 	b = wire.AppendUint(b, uint64(r.Cause))
@@ -30,6 +34,10 @@ func (r *Result) AppendTo(b []byte) []byte {
 	b = wire.AppendArrayLen(b, len(r.Items))
 	for i := range r.Items {
 		b = r.Items[i].AppendTo(b)
+	}
+	if n == 11 {
+		b = wire.AppendBool(b, r.Chains)
+		b = wire.AppendUint(b, uint64(r.Burst))
 	}
 	return b
 }
@@ -50,6 +58,15 @@ func (r *Result) read(c *wire.Cursor) {
 	}
 	for i := range r.Items {
 		r.Items[i].Read(c)
+	}
+	r.Chains, r.Burst = false, 0
+	if more > 0 {
+		r.Chains = c.Bool()
+		more--
+	}
+	if more > 0 {
+		r.Burst = c.Uint32()
+		more--
 	}
 	c.SkipN(more)
 }

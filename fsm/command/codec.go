@@ -51,7 +51,7 @@ func Append(dst []byte, c Command) []byte {
 func appendPublish(dst []byte, x *Publish) []byte {
 	from := len(dst)
 	f := codec{out: append(dst, byte(KindPublish))}
-	head := Publish{OpHeader: x.OpHeader, Queue: x.Queue, Count: x.Count}
+	head := Publish{OpHeader: x.OpHeader, Stop: x.Stop, Queue: x.Queue, Count: x.Count}
 	head.fields(&f)
 	return append(addLength(f.out, from, len(x.Records)), x.Records...)
 }
@@ -266,9 +266,33 @@ func readSession(c *wire.Cursor, id *api.SessionID) (connection uint32) {
 	return connection
 }
 
-// header writes or reads the first fields of every numbered operation. Publishes and
-// settles are most of the traffic, so header and settles have both directions written out.
+// header writes or reads the first fields of every numbered operation.
 func (f *codec) header(h *OpHeader) {
+	f.numbering(h)
+	f.bool(&h.Ordered)
+	f.uint(&h.Predecessor)
+}
+
+// orderOrStop writes or reads whether a publish is ordered. A chained publish has its Stop in
+// place of the boolean, so all others have the bytes of earlier versions.
+func (f *codec) orderOrStop(ordered *bool, stop *api.Stop) {
+	if f.reads {
+		ahead := f.in
+		*ordered, *stop = false, api.StopNever
+		if next := ahead.Raw(1); len(next) == 1 && api.Stop(next[0]) <= api.StopBusy {
+			*stop = api.Stop(next[0]) // a small number is its own byte
+		}
+	}
+	if *stop == api.StopNever {
+		f.bool(ordered)
+	} else {
+		small(f, stop)
+	}
+}
+
+// numbering writes or reads a header up to AnsweredThrough. Publishes and settles are most of
+// the traffic, so numbering and settles have both directions written out.
+func (f *codec) numbering(h *OpHeader) {
 	if f.reads {
 		c := &f.in
 		h.Connection = readSession(c, &h.Session)
@@ -276,17 +300,13 @@ func (f *codec) header(h *OpHeader) {
 		h.Epoch = c.Uint()
 		h.Number = c.Uint()
 		h.AnsweredThrough = c.Uint()
-		h.Ordered = c.Bool()
-		h.Predecessor = c.Uint()
 		return
 	}
 	f.setVersion(h.Connection)
 	dst := appendSession(f.out, &h.Session, h.Connection)
 	dst = wire.AppendUint(dst, h.Epoch)
 	dst = wire.AppendUint(dst, h.Number)
-	dst = wire.AppendUint(dst, h.AnsweredThrough)
-	dst = wire.AppendBool(dst, h.Ordered)
-	f.out = wire.AppendUint(dst, h.Predecessor)
+	f.out = wire.AppendUint(dst, h.AnsweredThrough)
 }
 
 const settleLeast = 7 // bytes of the shortest item

@@ -228,14 +228,17 @@ func (x *End) fields(f *codec) {
 // msgpack binary, back to back.
 type Publish struct {
 	OpHeader
-	Queue   string // or topic
+	Stop    api.Stop // of a chained publish, which follows Predecessor and is not Ordered; since version 3
+	Queue   string   // or topic
 	Count   uint32
 	Records []byte
 }
 
 func (*Publish) Kind() Kind { return KindPublish }
 func (x *Publish) fields(f *codec) {
-	f.header(&x.OpHeader)
+	f.numbering(&x.OpHeader)
+	f.orderOrStop(&x.Ordered, &x.Stop)
+	f.uint(&x.Predecessor)
 	f.text(&x.Queue)
 	f.uint32(&x.Count)
 	f.rest(&x.Records)

@@ -97,6 +97,13 @@ func (v Version) KeepsDelayEnds() bool { return v >= 3 }
 // versions one crash is enough, and each such message reserves a consumer without an end.
 func (v Version) LimitsIsolation() bool { return v >= 3 }
 
+// ChainsPublishes reports whether a publish can be part of a chain (see api.Stop).
+func (v Version) ChainsPublishes() bool { return v >= 3 }
+
+// IgnoresTraceHeaders reports whether messages with the same deduplication ID are duplicates
+// when only their headers traceparent and tracestate differ. Before version 3 they conflict.
+func (v Version) IgnoresTraceHeaders() bool { return v >= 3 }
+
 // Mistakes of an entry, wrapped with the place where they are. No client can cause
 // one: a node that meets one must stop.
 var (

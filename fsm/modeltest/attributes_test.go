@@ -63,7 +63,13 @@ func attributes(d Draft, replyTo string) (b []byte) {
 
 // sealed returns the draft with its record.
 func (d Draft) sealed(replyTo string) Draft {
-	d.Record, d.Size = record(1, attributes(d, replyTo), d.Content), uint64(len(d.Content))
+	var headers []byte
+	if d.Trace != "" {
+		headers = append(append([]byte("\x0btraceparent"), byte(len(d.Trace))), d.Trace...)
+	}
+	d.Record = record(1, attributes(d, replyTo), append(headers, d.Content...))
+	binary.BigEndian.PutUint32(d.Record[12:], uint32(len(headers)))
+	d.Size = uint64(len(headers) + len(d.Content))
 	return d
 }
 
@@ -76,6 +82,7 @@ func (g *generator) attribute(t *rapid.T, d *Draft) {
 	if percent(t, "dedup") < 25 {
 		d.DedupID = choose(t, "dedup id", "d0", "d1", "d2", "d3", "d4", "d5")
 		d.Content = []byte(choose(t, "content", "one content", "one content", "another one"))
+		d.Trace = choose(t, "trace", "", "", "t0", "t1")
 	}
 	d.Subject = choose(t, "subject", "", "", "a", "a.b", "a.b.c", "b", "b.c")
 	if percent(t, "subject") < 2 {

@@ -32,6 +32,8 @@ func (m *Model) target(name string) (target, api.Code) {
 func (m *Model) publish(x *command.Publish, c Command, got fsm.Result) (o Outcome) {
 	to, code := m.target(x.Queue)
 	switch n := int(x.Count); {
+	case !m.continuesChain(x):
+		return answer(api.CodeOutOfOrder)
 	case code != api.CodeOK:
 		return answer(code)
 	case n == 0:
@@ -44,7 +46,7 @@ func (m *Model) publish(x *command.Publish, c Command, got fsm.Result) (o Outcom
 		return answer(api.CodeTooLarge)
 	}
 	if !x.Ordered {
-		return m.storeEach(to, c.Drafts, got.Position)
+		return m.storeEach(to, c.Drafts, got.Position, x.Stop)
 	}
 	if !affords(&m.work.fanOut, m.fanOutSize(to, c.Drafts), m.bounds.FanOut) {
 		return busy(api.CauseEntry)
@@ -58,6 +60,24 @@ func (m *Model) publish(x *command.Publish, c Command, got fsm.Result) (o Outcom
 		return o.accepted()
 	})
 	return o
+}
+
+// continuesChain reports whether a publish has no predecessor in a chain, or one whose result the
+// session has and that did not stop.
+func (m *Model) continuesChain(x *command.Publish) bool {
+	if x.Stop == api.StopNever || x.Predecessor == 0 {
+		return true
+	}
+	k, ok := m.sessions[x.Session].results[x.Predecessor]
+	return ok && !stops(x.Stop, api.Verdict{Code: k.first.Code, Cause: k.first.Cause}) && !stops(x.Stop, k.first.Items...)
+}
+
+// stops reports whether one of the verdicts stops a chain.
+func stops(stop api.Stop, verdicts ...api.Verdict) bool {
+	return stop != api.StopNever && slices.ContainsFunc(verdicts, func(v api.Verdict) bool {
+		brief := v.Cause == api.CauseEntry || v.Cause == api.CauseRoom
+		return v.Code == api.CodeOutOfOrder || v.Code == api.CodeBusy && (brief || stop == api.StopBusy)
+	})
 }
 
 // faults returns the code of the first invalid message. An operation that is all or nothing
@@ -96,7 +116,7 @@ func (m *Model) everHolds(q *queue, rest []part) bool {
 	for _, p := range rest {
 		for _, d := range p.drafts {
 			subscribed := p.to.topic != nil && q.subscription != nil && q.subscription.topic == p.to.topic && matches(q.subscription.options.Filter, d.Subject)
-			w := p.to.window()
+			w := m.window(p.to)
 			if p.to.queue != q && !subscribed || w.check(d, m.clock.LeaseMillis).Code != api.CodeOK {
 				continue
 			}
@@ -115,8 +135,9 @@ func (m *Model) refusedBy(q *queue) {
 }
 
 // storeEach stores messages one by one, until the entry may not add more messages to
-// subscriptions. The rest is refused as busy.
-func (m *Model) storeEach(to target, drafts []Draft, position uint32) (o Outcome) {
+// subscriptions. The rest is refused as busy. Behind a refusal that stops the chain, no message is
+// stored.
+func (m *Model) storeEach(to target, drafts []Draft, position uint32, stop api.Stop) (o Outcome) {
 	most, n := m.bounds.FanOut-m.work.fanOut, 0
 	if m.work.fanOut == 0 {
 		most = api.MaxFanOut
@@ -130,7 +151,14 @@ func (m *Model) storeEach(to target, drafts []Draft, position uint32) (o Outcome
 		n += more
 	}
 	m.work.fanOut += n
-	o = m.storeAll(to, drafts[:fit], position)
+	for i, d := range drafts[:fit] {
+		if m.fault(to, d) == api.CodeOK && stops(stop, o.Items...) {
+			o.Items = append(o.Items, api.Verdict{Code: api.CodeOutOfOrder})
+			continue
+		}
+		one := m.storeAll(to, drafts[i:i+1], position+uint32(i))
+		o.Items, o.Value = append(o.Items, one.Items...), o.Value+one.Value
+	}
 	for _, d := range drafts[fit:] {
 		v := api.Verdict{Code: m.fault(to, d)}
 		if v.Code == api.CodeOK {
@@ -161,7 +189,7 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 	if code := m.fault(to, d); code != api.CodeOK {
 		return api.Verdict{Code: code}, 0
 	}
-	w := to.window()
+	w := m.window(to)
 	if v := w.check(d, m.clock.LeaseMillis); v.Code != api.CodeOK {
 		if v.Code == api.CodeDuplicate {
 			to.duplicate()
@@ -217,7 +245,8 @@ type Draft struct {
 	Fault  api.Code // CodeOK, or the code for an invalid record
 
 	// Attributes.
-	Content   []byte // headers and body
+	Content   []byte // the body
+	Trace     string // value of the only header, traceparent; "": none
 	DedupID   string
 	Priority  *uint8
 	Group     string
@@ -303,21 +332,23 @@ func matches(filter, subject string) bool {
 type dedupWindow struct {
 	entries  []dedupEntry
 	capacity uint32 // 0: none
+	untraced bool   // the version ignores trace headers
 }
 
 type dedupEntry struct {
 	dedupID string
 	content []byte
+	trace   string // of a message from before version 3
 	first   api.MessageID
 	until   int64 // lease clock
 }
 
-func (to target) window() *dedupWindow {
+func (m *Model) window(to target) *dedupWindow {
 	if to.queue != nil {
-		to.queue.window.capacity = to.queue.settings.DedupCapacity
+		to.queue.window.capacity, to.queue.window.untraced = to.queue.settings.DedupCapacity, m.version >= 3
 		return &to.queue.window
 	}
-	to.topic.window.capacity = to.topic.settings.DedupCapacity
+	to.topic.window.capacity, to.topic.window.untraced = to.topic.settings.DedupCapacity, m.version >= 3
 	return &to.topic.window
 }
 
@@ -343,7 +374,7 @@ func (w *dedupWindow) check(d Draft, now int64) api.Verdict {
 	}
 	for _, e := range w.entries {
 		if e.dedupID == d.DedupID {
-			if bytes.Equal(e.content, d.Content) {
+			if bytes.Equal(e.content, d.Content) && (e.trace == d.Trace || w.untraced && e.trace == "") {
 				return api.Verdict{Code: api.CodeDuplicate, FirstIndex: e.first.Index, FirstPosition: e.first.Position}
 			}
 			return api.Verdict{Code: api.CodeConflict}
@@ -357,7 +388,10 @@ func (w *dedupWindow) check(d Draft, now int64) api.Verdict {
 
 func (w *dedupWindow) add(d Draft, id api.MessageID, now, length int64) {
 	if w.capacity != 0 && d.DedupID != "" {
-		w.entries = append(w.entries, dedupEntry{d.DedupID, d.Content, id, now + length})
+		if w.untraced {
+			d.Trace = ""
+		}
+		w.entries = append(w.entries, dedupEntry{d.DedupID, d.Content, d.Trace, id, now + length})
 	}
 }
 

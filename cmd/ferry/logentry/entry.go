@@ -79,6 +79,7 @@ func traffic(x command.Command) (c logjson.Command) {
 	case *command.Publish:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Messages = x.Queue, messages(x.Records, x.Count)
+		c.Stop = named(stops[:], uint8(x.Stop))
 	case *command.Settle:
 		c = numbered(&x.OpHeader)
 		c.Items = items(x.Items)
@@ -125,6 +126,7 @@ var (
 
 	amendments = [...]string{api.AmendDelete: "delete", api.AmendMove: "move", api.AmendRequeue: "requeue",
 		api.AmendSchedule: "schedule", api.AmendEdit: "edit"}
+	stops          = [...]string{api.StopBrief: "brief", api.StopBusy: "busy"}
 	breakerActions = [...]string{api.BreakerOpen: "open", api.BreakerClose: "close"}
 )
 

@@ -31,6 +31,7 @@ type Command struct {
 	AnsweredThrough uint64 `json:"answered,omitempty"`
 	Ordered         bool   `json:"ordered,omitempty"`
 	Predecessor     uint64 `json:"predecessor,omitempty"`
+	Stop            string `json:"stop,omitempty"`  // chained publish: "brief" or "busy"
 	Queue           string `json:"queue,omitempty"` // publish: queue or topic
 	Messages
 	Publishes      []Publishing       `json:"publishes,omitempty"` // commit
