@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -41,5 +42,23 @@ func TestChainsFollowTheMachineVersion(t *testing.T) {
 		}
 		chained(api.StopBusy+1, false, api.CodeInvalid)
 		chained(api.StopBusy, true, api.CodeInvalid)
+	})
+}
+
+// Results have the burst of the user's publish rate. Larger operations of older clients pass.
+func TestResultsHaveTheBurstOfTheUser(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, access.User{Name: "u", Publish: []string{"q"}, PublishRate: 2})
+		s.root.create("q")
+		c := s.attach(s.b, "u", 2)
+		for name, r := range map[string]transport.Result{
+			"attach":   c.attach(2, 1),
+			"accepted": c.wantCode(c.publish("q", "1", "2", "3"), api.CodeOK),
+			"refused":  c.wantCode(c.publish("q", "4"), api.CodeBusy),
+		} {
+			if r.Burst != 2 {
+				t.Errorf("%s: %+v", name, r)
+			}
+		}
 	})
 }

@@ -63,6 +63,7 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 		s.opened = true
 		m.openOrAttach(now)
 	case r.Code == api.CodeOK:
+		m.out.setTerms(r)
 		m.attached(r.Value, now)
 	case r.Code == api.CodeSessionExpired && !opening:
 		if s.resumed && !s.used {

@@ -23,30 +23,32 @@ const (
 	pooledBytes = 2 * batchBytes
 )
 
-// backlogKey identifies a backlog. Messages of PublishUnconfirmed have separate backlogs.
-type backlogKey struct {
-	queue       string
-	unconfirmed bool
+// sharing says which messages a batch can have. Messages share a frame only if the same refusals
+// stop them.
+type sharing struct {
+	async bool // no caller waits for them
+	list  bool // they are of calls with several messages
+	own   bool // they are of one call, which continues or repeats its messages here
 }
 
-// backlog holds the messages for one queue that wait to be sent, in order.
-type backlog struct {
-	backlogKey
-	batches  []*batch // waiting; only the last one grows
-	inFlight int      // sent and unanswered
-	listed   bool     // in the outbox's ready list
-	repeats
-}
+// form is the operation as which a batch is sent.
+type form uint8
 
-// batch holds the messages of one Publish frame. The outbox's mutex guards it. Once a batch
+const (
+	formPlain   form = iota // a Publish
+	formChained             // a Publish with its stop and predecessor
+	formWhole               // a Commit, which is all or nothing; for clusters without chains
+)
+
+// batch holds the messages of one frame. The outbox's mutex guards it. Once a batch
 // is sent or decided, its messages do not change and can be read without the mutex.
 //
 // All messages of a batch are asynchronous, or all have a waiting caller. The notifier
 // reports the results of asynchronous messages in order. Messages with a waiting caller can
 // be withdrawn one by one until the batch is sent.
 type batch struct {
-	backlog   *backlog
-	async     bool
+	backlog *backlog
+	sharing
 	single    bool   // has one message only, because the result of a frame is a sum over its messages
 	records   []byte // msgpack binaries, one after the other; kept for resends
 	messages  []message
@@ -54,15 +56,21 @@ type batch struct {
 	gen       *generation
 	deadline  time.Time // of an asynchronous batch
 
-	first      uint64 // number of messages that the backlog had before this batch
-	repeated   bool   // contains refused messages, and accepts no others
-	moved      int    // messages that are repeated in another batch
-	movedBytes int
+	first    uint64 // number of messages that the backlog had before this batch
+	repeated bool   // contains refused messages, and accepts no others
+	moved    int    // messages that are repeated in another batch
+
+	// These are set when the batch is sent.
+	number  uint64   // of its operation
+	follows uint64   // number of its predecessor; 0: none
+	stop    api.Stop // the refusals that are repeated in order
+	form    form
 
 	sent     bool
 	finished bool // answered, or ended with the session
 	decided  bool // result or err is set
 	result   transport.Result
+	halve    bool // it was refused as a whole, so smaller batches must find the refused message
 	group    uint32
 	node     string
 	err      *Error
@@ -79,24 +87,11 @@ type message struct {
 	index int                  // in the call
 }
 
-// call is a running Publish or PublishBatch. The outbox's mutex guards it.
-type call struct {
-	results   []PublishResult
-	locations []location // of each message; zero once it has its result
-	left      int
-	done      chan struct{} // closed when all messages have their results
-}
-
-type location struct {
-	batch *batch
-	index int
-}
-
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
-func newBatch(l *backlog, async bool, gen *generation) *batch {
+func newBatch(l *backlog, s sharing, gen *generation) *batch {
 	b := batches.Get().(*batch)
-	*b = batch{backlog: l, async: async, gen: gen, records: b.records[:0], messages: b.messages[:0]}
+	*b = batch{backlog: l, sharing: s, gen: gen, records: b.records[:0], messages: b.messages[:0]}
 	return b
 }
 
@@ -111,9 +106,38 @@ func (b *batch) recycle() {
 	batches.Put(b)
 }
 
-// accepts reports whether the batch has room for a message of the given size.
-func (b *batch) accepts(async bool, size, limit int) bool {
-	return b.async == async && !b.single && !b.repeated && len(b.messages) < limit && len(b.records)+size <= batchBytes
+// sharing returns the kind of batch that the message opens.
+func (m *message) sharing() sharing {
+	c := m.call
+	if c == nil {
+		return sharing{async: true}
+	}
+	return sharing{list: c.list, own: c.list && (c.queued || c.repeats)}
+}
+
+// accepts reports whether the message can join the batch. The messages of a call are adjacent.
+func (b *batch) accepts(m *message, limit int) bool {
+	n := len(b.messages)
+	if b.single || b.repeated || n == 0 || n >= limit || len(b.records)+m.size > batchBytes {
+		return false
+	}
+	s := m.sharing()
+	return s.own && b.messages[n-1].call == m.call || !s.own && s == b.sharing
+}
+
+// lists yields each call with several messages that waits for the batch.
+func (b *batch) lists(yield func(*call) bool) {
+	if !b.list {
+		return
+	}
+	var last *call
+	for i := range b.messages {
+		if c := b.messages[i].call; c != nil && c != last {
+			if last = c; !yield(c) {
+				return
+			}
+		}
+	}
 }
 
 func (b *batch) full(limit int) bool {
@@ -146,6 +170,19 @@ func (b *batch) compact() {
 		from += m.size
 	}
 	b.messages, b.records, b.withdrawn = kept, b.records[:to], 0
+}
+
+// setResult stores the answer to the batch. Messages that were not stored, and have no verdict of
+// their own, are out of order.
+func (b *batch) setResult(r *transport.Result) {
+	b.result = *r
+	if b.form == formWhole {
+		b.result.Detail = strings.TrimPrefix(r.Detail, "publish 0: ")
+		b.halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
+	}
+	if b.halve || r.Code == api.CodeOvertaken && !b.backlog.unconfirmed {
+		b.result = transport.Result{Code: api.CodeOutOfOrder}
+	}
 }
 
 func (b *batch) outcome(i int) (Receipt, error) {
@@ -208,12 +245,24 @@ func receiptOf(group uint32, r *transport.Result, i, n int, v api.Verdict) Recei
 	return receipt
 }
 
-func (b *batch) opcode() transport.Op { return transport.OpPublish }
-func (b *batch) items() int           { return len(b.messages) }
-func (b *batch) size() int            { return len(b.records) }
+func (b *batch) items() int { return len(b.messages) }
+func (b *batch) size() int  { return len(b.records) }
+
+func (b *batch) opcode() transport.Op {
+	if b.form == formWhole {
+		return transport.OpCommit
+	}
+	return transport.OpPublish
+}
 
 func (b *batch) appendTo(dst []byte, h transport.OpHeader) []byte {
-	return transport.Publish{
-		OpHeader: h, Queue: b.backlog.queue, Count: uint32(len(b.messages)), Records: b.records,
-	}.AppendTo(dst)
+	p := transport.Publish{OpHeader: h, Queue: b.backlog.queue, Count: uint32(len(b.messages)), Records: b.records}
+	switch b.form {
+	case formWhole:
+		part := transport.CommitPublish{Queue: p.Queue, Count: p.Count, Records: p.Records}
+		return transport.Commit{OpHeader: h, Publishes: []transport.CommitPublish{part}}.AppendTo(dst)
+	case formChained:
+		p.Stop, p.Predecessor = b.stop, b.follows
+	}
+	return p.AppendTo(dst)
 }

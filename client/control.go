@@ -37,6 +37,7 @@ type control struct {
 	gen           *generation // set if the operation carries messages
 	refused       *Error      // the last refusal after which it was repeated; guarded by the outbox
 	notBefore     time.Time   // of the next repeat
+	last          time.Time   // no repeat begins later; zero: no limit
 	pause         busyPause
 
 	group uint32 // the group that answered
@@ -170,6 +171,7 @@ func (c *Conn) operate(ctx context.Context, ctl *control, ended func(r *transpor
 		defer cancel()
 		ctx = bound
 	}
+	ctl.last = lastAttempt(ctx)
 	type answer struct {
 		result transport.Result
 		err    *Error

@@ -267,7 +267,7 @@ func (fc *fakeConn) attach(f transport.Frame) {
 	default:
 		s.epoch, s.conn, s.handle = a.Epoch, fc, a.Handle
 		fc.handles[a.Handle] = fakeHandle{a.Session, a.Epoch}
-		fc.answer(f.Stream, transport.Result{Index: c.next(), Value: s.processed})
+		fc.answer(f.Stream, transport.Result{Index: c.next(), Value: s.processed, Chains: true})
 	}
 }
 
@@ -306,11 +306,25 @@ func (fc *fakeConn) operate(f transport.Frame) {
 		if h.Number > s.answered+api.WindowOperations {
 			c.t.Errorf("operation %d is outside of the window above %d", h.Number, s.answered)
 		}
-		r = fc.apply(f)
+		if s.continues(f) {
+			r = fc.apply(f)
+		} else {
+			r = transport.Result{Code: api.CodeOutOfOrder, Index: c.next()}
+		}
 		s.processed = h.Number
 		s.results[h.Number] = r
 	}
 	fc.answer(f.Stream, r)
+}
+
+// continues reports whether an operation is no chained publish, or one whose chain has not stopped.
+func (s *fakeSession) continues(f transport.Frame) bool {
+	var p transport.Publish
+	if f.Op != transport.OpPublish || p.Decode(f.Payload) != nil || p.Predecessor == 0 {
+		return true
+	}
+	r, ok := s.results[p.Predecessor]
+	return ok && !p.Stop.At(api.Verdict{Code: r.Code, Cause: r.Cause}) && !slices.ContainsFunc(r.Items, p.Stop.At)
 }
 
 // apply applies a new operation and returns its result.

@@ -263,7 +263,7 @@ func (m *manager) nextPayload() payload {
 	if c := m.out.nextControl(); c != nil {
 		return c
 	}
-	return m.out.nextBatch()
+	return m.out.nextBatch(m.session.last + 1)
 }
 
 // allSettled reports whether the consumers hold no unsettled messages. No further settles

@@ -128,14 +128,17 @@ func (o *outbox) expire(now time.Time) (next time.Time) {
 		if b.decided || b.backlog.unconfirmed { // unconfirmed messages have no callback
 			continue
 		}
-		if now.Before(b.deadline) {
-			return b.deadline
+		if deadline := b.backlog.deadline(b, o.timeout); now.Before(deadline) {
+			return deadline
 		}
 		b.decided = true
 		if b.sent {
 			b.err = errorf(api.CodeUnknownOutcome, "publish", b.backlog.queue, "no answer in time")
 		} else {
 			b.finished = true
+			if o.retryBusy {
+				b.backlog.giveUp(now)
+			}
 			b.err = o.notAppliedLocked("publish", b.backlog.queue, b.backlog.refused, nil)
 			o.removeBatch(b)
 		}

@@ -42,6 +42,7 @@ type options struct {
 	requestTimeout time.Duration
 	inFlight       int
 	inFlightBytes  int
+	retryBusy      bool
 	stay           bool
 	heartbeat      time.Duration
 	session        *identity
@@ -82,6 +83,14 @@ func WithRequestTimeout(d time.Duration) Option { return func(o *options) { o.re
 func WithMaxInFlight(messages, bytes int) Option {
 	return func(o *options) { o.inFlight, o.inFlightBytes = messages, bytes }
 }
+
+// WithRetryBusy makes PublishAsync wait for a busy queue like Publish: the client publishes a
+// refused message again, before any later one. Waiting messages stay in the window
+// (WithMaxInFlight), so one full queue can block the publishes to all others.
+//
+// When a queue has taken no message for the request timeout, those that have waited so long get
+// an error that Is ErrBusy. Later ones are tried only once, until the queue takes one.
+func WithRetryBusy() Option { return func(o *options) { o.retryBusy = true } }
 
 // WithFollowLeader sets whether the client may connect to the leader, and to nodes that are
 // not in the URL. This is the default. With false it uses only the nodes in the URL, which

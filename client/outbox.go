@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -21,6 +22,7 @@ type outbox struct {
 	timeout     time.Duration // of asynchronous operations
 	maxMessages int
 	maxBytes    int
+	retryBusy   bool
 
 	mu            sync.Mutex
 	err           *Error // why the outbox is closed; nil while it is open
@@ -41,14 +43,16 @@ type outbox struct {
 	barrier       barrier
 	notifierEnded bool // the notifier has ended; the next callback starts it again
 
-	messageMax  int // of a message, headers and body; 0: unknown
-	messagesMax int // of a batch
+	messageMax  int  // of a message, headers and body; 0: unknown
+	messagesMax int  // of a batch
+	burst       int  // of the publish rate; 0: no limit
+	chains      bool // the cluster takes chained publishes
 }
 
 func newOutbox(o *options) *outbox {
 	return &outbox{
 		wake: make(chan struct{}, 1), notifierWake: make(chan struct{}, 1), room: make(chan struct{}, 1),
-		timeout: o.requestTimeout, maxMessages: o.inFlight, maxBytes: o.inFlightBytes,
+		timeout: o.requestTimeout, maxMessages: o.inFlight, maxBytes: o.inFlightBytes, retryBusy: o.retryBusy,
 		backlogs: map[backlogKey]*backlog{}, barrier: newBarrier(), messagesMax: batchMessages,
 	}
 }
@@ -85,28 +89,6 @@ func (o *outbox) push(queue string, m *record.Message, to message) (pushed bool,
 	return o.pushLocked(backlogKey{queue: queue}, m, to)
 }
 
-// pushCall adds the messages of a call from index j on until the window is full, so that
-// they share frames. It returns the index of the first remaining message. Invalid messages
-// get their error at once.
-func (o *outbox) pushCall(queue string, ms []Message, which []int, j int, c *call) int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for end := min(len(which), j+batchMessages); j < end; j++ {
-		r, err := recordOf(&ms[which[j]])
-		if err != nil {
-			c.set(j, Receipt{}, about(err, "publish", queue))
-			continue
-		}
-		pushed, err := o.pushLocked(backlogKey{queue: queue}, &r, message{call: c, index: j})
-		if err != nil {
-			c.set(j, Receipt{}, err)
-		} else if !pushed {
-			break
-		}
-	}
-	return j
-}
-
 func (o *outbox) pushLocked(to backlogKey, m *record.Message, each message) (pushed bool, err error) {
 	size := record.Size(m)
 	each.size = size + wire.BytesLenSize(size)
@@ -122,22 +104,25 @@ func (o *outbox) pushLocked(to backlogKey, m *record.Message, each message) (pus
 	}
 	l := o.backlog(to)
 	// A confirm has the number of queues only as a sum over the messages of a frame.
-	alone := m.Subject != "" && each.call != nil && len(each.call.results) == 1
-	b := o.open(l, each.call == nil, alone, each.size)
+	alone := m.Subject != "" && each.call != nil && !each.call.list
+	b := o.open(l, &each, alone)
 	if err := b.add(m, size); err != nil {
 		o.discardEmpty(b)
 		return false, recordError(to.queue, err)
 	}
 	i := len(b.messages)
 	b.messages = append(b.messages, each)
-	l.pushed++
-	o.messages++
-	o.bytes += each.size
-	if each.call != nil {
-		each.call.locations[each.index] = location{b, i}
+	if c := each.call; c != nil {
+		if !c.queued && !c.repeats {
+			c.since = l.pushed
+		}
+		c.locations[each.index], c.queued = location{b, i}, true
 	} else {
 		o.runs = appendRun(o.runs, b, i)
 	}
+	l.pushed++
+	o.messages++
+	o.bytes += each.size
 	o.schedule(l)
 	return true, nil
 }
@@ -157,13 +142,13 @@ func (o *outbox) backlog(key backlogKey) *backlog {
 	return l
 }
 
-func (o *outbox) open(l *backlog, async, alone bool, size int) *batch {
-	if n := len(l.batches); n > 0 && !alone && l.batches[n-1].accepts(async, size, o.messagesMax) {
+func (o *outbox) open(l *backlog, m *message, alone bool) *batch {
+	if n := len(l.batches); n > 0 && !alone && l.batches[n-1].accepts(m, o.messagesMax) {
 		return l.batches[n-1]
 	}
-	b := newBatch(l, async, o.barrier.enter())
+	b := newBatch(l, m.sharing(), o.barrier.enter())
 	b.single, b.first = alone, l.pushed
-	if async {
+	if b.async {
 		b.deadline = time.Now().Add(o.timeout)
 	}
 	l.batches = append(l.batches, b)
@@ -187,6 +172,7 @@ func (o *outbox) removeBatch(b *batch) {
 			break
 		}
 	}
+	o.schedule(l)
 	o.dropIdle(l)
 }
 
@@ -194,7 +180,7 @@ func (o *outbox) dropIdle(l *backlog) {
 	if len(l.batches) > 0 || l.inFlight > 0 || l.listed || !l.notBefore.IsZero() {
 		return
 	}
-	l.refused, l.pause = nil, busyPause{}
+	l.refused, l.ramp.pause = nil, busyPause{}
 	if len(o.backlogs) > idleBacklogs {
 		delete(o.backlogs, l.backlogKey)
 	}
@@ -202,7 +188,7 @@ func (o *outbox) dropIdle(l *backlog) {
 
 // schedule adds the backlog to the ready list if it may send a batch.
 func (o *outbox) schedule(l *backlog) {
-	if l.listed || len(l.batches) == 0 || l.waits() {
+	if l.listed || len(l.batches) == 0 || l.waits(o.chains) {
 		return
 	}
 	if l.inFlight < batchesInFlight || len(l.batches) > 1 || l.batches[0].full(o.messagesMax) {
@@ -212,33 +198,36 @@ func (o *outbox) schedule(l *backlog) {
 	}
 }
 
-// nextBatch returns the next batch to send, or nil.
-func (o *outbox) nextBatch() payload {
+// nextBatch returns the next batch to send, as the operation with this number, or nil.
+func (o *outbox) nextBatch(number uint64) payload {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for len(o.ready) > 0 {
 		l := o.ready[0]
 		o.ready = o.ready[1:]
 		l.listed = false
-		if len(l.batches) == 0 || l.waits() {
+		if len(l.batches) == 0 || l.waits(o.chains) {
 			o.dropIdle(l)
 			continue
 		}
 		b := l.batches[0]
 		l.batches = append(l.batches[:0], l.batches[1:]...)
-		b.compact()
-		if len(b.messages) == 0 {
+		if len(b.messages) == 0 { // all were withdrawn
 			o.barrier.leave(b.gen)
 			b.recycle()
 			o.schedule(l)
 			o.dropIdle(l)
 			continue
 		}
-		b.sent = true
-		l.inFlight++
-		if !b.single {
-			l.together++
+		n := min(len(b.messages), o.messagesMax, cmp.Or(o.burst, batchMessages))
+		if b.async {
+			n = l.ramp.limit(n)
 		}
+		if n < len(b.messages) {
+			o.split(b, n)
+		}
+		b.number = number
+		l.link(b, o.chains, o.retryBusy)
 		o.schedule(l)
 		return b
 	}
@@ -287,6 +276,13 @@ func (o *outbox) setLimits(messageMax, messagesMax uint32) {
 	}
 }
 
+// setTerms takes from the result of an Attach how messages may be sent.
+func (o *outbox) setTerms(r *transport.Result) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.chains, o.burst = r.Chains, int(r.Burst)
+}
+
 // The following methods report the answers to batches.
 
 // finish ends a sent batch with its result or with err.
@@ -295,21 +291,22 @@ func (o *outbox) finish(b *batch, r *transport.Result, group uint32, node string
 	defer o.mu.Unlock()
 	b.finished = true
 	l := b.backlog
-	l.inFlight--
-	if !b.single {
-		l.together--
+	l.unlink(b)
+	if r != nil {
+		o.chains, o.burst = o.chains || r.Chains, int(r.Burst)
 	}
 	if !b.decided {
 		b.err, b.group, b.node = err, group, node
 		if r != nil {
-			b.result = *r
-			o.repeat(b)
+			if b.setResult(r); b.async {
+				o.repeat(b)
+			}
 		}
 		b.decided = true
 	}
+	o.report(b)
 	o.schedule(l)
 	o.dropIdle(l)
-	o.report(b)
 }
 
 // report gives the results of a finished batch to the waiting callers, or wakes the
@@ -325,13 +322,8 @@ func (o *outbox) report(b *batch) {
 		}
 		return
 	}
-	for i := range b.messages {
-		if m := &b.messages[i]; m.call != nil {
-			receipt, err := b.outcome(i)
-			m.call.set(m.index, receipt, err)
-		}
-	}
-	o.free(len(b.messages)-b.moved, len(b.records)-b.movedBytes)
+	o.answerCalls(b)
+	o.free(len(b.messages), len(b.records))
 	o.release(b)
 }
 
@@ -340,36 +332,6 @@ func (o *outbox) release(b *batch) {
 		o.barrier.leave(b.gen)
 	}
 	b.recycle()
-}
-
-func (c *call) set(i int, r Receipt, err error) {
-	c.results[i] = PublishResult{Receipt: r, Err: err}
-	c.locations[i] = location{}
-	c.left--
-	if c.left == 0 {
-		close(c.done)
-	}
-}
-
-// abandon ends a call whose context has ended. It withdraws the messages that were not
-// sent. The others have an unknown outcome.
-func (o *outbox) abandon(c *call, queue string, cause error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for i, p := range c.locations {
-		switch {
-		case p.batch == nil:
-		case p.batch.sent:
-			p.batch.messages[p.index].call = nil
-			c.set(i, Receipt{}, localError(api.CodeUnknownOutcome, "publish", queue, "", cause))
-		default:
-			m := &p.batch.messages[p.index]
-			m.call = nil
-			p.batch.withdrawn++
-			o.free(1, m.size)
-			c.set(i, Receipt{}, o.notAppliedLocked("publish", queue, p.batch.backlog.refused, cause))
-		}
-	}
 }
 
 // close closes the outbox and ends everything that waits with err. The session ends the

@@ -2,16 +2,19 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
-	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Publish publishes a message to a queue or topic and waits for the confirm. If the queue
-// is busy, Publish retries until ctx ends, and then returns an error that Is ErrBusy. If
-// ctx ends after the message was sent, the error Is ErrUnknownOutcome and the error of ctx.
+// is busy, Publish retries until ctx ends, and then returns an error that Is ErrBusy. It starts
+// no retry shortly before the deadline. If ctx ends after the message was sent, the error Is
+// ErrUnknownOutcome and the error of ctx.
+//
+// The confirmed messages that one goroutine publishes to one queue or topic with Publish,
+// PublishBatch and PublishAsync are stored in the order of the calls. Concurrent calls have no
+// order.
 func (c *Conn) Publish(ctx context.Context, queue string, m Message) (Receipt, error) {
 	results := make([]PublishResult, 1)
 	if err := c.publish(ctx, queue, []Message{m}, results); err != nil {
@@ -22,7 +25,8 @@ func (c *Conn) Publish(ctx context.Context, queue string, m Message) (Receipt, e
 
 // PublishBatch publishes messages in order and waits for all confirms. results[i] belongs
 // to ms[i]. If PublishBatch returns an error, no message was published. It retries messages
-// for busy queues like Publish.
+// for busy queues like Publish, and later messages wait for them. So ms may be longer than the
+// limit of the queue.
 func (c *Conn) PublishBatch(ctx context.Context, queue string, ms []Message) ([]PublishResult, error) {
 	results := make([]PublishResult, len(ms))
 	if err := c.publish(ctx, queue, ms, results); err != nil {
@@ -39,7 +43,8 @@ func (c *Conn) PublishBatch(ctx context.Context, queue string, ms []Message) ([]
 //
 // If a queue is busy, done gets an error that Is ErrBusy, and the client does not repeat
 // the message. The exceptions are ErrEntryFull and ErrMakingRoom: the client then publishes
-// the message again, before any later one, until the request timeout.
+// the message again, before any later one, until the request timeout. WithRetryBusy
+// makes it do so for every cause.
 //
 // The callbacks of a Conn run on one goroutine, in the order of the calls. A callback must
 // not block; it may publish one message.
@@ -58,75 +63,14 @@ func (c *Conn) PublishAsync(ctx context.Context, queue string, m Message, done f
 
 // publish publishes messages and repeats those that a busy queue refused.
 func (c *Conn) publish(ctx context.Context, queue string, ms []Message, results []PublishResult) error {
-	if err := checkQueue("publish", queue); err != nil {
+	if err := checkQueue("publish", queue); err != nil || len(ms) == 0 {
 		return err
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	open := make([]int, len(ms))
-	for i := range open {
-		open[i] = i
-	}
-	var pause busyPause
-	for {
-		c.publishOnce(ctx, queue, ms, open, results)
-		least, progress := time.Duration(0), false
-		busy := open[:0]
-		for _, i := range open {
-			var e *Error
-			if errors.As(results[i].Err, &e) && e.Code == api.CodeBusy {
-				busy = append(busy, i)
-				least = max(least, e.RetryAfter)
-			}
-			progress = progress || e == nil || e.madeRoom()
-		}
-		if open = busy; len(open) == 0 {
-			return nil
-		}
-		if !sleep(ctx, pause.next(progress, least)) {
-			for _, i := range open {
-				var e *Error
-				if errors.As(results[i].Err, &e) {
-					e.wrapped = ctxError(ctx)
-				}
-			}
-			return nil
-		}
-	}
-}
-
-// publishOnce publishes the messages with the indexes in open and waits for their results.
-func (c *Conn) publishOnce(ctx context.Context, queue string, ms []Message, open []int, results []PublishResult) {
-	n := len(open)
-	if n == 0 {
-		return
-	}
-	pending := &call{results: make([]PublishResult, n), locations: make([]location, n), left: n, done: make(chan struct{})}
-	pushed := 0
-	err := c.out.whenRoom(ctx, queue, func() (bool, error) {
-		for {
-			next := c.out.pushCall(queue, ms, open, pushed, pending)
-			if next == n || next == pushed {
-				return next == n, nil
-			}
-			pushed = next
-		}
-	})
-	if err != nil {
-		c.out.mu.Lock()
-		for j := pushed; j < n; j++ {
-			pending.set(j, Receipt{}, err)
-		}
-		c.out.mu.Unlock()
-	}
-	select {
-	case <-pending.done:
-	case <-ctx.Done():
-		c.out.abandon(pending, queue, ctxError(ctx))
-	}
-	for j, i := range open {
-		results[i] = pending.results[j]
-	}
+	p := publisher{out: c.out, queue: queue, ms: ms, results: results}
+	p.run(ctx)
+	return nil
 }
 
 // whenRoom calls push until it returns true, and waits for room in the window between the
@@ -158,17 +102,6 @@ func (o *outbox) block(n int) {
 	o.blocked += n
 	if n < 0 && o.blocked > 0 && (o.err != nil || o.hasRoom(0)) {
 		signal(o.room)
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -94,8 +94,11 @@ func (m *manager) result(r *transport.Result, hint *transport.GroupInfo, now tim
 
 // operationAnswered handles the answer to an operation.
 func (m *manager) operationAnswered(op *operation, r *transport.Result, hint *transport.GroupInfo, now time.Time) {
+	_, isBatch := op.payload.(*batch)
 	switch {
-	case r.Code == api.CodeOvertaken && !isUnconfirmed(op.payload):
+	case r.Code == api.CodeOvertaken && isBatch:
+		m.end(op, r, nil) // its messages are repeated in their order
+	case r.Code == api.CodeOvertaken:
 		// It was certainly not applied, so it is sent again under a new number.
 		p := op.payload
 		m.session.answer(op)

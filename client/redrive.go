@@ -191,6 +191,7 @@ func (r *redrive) move(ctx context.Context, batch []BrowsedMessage) error {
 		return localError(api.CodeTimeout, "redrive", r.o.From, "", outOfTime(ctx))
 	}
 	var pause busyPause
+	last := lastAttempt(ctx)
 	for {
 		refs := make([]MessageRef, len(batch))
 		for i := range batch {
@@ -216,7 +217,7 @@ func (r *redrive) move(ctx context.Context, batch []BrowsedMessage) error {
 		if len(batch) == 0 {
 			return nil
 		}
-		if !sleep(ctx, pause.next(len(batch) < len(refs), least)) {
+		if !sleepBefore(ctx, pause.next(len(batch) < len(refs), least), last) {
 			return localError(api.CodeTimeout, "redrive", r.o.From, "the target is busy", ctxError(ctx))
 		}
 	}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -12,31 +13,17 @@ import (
 
 // The client repeats operations that were refused as busy, under a new operation number.
 // Publish, Commit and Request do so on the goroutine of their caller, whatever the cause.
-// All other operations, and messages that share a frame, are repeated by the manager, but
-// only if the log entry was full (ErrEntryFull) or the queue is making room (ErrMakingRoom).
-//
-// Refused messages return to the front of their backlog, so that messages keep their order.
-// Frames in flight could still overtake them. So a backlog waits for the answer to each frame
-// before it sends the next one
-//   - until the first answer shows how many queues a message goes to (a backlog without
-//     confirms does not wait for this),
-//   - while messages go to many queues, because a few of them fill a log entry,
-//   - after a refusal, until the backlog is empty.
+// All other operations are repeated by the manager, but only if the log entry was full
+// (ErrEntryFull) or the queue is making room (ErrMakingRoom). backlog.go says how repeated
+// messages keep their order.
 
 const (
 	// busyInitial and busyMax bound the pauses before a repeat, before jitter.
 	busyInitial = 20 * time.Millisecond
 	busyMax     = 2 * time.Second
 
-	// manyQueues is the most queues that each message can go to without filling a log
-	// entry. A connection has at most 12,000 messages in flight, and an entry puts at
-	// most 100,000 into subscriptions.
-	manyQueues = 8
-	// entryMessages is how many messages fit into any log entry: a topic has at most
-	// 10,000 subscriptions.
-	entryMessages = 10
-	// idleBacklogs is how many backlogs without messages are kept in memory.
-	idleBacklogs = 1024
+	// answerMarginMax is the most time before a deadline in which no repeat begins.
+	answerMarginMax = time.Second
 )
 
 // busyPause is the pause before a refused operation is repeated. It doubles with each
@@ -54,6 +41,75 @@ func (p *busyPause) next(progress bool, least time.Duration) time.Duration {
 	return max(pause, least)
 }
 
+// ramp limits the messages of an attempt after a refusal, because each attempt is written to the
+// log, refused or not. The zero value has no limit.
+type ramp struct {
+	most  int // messages of the next attempt, at most batchMessages; 0: no limit
+	pause busyPause
+}
+
+func (p *ramp) slowed() bool { return p.most > 0 }
+
+// limit returns how many of n messages the next attempt may have.
+func (p *ramp) limit(n int) int { return min(n, cmp.Or(p.most, n)) }
+
+// slow limits the attempts to one batch, if they have no limit.
+func (p *ramp) slow() { p.most = cmp.Or(p.most, batchMessages) }
+
+// halve follows an attempt with n messages that was refused as a whole.
+func (p *ramp) halve(n int) { p.most = max(n/2, 1) }
+
+// passed follows an attempt of which nothing is repeated.
+func (p *ramp) passed() {
+	if p.most *= 2; p.most > batchMessages {
+		p.most = 0
+	}
+	p.pause = busyPause{}
+}
+
+// refused follows an attempt that was refused after some accepted messages. It returns the pause.
+func (p *ramp) refused(accepted int, e *Error) time.Duration {
+	p.slow()
+	if accepted > 0 || e.Cause != api.CauseEntry { // otherwise other operations have filled the entry
+		p.most = min(max(accepted, p.most/2, 1), batchMessages)
+	}
+	return p.pause.next(accepted > 0 || e.madeRoom(), e.RetryAfter)
+}
+
+// answerMargin returns the last part of a timeout, in which no repeat begins. The answer might
+// come too late, and the caller would get an unknown outcome in place of the refusal.
+func answerMargin(timeout time.Duration) time.Duration { return min(timeout/4, answerMarginMax) }
+
+// lastAttempt returns until when a call that begins now may be repeated; zero if ctx has no
+// deadline.
+func lastAttempt(ctx context.Context) time.Time {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		return time.Time{}
+	}
+	return deadline.Add(-answerMargin(time.Until(deadline)))
+}
+
+// sleepBefore pauses before a repeat, and reports whether it may begin. If the pause would end
+// after the last attempt, it waits for the end of ctx.
+func sleepBefore(ctx context.Context, pause time.Duration, last time.Time) bool {
+	if !last.IsZero() && time.Now().Add(pause).After(last) {
+		<-ctx.Done()
+	}
+	return sleep(ctx, pause)
+}
+
+// sleep waits for some time, and reports whether ctx is still running.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
 // madeRoom reports whether the refused operation made the queue drop old messages. Only
 // repeats make it drop more, so the pauses do not grow.
 func (e *Error) madeRoom() bool { return e.Cause == api.CauseRoom }
@@ -61,15 +117,14 @@ func (e *Error) madeRoom() bool { return e.Cause == api.CauseRoom }
 // endsSoon reports whether the next log entry may accept the refused operation.
 func (e *Error) endsSoon() bool { return endsSoon(api.Verdict{Code: e.Code, Cause: e.Cause}) }
 
-func endsSoon(v api.Verdict) bool {
-	return v.Code == api.CodeBusy && (v.Cause == api.CauseEntry || v.Cause == api.CauseRoom)
-}
+func endsSoon(v api.Verdict) bool { return v.Code == api.CodeBusy && api.StopBrief.At(v) }
 
 // whileBusy calls try until it returns nil or an error other than busy, or until ctx ends.
 // It pauses between the calls.
 func whileBusy(ctx context.Context, try func() error) error {
 	var pause busyPause
 	var refused *Error
+	last := lastAttempt(ctx)
 	for {
 		err := try()
 		var e *Error
@@ -79,118 +134,11 @@ func whileBusy(ctx context.Context, try func() error) error {
 		case e == nil || e.Code != api.CodeTimeout || refused == nil:
 			return err
 		}
-		if !sleep(ctx, pause.next(refused.madeRoom(), refused.RetryAfter)) {
+		if !sleepBefore(ctx, pause.next(refused.madeRoom(), refused.RetryAfter), last) {
 			refused.wrapped = ctxError(ctx)
 			return refused
 		}
 	}
-}
-
-// repeats is the state of a backlog for repeating refused messages. The outbox's mutex
-// guards it.
-type repeats struct {
-	pushed    uint64 // number of messages ever added to the backlog
-	together  int    // batches in flight, without those of single messages whose callers wait
-	answered  bool   // a message was accepted
-	many      bool   // a message went to more than manyQueues queues
-	refused   *Error // the last refusal for which endsSoon is true; nil if there was none since the backlog was empty
-	notBefore time.Time
-	pause     busyPause
-}
-
-// waits reports whether the next batch of the backlog has to wait.
-func (l *backlog) waits() bool {
-	return !l.notBefore.IsZero() || l.together > 0 && (!l.answered && !l.unconfirmed || l.many || l.refused != nil)
-}
-
-// insert adds a batch to the backlog, before the messages that were published after it.
-func (l *backlog) insert(b *batch) {
-	i := 0
-	for i < len(l.batches) && l.batches[i].first <= b.first {
-		i++
-	}
-	l.batches = slices.Insert(l.batches, i, b)
-}
-
-// repeat returns those messages of an answered batch to its backlog that must be published
-// again.
-func (o *outbox) repeat(b *batch) {
-	l, now := b.backlog, time.Now()
-	accepted, refused := 0, -1
-	for i := range b.messages {
-		if endsSoon(verdictOf(&b.result, i)) {
-			refused = i
-		} else if verdictOf(&b.result, i).Code.Accepted() {
-			accepted++
-		}
-	}
-	if accepted > 0 {
-		l.answered, l.many = true, l.many || int(b.result.Value) > manyQueues*accepted
-		l.pause = busyPause{}
-	}
-	if refused < 0 || b.single || o.err != nil || !b.deadline.IsZero() && !now.Before(b.deadline) {
-		return
-	}
-	_, err := b.outcome(refused)
-	l.refused = asError(err)
-	if l.notBefore.IsZero() {
-		o.paused = append(o.paused, l)
-	}
-	l.notBefore = now.Add(l.pause.next(l.refused.madeRoom(), l.refused.RetryAfter))
-	if accepted == 0 {
-		o.putBack(b, len(b.messages))
-	} else { // the next entry accepts about the same number
-		o.putBack(b, max(accepted, entryMessages))
-	}
-}
-
-// putBack moves the refused messages to new batches. most limits the messages of a batch.
-func (o *outbox) putBack(b *batch, most int) {
-	places := make([]location, len(b.messages))
-	var next *batch
-	from, to := 0, 0
-	for i := range b.messages {
-		m := &b.messages[i]
-		from, to = to, to+m.size
-		places[i] = location{b, i}
-		if !endsSoon(verdictOf(&b.result, i)) || !b.async && m.call == nil { // it has its final answer, or its caller has stopped waiting
-			continue
-		}
-		if next == nil || len(next.messages) == most {
-			gen := b.gen
-			if gen == nil { // it was sent without confirm
-				gen = o.barrier.enter()
-			} else {
-				gen.again()
-			}
-			next = newBatch(b.backlog, b.async, gen)
-			next.deadline, next.first, next.repeated = b.deadline, b.first+uint64(i), true
-			b.backlog.insert(next)
-		}
-		places[i] = location{next, len(next.messages)}
-		next.records = append(next.records, b.records[from:to]...)
-		next.messages = append(next.messages, *m)
-		if m.call != nil {
-			m.call.locations[m.index] = places[i]
-			m.call = nil
-		}
-		b.moved++
-		b.movedBytes += m.size
-	}
-	if !b.async || next == nil {
-		return
-	}
-	runs := make([]run, 0, len(o.runs)+1)
-	for _, r := range o.runs {
-		if r.batch != b {
-			runs = append(runs, r)
-			continue
-		}
-		for _, p := range places[r.from:r.to] {
-			runs = appendRun(runs, p.batch, p.index)
-		}
-	}
-	o.runs = runs
 }
 
 // resume continues the backlogs whose pause is over. It returns when the next pause ends,
@@ -207,7 +155,7 @@ func (o *outbox) resume(now time.Time) (next time.Time) {
 	}
 	pauses(o.settles.notBefore)
 	o.repeated = slices.DeleteFunc(o.repeated, func(c *control) bool {
-		if pauses(c.notBefore) {
+		if !c.last.IsZero() && c.notBefore.After(c.last) || pauses(c.notBefore) { // its caller withdraws it at the deadline
 			return false
 		}
 		c.sent = false

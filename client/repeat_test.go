@@ -171,15 +171,14 @@ func TestOperatorCommandsAreRepeated(t *testing.T) {
 	})
 }
 
-// TestFramesInFlightMayOvertakeRefusedMessages: while a queue makes room, frames in
-// flight at the first refusal may be stored before the refused messages. Later frames
-// wait.
-func TestFramesInFlightMayOvertakeRefusedMessages(t *testing.T) {
+// While a queue makes room, frames that are in flight at the first refusal are not stored before
+// the refused message.
+func TestFramesInFlightDoNotOvertakeRefusedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
 		conn := c.connect()
 		defer conn.Close()
-		publish(t, conn, "first") // now the client knows that q is a queue, not a topic with many subscriptions
+		publish(t, conn, "first")
 		var stored []string
 		c.setVerdict(func(_ transport.Op, payload []byte) *transport.Result {
 			var p transport.Publish
@@ -209,7 +208,7 @@ func TestFramesInFlightMayOvertakeRefusedMessages(t *testing.T) {
 		if err := conn.Flush(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		equal(t, "stored", stored, []string{"(0 is refused)", "1", "2", "3", "4", "5", "6", "7", "0", "8", "9", "10"})
+		equal(t, "stored", stored, []string{"(0 is refused)", "0", "1", "2", "3", "4", "5", "6", "7", "8", "9", "10"})
 	})
 }
 

@@ -38,6 +38,7 @@ type operation struct {
 	payload  payload // nil once it is answered
 	items    int
 	number   uint64
+	through  uint64 // answeredThrough when it got its number; a later value could release the result of its predecessor
 	stream   uint32 // of the last send on this link; 0: none
 	sends    int
 	sentAt   time.Time
@@ -77,7 +78,7 @@ func (s *session) hasRoom(window uint32) bool {
 
 func (s *session) add(p payload) {
 	s.last++
-	s.operations = append(s.operations, &operation{payload: p, items: p.items(), number: s.last})
+	s.operations = append(s.operations, &operation{payload: p, items: p.items(), number: s.last, through: s.answeredThrough})
 	s.itemsKept += p.items()
 }
 
@@ -98,7 +99,7 @@ func (s *session) sending(op *operation, stream uint32, now time.Time) transport
 	op.sends++
 	s.streams[stream] = op
 	s.cursor++
-	return transport.OpHeader{Handle: s.handle, Number: op.number, AnsweredThrough: s.answeredThrough}
+	return transport.OpHeader{Handle: s.handle, Number: op.number, AnsweredThrough: op.through}
 }
 
 // answer removes an answered operation. It advances answeredThrough to the last number

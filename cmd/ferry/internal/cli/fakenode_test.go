@@ -130,7 +130,7 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 		c.handle = a.Handle
 		r, ok := n.results[f.Op]
 		if !ok {
-			r = transport.Result{Index: 2}
+			r = transport.Result{Index: 2, Chains: true}
 		}
 		c.result(f.Stream, r)
 	case transport.OpQuery:

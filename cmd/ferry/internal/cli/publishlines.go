@@ -33,7 +33,6 @@ type publishing struct {
 	bar   *bar
 	stop  context.CancelCauseFunc // ends the reading
 	again bool                    // the input is a file, which can be read again
-	busy  busyLines
 
 	outcome
 }
@@ -85,7 +84,7 @@ func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m
 	if err != nil {
 		return err
 	}
-	conn, err := a.connect(ctx)
+	conn, err := a.connect(ctx, client.WithRetryBusy())
 	if err != nil {
 		return errors.Join(err, in.Close())
 	}
@@ -100,7 +99,7 @@ func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m
 		lines = decodeMarked(lines)
 	}
 	err = run.read(reading, lines, only, m)
-	err = errors.Join(err, run.finish(ctx, reading), in.Close())
+	err = errors.Join(err, run.finish(ctx), in.Close())
 	run.bar.finish()
 	return run.report(ctx, err)
 }
@@ -126,12 +125,9 @@ func (p *publishing) read(ctx context.Context, in *bufio.Reader, only lineSet, m
 		if err == nil && only != nil && !only.has(number) {
 			continue
 		}
-		if err == nil && p.busy.due() {
-			err = p.publishBusy(ctx)
-		}
 		if err == nil {
 			m.Body = body
-			err = p.publish(ctx, line{number, m})
+			err = p.publish(ctx, number, m)
 		}
 		if err == nil {
 			p.sent++
@@ -148,25 +144,24 @@ func (p *publishing) read(ctx context.Context, in *bufio.Reader, only lineSet, m
 	return nil
 }
 
-func (p *publishing) publish(ctx context.Context, l line) error {
+func (p *publishing) publish(ctx context.Context, number uint64, m client.Message) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	size := len(m.Body) + 1
 	if p.flags.noConfirm {
-		p.bar.add(len(l.message.Body) + 1)
-		return p.conn.PublishUnconfirmed(ctx, p.queue, l.message)
+		p.bar.add(size)
+		return p.conn.PublishUnconfirmed(ctx, p.queue, m)
 	}
-	return p.conn.PublishAsync(ctx, p.queue, l.message, func(r client.Receipt, err error) {
-		if !p.busy.add(l, err) {
-			p.done(l, r, err)
-		}
+	return p.conn.PublishAsync(ctx, p.queue, m, func(r client.Receipt, err error) {
+		p.bar.add(size)
+		p.done(number, r, err)
 	})
 }
 
 // done records the outcome of a line.
-func (p *publishing) done(l line, r client.Receipt, err error) {
-	p.bar.add(len(l.message.Body) + 1)
-	if !p.add(l.number, r, err) {
+func (p *publishing) done(number uint64, r client.Receipt, err error) {
+	if !p.add(number, r, err) {
 		p.stop(errTooManyGaps)
 	}
 	if err != nil && p.again && forAll(err) {
@@ -181,14 +176,6 @@ func forAll(err error) bool {
 		return true
 	}
 	return false
-}
-
-// publishBusy publishes lines again that were refused as busy, and waits for them
-// like for a single publish.
-func (p *publishing) publishBusy(ctx context.Context) error {
-	return p.busy.publish(ctx, func(ctx context.Context, ms []client.Message) ([]client.PublishResult, error) {
-		return p.conn.PublishBatch(ctx, p.queue, ms)
-	}, p.done)
 }
 
 // outlast returns a context that ends at time d after ctx.
@@ -206,7 +193,7 @@ func outlast(ctx context.Context, d time.Duration) (context.Context, context.Can
 
 // finish waits for outstanding confirms and closes the connection. After it every
 // line has an outcome, possibly unknown.
-func (p *publishing) finish(ctx, reading context.Context) error {
+func (p *publishing) finish(ctx context.Context) error {
 	ending, cancel := outlast(ctx, confirmWithin)
 	defer cancel()
 	if p.flags.noConfirm {
@@ -219,10 +206,8 @@ func (p *publishing) finish(ctx, reading context.Context) error {
 		return errors.Join(err, p.conn.Close())
 	}
 	_ = p.conn.Flush(ending) // errors are in the outcomes of the lines
-	err := p.publishBusy(reading)
-	err = errors.Join(err, p.conn.Close())
+	err := p.conn.Close()
 	_ = p.conn.Flush(context.WithoutCancel(ctx)) // waits for the outcomes of requests that Close ended
-	p.busy.giveUp(p.done)
 	return err
 }
 
@@ -268,102 +253,4 @@ func (p *publishing) report(ctx context.Context, err error) error {
 		}
 	}
 	return err
-}
-
-// busyBatch is the number of lines that are published again together after a queue was
-// full.
-const busyBatch = 100
-
-// busyLines are lines that a full queue refused. They are published again and wait like a
-// single message.
-type busyLines struct {
-	mu    sync.Mutex
-	all   []busyLine
-	stuck bool // no line was accepted for the whole timeout: others are not retried
-}
-
-// line is a message with the number of its line.
-type line struct {
-	number  uint64
-	message client.Message
-}
-
-type busyLine struct {
-	line
-	err error // of the refusal
-}
-
-// publishBatch publishes messages to the same queue or topic.
-type publishBatch func(context.Context, []client.Message) ([]client.PublishResult, error)
-
-// add stores a line that is to be published again. It returns false for others, also for
-// those that the client itself has retried until the timeout.
-func (b *busyLines) add(l line, err error) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.stuck || !errors.Is(err, client.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
-		b.stuck = b.stuck && err != nil
-		return false
-	}
-	b.all = append(b.all, busyLine{l, err})
-	return true
-}
-
-// due reports whether there are stored lines, which are published before any new one.
-func (b *busyLines) due() bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return len(b.all) > 0
-}
-
-// take removes and returns the stored lines.
-func (b *busyLines) take() []busyLine {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	all := b.all
-	b.all = nil
-	return all
-}
-
-// publish publishes the stored lines in batches and reports the outcome of each. If
-// ctx has ended, or no line of a batch was accepted, the rest stays refused: it
-// would only wait as long.
-func (b *busyLines) publish(ctx context.Context, batch publishBatch, done func(line, client.Receipt, error)) error {
-	all := b.take()
-	ending, cancel := outlast(ctx, confirmWithin)
-	defer cancel()
-	for more := true; more && ctx.Err() == nil && len(all) > 0; {
-		var ms []client.Message
-		for _, x := range all[:min(len(all), busyBatch)] {
-			ms = append(ms, x.message)
-		}
-		results, err := batch(ending, ms)
-		if err != nil {
-			refuse(all, done)
-			return err
-		}
-		more = false
-		for i, r := range results {
-			done(all[i].line, r.Receipt, r.Err)
-			more = more || r.Err == nil
-		}
-		all = all[len(ms):]
-		b.mu.Lock()
-		b.stuck = !more
-		b.mu.Unlock()
-	}
-	refuse(all, done)
-	return nil
-}
-
-// refuse reports lines as refused.
-func refuse(all []busyLine, done func(line, client.Receipt, error)) {
-	for _, x := range all {
-		done(x.line, client.Receipt{}, x.err)
-	}
-}
-
-// giveUp reports the stored lines as refused.
-func (b *busyLines) giveUp(done func(line, client.Receipt, error)) {
-	refuse(b.take(), done)
 }

@@ -1,0 +1,236 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// publisher runs a Publish or PublishBatch on the goroutine of its caller. It sends the messages in
+// calls. A call ends at its first message that is refused as busy, and the next one begins with it.
+type publisher struct {
+	out     *outbox
+	queue   string
+	ms      []Message
+	results []PublishResult
+
+	open    []int  // indexes of the messages without a final result, in order
+	since   uint64 // of the first call
+	ramp    ramp
+	refused *Error // the last refusal as busy
+}
+
+// errNotTried is the result of a message in a call that has stopped before it.
+var errNotTried = &Error{Code: api.CodeOutOfOrder}
+
+// run publishes the messages until each has its result.
+func (p *publisher) run(ctx context.Context) {
+	p.open = make([]int, len(p.ms))
+	for i := range p.open {
+		p.open[i] = i
+	}
+	last := lastAttempt(ctx)
+	for repeats := false; ; repeats = true {
+		n := p.ramp.limit(len(p.open))
+		c := &call{
+			results: make([]PublishResult, n), locations: make([]location, n), left: n, done: make(chan struct{}),
+			list: len(p.ms) > 1, repeats: repeats, since: p.since,
+		}
+		p.send(ctx, c)
+		pause := p.collect(c)
+		if len(p.open) == 0 {
+			return
+		}
+		if p.refused == nil && !sleep(ctx, pause) || p.refused != nil && !sleepBefore(ctx, pause, last) {
+			break
+		}
+	}
+	err := p.refused
+	if err == nil {
+		err = p.out.notApplied("publish", p.queue, nil, ctxError(ctx))
+	} else {
+		err.wrapped = ctxError(ctx)
+	}
+	for _, i := range p.open {
+		p.results[i] = PublishResult{Err: err}
+	}
+}
+
+// send queues the messages of a call, which are the first open ones, and waits for their results.
+func (p *publisher) send(ctx context.Context, c *call) {
+	which := p.open[:len(c.results)]
+	err := p.out.whenRoom(ctx, p.queue, func() (bool, error) {
+		for {
+			if before := c.pushed; p.out.pushCall(p.queue, p.ms, which, c) || c.pushed == before {
+				return c.pushed == len(which), nil
+			}
+		}
+	})
+	if err != nil {
+		p.out.mu.Lock()
+		c.skipRest(err)
+		p.out.mu.Unlock()
+	}
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		p.out.abandon(c, p.queue, ctxError(ctx))
+	}
+}
+
+// collect takes the final results of a finished call, and returns the pause before the next one.
+func (p *publisher) collect(c *call) time.Duration {
+	var busy *Error
+	n, accepted := len(c.results), 0
+	next := n // the messages that stay open gather before those that the call did not have
+	for j := n - 1; j >= 0; j-- {
+		i, r := p.open[j], c.results[j]
+		e, _ := r.Err.(*Error)
+		switch {
+		case r.Err == nil:
+			accepted++
+			p.results[i] = r
+			continue
+		case e == errNotTried:
+		case e != nil && e.Code == api.CodeBusy:
+			busy = e
+		case e != nil && e.Code == api.CodeTimeout && p.refused != nil: // the refusal says more
+		default:
+			p.results[i] = r
+			continue
+		}
+		next--
+		p.open[next] = i
+	}
+	p.open, p.since = p.open[next:], c.since
+	switch {
+	case busy != nil:
+		p.refused = busy
+		return p.ramp.refused(accepted, busy)
+	case c.halve > 0:
+		p.ramp.halve(c.halve)
+	case next == n:
+		p.ramp.passed()
+	case next == 0: // it followed a refused batch of another caller
+		return p.ramp.pause.next(false, 0)
+	}
+	return 0
+}
+
+// call is one attempt to publish messages of a publisher. The outbox's mutex guards it.
+type call struct {
+	results   []PublishResult
+	locations []location // of each message; zero once it has its result
+	left      int
+	done      chan struct{} // closed when all messages have their results
+
+	list    bool   // the publisher has several messages, which must keep their order
+	repeats bool   // it is not the publisher's first call
+	since   uint64 // number of messages that the backlog had before the publisher's first one
+
+	pushed  int      // messages that were queued, or got their result without that; only the caller changes it
+	queued  bool     // one of them was queued
+	sent    []*batch // with its messages and unanswered, in order; only of a list
+	stopped bool     // a message will be repeated, so no later one may be sent
+	halve   int      // messages of a batch that was refused as a whole; 0: none was
+}
+
+type location struct {
+	batch *batch
+	index int
+}
+
+func (c *call) set(i int, r Receipt, err error) {
+	c.results[i] = PublishResult{Receipt: r, Err: err}
+	c.locations[i] = location{}
+	c.left--
+	if c.left == 0 {
+		close(c.done)
+	}
+}
+
+// skipRest ends the messages that are not queued yet.
+func (c *call) skipRest(err error) {
+	for ; c.pushed < len(c.results); c.pushed++ {
+		c.set(c.pushed, Receipt{}, err)
+	}
+}
+
+// pushCall adds some more messages of a call while the window has room, so that they share frames.
+// It reports whether none is left. Invalid messages get their error at once.
+func (o *outbox) pushCall(queue string, ms []Message, which []int, c *call) (all bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if c.stopped {
+		c.skipRest(errNotTried)
+	}
+	for end := min(len(which), c.pushed+batchMessages); c.pushed < end; c.pushed++ {
+		j := c.pushed
+		r, err := recordOf(&ms[which[j]])
+		if err != nil {
+			c.set(j, Receipt{}, about(err, "publish", queue))
+			continue
+		}
+		pushed, err := o.pushLocked(backlogKey{queue: queue}, &r, message{call: c, index: j})
+		if err != nil {
+			c.set(j, Receipt{}, err)
+		} else if !pushed {
+			break
+		}
+	}
+	return c.pushed == len(which)
+}
+
+// answerCalls gives the results of a finished batch to the waiting callers.
+func (o *outbox) answerCalls(b *batch) {
+	for i := range b.messages {
+		m := &b.messages[i]
+		c := m.call
+		if c == nil {
+			continue
+		}
+		v := verdictOf(&b.result, i)
+		if v.Code == api.CodeOutOfOrder {
+			c.set(m.index, Receipt{}, errNotTried)
+		} else {
+			receipt, err := b.outcome(i)
+			c.set(m.index, receipt, err)
+		}
+		if b.halve {
+			c.halve = len(b.messages)
+		}
+		if api.StopBusy.At(v) && !c.stopped {
+			c.stopped = true
+			o.withdrawCall(c, func(*backlog) error { return errNotTried })
+		}
+	}
+}
+
+// withdrawCall ends the queued messages of a call that were not sent.
+func (o *outbox) withdrawCall(c *call, why func(*backlog) error) {
+	for i, p := range c.locations {
+		if p.batch == nil || p.batch.sent {
+			continue
+		}
+		m := &p.batch.messages[p.index]
+		m.call = nil
+		p.batch.withdrawn++
+		o.free(1, m.size)
+		c.set(i, Receipt{}, why(p.batch.backlog))
+	}
+}
+
+// abandon ends a call whose context has ended. It withdraws the messages that were not
+// sent. The others have an unknown outcome.
+func (o *outbox) abandon(c *call, queue string, cause error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.withdrawCall(c, func(l *backlog) error { return o.notAppliedLocked("publish", queue, l.refused, cause) })
+	for i, p := range c.locations {
+		if p.batch != nil {
+			p.batch.messages[p.index].call = nil
+			c.set(i, Receipt{}, localError(api.CodeUnknownOutcome, "publish", queue, "", cause))
+		}
+	}
+}
