@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -50,7 +51,7 @@ type Options struct {
 
 	// OnRules is called by one goroutine, after a change of users and several times a second.
 	// open is the result of Broker.OpenToAll.
-	OnRules func(hasUsers, open bool)
+	OnRules func(applied *access.Rules, hasUsers, open bool)
 
 	MessageMax     int           // bytes of a message, headers included; 1 MiB
 	FrameMax       int           // bytes of a frame's payload; 2 MiB
@@ -137,7 +138,7 @@ func withDefaults(o Options) Options {
 		o.Audit = slog.New(slog.DiscardHandler)
 	}
 	if o.OnRules == nil {
-		o.OnRules = func(_, _ bool) {}
+		o.OnRules = func(*access.Rules, bool, bool) {}
 	}
 	if o.Trace == nil {
 		o.Trace = func(uint32) *Trace { return nil }

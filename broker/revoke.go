@@ -27,7 +27,7 @@ func (b *Broker) watchRules() {
 			b.limits.forget(a.Rules)
 		}
 		b.failures.forget(time.Now())
-		b.o.OnRules(b.rules.hasUsers(), b.OpenToAll())
+		b.o.OnRules(a.Rules, b.rules.hasUsers(), b.OpenToAll())
 		select {
 		case <-tick.C:
 		case <-b.rules.changed:

@@ -62,6 +62,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.addresses.failed(d.addr, now)
 		m.refusedBy(d.addr, d.err, now)
 		m.setStalled(m.dialFailure(d.err))
+		m.lockout.refused(d.err, m.consumers, now)
 		// It was following a hint, or the program must learn that its login no longer works.
 		if m.conn.State() == Connected || m.everConnected && isLoginRefusal(d.err) {
 			m.conn.setState(Reconnecting, d.err)
@@ -70,6 +71,7 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		return
 	}
 	m.link, m.linkedAt, m.everConnected, m.lastRefusal = d.link, now, true, nil
+	m.lockout = lockout{}
 	m.phase, m.epochSet, m.tries = phaseIdle, false, 0
 	hello := &d.link.hello
 	m.addresses.learn(hello.Nodes)

@@ -28,6 +28,11 @@ type Handler func(ctx context.Context, d *Delivery) error
 // The consumer continues after a lost connection or a change of leader. If the session
 // expires, the client attaches the consumer to the new session. The leases of the old
 // session are lost, so their messages are delivered again.
+//
+// If the nodes refuse the client's login, for example because its token has expired, the
+// functions of WithErrorFunc and WithStateFunc get an ErrDenied with the cause, and the
+// consumer waits for new credentials. Without either function it waits for 30 s, and then
+// ends with that error.
 func (c *Conn) Consume(ctx context.Context, queue string, h Handler, opts ...ConsumeOption) (*Consumer, error) {
 	if h == nil {
 		return nil, errorf(api.CodeInvalid, "consume", queue, "no handler")
@@ -36,9 +41,9 @@ func (c *Conn) Consume(ctx context.Context, queue string, h Handler, opts ...Con
 }
 
 // Messages returns an iterator over the messages of a queue. It ends with an error when ctx
-// ends, the queue is deleted or the connection is closed. Settle each message inside or
-// after the loop. When the loop ends, prefetched messages return to the queue, and the
-// client no longer extends the leases of the others.
+// ends, the queue is deleted, the connection is closed, or the login stays refused (see
+// Consume). Settle each message inside or after the loop. When the loop ends, prefetched
+// messages return to the queue, and the client no longer extends the leases of the others.
 func (c *Conn) Messages(ctx context.Context, queue string, opts ...ConsumeOption) iter.Seq2[*Delivery, error] {
 	return func(yield func(*Delivery, error) bool) {
 		k, err := c.consume(ctx, queue, nil, opts)
@@ -343,6 +348,7 @@ type consumeOptions struct {
 	lease         time.Duration
 	noExtend      bool
 	errorFunc     func(error)
+	reportsErrors bool // the program has set errorFunc
 	leaseWarning  func(*Delivery)
 	attachedFunc  func(bool)
 }
@@ -383,7 +389,9 @@ func WithAutoExtend(extend bool) ConsumeOption {
 // WithErrorFunc sets a function for errors that no call returns, for example ErrMalformed
 // for a corrupt message, or ErrLeaseLost if a handler took too long. The function must not
 // block.
-func WithErrorFunc(f func(error)) ConsumeOption { return func(o *consumeOptions) { o.errorFunc = f } }
+func WithErrorFunc(f func(error)) ConsumeOption {
+	return func(o *consumeOptions) { o.errorFunc, o.reportsErrors = f, f != nil }
+}
 
 // WithLeaseWarning sets a function that is called when 80 % of the lease of a message in
 // processing have passed, because the lease could not be extended or WithAutoExtend is off.

@@ -206,6 +206,9 @@ func (k *Consumer) startNext() (d *Delivery, more bool, err error) {
 		case k.state == ended,
 			k.state != consuming && !k.opts.noAck,
 			k.state == cancelled && len(k.ready) == 0:
+			if errors.Is(k.err, ErrDenied) { // stopped by a lockout
+				return nil, false, k.err
+			}
 			return nil, false, errorf(codeClosed, "consume", k.queue, "")
 		case len(k.ready) == 0:
 			return nil, false, nil

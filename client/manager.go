@@ -66,6 +66,7 @@ type manager struct {
 	everConnected bool   // a node has accepted a connection
 	refusals      int    // links in a row that nodes closed with a final refusal
 	lastRefusal   *Error // of a dial since the last link was established
+	lockout       lockout
 	leader        string // address of the leader, if that is another node
 	probeAt       time.Time
 	probeAfter    time.Duration

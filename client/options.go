@@ -48,6 +48,7 @@ type options struct {
 	session        *identity
 	sessionExpiry  time.Duration // 0: the default of the group
 	stateFunc      func(State, error)
+	reportsState   bool // the program has set stateFunc
 	answerFunc     func(Answer)
 }
 
@@ -119,7 +120,9 @@ func WithSessionExpiry(d time.Duration) Option { return func(o *options) { o.ses
 // WithStateFunc sets a function that is called when the state of the connection changes,
 // with the reason if there is one. The function must not block and must not call the Conn,
 // because it runs on the goroutine that manages the connection.
-func WithStateFunc(f func(State, error)) Option { return func(o *options) { o.stateFunc = f } }
+func WithStateFunc(f func(State, error)) Option {
+	return func(o *options) { o.stateFunc, o.reportsState = f, f != nil }
+}
 
 func (o *options) fillDefaults() {
 	if o.logger == nil {

@@ -103,6 +103,18 @@ groups:
         annotations:
           summary: "the certificate of {{ $labels.instance }} expires within {{ $value }} days"
 
+      - alert: FerryTokenExpires
+        expr: ceil(min by (job) (ferry_server_token_days_left)) > 7
+        labels: {severity: warning}
+        annotations:
+          summary: "a user's token expires within {{ $value }} days"
+
+      - alert: FerryTokenExpires
+        expr: ceil(min by (job) (ferry_server_token_days_left)) <= 7
+        labels: {severity: critical}
+        annotations:
+          summary: "a user's token {{ if gt $value 0.0 }}expires within {{ $value }} days{{ else }}has expired{{ end }}"
+
       - alert: FerryReloadFailed
         expr: max by (job, instance) (ferry_node_warning{kind="reload_failed"}) == 1
         for: 5m

@@ -216,6 +216,25 @@ tests:
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
 
+  - name: a token that expires, and is replaced too late
+    interval: 1m
+    input_series:
+      - {series: 'ferry_server_token_days_left{job="ferry",instance="n1"}', values: '29.5 6.5 -0.5 stale'}
+      - {series: 'ferry_server_token_days_left{job="ferry",instance="n2"}', values: '29.5 6.5 -0.5 stale'}
+    alert_rule_test:
+      - alertname: FerryTokenExpires
+        eval_time: 0m
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry}, exp_annotations: {summary: "a user's token expires within 30 days"}}]
+      - alertname: FerryTokenExpires
+        eval_time: 1m
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token expires within 7 days"}}]
+      - alertname: FerryTokenExpires
+        eval_time: 2m
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry}, exp_annotations: {summary: "a user's token has expired"}}]
+      - alertname: FerryTokenExpires
+        eval_time: 3m
+        exp_alerts: []
+
   - name: an open node, certificates that expire, and one that is renewed
     interval: 1m
     input_series:

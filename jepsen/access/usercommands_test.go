@@ -197,3 +197,33 @@ func TestEveryKindOfCommandUsesTheCredentials(t *testing.T) {
 		require.Contains(t, other.ferry("user", "list").ok(t), "tester")
 	})
 }
+
+func TestExpiringTokenIsAnnouncedAndEndsItsConsumer(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, nodes.Options{Secure: true})
+	c.createQueues("orders")
+	c.addUser("lasting", "--consume", "orders", "--expires", "8760h")
+	require.NotContains(t, c.ferry("cluster", "status").ok(t), "token_expires")
+	k, err := dial(t, "", c.addUser("billing", "--consume", "orders", "--expires", "20s")).
+		Consume(t.Context(), "orders", func(context.Context, *client.Delivery) error { return nil })
+	require.NoError(t, err)
+
+	// The token that has the warning lasts longer than the test, however slow the machine is.
+	_, err = c.admin.ChangeAccess(step(t), func(d *access.Document) error {
+		d.User("lasting").Tokens[0].Created = time.Now().Add(-365 * 24 * time.Hour)
+		d.User("lasting").Tokens[0].Expires = time.Now().Add(24 * time.Hour)
+		return nil
+	})
+	require.NoError(t, err)
+	await(t, patience, "one warning", func() bool { return strings.Count(c.ferry("cluster", "status").ok(t), "warning token_expires") == 1 })
+	for _, n := range c.Nodes() {
+		await(t, patience, "the log of "+n.Name, func() bool { return strings.Contains(readFile(t, n.Log), "lasting.") })
+	}
+
+	await(t, 2*patience, "the end of the consumer", func() bool { return k.Err() != nil })
+	<-k.Done()
+	require.ErrorIs(t, k.Err(), client.ErrDenied)
+	require.ErrorContains(t, k.Err(), "the token has expired")
+	t.Log(k.Err())
+	require.InDelta(t, 1, c.metricSum(c.Nodes()[0], "ferry_server_token_days_left"), 0.1)
+}

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/fsm"
@@ -38,9 +39,10 @@ func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
 }
 
 // onRules returns the function for broker.Options.OnRules.
-func (n *node) onRules() func(hasUsers, open bool) {
+func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
 	marked, logged := hasUsersMark(n.conf), ""
-	return func(hasUsers, open bool) {
+	return func(applied *access.Rules, hasUsers, open bool) {
+		n.tokens.follow(applied, time.Now(), n.log)
 		if hasUsers && !marked {
 			err := writeUsersMark(n.conf)
 			if marked = err == nil; !marked {

@@ -29,6 +29,7 @@ type node struct {
 	files    openFiles
 	disk     *disk
 	refusals *transport.LimitedLog
+	tokens   tokenWatch
 	security *security
 	keys     atomic.Pointer[keys] // in use
 	linkKeys *transport.Keyring   // nil without a cluster key

@@ -16,6 +16,7 @@ import (
 // The warnings of a node are about its setup. Unlike those of a group, they do not move leadership.
 const (
 	warningExpiry = "certificate_expires"
+	warningToken  = "token_expires"
 	warningReload = "reload_failed"
 
 	requestWarnings = "warnings"             // answered with a warningsReply
@@ -36,6 +37,9 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	}
 	if problem, remedy := n.security.expiry(); problem != "" {
 		add(warningExpiry, problem, remedy)
+	}
+	if problem := n.tokens.problem(); problem != "" {
+		add(warningToken, problem, tokenRemedy)
 	}
 	if reason := n.security.notReloaded.Load().(string); reason != "" {
 		add(warningReload, reloadProblem+" ("+reason+")", "correct the files, or the next start fails")
@@ -69,18 +73,24 @@ func (a admin) warningsOf(ctx context.Context, members ...transport.MemberInfo) 
 		})
 	}
 	asking.Wait()
-	return slices.Concat(found...)
+	said := false // all nodes have the same tokens
+	return slices.DeleteFunc(slices.Concat(found...), func(w api.NodeWarning) bool {
+		again := said && w.Kind == warningToken
+		said = said || w.Kind == warningToken
+		return again
+	})
 }
 
 var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of this node needs attention, by kind. It refuses nothing.", []string{"kind"}, nil)
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningReload: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0}
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}
 	for kind, value := range values {
 		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
 	}
+	n.tokens.collect(ch)
 }
