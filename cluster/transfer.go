@@ -20,9 +20,10 @@ import (
 const (
 	transferStallMax = 10 * time.Second
 
-	// Followers of older releases restore the whole snapshot before they answer. The
-	// sender waits transferStallMax longer for every transferRestoredBytes.
-	transferRestoredBytes = 40 << 20
+	// A follower checks the whole state before it answers, and one of an older release also
+	// decodes it only then. The sender waits transferStallMax for every transferRestoredBytes,
+	// which is enough for a busy machine: a follower that is too late loses all its work.
+	transferRestoredBytes = 8 << 20
 )
 
 // newSnapshotSender returns a transport that only sends snapshots. It is separate
