@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // FIFO checks the order of first deliveries with only calls, returns and keys,
@@ -155,7 +156,10 @@ type ProducerOrder struct {
 }
 
 // OrderFloors is how many messages must have been compared.
-type OrderFloors struct{ Published, Delivered int64 }
+type OrderFloors struct {
+	Published, Delivered int64
+	Full                 int64 // publishes that a full queue refused, which show that the order was under pressure
+}
 
 func (p ProducerOrder) Name() string { return "producer-order" }
 
@@ -176,7 +180,7 @@ func (p ProducerOrder) Check(run *history.Run) Verdict {
 	var lines []line
 	known := map[line]bool{}
 	ids, firsts := map[line][]placed{}, map[line][]placed{}
-	published, delivered := int64(0), int64(0)
+	var published, delivered, full int64
 	for _, m := range l.messages {
 		if m.publish == nil {
 			continue
@@ -189,6 +193,9 @@ func (p ProducerOrder) Check(run *history.Run) Verdict {
 		if m.publish.Outcome == history.OK {
 			ids[k] = append(ids[k], placed{m.publish, m.publish.At})
 			published++
+		}
+		if c := m.publish.Cause; c == api.CauseMessages.String() || c == api.CauseBytes.String() {
+			full++
 		}
 		for _, d := range m.source.deliveries {
 			if d.Attempt == 1 && d.Token != 0 {
@@ -204,6 +211,9 @@ func (p ProducerOrder) Check(run *history.Run) Verdict {
 	}
 	v.Saw("published", published, p.Floors.Published)
 	v.Saw("delivered", delivered, p.Floors.Delivered)
+	if p.Floors.Full > 0 {
+		v.Saw("refused as full", full, p.Floors.Full)
+	}
 	return v.Done()
 }
 

@@ -9,28 +9,48 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 
-const fifoQueue = "fifo"
+const (
+	fifoQueue = "fifo"
+
+	// fifoFull is a queue that cannot hold a burst, so that messages are refused and repeated. It
+	// limits bytes: a small message can fit where the one before it did not.
+	fifoFull      = "fifo-full"
+	fifoFullBytes = 16 << 10
+	fifoBurst     = 48      // messages
+	fifoBurstBody = 1 << 10 // the largest one
+	fifoBursts    = 1       // of a producer in a second
+)
 
 // FIFO has producers that publish in order, each on one connection, and one
 // consumer at a time, with one handler, so that its messages come in the order of
-// the queue.
+// the queue. One of its two queues is often full.
 type FIFO struct{ *crew }
 
 func (w *FIFO) Name() string { return "fifo" }
 
 func (w *FIFO) Setup(ctx context.Context, e *Env) error {
 	w.crew = newCrew(e, w.Name())
-	return w.setup(ctx, client.QueueSettings{FailureLimit: client.FailureLimitUnlimited, Retry: atOnce}, fifoQueue)
+	s := client.QueueSettings{FailureLimit: client.FailureLimitUnlimited, Retry: atOnce}
+	if err := w.setup(ctx, s, fifoQueue); err != nil {
+		return err
+	}
+	s.MaxBytes = fifoFullBytes
+	return w.setup(ctx, s, fifoFull)
 }
 
 // Run has producers that wait for each confirmation, for that of a batch, or for
 // none.
 func (w *FIFO) Run(ctx context.Context, e *Env) error {
-	w.join(member{
-		consuming: consuming{Queue: fifoQueue, Prefetch: 256, Concurrency: 1},
-		life:      3 * time.Second,
-		handle:    func(d *Delivery) { d.AckThen(func(err error) { w.check(err, client.ErrLeaseLost) }) },
-	})
+	for _, queue := range []string{fifoQueue, fifoFull} {
+		w.join(member{
+			consuming: consuming{Queue: queue, Prefetch: 256, Concurrency: 1},
+			life:      3 * time.Second,
+			handle:    func(d *Delivery) { d.AckThen(func(err error) { w.check(err, client.ErrLeaseLost) }) },
+		})
+	}
+	w.produce(ctx, 0, fifoBursts, w.batchBurst)
+	w.produce(ctx, 1, fifoBursts, w.asyncBurst, client.WithRetryBusy())
+	w.produce(ctx, 2, fifoBursts, w.asyncBurst)
 	waiting := min(e.Rate/4, syncRate)
 	w.produce(ctx, 0, waiting, w.one)
 	w.produce(ctx, 1, waiting/fifoBatch, w.batch)
@@ -49,11 +69,29 @@ func (w *FIFO) one(ctx context.Context, p *producer) {
 }
 
 func (w *FIFO) batch(ctx context.Context, p *producer) {
-	keys := make([]history.Key, fifoBatch)
+	w.check(p.PublishBatch(context.WithoutCancel(ctx), fifoQueue, nextKeys(p, fifoBatch), p.rand.IntN(256)))
+}
+
+func nextKeys(p *producer, n int) []history.Key {
+	keys := make([]history.Key, n)
 	for i := range keys {
 		keys[i] = p.key()
 	}
-	w.check(p.PublishBatch(context.WithoutCancel(ctx), fifoQueue, keys, p.rand.IntN(256)))
+	return keys
+}
+
+// batchBurst publishes a batch that is larger than the limit of its queue.
+func (w *FIFO) batchBurst(ctx context.Context, p *producer) {
+	w.check(p.PublishBatch(context.WithoutCancel(ctx), fifoFull, nextKeys(p, fifoBurst), fifoBurstBody/2))
+}
+
+// asyncBurst publishes more than the queue holds, in many frames, and waits for the outcomes.
+func (w *FIFO) asyncBurst(ctx context.Context, p *producer) {
+	for range fifoBurst {
+		w.check(p.PublishAsync(ctx, fifoFull, p.key(), p.rand.IntN(fifoBurstBody), func(err error) { w.check(err) }))
+		sleep(ctx, 100*time.Microsecond)
+	}
+	p.awaitOutcomes()
 }
 
 func (w *FIFO) async(ctx context.Context, p *producer) {
@@ -61,13 +99,13 @@ func (w *FIFO) async(ctx context.Context, p *producer) {
 }
 
 // Drain waits until the consumer has acked the rest.
-func (w *FIFO) Drain(ctx context.Context, _ *Env) error { return w.drain(ctx, fifoQueue) }
+func (w *FIFO) Drain(ctx context.Context, _ *Env) error { return w.drain(ctx, fifoQueue, fifoFull) }
 
 func (w *FIFO) Checkers(scale float64) []check.Checker {
 	return []check.Checker{
 		check.FIFO{Workload: w.Name(), Floor: floor(3000, scale)},
 		check.ProducerOrder{Workload: w.Name(), InOrder: true, Floors: check.OrderFloors{
-			Published: floor(4000, scale), Delivered: floor(3000, scale),
+			Published: floor(4000, scale), Delivered: floor(3000, scale), Full: floor(30, scale),
 		}},
 		check.Accounting{Workload: w.Name(), Floors: check.AccountingFloors{
 			Confirmed: floor(4000, scale), Delivered: floor(4000, scale), Settled: floor(4000, scale),
