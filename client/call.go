@@ -190,15 +190,15 @@ func (o *outbox) answerCalls(b *batch) {
 		if c == nil {
 			continue
 		}
+		if b.halve { // before the last result, after which the caller reads it
+			c.halve = len(b.messages)
+		}
 		v := verdictOf(&b.result, i)
 		if v.Code == api.CodeOutOfOrder {
 			c.set(m.index, Receipt{}, errNotTried)
 		} else {
 			receipt, err := b.outcome(i)
 			c.set(m.index, receipt, err)
-		}
-		if b.halve {
-			c.halve = len(b.messages)
 		}
 		if api.StopBusy.At(v) && !c.stopped {
 			c.stopped = true
