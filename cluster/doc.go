@@ -46,6 +46,8 @@
 //     path for them can write an entry of a deposed leader under a new term.
 //   - Raft replaces its state with any snapshot of the current term, even with an
 //     older one. So this package compares every snapshot before raft gets it.
+//   - Raft installs a restored backup before it is committed, and cannot take it back.
+//   - Raft.VerifyLeader counts old answers, and those of servers without a vote.
 //   - If a proposal fails before raft has given the entry an index, the entry is never
 //     applied. After any other error, the entry may be applied or not.
 //   - When raft shuts down, it does not answer entries that wait for the state

@@ -206,7 +206,9 @@ func (l *inspectedLog) readRest(last uint64, found *scan) error {
 		err := l.GetLog(i, &entry)
 		if err == nil {
 			found.note(&entry)
-		} else if !errors.Is(err, ErrCorrupt) && !errors.Is(err, raft.ErrLogNotFound) {
+		} else if errors.Is(err, raft.ErrLogNotFound) {
+			i = endOfGap(l.LogStore, i, last)
+		} else if !errors.Is(err, ErrCorrupt) {
 			return err
 		}
 	}

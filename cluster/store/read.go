@@ -86,6 +86,7 @@ func readEntries(log raft.LogStore, from, to, promised uint64, f func(*raft.Log)
 		case errors.Is(err, raft.ErrLogNotFound) && i > promised:
 			return rotten // a damaged index follows, which can be any number
 		case errors.Is(err, raft.ErrLogNotFound): // deleted when a snapshot was installed
+			i = endOfGap(log, i, last)
 		case !errors.Is(err, ErrCorrupt):
 			return fmt.Errorf("read entry %d: %w", i, err)
 		case i > promised:
@@ -95,6 +96,28 @@ func readEntries(log raft.LogStore, from, to, promised uint64, f func(*raft.Log)
 		}
 	}
 	return rotten
+}
+
+// gapScanMax is how many entries of a gap are looked for one by one.
+const gapScanMax = 1 << 16
+
+// endOfGap returns the last missing index of the gap that begins at from. The entry at last exists.
+// A restore leaves a gap of about 2^52 entries in raft-boltdb, so the end of a long gap is found by
+// halving. That can skip entries between two gaps, which a snapshot has replaced anyway.
+func endOfGap(log raft.LogStore, from, last uint64) uint64 {
+	missing, exists := from, last
+	for missing+1 < exists {
+		next := missing + 1
+		if missing-from >= gapScanMax {
+			next = missing + (exists-missing)/2
+		}
+		if errors.Is(safely(func() error { return log.GetLog(next, new(raft.Log)) }), raft.ErrLogNotFound) {
+			missing = next
+		} else {
+			exists = next
+		}
+	}
+	return missing
 }
 
 // openForReading opens the log of either library.
