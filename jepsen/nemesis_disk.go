@@ -9,8 +9,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/ferryfs"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
@@ -92,22 +94,46 @@ func (a *arena) exited(m *machine, within time.Duration) error {
 	}
 }
 
-// fullWithin is how much longer a disk stays full while no write has failed.
+// fullWithin is how much longer a disk stays full while that has had no effect.
 const fullWithin = 8 * time.Second
 
-// diskFull fills a node's disk. The node may end; the other nodes must continue.
+// diskFull fills a node's disk, first while the node leads. The other nodes must continue. It is
+// always the node with the short log, because a node with a full disk deletes its log.
 func diskFull(ctx context.Context, a *arena) error {
+	m := a.machines[len(a.machines)-1]
 	return a.each(ctx, 2, func(i int) error {
-		m := a.leaderOr(i%2 == 0)
+		if err := a.makeLeader([]*machine{m, a.machines[0]}[min(i, 1)]); err != nil {
+			return err
+		}
 		f := a.begin("disk full", []*machine{m})
 		armed := m.arm(ferryfs.NoSpace, ferryfs.Arming{Bytes: a.rand.Int64N(64 << 10)})
 		a.wait(a.ctx, a.between(2*time.Second, 3*time.Second))
-		// Files are allocated in advance, so with little traffic no write has failed yet.
-		for end := time.Now().Add(fullWithin); armed.bites() == 0 && time.Now().Before(end) && a.wait(a.ctx, 100*time.Millisecond); {
+		// Files are allocated in advance and the node has a reserve, so perhaps no write fails.
+		alarm := history.Bite{What: "disk alarms"}
+		for end := time.Now().Add(fullWithin); time.Now().Before(end) && a.wait(a.ctx, 100*time.Millisecond); {
+			if a.hasDiskAlarm(m) {
+				alarm.Count = 1
+			}
+			if alarm.Count+armed.bites() > 0 {
+				break
+			}
 		}
-		f.end(armed.lift())
+		f.end(armed.lift(), alarm)
 		return a.up(m)
 	})
+}
+
+// hasDiskAlarm reports whether a node says that its own disk is full.
+func (a *arena) hasDiskAlarm(m *machine) bool {
+	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
+	defer cancel()
+	conn, err := client.Dial(ctx, m.URL(), client.WithFollowLeader(false), client.WithCredentials(a.credentials.harness))
+	if err != nil {
+		return false
+	}
+	defer conn.Close() // it was never used for messages
+	info, err := conn.Cluster(ctx, client.Stale())
+	return err == nil && len(info.Groups) > 0 && slices.Contains(info.Groups[0].Alarms, "disk")
 }
 
 // slowFsync slows down the fsyncs of one follower during the whole run, within the
