@@ -50,6 +50,7 @@ type adapter struct {
 	closing       chan struct{} // closed when the group closes, so that a running snapshot ends soon
 	stopped       atomic.Bool   // an entry could not be applied; no more entries or snapshots follow
 	running       atomic.Bool   // raft has started, so Restore installs a snapshot from the leader
+	needsEntry    atomic.Bool   // raft has refused a snapshot, because it has applied no entry since its start
 	cannotFollow  atomic.Bool   // the leader lacks this replica's snapshot, or an entry lacks attributes; no entry was applied since
 }
 
@@ -122,6 +123,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 		return a.stopAt(l, err)
 	}
 	a.cannotFollow.Store(false)
+	a.needsEntry.Store(false)
 	a.files.follows()
 	a.digests.add(l.Index, digest)
 	a.growth.add(len(l.Data))

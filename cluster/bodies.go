@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -75,7 +76,7 @@ func (f filesOf) size() (bytes int64) {
 
 // newBodyFiles returns files that know no other node, on a disk that always has room.
 func newBodyFiles(files body.Files) *bodyFiles {
-	return &bodyFiles{Files: files, bodyMender: &bodyMender{wake: func() {}}, room: unlimitedRoom, ofSnapshots: make(map[string]neededFiles)}
+	return &bodyFiles{Files: files, bodyMender: &bodyMender{ctx: context.Background(), wake: func() {}}, room: unlimitedRoom, ofSnapshots: make(map[string]neededFiles)}
 }
 
 // start finds out which files the snapshots need that were not decoded, and keeps all others for an

@@ -20,8 +20,8 @@ import (
 // bodyMender gets the records that are damaged on this node from the other nodes. It needs no leader.
 // It implements body.Mender.
 type bodyMender struct {
-	ctx     context.Context
-	peers   *Peers // nil: there is no other node
+	ctx     context.Context // ends when the group closes
+	peers   *Peers          // nil: there is no other node
 	group   uint32
 	applied func() uint64 // returns this replica's last applied entry
 	wake    func()        // wakes the bodyKeeper

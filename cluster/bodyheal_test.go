@@ -189,6 +189,21 @@ func TestNodesStartWithDamagedFiles(t *testing.T) {
 	})
 }
 
+// The snapshot has the last entry, and no other one follows by itself.
+func TestFollowerOfAnIdleClusterIsMended(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newBacklog(t, 500, withOwnCuts)
+		defer b.close()
+		b.onlyInFiles()
+		far := b.others(l)[0]
+		name := b.fileWith(far, 0)
+		b.stop(far)
+		missingFile(b.snaps(far), name)
+		b.start(far)
+		eventually(t, "the node is mended", func() bool { return b.intact(far) })
+	})
+}
+
 // The log after the snapshot changes a message whose file is lost.
 func TestEntryWaitsForItsAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -222,6 +237,7 @@ func TestFollowerWithoutAttributesIsRebuilt(t *testing.T) {
 		b.stop(far)
 		missingFile(b.snaps(far), name)
 		b.amend(api.AmendDelete, func(int) bool { return true })
+		time.Sleep(time.Second) // the other follower has deleted them too
 		b.start(far)
 		eventually(t, "the node asks for a rebuild", func() bool { return far.Err() != nil })
 		require.ErrorIs(t, far.Err(), ErrRebuild)
@@ -491,6 +507,24 @@ func TestRebuiltNodeUsesItsFiles(t *testing.T) {
 		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
 		require.Less(t, written.Load(), patched+600<<10)
 		b.requireAlone(far)
+	})
+}
+
+// The files of a rebuilt replica reach beyond the snapshot of the leader.
+func TestRebuiltNodeThatWasAheadOfTheSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newBacklog(t, 100, withOwnCuts)
+		defer b.close()
+		b.onlyInFiles()
+		b.publish(400) // merges the files of the snapshot with newer bodies
+		time.Sleep(time.Second)
+		far := b.others(l)[0]
+		b.stop(far)
+		removed := far.meta.id.ServerID
+		far.meta, far.log, far.snaps.(*memorySnapshots).snaps = &MemoryMeta{}, raft.NewInmemStore(), nil
+		require.NoError(t, l.Group(0).raft.RemoveServer(raftID(removed), 0, 0).Error())
+		b.start(far)
+		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
 	})
 }
 

@@ -47,7 +47,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	if _, err := p.prepare(BodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep}); err != nil {
 		return nil, err
 	}
-	plan, err := bodies.Plan(useful, p.list)
+	plan, err := bodies.Plan(p.ctx, useful, p.list)
 	if err != nil {
 		return nil, err
 	}

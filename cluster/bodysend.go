@@ -3,7 +3,6 @@ package cluster
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -49,7 +48,7 @@ type sentSnapshot struct {
 func (s *sentSnapshot) snapshotID() string { return s.id }
 
 // attach returns a snapshot with the files that a node lacks, and the size of everything.
-func (b *bodyFiles) attach(ctx context.Context, node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
+func (b *bodyFiles) attach(node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
 	x, known := b.of(id)
 	if !known || x.bodies == nil && len(x.filesOf) > 0 {
 		return nil, 0, fmt.Errorf("the files of snapshot %s are not known", id)
@@ -68,7 +67,7 @@ func (b *bodyFiles) attach(ctx context.Context, node, id string, snapshot io.Rea
 		}
 		index = append(index, g)
 	}
-	plan, err := bodyPlanner{ctx, b.peers, b.group, node}.plan(x.bodies, index, size)
+	plan, err := bodyPlanner{b.ctx, b.peers, b.group, node}.plan(x.bodies, index, size)
 	if err != nil {
 		return nil, 0, err
 	}

@@ -460,6 +460,7 @@ func (g *Group) Snapshot() error {
 	defer g.snapshotsMu.Unlock()
 	err := g.raft.Snapshot().Error()
 	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		g.fsm.needsEntry.Store(true)
 		return nil
 	}
 	return err

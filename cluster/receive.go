@@ -87,7 +87,7 @@ func (r *snapshotReceiver) SetHeartbeatHandler(func(raft.RPC)) { r.onScanned() }
 func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	defer r.sending(id, req.LastLogIndex)()
 	if s, ok := data.(interface{ snapshotID() string }); ok && r.store.files != nil {
-		all, size, err := r.store.files.attach(r.ctx, nodeOf(id), s.snapshotID(), data, req.Size)
+		all, size, err := r.store.files.attach(nodeOf(id), s.snapshotID(), data, req.Size)
 		if err != nil {
 			return fmt.Errorf("send snapshot: %w", err)
 		}

@@ -49,7 +49,8 @@ type StatsReply struct {
 	Digest        [32]byte
 	CannotFollow  bool `body:"required"` // it refuses the entries of the leader
 
-	Unfit string // why the cluster must not rely on the replica (unfit.go), or ""
+	Unfit      string // why the cluster must not rely on the replica (unfit.go), or ""
+	NeedsEntry bool   // it cannot take a snapshot that is due before it has applied another entry
 }
 
 func (n *Node) handleRequests() {
@@ -133,7 +134,7 @@ func (g *Group) stats() (s StatsReply, failure error) {
 	s = StatsReply{
 		ServerID: g.opts.ServerID, LastIndex: g.raft.LastIndex(),
 		CommitIndex: g.raft.CommitIndex(), AppliedIndex: g.fsm.applied.get(), LastContactMs: -1,
-		CannotFollow: g.fsm.cannotFollow.Load(),
+		CannotFollow: g.fsm.cannotFollow.Load(), NeedsEntry: g.fsm.needsEntry.Load() && g.fsm.growth.stillDue(),
 	}
 	if err := g.unfit(); err != nil {
 		s.Unfit = err.Error()

@@ -47,22 +47,30 @@ func newSnapshotRules() *snapshotRules {
 	return r
 }
 
-// startFrom sets the snapshot with which raft starts. It deletes a log that contradicts the
-// snapshot: the process has then ended in the middle of an installation.
+// startFrom sets the snapshot with which raft starts, and deletes the entries that it has replaced. The
+// log has such entries if the process has ended in the middle of an installation, and with raft-boltdb
+// after any installation by an earlier release. Then the entries behind the snapshot may be confirmed
+// ones, which stay.
 func (r *snapshotRules) startFrom(m *raft.SnapshotMeta, log raft.LogStore) error {
 	r.newest.Store(&position{m.Index, m.Term})
 	var entry raft.Log
-	switch err := log.GetLog(m.Index, &entry); {
-	case errors.Is(err, raft.ErrLogNotFound):
-		r.replaced.Store(m.Index)
-		return nil
-	case err != nil || entry.Term == m.Term:
+	err := log.GetLog(m.Index, &entry)
+	if err == nil && entry.Term == m.Term || err != nil && !errors.Is(err, raft.ErrLogNotFound) {
 		return err
 	}
+	r.replaced.Store(m.Index)
 	first, errFirst := log.FirstIndex()
 	last, errLast := log.LastIndex()
-	if err := errors.Join(errFirst, errLast); err != nil {
+	if err := errors.Join(errFirst, errLast); err != nil || first == 0 || first > m.Index {
 		return err
+	}
+	if last > m.Index {
+		if err := log.GetLog(m.Index+1, &entry); err != nil {
+			return err
+		}
+		if entry.Term >= m.Term {
+			last = m.Index
+		}
 	}
 	return log.DeleteRange(first, last)
 }
@@ -199,8 +207,9 @@ type snapshotLog struct {
 	running func() bool // false while raft reads the log at its start
 }
 
-// IsMonotonic reports whether the store refuses gaps.
-func (l snapshotLog) IsMonotonic() bool { return isMonotonic(l.LogStore) }
+// IsMonotonic makes raft empty the log when it has installed a snapshot, also in a store that allows
+// gaps. Otherwise the entries of a deposed leader would stay, and be sent after the next start.
+func (l snapshotLog) IsMonotonic() bool { return true }
 
 func (l snapshotLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -307,6 +308,20 @@ func TestStartDeletesALogThatItsSnapshotReplaced(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, kept, last, "a log of term 3, and a snapshot of term %d", term)
 	}
+}
+
+// With raft-boltdb, build 80cf660b left a deposed leader's entries in front of those that it confirmed
+// after an installation.
+func TestStartKeepsConfirmedEntriesBehindReplacedOnes(t *testing.T) {
+	log := raft.NewInmemStore()
+	for i := range uint64(20) {
+		require.NoError(t, log.StoreLog(&raft.Log{Index: i + 1, Term: 3 + i/10}))
+	}
+	require.NoError(t, newSnapshotRules().startFrom(&raft.SnapshotMeta{Index: 10, Term: 4}, log))
+	first, errFirst := log.FirstIndex()
+	last, errLast := log.LastIndex()
+	require.NoError(t, errors.Join(errFirst, errLast))
+	require.Equal(t, []uint64{11, 20}, []uint64{first, last})
 }
 
 // A request of the next leader can wait for raft while raft installs a backup.

@@ -49,6 +49,9 @@ func (x *restorer) derive() error {
 	if err == nil {
 		err = s.bodies.Claimed()
 	}
+	if to := s.bodies.StoredTo(); err == nil && to > s.index {
+		err = fmt.Errorf("a file has bodies up to entry %d, the state ends at %d", to, s.index)
+	}
 	if n := s.bodies.Len(); err == nil && n != x.count {
 		err = fmt.Errorf("%d bodies, want %d", n, x.count)
 	}

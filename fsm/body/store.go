@@ -395,6 +395,9 @@ func (s *Store) Segments() (all []*Segment) {
 	return all
 }
 
+// StoredTo returns the last entry that has a record in a segment, or 0.
+func (s *Store) StoredTo() uint64 { return s.storedTo }
+
 // SegmentAfter returns the first segment that ends behind an entry, or nil.
 func (s *Store) SegmentAfter(index uint64) (g *Segment) {
 	s.segments.Ascend(index+1, func(_ uint64, x *stored) bool {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -84,8 +85,11 @@ func (v *View) Estimate(theirs []string) (useful []string, lacking uint64) {
 
 // Plan returns the files with all bodies in segments for a receiver, in order. theirs are the names of
 // the receiver's files, and list returns the results of ListIntact for one of them.
-func (v *View) Plan(theirs []string, list func(name string) ([][]byte, error)) (plan []Shipment, _ error) {
+func (v *View) Plan(ctx context.Context, theirs []string, list func(name string) ([][]byte, error)) (plan []Shipment, _ error) {
 	var planned uint64 // the plan has the entries up to here
+	// The receiver may have been ahead of the view. Its later entries come again with the log, and
+	// must not be in a file then.
+	end, _, _ := v.segments.Max()
 	for _, f := range sortTheirs(theirs) {
 		from := max(f.first, planned+1)
 		if _, needed := v.scan(from, f.last).next(); !needed {
@@ -99,32 +103,32 @@ func (v *View) Plan(theirs []string, list func(name string) ([][]byte, error)) (
 		if err != nil {
 			return nil, fmt.Errorf("list of %s: %w", f.name, err)
 		}
-		p, has, lacks, err := v.patch(from, f.last, intact)
+		p, has, lacks, err := v.patch(ctx, from, f.last, intact)
 		if err != nil {
 			return nil, err
 		}
 		if has == 0 {
 			continue
 		}
-		if p.Base = f.name; lacks == 0 && from == f.first && intact.whole {
+		if p.Base = f.name; lacks == 0 && from == f.first && f.last <= end && intact.whole {
 			p = Shipment{Name: f.name}
 		}
-		if plan, err = v.planNew(plan, planned+1, from-1); err != nil {
+		if plan, err = v.planNew(ctx, plan, planned+1, from-1); err != nil {
 			return nil, err
 		}
 		plan, planned = append(plan, p), f.last
 	}
-	return v.planNew(plan, planned+1, moveAll)
+	return v.planNew(ctx, plan, planned+1, moveAll)
 }
 
 // planNew adds the files for a range of entries of which the receiver has nothing.
-func (v *View) planNew(plan []Shipment, from, until uint64) ([]Shipment, error) {
+func (v *View) planNew(ctx context.Context, plan []Shipment, from, until uint64) ([]Shipment, error) {
 	for _, x := range v.overlapping(from, until) {
 		if x.first >= from && x.last <= until && x.Damage() == nil && x.waste() <= x.kept()/8 {
 			plan = append(plan, x.Whole())
 			continue
 		}
-		p, _, lacks, err := v.patch(max(from, x.first), min(until, x.last), listing{})
+		p, _, lacks, err := v.patch(ctx, max(from, x.first), min(until, x.last), listing{})
 		if err != nil {
 			return nil, err
 		}
@@ -137,9 +141,9 @@ func (v *View) planNew(plan []Shipment, from, until uint64) ([]Shipment, error) 
 
 // patch reads the live records of a range, and returns the patch for a receiver that has the listed
 // ones. It also counts the records that the receiver has and lacks.
-func (v *View) patch(from, until uint64, theirs listing) (p Shipment, has, lacks int, _ error) {
+func (v *View) patch(ctx context.Context, from, until uint64, theirs listing) (p Shipment, has, lacks int, _ error) {
 	w, err := newSegmentWriter(io.Discard, segmentMagic)
-	if err != nil {
+	if err = cmp.Or(err, ctx.Err()); err != nil {
 		return p, 0, 0, err
 	}
 	var present []bool

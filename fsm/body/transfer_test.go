@@ -17,7 +17,7 @@ func send(t *testing.T, v *View, to *MemoryFiles, stop int) (segments []*Segment
 	names, err := to.Names()
 	require.NoError(t, err)
 	useful, lacking := v.Estimate(names)
-	plan, err := v.Plan(useful, func(name string) (lists [][]byte, _ error) {
+	plan, err := v.Plan(t.Context(), useful, func(name string) (lists [][]byte, _ error) {
 		list, next, err := ListIntact(to, name, 0)
 		require.Zero(t, next)
 		return [][]byte{list}, err
@@ -63,7 +63,7 @@ func (b *bodies) viewOf(files *MemoryFiles) *View {
 	for _, f := range sortTheirs(names) {
 		segments = append(segments, &Segment{name: f.name})
 	}
-	other := *b
+	other := &bodies{T: b.T, model: b.model}
 	other.restoreWith(OpenSegment, files, segments)
 	return other.store.View()
 }
@@ -109,6 +109,24 @@ func TestReceiverGetsOnlyWhatItLacks(t *testing.T) {
 		b.check()
 		b.checkReferences()
 	}
+}
+
+// A rebuilt node has files with entries that are newer than the leader's snapshot.
+func TestFilesOfTheReceiverEndWithTheSnapshot(t *testing.T) {
+	b := newBodies(t, 1)
+	for range 50 {
+		b.add()
+	}
+	v, end := b.saved(), b.last
+	for range 50 {
+		b.add()
+	}
+	var receiver MemoryFiles
+	_, err := b.store.View().Write(&receiver, 1, b.last)
+	require.NoError(t, err)
+	segments, sent := send(t, v, &receiver, -1)
+	require.Less(t, sent, int64(1000), "only IDs")
+	require.LessOrEqual(t, segments[len(segments)-1].last, end)
 }
 
 // The files of another cluster have other records under the same IDs.
