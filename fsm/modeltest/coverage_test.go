@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -122,11 +124,23 @@ func (c *coverage) see(is bool, what string) {
 	}
 }
 
-// check fails the test if the run did not reach everything, and prints the table.
-func (c *coverage) check(t *testing.T) {
+// roundsMax limits how often a test runs its histories to reach everything.
+const roundsMax = 8
+
+// checkUntil checks random histories, and more of them while chance has left a count below its floor.
+func checkUntil(t *testing.T, reached func() bool, history func(*rapid.T)) {
+	t.Helper()
+	for range roundsMax {
+		if rapid.Check(t, history); t.Failed() || reached() {
+			return
+		}
+	}
+}
+
+// table returns the counts of the run, and how many of them are below their floor.
+func (c *coverage) table(t *testing.T) (_ string, missed int) {
 	t.Helper()
 	var table strings.Builder
-	missed := 0
 	line := func(what string, count, floor int) {
 		mark := ""
 		if count < floor {
@@ -163,14 +177,21 @@ func (c *coverage) check(t *testing.T) {
 	for _, what := range reached {
 		line(what, c.seen[what], seenMin)
 	}
+	return table.String(), missed
+}
+
+// check fails the test if the run did not reach everything, and prints the table.
+func (c *coverage) check(t *testing.T) {
+	t.Helper()
+	table, missed := c.table(t)
 	if missed > 0 {
-		t.Errorf("the run did not reach %d of what it must:\n%s", missed, table.String())
+		t.Errorf("the run did not reach %d of what it must:\n%s", missed, table)
 		return
 	}
 	if path := os.Getenv("MODELTEST_TABLE"); path != "" {
-		if err := os.WriteFile(path, []byte(table.String()), 0o600); err != nil {
+		if err := os.WriteFile(path, []byte(table), 0o600); err != nil {
 			t.Error(err)
 		}
 	}
-	t.Logf("%d entries:\n%s", c.entries, table.String())
+	t.Logf("%d entries:\n%s", c.entries, table)
 }

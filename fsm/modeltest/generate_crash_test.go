@@ -13,7 +13,19 @@ import (
 // seldom do. Some begin at version 2, and are raised while suspects wait.
 func TestCrashesAgainstModel(t *testing.T) {
 	c := newCoverage()
-	rapid.Check(t, func(t *rapid.T) {
+	floors := map[string]int{
+		"messages after one crash": 1, "messages leased alone": 1, "suspects that are set aside": 1,
+		"reservations with an end": seenMin, "reservations that lapsed": seenMin,
+	}
+	reached := func() bool {
+		for what, least := range floors {
+			if c.seen[what] < least {
+				return false
+			}
+		}
+		return true
+	}
+	checkUntil(t, reached, func(t *rapid.T) {
 		h := newHistory(t, c)
 		h.generate.newest, h.generate.crashes = 2, true
 		h.apply(t, []Command{{Command: &command.SetVersion{Version: 2}}})
@@ -29,10 +41,7 @@ func TestCrashesAgainstModel(t *testing.T) {
 		h.compare(t)
 		h.replay(t)
 	})
-	for what, least := range map[string]int{
-		"messages after one crash": 1, "messages leased alone": 1, "suspects that are set aside": 1,
-		"reservations with an end": seenMin, "reservations that lapsed": seenMin,
-	} {
+	for what, least := range floors {
 		if t.Logf("%s: %d", what, c.seen[what]); c.seen[what] < least && !t.Failed() {
 			t.Errorf("the run did not reach %s", what)
 		}

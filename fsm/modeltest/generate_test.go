@@ -86,7 +86,7 @@ var weights = []struct {
 	{24, (*generator).pause},
 	{18, (*generator).detach},
 	{18, (*generator).end},
-	{18, func(*generator, *rapid.T) Command { return Command{Command: &command.Leader{Node: nodes[0]}} }},
+	{20, func(*generator, *rapid.T) Command { return Command{Command: &command.Leader{Node: nodes[0]}} }},
 	{18, func(g *generator, t *rapid.T) Command {
 		return Command{Command: &command.DetachNode{Node: choose(t, "node", nodes...)}}
 	}},

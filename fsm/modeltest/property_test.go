@@ -45,7 +45,7 @@ func TestMain(m *testing.M) {
 // snapshot, another replays the whole log at the end.
 func TestMachineAgainstModel(t *testing.T) {
 	c := newCoverage()
-	rapid.Check(t, func(t *rapid.T) {
+	checkUntil(t, func() bool { _, missed := c.table(t); return missed == 0 }, func(t *rapid.T) {
 		h := newHistory(t, c)
 		if h.generate.newest > command.VersionFirst && percent(t, "raised at once") < 50 {
 			h.apply(t, []Command{{Command: &command.SetVersion{Version: h.generate.newest}}})
