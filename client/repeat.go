@@ -73,7 +73,11 @@ func (p *ramp) refused(accepted int, e *Error) time.Duration {
 	if accepted > 0 || e.Cause != api.CauseEntry { // otherwise other operations have filled the entry
 		p.most = min(max(accepted, p.most/2, 1), batchMessages)
 	}
-	return p.pause.next(accepted > 0 || e.madeRoom(), e.RetryAfter)
+	least := e.RetryAfter
+	if accepted > 0 && (e.Cause == api.CauseMessages || e.Cause == api.CauseBytes) {
+		least = 0 // it is a guess, and consumers have just made room: they would idle meanwhile
+	}
+	return p.pause.next(accepted > 0 || e.madeRoom(), least)
 }
 
 // answerMargin returns the last part of a timeout, in which no repeat begins. The answer might
