@@ -97,7 +97,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 	for _, opt := range opts {
 		opt(&o)
 	}
-	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size), Access: o.access, Freeze: o.freeze}
+	q := transport.RestoreWrite{Restore: newCopyID(), Size: uint64(size), Access: o.access, CountAge: !o.freeze}
 	piece := make([]byte, transport.BackupPieceMax)
 	for {
 		q.Data = piece[:min(transport.BackupPieceMax, q.Size-q.Offset)]

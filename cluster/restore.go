@@ -40,7 +40,7 @@ type receivedBackup struct {
 	asked chan struct{}
 
 	withUsers bool
-	freeze    bool
+	countAge  bool
 	reply     transport.RestoreReply // set before done is closed
 }
 
@@ -56,7 +56,7 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
 		ctx, stop := context.WithCancelCause(r.ctx)
 		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: make(turn, 1)}, done: make(chan struct{})}
-		b.withUsers, b.freeze, b.asked = q.Access, q.Freeze, make(chan struct{}, 1)
+		b.withUsers, b.countAge, b.asked = q.Access, q.CountAge, make(chan struct{}, 1)
 		r.loops.Go(func() {
 			defer close(b.done)
 			defer stop(nil)
@@ -86,7 +86,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	select {
 	case <-b.done:
 		err = b.err
-		reply.Users, reply.Stopped, reply.Aged = b.reply.Users, b.reply.Stopped, !b.freeze
+		reply.Users, reply.Stopped, reply.Aged = b.reply.Users, b.reply.Stopped, b.countAge
 	default:
 	}
 	return transport.Marshal(&reply), err
@@ -192,7 +192,7 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	if err := fsm.StartNewCluster(state, r.raft.LastIndex(), now); err != nil {
 		return err
 	}
-	if !b.freeze {
+	if b.countAge {
 		if err := fsm.CountAge(state, now); err != nil {
 			return err
 		}

@@ -70,7 +70,7 @@ func TestRestoreCountsTheAgeUnlessFrozen(t *testing.T) {
 			s := newNodeSim(t, nil)
 			defer s.close()
 			l := s.formed("a", "b", "c")
-			q := transport.RestoreWrite{Restore: [16]byte{2}, Size: uint64(len(data)), Data: data, Freeze: freeze}
+			q := transport.RestoreWrite{Restore: [16]byte{2}, Size: uint64(len(data)), Data: data, CountAge: !freeze}
 			var reply transport.RestoreReply
 			for ; !reply.Done; q.Offset, q.Data = q.Size, nil {
 				var err error

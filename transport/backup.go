@@ -30,12 +30,12 @@ type BackupPiece struct {
 // offset 0, begins the restore. After the last one, the client sends empty pieces until the
 // restore is done.
 type RestoreWrite struct {
-	Restore [16]byte // chosen by the client at random
-	Size    uint64   // of the whole backup
-	Offset  uint64
-	Data    []byte `body:"required"`
-	Access  bool   // replace the users of the cluster by those of the backup, if it has any
-	Freeze  bool   // delays and TTLs continue where they were: the age of the backup does not count
+	Restore  [16]byte // chosen by the client at random
+	Size     uint64   // of the whole backup
+	Offset   uint64
+	Data     []byte `body:"required"`
+	Access   bool   // replace the users of the cluster by those of the backup, if it has any
+	CountAge bool   // the age of the backup counts for delays and TTLs; older clients cannot warn of that, and never set it
 }
 
 // RestoreReply answers a RestoreWrite.
