@@ -187,9 +187,16 @@ func (a *adapter) writesBodies() (size uint64) {
 
 // checkDisk returns an error if this node's disk has no room for so many more bytes.
 func (g *Group) checkDisk(size uint64) error {
-	if room := g.opts.Room().BeforeAlarm; room == 0 || uint64(room) < size {
+	return checkRoomOf(g.opts.Node, g.opts.Room().BeforeAlarm, size)
+}
+
+func checkRoomOf(node string, room int64, size uint64) error {
+	switch {
+	case room == 0:
+		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: it has the disk alarm", node)
+	case uint64(room) < size:
 		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: %d bytes are needed, and %d are left before the disk alarm",
-			g.opts.Node, size, room)
+			node, size, room)
 	}
 	return nil
 }
@@ -204,7 +211,7 @@ func (b *sentBackup) serve(ctx context.Context, request []byte) (reply []byte, o
 	if q.Offset == transport.BackupStop {
 		return transport.Marshal(&transport.BackupPiece{}), true, nil
 	}
-	if made, err := waitFor(ctx, b.made); !made {
+	if made, err := waitFor(ctx, b.made, copyWait); !made {
 		return transport.Marshal(&transport.BackupPiece{}), false, err
 	}
 	if b.err != nil {

@@ -50,7 +50,7 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	if err := q.Decode(body); err != nil || q.Offset > 0 {
 		return nil, errCopyEnded
 	}
-	if err := errors.Join(r.checkEmpty(), r.checkDisk(q.Size)); err != nil {
+	if err := errors.Join(r.checkEmpty(), r.checkDisk(q.Size), checkOtherDisks(r.Group, q.Size)); err != nil {
 		return nil, err
 	}
 	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
@@ -69,6 +69,27 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	})
 }
 
+// checkOtherDisks returns an error if another voter has no room for a backup. A cluster has no leader
+// until a majority has the restored state, so it could not be drained either.
+func checkOtherDisks(g *Group, size uint64) (err error) {
+	if g.opts.RoomOf == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
+	defer cancel()
+	for _, s := range g.otherVoters() {
+		if room, answered := g.opts.RoomOf(ctx, nodeOf(s.ID)); answered && err == nil {
+			err = checkRoomOf(nodeOf(s.ID), room, size)
+		}
+	}
+	return err
+}
+
+// resultWait is how long a request waits for the result of a restore. No leader is announced while
+// the followers get the backup, so the client soon moves on to another node, and would never get a
+// later answer.
+const resultWait = 100 * time.Millisecond
+
 // serve takes a piece of the backup.
 func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error) {
 	var q transport.RestoreWrite
@@ -81,7 +102,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 		err = b.in.put(ctx, q.Offset, q.Data)
 	} else {
 		signal(b.asked)
-		reply.Done, err = waitFor(ctx, b.done)
+		reply.Done, err = waitFor(ctx, b.done, resultWait)
 	}
 	select {
 	case <-b.done:

@@ -86,3 +86,17 @@ func TestRestoreCountsTheAgeUnlessFrozen(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoreNeedsRoomOnEveryVoter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := smallBackup(t)
+		s := newNodeSim(t, func(name string, o *NodeOptions) {
+			if o.Group.Room = unlimitedRoom; name == "c" {
+				o.Group.Room = func() Room { return Room{BeforeAlarm: 100, BeforeFull: 1 << 30} }
+			}
+		})
+		defer s.close()
+		require.NoError(t, s.formed("a", "b", "c").transferLeader(t.Context(), s.leader().groups[0], "a"))
+		require.ErrorContains(t, restoreBackup(s.hosts["a"].Node, 1, data), "the disk of node c has no room")
+	})
+}
