@@ -298,11 +298,6 @@ func (o openedIndexFiles) Open(name string) (io.ReaderAt, int64, error) {
 	return r, size, err
 }
 
-// restore decodes a snapshot whose files are all intact, and stores which files it needs.
-func (b *bodyFiles) restore(id string, r io.Reader) (*fsm.State, error) {
-	return b.decode(fsm.Restore, id, r)
-}
-
 // decoder is fsm.Restore or fsm.Salvage.
 type decoder func(io.Reader, body.Files) (*fsm.State, error)
 

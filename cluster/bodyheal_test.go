@@ -317,6 +317,30 @@ func TestTransferDoesNotSpreadDamage(t *testing.T) {
 	})
 }
 
+// The only intact copy is on a node that is down. The two others still form a majority.
+func TestLostRecordDoesNotStopTheCluster(t *testing.T) {
+	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
+		b, l := newBacklog(t, 10, withOwnCuts)
+		defer b.close()
+		far, intact := b.others(l)[0], b.others(l)[1]
+		b.stop(far)
+		b.publish(1000)
+		b.onlyInFiles()
+		name := b.fileWith(l, 500)
+		b.stop(intact)
+		b.stop(l)
+		damage(b.snaps(l), name)
+		b.start(l)
+		b.start(far)
+		b.publish(10)
+		time.Sleep(time.Second)
+		require.Equal(t, b.missing(far) != "", far.Unfit() != nil, "it is unfit if it lacks a message")
+		b.start(intact)
+		eventually(t, "both are mended", func() bool { return b.missing(far)+b.missing(l) == "" && b.intact(far) && b.intact(l) })
+		b.requireAlone(far)
+	})
+}
+
 // A backup succeeds at once and has no damage, whatever is wrong with the files of its node.
 func TestBackupHasNoDamagedMessages(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {

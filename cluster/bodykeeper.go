@@ -138,6 +138,9 @@ func (k *bodyKeeper) mend() (err error) {
 		if g.Damage() == nil || k.stillLost(k.damaged[g]) || k.a.isClosing() {
 			continue
 		}
+		if k.a.files.room().BeforeFull < int64(g.Range().Bytes) { // the records still come from other nodes, one by one
+			continue
+		}
 		if k.a.bodiesDue() { // many files may be damaged, and memory must not wait for them
 			if _, err := k.a.saveBodies(k.look()); err != nil {
 				return err
@@ -149,7 +152,7 @@ func (k *bodyKeeper) mend() (err error) {
 		switch failed := k.rewrite(state, g.Range()); {
 		case errors.As(failed, &lost):
 			if k.damaged[g] == nil {
-				k.log.Error("a file with message bodies is damaged, and no other node has sent all of them. Start the other nodes if they are down",
+				k.log.Error("a file with message bodies is damaged, and no other node has sent all of them. Start the other nodes if there are any",
 					"file", g.Name(), "error", lost)
 			}
 			k.damaged[g] = lost

@@ -30,7 +30,8 @@ const (
 // sentFiles are the files in front of a snapshot.
 type sentFiles struct {
 	Files   []backup.BodyFile // with the size of their contents; 0: the receiver has the file
-	Patches []sentPatch       // never for a receiver of an older release
+	Patches []sentPatch       // never for a receiver of an older release, like the next field
+	Lost    []string          // files that lack records which no node could send
 }
 
 // sentPatch says that the content of a file is a patch, see package body.
@@ -92,6 +93,9 @@ func withFiles(plan []body.Shipment, snapshot io.Reader, size int64) (io.Reader,
 		if s.Patch {
 			head.Patches = append(head.Patches, sentPatch{s.Name, s.Base})
 		}
+		if s.Lost {
+			head.Lost = append(head.Lost, s.Name)
+		}
 		if s.Sent > 0 {
 			parts, size = append(parts, s.Content), size+s.Sent
 		}
@@ -123,26 +127,52 @@ func (b *bodyFiles) checkForSending(snapshot string) error {
 	return nil
 }
 
+// detachedSnapshot is an incoming snapshot whose files are written.
+type detachedSnapshot struct {
+	io.Reader
+	lost []string // see sentFiles
+}
+
+// decode returns the state of the snapshot. Only the files that were sent as lost may be damaged.
+func (d detachedSnapshot) decode(r io.Reader, files body.Files) (*fsm.State, error) {
+	if len(d.lost) == 0 {
+		return fsm.Restore(r, files)
+	}
+	state, err := fsm.Salvage(r, files)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range state.Bodies().Segments() {
+		switch lost := slices.Contains(d.lost, g.Name()); {
+		case !lost && g.Damage() != nil:
+			return nil, g.Damage()
+		case lost && g.Damage() == nil: // finds it, so that the replica is never taken for healthy
+			g.Check(func(_ body.ID, _ int, err error) bool { return err == nil })
+		}
+	}
+	return state, nil
+}
+
 // detach writes the files of an incoming snapshot, and returns the snapshot.
-func (b *bodyFiles) detach(r io.Reader) (io.Reader, error) {
+func (b *bodyFiles) detach(r io.Reader) (d detachedSnapshot, _ error) {
 	in := bufio.NewReaderSize(r, paceBytes)
 	magic, err := in.Peek(len(sentMagic))
 	if err != nil || string(magic) != sentMagic {
-		return in, err
+		return detachedSnapshot{Reader: in}, err
 	}
 	if b == nil {
-		return nil, errors.New("this replica has no files for message bodies")
+		return d, errors.New("this replica has no files for message bodies")
 	}
 	head, err := readSentFiles(in)
 	if err != nil {
-		return nil, fmt.Errorf("list of files: %w", err)
+		return d, fmt.Errorf("list of files: %w", err)
 	}
 	var size int64
 	for _, f := range head.Files {
 		size += int64(f.Size)
 	}
 	if err := b.checkRoom(size); err != nil { // a leader of an older release has not asked
-		return nil, err
+		return d, err
 	}
 	bases := make(map[string]string)
 	for _, p := range head.Patches {
@@ -156,10 +186,10 @@ func (b *bodyFiles) detach(r io.Reader) (io.Reader, error) {
 			err = b.receive(in, f.Name, int64(f.Size))
 		}
 		if err != nil {
-			return nil, fmt.Errorf("receive %s: %w", f.Name, err)
+			return d, fmt.Errorf("receive %s: %w", f.Name, err)
 		}
 	}
-	return in, nil
+	return detachedSnapshot{in, head.Lost}, nil
 }
 
 func readSentFiles(in io.Reader) (head sentFiles, _ error) {

@@ -340,7 +340,7 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *de
 
 // decodeState copies the snapshot that follows the files to sink, and returns its state. At least
 // size bytes are still to come.
-func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from io.Reader, size int64, sink raft.SnapshotSink) (*fsm.State, error) {
+func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from detachedSnapshot, size int64, sink raft.SnapshotSink) (*fsm.State, error) {
 	if room := r.room().BeforeFull; room < size { // before the state is unloaded in vain
 		return nil, fmt.Errorf("it needs %d more bytes, and the disk has %d: %w", size, room, syscall.ENOSPC)
 	}
@@ -350,7 +350,7 @@ func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from io.Reader, size
 	}
 	x.loaded = end
 	both := io.TeeReader(from, sink)
-	state, err := r.store.files.restore(sink.ID(), both)
+	state, err := r.store.files.decode(from.decode, sink.ID(), both)
 	if err == nil {
 		_, err = io.Copy(io.Discard, both)
 	}

@@ -34,6 +34,9 @@ type claim struct {
 	size uint32 // of headers and body
 }
 
+// standInName returns a name that no file has, for a stand-in with a range of entries.
+func standInName(from, until uint64) string { return fmt.Sprintf("%d-%d-%024d", from, until, 0) }
+
 // ErrAttributes means that the attributes of a body are not known, because its file is damaged.
 var ErrAttributes = errors.New("the attributes of a damaged body are not known")
 

@@ -136,9 +136,20 @@ func (s *segmentWriter) add(index uint64, position uint32, data []byte) (err err
 	return s.write(index, position, data, s.kept)
 }
 
-func (s *segmentWriter) write(index uint64, position uint32, data, attributes []byte) (err error) {
+func (s *segmentWriter) write(index uint64, position uint32, data, attributes []byte) error {
+	return s.writeSummed(index, position, data, attributes, crc32.Checksum(data, castagnoli))
+}
+
+// addLost adds a record that is damaged on purpose: zeros with a wrong checksum. It has the place of a
+// record that no node could send, until one can.
+func (s *segmentWriter) addLost(id ID, length uint32, attributes []byte) error {
+	zeros := make([]byte, length)
+	return s.writeSummed(id.Index, id.Position, zeros, attributes, ^crc32.Checksum(zeros, castagnoli))
+}
+
+func (s *segmentWriter) writeSummed(index uint64, position uint32, data, attributes []byte, sum uint32) (err error) {
 	s.directory.add(index, position, len(data), attributes)
-	binary.BigEndian.PutUint32(s.sum[:], crc32.Checksum(data, castagnoli))
+	binary.BigEndian.PutUint32(s.sum[:], sum)
 	s.sums = crc64.Update(s.sums, crc64Table, s.sum[:])
 	if _, err = s.w.Write(s.sum[:]); err == nil {
 		_, err = s.w.Write(data)

@@ -26,7 +26,7 @@
 //
 // The package must not know of queues or logs, and of records only their length and attributes.
 // Start reading at store.go. segment.go has the format of the files, compact.go chooses those to
-// write again, damage.go and salvage.go deal with damaged ones, and transfer.go finds the records
+// write again, damage.go and salvage.go deal with damaged ones, and transfer.go and patch.go send the records
 // that another node lacks.
 package body
 

@@ -1,7 +1,6 @@
 package body
 
 import (
-	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -11,8 +10,6 @@ import (
 	"hash/crc32"
 	"io"
 	"slices"
-
-	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // Each node cuts its files at other entries, so two nodes share records, but seldom a file. A sender
@@ -20,13 +17,12 @@ import (
 // records of their range, and new ones for the ranges in between. A record counts as present only if
 // the receiver has verified it, and its ID and checksum equal the sender's.
 //
-// A new file is sent whole, or as a patch. A patch is a sequence of records, of which those with
-// the length 0 are taken from a file of the receiver, the base:
+// A new file is sent whole, or as a patch (patch.go). A record that no node can send does not keep the
+// receiver from following: it is sent as lost, and the receiver's file is damaged there until it is mended.
 //
-//	| index uvarint | position uvarint | length uvarint | record |
+// The receiver lists the intact records of a file like this, with the index as in a patch:
 //
-// The index is the difference to the previous record's. The receiver lists the intact records of a
-// file in the same way, with a CRC32C u32 in place of length and record.
+//	| index uvarint | position uvarint | CRC32C u32 |
 
 // Shipment is a file that a receiver needs for a snapshot.
 type Shipment struct {
@@ -35,6 +31,7 @@ type Shipment struct {
 	Sent  int64  // bytes of Content; 0: the receiver has the file
 	Patch bool   // Content is a patch
 	Base  string // of the patch, or ""
+	Lost  bool   // it lacks records that no node could send. Without Content, it lacks all, and there is no file
 
 	Content io.Reader
 }
@@ -129,6 +126,9 @@ func (v *View) planNew(ctx context.Context, plan []Shipment, from, until uint64)
 			continue
 		}
 		p, _, lacks, err := v.patch(ctx, max(from, x.first), min(until, x.last), listing{})
+		if lost := (*LostError)(nil); errors.As(err, &lost) && x.standIn != nil {
+			p, lacks, err = Shipment{Name: standInName(max(from, x.first), min(until, x.last)), Lost: true}, 1, nil
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -137,139 +137,6 @@ func (v *View) planNew(ctx context.Context, plan []Shipment, from, until uint64)
 		}
 	}
 	return plan, nil
-}
-
-// patch reads the live records of a range, and returns the patch for a receiver that has the listed
-// ones. It also counts the records that the receiver has and lacks.
-func (v *View) patch(ctx context.Context, from, until uint64, theirs listing) (p Shipment, has, lacks int, _ error) {
-	w, err := newSegmentWriter(io.Discard, segmentMagic)
-	if err = cmp.Or(err, ctx.Err()); err != nil {
-		return p, 0, 0, err
-	}
-	var present []bool
-	var encoder patchEncoder
-	s := v.scan(from, until)
-	for e, ok := s.next(); ok; e, ok = s.next() {
-		data, err := s.load(&e)
-		if err == nil {
-			err = w.add(e.index, e.position, data)
-		}
-		if err != nil {
-			return p, 0, 0, err
-		}
-		found := theirs.has(e.id(), binary.BigEndian.Uint32(w.sum[:]))
-		if present = append(present, found); found {
-			has, data = has+1, nil
-		}
-		p.Sent += int64(len(encoder.head(e.id(), len(data))) + len(data))
-	}
-	if len(present) == 0 {
-		return p, 0, 0, nil
-	}
-	g, err := w.finish()
-	if err != nil {
-		return p, 0, 0, err
-	}
-	p.Name, p.Size, p.Patch, p.Content = g.name, g.size, true, patchReader(v.scan(from, until), present)
-	return p, has, len(present) - has, nil
-}
-
-// patchEncoder encodes the IDs of a patch or a list.
-type patchEncoder struct {
-	index uint64
-	b     []byte
-}
-
-func (p *patchEncoder) id(dst []byte, id ID) []byte {
-	dst = binary.AppendUvarint(binary.AppendUvarint(dst, id.Index-p.index), uint64(id.Position))
-	p.index = id.Index
-	return dst
-}
-
-// head returns the bytes before a record. They are valid until the next call.
-func (p *patchEncoder) head(id ID, length int) []byte {
-	p.b = binary.AppendUvarint(p.id(p.b[:0], id), uint64(length))
-	return p.b
-}
-
-// patchReader returns a patch with the records of a scan, except those that are present.
-func patchReader(s *scan, present []bool) io.Reader {
-	var encoder patchEncoder
-	return &pieces{next: func() (_ [][]byte, err error) {
-		e, ok := s.next()
-		if !ok {
-			s = &scan{} // frees its buffers while the other files are sent
-			return nil, io.EOF
-		}
-		var data []byte
-		if !present[0] {
-			if data, err = s.load(&e); err != nil {
-				return nil, err
-			}
-		}
-		present = present[1:]
-		return [][]byte{encoder.head(e.id(), len(data)), data}, nil
-	}}
-}
-
-var errPatch = errors.New("invalid list of records")
-
-// readID reads the ID that follows another one.
-func readID(in io.ByteReader, before ID) (ID, error) {
-	index, err := binary.ReadUvarint(in)
-	if err != nil {
-		return ID{}, err
-	}
-	position, err := binary.ReadUvarint(in)
-	id := ID{before.Index + index, uint32(position)}
-	if err != nil || index >= moveAll || id.Index >= moveAll || uint64(id.Position) != position || id.Index == 0 || id.Compare(before) <= 0 {
-		return id, fmt.Errorf("%w: after %v", errPatch, before)
-	}
-	return id, nil
-}
-
-// ApplyPatch writes the file that a patch describes. It gives the file its name only if the content
-// is that of the name.
-func ApplyPatch(files Files, patch io.Reader, name, base string) error {
-	var old *Segment
-	var err error
-	if base != "" {
-		if old, err = OpenDamaged(files, base); err != nil {
-			return err
-		}
-		old.mender = nil // it may not belong to the state
-	}
-	in, ahead := bufio.NewReader(patch), newReadAhead()
-	_, err = writeSegment(files, segmentMagic, name, func(w *segmentWriter) error {
-		var buffer []byte
-		for id := (ID{}); ; {
-			if id, err = readID(in, id); errors.Is(err, io.EOF) {
-				return nil
-			} else if err != nil {
-				return err
-			}
-			length, err := binary.ReadUvarint(in)
-			if err != nil || length > record.Max || length == 0 && old == nil {
-				return fmt.Errorf("%w: length of %v", errPatch, id)
-			}
-			buffer = slices.Grow(buffer[:0], int(length))[:length]
-			data := buffer
-			if length > 0 {
-				_, err = io.ReadFull(in, data)
-			} else if e, _, ok := old.find(id.Index, id.Position); ok {
-				data, err = old.loadOwn(ahead, e.offset, e.length)
-			} else {
-				err = fmt.Errorf("body %v is not in %s: %w", id, base, ErrMissing)
-			}
-			if err == nil {
-				err = w.add(id.Index, id.Position, data)
-			}
-			if err != nil {
-				return err
-			}
-		}
-	})
-	return err
 }
 
 // Limits of one call of ListIntact.
@@ -342,10 +209,13 @@ func readLists(lists [][]byte) (l listing, _ error) {
 	return l, nil
 }
 
-// has reports whether a record is listed. The IDs of the calls must ascend.
-func (l *listing) has(id ID, sum uint32) bool {
+// sum returns the checksum of a record, if it is listed. The IDs of the calls must ascend.
+func (l *listing) sum(id ID) (_ uint32, listed bool) {
 	for len(l.records) > 0 && l.records[0].Compare(id) < 0 {
 		l.records = l.records[1:]
 	}
-	return len(l.records) > 0 && l.records[0] == listed{id, sum}
+	if len(l.records) == 0 || l.records[0].ID != id {
+		return 0, false
+	}
+	return l.records[0].sum, true
 }

@@ -129,6 +129,26 @@ func TestFilesOfTheReceiverEndWithTheSnapshot(t *testing.T) {
 	require.LessOrEqual(t, segments[len(segments)-1].last, end)
 }
 
+// The sender's record is damaged, and no other node runs.
+func TestLostRecordIsSentAsLost(t *testing.T) {
+	for _, receiverHasIt := range []bool{false, true} {
+		b, g := newBacklog(t, 1, 30, false)
+		var receiver MemoryFiles
+		if receiverHasIt {
+			b.cutInto(&receiver, b.last)
+		}
+		b.files.Change(g.name, func(content []byte) []byte { content[segmentHead+sumBytes+1]++; return content })
+		g.Check(func(ID, int, error) bool { return true })
+		segments, _ := send(t, b.store.View(), &receiver, -1)
+		b.restoreWith(OpenSegment, &receiver, segments)
+		lost, err := b.store.View().Unreadable(func(int) error { return nil })
+		require.NoError(t, err)
+		require.Len(t, lost, map[bool]int{false: 1, true: 0}[receiverHasIt])
+		b.restoreWith(OpenSegment, &mendedFiles{MemoryFiles: &receiver, model: b.model}, segments)
+		b.check()
+	}
+}
+
 // The files of another cluster have other records under the same IDs.
 func TestRecordWithAnotherChecksumIsSent(t *testing.T) {
 	save := func(files *MemoryFiles, texts ...string) *View {
@@ -173,7 +193,8 @@ func TestLongFileIsListedInPieces(t *testing.T) {
 // A patch of any content is refused, or gives the file of its name. Lists never panic.
 func FuzzPatch(f *testing.F) {
 	name, whole := sample(f)
-	f.Add(append(bytes.Repeat([]byte{1, 0, 0}, 69), 1, 0, 0))
+	f.Add(bytes.Repeat([]byte{1, 0, byte(fromBase)}, 70))
+	f.Add([]byte{1, 0, byte(fromNobody), 0, 20})
 	f.Add([]byte{1, 1, 0, 1, 2, 3, 4})
 	f.Fuzz(func(t *testing.T, patch []byte) {
 		files := &MemoryFiles{files: map[string]*memoryContent{name: {data: whole}}}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -86,6 +87,8 @@ func (a *app) printCluster(info client.ClusterInfo) error {
 func redundancy(g client.GroupInfo) string {
 	text := fmt.Sprintf("%d of %d voters healthy: ", g.HealthyVoters, g.Voters)
 	switch {
+	case g.HealthyVoters <= g.Voters/2 && g.Leader != "" && slices.ContainsFunc(g.Members, func(m client.MemberInfo) bool { return m.Voter && m.Unfit != "" }):
+		return text + "the cluster has a leader, but no node may be stopped: see below"
 	case g.HealthyVoters <= g.Voters/2:
 		return text + "no majority, no writes"
 	case g.FailureTolerance == 0:

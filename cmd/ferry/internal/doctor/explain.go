@@ -181,7 +181,7 @@ func (g *group) effect(kind string, alone bool) Effect {
 	case kind == "bodies" && g.mends && !g.loses:
 		return Effect{"No data is lost: the directory of the file follows from its other contents.", "The node writes the file again.", "Start the node. Check the disk if this happens again."}
 	case kind == "bodies" && g.mends && alone:
-		return Effect{"", "The node starts and delivers all other messages, but not those in this file.",
+		return Effect{"", "The node starts and delivers all other messages, but not those in this file. If one of them was deleted or moved since the last snapshot, it ends instead.",
 			"Copy the folder. Put the file back if you have a copy of it. If not, `ferry cluster recover` lists the lost messages and deletes them permanently."}
 	case kind == "bodies" && g.mends:
 		return Effect{"", "The node keeps its log and its vote, and gets the messages of this file from another node.", "Start the node while the other nodes run. Check the disk if this happens again."}

@@ -1,0 +1,235 @@
+package body
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// A patch describes a new file to a receiver, record by record. It may name a file that the receiver
+// has, the base:
+//
+//	| index uvarint | position uvarint | source u8 | …
+//
+//	fromBase:   nothing more
+//	fromPatch:  | length uvarint | record |
+//	fromNobody: | length uvarint | attributes | length of the record uvarint |
+//
+// The index is the difference to the previous record's.
+
+// source is where a record of a patch comes from.
+type source byte
+
+const (
+	fromBase source = iota
+	fromPatch
+	fromNobody
+)
+
+// patch reads the live records of a range, and returns the patch for a receiver that has the listed
+// ones. It also counts the records that the receiver has and lacks.
+func (v *View) patch(ctx context.Context, from, until uint64, theirs listing) (p Shipment, has, lacks int, _ error) {
+	w, err := newSegmentWriter(io.Discard, segmentMagic)
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return p, 0, 0, err
+	}
+	var sources []source
+	var encoder patchEncoder
+	s := v.scan(from, until)
+	for e, ok := s.next(); ok; e, ok = s.next() {
+		from, data, err := choose(s, &e, &theirs, w)
+		if err != nil {
+			return p, 0, 0, err
+		}
+		if sources = append(sources, from); from == fromBase {
+			has++
+		}
+		p.Lost = p.Lost || from == fromNobody
+		p.Sent += int64(len(encoder.head(s, &e, from, len(data))) + len(data))
+	}
+	if len(sources) == 0 {
+		return p, 0, 0, nil
+	}
+	g, err := w.finish()
+	if err != nil {
+		return p, 0, 0, err
+	}
+	p.Name, p.Size, p.Patch, p.Content = g.name, g.size, true, patchReader(v.scan(from, until), sources)
+	return p, has, len(sources) - has, nil
+}
+
+// choose adds the current record of a scan to w, as the receiver will write it. It returns the source,
+// and the record if the patch must have it.
+func choose(s *scan, e *entry, theirs *listing, w *segmentWriter) (source, []byte, error) {
+	x := s.segments[0]
+	sum, listed := theirs.sum(e.id())
+	data, err := s.load(e)
+	if err == nil {
+		if listed && sum == crc32.Checksum(data, castagnoli) {
+			return fromBase, nil, w.add(e.index, e.position, data)
+		}
+		return fromPatch, data, w.add(e.index, e.position, data)
+	}
+	if !errors.Is(err, ErrSegment) || x.standIn != nil {
+		return 0, nil, err
+	}
+	if !listed {
+		return fromNobody, nil, w.addLost(e.id(), e.length, x.attributesAt(*e))
+	}
+	// The receiver may have the last intact copy, which must not be given up. Mostly either the record
+	// or its checksum is still right here, and proves that.
+	b := make([]byte, sumBytes+e.length)
+	if x.read(b, int64(e.offset)) != nil || sum != binary.BigEndian.Uint32(b) && sum != crc32.Checksum(b[sumBytes:], castagnoli) {
+		return 0, nil, err
+	}
+	return fromBase, nil, w.writeSummed(e.index, e.position, b[sumBytes:], x.attributesAt(*e), sum)
+}
+
+// patchEncoder encodes the IDs of a patch or a list.
+type patchEncoder struct {
+	index uint64
+	b     []byte
+}
+
+func (p *patchEncoder) id(dst []byte, id ID) []byte {
+	dst = binary.AppendUvarint(binary.AppendUvarint(dst, id.Index-p.index), uint64(id.Position))
+	p.index = id.Index
+	return dst
+}
+
+// head returns the bytes for the current record of a scan, without the record itself. They are valid
+// until the next call.
+func (p *patchEncoder) head(s *scan, e *entry, from source, length int) []byte {
+	p.b = append(p.id(p.b[:0], e.id()), byte(from))
+	switch from {
+	case fromPatch:
+		p.b = binary.AppendUvarint(p.b, uint64(length))
+	case fromNobody:
+		attributes := s.segments[0].attributesAt(*e)
+		p.b = append(binary.AppendUvarint(p.b, uint64(len(attributes))), attributes...)
+		p.b = binary.AppendUvarint(p.b, uint64(e.length))
+	}
+	return p.b
+}
+
+// patchReader returns a patch with the records of a scan.
+func patchReader(s *scan, sources []source) io.Reader {
+	var encoder patchEncoder
+	return &pieces{next: func() (_ [][]byte, err error) {
+		e, ok := s.next()
+		if !ok {
+			s = &scan{} // frees its buffers while the other files are sent
+			return nil, io.EOF
+		}
+		var data []byte
+		from := sources[0]
+		if sources = sources[1:]; from == fromPatch {
+			if data, err = s.load(&e); err != nil {
+				return nil, err
+			}
+		}
+		return [][]byte{encoder.head(s, &e, from, len(data)), data}, nil
+	}}
+}
+
+var errPatch = errors.New("invalid list of records")
+
+// readID reads the ID that follows another one.
+func readID(in io.ByteReader, before ID) (ID, error) {
+	index, err := binary.ReadUvarint(in)
+	if err != nil {
+		return ID{}, err
+	}
+	position, err := binary.ReadUvarint(in)
+	id := ID{before.Index + index, uint32(position)}
+	if err != nil || index >= moveAll || id.Index >= moveAll || uint64(id.Position) != position || id.Index == 0 || id.Compare(before) <= 0 {
+		return id, fmt.Errorf("%w: after %v", errPatch, before)
+	}
+	return id, nil
+}
+
+// ApplyPatch writes the file that a patch describes. It gives the file its name only if the content
+// is that of the name.
+func ApplyPatch(files Files, patch io.Reader, name, base string) (err error) {
+	d := patchDecoder{in: bufio.NewReader(patch), ahead: newReadAhead()}
+	if base != "" {
+		if d.base, err = OpenDamaged(files, base); err != nil {
+			return err
+		}
+		d.base.mender = nil // it may not belong to the state
+	}
+	_, err = writeSegment(files, segmentMagic, name, func(w *segmentWriter) (err error) {
+		for id := (ID{}); ; {
+			if id, err = readID(d.in, id); errors.Is(err, io.EOF) {
+				return nil
+			}
+			if err == nil {
+				err = d.copy(w, id)
+			}
+			if err != nil {
+				return fmt.Errorf("record %v of the patch: %w", id, err)
+			}
+		}
+	})
+	return err
+}
+
+type patchDecoder struct {
+	in     *bufio.Reader
+	base   *Segment // nil: there is none
+	ahead  readAhead
+	buffer []byte
+}
+
+// copy reads the rest of a record, and writes it.
+func (d *patchDecoder) copy(w *segmentWriter, id ID) error {
+	from, err := d.in.ReadByte()
+	if err != nil {
+		return err
+	}
+	var data []byte
+	switch {
+	case source(from) == fromPatch:
+		data, err = d.bytes(record.Max)
+	case source(from) == fromNobody:
+		if data, err = d.bytes(record.AttributesMax); err != nil {
+			return err
+		}
+		length, err := binary.ReadUvarint(d.in)
+		if err != nil || length > record.Max {
+			return errPatch
+		}
+		return w.addLost(id, uint32(length), data)
+	case source(from) == fromBase && d.base != nil:
+		e, _, ok := d.base.find(id.Index, id.Position)
+		if !ok {
+			return ErrMissing
+		}
+		data, err = d.base.loadOwn(d.ahead, e.offset, e.length)
+	default:
+		return errPatch
+	}
+	if err != nil {
+		return err
+	}
+	return w.add(id.Index, id.Position, data)
+}
+
+// bytes reads a length and as many bytes. They are valid until the next call.
+func (d *patchDecoder) bytes(most uint64) ([]byte, error) {
+	length, err := binary.ReadUvarint(d.in)
+	if err != nil || length > most {
+		return nil, errPatch
+	}
+	d.buffer = slices.Grow(d.buffer[:0], int(length))[:length]
+	_, err = io.ReadFull(d.in, d.buffer)
+	return d.buffer, err
+}
