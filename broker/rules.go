@@ -182,9 +182,8 @@ func (b *Broker) withholdsContents(q *transport.Query) bool {
 // compareForControl compares the rules before a control. Admin.Control would wait for a leader, and
 // that leader may know that the user has lost the right. So the control waits here instead.
 func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) error {
-	var next transport.BackupRead
-	if m.Kind == transport.ControlBackup && next.Decode(m.Body) == nil && next.Offset > 0 {
-		return nil // a backup that has begun needs no leader
+	if needsNoLeader(m) {
+		return nil
 	}
 	for {
 		err := b.compareRules(ctx)
@@ -197,6 +196,20 @@ func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) er
 			return err
 		}
 	}
+}
+
+// needsNoLeader reports whether a control continues a backup, or asks for the result of a restore. No
+// leader is announced while the followers get a restored backup, which may take long.
+func needsNoLeader(m *transport.Control) bool {
+	var read transport.BackupRead
+	var write transport.RestoreWrite
+	switch m.Kind {
+	case transport.ControlBackup:
+		return read.Decode(m.Body) == nil && read.Offset > 0
+	case transport.ControlRestore:
+		return write.Decode(m.Body) == nil && write.Offset > 0 && len(write.Data) == 0
+	}
+	return false
 }
 
 // watchLeader compares revisions with the leader regularly. Without a leader, other nodes may know of

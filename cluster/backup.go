@@ -211,7 +211,7 @@ func (b *sentBackup) serve(ctx context.Context, request []byte) (reply []byte, o
 	if q.Offset == transport.BackupStop {
 		return transport.Marshal(&transport.BackupPiece{}), true, nil
 	}
-	if made, err := waitFor(ctx, b.made, copyWait); !made {
+	if made, err := waitFor(ctx, b.made); !made {
 		return transport.Marshal(&transport.BackupPiece{}), false, err
 	}
 	if b.err != nil {

@@ -139,9 +139,9 @@ func (n *Node) onCopy(ctx context.Context, r *replica, c transport.Control) ([]b
 	return x.serve(ctx, c.Body)
 }
 
-// waitFor waits until done is closed, for some time at most.
-func waitFor(ctx context.Context, done <-chan struct{}, most time.Duration) (closed bool, err error) {
-	wait := time.NewTimer(most)
+// waitFor waits until done is closed, for copyWait at most.
+func waitFor(ctx context.Context, done <-chan struct{}) (closed bool, err error) {
+	wait := time.NewTimer(copyWait)
 	defer wait.Stop()
 	select {
 	case <-done:

@@ -85,11 +85,6 @@ func checkOtherDisks(g *Group, size uint64) (err error) {
 	return err
 }
 
-// resultWait is how long a request waits for the result of a restore. No leader is announced while
-// the followers get the backup, so the client soon moves on to another node, and would never get a
-// later answer.
-const resultWait = 100 * time.Millisecond
-
 // serve takes a piece of the backup.
 func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error) {
 	var q transport.RestoreWrite
@@ -102,7 +97,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 		err = b.in.put(ctx, q.Offset, q.Data)
 	} else {
 		signal(b.asked)
-		reply.Done, err = waitFor(ctx, b.done, resultWait)
+		reply.Done, err = waitFor(ctx, b.done)
 	}
 	select {
 	case <-b.done:
