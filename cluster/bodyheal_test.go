@@ -68,6 +68,16 @@ func (b *backlog) intact(h *host) bool {
 	return h.Unfit() == nil
 }
 
+// awaitBacklog waits until a node has all messages, and reads them once.
+func (b *backlog) awaitBacklog(h *host) {
+	b.t.Helper()
+	eventually(b.t, "the node has the backlog", func() (has bool) {
+		h.Group(0).View(func(s *fsm.View) { has = s.Bodies().Len() == uint64(b.sent) })
+		return has
+	})
+	require.Empty(b.t, b.missing(h))
+}
+
 // requireAlone requires that a node has all messages after a restart without the others, with its ID.
 func (b *backlog) requireAlone(h *host) {
 	b.t.Helper()
@@ -200,7 +210,8 @@ func TestFollowerOfAnIdleClusterIsMended(t *testing.T) {
 		b.stop(far)
 		missingFile(b.snaps(far), name)
 		b.start(far)
-		eventually(t, "the node is mended", func() bool { return b.intact(far) })
+		eventually(t, "the node is mended", func() bool { return far.Unfit() == nil })
+		require.True(t, b.intact(far))
 	})
 }
 
@@ -220,7 +231,7 @@ func TestEntryWaitsForItsAttributes(t *testing.T) {
 		eventually(t, "the node has the leader's state", func() bool {
 			own, _ := far.Group(0).fsm.digests.last()
 			want, _ := l.Group(0).fsm.digests.last()
-			return own == want && b.intact(far)
+			return own == want && far.Unfit() == nil
 		})
 		require.Zero(t, far.wiped)
 	})
@@ -336,7 +347,9 @@ func TestLostRecordDoesNotStopTheCluster(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, b.missing(far) != "", far.Unfit() != nil, "it is unfit if it lacks a message")
 		b.start(intact)
-		eventually(t, "both are mended", func() bool { return b.missing(far)+b.missing(l) == "" && b.intact(far) && b.intact(l) })
+		eventually(t, "both are mended", func() bool { return far.Unfit() == nil && l.Unfit() == nil })
+		require.Empty(t, b.missing(far)+b.missing(l))
+		require.True(t, b.intact(far) && b.intact(l))
 		b.requireAlone(far)
 	})
 }
@@ -447,7 +460,7 @@ func TestStartsLeaveNoFilesBehind(t *testing.T) {
 		for range 5 {
 			b.stop(h)
 			b.start(h)
-			eventually(t, "the node has the backlog", func() bool { return b.missing(h) == "" })
+			b.awaitBacklog(h)
 			time.Sleep(time.Second)
 			_, size := b.bodyFilesOf(h)
 			require.Less(t, size, int64(1200<<10))
@@ -509,7 +522,7 @@ func TestReturningNodeGetsOnlyWhatItLacks(t *testing.T) {
 		defer b.close()
 		written.Store(0)
 		b.start(far)
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		b.awaitBacklog(far)
 		require.Less(t, written.Load(), int64(600<<10))
 		b.requireAlone(far)
 	})
@@ -528,7 +541,7 @@ func TestRebuiltNodeUsesItsFiles(t *testing.T) {
 		written.Store(0)
 		b.start(far)
 		time.Sleep(2 * time.Minute) // the leader replaces the old server
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		b.awaitBacklog(far)
 		require.Less(t, written.Load(), patched+600<<10)
 		b.requireAlone(far)
 	})
@@ -548,7 +561,7 @@ func TestRebuiltNodeThatWasAheadOfTheSnapshot(t *testing.T) {
 		far.meta, far.log, far.snaps.(*memorySnapshots).snaps = &MemoryMeta{}, raft.NewInmemStore(), nil
 		require.NoError(t, l.Group(0).raft.RemoveServer(raftID(removed), 0, 0).Error())
 		b.start(far)
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		b.awaitBacklog(far)
 	})
 }
 
@@ -566,7 +579,8 @@ func TestNodeWithoutRoomSaysSoAndWaits(t *testing.T) {
 		require.ErrorIs(t, far.Unfit(), errNoRoom)
 		require.Equal(t, had, disk.used())
 		disk.size.Store(had + 800<<10)
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" && far.Unfit() == nil })
+		b.awaitBacklog(far)
+		eventually(t, "the node is fit", func() bool { return far.Unfit() == nil })
 	})
 }
 
@@ -582,7 +596,7 @@ func TestOldNodeGetsWholeFiles(t *testing.T) {
 			far.peers.Handle(kind, nil)
 		}
 		b.network.HealAll()
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		b.awaitBacklog(far)
 		require.Equal(t, b.leader().Group(0).keeper.stateFiles(), far.Group(0).keeper.stateFiles())
 	})
 }
@@ -600,6 +614,6 @@ func TestNewNodeRemovesUselessFilesForRoom(t *testing.T) {
 		disk.size.Store(6 << 20)
 		b.start(far)
 		time.Sleep(2 * time.Minute) // the leader replaces the old server
-		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
+		b.awaitBacklog(far)
 	})
 }
