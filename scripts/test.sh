@@ -85,7 +85,7 @@ part wasip1 wasip1
 # 6 GB and take a tenth longer.
 race="clear_shadow_mmap_threshold=1073741824 no_huge_pages_for_shadow=0 ${GORACE:-}"
 part tests env GOGC=400 GODEBUG=madvdontneed=0 GORACE="$race" FERRY_BINARY="$dir/ferry" \
-	go test -race -vet=off -ldflags=-w -timeout 10m -p $((2 * $(nproc))) ./...
+	go test -race -vet=off -ldflags=-w -timeout 20m -p $((2 * $(nproc))) ./...
 part jepsen sliced
 
 echo

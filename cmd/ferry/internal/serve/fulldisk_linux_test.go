@@ -96,8 +96,10 @@ func (s *smallCluster) publish(count int) (confirmed int64, failed error) {
 	return confirmed, failed
 }
 
-// publishUntilAlarm returns the number of confirmed messages.
-func (s *smallCluster) publishUntilAlarm() (confirmed int64) {
+// publishUntilAlarm returns the number of stored messages. On a busy machine, some are stored but not
+// confirmed in time.
+func (s *smallCluster) publishUntilAlarm() int64 {
+	var confirmed int64
 	s.until("the disk alarm", func() bool {
 		for {
 			n, err := s.publish(64)
@@ -106,10 +108,13 @@ func (s *smallCluster) publishUntilAlarm() (confirmed int64) {
 			}
 		}
 	})
-	return confirmed
+	info, err := s.conn.Queue(s.Context(), "q")
+	require.NoError(s, err)
+	require.GreaterOrEqual(s, int64(info.Ready), confirmed)
+	return int64(info.Ready)
 }
 
-func (s *smallCluster) drain(confirmed int64) {
+func (s *smallCluster) drain(stored int64) {
 	var got atomic.Int64
 	var seen sync.Map
 	c, err := s.conn.Consume(s.Context(), "q", func(_ context.Context, d *client.Delivery) error {
@@ -119,7 +124,7 @@ func (s *smallCluster) drain(confirmed int64) {
 		return nil
 	})
 	require.NoError(s, err)
-	s.until("all messages are consumed", func() bool { return got.Load() >= confirmed })
+	s.until("all messages are consumed", func() bool { return got.Load() >= stored })
 	s.until("publishing works again", func() bool { _, err := s.publish(1); return err == nil })
 	require.NoError(s, c.Stop(s.Context()))
 }
@@ -143,8 +148,8 @@ func TestFullDiskIsDrained(t *testing.T) {
 			s.until("n1 leads", func() bool {
 				return len(x.disks) == 1 || s.conn.TransferLeader(t.Context(), "n1") == nil
 			})
-			confirmed := s.publishUntilAlarm()
-			require.Greater(t, confirmed, int64(500))
+			stored := s.publishUntilAlarm()
+			require.Greater(t, stored, int64(500))
 			s.stop()
 			for _, c := range s.confs {
 				free, total, err := diskspace.Of(c.Data)
@@ -153,7 +158,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 				smalldisk.Fill(t, filepath.Dir(c.Data))
 			}
 			s.start()
-			s.drain(confirmed)
+			s.drain(stored)
 		})
 	}
 }
