@@ -69,6 +69,23 @@ func TestLogIsTrimmedDuringTheAlarmAndWhenQuiet(t *testing.T) {
 	})
 }
 
+func TestLongTrailingLogStaysWithoutTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disks := newSmallDisks()
+		disks.logBytes.Store(trimLogBytes + 1)
+		b, l := newBacklog(t, 1500, func(name string, o *NodeOptions) {
+			disks.tweak(name, o)
+			o.Group.TrailingBytes = 2 * defaultTrailingBytes
+		})
+		defer b.close()
+		time.Sleep(2 * trimQuiet)
+		require.Greater(t, logLength(t, l), uint64(150))
+		disks.alarm[l.name].Store(true)
+		time.Sleep(3 * trimLook)
+		require.EqualValues(t, trailingEntriesMin, logLength(t, l))
+	})
+}
+
 func TestLeaderKnowsWhenItsMajorityHasNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := newSmallDisks()

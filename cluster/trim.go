@@ -61,7 +61,8 @@ func (t *trimmer) look(now time.Time) error {
 	_, sending := g.sent.oldest(now)
 	quiet := now.Sub(t.quietSince) >= trimQuiet && !sending
 	// A follower with a full disk takes no more entries, but can take the snapshot after a drain.
-	wanted := outdated || g.space.anyFull.Load() || g.opts.Stores.LogBytes() > trimLogBytes
+	asked := g.opts.TrailingBytes > defaultTrailingBytes // the operator wants a long log
+	wanted := g.space.anyFull.Load() || !asked && (outdated || g.opts.Stores.LogBytes() > trimLogBytes)
 	if !pressed && !(quiet && wanted) {
 		return nil
 	}
