@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"maps"
 	"slices"
@@ -177,6 +178,11 @@ func TestNodesStartWithDamagedFiles(t *testing.T) {
 		b.onlyInFiles()
 		two := b.others(l)
 		names := []string{b.fileWith(two[0], 10), b.fileWith(two[1], 900)}
+		first, errFirst := body.OpenSegment(b.snaps(two[0]), names[0])
+		second, errSecond := body.OpenSegment(b.snaps(two[1]), names[1])
+		require.NoError(t, errors.Join(errFirst, errSecond))
+		overlap := first.Range().Until >= second.Range().From
+		t.Log("the damaged files overlap:", overlap)
 		for _, h := range b.hosts {
 			b.stop(h)
 		}
@@ -190,6 +196,9 @@ func TestNodesStartWithDamagedFiles(t *testing.T) {
 		}
 		b.start(two[1])
 		b.publish(10)
+		if overlap { // the cuts depend on timing, and then only the third node has some of the messages
+			b.start(l)
+		}
 		time.Sleep(2 * checkPauseMin)
 		require.True(t, b.intact(two[0]) && b.intact(two[1]))
 		for _, h := range two {
