@@ -4,19 +4,23 @@ import "sync/atomic"
 
 // Messages are mostly delivered in their order, so one read of a part of a file serves many
 // deliveries. But a file also has the messages of other queues. So a part is read whole only when a
-// third of it was read record by record, or two thirds of the part before it were used. Then at most
-// four bytes are read for each one that is used.
+// third of it was read record by record, or when the file has the credit for it. Each byte that is
+// used from a part in memory earns four bytes of credit. Then at most four bytes are read for each
+// one that is used, however many consumers share the messages.
 const (
 	partBytes = 128 << 10
 	partsKept = 16 // for the deliveries from all files together
+
+	creditFactor = 4
+	creditMax    = partsKept * partBytes // so that reading ahead stops soon when it no longer pays
 )
 
 // part is a part of a segment in memory.
 type part struct {
-	segment uint64 // its id
-	number  uint64 // its offset, in parts
-	data    []byte // nil: only single records were read from it so far
-	used    atomic.Int64
+	segment uint64       // its id
+	number  uint64       // its offset, in parts
+	data    []byte       // nil: only single records were read from it so far
+	used    atomic.Int64 // bytes of those single records
 }
 
 // readAhead has the parts that were read last.
@@ -54,21 +58,34 @@ func (a readAhead) read(g *Segment, from uint64, size int) []byte {
 		p = &part{segment: g.id, number: number}
 		a.slot(g, number).Store(p)
 	}
-	used := p.used.Add(int64(size))
 	if p.data == nil {
-		before := a.find(g, number-1)
-		if 3*used < partBytes && (before == nil || 3*before.used.Load() < 2*partBytes) {
+		if !g.credit.spend() && 3*p.used.Add(int64(size)) < partBytes {
 			return nil
 		}
 		p = &part{segment: g.id, number: number, data: make([]byte, min(partBytes, uint64(g.size)-number*partBytes))}
 		if g.read(p.data, int64(number*partBytes)) != nil {
 			return nil // perhaps only another record is damaged
 		}
-		p.used.Store(used)
 		a.slot(g, number).Store(p)
 	}
 	if at+size > len(p.data) {
 		return nil
 	}
+	g.credit.earn(size)
 	return p.data[at : at+size : at+size]
+}
+
+// readCredit is the number of bytes of a file that may be read ahead.
+type readCredit struct{ bytes atomic.Int64 }
+
+func (c *readCredit) earn(used int) {
+	if c.bytes.Load() < creditMax {
+		c.bytes.Add(creditFactor * int64(used))
+	}
+}
+
+// spend takes the credit for one part, and reports whether there was enough.
+func (c *readCredit) spend() bool {
+	have := c.bytes.Load()
+	return have >= partBytes && c.bytes.CompareAndSwap(have, have-partBytes)
 }

@@ -83,6 +83,31 @@ func TestDeliveriesReadAtMostFourTimesTheirBytes(t *testing.T) {
 	}
 }
 
+// Consumers of one queue get its messages in turn, and each reads its share at its own time.
+func TestConsumersThatShareAQueueReadAhead(t *testing.T) {
+	const records, consumers, window = 40_000, 4, 4000
+	g, f := largeSegment(t, records)
+	var all []entry
+	for c := g.marks[0]; c.ordinal < g.count; {
+		all = append(all, g.next(&c))
+	}
+	for from := 0; from < records; from += window {
+		for consumer := range consumers {
+			for i := from; i < from+window; i++ {
+				if i/64%consumers != consumer {
+					continue
+				}
+				if _, err := (Ref{segment: g, offset: all[i].offset, length: all[i].length}).Load(); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+	}
+	if f.reads > records/20 {
+		t.Fatalf("%d reads for %d records", f.reads, records)
+	}
+}
+
 func TestUnreadableRecordDoesNotAffectItsNeighbours(t *testing.T) {
 	g, f := largeSegment(t, 300)
 	f.bad = 50_000

@@ -54,6 +54,7 @@ type Segment struct {
 	damage  atomic.Pointer[error] // the first one that was found
 	mender  Mender                // nil: there is no other copy
 	standIn *standIn              // nil: the directory is that of the file
+	credit  readCredit
 	size    int64
 	first   uint64 // index of the first record's entry
 	last    uint64

@@ -81,12 +81,16 @@ type Store struct {
 	turn     int // which near is replaced next
 }
 
-// near is a position in a segment behind a record that was looked up. Most lookups are for the
-// next record: one row of them is for deliveries, another one for acks.
+// near is a position in a segment behind a record that was looked up. Most lookups are for one of
+// the next records: one row of them is for deliveries, another one for acks.
 type near struct {
 	of    *Segment
 	after cursor
 }
+
+// nearSteps is how many records a lookup skips behind a near. The consumers of a queue get its
+// messages in turn, so the acks of each skip those of the others.
+const nearSteps = markEvery / 2
 
 // find returns a record of a segment.
 func (s *Store) find(x *stored, index uint64, position uint32) (entry, bool) {
@@ -96,7 +100,11 @@ func (s *Store) find(x *stored, index uint64, position uint32) (entry, bool) {
 			continue
 		}
 		after := n.after
-		if e := x.next(&after); e.index == index && e.position == position {
+		e := x.next(&after)
+		for e.index == index && e.position < position && position-e.position <= nearSteps && after.ordinal < x.count {
+			e = x.next(&after)
+		}
+		if e.index == index && e.position == position {
 			n.after = after
 			return e, true
 		}
