@@ -40,7 +40,7 @@
 //	remove.go          removes servers, by a command or because their node has a
 //	                   newer one
 //
-// Facts that are not obvious and have caused bugs (docs/decisions.md has the details):
+// Facts that are not obvious and have caused bugs (docs/internals/decisions.md has the details):
 //
 //   - Heartbeats pass through raft's main loop like all other messages. Raft's fast
 //     path for them can write an entry of a deposed leader under a new term.

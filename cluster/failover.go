@@ -29,7 +29,7 @@ import (
 //
 // This agreement replaces raft's pre-vote. The election begins with raft's TimeoutNow
 // message, as in a leadership transfer: there is no pre-vote, and servers vote even if they
-// still know a leader (docs/decisions.md).
+// still know a leader (docs/internals/decisions.md).
 
 const (
 	probesMax         = 10                     // attempts to connect to the leader's port

@@ -17,7 +17,7 @@ import (
 )
 
 // defaultTimeout is the default of the heartbeat and election timeouts and of the
-// leader lease. It is long enough for a busy machine (docs/decisions.md). When the
+// leader lease. It is long enough for a busy machine (docs/internals/decisions.md). When the
 // process of a leader ends, failover.go replaces the leader without waiting for it.
 const defaultTimeout = time.Second
 
@@ -267,7 +267,7 @@ const (
 	trailingEntriesFrom = 4096 // until the average size of an entry is known
 )
 
-// raftConfig returns the configuration of hashicorp/raft. docs/decisions.md has the
+// raftConfig returns the configuration of hashicorp/raft. docs/internals/decisions.md has the
 // reasons.
 func raftConfig(o GroupOptions) *raft.Config {
 	c := raft.DefaultConfig()

@@ -12,7 +12,7 @@ import (
 func TestFunctionsOfArchitecture(t *testing.T) {
 	folders := map[string]string{"client": "../client", "broker": "../broker", "cluster": "../cluster", "store": "../cluster/store", "fsm": "../fsm"}
 	names := map[string]map[string]bool{}
-	functions := regexp.MustCompile("`(client|broker|cluster|store|fsm)\\.([\\w.]+)`").FindAllStringSubmatch(read(t, "architecture.md"), -1)
+	functions := regexp.MustCompile("`(client|broker|cluster|store|fsm)\\.([\\w.]+)`").FindAllStringSubmatch(read(t, "internals/architecture.md"), -1)
 	require.Greater(t, len(functions), 40, "functions were not found")
 	for _, f := range functions {
 		if names[f[1]] == nil {

@@ -27,7 +27,7 @@ var badCases = []string{"**Leader change**", "**Consumer crash**", "**Producer r
 func TestPromisesNameTheirTests(t *testing.T) {
 	tests := map[string]map[string]bool{}
 	rows := 0
-	for name, body := range sections(read(t, "promises.md")) {
+	for name, body := range sections(read(t, "internals/promises.md")) {
 		for line := range strings.Lines(body) {
 			if !strings.HasPrefix(line, "| ") || strings.HasPrefix(line, "| promise |") || strings.HasPrefix(line, "| --- |") {
 				continue
@@ -44,7 +44,7 @@ func TestPromisesNameTheirTests(t *testing.T) {
 
 // TestDecisionsNameTheirTests checks that the tests named in decisions.md exist.
 func TestDecisionsNameTheirTests(t *testing.T) {
-	require.Greater(t, checkProofs(t, read(t, "decisions.md"), map[string]map[string]bool{}), 10)
+	require.Greater(t, checkProofs(t, read(t, "internals/decisions.md"), map[string]map[string]bool{}), 10)
 }
 
 // checkProofs checks that all scripts and tests named in a text exist, and returns
@@ -68,7 +68,7 @@ func checkProofs(t *testing.T, text string, tests map[string]map[string]bool) in
 // promises.md, and that the page stays short enough to be read to its end.
 func TestSemanticsHasItsPromises(t *testing.T) {
 	page := read(t, "semantics.md")
-	promises := sections(read(t, "promises.md"))
+	promises := sections(read(t, "internals/promises.md"))
 	for name := range sections(page) {
 		assert.True(t, name == "When something fails" || promises[name] != "", "promises.md has no section %q", name)
 	}
@@ -88,7 +88,7 @@ func sections(page string) map[string]string {
 // TestEachCauseIsStated checks that the causes of busy and lease_lost in
 // promises.md are those in protocol.md.
 func TestEachCauseIsStated(t *testing.T) {
-	protocol, promises := read(t, "protocol.md"), read(t, "promises.md")
+	protocol, promises := read(t, "protocol.md"), read(t, "internals/promises.md")
 	for code, c := range map[string]struct{ row, name string }{
 		"busy":       {"(?m)^\\| Cause ([^:]*):", "`(\\w+)`"},
 		"lease_lost": {"(?m)^\\| Causes of `lease_lost`: ([^|]*)", "`(\\w+)` \\("},

@@ -66,7 +66,7 @@ func TestEveryBadCaseHasAScript(t *testing.T) {
 // TestPromisesOfBadCases checks that a row of promises.md about a bad case names a
 // part of a script in which that happens, if it names a script at all.
 func TestPromisesOfBadCases(t *testing.T) {
-	text, err := os.ReadFile("../docs/promises.md")
+	text, err := os.ReadFile("../docs/internals/promises.md")
 	if err != nil {
 		t.Fatal(err)
 	}
