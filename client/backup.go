@@ -12,9 +12,9 @@ import (
 )
 
 // Backup writes a consistent copy of everything in the cluster to w, in the format of
-// docs/backup.md. It has every message that was confirmed before the call. Backup calls progress,
-// if it is not nil, with the number of bytes written and the size of the backup; the size is 0
-// while the cluster prepares the backup.
+// docs/internals/backup-format.md. It has every message that was confirmed before the call.
+// Backup calls progress, if it is not nil, with the number of bytes written and the size of the
+// backup; the size is 0 while the cluster prepares the backup.
 //
 // The node of the connection makes the backup. With WithFollowLeader(false) this can be a follower,
 // which leaves the leader more time for other clients. If the node stops, Backup fails with

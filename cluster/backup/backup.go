@@ -1,5 +1,5 @@
 // Package backup has the format of a backup file: the whole state of a cluster at one entry
-// of its log, with all messages. docs/backup.md describes it for other programs.
+// of its log, with all messages. docs/internals/backup-format.md describes it.
 //
 //	| magic "FERRYBAK" | format u16 = 1 | length u32 | header | files | snapshot | SHA-256 |
 //
