@@ -7,7 +7,7 @@
 //	go run ./jepsen/mutants           # all of them
 //	go run ./jepsen/mutants 03 12     # some
 //	go run ./jepsen/mutants -tests    # those for Go tests
-//	go run ./jepsen/mutants -table jepsen/README.md
+//	go run ./jepsen/mutants -table docs/internals/mutants.md
 //
 // It reads the results of a run from its output.
 //
