@@ -15,7 +15,10 @@ import (
 func TestBugsNameTheirTests(t *testing.T) {
 	declaration := regexp.MustCompile(`\nfunc ((?:Test|Fuzz)\w+)\(`)
 	tests := map[string]bool{}
-	require.NoError(t, filepath.WalkDir("..", func(path string, _ fs.DirEntry, err error) error {
+	require.NoError(t, filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && (d.Name() == "build" || d.Name() == ".git") {
+			return fs.SkipDir
+		}
 		if err != nil || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
