@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/logjson"
+	"github.com/ferrymq/ferrymq/internal/logjson"
 )
 
 // Kind of an operation.

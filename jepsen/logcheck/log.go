@@ -10,7 +10,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/logjson"
+	"github.com/ferrymq/ferrymq/internal/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 )
 

@@ -21,7 +21,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/logentry"
+	"github.com/ferrymq/ferrymq/internal/logentry"
 )
 
 // Options select a log and a part of it.

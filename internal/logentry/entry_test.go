@@ -7,8 +7,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/logjson"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/logjson"
 )
 
 // fenced is an entry that was meant for term 6.
