@@ -1,74 +1,20 @@
 package broker
 
 import (
+	"cmp"
 	"context"
-	"log/slog"
-	"strings"
-	"sync"
-	"time"
+	"errors"
+	"fmt"
 
-	"github.com/prometheus/client_golang/prometheus"
-
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-const (
-	auditQueueMax    = 1 << 16          // lines that wait to be written; more are lost, and counted
-	auditTextMax     = 1024             // bytes of a name or detail
-	auditWindow      = 10 * time.Second // in which equal refusals are counted
-	auditRefusalsMax = 32               // different refusals of a user in a window; the others share a line
-)
-
-// AuditEvent is a line of the audit log. It must not contain secrets or contents of messages.
-type AuditEvent struct {
-	User    string
-	Address string
-	Door    Door
-	Op      string
-	Name    string // of a queue, topic, node or user
-	Detail  string
-	Code    api.Code
-}
-
-// isRefusal reports whether nothing was done, and a client may cause the event again and again.
-func (e *AuditEvent) isRefusal() bool {
-	return e.Code == api.CodeDenied || e.Code == api.CodeLimit || e.Code.Retryable() && e.Code != api.CodeUnknownOutcome
-}
-
-type auditLine struct {
-	AuditEvent
-	at    time.Time
-	count int
-}
-
-// auditLog writes lines in its own goroutine, so that a slow disk delays no client.
-type auditLog struct {
-	to     slog.Handler
-	faults *transport.LimitedLog
-	lost   prometheus.Counter
-	wake   chan struct{} // capacity 1
-
-	mu      sync.Mutex
-	queue   []auditLine
-	repeats map[string]map[AuditEvent]int // refusals in this window that have no line yet, by user
-}
-
 // Audit adds an event to the audit log. Of equal refusals, the first is written at once, and the
 // others as one line with their count.
-func (b *Broker) Audit(e AuditEvent) {
-	for _, text := range []*string{&e.Op, &e.Name, &e.Detail} {
-		if len(*text) > auditTextMax {
-			*text = strings.ToValidUTF8((*text)[:auditTextMax], "") + "…"
-		}
-	}
-	l := &b.auditLog
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !e.isRefusal() || !l.countRepeat(e) {
-		l.add(e, 1)
-	}
-}
+func (b *Broker) Audit(e AuditEvent) { b.auditLog.Add(e) }
 
 // audit adds an event of the connection's user.
 func (c *conn) audit(e AuditEvent) {
@@ -76,100 +22,163 @@ func (c *conn) audit(e AuditEvent) {
 	c.b.Audit(e)
 }
 
-// countRepeat reports whether a refusal was counted for a later line. The caller holds l.mu.
-func (l *auditLog) countRepeat(e AuditEvent) bool {
-	e.Address = hostOf(e.Address)
-	seen := l.repeats[e.User]
-	if seen == nil {
-		seen = map[AuditEvent]int{}
-		l.repeats[e.User] = seen
-	}
-	if _, ok := seen[e]; !ok {
-		if len(seen) < auditRefusalsMax {
-			seen[e] = 0
-			return false
-		}
-		e = AuditEvent{User: e.User, Door: e.Door, Op: "other", Code: e.Code}
-	}
-	seen[e]++
-	return true
+// isTraffic reports whether a command belongs to publishing or consuming. It is audited only if it
+// is denied.
+func isTraffic(k command.Kind) bool {
+	return k >= command.KindOpen && k <= command.KindCredit || k == command.KindCommit || k >= command.KindRequest && k <= command.KindAwait
 }
 
-// add queues a line. The caller holds l.mu.
-func (l *auditLog) add(e AuditEvent, count int) {
-	if len(l.queue) >= auditQueueMax {
-		l.lost.Inc()
+var amendOps = map[api.AmendAction]string{
+	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
+	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
+}
+
+// commandEvent describes a command.
+func commandEvent(x command.Command) AuditEvent {
+	switch x := x.(type) {
+	case *command.Publish:
+		return AuditEvent{Op: "publish", Name: x.Queue}
+	case *command.Request:
+		return AuditEvent{Op: "request", Name: x.Queue}
+	case *command.Consume:
+		return AuditEvent{Op: "consume", Name: x.Queue}
+	case *command.QueueCreate:
+		return AuditEvent{Op: "queue create", Name: x.Queue}
+	case *command.QueueUpdate:
+		return AuditEvent{Op: "queue update", Name: x.Queue}
+	case *command.QueueDelete:
+		return AuditEvent{Op: "queue delete", Name: x.Queue}
+	case *command.QueuePurge:
+		return AuditEvent{Op: "queue purge", Name: x.Queue}
+	case *command.QueuePause:
+		if x.Paused {
+			return AuditEvent{Op: "queue pause", Name: x.Queue}
+		}
+		return AuditEvent{Op: "queue resume", Name: x.Queue}
+	case *command.Breaker:
+		if x.Action == api.BreakerOpen {
+			return AuditEvent{Op: "breaker open", Name: x.Queue}
+		}
+		return AuditEvent{Op: "breaker close", Name: x.Queue}
+	case *command.GroupResume:
+		return AuditEvent{Op: "group resume", Name: x.Queue, Detail: "group " + x.Group}
+	case *command.TenantWeight:
+		return AuditEvent{Op: "tenant weight", Name: x.Queue, Detail: fmt.Sprintf("tenant %s, weight %d", x.Tenant, x.Weight)}
+	case *command.TopicCreate:
+		return AuditEvent{Op: "topic create", Name: x.Topic}
+	case *command.TopicDelete:
+		return AuditEvent{Op: "topic delete", Name: x.Topic}
+	case *command.Subscribe:
+		return AuditEvent{Op: "subscribe", Name: x.Queue, Detail: "topic " + x.Topic + ", filter " + x.Filter}
+	case *command.Amend:
+		e := AuditEvent{Op: amendOps[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
+		if len(x.Items) == 1 {
+			e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
+		}
+		if x.Action == api.AmendMove {
+			e.Detail += " to " + moveTarget(x)
+		}
+		return e
+	}
+	return AuditEvent{Op: x.Kind().String()}
+}
+
+// auditResult audits the outcome of a client's operation, if it needs a line.
+func (o *op) auditResult(r *transport.Result) {
+	if o.event == nil {
+		if r.Code == api.CodeDenied && (o.kind == command.KindOpen || o.kind == command.KindAttach) {
+			o.conn.audit(AuditEvent{Op: "session " + o.kind.String(), Code: r.Code, Detail: "the session has another user or secret"})
+		}
 		return
 	}
-	l.queue = append(l.queue, auditLine{e, time.Now(), count})
-	signal(l.wake)
-}
-
-func (l *auditLog) run(ctx context.Context) {
-	window := time.NewTicker(auditWindow)
-	defer window.Stop()
-	for {
-		select {
-		case <-l.wake:
-			l.flush()
-		case <-window.C:
-			l.endWindow()
-		case <-ctx.Done():
-			return // Broker.Close writes the rest
+	e, failed := *o.event, 0
+	e.Code = r.Code
+	for _, v := range r.Items {
+		if !v.Code.Accepted() {
+			failed++
 		}
 	}
-}
-
-// endWindow queues the counts. A refusal that goes on gets only one line in the next window.
-func (l *auditLog) endWindow() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for user, seen := range l.repeats {
-		for e, count := range seen {
-			if count == 0 {
-				delete(seen, e)
-				continue
-			}
-			l.add(e, count)
-			seen[e] = 0
-		}
-		if len(seen) == 0 {
-			delete(l.repeats, user)
-		}
+	if failed > 0 {
+		e.Detail += fmt.Sprintf(", %d not changed", failed)
 	}
+	o.conn.audit(e)
 }
 
-func (l *auditLog) flush() {
-	l.mu.Lock()
-	lines := l.queue
-	l.queue = nil
-	l.mu.Unlock()
-	if !l.to.Enabled(context.Background(), slog.LevelInfo) {
+// queryEvent describes a query, and reports whether it is audited even if it is allowed.
+func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
+	switch q.Kind {
+	case transport.QueryAccess:
+		return AuditEvent{Op: "access show"}, false
+	case transport.QueryBrowse:
+		queue, contents := browseTarget(q)
+		if contents {
+			return AuditEvent{Op: "message read", Name: queue}, true
+		}
+		return AuditEvent{Op: "query browse", Name: queue}, false
+	}
+	return AuditEvent{Op: "query " + q.Kind, Name: q.Name}, false
+}
+
+var controlOps = map[string]string{
+	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
+	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change",
+	transport.ControlSetCertificates: "user certificates",
+}
+
+func controlEvent(m *transport.Control) AuditEvent {
+	return AuditEvent{Op: cmp.Or(controlOps[m.Kind], "cluster "+m.Kind), Name: m.Node}
+}
+
+// auditControl audits a control that was allowed. Backups and restores consist of many controls, of
+// which few get a line. before are the rules before the control.
+func (c *conn) auditControl(m *transport.Control, before *access.Rules, reply []byte, err error) {
+	e, wanted := controlEvent(m), true
+	switch m.Kind {
+	case "find-server": // only reads
 		return
-	}
-	if len(lines) == auditQueueMax {
-		l.faults.Log(slog.LevelError, "", "audit lines are lost: they are written too slowly", "")
-	}
-	for i := range lines {
-		if err := l.to.Handle(context.Background(), lines[i].record()); err != nil {
-			l.lost.Inc()
-			l.faults.Log(slog.LevelError, "", "audit lines are lost: "+err.Error(), "")
+	case transport.ControlSetAccess:
+		if err != nil {
+			reply = m.Body
 		}
+		e.Name, e.Detail = describeChange(before, reply)
+	case transport.ControlSetCertificates:
+		var q transport.UserCertificates
+		if q.Decode(m.Body) == nil && access.CheckUserName(q.User) == nil {
+			e.Name, e.Detail = q.User, map[bool]string{true: "allowed", false: "refused"}[q.Allowed]
+		}
+	case transport.ControlCloseConnection:
+		var q transport.ConnectionClose
+		if q.Decode(m.Body) == nil {
+			e.Name = fmt.Sprintf("%s/%d", m.Node, q.Number)
+		}
+	case transport.ControlBackup:
+		var q transport.BackupRead
+		var piece transport.BackupPiece
+		wanted = q.Decode(m.Body) == nil && q.Offset == 0 && piece.Decode(reply) == nil && piece.Size > 0
+	case transport.ControlRestore:
+		var q transport.RestoreWrite
+		var r transport.RestoreReply
+		wanted = q.Decode(m.Body) == nil && r.Decode(reply) == nil && (q.Offset == 0 || r.Done)
+		if wanted && !r.Done {
+			e.Op = "restore start"
+		}
+		if q.Access {
+			e.Detail = "with users"
+		}
+	}
+	if e.Code = outcomeOf(err); wanted || err != nil {
+		c.audit(e)
 	}
 }
 
-func (x *auditLine) record() slog.Record {
-	outcome := x.Code.String()
-	if x.Code == api.CodeUnknownOutcome {
-		outcome = "unknown"
+// outcomeOf returns the code of a query or control. One that was not answered may have had its
+// effect.
+func outcomeOf(err error) api.Code {
+	switch {
+	case err == nil:
+		return api.CodeOK
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, api.CodeTimeout):
+		return api.CodeUnknownOutcome
 	}
-	r := slog.NewRecord(x.at, slog.LevelInfo, "audit", 0)
-	r.Add("user", x.User, "address", x.Address, "door", string(x.Door), "op", x.Op, "name", x.Name, "outcome", outcome)
-	if x.Detail != "" {
-		r.Add("detail", x.Detail)
-	}
-	if x.count > 1 {
-		r.Add("count", x.count)
-	}
-	return r
+	return toClient(transport.AsError(err).Code)
 }

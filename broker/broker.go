@@ -10,6 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/broker/internal/audit"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -33,7 +34,7 @@ type Broker struct {
 	rules    nodeRules
 	limits   userLimits
 	failures loginFailures
-	auditLog auditLog
+	auditLog *audit.Log
 	slots    slots // of the encrypted connections
 
 	peersMu sync.Mutex
@@ -72,10 +73,7 @@ func New(o Options) (*Broker, error) {
 		failures:  loginFailures{counts: map[failureKey]failureCount{}},
 	}
 	b.metrics = newMetrics(b)
-	b.auditLog = auditLog{
-		to: o.Audit.Handler(), faults: o.Refusals, lost: b.metrics.auditLost,
-		wake: make(chan struct{}, 1), repeats: map[string]map[AuditEvent]int{},
-	}
+	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
 	for _, g := range o.Groups {
 		d := newDispatcher(b, g)
 		b.dispatchers[d.id] = d
@@ -95,7 +93,6 @@ func New(o Options) (*Broker, error) {
 	}
 	b.loops.Go(b.watchRules)
 	b.loops.Go(b.watchLeader)
-	b.loops.Go(func() { b.auditLog.run(ctx) })
 	return b, nil
 }
 
@@ -255,8 +252,7 @@ func (b *Broker) Close() error {
 	b.connsMu.Unlock()
 	b.serves.Wait()
 	b.loops.Wait()
-	b.auditLog.endWindow()
-	b.auditLog.flush()
+	b.auditLog.Close()
 	b.peersMu.Lock()
 	peers := b.peers
 	b.peers = map[string]*peer{}

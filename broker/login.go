@@ -13,9 +13,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
-// Door is the way by which a request has reached a node.
-type Door string
-
 // The doors.
 const (
 	DoorTCP     Door = "tcp"

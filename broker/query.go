@@ -356,6 +356,6 @@ func (d *dispatcher) readTrace(q *transport.Query) (transport.QueryReply, error)
 		return reply, transport.Errorf(api.CodeUnsupported, "node %s keeps no trace", d.b.o.Node)
 	}
 	d.group.View(func(s *fsm.View) { reply.Index = s.Index() })
-	reply.Body = t.find(api.MessageID{Group: d.id, Index: m.Index, Position: m.Position}).AppendTo(nil)
+	reply.Body = t.Find(api.MessageID{Group: d.id, Index: m.Index, Position: m.Position}).AppendTo(nil)
 	return reply, nil
 }

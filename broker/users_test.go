@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/broker/internal/audit"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -284,8 +285,8 @@ func TestAddressWaitsAfterFiveFailedLogins(t *testing.T) {
 		for i := range 10_000 {
 			require.Error(t, login(access.NewSecret(fmt.Sprint("guess", i)), fmt.Sprint(i, ":1")))
 		}
-		time.Sleep(auditWindow)
-		require.Len(t, s.audited(`user=""`), auditRefusalsMax+1)
+		time.Sleep(audit.Window)
+		require.Len(t, s.audited(`user=""`), audit.RefusalsMax+1)
 		require.Empty(t, s.audited("guess"))
 	})
 }

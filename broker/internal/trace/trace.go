@@ -1,4 +1,8 @@
-package broker
+// Package trace keeps the recent history of a group's messages, for the query "trace".
+//
+// It owns a ring of events with a limited size. It never reads the state or the log: the
+// replica adds the events while it applies entries. Start reading at Trace.
+package trace
 
 import (
 	"sync"
@@ -9,11 +13,11 @@ import (
 )
 
 const (
-	traceTextBytes = 64   // average size of the details for each event
-	traceStep      = 4096 // events that a search checks before it lets new ones in
-	traceSources   = 16   // sources that are compared with that of a new event
-	traceReplyMax  = 1000 // events in a reply
-	traceBlock     = 512  // events in a block of 28 KB; blocks are allocated one by one, so that no entry waits long
+	textBytes     = 64   // average size of the details for each event
+	searchStep    = 4096 // events that a search checks before it lets new ones in
+	recentSources = 16   // sources that are compared with that of a new event
+	replyMax      = 1000 // events in a reply
+	blockEvents   = 512  // events in a block of 28 KB; blocks are allocated one by one, so that no entry waits long
 )
 
 // Trace keeps the last events of the messages of a group, as this node's replica derives
@@ -32,11 +36,11 @@ type Trace struct {
 	fromWall int64
 }
 
-// eventBlock has traceBlock events. An event has no pointers, so the garbage collector does not
+// eventBlock has blockEvents events. An event has no pointers, so the garbage collector does not
 // read it. Its texts are in a source, which many events share.
 type eventBlock struct {
 	sources []eventSource
-	events  [traceBlock]storedEvent
+	events  [blockEvents]storedEvent
 }
 
 type storedEvent struct {
@@ -56,7 +60,7 @@ type eventSource struct {
 // source returns the number of a recent equal source, or adds one.
 func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
 	n := len(b.sources)
-	for i := n - 1; i >= max(0, n-traceSources) && e.Detail == ""; i-- {
+	for i := n - 1; i >= max(0, n-recentSources) && e.Detail == ""; i-- {
 		s := &b.sources[i]
 		if s.session == e.Session && s.consumer == e.Consumer && s.kind == e.Kind && s.queue == e.Queue && s.node == e.Node && s.detail == "" {
 			return uint16(i)
@@ -66,34 +70,34 @@ func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
 	return uint16(n)
 }
 
-// NewTrace returns a Trace for the given number of events, at least one.
-func NewTrace(events int) *Trace {
+// New returns a Trace for the given number of events, at least one.
+func New(events int) *Trace {
 	events = max(1, events)
 	// One more block, because a block is used again only when all its events are removed.
-	return &Trace{max: events, from: 1, blocks: make([]*eventBlock, (events+traceBlock-1)/traceBlock+1)}
+	return &Trace{max: events, from: 1, blocks: make([]*eventBlock, (events+blockEvents-1)/blockEvents+1)}
 }
 
 // Add adds an event and removes the oldest ones if there is no room.
 func (t *Trace) Add(e fsm.TraceEvent) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for t.next-t.first == uint64(t.max) || t.next > t.first && t.text+len(e.Detail) > traceTextBytes*t.max {
+	for t.next-t.first == uint64(t.max) || t.next > t.first && t.text+len(e.Detail) > textBytes*t.max {
 		t.forget()
 	}
 	b := t.block(t.next)
-	if t.next%traceBlock == 0 {
+	if t.next%blockEvents == 0 {
 		clear(b.events[:]) // loads them into the processor's cache together
 		clear(b.sources)
 		b.sources = b.sources[:0]
 	}
-	b.events[t.next%traceBlock] = storedEvent{e.Index, e.Token, e.WallMillis, e.ID, b.source(&e)}
+	b.events[t.next%blockEvents] = storedEvent{e.Index, e.Token, e.WallMillis, e.ID, b.source(&e)}
 	t.next++
 	t.text += len(e.Detail)
 }
 
 // block returns the block of an event, and allocates it for its first one.
 func (t *Trace) block(number uint64) *eventBlock {
-	b := &t.blocks[number/traceBlock%uint64(len(t.blocks))]
+	b := &t.blocks[number/blockEvents%uint64(len(t.blocks))]
 	if *b == nil {
 		*b = new(eventBlock)
 	}
@@ -102,7 +106,7 @@ func (t *Trace) block(number uint64) *eventBlock {
 
 func (t *Trace) at(number uint64) (*storedEvent, *eventSource) {
 	b := t.block(number)
-	e := &b.events[number%traceBlock]
+	e := &b.events[number%blockEvents]
 	return e, &b.sources[e.source]
 }
 
@@ -124,14 +128,14 @@ func (t *Trace) Restored(index uint64, wallMillis int64) {
 	t.from, t.fromWall = index+1, wallMillis
 }
 
-// find returns the last traceReplyMax events of a message. The replica can add events in
+// Find returns the last replyMax events of a message. The replica can add events in
 // the meantime.
-func (t *Trace) find(id api.MessageID) (r transport.TraceReply) {
+func (t *Trace) Find(id api.MessageID) (r transport.TraceReply) {
 	t.mu.Lock()
 	number, end := t.first, t.next
 	for number < end {
 		number = max(number, t.first)
-		for stop := min(number+traceStep, end); number < stop; number++ {
+		for stop := min(number+searchStep, end); number < stop; number++ {
 			if e, s := t.at(number); e.id == id {
 				r.Events = append(r.Events, transport.TraceEvent{
 					Index: e.index, WallMs: e.wallMillis, Queue: s.queue, Kind: s.kind, Token: e.token,
@@ -145,6 +149,6 @@ func (t *Trace) find(id api.MessageID) (r transport.TraceReply) {
 	}
 	r.FromIndex, r.FromMs = t.from, t.fromWall
 	t.mu.Unlock()
-	r.Events = r.Events[max(0, len(r.Events)-traceReplyMax):]
+	r.Events = r.Events[max(0, len(r.Events)-replyMax):]
 	return r
 }
