@@ -22,67 +22,6 @@ func (c *conn) audit(e AuditEvent) {
 	c.b.Audit(e)
 }
 
-// isTraffic reports whether a command belongs to publishing or consuming. It is audited only if it
-// is denied.
-func isTraffic(k command.Kind) bool {
-	return k >= command.KindOpen && k <= command.KindCredit || k == command.KindCommit || k >= command.KindRequest && k <= command.KindAwait
-}
-
-var amendOps = map[api.AmendAction]string{
-	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
-	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
-}
-
-// commandEvent describes a command.
-func commandEvent(x command.Command) AuditEvent {
-	switch x := x.(type) {
-	case *command.Publish:
-		return AuditEvent{Op: "publish", Name: x.Queue}
-	case *command.Request:
-		return AuditEvent{Op: "request", Name: x.Queue}
-	case *command.Consume:
-		return AuditEvent{Op: "consume", Name: x.Queue}
-	case *command.QueueCreate:
-		return AuditEvent{Op: "queue create", Name: x.Queue}
-	case *command.QueueUpdate:
-		return AuditEvent{Op: "queue update", Name: x.Queue}
-	case *command.QueueDelete:
-		return AuditEvent{Op: "queue delete", Name: x.Queue}
-	case *command.QueuePurge:
-		return AuditEvent{Op: "queue purge", Name: x.Queue}
-	case *command.QueuePause:
-		if x.Paused {
-			return AuditEvent{Op: "queue pause", Name: x.Queue}
-		}
-		return AuditEvent{Op: "queue resume", Name: x.Queue}
-	case *command.Breaker:
-		if x.Action == api.BreakerOpen {
-			return AuditEvent{Op: "breaker open", Name: x.Queue}
-		}
-		return AuditEvent{Op: "breaker close", Name: x.Queue}
-	case *command.GroupResume:
-		return AuditEvent{Op: "group resume", Name: x.Queue, Detail: "group " + x.Group}
-	case *command.TenantWeight:
-		return AuditEvent{Op: "tenant weight", Name: x.Queue, Detail: fmt.Sprintf("tenant %s, weight %d", x.Tenant, x.Weight)}
-	case *command.TopicCreate:
-		return AuditEvent{Op: "topic create", Name: x.Topic}
-	case *command.TopicDelete:
-		return AuditEvent{Op: "topic delete", Name: x.Topic}
-	case *command.Subscribe:
-		return AuditEvent{Op: "subscribe", Name: x.Queue, Detail: "topic " + x.Topic + ", filter " + x.Filter}
-	case *command.Amend:
-		e := AuditEvent{Op: amendOps[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
-		if len(x.Items) == 1 {
-			e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
-		}
-		if x.Action == api.AmendMove {
-			e.Detail += " to " + moveTarget(x)
-		}
-		return e
-	}
-	return AuditEvent{Op: x.Kind().String()}
-}
-
 // auditResult audits the outcome of a client's operation, if it needs a line.
 func (o *op) auditResult(r *transport.Result) {
 	if o.event == nil {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -34,13 +35,9 @@ type conn struct {
 	identity  clientIdentity
 	heartbeat time.Duration
 
-	handles map[uint32]*handle
+	intake  intake        // used by the reader
 	queries chan struct{} // has one element for each read in flight
 	reads   sync.WaitGroup
-
-	settles   []api.SettleItem // reused by the reader for decoding
-	rate      *publishRate     // used by the reader
-	bulkUntil int64            // broker time until which it counts as publishing much; used by the reader
 
 	wake chan struct{} // capacity 1: there is work for the sender
 
@@ -62,11 +59,10 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	defer cancel()
 	c := &conn{
 		b: b, t: t, done: t.Done(), ctx: ctx, caller: from,
-		handles: map[uint32]*handle{},
 		queries: make(chan struct{}, b.o.QueriesMax),
-		rate:    newPublishRate(&b.o),
 		wake:    make(chan struct{}, 1),
 	}
+	c.intake = intake{c: c, o: &b.o, handles: map[uint32]*handle{}, rate: newPublishRate(&b.o)}
 	defer func() { b.limits.disconnect(c.usage) }()
 	delay, release := b.reserveReconnectDelay(nc)
 	defer release()
@@ -92,7 +88,7 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	delete(b.conns, c)
 	b.connsMu.Unlock()
 	b.metrics.connections.Dec()
-	c.detach()
+	c.intake.detach()
 	cancel()
 	b.end(t, err)
 	sender.Wait()
@@ -242,6 +238,36 @@ func (c *conn) read() error {
 	}
 }
 
+// take handles a frame. An error ends the connection.
+func (c *conn) take(f transport.Frame) error {
+	if err := c.useRules(); err != nil {
+		return err
+	}
+	switch o := operationOf(f.Op); {
+	case o == nil: // A newer client may use new frames. That is no reason to end the connection.
+		e := transport.Errorf(api.CodeUnsupported, "unknown op %d", uint16(f.Op))
+		return c.sendFrame(transport.Frame{Op: transport.OpError, Stream: f.Stream, Payload: e.AppendTo(nil)})
+	case o.decode != nil:
+		return c.intake.take(o, f)
+	default:
+		return o.serve(c, f)
+	}
+}
+
+func servePing(c *conn, f transport.Frame) error {
+	return c.sendFrame(transport.Frame{Op: transport.OpPong, Stream: f.Stream})
+}
+
+func servePong(*conn, transport.Frame) error { return nil }
+
+func refuseHello(*conn, transport.Frame) error {
+	return transport.Errorf(api.CodeHandshake, "a second Hello")
+}
+
+func refuseFrame(_ *conn, f transport.Frame) error {
+	return transport.Errorf(api.CodeMalformed, "a client must not send %v", f.Op)
+}
+
 // keepBuffer is the size of the largest read buffer that a connection keeps between frames.
 const keepBuffer = 288 << 10 // a full batch of the Go client fits
 
@@ -304,6 +330,10 @@ func (c *conn) wakeSender() { signal(c.wake) }
 
 // answer sends the result of an operation that was not submitted.
 func (c *conn) answer(o *op, r transport.Result) {
+	if o.kind == command.KindCredit { // it has no answer, and the client will repeat it
+		c.sent(1, int(o.cost))
+		return
+	}
 	c.b.metrics.refusedWith(&r)
 	o.auditResult(&r)
 	r.Stream = o.stream
@@ -342,13 +372,6 @@ func (c *conn) full() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return 2*c.t.Queued() >= c.b.o.OutboxBytes || c.requests >= c.b.o.RequestsMax || c.cost >= c.b.o.RequestBytes
-}
-
-// detach reports to the groups that the sessions of this connection are detached.
-func (c *conn) detach() {
-	for _, h := range c.handles {
-		c.release(h, true)
-	}
 }
 
 // sendContext returns a context that limits how long the outbox of a client may stay full.

@@ -150,7 +150,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 		content := c.Bytes() // Decode has checked that it is a binary
 		o := op{peer: p, number: number, since: now}
 		number++
-		if len(content) == 0 || !fromClient(command.Kind(content[0])) {
+		if len(content) == 0 || !mayForward(command.Kind(content[0])) {
 			malformed = transport.Errorf(api.CodeMalformed, "command %d of %d", i, s.Count)
 			g.peerResult(&o, refusal(api.CodeMalformed, "this command is not one of a client"))
 			continue
@@ -184,12 +184,6 @@ func sessionOf(content []byte) (id api.SessionID) {
 	c := wire.NewCursor(content[1:])
 	copy(id[:], c.Bytes())
 	return id
-}
-
-// fromClient reports whether other nodes may forward commands of this kind. They stand for
-// a client's request or for the end of its connection.
-func fromClient(k command.Kind) bool {
-	return k >= command.KindOpen && k <= command.KindQueuePause || k >= command.KindCommit && k <= command.KindAwait
 }
 
 // refusePeer returns the refusal of a forwarded command, if it cannot be accepted. The

@@ -61,22 +61,6 @@ func (l *userLimits) forget(rules *access.Rules) {
 	maps.DeleteFunc(l.users, func(name string, u *usage) bool { return u.connections == 0 && rules.User(name) == nil })
 }
 
-// takeRate counts n messages against the publish rates of the connection and of its user.
-func (c *conn) takeRate(n int) (transport.Result, bool) {
-	r, ok := c.rate.take(n, time.Now())
-	limit := c.rights.user.PublishRate
-	if !ok || limit == 0 {
-		return r, ok
-	}
-	u := c.usage
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.rate == nil || u.rate.bucket.Burst() != limit {
-		u.rate = &publishRate{bucket: rate.NewLimiter(rate.Limit(limit), limit), of: "user " + c.principal.User}
-	}
-	return u.rate.take(n, time.Now())
-}
-
 // An address that has failed failuresMax logins within failuresWindow must wait for the end of that
 // time. Each token that exists is counted separately, and all others together. So a service with a
 // wrong token does not lock out the services behind the same address.
@@ -141,4 +125,40 @@ func hostOf(address string) string {
 		return host
 	}
 	return address
+}
+
+// publishRate limits the messages that one connection or user publishes per second. It does
+// not apply to settles. Nil means no limit.
+type publishRate struct {
+	bucket *rate.Limiter
+	of     string // "this connection", or a user
+}
+
+func newPublishRate(o *Options) *publishRate {
+	if o.PublishRate == 0 {
+		return nil
+	}
+	return &publishRate{bucket: rate.NewLimiter(rate.Limit(o.PublishRate), o.PublishBurst), of: "this connection"}
+}
+
+// take takes n messages from the token bucket, or returns a refusal with the necessary
+// pause. An operation with more messages than the burst is accepted when the bucket is
+// full, and delays the following ones.
+func (p *publishRate) take(n int, now time.Time) (transport.Result, bool) {
+	if p == nil || n == 0 {
+		return transport.Result{}, true
+	}
+	burst := p.bucket.Burst()
+	first := p.bucket.ReserveN(now, min(n, burst))
+	if wait := first.DelayFrom(now); wait > 0 {
+		first.CancelAt(now)
+		r := refusal(api.CodeBusy, fmt.Sprintf("%s publishes more than %g messages a second", p.of, float64(p.bucket.Limit())))
+		r.Cause = api.CauseRate
+		r.RetryAfterMs = uint32(max(1, (wait+time.Millisecond-1)/time.Millisecond))
+		return r, false
+	}
+	for n -= burst; n > 0; n -= burst {
+		p.bucket.ReserveN(now, min(n, burst))
+	}
+	return transport.Result{}, true
 }

@@ -23,7 +23,7 @@ const (
 	requestQuery = "query"
 )
 
-func (c *conn) query(f transport.Frame) error {
+func serveQuery(c *conn, f transport.Frame) error {
 	var q transport.Query
 	if err := q.Decode(f.Payload); err != nil {
 		return err
@@ -58,7 +58,7 @@ func (c *conn) query(f transport.Frame) error {
 	})
 }
 
-func (c *conn) control(f transport.Frame) error {
+func serveControl(c *conn, f transport.Frame) error {
 	var m transport.Control
 	if err := m.Decode(f.Payload); err != nil {
 		return err

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -14,8 +13,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// This file lists the rights that each request needs. conn.submit checks every command, conn.query
-// every query, and conn.control every control. A request that is not listed needs the right admin.
+// The table in operations.go names the right of each command, and intake.submit checks it. serveQuery
+// checks every query, and serveControl every control. Controls and unknown queries need the right admin.
 
 // rights are those of one user under one revision of the rules.
 type rights struct {
@@ -43,44 +42,59 @@ func (r rights) need(name string, verbs ...access.Verb) string {
 	return ""
 }
 
-// checkCommand returns why the user may not submit a command, or "".
-func (r rights) checkCommand(x command.Command) string {
+// checkCommand returns why the user may not submit the command of an operation, or "".
+func (r rights) checkCommand(o *operation, x command.Command) string {
 	if r.user.Admin {
 		return ""
 	}
-	switch x := x.(type) {
-	case *command.Settle, *command.Reply, *command.Cancel, *command.Await, *command.Attach, *command.End:
-		return "" // the session or the lease is the right
-	case *command.Publish:
-		return r.checkPublish(x.Queue, x.Records, x.Count)
-	case *command.Request:
-		return r.checkPublish(x.Queue, x.Records, 1)
-	case *command.Commit:
-		for _, p := range x.Publishes {
-			if why := r.checkPublish(p.Queue, p.Records, p.Count); why != "" {
-				return why
-			}
-		}
-		return ""
-	case *command.Consume:
-		return r.need(x.Queue, access.Consume)
-	case *command.Subscribe:
-		return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.need(x.Queue, access.Manage))
-	case *command.TopicDelete:
-		if !x.IfUnused && !r.may(access.Manage, access.All) {
-			return r.need(access.All, access.Manage) + ", which deleting a topic with all its subscriptions needs; with --if-unused, the right on the topic is enough"
-		}
-		return r.need(x.Topic, access.Manage)
-	case *command.Amend:
-		return r.checkAmend(x)
-	case *command.QueueCreate, *command.QueueUpdate, *command.QueueDelete, *command.QueuePurge, *command.QueuePause,
-		*command.Breaker, *command.GroupResume, *command.TenantWeight, *command.TopicCreate:
-		return r.need(commandEvent(x).Name, access.Manage)
-	}
-	return r.need("", access.Admin)
+	return o.right(r, o, x)
 }
 
-func (r rights) checkPublish(name string, records []byte, count uint32) string {
+// right returns why a user may not submit the command of an operation, or "".
+type right func(r rights, o *operation, x command.Command) string
+
+// anyUser is the right of a command that concerns only the user's own session or leases.
+func anyUser(rights, *operation, command.Command) string { return "" }
+
+// onName returns the right that needs a verb on the queue or topic in the audit event.
+func onName(verb access.Verb) right {
+	return func(r rights, o *operation, x command.Command) string { return r.need(o.describe(x).Name, verb) }
+}
+
+// by returns the right that check decides.
+func by[C command.Command](check func(rights, C) string) right {
+	return func(r rights, _ *operation, x command.Command) string { return check(r, x.(C)) }
+}
+
+func (r rights) checkPublish(x *command.Publish) string {
+	return r.checkMessages(x.Queue, x.Records, x.Count)
+}
+
+func (r rights) checkRequest(x *command.Request) string {
+	return r.checkMessages(x.Queue, x.Records, 1)
+}
+
+func (r rights) checkCommit(x *command.Commit) string {
+	for _, p := range x.Publishes {
+		if why := r.checkMessages(p.Queue, p.Records, p.Count); why != "" {
+			return why
+		}
+	}
+	return ""
+}
+
+func (r rights) checkSubscribe(x *command.Subscribe) string {
+	return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.need(x.Queue, access.Manage))
+}
+
+func (r rights) checkTopicDelete(x *command.TopicDelete) string {
+	if !x.IfUnused && !r.may(access.Manage, access.All) {
+		return r.need(access.All, access.Manage) + ", which deleting a topic with all its subscriptions needs; with --if-unused, the right on the topic is enough"
+	}
+	return r.need(x.Topic, access.Manage)
+}
+
+func (r rights) checkMessages(name string, records []byte, count uint32) string {
 	why := r.need(name, access.Publish)
 	if why != "" || r.may(access.Publish, access.All) {
 		return why
@@ -119,11 +133,6 @@ func (r rights) checkAmend(x *command.Amend) string {
 		return cmp.Or(r.need(x.Queue, access.Manage, access.Consume, access.Publish), r.checkReplyTo(x.Record))
 	}
 	return r.need("", access.Admin)
-}
-
-// moveTarget returns the queue that messages are moved to.
-func moveTarget(x *command.Amend) string {
-	return cmp.Or(x.To, strings.TrimSuffix(x.Queue, api.DeadLetterSuffix))
 }
 
 // checkQuery returns why the user may not send a query, or "". The replies are filtered in

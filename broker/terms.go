@@ -38,31 +38,14 @@ func (s *chainSupport) check(g Group, now int64, fresh bool) bool {
 	return s.known
 }
 
-// termsOf returns the terms for an operation that has its handle.
-func termsOf(o *op, fresh bool) terms {
-	burst := o.conn.rights.user.PublishRate
-	if own := o.conn.rate; own != nil {
+// setTerms sets the terms of the current operation, which must have its handle.
+func (in *intake) setTerms(fresh bool) {
+	burst := in.c.rights.user.PublishRate
+	if own := in.rate; own != nil {
 		burst = min(own.bucket.Burst(), cmp.Or(burst, own.bucket.Burst()))
 	}
-	return terms{
-		chains: o.handle.chains.check(o.handle.dispatcher.group, o.since, fresh),
+	in.request.terms = terms{
+		chains: in.handle.chains.check(in.handle.dispatcher.group, in.request.since, fresh),
 		burst:  uint32(min(burst, api.MaxItems)),
 	}
-}
-
-// checkChain refuses a chained publish that must not reach the log.
-func checkChain(m *transport.Publish, t terms) (transport.Result, bool) {
-	switch {
-	case m.Stop == api.StopNever:
-		return transport.Result{}, false
-	case m.Stop > api.StopBusy:
-		return refusal(api.CodeInvalid, "stop is not 0, 1 or 2"), true
-	case m.Ordered:
-		return refusal(api.CodeInvalid, "a publish cannot be both ordered and chained"), true
-	case !t.chains: // another node has allowed it, and this one is behind
-		r := refusal(api.CodeBusy, "chained publishes need machine version 3, which this node has not applied")
-		r.Cause = api.CauseLag
-		return r, true
-	}
-	return transport.Result{}, false
 }

@@ -1,0 +1,87 @@
+package broker
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// decodeAmend decodes an operator's change of messages.
+func decodeAmend(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Amend
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&m.OpHeader, len(m.Items))
+	if err != nil {
+		return nil, err
+	}
+	in.request.needsRoom = m.Action == api.AmendEdit
+	return &command.Amend{
+		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
+		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
+	}, checkAmend(in.o, in.handle.dispatcher.group, &m)
+}
+
+func checkAmend(o *Options, g Group, m *transport.Amend) error {
+	switch {
+	case len(m.Items) == 0:
+		return refuse(api.CodeInvalid, "no messages")
+	case len(m.Items) > o.MessagesMax:
+		return refuse(api.CodeTooLarge, "%d messages, at most %d", len(m.Items), o.MessagesMax)
+	case len(m.Queue) > api.MaxSystemNameBytes, len(m.To) > api.MaxSystemNameBytes:
+		return refuse(api.CodeInvalid, "a queue's name is too long")
+	case lacksAttributes(g, m.Items):
+		return refuse(api.CodeConflict, "the file with one of the messages is lost on node %s: try again when it has "+
+			"come from another node. If no other node has it, `ferry cluster recover` gives its messages up", o.Node)
+	case m.Action == api.AmendEdit:
+		return checkEdit(o, g, m)
+	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
+		return refuse(api.CodeInvalid, "unknown action %d", m.Action)
+	}
+	return nil
+}
+
+// lacksAttributes reports whether this replica could not apply a change of the messages now.
+func lacksAttributes(g Group, items []api.AmendItem) (lacks bool) {
+	g.View(func(s *fsm.View) { lacks = len(s.LackedAttributes(items)) > 0 })
+	return lacks
+}
+
+// checkEdit checks the new record. It refuses edits in machine version 1, because a node with an
+// older build could not decode the command, and would stop.
+func checkEdit(o *Options, g Group, m *transport.Amend) error {
+	supported := false
+	g.View(func(s *fsm.View) { supported = s.Version().EditsMessages() })
+	if !supported {
+		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
+	}
+	var check recordCheck
+	return check.all(o, wire.AppendBytes(nil, m.Record), 1)
+}
+
+// moveTarget returns the queue that messages are moved to.
+func moveTarget(x *command.Amend) string {
+	return cmp.Or(x.To, strings.TrimSuffix(x.Queue, api.DeadLetterSuffix))
+}
+
+var amendOps = map[api.AmendAction]string{
+	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
+	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
+}
+
+func amendEvent(x *command.Amend) AuditEvent {
+	e := AuditEvent{Op: amendOps[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
+	if len(x.Items) == 1 {
+		e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
+	}
+	if x.Action == api.AmendMove {
+		e.Detail += " to " + moveTarget(x)
+	}
+	return e
+}

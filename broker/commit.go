@@ -1,0 +1,52 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func decodeCommit(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Commit
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	messages := 0
+	for i := range m.Publishes {
+		messages += int(m.Publishes[i].Count)
+	}
+	head, err := in.header(&m.OpHeader, messages)
+	if err != nil {
+		return nil, err
+	}
+	in.setTerms(false)
+	if err := checkCommit(in.o, &m, messages); err != nil {
+		return nil, err
+	}
+	x := &command.Commit{OpHeader: head, Settles: m.Settles}
+	for _, p := range m.Publishes {
+		x.Publishes = append(x.Publishes, command.CommitPublish(p))
+	}
+	in.request.needsRoom = in.handle.dispatcher.commitNeedsRoom(x)
+	return x, nil
+}
+
+func checkCommit(o *Options, m *transport.Commit, messages int) error {
+	switch n := len(m.Settles) + messages; {
+	case n == 0:
+		return refuse(api.CodeInvalid, "nothing to commit")
+	case n > o.MessagesMax:
+		return refuse(api.CodeTooLarge, "%d settles and messages, at most %d", n, o.MessagesMax)
+	}
+	if err := checkSettles(m.Settles); err != nil {
+		return err
+	}
+	var check recordCheck
+	for i := range m.Publishes {
+		p := &m.Publishes[i]
+		if err := check.all(o, p.Records, p.Count); err != nil {
+			return refuse(err.(*refusedError).Code, "publish %d: %v", i, err)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,37 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+func decodeConsume(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Consume
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.Consume{
+		OpHeader: head, Consumer: m.Consumer, Queue: m.Queue,
+		CreditMessages: m.CreditMessages, CreditBytes: m.CreditBytes, Concurrency: m.Concurrency,
+		NoAck: m.NoAck, LeaseMillis: m.LeaseMs,
+	}, err
+}
+
+func decodeCancel(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Cancel
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&m.OpHeader, 0)
+	return &command.Cancel{OpHeader: head, Consumer: m.Consumer, Return: m.Return}, err
+}
+
+func decodeCredit(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Credit
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&transport.OpHeader{Handle: m.Handle}, 0)
+	return &command.Credit{Session: head.Session, Connection: head.Connection, Epoch: head.Epoch, Consumer: m.Consumer, Through: m.Through}, err
+}

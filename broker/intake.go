@@ -1,0 +1,146 @@
+package broker
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// intake turns the operations of a connection into commands, and submits them. The
+// connection's reader owns it.
+type intake struct {
+	c *conn
+	o *Options
+
+	handles   map[uint32]*handle
+	rate      *publishRate
+	settles   []api.SettleItem // reused for decoding
+	bulkUntil int64            // broker time until which the client counts as publishing much
+
+	// The current operation. Its decoder completes these fields.
+	request    op
+	handle     *handle // nil for Open
+	dispatcher *dispatcher
+	session    api.SessionID
+}
+
+// refusedError is the answer to an operation that must not reach the log.
+type refusedError struct{ transport.Result }
+
+func (e *refusedError) Error() string { return e.Detail }
+
+func refuse(code api.Code, format string, args ...any) error {
+	return &refusedError{refusal(code, fmt.Sprintf(format, args...))}
+}
+
+// take decodes an operation, and submits or refuses it. An error ends the connection.
+func (in *intake) take(o *operation, f transport.Frame) error {
+	cost := len(f.Payload) + transport.HeaderSize
+	in.request = op{conn: in.c, kind: o.kind, stream: f.Stream, cost: int32(cost), since: in.c.b.now()}
+	if !in.c.admit(cost) {
+		return nil // the connection has ended
+	}
+	x, err := o.decode(in, f.Payload)
+	if refused, ok := errors.AsType[*refusedError](err); ok {
+		in.c.answer(&in.request, refused.Result)
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if r, taken := in.submit(o, x); !taken {
+		in.c.answer(&in.request, r)
+	}
+	return nil
+}
+
+// header finds the handle of the current operation, and returns the header of its command.
+// items is the number of its messages, settles or changed messages.
+func (in *intake) header(m *transport.OpHeader, items int) (command.OpHeader, error) {
+	h := in.handles[m.Handle]
+	if h == nil {
+		return command.OpHeader{}, refuse(api.CodeInvalid, "handle %d is not attached", m.Handle)
+	}
+	in.use(h)
+	in.request.items = uint32(items)
+	return command.OpHeader{
+		Session: h.session, Connection: h.connection.Load(), Epoch: h.epoch,
+		Number: m.Number, AnsweredThrough: m.AnsweredThrough,
+		Ordered: m.Ordered, Predecessor: m.Predecessor,
+	}, nil
+}
+
+// use sets the handle of the current operation.
+func (in *intake) use(h *handle) {
+	in.handle, in.request.handle, in.dispatcher, in.session = h, h, h.dispatcher, h.session
+}
+
+// submit passes a command to the dispatcher of its group. If the user lacks a right or exceeds
+// a rate, or the dispatcher refuses the command, submit returns the refusal and false.
+func (in *intake) submit(o *operation, x command.Command) (transport.Result, bool) {
+	if why := in.c.rights.checkCommand(o, x); why != "" {
+		e := in.c.deny(o.describe(x), why)
+		return refusal(e.Code, e.Message), false
+	}
+	if r, ok := in.count(x); !ok {
+		return r, false
+	}
+	if o.audit == always {
+		in.request.event = new(o.describe(x))
+	}
+	return in.dispatcher.submit(in.request, in.session, x)
+}
+
+// count counts the messages that an allowed command publishes and settles, or returns a refusal if
+// they exceed a publish rate. Call it before the answer can be sent.
+func (in *intake) count(x command.Command) (transport.Result, bool) {
+	now, m := in.request.since, in.c.b.metrics
+	var settles []api.SettleItem
+	published := 0
+	switch x := x.(type) {
+	case *command.Publish, *command.Request:
+		published = int(in.request.items)
+	case *command.Commit:
+		published, settles = int(in.request.items), x.Settles
+	case *command.Settle:
+		settles = x.Items
+	case *command.Reply:
+		m.replies.Inc()
+		in.handle.work.add(now, x.Incarnation, 1, 0)
+		in.handle.leases.settled(now, []api.SettleItem{{Token: x.Token, Action: api.ActionAck}}, m.handling)
+	}
+	if published > 0 {
+		if r, ok := in.takeRate(published); !ok {
+			return r, false
+		}
+		in.c.countPublished(now, published)
+	}
+	if len(settles) > 0 {
+		m.settling(settles)
+		in.handle.work.settled(now, settles)
+		in.handle.leases.settled(now, settles, m.handling)
+	}
+	return transport.Result{}, true
+}
+
+// takeRate counts n messages against the publish rates of the connection and of its user.
+func (in *intake) takeRate(n int) (transport.Result, bool) {
+	r, ok := in.rate.take(n, time.Now())
+	limit := in.c.rights.user.PublishRate
+	if !ok || limit == 0 {
+		return r, ok
+	}
+	u := in.c.usage
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.rate == nil || u.rate.bucket.Burst() != limit {
+		u.rate = &publishRate{bucket: rate.NewLimiter(rate.Limit(limit), limit), of: "user " + in.c.principal.User}
+	}
+	return u.rate.take(n, time.Now())
+}

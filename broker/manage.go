@@ -1,0 +1,137 @@
+package broker
+
+import (
+	"unicode/utf8"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The operations that change queues and topics.
+
+// textShown is how many bytes of a text a refusal quotes if the text is too long.
+const textShown = 32
+
+// namedHeader is like header, for an operation on the queue or topic with this name. The other
+// texts must be valid UTF-8 and not longer than a key. The state machine checks the rest.
+func (in *intake) namedHeader(h *transport.OpHeader, name string, texts ...string) (command.OpHeader, error) {
+	head, err := in.header(h, 0)
+	if err != nil {
+		return head, err
+	}
+	for _, text := range texts {
+		if len(text) > api.MaxKeyBytes {
+			return head, refuse(api.CodeInvalid, "%q... is too long", text[:textShown])
+		}
+		if !utf8.ValidString(text) {
+			return head, refuse(api.CodeInvalid, "%q is not UTF-8", text)
+		}
+	}
+	if len(name) > api.MaxSystemNameBytes {
+		return head, refuse(api.CodeInvalid, "the queue's name is too long")
+	}
+	return head, nil
+}
+
+func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueCreate
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing}, err
+}
+
+func decodeQueueUpdate(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueUpdate
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.QueueUpdate{OpHeader: head, Queue: m.Queue, Settings: m.Settings}, err
+}
+
+func decodeQueueDelete(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueDelete
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.QueueDelete{OpHeader: head, Queue: m.Queue, IfEmpty: m.IfEmpty, IfUnused: m.IfUnused}, err
+}
+
+func decodeQueuePurge(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueuePurge
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.QueuePurge{OpHeader: head, Queue: m.Queue}, err
+}
+
+func decodeQueuePause(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueuePause
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.QueuePause{OpHeader: head, Queue: m.Queue, Paused: m.Paused}, err
+}
+
+func decodeQueueBreaker(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueBreaker
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	return &command.Breaker{OpHeader: head, Queue: m.Queue, Action: m.Action}, err
+}
+
+func decodeGroupResume(in *intake, payload []byte) (command.Command, error) {
+	var m transport.GroupResume
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue, m.GroupKey)
+	return &command.GroupResume{OpHeader: head, Queue: m.Queue, Group: m.GroupKey}, err
+}
+
+func decodeTenantWeight(in *intake, payload []byte) (command.Command, error) {
+	var m transport.TenantWeight
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue, m.Tenant)
+	return &command.TenantWeight{OpHeader: head, Queue: m.Queue, Tenant: m.Tenant, Weight: m.Weight}, err
+}
+
+func decodeTopicCreate(in *intake, payload []byte) (command.Command, error) {
+	var m transport.TopicCreate
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Topic)
+	return &command.TopicCreate{OpHeader: head, Topic: m.Topic, IfMissing: m.IfMissing, Settings: m.Settings}, err
+}
+
+func decodeTopicDelete(in *intake, payload []byte) (command.Command, error) {
+	var m transport.TopicDelete
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Topic)
+	return &command.TopicDelete{OpHeader: head, Topic: m.Topic, IfUnused: m.IfUnused}, err
+}
+
+func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Subscribe
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Topic, m.Queue, m.Filter)
+	return &command.Subscribe{
+		OpHeader: head, Topic: m.Topic, Queue: m.Queue, Filter: m.Filter,
+		Required: m.Required, Session: m.Session, Settings: m.Settings, IfMissing: m.IfMissing,
+	}, err
+}

@@ -1,0 +1,68 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// decodeRequest decodes a message that expects a response. The response is an effect of a later
+// entry.
+func decodeRequest(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Request
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&m.OpHeader, 1)
+	if err != nil {
+		return nil, err
+	}
+	in.request.needsRoom = true
+	x := &command.Request{OpHeader: head, Queue: m.Queue, NoRetry: m.NoRetry, Taken: m.Taken, WithinMillis: m.WithinMs, Records: m.Records}
+	return x, checkRequest(in.o, &m)
+}
+
+func checkRequest(o *Options, m *transport.Request) error {
+	var check recordCheck
+	if err := check.all(o, m.Records, 1); err != nil {
+		return err
+	}
+	var info record.Info
+	err := transport.EachRecord(m.Records, 1, info.Peek)
+	if err != nil || !info.Present.Has(record.TagDeadline) {
+		return refuse(api.CodeInvalid, "a request without a deadline")
+	}
+	return nil
+}
+
+// decodeReply decodes a response, which settles the delivery of its request.
+func decodeReply(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Reply
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&m.OpHeader, 1)
+	if err != nil {
+		return nil, err
+	}
+	var check recordCheck
+	if err := check.all(in.o, m.Records, 1); err != nil {
+		return nil, err
+	}
+	if check.bytes > api.MaxAnswerBytes {
+		return nil, refuse(api.CodeTooLarge, "an answer of %d bytes, at most %d", check.bytes, api.MaxAnswerBytes)
+	}
+	return &command.Reply{OpHeader: head, Incarnation: m.Incarnation, Place: m.Place, Token: m.Token, Records: m.Records}, nil
+}
+
+// decodeAwait decodes the question for the response to an earlier request. It has no operation
+// number.
+func decodeAwait(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Await
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&transport.OpHeader{Handle: m.Handle}, 0)
+	return &command.Await{Session: head.Session, Connection: head.Connection, Epoch: head.Epoch, Number: m.Number}, err
+}
