@@ -21,7 +21,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -33,13 +33,22 @@ static: ## build build/image/ferry, static and without the fault suite, for the 
 	@mkdir -p build/image
 	CGO_ENABLED=0 GOOS=linux go build -trimpath -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
-test: ## gofmt, vet, staticcheck, wasip1 build and all tests with -race
-	scripts/test.sh
+test: ## gofmt, vet, staticcheck, the tests in memory with -race, and three nodes that lose their leader
+	scripts/test.sh test
 
-test-long: ## the long forms of tests that make test keeps short (30 min)
+test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)
+	scripts/test.sh test-e2e
+
+test-tools: ## the tests of the fault suite itself, the simulation, and the builds with other tags (Linux, root)
+	scripts/test.sh test-tools
+
+test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
+	.ci/run
+
+test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -race -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
 	go test -race -tags long -timeout 1h -count=1 ./cluster/store ./jepsen/logcheck ./jepsen/report
-	go test -race -tags long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
+	go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
 	go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 
@@ -53,7 +62,7 @@ test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
 test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first release under load, and go back (2 min)
-	$(RELEASES) go test -tags upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
+	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 
 jepsen: build $(OLD) ## break real clusters in 26 ways, with both sets of workloads (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen
@@ -85,13 +94,13 @@ mutants-fsm: ## those of the state machine that its tests must find, without a c
 	go run ./jepsen/mutants -tests
 
 gap: ## kill twenty leaders and measure how long nothing is confirmed
-	go test ./jepsen -count=1 -v -run '^TestGapAtLeaderKill$$' -gap-kills 20
+	go test -tags e2e ./jepsen -count=1 -v -run '^TestGapAtLeaderKill$$' -gap-kills 20
 
 gap-secure: build ## the same gap while 2,000 clients reconnect, with and without TLS and users (idle machine)
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags access,gap -count=1 -v -timeout 20m ./jepsen/access -run '^TestGapWithTLS'
 
 false-election: ## watch a busy cluster for ten minutes: its term must not change
-	go test -tags long ./jepsen -count=1 -v -run '^TestNoFalseElection$$' -timeout 30m
+	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestNoFalseElection$$' -timeout 30m
 
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
 	bin/ferry bench suite $(if $(BENCH_OUT),--out '$(BENCH_OUT)')

@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && tools
 
 package jepsen
 
@@ -13,12 +13,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/internal/nodes"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 )
 
 // A run leaves no process and no mount behind, even if it is killed.
 func TestInterruptedRunLeavesNothing(t *testing.T) {
-	ferry, err := ferryBinary()
+	ferry, err := nodes.Build(t.TempDir())
 	require.NoError(t, err)
 	for name, how := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "interrupted": syscall.SIGINT} {
 		t.Run(name, func(t *testing.T) {

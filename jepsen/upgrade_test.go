@@ -1,4 +1,4 @@
-//go:build linux && upgrade
+//go:build linux && upgrade && e2e
 
 package jepsen
 

@@ -30,7 +30,8 @@ need() {
 need prometheus prometheus promtool
 need chromium chromium
 
-if go vet -tags console ./docs/monitoring ./console && go test -race -tags console -count=1 -timeout 10m ./docs/monitoring ./console; then
+set -- -tags console ./docs/monitoring ./console
+if go vet "$@" && go tool staticcheck "$@" && go test -race -count=1 -timeout 10m "$@"; then
 	echo "test-console: ok"
 else
 	echo "test-console: FAILED"

@@ -1,3 +1,5 @@
+//go:build e2e || console
+
 // Package monitoring has tests of the metrics, alerts and dashboard for operators.
 package monitoring
 

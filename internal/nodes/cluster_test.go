@@ -51,7 +51,7 @@ func TestProcessIsStoppedOrKilled(t *testing.T) {
 }
 
 func TestReadyFailsWhenTheProcessExited(t *testing.T) {
-	c, err := NewCluster(Options{Binary: "/bin/false", Nodes: 1})
+	c, err := NewCluster(Options{Binary: "false", Nodes: 1})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
 	require.ErrorIs(t, c.Start(t.Context()), ErrExited)

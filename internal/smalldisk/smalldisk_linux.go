@@ -35,6 +35,7 @@ func Enter(t *testing.T) bool {
 		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{HostID: os.Getegid(), Size: 1}}
 	}
 	out, err := cmd.CombinedOutput()
+	require.NotNil(t, cmd.ProcessState, "a small disk needs root, or user namespaces: %v", err)
 	require.NoError(t, err, "%s", out)
 	require.Contains(t, string(out), "--- PASS: "+t.Name()+" ")
 	return false

@@ -15,7 +15,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/stretchr/testify/require"
@@ -38,21 +37,6 @@ type ran struct {
 func ferry(t *testing.T, env map[string]string, in string, args ...string) ran {
 	t.Helper()
 	return ferryContext(t.Context(), env, in, args...)
-}
-
-// refusedUntilTimeout runs a command with a short timeout, which is refused for a cause until that
-// timeout ends. If the timeout ends during an attempt, the command rightly reports an unknown
-// outcome or the timeout instead of the cause. It is then run again.
-func refusedUntilTimeout(t *testing.T, url, cause, in string, args ...string) ran {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; {
-		r := ferry(t, map[string]string{"FERRY_URL": url}, in, args...)
-		if r.code == ExitUnavailable && strings.Contains(r.err, cause) {
-			return r
-		}
-		require.Contains(t, []int{ExitUnavailable, ExitUnknown}, r.code, r.err)
-		require.True(t, time.Now().Before(deadline), "want %q, got: %s", cause, r.err)
-	}
 }
 
 // patience is the time limit of a command. It is long enough for a busy machine.

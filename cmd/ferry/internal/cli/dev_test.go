@@ -1,3 +1,5 @@
+//go:build e2e
+
 package cli
 
 import (
@@ -74,6 +76,21 @@ func (d *devServer) run(t *testing.T, code int, in string, args ...string) ran {
 	r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, in, args...)
 	require.Equal(t, code, r.code, "ferry %s: %s%s", strings.Join(args, " "), r.out, r.err)
 	return r
+}
+
+// refusedUntilTimeout runs a command with a short timeout, which is refused for a cause until that
+// timeout ends. If the timeout ends during an attempt, the command rightly reports an unknown
+// outcome or the timeout instead of the cause. It is then run again.
+func refusedUntilTimeout(t *testing.T, url, cause, in string, args ...string) ran {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; {
+		r := ferry(t, map[string]string{"FERRY_URL": url}, in, args...)
+		if r.code == ExitUnavailable && strings.Contains(r.err, cause) {
+			return r
+		}
+		require.Contains(t, []int{ExitUnavailable, ExitUnknown}, r.code, r.err)
+		require.True(t, time.Now().Before(deadline), "want %q, got: %s", cause, r.err)
+	}
 }
 
 // TestDev runs the commands against three nodes.
@@ -408,4 +425,20 @@ func testBench(t *testing.T, d *devServer) {
 		require.Positive(t, r["per_s"])
 	}
 	require.Contains(t, d.run(t, ExitOK, "", "bench", "--count", "10", "--connections", "1").out, "Rate:")
+}
+
+// testOrderOfLines publishes lines of several sizes to a queue that holds few of them.
+func testOrderOfLines(t *testing.T, d *devServer) {
+	var lines strings.Builder
+	for i := range 600 {
+		fmt.Fprintf(&lines, "%d%s\n", i, strings.Repeat("x", i%3*100))
+	}
+	d.run(t, ExitOK, "", "queue", "create", "narrow", "--max-bytes", "10KiB")
+	consumed := make(chan ran, 1)
+	go func() {
+		consumed <- ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", "consume", "narrow", "--count", "600")
+	}()
+	d.run(t, ExitOK, lines.String(), "publish", "narrow", "--lines")
+	require.Equal(t, lines.String(), (<-consumed).out)
+	d.run(t, ExitOK, "", "queue", "delete", "narrow")
 }

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -81,20 +80,4 @@ func TestPermanentRefusal(t *testing.T) {
 	r := ferry(t, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": patience}, "", "publish", "q", "m")
 	require.Equal(t, ExitRefused, r.code)
 	require.Contains(t, r.err, "no common protocol version")
-}
-
-// testOrderOfLines publishes lines of several sizes to a queue that holds few of them.
-func testOrderOfLines(t *testing.T, d *devServer) {
-	var lines strings.Builder
-	for i := range 600 {
-		fmt.Fprintf(&lines, "%d%s\n", i, strings.Repeat("x", i%3*100))
-	}
-	d.run(t, ExitOK, "", "queue", "create", "narrow", "--max-bytes", "10KiB")
-	consumed := make(chan ran, 1)
-	go func() {
-		consumed <- ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", "consume", "narrow", "--count", "600")
-	}()
-	d.run(t, ExitOK, lines.String(), "publish", "narrow", "--lines")
-	require.Equal(t, lines.String(), (<-consumed).out)
-	d.run(t, ExitOK, "", "queue", "delete", "narrow")
 }
