@@ -189,14 +189,14 @@ func (c *Conn) locate(ctx context.Context, queue string, refs []MessageRef) ([]M
 	if err != nil {
 		return nil, err
 	}
-	places := map[MessageID]uint64{}
+	sequences := map[MessageID]uint64{}
 	for _, ref := range slices.Backward(found) { // the first of several messages with one ID
-		places[ref.ID] = ref.Place
+		sequences[ref.ID] = ref.Place
 	}
 	refs = slices.Clone(refs)
 	for i := range refs {
 		if refs[i].Place == 0 {
-			refs[i].Place = places[refs[i].ID]
+			refs[i].Place = sequences[refs[i].ID]
 		}
 	}
 	return refs, nil

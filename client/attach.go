@@ -286,15 +286,15 @@ func (m *manager) recheck() {
 
 // binding is a consumer and the ID of the queue that it was attached to.
 type binding struct {
-	k           *Consumer
-	incarnation uint64
+	k       *Consumer
+	queueID uint64
 }
 
 func (m *manager) bindings() map[string][]binding {
 	all := map[string][]binding{}
 	for _, k := range m.consumers {
-		if k.incarnation != 0 && k.isRunning() {
-			all[k.queue] = append(all[k.queue], binding{k, k.incarnation})
+		if k.queueID != 0 && k.isRunning() {
+			all[k.queue] = append(all[k.queue], binding{k, k.queueID})
 		}
 	}
 	return all
@@ -319,7 +319,7 @@ func (c *Conn) recheck() (again bool) {
 			again = again || !isFinal(asError(err).Code)
 			continue
 		}
-		bound = slices.DeleteFunc(bound, func(b binding) bool { return b.incarnation == info.Incarnation })
+		bound = slices.DeleteFunc(bound, func(b binding) bool { return b.queueID == info.Incarnation })
 		if len(bound) == 0 {
 			continue
 		}
@@ -337,7 +337,7 @@ func (c *Conn) recheck() (again bool) {
 // endMissed ends consumers whose queue was deleted or replaced.
 func (m *manager) endMissed(gone []binding) {
 	for _, b := range gone {
-		if m.consumers[b.k.number] == b.k && b.k.incarnation == b.incarnation {
+		if m.consumers[b.k.number] == b.k && b.k.queueID == b.queueID {
 			b.k.end(errorf(api.CodeNotFound, "consume", b.k.queue, ""))
 		}
 	}

@@ -47,7 +47,7 @@ const (
 // reports the results of asynchronous messages in order. Messages with a waiting caller can
 // be withdrawn one by one until the batch is sent.
 type batch struct {
-	backlog *backlog
+	sendQueue *sendQueue
 	sharing
 	single    bool   // has one message only, because the result of a frame is a sum over its messages
 	records   []byte // msgpack binaries, one after the other; kept for resends
@@ -56,7 +56,7 @@ type batch struct {
 	gen       *generation
 	deadline  time.Time // of an asynchronous batch
 
-	first    uint64 // number of messages that the backlog had before this batch
+	first    uint64 // number of messages that the send queue had before this batch
 	repeated bool   // contains refused messages, and accepts no others
 	moved    int    // messages that are repeated in another batch
 
@@ -89,9 +89,9 @@ type message struct {
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
-func newBatch(l *backlog, s sharing, gen *generation) *batch {
+func newBatch(l *sendQueue, s sharing, gen *generation) *batch {
 	b := batches.Get().(*batch)
-	*b = batch{backlog: l, sharing: s, gen: gen, records: b.records[:0], messages: b.messages[:0]}
+	*b = batch{sendQueue: l, sharing: s, gen: gen, records: b.records[:0], messages: b.messages[:0]}
 	return b
 }
 
@@ -180,7 +180,7 @@ func (b *batch) setResult(r *transport.Result) {
 		b.result.Detail = strings.TrimPrefix(r.Detail, "publish 0: ")
 		b.halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
 	}
-	if b.halve || r.Code == api.CodeOvertaken && !b.backlog.unconfirmed {
+	if b.halve || r.Code == api.CodeOvertaken && !b.sendQueue.unconfirmed {
 		b.result = transport.Result{Code: api.CodeOutOfOrder}
 	}
 }
@@ -195,7 +195,7 @@ func (b *batch) outcome(i int) (Receipt, error) {
 		if detail == "" && v.Code == api.CodeConflict {
 			detail = "its DedupID was used with other content"
 		}
-		return Receipt{}, verdictError("publish", b.backlog.queue, b.node, v, detail)
+		return Receipt{}, verdictError("publish", b.sendQueue.queue, b.node, v, detail)
 	}
 	return receiptOf(b.group, &b.result, i, len(b.messages), v), nil
 }
@@ -256,7 +256,7 @@ func (b *batch) opcode() transport.Op {
 }
 
 func (b *batch) appendTo(dst []byte, h transport.OpHeader) []byte {
-	p := transport.Publish{OpHeader: h, Queue: b.backlog.queue, Count: uint32(len(b.messages)), Records: b.records}
+	p := transport.Publish{OpHeader: h, Queue: b.sendQueue.queue, Count: uint32(len(b.messages)), Records: b.records}
 	switch b.form {
 	case formWhole:
 		part := transport.CommitPublish{Queue: p.Queue, Count: p.Count, Records: p.Records}

@@ -37,7 +37,7 @@ type Filter struct {
 	Tenant      string
 	OlderThan   time.Duration // enqueued at least this long ago
 	YoungerThan time.Duration // enqueued at most this long ago
-	After       uint64        // only messages behind this place, to continue an earlier Browse
+	After       uint64        // only messages behind this Place, to continue an earlier Browse
 	// Reason is why a dead letter or parked message died, as in Death. The client checks
 	// it, not the node.
 	Reason string

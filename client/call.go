@@ -127,7 +127,7 @@ type call struct {
 
 	list    bool   // the publisher has several messages, which must keep their order
 	repeats bool   // it is not the publisher's first call
-	since   uint64 // number of messages that the backlog had before the publisher's first one
+	since   uint64 // number of messages that the send queue had before the publisher's first one
 
 	pushed  int      // messages that were queued, or got their result without that; only the caller changes it
 	queued  bool     // one of them was queued
@@ -172,7 +172,7 @@ func (o *outbox) pushCall(queue string, ms []Message, which []int, c *call) (all
 			c.set(j, Receipt{}, about(err, "publish", queue))
 			continue
 		}
-		pushed, err := o.pushLocked(backlogKey{queue: queue}, &r, message{call: c, index: j})
+		pushed, err := o.pushLocked(sendQueueKey{queue: queue}, &r, message{call: c, index: j})
 		if err != nil {
 			c.set(j, Receipt{}, err)
 		} else if !pushed {
@@ -202,13 +202,13 @@ func (o *outbox) answerCalls(b *batch) {
 		}
 		if api.StopBusy.At(v) && !c.stopped {
 			c.stopped = true
-			o.withdrawCall(c, func(*backlog) error { return errNotTried })
+			o.withdrawCall(c, func(*sendQueue) error { return errNotTried })
 		}
 	}
 }
 
 // withdrawCall ends the queued messages of a call that were not sent.
-func (o *outbox) withdrawCall(c *call, why func(*backlog) error) {
+func (o *outbox) withdrawCall(c *call, why func(*sendQueue) error) {
 	for i, p := range c.locations {
 		if p.batch == nil || p.batch.sent {
 			continue
@@ -217,7 +217,7 @@ func (o *outbox) withdrawCall(c *call, why func(*backlog) error) {
 		m.call = nil
 		p.batch.withdrawn++
 		o.free(1, m.size)
-		c.set(i, Receipt{}, why(p.batch.backlog))
+		c.set(i, Receipt{}, why(p.batch.sendQueue))
 	}
 }
 
@@ -226,7 +226,7 @@ func (o *outbox) withdrawCall(c *call, why func(*backlog) error) {
 func (o *outbox) abandon(c *call, queue string, cause error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.withdrawCall(c, func(l *backlog) error { return o.notAppliedLocked("publish", queue, l.refused, cause) })
+	o.withdrawCall(c, func(l *sendQueue) error { return o.notAppliedLocked("publish", queue, l.refused, cause) })
 	for i, p := range c.locations {
 		if p.batch != nil {
 			p.batch.messages[p.index].call = nil

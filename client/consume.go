@@ -123,7 +123,7 @@ func (m *manager) number(k *Consumer) {
 // operation ends with it, and sessionExpired calls consume again.
 func (m *manager) consume(k *Consumer) {
 	session, sends := m.session, 0
-	k.incarnation, k.accepted = 0, false // not known yet in this session
+	k.queueID, k.accepted = 0, false // not known yet in this session
 	k.notifyAttached(false)
 	ctl := &control{
 		op: transport.OpConsume, name: "consume", resource: k.queue, attaches: k,
@@ -134,7 +134,7 @@ func (m *manager) consume(k *Consumer) {
 	}
 	ctl.done = func(r *transport.Result, err *Error) {
 		if err == nil && r != nil {
-			k.incarnation, k.accepted = r.Value, true
+			k.queueID, k.accepted = r.Value, true
 			k.notifyAttached(m.phase == phaseLive)
 			if sends > 1 {
 				m.recheck() // the answer was repeated: the queue may be deleted by now

@@ -26,7 +26,7 @@ type Consumer struct {
 	refused      atomic.Pointer[Error] // the last refusal after which the attach was repeated
 	formerNumber atomic.Uint32         // before the last change of credit; 0: none
 
-	incarnation      uint64    // ID of the attached queue; the manager's
+	queueID          uint64    // ID of the attached queue; the manager's
 	accepted         bool      // attached to this session; the manager's
 	notifiedAttached bool      // the last value that attachedFunc was called with; the manager's
 	pause            busyPause // before it is attached again; the manager's

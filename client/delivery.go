@@ -102,7 +102,7 @@ type Delivery struct {
 }
 
 // messageKey identifies a message: the ID of its queue and its sequence number there.
-type messageKey struct{ incarnation, sequence uint64 }
+type messageKey struct{ queueID, sequence uint64 }
 
 type deliveryState uint8
 
@@ -251,7 +251,7 @@ func (d *Delivery) settleError(op string) error {
 }
 
 func (d *Delivery) newSettle(op string, item api.SettleItem) *settle {
-	item.Incarnation, item.Place, item.Token = d.key.incarnation, d.key.sequence, d.Token
+	item.Incarnation, item.Place, item.Token = d.key.queueID, d.key.sequence, d.Token
 	return &settle{d: d, item: item, op: op, at: time.Now()}
 }
 

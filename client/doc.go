@@ -15,7 +15,7 @@
 //   - credentials.go is the credentials file, login.go uses it for TLS and for the login.
 //   - session.go numbers the operations, attach.go attaches the session, receive.go handles
 //     answers.
-//   - outbox.go queues messages, settles and other operations for the manager. backlog.go
+//   - outbox.go queues messages, settles and other operations for the manager. sendqueue.go
 //     keeps the order of messages, call.go runs Publish and PublishBatch.
 //   - consumer.go and delivery.go handle deliveries, lease.go extends leases, prefetch.go
 //     decides how many messages a consumer prefetches.

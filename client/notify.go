@@ -125,21 +125,21 @@ func (o *outbox) expire(now time.Time) (next time.Time) {
 	defer o.mu.Unlock()
 	for _, r := range o.runs {
 		b := r.batch
-		if b.decided || b.backlog.unconfirmed { // unconfirmed messages have no callback
+		if b.decided || b.sendQueue.unconfirmed { // unconfirmed messages have no callback
 			continue
 		}
-		if deadline := b.backlog.deadline(b, o.timeout); now.Before(deadline) {
+		if deadline := b.sendQueue.deadline(b, o.timeout); now.Before(deadline) {
 			return deadline
 		}
 		b.decided = true
 		if b.sent {
-			b.err = errorf(api.CodeUnknownOutcome, "publish", b.backlog.queue, "no answer in time")
+			b.err = errorf(api.CodeUnknownOutcome, "publish", b.sendQueue.queue, "no answer in time")
 		} else {
 			b.finished = true
 			if o.retryBusy {
-				b.backlog.giveUp(now)
+				b.sendQueue.giveUp(now)
 			}
-			b.err = o.notAppliedLocked("publish", b.backlog.queue, b.backlog.refused, nil)
+			b.err = o.notAppliedLocked("publish", b.sendQueue.queue, b.sendQueue.refused, nil)
 			o.removeBatch(b)
 		}
 		signal(o.notifierWake)

@@ -27,9 +27,9 @@ type outbox struct {
 	mu            sync.Mutex
 	err           *Error // why the outbox is closed; nil while it is open
 	reason        error  // why nothing is sent; nil while the session is attached
-	backlogs      map[backlogKey]*backlog
-	ready         []*backlog // those that may send a batch, in order
-	paused        []*backlog // those that wait before they repeat refused messages
+	sendQueues    map[sendQueueKey]*sendQueue
+	ready         []*sendQueue // those that may send a batch, in order
+	paused        []*sendQueue // those that wait before they repeat refused messages
 	settles       settleQueue
 	controls      []*control
 	repeated      []*control // refused, and waiting to be sent again
@@ -53,7 +53,7 @@ func newOutbox(o *options) *outbox {
 	return &outbox{
 		wake: make(chan struct{}, 1), notifierWake: make(chan struct{}, 1), room: make(chan struct{}, 1),
 		timeout: o.requestTimeout, maxMessages: o.inFlight, maxBytes: o.inFlightBytes, retryBusy: o.retryBusy,
-		backlogs: map[backlogKey]*backlog{}, barrier: newBarrier(), messagesMax: batchMessages,
+		sendQueues: map[sendQueueKey]*sendQueue{}, barrier: newBarrier(), messagesMax: batchMessages,
 	}
 }
 
@@ -86,10 +86,10 @@ func earliest(a, b time.Time) time.Time {
 func (o *outbox) push(queue string, m *record.Message, to message) (pushed bool, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.pushLocked(backlogKey{queue: queue}, m, to)
+	return o.pushLocked(sendQueueKey{queue: queue}, m, to)
 }
 
-func (o *outbox) pushLocked(to backlogKey, m *record.Message, each message) (pushed bool, err error) {
+func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message) (pushed bool, err error) {
 	size := record.Size(m)
 	each.size = size + wire.BytesLenSize(size)
 	if o.err != nil {
@@ -102,7 +102,7 @@ func (o *outbox) pushLocked(to backlogKey, m *record.Message, each message) (pus
 	if !o.hasRoom(each.size) {
 		return false, nil
 	}
-	l := o.backlog(to)
+	l := o.sendQueue(to)
 	// A confirm has the number of queues only as a sum over the messages of a frame.
 	alone := m.Subject != "" && each.call != nil && !each.call.list
 	b := o.open(l, &each, alone)
@@ -133,16 +133,16 @@ func (o *outbox) hasRoom(size int) bool {
 	return o.messages == 0 || o.messages < o.maxMessages && o.bytes+size <= o.maxBytes
 }
 
-func (o *outbox) backlog(key backlogKey) *backlog {
-	l := o.backlogs[key]
+func (o *outbox) sendQueue(key sendQueueKey) *sendQueue {
+	l := o.sendQueues[key]
 	if l == nil {
-		l = &backlog{backlogKey: key}
-		o.backlogs[key] = l
+		l = &sendQueue{sendQueueKey: key}
+		o.sendQueues[key] = l
 	}
 	return l
 }
 
-func (o *outbox) open(l *backlog, m *message, alone bool) *batch {
+func (o *outbox) open(l *sendQueue, m *message, alone bool) *batch {
 	if n := len(l.batches); n > 0 && !alone && l.batches[n-1].accepts(m, o.messagesMax) {
 		return l.batches[n-1]
 	}
@@ -165,7 +165,7 @@ func (o *outbox) discardEmpty(b *batch) {
 }
 
 func (o *outbox) removeBatch(b *batch) {
-	l := b.backlog
+	l := b.sendQueue
 	for i, other := range l.batches {
 		if other == b {
 			l.batches = append(l.batches[:i], l.batches[i+1:]...)
@@ -176,18 +176,18 @@ func (o *outbox) removeBatch(b *batch) {
 	o.dropIdle(l)
 }
 
-func (o *outbox) dropIdle(l *backlog) {
+func (o *outbox) dropIdle(l *sendQueue) {
 	if len(l.batches) > 0 || l.inFlight > 0 || l.listed || !l.notBefore.IsZero() {
 		return
 	}
 	l.refused, l.ramp.pause = nil, busyPause{}
-	if len(o.backlogs) > idleBacklogs {
-		delete(o.backlogs, l.backlogKey)
+	if len(o.sendQueues) > idleSendQueues {
+		delete(o.sendQueues, l.sendQueueKey)
 	}
 }
 
-// schedule adds the backlog to the ready list if it may send a batch.
-func (o *outbox) schedule(l *backlog) {
+// schedule adds the send queue to the ready list if it may send a batch.
+func (o *outbox) schedule(l *sendQueue) {
 	if l.listed || len(l.batches) == 0 || l.waits(o.chains) {
 		return
 	}
@@ -290,7 +290,7 @@ func (o *outbox) finish(b *batch, r *transport.Result, group uint32, node string
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	b.finished = true
-	l := b.backlog
+	l := b.sendQueue
 	l.unlink(b)
 	if r != nil {
 		o.chains, o.burst = o.chains || r.Chains, int(r.Burst)
@@ -343,8 +343,8 @@ func (o *outbox) close(err *Error) {
 		return
 	}
 	o.err = err
-	for _, l := range o.backlogs {
-		o.closeBacklog(l, err)
+	for _, l := range o.sendQueues {
+		o.closeSendQueue(l, err)
 	}
 	settles, controls := o.settles.waiting, append(o.controls, o.repeated...)
 	o.ready, o.settles.waiting, o.controls, o.repeated = nil, nil, nil, nil
@@ -360,8 +360,8 @@ func (o *outbox) close(err *Error) {
 	signal(o.room)
 }
 
-// closeBacklog ends the messages that wait in a backlog.
-func (o *outbox) closeBacklog(l *backlog, err *Error) {
+// closeSendQueue ends the messages that wait in a send queue.
+func (o *outbox) closeSendQueue(l *sendQueue, err *Error) {
 	for _, b := range l.batches {
 		b.compact()
 		b.decided, b.finished, b.err = true, true, err.about("publish", l.queue)

@@ -230,7 +230,7 @@ func (m *manager) changeCredit(k *Consumer, credit int) {
 		k.number = number
 		k.creditChanged(credit, nil)
 		m.cancel(former, false)
-		if r.Value != k.incarnation {
+		if r.Value != k.queueID {
 			k.end(errorf(api.CodeNotFound, "consume", k.queue, "")) // the queue was deleted and created again
 		} else if sends > 1 {
 			m.recheck()

@@ -107,7 +107,7 @@ func (o *outbox) block(n int) {
 
 // Publishing without confirms, at most once. If the connection or the leader is lost, the
 // client does not send these messages again, so they may be lost. A frame is resent as a
-// whole or not at all, so unconfirmed messages have separate backlogs and never share a frame
+// whole or not at all, so unconfirmed messages have separate send queues and never share a frame
 // with confirmed ones. The node still answers each frame, which makes room in the window.
 
 // PublishUnconfirmed publishes a message at most once and does not wait for a confirm. The
@@ -140,14 +140,14 @@ func (c *Conn) PublishUnconfirmed(ctx context.Context, queue string, m Message) 
 		o := c.out
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		return o.pushLocked(backlogKey{queue, true}, &r, message{})
+		return o.pushLocked(sendQueueKey{queue, true}, &r, message{})
 	})
 }
 
 // isUnconfirmed reports whether p must be sent at most once.
 func isUnconfirmed(p payload) bool {
 	b, ok := p.(*batch)
-	return ok && b.backlog.unconfirmed
+	return ok && b.sendQueue.unconfirmed
 }
 
 // sentOff ends Flush's wait for the batch: Flush ignores the outcome of unconfirmed messages.

@@ -179,7 +179,7 @@ func (m *manager) finish(p payload, r *transport.Result, err *Error) {
 	switch p := p.(type) {
 	case *batch:
 		if err != nil {
-			err = err.about("publish", p.backlog.queue)
+			err = err.about("publish", p.sendQueue.queue)
 		}
 		m.out.finish(p, r, m.session.group, node, err)
 	case *settleBatch:
@@ -256,7 +256,7 @@ func (m *manager) traceAnswer(op *operation, p payload, r *transport.Result) {
 	}
 	switch p := p.(type) {
 	case *batch:
-		a.Op, a.Resource = "publish", p.backlog.queue
+		a.Op, a.Resource = "publish", p.sendQueue.queue
 	case *settleBatch:
 		a.Op = "settle"
 		for _, item := range p.list {

@@ -15,15 +15,15 @@ import (
 // detects this when it attaches again. A consumer whose queue still exists continues.
 func TestMissedEndOfAConsumer(t *testing.T) {
 	for name, now := range map[string]struct {
-		incarnation uint64
-		failures    int64 // number of queries about the queue that fail
-		ends        bool
+		queueID  uint64
+		failures int64 // number of queries about the queue that fail
+		ends     bool
 	}{
-		"the queue is still there":          {incarnation: 5},
-		"it is there, and was hard to find": {incarnation: 5, failures: 2},
+		"the queue is still there":          {queueID: 5},
+		"it is there, and was hard to find": {queueID: 5, failures: 2},
 		"it was deleted":                    {ends: true},
-		"it was deleted and made again":     {incarnation: 9, ends: true},
-		"and it took two tries to know":     {incarnation: 9, failures: 2, ends: true},
+		"it was deleted and made again":     {queueID: 9, ends: true},
+		"and it took two tries to know":     {queueID: 9, failures: 2, ends: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -42,10 +42,10 @@ func TestMissedEndOfAConsumer(t *testing.T) {
 					switch n := looks.Add(1); {
 					case n <= now.failures:
 						fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeLimit, "not now"))
-					case now.incarnation == 0:
+					case now.queueID == 0:
 						fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeNotFound, "no such queue"))
 					default:
-						info := api.QueueInfo{Name: "q", Incarnation: now.incarnation}
+						info := api.QueueInfo{Name: "q", Incarnation: now.queueID}
 						fc.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: transport.QueueReply(info).AppendTo(nil)})
 					}
 					return true
@@ -78,16 +78,16 @@ func TestMissedEndOfAConsumer(t *testing.T) {
 
 // lookAt makes the cluster answer queries about queues, and new consumers, with this queue
 // ID. 0 means that the queue does not exist.
-func lookAt(c *fakeCluster, incarnation *atomic.Uint64) {
+func lookAt(c *fakeCluster, queueID *atomic.Uint64) {
 	c.setVerdict(func(op transport.Op, _ []byte) *transport.Result {
 		if op == transport.OpConsume {
-			return &transport.Result{Value: incarnation.Load()}
+			return &transport.Result{Value: queueID.Load()}
 		}
 		return nil
 	})
 	c.setHook(func(fc *fakeConn, f transport.Frame) bool {
 		if f.Op == transport.OpQuery {
-			info := api.QueueInfo{Name: "q", Incarnation: incarnation.Load()}
+			info := api.QueueInfo{Name: "q", Incarnation: queueID.Load()}
 			fc.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: transport.QueueReply(info).AppendTo(nil)})
 		}
 		return f.Op == transport.OpQuery
@@ -99,16 +99,16 @@ func lookAt(c *fakeCluster, incarnation *atomic.Uint64) {
 func TestMissedEndOfAConsumerThatWasNotAnswered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		var incarnation atomic.Uint64
-		incarnation.Store(5)
-		lookAt(c, &incarnation)
+		var queueID atomic.Uint64
+		queueID.Store(5)
+		lookAt(c, &queueID)
 		look, lost := c.hook, false
 		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
 			if f.Op == transport.OpConsume && !lost {
 				lost = true
 				fc.t.Close()
 				fc.take(f) // applied, but not answered
-				incarnation.Store(9)
+				queueID.Store(9)
 				return true
 			}
 			return look(fc, f)
@@ -133,9 +133,9 @@ func TestMissedEndOfAConsumerThatWasNotAnswered(t *testing.T) {
 func TestNewSessionUsesTheCurrentQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
-		var incarnation atomic.Uint64
-		incarnation.Store(5)
-		lookAt(c, &incarnation)
+		var queueID atomic.Uint64
+		queueID.Store(5)
+		lookAt(c, &queueID)
 		conn := c.connect()
 		defer conn.Close()
 		k := consume(t, conn, new(gather).handle)
@@ -149,7 +149,7 @@ func TestNewSessionUsesTheCurrentQueue(t *testing.T) {
 			}
 			return look(fc, f)
 		})
-		incarnation.Store(9)
+		queueID.Store(9)
 		c.expire()
 		c.cut("")
 		time.Sleep(20 * time.Second)

@@ -14,7 +14,7 @@ import (
 // The client repeats operations that were refused as busy, under a new operation number.
 // Publish, Commit and Request do so on the goroutine of their caller, whatever the cause.
 // All other operations are repeated by the manager, but only if the log entry was full
-// (ErrEntryFull) or the queue is making room (ErrMakingRoom). backlog.go says how repeated
+// (ErrEntryFull) or the queue is making room (ErrMakingRoom). sendqueue.go says how repeated
 // messages keep their order.
 
 const (
@@ -145,8 +145,8 @@ func whileBusy(ctx context.Context, try func() error) error {
 	}
 }
 
-// resume continues the backlogs whose pause is over. It returns when the next pause ends,
-// or zero if no backlog is paused.
+// resume continues the send queues whose pause is over. It returns when the next pause ends,
+// or zero if no send queue is paused.
 func (o *outbox) resume(now time.Time) (next time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -166,7 +166,7 @@ func (o *outbox) resume(now time.Time) (next time.Time) {
 		o.controls = append(o.controls, c)
 		return true
 	})
-	o.paused = slices.DeleteFunc(o.paused, func(l *backlog) bool {
+	o.paused = slices.DeleteFunc(o.paused, func(l *sendQueue) bool {
 		if pauses(l.notBefore) {
 			return false
 		}

@@ -393,7 +393,7 @@ func (d *Delivery) reply(ctx context.Context, m Message, patient bool) error {
 		messages: 1, bytes: len(records), patient: patient,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			return transport.Reply{
-				OpHeader: h, Incarnation: d.key.incarnation, Place: d.key.sequence, Token: d.Token, Records: records,
+				OpHeader: h, Incarnation: d.key.queueID, Place: d.key.sequence, Token: d.Token, Records: records,
 			}.AppendTo(dst)
 		},
 		describe: func(a *Answer) { a.Tokens = append(a.Tokens, d.Token) },

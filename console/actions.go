@@ -139,9 +139,9 @@ func refOf(form url.Values) (ref client.MessageRef, err error) {
 	if ref.ID, err = client.ParseMessageID(form.Get("id")); err != nil {
 		return ref, inputf("%v", err)
 	}
-	if place := form.Get("place"); place != "" {
-		if ref.Place, err = strconv.ParseUint(place, 10, 64); err != nil {
-			return ref, inputf("%q is no place in a queue", place)
+	if sequence := form.Get("place"); sequence != "" {
+		if ref.Place, err = strconv.ParseUint(sequence, 10, 64); err != nil {
+			return ref, inputf("%q is no place in a queue", sequence)
 		}
 	}
 	return ref, nil

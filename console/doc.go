@@ -8,4 +8,6 @@
 // Start with New. The pages are in pages.go and their templates in web; findings.go and
 // nodefindings.go decide what the overview warns of. Each command on a page is a remedy.Command, so
 // the page says what it destroys.
+//
+// The package is part of the server and no library for users: its names may change.
 package console

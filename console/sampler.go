@@ -252,14 +252,14 @@ func (s *sampler) add(last, next *sample) {
 			next.rates[q.Name] = p
 		}
 		x := s.queues[q.Name]
-		if x == nil || x.incarnation != q.Incarnation {
+		if x == nil || x.queueID != q.Incarnation {
 			if p.in+p.out+p.backlog == 0 || full {
 				continue
 			}
 			if full = !s.room(next); full {
 				continue
 			}
-			x = &series{incarnation: q.Incarnation}
+			x = &series{queueID: q.Incarnation}
 			if b != nil {
 				x.add(point{dead: b.Dead}, last.at)
 			} else if last.couldSee(q.Name) {
@@ -318,11 +318,11 @@ const (
 
 // series is the history of a queue: the last ten minutes, and the last hour by minutes.
 type series struct {
-	incarnation uint64
-	recent      []point
-	hour        []point
-	minute      int       // points since the last minute
-	used        time.Time // when a message was last published or acked
+	queueID uint64
+	recent  []point
+	hour    []point
+	minute  int       // points since the last minute
+	used    time.Time // when a message was last published or acked
 }
 
 func (x *series) add(p point, at time.Time) {

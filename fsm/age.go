@@ -53,45 +53,45 @@ const ageLooks = 64
 // and ends with the first message that had no delay, as those behind it were published later.
 func (q *queue) oldestMillis() (wall int64) {
 	type candidate struct {
-		place   uint64
-		since   int64
-		delayed bool
+		sequence uint64
+		since    int64
+		delayed  bool
 	}
 	first, from := make([]candidate, 0, 4), 0
 	// add reports whether the next message of the same list is needed too.
-	add := func(place uint64, m message) bool {
+	add := func(sequence uint64, m message) bool {
 		since, delayed := m.waitsSince()
-		first = append(first, candidate{place, since, delayed})
+		first = append(first, candidate{sequence, since, delayed})
 		if delayed && len(first)-from < ageLooks {
 			return true
 		}
 		from = len(first)
 		return false
 	}
-	if place, p, ok := q.packed.front(); ok {
-		add(place, p.message())
+	if sequence, p, ok := q.packed.front(); ok {
+		add(sequence, p.message())
 	}
 	if q.returned.Len() > 0 {
 		q.returned.Scan(add)
 	}
 	if from = len(first); q.subqueues != nil {
-		q.subqueues.where.Scan(func(place uint64, n uint32) bool {
+		q.subqueues.where.Scan(func(sequence uint64, n uint32) bool {
 			list := q.readyListOf(n)
-			m, returned := list.returned.Get(place)
+			m, returned := list.returned.Get(sequence)
 			if !returned { // no packed message is before it
 				_, p, _ := list.packed.front()
 				m = p.message()
 			}
-			return add(place, m)
+			return add(sequence, m)
 		})
 	}
 	if from = len(first); q.reservations != nil {
-		q.reservations.Scan(func(place, _ uint64) bool {
-			m, _ := q.waiting.Get(place)
-			return add(place, m)
+		q.reservations.Scan(func(sequence, _ uint64) bool {
+			m, _ := q.waiting.Get(sequence)
+			return add(sequence, m)
 		})
 	}
-	slices.SortFunc(first, func(a, b candidate) int { return cmp.Compare(a.place, b.place) })
+	slices.SortFunc(first, func(a, b candidate) int { return cmp.Compare(a.sequence, b.sequence) })
 	for _, c := range first[:min(len(first), ageLooks)] {
 		if wall = sooner(wall, c.since); !c.delayed {
 			break
@@ -117,10 +117,10 @@ func (s *View) oldestToken(q *queue) (token uint64) {
 
 // oldestToken returns the token of the lease that a consumer has held longest, 0 if it has none.
 func (c *consumer) oldestToken(q *queue) uint64 {
-	_, place, ok := c.held.Min()
+	_, sequence, ok := c.held.Min()
 	if !ok {
 		return 0
 	}
-	l, _ := q.leased.Get(place)
+	l, _ := q.leased.Get(sequence)
 	return l.token
 }

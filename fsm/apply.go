@@ -63,7 +63,7 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 // begin prepares for an entry.
 func (w *work) begin(entry []byte, limits Bounds) {
 	w.effects, w.deliverFrom, w.changed = nil, w.deliverFrom[:0], w.changed[:0]
-	w.position, w.checkpoint, w.backlogs = 0, false, w.backlogs[:0]
+	w.position, w.checkpoint, w.shortfalls = 0, false, w.shortfalls[:0]
 	w.budget = budget{limits: limits}
 	w.entry = entry
 }
@@ -72,8 +72,8 @@ func (w *work) begin(entry []byte, limits Bounds) {
 func (w *work) release() {
 	w.effects, w.entry, w.content = nil, nil, nil
 	w.batch.release()
-	if cap(w.backlogs) > 1<<10 { // a long list does not stay in memory
-		w.backlogs = nil
+	if cap(w.shortfalls) > 1<<10 { // a long list does not stay in memory
+		w.shortfalls = nil
 	}
 }
 
@@ -98,10 +98,10 @@ func advance(now, at command.Clock, v command.Version) command.Clock {
 func (s *State) endEntry() {
 	s.expire()
 	s.moveGroups(s.moveParked(s.bounds.Move))
-	s.evictBacklogs()
+	s.evictForShortfalls()
 	s.collectDiscarded()
-	for _, incarnation := range s.work.deliverFrom {
-		if q := s.queue(incarnation); q != nil {
+	for _, queueID := range s.work.deliverFrom {
+		if q := s.queue(queueID); q != nil {
 			s.deliverReady(q)
 		}
 	}

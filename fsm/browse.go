@@ -57,27 +57,27 @@ type BrowsedMessage struct {
 // gets further. A search for IDs looks only at the messages near them. It is not ok if there
 // is no such queue.
 func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
-	incarnation, ok := s.names.Get(name)
+	queueID, ok := s.names.Get(name)
 	if !ok {
 		return page, false
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	page.Next = c.After
-	if c.After >= q.places {
+	if c.After >= q.sequences {
 		return page, true
 	}
 	ids := c.sortedIDs()
-	spans, through := []span{{c.After, q.places}}, uint64(0)
+	spans, through := []span{{c.After, q.sequences}}, uint64(0)
 	if len(ids) > 0 {
 		spans, through = q.ids.search(ids, c.After)
 	}
-	last := cmp.Or(through, q.places)
+	last := cmp.Or(through, q.sequences)
 	for _, in := range spans {
 		if in = (span{max(in.after, page.Next), min(in.last, last)}); in.after < in.last && !page.More {
 			s.browseSpan(q, in, &c, ids, &page)
 		}
 	}
-	page.More = page.More || last < q.places
+	page.More = page.More || last < q.sequences
 	return page, true
 }
 
@@ -85,13 +85,13 @@ func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 // the end of the span.
 func (s *View) browseSpan(q *queue, in span, c *BrowseQuery, ids []messageID, page *BrowsePage) {
 	b := s.browse(q, in.after)
-	for x, ok := b.next(); ok && x.place <= in.last; x, ok = b.next() {
+	for x, ok := b.next(); ok && x.sequence <= in.last; x, ok = b.next() {
 		if page.looked+b.passed()/browsePassed >= browseMax || len(page.Messages) >= max(c.Limit, 1) {
 			page.More = true
 			break
 		}
 		page.looked++
-		page.Next = x.place
+		page.Next = x.sequence
 		if _, wanted := slices.BinarySearchFunc(ids, x.id(), messageID.compare); len(ids) > 0 && !wanted {
 			continue
 		}
@@ -141,13 +141,13 @@ func (q *queue) tenantKnown(i *MessageInfo) bool {
 // browsedMessage is a message with its sequence number and state.
 type browsedMessage struct {
 	message
-	place uint64
-	state api.MessageState
-	lease *lease // nil if it is not leased
+	sequence uint64
+	state    api.MessageState
+	lease    *lease // nil if it is not leased
 }
 
 func (s *View) browsed(q *queue, x *browsedMessage) MessageInfo {
-	i := s.messageInfo(q, x.state, x.place, &x.message)
+	i := s.messageInfo(q, x.state, x.sequence, &x.message)
 	if l := x.lease; l != nil {
 		c, _ := s.consumers.Get(l.consumer)
 		y, _ := s.sessions.Get(c.session)
@@ -171,26 +171,26 @@ func (s *View) browse(q *queue, after uint64) *browser {
 	b := &browser{read: map[uint64]browsedMessage{}, subqueues: q.walkSubqueues(after)}
 	b.plain = q.packed.walk(after + 1)
 	b.advance(func() (x browsedMessage, ok bool) {
-		place, p, ok := b.plain.next()
-		return browsedMessage{message: p.message(), place: place, state: api.MessageReady}, ok
+		sequence, p, ok := b.plain.next()
+		return browsedMessage{message: p.message(), sequence: sequence, state: api.MessageReady}, ok
 	})
 	b.advance(func() (x browsedMessage, ok bool) {
-		if x.place, ok = b.subqueues.front(); ok {
+		if x.sequence, ok = b.subqueues.front(); ok {
 			x.message, x.state = b.subqueues.next(), api.MessageReady
 		}
 		return x, ok
 	})
-	b.advance(messageSource(&q.returned, after, func(place uint64, m message) browsedMessage {
-		return browsedMessage{message: m, place: place, state: api.MessageReady}
+	b.advance(messageSource(&q.returned, after, func(sequence uint64, m message) browsedMessage {
+		return browsedMessage{message: m, sequence: sequence, state: api.MessageReady}
 	}))
-	b.advance(messageSource(&q.leased, after, func(place uint64, l lease) browsedMessage {
-		return browsedMessage{message: l.rest(), place: place, state: api.MessageLeased, lease: &l}
+	b.advance(messageSource(&q.leased, after, func(sequence uint64, l lease) browsedMessage {
+		return browsedMessage{message: l.rest(), sequence: sequence, state: api.MessageLeased, lease: &l}
 	}))
-	b.advance(messageSource(&q.waiting, after, func(place uint64, m message) browsedMessage {
-		return browsedMessage{message: m, place: place, state: m.waitingState()}
+	b.advance(messageSource(&q.waiting, after, func(sequence uint64, m message) browsedMessage {
+		return browsedMessage{message: m, sequence: sequence, state: m.waitingState()}
 	}))
-	b.advance(messageSource(&q.parked, after, func(place uint64, m message) browsedMessage {
-		return browsedMessage{message: m, place: place, state: api.MessageParked}
+	b.advance(messageSource(&q.parked, after, func(sequence uint64, m message) browsedMessage {
+		return browsedMessage{message: m, sequence: sequence, state: api.MessageParked}
 	}))
 	return b
 }
@@ -198,20 +198,20 @@ func (s *View) browse(q *queue, after uint64) *browser {
 // advance adds the next message of a source to those that are merged.
 func (b *browser) advance(from source) {
 	if x, ok := from(); ok {
-		b.sources.Set(x.place, from)
-		b.read[x.place] = x
+		b.sources.Set(x.sequence, from)
+		b.read[x.sequence] = x
 	}
 }
 
 // next returns the message with the next sequence number.
 func (b *browser) next() (x browsedMessage, ok bool) {
-	place, from, ok := b.sources.Min()
+	sequence, from, ok := b.sources.Min()
 	if !ok {
 		return x, false
 	}
-	b.sources.Delete(place)
-	x = b.read[place]
-	delete(b.read, place)
+	b.sources.Delete(sequence)
+	x = b.read[sequence]
+	delete(b.read, sequence)
 	b.advance(from)
 	return x, true
 }
@@ -220,7 +220,7 @@ func (b *browser) next() (x browsedMessage, ok bool) {
 func (b *browser) passed() int { return b.plain.passed + b.subqueues.passed }
 
 // messageSource returns a source of messages with their own records.
-func messageSource[M any](set *pages.Map[M], after uint64, f func(place uint64, m M) browsedMessage) source {
+func messageSource[M any](set *pages.Map[M], after uint64, f func(sequence uint64, m M) browsedMessage) source {
 	it := set.Iter()
 	more := it.Seek(after + 1)
 	return func() (x browsedMessage, ok bool) {

@@ -122,8 +122,8 @@ func TestBrowseWhileLinesChange(t *testing.T) {
 		stayed := 0
 		last := walked(d.s, 0)
 		for _, m := range first {
-			if _, ok := slices.BinarySearchFunc(last, m.Place, func(m MessageInfo, place uint64) int { return cmp.Compare(m.Place, place) }); ok {
-				require.True(t, seen[m.Place], "seed %d: place %d", seed, m.Place)
+			if _, ok := slices.BinarySearchFunc(last, m.Place, func(m MessageInfo, sequence uint64) int { return cmp.Compare(m.Place, sequence) }); ok {
+				require.True(t, seen[m.Place], "seed %d: sequence number %d", seed, m.Place)
 				stayed++
 			}
 		}
@@ -189,17 +189,17 @@ func TestBrowsePassesLittle(t *testing.T) {
 			t.Errorf("after %d of each: looked at %d, want %d", above, got, want)
 		}
 	}
-	places := uint64(0)
+	sequences := uint64(0)
 	for q, more := (BrowseQuery{Limit: 1, States: api.StatesOf(api.MessageParked)}), true; more; {
 		var page BrowsePage
 		page, _ = x.s.Browse("q", q)
 		if more = page.More; more && page.Next <= q.After {
 			t.Fatalf("a page after %d goes nowhere", q.After)
 		}
-		q.After, places = page.Next, page.Next
+		q.After, sequences = page.Next, page.Next
 	}
-	if places != groups*depth {
-		t.Errorf("the last page ends at %d", places)
+	if sequences != groups*depth {
+		t.Errorf("the last page ends at %d", sequences)
 	}
 }
 

@@ -32,9 +32,9 @@ func (s *View) Check() error {
 // delivered has been delivered, and their memory was counted.
 func (s *checker) checkAfterEntry() (err error) {
 	memory := uint64(0)
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
 		if err = s.checkNothingDeliverable(q); err != nil {
-			err = fmt.Errorf("queue %d: %w", incarnation, err)
+			err = fmt.Errorf("queue %d: %w", queueID, err)
 		}
 		memory += q.memory()
 		return err == nil
@@ -71,9 +71,9 @@ func (s *checker) checkQueues(all *tally) (err error) {
 	if s.names.Len() != s.queues.Len() {
 		return fmt.Errorf("%d names of %d queues", s.names.Len(), s.queues.Len())
 	}
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
-		if at, ok := s.names.Get(q.name); !ok || at != incarnation || q.incarnation != incarnation || incarnation > s.incarnations {
-			err = fmt.Errorf("queue %d: name %q is of %d", incarnation, q.name, at)
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
+		if at, ok := s.names.Get(q.name); !ok || at != queueID || q.id != queueID || queueID > s.lastID {
+			err = fmt.Errorf("queue %d: name %q is of %d", queueID, q.name, at)
 			return false
 		}
 		if err = s.checkPair(q); err == nil {
@@ -215,13 +215,13 @@ func (s *checker) checkConsumer(c *consumer) error {
 
 func (s *checker) checkHeld(q *queue, c *consumer) (err error) {
 	var bytes, token uint64
-	c.held.Scan(func(number, place uint64) bool {
-		l, ok := q.leased.Get(place)
+	c.held.Scan(func(number, sequence uint64) bool {
+		l, ok := q.leased.Get(sequence)
 		last := token
 		token = l.token
 		switch {
 		case !ok || uint64(l.number) != number || l.consumer != c.serial || token <= last || token > s.tokens || l.number > c.lastLease:
-			err = fmt.Errorf("token %d of message %d is not its lease number %d, after %d", token, place, number, last)
+			err = fmt.Errorf("token %d of message %d is not its lease number %d, after %d", token, sequence, number, last)
 		case l.attempts == 0 || l.millis < api.MinLeaseMillis || l.millis > api.MaxLeaseMillis:
 			err = fmt.Errorf("token %d: attempt %d, length %d", token, l.attempts, l.millis)
 		case c.live && (c.armedAt == 0 || c.armedAt > l.deadline()):
@@ -274,29 +274,29 @@ func (s *checker) checkTimers() (err error) {
 		has(a.timer(), serial, a.deadline)
 		return true
 	})
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
 		if at := q.wakesAt(); err == nil && at != q.timersAt {
-			err = fmt.Errorf("queue %d waits for %+v, timers at %+v", incarnation, at, q.timersAt)
+			err = fmt.Errorf("queue %d waits for %+v, timers at %+v", queueID, at, q.timersAt)
 		}
-		has(timerQueue, incarnation, q.timersAt.lease)
-		has(timerSteady, incarnation, q.timersAt.steady)
-		has(timerWall, incarnation, q.timersAt.wall)
-		has(timerReserved, incarnation, q.isolation.until)
+		has(timerQueue, queueID, q.timersAt.lease)
+		has(timerSteady, queueID, q.timersAt.steady)
+		has(timerWall, queueID, q.timersAt.wall)
+		has(timerReserved, queueID, q.isolation.until)
 		if q.breaker != nil {
-			has(timerBreaker, incarnation, q.breaker.until)
+			has(timerBreaker, queueID, q.breaker.until)
 		}
 		if q.bucket != nil {
-			has(timerRate, incarnation, q.bucket.due)
+			has(timerRate, queueID, q.bucket.due)
 		}
 		return true
 	})
-	window := func(incarnation uint64, w *dedupWindow) {
+	window := func(ownerID uint64, w *dedupWindow) {
 		if w != nil {
-			has(timerDedup, incarnation, w.armedAt)
+			has(timerDedup, ownerID, w.armedAt)
 		}
 	}
-	s.queues.Scan(func(incarnation uint64, q *queue) bool { window(incarnation, q.window); return true })
-	s.topics.Scan(func(incarnation uint64, t *topic) bool { window(incarnation, t.window); return true })
+	s.queues.Scan(func(queueID uint64, q *queue) bool { window(queueID, q.window); return true })
+	s.topics.Scan(func(topicID uint64, t *topic) bool { window(topicID, t.window); return true })
 	if n := s.detached.Len(); err == nil && n != waiting {
 		err = fmt.Errorf("%d detached sessions, %d in the index", waiting, n)
 	}
@@ -311,25 +311,25 @@ func (s *checker) checkTopics() (err error) {
 		return fmt.Errorf("%d names of %d topics", s.topicNames.Len(), s.topics.Len())
 	}
 	all, bound := 0, 0
-	s.topics.Scan(func(incarnation uint64, t *topic) bool {
+	s.topics.Scan(func(topicID uint64, t *topic) bool {
 		at, ok := s.topicNames.Get(t.name)
 		_, twice := s.names.Get(t.name)
 		switch {
-		case !ok || at != incarnation || t.incarnation != incarnation || incarnation > s.incarnations || twice || nameFault("topic", t.name) != "":
-			err = fmt.Errorf("topic %d: name %q is of %d, or of a queue too", incarnation, t.name, at)
+		case !ok || at != topicID || t.id != topicID || topicID > s.lastID || twice || nameFault("topic", t.name) != "":
+			err = fmt.Errorf("topic %d: name %q is of %d, or of a queue too", topicID, t.name, at)
 		case dedupFault(t.settings.DedupMs, t.settings.DedupCapacity) != "":
-			err = fmt.Errorf("topic %d: settings %+v", incarnation, t.settings)
+			err = fmt.Errorf("topic %d: settings %+v", topicID, t.settings)
 		case t.subscriptions.Len() != t.filters.count()+t.stopped || t.subscriptions.Len() > api.MaxSubscriptions:
-			err = fmt.Errorf("topic %d: %d subscriptions, %d filters", incarnation, t.subscriptions.Len(), t.filters.count())
+			err = fmt.Errorf("topic %d: %d subscriptions, %d filters", topicID, t.subscriptions.Len(), t.filters.count())
 		default:
-			err = checkWindow(incarnation, t.window)
+			err = checkWindow(topicID, t.window)
 		}
 		all += t.subscriptions.Len()
 		return err == nil
 	})
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
 		if err == nil {
-			err = checkWindow(incarnation, q.window)
+			err = checkWindow(queueID, q.window)
 		}
 		if q.subscription == nil || err != nil {
 			return err == nil
@@ -387,33 +387,33 @@ func (s *checker) checkSubscription(q *queue) error {
 	sub := q.subscription
 	t, ok := s.topics.Get(sub.topic)
 	if !ok || q.deadLetter == 0 || wordsFault(sub.filter, true) != "" {
-		return fmt.Errorf("subscription %d: topic %d, filter %q", q.incarnation, sub.topic, sub.filter)
+		return fmt.Errorf("subscription %d: topic %d, filter %q", q.id, sub.topic, sub.filter)
 	}
-	if _, ok := t.subscriptions.Get(q.incarnation); !ok {
-		return fmt.Errorf("subscription %d: missing in its topic", q.incarnation)
+	if _, ok := t.subscriptions.Get(q.id); !ok {
+		return fmt.Errorf("subscription %d: missing in its topic", q.id)
 	}
 	if x, ok := s.sessions.Get(sub.session); sub.session != 0 && (!ok || x.serial > s.serials) {
-		return fmt.Errorf("subscription %d: session %d is gone", q.incarnation, sub.session)
+		return fmt.Errorf("subscription %d: session %d is gone", q.id, sub.session)
 	}
 	if sub.stopped != s.mustStop(sub) {
-		return fmt.Errorf("subscription %d of user %q: stopped is %v", q.incarnation, sub.owner, sub.stopped)
+		return fmt.Errorf("subscription %d of user %q: stopped is %v", q.id, sub.owner, sub.stopped)
 	}
 	if sub.required && q.missed > 0 {
-		return fmt.Errorf("required subscription %d: missed %d", q.incarnation, q.missed)
+		return fmt.Errorf("required subscription %d: missed %d", q.id, q.missed)
 	}
 	if fitted, r := sub.adjustSettings(q.settings); r.Code != api.CodeOK || fitted != q.settings {
-		return fmt.Errorf("subscription %d: settings %+v", q.incarnation, q.settings)
+		return fmt.Errorf("subscription %d: settings %+v", q.id, q.settings)
 	}
 	return nil
 }
 
-func checkWindow(incarnation uint64, w *dedupWindow) error {
+func checkWindow(ownerID uint64, w *dedupWindow) error {
 	if w == nil {
 		return nil
 	}
 	first, _ := w.due.Min()
 	if w.ids.Len() == 0 || w.ids.Len() != w.due.Len() || w.armedAt != first.due || w.ids.Len() > api.MaxDedupCapacity {
-		return fmt.Errorf("window of %d: %d ids, %d ends, timer at %d for %d", incarnation, w.ids.Len(), w.due.Len(), w.armedAt, first.due)
+		return fmt.Errorf("window of %d: %d ids, %d ends, timer at %d for %d", ownerID, w.ids.Len(), w.due.Len(), w.armedAt, first.due)
 	}
 	return nil
 }

@@ -12,16 +12,16 @@ import (
 // checkPair checks that a queue and its dead-letter queue refer to each other, and that
 // their names are valid.
 func (s *checker) checkPair(q *queue) error {
-	bad := fmt.Errorf("queue %d: dead-letter queue %d, source %d do not pair", q.incarnation, q.deadLetter, q.source)
+	bad := fmt.Errorf("queue %d: dead-letter queue %d, source %d do not pair", q.id, q.deadLetter, q.source)
 	if (q.deadLetter == 0) == (q.source == 0) {
 		return bad
 	}
 	p, ok := s.queues.Get(q.deadLetter + q.source) // one of them is 0
-	if !ok || p.source+p.deadLetter != q.incarnation || (p.source == 0) == (q.source == 0) {
+	if !ok || p.source+p.deadLetter != q.id || (p.source == 0) == (q.source == 0) {
 		return bad
 	}
 	if q.source == 0 && (nameFault("queue", q.name) != "" || p.name != q.name+api.DeadLetterSuffix) {
-		return fmt.Errorf("queue %d: name %q, dead-letter queue %q", q.incarnation, q.name, p.name)
+		return fmt.Errorf("queue %d: name %q, dead-letter queue %q", q.id, q.name, p.name)
 	}
 	return nil
 }
@@ -31,11 +31,11 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 		return err
 	}
 	if err := q.checkTimed(); err != nil {
-		return fmt.Errorf("queue %d: %w", q.incarnation, err)
+		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
-	found, err := s.checkMessages(q.messages, q.places)
+	found, err := s.checkMessages(q.messages, q.sequences)
 	if err != nil {
-		return fmt.Errorf("queue %d: %w", q.incarnation, err)
+		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
 	all.merge(found)
 	if noMessages.messageCount() > 0 {
@@ -43,20 +43,20 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	}
 	if found.messages != q.messageCount() || found.bytes != q.bytes {
 		return fmt.Errorf("queue %d: %d messages, %d bytes counted, %d and %d found",
-			q.incarnation, q.messageCount(), q.bytes, found.messages, found.bytes)
+			q.id, q.messageCount(), q.bytes, found.messages, found.bytes)
 	}
 	if n := q.ids.len(); n != found.messages {
-		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.incarnation, n, found.messages)
+		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.id, n, found.messages)
 	}
 	if q.deadLetter == 0 {
-		q.returned.Scan(func(place uint64, m message) bool { // a dead-letter queue has no other subqueues
+		q.returned.Scan(func(sequence uint64, m message) bool { // a dead-letter queue has no other subqueues
 			if m.death() == nil {
-				err = fmt.Errorf("queue %d: dead letter %d without death", q.incarnation, place)
+				err = fmt.Errorf("queue %d: dead letter %d without death", q.id, sequence)
 			}
 			return err == nil
 		})
 		if err == nil && q.packed.count > 0 {
-			err = fmt.Errorf("queue %d: dead letters in the packed list", q.incarnation)
+			err = fmt.Errorf("queue %d: dead letters in the packed list", q.id)
 		}
 	}
 	if err != nil {
@@ -64,15 +64,15 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	}
 	d, _ := s.queues.Get(q.deadLetter)
 	if _, m, parks := q.parked.Min(); parks && d.fits(m.size) == api.CauseNone {
-		if _, moves := s.movable.Get(q.incarnation); !moves {
-			return fmt.Errorf("queue %d: its first parked message fits, but is not listed to move", q.incarnation)
+		if _, moves := s.movable.Get(q.id); !moves {
+			return fmt.Errorf("queue %d: its first parked message fits, but is not listed to move", q.id)
 		}
 	}
 	if err = s.checkSubqueues(q); err != nil {
-		return fmt.Errorf("queue %d: %w", q.incarnation, err)
+		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
 	if err = cmp.Or(s.checkThrottling(q), s.checkIsolation(q)); err != nil {
-		return fmt.Errorf("queue %d: %w", q.incarnation, err)
+		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (s *checker) checkSettings(q *queue) error {
 		want, r = deadLetterSettings(src.settings), Result{}
 	}
 	if r.Code != api.CodeOK || want != q.settings {
-		return fmt.Errorf("queue %d: settings %+v", q.incarnation, q.settings)
+		return fmt.Errorf("queue %d: settings %+v", q.id, q.settings)
 	}
 	return nil
 }
@@ -95,20 +95,20 @@ func (s *checker) checkSettings(q *queue) error {
 func (q *queue) checkTimed() (err error) {
 	var want, found [3]int // by set of timed
 	var scheduled, counted uint64
-	visit := func(place uint64, m message, waits bool) bool {
+	visit := func(sequence uint64, m message, waits bool) bool {
 		reserved := m.flags&flagReserved != 0
-		if serial, listed := q.reservedFor(place); reserved != listed {
-			err = fmt.Errorf("message %d: reserved %v, reserved consumer %d", place, reserved, serial)
+		if serial, listed := q.reservedFor(sequence); reserved != listed {
+			err = fmt.Errorf("message %d: reserved %v, reserved consumer %d", sequence, reserved, serial)
 			return false
 		}
 		if reserved && (!waits || m.flags&flagSuspect == 0) || waits && !reserved != (!m.at.zero()) || !waits && !m.at.zero() || !waits && m.flags&flagScheduled != 0 || !m.flags.fitting() {
-			err = fmt.Errorf("message %d: waits %v for %d, flags %d", place, waits, m.at.int64(), m.flags)
+			err = fmt.Errorf("message %d: waits %v for %d, flags %d", sequence, waits, m.at.int64(), m.flags)
 			return false
 		}
 		if m.flags&flagScheduled != 0 {
 			scheduled++
 			if end := m.expires.int64(); end != 0 && end <= m.at.int64() && !(m.flags.awaitsWall() && m.flags&flagSteady != 0) {
-				err = fmt.Errorf("message %d is ready at %d, after it expires", place, m.at.int64())
+				err = fmt.Errorf("message %d is ready at %d, after it expires", sequence, m.at.int64())
 				return false
 			}
 		}
@@ -119,31 +119,31 @@ func (q *queue) checkTimed() (err error) {
 			}
 			want[set]++
 			if q.timed == nil {
-				err = fmt.Errorf("message %d waits for %d, and nothing is due", place, at)
-			} else if _, ok := q.timed.sets()[set].Get(due{at, place}); !ok {
-				err = fmt.Errorf("message %d is not due at %d in set %d", place, at, set)
+				err = fmt.Errorf("message %d waits for %d, and nothing is due", sequence, at)
+			} else if _, ok := q.timed.sets()[set].Get(due{at, sequence}); !ok {
+				err = fmt.Errorf("message %d is not due at %d in set %d", sequence, at, set)
 			}
 		}
 		return err == nil
 	}
-	q.eachReturned(func(place uint64, m message) bool { return visit(place, m, false) })
+	q.eachReturned(func(sequence uint64, m message) bool { return visit(sequence, m, false) })
 	if err == nil {
-		q.waiting.Scan(func(place uint64, m message) bool { return visit(place, m, true) })
+		q.waiting.Scan(func(sequence uint64, m message) bool { return visit(sequence, m, true) })
 	}
-	still := func(place uint64, m *message) bool {
+	still := func(sequence uint64, m *message) bool {
 		if !m.at.zero() || !m.retries() || !m.flags.fitting() {
-			err = fmt.Errorf("message %d waits for %d, flags %d", place, m.at.int64(), m.flags)
+			err = fmt.Errorf("message %d waits for %d, flags %d", sequence, m.at.int64(), m.flags)
 		}
 		return err == nil
 	}
 	if err == nil {
-		q.leased.Scan(func(place uint64, l lease) bool {
+		q.leased.Scan(func(sequence uint64, l lease) bool {
 			m := l.rest()
-			return still(place, &m)
+			return still(sequence, &m)
 		})
 	}
 	if err == nil {
-		q.parked.Scan(func(place uint64, m message) bool { return still(place, &m) })
+		q.parked.Scan(func(sequence uint64, m message) bool { return still(sequence, &m) })
 	}
 	if t := q.timed; t != nil {
 		counted = t.scheduled
@@ -164,11 +164,11 @@ func (t *timed) sets() [3]*btree.BTreeG[due] {
 
 // checkMessages counts messages, and checks that each has its own sequence number and a
 // body.
-func (s *checker) checkMessages(h *messages, places uint64) (t tally, err error) {
+func (s *checker) checkMessages(h *messages, sequences uint64) (t tally, err error) {
 	seen := map[uint64]bool{} // sequence numbers of messages with their own records; those of a packed list ascend by its format
-	see := func(place, index uint64, position, size uint32, wall int64) bool {
-		if seen[place] || place == 0 || place > places {
-			err = fmt.Errorf("sequence number %d of %d is duplicate or invalid", place, places)
+	see := func(sequence, index uint64, position, size uint32, wall int64) bool {
+		if seen[sequence] || sequence == 0 || sequence > sequences {
+			err = fmt.Errorf("sequence number %d of %d is duplicate or invalid", sequence, sequences)
 		} else if _, fault := s.bodies.Get(index, position); fault != nil {
 			err = fault
 		} else if wall > s.clock.WallMillis && !s.version.WallGoesBack() || index > s.index {
@@ -177,26 +177,26 @@ func (s *checker) checkMessages(h *messages, places uint64) (t tally, err error)
 		t.add(index, position, size)
 		return err == nil
 	}
-	visit := func(place uint64, m message) bool {
-		good := see(place, m.index, m.position, m.size, m.wall.int64())
-		seen[place] = true
+	visit := func(sequence uint64, m message) bool {
+		good := see(sequence, m.index, m.position, m.size, m.wall.int64())
+		seen[sequence] = true
 		return good
 	}
 	for _, walk := range []func(){
 		func() { h.eachReturned(visit) },
 		func() { h.waiting.Scan(visit) },
-		func() { h.leased.Scan(func(place uint64, l lease) bool { return visit(place, l.message) }) },
+		func() { h.leased.Scan(func(sequence uint64, l lease) bool { return visit(sequence, l.message) }) },
 		func() {
-			h.parked.Scan(func(place uint64, m message) bool {
+			h.parked.Scan(func(sequence uint64, m message) bool {
 				if m.death() == nil {
-					err = fmt.Errorf("parked message %d without death", place)
+					err = fmt.Errorf("parked message %d without death", sequence)
 				}
-				return err == nil && visit(place, m)
+				return err == nil && visit(sequence, m)
 			})
 		},
 		func() {
 			h.eachPackedList(func(_ uint32, l *packedList) bool {
-				l.each(func(place uint64, m packed) bool { return see(place, m.index, m.position, m.size, m.wall) })
+				l.each(func(sequence uint64, m packed) bool { return see(sequence, m.index, m.position, m.size, m.wall) })
 				return err == nil
 			})
 		},
@@ -297,7 +297,7 @@ func (s *checker) checkSubqueues(q *queue) error {
 		return each(&m.message, func(l *subqueue) { l.leased, l.last = l.leased+1, m.consumer })
 	})
 	if err == nil {
-		q.waiting.Scan(func(place uint64, m message) bool { return each(&m, func(l *subqueue) { l.wait(place, &m) }) })
+		q.waiting.Scan(func(sequence uint64, m message) bool { return each(&m, func(l *subqueue) { l.wait(sequence, &m) }) })
 	}
 	if err == nil {
 		q.parked.Scan(func(_ uint64, m message) bool { return each(&m, func(*subqueue) {}) })
@@ -335,9 +335,9 @@ func (s *checker) checkEachSubqueue(q *queue, found map[uint32]*subqueue) (err e
 		if (l.waits == nil) != (f.waits == nil) || l.waits != nil && l.waits.Len() != f.waits.Len() {
 			err = fmt.Errorf("subqueue %d: wrong index of waiting messages", n)
 		}
-		l.readyList.each(func(place uint64, _ message) bool {
-			if at, known := o.where.Get(place); !known || at != n {
-				err = fmt.Errorf("subqueue %d: sequence number %d is indexed for subqueue %d", n, place, at)
+		l.readyList.each(func(sequence uint64, _ message) bool {
+			if at, known := o.where.Get(sequence); !known || at != n {
+				err = fmt.Errorf("subqueue %d: sequence number %d is indexed for subqueue %d", n, sequence, at)
 			}
 			return err == nil
 		})
@@ -372,7 +372,7 @@ func (s *checker) checkEachSubqueue(q *queue, found map[uint32]*subqueue) (err e
 	if ok {
 		listed[""]++
 	}
-	switch _, in := s.deadLettering.Get(q.incarnation); {
+	switch _, in := s.deadLettering.Get(q.id); {
 	case err != nil:
 		return err
 	case o.plain != spot{front, ok}:
@@ -422,8 +422,8 @@ func (q *queue) checkTenants(subqueues, listed map[string]int) (err error) {
 // consumer, and that a consumer is reserved only for a message that it can get.
 func checkSuspect(q *queue, c *consumer) error {
 	suspect := false
-	c.held.Scan(func(_, place uint64) bool {
-		l, _ := q.leased.Get(place)
+	c.held.Scan(func(_, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
 		suspect = suspect || l.flags&flagSuspect != 0
 		return true
 	})
@@ -464,18 +464,18 @@ func (s *checker) checkIsolation(q *queue) (err error) {
 		return err
 	case leased != x.leased, reserved != (x.until != 0), x.until < 0, x.until > s.clock.LeaseMillis+api.ReservationMillis,
 		(reserved || x.lapsed) && q.reservations == nil,
-		reserved && (!found || c.queue != q.incarnation || !c.present() || c.noAck || x.lapsed || leased > 0):
+		reserved && (!found || c.queue != q.id || !c.present() || c.noAck || x.lapsed || leased > 0):
 		return fmt.Errorf("%d suspects are leased and %d wait: %+v", leased, q.reservedCount(), x)
 	case q.reservations == nil:
 		return nil
 	}
-	q.reservations.Scan(func(place, serial uint64) bool {
-		m, waits := q.waiting.Get(place)
+	q.reservations.Scan(func(sequence, serial uint64) bool {
+		m, waits := q.waiting.Get(sequence)
 		if !waits || limits != (serial == 0) {
-			err = fmt.Errorf("suspect %d: waits %v, for consumer %d", place, waits, serial)
+			err = fmt.Errorf("suspect %d: waits %v, for consumer %d", sequence, waits, serial)
 		} else if limits && m.subqueue != 0 {
 			if l, _ := q.subqueues.all.Get(m.subqueue); l.group != "" && (l.leased > 0 || l.parked || l.blocked(q)) {
-				err = fmt.Errorf("suspect %d is set aside, and its group %q has leases, or is parked or blocked", place, l.group)
+				err = fmt.Errorf("suspect %d is set aside, and its group %q has leases, or is parked or blocked", sequence, l.group)
 			}
 		}
 		return err == nil

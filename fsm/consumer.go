@@ -116,14 +116,14 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 		s.totalCredit(x)+uint64(want.creditMessages) > api.MaxSessionCredit {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
-	want.serial, want.queue = s.nextSerial(), q.incarnation
+	want.serial, want.queue = s.nextSerial(), q.id
 	s.consumers.Set(want.serial, &want)
 	x.consumers = slices.Insert(slices.Clone(x.consumers), i, member{c.Consumer, want.serial})
 	q.members.Set(want.serial, struct{}{})
 	q.countConsumer(&want, 1)
 	s.updateAvailable(q, &want)
 	s.deliverLater(q)
-	return Result{Value: q.incarnation}
+	return Result{Value: q.id}
 }
 
 // repeated returns the result for a consumer number that is in use.

@@ -6,10 +6,10 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // happens in the same entry, so the message is never in both queues or in neither. If the
 // dead-letter queue is full, the message is parked in its own queue. A message that is
 // rejected in a dead-letter queue is deleted, because a person has looked at it.
-func (s *State) deadLetter(q *queue, place uint64, m message, reason, note string) {
+func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note string) {
 	if q.deadLetter == 0 {
 		s.countDead(q, reason)
-		s.endMessage(q, place, &m, api.CodeDeadLettered)
+		s.endMessage(q, sequence, &m, api.CodeDeadLettered)
 		return
 	}
 	if reason == api.DeathFailures || reason == api.DeathRejected {
@@ -26,23 +26,23 @@ func (s *State) deadLetter(q *queue, place uint64, m message, reason, note strin
 	to := s.queue(q.deadLetter)
 	m.flags &^= flagSuspect
 	if to.fits(m.size) != api.CauseNone {
-		q.parked.Set(place, m)
+		q.parked.Set(sequence, m)
 		s.trace.message(api.TraceParked, q, m.index, m.position, nil, 0, "the dead-letter queue is full")
 		return
 	}
-	s.moveToDLQ(q, to, place, m)
+	s.moveToDLQ(q, to, sequence, m)
 }
 
 // moveToDLQ puts a message into the dead-letter queue, as a new message with the same ID.
-func (s *State) moveToDLQ(q, d *queue, place uint64, m message) {
+func (s *State) moveToDLQ(q, d *queue, sequence uint64, m message) {
 	s.countDead(q, m.more.death.Reason)
-	s.removeFromQueue(q, place, &m)
+	s.removeFromQueue(q, sequence, &m)
 	m.attempts, m.failures, m.lastToken, m.lastEnd = 0, 0, 0, api.CauseNone
 	m.expires, m.subqueue, m.flags = millis{}, 0, 0
 	d.ownMessages()
 	d.published++
 	d.bytes += uint64(m.size)
-	s.putReady(d, d.nextPlace(m.id()), m)
+	s.putReady(d, d.nextSequence(m.id()), m)
 	s.deliverLater(d)
 	s.trace.message(api.TraceDead, q, m.index, m.position, nil, 0, m.more.death.Reason)
 }
@@ -51,20 +51,20 @@ func (s *State) moveToDLQ(q, d *queue, place uint64, m message) {
 // order, until one does not fit. It returns the rest of the budget.
 func (s *State) moveParked(budget int) int {
 	for budget > 0 {
-		incarnation, _, ok := s.movable.Min()
+		queueID, _, ok := s.movable.Min()
 		if !ok {
 			break
 		}
-		q := s.queue(incarnation)
+		q := s.queue(queueID)
 		d := s.queue(q.deadLetter)
 		for ; budget > 0; budget-- {
-			place, m, ok := q.parked.Min()
+			sequence, m, ok := q.parked.Min()
 			if !ok || d.fits(m.size) != api.CauseNone {
-				s.movable.Delete(incarnation)
+				s.movable.Delete(queueID)
 				break
 			}
-			q.parked.Delete(place)
-			s.moveToDLQ(q, d, place, m)
+			q.parked.Delete(sequence)
+			s.moveToDLQ(q, d, sequence, m)
 		}
 	}
 	return budget

@@ -83,7 +83,7 @@ func dedupFault(millis, capacity uint32) string {
 
 // idWindow is the deduplication window of a queue or topic, with its settings.
 type idWindow struct {
-	incarnation      uint64
+	ownerID          uint64
 	millis, capacity uint32
 	window           **dedupWindow
 	duplicates       *uint64
@@ -91,9 +91,9 @@ type idWindow struct {
 
 func (t *target) window() idWindow {
 	if q := t.queue; q != nil {
-		return idWindow{q.incarnation, q.settings.DedupMs, q.settings.DedupCapacity, &q.window, &q.duplicates}
+		return idWindow{q.id, q.settings.DedupMs, q.settings.DedupCapacity, &q.window, &q.duplicates}
 	}
-	return idWindow{t.topic.incarnation, t.topic.settings.DedupMs, t.topic.settings.DedupCapacity, &t.topic.window, &t.topic.duplicates}
+	return idWindow{t.topic.id, t.topic.settings.DedupMs, t.topic.settings.DedupCapacity, &t.topic.window, &t.topic.duplicates}
 }
 
 // newID is the ID of a message that is being published.
@@ -151,7 +151,7 @@ func (t *target) checkID(p *plan, x *newID) api.Verdict {
 	w := t.window()
 	old, ok := (*w.window).get(x.id)
 	n := (*w.window).len()
-	if planned := p.idsOf(w.incarnation); !ok && planned != nil {
+	if planned := p.idsOf(w.ownerID); !ok && planned != nil {
 		old, ok = planned[x.id]
 		n += len(planned)
 	}
@@ -177,7 +177,7 @@ func (s *State) storeID(t *target, x *newID) {
 	w.ids.Set(x.dedupEntry)
 	w.due.Set(x.dedupEntry)
 	if w.armedAt == 0 || x.due < w.armedAt {
-		s.timers.move(timerDedup, i.incarnation, &w.armedAt, x.due)
+		s.timers.move(timerDedup, i.ownerID, &w.armedAt, x.due)
 	}
 }
 
@@ -185,23 +185,23 @@ func (s *State) storeID(t *target, x *newID) {
 // returns false when the work budget of the entry is used up. Then the timer has the time
 // of the first ID that is left, which is in the past: a replica that is restored from a
 // snapshot sets the same one.
-func (s *State) expireIDs(incarnation uint64) bool {
+func (s *State) expireIDs(ownerID uint64) bool {
 	var w **dedupWindow
-	if q := s.queue(incarnation); q != nil {
+	if q := s.queue(ownerID); q != nil {
 		w = &q.window
 	} else {
-		w = &s.topic(incarnation).window
+		w = &s.topic(ownerID).window
 	}
 	x, left := (*w).due.Min()
 	for ; left && x.due <= s.clock.LeaseMillis; x, left = (*w).due.Min() {
 		if !s.work.budget.take(workTimed, 1) {
-			s.timers.move(timerDedup, incarnation, &(*w).armedAt, x.due)
+			s.timers.move(timerDedup, ownerID, &(*w).armedAt, x.due)
 			return false
 		}
 		(*w).due.Delete(x)
 		(*w).ids.Delete(x)
 	}
-	s.timers.move(timerDedup, incarnation, &(*w).armedAt, x.due)
+	s.timers.move(timerDedup, ownerID, &(*w).armedAt, x.due)
 	if !left {
 		*w = nil
 	}

@@ -66,7 +66,7 @@ func (s *State) deliverInOrder(q *queue) {
 		}
 		q.count(&n)
 		s.takeNext(q, &n)
-		s.assign(q, c, n.place, n.message)
+		s.assign(q, c, n.sequence, n.message)
 		q.counted(&n)
 	}
 }
@@ -77,9 +77,9 @@ func (s *View) mayDeliver(q *queue) bool {
 
 // takeNext removes the chosen message from the ready ones. The caller calls relist.
 func (s *State) takeNext(q *queue, n *choice) {
-	q.takeFront(n.subqueue, n.place)
+	q.takeFront(n.subqueue, n.sequence)
 	if !n.message.expires.zero() {
-		q.removeTimes(n.place, &n.message)
+		q.removeTimes(n.sequence, &n.message)
 		s.setTimers(q)
 	}
 }
@@ -117,7 +117,7 @@ func (s *View) pickConsumer(q *queue, size uint32) (serial uint64, ok bool) {
 
 // assign gives a message to a consumer, under a lease if the consumer uses acks. This is
 // the only place where leases begin.
-func (s *State) assign(q *queue, c *consumer, place uint64, m message) {
+func (s *State) assign(q *queue, c *consumer, sequence uint64, m message) {
 	l := lease{message: m, consumer: c.serial, millis: orDefault(c.leaseMillis, q.settings.LeaseMs)}
 	l.attempts++
 	c.heldBytes += uint64(m.size)
@@ -132,8 +132,8 @@ func (s *State) assign(q *queue, c *consumer, place uint64, m message) {
 		l.at = millisOf(deadline)
 		q.leasedBytes += uint64(m.size)
 		l.number = c.nextLease(q)
-		c.held.Set(uint64(l.number), place)
-		q.leased.Set(place, l)
+		c.held.Set(uint64(l.number), sequence)
+		q.leased.Set(sequence, l)
 		if q.breaker != nil {
 			q.breaker.addProbe(l.token)
 		}
@@ -148,12 +148,12 @@ func (s *State) assign(q *queue, c *consumer, place uint64, m message) {
 		q.takeToken(s.clock.LeaseMillis)
 	}
 	s.countDelivery(q, l.attempts > 1)
-	s.send(x, c, q, place, &l)
+	s.send(x, c, q, sequence, &l)
 	s.trace.message(api.TraceDelivered, q, l.index, l.position, c, l.token, "")
 	s.startLease(q, m.subqueue, c)
 	if c.noAck {
 		q.acked++
-		s.endMessage(q, place, &m, api.CodeOK)
+		s.endMessage(q, sequence, &m, api.CodeOK)
 	}
 	s.endTurn(q, c)
 }
@@ -167,12 +167,12 @@ func (c *consumer) nextLease(q *queue) uint32 {
 	case c.lastLease == math.MaxUint32:
 		held := c.held
 		c.held, c.lastLease = pages.Map[uint64]{}, 0
-		held.Scan(func(_, place uint64) bool {
-			l, _ := q.leased.Get(place)
+		held.Scan(func(_, sequence uint64) bool {
+			l, _ := q.leased.Get(sequence)
 			c.lastLease++
 			l.number = c.lastLease
-			c.held.Set(uint64(l.number), place)
-			q.leased.Set(place, l)
+			c.held.Set(uint64(l.number), sequence)
+			q.leased.Set(sequence, l)
 			return true
 		})
 	}
@@ -200,7 +200,7 @@ func (s *State) endTurn(q *queue, c *consumer) {
 }
 
 // send adds the effect that sends a message to the connection of its consumer.
-func (s *State) send(x *session, c *consumer, q *queue, place uint64, l *lease) {
+func (s *State) send(x *session, c *consumer, q *queue, sequence uint64, l *lease) {
 	b, err := s.bodies.Get(l.index, l.position)
 	if err != nil {
 		s.fail(err)
@@ -208,7 +208,7 @@ func (s *State) send(x *session, c *consumer, q *queue, place uint64, l *lease) 
 	}
 	e := Effect{
 		Kind: EffectDeliver, Session: x.id, Epoch: x.epoch, Node: x.node, Consumer: c.number,
-		Incarnation: q.incarnation, Place: place, Token: l.token,
+		Incarnation: q.id, Place: sequence, Token: l.token,
 		ID:      api.MessageID{Group: s.group, Index: l.index, Position: l.position},
 		Attempt: l.attempts, Failures: l.failures, EnqueuedMillis: l.wall.int64(), Death: l.death(), Body: b,
 		Request: l.flags&flagRequest != 0,

@@ -44,4 +44,6 @@
 //	dedup.go                                   deduplication
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	throttle.go                                circuit breakers and rate limits
+//
+// The package is part of the server and no library for users: its names may change.
 package fsm

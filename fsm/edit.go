@@ -32,10 +32,10 @@ func (s *State) edit(c *command.Amend) Result {
 	}
 	s.drop(old.index, old.position)
 	q.bytes = q.bytes - uint64(old.size) + uint64(m.size)
-	place := c.Items[0].Place
-	q.ids.remove(old.id(), place)
-	q.ids.add(m.id(), place)
-	s.overwrite(q, place, m, at)
+	sequence := c.Items[0].Place
+	q.ids.remove(old.id(), sequence)
+	q.ids.add(m.id(), sequence)
+	s.overwrite(q, sequence, m, at)
 	s.markMovable(q) // a smaller message leaves space, and may fit a consumer
 	s.deliverLater(q)
 	s.trace.edit(q, &old, &m)
@@ -80,17 +80,17 @@ func (s *State) editable(q *queue, m *message, at held, info *record.Info) Resul
 
 // overwrite replaces the message with a sequence number. Its subqueue is never listed as empty
 // in between, so that its tenant keeps its turn.
-func (s *State) overwrite(q *queue, place uint64, m message, at held) {
+func (s *State) overwrite(q *queue, sequence uint64, m message, at held) {
 	switch at {
 	case heldWaiting:
-		q.waiting.Set(place, m)
+		q.waiting.Set(sequence, m)
 	case heldParked:
-		q.parked.Set(place, m)
+		q.parked.Set(sequence, m)
 		s.markMovable(s.queue(q.deadLetter))
 	case heldPacked: // the IDs in a packed list must ascend
-		q.removePacked(m.subqueue, place)
-		s.putReady(q, place, m)
+		q.removePacked(m.subqueue, sequence)
+		s.putReady(q, sequence, m)
 	default:
-		s.putReady(q, place, m)
+		s.putReady(q, sequence, m)
 	}
 }

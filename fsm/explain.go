@@ -45,11 +45,11 @@ const explainMax = 10_000
 // is no such queue. Messages are at most largest bytes long: a subscription that accepts
 // those is not reported. The work is bounded, however large the queue is.
 func (s *View) Explain(name string, largest uint32) (Explanation, bool) {
-	incarnation, ok := s.names.Get(name)
+	queueID, ok := s.names.Get(name)
 	if !ok {
 		return Explanation{}, false
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	e := explainer{s: s, q: q, now: s.clock.LeaseMillis, largest: largest, scansLeft: explainScans}
 	e.stopped()
 	e.queueState()
@@ -144,7 +144,7 @@ func (e *explainer) retries(set *btree.BTreeG[due]) {
 	unreadable, failed := ExplainedCause{Kind: api.ExplainUnreadable}, ExplainedCause{Kind: api.ExplainRetrying}
 	looked := 0
 	set.Scan(func(d due) bool {
-		m, _ := e.q.waiting.Get(d.place)
+		m, _ := e.q.waiting.Get(d.sequence)
 		switch {
 		case m.lastEnd == api.CauseUnreadable:
 			if unreadable.Count++; unreadable.Count == 1 {
@@ -175,7 +175,7 @@ func (e *explainer) firstScheduled() int64 {
 func (e *explainer) firstScheduledIn(set *btree.BTreeG[due]) (at int64) {
 	looked := 0
 	set.Scan(func(d due) bool {
-		if m, ok := e.q.waiting.Get(d.place); ok && m.flags&flagScheduled != 0 {
+		if m, ok := e.q.waiting.Get(d.sequence); ok && m.flags&flagScheduled != 0 {
 			at = d.at
 		}
 		looked++
@@ -388,8 +388,8 @@ func (e *explainer) topic() {
 		e.add(true, ExplainedCause{Kind: api.ExplainMissed, Count: e.q.missed, Full: full, Takes: takes, Name: t.name})
 	}
 	refuses, unseen := ExplainedCause{Kind: api.ExplainTopicRefuses}, ExplainedCause{Kind: api.ExplainTopicUnseen, Name: t.name}
-	t.subscriptions.Scan(func(incarnation uint64, _ struct{}) bool {
-		q, _ := e.s.queues.Get(incarnation)
+	t.subscriptions.Scan(func(queueID uint64, _ struct{}) bool {
+		q, _ := e.s.queues.Get(queueID)
 		if !q.subscription.required || q.subscription.stopped {
 			return true
 		}

@@ -60,7 +60,7 @@ func (p *planned) takes(name string) (largest int64, full bool) {
 	most := int64(-1)
 	for size := range int64(sizes) {
 		r := p.s.spaceOf(q, amount{}, amount{})
-		r.backlog = false // of the last entry
+		r.shortfall = false // of the last entry
 		if v, _ := p.s.checkSpaceIn(&r, uint32(size), &eviction{}, 0); v.Code == api.CodeOK {
 			if largest != size-1 {
 				p.t.Fatalf("%s takes %d and not %d", name, size, size-1)

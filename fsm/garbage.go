@@ -149,11 +149,11 @@ func (o *subqueues) popAny() (m message, ok bool) {
 	if o == nil {
 		return m, false
 	}
-	place, n, ok := o.where.PopMin()
+	sequence, n, ok := o.where.PopMin()
 	if !ok {
 		return m, false
 	}
 	_, m, _ = o.at(n).readyList.front()
-	o.take(n, place)
+	o.take(n, sequence)
 	return m, true
 }

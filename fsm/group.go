@@ -177,24 +177,24 @@ func (q *queue) followsDeadHead(m *message) bool {
 // unless they are leased: by group, then by sequence number.
 func (s *State) moveGroups(budget int) {
 	for budget > 0 && s.broken == nil {
-		incarnation, _, ok := s.deadLettering.Min()
+		queueID, _, ok := s.deadLettering.Min()
 		if !ok {
 			return
 		}
-		q := s.queue(incarnation)
+		q := s.queue(queueID)
 		n, _, _ := q.subqueues.deadLettering.Min()
-		place, m := s.takeLowest(q, q.subqueues.at(n))
+		sequence, m := s.takeLowest(q, q.subqueues.at(n))
 		s.setTimers(q)
-		s.deadLetter(q, place, m, api.DeathGroup, "")
+		s.deadLetter(q, sequence, m, api.DeathGroup, "")
 		budget--
 	}
 }
 
 // takeLowest removes the first message of a subqueue that is not leased.
-func (s *State) takeLowest(q *queue, l *subqueue) (place uint64, m message) {
-	place, _, ok := l.readyList.front()
+func (s *State) takeLowest(q *queue, l *subqueue) (sequence uint64, m message) {
+	sequence, _, ok := l.readyList.front()
 	if l.waits != nil {
-		if at, _, _ := l.waits.Min(); !ok || at < place {
+		if at, _, _ := l.waits.Min(); !ok || at < sequence {
 			m, _ = s.takeWaiting(q, at)
 			return at, m
 		}

@@ -42,8 +42,8 @@ func (k *idMark) id() messageID { return messageID{k.index, k.position} }
 // stray is a message with its own entry. A queue can have an ID several times, if messages were moved
 // into it from the subscriptions of one topic.
 type stray struct {
-	id    messageID
-	place uint64
+	id       messageID
+	sequence uint64
 }
 
 func (m *message) id() messageID { return messageID{m.index, m.position} }
@@ -56,8 +56,8 @@ func (a messageID) compare(b messageID) int {
 }
 
 // add adds a message.
-func (x *idIndex) add(id messageID, place uint64) {
-	block := place / idBlock
+func (x *idIndex) add(id messageID, sequence uint64) {
+	block := sequence / idBlock
 	i := x.markOf(id)
 	if i == len(x.marks) { // the highest ID so far
 		switch {
@@ -70,7 +70,7 @@ func (x *idIndex) add(id messageID, place uint64) {
 		}
 	}
 	if i == len(x.marks) || x.marks[i].block != block {
-		x.addStray(stray{id, place})
+		x.addStray(stray{id, sequence})
 		return
 	}
 	if x.marks[i].messages++; x.marks[i].messages == 1 {
@@ -80,16 +80,16 @@ func (x *idIndex) add(id messageID, place uint64) {
 
 func (x *idIndex) addStray(m stray) {
 	if x.strays == nil {
-		less := func(a, b stray) bool { return cmp.Or(a.id.compare(b.id), cmp.Compare(a.place, b.place)) < 0 }
+		less := func(a, b stray) bool { return cmp.Or(a.id.compare(b.id), cmp.Compare(a.sequence, b.sequence)) < 0 }
 		x.strays = btree.NewBTreeGOptions(less, noLocks)
 	}
 	x.strays.Set(m)
 }
 
 // remove removes a message that was added.
-func (x *idIndex) remove(id messageID, place uint64) {
+func (x *idIndex) remove(id messageID, sequence uint64) {
 	if x.strays != nil {
-		if _, was := x.strays.Delete(stray{id, place}); was {
+		if _, was := x.strays.Delete(stray{id, sequence}); was {
 			if x.strays.Len() == 0 {
 				x.strays = nil
 			}
@@ -156,12 +156,12 @@ func (x *idIndex) search(ids []messageID, after uint64) (spans []span, through u
 		}
 		found := 0
 		x.strays.Ascend(stray{id, after}, func(m stray) bool {
-			if m.id != id || m.place == after {
+			if m.id != id || m.sequence == after {
 				return m.id == id
 			}
-			spans = append(spans, span{m.place - 1, m.place})
-			if found++; found == straysOfID && (through == 0 || m.place < through) {
-				through = m.place
+			spans = append(spans, span{m.sequence - 1, m.sequence})
+			if found++; found == straysOfID && (through == 0 || m.sequence < through) {
+				through = m.sequence
 			}
 			return found < straysOfID
 		})
@@ -175,8 +175,8 @@ func (x *idIndex) search(ids []messageID, after uint64) (spans []span, through u
 func newIDIndex(h *messages) idIndex {
 	highest := map[uint64]*idMark{}
 	var k *idMark
-	h.eachID(func(id messageID, place uint64) {
-		if block := place / idBlock; k == nil || k.block != block {
+	h.eachID(func(id messageID, sequence uint64) {
+		if block := sequence / idBlock; k == nil || k.block != block {
 			if k = highest[block]; k == nil {
 				k = &idMark{block: block}
 				highest[block] = k
@@ -218,14 +218,14 @@ func longestAscent(all []*idMark) []idMark {
 }
 
 // eachID visits the IDs and sequence numbers of all messages, in no useful order.
-func (h *messages) eachID(visit func(id messageID, place uint64)) {
-	own := func(place uint64, m message) bool {
-		visit(m.id(), place)
+func (h *messages) eachID(visit func(id messageID, sequence uint64)) {
+	own := func(sequence uint64, m message) bool {
+		visit(m.id(), sequence)
 		return true
 	}
 	h.eachPackedList(func(_ uint32, l *packedList) bool {
-		l.each(func(place uint64, m packed) bool {
-			visit(messageID{m.index, m.position}, place)
+		l.each(func(sequence uint64, m packed) bool {
+			visit(messageID{m.index, m.position}, sequence)
 			return true
 		})
 		return true
@@ -233,7 +233,7 @@ func (h *messages) eachID(visit func(id messageID, place uint64)) {
 	h.eachReturned(own)
 	h.waiting.Scan(own)
 	h.parked.Scan(own)
-	h.leased.Scan(func(place uint64, l lease) bool { return own(place, l.message) })
+	h.leased.Scan(func(sequence uint64, l lease) bool { return own(sequence, l.message) })
 }
 
 // indexKept gives the leased messages that a purge has kept the index of their queue. It takes time for
@@ -251,8 +251,8 @@ func (h *messages) indexKept(purged *messages) {
 
 // nextPlace returns the sequence number for a message at the end of the queue, and adds the message to
 // the index of IDs.
-func (q *queue) nextPlace(id messageID) uint64 {
-	q.places++
-	q.ids.add(id, q.places)
-	return q.places
+func (q *queue) nextSequence(id messageID) uint64 {
+	q.sequences++
+	q.ids.add(id, q.sequences)
+	return q.sequences
 }

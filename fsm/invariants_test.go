@@ -20,7 +20,7 @@ func TestInvariantsAfterEveryCommand(t *testing.T) {
 	if a := d.do(&command.Publish{OpHeader: d.op(), Queue: "q", Count: 1, Records: testRecords(1, 4)}, &command.Checkpoint{}); len(a.Effects) != 1 {
 		t.Fatalf("%d effects", len(a.Effects))
 	}
-	d.s.queueNamed("q").places--
+	d.s.queueNamed("q").sequences--
 	_, err := d.s.Apply(d.s.Index()+1, entryOf(command.Clock{}, &command.Checkpoint{}, &command.QueueDelete{OpHeader: d.op(), Queue: "q"}))
 	if !errors.Is(err, ErrBroken) || errors.Is(err, command.ErrEntry) || !strings.Contains(err.Error(), "after 1 commands") {
 		t.Errorf("%v", err)

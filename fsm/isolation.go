@@ -85,15 +85,15 @@ func (s *State) setAside(q *queue, n *choice) bool {
 	switch {
 	case n.message.flags&flagSuspect == 0: // with the flag it may have to wait for the batch of its group
 		n.message.flags |= flagSuspect
-		s.putReady(q, n.place, n.message)
+		s.putReady(q, n.sequence, n.message)
 		return true
 	case q.reservedCount() >= uint64(s.bounds.Suspects):
 		return false
 	}
 	s.takeNext(q, n)
-	q.addReservation(n.place, 0)
+	q.addReservation(n.sequence, 0)
 	n.message.flags |= flagReserved
-	s.putWaiting(q, n.place, n.message)
+	s.putWaiting(q, n.sequence, n.message)
 	s.relist(q, n.subqueue)
 	s.serveFirstSuspect(q)
 	return true
@@ -106,7 +106,7 @@ func (s *State) serveFirstSuspect(q *queue) {
 	}
 	if serial, ok := s.consumerToReserve(q); ok && s.mayDeliver(q) {
 		q.isolation.consumer = serial
-		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, s.clock.LeaseMillis+api.ReservationMillis)
+		s.timers.move(timerReserved, q.id, &q.isolation.until, s.clock.LeaseMillis+api.ReservationMillis)
 		s.updateAvailable(q, s.consumer(serial))
 	}
 }
@@ -118,10 +118,10 @@ func (s *State) deliverSuspect(q *queue) bool {
 		return false
 	}
 	s.endReservation(q)
-	place, _, _ := q.reservations.Min()
-	m, _ := s.takeWaiting(q, place)
+	sequence, _, _ := q.reservations.Min()
+	m, _ := s.takeWaiting(q, sequence)
 	s.setTimers(q)
-	s.assign(q, s.consumer(serial), place, m)
+	s.assign(q, s.consumer(serial), sequence, m)
 	return true
 }
 
@@ -131,8 +131,8 @@ func (s *View) firstSuspect(q *queue) (m message, ok bool) {
 	if q.reservations == nil {
 		return m, false
 	}
-	place, _, _ := q.reservations.Min()
-	m, _ = q.waiting.Get(place)
+	sequence, _, _ := q.reservations.Min()
+	m, _ = q.waiting.Get(sequence)
 	return m, !m.isExpired(s.clock)
 }
 
@@ -173,7 +173,7 @@ func (s *State) endReservation(q *queue) {
 	serial := q.isolation.consumer
 	q.isolation.consumer, q.isolation.lapsed = 0, false
 	if serial != 0 {
-		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, 0)
+		s.timers.move(timerReserved, q.id, &q.isolation.until, 0)
 		s.updateAvailable(q, s.consumer(serial))
 	}
 }

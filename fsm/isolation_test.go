@@ -114,7 +114,7 @@ func TestRaisedVersionEndsOldReservations(t *testing.T) {
 	r.block("at 6000")
 	require.NotContains(t, r.block("at 20000\npublish s2 q"), "deliver", "version 2 has no end")
 	require.NotContains(t, r.block("version 3"), "deliver")
-	require.Contains(t, r.block("at 25000"), "deliver s2/1@n1 e1 place=1-3")
+	require.Contains(t, r.block("at 25000"), "deliver s2/1@n1 e1 sequence=1-3")
 }
 
 // A queue sets a bounded number of suspects aside. The next one holds back the queue, so that a consumer
@@ -127,7 +127,7 @@ func TestSuspectsThatAreSetAsideAreBounded(t *testing.T) {
 	r.block("at 6000")
 	require.NotContains(t, r.block("at 20000\npublish s2 q"), "deliver")
 	require.EqualValues(t, 1, r.s.queueNamed("q").reservedCount())
-	require.Contains(t, r.block("ack s2 1-3-3"), "place=1-1")
-	require.Contains(t, r.block("ack s2 1-1-4"), "place=1-2")
-	require.Contains(t, r.block("ack s2 1-2-5"), "place=1-4")
+	require.Contains(t, r.block("ack s2 1-3-3"), "sequence=1-1")
+	require.Contains(t, r.block("ack s2 1-1-4"), "sequence=1-2")
+	require.Contains(t, r.block("ack s2 1-2-5"), "sequence=1-4")
 }

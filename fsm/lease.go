@@ -9,7 +9,7 @@ import (
 type outcome uint8
 
 const (
-	toPlace outcome = iota // ready again, with its old sequence number
+	toReady outcome = iota // ready again, with its old sequence number
 	toDone                 // it is acked
 	toDead                 // to the dead-letter queue
 	toBack                 // ready again, behind all others
@@ -32,10 +32,10 @@ type ending struct {
 
 // endLease ends a lease and decides where its message goes. This is the only place where
 // leases end, except when a queue is deleted with its messages.
-func (s *State) endLease(q *queue, place uint64, e ending) {
-	l, ok := q.leased.Delete(place)
+func (s *State) endLease(q *queue, sequence uint64, e ending) {
+	l, ok := q.leased.Delete(sequence)
 	if !ok {
-		s.failf("no lease at place %d of queue %d", place, q.incarnation)
+		s.failf("no lease at sequence number %d of queue %d", sequence, q.id)
 		return
 	}
 	q.leasedBytes -= uint64(l.size)
@@ -55,7 +55,7 @@ func (s *State) endLease(q *queue, place uint64, e ending) {
 	}
 	m := l.rest()
 	m.lastToken, m.lastEnd = l.token, e.cause
-	counts := q.breaker == nil || q.breaker.recordOutcome(breakerTimer{timers: &s.timers, queue: q.incarnation, now: s.clock.LeaseMillis,
+	counts := q.breaker == nil || q.breaker.recordOutcome(breakerTimer{timers: &s.timers, queue: q.id, now: s.clock.LeaseMillis,
 		keepsCause: s.version.KeepsBreakerCause(), wall: s.clock.WallMillis, note: e.note}, l.token, e.report())
 	blamed := e.failed && counts
 	if blamed {
@@ -68,24 +68,24 @@ func (s *State) endLease(q *queue, place uint64, e ending) {
 	switch {
 	case e.outcome == toDone:
 		q.acked++
-		s.endMessage(q, place, &m, api.CodeOK)
+		s.endMessage(q, sequence, &m, api.CodeOK)
 	case e.lost && m.flags&flagNoRetry != 0: // the requester gets "responder lost"
 		q.expired++
-		s.endMessage(q, place, &m, api.CodeResponderLost)
+		s.endMessage(q, sequence, &m, api.CodeResponderLost)
 	case e.outcome == toBack:
-		s.requeue(q, place, m, e.reset)
+		s.requeue(q, sequence, m, e.reset)
 	case e.outcome == toDead:
-		s.deadLetter(q, place, m, api.DeathRejected, e.note)
+		s.deadLetter(q, sequence, m, api.DeathRejected, e.note)
 	case blamed && q.failuresUsed(m.failures), (e.failed || e.downstream) && m.flags&flagNoRetry != 0:
-		s.deadLetter(q, place, m, api.DeathFailures, e.note)
+		s.deadLetter(q, sequence, m, api.DeathFailures, e.note)
 	case q.followsDeadHead(&m):
-		s.deadLetter(q, place, m, api.DeathGroup, e.note)
+		s.deadLetter(q, sequence, m, api.DeathGroup, e.note)
 	default:
 		if delay := e.retryDelay(q, &m); delay > 0 {
 			m.at = millisOf(s.clock.LeaseMillis + delay)
-			s.putWaiting(q, place, m)
+			s.putWaiting(q, sequence, m)
 		} else {
-			s.putReady(q, place, m)
+			s.putReady(q, sequence, m)
 		}
 	}
 	s.deliverLater(q)
@@ -110,15 +110,15 @@ func (q *queue) failuresUsed(failures uint32) bool {
 // endMessage ends a message that was removed from messages. It answers the request, if
 // the message is one, and deletes the body if no other subscription needs it. Messages
 // that are purged or deleted with their queue end in garbage.go.
-func (s *State) endMessage(q *queue, place uint64, m *message, code api.Code) {
+func (s *State) endMessage(q *queue, sequence uint64, m *message, code api.Code) {
 	s.settleRequest(m, code)
-	s.removeFromQueue(q, place, m)
+	s.removeFromQueue(q, sequence, m)
 	s.drop(m.index, m.position)
 }
 
 // removeFromQueue updates the counts of a queue after a message left it.
-func (s *State) removeFromQueue(q *queue, place uint64, m *message) {
-	q.ids.remove(m.id(), place)
+func (s *State) removeFromQueue(q *queue, sequence uint64, m *message) {
+	q.ids.remove(m.id(), sequence)
 	q.bytes -= uint64(m.size)
 	if m.subqueue != 0 {
 		s.leaveSubqueue(q, m.subqueue)
@@ -155,8 +155,8 @@ func unread(s *State, c *command.Unread) Result {
 
 // endingLease is a lease that ends with others of its consumer.
 type endingLease struct {
-	place   uint64
-	started bool
+	sequence uint64
+	started  bool
 }
 
 // looksForOne is the number of leases that can be checked in the time that it takes to end
@@ -171,11 +171,11 @@ func (s *State) expireLeases(c *consumer) bool {
 	now := s.clock.LeaseMillis
 	out := s.work.ends[:0]
 	earliest, rank := int64(0), uint32(0)
-	c.held.Scan(func(_, place uint64) bool {
-		l, _ := q.leased.Get(place)
+	c.held.Scan(func(_, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
 		switch {
 		case l.deadline() <= now:
-			out = append(out, endingLease{place, c.started(rank, &l)})
+			out = append(out, endingLease{sequence, c.started(rank, &l)})
 		case earliest == 0 || l.deadline() < earliest:
 			earliest = l.deadline()
 		}
@@ -188,7 +188,7 @@ func (s *State) expireLeases(c *consumer) bool {
 	}
 	s.timers.move(timerLease, c.serial, &c.armedAt, earliest)
 	for _, t := range out {
-		s.endLease(q, t.place, ending{failed: t.started, lost: true, attempt: true, cause: api.CauseExpired, note: "lease expired"})
+		s.endLease(q, t.sequence, ending{failed: t.started, lost: true, attempt: true, cause: api.CauseExpired, note: "lease expired"})
 	}
 	return true
 }

@@ -65,8 +65,8 @@ func (h *messages) memory() uint64 {
 // countMemory updates messageMemory at the end of an entry. Only queues that the entry got for a
 // change can have other messages than before.
 func (s *State) countMemory() {
-	for _, incarnation := range s.work.changed {
-		if q, ok := s.queues.Get(incarnation); ok {
+	for _, queueID := range s.work.changed {
+		if q, ok := s.queues.Get(queueID); ok {
 			s.setMemory(&q.memoryCounted, q.memory())
 		}
 	}

@@ -123,11 +123,11 @@ func TestLeaseNumbersStartAgain(t *testing.T) {
 	held := c.held
 	c.held, c.lastLease = pages.Map[uint64]{}, math.MaxUint32
 	q := x.s.queueNamed("q")
-	held.Scan(func(number, place uint64) bool {
-		l, _ := q.leased.Get(place)
+	held.Scan(func(number, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
 		l.number = math.MaxUint32 - uint32(8-number)
-		c.held.Set(uint64(l.number), place)
-		q.leased.Set(place, l)
+		c.held.Set(uint64(l.number), sequence)
+		q.leased.Set(sequence, l)
 		return true
 	})
 	if err := x.s.Check(); err != nil {

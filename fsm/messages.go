@@ -21,19 +21,19 @@ type readyList struct {
 func (k *readyList) ready() uint64 { return k.packed.count + uint64(k.returned.Len()) }
 
 // front returns the message with the lowest sequence number.
-func (k *readyList) front() (place uint64, m message, ok bool) {
-	place, p, waiting := k.packed.front()
+func (k *readyList) front() (sequence uint64, m message, ok bool) {
+	sequence, p, waiting := k.packed.front()
 	if k.returned.Len() > 0 {
-		if at, r, _ := k.returned.Min(); !waiting || at < place {
+		if at, r, _ := k.returned.Min(); !waiting || at < sequence {
 			return at, r, true
 		}
 	}
-	return place, p.message(), waiting
+	return sequence, p.message(), waiting
 }
 
 // take removes the message that front returned. It reports whether it was packed.
-func (k *readyList) take(place uint64) (packed bool) {
-	if _, returned := k.returned.Delete(place); returned {
+func (k *readyList) take(sequence uint64) (packed bool) {
+	if _, returned := k.returned.Delete(sequence); returned {
 		return false
 	}
 	k.packed.pop()
@@ -75,24 +75,24 @@ func (h *messages) messageCount() uint64 {
 }
 
 // returnedAt returns a ready message that was delivered before.
-func (h *messages) returnedAt(place uint64) (message, bool) {
-	if m, ok := h.returned.Get(place); ok || h.subqueues == nil {
+func (h *messages) returnedAt(sequence uint64) (message, bool) {
+	if m, ok := h.returned.Get(sequence); ok || h.subqueues == nil {
 		return m, ok
 	}
-	n, ok := h.subqueues.where.Get(place)
+	n, ok := h.subqueues.where.Get(sequence)
 	if !ok {
 		return message{}, false
 	}
 	l, _ := h.subqueues.all.Get(n)
-	return l.returned.Get(place)
+	return l.returned.Get(sequence)
 }
 
 // eachReturned visits the ready messages that were delivered before, by subqueue and
 // sequence number.
-func (h *messages) eachReturned(visit func(place uint64, m message) bool) {
+func (h *messages) eachReturned(visit func(sequence uint64, m message) bool) {
 	more := true
-	watched := func(place uint64, m message) bool {
-		more = visit(place, m)
+	watched := func(sequence uint64, m message) bool {
+		more = visit(sequence, m)
 		return more
 	}
 	h.returned.Scan(watched)
@@ -114,20 +114,20 @@ func (h *messages) eachPackedList(visit func(n uint32, l *packedList) bool) {
 }
 
 // oldestReady returns the sequence number and the subqueue of the first ready message.
-func (h *messages) oldestReady() (place uint64, n uint32, ok bool) {
-	place, _, ok = h.front()
+func (h *messages) oldestReady() (sequence uint64, n uint32, ok bool) {
+	sequence, _, ok = h.front()
 	if h.subqueues != nil {
-		if at, n, found := h.subqueues.where.Min(); found && (!ok || at < place) {
+		if at, n, found := h.subqueues.where.Min(); found && (!ok || at < sequence) {
 			return at, n, true
 		}
 	}
-	return place, 0, ok
+	return sequence, 0, ok
 }
 
 // packedAt reports whether the message with a sequence number was never delivered.
-func (h *messages) packedAt(place uint64) (ok bool) {
-	if _, ok = h.packed.find(place); !ok && h.subqueues != nil {
-		_, ok = h.subqueues.where.Get(place)
+func (h *messages) packedAt(sequence uint64) (ok bool) {
+	if _, ok = h.packed.find(sequence); !ok && h.subqueues != nil {
+		_, ok = h.subqueues.where.Get(sequence)
 	}
 	return ok
 }
@@ -154,7 +154,7 @@ func (s *State) enter(q *queue, m message, info *record.Info) {
 	q.countInSubqueue(m.subqueue)
 	q.bytes += uint64(m.size)
 	q.published++
-	s.putReady(q, q.nextPlace(m.id()), m)
+	s.putReady(q, q.nextSequence(m.id()), m)
 	s.deliverLater(q)
 }
 
@@ -163,7 +163,7 @@ func (s *State) enter(q *queue, m message, info *record.Info) {
 func (s *State) arrive(q *queue, a *arrival) {
 	q.ownMessages()
 	n := q.subqueueFor(a.info)
-	place := q.nextPlace(messageID{a.index, a.position})
+	sequence := q.nextSequence(messageID{a.index, a.position})
 	q.countInSubqueue(n)
 	p := packed{index: a.index, wall: a.wall, position: a.position, size: a.size}
 	m := p.message()
@@ -172,11 +172,11 @@ func (s *State) arrive(q *queue, a *arrival) {
 	s.setTimes(&m, wait, forWall, q.life(a.info), a.deadline)
 	switch {
 	case m.flags&flagScheduled != 0:
-		s.putWaiting(q, place, m)
+		s.putWaiting(q, sequence, m)
 	case !m.expires.zero():
-		s.putReady(q, place, m)
+		s.putReady(q, sequence, m)
 	default:
-		q.messages.append(n, place, p)
+		q.messages.append(n, sequence, p)
 		s.relist(q, n)
 	}
 	q.bytes += uint64(a.size)
@@ -197,15 +197,15 @@ type timed struct {
 
 // due is the time of a message or session.
 type due struct {
-	at    int64
-	place uint64 // sequence number, or serial
+	at       int64
+	sequence uint64 // sequence number, or serial
 }
 
 func newTimed() *timed { return &timed{lease: newDues(), steady: newDues(), wall: newDues()} }
 
 // newDues returns an empty set, ordered by time, then by sequence number or serial.
 func newDues() *btree.BTreeG[due] {
-	less := func(a, b due) bool { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.place, b.place)) < 0 }
+	less := func(a, b due) bool { return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.sequence, b.sequence)) < 0 }
 	return btree.NewBTreeGOptions(less, noLocks)
 }
 
@@ -238,7 +238,7 @@ func (m *message) dues() (lease, steady, wall int64) {
 }
 
 // addTimes adds a ready or waiting message to timed. The caller calls setTimers.
-func (q *queue) addTimes(place uint64, m *message) {
+func (q *queue) addTimes(sequence uint64, m *message) {
 	lease, steady, wall := m.dues()
 	if lease == 0 && steady == 0 && wall == 0 {
 		return
@@ -247,13 +247,13 @@ func (q *queue) addTimes(place uint64, m *message) {
 		q.timed = newTimed()
 	}
 	if lease != 0 {
-		q.timed.lease.Set(due{lease, place})
+		q.timed.lease.Set(due{lease, sequence})
 	}
 	if steady != 0 {
-		q.timed.steady.Set(due{steady, place})
+		q.timed.steady.Set(due{steady, sequence})
 	}
 	if wall != 0 {
-		q.timed.wall.Set(due{wall, place})
+		q.timed.wall.Set(due{wall, sequence})
 	}
 	if m.flags&flagScheduled != 0 {
 		q.timed.scheduled++
@@ -262,19 +262,19 @@ func (q *queue) addTimes(place uint64, m *message) {
 
 // removeTimes removes a message from timed. The message must be as it was in addTimes. The
 // caller calls setTimers.
-func (q *queue) removeTimes(place uint64, m *message) {
+func (q *queue) removeTimes(sequence uint64, m *message) {
 	lease, steady, wall := m.dues()
 	if lease == 0 && steady == 0 && wall == 0 {
 		return
 	}
 	if lease != 0 {
-		q.timed.lease.Delete(due{lease, place})
+		q.timed.lease.Delete(due{lease, sequence})
 	}
 	if steady != 0 {
-		q.timed.steady.Delete(due{steady, place})
+		q.timed.steady.Delete(due{steady, sequence})
 	}
 	if wall != 0 {
-		q.timed.wall.Delete(due{wall, place})
+		q.timed.wall.Delete(due{wall, sequence})
 	}
 	if m.flags&flagScheduled != 0 {
 		q.timed.scheduled--
@@ -301,36 +301,36 @@ func (q *queue) wakesAt() wakings {
 // setTimers sets the timers of a queue after its timed messages changed.
 func (s *State) setTimers(q *queue) {
 	at := q.wakesAt()
-	s.timers.move(timerQueue, q.incarnation, &q.timersAt.lease, at.lease)
-	s.timers.move(timerSteady, q.incarnation, &q.timersAt.steady, at.steady)
-	s.timers.move(timerWall, q.incarnation, &q.timersAt.wall, at.wall)
+	s.timers.move(timerQueue, q.id, &q.timersAt.lease, at.lease)
+	s.timers.move(timerSteady, q.id, &q.timersAt.steady, at.steady)
+	s.timers.move(timerWall, q.id, &q.timersAt.wall, at.wall)
 }
 
 // putReady makes a message ready that cannot be packed. It keeps its sequence number.
-func (s *State) putReady(q *queue, place uint64, m message) {
+func (s *State) putReady(q *queue, sequence uint64, m message) {
 	m.at = millis{}
 	m.flags &^= flagScheduled | flagDelayed
 	if m.subqueue == 0 {
-		q.returned.Set(place, m)
+		q.returned.Set(sequence, m)
 	} else {
-		q.subqueues.at(m.subqueue).returned.Set(place, m)
-		q.subqueues.where.Set(place, m.subqueue)
+		q.subqueues.at(m.subqueue).returned.Set(sequence, m)
+		q.subqueues.where.Set(sequence, m.subqueue)
 	}
 	if !m.expires.zero() {
-		q.addTimes(place, &m)
+		q.addTimes(sequence, &m)
 		s.setTimers(q)
 	}
 	s.relist(q, m.subqueue)
 }
 
 // putWaiting lets a message wait until m.at, on the clock that its flags name.
-func (s *State) putWaiting(q *queue, place uint64, m message) {
-	q.waiting.Set(place, m)
-	q.addTimes(place, &m)
+func (s *State) putWaiting(q *queue, sequence uint64, m message) {
+	q.waiting.Set(sequence, m)
+	q.addTimes(sequence, &m)
 	s.setTimers(q)
 	if m.subqueue != 0 {
 		l := q.subqueues.at(m.subqueue)
-		l.wait(place, &m)
+		l.wait(sequence, &m)
 		s.relistSubqueue(q, l)
 	}
 }
@@ -354,47 +354,47 @@ func (s *State) wake(q *queue, kind timerKind) bool {
 		if !s.work.budget.take(workTimed, 1) {
 			return false
 		}
-		if m, waits := q.waiting.Get(d.place); kind == timerQueue || waits && m.flags&flagScheduled != 0 {
-			s.makeReady(q, d.place)
+		if m, waits := q.waiting.Get(d.sequence); kind == timerQueue || waits && m.flags&flagScheduled != 0 {
+			s.makeReady(q, d.sequence)
 		} else {
-			s.expireMessage(q, d.place)
+			s.expireMessage(q, d.sequence)
 		}
 	}
 	return true
 }
 
 // makeReady makes a waiting message ready.
-func (s *State) makeReady(q *queue, place uint64) {
-	m, ok := s.takeWaiting(q, place)
+func (s *State) makeReady(q *queue, sequence uint64) {
+	m, ok := s.takeWaiting(q, sequence)
 	if !ok {
-		s.failf("nothing waits at place %d of queue %d", place, q.incarnation)
+		s.failf("nothing waits at sequence number %d of queue %d", sequence, q.id)
 		return
 	}
 	if m.flags.awaitsWall() && m.flags&flagSteady != 0 { // its TTL starts now
 		m.expires = millisOf(s.clock.SteadyMillis + m.expires.int64())
 	}
-	s.putReady(q, place, m)
+	s.putReady(q, sequence, m)
 	s.deliverLater(q)
 	s.trace.message(api.TraceReady, q, m.index, m.position, nil, 0, "")
 }
 
 // expireMessage ends a message whose TTL has ended. The queue's settings decide whether it
 // goes to the dead-letter queue.
-func (s *State) expireMessage(q *queue, place uint64) {
-	m, ok := s.takeReturned(q, place)
+func (s *State) expireMessage(q *queue, sequence uint64) {
+	m, ok := s.takeReturned(q, sequence)
 	if !ok {
-		m, ok = s.takeWaiting(q, place)
+		m, ok = s.takeWaiting(q, sequence)
 	}
 	if !ok {
-		s.failf("nothing expires at place %d of queue %d", place, q.incarnation)
+		s.failf("nothing expires at sequence number %d of queue %d", sequence, q.id)
 		return
 	}
 	q.expired++
 	s.deliverLater(q) // the next message may fit a consumer that this one did not fit
 	s.trace.message(api.TraceExpired, q, m.index, m.position, nil, 0, "")
 	if q.settings.ExpiredDead && m.flags&flagRequest == 0 {
-		s.deadLetter(q, place, m, api.DeathExpired, "")
+		s.deadLetter(q, sequence, m, api.DeathExpired, "")
 		return
 	}
-	s.endMessage(q, place, &m, api.CodeExpired)
+	s.endMessage(q, sequence, &m, api.CodeExpired)
 }

@@ -62,17 +62,17 @@ func (s *State) infoOf(index uint64, position uint32) (*record.Info, error) {
 }
 
 // takeOut removes a message from messages, whatever its state.
-func (s *State) takeOut(q *queue, place uint64, m *message, at held) {
+func (s *State) takeOut(q *queue, sequence uint64, m *message, at held) {
 	switch at {
 	case heldReturned:
-		s.takeReturned(q, place)
+		s.takeReturned(q, sequence)
 	case heldWaiting:
-		*m, _ = s.takeWaiting(q, place) // this also frees a reserved consumer
+		*m, _ = s.takeWaiting(q, sequence) // this also frees a reserved consumer
 	case heldParked:
-		q.parked.Delete(place)
+		q.parked.Delete(sequence)
 		s.markMovable(s.queue(q.deadLetter)) // the next parked message may be smaller
 	default:
-		s.takePacked(q, m.subqueue, place)
+		s.takePacked(q, m.subqueue, sequence)
 	}
 	s.setTimers(q)
 }
@@ -195,13 +195,13 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 }
 
 // requeue makes a message ready behind all others.
-func (s *State) requeue(q *queue, place uint64, m message, reset bool) {
+func (s *State) requeue(q *queue, sequence uint64, m message, reset bool) {
 	m.restoreFromDLQ(q)
 	if reset {
 		m.reset()
 	}
-	q.ids.remove(m.id(), place)
-	s.putReady(q, q.nextPlace(m.id()), m)
+	q.ids.remove(m.id(), sequence)
+	s.putReady(q, q.nextSequence(m.id()), m)
 	s.trace.message(api.TraceRequeued, q, m.index, m.position, nil, 0, "")
 }
 
@@ -219,7 +219,7 @@ func (s *State) restartTTL(q *queue, m *message) {
 // reschedule makes a message ready at another time, which may be now. The TTL starts then,
 // as for a delayed message. The deadline of a request stays, and a request cannot be
 // scheduled for its deadline or later, because no answer would come in time.
-func (s *State) reschedule(q *queue, place uint64, m message, at held, when int64) api.Verdict {
+func (s *State) reschedule(q *queue, sequence uint64, m message, at held, when int64) api.Verdict {
 	if at == heldParked {
 		return api.Verdict{Code: api.CodeInvalid}
 	}
@@ -240,20 +240,20 @@ func (s *State) reschedule(q *queue, place uint64, m message, at held, when int6
 		}
 		s.setTimes(&next, wait, true, q.life(info), deadline)
 	}
-	s.takeOut(q, place, &m, at)
+	s.takeOut(q, sequence, &m, at)
 	m.at, m.expires, m.flags = next.at, next.expires, m.flags&^flagsOfTime|next.flags&flagsOfTime
 	s.trace.message(api.TraceScheduled, q, m.index, m.position, nil, 0, "")
 	if wait == 0 {
-		s.putReady(q, place, m)
+		s.putReady(q, sequence, m)
 		return api.Verdict{}
 	}
-	s.putWaiting(q, place, m)
+	s.putWaiting(q, sequence, m)
 	return api.Verdict{}
 }
 
 // moveTo moves a message to another queue. It keeps its ID, its age and, unless they are
 // reset, its attempts.
-func (s *State) moveTo(q *queue, c *command.Amend, place uint64, m message, at held) api.Verdict {
+func (s *State) moveTo(q *queue, c *command.Amend, sequence uint64, m message, at held) api.Verdict {
 	name := c.To
 	if name == "" {
 		d := m.death()
@@ -280,8 +280,8 @@ func (s *State) moveTo(q *queue, c *command.Amend, place uint64, m message, at h
 	if cause := s.subqueueCause(to, info, nil); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}
 	}
-	s.takeOut(q, place, &m, at)
-	s.removeFromQueue(q, place, &m)
+	s.takeOut(q, sequence, &m, at)
+	s.removeFromQueue(q, sequence, &m)
 	s.settleRequest(&m, api.CodeDeadLettered)
 	m.restoreFromDLQ(q)
 	if c.Reset {

@@ -60,7 +60,7 @@ type space struct {
 	deadMessages uint64
 	deadBytes    uint64
 	fixed        amount // messages that cannot be dropped: leased and parked ones
-	backlog      bool   // the queue must drop more than the entry allows
+	shortfall    bool   // the queue must drop more than the entry allows
 
 	gone, taken amount // removed by acks before; taken by the plan
 
@@ -78,8 +78,8 @@ func (s *View) spaceOf(q *queue, gone, deadGone amount) space {
 	d, _ := s.queues.Get(q.deadLetter)
 	return space{queue: q, dead: d, messages: q.messageCount() - gone.messages, bytes: q.bytes - gone.bytes,
 		deadMessages: d.messageCount() - deadGone.messages, deadBytes: d.bytes - deadGone.bytes,
-		fixed:   amount{uint64(q.leased.Len()+q.parked.Len()) - gone.messages, q.leasedBytes - gone.bytes},
-		backlog: q.backlogAt == s.index, gone: gone}
+		fixed:     amount{uint64(q.leased.Len()+q.parked.Len()) - gone.messages, q.leasedBytes - gone.bytes},
+		shortfall: q.shortfallAt == s.index, gone: gone}
 }
 
 // checkSpace returns whether a queue takes a new message now, and how many of its oldest
@@ -115,7 +115,7 @@ func (s *View) checkSpaceIn(r *space, size uint32, e *eviction, reserved int) (v
 		return busy, 0
 	}
 	most := e.allowed(s.bounds.Evictions - reserved)
-	if least, _ := r.needs(size); !r.backlog && least <= uint64(most) {
+	if least, _ := r.needs(size); !r.shortfall && least <= uint64(most) {
 		evicted, enough, final := r.evictions(size, most)
 		if enough {
 			return api.Verdict{}, evicted
@@ -128,7 +128,7 @@ func (s *View) checkSpaceIn(r *space, size uint32, e *eviction, reserved int) (v
 	if !s.canEvict(q) {
 		return busy, 0
 	}
-	r.backlog = true
+	r.shortfall = true
 	return api.Verdict{Code: api.CodeBusy, Cause: api.CauseRoom, RetryAfterMs: api.RetryRoomMillis}, 0
 }
 
@@ -221,38 +221,38 @@ func (s *State) makeRoom(q *queue, n int, e *eviction) {
 func (s *State) dropOldest(q *queue) {
 	o, ok := q.oldest()
 	if !ok {
-		s.failf("queue %d has nothing to drop", q.incarnation)
+		s.failf("queue %d has nothing to drop", q.id)
 		return
 	}
 	var m message
 	if o.waits {
-		m, _ = s.takeWaiting(q, o.place)
+		m, _ = s.takeWaiting(q, o.sequence)
 	} else {
 		_, m = s.takeReady(q, o.subqueue)
 	}
 	q.overflowed++
 	s.setTimers(q)
-	s.deadLetter(q, o.place, m, api.DeathOverflow, "")
+	s.deadLetter(q, o.sequence, m, api.DeathOverflow, "")
 }
 
 // oldest is the first message of a queue that is not leased.
 type oldest struct {
-	place    uint64
+	sequence uint64
 	subqueue uint32
 	waits    bool // it is not ready
 }
 
 func (q *queue) oldest() (o oldest, ok bool) {
-	o.place, o.subqueue, ok = q.oldestReady()
-	if at, _, waits := q.waiting.Min(); waits && (!ok || at < o.place) {
-		return oldest{place: at, waits: true}, true
+	o.sequence, o.subqueue, ok = q.oldestReady()
+	if at, _, waits := q.waiting.Min(); waits && (!ok || at < o.sequence) {
+		return oldest{sequence: at, waits: true}, true
 	}
 	return o, ok
 }
 
 func (q *queue) sizeOf(o *oldest) uint32 {
 	if o.waits {
-		m, _ := q.waiting.Get(o.place)
+		m, _ := q.waiting.Get(o.sequence)
 		return m.size
 	}
 	_, m, _ := q.readyListOf(o.subqueue).front()
@@ -264,8 +264,8 @@ func (q *queue) eachUnleased(visit func(size uint32) bool) {
 	ready, waiting := q.walkReady(), q.waiting.Iter()
 	more := waiting.First()
 	for {
-		place, size, ok := ready.next()
-		for more && (!ok || waiting.Key() < place) {
+		sequence, size, ok := ready.next()
+		for more && (!ok || waiting.Key() < sequence) {
 			if m := waiting.Value(); !visit(m.size) {
 				return
 			}
@@ -277,8 +277,8 @@ func (q *queue) eachUnleased(visit func(size uint32) bool) {
 	}
 }
 
-// backlog is a queue that must drop more messages than the entry allows.
-type backlog struct {
+// shortfall is a queue that must drop more messages than the entry allows.
+type shortfall struct {
 	queue   uint64
 	purpose purpose
 	want    amount // needs space for these
@@ -288,26 +288,26 @@ type backlog struct {
 // needsSpace notes a queue that refused a message because it must drop too many for it.
 func (s *State) needsSpace(v api.Verdict, q *queue, why purpose, a *arrival) {
 	if v.Cause == api.CauseRoom {
-		s.addBacklog(q, why, amount{1, uint64(a.size)}, amount{})
+		s.addShortfall(q, why, amount{1, uint64(a.size)}, amount{})
 	}
 }
 
-// addBacklog notes a queue for the end of the entry. The first note counts: space is made
+// addShortfall notes a queue for the end of the entry. The first note counts: space is made
 // for the operation that came first.
-func (s *State) addBacklog(q *queue, why purpose, want, gone amount) {
-	if q.backlogAt == s.index {
+func (s *State) addShortfall(q *queue, why purpose, want, gone amount) {
+	if q.shortfallAt == s.index {
 		return
 	}
-	q.backlogAt = s.index
-	s.work.backlogs = append(s.work.backlogs, backlog{q.incarnation, why, want, gone})
+	q.shortfallAt = s.index
+	s.work.shortfalls = append(s.work.shortfalls, shortfall{q.id, why, want, gone})
 }
 
-// evictBacklogs drops messages for the queues that were noted, with what is left of the
+// evictForShortfalls drops messages for the queues that were noted, with what is left of the
 // entry's budget.
-func (s *State) evictBacklogs() {
+func (s *State) evictForShortfalls() {
 	w := &s.work
-	for i := range w.backlogs {
-		b := &w.backlogs[i]
+	for i := range w.shortfalls {
+		b := &w.shortfalls[i]
 		q := s.queue(b.queue)
 		if q == nil {
 			continue
@@ -321,7 +321,7 @@ func (s *State) evictBacklogs() {
 }
 
 // mustEvict reports whether a queue still has to drop its oldest message, and can.
-func (s *View) mustEvict(q *queue, b *backlog) bool {
+func (s *View) mustEvict(q *queue, b *shortfall) bool {
 	messages, bytes := less(q.messageCount()+b.want.messages, b.gone.messages), less(q.bytes+b.want.bytes, b.gone.bytes)
 	return s.broken == nil && q.settings.Overflow == api.OverflowDropOldest && q.within(messages, bytes) != api.CauseNone && s.canEvict(q)
 }

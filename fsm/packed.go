@@ -26,16 +26,16 @@ type packedList struct {
 	tailTo cursor // written up to here
 }
 
-func (l *packedList) append(place uint64, m packed) {
+func (l *packedList) append(sequence uint64, m packed) {
 	if l.tail.count == chunkMax {
 		l.seal()
 	}
-	l.tail.append(&l.tailTo, place, m)
+	l.tail.append(&l.tailTo, sequence, m)
 	l.count++
 }
 
 // nextPlace returns the sequence number after the last message. The list must not be empty.
-func (l *packedList) nextPlace() uint64 { return l.tailTo.place }
+func (l *packedList) nextSequence() uint64 { return l.tailTo.sequence }
 
 // seal makes a chunk of the tail. It copies the bytes to a slice of their exact size, and
 // the next tail uses the buffer again.
@@ -55,16 +55,16 @@ func (l *packedList) clearTail() {
 }
 
 // front returns the first message.
-func (l *packedList) front() (place uint64, m packed, ok bool) {
+func (l *packedList) front() (sequence uint64, m packed, ok bool) {
 	switch {
 	case l.count == 0:
 		return 0, packed{}, false
 	case l.head != nil:
-		place, m, _ = l.head.next(l.headAt)
-		return place, m, true
+		sequence, m, _ = l.head.next(l.headAt)
+		return sequence, m, true
 	default:
-		place, m, _ = l.tail.next(l.tailAt)
-		return place, m, true
+		sequence, m, _ = l.tail.next(l.tailAt)
+		return sequence, m, true
 	}
 }
 
@@ -89,11 +89,11 @@ func (l *packedList) pop() {
 }
 
 // each visits the messages from the front until visit returns false.
-func (l *packedList) each(visit func(place uint64, m packed) bool) {
+func (l *packedList) each(visit func(sequence uint64, m packed) bool) {
 	walk := func(c *chunk, at cursor) bool {
 		for at.n < c.count {
-			place, m, next := c.next(at)
-			if at = next; !visit(place, m) {
+			sequence, m, next := c.next(at)
+			if at = next; !visit(sequence, m) {
 				return false
 			}
 		}
@@ -138,12 +138,12 @@ func (l *packedList) eachChunk(visit func(*chunk) bool) (more bool) {
 
 // seek returns the chunk that would have a sequence number, and where its unread part
 // begins.
-func (l *packedList) seek(place uint64) (c *chunk, at cursor) {
-	if l.head == nil || l.tail.count > 0 && place >= l.tail.first {
+func (l *packedList) seek(sequence uint64) (c *chunk, at cursor) {
+	if l.head == nil || l.tail.count > 0 && sequence >= l.tail.first {
 		return &l.tail, l.tailAt
 	}
 	c, at = l.head, l.headAt
-	l.sealed.Descend(place, func(_ uint64, sealed *chunk) bool {
+	l.sealed.Descend(sequence, func(_ uint64, sealed *chunk) bool {
 		c, at = sealed, cursor{}
 		return false
 	})
@@ -151,9 +151,9 @@ func (l *packedList) seek(place uint64) (c *chunk, at cursor) {
 }
 
 // find returns the message with a sequence number.
-func (l *packedList) find(place uint64) (m packed, ok bool) {
-	c, at := l.seek(place)
-	for p := uint64(0); at.n < c.count && p < place; ok = p == place {
+func (l *packedList) find(sequence uint64) (m packed, ok bool) {
+	c, at := l.seek(sequence)
+	for p := uint64(0); at.n < c.count && p < sequence; ok = p == sequence {
 		p, m, at = c.next(at)
 	}
 	return m, ok
@@ -161,14 +161,14 @@ func (l *packedList) find(place uint64) (m packed, ok bool) {
 
 // remove removes a message, which must be in the list. It packs the rest of the chunk
 // again; the other chunks do not change.
-func (l *packedList) remove(place uint64) {
-	if first, _, _ := l.front(); first == place {
+func (l *packedList) remove(sequence uint64) {
+	if first, _, _ := l.front(); first == sequence {
 		l.pop()
 		return
 	}
 	l.count--
-	c, at := l.seek(place)
-	rest, end := c.without(place, at)
+	c, at := l.seek(sequence)
+	rest, end := c.without(sequence, at)
 	switch {
 	case c == l.head: // the messages before it were removed, so the rest is all that is left
 		l.head, l.headAt = &rest, cursor{}
@@ -202,7 +202,7 @@ type chunk struct {
 type cursor struct {
 	off      int
 	n        int    // messages before it
-	place    uint64 // sequence number of the next message if none is missing; 0 at the front
+	sequence uint64 // sequence number of the next message if none is missing; 0 at the front
 	index    uint64
 	position uint32
 	wall     int64
@@ -218,16 +218,16 @@ type packed struct {
 
 // append adds a message. Sequence numbers ascend; indexes, and positions within an index,
 // never descend. If the wall clock does, the difference takes ten bytes.
-func (c *chunk) append(at *cursor, place uint64, m packed) {
+func (c *chunk) append(at *cursor, sequence uint64, m packed) {
 	if c.count == 0 {
-		c.first, at.place = place, place
+		c.first, at.sequence = sequence, sequence
 	}
 	di := m.index - at.index
 	p := m.position
 	if di == 0 {
 		p -= at.position
 	}
-	gap := place - at.place
+	gap := sequence - at.sequence
 	if gap == 0 {
 		c.data = binary.AppendUvarint(c.data, di<<1)
 	} else {
@@ -238,7 +238,7 @@ func (c *chunk) append(at *cursor, place uint64, m packed) {
 	c.data = binary.AppendUvarint(c.data, uint64(m.size))
 	c.data = binary.AppendUvarint(c.data, uint64(m.wall-at.wall))
 	c.count++
-	*at = cursor{off: len(c.data), n: c.count, place: place + 1, index: m.index, position: m.position, wall: m.wall}
+	*at = cursor{off: len(c.data), n: c.count, sequence: sequence + 1, index: m.index, position: m.position, wall: m.wall}
 }
 
 // next returns the message at the cursor, its sequence number, and the cursor of the
@@ -246,14 +246,14 @@ func (c *chunk) append(at *cursor, place uint64, m packed) {
 func (c *chunk) next(at cursor) (uint64, packed, cursor) {
 	b := c.data[at.off:]
 	di, n := binary.Uvarint(b)
-	place := at.place
+	sequence := at.sequence
 	if at.n == 0 {
-		place = c.first
+		sequence = c.first
 	}
 	if di&1 != 0 {
 		gap, k := binary.Uvarint(b[n:])
 		n += k
-		place += gap
+		sequence += gap
 	}
 	di >>= 1
 	p, k := binary.Uvarint(b[n:])
@@ -266,11 +266,11 @@ func (c *chunk) next(at cursor) (uint64, packed, cursor) {
 	if di == 0 {
 		m.position += at.position
 	}
-	return place, m, cursor{off: at.off + n, n: at.n + 1, place: place + 1, index: m.index, position: m.position, wall: m.wall}
+	return sequence, m, cursor{off: at.off + n, n: at.n + 1, sequence: sequence + 1, index: m.index, position: m.position, wall: m.wall}
 }
 
 // nextChecked returns the same as chunk.next, and false if the bytes are invalid.
-func nextChecked(data []byte, at cursor) (place uint64, m packed, next cursor, ok bool) {
+func nextChecked(data []byte, at cursor) (sequence uint64, m packed, next cursor, ok bool) {
 	off := at.off
 	read := func(limit uint64) (v uint64) {
 		v, n := binary.Uvarint(data[off:])
@@ -281,7 +281,7 @@ func nextChecked(data []byte, at cursor) (place uint64, m packed, next cursor, o
 	ok = true
 	di := read(math.MaxUint64)
 	if di&1 != 0 {
-		read(maxPlace - at.place)
+		read(maxSequence - at.sequence)
 	}
 	position := read(math.MaxUint32)
 	read(api.MaxMessageBytes)
@@ -290,17 +290,17 @@ func nextChecked(data []byte, at cursor) (place uint64, m packed, next cursor, o
 	if !ok || di > math.MaxUint64-at.index || di == 0 && position+uint64(at.position) > math.MaxUint32 {
 		return 0, m, at, false
 	}
-	c := chunk{first: at.place, data: data}
-	place, m, next = c.next(at)
-	return place, m, next, next.off == off && place < maxPlace
+	c := chunk{first: at.sequence, data: data}
+	sequence, m, next = c.next(at)
+	return sequence, m, next, next.off == off && sequence < maxSequence
 }
 
 // without returns a new chunk with the messages from a cursor on, except one.
-func (c *chunk) without(place uint64, at cursor) (rest chunk, end cursor) {
+func (c *chunk) without(sequence uint64, at cursor) (rest chunk, end cursor) {
 	rest.data = make([]byte, 0, len(c.data))
 	for at.n < c.count {
 		p, m, next := c.next(at)
-		if at = next; p != place {
+		if at = next; p != sequence {
 			rest.append(&end, p, m)
 		}
 	}
@@ -311,33 +311,33 @@ func (c *chunk) without(place uint64, at cursor) (rest chunk, end cursor) {
 type readyListWalk struct {
 	unread   packedWalk
 	packed   packed // next message of the packed list
-	place    uint64 // its sequence number; 0: there is none
+	sequence uint64 // its sequence number; 0: there is none
 	returned *pages.Iter[message]
 	more     bool // returned has a next message
 }
 
 func (k *readyList) walk() *readyListWalk {
 	w := &readyListWalk{unread: k.packed.walk(0), returned: k.returned.Iter()}
-	w.place, w.packed, _ = w.unread.next()
+	w.sequence, w.packed, _ = w.unread.next()
 	w.more = w.returned.First()
 	return w
 }
 
 // front returns the sequence number and the size of the next message. The method next
 // passes it.
-func (w *readyListWalk) front() (place uint64, size uint32, ok bool) {
-	if w.more && (w.place == 0 || w.returned.Key() < w.place) {
+func (w *readyListWalk) front() (sequence uint64, size uint32, ok bool) {
+	if w.more && (w.sequence == 0 || w.returned.Key() < w.sequence) {
 		return w.returned.Key(), w.returned.Value().size, true
 	}
-	return w.place, w.packed.size, w.place != 0
+	return w.sequence, w.packed.size, w.sequence != 0
 }
 
 func (w *readyListWalk) next() {
-	if w.more && (w.place == 0 || w.returned.Key() < w.place) {
+	if w.more && (w.sequence == 0 || w.returned.Key() < w.sequence) {
 		w.more = w.returned.Next()
 		return
 	}
-	w.place, w.packed, _ = w.unread.next()
+	w.sequence, w.packed, _ = w.unread.next()
 }
 
 // readyWalk reads the ready messages of all subqueues by sequence number.
@@ -349,16 +349,16 @@ type readyWalk struct {
 func (h *messages) walkReady() *readyWalk { return &readyWalk{h.readyList.walk(), h.walkSubqueues(0)} }
 
 // next returns the next message's sequence number and size.
-func (r *readyWalk) next() (place uint64, size uint32, ok bool) {
-	place, size, ok = r.plain.front()
-	if at, found := r.subqueues.front(); found && (!ok || at < place) {
+func (r *readyWalk) next() (sequence uint64, size uint32, ok bool) {
+	sequence, size, ok = r.plain.front()
+	if at, found := r.subqueues.front(); found && (!ok || at < sequence) {
 		m := r.subqueues.next()
 		return at, m.size, true
 	}
 	if ok {
 		r.plain.next()
 	}
-	return place, size, ok
+	return sequence, size, ok
 }
 
 // subqueuesWalk reads the ready messages of all subqueues except the default one, by
@@ -384,7 +384,7 @@ func (h *messages) walkSubqueues(after uint64) *subqueuesWalk {
 
 // front returns the sequence number of the next message. The method next returns the
 // message.
-func (w *subqueuesWalk) front() (place uint64, ok bool) {
+func (w *subqueuesWalk) front() (sequence uint64, ok bool) {
 	if !w.more {
 		return 0, false
 	}
@@ -393,15 +393,15 @@ func (w *subqueuesWalk) front() (place uint64, ok bool) {
 
 // next returns the message of front, and goes to the one after it.
 func (w *subqueuesWalk) next() message {
-	place, n := w.where.Key(), w.where.Value()
+	sequence, n := w.where.Key(), w.where.Value()
 	w.more = w.where.Next()
 	l, _ := w.subqueues.all.Get(n)
-	if m, ok := l.returned.Get(place); ok {
+	if m, ok := l.returned.Get(sequence); ok {
 		return m
 	}
 	from, begun := w.walks[n]
 	if !begun {
-		from = l.packed.walk(place)
+		from = l.packed.walk(sequence)
 		w.passed += from.passed
 	}
 	_, p, _ := from.next()
@@ -421,12 +421,12 @@ type packedWalk struct {
 
 // walk returns a walk that begins at a sequence number, or after it if there is no such
 // message.
-func (l *packedList) walk(place uint64) packedWalk {
+func (l *packedList) walk(sequence uint64) packedWalk {
 	w := packedWalk{list: l}
-	w.chunk, w.at = l.seek(place)
+	w.chunk, w.at = l.seek(sequence)
 	for w.at.n < w.chunk.count {
 		at, _, behind := w.chunk.next(w.at)
-		if at >= place {
+		if at >= sequence {
 			break
 		}
 		w.at = behind
@@ -435,15 +435,15 @@ func (l *packedList) walk(place uint64) packedWalk {
 	return w
 }
 
-func (w *packedWalk) next() (place uint64, m packed, ok bool) {
+func (w *packedWalk) next() (sequence uint64, m packed, ok bool) {
 	for w.at.n == w.chunk.count {
 		if w.chunk == &w.list.tail {
 			return 0, m, false
 		}
 		w.chunk, w.at = w.list.behind(w.chunk)
 	}
-	place, m, w.at = w.chunk.next(w.at)
-	return place, m, true
+	sequence, m, w.at = w.chunk.next(w.at)
+	return sequence, m, true
 }
 
 // behind returns the chunk after c, which must not be the tail.

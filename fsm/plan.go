@@ -107,7 +107,7 @@ func (p *plan) store(i int) (v api.Verdict) {
 		v = p.storeInSubscriptions(m, &a)
 	}
 	if identified && v.Code == api.CodeOK {
-		p.addID(to.window().incarnation, &x)
+		p.addID(to.window().ownerID, &x)
 	}
 	return v
 }
@@ -129,7 +129,7 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 	if !q.holds(a.size) {
 		return api.Verdict{Code: api.CodeTooLarge}, 0
 	}
-	if cause := p.b.s.subqueueCause(q, a.info, p.subqueues[q.incarnation]); cause != api.CauseNone {
+	if cause := p.b.s.subqueueCause(q, a.info, p.subqueues[q.id]); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	r := p.space(q)
@@ -149,8 +149,8 @@ func (p *plan) storeInSubscriptions(m *newMessage, a *arrival) api.Verdict {
 	s := p.b.s
 	all := p.b.matched[m.from:m.until]
 	reserved := 0
-	for _, incarnation := range all {
-		if q, _ := s.queues.Get(incarnation); q.subscription.required {
+	for _, queueID := range all {
+		if q, _ := s.queues.Get(queueID); q.subscription.required {
 			v, evicted := p.checkSpace(q, a, forRefusing, reserved)
 			if v.Code != api.CodeOK {
 				p.b.noteRefusal(q, v)
@@ -159,10 +159,10 @@ func (p *plan) storeInSubscriptions(m *newMessage, a *arrival) api.Verdict {
 			reserved += evicted - 1
 		}
 	}
-	for _, incarnation := range all {
-		q, _ := s.queues.Get(incarnation)
+	for _, queueID := range all {
+		q, _ := s.queues.Get(queueID)
 		if v := p.storeInQueue(q, a, q.purpose()); v.Cause == api.CauseGroups || v.Cause == api.CauseTenants {
-			p.b.planToMiss(m, incarnation, v)
+			p.b.planToMiss(m, queueID, v)
 		}
 	}
 	return api.Verdict{}
@@ -170,19 +170,19 @@ func (p *plan) storeInSubscriptions(m *newMessage, a *arrival) api.Verdict {
 
 // missedKey is a message, by its offset in the entry, that a subscription misses.
 type missedKey struct {
-	offset      int
-	incarnation uint64
+	offset  int
+	queueID uint64
 }
 
 // planToMiss makes a subscription miss a message although it may have space for it when
 // the message is stored. In the plan, subqueues that end when their messages are dropped
 // are still there. If the subscription took the message, it would use the space that was
 // planned for another one.
-func (b *batch) planToMiss(m *newMessage, incarnation uint64, v api.Verdict) {
+func (b *batch) planToMiss(m *newMessage, queueID uint64, v api.Verdict) {
 	if b.missed == nil {
 		b.missed = map[missedKey]api.Verdict{}
 	}
-	b.missed[missedKey{m.offset, incarnation}] = v
+	b.missed[missedKey{m.offset, queueID}] = v
 }
 
 // abandon charges the failed plan's work to the entry, and notes that a queue needs space:
@@ -193,40 +193,40 @@ func (p *plan) abandon() {
 		s.work.budget.evictions[i].looked = p.evictions[i].looked
 	}
 	if r := p.short; r != nil {
-		s.addBacklog(s.queue(r.queue.incarnation), forRefusing,
+		s.addShortfall(s.queue(r.queue.id), forRefusing,
 			amount{r.taken.messages + 1, r.taken.bytes + uint64(p.size)}, r.gone)
 	}
 }
 
 func (p *plan) space(q *queue) *space {
-	r := p.spaces[q.incarnation]
+	r := p.spaces[q.id]
 	if r == nil {
-		now := p.b.s.spaceOf(q, p.freed[q.incarnation], p.freed[q.deadLetter])
+		now := p.b.s.spaceOf(q, p.freed[q.id], p.freed[q.deadLetter])
 		r = &now
 		if p.spaces == nil {
 			p.spaces = map[uint64]*space{}
 		}
-		p.spaces[q.incarnation] = r
+		p.spaces[q.id] = r
 	}
 	return r
 }
 
 // idsOf returns the planned message IDs of a queue or topic. A nil plan has none.
-func (p *plan) idsOf(incarnation uint64) map[hash]dedupEntry {
+func (p *plan) idsOf(ownerID uint64) map[hash]dedupEntry {
 	if p == nil {
 		return nil
 	}
-	return p.ids[incarnation]
+	return p.ids[ownerID]
 }
 
-func (p *plan) addID(incarnation uint64, x *newID) {
+func (p *plan) addID(ownerID uint64, x *newID) {
 	if p.ids == nil {
 		p.ids = map[uint64]map[hash]dedupEntry{}
 	}
-	if p.ids[incarnation] == nil {
-		p.ids[incarnation] = map[hash]dedupEntry{}
+	if p.ids[ownerID] == nil {
+		p.ids[ownerID] = map[hash]dedupEntry{}
 	}
-	p.ids[incarnation][x.id] = x.dedupEntry
+	p.ids[ownerID][x.id] = x.dedupEntry
 }
 
 // neverFits reports whether the queue that refused a message as full would refuse one of
@@ -238,7 +238,7 @@ func (p *plan) neverFits(from int) bool {
 	for i := from; i < len(b.messages); i++ {
 		m := &b.messages[i]
 		to := &b.targets[m.to]
-		if to.queue != q && !slices.Contains(b.matched[m.from:m.until], q.incarnation) {
+		if to.queue != q && !slices.Contains(b.matched[m.from:m.until], q.id) {
 			continue
 		}
 		a := b.arrival(i)
@@ -246,7 +246,7 @@ func (p *plan) neverFits(from int) bool {
 			if to.checkID(p, &x).Code != api.CodeOK {
 				continue
 			}
-			p.addID(to.window().incarnation, &x)
+			p.addID(to.window().ownerID, &x)
 		}
 		sum.messages++
 		sum.bytes += uint64(m.size)
@@ -467,10 +467,10 @@ func (p *plan) subqueuesOf(q *queue) *subqueuePlan {
 	if p.subqueues == nil {
 		p.subqueues = map[uint64]*subqueuePlan{}
 	}
-	if p.subqueues[q.incarnation] == nil {
-		p.subqueues[q.incarnation] = newSubqueuePlan()
+	if p.subqueues[q.id] == nil {
+		p.subqueues[q.id] = newSubqueuePlan()
 	}
-	return p.subqueues[q.incarnation]
+	return p.subqueues[q.id]
 }
 
 // endSubqueues plans the end of subqueues whose messages are all acked, if their queue is
@@ -497,13 +497,13 @@ func (p *plan) endSubqueues(items []api.SettleItem) {
 			continue
 		}
 		l, _ := q.subqueues.all.Get(m.subqueue)
-		a := subqueueOf{q.incarnation, m.subqueue}
+		a := subqueueOf{q.id, m.subqueue}
 		if acked[a]++; acked[a] < l.messages || l.parked {
 			continue
 		}
 		planned := &p.subqueuesOf(q).ended
 		planned.keys[l.key()] = struct{}{}
-		o := tenantOf{q.incarnation, l.tenant}
+		o := tenantOf{q.id, l.tenant}
 		t, _ := q.subqueues.tenants.Get(l.tenant)
 		if ended[o]++; ended[o] == t.subqueues && t.weight == 0 && t.name != "" {
 			planned.tenants[t.name] = struct{}{}

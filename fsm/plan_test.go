@@ -80,10 +80,10 @@ func newPlanned(t *testing.T, seed uint64) *planned {
 
 // held returns acks for some of the consumers' messages.
 func (p *planned) held() (items []api.SettleItem) {
-	p.s.queues.Scan(func(incarnation uint64, q *queue) bool {
-		q.leased.Scan(func(place uint64, l lease) bool {
+	p.s.queues.Scan(func(queueID uint64, q *queue) bool {
+		q.leased.Scan(func(sequence uint64, l lease) bool {
 			if p.rng.IntN(2) == 0 {
-				items = append(items, api.SettleItem{Incarnation: incarnation, Place: place, Token: l.token, Action: api.ActionAck})
+				items = append(items, api.SettleItem{Incarnation: queueID, Place: sequence, Token: l.token, Action: api.ActionAck})
 			}
 			return true
 		})

@@ -369,13 +369,13 @@ func (b *batch) storeInSubscriptions(t *topic, m *newMessage, a *arrival) api.Ve
 		return v
 	}
 	stored := false
-	for _, incarnation := range all {
-		q := s.queue(incarnation)
+	for _, queueID := range all {
+		q := s.queue(queueID)
 		why := q.purpose()
 		e := &s.work.budget.evictions[why]
 		v, evicted := s.checkSpace(q, a, e, 0)
 		if v.Code == api.CodeOK {
-			v = b.missed[missedKey{m.offset, incarnation}]
+			v = b.missed[missedKey{m.offset, queueID}]
 		}
 		if v.Code != api.CodeOK {
 			s.recordMissed(q, a, v)
@@ -406,8 +406,8 @@ func (b *batch) storeInSubscriptions(t *topic, m *newMessage, a *arrival) api.Ve
 // before the next one is asked.
 func (b *batch) refusedByRequired(all []uint64, a *arrival) api.Verdict {
 	reserved := 0
-	for _, incarnation := range all {
-		q := b.s.queue(incarnation)
+	for _, queueID := range all {
+		q := b.s.queue(queueID)
 		if !q.subscription.required {
 			continue
 		}

@@ -12,15 +12,15 @@ import (
 // queue is a queue, a dead-letter queue or a subscription. A new queue of the same name is
 // another one.
 type queue struct {
-	gen         uint64
-	name        string
-	incarnation uint64
-	settings    api.QueueSettings // with defaults; those of a dead-letter queue follow from its queue's
-	paused      bool
-	deadLetter  uint64 // ID of its dead-letter queue; 0: this is a dead-letter queue
-	source      uint64 // ID of the queue whose dead-letter queue this is
+	gen        uint64
+	name       string
+	id         uint64
+	settings   api.QueueSettings // with defaults; those of a dead-letter queue follow from its queue's
+	paused     bool
+	deadLetter uint64 // ID of its dead-letter queue; 0: this is a dead-letter queue
+	source     uint64 // ID of the queue whose dead-letter queue this is
 
-	places      uint64 // last sequence number of a message
+	sequences   uint64 // last sequence number of a message
 	turns       uint64 // last key in available, see deliver.go
 	active      uint64 // consumer of an exclusive queue; 0: none
 	*messages          // may be noMessages, see ownMessages
@@ -47,7 +47,7 @@ type queue struct {
 	available    btree.Map[uint64, uint64]   // turn to consumer, for those that can take a message
 	deliverAt    uint64                      // last entry that put it into work.deliverFrom
 	changedAt    uint64                      // last entry that put it into work.changed
-	backlogAt    uint64                      // last entry in which it had to drop more messages than allowed, see overflow.go
+	shortfallAt  uint64                      // last entry in which it had to drop more messages than allowed, see overflow.go
 	reservations *btree.Map[uint64, uint64]  // suspects that wait: sequence number to reserved consumer, or to 0; nil: none
 
 	// Derived from the messages, with the same rules.
@@ -85,7 +85,7 @@ func (q *queue) holds(size uint32) bool {
 func (s *State) deliverLater(q *queue) {
 	if q.deliverAt != s.index {
 		q.deliverAt = s.index
-		s.work.deliverFrom = append(s.work.deliverFrom, q.incarnation)
+		s.work.deliverFrom = append(s.work.deliverFrom, q.id)
 	}
 }
 
@@ -100,7 +100,7 @@ func (s *State) markMovable(q *queue) {
 		return
 	}
 	if _, m, _ := src.parked.Min(); q.fits(m.size) == api.CauseNone {
-		s.movable.Set(src.incarnation, struct{}{})
+		s.movable.Set(src.id, struct{}{})
 	}
 }
 
@@ -137,7 +137,7 @@ func (s *State) create(_ *session, c *command.QueueCreate) Result {
 		if q.subscription != nil {
 			return Result{Code: api.CodeConflict, Detail: "the queue is a subscription"}
 		}
-		return exists(q.incarnation, c.IfMissing, otherSettings(s.version, q.settings != settings, "the queue exists with other settings"))
+		return exists(q.id, c.IfMissing, otherSettings(s.version, q.settings != settings, "the queue exists with other settings"))
 	}
 	if s.isTopic(c.Queue) {
 		return Result{Code: api.CodeConflict, Detail: "the name is a topic's"}
@@ -145,7 +145,7 @@ func (s *State) create(_ *session, c *command.QueueCreate) Result {
 	if s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
-	return Result{Value: s.newPair(c.Queue, settings).incarnation}
+	return Result{Value: s.newPair(c.Queue, settings).id}
 }
 
 // otherSettings returns a conflict if the settings differ from those of the existing queue,
@@ -162,29 +162,29 @@ func otherSettings(v command.Version, differ bool, detail string) Result {
 
 // exists returns the result of creating a queue, topic or subscription that exists. With
 // ifMissing, other settings are not a conflict, and the result says that it existed.
-func exists(incarnation uint64, ifMissing bool, conflict Result) Result {
+func exists(id uint64, ifMissing bool, conflict Result) Result {
 	switch {
 	case ifMissing && (conflict.Code == api.CodeOK || conflict.Cause == api.CauseSettings):
-		return Result{Code: api.CodeDuplicate, Cause: conflict.Cause, Value: incarnation}
+		return Result{Code: api.CodeDuplicate, Cause: conflict.Cause, Value: id}
 	case conflict.Code != api.CodeOK:
 		return conflict
 	}
-	return Result{Value: incarnation}
+	return Result{Value: id}
 }
 
 // newPair makes a queue and its dead-letter queue.
 func (s *State) newPair(name string, settings api.QueueSettings) *queue {
 	q := s.newQueue(name, settings)
 	d := s.newQueue(name+api.DeadLetterSuffix, deadLetterSettings(settings))
-	q.deadLetter, d.source = d.incarnation, q.incarnation
+	q.deadLetter, d.source = d.id, q.id
 	return q
 }
 
 func (s *State) newQueue(name string, settings api.QueueSettings) *queue {
-	s.incarnations++
-	q := &queue{gen: s.gen, messages: &noMessages, name: name, incarnation: s.incarnations, settings: settings}
-	s.queues.Set(q.incarnation, q)
-	s.names.Set(name, q.incarnation)
+	s.lastID++
+	q := &queue{gen: s.gen, messages: &noMessages, name: name, id: s.lastID, settings: settings}
+	s.queues.Set(q.id, q)
+	s.names.Set(name, q.id)
 	s.resetThrottling(q, &api.QueueSettings{})
 	return q
 }
@@ -228,8 +228,8 @@ func (s *State) update(_ *session, c *command.QueueUpdate) Result {
 	s.resetThrottling(q, &was)
 	if settings.Exclusive && !was.Exclusive || was.GroupFailure == api.GroupSkip && settings.GroupFailure != api.GroupSkip {
 		for q.reservations != nil { // a reserved consumer may not be the active one, or its message may be behind a retry
-			place, _, _ := q.reservations.Min()
-			s.putBack(q, place)
+			sequence, _, _ := q.reservations.Min()
+			s.putBack(q, sequence)
 		}
 	}
 	if settings.Exclusive != was.Exclusive || settings.StarvationGuard != was.StarvationGuard { // another consumer or message may be next
@@ -241,7 +241,7 @@ func (s *State) update(_ *session, c *command.QueueUpdate) Result {
 	d := s.queue(q.deadLetter)
 	d.settings = deadLetterSettings(settings)
 	s.markMovable(d)
-	return Result{Value: q.incarnation}
+	return Result{Value: q.id}
 }
 
 // deleteQueue deletes a queue and its dead-letter queue with all messages.
@@ -305,15 +305,15 @@ func (s *State) dissolve(q *queue, why discardReason) {
 	q.timed = nil
 	s.setTimers(q)
 	if q.window != nil {
-		s.timers.move(timerDedup, q.incarnation, &q.window.armedAt, 0)
+		s.timers.move(timerDedup, q.id, &q.window.armedAt, 0)
 	}
 	s.stopThrottling(q)
 	s.discard(q, *q.messages, why)
 	s.setMemory(&q.memoryCounted, 0)
-	s.movable.Delete(q.incarnation)
-	s.deadLettering.Delete(q.incarnation)
+	s.movable.Delete(q.id)
+	s.deadLettering.Delete(q.id)
 	s.names.Delete(q.name)
-	s.queues.Delete(q.incarnation)
+	s.queues.Delete(q.id)
 }
 
 // purge removes all messages that are not leased, and resumes parked groups that have none
@@ -331,8 +331,8 @@ func (s *State) purge(_ *session, c *command.QueuePurge) Result {
 		return entryFull()
 	}
 	for q.reservations != nil {
-		place, _, _ := q.reservations.Min()
-		s.freeReserved(q, place)
+		sequence, _, _ := q.reservations.Min()
+		s.freeReserved(q, sequence)
 	}
 	q.timed = nil
 	s.setTimers(q)
@@ -402,7 +402,7 @@ func (s *State) keepSubqueues(q *queue, was *subqueues) {
 	if was == nil {
 		return
 	}
-	s.deadLettering.Delete(q.incarnation)
+	s.deadLettering.Delete(q.id)
 	q.ownMessages()
 	o := newSubqueues(q.gen)
 	q.subqueues = o

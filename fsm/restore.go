@@ -72,11 +72,11 @@ func (x *restorer) derive() error {
 // indexTimes adds the messages with a delay, a retry or a TTL to the queue's index of
 // times, and the suspects that are set aside to theirs.
 func (x *restorer) indexTimes(q *queue) {
-	watch := func(place uint64, m message) bool {
+	watch := func(sequence uint64, m message) bool {
 		if m.flags&flagReserved != 0 && x.s.version.LimitsIsolation() {
-			q.addReservation(place, 0)
+			q.addReservation(sequence, 0)
 		}
-		q.addTimes(place, &m)
+		q.addTimes(sequence, &m)
 		return true
 	}
 	q.eachReturned(watch)
@@ -103,7 +103,7 @@ func (x *restorer) claimBodies(h *messages) (bytes uint64, err error) {
 		func() { h.eachReturned(own) },
 		func() { h.waiting.Scan(own) },
 		func() { h.parked.Scan(own) },
-		func() { h.leased.Scan(func(place uint64, l lease) bool { return own(place, l.message) }) },
+		func() { h.leased.Scan(func(sequence uint64, l lease) bool { return own(sequence, l.message) }) },
 	} {
 		if err == nil {
 			walk()
@@ -149,17 +149,17 @@ func (x *restorer) deriveConsumers() (err error) {
 
 func (x *restorer) deriveLeases() (err error) {
 	s := x.s
-	type held struct{ token, place uint64 }
+	type held struct{ token, sequence uint64 }
 	var all []held
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
 		all = all[:0]
-		q.leased.Scan(func(place uint64, l lease) bool {
+		q.leased.Scan(func(sequence uint64, l lease) bool {
 			c, ok := s.consumers.Get(l.consumer)
-			if !ok || c.queue != incarnation || c.noAck {
-				err = fmt.Errorf("lease of message %d of queue %d: consumer %d", place, incarnation, l.consumer)
+			if !ok || c.queue != queueID || c.noAck {
+				err = fmt.Errorf("lease of message %d of queue %d: consumer %d", sequence, queueID, l.consumer)
 				return false
 			}
-			all = append(all, held{l.token, place})
+			all = append(all, held{l.token, sequence})
 			c.heldBytes += uint64(l.size)
 			if l.flags&flagSuspect != 0 {
 				c.holdsSuspect = true
@@ -177,12 +177,12 @@ func (x *restorer) deriveLeases() (err error) {
 				err = fmt.Errorf("token %d twice", h.token)
 				return false
 			}
-			l, _ := q.leased.Get(h.place)
+			l, _ := q.leased.Get(h.sequence)
 			c, _ := s.consumers.Get(l.consumer)
 			c.lastLease++
 			l.number = c.lastLease
-			c.held.Set(uint64(l.number), h.place)
-			q.leased.Set(h.place, l)
+			c.held.Set(uint64(l.number), h.sequence)
+			q.leased.Set(h.sequence, l)
 		}
 		return true
 	})
@@ -195,7 +195,7 @@ func (x *restorer) deriveLeases() (err error) {
 func (x *restorer) deriveSubqueues(q *queue) (err error) {
 	s := x.s
 	o := q.subqueues
-	count := func(place uint64, m *message, with func(*subqueue)) bool {
+	count := func(sequence uint64, m *message, with func(*subqueue)) bool {
 		if m.subqueue == 0 {
 			return true
 		}
@@ -204,7 +204,7 @@ func (x *restorer) deriveSubqueues(q *queue) (err error) {
 			l, _ = o.all.Get(m.subqueue)
 		}
 		if l == nil {
-			err = fmt.Errorf("message %d of queue %d: subqueue %d is missing", place, q.incarnation, m.subqueue)
+			err = fmt.Errorf("message %d of queue %d: subqueue %d is missing", sequence, q.id, m.subqueue)
 			return false
 		}
 		l.messages++
@@ -212,16 +212,16 @@ func (x *restorer) deriveSubqueues(q *queue) (err error) {
 		with(l)
 		return true
 	}
-	q.leased.Scan(func(place uint64, m lease) bool {
-		return count(place, &m.message, func(l *subqueue) { l.leased++ })
+	q.leased.Scan(func(sequence uint64, m lease) bool {
+		return count(sequence, &m.message, func(l *subqueue) { l.leased++ })
 	})
 	if err == nil {
-		q.waiting.Scan(func(place uint64, m message) bool {
-			return count(place, &m, func(l *subqueue) { l.wait(place, &m) })
+		q.waiting.Scan(func(sequence uint64, m message) bool {
+			return count(sequence, &m, func(l *subqueue) { l.wait(sequence, &m) })
 		})
 	}
 	if err == nil {
-		q.parked.Scan(func(place uint64, m message) bool { return count(place, &m, func(*subqueue) {}) })
+		q.parked.Scan(func(sequence uint64, m message) bool { return count(sequence, &m, func(*subqueue) {}) })
 	}
 	if o == nil || err != nil {
 		return err
@@ -234,8 +234,8 @@ func (x *restorer) deriveSubqueues(q *queue) (err error) {
 		l.messages += ready
 		o.messages += ready
 		o.indexReady(l)
-		if c, ok := s.consumers.Get(l.last); l.leased > 0 && l.group != "" && (!ok || c.queue != q.incarnation) {
-			err = fmt.Errorf("subqueue %d of queue %d is leased by consumer %d", n, q.incarnation, l.last)
+		if c, ok := s.consumers.Get(l.last); l.leased > 0 && l.group != "" && (!ok || c.queue != q.id) {
+			err = fmt.Errorf("subqueue %d of queue %d is leased by consumer %d", n, q.id, l.last)
 			return false
 		}
 		at, listed := s.survey(q, l)
@@ -248,8 +248,8 @@ func (x *restorer) deriveSubqueues(q *queue) (err error) {
 // indexReady adds the ready messages of a subqueue to the index.
 func (o *subqueues) indexReady(l *subqueue) {
 	o.packed += l.packed.count
-	l.readyList.each(func(place uint64, _ message) bool {
-		o.where.Set(place, l.number)
+	l.readyList.each(func(sequence uint64, _ message) bool {
+		o.where.Set(sequence, l.number)
 		return true
 	})
 }
@@ -269,10 +269,10 @@ func (j *discarded) indexReady() {
 // deriveTopics connects the subscriptions with their topics and sessions.
 func (x *restorer) deriveTopics() (err error) {
 	s := x.s
-	s.queues.Scan(func(incarnation uint64, q *queue) bool {
+	s.queues.Scan(func(queueID uint64, q *queue) bool {
 		sub := q.subscription
-		if _, taken := s.topics.Get(incarnation); taken {
-			err = fmt.Errorf("queue and topic %d", incarnation)
+		if _, taken := s.topics.Get(queueID); taken {
+			err = fmt.Errorf("queue and topic %d", queueID)
 		}
 		if sub == nil || err != nil {
 			return err == nil
@@ -280,7 +280,7 @@ func (x *restorer) deriveTopics() (err error) {
 		t, ok := s.topics.Get(sub.topic)
 		_, known := s.sessions.Get(sub.session)
 		if !ok || sub.session != 0 && !known || q.deadLetter == 0 || wordsFault(sub.filter, true) != "" {
-			err = fmt.Errorf("subscription %d to topic %d by %q", incarnation, sub.topic, sub.filter)
+			err = fmt.Errorf("subscription %d to topic %d by %q", queueID, sub.topic, sub.filter)
 			return false
 		}
 		sub.stopped = s.mustStop(sub)

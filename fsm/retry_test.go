@@ -29,9 +29,9 @@ func TestHistoryIsCut(t *testing.T) {
 		}
 	}
 	// dead returns the sequence number of the dead letter, and checks its history.
-	dead := func(s *State) (place uint64) {
+	dead := func(s *State) (sequence uint64) {
 		s.Messages("q.dlq", func(m MessageInfo) bool {
-			place = m.Place
+			sequence = m.Place
 			attempts, forgotten := uint32(len(errors)), uint32(max(0, len(errors)-16))
 			if x := m.Death; x.Attempts != attempts || x.Forgotten != forgotten || len(x.History) != int(attempts-forgotten) {
 				t.Fatalf("%d attempts, %d forgotten, %d kept, of %d", x.Attempts, x.Forgotten, len(x.History), attempts)
@@ -44,10 +44,10 @@ func TestHistoryIsCut(t *testing.T) {
 			}
 			return true
 		})
-		if place == 0 {
+		if sequence == 0 {
 			t.Fatal("it is not dead")
 		}
-		return place
+		return sequence
 	}
 	fail(20)
 	dead(d.s)
@@ -59,17 +59,17 @@ func TestHistoryIsCut(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	place := dead(restored)
+	sequence := dead(restored)
 
 	d.ok(&command.QueueUpdate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{FailureLimit: 23, Retry: api.RetryImmediate}})
 	var id uint64
 	d.s.Messages("q.dlq", func(m MessageInfo) bool { id = m.ID.Index; return true })
-	next = d.ok(&command.Amend{OpHeader: d.op(), Queue: "q.dlq", Action: api.AmendMove, Items: []api.AmendItem{{Place: place, Index: id}}}).Effects
+	next = d.ok(&command.Amend{OpHeader: d.op(), Queue: "q.dlq", Action: api.AmendMove, Items: []api.AmendItem{{Place: sequence, Index: id}}}).Effects
 	fail(3)
 
 	// A reset removes the attempts.
-	place = dead(d.s)
-	next = d.ok(&command.Amend{OpHeader: d.op(), Queue: "q.dlq", Action: api.AmendMove, Reset: true, Items: []api.AmendItem{{Place: place, Index: id}}}).Effects
+	sequence = dead(d.s)
+	next = d.ok(&command.Amend{OpHeader: d.op(), Queue: "q.dlq", Action: api.AmendMove, Reset: true, Items: []api.AmendItem{{Place: sequence, Index: id}}}).Effects
 	errors, began = nil, d.lease
 	fail(23)
 	dead(d.s)

@@ -32,25 +32,25 @@ func (s *View) pickForSuspect(q *queue, size uint32) (serial uint64, ok bool) {
 // reserveConsumer reserves a consumer for the chosen message.
 func (s *State) reserveConsumer(q *queue, c *consumer, n *choice) {
 	s.takeNext(q, n)
-	c.reservedFor = n.place
-	q.addReservation(n.place, c.serial)
+	c.reservedFor = n.sequence
+	q.addReservation(n.sequence, c.serial)
 	n.message.flags |= flagReserved
-	s.putWaiting(q, n.place, n.message)
+	s.putWaiting(q, n.sequence, n.message)
 	s.updateAvailable(q, c)
 	s.relist(q, n.subqueue)
 }
 
-func (q *queue) addReservation(place, serial uint64) {
+func (q *queue) addReservation(sequence, serial uint64) {
 	if q.reservations == nil {
 		q.reservations = new(btree.Map[uint64, uint64])
 	}
-	q.reservations.Set(place, serial)
+	q.reservations.Set(sequence, serial)
 }
 
 // freeReserved frees the consumer that was reserved for a suspect, or for all suspects if this
 // was the last one. The message was removed from messages.
-func (s *State) freeReserved(q *queue, place uint64) {
-	serial, _ := q.reservations.Delete(place)
+func (s *State) freeReserved(q *queue, sequence uint64) {
+	serial, _ := q.reservations.Delete(sequence)
 	if q.reservations.Len() == 0 {
 		q.reservations = nil
 		s.endReservation(q)
@@ -74,9 +74,9 @@ func (s *State) unreserve(q *queue, c *consumer) {
 }
 
 // putBack returns a suspect that waits for a consumer to the ready messages.
-func (s *State) putBack(q *queue, place uint64) {
-	m, _ := s.takeWaiting(q, place)
-	s.putReady(q, place, m)
+func (s *State) putBack(q *queue, sequence uint64) {
+	m, _ := s.takeWaiting(q, sequence)
+	s.putReady(q, sequence, m)
 	s.setTimers(q)
 	s.deliverLater(q)
 }
@@ -94,16 +94,16 @@ func (s *State) unreserveBehind(q *queue, c *consumer, n uint32) {
 }
 
 // readyReservation returns a reserved consumer that holds nothing any more.
-func (s *View) readyReservation(q *queue) (place, serial uint64, ok bool) {
+func (s *View) readyReservation(q *queue) (sequence, serial uint64, ok bool) {
 	if q.reservations == nil {
 		return 0, 0, false
 	}
 	q.reservations.Scan(func(at, consumer uint64) bool {
 		c, _ := s.consumers.Get(consumer)
-		place, serial, ok = at, consumer, c.held.Len() == 0
+		sequence, serial, ok = at, consumer, c.held.Len() == 0
 		return !ok
 	})
-	return place, serial, ok
+	return sequence, serial, ok
 }
 
 // deliverReserved delivers to the reserved consumers that hold nothing any more. It
@@ -111,16 +111,16 @@ func (s *View) readyReservation(q *queue) (place, serial uint64, ok bool) {
 // next entry.
 func (s *State) deliverReserved(q *queue) bool {
 	for s.mayDeliver(q) {
-		place, serial, ok := s.readyReservation(q)
+		sequence, serial, ok := s.readyReservation(q)
 		if !ok {
 			break
 		}
-		if m, _ := q.waiting.Get(place); m.isExpired(s.clock) {
+		if m, _ := q.waiting.Get(sequence); m.isExpired(s.clock) {
 			return false
 		}
-		m, _ := s.takeWaiting(q, place)
+		m, _ := s.takeWaiting(q, sequence)
 		s.setTimers(q)
-		s.assign(q, s.consumer(serial), place, m)
+		s.assign(q, s.consumer(serial), sequence, m)
 	}
 	return true
 }
@@ -134,11 +134,11 @@ func (q *queue) reservedCount() uint64 {
 }
 
 // reservedFor returns the consumer that is reserved for a message.
-func (q *queue) reservedFor(place uint64) (serial uint64, ok bool) {
+func (q *queue) reservedFor(sequence uint64) (serial uint64, ok bool) {
 	if q.reservations == nil {
 		return 0, false
 	}
-	return q.reservations.Get(place)
+	return q.reservations.Get(sequence)
 }
 
 // consumerOfSuspect returns the consumer that a waiting suspect can go to now.

@@ -90,12 +90,12 @@ func GiveUp(s *State, lost []body.ID) error {
 	defer func() { s.bounds = bounds }()
 	s.index++ // like an entry: queues note by the index what it has done to them
 	s.work.begin(nil, s.bounds)
-	for _, incarnation := range s.queues.Keys() {
-		q := s.queue(incarnation)
+	for _, queueID := range s.queues.Keys() {
+		q := s.queue(queueID)
 		for _, x := range q.lostMessages(lost) {
-			s.takeOut(q, x.place, &x.message, x.at)
+			s.takeOut(q, x.sequence, &x.message, x.at)
 			q.purged++
-			s.endMessage(q, x.place, &x.message, api.CodeDeadLettered)
+			s.endMessage(q, x.sequence, &x.message, api.CodeDeadLettered)
 		}
 	}
 	s.endEntry()
@@ -109,26 +109,26 @@ func GiveUp(s *State, lost []body.ID) error {
 // located is a message with the part of its queue that has it.
 type located struct {
 	message
-	place uint64
-	at    held
+	sequence uint64
+	at       held
 }
 
 // lostMessages returns the messages that no consumer holds, and that have one of the bodies.
 func (h *messages) lostMessages(lost []body.ID) (all []located) {
 	in := func(at held) func(uint64, message) bool {
-		return func(place uint64, m message) bool {
+		return func(sequence uint64, m message) bool {
 			if isLost(lost, m.index, m.position) {
-				all = append(all, located{m, place, at})
+				all = append(all, located{m, sequence, at})
 			}
 			return true
 		}
 	}
 	h.eachPackedList(func(subqueue uint32, l *packedList) bool {
 		add := in(heldPacked)
-		l.each(func(place uint64, p packed) bool {
+		l.each(func(sequence uint64, p packed) bool {
 			m := p.message()
 			m.subqueue = subqueue
-			return add(place, m)
+			return add(sequence, m)
 		})
 		return true
 	})

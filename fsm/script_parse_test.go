@@ -193,7 +193,7 @@ func (l *scriptLine) operation() command.Command {
 			p.Records = []byte(raw)
 		}
 		return p
-	case "ack", "nack", "reject", "extend": // ack s1 inc-place-token ...
+	case "ack", "nack", "reject", "extend": // ack s1 queue-sequence-token ...
 		return &command.Settle{OpHeader: h, Items: l.items()}
 	case "consume":
 		return &command.Consume{OpHeader: h, Consumer: uint32(l.parse(l.word(2))), Queue: l.word(3),
@@ -217,11 +217,11 @@ func (l *scriptLine) operation() command.Command {
 		return &command.Request{OpHeader: h, Queue: l.word(2), NoRetry: l.flag("noretry"), Taken: l.numbers("taken"),
 			WithinMillis: uint32(l.num("within", 0)),
 			Records:      recordsOfKind(int(l.num("count", 1)), int(l.num("size", 10)), l.message())}
-	case "reply": // reply s1 incarnation-place-token [size=N]
+	case "reply": // reply s1 queue-sequence-token [size=N]
 		it := l.items()[0]
 		return &command.Reply{OpHeader: h, Incarnation: it.Incarnation, Place: it.Place, Token: it.Token,
 			Records: testRecords(1, int(l.num("size", 10)))}
-	case "remove", "move", "requeue", "schedule", "edit": // remove s1 q place-index-position ... [to=q] [at=wall] [reset]
+	case "remove", "move", "requeue", "schedule", "edit": // remove s1 q sequence-index-position ... [to=q] [at=wall] [reset]
 		return l.amend(h)
 	case "breaker": // breaker s1 q open|close
 		return &command.Breaker{OpHeader: h, Queue: l.word(2), Action: breakerActions[l.word(3)]}
@@ -240,7 +240,7 @@ func (l *scriptLine) items() (items []api.SettleItem) {
 	for _, w := range l.rest(2) {
 		p := strings.Split(w, "-")
 		if len(p) != 3 {
-			l.r.t.Fatalf("want incarnation-place-token: %q", w)
+			l.r.t.Fatalf("want queue-sequence-token: %q", w)
 		}
 		items = append(items, api.SettleItem{Incarnation: l.parse(p[0]), Place: l.parse(p[1]), Token: l.parse(p[2]),
 			Action: actions[l.words[0]], Reason: api.Reason(l.num("reason", 1)), Error: l.text("error"),

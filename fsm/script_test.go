@@ -231,7 +231,7 @@ func (r *script) showEffect(e *Effect) string {
 	}
 	body, err := e.Body.Load()
 	r.must(err)
-	s := fmt.Sprintf("deliver %s place=%d-%d", receiver, e.Incarnation, e.Place)
+	s := fmt.Sprintf("deliver %s sequence=%d-%d", receiver, e.Incarnation, e.Place)
 	if e.Token != 0 {
 		s += fmt.Sprintf(" token=%d lease=%d", e.Token, e.LeaseMillis)
 	} else {
@@ -294,7 +294,7 @@ func (r *script) look(f []string) {
 		fmt.Fprintln(&r.out)
 	case "messages":
 		r.s.Messages(f[1], func(m MessageInfo) bool {
-			fmt.Fprintf(&r.out, "%s place=%d id=%d-%d attempts=%d failures=%d%s", stateNames[m.State], m.Place, m.ID.Index,
+			fmt.Fprintf(&r.out, "%s sequence=%d id=%d-%d attempts=%d failures=%d%s", stateNames[m.State], m.Place, m.ID.Index,
 				m.ID.Position, m.Attempts, m.Failures, showDeath(m.Death))
 			showIf(&r.out, "at", m.ReadyMillis)
 			showIf(&r.out, "expires", m.ExpiresMillis)
@@ -308,7 +308,7 @@ func (r *script) look(f []string) {
 	case "history": // of the dead letters of a queue
 		r.s.Messages(f[1], func(m MessageInfo) bool {
 			if m.Death != nil {
-				fmt.Fprintf(&r.out, "place=%d\n", m.Place)
+				fmt.Fprintf(&r.out, "sequence=%d\n", m.Place)
 				showHistory(&r.out, m.Death)
 			}
 			return true

@@ -46,7 +46,7 @@ func (l *scriptLine) intake(h command.OpHeader) command.Command {
 	case "subscribe": // subscribe s1 t q filter [required] [session] [if-missing] [settings]
 		return &command.Subscribe{OpHeader: h, Topic: l.word(2), Queue: l.word(3), Filter: l.word(4),
 			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing")}
-	case "commit": // commit s1 ack:incarnation-place-token ... publish:q publish:q*3 ...
+	case "commit": // commit s1 ack:queue-sequence-token ... publish:q publish:q*3 ...
 		c := &command.Commit{OpHeader: h}
 		for _, w := range l.rest(2) {
 			verb, what, _ := strings.Cut(w, ":")

@@ -236,17 +236,17 @@ func (s *State) resumeConsumer(x *session, c *consumer, tokens []uint64) {
 		c.heldBytes = 0
 	}
 	var earliest int64
-	c.held.Scan(func(_, place uint64) bool {
-		l, _ := q.leased.Get(place)
+	c.held.Scan(func(_, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
 		if least := s.clock.LeaseMillis + int64(l.millis/2); l.deadline() < least {
 			l.at = millisOf(least)
-			q.leased.Set(place, l)
+			q.leased.Set(sequence, l)
 		}
 		if earliest == 0 || l.deadline() < earliest {
 			earliest = l.deadline()
 		}
 		if _, ok := slices.BinarySearch(tokens, l.token); !ok {
-			s.send(x, c, q, place, &l)
+			s.send(x, c, q, sequence, &l)
 		}
 		return true
 	})
@@ -350,9 +350,9 @@ func (s *State) endLeases(c *consumer, e ending, adjust func(e *ending, started 
 	q := s.queue(c.queue)
 	all := s.work.ends[:0]
 	rank := uint32(0)
-	c.held.Scan(func(_, place uint64) bool {
-		l, _ := q.leased.Get(place)
-		all = append(all, endingLease{place, c.started(rank, &l)})
+	c.held.Scan(func(_, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
+		all = append(all, endingLease{sequence, c.started(rank, &l)})
 		rank++
 		return true
 	})
@@ -361,7 +361,7 @@ func (s *State) endLeases(c *consumer, e ending, adjust func(e *ending, started 
 		if adjust != nil {
 			adjust(&e, t.started)
 		}
-		s.endLease(q, t.place, e)
+		s.endLease(q, t.sequence, e)
 	}
 }
 
@@ -400,7 +400,7 @@ func (s *State) evict(eligible func(*session) bool) bool {
 	var found uint64
 	looked := 0
 	s.detached.Scan(func(d due) bool {
-		x, _ := s.sessions.Get(d.place)
+		x, _ := s.sessions.Get(d.sequence)
 		if !eligible(x) {
 			return true // other users have at most MaxSessions - MaxUserSessions
 		}

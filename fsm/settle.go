@@ -46,7 +46,7 @@ func (s *State) settleAll(c *command.Settle) Result {
 // checkSettles returns the first item that is refused, and why, for settles that are all
 // carried out or none.
 func (s *State) checkSettles(x *session, items []api.SettleItem) (int, Result) {
-	type delivery struct{ incarnation, place uint64 }
+	type delivery struct{ queueID, sequence uint64 }
 	ended := make(map[delivery]bool, len(items)) // looked up, never iterated
 	for i := range items {
 		it := &items[i]
@@ -76,7 +76,7 @@ func (s *State) checkSettle(x *session, it *api.SettleItem) (*queue, api.Verdict
 	}
 	q := s.queue(it.Incarnation)
 	if q == nil {
-		if it.Incarnation == 0 || it.Incarnation > s.incarnations {
+		if it.Incarnation == 0 || it.Incarnation > s.lastID {
 			return nil, lost(api.CauseUnknownToken)
 		}
 		return nil, lost(api.CauseQueueGone)
@@ -96,7 +96,7 @@ func lost(why api.Cause) api.Verdict { return api.Verdict{Code: api.CodeLeaseLos
 // whyLost returns why a fencing token is not valid any more. A message knows how its last
 // lease ended. For older ones the cause depends on who has the message now.
 func (s *View) whyLost(q *queue, it *api.SettleItem, l *lease, leased bool) api.Cause {
-	if it.Token == 0 || it.Token > s.tokens || it.Place == 0 || it.Place > q.places {
+	if it.Token == 0 || it.Token > s.tokens || it.Place == 0 || it.Place > q.sequences {
 		return api.CauseUnknownToken
 	}
 	if leased {

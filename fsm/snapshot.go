@@ -70,15 +70,15 @@ type Snapshot struct {
 
 // snapshotHead has the fields of the state that are no collections.
 type snapshotHead struct {
-	group        uint32
-	version      command.Version
-	index        uint64
-	clock        command.Clock
-	digest       [32]byte
-	tokens       uint64
-	incarnations uint64
-	serials      uint64
-	access       Access
+	group   uint32
+	version command.Version
+	index   uint64
+	clock   command.Clock
+	digest  [32]byte
+	tokens  uint64
+	lastID  uint64
+	serials uint64
+	access  Access
 }
 
 // Snapshot returns a snapshot of the state, in constant time. The first change of a queue,
@@ -87,7 +87,7 @@ func (s *State) Snapshot() *Snapshot {
 	s.gen++
 	return &Snapshot{
 		head: snapshotHead{group: s.group, version: s.version, index: s.index, clock: s.clock, digest: s.digest,
-			tokens: s.tokens, incarnations: s.incarnations, serials: s.serials, access: s.access},
+			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
 		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(),
 	}
@@ -155,8 +155,8 @@ func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.item(tagQueue) && f.queue(q) })
 	p.sessions.Scan(func(_ uint64, x *session) bool { return f.item(tagSession) && f.session(x) })
 	p.consumers.Scan(func(_ uint64, c *consumer) bool { return f.item(tagConsumer) && f.consumer(c) })
-	p.topics.Scan(func(_ uint64, t *topic) bool { return f.dedupWindow(t.incarnation, t.window) })
-	p.queues.Scan(func(_ uint64, q *queue) bool { return f.dedupWindow(q.incarnation, q.window) })
+	p.topics.Scan(func(_ uint64, t *topic) bool { return f.dedupWindow(t.id, t.window) })
+	p.queues.Scan(func(_ uint64, q *queue) bool { return f.dedupWindow(q.id, q.window) })
 	p.requests.Scan(func(_ uint64, a *requestState) bool { return f.item(tagRequest) && f.request(a) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.tenants(q) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.subqueues(q) })
@@ -166,7 +166,7 @@ func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	} else {
 		p.writeChunks(f, index.chunks)
 	}
-	p.queues.Scan(func(_ uint64, q *queue) bool { return f.messages(owner{number: q.incarnation}, q.messages) })
+	p.queues.Scan(func(_ uint64, q *queue) bool { return f.messages(owner{number: q.id}, q.messages) })
 	p.discarded.Scan(func(_ uint64, j *discarded) bool {
 		return f.messages(owner{discarded: true, number: j.serial}, &j.messages)
 	})
@@ -183,7 +183,7 @@ func (p *Snapshot) writeHead(f *frameWriter) {
 	f.item(tagHead)
 	h := &p.head
 	for _, v := range [...]uint64{uint64(h.group), uint64(h.version), h.index, uint64(h.clock.WallMillis),
-		uint64(h.clock.LeaseMillis), h.tokens, h.incarnations, h.serials} {
+		uint64(h.clock.LeaseMillis), h.tokens, h.lastID, h.serials} {
 		f.b = wire.AppendUint(f.b, v)
 	}
 	f.b = wire.AppendBytes(f.b, h.digest[:])
@@ -206,7 +206,7 @@ func (x *restorer) head(c *wire.Cursor) error {
 	s.index = readCounter(c)
 	s.clock.WallMillis = int64(c.UintMax(command.MaxClock))
 	s.clock.LeaseMillis = int64(c.UintMax(command.MaxClock))
-	s.tokens, s.incarnations, s.serials = readCounter(c), readCounter(c), readCounter(c)
+	s.tokens, s.lastID, s.serials = readCounter(c), readCounter(c), readCounter(c)
 	c.Fixed(s.digest[:])
 	if s.version == 0 || s.version > command.VersionCurrent {
 		return fmt.Errorf("%w: %d, known up to %d", command.ErrVersion, s.version, command.VersionCurrent)

@@ -10,11 +10,11 @@ import (
 )
 
 func (f *frameWriter) queue(q *queue) bool {
-	b := wire.AppendUint(f.b, q.incarnation)
+	b := wire.AppendUint(f.b, q.id)
 	b = wire.AppendString(b, q.name)
 	b = command.AppendSettings(b, f.version, q.settings)
 	b = wire.AppendBool(b, q.paused)
-	for _, v := range [...]uint64{q.deadLetter, q.source, q.places, q.turns, q.active, q.published, q.acked, q.dead, q.purged, q.expired} {
+	for _, v := range [...]uint64{q.deadLetter, q.source, q.sequences, q.turns, q.active, q.published, q.acked, q.dead, q.purged, q.expired} {
 		b = wire.AppendUint(b, v)
 	}
 	if f.version.CountsDeliveries() {
@@ -37,10 +37,10 @@ func (f *frameWriter) queue(q *queue) bool {
 
 func (x *restorer) queue(c *wire.Cursor) error {
 	s := x.s
-	q := &queue{gen: s.gen, messages: &noMessages, incarnation: c.Uint(), name: c.String()}
+	q := &queue{gen: s.gen, messages: &noMessages, id: c.Uint(), name: c.String()}
 	command.ReadSettings(c, s.version, &q.settings)
 	q.paused = c.Bool()
-	q.deadLetter, q.source, q.places, q.turns = c.Uint(), c.Uint(), readCounter(c), readCounter(c)
+	q.deadLetter, q.source, q.sequences, q.turns = c.Uint(), c.Uint(), readCounter(c), readCounter(c)
 	q.active = c.Uint()
 	q.published, q.acked, q.dead, q.purged = c.Uint(), c.Uint(), c.Uint(), c.Uint()
 	q.expired = c.Uint()
@@ -53,15 +53,15 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	x.throttling(c, q)
 	if s.version.LimitsIsolation() {
 		q.isolation.consumer = c.Uint()
-		s.timers.move(timerReserved, q.incarnation, &q.isolation.until, readDeadline(c))
+		s.timers.move(timerReserved, q.id, &q.isolation.until, readDeadline(c))
 		q.isolation.lapsed = c.Bool()
 	}
 	x.subscription(c, q)
-	if last, _, ok := s.queues.Max(); ok && last >= q.incarnation {
-		return fmt.Errorf("queue %d after %d", q.incarnation, last)
+	if last, _, ok := s.queues.Max(); ok && last >= q.id {
+		return fmt.Errorf("queue %d after %d", q.id, last)
 	}
-	s.queues.Set(q.incarnation, q)
-	s.names.Set(q.name, q.incarnation)
+	s.queues.Set(q.id, q)
+	s.names.Set(q.name, q.id)
 	return nil
 }
 
@@ -108,13 +108,13 @@ func (x *restorer) throttling(c *wire.Cursor, q *queue) {
 			b.lastError, b.lastErrorMillis = c.StringMax(api.MaxErrorBytes), c.Int()
 		}
 		q.breaker = b
-		x.s.timers.move(timerBreaker, q.incarnation, &b.until, until)
+		x.s.timers.move(timerBreaker, q.id, &b.until, until)
 	}
 	if !c.Nil() {
 		b := &bucket{tokens: int64(c.UintMax(tokensMax)), at: int64(c.UintMax(command.MaxClock))}
 		due := readDeadline(c)
 		q.bucket = b
-		x.s.timers.move(timerRate, q.incarnation, &b.due, due)
+		x.s.timers.move(timerRate, q.id, &b.due, due)
 	}
 }
 
@@ -140,7 +140,7 @@ func (x *restorer) subscription(c *wire.Cursor, q *queue) {
 			q.subscription.owner = c.StringMax(api.MaxPrincipalBytes)
 		}
 	}
-	x.windows[q.incarnation] = &q.window
+	x.windows[q.id] = &q.window
 }
 
 // tenants writes the tenants that have a weight, a turn or a starvation guard count. The
@@ -156,7 +156,7 @@ func (f *frameWriter) tenants(q *queue) bool {
 		if !f.item(tagTenant) {
 			return false
 		}
-		b := wire.AppendUint(f.b, q.incarnation)
+		b := wire.AppendUint(f.b, q.id)
 		b = wire.AppendString(b, t.name)
 		for _, v := range [...]uint64{uint64(t.weight), uint64(t.guard), t.turn, uint64(t.used)} {
 			b = wire.AppendUint(b, v)
@@ -176,7 +176,7 @@ func (x *restorer) tenant(c *wire.Cursor) error {
 	t := &tenant{gen: x.s.gen, name: name, weight: c.Uint32(), guard: c.Uint32(), turn: readCounter(c), used: c.Uint32()}
 	last, _, _ := q.subqueues.tenants.Max()
 	if name < last || t.weight == 0 && t.guard == 0 && t.turn == 0 {
-		return fmt.Errorf("tenant %q of queue %d after %q", name, q.incarnation, last)
+		return fmt.Errorf("tenant %q of queue %d after %q", name, q.id, last)
 	}
 	q.subqueues.tenants.Set(name, t)
 	if t.turn != 0 {
@@ -193,7 +193,7 @@ func (f *frameWriter) subqueues(q *queue) bool {
 		if !f.item(tagSubqueue) {
 			return false
 		}
-		b := wire.AppendUint(f.b, q.incarnation)
+		b := wire.AppendUint(f.b, q.id)
 		b = wire.AppendUint(b, uint64(n))
 		b = wire.AppendUint(b, uint64(l.priority))
 		b = wire.AppendString(b, l.tenant)
@@ -215,13 +215,13 @@ func (x *restorer) subqueue(c *wire.Cursor) error {
 	l := &subqueue{gen: x.s.gen, number: uint32(c.UintMax(api.MaxGroups)), priority: c.Uint8(), tenant: c.String(), group: c.String(),
 		given: c.Uint32(), last: readCounter(c), parked: c.Bool(), deadLettering: c.Bool()}
 	if last, _, _ := q.subqueues.all.Max(); last >= l.number {
-		return fmt.Errorf("subqueue %d of queue %d after %d", l.number, q.incarnation, last)
+		return fmt.Errorf("subqueue %d of queue %d after %d", l.number, q.id, last)
 	}
 	if fault := q.subqueueFault(l); fault != "" {
-		return fmt.Errorf("subqueue %d of queue %d: %s", l.number, q.incarnation, fault)
+		return fmt.Errorf("subqueue %d of queue %d: %s", l.number, q.id, fault)
 	}
 	if _, twice := q.subqueues.named[l.key()]; twice {
-		return fmt.Errorf("subqueue %d of queue %d is duplicate", l.number, q.incarnation)
+		return fmt.Errorf("subqueue %d of queue %d is duplicate", l.number, q.id)
 	}
 	q.subqueues.add(l)
 	return nil
@@ -229,10 +229,10 @@ func (x *restorer) subqueue(c *wire.Cursor) error {
 
 // readQueue reads the number of a queue that has subqueues, and returns the queue.
 func (x *restorer) readQueue(c *wire.Cursor) (*queue, error) {
-	incarnation := c.Uint()
-	q, ok := x.s.queues.Get(incarnation)
+	queueID := c.Uint()
+	q, ok := x.s.queues.Get(queueID)
 	if !ok || q.deadLetter == 0 {
-		return nil, fmt.Errorf("subqueues of queue %d", incarnation)
+		return nil, fmt.Errorf("subqueues of queue %d", queueID)
 	}
 	if q.subqueues == nil {
 		q.ownMessages()
@@ -242,7 +242,7 @@ func (x *restorer) readQueue(c *wire.Cursor) (*queue, error) {
 }
 
 func (f *frameWriter) topic(t *topic) bool {
-	b := wire.AppendUint(f.b, t.incarnation)
+	b := wire.AppendUint(f.b, t.id)
 	b = wire.AppendString(b, t.name)
 	b = command.AppendTopicSettings(b, f.version, t.settings)
 	b = wire.AppendUint(b, t.published)
@@ -252,20 +252,20 @@ func (f *frameWriter) topic(t *topic) bool {
 
 func (x *restorer) topic(c *wire.Cursor) error {
 	s := x.s
-	t := &topic{gen: s.gen, incarnation: c.Uint(), name: c.String()}
+	t := &topic{gen: s.gen, id: c.Uint(), name: c.String()}
 	command.ReadTopicSettings(c, s.version, &t.settings)
 	t.published, t.duplicates = c.Uint(), c.Uint()
-	if last, _, ok := s.topics.Max(); ok && last >= t.incarnation {
-		return fmt.Errorf("topic %d after %d", t.incarnation, last)
+	if last, _, ok := s.topics.Max(); ok && last >= t.id {
+		return fmt.Errorf("topic %d after %d", t.id, last)
 	}
-	s.topics.Set(t.incarnation, t)
-	s.topicNames.Set(t.name, t.incarnation)
-	x.windows[t.incarnation] = &t.window
+	s.topics.Set(t.id, t)
+	s.topicNames.Set(t.name, t.id)
+	x.windows[t.id] = &t.window
 	return nil
 }
 
 // dedupWindow writes the deduplication window of a queue or topic, in order of the IDs.
-func (f *frameWriter) dedupWindow(incarnation uint64, w *dedupWindow) bool {
+func (f *frameWriter) dedupWindow(ownerID uint64, w *dedupWindow) bool {
 	if w == nil {
 		return true
 	}
@@ -273,7 +273,7 @@ func (f *frameWriter) dedupWindow(incarnation uint64, w *dedupWindow) bool {
 		if !f.item(tagDedupEntry) {
 			return false
 		}
-		b := wire.AppendUint(f.b, incarnation)
+		b := wire.AppendUint(f.b, ownerID)
 		b = wire.AppendBytes(b, x.id[:])
 		b = wire.AppendBytes(b, x.content[:])
 		b = wire.AppendUint(b, x.index)
@@ -285,10 +285,10 @@ func (f *frameWriter) dedupWindow(incarnation uint64, w *dedupWindow) bool {
 }
 
 func (x *restorer) dedupEntry(c *wire.Cursor) error {
-	incarnation := c.Uint()
-	at := x.windows[incarnation]
+	ownerID := c.Uint()
+	at := x.windows[ownerID]
 	if at == nil {
-		return fmt.Errorf("message id of %d, which is missing", incarnation)
+		return fmt.Errorf("message id of %d, which is missing", ownerID)
 	}
 	var y dedupEntry
 	c.Fixed(y.id[:])
@@ -302,12 +302,12 @@ func (x *restorer) dedupEntry(c *wire.Cursor) error {
 	}
 	w := *at
 	if last, ok := w.ids.Max(); ok && bytes.Compare(last.id[:], y.id[:]) >= 0 || y.due <= 0 {
-		return fmt.Errorf("message id of %d out of order, or without end", incarnation)
+		return fmt.Errorf("message id of %d out of order, or without end", ownerID)
 	}
 	w.ids.Set(y)
 	w.due.Set(y)
 	if w.armedAt == 0 || y.due < w.armedAt {
-		x.s.timers.move(timerDedup, incarnation, &w.armedAt, y.due)
+		x.s.timers.move(timerDedup, ownerID, &w.armedAt, y.due)
 	}
 	return nil
 }

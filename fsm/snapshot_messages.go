@@ -77,7 +77,7 @@ func (p *Snapshot) eachPackedList(visit func(o owner, subqueue uint32, l *packed
 		})
 		return more
 	}
-	p.queues.Scan(func(_ uint64, q *queue) bool { return lists(owner{number: q.incarnation}, q.messages) })
+	p.queues.Scan(func(_ uint64, q *queue) bool { return lists(owner{number: q.id}, q.messages) })
 	p.discarded.Scan(func(_ uint64, j *discarded) bool { return lists(owner{discarded: true, number: j.serial}, &j.messages) })
 }
 
@@ -87,14 +87,14 @@ func (p *Snapshot) eachPackedList(visit func(o owner, subqueue uint32, l *packed
 func (f *frameWriter) packedList(o owner, n uint32, l *packedList) bool {
 	var c chunk
 	var at cursor
-	l.each(func(place uint64, m packed) bool {
+	l.each(func(sequence uint64, m packed) bool {
 		if c.count == chunkMax {
 			if !f.chunk(o, n, &c) {
 				return false
 			}
 			c, at = chunk{data: c.data[:0]}, cursor{}
 		}
-		c.append(&at, place, m)
+		c.append(&at, sequence, m)
 		return true
 	})
 	return f.chunk(o, n, &c)
@@ -121,7 +121,7 @@ func (x *restorer) waiting(c *wire.Cursor) error {
 		return err
 	}
 	n := uint32(c.UintMax(api.MaxGroups))
-	place := c.UintMax(maxPlace)
+	sequence := c.UintMax(maxSequence)
 	count := int(c.UintMax(chunkMax))
 	data := c.Bytes()
 	if c.Err() != nil {
@@ -131,23 +131,23 @@ func (x *restorer) waiting(c *wire.Cursor) error {
 	if err != nil {
 		return err
 	}
-	if k.packed.count > 0 && k.packed.nextPlace() > place || place == 0 || count == 0 {
-		return fmt.Errorf("chunk at message %d", place)
+	if k.packed.count > 0 && k.packed.nextSequence() > sequence || sequence == 0 || count == 0 {
+		return fmt.Errorf("chunk at message %d", sequence)
 	}
 	if k.packed.tail.count > 0 {
 		k.packed.seal() // the chunks keep their borders, so that the next snapshot finds them in the index files
 	}
-	at := cursor{place: place}
+	at := cursor{sequence: sequence}
 	for range count {
 		var m packed
 		var ok bool
-		if place, m, at, ok = nextChecked(data, at); !ok || m.wall < 0 || m.wall > command.MaxClock {
-			return fmt.Errorf("chunk at message %d, byte %d", place, at.off)
+		if sequence, m, at, ok = nextChecked(data, at); !ok || m.wall < 0 || m.wall > command.MaxClock {
+			return fmt.Errorf("chunk at message %d, byte %d", sequence, at.off)
 		}
-		k.packed.append(place, m)
+		k.packed.append(sequence, m)
 	}
 	if at.off != len(data) {
-		return fmt.Errorf("chunk at message %d: %w", place, wire.ErrTrailing)
+		return fmt.Errorf("chunk at message %d: %w", sequence, wire.ErrTrailing)
 	}
 	return nil
 }
@@ -183,9 +183,9 @@ const (
 )
 
 func (f *frameWriter) messages(o owner, h *messages) bool {
-	h.eachReturned(func(place uint64, m message) bool { return f.message(o, partReturned, place, &m) })
-	h.leased.Scan(func(place uint64, l lease) bool {
-		if !f.message(o, partLeased, place, &l.message) {
+	h.eachReturned(func(sequence uint64, m message) bool { return f.message(o, partReturned, sequence, &m) })
+	h.leased.Scan(func(sequence uint64, l lease) bool {
+		if !f.message(o, partLeased, sequence, &l.message) {
 			return false
 		}
 		f.b = wire.AppendUint(f.b, l.token)
@@ -193,17 +193,17 @@ func (f *frameWriter) messages(o owner, h *messages) bool {
 		f.b = wire.AppendUint(f.b, uint64(l.millis))
 		return true
 	})
-	h.parked.Scan(func(place uint64, m message) bool { return f.message(o, partParked, place, &m) })
-	h.waiting.Scan(func(place uint64, m message) bool { return f.message(o, partWaiting, place, &m) })
+	h.parked.Scan(func(sequence uint64, m message) bool { return f.message(o, partParked, sequence, &m) })
+	h.waiting.Scan(func(sequence uint64, m message) bool { return f.message(o, partWaiting, sequence, &m) })
 	return f.err == nil
 }
 
-func (f *frameWriter) message(o owner, part uint64, place uint64, m *message) bool {
+func (f *frameWriter) message(o owner, part uint64, sequence uint64, m *message) bool {
 	if !f.item(tagMessage) {
 		return false
 	}
 	b := o.append(f.b)
-	for _, v := range [...]uint64{part, place, m.index, uint64(m.position), uint64(m.wall.int64()), uint64(m.size),
+	for _, v := range [...]uint64{part, sequence, m.index, uint64(m.position), uint64(m.wall.int64()), uint64(m.size),
 		uint64(m.attempts), uint64(m.failures), m.lastToken, uint64(m.lastEnd),
 		uint64(m.at.int64()), uint64(m.expires.int64()), uint64(m.subqueue), uint64(m.flags)} {
 		b = wire.AppendUint(b, v)
@@ -223,7 +223,7 @@ func (x *restorer) message(c *wire.Cursor) error {
 	if err != nil {
 		return err
 	}
-	part, place := c.Uint(), c.UintMax(maxPlace)
+	part, sequence := c.Uint(), c.UintMax(maxSequence)
 	m := message{index: c.Uint(), position: c.Uint32(), wall: readMillis(c, command.MaxClock),
 		size: uint32(c.UintMax(api.MaxMessageBytes)), attempts: c.Uint32(), failures: c.Uint32(),
 		lastToken: c.Uint(), lastEnd: api.Cause(c.Uint8()), at: readMillis(c, deadlineMax),
@@ -235,7 +235,7 @@ func (x *restorer) message(c *wire.Cursor) error {
 	}
 	if x.s.version.LimitsIsolation() && c.Bool() {
 		if m.more == nil || len(m.more.history) == 0 {
-			return fmt.Errorf("message %d was in a crash, and has no history", place)
+			return fmt.Errorf("message %d was in a crash, and has no history", sequence)
 		}
 		m.noteCrash()
 	}
@@ -245,28 +245,28 @@ func (x *restorer) message(c *wire.Cursor) error {
 		if err != nil {
 			return err
 		}
-		return insert(&k.returned, place, m, c)
+		return insert(&k.returned, sequence, m, c)
 	case partParked:
-		return insert(&h.parked, place, m, c)
+		return insert(&h.parked, sequence, m, c)
 	case partWaiting:
-		return insert(&h.waiting, place, m, c)
+		return insert(&h.waiting, sequence, m, c)
 	case partLeased:
 		l := lease{message: m, token: c.Uint(), consumer: c.Uint(), millis: c.Uint32()}
-		return insert(&h.leased, place, l, c)
+		return insert(&h.leased, sequence, l, c)
 	}
-	return fmt.Errorf("message %d: part %d", place, part)
+	return fmt.Errorf("message %d: part %d", sequence, part)
 }
 
 func readMillis(c *wire.Cursor, limit uint64) millis { return millisOf(int64(c.UintMax(limit))) }
 
-func insert[M any](set *pages.Map[M], place uint64, m M, c *wire.Cursor) error {
+func insert[M any](set *pages.Map[M], sequence uint64, m M, c *wire.Cursor) error {
 	if c.Err() != nil {
 		return c.Err()
 	}
-	if last, _, ok := set.Max(); ok && last >= place {
-		return fmt.Errorf("message %d after %d", place, last)
+	if last, _, ok := set.Max(); ok && last >= sequence {
+		return fmt.Errorf("message %d after %d", sequence, last)
 	}
-	set.Set(place, m)
+	set.Set(sequence, m)
 	return nil
 }
 

@@ -151,9 +151,9 @@ func TestUnfitMessagesAreRefused(t *testing.T) {
 		d.ok(&command.Request{OpHeader: d.op(), Queue: "q", NoRetry: true,
 			Records: recordsOfKind(1, 4, record.Message{DelayMillis: 500, DeadlineMillis: 1000})})
 		q := d.s.queueNamed("q")
-		place, m, _ := q.waiting.Min()
+		sequence, m, _ := q.waiting.Min()
 		change(&m)
-		q.waiting.Set(place, m)
+		q.waiting.Set(sequence, m)
 		var b bytes.Buffer
 		if _, err := d.s.Snapshot().WriteTo(&b); err != nil {
 			t.Fatal(err)
@@ -208,14 +208,14 @@ func TestPackedListIsAQueue(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	var l packedList
 	var want []packed
-	var places []uint64
+	var sequences []uint64
 	m := packed{index: 1}
-	place := uint64(0)
+	sequence := uint64(0)
 	for range 200 {
 		for range rng.IntN(900) {
-			place++
+			sequence++
 			if rng.IntN(500) == 0 {
-				place += 3
+				sequence += 3
 			}
 			if rng.IntN(3) == 0 {
 				m.index += uint64(rng.IntN(1 << 20))
@@ -224,8 +224,8 @@ func TestPackedListIsAQueue(t *testing.T) {
 				m.position++
 			}
 			m.size, m.wall = uint32(rng.IntN(api.MaxMessageBytes)), m.wall+int64(rng.IntN(3))
-			l.append(place, m)
-			want, places = append(want, m), append(places, place)
+			l.append(sequence, m)
+			want, sequences = append(want, m), append(sequences, sequence)
 		}
 		pinned := l
 		l = l.clone()
@@ -234,25 +234,25 @@ func TestPackedListIsAQueue(t *testing.T) {
 				break
 			}
 			i := rng.IntN(len(want))
-			if got, ok := l.find(places[i]); !ok || got != want[i] {
-				t.Fatalf("place %d: found %+v, want %+v", places[i], got, want[i])
+			if got, ok := l.find(sequences[i]); !ok || got != want[i] {
+				t.Fatalf("sequence number %d: found %+v, want %+v", sequences[i], got, want[i])
 			}
-			l.remove(places[i])
-			if _, ok := l.find(places[i]); ok {
-				t.Fatalf("place %d is found after it was removed", places[i])
+			l.remove(sequences[i])
+			if _, ok := l.find(sequences[i]); ok {
+				t.Fatalf("sequence number %d is found after it was removed", sequences[i])
 			}
-			want, places = slices.Delete(want, i, i+1), slices.Delete(places, i, i+1)
+			want, sequences = slices.Delete(want, i, i+1), slices.Delete(sequences, i, i+1)
 		}
 		for range rng.IntN(900) {
 			at, got, ok := l.front()
 			if !ok {
 				break
 			}
-			if got != want[0] || at != places[0] {
-				t.Fatalf("place %d: %+v, want %d: %+v", at, got, places[0], want[0])
+			if got != want[0] || at != sequences[0] {
+				t.Fatalf("sequence number %d: %+v, want %d: %+v", at, got, sequences[0], want[0])
 			}
 			l.pop()
-			want, places = want[1:], places[1:]
+			want, sequences = want[1:], sequences[1:]
 		}
 		if l.count != uint64(len(want)) {
 			t.Fatalf("%d waiting, want %d", l.count, len(want))

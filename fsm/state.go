@@ -24,15 +24,15 @@ type View struct {
 	digest  [32]byte
 	broken  error // set when an entry failed: the state cannot be used any more
 
-	tokens       uint64 // last fencing token; never reset
-	incarnations uint64 // last ID of a queue or topic
-	serials      uint64 // last number of a session, consumer, request or deletion; only used inside the state
+	tokens  uint64 // last fencing token; never reset
+	lastID  uint64 // last ID of a queue or topic
+	serials uint64 // last number of a session, consumer, request or deletion; only used inside the state
 
-	queues    btree.Map[uint64, *queue] // by incarnation
+	queues    btree.Map[uint64, *queue] // by ID
 	sessions  btree.Map[uint64, *session]
 	consumers btree.Map[uint64, *consumer]
 	discarded btree.Map[uint64, *discarded] // messages of purged and deleted queues, not removed yet
-	topics    btree.Map[uint64, *topic]     // by incarnation
+	topics    btree.Map[uint64, *topic]     // by ID
 	bodies    body.Store
 	requests  requests
 	access    Access
@@ -73,7 +73,7 @@ type work struct {
 	changed     []uint64 // queues that the entry may have changed
 	checkpoint  bool
 	budget      budget
-	backlogs    []backlog // queues that must drop messages, in the order in which they were found
+	shortfalls  []shortfall // queues that must drop messages, in the order in which they were found
 	delayEnds   delayEnds
 
 	// Of the current command.
@@ -126,28 +126,28 @@ func (s *View) Bodies() *body.Store { return &s.bodies }
 // replaced by a copy first. The generation does not change within an entry, so the pointer
 // is valid until the entry ends.
 
-func (s *State) queue(incarnation uint64) *queue {
-	q, ok := s.queues.Get(incarnation)
+func (s *State) queue(queueID uint64) *queue {
+	q, ok := s.queues.Get(queueID)
 	if !ok {
 		return nil
 	}
 	if q.gen != s.gen {
 		q = q.clone(s.gen)
-		s.queues.Set(incarnation, q)
+		s.queues.Set(queueID, q)
 	}
 	if q.changedAt != s.index {
 		q.changedAt = s.index
-		s.work.changed = append(s.work.changed, incarnation)
+		s.work.changed = append(s.work.changed, queueID)
 	}
 	return q
 }
 
 func (s *State) queueNamed(name string) *queue {
-	incarnation, ok := s.names.Get(name)
+	queueID, ok := s.names.Get(name)
 	if !ok {
 		return nil
 	}
-	return s.queue(incarnation)
+	return s.queue(queueID)
 }
 
 func (s *State) session(serial uint64) *session {

@@ -282,11 +282,11 @@ func (o *subqueues) findFree() {
 func (m *message) retries() bool { return m.flags&(flagScheduled|flagReserved) == 0 }
 
 // wait adds a message that is not ready.
-func (l *subqueue) wait(place uint64, m *message) {
+func (l *subqueue) wait(sequence uint64, m *message) {
 	if l.waits == nil {
 		l.waits = new(btree.Map[uint64, struct{}])
 	}
-	l.waits.Set(place, struct{}{})
+	l.waits.Set(sequence, struct{}{})
 	if m.retries() {
 		l.retrying++
 	}
@@ -333,10 +333,10 @@ func (s *State) survey(q *queue, l *subqueue) (front uint64, listed bool) {
 	front, m, ok := l.readyList.front()
 	if l.deadLettering && (ok || l.waits != nil) {
 		o.deadLettering.Set(l.number, struct{}{})
-		s.deadLettering.Set(q.incarnation, struct{}{})
+		s.deadLettering.Set(q.id, struct{}{})
 	} else if l.deadLettering {
 		if o.deadLettering.Delete(l.number); o.deadLettering.Len() == 0 {
-			s.deadLettering.Delete(q.incarnation)
+			s.deadLettering.Delete(q.id)
 		}
 	}
 	if ok && l.group != "" && l.leased > 0 && l.given < q.settings.GroupBatch {
@@ -362,14 +362,14 @@ func (o *subqueues) list(at *spot, t *tenant, n uint32, priority uint8, front ui
 }
 
 // append adds a packed message at the end of a subqueue. The caller calls relist.
-func (h *messages) append(n uint32, place uint64, m packed) {
+func (h *messages) append(n uint32, sequence uint64, m packed) {
 	if n == 0 {
-		h.packed.append(place, m)
+		h.packed.append(sequence, m)
 		return
 	}
-	h.subqueues.at(n).packed.append(place, m)
+	h.subqueues.at(n).packed.append(sequence, m)
 	h.subqueues.packed++
-	h.subqueues.where.Set(place, n)
+	h.subqueues.where.Set(sequence, n)
 }
 
 // countInSubqueue counts a new message.
@@ -382,83 +382,83 @@ func (q *queue) countInSubqueue(n uint32) {
 
 // takeReturned removes a ready message that was delivered before. The caller calls
 // setTimers.
-func (s *State) takeReturned(q *queue, place uint64) (message, bool) {
-	m, ok := q.returned.Delete(place)
+func (s *State) takeReturned(q *queue, sequence uint64) (message, bool) {
+	m, ok := q.returned.Delete(sequence)
 	if !ok && q.subqueues != nil {
-		m, ok = q.takeReturnedOfSubqueue(place)
+		m, ok = q.takeReturnedOfSubqueue(sequence)
 	}
 	if ok {
-		q.removeTimes(place, &m)
+		q.removeTimes(sequence, &m)
 		s.relist(q, m.subqueue)
 	}
 	return m, ok
 }
 
-func (q *queue) takeReturnedOfSubqueue(place uint64) (m message, ok bool) {
-	n, ok := q.subqueues.where.Get(place)
+func (q *queue) takeReturnedOfSubqueue(sequence uint64) (m message, ok bool) {
+	n, ok := q.subqueues.where.Get(sequence)
 	if !ok {
 		return m, false
 	}
-	if m, ok = q.subqueues.at(n).returned.Delete(place); ok {
-		q.subqueues.where.Delete(place)
+	if m, ok = q.subqueues.at(n).returned.Delete(sequence); ok {
+		q.subqueues.where.Delete(sequence)
 	}
 	return m, ok
 }
 
 // takeFront removes the first ready message of a subqueue. The caller calls relist.
-func (q *queue) takeFront(n uint32, place uint64) {
+func (q *queue) takeFront(n uint32, sequence uint64) {
 	if n == 0 {
-		q.readyList.take(place)
+		q.readyList.take(sequence)
 		return
 	}
-	q.subqueues.take(n, place)
-	q.subqueues.where.Delete(place)
+	q.subqueues.take(n, sequence)
+	q.subqueues.where.Delete(sequence)
 }
 
 // take removes the first ready message of a subqueue.
-func (o *subqueues) take(n uint32, place uint64) {
-	if o.at(n).readyList.take(place) {
+func (o *subqueues) take(n uint32, sequence uint64) {
+	if o.at(n).readyList.take(sequence) {
 		o.packed--
 	}
 }
 
 // takeReady removes the first ready message of a subqueue. The caller calls setTimers.
-func (s *State) takeReady(q *queue, n uint32) (place uint64, m message) {
-	place, m, _ = q.readyListOf(n).front()
+func (s *State) takeReady(q *queue, n uint32) (sequence uint64, m message) {
+	sequence, m, _ = q.readyListOf(n).front()
 	m.subqueue = n
-	q.takeFront(n, place)
-	q.removeTimes(place, &m)
+	q.takeFront(n, sequence)
+	q.removeTimes(sequence, &m)
 	s.relist(q, n)
-	return place, m
+	return sequence, m
 }
 
 // takePacked removes a ready message that was never delivered.
-func (s *State) takePacked(q *queue, n uint32, place uint64) {
-	q.removePacked(n, place)
+func (s *State) takePacked(q *queue, n uint32, sequence uint64) {
+	q.removePacked(n, sequence)
 	s.relist(q, n)
 }
 
 // removePacked removes a message from the packed list of a subqueue. The caller calls relist.
-func (q *queue) removePacked(n uint32, place uint64) {
+func (q *queue) removePacked(n uint32, sequence uint64) {
 	if n == 0 {
-		q.packed.remove(place)
+		q.packed.remove(sequence)
 	} else {
-		q.subqueues.at(n).packed.remove(place)
+		q.subqueues.at(n).packed.remove(sequence)
 		q.subqueues.packed--
-		q.subqueues.where.Delete(place)
+		q.subqueues.where.Delete(sequence)
 	}
 }
 
 // takeWaiting removes a message that is not ready, and frees the consumer that is reserved
 // for it. The caller calls setTimers.
-func (s *State) takeWaiting(q *queue, place uint64) (message, bool) {
-	m, ok := q.waiting.Delete(place)
+func (s *State) takeWaiting(q *queue, sequence uint64) (message, bool) {
+	m, ok := q.waiting.Delete(sequence)
 	if ok {
-		q.removeTimes(place, &m)
+		q.removeTimes(sequence, &m)
 	}
 	if ok && m.subqueue != 0 {
 		l := q.subqueues.at(m.subqueue)
-		l.waits.Delete(place)
+		l.waits.Delete(sequence)
 		if l.waits.Len() == 0 {
 			l.waits = nil
 		}
@@ -475,7 +475,7 @@ func (s *State) takeWaiting(q *queue, place uint64) (message, bool) {
 	}
 	if m.flags&flagReserved != 0 {
 		m.flags &^= flagReserved
-		s.freeReserved(q, place)
+		s.freeReserved(q, sequence)
 	}
 	return m, ok
 }

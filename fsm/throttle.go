@@ -222,7 +222,7 @@ func (s *State) switchBreaker(_ *session, c *command.Breaker) Result {
 	case c.Action != api.BreakerOpen && c.Action != api.BreakerClose:
 		return Result{Code: api.CodeInvalid, Detail: "action is unknown"}
 	}
-	s.timers.move(timerBreaker, q.incarnation, &q.breaker.until, 0)
+	s.timers.move(timerBreaker, q.id, &q.breaker.until, 0)
 	*q.breaker = *newBreaker()
 	if c.Action == api.BreakerOpen {
 		q.breaker.state, q.breaker.byHand = api.BreakerIsOpen, true
@@ -297,7 +297,7 @@ func (s *State) awaitToken(q *queue) {
 	if q.wantsToken() && q.tokensAt(now) < wholeToken {
 		at = q.nextToken(now)
 	}
-	s.timers.move(timerRate, q.incarnation, &q.bucket.due, at)
+	s.timers.move(timerRate, q.id, &q.bucket.due, at)
 }
 
 // wantsToken reports whether a queue has, or may soon have, a message to deliver.
@@ -314,11 +314,11 @@ func (s *State) resetThrottling(q *queue, was *api.QueueSettings) {
 	if breaker && q.breaker == nil {
 		q.breaker = newBreaker()
 	} else if breaker {
-		s.timers.move(timerBreaker, q.incarnation, &q.breaker.until, 0)
+		s.timers.move(timerBreaker, q.id, &q.breaker.until, 0)
 		q.breaker = nil
 	}
 	if rate && q.bucket != nil {
-		s.timers.move(timerRate, q.incarnation, &q.bucket.due, 0)
+		s.timers.move(timerRate, q.id, &q.bucket.due, 0)
 		q.bucket = nil
 	}
 	if rate && now.DispatchRate != 0 {
@@ -336,10 +336,10 @@ func (s *State) wakeThrottled(q *queue, kind timerKind) bool {
 		return false
 	}
 	if kind == timerBreaker {
-		s.timers.move(kind, q.incarnation, &q.breaker.until, 0)
+		s.timers.move(kind, q.id, &q.breaker.until, 0)
 		q.breaker.begin(1)
 	} else {
-		s.timers.move(kind, q.incarnation, &q.bucket.due, 0)
+		s.timers.move(kind, q.id, &q.bucket.due, 0)
 	}
 	s.deliverLater(q)
 	return true
@@ -348,9 +348,9 @@ func (s *State) wakeThrottled(q *queue, kind timerKind) bool {
 // stopThrottling removes the timers of a queue that is deleted.
 func (s *State) stopThrottling(q *queue) {
 	if q.breaker != nil {
-		s.timers.move(timerBreaker, q.incarnation, &q.breaker.until, 0)
+		s.timers.move(timerBreaker, q.id, &q.breaker.until, 0)
 	}
 	if q.bucket != nil {
-		s.timers.move(timerRate, q.incarnation, &q.bucket.due, 0)
+		s.timers.move(timerRate, q.id, &q.bucket.due, 0)
 	}
 }

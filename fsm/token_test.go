@@ -27,7 +27,7 @@ func TestOldTokenOfWaitingMessage(t *testing.T) {
 	}
 	for i, v := range d.do(&command.Settle{OpHeader: d.op(), Items: items}).Results[0].Items {
 		if v.Code != api.CodeLeaseLost || v.Cause != api.CauseUnknownToken {
-			t.Fatalf("place %d: %+v", i+2, v)
+			t.Fatalf("sequence number %d: %+v", i+2, v)
 		}
 	}
 }

@@ -12,13 +12,13 @@ import (
 )
 
 // topic is a topic. It has subscriptions, which are queues, and no messages. A topic that
-// is deleted and created again has a new incarnation, its ID.
+// is deleted and created again has a new ID.
 type topic struct {
-	gen         uint64
-	name        string
-	incarnation uint64
-	settings    api.TopicSettings
-	window      *dedupWindow // nil if there are no message IDs
+	gen      uint64
+	name     string
+	id       uint64
+	settings api.TopicSettings
+	window   *dedupWindow // nil if there are no message IDs
 
 	published, duplicates uint64
 
@@ -40,24 +40,24 @@ type subscription struct {
 	stopped  bool   // the owner lacks that right; derived, and in no snapshot
 }
 
-func (s *State) topic(incarnation uint64) *topic {
-	t, ok := s.topics.Get(incarnation)
+func (s *State) topic(topicID uint64) *topic {
+	t, ok := s.topics.Get(topicID)
 	if !ok || t.gen == s.gen {
 		return t
 	}
 	c := *t
 	c.gen = s.gen
 	c.window = t.window.clone()
-	s.topics.Set(incarnation, &c)
+	s.topics.Set(topicID, &c)
 	return &c
 }
 
 func (s *State) topicNamed(name string) *topic {
-	incarnation, ok := s.topicNames.Get(name)
+	topicID, ok := s.topicNames.Get(name)
 	if !ok {
 		return nil
 	}
-	return s.topic(incarnation)
+	return s.topic(topicID)
 }
 
 func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
@@ -68,7 +68,7 @@ func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
 	if t := s.topicNamed(c.Topic); t != nil {
-		return exists(t.incarnation, c.IfMissing, otherSettings(s.version, t.settings != c.Settings, "the topic exists with other settings"))
+		return exists(t.id, c.IfMissing, otherSettings(s.version, t.settings != c.Settings, "the topic exists with other settings"))
 	}
 	if _, ok := s.names.Get(c.Topic); ok {
 		return Result{Code: api.CodeConflict, Detail: "the name is a queue's"}
@@ -76,11 +76,11 @@ func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
 	if s.topics.Len() >= api.MaxTopics {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
-	s.incarnations++
-	t := &topic{gen: s.gen, name: c.Topic, incarnation: s.incarnations, settings: c.Settings}
-	s.topics.Set(t.incarnation, t)
-	s.topicNames.Set(t.name, t.incarnation)
-	return Result{Value: t.incarnation}
+	s.lastID++
+	t := &topic{gen: s.gen, name: c.Topic, id: s.lastID, settings: c.Settings}
+	s.topics.Set(t.id, t)
+	s.topicNames.Set(t.name, t.id)
+	return Result{Value: t.id}
 }
 
 // deleteTopic deletes a topic and all of its subscriptions.
@@ -93,14 +93,14 @@ func (s *State) deleteTopic(_ *session, c *command.TopicDelete) Result {
 	if c.IfUnused && n > 0 {
 		return Result{Code: api.CodeInUse, Value: n, Detail: "the topic has subscriptions"}
 	}
-	for _, incarnation := range t.subscriptions.Keys() {
-		s.dissolvePair(s.queue(incarnation), discardTopicDeleted)
+	for _, queueID := range t.subscriptions.Keys() {
+		s.dissolvePair(s.queue(queueID), discardTopicDeleted)
 	}
 	if t.window != nil {
-		s.timers.move(timerDedup, t.incarnation, &t.window.armedAt, 0)
+		s.timers.move(timerDedup, t.id, &t.window.armedAt, 0)
 	}
 	s.topicNames.Delete(t.name)
-	s.topics.Delete(t.incarnation)
+	s.topics.Delete(t.id)
 	return Result{Value: n}
 }
 
@@ -127,12 +127,12 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	if t == nil {
 		return Result{Code: api.CodeNotFound, Detail: "topic " + c.Topic}
 	}
-	sub.topic = t.incarnation
+	sub.topic = t.id
 	if q := s.queueNamed(c.Queue); q != nil {
 		if have := q.subscription; have != nil {
 			sub.owner, sub.stopped = have.owner, have.stopped // another owner is no conflict
 		}
-		r := exists(q.incarnation, c.IfMissing, s.conflictWith(q, &sub, &settings))
+		r := exists(q.id, c.IfMissing, s.conflictWith(q, &sub, &settings))
 		if r.Code.Accepted() && q.subscription != nil {
 			s.adopt(q, x)
 		}
@@ -151,7 +151,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	q.subscription = &sub
 	t.bind(q, s.boundSubscriptions)
 	s.setOwner(q, x.user())
-	return Result{Value: q.incarnation}
+	return Result{Value: q.id}
 }
 
 // conflictWith returns the difference between an existing queue and the requested
@@ -199,34 +199,34 @@ func (sub *subscription) adjustSettings(t api.QueueSettings) (api.QueueSettings,
 // bind adds a subscription to the derived fields of its topic and session.
 func (t *topic) bind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 	sub := q.subscription
-	t.subscriptions.Set(q.incarnation, struct{}{})
+	t.subscriptions.Set(q.id, struct{}{})
 	if sub.stopped {
 		t.stopped++
 	} else {
-		t.filters.set(sub.filter, q.incarnation, true)
+		t.filters.set(sub.filter, q.id, true)
 	}
 	if sub.session != 0 {
 		if bound[sub.session] == nil {
 			bound[sub.session] = &btree.Map[uint64, struct{}]{}
 		}
-		bound[sub.session].Set(q.incarnation, struct{}{})
+		bound[sub.session].Set(q.id, struct{}{})
 	}
 }
 
 // unbind undoes bind.
 func (t *topic) unbind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 	sub := q.subscription
-	t.subscriptions.Delete(q.incarnation)
+	t.subscriptions.Delete(q.id)
 	if sub.stopped {
 		t.stopped--
 	} else {
-		t.filters.set(sub.filter, q.incarnation, false)
+		t.filters.set(sub.filter, q.id, false)
 	}
 	if sub.session == 0 {
 		return
 	}
 	if all := bound[sub.session]; all.Len() > 1 {
-		all.Delete(q.incarnation)
+		all.Delete(q.id)
 	} else {
 		delete(bound, sub.session)
 	}
@@ -239,8 +239,8 @@ func (s *State) deleteBoundSubscriptions(x *session) bool {
 		if !s.work.budget.take(workTimed, 1) {
 			return false
 		}
-		incarnation, _, _ := s.boundSubscriptions[x.serial].Min()
-		s.dissolvePair(s.queue(incarnation), discardSessionEnded)
+		queueID, _, _ := s.boundSubscriptions[x.serial].Min()
+		s.dissolvePair(s.queue(queueID), discardSessionEnded)
 	}
 	return true
 }
@@ -286,10 +286,10 @@ type filters struct {
 }
 
 // set adds a subscription with this filter, or removes it.
-func (f *filters) set(filter string, incarnation uint64, present bool) {
+func (f *filters) set(filter string, queueID uint64, present bool) {
 	word, rest, more := strings.Cut(filter, ".")
 	if word == ">" {
-		f.rest = setMember(f.rest, incarnation, present)
+		f.rest = setMember(f.rest, queueID, present)
 		return
 	}
 	child := f.any
@@ -300,9 +300,9 @@ func (f *filters) set(filter string, incarnation uint64, present bool) {
 		child = &filters{}
 	}
 	if more {
-		child.set(rest, incarnation, present)
+		child.set(rest, queueID, present)
 	} else {
-		child.here = setMember(child.here, incarnation, present)
+		child.here = setMember(child.here, queueID, present)
 	}
 	if child.empty() {
 		child = nil
@@ -388,8 +388,8 @@ type missedLog struct {
 // missedCount has the messages that a subscription missed since it is in the list, and why
 // it missed the last one.
 type missedCount struct {
-	incarnation, missed uint64
-	why                 api.Verdict
+	queueID, missed uint64
+	why             api.Verdict
 }
 
 // MissedCount is a subscription that missed messages.
@@ -411,9 +411,9 @@ func (s *View) MissedTotal() uint64 { return s.missedLog.total }
 func (s *View) MissedCounts() []MissedCount {
 	var all []MissedCount
 	for _, m := range s.missedLog.last {
-		if q, ok := s.queues.Get(m.incarnation); ok {
+		if q, ok := s.queues.Get(m.queueID); ok {
 			t, _ := s.topics.Get(q.subscription.topic)
-			all = append(all, MissedCount{Queue: q.name, Incarnation: m.incarnation, Topic: t.name, Missed: m.missed,
+			all = append(all, MissedCount{Queue: q.name, Incarnation: m.queueID, Topic: t.name, Missed: m.missed,
 				Total: q.missed, Why: refusalText(m.why)})
 		}
 	}
@@ -423,7 +423,7 @@ func (s *View) MissedCounts() []MissedCount {
 // recordMissed counts and traces a message that a subscription could not accept.
 func (s *State) recordMissed(q *queue, a *arrival, reason api.Verdict) {
 	q.missed++
-	s.missedLog.add(q.incarnation, reason)
+	s.missedLog.add(q.id, reason)
 	s.trace.message(api.TraceMissed, q, a.index, a.position, nil, 0, "the subscription "+q.refusalText(reason))
 }
 
@@ -464,17 +464,17 @@ func refusalText(reason api.Verdict) string {
 	}
 }
 
-func (x *missedLog) add(incarnation uint64, reason api.Verdict) {
+func (x *missedLog) add(queueID uint64, reason api.Verdict) {
 	x.total++
 	n := len(x.last)
-	if n > 0 && x.last[n-1].incarnation == incarnation {
+	if n > 0 && x.last[n-1].queueID == queueID {
 		x.last[n-1].missed++
 		x.last[n-1].why = reason
 		return
 	}
-	one := missedCount{incarnation: incarnation}
+	one := missedCount{queueID: queueID}
 	for i := range x.last {
-		if x.last[i].incarnation == incarnation {
+		if x.last[i].queueID == queueID {
 			one = x.last[i]
 			x.last = append(x.last[:i], x.last[i+1:]...)
 			break

@@ -10,7 +10,7 @@ import (
 // choice is the message that a queue delivers next.
 type choice struct {
 	subqueue uint32
-	place    uint64
+	sequence uint64
 	message  message
 	guarded  bool // it is the turn of a lower priority
 	passed   bool // a lower priority has a message too
@@ -23,7 +23,7 @@ type choice struct {
 func (q *queue) next() (c choice, ok bool) {
 	o := q.subqueues
 	if o == nil {
-		c.place, c.message, ok = q.front()
+		c.sequence, c.message, ok = q.front()
 		return c, ok
 	}
 	if q.settings.Fair {
@@ -40,7 +40,7 @@ func (q *queue) next() (c choice, ok bool) {
 			c.guarded, c.subqueue = true, t.below()
 		}
 	}
-	c.place, c.message, _ = q.readyListOf(c.subqueue).front()
+	c.sequence, c.message, _ = q.readyListOf(c.subqueue).front()
 	c.message.subqueue = c.subqueue
 	return c, true
 }
@@ -100,12 +100,12 @@ type tenant struct {
 // The subqueues of a tenant are ranked by falling priority, then by the sequence number of
 // their first message.
 const (
-	rankShift = 58
-	maxPlace  = 1<<rankShift - 1
+	rankShift   = 58
+	maxSequence = 1<<rankShift - 1
 )
 
-func rank(priority uint8, place uint64) uint64 {
-	return uint64(31-priority)<<rankShift | place
+func rank(priority uint8, sequence uint64) uint64 {
+	return uint64(31-priority)<<rankShift | sequence
 }
 
 // levels reports whether more than one priority has a message to deliver.
@@ -119,13 +119,13 @@ func (t *tenant) levels() bool {
 // priority.
 func (t *tenant) below() (n uint32) {
 	first, _, _ := t.ready.Min()
-	lowest := uint64(maxPlace + 1)
+	lowest := uint64(maxSequence + 1)
 	for level := first >> rankShift; ; {
 		found := false
 		t.ready.Ascend((level+1)<<rankShift, func(r uint64, subqueue uint32) bool {
 			found, level = true, r>>rankShift
-			if place := r & maxPlace; place < lowest {
-				lowest, n = place, subqueue
+			if sequence := r & maxSequence; sequence < lowest {
+				lowest, n = sequence, subqueue
 			}
 			return false
 		})

@@ -19,9 +19,9 @@ func TestUnreadableMessagesWait(t *testing.T) {
 	d.publish("q", 2)
 	d.ok(&command.Publish{OpHeader: d.op(), Queue: "q", Count: 1, Records: testRecords(1, 4)})
 	q := d.queue("q")
-	for place := range uint64(2) {
+	for sequence := range uint64(2) {
 		d.lease++
-		d.ok(&command.Unread{Incarnation: q.Incarnation, Place: place + 1, Token: place + 1, Node: "n1"})
+		d.ok(&command.Unread{Incarnation: q.Incarnation, Place: sequence + 1, Token: sequence + 1, Node: "n1"})
 	}
 	d.ok(&command.Settle{OpHeader: d.op(), Items: []api.SettleItem{{Incarnation: q.Incarnation, Place: 3, Token: 3,
 		Action: api.ActionNack, Reason: api.ReasonDownstream, DelayMs: 5000}}})

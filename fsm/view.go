@@ -12,11 +12,11 @@ import (
 
 // Queue returns the settings and counts of a queue.
 func (s *View) Queue(name string) (api.QueueInfo, bool) {
-	incarnation, ok := s.names.Get(name)
+	queueID, ok := s.names.Get(name)
 	if !ok {
 		return api.QueueInfo{}, false
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	return s.info(q), true
 }
 
@@ -26,7 +26,7 @@ func (s *View) Queues(prefix, after string, limit int) (page []api.QueueInfo, mo
 	if n := min(limit, s.names.Len()); prefix == "" && n > 0 {
 		page = make([]api.QueueInfo, 0, n)
 	}
-	s.names.Ascend(max(prefix, after), func(name string, incarnation uint64) bool {
+	s.names.Ascend(max(prefix, after), func(name string, queueID uint64) bool {
 		switch {
 		case name <= after && after != "":
 			return true
@@ -36,7 +36,7 @@ func (s *View) Queues(prefix, after string, limit int) (page []api.QueueInfo, mo
 			more = true
 			return false
 		}
-		q, _ := s.queues.Get(incarnation)
+		q, _ := s.queues.Get(queueID)
 		page = append(page, s.info(q))
 		return true
 	})
@@ -45,7 +45,7 @@ func (s *View) Queues(prefix, after string, limit int) (page []api.QueueInfo, mo
 
 func (q *queue) info(now command.Clock) api.QueueInfo {
 	i := api.QueueInfo{
-		Name: q.name, Incarnation: q.incarnation, Settings: q.settings, Paused: q.paused,
+		Name: q.name, Incarnation: q.id, Settings: q.settings, Paused: q.paused,
 		Ready: q.ready() + q.reservedCount(), Leased: uint64(q.leased.Len()), Parked: uint64(q.parked.Len()), Bytes: q.bytes,
 		Consumers: uint32(q.members.Len()), Published: q.published, Acked: q.acked, Dead: q.dead, Purged: q.purged,
 		Overflowed: q.overflowed, Missed: q.missed, Duplicates: q.duplicates,
@@ -91,18 +91,18 @@ type MessageInfo struct {
 // parked ones, each in order of their sequence numbers. It is for tests and tools, as it
 // walks all of them.
 func (s *View) Messages(name string, visit func(MessageInfo) bool) {
-	incarnation, ok := s.names.Get(name)
+	queueID, ok := s.names.Get(name)
 	if !ok {
 		return
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	if !s.eachReady(q, visit) {
 		return
 	}
 	more := true
-	q.leased.Scan(func(place uint64, l lease) bool {
+	q.leased.Scan(func(sequence uint64, l lease) bool {
 		m := l.rest()
-		i := s.messageInfo(q, api.MessageLeased, place, &m)
+		i := s.messageInfo(q, api.MessageLeased, sequence, &m)
 		c, _ := s.consumers.Get(l.consumer)
 		x, _ := s.sessions.Get(c.session)
 		i.Token, i.Session, i.Consumer, i.DeadlineMillis, i.Extended = l.token, x.id, c.number, l.deadline(), l.flags&flagExtended != 0
@@ -111,9 +111,9 @@ func (s *View) Messages(name string, visit func(MessageInfo) bool) {
 	})
 	for _, state := range []api.MessageState{api.MessageScheduled, api.MessageRetrying} {
 		if more && q.waiting.Len() > 0 {
-			q.waiting.Scan(func(place uint64, m message) bool {
+			q.waiting.Scan(func(sequence uint64, m message) bool {
 				if m.waitingState() == state {
-					more = visit(s.messageInfo(q, state, place, &m))
+					more = visit(s.messageInfo(q, state, sequence, &m))
 				}
 				return more
 			})
@@ -122,11 +122,11 @@ func (s *View) Messages(name string, visit func(MessageInfo) bool) {
 	if !more {
 		return
 	}
-	q.parked.Scan(func(place uint64, m message) bool { return visit(s.messageInfo(q, api.MessageParked, place, &m)) })
+	q.parked.Scan(func(sequence uint64, m message) bool { return visit(s.messageInfo(q, api.MessageParked, sequence, &m)) })
 }
 
-func (s *View) messageInfo(q *queue, state api.MessageState, place uint64, m *message) MessageInfo {
-	i := MessageInfo{State: state, Place: place, ID: api.MessageID{Group: s.group, Index: m.index, Position: m.position},
+func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m *message) MessageInfo {
+	i := MessageInfo{State: state, Place: sequence, ID: api.MessageID{Group: s.group, Index: m.index, Position: m.position},
 		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
 		Priority: api.DefaultPriority, Suspect: m.flags&flagSuspect != 0}
@@ -171,13 +171,13 @@ func (m *message) waitingState() api.MessageState {
 // eachReady visits the ready messages of all subqueues in order of their sequence numbers.
 func (s *View) eachReady(q *queue, visit func(MessageInfo) bool) bool {
 	if q.subqueues == nil && q.reservations == nil {
-		return q.readyList.each(func(place uint64, m message) bool { return visit(s.messageInfo(q, api.MessageReady, place, &m)) })
+		return q.readyList.each(func(sequence uint64, m message) bool { return visit(s.messageInfo(q, api.MessageReady, sequence, &m)) })
 	}
 	all := make([]MessageInfo, 0, q.ready())
 	collect := func(n uint32, k *readyList) {
-		k.each(func(place uint64, m message) bool {
+		k.each(func(sequence uint64, m message) bool {
 			m.subqueue = n
-			all = append(all, s.messageInfo(q, api.MessageReady, place, &m))
+			all = append(all, s.messageInfo(q, api.MessageReady, sequence, &m))
 			return true
 		})
 	}
@@ -189,9 +189,9 @@ func (s *View) eachReady(q *queue, visit func(MessageInfo) bool) bool {
 		})
 	}
 	if q.reservations != nil {
-		q.reservations.Scan(func(place, _ uint64) bool {
-			m, _ := q.waiting.Get(place)
-			all = append(all, s.messageInfo(q, api.MessageReady, place, &m))
+		q.reservations.Scan(func(sequence, _ uint64) bool {
+			m, _ := q.waiting.Get(sequence)
+			all = append(all, s.messageInfo(q, api.MessageReady, sequence, &m))
 			return true
 		})
 	}
@@ -206,22 +206,22 @@ func (s *View) eachReady(q *queue, visit func(MessageInfo) bool) bool {
 
 // each visits the messages in order of their sequence numbers. It returns false if visit
 // did.
-func (k *readyList) each(visit func(place uint64, m message) bool) (more bool) {
+func (k *readyList) each(visit func(sequence uint64, m message) bool) (more bool) {
 	more = true
 	returned := k.returned.Iter()
 	left := returned.First()
-	returnedBelow := func(place uint64) bool {
-		for more && left && returned.Key() < place {
+	returnedBelow := func(sequence uint64) bool {
+		for more && left && returned.Key() < sequence {
 			more = visit(returned.Key(), returned.Value())
 			left = returned.Next()
 		}
 		return more
 	}
-	k.packed.each(func(place uint64, p packed) bool {
-		if !returnedBelow(place) {
+	k.packed.each(func(sequence uint64, p packed) bool {
+		if !returnedBelow(sequence) {
 			return false
 		}
-		more = visit(place, p.message())
+		more = visit(sequence, p.message())
 		return more
 	})
 	return more && returnedBelow(math.MaxUint64)
@@ -343,11 +343,11 @@ func (s *View) Consumers(queue string, after uint64, limit int) (page []Holder, 
 		s.consumers.Ascend(after+1, func(serial uint64, _ *consumer) bool { return add(serial) })
 		return page, more, true
 	}
-	incarnation, ok := s.names.Get(queue)
+	queueID, ok := s.names.Get(queue)
 	if !ok {
 		return nil, false, false
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	q.members.Ascend(after+1, func(serial uint64, _ struct{}) bool { return add(serial) })
 	return page, more, true
 }
@@ -360,11 +360,11 @@ func (s *View) LastToken() uint64 { return s.tokens }
 // after, in order of their names, at most limit. more reports whether there are others. The
 // tenant "" is first, on the page after "". It is not ok if there is no such queue.
 func (s *View) Tenants(queue, after string, limit int) (page []api.TenantInfo, more, ok bool) {
-	incarnation, ok := s.names.Get(queue)
+	queueID, ok := s.names.Get(queue)
 	if !ok {
 		return nil, false, false
 	}
-	q, _ := s.queues.Get(incarnation)
+	q, _ := s.queues.Get(queueID)
 	if q.subqueues == nil {
 		return nil, false, true
 	}
@@ -384,17 +384,17 @@ func (s *View) Tenants(queue, after string, limit int) (page []api.TenantInfo, m
 
 // Topic returns the settings and counts of a topic.
 func (s *View) Topic(name string) (api.TopicInfo, bool) {
-	incarnation, ok := s.topicNames.Get(name)
+	topicID, ok := s.topicNames.Get(name)
 	if !ok {
 		return api.TopicInfo{}, false
 	}
-	t, _ := s.topics.Get(incarnation)
+	t, _ := s.topics.Get(topicID)
 	return t.info(), true
 }
 
 // Topics returns topics, with the same arguments as Queues.
 func (s *View) Topics(prefix, after string, limit int) (page []api.TopicInfo, more bool) {
-	s.topicNames.Ascend(max(prefix, after), func(name string, incarnation uint64) bool {
+	s.topicNames.Ascend(max(prefix, after), func(name string, topicID uint64) bool {
 		switch {
 		case name <= after && after != "":
 			return true
@@ -404,7 +404,7 @@ func (s *View) Topics(prefix, after string, limit int) (page []api.TopicInfo, mo
 			more = true
 			return false
 		}
-		t, _ := s.topics.Get(incarnation)
+		t, _ := s.topics.Get(topicID)
 		page = append(page, t.info())
 		return true
 	})
@@ -415,17 +415,17 @@ func (s *View) Topics(prefix, after string, limit int) (page []api.TopicInfo, mo
 // of their IDs, at most limit. more reports whether there are others. It is not ok if there
 // is no such topic.
 func (s *View) Subscriptions(topic string, after uint64, limit int) (page []api.QueueInfo, more, ok bool) {
-	incarnation, ok := s.topicNames.Get(topic)
+	topicID, ok := s.topicNames.Get(topic)
 	if !ok {
 		return nil, false, false
 	}
-	t, _ := s.topics.Get(incarnation)
-	t.subscriptions.Ascend(after+1, func(incarnation uint64, _ struct{}) bool {
+	t, _ := s.topics.Get(topicID)
+	t.subscriptions.Ascend(after+1, func(queueID uint64, _ struct{}) bool {
 		if len(page) >= limit {
 			more = true
 			return false
 		}
-		q, _ := s.queues.Get(incarnation)
+		q, _ := s.queues.Get(queueID)
 		page = append(page, s.info(q))
 		return true
 	})
@@ -433,7 +433,7 @@ func (s *View) Subscriptions(topic string, after uint64, limit int) (page []api.
 }
 
 func (t *topic) info() api.TopicInfo {
-	return api.TopicInfo{Name: t.name, Incarnation: t.incarnation, Settings: t.settings,
+	return api.TopicInfo{Name: t.name, Incarnation: t.id, Settings: t.settings,
 		Subscriptions: uint32(t.subscriptions.Len()), Published: t.published, Duplicates: t.duplicates,
 		DedupIDs: uint64(t.window.len())}
 }

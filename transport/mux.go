@@ -121,9 +121,9 @@ func (m *Mux) admit(nc net.Conn) {
 	var oldest *muxConn
 	if m.pending.Len() >= m.opts.PendingMax {
 		oldest = m.pending.Remove(m.pending.Front()).(*muxConn)
-		oldest.place = nil
+		oldest.element = nil
 	}
-	c.place = m.pending.PushBack(c)
+	c.element = m.pending.PushBack(c)
 	m.conns[c] = struct{}{}
 	m.wg.Add(1)
 	m.mu.Unlock()
@@ -239,7 +239,7 @@ func HandshakeDone(nc net.Conn) error {
 		count, limit = &m.clients, m.opts.ClientsMax
 	}
 	switch {
-	case c.place == nil:
+	case c.element == nil:
 		return Errorf(api.CodeLimit, "too many connections without a handshake")
 	case *count >= limit:
 		return Errorf(api.CodeLimit, "this node holds %d %s connections, which is its limit", limit, c.kind)
@@ -252,8 +252,8 @@ func HandshakeDone(nc net.Conn) error {
 
 // leavePending removes a connection from the pending ones. The caller holds m.mu.
 func (m *Mux) leavePending(c *muxConn) {
-	m.pending.Remove(c.place)
-	c.place = nil
+	m.pending.Remove(c.element)
+	c.element = nil
 	select {
 	case m.room <- struct{}{}:
 	default:
@@ -317,7 +317,7 @@ func (m *Mux) forget(c *muxConn) {
 	if encrypted, ok := c.Conn.(*tlsConn); ok {
 		m.opts.TLS.forget(encrypted.records)
 	}
-	if c.place != nil {
+	if c.element != nil {
 		m.leavePending(c)
 	}
 	if c.counted != nil {
@@ -403,7 +403,7 @@ type muxConn struct {
 	once     sync.Once
 	err      error
 	kind     Kind          // 0 before the preface was read; guarded by mux.mu
-	place    *list.Element // in mux.pending; guarded by mux.mu
+	element  *list.Element // in mux.pending; guarded by mux.mu
 	counted  *int          // the counter that includes it; guarded by mux.mu
 }
 

@@ -56,7 +56,7 @@ func (l *ConnLimit) Add(nc net.Conn) net.Conn {
 	if l.open.Len() >= l.most {
 		oldest = l.open.Front().Value.(*limitedConn)
 	}
-	c.place = l.open.PushBack(c)
+	c.element = l.open.PushBack(c)
 	l.mu.Unlock()
 	if oldest != nil {
 		oldest.Close()
@@ -83,16 +83,16 @@ func (l limitedListener) Accept() (net.Conn, error) {
 
 type limitedConn struct {
 	net.Conn
-	limit *ConnLimit
-	place *list.Element // nil once closed; guarded by limit.mu
+	limit   *ConnLimit
+	element *list.Element // nil once closed; guarded by limit.mu
 }
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {
 	c.limit.mu.Lock()
-	if c.place != nil {
-		c.limit.open.Remove(c.place)
-		c.place = nil
+	if c.element != nil {
+		c.limit.open.Remove(c.element)
+		c.element = nil
 	}
 	c.limit.mu.Unlock()
 	return c.Conn.Close()

@@ -8,6 +8,8 @@
 // fsm.Restore. The checksum is that of all bytes before it.
 //
 // A Decoder reads a backup from a stream, and a File from a disk. Neither changes anything.
+//
+// The package is part of the server and no library for users: its names may change.
 package backup
 
 import (

@@ -11,4 +11,6 @@
 // each other again. joinLoop connects them.
 //
 // Start reading at Start in gossip.go, then members.go.
+//
+// The package is part of the server and no library for users: its names may change.
 package gossip

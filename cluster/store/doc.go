@@ -33,4 +33,6 @@
 //
 // The package does not use queues, the content of entries, networks or elections.
 // Start reading at Open in folderdisk.go and open in store.go, then verify.go.
+//
+// The package is part of the server and no library for users: its names may change.
 package store

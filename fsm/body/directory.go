@@ -129,14 +129,14 @@ func (w *directoryWriter) add(index uint64, position uint32, length int, attribu
 		w.data = binary.AppendUvarint(w.data, uint64(length)<<1)
 	} else {
 		w.data = binary.AppendUvarint(w.data, uint64(length)<<1|1)
-		w.data = binary.AppendUvarint(w.data, uint64(w.place(attributes)))
+		w.data = binary.AppendUvarint(w.data, uint64(w.offsetOf(attributes)))
 	}
 	w.count++
 	w.bytes += uint64(length)
 	w.end = cursor{index: index, end: w.end.end + sumBytes + uint64(length), position: position, ordinal: w.count, at: uint32(len(w.data))}
 }
 
-func (w *directoryWriter) place(attributes []byte) uint32 {
+func (w *directoryWriter) offsetOf(attributes []byte) uint32 {
 	at, ok := w.seen[string(attributes)]
 	if !ok {
 		if w.seen == nil {

@@ -28,6 +28,8 @@
 // Start reading at store.go. segment.go has the format of the files, compact.go chooses those to
 // write again, damage.go and salvage.go deal with damaged ones, and transfer.go and patch.go send the records
 // that another node lacks.
+//
+// The package is part of the server and no library for users: its names may change.
 package body
 
 import (

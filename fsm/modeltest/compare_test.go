@@ -50,12 +50,12 @@ func sameQueue(q *queue, got api.QueueInfo, now command.Clock, s *fsm.State) err
 	if len(listed) != len(q.messages) {
 		return fmt.Errorf("%d messages are listed, want %d", len(listed), len(q.messages))
 	}
-	byPlace := map[uint64]fsm.MessageInfo{}
+	bySequence := map[uint64]fsm.MessageInfo{}
 	for _, info := range listed {
-		byPlace[info.Place] = info
+		bySequence[info.Place] = info
 	}
 	for _, msg := range q.messages {
-		got, want := byPlace[msg.seq], msg.info(s.Clock())
+		got, want := bySequence[msg.seq], msg.info(s.Clock())
 		if text := differences(got, want); text != "" {
 			return fmt.Errorf("message at %d: %s\n%s", msg.seq, text, q)
 		}

@@ -100,9 +100,9 @@ func (m *Model) topicRefuses(q *queue, largest uint64, all *reasons) {
 // takes returns the size of the largest message that a queue accepts now, -1 for none, and
 // whether it would accept a larger one if it was empty.
 func (m *Model) takes(q *queue, largest uint64) (size int64, full bool) {
-	had := q.hasBacklog
-	defer func() { q.hasBacklog = had }()
-	q.hasBacklog = false             // in the last entry
+	had := q.hasShortfall
+	defer func() { q.hasShortfall = had }()
+	q.hasShortfall = false           // in the last entry
 	fresh := Model{bounds: m.bounds} // without the evictions of that entry
 	refuses := func(size int) bool {
 		_, cause := fresh.victims(q, uint64(size), 0)

@@ -82,7 +82,7 @@ func (q *queue) readyIn(l *subqueue, alone bool) *message {
 }
 
 func (g *generator) giveBack(t *rapid.T, s *session, msg *message) Command {
-	it := api.SettleItem{Incarnation: msg.holder.queue.incarnation, Place: msg.seq, Token: msg.token,
+	it := api.SettleItem{Incarnation: msg.holder.queue.id, Place: msg.seq, Token: msg.token,
 		Action: api.ActionNack, Reason: choose(t, "reason", api.ReasonShutdown, api.ReasonUnstarted)}
 	return Command{Command: &command.Settle{OpHeader: g.headerOf(t, s.id), Items: []api.SettleItem{it}}}
 }

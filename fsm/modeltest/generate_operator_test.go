@@ -59,7 +59,7 @@ func (g *generator) edit(t *rapid.T) Command {
 func (g *generator) amended(t *rapid.T, name string) api.AmendItem {
 	q := g.m.queues[name]
 	if q == nil || len(q.messages) == 0 {
-		return api.AmendItem{Place: uint64(pick(t, 0, 9, "place"))}
+		return api.AmendItem{Place: uint64(pick(t, 0, 9, "sequence"))}
 	}
 	msg := choose(t, "message", q.messages...)
 	it := api.AmendItem{Place: msg.seq, Index: msg.id.Index, Position: msg.id.Position}

@@ -53,7 +53,7 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 		old := choose(t, "stale", g.stale...)
 		it.Incarnation, it.Place, it.Token = old.Incarnation, old.Place, old.Token
 	default:
-		it.Incarnation, it.Place, it.Token = uint64(pick(t, 0, 9, "incarnation")), uint64(pick(t, 0, 9, "place")), uint64(pick(t, 0, 9, "token"))
+		it.Incarnation, it.Place, it.Token = uint64(pick(t, 0, 9, "queue ID")), uint64(pick(t, 0, 9, "sequence")), uint64(pick(t, 0, 9, "token"))
 	}
 	if percent(t, "delayed") < 20 {
 		it.DelayMs = uint32(choose(t, "delay", 1, 100, 3000, 60_000))
@@ -75,7 +75,7 @@ func (g *generator) name(t *rapid.T, it *api.SettleItem, all []*message) {
 		return
 	}
 	msg := choose(t, "held", all...)
-	it.Incarnation, it.Place, it.Token = msg.holder.queue.incarnation, msg.seq, msg.token
+	it.Incarnation, it.Place, it.Token = msg.holder.queue.id, msg.seq, msg.token
 	switch b := msg.holder.queue.breaker; { // otherwise it would rarely open, and rarely close again
 	case msg.probe != 0 && percent(t, "good") < 70:
 		it.Action = api.ActionAck

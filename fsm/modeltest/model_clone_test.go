@@ -11,7 +11,7 @@ import (
 // then.
 func (m *Model) attempt(do func() bool) {
 	before := (&copier{map[unsafe.Pointer]reflect.Value{}}).value(reflect.ValueOf(m).Elem())
-	m.attempting, m.refusedBacklog, m.refusedFull = true, nil, nil
+	m.attempting, m.refusedShortfall, m.refusedFull = true, nil, nil
 	for _, q := range m.queues {
 		q.stored, q.freed = amount{}, amount{}
 		q.couldEvict = q.dlq != nil && q.oldest() != nil
@@ -21,13 +21,13 @@ func (m *Model) attempt(do func() bool) {
 	for _, q := range m.queues {
 		q.attemptSubqueues, q.newTenants = nil, nil
 	}
-	backlog, work := m.refusedBacklog, m.work
+	shortfall, work := m.refusedShortfall, m.work
 	if !done {
 		reflect.ValueOf(m).Elem().Set(before)
 		m.work = work
 	}
-	if m.attempting, m.refusedBacklog, m.refusedFull = false, nil, nil; !done && backlog != nil {
-		m.listBacklog(m.incarnations[backlog.queue], *backlog)
+	if m.attempting, m.refusedShortfall, m.refusedFull = false, nil, nil; !done && shortfall != nil {
+		m.listShortfall(m.queuesByID[shortfall.queue], *shortfall)
 	}
 }
 

@@ -104,7 +104,7 @@ func (m *Model) moveInOrder(q *queue, seqs map[api.MessageID]uint64) {
 func dlqSeqs(dlq *queue, effects []fsm.Effect, look Look) map[api.MessageID]uint64 {
 	seqs := map[api.MessageID]uint64{}
 	for _, e := range effects {
-		if e.Kind == fsm.EffectDeliver && e.Incarnation == dlq.incarnation {
+		if e.Kind == fsm.EffectDeliver && e.Incarnation == dlq.id {
 			seqs[e.ID] = e.Place
 		}
 	}

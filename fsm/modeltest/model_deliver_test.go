@@ -23,14 +23,14 @@ func (m *Model) checkDeliveries(effects []fsm.Effect) error {
 		of[e.Incarnation] = append(of[e.Incarnation], e)
 	}
 	for _, q := range m.queueList() {
-		rest, err := m.checkQueueDeliveries(q, of[q.incarnation])
+		rest, err := m.checkQueueDeliveries(q, of[q.id])
 		if err != nil {
 			return fmt.Errorf("%s: %w", q.name, err)
 		}
 		if len(rest) > 0 {
 			return fmt.Errorf("%s: unexpected delivery: %+v\n%s", q.name, rest[0], q)
 		}
-		delete(of, q.incarnation)
+		delete(of, q.id)
 	}
 	for _, all := range of {
 		return fmt.Errorf("delivery from no queue: %+v", all[0])

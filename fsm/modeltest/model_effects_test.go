@@ -13,7 +13,7 @@ import (
 func (c *consumer) delivery(msg *message) fsm.Effect {
 	return fsm.Effect{
 		Kind: fsm.EffectDeliver, Session: c.session.id, Epoch: c.session.epoch, Node: c.session.node,
-		Consumer: c.number, Incarnation: c.queue.incarnation, Place: msg.seq, Token: msg.token,
+		Consumer: c.number, Incarnation: c.queue.id, Place: msg.seq, Token: msg.token,
 		ID: msg.id, Attempt: msg.attempts, Failures: msg.failures, LeaseMillis: uint32(msg.leaseMillis),
 		EnqueuedMillis: msg.enqueued, Request: msg.request, Death: msg.death,
 	}
@@ -112,7 +112,7 @@ func (m *Model) sameEffect(got, want fsm.Effect) error {
 func (m *Model) bodyOf(e fsm.Effect) ([]byte, error) {
 	switch {
 	case e.Kind == fsm.EffectDeliver:
-		q := m.incarnations[e.Incarnation]
+		q := m.queuesByID[e.Incarnation]
 		if q == nil {
 			return nil, fmt.Errorf("delivery from no queue")
 		}

@@ -55,9 +55,9 @@ func (m *Model) begin(index uint64, clock command.Clock) {
 	m.index, m.position = index, 0
 	m.effects, m.timedEffects, m.answers = nil, nil, nil
 	m.endedSessions, m.deadByTime, m.commandsDone = nil, map[*queue][]*message{}, false
-	m.evictions, m.evictionsLossy, m.backlogs, m.work = 0, 0, nil, work{}
+	m.evictions, m.evictionsLossy, m.shortfalls, m.work = 0, 0, nil, work{}
 	for _, q := range m.queues {
-		q.hasBacklog = false
+		q.hasShortfall = false
 	}
 	if m.version < 2 || clock.WallMillis == 0 || clock.WallMillis > m.clock.WallMillis-5000 {
 		clock.WallMillis = max(m.clock.WallMillis, clock.WallMillis)
@@ -81,7 +81,7 @@ func (m *Model) finishEntry(effects []fsm.Effect, look Look) {
 	m.moveParked()
 	m.deadLetterGroup()
 	m.moveDead(effects, look)
-	m.evictBacklogs()
+	m.evictForShortfalls()
 }
 
 // shortened returns the command without what is too long to print.

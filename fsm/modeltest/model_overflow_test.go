@@ -11,7 +11,7 @@ import (
 func (m *Model) makeRoom(q *queue, size uint64) api.Cause {
 	victims, cause := m.victims(q, size, 0)
 	if cause != api.CauseNone {
-		m.addBacklog(q, size, cause)
+		m.addShortfall(q, size, cause)
 		return cause
 	}
 	*m.evictionCount(q) += len(victims) - 1
@@ -53,7 +53,7 @@ func (m *Model) victims(q *queue, size uint64, reserved int) (all []*message, ca
 	if !q.canEvict(m.attempting) {
 		room = full // evictions in the next entries would not help either
 	}
-	if q.hasBacklog || over.messages > most {
+	if q.hasShortfall || over.messages > most {
 		return nil, room
 	}
 	for _, msg := range q.messages {
@@ -125,9 +125,9 @@ func (q *queue) leasedBytes() (n uint64) {
 	return n
 }
 
-// backlog is what a queue still has to evict because the entry may not evict more: it needs
+// shortfall is what a queue still has to evict because the entry may not evict more: it needs
 // space for an amount, after another amount is removed.
-type backlog struct {
+type shortfall struct {
 	queue         uint64 // ID of the queue, as an attempt replaces the struct
 	lossy         bool
 	needed, freed amount
@@ -145,36 +145,36 @@ func (m *Model) evictionCount(q *queue) *int {
 	return &m.evictions
 }
 
-// addBacklog notes a queue that refused a message because the entry may not evict more. For
+// addShortfall notes a queue that refused a message because the entry may not evict more. For
 // an operation that is all or nothing, the queue needs space for all of its messages up to
 // this one.
-func (m *Model) addBacklog(q *queue, size uint64, cause api.Cause) {
+func (m *Model) addShortfall(q *queue, size uint64, cause api.Cause) {
 	if cause != api.CauseRoom {
 		return
 	}
-	c := backlog{queue: q.incarnation, lossy: m.toTopic && q.lossy(), needed: amount{1, size}}
+	c := shortfall{queue: q.id, lossy: m.toTopic && q.lossy(), needed: amount{1, size}}
 	if m.attempting {
 		c.needed = amount{q.stored.messages + 1, q.stored.bytes + size}
 		c.freed = q.freed
 		if !c.lossy {
-			m.refusedBacklog = &c
+			m.refusedShortfall = &c
 		}
 	}
-	m.listBacklog(q, c)
+	m.listShortfall(q, c)
 }
 
-func (m *Model) listBacklog(q *queue, c backlog) {
-	if !q.hasBacklog {
-		q.hasBacklog = true
-		m.backlogs = append(m.backlogs, c)
+func (m *Model) listShortfall(q *queue, c shortfall) {
+	if !q.hasShortfall {
+		q.hasShortfall = true
+		m.shortfalls = append(m.shortfalls, c)
 	}
 }
 
-// evictBacklogs uses the entry's remaining evictions for the queues with a backlog, in the
+// evictForShortfalls uses the entry's remaining evictions for the queues with a shortfall, in the
 // order in which they were found.
-func (m *Model) evictBacklogs() {
-	for _, c := range m.backlogs {
-		q, left := m.incarnations[c.queue], &m.evictions
+func (m *Model) evictForShortfalls() {
+	for _, c := range m.shortfalls {
+		q, left := m.queuesByID[c.queue], &m.evictions
 		if q.gone {
 			continue
 		}
@@ -191,9 +191,9 @@ func (m *Model) evictBacklogs() {
 	}
 }
 
-// mustEvict returns the next message to evict for a backlog, or nil if there is enough
+// mustEvict returns the next message to evict for a shortfall, or nil if there is enough
 // space or none can be evicted.
-func (q *queue) mustEvict(c backlog) *message {
+func (q *queue) mustEvict(c shortfall) *message {
 	use := q.use()
 	use = amount{less(use.messages+c.needed.messages, c.freed.messages), less(use.bytes+c.needed.bytes, c.freed.bytes)}
 	if q.holds(use) || q.settings.Overflow != api.OverflowDropOldest {

@@ -28,22 +28,22 @@ func (m *Model) create(x *command.QueueCreate) Outcome {
 	case m.topics[x.Queue] != nil, q != nil && q.subscription != nil:
 		return answer(api.CodeConflict)
 	case q != nil:
-		return m.existing(q.incarnation, q.settings == s, x.IfMissing)
+		return m.existing(q.id, q.settings == s, x.IfMissing)
 	}
-	return Outcome{Code: api.CodeOK, Value: m.newPair(x.Queue, s).incarnation}
+	return Outcome{Code: api.CodeOK, Value: m.newPair(x.Queue, s).id}
 }
 
 // existing returns the outcome of creating a queue, topic or subscription that exists.
-func (m *Model) existing(incarnation uint64, same, ifMissing bool) Outcome {
+func (m *Model) existing(queueID uint64, same, ifMissing bool) Outcome {
 	var o Outcome
 	if !same && m.version >= 2 {
 		o.Cause = api.CauseSettings
 	}
 	switch {
 	case ifMissing:
-		o.Code, o.Value = api.CodeDuplicate, incarnation
+		o.Code, o.Value = api.CodeDuplicate, queueID
 	case same:
-		o.Code, o.Value = api.CodeOK, incarnation
+		o.Code, o.Value = api.CodeOK, queueID
 	default:
 		o.Code = api.CodeConflict
 	}
@@ -59,12 +59,12 @@ func (m *Model) newPair(name string, s api.QueueSettings) *queue {
 }
 
 func (m *Model) newQueue(name string, s api.QueueSettings) *queue {
-	m.incarnation++
-	q := &queue{name: name, incarnation: m.incarnation, settings: s, passedOver: map[string]int32{}, weights: map[string]uint32{}}
+	m.lastID++
+	q := &queue{name: name, id: m.lastID, settings: s, passedOver: map[string]int32{}, weights: map[string]uint32{}}
 	q.limitsIsolation = m.version >= 3
 	q.setBreaker()
 	q.fullBucket(m.clock.LeaseMillis)
-	m.queues[name], m.incarnations[m.incarnation] = q, q
+	m.queues[name], m.queuesByID[m.lastID] = q, q
 	return q
 }
 
@@ -103,7 +103,7 @@ func (m *Model) update(x *command.QueueUpdate) Outcome {
 		return busy(api.CauseEntry)
 	}
 	m.applySettings(q, s)
-	return Outcome{Code: api.CodeOK, Value: q.incarnation}
+	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
 // applySettings replaces the settings of a queue.

@@ -184,7 +184,7 @@ func (m *Model) consume(x *command.Consume) Outcome {
 		if c.options != asked || c.closing {
 			return answer(api.CodeConflict)
 		}
-		return Outcome{Code: api.CodeOK, Value: c.queue.incarnation}
+		return Outcome{Code: api.CodeOK, Value: c.queue.id}
 	}
 	q := m.queues[x.Queue]
 	if q == nil {
@@ -201,7 +201,7 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	s.consumers[x.Consumer] = c
 	q.consumers = append(q.consumers, c)
 	m.updateAvailable(c)
-	return Outcome{Code: api.CodeOK, Value: q.incarnation}
+	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
 func fill(v *uint32, value uint32) {
@@ -221,7 +221,7 @@ func (m *Model) cancel(x *command.Cancel) Outcome {
 	if x.Return || len(c.held) == 0 {
 		m.endConsumer(c, api.CauseSettled)
 	}
-	return Outcome{Code: api.CodeOK, Value: c.queue.incarnation}
+	return Outcome{Code: api.CodeOK, Value: c.queue.id}
 }
 
 // credit records how many of its assignments a consumer without acks has taken. The number

@@ -91,7 +91,7 @@ func (m *Model) unread(x *command.Unread) Outcome {
 	if len(x.Node) > api.MaxNodeBytes {
 		return answer(api.CodeInvalid)
 	}
-	q := m.incarnations[x.Incarnation]
+	q := m.queuesByID[x.Incarnation]
 	if q == nil || q.gone {
 		return answer(api.CodeNotFound)
 	}
@@ -107,9 +107,9 @@ func (m *Model) unread(x *command.Unread) Outcome {
 // lookup returns the leased message of an item, or why the session does not have this
 // lease.
 func (m *Model) lookup(s *session, it api.SettleItem) (*message, api.Cause) {
-	q := m.incarnations[it.Incarnation]
+	q := m.queuesByID[it.Incarnation]
 	switch {
-	case it.Incarnation == 0 || it.Incarnation > m.incarnation:
+	case it.Incarnation == 0 || it.Incarnation > m.lastID:
 		return nil, api.CauseUnknownToken
 	case q == nil || q.gone: // or it is a topic
 		return nil, api.CauseQueueGone

@@ -13,19 +13,19 @@ import (
 
 // Model is the model of a Raft group's state.
 type Model struct {
-	group        uint32
-	index        uint64
-	clock        command.Clock
-	version      command.Version
-	token        uint64 // last token of a lease
-	incarnation  uint64 // last ID of a queue or topic
-	serial       uint64 // last serial of a session or consumer
-	queues       map[string]*queue
-	topics       map[string]*topic
-	sessions     map[api.SessionID]*session
-	incarnations map[uint64]*queue // every queue that ever existed, by ID
-	discarded    []*discarded      // oldest first
-	bounds       fsm.Bounds
+	group      uint32
+	index      uint64
+	clock      command.Clock
+	version    command.Version
+	token      uint64 // last token of a lease
+	lastID     uint64 // last ID of a queue or topic
+	serial     uint64 // last serial of a session or consumer
+	queues     map[string]*queue
+	topics     map[string]*topic
+	sessions   map[api.SessionID]*session
+	queuesByID map[uint64]*queue // every queue that ever existed, by ID
+	discarded  []*discarded      // oldest first
+	bounds     fsm.Bounds
 
 	// Of the current entry.
 	effects       []fsm.Effect          // effects of the commands, in order
@@ -39,19 +39,19 @@ type Model struct {
 
 	work work
 
-	evictions, evictionsLossy int       // see overflow.go
-	backlogs                  []backlog // in the order in which they were found
-	toTopic                   bool      // the current message is published to a topic
-	attempting                bool      // the current operation is all or nothing
-	refusedBacklog            *backlog  // backlog that refuses this operation
-	refusedFull               *queue    // full queue that refuses it, and evicts nothing
+	evictions, evictionsLossy int         // see overflow.go
+	shortfalls                []shortfall // in the order in which they were found
+	toTopic                   bool        // the current message is published to a topic
+	attempting                bool        // the current operation is all or nothing
+	refusedShortfall          *shortfall  // shortfall that refuses this operation
+	refusedFull               *queue      // full queue that refuses it, and evicts nothing
 }
 
 // New returns the model of an empty group.
 func New(group uint32, bounds fsm.Bounds) *Model {
 	return &Model{
 		group: group, version: command.VersionFirst, queues: map[string]*queue{}, topics: map[string]*topic{},
-		sessions: map[api.SessionID]*session{}, incarnations: map[uint64]*queue{}, bounds: bounds,
+		sessions: map[api.SessionID]*session{}, queuesByID: map[uint64]*queue{}, bounds: bounds,
 	}
 }
 
@@ -110,18 +110,18 @@ func (msg *message) size() uint64 { return msg.draft.Size }
 // queue is a queue. A queue that is deleted and created again is a new one. Its messages
 // are in order of their sequence numbers.
 type queue struct {
-	name        string
-	incarnation uint64
-	settings    api.QueueSettings // defaults filled in
-	paused      bool
-	gone        bool   // deleted
-	dlq         *queue // dead-letter queue; nil if this is one
-	source      *queue // queue whose dead-letter queue this is
-	messages    []*message
-	subqueues   []*subqueue
-	lastSeq     uint64 // last sequence number
-	consumers   []*consumer
-	available   []*consumer // consumers that can take a message, the next one first
+	name      string
+	id        uint64
+	settings  api.QueueSettings // defaults filled in
+	paused    bool
+	gone      bool   // deleted
+	dlq       *queue // dead-letter queue; nil if this is one
+	source    *queue // queue whose dead-letter queue this is
+	messages  []*message
+	subqueues []*subqueue
+	lastSeq   uint64 // last sequence number
+	consumers []*consumer
+	available []*consumer // consumers that can take a message, the next one first
 
 	limitsIsolation  bool // the machine version is 3 or later
 	reservation      reservation
@@ -134,7 +134,7 @@ type queue struct {
 	bucket           bucket
 	window           dedupWindow
 	subscription     *subscription // nil for a plain queue
-	hasBacklog       bool          // an eviction backlog was found in this entry
+	hasShortfall     bool          // an eviction shortfall was found in this entry
 	stored           amount        // messages stored in the current operation
 	freed            amount        // messages acked in it
 	couldEvict       bool          // a message could be evicted before it
@@ -287,7 +287,7 @@ func (m *Model) queueList() []*queue {
 	for _, q := range m.queues {
 		all = append(all, q)
 	}
-	slices.SortFunc(all, func(a, b *queue) int { return int(a.incarnation) - int(b.incarnation) })
+	slices.SortFunc(all, func(a, b *queue) int { return int(a.id) - int(b.id) })
 	return all
 }
 
@@ -307,7 +307,7 @@ func (m *Model) nextSerial() uint64 {
 
 func (q *queue) info(now command.Clock) api.QueueInfo {
 	i := api.QueueInfo{
-		Name: q.name, Incarnation: q.incarnation, Settings: q.settings, Paused: q.paused,
+		Name: q.name, Incarnation: q.id, Settings: q.settings, Paused: q.paused,
 		Ready: q.count(ready), Leased: q.count(leased), Parked: q.count(parked), Bytes: q.bytes(),
 		Consumers: uint32(len(q.consumers)), Published: q.published, Acked: q.acked, Dead: q.dead, Purged: q.purged,
 		Scheduled: q.count(scheduled), Retrying: q.count(retrying), Expired: q.expired, Overflowed: q.overflowed,
@@ -378,7 +378,7 @@ func (x *session) info() fsm.SessionInfo {
 	}
 	for _, c := range x.consumerList() {
 		i.Consumers = append(i.Consumers, fsm.ConsumerInfo{
-			Consumer: c.number, Incarnation: c.queue.incarnation, CreditMessages: c.options.CreditMessages,
+			Consumer: c.number, Incarnation: c.queue.id, CreditMessages: c.options.CreditMessages,
 			CreditBytes: c.options.CreditBytes, Concurrency: c.options.Concurrency, NoAck: c.options.NoAck,
 			LeaseMillis: c.options.LeaseMillis, Held: len(c.held) + len(c.untaken), HeldBytes: c.heldBytes(),
 			Assigned: c.assigned, Taken: c.taken, Closing: c.closing,
@@ -389,7 +389,7 @@ func (x *session) info() fsm.SessionInfo {
 
 func (t *topic) info(m *Model) api.TopicInfo {
 	return api.TopicInfo{
-		Name: t.name, Incarnation: t.incarnation, Settings: t.settings, Subscriptions: uint32(len(m.subscriptions(t))),
+		Name: t.name, Incarnation: t.id, Settings: t.settings, Subscriptions: uint32(len(m.subscriptions(t))),
 		Published: t.published, Duplicates: t.duplicate, DedupIDs: uint64(len(t.window.entries)),
 	}
 }

@@ -177,11 +177,11 @@ func (m *Model) earliest() (do func()) {
 		}
 	}
 	for _, q := range m.queueList() {
-		consider(q.firstRetry(), 4, int64(q.incarnation), func() { m.retryNow(q) })
+		consider(q.firstRetry(), 4, int64(q.id), func() { m.retryNow(q) })
 		if b := q.breaker; b != nil {
-			consider(b.until, 6, int64(q.incarnation), func() { b.begin(1) })
+			consider(b.until, 6, int64(q.id), func() { b.begin(1) })
 		}
-		consider(q.reservation.until, 12, int64(q.incarnation), func() { m.lapse(q) })
+		consider(q.reservation.until, 12, int64(q.id), func() { m.lapse(q) })
 	}
 	return do
 }

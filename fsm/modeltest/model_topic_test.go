@@ -7,10 +7,10 @@ import (
 
 // topic is a topic. Its subscriptions are queues.
 type topic struct {
-	name        string
-	incarnation uint64
-	settings    api.TopicSettings
-	window      dedupWindow
+	name     string
+	id       uint64
+	settings api.TopicSettings
+	window   dedupWindow
 
 	published, duplicate uint64
 }
@@ -49,7 +49,7 @@ func (m *Model) fanOut(t *topic, d Draft, id api.MessageID) (v api.Verdict, queu
 		case q.subscription.required:
 			cause, drops := m.refuses(q, d, reserved)
 			if cause != api.CauseNone {
-				m.addBacklog(q, d.Size, cause)
+				m.addShortfall(q, d.Size, cause)
 				m.refusedBy(q)
 				return api.Verdict{Code: api.CodeBusy, Cause: cause}, 0
 			}
@@ -93,11 +93,11 @@ func (m *Model) topicCreate(x *command.TopicCreate) Outcome {
 	case m.queues[x.Topic] != nil:
 		return answer(api.CodeConflict)
 	case t != nil:
-		return m.existing(t.incarnation, t.settings == x.Settings, x.IfMissing)
+		return m.existing(t.id, t.settings == x.Settings, x.IfMissing)
 	}
-	m.incarnation++
-	m.topics[x.Topic] = &topic{name: x.Topic, incarnation: m.incarnation, settings: x.Settings}
-	return Outcome{Code: api.CodeOK, Value: m.incarnation}
+	m.lastID++
+	m.topics[x.Topic] = &topic{name: x.Topic, id: m.lastID, settings: x.Settings}
+	return Outcome{Code: api.CodeOK, Value: m.lastID}
 }
 
 func (m *Model) topicDelete(x *command.TopicDelete) Outcome {
@@ -136,7 +136,7 @@ func (m *Model) subscribe(x *command.Subscribe) Outcome {
 	case m.topics[x.Queue] != nil:
 		return answer(api.CodeConflict)
 	case q != nil && q.subscription != nil && q.subscription.topic == t && q.subscription.same(want, m.sessions[x.OpHeader.Session]):
-		return m.existing(q.incarnation, q.settings == s, x.IfMissing)
+		return m.existing(q.id, q.settings == s, x.IfMissing)
 	case q != nil && m.version < 2:
 		return answer(api.CodeConflict)
 	case q != nil && q.subscription == nil:
@@ -151,7 +151,7 @@ func (m *Model) subscribe(x *command.Subscribe) Outcome {
 	if x.Session {
 		q.subscription.session = m.sessions[x.OpHeader.Session]
 	}
-	return Outcome{Code: api.CodeOK, Value: q.incarnation}
+	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
 // validFor reports whether a subscription can have these settings: deduplication is done by

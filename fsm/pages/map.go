@@ -5,6 +5,8 @@
 // until one side changes them.
 //
 // The package owns this layout, and must not know what the values are.
+//
+// The package is part of the server and no library for users: its names may change.
 package pages
 
 import (

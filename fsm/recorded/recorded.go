@@ -4,6 +4,8 @@
 // The package does not import package fsm, and its files contain no names of types or fields
 // of package fsm: entries, digests and hashes are bytes, and outcomes are text. So a log can
 // still be replayed after package fsm was restructured.
+//
+// The package is part of the server and no library for users: its names may change.
 package recorded
 
 import (

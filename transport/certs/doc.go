@@ -4,4 +4,6 @@
 // Where to start reading: role.go says what a certificate stands for, and verify.go when it is
 // trusted. authority.go issues certificates, files.go reads them, and holder.go keeps the
 // current ones of a node.
+//
+// The package is no library for users: its names may change.
 package certs

@@ -7,6 +7,8 @@
 // Start reading at the format below. append.go encodes a record. read.go decodes it in
 // three ways: the complete check of a new message, the attributes for the state
 // machine, and the content for the consumer.
+//
+// The package is no library for users: its names may change.
 package record
 
 import (

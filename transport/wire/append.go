@@ -7,6 +7,8 @@
 // offset.
 //
 // Start reading at append.go, then cursor.go.
+//
+// The package is no library for users: its names may change.
 package wire
 
 import (

@@ -10,34 +10,34 @@ import (
 
 // The confirmed messages of one caller are stored in the order of the calls. Three rules keep it:
 //
-//  1. A backlog sends its batches in order. A batch follows the last unanswered one that may have
+//  1. A send queue sends its batches in order. A batch follows the last unanswered one that may have
 //     earlier messages of its callers (see predecessor).
 //  2. No message is stored behind one that will be repeated. The cluster sees to that if the batch
 //     is a chained publish (see api.Stop). Without chains, a batch waits for the answer to its
 //     predecessor, and is all or nothing if any of its refusals would be repeated.
 //  3. Messages are repeated from the first refused one on, when all that were sent behind it are
-//     answered. Asynchronous messages return to the front of their backlog. The messages of a call
+//     answered. Asynchronous messages return to the front of their send queue. The messages of a call
 //     return to the caller (see publisher), so that they leave the window to other queues.
 
 const (
-	// idleBacklogs is how many backlogs without messages are kept in memory.
-	idleBacklogs = 1024
+	// idleSendQueues is how many send queues without messages are kept in memory.
+	idleSendQueues = 1024
 	// manyQueues is the most queues that each message can go to without filling a log
 	// entry. A connection has at most 12,000 messages in flight, and an entry puts at
 	// most 100,000 into subscriptions.
 	manyQueues = 8
 )
 
-// backlogKey identifies a backlog. Messages of PublishUnconfirmed have separate backlogs.
-type backlogKey struct {
+// sendQueueKey identifies a send queue. Messages of PublishUnconfirmed have separate send queues.
+type sendQueueKey struct {
 	queue       string
 	unconfirmed bool
 }
 
-// backlog holds the messages for one queue that wait to be sent, in order. The outbox's mutex
+// sendQueue holds the messages for one queue that wait to be sent, in order. The outbox's mutex
 // guards it.
-type backlog struct {
-	backlogKey
+type sendQueue struct {
+	sendQueueKey
 	batches  []*batch // waiting; only the last one grows
 	inFlight int      // batches that are sent and unanswered
 	async    []*batch // the asynchronous ones among them, in order
@@ -48,7 +48,7 @@ type backlog struct {
 	ramp      ramp
 	draining  bool      // messages have returned, and batches that were sent behind them are unanswered
 	notBefore time.Time // end of the pause after a refusal
-	refused   *Error    // the last refusal that was repeated, since the backlog was empty
+	refused   *Error    // the last refusal that was repeated, since the send queue was empty
 	extended  time.Time // with WithRetryBusy: no message times out before, because the queue took one
 	stuck     bool      // with WithRetryBusy: messages have timed out, and the queue took none since
 }
@@ -56,7 +56,7 @@ type backlog struct {
 // predecessor returns the unanswered batch that b has to follow, or nil. Concurrent calls have no
 // order, so a call follows only its own batches and asynchronous messages from before it. Only the
 // first call of a batch can have earlier batches, which follow those messages already.
-func (l *backlog) predecessor(b *batch) *batch {
+func (l *sendQueue) predecessor(b *batch) *batch {
 	before := uint64(math.MaxUint64)
 	if c := b.messages[0].call; c != nil {
 		if n := len(c.sent); n > 0 {
@@ -75,7 +75,7 @@ func (l *backlog) predecessor(b *batch) *batch {
 }
 
 // waits reports whether the first batch has to wait. chains says whether the cluster has them.
-func (l *backlog) waits(chains bool) bool {
+func (l *sendQueue) waits(chains bool) bool {
 	if l.draining || !l.notBefore.IsZero() {
 		return true
 	}
@@ -94,7 +94,7 @@ func (l *backlog) waits(chains bool) bool {
 }
 
 // link decides how a batch is sent, and records that it is in flight. retryBusy is the option.
-func (l *backlog) link(b *batch, chains, retryBusy bool) {
+func (l *sendQueue) link(b *batch, chains, retryBusy bool) {
 	chains = chains && !l.unconfirmed // a lost batch must not affect the following ones
 	switch {
 	case b.list, b.async && retryBusy && !l.unconfirmed && !l.stuck:
@@ -122,7 +122,7 @@ func (l *backlog) link(b *batch, chains, retryBusy bool) {
 }
 
 // unlink records that a batch is no longer in flight.
-func (l *backlog) unlink(b *batch) {
+func (l *sendQueue) unlink(b *batch) {
 	is := func(other *batch) bool { return other == b }
 	l.inFlight--
 	if b.async {
@@ -134,8 +134,8 @@ func (l *backlog) unlink(b *batch) {
 	}
 }
 
-// insert adds a batch to the backlog, before the messages that were published after it.
-func (l *backlog) insert(b *batch) {
+// insert adds a batch to the send queue, before the messages that were published after it.
+func (l *sendQueue) insert(b *batch) {
 	i := 0
 	for i < len(l.batches) && l.batches[i].first <= b.first {
 		i++
@@ -145,7 +145,7 @@ func (l *backlog) insert(b *batch) {
 
 // deadline returns when an asynchronous batch times out. One that waits behind a refusal ends
 // early, so that it is not reported as unknown because of a last attempt.
-func (l *backlog) deadline(b *batch, timeout time.Duration) time.Time {
+func (l *sendQueue) deadline(b *batch, timeout time.Duration) time.Time {
 	at := b.deadline
 	if l.extended.After(at) {
 		at = l.extended
@@ -158,17 +158,17 @@ func (l *backlog) deadline(b *batch, timeout time.Duration) time.Time {
 
 // giveUp follows the timeout of a batch that was not sent. If it waited behind a refusal, the
 // next messages are tried only once, and at once.
-func (l *backlog) giveUp(now time.Time) {
+func (l *sendQueue) giveUp(now time.Time) {
 	l.stuck = l.refused != nil
 	if !l.notBefore.IsZero() {
 		l.notBefore = now
 	}
 }
 
-// repeat returns those messages of an answered asynchronous batch to its backlog that must be
+// repeat returns those messages of an answered asynchronous batch to its send queue that must be
 // published again.
 func (o *outbox) repeat(b *batch) {
-	l, now := b.backlog, time.Now()
+	l, now := b.sendQueue, time.Now()
 	accepted, from := 0, 0
 	for i := range b.messages {
 		if verdictOf(&b.result, i).Code.Accepted() {
@@ -213,14 +213,14 @@ func (o *outbox) repeat(b *batch) {
 }
 
 // split leaves n messages in a batch that is about to be sent, and returns the others to the
-// backlog.
+// send queue.
 func (o *outbox) split(b *batch, n int) {
 	rest := o.move(b, func(i int) bool { return i >= n })
 	clear(b.messages[n:])
 	b.messages, b.records = b.messages[:n], b.records[:len(b.records)-len(rest.records)]
 }
 
-// move copies some messages of a batch, at least one, to a new batch in the backlog. The new batch
+// move copies some messages of a batch, at least one, to a new batch in the send queue. The new batch
 // reports their results.
 func (o *outbox) move(b *batch, moves func(i int) bool) *batch {
 	gen := b.gen
@@ -229,42 +229,42 @@ func (o *outbox) move(b *batch, moves func(i int) bool) *batch {
 	} else {
 		gen.again()
 	}
-	next := newBatch(b.backlog, b.sharing, gen)
+	next := newBatch(b.sendQueue, b.sharing, gen)
 	next.deadline, next.repeated = b.deadline, b.repeated
-	places := make([]location, len(b.messages))
+	locations := make([]location, len(b.messages))
 	from, to := 0, 0
 	for i, m := range b.messages {
 		from, to = to, to+m.size
-		places[i] = location{b, i}
+		locations[i] = location{b, i}
 		if !moves(i) {
 			continue
 		}
 		if len(next.messages) == 0 {
 			next.first = b.first + uint64(i)
 		}
-		places[i] = location{next, len(next.messages)}
+		locations[i] = location{next, len(next.messages)}
 		next.records = append(next.records, b.records[from:to]...)
 		next.messages = append(next.messages, m)
 		if m.call != nil {
-			m.call.locations[m.index] = places[i]
+			m.call.locations[m.index] = locations[i]
 		}
 	}
-	b.backlog.insert(next)
+	b.sendQueue.insert(next)
 	if b.async {
-		o.runs = moveRuns(o.runs, b, places)
+		o.runs = moveRuns(o.runs, b, locations)
 	}
 	return next
 }
 
-// moveRuns returns the publish order after the messages of b have got new places.
-func moveRuns(old []run, b *batch, places []location) []run {
+// moveRuns returns the publish order after the messages of b have got new locations.
+func moveRuns(old []run, b *batch, locations []location) []run {
 	runs := make([]run, 0, len(old)+1)
 	for _, r := range old {
 		if r.batch != b {
 			runs = append(runs, r)
 			continue
 		}
-		for _, p := range places[r.from:r.to] {
+		for _, p := range locations[r.from:r.to] {
 			runs = appendRun(runs, p.batch, p.index)
 		}
 	}

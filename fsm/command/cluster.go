@@ -1,0 +1,39 @@
+package command
+
+// SetVersion raises the active version.
+type SetVersion struct{ Version Version }
+
+func (*SetVersion) Kind() Kind        { return KindVersion }
+func (x *SetVersion) fields(f *codec) { f.versionField(&x.Version) }
+
+// Checkpoint asks every replica for the hash of its whole state at this entry.
+type Checkpoint struct{}
+
+func (*Checkpoint) Kind() Kind    { return KindCheckpoint }
+func (*Checkpoint) fields(*codec) {}
+
+// AccessSet replaces the users if they are still at the given revision. Only the leader creates
+// this command, from machine version 2 on.
+type AccessSet struct {
+	Revision uint64
+	Document []byte // see package access
+}
+
+func (*AccessSet) Kind() Kind { return KindAccessSet }
+func (x *AccessSet) fields(f *codec) {
+	f.uint(&x.Revision)
+	f.binary(&x.Document)
+}
+
+// Certificates allows or refuses the certificates of a user. Only the leader creates this command,
+// from machine version 3 on.
+type Certificates struct {
+	User    string
+	Allowed bool
+}
+
+func (*Certificates) Kind() Kind { return KindCertificates }
+func (x *Certificates) fields(f *codec) {
+	f.text(&x.User)
+	f.bool(&x.Allowed)
+}

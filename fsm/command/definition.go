@@ -1,0 +1,131 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// QueueCreate makes a queue and its dead-letter queue.
+type QueueCreate struct {
+	OpHeader
+	Queue     string
+	Settings  api.QueueSettings
+	IfMissing bool // an existing queue is accepted with other settings, too. Only with a Connection
+}
+
+func (*QueueCreate) Kind() Kind { return KindQueueCreate }
+func (x *QueueCreate) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.settings(&x.Settings)
+	f.ifMissing(&x.IfMissing)
+}
+
+// QueueUpdate replaces the settings of a queue.
+type QueueUpdate struct {
+	OpHeader
+	Queue    string
+	Settings api.QueueSettings
+}
+
+func (*QueueUpdate) Kind() Kind { return KindQueueUpdate }
+func (x *QueueUpdate) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.settings(&x.Settings)
+}
+
+// QueueDelete deletes a queue and its dead-letter queue.
+type QueueDelete struct {
+	OpHeader
+	Queue    string
+	IfEmpty  bool
+	IfUnused bool
+}
+
+func (*QueueDelete) Kind() Kind { return KindQueueDelete }
+func (x *QueueDelete) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.bool(&x.IfEmpty)
+	f.bool(&x.IfUnused)
+}
+
+// QueuePurge deletes the messages of a queue that no consumer holds.
+type QueuePurge struct {
+	OpHeader
+	Queue string
+}
+
+func (*QueuePurge) Kind() Kind { return KindQueuePurge }
+func (x *QueuePurge) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+}
+
+// QueuePause stops deliveries from a queue, or starts them again.
+type QueuePause struct {
+	OpHeader
+	Queue  string
+	Paused bool
+}
+
+func (*QueuePause) Kind() Kind { return KindQueuePause }
+func (x *QueuePause) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.bool(&x.Paused)
+}
+
+// TopicCreate makes a topic.
+type TopicCreate struct {
+	OpHeader
+	Topic     string
+	Settings  api.TopicSettings
+	IfMissing bool // as of QueueCreate
+}
+
+func (*TopicCreate) Kind() Kind { return KindTopicCreate }
+func (x *TopicCreate) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Topic)
+	f.topicSettings(&x.Settings)
+	f.ifMissing(&x.IfMissing)
+}
+
+// TopicDelete deletes the topic and its subscriptions with their messages.
+type TopicDelete struct {
+	OpHeader
+	Topic    string
+	IfUnused bool // only without subscriptions
+}
+
+func (*TopicDelete) Kind() Kind { return KindTopicDelete }
+func (x *TopicDelete) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Topic)
+	f.bool(&x.IfUnused)
+}
+
+// Subscribe creates a subscription: a queue that gets the messages of the topic whose
+// subject matches its filter.
+type Subscribe struct {
+	OpHeader
+	Topic    string
+	Queue    string
+	Filter   string
+	Required bool // a publish is refused while this subscription is full
+	Session  bool // deleted when the session ends
+	Settings api.QueueSettings
+
+	IfMissing bool // as of QueueCreate
+}
+
+func (*Subscribe) Kind() Kind { return KindSubscribe }
+func (x *Subscribe) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Topic)
+	f.text(&x.Queue)
+	f.text(&x.Filter)
+	f.bool(&x.Required)
+	f.bool(&x.Session)
+	f.settings(&x.Settings)
+	f.ifMissing(&x.IfMissing)
+}

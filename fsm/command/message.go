@@ -1,0 +1,189 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// Publish carries Count records (package record) for one queue or topic, each as one
+// msgpack binary, back to back.
+type Publish struct {
+	OpHeader
+	Stop    api.Stop // of a chained publish, which follows Predecessor and is not Ordered; since version 3
+	Queue   string   // or topic
+	Count   uint32
+	Records []byte
+}
+
+func (*Publish) Kind() Kind { return KindPublish }
+func (x *Publish) fields(f *codec) {
+	f.numbering(&x.OpHeader)
+	f.orderOrStop(&x.Ordered, &x.Stop)
+	f.uint(&x.Predecessor)
+	f.text(&x.Queue)
+	f.uint32(&x.Count)
+	f.rest(&x.Records)
+}
+
+// Settle settles deliveries. Each has its own result.
+type Settle struct {
+	OpHeader
+	Items []api.SettleItem
+}
+
+func (*Settle) Kind() Kind { return KindSettle }
+func (x *Settle) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.settles(&x.Items)
+}
+
+// Consume attaches a consumer.
+type Consume struct {
+	OpHeader
+	Consumer       uint32
+	Queue          string
+	CreditMessages uint32
+	CreditBytes    uint32
+	Concurrency    uint32
+	NoAck          bool
+	LeaseMillis    uint32
+}
+
+func (*Consume) Kind() Kind { return KindConsume }
+func (x *Consume) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.uint32(&x.Consumer)
+	f.text(&x.Queue)
+	f.uint32(&x.CreditMessages)
+	f.uint32(&x.CreditBytes)
+	f.uint32(&x.Concurrency)
+	f.bool(&x.NoAck)
+	f.uint32(&x.LeaseMillis)
+}
+
+// Cancel ends a consumer.
+type Cancel struct {
+	OpHeader
+	Consumer uint32
+	Return   bool
+}
+
+func (*Cancel) Kind() Kind { return KindCancel }
+func (x *Cancel) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.uint32(&x.Consumer)
+	f.bool(&x.Return)
+}
+
+// Credit says how many of its assignments a consumer without acks has taken.
+type Credit struct {
+	Session    api.SessionID
+	Connection uint32
+	Epoch      uint64
+	Consumer   uint32
+	Through    uint64
+}
+
+func (*Credit) Kind() Kind { return KindCredit }
+func (x *Credit) fields(f *codec) {
+	f.session(&x.Session, &x.Connection)
+	f.uint(&x.Epoch)
+	f.uint32(&x.Consumer)
+	f.uint(&x.Through)
+}
+
+// Commit settles and publishes in one step: all of it or nothing.
+type Commit struct {
+	OpHeader
+	Settles   []api.SettleItem
+	Publishes []CommitPublish
+}
+
+// CommitPublish has the messages of a Commit for one queue or topic, as in Publish.
+type CommitPublish struct {
+	Queue   string
+	Count   uint32
+	Records []byte
+}
+
+func (*Commit) Kind() Kind { return KindCommit }
+func (x *Commit) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.settles(&x.Settles)
+	for i := range resize(f, &x.Publishes, 3) {
+		p := &x.Publishes[i]
+		f.text(&p.Queue)
+		f.uint32(&p.Count)
+		f.binary(&p.Records)
+	}
+}
+
+// Request publishes one record that asks for an answer until its deadline attribute.
+type Request struct {
+	OpHeader
+	Queue   string
+	NoRetry bool     // if its responder is lost, this is the answer
+	Taken   []uint64 // numbers of requests whose answers the client has: they are no longer stored
+	Records []byte
+
+	WithinMillis uint32 // how far away the deadline is; 0: only its attribute says it. Only with a Connection
+}
+
+func (*Request) Kind() Kind { return KindRequest }
+func (x *Request) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.bool(&x.NoRetry)
+	f.numbers(&x.Taken)
+	if f.version >= VersionConnections {
+		f.uint32(&x.WithinMillis)
+	}
+	f.rest(&x.Records)
+}
+
+// Reply settles a request's delivery with its answer, a record.
+type Reply struct {
+	OpHeader
+	Incarnation uint64
+	Place       uint64
+	Token       uint64
+	Records     []byte
+}
+
+func (*Reply) Kind() Kind { return KindReply }
+func (x *Reply) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.uint(&x.Incarnation)
+	f.uint(&x.Place)
+	f.uint(&x.Token)
+	f.rest(&x.Records)
+}
+
+// Await asks again for the answer to a request, by its operation number.
+type Await struct {
+	Session    api.SessionID
+	Connection uint32
+	Epoch      uint64
+	Number     uint64
+}
+
+func (*Await) Kind() Kind { return KindAwait }
+func (x *Await) fields(f *codec) {
+	f.session(&x.Session, &x.Connection)
+	f.uint(&x.Epoch)
+	f.uint(&x.Number)
+}
+
+// Unread ends the lease of a message whose body the leader could not read, so that it was not
+// sent to the consumer. Only the leader creates this command, from machine version 2 on.
+type Unread struct {
+	Incarnation uint64
+	Place       uint64
+	Token       uint64
+	Node        string // the leader
+}
+
+func (*Unread) Kind() Kind { return KindUnread }
+func (x *Unread) fields(f *codec) {
+	f.uint(&x.Incarnation)
+	f.uint(&x.Place)
+	f.uint(&x.Token)
+	f.text(&x.Node)
+}

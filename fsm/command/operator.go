@@ -1,0 +1,78 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// Amend does one thing to messages of a queue. Each has its own result.
+type Amend struct {
+	OpHeader
+	Queue    string
+	Action   api.AmendAction
+	To       string // AmendMove: the queue, or "" for the one that a dead letter came from
+	AtMillis int64  // AmendSchedule: wall clock; at or before the state's is now
+	Reset    bool   // AmendMove: forget attempts, failures and history
+	Items    []api.AmendItem
+	Record   []byte // AmendEdit: the new record
+}
+
+func (*Amend) Kind() Kind { return KindAmend }
+func (x *Amend) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	small(f, &x.Action)
+	f.text(&x.To)
+	f.int(&x.AtMillis)
+	f.bool(&x.Reset)
+	for i := range resize(f, &x.Items, 3) {
+		it := &x.Items[i]
+		f.uint(&it.Place)
+		f.uint(&it.Index)
+		f.uint32(&it.Position)
+	}
+	if x.Action == api.AmendEdit {
+		f.rest(&x.Record)
+	}
+}
+
+// Breaker opens or closes a queue's circuit breaker by hand.
+type Breaker struct {
+	OpHeader
+	Queue  string
+	Action api.BreakerAction
+}
+
+func (*Breaker) Kind() Kind { return KindBreaker }
+func (x *Breaker) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	small(f, &x.Action)
+}
+
+// GroupResume resumes a parked message group.
+type GroupResume struct {
+	OpHeader
+	Queue string
+	Group string
+}
+
+func (*GroupResume) Kind() Kind { return KindGroupResume }
+func (x *GroupResume) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.text(&x.Group)
+}
+
+// TenantWeight sets how many messages a tenant of a fair queue gets in a round; 0 is 1.
+type TenantWeight struct {
+	OpHeader
+	Queue  string
+	Tenant string
+	Weight uint32
+}
+
+func (*TenantWeight) Kind() Kind { return KindTenantWeight }
+func (x *TenantWeight) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.text(&x.Tenant)
+	f.uint32(&x.Weight)
+}

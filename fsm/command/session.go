@@ -1,0 +1,105 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// Leader is the first command of a new leader. It detaches every attached session.
+type Leader struct{ Node string }
+
+func (*Leader) Kind() Kind        { return KindLeader }
+func (x *Leader) fields(f *codec) { f.text(&x.Node) }
+
+// DetachNode detaches the sessions attached through a node whose link was lost.
+type DetachNode struct{ Node string }
+
+func (*DetachNode) Kind() Kind        { return KindDetachNode }
+func (x *DetachNode) fields(f *codec) { f.text(&x.Node) }
+
+// Open makes a session's record.
+type Open struct {
+	Session          api.SessionID
+	Secret           SecretHash
+	Principal        string // the user; "" without credentials
+	IdleExpiryMillis uint32 // 0: an hour
+}
+
+func (*Open) Kind() Kind { return KindOpen }
+func (x *Open) fields(f *codec) {
+	f.fixed(x.Session[:])
+	f.fixed(x.Secret[:])
+	f.text(&x.Principal)
+	f.uint32(&x.IdleExpiryMillis)
+}
+
+// Attach binds a session to a connection at a node. Connection is a number that the node
+// draws for it at random, and that every command of the session carries which comes over
+// it. 0 is none: nodes draw one from version 2 on.
+type Attach struct {
+	Session    api.SessionID
+	Connection uint32
+	Again      bool // the connection had the session before; only with a number
+	Secret     SecretHash
+	Epoch      uint64
+	Node       string
+	Resume     bool
+	Tokens     []uint64 // held by the client; ascending
+
+	// Only with a Connection, in a cluster with users:
+
+	Revision  uint64 // of the rules by which the node has let the client in
+	Principal string // as in Open
+}
+
+func (*Attach) Kind() Kind { return KindAttach }
+func (x *Attach) fields(f *codec) {
+	f.session(&x.Session, &x.Connection)
+	f.fixed(x.Secret[:])
+	f.uint(&x.Epoch)
+	f.text(&x.Node)
+	f.bool(&x.Resume)
+	f.numbers(&x.Tokens)
+	if f.version >= VersionConnections {
+		f.bool(&x.Again)
+		if x.Revision > 0 || f.reads && f.in.Left() > 0 {
+			f.uint(&x.Revision)
+			f.text(&x.Principal)
+		}
+	}
+}
+
+// DetachCause decides how long a detached session keeps its leases.
+type DetachCause uint8
+
+const (
+	DetachConnection DetachCause = 1 // its connection broke: 5 s
+	DetachNodeLost   DetachCause = 2 // its node or the leader was lost: 30 s
+)
+
+// Detach acts only if epoch and node are both current.
+type Detach struct {
+	Session    api.SessionID
+	Connection uint32
+	Epoch      uint64
+	Node       string
+	Cause      DetachCause
+}
+
+func (*Detach) Kind() Kind { return KindDetach }
+func (x *Detach) fields(f *codec) {
+	f.session(&x.Session, &x.Connection)
+	f.uint(&x.Epoch)
+	f.text(&x.Node)
+	small(f, &x.Cause)
+}
+
+// End gives a session up.
+type End struct {
+	Session    api.SessionID
+	Connection uint32
+	Epoch      uint64
+}
+
+func (*End) Kind() Kind { return KindEnd }
+func (x *End) fields(f *codec) {
+	f.session(&x.Session, &x.Connection)
+	f.uint(&x.Epoch)
+}
