@@ -2,10 +2,8 @@ package client
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -136,57 +134,34 @@ func newLeaderless() leaderless {
 // isLeaderless reports whether a node sent this code because it has no leader.
 func isLeaderless(code api.Code) bool { return code == api.CodeNoLeader || code == api.CodeNotLeader }
 
-func (m *manager) leaderUnknown(now time.Time) {
-	if m.leaderless.since.IsZero() {
-		m.leaderless.since = now
-		m.leaderless.at = now.Add(leaderlessFor - leaderlessFor/5 + rand.N(2*leaderlessFor/5))
+// begin records that the connected node has no leader.
+func (l *leaderless) begin(now time.Time) {
+	if l.since.IsZero() {
+		l.since = now
+		l.at = now.Add(leaderlessFor - leaderlessFor/5 + rand.N(2*leaderlessFor/5))
 	}
 }
 
-// leaderKnown records that the connected node has a leader, or that the link has changed.
-func (m *manager) leaderKnown() {
-	if m.leaderless.since.IsZero() {
+// end records that the connected node has a leader, or that the link has changed.
+func (l *leaderless) end() {
+	if l.since.IsZero() {
 		return
 	}
-	m.leaderless.since, m.leaderless.at, m.leaderless.round = time.Time{}, time.Time{}, nil
-	m.leaderless.pause.Reset()
-}
-
-// seek dials the next node that may have a leader, if that is due. It returns when to call
-// it again.
-func (m *manager) seek(now time.Time) time.Time {
-	if m.leaderless.since.IsZero() || m.dialing {
-		return time.Time{}
-	}
-	if now.Before(m.leaderless.at) {
-		return m.leaderless.at
-	}
-	if len(m.leaderless.round) == 0 {
-		here := m.link.addr
-		m.leaderless.round = slices.DeleteFunc(m.addresses.round("", now), func(addr string) bool { return addr == here })
-	}
-	if len(m.leaderless.round) > 0 {
-		addr := m.leaderless.round[0]
-		m.leaderless.round = m.leaderless.round[1:]
-		m.dial(addr)
-	}
-	if len(m.leaderless.round) == 0 {
-		m.leaderless.at = now.Add(m.leaderless.pause.NextBackOff())
-	}
-	return m.leaderless.at
+	l.since, l.at, l.round = time.Time{}, time.Time{}, nil
+	l.pause.Reset()
 }
 
 // knowsLeader reports whether another node has a leader while the connected one has none.
 // It ignores a claim that the connected node leads, because that is outdated.
 func (m *manager) knowsLeader(g transport.GroupInfo) bool {
-	return !m.leaderless.since.IsZero() && g.Leader != "" && g.Leader != m.link.hello.Node
+	return !m.dialer.leaderless.since.IsZero() && g.Leader != "" && g.Leader != m.link.hello.Node
 }
 
 // leaveLeaderless replaces the link to a node without a leader.
 func (m *manager) leaveLeaderless(d dialResult, now time.Time) {
 	m.opts.logger.Info("leaving a node without a leader",
-		"node", m.link.hello.Node, "after", now.Sub(m.leaderless.since), "for", d.link.hello.Node)
-	m.redirects, m.restUntil = 0, time.Time{}
+		"node", m.link.hello.Node, "after", now.Sub(m.dialer.leaderless.since), "for", d.link.hello.Node)
+	m.dialer.redirects, m.restUntil = 0, time.Time{}
 	m.dropLink(nil, true, now)
 	m.connected(d, now)
 }
@@ -234,37 +209,6 @@ func notFerry(err error) *Error {
 		return nil
 	}
 	return localError(api.CodeHandshake, "hello", "", "no FerryMQ node listens there", err)
-}
-
-// refusedBy handles a connection that the node at addr refused. If no other address is
-// left, it ends Dial.
-func (m *manager) refusedBy(addr string, err error, now time.Time) {
-	refusal := refusalOf(err)
-	if refusal == nil && !m.everConnected {
-		refusal = notFerry(err)
-	}
-	if refusal == nil {
-		return
-	}
-	m.opts.logger.Error("connection refused", "addr", addr, "error", refusal)
-	m.addresses.refuse(addr, refusal, now)
-	if !m.everConnected && len(m.addresses.round("", now)) == 0 {
-		select {
-		case m.conn.refused <- refusal:
-		default: // it was reported
-		}
-	}
-}
-
-// dialFailure returns why there is no link after a failed dial. A node that has refused is not dialled
-// for a while, so the errors of a dead node would hide its refusal.
-func (m *manager) dialFailure(err error) error {
-	if refusal := refusalOf(err); refusal != nil {
-		m.lastRefusal = refusal
-	} else if m.lastRefusal != nil {
-		return fmt.Errorf("%w; %w", m.lastRefusal, err)
-	}
-	return err
 }
 
 // linkRefused handles an error with which a node closed the link. After refusalsMax final

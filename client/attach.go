@@ -106,10 +106,10 @@ func (m *manager) attached(processed uint64, now time.Time) {
 	s.continueFrom(processed)
 	m.endUnconfirmed()
 	s.rewind()
-	m.askForResponses()
-	m.phase, m.tries, m.redirects = phaseLive, 0, 0
+	m.requests.askAgain()
+	m.phase, m.tries, m.dialer.redirects = phaseLive, 0, 0
 	m.setStalled(nil)
-	m.leaderKnown()
+	m.dialer.leaderless.end()
 	for _, k := range m.consumers {
 		k.attached(now)
 	}
@@ -132,7 +132,7 @@ func (m *manager) handleReattach(payload []byte, now time.Time) {
 	if m.session == nil || r.Group.Group != m.session.group || m.refused {
 		return
 	}
-	m.redirects = 0
+	m.dialer.redirects = 0
 	if m.phase == phaseLive {
 		m.downAt = now
 		m.rest(now)
@@ -140,7 +140,7 @@ func (m *manager) handleReattach(payload []byte, now time.Time) {
 	if m.followLeader(r.Group, now) || m.phase == phaseIdle {
 		return
 	}
-	m.setLeader(r.Group, now)
+	m.dialer.setLeader(m.link, r.Group, now)
 	if r.Group.Leader == "" {
 		m.leaderLost(now)
 		return
@@ -151,7 +151,7 @@ func (m *manager) handleReattach(payload []byte, now time.Time) {
 // leaderLost handles the node's report that it has no leader. The node refuses everything
 // until it has one again.
 func (m *manager) leaderLost(now time.Time) {
-	m.leaderUnknown(now)
+	m.dialer.leaderless.begin(now)
 	if m.phase == phaseLive { // otherwise an attach is in flight, and its answer will come
 		m.retry(errorf(api.CodeNoLeader, "attach", m.link.hello.Node, ""), 0, now)
 	}
@@ -173,19 +173,19 @@ func (m *manager) attachAgain(err *Error, atLeast time.Duration, hint *transport
 func (m *manager) retry(err *Error, atLeast time.Duration, now time.Time) {
 	switch {
 	case isLeaderless(err.Code):
-		m.leaderUnknown(now)
+		m.dialer.leaderless.begin(now)
 		m.rest(now)
 	case err.Code != api.CodeBusy: // another node would be busy as well
 		m.tries++
 	}
-	if m.tries > attachTries && len(m.addresses.round("", now)) > 1 {
+	if m.tries > attachTries && len(m.dialer.addresses.round("", now)) > 1 {
 		m.dropLink(err, true, now)
 		m.startRound("", now)
 		return
 	}
 	m.setStalled(err)
 	m.phase = phaseRetry
-	m.retryAt = now.Add(max(m.pause.NextBackOff(), atLeast))
+	m.retryAt = now.Add(max(m.dialer.pause.NextBackOff(), atLeast))
 }
 
 // sessionExpired ends every unanswered operation with an unknown outcome and starts a new
@@ -209,7 +209,7 @@ func (m *manager) sessionExpired(answered *operation, now time.Time) {
 		m.finish(p, nil, localError(code, "", "", "", wrapped))
 	}
 	m.out.dropAttaches()
-	m.endRequests(ErrSessionExpired)
+	m.requests.end(ErrSessionExpired)
 	m.session = newSession(s.group, s.handle+1, m.conn.renewIdentity())
 	if group, ok := homeGroup(m.link.hello.Groups); ok {
 		m.session.group = group.Group
@@ -250,7 +250,7 @@ func (m *manager) endSession(err *Error) {
 		}
 		s.operations = nil
 	}
-	m.endRequests(err)
+	m.requests.end(err)
 	for _, k := range m.consumers {
 		k.end(err)
 	}

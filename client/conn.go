@@ -184,8 +184,8 @@ func (c *Conn) Close() error {
 func (m *manager) shutdown() {
 	err := closedError("", "")
 	m.conn.cancel()
-	if m.dialing {
-		if d := <-m.dialed; d.link != nil {
+	if m.dialer.dialing {
+		if d := <-m.dialer.dialed; d.link != nil {
 			m.conn.closeLink(d.link)
 		}
 	}
@@ -198,7 +198,7 @@ func (m *manager) shutdown() {
 		m.link = nil
 	}
 	m.endSession(err)
-	m.endRPCs(err)
+	m.rpcs.end(err)
 	m.conn.linked("")
 	m.conn.setState(Closed, nil)
 }

@@ -12,69 +12,55 @@ import (
 // The manager finds a node: it dials the addresses in rounds, follows hints to the leader,
 // and replaces lost links.
 
-type dialResult struct {
-	addr string
-	link *link
-	err  error
-}
-
 // startRound dials every address once, beginning with the preferred one.
 func (m *manager) startRound(prefer string, now time.Time) {
-	m.round = m.addresses.round(prefer, now)
+	m.dialer.round = m.dialer.addresses.round(prefer, now)
 	m.dialNext(now)
 }
 
 func (m *manager) dialNext(now time.Time) {
 	m.phase = phaseDown
-	if len(m.round) == 0 {
-		m.retryAt = now.Add(m.pause.NextBackOff())
+	if len(m.dialer.round) == 0 {
+		m.retryAt = now.Add(m.dialer.pause.NextBackOff())
 		m.rest(now)
 		m.isResting(phaseDown)
 		return
 	}
-	if m.dialing {
+	if m.dialer.dialing {
 		return // a probe is running; its result comes first
 	}
 	if m.isResting(phaseDown) {
 		return
 	}
-	addr := m.round[0]
-	m.round = m.round[1:]
-	m.dial(addr)
-}
-
-func (m *manager) dial(addr string) {
-	m.dialing = true
-	m.conn.goroutines.Go(func() {
-		l, err := dialLink(m.conn.ctx, addr, m.opts, m.out.wake)
-		m.dialed <- dialResult{addr, l, err} // capacity 1 is enough, because only one dial runs at a time
-	})
+	addr := m.dialer.round[0]
+	m.dialer.round = m.dialer.round[1:]
+	m.dialer.dial(addr)
 }
 
 func (m *manager) connected(d dialResult, now time.Time) {
-	m.dialing = false
+	m.dialer.dialing = false
 	if m.link != nil {
 		m.probed(d, now)
 		return
 	}
 	if d.err != nil {
 		m.opts.logger.Debug("cannot connect", "addr", d.addr, "error", d.err)
-		m.addresses.failed(d.addr, now)
-		m.refusedBy(d.addr, d.err, now)
-		m.setStalled(m.dialFailure(d.err))
+		m.dialer.addresses.failed(d.addr, now)
+		m.dialer.refusedBy(d.addr, d.err, now)
+		m.setStalled(m.dialer.dialFailure(d.err))
 		m.lockout.refused(d.err, m.consumers, now)
 		// It was following a hint, or the program must learn that its login no longer works.
-		if m.conn.State() == Connected || m.everConnected && isLoginRefusal(d.err) {
+		if m.conn.State() == Connected || m.dialer.everConnected && isLoginRefusal(d.err) {
 			m.conn.setState(Reconnecting, d.err)
 		}
 		m.dialNext(now)
 		return
 	}
-	m.link, m.linkedAt, m.everConnected, m.lastRefusal = d.link, now, true, nil
+	m.link, m.linkedAt, m.dialer.everConnected, m.dialer.lastRefusal = d.link, now, true, nil
 	m.lockout = lockout{}
 	m.phase, m.epochSet, m.tries = phaseIdle, false, 0
 	hello := &d.link.hello
-	m.addresses.learn(hello.Nodes)
+	m.dialer.addresses.learn(hello.Nodes)
 	m.windowMax = min(hello.WindowMax, api.WindowOperations)
 	if m.windowMax == 0 {
 		m.windowMax = api.WindowOperations
@@ -86,10 +72,10 @@ func (m *manager) connected(d dialResult, now time.Time) {
 	if known && m.followLeader(group, now) {
 		return
 	}
-	m.setLeader(group, now)
+	m.dialer.setLeader(m.link, group, now)
 	m.setRestExtra(millis(hello.ReconnectDelayMs))
 	if known && group.Leader == "" {
-		m.leaderUnknown(now)
+		m.dialer.leaderless.begin(now)
 	}
 	m.opts.logger.Info("connected", "node", hello.Node, "addr", d.addr)
 	m.conn.setState(Connected, nil)
@@ -101,33 +87,11 @@ func (m *manager) connected(d dialResult, now time.Time) {
 	}
 }
 
-// A node that does not lead forwards every operation to the leader, which costs time. So
-// the client dials the leader from time to time, and moves the link there when the leader
-// answers.
-const (
-	probeFirst = 5 * time.Second
-	probeMax   = 5 * time.Minute
-)
-
-// probe dials the leader if that is due. It returns when to call it again.
-func (m *manager) probe(now time.Time) time.Time {
-	if m.leader == "" || m.addresses.stay || m.dialing {
-		return time.Time{}
-	}
-	if now.Before(m.probeAt) {
-		return m.probeAt
-	}
-	m.probeAfter = min(2*m.probeAfter, probeMax)
-	m.probeAt = now.Add(m.probeAfter)
-	m.dial(m.leader)
-	return m.probeAt
-}
-
 // probed handles the result of a dial while a link exists.
 func (m *manager) probed(d dialResult, now time.Time) {
 	if d.err != nil {
 		m.opts.logger.Debug("other node not reached", "addr", d.addr, "error", d.err)
-		m.refusedBy(d.addr, d.err, now)
+		m.dialer.refusedBy(d.addr, d.err, now)
 		return
 	}
 	switch group, ok := homeGroup(d.link.hello.Groups); {
@@ -141,16 +105,6 @@ func (m *manager) probed(d dialResult, now time.Time) {
 			m.opts.logger.Debug("closing a link", "addr", d.addr, "error", err)
 		}
 	}
-}
-
-// setLeader records the address of the leader, if that is not the connected node.
-func (m *manager) setLeader(g transport.GroupInfo, now time.Time) {
-	m.leader = ""
-	if m.link != nil && g.Leader != m.link.hello.Node {
-		m.leader = g.LeaderAddr
-	}
-	m.probeAfter = probeFirst
-	m.probeAt = now.Add(probeFirst)
 }
 
 // homeGroup returns the group with the lowest number. It has the directory of queues.
@@ -175,12 +129,12 @@ func (m *manager) firstSession(group uint32) *session {
 // connected node or the hint cannot be trusted.
 func (m *manager) followLeader(g transport.GroupInfo, now time.Time) bool {
 	switch {
-	case m.addresses.stay || g.Leader == "" || g.LeaderAddr == "",
+	case m.dialer.addresses.stay || g.Leader == "" || g.LeaderAddr == "",
 		g.Leader == m.link.hello.Node || g.LeaderAddr == m.link.addr,
-		m.redirects >= redirectsMax, m.addresses.shunned(g.LeaderAddr, now):
+		m.dialer.redirects >= redirectsMax, m.dialer.addresses.shunned(g.LeaderAddr, now):
 		return false
 	}
-	m.redirects++
+	m.dialer.redirects++
 	m.opts.logger.Debug("following the leader", "leader", g.Leader, "addr", g.LeaderAddr)
 	m.dropLink(nil, false, now)
 	m.startRound(g.LeaderAddr, now)
@@ -195,9 +149,9 @@ func (m *manager) dropLink(cause error, shun bool, now time.Time) {
 		return
 	}
 	m.link = nil
-	m.leaderKnown()
+	m.dialer.leaderless.end()
 	if shun {
-		m.addresses.failed(l.addr, now)
+		m.dialer.addresses.failed(l.addr, now)
 	}
 	if err := l.close(); err != nil && !errors.Is(err, context.Canceled) {
 		m.opts.logger.Debug("closing a link", "node", l.hello.Node, "error", err)
@@ -210,8 +164,8 @@ func (m *manager) dropLink(cause error, shun bool, now time.Time) {
 		m.endUnconfirmed()
 		m.session.linkLost()
 	}
-	clear(m.awaits)
-	m.rpcsLost(cause)
+	clear(m.requests.awaits)
+	m.rpcs.linkLost(cause)
 	if cause != nil {
 		m.opts.logger.Info("disconnected", "node", l.hello.Node, "error", cause)
 		m.setStalled(cause)
@@ -234,7 +188,7 @@ func (m *manager) linkFailed(err error, now time.Time) {
 	}
 	m.dropLink(err, young || isTimeout(err), now)
 	if young {
-		m.round = nil
+		m.dialer.round = nil
 		m.dialNext(now)
 		return
 	}
@@ -252,7 +206,7 @@ func (m *manager) goneAway(payload []byte, now time.Time) {
 		m.linkFailed(err, now)
 		return
 	}
-	m.addresses.learn(g.Nodes)
+	m.dialer.addresses.learn(g.Nodes)
 	m.rest(now)
 	m.dropLink(errorf(api.CodeShuttingDown, "connection", m.link.hello.Node, "%s", g.Message), true, now)
 	m.startRound("", now)

@@ -11,7 +11,8 @@
 //
 //   - conn.go has Conn, Dial and Close.
 //   - manager.go has the goroutine that owns the link and the session. link.go is the
-//     connection to one node, connect.go and address.go choose the node.
+//     connection to one node. dialer.go and address.go find a node, connect.go moves the link to
+//     it, and rest.go delays that for an idle connection.
 //   - credentials.go is the credentials file, login.go uses it for TLS and for the login.
 //   - session.go numbers the operations, attach.go attaches the session, receive.go handles
 //     answers.

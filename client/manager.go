@@ -1,11 +1,7 @@
 package client
 
 import (
-	"cmp"
-	"math/rand/v2"
 	"time"
-
-	"github.com/cenkalti/backoff/v5"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -57,20 +53,9 @@ type manager struct {
 	stop  chan struct{} // closed by Close
 	done  chan struct{} // closed when the manager has ended
 
-	addresses     addressBook
-	round         []string // addresses still to be dialled in this round
-	dialing       bool
-	dialed        chan dialResult
-	pause         *backoff.ExponentialBackOff
-	redirects     int
-	everConnected bool   // a node has accepted a connection
-	refusals      int    // links in a row that nodes closed with a final refusal
-	lastRefusal   *Error // of a dial since the last link was established
-	lockout       lockout
-	leader        string // address of the leader, if that is another node
-	probeAt       time.Time
-	probeAfter    time.Duration
-	leaderless    leaderless
+	dialer   dialer
+	refusals int // links in a row that nodes closed with a final refusal
+	lockout  lockout
 
 	link      *link
 	linkedAt  time.Time // when the link was established
@@ -89,14 +74,10 @@ type manager struct {
 	wasLive   bool      // the state that consumers were last notified of
 	refused   bool      // the session was refused with a final error
 
-	session     *session // nil until a node has reported its groups
-	windowMax   uint32
-	sentRPCs    map[uint32]*rpc
-	waitingRPCs []*rpc
-
-	pending map[uint64]*pendingRequest // sent requests by their numbers in the session
-	toAwait []*pendingRequest          // requests whose responses the manager must ask for
-	awaits  map[uint32]*pendingRequest // by the stream of their Await
+	session   *session // nil until a node has reported its groups
+	windowMax uint32
+	rpcs      rpcTable
+	requests  requestTable
 
 	consumers    map[uint32]*Consumer
 	otherNumbers map[uint32]*Consumer // by former numbers, and by numbers whose attach is not answered yet
@@ -111,15 +92,10 @@ func newManager(c *Conn, addrs []string) *manager {
 		conn: c, opts: &c.opts, out: c.out,
 		calls: make(chan func(*manager), maxCalls),
 		stop:  make(chan struct{}), done: make(chan struct{}),
-		addresses: newAddressBook(addrs, c.opts.stay),
-		dialed:    make(chan dialResult, 1),
-		pause: &backoff.ExponentialBackOff{
-			InitialInterval: retryInitial, Multiplier: retryMultiplier,
-			RandomizationFactor: retryJitter, MaxInterval: retryMax,
-		},
-		sentRPCs: map[uint32]*rpc{}, consumers: map[uint32]*Consumer{}, otherNumbers: map[uint32]*Consumer{},
-		pending: map[uint64]*pendingRequest{}, awaits: map[uint32]*pendingRequest{}, strays: map[uint32]bool{},
-		downAt: time.Now(), leaderless: newLeaderless(),
+		dialer: newDialer(c, addrs), downAt: time.Now(),
+		rpcs:      rpcTable{sent: map[uint32]*rpc{}},
+		requests:  requestTable{pending: map[uint64]*pendingRequest{}, awaits: map[uint32]*pendingRequest{}},
+		consumers: map[uint32]*Consumer{}, otherNumbers: map[uint32]*Consumer{}, strays: map[uint32]bool{},
 	}
 }
 
@@ -137,7 +113,7 @@ func (m *manager) run() {
 		select {
 		case in := <-frames:
 			m.receive(in, time.Now())
-		case d := <-m.dialed:
+		case d := <-m.dialer.dialed:
 			m.connected(d, time.Now())
 		case f := <-m.calls:
 			f(m)
@@ -173,14 +149,14 @@ func (m *manager) advance(now time.Time) time.Time {
 	sooner(m.closeBy)
 	switch m.phase {
 	case phaseDown:
-		if !m.dialing && !now.Before(m.retryAt) {
-			if len(m.round) > 0 { // it was resting
+		if !m.dialer.dialing && !now.Before(m.retryAt) {
+			if len(m.dialer.round) > 0 { // it was resting
 				m.dialNext(now)
 			} else {
 				m.startRound("", now)
 			}
 		}
-		if !m.dialing {
+		if !m.dialer.dialing {
 			sooner(m.retryAt)
 		}
 	case phaseIdle:
@@ -201,13 +177,13 @@ func (m *manager) advance(now time.Time) time.Time {
 		sooner(m.retryAt)
 	case phaseLive:
 		sooner(m.checkStall(now))
-		sooner(m.probe(now))
+		sooner(m.dialer.probe(now))
 	}
 	if m.link != nil {
-		sooner(m.seek(now))
+		sooner(m.dialer.seek(m.link.addr, now))
 	}
 	m.sendRPCs(now)
-	sooner(m.nextRPC(now))
+	sooner(m.rpcs.nextDue(now))
 	if m.phase == phaseLive {
 		m.send(now)
 	}
@@ -324,79 +300,4 @@ func (m *manager) checkStall(now time.Time) time.Time {
 func (m *manager) setStalled(err error) {
 	m.reason = err
 	m.out.setStalled(err)
-}
-
-// All clients of a leader lose it at the same moment. If all of them reconnected at once,
-// busy clients would wait behind thousands of idle ones. So an idle connection rests: it
-// neither dials nor attaches its session for a random time, unless the program uses it in
-// the meantime.
-const (
-	restMin = 250 * time.Millisecond
-	restMax = 2250 * time.Millisecond
-	// restWaiting is for a connection with consumers: a message may come for them.
-	restWaiting = 750 * time.Millisecond
-)
-
-// restExtraMax limits the time that a node can add to a rest.
-const restExtraMax = api.MaxReconnectDelayMillis * time.Millisecond
-
-// setRestExtra takes the delay that a node with many clients asks for. The session must not expire
-// during it.
-func (m *manager) setRestExtra(delay time.Duration) {
-	m.restExtra = min(delay, restExtraMax, cmp.Or(m.opts.sessionExpiry/4, restExtraMax))
-}
-
-// rest starts the rest of an idle connection, unless it waits for its first session. It is
-// called when the session is detached or could not be attached, because nodes answer slowly
-// when many clients return at the same time.
-func (m *manager) rest(now time.Time) {
-	if !m.restUntil.IsZero() || m.session == nil || !m.session.used && m.needsSession() || m.busy() {
-		return
-	}
-	most := restMax
-	if len(m.consumers) > 0 {
-		most = restWaiting
-	}
-	m.restUntil = now.Add(restMin + rand.N(most-restMin) + m.restExtra)
-}
-
-// isResting reports whether the connection rests. If so, it sets the phase for the time
-// after the rest.
-func (m *manager) isResting(phase phase) bool {
-	if m.restUntil.IsZero() {
-		return false
-	}
-	m.phase, m.retryAt = phase, m.restUntil
-	return true
-}
-
-// endRest ends the rest if it is over or if there is something to do. It returns when the
-// rest ends, or zero if it has ended.
-func (m *manager) endRest(now time.Time) time.Time {
-	if !m.restUntil.IsZero() && (!now.Before(m.restUntil) || m.busy()) {
-		m.restUntil, m.retryAt = time.Time{}, now
-	}
-	return m.restUntil
-}
-
-// busy reports whether anything waits to be sent, answered or settled.
-func (m *manager) busy() bool {
-	if len(m.session.operations)+len(m.sentRPCs)+len(m.waitingRPCs)+len(m.pending) > 0 || !m.closeBy.IsZero() || m.out.busy() {
-		return true
-	}
-	for _, k := range m.consumers {
-		k.mu.Lock()
-		held := len(k.held)
-		k.mu.Unlock()
-		if held > 0 {
-			return true
-		}
-	}
-	return false
-}
-
-func (o *outbox) busy() bool {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.messages+len(o.settles.waiting)+len(o.settles.inFlight)+len(o.controls)+len(o.repeated)+len(o.credits) > 0
 }

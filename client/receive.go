@@ -80,8 +80,8 @@ func (m *manager) result(r *transport.Result, hint *transport.GroupInfo, now tim
 	if m.session == nil {
 		return
 	}
-	if w := m.awaits[r.Stream]; w != nil {
-		delete(m.awaits, r.Stream)
+	if w := m.requests.awaits[r.Stream]; w != nil {
+		delete(m.requests.awaits, r.Stream)
 		m.awaitAnswered(w, r, hint, now)
 		return
 	}
@@ -125,9 +125,9 @@ func (m *manager) operationAnswered(op *operation, r *transport.Result, hint *tr
 		refused := m.resultError("", "", r)
 		m.end(op, nil, localError(api.CodeUnknownOutcome, "", "", "", refused))
 	default:
-		m.pause.Reset()
+		m.dialer.pause.Reset()
 		m.refusals = 0
-		m.leaderKnown()
+		m.dialer.leaderless.end()
 		m.end(op, r, nil)
 	}
 }

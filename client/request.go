@@ -177,7 +177,7 @@ func (q *requestCall) sendOnce(ctx context.Context) (*Response, error) {
 		messages: 1, bytes: len(q.records), callerRetries: true,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			sends++
-			q.c.m.trackRequest(w, h.Number)
+			q.c.m.requests.track(w, q.c.m.session, h.Number)
 			return transport.Request{
 				OpHeader: h, Queue: q.queue, NoRetry: q.noRetry, Records: q.records, Taken: w.received,
 				WithinMs: uint32(max(time.Until(q.deadline).Milliseconds(), 1)),
@@ -186,7 +186,7 @@ func (q *requestCall) sendOnce(ctx context.Context) (*Response, error) {
 	}
 	r, err := q.c.operate(ctx, ctl, func(_ *transport.Result, err *Error) {
 		if sends > 0 { // otherwise it was never sent, and the manager does not track it
-			q.c.m.requestStored(w, sends > 1, err)
+			q.c.m.requests.stored(w, q.c.m.session, sends > 1, err)
 		}
 	})
 	if err == nil {

@@ -25,52 +25,59 @@ type pendingRequest struct {
 	answer    chan requestResult // capacity 1
 }
 
+// requestTable has the requests that wait for a response. The manager owns it.
+type requestTable struct {
+	pending map[uint64]*pendingRequest // sent requests by their numbers in the session
+	toAwait []*pendingRequest          // requests whose responses the manager must ask for
+	awaits  map[uint32]*pendingRequest // by the stream of their Await
+}
+
 type requestResult struct {
 	response *Response
 	err      *Error
 }
 
-// trackRequest records the operation number of a request. An overtaken request is sent
+// track records the operation number of a request. An overtaken request is sent
 // again under a new number.
-func (m *manager) trackRequest(w *pendingRequest, number uint64) {
+func (t *requestTable) track(w *pendingRequest, s *session, number uint64) {
 	if w.session == nil {
-		w.session, w.received = m.session, m.session.takeReceived()
+		w.session, w.received = s, s.takeReceived()
 	}
 	if w.abandoned || w.number == number {
 		return
 	}
-	delete(m.pending, w.number)
+	delete(t.pending, w.number)
 	w.number = number
-	m.pending[number] = w
+	t.pending[number] = w
 }
 
-// requestStored handles the answer to the publish of a request. If it was sent more than
+// stored handles the answer to the publish of a request. If it was sent more than
 // once, the response may have been missed.
-func (m *manager) requestStored(w *pendingRequest, again bool, err *Error) {
+func (t *requestTable) stored(w *pendingRequest, s *session, again bool, err *Error) {
 	switch {
 	case err != nil:
-		if w.session == m.session {
-			m.session.responseReceived(w.received...) // the group may not have seen them
+		if w.session == s {
+			s.responseReceived(w.received...) // the group may not have seen them
 		}
-		m.untrackRequest(w)
+		t.untrack(w)
 	case !w.abandoned:
 		w.stored = true
 		if again {
-			m.toAwait = append(m.toAwait, w)
+			t.toAwait = append(t.toAwait, w)
 		}
 	}
 }
 
-func (m *manager) untrackRequest(w *pendingRequest) {
+func (t *requestTable) untrack(w *pendingRequest) {
 	w.abandoned = true
-	if m.pending[w.number] == w {
-		delete(m.pending, w.number)
+	if t.pending[w.number] == w {
+		delete(t.pending, w.number)
 	}
 }
 
-func (m *manager) finishRequest(w *pendingRequest, a requestResult) {
+func (t *requestTable) finish(w *pendingRequest, a requestResult) {
 	if !w.abandoned {
-		m.untrackRequest(w)
+		t.untrack(w)
 		w.answer <- a
 	}
 }
@@ -78,7 +85,7 @@ func (m *manager) finishRequest(w *pendingRequest, a requestResult) {
 // abandonRequest stops tracking a request whose caller has stopped waiting. An error would
 // mean that the manager has ended, and its table with it.
 func (c *Conn) abandonRequest(w *pendingRequest) {
-	_, _ = onManager(context.Background(), c, func(m *manager) bool { m.untrackRequest(w); return true })
+	_, _ = onManager(context.Background(), c, func(m *manager) bool { m.requests.untrack(w); return true })
 }
 
 func (m *manager) responses(all []transport.Answer) {
@@ -88,8 +95,8 @@ func (m *manager) responses(all []transport.Answer) {
 			continue // the session has expired
 		}
 		m.session.responseReceived(in.Number)
-		if w := m.pending[in.Number]; w != nil {
-			m.finishRequest(w, m.resultOf(w, in))
+		if w := m.requests.pending[in.Number]; w != nil {
+			m.requests.finish(w, m.resultOf(w, in))
 		}
 	}
 }
@@ -109,33 +116,33 @@ func (m *manager) resultOf(w *pendingRequest, in *transport.Answer) requestResul
 	return requestResult{response: &Response{Message: message, ID: MessageID{in.Group, in.Index, in.Position}}}
 }
 
-// askForResponses marks every stored request, so that the manager asks for its response
+// askAgain marks every stored request, so that the manager asks for its response
 // after an attach.
-func (m *manager) askForResponses() {
-	clear(m.awaits)
-	m.toAwait = m.toAwait[:0]
-	for _, w := range m.pending {
+func (t *requestTable) askAgain() {
+	clear(t.awaits)
+	t.toAwait = t.toAwait[:0]
+	for _, w := range t.pending {
 		if w.stored {
-			m.toAwait = append(m.toAwait, w)
+			t.toAwait = append(t.toAwait, w)
 		}
 	}
-	slices.SortFunc(m.toAwait, func(a, b *pendingRequest) int { return int(int64(a.number - b.number)) })
+	slices.SortFunc(t.toAwait, func(a, b *pendingRequest) int { return int(int64(a.number - b.number)) })
 }
 
 // sendAwaits asks for the marked responses. It returns false if the link has no room.
 func (m *manager) sendAwaits() bool {
-	for len(m.toAwait) > 0 {
+	for len(m.requests.toAwait) > 0 {
 		if !m.link.hasRoom() {
 			return false
 		}
-		w := m.toAwait[0]
-		m.toAwait[0] = nil
-		m.toAwait = m.toAwait[1:]
+		w := m.requests.toAwait[0]
+		m.requests.toAwait[0] = nil
+		m.requests.toAwait = m.requests.toAwait[1:]
 		if w.abandoned {
 			continue
 		}
 		stream := m.newStream()
-		m.awaits[stream] = w
+		m.requests.awaits[stream] = w
 		await := transport.Await{Handle: m.session.handle, Number: w.number}
 		m.sendFrame(transport.OpAwait, stream, 0, await.AppendTo)
 	}
@@ -152,14 +159,14 @@ func (m *manager) awaitAnswered(w *pendingRequest, r *transport.Result, hint *tr
 		if !now.Before(w.deadline) {
 			code, detail = api.CodeExpired, ""
 		}
-		m.finishRequest(w, requestResult{err: errorf(code, "request", w.queue, "%s", detail)})
+		m.requests.finish(w, requestResult{err: errorf(code, "request", w.queue, "%s", detail)})
 	case api.CodeSessionExpired:
 		m.sessionExpired(nil, now)
 		m.openOrAttach(now)
 	case api.CodeFenced:
 		m.sessionRefused(m.resultError("session", "", r), now)
 	case api.CodeInvalid, api.CodeUnsupported, api.CodeDenied:
-		m.finishRequest(w, requestResult{err: localError(api.CodeUnknownOutcome, "request", w.queue, "",
+		m.requests.finish(w, requestResult{err: localError(api.CodeUnknownOutcome, "request", w.queue, "",
 			m.resultError("request", w.queue, r))})
 	default: // the next attach asks for all responses again
 		if m.phase == phaseLive {
@@ -169,12 +176,12 @@ func (m *manager) awaitAnswered(w *pendingRequest, r *transport.Result, hint *tr
 	}
 }
 
-// endRequests ends every stored request because its session is gone. The others end with
+// end ends every stored request because its session is gone. The others end with
 // their operations.
-func (m *manager) endRequests(why error) {
-	for _, w := range m.pending {
-		m.finishRequest(w, requestResult{err: localError(api.CodeUnknownOutcome, "request", w.queue, "", why)})
+func (t *requestTable) end(why error) {
+	for _, w := range t.pending {
+		t.finish(w, requestResult{err: localError(api.CodeUnknownOutcome, "request", w.queue, "", why)})
 	}
-	clear(m.awaits)
-	m.toAwait = nil
+	clear(t.awaits)
+	t.toAwait = nil
 }

@@ -33,6 +33,19 @@ type rpc struct {
 	reason    error          // the error after which it was repeated
 }
 
+// rpcTable has the RPCs of a Conn until they are answered. The manager owns it.
+type rpcTable struct {
+	sent    map[uint32]*rpc // by stream
+	waiting []*rpc          // for a link, or for the end of a pause
+}
+
+func (t *rpcTable) len() int { return len(t.sent) + len(t.waiting) }
+
+func (t *rpcTable) remove(r *rpc) {
+	maps.DeleteFunc(t.sent, func(_ uint32, other *rpc) bool { return other == r })
+	t.waiting = slices.DeleteFunc(t.waiting, func(other *rpc) bool { return other == r })
+}
+
 type rpcResult struct {
 	payload []byte
 	err     error
@@ -43,7 +56,7 @@ func (c *Conn) roundTrip(ctx context.Context, r *rpc) ([]byte, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	r.answer = make(chan rpcResult, 1)
-	if err := c.do(ctx, func(m *manager) { m.addRPC(r) }); err != nil {
+	if err := c.do(ctx, func(m *manager) { m.rpcs.add(r) }); err != nil {
 		return nil, about(err, r.name, r.resource)
 	}
 	select {
@@ -59,8 +72,7 @@ func (c *Conn) roundTrip(ctx context.Context, r *rpc) ([]byte, error) {
 // cancelRPC removes an RPC whose context has ended, and returns the error for the caller.
 func (c *Conn) cancelRPC(ctx context.Context, r *rpc) error {
 	timeout, err := onManager(context.WithoutCancel(ctx), c, func(m *manager) error {
-		maps.DeleteFunc(m.sentRPCs, func(_ uint32, other *rpc) bool { return other == r })
-		m.waitingRPCs = slices.DeleteFunc(m.waitingRPCs, func(other *rpc) bool { return other == r })
+		m.rpcs.remove(r)
 		code, reason := api.CodeTimeout, r.reason
 		if r.sent && (!r.repeat || r.changes) {
 			code, reason = api.CodeUnknownOutcome, nil
@@ -75,27 +87,27 @@ func (c *Conn) cancelRPC(ctx context.Context, r *rpc) error {
 	return timeout
 }
 
-func (m *manager) addRPC(r *rpc) {
-	if len(m.sentRPCs)+len(m.waitingRPCs) >= maxRPCs {
+func (t *rpcTable) add(r *rpc) {
+	if t.len() >= maxRPCs {
 		r.answer <- rpcResult{err: errorf(api.CodeLimit, r.name, r.resource, "too many requests wait")}
 		return
 	}
-	m.waitingRPCs = append(m.waitingRPCs, r)
+	t.waiting = append(t.waiting, r)
 }
 
 func (m *manager) sendRPCs(now time.Time) {
-	if m.link == nil || len(m.waitingRPCs) == 0 {
+	if m.link == nil || len(m.rpcs.waiting) == 0 {
 		return
 	}
-	wait := m.waitingRPCs[:0]
-	for _, r := range m.waitingRPCs {
+	wait := m.rpcs.waiting[:0]
+	for _, r := range m.rpcs.waiting {
 		if now.Before(r.notBefore) || !m.link.hasRoom() {
 			wait = append(wait, r)
 			continue
 		}
 		stream := m.newStream()
 		r.sent = true
-		m.sentRPCs[stream] = r
+		m.rpcs.sent[stream] = r
 		m.sendFrame(r.op, stream, 0, func(dst []byte) []byte {
 			if r.body == nil {
 				return dst
@@ -103,20 +115,20 @@ func (m *manager) sendRPCs(now time.Time) {
 			return append(dst, r.body(m.group())...)
 		})
 	}
-	clear(m.waitingRPCs[len(wait):])
-	m.waitingRPCs = wait
+	clear(m.rpcs.waiting[len(wait):])
+	m.rpcs.waiting = wait
 }
 
 // rpcAnswered handles the answer on a stream. It returns false if no RPC uses the stream.
 func (m *manager) rpcAnswered(in incoming, now time.Time) bool {
-	r := m.sentRPCs[in.stream]
+	r := m.rpcs.sent[in.stream]
 	if r == nil {
 		return false
 	}
-	delete(m.sentRPCs, in.stream)
+	delete(m.rpcs.sent, in.stream)
 	if in.op != transport.OpError {
 		if !r.local {
-			m.leaderKnown()
+			m.dialer.leaderless.end()
 		}
 		r.answer <- rpcResult{payload: in.payload}
 		return true
@@ -128,7 +140,7 @@ func (m *manager) rpcAnswered(in incoming, now time.Time) bool {
 	}
 	err := wireError(&e, r.name, r.resource, m.link.hello.Node)
 	if isLeaderless(err.Code) {
-		m.leaderUnknown(now)
+		m.dialer.leaderless.begin(now)
 	}
 	again := e.Retryable && (r.repeat || e.Code == api.CodeNoLeader || e.Code == api.CodeNotLeader)
 	if !again {
@@ -136,37 +148,37 @@ func (m *manager) rpcAnswered(in incoming, now time.Time) bool {
 		return true
 	}
 	r.reason, r.notBefore = err, now.Add(max(rpcRetry, err.RetryAfter))
-	m.waitingRPCs = append(m.waitingRPCs, r)
+	m.rpcs.waiting = append(m.rpcs.waiting, r)
 	return true
 }
 
-// rpcsLost repeats the RPCs that the lost link did not answer, or ends them if that could
+// linkLost repeats the RPCs that the lost link did not answer, or ends them if that could
 // do harm.
-func (m *manager) rpcsLost(err error) {
-	for stream, r := range m.sentRPCs {
-		delete(m.sentRPCs, stream)
+func (t *rpcTable) linkLost(err error) {
+	for stream, r := range t.sent {
+		delete(t.sent, stream)
 		if r.repeat {
-			m.waitingRPCs = append(m.waitingRPCs, r)
+			t.waiting = append(t.waiting, r)
 			continue
 		}
 		r.answer <- rpcResult{err: localError(api.CodeUnknownOutcome, r.name, r.resource, "", err)}
 	}
 }
 
-func (m *manager) endRPCs(err *Error) {
-	for _, r := range m.sentRPCs {
+func (t *rpcTable) end(err *Error) {
+	for _, r := range t.sent {
 		r.answer <- rpcResult{err: err.about(r.name, r.resource)}
 	}
-	for _, r := range m.waitingRPCs {
+	for _, r := range t.waiting {
 		r.answer <- rpcResult{err: err.about(r.name, r.resource)}
 	}
-	m.sentRPCs, m.waitingRPCs = map[uint32]*rpc{}, nil
+	t.sent, t.waiting = map[uint32]*rpc{}, nil
 }
 
-// nextRPC returns when a waiting RPC is due, or zero for never. An RPC that is already due
+// nextDue returns when a waiting RPC is due, or zero for never. An RPC that is already due
 // waits for a link or for room on it.
-func (m *manager) nextRPC(now time.Time) (next time.Time) {
-	for _, r := range m.waitingRPCs {
+func (t *rpcTable) nextDue(now time.Time) (next time.Time) {
+	for _, r := range t.waiting {
 		if now.Before(r.notBefore) {
 			next = earliest(next, r.notBefore)
 		}

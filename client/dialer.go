@@ -1,0 +1,142 @@
+package client
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// dialer dials one node at a time, and remembers what it has learned about the nodes. The manager
+// owns it, and decides what becomes of a new link.
+type dialer struct {
+	conn    *Conn
+	dialing bool
+	dialed  chan dialResult
+
+	addresses     addressBook
+	round         []string // addresses still to be dialled in this round
+	pause         *backoff.ExponentialBackOff
+	redirects     int
+	everConnected bool   // a node has accepted a connection
+	lastRefusal   *Error // of a dial since the last link was established
+
+	leader     string // address of the leader, if that is another node
+	probeAt    time.Time
+	probeAfter time.Duration
+	leaderless leaderless
+}
+
+type dialResult struct {
+	addr string
+	link *link
+	err  error
+}
+
+func newDialer(c *Conn, addrs []string) dialer {
+	return dialer{
+		conn: c, dialed: make(chan dialResult, 1),
+		addresses: newAddressBook(addrs, c.opts.stay), leaderless: newLeaderless(),
+		pause: &backoff.ExponentialBackOff{
+			InitialInterval: retryInitial, Multiplier: retryMultiplier,
+			RandomizationFactor: retryJitter, MaxInterval: retryMax,
+		},
+	}
+}
+
+func (d *dialer) dial(addr string) {
+	d.dialing = true
+	d.conn.goroutines.Go(func() {
+		l, err := dialLink(d.conn.ctx, addr, &d.conn.opts, d.conn.out.wake)
+		d.dialed <- dialResult{addr, l, err} // capacity 1 is enough, because only one dial runs at a time
+	})
+}
+
+// A node that does not lead forwards every operation to the leader, which costs time. So
+// the client dials the leader from time to time, and moves the link there when the leader
+// answers.
+const (
+	probeFirst = 5 * time.Second
+	probeMax   = 5 * time.Minute
+)
+
+// probe dials the leader if that is due. It returns when to call it again.
+func (d *dialer) probe(now time.Time) time.Time {
+	if d.leader == "" || d.addresses.stay || d.dialing {
+		return time.Time{}
+	}
+	if now.Before(d.probeAt) {
+		return d.probeAt
+	}
+	d.probeAfter = min(2*d.probeAfter, probeMax)
+	d.probeAt = now.Add(d.probeAfter)
+	d.dial(d.leader)
+	return d.probeAt
+}
+
+// setLeader records the address of the leader, if that is not the connected node.
+func (d *dialer) setLeader(l *link, g transport.GroupInfo, now time.Time) {
+	d.leader = ""
+	if l != nil && g.Leader != l.hello.Node {
+		d.leader = g.LeaderAddr
+	}
+	d.probeAfter = probeFirst
+	d.probeAt = now.Add(probeFirst)
+}
+
+// seek dials the next node beside the connected one that may have a leader, if that is due. It returns when to call
+// it again.
+func (d *dialer) seek(here string, now time.Time) time.Time {
+	if d.leaderless.since.IsZero() || d.dialing {
+		return time.Time{}
+	}
+	if now.Before(d.leaderless.at) {
+		return d.leaderless.at
+	}
+	if len(d.leaderless.round) == 0 {
+		d.leaderless.round = slices.DeleteFunc(d.addresses.round("", now), func(addr string) bool { return addr == here })
+	}
+	if len(d.leaderless.round) > 0 {
+		addr := d.leaderless.round[0]
+		d.leaderless.round = d.leaderless.round[1:]
+		d.dial(addr)
+	}
+	if len(d.leaderless.round) == 0 {
+		d.leaderless.at = now.Add(d.leaderless.pause.NextBackOff())
+	}
+	return d.leaderless.at
+}
+
+// refusedBy handles a connection that the node at addr refused. If no other address is
+// left, it ends Dial.
+func (d *dialer) refusedBy(addr string, err error, now time.Time) {
+	refusal := refusalOf(err)
+	if refusal == nil && !d.everConnected {
+		refusal = notFerry(err)
+	}
+	if refusal == nil {
+		return
+	}
+	d.conn.opts.logger.Error("connection refused", "addr", addr, "error", refusal)
+	d.addresses.refuse(addr, refusal, now)
+	if !d.everConnected && len(d.addresses.round("", now)) == 0 {
+		select {
+		case d.conn.refused <- refusal:
+		default: // it was reported
+		}
+	}
+}
+
+// dialFailure returns why there is no link after a failed dial. A node that has refused is not dialled
+// for a while, so the errors of a dead node would hide its refusal.
+func (d *dialer) dialFailure(err error) error {
+	if refusal := refusalOf(err); refusal != nil {
+		d.lastRefusal = refusal
+	} else if d.lastRefusal != nil {
+		return fmt.Errorf("%w; %w", d.lastRefusal, err)
+	}
+	return err
+}

@@ -1,0 +1,84 @@
+package client
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// All clients of a leader lose it at the same moment. If all of them reconnected at once,
+// busy clients would wait behind thousands of idle ones. So an idle connection rests: it
+// neither dials nor attaches its session for a random time, unless the program uses it in
+// the meantime.
+const (
+	restMin = 250 * time.Millisecond
+	restMax = 2250 * time.Millisecond
+	// restWaiting is for a connection with consumers: a message may come for them.
+	restWaiting = 750 * time.Millisecond
+)
+
+// restExtraMax limits the time that a node can add to a rest.
+const restExtraMax = api.MaxReconnectDelayMillis * time.Millisecond
+
+// setRestExtra takes the delay that a node with many clients asks for. The session must not expire
+// during it.
+func (m *manager) setRestExtra(delay time.Duration) {
+	m.restExtra = min(delay, restExtraMax, cmp.Or(m.opts.sessionExpiry/4, restExtraMax))
+}
+
+// rest starts the rest of an idle connection, unless it waits for its first session. It is
+// called when the session is detached or could not be attached, because nodes answer slowly
+// when many clients return at the same time.
+func (m *manager) rest(now time.Time) {
+	if !m.restUntil.IsZero() || m.session == nil || !m.session.used && m.needsSession() || m.busy() {
+		return
+	}
+	most := restMax
+	if len(m.consumers) > 0 {
+		most = restWaiting
+	}
+	m.restUntil = now.Add(restMin + rand.N(most-restMin) + m.restExtra)
+}
+
+// isResting reports whether the connection rests. If so, it sets the phase for the time
+// after the rest.
+func (m *manager) isResting(phase phase) bool {
+	if m.restUntil.IsZero() {
+		return false
+	}
+	m.phase, m.retryAt = phase, m.restUntil
+	return true
+}
+
+// endRest ends the rest if it is over or if there is something to do. It returns when the
+// rest ends, or zero if it has ended.
+func (m *manager) endRest(now time.Time) time.Time {
+	if !m.restUntil.IsZero() && (!now.Before(m.restUntil) || m.busy()) {
+		m.restUntil, m.retryAt = time.Time{}, now
+	}
+	return m.restUntil
+}
+
+// busy reports whether anything waits to be sent, answered or settled.
+func (m *manager) busy() bool {
+	if len(m.session.operations)+m.rpcs.len()+len(m.requests.pending) > 0 || !m.closeBy.IsZero() || m.out.busy() {
+		return true
+	}
+	for _, k := range m.consumers {
+		k.mu.Lock()
+		held := len(k.held)
+		k.mu.Unlock()
+		if held > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (o *outbox) busy() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.messages+len(o.settles.waiting)+len(o.settles.inFlight)+len(o.controls)+len(o.repeated)+len(o.credits) > 0
+}
