@@ -21,11 +21,10 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	in.request.needsRoom = m.Action == api.AmendEdit
 	return &command.Amend{
 		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
 		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
-	}, checkAmend(in.o, in.handle.dispatcher.group, &m)
+	}, checkAmend(in.o, in.replica.group, &m)
 }
 
 func checkAmend(o *Options, g Group, m *transport.Amend) error {

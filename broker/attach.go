@@ -2,7 +2,9 @@ package broker
 
 import (
 	"crypto/sha256"
+	"sync/atomic"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -10,15 +12,33 @@ import (
 
 // The operations that open, attach and end sessions.
 
+// handle is a session that is attached through a connection. An Attach with another epoch
+// creates a new handle with the same number.
+type handle struct {
+	dispatch.Handle
+	conn    *conn
+	replica *replica
+
+	revision atomic.Uint64 // of the rules at its first Attach
+	reviewed uint64        // the last revocation that it was checked for; used by watchRules
+
+	work      workload // messages that the client has handled
+	leases    sentLeases
+	lastToken uint64 // of the newest lease that was sent; the connection's sender owns it
+
+	chains chainSupport
+}
+
+func ownerOf(h *dispatch.Handle) *handle { return h.Owner.(*handle) }
+
 func decodeOpen(in *intake, payload []byte) (command.Command, error) {
 	var m transport.Open
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	if in.dispatcher = in.c.b.dispatchers[m.Group]; in.dispatcher == nil {
+	if in.replica = in.c.b.replicas[m.Group]; in.replica == nil {
 		return nil, noGroup(m.Group)
 	}
-	in.session = m.Session
 	secret := sha256.Sum256(m.Secret[:])
 	return &command.Open{Session: m.Session, Secret: secret, Principal: in.c.sessionPrincipal(), IdleExpiryMillis: m.IdleExpiryMs}, nil
 }
@@ -37,15 +57,15 @@ func decodeAttach(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	in.use(h)
-	h.drawConnection()
+	h.DrawConnection()
 	in.setTerms(true)
 	revision := in.c.rights.rules.Revision()
-	if !h.attached.Load() {
+	if !h.Attached() {
 		h.revision.Store(revision)
 	}
 	return &command.Attach{
-		Session: h.session, Connection: h.connection.Load(), Again: h.attached.Load(),
-		Secret: sha256.Sum256(m.Secret[:]), Epoch: h.epoch, Node: in.o.Node, Resume: m.Resume, Tokens: m.Tokens,
+		Session: h.Session, Connection: h.Connection(), Again: h.Attached(),
+		Secret: sha256.Sum256(m.Secret[:]), Epoch: h.Epoch, Node: in.o.Node, Resume: m.Resume, Tokens: m.Tokens,
 		Revision: revision, Principal: in.c.sessionPrincipal(),
 	}, nil
 }
@@ -61,8 +81,8 @@ func decodeEnd(in *intake, payload []byte) (command.Command, error) {
 
 // handleFor returns the handle for an Attach, and creates it if necessary.
 func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
-	d := in.c.b.dispatchers[m.Group]
-	if d == nil {
+	rep := in.c.b.replicas[m.Group]
+	if rep == nil {
 		return nil, noGroup(m.Group)
 	}
 	if len(m.Tokens) > api.MaxHeldTokens {
@@ -74,7 +94,7 @@ func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
 		}
 	}
 	old := in.handles[m.Handle]
-	if old != nil && old.dispatcher == d && old.session == m.Session && old.epoch == m.Epoch && !old.ended.Load() {
+	if old != nil && old.replica == rep && old.Session == m.Session && old.Epoch == m.Epoch && !old.Ended() {
 		return old, nil
 	}
 	switch {
@@ -85,40 +105,30 @@ func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
 		if len(in.handles) >= in.o.HandlesMax {
 			return nil, refuse(api.CodeLimit, "more than %d sessions on a connection", in.o.HandlesMax)
 		}
-	case !old.ended.Load() && (old.dispatcher != d || old.session != m.Session):
+	case !old.Ended() && (old.replica != rep || old.Session != m.Session):
 		return nil, refuse(api.CodeInvalid, "handle %d belongs to another session", m.Handle)
 	default: // the same session with another epoch, or one that has ended
-		in.release(old, false)
+		old.Remove()
 	}
-	h := &handle{conn: in.c, dispatcher: d, number: m.Handle, session: m.Session, epoch: m.Epoch}
+	h := &handle{conn: in.c, replica: rep}
+	h.Handle = dispatch.Handle{Receiver: &in.c.sender, Number: m.Handle, Session: m.Session, Epoch: m.Epoch, Owner: h}
 	in.handles[m.Handle] = h
-	d.sessions.add(h)
+	rep.dispatcher.AddHandle(&h.Handle)
 	return h, nil
 }
 
 func (in *intake) dropEnded() {
 	for number, h := range in.handles {
-		if h.ended.Load() {
-			in.release(h, false)
+		if h.Ended() {
+			h.Remove()
 			delete(in.handles, number)
 		}
 	}
 }
 
-// release removes a handle. If gone is set, the connection has ended, and the session is
-// detached.
-func (in *intake) release(h *handle, gone bool) {
-	h.dispatcher.sessions.remove(h)
-	if !gone || h.ended.Load() {
-		return
-	}
-	d := command.Detach{Session: h.session, Connection: h.connection.Load(), Epoch: h.epoch, Node: in.o.Node, Cause: command.DetachConnection}
-	h.dispatcher.submitOwn(ownCommand{kind: command.KindDetach, session: h.session, command: command.Append(nil, &d)})
-}
-
 // detach reports to the groups that the sessions of this connection are detached.
 func (in *intake) detach() {
 	for _, h := range in.handles {
-		in.release(h, true)
+		h.Detach()
 	}
 }

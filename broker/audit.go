@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -23,14 +25,14 @@ func (c *conn) audit(e AuditEvent) {
 }
 
 // auditResult audits the outcome of a client's operation, if it needs a line.
-func (o *op) auditResult(r *transport.Result) {
-	if o.event == nil {
-		if r.Code == api.CodeDenied && (o.kind == command.KindOpen || o.kind == command.KindAttach) {
-			o.conn.audit(AuditEvent{Op: "session " + o.kind.String(), Code: r.Code, Detail: "the session has another user or secret"})
+func (c *conn) auditResult(q *dispatch.Request, r *transport.Result) {
+	if q.Event == nil {
+		if r.Code == api.CodeDenied && (q.Kind == command.KindOpen || q.Kind == command.KindAttach) {
+			c.audit(AuditEvent{Op: "session " + q.Kind.String(), Code: r.Code, Detail: "the session has another user or secret"})
 		}
 		return
 	}
-	e, failed := *o.event, 0
+	e, failed := *q.Event, 0
 	e.Code = r.Code
 	for _, v := range r.Items {
 		if !v.Code.Accepted() {
@@ -40,7 +42,7 @@ func (o *op) auditResult(r *transport.Result) {
 	if failed > 0 {
 		e.Detail += fmt.Sprintf(", %d not changed", failed)
 	}
-	o.conn.audit(e)
+	c.audit(e)
 }
 
 // queryEvent describes a query, and reports whether it is audited even if it is allowed.
@@ -119,5 +121,5 @@ func outcomeOf(err error) api.Code {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled), errors.Is(err, api.CodeTimeout):
 		return api.CodeUnknownOutcome
 	}
-	return toClient(transport.AsError(err).Code)
+	return frames.ToClient(transport.AsError(err).Code)
 }

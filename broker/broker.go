@@ -5,12 +5,12 @@ import (
 	"log/slog"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker/internal/audit"
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -20,15 +20,17 @@ import (
 
 // Broker serves the clients of a node.
 type Broker struct {
-	o           Options
-	log         *slog.Logger
-	metrics     *metrics
-	start       time.Time
-	dispatchers map[uint32]*dispatcher // by group; never changes
+	o        Options
+	log      *slog.Logger
+	metrics  *metrics
+	start    time.Time
+	replicas replicas
+	dispatch *dispatch.Node
+	monitor  *monitor
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelFunc
-	loops  sync.WaitGroup // runners and collectors
+	loops  sync.WaitGroup // goroutines in the background
 	serves sync.WaitGroup // calls of Serve
 
 	rules    nodeRules
@@ -36,13 +38,6 @@ type Broker struct {
 	failures loginFailures
 	auditLog *audit.Log
 	slots    slots // of the encrypted connections
-
-	peersMu sync.Mutex
-	peers   map[string]*peer
-
-	diskLow  atomic.Bool // at the last check
-	heapFull atomic.Bool // at the last check
-	filesLow atomic.Bool // at the last check
 
 	connsMu    sync.Mutex
 	conns      map[*conn]struct{}
@@ -62,9 +57,8 @@ func New(o Options) (*Broker, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &Broker{
 		o: o, log: o.Logger, start: time.Now(),
-		dispatchers: map[uint32]*dispatcher{},
-		ctx:         ctx, cancel: cancel,
-		peers:     map[string]*peer{},
+		replicas: replicas{},
+		ctx:      ctx, cancel: cancel,
 		conns:     map[*conn]struct{}{},
 		sockets:   map[net.Conn]bool{},
 		connEnded: make(chan struct{}, 1),
@@ -74,22 +68,29 @@ func New(o Options) (*Broker, error) {
 	}
 	b.metrics = newMetrics(b)
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
+	b.dispatch = dispatch.NewNode(ctx, dispatch.Options{
+		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries,
+		Now: b.now, Send: o.Peers.Send, MayForward: mayForward,
+		EntryBytes: o.EntryBytes, EntriesInFlight: o.EntriesInFlight,
+		SubmitQueueBytes: o.SubmitQueueBytes, SessionQueueBytes: o.SessionQueueBytes, ForwardBytes: o.ForwardBytes,
+		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit,
+	})
+	b.monitor = &monitor{o: &b.o, log: b.log, now: b.now, replicas: b.replicas, diskFree: b.metrics.diskFree, diskMinimum: b.metrics.diskLow}
 	for _, g := range o.Groups {
-		d := newDispatcher(b, g)
-		b.dispatchers[d.id] = d
+		rep := &replica{id: g.ID(), group: g}
+		rep.dispatcher = b.dispatch.Open(g, dispatch.GroupOptions{
+			Alarms:       func() dispatch.Alarms { return b.monitor.alarms(rep) },
+			RouteChanged: b.rules.routeChanged,
+		})
+		b.replicas[rep.id] = rep
 	}
-	b.rules.home = b.dispatchers[o.Groups[0].ID()]
+	b.rules.home = b.replicas[o.Groups[0].ID()]
 	b.rules.refresh()
-	for _, d := range b.dispatchers {
-		b.loops.Go(d.run)
-		b.loops.Go(d.collect)
-	}
-	b.loops.Go(b.watchPressure)
-	b.loops.Go(b.watchDisk)
-	b.loops.Go(b.watchAlarms)
-	for _, d := range b.dispatchers {
-		info, self := d.group.Leader()
-		b.LeaderChanged(d.id, info, self)
+	b.loops.Go(func() { b.monitor.watchPressure(ctx) })
+	b.loops.Go(func() { b.monitor.watchDisk(ctx) })
+	b.loops.Go(func() { b.monitor.watchHealth(ctx) })
+	for _, rep := range b.replicas {
+		rep.setLeader(rep.group.Leader())
 	}
 	b.loops.Go(b.watchRules)
 	b.loops.Go(b.watchLeader)
@@ -108,16 +109,53 @@ func (b *Broker) QueueMetricsOf(prefix string) prometheus.Gatherer {
 	return newQueueMetrics(b, prefix, prefixQueuesMax)
 }
 
-// now returns a monotonic time in nanoseconds since the start of the broker.
-func (b *Broker) now() int64 { return int64(time.Since(b.start)) }
-
-// signal wakes the goroutine that receives from c, which must have capacity 1.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+// LeaderChanged reports the leader of a group as far as this node knows. self is true when
+// this node leads and has applied the first entry of its term. Call LeaderChanged in the
+// order of the changes, from one goroutine for each group, and not before New has returned.
+func (b *Broker) LeaderChanged(group uint32, info transport.GroupInfo, self bool) {
+	if rep := b.replicas[group]; rep != nil {
+		rep.setLeader(info, self)
 	}
 }
+
+// RaiseVersion proposes a new machine version for a group that this node leads. It does
+// nothing if this node no longer leads the group, and does not retry if the entry is lost.
+// Only the current leader knows whether every member supports the version.
+func (b *Broker) RaiseVersion(group uint32, v command.Version) {
+	if rep := b.replicas[group]; rep != nil {
+		rep.dispatcher.Propose(&command.SetVersion{Version: v})
+	}
+}
+
+// PeerUp reports that the link to a node is up. Calls of PeerUp, PeerDown and PeerFrame for
+// one node must not overlap.
+func (b *Broker) PeerUp(node string) { b.dispatch.PeerUp(node) }
+
+// PeerDown reports that the link to a node is lost. When it returns, the resulting commands
+// are queued, so those of a new link come after them.
+func (b *Broker) PeerDown(node string) { b.dispatch.PeerDown(node) }
+
+// PeerFrame handles a frame of another node. It keeps the payload.
+func (b *Broker) PeerFrame(node string, f transport.Frame) { b.dispatch.PeerFrame(node, f) }
+
+// Alarms returns the names of a group's alarms on this node: backlog, memory, disk, lag.
+func (b *Broker) Alarms(group uint32) []string {
+	if rep := b.replicas[group]; rep != nil {
+		return alarmNames(rep.dispatcher.Status().Alarms)
+	}
+	return nil
+}
+
+// Warnings lists the warnings of a group on this node by name: slow_disk, open_files.
+func (b *Broker) Warnings(group uint32) []string {
+	if rep := b.replicas[group]; rep != nil {
+		return b.monitor.warnings(rep)
+	}
+	return nil
+}
+
+// now returns a monotonic time in nanoseconds since the start of the broker.
+func (b *Broker) now() int64 { return int64(time.Since(b.start)) }
 
 // Serve serves a client's connection after its preface was read. It returns when the
 // connection is closed.
@@ -200,7 +238,7 @@ func (b *Broker) Drain(ctx context.Context) error {
 	b.connsMu.Unlock()
 	away := b.goAway()
 	for _, c := range conns {
-		c.askLeave(away)
+		c.sender.askLeave(away)
 	}
 	poll := time.NewTicker(drainPoll)
 	defer poll.Stop()
@@ -223,7 +261,7 @@ func (b *Broker) remaining() (left int, busy bool) {
 	b.connsMu.Lock()
 	defer b.connsMu.Unlock()
 	for c := range b.conns {
-		busy = busy || c.busy()
+		busy = busy || c.sender.busy()
 	}
 	return len(b.sockets), busy
 }
@@ -250,32 +288,11 @@ func (b *Broker) Close() error {
 		}
 	}
 	b.connsMu.Unlock()
+	b.dispatch.Close()
 	b.serves.Wait()
 	b.loops.Wait()
 	b.auditLog.Close()
-	b.peersMu.Lock()
-	peers := b.peers
-	b.peers = map[string]*peer{}
-	b.peersMu.Unlock()
-	for _, p := range peers {
-		p.cancel()
-		<-p.done
-	}
 	return nil
-}
-
-// groupInfos returns the leaders of all groups.
-func (b *Broker) groupInfos() []transport.GroupInfo {
-	infos := make([]transport.GroupInfo, 0, len(b.o.Groups))
-	for _, g := range b.o.Groups {
-		d := b.dispatchers[g.ID()]
-		d.mu.Lock()
-		info := d.info
-		d.mu.Unlock()
-		info.Group = g.ID()
-		infos = append(infos, info)
-	}
-	return infos
 }
 
 // Group is the part of a Raft group that the broker needs.
@@ -338,4 +355,12 @@ type Admin interface {
 	// Control changes the members or the leader of a group. It forwards the change to the
 	// node that must perform it.
 	Control(ctx context.Context, c transport.Control) (transport.QueryReply, error)
+}
+
+// signal wakes the goroutine that receives from c, which must have capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -20,25 +21,26 @@ const (
 // browser answers one browse. It reads the state in pieces of limited size, and loads the
 // records between the pieces, when it does not block the state.
 type browser struct {
-	dispatcher *dispatcher
-	info       record.Info // of the current message
-	q          transport.BrowseQuery
-	where      fsm.BrowseQuery
-	reply      transport.BrowseReply
-	bytes      int // size of the reply so far
-	loaded     int
-	index      uint64
+	o      *Options
+	group  Group
+	info   record.Info // of the current message
+	q      transport.BrowseQuery
+	where  fsm.BrowseQuery
+	reply  transport.BrowseReply
+	bytes  int // size of the reply so far
+	loaded int
+	index  uint64
 }
 
-func (d *dispatcher) readBrowse(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
-	b := browser{dispatcher: d}
+func readBrowse(ctx context.Context, o *Options, g Group, q *transport.Query) (transport.QueryReply, error) {
+	b := browser{o: o, group: g}
 	if err := b.q.Decode(q.Body); err != nil {
 		return transport.QueryReply{}, err
 	}
 	if len(b.q.IDs) > api.MaxItems {
 		return transport.QueryReply{}, transport.Errorf(api.CodeTooLarge, "%d IDs in one browse, at most %d", len(b.q.IDs), api.MaxItems)
 	}
-	now := d.group.Now().WallMillis
+	now := g.Now().WallMillis
 	b.where = fsm.BrowseQuery{
 		After: b.q.After, States: api.MessageStates(b.q.States),
 		Index: b.q.Index, Position: b.q.Position, Group: b.q.GroupKey, Tenant: b.q.Tenant,
@@ -67,7 +69,7 @@ func (b *browser) run(ctx context.Context) error {
 		var piece fsm.BrowsePage
 		var at command.Clock
 		var ok bool
-		b.dispatcher.group.View(func(s *fsm.View) {
+		b.group.View(func(s *fsm.View) {
 			piece, ok = s.Browse(b.q.Queue, b.where)
 			at, b.index = s.Clock(), s.Index()
 		})
@@ -113,7 +115,7 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 		x.Record = data
 	}
 	n := browsedBytes(&x)
-	if len(b.reply.Messages) > 0 && b.bytes+n > b.dispatcher.b.o.MessageMax {
+	if len(b.reply.Messages) > 0 && b.bytes+n > b.o.MessageMax {
 		return false
 	}
 	b.bytes += n
@@ -131,7 +133,7 @@ func (b *browser) load(m *fsm.BrowsedMessage) []byte {
 		err = b.info.Peek(data)
 	}
 	if err != nil {
-		b.dispatcher.b.unreadable("message browsed without its body", b.dispatcher.id, m.ID.Index, m.ID.Position, err)
+		frames.LogUnreadable(b.o.Refusals, "message browsed without its body", b.group.ID(), m.ID.Index, m.ID.Position, err)
 	}
 	b.loaded += browseLoad
 	if b.q.Bodies || b.q.HeaderKey != "" {
@@ -200,7 +202,7 @@ func browsedOf(m *fsm.BrowsedMessage, at command.Clock) transport.BrowsedMessage
 func browsedBytes(x *transport.BrowsedMessage) int {
 	n := browseHead + len(x.GroupKey) + len(x.Tenant) + len(x.Record)
 	if x.Death != nil {
-		n += deathBytes(x.Death)
+		n += frames.DeathBytes(x.Death)
 	}
-	return n + attemptsBytes(x.History)
+	return n + frames.AttemptsBytes(x.History)
 }

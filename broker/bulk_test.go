@@ -9,6 +9,12 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// The times that the dispatcher must keep.
+const (
+	onlyBulk = 250 * time.Millisecond // without small clients, before entries become larger
+	joinMax  = 5 * time.Millisecond   // that small commands wait for the entry in flight
+)
+
 // Entries are larger while all clients publish much, because no other client waits for them.
 func TestLargerEntriesWithoutSmallClients(t *testing.T) {
 	for _, tc := range []struct {
@@ -72,17 +78,4 @@ func TestSmallCommandsShareAnEntry(t *testing.T) {
 			t.Errorf("they are in the entries %d and %d", a.Index, b.Index)
 		}
 	})
-}
-
-// Many messages in one entry would exceed the work that it may do for timers and topics.
-func TestEntriesWithManyMessagesDoNotGrow(t *testing.T) {
-	for items, want := range map[uint32]int{100: 12, 1000: 4, 0: 4} { // 0: forwarded
-		q := newQueue(256 << 10)
-		for range 20 {
-			q.add(flowKey{}, op{items: items}, func(b []byte) []byte { return append(b, make([]byte, 64<<10)...) })
-		}
-		if got := len(q.takeUpTo(1 << 20).ops); got != want {
-			t.Errorf("%d commands of %d messages in an entry, want %d", got, items, want)
-		}
-	}
 }

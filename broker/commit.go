@@ -27,7 +27,6 @@ func decodeCommit(in *intake, payload []byte) (command.Command, error) {
 	for _, p := range m.Publishes {
 		x.Publishes = append(x.Publishes, command.CommitPublish(p))
 	}
-	in.request.needsRoom = in.handle.dispatcher.commitNeedsRoom(x)
 	return x, nil
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -16,13 +15,12 @@ import (
 // closeTimeout limits how long the last frames of a connection may take.
 const closeTimeout = time.Second
 
-// conn is a client's connection. The goroutine that called Serve reads frames and owns
-// handles. The sender goroutine writes the output that push adds.
+// conn is a client's connection. The goroutine that called Serve reads its frames, and
+// passes operations to the intake. The sender has a goroutine of its own.
 type conn struct {
-	b    *Broker
-	t    *transport.Conn
-	done <-chan struct{} // closed when the connection has ended
-	ctx  context.Context // ends with serve; for requests in flight
+	b   *Broker
+	t   *transport.Conn
+	ctx context.Context // ends with serve; for requests in flight
 
 	caller
 	rights   rights // used by the reader
@@ -35,19 +33,12 @@ type conn struct {
 	identity  clientIdentity
 	heartbeat time.Duration
 
-	intake  intake        // used by the reader
+	intake  intake // used by the reader
+	sender  sender
 	queries chan struct{} // has one element for each read in flight
 	reads   sync.WaitGroup
 
-	wake chan struct{} // capacity 1: there is work for the sender
-
 	mu        sync.Mutex
-	output    []*output                      // in the order of the entries
-	reattach  map[uint32]transport.GroupInfo // by handle; nil if empty
-	away      *transport.GoAway
-	requests  int           // operations without an answer in the outbox
-	cost      int           // bytes of those operations
-	room      chan struct{} // closed when there is room for more operations; nil if the reader does not wait
 	published meter
 }
 
@@ -58,10 +49,10 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	c := &conn{
-		b: b, t: t, done: t.Done(), ctx: ctx, caller: from,
+		b: b, t: t, ctx: ctx, caller: from,
 		queries: make(chan struct{}, b.o.QueriesMax),
-		wake:    make(chan struct{}, 1),
 	}
+	c.sender = sender{c: c, o: &b.o, wake: make(chan struct{}, 1)}
 	c.intake = intake{c: c, o: &b.o, handles: map[uint32]*handle{}, rate: newPublishRate(&b.o)}
 	defer func() { b.limits.disconnect(c.usage) }()
 	delay, release := b.reserveReconnectDelay(nc)
@@ -73,16 +64,14 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	b.connsMu.Lock()
 	b.conns[c] = struct{}{}
 	if b.draining { // Drain ran in the meantime
-		away := b.goAway()
-		c.away = &away
+		c.sender.askLeave(b.goAway())
 	}
 	b.connsMu.Unlock()
 	b.metrics.connections.Inc()
 	b.metrics.opened.Inc()
-	c.wakeSender()
 
-	var sender sync.WaitGroup
-	sender.Go(c.send)
+	var sending sync.WaitGroup
+	sending.Go(c.sender.run)
 	err := c.read()
 	b.connsMu.Lock()
 	delete(b.conns, c)
@@ -91,7 +80,7 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	c.intake.detach()
 	cancel()
 	b.end(t, err)
-	sender.Wait()
+	sending.Wait()
 	c.reads.Wait()
 }
 
@@ -142,7 +131,7 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
-		Groups:      c.b.groupInfos(), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
+		Groups:      c.b.replicas.leaders(o.Groups), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
 		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
@@ -246,7 +235,7 @@ func (c *conn) take(f transport.Frame) error {
 	switch o := operationOf(f.Op); {
 	case o == nil: // A newer client may use new frames. That is no reason to end the connection.
 		e := transport.Errorf(api.CodeUnsupported, "unknown op %d", uint16(f.Op))
-		return c.sendFrame(transport.Frame{Op: transport.OpError, Stream: f.Stream, Payload: e.AppendTo(nil)})
+		return c.sender.sendFrame(transport.Frame{Op: transport.OpError, Stream: f.Stream, Payload: e.AppendTo(nil)})
 	case o.decode != nil:
 		return c.intake.take(o, f)
 	default:
@@ -255,7 +244,7 @@ func (c *conn) take(f transport.Frame) error {
 }
 
 func servePing(c *conn, f transport.Frame) error {
-	return c.sendFrame(transport.Frame{Op: transport.OpPong, Stream: f.Stream})
+	return c.sender.sendFrame(transport.Frame{Op: transport.OpPong, Stream: f.Stream})
 }
 
 func servePong(*conn, transport.Frame) error { return nil }
@@ -280,101 +269,4 @@ func reuse(payload, before []byte) []byte {
 		return before
 	}
 	return payload
-}
-
-// admit counts an operation. It waits while the client has too many operations whose
-// answers it has not read. It returns false if the connection has ended.
-func (c *conn) admit(cost int) bool {
-	for {
-		c.mu.Lock()
-		if c.requests < c.b.o.RequestsMax && c.cost < c.b.o.RequestBytes {
-			c.requests++
-			c.cost += cost
-			c.mu.Unlock()
-			return true
-		}
-		if c.room == nil {
-			c.room = make(chan struct{})
-		}
-		room := c.room
-		c.mu.Unlock()
-		select {
-		case <-room:
-		case <-c.done:
-			return false
-		}
-	}
-}
-
-// sent subtracts answered operations.
-func (c *conn) sent(requests, cost int) {
-	c.mu.Lock()
-	c.requests -= requests
-	c.cost -= cost
-	if c.room != nil && c.requests < c.b.o.RequestsMax && c.cost < c.b.o.RequestBytes {
-		close(c.room)
-		c.room = nil
-	}
-	c.mu.Unlock()
-}
-
-// push queues the output of an entry for the sender.
-func (c *conn) push(item *output) {
-	c.mu.Lock()
-	c.output = append(c.output, item)
-	c.mu.Unlock()
-	c.wakeSender()
-}
-
-func (c *conn) wakeSender() { signal(c.wake) }
-
-// answer sends the result of an operation that was not submitted.
-func (c *conn) answer(o *op, r transport.Result) {
-	if o.kind == command.KindCredit { // it has no answer, and the client will repeat it
-		c.sent(1, int(o.cost))
-		return
-	}
-	c.b.metrics.refusedWith(&r)
-	o.auditResult(&r)
-	r.Stream = o.stream
-	o.terms.addTo(&r)
-	item := &output{results: []transport.PeerResult{{Result: r}}, requests: 1, cost: int(o.cost)}
-	c.push(item)
-}
-
-// askReattach asks the client to attach its session again because the leader has changed.
-func (c *conn) askReattach(handle uint32, info transport.GroupInfo) {
-	c.mu.Lock()
-	if c.reattach == nil {
-		c.reattach = map[uint32]transport.GroupInfo{}
-	}
-	c.reattach[handle] = info // limited by HandlesMax; only the newest value counts
-	c.mu.Unlock()
-	c.wakeSender()
-}
-
-// askLeave asks the client to connect to another node.
-func (c *conn) askLeave(away transport.GoAway) {
-	c.mu.Lock()
-	c.away = &away
-	c.mu.Unlock()
-	c.wakeSender()
-}
-
-func (c *conn) busy() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.requests > 0 || len(c.output) > 0 || c.t.Queued() > 0
-}
-
-// full reports whether the client is too slow for its output.
-func (c *conn) full() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return 2*c.t.Queued() >= c.b.o.OutboxBytes || c.requests >= c.b.o.RequestsMax || c.cost >= c.b.o.RequestBytes
-}
-
-// sendContext returns a context that limits how long the outbox of a client may stay full.
-func (c *conn) sendContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(c.b.ctx, c.b.o.SendTimeout)
 }

@@ -13,8 +13,8 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -73,8 +73,8 @@ func (c *conn) countPublished(now int64, n int) {
 }
 
 // connectionList answers the query "connections" for all nodes.
-func (b *Broker) connectionList(ctx context.Context, d *dispatcher, q *transport.Query) (transport.QueryReply, error) {
-	list, err := b.ownConnections(d, q)
+func (b *Broker) connectionList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+	list, err := b.ownConnections(rep, q)
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
@@ -107,7 +107,7 @@ func (b *Broker) connectionList(ctx context.Context, d *dispatcher, q *transport
 		list.Connections, list.More = list.Connections[:limit], true
 	}
 	sortFaults(list.Faults)
-	return d.addUnapplied(transport.QueryReply{Stale: true, Index: d.index(), Body: list.AppendTo(nil)}, nil)
+	return b.addUnapplied(rep, transport.QueryReply{Stale: true, Index: indexOf(rep.group), Body: list.AppendTo(nil)}, nil)
 }
 
 // askNode sends a request to another node and decodes the reply.
@@ -136,13 +136,8 @@ func sortFaults(list []transport.NodeFault) {
 	slices.SortFunc(list, func(a, b transport.NodeFault) int { return strings.Compare(a.Node, b.Node) })
 }
 
-func (d *dispatcher) index() (index uint64) {
-	d.group.View(func(s *fsm.View) { index = s.Index() })
-	return index
-}
-
 // ownConnections returns the connections of this node that belong on the page of a query.
-func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transport.ConnectionList, err error) {
+func (b *Broker) ownConnections(rep *replica, q *transport.Query) (list transport.ConnectionList, err error) {
 	after, number, ok := transport.SplitConnectionID(q.After)
 	if !ok && q.After != "" {
 		return list, transport.Errorf(api.CodeInvalid, "connection %q is no node, slash and number", q.After)
@@ -166,19 +161,19 @@ func (b *Broker) ownConnections(d *dispatcher, q *transport.Query) (list transpo
 		conns, list.More = conns[:limit], true
 	}
 	handles := map[*conn][]*handle{}
-	for _, h := range d.sessions.all() {
-		if h.attached.Load() { // a refused Attach may name the session of another user
+	for _, h := range rep.handles() {
+		if h.Attached() { // a refused Attach may name the session of another user
 			handles[h.conn] = append(handles[h.conn], h)
 		}
 	}
 	for _, c := range conns {
-		list.Connections = append(list.Connections, c.info(d, handles[c]))
+		list.Connections = append(list.Connections, c.info(rep, handles[c]))
 	}
 	return list, nil
 }
 
 // info describes a connection and what its sessions hold.
-func (c *conn) info(d *dispatcher, handles []*handle) transport.ConnectionInfo {
+func (c *conn) info(rep *replica, handles []*handle) transport.ConnectionInfo {
 	now := c.b.now()
 	i := transport.ConnectionInfo{
 		Node: c.b.o.Node, Number: c.identity.number, Name: c.identity.name, Client: c.identity.library,
@@ -188,9 +183,9 @@ func (c *conn) info(d *dispatcher, handles []*handle) transport.ConnectionInfo {
 	i.Published, i.PublishedPerKilosecond = c.published.total, c.published.perKilosecond(now)
 	c.mu.Unlock()
 	oldest := uint64(0)
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		for _, h := range handles {
-			for _, k := range s.Holders(h.session) {
+			for _, k := range s.Holders(h.Session) {
 				i.Consumers++
 				i.Held += uint64(k.Held)
 				if k.OldestToken != 0 && (oldest == 0 || k.OldestToken < oldest) {
@@ -199,7 +194,7 @@ func (c *conn) info(d *dispatcher, handles []*handle) transport.ConnectionInfo {
 			}
 		}
 	})
-	i.HeldSinceMs = d.leases.began(oldest, time.Now().UnixMilli())
+	i.HeldSinceMs = rep.leases.began(oldest, time.Now().UnixMilli())
 	for _, h := range handles {
 		h.work.addTo(&i.Work, now)
 	}
@@ -233,12 +228,11 @@ type clientsReply struct {
 }
 
 // ownClients describes clients of this node.
-func (d *dispatcher) ownClients(refs []clientRef) []attachedClient {
-	now, list := d.b.now(), make([]attachedClient, len(refs))
-	d.sessions.mu.Lock()
-	defer d.sessions.mu.Unlock()
+func (b *Broker) ownClients(rep *replica, refs []clientRef) []attachedClient {
+	now, list := b.now(), make([]attachedClient, len(refs))
 	for i, r := range refs {
-		if h := d.sessions.bound[r.Session]; h != nil {
+		if bound := rep.dispatcher.HandleOf(r.Session); bound != nil {
+			h := ownerOf(bound)
 			id := &h.conn.identity
 			list[i] = attachedClient{Connection: id.number, Name: id.name, Addr: h.conn.remote, Work: h.work.of(now, r.Queue)}
 		}
@@ -247,7 +241,7 @@ func (d *dispatcher) ownClients(refs []clientRef) []attachedClient {
 }
 
 // consumerList answers the query "consumers".
-func (b *Broker) consumerList(ctx context.Context, d *dispatcher, q *transport.Query) (transport.QueryReply, error) {
+func (b *Broker) consumerList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	after := uint64(0)
 	if q.After != "" {
@@ -259,12 +253,12 @@ func (b *Broker) consumerList(ctx context.Context, d *dispatcher, q *transport.Q
 	var infos []fsm.Holder
 	var list transport.ConsumerList
 	found := true
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		infos, list.More, found = s.Consumers(q.Name, after, page(q.Limit))
 		reply.Index = s.Index()
 	})
 	if !found {
-		return d.addUnapplied(reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name))
+		return b.addUnapplied(rep, reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name))
 	}
 	wall := time.Now().UnixMilli()
 	byNode := map[string][]int{}
@@ -273,7 +267,7 @@ func (b *Broker) consumerList(ctx context.Context, d *dispatcher, q *transport.Q
 		list.Consumers = append(list.Consumers, transport.ConsumerInfo{
 			ID: c.Serial, Queue: c.Queue, Session: c.Session, Consumer: c.Consumer, Node: c.Node,
 			CreditMessages: c.CreditMessages, Concurrency: c.Concurrency, NoAck: c.NoAck, Closing: c.Closing,
-			Held: uint32(c.Held), HeldBytes: c.HeldBytes, HeldSinceMs: d.leases.began(c.OldestToken, wall),
+			Held: uint32(c.Held), HeldBytes: c.HeldBytes, HeldSinceMs: rep.leases.began(c.OldestToken, wall),
 		})
 		if c.Node != "" {
 			byNode[c.Node] = append(byNode[c.Node], i)
@@ -289,7 +283,7 @@ func (b *Broker) consumerList(ctx context.Context, d *dispatcher, q *transport.Q
 			refs[i] = clientRef{infos[at].Session, infos[at].Incarnation}
 		}
 		asked.Go(func() {
-			clients, err := b.clientsAt(ctx, d, node, refs)
+			clients, err := b.clientsAt(ctx, rep, node, refs)
 			if err != nil {
 				mu.Lock()
 				list.Faults = append(list.Faults, nodeFault(node, err))
@@ -305,15 +299,15 @@ func (b *Broker) consumerList(ctx context.Context, d *dispatcher, q *transport.Q
 	asked.Wait()
 	sortFaults(list.Faults)
 	reply.Body = list.AppendTo(nil)
-	return d.addUnapplied(reply, nil)
+	return b.addUnapplied(rep, reply, nil)
 }
 
-func (b *Broker) clientsAt(ctx context.Context, d *dispatcher, node string, refs []clientRef) ([]attachedClient, error) {
+func (b *Broker) clientsAt(ctx context.Context, rep *replica, node string, refs []clientRef) ([]attachedClient, error) {
 	if node == b.o.Node {
-		return d.ownClients(refs), nil
+		return b.ownClients(rep, refs), nil
 	}
 	var reply clientsReply
-	err := b.askNode(ctx, node, requestClients, &clientsRequest{Group: d.id, Refs: refs}, &reply)
+	err := b.askNode(ctx, node, requestClients, &clientsRequest{Group: rep.id, Refs: refs}, &reply)
 	if err == nil && len(reply.Clients) != len(refs) {
 		err = transport.Errorf(api.CodeMalformed, "%d clients for %d sessions", len(reply.Clients), len(refs))
 	}
@@ -328,11 +322,11 @@ func (b *Broker) onClients(ctx context.Context, kind string, body []byte) ([]byt
 		if err := q.Decode(body); err != nil {
 			return nil, err
 		}
-		d, err := b.replica(q.Group)
+		rep, err := b.replicas.find(q.Group)
 		if err != nil {
 			return nil, err
 		}
-		list, err := b.ownConnections(d, &q)
+		list, err := b.ownConnections(rep, &q)
 		return list.AppendTo(nil), err
 	case requestCloseConnection:
 		var m transport.Control
@@ -345,14 +339,14 @@ func (b *Broker) onClients(ctx context.Context, kind string, body []byte) ([]byt
 	if err := transport.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	d, err := b.replica(q.Group)
+	rep, err := b.replicas.find(q.Group)
 	if err != nil {
 		return nil, err
 	}
 	if len(q.Refs) > pageMax {
 		return nil, transport.Errorf(api.CodeTooLarge, "%d sessions, at most %d", len(q.Refs), pageMax)
 	}
-	return transport.Marshal(&clientsReply{d.ownClients(q.Refs)}), nil
+	return transport.Marshal(&clientsReply{b.ownClients(rep, q.Refs)}), nil
 }
 
 // closeConnection ends the sessions of a connection and closes it. The sessions end first:
@@ -373,8 +367,8 @@ func (b *Broker) closeConnection(ctx context.Context, m *transport.Control) erro
 	if c == nil {
 		return transport.Errorf(api.CodeNotFound, "node %s has no connection %d", b.o.Node, which.Number)
 	}
-	for _, d := range b.dispatchers {
-		if err := d.endSessions(ctx, c); err != nil {
+	for _, rep := range b.replicas {
+		if err := endSessions(ctx, rep, c); err != nil {
 			return err
 		}
 	}
@@ -402,28 +396,24 @@ const endPoll = 5 * time.Millisecond
 
 // endSessions ends the sessions of a connection, and waits until the state machine has done
 // so.
-func (d *dispatcher) endSessions(ctx context.Context, c *conn) error {
-	d.mu.Lock()
-	leaderless := d.mode == modeNone
-	d.mu.Unlock()
-	if leaderless {
+func endSessions(ctx context.Context, rep *replica, c *conn) error {
+	if route, _ := rep.route(); route == dispatch.NoLeader {
 		return transport.Errorf(api.CodeNoLeader, "no leader is known")
 	}
-	handles := slices.DeleteFunc(d.sessions.all(), func(h *handle) bool { return h.conn != c })
+	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return h.conn != c })
 	for _, h := range handles {
-		end := command.End{Session: h.session, Connection: h.connection.Load(), Epoch: h.epoch}
-		d.submitOwn(ownCommand{kind: command.KindEnd, session: h.session, command: command.Append(nil, &end)})
+		h.End()
 	}
 	// The End of a refused Attach is fenced, so its session may never end.
-	handles = slices.DeleteFunc(handles, func(h *handle) bool { return !h.attached.Load() })
+	handles = slices.DeleteFunc(handles, func(h *handle) bool { return !h.Attached() })
 	poll := time.NewTicker(endPoll)
 	defer poll.Stop()
 	for {
 		ended := true
-		d.group.View(func(s *fsm.View) {
+		rep.group.View(func(s *fsm.View) {
 			for _, h := range handles {
-				x, exists := s.Session(h.session)
-				ended = ended && (!exists || x.Epoch != h.epoch)
+				x, exists := s.Session(h.Session)
+				ended = ended && (!exists || x.Epoch != h.Epoch)
 			}
 		})
 		if ended {

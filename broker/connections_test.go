@@ -266,10 +266,10 @@ func TestWorkloadIsBounded(t *testing.T) {
 	}
 }
 
-// TestLeaseClockForgetsOldTimesFirst: with ever more marks, times stay exact in proportion
+// TestLeaseStartsForgetOldTimesFirst: with ever more marks, times stay exact in proportion
 // to the age of a lease.
-func TestLeaseClockForgetsOldTimesFirst(t *testing.T) {
-	var c leaseClock
+func TestLeaseStartsForgetOldTimesFirst(t *testing.T) {
+	var c leaseStarts
 	const last = 100_000
 	for i := int64(1); i <= last; i++ {
 		c.add(leaseMark{uint64(10 * i), 500 * i})

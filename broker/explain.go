@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -27,21 +28,23 @@ const fullMax = 100
 
 // explain returns why a queue delivers no messages, or fewer than it could. It also works
 // without a leader, from this node's state, because the missing leader is a reason.
-func (b *Broker) explain(ctx context.Context, d *dispatcher, q *transport.Query) (transport.QueryReply, error) {
+func (b *Broker) explain(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	if q.Stale {
-		return d.addUnapplied(d.explainLocally(q))
+		reply, err := b.explainLocally(rep, q)
+		return b.addUnapplied(rep, reply, err)
 	}
-	mode, leader := d.route()
-	switch mode {
-	case modeLead:
-		reply, err := d.explainAsLeader(ctx, q)
+	route, leader := rep.route()
+	switch route {
+	case dispatch.Leads:
+		reply, err := b.explainAsLeader(ctx, rep, q)
 		if !errors.Is(err, api.CodeNotLeader) {
 			return reply, err
 		}
-	case modeForward:
-		return b.explainAtLeader(ctx, d, leader, q)
+	case dispatch.Forwards:
+		return b.explainAtLeader(ctx, rep, leader, q)
 	}
-	return d.addUnapplied(d.explainLocally(q, b.noLeaderReason(leader)))
+	reply, err := b.explainLocally(rep, q, b.noLeaderReason(leader))
+	return b.addUnapplied(rep, reply, err)
 }
 
 func (b *Broker) noLeaderReason(known string) transport.ExplainReason {
@@ -54,24 +57,24 @@ func (b *Broker) noLeaderReason(known string) transport.ExplainReason {
 
 // explainAsLeader explains a queue on the leader. The error is CodeNotLeader if this node
 // is no longer the leader.
-func (d *dispatcher) explainAsLeader(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
+func (b *Broker) explainAsLeader(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainVerify)
 	defer cancel()
-	switch err := d.group.Verify(ctx); {
+	switch err := rep.group.Verify(ctx); {
 	case errors.Is(err, api.CodeNotLeader):
 		return transport.QueryReply{}, err
 	case err != nil:
-		return d.explainLocally(q, transport.ExplainReason{
-			Kind: api.ExplainNoQuorum, Name: d.b.o.Node,
-			Text: "the leader " + d.b.o.Node + " reaches no majority: " + err.Error(),
+		return b.explainLocally(rep, q, transport.ExplainReason{
+			Kind: api.ExplainNoQuorum, Name: b.o.Node,
+			Text: "the leader " + b.o.Node + " reaches no majority: " + err.Error(),
 		})
 	}
-	reply, err := d.explainLocally(q)
+	reply, err := b.explainLocally(rep, q)
 	reply.Stale = false
 	if err != nil {
 		return reply, err
 	}
-	if others := d.slowElsewhere(ctx, q); len(others) > 0 {
+	if others := b.slowElsewhere(ctx, q); len(others) > 0 {
 		var x transport.ExplainReply
 		if err := x.Decode(reply.Body); err != nil {
 			return reply, err
@@ -84,17 +87,17 @@ func (d *dispatcher) explainAsLeader(ctx context.Context, q *transport.Query) (t
 
 // slowElsewhere asks the other nodes for slow clients. It ignores nodes that do not answer
 // in time: if a node is down, its consumers are detached.
-func (d *dispatcher) slowElsewhere(ctx context.Context, q *transport.Query) (full []transport.ExplainReason) {
+func (b *Broker) slowElsewhere(ctx context.Context, q *transport.Query) (full []transport.ExplainReason) {
 	ctx, cancel := context.WithTimeout(ctx, explainPeers)
 	defer cancel()
 	there := *q
 	there.Stale = true
 	ask := there.AppendTo(nil)
-	peers := d.b.allPeers()
+	peers := b.dispatch.Peers()
 	answers := make([][]transport.ExplainReason, len(peers))
 	var asked sync.WaitGroup
-	for i, p := range peers {
-		asked.Go(func() { answers[i] = d.b.slowAt(ctx, p.name, ask) })
+	for i, node := range peers {
+		asked.Go(func() { answers[i] = b.slowAt(ctx, node, ask) })
 	}
 	asked.Wait()
 	full = slices.Concat(answers...)
@@ -124,11 +127,11 @@ func (b *Broker) slowAt(ctx context.Context, node string, ask []byte) (full []tr
 	return full
 }
 
-func (b *Broker) explainAtLeader(ctx context.Context, d *dispatcher, leader string, q *transport.Query) (transport.QueryReply, error) {
+func (b *Broker) explainAtLeader(ctx context.Context, rep *replica, leader string, q *transport.Query) (transport.QueryReply, error) {
 	var reply transport.QueryReply
 	body, err := b.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
 	if err != nil && transport.AsError(err).Code.Retryable() {
-		return d.explainLocally(q, transport.ExplainReason{
+		return b.explainLocally(rep, q, transport.ExplainReason{
 			Kind: api.ExplainNoLeader, Text: "the leader " + leader + " does not answer: " + err.Error(), Name: leader,
 		})
 	}
@@ -140,38 +143,31 @@ func (b *Broker) explainAtLeader(ctx context.Context, d *dispatcher, leader stri
 
 // explainLocally explains a queue from this node's state. The reasons in first are already
 // known, and are the most important ones.
-func (d *dispatcher) explainLocally(q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
+func (b *Broker) explainLocally(rep *replica, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	x := transport.ExplainReply{Queue: q.Name, Reasons: first}
 	var ok bool
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		var reasons []transport.ExplainReason
-		reasons, ok = reasonsOf(s, q.Name, d.b.o.MessageMax)
+		reasons, ok = reasonsOf(s, q.Name, b.o.MessageMax)
 		x.Reasons = append(x.Reasons, reasons...)
 		reply.Index = s.Index()
 	})
 	if !ok {
 		return reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name)
 	}
-	x.Reasons = append(x.Reasons, d.slowConnections(q.Name)...)
-	x.Reasons = append(x.Reasons, d.alarmReasons()...)
+	x.Reasons = append(x.Reasons, slowConnections(rep, b.o.Node, q.Name)...)
+	x.Reasons = append(x.Reasons, alarmReasons(rep.dispatcher.Status(), b.o.Node)...)
 	reply.Body = x.AppendTo(nil)
 	return reply, nil
 }
 
 // alarmReasons returns the alarms that make this node refuse messages. Only the alarms of
 // the leader do.
-func (d *dispatcher) alarmReasons() (reasons []transport.ExplainReason) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.mode != modeLead {
-		return nil
-	}
-	for a := range alarms {
-		if d.hasAlarm(a) {
-			reasons = append(reasons, transport.ExplainReason{
-				Kind: alarmKinds[a].name, Text: "publishes are refused: " + alarmKinds[a].text, Name: d.b.o.Node,
-			})
+func alarmReasons(s dispatch.Status, node string) (reasons []transport.ExplainReason) {
+	for _, k := range dispatch.AlarmKinds {
+		if s.Route == dispatch.Leads && s.Alarms&k.Alarm != 0 {
+			reasons = append(reasons, transport.ExplainReason{Kind: k.Name, Text: "publishes are refused: " + k.Text, Name: node})
 		}
 	}
 	return reasons
@@ -179,10 +175,10 @@ func (d *dispatcher) alarmReasons() (reasons []transport.ExplainReason) {
 
 // slowConnections returns the number of the queue's consumers that are connected to this
 // node and do not read their deliveries.
-func (d *dispatcher) slowConnections(queue string) []transport.ExplainReason {
+func slowConnections(rep *replica, node, queue string) []transport.ExplainReason {
 	var full []*handle
-	for _, h := range d.sessions.all() {
-		if len(full) < fullMax && h.conn.full() {
+	for _, h := range rep.handles() {
+		if len(full) < fullMax && h.conn.sender.full() {
 			full = append(full, h)
 		}
 	}
@@ -190,10 +186,10 @@ func (d *dispatcher) slowConnections(queue string) []transport.ExplainReason {
 		return nil
 	}
 	consumers := uint64(0)
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		info, ok := s.Queue(queue)
 		for _, h := range full {
-			x, _ := s.Session(h.session)
+			x, _ := s.Session(h.Session)
 			for i := range x.Consumers {
 				if ok && x.Consumers[i].Incarnation == info.Incarnation {
 					consumers++
@@ -205,8 +201,8 @@ func (d *dispatcher) slowConnections(queue string) []transport.ExplainReason {
 		return nil
 	}
 	return []transport.ExplainReason{{
-		Kind: api.ExplainWindow, Count: consumers, Name: d.b.o.Node,
-		Text: api.Count(consumers, "consumer") + " at node " + d.b.o.Node + " too slow: the client does not read its messages",
+		Kind: api.ExplainWindow, Count: consumers, Name: node,
+		Text: api.Count(consumers, "consumer") + " at node " + node + " too slow: the client does not read its messages",
 	}}
 }
 

@@ -224,10 +224,10 @@ func TestExplainFullConnection(t *testing.T) {
 	near, far := attached(t, p.a, 1), attached(t, p.b, 2)
 	near.create("q")
 	far.consume("q", 1)
-	for _, h := range p.b.dispatchers[0].sessions.all() {
-		h.conn.mu.Lock()
-		h.conn.requests += h.conn.b.o.RequestsMax
-		h.conn.mu.Unlock()
+	for _, h := range p.b.replicas[0].handles() {
+		h.conn.sender.mu.Lock()
+		h.conn.sender.requests += h.conn.b.o.RequestsMax
+		h.conn.sender.mu.Unlock()
 	}
 	for _, b := range []*Broker{p.a, p.b} {
 		other := connectTo(t, b)

@@ -135,10 +135,7 @@ func TestSessionQueueBound(t *testing.T) {
 			}
 		}()
 		synctest.Wait()
-		d := b.dispatchers[0]
-		d.mu.Lock()
-		waiting := d.queue.waiting(flowKey{session: api.SessionID{1}})
-		d.mu.Unlock()
+		waiting := statusOf(b).QueuedBytes // no other session has any
 		if waiting < bound || waiting > bound+11<<10 {
 			t.Errorf("a session has %d bytes in the queue, bound %d", waiting, bound)
 		}

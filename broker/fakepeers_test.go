@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -142,3 +144,30 @@ func (a *fakeAdmin) Control(_ context.Context, c transport.Control) (transport.Q
 	a.controls = append(a.controls, c)
 	return transport.QueryReply{}, a.err
 }
+
+// record keeps the frames that are sent from now on.
+func (p *fakePeers) record() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.keep, p.sent = true, nil
+}
+
+// recorded decodes the recorded frames with an op.
+func recorded[T any, P interface {
+	*T
+	Decode([]byte) error
+}](p *fakePeers, op transport.Op) (all []T) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, f := range p.sent {
+		if f.Op == op {
+			var m T
+			require.NoError(p.t, P(&m).Decode(f.Payload))
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// generationShift is the position of the generation in the number of a forwarded command.
+const generationShift = 40

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -101,21 +102,7 @@ func TestOneFrameForEachEntry(t *testing.T) {
 	}
 }
 
-func queuedOps(b *Broker, g Group) int {
-	d := b.dispatchers[g.ID()]
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	n := 0
-	for _, b := range d.queue.first {
-		n += len(b.ops)
-	}
-	for _, f := range d.queue.turns {
-		for _, b := range f.batches {
-			n += len(b.ops)
-		}
-	}
-	return n
-}
+func queuedOps(b *Broker, g Group) int { return b.replicas[g.ID()].dispatcher.Status().Queued }
 
 func TestCodesAgree(t *testing.T) {
 	codes := map[api.Code]api.Code{
@@ -154,3 +141,5 @@ func TestCodesAgree(t *testing.T) {
 		}
 	}
 }
+
+func statusOf(b *Broker) dispatch.Status { return b.replicas[0].dispatcher.Status() }

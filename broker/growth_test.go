@@ -2,14 +2,11 @@ package broker
 
 import (
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
-	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -224,84 +221,4 @@ func TestWeightUnderAlarm(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestCommandNeedsRoom: a forwarded command needs room if its messages weigh more than
-// those that it acks.
-func TestCommandNeedsRoom(t *testing.T) {
-	record := publishOf(transport.OpHeader{}, "q", strings.Repeat("x", 10)).Records
-	one := []command.CommitPublish{{Queue: "q", Count: 1, Records: record}}
-	large := []command.CommitPublish{{Queue: "q", Count: 1, Records: publishOf(transport.OpHeader{}, "q", strings.Repeat("x", 300)).Records}}
-	settles := func(actions ...api.Action) (all []api.SettleItem) {
-		for i, a := range actions {
-			all = append(all, api.SettleItem{Place: uint64(i + 1), Token: 1, Action: a})
-		}
-		return all
-	}
-	settle := settles(api.ActionAck)
-	for _, tc := range []struct {
-		command command.Command
-		want    bool
-	}{
-		{&command.Publish{Queue: "q", Count: 1, Records: record}, true},
-		{&command.Request{Queue: "q", Records: record}, true},
-		{&command.Reply{Records: record}, false},
-		{&command.Settle{Items: settle}, false},
-		{&command.Commit{Publishes: one}, true},
-		{&command.Commit{Settles: settle, Publishes: one}, false},
-		{&command.Commit{Settles: settle, Publishes: large}, true},
-		{&command.Commit{Settles: settles(api.ActionAck, api.ActionAck), Publishes: large}, false},
-		{&command.Commit{Settles: settle}, false},
-		{&command.Commit{Settles: settles(api.ActionExtend), Publishes: one}, true},
-		{&command.Commit{Settles: settles(api.ActionNack), Publishes: one}, true},
-		{&command.Commit{Settles: settles(api.ActionReject), Publishes: one}, true},
-		{&command.Commit{Settles: settles(api.ActionExtend, api.ActionAck), Publishes: one}, false},
-		{&command.Commit{Settles: settles(api.ActionExtend, api.ActionAck), Publishes: append(one, one...)}, true},
-		{&command.Commit{Settles: settles(api.ActionExtend, api.ActionNack)}, false},
-	} {
-		if _, got := commandNeedsRoom(tc.command.Kind(), command.Append(nil, tc.command)); got != tc.want {
-			t.Errorf("%#v: %v, want %v", tc.command, got, tc.want)
-		}
-	}
-	if _, may := commandNeedsRoom(command.KindCommit, []byte{0xc4, 1, byte(command.KindCommit)}); !may {
-		t.Error("a commit that cannot be read is let through")
-	}
-}
-
-// looks counts how often the broker reads the state of a group.
-type looks struct {
-	*fakeGroup
-	n atomic.Int32
-}
-
-func (g *looks) View(f func(*fsm.View)) {
-	g.n.Add(1)
-	g.fakeGroup.View(f)
-}
-
-// TestForwardedCommitsReadTheStateOnce: if another node forwards several commits together,
-// the link's reader waits for the state only once.
-func TestForwardedCommitsReadTheStateOnce(t *testing.T) {
-	g := &looks{fakeGroup: newLeading(t, "a")}
-	b := startBroker(t, "a", g, nil)
-	large := []command.CommitPublish{{Queue: "q", Count: 1, Records: publishOf(transport.OpHeader{}, "q", strings.Repeat("x", 300)).Records}}
-	commit := &command.Commit{Settles: []api.SettleItem{{Place: 1, Token: 1, Action: api.ActionAck}}, Publishes: large}
-	var s transport.PeerSubmit
-	for range 5 {
-		s.Commands = command.Append(s.Commands, commit)
-	}
-	s.Commands = command.Append(s.Commands, &command.Publish{Queue: "q", Count: 1, Records: large[0].Records})
-	s.Count = 6
-	if all := b.dispatchers[0].submitNeedsRoom(&s); all != nil {
-		t.Errorf("without an alarm: %v", all)
-	}
-	if err := b.Close(); err != nil { // its goroutines also read the state
-		t.Fatal(err)
-	}
-	b.diskLow.Store(true)
-	before := g.n.Load()
-	all, want := b.dispatchers[0].submitNeedsRoom(&s), []bool{false, false, false, false, false, true} // the leases do not exist
-	if !slices.Equal(all, want) || g.n.Load() != before+1 {
-		t.Errorf("%v, after %d looks", all, g.n.Load()-before)
-	}
 }

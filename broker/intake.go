@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -18,16 +20,14 @@ type intake struct {
 	c *conn
 	o *Options
 
-	handles   map[uint32]*handle
-	rate      *publishRate
-	settles   []api.SettleItem // reused for decoding
-	bulkUntil int64            // broker time until which the client counts as publishing much
+	handles map[uint32]*handle
+	rate    *publishRate
+	settles []api.SettleItem // reused for decoding
 
 	// The current operation. Its decoder completes these fields.
-	request    op
-	handle     *handle // nil for Open
-	dispatcher *dispatcher
-	session    api.SessionID
+	request dispatch.Request
+	handle  *handle // not set for an Open
+	replica *replica
 }
 
 // refusedError is the answer to an operation that must not reach the log.
@@ -36,26 +36,26 @@ type refusedError struct{ transport.Result }
 func (e *refusedError) Error() string { return e.Detail }
 
 func refuse(code api.Code, format string, args ...any) error {
-	return &refusedError{refusal(code, fmt.Sprintf(format, args...))}
+	return &refusedError{frames.Refusal(code, fmt.Sprintf(format, args...))}
 }
 
 // take decodes an operation, and submits or refuses it. An error ends the connection.
 func (in *intake) take(o *operation, f transport.Frame) error {
 	cost := len(f.Payload) + transport.HeaderSize
-	in.request = op{conn: in.c, kind: o.kind, stream: f.Stream, cost: int32(cost), since: in.c.b.now()}
-	if !in.c.admit(cost) {
+	in.request = dispatch.Request{Receiver: &in.c.sender, Kind: o.kind, Stream: f.Stream, Cost: int32(cost), Since: in.c.b.now()}
+	if !in.c.sender.admit(cost) {
 		return nil // the connection has ended
 	}
 	x, err := o.decode(in, f.Payload)
 	if refused, ok := errors.AsType[*refusedError](err); ok {
-		in.c.answer(&in.request, refused.Result)
+		in.c.sender.refuse(&in.request, refused.Result)
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	if r, taken := in.submit(o, x); !taken {
-		in.c.answer(&in.request, r)
+		in.c.sender.refuse(&in.request, r)
 	}
 	return nil
 }
@@ -68,9 +68,9 @@ func (in *intake) header(m *transport.OpHeader, items int) (command.OpHeader, er
 		return command.OpHeader{}, refuse(api.CodeInvalid, "handle %d is not attached", m.Handle)
 	}
 	in.use(h)
-	in.request.items = uint32(items)
+	in.request.Items = uint32(items)
 	return command.OpHeader{
-		Session: h.session, Connection: h.connection.Load(), Epoch: h.epoch,
+		Session: h.Session, Connection: h.Connection(), Epoch: h.Epoch,
 		Number: m.Number, AnsweredThrough: m.AnsweredThrough,
 		Ordered: m.Ordered, Predecessor: m.Predecessor,
 	}, nil
@@ -78,7 +78,7 @@ func (in *intake) header(m *transport.OpHeader, items int) (command.OpHeader, er
 
 // use sets the handle of the current operation.
 func (in *intake) use(h *handle) {
-	in.handle, in.request.handle, in.dispatcher, in.session = h, h, h.dispatcher, h.session
+	in.handle, in.request.Handle, in.replica = h, &h.Handle, h.replica
 }
 
 // submit passes a command to the dispatcher of its group. If the user lacks a right or exceeds
@@ -86,28 +86,28 @@ func (in *intake) use(h *handle) {
 func (in *intake) submit(o *operation, x command.Command) (transport.Result, bool) {
 	if why := in.c.rights.checkCommand(o, x); why != "" {
 		e := in.c.deny(o.describe(x), why)
-		return refusal(e.Code, e.Message), false
+		return frames.Refusal(e.Code, e.Message), false
 	}
 	if r, ok := in.count(x); !ok {
 		return r, false
 	}
 	if o.audit == always {
-		in.request.event = new(o.describe(x))
+		in.request.Event = new(o.describe(x))
 	}
-	return in.dispatcher.submit(in.request, in.session, x)
+	return in.replica.dispatcher.Submit(&in.request, x)
 }
 
 // count counts the messages that an allowed command publishes and settles, or returns a refusal if
 // they exceed a publish rate. Call it before the answer can be sent.
 func (in *intake) count(x command.Command) (transport.Result, bool) {
-	now, m := in.request.since, in.c.b.metrics
+	now, m := in.request.Since, in.c.b.metrics
 	var settles []api.SettleItem
 	published := 0
 	switch x := x.(type) {
 	case *command.Publish, *command.Request:
-		published = int(in.request.items)
+		published = int(in.request.Items)
 	case *command.Commit:
-		published, settles = int(in.request.items), x.Settles
+		published, settles = int(in.request.Items), x.Settles
 	case *command.Settle:
 		settles = x.Items
 	case *command.Reply:

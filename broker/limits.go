@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -152,7 +153,7 @@ func (p *publishRate) take(n int, now time.Time) (transport.Result, bool) {
 	first := p.bucket.ReserveN(now, min(n, burst))
 	if wait := first.DelayFrom(now); wait > 0 {
 		first.CancelAt(now)
-		r := refusal(api.CodeBusy, fmt.Sprintf("%s publishes more than %g messages a second", p.of, float64(p.bucket.Limit())))
+		r := frames.Refusal(api.CodeBusy, fmt.Sprintf("%s publishes more than %g messages a second", p.of, float64(p.bucket.Limit())))
 		r.Cause = api.CauseRate
 		r.RetryAfterMs = uint32(max(1, (wait+time.Millisecond-1)/time.Millisecond))
 		return r, false

@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -62,11 +63,11 @@ func (h *timeHistogram) Collect(ch chan<- prometheus.Metric) {
 
 // sending counts the waiting times of deliveries and starts their handling times. The
 // connection's sender calls it before the client can settle any of them.
-func (m *metrics) sending(all []delivery, now, wallMillis int64) {
+func (m *metrics) sending(all []dispatch.Delivery, now, wallMillis int64) {
 	for i := 0; i < len(all); {
-		h, enqueued := all[i].handle, all[i].Delivery.EnqueuedMs
+		h, enqueued := ownerOf(all[i].Handle), all[i].Delivery.EnqueuedMs
 		run, firstAttempts := leaseRun{sent: now}, 0
-		for ; i < len(all) && all[i].handle == h && all[i].Delivery.EnqueuedMs == enqueued; i++ {
+		for ; i < len(all) && all[i].Handle == &h.Handle && all[i].Delivery.EnqueuedMs == enqueued; i++ {
 			d := &all[i].Delivery
 			if d.Token != 0 {
 				if d.Token <= h.lastToken { // sent again after an Attach
@@ -82,7 +83,7 @@ func (m *metrics) sending(all []delivery, now, wallMillis int64) {
 				firstAttempts++
 			}
 		}
-		if !h.replaced.Load() {
+		if !h.Replaced() {
 			m.waiting.observe(time.Duration(wallMillis-enqueued)*time.Millisecond, firstAttempts)
 			h.leases.add(run)
 		}

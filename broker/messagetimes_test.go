@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -13,9 +14,15 @@ func timeMetrics() *metrics {
 	return &metrics{waiting: new(timeHistogram), handling: new(timeHistogram)}
 }
 
+func newTestHandle() *handle {
+	h := new(handle)
+	h.Owner = h
+	return h
+}
+
 func TestWaitingAndHandlingTimes(t *testing.T) {
-	m, h := timeMetrics(), new(handle)
-	var all []delivery
+	m, h := timeMetrics(), newTestHandle()
+	var all []dispatch.Delivery
 	for _, d := range []transport.Delivery{
 		{Token: 1, Attempt: 1, EnqueuedMs: 9000},
 		{Token: 3, Attempt: 1, EnqueuedMs: 9000},
@@ -24,7 +31,7 @@ func TestWaitingAndHandlingTimes(t *testing.T) {
 		{Token: 6, Attempt: 1, EnqueuedMs: 11_000}, // the leader's clock is ahead
 		{Attempt: 1, EnqueuedMs: 5000},             // without acks
 	} {
-		x := delivery{handle: h}
+		x := dispatch.Delivery{Handle: &h.Handle}
 		x.Delivery = d
 		all = append(all, x)
 	}
@@ -58,13 +65,13 @@ func TestSentLeasesAreBounded(t *testing.T) {
 
 // One iteration sends and settles 100 messages.
 func BenchmarkMessageTimes(b *testing.B) {
-	m, h, token := timeMetrics(), new(handle), uint64(0)
-	all, items := make([]delivery, 100), make([]api.SettleItem, 100)
+	m, h, token := timeMetrics(), newTestHandle(), uint64(0)
+	all, items := make([]dispatch.Delivery, 100), make([]api.SettleItem, 100)
 	b.ReportAllocs()
 	for b.Loop() {
 		for i := range all {
 			token++
-			all[i].handle, all[i].Delivery.Token, all[i].Delivery.Attempt = h, token, 1
+			all[i].Handle, all[i].Delivery.Token, all[i].Delivery.Attempt = &h.Handle, token, 1
 			items[i].Token, items[i].Action = token, api.ActionAck
 		}
 		m.sending(all, int64(token), 5)

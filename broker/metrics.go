@@ -6,6 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -30,9 +31,7 @@ type metrics struct {
 	answers     *prometheus.CounterVec                   // by code
 	refusals    *prometheus.CounterVec
 	busy        *prometheus.CounterVec // by cause
-	entryBytes  prometheus.Histogram
-	entryOps    prometheus.Histogram
-	commit      prometheus.Histogram
+	entries     dispatch.Metrics
 	answerTime  prometheus.Histogram
 	waiting     *timeHistogram
 	handling    *timeHistogram
@@ -108,9 +107,9 @@ func newMetrics(b *Broker) *metrics {
 		m.failedLogins.WithLabelValues(string(door))
 	}
 	m.auditLost = counter("audit_lines_lost_total", "Lines of the audit log that could not be written.")
-	m.entryBytes = histogram("entry_bytes", "Size of proposed entries.", prometheus.ExponentialBuckets(256, 4, 7))
-	m.entryOps = histogram("entry_operations", "Operations in proposed entries.", prometheus.ExponentialBuckets(1, 4, 7))
-	m.commit = histogram("commit_seconds", "From the proposal of an entry until it was applied here.", prometheus.ExponentialBuckets(0.000_25, 2, 16))
+	m.entries.EntryBytes = histogram("entry_bytes", "Size of proposed entries.", prometheus.ExponentialBuckets(256, 4, 7))
+	m.entries.EntryCommands = histogram("entry_operations", "Operations in proposed entries.", prometheus.ExponentialBuckets(1, 4, 7))
+	m.entries.Commit = histogram("commit_seconds", "From the proposal of an entry until it was applied here.", prometheus.ExponentialBuckets(0.000_25, 2, 16))
 	m.answerTime = histogram("operation_seconds", "From the arrival of an operation until its result.", prometheus.ExponentialBuckets(0.000_25, 2, 16))
 	m.waiting = newTimeHistogram("message_wait_seconds", "From the publish of a message until its first delivery to a consumer of this node.")
 	m.handling = newTimeHistogram("message_handling_seconds", "From a delivery to a consumer of this node until its ack, reply or failure arrived.")
@@ -124,6 +123,7 @@ func newMetrics(b *Broker) *metrics {
 	m.lateness = map[string]prometheus.Observer{
 		"lease": lateness.WithLabelValues("lease"), "steady": lateness.WithLabelValues("steady"), "wall": lateness.WithLabelValues("wall"),
 	}
+	m.entries.Late = m.late
 	m.connections = gauge("connections", "Clients connected.")
 	m.opened = counter("connections_opened_total", "Clients that have connected.")
 	if b.o.Disk != nil {
@@ -153,11 +153,8 @@ func newMetrics(b *Broker) *metrics {
 }
 
 // answered counts the result of a local client's operation.
-func (m *metrics) answered(o *op, r *transport.Result, now int64) {
-	if o.conn == nil {
-		return
-	}
-	m.answerTime.Observe(float64(now-o.since) / 1e9)
+func (m *metrics) answered(q *dispatch.Request, r *transport.Result, now int64) {
+	m.answerTime.Observe(float64(now-q.Since) / 1e9)
 	if r.Code != api.CodeOK {
 		m.refusedWith(r)
 	}
@@ -166,12 +163,12 @@ func (m *metrics) answered(o *op, r *transport.Result, now int64) {
 			m.busy.WithLabelValues(it.Cause.String()).Inc()
 		}
 	}
-	switch o.kind {
+	switch q.Kind {
 	case command.KindPublish, command.KindCommit, command.KindRequest:
 	default:
 		return
 	}
-	m.published.Add(float64(o.items))
+	m.published.Add(float64(q.Items))
 	taken := 0
 	for i := range r.Items {
 		if r.Items[i].Code.Accepted() {
@@ -179,7 +176,7 @@ func (m *metrics) answered(o *op, r *transport.Result, now int64) {
 		}
 	}
 	if len(r.Items) == 0 && r.Code.Accepted() {
-		taken = int(o.items)
+		taken = int(q.Items)
 	}
 	m.confirmed.Add(float64(taken))
 }
@@ -235,8 +232,8 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	m.b.connsMu.Unlock()
 	gauge(m.outbox, float64(outbox))
-	for _, d := range m.b.dispatchers {
-		m.collectGroup(d, gauge, counter)
+	for _, rep := range m.b.replicas {
+		m.collectGroup(rep, gauge, counter)
 	}
 }
 
@@ -249,28 +246,22 @@ func oneIf(is bool) float64 {
 	return 0
 }
 
-func (m *metrics) collectGroup(d *dispatcher, gauge, counter gaugeFunc) {
-	group := strconv.FormatUint(uint64(d.id), 10)
-	d.mu.Lock()
-	inFlight, queued := d.inFlight, d.queue.bytes
-	var on [alarms]bool
-	for a := range alarms {
-		on[a] = d.hasAlarm(a)
-	}
-	d.mu.Unlock()
-	for a, is := range on {
-		gauge(m.alarms, oneIf(is), group, alarmKinds[a].name)
+func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
+	group := strconv.FormatUint(uint64(rep.id), 10)
+	status := rep.dispatcher.Status()
+	for _, k := range dispatch.AlarmKinds {
+		gauge(m.alarms, oneIf(status.Alarms&k.Alarm != 0), group, k.Name)
 	}
 	for w := range warning(len(warningNames)) {
-		gauge(m.warnings, oneIf(d.hasWarning(w)), group, warningNames[w])
+		gauge(m.warnings, oneIf(m.b.monitor.hasWarning(rep, w)), group, warningNames[w])
 	}
-	gauge(m.inFlight, float64(inFlight), group)
-	gauge(m.queued, float64(queued), group)
-	gauge(m.sessions, float64(d.sessions.count()), group)
+	gauge(m.inFlight, float64(status.InFlight), group)
+	gauge(m.queued, float64(status.QueuedBytes), group)
+	gauge(m.sessions, float64(status.Sessions), group)
 
 	var page []api.QueueInfo
 	var bodies, misses uint64
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		page, _ = s.Queues("", "", replicaQueues)
 		bodies, misses = s.Bodies().Bytes(), s.MissedTotal()
 	})
@@ -293,92 +284,4 @@ func (m *metrics) collectGroup(d *dispatcher, gauge, counter gaugeFunc) {
 		gauge(m.consumers, float64(q.Consumers-q.ConsumersDetached), group, q.Name, "attached")
 		gauge(m.consumers, float64(q.ConsumersDetached), group, q.Name, "detached")
 	}
-}
-
-const (
-	// missedEvery is the shortest time between two warnings about subscriptions that miss
-	// messages.
-	missedEvery = 10 * time.Second
-	// missedNamed is how many of the subscriptions are logged by name each time.
-	missedNamed = 10
-)
-
-// missWatch tracks the messages that the group's subscriptions missed, so that the leader
-// can log a warning. The counters of the state also include the entries that were replayed
-// after a restart, which a former leader has logged. So a new leader starts from the
-// current values. When it stops leading, it logs the last changes. If a leader crashes, its
-// unlogged changes are only in the metrics and in ferry explain.
-//
-// It belongs to the goroutine of watchPressure.
-type missWatch struct {
-	misses
-	leads bool  // at the last check
-	next  int64 // earliest time of the next warning
-}
-
-// misses are the counters of missed messages in a state.
-type misses struct {
-	total  uint64
-	counts map[uint64]uint64 // by the ID of the subscription
-}
-
-// sampleMissed logs a warning for subscriptions that miss messages, if this node leads or
-// did until now. The messages are lost, and the publisher gets no error. last is set for
-// the last call, when the broker stops.
-func (d *dispatcher) sampleMissed(last bool) {
-	w, now := &d.missed, d.b.now()
-	d.mu.Lock()
-	leads, before := d.mode == modeLead, d.missedBefore
-	d.missedBefore = nil
-	d.mu.Unlock()
-	led := w.leads
-	if before != nil && !led {
-		w.misses, led = *before, true
-	}
-	w.leads = leads
-	if !led || leads && !last && now < w.next {
-		return
-	}
-	total, all := w.total, []fsm.MissedCount(nil)
-	d.group.View(func(s *fsm.View) {
-		if total = s.MissedTotal(); total != w.total {
-			all = s.MissedCounts()
-		}
-	})
-	if total == w.total {
-		return
-	}
-	rest, fresh := increase(total, w.total), w.update(total, all)
-	w.next = now + int64(missedEvery)
-	for _, m := range fresh[:min(len(fresh), missedNamed)] {
-		rest -= min(rest, m.Missed)
-		d.b.log.Warn("a subscription misses messages, see ferry explain",
-			"group", d.id, "subscription", m.Queue, "topic", m.Topic, "messages", m.Missed, "total", m.Total, "why", m.Why)
-	}
-	if rest > 0 {
-		d.b.log.Warn("other subscriptions miss messages", "group", d.id, "messages", rest)
-	}
-}
-
-// update sets the counters and returns the changes, latest first.
-func (w *misses) update(total uint64, all []fsm.MissedCount) (fresh []fsm.MissedCount) {
-	counts := make(map[uint64]uint64, len(all))
-	for i := len(all) - 1; i >= 0; i-- {
-		m := all[i]
-		counts[m.Incarnation] = m.Missed
-		if m.Missed = increase(m.Missed, w.counts[m.Incarnation]); m.Missed > 0 {
-			fresh = append(fresh, m)
-		}
-	}
-	w.total, w.counts = total, counts
-	return fresh
-}
-
-// increase returns how much a counter grew. A lower value means that it started again from
-// 0, because the state was restored or the subscription was deleted.
-func increase(now, was uint64) uint64 {
-	if now < was {
-		return now
-	}
-	return now - was
 }

@@ -15,7 +15,6 @@ import (
 const (
 	frameSlack       = 64 << 10 // room in a frame beside a message of the largest size
 	heartbeatsMissed = 3        // a connection may be silent for this many heartbeats
-	retryAfterMillis = 50       // suggested pause after a temporary refusal
 )
 
 // Options are the options of a broker. Zero fields have the default.

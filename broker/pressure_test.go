@@ -56,10 +56,10 @@ func TestClientThatReadsNothing(t *testing.T) {
 		var owed, items int
 		b.connsMu.Lock()
 		for x := range b.conns {
-			x.mu.Lock()
-			owed = max(owed, x.requests)
-			items = max(items, len(x.output))
-			x.mu.Unlock()
+			x.sender.mu.Lock()
+			owed = max(owed, x.sender.requests)
+			items = max(items, len(x.sender.output))
+			x.sender.mu.Unlock()
 		}
 		b.connsMu.Unlock()
 		if owed != 50 || items > 50 {
@@ -100,10 +100,7 @@ func TestSubmitQueueBound(t *testing.T) {
 			close(streams)
 		}()
 		synctest.Wait()
-		d := b.dispatchers[0]
-		d.mu.Lock()
-		queued := d.queue.bytes
-		d.mu.Unlock()
+		queued := statusOf(b).QueuedBytes
 		if queued < bound || queued > bound+2000 || g.heldCount() != 2 {
 			t.Fatalf("%d bytes queued, %d entries under way", queued, g.heldCount())
 		}
@@ -188,7 +185,7 @@ func TestBacklogLimit(t *testing.T) {
 			t.Fatalf("alarms %v", names)
 		}
 		var other alarmsReply // the other node must not take over: it would accept messages again
-		if body, err := p.b.onAlarms(transport.Marshal(&alarmsRequest{})); err != nil || transport.Unmarshal(body, &other) != nil || len(other.Alarms) != 1 {
+		if body, err := p.b.monitor.onAlarms(transport.Marshal(&alarmsRequest{})); err != nil || transport.Unmarshal(body, &other) != nil || len(other.Alarms) != 1 {
 			t.Fatalf("the other node has the alarms %v, %v", other.Alarms, err)
 		}
 	}
@@ -277,11 +274,9 @@ func TestForwardBound(t *testing.T) {
 	for range 100 {
 		streams = append(streams, c.publish("q", strings.Repeat("x", 1000)))
 	}
-	d := p.b.dispatchers[0]
 	state := func() (sent, queued int) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		return d.sent.bytes, d.queue.bytes
+		s := statusOf(p.b)
+		return s.ForwardedBytes, s.QueuedBytes
 	}
 	waitFor(t, "everything taken", func() bool { sent, queued := state(); return sent >= bound && sent+queued > 100_000 })
 	if sent, _ := state(); sent > bound+4096 {
@@ -359,10 +354,7 @@ func TestMetrics(t *testing.T) {
 		c.ask(transport.Query{Kind: transport.QueryQueue, Name: "q"}, &q)
 	}
 	waitFor(t, "the end of the last entry", func() bool { // no client waits for the result of a detach
-		d := b.dispatchers[0]
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		return d.inFlight == 0
+		return statusOf(b).InFlight == 0
 	})
 	r := prometheus.NewPedanticRegistry()
 	r.MustRegister(b.Collector())
@@ -407,11 +399,10 @@ func TestOptions(t *testing.T) {
 // when they are well below it again.
 func TestMemoryAlarmIsLogged(t *testing.T) {
 	var out bytes.Buffer
-	b := &Broker{o: Options{MemoryLimit: 800}, log: slog.New(slog.NewTextHandler(&out, nil))}
-	d := &dispatcher{b: b}
+	m := &monitor{o: &Options{MemoryLimit: 800}, log: slog.New(slog.NewTextHandler(&out, nil))}
+	rep := &replica{}
 	for _, bodies := range []int64{799, 800, 900, 799, 700, 699, 799} {
-		d.bodyBytes = bodies
-		d.sampleBodies()
+		m.logBodies(rep, bodies)
 	}
 	lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 	if len(lines) != 2 || !strings.Contains(lines[0], "on=true message_bytes=800 limit_bytes=800") ||

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -16,18 +17,13 @@ func decodePublish(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	in.setTerms(m.Stop != api.StopNever)
-	if err := checkChain(&m, in.request.terms.chains); err != nil {
+	if err := checkChain(&m, in.request.Chains); err != nil {
 		return nil, err
 	}
 	var check recordCheck
 	if err := check.all(in.o, m.Records, m.Count); err != nil {
 		return nil, err
 	}
-	in.request.needsRoom = true
-	if in.request.cost > smallBytes {
-		in.bulkUntil = in.request.since + int64(onlyBulk)
-	}
-	in.request.bulk = in.request.since < in.bulkUntil
 	return &command.Publish{OpHeader: head, Stop: m.Stop, Queue: m.Queue, Count: m.Count, Records: m.Records}, nil
 }
 
@@ -41,7 +37,7 @@ func checkChain(m *transport.Publish, chains bool) error {
 	case m.Ordered:
 		return refuse(api.CodeInvalid, "a publish cannot be both ordered and chained")
 	case !chains: // another node has allowed it, and this one is behind
-		r := refusal(api.CodeBusy, "chained publishes need machine version 3, which this node has not applied")
+		r := frames.Refusal(api.CodeBusy, "chained publishes need machine version 3, which this node has not applied")
 		r.Cause = api.CauseLag
 		return &refusedError{r}
 	}

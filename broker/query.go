@@ -3,11 +3,10 @@ package broker
 import (
 	"context"
 	"errors"
-	"slices"
-	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -99,7 +98,7 @@ func (b *Broker) control(ctx context.Context, m *transport.Control) (transport.Q
 func (c *conn) respond(stream uint32, ask func(context.Context) (transport.QueryReply, error)) error {
 	select {
 	case c.queries <- struct{}{}:
-	case <-c.done:
+	case <-c.t.Done():
 		return nil
 	}
 	c.reads.Go(func() {
@@ -113,7 +112,7 @@ func (c *conn) respond(stream uint32, ask func(context.Context) (transport.Query
 		} else {
 			frame.Payload = reply.AppendTo(nil)
 		}
-		if err := c.sendFrame(frame); err != nil {
+		if err := c.sender.sendFrame(frame); err != nil {
 			c.b.log.Debug("reply not sent", "remote", c.t.RemoteAddr(), "err", err)
 		}
 	})
@@ -132,7 +131,7 @@ func (b *Broker) queryError(err error) *transport.Error {
 		e.Code = api.CodeNoLeader
 	}
 	if e.Retryable && e.RetryAfterMs == 0 {
-		e.RetryAfterMs = retryAfterMillis
+		e.RetryAfterMs = frames.RetryAfterMillis
 	}
 	b.metrics.refused(e.Code)
 	return &e
@@ -144,15 +143,15 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 	case transport.QueryCluster:
 		info, err := b.o.Admin.Status(ctx, q.Stale)
 		reply := transport.QueryReply{Stale: q.Stale, Body: info.AppendTo(nil)}
-		if d := b.dispatchers[q.Group]; q.Stale && d != nil {
-			return d.addUnapplied(reply, err)
+		if rep := b.replicas[q.Group]; q.Stale && rep != nil {
+			return b.addUnapplied(rep, reply, err)
 		}
 		return reply, err
 	case transport.QueryNodes:
 		return transport.QueryReply{Stale: true, Body: transport.Marshal(b.o.Peers.Nodes())}, nil
 	case transport.QueryAccess:
-		if d := b.rules.home; !q.Stale && !d.hasVersion(command.VersionUsers) && b.compareRules(ctx) == nil && !b.rules.hasUsers() {
-			reply := d.readAccess() // a leader with an older build would answer with a list of queues
+		if rep := b.rules.home; !q.Stale && !hasVersion(rep.group, command.VersionUsers) && b.compareRules(ctx) == nil && !b.rules.hasUsers() {
+			reply := b.readAccess() // a leader with an older build would answer with a list of queues
 			reply.Stale = false
 			return reply, nil
 		}
@@ -162,25 +161,26 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 	default:
 		return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "query %q", q.Kind)
 	}
-	d, err := b.replica(q.Group)
+	rep, err := b.replicas.find(q.Group)
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
 	switch q.Kind {
 	case transport.QueryExplain:
-		return b.explain(ctx, d, q)
+		return b.explain(ctx, rep, q)
 	case transport.QueryConsumers:
-		return b.consumerList(ctx, d, q)
+		return b.consumerList(ctx, rep, q)
 	case transport.QueryConnections:
-		return b.connectionList(ctx, d, q)
+		return b.connectionList(ctx, rep, q)
 	}
 	if q.Stale {
-		return d.addUnapplied(d.read(ctx, q))
+		reply, err := b.read(ctx, rep.group, q)
+		return b.addUnapplied(rep, reply, err)
 	}
-	switch mode, leader := d.route(); mode {
-	case modeLead:
-		return d.readVerified(ctx, q)
-	case modeForward:
+	switch route, leader := rep.route(); route {
+	case dispatch.Leads:
+		return b.readVerified(ctx, rep, q)
+	case dispatch.Forwards:
 		body, err := b.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
 		if err != nil {
 			return transport.QueryReply{}, err
@@ -192,21 +192,13 @@ func (b *Broker) query(ctx context.Context, q *transport.Query) (transport.Query
 	return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "no leader of group %d is known", q.Group)
 }
 
-// replica returns the dispatcher of a group.
-func (b *Broker) replica(group uint32) (*dispatcher, error) {
-	if d := b.dispatchers[group]; d != nil {
-		return d, nil
-	}
-	return nil, transport.Errorf(api.CodeNotFound, "this node has no replica of group %d", group)
-}
-
 // addUnapplied adds to a stale reply how many entries of the log this node has not applied.
 // After a restart without a majority, these can be all entries since the last snapshot.
-func (d *dispatcher) addUnapplied(reply transport.QueryReply, err error) (transport.QueryReply, error) {
-	reply.Unapplied = d.group.Lag()
+func (b *Broker) addUnapplied(rep *replica, reply transport.QueryReply, err error) (transport.QueryReply, error) {
+	reply.Unapplied = rep.group.Lag()
 	if e := (*transport.Error)(nil); reply.Unapplied > 0 && errors.Is(err, api.CodeNotFound) && errors.As(err, &e) {
 		err = transport.Errorf(api.CodeNotFound, "%s (log entries that node %s has not applied yet: %d)",
-			e.Message, d.b.o.Node, reply.Unapplied)
+			e.Message, b.o.Node, reply.Unapplied)
 	}
 	return reply, err
 }
@@ -227,7 +219,7 @@ func (b *Broker) HandlePeerRequest(ctx context.Context, kind string, body []byte
 	case transport.ControlSetAccess, transport.ControlSetCertificates:
 		return b.onChangeUsers(ctx, kind, body)
 	case requestAlarms:
-		return b.onAlarms(body)
+		return b.monitor.onAlarms(body)
 	case requestConnections, requestClients, requestCloseConnection:
 		return b.onClients(ctx, kind, body)
 	}
@@ -241,18 +233,19 @@ func (b *Broker) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 	if err := q.Decode(body); err != nil {
 		return nil, err
 	}
-	d, err := b.replica(q.Group)
+	rep, err := b.replicas.find(q.Group)
 	if err != nil {
 		return nil, err
 	}
-	read := d.readVerified
+	var reply transport.QueryReply
 	switch {
-	case q.Kind == transport.QueryExplain && q.Stale:
-		read = func(_ context.Context, q *transport.Query) (transport.QueryReply, error) { return d.explainLocally(q) }
-	case q.Kind == transport.QueryExplain:
-		read = d.explainAsLeader
+	case q.Kind != transport.QueryExplain:
+		reply, err = b.readVerified(ctx, rep, &q)
+	case q.Stale:
+		reply, err = b.explainLocally(rep, &q)
+	default:
+		reply, err = b.explainAsLeader(ctx, rep, &q)
 	}
-	reply, err := read(ctx, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -260,102 +253,26 @@ func (b *Broker) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 }
 
 // readVerified answers a query after it has verified that this node still leads.
-func (d *dispatcher) readVerified(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
-	if err := d.group.Verify(ctx); err != nil {
+func (b *Broker) readVerified(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+	if err := rep.group.Verify(ctx); err != nil {
 		return transport.QueryReply{}, err
 	}
-	reply, err := d.read(ctx, q)
+	reply, err := b.read(ctx, rep.group, q)
 	reply.Stale = false
 	return reply, err
 }
 
-func (d *dispatcher) read(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
+// read answers a query from this node's replica.
+func (b *Broker) read(ctx context.Context, g Group, q *transport.Query) (transport.QueryReply, error) {
 	switch q.Kind {
 	case transport.QuerySubscriptions:
-		return d.readSubscriptions(q)
+		return readSubscriptions(g, q)
 	case transport.QueryAccess:
-		return d.readAccess(), nil
+		return b.readAccess(), nil
 	case transport.QueryBrowse:
-		return d.readBrowse(ctx, q)
+		return readBrowse(ctx, &b.o, g, q)
 	case transport.QueryTrace:
-		return d.readTrace(q)
+		return readTrace(&b.o, g, q)
 	}
-	reply := transport.QueryReply{Stale: true}
-	var body interface{ AppendTo([]byte) []byte }
-	what, found := "queue", true
-	d.group.View(func(s *fsm.View) {
-		reply.Index = s.Index()
-		switch q.Kind {
-		case transport.QueryQueue:
-			var info api.QueueInfo
-			info, found = s.Queue(q.Name)
-			body = transport.QueueReply(info)
-		case transport.QueryTopic:
-			var info api.TopicInfo
-			info, found = s.Topic(q.Name)
-			body, what = transport.TopicReply(info), "topic"
-		case transport.QueryTopics:
-			var list transport.TopicList
-			list.Topics, list.More = s.Topics(q.Name, q.After, page(q.Limit))
-			body = list
-		case transport.QueryTenants:
-			// The first page begins with the tenant without a name. It must have another one
-			// as well, because the next page begins after the last name.
-			var list transport.TenantList
-			list.Tenants, list.More, found = s.Tenants(q.Name, q.After, max(page(q.Limit), 2))
-			body = list
-		default:
-			var list transport.QueueList
-			list.Queues, list.More = s.Queues(q.Name, q.After, page(q.Limit))
-			body = list
-		}
-	})
-	if !found {
-		return reply, transport.Errorf(api.CodeNotFound, "%s %q", what, q.Name)
-	}
-	reply.Body = body.AppendTo(nil)
-	return reply, nil
-}
-
-func page(limit uint32) int {
-	if limit == 0 {
-		return pageDefault
-	}
-	return min(int(limit), pageMax)
-}
-
-// readSubscriptions returns the subscriptions of a topic ordered by name. The state has
-// them in another order, so all of them are read. There are at most api.MaxSubscriptions.
-func (d *dispatcher) readSubscriptions(q *transport.Query) (transport.QueryReply, error) {
-	reply := transport.QueryReply{Stale: true}
-	var infos []api.QueueInfo
-	var ok bool
-	d.group.View(func(s *fsm.View) {
-		infos, _, ok = s.Subscriptions(q.Name, 0, api.MaxSubscriptions)
-		reply.Index = s.Index()
-	})
-	if !ok {
-		return reply, transport.Errorf(api.CodeNotFound, "topic %q", q.Name)
-	}
-	infos = slices.DeleteFunc(infos, func(i api.QueueInfo) bool { return i.Name <= q.After })
-	slices.SortFunc(infos, func(a, b api.QueueInfo) int { return strings.Compare(a.Name, b.Name) })
-	n := min(len(infos), page(q.Limit))
-	list := transport.QueueList{Queues: infos[:n], More: n < len(infos)}
-	reply.Body = list.AppendTo(nil)
-	return reply, nil
-}
-
-func (d *dispatcher) readTrace(q *transport.Query) (transport.QueryReply, error) {
-	reply := transport.QueryReply{Stale: true}
-	var m transport.TraceQuery
-	if err := m.Decode(q.Body); err != nil {
-		return reply, err
-	}
-	t := d.b.o.Trace(d.id)
-	if t == nil {
-		return reply, transport.Errorf(api.CodeUnsupported, "node %s keeps no trace", d.b.o.Node)
-	}
-	d.group.View(func(s *fsm.View) { reply.Index = s.Index() })
-	reply.Body = t.Find(api.MessageID{Group: d.id, Index: m.Index, Position: m.Position}).AppendTo(nil)
-	return reply, nil
+	return readQueues(g, q)
 }

@@ -111,9 +111,9 @@ func newQueueFamilies() *queueFamilies {
 // Gather implements prometheus.Gatherer.
 func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 	f := newQueueFamilies()
-	for _, d := range m.b.dispatchers {
-		if d.leads() {
-			m.addGroup(f, d)
+	for _, rep := range m.b.replicas {
+		if rep.leads() {
+			m.addGroup(f, rep)
 		}
 	}
 	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
@@ -130,23 +130,16 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 	return all, nil
 }
 
-// leads reports whether this node leads the group.
-func (d *dispatcher) leads() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mode == modeLead
-}
-
-func (m *queueMetrics) addGroup(f *queueFamilies, d *dispatcher) {
-	loads := m.loads(d.group)
-	ids := m.choose(d.id, loads)
-	group := labelPair("group", strconv.FormatUint(uint64(d.id), 10))
+func (m *queueMetrics) addGroup(f *queueFamilies, rep *replica) {
+	loads := m.loads(rep.group)
+	ids := m.choose(rep.id, loads)
+	group := labelPair("group", strconv.FormatUint(uint64(rep.id), 10))
 	f.leftOut.add(float64(len(loads)-len(ids)), []*dto.LabelPair{group})
-	now := d.group.Now().WallMillis
+	now := rep.group.Now().WallMillis
 	page := make([]fsm.QueueCounts, 0, queuesAtOnce)
 	for some := range slices.Chunk(ids, queuesAtOnce) {
 		page = page[:0]
-		d.group.View(func(s *fsm.View) {
+		rep.group.View(func(s *fsm.View) {
 			for _, id := range some {
 				if q, ok := s.QueueCounts(id); ok {
 					page = append(page, q)
@@ -154,7 +147,7 @@ func (m *queueMetrics) addGroup(f *queueFamilies, d *dispatcher) {
 			}
 		})
 		for i := range page {
-			f.addQueue(&page[i], []*dto.LabelPair{group, labelPair("queue", page[i].Name)}, now, &d.leases)
+			f.addQueue(&page[i], []*dto.LabelPair{group, labelPair("queue", page[i].Name)}, now, &rep.leases)
 		}
 	}
 }
@@ -197,7 +190,7 @@ func (m *queueMetrics) choose(group uint32, loads []fsm.QueueLoad) []uint64 {
 	return c.choose(loads, m.max, time.Duration(m.b.now()))
 }
 
-func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, now int64, leases *leaseClock) {
+func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, now int64, leases *leaseStarts) {
 	f.messages.add(float64(q.Messages), labels)
 	f.ready.add(float64(q.Ready), labels)
 	f.leased.add(float64(q.Leased), labels)

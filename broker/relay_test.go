@@ -99,20 +99,17 @@ func TestLeaderRefusesGeneration(t *testing.T) {
 	c.wantCode(c.publish("q", "1"), api.CodeUnknownOutcome)
 	p.g.failWith(api.CodeOK)
 
-	d := p.b.dispatchers[0]
-	d.mu.Lock()
-	next := d.sent.next
-	d.mu.Unlock()
-	if next>>generationShift == 0 {
-		t.Fatal("no new generation after a failure")
-	}
 	late := transport.PeerSubmit{First: 900, Count: 1, Commands: command.Append(nil, &command.End{Session: api.SessionID{1}, Epoch: 1})}
 	before, _ := p.g.counted()
 	p.a.PeerFrame("b", transport.Frame{Op: transport.OpPeerSubmit, Payload: late.AppendTo(nil)})
 	if after, _ := p.g.counted(); after != before || queuedOps(p.a, p.g) != 0 {
 		t.Fatal("a command of an old generation was taken")
 	}
+	p.pb.record()
 	c.attach(1, 1)
+	if next := recorded[transport.PeerSubmit](p.pb, transport.OpPeerSubmit)[0]; next.First>>generationShift == 0 {
+		t.Fatal("no new generation after a failure")
+	}
 	c.number = 1
 	c.wantCode(c.publish("q", "1"), api.CodeOK)
 }
@@ -226,17 +223,15 @@ func TestQueries(t *testing.T) {
 func TestOwnCommandsPauseWithoutALink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
+		c := attached(t, p.b, 1)
 		p.pb.down("a")
-		p.pb.mu.Lock()
-		p.pb.keep = true
-		p.pb.mu.Unlock()
-		detach := command.Append(nil, &command.Detach{Session: api.SessionID{1}, Epoch: 1, Node: "b"})
-		p.b.dispatchers[0].submitOwn(ownCommand{kind: command.KindDetach, command: detach})
+		p.pb.record()
+		c.close() // the broker sends a Detach
 		time.Sleep(time.Second)
 		p.pb.mu.Lock()
 		tries := len(p.pb.sent)
 		p.pb.mu.Unlock()
-		if most := int(time.Second.Nanoseconds()/holdNanos) + 2; tries < 2 || tries > most {
+		if most := int(time.Second/(20*time.Millisecond)) + 2; tries < 2 || tries > most {
 			t.Errorf("sent %d times in a second, at most %d are due", tries, most)
 		}
 	})

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // A leader with an alarm refuses publishes for the whole cluster, although most alarms
@@ -55,77 +54,74 @@ type alarmsReply struct {
 	Warnings []string // none from a node of an earlier build
 }
 
-// watchAlarms moves leaderships away from this node while it has an alarm or a
+// watchHealth moves leaderships away from this node while it has an alarm or a
 // warning.
-func (b *Broker) watchAlarms() {
+func (m *monitor) watchHealth(ctx context.Context) {
 	tick := time.NewTicker(relieveLook)
 	defer tick.Stop()
-	began := make(map[*dispatcher]int64) // when the alarm or warning was first seen; broker time
+	began := make(map[*replica]int64) // when the alarm or warning was first seen; broker time
 	for {
 		select {
 		case <-tick.C:
-		case <-b.ctx.Done():
+		case <-ctx.Done():
 			return
 		}
-		for _, d := range b.dispatchers {
-			now := b.now()
-			if d.ownHealth() == healthy {
-				delete(began, d)
+		for _, rep := range m.replicas {
+			now := m.now()
+			if m.ownHealth(rep) == healthy {
+				delete(began, rep)
 				continue
 			}
-			if _, seen := began[d]; !seen {
-				began[d] = now
+			if _, seen := began[rep]; !seen {
+				began[rep] = now
 			}
-			last := d.relieved.Load()
-			if now-began[d] >= int64(relieveAfter) && (last == 0 || now-last >= int64(relieveEvery)) && d.relieve() {
-				d.relieved.Store(now)
+			last := rep.health.relieved.Load()
+			if now-began[rep] >= int64(relieveAfter) && (last == 0 || now-last >= int64(relieveEvery)) && m.relieve(ctx, rep) {
+				rep.health.relieved.Store(now)
 			}
 		}
 	}
 }
 
 // ownHealth returns the health of this node as the leader, or healthy if it does not lead.
-func (d *dispatcher) ownHealth() health {
-	d.mu.Lock()
-	leads := d.mode == modeLead
-	d.mu.Unlock()
-	if !leads {
+func (m *monitor) ownHealth(rep *replica) health {
+	if !rep.leads() {
 		return healthy
 	}
-	return healthOf(d.b.Alarms(d.id), d.warnings())
+	return healthOf(alarmNames(rep.dispatcher.Status().Alarms), m.warnings(rep))
 }
 
 // relieve transfers the leadership to the healthiest node, if that is healthier than this
 // one. It reports whether it tried a node.
-func (d *dispatcher) relieve() (tried bool) {
-	ctx, cancel := context.WithTimeout(d.b.ctx, relieveTimeout)
+func (m *monitor) relieve(ctx context.Context, rep *replica) (tried bool) {
+	ctx, cancel := context.WithTimeout(ctx, relieveTimeout)
 	defer cancel()
 	var nodes [refusing][]string // by their health
-	own := d.ownHealth()
-	for _, x := range d.b.o.Peers.Nodes() {
-		if x.Node == d.b.o.Node {
+	own := m.ownHealth(rep)
+	for _, x := range m.o.Peers.Nodes() {
+		if x.Node == m.o.Node {
 			continue
 		}
-		if h, known := d.healthAt(ctx, x.Node); known && h < own {
+		if h, known := m.healthAt(ctx, rep, x.Node); known && h < own {
 			nodes[h] = append(nodes[h], x.Node)
 		}
 	}
 	for _, node := range slices.Concat(nodes[:]...) {
 		tried = true
-		alarms, warnings := d.b.Alarms(d.id), d.warnings()
-		_, err := d.b.o.Admin.Control(ctx, transport.Control{Kind: controlTransfer, Group: d.id, Node: node})
+		alarms, warnings := alarmNames(rep.dispatcher.Status().Alarms), m.warnings(rep)
+		_, err := m.o.Admin.Control(ctx, transport.Control{Kind: controlTransfer, Group: rep.id, Node: node})
 		if err == nil {
-			d.b.log.Warn("leadership moved to a healthier node", "group", d.id, "to", node, "alarms", alarms, "warnings", warnings)
+			m.log.Warn("leadership moved to a healthier node", "group", rep.id, "to", node, "alarms", alarms, "warnings", warnings)
 			return true
 		}
-		d.b.log.Warn("leadership could not move to a healthier node", "group", d.id, "asked", node, "alarms", alarms, "warnings", warnings, "error", err)
+		m.log.Warn("leadership could not move to a healthier node", "group", rep.id, "asked", node, "alarms", alarms, "warnings", warnings, "error", err)
 	}
 	return tried
 }
 
 // healthAt asks a node how well it would lead.
-func (d *dispatcher) healthAt(ctx context.Context, node string) (h health, known bool) {
-	body, err := d.b.o.Peers.Request(ctx, node, requestAlarms, transport.Marshal(&alarmsRequest{Group: d.id}))
+func (m *monitor) healthAt(ctx context.Context, rep *replica, node string) (h health, known bool) {
+	body, err := m.o.Peers.Request(ctx, node, requestAlarms, transport.Marshal(&alarmsRequest{Group: rep.id}))
 	if err != nil {
 		return refusing, false // it cannot be reached, or is of an earlier build
 	}
@@ -138,26 +134,18 @@ func (d *dispatcher) healthAt(ctx context.Context, node string) (h health, known
 
 // onAlarms answers an alarmsRequest. If this node has no alarm, it probably leads the group
 // soon, and does not transfer the leadership for relieveEvery.
-func (b *Broker) onAlarms(body []byte) ([]byte, error) {
+func (m *monitor) onAlarms(body []byte) ([]byte, error) {
 	var q alarmsRequest
 	if err := transport.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	d := b.dispatchers[q.Group]
-	if d == nil {
-		return nil, transport.Errorf(api.CodeNotFound, "this node has no replica of group %d", q.Group)
+	rep, err := m.replicas.find(q.Group)
+	if err != nil {
+		return nil, err
 	}
-	now := d.figuresNow()
-	d.mu.Lock()
-	if !d.self { // replace the values from the last time that it led
-		d.bodyBytes = now.bodies
-		d.backlog.full = true // with less than an eighth of the limit free, this node is no better
-		d.backlog.update(now.backlog, d.b.o.BacklogLimit)
-	}
-	d.mu.Unlock()
-	reply := alarmsReply{Alarms: b.Alarms(q.Group), Warnings: d.warnings()}
+	reply := alarmsReply{Alarms: alarmNames(rep.dispatcher.AlarmsAsLeader()), Warnings: m.warnings(rep)}
 	if len(reply.Alarms) == 0 {
-		d.relieved.Store(b.now())
+		rep.health.relieved.Store(m.now())
 	}
 	return transport.Marshal(&reply), nil
 }

@@ -18,7 +18,6 @@ func decodeRequest(in *intake, payload []byte) (command.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	in.request.needsRoom = true
 	x := &command.Request{OpHeader: head, Queue: m.Queue, NoRetry: m.NoRetry, Taken: m.Taken, WithinMillis: m.WithinMs, Records: m.Records}
 	return x, checkRequest(in.o, &m)
 }

@@ -63,16 +63,16 @@ func (b *Broker) closeLoggedOut(outdated bool) {
 // closeRevoked closes the connections whose sessions a change of rights has ended. A client that
 // only waits for deliveries would not notice otherwise.
 func (b *Broker) closeRevoked(revoked uint64) {
-	d := b.rules.home
-	handles := slices.DeleteFunc(d.sessions.all(), func(h *handle) bool { return !h.attached.Load() || h.reviewed >= revoked })
+	rep := b.rules.home
+	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return !h.Attached() || h.reviewed >= revoked })
 	if len(handles) == 0 {
 		return
 	}
-	d.group.View(func(s *fsm.View) {
+	rep.group.View(func(s *fsm.View) {
 		for _, h := range handles {
 			// A session that was attached by older rules was attached before that change, so this
 			// replica has applied its Open.
-			if h.reviewed = revoked; h.revision.Load() < revoked && !s.HasSession(h.session) {
+			if h.reviewed = revoked; h.revision.Load() < revoked && !s.HasSession(h.Session) {
 				h.conn.evict(transport.Errorf(api.CodeSessionExpired, "the rights of user %s have changed", h.conn.principal.User))
 			}
 		}

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -33,7 +35,7 @@ const (
 
 // nodeRules has the rules that a node uses, and what it knows about newer ones.
 type nodeRules struct {
-	home *dispatcher // of the group with the users
+	home *replica // of the group with the users
 
 	applied   atomic.Pointer[fsm.Access]
 	needed    atomic.Uint64 // rules with a lower revision are outdated
@@ -97,13 +99,13 @@ func (b *Broker) awaitRules(ctx context.Context, credentials bool) (rules *acces
 		pollUntil(ctx, rulesWait, func() bool {
 			b.rules.refresh()
 			rules, usable = b.usableRules(credentials)
-			mode, _ := b.rules.home.route()
-			return usable || mode == modeNone
+			route, _ := b.rules.home.route()
+			return usable || route == dispatch.NoLeader
 		})
 	}
 	if !usable {
 		e := transport.Errorf(api.CodeNoLeader, "node %s has not caught up with a leader, so it does not know the current users yet", b.o.Node)
-		e.RetryAfterMs = retryAfterMillis
+		e.RetryAfterMs = frames.RetryAfterMillis
 		return access.ClosedRules(), e
 	}
 	return rules, nil
@@ -132,12 +134,6 @@ func pollUntil(ctx context.Context, limit time.Duration, done func() bool) bool 
 	return true
 }
 
-func (d *dispatcher) route() (_ mode, leader string) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mode, d.info.Leader
-}
-
 // compareRules finds out from the leader whether this node's rules are outdated.
 func (b *Broker) compareRules(ctx context.Context) error {
 	n := &b.rules
@@ -146,10 +142,10 @@ func (b *Broker) compareRules(ctx context.Context) error {
 	}
 	began := b.now()
 	var theirs revisions
-	switch mode, leader := n.home.route(); mode {
-	case modeLead:
+	switch route, leader := n.home.route(); route {
+	case dispatch.Leads:
 		theirs.Leads = true
-	case modeForward:
+	case dispatch.Forwards:
 		ctx, cancel := context.WithTimeout(ctx, rulesWait)
 		defer cancel()
 		if err := b.askNode(ctx, leader, requestRevision, &revisions{}, &theirs); err != nil {
@@ -191,7 +187,7 @@ func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) er
 			return err
 		}
 		select {
-		case <-time.After(retryAfterMillis * time.Millisecond):
+		case <-time.After(frames.RetryAfterMillis * time.Millisecond):
 		case <-ctx.Done():
 			return err
 		}
@@ -242,11 +238,11 @@ func (b *Broker) exchangeRevisions(ctx context.Context, ours revisions, limit ti
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var asked sync.WaitGroup
-	for _, p := range b.allPeers() {
+	for _, node := range b.dispatch.Peers() {
 		asked.Go(func() {
 			var theirs revisions
-			if err := b.askNode(ctx, p.name, requestRevision, &ours, &theirs); err != nil {
-				b.log.Debug("another node has not reported the revision of its users", "peer", p.name, "err", err)
+			if err := b.askNode(ctx, node, requestRevision, &ours, &theirs); err != nil {
+				b.log.Debug("another node has not reported the revision of its users", "peer", node, "err", err)
 				return
 			}
 			b.rules.need(theirs.Revoked)

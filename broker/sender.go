@@ -4,206 +4,201 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"sync"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// send is the connection's sender goroutine. It converts the output of entries to frames.
+// sender sends the output of entries to a client, and limits the operations whose answers the
+// client has not read. It is the dispatch.Receiver of a connection.
+type sender struct {
+	c    *conn
+	o    *Options
+	wake chan struct{} // capacity 1: there is work for run
+
+	mu       sync.Mutex
+	output   []*dispatch.Output             // in the order of the entries
+	reattach map[uint32]transport.GroupInfo // by handle; nil if empty
+	away     *transport.GoAway
+	requests int           // operations without an answer in the outbox
+	cost     int           // bytes of those operations
+	room     chan struct{} // closed when there is room for more operations; nil if the reader does not wait
+}
+
+// Done implements dispatch.Receiver.
+func (s *sender) Done() <-chan struct{} { return s.c.t.Done() }
+
+// Answered implements dispatch.Receiver.
+func (s *sender) Answered(q *dispatch.Request, r *transport.Result, now int64) {
+	s.c.b.metrics.answered(q, r, now)
+	s.complete(q, r)
+	if r.Detail != "" {
+		r.Detail = s.c.visibleDetail(r.Detail)
+	}
+}
+
+// Failed implements dispatch.Receiver.
+func (s *sender) Failed(q *dispatch.Request, r *transport.Result) {
+	s.c.b.metrics.refusedWith(r)
+	s.complete(q, r)
+}
+
+// complete audits a result, and adds what only this node knows.
+func (s *sender) complete(q *dispatch.Request, r *transport.Result) {
+	if q.Event != nil || r.Code != api.CodeOK {
+		s.c.auditResult(q, r)
+	}
+	r.Stream, r.Chains, r.Burst = q.Stream, q.Chains, q.Burst
+}
+
+// refuse sends the result of an operation that was not submitted.
+func (s *sender) refuse(q *dispatch.Request, r transport.Result) {
+	if q.Kind == command.KindCredit { // it has no answer, and the client will repeat it
+		s.sent(1, int(q.Cost))
+		return
+	}
+	s.Failed(q, &r)
+	s.Receive(&dispatch.Output{Results: []transport.PeerResult{{Result: r}}, Requests: 1, Cost: int(q.Cost)})
+}
+
+// admit counts an operation. It waits while the client has too many operations whose
+// answers it has not read. It returns false if the connection has ended.
+func (s *sender) admit(cost int) bool {
+	for {
+		s.mu.Lock()
+		if s.requests < s.o.RequestsMax && s.cost < s.o.RequestBytes {
+			s.requests++
+			s.cost += cost
+			s.mu.Unlock()
+			return true
+		}
+		if s.room == nil {
+			s.room = make(chan struct{})
+		}
+		room := s.room
+		s.mu.Unlock()
+		select {
+		case <-room:
+		case <-s.Done():
+			return false
+		}
+	}
+}
+
+// sent subtracts answered operations.
+func (s *sender) sent(requests, cost int) {
+	s.mu.Lock()
+	s.requests -= requests
+	s.cost -= cost
+	if s.room != nil && s.requests < s.o.RequestsMax && s.cost < s.o.RequestBytes {
+		close(s.room)
+		s.room = nil
+	}
+	s.mu.Unlock()
+}
+
+// Receive queues the output of an entry for the sender.
+func (s *sender) Receive(item *dispatch.Output) {
+	s.mu.Lock()
+	s.output = append(s.output, item)
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
+// Reattach asks the client to attach its session again because the leader has changed.
+func (s *sender) Reattach(handle uint32, info transport.GroupInfo) {
+	s.mu.Lock()
+	if s.reattach == nil {
+		s.reattach = map[uint32]transport.GroupInfo{}
+	}
+	s.reattach[handle] = info // limited by HandlesMax; only the newest value counts
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
+// askLeave asks the client to connect to another node.
+func (s *sender) askLeave(away transport.GoAway) {
+	s.mu.Lock()
+	s.away = &away
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
+func (s *sender) busy() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.requests > 0 || len(s.output) > 0 || s.c.t.Queued() > 0
+}
+
+// full reports whether the client is too slow for its output.
+func (s *sender) full() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return 2*s.c.t.Queued() >= s.o.OutboxBytes || s.requests >= s.o.RequestsMax || s.cost >= s.o.RequestBytes
+}
+
+// sendContext returns a context that limits how long the outbox of a client may stay full.
+func (s *sender) sendContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.c.b.ctx, s.o.SendTimeout)
+}
+
+// run converts the output of entries to frames.
 // It builds a frame only when the previous one is in the outbox. The outbox is limited, so
 // message bodies are read only when there is room for them.
-func (c *conn) send() {
-	w := &eventWriter{c: c}
+func (s *sender) run() {
+	w := &eventWriter{s: s}
 	for {
-		c.mu.Lock()
-		items, away, reattach := c.output, c.away, c.reattach
-		c.output, c.away, c.reattach = nil, nil, nil
-		c.mu.Unlock()
-		err := c.sendControl(reattach, away)
+		s.mu.Lock()
+		items, away, reattach := s.output, s.away, s.reattach
+		s.output, s.away, s.reattach = nil, nil, nil
+		s.mu.Unlock()
+		err := s.sendControl(reattach, away)
 		if err == nil {
 			err = w.write(items)
 		}
 		if err != nil {
-			c.stopSending(err)
+			s.stopSending(err)
 			return
 		}
 		if len(items) > 0 {
 			continue
 		}
 		select {
-		case <-c.wake:
-		case <-c.done:
+		case <-s.wake:
+		case <-s.Done():
 			return
 		}
 	}
 }
 
 // stopSending closes the connection because the client does not read its frames.
-func (c *conn) stopSending(err error) {
+func (s *sender) stopSending(err error) {
 	if errors.Is(err, context.DeadlineExceeded) {
-		transport.LogRefusal(c.t.NetConn(), fmt.Errorf("the client took nothing for %v", c.b.o.SendTimeout))
+		transport.LogRefusal(s.c.t.NetConn(), fmt.Errorf("the client took nothing for %v", s.o.SendTimeout))
 	}
-	if err := c.t.Close(); err != nil {
-		c.b.log.Debug("close of a connection", "remote", c.t.RemoteAddr(), "err", err)
+	if err := s.c.t.Close(); err != nil {
+		s.c.b.log.Debug("close of a connection", "remote", s.c.t.RemoteAddr(), "err", err)
 	}
 }
 
-func (c *conn) sendControl(reattach map[uint32]transport.GroupInfo, away *transport.GoAway) error {
+func (s *sender) sendControl(reattach map[uint32]transport.GroupInfo, away *transport.GoAway) error {
 	for handle, info := range reattach {
 		body := transport.Reattach{Handle: handle, Group: info}
-		if err := c.sendFrame(transport.Frame{Op: transport.OpReattach, Payload: body.AppendTo(nil)}); err != nil {
+		if err := s.sendFrame(transport.Frame{Op: transport.OpReattach, Payload: body.AppendTo(nil)}); err != nil {
 			return err
 		}
 	}
 	if away == nil {
 		return nil
 	}
-	return c.sendFrame(transport.Frame{Op: transport.OpGoAway, Payload: away.AppendTo(nil)})
+	return s.sendFrame(transport.Frame{Op: transport.OpGoAway, Payload: away.AppendTo(nil)})
 }
 
-func (c *conn) sendFrame(f transport.Frame) error {
-	ctx, cancel := c.sendContext()
+func (s *sender) sendFrame(f transport.Frame) error {
+	ctx, cancel := s.sendContext()
 	defer cancel()
-	return c.t.Send(ctx, f)
-}
-
-// eventWriter builds Events frames. The sender owns it.
-type eventWriter struct {
-	c        *conn
-	e        transport.Events
-	size     int
-	requests int
-	cost     int
-	scratch  []byte
-}
-
-// scratchMax is the size of the buffer that a writer keeps between frames. A larger frame
-// gets its own buffer, which the outbox takes over.
-const scratchMax = 4 << 10
-
-// write sends the output of entries. An entry gets one frame, or several if one would be
-// too large for the client. Output with results only is joined with what follows. A result
-// never comes before a delivery of an earlier entry.
-func (w *eventWriter) write(items []*output) error {
-	for i, item := range items {
-		items[i] = nil
-		for j := range item.results {
-			r := &item.results[j].Result
-			if err := w.room(resultBytes(r)); err != nil {
-				return err
-			}
-			w.e.Results = append(w.e.Results, *r)
-		}
-		w.requests += item.requests
-		w.cost += item.cost
-		if err := w.deliveries(item); err != nil {
-			return err
-		}
-		for _, x := range item.closed {
-			if err := w.room(headBytes); err != nil {
-				return err
-			}
-			w.e.Closed = append(w.e.Closed, x.Closed)
-		}
-		if err := w.answers(item); err != nil {
-			return err
-		}
-		item.release()
-		if len(w.e.Deliveries)+len(w.e.Closed)+len(w.e.Answers) > 0 {
-			if err := w.flush(); err != nil {
-				return err
-			}
-		}
-	}
-	return w.flush()
-}
-
-func (w *eventWriter) deliveries(item *output) error {
-	if len(item.deliveries) == 0 {
-		return nil
-	}
-	now := w.c.b.now()
-	w.c.b.metrics.sending(item.deliveries, now, time.Now().UnixMilli())
-	for i := range item.deliveries {
-		d := &item.deliveries[i]
-		if d.handle.replaced.Load() {
-			continue
-		}
-		if err := w.room(d.size()); err != nil {
-			return err
-		}
-		if d.load(w.c.b) {
-			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
-			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
-				d.handle.work.add(now, d.Delivery.Incarnation, 1, 0)
-			}
-		}
-	}
-	return nil
-}
-
-func (w *eventWriter) answers(item *output) error {
-	for i := range item.answers {
-		a := &item.answers[i]
-		if a.handle.replaced.Load() {
-			continue
-		}
-		if err := w.room(a.size()); err != nil {
-			return err
-		}
-		if a.load(w.c.b) {
-			w.e.Answers = append(w.e.Answers, a.Answer)
-			w.c.b.metrics.answers.WithLabelValues(a.Answer.Code.String()).Inc()
-		}
-	}
-	return nil
-}
-
-// room sends the current frame if n more bytes do not fit.
-func (w *eventWriter) room(n int) error {
-	items := w.items()
-	if items > 0 && (w.size+n > w.c.frameMax || items >= transport.EventsItemsMax) {
-		if err := w.flush(); err != nil {
-			return err
-		}
-	}
-	w.size += n
-	return nil
-}
-
-func (w *eventWriter) items() int {
-	return len(w.e.Results) + len(w.e.Deliveries) + len(w.e.Closed) + len(w.e.Answers)
-}
-
-// flush sends the frame and subtracts the answered operations.
-func (w *eventWriter) flush() error {
-	requests, cost := w.requests, w.cost
-	w.requests, w.cost = 0, 0
-	if w.items() > 0 {
-		if err := w.frame(); err != nil {
-			return err
-		}
-		w.c.b.metrics.delivered.Add(float64(len(w.e.Deliveries)))
-		clear(w.e.Results)
-		clear(w.e.Deliveries)
-		clear(w.e.Answers)
-		w.e.Answers = w.e.Answers[:0]
-		w.e.Results, w.e.Deliveries, w.e.Closed = w.e.Results[:0], w.e.Deliveries[:0], w.e.Closed[:0]
-	}
-	w.size = 0
-	if requests > 0 {
-		w.c.sent(requests, cost)
-	}
-	return nil
-}
-
-func (w *eventWriter) frame() error {
-	ctx, cancel := w.c.sendContext()
-	defer cancel()
-	if w.size <= scratchMax {
-		w.scratch = w.e.AppendTo(w.scratch[:0])
-		return w.c.t.Send(ctx, transport.Frame{Op: transport.OpEvents, Payload: w.scratch})
-	}
-	b, start := transport.BeginFrame(transport.FrameBuffer(w.size + headBytes))
-	return w.c.t.SendBuilt(ctx, transport.EndFrame(w.e.AppendTo(b), start, transport.OpEvents, 0, 0))
+	return s.c.t.Send(ctx, f)
 }

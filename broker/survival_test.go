@@ -24,6 +24,7 @@ func TestResultsOfAnEarlierLinkAreDropped(t *testing.T) {
 	p.b = startBroker(t, "b", &follower{fakeGroup: p.g, leader: info}, p.pb)
 	connect(p.pa, p.pb, p.a, p.b)
 
+	p.pb.record()
 	restarted := connectTo(t, p.b)
 	restarted.hello()
 	var streams []uint32
@@ -31,10 +32,11 @@ func TestResultsOfAnEarlierLinkAreDropped(t *testing.T) {
 		streams = append(streams, restarted.send(transport.OpOpen, transport.Open{Session: sessionID(9), IdleExpiryMs: 1}))
 	}
 	waitFor(t, "as many commands sent", func() bool {
-		d := p.b.dispatchers[0]
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		return len(d.sent.ops) == 3
+		sent := uint32(0)
+		for _, s := range recorded[transport.PeerSubmit](p.pb, transport.OpPeerSubmit) {
+			sent += s.Count
+		}
+		return sent == 3
 	})
 	p.g.release(nil)
 	for i := range streams {
@@ -71,18 +73,25 @@ func TestRefusedGenerationStaysRefused(t *testing.T) {
 	p := newPair(t)
 	c := attached(t, p.b, 1)
 	c.create("q")
-	d := p.a.dispatchers[0]
 	info, _ := p.g.Leader()
 	p.a.LeaderChanged(0, transport.GroupInfo{Term: info.Term}, false)
 	c.wantCode(c.publish("q", "1"), api.CodeNoLeader)
 	p.a.LeaderChanged(0, info, true)
 	late := transport.PeerSubmit{First: 900, Count: 1, Commands: command.Append(nil, &command.End{Session: api.SessionID{7}, Epoch: 1})}
 	before, _ := p.g.counted()
+	p.pa.record()
 	p.a.PeerFrame("b", transport.Frame{Op: transport.OpPeerSubmit, Payload: late.AppendTo(nil)})
-	d.mu.Lock()
-	refused := d.refused[p.a.peer("b")]
-	d.mu.Unlock()
-	if after, _ := p.g.counted(); after != before || refused == 0 {
+	var code api.Code
+	waitFor(t, "the leader's answer", func() bool {
+		for _, e := range recorded[transport.PeerEvents](p.pa, transport.OpPeerEvents) {
+			if len(e.Results) > 0 && e.Results[0].Number == late.First {
+				code = e.Results[0].Result.Code
+				return true
+			}
+		}
+		return false
+	})
+	if after, _ := p.g.counted(); after != before || code != api.CodeNotLeader {
 		t.Fatal("a command of an old generation was taken")
 	}
 }

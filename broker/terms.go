@@ -5,18 +5,12 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// terms say how a client may publish. They can change while it is connected, so they are part
-// of each result of an Attach, Publish or Commit.
-type terms struct {
-	chains bool   // the machine version has chained publishes
-	burst  uint32 // most messages that the publish rates allow at once; 0: no limit
-}
-
-func (t terms) addTo(r *transport.Result) { r.Chains, r.Burst = t.chains, t.burst }
+// The terms say how a client may publish: whether the machine version has chained publishes, and
+// how many messages the publish rates allow at once. They can change while it is connected, so
+// they are part of each result of an Attach, Publish or Commit.
 
 // chainsRecheck is how often a handle looks whether the machine version was raised. A look can
 // wait for an entry that is being applied.
@@ -44,8 +38,6 @@ func (in *intake) setTerms(fresh bool) {
 	if own := in.rate; own != nil {
 		burst = min(own.bucket.Burst(), cmp.Or(burst, own.bucket.Burst()))
 	}
-	in.request.terms = terms{
-		chains: in.handle.chains.check(in.handle.dispatcher.group, in.request.since, fresh),
-		burst:  uint32(min(burst, api.MaxItems)),
-	}
+	in.request.Chains = in.handle.chains.check(in.replica.group, in.request.Since, fresh)
+	in.request.Burst = uint32(min(burst, api.MaxItems))
 }

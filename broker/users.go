@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -56,16 +56,16 @@ func parseCertificates(body []byte) (command.Command, error) {
 }
 
 // readAccess answers the query "access".
-func (d *dispatcher) readAccess() transport.QueryReply {
-	rules := d.b.rules.refresh().Rules
+func (b *Broker) readAccess() transport.QueryReply {
+	rules := b.rules.refresh().Rules
 	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
-	return transport.QueryReply{Stale: true, Index: d.index(), Body: body.AppendTo(nil)}
+	return transport.QueryReply{Stale: true, Index: indexOf(b.rules.home.group), Body: body.AppendTo(nil)}
 }
 
 // changeUsers answers one of userControls.
 func (b *Broker) changeUsers(ctx context.Context, kind string, body []byte) (reply transport.QueryReply, err error) {
-	switch mode, leader := b.rules.home.route(); mode {
-	case modeForward:
+	switch route, leader := b.rules.home.route(); route {
+	case dispatch.Forwards:
 		if err = b.awaitUsersVersion(ctx, kind); err != nil {
 			return reply, err
 		}
@@ -90,7 +90,7 @@ func (b *Broker) onChangeUsers(ctx context.Context, kind string, body []byte) ([
 	}
 	var r transport.Result
 	select {
-	case r = <-b.rules.home.submitOnce(c):
+	case r = <-b.rules.home.dispatcher.Propose(c):
 	case <-ctx.Done():
 		return nil, transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
 	}
@@ -109,11 +109,11 @@ func (b *Broker) onChangeUsers(ctx context.Context, kind string, body []byte) ([
 // userControls. Such a node could not decode the command, and would stop.
 func (b *Broker) awaitUsersVersion(ctx context.Context, kind string) error {
 	needs := userControls[kind]
-	d := b.rules.home
-	if mode, _ := d.route(); mode == modeNone {
+	rep := b.rules.home
+	if route, _ := rep.route(); route == dispatch.NoLeader {
 		return transport.Errorf(api.CodeNoLeader, "no leader is known")
 	}
-	if pollUntil(ctx, versionWait, func() bool { return d.hasVersion(needs.version) }) {
+	if pollUntil(ctx, versionWait, func() bool { return hasVersion(rep.group, needs.version) }) {
 		return nil
 	}
 	note := "upgrade all nodes"
@@ -121,25 +121,6 @@ func (b *Broker) awaitUsersVersion(ctx context.Context, kind string) error {
 		note = info.Groups[0].VersionNote
 	}
 	return transport.Errorf(api.CodeUnsupported, "%s machine version %d (%s)", needs.what, needs.version, note)
-}
-
-func (d *dispatcher) hasVersion(v command.Version) (ok bool) {
-	d.group.View(func(s *fsm.View) { ok = s.Version() >= v })
-	return ok
-}
-
-// submitOnce proposes a command of the broker if this node leads, and does not repeat it.
-func (d *dispatcher) submitOnce(x command.Command) <-chan transport.Result {
-	o := ownCommand{kind: x.Kind(), command: command.Append(nil, x), result: make(chan transport.Result, 1)}
-	d.mu.Lock()
-	if d.mode == modeLead && !d.closed {
-		d.queue.push(op{own: &o, kind: o.kind, since: d.b.now()}, o.command)
-	} else {
-		o.result <- refusal(api.CodeNoLeader, "the leader has changed")
-	}
-	d.mu.Unlock()
-	d.signal()
-	return o.result
 }
 
 // describeChange returns the users that the request or reply of a "set-access" changes, and how.

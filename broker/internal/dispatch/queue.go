@@ -1,4 +1,4 @@
-package broker
+package dispatch
 
 import (
 	"cmp"
@@ -27,6 +27,7 @@ type queue struct {
 	limit    int // of an entry, in bytes
 	turn     int // of a session's turn, in bytes
 	bytes    int
+	commands int
 	first    []*batch          // commands that go before those of all sessions
 	sessions map[flowKey]*flow // with commands, or ahead of the clock
 	turns    turns             // the sessions with commands
@@ -87,6 +88,7 @@ func (q *queue) add(key flowKey, o op, encode func([]byte) []byte) {
 	}
 	f.bytes += size
 	q.bytes += size
+	q.commands++
 	if !waits {
 		f.position = max(f.position, q.clock)
 		q.arrivals++
@@ -99,6 +101,7 @@ func (q *queue) add(key flowKey, o op, encode func([]byte) []byte) {
 func (q *queue) push(o op, command []byte) {
 	b := q.spare.take()
 	q.bytes += b.add(o, func(to []byte) []byte { return append(to, command...) })
+	q.commands++
 	q.first = append([]*batch{b}, q.first...)
 }
 
@@ -111,6 +114,7 @@ func (q *queue) takeUpTo(limit int) *batch {
 		b := q.first[0]
 		q.first = q.first[1:]
 		q.bytes -= len(b.commands)
+		q.commands -= len(b.ops)
 		return b
 	}
 	f := q.next(math.MaxInt)
@@ -181,6 +185,7 @@ func (q *queue) takeTurn(f *flow) *batch {
 	f.batches = f.batches[:n]
 	f.bytes -= len(b.commands)
 	q.bytes -= len(b.commands)
+	q.commands -= len(b.ops)
 	f.position += int64(len(b.commands))
 	q.mixed = q.mixed || slices.ContainsFunc(b.ops, func(o op) bool { return !o.bulk })
 	if n > 0 {
@@ -219,7 +224,7 @@ func (q *queue) takeAll() []*batch {
 	for _, f := range q.turns {
 		all = append(all, f.batches...)
 	}
-	q.first, q.turns, q.bytes = nil, nil, 0
+	q.first, q.turns, q.bytes, q.commands = nil, nil, 0, 0
 	q.sweep()
 	return all
 }
@@ -234,6 +239,9 @@ func (q *queue) drop(p *peer) {
 		if len(f.batches) > 0 {
 			q.turns.remove(f)
 			q.bytes -= f.bytes
+		}
+		for _, b := range f.batches {
+			q.commands -= len(b.ops)
 		}
 	}
 }
@@ -313,7 +321,7 @@ func (b *batch) add(o op, encode func([]byte) []byte) int {
 // items returns about how many messages and settles the batch has.
 func (b *batch) items() (n int) {
 	for i := range b.ops {
-		n += cmp.Or(int(b.ops[i].items), 1+int(b.ops[i].bytes)/itemBytes)
+		n += cmp.Or(int(b.ops[i].Items), 1+int(b.ops[i].bytes)/itemBytes)
 	}
 	return n
 }

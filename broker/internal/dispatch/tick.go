@@ -1,4 +1,4 @@
-package broker
+package dispatch
 
 import (
 	"time"
@@ -28,9 +28,9 @@ type clockState struct {
 	deadline  fsm.Deadline  // the next deadline
 	due       bool          // there is a deadline
 	needs     bool          // result of State.NeedsClock: the clocks must advance
-	lastEntry int64         // broker time of the last entry
+	lastEntry int64         // time of the last entry
 	stuck     int           // clock entries in a row that left deadlines unhandled
-	notBefore int64         // earliest broker time of the next clock entry
+	notBefore int64         // earliest time of the next clock entry
 }
 
 // clockUnknown is the state of a new leader. It causes a clock entry at once.
@@ -38,17 +38,17 @@ var clockUnknown = clockState{due: true, deadline: fsm.Deadline{LeaseMillis: -1}
 
 // tickWait returns how long to wait before an entry that only advances the clocks. The
 // caller holds d.mu.
-func (d *dispatcher) tickWait(now int64) time.Duration {
+func (c *clockState) tickWait(now int64, clocks func() command.Clock) time.Duration {
 	wait := idleWake
-	if d.clock.due {
-		left := timeLeft(d.clock.deadline, d.group.Now())
+	if c.due {
+		left := timeLeft(c.deadline, clocks())
 		if left <= 0 {
-			return max(0, time.Duration(d.clock.notBefore-now))
+			return max(0, time.Duration(c.notBefore-now))
 		}
 		wait = min(wait, max(left, tickMin))
 	}
-	if d.clock.needs {
-		left := time.Duration(d.clock.lastEntry-now) + clockAge
+	if c.needs {
+		left := time.Duration(c.lastEntry-now) + clockAge
 		if left <= 0 {
 			return 0
 		}

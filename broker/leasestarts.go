@@ -9,16 +9,16 @@ import (
 )
 
 const (
-	// leaseMarks limits the marks of a leaseClock.
+	// leaseMarks limits the marks of leaseStarts.
 	leaseMarks = 2048
 	// leaseExact is the part of its age by which the time of a lease may be wrong. The marks
 	// for a year are then fewer than half of leaseMarks.
 	leaseExact = 64
 )
 
-// leaseClock returns when a lease began. The state does not store that, but the tokens of
+// leaseStarts returns when a lease began. The state does not store that, but the tokens of
 // leases rise. So regular samples of the last token are enough.
-type leaseClock struct {
+type leaseStarts struct {
 	mu    sync.Mutex
 	marks []leaseMark // oldest first
 }
@@ -29,15 +29,15 @@ type leaseMark struct {
 	wallMillis int64
 }
 
-func (d *dispatcher) sampleLeases() {
+func (c *leaseStarts) sample(g Group) {
 	var m leaseMark
-	d.group.View(func(s *fsm.View) { m = leaseMark{s.LastToken(), s.Clock().WallMillis} })
-	d.leases.add(m)
+	g.View(func(s *fsm.View) { m = leaseMark{s.LastToken(), s.Clock().WallMillis} })
+	c.add(m)
 }
 
 // add adds a mark. At the limit, it removes those that are closer to the next one than the
 // times of their leases must be exact.
-func (c *leaseClock) add(m leaseMark) {
+func (c *leaseStarts) add(m leaseMark) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if n := len(c.marks); n > 0 && m.token <= c.marks[n-1].token {
@@ -61,7 +61,7 @@ func (c *leaseClock) add(m leaseMark) {
 
 // began returns when the lease with this token began, in Unix milliseconds. It returns now
 // for a lease that is newer than the last sample, and 0 for no lease.
-func (c *leaseClock) began(token uint64, now int64) int64 {
+func (c *leaseStarts) began(token uint64, now int64) int64 {
 	if token == 0 {
 		return 0
 	}

@@ -1,4 +1,4 @@
-package broker
+package dispatch
 
 import (
 	"slices"
@@ -22,7 +22,7 @@ func sessionKey(session byte) flowKey { return flowKey{session: api.SessionID{se
 
 func (t *queueOf) add(key flowKey, kind command.Kind, size int) {
 	t.n++
-	o := op{kind: kind, number: t.n, stream: uint32(key.session[0])}
+	o := op{Request: Request{Kind: kind, Stream: uint32(key.session[0])}, number: t.n}
 	t.q.add(key, o, func(b []byte) []byte { return append(b, make([]byte, size)...) })
 }
 
@@ -32,12 +32,12 @@ func (t *queueOf) order() string {
 	for b := t.q.take(); b != nil; b = t.q.take() {
 		entry := ""
 		for i := range b.ops {
-			entry += string(rune(b.ops[i].stream))
+			entry += string(rune(b.ops[i].Stream))
 		}
 		entries = append(entries, entry)
 	}
-	if t.q.bytes != 0 || len(t.q.sessions) != 0 {
-		t.Errorf("an empty queue has %d bytes of %d sessions", t.q.bytes, len(t.q.sessions))
+	if t.q.bytes != 0 || t.q.commands != 0 || len(t.q.sessions) != 0 {
+		t.Errorf("an empty queue has %d bytes in %d commands of %d sessions", t.q.bytes, t.q.commands, len(t.q.sessions))
 	}
 	return strings.Join(entries, " ")
 }
@@ -71,7 +71,7 @@ func TestBacklogsShareByBytes(t *testing.T) {
 	sent := map[uint32]int{}
 	for b := q.q.take(); len(q.q.turns) == 2; b = q.q.take() {
 		for i := range b.ops {
-			sent[b.ops[i].stream] += int(b.ops[i].bytes)
+			sent[b.ops[i].Stream] += int(b.ops[i].bytes)
 		}
 		if ahead := sent['A'] - sent['b']; ahead > 256<<10 || ahead < -256<<10 {
 			t.Fatalf("one is ahead by %d bytes", ahead)
@@ -94,7 +94,7 @@ func TestFrequentSmallCommandsLeaveRoom(t *testing.T) {
 	for range 100 {
 		b := q.q.take()
 		for i := range b.ops {
-			if s := b.ops[i].stream; s != 'A' {
+			if s := b.ops[i].Stream; s != 'A' {
 				q.add(sessionKey(byte(s)), command.KindPublish, 60<<10)
 			} else if large++; large == 9 {
 				return
@@ -142,10 +142,10 @@ func TestSessionKeepsItsOrder(t *testing.T) {
 		size := 0
 		for i := range b.ops {
 			o := &b.ops[i]
-			if o.number <= last[o.stream] {
-				t.Fatalf("command %d came after %d", o.number, last[o.stream])
+			if o.number <= last[o.Stream] {
+				t.Fatalf("command %d came after %d", o.number, last[o.Stream])
 			}
-			last[o.stream] = o.number
+			last[o.Stream] = o.number
 			size += int(o.bytes)
 		}
 		taken += len(b.ops)
@@ -195,6 +195,19 @@ func TestQueueForgetsSessions(t *testing.T) {
 		q.q.spare.put(q.q.takeSmall())
 		if n := len(q.q.sessions); n > 4*idleSessions {
 			t.Fatalf("%d sessions remembered after %d", n, i)
+		}
+	}
+}
+
+// Many messages in one entry would exceed the work that it may do for timers and topics.
+func TestEntriesWithManyMessagesDoNotGrow(t *testing.T) {
+	for items, want := range map[uint32]int{100: 12, 1000: 4, 0: 4} { // 0: forwarded
+		q := newQueue(256 << 10)
+		for range 20 {
+			q.add(flowKey{}, op{Request: Request{Items: items}}, func(b []byte) []byte { return append(b, make([]byte, 64<<10)...) })
+		}
+		if got := len(q.takeUpTo(1 << 20).ops); got != want {
+			t.Errorf("%d commands of %d messages in an entry, want %d", got, items, want)
 		}
 	}
 }

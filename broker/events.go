@@ -1,0 +1,150 @@
+package broker
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// eventWriter builds Events frames. The sender owns it.
+type eventWriter struct {
+	s        *sender
+	e        transport.Events
+	size     int
+	requests int
+	cost     int
+	scratch  []byte
+}
+
+// scratchMax is the size of the buffer that a writer keeps between frames. A larger frame
+// gets its own buffer, which the outbox takes over.
+const scratchMax = 4 << 10
+
+// write sends the output of entries. An entry gets one frame, or several if one would be
+// too large for the client. Output with results only is joined with what follows. A result
+// never comes before a delivery of an earlier entry.
+func (w *eventWriter) write(items []*dispatch.Output) error {
+	for i, item := range items {
+		items[i] = nil
+		for j := range item.Results {
+			r := &item.Results[j].Result
+			if err := w.room(frames.ResultBytes(r)); err != nil {
+				return err
+			}
+			w.e.Results = append(w.e.Results, *r)
+		}
+		w.requests += item.Requests
+		w.cost += item.Cost
+		if err := w.deliveries(item); err != nil {
+			return err
+		}
+		for _, x := range item.Closed {
+			if err := w.room(frames.HeadBytes); err != nil {
+				return err
+			}
+			w.e.Closed = append(w.e.Closed, x.Closed)
+		}
+		if err := w.answers(item); err != nil {
+			return err
+		}
+		item.Release()
+		if len(w.e.Deliveries)+len(w.e.Closed)+len(w.e.Answers) > 0 {
+			if err := w.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return w.flush()
+}
+
+func (w *eventWriter) deliveries(item *dispatch.Output) error {
+	if len(item.Deliveries) == 0 {
+		return nil
+	}
+	now := w.s.c.b.now()
+	w.s.c.b.metrics.sending(item.Deliveries, now, time.Now().UnixMilli())
+	for i := range item.Deliveries {
+		d := &item.Deliveries[i]
+		if d.Handle.Replaced() {
+			continue
+		}
+		if err := w.room(d.Size()); err != nil {
+			return err
+		}
+		if d.Load() {
+			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
+			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
+				ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
+			}
+		}
+	}
+	return nil
+}
+
+func (w *eventWriter) answers(item *dispatch.Output) error {
+	for i := range item.Answers {
+		a := &item.Answers[i]
+		if a.Handle.Replaced() {
+			continue
+		}
+		if err := w.room(a.Size()); err != nil {
+			return err
+		}
+		if a.Load() {
+			w.e.Answers = append(w.e.Answers, a.Answer)
+			w.s.c.b.metrics.answers.WithLabelValues(a.Answer.Code.String()).Inc()
+		}
+	}
+	return nil
+}
+
+// room sends the current frame if n more bytes do not fit.
+func (w *eventWriter) room(n int) error {
+	items := w.items()
+	if items > 0 && (w.size+n > w.s.c.frameMax || items >= transport.EventsItemsMax) {
+		if err := w.flush(); err != nil {
+			return err
+		}
+	}
+	w.size += n
+	return nil
+}
+
+func (w *eventWriter) items() int {
+	return len(w.e.Results) + len(w.e.Deliveries) + len(w.e.Closed) + len(w.e.Answers)
+}
+
+// flush sends the frame and subtracts the answered operations.
+func (w *eventWriter) flush() error {
+	requests, cost := w.requests, w.cost
+	w.requests, w.cost = 0, 0
+	if w.items() > 0 {
+		if err := w.frame(); err != nil {
+			return err
+		}
+		w.s.c.b.metrics.delivered.Add(float64(len(w.e.Deliveries)))
+		clear(w.e.Results)
+		clear(w.e.Deliveries)
+		clear(w.e.Answers)
+		w.e.Answers = w.e.Answers[:0]
+		w.e.Results, w.e.Deliveries, w.e.Closed = w.e.Results[:0], w.e.Deliveries[:0], w.e.Closed[:0]
+	}
+	w.size = 0
+	if requests > 0 {
+		w.s.sent(requests, cost)
+	}
+	return nil
+}
+
+func (w *eventWriter) frame() error {
+	ctx, cancel := w.s.sendContext()
+	defer cancel()
+	if w.size <= scratchMax {
+		w.scratch = w.e.AppendTo(w.scratch[:0])
+		return w.s.c.t.Send(ctx, transport.Frame{Op: transport.OpEvents, Payload: w.scratch})
+	}
+	b, start := transport.BeginFrame(transport.FrameBuffer(w.size + frames.HeadBytes))
+	return w.s.c.t.SendBuilt(ctx, transport.EndFrame(w.e.AppendTo(b), start, transport.OpEvents, 0, 0))
+}

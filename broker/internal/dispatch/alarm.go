@@ -1,0 +1,114 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Alarms is a set of conditions of this node in which a group that it leads refuses messages.
+// Operations that free space are still accepted.
+type Alarms uint8
+
+// The alarms. A refusal names the first one.
+const (
+	AlarmBacklog Alarms = 1 << iota // a group has too many messages: each needs memory besides its body
+	AlarmMemory                     // the message bodies of a group, or the heap, have reached their limit
+	AlarmDisk                       // the file system of the data folder is nearly full
+	AlarmLag                        // a group's state is far behind its log
+)
+
+// AlarmKind describes an alarm.
+type AlarmKind struct {
+	Alarm Alarms
+	Name  string
+	Cause api.Cause // for refused clients
+	Text  string
+}
+
+// AlarmKinds has all alarms, in order.
+var AlarmKinds = [...]AlarmKind{
+	{AlarmBacklog, api.ExplainBacklog, api.CauseMemory,
+		"the queues have too many messages for the node's memory; let consumers drain them, or raise --memory-limit"},
+	{AlarmMemory, api.ExplainMemory, api.CauseMemory,
+		"the node's memory limit is reached; let consumers drain the queues, or raise --memory-limit"},
+	{AlarmDisk, api.ExplainDisk, api.CauseDisk, "the disk is nearly full, on the leader or on nodes that it needs for a majority"},
+	{AlarmLag, api.ExplainLag, api.CauseLag, "the node's state is far behind its log"},
+}
+
+// memory is what the messages of a state use.
+type memory struct {
+	bodies   int64
+	overhead int64
+}
+
+func memoryOf(s *fsm.View) memory {
+	return memory{bodies: int64(s.Bodies().Held()), overhead: int64(s.MessageMemory())}
+}
+
+// messageOverhead is the memory that a group's messages take besides their bodies. At the limit
+// the leader refuses messages, until an eighth of the limit is free.
+type messageOverhead struct {
+	bytes int64
+	full  bool
+}
+
+// setMemory records the memory of the state. The caller holds d.mu.
+func (d *Dispatcher) setMemory(m memory) {
+	limit := d.node.o.BacklogLimit
+	full := limit > 0 && (m.overhead >= limit || d.overhead.full && m.overhead >= limit-limit/8)
+	d.bodyBytes, d.overhead = m.bodies, messageOverhead{m.overhead, full}
+}
+
+// AlarmsAsLeader returns the alarms that this node would have as the leader. It also updates
+// the figures of the Status.
+func (d *Dispatcher) AlarmsAsLeader() Alarms {
+	var used memory
+	d.group.View(func(s *fsm.View) { used = memoryOf(s) })
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.self { // replace the values from the last time that it led
+		d.overhead.full = true // with less than an eighth of the limit free, this node is no better
+		d.setMemory(used)
+	}
+	return d.alarms()
+}
+
+// alarms returns the alarms of the group on this node. The caller holds d.mu.
+func (d *Dispatcher) alarms() Alarms {
+	on := d.o.Alarms()
+	if d.overhead.full {
+		on |= AlarmBacklog
+	}
+	if limit := d.node.o.MemoryLimit; limit > 0 && d.bodyBytes >= limit {
+		on |= AlarmMemory
+	}
+	return on
+}
+
+// underAlarm reports whether this node leads and has an alarm, and whether the group has too many
+// messages.
+func (d *Dispatcher) underAlarm() (pressed, backlogFull bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_, pressed = d.alarmRefusal()
+	return pressed, pressed && d.overhead.full
+}
+
+// alarmRefusal returns the refusal of a command that needs room, if this node leads and has
+// an alarm. The caller holds d.mu.
+func (d *Dispatcher) alarmRefusal() (transport.Result, bool) {
+	if d.route != Leads {
+		return transport.Result{}, false
+	}
+	on := d.alarms()
+	for i := range AlarmKinds {
+		if k := &AlarmKinds[i]; on&k.Alarm != 0 {
+			r := frames.Refusal(api.CodeBusy, k.Text)
+			r.Cause = k.Cause
+			return r, true
+		}
+	}
+	return transport.Result{}, false
+}

@@ -1,0 +1,123 @@
+package dispatch
+
+import (
+	"errors"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// collector is the goroutine that waits for the entries of a dispatcher in order, and passes on
+// their results and effects.
+type collector struct {
+	d         *Dispatcher
+	proposals <-chan proposal // from the runner
+	grouping  *grouping
+}
+
+func (c *collector) run() {
+	d := c.d
+	for p := range c.proposals {
+		applied, err := p.wait()
+		if err == nil && p.batch != nil && len(applied.Results) != len(p.batch.ops) {
+			d.node.o.Logger.Error("entry and results differ", "group", d.id, "index", applied.Index,
+				"commands", len(p.batch.ops), "results", len(applied.Results))
+			err = transport.Errorf(api.CodeUnknownOutcome, "results do not match the commands")
+		}
+		if err != nil {
+			c.failEntry(p.batch, err)
+			continue
+		}
+		d.node.o.Metrics.Commit.Observe(float64(d.node.o.Now()-p.since) / 1e9)
+		if p.batch != nil {
+			c.answerEntry(p.batch, applied.Results)
+		}
+		c.grouping.effects(applied.Effects)
+		applied.Release()
+		// entryDone must come before flush. A client may act on an answer at once, and must
+		// then meet the new figures, not those of the previous entry.
+		c.entryDone(p.batch)
+		c.grouping.flush()
+	}
+}
+
+// answerEntry sorts the results of an entry by receiver.
+func (c *collector) answerEntry(b *batch, results []fsm.Result) {
+	now := c.d.node.o.Now()
+	for i := range b.ops {
+		o, r := &b.ops[i], resultOf(&results[i])
+		switch {
+		case o.peer != nil:
+			c.grouping.peerResult(o, r)
+		case o.Receiver != nil:
+			c.grouping.answered(o, &r, now)
+		case o.own.result != nil:
+			o.own.result <- r
+		}
+	}
+}
+
+// resultOf converts a result of the state machine to an answer for a client. Both share the
+// items, so neither may change them.
+func resultOf(r *fsm.Result) transport.Result {
+	return transport.Result{
+		Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs, Index: r.Index,
+		Position: r.Position, Value: r.Value, Detail: r.Detail, Items: r.Items,
+	}
+}
+
+// entryDone allows the next entry, and records the state's next deadline and its size.
+func (c *collector) entryDone(b *batch) {
+	d := c.d
+	var next clockState
+	var used memory
+	d.group.View(func(s *fsm.View) {
+		next.at = s.Clock()
+		next.deadline, next.due = s.NextDeadline()
+		next.needs = s.NeedsClock()
+		used = memoryOf(s)
+	})
+	now := d.group.Now()
+	d.mu.Lock()
+	d.inFlight.add(b, -1)
+	d.clock.lateness(next.at, now, d.node.o.Metrics.Late)
+	d.clock.update(next, b == nil, d.node.o.Now())
+	d.setMemory(used)
+	if b != nil {
+		d.queue.free(b)
+	}
+	d.mu.Unlock()
+	d.signal()
+}
+
+// failEntry fails the commands of a failed proposal and then those in the queue, which must
+// not be applied before them.
+func (c *collector) failEntry(b *batch, err error) {
+	d := c.d
+	code := api.CodeUnknownOutcome
+	var e *transport.Error
+	if errors.As(err, &e) && e.Code != api.CodeOK {
+		code = e.Code
+	}
+	if code == api.CodeBusy {
+		// The log accepted nothing because the leadership ends. CodeBusy would be wrong:
+		// clients treat it as final for most operations.
+		code = api.CodeNotLeader
+	}
+	d.node.o.Logger.Debug("entry failed", "group", d.id, "err", err)
+	first := failure{code: code}
+	if b != nil {
+		first.ops = b.ops
+	}
+	d.mu.Lock()
+	d.inFlight.add(b, -1)
+	d.holdTill = d.node.o.Now() + holdNanos
+	d.breakHandles(first.ops)
+	queued := d.failQueue(api.CodeNotLeader)
+	d.keepOwn(first.ops)
+	d.mu.Unlock()
+	d.report(first)
+	d.report(queued)
+	d.signal()
+}

@@ -1,0 +1,133 @@
+package dispatch
+
+import (
+	"context"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Group is the part of a Raft group that a dispatcher needs. The interface of the same name in
+// package broker describes the methods.
+type Group interface {
+	ID() uint32
+	Propose(commands []byte, count int) func() (fsm.Applied, error)
+	View(f func(*fsm.View))
+	Now() command.Clock
+}
+
+// GroupOptions are the options of a Dispatcher. Both are required. They are called with the
+// dispatcher's mutex, so they must return at once and must not call the dispatcher.
+type GroupOptions struct {
+	// Alarms returns the alarms that do not depend on the messages of the group.
+	Alarms func() Alarms
+
+	// RouteChanged is called when the leader, its term or the link to it has changed.
+	RouteChanged func()
+}
+
+// Dispatcher sends the commands of clients to the leader of one Raft group. It has a queue
+// of commands, and tracks those in flight. Its runner empties the queue, and its collector
+// waits for the entries.
+type Dispatcher struct {
+	node  *Node
+	group Group
+	id    uint32
+	o     GroupOptions
+
+	ctx    context.Context // ends with Close
+	cancel context.CancelFunc
+	loops  sync.WaitGroup // runner and collector
+	wake   chan struct{}  // capacity 1: there is work for the runner
+
+	sessions sessions
+
+	mu        sync.Mutex
+	route     Route
+	info      transport.GroupInfo // the last reported leader
+	self      bool                // this node leads
+	queue     queue
+	roomFreed chan struct{} // closed when the queue has room again; nil if no caller waits
+	closed    bool
+	inFlight  inFlight
+	holdTill  int64 // time until which nothing is proposed after a failure
+	clock     clockState
+	ledTerm   uint64           // the last term in which this node led
+	sent      forwarded        // commands sent to the leader
+	own       []ownCommand     // commands of the broker itself, to be repeated
+	refused   map[*peer]uint64 // the lowest generation that each link may use
+
+	// Both are as of the last entry whose answers may have been sent.
+	bodyBytes int64 // size of the state's message bodies in memory
+	overhead  messageOverhead
+}
+
+func newDispatcher(n *Node, g Group, o GroupOptions) *Dispatcher {
+	d := &Dispatcher{
+		node: n, group: g, id: g.ID(), o: o,
+		wake:     make(chan struct{}, 1),
+		sessions: newSessions(),
+		queue:    newQueue(n.o.EntryBytes),
+		sent:     forwarded{ops: map[uint64]op{}},
+		refused:  map[*peer]uint64{},
+	}
+	d.ctx, d.cancel = context.WithCancel(n.ctx)
+	return d
+}
+
+func (d *Dispatcher) signal() { signal(d.wake) }
+
+// Close refuses the queued commands and stops the dispatcher. It waits for the proposals in
+// flight, so close the group first, which decides them. The group may then be opened again.
+func (d *Dispatcher) Close() {
+	d.cancel()
+	d.loops.Wait()
+	d.node.changeGroups(func(all map[uint32]*Dispatcher) {
+		if all[d.id] == d {
+			delete(all, d.id)
+		}
+	})
+}
+
+// stop refuses the queued commands when the dispatcher is closed.
+func (d *Dispatcher) stop() {
+	d.mu.Lock()
+	d.closed, d.route = true, NoLeader
+	failed := failure{code: api.CodeUnknownOutcome, ops: d.sent.takeAll()}
+	queued := d.failQueue(api.CodeShuttingDown)
+	d.roomMade()
+	d.mu.Unlock()
+	d.report(failed)
+	d.report(queued)
+}
+
+// Status describes a dispatcher at one moment.
+type Status struct {
+	Route Route
+	Info  transport.GroupInfo // the last reported leader
+
+	Alarms        Alarms // they refuse messages only while this node leads
+	BodyBytes     int64  // message bodies in memory, when this node last led
+	OverheadBytes int64  // memory of those messages besides their bodies
+
+	Queued         int // commands that wait
+	QueuedBytes    int
+	ForwardedBytes int // commands that the leader has not answered
+	InFlight       int // proposed entries that are not decided
+	Sessions       int // attached through this node
+}
+
+// Status returns the current status.
+func (d *Dispatcher) Status() Status {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return Status{
+		Route: d.route, Info: d.info,
+		Alarms: d.alarms(), BodyBytes: d.bodyBytes, OverheadBytes: d.overhead.bytes,
+		Queued: d.queue.commands, QueuedBytes: d.queue.bytes, ForwardedBytes: d.sent.bytes,
+		InFlight: d.inFlight.all, Sessions: d.sessions.count(),
+	}
+}

@@ -1,0 +1,31 @@
+// Package dispatch takes commands to the leader of their Raft group, and brings results and
+// deliveries back.
+//
+// It owns the commands that wait or are in flight, the links to the other nodes, and the
+// knowledge of which handle gets the deliveries of a session. It never reads the frame of a
+// client, checks a right or answers a query, and it knows a client only as a Receiver.
+//
+// A Node opens a Dispatcher for each group. Commands go in by Dispatcher.Submit, results come
+// out by a Receiver, and Dispatcher.Status tells everything else.
+//
+// Start reading at node.go and dispatcher.go. Then submit.go queues a command, queue.go decides
+// whose commands are next, runner.go proposes them, collect.go waits for the entry, and
+// output.go sorts its results. Between nodes, forward.go has the way to the leader and
+// relay.go the way back. route.go and failure.go handle a change of leader and a lost entry.
+//
+// Goroutines:
+//
+//   - A Dispatcher has two. The runner proposes or forwards batches in order. The collector
+//     waits for the entries in order and passes on their output.
+//   - A link to another node has one, which sends PeerEvents frames.
+//
+// Invariants:
+//
+//   - The operations of a session keep their order. If one fails outside of the state
+//     machine, all later ones are refused, until the client attaches again.
+//   - A handle is bound to its session by the result of its Attach, before the effects of
+//     the same entry are sent. A higher epoch replaces it.
+//   - Only the runner calls Group.Propose.
+//   - Group.View is never called with the mutex of a Dispatcher, because an entry may block
+//     the state.
+package dispatch

@@ -1,0 +1,75 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// holdNanos is how long a dispatcher waits after a failure. Clients and the broker retry soon
+// after a failure, and a retry should not fail as well.
+const holdNanos = int64(20e6)
+
+// failure is a list of commands that failed outside of the state machine, with the same
+// code.
+type failure struct {
+	code api.Code
+	ops  []op
+}
+
+// failQueue empties the queue. The caller holds d.mu, and passes the result to report after
+// it has released the lock.
+func (d *Dispatcher) failQueue(code api.Code) failure {
+	f := failure{code: code}
+	for _, b := range d.queue.takeAll() {
+		f.ops = append(f.ops, b.ops...)
+	}
+	d.breakHandles(f.ops)
+	d.keepOwn(f.ops)
+	d.roomMade()
+	return f
+}
+
+// failSent fails all commands that were sent to the leader. The caller holds d.mu, and
+// passes the result to report after it has released the lock.
+func (d *Dispatcher) failSent() failure {
+	f := failure{code: api.CodeUnknownOutcome, ops: d.sent.takeAll()}
+	d.sent.renew()
+	d.breakHandles(f.ops)
+	d.keepOwn(f.ops)
+	return f
+}
+
+// breakHandles makes the dispatcher refuse further operations of the sessions until their
+// clients attach again. The caller holds d.mu.
+func (d *Dispatcher) breakHandles(ops []op) {
+	for i := range ops {
+		o := &ops[i]
+		switch {
+		case o.Handle != nil:
+			o.Handle.broken = true
+		case o.peer != nil:
+			d.refused[o.peer] = max(d.refused[o.peer], o.number>>generationShift+1)
+		}
+	}
+}
+
+// report answers failed commands.
+func (d *Dispatcher) report(f failure) {
+	if len(f.ops) == 0 {
+		return
+	}
+	g := newGrouping(d)
+	for i := range f.ops {
+		o := &f.ops[i]
+		switch {
+		case o.peer != nil:
+			g.peerResult(o, frames.Refusal(f.code, ""))
+		case o.Receiver != nil:
+			r := frames.Refusal(frames.ToClient(f.code), "")
+			o.Receiver.Failed(&o.Request, g.result(o, &r))
+		case o.own.result != nil:
+			o.own.result <- frames.Refusal(frames.ToClient(f.code), "")
+		}
+	}
+	g.flush()
+}

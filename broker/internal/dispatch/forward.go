@@ -1,0 +1,199 @@
+package dispatch
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// This node numbers the commands that it forwards to a group's leader, to assign the
+// results. A number consists of a generation and a count. When the leader fails a command,
+// it refuses all others of the same generation. This node starts a new generation when it
+// gets the failure. So no command that was already sent can be applied after an earlier one
+// has failed.
+const (
+	generationShift = 40
+	submitHead      = 64 // estimated size of a PeerSubmit without its commands
+)
+
+// forwarded holds the commands that were sent to the leader and are not answered.
+type forwarded struct {
+	ops   map[uint64]op // by number
+	bytes int
+	next  uint64 // number of the next command
+}
+
+func (f *forwarded) add(ops []op) (first uint64) {
+	first = f.next
+	for _, o := range ops {
+		o.number = f.next
+		f.next++
+		f.bytes += int(o.bytes)
+		f.ops[o.number] = o
+	}
+	return first
+}
+
+// take removes and returns the command with this number.
+func (f *forwarded) take(number uint64) (o op, ok bool) {
+	o, ok = f.ops[number]
+	f.bytes -= int(o.bytes)
+	delete(f.ops, number)
+	return o, ok
+}
+
+// takeAll removes and returns all commands in order.
+func (f *forwarded) takeAll() []op {
+	all := slices.SortedFunc(maps.Values(f.ops), func(a, b op) int { return cmp.Compare(a.number, b.number) })
+	f.ops, f.bytes = map[uint64]op{}, 0
+	return all
+}
+
+func (f *forwarded) renew() { f.next = (f.next>>generationShift + 1) << generationShift }
+
+// forwardedTimes limits the commands from other nodes in the queue, as a multiple of
+// SubmitQueueBytes. Above it the leader refuses publishes, and commits that need room. The
+// nodes limit what they send by ForwardBytes. All other commands are accepted, because they
+// free space and their senders do not retry.
+const forwardedTimes = 4
+
+// takeSubmit queues the commands that another node forwarded to this leader. It never waits
+// for room, because the link also carries results.
+func (p *peer) takeSubmit(payload []byte) error {
+	var s transport.PeerSubmit
+	if err := s.Decode(payload); err != nil {
+		return err
+	}
+	d := p.node.groups()[s.Group]
+	if d == nil {
+		return transport.Errorf(api.CodeNotFound, "group %d", s.Group)
+	}
+	g := newGrouping(d)
+	growing := d.submitNeedsRoom(&s)
+	number := s.First
+	var malformed error
+	key := flowKey{peer: p}
+	c := wire.NewCursor(s.Commands)
+	d.mu.Lock()
+	for i := range int(s.Count) {
+		from := c.Offset()
+		content := c.Bytes() // Decode has checked that it is a binary
+		o := op{peer: p, number: number}
+		number++
+		if len(content) == 0 || !p.node.o.MayForward(command.Kind(content[0])) {
+			malformed = transport.Errorf(api.CodeMalformed, "command %d of %d", i, s.Count)
+			g.peerResult(&o, frames.Refusal(api.CodeMalformed, "this command is not one of a client"))
+			continue
+		}
+		o.Kind = command.Kind(content[0])
+		command := s.Commands[from:c.Offset()]
+		needsRoom := func() bool {
+			if i < len(growing) {
+				return growing[i]
+			}
+			_, may := commandNeedsRoom(o.Kind, command)
+			return may
+		}
+		if r, refused := p.refuse(d, &o, needsRoom); refused {
+			g.peerResult(&o, r)
+			continue
+		}
+		if s.Sessions {
+			key.session = sessionOf(content)
+		}
+		d.queue.add(key, o, func(b []byte) []byte { return append(b, command...) })
+	}
+	d.mu.Unlock()
+	d.signal()
+	g.flush()
+	return malformed
+}
+
+// sessionOf returns the session of a client's command, which follows the kind.
+func sessionOf(content []byte) (id api.SessionID) {
+	c := wire.NewCursor(content[1:])
+	copy(id[:], c.Bytes())
+	return id
+}
+
+// refuse returns the refusal of a forwarded command, if it cannot be accepted. The
+// caller holds d.mu.
+func (p *peer) refuse(d *Dispatcher, o *op, needsRoom func() bool) (transport.Result, bool) {
+	if d.route != Leads || o.number>>generationShift < d.refused[p] {
+		d.refused[p] = max(d.refused[p], o.number>>generationShift+1)
+		return frames.Refusal(api.CodeNotLeader, ""), true
+	}
+	if r, pressed := d.alarmRefusal(); pressed && needsRoom() {
+		return r, true
+	}
+	if d.queue.bytes > forwardedTimes*d.node.o.SubmitQueueBytes && needsRoom() {
+		r := frames.Refusal(api.CodeBusy, "the leader's queue is full")
+		r.Cause = api.CauseOutbox
+		return r, true
+	}
+	return transport.Result{}, false
+}
+
+// answerForwarded assigns the leader's results to the forwarded commands.
+func (d *Dispatcher) answerForwarded(g *grouping, results []transport.PeerResult) {
+	if len(results) == 0 {
+		return
+	}
+	var answered []forwardedAnswer
+	var queued failure
+	now := d.node.o.Now()
+	d.mu.Lock()
+	for i := range results {
+		if o, ok := d.sent.take(results[i].Number); ok {
+			answered = append(answered, forwardedAnswer{o, &results[i].Result})
+		}
+	}
+	if d.breakAnswered(answered) {
+		d.sent.renew()
+		d.holdTill = now + holdNanos
+		queued = d.failQueue(api.CodeNotLeader)
+	}
+	d.mu.Unlock()
+	d.signal()
+	for i := range answered {
+		a := &answered[i]
+		if a.op.Receiver == nil {
+			continue
+		}
+		a.result.Code = frames.ToClient(a.result.Code)
+		g.answered(&a.op, a.result, now)
+	}
+	d.report(queued)
+}
+
+// forwardedAnswer is the leader's answer to a forwarded command.
+type forwardedAnswer struct {
+	op     op
+	result *transport.Result
+}
+
+// isUndecided reports whether the state machine did not answer, so that the operation must
+// be sent again.
+func isUndecided(c api.Code) bool { return c > 255 && c.Retryable() }
+
+// breakAnswered breaks the handles of operations that failed at the leader, like
+// breakHandles. It reports whether one of them belongs to the current generation; the queue
+// must then fail as well. The caller holds d.mu.
+func (d *Dispatcher) breakAnswered(list []forwardedAnswer) (broken bool) {
+	for i := range list {
+		a := &list[i]
+		if isUndecided(a.result.Code) {
+			broken = broken || a.op.number>>generationShift == d.sent.next>>generationShift
+			one := []op{a.op}
+			d.breakHandles(one)
+			d.keepOwn(one)
+		}
+	}
+	return broken
+}

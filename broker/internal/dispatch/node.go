@@ -1,0 +1,207 @@
+package dispatch
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Options are the options of a Node. All are required, except the two limits of memory.
+type Options struct {
+	Node     string // the name of this node
+	Logger   *slog.Logger
+	Refusals *transport.LimitedLog // for events that other nodes and clients can cause without limit
+	Metrics  Metrics
+
+	// Now returns a monotonic time in nanoseconds.
+	Now func() int64
+
+	// Send queues a frame for another node. It blocks while the link's outbox is full. An error
+	// means that the link is down.
+	Send func(ctx context.Context, node string, f transport.Frame) error
+
+	// MayForward reports whether a leader accepts commands of a kind from another node.
+	MayForward func(command.Kind) bool
+
+	// The limits of each group, as in the options of the broker.
+	EntryBytes, EntriesInFlight                       int
+	SubmitQueueBytes, SessionQueueBytes, ForwardBytes int
+	MemoryLimit, BacklogLimit                         int64
+}
+
+// Metrics receive the measurements of the entries that this node proposes.
+type Metrics struct {
+	EntryBytes    prometheus.Observer
+	EntryCommands prometheus.Observer
+	Commit        prometheus.Observer                  // seconds until an entry was applied
+	Late          func(clock string, by time.Duration) // from a deadline until it was handled
+}
+
+// Node has the dispatchers of a node, and the links to the other nodes, which they share.
+type Node struct {
+	o      Options
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	// The map is never changed, but replaced with mu held.
+	dispatchers atomic.Pointer[map[uint32]*Dispatcher]
+
+	mu    sync.Mutex
+	peers map[string]*peer
+}
+
+// NewNode returns a Node without groups. When ctx ends, it begins to stop as by Close.
+func NewNode(ctx context.Context, o Options) *Node {
+	n := &Node{o: o, peers: map[string]*peer{}}
+	n.ctx, n.cancel = context.WithCancel(ctx)
+	n.dispatchers.Store(&map[uint32]*Dispatcher{})
+	return n
+}
+
+// Open starts the dispatcher of a group that has none. It refuses commands until SetLeader
+// reports a leader.
+func (n *Node) Open(g Group, o GroupOptions) *Dispatcher {
+	d := newDispatcher(n, g, o)
+	proposals := make(chan proposal, n.o.EntriesInFlight+1) // has room for all proposals in flight
+	d.loops.Go((&runner{d: d, proposals: proposals}).run)
+	d.loops.Go((&collector{d: d, proposals: proposals, grouping: newGrouping(d)}).run)
+	n.changeGroups(func(all map[uint32]*Dispatcher) { all[d.id] = d })
+	return d
+}
+
+func (n *Node) groups() map[uint32]*Dispatcher { return *n.dispatchers.Load() }
+
+func (n *Node) changeGroups(change func(map[uint32]*Dispatcher)) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	all := maps.Clone(n.groups())
+	change(all)
+	n.dispatchers.Store(&all)
+}
+
+// Close closes all dispatchers and ends the links. Later calls of the other methods have no effect.
+func (n *Node) Close() {
+	n.cancel()
+	for _, d := range n.groups() {
+		d.Close()
+	}
+	n.mu.Lock()
+	peers := n.peers
+	n.peers = map[string]*peer{}
+	n.mu.Unlock()
+	for _, p := range peers {
+		<-p.done
+	}
+}
+
+// peer is a link to another node, from PeerUp to PeerDown. Its goroutine sends the output
+// of local entries to that node.
+type peer struct {
+	node *Node
+	name string
+
+	ctx    context.Context
+	cancel context.CancelFunc
+	done   chan struct{}
+	wake   chan struct{} // capacity 1
+
+	mu    sync.Mutex
+	queue []relayJob // limited by the credit of the consumers there and by the commands that the node may forward
+
+	// Only PeerFrame uses these.
+	events   transport.PeerEvents // the frame being handled
+	grouping *grouping
+}
+
+// PeerUp reports that the link to a node is up. Calls of PeerUp, PeerDown and PeerFrame for
+// one node must not overlap.
+func (n *Node) PeerUp(node string) {
+	n.PeerDown(node) // there may be no PeerDown for the former link
+	ctx, cancel := context.WithCancel(n.ctx)
+	p := &peer{
+		node: n, name: node, ctx: ctx, cancel: cancel, done: make(chan struct{}),
+		wake: make(chan struct{}, 1), grouping: newGrouping(nil),
+	}
+	n.mu.Lock()
+	if n.ctx.Err() != nil {
+		n.mu.Unlock()
+		cancel()
+		return
+	}
+	n.peers[node] = p
+	n.mu.Unlock()
+	go p.run()
+	for _, d := range n.groups() {
+		d.reroute(func() {})
+	}
+}
+
+// PeerDown reports that the link to a node is lost. Commands that were forwarded over it have
+// an unknown outcome, and the sessions of the node's clients are detached. When PeerDown returns,
+// the resulting commands are queued, so those of a new link come after them.
+func (n *Node) PeerDown(node string) {
+	n.mu.Lock()
+	p := n.peers[node]
+	delete(n.peers, node)
+	n.mu.Unlock()
+	if p == nil {
+		return
+	}
+	for _, d := range n.groups() {
+		d.linkLost(p)
+	}
+	p.cancel()
+	<-p.done
+}
+
+// PeerFrame handles a frame of another node. It keeps the payload.
+func (n *Node) PeerFrame(node string, f transport.Frame) {
+	p := n.peer(node)
+	if p == nil {
+		return // PeerDown was called
+	}
+	var err error
+	switch f.Op {
+	case transport.OpPeerSubmit:
+		err = p.takeSubmit(f.Payload)
+	case transport.OpPeerEvents:
+		err = p.takeEvents(f.Payload)
+	default:
+		err = transport.Errorf(api.CodeUnsupported, "op %v", f.Op)
+	}
+	if err != nil {
+		n.o.Refusals.Log(slog.LevelError, "frame", f.Op.String()+" frame of another node refused: "+err.Error(), node)
+	}
+}
+
+// Peers returns the names of the nodes whose links are up.
+func (n *Node) Peers() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Collect(maps.Keys(n.peers))
+}
+
+// peer returns the link to a node, or nil if it is down.
+func (n *Node) peer(node string) *peer {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.peers[node]
+}
+
+// signal wakes the goroutine that receives from c, which must have capacity 1.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

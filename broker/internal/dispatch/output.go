@@ -1,0 +1,269 @@
+package dispatch
+
+import (
+	"sync"
+
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Output is the output of one entry for one receiver, or for the clients of another node.
+type Output struct {
+	Results    []transport.PeerResult
+	Deliveries []Delivery
+	Closed     []transport.PeerClosed
+	Answers    []Answer
+
+	Requests int // of a receiver: number of requests that this answers
+	Cost     int // of a receiver: the sum of their costs
+
+	link      *peer // of another node: the link for the results; nil if there are none
+	restarted bool  // of another node: this node started to lead again in the same term
+}
+
+var outputs = sync.Pool{New: func() any { return new(Output) }}
+
+// Release keeps the memory of the output for a later entry.
+func (o *Output) Release() {
+	clear(o.Results)
+	clear(o.Deliveries)
+	*o = Output{Results: o.Results[:0], Deliveries: o.Deliveries[:0]}
+	outputs.Put(o)
+}
+
+// Delivery is a message for a client. Its record is set if the message came from another
+// node. Otherwise it is loaded when there is room for it.
+type Delivery struct {
+	transport.PeerDelivery
+	Handle *Handle // nil for a client of another node
+	ref    body.Ref
+}
+
+// Size returns the largest size of the delivery in a frame.
+func (d *Delivery) Size() int {
+	n := frames.HeadBytes + len(d.Delivery.Record) + d.ref.Len()
+	if d.Delivery.Death != nil {
+		n += frames.DeathBytes(d.Delivery.Death)
+	}
+	return n
+}
+
+// Load loads the record if necessary. It returns false if the record cannot be read. The
+// message is then delivered again later.
+func (d *Delivery) Load() bool { return d.load(d.Handle.dispatcher) }
+
+func (d *Delivery) load(from *Dispatcher) bool {
+	x := &d.Delivery
+	if x.Record != nil {
+		return true
+	}
+	data, err := d.ref.Load()
+	if err == nil {
+		x.Record = data
+		return true
+	}
+	frames.LogUnreadable(from.node.o.Refusals, "message not delivered", x.Group, x.Index, x.Position, err)
+	if x.Token != 0 {
+		from.submitOwn(newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node}))
+	}
+	return false
+}
+
+// Answer is the response to a request for a client. The record is loaded as for a Delivery.
+type Answer struct {
+	transport.PeerAnswer
+	Handle *Handle
+	ref    body.Ref
+}
+
+// Size returns the largest size of the answer in a frame.
+func (a *Answer) Size() int { return frames.HeadBytes + len(a.Answer.Record) + a.ref.Len() }
+
+// Load loads the record if there is one. It returns false if the record cannot be read.
+func (a *Answer) Load() bool { return a.load(a.Handle.dispatcher) }
+
+func (a *Answer) load(from *Dispatcher) bool {
+	x := &a.Answer
+	if x.Record != nil || a.ref.Len() == 0 {
+		return true
+	}
+	data, err := a.ref.Load()
+	if err != nil {
+		frames.LogUnreadable(from.node.o.Refusals, "answer not sent", x.Group, x.Index, x.Position, err)
+		return false
+	}
+	x.Record = data
+	return true
+}
+
+// grouping sorts the output of an entry by receiver. One goroutine uses it for one entry
+// after the other.
+type grouping struct {
+	dispatcher *Dispatcher
+	receivers  map[Receiver]*Output
+	nodes      map[string]*Output
+
+	last     Receiver // often needed several times in a row
+	lastItem *Output
+}
+
+func newGrouping(d *Dispatcher) *grouping {
+	return &grouping{dispatcher: d, receivers: map[Receiver]*Output{}, nodes: map[string]*Output{}}
+}
+
+func (g *grouping) receiver(r Receiver) *Output {
+	if g.last == r {
+		return g.lastItem
+	}
+	item := g.receivers[r]
+	if item == nil {
+		item = outputs.Get().(*Output)
+		g.receivers[r] = item
+	}
+	g.last, g.lastItem = r, item
+	return item
+}
+
+func (g *grouping) node(name string) *Output {
+	item := g.nodes[name]
+	if item == nil {
+		item = &Output{}
+		g.nodes[name] = item
+	}
+	return item
+}
+
+// peerResult adds the answer to a command that another node forwarded. If the link has
+// ended, there must be no answer: the node may have restarted, and would assign the answer
+// to another command with the same number.
+func (g *grouping) peerResult(o *op, r transport.Result) {
+	if o.peer.ctx.Err() != nil {
+		return
+	}
+	item := g.node(o.peer.name)
+	item.link = o.peer
+	item.Results = append(item.Results, transport.PeerResult{Number: o.number, Result: r})
+}
+
+// answered adds the leader's result for a local client. The result of an Attach or End also
+// binds or unbinds the handle.
+func (g *grouping) answered(o *op, r *transport.Result, now int64) {
+	switch {
+	case r.Code != api.CodeOK:
+	case o.Kind == command.KindAttach:
+		o.Handle.attached.Store(true)
+		g.dispatcher.sessions.bind(o.Handle)
+	case o.Kind == command.KindEnd:
+		o.Handle.ended.Store(true)
+		g.dispatcher.sessions.unbind(o.Handle)
+	}
+	o.Receiver.Answered(&o.Request, g.result(o, r), now)
+}
+
+// result adds the result for a local client. It returns the copy in the output, which may be
+// changed until the next call. The result of a Credit is not sent.
+func (g *grouping) result(o *op, r *transport.Result) *transport.Result {
+	item := g.receiver(o.Receiver)
+	item.Requests++
+	item.Cost += int(o.Cost)
+	n := len(item.Results)
+	item.Results = append(item.Results, transport.PeerResult{Result: *r})
+	added := &item.Results[n].Result
+	if o.Kind == command.KindCredit {
+		item.Results = item.Results[:n]
+	}
+	return added
+}
+
+// effects adds deliveries, closed consumers and responses. It drops those for a session
+// that is not attached here with this epoch.
+func (g *grouping) effects(effects []fsm.Effect) {
+	if len(effects) == 0 {
+		return
+	}
+	self := g.dispatcher.node.o.Node
+	s := &g.dispatcher.sessions
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range effects {
+		e := &effects[i]
+		if e.Node != self {
+			g.node(e.Node).add(e, nil)
+		} else if h := s.find(e.Session, e.Epoch, e.Connection); h != nil {
+			g.receiver(h.Receiver).add(e, h)
+		}
+	}
+}
+
+// add adds an effect for the client with the handle h, or for one of another node if h is
+// nil.
+func (o *Output) add(e *fsm.Effect, h *Handle) {
+	number := uint32(0)
+	if h != nil {
+		number = h.Number
+	}
+	switch e.Kind {
+	case fsm.EffectClosed:
+		o.Closed = append(o.Closed, transport.PeerClosed{
+			Session: e.Session, Epoch: e.Epoch, Connection: e.Connection,
+			Closed: transport.Closed{Handle: number, Consumer: e.Consumer, Code: e.Code},
+		})
+	case fsm.EffectAnswer:
+		o.Answers = append(o.Answers, Answer{transport.PeerAnswer{Session: e.Session, Epoch: e.Epoch, Answer: transport.Answer{
+			Handle: number, Number: e.Number, Code: e.Code,
+			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
+		}}, h, e.Body})
+	default:
+		o.Deliveries = append(o.Deliveries, Delivery{transport.PeerDelivery{Session: e.Session, Epoch: e.Epoch, Delivery: transport.Delivery{
+			Handle: number, Consumer: e.Consumer, Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Number: e.Number,
+			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
+			Attempt: e.Attempt, Failures: e.Failures, LeaseMs: e.LeaseMillis, EnqueuedMs: e.EnqueuedMillis,
+			Death: e.Death, Request: e.Request,
+		}}, h, e.Body})
+	}
+}
+
+// fromLeader adds what the leader sent for the clients of this node, except the results.
+func (g *grouping) fromLeader(e *transport.PeerEvents) {
+	s := &g.dispatcher.sessions
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, x := range e.Deliveries {
+		if h := s.find(x.Session, x.Epoch, 0); h != nil {
+			x.Delivery.Handle = h.Number
+			item := g.receiver(h.Receiver)
+			item.Deliveries = append(item.Deliveries, Delivery{PeerDelivery: x, Handle: h})
+		}
+	}
+	for _, x := range e.Closed {
+		if h := s.find(x.Session, x.Epoch, x.Connection); h != nil {
+			x.Closed.Handle = h.Number
+			item := g.receiver(h.Receiver)
+			item.Closed = append(item.Closed, x)
+		}
+	}
+	for _, x := range e.Answers {
+		if h := s.find(x.Session, x.Epoch, 0); h != nil {
+			x.Answer.Handle = h.Number
+			item := g.receiver(h.Receiver)
+			item.Answers = append(item.Answers, Answer{PeerAnswer: x, Handle: h})
+		}
+	}
+}
+
+// flush passes the output to the receivers and links, and resets the grouping.
+func (g *grouping) flush() {
+	for r, item := range g.receivers {
+		r.Receive(item)
+	}
+	for name, item := range g.nodes {
+		g.dispatcher.relay(name, item)
+	}
+	clear(g.receivers)
+	clear(g.nodes)
+	g.last, g.lastItem = nil, nil
+}

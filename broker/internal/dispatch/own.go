@@ -1,0 +1,95 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// ownMax limits the waiting commands of the broker itself. The first entry of a new leader makes
+// them unnecessary anyway.
+const ownMax = 1 << 14
+
+// ownCommand is a command of the broker itself. It is repeated until the state machine has
+// answered it.
+type ownCommand struct {
+	kind    command.Kind
+	session api.SessionID // the session that it concerns; empty for a node
+	command []byte
+	result  chan transport.Result // capacity 1; if it is set, the command is not repeated
+}
+
+func newOwn(session api.SessionID, x command.Command) ownCommand {
+	return ownCommand{kind: x.Kind(), session: session, command: command.Append(nil, x)}
+}
+
+func (o *ownCommand) op() op { return op{Request: Request{Kind: o.kind}, own: o} }
+
+// Propose proposes a command of the broker itself before all others, if this node leads. It does
+// not repeat the command. The channel gets one result, which the caller may ignore.
+func (d *Dispatcher) Propose(x command.Command) <-chan transport.Result {
+	o := newOwn(api.SessionID{}, x)
+	o.result = make(chan transport.Result, 1)
+	d.mu.Lock()
+	if d.route == Leads {
+		d.queue.push(o.op(), o.command)
+	} else {
+		o.result <- frames.Refusal(api.CodeNoLeader, "the leader has changed")
+	}
+	d.mu.Unlock()
+	d.signal()
+	return o.result
+}
+
+// submitOwn queues a command of the broker itself. It is never refused, and is repeated
+// until the state machine has answered it.
+func (d *Dispatcher) submitOwn(o ownCommand) {
+	d.mu.Lock()
+	d.addOwn(o)
+	d.mu.Unlock()
+	d.signal()
+}
+
+// addOwn queues o, or keeps it until there is a leader. The caller holds d.mu.
+func (d *Dispatcher) addOwn(o ownCommand) {
+	switch {
+	case d.closed:
+	case d.route == NoLeader:
+		if len(d.own) < ownMax {
+			d.own = append(d.own, o)
+		}
+	case o.kind == command.KindDetachNode: // before the commands of the node's new link
+		d.queue.push(o.op(), o.command)
+	default:
+		d.queue.add(flowKey{session: o.session}, o.op(),
+			func(b []byte) []byte { return append(b, o.command...) })
+	}
+}
+
+// requeueOwn queues the waiting commands of the broker itself. The caller holds d.mu.
+func (d *Dispatcher) requeueOwn() {
+	owed := d.own
+	d.own = nil
+	for _, o := range owed {
+		d.addOwn(o)
+	}
+}
+
+// keepOwn keeps the broker's own commands for another attempt. A DetachNode goes first,
+// because it must be applied before the commands of the node's new link. The caller holds
+// d.mu.
+func (d *Dispatcher) keepOwn(ops []op) {
+	for i := range ops {
+		again := ops[i].own
+		switch {
+		case again == nil, again.result != nil:
+		case again.kind == command.KindDetachNode:
+			if d.route == Leads {
+				d.queue.push(again.op(), again.command)
+			}
+		case len(d.own) < ownMax:
+			d.own = append(d.own, *again)
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	relayFrameBytes = 1 << 20 // limit of a frame between nodes with several items
+	relayFrameItems = 4096
+)
+
+type relayJob struct {
+	dispatcher *Dispatcher
+	term       uint64
+	output     *Output
+}
+
+// relay queues the output of an entry for another node. If there is no link, the output is
+// dropped. The sessions there are detached, and get their messages again when they attach.
+// Consumers without acks lose them.
+func (d *Dispatcher) relay(node string, item *Output) {
+	p := d.node.peer(node)
+	if p == nil {
+		return
+	}
+	if item.link != nil && item.link != p {
+		item.Results = nil // the link was replaced in the meantime
+	}
+	d.mu.Lock()
+	term := d.info.Term
+	d.mu.Unlock()
+	p.mu.Lock()
+	p.queue = append(p.queue, relayJob{dispatcher: d, term: term, output: item})
+	p.mu.Unlock()
+	signal(p.wake)
+}
+
+func (p *peer) run() {
+	defer close(p.done)
+	for {
+		p.mu.Lock()
+		jobs := p.queue
+		p.queue = nil
+		p.mu.Unlock()
+		for i := range jobs {
+			if err := p.send(&jobs[i]); err != nil {
+				p.node.o.Logger.Debug("relay ended", "node", p.name, "err", err)
+				<-p.ctx.Done() // PeerDown ends the link
+				return
+			}
+			jobs[i] = relayJob{}
+		}
+		if len(jobs) > 0 {
+			continue
+		}
+		select {
+		case <-p.wake:
+		case <-p.ctx.Done():
+			return
+		}
+	}
+}
+
+// send sends the output of an entry to the node, in one frame unless it is too large.
+func (p *peer) send(j *relayJob) error {
+	e := transport.PeerEvents{Group: j.dispatcher.id, Term: j.term}
+	size := 0
+	room := func(n int) error {
+		items := contents(&e)
+		if items == 0 || size+n <= relayFrameBytes && items < relayFrameItems {
+			size += n
+			return nil
+		}
+		err := p.sendEvents(&e, size)
+		e.Results, e.Deliveries, e.Closed, e.Answers = e.Results[:0], e.Deliveries[:0], e.Closed[:0], e.Answers[:0]
+		size = n
+		return err
+	}
+	for i := range j.output.Results {
+		r := &j.output.Results[i]
+		if err := room(frames.ResultBytes(&r.Result)); err != nil {
+			return err
+		}
+		e.Results = append(e.Results, *r)
+	}
+	for i := range j.output.Deliveries {
+		d := &j.output.Deliveries[i]
+		if err := room(d.Size()); err != nil {
+			return err
+		}
+		if d.load(j.dispatcher) {
+			e.Deliveries = append(e.Deliveries, d.PeerDelivery)
+		}
+	}
+	if j.output.restarted {
+		return p.sendFrame(&e, 0) // an empty frame has this meaning
+	}
+	for _, x := range j.output.Closed {
+		if err := room(frames.HeadBytes); err != nil {
+			return err
+		}
+		e.Closed = append(e.Closed, x)
+	}
+	for i := range j.output.Answers {
+		a := &j.output.Answers[i]
+		if err := room(a.Size()); err != nil {
+			return err
+		}
+		if a.load(j.dispatcher) {
+			e.Answers = append(e.Answers, a.PeerAnswer)
+		}
+	}
+	return p.sendEvents(&e, size)
+}
+
+func contents(e *transport.PeerEvents) int {
+	return len(e.Results) + len(e.Deliveries) + len(e.Closed) + len(e.Answers)
+}
+
+func (p *peer) sendEvents(e *transport.PeerEvents, size int) error {
+	if contents(e) == 0 {
+		return nil
+	}
+	return p.sendFrame(e, size)
+}
+
+func (p *peer) sendFrame(e *transport.PeerEvents, size int) error {
+	payload := e.AppendTo(make([]byte, 0, size+frames.HeadBytes))
+	return p.node.o.Send(p.ctx, p.name, transport.Frame{Op: transport.OpPeerEvents, Payload: payload})
+}
+
+// takeEvents handles the output of a group's leader for the clients of this node.
+func (p *peer) takeEvents(payload []byte) error {
+	e := &p.events
+	if err := e.Decode(payload); err != nil {
+		return err
+	}
+	d := p.node.groups()[e.Group]
+	if d == nil {
+		return transport.Errorf(api.CodeNotFound, "group %d", e.Group)
+	}
+	if contents(e) == 0 {
+		d.leaderRestarted(p.name)
+		return nil
+	}
+	g := p.grouping
+	g.dispatcher = d
+	d.answerForwarded(g, e.Results)
+	g.fromLeader(e)
+	g.flush()
+	clear(e.Deliveries) // otherwise their records would live as long as the link
+	clear(e.Answers)
+	return nil
+}

@@ -1,0 +1,130 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// Which commands need room, so that an alarm refuses them.
+
+// needsRoom reports whether an alarm refuses the command of a client of this node. The caller
+// must not hold d.mu.
+func (d *Dispatcher) needsRoom(x command.Command) bool {
+	switch x := x.(type) {
+	case *command.Publish, *command.Request:
+		return true
+	case *command.Amend:
+		return x.Action == api.AmendEdit
+	case *command.Commit:
+		needs := mayNeedRoom(x)
+		if pressed, backlogFull := d.underAlarm(); backlogFull || pressed && needs {
+			d.group.View(func(s *fsm.View) { needs = commitNeedsRoom(s, x, backlogFull) })
+		}
+		return needs
+	}
+	return false
+}
+
+// minWeight is the minimum weight of a message in bytes. The weight of a larger message is
+// the size of its record. Because of the minimum, a worker may publish a slightly larger
+// message than the small one that it acks. Otherwise most pipelines would stop during an
+// alarm, although only their acks can end it. The value is about the memory that a message
+// needs beside its record. So a backlog of the smallest messages may grow to a few times
+// its size, and one of larger messages does not grow.
+const minWeight = 256
+
+// mayNeedRoom reports whether a commit may store messages that weigh more than those that
+// it acks. It looks only at their number and size, not at the state.
+//
+// Only acks count. After an extend or nack the message stays where it is, and a reject
+// moves it to a dead-letter queue.
+func mayNeedRoom(c *command.Commit) bool { return weightOf(c.Publishes) > minWeight*acksOf(c.Settles) }
+
+// commitNeedsRoom reports whether a commit stores more weight than it acks. A commit that does not
+// cannot increase the total weight, so it is accepted during an alarm, regardless of the
+// size of its messages. For topics, the minimum weight of each subscription is the
+// exception: the record is stored once and deleted with its last ack, but each ack counts
+// the minimum. commitNeedsRoom accepts a commit with lost leases, because the state machine
+// refuses it, or already has its result.
+//
+// If the backlog is full, the number of messages must not grow either, whatever they weigh.
+func commitNeedsRoom(s *fsm.View, c *command.Commit, backlogFull bool) bool {
+	freed, leased := s.AckedBytes(c.Settles, minWeight)
+	return leased && (weightOf(c.Publishes) > freed || backlogFull && s.StoresMoreThan(c.Publishes, acksOf(c.Settles)))
+}
+
+// weightOf returns the weight of a commit's messages. A message for a topic counts once.
+func weightOf(publishes []command.CommitPublish) (sum uint64) {
+	for i := range publishes {
+		p := &publishes[i]
+		err := transport.EachRecord(p.Records, p.Count, func(r []byte) error {
+			sum += max(minWeight, uint64(len(r)))
+			return nil
+		})
+		if err != nil { // checked on arrival; the state machine refuses it
+			sum += uint64(len(p.Records))
+		}
+	}
+	return sum
+}
+
+func acksOf(settles []api.SettleItem) (acks uint64) {
+	for i := range settles {
+		if settles[i].Action == api.ActionAck {
+			acks++
+		}
+	}
+	return acks
+}
+
+// commandNeedsRoom reports whether a forwarded command may need room. encoded includes the
+// length of the command. If the command is a commit, it is returned as well, because only
+// the state can decide.
+func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool) {
+	switch kind {
+	case command.KindPublish, command.KindRequest:
+		return nil, true
+	case command.KindCommit:
+	default:
+		return nil, false
+	}
+	entry := command.AppendEntryHeader(nil, command.VersionCurrent, command.Clock{}, 1)
+	_, commands, err := command.DecodeEntry(append(entry, encoded...))
+	if err != nil || len(commands) != 1 {
+		return nil, true
+	}
+	c, ok := commands[0].(*command.Commit)
+	return c, !ok || mayNeedRoom(c)
+}
+
+// submitNeedsRoom reports for each forwarded command whether it needs room. It returns nil
+// if there is no alarm. The caller must not hold d.mu, because an entry may block the
+// state.
+func (d *Dispatcher) submitNeedsRoom(s *transport.PeerSubmit) (all []bool) {
+	pressed, backlogFull := d.underAlarm()
+	if !pressed {
+		return nil
+	}
+	var commits []*command.Commit // nil for other commands
+	c := wire.NewCursor(s.Commands)
+	for range int(s.Count) {
+		from := c.Offset()
+		content := c.Bytes()
+		if c.Err() != nil || len(content) == 0 {
+			break
+		}
+		commit, may := commandNeedsRoom(command.Kind(content[0]), s.Commands[from:c.Offset()])
+		all, commits = append(all, may), append(commits, commit)
+	}
+	d.group.View(func(s *fsm.View) {
+		for i, commit := range commits {
+			if commit != nil && (all[i] || backlogFull) {
+				all[i] = commitNeedsRoom(s, commit, backlogFull)
+			}
+		}
+	})
+	return all
+}

@@ -1,0 +1,168 @@
+package dispatch
+
+import (
+	"maps"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Route says where a dispatcher sends its commands.
+type Route uint8
+
+// The routes.
+const (
+	NoLeader Route = iota // no reachable leader: commands are refused
+	Leads                 // this node leads: commands are proposed
+	Forwards              // commands are forwarded to the leader
+)
+
+// SetLeader reports the leader as far as this node knows. self is true when this node leads and
+// has applied the first entry of its term. Call it in the order of the changes, from one
+// goroutine.
+func (d *Dispatcher) SetLeader(info transport.GroupInfo, self bool) {
+	var used memory
+	if self {
+		d.group.View(func(s *fsm.View) { used = memoryOf(s) })
+	}
+	d.reroute(func() {
+		if self && !d.self { // the figures of its last term are outdated
+			d.overhead.full = false
+			d.setMemory(used)
+		}
+		d.info, d.self = info, self
+	})
+}
+
+// reroute applies a change with d.mu held, and then decides where the commands of the group
+// go. If that has changed, it resets the route.
+func (d *Dispatcher) reroute(change func()) {
+	var reset *routeReset
+	d.mu.Lock()
+	before, leader, term := d.route, d.info.Leader, d.info.Term
+	change()
+	d.route = d.routeNow()
+	if d.route != before || d.info.Leader != leader || d.info.Term != term {
+		reset = d.resetRoute()
+	}
+	d.mu.Unlock()
+	if reset != nil {
+		reset.announce(d)
+	}
+}
+
+// routeNow returns the route for the current leader and links. The caller holds d.mu.
+func (d *Dispatcher) routeNow() Route {
+	switch {
+	case d.closed:
+		return NoLeader
+	case d.self:
+		return Leads
+	case d.info.Leader == "" || d.info.Leader == d.node.o.Node:
+		return NoLeader
+	case d.node.peer(d.info.Leader) != nil:
+		return Forwards
+	}
+	return NoLeader
+}
+
+// leaderRestarted handles the report that the leader started to lead again in the same
+// term. The first entry of such a leader detaches every session.
+func (d *Dispatcher) leaderRestarted(leader string) {
+	d.mu.Lock()
+	if d.route != Forwards || d.info.Leader != leader {
+		d.mu.Unlock()
+		return
+	}
+	reset := d.resetRoute()
+	d.mu.Unlock()
+	reset.announce(d)
+}
+
+// routeReset is what clients and other nodes must learn after resetRoute.
+type routeReset struct {
+	sent, queued failure
+	handles      []*Handle
+	route        Route
+	info         transport.GroupInfo
+	restarted    bool // this node started to lead again in the same term
+}
+
+// resetRoute fails all commands in flight, and refuses the operations of the clients until they
+// attach again. An entry in flight may be lost, and later operations of its sessions must not be
+// applied before it. The caller holds d.mu, and announces the result after it has released the lock.
+func (d *Dispatcher) resetRoute() *routeReset {
+	r := &routeReset{route: d.route, info: d.info}
+	r.sent = d.failSent()
+	r.queued = d.failQueue(api.CodeNotLeader)
+	r.handles = d.Handles()
+	for _, h := range r.handles {
+		h.broken = true
+	}
+	// Entries for existing links stay, because frames that were sent before the failure may
+	// still arrive.
+	maps.DeleteFunc(d.refused, func(p *peer, _ uint64) bool { return p.ctx.Err() != nil })
+	d.holdTill = 0
+	if d.route == Leads {
+		// The deadlines of the state are unknown until the first entry of this term.
+		d.clock = clockUnknown
+		r.restarted = d.ledTerm == d.info.Term
+		d.ledTerm = d.info.Term
+	}
+	d.o.RouteChanged()
+	return r
+}
+
+// announce answers the failed commands in order, and asks the clients to attach again.
+func (r *routeReset) announce(d *Dispatcher) {
+	d.report(r.sent)
+	d.report(r.queued)
+	if r.restarted { // the other nodes cannot detect it: neither the leader nor the term has changed
+		for _, node := range d.node.Peers() {
+			d.relay(node, &Output{restarted: true})
+		}
+	}
+	info := r.info
+	d.node.o.Logger.Info("route changed", "group", d.id, "leader", info.Leader, "term", info.Term, "leads", r.route == Leads)
+	if r.route == NoLeader {
+		// Clients that only wait for deliveries would not notice otherwise.
+		info.Leader, info.LeaderAddr = "", ""
+	}
+	for _, h := range r.handles {
+		h.Receiver.Reattach(h.Number, info)
+	}
+	d.signal()
+}
+
+// lostLeader fails all commands that were sent to the leader or wait for it, because the
+// link is lost.
+func (d *Dispatcher) lostLeader(leader string) {
+	d.mu.Lock()
+	if d.route != Forwards || d.info.Leader != leader {
+		d.mu.Unlock()
+		return
+	}
+	sent := d.failSent()
+	queued := d.failQueue(api.CodeNoLeader)
+	// PeerDown is called later. Until then this node's own commands would be sent, and
+	// fail, again and again.
+	d.holdTill = d.node.o.Now() + holdNanos
+	d.mu.Unlock()
+	d.report(sent)
+	d.report(queued)
+}
+
+// linkLost removes the commands that arrived over a link, and detaches the sessions of its node.
+func (d *Dispatcher) linkLost(p *peer) {
+	d.reroute(func() {})
+	d.mu.Lock()
+	delete(d.refused, p)
+	d.queue.drop(p) // their outcome is unknown to the node anyway
+	if d.route == Leads {
+		d.addOwn(newOwn(api.SessionID{}, &command.DetachNode{Node: p.name}))
+	}
+	d.mu.Unlock()
+	d.signal()
+}

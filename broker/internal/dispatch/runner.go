@@ -1,0 +1,203 @@
+package dispatch
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+const (
+	// bulkFactor is how many times larger entries are while all clients publish much.
+	bulkFactor = 4
+	// onlyBulk is how long there must have been only bulk publishes before entries become larger.
+	onlyBulk = 250 * time.Millisecond
+	// joinMax is how long after an entry the next one may wait for more commands.
+	joinMax = 5 * time.Millisecond
+	// idleWake is the longest pause of a runner.
+	idleWake = time.Minute
+)
+
+// runner is the goroutine that empties the queue of a dispatcher. Only it proposes and forwards
+// commands.
+type runner struct {
+	d         *Dispatcher
+	proposals chan<- proposal // to the collector
+	mixedSeen int64           // time of the last turn with other commands than bulk publishes
+}
+
+// proposal is an entry in flight.
+type proposal struct {
+	batch *batch // nil: the entry only advances the clocks
+	wait  func() (fsm.Applied, error)
+	since int64
+}
+
+// inFlight counts the entries that are proposed and not decided.
+type inFlight struct {
+	all   int
+	large int // those with more than smallBytes
+}
+
+// add adds n to the counts for the entry of a batch, which may be nil.
+func (f *inFlight) add(b *batch, n int) {
+	f.all += n
+	if b != nil && b.large() {
+		f.large += n
+	}
+}
+
+func (r *runner) run() {
+	d := r.d
+	defer close(r.proposals)
+	timer := time.NewTimer(idleWake)
+	defer timer.Stop()
+	for {
+		timer.Reset(r.dispatch())
+		select {
+		case <-d.wake:
+		case <-timer.C:
+		case <-d.ctx.Done():
+			d.stop()
+			return
+		}
+	}
+}
+
+// dispatch sends everything that can be sent now. It returns how long to wait before the
+// next call.
+func (r *runner) dispatch() time.Duration {
+	d := r.d
+	for {
+		d.mu.Lock()
+		switch d.route {
+		case Leads:
+			b, wait := r.nextEntry()
+			d.mu.Unlock()
+			if wait > 0 {
+				return wait
+			}
+			r.propose(b)
+		case Forwards:
+			b, first, wait := r.nextSubmit()
+			leader := d.info.Leader
+			d.mu.Unlock()
+			if wait > 0 {
+				return wait
+			}
+			r.forward(leader, b, first)
+		default:
+			d.mu.Unlock()
+			return idleWake
+		}
+	}
+}
+
+// nextEntry returns the next batch to propose. A nil batch without a wait is an entry that
+// only advances the clocks. The caller holds d.mu.
+func (r *runner) nextEntry() (*batch, time.Duration) {
+	d := r.d
+	now := d.node.o.Now()
+	take := func() *batch { return d.queue.takeUpTo(r.entryBytes(now)) }
+	switch full := d.node.o.EntriesInFlight; {
+	case d.inFlight.large >= full && d.inFlight.all == d.inFlight.large:
+		take = d.queue.takeSmall // a small entry need not wait for large ones
+	case d.inFlight.large >= full, d.inFlight.all > full, d.inFlight.all == full && d.inFlight.large == 0:
+		return nil, idleWake // the collector wakes the runner
+	}
+	if left := d.holdTill - now; left > 0 {
+		return nil, time.Duration(left)
+	}
+	d.requeueOwn()
+	if wait := r.joinWait(now); wait > 0 {
+		return nil, wait
+	}
+	if b := take(); b != nil {
+		if d.queue.mixed {
+			d.queue.mixed, r.mixedSeen = false, now
+		}
+		d.roomMade()
+		d.inFlight.add(b, 1)
+		d.clock.lastEntry = now
+		return b, 0
+	}
+	// An entry in flight also advances the clocks, and its collector wakes the runner.
+	if d.inFlight.all > 0 {
+		return nil, idleWake
+	}
+	if wait := d.clock.tickWait(now, d.group.Now); wait > 0 {
+		return nil, wait
+	}
+	d.inFlight.add(nil, 1)
+	d.clock.lastEntry = now
+	return nil, 0
+}
+
+// joinWait returns how long few commands wait for the entry in flight, so that they share the next
+// one with others. Each entry costs every node an fsync, and would wait there for the one before it.
+func (r *runner) joinWait(now int64) time.Duration {
+	d := r.d
+	if d.inFlight.all != 1 || d.queue.bytes == 0 || d.queue.bytes >= d.node.o.EntryBytes/2 {
+		return 0
+	}
+	return joinMax - time.Duration(now-d.clock.lastEntry)
+}
+
+// entryBytes returns the largest size of the next entry. Large entries cost less for each message,
+// but consumers and clients that publish little wait for them.
+func (r *runner) entryBytes(now int64) int {
+	d := r.d
+	if now-r.mixedSeen > int64(onlyBulk) {
+		return bulkFactor * d.node.o.EntryBytes
+	}
+	return d.node.o.EntryBytes * 3 / 2 // a full batch of a client fits beside the acks of others
+}
+
+func (r *runner) propose(b *batch) {
+	d := r.d
+	p := proposal{batch: b, since: d.node.o.Now()}
+	if b == nil {
+		p.wait = d.group.Propose(nil, 0)
+	} else {
+		d.node.o.Metrics.EntryBytes.Observe(float64(len(b.commands)))
+		d.node.o.Metrics.EntryCommands.Observe(float64(len(b.ops)))
+		p.wait = d.group.Propose(b.commands, len(b.ops))
+	}
+	r.proposals <- p
+}
+
+// nextSubmit returns the next batch to forward. The caller holds d.mu.
+func (r *runner) nextSubmit() (b *batch, first uint64, wait time.Duration) {
+	d := r.d
+	take := d.queue.take
+	switch full := d.node.o.ForwardBytes; {
+	case d.sent.bytes >= full:
+		return nil, 0, idleWake // an answer wakes the runner
+	case d.sent.bytes >= full/2:
+		take = d.queue.takeSmall // leave the rest of the limit for small batches
+	}
+	if left := d.holdTill - d.node.o.Now(); left > 0 {
+		return nil, 0, time.Duration(left)
+	}
+	d.requeueOwn()
+	if b = take(); b == nil {
+		return nil, 0, idleWake
+	}
+	d.roomMade()
+	return b, d.sent.add(b.ops), 0
+}
+
+// forward sends a batch to the leader. It blocks while the link's outbox is full. The
+// dispatcher's queue then fills up, and the callers of Submit wait.
+func (r *runner) forward(leader string, b *batch, first uint64) {
+	d := r.d
+	s := transport.PeerSubmit{Group: d.id, First: first, Count: uint32(len(b.ops)), Commands: b.commands, Sessions: true}
+	frame := transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(make([]byte, 0, len(s.Commands)+submitHead))}
+	d.mu.Lock()
+	d.queue.free(b) // sent has its operations, and the frame has its commands
+	d.mu.Unlock()
+	if err := d.node.o.Send(d.ctx, leader, frame); err != nil {
+		d.node.o.Logger.Debug("commands not forwarded", "group", d.id, "leader", leader, "err", err)
+		d.lostLeader(leader)
+	}
+}

@@ -1,0 +1,146 @@
+package dispatch
+
+import (
+	"github.com/ferrymq/ferrymq/broker/internal/audit"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Receiver stands for the connection of a client. Its methods are called by several goroutines,
+// and must not wait for the client.
+type Receiver interface {
+	// Answered is called with the leader's result of a request, at the time now. It may change
+	// the result, which then comes with an Output.
+	Answered(q *Request, r *transport.Result, now int64)
+
+	// Failed is like Answered, for a request whose entry, leader or link was lost.
+	Failed(q *Request, r *transport.Result)
+
+	// Receive takes over the output of an entry. It is called in the order of the entries.
+	Receive(*Output)
+
+	// Reattach asks the client to attach a handle again, because the leader has changed.
+	Reattach(handle uint32, leader transport.GroupInfo)
+
+	// Done returns a channel that is closed when the client is gone.
+	Done() <-chan struct{}
+}
+
+// Request accompanies the command of a client until its result.
+type Request struct {
+	Receiver Receiver
+	Handle   *Handle // nil for an Open
+	Since    int64   // time of arrival, by Options.Now
+	Items    uint32  // number of messages, settles or changed messages
+	Cost     int32   // bytes that the receiver counts for the request
+	Kind     command.Kind
+
+	// The other fields are only kept for the receiver.
+	Chains bool   // for the result
+	Burst  uint32 // for the result
+	Stream uint32
+	Event  *audit.Event // without its outcome; nil if none is wanted
+}
+
+// op is a pending command and the receiver of its result. Exactly one of Receiver, peer and own
+// is set. Without a Receiver, the Request has only a Kind.
+type op struct {
+	Request
+
+	peer   *peer  // the link to the node that forwarded the command
+	number uint64 // number that the forwarding node gave the command
+
+	own *ownCommand // a command of the broker itself
+
+	bulk  bool  // a publish of a session that has just published much; only with a Receiver
+	bytes int32 // size of the command
+}
+
+// frees reports whether the operation frees space or credit and stores nothing.
+func (o *op) frees() bool {
+	switch o.Kind {
+	case command.KindSettle, command.KindCredit, command.KindCancel, command.KindEnd, command.KindDetach:
+		return true
+	}
+	return false
+}
+
+// Submit queues the command of a client, and encodes it before it returns. It waits while the
+// session has too many bytes in the queue or the queue is full. If the command is refused, Submit
+// returns the refusal and false, and the receiver is not called.
+func (d *Dispatcher) Submit(q *Request, x command.Command) (transport.Result, bool) {
+	o := op{Request: *q}
+	var key flowKey
+	if h := q.Handle; h != nil {
+		key.session, o.bulk = h.Session, h.publishesMuch(q)
+	} else {
+		key.session = x.(*command.Open).Session
+	}
+	needsRoom := d.needsRoom(x)
+	for {
+		d.mu.Lock()
+		if r, refused := d.refuse(&o, needsRoom); refused {
+			d.mu.Unlock()
+			return r, false
+		}
+		if d.hasRoom(key, &o) {
+			d.queue.add(key, o, func(b []byte) []byte { return command.Append(b, x) })
+			d.mu.Unlock()
+			d.signal()
+			return transport.Result{}, true
+		}
+		if d.roomFreed == nil {
+			d.roomFreed = make(chan struct{})
+		}
+		space := d.roomFreed
+		d.mu.Unlock()
+		select {
+		case <-space:
+		case <-q.Receiver.Done():
+			return frames.Refusal(api.CodeShuttingDown, ""), false
+		}
+	}
+}
+
+// hasRoom reports whether a session may queue another command. A full queue still accepts a
+// small command of a session that has none there. The caller holds d.mu.
+func (d *Dispatcher) hasRoom(key flowKey, o *op) bool {
+	waiting := d.queue.waiting(key)
+	if d.queue.bytes >= d.node.o.SubmitQueueBytes {
+		return waiting == 0 && o.Cost <= smallBytes
+	}
+	return waiting < d.node.o.SessionQueueBytes
+}
+
+// refuse returns the refusal of a command, if it cannot be accepted now. The caller holds
+// d.mu.
+func (d *Dispatcher) refuse(o *op, needsRoom bool) (transport.Result, bool) {
+	h := o.Handle
+	switch {
+	case d.closed:
+		return frames.Refusal(api.CodeShuttingDown, "this node is stopping"), true
+	case d.route == NoLeader:
+		if h != nil {
+			h.broken = true
+		}
+		return frames.Refusal(api.CodeNoLeader, "no leader is known"), true
+	case h != nil && o.Kind == command.KindAttach:
+		h.broken = false
+	case h != nil && h.broken:
+		return frames.Refusal(api.CodeNoLeader, "attach again: an operation before this one failed"), true
+	}
+	if needsRoom {
+		return d.alarmRefusal()
+	}
+	return transport.Result{}, false
+}
+
+// roomMade wakes the callers of Submit that wait for room. The caller holds d.mu.
+func (d *Dispatcher) roomMade() {
+	if d.roomFreed != nil {
+		close(d.roomFreed)
+		d.roomFreed = nil
+	}
+}

@@ -1,0 +1,70 @@
+// Package frames has what is needed to build frames for clients and for other nodes alike:
+// refusals, and the sizes of the parts of a frame before they are encoded.
+//
+// It has no state, and never encodes or sends anything; package transport does.
+package frames
+
+import (
+	"fmt"
+	"log/slog"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// RetryAfterMillis is the suggested pause after a temporary refusal.
+const RetryAfterMillis = 50
+
+// Refusal returns the result of an operation that did not reach the state machine or has an
+// unknown outcome.
+func Refusal(code api.Code, detail string) transport.Result {
+	r := transport.Result{Code: code, Detail: detail}
+	if code.Retryable() {
+		r.RetryAfterMs = RetryAfterMillis
+	}
+	return r
+}
+
+// ToClient converts a code for other nodes to one for clients.
+func ToClient(c api.Code) api.Code {
+	if c == api.CodeNotLeader {
+		return api.CodeNoLeader
+	}
+	return c
+}
+
+const (
+	HeadBytes    = 192 // size of a delivery, response or result without its variable parts, at most
+	firstBytes   = 16  // size of a verdict's reference to the first message
+	attemptBytes = 48  // size of an attempt without its error
+)
+
+// ResultBytes returns the largest size of a result.
+func ResultBytes(r *transport.Result) int {
+	n := HeadBytes + len(r.Detail) + 8*len(r.Items)
+	for i := range r.Items {
+		if r.Items[i].FirstIndex != 0 {
+			n += firstBytes
+		}
+	}
+	return n
+}
+
+// DeathBytes returns the largest size of the history of a dead letter.
+func DeathBytes(d *api.Death) int {
+	return HeadBytes + len(d.Queue) + len(d.Reason) + len(d.Error) + AttemptsBytes(d.History)
+}
+
+// AttemptsBytes returns the largest size of a list of attempts.
+func AttemptsBytes(list []api.Attempt) (n int) {
+	for i := range list {
+		n += attemptBytes + len(list[i].Error)
+	}
+	return n
+}
+
+// LogUnreadable logs that a body cannot be read. These lines are rate-limited, because the
+// body may be requested again and again.
+func LogUnreadable(log *transport.LimitedLog, what string, group uint32, index uint64, position uint32, err error) {
+	log.Log(slog.LevelError, "", fmt.Sprintf("%s: body of %d-%d-%d: %v", what, group, index, position, err), "")
+}

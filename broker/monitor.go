@@ -1,0 +1,182 @@
+package broker
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+)
+
+// sampleEvery is how often the alarms are checked.
+const sampleEvery = 500 * time.Millisecond
+
+// monitor checks the conditions of this node for alarms and warnings (warning.go), and moves
+// leadership to a healthier node (relieve.go). The dispatchers refuse messages during an alarm.
+type monitor struct {
+	o        *Options
+	log      *slog.Logger
+	now      func() int64
+	replicas replicas
+
+	diskFree, diskMinimum prometheus.Gauge
+
+	// As of the last check.
+	diskLow, heapFull, filesLow atomic.Bool
+}
+
+// replicaHealth is what the monitor knows about one replica.
+type replicaHealth struct {
+	lagging  atomic.Bool  // the state is far behind the log, at the last check
+	slow     atomic.Bool  // writes to the log are slow, at the last check
+	relieved atomic.Int64 // broker time of the last transfer of leadership because of an alarm or warning, from or to this node; 0: never
+
+	// As of the last log line; used by watchPressure.
+	bodiesFull    atomic.Bool
+	backlogLogged bool
+}
+
+// alarms returns the alarms of a replica that do not depend on its messages. It returns at once.
+func (m *monitor) alarms(rep *replica) (on dispatch.Alarms) {
+	if m.heapFull.Load() {
+		on |= dispatch.AlarmMemory
+	}
+	if m.diskLow.Load() || m.o.OthersFull != nil && m.o.OthersFull(rep.id) {
+		on |= dispatch.AlarmDisk
+	}
+	if rep.health.lagging.Load() {
+		on |= dispatch.AlarmLag
+	}
+	return on
+}
+
+func alarmNames(on dispatch.Alarms) (names []string) {
+	for _, k := range dispatch.AlarmKinds {
+		if on&k.Alarm != 0 {
+			names = append(names, k.Name)
+		}
+	}
+	return names
+}
+
+// watchPressure checks the conditions for alarms and warnings regularly.
+func (m *monitor) watchPressure(ctx context.Context) {
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	for n := 0; ; n++ {
+		m.sampleHeap()
+		if n%int(sampleFilesEvery/sampleEvery) == 0 {
+			m.sampleFiles()
+		}
+		for _, rep := range m.replicas {
+			status := rep.dispatcher.Status()
+			m.logBodies(rep, status.BodyBytes)
+			m.logBacklog(rep, &status)
+			m.sampleLag(rep)
+			m.sampleWrites(rep)
+			rep.missed.sample(rep.group, m.log, m.now(), false)
+			rep.leases.sample(rep.group)
+		}
+		select {
+		case <-tick.C:
+		case <-ctx.Done():
+			for _, rep := range m.replicas {
+				rep.missed.sample(rep.group, m.log, m.now(), true)
+			}
+			return
+		}
+	}
+}
+
+// sampleHeap checks the memory of the whole process. Bodies are only a part of it: queues,
+// sessions and the histories of dead letters also need memory.
+func (m *monitor) sampleHeap() {
+	if m.o.Heap == nil {
+		return
+	}
+	live, limit := m.o.Heap()
+	mark := limit - limit/4
+	if is, changed := hold(&m.heapFull, live >= mark, live >= mark-limit/8); changed {
+		m.log.Warn("memory alarm", "on", is, "live_bytes", live, "limit_bytes", limit)
+	}
+}
+
+// hold sets an alarm or warning that begins under one condition and lasts as long as
+// another, weaker one holds, so that it does not flicker.
+func hold(on *atomic.Bool, begins, lasts bool) (is, changed bool) {
+	was := on.Load()
+	is = begins || was && lasts
+	on.Store(is)
+	return is, is != was
+}
+
+// The disk is checked again before publishes at fillRate could have reached the alarm.
+const (
+	fillRate      = 2 << 30 // bytes a second; a message is written to the log and to a body file
+	sampleDiskMin = 10 * time.Millisecond
+)
+
+// watchDisk checks the free disk space, the more often the closer the alarm is.
+func (m *monitor) watchDisk(ctx context.Context) {
+	for m.o.Disk != nil {
+		wait := sampleEvery
+		if room := m.sampleDisk(); room > 0 && room < fillRate {
+			wait = min(max(time.Duration(room)*time.Second/fillRate, sampleDiskMin), sampleEvery)
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// sampleDisk sets the disk alarm. It returns the bytes that are left before it; 0 during it.
+func (m *monitor) sampleDisk() (room uint64) {
+	free, low, err := m.o.Disk()
+	if err != nil {
+		m.log.Warn("the disk's free space is not known", "err", err)
+		return 0
+	}
+	m.diskFree.Set(float64(free))
+	m.diskMinimum.Set(float64(low))
+	is, changed := hold(&m.diskLow, free < low, free < low+low/8)
+	if changed {
+		m.log.Warn("disk alarm", "on", is, "free_bytes", free, "low_bytes", low)
+	}
+	if is {
+		return 0
+	}
+	return free - low + 1
+}
+
+func (m *monitor) sampleLag(rep *replica) {
+	lag, bound := rep.group.Lag(), uint64(m.o.LagMax)
+	if is, changed := hold(&rep.health.lagging, lag > bound, lag > bound/2); changed {
+		m.log.Warn("log lag alarm", "group", rep.id, "on", is, "entries", lag)
+	}
+}
+
+// logBodies logs when the message bodies of a group reach their limit, and when they are well
+// below it again. Messages are refused as soon as the limit is reached, not only after this check.
+func (m *monitor) logBodies(rep *replica, bodies int64) {
+	bound := m.o.MemoryLimit
+	if bound == 0 {
+		return
+	}
+	if is, changed := hold(&rep.health.bodiesFull, bodies >= bound, bodies >= bound-bound/8); changed {
+		m.log.Warn("memory alarm", "group", rep.id, "on", is, "message_bytes", bodies, "limit_bytes", bound)
+	}
+}
+
+// logBacklog logs when the leader begins to refuse messages because the group has too many,
+// and when that ends.
+func (m *monitor) logBacklog(rep *replica, s *dispatch.Status) {
+	if is := s.Alarms&dispatch.AlarmBacklog != 0 && s.Route == dispatch.Leads; is != rep.health.backlogLogged {
+		rep.health.backlogLogged = is
+		m.log.Warn("backlog alarm", "group", rep.id, "on", is, "message_memory", s.OverheadBytes, "limit_bytes", m.o.BacklogLimit)
+	}
+}

@@ -1,0 +1,94 @@
+package broker
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The queries that only read the state of one replica.
+
+// readQueues answers a query about queues, topics or tenants.
+func readQueues(g Group, q *transport.Query) (transport.QueryReply, error) {
+	reply := transport.QueryReply{Stale: true}
+	var body interface{ AppendTo([]byte) []byte }
+	what, found := "queue", true
+	g.View(func(s *fsm.View) {
+		reply.Index = s.Index()
+		switch q.Kind {
+		case transport.QueryQueue:
+			var info api.QueueInfo
+			info, found = s.Queue(q.Name)
+			body = transport.QueueReply(info)
+		case transport.QueryTopic:
+			var info api.TopicInfo
+			info, found = s.Topic(q.Name)
+			body, what = transport.TopicReply(info), "topic"
+		case transport.QueryTopics:
+			var list transport.TopicList
+			list.Topics, list.More = s.Topics(q.Name, q.After, page(q.Limit))
+			body = list
+		case transport.QueryTenants:
+			// The first page begins with the tenant without a name. It must have another one
+			// as well, because the next page begins after the last name.
+			var list transport.TenantList
+			list.Tenants, list.More, found = s.Tenants(q.Name, q.After, max(page(q.Limit), 2))
+			body = list
+		default:
+			var list transport.QueueList
+			list.Queues, list.More = s.Queues(q.Name, q.After, page(q.Limit))
+			body = list
+		}
+	})
+	if !found {
+		return reply, transport.Errorf(api.CodeNotFound, "%s %q", what, q.Name)
+	}
+	reply.Body = body.AppendTo(nil)
+	return reply, nil
+}
+
+func page(limit uint32) int {
+	if limit == 0 {
+		return pageDefault
+	}
+	return min(int(limit), pageMax)
+}
+
+// readSubscriptions returns the subscriptions of a topic ordered by name. The state has
+// them in another order, so all of them are read. There are at most api.MaxSubscriptions.
+func readSubscriptions(g Group, q *transport.Query) (transport.QueryReply, error) {
+	reply := transport.QueryReply{Stale: true}
+	var infos []api.QueueInfo
+	var ok bool
+	g.View(func(s *fsm.View) {
+		infos, _, ok = s.Subscriptions(q.Name, 0, api.MaxSubscriptions)
+		reply.Index = s.Index()
+	})
+	if !ok {
+		return reply, transport.Errorf(api.CodeNotFound, "topic %q", q.Name)
+	}
+	infos = slices.DeleteFunc(infos, func(i api.QueueInfo) bool { return i.Name <= q.After })
+	slices.SortFunc(infos, func(a, b api.QueueInfo) int { return strings.Compare(a.Name, b.Name) })
+	n := min(len(infos), page(q.Limit))
+	list := transport.QueueList{Queues: infos[:n], More: n < len(infos)}
+	reply.Body = list.AppendTo(nil)
+	return reply, nil
+}
+
+func readTrace(o *Options, g Group, q *transport.Query) (transport.QueryReply, error) {
+	reply := transport.QueryReply{Stale: true}
+	var m transport.TraceQuery
+	if err := m.Decode(q.Body); err != nil {
+		return reply, err
+	}
+	t := o.Trace(g.ID())
+	if t == nil {
+		return reply, transport.Errorf(api.CodeUnsupported, "node %s keeps no trace", o.Node)
+	}
+	g.View(func(s *fsm.View) { reply.Index = s.Index() })
+	reply.Body = t.Find(api.MessageID{Group: g.ID(), Index: m.Index, Position: m.Position}).AppendTo(nil)
+	return reply, nil
+}
