@@ -47,7 +47,7 @@ func (c *Command) String() string {
 	}
 	line := "ferry " + c.verb
 	for _, w := range words {
-		line += " " + quote(w)
+		line += " " + Quote(w)
 	}
 	return line
 }
@@ -79,8 +79,8 @@ func Fits(text string) bool { return !strings.Contains(text, "\x00") }
 
 const plain = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./:,@"
 
-// quote returns a word as a shell has to read it, on one line and without invisible characters.
-func quote(word string) string {
+// Quote returns a word as a shell has to read it, on one line and without invisible characters.
+func Quote(word string) string {
 	switch {
 	case word != "" && strings.Trim(word, plain) == "":
 		return word

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +18,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
-	"github.com/ferrymq/ferrymq/console"
 )
 
 const (
@@ -80,7 +78,7 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 	if ready, err := nodes.ready(ctx); err != nil || !ready {
 		return err
 	}
-	if err := a.devBanner(settings, dir, f.data == "", time.Since(began)); err != nil {
+	if err := a.devBanner(settings, nodes.nodes[0].ConsoleURL(), dir, f.data == "", time.Since(began)); err != nil {
 		return err
 	}
 	select {
@@ -150,35 +148,6 @@ func (f *devFlags) addresses() ([]string, error) {
 		}
 	}
 	return addrs, nil
-}
-
-func (a *app) devBanner(settings []*config.Config, dir string, temporary bool, took time.Duration) error {
-	var urls []string
-	for _, c := range settings {
-		urls = append(urls, c.Listen)
-	}
-	url := "ferry://" + strings.Join(urls, ",")
-	bold, dim, green := a.color("1"), a.color("2"), a.color("32")
-	var b strings.Builder
-	fmt.Fprintf(&b, "%s three nodes are ready after %.1f s\n\n", green("FerryMQ:"), took.Seconds())
-	for _, c := range settings {
-		fmt.Fprintf(&b, "  %s  clients %s   metrics and health http://%s\n", bold(c.Node), c.Listen, c.HTTP)
-	}
-	where := dir
-	if temporary {
-		where += dim(" (removed at the end)")
-	}
-	fmt.Fprintf(&b, "\n  console  %s\n", bold("http://"+settings[0].HTTP+console.Path))
-	fmt.Fprintf(&b, "  data     %s\n\nConnect with\n\n  %s\n\nTry, in another terminal\n\n", where, bold(url))
-	if settings[0].Listen != strings.TrimPrefix(defaultURL, "ferry://") {
-		fmt.Fprintf(&b, "  %s\n", bold("export FERRY_URL="+url))
-	}
-	for _, line := range []string{"ferry queue create orders", "ferry publish orders hello", "ferry consume orders", "ferry cluster status"} {
-		fmt.Fprintf(&b, "  %s\n", bold(line))
-	}
-	fmt.Fprintf(&b, "\n%s\n", dim("Ctrl-C stops."))
-	_, err := fmt.Fprint(a.Out, b.String())
-	return err
 }
 
 // color returns a function that colors text on a terminal.

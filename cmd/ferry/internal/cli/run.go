@@ -13,7 +13,6 @@ package cli
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,9 +25,6 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
-
-	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Streams are the input and output of a run.
@@ -39,6 +35,7 @@ type Streams struct {
 	Terminal bool // Err is a terminal: progress bars
 	Color    bool // Out is a terminal that likes colors
 	Env      func(string) (string, bool)
+	Program  string // path by which the program was started; "": ferry
 }
 
 // Main runs the program and returns its exit code. The first signal ends the
@@ -49,7 +46,7 @@ func Main() int {
 	defer started.kill()
 	_, plain := os.LookupEnv("NO_COLOR")
 	return Run(ctx, os.Args[1:], Streams{
-		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv,
+		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Program: os.Args[0],
 		Terminal: term.IsTerminal(int(os.Stderr.Fd())),
 		Color:    term.IsTerminal(int(os.Stdout.Fd())) && !plain,
 	})
@@ -170,21 +167,11 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-const (
-	defaultURL          = "ferry://127.0.0.1:7700"
-	credentialsVariable = "FERRY_CREDENTIALS"
-	defaultTimeout      = 10 * time.Second
-	// sessionExpiry is short because no command resumes its session: what belongs
-	// to the session of a killed command is removed soon.
-	sessionExpiry = time.Minute
-)
-
 // globals are the flags of every command that connects to a cluster.
 type globals struct {
-	url         string
-	credentials string // path of the file; "": none
-	timeout     time.Duration
-	output      string
+	target
+	timeout time.Duration
+	output  string
 }
 
 // Output formats.
@@ -192,41 +179,6 @@ const (
 	outputTable = "table"
 	outputJSON  = "json"
 )
-
-// remote adds the flags of a command that connects to a cluster.
-func (a *app) remote(c *cobra.Command) *cobra.Command {
-	f := c.Flags()
-	f.StringVar(&a.flags.url, "url", a.env("FERRY_URL", defaultURL), "addresses of the cluster (FERRY_URL)")
-	f.StringVar(&a.flags.credentials, "credentials", "", "credentials `file`; its URL replaces the default ("+credentialsVariable+")")
-	timeout := f.String("timeout", a.env("FERRY_TIMEOUT", defaultTimeout.String()), "limit of connecting and of each request (FERRY_TIMEOUT)")
-	run := c.RunE
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		var err error
-		if a.flags.timeout, err = parseTimeout(*timeout); err != nil {
-			return err
-		}
-		a.useCredentials(cmd)
-		a.path = cmd.CommandPath()
-		defer a.warnUnapplied()
-		return run(cmd, args)
-	}
-	return a.formatted(c)
-}
-
-// useCredentials chooses the credentials file, and takes its URL unless another one is given. Dial
-// reports a mistake in the file.
-func (a *app) useCredentials(c *cobra.Command) {
-	if !c.Flags().Changed("credentials") {
-		a.flags.credentials = a.env(credentialsVariable, "")
-	}
-	given := a.flags.url != "" && (c.Flags().Changed("url") || a.env("FERRY_URL", "") != "")
-	if a.flags.credentials == "" || given {
-		return
-	}
-	if file, err := client.ReadCredentials(a.flags.credentials); err == nil {
-		a.flags.url = cmp.Or(file.URL, a.flags.url)
-	}
-}
 
 // formatted adds the flag for the format of the output.
 func (a *app) formatted(c *cobra.Command) *cobra.Command {
@@ -257,81 +209,6 @@ func (a *app) env(name, otherwise string) string {
 }
 
 func (a *app) json() bool { return a.flags.output == outputJSON }
-
-func parseTimeout(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
-	switch {
-	case err != nil:
-		return 0, usagef("--timeout: %q is no duration like 500ms, 1m30s or 24h", text)
-	case d <= 0:
-		return 0, usagef("--timeout: %v is not above 0", d)
-	}
-	return d, nil
-}
-
-// connect connects to the cluster. The caller closes the connection.
-func (a *app) connect(ctx context.Context, opts ...client.Option) (*client.Conn, error) {
-	return a.connectTo(ctx, a.flags.url, opts...)
-}
-
-func (a *app) connectTo(ctx context.Context, url string, opts ...client.Option) (*client.Conn, error) {
-	d := a.flags.timeout
-	dial, cancel := context.WithTimeout(ctx, d)
-	defer cancel()
-	expiry := min(max(sessionExpiry, d), client.MaxSessionExpiry) // the session must outlive a request
-	opts = append([]client.Option{client.WithName(cmp.Or(a.path, "ferry")), client.WithRequestTimeout(d), client.WithSessionExpiry(expiry),
-		client.WithCredentials(a.flags.credentials), client.WithStateFunc(a.loginWarning())}, opts...)
-	c, err := client.Dial(dial, url, opts...)
-	if errors.Is(err, client.ErrCredentials) {
-		return nil, err
-	}
-	var e *client.Error
-	if errors.As(err, &e) && e.Code == api.CodeInvalid && e.Node == "" { // from the client, not from a node
-		return nil, usagef("--url: %q: %s", e.Resource, e.Detail)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("connect: %w", err)
-	}
-	return c, nil
-}
-
-// loginWarning returns a function that reports once that a running command was shut out. The command
-// would otherwise wait silently for new credentials.
-func (a *app) loginWarning() func(client.State, error) {
-	warned := false
-	return func(s client.State, err error) {
-		switch {
-		case s == client.Connected:
-			warned = false
-		case s == client.Reconnecting && !warned && (errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrHandshake)):
-			warned = true
-			a.say("Trying to log in again: %s", plainText(oneLine(err)))
-		}
-	}
-}
-
-// with connects and runs f within the timeout.
-func (a *app) with(ctx context.Context, f func(context.Context, *client.Conn) error) error {
-	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, a.flags.timeout)
-		defer cancel()
-		return f(ctx, conn)
-	})
-}
-
-// unbounded connects and runs f without a limit of its whole time. The timeout
-// applies to each request.
-func (a *app) unbounded(ctx context.Context, f func(context.Context, *client.Conn) error, opts ...client.Option) error {
-	c, err := a.connect(ctx, opts...)
-	if err != nil {
-		return err
-	}
-	err = f(ctx, c)
-	if e := c.Close(); err == nil && e != nil {
-		err = fmt.Errorf("close: %w", e)
-	}
-	return err
-}
 
 // untilSignal returns a context that ends with the first SIGINT, SIGTERM or
 // SIGHUP. A second one kills the running commands and ends the process, as SIGQUIT

@@ -18,7 +18,7 @@ import (
 // is off.
 func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func()) {
 	c := a.conf
-	if c.HTTP == config.HTTPOff || c.Console != config.ConsoleRead && c.Console != config.ConsoleWrite {
+	if !hasConsole(c) {
 		return nil, func() {}
 	}
 	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
@@ -29,6 +29,32 @@ func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func(
 		Logger: log,
 	})
 	return w, w.Close
+}
+
+func hasConsole(c *config.Config) bool {
+	return c.HTTP != config.HTTPOff && (c.Console == config.ConsoleRead || c.Console == config.ConsoleWrite)
+}
+
+// ConsoleURL returns the address of the node's web console for a browser, or "off".
+func (s *Supervisor) ConsoleURL() string { return consoleURL(s.conf, s.http.addr) }
+
+// consoleURL returns the address of a console that listens on bound. It prefers the host that
+// clients use: the console accepts no other name, and the certificate has it.
+func consoleURL(c *config.Config, bound string) string {
+	if !hasConsole(c) {
+		return config.ConsoleOff
+	}
+	host, port, _ := net.SplitHostPort(bound)
+	given, _, _ := net.SplitHostPort(c.HTTP)
+	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
+	if given == advertised || net.ParseIP(host).IsUnspecified() {
+		host = advertised
+	}
+	scheme := "http://"
+	if c.TLSCert != "" {
+		scheme = "https://"
+	}
+	return scheme + net.JoinHostPort(host, port) + console.Path
 }
 
 // consoleUsers implements console.Users.

@@ -135,7 +135,12 @@ func (s *Supervisor) open() (*node, error) {
 
 // run runs the node until it stops, with rebuilds in between.
 func (s *Supervisor) run(n *node) {
+	var announcer sync.WaitGroup
+	ended := make(chan struct{})
+	announcer.Go(func() { s.announceReady(ended) })
 	err := s.supervise(n)
+	close(ended)
+	announcer.Wait()
 	s.endConsole()
 	s.err = errors.Join(err, s.http.stop(), s.leaveFolder())
 	s.security.refusals.Close()

@@ -1,0 +1,56 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+)
+
+// devBanner prints the addresses of `ferry dev`, and commands to try.
+func (a *app) devBanner(settings []*config.Config, console, dir string, temporary bool, took time.Duration) error {
+	var addrs []string
+	for _, c := range settings {
+		addrs = append(addrs, c.Listen)
+	}
+	url := "ferry://" + strings.Join(addrs, ",")
+	bold, dim, green := a.color("1"), a.color("2"), a.color("32")
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s three nodes are ready after %.1f s\n\n", green("FerryMQ:"), took.Seconds())
+	for _, c := range settings {
+		fmt.Fprintf(&b, "  %s  clients %s   metrics http://%s/metrics\n", bold(c.Node), c.Listen, c.HTTP)
+	}
+	if temporary {
+		dir += dim(" (removed at the end)")
+	}
+	fmt.Fprintf(&b, "\n  console  %s\n", bold(console))
+	fmt.Fprintf(&b, "  data     %s\n\nConnect with\n\n  %s\n\nTry, in another terminal\n\n", dir, bold(url))
+	for _, line := range a.firstCommands(url) {
+		fmt.Fprintf(&b, "  %s\n", bold(line))
+	}
+	fmt.Fprintf(&b, "\n%s\n", dim("Ctrl-C stops."))
+	_, err := fmt.Fprint(a.Out, b.String())
+	return err
+}
+
+// firstCommands returns the lines that send a message through the cluster at url, in a shell with
+// the environment of this process.
+func (a *app) firstCommands(url string) (all []string) {
+	program := callOf(cmp.Or(a.Program, "ferry"))
+	if program.dir != "" {
+		all = append(all, "cd "+remedy.Quote(program.dir))
+	}
+	if a.env(credentialsVariable, "") != "" {
+		all = append(all, "unset "+credentialsVariable)
+	}
+	if first, _, _ := strings.Cut(url, ","); first != a.env(urlVariable, defaultURL) {
+		all = append(all, "export "+urlVariable+"="+url)
+	}
+	for _, command := range []string{"queue create orders", "publish orders hello", "consume orders", "cluster status"} {
+		all = append(all, program.words+" "+command)
+	}
+	return all
+}
