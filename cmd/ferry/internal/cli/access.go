@@ -16,6 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -173,7 +174,7 @@ func (a *app) accessApply() *cobra.Command {
 		if err != nil {
 			return usagef("--file %s: %w", *file, err)
 		}
-		var v appliedView
+		var v view.Applied
 		var now client.Access
 		if *dry {
 			err = a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) (err error) {
@@ -223,18 +224,9 @@ func (a *app) readDocument(path string) (access.Document, error) {
 	return access.Parse(text)
 }
 
-// appliedView is the JSON of the changes of `ferry access apply`.
-type appliedView struct {
-	Revision uint64   `json:"revision"`
-	DryRun   bool     `json:"dry_run"`
-	Added    []string `json:"added"`
-	Changed  []string `json:"changed"`
-	Removed  []string `json:"removed"`
-}
-
 // replaceUsers replaces the users of d and returns the differences.
-func replaceUsers(d *access.Document, wanted access.Document) appliedView {
-	v := appliedView{Added: []string{}, Changed: []string{}, Removed: []string{}}
+func replaceUsers(d *access.Document, wanted access.Document) view.Applied {
+	v := view.Applied{Added: []string{}, Changed: []string{}, Removed: []string{}}
 	encoded := func(u *access.User) []byte { return access.Document{Users: []access.User{*u}}.Encode() }
 	users := slices.Clone(wanted.Users)
 	for i := range users {
@@ -259,7 +251,7 @@ func replaceUsers(d *access.Document, wanted access.Document) appliedView {
 	return v
 }
 
-func (a *app) printApplied(v appliedView) error {
+func (a *app) printApplied(v view.Applied) error {
 	if a.json() {
 		return printJSON(a.Out, v)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -106,7 +107,7 @@ func TestReply(t *testing.T) {
 	n = newFakeNode(t)
 	r = replying(t, n, []string{"same"}, "--echo", "-o", "json")
 	require.Equal(t, ExitOK, r.code, r.err)
-	var v workView
+	var v view.Work
 	require.NoError(t, json.Unmarshal([]byte(r.out), &v))
 	require.Equal(t, "0-1-0", v.ID)
 	n.lastOp(transport.OpReply, &p)

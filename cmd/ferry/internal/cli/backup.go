@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -53,7 +54,7 @@ func (a *app) backupCreate() *cobra.Command {
 			return err
 		}
 		if a.json() {
-			return printJSON(a.Out, viewBackup(args[0], h))
+			return printJSON(a.Out, describeBackup(args[0], h))
 		}
 		_, err = fmt.Fprintf(a.Out, "%s: %s\n", args[0], bytesText(uint64(h.Size)))
 		return err
@@ -259,16 +260,16 @@ func (a *app) backupShow() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			v := viewBackup(args[0], h)
+			v := describeBackup(args[0], h)
 			queues, err := selectQueues(s, *pattern)
 			if err != nil {
 				return err
 			}
-			v.add(s, queues)
+			addContents(&v, s, queues)
 			if *output == outputJSON {
 				return printJSON(a.Out, v)
 			}
-			return v.print(a.Out)
+			return printBackup(a.Out, &v)
 		})
 	}
 	return c
@@ -396,44 +397,19 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze 
 	return nil
 }
 
-// backupView is a backup as JSON for programs.
-type backupView struct {
-	File           string            `json:"file"`
-	Bytes          int64             `json:"bytes"`
-	Created        string            `json:"created"` // RFC 3339
-	ClusterID      string            `json:"cluster_id"`
-	Node           string            `json:"node"`
-	Build          string            `json:"build"`
-	Index          uint64            `json:"index"` // of the last log entry in it
-	MachineVersion int               `json:"machine_version"`
-	Messages       *uint64           `json:"messages,omitempty"` // only of backup show, like the lists
-	Queues         []backupQueueView `json:"queues,omitempty"`
-	Topics         []string          `json:"topics,omitempty"`
-}
-
-type backupQueueView struct {
-	Name      string `json:"name"`
-	Ready     uint64 `json:"ready"`
-	Leased    uint64 `json:"leased"`
-	Scheduled uint64 `json:"scheduled"`
-	Retrying  uint64 `json:"retrying"`
-	Parked    uint64 `json:"parked"`
-	Bytes     uint64 `json:"bytes"`
-}
-
-func viewBackup(name string, f *backup.File) backupView {
-	return backupView{
-		File: name, Bytes: f.Size, Created: timeText(time.UnixMilli(f.CreatedMs)), ClusterID: hex.EncodeToString(f.ClusterID[:]),
+func describeBackup(name string, f *backup.File) view.Backup {
+	return view.Backup{
+		File: name, Bytes: f.Size, Created: view.Time(time.UnixMilli(f.CreatedMs)), ClusterID: hex.EncodeToString(f.ClusterID[:]),
 		Node: f.Node, Build: f.Build, Index: f.Index, MachineVersion: int(f.MachineVersion),
 	}
 }
 
-// add adds the queues and topics.
-func (v *backupView) add(s *fsm.State, queues []api.QueueInfo) {
+// addContents adds the queues and topics.
+func addContents(v *view.Backup, s *fsm.State, queues []api.QueueInfo) {
 	topics, _ := s.Topics("", "", math.MaxInt)
 	v.Messages = new(uint64)
 	for _, q := range queues {
-		v.Queues = append(v.Queues, backupQueueView{Name: q.Name, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled,
+		v.Queues = append(v.Queues, view.BackupQueue{Name: q.Name, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled,
 			Retrying: q.Retrying, Parked: q.Parked, Bytes: q.Bytes})
 		*v.Messages += messagesOf(&q)
 	}
@@ -442,7 +418,7 @@ func (v *backupView) add(s *fsm.State, queues []api.QueueInfo) {
 	}
 }
 
-func (v *backupView) print(w io.Writer) error {
+func printBackup(w io.Writer, v *view.Backup) error {
 	if err := fields(w, "Created", v.Created, "Cluster", v.ClusterID, "Node", v.Node+", build "+v.Build,
 		"Size", bytesText(uint64(v.Bytes)), "Machine version", fmt.Sprint(v.MachineVersion), "Messages", count(*v.Messages),
 		"Topics", fmt.Sprint(len(v.Topics)), "Checksum", "correct"); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 const (
@@ -182,7 +183,7 @@ func (b *browse) each(ctx context.Context, conn *client.Conn, queue string, f fu
 func (a *app) printBrowsed(ctx context.Context, conn *client.Conn, queue string, b *browse) error {
 	if a.json() {
 		return b.each(ctx, conn, queue, func(m *client.BrowsedMessage) (bool, error) {
-			return true, printJSON(a.Out, viewBrowsed(m))
+			return true, printJSON(a.Out, view.BrowsedOf(m))
 		})
 	}
 	var rows [][]string
@@ -209,7 +210,7 @@ func printRows(w io.Writer, rows [][]string) error {
 }
 
 func browsedRow(m *client.BrowsedMessage, now time.Time) []string {
-	v := viewBrowsed(m)
+	v := view.BrowsedOf(m)
 	row := []string{v.ID, v.State, agoText(m.EnqueuedAt, now), strconv.Itoa(v.Bytes), some(v.Attempts), some(v.Failures),
 		priorityText(v.Priority), v.Group, v.Tenant, v.ReadyAt, v.ExpiresAt, some(v.Token), shortSession(v.Session), v.LeaseUntil}
 	died, reason, text := "", "", v.Error

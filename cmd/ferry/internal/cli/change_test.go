@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -54,7 +55,7 @@ func TestChangeMessages(t *testing.T) {
 	var v struct {
 		Done     string
 		Messages int
-		Failed   []failedView
+		Failed   []view.Failed
 	}
 	out := n.run(ExitRefused, "", "message", "delete", "orders", "0-11-0", "0-12-0", "-o", "json").out
 	require.NoError(t, json.Unmarshal([]byte(out), &v))
@@ -109,7 +110,7 @@ func TestRedrive(t *testing.T) {
 	var v struct {
 		From                          string
 		Matched, Moved, Gone, Refused int
-		Failed                        []failedView
+		Failed                        []view.Failed
 	}
 	require.NoError(t, json.Unmarshal([]byte(r.out), &v))
 	require.Equal(t, 1, v.Refused)

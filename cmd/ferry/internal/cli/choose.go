@@ -2,11 +2,11 @@ package cli
 
 import (
 	"fmt"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 func (a *app) choose() *cobra.Command {
@@ -26,14 +26,14 @@ func (a *app) choose() *cobra.Command {
 			return err
 		}
 		if a.json() {
-			return printJSON(a.Out, viewPatterns(answers.Patterns()))
+			return printJSON(a.Out, view.PatternsOf(answers.Patterns()))
 		}
 		if cmd.Flags().NFlag() == 0 {
 			if err := a.printQuestions(); err != nil {
 				return err
 			}
 		}
-		for i, p := range viewPatterns(answers.Patterns()) {
+		for i, p := range view.PatternsOf(answers.Patterns()) {
 			if i > 0 {
 				fmt.Fprintln(a.Out)
 			}
@@ -62,22 +62,4 @@ func (a *app) printQuestions() error {
 	}
 	_, err := fmt.Fprint(a.Out, "\nThe first answer of each question leads to this. Add others as flags:\n\n")
 	return err
-}
-
-// plainMarkdown returns text without the marks of code.
-func plainMarkdown(text string) string { return strings.ReplaceAll(text, "`", "") }
-
-type patternView struct {
-	Need    string `json:"need"`
-	Use     string `json:"use"`
-	Command string `json:"command"`
-	Go      string `json:"go"`
-}
-
-func viewPatterns(all []design.Pattern) []patternView {
-	views := []patternView{}
-	for _, p := range all {
-		views = append(views, patternView{p.Need, plainMarkdown(p.Use), plainMarkdown(p.Command), plainMarkdown(p.Call)})
-	}
-	return views
 }

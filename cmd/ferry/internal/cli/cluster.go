@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -33,7 +34,7 @@ func (a *app) clusterStatus() *cobra.Command {
 				return err
 			}
 			if a.json() {
-				v := viewCluster(info)
+				v := view.ClusterOf(info)
 				v.Unapplied = a.unapplied
 				return printJSON(a.Out, v)
 			}
@@ -185,82 +186,4 @@ func (a *app) removed(node, serverID string) error {
 	}
 	_, err := fmt.Fprintf(a.Out, "node %s removed: server %s\n", node, serverID)
 	return err
-}
-
-// clusterView is the cluster as JSON for programs.
-type clusterView struct {
-	ClusterID string            `json:"cluster_id"`
-	Node      string            `json:"answered_by"`
-	Groups    []groupView       `json:"groups"`
-	Warnings  []nodeWarningView `json:"warnings,omitempty"`
-	Unapplied uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
-}
-
-type nodeWarningView struct {
-	Node    string `json:"node"`
-	Kind    string `json:"kind"`
-	Problem string `json:"problem"`
-	Remedy  string `json:"remedy"`
-}
-
-type groupView struct {
-	Group        uint32       `json:"group"`
-	Leader       string       `json:"leader"`
-	Term         uint64       `json:"term"`
-	CommitIndex  uint64       `json:"commit_index"`
-	AppliedIndex uint64       `json:"applied_index"`
-	Digest       string       `json:"digest"`
-	Alarms       []string     `json:"alarms"`   // the leader refuses publishes because of them
-	Warnings     []string     `json:"warnings"` // another node should lead because of them
-	Members      []memberView `json:"members"`
-
-	FailureTolerance int `json:"failure_tolerance"` // voters that may fail before the group stops
-
-	MachineVersion int    `json:"machine_version"`
-	VersionNote    string `json:"machine_version_note"` // why it is not the newest, or which node is refused
-}
-
-type memberView struct {
-	Node          string `json:"node"`
-	ServerID      string `json:"server_id"`
-	Addr          string `json:"address"`
-	ClientAddr    string `json:"client_address"`
-	Voter         bool   `json:"voter"`
-	Leader        bool   `json:"leader"`
-	Healthy       bool   `json:"healthy"`
-	LastIndex     uint64 `json:"last_index"`
-	LastContactMs int64  `json:"last_contact_ms"` // -1: unknown
-
-	Build          string `json:"build"`           // "": unknown
-	MachineVersion int    `json:"machine_version"` // the newest that the build supports; 0: unknown
-	Unfit          string `json:"unfit,omitempty"` // why a member that answers is not healthy
-}
-
-func viewCluster(info client.ClusterInfo) clusterView {
-	v := clusterView{ClusterID: info.ClusterID, Node: info.Node, Groups: []groupView{}}
-	for _, w := range info.Warnings {
-		v.Warnings = append(v.Warnings, nodeWarningView(w))
-	}
-	for _, g := range info.Groups {
-		w := groupView{Group: g.Group, Leader: g.Leader, Term: g.Term, CommitIndex: g.CommitIndex,
-			AppliedIndex: g.AppliedIndex, Digest: g.Digest, Alarms: append([]string{}, g.Alarms...),
-			Warnings: append([]string{}, g.Warnings...), Members: []memberView{}, FailureTolerance: g.FailureTolerance,
-			MachineVersion: g.MachineVersion, VersionNote: g.VersionNote}
-		for _, m := range g.Members {
-			w.Members = append(w.Members, memberView{
-				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr, Voter: m.Voter,
-				Leader: m.Leader, Healthy: m.Healthy, LastIndex: m.LastIndex, LastContactMs: contactMillis(m),
-				Build: m.Build, MachineVersion: m.MachineVersion, Unfit: m.Unfit,
-			})
-		}
-		v.Groups = append(v.Groups, w)
-	}
-	return v
-}
-
-func contactMillis(m client.MemberInfo) int64 {
-	if m.LastContact < 0 {
-		return -1
-	}
-	return m.LastContact.Milliseconds()
 }

@@ -11,54 +11,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
-
-// handledView is the JSON of the messages that a client holds and has handled.
-type handledView struct {
-	Held      int     `json:"held"`
-	HeldSince string  `json:"held_since,omitempty"` // RFC 3339: delivery of the message that it has held longest
-	Settled   int     `json:"settled"`
-	Failed    int     `json:"failed"`
-	Speed     float64 `json:"settled_per_second"`
-}
-
-func viewHandled(held int, since time.Time, w client.Workload) handledView {
-	return handledView{Held: held, HeldSince: timeText(since), Settled: w.Settled, Failed: w.Failed, Speed: w.Speed}
-}
-
-// connectionView is the JSON of a connection.
-type connectionView struct {
-	ID           string  `json:"id"`
-	Name         string  `json:"name"`
-	User         string  `json:"user"`
-	Node         string  `json:"node"`
-	Addr         string  `json:"addr"`
-	Client       string  `json:"client"`
-	Since        string  `json:"since"` // RFC 3339
-	Sessions     int     `json:"sessions"`
-	Consumers    int     `json:"consumers"`
-	Published    int     `json:"published"`
-	PublishSpeed float64 `json:"published_per_second"`
-	handledView
-}
-
-// consumerView is the JSON of a consumer.
-type consumerView struct {
-	Queue       string `json:"queue"`
-	Name        string `json:"name"`
-	Node        string `json:"node"`       // "" while its client is not connected
-	Addr        string `json:"addr"`       // like connection "" if the node did not answer
-	Connection  string `json:"connection"` // ID for `ferry connection close`
-	Session     string `json:"session"`    // hex
-	Consumer    uint32 `json:"consumer"`
-	Prefetch    int    `json:"prefetch"`
-	Concurrency int    `json:"concurrency"`
-	NoAck       bool   `json:"no_ack"`
-	Closing     bool   `json:"closing"`
-	HeldBytes   int    `json:"held_bytes"`
-	handledView
-}
 
 func (a *app) connection() *cobra.Command {
 	return group("connection", "List and close connections of clients", a.connectionList(), a.connectionClose())
@@ -93,13 +48,9 @@ func (a *app) connectionList() *cobra.Command {
 				list = append(list, i)
 			}
 			slices.SortStableFunc(list, func(a, b client.ConnectionInfo) int { return longestFirst(a.HeldSince, b.HeldSince) })
-			now, views, rows := time.Now(), []connectionView{}, [][]string{}
+			now, views, rows := time.Now(), []view.Connection{}, [][]string{}
 			for _, i := range list {
-				views = append(views, connectionView{
-					ID: i.ID, Name: i.Name, User: i.User, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: timeText(i.Since),
-					Sessions: i.Sessions, Consumers: i.Consumers, Published: i.Published, PublishSpeed: i.PublishSpeed,
-					handledView: viewHandled(i.Held, i.HeldSince, i.Workload),
-				})
+				views = append(views, view.ConnectionOf(i))
 				rows = append(rows, []string{i.ID, i.Name, i.User, i.Addr, agoText(i.Since, now), strconv.Itoa(i.Consumers), strconv.Itoa(i.Held),
 					agoText(i.HeldSince, now), speedText(i.Speed), speedText(i.PublishSpeed)})
 			}
@@ -138,13 +89,9 @@ func (a *app) consumerList() *cobra.Command {
 				list = append(list, i)
 			}
 			slices.SortStableFunc(list, func(a, b client.ConsumerInfo) int { return longestFirst(a.HeldSince, b.HeldSince) })
-			now, views, rows := time.Now(), []consumerView{}, [][]string{}
+			now, views, rows := time.Now(), []view.Consumer{}, [][]string{}
 			for _, i := range list {
-				views = append(views, consumerView{
-					Queue: i.Queue, Name: i.Name, Node: i.Node, Addr: i.Addr, Connection: i.Connection, Session: sessionText(i.Session),
-					Consumer: i.Number, Prefetch: i.Prefetch, Concurrency: i.Concurrency, NoAck: i.NoAck, Closing: i.Closing,
-					HeldBytes: i.HeldBytes, handledView: viewHandled(i.Held, i.HeldSince, i.Workload),
-				})
+				views = append(views, view.ConsumerOf(i))
 				rows = append(rows, []string{i.Queue, i.Name, i.Node, i.Addr, strconv.Itoa(i.Held), agoText(i.HeldSince, now),
 					strconv.Itoa(i.Prefetch), strconv.Itoa(i.Settled), strconv.Itoa(i.Failed), speedText(i.Speed), i.Connection})
 			}

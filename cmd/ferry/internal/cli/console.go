@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // Limits of the HTTP server of `ferry console`.
@@ -23,11 +24,6 @@ const (
 	consoleIdleTimeout   = 2 * time.Minute
 	consoleStopTimeout   = time.Second
 )
-
-// consoleView is the JSON of the address.
-type consoleView struct {
-	Address string `json:"address"`
-}
 
 func (a *app) console() *cobra.Command {
 	c := &cobra.Command{
@@ -67,7 +63,7 @@ func (a *app) console() *cobra.Command {
 		}
 		address := fmt.Sprintf("http://%s%s?key=%s", l.Addr(), console.Path, key)
 		if a.json() {
-			err = printJSON(a.Out, consoleView{address})
+			err = printJSON(a.Out, view.Console{Address: address})
 		} else {
 			_, err = fmt.Fprintln(a.Out, address)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // consumeFlags are the flags of `ferry consume`.
@@ -290,7 +291,7 @@ func (p *printer) print(d *client.Delivery, flush bool) error {
 
 func (p *printer) write(d *client.Delivery) error {
 	if p.app.json() {
-		return printJSON(p.out, viewDelivery(d))
+		return printJSON(p.out, view.DeliveryOf(d))
 	}
 	if _, err := p.out.Write(d.Body); err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/load"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -115,7 +116,7 @@ func (a *app) runDesign(ctx context.Context, s *design.Setup, o *designFlags, fl
 	f := s.Forecast()
 	if o.try == 0 {
 		if a.json() {
-			return printJSON(a.Out, viewDesign(s, &f, flags))
+			return printJSON(a.Out, view.DesignOf(s, &f, choices(s, flags)))
 		}
 		return a.printDesign(s, &f, flags)
 	}
@@ -127,8 +128,8 @@ func (a *app) runDesign(ctx context.Context, s *design.Setup, o *designFlags, fl
 		return err
 	}
 	if a.json() {
-		v := viewDesign(s, &f, flags)
-		v.Try = viewTry(&r)
+		v := view.DesignOf(s, &f, choices(s, flags))
+		v.Try = describeTry(&r)
 		return errors.Join(printJSON(a.Out, v), r.Verdict())
 	}
 	return errors.Join(a.printDesign(s, &f, flags), a.printTry(&r), r.Verdict())
@@ -208,7 +209,7 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 
 // choices returns the number of handlers and the settings that differ from the defaults, with the
 // reason for each.
-func choices(s *design.Setup, flags *pflag.FlagSet) []choiceView {
+func choices(s *design.Setup, flags *pflag.FlagSet) []view.Choice {
 	reason := func(name string, given bool) string {
 		if given {
 			return "given"
@@ -216,96 +217,14 @@ func choices(s *design.Setup, flags *pflag.FlagSet) []choiceView {
 		return s.ReasonFor(name)
 	}
 	handlers := reason("handlers", flags.Changed("processes") && flags.Changed("concurrency"))
-	all := []choiceView{{"handlers", strconv.Itoa(s.Processes * s.Concurrency), handlers}}
+	all := []view.Choice{{Name: "handlers", Value: strconv.Itoa(s.Processes * s.Concurrency), Reason: handlers}}
 	for _, o := range design.Options(s.Settings) {
-		all = append(all, choiceView{o.Flag, cmp.Or(o.Value, "on"), reason(o.Flag, flags.Changed(o.Flag))})
+		all = append(all, view.Choice{Name: o.Flag, Value: cmp.Or(o.Value, "on"), Reason: reason(o.Flag, flags.Changed(o.Flag))})
 	}
 	return all
 }
 
-// designView is the JSON of a design.
-type designView struct {
-	Queue       string        `json:"queue"`
-	Processes   int           `json:"processes"`
-	Concurrency int           `json:"concurrency"` // of each process
-	Prefetch    int           `json:"prefetch"`    // of each process
-	Choices     []choiceView  `json:"choices"`
-	Patterns    []patternView `json:"patterns"`
-	Busy        float64       `json:"busy"`             // share of the time in which the handlers work
-	Capacity    float64       `json:"capacity_per_s"`   // messages
-	Wait        *waitView     `json:"wait,omitempty"`   // missing if it grows for ever
-	Outage      int64         `json:"outage_ms"`        // of the backlog
-	Most        uint64        `json:"backlog_messages"` // at most
-	Gone        *int64        `json:"backlog_gone_ms"`  // from the end of the outage; null: never
-	Backlog     []pointView   `json:"backlog"`
-	Memory      uint64        `json:"memory_bytes"`        // of a node
-	Disk        uint64        `json:"disk_bytes"`          // of a node
-	Network     uint64        `json:"network_bytes_per_s"` // sent by the leader
-	Warnings    []warningView `json:"warnings"`
-	Commands    []string      `json:"commands"`
-	Program     string        `json:"program"`
-	Try         *tryView      `json:"try,omitempty"`
-}
-
-type tryView struct {
-	Messages  int       `json:"messages"`
-	Left      uint64    `json:"left"` // not processed
-	Predicted *waitView `json:"predicted"`
-	Measured  *waitView `json:"measured"`
-	Latency   *waitView `json:"latency"` // of the cluster: from a publish to its confirm
-}
-
-func viewTry(r *load.TryResult) *tryView {
-	return &tryView{r.Messages, r.Left, viewWait(r.Predicted), viewWait(r.Measured), viewWait(r.Latency)}
-}
-
-// choiceView is a setting, named like its flag of `ferry queue create`, or the number of
-// handlers.
-type choiceView struct {
-	Name   string `json:"name"`
-	Value  string `json:"value"`
-	Reason string `json:"reason"`
-}
-
-type waitView struct {
-	Mean float64 `json:"mean_ms"`
-	P50  float64 `json:"p50_ms"`
-	P99  float64 `json:"p99_ms"`
-}
-
-type pointView struct {
-	At       int64  `json:"at_ms"`
-	Messages uint64 `json:"messages"`
-}
-
-type warningView struct {
-	Kind string `json:"kind"`
-	Text string `json:"text"`
-}
-
-func viewWait(w design.Wait) *waitView {
-	ms := func(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }
-	if w.Grows {
-		return nil
-	}
-	return &waitView{ms(w.Mean), ms(w.P50), ms(w.P99)}
-}
-
-func viewDesign(s *design.Setup, f *design.Forecast, flags *pflag.FlagSet) designView {
-	v := designView{
-		Queue: s.Queue, Processes: s.Processes, Concurrency: s.Concurrency, Prefetch: s.Prefetch,
-		Choices: choices(s, flags), Patterns: viewPatterns(s.Needs.Patterns()),
-		Busy: f.Busy, Capacity: f.Capacity, Wait: viewWait(f.Wait), Outage: f.Backlog.Outage.Milliseconds(), Most: f.Backlog.Most,
-		Memory: f.Memory, Disk: f.Disk, Network: f.Network, Warnings: []warningView{}, Commands: s.Commands(), Program: s.Program(),
-	}
-	if gone := f.Backlog.Gone.Milliseconds(); !f.Backlog.Grows {
-		v.Gone = &gone
-	}
-	for _, p := range f.Backlog.Points {
-		v.Backlog = append(v.Backlog, pointView{p.At.Milliseconds(), p.Messages})
-	}
-	for _, w := range f.Warnings {
-		v.Warnings = append(v.Warnings, warningView(w))
-	}
-	return v
+func describeTry(r *load.TryResult) *view.Try {
+	return &view.Try{Messages: r.Messages, Left: r.Left,
+		Predicted: view.WaitOf(r.Predicted), Measured: view.WaitOf(r.Measured), Latency: view.WaitOf(r.Latency)}
 }

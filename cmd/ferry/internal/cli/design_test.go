@@ -13,12 +13,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 var shopFlags = []string{"--rate", "200", "--peak", "1000/10m", "--size", "2KiB", "--handler", "80ms", "--dedup-window", "10m"}
 
 // designed runs `ferry design` and returns its JSON.
-func designed(t *testing.T, queue string, args ...string) (v designView) {
+func designed(t *testing.T, queue string, args ...string) (v view.Design) {
 	t.Helper()
 	r := ferry(t, nil, "", append([]string{"design", queue, "-o", "json"}, args...)...)
 	require.Equal(t, ExitOK, r.code, r.err)
@@ -44,7 +45,7 @@ func TestDesign(t *testing.T) {
 	}
 
 	v = designed(t, "checkout", append([]string{"--failure-limit", "14", "--breaker=false", "--processes", "3", "--concurrency", "8"}, shopFlags...)...)
-	require.Contains(t, v.Choices, choiceView{"failure-limit", "14", "given"})
+	require.Contains(t, v.Choices, view.Choice{Name: "failure-limit", Value: "14", Reason: "given"})
 	require.Equal(t, 24, v.Processes*v.Concurrency)
 	var kinds []string
 	for _, w := range v.Warnings {
@@ -65,7 +66,7 @@ func TestChoose(t *testing.T) {
 	require.Contains(t, r.out, "--order urgent")
 	r = ferry(t, nil, "", "choose", "--twice", "no", "-o", "json")
 	require.Equal(t, ExitOK, r.code, r.err)
-	var found []patternView
+	var found []view.Pattern
 	require.NoError(t, json.Unmarshal([]byte(r.out), &found))
 	require.Contains(t, fmt.Sprint(found), "a deduplication window")
 }

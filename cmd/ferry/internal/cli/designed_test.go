@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // TestDesignedQueue runs the printed commands and programs on three nodes: both create the same
@@ -29,7 +31,7 @@ func TestDesignedQueue(t *testing.T) {
 		"pings":    {"--rate", "5", "--handler", "1s", "--loss", "some", "--twice", "no"},
 		"ledger":   {"--rate", "5", "--handler", "10ms", "--groups", "100", "--loss", "some"},
 	}
-	designs := map[string]designView{}
+	designs := map[string]view.Design{}
 	for queue, args := range cases {
 		designs[queue] = designed(t, queue, args...)
 	}
@@ -47,7 +49,7 @@ func TestDesignedQueue(t *testing.T) {
 					_ = c.Wait()
 				}
 			})
-			show := func() (q queueView) {
+			show := func() (q view.Queue) {
 				r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", "queue", "show", queue, "-o", "json")
 				if r.code == ExitOK {
 					require.NoError(t, json.Unmarshal([]byte(r.out), &q))
@@ -75,7 +77,7 @@ func TestDesignedQueue(t *testing.T) {
 
 // buildPrograms builds the programs of designs, and returns the paths of the binaries. An overlay
 // makes the compiler see them in this module, whose client they import.
-func buildPrograms(t *testing.T, designs map[string]designView) map[string]string {
+func buildPrograms(t *testing.T, designs map[string]view.Design) map[string]string {
 	t.Helper()
 	dir, here := t.TempDir(), t.TempDir()
 	module, err := filepath.Abs("testdata")
@@ -104,7 +106,7 @@ func TestTry(t *testing.T) {
 	d := startDev(t)
 	args := []string{"design", "--rate", "50", "--handler", "20ms", "--failures", "5%", "--groups", "100", "--try", "2s", "-o", "json"}
 	r := ferry(t, map[string]string{"FERRY_URL": d.url, "FERRY_TIMEOUT": patience}, "", args...)
-	var v designView
+	var v view.Design
 	require.NoError(t, json.Unmarshal([]byte(r.out), &v), r.err)
 	require.Greater(t, v.Try.Messages, 50)
 	require.Zero(t, v.Try.Left)

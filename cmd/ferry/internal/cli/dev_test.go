@@ -17,6 +17,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // devServer runs `ferry dev` until the test ends.
@@ -218,7 +220,7 @@ func testDeadLetters(t *testing.T, d *devServer) {
 	require.Contains(t, d.run(t, ExitOK, "", "dlq", "redrive", "work", "--all", "--reset").out, "moved 1 of 1")
 	d.run(t, ExitOK, "", "consume", "work", "--count", "1", "--nack", "no such chair")
 	d.run(t, ExitOK, "", "consume", "work", "--count", "1", "--reject", "no such chair")
-	var v deliveryView
+	var v view.Delivery
 	require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "consume", "work.dlq", "--count", "1", "-o", "json").out), &v))
 	require.Equal(t, "bad", *v.Body)
 	require.Equal(t, "rejected", v.Death.Reason)
@@ -288,7 +290,7 @@ func testTrace(t *testing.T, d *devServer) {
 	d.run(t, ExitOK, "", "queue", "create", "traced")
 	id := strings.Fields(d.run(t, ExitOK, "", "publish", "traced", "x").out)[1]
 	d.run(t, ExitOK, "", "consume", "traced", "--count", "1")
-	var v traceView
+	var v view.Trace
 	require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "trace", id, "-o", "json").out), &v))
 	require.Equal(t, id, v.ID)
 	var kinds []string
@@ -376,16 +378,16 @@ func testFollow(t *testing.T, d *devServer) {
 }
 
 // status returns the status of group 0 from its leader.
-func status(t *testing.T, d *devServer) groupView {
+func status(t *testing.T, d *devServer) view.Group {
 	t.Helper()
-	var v clusterView
+	var v view.Cluster
 	require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "cluster", "status", "-o", "json").out), &v))
 	require.Len(t, v.Groups, 1)
 	return v.Groups[0]
 }
 
 func testCluster(t *testing.T, d *devServer) {
-	read := func() groupView { return status(t, d) }
+	read := func() view.Group { return status(t, d) }
 	// All three nodes are voters when autopilot has found them stable.
 	require.Eventually(t, func() bool {
 		voters := 0

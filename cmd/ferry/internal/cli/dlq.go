@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -131,13 +132,13 @@ func refused(result client.RedriveResult) []client.MessageID {
 
 func (a *app) printRedrive(o client.RedriveOptions, result client.RedriveResult) error {
 	if a.json() {
-		failed := []failedView{}
+		failed := []view.Failed{}
 		for _, id := range refused(result) {
-			failed = append(failed, failedView{id.String(), oneLine(result.Errors[id])})
+			failed = append(failed, view.Failed{ID: id.String(), Error: oneLine(result.Errors[id])})
 		}
-		return printJSON(a.Out, map[string]any{
-			"from": o.From, "to": o.To, "dry_run": o.DryRun, "matched": result.Matched, "moved": result.Moved,
-			"gone": result.Gone, "refused": result.Failed, "failed": failed})
+		return printJSON(a.Out, view.Redrive{
+			From: o.From, To: o.To, DryRun: o.DryRun, Matched: result.Matched, Moved: result.Moved,
+			Gone: result.Gone, Refused: result.Failed, Failed: failed})
 	}
 	if o.DryRun {
 		_, err := fmt.Fprintf(a.Out, "%s of %s would be moved\n", api.Count(result.Matched, "message"), o.From)

@@ -8,36 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
-
-// explanationView is the JSON of an explanation.
-type explanationView struct {
-	Queue     string       `json:"queue"`
-	Reasons   []reasonView `json:"reasons"`                     // the most important first
-	Unapplied uint64       `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
-}
-
-type reasonView struct {
-	Kind  string `json:"kind"`
-	Text  string `json:"text"`
-	Count uint64 `json:"count,omitempty"`
-	Until string `json:"until,omitempty"` // RFC 3339, estimated
-	Name  string `json:"name,omitempty"`
-	Takes *int64 `json:"takesBytes,omitempty"` // of "missed" and "topic_refuses"; -1: no message
-}
-
-func viewExplanation(e client.Explanation) explanationView {
-	v := explanationView{Queue: e.Queue, Reasons: []reasonView{}}
-	for _, r := range e.Reasons {
-		view := reasonView{Kind: r.Kind, Text: r.Text, Count: r.Count, Until: timeText(r.Until), Name: r.Name}
-		if r.Kind == api.ExplainMissed || r.Kind == api.ExplainTopicRefuses {
-			view.Takes = &r.TakesBytes
-		}
-		v.Reasons = append(v.Reasons, view)
-	}
-	return v
-}
 
 func (a *app) explain() *cobra.Command {
 	c := &cobra.Command{
@@ -52,7 +24,7 @@ func (a *app) explain() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v := viewExplanation(e)
+			v := view.ExplanationOf(e)
 			v.Unapplied = a.unapplied
 			if a.json() {
 				return printJSON(a.Out, v)
@@ -71,41 +43,8 @@ func (a *app) explain() *cobra.Command {
 	return a.remote(c)
 }
 
-// traceView is the JSON of the history of a message.
-type traceView struct {
-	ID     string      `json:"id"`
-	Events []eventView `json:"events"` // the oldest first
-	// FromIndex is the first entry of the log that the trace covers, From its
-	// time. From is empty if the trace covers all entries.
-	FromIndex uint64 `json:"from_index"`
-	From      string `json:"from,omitempty"`
-}
-
-type eventView struct {
-	Index    uint64 `json:"index"`
-	At       string `json:"at"`
-	Queue    string `json:"queue"`
-	Kind     string `json:"kind"`
-	Token    uint64 `json:"token,omitempty"`
-	Session  string `json:"session,omitempty"` // hex
-	Consumer uint32 `json:"consumer,omitempty"`
-	Node     string `json:"node,omitempty"`
-	Detail   string `json:"detail,omitempty"`
-}
-
-func viewTrace(t client.Trace) traceView {
-	v := traceView{ID: t.ID.String(), Events: []eventView{}, FromIndex: t.FromIndex, From: timeText(t.From)}
-	for _, e := range t.Events {
-		v.Events = append(v.Events, eventView{
-			Index: e.Index, At: timeText(e.At), Queue: e.Queue, Kind: e.Kind, Token: e.Token,
-			Session: sessionText(e.Session), Consumer: e.Consumer, Node: e.Node, Detail: e.Detail,
-		})
-	}
-	return v
-}
-
-// reach returns which entries the trace covers.
-func (v traceView) reach() string {
+// traceReach returns which entries the trace covers.
+func traceReach(v view.Trace) string {
 	if v.From == "" {
 		return "the trace covers the whole log"
 	}
@@ -131,13 +70,13 @@ func (a *app) trace() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return a.printTrace(viewTrace(t))
+			return a.printTrace(view.TraceOf(t))
 		})
 	}
 	return a.remote(c)
 }
 
-func (a *app) printTrace(v traceView) error {
+func (a *app) printTrace(v view.Trace) error {
 	if a.json() {
 		if err := printJSON(a.Out, v); err != nil {
 			return err
@@ -150,12 +89,12 @@ func (a *app) printTrace(v traceView) error {
 		if err := tableUsed(a.Out, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "NODE", "DETAIL"}, rows); err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintf(a.Out, "\n%s\n", v.reach()); err != nil {
+		if _, err := fmt.Fprintf(a.Out, "\n%s\n", traceReach(v)); err != nil {
 			return err
 		}
 	}
 	if len(v.Events) == 0 {
-		return fmt.Errorf("trace of %s: %w: %s", v.ID, errNotFound, v.reach())
+		return fmt.Errorf("trace of %s: %w: %s", v.ID, errNotFound, traceReach(v))
 	}
 	return nil
 }

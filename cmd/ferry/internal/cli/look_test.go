@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -84,7 +85,7 @@ func TestExplain(t *testing.T) {
 	require.Regexp(t, `^3 +alone_waits +1 message goes alone +1 +abcd/7`, lines[3])
 	require.Contains(t, lines[4], `"g\x1b[31m\nrow"`, "control characters are quoted")
 	require.Regexp(t, `^6 +topic_unseen +3 others may refuse, too +3 +events`, lines[6])
-	var v explanationView
+	var v view.Explanation
 	out = n.run(ExitOK, "", "explain", "orders", "-o", "json").out
 	require.Equal(t, 1, strings.Count(out, `"takesBytes":0`), "only topic_refuses has it")
 	require.NoError(t, json.Unmarshal([]byte(out), &v))
@@ -150,7 +151,7 @@ func TestTrace(t *testing.T) {
 	require.Regexp(t, `published +orders +17 +12000000 +n2`, out)
 	require.Contains(t, out, "bad data")
 	require.Contains(t, out, "the trace covers the whole log\n")
-	var v traceView
+	var v view.Trace
 	require.NoError(t, json.Unmarshal([]byte(n.run(ExitOK, "", "trace", "0-17-3", "-o", "json").out), &v))
 	require.Len(t, v.Events, 3)
 	require.Equal(t, "abcd0000000000000000000000000000", v.Events[1].Session)

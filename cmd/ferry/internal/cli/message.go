@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -134,19 +135,13 @@ func (a *app) amend(c *cobra.Command, done string, do change) *cobra.Command {
 	return a.remote(c)
 }
 
-// failedView is a message that could not be changed.
-type failedView struct {
-	ID    string `json:"id"`
-	Error string `json:"error"`
-}
-
 func (a *app) printAmended(queue, done string, refs []client.MessageRef, errs []error) error {
-	failed, first := []failedView{}, error(nil)
+	failed, first := []view.Failed{}, error(nil)
 	for i, err := range errs {
 		if err == nil {
 			continue
 		}
-		failed = append(failed, failedView{refs[i].ID.String(), oneLine(err)})
+		failed = append(failed, view.Failed{ID: refs[i].ID.String(), Error: oneLine(err)})
 		if first == nil {
 			first = err
 		}
@@ -171,7 +166,7 @@ func (a *app) printAmended(queue, done string, refs []client.MessageRef, errs []
 
 // printChanged lists the failed messages. The error of a single one is printed by
 // the caller.
-func printChanged(w io.Writer, text string, failed []failedView, alone bool) error {
+func printChanged(w io.Writer, text string, failed []view.Failed, alone bool) error {
 	if _, err := fmt.Fprintln(w, text); err != nil || len(failed) == 0 || alone {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -66,30 +67,9 @@ func (a *app) tenantWeight() *cobra.Command {
 	return a.remote(c)
 }
 
-// breakerView is the JSON of a circuit breaker.
-type breakerView struct {
-	State      string `json:"state"` // off, closed, open, half-open
-	ByHand     bool   `json:"by_hand,omitempty"`
-	Until      string `json:"until,omitempty"` // RFC 3339
-	OpenMillis int64  `json:"open_for_ms,omitempty"`
-	Outcomes   int    `json:"outcomes,omitempty"`
-	Failures   int    `json:"failures,omitempty"`
-	Downstream int    `json:"downstream,omitempty"`
-	Probes     int    `json:"probes,omitempty"`
-	Cause      string `json:"cause,omitempty"` // why it opened, in words
-	LastError  string `json:"last_error,omitempty"`
-	LastAt     string `json:"last_error_at,omitempty"` // RFC 3339
-}
-
-func viewBreaker(b client.BreakerInfo) breakerView {
-	return breakerView{State: b.State.String(), ByHand: b.ByHand, Until: timeText(b.Until), OpenMillis: b.OpenFor.Milliseconds(),
-		Outcomes: b.Outcomes, Failures: b.Failures, Downstream: b.Downstream, Probes: b.Probes,
-		Cause: b.Cause, LastError: b.LastError, LastAt: timeText(b.LastErrorAt)}
-}
-
-// text describes a breaker in one line.
-func (b breakerView) text() string {
-	text := b.stateText()
+// breakerText describes a breaker in one line.
+func breakerText(b view.Breaker) string {
+	text := breakerStateText(b)
 	switch {
 	case b.Cause != "":
 		text += ": " + b.Cause
@@ -99,7 +79,7 @@ func (b breakerView) text() string {
 	return plainText(text) // clients choose the error
 }
 
-func (b breakerView) stateText() string {
+func breakerStateText(b view.Breaker) string {
 	switch b.State {
 	case client.BreakerClosed.String():
 		return fmt.Sprintf("closed: %d of the last %d attempts failed, %d in a row downstream", b.Failures, b.Outcomes, b.Downstream)
@@ -131,14 +111,11 @@ func (a *app) breakerShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v := viewBreaker(info.Breaker)
+			v := view.BreakerOf(info.Breaker)
 			if a.json() {
-				return printJSON(a.Out, struct {
-					Queue string `json:"queue"`
-					breakerView
-				}{args[0], v})
+				return printJSON(a.Out, view.QueueBreaker{Queue: args[0], Breaker: v})
 			}
-			_, err = fmt.Fprintf(a.Out, "breaker of %s is %s\n", args[0], v.text())
+			_, err = fmt.Fprintf(a.Out, "breaker of %s is %s\n", args[0], breakerText(v))
 			return err
 		})
 	}

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"bytes"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -87,22 +86,6 @@ func printJSON(w io.Writer, v any) error {
 }
 
 func bytesText(n uint64) string { return bytesize.Bytes(n).Rounded() }
-
-// timeText returns a time in RFC 3339, "" for the zero time.
-func timeText(t time.Time) string {
-	if t.IsZero() {
-		return ""
-	}
-	return t.UTC().Format(time.RFC3339Nano)
-}
-
-// sessionText returns a session ID in hex, "" for none.
-func sessionText(id [16]byte) string {
-	if id == [16]byte{} {
-		return ""
-	}
-	return hex.EncodeToString(id[:])
-}
 
 // shortSession returns the beginning of a session ID, for tables.
 func shortSession(text string) string {

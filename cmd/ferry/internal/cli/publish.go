@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -111,14 +112,7 @@ func (a *app) printSent(queue string, sent uint64) error {
 
 func (a *app) printReceipt(queue string, r client.Receipt) error {
 	if a.json() {
-		v := map[string]any{"queue": queue, "id": r.ID.String(), "duplicate": r.Duplicate, "dropped": r.Dropped}
-		if r.Duplicate {
-			v["first"] = r.First.String()
-		}
-		if r.Queues > 0 {
-			v["queues"] = r.Queues
-		}
-		return printJSON(a.Out, v)
+		return printJSON(a.Out, view.ReceiptOf(queue, r))
 	}
 	text := "confirmed " + r.ID.String()
 	switch {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -110,12 +111,12 @@ func (a *app) queueList() *cobra.Command {
 			prefix = args[0]
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			queues := []queueView{}
+			queues := []view.Queue{}
 			for info, err := range conn.Queues(ctx, prefix, a.readOptions(*stale)...) {
 				if err != nil {
 					return err
 				}
-				q := viewQueue(info)
+				q := view.QueueOf(info)
 				q.Unapplied = a.unapplied
 				queues = append(queues, q)
 			}
@@ -125,7 +126,7 @@ func (a *app) queueList() *cobra.Command {
 			rows := make([][]string, 0, len(queues))
 			for _, q := range queues {
 				rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes),
-					q.consumersText(), count(q.Published), count(q.Acked), q.state()})
+					consumersText(q), count(q.Published), count(q.Acked), queueState(q)})
 			}
 			return table(a.Out, []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}, rows)
 		})
@@ -145,7 +146,7 @@ func (a *app) queueShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v := viewQueue(info)
+			v := view.QueueOf(info)
 			v.Unapplied = a.unapplied
 			if info.Settings.Fair {
 				if v.TenantWeights, err = weightsOf(ctx, conn, args[0], a.readOptions(*stale)); err != nil {
@@ -155,7 +156,7 @@ func (a *app) queueShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return v.print(a.Out)
+			return printQueue(a.Out, v)
 		})
 	}
 	return a.remote(c)

@@ -9,17 +9,18 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// print prints the contents, counters and settings of a queue.
-func (q queueView) print(w io.Writer) error {
+// printQueue prints the contents, counters and settings of a queue.
+func printQueue(w io.Writer, q view.Queue) error {
 	pairs := []string{"Name", q.Name}
 	if s := q.Subscription; s != nil {
-		pairs = append(pairs, "Subscription", s.text())
+		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}
 	pairs = append(pairs,
-		"State", q.state(),
+		"State", queueState(q),
 		"Ready", count(q.Ready),
 		"Leased", count(q.Leased),
 		"Scheduled", count(q.Scheduled),
@@ -27,9 +28,9 @@ func (q queueView) print(w io.Writer) error {
 		"Parked", count(q.Parked),
 		"Groups", fmt.Sprintf("%d, %d parked", q.Groups, q.GroupsParked),
 		"Bytes", bytesText(q.Bytes),
-		"Consumers", q.consumersText(),
+		"Consumers", consumersText(q),
 		"Oldest ready", orNone(q.OldestReady),
-		"Breaker", q.Breaker.text(),
+		"Breaker", breakerText(q.Breaker),
 		"Published", count(q.Published),
 		"Acked", count(q.Acked),
 		"Dead-lettered", count(q.Dead),
@@ -42,27 +43,27 @@ func (q queueView) print(w io.Writer) error {
 		pairs = append(pairs, "Missed", count(q.Missed))
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
-	return fields(w, append(pairs, q.settings()...)...)
+	return fields(w, append(pairs, settingsFields(q)...)...)
 }
 
-func (q queueView) settings() []string {
+func settingsFields(q view.Queue) []string {
 	return []string{
 		"Limits", limits(q.MaxMessages, q.MaxBytes) + "; when full: " + q.Overflow,
 		"Limits of the dead-letter queue", limits(q.DLQMessages, q.DLQBytes),
 		"Failure limit", failureText(q.FailureLimit),
 		"Lease", millisText(q.LeaseMillis),
-		"Time to live", q.ttlText(),
-		"Retry", q.retryText(),
-		"Priorities", q.guardText(),
+		"Time to live", ttlText(q.Settings),
+		"Retry", retryText(q.Settings),
+		"Priorities", guardText(q.Settings),
 		"Message groups", fmt.Sprintf("on failure: %s; at a time: %d", q.GroupFailure, q.GroupBatch),
-		"Consumers at a time", q.exclusiveText(),
-		"Tenants", q.tenantsText(),
-		"Deduplication window", q.dedupText(q.DedupIDs),
-		"Dispatch rate", q.rateText(),
+		"Consumers at a time", exclusiveText(q.Settings),
+		"Tenants", tenantsText(q),
+		"Deduplication window", dedupText(q.DedupMillis, q.DedupIDs, q.DedupCapacity),
+		"Dispatch rate", rateText(q.Settings),
 	}
 }
 
-func (s subscriptionView) text() string {
+func subscriptionText(s view.Subscription) string {
 	text := fmt.Sprintf("of topic %s, filter %s", s.Topic, s.Filter)
 	if s.Required {
 		text += ", required"
@@ -79,7 +80,7 @@ func (s subscriptionView) text() string {
 	return text
 }
 
-func (s settingsView) ttlText() string {
+func ttlText(s view.Settings) string {
 	switch {
 	case s.TTLMillis == 0 && s.ExpiredToDLQ:
 		return "none; expired messages are dead-lettered"
@@ -91,7 +92,7 @@ func (s settingsView) ttlText() string {
 	return millisText(s.TTLMillis) + ", then dropped"
 }
 
-func (s settingsView) retryText() string {
+func retryText(s view.Settings) string {
 	base, most := millisText(s.RetryBaseMillis), millisText(s.RetryMaxMillis)
 	switch s.Retry {
 	case client.RetryImmediate.String():
@@ -104,14 +105,14 @@ func (s settingsView) retryText() string {
 	return fmt.Sprintf("%s: %s, at most %s", s.Retry, base, most)
 }
 
-func (s settingsView) guardText() string {
+func guardText(s view.Settings) string {
 	if s.StarvationGuard == client.StarvationGuardOff {
 		return "a lower priority waits while there are higher ones"
 	}
 	return "a lower priority every " + api.Count(s.StarvationGuard, "message")
 }
 
-func (s settingsView) exclusiveText() string {
+func exclusiveText(s view.Settings) string {
 	if s.Exclusive {
 		return "1"
 	}
@@ -121,7 +122,7 @@ func (s settingsView) exclusiveText() string {
 // weightsShown bounds the weights in a table; JSON has all.
 const weightsShown = 8
 
-func (q queueView) tenantsText() string {
+func tenantsText(q view.Queue) string {
 	if !q.Fair {
 		return "ignored"
 	}
@@ -146,14 +147,14 @@ func tenantText(name string) string {
 	return plainText(name)
 }
 
-func (s settingsView) dedupText(ids uint64) string {
-	if s.DedupMillis == 0 {
+func dedupText(millis int64, ids uint64, capacity int) string {
+	if millis == 0 {
 		return "none"
 	}
-	return fmt.Sprintf("%s, %d of %d ids", millisText(s.DedupMillis), ids, s.DedupCapacity)
+	return fmt.Sprintf("%s, %d of %d ids", millisText(millis), ids, capacity)
 }
 
-func (s settingsView) rateText() string {
+func rateText(s view.Settings) string {
 	if s.DispatchRate == 0 {
 		return unlimited
 	}
@@ -189,126 +190,16 @@ func failureText(limit int) string {
 	return strconv.Itoa(limit)
 }
 
-// queueView is the JSON of a queue.
-type queueView struct {
-	Name         string      `json:"name"`
-	Incarnation  uint64      `json:"incarnation"`
-	Paused       bool        `json:"paused"`
-	Ready        uint64      `json:"ready"`
-	Leased       uint64      `json:"leased"`
-	Scheduled    uint64      `json:"scheduled"`
-	Retrying     uint64      `json:"retrying"`
-	Parked       uint64      `json:"parked"`
-	Bytes        uint64      `json:"bytes"`
-	Consumers    int         `json:"consumers"`          // including detached ones
-	Detached     int         `json:"consumers_detached"` // their client is not connected
-	Published    uint64      `json:"published"`
-	Acked        uint64      `json:"acked"`
-	Dead         uint64      `json:"dead"`
-	Purged       uint64      `json:"purged"`
-	Expired      uint64      `json:"expired"`
-	Overflowed   uint64      `json:"overflowed"`
-	Missed       uint64      `json:"missed"`
-	Duplicates   uint64      `json:"duplicates"`
-	Groups       uint64      `json:"groups"`
-	GroupsParked uint64      `json:"groups_parked"`
-	DedupIDs     uint64      `json:"dedup_ids"`
-	DeadLetter   string      `json:"dead_letter_queue"`
-	OldestReady  string      `json:"oldest_ready,omitempty"` // RFC 3339
-	Breaker      breakerView `json:"breaker"`
-	settingsView
-	TenantWeights map[string]int    `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
-	Subscription  *subscriptionView `json:"subscription,omitempty"`
-	Unapplied     uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
-}
-
-// settingsView is the JSON of a queue's settings, with durations in milliseconds.
-type settingsView struct {
-	MaxMessages     uint64 `json:"max_messages"`
-	MaxBytes        uint64 `json:"max_bytes"`
-	Overflow        string `json:"overflow"`
-	FailureLimit    int    `json:"failure_limit"` // -1: unlimited
-	LeaseMillis     int64  `json:"lease_ms"`
-	DLQMessages     uint64 `json:"dlq_max_messages"`
-	DLQBytes        uint64 `json:"dlq_max_bytes"`
-	TTLMillis       int64  `json:"ttl_ms"`
-	ExpiredToDLQ    bool   `json:"expired_to_dlq"`
-	Retry           string `json:"retry"`
-	RetryBaseMillis int64  `json:"retry_base_ms"`
-	RetryMaxMillis  int64  `json:"retry_max_ms"`
-	RetryFactor     int    `json:"retry_factor"`
-	StarvationGuard int    `json:"starvation_guard"` // -1: off
-	GroupFailure    string `json:"group_failure"`
-	GroupBatch      int    `json:"group_batch"`
-	Exclusive       bool   `json:"exclusive"`
-	Fair            bool   `json:"fair"`
-	DedupMillis     int64  `json:"dedup_window_ms"`
-	DedupCapacity   int    `json:"dedup_capacity"`
-	DispatchRate    int    `json:"dispatch_rate"`
-	DispatchBurst   int    `json:"dispatch_burst"`
-}
-
-// subscriptionView is the JSON of the additional settings of a subscription.
-type subscriptionView struct {
-	Topic    string `json:"topic"`
-	Filter   string `json:"filter"`
-	Required bool   `json:"required"`
-	Session  bool   `json:"session"`
-	Owner    string `json:"owner,omitempty"`
-	Stopped  bool   `json:"stopped,omitempty"` // the owner lacks a right on the topic
-}
-
-func viewQueue(q client.QueueInfo) queueView {
-	v := queueView{
-		Name: q.Name, Incarnation: q.Incarnation, Paused: q.Paused,
-		Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled, Retrying: q.Retrying, Parked: q.Parked,
-		Bytes: q.Bytes, Consumers: q.Consumers, Detached: q.ConsumersDetached,
-		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
-		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
-		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
-		DeadLetter: q.DeadLetter, OldestReady: timeText(q.OldestReady),
-		Breaker: viewBreaker(q.Breaker), settingsView: viewSettings(q.Settings),
-	}
-	if q.Topic != "" {
-		v.Subscription = &subscriptionView{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
-	}
-	return v
-}
-
-func viewSettings(s client.QueueSettings) settingsView {
-	return settingsView{
-		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: wordOf(overflowWords, s.Overflow),
-		FailureLimit: s.FailureLimit, LeaseMillis: s.Lease.Milliseconds(),
-		DLQMessages: s.DLQMessages, DLQBytes: s.DLQBytes,
-		TTLMillis: s.TTL.Milliseconds(), ExpiredToDLQ: s.ExpiredDead,
-		Retry: wordOf(retryWords, s.Retry.Kind), RetryBaseMillis: s.Retry.Base.Milliseconds(),
-		RetryMaxMillis: s.Retry.Max.Milliseconds(), RetryFactor: s.Retry.Factor,
-		StarvationGuard: s.StarvationGuard, GroupFailure: wordOf(groupFailureWords, s.GroupFailure),
-		GroupBatch: s.GroupBatch, Exclusive: s.Exclusive, Fair: s.Fair,
-		DedupMillis: s.Dedup.Milliseconds(), DedupCapacity: s.DedupCapacity,
-		DispatchRate: s.DispatchRate, DispatchBurst: s.DispatchBurst,
-	}
-}
-
-// wordOf returns the word of a value, or its number if a later version has added
-// the value.
-func wordOf[T ~uint8](all []string, n T) string {
-	if int(n) < len(all) {
-		return all[n]
-	}
-	return strconv.Itoa(int(n))
-}
-
 // consumersText returns the number of connected and of detached consumers.
-func (q queueView) consumersText() string {
+func consumersText(q view.Queue) string {
 	if q.Detached == 0 {
 		return strconv.Itoa(q.Consumers)
 	}
 	return fmt.Sprintf("%d (+%d detached)", q.Consumers-q.Detached, q.Detached)
 }
 
-// state returns the first reason why the queue delivers nothing, or "running".
-func (q queueView) state() string {
+// queueState returns the first reason why the queue delivers nothing, or "running".
+func queueState(q view.Queue) string {
 	switch {
 	case q.Subscription != nil && q.Subscription.Stopped:
 		return "stopped"

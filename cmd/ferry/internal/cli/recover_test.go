@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // member is a node of a cluster of processes.
@@ -70,7 +71,7 @@ func (m *member) voters(t *testing.T, n int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
 		r := m.ferry(t, "", "cluster", "status", "-o", "json")
-		var v clusterView
+		var v view.Cluster
 		if r.code != ExitOK || json.Unmarshal([]byte(r.out), &v) != nil || len(v.Groups[0].Members) != n {
 			return false
 		}
@@ -132,7 +133,7 @@ func TestRecoverLostMajority(t *testing.T) {
 
 	c.start(t, "3", all...)
 	require.Eventually(t, func() bool { return c.ferry(t, "", "cluster", "status", "--stale").code == ExitOK }, time.Minute, 50*time.Millisecond)
-	var v clusterView
+	var v view.Cluster
 	status := c.ferry(t, "", "cluster", "status", "--stale", "-o", "json")
 	require.NoError(t, json.Unmarshal([]byte(status.out), &v))
 	require.Greater(t, v.Unapplied, uint64(5))

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // requestSlack is the time after a request's deadline in which the cluster can
@@ -87,21 +88,9 @@ func (r *requestFlags) check(m *client.Message, timeout time.Duration) error {
 	return nil
 }
 
-// answerView is the JSON of a reply.
-type answerView struct {
-	Queue string `json:"queue"`
-	ID    string `json:"id,omitempty"` // of the reply
-	Empty bool   `json:"empty"`        // the request was acked without a reply
-	contentView
-}
-
 func (a *app) printAnswer(queue string, r *client.Response) error {
 	if a.json() {
-		v := answerView{Queue: queue, Empty: r.Empty}
-		if !r.Empty {
-			v.ID, v.contentView = r.ID.String(), viewContent(&r.Message)
-		}
-		return printJSON(a.Out, v)
+		return printJSON(a.Out, view.AnswerOf(queue, r))
 	}
 	if r.Empty {
 		return nil
@@ -210,15 +199,6 @@ type worker struct {
 	broke chan struct{} // closed with the first error: the command ends
 }
 
-// workView is the JSON of a handled message.
-type workView struct {
-	Queue   string `json:"queue"`
-	ID      string `json:"id"`
-	Attempt int    `json:"attempt"`
-	Millis  int64  `json:"ms"`
-	Error   string `json:"error,omitempty"`
-}
-
 // answer does the work for a message, sends the answer, and prints the result of both.
 func (w *worker) answer(ctx context.Context, d *client.Delivery) error {
 	began := time.Now()
@@ -229,7 +209,7 @@ func (w *worker) answer(ctx context.Context, d *client.Delivery) error {
 			err = fmt.Errorf("answer not sent: %w", err)
 		}
 	}
-	v := workView{Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Millis: took.Milliseconds()}
+	v := view.Work{Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Millis: took.Milliseconds()}
 	text := "worked"
 	if err != nil {
 		v.Error = oneLine(err)

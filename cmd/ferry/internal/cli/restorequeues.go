@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -226,7 +227,7 @@ func (r *queuesRestore) announce() error {
 		}
 		rows[i] = []string{q.Name, count(q.Messages), bytesText(q.info.Bytes), state}
 	}
-	r.note("Publishing the messages that the backup has of %s. They get new IDs, and begin without attempts.", timeText(time.UnixMilli(r.created)))
+	r.note("Publishing the messages that the backup has of %s. They get new IDs, and begin without attempts.", view.Time(time.UnixMilli(r.created)))
 	return table(r.app.Err, []string{"QUEUE", "MESSAGES", "BYTES", "IN THE CLUSTER"}, rows)
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
@@ -56,14 +57,6 @@ func parseNode(arg string) (secure.Node, error) {
 	return n, nil
 }
 
-// secureView is the JSON of the paths that `ferry secure init` has written.
-type secureView struct {
-	CA          string            `json:"ca"`
-	CAKey       string            `json:"ca_key"`
-	Credentials string            `json:"credentials"`
-	Nodes       map[string]string `json:"nodes"`
-}
-
 func (a *app) secureInit() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "init NODE=HOST...",
@@ -93,7 +86,7 @@ func (a *app) secureInit() *cobra.Command {
 }
 
 func (a *app) printSecure(f secure.Folder, nodes []secure.Node) error {
-	v := secureView{CA: f.CA(), CAKey: f.CAKey(), Credentials: f.Admin(), Nodes: map[string]string{}}
+	v := view.Secure{CA: f.CA(), CAKey: f.CAKey(), Credentials: f.Admin(), Nodes: map[string]string{}}
 	var rows [][]string
 	for _, n := range nodes {
 		v.Nodes[n.Name] = f.Node(n.Name)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 const (
@@ -20,13 +21,6 @@ const (
 
 	defaultRetryBase = time.Second
 	defaultRetryMax  = 5 * time.Minute
-)
-
-// Words of settings that are an enumeration, by number.
-var (
-	overflowWords     = []string{"reject", "drop-oldest", "drop-new"}
-	retryWords        = []string{"exponential", "fixed", "linear", "immediate"}
-	groupFailureWords = []string{"block", "park", "dlq-group", "skip"}
 )
 
 // settings are the flags of the settings of a queue.
@@ -47,7 +41,7 @@ func addSettings(c *cobra.Command) *settings {
 
 	plain(s, "max-messages", f.Uint64("max-messages", 0, "limit of messages in the queue; 0: no limit"), func(q *q) *uint64 { return &q.MaxMessages })
 	parsed(s, "max-bytes", f.String("max-bytes", "0", "limit of bytes in the queue (like 64MiB); 0: no limit"), parseSize, func(q *q) *uint64 { return &q.MaxBytes })
-	parsed(s, "overflow", f.String("overflow", "reject", "what a full queue does with a new message: reject, drop-oldest or drop-new"), oneOf[client.Overflow](overflowWords), func(q *q) *client.Overflow { return &q.Overflow })
+	parsed(s, "overflow", f.String("overflow", "reject", "what a full queue does with a new message: reject, drop-oldest or drop-new"), oneOf[client.Overflow](view.OverflowWords), func(q *q) *client.Overflow { return &q.Overflow })
 	parsed(s, "failure-limit", f.String("failure-limit", "10", "failures after which a message is dead-lettered, or unlimited"), parseFailureLimit, func(q *q) *int { return &q.FailureLimit })
 	parsed(s, "lease", f.Duration("lease", time.Minute, "time until an unsettled message goes to another consumer"), between(client.MinLease, client.MaxLease), func(q *q) *time.Duration { return &q.Lease })
 	plain(s, "dlq-max-messages", f.Uint64("dlq-max-messages", 0, "limit of the dead-letter queue; 0: none"), func(q *q) *uint64 { return &q.DLQMessages })
@@ -55,13 +49,13 @@ func addSettings(c *cobra.Command) *settings {
 
 	parsed(s, "ttl", f.Duration("ttl", 0, "time until a message expires; 0: never"), betweenOrZero(time.Millisecond, client.MaxTTL), func(q *q) *time.Duration { return &q.TTL })
 	plain(s, "expired-to-dlq", f.Bool("expired-to-dlq", false, "dead-letter expired messages instead of dropping them"), func(q *q) *bool { return &q.ExpiredDead })
-	parsed(s, "retry", f.String("retry", "exponential", "how the delays between attempts grow: exponential, linear, fixed or immediate"), oneOf[client.RetryKind](retryWords), func(q *q) *client.RetryKind { return &q.Retry.Kind })
+	parsed(s, "retry", f.String("retry", "exponential", "how the delays between attempts grow: exponential, linear, fixed or immediate"), oneOf[client.RetryKind](view.RetryWords), func(q *q) *client.RetryKind { return &q.Retry.Kind })
 	parsed(s, "retry-base", f.Duration("retry-base", defaultRetryBase, "delay after the first failure"), between(time.Millisecond, client.MaxRetryDelay), func(q *q) *time.Duration { return &q.Retry.Base })
 	parsed(s, "retry-max", f.Duration("retry-max", defaultRetryMax, "longest delay"), between(time.Millisecond, client.MaxRetryDelay), func(q *q) *time.Duration { return &q.Retry.Max })
 	parsed(s, "retry-factor", f.Int("retry-factor", 2, "growth of the delay with --retry exponential"), between(1, math.MaxUint32), func(q *q) *int { return &q.Retry.Factor })
 
 	parsed(s, "starvation-guard", f.String("starvation-guard", "20", "after this number of messages, deliver one of a lower priority; or off"), parseGuard, func(q *q) *int { return &q.StarvationGuard })
-	parsed(s, "group-failure", f.String("group-failure", "block", "what a message group does when its first message fails: block, park, dlq-group or skip"), oneOf[client.GroupFailure](groupFailureWords), func(q *q) *client.GroupFailure { return &q.GroupFailure })
+	parsed(s, "group-failure", f.String("group-failure", "block", "what a message group does when its first message fails: block, park, dlq-group or skip"), oneOf[client.GroupFailure](view.GroupFailureWords), func(q *q) *client.GroupFailure { return &q.GroupFailure })
 	parsed(s, "group-batch", f.Int("group-batch", 1, "messages of a group that a consumer may hold at the same time"), between(1, client.MaxGroupBatch), func(q *q) *int { return &q.GroupBatch })
 	plain(s, "exclusive", f.Bool("exclusive", false, "deliver to one consumer; the others are on standby"), func(q *q) *bool { return &q.Exclusive })
 	plain(s, "fair", f.Bool("fair", false, "tenants take turns"), func(q *q) *bool { return &q.Fair })
@@ -70,9 +64,9 @@ func addSettings(c *cobra.Command) *settings {
 	parsed(s, "dispatch-rate", f.Int("dispatch-rate", 0, "limit of deliveries per second; 0: no limit"), between(0, math.MaxUint32), func(q *q) *int { return &q.DispatchRate })
 	parsed(s, "dispatch-burst", f.Int("dispatch-burst", 0, "limit of deliveries at once; 0: a tenth of the rate"), between(0, math.MaxUint32), func(q *q) *int { return &q.DispatchBurst })
 
-	words(c, "overflow", overflowWords)
-	words(c, "retry", retryWords)
-	words(c, "group-failure", groupFailureWords)
+	words(c, "overflow", view.OverflowWords)
+	words(c, "retry", view.RetryWords)
+	words(c, "group-failure", view.GroupFailureWords)
 	return s
 }
 

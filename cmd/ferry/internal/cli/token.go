@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -126,7 +127,7 @@ func (a *app) issueToken(ctx context.Context, user string, f *tokenFlags, prepar
 	if err != nil {
 		return err
 	}
-	if err := a.writeCredentials(issuedView{User: user, TokenID: token.ID, File: f.out}, credentials); err != nil {
+	if err := a.writeCredentials(view.Issued{User: user, TokenID: token.ID, File: f.out}, credentials); err != nil {
 		_, undo := a.changeAccess(ctx, removeToken(user, token.ID))
 		return errors.Join(fmt.Errorf("user %s exists, but got no credentials (try %v): %w", user, remedy.Ferry("user token", user), err), undo)
 	}
@@ -140,15 +141,7 @@ func (a *app) issueToken(ctx context.Context, user string, f *tokenFlags, prepar
 	return nil
 }
 
-// issuedView is the JSON of new credentials.
-type issuedView struct {
-	User        string `json:"user"`
-	TokenID     string `json:"token_id"`
-	File        string `json:"file,omitempty"`        // with --out
-	Credentials string `json:"credentials,omitempty"` // without --out: the text of the file
-}
-
-func (a *app) writeCredentials(v issuedView, c client.Credentials) error {
+func (a *app) writeCredentials(v view.Issued, c client.Credentials) error {
 	surviveBrokenPipes()
 	if v.File == "" {
 		a.makeOutputPrivate()

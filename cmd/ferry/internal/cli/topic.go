@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 func (a *app) topic() *cobra.Command {
@@ -71,35 +72,13 @@ func (a *app) topicDelete() *cobra.Command {
 	return a.remote(c)
 }
 
-// topicView is the JSON of a topic.
-type topicView struct {
-	Name          string `json:"name"`
-	Incarnation   uint64 `json:"incarnation"`
-	Subscriptions int    `json:"subscriptions"`
-	Published     uint64 `json:"published"`
-	Duplicates    uint64 `json:"duplicates"`
-	DedupIDs      uint64 `json:"dedup_ids"`
-	DedupMillis   int64  `json:"dedup_window_ms"`
-	DedupCapacity int    `json:"dedup_capacity"`
-	Unapplied     uint64 `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
-}
-
-func viewTopic(t client.TopicInfo) topicView {
-	return topicView{
-		Name: t.Name, Incarnation: t.Incarnation, Subscriptions: t.Subscriptions, Published: t.Published,
-		Duplicates: t.Duplicates, DedupIDs: t.DedupIDs,
-		DedupMillis: t.Settings.Dedup.Milliseconds(), DedupCapacity: t.Settings.DedupCapacity,
-	}
-}
-
-func (t topicView) print(w io.Writer) error {
-	window := settingsView{DedupMillis: t.DedupMillis, DedupCapacity: t.DedupCapacity}
+func printTopic(w io.Writer, t view.Topic) error {
 	return fields(w,
 		"Name", t.Name,
 		"Subscriptions", strconv.Itoa(t.Subscriptions),
 		"Published", count(t.Published),
 		"Duplicates", count(t.Duplicates),
-		"Deduplication window", window.dedupText(t.DedupIDs),
+		"Deduplication window", dedupText(t.DedupMillis, t.DedupIDs, t.DedupCapacity),
 	)
 }
 
@@ -115,12 +94,12 @@ func (a *app) topicList() *cobra.Command {
 			prefix = args[0]
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			topics, rows := []topicView{}, [][]string{}
+			topics, rows := []view.Topic{}, [][]string{}
 			for info, err := range conn.Topics(ctx, prefix, a.readOptions(*stale)...) {
 				if err != nil {
 					return err
 				}
-				t := viewTopic(info)
+				t := view.TopicOf(info)
 				t.Unapplied = a.unapplied
 				topics = append(topics, t)
 				rows = append(rows, []string{t.Name, strconv.Itoa(t.Subscriptions), count(t.Published), count(t.Duplicates)})
@@ -146,12 +125,12 @@ func (a *app) topicShow() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			v := viewTopic(info)
+			v := view.TopicOf(info)
 			v.Unapplied = a.unapplied
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return v.print(a.Out)
+			return printTopic(a.Out, v)
 		})
 	}
 	return a.remote(c)
@@ -268,16 +247,16 @@ func (a *app) topicSubscriptions() *cobra.Command {
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			queues, rows := []queueView{}, [][]string{}
+			queues, rows := []view.Queue{}, [][]string{}
 			for info, err := range conn.Subscriptions(ctx, args[0], a.readOptions(*stale)...) {
 				if err != nil {
 					return err
 				}
-				q := viewQueue(info)
+				q := view.QueueOf(info)
 				q.Unapplied = a.unapplied
 				queues = append(queues, q)
 				rows = append(rows, []string{q.Name, info.Filter, kindText(info), count(q.Ready), count(q.Leased),
-					bytesText(q.Bytes), count(q.Published), count(q.Missed), q.state()})
+					bytesText(q.Bytes), count(q.Published), count(q.Missed), queueState(q)})
 			}
 			if a.json() {
 				return printJSON(a.Out, queues)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -191,7 +192,7 @@ func (a *app) rightsCommand(c *cobra.Command, change func(u, rights *access.User
 			return err
 		}
 		if a.json() {
-			return printJSON(a.Out, viewUser(now, now.User(args[0])))
+			return printJSON(a.Out, view.UserOf(now, now.User(args[0])))
 		}
 		_, err = fmt.Fprintf(a.Out, "rights of %s: %s\n", args[0], orNone(rightsText(now.User(args[0]))))
 		return err
@@ -298,27 +299,6 @@ func (a *app) changeUser(ctx context.Context, name, what string, change func(*ac
 	return a.done("user", name, what)
 }
 
-// userView is the JSON of a user, without the hashes of the tokens.
-type userView struct {
-	access.User
-	Tokens              []tokenView `json:"tokens"`
-	CertificatesRefused bool        `json:"certificates_refused,omitempty"`
-}
-
-type tokenView struct {
-	ID      string `json:"id"`
-	Created string `json:"created,omitempty"` // RFC 3339
-	Expires string `json:"expires,omitempty"`
-}
-
-func viewUser(all client.Access, u *access.User) userView {
-	v := userView{User: *u, Tokens: []tokenView{}, CertificatesRefused: slices.Contains(all.CertificatesRefused, u.Name)}
-	for _, t := range u.Tokens {
-		v.Tokens = append(v.Tokens, tokenView{ID: t.ID, Created: timeText(t.Created), Expires: timeText(t.Expires)})
-	}
-	return v
-}
-
 // tokensText returns the IDs of a user's tokens with their ends, the oldest first.
 func tokensText(u *access.User) string {
 	var parts []string
@@ -329,7 +309,7 @@ func tokensText(u *access.User) string {
 		case t.Expired(time.Now()):
 			parts = append(parts, t.ID+" (expired)")
 		default:
-			parts = append(parts, t.ID+" (until "+timeText(t.Expires.Truncate(time.Second))+")")
+			parts = append(parts, t.ID+" (until "+view.Time(t.Expires.Truncate(time.Second))+")")
 		}
 	}
 	return strings.Join(parts, ", ")
@@ -347,9 +327,9 @@ func (a *app) userList() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		views, rows := []userView{}, [][]string{}
+		views, rows := []view.User{}, [][]string{}
 		for _, u := range now.Users {
-			v, certificates := viewUser(now, &u), ""
+			v, certificates := view.UserOf(now, &u), ""
 			if v.CertificatesRefused {
 				certificates = "refused"
 			}

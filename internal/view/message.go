@@ -1,4 +1,4 @@
-package cli
+package view
 
 import (
 	"time"
@@ -7,9 +7,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 )
 
-// contentView is the JSON of the part of a message that its producer set. The body
+// Content is the JSON of the part of a message that its producer set. The body
 // is text if it is UTF-8, otherwise base64 in body_base64.
-type contentView struct {
+type Content struct {
 	Header        client.Header `json:"header,omitempty"`
 	ContentType   string        `json:"content_type,omitempty"`
 	CorrelationID string        `json:"correlation_id,omitempty"`
@@ -20,8 +20,8 @@ type contentView struct {
 	BodyBase64    []byte        `json:"body_base64,omitempty"`
 }
 
-func viewContent(m *client.Message) contentView {
-	v := contentView{
+func contentOf(m *client.Message) Content {
+	v := Content{
 		Header: m.Header, ContentType: m.ContentType, CorrelationID: m.CorrelationID,
 		DedupID: m.DedupID, Subject: m.Subject, ReplyTo: m.ReplyTo,
 	}
@@ -34,8 +34,8 @@ func viewContent(m *client.Message) contentView {
 	return v
 }
 
-// deliveryView is the JSON of a delivery.
-type deliveryView struct {
+// Delivery is the JSON of a delivery.
+type Delivery struct {
 	Queue       string    `json:"queue"`
 	ID          string    `json:"id"`
 	Attempt     int       `json:"attempt"`
@@ -48,41 +48,43 @@ type deliveryView struct {
 	Tenant      string    `json:"tenant,omitempty"`
 	Request     bool      `json:"request,omitempty"`
 	Deadline    string    `json:"deadline,omitempty"` // RFC 3339
-	contentView
-	Death *deathView `json:"death,omitempty"`
+	Content
+	Death *Death `json:"death,omitempty"`
 }
 
-func viewDelivery(d *client.Delivery) deliveryView {
-	return deliveryView{
+// DeliveryOf converts a delivery.
+func DeliveryOf(d *client.Delivery) Delivery {
+	return Delivery{
 		Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Failures: d.Failures, Token: d.Token,
 		Redelivered: d.Redelivered, EnqueuedAt: d.EnqueuedAt.UTC(),
 		Priority: d.Priority, Group: d.GroupKey, Tenant: d.Tenant,
-		Request: d.IsRequest, Deadline: timeText(d.Deadline),
-		contentView: viewContent(&d.Message), Death: viewDeath(d.Death),
+		Request: d.IsRequest, Deadline: Time(d.Deadline),
+		Content: contentOf(&d.Message), Death: deathOf(d.Death),
 	}
 }
 
-type deathView struct {
-	Queue     string        `json:"queue"`
-	Reason    string        `json:"reason"`
-	Attempts  int           `json:"attempts"`
-	Failures  int           `json:"failures"`
-	Error     string        `json:"error"`
-	At        time.Time     `json:"at"`
-	History   []attemptView `json:"history,omitempty"` // the oldest first
-	Forgotten int           `json:"forgotten,omitempty"`
+// Death says why a message was dead-lettered.
+type Death struct {
+	Queue     string    `json:"queue"`
+	Reason    string    `json:"reason"`
+	Attempts  int       `json:"attempts"`
+	Failures  int       `json:"failures"`
+	Error     string    `json:"error"`
+	At        time.Time `json:"at"`
+	History   []Attempt `json:"history,omitempty"` // the oldest first
+	Forgotten int       `json:"forgotten,omitempty"`
 }
 
-func viewDeath(d *client.Death) *deathView {
+func deathOf(d *client.Death) *Death {
 	if d == nil {
 		return nil
 	}
-	return &deathView{Queue: d.Queue, Reason: d.Reason, Attempts: d.Attempts, Failures: d.Failures, Error: d.Error,
-		At: d.At.UTC(), History: viewAttempts(d.History), Forgotten: d.Forgotten}
+	return &Death{Queue: d.Queue, Reason: d.Reason, Attempts: d.Attempts, Failures: d.Failures, Error: d.Error,
+		At: d.At.UTC(), History: attemptsOf(d.History), Forgotten: d.Forgotten}
 }
 
-// attemptView is the JSON of a failed attempt.
-type attemptView struct {
+// Attempt is the JSON of a failed attempt.
+type Attempt struct {
 	At       time.Time `json:"at"`
 	Session  string    `json:"session"` // hex
 	Consumer uint32    `json:"consumer"`
@@ -90,17 +92,17 @@ type attemptView struct {
 	Error    string    `json:"error"`
 }
 
-func viewAttempts(in []client.Attempt) (all []attemptView) {
+func attemptsOf(in []client.Attempt) (all []Attempt) {
 	for _, t := range in {
-		all = append(all, attemptView{At: t.At.UTC(), Session: sessionText(t.Session), Consumer: t.Consumer, Token: t.Token, Error: t.Error})
+		all = append(all, Attempt{At: t.At.UTC(), Session: sessionText(t.Session), Consumer: t.Consumer, Token: t.Token, Error: t.Error})
 	}
 	return all
 }
 
-// browsedView is the JSON of a message in a queue.
-type browsedView struct {
+// Browsed is the JSON of a message in a queue.
+type Browsed struct {
 	ID         string    `json:"id"`
-	Place      uint64    `json:"place"`
+	Sequence   uint64    `json:"place"`
 	State      string    `json:"state"`
 	Bytes      int       `json:"bytes"`
 	Attempts   int       `json:"attempts"`
@@ -118,26 +120,27 @@ type browsedView struct {
 	Consumer   uint32 `json:"consumer,omitempty"`
 	LeaseUntil string `json:"lease_until,omitempty"`
 
-	Death     *deathView    `json:"death,omitempty"`
-	History   []attemptView `json:"history,omitempty"` // the oldest first
-	Forgotten int           `json:"forgotten,omitempty"`
+	Death     *Death    `json:"death,omitempty"`
+	History   []Attempt `json:"history,omitempty"` // the oldest first
+	Forgotten int       `json:"forgotten,omitempty"`
 
-	*contentView        // with bodies
-	Error        string `json:"error,omitempty"` // of a corrupt message, which has no content
+	*Content        // with bodies
+	Error    string `json:"error,omitempty"` // of a corrupt message, which has no content
 }
 
-func viewBrowsed(m *client.BrowsedMessage) browsedView {
-	v := browsedView{
-		ID: m.ID.String(), Place: m.Place, State: m.State.String(), Bytes: m.Bytes,
+// BrowsedOf converts a message in a queue.
+func BrowsedOf(m *client.BrowsedMessage) Browsed {
+	v := Browsed{
+		ID: m.ID.String(), Sequence: m.Place, State: m.State.String(), Bytes: m.Bytes,
 		Attempts: m.Attempts, Failures: m.Failures, EnqueuedAt: m.EnqueuedAt.UTC(),
-		ReadyAt: timeText(m.ReadyAt), ExpiresAt: timeText(m.ExpiresAt),
+		ReadyAt: Time(m.ReadyAt), ExpiresAt: Time(m.ExpiresAt),
 		Priority: m.Priority, Group: m.Group, Tenant: m.Tenant, Alone: m.Alone,
-		Token: m.Token, Session: sessionText(m.Session), Consumer: m.Consumer, LeaseUntil: timeText(m.LeaseUntil),
-		Death: viewDeath(m.Death), History: viewAttempts(m.History), Forgotten: m.Forgotten,
+		Token: m.Token, Session: sessionText(m.Session), Consumer: m.Consumer, LeaseUntil: Time(m.LeaseUntil),
+		Death: deathOf(m.Death), History: attemptsOf(m.History), Forgotten: m.Forgotten,
 	}
 	if m.Message != nil {
-		content := viewContent(m.Message)
-		v.contentView = &content
+		content := contentOf(m.Message)
+		v.Content = &content
 	}
 	if m.Err != nil {
 		v.Error = m.Err.Error()

@@ -1,0 +1,61 @@
+package view
+
+import (
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// User is the JSON of a user, without the hashes of the tokens.
+type User struct {
+	access.User
+	Tokens              []Token `json:"tokens"`
+	CertificatesRefused bool    `json:"certificates_refused,omitempty"`
+}
+
+// Token is a token of a user, without its hash.
+type Token struct {
+	ID      string `json:"id"`
+	Created string `json:"created,omitempty"` // RFC 3339
+	Expires string `json:"expires,omitempty"`
+}
+
+// UserOf converts one of all users.
+func UserOf(all client.Access, u *access.User) User {
+	v := User{User: *u, Tokens: []Token{}, CertificatesRefused: slices.Contains(all.CertificatesRefused, u.Name)}
+	for _, t := range u.Tokens {
+		v.Tokens = append(v.Tokens, Token{ID: t.ID, Created: Time(t.Created), Expires: Time(t.Expires)})
+	}
+	return v
+}
+
+// Issued is the JSON of new credentials.
+type Issued struct {
+	User        string `json:"user"`
+	TokenID     string `json:"token_id"`
+	File        string `json:"file,omitempty"`        // with --out
+	Credentials string `json:"credentials,omitempty"` // without --out: the text of the file
+}
+
+// Applied is the JSON of the changes of `ferry access apply`.
+type Applied struct {
+	Revision uint64   `json:"revision"`
+	DryRun   bool     `json:"dry_run"`
+	Added    []string `json:"added"`
+	Changed  []string `json:"changed"`
+	Removed  []string `json:"removed"`
+}
+
+// Secure is the JSON of the paths that `ferry secure init` has written.
+type Secure struct {
+	CA          string            `json:"ca"`
+	CAKey       string            `json:"ca_key"`
+	Credentials string            `json:"credentials"`
+	Nodes       map[string]string `json:"nodes"`
+}
+
+// Console is the JSON of the address of `ferry console`.
+type Console struct {
+	Address string `json:"address"`
+}

@@ -1,0 +1,31 @@
+package view
+
+import "github.com/ferrymq/ferrymq/client"
+
+// Breaker is the JSON of a circuit breaker.
+type Breaker struct {
+	State      string `json:"state"` // off, closed, open, half-open
+	ByHand     bool   `json:"by_hand,omitempty"`
+	Until      string `json:"until,omitempty"` // RFC 3339
+	OpenMillis int64  `json:"open_for_ms,omitempty"`
+	Outcomes   int    `json:"outcomes,omitempty"`
+	Failures   int    `json:"failures,omitempty"`
+	Downstream int    `json:"downstream,omitempty"`
+	Probes     int    `json:"probes,omitempty"`
+	Cause      string `json:"cause,omitempty"` // why it opened, in words
+	LastError  string `json:"last_error,omitempty"`
+	LastAt     string `json:"last_error_at,omitempty"` // RFC 3339
+}
+
+// BreakerOf converts a circuit breaker.
+func BreakerOf(b client.BreakerInfo) Breaker {
+	return Breaker{State: b.State.String(), ByHand: b.ByHand, Until: Time(b.Until), OpenMillis: b.OpenFor.Milliseconds(),
+		Outcomes: b.Outcomes, Failures: b.Failures, Downstream: b.Downstream, Probes: b.Probes,
+		Cause: b.Cause, LastError: b.LastError, LastAt: Time(b.LastErrorAt)}
+}
+
+// QueueBreaker is a circuit breaker with the name of its queue.
+type QueueBreaker struct {
+	Queue string `json:"queue"`
+	Breaker
+}

@@ -1,0 +1,71 @@
+package view
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// Handled is the JSON of the messages that a client holds and has handled.
+type Handled struct {
+	Held      int     `json:"held"`
+	HeldSince string  `json:"held_since,omitempty"` // RFC 3339: delivery of the message that it has held longest
+	Settled   int     `json:"settled"`
+	Failed    int     `json:"failed"`
+	Speed     float64 `json:"settled_per_second"`
+}
+
+func handledOf(held int, since time.Time, w client.Workload) Handled {
+	return Handled{Held: held, HeldSince: Time(since), Settled: w.Settled, Failed: w.Failed, Speed: w.Speed}
+}
+
+// Connection is the JSON of a connection.
+type Connection struct {
+	ID           string  `json:"id"`
+	Name         string  `json:"name"`
+	User         string  `json:"user"`
+	Node         string  `json:"node"`
+	Addr         string  `json:"addr"`
+	Client       string  `json:"client"`
+	Since        string  `json:"since"` // RFC 3339
+	Sessions     int     `json:"sessions"`
+	Consumers    int     `json:"consumers"`
+	Published    int     `json:"published"`
+	PublishSpeed float64 `json:"published_per_second"`
+	Handled
+}
+
+// ConnectionOf converts a connection.
+func ConnectionOf(i client.ConnectionInfo) Connection {
+	return Connection{
+		ID: i.ID, Name: i.Name, User: i.User, Node: i.Node, Addr: i.Addr, Client: i.Client, Since: Time(i.Since),
+		Sessions: i.Sessions, Consumers: i.Consumers, Published: i.Published, PublishSpeed: i.PublishSpeed,
+		Handled: handledOf(i.Held, i.HeldSince, i.Workload),
+	}
+}
+
+// Consumer is the JSON of a consumer.
+type Consumer struct {
+	Queue       string `json:"queue"`
+	Name        string `json:"name"`
+	Node        string `json:"node"`       // "" while its client is not connected
+	Addr        string `json:"addr"`       // like connection "" if the node did not answer
+	Connection  string `json:"connection"` // ID for `ferry connection close`
+	Session     string `json:"session"`    // hex
+	Consumer    uint32 `json:"consumer"`
+	Prefetch    int    `json:"prefetch"`
+	Concurrency int    `json:"concurrency"`
+	NoAck       bool   `json:"no_ack"`
+	Closing     bool   `json:"closing"`
+	HeldBytes   int    `json:"held_bytes"`
+	Handled
+}
+
+// ConsumerOf converts a consumer.
+func ConsumerOf(i client.ConsumerInfo) Consumer {
+	return Consumer{
+		Queue: i.Queue, Name: i.Name, Node: i.Node, Addr: i.Addr, Connection: i.Connection, Session: sessionText(i.Session),
+		Consumer: i.Number, Prefetch: i.Prefetch, Concurrency: i.Concurrency, NoAck: i.NoAck, Closing: i.Closing,
+		HeldBytes: i.HeldBytes, Handled: handledOf(i.Held, i.HeldSince, i.Workload),
+	}
+}

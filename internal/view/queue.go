@@ -1,0 +1,125 @@
+package view
+
+import (
+	"strconv"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// Queue is the JSON of a queue.
+type Queue struct {
+	Name         string  `json:"name"`
+	ID           uint64  `json:"incarnation"`
+	Paused       bool    `json:"paused"`
+	Ready        uint64  `json:"ready"`
+	Leased       uint64  `json:"leased"`
+	Scheduled    uint64  `json:"scheduled"`
+	Retrying     uint64  `json:"retrying"`
+	Parked       uint64  `json:"parked"`
+	Bytes        uint64  `json:"bytes"`
+	Consumers    int     `json:"consumers"`          // including detached ones
+	Detached     int     `json:"consumers_detached"` // their client is not connected
+	Published    uint64  `json:"published"`
+	Acked        uint64  `json:"acked"`
+	Dead         uint64  `json:"dead"`
+	Purged       uint64  `json:"purged"`
+	Expired      uint64  `json:"expired"`
+	Overflowed   uint64  `json:"overflowed"`
+	Missed       uint64  `json:"missed"`
+	Duplicates   uint64  `json:"duplicates"`
+	Groups       uint64  `json:"groups"`
+	GroupsParked uint64  `json:"groups_parked"`
+	DedupIDs     uint64  `json:"dedup_ids"`
+	DeadLetter   string  `json:"dead_letter_queue"`
+	OldestReady  string  `json:"oldest_ready,omitempty"` // RFC 3339
+	Breaker      Breaker `json:"breaker"`
+	Settings
+	TenantWeights map[string]int `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
+	Subscription  *Subscription  `json:"subscription,omitempty"`
+	Unapplied     uint64         `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+}
+
+// Settings is the JSON of a queue's settings, with durations in milliseconds.
+type Settings struct {
+	MaxMessages     uint64 `json:"max_messages"`
+	MaxBytes        uint64 `json:"max_bytes"`
+	Overflow        string `json:"overflow"`
+	FailureLimit    int    `json:"failure_limit"` // -1: unlimited
+	LeaseMillis     int64  `json:"lease_ms"`
+	DLQMessages     uint64 `json:"dlq_max_messages"`
+	DLQBytes        uint64 `json:"dlq_max_bytes"`
+	TTLMillis       int64  `json:"ttl_ms"`
+	ExpiredToDLQ    bool   `json:"expired_to_dlq"`
+	Retry           string `json:"retry"`
+	RetryBaseMillis int64  `json:"retry_base_ms"`
+	RetryMaxMillis  int64  `json:"retry_max_ms"`
+	RetryFactor     int    `json:"retry_factor"`
+	StarvationGuard int    `json:"starvation_guard"` // -1: off
+	GroupFailure    string `json:"group_failure"`
+	GroupBatch      int    `json:"group_batch"`
+	Exclusive       bool   `json:"exclusive"`
+	Fair            bool   `json:"fair"`
+	DedupMillis     int64  `json:"dedup_window_ms"`
+	DedupCapacity   int    `json:"dedup_capacity"`
+	DispatchRate    int    `json:"dispatch_rate"`
+	DispatchBurst   int    `json:"dispatch_burst"`
+}
+
+// Subscription is the JSON of the additional settings of a subscription.
+type Subscription struct {
+	Topic    string `json:"topic"`
+	Filter   string `json:"filter"`
+	Required bool   `json:"required"`
+	Session  bool   `json:"session"`
+	Owner    string `json:"owner,omitempty"`
+	Stopped  bool   `json:"stopped,omitempty"` // the owner lacks a right on the topic
+}
+
+// QueueOf converts a queue, without the weights of its tenants.
+func QueueOf(q client.QueueInfo) Queue {
+	v := Queue{
+		Name: q.Name, ID: q.Incarnation, Paused: q.Paused,
+		Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled, Retrying: q.Retrying, Parked: q.Parked,
+		Bytes: q.Bytes, Consumers: q.Consumers, Detached: q.ConsumersDetached,
+		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
+		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
+		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
+		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady),
+		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings),
+	}
+	if q.Topic != "" {
+		v.Subscription = &Subscription{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
+	}
+	return v
+}
+
+func settingsOf(s client.QueueSettings) Settings {
+	return Settings{
+		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: wordOf(OverflowWords, s.Overflow),
+		FailureLimit: s.FailureLimit, LeaseMillis: s.Lease.Milliseconds(),
+		DLQMessages: s.DLQMessages, DLQBytes: s.DLQBytes,
+		TTLMillis: s.TTL.Milliseconds(), ExpiredToDLQ: s.ExpiredDead,
+		Retry: wordOf(RetryWords, s.Retry.Kind), RetryBaseMillis: s.Retry.Base.Milliseconds(),
+		RetryMaxMillis: s.Retry.Max.Milliseconds(), RetryFactor: s.Retry.Factor,
+		StarvationGuard: s.StarvationGuard, GroupFailure: wordOf(GroupFailureWords, s.GroupFailure),
+		GroupBatch: s.GroupBatch, Exclusive: s.Exclusive, Fair: s.Fair,
+		DedupMillis: s.Dedup.Milliseconds(), DedupCapacity: s.DedupCapacity,
+		DispatchRate: s.DispatchRate, DispatchBurst: s.DispatchBurst,
+	}
+}
+
+// Words of settings that are an enumeration, by number.
+var (
+	OverflowWords     = []string{"reject", "drop-oldest", "drop-new"}
+	RetryWords        = []string{"exponential", "fixed", "linear", "immediate"}
+	GroupFailureWords = []string{"block", "park", "dlq-group", "skip"}
+)
+
+// wordOf returns the word of a value, or its number if a later version has added
+// the value.
+func wordOf[T ~uint8](all []string, n T) string {
+	if int(n) < len(all) {
+		return all[n]
+	}
+	return strconv.Itoa(int(n))
+}

@@ -1,0 +1,66 @@
+package view
+
+import "github.com/ferrymq/ferrymq/client"
+
+// Receipt is the JSON of a confirmed message.
+type Receipt struct {
+	Dropped   bool   `json:"dropped"` // by a full queue
+	Duplicate bool   `json:"duplicate"`
+	First     string `json:"first,omitempty"` // of a duplicate: the ID of the first message
+	ID        string `json:"id"`
+	Queue     string `json:"queue"`            // or topic
+	Queues    int    `json:"queues,omitempty"` // subscriptions that got it
+}
+
+// ReceiptOf converts the receipt of a queue or topic.
+func ReceiptOf(queue string, r client.Receipt) Receipt {
+	v := Receipt{Queue: queue, ID: r.ID.String(), Duplicate: r.Duplicate, Dropped: r.Dropped, Queues: max(r.Queues, 0)}
+	if r.Duplicate {
+		v.First = r.First.String()
+	}
+	return v
+}
+
+// Answer is the JSON of a reply.
+type Answer struct {
+	Queue string `json:"queue"`
+	ID    string `json:"id,omitempty"` // of the reply
+	Empty bool   `json:"empty"`        // the request was acked without a reply
+	Content
+}
+
+// AnswerOf converts the reply to a request.
+func AnswerOf(queue string, r *client.Response) Answer {
+	v := Answer{Queue: queue, Empty: r.Empty}
+	if !r.Empty {
+		v.ID, v.Content = r.ID.String(), contentOf(&r.Message)
+	}
+	return v
+}
+
+// Work is the JSON of a handled message.
+type Work struct {
+	Queue   string `json:"queue"`
+	ID      string `json:"id"`
+	Attempt int    `json:"attempt"`
+	Millis  int64  `json:"ms"`
+	Error   string `json:"error,omitempty"`
+}
+
+// Redrive is the JSON of the result of a redrive.
+type Redrive struct {
+	DryRun  bool     `json:"dry_run"`
+	Failed  []Failed `json:"failed"` // some of the refused messages
+	From    string   `json:"from"`
+	Gone    int      `json:"gone"`
+	Matched int      `json:"matched"`
+	Moved   int      `json:"moved"`
+	Refused int      `json:"refused"`
+	To      string   `json:"to"` // "": where each came from
+}
+
+// Failed is a message that could not be changed.
+type Failed struct {
+	ID    string `json:"id"`
+	Error string `json:"error"`
+}
