@@ -25,3 +25,17 @@ type BackupQueue struct {
 	Parked    uint64 `json:"parked"`
 	Bytes     uint64 `json:"bytes"`
 }
+
+// RestoredQueue is the JSON of a queue whose messages are restored.
+type RestoredQueue struct {
+	Name          string `json:"queue"` // in the cluster
+	Created       bool   `json:"created"`
+	OtherSettings bool   `json:"other_settings"` // it existed with other settings, which stay
+	Messages      uint64 `json:"messages"`       // in the backup; the sum of all below if nothing failed
+	Earlier       uint64 `json:"earlier"`        // handled by an interrupted restore before
+	Published     uint64 `json:"published"`
+	Duplicates    uint64 `json:"duplicates"` // the queue has seen their deduplication IDs
+	Dropped       uint64 `json:"dropped"`    // by a full queue
+	Requests      uint64 `json:"requests"`   // left out: their clients do not wait any more
+	Refused       uint64 `json:"refused"`
+}

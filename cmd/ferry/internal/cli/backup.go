@@ -15,9 +15,11 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -261,7 +263,7 @@ func (a *app) backupShow() *cobra.Command {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
 			v := describeBackup(args[0], h)
-			queues, err := selectQueues(s, *pattern)
+			queues, err := restore.Select(s, *pattern)
 			if err != nil {
 				return err
 			}
@@ -273,128 +275,6 @@ func (a *app) backupShow() *cobra.Command {
 		})
 	}
 	return c
-}
-
-func (a *app) backupRestore() *cobra.Command {
-	c := &cobra.Command{
-		Use:   "restore FILE",
-		Short: "Restore a backup into a new, empty cluster, or some queues into any cluster",
-		Long: "Restore a backup into a new cluster of any size, which has no queues and no topics yet.\n" +
-			"A damaged backup is refused before anything in the cluster changes.\n\n" +
-			"Messages keep their order, groups, delays and attempts. Those that consumers held are\n" +
-			"ready again, which is no failure. Clients of the old cluster open new sessions.\n" +
-			"The cluster keeps its own users, rights and tokens, unless --access is given.\n\n" +
-			"The age of the backup counts for delays and TTLs. The command first prints how many messages\n" +
-			"expire by it. With --freeze, and always with --queues, they continue where they were.\n\n" +
-			"With --queues the cluster may have data. The command creates the queues that are missing,\n" +
-			"and publishes the messages of the backup again, behind those that are there. They get new\n" +
-			"IDs and begin without attempts. If the command is interrupted or killed, run it again: it\n" +
-			"continues, and publishes no message twice.",
-		Example: "  ferry backup restore monday.ferry\n" +
-			"  ferry backup restore monday.ferry --queues 'orders.>'\n" +
-			"  ferry backup restore monday.ferry --queues orders --to orders-of-monday",
-	}
-	pattern := addPattern(c, "restore only these queues")
-	to := c.Flags().String("to", "", "with --queues for one queue: publish its messages to this queue")
-	users := c.Flags().Bool("access", false, "also replace the users, rights and tokens by those of the backup")
-	freeze := c.Flags().Bool("freeze", false, "do not count the age of the backup: delays and TTLs continue where they were")
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		f := c.Flags()
-		if err := mistakes(empty(f, "queues", "to"), checkPattern(f, *pattern), name(f, "to")); err != nil {
-			return err
-		}
-		switch {
-		case *users && *pattern != "":
-			return usagef("--access and --queues exclude each other")
-		case *pattern != "" && f.Changed("freeze") && !*freeze:
-			return usagef("--freeze=false: with --queues, the age of the backup never counts")
-		case *to != "" && *pattern == "":
-			return usagef("--to: it needs --queues")
-		case strings.HasSuffix(*to, api.DeadLetterSuffix):
-			return usagef("--to: only the system publishes to a dead-letter queue")
-		}
-		return a.withBackup(cmd.Context(), args[0], func(f *os.File, h *backup.File) error {
-			if *pattern != "" {
-				return a.restoreQueues(cmd.Context(), args[0], h, *pattern, *to)
-			}
-			a.sayExpiring(h, *freeze, time.Now())
-			if err := a.upload(cmd.Context(), f, h.Size, *users, *freeze); err != nil {
-				return err
-			}
-			return a.done("backup", args[0], "restored")
-		})
-	}
-	return a.remote(c)
-}
-
-// sayExpiring prints how many messages of a backup expire because of its age.
-func (a *app) sayExpiring(h *backup.File, freeze bool, now time.Time) {
-	s, err := h.State()
-	if err != nil { // the cluster may have a newer build, and decides
-		a.say("This program cannot tell how many messages expire by the age of the backup: %v", err)
-		return
-	}
-	expired := 0
-	queues, _ := s.Queues("", "", math.MaxInt)
-	for _, q := range queues {
-		s.Messages(q.Name, func(m fsm.MessageInfo) bool {
-			if m.ExpiresMillis != 0 && m.ExpiresMillis <= now.UnixMilli() {
-				expired++
-			}
-			return true
-		})
-	}
-	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
-	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))
-	if expired == 0 {
-		text = fmt.Sprintf("The backup is %v old. No message has expired in that time", age)
-	}
-	switch {
-	case !s.Version().SteadyTimes():
-		a.say("%s. A backup of machine version 1 cannot be frozen.", text)
-	case freeze:
-		a.say("%s. With --freeze, that time does not count.", text)
-	case expired > 0:
-		a.say("%s: the restore lets them expire, and --freeze would keep them.", text)
-	default:
-		a.say("%s.", text)
-	}
-}
-
-// upload restores a backup, with or without its users.
-func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze bool) error {
-	var report client.RestoreReport
-	opts := []client.RestoreOption{client.ReportRestore(&report)}
-	if users {
-		opts = append(opts, client.RestoreAccess())
-	}
-	if freeze {
-		opts = append(opts, client.RestoreFrozen())
-	}
-	err := a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
-		b := a.progress(size, "restore")
-		defer b.finish()
-		err := conn.Restore(ctx, io.NewSectionReader(f, 0, size), size, func(sent int64) { b.set(uint64(sent)) }, opts...)
-		if errors.Is(err, client.ErrNotFound) {
-			return fmt.Errorf("%w: the leader has changed, and nothing was restored: try again", errUnavailable)
-		}
-		return err
-	})
-	switch {
-	case err != nil:
-		return err
-	case users:
-		a.say("Restored %s with rights and tokens.", api.Count(report.Users, "user"))
-	case report.Users > 0:
-		a.say("Not restored: %s with rights and tokens. That needs --access.", api.Count(report.Users, "user"))
-	}
-	if !freeze && !report.Aged {
-		a.say("The age of the backup was not counted, because the leader has an older build: delays and TTLs continue where they were.")
-	}
-	if report.Stopped > 0 {
-		a.say("Stopped: %s whose owner lacks a right on the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))
-	}
-	return nil
 }
 
 func describeBackup(name string, f *backup.File) view.Backup {
@@ -411,7 +291,7 @@ func addContents(v *view.Backup, s *fsm.State, queues []api.QueueInfo) {
 	for _, q := range queues {
 		v.Queues = append(v.Queues, view.BackupQueue{Name: q.Name, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled,
 			Retrying: q.Retrying, Parked: q.Parked, Bytes: q.Bytes})
-		*v.Messages += messagesOf(&q)
+		*v.Messages += restore.MessagesOf(&q)
 	}
 	for _, t := range topics {
 		v.Topics = append(v.Topics, t.Name)
@@ -435,4 +315,17 @@ func printBackup(w io.Writer, v *view.Backup) error {
 		return err
 	}
 	return table(w, []string{"QUEUE", "READY", "LEASED", "WAITING", "BYTES"}, rows)
+}
+
+// addPattern adds the flag that selects queues of a backup.
+func addPattern(c *cobra.Command, usage string) *string {
+	return c.Flags().String("queues", "", usage+": words separated by dots; * matches one word, > at the end one or more")
+}
+
+// checkPattern checks the flag that selects queues.
+func checkPattern(flags *pflag.FlagSet, pattern string) error {
+	if !flags.Changed("queues") || client.CheckName(pattern) == nil {
+		return nil
+	}
+	return quoted("queues", pattern, detailOf(client.CheckFilter(pattern)))
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 )
 
@@ -67,11 +68,13 @@ var exits = []struct {
 	{client.ErrDeadLettered, ExitDead},
 	{client.ErrNotFound, ExitNotFound},
 	{errNotFound, ExitNotFound},
+	{restore.ErrNotFound, ExitNotFound},
 	{client.ErrBusy, ExitUnavailable},
 	{client.ErrNoLeader, ExitUnavailable},
 	{client.ErrShuttingDown, ExitUnavailable},
 	{client.ErrTimeout, ExitUnavailable},
 	{errUnavailable, ExitUnavailable},
+	{restore.ErrHeld, ExitUnavailable},
 	{client.ErrCredentials, ExitUsage},
 	{client.ErrConflict, ExitRefused},
 	{client.ErrInUse, ExitRefused},

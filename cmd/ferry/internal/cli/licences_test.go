@@ -11,8 +11,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/ferrymq/ferrymq/client"
 )
 
 // licenceTexts has words of each licence, in small letters and with single spaces.
@@ -72,9 +70,4 @@ func TestModulesNameTheirSource(t *testing.T) {
 	require.NoError(t, printModules(&out, []*debug.Module{{Path: "github.com/HdrHistogram/hdrhistogram-go", Version: "v1.4.0"}, {Path: "x.y/z", Version: "v1.0.0"}}))
 	require.Contains(t, out.String(), "MIT      https://proxy.golang.org/github.com/!hdr!histogram/hdrhistogram-go/@v/v1.4.0.zip")
 	require.Contains(t, out.String(), "unknown")
-}
-
-func TestHeadersAreVariables(t *testing.T) {
-	require.Equal(t, []string{"FERRY_HEADER_A_B=1,2", "FERRY_HEADER_TRACEPARENT=00-1", "TRACEPARENT=00-1"},
-		headerVariables(client.Header{"traceparent": {"00-1"}, "a-b": {"1", "2"}, "zero": {"\x00"}}))
 }

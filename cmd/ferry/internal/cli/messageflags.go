@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/lines"
 )
 
 // messageFlags are the attributes of a message.
@@ -172,12 +173,12 @@ func (a *app) open(file string) (io.ReadCloser, int64, error) {
 	return f, -1, nil
 }
 
-// readWhole reads a message, at most one byte more than inputMax.
+// readWhole reads a message, at most one byte more than lines.MaxBytes.
 func (a *app) readWhole(file string) ([]byte, error) {
 	in, _, err := a.open(file)
 	if err != nil {
 		return nil, err
 	}
-	data, err := io.ReadAll(io.LimitReader(in, inputMax+1))
+	data, err := io.ReadAll(io.LimitReader(in, lines.MaxBytes+1))
 	return data, errors.Join(err, in.Close())
 }

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/lines"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -45,8 +45,8 @@ type outcome struct {
 	dropped     uint64 // confirmed, but dropped by a full queue
 	failed      uint64
 	first       error
-	unconfirmed lineSet // not stored
-	unknown     lineSet
+	unconfirmed lines.Set // not stored
+	unknown     lines.Set
 }
 
 // add returns false when the failed lines have too many separate ranges.
@@ -67,16 +67,16 @@ func (o *outcome) add(number uint64, r client.Receipt, err error) bool {
 		o.first = err
 	}
 	if unknown {
-		return o.unknown.add(number)
+		return o.unknown.Add(number)
 	}
-	return o.unconfirmed.add(number)
+	return o.unconfirmed.Add(number)
 }
 
 func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m client.Message) error {
-	var only lineSet
+	var only lines.Set
 	if p.flags.Changed("only") {
 		var err error
-		if only, err = parseLines(p.only); err != nil {
+		if only, err = lines.ParseSet(p.only); err != nil {
 			return usagef("--only: %w", err)
 		}
 	}
@@ -94,11 +94,7 @@ func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m
 		app: a, flags: p, conn: conn, queue: queue, stop: stop,
 		bar: a.progress(size, "publishing"), again: size >= 0 || isFile(a.In),
 	}
-	lines := bufio.NewReaderSize(readUntil(reading, in), readAhead)
-	if !p.raw {
-		lines = decodeMarked(lines)
-	}
-	err = run.read(reading, lines, only, m)
+	err = run.read(reading, lines.NewReader(reading, in, p.raw), only, m)
 	err = errors.Join(err, run.finish(ctx), in.Close())
 	run.bar.finish()
 	return run.report(ctx, err)
@@ -116,13 +112,13 @@ func isFile(in io.Reader) bool {
 
 // read publishes all lines or the selected ones, also a last one without a line
 // end. Lines that it does not publish become unconfirmed.
-func (p *publishing) read(ctx context.Context, in *bufio.Reader, only lineSet, m client.Message) error {
-	for number := uint64(1); only == nil || number <= only.last(); number++ {
-		body, err := readLine(in)
+func (p *publishing) read(ctx context.Context, in *lines.Reader, only lines.Set, m client.Message) error {
+	for number := uint64(1); only == nil || number <= only.Last(); number++ {
+		body, err := in.Next()
 		if errors.Is(err, io.EOF) {
-			return only.beyond(number - 1)
+			return only.Beyond(number - 1)
 		}
-		if err == nil && only != nil && !only.has(number) {
+		if err == nil && only != nil && !only.Has(number) {
 			continue
 		}
 		if err == nil {
@@ -134,7 +130,7 @@ func (p *publishing) read(ctx context.Context, in *bufio.Reader, only lineSet, m
 			continue
 		}
 		p.mu.Lock()
-		p.unconfirmed = append(p.unconfirmed, only.from(number)...)
+		p.unconfirmed = append(p.unconfirmed, only.From(number)...)
 		p.mu.Unlock()
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
@@ -219,9 +215,9 @@ func (p *publishing) report(ctx context.Context, err error) error {
 	if p.flags.noConfirm {
 		return errors.Join(err, a.printSent(p.queue, p.sent))
 	}
-	p.unconfirmed.merge()
-	p.unknown.merge()
-	unconfirmed, unknown := p.unconfirmed.text(), p.unknown.text()
+	p.unconfirmed.Merge()
+	p.unknown.Merge()
+	unconfirmed, unknown := p.unconfirmed.String(), p.unknown.String()
 	if a.json() {
 		v := map[string]any{
 			"queue": p.queue, "sent": p.sent, "confirmed": p.confirmed, "dropped": p.dropped, "failed": p.failed}

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -160,7 +161,7 @@ func (a *app) runReply(ctx context.Context, r *replyFlags, queue string) error {
 	w.work = echo
 	if !r.echo {
 		surviveBrokenPipes()
-		w.work = command{r.exec, r.contentType, w.log}.run
+		w.work = shell.Command{Line: r.exec, ContentType: r.contentType, Log: w.log}.Run
 	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		defer w.log.mute()

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // backedUp returns a backup of a node after f has filled it.
@@ -31,9 +32,9 @@ func backedUp(t *testing.T, f func(url string)) (file string) {
 }
 
 // restoredView is the JSON of a restore of some queues.
-type restoredView struct{ Queues []restoredQueue }
+type restoredView struct{ Queues []view.RestoredQueue }
 
-func restored(t *testing.T, url string, args ...string) (all []restoredQueue) {
+func restored(t *testing.T, url string, args ...string) (all []view.RestoredQueue) {
 	t.Helper()
 	var v restoredView
 	require.NoError(t, json.Unmarshal([]byte(asked(t, url, "", append([]string{"backup", "restore", "-o", "json"}, args...)...)), &v))

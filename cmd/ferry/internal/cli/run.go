@@ -25,6 +25,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
+
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
 )
 
 // Streams are the input and output of a run.
@@ -43,7 +45,7 @@ type Streams struct {
 func Main() int {
 	ctx, stop := untilSignal(context.Background())
 	defer stop()
-	defer started.kill()
+	defer shell.KillAll()
 	_, plain := os.LookupEnv("NO_COLOR")
 	return Run(ctx, os.Args[1:], Streams{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Program: os.Args[0],
@@ -227,12 +229,12 @@ func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
 			select {
 			case s := <-ends:
 				if asked && s != syscall.SIGHUP {
-					started.kill()
+					shell.KillAll()
 					os.Exit(ExitFailed)
 				}
 				stop()
 			case <-quits:
-				started.kill()
+				shell.KillAll()
 				dump()
 			}
 		}

@@ -1,7 +1,6 @@
-package cli
+package lines
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"io"
@@ -14,12 +13,9 @@ import (
 )
 
 func linesOf(in io.Reader, raw bool) (lines []string, err error) {
-	r := bufio.NewReaderSize(readUntil(context.Background(), in), readAhead)
-	if !raw {
-		r = decodeMarked(r)
-	}
+	r := NewReader(context.Background(), in, raw)
 	for {
-		line, err := readLine(r)
+		line, err := r.Next()
 		if err == io.EOF {
 			return lines, nil
 		}
@@ -87,13 +83,13 @@ func TestReadingEndsWithItsContext(t *testing.T) {
 	silent, w := io.Pipe()
 	defer w.Close()
 	ctx, cancel := context.WithCancel(t.Context())
-	r := bufio.NewReader(readUntil(ctx, silent))
+	r := NewReader(ctx, silent, true)
 	_, err := w.Write([]byte("one\ntw"))
 	require.NoError(t, err)
-	line, err := readLine(r)
+	line, err := r.Next()
 	require.NoError(t, err)
 	require.Equal(t, "one", string(line))
 	cancel()
-	_, err = readLine(r)
+	_, err = r.Next()
 	require.ErrorIs(t, err, context.Canceled)
 }

@@ -1,4 +1,9 @@
-package cli
+// Package shell runs a shell command for each message, for `ferry reply --exec`. It owns the
+// processes of these commands: none outlives its lease or this process, even after SIGKILL.
+//
+// It neither connects to a cluster nor settles messages. Start reading at Command in command.go, then
+// running.go and guard_unix.go.
+package shell
 
 import (
 	"bytes"
@@ -12,7 +17,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 	"unicode"
 
@@ -36,18 +40,20 @@ const (
 
 var errOutput = fmt.Errorf("the command printed more than %d bytes", api.MaxMessageBytes)
 
-// command runs a shell command for each message. Its output is the reply.
-type command struct {
-	line        string
-	contentType string
-	log         io.Writer // also gets its standard error
+// Command is a shell command that handles messages.
+type Command struct {
+	Line        string    // for sh -c
+	ContentType string    // of the replies
+	Log         io.Writer // also gets its standard error
 }
 
-func (c command) run(ctx context.Context, d *client.Delivery) (client.Message, error) {
+// Run runs the command for a message, and returns its output as the reply. It kills the command when
+// ctx ends. Run is a client.Responder.
+func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, error) {
 	var out output
 	var words lastWords
-	p := exec.CommandContext(ctx, "sh", "-c", c.line)
-	p.Stdin, p.Stdout, p.Stderr = bytes.NewReader(d.Body), &out, io.MultiWriter(&words, c.log)
+	p := exec.CommandContext(ctx, "sh", "-c", c.Line)
+	p.Stdin, p.Stdout, p.Stderr = bytes.NewReader(d.Body), &out, io.MultiWriter(&words, c.Log)
 	p.Env = append(os.Environ(),
 		"FERRY_QUEUE="+d.Queue,
 		"FERRY_ID="+d.ID.String(),
@@ -60,9 +66,9 @@ func (c command) run(ctx context.Context, d *client.Delivery) (client.Message, e
 	p.Env = append(p.Env, headerVariables(d.Header)...)
 	p.WaitDelay = outputDelay
 	if err := started.run(p); err != nil {
-		return client.Message{}, c.failure(ctx, err, words.line())
+		return client.Message{}, failure(ctx, err, words.line())
 	}
-	return client.Message{Body: out.Bytes(), ContentType: c.contentType}, nil
+	return client.Message{Body: out.Bytes(), ContentType: c.ContentType}, nil
 }
 
 // headerVariables returns the headers of a message as variables of the environment, like
@@ -89,7 +95,7 @@ func headerVariables(headers client.Header) (vars []string) {
 }
 
 // failure translates the exit of the command to a client error.
-func (c command) failure(ctx context.Context, err error, said string) error {
+func failure(ctx context.Context, err error, said string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
@@ -137,67 +143,4 @@ func (l *lastWords) Write(p []byte) (int, error) {
 func (l *lastWords) line() string {
 	lines := strings.Split(strings.TrimRight(string(l.kept), "\r\n\t "), "\n")
 	return strings.ToValidUTF8(strings.TrimSpace(lines[len(lines)-1]), "�")
-}
-
-// started are the running commands of this process. Each has its own session, so
-// no signal of the terminal reaches it: this process kills them when it ends.
-var started groups
-
-var errEnding = errors.New("the program is ending")
-
-// groups are running commands with their child processes.
-type groups struct {
-	mu     sync.Mutex
-	closed bool
-	all    map[*exec.Cmd]struct{}
-	guard  guard
-}
-
-// run runs a command and waits for it. It kills the command and its child processes
-// when the context of the command ends, and the child processes after a failure.
-func (g *groups) run(c *exec.Cmd) error {
-	detach(c)
-	c.Cancel = func() error { return killGroup(c) }
-	if err := g.start(c); err != nil {
-		return err
-	}
-	err := c.Wait()
-	if err != nil {
-		_ = killGroup(c) // usually no process is left
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	delete(g.all, c)
-	g.guard.ended(c)
-	return err
-}
-
-// start starts a command. It holds the mutex, so that kill misses none.
-func (g *groups) start(c *exec.Cmd) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.closed {
-		return errEnding
-	}
-	if err := g.guard.watch(c, g.all); err != nil {
-		return err
-	}
-	if err := c.Start(); err != nil {
-		return err
-	}
-	if g.all == nil {
-		g.all = map[*exec.Cmd]struct{}{}
-	}
-	g.all[c] = struct{}{}
-	return nil
-}
-
-// kill kills all commands at once. No other one can be started afterwards.
-func (g *groups) kill() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.closed = true
-	for c := range g.all {
-		_ = killGroup(c) // it may just have ended
-	}
 }

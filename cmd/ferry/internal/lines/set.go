@@ -1,4 +1,4 @@
-package cli
+package lines
 
 import (
 	"cmp"
@@ -9,35 +9,35 @@ import (
 	"strings"
 )
 
-// lineRangesMax bounds the separate ranges of a set of lines.
-const lineRangesMax = 1 << 20
+// rangesMax bounds the separate ranges of a set of lines.
+const rangesMax = 1 << 20
 
-// lineSet is a set of line numbers, from 1. As text, 5-7,12,31- are the lines 5, 6,
+// Set is a set of line numbers, from 1. As text, 5-7,12,31- are the lines 5, 6,
 // 7 and 12, and all from 31 on.
-type lineSet []lineRange
+type Set []lineRange
 
 type lineRange struct{ from, to uint64 }
 
-// add adds a line. It returns false if the set then has too many separate ranges.
-func (s *lineSet) add(n uint64) bool {
+// Add adds a line. It returns false if the set then has too many separate ranges.
+func (s *Set) Add(n uint64) bool {
 	if last := len(*s) - 1; last >= 0 && (*s)[last].to+1 == n {
 		(*s)[last].to = n
 		return true
 	}
 	*s = append(*s, lineRange{n, n})
-	if len(*s) <= lineRangesMax {
+	if len(*s) <= rangesMax {
 		return true
 	}
-	s.merge() // the lines may just have come in another order
-	return len(*s) <= lineRangesMax/2
+	s.Merge() // the lines may just have come in another order
+	return len(*s) <= rangesMax/2
 }
 
-// from returns the part of the set from line n on. nil is the set of all lines.
-func (s lineSet) from(n uint64) lineSet {
+// From returns the part of the set from line n on. nil is the set of all lines.
+func (s Set) From(n uint64) Set {
 	if s == nil {
-		return lineSet{{n, math.MaxUint64}}
+		return Set{{n, math.MaxUint64}}
 	}
-	var rest lineSet
+	var rest Set
 	for _, r := range s {
 		if r.to >= n {
 			rest = append(rest, lineRange{max(r.from, n), r.to})
@@ -46,8 +46,8 @@ func (s lineSet) from(n uint64) lineSet {
 	return rest
 }
 
-// beyond returns an error if the set has a line behind the last line, n.
-func (s lineSet) beyond(n uint64) error {
+// Beyond returns an error if the set has a line behind the last line, n.
+func (s Set) Beyond(n uint64) error {
 	for _, r := range s {
 		if r.to > n && r.to != math.MaxUint64 {
 			return fmt.Errorf("--only: there is no line %d, the input has %d", r.to, n)
@@ -56,8 +56,8 @@ func (s lineSet) beyond(n uint64) error {
 	return nil
 }
 
-// merge sorts the ranges and joins adjacent ones.
-func (s *lineSet) merge() {
+// Merge sorts the ranges and joins adjacent ones.
+func (s *Set) Merge() {
 	slices.SortFunc(*s, func(a, b lineRange) int { return cmp.Compare(a.from, b.from) })
 	merged := (*s)[:0]
 	for _, r := range *s {
@@ -70,8 +70,8 @@ func (s *lineSet) merge() {
 	*s = merged
 }
 
-// has reports whether the merged set has a line.
-func (s lineSet) has(n uint64) bool {
+// Has reports whether the merged set has a line.
+func (s Set) Has(n uint64) bool {
 	_, found := slices.BinarySearchFunc(s, n, func(r lineRange, n uint64) int {
 		switch {
 		case r.to < n:
@@ -84,11 +84,11 @@ func (s lineSet) has(n uint64) bool {
 	return found
 }
 
-// last returns the last line of a merged set that is not empty.
-func (s lineSet) last() uint64 { return s[len(s)-1].to }
+// Last returns the last line of a merged set that is not empty.
+func (s Set) Last() uint64 { return s[len(s)-1].to }
 
-// text returns the merged set as parseLines reads it.
-func (s lineSet) text() string {
+// String returns the merged set as ParseSet reads it.
+func (s Set) String() string {
 	var b strings.Builder
 	for i, r := range s {
 		if i > 0 {
@@ -106,8 +106,8 @@ func (s lineSet) text() string {
 	return b.String()
 }
 
-// parseLines reads a set like 5-7,12,31-.
-func parseLines(text string) (s lineSet, err error) {
+// ParseSet reads a set like 5-7,12,31-.
+func ParseSet(text string) (s Set, err error) {
 	for part := range strings.SplitSeq(text, ",") {
 		first, last, isRange := strings.Cut(part, "-")
 		r := lineRange{}
@@ -126,6 +126,6 @@ func parseLines(text string) (s lineSet, err error) {
 		}
 		s = append(s, r)
 	}
-	s.merge()
+	s.Merge()
 	return s, nil
 }

@@ -1,0 +1,97 @@
+package lines
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// Text files of Windows may begin with a byte-order mark and be in UTF-16. They are
+// converted to UTF-8 before they are split into lines.
+
+var errUTF16 = errors.New("the byte-order mark is UTF-16, but the text is not: --raw publishes the bytes unchanged")
+
+// decodeMarked removes a byte-order mark, and converts the text to UTF-8 if the mark
+// is UTF-16. Text without a mark stays as it is.
+func decodeMarked(in *bufio.Reader) *bufio.Reader {
+	begins := func(mark string) bool {
+		for i := range len(mark) { // a byte at a time, because more may take long to arrive
+			b, err := in.Peek(i + 1)
+			if err != nil || b[i] != mark[i] {
+				return false
+			}
+		}
+		return true
+	}
+	drop := func(n int) { _, _ = in.Discard(n) } // cannot fail after Peek
+	switch {
+	case begins("\xef\xbb\xbf"):
+		drop(3)
+	case begins("\xff\xfe\x00\x00"): // UTF-32
+	case begins("\xff\xfe"):
+		drop(2)
+		return bufio.NewReaderSize(&utf16Reader{in: in}, readAhead)
+	case begins("\xfe\xff"):
+		drop(2)
+		return bufio.NewReaderSize(&utf16Reader{in: in, bigEndian: true}, readAhead)
+	}
+	return in
+}
+
+// utf16Reader converts UTF-16 to UTF-8.
+type utf16Reader struct {
+	in        *bufio.Reader
+	bigEndian bool
+	encoded   [utf8.UTFMax]byte
+	rest      []byte // of the last character
+}
+
+// Read returns available text without waiting for more.
+func (r *utf16Reader) Read(p []byte) (n int, err error) {
+	for {
+		copied := copy(p[n:], r.rest)
+		r.rest = r.rest[copied:]
+		n += copied
+		if n == len(p) || n > 0 && r.in.Buffered() < 4 {
+			return n, nil
+		}
+		char, err := r.char()
+		if err != nil {
+			return n, err
+		}
+		r.rest = r.encoded[:utf8.EncodeRune(r.encoded[:], char)]
+	}
+}
+
+func (r *utf16Reader) char() (rune, error) {
+	first, err := r.unit()
+	if err != nil || !utf16.IsSurrogate(first) {
+		return first, err
+	}
+	second, err := r.unit()
+	if errors.Is(err, io.EOF) {
+		return 0, errUTF16
+	}
+	char := utf16.DecodeRune(first, second)
+	if err == nil && char == utf8.RuneError {
+		err = errUTF16
+	}
+	return char, err
+}
+
+func (r *utf16Reader) unit() (rune, error) {
+	a, err := r.in.ReadByte()
+	if err != nil {
+		return 0, err
+	}
+	b, err := r.in.ReadByte()
+	if errors.Is(err, io.EOF) {
+		return 0, errUTF16
+	}
+	if r.bigEndian {
+		a, b = b, a
+	}
+	return rune(a) | rune(b)<<8, err
+}

@@ -1,0 +1,190 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Publish publishes all messages that no earlier restore has published.
+func (r *Restore) Publish(ctx context.Context) error {
+	err := r.createProgress(ctx)
+	if err == nil {
+		err = r.steps(ctx)
+	}
+	if err == nil || errors.Is(err, ErrHeld) {
+		return err
+	}
+	return fmt.Errorf("not finished: run the same command again to continue: %w", err)
+}
+
+// createProgress creates the progress queue with its first message, unless a restore has done that.
+func (r *Restore) createProgress(ctx context.Context) error {
+	if _, err := r.conn.CreateQueueIfMissing(ctx, r.progress, client.QueueSettings{FailureLimit: client.FailureLimitUnlimited,
+		Retry: client.RetryPolicy{Kind: client.RetryImmediate}, Dedup: client.MaxDedup, DedupCapacity: 1}); err != nil {
+		return err
+	}
+	info, err := r.conn.Queue(ctx, r.progress)
+	if err != nil || info.Published > 0 {
+		return err
+	}
+	first := position{}.marker()
+	first.DedupID = "first" // two commands may begin at once
+	_, err = r.conn.Publish(ctx, r.progress, first)
+	return err
+}
+
+// steps commits transactions until all messages are handled.
+func (r *Restore) steps(ctx context.Context) error {
+	patience := r.o.Timeout
+	waiting, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	held := time.AfterFunc(patience, func() { stop(ErrHeld) })
+	defer held.Stop()
+	for d, err := range r.conn.Messages(waiting, r.progress, client.WithPrefetch(1)) {
+		if errors.Is(err, client.ErrNotFound) {
+			return ErrHeld
+		}
+		if err != nil {
+			return cmp.Or(context.Cause(waiting), err)
+		}
+		held.Stop()
+		at, err := parsePosition(d.CorrelationID)
+		if err != nil {
+			return fmt.Errorf("progress queue %s: %q is no position", r.progress, d.CorrelationID)
+		}
+		if r.committed.IsZero() {
+			r.resume(at)
+			r.committed = time.Now()
+		}
+		if c := r.unknown; c != nil && at == c.next {
+			r.count(c, client.TxResult{Receipts: make([]client.Receipt, len(c.messages))})
+		}
+		r.unknown = nil
+		if at.done {
+			return nil
+		}
+		if err := r.step(ctx, d, at); err != nil {
+			return err
+		}
+		held.Reset(patience)
+	}
+	return nil
+}
+
+// resume counts what an interrupted restore has handled.
+func (r *Restore) resume(at position) {
+	total, earlier := uint64(0), uint64(0)
+	for _, q := range r.queues {
+		switch {
+		case at.done || q.InBackup.Name < at.queue:
+			q.Earlier = q.Messages
+		case q.InBackup.Name == at.queue:
+			q.Earlier = q.Messages - r.countAfter(at)
+		}
+		total, earlier = total+q.Messages, earlier+q.Earlier
+	}
+	if earlier > 0 {
+		r.o.Note("An interrupted restore has handled %d of %s. This one continues. To start from the beginning, delete the queue %s first: the record of what was restored is lost, so messages may be restored twice.", earlier, api.Count(total, "message"), r.progress)
+	}
+	r.handled, r.total = earlier, total
+	r.o.Progress(r.handled, r.total)
+}
+
+func (r *Restore) countAfter(at position) (n uint64) {
+	for page, more := (fsm.BrowsePage{Next: at.sequence}), true; more; more = page.More {
+		page, _ = r.from.Browse(at.queue, fsm.BrowseQuery{After: page.Next, Limit: math.MaxInt})
+		n += uint64(len(page.Messages))
+	}
+	return n
+}
+
+const (
+	// batchMax is how many messages a transaction can have, beside the two of the progress queue.
+	batchMax = api.MaxItems - 2
+	// commitLimit limits one attempt to commit. After it, fewer messages are tried.
+	commitLimit = 2 * time.Second
+)
+
+// step publishes the next messages, and replaces the message in the progress queue. A queue that is
+// nearly full takes only a few at once.
+func (r *Restore) step(ctx context.Context, d *client.Delivery, at position) error {
+	for {
+		c, err := r.read(at, r.limit)
+		if err != nil {
+			return err
+		}
+		result, err := r.commit(ctx, d, c)
+		if concernsMessage(err) && len(c.messages) == 1 {
+			if r.first == nil {
+				r.first = err
+			}
+			c.messages, c.refused = nil, 1
+			result, err = r.commit(ctx, d, c)
+		}
+		switch {
+		case err == nil:
+			r.count(c, result)
+			r.limit = min(2*r.limit, batchMax)
+			r.committed = time.Now()
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case time.Since(r.committed) > r.o.Timeout:
+			return err
+		case errors.Is(err, client.ErrUnknownOutcome) || errors.Is(err, client.ErrLeaseLost):
+			// The progress queue delivers the right position next.
+			_ = d.Nack(ctx) // fails if the transaction took effect
+			r.unknown = c
+			return nil
+		case concernsMessage(err) && len(c.messages) > 1 || errors.Is(err, client.ErrBusy):
+			r.limit = max(1, len(c.messages)/2)
+		case !r.o.Unavailable(err):
+			return err
+		}
+	}
+}
+
+// concernsMessage reports whether a transaction was refused because of one of its messages, or because
+// the queue cannot hold all of them at once.
+func concernsMessage(err error) bool {
+	return errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrInvalid)
+}
+
+func (r *Restore) commit(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitLimit) // an interrupt waits for the outcome
+	defer cancel()
+	tx := r.conn.NewTx()
+	tx.Ack(d)
+	for _, m := range c.messages {
+		tx.Publish(c.of.Name, m)
+	}
+	tx.Publish(r.progress, c.next.marker())
+	return tx.Commit(ctx)
+}
+
+func (r *Restore) count(c *batch, result client.TxResult) {
+	for _, receipt := range result.Receipts[:len(c.messages)] {
+		switch {
+		case receipt.Duplicate:
+			c.of.Duplicates++
+		case receipt.Dropped:
+			c.of.Dropped++
+		default:
+			c.of.Published++
+		}
+	}
+	if c.of != nil {
+		c.of.Requests += c.requests
+		c.of.Refused += c.refused
+	}
+	r.handled += uint64(len(c.messages)) + c.requests + c.refused
+	r.o.Progress(r.handled, r.total)
+}

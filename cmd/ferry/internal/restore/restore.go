@@ -1,0 +1,187 @@
+// Package restore publishes the messages of some queues of a backup to a cluster, for
+// `ferry backup restore --queues`.
+//
+// It publishes in transactions. Each transaction also replaces the message in a progress queue, which
+// says how far the restore has come. So a restore that was killed can be repeated, and publishes no
+// message twice. The consumer of the progress queue is the only one that can go on, also if two
+// restores run at once.
+//
+// The package reaches the cluster only as a client, and prints nothing. Start reading at Restore in
+// restore.go, then publish.go.
+package restore
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var (
+	// ErrNotFound means that the backup has no queue to restore for a pattern.
+	ErrNotFound = errors.New("not found")
+	// ErrHeld means that another restore has the message of the progress queue, or has finished.
+	ErrHeld = errors.New("unavailable: another command restores these queues, or was killed a moment ago: start again only if it has not finished")
+)
+
+// Mistake is an error in the Pattern and To of the options.
+type Mistake string
+
+func (m Mistake) Error() string { return string(m) }
+
+func mistakef(format string, args ...any) error { return Mistake(fmt.Sprintf(format, args...)) }
+
+// Options of a restore. All but To are required.
+type Options struct {
+	Backup  *backup.File
+	File    string        // name of the backup, for errors
+	Pattern string        // selects the queues
+	To      string        // queue for the messages of the only selected one; "": its own name
+	Timeout time.Duration // for which the restore may make no progress
+
+	// Unavailable reports whether an error means that nothing was done, and a later try may succeed.
+	Unavailable func(error) bool
+	// Note gets sentences for the user.
+	Note func(format string, args ...any)
+	// Progress gets the number of handled messages, including those of an interrupted restore.
+	Progress func(handled, total uint64)
+}
+
+// Restore restores some queues of a backup. One goroutine calls Plan, Create, Publish and Finish, in
+// this order, and stops at the first error.
+type Restore struct {
+	o        Options
+	from     *fsm.State
+	queues   []*Queue // sorted by their names in the backup
+	progress string   // name of the progress queue
+
+	conn           *client.Conn
+	handled, total uint64    // messages
+	limit          int       // most messages of the next transaction
+	committed      time.Time // when the last transaction was committed
+	unknown        *batch    // its outcome is unknown; nil: none
+	first          error     // of the first refused message
+}
+
+// Queue is a selected queue, with what has happened to its messages so far.
+type Queue struct {
+	view.RestoredQueue
+	InBackup api.QueueInfo `json:"-"`
+}
+
+// Plan selects the queues of a restore.
+func Plan(o Options) (*Restore, error) {
+	h := o.Backup
+	s, err := h.State()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", o.File, err)
+	}
+	id := sha256.Sum256(fmt.Appendf(nil, "%x %s %d %d %q %q", h.ClusterID, h.Node, h.Index, h.CreatedMs, o.Pattern, o.To))
+	r := &Restore{o: o, from: s, limit: batchMax, progress: fmt.Sprintf("restore.%x", id[:8])}
+	if err := r.plan(o.Pattern, o.To); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// Queues returns the selected queues.
+func (r *Restore) Queues() []*Queue { return r.queues }
+
+// Create creates the queues that are missing. The restore goes on to use conn.
+func (r *Restore) Create(ctx context.Context, conn *client.Conn) error {
+	r.conn = conn
+	for _, q := range r.queues {
+		if err := r.create(ctx, q); err != nil {
+			return fmt.Errorf("nothing was published: %w", err)
+		}
+	}
+	return nil
+}
+
+// plan selects the queues. Only the system publishes to a dead-letter queue, so dead letters need
+// another queue.
+func (r *Restore) plan(pattern, to string) error {
+	selected, err := Select(r.from, pattern)
+	if err != nil {
+		return err
+	}
+	dead := uint64(0)
+	for _, q := range selected {
+		switch {
+		case q.Session:
+			r.o.Note("Left out: the subscription %s, which ended with the session of its client.", q.Name)
+		case q.DeadLetter != "" || to != "" && q.Name == pattern:
+			r.queues = append(r.queues, &Queue{view.RestoredQueue{Name: cmp.Or(to, q.Name), Messages: MessagesOf(&q)}, q})
+		default:
+			dead += MessagesOf(&q)
+		}
+	}
+	switch {
+	case len(r.queues) == 0 && strings.HasSuffix(pattern, api.DeadLetterSuffix):
+		return mistakef("--queues: %s is a dead-letter queue, to which only the system publishes: give another one with --to QUEUE", pattern)
+	case len(r.queues) == 0:
+		return fmt.Errorf("%w: %q selects only subscriptions that ended with the sessions of their clients", ErrNotFound, pattern)
+	case to != "" && len(r.queues) > 1:
+		return mistakef("--to: --queues %s selects %d queues, and not one", pattern, len(r.queues))
+	}
+	if dead > 0 {
+		r.o.Note("Dead letters that stay in the backup: %d. To publish them, restore one dead-letter queue with --to QUEUE.", dead)
+	}
+	return nil
+}
+
+// create creates a queue with its settings. If it exists, it stays as it is.
+func (r *Restore) create(ctx context.Context, q *Queue) error {
+	settings := client.SettingsOf(q.InBackup.Settings)
+	now, err := r.conn.Queue(ctx, q.Name)
+	if !errors.Is(err, client.ErrNotFound) {
+		q.OtherSettings = err == nil && (now.Settings != settings || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter)
+		return err
+	}
+	q.Created = true
+	if q.InBackup.Topic == "" || q.Name != q.InBackup.Name {
+		_, err = r.conn.CreateQueueIfMissing(ctx, q.Name, settings)
+	} else {
+		topic, _ := r.from.Topic(q.InBackup.Topic)
+		if _, err = r.conn.CreateTopicIfMissing(ctx, topic.Name, client.TopicSettingsOf(topic.Settings)); err == nil {
+			_, err = r.conn.SubscribeIfMissing(ctx, client.Subscription{Topic: q.InBackup.Topic, Queue: q.Name, Filter: q.InBackup.Filter,
+				Required: q.InBackup.Required, Settings: settings})
+		}
+	}
+	if err == nil && q.InBackup.Paused {
+		err = r.conn.PauseQueue(ctx, q.Name)
+	}
+	weights, _, _ := r.from.Tenants(q.InBackup.Name, "", math.MaxInt)
+	for _, t := range weights {
+		if err == nil {
+			err = r.conn.SetTenantWeight(ctx, q.Name, t.Name, int(t.Weight))
+		}
+	}
+	return err
+}
+
+// Finish deletes the progress queue, and returns an error if messages were refused. Call it only
+// after the user has been told that all is done: the same restore would now publish everything again.
+func (r *Restore) Finish(ctx context.Context) error {
+	if err := r.conn.DeleteQueue(ctx, r.progress); err != nil {
+		r.o.Note("All messages were handled, but the queue %s could not be deleted: %v", r.progress, err)
+	}
+	refused := uint64(0)
+	for _, q := range r.queues {
+		refused += q.Refused
+	}
+	if refused == 0 {
+		return nil
+	}
+	return fmt.Errorf("%s refused, the first because of: %w", api.Count(refused, "message"), r.first)
+}

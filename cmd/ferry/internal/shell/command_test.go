@@ -1,0 +1,14 @@
+package shell
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+func TestHeadersAreVariables(t *testing.T) {
+	require.Equal(t, []string{"FERRY_HEADER_A_B=1,2", "FERRY_HEADER_TRACEPARENT=00-1", "TRACEPARENT=00-1"},
+		headerVariables(client.Header{"traceparent": {"00-1"}, "a-b": {"1", "2"}, "zero": {"\x00"}}))
+}

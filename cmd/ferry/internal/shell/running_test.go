@@ -1,0 +1,84 @@
+//go:build unix
+
+package shell
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os/exec"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell/pulse"
+)
+
+// A command and its child processes end with the lease, before the next attempt.
+func TestCommandEndsWithItsLease(t *testing.T) {
+	t.Parallel()
+	w := pulse.New(t)
+	ctx, lose := context.WithCancelCause(t.Context())
+	lost := errors.New("lease lost")
+	go func() {
+		<-w.Born
+		lose(lost)
+	}()
+	_, err := Command{Line: w.Begin() + "wait", Log: io.Discard}.Run(ctx, &client.Delivery{})
+	require.ErrorIs(t, err, lost)
+	w.Gone()
+
+	w = pulse.New(t)
+	_, err = Command{Line: w.Begin() + "exit 75", Log: io.Discard}.Run(t.Context(), &client.Delivery{})
+	require.Error(t, err)
+	w.Gone()
+}
+
+// A command that reads from the terminal fails instead of waiting for ever.
+func TestCommandHasNoTerminal(t *testing.T) {
+	c := exec.Command("cat")
+	in, err := c.StdinPipe()
+	require.NoError(t, err)
+	detach(c)
+	require.NoError(t, c.Start())
+	session, err := unix.Getsid(c.Process.Pid)
+	require.NoError(t, in.Close())
+	require.NoError(t, c.Wait())
+	require.NoError(t, err)
+	require.Equal(t, c.Process.Pid, session)
+}
+
+// The guard kills only running commands. A guard that was killed is replaced.
+func TestGuardKillsRunningCommands(t *testing.T) {
+	running, ended := pulse.New(t), pulse.New(t)
+	all := map[*exec.Cmd]struct{}{}
+	var g guard
+	start := func(w *pulse.Pulse) *exec.Cmd {
+		c := exec.Command("sh", "-c", w.Begin()+"wait")
+		detach(c)
+		require.NoError(t, g.watch(c, all))
+		require.NoError(t, c.Start())
+		all[c] = struct{}{}
+		w.Alive()
+		return c
+	}
+	first := start(running)
+	require.NoError(t, g.shell.Process.Kill())
+	_, err := g.shell.Process.Wait()
+	require.NoError(t, err)
+	second := start(ended)
+	g.ended(second)
+	g.close()
+	running.Gone()
+	select {
+	case <-ended.Dead:
+		require.Fail(t, "the guard killed a command that had ended")
+	default:
+	}
+	require.NoError(t, killGroup(second))
+	ended.Gone()
+	require.Error(t, first.Wait())
+	require.Error(t, second.Wait())
+}
