@@ -212,3 +212,18 @@ func parseFault(e *pflag.InvalidValueError) string {
 	}
 	return "is not possible: " + e.Unwrap().Error()
 }
+
+// checkAllArguments sets the checks of arguments for a command and all below it.
+func checkAllArguments(c *cobra.Command) {
+	if c.Args == nil {
+		c.Args = checkArguments(c.Use)
+	}
+	for _, sub := range c.Commands() {
+		checkAllArguments(sub)
+	}
+}
+
+// words makes a shell complete the value of a flag.
+func words(c *cobra.Command, flag string, all []string) {
+	_ = c.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(all, cobra.ShellCompDirectiveNoFileComp))
+}

@@ -156,9 +156,6 @@ func nodeFlags(f *pflag.FlagSet, o *suite.Options) {
 	f.StringVar(&o.LogStore, "log-store", "wal", "store of the Raft log: wal or boltdb")
 }
 
-// say prints the progress of a benchmark.
-func (a *app) say(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
-
 // raftAlone is the hidden command that the suite starts as processes.
 func (a *app) raftAlone() *cobra.Command {
 	var o raftalone.Options

@@ -110,3 +110,10 @@ func (a *app) unbounded(ctx context.Context, f func(context.Context, *client.Con
 	}
 	return err
 }
+
+// globals are the flags of every command that connects to a cluster.
+type globals struct {
+	target
+	timeout time.Duration
+	output  string
+}

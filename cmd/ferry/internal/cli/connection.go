@@ -19,10 +19,6 @@ func (a *app) connection() *cobra.Command {
 	return group("connection", "List and close connections of clients", a.connectionList(), a.connectionClose())
 }
 
-func (a *app) consumer() *cobra.Command {
-	return group("consumer", "List consumers", a.consumerList())
-}
-
 func (a *app) connectionList() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "list",
@@ -59,47 +55,6 @@ func (a *app) connectionList() *cobra.Command {
 				return printJSON(a.Out, views)
 			}
 			return table(a.Out, []string{"CONNECTION", "NAME", "USER", "ADDRESS", "AGE", "CONSUMERS", "HELD", "OLDEST", "SETTLED/S", "PUBLISHED/S"}, rows)
-		})
-	}
-	return a.remote(c)
-}
-
-func (a *app) consumerList() *cobra.Command {
-	c := &cobra.Command{
-		Use:   "list [QUEUE]",
-		Short: "List the consumers of a queue, or of all queues",
-		Long: "List the consumers of a queue, or of all queues. Those that have held a message longest\n" +
-			"come first. NAME is set by the program (client.WithName in Go). HELD counts messages that\n" +
-			"it got and has not settled, and OLDEST is how long it has held the first of them. A\n" +
-			"consumer without a node has lost its connection, and may come back.",
-	}
-	stale := staleFlag(c)
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		queue := ""
-		if len(args) == 1 {
-			queue = args[0]
-		}
-		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			var missing []client.MissingNode
-			var list []client.ConsumerInfo
-			for i, err := range conn.Consumers(ctx, queue, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
-				if err != nil {
-					return err
-				}
-				list = append(list, i)
-			}
-			slices.SortStableFunc(list, func(a, b client.ConsumerInfo) int { return longestFirst(a.HeldSince, b.HeldSince) })
-			now, views, rows := time.Now(), []view.Consumer{}, [][]string{}
-			for _, i := range list {
-				views = append(views, view.ConsumerOf(i))
-				rows = append(rows, []string{i.Queue, i.Name, i.Node, i.Addr, strconv.Itoa(i.Held), agoText(i.HeldSince, now),
-					strconv.Itoa(i.Prefetch), strconv.Itoa(i.Settled), strconv.Itoa(i.Failed), speedText(i.Speed), i.Connection})
-			}
-			a.warnMissing(missing)
-			if a.json() {
-				return printJSON(a.Out, views)
-			}
-			return table(a.Out, []string{"QUEUE", "NAME", "NODE", "ADDRESS", "HELD", "OLDEST", "PREFETCH", "SETTLED", "FAILED", "SETTLED/S", "CONNECTION"}, rows)
 		})
 	}
 	return a.remote(c)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"math"
 	"net"
@@ -150,16 +149,6 @@ func (f *devFlags) addresses() ([]string, error) {
 	return addrs, nil
 }
 
-// color returns a function that colors text on a terminal.
-func (a *app) color(code string) func(string) string {
-	return func(s string) string {
-		if !a.Color {
-			return s
-		}
-		return "\x1b[" + code + "m" + s + "\x1b[0m"
-	}
-}
-
 // devCluster are the nodes of `ferry dev`.
 type devCluster struct {
 	nodes []devNode
@@ -226,27 +215,4 @@ func (d *devCluster) stop() error {
 		}
 	}
 	return errors.Join(errs...)
-}
-
-// muteable is a shared writer for the logs of several nodes that can be muted.
-type muteable struct {
-	mu  sync.Mutex
-	to  io.Writer
-	off bool
-}
-
-func (m *muteable) mute() {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.off = true
-}
-
-// Write writes a whole line. The lock keeps lines from being mixed.
-func (m *muteable) Write(p []byte) (int, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.off {
-		return len(p), nil
-	}
-	return m.to.Write(p)
 }

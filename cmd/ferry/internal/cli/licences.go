@@ -71,16 +71,6 @@ var licences = map[string]string{
 	"google.golang.org/protobuf":              "BSD-3-Clause",
 }
 
-// buildVersion returns the version that the linker set, or else the one of the module, which
-// `go install` records.
-func buildVersion() string {
-	info, ok := debug.ReadBuildInfo()
-	if !ok || Version != "dev" || info.Main.Version == "" || info.Main.Version == "(devel)" {
-		return Version
-	}
-	return info.Main.Version
-}
-
 // printModules prints the modules in the binary, with their licences and source code.
 func printModules(w io.Writer, modules []*debug.Module) error {
 	rows := make([][]string, 0, len(modules))

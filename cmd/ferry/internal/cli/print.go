@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
-
-	"github.com/schollz/progressbar/v3"
+	"unicode"
 
 	"github.com/ferrymq/ferrymq/internal/bytesize"
 )
@@ -113,61 +113,22 @@ func some[T ~int | ~uint32 | ~uint64](n T) string {
 	return fmt.Sprint(n)
 }
 
-const progressEvery = 100 * time.Millisecond
-
-// bar is a progress bar. The zero bar draws nothing.
-type bar struct{ b *progressbar.ProgressBar }
-
-// progress starts a progress bar in bytes (-1: unknown) if there is a terminal.
-func (a *app) progress(total int64, what string) *bar {
-	if !a.Terminal {
-		return &bar{}
+// plainText quotes text that has more than printable characters, so that it cannot
+// move the cursor of a terminal.
+func plainText(text string) string {
+	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
+		return strconv.Quote(text)
 	}
-	return &bar{progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(a.Err),
-		progressbar.OptionSetDescription(what),
-		progressbar.OptionShowBytes(true),
-		progressbar.OptionShowCount(),
-		progressbar.OptionThrottle(progressEvery),
-		progressbar.OptionFullWidth(),
-		progressbar.OptionClearOnFinish(),
-	)}
+	return text
 }
 
-// progressCount starts a progress bar in messages (0: unknown).
-func (a *app) progressCount(total int64, what string) *bar {
-	if !a.Terminal {
-		return &bar{}
-	}
-	if total == 0 {
-		total = -1
-	}
-	return &bar{progressbar.NewOptions64(total,
-		progressbar.OptionSetWriter(a.Err),
-		progressbar.OptionSetDescription(what),
-		progressbar.OptionShowIts(),
-		progressbar.OptionSetItsString("messages"),
-		progressbar.OptionShowCount(),
-		progressbar.OptionClearOnFinish(),
-	)}
-}
+func millisText(ms int64) string { return (time.Duration(ms) * time.Millisecond).String() }
 
-// Errors of a progress bar are ignored.
+func count(n uint64) string { return strconv.FormatUint(n, 10) }
 
-func (b *bar) add(n int) {
-	if b.b != nil {
-		_ = b.b.Add(n)
+func orNone(s string) string {
+	if s == "" {
+		return "none"
 	}
-}
-
-func (b *bar) set(n uint64) {
-	if b.b != nil {
-		_ = b.b.Set64(int64(n))
-	}
-}
-
-func (b *bar) finish() {
-	if b.b != nil {
-		_ = b.b.Finish()
-	}
+	return s
 }

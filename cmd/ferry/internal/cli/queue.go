@@ -2,13 +2,11 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -174,25 +172,6 @@ func weightsOf(ctx context.Context, conn *client.Conn, queue string, opts []clie
 	return weights, nil
 }
 
-func staleFlag(c *cobra.Command) *bool {
-	return c.Flags().Bool("stale", false, "read the state of the connected node, without asking the leader")
-}
-
-func (a *app) readOptions(stale bool) []client.ReadOption {
-	opts := []client.ReadOption{client.Unapplied(&a.unapplied)}
-	if stale {
-		opts = append(opts, client.Stale())
-	}
-	return opts
-}
-
-// warnUnapplied prints that the node has read its state without the end of its log.
-func (a *app) warnUnapplied() {
-	if a.unapplied > 0 {
-		fmt.Fprintf(a.Err, "Log entries that the node has not applied yet: %d. Newer queues and messages may be missing here.\n", a.unapplied)
-	}
-}
-
 func (a *app) queueDelete() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
@@ -263,50 +242,4 @@ func (a *app) actOnQueue(c *cobra.Command, act func(*client.Conn, context.Contex
 		})
 	}
 	return a.remote(c)
-}
-
-// done prints a result like "queue orders created".
-func (a *app) done(kind, name, what string) error {
-	if a.json() {
-		return printJSON(a.Out, map[string]any{kind: name, "done": what})
-	}
-	_, err := fmt.Fprintln(a.Out, kind, name, what)
-	return err
-}
-
-// Commands that create something which may exist already.
-
-func ifMissingFlag(c *cobra.Command) *bool {
-	return c.Flags().Bool("if-missing", false, "if it exists with other settings, leave it as it is and succeed")
-}
-
-// created prints whether the queue, topic or subscription was created or existed.
-func (a *app) created(kind, name string, found client.Creation) error {
-	if found == client.Created {
-		return a.done(kind, name, "created")
-	}
-	others := found == client.ExistedWithOtherSettings
-	if a.json() {
-		return printJSON(a.Out, map[string]any{kind: name, "done": "exists", "other_settings": others})
-	}
-	if others {
-		return a.done(kind, name, "exists, with other settings")
-	}
-	return a.done(kind, name, "exists")
-}
-
-// existsHelp adds advice to the error about a queue, topic or subscription that
-// exists with other settings, or with another filter or topic.
-func existsHelp(err error, kind, name string) error {
-	switch {
-	case errors.Is(err, client.ErrOtherSettings) && kind == "topic":
-		return fmt.Errorf("%w; `%v` shows them, --if-missing accepts them", err, remedy.Ferry("topic show", name))
-	case errors.Is(err, client.ErrOtherSettings):
-		return fmt.Errorf("%w; `%v` shows them, `%v` changes them, --if-missing accepts them", err, remedy.Ferry("queue show", name), remedy.Ferry("queue update", name))
-	case errors.Is(err, client.ErrOtherFilter):
-		return fmt.Errorf("%w; this cannot be changed: subscribe another queue, or first delete this one and its messages permanently by `%v`", err, remedy.Ferry("queue delete", name))
-	case errors.Is(err, client.ErrOtherTopic), errors.Is(err, client.ErrPlainQueue):
-		return fmt.Errorf("%w; subscribe a queue with another name", err)
-	}
-	return err
 }

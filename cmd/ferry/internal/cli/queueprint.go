@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strconv"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/view"
@@ -140,13 +139,6 @@ func tenantsText(q view.Queue) string {
 	return text
 }
 
-func tenantText(name string) string {
-	if name == "" {
-		return "(none)"
-	}
-	return plainText(name)
-}
-
 func dedupText(millis int64, ids uint64, capacity int) string {
 	if millis == 0 {
 		return "none"
@@ -159,17 +151,6 @@ func rateText(s view.Settings) string {
 		return unlimited
 	}
 	return fmt.Sprintf("%s a second, bursts of %d", api.Count(s.DispatchRate, "message"), s.DispatchBurst)
-}
-
-func millisText(ms int64) string { return (time.Duration(ms) * time.Millisecond).String() }
-
-func count(n uint64) string { return strconv.FormatUint(n, 10) }
-
-func orNone(s string) string {
-	if s == "" {
-		return "none"
-	}
-	return s
 }
 
 func limits(messages, bytes uint64) string {

@@ -8,7 +8,10 @@
 // a stopped one with the same package, and `ferry log` and `ferry doctor`, which read
 // the files of a stopped one with packages logdump and doctor.
 //
-// Start reading at Run in run.go, then exit.go.
+// The JSON is defined in package view. Work that needs more than flags and printing
+// has a package beside this one, like shell, lines and restore.
+//
+// Start reading at Run in run.go, then connect.go and exit.go.
 package cli
 
 import (
@@ -18,10 +21,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
@@ -140,16 +140,6 @@ func (a *app) root() *cobra.Command {
 	return root
 }
 
-// checkAllArguments sets the checks of arguments for a command and all below it.
-func checkAllArguments(c *cobra.Command) {
-	if c.Args == nil {
-		c.Args = checkArguments(c.Use)
-	}
-	for _, sub := range c.Commands() {
-		checkAllArguments(sub)
-	}
-}
-
 // addCompletion adds cobra's completion command. Cobra takes the output at this
 // moment, so this comes after SetOut. An unknown shell is an error of usage.
 func addCompletion(root *cobra.Command) {
@@ -169,93 +159,9 @@ func group(use, short string, subs ...*cobra.Command) *cobra.Command {
 	return c
 }
 
-// globals are the flags of every command that connects to a cluster.
-type globals struct {
-	target
-	timeout time.Duration
-	output  string
-}
-
-// Output formats.
-const (
-	outputTable = "table"
-	outputJSON  = "json"
-)
-
-// formatted adds the flag for the format of the output.
-func (a *app) formatted(c *cobra.Command) *cobra.Command {
-	c.Flags().StringVarP(&a.flags.output, "output", "o", outputTable, "table or json")
-	run := c.RunE
-	c.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := checkOutput(a.flags.output); err != nil {
-			return err
-		}
-		return run(cmd, args)
-	}
-	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{outputTable, outputJSON}, cobra.ShellCompDirectiveNoFileComp))
-	return c
-}
-
-func checkOutput(format string) error {
-	if format != outputTable && format != outputJSON {
-		return usagef("--output: %q is neither %s nor %s", format, outputTable, outputJSON)
-	}
-	return nil
-}
-
 func (a *app) env(name, otherwise string) string {
 	if v, ok := a.Env(name); ok && v != "" {
 		return v
 	}
 	return otherwise
-}
-
-func (a *app) json() bool { return a.flags.output == outputJSON }
-
-// untilSignal returns a context that ends with the first SIGINT, SIGTERM or
-// SIGHUP. A second one kills the running commands and ends the process, as SIGQUIT
-// does. SIGHUP never counts as the second: closing a terminal sends it twice.
-func untilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
-	ctx, stop := context.WithCancel(ctx)
-	ends := make(chan os.Signal, 2)
-	signal.Notify(ends, os.Interrupt, syscall.SIGTERM)
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
-		signal.Notify(ends, syscall.SIGHUP)
-	}
-	quits := make(chan os.Signal, 1)
-	signal.Notify(quits, syscall.SIGQUIT)
-	go func() { // runs until the process ends
-		for asked := false; ; asked = true {
-			select {
-			case s := <-ends:
-				if asked && s != syscall.SIGHUP {
-					shell.KillAll()
-					os.Exit(ExitFailed)
-				}
-				stop()
-			case <-quits:
-				shell.KillAll()
-				dump()
-			}
-		}
-	}()
-	return ctx, stop
-}
-
-// surviveBrokenPipes makes a write to a closed pipe return an error. Otherwise it
-// would end the process and leave its commands running.
-func surviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
-
-// dump ends the process like an unhandled SIGQUIT, with the stacks of all
-// goroutines.
-func dump() {
-	signal.Reset(syscall.SIGQUIT)
-	self, err := os.FindProcess(os.Getpid())
-	if err == nil {
-		err = self.Signal(syscall.SIGQUIT)
-	}
-	if err != nil {
-		panic(err)
-	}
-	select {}
 }

@@ -2,8 +2,6 @@ package cli
 
 import (
 	"fmt"
-	"runtime"
-	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
@@ -34,33 +32,5 @@ func (a *app) server() *cobra.Command {
 		}
 		return serve.Run(cmd.Context(), settings, serve.NewLogger(settings, a.Err), buildVersion())
 	}
-	return c
-}
-
-// Version is set by the linker.
-var Version = "dev"
-
-func (a *app) version() *cobra.Command {
-	var modules bool
-	c := &cobra.Command{
-		Use:   "version",
-		Short: "Print the version",
-		RunE: func(*cobra.Command, []string) error {
-			revision := ""
-			if info, ok := debug.ReadBuildInfo(); ok {
-				if modules {
-					return printModules(a.Out, info.Deps)
-				}
-				for _, s := range info.Settings {
-					if s.Key == "vcs.revision" && len(s.Value) >= 12 {
-						revision = " (" + s.Value[:12] + ")"
-					}
-				}
-			}
-			_, err := fmt.Fprintf(a.Out, "ferry %s%s %s %s/%s\n", buildVersion(), revision, runtime.Version(), runtime.GOOS, runtime.GOARCH)
-			return err
-		},
-	}
-	c.Flags().BoolVar(&modules, "modules", false, "list the modules in this program, with their licences and source code")
 	return c
 }

@@ -97,10 +97,6 @@ func parsed[F, T any](s *settings, name string, given *F, parse func(F) (T, erro
 	}})
 }
 
-func words(c *cobra.Command, flag string, all []string) {
-	_ = c.RegisterFlagCompletionFunc(flag, cobra.FixedCompletions(all, cobra.ShellCompDirectiveNoFileComp))
-}
-
 // any reports whether a setting was given.
 func (s *settings) any() bool {
 	for _, one := range s.all {

@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
+)
+
+func (a *app) consumer() *cobra.Command {
+	return group("consumer", "List consumers", a.consumerList())
+}
+
+func (a *app) consumerList() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "list [QUEUE]",
+		Short: "List the consumers of a queue, or of all queues",
+		Long: "List the consumers of a queue, or of all queues. Those that have held a message longest\n" +
+			"come first. NAME is set by the program (client.WithName in Go). HELD counts messages that\n" +
+			"it got and has not settled, and OLDEST is how long it has held the first of them. A\n" +
+			"consumer without a node has lost its connection, and may come back.",
+	}
+	stale := staleFlag(c)
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		queue := ""
+		if len(args) == 1 {
+			queue = args[0]
+		}
+		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			var missing []client.MissingNode
+			var list []client.ConsumerInfo
+			for i, err := range conn.Consumers(ctx, queue, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
+				if err != nil {
+					return err
+				}
+				list = append(list, i)
+			}
+			slices.SortStableFunc(list, func(a, b client.ConsumerInfo) int { return longestFirst(a.HeldSince, b.HeldSince) })
+			now, views, rows := time.Now(), []view.Consumer{}, [][]string{}
+			for _, i := range list {
+				views = append(views, view.ConsumerOf(i))
+				rows = append(rows, []string{i.Queue, i.Name, i.Node, i.Addr, strconv.Itoa(i.Held), agoText(i.HeldSince, now),
+					strconv.Itoa(i.Prefetch), strconv.Itoa(i.Settled), strconv.Itoa(i.Failed), speedText(i.Speed), i.Connection})
+			}
+			a.warnMissing(missing)
+			if a.json() {
+				return printJSON(a.Out, views)
+			}
+			return table(a.Out, []string{"QUEUE", "NAME", "NODE", "ADDRESS", "HELD", "OLDEST", "PREFETCH", "SETTLED", "FAILED", "SETTLED/S", "CONNECTION"}, rows)
+		})
+	}
+	return a.remote(c)
+}

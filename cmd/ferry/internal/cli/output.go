@@ -1,0 +1,83 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"sync"
+
+	"github.com/spf13/cobra"
+)
+
+// Output formats.
+const (
+	outputTable = "table"
+	outputJSON  = "json"
+)
+
+// formatted adds the flag for the format of the output.
+func (a *app) formatted(c *cobra.Command) *cobra.Command {
+	c.Flags().StringVarP(&a.flags.output, "output", "o", outputTable, "table or json")
+	run := c.RunE
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := checkOutput(a.flags.output); err != nil {
+			return err
+		}
+		return run(cmd, args)
+	}
+	_ = c.RegisterFlagCompletionFunc("output", cobra.FixedCompletions([]string{outputTable, outputJSON}, cobra.ShellCompDirectiveNoFileComp))
+	return c
+}
+
+func checkOutput(format string) error {
+	if format != outputTable && format != outputJSON {
+		return usagef("--output: %q is neither %s nor %s", format, outputTable, outputJSON)
+	}
+	return nil
+}
+
+func (a *app) json() bool { return a.flags.output == outputJSON }
+
+// done prints a result like "queue orders created".
+func (a *app) done(kind, name, what string) error {
+	if a.json() {
+		return printJSON(a.Out, map[string]any{kind: name, "done": what})
+	}
+	_, err := fmt.Fprintln(a.Out, kind, name, what)
+	return err
+}
+
+// say prints a line for the user on standard error.
+func (a *app) say(format string, args ...any) { fmt.Fprintf(a.Err, format+"\n", args...) }
+
+// color returns a function that colors text on a terminal.
+func (a *app) color(code string) func(string) string {
+	return func(s string) string {
+		if !a.Color {
+			return s
+		}
+		return "\x1b[" + code + "m" + s + "\x1b[0m"
+	}
+}
+
+// muteable is a shared writer for the logs of several nodes that can be muted.
+type muteable struct {
+	mu  sync.Mutex
+	to  io.Writer
+	off bool
+}
+
+func (m *muteable) mute() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.off = true
+}
+
+// Write writes a whole line. The lock keeps lines from being mixed.
+func (m *muteable) Write(p []byte) (int, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.off {
+		return len(p), nil
+	}
+	return m.to.Write(p)
+}
