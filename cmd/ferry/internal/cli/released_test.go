@@ -18,10 +18,6 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// released returns the path of a file that a released build has written. The record.sh beside
-// it says how.
-func released(commit, name string) string { return filepath.Join("testdata", "released", commit, name) }
-
 // recording is a cluster with what a released build has recorded.
 type recording struct {
 	t             *testing.T
