@@ -4,10 +4,12 @@ package jepsen
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"testing"
 
 	"github.com/stretchr/testify/require"
 
@@ -15,13 +17,14 @@ import (
 )
 
 const (
-	lagQueue = "at-most-once-lag"
+	lagQueue  = "laggard"
+	lagCredit = 4
 	// lagTaken is how many messages a laggard takes before it stops: several times
 	// its credit, so that the credit has to be renewed.
-	lagTaken = 3 * onceCredit
+	lagTaken = 3 * lagCredit
 	// lagBatch is the number of messages published while the laggard takes none:
 	// many times its credit, so that any excess is visible.
-	lagBatch = 20 * onceCredit
+	lagBatch = 20 * lagCredit
 )
 
 // laggard is a consumer without acks that repeatedly stops taking messages. Beside
@@ -45,11 +48,12 @@ type laggard struct {
 	steady, crossed int // pauses of the laggard without an attachment, and with one
 }
 
-// lag runs the scene until there were pauses with and without an attachment.
-func (s *scene) lag() {
+// laggardUnderKills runs until the laggard has paused with and without an attachment.
+func laggardUnderKills(s *scene) {
 	l := &laggard{scene: s, took: make(chan struct{}), more: make(chan struct{}),
 		came: &arrivals{times: map[client.MessageID]int{}}, others: map[client.MessageID]bool{}}
 	s.createQueue(lagQueue, client.QueueSettings{})
+	s.begins()
 	l.conn = s.connect(0, client.WithLogger(slog.New(&l.attached)), client.WithStateFunc(func(state client.State, _ error) {
 		if state == client.Reconnecting {
 			l.cut.Add(1)
@@ -75,13 +79,13 @@ func (s *scene) lag() {
 	share := l.share()
 	require.EqualValues(s.t, l.sent, s.queue(lagQueue).Acked, "assigned, or acked by the other")
 	require.Empty(s.t, few(l.came.wrong(share, lagMax(l.upsets()-before))))
-	s.t.Logf("a laggard took %d of %d messages, and what it had no credit for went to another; %d of %d times nothing upset it",
+	s.finished("a laggard took %d of %d messages, and what it had no credit for went to another; %d of %d times nothing upset it",
 		len(l.came.times), l.sent, l.steady, l.steady+l.crossed)
 }
 
 // take takes messages one at a time: it reports each on took, and waits for more.
 func (l *laggard) take(ctx context.Context) {
-	for d, err := range l.conn.Messages(ctx, lagQueue, client.WithoutAcks(), client.WithPrefetch(onceCredit)) {
+	for d, err := range l.conn.Messages(ctx, lagQueue, client.WithoutAcks(), client.WithPrefetch(lagCredit)) {
 		if err != nil {
 			if ctx.Err() == nil {
 				l.t.Errorf("take: %v", err)
@@ -118,7 +122,7 @@ func (l *laggard) catchUp() {
 			case <-l.took:
 				l.idle = true
 			default:
-				l.publish(l.admin, onceCredit)
+				l.publish(l.admin, lagCredit)
 			}
 		}
 	}
@@ -143,7 +147,7 @@ func (l *laggard) waitAndSee() {
 
 // lagMax returns how many messages may be assigned to a laggard. Each upset may have
 // attached its session twice, because the first response may have been lost.
-func lagMax(upsets int) int { return onceCredit * (1 + 2*upsets) }
+func lagMax(upsets int) int { return lagCredit * (1 + 2*upsets) }
 
 // upsets counts the events that may have attached the laggard's session or detached
 // it.
@@ -188,3 +192,56 @@ func (a *attachments) Handle(_ context.Context, r slog.Record) error {
 
 func (a *attachments) WithAttrs([]slog.Attr) slog.Handler { return a }
 func (a *attachments) WithGroup(string) slog.Handler      { return a }
+
+// term returns the leader's term, as soon as there is a leader.
+func (s *scene) term() uint64 {
+	s.t.Helper()
+	_, group := s.leading()
+	return group.Term
+}
+
+// arrivals are the messages that a consumer without acks received.
+type arrivals struct {
+	mu    sync.Mutex
+	times map[client.MessageID]int
+	odd   []string // problems of single deliveries
+}
+
+func (a *arrivals) take(d *client.Delivery) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.times[d.ID]++
+	if d.Attempt != 1 || d.Redelivered || d.Token != 0 {
+		a.odd = append(a.odd, fmt.Sprintf("%s has attempt %d and token %d", d.ID, d.Attempt, d.Token))
+	}
+}
+
+// wrong returns the problems; up to lossMax messages may be missing.
+func (a *arrivals) wrong(messages, lossMax int) []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	wrong := a.odd
+	for id, n := range a.times {
+		if n > 1 {
+			wrong = append(wrong, fmt.Sprintf("%s came %d times", id, n))
+		}
+	}
+	if lost := messages - len(a.times); lost > lossMax || lost < 0 {
+		wrong = append(wrong, fmt.Sprintf("%d of %d messages are missing, at most %d may be", lost, messages, lossMax))
+	}
+	return wrong
+}
+
+func TestArrivalsFindRepeatsAndLosses(t *testing.T) {
+	a := &arrivals{times: map[client.MessageID]int{}}
+	first := &client.Delivery{ID: client.MessageID{Index: 1}, Attempt: 1}
+	a.take(first)
+	require.Empty(t, a.wrong(3, 2))
+	require.Equal(t, []string{"2 of 3 messages are missing, at most 1 may be"}, a.wrong(3, 1))
+	require.Len(t, a.wrong(0, 1), 1, "more came than there were")
+	a.take(&client.Delivery{ID: client.MessageID{Index: 2}, Attempt: 2, Token: 7, Redelivered: true})
+	require.Equal(t, []string{"0-2-0 has attempt 2 and token 7"}, a.wrong(2, 0))
+	a.odd = nil
+	a.take(first)
+	require.Equal(t, []string{"0-1-0 came 2 times"}, a.wrong(2, 0))
+}

@@ -17,9 +17,8 @@ import (
 // own queues.
 type scene struct {
 	*stage
-	killer    *killer
-	killed    int // kills before the work began
-	consumers []*client.Consumer
+	killer *killer
+	killed int // kills before the work began
 }
 
 func newScene(t *testing.T, ctx context.Context, s *stage, k *killer) *scene {
@@ -39,7 +38,7 @@ func (s *scene) connect(i int, opts ...client.Option) *client.Conn {
 	return s.dial(s.cluster.URL(i), append([]client.Option{client.WithFollowLeader(i%2 == 0)}, opts...)...)
 }
 
-// consume runs a handler on a queue until stopConsumers or the end of the scene.
+// consume runs a handler on a queue until the end of the scene.
 func (s *scene) consume(c *client.Conn, queue string, h client.Handler, opts ...client.ConsumeOption) *client.Consumer {
 	s.t.Helper()
 	k, err := c.Consume(s.ctx, queue, h, opts...)
@@ -50,22 +49,12 @@ func (s *scene) consume(c *client.Conn, queue string, h client.Handler, opts ...
 
 // endWith stops a consumer at the end of the scene, and waits for its handlers.
 func (s *scene) endWith(c *client.Conn, k *client.Consumer) {
-	s.consumers = append(s.consumers, k)
 	s.t.Cleanup(func() {
 		if err := c.Close(); err != nil {
 			s.t.Logf("close: %v", err)
 		}
 		<-k.Done()
 	})
-}
-
-// stopConsumers stops all consumers: when it returns, every handler has returned and
-// every settle has its result.
-func (s *scene) stopConsumers() {
-	s.t.Helper()
-	for _, k := range s.consumers {
-		require.NoError(s.t, k.Stop(s.ctx))
-	}
 }
 
 func (s *scene) createQueue(name string, settings client.QueueSettings) {
@@ -127,16 +116,7 @@ func (s *scene) finished(what string, args ...any) {
 // shows all queues at one moment.
 func (s *scene) look(queues ...string) map[string][]client.BrowsedMessage {
 	s.t.Helper()
-	return s.lookAnd(func() {}, queues...)
-}
-
-// lookAnd is look that also calls read between the two results, so that both show
-// the same moment. Operations of a client that crashed may take effect at any time,
-// also after that.
-func (s *scene) lookAnd(read func(), queues ...string) map[string][]client.BrowsedMessage {
-	s.t.Helper()
 	for before := ""; ; {
-		read()
 		seen, now := map[string][]client.BrowsedMessage{}, ""
 		for _, queue := range queues {
 			now += "/" + queue

@@ -10,10 +10,10 @@ import (
 	"github.com/ferrymq/ferrymq/internal/nodes"
 )
 
-// Typical applications work from end to end, through the client, while leaders are
-// killed. The scenes run at the same time on one cluster of three processes, each
-// with its own queues. Each runs until killsWanted leaders have died during it and
-// its special case has occurred.
+// These scenes need an exact course of events, which the workloads of the fault suite
+// cannot have. They run at the same time on one cluster of three processes, each with
+// its own queues, while leaders are killed. Each runs until killsWanted leaders have
+// died during it and its special case has occurred.
 func TestUnderKills(t *testing.T) {
 	s := startFor(t, nodes.Options{}, killsMax)
 	k := newKiller(s)
@@ -22,15 +22,10 @@ func TestUnderKills(t *testing.T) {
 	defer playing.Wait()
 	defer cancel() // if the killer failed, this ends every wait
 	for name, play := range map[string]func(*scene){
-		"Pipeline":     pipelineUnderKills,
-		"AtMostOnce":   atMostOnceUnderKills,
-		"GroupOrder":   groupOrderUnderKills,
-		"Timed":        timedUnderKills,
-		"RequestReply": requestReplyUnderKills,
-		"Breaker":      breakerUnderKills,
-		"Redrive":      redriveUnderKills,
-		"FanOut":       fanOutUnderKills,
-		"Trace":        traceUnderKills,
+		"Laggard": laggardUnderKills,
+		"Breaker": breakerUnderKills,
+		"Redrive": redriveUnderKills,
+		"Trace":   traceUnderKills,
 	} {
 		playing.Go(func() {
 			// Without t.Parallel, which limits the number of tests at once: the

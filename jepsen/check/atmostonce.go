@@ -1,6 +1,8 @@
 package check
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/jepsen/history"
@@ -74,6 +76,7 @@ func (a AtMostOnce) Check(run *history.Run) Verdict {
 		}
 	}
 	a.loss(v, run, missing)
+	a.counts(v, l)
 	v.Saw("confirmed", confirmed, a.Floors.Confirmed)
 	v.Saw("delivered", delivered, a.Floors.Delivered)
 	return v.Done()
@@ -101,6 +104,26 @@ func (a AtMostOnce) once(v *Verdict, m *message) {
 	}
 	if d.Token != 0 {
 		v.Add(KindToken, d.Call, "a lease at a consumer without acks: %s", d)
+	}
+}
+
+// counts checks that each queue stored the confirmed messages, and counts all that it
+// stored as acked: a message leaves its queue when it is assigned.
+func (a AtMostOnce) counts(v *Verdict, l *ledger) {
+	least, most := map[string]uint64{}, map[string]uint64{}
+	for _, m := range l.messages {
+		if p := m.publish; p != nil && maybe(p) {
+			most[p.Queue]++
+			if p.Outcome == history.OK {
+				least[p.Queue]++
+			}
+		}
+	}
+	for _, queue := range slices.Sorted(maps.Keys(most)) {
+		q, known := ending(v, l.run, queue)
+		if known && l.run.Drained != 0 && (q.Published < least[queue] || q.Published > most[queue] || q.Acked != q.Published) {
+			v.Add(KindTotals, 0, "%s stored %d messages and assigned %d, of %d to %d", queue, q.Published, q.Acked, least[queue], most[queue])
+		}
 	}
 }
 

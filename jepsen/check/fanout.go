@@ -9,7 +9,8 @@ import (
 // FanOut checks a topic: every confirmed message is once in each subscription whose
 // filter matches, with the same id in all of them; a message of unknown outcome is
 // in all of them or in none; and no message is in a subscription that it does not
-// match. A subscription that may miss messages counts those, and has the rest.
+// match. A subscription that may miss messages counts those, and has the rest. The
+// Value of a publish, if it has one, is the number of subscriptions in its receipt.
 type FanOut struct {
 	Workload      string
 	Topic         string
@@ -31,6 +32,8 @@ type FanOutFloors struct {
 	Copies    int64
 	Missed    int64
 	Refused   int64 // because a subscription without Lossy was full
+	Unknown   int64 // publishes of unknown outcome
+	Counted   int64 // receipts with a number of subscriptions
 }
 
 func (f FanOut) Name() string { return "fan-out" }
@@ -64,6 +67,8 @@ func (f FanOut) Check(run *history.Run) Verdict {
 	x.v.Saw("copies", x.seen, f.Floors.Copies)
 	x.v.Saw("missed", x.missed, f.Floors.Missed)
 	x.v.Saw("refused", x.refused, f.Floors.Refused)
+	x.v.Saw("unknown", x.unknown, f.Floors.Unknown)
+	x.v.Saw("counted", x.counted, f.Floors.Counted)
 	return x.v.Done()
 }
 
@@ -75,7 +80,7 @@ type fanOutCheck struct {
 	publishes []*history.Op
 	copies    []*ledger // by subscription
 
-	confirmed, seen, missed, refused int64
+	confirmed, seen, missed, refused, unknown, counted int64
 }
 
 // one checks the subscriptions that have a message.
@@ -85,11 +90,14 @@ func (x *fanOutCheck) one(p *history.Op) {
 		x.v.Add(KindUnanswered, p.Call, "%s", p)
 	case p.Outcome == history.OK:
 		x.confirmed++
+	case p.Outcome == history.Unknown:
+		x.unknown++
 	case p.Code == "busy":
 		x.refused++
 	}
 	var in, out []string // of those without Lossy
 	var ids []history.LogPosition
+	before := x.seen
 	for i, s := range x.Subscriptions {
 		m := x.copies[i].byKey[p.Key]
 		here := m != nil && m.delivered()
@@ -107,12 +115,23 @@ func (x *fanOutCheck) one(p *history.Op) {
 		}
 	}
 	x.identity(p, ids)
+	x.receipt(p, x.seen-before)
 	switch {
 	case x.run.Drained == 0 || len(out) == 0:
 	case p.Outcome == history.OK:
 		x.v.Add(KindLost, p.Call, "not in %v: %s", out, p)
 	case len(in) > 0:
 		x.v.Add(KindHalf, p.Call, "in %v, and not in %v: %s", in, out, p)
+	}
+}
+
+// receipt checks the number of subscriptions in a receipt against the copies of its message.
+func (x *fanOutCheck) receipt(p *history.Op, copies int64) {
+	if p.Value == 0 || x.run.Drained == 0 {
+		return
+	}
+	if x.counted++; int64(p.Value) != copies {
+		x.v.Add(KindTotals, p.Call, "in %d subscriptions, and its receipt says %d: %s", copies, p.Value, p)
 	}
 }
 
@@ -172,9 +191,13 @@ func (x *fanOutCheck) subscription(s Subscribed, copies *ledger, known map[histo
 			}
 		}
 	}
-	switch all := seen + q.Missed; {
+	switch {
 	case !s.Lossy && q.Missed > 0:
 		x.v.Add(KindTotals, 0, "%s may miss nothing, and counts %d", s.Queue, q.Missed)
+	case q.Published != seen:
+		x.v.Add(KindTotals, 0, "%s stored %d messages, and delivered %d", s.Queue, q.Published, seen)
+	}
+	switch all := seen + q.Missed; {
 	case all < least:
 		x.v.Add(KindLost, 0, "%s has %d messages and counts %d that it missed, of %d that were confirmed", s.Queue, seen, q.Missed, least)
 	case all > most:

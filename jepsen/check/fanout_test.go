@@ -30,6 +30,7 @@ func fannedOut() *history.Run {
 		if !stored {
 			continue
 		}
+		publish := len(b.run.Ops) - 1
 		for _, queue := range []string{"all", "odd", "lossy"} {
 			if queue == "odd" && k.Seq%2 == 0 {
 				continue
@@ -40,6 +41,9 @@ func fannedOut() *history.Run {
 				continue
 			}
 			q.Published++
+			if i%8 == 7 {
+				b.run.Ops[publish].Value++
+			}
 			b.queue = queue
 			b.settle(history.Ack, b.deliver(3, k, id, 1), history.OK)
 		}
@@ -56,7 +60,7 @@ func TestFanOut(t *testing.T) {
 			{Queue: "odd", Matches: func(k history.Key) bool { return k.Seq%2 == 1 }},
 			{Queue: "lossy", Matches: all, Lossy: true},
 		},
-		Floors: FanOutFloors{Confirmed: 40, Copies: 100, Missed: 10, Refused: 5},
+		Floors: FanOutFloors{Confirmed: 40, Copies: 100, Missed: 10, Refused: 5, Unknown: 20, Counted: 10},
 	}
 	copies := func(queue string) func(*history.Op) bool { return on(queue, kind(history.Deliver, history.OK)) }
 	lose := func(run *history.Run, queue string, k history.Key) {
@@ -64,6 +68,10 @@ func TestFanOut(t *testing.T) {
 	}
 	published := on(testTopic, kind(history.Publish, history.OK))
 	mustFind(t, c, fannedOut, []planted{
+		{"a wrong number in a receipt", KindTotals, func(t *testing.T, run *history.Run) {
+			find(t, run, 3, func(o *history.Op) bool { return o.Kind == history.Publish && o.Value > 0 }).Value++
+		}},
+		{"a wrong count of stored messages", KindTotals, everywhere(3, func(q *history.Queue) { q.Published++ })},
 		{"one subscription has not got it", KindLost, func(t *testing.T, run *history.Run) {
 			lose(run, "odd", find(t, run, 3, copies("odd")).Key)
 		}},

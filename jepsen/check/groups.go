@@ -49,7 +49,7 @@ func (g Groups) Check(run *history.Run) Verdict {
 	retried := int64(0)
 	for _, name := range names {
 		w.holders(groups[name])
-		retried += strict(w.v, groups[name])
+		retried += strict(w.v, run, groups[name])
 	}
 	w.v.Saw("groups", int64(len(names)), g.Floors.Groups)
 	w.v.Saw("grants", w.grants, g.Floors.Grants)
@@ -58,8 +58,8 @@ func (g Groups) Check(run *history.Run) Verdict {
 }
 
 // strict checks that ids never fall when leases are sorted by token: a message that
-// is retried comes before all later ones.
-func strict(v *Verdict, list []hold) (retried int64) {
+// is retried comes before all later ones. It notes the retries that outlasted a leader.
+func strict(v *Verdict, run *history.Run, list []hold) (retried int64) {
 	slices.SortStableFunc(list, func(a, b hold) int { return cmp.Compare(a.d.Token, b.d.Token) })
 	for i := range list[min(1, len(list)):] {
 		a, b := list[i].d, list[i+1].d
@@ -67,6 +67,9 @@ func strict(v *Verdict, list []hold) (retried int64) {
 		case b.Token == a.Token:
 		case b.ID == a.ID:
 			retried++
+			if slices.ContainsFunc(run.Faults, func(f history.Fault) bool { return f.Leader && a.Call < f.From && f.From < b.Call }) {
+				v.Notes["retried across a fault of the leader"]++
+			}
 		case a.ID.Group == b.ID.Group && b.ID.Before(a.ID):
 			v.Add(KindOrder, b.Call, "token %d was of %s, behind it: %s", a.Token, a.Key, b)
 		}

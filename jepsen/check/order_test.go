@@ -136,6 +136,7 @@ func unacked() *history.Run {
 	b := newBook()
 	for i := range 100 {
 		k, id := b.publish(uint32(i%2+1), history.OK, true)
+		b.count(testQueue).Acked++
 		switch {
 		case i == 50:
 			b.event(history.Op{Client: 3, Kind: history.Gone})
@@ -165,6 +166,8 @@ func TestAtMostOnce(t *testing.T) {
 			find(t, run, 3, kind(history.Publish, history.OK)).Outcome = history.Fail
 		}},
 		{"before its publish", KindEarly, func(t *testing.T, run *history.Run) { find(t, run, 10, attempts(1)).Call = 1 }},
+		{"one was never assigned", KindTotals, everywhere(0, func(q *history.Queue) { q.Acked-- })},
+		{"one was stored twice", KindTotals, everywhere(0, func(q *history.Queue) { q.Published++; q.Acked++ })},
 		{"a lease", KindToken, func(t *testing.T, run *history.Run) { find(t, run, 10, attempts(1)).Token = 4 }},
 		{"no answer", KindUnanswered, func(t *testing.T, run *history.Run) {
 			find(t, run, 3, kind(history.Publish, history.OK)).Outcome = history.Pending

@@ -5,10 +5,10 @@ import "github.com/ferrymq/ferrymq/jepsen/history"
 // Pipeline checks steps that ack a message of one queue and publish its result,
 // with the same key, to another queue. However often a worker began, each message
 // has one result, and only if it was acked. The acks in the history are those
-// steps.
+// steps; their Value is how often a full queue refused them.
 type Pipeline struct {
 	Workload string
-	From, To string
+	From, To []string
 
 	Floors PipelineFloors
 }
@@ -17,6 +17,9 @@ type Pipeline struct {
 type PipelineFloors struct {
 	Results int64
 	Refused int64 // steps without effect
+	Stale   int64 // of those: in progress while their message was delivered again
+	Resent  int64 // steps that were sent more than once
+	Full    int64 // steps that found the queue for their result full
 }
 
 func (p Pipeline) Name() string { return "pipeline" }
@@ -24,13 +27,13 @@ func (p Pipeline) Name() string { return "pipeline" }
 // Check takes time linear in the operations, except for sorting.
 func (p Pipeline) Check(run *history.Run) Verdict {
 	v := NewVerdict(p.Name(), p.Workload)
-	from, to := newLedger(run, p.Workload, []string{p.From}), newLedger(run, p.Workload, []string{p.To})
-	results, refused := int64(0), int64(0)
+	from, to := newLedger(run, p.Workload, p.From), newLedger(run, p.Workload, p.To)
+	var seen PipelineFloors
 	for _, m := range to.messages {
 		if !m.delivered() {
 			continue
 		}
-		results++
+		seen.Results++
 		source := from.byKey[m.key]
 		if source == nil || source.publish == nil {
 			v.Add(KindUnexpected, first(m).Call, "the result of nothing: %s", first(m))
@@ -42,11 +45,11 @@ func (p Pipeline) Check(run *history.Run) Verdict {
 		r := to.byKey[m.key]
 		there := r != nil && r.delivered()
 		for _, s := range m.source.settles {
-			switch {
-			case s.Kind != history.Ack:
-			case s.Outcome == history.Fail:
-				refused++
-			case s.Outcome == history.OK && run.Drained != 0 && !there:
+			if s.Kind != history.Ack {
+				continue
+			}
+			p.step(v, &seen, m, s)
+			if s.Outcome == history.OK && run.Drained != 0 && !there {
 				v.Add(KindHalf, s.Call, "done, and there is no result: %s", s)
 			}
 		}
@@ -54,10 +57,37 @@ func (p Pipeline) Check(run *history.Run) Verdict {
 			v.Add(KindLost, m.publish.Call, "no result of %s", m.publish)
 		}
 	}
-	v.Saw("results", results, p.Floors.Results)
-	v.Saw("refused steps", refused, p.Floors.Refused)
-	ending(v, run, p.To)
+	v.Saw("results", seen.Results, p.Floors.Results)
+	v.Saw("refused steps", seen.Refused, p.Floors.Refused)
+	v.Saw("stale steps", seen.Stale, p.Floors.Stale)
+	v.Saw("resent steps", seen.Resent, p.Floors.Resent)
+	v.Saw("steps to a full queue", seen.Full, p.Floors.Full)
+	for _, queue := range p.To {
+		ending(v, run, queue)
+	}
 	return v.Done()
+}
+
+// step counts a step, and checks that it had no effect if its message had a newer lease.
+func (p Pipeline) step(v *Verdict, seen *PipelineFloors, m *message, s *history.Op) {
+	if s.Sends > 1 {
+		seen.Resent++
+	}
+	if s.Value > 0 {
+		seen.Full++
+	}
+	if s.Outcome == history.Fail {
+		seen.Refused++
+	}
+	for _, d := range m.source.deliveries {
+		switch {
+		case d.Token <= s.Token:
+		case s.Outcome == history.OK:
+			v.Add(KindStaleSettle, s.Call, "the message had token %d later: %s", d.Token, s)
+		case s.Outcome == history.Fail && d.Client == s.Client && s.Call < d.Call && d.Call < s.Return:
+			seen.Stale++
+		}
+	}
 }
 
 // result checks that a result came from one step of its message.

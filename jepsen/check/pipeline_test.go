@@ -19,13 +19,23 @@ func pipelined(n int) *history.Run {
 			b.tick(testLease)
 			stale := d
 			d = b.deliver(4, k, id, 2)
-			b.settle(history.Ack, stale, history.Fail).Code = "lease_lost"
+			s := b.settle(history.Ack, stale, history.Fail)
+			s.Code = "lease_lost"
+			if i%10 == 0 { // it was on its way to the node when the same client got the message again
+				s.Client, s.Call = d.Client, d.Call-1
+			}
 		}
 		outcome := history.OK
 		if i%7 == 6 {
 			outcome = history.Unknown
 		}
-		b.settle(history.Ack, d, outcome)
+		s := b.settle(history.Ack, d, outcome)
+		switch i % 10 {
+		case 1:
+			s.Sends = 2
+		case 2:
+			s.Value = 3
+		}
 		if outcome == history.Unknown {
 			b.count(testQueue).Acked++
 		}
@@ -40,7 +50,8 @@ func pipelined(n int) *history.Run {
 }
 
 func TestPipeline(t *testing.T) {
-	p := Pipeline{Workload: "w", From: testQueue, To: testResults, Floors: PipelineFloors{Results: 30, Refused: 5}}
+	p := Pipeline{Workload: "w", From: []string{testQueue}, To: []string{testResults},
+		Floors: PipelineFloors{Results: 30, Refused: 5, Stale: 4, Resent: 4, Full: 4}}
 	result := on(testResults, kind(history.Deliver, history.OK))
 	step := on(testQueue, kind(history.Ack, history.OK))
 	mustFind(t, p, func() *history.Run { return pipelined(40) }, []planted{
@@ -67,6 +78,12 @@ func TestPipeline(t *testing.T) {
 			k := find(t, run, 3, result).Key
 			drop(run, func(o *history.Op) bool { return o.Queue == testResults && o.Key == k && ends(o) })
 		}},
+		{"a step with a stale token was done", KindStaleSettle, func(t *testing.T, run *history.Run) {
+			find(t, run, 0, kind(history.Ack, history.Fail)).Outcome = history.OK
+		}},
+		{"too few stale steps", KindVacuous, func(t *testing.T, run *history.Run) { find(t, run, 0, kind(history.Ack, history.Fail)).Client++ }},
+		{"too few resent steps", KindVacuous, func(t *testing.T, run *history.Run) { find(t, run, 1, step).Sends = 1 }},
+		{"too few steps to a full queue", KindVacuous, func(t *testing.T, run *history.Run) { find(t, run, 2, step).Value = 0 }},
 		{"one result is left", KindLeft, everywhere(2, func(q *history.Queue) { q.Leased++ })},
 	})
 }

@@ -8,11 +8,13 @@ import (
 
 // Requests checks requests and their answers. An answer belongs to its request, and
 // a consumer gave it; an outcome that says that nothing was done is true; and a
-// request that must not be retried is worked on once.
+// request that must not be retried is worked on once. No request is stored twice, or
+// delivered after its answer. A queue without consumers refuses requests and stores none.
 type Requests struct {
 	Workload string
 	Again    string // queue of requests that may be retried
 	Once     string // queue of those that may not
+	Alone    string // queue that never has a consumer
 
 	Floors RequestsFloors
 }
@@ -22,6 +24,7 @@ type RequestsFloors struct {
 	Answered int64
 	Once     int64 // answered, of those that may not be retried
 	Refused  int64 // without a consumer, or whose message ended
+	Alone    int64 // refused by the queue without consumers
 }
 
 func (r Requests) Name() string { return "requests" }
@@ -70,6 +73,7 @@ func (r Requests) Check(run *history.Run) Verdict {
 			continue
 		}
 		r.outcome(v, q)
+		r.answeredOnce(v, q)
 		if q.ask.Queue == r.Once {
 			r.once(v, q, gone)
 		}
@@ -86,7 +90,40 @@ func (r Requests) Check(run *history.Run) Verdict {
 	v.Saw("answered", answered, r.Floors.Answered)
 	v.Saw("answered of those once", once, r.Floors.Once)
 	v.Saw("ended otherwise", refused, r.Floors.Refused)
+	v.Saw("without a consumer", r.alone(v, run), r.Floors.Alone)
 	return v.Done()
+}
+
+// alone checks the queue without consumers, and returns how many requests it refused.
+func (r Requests) alone(v *Verdict, run *history.Run) (refused int64) {
+	for _, o := range pick(run, r.Workload, []string{r.Alone}) {
+		switch {
+		case o.Kind != Ask || o.Outcome == history.Unknown:
+		case o.Code == "no_responders":
+			refused++
+		case !undone[o.Code]:
+			v.Add(KindOutcome, o.Return, "its queue has no consumer: %s", o)
+		}
+	}
+	if q, _ := ending(v, run, r.Alone); q.Published > 0 {
+		v.Add(KindTotals, 0, "%s has no consumer, and stored %d requests", r.Alone, q.Published)
+	}
+	return refused
+}
+
+// answeredOnce checks that a request is one message, and that its answer ends it.
+func (r Requests) answeredOnce(v *Verdict, q *requested) {
+	if ids := idsOf(q.works); len(ids) > 1 {
+		v.Add(KindDoubled, q.works[0].Call, "%s has ids %v", q.ask.Key, ids)
+	}
+	for _, s := range q.answers {
+		if s.Kind != Reply && s.Kind != history.Ack || s.Outcome != history.OK {
+			continue
+		}
+		if i := slices.IndexFunc(q.works, func(d *history.Op) bool { return d.Token > s.Token }); i >= 0 {
+			v.Add(KindAfterAck, q.works[i].Call, "answered with token %d: %s", s.Token, q.works[i])
+		}
+	}
 }
 
 // ended are outcomes of a request that was stored or had no consumer.

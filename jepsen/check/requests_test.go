@@ -6,7 +6,10 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 
-const testOnce = "once"
+const (
+	testOnce  = "once"
+	testAlone = "alone"
+)
 
 // answered returns a history of requests with every possible end.
 func answered() *history.Run {
@@ -46,20 +49,32 @@ func answered() *history.Run {
 		b.settle(Reply, d, history.OK)
 		ask(k, at, b.queue, history.OK, "")
 	}
+	b.count(testAlone)
+	ask(history.Key{Producer: 2, Seq: 1}, b.tick(1), testAlone, history.Fail, "no_responders")
 	b.queue = testQueue
 	return b.close()
 }
 
 func TestRequests(t *testing.T) {
 	c := Requests{
-		Workload: "w", Again: testQueue, Once: testOnce,
-		Floors: RequestsFloors{Answered: 30, Once: 10, Refused: 10},
+		Workload: "w", Again: testQueue, Once: testOnce, Alone: testAlone,
+		Floors: RequestsFloors{Answered: 30, Once: 10, Refused: 10, Alone: 1},
 	}
 	asked := func(code string) func(*history.Op) bool {
 		return func(o *history.Op) bool { return o.Kind == Ask && o.Outcome == history.Fail && o.Code == code }
 	}
 	ok := kind(Ask, history.OK)
 	mustFind(t, c, answered, []planted{
+		{"stored twice", KindDoubled, func(t *testing.T, run *history.Run) { find(t, run, 0, attempts(2)).ID.Index += 1000 }},
+		{"delivered after its answer", KindAfterAck, func(t *testing.T, run *history.Run) {
+			d := *find(t, run, 0, attempts(1))
+			d.Token += 1000
+			run.Ops = append(run.Ops, d)
+		}},
+		{"it waited for a consumer", KindOutcome, func(t *testing.T, run *history.Run) {
+			find(t, run, 0, on(testAlone, asked("no_responders"))).Code = "expired"
+		}},
+		{"stored without a consumer", KindTotals, everywhere(2, func(q *history.Queue) { q.Published++ })},
 		{"of another request", KindAnswer, func(t *testing.T, run *history.Run) { find(t, run, 3, ok).Code = CodeWrong }},
 		{"that no responder sent", KindAnswer, func(t *testing.T, run *history.Run) {
 			k := find(t, run, 3, ok).Key

@@ -234,6 +234,7 @@ const (
 	KindHalf      = "half"                // of what goes together, one part happened and another did not
 	KindTooSoon   = "too_soon"            // before its time
 	KindTooLate   = "too_late"            // handed out after its time was over
+	KindOverdue   = "overdue"             // not ready, or not expired, after its time
 	KindHistory   = "death_history"       // a dead letter reports a wrong history
 	KindBystander = "bystander_dead"      // died of another message's failure
 	KindOverfull  = "overfull"            // more messages than the queue may have

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // answersKept bounds the answers of publishes that a client keeps. It is more than
@@ -43,6 +44,7 @@ type settled struct {
 	at     history.LogPosition
 	number uint64
 	sends  int
+	full   uint64 // how often a full queue refused the commit that has the settle
 }
 
 // request identifies operations that a client makes one at a time.
@@ -62,6 +64,8 @@ func (a *answers) take(x client.Answer) {
 	case x.Op == "settle":
 		a.takeSettles(x)
 		return
+	case x.Op == "commit":
+		a.takeCommit(x)
 	case x.Op == "publish" && x.Index != 0:
 		a.takePublish(x)
 	}
@@ -90,6 +94,19 @@ func (a *answers) takeSettles(x client.Answer) {
 		s.number, s.sends = x.Number, x.Sends
 		if x.Index != 0 {
 			s.at = history.LogPosition{Group: x.Group, Index: x.Index, Position: x.Position + uint32(i)}
+		}
+	}
+}
+
+// takeCommit notes the tries of a commit. A busy answer without an index comes from a
+// node, not from a queue.
+func (a *answers) takeCommit(x client.Answer) {
+	for _, token := range x.Tokens {
+		if s := a.settles[settling{token: token}]; s != nil {
+			s.sends = max(s.sends, x.Sends)
+			if x.Code == api.CodeBusy && x.Index != 0 {
+				s.full++
+			}
 		}
 	}
 }

@@ -41,8 +41,8 @@ func TestSettlesFindTheirAnswerByToken(t *testing.T) {
 	x := client.Answer{Op: "settle", Group: 1, Index: 9, Position: 2, Number: 6, Sends: 1, Tokens: []uint64{10, 11, 12, 12}}
 	x.Actions = append(x.Actions, 1, 1, 1, actionExtend)
 	a.take(x)
-	require.Equal(t, settled{history.LogPosition{Group: 1, Index: 9, Position: 3}, 6, 1}, a.forget(settling{token: 11}))
-	require.Equal(t, settled{history.LogPosition{Group: 1, Index: 9, Position: 5}, 6, 1}, a.forget(settling{12, true}))
+	require.Equal(t, settled{history.LogPosition{Group: 1, Index: 9, Position: 3}, 6, 1, 0}, a.forget(settling{token: 11}))
+	require.Equal(t, settled{history.LogPosition{Group: 1, Index: 9, Position: 5}, 6, 1, 0}, a.forget(settling{12, true}))
 	require.Equal(t, settled{}, a.forget(settling{token: 10}))
 	require.Empty(t, a.settles)
 }

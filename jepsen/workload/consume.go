@@ -220,6 +220,9 @@ func (d *Delivery) settled(place int, key settling, err error) {
 		if o.Number, o.Sends = answer.number, answer.sends; err == nil || answered(err) {
 			o.At = answer.at
 		}
+		if o.Kind == history.Ack {
+			o.Value = answer.full
+		}
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -189,6 +190,7 @@ type member struct {
 	consuming
 	place  int
 	life   time.Duration   // of one client, about; 0: as long as the workload
+	crash  bool            // its clients crash at the end of their lives
 	absent []error         // reasons for which a queue may refuse or end its consumers
 	opts   []client.Option // of every client
 	handle func(*Delivery)
@@ -212,17 +214,21 @@ func (w *crew) join(m member) {
 	r := w.fork()
 	w.consuming.Go(func() {
 		for i := m.place; w.over.Err() == nil; i += 2 { // the next client begins at another node
-			c, err := w.connect(w.over, w.name, i, m.opts...)
+			opts, fuse := m.opts, NewFuse(w.Env)
+			if m.crash {
+				opts = append(slices.Clone(opts), client.WithDialer(fuse.Dial))
+			}
+			c, err := w.connect(w.over, w.name, i, opts...)
 			if err != nil {
 				return // drained
 			}
-			w.serve(c, m, r)
+			w.serve(c, fuse, m, r)
 		}
 	})
 }
 
 // serve runs one client of a member.
-func (w *crew) serve(c *Client, m member, r *rand.Rand) {
+func (w *crew) serve(c *Client, fuse *Fuse, m member, r *rand.Rand) {
 	k, err := c.Consume(context.WithoutCancel(w.over), m.consuming, w.fail, m.handle)
 	if err != nil {
 		w.check(err, m.absent...)
@@ -236,19 +242,22 @@ func (w *crew) serve(c *Client, m member, r *rand.Rand) {
 		life, cancel = context.WithTimeout(life, time.Duration(float64(m.life)*(0.5+r.Float64())))
 		defer cancel()
 	}
+	crashed := false
 	select {
 	case <-k.Done():
 		w.check(k.Err(), m.absent...)
 		sleep(w.over, rejoin)
 	case <-life.Done():
-		if r.IntN(2) == 0 {
+		if crashed = m.crash; crashed {
+			fuse.Blow()
+		} else if r.IntN(2) == 0 {
 			w.stop(k)
 		}
 	case <-w.over.Done():
 		w.stop(k)
 		c.awaitOutcomes()
 	}
-	if r.IntN(lonely) > 0 {
+	if !crashed && r.IntN(lonely) > 0 {
 		c.awaitService(m.Queue, servicePatience)
 	}
 	w.check(c.close())

@@ -102,8 +102,8 @@ const (
 	onceCredit = 32
 )
 
-// AtMostOnce is consumers without acks, which come and go. Messages on their way to
-// one that goes are lost, and no message comes twice.
+// AtMostOnce is consumers without acks, which come and go, or crash. Messages on their
+// way to one that ends are lost, and no message comes twice.
 type AtMostOnce struct{ *crew }
 
 func (w *AtMostOnce) Name() string { return "atmostonce" }
@@ -121,7 +121,7 @@ func (w *AtMostOnce) Run(ctx context.Context, e *Env) error {
 			place:     i, handle: func(*Delivery) {},
 		}
 		if i%2 == 1 {
-			m.life = 3 * time.Second
+			m.life, m.crash = 3*time.Second, i == 3
 		}
 		w.join(m)
 	}

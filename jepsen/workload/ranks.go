@@ -139,6 +139,10 @@ const (
 	groupsProducers = 2
 	groupsEach      = 6 // groups of a producer
 
+	// groupsLongBack is the delay of a few retries. It is long enough that some message
+	// waits for one when a leader dies.
+	groupsLongBack = 500 * time.Millisecond
+
 	// groupsRate bounds the messages a second: those of a group wait for each
 	// other, and for handlers that sleep until their lease has expired.
 	groupsRate = 150
@@ -197,11 +201,14 @@ func (w *Groups) work(d *Delivery) {
 	} else {
 		d.Hold(time.Duration(r.IntN(5)) * time.Millisecond)
 	}
-	if n := d.Key.Seq % 20; n == 0 || n <= 2 && d.base.Failures == 0 {
+	switch n := d.Key.Seq % 20; {
+	case n == 0 || n <= 2 && d.base.Failures == 0:
 		w.check(d.Nack(context.Background(), client.ReasonMessage), client.ErrLeaseLost)
-		return
+	case d.base.Failures == 0 && r.IntN(30) == 0:
+		w.check(d.NackWithDelay(context.Background(), groupsLongBack), client.ErrLeaseLost)
+	default:
+		w.take(d)
 	}
-	w.take(d)
 }
 
 func (w *Groups) take(d *Delivery) { d.AckThen(func(err error) { w.check(err, client.ErrLeaseLost) }) }

@@ -14,12 +14,19 @@ import (
 
 const (
 	requestAgain = "request-again"
-	requestOnce  = "request-once" // with requests that are not retried
+	requestOnce  = "request-once"  // with requests that are not retried
+	requestAlone = "request-alone" // never has a consumer
 
 	requestFailures = 3
 	requestRate     = 300
 	requestOpen     = 64 // most requests of a client at a time
 	requestDeadline = 3 * time.Second
+
+	// requestSlow is the time for one answer in requestSlowEach. Some requests wait for such
+	// an answer when a leader dies.
+	requestSlow      = 600 * time.Millisecond
+	requestSlowEach  = 25
+	requestAloneRate = 10
 )
 
 // Request has clients that make requests and others that answer them. The answer is
@@ -30,7 +37,7 @@ func (w *Request) Name() string { return "request" }
 
 func (w *Request) Setup(ctx context.Context, e *Env) error {
 	w.crew = newCrew(e, w.Name())
-	return w.setup(ctx, client.QueueSettings{FailureLimit: requestFailures, Retry: atOnce}, requestAgain, requestOnce)
+	return w.setup(ctx, client.QueueSettings{FailureLimit: requestFailures, Retry: atOnce}, requestAgain, requestOnce, requestAlone)
 }
 
 // answerTo returns the correct answer to a request.
@@ -63,6 +70,7 @@ func (w *Request) Run(ctx context.Context, e *Env) error {
 			}()
 		})
 	}
+	w.produce(ctx, 1, requestAloneRate, func(_ context.Context, p *producer) { w.check(p.ask(requestAlone, p.key()), client.ErrNoResponders) })
 	w.producing.Wait()
 	return w.err()
 }
@@ -89,7 +97,11 @@ func (c *Client) ask(queue string, k history.Key) error {
 // respond answers most requests, and fails the others.
 func (w *Request) respond(d *Delivery) {
 	r := w.randOf(d)
-	d.Hold(time.Duration(r.IntN(10)) * time.Millisecond)
+	work := time.Duration(r.IntN(10)) * time.Millisecond
+	if r.IntN(requestSlowEach) == 0 {
+		work = requestSlow
+	}
+	d.Hold(work)
 	var err error
 	switch n := r.IntN(40); {
 	case n == 0:
@@ -115,89 +127,7 @@ func (w *Request) Drain(ctx context.Context, _ *Env) error {
 
 func (w *Request) Checkers(scale float64) []check.Checker {
 	return []check.Checker{check.Requests{
-		Workload: w.Name(), Again: requestAgain, Once: requestOnce,
-		Floors: check.RequestsFloors{Answered: floor(500, scale), Once: floor(200, scale), Refused: floor(20, scale)},
+		Workload: w.Name(), Again: requestAgain, Once: requestOnce, Alone: requestAlone,
+		Floors: check.RequestsFloors{Answered: floor(500, scale), Once: floor(200, scale), Refused: floor(20, scale), Alone: 1},
 	}}
-}
-
-const (
-	pipelineIn  = "pipeline-in"
-	pipelineOut = "pipeline-out"
-
-	// pipelineLease is short, so that some workers sleep until it has expired.
-	pipelineLease = time.Second
-)
-
-// Pipeline has workers that ack a message and publish its result in one step, so
-// that each message has one result, also after faults.
-type Pipeline struct{ *crew }
-
-func (w *Pipeline) Name() string { return "pipeline" }
-
-func (w *Pipeline) Setup(ctx context.Context, e *Env) error {
-	w.crew = newCrew(e, w.Name())
-	return w.setup(ctx, client.QueueSettings{
-		Lease: pipelineLease, FailureLimit: client.FailureLimitUnlimited, Retry: atOnce,
-	}, pipelineIn, pipelineOut)
-}
-
-// Run has workers. The leases of every second one expire if it sleeps, and two come
-// and go.
-func (w *Pipeline) Run(ctx context.Context, e *Env) error {
-	for i := range 4 {
-		m := member{
-			consuming: consuming{Queue: pipelineIn, Prefetch: 16, Lease: pipelineLease, NoExtend: i%2 == 1},
-			place:     i, handle: w.step,
-		}
-		if i >= 2 {
-			m.life = 3 * time.Second
-		}
-		w.join(m)
-	}
-	for i := range 2 {
-		w.join(member{consuming: consuming{Queue: pipelineOut, Prefetch: 64}, place: i, handle: w.take})
-		w.produce(ctx, i, e.Rate/2, w.publish)
-	}
-	w.producing.Wait()
-	return w.err()
-}
-
-func (w *Pipeline) publish(ctx context.Context, p *producer) {
-	w.check(p.PublishAsync(ctx, pipelineIn, p.key(), p.rand.IntN(512), func(err error) { w.check(err) }))
-}
-
-// step works on a message.
-func (w *Pipeline) step(d *Delivery) {
-	r := w.randOf(d)
-	if r.IntN(50) == 0 {
-		d.Oversleep(w.over, pipelineLease+time.Duration(r.IntN(500))*time.Millisecond)
-	} else {
-		d.Hold(time.Duration(r.IntN(10)) * time.Millisecond)
-	}
-	w.check(d.AckAndPublish(context.Background(), pipelineOut, r.IntN(512)), client.ErrLeaseLost)
-}
-
-func (w *Pipeline) take(d *Delivery) {
-	d.AckThen(func(err error) { w.check(err, client.ErrLeaseLost) })
-}
-
-// Drain waits until the workers and the consumers of their results have acked the
-// rest.
-func (w *Pipeline) Drain(ctx context.Context, _ *Env) error {
-	return w.drain(ctx, pipelineIn, pipelineOut)
-}
-
-func (w *Pipeline) Checkers(scale float64) []check.Checker {
-	return []check.Checker{
-		check.Pipeline{Workload: w.Name(), From: pipelineIn, To: pipelineOut, Floors: check.PipelineFloors{
-			Results: floor(2000, scale), Refused: floor(5, scale),
-		}},
-		check.Accounting{
-			Workload: w.Name(), Queues: []string{pipelineIn}, Lease: pipelineLease,
-			Floors: check.AccountingFloors{
-				Confirmed: floor(2000, scale), Delivered: floor(2000, scale), Settled: floor(2000, scale),
-				Redelivered: floor(10, scale),
-			},
-		},
-	}
 }

@@ -3,6 +3,8 @@ package workload
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
 
@@ -15,12 +17,19 @@ const (
 	topicName  = "topic"
 	topicAll   = "topic-all"
 	topicEU    = "topic-eu"
+	topicNone  = "topic-none"  // its filter is only the first word of subjects
 	topicNew   = "topic-new"   // required, and often full
 	topicLossy = "topic-lossy" // often full, and so is its dead-letter queue
 
 	topicNewMax   = 10
 	topicLossyMax = 20
 	topicLossyDLQ = 30
+
+	// A producer crashes up to topicCrash after it has sent topicBurst messages, once in
+	// topicCrashes.
+	topicBurst   = 20
+	topicCrash   = 2 * time.Millisecond
+	topicCrashes = 400 * time.Millisecond
 )
 
 // topicSubjects are used in turn.
@@ -48,7 +57,8 @@ func (w *Topic) Setup(ctx context.Context, e *Env) error {
 	lossy.MaxMessages, lossy.DLQMessages, lossy.Overflow = topicLossyMax, topicLossyDLQ, client.OverflowDropOldest
 	for _, s := range []client.Subscription{
 		{Queue: topicAll, Settings: plain},
-		{Queue: topicEU, Filter: "orders.eu.*", Settings: plain},
+		{Queue: topicEU, Filter: "*.eu.*", Settings: plain},
+		{Queue: topicNone, Filter: "orders", Settings: plain},
 		{Queue: topicNew, Filter: "orders.*.new", Required: true, Settings: required},
 		{Queue: topicLossy, Filter: "orders.>", Settings: lossy},
 	} {
@@ -81,8 +91,45 @@ func (w *Topic) Run(ctx context.Context, e *Env) error {
 			},
 		})
 	}
+	r := w.fork()
+	w.producing.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			w.crash(ctx, i, r)
+			sleep(ctx, topicCrashes)
+		}
+	})
 	w.producing.Wait()
 	return w.err()
+}
+
+// crash runs a producer that waits for one confirm, publishes a burst and crashes, so that
+// outcomes stay unknown. Its first message is not for the subscription that is often full.
+func (w *Topic) crash(ctx context.Context, i int, r *rand.Rand) {
+	f := NewFuse(w.Env)
+	c, err := w.connect(ctx, w.name, i, client.WithDialer(f.Dial))
+	if err != nil {
+		return // ctx ended first
+	}
+	p := &producer{Client: c, id: w.Recorder.Producer(), rand: r}
+	w.check(p.publishAndCount(context.WithoutCancel(ctx)))
+	for range topicBurst {
+		w.publish(ctx, p)
+	}
+	sleep(ctx, time.Duration(r.Int64N(int64(topicCrash))))
+	c.gone(check.Crashed)
+	f.Blow()
+	w.check(c.close())
+}
+
+// publishAndCount publishes to the topic, and records how many subscriptions got the message.
+func (p *producer) publishAndCount(ctx context.Context) error {
+	o, m := p.message(topicName, p.key(), 0)
+	m.Subject = topicSubject(o.Key)
+	place := p.env.Recorder.Invoke(o)
+	r, err := p.conn.Publish(ctx, topicName, m)
+	p.confirmed(place, r, err, false)
+	p.env.Recorder.Amend(place, func(o *history.Op) { o.Value = uint64(max(0, r.Queues)) })
+	return err
 }
 
 func (w *Topic) publish(ctx context.Context, p *producer) {
@@ -98,7 +145,27 @@ func (w *Topic) take(d *Delivery) { d.AckThen(func(err error) { w.check(err, cli
 func (w *Topic) Drain(ctx context.Context, _ *Env) error {
 	dlq := topicLossy + ".dlq"
 	w.join(member{consuming: consuming{Queue: dlq, Prefetch: 32}, handle: w.take})
-	return w.drain(ctx, topicAll, topicEU, topicNew, topicLossy, dlq)
+	if err := w.drain(ctx, topicAll, topicEU, topicNone, topicNew, topicLossy, dlq); err != nil {
+		return err
+	}
+	c, err := w.connect(ctx, w.name, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.compareTopic(ctx), c.close())
+}
+
+// compareTopic requires that the topic counts the messages of the subscription that matches all.
+func (c *Client) compareTopic(ctx context.Context) error {
+	topic, err := c.conn.Topic(ctx, topicName)
+	if err != nil {
+		return err
+	}
+	all, err := c.Read(ctx, topicAll)
+	if err == nil && all.Published != topic.Published {
+		err = fmt.Errorf("%s counts %d messages, and %s %d", topicName, topic.Published, topicAll, all.Published)
+	}
+	return err
 }
 
 func (w *Topic) Checkers(scale float64) []check.Checker {
@@ -113,11 +180,13 @@ func (w *Topic) Checkers(scale float64) []check.Checker {
 		Subscriptions: []check.Subscribed{
 			{Queue: topicAll, Matches: under("", "")},
 			{Queue: topicEU, Matches: under("orders.eu.", "")},
+			{Queue: topicNone, Matches: func(history.Key) bool { return false }},
 			{Queue: topicNew, Matches: under("orders.", ".new")},
 			{Queue: topicLossy, Matches: under("orders.", ""), Lossy: true},
 		},
 		Floors: check.FanOutFloors{
 			Confirmed: floor(1500, scale), Copies: floor(2500, scale), Missed: floor(40, scale), Refused: floor(40, scale),
+			Unknown: 1, Counted: 1,
 		},
 	}}
 }
