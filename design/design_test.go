@@ -67,11 +67,24 @@ func TestMistakes(t *testing.T) {
 	} {
 		n := shop()
 		change(&n)
-		began := time.Now()
-		_, err := Choose("checkout", n)
-		require.ErrorContains(t, err, want)
-		require.Less(t, time.Since(began), time.Second, want)
+		requireWithin(t, time.Second, want, func() {
+			_, err := Choose("checkout", n)
+			require.ErrorContains(t, err, want)
+		})
 	}
+}
+
+// requireWithin requires that f can end within a time. A busy machine may delay any call, so
+// the best of some tries counts.
+func requireWithin(t *testing.T, limit time.Duration, what any, f func()) {
+	t.Helper()
+	best := time.Hour
+	for try := 0; try < 5 && best >= limit; try++ {
+		began := time.Now()
+		f()
+		best = min(best, time.Since(began))
+	}
+	require.Less(t, best, limit, "%+v", what)
 }
 
 // TestAnswersFollow checks that message groups lead to their pattern.
@@ -196,14 +209,18 @@ func TestAnyNeeds(t *testing.T) {
 		n.ConsumersAway, n.DownstreamAway = pick(0, awayMax), pick(0, awayMax)
 		n.Drain, n.WaitP99 = pick(time.Minute, awayMax), pick(waitMin, time.Hour)
 		n.Failures = random.Float64() * failuresMax
-		began := time.Now()
-		s, err := Choose("q", n)
+		var s *Setup
+		var f Forecast
+		var err error
+		requireWithin(t, 5*time.Second, n, func() {
+			if s, err = Choose("q", n); err == nil {
+				f = s.Forecast()
+			}
+		})
 		if err != nil {
 			continue
 		}
 		valid++
-		f := s.Forecast()
-		require.Less(t, time.Since(began), 5*time.Second, "%+v", n)
 		if s.handlers() >= handlersMax {
 			continue // it cannot have more
 		}

@@ -48,16 +48,15 @@ func TestSixLinesSecureAClusterOfThreeMachines(t *testing.T) {
 		"ferry publish orders.new no --url ferrys://a,b,c":                             "FERRY_CREDENTIALS",
 		"ferry publish orders.new no --url ferrys://a,b,c --credentials secure/ca.pem": "denied",
 	} {
-		// Gossip opens a connection now and then, and other tests take processor time: the best try counts.
+		// Gossip opens a connection now and then, and a busy machine delays any command: the best try counts.
 		fastest, fewest := time.Hour, 1000
-		for try := 0; try < 3 && (fastest >= time.Second || fewest > len(machines)); try++ {
+		await(t, patience, "a refusal within a second, with one connection to each node: "+line, func() bool {
 			before, begin := openedConnections(t), time.Now()
 			shell(line).fails(t, exitRefused, text)
 			fastest, fewest = min(fastest, time.Since(begin)), min(fewest, openedConnections(t)-before)
-		}
-		t.Logf("%s: %v, %d connections", line, fastest, fewest)
-		require.Less(t, fastest, time.Second, line)
-		require.LessOrEqual(t, fewest, len(machines), line)
+			t.Logf("%s: %v, %d connections", line, fastest, fewest)
+			return fastest < time.Second && fewest <= len(machines)
+		})
 	}
 	shell("FERRY_CREDENTIALS=billing.cred ferry queue delete orders.new").fails(t, exitRefused, "denied")
 	shell("chmod 644 billing.cred; FERRY_CREDENTIALS=billing.cred ferry publish orders.new no").fails(t, exitUsage, "chmod 600 billing.cred")

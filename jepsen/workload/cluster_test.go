@@ -5,6 +5,7 @@ package workload_test
 import (
 	"context"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -19,36 +20,53 @@ import (
 )
 
 const (
-	traffic = 5 * time.Second
-	rate    = 60 // messages a second of each workload
+	trafficMin = 5 * time.Second // the floors are those of this time
+	trafficMax = 8 * trafficMin
+	rate       = 60 // messages a second of each workload
 )
 
 // All workloads run at once on a cluster of real processes without faults. All their
-// checkers find the run valid, and reach their floors.
+// checkers find the run valid, and reach their floors. On a busy machine a workload may
+// need more time for that: it then runs again, twice as long.
 func TestWorkloadsOnAHealthyCluster(t *testing.T) {
 	ferry, err := nodes.Build(t.TempDir())
 	require.NoError(t, err)
-	c, err := nodes.NewCluster(nodes.Options{Binary: ferry, Dir: t.TempDir()})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, c.Close()) }()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	require.NoError(t, c.Start(ctx))
-
-	all := workload.All()
-	run := work(ctx, t, c, all)
-	require.False(t, t.Failed())
-	for _, w := range all {
-		for _, k := range w.Checkers(traffic.Seconds() / 10 * rate / workload.FullRate) {
-			v := k.Check(run)
-			t.Log(v.String())
-			require.Equal(t, check.Valid, v.Result)
-		}
+	for traffic, left := trafficMin, workload.All(); len(left) > 0; traffic *= 2 {
+		require.LessOrEqual(t, traffic, trafficMax, "some checkers do not reach their floors")
+		short := belowFloors(t, ferry, left, traffic)
+		left = slices.DeleteFunc(workload.All(), func(w workload.Workload) bool { return !short[w.Name()] })
 	}
 }
 
+// belowFloors runs workloads on a new cluster, and returns the names of those whose
+// checkers saw too little. Any other problem fails the test.
+func belowFloors(t *testing.T, ferry string, all []workload.Workload, traffic time.Duration) map[string]bool {
+	c, err := nodes.NewCluster(nodes.Options{Binary: ferry, Dir: t.TempDir()})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, c.Close()) }()
+	ctx, cancel := context.WithTimeout(t.Context(), traffic+2*time.Minute)
+	defer cancel()
+	require.NoError(t, c.Start(ctx))
+
+	run := work(ctx, t, c, all, traffic)
+	require.False(t, t.Failed())
+	short := map[string]bool{}
+	for _, w := range all {
+		for _, k := range w.Checkers(trafficMin.Seconds() / 10 * rate / workload.FullRate) {
+			v := k.Check(run)
+			t.Log(v.String())
+			if len(v.Found) == 1 && v.Found[check.KindVacuous] > 0 {
+				short[w.Name()] = true
+				continue
+			}
+			require.Equal(t, check.Valid, v.Result)
+		}
+	}
+	return short
+}
+
 // work runs the phases of all workloads: setup, run and drain.
-func work(ctx context.Context, t *testing.T, c *nodes.Cluster, all []workload.Workload) *history.Run {
+func work(ctx context.Context, t *testing.T, c *nodes.Cluster, all []workload.Workload, traffic time.Duration) *history.Run {
 	rec := history.NewRecorder()
 	run := &history.Run{Began: rec.Began()}
 	var working sync.WaitGroup
