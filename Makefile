@@ -21,7 +21,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -60,6 +60,9 @@ test-console: ## the web console in Chromium, alerts and dashboard in Prometheus
 
 test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
+
+test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
+	scripts/test-api.sh $(RELEASED)
 
 test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first release under load, and go back (2 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
