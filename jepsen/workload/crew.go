@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -24,6 +25,7 @@ type crew struct {
 	consuming sync.WaitGroup
 	over      context.Context // ends when the consumers must end
 	end       context.CancelFunc
+	draining  atomic.Bool // consumers that would hold up the messages behind their own do not wait any more
 
 	mu   sync.Mutex
 	errs []error
@@ -140,6 +142,7 @@ const (
 // drain waits until the queues are empty, ends the consumers, and returns every
 // error of the run.
 func (w *crew) drain(ctx context.Context, queues ...string) error {
+	w.draining.Store(true)
 	c, err := w.connect(ctx, w.name, 0)
 	if err == nil {
 		err = errors.Join(w.emptied(ctx, c, queues), c.close())

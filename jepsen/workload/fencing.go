@@ -213,7 +213,7 @@ func (w *Exclusive) Run(ctx context.Context, e *Env) error {
 // work returns some messages, which are then delivered before all others.
 func (w *Exclusive) work(d *Delivery) {
 	r := w.randOf(d)
-	if r.IntN(100) == 0 {
+	if r.IntN(100) == 0 && !w.draining.Load() {
 		d.Oversleep(w.over, exclusiveLease+time.Duration(r.IntN(300))*time.Millisecond)
 	}
 	if r.IntN(10) == 0 {

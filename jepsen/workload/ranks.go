@@ -196,7 +196,7 @@ func (w *Groups) Run(ctx context.Context, e *Env) error {
 // work fails some messages once, and some until they are dead. Sometimes it sleeps.
 func (w *Groups) work(d *Delivery) {
 	r := w.randOf(d)
-	if r.IntN(80) == 0 {
+	if r.IntN(80) == 0 && !w.draining.Load() {
 		d.Oversleep(w.over, groupsLease+time.Duration(r.IntN(300))*time.Millisecond)
 	} else {
 		d.Hold(time.Duration(r.IntN(5)) * time.Millisecond)
@@ -204,7 +204,7 @@ func (w *Groups) work(d *Delivery) {
 	switch n := d.Key.Seq % 20; {
 	case n == 0 || n <= 2 && d.base.Failures == 0:
 		w.check(d.Nack(context.Background(), client.ReasonMessage), client.ErrLeaseLost)
-	case d.base.Failures == 0 && r.IntN(30) == 0:
+	case d.base.Failures == 0 && r.IntN(30) == 0 && !w.draining.Load():
 		w.check(d.NackWithDelay(context.Background(), groupsLongBack), client.ErrLeaseLost)
 	default:
 		w.take(d)
