@@ -41,22 +41,6 @@ func TestLinks(t *testing.T) {
 	require.Greater(t, links, 40, "links were not found")
 }
 
-// TestReadmeFigures checks that the figures in README.md are those of performance.md.
-func TestReadmeFigures(t *testing.T) {
-	_, speed, found := strings.Cut(read(t, "../README.md"), "\n## Speed\n")
-	require.True(t, found)
-	speed, _, _ = strings.Cut(speed, "\n## ")
-	figures := regexp.MustCompile(`\d[\d,]* (?:confirmed|ms|KiB)`).FindAllString(speed, -1)
-	require.Len(t, figures, 3)
-	for _, f := range figures {
-		number, unit, _ := strings.Cut(f, " ")
-		if unit == "confirmed" {
-			unit = "a second"
-		}
-		assert.Contains(t, read(t, "performance.md"), number+" "+unit)
-	}
-}
-
 func read(t *testing.T, page string) string {
 	t.Helper()
 	text, err := os.ReadFile(page)

@@ -15,11 +15,11 @@ import (
 // there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
 	var lines []string
-	for _, page := range []string{"README.md", "docs/choosing.md", "docs/cluster.md", "docs/operating.md", "docs/semantics.md", "docs/performance.md", "docs/internals/decisions.md"} {
+	for _, page := range []string{"README.md", "docs/choosing.md", "docs/errors.md", "docs/go-client.md", "docs/queue-settings.md", "docs/cluster.md", "docs/operating.md", "docs/semantics.md", "docs/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		joined := strings.ReplaceAll(string(text), "\\\n", "")
-		for _, m := range regexp.MustCompile("(?m)^(?:bin/)?(ferry .*?)(?: +#.*)?$|`(ferry [^`]*)`").FindAllStringSubmatch(joined, -1) {
+		for _, m := range regexp.MustCompile("(?m)^(?:\\$ )?(?:bin/)?(ferry .*?)(?: +#.*)?$|`(ferry [^`]*)`").FindAllStringSubmatch(joined, -1) {
 			if line := m[1] + m[2]; !strings.HasSuffix(line, " --help") {
 				lines = append(lines, line)
 			}

@@ -1,0 +1,47 @@
+package docs
+
+import (
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// TestReadmeFigures checks that each figure of README.md is FerryMQ's in the right row of the
+// first table of performance.md.
+func TestReadmeFigures(t *testing.T) {
+	readme := read(t, "../README.md")
+	table, _, _ := strings.Cut(read(t, "performance.md"), "\n## ")
+	for sentence, row := range map[string]string{
+		`confirms (\S+) publishes a second`:        `confirmed publishes, 8 connections \| N a second`,
+		`(\S+) messages a second from publish`:     `published, delivered and acked \| N a second`,
+		`confirmed again after (\S+) ms`:           `is killed, median \| N ms`,
+		`five million waiting messages in (\S+) M`: `five million waiting messages \| N MiB`,
+		`delayed messages arrive (\S+) ms late`:    `million delayed messages, median[^|]*\| N and \d+ ms`,
+	} {
+		if figure := regexp.MustCompile(sentence).FindStringSubmatch(readme); assert.NotNil(t, figure, sentence) {
+			assert.Regexp(t, strings.Replace(row, "N", regexp.QuoteMeta(figure[1]), 1), table)
+		}
+	}
+}
+
+func TestReadmeNamesTheModuleAndItsGoVersion(t *testing.T) {
+	mod := regexp.MustCompile(`(?s)^module (\S+).*?\ngo (\S+)`).FindStringSubmatch(read(t, "../go.mod"))
+	require.NotNil(t, mod)
+	readme := read(t, "../README.md")
+	assert.Contains(t, readme, `import "`+mod[1]+`/client"`)
+	assert.Contains(t, readme, "Go "+mod[2]+" or later")
+}
+
+func TestReadmeListsEveryPage(t *testing.T) {
+	_, table, _ := strings.Cut(read(t, "../README.md"), "\n## Documentation\n")
+	pages, err := filepath.Glob("*.md")
+	require.NoError(t, err)
+	require.NotEmpty(t, pages)
+	for _, page := range pages {
+		assert.Contains(t, table, "](docs/"+page+")")
+	}
+}
