@@ -111,7 +111,7 @@ faults() {
 	"$FERRY_BINARY" jepsen run --seed 1 --time 4s --budget 3m --dir "build/test-e2e/$1" --set "$1" --nemesis "$2"
 }
 
-# The files that make test does not compile.
+# The files that make test does not check: those of the harness, and those with other tags.
 other_builds() {
 	lint $tags,long ./... && lint invariants,long ./fsm ./fsm/modeltest && lint slim ./cmd/ferry/internal/cli &&
 		(cd scripts/peers && go vet .)
@@ -133,8 +133,8 @@ case $level in
 test)
 	part gofmt formatted
 	part levels placed
-	part vet vet $tags ./...
-	part staticcheck staticcheck $tags ./...
+	part vet vet $tags $(packages -v)
+	part staticcheck staticcheck $tags $(packages -v)
 	part tests tests $(packages -v)
 	;;
 test-e2e)
