@@ -69,13 +69,13 @@ func moveTarget(x *command.Amend) string {
 	return cmp.Or(x.To, strings.TrimSuffix(x.Queue, api.DeadLetterSuffix))
 }
 
-var amendOps = map[api.AmendAction]string{
+var amendNames = map[api.AmendAction]string{
 	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
 	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
 }
 
 func amendEvent(x *command.Amend) AuditEvent {
-	e := AuditEvent{Op: amendOps[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
+	e := AuditEvent{Op: amendNames[x.Action], Name: x.Queue, Detail: api.Count(len(x.Items), "message")}
 	if len(x.Items) == 1 {
 		e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
 	}

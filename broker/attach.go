@@ -20,7 +20,7 @@ type handle struct {
 	replica *replica
 
 	revision atomic.Uint64 // of the rules at its first Attach
-	reviewed uint64        // the last revocation that it was checked for; used by watchRules
+	reviewed uint64        // the last revocation that it was checked for; used by the revoker
 
 	work      workload // messages that the client has handled
 	leases    sentLeases

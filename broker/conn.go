@@ -42,7 +42,13 @@ type conn struct {
 	published meter
 }
 
-func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
+// serve serves a connection until it has ended.
+func serve(b *Broker, nc net.Conn, p transport.Preface, from caller) {
+	if !b.conns.addSocket(nc) {
+		b.end(transport.NewConn(nc, transport.ConnOptions{}), transport.Errorf(api.CodeShuttingDown, "node %s is stopping", b.o.Node))
+		return
+	}
+	defer b.conns.removeSocket(nc)
 	t := transport.NewConn(nc, transport.ConnOptions{
 		OutboxMax: b.o.OutboxBytes, FrameMax: transport.HelloFrameMax, WriteTimeout: b.o.SendTimeout,
 	})
@@ -55,113 +61,26 @@ func (b *Broker) serve(nc net.Conn, p transport.Preface, from caller) {
 	c.sender = sender{c: c, o: &b.o, wake: make(chan struct{}, 1)}
 	c.intake = intake{c: c, o: &b.o, handles: map[uint32]*handle{}, rate: newPublishRate(&b.o)}
 	defer func() { b.limits.disconnect(c.usage) }()
-	delay, release := b.reserveReconnectDelay(nc)
+	delay, release := b.conns.slots.reserveReconnectDelay(nc)
 	defer release()
 	if err := c.hello(p, delay); err != nil {
 		b.end(t, err)
 		return
 	}
-	b.connsMu.Lock()
-	b.conns[c] = struct{}{}
-	if b.draining { // Drain ran in the meantime
-		c.sender.askLeave(b.goAway())
-	}
-	b.connsMu.Unlock()
+	b.conns.add(c)
 	b.metrics.connections.Inc()
 	b.metrics.opened.Inc()
 
 	var sending sync.WaitGroup
 	sending.Go(c.sender.run)
 	err := c.read()
-	b.connsMu.Lock()
-	delete(b.conns, c)
-	b.connsMu.Unlock()
+	b.conns.remove(c)
 	b.metrics.connections.Dec()
 	c.intake.detach()
 	cancel()
 	b.end(t, err)
 	sending.Wait()
 	c.reads.Wait()
-}
-
-// Limits of the heartbeat that a client may propose.
-const (
-	heartbeatMin = 100 * time.Millisecond
-	heartbeatMax = 5 * time.Minute
-)
-
-// hello reads the Hello frame, answers it and applies its settings to the connection.
-func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
-	o := &c.b.o
-	cluster := o.ClusterID()
-	if p.ClusterID != ([16]byte{}) && p.ClusterID != cluster {
-		return transport.Errorf(api.CodeHandshake, "another cluster: this one is %x", cluster)
-	}
-	c.t.SetReadDeadline(time.Now().Add(o.HelloTimeout))
-	f, err := c.t.ReadFrame(nil)
-	if err != nil {
-		if e := clientError(err); e != nil && e.Code == api.CodeTimeout {
-			return transport.Errorf(api.CodeHandshake, "no Hello within %v", o.HelloTimeout)
-		}
-		return err
-	}
-	if f.Op != transport.OpHello {
-		return transport.Errorf(api.CodeHandshake, "%v before Hello", f.Op)
-	}
-	var h transport.Hello
-	if err := h.Decode(f.Payload); err != nil {
-		return err
-	}
-	if err := c.negotiate(&h); err != nil {
-		return err
-	}
-	if err := c.login(&h); err != nil {
-		return err
-	}
-	c.identify(&h)
-	if err := c.b.acceptHello(c.t.NetConn(), c.principal.User); err != nil {
-		transport.LogRefusal(c.t.NetConn(), err)
-		return err
-	}
-	c.t.SetReadDeadline(time.Time{})
-	c.t.SetFrameMax(uint32(o.FrameMax))
-	c.t.SetHeartbeat(c.heartbeat)
-	ok := transport.HelloOK{
-		Version: c.version, ClusterID: cluster, Node: o.Node,
-		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
-		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
-		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
-		Groups:      c.b.replicas.leaders(o.Groups), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
-		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
-	}
-	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
-}
-
-// negotiate sets the version, frame size and heartbeat of the connection, or returns why
-// the client cannot be served.
-func (c *conn) negotiate(h *transport.Hello) error {
-	switch {
-	case h.VersionMin > h.VersionMax:
-		return transport.Errorf(api.CodeHandshake, "invalid range of protocol versions: %d to %d", h.VersionMin, h.VersionMax)
-	case h.VersionMin > transport.Version || h.VersionMax < transport.Version:
-		return transport.Errorf(api.CodeVersion, "this node speaks version %d, the client %d to %d",
-			transport.Version, h.VersionMin, h.VersionMax)
-	case h.Compression != "":
-		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
-	}
-	c.version = transport.Version
-	c.frameMax = c.b.o.FrameMax
-	if h.FrameMax != 0 {
-		if least := c.b.o.MessageMax + frameSlack; int(h.FrameMax) < least {
-			return transport.Errorf(api.CodeLimit, "frame_max %d is too small, messages need %d", h.FrameMax, least)
-		}
-		c.frameMax = min(c.frameMax, int(h.FrameMax))
-	}
-	c.heartbeat = c.b.o.Heartbeat
-	if h.HeartbeatMs != 0 {
-		c.heartbeat = min(max(time.Duration(h.HeartbeatMs)*time.Millisecond, heartbeatMin), heartbeatMax)
-	}
-	return nil
 }
 
 // end closes a connection. If the client caused the end, it sends the reason first.
@@ -200,11 +119,6 @@ func clientError(err error) *transport.Error {
 		return transport.Errorf(api.CodeTimeout, "silent for too long")
 	}
 	return nil
-}
-
-func (b *Broker) refuseStopping(nc net.Conn) {
-	b.end(transport.NewConn(nc, transport.ConnOptions{}),
-		transport.Errorf(api.CodeShuttingDown, "node %s is stopping", b.o.Node))
 }
 
 // read handles frames until the connection ends, or the client makes an error after which
@@ -269,4 +183,11 @@ func reuse(payload, before []byte) []byte {
 		return before
 	}
 	return payload
+}
+
+// countPublished counts messages that the client has published.
+func (c *conn) countPublished(now int64, n int) {
+	c.mu.Lock()
+	c.published.add(now, uint64(n))
+	c.mu.Unlock()
 }

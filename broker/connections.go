@@ -4,16 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode"
 
-	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -34,47 +30,9 @@ const (
 // clientsTimeout limits how long a list waits for the other nodes.
 const clientsTimeout = 2 * time.Second
 
-// clientIdentity is what a connection shows to operators.
-type clientIdentity struct {
-	number  uint32 // random, so that a number of an earlier process closes no other connection
-	name    string // of the program
-	library string
-	since   time.Time
-}
-
-// identify sets the identity of a connection from its Hello.
-func (c *conn) identify(h *transport.Hello) {
-	c.identity = clientIdentity{
-		number: 1 + rand.Uint32N(math.MaxUint32), name: printable(h.Name), library: printable(h.Client), since: time.Now(),
-	}
-}
-
-// printable returns the first api.MaxClientNameBytes of a text that a client has chosen.
-// Everything that could control a terminal, or hide other text, is replaced.
-func printable(text string) string {
-	var b strings.Builder
-	for _, r := range text {
-		if !unicode.IsPrint(r) {
-			r = unicode.ReplacementChar
-		}
-		if b.Len()+len(string(r)) > api.MaxClientNameBytes {
-			break
-		}
-		b.WriteRune(r)
-	}
-	return b.String()
-}
-
-// countPublished counts messages that the client has published.
-func (c *conn) countPublished(now int64, n int) {
-	c.mu.Lock()
-	c.published.add(now, uint64(n))
-	c.mu.Unlock()
-}
-
 // connectionList answers the query "connections" for all nodes.
-func (b *Broker) connectionList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
-	list, err := b.ownConnections(rep, q)
+func (qs *queries) connectionList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+	list, err := qs.ownConnections(rep, q)
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
@@ -82,13 +40,13 @@ func (b *Broker) connectionList(ctx context.Context, rep *replica, q *transport.
 	defer cancel()
 	var mu sync.Mutex
 	var asked sync.WaitGroup
-	for _, n := range b.o.Peers.Nodes() {
-		if n.Node == b.o.Node {
+	for _, n := range qs.o.Peers.Nodes() {
+		if n.Node == qs.o.Node {
 			continue
 		}
 		asked.Go(func() {
 			var theirs transport.ConnectionList
-			err := b.askNode(ctx, n.Node, requestConnections, q, &theirs)
+			err := askNode(ctx, qs.o.Peers, n.Node, requestConnections, q, &theirs)
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
@@ -107,16 +65,7 @@ func (b *Broker) connectionList(ctx context.Context, rep *replica, q *transport.
 		list.Connections, list.More = list.Connections[:limit], true
 	}
 	sortFaults(list.Faults)
-	return b.addUnapplied(rep, transport.QueryReply{Stale: true, Index: indexOf(rep.group), Body: list.AppendTo(nil)}, nil)
-}
-
-// askNode sends a request to another node and decodes the reply.
-func (b *Broker) askNode(ctx context.Context, node, kind string, q interface{ AppendTo([]byte) []byte }, into any) error {
-	body, err := b.o.Peers.Request(ctx, node, kind, q.AppendTo(nil))
-	if err != nil {
-		return err
-	}
-	return transport.Unmarshal(body, into)
+	return qs.addUnapplied(rep, transport.QueryReply{Stale: true, Index: indexOf(rep.group), Body: list.AppendTo(nil)}, nil)
 }
 
 func nodeFault(node string, err error) transport.NodeFault {
@@ -137,25 +86,23 @@ func sortFaults(list []transport.NodeFault) {
 }
 
 // ownConnections returns the connections of this node that belong on the page of a query.
-func (b *Broker) ownConnections(rep *replica, q *transport.Query) (list transport.ConnectionList, err error) {
+func (qs *queries) ownConnections(rep *replica, q *transport.Query) (list transport.ConnectionList, err error) {
 	after, number, ok := transport.SplitConnectionID(q.After)
 	if !ok && q.After != "" {
 		return list, transport.Errorf(api.CodeInvalid, "connection %q is no node, slash and number", q.After)
 	}
-	if b.o.Node < after {
+	if qs.o.Node < after {
 		return list, nil
 	}
-	if b.o.Node > after {
+	if qs.o.Node > after {
 		number = 0
 	}
 	var conns []*conn
-	b.connsMu.Lock()
-	for c := range b.conns {
+	for _, c := range qs.conns.all() {
 		if c.identity.number > number && !c.isSampler() && (q.Name == "" || q.Name == c.principal.User) {
 			conns = append(conns, c)
 		}
 	}
-	b.connsMu.Unlock()
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.identity.number, b.identity.number) })
 	if limit := page(q.Limit); len(conns) > limit {
 		conns, list.More = conns[:limit], true
@@ -228,8 +175,8 @@ type clientsReply struct {
 }
 
 // ownClients describes clients of this node.
-func (b *Broker) ownClients(rep *replica, refs []clientRef) []attachedClient {
-	now, list := b.now(), make([]attachedClient, len(refs))
+func (qs *queries) ownClients(rep *replica, refs []clientRef) []attachedClient {
+	now, list := qs.now(), make([]attachedClient, len(refs))
 	for i, r := range refs {
 		if bound := rep.dispatcher.HandleOf(r.Session); bound != nil {
 			h := ownerOf(bound)
@@ -241,7 +188,7 @@ func (b *Broker) ownClients(rep *replica, refs []clientRef) []attachedClient {
 }
 
 // consumerList answers the query "consumers".
-func (b *Broker) consumerList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) consumerList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	after := uint64(0)
 	if q.After != "" {
@@ -258,7 +205,7 @@ func (b *Broker) consumerList(ctx context.Context, rep *replica, q *transport.Qu
 		reply.Index = s.Index()
 	})
 	if !found {
-		return b.addUnapplied(rep, reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name))
+		return qs.addUnapplied(rep, reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name))
 	}
 	wall := time.Now().UnixMilli()
 	byNode := map[string][]int{}
@@ -277,20 +224,20 @@ func (b *Broker) consumerList(ctx context.Context, rep *replica, q *transport.Qu
 	defer cancel()
 	var mu sync.Mutex
 	var asked sync.WaitGroup
-	for node, places := range byNode {
-		refs := make([]clientRef, len(places))
-		for i, at := range places {
+	for node, indexes := range byNode {
+		refs := make([]clientRef, len(indexes))
+		for i, at := range indexes {
 			refs[i] = clientRef{infos[at].Session, infos[at].Incarnation}
 		}
 		asked.Go(func() {
-			clients, err := b.clientsAt(ctx, rep, node, refs)
+			clients, err := qs.clientsAt(ctx, rep, node, refs)
 			if err != nil {
 				mu.Lock()
 				list.Faults = append(list.Faults, nodeFault(node, err))
 				mu.Unlock()
 				return
 			}
-			for i, at := range places {
+			for i, at := range indexes {
 				c, x := &list.Consumers[at], &clients[i]
 				c.Connection, c.Name, c.Addr, c.Work = x.Connection, x.Name, x.Addr, x.Work
 			}
@@ -299,130 +246,47 @@ func (b *Broker) consumerList(ctx context.Context, rep *replica, q *transport.Qu
 	asked.Wait()
 	sortFaults(list.Faults)
 	reply.Body = list.AppendTo(nil)
-	return b.addUnapplied(rep, reply, nil)
+	return qs.addUnapplied(rep, reply, nil)
 }
 
-func (b *Broker) clientsAt(ctx context.Context, rep *replica, node string, refs []clientRef) ([]attachedClient, error) {
-	if node == b.o.Node {
-		return b.ownClients(rep, refs), nil
+func (qs *queries) clientsAt(ctx context.Context, rep *replica, node string, refs []clientRef) ([]attachedClient, error) {
+	if node == qs.o.Node {
+		return qs.ownClients(rep, refs), nil
 	}
 	var reply clientsReply
-	err := b.askNode(ctx, node, requestClients, &clientsRequest{Group: rep.id, Refs: refs}, &reply)
+	err := askNode(ctx, qs.o.Peers, node, requestClients, &clientsRequest{Group: rep.id, Refs: refs}, &reply)
 	if err == nil && len(reply.Clients) != len(refs) {
 		err = transport.Errorf(api.CodeMalformed, "%d clients for %d sessions", len(reply.Clients), len(refs))
 	}
 	return reply.Clients, err
 }
 
-// onClients answers the requests of other nodes about this node's clients.
-func (b *Broker) onClients(ctx context.Context, kind string, body []byte) ([]byte, error) {
-	switch kind {
-	case requestConnections:
-		var q transport.Query
-		if err := q.Decode(body); err != nil {
-			return nil, err
-		}
-		rep, err := b.replicas.find(q.Group)
-		if err != nil {
-			return nil, err
-		}
-		list, err := b.ownConnections(rep, &q)
-		return list.AppendTo(nil), err
-	case requestCloseConnection:
-		var m transport.Control
-		if err := m.Decode(body); err != nil {
-			return nil, err
-		}
-		return nil, b.closeConnection(ctx, &m)
+// onConnections answers requestConnections.
+func (qs *queries) onConnections(body []byte) ([]byte, error) {
+	var q transport.Query
+	if err := q.Decode(body); err != nil {
+		return nil, err
 	}
+	rep, err := qs.replicas.find(q.Group)
+	if err != nil {
+		return nil, err
+	}
+	list, err := qs.ownConnections(rep, &q)
+	return list.AppendTo(nil), err
+}
+
+// onClients answers requestClients.
+func (qs *queries) onClients(body []byte) ([]byte, error) {
 	var q clientsRequest
 	if err := transport.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	rep, err := b.replicas.find(q.Group)
+	rep, err := qs.replicas.find(q.Group)
 	if err != nil {
 		return nil, err
 	}
 	if len(q.Refs) > pageMax {
 		return nil, transport.Errorf(api.CodeTooLarge, "%d sessions, at most %d", len(q.Refs), pageMax)
 	}
-	return transport.Marshal(&clientsReply{b.ownClients(rep, q.Refs)}), nil
-}
-
-// closeConnection ends the sessions of a connection and closes it. The sessions end first:
-// otherwise the client could attach them again elsewhere, and keep its messages.
-func (b *Broker) closeConnection(ctx context.Context, m *transport.Control) error {
-	if m.Node != b.o.Node {
-		if !slices.ContainsFunc(b.o.Peers.Nodes(), func(n transport.NodeInfo) bool { return n.Node == m.Node }) {
-			return transport.Errorf(api.CodeNotFound, "node %q", m.Node)
-		}
-		_, err := b.o.Peers.Request(ctx, m.Node, requestCloseConnection, m.AppendTo(nil))
-		return err
-	}
-	var which transport.ConnectionClose
-	if err := which.Decode(m.Body); err != nil {
-		return err
-	}
-	c := b.connection(which.Number)
-	if c == nil {
-		return transport.Errorf(api.CodeNotFound, "node %s has no connection %d", b.o.Node, which.Number)
-	}
-	for _, rep := range b.replicas {
-		if err := endSessions(ctx, rep, c); err != nil {
-			return err
-		}
-	}
-	b.log.Info("connection closed by an operator", "remote", c.t.RemoteAddr(), "name", c.identity.name)
-	e := transport.Errorf(api.CodeSessionExpired, "an operator closed the connection")
-	if err := c.t.Abort(e, closeTimeout); err != nil {
-		b.log.Debug("close of a connection", "remote", c.t.RemoteAddr(), "err", err)
-	}
-	return nil
-}
-
-func (b *Broker) connection(number uint32) *conn {
-	b.connsMu.Lock()
-	defer b.connsMu.Unlock()
-	for c := range b.conns {
-		if c.identity.number == number {
-			return c
-		}
-	}
-	return nil
-}
-
-// endPoll is how often endSessions checks whether the sessions have ended.
-const endPoll = 5 * time.Millisecond
-
-// endSessions ends the sessions of a connection, and waits until the state machine has done
-// so.
-func endSessions(ctx context.Context, rep *replica, c *conn) error {
-	if route, _ := rep.route(); route == dispatch.NoLeader {
-		return transport.Errorf(api.CodeNoLeader, "no leader is known")
-	}
-	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return h.conn != c })
-	for _, h := range handles {
-		h.End()
-	}
-	// The End of a refused Attach is fenced, so its session may never end.
-	handles = slices.DeleteFunc(handles, func(h *handle) bool { return !h.Attached() })
-	poll := time.NewTicker(endPoll)
-	defer poll.Stop()
-	for {
-		ended := true
-		rep.group.View(func(s *fsm.View) {
-			for _, h := range handles {
-				x, exists := s.Session(h.Session)
-				ended = ended && (!exists || x.Epoch != h.Epoch)
-			}
-		})
-		if ended {
-			return nil
-		}
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
+	return transport.Marshal(&clientsReply{qs.ownClients(rep, q.Refs)}), nil
 }

@@ -1,32 +1,37 @@
 // Package broker serves clients: it turns their frames into commands for the Raft groups,
-// and sends the results and deliveries back.
+// and sends the results and deliveries back. It is a part of the server and no library for
+// users, so its exported names may change.
 //
 // The state machine (package fsm) has the queues and applies the commands on every node.
 // The broker never changes a queue itself. It does not know Raft or how nodes find each
-// other; the interfaces in broker.go are its connection to both.
+// other; the interfaces in cluster.go are its connection to both.
 //
-// Start reading at broker.go, which has the exported methods. Then conn.go handles one
-// client, dispatcher.go sends the commands of a group to its leader, queue.go decides whose
-// commands are next, and collect.go returns the output of the log entries.
+// Start reading at broker.go, which makes the parts, and at the table in operations.go. It has
+// the decoder, right, audit event and forwarding of every operation. A new operation needs a row
+// there and a decoder.
 //
-// For users: login.go finds the user of a connection, rights.go lists what each request needs,
-// visible.go filters replies, rules.go keeps the rules current, revoke.go closes connections,
-// users.go changes the users, limits.go limits them, and audit.go writes what they did.
+// The way of an operation:
 //
-// Goroutines:
+//   - conn (conn.go, hello.go) reads the frames of one client. connSet has all connections.
+//   - intake decodes a frame into a command, checks the right and the rates, and submits it. The
+//     decoders are in files named after their operations, such as publish.go and settle.go.
+//   - Package internal/dispatch takes the command to the leader of its group, and returns results
+//     and deliveries. A replica joins a group with its dispatcher.
+//   - sender (sender.go, events.go) turns those into frames.
 //
-//   - A connection has three. The reader is the caller of Serve; it decodes frames and
-//     submits commands. The sender builds Events frames. The writer belongs to package
-//     transport.
-//   - A dispatcher has two. The runner proposes or forwards batches in order. The collector
-//     waits for the entries in order and sends their output.
-//   - A link to another node has one, which sends PeerEvents frames.
+// Beside it:
 //
-// Invariants:
+//   - queries (query.go, explain.go, connections.go) asks the nodes that a query needs. read.go and
+//     browse.go read a replica's state, and package internal/trace has the history of messages.
+//     control.go performs controls, and peerrequests.go lists what other nodes may ask.
+//   - monitor (monitor.go, warning.go, relieve.go) finds alarms and warnings, and moves leadership
+//     to a healthier node.
+//   - For users: login.go finds the user of a connection, rights.go checks rights, visible.go
+//     filters replies, nodeRules (rules.go) keeps the rules current, revoker closes connections,
+//     users.go changes the users, and limits.go limits them. audit.go describes what they did, and
+//     package internal/audit writes it.
 //
-//   - The operations of a session keep their order. If one is refused outside of the state
-//     machine, all later ones are refused as well, until the client attaches again.
-//   - A handle is bound to its session by the result of its Attach, before the effects of
-//     the same entry are sent. A higher epoch replaces it.
-//   - Only the runner of a dispatcher calls Group.Propose.
+// A connection has three goroutines. The reader is the caller of Serve, and owns the intake. The
+// sender builds Events frames. The writer belongs to package transport. Each query or control in
+// flight has one more.
 package broker

@@ -28,53 +28,53 @@ const fullMax = 100
 
 // explain returns why a queue delivers no messages, or fewer than it could. It also works
 // without a leader, from this node's state, because the missing leader is a reason.
-func (b *Broker) explain(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) explain(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	if q.Stale {
-		reply, err := b.explainLocally(rep, q)
-		return b.addUnapplied(rep, reply, err)
+		reply, err := qs.explainLocally(rep, q)
+		return qs.addUnapplied(rep, reply, err)
 	}
 	route, leader := rep.route()
 	switch route {
 	case dispatch.Leads:
-		reply, err := b.explainAsLeader(ctx, rep, q)
+		reply, err := qs.explainAsLeader(ctx, rep, q)
 		if !errors.Is(err, api.CodeNotLeader) {
 			return reply, err
 		}
 	case dispatch.Forwards:
-		return b.explainAtLeader(ctx, rep, leader, q)
+		return qs.explainAtLeader(ctx, rep, leader, q)
 	}
-	reply, err := b.explainLocally(rep, q, b.noLeaderReason(leader))
-	return b.addUnapplied(rep, reply, err)
+	reply, err := qs.explainLocally(rep, q, qs.noLeaderReason(leader))
+	return qs.addUnapplied(rep, reply, err)
 }
 
-func (b *Broker) noLeaderReason(known string) transport.ExplainReason {
-	r := transport.ExplainReason{Kind: api.ExplainNoLeader, Text: "no leader is known at node " + b.o.Node, Name: b.o.Node}
-	if known != "" && known != b.o.Node {
-		r.Text, r.Name = "node "+b.o.Node+" has no link to the leader "+known, known
+func (qs *queries) noLeaderReason(known string) transport.ExplainReason {
+	r := transport.ExplainReason{Kind: api.ExplainNoLeader, Text: "no leader is known at node " + qs.o.Node, Name: qs.o.Node}
+	if known != "" && known != qs.o.Node {
+		r.Text, r.Name = "node "+qs.o.Node+" has no link to the leader "+known, known
 	}
 	return r
 }
 
 // explainAsLeader explains a queue on the leader. The error is CodeNotLeader if this node
 // is no longer the leader.
-func (b *Broker) explainAsLeader(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) explainAsLeader(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainVerify)
 	defer cancel()
 	switch err := rep.group.Verify(ctx); {
 	case errors.Is(err, api.CodeNotLeader):
 		return transport.QueryReply{}, err
 	case err != nil:
-		return b.explainLocally(rep, q, transport.ExplainReason{
-			Kind: api.ExplainNoQuorum, Name: b.o.Node,
-			Text: "the leader " + b.o.Node + " reaches no majority: " + err.Error(),
+		return qs.explainLocally(rep, q, transport.ExplainReason{
+			Kind: api.ExplainNoQuorum, Name: qs.o.Node,
+			Text: "the leader " + qs.o.Node + " reaches no majority: " + err.Error(),
 		})
 	}
-	reply, err := b.explainLocally(rep, q)
+	reply, err := qs.explainLocally(rep, q)
 	reply.Stale = false
 	if err != nil {
 		return reply, err
 	}
-	if others := b.slowElsewhere(ctx, q); len(others) > 0 {
+	if others := qs.slowElsewhere(ctx, q); len(others) > 0 {
 		var x transport.ExplainReply
 		if err := x.Decode(reply.Body); err != nil {
 			return reply, err
@@ -87,17 +87,17 @@ func (b *Broker) explainAsLeader(ctx context.Context, rep *replica, q *transport
 
 // slowElsewhere asks the other nodes for slow clients. It ignores nodes that do not answer
 // in time: if a node is down, its consumers are detached.
-func (b *Broker) slowElsewhere(ctx context.Context, q *transport.Query) (full []transport.ExplainReason) {
+func (qs *queries) slowElsewhere(ctx context.Context, q *transport.Query) (full []transport.ExplainReason) {
 	ctx, cancel := context.WithTimeout(ctx, explainPeers)
 	defer cancel()
 	there := *q
 	there.Stale = true
 	ask := there.AppendTo(nil)
-	peers := b.dispatch.Peers()
+	peers := qs.linked()
 	answers := make([][]transport.ExplainReason, len(peers))
 	var asked sync.WaitGroup
 	for i, node := range peers {
-		asked.Go(func() { answers[i] = b.slowAt(ctx, node, ask) })
+		asked.Go(func() { answers[i] = qs.slowAt(ctx, node, ask) })
 	}
 	asked.Wait()
 	full = slices.Concat(answers...)
@@ -105,8 +105,8 @@ func (b *Broker) slowElsewhere(ctx context.Context, q *transport.Query) (full []
 	return full
 }
 
-func (b *Broker) slowAt(ctx context.Context, node string, ask []byte) (full []transport.ExplainReason) {
-	body, err := b.o.Peers.Request(ctx, node, requestQuery, ask)
+func (qs *queries) slowAt(ctx context.Context, node string, ask []byte) (full []transport.ExplainReason) {
+	body, err := qs.o.Peers.Request(ctx, node, requestQuery, ask)
 	var reply transport.QueryReply
 	if err == nil {
 		err = reply.Decode(body)
@@ -116,7 +116,7 @@ func (b *Broker) slowAt(ctx context.Context, node string, ask []byte) (full []tr
 		err = x.Decode(reply.Body)
 	}
 	if err != nil {
-		b.log.Debug("another node explains nothing", "node", node, "err", err)
+		qs.o.Logger.Debug("another node explains nothing", "node", node, "err", err)
 		return nil
 	}
 	for _, r := range x.Reasons {
@@ -127,11 +127,11 @@ func (b *Broker) slowAt(ctx context.Context, node string, ask []byte) (full []tr
 	return full
 }
 
-func (b *Broker) explainAtLeader(ctx context.Context, rep *replica, leader string, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) explainAtLeader(ctx context.Context, rep *replica, leader string, q *transport.Query) (transport.QueryReply, error) {
 	var reply transport.QueryReply
-	body, err := b.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
+	body, err := qs.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
 	if err != nil && transport.AsError(err).Code.Retryable() {
-		return b.explainLocally(rep, q, transport.ExplainReason{
+		return qs.explainLocally(rep, q, transport.ExplainReason{
 			Kind: api.ExplainNoLeader, Text: "the leader " + leader + " does not answer: " + err.Error(), Name: leader,
 		})
 	}
@@ -143,21 +143,21 @@ func (b *Broker) explainAtLeader(ctx context.Context, rep *replica, leader strin
 
 // explainLocally explains a queue from this node's state. The reasons in first are already
 // known, and are the most important ones.
-func (b *Broker) explainLocally(rep *replica, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
+func (qs *queries) explainLocally(rep *replica, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	x := transport.ExplainReply{Queue: q.Name, Reasons: first}
 	var ok bool
 	rep.group.View(func(s *fsm.View) {
 		var reasons []transport.ExplainReason
-		reasons, ok = reasonsOf(s, q.Name, b.o.MessageMax)
+		reasons, ok = reasonsOf(s, q.Name, qs.o.MessageMax)
 		x.Reasons = append(x.Reasons, reasons...)
 		reply.Index = s.Index()
 	})
 	if !ok {
 		return reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name)
 	}
-	x.Reasons = append(x.Reasons, slowConnections(rep, b.o.Node, q.Name)...)
-	x.Reasons = append(x.Reasons, alarmReasons(rep.dispatcher.Status(), b.o.Node)...)
+	x.Reasons = append(x.Reasons, slowConnections(rep, qs.o.Node, q.Name)...)
+	x.Reasons = append(x.Reasons, alarmReasons(rep.dispatcher.Status(), qs.o.Node)...)
 	reply.Body = x.AppendTo(nil)
 	return reply, nil
 }

@@ -119,9 +119,9 @@ func TestConnectionsMax(t *testing.T) {
 	third.wantError(api.CodeLimit)
 	first.close()
 	waitFor(t, "room", func() bool {
-		b.connsMu.Lock()
-		defer b.connsMu.Unlock()
-		return b.helloCount == 1
+		b.conns.mu.Lock()
+		defer b.conns.mu.Unlock()
+		return b.conns.helloCount == 1
 	})
 	connectTo(t, b).hello()
 }

@@ -52,7 +52,7 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 	if c == (Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}) {
 		return access.Principal{User: access.AdminUser}, nil
 	}
-	rules, err := b.awaitRules(b.ctx, c != Credentials{})
+	rules, err := b.rules.await(b.ctx, c != Credentials{})
 	if err != nil {
 		return access.Principal{}, err
 	}
@@ -101,7 +101,7 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 // SignLogin returns a login for a token that Authenticate has accepted. Every node accepts the
 // login until the given time, or until the token ends.
 func (b *Broker) SignLogin(token access.Secret, until time.Time) (access.Secret, error) {
-	rules, err := b.awaitRules(b.ctx, true)
+	rules, err := b.rules.await(b.ctx, true)
 	if err != nil {
 		return access.Secret{}, err
 	}
@@ -112,7 +112,7 @@ func (b *Broker) SignLogin(token access.Secret, until time.Time) (access.Secret,
 // VerifyLogin returns the principal of a login of the console, and audits a failure. Its errors have
 // the codes of Authenticate.
 func (b *Broker) VerifyLogin(login access.Secret, remote string) (access.Principal, error) {
-	rules, err := b.awaitRules(b.ctx, true)
+	rules, err := b.rules.await(b.ctx, true)
 	if err != nil {
 		return access.Principal{}, err
 	}
@@ -144,35 +144,15 @@ func (b *Broker) ServeAs(nc net.Conn, p access.Principal, door Door, remote stri
 		b.end(transport.NewConn(nc, transport.ConnOptions{}), err)
 		return
 	}
-	b.accept(nc, preface, caller{principal: p, door: door, remote: remote})
+	serve(b, nc, preface, caller{principal: p, door: door, remote: remote})
 }
 
-// login finds the user of a connection, and counts the connection for that user.
-func (c *conn) login(h *transport.Hello) (err error) {
-	role, encrypted := transport.Peer(c.t.NetConn())
-	switch {
-	case c.principal.User != "": // from ServeAs
-	case h.TLS && !encrypted:
-		return transport.Errorf(api.CodeUnsupported, "the client wants TLS, but this connection is not encrypted")
-	case h.Auth != transport.AuthToken && (h.Auth != "" || len(h.AuthData) > 0):
-		return transport.Errorf(api.CodeUnsupported, "unknown kind of authentication: this node supports %q", transport.AuthToken)
-	case h.Auth == transport.AuthToken && len(h.AuthData) == 0:
-		return asDenied(access.ErrMalformed)
-	default:
-		credentials := Credentials{Token: access.NewSecret(string(h.AuthData)), Role: role}
-		if c.principal, err = c.b.Authenticate(credentials, c.door, c.remote); err != nil {
-			return err
-		}
-	}
-	if c.useRules() != nil {
-		return asDenied(access.ErrLogin)
-	}
-	if c.isSampler() {
-		c.usage = &usage{connections: 1}
-		return nil
-	}
-	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {
-		c.audit(AuditEvent{Op: "login", Code: api.CodeLimit, Detail: transport.AsError(err).Message})
-	}
-	return err
+// Rules returns the current rules. While this node does not know them, only the built-in
+// administrator has rights.
+func (b *Broker) Rules() *access.Rules {
+	rules, _ := b.rules.await(b.ctx, false)
+	return rules
 }
+
+// OpenToAll reports whether clients without credentials are administrators.
+func (b *Broker) OpenToAll() bool { return b.rules.openToAll() }

@@ -226,11 +226,9 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 	}
 	gauge, counter := value(prometheus.GaugeValue), value(prometheus.CounterValue)
 	outbox := 0
-	m.b.connsMu.Lock()
-	for c := range m.b.conns {
+	for _, c := range m.b.conns.all() {
 		outbox += c.t.Queued()
 	}
-	m.b.connsMu.Unlock()
 	gauge(m.outbox, float64(outbox))
 	for _, rep := range m.b.replicas {
 		m.collectGroup(rep, gauge, counter)

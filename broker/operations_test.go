@@ -187,7 +187,7 @@ func TestBrowse(t *testing.T) {
 		})}
 		c.wantCode(c.send(transport.OpPublish, m), api.CodeOK)
 	}
-	browse := func(q transport.BrowseQuery) (places []uint64, pages int) {
+	browse := func(q transport.BrowseQuery) (sequences []uint64, pages int) {
 		t.Helper()
 		q.Queue = "q"
 		for more := true; more; pages++ {
@@ -197,11 +197,11 @@ func TestBrowse(t *testing.T) {
 				if q.Bodies != (len(m.Record) > 30<<10) || m.State != api.MessageReady || m.EnqueuedMs == 0 {
 					t.Fatalf("%+v", m)
 				}
-				places = append(places, m.Place)
+				sequences = append(sequences, m.Place)
 			}
 			q.After, more = reply.Next, reply.More
 		}
-		return places, pages
+		return sequences, pages
 	}
 	for _, tc := range []struct {
 		q     transport.BrowseQuery
@@ -219,9 +219,9 @@ func TestBrowse(t *testing.T) {
 		{transport.BrowseQuery{OlderThanMs: 1 << 60}, "[]", 1},
 		{transport.BrowseQuery{YoungerThanMs: 1 << 63}, "[1 2 3 4 5 6]", 1},
 	} {
-		places, pages := browse(tc.q)
-		if fmt.Sprint(places) != tc.want || pages != tc.pages {
-			t.Errorf("%+v: %v in %d pages, want %s in %d", tc.q, places, pages, tc.want, tc.pages)
+		sequences, pages := browse(tc.q)
+		if fmt.Sprint(sequences) != tc.want || pages != tc.pages {
+			t.Errorf("%+v: %v in %d pages, want %s in %d", tc.q, sequences, pages, tc.want, tc.pages)
 		}
 	}
 }
@@ -253,12 +253,12 @@ func TestBrowseByAge(t *testing.T) {
 		q := transport.BrowseQuery{Queue: "q", OlderThanMs: tc.older, YoungerThanMs: tc.younger}
 		var reply transport.BrowseReply
 		c.ask(transport.Query{Kind: transport.QueryBrowse, Body: q.AppendTo(nil)}, &reply)
-		places := []uint64{}
+		sequences := []uint64{}
 		for _, m := range reply.Messages {
-			places = append(places, m.Place)
+			sequences = append(sequences, m.Place)
 		}
-		if fmt.Sprint(places) != tc.want {
-			t.Errorf("older than %d, younger than %d: %v, want %s", tc.older, tc.younger, places, tc.want)
+		if fmt.Sprint(sequences) != tc.want {
+			t.Errorf("older than %d, younger than %d: %v, want %s", tc.older, tc.younger, sequences, tc.want)
 		}
 	}
 }

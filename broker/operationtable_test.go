@@ -23,12 +23,20 @@ func rowsWith(match func(*operation) bool) (rows []*operation) {
 }
 
 func TestEveryFrameHasOneRow(t *testing.T) {
-	declared := declaredRequests(t)
-	require.True(t, declared[fmt.Sprint("Op", int(transport.OpPublish))], "the ops were not found")
-	for n := range math.MaxUint16 + 1 {
+	var declared [math.MaxUint16 + 1]bool
+	for name := range declaredRequests(t) {
+		var n uint16
+		if _, err := fmt.Sscanf(name, "Op%d", &n); err == nil {
+			declared[n] = true
+		}
+	}
+	require.True(t, declared[transport.OpPublish], "the ops were not found")
+	for n := range declared {
 		op := transport.Op(n)
-		if !declared[fmt.Sprint("Op", n)] {
-			require.Nil(t, operationOf(op), "%v is no part of the protocol", op)
+		if !declared[n] {
+			if operationOf(op) != nil {
+				t.Errorf("%v is no part of the protocol", op)
+			}
 			continue
 		}
 		rows := rowsWith(func(o *operation) bool { return o.op == op })

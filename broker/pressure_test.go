@@ -54,14 +54,12 @@ func TestClientThatReadsNothing(t *testing.T) {
 		}
 		synctest.Wait()
 		var owed, items int
-		b.connsMu.Lock()
-		for x := range b.conns {
+		for _, x := range b.conns.all() {
 			x.sender.mu.Lock()
 			owed = max(owed, x.sender.requests)
 			items = max(items, len(x.sender.output))
 			x.sender.mu.Unlock()
 		}
-		b.connsMu.Unlock()
 		if owed != 50 || items > 50 {
 			t.Fatalf("%d requests and %d answers waiting, want 50", owed, items)
 		}

@@ -24,12 +24,12 @@ const (
 )
 
 // reserveReconnectDelay returns the delay of a connection. Call release when it has ended.
-func (b *Broker) reserveReconnectDelay(nc net.Conn) (_ time.Duration, release func()) {
+func (s *slots) reserveReconnectDelay(nc net.Conn) (_ time.Duration, release func()) {
 	if _, encrypted := transport.Peer(nc); !encrypted {
 		return 0, func() {}
 	}
-	slot := b.slots.take()
-	return reconnectDelay(slot), func() { b.slots.free(slot) }
+	slot := s.take()
+	return reconnectDelay(slot), func() { s.free(slot) }
 }
 
 func reconnectDelay(slot int) time.Duration {

@@ -1,7 +1,7 @@
 package broker
 
 import (
-	"maps"
+	"context"
 	"slices"
 	"time"
 
@@ -11,59 +11,59 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// watchRules follows the rules of the state, and closes the connections that they no longer allow.
-func (b *Broker) watchRules() {
+// revoker follows the rules of the state, and closes the connections that they no longer allow.
+type revoker struct {
+	o        *Options
+	rules    *nodeRules
+	conns    *connSet
+	limits   *userLimits
+	failures *loginFailures
+}
+
+func (v *revoker) run(ctx context.Context) {
 	tick := time.NewTicker(rulesEvery)
 	defer tick.Stop()
 	usableAt := time.Now()
 	for {
-		a := b.rules.refresh()
-		if _, usable := b.usableRules(false); usable {
+		a := v.rules.refresh()
+		if _, usable := v.rules.usable(false); usable {
 			usableAt = time.Now()
 		}
-		if b.rules.hasUsers() {
-			b.closeLoggedOut(time.Since(usableAt) > rulesWait)
-			b.closeRevoked(a.Revoked)
-			b.limits.forget(a.Rules)
+		if v.rules.hasUsers() {
+			v.closeLoggedOut(time.Since(usableAt) > rulesWait)
+			v.closeRevoked(a.Revoked)
+			v.limits.forget(a.Rules)
 		}
-		b.failures.forget(time.Now())
-		b.o.OnRules(a.Rules, b.rules.hasUsers(), b.OpenToAll())
+		v.failures.forget(time.Now())
+		v.o.OnRules(a.Rules, v.rules.hasUsers(), v.rules.openToAll())
 		select {
 		case <-tick.C:
-		case <-b.rules.changed:
-		case <-b.ctx.Done():
+		case <-v.rules.changed:
+		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
-// token for its next Hello.
-func (c *conn) errLoggedOut() *transport.Error {
-	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, the token has expired, or the certificate is refused", c.principal.User)
-}
-
 // closeLoggedOut closes the connections whose user or token is gone. If the rules are outdated,
 // that may be true for any user.
-func (b *Broker) closeLoggedOut(outdated bool) {
-	b.connsMu.Lock()
-	conns := slices.Collect(maps.Keys(b.conns))
-	b.connsMu.Unlock()
-	rules, now := b.rules.applied.Load().Rules, time.Now() // not older than those of any login above
+func (v *revoker) closeLoggedOut(outdated bool) {
+	conns := v.conns.all()
+	rules, now := v.rules.applied.Load().Rules, time.Now() // not older than those of any login above
 	for _, c := range conns {
 		switch {
 		case !rules.Valid(c.principal, now):
 			c.evict(c.errLoggedOut())
 		case outdated && c.principal.User != access.AdminUser:
-			c.evict(transport.Errorf(api.CodeNoLeader, "node %s has not applied the last change of users", b.o.Node))
+			c.evict(transport.Errorf(api.CodeNoLeader, "node %s has not applied the last change of users", v.o.Node))
 		}
 	}
 }
 
 // closeRevoked closes the connections whose sessions a change of rights has ended. A client that
 // only waits for deliveries would not notice otherwise.
-func (b *Broker) closeRevoked(revoked uint64) {
-	rep := b.rules.home
+func (v *revoker) closeRevoked(revoked uint64) {
+	rep := v.rules.home
 	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return !h.Attached() || h.reviewed >= revoked })
 	if len(handles) == 0 {
 		return
@@ -77,6 +77,12 @@ func (b *Broker) closeRevoked(revoked uint64) {
 			}
 		}
 	})
+}
+
+// errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
+// token for its next Hello.
+func (c *conn) errLoggedOut() *transport.Error {
+	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, the token has expired, or the certificate is refused", c.principal.User)
 }
 
 // evict closes the connection in the background. Controls in flight get some time for their

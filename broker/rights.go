@@ -187,7 +187,7 @@ func (c *conn) currentRights(ctx context.Context) (rights, error) {
 	if c.principal.User == access.AdminUser {
 		return newRights(c.b.rules.applied.Load().Rules, access.AdminUser), nil
 	}
-	rules, err := c.b.awaitRules(ctx, false)
+	rules, err := c.b.rules.await(ctx, false)
 	if err == nil && !rules.Valid(c.principal, time.Now()) {
 		err = transport.Errorf(api.CodeDenied, "%s", c.errLoggedOut().Message)
 	}

@@ -35,16 +35,25 @@ const (
 
 // nodeRules has the rules that a node uses, and what it knows about newer ones.
 type nodeRules struct {
-	home *replica // of the group with the users
+	o      *Options
+	home   *replica // of the group with the users
+	now    func() int64
+	linked func() []string // returns the nodes whose links are up
 
 	applied   atomic.Pointer[fsm.Access]
 	needed    atomic.Uint64 // rules with a lower revision are outdated
 	confirmed atomic.Bool   // a leader has reported its revision since the start
 	compared  atomic.Bool   // and since the leader or the link to it has changed
-	leaseEnd  atomic.Int64  // of contentsLease, by Broker.now
+	leaseEnd  atomic.Int64  // of contentsLease, in broker time
 
-	changed chan struct{} // capacity 1: wakes watchRules
+	changed chan struct{} // capacity 1: wakes the revoker
 	compare chan struct{} // capacity 1: wakes watchLeader
+}
+
+func newNodeRules(o *Options, home *replica, now func() int64, linked func() []string) *nodeRules {
+	n := &nodeRules{o: o, home: home, now: now, linked: linked, changed: make(chan struct{}, 1), compare: make(chan struct{}, 1)}
+	n.refresh()
+	return n
 }
 
 // revisions is the body of requestRevision and of its reply.
@@ -83,44 +92,37 @@ func (n *nodeRules) routeChanged() {
 	signal(n.compare)
 }
 
-// usableRules returns the applied rules, and whether they may be used. A node that has no sign of
+// usable returns the applied rules, and whether they may be used. A node that has no sign of
 // users does not wait for a leader. Credentials of a client are such a sign.
-func (b *Broker) usableRules(credentials bool) (*access.Rules, bool) {
-	confirmed := b.rules.confirmed.Load() // first, because it is set last
-	a := b.rules.applied.Load()
-	return a.Rules, a.Rules.Revision() >= b.rules.needed.Load() && (confirmed || !a.HasUsers() && !b.o.ExpectUsers && !credentials)
+func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
+	confirmed := n.confirmed.Load() // first, because it is set last
+	a := n.applied.Load()
+	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !a.HasUsers() && !n.o.ExpectUsers && !credentials)
 }
 
-// awaitRules returns the rules. If they are outdated and there is a leader, it waits for newer
+// await returns the rules. If they are outdated and there is a leader, it waits for newer
 // ones. With an error it returns access.ClosedRules.
-func (b *Broker) awaitRules(ctx context.Context, credentials bool) (rules *access.Rules, err error) {
-	rules, usable := b.usableRules(credentials)
+func (n *nodeRules) await(ctx context.Context, credentials bool) (rules *access.Rules, err error) {
+	rules, usable := n.usable(credentials)
 	if !usable {
 		pollUntil(ctx, rulesWait, func() bool {
-			b.rules.refresh()
-			rules, usable = b.usableRules(credentials)
-			route, _ := b.rules.home.route()
+			n.refresh()
+			rules, usable = n.usable(credentials)
+			route, _ := n.home.route()
 			return usable || route == dispatch.NoLeader
 		})
 	}
 	if !usable {
-		e := transport.Errorf(api.CodeNoLeader, "node %s has not caught up with a leader, so it does not know the current users yet", b.o.Node)
+		e := transport.Errorf(api.CodeNoLeader, "node %s has not caught up with a leader, so it does not know the current users yet", n.o.Node)
 		e.RetryAfterMs = frames.RetryAfterMillis
 		return access.ClosedRules(), e
 	}
 	return rules, nil
 }
 
-// Rules returns the current rules. While this node does not know them, only the built-in
-// administrator has rights.
-func (b *Broker) Rules() *access.Rules {
-	rules, _ := b.awaitRules(b.ctx, false)
-	return rules
-}
-
-// OpenToAll reports whether clients without credentials are administrators.
-func (b *Broker) OpenToAll() bool {
-	rules, usable := b.usableRules(false)
+// openToAll reports whether clients without credentials are administrators.
+func (n *nodeRules) openToAll() bool {
+	rules, usable := n.usable(false)
 	return usable && rules.May(access.AnonymousUser, access.Admin, "")
 }
 
@@ -134,13 +136,12 @@ func pollUntil(ctx context.Context, limit time.Duration, done func() bool) bool 
 	return true
 }
 
-// compareRules finds out from the leader whether this node's rules are outdated.
-func (b *Broker) compareRules(ctx context.Context) error {
-	n := &b.rules
+// compareWithLeader finds out from the leader whether this node's rules are outdated.
+func (n *nodeRules) compareWithLeader(ctx context.Context) error {
 	if n.compared.Load() && !n.hasUsers() {
 		return nil // the leader announces the first users
 	}
-	began := b.now()
+	began := n.now()
 	var theirs revisions
 	switch route, leader := n.home.route(); route {
 	case dispatch.Leads:
@@ -148,12 +149,12 @@ func (b *Broker) compareRules(ctx context.Context) error {
 	case dispatch.Forwards:
 		ctx, cancel := context.WithTimeout(ctx, rulesWait)
 		defer cancel()
-		if err := b.askNode(ctx, leader, requestRevision, &revisions{}, &theirs); err != nil {
+		if err := askNode(ctx, n.o.Peers, leader, requestRevision, &revisions{}, &theirs); err != nil {
 			theirs = revisions{Leads: errors.Is(err, api.CodeUnsupported)} // a build without users
 		}
 	}
 	if !theirs.Leads {
-		return transport.Errorf(api.CodeNoLeader, "node %s reaches no leader", b.o.Node)
+		return transport.Errorf(api.CodeNoLeader, "node %s reaches no leader", n.o.Node)
 	}
 	n.need(theirs.Revoked)
 	if !n.confirmed.Load() {
@@ -167,8 +168,8 @@ func (b *Broker) compareRules(ctx context.Context) error {
 }
 
 // withholdsContents reports whether a query would reveal contents of messages after contentsLease.
-func (b *Broker) withholdsContents(q *transport.Query) bool {
-	if q.Kind != transport.QueryBrowse || !b.rules.hasUsers() || b.now() < b.rules.leaseEnd.Load() {
+func (n *nodeRules) withholdsContents(q *transport.Query) bool {
+	if q.Kind != transport.QueryBrowse || !n.hasUsers() || n.now() < n.leaseEnd.Load() {
 		return false
 	}
 	_, contents := browseTarget(q)
@@ -177,12 +178,12 @@ func (b *Broker) withholdsContents(q *transport.Query) bool {
 
 // compareForControl compares the rules before a control. Admin.Control would wait for a leader, and
 // that leader may know that the user has lost the right. So the control waits here instead.
-func (b *Broker) compareForControl(ctx context.Context, m *transport.Control) error {
+func (n *nodeRules) compareForControl(ctx context.Context, m *transport.Control) error {
 	if needsNoLeader(m) {
 		return nil
 	}
 	for {
-		err := b.compareRules(ctx)
+		err := n.compareWithLeader(ctx)
 		if err == nil || m.Kind == transport.ControlCloseConnection {
 			return err
 		}
@@ -210,57 +211,57 @@ func needsNoLeader(m *transport.Control) bool {
 
 // watchLeader compares revisions with the leader regularly. Without a leader, other nodes may know of
 // a revocation.
-func (b *Broker) watchLeader() {
+func (n *nodeRules) watchLeader(ctx context.Context) {
 	for {
 		pause := compareEvery
-		if b.compareRules(b.ctx) != nil {
+		if n.compareWithLeader(ctx) != nil {
 			pause = rulesEvery
-			b.exchangeRevisions(b.ctx, revisions{}, rulesEvery)
+			n.exchangeRevisions(ctx, revisions{}, rulesEvery)
 		}
 		select {
 		case <-time.After(pause):
-		case <-b.rules.compare:
-		case <-b.ctx.Done():
+		case <-n.compare:
+		case <-ctx.Done():
 			return
 		}
 	}
 }
 
-// announceRules waits until the connected nodes use this node's rules, so that a new user can log
+// announce waits until the connected nodes use this node's rules, so that a new user can log
 // in at each of them. A node that is too slow learns that its rules are outdated.
-func (b *Broker) announceRules(ctx context.Context) {
-	a := b.rules.refresh()
-	b.exchangeRevisions(ctx, revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}, rulesWait)
+func (n *nodeRules) announce(ctx context.Context) {
+	a := n.refresh()
+	n.exchangeRevisions(ctx, revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}, rulesWait)
 }
 
 // exchangeRevisions sends revisions to all connected nodes, and notes the revocations that they know.
-func (b *Broker) exchangeRevisions(ctx context.Context, ours revisions, limit time.Duration) {
+func (n *nodeRules) exchangeRevisions(ctx context.Context, ours revisions, limit time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	var asked sync.WaitGroup
-	for _, node := range b.dispatch.Peers() {
+	for _, node := range n.linked() {
 		asked.Go(func() {
 			var theirs revisions
-			if err := b.askNode(ctx, node, requestRevision, &ours, &theirs); err != nil {
-				b.log.Debug("another node has not reported the revision of its users", "peer", node, "err", err)
+			if err := askNode(ctx, n.o.Peers, node, requestRevision, &ours, &theirs); err != nil {
+				n.o.Logger.Debug("another node has not reported the revision of its users", "peer", node, "err", err)
 				return
 			}
-			b.rules.need(theirs.Revoked)
+			n.need(theirs.Revoked)
 		})
 	}
 	asked.Wait()
 }
 
 // onRevision answers requestRevision.
-func (b *Broker) onRevision(ctx context.Context, body []byte) ([]byte, error) {
+func (n *nodeRules) onRevision(ctx context.Context, body []byte) ([]byte, error) {
 	var theirs revisions
 	if err := transport.Unmarshal(body, &theirs); err != nil {
 		return nil, err
 	}
-	b.rules.need(theirs.Revoked)
-	ours := revisions{Leads: b.rules.home.leads()}
+	n.need(theirs.Revoked)
+	ours := revisions{Leads: n.home.leads()}
 	pollUntil(ctx, rulesWait, func() bool {
-		a := b.rules.refresh()
+		a := n.refresh()
 		ours.Applied, ours.Revoked = a.Rules.Revision(), a.Revoked
 		return ours.Applied >= theirs.Applied
 	})

@@ -55,23 +55,16 @@ func parseCertificates(body []byte) (command.Command, error) {
 	return &command.Certificates{User: m.User, Allowed: m.Allowed}, nil
 }
 
-// readAccess answers the query "access".
-func (b *Broker) readAccess() transport.QueryReply {
-	rules := b.rules.refresh().Rules
-	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
-	return transport.QueryReply{Stale: true, Index: indexOf(b.rules.home.group), Body: body.AppendTo(nil)}
-}
-
 // changeUsers answers one of userControls.
-func (b *Broker) changeUsers(ctx context.Context, kind string, body []byte) (reply transport.QueryReply, err error) {
-	switch route, leader := b.rules.home.route(); route {
+func changeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) (reply transport.QueryReply, err error) {
+	switch route, leader := n.home.route(); route {
 	case dispatch.Forwards:
-		if err = b.awaitUsersVersion(ctx, kind); err != nil {
+		if err = awaitUsersVersion(ctx, n, kind); err != nil {
 			return reply, err
 		}
-		reply.Body, err = b.o.Peers.Request(ctx, leader, kind, body)
+		reply.Body, err = n.o.Peers.Request(ctx, leader, kind, body)
 	default:
-		reply.Body, err = b.onChangeUsers(ctx, kind, body)
+		reply.Body, err = onChangeUsers(ctx, n, kind, body)
 	}
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, api.CodeTimeout) {
 		err = transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
@@ -80,36 +73,36 @@ func (b *Broker) changeUsers(ctx context.Context, kind string, body []byte) (rep
 }
 
 // onChangeUsers proposes one of userControls on the leader.
-func (b *Broker) onChangeUsers(ctx context.Context, kind string, body []byte) ([]byte, error) {
+func onChangeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) ([]byte, error) {
 	c, err := userControls[kind].parse(body)
 	if err != nil {
 		return nil, err
 	}
-	if err := b.awaitUsersVersion(ctx, kind); err != nil {
+	if err := awaitUsersVersion(ctx, n, kind); err != nil {
 		return nil, err
 	}
 	var r transport.Result
 	select {
-	case r = <-b.rules.home.dispatcher.Propose(c):
+	case r = <-n.home.dispatcher.Propose(c):
 	case <-ctx.Done():
 		return nil, transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
 	}
 	if r.Code != api.CodeOK {
 		return nil, transport.Errorf(r.Code, "%s", r.Detail)
 	}
-	b.announceRules(ctx)
+	n.announce(ctx)
 	set, ok := c.(*command.AccessSet)
 	if !ok {
 		return nil, nil
 	}
-	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: b.rules.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
+	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
 }
 
 // awaitUsersVersion returns an error that names an old node if the machine version lacks one of
 // userControls. Such a node could not decode the command, and would stop.
-func (b *Broker) awaitUsersVersion(ctx context.Context, kind string) error {
+func awaitUsersVersion(ctx context.Context, n *nodeRules, kind string) error {
 	needs := userControls[kind]
-	rep := b.rules.home
+	rep := n.home
 	if route, _ := rep.route(); route == dispatch.NoLeader {
 		return transport.Errorf(api.CodeNoLeader, "no leader is known")
 	}
@@ -117,7 +110,7 @@ func (b *Broker) awaitUsersVersion(ctx context.Context, kind string) error {
 		return nil
 	}
 	note := "upgrade all nodes"
-	if info, err := b.o.Admin.Status(ctx, true); err == nil && len(info.Groups) > 0 && info.Groups[0].VersionNote != "" {
+	if info, err := n.o.Admin.Status(ctx, true); err == nil && len(info.Groups) > 0 && info.Groups[0].VersionNote != "" {
 		note = info.Groups[0].VersionNote
 	}
 	return transport.Errorf(api.CodeUnsupported, "%s machine version %d (%s)", needs.what, needs.version, note)

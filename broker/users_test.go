@@ -225,7 +225,7 @@ func TestSamplerOfTheConsoleIsNeitherCountedNorListed(t *testing.T) {
 		consoleClient(t, s.b, "u", "").close()
 		synctest.Wait()
 		s.greet(s.b, "u").wantError(api.CodeLimit)
-		list, err := s.b.ownConnections(s.b.rules.home, &transport.Query{Name: "u"})
+		list, err := s.b.queries.ownConnections(s.b.rules.home, &transport.Query{Name: "u"})
 		require.NoError(t, err)
 		require.Len(t, list.Connections, 1)
 	})
@@ -400,7 +400,7 @@ func TestSlowQueryDoesNotDelayTheEndOfALogin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, userWith())
 		c := s.attach(s.b, "u", 2)
-		queries := s.b.connection(c.connections().Connections[0].Number).queries
+		queries := s.b.conns.find(c.connections().Connections[0].Number).queries
 		queries <- struct{}{}
 		began := time.Now()
 		s.users.User("u").Tokens = nil

@@ -22,50 +22,50 @@ func (r rights) shown(name string) string {
 }
 
 // visibleQuery answers a query without the queues and topics that the user may not see.
-func (b *Broker) visibleQuery(ctx context.Context, r rights, q transport.Query) (transport.QueryReply, error) {
+func (qs *queries) visibleQuery(ctx context.Context, r rights, q transport.Query) (transport.QueryReply, error) {
 	if r.may(access.Look, access.All) {
-		return b.query(ctx, &q)
+		return qs.query(ctx, &q)
 	}
 	switch q.Kind {
 	case transport.QueryQueues, transport.QuerySubscriptions:
 		var l transport.QueueList
-		return visiblePage(ctx, b, q, &l, &l.Queues, &l.More, func(i *api.QueueInfo) (string, bool) {
+		return visiblePage(ctx, qs, q, &l, &l.Queues, &l.More, func(i *api.QueueInfo) (string, bool) {
 			i.Topic = r.shown(i.Topic)
 			return i.Name, r.may(access.Any, i.Name)
 		})
 	case transport.QueryTopics:
 		var l transport.TopicList
-		return visiblePage(ctx, b, q, &l, &l.Topics, &l.More, func(i *api.TopicInfo) (string, bool) {
+		return visiblePage(ctx, qs, q, &l, &l.Topics, &l.More, func(i *api.TopicInfo) (string, bool) {
 			return i.Name, r.may(access.Any, i.Name)
 		})
 	case transport.QueryConsumers:
 		var l transport.ConsumerList
-		return visiblePage(ctx, b, q, &l, &l.Consumers, &l.More, func(i *transport.ConsumerInfo) (string, bool) {
+		return visiblePage(ctx, qs, q, &l, &l.Consumers, &l.More, func(i *transport.ConsumerInfo) (string, bool) {
 			return strconv.FormatUint(i.ID, 10), r.may(access.Look, i.Queue)
 		})
 	case transport.QueryQueue:
-		return editedReply(ctx, b, &q, func(i *transport.QueueReply) { i.Topic = r.shown(i.Topic) })
+		return editedReply(ctx, qs, &q, func(i *transport.QueueReply) { i.Topic = r.shown(i.Topic) })
 	case transport.QueryExplain:
-		return editedReply(ctx, b, &q, r.hideReasons)
+		return editedReply(ctx, qs, &q, r.hideReasons)
 	case transport.QueryTrace:
-		return editedReply(ctx, b, &q, r.hideEvents)
+		return editedReply(ctx, qs, &q, r.hideEvents)
 	case transport.QueryConnections:
 		q.Name = r.user.Name
 	}
-	return b.query(ctx, &q)
+	return qs.query(ctx, &q)
 }
 
 // visiblePage reads a list until it has a full page of visible items, because a client continues
 // after the last item that it got. items and more are fields of list. visit returns the key of an
 // item for paging, and whether it is visible.
-func visiblePage[L, T any](ctx context.Context, b *Broker, q transport.Query, list *L, items *[]T, more *bool,
+func visiblePage[L, T any](ctx context.Context, qs *queries, q transport.Query, list *L, items *[]T, more *bool,
 	visit func(*T) (after string, visible bool)) (transport.QueryReply, error) {
 	limit := page(q.Limit)
 	q.Limit = pageMax
 	var found []T
 	for ctx.Err() == nil {
 		*list = *new(L)
-		reply, err := b.query(ctx, &q)
+		reply, err := qs.query(ctx, &q)
 		if err == nil {
 			err = transport.Unmarshal(reply.Body, list)
 		}
@@ -87,9 +87,9 @@ func visiblePage[L, T any](ctx context.Context, b *Broker, q transport.Query, li
 	return transport.QueryReply{}, ctx.Err()
 }
 
-func editedReply[T any](ctx context.Context, b *Broker, q *transport.Query, edit func(*T)) (transport.QueryReply, error) {
+func editedReply[T any](ctx context.Context, qs *queries, q *transport.Query, edit func(*T)) (transport.QueryReply, error) {
 	var body T
-	reply, err := b.query(ctx, q)
+	reply, err := qs.query(ctx, q)
 	if err == nil {
 		err = transport.Unmarshal(reply.Body, &body)
 	}

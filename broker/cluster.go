@@ -1,0 +1,83 @@
+package broker
+
+import (
+	"context"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// The interfaces through which the broker uses the cluster.
+
+// Group is the part of a Raft group that the broker needs.
+type Group interface {
+	ID() uint32
+
+	// Leader returns the leader as far as this node knows. self is true only while this
+	// node leads and has applied the first entry of its term.
+	Leader() (info transport.GroupInfo, self bool)
+
+	// Propose replicates count encoded commands as one entry with the leader's clocks. With
+	// count 0 the entry only advances the clocks. Propose copies the commands, so the
+	// caller may reuse their memory. The returned function must be called. It blocks until
+	// the entry is applied here, or its outcome is otherwise decided. Its error is a
+	// *transport.Error: CodeUnknownOutcome means that the entry may have been applied,
+	// every other code that it was not. Entries are appended in the order of the calls,
+	// which must come from one goroutine.
+	Propose(commands []byte, count int) func() (fsm.Applied, error)
+
+	// View calls f with this node's state, between two entries. f must be fast and must
+	// not keep references to the state.
+	View(f func(*fsm.View))
+
+	// Verify returns when this node is still the leader and has applied everything that was
+	// committed before the call. A following View is linearizable.
+	Verify(ctx context.Context) error
+
+	// Lag returns how many entries of the log are not applied on this node yet.
+	Lag() uint64
+
+	// SlowLog reports whether the writes to this node's log are so slow that another node
+	// should lead. It also returns the median duration of the last writes.
+	SlowLog() (slow bool, median time.Duration)
+
+	// Now returns the clocks that the next entry would have.
+	Now() command.Clock
+}
+
+// Peers is the connection to the other nodes.
+type Peers interface {
+	// Send queues a frame. Frames to one node keep their order. Send blocks while the
+	// link's outbox is full. An error means that the link is down; frames that were queued
+	// before may be lost.
+	Send(ctx context.Context, node string, f transport.Frame) error
+
+	// Request sends a request to a node and returns the answer. The error is a
+	// *transport.Error.
+	Request(ctx context.Context, node, kind string, body []byte) ([]byte, error)
+
+	// Nodes returns the known nodes, including this one.
+	Nodes() []transport.NodeInfo
+}
+
+// Admin administers the cluster. The errors are *transport.Error.
+type Admin interface {
+	// Status describes the groups as their leaders see them. If stale is set, it describes
+	// them as this node sees them.
+	Status(ctx context.Context, stale bool) (transport.ClusterInfo, error)
+
+	// Control changes the members or the leader of a group. It forwards the change to the
+	// node that must perform it.
+	Control(ctx context.Context, c transport.Control) (transport.QueryReply, error)
+}
+
+// askNode sends a request to another node and decodes the reply.
+func askNode(ctx context.Context, peers Peers, node, kind string, q interface{ AppendTo([]byte) []byte }, into any) error {
+	body, err := peers.Request(ctx, node, kind, q.AppendTo(nil))
+	if err != nil {
+		return err
+	}
+	return transport.Unmarshal(body, into)
+}

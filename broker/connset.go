@@ -1,0 +1,181 @@
+package broker
+
+import (
+	"context"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// adminReserve is the number of connections above ConnectionsMax that only the built-in administrator
+// can open, to close the connections of others.
+const adminReserve = 4
+
+// drainPoll is how often Drain checks whether only idle clients are left.
+const drainPoll = 20 * time.Millisecond
+
+// drainGrace is how long Drain waits for idle clients to follow a GoAway.
+const drainGrace = time.Second
+
+// connSet has the connections of the clients, from their preface to their end.
+type connSet struct {
+	o      *Options
+	slots  slots          // of the encrypted connections
+	serves sync.WaitGroup // one for each socket
+	ended  chan struct{}  // capacity 1: a connection has ended
+
+	mu         sync.Mutex
+	conns      map[*conn]struct{} // while their frames are read
+	sockets    map[net.Conn]bool  // true after Hello
+	helloCount int                // number of connections after Hello
+	stopping   bool               // new connections are refused
+	draining   bool               // clients are asked to leave
+}
+
+func newConnSet(o *Options) *connSet {
+	return &connSet{o: o, ended: make(chan struct{}, 1), conns: map[*conn]struct{}{}, sockets: map[net.Conn]bool{}}
+}
+
+// addSocket registers a new connection. It returns false if the broker is stopping.
+func (s *connSet) addSocket(nc net.Conn) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stopping {
+		return false
+	}
+	s.sockets[nc] = false
+	s.serves.Add(1)
+	return true
+}
+
+func (s *connSet) removeSocket(nc net.Conn) {
+	s.mu.Lock()
+	if s.sockets[nc] {
+		s.helloCount--
+	}
+	delete(s.sockets, nc)
+	s.mu.Unlock()
+	signal(s.ended)
+	s.serves.Done()
+}
+
+// acceptHello counts a connection with a valid Hello. It returns an error if there are too
+// many connections.
+func (s *connSet) acceptHello(nc net.Conn, user string) error {
+	limit := s.o.ConnectionsMax
+	if user == access.AdminUser {
+		limit += adminReserve
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.helloCount >= limit {
+		return transport.Errorf(api.CodeLimit, "too many connections")
+	}
+	if err := transport.HandshakeDone(nc); err != nil {
+		return err
+	}
+	s.sockets[nc] = true
+	s.helloCount++
+	return nil
+}
+
+// add registers a connection whose Hello was answered.
+func (s *connSet) add(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.conns[c] = struct{}{}
+	if s.draining { // drain began during the Hello
+		c.sender.askLeave(s.goAway())
+	}
+}
+
+func (s *connSet) remove(c *conn) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.conns, c)
+}
+
+// all returns the connections whose frames are read.
+func (s *connSet) all() []*conn {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Keys(s.conns))
+}
+
+// find returns the connection with a number, or nil.
+func (s *connSet) find(number uint32) *conn {
+	for _, c := range s.all() {
+		if c.identity.number == number {
+			return c
+		}
+	}
+	return nil
+}
+
+// drain implements Broker.Drain.
+func (s *connSet) drain(ctx context.Context) error {
+	s.mu.Lock()
+	s.stopping, s.draining = true, true
+	conns := slices.Collect(maps.Keys(s.conns))
+	s.mu.Unlock()
+	away := s.goAway()
+	for _, c := range conns {
+		c.sender.askLeave(away)
+	}
+	poll := time.NewTicker(drainPoll)
+	defer poll.Stop()
+	idleAt := time.Now().Add(drainGrace)
+	for {
+		left, busy := s.remaining()
+		if left == 0 || !busy && time.Now().After(idleAt) {
+			return nil
+		}
+		select {
+		case <-s.ended:
+		case <-poll.C:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (s *connSet) remaining() (left int, busy bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for c := range s.conns {
+		busy = busy || c.sender.busy()
+	}
+	return len(s.sockets), busy
+}
+
+func (s *connSet) goAway() transport.GoAway {
+	away := transport.GoAway{Message: "node " + s.o.Node + " is leaving"}
+	for _, n := range s.o.Peers.Nodes() {
+		if n.Node != s.o.Node {
+			away.Nodes = append(away.Nodes, n)
+		}
+	}
+	return away
+}
+
+// close closes all connections and refuses new ones. It does not wait for their ends.
+func (s *connSet) close() {
+	s.mu.Lock()
+	s.stopping = true
+	sockets := slices.Collect(maps.Keys(s.sockets))
+	s.mu.Unlock()
+	for _, nc := range sockets {
+		if err := nc.Close(); err != nil {
+			s.o.Logger.Debug("close of a connection", "err", err)
+		}
+	}
+}
+
+// wait waits until all connections have ended. Call close first.
+func (s *connSet) wait() { s.serves.Wait() }

@@ -1,0 +1,154 @@
+package broker
+
+import (
+	"math"
+	"math/rand/v2"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Limits of the heartbeat that a client may propose.
+const (
+	heartbeatMin = 100 * time.Millisecond
+	heartbeatMax = 5 * time.Minute
+)
+
+// hello reads the Hello frame, answers it and applies its settings to the connection.
+func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
+	o := &c.b.o
+	cluster := o.ClusterID()
+	if p.ClusterID != ([16]byte{}) && p.ClusterID != cluster {
+		return transport.Errorf(api.CodeHandshake, "another cluster: this one is %x", cluster)
+	}
+	c.t.SetReadDeadline(time.Now().Add(o.HelloTimeout))
+	f, err := c.t.ReadFrame(nil)
+	if err != nil {
+		if e := clientError(err); e != nil && e.Code == api.CodeTimeout {
+			return transport.Errorf(api.CodeHandshake, "no Hello within %v", o.HelloTimeout)
+		}
+		return err
+	}
+	if f.Op != transport.OpHello {
+		return transport.Errorf(api.CodeHandshake, "%v before Hello", f.Op)
+	}
+	var h transport.Hello
+	if err := h.Decode(f.Payload); err != nil {
+		return err
+	}
+	if err := c.negotiate(&h); err != nil {
+		return err
+	}
+	if err := c.login(&h); err != nil {
+		return err
+	}
+	c.identify(&h)
+	if err := c.b.conns.acceptHello(c.t.NetConn(), c.principal.User); err != nil {
+		transport.LogRefusal(c.t.NetConn(), err)
+		return err
+	}
+	c.t.SetReadDeadline(time.Time{})
+	c.t.SetFrameMax(uint32(o.FrameMax))
+	c.t.SetHeartbeat(c.heartbeat)
+	ok := transport.HelloOK{
+		Version: c.version, ClusterID: cluster, Node: o.Node,
+		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
+		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
+		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
+		Groups:      c.b.replicas.leaders(o.Groups), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
+		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
+	}
+	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
+}
+
+// negotiate sets the version, frame size and heartbeat of the connection, or returns why
+// the client cannot be served.
+func (c *conn) negotiate(h *transport.Hello) error {
+	switch {
+	case h.VersionMin > h.VersionMax:
+		return transport.Errorf(api.CodeHandshake, "invalid range of protocol versions: %d to %d", h.VersionMin, h.VersionMax)
+	case h.VersionMin > transport.Version || h.VersionMax < transport.Version:
+		return transport.Errorf(api.CodeVersion, "this node speaks version %d, the client %d to %d",
+			transport.Version, h.VersionMin, h.VersionMax)
+	case h.Compression != "":
+		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
+	}
+	c.version = transport.Version
+	c.frameMax = c.b.o.FrameMax
+	if h.FrameMax != 0 {
+		if least := c.b.o.MessageMax + frameSlack; int(h.FrameMax) < least {
+			return transport.Errorf(api.CodeLimit, "frame_max %d is too small, messages need %d", h.FrameMax, least)
+		}
+		c.frameMax = min(c.frameMax, int(h.FrameMax))
+	}
+	c.heartbeat = c.b.o.Heartbeat
+	if h.HeartbeatMs != 0 {
+		c.heartbeat = min(max(time.Duration(h.HeartbeatMs)*time.Millisecond, heartbeatMin), heartbeatMax)
+	}
+	return nil
+}
+
+// clientIdentity is what a connection shows to operators.
+type clientIdentity struct {
+	number  uint32 // random, so that a number of an earlier process closes no other connection
+	name    string // of the program
+	library string
+	since   time.Time
+}
+
+// identify sets the identity of a connection from its Hello.
+func (c *conn) identify(h *transport.Hello) {
+	c.identity = clientIdentity{
+		number: 1 + rand.Uint32N(math.MaxUint32), name: printable(h.Name), library: printable(h.Client), since: time.Now(),
+	}
+}
+
+// printable returns the first api.MaxClientNameBytes of a text that a client has chosen.
+// Everything that could control a terminal, or hide other text, is replaced.
+func printable(text string) string {
+	var b strings.Builder
+	for _, r := range text {
+		if !unicode.IsPrint(r) {
+			r = unicode.ReplacementChar
+		}
+		if b.Len()+len(string(r)) > api.MaxClientNameBytes {
+			break
+		}
+		b.WriteRune(r)
+	}
+	return b.String()
+}
+
+// login finds the user of a connection, and counts the connection for that user.
+func (c *conn) login(h *transport.Hello) (err error) {
+	role, encrypted := transport.Peer(c.t.NetConn())
+	switch {
+	case c.principal.User != "": // from ServeAs
+	case h.TLS && !encrypted:
+		return transport.Errorf(api.CodeUnsupported, "the client wants TLS, but this connection is not encrypted")
+	case h.Auth != transport.AuthToken && (h.Auth != "" || len(h.AuthData) > 0):
+		return transport.Errorf(api.CodeUnsupported, "unknown kind of authentication: this node supports %q", transport.AuthToken)
+	case h.Auth == transport.AuthToken && len(h.AuthData) == 0:
+		return asDenied(access.ErrMalformed)
+	default:
+		credentials := Credentials{Token: access.NewSecret(string(h.AuthData)), Role: role}
+		if c.principal, err = c.b.Authenticate(credentials, c.door, c.remote); err != nil {
+			return err
+		}
+	}
+	if c.useRules() != nil {
+		return asDenied(access.ErrLogin)
+	}
+	if c.isSampler() {
+		c.usage = &usage{connections: 1}
+		return nil
+	}
+	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {
+		c.audit(AuditEvent{Op: "login", Code: api.CodeLimit, Detail: transport.AsError(err).Message})
+	}
+	return err
+}

@@ -1,0 +1,47 @@
+package broker
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// peerRequests has the kinds of requests between nodes that a broker answers.
+var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) ([]byte, error){
+	requestQuery: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.queries.onQuery(ctx, body)
+	},
+	requestConnections: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.queries.onConnections(body)
+	},
+	requestClients: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.queries.onClients(body)
+	},
+	requestAlarms: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.monitor.onAlarms(body)
+	},
+	requestRevision: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.rules.onRevision(ctx, body)
+	},
+	requestCloseConnection: onCloseConnection,
+	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return onChangeUsers(ctx, b.rules, transport.ControlSetAccess, body)
+	},
+	transport.ControlSetCertificates: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return onChangeUsers(ctx, b.rules, transport.ControlSetCertificates, body)
+	},
+}
+
+// PeerRequests returns the kinds of requests between nodes that a broker answers.
+func PeerRequests() []string { return slices.Sorted(maps.Keys(peerRequests)) }
+
+// HandlePeerRequest answers a request of another node.
+func (b *Broker) HandlePeerRequest(ctx context.Context, kind string, body []byte) ([]byte, error) {
+	if answer := peerRequests[kind]; answer != nil {
+		return answer(ctx, b, body)
+	}
+	return nil, transport.Errorf(api.CodeUnsupported, "request %q", kind)
+}
