@@ -35,6 +35,7 @@ type fakeNode struct {
 	held      []transport.Delivery              // delayed deliveries, which are sent just before the next reply to a query
 	queryCode api.Code                          // refuses every query, if it is set
 	refuses   api.Code                          // refuses every connection, if it is set
+	silent    bool                              // answers no operation
 }
 
 type fakeOp struct {
@@ -162,7 +163,9 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 	case transport.OpEnd, transport.OpCredit, transport.OpPong:
 	default:
 		n.ops = append(n.ops, fakeOp{f.Op, slices.Clone(f.Payload)})
-		c.operate(f)
+		if !n.silent {
+			c.operate(f)
+		}
 	}
 }
 

@@ -34,6 +34,7 @@ type publishing struct {
 	stop  context.CancelCauseFunc // ends the reading
 	again bool                    // the input is a file, which can be read again
 
+	awaited sync.WaitGroup // lines that are published and have no outcome yet
 	outcome
 }
 
@@ -149,10 +150,16 @@ func (p *publishing) publish(ctx context.Context, number uint64, m client.Messag
 		p.bar.add(size)
 		return p.conn.PublishUnconfirmed(ctx, p.queue, m)
 	}
-	return p.conn.PublishAsync(ctx, p.queue, m, func(r client.Receipt, err error) {
+	p.awaited.Add(1)
+	err := p.conn.PublishAsync(ctx, p.queue, m, func(r client.Receipt, err error) {
+		defer p.awaited.Done()
 		p.bar.add(size)
 		p.done(number, r, err)
 	})
+	if err != nil {
+		p.awaited.Done()
+	}
+	return err
 }
 
 // done records the outcome of a line.
@@ -201,10 +208,10 @@ func (p *publishing) finish(ctx context.Context) error {
 		}
 		return errors.Join(err, p.conn.Close())
 	}
-	_ = p.conn.Flush(ending) // errors are in the outcomes of the lines
-	err := p.conn.Close()
-	_ = p.conn.Flush(context.WithoutCancel(ctx)) // waits for the outcomes of requests that Close ended
-	return err
+	// Flush would also wait for the answers to lines that have timed out. Close gives each line an outcome.
+	defer context.AfterFunc(ending, func() { _ = p.conn.Close() })()
+	p.awaited.Wait()
+	return p.conn.Close()
 }
 
 // report prints the outcome of all lines.

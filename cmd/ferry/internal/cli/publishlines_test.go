@@ -63,6 +63,20 @@ func TestLinesEndWithTheirSignal(t *testing.T) {
 	require.Less(t, time.Since(began), 30*time.Second)
 }
 
+// TestLinesEndWithTheirTimeout: the command does not wait for ever for a cluster that has stopped
+// answering.
+func TestLinesEndWithTheirTimeout(t *testing.T) {
+	t.Parallel()
+	n := newFakeNode(t)
+	n.silent = true
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	r := ferryContext(ctx, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": "3s"}, "one", "publish", "q", "--lines")
+	require.NoError(t, ctx.Err())
+	require.Equal(t, ExitUnknown, r.code, r.err)
+	require.Contains(t, r.out, "unknown, may be stored: lines 1\n")
+}
+
 // TestSomeLines: --only publishes the selected lines, and no others.
 func TestSomeLines(t *testing.T) {
 	n := newFakeNode(t)

@@ -236,7 +236,7 @@ func (t *trial) publish(ctx context.Context, c *client.Conn, queue string, tick 
 			tick(uint64(i + 1))
 		}
 	}
-	return c.Flush(ctx)
+	return flush(ctx, c)
 }
 
 // wait waits until all messages were processed, but not for ever.

@@ -40,11 +40,11 @@ func (r *run) publish(ctx context.Context, c *client.Conn, l latency.Set) error 
 			return err
 		}
 	}
-	return r.flush(ctx, c)
+	return flush(ctx, c)
 }
 
 // flush waits for outstanding confirms.
-func (r *run) flush(ctx context.Context, c *client.Conn) error {
+func flush(ctx context.Context, c *client.Conn) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
 	return c.Flush(ctx)
@@ -108,7 +108,7 @@ func (r *run) produce(ctx context.Context, c *client.Conn) error {
 			return errTooManyErrors
 		}
 	}
-	return r.flush(ctx, c)
+	return flush(ctx, c)
 }
 
 // drain consumes until all connections together have acked the messages of the queue.
