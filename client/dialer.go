@@ -87,8 +87,8 @@ func (d *dialer) setLeader(l *link, g transport.GroupInfo, now time.Time) {
 	d.probeAt = now.Add(probeFirst)
 }
 
-// seek dials the next node beside the connected one that may have a leader, if that is due. It returns when to call
-// it again.
+// seek dials the next node beside the connected one that may have a leader, if that is due.
+// It returns when to call it again.
 func (d *dialer) seek(here string, now time.Time) time.Time {
 	if d.leaderless.since.IsZero() || d.dialing {
 		return time.Time{}

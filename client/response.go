@@ -21,7 +21,7 @@ type pendingRequest struct {
 	stored    bool               // the cluster has confirmed the request
 	abandoned bool               // the caller no longer waits
 	received  []uint64           // received responses that this request reports to the group
-	session   *session           // that the responses in taken belong to; nil before the request is sent
+	session   *session           // that the responses in received belong to; nil before the request is sent
 	answer    chan requestResult // capacity 1
 }
 

@@ -122,12 +122,13 @@ type Status struct {
 
 // Status returns the current status.
 func (d *Dispatcher) Status() Status {
+	sessions := d.sessions.count() // not under d.mu, because it may wait for the deliveries of an entry
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return Status{
 		Route: d.route, Info: d.info,
 		Alarms: d.alarms(), BodyBytes: d.bodyBytes, OverheadBytes: d.overhead.bytes,
 		Queued: d.queue.commands, QueuedBytes: d.queue.bytes, ForwardedBytes: d.sent.bytes,
-		InFlight: d.inFlight.all, Sessions: d.sessions.count(),
+		InFlight: d.inFlight.all, Sessions: sessions,
 	}
 }

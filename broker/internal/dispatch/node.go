@@ -167,8 +167,8 @@ func (n *Node) PeerDown(node string) {
 // PeerFrame handles a frame of another node. It keeps the payload.
 func (n *Node) PeerFrame(node string, f transport.Frame) {
 	p := n.peer(node)
-	if p == nil {
-		return // PeerDown was called
+	if p == nil || n.ctx.Err() != nil {
+		return // PeerDown or Close was called
 	}
 	var err error
 	switch f.Op {

@@ -59,6 +59,7 @@ func (d *Dispatcher) addOwn(o ownCommand) {
 		if len(d.own) < ownMax {
 			d.own = append(d.own, o)
 		}
+	case d.route != Leads && !d.node.o.MayForward(o.kind): // the first entry of the new leader has done its work
 	case o.kind == command.KindDetachNode: // before the commands of the node's new link
 		d.queue.push(o.op(), o.command)
 	default:

@@ -13,19 +13,13 @@ import (
 // needsRoom reports whether an alarm refuses the command of a client of this node. The caller
 // must not hold d.mu.
 func (d *Dispatcher) needsRoom(x command.Command) bool {
-	switch x := x.(type) {
-	case *command.Publish, *command.Request:
-		return true
-	case *command.Amend:
-		return x.Action == api.AmendEdit
-	case *command.Commit:
-		needs := mayNeedRoom(x)
+	needs := mayNeedRoom(x)
+	if c, ok := x.(*command.Commit); ok {
 		if pressed, backlogFull := d.underAlarm(); backlogFull || pressed && needs {
-			d.group.View(func(s *fsm.View) { needs = commitNeedsRoom(s, x, backlogFull) })
+			d.group.View(func(s *fsm.View) { needs = commitNeedsRoom(s, c, backlogFull) })
 		}
-		return needs
 	}
-	return false
+	return needs
 }
 
 // minWeight is the minimum weight of a message in bytes. The weight of a larger message is
@@ -36,12 +30,22 @@ func (d *Dispatcher) needsRoom(x command.Command) bool {
 // its size, and one of larger messages does not grow.
 const minWeight = 256
 
-// mayNeedRoom reports whether a commit may store messages that weigh more than those that
+// mayNeedRoom reports whether a command may store messages that weigh more than those that
 // it acks. It looks only at their number and size, not at the state.
 //
 // Only acks count. After an extend or nack the message stays where it is, and a reject
 // moves it to a dead-letter queue.
-func mayNeedRoom(c *command.Commit) bool { return weightOf(c.Publishes) > minWeight*acksOf(c.Settles) }
+func mayNeedRoom(x command.Command) bool {
+	switch x := x.(type) {
+	case *command.Publish, *command.Request:
+		return true
+	case *command.Amend:
+		return x.Action == api.AmendEdit
+	case *command.Commit:
+		return weightOf(x.Publishes) > minWeight*acksOf(x.Settles)
+	}
+	return false
+}
 
 // commitNeedsRoom reports whether a commit stores more weight than it acks. A commit that does not
 // cannot increase the total weight, so it is accepted during an alarm, regardless of the
@@ -87,7 +91,7 @@ func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool)
 	switch kind {
 	case command.KindPublish, command.KindRequest:
 		return nil, true
-	case command.KindCommit:
+	case command.KindCommit, command.KindAmend: // their content decides
 	default:
 		return nil, false
 	}
@@ -96,8 +100,8 @@ func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool)
 	if err != nil || len(commands) != 1 {
 		return nil, true
 	}
-	c, ok := commands[0].(*command.Commit)
-	return c, !ok || mayNeedRoom(c)
+	c, _ := commands[0].(*command.Commit)
+	return c, mayNeedRoom(commands[0])
 }
 
 // submitNeedsRoom reports for each forwarded command whether it needs room. It returns nil

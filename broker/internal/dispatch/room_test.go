@@ -41,6 +41,8 @@ func TestCommandNeedsRoom(t *testing.T) {
 		{&command.Request{Queue: "q", Records: record}, true},
 		{&command.Reply{Records: record}, false},
 		{&command.Settle{Items: settle}, false},
+		{&command.Amend{Action: api.AmendEdit, Record: record}, true},
+		{&command.Amend{Action: api.AmendMove}, false},
 		{&command.Commit{Publishes: one}, true},
 		{&command.Commit{Settles: settle, Publishes: one}, false},
 		{&command.Commit{Settles: settle, Publishes: large}, true},

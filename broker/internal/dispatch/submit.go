@@ -15,7 +15,7 @@ type Receiver interface {
 	// the result, which then comes with an Output.
 	Answered(q *Request, r *transport.Result, now int64)
 
-	// Failed is like Answered, for a request whose entry, leader or link was lost.
+	// Failed is like Answered, for a request that was refused here, or whose entry, leader or link was lost.
 	Failed(q *Request, r *transport.Result)
 
 	// Receive takes over the output of an entry. It is called in the order of the entries.

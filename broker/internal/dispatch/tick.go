@@ -37,7 +37,7 @@ type clockState struct {
 var clockUnknown = clockState{due: true, deadline: fsm.Deadline{LeaseMillis: -1}}
 
 // tickWait returns how long to wait before an entry that only advances the clocks. The
-// caller holds d.mu.
+// caller holds the dispatcher's mutex.
 func (c *clockState) tickWait(now int64, clocks func() command.Clock) time.Duration {
 	wait := idleWake
 	if c.due {
@@ -74,7 +74,7 @@ func timeLeft(d fsm.Deadline, now command.Clock) time.Duration {
 }
 
 // update sets the state after an entry. tick is set if the entry had no commands. The
-// caller holds d.mu.
+// caller holds the dispatcher's mutex.
 func (c *clockState) update(next clockState, tick bool, now int64) {
 	next.lastEntry, next.stuck = c.lastEntry, c.stuck
 	switch {
