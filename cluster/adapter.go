@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -33,9 +34,9 @@ type adapter struct {
 
 	mu        sync.Mutex // guards state; held while an entry is applied
 	state     *fsm.State
-	restoring *fsm.State // of a backup that will replace state, or nil
-	unloaded  *unloaded  // see unload.go
-	applying  turn       // held during Apply, and while the state is unloaded or loaded again
+	restoring *fsm.State  // of a backup that will replace state, or nil
+	unloaded  *unloaded   // see unload.go
+	applying  chans.Mutex // held during Apply, and while the state is unloaded or loaded again
 
 	applied       appliedIndex  // last index that the state includes
 	configuration atomic.Uint64 // index of the last configuration entry
@@ -76,7 +77,7 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 		state:    fsm.New(group),
 		proposes: func() bool { return true },
 		closing:  make(chan struct{}),
-		applying: make(turn, 1),
+		applying: chans.NewMutex(),
 	}
 	a.version.Store(uint32(a.state.Version()))
 	a.growth.init(threshold)
@@ -128,7 +129,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	a.digests.add(l.Index, digest)
 	a.growth.add(len(l.Data))
 	if a.bodiesDue() {
-		signal(a.growth.due)
+		chans.Signal(a.growth.due)
 		a.waitForBodies(len(l.Data))
 	}
 	a.applied.advance(l.Index)

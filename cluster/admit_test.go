@@ -43,7 +43,7 @@ func staleSim(t *testing.T) (*nodeSim, *atomic.Bool) {
 // directions.
 func linked(h *host, others ...*host) bool {
 	for _, x := range others {
-		if !x.Peers().Up(h.name) || !h.Peers().Up(x.name) || x.Peers().link(h.name).hello.ServerID != h.ServerID() {
+		if !x.Peers().Up(h.name) || !h.Peers().Up(x.name) || x.Peers().Link(h.name).Hello().ServerID != h.ServerID() {
 			return false
 		}
 	}
@@ -152,7 +152,7 @@ func TestEmptyNodeWithALivingNodesNameIsRefused(t *testing.T) {
 				defer s.close()
 				s.formed("a", "b", "c")
 				h := s.hosts[name]
-				before := h.events.changes()
+				before := h.events.Changes()
 				second := s.second(name)
 				<-second.Done()
 				if err := second.Err(); !errors.Is(err, ErrNameInUse) || !strings.Contains(err.Error(), h.ServerID()) ||
@@ -163,7 +163,7 @@ func TestEmptyNodeWithALivingNodesNameIsRefused(t *testing.T) {
 				}
 				s.stop(second)
 				time.Sleep(time.Minute)
-				if after := h.events.changes(); !slices.Equal(before, after) {
+				if after := h.events.Changes(); !slices.Equal(before, after) {
 					t.Errorf("links of the living node changed: %v", after[len(before):])
 				}
 				if got := s.leader().Group(0).servers(); len(got) != 3 {

@@ -10,6 +10,8 @@ import (
 	"github.com/hashicorp/raft"
 	autopilot "github.com/hashicorp/raft-autopilot"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -52,7 +54,7 @@ func newPilot(n *Node, r *replica) *pilot {
 	return p
 }
 
-func (p *pilot) wake() { signal(p.wakeUp) }
+func (p *pilot) wake() { chans.Signal(p.wakeUp) }
 
 // run starts autopilot when this node becomes the leader, and stops it afterwards.
 func (p *pilot) run(ctx context.Context) {
@@ -135,8 +137,8 @@ func (n *Node) connected(id raft.ServerID) bool {
 	if string(id) == n.ServerID() {
 		return true
 	}
-	l := n.peers.link(nodeOf(id))
-	return l != nil && l.hello.ServerID == string(id)
+	l := n.peers.Link(nodeOf(id))
+	return l != nil && l.Hello().ServerID == string(id)
 }
 
 // FetchServerStats implements autopilot.ApplicationIntegration.
@@ -182,7 +184,7 @@ func (p *pilot) ask(ctx context.Context, servers map[raft.ServerID]*autopilot.Se
 		}
 	}
 	out := make(map[string]StatsReply, len(nodes))
-	for _, r := range askAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, StatsRequest{Group: p.r.ID()}) {
+	for _, r := range link.AskAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, StatsRequest{Group: p.r.ID()}) {
 		if servers[raftID(r.ServerID)] != nil {
 			r.markAhead(p.r.raft.LastIndex())
 			out[r.ServerID] = r

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
@@ -83,7 +84,7 @@ func beginsBackup(c transport.Control) bool {
 func (n *Node) catchUp(ctx context.Context, r *replica, leader string) bool {
 	ctx, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
-	reply, err := ask[VerifyRequest, VerifyReply](ctx, n.peers, leader, RequestVerify, VerifyRequest{r.ID()})
+	reply, err := link.Ask[VerifyRequest, VerifyReply](ctx, n.peers, leader, RequestVerify, VerifyRequest{r.ID()})
 	return err == nil && r.fsm.applied.wait(ctx, reply.Index) == nil
 }
 

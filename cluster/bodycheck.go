@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
@@ -27,7 +28,7 @@ const (
 
 // run checks the files until ctx ends.
 func (c *bodyChecker) run(ctx context.Context) {
-	for rest := keepEvery; pause(ctx, rest); {
+	for rest := keepEvery; chans.Pause(ctx, rest); {
 		began := time.Now()
 		c.checkIndexFiles(ctx)
 		// Files that are written during the pass wait for the next one, so that the pass ends.
@@ -76,5 +77,5 @@ func (c *bodyChecker) worked(ctx context.Context, bytes int) bool {
 	read := c.read
 	c.read = 0
 	c.a.metrics.checkedBodies(c.a.group, read)
-	return pause(ctx, time.Duration(read)*time.Second/checkRate)
+	return chans.Pause(ctx, time.Duration(read)*time.Second/checkRate)
 }

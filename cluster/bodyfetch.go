@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
@@ -85,10 +86,10 @@ func (m *bodyMender) others() (nodes []string) {
 func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
 	ctx, cancel := context.WithTimeout(m.ctx, requestTimeout)
 	defer cancel()
-	r, err := ask[BodiesRequest, BodiesReply](ctx, m.peers, node, RequestBodies, BodiesRequest{m.group, m.applied(), ids})
-	if isUnsupported(err) {
+	r, err := link.Ask[BodiesRequest, BodiesReply](ctx, m.peers, node, RequestBodies, BodiesRequest{m.group, m.applied(), ids})
+	if link.IsUnsupported(err) {
 		var one BodyReply
-		one, err = ask[BodyRequest, BodyReply](ctx, m.peers, node, RequestBody, BodyRequest{m.group, ids[0].Index, ids[0].Position})
+		one, err = link.Ask[BodyRequest, BodyReply](ctx, m.peers, node, RequestBody, BodyRequest{m.group, ids[0].Index, ids[0].Position})
 		r.Records = [][]byte{one.Record}
 	}
 	if err != nil {
@@ -105,11 +106,6 @@ func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
 		}
 	}
 	return r.Records, nil
-}
-
-// isUnsupported reports whether a node does not know a request, because its build is older.
-func isUnsupported(err error) bool {
-	return err != nil && transport.AsError(err).Code == api.CodeUnsupported
 }
 
 // BodiesRequest asks for the records of messages.

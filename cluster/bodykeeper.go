@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
@@ -32,7 +33,7 @@ type bodyKeeper struct {
 func newBodyKeeper(ctx context.Context, a *adapter, o *GroupOptions) *bodyKeeper {
 	a.files, a.bodiesMax = newBodyFiles(o.Stores.Bodies), o.BodyBytes
 	a.files.room = o.Room
-	a.files.bodyMender = &bodyMender{ctx: ctx, peers: o.Peers, group: o.ID, applied: a.applied.get, wake: func() { signal(a.growth.due) }}
+	a.files.bodyMender = &bodyMender{ctx: ctx, peers: o.Peers, group: o.ID, applied: a.applied.get, wake: func() { chans.Signal(a.growth.due) }}
 	return &bodyKeeper{a: a, snapshots: o.Stores.Snapshots, log: a.log}
 }
 

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -33,7 +34,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
 	theirs, err := p.prepare(BodyRoomRequest{})
-	if isUnsupported(err) {
+	if link.IsUnsupported(err) {
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
 	if err != nil {
@@ -91,7 +92,7 @@ func (p bodyPlanner) wholeFiles(files []*body.Segment) (plan []body.Shipment) {
 func askReceiver[Q, R any](p bodyPlanner, kind string, q Q) (R, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, transferStallMax)
 	defer cancel()
-	return ask[Q, R](ctx, p.peers, p.node, kind, q)
+	return link.Ask[Q, R](ctx, p.peers, p.node, kind, q)
 }
 
 // filesOf returns the files of this node's replica for a request of a leader.

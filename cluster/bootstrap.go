@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -72,7 +73,7 @@ func (n *Node) formCluster(servers []Server) error {
 	defer cancel()
 	q := BootstrapRequest{ClusterID: n.candidate, Node: n.opts.Name}
 	for _, s := range servers {
-		if _, err := ask[BootstrapRequest, emptyReply](ctx, n.peers, s.Node, RequestBootstrap, q); err != nil {
+		if _, err := link.Ask[BootstrapRequest, emptyReply](ctx, n.peers, s.Node, RequestBootstrap, q); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
@@ -33,7 +34,7 @@ func (c *clocks) start(term uint64, at command.Clock, now time.Time) {
 	defer c.mu.Unlock()
 	c.lease.start(at.LeaseMillis, now)
 	c.steady.start(term, at.SteadyMillis)
-	signal(c.newTerm)
+	chans.Signal(c.newTerm)
 	c.wall.start(at.WallMillis)
 }
 
@@ -63,7 +64,7 @@ func (c *clocks) followSteady(term uint64, steadyMillis int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if term > c.steady.term {
-		signal(c.newTerm)
+		chans.Signal(c.newTerm)
 	}
 	c.steady.follow(term, steadyMillis)
 }

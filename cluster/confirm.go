@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 )
 
 // confirmations records which followers have accepted a request of this leader, and in which round
@@ -39,7 +41,7 @@ func (c *confirmations) add(id raft.ServerID, term, round uint64) {
 	}
 	if term == c.term && round > c.last[id] {
 		c.last[id] = round
-		signal(c.changed)
+		chans.Signal(c.changed)
 	}
 }
 

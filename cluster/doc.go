@@ -30,7 +30,7 @@
 //	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
 //	snapshotrules.go   keeps Raft's rules where the log meets a snapshot
 //	backup.go          a backup that a client reads; restore.go: one that it restores
-//	peers.go           links between nodes; peer.go, link.go
+//	internal/link      links between nodes
 //	node.go            identity and lifecycle; bootstrap.go: the first start
 //	membership.go      joining, and two nodes with one name
 //	autopilot.go       promotes nodes

@@ -12,6 +12,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -115,7 +117,7 @@ func (n *Node) replaceLeader(r *replica, l closedLink) {
 			}
 			return
 		}
-		if !pause(ctx, failoverEvery) {
+		if !chans.Pause(ctx, failoverEvery) {
 			return
 		}
 	}
@@ -130,7 +132,7 @@ func (n *Node) processEnded(r *replica, l closedLink) bool {
 		if n.portClosed(l.hello.PeerAddr) && r.layer.lastEnd().After(l.at.Add(-raftLinkSlack)) {
 			return true
 		}
-		if !pause(n.ctx, probeEvery) {
+		if !chans.Pause(n.ctx, probeEvery) {
 			return false
 		}
 	}
@@ -152,18 +154,6 @@ func (n *Node) portClosed(addr string) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, syscall.EHOSTUNREACH)
 }
 
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
-
 // majorityAgrees asks the connected voters whether this replica may start an election.
 // A node with an older build does not know the request and counts as a refusal.
 func (n *Node) majorityAgrees(ctx context.Context, r *replica, q FailoverRequest) bool {
@@ -180,7 +170,7 @@ func (n *Node) majorityAgrees(ctx context.Context, r *replica, q FailoverRequest
 			continue
 		}
 		wg.Go(func() {
-			reply, err := ask[FailoverRequest, FailoverReply](ctx, n.peers, nodeOf(s.ID), RequestFailover, q)
+			reply, err := link.Ask[FailoverRequest, FailoverReply](ctx, n.peers, nodeOf(s.ID), RequestFailover, q)
 			answers <- err == nil && reply.Agreed
 		})
 	}

@@ -118,7 +118,7 @@ func TestLivingLeaderKeepsItsTerm(t *testing.T) {
 		"its peer links ended and its port is closed, raft goes on": func(s *failoverSim, leader *host) {
 			for _, x := range s.others(leader) {
 				s.networks[x.name].close(leader.opts.PeerAddr)
-				leader.peers.link(x.name).conn.Close()
+				leader.peers.Link(x.name).Close()
 			}
 		},
 	} {

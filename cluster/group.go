@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/pending"
@@ -32,7 +33,7 @@ type Group struct {
 	snapshots   *snapshotStore
 	keeper      *bodyKeeper // nil: there are no files; guarded by snapshotsMu
 	sent        sentSnapshots
-	snapshotsMu turn // held while a snapshot is taken, and while bodies are written to files
+	snapshotsMu chans.Mutex // held while a snapshot is taken, and while bodies are written to files
 
 	addressChanges *addressChanges
 	silent         *silentServers
@@ -70,7 +71,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		wake:     make(chan struct{}, 1),
 		verifies: make(chan *verifyRequest, verifiesMax),
 
-		snapshotsMu: make(turn, 1),
+		snapshotsMu: chans.NewMutex(),
 		confirmed:   newConfirmations(),
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
@@ -171,13 +172,6 @@ func wrapped(t raft.Transport) *wrapTransport {
 	return nil
 }
 
-// turn is a lock that may be held for long, as for I/O. Unlike with a sync.Mutex, the clock of a
-// synctest bubble goes on while a goroutine waits for it. It is a channel with room for one.
-type turn chan struct{}
-
-func (t turn) Lock()   { t <- struct{}{} }
-func (t turn) Unlock() { <-t }
-
 // ID returns the number of the group.
 func (g *Group) ID() uint32 { return g.opts.ID }
 
@@ -211,15 +205,7 @@ func (g *Group) ObserveClock(node string, wallMillis int64) {
 }
 
 // Refresh makes leadLoop read the directory again and report changes.
-func (g *Group) Refresh() { signal(g.wake) }
-
-// signal sends a value to a channel with a buffer of one, unless it already has a value.
-func signal(ch chan<- struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
+func (g *Group) Refresh() { chans.Signal(g.wake) }
 
 // reportFatal calls OnFatal, once.
 func (g *Group) reportFatal(err error) {
@@ -337,7 +323,7 @@ func (g *logGrowth) add(bytes int) {
 	due := g.isDue()
 	g.mu.Unlock()
 	if due {
-		signal(g.due)
+		chans.Signal(g.due)
 	}
 }
 
@@ -351,7 +337,7 @@ func (g *logGrowth) require() {
 	g.mu.Lock()
 	g.required = true
 	g.mu.Unlock()
-	signal(g.due)
+	chans.Signal(g.due)
 }
 
 // stillDue reports whether a snapshot is still due.
@@ -426,7 +412,7 @@ func (g *Group) compactLoop() {
 			if err = errors.Join(err, errKeep); err != nil {
 				frees = max(frees, 1) // the disk may be full of files that only snapshots need
 				g.log.Warn("snapshot failed", "error", err)
-				if !pause(g.ctx, snapshotRetryEvery) {
+				if !chans.Pause(g.ctx, snapshotRetryEvery) {
 					return
 				}
 			}

@@ -2,40 +2,23 @@ package cluster
 
 import (
 	"fmt"
-	"io"
-	"log/slog"
-	"os"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// testLogger returns a logger that discards everything unless FERRY_TEST_LOG is set.
-func testLogger() *slog.Logger {
-	var w io.Writer = io.Discard
-	if os.Getenv("FERRY_TEST_LOG") != "" {
-		w = os.Stderr
-	}
-	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelDebug}))
-}
-
-// eventually waits for a condition, for up to a minute. In a synctest bubble that
-// takes no real time.
-func eventually(t *testing.T, what string, cond func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
-		}
-	}
-}
+var (
+	testLogger = testkit.Logger
+	eventually = testkit.Eventually
+)
 
 // replicaOf is a group whose stores and transport are in memory.
 type replicaOf struct {

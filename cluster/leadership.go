@@ -11,6 +11,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/pending"
@@ -198,7 +200,7 @@ func (g *Group) beginLeadership(last *announcement) {
 				g.log.Debug("could not step down", "error", err)
 			}
 		}
-		if !pause(g.ctx, firstEntryRetry) {
+		if !chans.Pause(g.ctx, firstEntryRetry) {
 			return
 		}
 	}
@@ -328,7 +330,7 @@ func (n *Node) Control(ctx context.Context, c transport.Control) (transport.Quer
 		case r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader):
 			reply, err = n.control(ctx, r, c)
 		case info.Leader != "":
-			reply, err = ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
+			reply, err = link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
 		}
 		if !errors.Is(err, api.CodeNotLeader) && !errors.Is(err, api.CodeNoLeader) {
 			return reply, err

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -56,7 +57,7 @@ func buildOf(h *transport.PeerHello) build {
 
 func (n *Node) ownBuild() build {
 	return buildOf(&transport.PeerHello{Node: n.opts.Name, Build: n.opts.Build,
-		MachineVersion: uint16(n.peers.opts.MachineVersion), MachineVersionHeld: uint16(n.opts.MachineVersion)})
+		MachineVersion: uint16(n.peers.MachineVersion()), MachineVersionHeld: uint16(n.opts.MachineVersion)})
 }
 
 func (b build) tooOld(needed command.Version) string {
@@ -68,15 +69,15 @@ func (n *Node) buildAt(serverID string) (build, bool) {
 	if serverID == n.ServerID() {
 		return n.ownBuild(), true
 	}
-	return n.peers.link(nodeOf(raftID(serverID))).buildOf(serverID)
+	return buildOnLink(n.peers.Link(nodeOf(raftID(serverID))), serverID)
 }
 
-// buildOf returns the build of a server, or false if l is nil or a link to another server.
-func (l *link) buildOf(serverID string) (build, bool) {
-	if l == nil || l.hello.ServerID != serverID {
+// buildOnLink returns the build of a server, or false if l is nil or a link to another server.
+func buildOnLink(l *link.Link, serverID string) (build, bool) {
+	if l == nil || l.Hello().ServerID != serverID {
 		return build{}, false
 	}
-	return buildOf(&l.hello), true
+	return buildOf(l.Hello()), true
 }
 
 // nextVersion returns the newest version that every member supports and every operator
@@ -133,8 +134,8 @@ func (n *Node) currentHandler() NodeHandler {
 func (n *Node) tooOld(active command.Version) []transport.PeerHello {
 	var out []transport.PeerHello
 	for _, x := range n.peers.Nodes() {
-		if l := n.peers.link(x.Node); l != nil && buildOf(&l.hello).supports < active {
-			out = append(out, l.hello)
+		if l := n.peers.Link(x.Node); l != nil && buildOf(l.Hello()).supports < active {
+			out = append(out, *l.Hello())
 		}
 	}
 	return out
@@ -209,8 +210,8 @@ func (n *Node) linkTarget(r *replica, serverID string) (string, error) {
 			return "", transport.Errorf(api.CodeUnsupported, "%s", b.tooOld(needed))
 		}
 	}
-	if x := n.peers.find(nodeOf(raftID(serverID))); !known && x != nil {
-		b, known = x.last.Load().buildOf(serverID)
+	if !known {
+		b, known = buildOnLink(n.peers.LastLink(nodeOf(raftID(serverID))), serverID)
 	}
 	if needed == command.VersionFirst && (!known || b.supports == command.VersionFirst) {
 		return serverID, nil // it may be a build without machine versions

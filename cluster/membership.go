@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -53,10 +54,7 @@ func (m *membership) round() {
 	m.publish()
 	found := m.discover()
 	for node, addrs := range n.configuredAddrs() {
-		n.peers.Add(node, "", "", "")
-		if x := n.peers.find(node); x != nil {
-			x.setConfigured(addrs)
-		}
+		n.peers.AddConfigured(node, addrs)
 	}
 	m.forgetDeparted(time.Now())
 	if err := n.bootstrap(found); err != nil && n.ctx.Err() == nil {
@@ -199,7 +197,7 @@ func (n *Node) join(r *replica) bool {
 		PeerAddr: n.opts.PeerAddr, HasState: r.hasState(),
 	}
 	for _, node := range n.joinTargets(r) {
-		_, err := ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
+		_, err := link.Ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
 		switch {
 		case err == nil:
 			return true
@@ -296,17 +294,17 @@ const aliveTimeout = 2 * time.Second
 //
 // CodeFenced and CodeConflict are final: the refused node stops.
 func (n *Node) admit(h transport.PeerHello) error {
-	l := n.peers.link(h.Node)
-	if l == nil || l.hello.Boot == h.Boot {
+	l := n.peers.Link(h.Node)
+	if l == nil || l.Hello().Boot == h.Boot {
 		return nil
 	}
-	other := l.hello
+	other := *l.Hello()
 	if n.roleOf(h.ServerID) > n.roleOf(other.ServerID) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, aliveTimeout)
 	defer cancel()
-	if !l.isAlive(ctx) {
+	if !isAlive(ctx, l) {
 		return nil // the old process has ended; this is the next one
 	}
 	if h.HasState && n.roleOf(h.ServerID) == notMember {
@@ -364,8 +362,8 @@ func (n *Node) roleOf(serverID string) (role int) {
 }
 
 // isAlive reports whether the process at the other end of the link responds.
-func (l *link) isAlive(ctx context.Context) bool {
-	_, err := l.request(ctx, RequestAlive, nil)
+func isAlive(ctx context.Context, l *link.Link) bool {
+	_, err := l.Request(ctx, RequestAlive, nil)
 	return err == nil || errors.Is(err, api.CodeUnsupported) || errors.Is(err, api.CodeBusy)
 }
 

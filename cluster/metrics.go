@@ -194,16 +194,18 @@ func (m *Metrics) mismatch(group uint32, node string) {
 	m.mismatches.WithLabelValues(label(group), node).Inc()
 }
 
-func (m *Metrics) link(node string, up bool) { m.linkUp.WithLabelValues(node).Set(boolGauge(up)) }
+// LinkUp records whether the link to a node is up.
+func (m *Metrics) LinkUp(node string, up bool) { m.linkUp.WithLabelValues(node).Set(boolGauge(up)) }
 
-// forget deletes the values of a node that left the cluster.
-func (m *Metrics) forget(node string) {
+// ForgetNode deletes the values of a node that left the cluster.
+func (m *Metrics) ForgetNode(node string) {
 	for _, c := range m.byNode {
 		c.DeletePartialMatch(prometheus.Labels{"node": node})
 	}
 }
 
-func (m *Metrics) connected(node string, ok bool) {
+// LinkDialed counts an attempt to connect to a node.
+func (m *Metrics) LinkDialed(node string, ok bool) {
 	outcome := "ok"
 	if !ok {
 		outcome = "failed"
@@ -211,7 +213,8 @@ func (m *Metrics) connected(node string, ok bool) {
 	m.linkRetries.WithLabelValues(node, outcome).Inc()
 }
 
-func (m *Metrics) frame(node, direction string, bytes int) {
+// LinkFrame counts a frame to or from a node.
+func (m *Metrics) LinkFrame(node, direction string, bytes int) {
 	m.linkFrames.WithLabelValues(node, direction).Inc()
 	m.linkBytes.WithLabelValues(node, direction).Add(float64(bytes))
 }

@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -122,7 +124,7 @@ func (n *Node) openPeers() error {
 	o.OnEnd = n.onLinkEnd
 	o.Logger, o.Metrics = n.log, n.opts.Metrics
 	var err error
-	if n.peers, err = NewPeers(o); err != nil {
+	if n.peers, err = link.NewPeers(o); err != nil {
 		return err
 	}
 	n.handleRequests()
@@ -151,7 +153,7 @@ func (n *Node) openReplica(group uint32) error {
 		if err != nil {
 			return nil, err
 		}
-		return DialRaft(ctx, n.opts.Network, n.opts.TLS, meant, addr, p, n.opts.Keys)
+		return link.DialRaft(ctx, n.opts.Network, n.opts.TLS, meant, addr, p, n.opts.Keys)
 	})
 	o := n.opts.Group
 	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
@@ -324,7 +326,7 @@ func (n *Node) requireRebuild(err error) {
 }
 
 func (n *Node) acceptRaft(nc net.Conn, p transport.Preface) {
-	if err := AcceptRaft(nc, p, n.opts.Keys, n.ClusterID(), n.id.adopt, func(meant string) error { return n.checkLinkTarget(p.Group, meant) }); err != nil {
+	if err := link.AcceptRaft(nc, p, n.opts.Keys, n.ClusterID(), n.id.adopt, func(meant string) error { return n.checkLinkTarget(p.Group, meant) }); err != nil {
 		transport.LogRefusal(nc, err)
 		return
 	}
@@ -461,34 +463,34 @@ func (o NodeOptions) withDefaults() NodeOptions {
 	if len(o.Groups) == 0 {
 		o.Groups = []uint32{0}
 	}
-	setDefault(&o.MembershipEvery, defaultMembershipEvery)
-	setDefault(&o.Logger, slog.Default())
+	option.Default(&o.MembershipEvery, defaultMembershipEvery)
+	option.Default(&o.Logger, slog.Default())
 	if o.Metrics == nil {
 		o.Metrics = NewMetrics()
 	}
-	setDefault(&o.OnDigestMismatch, func(uint32, string, uint64) {})
-	setDefault(&o.OnClockAlarm, func(uint32, bool, time.Duration) {})
+	option.Default(&o.OnDigestMismatch, func(uint32, string, uint64) {})
+	option.Default(&o.OnClockAlarm, func(uint32, bool, time.Duration) {})
 	return o
 }
 
 // Validate returns all mistakes in the options, after applying the defaults.
 func (o NodeOptions) Validate() error {
 	o = o.withDefaults()
-	var m mistakes
-	m.when(o.Name == "", "Name is empty")
-	m.when(o.Meta == nil, "Meta is missing")
-	m.when(o.OpenStores == nil, "OpenStores is missing")
-	m.when(o.WipeStores == nil, "WipeStores is missing")
-	m.when(o.Mux == nil, "Mux is missing")
-	m.when(o.Network == nil, "Network is missing")
-	m.when(o.PeerAddr == "", "PeerAddr is empty")
-	m.when(o.Expect < 0 || o.Expect > expectMax, "Expect %d is not within 0 to %d", o.Expect, expectMax)
-	m.when(o.Expect > 0 && o.Discovery == nil, "Expect needs Discovery")
-	m.when(o.MembershipEvery < 0, "MembershipEvery %v is negative", o.MembershipEvery)
+	var m option.Mistakes
+	m.When(o.Name == "", "Name is empty")
+	m.When(o.Meta == nil, "Meta is missing")
+	m.When(o.OpenStores == nil, "OpenStores is missing")
+	m.When(o.WipeStores == nil, "WipeStores is missing")
+	m.When(o.Mux == nil, "Mux is missing")
+	m.When(o.Network == nil, "Network is missing")
+	m.When(o.PeerAddr == "", "PeerAddr is empty")
+	m.When(o.Expect < 0 || o.Expect > expectMax, "Expect %d is not within 0 to %d", o.Expect, expectMax)
+	m.When(o.Expect > 0 && o.Discovery == nil, "Expect needs Discovery")
+	m.When(o.MembershipEvery < 0, "MembershipEvery %v is negative", o.MembershipEvery)
 	groups := slices.Clone(o.Groups)
 	slices.Sort(groups)
-	m.when(len(slices.Compact(groups)) != len(o.Groups), "Groups contains a group twice")
-	return m.err()
+	m.When(len(slices.Compact(groups)) != len(o.Groups), "Groups contains a group twice")
+	return m.Err()
 }
 
 // Status returns the state of the cluster as this node sees it. For groups that this

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/memnet"
 	"github.com/ferrymq/ferrymq/transport"
@@ -32,46 +32,11 @@ type host struct {
 
 // recorder records the events of a node's links and groups.
 type recorder struct {
+	testkit.Links
+
 	mu     sync.Mutex
-	links  map[string]int // 1 up, 0 down
-	order  []string
-	frames []transport.Frame
-	broken []string
 	leader map[uint32]leaderState
 	groups map[uint32]*Group
-	hold   chan struct{} // PeerFrame waits until it is closed; nil: never
-}
-
-func (r *recorder) note(what, node string, change int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.order = append(r.order, what+" "+node)
-	r.links[node] += change
-	if n := r.links[node]; n < 0 || n > 1 {
-		r.broken = append(r.broken, fmt.Sprintf("%s %s: %d links", what, node, n))
-	}
-}
-
-// changes lists the links that went up and down, in order.
-func (r *recorder) changes() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Clone(r.order)
-}
-
-func (r *recorder) PeerUp(node string)   { r.note("up", node, 1) }
-func (r *recorder) PeerDown(node string) { r.note("down", node, -1) }
-
-func (r *recorder) PeerFrame(node string, f transport.Frame) {
-	if r.hold != nil {
-		<-r.hold
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.links[node] != 1 {
-		r.broken = append(r.broken, "a frame of "+node+" while its link is down")
-	}
-	r.frames = append(r.frames, f)
 }
 
 func (r *recorder) LeaderChanged(g *Group, info transport.GroupInfo, self bool) {
@@ -126,7 +91,7 @@ func (s *nodeSim) tryStart(h *host) error {
 		return err
 	}
 	h.mux = transport.NewMux(l, transport.MuxOptions{})
-	h.events = &recorder{links: make(map[string]int), leader: make(map[uint32]leaderState), groups: make(map[uint32]*Group)}
+	h.events = &recorder{leader: make(map[uint32]leaderState), groups: make(map[uint32]*Group)}
 	o := NodeOptions{
 		Name: h.name, Meta: h.meta, Mux: h.mux, Network: network,
 		PeerAddr: h.at + ":7700", ClientAddr: "client." + h.name + ":7700",
@@ -167,11 +132,9 @@ func (s *nodeSim) stop(h *host) {
 		s.t.Errorf("close the port of %s: %v", h.name, err)
 	}
 	<-h.served
-	h.events.mu.Lock()
-	for _, b := range h.events.broken {
+	for _, b := range h.events.Broken() {
 		s.t.Errorf("%s: %s", h.name, b)
 	}
-	h.events.mu.Unlock()
 	h.Node = nil
 }
 

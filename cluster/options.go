@@ -3,13 +3,12 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"reflect"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
@@ -169,27 +168,27 @@ type GroupOptions struct {
 
 func (o GroupOptions) withDefaults() GroupOptions {
 	o.HeartbeatTimeout, o.ElectionTimeout, o.LeaderLease = Timeouts(o.HeartbeatTimeout, o.ElectionTimeout, o.LeaderLease)
-	setDefault(&o.CommitTimeout, defaultCommitTimeout)
-	setDefault(&o.EnqueueTimeout, defaultEnqueueTimeout)
-	setDefault(&o.CloseTimeout, defaultCloseTimeout)
-	setDefault(&o.SnapshotBytes, defaultSnapshotBytes)
-	setDefault(&o.TrailingBytes, defaultTrailingBytes)
-	setDefault(&o.BodyBytes, defaultBodyBytes)
-	setDefault(&o.Logger, slog.Default())
+	option.Default(&o.CommitTimeout, defaultCommitTimeout)
+	option.Default(&o.EnqueueTimeout, defaultEnqueueTimeout)
+	option.Default(&o.CloseTimeout, defaultCloseTimeout)
+	option.Default(&o.SnapshotBytes, defaultSnapshotBytes)
+	option.Default(&o.TrailingBytes, defaultTrailingBytes)
+	option.Default(&o.BodyBytes, defaultBodyBytes)
+	option.Default(&o.Logger, slog.Default())
 	if o.Metrics == nil {
 		o.Metrics = NewMetrics()
 	}
-	setDefault(&o.Directory, Directory(unknownDirectory{}))
-	setDefault(&o.Room, unlimitedRoom)
-	setDefault(&o.MemoryShort, func() bool { return false })
-	setDefault(&o.WallSkew, noSkew)
+	option.Default(&o.Directory, Directory(unknownDirectory{}))
+	option.Default(&o.Room, unlimitedRoom)
+	option.Default(&o.MemoryShort, func() bool { return false })
+	option.Default(&o.WallSkew, noSkew)
 	if o.Uptime.Now == nil {
 		o.Uptime = processUptime()
 	}
-	setDefault(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
-	setDefault(&o.OnFatal, func(error) {})
-	setDefault(&o.OnRebuild, func(error) {})
-	setDefault(&o.OnClockAlarm, func(bool, time.Duration) {})
+	option.Default(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
+	option.Default(&o.OnFatal, func(error) {})
+	option.Default(&o.OnRebuild, func(error) {})
+	option.Default(&o.OnClockAlarm, func(bool, time.Duration) {})
 	return o
 }
 
@@ -203,58 +202,38 @@ func Timeouts(heartbeat, election, lease time.Duration) (h, e, l time.Duration) 
 			heartbeat = min(heartbeat, election)
 		}
 	}
-	setDefault(&election, max(heartbeat, defaultTimeout))
-	setDefault(&lease, min(heartbeat, defaultTimeout))
+	option.Default(&election, max(heartbeat, defaultTimeout))
+	option.Default(&lease, min(heartbeat, defaultTimeout))
 	return heartbeat, election, lease
-}
-
-// setDefault sets the field to value if it is zero or nil.
-func setDefault[T any](field *T, value T) {
-	if reflect.ValueOf(field).Elem().IsZero() {
-		*field = value
-	}
 }
 
 // Validate returns all mistakes in the options, after applying the defaults.
 func (o GroupOptions) Validate() error {
 	o = o.withDefaults()
-	var m mistakes
-	m.when(o.Node == "", "Node is empty")
-	m.when(o.ServerID == "", "ServerID is empty")
-	m.when(o.Stores.Log == nil, "Stores.Log is missing")
-	m.when(o.Stores.Stable == nil, "Stores.Stable is missing")
-	m.when(o.Stores.Snapshots == nil, "Stores.Snapshots is missing")
-	m.when(o.Transport == nil, "Transport is missing")
-	m.when(o.HeartbeatTimeout < 5*time.Millisecond, "HeartbeatTimeout %v is below 5 ms", o.HeartbeatTimeout)
-	m.when(o.ElectionTimeout < o.HeartbeatTimeout, "ElectionTimeout %v is below HeartbeatTimeout %v", o.ElectionTimeout, o.HeartbeatTimeout)
-	m.when(o.LeaderLease < 5*time.Millisecond, "LeaderLease %v is below 5 ms", o.LeaderLease)
-	m.when(o.LeaderLease > o.HeartbeatTimeout, "LeaderLease %v is above HeartbeatTimeout %v", o.LeaderLease, o.HeartbeatTimeout)
-	m.when(o.CommitTimeout < time.Millisecond, "CommitTimeout %v is below 1 ms", o.CommitTimeout)
-	m.when(o.EnqueueTimeout < 0, "EnqueueTimeout %v is negative", o.EnqueueTimeout)
-	m.when(o.CloseTimeout < 0, "CloseTimeout %v is negative", o.CloseTimeout)
-	m.when(o.SnapshotBytes < 0, "SnapshotBytes %d is negative", o.SnapshotBytes)
-	m.when(o.TrailingBytes < 0, "TrailingBytes %d is negative", o.TrailingBytes)
-	m.when(o.BodyBytes < 0, "BodyBytes %d is negative", o.BodyBytes)
-	return m.err()
+	var m option.Mistakes
+	m.When(o.Node == "", "Node is empty")
+	m.When(o.ServerID == "", "ServerID is empty")
+	m.When(o.Stores.Log == nil, "Stores.Log is missing")
+	m.When(o.Stores.Stable == nil, "Stores.Stable is missing")
+	m.When(o.Stores.Snapshots == nil, "Stores.Snapshots is missing")
+	m.When(o.Transport == nil, "Transport is missing")
+	m.When(o.HeartbeatTimeout < 5*time.Millisecond, "HeartbeatTimeout %v is below 5 ms", o.HeartbeatTimeout)
+	m.When(o.ElectionTimeout < o.HeartbeatTimeout, "ElectionTimeout %v is below HeartbeatTimeout %v", o.ElectionTimeout, o.HeartbeatTimeout)
+	m.When(o.LeaderLease < 5*time.Millisecond, "LeaderLease %v is below 5 ms", o.LeaderLease)
+	m.When(o.LeaderLease > o.HeartbeatTimeout, "LeaderLease %v is above HeartbeatTimeout %v", o.LeaderLease, o.HeartbeatTimeout)
+	m.When(o.CommitTimeout < time.Millisecond, "CommitTimeout %v is below 1 ms", o.CommitTimeout)
+	m.When(o.EnqueueTimeout < 0, "EnqueueTimeout %v is negative", o.EnqueueTimeout)
+	m.When(o.CloseTimeout < 0, "CloseTimeout %v is negative", o.CloseTimeout)
+	m.When(o.SnapshotBytes < 0, "SnapshotBytes %d is negative", o.SnapshotBytes)
+	m.When(o.TrailingBytes < 0, "TrailingBytes %d is negative", o.TrailingBytes)
+	m.When(o.BodyBytes < 0, "BodyBytes %d is negative", o.BodyBytes)
+	return m.Err()
 }
 
 type unknownDirectory struct{}
 
 func (unknownDirectory) ClientAddr(string) string { return "" }
 func (unknownDirectory) PeerAddr(string) string   { return "" }
-
-// mistakes collects the errors of Validate.
-type mistakes []error
-
-// when adds an error if wrong is true.
-func (m *mistakes) when(wrong bool, format string, args ...any) {
-	if wrong {
-		*m = append(*m, fmt.Errorf("cluster: "+format, args...))
-	}
-}
-
-// err returns all errors joined, or nil.
-func (m mistakes) err() error { return errors.Join(m...) }
 
 // Raft's own snapshot trigger counts entries. These values disable it: compactLoop
 // takes the snapshots.
@@ -320,9 +299,6 @@ var (
 	// ErrRebuild means that this replica cannot continue with its state. The next start
 	// wipes the state, and the node joins again under a new server ID.
 	ErrRebuild = errors.New("cluster: this replica must be rebuilt")
-
-	// ErrWrongCluster means that the other node belongs to another cluster.
-	ErrWrongCluster = errors.New("cluster: belongs to another cluster")
 
 	// ErrWrongServer means that a raft connection was meant for an earlier server of
 	// this node.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -88,7 +89,7 @@ func (p *pilot) requestRebuild(ctx context.Context, serverID string, reply Stats
 		return
 	}
 	q := RebuildRequest{Group: p.r.ID(), Index: reply.DigestIndex, Digest: own}
-	if _, err := ask[RebuildRequest, emptyReply](ctx, p.node.peers, nodeOf(raftID(serverID)), RequestRebuild, q); err != nil {
+	if _, err := link.Ask[RebuildRequest, emptyReply](ctx, p.node.peers, nodeOf(raftID(serverID)), RequestRebuild, q); err != nil {
 		p.node.log.Warn("could not request the rebuild of a replica", "server", serverID, "error", err)
 	}
 }
@@ -129,7 +130,7 @@ func (n *Node) rebuildIfStuck(r *replica) error {
 	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
 	q := GiveUpRequest{Group: r.ID(), ServerID: n.ServerID()}
-	if _, err := ask[GiveUpRequest, emptyReply](ctx, n.peers, leader.Leader, RequestGiveUp, q); err != nil {
+	if _, err := link.Ask[GiveUpRequest, emptyReply](ctx, n.peers, leader.Leader, RequestGiveUp, q); err != nil {
 		return err
 	}
 	if r.fsm.cannotFollow.Load() { // false if the replica has caught up in the meantime

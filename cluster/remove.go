@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -280,7 +281,7 @@ func (n *Node) removedServers(ctx context.Context, r *replica) []RemovedServer {
 	}
 	all := make(map[string]int64)
 	// A node whose build does not store removals does not answer.
-	for _, reply := range askAll[RemovalsRequest, RemovalsReply](ctx, n.peers, nodes, RequestRemovals, RemovalsRequest{Group: r.ID()}) {
+	for _, reply := range link.AskAll[RemovalsRequest, RemovalsReply](ctx, n.peers, nodes, RequestRemovals, RemovalsRequest{Group: r.ID()}) {
 		for _, s := range recent(reply.Removed, time.Now()) {
 			if at, known := all[s.ServerID]; !known || s.AtMs < at {
 				all[s.ServerID] = s.AtMs

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 )
 
 // Kinds of requests between nodes that this package handles.
@@ -54,68 +52,22 @@ type StatsReply struct {
 }
 
 func (n *Node) handleRequests() {
-	n.peers.Handle(RequestJoin, answer(n.onJoin))
-	n.peers.Handle(RequestStats, answer(n.onStats))
-	n.peers.Handle(RequestControl, answer(n.onControl))
-	n.peers.Handle(RequestBootstrap, answer(n.onBootstrap))
-	n.peers.Handle(RequestRebuild, answer(n.onRebuild))
-	n.peers.Handle(RequestGiveUp, answer(n.onGiveUp))
-	n.peers.Handle(RequestRemovals, answer(n.onRemovals))
+	n.peers.Handle(RequestJoin, link.Answer(n.onJoin))
+	n.peers.Handle(RequestStats, link.Answer(n.onStats))
+	n.peers.Handle(RequestControl, link.Answer(n.onControl))
+	n.peers.Handle(RequestBootstrap, link.Answer(n.onBootstrap))
+	n.peers.Handle(RequestRebuild, link.Answer(n.onRebuild))
+	n.peers.Handle(RequestGiveUp, link.Answer(n.onGiveUp))
+	n.peers.Handle(RequestRemovals, link.Answer(n.onRemovals))
 	n.peers.Handle(RequestAlive, n.onAlive)
-	n.peers.Handle(RequestFailover, answer(n.onFailover))
-	n.peers.Handle(RequestBody, answer(n.onBody))
-	n.peers.Handle(RequestBodies, answer(n.onBodies))
-	n.peers.Handle(RequestBodyRoom, answer(n.onBodyRoom))
-	n.peers.Handle(RequestBodyList, answer(n.onBodyList))
-	n.peers.Handle(RequestBodyFiles, answer(n.onBodyFiles))
+	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
+	n.peers.Handle(RequestBody, link.Answer(n.onBody))
+	n.peers.Handle(RequestBodies, link.Answer(n.onBodies))
+	n.peers.Handle(RequestBodyRoom, link.Answer(n.onBodyRoom))
+	n.peers.Handle(RequestBodyList, link.Answer(n.onBodyList))
+	n.peers.Handle(RequestBodyFiles, link.Answer(n.onBodyFiles))
 	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group.Room))
-	n.peers.Handle(RequestVerify, answer(n.onVerify))
-}
-
-// answer returns a handler that decodes the request, calls f and encodes the result.
-func answer[Q, R any](f func(ctx context.Context, from string, q Q) (R, error)) RequestHandler {
-	return func(ctx context.Context, from string, body []byte) ([]byte, error) {
-		var q Q
-		if err := transport.Unmarshal(body, &q); err != nil {
-			return nil, transport.Errorf(api.CodeMalformed, "%v", err)
-		}
-		r, err := f(ctx, from, q)
-		if err != nil {
-			return nil, err
-		}
-		return transport.Marshal(&r), nil
-	}
-}
-
-// ask sends a request to a node and decodes the reply.
-func ask[Q, R any](ctx context.Context, p *Peers, node, kind string, q Q) (r R, err error) {
-	body, err := p.Request(ctx, node, kind, transport.Marshal(&q))
-	if err != nil {
-		return r, err
-	}
-	if err := transport.Unmarshal(body, &r); err != nil {
-		return r, transport.Errorf(api.CodeMalformed, "answer to %q: %v", kind, err)
-	}
-	return r, nil
-}
-
-// askAll sends a request to several nodes at once. It returns the replies of those that
-// answered, in any order.
-func askAll[Q, R any](ctx context.Context, p *Peers, nodes []string, kind string, q Q) (replies []R) {
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, node := range nodes {
-		wg.Go(func() {
-			r, err := ask[Q, R](ctx, p, node, kind, q)
-			mu.Lock()
-			defer mu.Unlock()
-			if err == nil {
-				replies = append(replies, r)
-			}
-		})
-	}
-	wg.Wait()
-	return replies
+	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 }
 
 // emptyReply is the reply of a request that returns no data.

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -55,14 +56,14 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	}
 	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
 		ctx, stop := context.WithCancelCause(r.ctx)
-		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: make(turn, 1)}, done: make(chan struct{})}
+		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: chans.NewMutex()}, done: make(chan struct{})}
 		b.withUsers, b.countAge, b.asked = q.Access, q.CountAge, make(chan struct{}, 1)
 		r.loops.Go(func() {
 			defer close(b.done)
 			defer stop(nil)
 			if b.err = n.restoreBackup(r, b); b.err != nil {
 				r.log.Warn("a backup was not restored", "error", b.err)
-				signal(r.fsm.growth.due) // removes the files
+				chans.Signal(r.fsm.growth.due) // removes the files
 			}
 		})
 		return &runningCopy{end: func() { stop(errCopyEnded) }, serve: b.serve, done: b.done}
@@ -96,7 +97,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	if len(q.Data) > 0 {
 		err = b.in.put(ctx, q.Offset, q.Data)
 	} else {
-		signal(b.asked)
+		chans.Signal(b.asked)
 		reply.Done, err = waitFor(ctx, b.done)
 	}
 	select {
@@ -115,8 +116,8 @@ type pieces struct {
 	piece []byte          // current one
 	size  uint64          // bytes that are not read yet
 
-	mu  turn   // guards end, and orders the pieces
-	end uint64 // of the last piece
+	mu  chans.Mutex // guards end, and orders the pieces
+	end uint64      // of the last piece
 }
 
 // put adds a piece, and waits while the disk is slower than the client. It ignores a piece that
@@ -218,7 +219,7 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 		if !errors.Is(err, errMoved) {
 			return err
 		}
-		if try == replaceTries || !pause(r.ctx, time.Second) {
+		if try == replaceTries || !chans.Pause(r.ctx, time.Second) {
 			return transport.Errorf(api.CodeConflict, "nothing was restored: %v", err)
 		}
 	}

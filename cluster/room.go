@@ -12,6 +12,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -78,7 +81,7 @@ func (s *Space) start(g *Group) {
 // watchVoters asks the other voters for their room while this node leads.
 func (s *Space) watchVoters() {
 	var rooms map[string]int64
-	for wait := askRoomMax; pause(s.g.ctx, wait); {
+	for wait := askRoomMax; chans.Pause(s.g.ctx, wait); {
 		var voters []raft.Server
 		if s.g.leading() != nil {
 			voters = s.g.otherVoters()
@@ -131,7 +134,7 @@ type RoomReply struct {
 
 // serveRoom returns the handler of RequestRoom.
 func serveRoom(room func() Room) RequestHandler {
-	setDefault(&room, unlimitedRoom)
+	option.Default(&room, unlimitedRoom)
 	return func(context.Context, string, []byte) ([]byte, error) {
 		return transport.Marshal(&RoomReply{BeforeAlarm: room().BeforeAlarm}), nil
 	}
@@ -141,7 +144,7 @@ func serveRoom(room func() Room) RequestHandler {
 // counts as having room.
 func askRoom(p *Peers) func(context.Context, string) (int64, bool) {
 	return func(ctx context.Context, node string) (int64, bool) {
-		r, err := ask[emptyReply, RoomReply](ctx, p, node, RequestRoom, emptyReply{})
+		r, err := link.Ask[emptyReply, RoomReply](ctx, p, node, RequestRoom, emptyReply{})
 		if errors.Is(err, api.CodeUnsupported) {
 			return math.MaxInt64, true
 		}

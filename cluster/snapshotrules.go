@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 )
 
 // A snapshot stands for all entries up to its index. hashicorp/raft forgets that in several places,
@@ -21,7 +23,7 @@ import (
 //     them to followers, or refuse their successors without end (raft#697).
 //   - The newest snapshot is never replaced by an older one (commitOwn).
 type snapshotRules struct {
-	gate     turn                     // held while newest changes, and until raft knows of an own snapshot
+	gate     chans.Mutex              // held while newest changes, and until raft knows of an own snapshot
 	newest   atomic.Pointer[position] // the last entry of the newest snapshot
 	replaced atomic.Uint64            // entries up to this index may be those of a deposed leader
 	ownEnds  atomic.Bool              // commitOwn has left the gate locked
@@ -42,7 +44,7 @@ func (p position) contradicts(q position) bool {
 }
 
 func newSnapshotRules() *snapshotRules {
-	r := &snapshotRules{gate: make(turn, 1)}
+	r := &snapshotRules{gate: chans.NewMutex()}
 	r.newest.Store(&position{})
 	return r
 }

@@ -3,6 +3,7 @@ package cluster
 import (
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 )
 
@@ -34,7 +35,7 @@ const (
 func (t *trimmer) run() {
 	_, t.peak = t.g.fsm.growth.sizes() // the log may remove all messages before the first look
 	t.quietSince = time.Now()
-	for wait := trimLook; pause(t.g.ctx, wait) && !t.g.fsm.stopped.Load(); {
+	for wait := trimLook; chans.Pause(t.g.ctx, wait) && !t.g.fsm.stopped.Load(); {
 		wait = trimLook
 		if err := t.look(time.Now()); err != nil && t.g.ctx.Err() == nil {
 			t.g.log.Warn("the log could not be made smaller: trying again", "error", err)
@@ -104,7 +105,7 @@ func (t *trimmer) cut() error {
 		}
 	}
 	if store, ok := g.opts.Stores.Snapshots.(interface{ RemoveBefore(uint64) error }); ok && len(metas) > 1 {
-		defer signal(g.fsm.growth.due) // removes their body files
+		defer chans.Signal(g.fsm.growth.due) // removes their body files
 		return store.RemoveBefore(newest)
 	}
 	return nil

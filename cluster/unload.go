@@ -66,12 +66,12 @@ func (u unloader) unload(ctx context.Context, cancel func()) (end func(), err er
 	if !g.opts.MemoryShort() {
 		return func() {}, nil
 	}
-	if err := g.snapshotsMu.lockWithin(ctx); err != nil {
+	if err := g.snapshotsMu.LockWithin(ctx); err != nil {
 		return nil, err
 	}
 	own, usable, err := u.ownSnapshot()
 	if err == nil && usable {
-		err = a.applying.lockWithin(ctx)
+		err = a.applying.LockWithin(ctx)
 	}
 	if err != nil || !usable {
 		g.snapshotsMu.Unlock()
@@ -178,14 +178,4 @@ func (u unloader) reload(x *unloaded, own *raft.SnapshotMeta) (state *fsm.State,
 		}
 	}
 	return state, nil
-}
-
-// lockWithin is like Lock, but gives up when ctx ends.
-func (t turn) lockWithin(ctx context.Context) error {
-	select {
-	case t <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -159,6 +159,4 @@ func TestSkewAffectsOnlyTheWallClock(t *testing.T) {
 	at := c.stamp(now.Add(100 * time.Millisecond))
 	require.Equal(t, now.UnixMilli()+100+time.Hour.Milliseconds(), at.WallMillis)
 	require.Equal(t, int64(107), at.LeaseMillis)
-	o := PeersOptions{WallSkew: func() time.Duration { return -time.Hour }}
-	require.InDelta(t, time.Now().Add(-time.Hour).UnixMilli(), o.wallMillis(), 60_000)
 }

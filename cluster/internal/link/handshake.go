@@ -1,4 +1,4 @@
-package cluster
+package link
 
 import (
 	"bytes"
@@ -12,6 +12,16 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// The errors of a handshake.
+var (
+	// ErrWrongCluster means that the other node belongs to another cluster.
+	ErrWrongCluster = errors.New("cluster: belongs to another cluster")
+
+	// ErrRefused means that the other node refused a connection. The error includes the
+	// reason.
+	ErrRefused = errors.New("cluster: the other node refused the link")
 )
 
 // CheckPreface compares the cluster ID in a preface with this node's. They must be equal.
@@ -232,10 +242,6 @@ func (p *Peers) readHello(conn *transport.Conn) (h transport.PeerHello, err erro
 	conn.SetFrameMax(transport.PeerFrameMax)
 	return h, nil
 }
-
-// ErrRefused means that the other node refused a connection. The error includes the
-// reason.
-var ErrRefused = errors.New("cluster: the other node refused the link")
 
 // refusableConn is a dialed connection on which the other node may send an Error frame
 // where no frame is expected: during the proof of the cluster key, and on a raft

@@ -1,4 +1,4 @@
-package cluster
+package link
 
 import (
 	"context"
@@ -10,6 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/internal/memnet"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -24,7 +27,7 @@ type mesh struct {
 
 type meshNode struct {
 	*Peers
-	events *recorder
+	events *testkit.Links
 	mux    *transport.Mux
 	served chan error
 	clocks sync.Map
@@ -32,19 +35,19 @@ type meshNode struct {
 
 const opTest = transport.OpPeerSubmit
 
-func newMesh(t *testing.T, tweak func(*PeersOptions), names ...string) *mesh {
+func newMesh(t *testing.T, tweak func(*Options), names ...string) *mesh {
 	t.Helper()
 	m := &mesh{t: t, network: memnet.NewNetwork(), nodes: make(map[string]*meshNode)}
 	for _, name := range names {
-		n := &meshNode{events: &recorder{links: make(map[string]int)}, served: make(chan error, 1)}
+		n := &meshNode{events: new(testkit.Links), served: make(chan error, 1)}
 		network := m.network.Host(name)
 		l, err := network.Listen(name + ":1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := PeersOptions{
+		o := Options{
 			Node: name, ServerID: name + "-00000001", PeerAddr: name + ":1", ClientAddr: "client." + name, Network: network,
-			OnClock: func(node string, wall int64) { n.clocks.Store(node, wall) }, Logger: testLogger().With("node", name),
+			OnClock: func(node string, wall int64) { n.clocks.Store(node, wall) }, Logger: testkit.Logger().With("node", name),
 		}
 		if tweak != nil {
 			tweak(&o)
@@ -78,12 +81,12 @@ func newMesh(t *testing.T, tweak func(*PeersOptions), names ...string) *mesh {
 
 func (m *mesh) up(a, b string) {
 	m.t.Helper()
-	eventually(m.t, "a link between "+a+" and "+b, func() bool { return m.nodes[a].Up(b) && m.nodes[b].Up(a) })
+	testkit.Eventually(m.t, "a link between "+a+" and "+b, func() bool { return m.nodes[a].Up(b) && m.nodes[b].Up(a) })
 }
 
 func (m *mesh) down(a, b string) {
 	m.t.Helper()
-	eventually(m.t, "no link between "+a+" and "+b, func() bool { return !m.nodes[a].Up(b) && !m.nodes[b].Up(a) })
+	testkit.Eventually(m.t, "no link between "+a+" and "+b, func() bool { return !m.nodes[a].Up(b) && !m.nodes[b].Up(a) })
 }
 
 func (m *mesh) close() {
@@ -96,16 +99,10 @@ func (m *mesh) close() {
 			m.t.Error(err)
 		}
 		<-n.served
-		for _, b := range n.events.broken {
+		for _, b := range n.events.Broken() {
 			m.t.Errorf("%s: %s", name, b)
 		}
 	}
-}
-
-func (n *meshNode) received() []transport.Frame {
-	n.events.mu.Lock()
-	defer n.events.mu.Unlock()
-	return append([]transport.Frame(nil), n.events.frames...)
 }
 
 func TestOneLinkAPair(t *testing.T) {
@@ -132,7 +129,7 @@ func TestOneLinkAPair(t *testing.T) {
 
 func TestFramesKeepTheirOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMesh(t, func(o *PeersOptions) { o.OutboxBytes = 64 << 10 }, "a", "b")
+		m := newMesh(t, func(o *Options) { o.OutboxBytes = 64 << 10 }, "a", "b")
 		defer m.close()
 		m.up("a", "b")
 		for i := range uint64(2000) {
@@ -142,8 +139,8 @@ func TestFramesKeepTheirOrder(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		eventually(t, "all frames", func() bool { return len(m.nodes["a"].received()) == 2000 })
-		for i, f := range m.nodes["a"].received() {
+		testkit.Eventually(t, "all frames", func() bool { return len(m.nodes["a"].events.Frames()) == 2000 })
+		for i, f := range m.nodes["a"].events.Frames() {
 			if got := binary.BigEndian.Uint64(f.Payload); got != uint64(i) || len(f.Payload) != 8+i%3000 {
 				t.Fatalf("frame %d is %d of %d bytes", i, got, len(f.Payload))
 			}
@@ -218,7 +215,7 @@ func TestSilenceEndsALinkAndItComesBack(t *testing.T) {
 		defer m.close()
 		m.up("a", "b")
 		time.Sleep(time.Minute) // an idle link stays up
-		if got := m.nodes["a"].events.changes(); len(got) != 1 {
+		if got := m.nodes["a"].events.Changes(); len(got) != 1 {
 			t.Fatalf("an idle link: %v", got)
 		}
 		m.network.Cut("a", "b")
@@ -238,10 +235,10 @@ func TestSilenceEndsALinkAndItComesBack(t *testing.T) {
 			t.Errorf("back after %v", took)
 		}
 		for range 20 { // the next link may follow so soon that no check finds the nodes without one
-			a, b := m.nodes["a"].link("b"), m.nodes["b"].link("a")
+			a, b := m.nodes["a"].Link("b"), m.nodes["b"].Link("a")
 			m.network.Reset("a", "b")
-			eventually(t, "another link", func() bool {
-				nextA, nextB := m.nodes["a"].link("b"), m.nodes["b"].link("a")
+			testkit.Eventually(t, "another link", func() bool {
+				nextA, nextB := m.nodes["a"].Link("b"), m.nodes["b"].Link("a")
 				return nextA != nil && nextA != a && nextB != nil && nextB != b
 			})
 		}
@@ -254,7 +251,7 @@ func TestANewLinkReplacesADeadOne(t *testing.T) {
 		m := newMesh(t, nil, "a", "b")
 		defer m.close()
 		m.up("a", "b")
-		old := m.nodes["b"].link("a")
+		old := m.nodes["b"].Link("a")
 		nc, err := DialNode(t.Context(), m.network.Host("a"), nil, "b:1", transport.Preface{Kind: transport.KindPeer}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -263,7 +260,7 @@ func TestANewLinkReplacesADeadOne(t *testing.T) {
 		if err := m.nodes["a"].sendHello(conn); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the new link", func() bool { l := m.nodes["b"].link("a"); return l != nil && l != old })
+		testkit.Eventually(t, "the new link", func() bool { l := m.nodes["b"].Link("a"); return l != nil && l != old })
 		conn.Close()
 		m.up("a", "b")
 	})
@@ -276,22 +273,22 @@ func TestASlowHandlerKeepsItsLink(t *testing.T) {
 		m.up("a", "b")
 		n := m.nodes["b"]
 		hold := make(chan struct{})
-		n.events.hold = hold // set before the first frame
+		n.events.Hold = hold // set before the first frame
 		for range 3 {
 			if err := m.nodes["a"].Send(t.Context(), "b", transport.Frame{Op: opTest}); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(20 * time.Second)
-		if len(n.received()) != 0 {
+		if len(n.events.Frames()) != 0 {
 			t.Error("the handler was not slow")
 		}
 		close(hold)
 		time.Sleep(10 * time.Second)
-		if got := n.received(); len(got) != 3 {
+		if got := n.events.Frames(); len(got) != 3 {
 			t.Errorf("%d frames", len(got))
 		}
-		if got := n.events.changes(); len(got) != 1 {
+		if got := n.events.Changes(); len(got) != 1 {
 			t.Errorf("the link broke: %v", got)
 		}
 	})
@@ -321,18 +318,18 @@ func TestForgottenNodeReturnsAfterItsLinkHasEnded(t *testing.T) {
 		m.up("a", "b")
 		b := m.nodes["b"]
 		hold := make(chan struct{})
-		b.events.hold = hold // set before the first frame
+		b.events.Hold = hold // set before the first frame
 		if err := m.nodes["a"].Send(t.Context(), "b", transport.Frame{Op: opTest}); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		b.Forget("a")
 		time.Sleep(10 * time.Second) // node a dials again
-		if got := b.events.changes(); len(got) != 1 {
+		if got := b.events.Changes(); len(got) != 1 {
 			t.Errorf("links changed while a frame was handled: %v", got)
 		}
 		close(hold)
-		eventually(t, "another link", func() bool { return len(b.events.changes()) == 3 })
+		testkit.Eventually(t, "another link", func() bool { return len(b.events.Changes()) == 3 })
 		m.up("a", "b")
 	})
 }
@@ -374,4 +371,9 @@ func TestWrongHello(t *testing.T) {
 		}
 		nc.Close()
 	})
+}
+
+func TestSkewIsAddedToTheClockThatIsSent(t *testing.T) {
+	o := Options{WallSkew: func() time.Duration { return -time.Hour }}
+	require.InDelta(t, time.Now().Add(-time.Hour).UnixMilli(), o.wallMillis(), 60_000)
 }

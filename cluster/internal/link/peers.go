@@ -1,11 +1,10 @@
-package cluster
+package link
 
 import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"fmt"
-	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -20,7 +19,7 @@ import (
 // Peers are the links to all other nodes. Two nodes share one connection, which is
 // dialed by the node whose name sorts first.
 type Peers struct {
-	opts PeersOptions
+	opts Options
 	boot uint64 // random, new with every start of the process
 
 	ctx  context.Context
@@ -29,13 +28,13 @@ type Peers struct {
 
 	mu       sync.RWMutex
 	closed   bool
-	handler  PeerHandler // nil until Start
+	handler  Handler // nil until Start
 	peers    map[string]*peer
 	requests map[string]RequestHandler
 }
 
 // NewPeers returns the links. They dial no node before Start.
-func NewPeers(opts PeersOptions) (*Peers, error) {
+func NewPeers(opts Options) (*Peers, error) {
 	if err := opts.Validate(); err != nil {
 		return nil, err
 	}
@@ -62,7 +61,7 @@ func (p *Peers) Handle(kind string, h RequestHandler) {
 }
 
 // Start dials the other nodes and accepts their connections.
-func (p *Peers) Start(h PeerHandler) {
+func (p *Peers) Start(h Handler) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.handler = h
@@ -86,7 +85,7 @@ func (p *Peers) removePeer(x *peer) {
 	defer p.mu.Unlock()
 	if !p.closed {
 		delete(p.peers, x.node)
-		p.opts.Metrics.forget(x.node)
+		p.opts.Metrics.ForgetNode(x.node)
 	}
 }
 
@@ -108,6 +107,15 @@ func (p *Peers) Add(node, serverID, peerAddr, clientAddr string) {
 		p.run(x)
 	}
 	x.setAddresses(serverID, peerAddr, clientAddr)
+}
+
+// AddConfigured adds a node with the addresses that raft's configuration has for it. They are
+// dialed in turn with the address from Add.
+func (p *Peers) AddConfigured(node string, addrs []string) {
+	p.Add(node, "", "", "")
+	if x := p.find(node); x != nil {
+		x.setConfigured(addrs)
+	}
 }
 
 // Forget closes the link to a node and stops dialing it. If that node dials this one,
@@ -137,7 +145,7 @@ func (p *Peers) Nodes() []transport.NodeInfo {
 	return out
 }
 
-// ClientAddr implements Directory.
+// ClientAddr returns a node's address for clients, or "" if it is unknown.
 func (p *Peers) ClientAddr(node string) string {
 	if node == p.opts.Node {
 		return p.opts.ClientAddr
@@ -148,7 +156,7 @@ func (p *Peers) ClientAddr(node string) string {
 	return ""
 }
 
-// PeerAddr implements Directory.
+// PeerAddr returns the current address of a server, or "" if it is unknown.
 func (p *Peers) PeerAddr(serverID string) string {
 	if serverID == p.opts.ServerID {
 		return p.opts.PeerAddr
@@ -179,20 +187,33 @@ func (p *Peers) find(node string) *peer {
 // outbox of the link is full. An error means that the link is down; frames that were
 // queued before may be lost.
 func (p *Peers) Send(ctx context.Context, node string, f transport.Frame) error {
-	l := p.link(node)
+	l := p.Link(node)
 	if l == nil {
 		return noLink(node)
 	}
 	return l.send(ctx, f)
 }
 
-func (p *Peers) link(node string) *link {
+// Link returns the link to a node, or nil while it is down.
+func (p *Peers) Link(node string) *Link {
 	x := p.find(node)
 	if x == nil {
 		return nil
 	}
 	return x.current()
 }
+
+// LastLink returns the newest link to a node, also if it has ended, or nil if there was none.
+func (p *Peers) LastLink(node string) *Link {
+	x := p.find(node)
+	if x == nil {
+		return nil
+	}
+	return x.last.Load()
+}
+
+// MachineVersion returns the newest machine version that this node says it supports.
+func (p *Peers) MachineVersion() command.Version { return p.opts.MachineVersion }
 
 // noLink returns the error for a request that was not sent.
 func noLink(node string) *transport.Error {
@@ -209,11 +230,11 @@ func (p *Peers) Request(ctx context.Context, node, kind string, body []byte) ([]
 		}
 		return out, nil
 	}
-	l := p.link(node)
+	l := p.Link(node)
 	if l == nil {
 		return nil, noLink(node)
 	}
-	return l.request(ctx, kind, body)
+	return l.Request(ctx, kind, body)
 }
 
 // serve runs the handler of a request.
@@ -246,7 +267,7 @@ func (p *Peers) Accept(nc net.Conn, preface transport.Preface) {
 		conn.CloseAfterFlush(time.Second)
 		return
 	}
-	if x == nil || !x.acceptLink(&link{peers: p, node: hello.Node, hello: hello, conn: conn}) {
+	if x == nil || !x.acceptLink(&Link{peers: p, node: hello.Node, hello: hello, conn: conn}) {
 		transport.LogRefusal(nc, fmt.Errorf("the link to node %s is being closed", hello.Node))
 		conn.Close()
 	}
@@ -285,113 +306,3 @@ func (p *Peers) Close() error {
 }
 
 func (p *Peers) String() string { return fmt.Sprintf("links of %s", p.opts.Node) }
-
-const (
-	defaultLinkOutbox    = 8 << 20
-	defaultLinkHeartbeat = 500 * time.Millisecond // a link is closed after three intervals without data
-	defaultClockEvery    = 2 * time.Second
-	handshakeTimeout     = 5 * time.Second
-	linkDialTimeout      = 3 * time.Second
-	redialMin            = 50 * time.Millisecond
-	redialMax            = 2 * time.Second
-	linkRequestsMax      = 64   // requests of one node that are served at the same time
-	peersMax             = 1024 // known nodes
-	slowHandler          = 250 * time.Millisecond
-)
-
-// PeerHandler handles the events of links. For one node, the calls do not overlap:
-// PeerUp, then PeerFrame for each frame in order, then PeerDown, and only then PeerUp
-// for the next link. While PeerFrame blocks, no frames are read from that node.
-type PeerHandler interface {
-	PeerUp(node string)
-	PeerDown(node string)
-	PeerFrame(node string, f transport.Frame)
-}
-
-// RequestHandler answers a request of another node. An error that is not a
-// *transport.Error is sent as CodeInternal. ctx ends with the link.
-type RequestHandler func(ctx context.Context, from string, body []byte) ([]byte, error)
-
-// PeersOptions configures the links of a node.
-type PeersOptions struct {
-	Node       string
-	ServerID   string
-	ClientAddr string // address for clients
-	PeerAddr   string // address for other nodes
-	Build      string
-
-	MachineVersion     command.Version // newest that this build supports; default: command.VersionCurrent
-	MachineVersionHeld command.Version // newest that the operator allows; 0: no limit
-
-	Network transport.Network
-	Keys    *transport.Keyring // nil: links are not authenticated
-	TLS     *transport.TLS     // nil: dialed links are not encrypted
-
-	// Cluster returns the ID of this node's cluster, or zero. While it is zero, Adopt
-	// is called with the cluster ID of each node that has one. If Adopt returns an
-	// error, the link is refused.
-	Cluster  func() [16]byte
-	Adopt    func(id [16]byte) error
-	HasState func() bool
-
-	// OnClock is called with every sample of another node's wall clock. OnHello is
-	// called with the PeerHello of a new link, before PeerUp.
-	OnClock func(node string, wallMillis int64)
-	OnHello func(hello transport.PeerHello)
-
-	// Admit is called with the PeerHello of a node that opens a link or announces
-	// itself. If it returns an error, the node is refused. OnRefused is called with the
-	// error when another node refuses this one.
-	Admit     func(hello transport.PeerHello) error
-	OnRefused func(error)
-
-	// OnEnd is called when a link has ended, before PeerDown, with the PeerHello of the
-	// other node and the reason.
-	OnEnd func(hello transport.PeerHello, reason error)
-
-	WallSkew func() time.Duration // added to the wall clock that is sent; see GroupOptions
-
-	OutboxBytes int           // default 8 MiB; bytes queued for one node before Send blocks
-	Heartbeat   time.Duration // default 500 ms
-	ClockEvery  time.Duration // default 2 s
-
-	Logger  *slog.Logger
-	Metrics *Metrics
-}
-
-func (o PeersOptions) withDefaults() PeersOptions {
-	setDefault(&o.MachineVersion, command.VersionCurrent)
-	setDefault(&o.OutboxBytes, defaultLinkOutbox)
-	setDefault(&o.Heartbeat, defaultLinkHeartbeat)
-	setDefault(&o.ClockEvery, defaultClockEvery)
-	setDefault(&o.WallSkew, noSkew)
-	setDefault(&o.Cluster, func() [16]byte { return [16]byte{} })
-	setDefault(&o.Adopt, func([16]byte) error { return nil })
-	setDefault(&o.HasState, func() bool { return false })
-	setDefault(&o.OnClock, func(string, int64) {})
-	setDefault(&o.OnHello, func(transport.PeerHello) {})
-	setDefault(&o.Admit, func(transport.PeerHello) error { return nil })
-	setDefault(&o.OnRefused, func(error) {})
-	setDefault(&o.OnEnd, func(transport.PeerHello, error) {})
-	setDefault(&o.Logger, slog.Default())
-	if o.Metrics == nil {
-		o.Metrics = NewMetrics()
-	}
-	return o
-}
-
-// Validate returns all mistakes in the options, after applying the defaults.
-func (o PeersOptions) Validate() error {
-	o = o.withDefaults()
-	var m mistakes
-	m.when(o.Node == "", "Node is empty")
-	m.when(o.PeerAddr == "", "PeerAddr is empty")
-	m.when(o.Network == nil, "Network is missing")
-	m.when(o.OutboxBytes < 0, "OutboxBytes %d is negative", o.OutboxBytes)
-	m.when(o.Heartbeat < 10*time.Millisecond, "Heartbeat %v is below 10 ms", o.Heartbeat)
-	m.when(o.ClockEvery < 0, "ClockEvery %v is negative", o.ClockEvery)
-	return m.err()
-}
-
-// wallMillis returns this node's wall clock.
-func (o PeersOptions) wallMillis() int64 { return time.Now().Add(o.WallSkew()).UnixMilli() }

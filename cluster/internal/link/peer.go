@@ -1,4 +1,4 @@
-package cluster
+package link
 
 import (
 	"context"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -27,10 +28,10 @@ type peer struct {
 	ctx         context.Context
 	cancel      context.CancelFunc
 	addrChanged chan struct{} // has a value when an address is new or has changed
-	links       chan *link    // an accepted link that waits for run; a newer one replaces it
+	links       chan *Link    // an accepted link that waits for run; a newer one replaces it
 
-	up   atomic.Pointer[link]
-	last atomic.Pointer[link] // the newest link, also when it has ended
+	up   atomic.Pointer[Link]
+	last atomic.Pointer[Link] // the newest link, also when it has ended
 
 	mu    sync.Mutex
 	addrs addresses
@@ -44,7 +45,7 @@ type addresses struct {
 }
 
 func newPeer(p *Peers, node string) *peer {
-	x := &peer{peers: p, node: node, addrChanged: make(chan struct{}, 1), links: make(chan *link, 1)}
+	x := &peer{peers: p, node: node, addrChanged: make(chan struct{}, 1), links: make(chan *Link, 1)}
 	x.ctx, x.cancel = context.WithCancel(p.ctx)
 	return x
 }
@@ -93,7 +94,7 @@ func (w addresses) dialAddr(try int) string {
 }
 
 // redial ends the pause before the next attempt.
-func (x *peer) redial() { signal(x.addrChanged) }
+func (x *peer) redial() { chans.Signal(x.addrChanged) }
 
 func (x *peer) addresses() addresses {
 	x.mu.Lock()
@@ -101,31 +102,31 @@ func (x *peer) addresses() addresses {
 	return x.addrs
 }
 
-func (x *peer) current() *link { return x.up.Load() }
+func (x *peer) current() *Link { return x.up.Load() }
 
 func (x *peer) stop() {
 	x.cancel()
 	if l := x.current(); l != nil {
-		l.conn.Close()
+		l.Close()
 	}
 }
 
 // acceptLink passes an accepted link to run, and closes the current one. The other node
 // would not have dialed if the current link worked.
-func (x *peer) acceptLink(l *link) bool {
+func (x *peer) acceptLink(l *Link) bool {
 	old := x.current() // read it first: l may become the current link at any time
 	for x.ctx.Err() == nil {
 		select {
 		case x.links <- l:
 			if old != nil {
-				old.conn.Close()
+				old.Close()
 			}
 			return true
 		default:
 		}
 		select {
 		case older := <-x.links:
-			older.conn.Close()
+			older.Close()
 		default:
 		}
 	}
@@ -136,7 +137,7 @@ func (x *peer) run() {
 	defer func() {
 		select {
 		case l := <-x.links:
-			l.conn.Close()
+			l.Close()
 		default:
 		}
 		x.peers.removePeer(x)
@@ -148,7 +149,7 @@ func (x *peer) run() {
 	wait := backoff.NewExponentialBackOff()
 	wait.InitialInterval, wait.MaxInterval = redialMin, redialMax
 	for try := 0; x.ctx.Err() == nil; try++ {
-		var l *link
+		var l *Link
 		if dials {
 			l = x.dial(x.addresses().dialAddr(try))
 		} else {
@@ -180,12 +181,12 @@ func (x *peer) pause(d time.Duration) {
 	}
 }
 
-func (x *peer) dial(addr string) *link {
+func (x *peer) dial(addr string) *Link {
 	if addr == "" {
 		return nil
 	}
 	conn, hello, err := x.peers.dial(x.ctx, x.node, addr)
-	x.peers.opts.Metrics.connected(x.node, err == nil)
+	x.peers.opts.Metrics.LinkDialed(x.node, err == nil)
 	if err != nil {
 		level := slog.LevelDebug
 		if errors.Is(err, certs.ErrUntrusted) && time.Since(x.warned) > time.Minute { // only this side knows the reason
@@ -195,11 +196,11 @@ func (x *peer) dial(addr string) *link {
 		return nil
 	}
 	x.setHello(hello)
-	return &link{peers: x.peers, node: x.node, hello: hello, conn: conn}
+	return &Link{peers: x.peers, node: x.node, hello: hello, conn: conn}
 }
 
 // serve serves one link, from PeerUp to PeerDown.
-func (x *peer) serve(l *link) {
+func (x *peer) serve(l *Link) {
 	p := x.peers
 	select {
 	case <-x.addrChanged: // a new address matters only before this link
@@ -209,9 +210,9 @@ func (x *peer) serve(l *link) {
 	x.up.Store(l)
 	x.last.Store(l)
 	if x.ctx.Err() != nil { // stop may have run before the link was stored
-		l.conn.Close()
+		l.Close()
 	}
-	p.opts.Metrics.link(x.node, true)
+	p.opts.Metrics.LinkUp(x.node, true)
 	p.opts.Logger.Info("link is up", "peer", x.node, "server", l.hello.ServerID)
 	p.opts.OnHello(l.hello)
 	p.opts.OnClock(x.node, l.hello.WallMs)
@@ -220,7 +221,7 @@ func (x *peer) serve(l *link) {
 	x.up.Store(nil)
 	p.opts.OnEnd(l.hello, err)
 	l.end()
-	p.opts.Metrics.link(x.node, false)
+	p.opts.Metrics.LinkUp(x.node, false)
 	p.opts.Logger.Info("link is down", "peer", x.node, "reason", err)
 	p.handler.PeerDown(x.node)
 }
@@ -278,7 +279,7 @@ func (x *peer) onAnnouncement(hello transport.PeerHello) {
 		return
 	}
 	if l != nil {
-		l.conn.Close()
+		l.Close()
 	}
 	x.redial()
 }

@@ -1,4 +1,4 @@
-package cluster
+package link
 
 import (
 	"context"
@@ -9,8 +9,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// link is one connection to another node. The peer's goroutine reads from it.
-type link struct {
+// Link is one connection to another node. The peer's goroutine reads from it.
+type Link struct {
 	peers *Peers
 	node  string
 	hello transport.PeerHello
@@ -27,7 +27,13 @@ type link struct {
 	waiting map[uint32]chan transport.PeerReply // by stream; each channel has room for one reply
 }
 
-func (l *link) start(ctx context.Context) {
+// Hello returns the PeerHello of the other node. The caller must not change it.
+func (l *Link) Hello() *transport.PeerHello { return &l.hello }
+
+// Close closes the connection. The nodes then open another link.
+func (l *Link) Close() { l.conn.Close() }
+
+func (l *Link) start(ctx context.Context) {
 	l.ctx, l.cancel = context.WithCancel(ctx)
 	l.slots = make(chan struct{}, linkRequestsMax)
 	l.waiting = make(map[uint32]chan transport.PeerReply)
@@ -36,8 +42,8 @@ func (l *link) start(ctx context.Context) {
 }
 
 // end closes the connection, fails the pending requests and waits for the goroutines.
-func (l *link) end() {
-	l.conn.Close()
+func (l *Link) end() {
+	l.Close()
 	l.cancel()
 	l.mu.Lock()
 	l.closed = true
@@ -50,7 +56,7 @@ func (l *link) end() {
 }
 
 // sendClock sends this node's wall clock at regular intervals.
-func (l *link) sendClock() {
+func (l *Link) sendClock() {
 	tick := time.NewTicker(l.peers.opts.ClockEvery)
 	defer tick.Stop()
 	for {
@@ -60,27 +66,27 @@ func (l *link) sendClock() {
 			return
 		}
 		// If the outbox is full, skip the sample.
-		clock := transport.PeerClock{WallMs: l.peers.opts.wallMillis()}
-		_ = l.conn.TrySend(transport.Frame{Op: transport.OpPeerClock, Payload: clock.AppendTo(nil)})
+		sample := transport.PeerClock{WallMs: l.peers.opts.wallMillis()}
+		_ = l.conn.TrySend(transport.Frame{Op: transport.OpPeerClock, Payload: sample.AppendTo(nil)})
 	}
 }
 
-func (l *link) send(ctx context.Context, f transport.Frame) error {
+func (l *Link) send(ctx context.Context, f transport.Frame) error {
 	if err := l.conn.Send(ctx, f); err != nil {
 		return err
 	}
-	l.peers.opts.Metrics.frame(l.node, "out", len(f.Payload))
+	l.peers.opts.Metrics.LinkFrame(l.node, "out", len(f.Payload))
 	return nil
 }
 
 // read handles frames until the link ends.
-func (l *link) read() error {
+func (l *Link) read() error {
 	for {
 		f, err := l.conn.ReadFrame(nil)
 		if err != nil {
 			return err
 		}
-		l.peers.opts.Metrics.frame(l.node, "in", len(f.Payload))
+		l.peers.opts.Metrics.LinkFrame(l.node, "in", len(f.Payload))
 		began := time.Now()
 		if err := l.dispatch(f); err != nil {
 			return err
@@ -92,7 +98,7 @@ func (l *link) read() error {
 	}
 }
 
-func (l *link) dispatch(f transport.Frame) error {
+func (l *Link) dispatch(f transport.Frame) error {
 	switch f.Op {
 	case transport.OpPing:
 		_ = l.conn.TrySend(transport.Frame{Op: transport.OpPong, Stream: f.Stream}) // not needed while other frames are being sent
@@ -121,8 +127,8 @@ func (l *link) dispatch(f transport.Frame) error {
 	return nil
 }
 
-// request sends a request and returns the answer.
-func (l *link) request(ctx context.Context, kind string, body []byte) ([]byte, error) {
+// Request sends a request and returns the answer.
+func (l *Link) Request(ctx context.Context, kind string, body []byte) ([]byte, error) {
 	answer := make(chan transport.PeerReply, 1)
 	stream, ok := l.register(answer)
 	if !ok {
@@ -144,7 +150,7 @@ func (l *link) request(ctx context.Context, kind string, body []byte) ([]byte, e
 	}
 }
 
-func (l *link) register(answer chan transport.PeerReply) (stream uint32, ok bool) {
+func (l *Link) register(answer chan transport.PeerReply) (stream uint32, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
@@ -159,13 +165,13 @@ func (l *link) register(answer chan transport.PeerReply) (stream uint32, ok bool
 	}
 }
 
-func (l *link) unregister(stream uint32) {
+func (l *Link) unregister(stream uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.waiting, stream)
 }
 
-func (l *link) onReply(f transport.Frame) error {
+func (l *Link) onReply(f transport.Frame) error {
 	var r transport.PeerReply
 	if err := r.Decode(f.Payload); err != nil {
 		return err
@@ -181,7 +187,7 @@ func (l *link) onReply(f transport.Frame) error {
 
 // serve answers a request in a new goroutine, so that a slow one does not delay the
 // frames after it.
-func (l *link) serve(f transport.Frame) error {
+func (l *Link) serve(f transport.Frame) error {
 	var req transport.PeerRequest
 	if err := req.Decode(f.Payload); err != nil {
 		return err
@@ -201,7 +207,7 @@ func (l *link) serve(f transport.Frame) error {
 	return nil
 }
 
-func (l *link) reply(stream uint32, body []byte, failure *transport.Error) error {
+func (l *Link) reply(stream uint32, body []byte, failure *transport.Error) error {
 	r := transport.PeerReply{Error: failure, Body: body}
 	return l.send(l.ctx, transport.Frame{Op: transport.OpPeerReply, Stream: stream, Payload: r.AppendTo(nil)})
 }

@@ -1,0 +1,30 @@
+// Package testkit has the helpers that the tests of cluster and of its internal packages share.
+package testkit
+
+import (
+	"io"
+	"log/slog"
+	"os"
+	"testing"
+	"time"
+)
+
+// Logger returns a logger that discards everything unless FERRY_TEST_LOG is set.
+func Logger() *slog.Logger {
+	var w io.Writer = io.Discard
+	if os.Getenv("FERRY_TEST_LOG") != "" {
+		w = os.Stderr
+	}
+	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelDebug}))
+}
+
+// Eventually waits for a condition, for up to a minute. In a synctest bubble that
+// takes no real time.
+func Eventually(t *testing.T, what string, cond func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("not within a minute: %s", what)
+		}
+	}
+}
