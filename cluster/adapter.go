@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -95,7 +96,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	if a.stopped.Load() {
 		return &outcome{err: ErrCorruptState}
 	}
-	if Skipped(l) { // every replica skips the entry, so it does not change the digests
+	if raftio.Skipped(l) { // every replica skips the entry, so it does not change the digests
 		a.applied.advance(l.Index)
 		return &outcome{err: errFenced}
 	}

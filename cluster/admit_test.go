@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -74,7 +75,7 @@ func TestNodeAtANewAddressIsBackSoon(t *testing.T) {
 				}
 				eventually(t, "its address in the configuration", func() bool {
 					return slices.ContainsFunc(s.leader().Group(0).servers(), func(x raft.Server) bool {
-						return x.Address == RaftAddr(h.ServerID(), "elsewhere:7700")
+						return x.Address == raftio.Addr(h.ServerID(), "elsewhere:7700")
 					})
 				})
 			})

@@ -2,9 +2,13 @@ package cluster
 
 import (
 	"context"
+	"log/slog"
 	"net"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -46,3 +50,34 @@ func DialRaft(ctx context.Context, network transport.Network, tls *transport.TLS
 func AcceptRaft(nc net.Conn, p transport.Preface, keys *transport.Keyring, own [16]byte, adopt func([16]byte) error, accepts func(meant string) error) error {
 	return link.AcceptRaft(nc, p, keys, own, adopt, accepts)
 }
+
+// Raft's connections.
+type (
+	StreamLayer = raftio.StreamLayer
+	DialServer  = raftio.DialServer
+)
+
+// NewStreamLayer returns the stream layer of a group. addr is this server's RaftAddr.
+func NewStreamLayer(addr raft.ServerAddress, dial DialServer) *StreamLayer {
+	return raftio.NewStreamLayer(addr, dial)
+}
+
+// NewRaftTransport returns raft's transport for one group. If dir has an address for a
+// server, the transport uses it instead of the one in raft's configuration.
+func NewRaftTransport(layer raft.StreamLayer, dir Directory, logger *slog.Logger) raft.Transport {
+	if dir == nil {
+		dir = unknownDirectory{}
+	}
+	return raftio.NewTransport(layer, dir.PeerAddr, logger)
+}
+
+// WrapTransport adds two changes that every group needs to a transport: heartbeats take
+// no fast path, and AppendEntries requests have a size limit.
+func WrapTransport(inner raftio.Closable) raft.Transport { return raftio.Wrap(inner) }
+
+// RaftAddr returns the address of a server for raft's configuration.
+func RaftAddr(serverID, hostPort string) raft.ServerAddress { return raftio.Addr(serverID, hostPort) }
+
+// Skipped reports whether replicas skip the entry, because it was appended in another
+// term than it was proposed in.
+func Skipped(l *raft.Log) bool { return raftio.Skipped(l) }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -70,7 +71,7 @@ func (p *pilot) run(ctx context.Context) {
 		_, self := p.r.Leader()
 		switch {
 		case self && !running:
-			p.r.silent.reset()
+			p.r.transport.ForgetSilent()
 			p.raiseVersion()
 			p.auto.Start(ctx)
 			running = true
@@ -211,7 +212,7 @@ func (p *pilot) members() []transport.MemberInfo {
 		node := nodeOf(s.ID)
 		connected := p.node.connected(s.ID)
 		m := transport.MemberInfo{
-			Node: node, ServerID: string(s.ID), Addr: hostPort(s.Address), ClientAddr: p.node.peers.ClientAddr(node),
+			Node: node, ServerID: string(s.ID), Addr: raftio.HostPort(s.Address), ClientAddr: p.node.peers.ClientAddr(node),
 			Voter: s.Suffrage == raft.Voter, Leader: node == leader.Leader && connected,
 			Healthy: connected, LastContactMs: -1,
 		}

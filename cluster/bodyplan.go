@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -90,7 +91,7 @@ func (p bodyPlanner) wholeFiles(files []*body.Segment) (plan []body.Shipment) {
 }
 
 func askReceiver[Q, R any](p bodyPlanner, kind string, q Q) (R, error) {
-	ctx, cancel := context.WithTimeout(p.ctx, transferStallMax)
+	ctx, cancel := context.WithTimeout(p.ctx, raftio.StallMax)
 	defer cancel()
 	return link.Ask[Q, R](ctx, p.peers, p.node, kind, q)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -118,7 +119,7 @@ func (g *Group) Bootstrap(servers []Server) error {
 	var c raft.Configuration
 	for _, s := range servers {
 		c.Servers = append(c.Servers, raft.Server{
-			Suffrage: raft.Voter, ID: raftID(s.ServerID), Address: RaftAddr(s.ServerID, s.PeerAddr),
+			Suffrage: raft.Voter, ID: raftID(s.ServerID), Address: raftio.Addr(s.ServerID, s.PeerAddr),
 		})
 	}
 	return g.BootstrapConfiguration(c)

@@ -8,13 +8,14 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // confirmations records which followers have accepted a request of this leader, and in which round
 // of Verify the request was sent.
 //
 // Raft's VerifyLeader counts every answer that it gets during the call. But an answer to an earlier
-// request proves nothing: it may have waited in the network or for the leader's write (leaderLog),
+// request proves nothing: it may have waited in the network or for the leader's write (raftio.Log),
 // while its sender has elected another leader. Raft also counts servers without a vote.
 type confirmations struct {
 	round   atomic.Uint64
@@ -65,13 +66,13 @@ func (c *confirmations) majority(servers []raft.Server, leader raft.ServerID, te
 // confirmingTransport adds the answers of followers to the confirmations. Heartbeats take no
 // pipeline, and VerifyLeader sends one to each follower, so pipelines are not watched.
 type confirmingTransport struct {
-	innerTransport
+	raftio.Closable
 	to *confirmations
 }
 
 func (t confirmingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	round := t.to.round.Load()
-	err := t.innerTransport.AppendEntries(id, to, req, resp)
+	err := t.Closable.AppendEntries(id, to, req, resp)
 	if err == nil && resp.Success {
 		t.to.add(id, req.Term, round)
 	}

@@ -18,16 +18,13 @@
 //	failover.go        an immediate election when the leader's process has ended
 //	quorum.go          reachable voters, and how many more nodes may fail
 //	unfit.go           why the cluster must not rely on a replica that runs
-//	raftlog.go         caches raft's log and measures its writes
-//	leaderlog.go       the leader writes its log while the followers write theirs
-//	rafttransport.go   raft's messages between nodes; streamlayer.go: its connections
-//	entrystream.go     entries for a follower that keeps up, without copies
+//	internal/raftio    raft's connections, transport and log
 //	bodies.go          the files with message bodies, and which of them are still needed
 //	bodysave.go        writes bodies to files; bodykeeper.go: mends, shrinks and removes them
 //	bodycheck.go       reads all files in the background, to find damage
 //	bodyfetch.go       a damaged body comes from another node
 //	bodysend.go        files are sent with a snapshot; bodyplan.go: only what the receiver lacks
-//	transfer.go        sends a snapshot; receive.go, snapshotstore.go: receive it
+//	receive.go         receives a snapshot; snapshotstore.go: hands it to raft
 //	snapshotrules.go   keeps Raft's rules where the log meets a snapshot
 //	backup.go          a backup that a client reads; restore.go: one that it restores
 //	internal/link      links between nodes

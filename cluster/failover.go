@@ -129,7 +129,7 @@ func (n *Node) processEnded(r *replica, l closedLink) bool {
 		if n.peers.Up(l.hello.Node) {
 			return false
 		}
-		if n.portClosed(l.hello.PeerAddr) && r.layer.lastEnd().After(l.at.Add(-raftLinkSlack)) {
+		if n.portClosed(l.hello.PeerAddr) && r.layer.LastEnd().After(l.at.Add(-raftLinkSlack)) {
 			return true
 		}
 		if !chans.Pause(n.ctx, probeEvery) {

@@ -12,9 +12,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/pending"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // Group is this node's replica of one Raft group. All methods may be called from any
@@ -27,16 +29,13 @@ type Group struct {
 	raft  *raft.Raft
 	clock *clocks
 
-	timed     *timedLog
-	leaderLog *leaderLog
+	transport *raftio.Transport
+	entries   *raftio.Log
 
 	snapshots   *snapshotStore
 	keeper      *bodyKeeper // nil: there are no files; guarded by snapshotsMu
 	sent        sentSnapshots
 	snapshotsMu chans.Mutex // held while a snapshot is taken, and while bodies are written to files
-
-	addressChanges *addressChanges
-	silent         *silentServers
 
 	lead      atomic.Pointer[leadership] // nil: this node does not lead or cannot write yet
 	suspended atomic.Bool                // no leadership may begin
@@ -103,21 +102,15 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 }
 
 func (g *Group) startRaft(steady savedClock) error {
-	inner, ok := g.opts.Transport.(innerTransport)
+	inner, ok := g.opts.Transport.(raftio.Closable)
 	if !ok {
 		return fmt.Errorf("a %T cannot be closed, or has no pre-vote", g.opts.Transport)
 	}
-	if wrapped(inner) == nil {
-		inner = WrapTransport(inner).(innerTransport)
-	}
-	g.addressChanges, g.silent = &wrapped(inner).addressChanges, &wrapped(inner).silent
-	g.silent.replicates = g.replicates
-	g.timed = newTimedLog(g.opts.Stores.Log, g.opts.Metrics, g.opts.ID)
-	g.leaderLog = g.openLeaderLog()
-	cache := newLogCache(g.leaderLog, logCacheEntriesMax, int(min(max(g.opts.BodyBytes/2, appendEntriesBytesMax), logCacheBytesMax)))
+	g.transport, g.entries = raftio.Wrap(inner), g.newLog()
+	g.transport.WaitForSilent(g.replicates)
 	snapshots := newSnapshotStore(g.opts.Stores.Snapshots, g.fsm.files, g.log, g.fsm.growth.require)
 	g.snapshots = snapshots
-	if err := snapshots.decodeNewest(cache); err != nil {
+	if err := snapshots.decodeNewest(g.entries); err != nil {
 		return err
 	}
 	if g.keeper != nil {
@@ -133,22 +126,20 @@ func (g *Group) startRaft(steady savedClock) error {
 	if len(metas) > 0 {
 		g.fsm.growth.setSnapshotSize(metas[0].Size)
 		snapshotTerm = metas[0].Term
-		if err := snapshots.rules.startFrom(metas[0], cache); err != nil {
+		if err := snapshots.rules.startFrom(metas[0], g.entries); err != nil {
 			return fmt.Errorf("compare the log with the snapshot: %w", err)
 		}
 	}
 	g.clock.steady.restore(steady, snapshotTerm)
-	receiver := newSnapshotReceiver(inner, snapshots, cache, g.log)
+	receiver := newSnapshotReceiver(g.transport, snapshots, g.entries, g.log)
 	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
 	receiver.sending = g.sent.begin
 	receiver.unload, receiver.room, receiver.onFatal = unloader{g}.unload, g.opts.Room, g.reportFatal
-	log, err := newStartLog(g.opts.Stores.Log, cache)
-	if err != nil {
+	if err := g.entries.BeginScan(); err != nil {
 		return err
 	}
-	receiver.onScanned, receiver.flushLog = log.endScan, g.leaderLog.flush
-	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{log, g.clock}, snapshots.rules, log.scanned},
-		g.opts.Stores.Stable, snapshots, durableAnswers{confirmingTransport{receiver, g.confirmed}, g.leaderLog})
+	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{g.entries, g.clock}, snapshots.rules, g.entries.ScanEnded},
+		g.opts.Stores.Stable, snapshots, g.entries.Guard(confirmingTransport{receiver, g.confirmed}))
 	if err != nil {
 		return err
 	}
@@ -161,15 +152,21 @@ func (g *Group) startRaft(steady savedClock) error {
 	return nil
 }
 
-// wrapped returns the wrapTransport in t, or nil.
-func wrapped(t raft.Transport) *wrapTransport {
-	switch t := t.(type) {
-	case *wrapTransport:
-		return t
-	case *networkTransport:
-		return &t.wrapTransport
-	}
-	return nil
+// newLog returns the log that raft uses.
+func (g *Group) newLog() *raftio.Log {
+	return raftio.NewLog(g.opts.Stores.Log, raftio.LogOptions{
+		CacheBytes: g.opts.BodyBytes / 2,
+		NeedsFollowers: func() bool {
+			return g.fsm.running.Load() && g.raft.State() == raft.Leader && len(g.otherVoters()) > 0
+		},
+		OnFailure: func(err error) {
+			if shortage.Is(err) { // the store goes on, but raft counts entries that it lacks
+				g.reportFatal(err)
+			}
+			g.raft.Barrier(g.opts.EnqueueTimeout) // raft gets the error when it stores this entry, and steps down
+		},
+		OnWrite: func(took time.Duration) { g.opts.Metrics.logWrite(g.opts.ID, took) },
+	})
 }
 
 // ID returns the number of the group.
@@ -198,6 +195,10 @@ func (g *Group) Lag() uint64 {
 	applied := g.fsm.applied.get()
 	return max(g.raft.LastIndex(), applied) - applied
 }
+
+// SlowLog reports whether this node's log is so slow that another node should lead. It
+// also returns the median duration of the last writes.
+func (g *Group) SlowLog() (slow bool, median time.Duration) { return g.entries.Slow() }
 
 // ObserveClock stores a sample of another node's wall clock.
 func (g *Group) ObserveClock(node string, wallMillis int64) {
@@ -282,7 +283,7 @@ func (g *Group) close() error {
 	g.stop()
 	g.loops.Wait()
 	errRaft := g.shutDown()
-	g.leaderLog.writer.Wait()
+	g.entries.Wait()
 	g.fsm.applied.close()
 	if errDrain != nil {
 		errDrain = fmt.Errorf("close group %d: %w", g.opts.ID, errDrain)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -53,7 +54,7 @@ type sim struct {
 
 func simServer(i int) string { return fmt.Sprintf("n%d-%08x", i+1, i+1) }
 
-func simAddr(i int) raft.ServerAddress { return RaftAddr(simServer(i), fmt.Sprintf("n%d:1", i+1)) }
+func simAddr(i int) raft.ServerAddress { return raftio.Addr(simServer(i), fmt.Sprintf("n%d:1", i+1)) }
 
 // newSim opens n connected replicas; they are not bootstrapped.
 func newSim(t *testing.T, n int, tweak func(i int, o *GroupOptions)) *sim {

@@ -2,31 +2,21 @@ package cluster
 
 import (
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 )
-
-// delayedLog is a log whose writes take a set time.
-type delayedLog struct {
-	raft.LogStore
-	nanos atomic.Int64
-}
-
-func (d *delayedLog) StoreLogs(l []*raft.Log) error {
-	time.Sleep(time.Duration(d.nanos.Load()))
-	return d.LogStore.StoreLogs(l)
-}
 
 // withDelayedLogs starts a group, and then sets the times of the writes.
 func withDelayedLogs(t *testing.T, n int, leader, followers time.Duration) (*sim, *replicaOf) {
-	logs := make([]*delayedLog, n)
+	logs := make([]*testkit.DelayedLog, n)
 	s := newSim(t, n, func(i int, o *GroupOptions) {
-		logs[i] = &delayedLog{LogStore: o.Stores.Log}
+		logs[i] = &testkit.DelayedLog{LogStore: o.Stores.Log}
 		o.Stores.Log = logs[i]
 	})
 	s.bootstrap()
@@ -34,9 +24,9 @@ func withDelayedLogs(t *testing.T, n int, leader, followers time.Duration) (*sim
 	s.mustPropose(l, 1)
 	synctest.Wait()
 	for _, log := range logs {
-		log.nanos.Store(int64(followers))
+		log.Delay(followers)
 	}
-	logs[s.index(l)].nanos.Store(int64(leader))
+	logs[s.index(l)].Delay(leader)
 	return s, l
 }
 
@@ -74,26 +64,5 @@ func TestFormerLeaderConfirmsOnlyWrittenEntries(t *testing.T) {
 		require.True(t, resp.Success)
 		require.NoError(t, l.log.GetLog(index, new(raft.Log)))
 		_, _ = wait() // applied or unknown
-	})
-}
-
-// A follower that catches up gets its entries outside of a pipeline.
-func TestSingleAnswerWaitsForTheLeadersWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		a, b, stop := layers(t)
-		defer stop()
-		disk := &delayedLog{LogStore: raft.NewInmemStore()}
-		disk.nanos.Store(int64(time.Second))
-		log := newLeaderLog(disk)
-		log.needsFollowers = func() bool { return true }
-		req := sampleRequest()
-		require.NoError(t, log.StoreLogs(req.Entries[:1]))
-		require.ErrorIs(t, disk.GetLog(8, new(raft.Log)), raft.ErrLogNotFound)
-		go func() {
-			rpc := <-b.Consumer()
-			rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
-		}()
-		require.NoError(t, durableAnswers{a.(innerTransport), log}.AppendEntries("b", b.LocalAddr(), req, new(raft.AppendEntriesResponse)))
-		require.NoError(t, disk.GetLog(8, new(raft.Log)))
 	})
 }

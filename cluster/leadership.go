@@ -214,7 +214,7 @@ func (g *Group) beginLeadership(last *announcement) {
 // such a server would block all proposals until the server is back.
 func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 	targets := slices.DeleteFunc(g.otherVoters(), func(s raft.Server) bool {
-		return len(nodes) > 0 && !slices.Contains(nodes, nodeOf(s.ID)) || g.silent.silentFor(s.ID) > 0
+		return len(nodes) > 0 && !slices.Contains(nodes, nodeOf(s.ID)) || g.transport.SilentFor(s.ID) > 0
 	})
 	if len(targets) == 0 {
 		return errors.New("no other voter answers")
@@ -256,10 +256,8 @@ func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 // transferRank returns 1 for a server that is receiving a snapshot, and 0 for others.
 // Such a server cannot take over yet, and a failed attempt takes an election timeout.
 func (g *Group) transferRank(s raft.Server) int {
-	if t, ok := g.opts.Transport.(*networkTransport); ok {
-		if _, receives := t.receivers.Load(s.ID); receives {
-			return 1
-		}
+	if g.transport.SendsSnapshot(s.ID) {
+		return 1
 	}
 	return 0
 }

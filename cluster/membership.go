@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -75,7 +76,7 @@ func (n *Node) configuredAddrs() map[string][]string {
 	addrs := make(map[string][]string)
 	for _, r := range n.groups {
 		for _, s := range r.servers() {
-			addrs[nodeOf(s.ID)] = append(addrs[nodeOf(s.ID)], hostPort(s.Address))
+			addrs[nodeOf(s.ID)] = append(addrs[nodeOf(s.ID)], raftio.HostPort(s.Address))
 		}
 	}
 	return addrs
@@ -255,7 +256,7 @@ func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinRepl
 	if err := n.refuseOldMember(r, q.ServerID); err != nil {
 		return JoinReply{}, err
 	}
-	addr := RaftAddr(q.ServerID, q.PeerAddr)
+	addr := raftio.Addr(q.ServerID, q.PeerAddr)
 	for _, s := range r.servers() {
 		if string(s.ID) == q.ServerID {
 			return JoinReply{Voter: s.Suffrage == raft.Voter}, r.changeAddress(s, addr)
@@ -411,4 +412,16 @@ func (m *membership) forgetDeparted(now time.Time) {
 			delete(m.departed, node)
 		}
 	}
+}
+
+// changeAddress changes the address of a member in raft's configuration.
+func (g *Group) changeAddress(s raft.Server, addr raft.ServerAddress) error {
+	if s.Address == addr {
+		return nil
+	}
+	defer g.transport.ChangeAddress(s.ID, addr)()
+	if s.Suffrage == raft.Voter {
+		return configError(g.raft.AddVoter(s.ID, addr, 0, requestTimeout))
+	}
+	return configError(g.raft.AddNonvoter(s.ID, addr, 0, requestTimeout))
 }

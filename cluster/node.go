@@ -16,6 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -60,7 +61,7 @@ type leaderState struct {
 type replica struct {
 	*Group
 	stores   GroupStores
-	layer    *StreamLayer
+	layer    *raftio.StreamLayer
 	pilot    *pilot
 	removals *removals
 	stuckErr atomic.Pointer[error] // why the replica cannot follow its leader; rebuildIfStuck takes it
@@ -147,7 +148,7 @@ func (n *Node) openReplica(group uint32) error {
 		return errors.Join(err, stores.close())
 	}
 	serverID := n.id.get().ServerID
-	r.layer = NewStreamLayer(RaftAddr(serverID, n.opts.PeerAddr), func(ctx context.Context, server, addr string) (net.Conn, error) {
+	r.layer = raftio.NewStreamLayer(raftio.Addr(serverID, n.opts.PeerAddr), func(ctx context.Context, server, addr string) (net.Conn, error) {
 		p := transport.Preface{Kind: transport.KindRaft, ClusterID: n.ClusterID(), Group: group}
 		meant, err := n.linkTarget(r, server)
 		if err != nil {
@@ -159,7 +160,7 @@ func (n *Node) openReplica(group uint32) error {
 	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
 	o.Stores, o.Directory, o.Peers = stores.Stores, n.peers, n.peers
 	o.Logger, o.Metrics, o.WallSkew, o.Uptime = n.log, n.opts.Metrics, n.opts.WallSkew, n.opts.Uptime
-	o.Transport = NewRaftTransport(r.layer, n.peers, o.Logger)
+	o.Transport = raftio.NewTransport(r.layer, n.peers.PeerAddr, o.Logger)
 	if n.opts.Tracer != nil {
 		o.Tracer = n.opts.Tracer(group)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/memnet"
@@ -144,7 +145,7 @@ func (s *nodeSim) close() {
 	for _, name := range s.names() {
 		s.stop(s.hosts[name])
 	}
-	time.Sleep(2 * raftIOTimeout) // until all requests of raft's transport have timed out
+	time.Sleep(2 * raftio.IOTimeout) // until all requests of raft's transport have timed out
 }
 
 func (s *nodeSim) names() []string {

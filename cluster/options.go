@@ -35,11 +35,8 @@ const (
 )
 
 const (
-	appendEntriesMax      = 64      // entries in one AppendEntries
-	appendEntriesBytesMax = 4 << 20 // bytes in one AppendEntries; a larger entry is sent alone
-	logCacheEntriesMax    = 256
-	logCacheBytesMax      = 16 << 20
-	snapshotRetryEvery    = time.Second
+	appendEntriesMax   = 64 // entries in one AppendEntries
+	snapshotRetryEvery = time.Second
 )
 
 // Stores are the stores of a group. Package cluster/store implements them on disk,
@@ -52,17 +49,6 @@ type Stores struct {
 
 	// LogBytes returns the size of the log on the disk. nil: the log is never trimmed, see trimmer.
 	LogBytes func() int64
-}
-
-// getStable returns the value of a key, or nil if the store does not have it. The stores
-// have no common error for a missing key, so getStable compares the text, like
-// hashicorp/raft.
-func getStable(s raft.StableStore, key []byte) ([]byte, error) {
-	value, err := s.Get(key)
-	if err != nil && err.Error() == "not found" {
-		return nil, nil
-	}
-	return value, err
 }
 
 // Directory returns the known addresses of nodes. Its methods must not block.

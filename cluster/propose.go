@@ -3,41 +3,17 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
-
-// The Extensions of an entry have the term that it was proposed in: magic u32, term
-// u64, big endian. raft.Apply has no parameter for the term. An entry can wait for
-// raft's main loop while this node loses leadership and wins it again. Raft would then
-// append it in the new term, before the first entry of that term and with the clocks of
-// the old one. Every replica skips such an entry, so it is certainly not applied.
-const (
-	fenceMagic = 0x46_54_45_31 // "FTE1"
-	fenceSize  = 12
-)
-
-func fence(term uint64) []byte {
-	b := binary.BigEndian.AppendUint32(make([]byte, 0, fenceSize), fenceMagic)
-	return binary.BigEndian.AppendUint64(b, term)
-}
-
-// Skipped reports whether replicas skip the entry, because it was appended in another
-// term than it was proposed in. Log stores may append to Extensions.
-func Skipped(l *raft.Log) bool {
-	if len(l.Extensions) < fenceSize || binary.BigEndian.Uint32(l.Extensions) != fenceMagic {
-		return false
-	}
-	return binary.BigEndian.Uint64(l.Extensions[4:]) != l.Term
-}
 
 // Propose appends count encoded commands as one entry, stamped with this leader's
 // clocks. With count 0, the entry only advances the clocks. The commands are copied.
@@ -75,7 +51,7 @@ func (g *Group) append(l *leadership, at command.Clock, commands []byte, count i
 	data := bytes.Join([][]byte{header, commands}, nil) // unlike make, Join does not clear the memory first
 	g.pending.Begin()
 	asked := time.Now()
-	future := g.raft.ApplyLog(raft.Log{Data: data, Extensions: fence(l.term)}, g.opts.EnqueueTimeout)
+	future := g.raft.ApplyLog(raft.Log{Data: data, Extensions: raftio.Fence(l.term)}, g.opts.EnqueueTimeout)
 	if time.Since(asked) >= g.opts.EnqueueTimeout {
 		l.fail(g) // raft has probably not accepted the entry, so no later one may be accepted
 	}
@@ -138,10 +114,6 @@ func (g *Group) proposalResult(future raft.ApplyFuture, err error) (fsm.Applied,
 
 const enqueueRetryMillis = 250
 
-// noTerm is not the term of any entry. Every replica skips an entry that names it as the
-// term of the proposal.
-const noTerm = 0
-
 // unstick appends an entry if the last log entry stays uncommitted although the log does
 // not grow. It returns the index of an uncommitted last entry, or 0. The pilot passes this
 // index to the next call.
@@ -169,7 +141,7 @@ func (g *Group) unstick(stuck uint64) uint64 {
 func (g *Group) appendSkipped() error {
 	g.pending.Begin()
 	defer g.pending.End()
-	future := g.raft.ApplyLog(raft.Log{Extensions: fence(noTerm)}, requestTimeout)
+	future := g.raft.ApplyLog(raft.Log{Extensions: raftio.Fence(raftio.NoTerm)}, requestTimeout)
 	if err := future.Error(); err != nil {
 		return transport.Errorf(api.CodeUnknownOutcome, "group %d: %v", g.opts.ID, err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/shortage"
 	"github.com/ferrymq/ferrymq/transport"
@@ -35,13 +36,10 @@ var (
 // snapshot on only while the sender waits for the answer, and only if this replica has
 // less than the snapshot (hasAll).
 type snapshotReceiver struct {
-	innerTransport
-	layered   bool // the connections come from a StreamLayer
-	store     *snapshotStore
-	entries   raft.LogStore
-	log       *transport.LimitedLog // rate limited: a leader retries all the time
-	onScanned func()                // called after raft has read its log and before it starts
-	flushLog  func() error          // waits until the log is durable, see leaderLog
+	*raftio.Transport
+	store   *snapshotStore
+	entries *raftio.Log
+	log     *transport.LimitedLog // rate limited: a leader retries all the time
 
 	admit func(request any) (any, error) // see requestFilter
 
@@ -58,16 +56,14 @@ type snapshotReceiver struct {
 	running sync.WaitGroup
 }
 
-func newSnapshotReceiver(inner innerTransport, store *snapshotStore, entries raft.LogStore, log *slog.Logger) *snapshotReceiver {
-	_, layered := inner.(*networkTransport)
+func newSnapshotReceiver(t *raftio.Transport, store *snapshotStore, entries *raftio.Log, log *slog.Logger) *snapshotReceiver {
 	r := &snapshotReceiver{
-		innerTransport: inner, layered: layered, store: store, entries: entries, log: transport.NewLimitedLog(log),
-		admit:    func(request any) (any, error) { return request, nil },
-		flushLog: func() error { return nil },
-		unload:   func(context.Context, func()) (func(), error) { return func() {}, nil },
-		room:     unlimitedRoom,
-		sending:  func(raft.ServerID, uint64) func() { return func() {} },
-		rpcs:     make(chan raft.RPC), calls: make(chan *raftCall),
+		Transport: t, store: store, entries: entries, log: transport.NewLimitedLog(log),
+		admit:   func(request any) (any, error) { return request, nil },
+		unload:  func(context.Context, func()) (func(), error) { return func() {}, nil },
+		room:    unlimitedRoom,
+		sending: func(raft.ServerID, uint64) func() { return func() {} },
+		rpcs:    make(chan raft.RPC), calls: make(chan *raftCall),
 	}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
@@ -78,10 +74,6 @@ func (r *snapshotReceiver) start() { r.running.Go(r.forward) }
 
 // Consumer implements raft.Transport.
 func (r *snapshotReceiver) Consumer() <-chan raft.RPC { return r.rpcs }
-
-// SetHeartbeatHandler installs no handler (see wrapTransport). Raft calls it after
-// reading the log and before it starts.
-func (r *snapshotReceiver) SetHeartbeatHandler(func(raft.RPC)) { r.onScanned() }
 
 // InstallSnapshot implements raft.Transport.
 func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
@@ -95,7 +87,7 @@ func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 		q.Size = size
 		req, data = &q, all
 	}
-	err := r.innerTransport.InstallSnapshot(id, to, req, resp, data)
+	err := r.Transport.InstallSnapshot(id, to, req, resp, data)
 	if err != nil && strings.Contains(err.Error(), errUndecoded.Error()) { // raft sends errors as text
 		r.store.refused(req.LastLogIndex, err)
 	}
@@ -105,7 +97,7 @@ func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 // Close implements raft.WithClose.
 func (r *snapshotReceiver) Close() error {
 	r.stop()
-	err := r.innerTransport.Close()
+	err := r.Transport.Close()
 	r.running.Wait()
 	r.log.Close()
 	return err
@@ -136,7 +128,7 @@ func (r *snapshotReceiver) forward() {
 	var last *incomingSnapshot
 	for {
 		select {
-		case rpc := <-r.innerTransport.Consumer():
+		case rpc := <-r.Transport.Consumer():
 			if req, is := rpc.Command.(*raft.InstallSnapshotRequest); is {
 				last = r.begin(rpc, req, last)
 				continue
@@ -154,7 +146,7 @@ func (r *snapshotReceiver) forward() {
 }
 
 func (r *snapshotReceiver) toRaft(rpc raft.RPC) bool {
-	err := r.flushLog()
+	err := r.entries.Flush()
 	if err == nil {
 		rpc.Command, err = r.admit(rpc.Command)
 	}
@@ -194,19 +186,18 @@ func (r *snapshotReceiver) begin(rpc raft.RPC, req *raft.InstallSnapshotRequest,
 func (r *snapshotReceiver) receive(x *incomingSnapshot) {
 	defer close(x.over)
 	defer x.cancel(nil)
-	t := newSnapshotStream(x.ctx, x.rpc.Reader, x.req.Size, r.layered)
-	defer context.AfterFunc(x.ctx, t.stop)()
+	t := r.ReceiveSnapshot(x.ctx, x.rpc.Reader, x.req.Size)
 	resp, err := r.install(x, t)
 	if err != nil {
 		r.log.Log(slog.LevelWarn, "", fmt.Sprintf("snapshot at %d of %d bytes was not installed: %v", x.req.LastLogIndex, x.req.Size, err), string(x.req.ID))
 	}
-	t.finish()
+	t.Finish()
 	x.rpc.Respond(resp, err)
 	x.loaded()
 }
 
 // install receives the snapshot and returns the answer for the leader.
-func (r *snapshotReceiver) install(x *incomingSnapshot, t *snapshotStream) (*raft.InstallSnapshotResponse, error) {
+func (r *snapshotReceiver) install(x *incomingSnapshot, t *raftio.SnapshotStream) (*raft.InstallSnapshotResponse, error) {
 	if x.before != nil {
 		<-x.before
 	}
@@ -227,7 +218,7 @@ func (r *snapshotReceiver) install(x *incomingSnapshot, t *snapshotStream) (*raf
 		return none, err
 	}
 	defer func() { _ = d.sink.Cancel() }() // has no effect after Close
-	if !t.senderWaits() {
+	if !t.SenderWaits() {
 		return none, errSenderGone
 	}
 	return r.handToRaft(x, d)
@@ -297,7 +288,7 @@ func (r *snapshotReceiver) call(ctx context.Context, command any, data io.Reader
 
 // decode writes the snapshot to disk, decodes it and makes it durable. The snapshot is
 // not visible yet. After an error, the files are removed.
-func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *decodedSnapshot, err error) {
+func (r *snapshotReceiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream) (_ *decodedSnapshot, err error) {
 	q := x.req
 	if q.SnapshotVersion != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("snapshot version %d, known %d", q.SnapshotVersion, raft.SnapshotVersionMax)
@@ -315,10 +306,10 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *snapshotStream) (_ *de
 	var state *fsm.State
 	rest, err := r.store.files.detach(t)
 	if err == nil {
-		state, err = r.decodeState(x, rest, t.left, sink)
+		state, err = r.decodeState(x, rest, t.Left(), sink)
 	}
-	if t.err != nil {
-		return nil, t.err
+	if t.Err() != nil {
+		return nil, t.Err()
 	}
 	if err != nil {
 		_, _ = io.Copy(io.Discard, t)                                            // so that the leader reads the reason

@@ -12,6 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
@@ -96,7 +97,7 @@ func (r *StoppedReplica) applyLog(ctx context.Context, log raft.LogStore) error 
 		switch {
 		case l.Type == raft.LogConfiguration:
 			r.servers = raft.DecodeConfiguration(l.Data)
-		case l.Type == raft.LogCommand && !Skipped(l):
+		case l.Type == raft.LogCommand && !raftio.Skipped(l):
 			for _, id := range r.State.LackedBy(l.Data) {
 				r.Guessed = true
 				_ = r.State.Bodies().Learn(id, nil) // fails only for a record
@@ -137,10 +138,10 @@ func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string)
 	var addr string // a node announces its address when it starts
 	for _, x := range r.servers.Servers {
 		if string(x.ID) == oldServerID {
-			addr = hostPort(x.Address)
+			addr = raftio.HostPort(x.Address)
 		}
 	}
-	servers := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raftID(serverID), Address: RaftAddr(serverID, addr)}}}
+	servers := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raftID(serverID), Address: raftio.Addr(serverID, addr)}}}
 	index := r.State.Index()
 	sink, err := s.Snapshots.Create(raft.SnapshotVersionMax, index, term, servers, index, peerEncoder{})
 	if err != nil {
@@ -153,19 +154,19 @@ func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string)
 }
 
 func (r *StoppedReplica) writeSnapshot(w io.Writer, bodies body.Files) error {
-	snapshot := r.State.Snapshot()
-	if bodies == nil || !snapshot.Version().SavesBodies() {
-		_, err := snapshot.WriteTo(w)
+	captured := r.State.Snapshot()
+	if bodies == nil || !captured.Version().SavesBodies() {
+		_, err := captured.WriteTo(w)
 		return err
 	}
-	segments, err := snapshot.Bodies().Save(bodies, func(*body.Segment, uint64, uint64) error { return nil })
+	segments, err := captured.Bodies().Save(bodies, func(*body.Segment, uint64, uint64) error { return nil })
 	if err != nil {
 		return err
 	}
-	if segments, err = copyIntact(snapshot.Bodies().Saved(segments), bodies); err != nil {
+	if segments, err = copyIntact(captured.Bodies().Saved(segments), bodies); err != nil {
 		return fmt.Errorf("copy message bodies: %w", err)
 	}
-	_, err = snapshot.WriteIndex(w, segments, fsm.SavedIndex{}) // the next snapshot writes index files
+	_, err = captured.WriteIndex(w, segments, fsm.SavedIndex{}) // the next snapshot writes index files
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -24,7 +25,7 @@ func emptyStores() Stores {
 func TestNewClusterFromStoppedReplica(t *testing.T) {
 	old := emptyStores()
 	servers := raft.Configuration{Servers: []raft.Server{
-		{ID: "a-1", Address: RaftAddr("a-1", "host-a:1")}, {ID: "b-1", Address: RaftAddr("b-1", "host-b:1")},
+		{ID: "a-1", Address: raftio.Addr("a-1", "host-a:1")}, {ID: "b-1", Address: raftio.Addr("b-1", "host-b:1")},
 	}}
 	id := api.SessionID{1}
 	op := func(n uint64) command.OpHeader { return command.OpHeader{Session: id, Epoch: 1, Number: n} }
@@ -41,7 +42,7 @@ func TestNewClusterFromStoppedReplica(t *testing.T) {
 		for _, c := range commands {
 			b = command.Append(b, c)
 		}
-		logs = append(logs, &raft.Log{Index: uint64(len(logs) + 1), Term: 3, Type: raft.LogCommand, Data: b, Extensions: fence(proposed)})
+		logs = append(logs, &raft.Log{Index: uint64(len(logs) + 1), Term: 3, Type: raft.LogCommand, Data: b, Extensions: raftio.Fence(proposed)})
 	}
 	add(3, &command.SetVersion{Version: command.VersionCurrent}, &command.Open{Session: id}, &command.Attach{Session: id, Epoch: 1, Node: "a"},
 		&command.QueueCreate{OpHeader: op(1), Queue: "q"})
@@ -78,7 +79,7 @@ func TestNewClusterFromStoppedReplica(t *testing.T) {
 			t.Errorf("term %d, want %d (%v)", now, term, err)
 		}
 		s := metas[0].Configuration.Servers
-		if len(s) != 1 || s[0].Suffrage != raft.Voter || s[0].Address != RaftAddr(server, "host-a:1") || metas[0].Term != term {
+		if len(s) != 1 || s[0].Suffrage != raft.Voter || s[0].Address != raftio.Addr(server, "host-a:1") || metas[0].Term != term {
 			t.Errorf("%+v", metas[0])
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -150,7 +151,7 @@ type removalRecord struct {
 
 func openRemovals(stable raft.StableStore) (*removals, error) {
 	x := &removals{stable: stable, saving: make(chan struct{}, 1)}
-	raw, err := getStable(stable, removalsKey)
+	raw, err := raftio.GetStable(stable, removalsKey)
 	if err != nil {
 		return nil, fmt.Errorf("read the removed servers: %w", err)
 	}
@@ -318,7 +319,7 @@ func (p *pilot) replaceSilent() {
 		return
 	}
 	for _, old := range servers {
-		silent := p.r.silent.silentFor(old.ID)
+		silent := p.r.transport.SilentFor(old.ID)
 		if silent < silentMax && !p.hasGivenUp(old.ID) || p.node.connected(old.ID) {
 			continue
 		}

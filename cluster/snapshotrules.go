@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // A snapshot stands for all entries up to its index. hashicorp/raft forgets that in several places,
@@ -235,7 +236,7 @@ func (l snapshotLog) GetLog(index uint64, out *raft.Log) error {
 	err := l.LogStore.GetLog(index, out)
 	if replaced > 0 && index == replaced+1 && errors.Is(err, raft.ErrLogNotFound) {
 		if last, err := l.LastIndex(); err == nil && last == 0 {
-			*out = raft.Log{Index: index, Term: noTerm, Type: raft.LogNoop}
+			*out = raft.Log{Index: index, Term: raftio.NoTerm, Type: raft.LogNoop}
 			return nil
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
@@ -86,7 +87,7 @@ func millisToTime(millis int64) time.Duration { return time.Duration(millis) * t
 
 // clockLog sets the steady clock by each entry that it stores.
 type clockLog struct {
-	*startLog
+	*raftio.Log
 	clock *clocks
 }
 
@@ -94,7 +95,7 @@ func (f clockLog) StoreLog(l *raft.Log) error { return f.StoreLogs([]*raft.Log{l
 
 func (f clockLog) StoreLogs(logs []*raft.Log) error {
 	for _, l := range slices.Backward(logs) {
-		if l.Type != raft.LogCommand || Skipped(l) {
+		if l.Type != raft.LogCommand || raftio.Skipped(l) {
 			continue
 		}
 		if h, err := command.DecodeEntryHeader(l.Data); err == nil && h.Clock.SteadyMillis != 0 {
@@ -102,7 +103,7 @@ func (f clockLog) StoreLogs(logs []*raft.Log) error {
 			break
 		}
 	}
-	return f.startLog.StoreLogs(logs)
+	return f.Log.StoreLogs(logs)
 }
 
 // steadyKey is the key of the savedClock, as JSON, in a group's stable store. If it is lost
@@ -138,7 +139,7 @@ func (c *steadyClock) restore(x savedClock, snapshotTerm uint64) {
 
 // loadSteadyClock returns the saved clock of a group, or the zero value if there is none.
 func loadSteadyClock(stable raft.StableStore) (x savedClock, err error) {
-	raw, err := getStable(stable, steadyKey)
+	raw, err := raftio.GetStable(stable, steadyKey)
 	if err != nil {
 		return x, fmt.Errorf("read the steady clock: %w", err)
 	}

@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"io"
+	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -10,13 +12,15 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/memnet"
 )
 
 // receiving answers the requests that a transport receives, in place of raft.
 func receiving(t raft.Transport) (stop func()) {
-	r := newSnapshotReceiver(t.(innerTransport), newSnapshotStore(&memorySnapshots{}, nil, testLogger(), nil), raft.NewInmemStore(), testLogger())
+	r := newSnapshotReceiver(t.(*raftio.Transport), newSnapshotStore(&memorySnapshots{}, nil, testLogger(), nil), raftio.NewLog(raft.NewInmemStore(), raftio.LogOptions{}), testLogger())
 	r.start()
 	end := make(chan struct{})
 	go func() {
@@ -99,7 +103,7 @@ func TestSlowTransferOfASnapshot(t *testing.T) {
 		defer stop()
 		defer receiving(b)()
 		body := someState(t)
-		r := &slowReader{pause: transferStallMax * 2 / 3}
+		r := &slowReader{pause: raftio.StallMax * 2 / 3}
 		for rest := body; len(rest) > 0; {
 			n := min(len(rest), 256<<10)
 			r.pieces, rest = append(r.pieces, rest[:n]), rest[n:]
@@ -107,7 +111,7 @@ func TestSlowTransferOfASnapshot(t *testing.T) {
 		began := time.Now()
 		var resp raft.InstallSnapshotResponse
 		err := a.InstallSnapshot("b-00000002", b.LocalAddr(), transferRequest(len(body)), &resp, r)
-		if took := time.Since(began); err != nil || !resp.Success || took < 2*transferStallMax {
+		if took := time.Since(began); err != nil || !resp.Success || took < 2*raftio.StallMax {
 			t.Errorf("%d bytes in %v: %v, %v", len(body), took, resp.Success, err)
 		}
 	})
@@ -124,7 +128,7 @@ func TestStalledTransferOfASnapshot(t *testing.T) {
 				r := &slowReader{pieces: [][]byte{make([]byte, 1<<20)}, frozen: frozen}
 				sent <- a.InstallSnapshot("b-00000002", b.LocalAddr(), transferRequest(1<<30), &raft.InstallSnapshotResponse{}, r)
 			}()
-			time.Sleep(transferStallMax + time.Second)
+			time.Sleep(raftio.StallMax + time.Second)
 			began := time.Now()
 			close(frozen)
 			if err := <-sent; err == nil || time.Since(began) > 0 {
@@ -138,7 +142,7 @@ func TestStalledTransferOfASnapshot(t *testing.T) {
 			defer stop()
 			began := time.Now()
 			err := a.InstallSnapshot("b-00000002", b.LocalAddr(), transferRequest(1<<30), &raft.InstallSnapshotResponse{}, endless{})
-			if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "timeout") || took > transferStallMax+time.Second {
+			if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "timeout") || took > raftio.StallMax+time.Second {
 				t.Errorf("after %v: %v", took, err)
 			}
 		})
@@ -148,3 +152,42 @@ func TestStalledTransferOfASnapshot(t *testing.T) {
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
+
+// layers returns two raft transports that can dial each other.
+func layers(t *testing.T) (a, b raft.Transport, stop func()) {
+	t.Helper()
+	network := memnet.NewNetwork()
+	open := func(host, id string) (raft.Transport, func()) {
+		n := network.Host(host)
+		l, err := n.Listen(host + ":1")
+		if err != nil {
+			t.Fatal(err)
+		}
+		layer := raftio.NewStreamLayer(raftio.Addr(id, host+":1"), func(ctx context.Context, _, addr string) (net.Conn, error) {
+			return n.Dial(ctx, addr)
+		})
+		accepting := make(chan struct{})
+		go func() {
+			defer close(accepting)
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return
+				}
+				layer.Deliver(c)
+			}
+		}()
+		trans := raftio.NewTransport(layer, nil, testLogger())
+		return trans, func() {
+			l.Close()
+			<-accepting
+			if err := trans.Close(); err != nil {
+				t.Error(err)
+			}
+			layer.Wait()
+		}
+	}
+	a, stopA := open("a", "a-00000001")
+	b, stopB := open("b", "b-00000002")
+	return a, b, func() { stopA(); stopB(); time.Sleep(2 * raftio.IOTimeout) }
+}

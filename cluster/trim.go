@@ -91,16 +91,16 @@ func (t *trimmer) cut() error {
 		return err
 	}
 	newest := metas[0].Index
-	first, err := g.leaderLog.FirstIndex()
+	first, err := g.entries.Uncached().FirstIndex()
 	if err != nil {
 		return err
 	}
-	last, err := g.leaderLog.LastIndex()
+	last, err := g.entries.Uncached().LastIndex()
 	if err != nil {
 		return err
 	}
 	if until := min(newest, last-min(last, trailingEntriesMin)); first > 0 && first <= until {
-		if err := g.leaderLog.DeleteRange(first, until); err != nil {
+		if err := g.entries.Uncached().DeleteRange(first, until); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 )
 
@@ -103,7 +104,7 @@ func (u unloader) ownSnapshot() (own *raft.SnapshotMeta, usable bool, err error)
 	if len(intact) > 0 {
 		return intact[0], true, nil
 	}
-	first, err := u.g.leaderLog.FirstIndex()
+	first, err := u.g.entries.Uncached().FirstIndex()
 	return nil, first == 1, err
 }
 
@@ -155,10 +156,10 @@ func (u unloader) reload(x *unloaded, own *raft.SnapshotMeta) (state *fsm.State,
 	}
 	for index++; index <= x.through; index++ {
 		var l raft.Log
-		if err := errors.Join(g.ctx.Err(), g.leaderLog.GetLog(index, &l)); err != nil {
+		if err := errors.Join(g.ctx.Err(), g.entries.Uncached().GetLog(index, &l)); err != nil {
 			return nil, fmt.Errorf("entry %d: %w", index, err)
 		}
-		if l.Type != raft.LogCommand || Skipped(&l) {
+		if l.Type != raft.LogCommand || raftio.Skipped(&l) {
 			continue
 		}
 		if len(state.LackedBy(l.Data)) > 0 { // the next start gets them from other nodes

@@ -7,6 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 )
 
 // Raft's VerifyLeader counts every answer that it gets during the call, also one from long ago that
@@ -15,12 +17,12 @@ func TestHeldAnswersDoNotConfirmADeposedLeader(t *testing.T) {
 	reads := 0
 	for range 60 {
 		synctest.Test(t, func(t *testing.T) {
-			logs := map[string]*delayedLog{}
+			logs := map[string]*testkit.DelayedLog{}
 			s := newNodeSim(t, func(name string, o *NodeOptions) {
 				open := o.OpenStores
 				o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
 					st, err := open(group, fatal)
-					logs[name] = &delayedLog{LogStore: st.Log}
+					logs[name] = &testkit.DelayedLog{LogStore: st.Log}
 					st.Log = logs[name]
 					return st, err
 				}
@@ -29,7 +31,7 @@ func TestHeldAnswersDoNotConfirmADeposedLeader(t *testing.T) {
 			h := s.formed("a", "b", "c")
 			time.Sleep(3 * time.Second)
 			old := h.Group(0)
-			logs[h.name].nanos.Store(int64(900 * time.Millisecond))
+			logs[h.name].Delay(900 * time.Millisecond)
 			first := old.Propose(opening(2), 1)
 			time.Sleep(10 * time.Millisecond)
 			second := old.Propose(opening(3), 1)

@@ -5,8 +5,11 @@ import (
 	"io"
 	"log/slog"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 )
 
 // Logger returns a logger that discards everything unless FERRY_TEST_LOG is set.
@@ -27,4 +30,19 @@ func Eventually(t *testing.T, what string, cond func() bool) {
 			t.Fatalf("not within a minute: %s", what)
 		}
 	}
+}
+
+// DelayedLog is a log store whose writes take a set time.
+type DelayedLog struct {
+	raft.LogStore
+	nanos atomic.Int64
+}
+
+// Delay sets the time of a write.
+func (d *DelayedLog) Delay(by time.Duration) { d.nanos.Store(int64(by)) }
+
+// StoreLogs implements raft.LogStore.
+func (d *DelayedLog) StoreLogs(l []*raft.Log) error {
+	time.Sleep(time.Duration(d.nanos.Load()))
+	return d.LogStore.StoreLogs(l)
 }

@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"bufio"
@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -21,8 +22,8 @@ func sampleRequest() *raft.AppendEntriesRequest {
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("a"), Addr: []byte("a@a:1")},
 		Term:      5, PrevLogEntry: 7, PrevLogTerm: 4, LeaderCommitIndex: 6,
 		Entries: []*raft.Log{
-			{Index: 8, Term: 4, Data: bytes.Repeat([]byte("abc"), streamBuffer), Extensions: fence(4), AppendedAt: time.Unix(9, 1)},
-			{Index: 9, Term: 5, Type: raft.LogConfiguration, Data: []byte("x"), Extensions: fence(5)},
+			{Index: 8, Term: 4, Data: bytes.Repeat([]byte("abc"), streamBuffer), Extensions: Fence(4), AppendedAt: time.Unix(9, 1)},
+			{Index: 9, Term: 5, Type: raft.LogConfiguration, Data: []byte("x"), Extensions: Fence(5)},
 		},
 	}
 }
@@ -54,12 +55,12 @@ func TestFollowerOfTheFirstReleaseGetsRaftsPipeline(t *testing.T) {
 		layer := NewStreamLayer("b@b:1", nil)
 		old := raft.NewNetworkTransport(layer, 1, time.Second, io.Discard)
 		defer old.Close()
-		a := NewRaftTransport(NewStreamLayer("a@a:1", func(context.Context, string, string) (net.Conn, error) {
+		a := NewTransport(NewStreamLayer("a@a:1", func(context.Context, string, string) (net.Conn, error) {
 			near, far := net.Pipe()
 			layer.Deliver(far)
 			return near, nil
-		}), nil, testLogger())
-		defer closeTransport(a)
+		}), nil, testkit.Logger())
+		defer a.Close()
 		p, err := a.AppendEntriesPipeline("b", old.LocalAddr())
 		require.NoError(t, err)
 		defer p.Close()

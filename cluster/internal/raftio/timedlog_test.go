@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"testing"
@@ -25,7 +25,7 @@ func (l *pausingLog) StoreLogs([]*raft.Log) error {
 func TestSlowLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := &pausingLog{}
-		l := newTimedLog(store, NewMetrics(), 0)
+		l := &timedLog{LogStore: store, onWrite: func(time.Duration) {}}
 		write := func(n int, pause, every time.Duration) {
 			store.pause = pause
 			for range n {

@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"errors"
@@ -9,7 +9,7 @@ import (
 )
 
 // acknowledging is a transport to a server that accepts all entries.
-type acknowledging struct{ innerTransport }
+type acknowledging struct{ Closable }
 
 func (acknowledging) AppendEntries(raft.ServerID, raft.ServerAddress, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
 	return nil
@@ -25,7 +25,7 @@ func (closable) Close() error { return nil }
 
 func TestNoEntriesAreAcknowledgedWhileAnAddressChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		trans := wrapped(WrapTransport(acknowledging{}))
+		trans := Wrap(acknowledging{})
 		p, err := trans.AppendEntriesPipeline("b", "old")
 		if err != nil {
 			t.Fatal(err)

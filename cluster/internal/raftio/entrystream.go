@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"bufio"
@@ -231,7 +231,7 @@ func (c *acceptedConn) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, c
 
 // AppendEntriesPipeline implements raft.Transport.
 func (t *streamingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	conn, err := t.layer.Dial(to, raftIOTimeout)
+	conn, err := t.layer.Dial(to, IOTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -293,7 +293,7 @@ func (s *entryStream) Consumer() <-chan raft.AppendFuture { return s.answered }
 
 func (s *entryStream) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	c := &streamCall{began: time.Now(), req: req, resp: resp}
-	if err := s.conn.SetWriteDeadline(c.began.Add(raftIOTimeout)); err != nil {
+	if err := s.conn.SetWriteDeadline(c.began.Add(IOTimeout)); err != nil {
 		return nil, err
 	}
 	if err := writeStreamRequest(s.out, req); err != nil {
@@ -320,7 +320,7 @@ func (s *entryStream) readAnswers() {
 			return
 		}
 		var a streamAnswer
-		if c.err = s.conn.SetReadDeadline(time.Now().Add(raftIOTimeout)); c.err == nil {
+		if c.err = s.conn.SetReadDeadline(time.Now().Add(IOTimeout)); c.err == nil {
 			a, c.err = readStreamFrame[streamAnswer](in)
 		}
 		if c.err == nil {

@@ -1,12 +1,10 @@
-package cluster
+package raftio
 
 import (
 	"math"
 	"sync"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
 // leaderLog writes a leader's entries to its disk while the followers write them to theirs
@@ -26,7 +24,7 @@ type leaderLog struct {
 	raft.LogStore
 	needsFollowers func() bool     // reports whether this server leads, and cannot commit alone
 	addChecksum    func(*raft.Log) // so that followers get the checksum which the store would add
-	onFailure      func()          // called once, after a write in the background has failed
+	onFailure      func(error)     // called once, after a write in the background has failed
 	writer         sync.WaitGroup
 
 	mu        sync.Mutex
@@ -37,12 +35,6 @@ type leaderLog struct {
 
 // unwrittenMax is the number of unwritten entries from which on StoreLogs waits for the disk.
 const unwrittenMax = 16
-
-func newLeaderLog(store raft.LogStore) *leaderLog {
-	l := &leaderLog{LogStore: store, addChecksum: func(*raft.Log) {}}
-	l.changed.L = &l.mu
-	return l
-}
 
 // IsMonotonic reports whether the store refuses gaps.
 func (l *leaderLog) IsMonotonic() bool { return isMonotonic(l.LogStore) }
@@ -95,7 +87,7 @@ func (l *leaderLog) write() {
 	for next := l.written(0, nil); len(next) > 0; {
 		err := l.LogStore.StoreLogs(next)
 		if next = l.written(len(next), err); err != nil {
-			l.onFailure()
+			l.onFailure(err)
 			return
 		}
 	}
@@ -164,19 +156,19 @@ func (l *leaderLog) waitFor(req *raft.AppendEntriesRequest) error {
 // durableAnswers is a transport that returns the answer of a follower only when the leader has
 // written the same entries.
 type durableAnswers struct {
-	innerTransport
+	Closable
 	log *leaderLog
 }
 
 func (t durableAnswers) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := t.innerTransport.AppendEntries(id, to, req, resp); err != nil {
+	if err := t.Closable.AppendEntries(id, to, req, resp); err != nil {
 		return err
 	}
 	return t.log.waitFor(req)
 }
 
 func (t durableAnswers) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
-	inner, err := t.innerTransport.AppendEntriesPipeline(id, to)
+	inner, err := t.Closable.AppendEntriesPipeline(id, to)
 	if err != nil {
 		return nil, err
 	}
@@ -218,27 +210,4 @@ func (p *durablePipeline) Close() error {
 	close(p.closed)
 	defer p.running.Wait()
 	return p.AppendPipeline.Close()
-}
-
-// openLeaderLog returns the leaderLog of the group.
-func (g *Group) openLeaderLog() *leaderLog {
-	l := newLeaderLog(g.timed)
-	disk, _ := g.opts.Stores.Log.(interface{ ShortOfRoom() bool })
-	l.needsFollowers = func() bool {
-		if disk != nil && disk.ShortOfRoom() { // raft must learn at once that an entry is refused
-			return false
-		}
-		return g.fsm.running.Load() && g.raft.State() == raft.Leader && len(g.otherVoters()) > 0
-	}
-	if store, ok := g.opts.Stores.Log.(interface{ AddChecksum(*raft.Log) }); ok {
-		l.addChecksum = store.AddChecksum
-	}
-	// Raft gets the error when it stores the next entry, and steps down.
-	l.onFailure = func() {
-		if err := l.flush(); shortage.Is(err) { // the store goes on, but raft counts entries that it lacks
-			g.reportFatal(err)
-		}
-		g.raft.Barrier(g.opts.EnqueueTimeout)
-	}
-	return l
 }

@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"context"
@@ -17,7 +17,7 @@ const acceptedMax = 64
 // StreamLayer provides the connections of raft's transport for one group. Accepted
 // connections come from the shared port through Deliver.
 type StreamLayer struct {
-	addr string // this server's RaftAddr
+	addr string // this server's address, see Addr
 	dial DialServer
 
 	accepted chan net.Conn
@@ -34,7 +34,7 @@ type StreamLayer struct {
 // preface, the proof and the server ID were sent.
 type DialServer func(ctx context.Context, serverID, hostPort string) (net.Conn, error)
 
-// NewStreamLayer returns the stream layer of a group. addr is this server's RaftAddr.
+// NewStreamLayer returns the stream layer of a group. addr is this server's address, see Addr.
 func NewStreamLayer(addr raft.ServerAddress, dial DialServer) *StreamLayer {
 	return &StreamLayer{
 		addr: string(addr), dial: dial,
@@ -111,11 +111,11 @@ func (s *StreamLayer) Close() error {
 // Wait returns when raft has closed every connection that it accepted.
 func (s *StreamLayer) Wait() { s.served.Wait() }
 
-// Addr implements net.Listener. It returns this server's RaftAddr.
+// Addr implements net.Listener. It returns this server's address in raft's configuration.
 func (s *StreamLayer) Addr() net.Addr { return layerAddr(s.addr) }
 
-// lastEnd returns the time when raft last closed an accepted connection.
-func (s *StreamLayer) lastEnd() time.Time { return time.Unix(0, s.lastEndNanos.Load()) }
+// LastEnd returns the time when raft last closed an accepted connection.
+func (s *StreamLayer) LastEnd() time.Time { return time.Unix(0, s.lastEndNanos.Load()) }
 
 // Dial implements raft.StreamLayer. A connection to this server itself is a pipe,
 // because the node may not be able to reach its own address.
@@ -127,7 +127,7 @@ func (s *StreamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, raftDialTimeout))
 	defer cancel()
-	conn, err := s.dial(ctx, serverOf(addr), hostPort(addr))
+	conn, err := s.dial(ctx, serverOf(addr), HostPort(addr))
 	if err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (s *StreamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 // at the old address any more, requests on such a connection do not fail at once, and raft
 // would wait for its timeout.
 func (s *StreamLayer) DropStale(serverID, hostPort string) {
-	now := RaftAddr(serverID, hostPort)
+	now := Addr(serverID, hostPort)
 	var stale []*layerConn
 	s.mu.Lock()
 	for c := range s.conns {

@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"bufio"
@@ -15,13 +15,14 @@ import (
 )
 
 // Each snapshot is sent on a separate connection, which is closed afterwards. Each side
-// ends the transfer when there is no progress for transferStallMax, regardless of the size
+// ends the transfer when there is no progress for StallMax, regardless of the size
 // of the snapshot.
 const (
-	transferStallMax = 10 * time.Second
+	// StallMax is how long a transfer may make no progress.
+	StallMax = 10 * time.Second
 
 	// A follower checks the whole state before it answers, and one of an older release also
-	// decodes it only then. The sender waits transferStallMax for every transferRestoredBytes,
+	// decodes it only then. The sender waits StallMax for every transferRestoredBytes,
 	// which is enough for a busy machine: a follower that is too late loses all its work.
 	transferRestoredBytes = 8 << 20
 )
@@ -30,7 +31,7 @@ const (
 // because it needs other timeouts: raft's transport sets one deadline for a whole
 // transfer, in proportion to its size.
 func newSnapshotSender(layer raft.StreamLayer, c raft.NetworkTransportConfig) *raft.NetworkTransport {
-	c.Stream, c.Timeout = &sendingLayer{StreamLayer: layer, closed: make(chan struct{})}, transferStallMax
+	c.Stream, c.Timeout = &sendingLayer{StreamLayer: layer, closed: make(chan struct{})}, StallMax
 	t := raft.NewNetworkTransportWithConfig(&c)
 	t.TimeoutScale = transferRestoredBytes
 	return t
@@ -61,7 +62,7 @@ func (l *sendingLayer) Close() error {
 	return nil
 }
 
-// sendingConn allows transferStallMax for each write. For the answer, it allows the
+// sendingConn allows StallMax for each write. For the answer, it allows the
 // time that raft's transport sets for the whole transfer.
 type sendingConn struct {
 	net.Conn
@@ -74,7 +75,7 @@ func (c *sendingConn) SetDeadline(t time.Time) error {
 }
 
 func (c *sendingConn) Write(p []byte) (int, error) {
-	if err := c.SetWriteDeadline(time.Now().Add(transferStallMax)); err != nil {
+	if err := c.SetWriteDeadline(time.Now().Add(StallMax)); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(p)
@@ -87,31 +88,41 @@ func (c *sendingConn) Read(p []byte) (int, error) {
 	return c.Conn.Read(p)
 }
 
-// snapshotStream reads a snapshot that is being received.
-type snapshotStream struct {
+// SnapshotStream reads a snapshot that is being received.
+type SnapshotStream struct {
 	ctx  context.Context
 	r    io.Reader
 	conn *layerConn // nil: the sender is in this process
 	size int64
 	left int64
 	err  error // why the transfer ended early
+
+	unwatch func() bool // stops watching ctx
 }
 
-// newSnapshotStream returns the data that follows an InstallSnapshot request. If
-// layered is true, it also finds the connection.
-func newSnapshotStream(ctx context.Context, r io.Reader, size int64, layered bool) *snapshotStream {
-	t := &snapshotStream{ctx: ctx, r: r, size: size, left: size}
-	limited, ok := r.(*io.LimitedReader)
-	if !ok || !layered {
-		return t
+// ReceiveSnapshot returns the data that follows an InstallSnapshot request from Consumer. Reading
+// fails when ctx ends. The caller must call Finish before it answers the request.
+func (t *Transport) ReceiveSnapshot(ctx context.Context, r io.Reader, size int64) *SnapshotStream {
+	s := &SnapshotStream{ctx: ctx, r: r, size: size, left: size}
+	if _, layered := t.Closable.(*networkTransport); layered {
+		s.findConn()
+	}
+	s.unwatch = context.AfterFunc(ctx, s.stop)
+	return s
+}
+
+// findConn makes the stream read from the connection under raft's readers.
+func (s *SnapshotStream) findConn() {
+	limited, ok := s.r.(*io.LimitedReader)
+	if !ok {
+		return
 	}
 	if buffered, ok := limited.R.(*bufio.Reader); ok {
 		var under connFinder
 		_, _ = buffered.WriteTo(&under) // neither writer returns an error
-		t.conn = under.conn
-		t.r = io.MultiReader(&under.buffered, t.conn.Conn)
+		s.conn = under.conn
+		s.r = io.MultiReader(&under.buffered, s.conn.Conn)
 	}
-	return t
 }
 
 // connFinder finds the connection under raft's buffered reader. bufio.Reader.WriteTo
@@ -132,66 +143,74 @@ func (c *layerConn) WriteTo(w io.Writer) (int64, error) {
 	return io.Copy(w, struct{ io.Reader }{c})
 }
 
-func (t *snapshotStream) Read(p []byte) (int, error) {
-	if t.left <= 0 {
+// Left returns the number of bytes that were not read yet.
+func (s *SnapshotStream) Left() int64 { return s.left }
+
+// Err returns why the transfer has ended early, or nil.
+func (s *SnapshotStream) Err() error { return s.err }
+
+// Read implements io.Reader.
+func (s *SnapshotStream) Read(p []byte) (int, error) {
+	if s.left <= 0 {
 		return 0, io.EOF
 	}
-	if t.err != nil {
-		return 0, t.err
+	if s.err != nil {
+		return 0, s.err
 	}
-	if t.conn != nil {
-		t.err = t.conn.SetReadDeadline(time.Now().Add(transferStallMax))
+	if s.conn != nil {
+		s.err = s.conn.SetReadDeadline(time.Now().Add(StallMax))
 	}
-	if t.ctx.Err() != nil { // after setting the deadline, because stop may have set another one before
-		t.err = context.Cause(t.ctx)
+	if s.ctx.Err() != nil { // after setting the deadline, because stop may have set another one before
+		s.err = context.Cause(s.ctx)
 	}
-	if t.err != nil {
-		return 0, t.err
+	if s.err != nil {
+		return 0, s.err
 	}
-	n, err := t.r.Read(p[:min(int64(len(p)), t.left)])
-	t.left -= int64(n)
-	if err != nil && t.left > 0 {
-		t.err = t.broken(err)
-		return n, t.err
+	n, err := s.r.Read(p[:min(int64(len(p)), s.left)])
+	s.left -= int64(n)
+	if err != nil && s.left > 0 {
+		s.err = s.broken(err)
+		return n, s.err
 	}
 	return n, nil
 }
 
-func (t *snapshotStream) broken(err error) error {
+func (s *SnapshotStream) broken(err error) error {
 	switch {
-	case t.ctx.Err() != nil:
-		err = context.Cause(t.ctx)
+	case s.ctx.Err() != nil:
+		err = context.Cause(s.ctx)
 	case errors.Is(err, io.EOF):
 		err = io.ErrUnexpectedEOF
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		err = fmt.Errorf("no progress for %v", transferStallMax)
+		err = fmt.Errorf("no progress for %v", StallMax)
 	}
-	return fmt.Errorf("received %d of %d bytes: %w", t.size-t.left, t.size, err)
+	return fmt.Errorf("received %d of %d bytes: %w", s.size-s.left, s.size, err)
 }
 
 // stop ends a pending Read. The context must have ended.
-func (t *snapshotStream) stop() {
-	if t.conn != nil {
-		_ = t.conn.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
+func (s *SnapshotStream) stop() {
+	if s.conn != nil {
+		_ = s.conn.SetReadDeadline(time.Unix(1, 0)) // fails only if the connection is closed
 	}
 }
 
-// senderWaits reports whether the sender still waits for the answer. The sender writes
+// SenderWaits reports whether the sender still waits for the answer. The sender writes
 // no more data, and closes the connection when it gives up.
-func (t *snapshotStream) senderWaits() bool {
-	if t.conn == nil {
+func (s *SnapshotStream) SenderWaits() bool {
+	if s.conn == nil {
 		return true
 	}
-	if t.conn.SetReadDeadline(time.Now().Add(time.Millisecond)) != nil {
+	if s.conn.SetReadDeadline(time.Now().Add(time.Millisecond)) != nil {
 		return false
 	}
-	_, err := t.conn.Conn.Read(make([]byte, 1))
+	_, err := s.conn.Conn.Read(make([]byte, 1))
 	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// finish prevents raft's transport from reading the rest of a snapshot as requests.
-func (t *snapshotStream) finish() {
-	if t.conn != nil {
-		t.conn.noMoreReads.Store(true)
+// Finish prevents raft's transport from reading the rest of a snapshot as requests.
+func (s *SnapshotStream) Finish() {
+	s.unwatch()
+	if s.conn != nil {
+		s.conn.noMoreReads.Store(true)
 	}
 }

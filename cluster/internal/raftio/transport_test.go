@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"context"
@@ -9,20 +9,21 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/internal/memnet"
 )
 
 // layers returns two raft transports that can dial each other.
-func layers(t *testing.T) (a, b raft.Transport, stop func()) {
+func layers(t *testing.T) (a, b *Transport, stop func()) {
 	t.Helper()
 	network := memnet.NewNetwork()
-	open := func(host, id string) (raft.Transport, func()) {
+	open := func(host, id string) (*Transport, func()) {
 		n := network.Host(host)
 		l, err := n.Listen(host + ":1")
 		if err != nil {
 			t.Fatal(err)
 		}
-		layer := NewStreamLayer(RaftAddr(id, host+":1"), func(ctx context.Context, _, addr string) (net.Conn, error) {
+		layer := NewStreamLayer(Addr(id, host+":1"), func(ctx context.Context, _, addr string) (net.Conn, error) {
 			return n.Dial(ctx, addr)
 		})
 		accepting := make(chan struct{})
@@ -36,11 +37,11 @@ func layers(t *testing.T) (a, b raft.Transport, stop func()) {
 				layer.Deliver(c)
 			}
 		}()
-		trans := NewRaftTransport(layer, nil, testLogger())
+		trans := NewTransport(layer, nil, testkit.Logger())
 		return trans, func() {
 			l.Close()
 			<-accepting
-			if err := trans.(raft.WithClose).Close(); err != nil {
+			if err := trans.Close(); err != nil {
 				t.Error(err)
 			}
 			layer.Wait()
@@ -48,7 +49,7 @@ func layers(t *testing.T) (a, b raft.Transport, stop func()) {
 	}
 	a, stopA := open("a", "a-00000001")
 	b, stopB := open("b", "b-00000002")
-	return a, b, func() { stopA(); stopB(); time.Sleep(2 * raftIOTimeout) }
+	return a, b, func() { stopA(); stopB(); time.Sleep(2 * IOTimeout) }
 }
 
 // raft's fast path for heartbeats runs appendEntries concurrently with the main
@@ -77,30 +78,6 @@ func TestHeartbeatsGoThroughTheMainLoop(t *testing.T) {
 	})
 }
 
-// beatCounter counts how often raft sets a heartbeat handler on a group's transport.
-type beatCounter struct {
-	*raft.InmemTransport
-	handlers int
-}
-
-func (b *beatCounter) SetHeartbeatHandler(func(raft.RPC)) { b.handlers++ }
-
-func TestGroupKeepsRaftFromTheFastPath(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		inner := &beatCounter{}
-		s := newSim(t, 1, func(_ int, o *GroupOptions) {
-			inner.InmemTransport = o.Transport.(*raft.InmemTransport)
-			o.Transport = inner
-		})
-		defer s.close()
-		s.bootstrap()
-		s.leader()
-		if inner.handlers != 0 {
-			t.Error("raft has set a heartbeat handler")
-		}
-	})
-}
-
 func TestAppendEntriesIsBoundedInBytes(t *testing.T) {
 	entries := func(sizes ...int) *raft.AppendEntriesRequest {
 		req := &raft.AppendEntriesRequest{}
@@ -125,53 +102,5 @@ func TestAppendEntriesIsBoundedInBytes(t *testing.T) {
 		if got := len(tt.req.Entries); got != tt.want {
 			t.Errorf("%s: %d entries", tt.name, got)
 		}
-	}
-}
-
-// Entries that are too large for one request are sent in several.
-func TestBoundedAppendEntriesReplicates(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newSim(t, 3, nil)
-		defer s.close()
-		s.bootstrap()
-		l := s.leader()
-		slow := s.others(l)[0]
-		s.same()
-		s.isolate(s.index(slow))
-		for range 12 {
-			large := make([]byte, 0, 1<<20)
-			count := 0
-			for len(large) < 900<<10 {
-				large = append(large, opening(uint64(count))...)
-				count++
-			}
-			if _, err := l.Propose(large, count)(); err != nil {
-				t.Fatal(err)
-			}
-		}
-		s.connect()
-		s.same()
-	})
-}
-
-func TestStreamLayerClosesUnacceptedConnections(t *testing.T) {
-	layer := NewStreamLayer("a-00000001@a:1", nil)
-	var conns []net.Conn
-	for range acceptedMax + 3 {
-		here, there := net.Pipe()
-		conns = append(conns, there)
-		layer.Deliver(here)
-	}
-	if err := layer.Close(); err != nil {
-		t.Fatal(err)
-	}
-	layer.Wait()
-	for i, c := range conns {
-		if _, err := c.Read(make([]byte, 1)); err == nil {
-			t.Errorf("connection %d is open", i)
-		}
-	}
-	if _, err := layer.Accept(); err == nil {
-		t.Error("accepts after Close")
 	}
 }

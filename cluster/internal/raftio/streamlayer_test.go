@@ -1,4 +1,4 @@
-package cluster
+package raftio
 
 import (
 	"net"
@@ -30,5 +30,27 @@ func TestStreamLayerClosesLateConnections(t *testing.T) {
 		case <-time.After(10 * time.Second):
 			t.Fatalf("round %d: a connection was not closed", i)
 		}
+	}
+}
+
+func TestStreamLayerClosesUnacceptedConnections(t *testing.T) {
+	layer := NewStreamLayer("a-00000001@a:1", nil)
+	var conns []net.Conn
+	for range acceptedMax + 3 {
+		here, there := net.Pipe()
+		conns = append(conns, there)
+		layer.Deliver(here)
+	}
+	if err := layer.Close(); err != nil {
+		t.Fatal(err)
+	}
+	layer.Wait()
+	for i, c := range conns {
+		if _, err := c.Read(make([]byte, 1)); err == nil {
+			t.Errorf("connection %d is open", i)
+		}
+	}
+	if _, err := layer.Accept(); err == nil {
+		t.Error("accepts after Close")
 	}
 }

@@ -1,0 +1,140 @@
+package raftio
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// The bounds of a Log's cache.
+const (
+	cacheEntriesMax = 256
+	cacheBytesMax   = 16 << 20
+)
+
+// LogOptions configures a Log. All fields are required.
+type LogOptions struct {
+	// CacheBytes is the size of the newest entries that stay in memory. It is kept between 4 and
+	// 16 MiB.
+	CacheBytes int64
+
+	// NeedsFollowers reports whether this server leads, and cannot commit alone.
+	NeedsFollowers func() bool
+
+	// OnFailure is called once, when the write of an entry has failed that raft counts as stored.
+	OnFailure func(error)
+
+	// OnWrite is called with the duration of each write.
+	OnWrite func(time.Duration)
+}
+
+// Log is a log store as raft uses it. From the top, its layers are the scan at raft's start, a
+// logCache, a leaderLog and a timedLog.
+type Log struct {
+	*logCache
+	leader *leaderLog
+	timed  *timedLog
+
+	scan  atomic.Pointer[configurationScan]
+	ended atomic.Bool // raft's scan
+}
+
+// NewLog returns the log for a store. Raft must be given the transport that Guard returns.
+func NewLog(store raft.LogStore, o LogOptions) *Log {
+	timed := &timedLog{LogStore: store, onWrite: o.OnWrite}
+	needsFollowers := o.NeedsFollowers
+	if disk, ok := store.(interface{ ShortOfRoom() bool }); ok { // raft must learn at once that an entry is refused
+		needsFollowers = func() bool { return !disk.ShortOfRoom() && o.NeedsFollowers() }
+	}
+	addChecksum := func(*raft.Log) {}
+	if s, ok := store.(interface{ AddChecksum(*raft.Log) }); ok {
+		addChecksum = s.AddChecksum
+	}
+	leader := &leaderLog{LogStore: timed, needsFollowers: needsFollowers, addChecksum: addChecksum, onFailure: o.OnFailure}
+	leader.changed.L = &leader.mu
+	cache := newLogCache(leader, cacheEntriesMax, int(min(max(o.CacheBytes, appendEntriesBytesMax), cacheBytesMax)))
+	return &Log{logCache: cache, leader: leader, timed: timed}
+}
+
+// Guard returns t with the rules that the log needs: raft gets a follower's answer only when the
+// entries are durable here too, and the scan ends before raft runs. For the requests of other
+// servers, see Flush.
+func (l *Log) Guard(t Closable) raft.Transport { return scanEnder{durableAnswers{t, l.leader}, l} }
+
+// Flush returns when all entries that were stored before the call are durable. Call it before
+// raft gets a request of another server (leaderLog).
+func (l *Log) Flush() error { return l.leader.flush() }
+
+// Wait returns when no write is under way. Call it after raft has stopped.
+func (l *Log) Wait() { l.leader.writer.Wait() }
+
+// Uncached returns the log below its cache.
+func (l *Log) Uncached() raft.LogStore { return l.leader }
+
+// Slow reports whether the disk is so slow that another node should lead. It also returns the
+// median duration of the last writes.
+func (l *Log) Slow() (slow bool, median time.Duration) {
+	l.timed.mu.Lock()
+	defer l.timed.mu.Unlock()
+	return l.timed.slow, l.timed.median
+}
+
+type configurationScan struct {
+	last           raft.Log
+	configurations map[uint64]*raft.Log
+}
+
+// BeginScan speeds up the start of raft, and is called right before it. Raft reads every entry
+// after the snapshot to find the configurations. The store has just read all of them, and may
+// return the result with a method Scanned.
+func (l *Log) BeginScan() error {
+	store := l.timed.LogStore
+	scanned, ok := store.(interface{ Scanned() (raft.Log, []raft.Log) })
+	if !ok {
+		return nil
+	}
+	last, configurations := scanned.Scanned()
+	if index, err := store.LastIndex(); err != nil || index != last.Index {
+		return err
+	}
+	s := &configurationScan{last: last, configurations: make(map[uint64]*raft.Log)}
+	for i := range configurations {
+		s.configurations[configurations[i].Index] = &configurations[i]
+	}
+	l.scan.Store(s)
+	return nil
+}
+
+// ScanEnded reports whether raft has read the log at its start.
+func (l *Log) ScanEnded() bool { return l.ended.Load() }
+
+// scanEnder is a transport that ends the scan of a log.
+type scanEnder struct {
+	Closable
+	log *Log
+}
+
+// SetHeartbeatHandler installs no handler (see Transport). Raft calls it after reading the log and
+// before it starts.
+func (t scanEnder) SetHeartbeatHandler(func(raft.RPC)) {
+	t.log.scan.Store(nil)
+	t.log.ended.Store(true)
+}
+
+// GetLog implements raft.LogStore. During raft's scan, it returns entries other than
+// configurations without data, and all except the last one without a term.
+func (l *Log) GetLog(index uint64, out *raft.Log) error {
+	s := l.scan.Load()
+	switch {
+	case s == nil || index > s.last.Index:
+		return l.logCache.GetLog(index, out)
+	case s.configurations[index] != nil:
+		*out = *s.configurations[index]
+	case index == s.last.Index:
+		*out = s.last
+	default:
+		*out = raft.Log{Index: index, Type: raft.LogNoop}
+	}
+	return nil
+}

@@ -1,0 +1,107 @@
+package raftio
+
+import (
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+// logCache keeps the newest entries of a log store in memory, so that the leader does
+// not read them from disk to send them to its followers. Unlike raft.LogCache, it
+// limits the bytes as well as the number of entries, and a deletion removes only the
+// deleted entries from the cache.
+type logCache struct {
+	raft.LogStore
+
+	entriesMax int
+	bytesMax   int
+
+	mu    sync.Mutex
+	logs  map[uint64]*raft.Log // indexes first to last, without a gap
+	first uint64
+	last  uint64
+	bytes int
+}
+
+func newLogCache(store raft.LogStore, entriesMax, bytesMax int) *logCache {
+	return &logCache{
+		LogStore: store, entriesMax: entriesMax, bytesMax: bytesMax,
+		logs: make(map[uint64]*raft.Log, entriesMax),
+	}
+}
+
+// IsMonotonic reports whether the store refuses gaps.
+func (c *logCache) IsMonotonic() bool { return isMonotonic(c.LogStore) }
+
+func isMonotonic(store raft.LogStore) bool {
+	m, ok := store.(raft.MonotonicLogStore)
+	return ok && m.IsMonotonic()
+}
+
+func (c *logCache) GetLog(index uint64, out *raft.Log) error {
+	c.mu.Lock()
+	cached := c.logs[index]
+	c.mu.Unlock()
+	if cached != nil {
+		*out = *cached
+		return nil
+	}
+	return c.LogStore.GetLog(index, out)
+}
+
+func (c *logCache) StoreLog(l *raft.Log) error { return c.StoreLogs([]*raft.Log{l}) }
+
+func (c *logCache) StoreLogs(logs []*raft.Log) error {
+	if err := c.LogStore.StoreLogs(logs); err != nil {
+		return err // unwrapped: raft returns it to the proposer
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, l := range logs {
+		if c.last != 0 && l.Index != c.last+1 {
+			c.clear()
+		}
+		if c.last == 0 {
+			c.first = l.Index
+		}
+		kept := *l // a copy: the store may have set Extensions, and raft continues to use l
+		c.logs[l.Index], c.last = &kept, l.Index
+		c.bytes += len(l.Data)
+		for c.last-c.first+1 > uint64(c.entriesMax) || c.bytes > c.bytesMax && c.first < c.last {
+			c.dropFirst()
+		}
+	}
+	return nil
+}
+
+func (c *logCache) DeleteRange(from, to uint64) error {
+	c.mu.Lock()
+	switch {
+	case c.last == 0 || to < c.first || from > c.last:
+	case to >= c.last && from > c.first: // the end of the log is deleted
+		for c.last >= from {
+			c.bytes -= len(c.logs[c.last].Data)
+			delete(c.logs, c.last)
+			c.last--
+		}
+	case from <= c.first && to < c.last: // the beginning of the log is deleted
+		for c.first <= to {
+			c.dropFirst()
+		}
+	default:
+		c.clear()
+	}
+	c.mu.Unlock()
+	return c.LogStore.DeleteRange(from, to)
+}
+
+func (c *logCache) dropFirst() {
+	c.bytes -= len(c.logs[c.first].Data)
+	delete(c.logs, c.first)
+	c.first++
+}
+
+func (c *logCache) clear() {
+	clear(c.logs)
+	c.first, c.last, c.bytes = 0, 0, 0
+}

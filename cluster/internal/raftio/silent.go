@@ -1,0 +1,69 @@
+package raftio
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// WaitForSilent makes a failed request wait while its server does not answer heartbeats, and while
+// replicates reports that raft sends entries to the server in the term. Call it before raft starts.
+func (t *Transport) WaitForSilent(replicates func(id raft.ServerID, term uint64) bool) {
+	t.silent.replicates = replicates
+}
+
+// SilentFor returns how long a server has not answered the heartbeats of this leader, or 0.
+func (t *Transport) SilentFor(id raft.ServerID) time.Duration { return t.silent.silentFor(id) }
+
+// ForgetSilent counts all servers as answering. Call it at the start of a leadership.
+func (t *Transport) ForgetSilent() {
+	t.silent.mu.Lock()
+	defer t.silent.mu.Unlock()
+	clear(t.silent.since)
+}
+
+// silentServers has the servers that do not answer the heartbeats of this leader.
+type silentServers struct {
+	replicates func(id raft.ServerID, term uint64) bool // see WaitForSilent; nil: no request waits
+
+	mu    sync.Mutex
+	since map[raft.ServerID]time.Time // start of the first heartbeat without an answer
+}
+
+const silentCheckEvery = 100 * time.Millisecond
+
+func (x *silentServers) heartbeat(id raft.ServerID, began time.Time, err error) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.since == nil {
+		x.since = make(map[raft.ServerID]time.Time)
+	}
+	if err == nil {
+		delete(x.since, id)
+	} else if x.since[id].IsZero() {
+		x.since[id] = began
+	}
+}
+
+// silentFor returns 0 for a server that answers.
+func (x *silentServers) silentFor(id raft.ServerID) time.Duration {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if since, silent := x.since[id]; silent {
+		return time.Since(since)
+	}
+	return 0
+}
+
+// wait returns when a server to which a request has failed answers heartbeats.
+//
+// After each failed request, hashicorp/raft pauses twice as long before the next one, up
+// to 10 s, and does not end the pause when the server is back (raft#494 changed this only
+// for heartbeats). While a request waits here, it does not fail, and the pause stays
+// short.
+func (x *silentServers) wait(id raft.ServerID, term uint64) {
+	for x.replicates != nil && x.silentFor(id) > 0 && x.replicates(id, term) {
+		time.Sleep(silentCheckEvery)
+	}
+}

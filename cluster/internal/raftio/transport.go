@@ -1,0 +1,198 @@
+package raftio
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/hclogger"
+)
+
+const (
+	raftPoolMax     = 3
+	raftInFlightMax = 16 // has no cost on loopback, and helps on a slow network
+	raftDialTimeout = 3 * time.Second
+
+	// IOTimeout is the time after which a request without an answer fails.
+	IOTimeout = 10 * time.Second
+
+	appendEntriesBytesMax = 4 << 20 // bytes in one AppendEntries; a larger entry is sent alone
+)
+
+// Closable is a raft.Transport that can be closed and has pre-votes.
+type Closable interface {
+	raft.Transport
+	raft.WithPreVote
+	raft.WithClose
+}
+
+// Transport adds to another transport what every group needs: heartbeats take no fast path,
+// AppendEntries requests have a size limit, and servers are reached at their current addresses.
+type Transport struct {
+	Closable
+	peerAddr func(serverID string) string
+
+	addressChanges addressChanges
+	silent         silentServers
+	receivers      sync.Map // raft.ServerID of each server that is receiving a snapshot
+}
+
+// NewTransport returns the transport of one group over the connections of a layer. peerAddr
+// returns the current address of a server, or "" if the one in raft's configuration is to be used.
+// It may be nil.
+func NewTransport(layer raft.StreamLayer, peerAddr func(serverID string) string, logger *slog.Logger) *Transport {
+	c := raft.NetworkTransportConfig{
+		Stream:          layer,
+		MaxPool:         raftPoolMax,
+		MaxRPCsInFlight: raftInFlightMax,
+		Timeout:         IOTimeout,
+		Logger:          hclogger.New(logger, "raft-net"),
+	}
+	return &Transport{Closable: &networkTransport{newStreamingTransport(c), newSnapshotSender(layer, c)}, peerAddr: peerAddr}
+}
+
+// Wrap returns a Transport that uses inner, or inner itself if it is one.
+func Wrap(inner Closable) *Transport {
+	if t, wrapped := inner.(*Transport); wrapped {
+		return t
+	}
+	return &Transport{Closable: inner}
+}
+
+// networkTransport sends snapshots on connections of their own.
+type networkTransport struct {
+	*streamingTransport
+	snapshots *raft.NetworkTransport
+}
+
+func (t *networkTransport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	return t.snapshots.InstallSnapshot(id, to, req, resp, data)
+}
+
+// Close also closes the connections that are pooled or in use.
+func (t *networkTransport) Close() error {
+	err := errors.Join(t.snapshots.Close(), t.streamingTransport.Close())
+	t.CloseStreams()
+	return err
+}
+
+// SetHeartbeatHandler does nothing. With a handler, raft would run appendEntries on the
+// transport's goroutine, concurrently with its main loop. If the term rises there while
+// the main loop appends an entry as the leader of the old term, the entry gets the new
+// term, and two logs differ under one term (raft#695). Without a handler, heartbeats
+// arrive through Consumer like all other requests.
+func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
+
+func (t *Transport) currentAddr(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
+	if t.peerAddr == nil {
+		return addr
+	}
+	if now := t.peerAddr(string(id)); now != "" {
+		return Addr(string(id), now)
+	}
+	return addr
+}
+
+// AppendEntries implements raft.Transport.
+func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	boundEntries(req)
+	began := time.Now()
+	err := t.Closable.AppendEntries(id, t.currentAddr(id, to), req, resp)
+	switch {
+	case req.PrevLogEntry == 0 && len(req.Entries) == 0:
+		t.silent.heartbeat(id, began, err)
+	case err != nil:
+		t.silent.wait(id, req.Term)
+	case len(req.Entries) > 0:
+		return t.addressChanges.check(id, to)
+	}
+	return err
+}
+
+// RequestVote implements raft.Transport.
+func (t *Transport) RequestVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return t.Closable.RequestVote(id, t.currentAddr(id, to), req, resp)
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.Closable.RequestPreVote(id, t.currentAddr(id, to), req, resp)
+}
+
+// InstallSnapshot implements raft.Transport. After a failure, it first closes the file of the
+// snapshot, so that the space of a deleted snapshot becomes free, and then waits until the server
+// answers heartbeats again.
+func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	t.receivers.Store(id, true)
+	err := t.Closable.InstallSnapshot(id, t.currentAddr(id, to), req, resp, data)
+	t.receivers.Delete(id)
+	if err == nil {
+		return nil
+	}
+	if file, ok := data.(io.Closer); ok {
+		_ = file.Close() // raft closes it again, and ignores the error
+	}
+	t.silent.wait(id, req.Term)
+	return err
+}
+
+// SendsSnapshot reports whether a server is receiving a snapshot from this one.
+func (t *Transport) SendsSnapshot(to raft.ServerID) bool {
+	_, sends := t.receivers.Load(to)
+	return sends
+}
+
+// TimeoutNow implements raft.Transport.
+func (t *Transport) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	return t.Closable.TimeoutNow(id, t.currentAddr(id, to), req, resp)
+}
+
+// AppendEntriesPipeline implements raft.Transport.
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
+	inner, err := t.Closable.AppendEntriesPipeline(id, t.currentAddr(id, to))
+	if err != nil {
+		return nil, err
+	}
+	p := &pipeline{AppendPipeline: inner, trans: t, id: id, ended: make(chan struct{})}
+	if !t.addressChanges.open(p, to) {
+		inner.Close()
+		return nil, raft.ErrPipelineReplicationNotSupported // raft compares it with ==
+	}
+	return p, nil
+}
+
+// pipeline limits the size of its requests like AppendEntries.
+type pipeline struct {
+	raft.AppendPipeline
+	trans *Transport
+	id    raft.ServerID
+	ended chan struct{} // closed when raft no longer uses the pipeline
+}
+
+func (p *pipeline) Close() error {
+	defer p.trans.addressChanges.closed(p)
+	return p.AppendPipeline.Close()
+}
+
+func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	boundEntries(req)
+	return p.AppendPipeline.AppendEntries(req, resp)
+}
+
+// boundEntries shortens the request to appendEntriesBytesMax, but to no less than one
+// entry. Raft reads req.Entries after the call and continues after the last entry that
+// was sent.
+func boundEntries(req *raft.AppendEntriesRequest) {
+	bytes := 0
+	for i, e := range req.Entries {
+		bytes += len(e.Data)
+		if bytes > appendEntriesBytesMax && i > 0 {
+			req.Entries = req.Entries[:i]
+			return
+		}
+	}
+}
