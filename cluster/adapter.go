@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -31,7 +32,7 @@ type adapter struct {
 	proposes func() bool // reports whether this node waits for the outcome of any entry
 	leads    func() bool // reports whether raft leads
 	tracer   Tracer      // nil: no tracer
-	clock    *clocks
+	clocks   *clock.Clocks
 
 	mu        sync.Mutex // guards state; held while an entry is applied
 	state     *fsm.State
@@ -72,9 +73,9 @@ type outcome struct {
 	err     error
 }
 
-func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clock *clocks) *adapter {
+func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clocks *clock.Clocks) *adapter {
 	a := &adapter{
-		group: group, log: log, metrics: m, clock: clock,
+		group: group, log: log, metrics: m, clocks: clocks,
 		state:    fsm.New(group),
 		proposes: func() bool { return true },
 		closing:  make(chan struct{}),
@@ -113,7 +114,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 		// The entry that raises the machine version starts the steady clock of the state,
 		// but has no steady time itself.
 		if steady := a.state.Clock().SteadyMillis; steady != 0 && (before == 0 || head.Clock.SteadyMillis != 0) {
-			a.clock.followSteady(l.Term, steady)
+			a.clocks.Follow(l.Term, steady)
 		}
 		digest = a.state.Digest()
 		a.version.Store(uint32(a.state.Version()))
@@ -204,7 +205,7 @@ func (a *adapter) Restore(r io.ReadCloser) error {
 	a.growth.restored()
 	a.applied.advance(index)
 	if a.running.Load() {
-		a.clock.forgetSteady()
+		a.clocks.Forget()
 		a.metrics.installed(a.group)
 	}
 	return nil

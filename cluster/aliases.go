@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
@@ -81,3 +82,10 @@ func RaftAddr(serverID, hostPort string) raft.ServerAddress { return raftio.Addr
 // Skipped reports whether replicas skip the entry, because it was appended in another
 // term than it was proposed in.
 func Skipped(l *raft.Log) bool { return raftio.Skipped(l) }
+
+// Uptime is a monotonic clock of this machine.
+type Uptime = clock.Uptime
+
+// MachineUptime returns the time since the machine was started. On other systems than Linux, it
+// returns the time since the call.
+func MachineUptime() Uptime { return clock.MachineUptime() }

@@ -14,7 +14,7 @@
 //	confirm.go         the answers of followers that such a read needs
 //	leadership.go      the beginning and end of a leadership, leadership transfer
 //	adapter.go         raft.FSM for an fsm.State
-//	clocks.go          the three clocks of entries; steadyclock.go, wallclock.go
+//	clocks.go          connects a group to its clocks, which are in internal/clock
 //	failover.go        an immediate election when the leader's process has ended
 //	quorum.go          reachable voters, and how many more nodes may fail
 //	unfit.go           why the cluster must not rely on a replica that runs

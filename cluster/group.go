@@ -12,9 +12,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/pending"
 	"github.com/ferrymq/ferrymq/internal/shortage"
 )
@@ -22,12 +22,12 @@ import (
 // Group is this node's replica of one Raft group. All methods may be called from any
 // goroutine, except that calls of Propose must not overlap.
 type Group struct {
-	opts  GroupOptions
-	conf  *raft.Config
-	log   *slog.Logger
-	fsm   *adapter
-	raft  *raft.Raft
-	clock *clocks
+	opts   GroupOptions
+	conf   *raft.Config
+	log    *slog.Logger
+	fsm    *adapter
+	raft   *raft.Raft
+	clocks *clock.Clocks
 
 	transport *raftio.Transport
 	entries   *raftio.Log
@@ -66,7 +66,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		opts:     opts,
 		conf:     raftConfig(opts),
 		log:      opts.Logger.With("group", opts.ID),
-		clock:    newClocks(opts.WallSkew, opts.Uptime),
+		clocks:   clock.New(opts.WallSkew, opts.Uptime),
 		wake:     make(chan struct{}, 1),
 		verifies: make(chan *verifyRequest, verifiesMax),
 
@@ -74,7 +74,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		confirmed:   newConfirmations(),
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
-	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, opts.SnapshotBytes, g.clock)
+	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, opts.SnapshotBytes, g.clocks)
 	g.fsm.setTracer(opts.Tracer)
 	if opts.Stores.Bodies != nil {
 		g.keeper = newBodyKeeper(g.ctx, g.fsm, &opts)
@@ -82,7 +82,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.fsm.onFatal, g.fsm.onStuck = g.reportFatal, g.reportStuck
 	g.fsm.proposes = g.pending.Any
 	g.fsm.leads = func() bool { return g.fsm.running.Load() && g.raft.State() == raft.Leader }
-	steady, err := loadSteadyClock(opts.Stores.Stable)
+	steady, err := clock.Load(opts.Stores.Stable)
 	if err != nil {
 		return nil, fmt.Errorf("open group %d: %w", opts.ID, err)
 	}
@@ -90,8 +90,8 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		return nil, fmt.Errorf("open group %d: %w", opts.ID, err)
 	}
 	g.loops.Go(g.leadLoop)
-	g.loops.Go(g.clockLoop)
-	g.loops.Go(func() { g.steadyLoop(steady) })
+	g.loops.Go(g.watchClocks)
+	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, opts.Stores.Stable, steady, g.log) })
 	g.loops.Go(g.verifyLoop)
 	g.loops.Go(g.compactLoop)
 	if g.keeper != nil {
@@ -101,7 +101,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	return g, nil
 }
 
-func (g *Group) startRaft(steady savedClock) error {
+func (g *Group) startRaft(steady clock.Saved) error {
 	inner, ok := g.opts.Transport.(raftio.Closable)
 	if !ok {
 		return fmt.Errorf("a %T cannot be closed, or has no pre-vote", g.opts.Transport)
@@ -130,7 +130,7 @@ func (g *Group) startRaft(steady savedClock) error {
 			return fmt.Errorf("compare the log with the snapshot: %w", err)
 		}
 	}
-	g.clock.steady.restore(steady, snapshotTerm)
+	g.clocks.Resume(steady, snapshotTerm)
 	receiver := newSnapshotReceiver(g.transport, snapshots, g.entries, g.log)
 	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
 	receiver.sending = g.sent.begin
@@ -138,7 +138,7 @@ func (g *Group) startRaft(steady savedClock) error {
 	if err := g.entries.BeginScan(); err != nil {
 		return err
 	}
-	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{g.entries, g.clock}, snapshots.rules, g.entries.ScanEnded},
+	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{g.entries, g.clocks}, snapshots.rules, g.entries.ScanEnded},
 		g.opts.Stores.Stable, snapshots, g.entries.Guard(confirmingTransport{receiver, g.confirmed}))
 	if err != nil {
 		return err
@@ -179,17 +179,6 @@ func (g *Group) ServerID() string { return g.opts.ServerID }
 // return soon. It must not keep references to the state and must not call the group.
 func (g *Group) View(f func(*fsm.View)) { g.fsm.view(f) }
 
-// Now returns the clock for the next entry. On a node that does not lead, it returns
-// the clock of the state.
-func (g *Group) Now() command.Clock {
-	if l := g.leading(); l != nil {
-		return g.clock.peek(time.Now())
-	}
-	var at command.Clock
-	g.fsm.view(func(s *fsm.View) { at = s.Clock() })
-	return at
-}
-
 // Lag returns the number of entries in this replica's log that are not applied yet.
 func (g *Group) Lag() uint64 {
 	applied := g.fsm.applied.get()
@@ -199,11 +188,6 @@ func (g *Group) Lag() uint64 {
 // SlowLog reports whether this node's log is so slow that another node should lead. It
 // also returns the median duration of the last writes.
 func (g *Group) SlowLog() (slow bool, median time.Duration) { return g.entries.Slow() }
-
-// ObserveClock stores a sample of another node's wall clock.
-func (g *Group) ObserveClock(node string, wallMillis int64) {
-	g.clock.observe(node, wallMillis, time.Now())
-}
 
 // Refresh makes leadLoop read the directory again and report changes.
 func (g *Group) Refresh() { chans.Signal(g.wake) }

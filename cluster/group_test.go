@@ -211,7 +211,7 @@ func TestWrongWallClockTransfersLeadership(t *testing.T) {
 			}
 			return false
 		})
-		time.Sleep(2 * leaseStep)
+		time.Sleep(200 * time.Millisecond) // two steps of the clocks
 		var skew dto.Metric
 		if err := metrics[s.index(l)].clockSkew.WithLabelValues("7").Write(&skew); err != nil {
 			t.Fatal(err)

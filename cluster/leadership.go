@@ -186,7 +186,7 @@ func (g *Group) beginLeadership(last *announcement) {
 		if err == nil {
 			var at command.Clock
 			g.fsm.view(func(s *fsm.View) { at = s.Clock() })
-			g.clock.start(l.term, at, time.Now())
+			g.clocks.Start(l.term, at, time.Now())
 			g.lead.Store(l)
 			return
 		}

@@ -167,10 +167,6 @@ func (o GroupOptions) withDefaults() GroupOptions {
 	option.Default(&o.Directory, Directory(unknownDirectory{}))
 	option.Default(&o.Room, unlimitedRoom)
 	option.Default(&o.MemoryShort, func() bool { return false })
-	option.Default(&o.WallSkew, noSkew)
-	if o.Uptime.Now == nil {
-		o.Uptime = processUptime()
-	}
 	option.Default(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
 	option.Default(&o.OnFatal, func(error) {})
 	option.Default(&o.OnRebuild, func(error) {})

@@ -37,7 +37,7 @@ func (g *Group) Propose(commands []byte, count int) func() (fsm.Applied, error) 
 	if !l.proposals.begin() {
 		return g.refused(transport.Errorf(api.CodeNotLeader, "leadership of group %d is changing", g.opts.ID))
 	}
-	return g.append(l, g.clock.stamp(time.Now()), commands, count)
+	return g.append(l, g.clocks.Stamp(time.Now()), commands, count)
 }
 
 func (g *Group) refused(err *transport.Error) func() (fsm.Applied, error) {

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -33,7 +33,7 @@ type StoppedReplica struct {
 	lost    []body.ID
 	term    uint64 // in which the replica has voted, or 0
 	servers raft.Configuration
-	steady  savedClock
+	steady  clock.Saved
 }
 
 // ReadReplica reads the newest snapshot of a group, applies the log after it, and verifies all bodies.
@@ -51,7 +51,7 @@ func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) 
 	if r.term, err = s.Stable.GetUint64(currentTerm); err != nil && err.Error() != "not found" {
 		return nil, err
 	}
-	if r.steady, err = loadSteadyClock(s.Stable); err != nil {
+	if r.steady, err = clock.Load(s.Stable); err != nil {
 		return nil, err
 	}
 	var files *bodyFiles
@@ -127,11 +127,7 @@ func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string)
 	}
 	if r.steady.Boot != "" { // delays continue where this node was
 		r.steady.Term = term
-		raw, err := json.Marshal(r.steady)
-		if err == nil {
-			err = s.Stable.Set(steadyKey, raw)
-		}
-		if err != nil {
+		if err := r.steady.Save(s.Stable); err != nil {
 			return err
 		}
 	}

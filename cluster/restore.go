@@ -205,7 +205,7 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	if b.reply, err = restoreAccess(state, users, r.MachineVersion(), b.withUsers); err != nil {
 		return err
 	}
-	now := r.clock.peek(time.Now()).WallMillis
+	now := r.clocks.Peek(time.Now()).WallMillis
 	if err := fsm.StartNewCluster(state, r.raft.LastIndex(), now); err != nil {
 		return err
 	}

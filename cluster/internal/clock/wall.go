@@ -1,10 +1,8 @@
-package cluster
+package clock
 
 import (
 	"slices"
 	"time"
-
-	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
 const (
@@ -191,20 +189,4 @@ func (s *wallSteps) observe(now time.Time, wallMillis int64) time.Duration {
 		return 0
 	}
 	return by
-}
-
-// watchWall logs and counts steps of this leader's wall clock. It returns how far the
-// group's clock is ahead of the leader's stamps if it cannot go back, as in machine
-// version 1.
-func (g *Group) watchWall(steps *wallSteps, now time.Time, stamp int64, skew time.Duration) time.Duration {
-	if by := steps.observe(now, g.clock.ownWall(now)); by != 0 {
-		g.log.Warn("this leader's wall clock was set, or its machine slept", "by", by)
-		g.opts.Metrics.wallStep(g.opts.ID)
-	}
-	ahead := time.Duration(max(0, g.fsm.wallMillis.Load()-stamp)) * time.Millisecond
-	g.opts.Metrics.wallClock(g.opts.ID, skew, ahead)
-	if ahead <= wallMaxSkew || command.Version(g.fsm.version.Load()) >= command.VersionSteadyTimes {
-		return 0
-	}
-	return ahead
 }

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package cluster
+package clock
 
 // MachineUptime returns the time since this call. A clock that continues after the
 // process exists only on Linux.

@@ -1,4 +1,4 @@
-package cluster
+package clock
 
 import (
 	"testing"
@@ -153,10 +153,31 @@ func TestWallClockIsBounded(t *testing.T) {
 }
 
 func TestSkewAffectsOnlyTheWallClock(t *testing.T) {
-	c := newClocks(func() time.Duration { return time.Hour }, processUptime())
+	c := New(func() time.Duration { return time.Hour }, processUptime())
 	now := time.Unix(1_000_000, 0)
-	c.start(1, command.Clock{WallMillis: now.UnixMilli(), LeaseMillis: 7}, now)
-	at := c.stamp(now.Add(100 * time.Millisecond))
+	c.Start(1, command.Clock{WallMillis: now.UnixMilli(), LeaseMillis: 7}, now)
+	at := c.Stamp(now.Add(100 * time.Millisecond))
 	require.Equal(t, now.UnixMilli()+100+time.Hour.Milliseconds(), at.WallMillis)
 	require.Equal(t, int64(107), at.LeaseMillis)
+}
+
+func TestWallStepsAreFound(t *testing.T) {
+	now := time.Unix(1_700_000_000, 0)
+	var s wallSteps
+	hour := time.Hour.Milliseconds()
+	for _, step := range []struct {
+		after time.Duration
+		ahead int64 // of the wall clock
+		want  time.Duration
+	}{
+		{0, 0, 0},
+		{100 * time.Millisecond, 0, 0},
+		{100 * time.Millisecond, 1900, 0}, // less than the difference between good clocks
+		{100 * time.Millisecond, hour, time.Hour - 1900*time.Millisecond},
+		{15 * time.Second, hour, 0},
+		{100 * time.Millisecond, 0, -time.Hour},
+	} {
+		now = now.Add(step.after)
+		require.Equal(t, step.want, s.observe(now, now.UnixMilli()+step.ahead))
+	}
 }

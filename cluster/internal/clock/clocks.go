@@ -1,0 +1,114 @@
+package clock
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/fsm/command"
+)
+
+// Clocks are the three clocks whose times a leader writes into each entry: the lease clock
+// for leases, the steady clock for delays, times to live and the deadlines of requests, and
+// the wall clock for times that users see or set. All methods may be called from any goroutine.
+type Clocks struct {
+	newTerm chan struct{} // capacity 1: the steady clock belongs to another term now
+
+	mu     sync.Mutex
+	lease  leaseClock
+	steady steadyClock
+	wall   *wallClock
+}
+
+// New returns the clocks of a replica. skew returns an error that is added to the wall clock, for
+// simulations. It may be nil. With the zero Uptime, the steady clock ends with the process.
+func New(skew func() time.Duration, u Uptime) *Clocks {
+	if u.Now == nil {
+		u = processUptime()
+	}
+	c := &Clocks{wall: newWallClock(), steady: newSteadyClock(u), newTerm: make(chan struct{}, 1)}
+	if skew != nil {
+		c.wall.skew = skew
+	}
+	return c
+}
+
+// Start is called when this node becomes the leader. The clocks continue from the
+// clocks of the state.
+func (c *Clocks) Start(term uint64, at command.Clock, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lease.start(at.LeaseMillis, now)
+	c.steady.start(term, at.SteadyMillis)
+	chans.Signal(c.newTerm)
+	c.wall.start(at.WallMillis)
+}
+
+// Stamp returns the clock for an entry that is proposed now.
+func (c *Clocks) Stamp(now time.Time) command.Clock {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.wall.stamp(now, c.lease.elapsedAt(now))
+	return c.clock(d, now)
+}
+
+// Peek returns the same as Stamp, for a reader. It does not change the clocks.
+func (c *Clocks) Peek(now time.Time) command.Clock {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d := c.wall.decide(now, c.lease.elapsedAt(now))
+	return c.clock(d, now)
+}
+
+func (c *Clocks) clock(d wallDecision, now time.Time) command.Clock {
+	return command.Clock{WallMillis: max(d.Millis, 0), LeaseMillis: c.lease.millis(now), SteadyMillis: c.steady.millis()}
+}
+
+// Follow sets the steady clock by the stamp of an entry that was received or
+// applied.
+func (c *Clocks) Follow(term uint64, steadyMillis int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.steady.term {
+		chans.Signal(c.newTerm)
+	}
+	c.steady.follow(term, steadyMillis)
+}
+
+// Forget resets the steady clock. It is called when a snapshot replaces the state of a running replica.
+func (c *Clocks) Forget() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.steady.forget()
+}
+
+// ownWall returns this node's wall clock.
+func (c *Clocks) ownWall(now time.Time) int64 { return now.Add(c.wall.skew()).UnixMilli() }
+
+// step is called every leaseStep while this node leads.
+func (c *Clocks) step(now time.Time) wallDecision {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.lease.step(now)
+	return c.wall.decide(now, c.lease.elapsedAt(now))
+}
+
+// Observe stores a sample of another node's wall clock.
+func (c *Clocks) Observe(node string, wallMillis int64, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.wall.observe(node, wallMillis, now)
+}
+
+// transferTargets returns the nodes in names whose clocks are near the median. It
+// returns none if leadership was transferred because of a clock within the last minute.
+func (c *Clocks) transferTargets(names []string, median int64, now time.Time) []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	near := slices.DeleteFunc(names, func(name string) bool { return !c.wall.near(name, median, now) })
+	if len(near) == 0 || !c.wall.mayTransfer(now) {
+		return nil
+	}
+	return near
+}

@@ -1,0 +1,103 @@
+package clock
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+)
+
+// steadyKey is the key of the Saved, as JSON, in a group's stable store. If it is lost
+// or damaged, delayed messages may be late, but nothing else happens.
+var steadyKey = []byte("FerrySteadyClock")
+
+// Saved is the part of a steadyClock that the next process needs to continue it. It is
+// valid until the machine is restarted.
+type Saved struct {
+	Boot  string        `json:"boot"`
+	Term  uint64        `json:"term"`
+	Ahead time.Duration `json:"ahead_ns"`
+}
+
+// saved returns the clock to save, and whether it must be saved: not if it is unknown, or
+// has hardly changed since last was saved.
+func (c *steadyClock) saved(last Saved) (Saved, bool) {
+	x := Saved{Boot: c.uptime.Boot, Term: c.term, Ahead: c.ahead}
+	known := x.Boot != "" && x.Ahead != unknownTime
+	return x, known && (x.Boot != last.Boot || x.Term != last.Term || (x.Ahead-last.Ahead).Abs() >= steadySaveStep)
+}
+
+// restore continues the clock that an earlier process saved. It ignores the saved clock if
+// the machine has been restarted since, or if the state begins with a snapshot of a later term.
+func (c *steadyClock) restore(x Saved, snapshotTerm uint64) {
+	if x.Boot == "" || x.Boot != c.uptime.Boot || x.Term < snapshotTerm {
+		return
+	}
+	c.term, c.ahead = x.Term, x.Ahead-steadySaveStep
+	c.stamped = c.uptime.Now()
+	c.stamp = c.ahead + c.stamped
+}
+
+// Load returns the saved clock of a group, or the zero value if there is none.
+func Load(stable raft.StableStore) (x Saved, err error) {
+	raw, err := raftio.GetStable(stable, steadyKey)
+	if err != nil {
+		return x, fmt.Errorf("read the steady clock: %w", err)
+	}
+	if len(raw) > 0 && json.Unmarshal(raw, &x) != nil {
+		return Saved{}, nil
+	}
+	return x, nil
+}
+
+// Save writes the clock to the stable store of a group.
+func (x Saved) Save(stable raft.StableStore) error {
+	raw, err := json.Marshal(x)
+	if err != nil {
+		return err
+	}
+	return stable.Set(steadyKey, raw)
+}
+
+// Resume continues the steady clock of an earlier process. snapshotTerm is the term of the snapshot
+// from which the replica starts, or 0.
+func (c *Clocks) Resume(x Saved, snapshotTerm uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.steady.restore(x, snapshotTerm)
+}
+
+// KeepSaved saves the steady clock whenever it has changed, until ctx ends. last is the clock that
+// the store has.
+func (c *Clocks) KeepSaved(ctx context.Context, stable raft.StableStore, last Saved, log *slog.Logger) {
+	every := time.NewTicker(steadySaveEvery)
+	defer every.Stop()
+	for open := true; open; {
+		select {
+		case <-ctx.Done():
+			open = false
+		case <-every.C:
+		case <-c.newTerm: // a restart cannot use the clock of an earlier term
+		}
+		x, changed := c.saved(last)
+		if !changed {
+			continue
+		}
+		if err := x.Save(stable); err != nil {
+			log.Warn("the steady clock could not be saved: delays may be late after a restart", "error", err)
+			continue
+		}
+		last = x
+	}
+}
+
+func (c *Clocks) saved(last Saved) (Saved, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.steady.saved(last)
+}
