@@ -15,8 +15,8 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
@@ -24,36 +24,31 @@ import (
 // Snapshot and Restore from one goroutine. All others have to read the state through
 // view.
 type adapter struct {
-	group    uint32
-	log      *slog.Logger
-	metrics  *Metrics
-	onFatal  func(error)
-	onStuck  func(error)
-	proposes func() bool // reports whether this node waits for the outcome of any entry
-	leads    func() bool // reports whether raft leads
-	tracer   Tracer      // nil: no tracer
-	clocks   *clock.Clocks
+	group     uint32
+	log       *slog.Logger
+	metrics   *Metrics
+	onFatal   func(error)
+	onStuck   func(error)
+	proposes  func() bool // reports whether this node waits for the outcome of any entry
+	leads     func() bool // reports whether raft leads
+	tracer    Tracer      // nil: no tracer
+	clocks    *clock.Clocks
+	snapshots *snapshot.Store
 
-	mu        sync.Mutex // guards state; held while an entry is applied
-	state     *fsm.State
-	restoring *fsm.State  // of a backup that will replace state, or nil
-	unloaded  *unloaded   // see unload.go
-	applying  chans.Mutex // held during Apply, and while the state is unloaded or loaded again
+	mu       sync.Mutex // guards state; held while an entry is applied
+	state    *fsm.State
+	unloaded *unloaded   // see unload.go
+	applying chans.Mutex // held during Apply, and while the state is unloaded or loaded again
 
 	applied       appliedIndex  // last index that the state includes
 	configuration atomic.Uint64 // index of the last configuration entry
 	version       atomic.Uint32 // the active machine version
 	wallMillis    atomic.Int64  // wall clock of the state, in milliseconds
-	files         *bodyFiles    // nil: all message bodies are in memory and in the snapshots
-	bodiesMax     int64         // bytes of bodies in memory that are written to files
 	unsaved       atomic.Int64  // bytes of bodies in memory
-	pause         time.Duration // that waitForBodies has not waited yet
 	digests       digestRing    // of recent entries
-	growth        logGrowth     // of the log since the last snapshot
 	closing       chan struct{} // closed when the group closes, so that a running snapshot ends soon
 	stopped       atomic.Bool   // an entry could not be applied; no more entries or snapshots follow
 	running       atomic.Bool   // raft has started, so Restore installs a snapshot from the leader
-	needsEntry    atomic.Bool   // raft has refused a snapshot, because it has applied no entry since its start
 	cannotFollow  atomic.Bool   // the leader lacks this replica's snapshot, or an entry lacks attributes; no entry was applied since
 }
 
@@ -73,7 +68,7 @@ type outcome struct {
 	err     error
 }
 
-func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clocks *clock.Clocks) *adapter {
+func newAdapter(group uint32, log *slog.Logger, m *Metrics, clocks *clock.Clocks) *adapter {
 	a := &adapter{
 		group: group, log: log, metrics: m, clocks: clocks,
 		state:    fsm.New(group),
@@ -82,7 +77,6 @@ func newAdapter(group uint32, log *slog.Logger, m *Metrics, threshold int64, clo
 		applying: chans.NewMutex(),
 	}
 	a.version.Store(uint32(a.state.Version()))
-	a.growth.init(threshold)
 	return a
 }
 
@@ -126,14 +120,8 @@ func (a *adapter) Apply(l *raft.Log) any {
 		return a.stopAt(l, err)
 	}
 	a.cannotFollow.Store(false)
-	a.needsEntry.Store(false)
-	a.files.follows()
 	a.digests.add(l.Index, digest)
-	a.growth.add(len(l.Data))
-	if a.bodiesDue() {
-		chans.Signal(a.growth.due)
-		a.waitForBodies(len(l.Data))
-	}
+	a.snapshots.Applied(len(l.Data))
 	a.applied.advance(l.Index)
 	a.metrics.applied(a.group, l.Index, time.Since(began))
 	if !a.proposes() {
@@ -154,16 +142,6 @@ func (a *adapter) stopAt(l *raft.Log, err error) *outcome {
 	return &outcome{err: err}
 }
 
-// isClosing reports whether the group is closing.
-func (a *adapter) isClosing() bool {
-	select {
-	case <-a.closing:
-		return true
-	default:
-		return false
-	}
-}
-
 // StoreConfiguration implements raft.ConfigurationStore. Without it, the state machine
 // would not see configuration entries: the applied index would stay behind the commit
 // index, and a configuration entry at the end of the log would prevent snapshots.
@@ -173,21 +151,14 @@ func (a *adapter) StoreConfiguration(index uint64, _ raft.Configuration) {
 }
 
 // Snapshot implements raft.FSM. It only captures the state; Persist writes it.
-func (a *adapter) Snapshot() (raft.FSMSnapshot, error) {
-	if a.stopped.Load() {
-		return nil, ErrCorruptState
-	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return &fsmSnapshot{snap: a.state.Snapshot(), state: a.state, adapter: a, mark: a.growth.mark()}, nil
-}
+func (a *adapter) Snapshot() (raft.FSMSnapshot, error) { return a.snapshots.Capture() }
 
 // Restore implements raft.FSM.
 func (a *adapter) Restore(r io.ReadCloser) error {
 	if a.stopped.Load() {
 		return ErrCorruptState
 	}
-	state, err := restoreState(r)
+	state, err := a.snapshots.Restore(r)
 	if err != nil {
 		a.log.Error("a snapshot could not be restored", "error", err)
 		return fmt.Errorf("restore group %d: %w", a.group, err)
@@ -202,7 +173,6 @@ func (a *adapter) Restore(r io.ReadCloser) error {
 	a.mu.Unlock()
 	a.digests.reset()
 	a.digests.add(index, digest)
-	a.growth.restored()
 	a.applied.advance(index)
 	if a.running.Load() {
 		a.clocks.Forget()
@@ -226,65 +196,6 @@ func (a *adapter) view(f func(*fsm.View)) {
 	a.awaitState()
 	f(&a.state.View)
 }
-
-// fsmSnapshot is a captured state. It implements raft.FSMSnapshot.
-type fsmSnapshot struct {
-	snap    *fsm.Snapshot
-	state   *fsm.State // that was captured
-	adapter *adapter
-	mark    growthMark
-}
-
-// Persist implements raft.FSMSnapshot. Raft then closes the sink, or cancels it after
-// an error.
-func (c *fsmSnapshot) Persist(sink raft.SnapshotSink) error {
-	began := time.Now()
-	w := newPacedWriter(sink, c.adapter.closing, nil)
-	indexBytes, err := c.write(sink, w)
-	if err != nil {
-		return fmt.Errorf("snapshot of group %d: %w", c.adapter.group, err)
-	}
-	c.adapter.growth.persisted(c.mark, w.n+indexBytes) // the next snapshot reads the index files
-	c.adapter.metrics.snapshot(c.adapter.group, w.n, time.Since(began))
-	return nil
-}
-
-// write writes the snapshot, and stores which files it needs. It returns the size of its index files.
-func (c *fsmSnapshot) write(sink raft.SnapshotSink, w io.Writer) (indexBytes int64, err error) {
-	index, err := c.adapter.saveIndex(c.snap)
-	if err != nil {
-		return 0, err
-	}
-	bodies, err := c.writeTo(w, index)
-	if err == nil && c.adapter.files != nil {
-		c.adapter.files.needs(sink.ID(), bodies, filesOfSegments(index.Files))
-	}
-	return filesOfSegments(index.Files).size(), err
-}
-
-// writeTo writes the snapshot, and returns its message bodies, which are in files then. Nodes of the
-// first release need a snapshot that has all bodies itself. For such a snapshot it returns nil.
-func (c *fsmSnapshot) writeTo(w io.Writer, index fsm.SavedIndex) (*body.View, error) {
-	a := c.adapter
-	if a.files == nil || !c.snap.Version().SavesBodies() {
-		_, err := c.snap.WriteTo(w)
-		return nil, err
-	}
-	segments, err := a.saveBodies(c.state, c.snap.Bodies())
-	if err != nil {
-		return nil, err
-	}
-	_, err = c.snap.WriteIndex(w, segments, index)
-	return c.snap.Bodies().Saved(segments), err
-}
-
-// savesBodies reports whether message bodies are written to files.
-func (a *adapter) savesBodies() bool {
-	return a.files != nil && command.Version(a.version.Load()).SavesBodies()
-}
-
-// Release implements raft.FSMSnapshot.
-func (c *fsmSnapshot) Release() { c.snap.Release() }
 
 // appliedIndex is an index that never decreases and that goroutines can wait for. The
 // zero value is ready to use.

@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -89,3 +90,17 @@ type Uptime = clock.Uptime
 // MachineUptime returns the time since the machine was started. On other systems than Linux, it
 // returns the time since the call.
 func MachineUptime() Uptime { return clock.MachineUptime() }
+
+// The requests between nodes for message bodies.
+const (
+	RequestBody      = snapshot.RequestBody
+	RequestBodyFiles = snapshot.RequestBodyFiles
+)
+
+// The contents of these requests, and of their replies.
+type (
+	BodyRequest      = snapshot.BodyRequest
+	BodyReply        = snapshot.BodyReply
+	BodyFilesRequest = snapshot.BodyFilesRequest
+	BodyFilesReply   = snapshot.BodyFilesReply
+)

@@ -168,7 +168,7 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 // member can neither finish a repair nor free its disk.
 func (p *pilot) sendEntry(replies map[string]StatsReply) {
 	for _, s := range replies {
-		if s.NeedsEntry && s.AppliedIndex >= p.r.fsm.applied.get() && p.r.fsm.savesBodies() {
+		if s.NeedsEntry && s.AppliedIndex >= p.r.fsm.applied.get() && p.r.snapshots.SavesBodies() {
 			p.node.currentHandler().RaiseVersion(p.r.ID(), p.r.MachineVersion())
 			return
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
-	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -103,7 +103,7 @@ type sentBackup struct {
 	buffer []byte     // for reading
 	failed error      // of a read
 	sent   time.Time  // when the last reply was ready
-	pauses pauses
+	pauses *snapshot.Pauses
 }
 
 // clientWork is how much of the time between two requests of a client counts as work. The client may
@@ -119,71 +119,16 @@ func newSentBackup(a *adapter) *sentBackup {
 		index = a.applied.get()
 		return index == before
 	}
-	return &sentBackup{made: make(chan struct{}), pauses: pauses{noPauses: a.closing, hurry: idle}}
+	return &sentBackup{made: make(chan struct{}), pauses: snapshot.NewPauses(a.closing, idle)}
 }
 
-// makeBackup captures the state like a snapshot. The ID is that of the backup.
-func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) error {
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	a := g.fsm
-	if a.files == nil {
+// makeBackup makes the backup with an ID.
+func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error) {
+	if g.snapshots.Files() == nil {
 		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
 	}
-	if err := g.checkDisk(a.writesBodies()); err != nil {
-		return err
-	}
-	if err := g.keeper.mend(); err != nil { // damage that is found later is mended on the way
-		return err
-	}
-	captured, err := a.Snapshot()
-	if err != nil {
-		return err
-	}
-	defer captured.Release()
-	c := captured.(*fsmSnapshot)
-	h.Index, h.MachineVersion = c.snap.Index(), uint16(c.snap.Version())
-	f, err := a.files.Create()
-	if err != nil {
-		return err
-	}
-	defer f.Cancel()
-	w := newPacedWriter(f, a.closing, nil)
-	bodies, err := c.writeTo(w, fsm.SavedIndex{}) // the index comes from memory, so a damaged index file cannot harm
-	if err != nil {
-		return err
-	}
-	name := "backup-" + id
-	snapshot, err := f.Close(name)
-	if err != nil {
-		return err
-	}
-	if err := a.files.Remove(name); err != nil { // it stays open
-		return err
-	}
-	h.Snapshot = uint64(w.n)
-	var contents []io.Reader
-	var segments []*body.Segment
-	if bodies != nil {
-		segments = bodies.Segments()
-	}
-	for _, s := range segments {
-		h.Files = append(h.Files, backup.BodyFile{Name: s.Name(), Size: uint64(s.Size())})
-		contents = append(contents, s.Reader())
-	}
-	b.in, b.size, err = backup.Encode(&h, append(contents, io.NewSectionReader(snapshot, 0, w.n)))
+	b.in, b.size, err = g.scheduler.Backup(h, id, g.checkDisk)
 	return err
-}
-
-// writesBodies returns the size of the message bodies that the next snapshot writes.
-func (a *adapter) writesBodies() (size uint64) {
-	a.view(func(s *fsm.View) {
-		size = s.Bodies().Unsaved()
-		if !a.savesBodies() {
-			size = s.Bodies().Bytes()
-		}
-	})
-	return size
 }
 
 // checkDisk returns an error if this node's disk has no room for so many more bytes.
@@ -240,7 +185,7 @@ func (b *sentBackup) serve(ctx context.Context, request []byte) (reply []byte, o
 		if !b.sent.IsZero() {
 			began = began.Add(-min(began.Sub(b.sent), clientWork))
 		}
-		b.pauses.worked(len(piece), time.Since(began))
+		b.pauses.Worked(len(piece), time.Since(began))
 		b.sent = time.Now()
 	case q.Offset != b.from:
 		return nil, false, transport.Errorf(api.CodeInvalid, "offset %d, the next piece begins at %d", q.Offset, b.next)

@@ -3,12 +3,9 @@ package cluster
 import (
 	"bytes"
 	"fmt"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
@@ -61,7 +58,7 @@ func newBacklog(t *testing.T, messages int, tweak func(string, *NodeOptions)) (*
 	t.Helper()
 	b := &backlog{nodeSim: newNodeSim(t, tweak)}
 	l := b.formed("a", "b", "c")
-	eventually(t, "machine version 2", func() bool { return l.Group(0).fsm.savesBodies() })
+	eventually(t, "machine version 2", func() bool { return l.Group(0).snapshots.SavesBodies() })
 	b.begin()
 	b.publish(messages)
 	return b, l
@@ -193,80 +190,12 @@ func TestOldSnapshotsWithBodiesAreReplaced(t *testing.T) {
 			b.start(h)
 			eventually(t, "the node is back", func() bool { return h.Ready() })
 		}
-		eventually(t, "machine version 2", func() bool { return b.leader().Group(0).fsm.savesBodies() })
+		eventually(t, "machine version 2", func() bool { return b.leader().Group(0).snapshots.SavesBodies() })
 		time.Sleep(4 * keepEvery)
 		for _, h := range b.hosts {
 			if n := space(h); n > 20<<10 || b.missing(h) != "" {
 				t.Errorf("%s: the snapshots have %d bytes, %s", h.name, n, b.missing(h))
 			}
-		}
-	})
-}
-
-// The files of an abandoned transfer are removed, but not those of a running one.
-func TestReceivedFilesOfAnAbandonedTransferAreRemoved(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBodyFiles(new(body.MemoryFiles))
-		left := func() int {
-			none := func() ([]*raft.SnapshotMeta, error) { return nil, nil }
-			if err := b.removeUnused(none, func() filesOf { return nil }); err != nil {
-				t.Fatal(err)
-			}
-			names, _ := b.Names()
-			return len(names)
-		}
-		for i, name := range []string{"1-2-0", "3-4-0"} {
-			if err := b.receive(strings.NewReader("content"), name, 7); err != nil {
-				t.Fatal(err)
-			}
-			time.Sleep(incomingKeep - time.Second)
-			if n := left(); n != i+1 {
-				t.Fatalf("%d files are left, want %d", n, i+1)
-			}
-		}
-		time.Sleep(2 * time.Second)
-		if n := left(); n != 0 {
-			t.Fatalf("%d files are left", n)
-		}
-	})
-}
-
-// While a follower gets a snapshot, and for some time after it, the leader keeps the log behind
-// that snapshot. Otherwise the follower would need the next snapshot at once.
-func TestLogIsKeptForAFollowerWithASnapshot(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newNodeSim(t, shortLogs)
-		defer s.close()
-		l := s.formed("a", "b", "c")
-		s.cutLog(l)
-		sent := l.Group(0).raft.LastIndex()
-		finished := l.Group(0).sent.begin("follower", sent)
-		firstAfter := func(entries uint64) uint64 {
-			for n := range entries {
-				if _, err := propose(l.Group(0), n); err != nil {
-					t.Fatal(err)
-				}
-			}
-			l.Group(0).resizeTrailingLog(trailingEntriesMin)
-			if err := l.Group(0).Snapshot(); err != nil {
-				t.Fatal(err)
-			}
-			first, err := l.log.FirstIndex()
-			if err != nil {
-				t.Fatal(err)
-			}
-			return first
-		}
-		if first := firstAfter(4 * trailingEntriesMin); first > sent+1 {
-			t.Errorf("the log begins at %d during the transfer, the snapshot ends at %d", first, sent)
-		}
-		finished()
-		if first := firstAfter(10); first > sent+1 {
-			t.Errorf("the log begins at %d after the transfer, the snapshot ends at %d", first, sent)
-		}
-		time.Sleep(sentGrace + time.Second)
-		if first := firstAfter(10); first <= sent+1 {
-			t.Errorf("the log still begins at %d", first)
 		}
 	})
 }

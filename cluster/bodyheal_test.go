@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -35,7 +36,7 @@ func (b *backlog) onlyInFiles() {
 	}
 	time.Sleep(time.Second)
 	for _, h := range b.others(nil) {
-		h.Group(0).resizeTrailingLog(trailingEntriesFrom)
+		h.Group(0).scheduler.ResizeTrailingLog()
 		require.NoError(b.t, h.Group(0).Snapshot())
 		require.NoError(b.t, h.Group(0).Snapshot())
 	}
@@ -54,6 +55,17 @@ func (b *backlog) bodyFilesOf(h *host) (names []string, bytes int64) {
 	return names, bytes
 }
 
+// stateFiles returns the sizes of the files that a node's state needs, by name.
+func stateFiles(h *host) map[string]int64 {
+	files := make(map[string]int64)
+	h.Group(0).View(func(s *fsm.View) {
+		for _, g := range s.Bodies().Segments() {
+			files[g.Name()] = g.Size()
+		}
+	})
+	return files
+}
+
 // intact reports whether no file of a node has any damage, and the node is fit.
 func (b *backlog) intact(h *host) bool {
 	names, _ := b.bodyFilesOf(h)
@@ -62,7 +74,7 @@ func (b *backlog) intact(h *host) bool {
 		if err == nil {
 			g.Check(func(_ body.ID, _ int, failed error) bool { err = failed; return err == nil })
 		}
-		if _, needed := h.Group(0).keeper.stateFiles()[name]; needed && err != nil {
+		if _, needed := stateFiles(h)[name]; needed && err != nil {
 			return false
 		}
 	}
@@ -273,7 +285,7 @@ func TestSingleNodeServesWhatIsIntact(t *testing.T) {
 		b := &backlog{nodeSim: newNodeSim(t, func(name string, o *NodeOptions) { withOwnCuts(name, o); o.Expect = 1 })}
 		defer b.close()
 		h := b.formed("a")
-		eventually(t, "machine version 2", h.Group(0).fsm.savesBodies)
+		eventually(t, "machine version 2", h.Group(0).snapshots.SavesBodies)
 		b.begin()
 		b.publish(1000)
 		b.onlyInFiles()
@@ -415,7 +427,7 @@ func (d *smallDisk) used() (bytes int64) {
 
 func (d *smallDisk) room() Room {
 	if d.of.Load() == nil {
-		return unlimitedRoom()
+		return snapshot.UnlimitedRoom()
 	}
 	free := max(0, d.size.Load()-d.used())
 	return Room{BeforeAlarm: max(0, free-d.low), BeforeFull: free}
@@ -438,7 +450,7 @@ func TestDiskFollowsTheLiveMessages(t *testing.T) {
 			defer b.close()
 			b.onlyInFiles()
 			disk.of.Store(b.snaps(b.hosts["a"]))
-			largest := slices.Max(slices.Collect(maps.Values(b.hosts["a"].Group(0).keeper.stateFiles())))
+			largest := slices.Max(slices.Collect(maps.Values(stateFiles(b.hosts["a"]))))
 			disk.size.Store(disk.used() + largest/int64(every)*3/2)
 			b.amend(api.AmendDelete, func(message int) bool { return message%every != 0 })
 			for range 12 {
@@ -585,7 +597,7 @@ func TestNodeWithoutRoomSaysSoAndWaits(t *testing.T) {
 		b.start(far)
 		time.Sleep(time.Minute)
 		require.NoError(t, far.Err())
-		require.ErrorIs(t, far.Unfit(), errNoRoom)
+		require.ErrorContains(t, far.Unfit(), "its disk is too full")
 		require.Equal(t, had, disk.used())
 		disk.size.Store(had + 800<<10)
 		b.awaitBacklog(far)
@@ -601,12 +613,12 @@ func TestOldNodeGetsWholeFiles(t *testing.T) {
 		b.network.Cut("a", "c")
 		b.network.Cut("b", "c")
 		b.start(far)
-		for _, kind := range []string{RequestBodyRoom, RequestBodyList, RequestBodies} {
+		for _, kind := range []string{snapshot.RequestBodyRoom, snapshot.RequestBodyList, snapshot.RequestBodies} {
 			far.peers.Handle(kind, nil)
 		}
 		b.network.HealAll()
 		b.awaitBacklog(far)
-		require.Equal(t, b.leader().Group(0).keeper.stateFiles(), far.Group(0).keeper.stateFiles())
+		require.Equal(t, stateFiles(b.leader()), stateFiles(far))
 	})
 }
 

@@ -1,12 +1,16 @@
 package cluster
 
 import (
+	"context"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -14,8 +18,19 @@ import (
 // until the receiver has read the whole snapshot.
 func TestClosingLeaderEndsTheTransferOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, stop := layers(t)
-		defer stop()
+		layer := raftio.NewStreamLayer("b-00000002@b:1", nil)
+		b := raftio.NewTransport(layer, nil, testLogger())
+		a := raftio.NewTransport(raftio.NewStreamLayer("a-00000001@a:1", func(context.Context, string, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			layer.Deliver(far)
+			return near, nil
+		}), nil, testLogger())
+		defer func() {
+			if err := b.Close(); err != nil {
+				t.Error(err)
+			}
+			layer.Wait()
+		}()
 		servers := raft.Configuration{Servers: []raft.Server{
 			{ID: "a-00000001", Address: a.LocalAddr()},
 			{ID: "b-00000002", Address: b.LocalAddr(), Suffrage: raft.Nonvoter},
@@ -25,7 +40,7 @@ func TestClosingLeaderEndsTheTransferOfASnapshot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := sink.Write(someState(t)); err != nil {
+		if _, err := sink.Write(testkit.SomeSnapshot(t)); err != nil {
 			t.Fatal(err)
 		}
 		if err := sink.Close(); err != nil {

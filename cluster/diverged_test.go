@@ -56,7 +56,7 @@ func installOverDivergentLog(t *testing.T, gapless bool) {
 			s.mustPropose(next, 2+n)
 		}
 		for _, r := range s.others(old) {
-			r.resizeTrailingLog(trailingEntriesFrom)
+			r.scheduler.ResizeTrailingLog()
 			if err := r.Snapshot(); err != nil {
 				t.Fatal(err)
 			}

@@ -19,13 +19,7 @@
 //	quorum.go          reachable voters, and how many more nodes may fail
 //	unfit.go           why the cluster must not rely on a replica that runs
 //	internal/raftio    raft's connections, transport and log
-//	bodies.go          the files with message bodies, and which of them are still needed
-//	bodysave.go        writes bodies to files; bodykeeper.go: mends, shrinks and removes them
-//	bodycheck.go       reads all files in the background, to find damage
-//	bodyfetch.go       a damaged body comes from another node
-//	bodysend.go        files are sent with a snapshot; bodyplan.go: only what the receiver lacks
-//	receive.go         receives a snapshot; snapshotstore.go: hands it to raft
-//	snapshotrules.go   keeps Raft's rules where the log meets a snapshot
+//	snapshots.go       connects a group to its snapshots and files, which are in internal/snapshot
 //	backup.go          a backup that a client reads; restore.go: one that it restores
 //	internal/link      links between nodes
 //	node.go            identity and lifecycle; bootstrap.go: the first start

@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/pending"
 	"github.com/ferrymq/ferrymq/internal/shortage"
@@ -23,7 +24,6 @@ import (
 // goroutine, except that calls of Propose must not overlap.
 type Group struct {
 	opts   GroupOptions
-	conf   *raft.Config
 	log    *slog.Logger
 	fsm    *adapter
 	raft   *raft.Raft
@@ -32,10 +32,8 @@ type Group struct {
 	transport *raftio.Transport
 	entries   *raftio.Log
 
-	snapshots   *snapshotStore
-	keeper      *bodyKeeper // nil: there are no files; guarded by snapshotsMu
-	sent        sentSnapshots
-	snapshotsMu chans.Mutex // held while a snapshot is taken, and while bodies are written to files
+	snapshots *snapshot.Store
+	scheduler *snapshot.Scheduler
 
 	lead      atomic.Pointer[leadership] // nil: this node does not lead or cannot write yet
 	suspended atomic.Bool                // no leadership may begin
@@ -63,22 +61,18 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	}
 	opts = opts.withDefaults()
 	g := &Group{
-		opts:     opts,
-		conf:     raftConfig(opts),
-		log:      opts.Logger.With("group", opts.ID),
-		clocks:   clock.New(opts.WallSkew, opts.Uptime),
-		wake:     make(chan struct{}, 1),
-		verifies: make(chan *verifyRequest, verifiesMax),
-
-		snapshotsMu: chans.NewMutex(),
-		confirmed:   newConfirmations(),
+		opts:      opts,
+		log:       opts.Logger.With("group", opts.ID),
+		clocks:    clock.New(opts.WallSkew, opts.Uptime),
+		wake:      make(chan struct{}, 1),
+		verifies:  make(chan *verifyRequest, verifiesMax),
+		confirmed: newConfirmations(),
 	}
 	g.ctx, g.stop = context.WithCancel(context.Background())
-	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, opts.SnapshotBytes, g.clocks)
+	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, g.clocks)
 	g.fsm.setTracer(opts.Tracer)
-	if opts.Stores.Bodies != nil {
-		g.keeper = newBodyKeeper(g.ctx, g.fsm, &opts)
-	}
+	g.snapshots = g.newSnapshots()
+	g.fsm.snapshots = g.snapshots
 	g.fsm.onFatal, g.fsm.onStuck = g.reportFatal, g.reportStuck
 	g.fsm.proposes = g.pending.Any
 	g.fsm.leads = func() bool { return g.fsm.running.Load() && g.raft.State() == raft.Leader }
@@ -93,10 +87,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.loops.Go(g.watchClocks)
 	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, opts.Stores.Stable, steady, g.log) })
 	g.loops.Go(g.verifyLoop)
-	g.loops.Go(g.compactLoop)
-	if g.keeper != nil {
-		g.loops.Go(func() { (&bodyChecker{a: g.fsm}).run(g.ctx) })
-	}
+	g.loops.Go(func() { g.scheduler.Run(g.ctx) })
 	g.space.start(g)
 	return g, nil
 }
@@ -108,47 +99,24 @@ func (g *Group) startRaft(steady clock.Saved) error {
 	}
 	g.transport, g.entries = raftio.Wrap(inner), g.newLog()
 	g.transport.WaitForSilent(g.replicates)
-	snapshots := newSnapshotStore(g.opts.Stores.Snapshots, g.fsm.files, g.log, g.fsm.growth.require)
-	g.snapshots = snapshots
-	if err := snapshots.decodeNewest(g.entries); err != nil {
+	snapshotTerm, err := g.snapshots.Start(g.entries)
+	if err != nil {
 		return err
 	}
-	if g.keeper != nil {
-		if err := g.fsm.files.start(g.opts.Stores); err != nil {
-			return err
-		}
-	}
-	metas, err := snapshots.List()
-	if err != nil {
-		return fmt.Errorf("list snapshots: %w", err)
-	}
-	var snapshotTerm uint64
-	if len(metas) > 0 {
-		g.fsm.growth.setSnapshotSize(metas[0].Size)
-		snapshotTerm = metas[0].Term
-		if err := snapshots.rules.startFrom(metas[0], g.entries); err != nil {
-			return fmt.Errorf("compare the log with the snapshot: %w", err)
-		}
-	}
 	g.clocks.Resume(steady, snapshotTerm)
-	receiver := newSnapshotReceiver(g.transport, snapshots, g.entries, g.log)
-	receiver.admit = requestFilter{snapshots.rules, func() uint64 { return g.raft.CurrentTerm() }, g.fsm.cannotFollow.Load, g.reportStuck}.admit
-	receiver.sending = g.sent.begin
-	receiver.unload, receiver.room, receiver.onFatal = unloader{g}.unload, g.opts.Room, g.reportFatal
 	if err := g.entries.BeginScan(); err != nil {
 		return err
 	}
-	g.raft, err = raft.NewRaft(g.conf, snapshotFSM{g.fsm, snapshots.rules}, snapshotLog{clockLog{g.entries, g.clocks}, snapshots.rules, g.entries.ScanEnded},
-		g.opts.Stores.Stable, snapshots, g.entries.Guard(confirmingTransport{receiver, g.confirmed}))
+	log := g.snapshots.Log(clockLog{g.entries, g.clocks}, g.entries.ScanEnded)
+	receiver := g.newReceiver()
+	g.raft, err = raft.NewRaft(raftConfig(g.opts), g.fsm, log, g.opts.Stores.Stable, g.snapshots, g.entries.Guard(confirmingTransport{receiver, g.confirmed}))
 	if err != nil {
 		return err
 	}
-	snapshots.setDecoded(nil)
-	if g.keeper != nil {
-		g.keeper.report() // before the node can be ready
-	}
+	g.snapshots.Started()
+	g.scheduler = g.newScheduler()
 	g.fsm.running.Store(true)
-	receiver.start()
+	receiver.Start()
 	return nil
 }
 
@@ -273,233 +241,4 @@ func (g *Group) close() error {
 		errDrain = fmt.Errorf("close group %d: %w", g.opts.ID, errDrain)
 	}
 	return errors.Join(errDrain, errRaft)
-}
-
-// logGrowth counts the bytes of the log since the last snapshot, and signals when the
-// next snapshot is due. Raft's own trigger counts entries, which may have any size.
-//
-// After a restart, a replica applies the log again from its last snapshot on, so the
-// count is right without being saved.
-type logGrowth struct {
-	due chan struct{} // receives a value when a snapshot is due
-
-	mu           sync.Mutex
-	threshold    int64
-	entries      uint64
-	bytes        int64
-	snapshotSize int64 // of the last snapshot; 0: there is none
-	required     bool  // a snapshot is due even if the log has not grown
-}
-
-// growthMark is the count at the moment when a snapshot was captured.
-type growthMark struct {
-	entries uint64
-	bytes   int64
-}
-
-func (g *logGrowth) init(threshold int64) {
-	g.threshold, g.due = threshold, make(chan struct{}, 1)
-}
-
-func (g *logGrowth) add(bytes int) {
-	g.mu.Lock()
-	g.entries++
-	g.bytes += int64(bytes)
-	due := g.isDue()
-	g.mu.Unlock()
-	if due {
-		chans.Signal(g.due)
-	}
-}
-
-// isDue returns true only after the log has grown by at least the size of the last
-// snapshot. Otherwise a large backlog would be written again and again. The caller
-// holds mu.
-func (g *logGrowth) isDue() bool { return g.required || g.bytes >= max(g.threshold, g.snapshotSize) }
-
-// require makes a snapshot due now.
-func (g *logGrowth) require() {
-	g.mu.Lock()
-	g.required = true
-	g.mu.Unlock()
-	chans.Signal(g.due)
-}
-
-// stillDue reports whether a snapshot is still due.
-func (g *logGrowth) stillDue() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.isDue()
-}
-
-func (g *logGrowth) mark() growthMark {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return growthMark{entries: g.entries, bytes: g.bytes}
-}
-
-// persisted subtracts the part of the log that a snapshot covers. If raft then fails to
-// rename the snapshot, the next one is taken one threshold later.
-func (g *logGrowth) persisted(m growthMark, size int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.entries -= min(m.entries, g.entries)
-	g.bytes -= min(m.bytes, g.bytes)
-	g.snapshotSize, g.required = size, false
-}
-
-// restored resets the count after a snapshot from another node was installed.
-func (g *logGrowth) restored() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.entries, g.bytes = 0, 0
-}
-
-func (g *logGrowth) setSnapshotSize(size int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.snapshotSize = size
-}
-
-// entriesFor returns how many entries of the current average size fit in a number of
-// bytes. ok is false while the average is unknown.
-func (g *logGrowth) entriesFor(bytes int64) (n uint64, ok bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.entries == 0 || g.bytes == 0 {
-		return 0, false
-	}
-	average := max(g.bytes/int64(g.entries), 1)
-	return uint64(bytes / average), true
-}
-
-// compactLoop takes a snapshot when one is due, and lets the bodyKeeper work.
-func (g *Group) compactLoop() {
-	trailing := uint64(trailingEntriesFrom)
-	look := time.NewTicker(keepEvery)
-	defer look.Stop()
-	for {
-		frees := 0 // snapshots that may be taken only to free space
-		select {
-		case <-g.ctx.Done():
-			return
-		case <-g.fsm.growth.due:
-		case <-look.C:
-			frees = snapshotsKept
-		}
-		for !g.fsm.stopped.Load() {
-			var err error
-			if g.fsm.growth.stillDue() {
-				trailing = g.resizeTrailingLog(trailing)
-				err = g.Snapshot()
-			}
-			waste, errKeep := g.keepBodies() // also if the snapshot has failed: it may lack room
-			if err = errors.Join(err, errKeep); err != nil {
-				frees = max(frees, 1) // the disk may be full of files that only snapshots need
-				g.log.Warn("snapshot failed", "error", err)
-				if !chans.Pause(g.ctx, snapshotRetryEvery) {
-					return
-				}
-			}
-			if waste && frees > 0 {
-				frees--
-				g.fsm.growth.require()
-			} else if err == nil {
-				break
-			}
-		}
-	}
-}
-
-// snapshotsKept is the number of snapshots that a store keeps.
-const snapshotsKept = 2
-
-// keepBodies lets the bodyKeeper work, and reports whether a new snapshot would help to free space.
-func (g *Group) keepBodies() (waste bool, _ error) {
-	if g.keeper == nil {
-		return false, nil
-	}
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	err := g.keeper.keep()
-	return g.fsm.savesBodies() && g.keeper.snapshotsWaste(), err
-}
-
-// Snapshot takes a snapshot now.
-func (g *Group) Snapshot() error {
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	err := g.raft.Snapshot().Error()
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		g.fsm.needsEntry.Store(true)
-		return nil
-	}
-	return err
-}
-
-// sentSnapshots are the snapshots that this leader sends to followers. The log after them is
-// kept until the followers had time to get it: otherwise they would need a newer snapshot, and
-// perhaps never catch up.
-type sentSnapshots struct {
-	mu  sync.Mutex
-	all map[raft.ServerID]sentTo
-}
-
-type sentTo struct {
-	index uint64    // of the snapshot
-	until time.Time // when the log after it may be deleted; zero: it is being sent
-}
-
-// sentGrace is the time in which a follower gets the log after its snapshot.
-const sentGrace = time.Minute
-
-// begin is called when a snapshot is sent. The caller calls finished afterwards.
-func (s *sentSnapshots) begin(to raft.ServerID, index uint64) (finished func()) {
-	s.set(to, sentTo{index: index})
-	return func() { s.set(to, sentTo{index, time.Now().Add(sentGrace)}) }
-}
-
-func (s *sentSnapshots) set(to raft.ServerID, x sentTo) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = make(map[raft.ServerID]sentTo)
-	}
-	s.all[to] = x
-}
-
-// oldest returns the lowest index after which the log is needed.
-func (s *sentSnapshots) oldest(now time.Time) (index uint64, ok bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for to, x := range s.all {
-		switch {
-		case !x.until.IsZero() && now.After(x.until):
-			delete(s.all, to)
-		case !ok || x.index < index:
-			index, ok = x.index, true
-		}
-	}
-	return index, ok
-}
-
-// resizeTrailingLog sets how many entries raft keeps behind a snapshot, so that they
-// have about TrailingBytes. A follower that is further behind needs a whole snapshot.
-func (g *Group) resizeTrailingLog(trailing uint64) uint64 {
-	n, known := g.fsm.growth.entriesFor(g.opts.TrailingBytes)
-	if !known {
-		return trailing
-	}
-	n = min(max(n, trailingEntriesMin), trailingEntriesMax)
-	if from, sending := g.sent.oldest(time.Now()); sending && from < g.raft.LastIndex() {
-		n = max(n, min(g.raft.LastIndex()-from, n*sentTrailing))
-	}
-	if n > trailing/2 && n < trailing*2 {
-		return trailing
-	}
-	if err := g.raft.ReloadConfig(reloadable(g.conf, n)); err != nil {
-		g.log.Warn("could not change the number of trailing log entries", "entries", trailing, "error", err)
-		return trailing
-	}
-	return n
 }

@@ -239,7 +239,7 @@ func TestRestartReplaysAndCountsBytes(t *testing.T) {
 		s.same()
 		i := s.index(s.others(l)[0])
 		r := s.replicas[i]
-		grown := r.fsm.growth.mark()
+		grown, _ := r.snapshots.Sizes()
 		if err := r.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -250,8 +250,8 @@ func TestRestartReplaysAndCountsBytes(t *testing.T) {
 		if got := sessions(r.Group); got != 10 {
 			t.Errorf("%d sessions", got)
 		}
-		if again := r.fsm.growth.mark(); again.bytes < grown.bytes {
-			t.Errorf("a restart reset the count of bytes: %d, %d before", again.bytes, grown.bytes)
+		if again, _ := r.snapshots.Sizes(); again < grown {
+			t.Errorf("a restart reset the count of bytes: %d, %d before", again, grown)
 		}
 	})
 }

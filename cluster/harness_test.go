@@ -11,7 +11,6 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -19,7 +18,27 @@ import (
 var (
 	testLogger = testkit.Logger
 	eventually = testkit.Eventually
+	opening    = testkit.Opening
 )
+
+// What these tests expect of package snapshot.
+const (
+	trailingEntriesMin  = 64               // entries that always stay behind a snapshot
+	trailingEntriesFrom = 4096             // entries that stay until the trailing log is resized
+	keepEvery           = 5 * time.Second  // files are mended and removed so often
+	checkPauseMin       = 15 * time.Second // small files are read so often
+	paceShare           = 3                // a pause is so many times as long as the work before it
+	trimLook            = time.Second      // the disk alarm is noticed within this time
+	trimQuiet           = 20 * time.Second // after this time without traffic, the log is trimmed
+	trimLogBytes        = 80 << 20         // unless it is at most so large
+)
+
+// shortenTrailingLog makes the next snapshots of a group leave the shortest log behind.
+func shortenTrailingLog(g *Group) error {
+	c := g.raft.ReloadableConfig()
+	c.TrailingLogs = trailingEntriesMin
+	return g.raft.ReloadConfig(c)
+}
 
 // replicaOf is a group whose stores and transport are in memory.
 type replicaOf struct {
@@ -170,15 +189,6 @@ func (s *sim) close() {
 	// Raft ends a leadership transfer to a closed replica only after ten time-outs of its
 	// transport. No goroutine may be left when the bubble ends.
 	time.Sleep(10 * time.Second)
-}
-
-// opening returns the commands of one entry, which creates session n.
-func opening(n uint64) []byte {
-	var id api.SessionID
-	for i := range 8 {
-		id[i] = byte(n >> (8 * i))
-	}
-	return command.Append(nil, &command.Open{Session: id, Principal: "test"})
 }
 
 // propose proposes one entry and waits for its outcome.

@@ -2,7 +2,9 @@ package cluster
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,11 +12,30 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
 
 func withIndexFiles(_ string, o *NodeOptions) {
 	o.Group.SnapshotBytes, o.Group.TrailingBytes, o.Group.BodyBytes = 256<<10, 1024, 32<<10
+}
+
+// indexFiles returns the index files that the newest snapshot of a node needs.
+func (b *backlog) indexFiles(h *host) []string {
+	b.t.Helper()
+	_, r, err := h.snaps.Open(newestSnapshot(b.t, h.Group(0)).ID)
+	require.NoError(b.t, err)
+	names, err := fsm.SegmentNames(r)
+	require.NoError(b.t, errors.Join(err, r.Close()))
+	slices.Sort(names)
+	return slices.DeleteFunc(names, func(name string) bool { return !body.IsIndexFile(name) })
+}
+
+// reading returns the options with which a second snapshot.Store reads the disk of a node.
+func (b *backlog) reading(h *host) snapshot.Options {
+	return snapshot.Options{Snapshots: h.snaps, Bodies: b.snaps(h), Logger: testLogger()}
 }
 
 // sharedIndexFile cuts the leader's log with two snapshots, and returns an index file that both need.
@@ -27,9 +48,9 @@ func (b *backlog) sharedIndexFile(h *host) string {
 	var names [2][]string
 	for i := range names {
 		time.Sleep(time.Second)
-		h.Group(0).resizeTrailingLog(trailingEntriesMin)
+		h.Group(0).scheduler.ResizeTrailingLog()
 		require.NoError(b.t, h.Group(0).Snapshot())
-		names[i] = h.Group(0).fsm.files.indexFiles()
+		names[i] = b.indexFiles(h)
 	}
 	first, err := h.log.FirstIndex()
 	require.NoError(b.t, err)
@@ -70,12 +91,17 @@ func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
 		far := b.others(l)[0]
 		b.stop(far)
 		b.publish(2000)
-		name, files := b.sharedIndexFile(l), l.Group(0).fsm.files
-		require.NoError(t, damage(b.snaps(l), name))
-		require.Empty(t, files.keep([]string{name}), "a receiver must ask for the file again")
-		snapshots, err := l.snaps.List()
+		name := b.sharedIndexFile(l)
+		sender := snapshot.NewStore(t.Context(), b.reading(l)) // the leader itself must not learn of the damage yet
+		_, err := sender.Start(l.log)
 		require.NoError(t, err)
-		require.ErrorContains(t, files.checkForSending(snapshots[0].ID), name)
+		sender.Started()
+		require.NoError(t, damage(b.snaps(l), name))
+		has, err := link.Ask[BodyFilesRequest, BodyFilesReply](t.Context(), l.peers, l.name, RequestBodyFiles, BodyFilesRequest{Names: []string{name}})
+		require.NoError(t, err)
+		require.Empty(t, has.Names, "a receiver must ask for the file again")
+		_, _, err = sender.Open(newestSnapshot(t, l.Group(0)).ID)
+		require.ErrorContains(t, err, name)
 
 		data, err := readBackup(l.Node, 1)
 		require.NoError(t, err)
@@ -87,9 +113,9 @@ func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
 
 		b.start(far)
 		eventually(t, "the node has the backlog", func() bool { return b.missing(far) == "" })
-		require.Equal(t, files.indexFiles(), far.Group(0).fsm.files.indexFiles())
-		for _, name := range files.indexFiles() {
-			require.NoError(t, body.CheckIndexFile(files, name))
+		require.Equal(t, b.indexFiles(l), b.indexFiles(far))
+		for _, name := range b.indexFiles(l) {
+			require.NoError(t, body.CheckIndexFile(b.snaps(l), name))
 		}
 	})
 }
@@ -103,7 +129,7 @@ func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
 		b.stop(far)
 		b.publish(1000)
 		b.sharedIndexFile(l)
-		for name := range l.Group(0).keeper.stateFiles() {
+		for name := range stateFiles(l) {
 			require.NoError(t, b.snaps(l).Remove(name))
 		}
 		b.start(far)
@@ -132,7 +158,8 @@ func TestStartNamesADamagedIndexFile(t *testing.T) {
 		name := b.sharedIndexFile(l)
 		b.stop(l)
 		start := func() error {
-			return newSnapshotStore(l.snaps, newBodyFiles(b.snaps(l)), testLogger(), nil).decodeNewest(l.log)
+			_, _, err := snapshot.ReadNewest(t.Context(), b.reading(l), l.log)
+			return err
 		}
 		require.NoError(t, start())
 		require.NoError(t, damage(b.snaps(l), name))

@@ -141,24 +141,7 @@ func (m *Metrics) proposed(group uint32, outcome string) {
 	m.proposals.WithLabelValues(label(group), outcome).Inc()
 }
 
-func (m *Metrics) snapshot(group uint32, bytes int64, took time.Duration) {
-	g := label(group)
-	m.snapshots.WithLabelValues(g).Inc()
-	m.snapBytes.WithLabelValues(g).Set(float64(bytes))
-	m.snapSecs.WithLabelValues(g).Observe(took.Seconds())
-}
-
 func (m *Metrics) installed(group uint32) { m.installs.WithLabelValues(label(group)).Inc() }
-
-func (m *Metrics) checkedBodies(group uint32, bytes int) {
-	m.checked.WithLabelValues(label(group)).Add(float64(bytes))
-}
-
-func (m *Metrics) damagedFiles(group uint32, damaged, mended int) {
-	g := label(group)
-	m.damaged.WithLabelValues(g).Set(float64(damaged))
-	m.mended.WithLabelValues(g).Add(float64(mended))
-}
 
 func (m *Metrics) leadership(group uint32, term uint64, self bool) {
 	g := label(group)
@@ -217,4 +200,25 @@ func (m *Metrics) LinkDialed(node string, ok bool) {
 func (m *Metrics) LinkFrame(node, direction string, bytes int) {
 	m.linkFrames.WithLabelValues(node, direction).Inc()
 	m.linkBytes.WithLabelValues(node, direction).Add(float64(bytes))
+}
+
+// snapshotMetrics implements snapshot.Metrics for one group.
+type snapshotMetrics struct {
+	m     *Metrics
+	group string
+}
+
+func (s snapshotMetrics) SnapshotTaken(bytes int64, took time.Duration) {
+	s.m.snapshots.WithLabelValues(s.group).Inc()
+	s.m.snapBytes.WithLabelValues(s.group).Set(float64(bytes))
+	s.m.snapSecs.WithLabelValues(s.group).Observe(took.Seconds())
+}
+
+func (s snapshotMetrics) BodiesChecked(bytes int) {
+	s.m.checked.WithLabelValues(s.group).Add(float64(bytes))
+}
+
+func (s snapshotMetrics) FilesDamaged(damaged, mended int) {
+	s.m.damaged.WithLabelValues(s.group).Set(float64(damaged))
+	s.m.mended.WithLabelValues(s.group).Add(float64(mended))
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
@@ -27,17 +28,11 @@ const (
 	defaultSnapshotBytes  = 256 << 20
 	defaultTrailingBytes  = 256 << 20
 	defaultBodyBytes      = 64 << 20
-
-	// sentTrailing is how many times TrailingBytes of the log are kept while a follower gets
-	// a snapshot. If this is not enough, it needs another snapshot, but has most files of it.
-	sentTrailing        = 16
-	defaultCloseTimeout = 5 * time.Second
+	defaultCloseTimeout   = 5 * time.Second
 )
 
-const (
-	appendEntriesMax   = 64 // entries in one AppendEntries
-	snapshotRetryEvery = time.Second
-)
+// appendEntriesMax is the number of entries in one AppendEntries.
+const appendEntriesMax = 64
 
 // Stores are the stores of a group. Package cluster/store implements them on disk,
 // hashicorp/raft in memory.
@@ -47,7 +42,7 @@ type Stores struct {
 	Snapshots raft.SnapshotStore
 	Bodies    body.Files // nil: all message bodies stay in memory
 
-	// LogBytes returns the size of the log on the disk. nil: the log is never trimmed, see trimmer.
+	// LogBytes returns the size of the log on the disk. nil: the log is never trimmed.
 	LogBytes func() int64
 }
 
@@ -165,7 +160,7 @@ func (o GroupOptions) withDefaults() GroupOptions {
 		o.Metrics = NewMetrics()
 	}
 	option.Default(&o.Directory, Directory(unknownDirectory{}))
-	option.Default(&o.Room, unlimitedRoom)
+	option.Default(&o.Room, snapshot.UnlimitedRoom)
 	option.Default(&o.MemoryShort, func() bool { return false })
 	option.Default(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
 	option.Default(&o.OnFatal, func(error) {})
@@ -217,17 +212,6 @@ type unknownDirectory struct{}
 func (unknownDirectory) ClientAddr(string) string { return "" }
 func (unknownDirectory) PeerAddr(string) string   { return "" }
 
-// Raft's own snapshot trigger counts entries. These values disable it: compactLoop
-// takes the snapshots.
-const (
-	neverEntries  = uint64(1) << 62
-	neverInterval = 24 * time.Hour
-
-	trailingEntriesMin  = 64
-	trailingEntriesMax  = 1 << 20
-	trailingEntriesFrom = 4096 // until the average size of an entry is known
-)
-
 // raftConfig returns the configuration of hashicorp/raft. docs/internals/decisions.md has the
 // reasons.
 func raftConfig(o GroupOptions) *raft.Config {
@@ -240,10 +224,7 @@ func raftConfig(o GroupOptions) *raft.Config {
 	c.MaxAppendEntries = appendEntriesMax
 	c.BatchApplyCh = false // true would let an entry time out after raft has accepted it
 	c.PreVoteDisabled = false
-	c.SnapshotThreshold = neverEntries
-	c.SnapshotInterval = neverInterval
-	c.TrailingLogs = trailingEntriesFrom
-	c.NoSnapshotRestoreOnStart = false
+	snapshot.Configure(c)
 	// With true, a leader that removes itself would shut raft down, and proposals that
 	// wait for the state machine would get no answer. With false it steps down, and the
 	// node stops in order.
@@ -251,17 +232,6 @@ func raftConfig(o GroupOptions) *raft.Config {
 	c.NoLegacyTelemetry = true
 	c.Logger = hclogger.New(o.Logger, "raft")
 	return c
-}
-
-// reloadable returns the part of the configuration that can change while raft runs.
-func reloadable(c *raft.Config, trailing uint64) raft.ReloadableConfig {
-	return raft.ReloadableConfig{
-		TrailingLogs:      trailing,
-		SnapshotInterval:  c.SnapshotInterval,
-		SnapshotThreshold: c.SnapshotThreshold,
-		HeartbeatTimeout:  c.HeartbeatTimeout,
-		ElectionTimeout:   c.ElectionTimeout,
-	}
 }
 
 // The errors with which a group or a node stops or refuses a request.
@@ -280,7 +250,7 @@ var (
 
 	// ErrRebuild means that this replica cannot continue with its state. The next start
 	// wipes the state, and the node joins again under a new server ID.
-	ErrRebuild = errors.New("cluster: this replica must be rebuilt")
+	ErrRebuild = snapshot.ErrRebuild
 
 	// ErrWrongServer means that a raft connection was meant for an earlier server of
 	// this node.

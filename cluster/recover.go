@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/clock"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
@@ -54,21 +55,12 @@ func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) 
 	if r.steady, err = clock.Load(s.Stable); err != nil {
 		return nil, err
 	}
-	var files *bodyFiles
-	if s.Bodies != nil {
-		files = newBodyFiles(s.Bodies)
-	}
-	snapshots := newSnapshotStore(s.Snapshots, files, log, func() {})
-	if err := snapshots.decodeNewest(s.Log); err != nil {
-		return nil, err
-	}
-	metas, err := snapshots.List()
+	m, state, err := snapshot.ReadNewest(ctx, snapshot.Options{Group: group, Snapshots: s.Snapshots, Bodies: s.Bodies, Logger: log}, s.Log)
 	if err != nil {
 		return nil, err
 	}
-	if len(metas) > 0 {
-		m := metas[0]
-		r.State, r.LastIndex, r.LastTerm, r.servers = snapshots.takeState(m.ID), m.Index, m.Term, m.Configuration
+	if m != nil {
+		r.State, r.LastIndex, r.LastTerm, r.servers = state, m.Index, m.Term, m.Configuration
 	}
 	if err := r.applyLog(ctx, s.Log); err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
 
 // Kinds of requests between nodes that this package handles.
@@ -21,11 +22,6 @@ const (
 	RequestRemovals  = "removals"  // RemovalsRequest -> RemovalsReply
 	RequestAlive     = "alive"     // empty -> empty; shows that the process is running
 	RequestFailover  = "failover"  // FailoverRequest -> FailoverReply
-	RequestBody      = "body"      // BodyRequest -> BodyReply
-	RequestBodies    = "bodies"    // BodiesRequest -> BodiesReply
-	RequestBodyRoom  = "bodyroom"  // BodyRoomRequest -> BodyFilesReply
-	RequestBodyList  = "bodylist"  // BodyListRequest -> BodyListReply
-	RequestBodyFiles = "bodyfiles" // BodyFilesRequest -> BodyFilesReply
 	RequestRoom      = "room"      // empty -> RoomReply
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
@@ -61,11 +57,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestRemovals, link.Answer(n.onRemovals))
 	n.peers.Handle(RequestAlive, n.onAlive)
 	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
-	n.peers.Handle(RequestBody, link.Answer(n.onBody))
-	n.peers.Handle(RequestBodies, link.Answer(n.onBodies))
-	n.peers.Handle(RequestBodyRoom, link.Answer(n.onBodyRoom))
-	n.peers.Handle(RequestBodyList, link.Answer(n.onBodyList))
-	n.peers.Handle(RequestBodyFiles, link.Answer(n.onBodyFiles))
+	snapshot.Serve(n.peers, n.opts.Name, n.refusals, n.findSnapshots)
 	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group.Room))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 }
@@ -86,7 +78,7 @@ func (g *Group) stats() (s StatsReply, failure error) {
 	s = StatsReply{
 		ServerID: g.opts.ServerID, LastIndex: g.raft.LastIndex(),
 		CommitIndex: g.raft.CommitIndex(), AppliedIndex: g.fsm.applied.get(), LastContactMs: -1,
-		CannotFollow: g.fsm.cannotFollow.Load(), NeedsEntry: g.fsm.needsEntry.Load() && g.fsm.growth.stillDue(),
+		CannotFollow: g.fsm.cannotFollow.Load(), NeedsEntry: g.scheduler.NeedsEntry(),
 	}
 	if err := g.unfit(); err != nil {
 		s.Unfit = err.Error()

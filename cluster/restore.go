@@ -1,15 +1,11 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
@@ -27,7 +23,7 @@ import (
 //
 // The restore is committed with the first entry after the snapshot. If the leader is lost before
 // that, the next one has the whole backup or nothing of it. In the second case, the nodes that have
-// the snapshot cannot follow, and are rebuilt (snapshotrules.go).
+// the snapshot cannot follow, and are rebuilt (internal/snapshot/rules.go).
 
 // receivedBackup is a backup that a client sends.
 type receivedBackup struct {
@@ -63,7 +59,7 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 			defer stop(nil)
 			if b.err = n.restoreBackup(r, b); b.err != nil {
 				r.log.Warn("a backup was not restored", "error", b.err)
-				chans.Signal(r.fsm.growth.due) // removes the files
+				r.scheduler.Wake() // removes the files
 			}
 		})
 		return &runningCopy{end: func() { stop(errCopyEnded) }, serve: b.serve, done: b.done}
@@ -161,7 +157,7 @@ func (p *pieces) Read(b []byte) (int, error) {
 
 // restoreBackup receives a backup and installs it.
 func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
-	files := r.fsm.files
+	files := r.snapshots.Files()
 	if files == nil {
 		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
 	}
@@ -179,17 +175,8 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 	if next, why := n.nextVersion(r.servers()); next < needs {
 		return transport.Errorf(api.CodeUnsupported, "the backup needs machine version %d: %s", needs, why)
 	}
-	defer files.follows()
-	defer files.receiving()()
-	for _, f := range d.Files {
-		if err := files.receive(d, f.Name, int64(f.Size)); err != nil {
-			return invalid(err)
-		}
-	}
-	state, err := fsm.Restore(d, files)
-	if err == nil {
-		err = d.Verify()
-	}
+	state, done, err := files.ReadBackup(d)
+	defer done()
 	if err != nil {
 		return invalid(err)
 	}
@@ -250,37 +237,16 @@ func (g *Group) checkEmpty() (err error) {
 // replaceState replaces the state of an empty cluster. The index of the new state is above that
 // of the log. The users of the cluster must still be at the given revision.
 func (g *Group) replaceState(state *fsm.State, revision uint64) error {
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	configuration := g.raft.GetConfiguration()
-	if err := configuration.Error(); err != nil {
-		return err
-	}
-	at := snapshotAt{index: state.Index(), term: g.raft.CurrentTerm(), configuration: g.fsm.configuration.Load()}
-	old, err := g.snapshots.List()
+	goOn, err := g.scheduler.Pause(g.ctx)
 	if err != nil {
 		return err
 	}
-	if len(old) > 0 { // the configuration may be in a snapshot and no longer in the log
-		at.configuration = max(at.configuration, old[0].ConfigurationIndex)
-	}
-	sink, err := g.snapshots.SnapshotStore.Create(raft.SnapshotVersionMax, at.index, at.term, configuration.Configuration(),
-		at.configuration, g.opts.Transport)
+	defer goOn()
+	prepared, err := g.snapshots.Prepare(g.raft, g.transport, state, g.fsm.configuration.Load())
 	if err != nil {
 		return err
 	}
-	defer func() { _ = sink.Cancel() }() // has no effect after Close
-	c := &fsmSnapshot{snap: state.Snapshot(), state: state, adapter: g.fsm}
-	g.fsm.setRestoring(state)
-	_, err = c.write(sink, sink)
-	g.fsm.setRestoring(nil)
-	c.Release()
-	if p, ok := sink.(interface{ Prepare() error }); ok && err == nil {
-		err = p.Prepare()
-	}
-	if err != nil {
-		return err
-	}
+	defer prepared.Close()
 	resume, err := g.suspend()
 	defer resume()
 	if err == nil {
@@ -292,37 +258,15 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	if err != nil {
 		return err
 	}
-	var stored atomic.Bool // raft has accepted the snapshot, so it may be on the disk
-	d := &decodedSnapshot{
-		id: sink.ID(), state: state, sink: sink,
-		reference: fmt.Appendf(nil, "ferry restored backup %s", sink.ID()),
-		check: func(now snapshotAt) error {
-			if now != at {
-				return fmt.Errorf("raft has continued to %+v, the snapshot is for %+v", now, at)
-			}
-			stored.Store(true)
-			return nil
-		},
-	}
-	g.snapshots.setDecoded(d)
-	defer g.snapshots.setDecoded(nil)
-	// Raft uses the index after the one in the meta data.
-	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: at.index - 1, Size: int64(len(d.reference))}
 	g.pending.Begin()
 	defer g.pending.End()
-	if err := g.raft.Restore(meta, bytes.NewReader(d.reference), requestTimeout); err != nil {
-		if !stored.Load() {
+	if stored, err := prepared.Install(g.raft, requestTimeout); err != nil {
+		if !stored {
 			return fmt.Errorf("%w: %w", errMoved, err)
 		}
 		return transport.Errorf(api.CodeUnknownOutcome, "the leader has the backup, but no majority has confirmed it: %v", err)
 	}
 	return nil
-}
-
-func (a *adapter) setRestoring(state *fsm.State) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.restoring = state
 }
 
 // suspend ends the leadership, and waits for its proposals. This node proposes nothing until

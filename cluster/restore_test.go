@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -91,7 +92,7 @@ func TestRestoreNeedsRoomOnEveryVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		data := smallBackup(t)
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
-			if o.Group.Room = unlimitedRoom; name == "c" {
+			if o.Group.Room = snapshot.UnlimitedRoom; name == "c" {
 				o.Group.Room = func() Room { return Room{BeforeAlarm: 100, BeforeFull: 1 << 30} }
 			}
 		})

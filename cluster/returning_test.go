@@ -27,7 +27,7 @@ func (s *nodeSim) cutLog(l *host) {
 			s.t.Fatal(err)
 		}
 	}
-	l.Group(0).resizeTrailingLog(trailingEntriesFrom)
+	l.Group(0).scheduler.ResizeTrailingLog()
 	if err := l.Group(0).Snapshot(); err != nil {
 		s.t.Fatal(err)
 	}

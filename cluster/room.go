@@ -15,23 +15,13 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Room is how many more bytes a replica may write to its disk. Neither number is negative.
-type Room struct {
-	// BeforeAlarm is the room for new data, such as a backup that is restored. It is 0 during the
-	// disk alarm.
-	BeforeAlarm int64
-
-	// BeforeFull is the room for body files and snapshots. Work that frees space, or without which
-	// the replica cannot follow its leader, may use all of it.
-	BeforeFull int64
-}
-
-// unlimitedRoom is the default of GroupOptions.Room.
-func unlimitedRoom() Room { return Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64} }
+// Room is how many more bytes a replica may write to its disk.
+type Room = snapshot.Room
 
 // Space watches the disk space of a replica: it knows what the replica still has to write, and on a
 // leader whether enough other voters have room.
@@ -48,8 +38,8 @@ func (g *Group) Space() *Space { return &g.space }
 // UnderWay returns the bytes that the replica will write even if no further message is published:
 // the bodies that are only in memory, and the next snapshot.
 func (s *Space) UnderWay() int64 {
-	_, snapshot := s.g.fsm.growth.sizes()
-	return s.g.fsm.unsaved.Load() + snapshot
+	_, size := s.g.snapshots.Sizes()
+	return s.g.fsm.unsaved.Load() + size
 }
 
 // OthersFull reports whether this node leads, and needs a voter with a disk alarm for its majority.
@@ -63,8 +53,6 @@ const (
 	askRoomMin  = 50 * time.Millisecond
 	askRoomMax  = time.Second
 	askRoomWait = 500 * time.Millisecond
-
-	roomAgain = 8 << 20 // ends the alarm of another voter
 )
 
 // start starts the work for which the group has options.
@@ -72,9 +60,6 @@ func (s *Space) start(g *Group) {
 	s.g = g
 	if g.opts.RoomOf != nil {
 		g.loops.Go(s.watchVoters)
-	}
-	if g.opts.Stores.LogBytes != nil {
-		g.loops.Go((&trimmer{g: g}).run)
 	}
 }
 
@@ -113,7 +98,7 @@ func (s *Space) ask(voters []raft.Server, before map[string]int64) map[string]in
 		asking.Go(func() {
 			node := nodeOf(voter.ID)
 			room, answered := s.g.opts.RoomOf(ctx, node)
-			if was, known := before[node]; known && was == 0 && room < roomAgain {
+			if was, known := before[node]; known && was == 0 && room < snapshot.RoomAgain {
 				room = 0
 			}
 			mu.Lock()
@@ -134,7 +119,7 @@ type RoomReply struct {
 
 // serveRoom returns the handler of RequestRoom.
 func serveRoom(room func() Room) RequestHandler {
-	option.Default(&room, unlimitedRoom)
+	option.Default(&room, snapshot.UnlimitedRoom)
 	return func(context.Context, string, []byte) ([]byte, error) {
 		return transport.Marshal(&RoomReply{BeforeAlarm: room().BeforeAlarm}), nil
 	}

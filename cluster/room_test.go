@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
 
 // smallDisks gives each node of a simulation a disk whose alarm the test sets.
@@ -24,7 +26,7 @@ func (d *smallDisks) tweak(name string, o *NodeOptions) {
 		if d.alarm[name].Load() {
 			return Room{BeforeFull: 1 << 30}
 		}
-		return unlimitedRoom()
+		return snapshot.UnlimitedRoom()
 	}
 	open := o.OpenStores
 	o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {

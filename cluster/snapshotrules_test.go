@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -38,7 +37,7 @@ func (s *sim) leaveBehind(l *replicaOf, followers ...*replicaOf) {
 	for _, f := range followers {
 		s.isolate(s.index(f))
 	}
-	require.NoError(s.t, l.raft.ReloadConfig(reloadable(l.conf, trailingEntriesMin)))
+	require.NoError(s.t, shortenTrailingLog(l.Group))
 	for n := range uint64(200) {
 		s.mustPropose(l, 10_000+n)
 	}
@@ -201,7 +200,7 @@ func TestNodeWithABackupThatNoMajorityHasIsRebuilt(t *testing.T) {
 						require.NoError(t, err)
 					}
 					if compacts {
-						require.NoError(t, l.raft.ReloadConfig(reloadable(l.conf, trailingEntriesMin)))
+						require.NoError(t, shortenTrailingLog(l))
 						require.NoError(t, l.Snapshot())
 					}
 					if restarts {
@@ -297,41 +296,6 @@ func TestDeposedLeaderCausesNoRebuild(t *testing.T) {
 	})
 }
 
-func TestStartDeletesALogThatItsSnapshotReplaced(t *testing.T) {
-	for term, kept := range map[uint64]uint64{3: 20, 4: 0} {
-		log := raft.NewInmemStore()
-		for i := range uint64(20) {
-			require.NoError(t, log.StoreLog(&raft.Log{Index: i + 1, Term: 3}))
-		}
-		require.NoError(t, newSnapshotRules().startFrom(&raft.SnapshotMeta{Index: 10, Term: term}, log))
-		last, err := log.LastIndex()
-		require.NoError(t, err)
-		require.Equal(t, kept, last, "a log of term 3, and a snapshot of term %d", term)
-	}
-}
-
-// With raft-boltdb, build 80cf660b left a deposed leader's entries in front of those that it confirmed
-// after an installation.
-func TestStartKeepsConfirmedEntriesBehindReplacedOnes(t *testing.T) {
-	log := raft.NewInmemStore()
-	for i := range uint64(20) {
-		require.NoError(t, log.StoreLog(&raft.Log{Index: i + 1, Term: 3 + i/10}))
-	}
-	require.NoError(t, newSnapshotRules().startFrom(&raft.SnapshotMeta{Index: 10, Term: 4}, log))
-	first, errFirst := log.FirstIndex()
-	last, errLast := log.LastIndex()
-	require.NoError(t, errors.Join(errFirst, errLast))
-	require.Equal(t, []uint64{11, 20}, []uint64{first, last})
-}
-
-// A request of the next leader can wait for raft while raft installs a backup.
-func TestNoEntryIsStoredBeforeTheSnapshot(t *testing.T) {
-	log := snapshotLog{raft.NewInmemStore(), newSnapshotRules(), func() bool { return true }}
-	require.NoError(t, log.rules.commitInstalled(position{100, 2}, &raft.DiscardSnapshotSink{}))
-	require.Error(t, log.StoreLog(&raft.Log{Index: 100, Term: 3}))
-	require.NoError(t, log.StoreLog(&raft.Log{Index: 101, Term: 3}))
-}
-
 // Raft commits up to the end of its own log, which may have entries of a deposed leader.
 func TestFollowerCommitsOnlyWhatItHasCompared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -423,7 +387,7 @@ func TestOwnSnapshotThatEndsAfterAnInstalledOneIsDropped(t *testing.T) {
 		s.isolate(s.index(c))
 		eventually(t, "b has the snapshot", func() bool { return sessions(b.Group) == 201 })
 		close(goOn)
-		require.ErrorContains(t, <-own, errReplaced.Error())
+		require.ErrorContains(t, <-own, "has replaced the state")
 		time.Sleep(time.Second)
 		require.NoError(t, l.transferLeadership(t.Context(), []string{b.opts.Node}))
 		eventually(t, "b leads", func() bool { _, self := b.Leader(); return self })

@@ -1,8 +1,9 @@
 package cluster
 
 import (
-	"errors"
 	"fmt"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
 
 // A replica is unfit while the cluster must not rely on it, although it runs and answers. The
@@ -11,14 +12,14 @@ import (
 
 // ErrCannotFollow means that a replica refuses the entries of its leader, and waits to be rebuilt.
 // Its state is not that of the cluster, so its node is not ready at all.
-var ErrCannotFollow = errors.New("this replica cannot follow its leader, and is rebuilt when the others have a majority without it")
+var ErrCannotFollow = snapshot.ErrCannotFollow
 
 // unfit returns the reason why this replica is unfit, or nil.
 func (g *Group) unfit() error {
 	if g.fsm.cannotFollow.Load() {
 		return ErrCannotFollow
 	}
-	return g.fsm.files.unfit()
+	return g.snapshots.Unfit()
 }
 
 // Unfit returns the reason why a replica of this node is unfit, or nil.

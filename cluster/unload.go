@@ -17,7 +17,7 @@ import (
 // not change, so it votes as before, and a crash loses nothing. While the state is unloaded:
 //
 //   - Readers wait (adapter.view). No answer comes from an empty state.
-//   - No snapshot is taken, and no body file is written or removed (snapshotsMu).
+//   - No snapshot is taken, and no body file is written or removed (the scheduler is paused).
 //   - Entries are skipped, not waited for: raft may have to restore the snapshot after them.
 //
 // If the snapshot is not installed, the state is loaded again from the replica's own snapshot and
@@ -62,12 +62,13 @@ type unloader struct{ g *Group }
 
 // unload frees the state if memory is short. After a success, the caller must call end when the
 // snapshot is installed or discarded. unload calls cancel if the group closes before that.
-func (u unloader) unload(ctx context.Context, cancel func()) (end func(), err error) {
+func (u unloader) unload(ctx context.Context, cancel context.CancelCauseFunc) (end func(), err error) {
 	g, a := u.g, u.g.fsm
 	if !g.opts.MemoryShort() {
 		return func() {}, nil
 	}
-	if err := g.snapshotsMu.LockWithin(ctx); err != nil {
+	resume, err := g.scheduler.Pause(ctx)
+	if err != nil {
 		return nil, err
 	}
 	own, usable, err := u.ownSnapshot()
@@ -75,7 +76,7 @@ func (u unloader) unload(ctx context.Context, cancel func()) (end func(), err er
 		err = a.applying.LockWithin(ctx)
 	}
 	if err != nil || !usable {
-		g.snapshotsMu.Unlock()
+		resume()
 		return func() {}, err
 	}
 	a.mu.Lock()
@@ -86,11 +87,11 @@ func (u unloader) unload(ctx context.Context, cancel func()) (end func(), err er
 	a.applying.Unlock()
 	g.log.Info("unloaded the state, to make room for the leader's snapshot", "index", x.hollow.Index())
 	runtime.GC() // the runtime would let the heap grow first
-	closing := context.AfterFunc(g.ctx, cancel)
+	closing := context.AfterFunc(g.ctx, func() { cancel(ErrClosed) })
 	return func() {
 		closing()
 		u.end(x, own)
-		g.snapshotsMu.Unlock()
+		resume()
 	}, nil
 }
 
@@ -149,7 +150,7 @@ func (u unloader) reload(x *unloaded, own *raft.SnapshotMeta) (state *fsm.State,
 	runtime.GC() // frees what was decoded of that snapshot
 	state, index := fsm.New(g.opts.ID), uint64(0)
 	if own != nil {
-		if state, err = g.snapshots.decode(fsm.Salvage, own.ID); err != nil {
+		if state, err = g.snapshots.Load(own.ID); err != nil {
 			return nil, err
 		}
 		index = own.Index
@@ -175,7 +176,7 @@ func (u unloader) reload(x *unloaded, own *raft.SnapshotMeta) (state *fsm.State,
 			return nil, fmt.Errorf("entry %d has another digest than before", index)
 		case index > before:
 			g.fsm.digests.add(index, state.Digest())
-			g.fsm.growth.add(len(l.Data))
+			g.snapshots.AppliedLate(len(l.Data))
 		}
 	}
 	return state, nil

@@ -14,6 +14,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
 
 // halfSent is a follower with 30 sessions that is short of memory. It has received half of a
@@ -110,7 +112,7 @@ func TestUnloadedStateComesBackAfterAFailedTransfer(t *testing.T) {
 		withHalfSent(t, ownSnapshot, func(h halfSent) {
 			_, err := h.stream.Write(bytes.Repeat([]byte{0xff}, len(h.rest)))
 			require.NoError(h.t, err)
-			require.ErrorIs(h.t, <-h.answer, errUndecoded)
+			require.ErrorContains(h.t, <-h.answer, "it cannot be decoded")
 			require.Equal(h.t, 30, <-h.sessions)
 			h.goesOn()
 		})
@@ -169,13 +171,13 @@ func TestShortageDoesNotMakeASnapshotDamaged(t *testing.T) {
 		short.Store(true)
 		_, _, err = l.snapshots.Open(metas[0].ID)
 		require.ErrorIs(t, err, syscall.EMFILE)
-		require.True(t, l.snapshots.isNewest(metas[0].ID), "the leader has discarded it")
-		atStart := newSnapshotStore(l.opts.Stores.Snapshots, nil, testLogger(), nil).decodeNewest(raft.NewInmemStore())
+		require.Equal(t, metas[0].ID, newestSnapshot(t, l.Group).ID, "the leader has discarded it")
+		_, _, atStart := snapshot.ReadNewest(t.Context(), snapshot.Options{Snapshots: l.opts.Stores.Snapshots, Logger: testLogger()}, raft.NewInmemStore())
 		require.ErrorIs(t, atStart, syscall.EMFILE)
 		require.NotErrorIs(t, atStart, ErrRebuild)
 
 		_, err = l.install(s.others(l)[0], l.raft.LastIndex()+100, l.raft.CurrentTerm(), make([]byte, 8<<20))
 		require.ErrorIs(t, err, syscall.ENOSPC)
-		require.NotErrorIs(t, err, errUndecoded, "the leader would discard its snapshot")
+		require.NotContains(t, err.Error(), "it cannot be decoded", "the leader would discard its snapshot")
 	})
 }

@@ -109,7 +109,7 @@ func TestSpecificationNamesEverything(t *testing.T) {
 // message and of requests between nodes that the specification does not have.
 func TestSpecificationNamesEveryKind(t *testing.T) {
 	text := specification(t)
-	for file, want := range map[string]int{"api/explain.go": 40, "../cluster/requests.go": 9} {
+	for file, want := range map[string]int{"api/explain.go": 40, "../cluster/requests.go": 9, "../cluster/internal/snapshot/requests.go": 5} {
 		source, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)

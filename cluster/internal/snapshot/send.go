@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"bufio"
@@ -20,7 +20,7 @@ import (
 //
 //	| magic "FERRYSND" | length u32 | sentFiles | contents of the files | snapshot |
 //
-// Before that, the sender finds out which records the receiver has (bodyplan.go). The snapshot that
+// Before that, the sender finds out which records the receiver has (plan.go). The snapshot that
 // it sends names the files that the receiver will have then.
 const (
 	sentMagic   = "FERRYSND"
@@ -49,7 +49,7 @@ type sentSnapshot struct {
 func (s *sentSnapshot) snapshotID() string { return s.id }
 
 // attach returns a snapshot with the files that a node lacks, and the size of everything.
-func (b *bodyFiles) attach(node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
+func (b *Files) attach(node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
 	x, known := b.of(id)
 	if !known || x.bodies == nil && len(x.filesOf) > 0 {
 		return nil, 0, fmt.Errorf("the files of snapshot %s are not known", id)
@@ -111,7 +111,7 @@ func withFiles(plan []body.Shipment, snapshot io.Reader, size int64) (io.Reader,
 
 // checkForSending returns an error if an index file of a snapshot is missing or damaged. Unlike a
 // damaged body, a damaged chunk cannot come from another node.
-func (b *bodyFiles) checkForSending(snapshot string) error {
+func (b *Files) checkForSending(snapshot string) error {
 	if b == nil {
 		return nil
 	}
@@ -154,7 +154,7 @@ func (d detachedSnapshot) decode(r io.Reader, files body.Files) (*fsm.State, err
 }
 
 // detach writes the files of an incoming snapshot, and returns the snapshot.
-func (b *bodyFiles) detach(r io.Reader) (d detachedSnapshot, _ error) {
+func (b *Files) detach(r io.Reader, checkRoom func(bytes int64) error) (d detachedSnapshot, _ error) {
 	in := bufio.NewReaderSize(r, paceBytes)
 	magic, err := in.Peek(len(sentMagic))
 	if err != nil || string(magic) != sentMagic {
@@ -171,7 +171,7 @@ func (b *bodyFiles) detach(r io.Reader) (d detachedSnapshot, _ error) {
 	for _, f := range head.Files {
 		size += int64(f.Size)
 	}
-	if err := b.checkRoom(size); err != nil { // a leader of an older release has not asked
+	if err := checkRoom(size); err != nil { // a leader of an older release has not asked
 		return d, err
 	}
 	bases := make(map[string]string)
@@ -210,7 +210,7 @@ func readSentFiles(in io.Reader) (head sentFiles, _ error) {
 }
 
 // receive writes a whole file of an incoming snapshot or backup. The size is 0 if this node has it.
-func (b *bodyFiles) receive(in io.Reader, name string, size int64) error {
+func (b *Files) receive(in io.Reader, name string, size int64) error {
 	if err := body.CheckName(name); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"io"
@@ -11,18 +11,24 @@ const (
 	paceMax   = 250 * time.Millisecond // longest pause
 )
 
-// pauses slow down work in the background, so that the messages of clients can use the disk and
+// Pauses slow down work in the background, so that the messages of clients can use the disk and
 // the processor most of the time. On a busy machine the work takes longer, and the pauses too.
-type pauses struct {
-	noPauses <-chan struct{} // closed: no more pauses
-	hurry    func() bool     // nil, or reports whether to continue without a pause
+type Pauses struct {
+	noPauses <-chan struct{}
+	hurry    func() bool
 
 	done  int // bytes since the last pause
 	spent time.Duration
 }
 
-// worked adds the work on some bytes, and pauses when it is time.
-func (p *pauses) worked(bytes int, took time.Duration) {
+// NewPauses returns pauses that end for good when noPauses is closed. hurry is nil, or reports
+// whether to continue without a pause.
+func NewPauses(noPauses <-chan struct{}, hurry func() bool) *Pauses {
+	return &Pauses{noPauses: noPauses, hurry: hurry}
+}
+
+// Worked adds the work on some bytes, and pauses when it is time.
+func (p *Pauses) Worked(bytes int, took time.Duration) {
 	p.done, p.spent = p.done+bytes, p.spent+took
 	if p.done < paceBytes || p.hurry != nil && p.hurry() {
 		return
@@ -39,13 +45,13 @@ func (p *pauses) worked(bytes int, took time.Duration) {
 // pacedWriter pauses while it writes a snapshot. It is used only for this replica's own snapshots.
 // Received snapshots are written at full speed, because the leader waits.
 type pacedWriter struct {
-	w io.Writer
-	pauses
-	n int64 // total bytes
+	w      io.Writer
+	pauses *Pauses
+	n      int64 // total bytes
 }
 
 func newPacedWriter(w io.Writer, noPauses <-chan struct{}, hurry func() bool) *pacedWriter {
-	return &pacedWriter{w: w, pauses: pauses{noPauses: noPauses, hurry: hurry}}
+	return &pacedWriter{w: w, pauses: NewPauses(noPauses, hurry)}
 }
 
 func (p *pacedWriter) Write(b []byte) (int, error) {
@@ -53,7 +59,7 @@ func (p *pacedWriter) Write(b []byte) (int, error) {
 	n, err := p.w.Write(b)
 	p.n += int64(n)
 	if err == nil {
-		p.worked(n, time.Since(began))
+		p.pauses.Worked(n, time.Since(began))
 	}
 	return n, err
 }

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"context"
@@ -24,7 +24,7 @@ import (
 //  4. It keeps the files of the plan, and refuses if it has no room for the new ones.
 type bodyPlanner struct {
 	ctx   context.Context
-	peers *Peers // nil: the receiver cannot be asked
+	peers *link.Peers // nil: the receiver cannot be asked
 	group uint32
 	node  string // the receiver
 }
@@ -34,7 +34,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	if p.peers == nil {
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
-	theirs, err := p.prepare(BodyRoomRequest{})
+	theirs, err := p.prepare(bodyRoomRequest{})
 	if link.IsUnsupported(err) {
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
@@ -46,7 +46,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	for _, g := range index {
 		keep = append(keep, g.Name())
 	}
-	if _, err := p.prepare(BodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep}); err != nil {
+	if _, err := p.prepare(bodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep}); err != nil {
 		return nil, err
 	}
 	plan, err := bodies.Plan(p.ctx, useful, p.list)
@@ -54,7 +54,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 		return nil, err
 	}
 	plan = append(plan, p.wholeFiles(index)...)
-	q := BodyRoomRequest{Bytes: uint64(size)}
+	q := bodyRoomRequest{Bytes: uint64(size)}
 	for _, s := range plan {
 		if s.Sent == 0 {
 			q.Keep = append(q.Keep, s.Name)
@@ -96,41 +96,26 @@ func askReceiver[Q, R any](p bodyPlanner, kind string, q Q) (R, error) {
 	return link.Ask[Q, R](ctx, p.peers, p.node, kind, q)
 }
 
-// filesOf returns the files of this node's replica for a request of a leader.
-func (n *Node) filesOf(group uint32, from string) (*replica, error) {
-	r, err := n.findReplica(group)
-	if err != nil {
-		return nil, err
-	}
-	if r.fsm.files == nil {
-		return nil, transport.Errorf(api.CodeUnsupported, "this node keeps no files")
-	}
-	if info, _ := r.Leader(); info.Leader != "" && info.Leader != from {
-		return nil, transport.Errorf(api.CodeNotLeader, "node %s does not lead group %d", from, group)
-	}
-	return r, nil
-}
-
-// BodyRoomRequest prepares the receiver of a snapshot.
-type BodyRoomRequest struct {
+// bodyRoomRequest prepares the receiver of a snapshot.
+type bodyRoomRequest struct {
 	Group uint32
 	Bytes uint64   // for which it needs room; 0: it keeps all files, and names them
 	Keep  []string `body:"required"` // files that the snapshot may need
 }
 
-func (p bodyPlanner) prepare(q BodyRoomRequest) (names []string, _ error) {
+func (p bodyPlanner) prepare(q bodyRoomRequest) (names []string, _ error) {
 	q.Group = p.group
-	r, err := askReceiver[BodyRoomRequest, BodyFilesReply](p, RequestBodyRoom, q)
+	r, err := askReceiver[bodyRoomRequest, BodyFilesReply](p, RequestBodyRoom, q)
 	return r.Names, err
 }
 
-// onBodyRoom handles a BodyRoomRequest.
-func (n *Node) onBodyRoom(_ context.Context, from string, q BodyRoomRequest) (BodyFilesReply, error) {
-	r, err := n.filesOf(q.Group, from)
+// onBodyRoom handles a bodyRoomRequest.
+func (v server) onBodyRoom(_ context.Context, from string, q bodyRoomRequest) (BodyFilesReply, error) {
+	s, err := v.findForLeader(q.Group, from)
 	if err != nil {
 		return BodyFilesReply{}, err
 	}
-	files := r.fsm.files
+	files := s.files
 	if q.Bytes == 0 {
 		names, err := files.Names()
 		files.expect(names...)
@@ -138,30 +123,30 @@ func (n *Node) onBodyRoom(_ context.Context, from string, q BodyRoomRequest) (Bo
 	}
 	files.expectOnly(q.Keep)
 	files.wake() // removes the others
-	if err := files.checkRoom(int64(min(q.Bytes, 1<<62))); err != nil {
-		n.refusals.Log(slog.LevelError, "", err.Error(), from)
-		return BodyFilesReply{}, transport.Errorf(api.CodeTooLarge, "node %s: %v", n.opts.Name, err)
+	if err := s.checkRoom(int64(min(q.Bytes, 1<<62))); err != nil {
+		v.refusals.Log(slog.LevelError, "", err.Error(), from)
+		return BodyFilesReply{}, transport.Errorf(api.CodeTooLarge, "node %s: %v", v.node, err)
 	}
 	return BodyFilesReply{}, nil
 }
 
-// BodyListRequest asks for the intact records of a file.
-type BodyListRequest struct {
+// bodyListRequest asks for the intact records of a file.
+type bodyListRequest struct {
 	Group uint32
 	Name  string
 	First uint32 `body:"required"` // number of the first record
 }
 
-// BodyListReply answers a BodyListRequest with the results of body.ListIntact.
-type BodyListReply struct {
+// bodyListReply answers a bodyListRequest with the results of body.ListIntact.
+type bodyListReply struct {
 	List []byte
 	Next uint32 `body:"required"`
 }
 
 // list returns all lists of a file of the receiver.
 func (p bodyPlanner) list(name string) (lists [][]byte, _ error) {
-	for q := (BodyListRequest{Group: p.group, Name: name}); ; {
-		r, err := askReceiver[BodyListRequest, BodyListReply](p, RequestBodyList, q)
+	for q := (bodyListRequest{Group: p.group, Name: name}); ; {
+		r, err := askReceiver[bodyListRequest, bodyListReply](p, RequestBodyList, q)
 		if err != nil {
 			return nil, fmt.Errorf("list the records of %s: %w", name, err)
 		}
@@ -175,14 +160,14 @@ func (p bodyPlanner) list(name string) (lists [][]byte, _ error) {
 	}
 }
 
-// onBodyList handles a BodyListRequest.
-func (n *Node) onBodyList(_ context.Context, from string, q BodyListRequest) (reply BodyListReply, _ error) {
-	r, err := n.filesOf(q.Group, from)
+// onBodyList handles a bodyListRequest.
+func (v server) onBodyList(_ context.Context, from string, q bodyListRequest) (reply bodyListReply, _ error) {
+	s, err := v.findForLeader(q.Group, from)
 	if err != nil {
 		return reply, err
 	}
-	r.fsm.files.expect() // the transfer goes on
-	reply.List, reply.Next, err = body.ListIntact(r.fsm.files, q.Name, q.First)
+	s.files.expect() // the transfer goes on
+	reply.List, reply.Next, err = body.ListIntact(s.files, q.Name, q.First)
 	return reply, err
 }
 
@@ -192,24 +177,24 @@ type BodyFilesRequest struct {
 	Names []string `body:"required"`
 }
 
-// BodyFilesReply answers a BodyFilesRequest or a BodyRoomRequest.
+// BodyFilesReply answers a BodyFilesRequest or a bodyRoomRequest.
 type BodyFilesReply struct {
 	Names []string
 }
 
 // onBodyFiles handles a BodyFilesRequest.
-func (n *Node) onBodyFiles(_ context.Context, from string, q BodyFilesRequest) (BodyFilesReply, error) {
-	r, err := n.filesOf(q.Group, from)
+func (v server) onBodyFiles(_ context.Context, from string, q BodyFilesRequest) (BodyFilesReply, error) {
+	s, err := v.findForLeader(q.Group, from)
 	if err != nil {
 		return BodyFilesReply{}, err
 	}
-	return BodyFilesReply{Names: r.fsm.files.keep(q.Names)}, nil
+	return BodyFilesReply{Names: s.files.keep(q.Names)}, nil
 }
 
 // keep returns which of the files this node has, and keeps them for an incoming snapshot. It verifies
 // index files. Only a leader of an older release asks for files with bodies, and does not wait while
 // they are read: the bodyChecker finds their damaged records.
-func (b *bodyFiles) keep(names []string) (has []string) {
+func (b *Files) keep(names []string) (has []string) {
 	for _, name := range names {
 		_, err := body.OpenSegment(b, name)
 		if err == nil && body.IsIndexFile(name) {

@@ -1,7 +1,6 @@
-package cluster
+package snapshot
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,10 +18,10 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
 
-// bodyFiles has the files with the message bodies of a replica, and its index files. The state
+// Files has the files with the message bodies of a replica, and its index files. The state
 // and the snapshots need some of them, and an incoming snapshot may need others; removeUnused
-// removes the rest.
-type bodyFiles struct {
+// removes the rest. Files implements body.Files and body.Mender.
+type Files struct {
 	body.Files
 	*bodyMender
 
@@ -49,9 +48,7 @@ type incomingFiles struct {
 	since     time.Time // of the last change
 	receiving int       // snapshots that are being received or restored
 
-	// These need no lock, which is held while files are removed.
-	followed atomic.Bool           // an entry was applied since the last change
-	noRoom   atomic.Pointer[error] // why the last transfer was refused, or nil
+	followed atomic.Bool // an entry was applied since the last change; needs no lock, which is held while files are removed
 }
 
 const incomingKeep = time.Hour
@@ -74,15 +71,16 @@ func (f filesOf) size() (bytes int64) {
 	return bytes
 }
 
-// newBodyFiles returns files that know no other node, on a disk that always has room.
-func newBodyFiles(files body.Files) *bodyFiles {
-	return &bodyFiles{Files: files, bodyMender: &bodyMender{ctx: context.Background(), wake: func() {}}, room: unlimitedRoom, ofSnapshots: make(map[string]neededFiles)}
+func newFiles(ctx context.Context, o Options, wake func()) *Files {
+	return &Files{
+		Files: o.Bodies, room: o.Room, ofSnapshots: make(map[string]neededFiles),
+		bodyMender: &bodyMender{ctx: ctx, peers: o.Peers, group: o.Group, state: o.State, wake: wake},
+	}
 }
 
 // start finds out which files the snapshots need that were not decoded, and keeps all others for an
 // incoming snapshot. A snapshot that cannot be read needs no files.
-func (b *bodyFiles) start(stores Stores) error {
-	snapshots := stores.Snapshots
+func (b *Files) start(snapshots raft.SnapshotStore, log raft.LogStore) error {
 	metas, err := snapshots.List()
 	if err != nil {
 		return err
@@ -109,7 +107,7 @@ func (b *bodyFiles) start(stores Stores) error {
 		b.mu.Unlock()
 	}
 	names, errNames := b.Names()
-	last, errLast := stores.Log.LastIndex()
+	last, errLast := log.LastIndex()
 	if last > 0 && b.room().BeforeFull < body.SegmentMax { // it needs their space to apply its log
 		b.wake()
 	} else {
@@ -119,7 +117,7 @@ func (b *bodyFiles) start(stores Stores) error {
 }
 
 // needs stores which files a snapshot needs. bodies is nil if it has its message bodies itself.
-func (b *bodyFiles) needs(snapshot string, bodies *body.View, index filesOf) {
+func (b *Files) needs(snapshot string, bodies *body.View, index filesOf) {
 	x := neededFiles{filesOf: make(filesOf), bodies: bodies, hasBodies: bodies == nil}
 	if bodies != nil {
 		x.filesOf = filesOfSegments(bodies.Segments())
@@ -131,14 +129,14 @@ func (b *bodyFiles) needs(snapshot string, bodies *body.View, index filesOf) {
 }
 
 // indexFiles returns the index files that the next snapshot can use again.
-func (b *bodyFiles) indexFiles() []string {
+func (b *Files) indexFiles() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return slices.Sorted(maps.Keys(b.index))
 }
 
 // of returns the files that a snapshot needs. It is false if they are not known.
-func (b *bodyFiles) of(snapshot string) (x neededFiles, known bool) {
+func (b *Files) of(snapshot string) (x neededFiles, known bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	x, known = b.ofSnapshots[snapshot]
@@ -147,7 +145,7 @@ func (b *bodyFiles) of(snapshot string) (x neededFiles, known bool) {
 
 // wasted returns the size of what only snapshots need: files, and the bodies in snapshots that
 // have them themselves.
-func (b *bodyFiles) wasted(snapshots []*raft.SnapshotMeta, ofState filesOf) (bytes int64) {
+func (b *Files) wasted(snapshots []*raft.SnapshotMeta, ofState filesOf) (bytes int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	seen := maps.Clone(ofState)
@@ -168,7 +166,7 @@ func (b *bodyFiles) wasted(snapshots []*raft.SnapshotMeta, ofState filesOf) (byt
 }
 
 // expect keeps files for an incoming snapshot.
-func (b *bodyFiles) expect(names ...string) {
+func (b *Files) expect(names ...string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	in := &b.incoming
@@ -183,7 +181,7 @@ func (b *bodyFiles) expect(names ...string) {
 }
 
 // expectOnly is like expect, but no longer keeps other files for an incoming snapshot.
-func (b *bodyFiles) expectOnly(names []string) {
+func (b *Files) expectOnly(names []string) {
 	b.expect(names...)
 	slices.Sort(names)
 	b.mu.Lock()
@@ -197,7 +195,7 @@ func (b *bodyFiles) expectOnly(names []string) {
 }
 
 // receiving keeps the files of an incoming snapshot or backup, at least until done is called.
-func (b *bodyFiles) receiving() (done func()) {
+func (b *Files) receiving() (done func()) {
 	if b == nil {
 		return func() {}
 	}
@@ -211,45 +209,17 @@ func (b *bodyFiles) receiving() (done func()) {
 }
 
 // follows is called when the replica has applied an entry or installed a snapshot.
-func (b *bodyFiles) follows() {
+func (b *Files) follows() {
 	if b != nil && !b.incoming.followed.Load() {
 		b.incoming.followed.Store(true)
-		b.incoming.noRoom.Store(nil)
 		b.wake()
 	}
-}
-
-// checkRoom returns an error if the disk has no room for a snapshot. The replica is unfit then.
-func (b *bodyFiles) checkRoom(bytes int64) error {
-	room := b.room().BeforeFull
-	if room >= bytes {
-		b.incoming.noRoom.Store(nil)
-		return nil
-	}
-	err := fmt.Errorf("%w: it needs %d MiB for the messages that it lacks, has %d MiB, and waits. "+
-		"Free some space, enlarge the disk, or let consumers drain the queues", errNoRoom, bytes>>20+1, room>>20)
-	b.expect()
-	b.incoming.noRoom.Store(&err)
-	return err
-}
-
-var errNoRoom = errors.New("this replica cannot catch up, because its disk is too full")
-
-// unfit returns the reason why the cluster must not rely on these files, or nil.
-func (b *bodyFiles) unfit() error {
-	if b == nil {
-		return nil
-	}
-	if err := cmp.Or(b.incoming.noRoom.Load(), b.damaged.Load()); err != nil {
-		return *err
-	}
-	return nil
 }
 
 // removeUnused removes the files that neither the state nor a snapshot needs. No snapshot of this
 // replica's own may be under way. It lists the snapshots under the lock, so that an incoming one is
 // listed, or still being received.
-func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofState func() filesOf) error {
+func (b *Files) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofState func() filesOf) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	snapshots, err := list()
@@ -286,12 +256,12 @@ func (b *bodyFiles) removeUnused(list func() ([]*raft.SnapshotMeta, error), ofSt
 
 // openedIndexFiles notes which index files are opened.
 type openedIndexFiles struct {
-	*bodyFiles
+	*Files
 	opened filesOf
 }
 
 func (o openedIndexFiles) Open(name string) (io.ReaderAt, int64, error) {
-	r, size, err := o.bodyFiles.Open(name)
+	r, size, err := o.Files.Open(name)
 	if err == nil && body.IsIndexFile(name) {
 		o.opened[name] = size
 	}
@@ -302,7 +272,7 @@ func (o openedIndexFiles) Open(name string) (io.ReaderAt, int64, error) {
 type decoder func(io.Reader, body.Files) (*fsm.State, error)
 
 // decode decodes a snapshot, and stores which files it needs.
-func (b *bodyFiles) decode(with decoder, id string, r io.Reader) (*fsm.State, error) {
+func (b *Files) decode(with decoder, id string, r io.Reader) (*fsm.State, error) {
 	if b == nil {
 		return fsm.Restore(r, nil)
 	}

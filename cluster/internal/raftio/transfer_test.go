@@ -1,10 +1,8 @@
-package cluster
+package raftio_test
 
 import (
-	"bytes"
 	"context"
 	"io"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,15 +11,19 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
-	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/memnet"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 )
 
 // receiving answers the requests that a transport receives, in place of raft.
-func receiving(t raft.Transport) (stop func()) {
-	r := newSnapshotReceiver(t.(*raftio.Transport), newSnapshotStore(&memorySnapshots{}, nil, testLogger(), nil), raftio.NewLog(raft.NewInmemStore(), raftio.LogOptions{}), testLogger())
-	r.start()
+func receiving(t *raftio.Transport) (stop func()) {
+	store := snapshot.NewStore(context.Background(), snapshot.Options{Snapshots: raft.NewInmemSnapshotStore(), Logger: testkit.Logger()})
+	r := snapshot.NewReceiver(store, snapshot.ReceiverOptions{
+		Transport: t, Log: raftio.NewLog(raft.NewInmemStore(), raftio.LogOptions{}),
+		Term:   func() uint64 { return 5 },
+		Unload: func(context.Context, context.CancelCauseFunc) (func(), error) { return func() {}, nil },
+	})
+	r.Start()
 	end := make(chan struct{})
 	go func() {
 		for {
@@ -39,8 +41,7 @@ func receiving(t raft.Transport) (stop func()) {
 		}
 	}()
 	return func() {
-		r.stop()
-		r.running.Wait()
+		_ = r.Close() // the transport is closed again, and reports its error then
 		close(end)
 	}
 }
@@ -74,35 +75,13 @@ func transferRequest(size int) *raft.InstallSnapshotRequest {
 	}
 }
 
-func someState(t *testing.T) []byte {
-	t.Helper()
-	state := fsm.New(7)
-	const perEntry = 100
-	for i := range uint64(300) {
-		entry := command.AppendEntryHeader(nil, state.Version(), command.Clock{}, perEntry)
-		for n := range uint64(perEntry) {
-			entry = append(entry, opening(i*perEntry+n)...)
-		}
-		if _, err := state.Apply(i+1, entry); err != nil {
-			t.Fatal(err)
-		}
-	}
-	snap := state.Snapshot()
-	defer snap.Release()
-	var b bytes.Buffer
-	if _, err := snap.WriteTo(&b); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
-}
-
 // A transfer may take any time as long as data arrives.
 func TestSlowTransferOfASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, stop := layers(t)
+		a, b, stop := raftio.Layers(t)
 		defer stop()
 		defer receiving(b)()
-		body := someState(t)
+		body := testkit.SomeSnapshot(t)
 		r := &slowReader{pause: raftio.StallMax * 2 / 3}
 		for rest := body; len(rest) > 0; {
 			n := min(len(rest), 256<<10)
@@ -120,7 +99,7 @@ func TestSlowTransferOfASnapshot(t *testing.T) {
 func TestStalledTransferOfASnapshot(t *testing.T) {
 	t.Run("the leader stalls", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			a, b, stop := layers(t)
+			a, b, stop := raftio.Layers(t)
 			defer stop()
 			defer receiving(b)()
 			frozen, sent := make(chan struct{}), make(chan error)
@@ -138,7 +117,7 @@ func TestStalledTransferOfASnapshot(t *testing.T) {
 	})
 	t.Run("the follower stalls", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			a, b, stop := layers(t) // no goroutine reads the requests that b gets
+			a, b, stop := raftio.Layers(t) // no goroutine reads the requests that b gets
 			defer stop()
 			began := time.Now()
 			err := a.InstallSnapshot("b-00000002", b.LocalAddr(), transferRequest(1<<30), &raft.InstallSnapshotResponse{}, endless{})
@@ -152,42 +131,3 @@ func TestStalledTransferOfASnapshot(t *testing.T) {
 type endless struct{}
 
 func (endless) Read(p []byte) (int, error) { return len(p), nil }
-
-// layers returns two raft transports that can dial each other.
-func layers(t *testing.T) (a, b raft.Transport, stop func()) {
-	t.Helper()
-	network := memnet.NewNetwork()
-	open := func(host, id string) (raft.Transport, func()) {
-		n := network.Host(host)
-		l, err := n.Listen(host + ":1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		layer := raftio.NewStreamLayer(raftio.Addr(id, host+":1"), func(ctx context.Context, _, addr string) (net.Conn, error) {
-			return n.Dial(ctx, addr)
-		})
-		accepting := make(chan struct{})
-		go func() {
-			defer close(accepting)
-			for {
-				c, err := l.Accept()
-				if err != nil {
-					return
-				}
-				layer.Deliver(c)
-			}
-		}()
-		trans := raftio.NewTransport(layer, nil, testLogger())
-		return trans, func() {
-			l.Close()
-			<-accepting
-			if err := trans.Close(); err != nil {
-				t.Error(err)
-			}
-			layer.Wait()
-		}
-	}
-	a, stopA := open("a", "a-00000001")
-	b, stopB := open("b", "b-00000002")
-	return a, b, func() { stopA(); stopB(); time.Sleep(2 * raftio.IOTimeout) }
-}

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"context"
@@ -13,7 +13,11 @@ import (
 // bodyChecker reads the files of a replica in the background. A message may wait for months, and its
 // damage must be found while other nodes still have it. The bodyKeeper mends the files.
 type bodyChecker struct {
-	a    *adapter
+	state   State
+	files   *Files
+	growth  *logGrowth
+	metrics Metrics
+
 	read int // bytes since the last pause
 }
 
@@ -32,7 +36,7 @@ func (c *bodyChecker) run(ctx context.Context) {
 		began := time.Now()
 		c.checkIndexFiles(ctx)
 		// Files that are written during the pass wait for the next one, so that the pass ends.
-		until := c.a.applied.get()
+		until := c.state.Applied()
 		for g := c.after(0); g != nil && g.Range().From <= until && ctx.Err() == nil; g = c.after(g.Range().Until) {
 			c.check(ctx, g)
 		}
@@ -42,21 +46,21 @@ func (c *bodyChecker) run(ctx context.Context) {
 
 // after returns the first segment behind an entry, or nil.
 func (c *bodyChecker) after(index uint64) (g *body.Segment) {
-	c.a.view(func(s *fsm.View) { g = s.Bodies().SegmentAfter(index) })
+	c.state.View(func(s *fsm.View) { g = s.Bodies().SegmentAfter(index) })
 	return g
 }
 
 // check reads a file. The segment remembers its damage and wakes the bodyKeeper.
 func (c *bodyChecker) check(ctx context.Context, g *body.Segment) {
-	if g.Damage() == nil && g.CheckDirectory(c.a.files) == nil {
+	if g.Damage() == nil && g.CheckDirectory(c.files) == nil {
 		g.Check(func(_ body.ID, length int, err error) bool { return err == nil && c.worked(ctx, length) })
 	}
 }
 
 // checkIndexFiles asks for a snapshot if an index file is damaged. The snapshot replaces it from memory.
 func (c *bodyChecker) checkIndexFiles(ctx context.Context) {
-	for _, name := range c.a.files.indexFiles() {
-		g, err := body.OpenSegment(c.a.files, name)
+	for _, name := range c.files.indexFiles() {
+		g, err := body.OpenSegment(c.files, name)
 		if err == nil {
 			err = g.ReadChunks(0, g.Len(), func(_ uint32, chunk []byte) error {
 				c.worked(ctx, len(chunk))
@@ -64,7 +68,7 @@ func (c *bodyChecker) checkIndexFiles(ctx context.Context) {
 			})
 		}
 		if errors.Is(err, body.ErrSegment) {
-			c.a.growth.require()
+			c.growth.require()
 		}
 	}
 }
@@ -76,6 +80,6 @@ func (c *bodyChecker) worked(ctx context.Context, bytes int) bool {
 	}
 	read := c.read
 	c.read = 0
-	c.a.metrics.checkedBodies(c.a.group, read)
+	c.metrics.BodiesChecked(read)
 	return chans.Pause(ctx, time.Duration(read)*time.Second/checkRate)
 }

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"bytes"
@@ -9,7 +9,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/hashicorp/raft"
 
@@ -25,29 +24,22 @@ var (
 	errUndecoded  = errors.New("it cannot be decoded")
 )
 
-// snapshotReceiver receives the snapshots that a leader sends. It sits between a
+// Receiver receives the snapshots that a leader sends. It sits between a
 // group's transport and raft. hashicorp/raft copies, fsyncs and restores a snapshot in
 // its main loop, and neither votes nor answers heartbeats in the meantime. The receiver
 // does this work in another goroutine. Then it passes the request to raft, with a short
-// reference in place of the state (snapshotstore.go). It passes all other requests
+// reference in place of the state (store.go). It passes all other requests
 // through in order.
 //
 // Raft compares only the term before it replaces its state. So the receiver passes a
 // snapshot on only while the sender waits for the answer, and only if this replica has
 // less than the snapshot (hasAll).
-type snapshotReceiver struct {
+type Receiver struct {
 	*raftio.Transport
-	store   *snapshotStore
-	entries *raftio.Log
-	log     *transport.LimitedLog // rate limited: a leader retries all the time
-
-	admit func(request any) (any, error) // see requestFilter
-
-	sending func(to raft.ServerID, index uint64) (finished func()) // called when this leader sends a snapshot
-
-	unload  func(ctx context.Context, cancel func()) (end func(), err error) // see unloader
-	room    func() Room
-	onFatal func(error)
+	opts   ReceiverOptions
+	store  *Store
+	filter requestFilter
+	log    *transport.LimitedLog // rate limited: a leader retries all the time
 
 	rpcs    chan raft.RPC
 	calls   chan *raftCall
@@ -56,30 +48,49 @@ type snapshotReceiver struct {
 	running sync.WaitGroup
 }
 
-func newSnapshotReceiver(t *raftio.Transport, store *snapshotStore, entries *raftio.Log, log *slog.Logger) *snapshotReceiver {
-	r := &snapshotReceiver{
-		Transport: t, store: store, entries: entries, log: transport.NewLimitedLog(log),
-		admit:   func(request any) (any, error) { return request, nil },
-		unload:  func(context.Context, func()) (func(), error) { return func() {}, nil },
-		room:    unlimitedRoom,
-		sending: func(raft.ServerID, uint64) func() { return func() {} },
-		rpcs:    make(chan raft.RPC), calls: make(chan *raftCall),
+// ReceiverOptions configures a Receiver. All fields are required.
+type ReceiverOptions struct {
+	Transport *raftio.Transport
+	Log       *raftio.Log
+
+	NodeOf       func(raft.ServerID) string // returns the name of a server's node
+	Term         func() uint64              // returns raft's current term
+	CannotFollow func() bool                // reports whether the replica refuses the entries of its leader
+
+	// Unload is called before a snapshot is decoded, and may free the memory of the replica's
+	// state. After a success, end is called when the snapshot is installed or discarded. cancel
+	// ends the transfer.
+	Unload func(ctx context.Context, cancel context.CancelCauseFunc) (end func(), err error)
+
+	// OnConflict is called with an ErrRebuild for each request of a leader that lacks this
+	// replica's snapshot.
+	OnConflict func(error)
+	// OnFatal is called when the replica must not continue.
+	OnFatal func(error)
+}
+
+// NewReceiver returns the transport that raft must use with a store.
+func NewReceiver(store *Store, o ReceiverOptions) *Receiver {
+	r := &Receiver{
+		Transport: o.Transport, opts: o, store: store, log: transport.NewLimitedLog(store.opts.Logger),
+		filter: requestFilter{store.rules, o.Term, o.CannotFollow, o.OnConflict},
+		rpcs:   make(chan raft.RPC), calls: make(chan *raftCall),
 	}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	return r
 }
 
-// start passes requests to raft. Call it when raft runs.
-func (r *snapshotReceiver) start() { r.running.Go(r.forward) }
+// Start passes requests to raft. Call it when raft runs.
+func (r *Receiver) Start() { r.running.Go(r.forward) }
 
 // Consumer implements raft.Transport.
-func (r *snapshotReceiver) Consumer() <-chan raft.RPC { return r.rpcs }
+func (r *Receiver) Consumer() <-chan raft.RPC { return r.rpcs }
 
 // InstallSnapshot implements raft.Transport.
-func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	defer r.sending(id, req.LastLogIndex)()
+func (r *Receiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
+	defer r.store.sent.begin(id, req.LastLogIndex)()
 	if s, ok := data.(interface{ snapshotID() string }); ok && r.store.files != nil {
-		all, size, err := r.store.files.attach(nodeOf(id), s.snapshotID(), data, req.Size)
+		all, size, err := r.store.files.attach(r.opts.NodeOf(id), s.snapshotID(), data, req.Size)
 		if err != nil {
 			return fmt.Errorf("send snapshot: %w", err)
 		}
@@ -95,7 +106,7 @@ func (r *snapshotReceiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddre
 }
 
 // Close implements raft.WithClose.
-func (r *snapshotReceiver) Close() error {
+func (r *Receiver) Close() error {
 	r.stop()
 	err := r.Transport.Close()
 	r.running.Wait()
@@ -113,7 +124,7 @@ type incomingSnapshot struct {
 	cancel context.CancelCauseFunc
 	over   chan struct{}
 
-	loaded func() // ends the time without a state, see unloader
+	loaded func() // ends the time without a state, see ReceiverOptions.Unload
 }
 
 // raftCall is a request from the receiver itself to raft.
@@ -124,7 +135,7 @@ type raftCall struct {
 }
 
 // forward passes requests to raft, one after the other.
-func (r *snapshotReceiver) forward() {
+func (r *Receiver) forward() {
 	var last *incomingSnapshot
 	for {
 		select {
@@ -145,10 +156,10 @@ func (r *snapshotReceiver) forward() {
 	}
 }
 
-func (r *snapshotReceiver) toRaft(rpc raft.RPC) bool {
-	err := r.entries.Flush()
+func (r *Receiver) toRaft(rpc raft.RPC) bool {
+	err := r.opts.Log.Flush()
 	if err == nil {
-		rpc.Command, err = r.admit(rpc.Command)
+		rpc.Command, err = r.filter.admit(rpc.Command)
 	}
 	if err != nil {
 		rpc.Respond(nil, err)
@@ -172,7 +183,7 @@ func senderMovedOn(command any, term uint64) bool {
 }
 
 // begin receives a snapshot in a new goroutine and cancels the previous one.
-func (r *snapshotReceiver) begin(rpc raft.RPC, req *raft.InstallSnapshotRequest, last *incomingSnapshot) *incomingSnapshot {
+func (r *Receiver) begin(rpc raft.RPC, req *raft.InstallSnapshotRequest, last *incomingSnapshot) *incomingSnapshot {
 	x := &incomingSnapshot{rpc: rpc, req: req, over: make(chan struct{}), loaded: func() {}}
 	x.ctx, x.cancel = context.WithCancelCause(r.ctx)
 	if last != nil {
@@ -183,7 +194,7 @@ func (r *snapshotReceiver) begin(rpc raft.RPC, req *raft.InstallSnapshotRequest,
 	return x
 }
 
-func (r *snapshotReceiver) receive(x *incomingSnapshot) {
+func (r *Receiver) receive(x *incomingSnapshot) {
 	defer close(x.over)
 	defer x.cancel(nil)
 	t := r.ReceiveSnapshot(x.ctx, x.rpc.Reader, x.req.Size)
@@ -197,7 +208,7 @@ func (r *snapshotReceiver) receive(x *incomingSnapshot) {
 }
 
 // install receives the snapshot and returns the answer for the leader.
-func (r *snapshotReceiver) install(x *incomingSnapshot, t *raftio.SnapshotStream) (*raft.InstallSnapshotResponse, error) {
+func (r *Receiver) install(x *incomingSnapshot, t *raftio.SnapshotStream) (*raft.InstallSnapshotResponse, error) {
 	if x.before != nil {
 		<-x.before
 	}
@@ -227,7 +238,7 @@ func (r *snapshotReceiver) install(x *incomingSnapshot, t *raftio.SnapshotStream
 // compare asks raft whether it already has the last entry of the snapshot. It
 // sends an AppendEntries without entries. If raft has the entry, the leader can
 // continue after it.
-func (r *snapshotReceiver) compare(x *incomingSnapshot) (*raft.InstallSnapshotResponse, error) {
+func (r *Receiver) compare(x *incomingSnapshot) (*raft.InstallSnapshotResponse, error) {
 	q := x.req
 	a, err := r.call(x.ctx, &raft.AppendEntriesRequest{
 		RPCHeader: q.RPCHeader, Term: q.Term,
@@ -243,12 +254,12 @@ func (r *snapshotReceiver) compare(x *incomingSnapshot) (*raft.InstallSnapshotRe
 // hasAll reports whether this replica already has everything that the snapshot has. If
 // an entry has the same index and term, all entries before it are equal. If the term
 // differs, the entry is from a deposed leader, and the snapshot replaces it.
-func (r *snapshotReceiver) hasAll(index, term uint64) (bool, error) {
+func (r *Receiver) hasAll(index, term uint64) (bool, error) {
 	at, err := r.termAt(index)
 	if err != nil || at == term {
 		return err == nil, err
 	}
-	metas, err := r.store.SnapshotStore.List() // also a damaged one: this replica has its entries
+	metas, err := r.store.opts.Snapshots.List() // also a damaged one: this replica has its entries
 	if err != nil || len(metas) == 0 {
 		return false, err
 	}
@@ -260,9 +271,9 @@ func (r *snapshotReceiver) hasAll(index, term uint64) (bool, error) {
 }
 
 // termAt returns the term of a log entry, or 0 if the log does not have it.
-func (r *snapshotReceiver) termAt(index uint64) (uint64, error) {
+func (r *Receiver) termAt(index uint64) (uint64, error) {
 	var entry raft.Log
-	err := r.entries.GetLog(index, &entry)
+	err := r.opts.Log.GetLog(index, &entry)
 	if errors.Is(err, raft.ErrLogNotFound) {
 		return 0, nil
 	}
@@ -271,7 +282,7 @@ func (r *snapshotReceiver) termAt(index uint64) (uint64, error) {
 
 // call sends a request to raft and returns the answer. It keeps the order with requests
 // of other nodes.
-func (r *snapshotReceiver) call(ctx context.Context, command any, data io.Reader) (any, error) {
+func (r *Receiver) call(ctx context.Context, command any, data io.Reader) (any, error) {
 	answer := make(chan raft.RPCResponse, 1)
 	c := &raftCall{rpc: raft.RPC{Command: command, Reader: data, RespChan: answer}, ctx: ctx, taken: make(chan bool, 1)}
 	select {
@@ -288,12 +299,12 @@ func (r *snapshotReceiver) call(ctx context.Context, command any, data io.Reader
 
 // decode writes the snapshot to disk, decodes it and makes it durable. The snapshot is
 // not visible yet. After an error, the files are removed.
-func (r *snapshotReceiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream) (_ *decodedSnapshot, err error) {
+func (r *Receiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream) (_ *decodedSnapshot, err error) {
 	q := x.req
 	if q.SnapshotVersion != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("snapshot version %d, known %d", q.SnapshotVersion, raft.SnapshotVersionMax)
 	}
-	sink, err := r.store.SnapshotStore.Create(q.SnapshotVersion, q.LastLogIndex, q.LastLogTerm,
+	sink, err := r.store.opts.Snapshots.Create(q.SnapshotVersion, q.LastLogIndex, q.LastLogTerm,
 		raft.DecodeConfiguration(q.Configuration), q.ConfigurationIndex, r)
 	if err != nil {
 		return nil, err
@@ -304,7 +315,7 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream)
 		}
 	}()
 	var state *fsm.State
-	rest, err := r.store.files.detach(t)
+	rest, err := r.store.files.detach(t, r.store.checkRoom)
 	if err == nil {
 		state, err = r.decodeState(x, rest, t.Left(), sink)
 	}
@@ -312,16 +323,14 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream)
 		return nil, t.Err()
 	}
 	if err != nil {
-		_, _ = io.Copy(io.Discard, t)                                            // so that the leader reads the reason
-		if shortage.Is(err) || errors.Is(err, errNoRoom) || x.ctx.Err() != nil { // the leader's snapshot is not to blame
+		_, _ = io.Copy(io.Discard, t)               // so that the leader reads the reason
+		if shortage.Is(err) || x.ctx.Err() != nil { // the leader's snapshot is not to blame
 			return nil, err
 		}
 		return nil, fmt.Errorf("%w: %w", errUndecoded, err)
 	}
-	if p, ok := sink.(interface{ Prepare() error }); ok {
-		if err := p.Prepare(); err != nil {
-			return nil, err
-		}
+	if err := makeDurable(sink); err != nil {
+		return nil, err
 	}
 	return &decodedSnapshot{
 		id: sink.ID(), state: state, sink: sink,
@@ -331,11 +340,11 @@ func (r *snapshotReceiver) decode(x *incomingSnapshot, t *raftio.SnapshotStream)
 
 // decodeState copies the snapshot that follows the files to sink, and returns its state. At least
 // size bytes are still to come.
-func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from detachedSnapshot, size int64, sink raft.SnapshotSink) (*fsm.State, error) {
-	if room := r.room().BeforeFull; room < size { // before the state is unloaded in vain
-		return nil, fmt.Errorf("it needs %d more bytes, and the disk has %d: %w", size, room, syscall.ENOSPC)
+func (r *Receiver) decodeState(x *incomingSnapshot, from detachedSnapshot, size int64, sink raft.SnapshotSink) (*fsm.State, error) {
+	if err := r.store.checkRoom(size); err != nil { // before the state is unloaded in vain
+		return nil, err
 	}
-	end, err := r.unload(x.ctx, func() { x.cancel(ErrClosed) })
+	end, err := r.opts.Unload(x.ctx, x.cancel)
 	if err != nil {
 		return nil, err
 	}
@@ -349,7 +358,7 @@ func (r *snapshotReceiver) decodeState(x *incomingSnapshot, from detachedSnapsho
 }
 
 // handToRaft makes raft install the decoded snapshot.
-func (r *snapshotReceiver) handToRaft(x *incomingSnapshot, d *decodedSnapshot) (*raft.InstallSnapshotResponse, error) {
+func (r *Receiver) handToRaft(x *incomingSnapshot, d *decodedSnapshot) (*raft.InstallSnapshotResponse, error) {
 	d.check = func(snapshotAt) error {
 		has, err := r.hasAll(x.req.LastLogIndex, x.req.LastLogTerm)
 		if err == nil && has {
@@ -363,12 +372,12 @@ func (r *snapshotReceiver) handToRaft(x *incomingSnapshot, d *decodedSnapshot) (
 	req.Size = int64(len(d.reference))
 	a, err := r.call(x.ctx, &req, bytes.NewReader(d.reference))
 	if err != nil && r.ctx.Err() == nil && r.store.isNewest(d.id) { // the disk is ahead of the state, and only a start mends that
-		r.onFatal(fmt.Errorf("the snapshot at %d is stored, but was not installed: %w", req.LastLogIndex, err))
+		r.opts.OnFatal(fmt.Errorf("the snapshot at %d is stored, but was not installed: %w", req.LastLogIndex, err))
 	}
 	if err == nil {
-		r.store.files.follows()
+		r.store.follows()
 	}
-	if s, ok := r.store.SnapshotStore.(interface{ ReapSnapshots() error }); ok && err == nil {
+	if s, ok := r.store.opts.Snapshots.(interface{ ReapSnapshots() error }); ok && err == nil {
 		err = s.ReapSnapshots()
 	}
 	if resp, ok := a.(*raft.InstallSnapshotResponse); ok {

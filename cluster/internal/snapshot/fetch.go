@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"context"
@@ -7,8 +7,6 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
@@ -21,15 +19,18 @@ import (
 // bodyMender gets the records that are damaged on this node from the other nodes. It needs no leader.
 // It implements body.Mender.
 type bodyMender struct {
-	ctx     context.Context // ends when the group closes
-	peers   *Peers          // nil: there is no other node
-	group   uint32
-	applied func() uint64 // returns this replica's last applied entry
-	wake    func()        // wakes the bodyKeeper
+	ctx   context.Context // ends when the group closes
+	peers *link.Peers     // nil: there is no other node
+	group uint32
+	state State
+	wake  func() // wakes the bodyKeeper
 
 	damaged atomic.Pointer[error]  // why the replica is unfit, or nil
 	helped  atomic.Pointer[string] // the node that answered last
 }
+
+// fetchTimeout limits the request to one node.
+const fetchTimeout = 3 * time.Second
 
 var errNoOtherNode = errors.New("none is connected")
 
@@ -84,9 +85,9 @@ func (m *bodyMender) others() (nodes []string) {
 }
 
 func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, fetchTimeout)
 	defer cancel()
-	r, err := link.Ask[BodiesRequest, BodiesReply](ctx, m.peers, node, RequestBodies, BodiesRequest{m.group, m.applied(), ids})
+	r, err := link.Ask[bodiesRequest, bodiesReply](ctx, m.peers, node, RequestBodies, bodiesRequest{m.group, m.state.Applied(), ids})
 	if link.IsUnsupported(err) {
 		var one BodyReply
 		one, err = link.Ask[BodyRequest, BodyReply](ctx, m.peers, node, RequestBody, BodyRequest{m.group, ids[0].Index, ids[0].Position})
@@ -108,44 +109,44 @@ func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
 	return r.Records, nil
 }
 
-// BodiesRequest asks for the records of messages.
-type BodiesRequest struct {
+// bodiesRequest asks for the records of messages.
+type bodiesRequest struct {
 	Group   uint32
 	Applied uint64    // last entry that the sender has applied
 	IDs     []body.ID `body:"required"`
 }
 
-// BodiesReply answers a BodiesRequest.
-type BodiesReply struct {
+// bodiesReply answers a bodiesRequest.
+type bodiesReply struct {
 	Records [][]byte `body:"required"` // of the first IDs; empty for one that the node does not have
 }
 
 const (
-	bodiesIDsMax   = 4096    // IDs of a BodiesRequest that are looked up
-	bodiesBytesMax = 1 << 20 // a BodiesReply ends with the record that reaches this size
+	bodiesIDsMax   = 4096    // IDs of a bodiesRequest that are looked up
+	bodiesBytesMax = 1 << 20 // a bodiesReply ends with the record that reaches this size
 
 	// restoreApart is a distance between two replicas that only a restore causes. The same ID means
 	// another message before and after it.
 	restoreApart = 1 << 31
 )
 
-// onBodies handles a BodiesRequest. It returns an error if it does not have the first record.
-func (n *Node) onBodies(_ context.Context, _ string, q BodiesRequest) (BodiesReply, error) {
-	r, err := n.findReplica(q.Group)
+// onBodies handles a bodiesRequest. It returns an error if it does not have the first record.
+func (v server) onBodies(_ context.Context, _ string, q bodiesRequest) (bodiesReply, error) {
+	s, _, err := v.find(q.Group)
 	if err != nil {
-		return BodiesReply{}, err
+		return bodiesReply{}, err
 	}
-	if own := r.fsm.applied.get(); max(own, q.Applied)-min(own, q.Applied) >= restoreApart {
-		return BodiesReply{}, transport.Errorf(api.CodeConflict, "only one of the two nodes has the restored backup")
+	if own := s.opts.State.Applied(); max(own, q.Applied)-min(own, q.Applied) >= restoreApart {
+		return bodiesReply{}, transport.Errorf(api.CodeConflict, "only one of the two nodes has the restored backup")
 	}
-	records, err := ownRecords(r.fsm, q.IDs[:min(len(q.IDs), bodiesIDsMax)])
-	return BodiesReply{Records: records}, err
+	records, err := ownRecords(s.opts.State, q.IDs[:min(len(q.IDs), bodiesIDsMax)])
+	return bodiesReply{Records: records}, err
 }
 
 // ownRecords returns the verified records of the first IDs, and never asks another node.
-func ownRecords(a *adapter, ids []body.ID) (records [][]byte, _ error) {
+func ownRecords(state State, ids []body.ID) (records [][]byte, _ error) {
 	refs, errs := make([]body.Ref, len(ids)), make([]error, len(ids))
-	a.view(func(s *fsm.View) {
+	state.View(func(s *fsm.View) {
 		for i, id := range ids {
 			refs[i], errs[i] = s.Bodies().Copy(id)
 		}
@@ -165,7 +166,7 @@ func ownRecords(a *adapter, ids []body.ID) (records [][]byte, _ error) {
 	return records, nil
 }
 
-// BodyRequest asks for the record of one message. Nodes of older releases know no BodiesRequest.
+// BodyRequest asks for the record of one message. Nodes of older releases know no bodiesRequest.
 type BodyRequest struct {
 	Group    uint32
 	Index    uint64 `body:"required"`
@@ -178,63 +179,14 @@ type BodyReply struct {
 }
 
 // onBody handles a BodyRequest.
-func (n *Node) onBody(_ context.Context, _ string, q BodyRequest) (BodyReply, error) {
-	r, err := n.findReplica(q.Group)
+func (v server) onBody(_ context.Context, _ string, q BodyRequest) (BodyReply, error) {
+	s, _, err := v.find(q.Group)
 	if err != nil {
 		return BodyReply{}, err
 	}
-	records, err := ownRecords(r.fsm, []body.ID{{Index: q.Index, Position: q.Position}})
+	records, err := ownRecords(s.opts.State, []body.ID{{Index: q.Index, Position: q.Position}})
 	if err != nil {
 		return BodyReply{}, err
 	}
 	return BodyReply{Record: records[0]}, nil
-}
-
-// An entry waits for attributes that no other node sends. After each attributesWait, the replica
-// reports that it cannot go on.
-const (
-	attributesRetry = 250 * time.Millisecond
-	attributesWait  = 10 * time.Second
-)
-
-// learnAttributes gets the attributes that an entry needs from other nodes, if the file with them is
-// lost. It returns an error if the entry must not be applied.
-//
-// The other nodes may have removed the message since. Then a follower asks to be rebuilt. A leader
-// ends, so that another node can lead.
-func (a *adapter) learnAttributes(l *raft.Log) error {
-	for reported := time.Now(); ; {
-		var ids []body.ID
-		a.view(func(s *fsm.View) { ids = s.LackedBy(l.Data) })
-		if len(ids) == 0 {
-			return nil
-		}
-		records, err := a.files.Fetch(ids)
-		a.view(func(s *fsm.View) {
-			for i, data := range records {
-				if data != nil {
-					err = errors.Join(err, s.Bodies().Learn(ids[i], data))
-				}
-			}
-		})
-		if err == nil {
-			continue
-		}
-		if time.Since(reported) >= attributesWait {
-			reported = time.Now()
-			err = fmt.Errorf("entry %d changes message %d-%v, whose file is lost, and no other node has it (%w)", l.Index, a.group, ids[0], err)
-			if a.leads() {
-				return fmt.Errorf("%w. Start the other nodes. If there are none, `ferry cluster recover` gives the lost messages up permanently", err)
-			}
-			a.onStuck(fmt.Errorf("%w: group %d: %w", ErrRebuild, a.group, err))
-		}
-		select {
-		case <-time.After(attributesRetry):
-		case <-a.closing:
-			return ErrClosed
-		}
-		if a.stopped.Load() {
-			return ErrClosed
-		}
-	}
 }

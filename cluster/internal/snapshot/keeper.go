@@ -1,17 +1,12 @@
-package cluster
+package snapshot
 
 import (
-	"context"
 	"errors"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/hashicorp/raft"
-
-	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
@@ -20,21 +15,13 @@ import (
 // bodies from memory to files, mends damaged files, writes sparse ones again, and removes unused ones.
 // It changes a file by writing a new one. The old one stays until no snapshot names it.
 //
-// One goroutine uses it, and no snapshot of this replica's own may be taken meanwhile.
+// It lists all snapshots, also the damaged ones, which are on the disk too.
+//
+// One goroutine uses it at a time, and no snapshot of this replica's own may be taken meanwhile.
 type bodyKeeper struct {
-	a         *adapter
-	snapshots raft.SnapshotStore // with the damaged ones, which are on the disk too
-	log       *slog.Logger
+	*writer
 
 	damaged map[*body.Segment]*body.LostError // the state or the newest snapshot has them; the value is why the last repair failed, or nil
-}
-
-// newBodyKeeper gives the adapter its files, and returns their keeper.
-func newBodyKeeper(ctx context.Context, a *adapter, o *GroupOptions) *bodyKeeper {
-	a.files, a.bodiesMax = newBodyFiles(o.Stores.Bodies), o.BodyBytes
-	a.files.room = o.Room
-	a.files.bodyMender = &bodyMender{ctx: ctx, peers: o.Peers, group: o.ID, applied: a.applied.get, wake: func() { chans.Signal(a.growth.due) }}
-	return &bodyKeeper{a: a, snapshots: o.Stores.Snapshots, log: a.log}
 }
 
 // keepEvery is how often a bodyKeeper looks at the files if nothing wakes it.
@@ -55,27 +42,36 @@ func (k *bodyKeeper) keep() error {
 		return err
 	}
 	var err error
-	if k.a.bodiesDue() {
-		_, err = k.a.saveBodies(k.look())
+	if k.bodiesDue() {
+		err = k.save()
 	}
 	return errors.Join(err, k.mend(), k.shrink(), k.removeUnused())
 }
 
 func (k *bodyKeeper) look() (state *fsm.State, v *body.View) {
-	k.a.mu.Lock()
-	defer k.a.mu.Unlock()
-	return k.a.state, k.a.state.Bodies().View()
+	_ = k.State.Change(func(s *fsm.State) error { // returns only this function's error
+		state, v = s, s.Bodies().View()
+		return nil
+	})
+	return state, v
+}
+
+// save writes the bodies that are only in memory to files.
+func (k *bodyKeeper) save() error {
+	state, v := k.look()
+	_, err := k.saveBodies(k.changer(state), v)
+	return err
 }
 
 func (k *bodyKeeper) segments() (all []*body.Segment) {
-	k.a.view(func(s *fsm.View) { all = s.Bodies().Segments() })
+	k.State.View(func(s *fsm.View) { all = s.Bodies().Segments() })
 	return all
 }
 
 func (k *bodyKeeper) stateFiles() filesOf { return filesOfSegments(k.segments()) }
 
 func (k *bodyKeeper) removeUnused() error {
-	return k.a.files.removeUnused(k.snapshots.List, k.stateFiles)
+	return k.files.removeUnused(k.Snapshots.List, k.stateFiles)
 }
 
 // rewrite replaces the files with the bodies of some entries by one without removed bodies. The
@@ -85,27 +81,27 @@ func (k *bodyKeeper) rewrite(of *fsm.State, r body.Range) error {
 	if state != of {
 		return errReplaced
 	}
-	segment, err := v.Write(pacedFiles{k.a.files, k.a}, r.From, r.Until)
+	segment, err := v.Write(pacedFiles{k.files, k.writer}, r.From, r.Until)
 	if err != nil || segment == nil {
 		return err
 	}
-	return k.a.adopt(state, segment, r.From, r.Until)
+	return k.changer(state).adopt(segment, r.From, r.Until)
 }
 
 // allowedWaste returns how many bytes may be wasted beside the live ones.
 func (k *bodyKeeper) allowedWaste(live, share int64) int64 {
-	return min(max(k.a.bodiesMax, live/share), max(k.a.files.room().BeforeAlarm, wasteMin))
+	return min(max(k.BodyBytes, live/share), max(k.files.room().BeforeAlarm, wasteMin))
 }
 
 // shrink writes files with many removed bodies again. The next two snapshots free the old files, so on
 // a full disk each round makes room for a larger one. A round needs room for the live bodies of one file.
 func (k *bodyKeeper) shrink() error {
 	state, v := k.look()
-	room := k.a.files.room().BeforeFull
+	room := k.files.room().BeforeFull
 	room -= room / 8 // for the snapshots
 	ranges := v.Sparse(uint64(k.allowedWaste(int64(v.Stored()), sparseShare)), uint64(room))
 	for i, r := range ranges {
-		if i > 0 && (k.a.bodiesDue() || k.a.growth.stillDue()) || k.a.isClosing() {
+		if i > 0 && (k.bodiesDue() || k.growth.stillDue()) || k.isClosing() {
 			break
 		}
 		if err := k.rewrite(state, r); err != nil && !errors.Is(err, body.ErrSegment) { // mend deals with damage
@@ -118,12 +114,12 @@ func (k *bodyKeeper) shrink() error {
 // snapshotsWaste reports whether a new snapshot would help to free much space: old ones may need the
 // bodies of many messages that were consumed or deleted since, or have all bodies themselves.
 func (k *bodyKeeper) snapshotsWaste() bool {
-	snapshots, err := k.snapshots.List()
+	snapshots, err := k.Snapshots.List()
 	if err != nil {
 		return false // the next snapshot returns the error
 	}
 	files := k.stateFiles()
-	return k.a.files.wasted(snapshots, files) > k.allowedWaste(files.size(), snapshotsShare)
+	return k.files.wasted(snapshots, files) > k.allowedWaste(files.size(), snapshotsShare)
 }
 
 // mend writes damaged files again, with records from other nodes. A file is mended only when the newest
@@ -136,24 +132,24 @@ func (k *bodyKeeper) mend() (err error) {
 	}
 	k.report()
 	for _, g := range segments {
-		if g.Damage() == nil || k.stillLost(k.damaged[g]) || k.a.isClosing() {
+		if g.Damage() == nil || k.stillLost(k.damaged[g]) || k.isClosing() {
 			continue
 		}
-		if k.a.files.room().BeforeFull < int64(g.Range().Bytes) { // the records still come from other nodes, one by one
+		if k.files.room().BeforeFull < int64(g.Range().Bytes) { // the records still come from other nodes, one by one
 			continue
 		}
-		if k.a.bodiesDue() { // many files may be damaged, and memory must not wait for them
-			if _, err := k.a.saveBodies(k.look()); err != nil {
+		if k.bodiesDue() { // many files may be damaged, and memory must not wait for them
+			if err := k.save(); err != nil {
 				return err
 			}
-			k.a.files.wake() // the ranges may have changed
+			k.files.wake() // the ranges may have changed
 			break
 		}
 		var lost *body.LostError
 		switch failed := k.rewrite(state, g.Range()); {
 		case errors.As(failed, &lost):
 			if k.damaged[g] == nil {
-				k.log.Error("a file with message bodies is damaged, and no other node has sent all of them. Start the other nodes if there are any",
+				k.Logger.Error("a file with message bodies is damaged, and no other node has sent all of them. Start the other nodes if there are any",
 					"file", g.Name(), "error", lost)
 			}
 			k.damaged[g] = lost
@@ -173,7 +169,7 @@ func (k *bodyKeeper) stillLost(lost *body.LostError) bool {
 	}
 	var ref body.Ref
 	var gone error
-	k.a.view(func(s *fsm.View) { ref, gone = s.Bodies().Get(lost.ID.Index, lost.ID.Position) })
+	k.State.View(func(s *fsm.View) { ref, gone = s.Bodies().Get(lost.ID.Index, lost.ID.Position) })
 	if gone != nil {
 		return false
 	}
@@ -183,14 +179,14 @@ func (k *bodyKeeper) stillLost(lost *body.LostError) bool {
 
 // findMissing marks the segments as damaged whose files were deleted.
 func (k *bodyKeeper) findMissing(segments []*body.Segment) error {
-	names, err := k.a.files.Names()
+	names, err := k.files.Names()
 	if err != nil {
 		return err
 	}
 	slices.Sort(names)
 	for _, g := range segments {
 		if _, found := slices.BinarySearch(names, g.Name()); !found && g.Damage() == nil {
-			_ = g.CheckDirectory(k.a.files) // the segment remembers the damage
+			_ = g.CheckDirectory(k.files) // the segment remembers the damage
 		}
 	}
 	return nil
@@ -209,18 +205,18 @@ func (k *bodyKeeper) report() {
 	}
 	add(k.segments())
 	inState := len(now)
-	if metas, err := k.snapshots.List(); err == nil && len(metas) > 0 {
-		if x, _ := k.a.files.of(metas[0].ID); x.bodies != nil {
+	if metas, err := k.Snapshots.List(); err == nil && len(metas) > 0 {
+		if x, _ := k.files.of(metas[0].ID); x.bodies != nil {
 			add(x.bodies.Segments())
 		}
 	}
-	if len(now) > inState && !k.a.growth.stillDue() {
-		k.a.growth.require()
+	if len(now) > inState && !k.growth.stillDue() {
+		k.growth.require()
 	}
 	all := slices.SortedFunc(maps.Keys(now), func(a, b *body.Segment) int { return strings.Compare(a.Name(), b.Name()) })
 	for _, g := range all {
 		if _, known := k.damaged[g]; !known {
-			k.log.Error("a file with message bodies is damaged: writing it again, with the damaged messages from other nodes", "file", g.Name(), "error", g.Damage())
+			k.Logger.Error("a file with message bodies is damaged: writing it again, with the damaged messages from other nodes", "file", g.Name(), "error", g.Damage())
 		}
 	}
 	mended := 0
@@ -230,9 +226,9 @@ func (k *bodyKeeper) report() {
 		}
 	}
 	if mended > 0 {
-		k.log.Warn("damaged files with message bodies were mended", "files", mended, "left", len(now))
+		k.Logger.Warn("damaged files with message bodies were mended", "files", mended, "left", len(now))
 	}
 	k.damaged = now
-	k.a.files.setDamage(all)
-	k.a.metrics.damagedFiles(k.a.group, len(now), mended)
+	k.files.setDamage(all)
+	k.Metrics.FilesDamaged(len(now), mended)
 }

@@ -1,4 +1,4 @@
-package cluster
+package snapshot
 
 import (
 	"errors"
@@ -19,7 +19,7 @@ import (
 //   - No entry is stored at or before the snapshot's index (snapshotLog). A restored backup is a
 //     snapshot that is not committed yet, and the next leader may lack it. Raft would confirm that
 //     leader's entries, but vote by the older term of the snapshot, and so help to lose them. Such a
-//     replica cannot follow, and has to be rebuilt (rebuild.go).
+//     replica cannot follow, and has to be rebuilt.
 //   - The entries that an installed snapshot has replaced are gone (snapshotLog). Raft would send
 //     them to followers, or refuse their successors without end (raft#697).
 //   - The newest snapshot is never replaced by an older one (commitOwn).
@@ -117,20 +117,7 @@ func (r *snapshotRules) ownEnded() {
 	}
 }
 
-// snapshotFSM tells the rules when raft has finished with a snapshot.
-type snapshotFSM struct {
-	*adapter
-	rules *snapshotRules
-}
-
-func (f snapshotFSM) Snapshot() (raft.FSMSnapshot, error) {
-	s, err := f.adapter.Snapshot()
-	if err != nil {
-		return nil, err
-	}
-	return ownSnapshot{s, f.rules}, nil
-}
-
+// ownSnapshot tells the rules when raft has finished with a snapshot.
 type ownSnapshot struct {
 	raft.FSMSnapshot
 	rules *snapshotRules
@@ -201,6 +188,12 @@ func (f requestFilter) admitEntries(q *raft.AppendEntriesRequest, snapshot posit
 		rest.PrevLogEntry, rest.PrevLogTerm = 0, 0 // raft then compares no previous entry
 	}
 	return &rest, nil
+}
+
+// Log returns the log that raft must use with this store. scanEnded reports whether raft has read
+// the log at its start.
+func (s *Store) Log(log raft.LogStore, scanEnded func() bool) raft.LogStore {
+	return snapshotLog{log, s.rules, scanEnded}
 }
 
 // snapshotLog is the log as raft sees it: the continuation of the newest snapshot.

@@ -1,35 +1,36 @@
-package cluster
+package snapshot
 
 import (
 	"bytes"
+	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 	"golang.org/x/time/rate"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm"
-	"github.com/ferrymq/ferrymq/fsm/body"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
-// snapshotStore is the snapshot store of a group that raft uses. It shows raft only
+// Store is the snapshot store of a group that raft uses. It shows raft only
 // snapshots that this package has decoded. For a received snapshot, raft gets a
 // reference of a few bytes. When raft writes the reference to a new snapshot, the sink
 // uses the complete file instead, and when raft restores that snapshot, it gets the
 // decoded state. So raft's goroutines neither copy nor decode a state.
-type snapshotStore struct {
-	raft.SnapshotStore
-	files   *bodyFiles // nil: the snapshots have all message bodies
-	log     *slog.Logger
-	require func() // makes a new snapshot due; returns at once
-	rules   *snapshotRules
+type Store struct {
+	opts   Options
+	files  *Files // nil: the snapshots have all message bodies
+	growth *logGrowth
+	writer *writer
+	rules  *snapshotRules
+	sent   sentSnapshots
+	noRoom atomic.Pointer[noRoomError] // why the last incoming snapshot was refused, or nil
 
 	refusals rate.Sometimes // limits the snapshots that are taken because a follower refused one
 
@@ -53,15 +54,68 @@ type decodedSnapshot struct {
 // snapshotAt is where in the log raft creates a snapshot.
 type snapshotAt struct{ index, term, configuration uint64 }
 
-func newSnapshotStore(s raft.SnapshotStore, files *bodyFiles, log *slog.Logger, require func()) *snapshotStore {
-	return &snapshotStore{
-		SnapshotStore: s, files: files, log: log, require: require, refusals: rate.Sometimes{Interval: refusedEvery}, bad: make(map[string]bool),
-		rules: newSnapshotRules(),
+// NewStore returns the store of a replica. Its requests to other nodes end with ctx.
+func NewStore(ctx context.Context, o Options) *Store {
+	option.Default(&o.Room, UnlimitedRoom)
+	s := &Store{
+		opts: o, growth: newLogGrowth(o.SnapshotBytes), rules: newSnapshotRules(),
+		refusals: rate.Sometimes{Interval: refusedEvery}, bad: make(map[string]bool),
+	}
+	if o.Bodies != nil {
+		s.files = newFiles(ctx, o, s.growth.wake)
+	}
+	s.writer = &writer{Options: o, files: s.files, growth: s.growth}
+	return s
+}
+
+// Files returns the files with message bodies, or nil if the replica has none.
+func (s *Store) Files() *Files { return s.files }
+
+// SavesBodies reports whether message bodies are written to files.
+func (s *Store) SavesBodies() bool { return s.writer.savesBodies() }
+
+// Sizes returns the bytes of the log since the last snapshot, and of that snapshot with its index
+// files.
+func (s *Store) Sizes() (logged, snapshot int64) { return s.growth.sizes() }
+
+// Applied is called by raft's state machine after each entry. It waits a little if message bodies
+// arrive faster than they are written.
+func (s *Store) Applied(entryBytes int) {
+	s.growth.needsEntry.Store(false)
+	s.follows()
+	s.growth.add(entryBytes)
+	if s.writer.bodiesDue() {
+		s.growth.wake()
+		s.writer.waitForBodies(entryBytes)
 	}
 }
 
+// AppliedLate counts an entry that raft's state machine has skipped, and that was applied later.
+func (s *Store) AppliedLate(entryBytes int) { s.growth.add(entryBytes) }
+
+// follows is called when the replica has applied an entry or installed a snapshot.
+func (s *Store) follows() {
+	if s.noRoom.Load() != nil {
+		s.noRoom.Store(nil)
+	}
+	s.files.follows()
+}
+
+// Unfit returns the reason why the cluster must not rely on these snapshots and files, or nil.
+func (s *Store) Unfit() error {
+	if err := s.noRoom.Load(); err != nil {
+		return err
+	}
+	if s.files != nil {
+		if err := s.files.damaged.Load(); err != nil {
+			return *err
+		}
+	}
+	return nil
+}
+
 // setDecoded sets the snapshot that raft uses next; nil removes it.
-func (s *snapshotStore) setDecoded(d *decodedSnapshot) {
+func (s *Store) setDecoded(d *decodedSnapshot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.decoded = d
@@ -70,8 +124,8 @@ func (s *snapshotStore) setDecoded(d *decodedSnapshot) {
 // List implements raft.SnapshotStore. It skips snapshots that could not be decoded at
 // the start. If a snapshot was found damaged later, it returns only newer ones, because
 // the log may not continue from an older one.
-func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
-	all, err := s.SnapshotStore.List()
+func (s *Store) List() ([]*raft.SnapshotMeta, error) {
+	all, err := s.opts.Snapshots.List()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var metas []*raft.SnapshotMeta
@@ -87,7 +141,7 @@ func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // isNewest reports whether a snapshot is the newest one.
-func (s *snapshotStore) isNewest(id string) bool {
+func (s *Store) isNewest(id string) bool {
 	metas, err := s.List()
 	return err == nil && len(metas) > 0 && metas[0].ID == id
 }
@@ -97,7 +151,7 @@ func (s *snapshotStore) isNewest(id string) bool {
 const refusedEvery = 10 * time.Minute
 
 // refused is called when a follower could not decode the snapshot at index.
-func (s *snapshotStore) refused(index uint64, reason error) {
+func (s *Store) refused(index uint64, reason error) {
 	metas, err := s.List()
 	if err != nil || len(metas) == 0 || metas[0].Index != index {
 		return
@@ -106,29 +160,29 @@ func (s *snapshotStore) refused(index uint64, reason error) {
 }
 
 // discard hides a damaged snapshot and takes a new one. A shortage is no damage.
-func (s *snapshotStore) discard(id string, reason error) {
+func (s *Store) discard(id string, reason error) {
 	if shortage.Is(reason) {
 		return
 	}
 	s.mu.Lock()
 	s.damaged = id
 	s.mu.Unlock()
-	s.log.Error("snapshot cannot be sent to other nodes: taking a new one", "id", id, "error", reason)
-	s.require()
+	s.opts.Logger.Error("snapshot cannot be sent to other nodes: taking a new one", "id", id, "error", reason)
+	s.growth.require()
 }
 
 // Create implements raft.SnapshotStore. The sink creates the snapshot with the first
 // write.
-func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
+func (s *Store) Create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) (raft.SnapshotSink, error) {
 	return &snapshotSink{store: s, at: snapshotAt{index, term, confIndex}, create: func() (raft.SnapshotSink, error) {
-		return s.SnapshotStore.Create(version, index, term, conf, confIndex, trans)
+		return s.opts.Snapshots.Create(version, index, term, conf, confIndex, trans)
 	}}, nil
 }
 
 // Open implements raft.SnapshotStore. While raft runs, it opens the newest snapshot to
 // send it to a follower.
-func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+func (s *Store) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	s.mu.Lock()
 	d := s.decoded
 	s.mu.Unlock()
@@ -139,7 +193,7 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 		s.discard(id, err)
 		return nil, nil, err
 	}
-	meta, r, err := s.SnapshotStore.Open(id)
+	meta, r, err := s.opts.Snapshots.Open(id)
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) { // it may have been removed since List
 			s.discard(id, err)
@@ -149,8 +203,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	return meta, &sentSnapshot{r, id}, nil
 }
 
-func (s *snapshotStore) openDecoded(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
-	meta, r, err := s.SnapshotStore.Open(id) // only for the size
+func (s *Store) openDecoded(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, r, err := s.opts.Snapshots.Open(id) // only for the size
 	if err != nil {
 		return nil, nil, err
 	}
@@ -158,7 +212,7 @@ func (s *snapshotStore) openDecoded(id string) (*raft.SnapshotMeta, io.ReadClose
 }
 
 // takeState returns the state of a decoded snapshot, once.
-func (s *snapshotStore) takeState(id string) *fsm.State {
+func (s *Store) takeState(id string) *fsm.State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.decoded == nil || s.decoded.id != id {
@@ -173,7 +227,7 @@ func (s *snapshotStore) takeState(id string) *fsm.State {
 // reference.
 type snapshotSink struct {
 	raft.SnapshotSink // nil before the first Write
-	store             *snapshotStore
+	store             *Store
 	at                snapshotAt
 	create            func() (raft.SnapshotSink, error)
 	installs          bool // the snapshot is not of this replica's state
@@ -224,17 +278,26 @@ func (k *snapshotSink) Cancel() error {
 	return k.SnapshotSink.Cancel()
 }
 
+// makeDurable writes a complete snapshot to the disk without making it visible, if its store can.
+// Close then takes little time in raft's main loop.
+func makeDurable(sink raft.SnapshotSink) error {
+	if p, ok := sink.(interface{ Prepare() error }); ok {
+		return p.Prepare()
+	}
+	return nil
+}
+
 // decodedReader reads a snapshot whose state is known. It opens the file only when it
 // is read, which happens if a former leader still sends it.
 type decodedReader struct {
-	store *snapshotStore
+	store *Store
 	id    string
 	file  io.ReadCloser
 }
 
 func (r *decodedReader) Read(p []byte) (int, error) {
 	if r.file == nil {
-		_, file, err := r.store.SnapshotStore.Open(r.id)
+		_, file, err := r.store.opts.Snapshots.Open(r.id)
 		if err != nil {
 			return 0, err
 		}
@@ -252,6 +315,24 @@ func (r *decodedReader) Close() error {
 	return r.file.Close()
 }
 
+// Capture returns the result of raft.FSM.Snapshot. It only captures the state; Persist writes it.
+func (s *Store) Capture() (raft.FSMSnapshot, error) {
+	c, err := s.writer.capture()
+	if err != nil {
+		return nil, err
+	}
+	return ownSnapshot{c, s.rules}, nil
+}
+
+// Restore returns the state for raft.FSM.Restore, which must then replace the replica's state.
+func (s *Store) Restore(r io.ReadCloser) (*fsm.State, error) {
+	state, err := restoreState(r)
+	if err == nil {
+		s.growth.restored()
+	}
+	return state, err
+}
+
 // restoreState returns the state of a snapshot that raft restores.
 func restoreState(r io.ReadCloser) (*fsm.State, error) {
 	if w, ok := r.(raft.ReadCloserWrapper); ok {
@@ -259,87 +340,8 @@ func restoreState(r io.ReadCloser) (*fsm.State, error) {
 			if state := d.store.takeState(d.id); state != nil {
 				return state, nil
 			}
-			return d.store.decode(fsm.Salvage, d.id)
+			return d.store.Load(d.id)
 		}
 	}
 	return fsm.Restore(r, nil)
-}
-
-// decodeNewest decodes the snapshot that raft starts from. If the newest snapshot
-// cannot be decoded, raft would use an older one and vote with that state. This is
-// correct only if the log continues from there. Otherwise the replica has lost
-// acknowledged entries, and decodeNewest returns ErrRebuild.
-//
-// Damaged files with message bodies are accepted if there is no way without them. Their
-// records then come from other nodes.
-func (s *snapshotStore) decodeNewest(log raft.LogStore) error {
-	metas, err := s.SnapshotStore.List()
-	if err != nil {
-		return fmt.Errorf("list snapshots: %w", err)
-	}
-	failed, err := s.decodeFirst(fsm.Restore, metas, log)
-	if errors.Is(err, ErrRebuild) && errors.Is(err, body.ErrSegment) {
-		s.setDecoded(nil)
-		failed, err = s.decodeFirst(fsm.Salvage, metas, log)
-	}
-	for i, why := range failed {
-		s.log.Error("snapshot is damaged: using an older one or the log", "id", metas[i].ID, "index", metas[i].Index, "error", why)
-		s.bad[metas[i].ID] = true
-	}
-	return err
-}
-
-// decodeFirst decodes the first snapshot that it can, and returns the errors of those before it.
-func (s *snapshotStore) decodeFirst(with decoder, metas []*raft.SnapshotMeta, log raft.LogStore) (failed []error, _ error) {
-	for _, m := range metas {
-		state, err := s.decode(with, m.ID)
-		if err == nil {
-			s.setDecoded(&decodedSnapshot{id: m.ID, state: state})
-			return failed, checkContinuation(log, m.Index, metas[0].Index, errors.Join(failed...))
-		}
-		if isSystemError(err) || errors.Is(err, command.ErrVersion) {
-			return failed, fmt.Errorf("read snapshot %s: %w", m.ID, err)
-		}
-		failed = append(failed, err)
-	}
-	if failed == nil {
-		return nil, nil
-	}
-	return failed, checkContinuation(log, 0, metas[0].Index, errors.Join(failed...))
-}
-
-// isSystemError reports whether a file could not be read for another reason than damage.
-func isSystemError(err error) bool {
-	var file *fs.PathError
-	return shortage.Is(err) || errors.As(err, &file) && !errors.Is(err, body.ErrSegment)
-}
-
-func (s *snapshotStore) decode(with decoder, id string) (*fsm.State, error) {
-	_, r, err := s.SnapshotStore.Open(id)
-	if err != nil {
-		return nil, err
-	}
-	state, err := s.files.decode(with, id, r)
-	return state, errors.Join(err, r.Close())
-}
-
-// checkContinuation returns ErrRebuild if the log lacks entries between the used
-// snapshot and the newest one, which cannot be decoded.
-func checkContinuation(log raft.LogStore, used, newest uint64, failed error) error {
-	if failed == nil {
-		return nil
-	}
-	first, err := log.FirstIndex()
-	if err != nil {
-		return err
-	}
-	last, err := log.LastIndex()
-	if err != nil {
-		return err
-	}
-	if first == 0 || first > used+1 || last < newest {
-		return fmt.Errorf("%w: the snapshot up to %d cannot be decoded, the one before ends at %d, and the log has %d to %d: %w",
-			ErrRebuild, newest, used, first, last, failed)
-	}
-	return nil
 }

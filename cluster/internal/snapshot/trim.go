@@ -1,6 +1,7 @@
-package cluster
+package snapshot
 
 import (
+	"context"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
@@ -13,7 +14,7 @@ import (
 // alarm, and when the replica has been quiet for a while. Followers that are far behind then need a
 // snapshot.
 type trimmer struct {
-	g *Group
+	of *Scheduler
 
 	alarmed    bool      // at the last look
 	logged     int64     // growth of the log at quietSince
@@ -32,38 +33,38 @@ const (
 	trimGrowth = 1 << 20 // a smaller change of the log or the live data is not worth a snapshot
 )
 
-func (t *trimmer) run() {
-	_, t.peak = t.g.fsm.growth.sizes() // the log may remove all messages before the first look
+func (t *trimmer) run(ctx context.Context) {
+	store := t.of.store
+	_, t.peak = store.growth.sizes() // the log may remove all messages before the first look
 	t.quietSince = time.Now()
-	for wait := trimLook; chans.Pause(t.g.ctx, wait) && !t.g.fsm.stopped.Load(); {
+	for wait := trimLook; chans.Pause(ctx, wait) && store.opts.State.Err() == nil; {
 		wait = trimLook
-		if err := t.look(time.Now()); err != nil && t.g.ctx.Err() == nil {
-			t.g.log.Warn("the log could not be made smaller: trying again", "error", err)
+		if err := t.look(time.Now()); err != nil && ctx.Err() == nil {
+			store.opts.Logger.Warn("the log could not be made smaller: trying again", "error", err)
 			wait = trimRetry
 		}
 	}
 }
 
 func (t *trimmer) look(now time.Time) error {
-	g := t.g
-	logged, snapshot := g.fsm.growth.sizes()
+	store, o := t.of.store, &t.of.opts
+	logged, snapshot := store.growth.sizes()
 	if logged < t.logged || logged-t.logged >= trimGrowth {
 		t.logged, t.quietSince = logged, now
 	}
 	var live int64
-	g.View(func(s *fsm.View) { live = int64(s.MessageMemory() + s.Bodies().Bytes()) })
+	store.opts.State.View(func(s *fsm.View) { live = int64(s.MessageMemory() + s.Bodies().Bytes()) })
 	t.peak = max(t.peak, live)
 	outdated := t.peak >= 2*live+trimGrowth // the snapshots have many messages that are gone
 
 	// The alarm has stopped the publishers since the last look, so the followers have caught up.
 	was := t.alarmed
-	t.alarmed = g.opts.Room().BeforeAlarm < roomAgain
+	t.alarmed = store.opts.Room().BeforeAlarm < RoomAgain
 	pressed := was && t.alarmed
-	_, sending := g.sent.oldest(now)
+	_, sending := store.sent.oldest(now)
 	quiet := now.Sub(t.quietSince) >= trimQuiet && !sending
 	// A follower with a full disk takes no more entries, but can take the snapshot after a drain.
-	asked := g.opts.TrailingBytes > defaultTrailingBytes // the operator wants a long log
-	wanted := g.space.anyFull.Load() || !asked && (outdated || g.opts.Stores.LogBytes() > trimLogBytes)
+	wanted := o.OtherFull() || !o.LongLog && (outdated || o.LogBytes() > trimLogBytes)
 	if !pressed && !(quiet && wanted) {
 		return nil
 	}
@@ -73,7 +74,7 @@ func (t *trimmer) look(now time.Time) error {
 	if !outdated && logged < max(trimGrowth, snapshot/4) {
 		return nil
 	}
-	if err := g.Snapshot(); err != nil {
+	if err := t.of.Take(); err != nil {
 		return err
 	}
 	t.peak = live
@@ -83,38 +84,30 @@ func (t *trimmer) look(now time.Time) error {
 // cut deletes the log before the newest snapshot, except its last entries, and the older snapshots,
 // from which the log then no longer continues.
 func (t *trimmer) cut() error {
-	g := t.g
-	g.snapshotsMu.Lock()
-	defer g.snapshotsMu.Unlock()
-	metas, err := g.snapshots.List()
-	if err != nil || len(metas) == 0 || metas[0].Index > g.raft.AppliedIndex() { // it is being installed
+	store, o := t.of.store, &t.of.opts
+	t.of.mu.Lock()
+	defer t.of.mu.Unlock()
+	metas, err := store.List()
+	if err != nil || len(metas) == 0 || metas[0].Index > o.Raft.AppliedIndex() { // it is being installed
 		return err
 	}
 	newest := metas[0].Index
-	first, err := g.entries.Uncached().FirstIndex()
+	first, err := o.Log.FirstIndex()
 	if err != nil {
 		return err
 	}
-	last, err := g.entries.Uncached().LastIndex()
+	last, err := o.Log.LastIndex()
 	if err != nil {
 		return err
 	}
 	if until := min(newest, last-min(last, trailingEntriesMin)); first > 0 && first <= until {
-		if err := g.entries.Uncached().DeleteRange(first, until); err != nil {
+		if err := o.Log.DeleteRange(first, until); err != nil {
 			return err
 		}
 	}
-	if store, ok := g.opts.Stores.Snapshots.(interface{ RemoveBefore(uint64) error }); ok && len(metas) > 1 {
-		defer chans.Signal(g.fsm.growth.due) // removes their body files
-		return store.RemoveBefore(newest)
+	if disk, ok := store.opts.Snapshots.(interface{ RemoveBefore(uint64) error }); ok && len(metas) > 1 {
+		defer store.growth.wake() // removes their body files
+		return disk.RemoveBefore(newest)
 	}
 	return nil
-}
-
-// sizes returns the bytes of the log since the last snapshot, and of that snapshot with its index
-// files.
-func (g *logGrowth) sizes() (logged, snapshot int64) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.bytes, g.snapshotSize
 }

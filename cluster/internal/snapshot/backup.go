@@ -1,0 +1,167 @@
+package snapshot
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+// Backup captures the state like a snapshot, and returns a backup with its size. It has opened all
+// files that it needs. The replica must have Files. The ID is that of the backup. checkRoom is
+// first called with the bytes that the backup writes to the disk, and may refuse it.
+func (s *Scheduler) Backup(h backup.Header, id string, checkRoom func(bytes uint64) error) (_ io.Reader, size int64, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w := s.store.writer
+	if err := checkRoom(w.bodiesToWrite()); err != nil {
+		return nil, 0, err
+	}
+	if err := s.keeper.mend(); err != nil { // damage that is found later is mended on the way
+		return nil, 0, err
+	}
+	c, err := w.capture()
+	if err != nil {
+		return nil, 0, err
+	}
+	defer c.Release()
+	return c.backup(h, "backup-"+id)
+}
+
+// bodiesToWrite returns the size of the message bodies that the next snapshot writes.
+func (w *writer) bodiesToWrite() (size uint64) {
+	w.State.View(func(s *fsm.View) {
+		size = s.Bodies().Unsaved()
+		if !w.savesBodies() {
+			size = s.Bodies().Bytes()
+		}
+	})
+	return size
+}
+
+// backup writes the snapshot to a temporary file of the name, and returns the backup.
+func (c *captured) backup(h backup.Header, name string) (_ io.Reader, size int64, _ error) {
+	files := c.writer.files
+	f, err := files.Create()
+	if err != nil {
+		return nil, 0, err
+	}
+	defer f.Cancel()
+	out := newPacedWriter(f, c.writer.Closing, nil)
+	bodies, err := c.writeTo(out, fsm.SavedIndex{}) // the index comes from memory, so a damaged index file cannot harm
+	if err != nil {
+		return nil, 0, err
+	}
+	written, err := f.Close(name)
+	if err != nil {
+		return nil, 0, err
+	}
+	if err := files.Remove(name); err != nil { // it stays open
+		return nil, 0, err
+	}
+	h.Index, h.MachineVersion, h.Snapshot = c.snap.Index(), uint16(c.snap.Version()), uint64(out.n)
+	var contents []io.Reader
+	if bodies != nil {
+		for _, g := range bodies.Segments() {
+			h.Files = append(h.Files, backup.BodyFile{Name: g.Name(), Size: uint64(g.Size())})
+			contents = append(contents, g.Reader())
+		}
+	}
+	return backup.Encode(&h, append(contents, io.NewSectionReader(written, 0, out.n)))
+}
+
+// ReadBackup writes the files of a backup to the disk, verifies the backup, and returns its state.
+// The files are kept at least until done is called, which the caller must also do after an error.
+func (b *Files) ReadBackup(d *backup.Decoder) (state *fsm.State, done func(), err error) {
+	received := b.receiving()
+	done = func() {
+		received()
+		b.follows()
+	}
+	for _, f := range d.Files {
+		if err := b.receive(d, f.Name, int64(f.Size)); err != nil {
+			return nil, done, err
+		}
+	}
+	if state, err = fsm.Restore(d, b); err != nil {
+		return nil, done, err
+	}
+	return state, done, d.Verify()
+}
+
+// Prepared is a snapshot that a leader has written for the state of a backup. It is not visible
+// before Install.
+type Prepared struct {
+	store *Store
+	at    snapshotAt
+	state *fsm.State
+	sink  raft.SnapshotSink
+}
+
+// Prepare writes a snapshot of a state that is to replace the leader's. The index of the state is
+// above that of the log. configuration is the index of the last configuration entry that the
+// replica has applied. The Scheduler must be paused until the caller has called Close.
+func (s *Store) Prepare(r *raft.Raft, t raft.Transport, state *fsm.State, configuration uint64) (*Prepared, error) {
+	servers := r.GetConfiguration()
+	if err := servers.Error(); err != nil {
+		return nil, err
+	}
+	at := snapshotAt{index: state.Index(), term: r.CurrentTerm(), configuration: configuration}
+	old, err := s.List()
+	if err != nil {
+		return nil, err
+	}
+	if len(old) > 0 { // the configuration may be in a snapshot and no longer in the log
+		at.configuration = max(at.configuration, old[0].ConfigurationIndex)
+	}
+	sink, err := s.opts.Snapshots.Create(raft.SnapshotVersionMax, at.index, at.term, servers.Configuration(), at.configuration, t)
+	if err != nil {
+		return nil, err
+	}
+	// A backup of machine version 1 has its bodies in memory. No other goroutine knows its state yet.
+	c := &captured{snap: state.Snapshot(), writer: s.writer, change: func(f func(*body.Store) error) error { return f(state.Bodies()) }}
+	_, err = c.write(sink, sink)
+	c.Release()
+	if err == nil {
+		err = makeDurable(sink)
+	}
+	p := &Prepared{store: s, at: at, state: state, sink: sink}
+	if err != nil {
+		p.Close()
+		return nil, err
+	}
+	return p, nil
+}
+
+// Install makes raft replace its state, and waits until a majority has confirmed it. If stored is
+// false after an error, nothing has changed. Otherwise the snapshot may be on the disk.
+func (p *Prepared) Install(r *raft.Raft, timeout time.Duration) (stored bool, _ error) {
+	var accepted atomic.Bool
+	d := &decodedSnapshot{
+		id: p.sink.ID(), state: p.state, sink: p.sink,
+		reference: fmt.Appendf(nil, "ferry restored backup %s", p.sink.ID()),
+		check: func(now snapshotAt) error {
+			if now != p.at {
+				return fmt.Errorf("raft has continued to %+v, the snapshot is for %+v", now, p.at)
+			}
+			accepted.Store(true)
+			return nil
+		},
+	}
+	p.store.setDecoded(d)
+	defer p.store.setDecoded(nil)
+	// Raft uses the index after the one in the meta data.
+	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: p.at.index - 1, Size: int64(len(d.reference))}
+	err := r.Restore(meta, bytes.NewReader(d.reference), timeout)
+	return accepted.Load(), err
+}
+
+// Close removes the snapshot, unless it was installed.
+func (p *Prepared) Close() { _ = p.sink.Cancel() }

@@ -1,0 +1,52 @@
+package snapshot
+
+import (
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Kinds of requests between nodes that this package handles.
+const (
+	RequestBody      = "body"      // BodyRequest -> BodyReply
+	RequestBodies    = "bodies"    // bodiesRequest -> bodiesReply
+	RequestBodyRoom  = "bodyroom"  // bodyRoomRequest -> BodyFilesReply
+	RequestBodyList  = "bodylist"  // bodyListRequest -> bodyListReply
+	RequestBodyFiles = "bodyfiles" // BodyFilesRequest -> BodyFilesReply
+)
+
+// Find returns this node's store for a group, and the name of the leader or "" if none is known.
+// Its error is for the sender of a request.
+type Find func(group uint32) (s *Store, leader string, err error)
+
+// server answers the requests of other nodes.
+type server struct {
+	node     string
+	refusals *transport.LimitedLog
+	find     Find
+}
+
+// Serve registers the handlers of these requests for all groups of a node. It logs the snapshots
+// that the node has no room for to refusals.
+func Serve(peers *link.Peers, node string, refusals *transport.LimitedLog, find Find) {
+	v := server{node, refusals, find}
+	peers.Handle(RequestBody, link.Answer(v.onBody))
+	peers.Handle(RequestBodies, link.Answer(v.onBodies))
+	peers.Handle(RequestBodyRoom, link.Answer(v.onBodyRoom))
+	peers.Handle(RequestBodyList, link.Answer(v.onBodyList))
+	peers.Handle(RequestBodyFiles, link.Answer(v.onBodyFiles))
+}
+
+// findForLeader returns a store with files for a request that only the leader may send.
+func (v server) findForLeader(group uint32, from string) (*Store, error) {
+	s, leader, err := v.find(group)
+	switch {
+	case err != nil:
+		return nil, err
+	case s.files == nil:
+		return nil, transport.Errorf(api.CodeUnsupported, "this node keeps no files")
+	case leader != "" && leader != from:
+		return nil, transport.Errorf(api.CodeNotLeader, "node %s does not lead group %d", from, group)
+	}
+	return s, nil
+}

@@ -1,0 +1,51 @@
+package snapshot
+
+import (
+	"fmt"
+	"math"
+	"syscall"
+)
+
+// Room is how many more bytes a replica may write to its disk. Neither number is negative.
+type Room struct {
+	// BeforeAlarm is the room for new data, such as a backup that is restored. It is 0 during the
+	// disk alarm.
+	BeforeAlarm int64
+
+	// BeforeFull is the room for body files and snapshots. Work that frees space, or without which
+	// the replica cannot follow its leader, may use all of it.
+	BeforeFull int64
+}
+
+// RoomAgain is the Room.BeforeAlarm from which on a disk alarm counts as over.
+const RoomAgain = 8 << 20
+
+// UnlimitedRoom returns the room of a disk that is never full.
+func UnlimitedRoom() Room { return Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64} }
+
+// noRoomError means that an incoming snapshot was refused. It is a shortage, like a write that
+// fails on a full disk.
+type noRoomError struct{ needs, has int64 }
+
+func (e *noRoomError) Error() string {
+	return fmt.Sprintf("this replica cannot catch up, because its disk is too full: it needs %d MiB for the messages that it lacks, has %d MiB, and waits. "+
+		"Free some space, enlarge the disk, or let consumers drain the queues", e.needs>>20+1, e.has>>20)
+}
+
+func (e *noRoomError) Unwrap() error { return syscall.ENOSPC }
+
+// checkRoom returns an error if the disk has no room for so many more bytes of an incoming
+// snapshot. The replica is unfit then, until it has room or follows its leader.
+func (s *Store) checkRoom(bytes int64) error {
+	room := s.opts.Room().BeforeFull
+	if room >= bytes {
+		s.noRoom.Store(nil)
+		return nil
+	}
+	if s.files != nil {
+		s.files.expect() // the transfer will be tried again
+	}
+	err := &noRoomError{needs: bytes, has: room}
+	s.noRoom.Store(err)
+	return err
+}

@@ -1,0 +1,24 @@
+package snapshot
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/internal/shortage"
+)
+
+// Also a replica without files says that it has no room, until it has room or follows its leader.
+func TestReplicaWithoutRoomIsUnfit(t *testing.T) {
+	for _, bodies := range []body.Files{nil, new(body.MemoryFiles)} {
+		s := NewStore(t.Context(), Options{State: newMachine(), Bodies: bodies, Room: func() Room { return Room{BeforeFull: 100} }})
+		for _, mend := range []func(){func() { require.NoError(t, s.checkRoom(100)) }, func() { s.Applied(1) }} {
+			err := s.checkRoom(101)
+			require.True(t, shortage.Is(err), "the leader would discard its snapshot")
+			require.Equal(t, err, s.Unfit())
+			mend()
+			require.NoError(t, s.Unfit())
+		}
+	}
+}

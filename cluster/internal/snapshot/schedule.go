@@ -1,0 +1,231 @@
+package snapshot
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+)
+
+const (
+	snapshotsKept = 2 // by a store
+	retryEvery    = time.Second
+
+	// The bounds of the entries that raft keeps behind a snapshot.
+	trailingEntriesMin  = 64
+	trailingEntriesMax  = 1 << 20
+	trailingEntriesFrom = 4096 // until the average size of an entry is known
+
+	// sentTrailing is how many times TrailingBytes of the log are kept while a follower gets
+	// a snapshot. If this is not enough, it needs another snapshot, but has most files of it.
+	sentTrailing = 16
+)
+
+// Configure leaves it to a Scheduler when raft takes snapshots. Raft's own trigger counts
+// entries, so it gets values that are never reached.
+func Configure(c *raft.Config) {
+	c.SnapshotThreshold = 1 << 62
+	c.SnapshotInterval = 24 * time.Hour
+	c.TrailingLogs = trailingEntriesFrom
+	c.NoSnapshotRestoreOnStart = false
+}
+
+// SchedulerOptions configures a Scheduler.
+type SchedulerOptions struct {
+	Raft          *raft.Raft
+	TrailingBytes int64 // how much of the log is kept behind a snapshot for slow followers
+
+	// The other fields are for trimming (trimmer).
+	LogBytes  func() int64  // returns the size of the log on the disk; nil: the log is never trimmed
+	Log       raft.LogStore // of Raft
+	LongLog   bool          // the operator wants TrailingBytes to stay also without traffic
+	OtherFull func() bool   // reports whether this replica leads, and another voter has its disk alarm
+}
+
+// Scheduler takes the snapshots of a replica when they are due, and looks after its files in
+// between. All methods may be called from any goroutine.
+type Scheduler struct {
+	opts  SchedulerOptions
+	store *Store
+
+	mu     chans.Mutex // held while a snapshot is taken, and while files are written or removed
+	keeper *bodyKeeper // nil: there are no files
+}
+
+// NewScheduler returns the scheduler for a store whose raft has started. From then on,
+// Store.Unfit reports the files that were damaged at the start.
+func NewScheduler(store *Store, o SchedulerOptions) *Scheduler {
+	s := &Scheduler{opts: o, store: store, mu: chans.NewMutex()}
+	if store.files != nil {
+		s.keeper = &bodyKeeper{writer: store.writer}
+		s.keeper.report()
+	}
+	return s
+}
+
+// Run works until ctx ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	var loops sync.WaitGroup
+	if store := s.store; store.files != nil {
+		checker := &bodyChecker{state: store.opts.State, files: store.files, growth: store.growth, metrics: store.opts.Metrics}
+		loops.Go(func() { checker.run(ctx) })
+	}
+	if s.opts.LogBytes != nil {
+		loops.Go(func() { (&trimmer{of: s}).run(ctx) })
+	}
+	s.compact(ctx)
+	loops.Wait()
+}
+
+// compact takes a snapshot when one is due, and lets the bodyKeeper work.
+func (s *Scheduler) compact(ctx context.Context) {
+	growth := s.store.growth
+	look := time.NewTicker(keepEvery)
+	defer look.Stop()
+	for {
+		frees := 0 // snapshots that may be taken only to free space
+		select {
+		case <-ctx.Done():
+			return
+		case <-growth.due:
+		case <-look.C:
+			frees = snapshotsKept
+		}
+		for s.store.opts.State.Err() == nil {
+			var err error
+			if growth.stillDue() {
+				s.ResizeTrailingLog()
+				err = s.Take()
+			}
+			waste, errKeep := s.keepBodies() // also if the snapshot has failed: it may lack room
+			if err = errors.Join(err, errKeep); err != nil {
+				frees = max(frees, 1) // the disk may be full of files that only snapshots need
+				s.store.opts.Logger.Warn("snapshot failed", "error", err)
+				if !chans.Pause(ctx, retryEvery) {
+					return
+				}
+			}
+			if waste && frees > 0 {
+				frees--
+				growth.require()
+			} else if err == nil {
+				break
+			}
+		}
+	}
+}
+
+// keepBodies lets the bodyKeeper work, and reports whether a new snapshot would help to free space.
+func (s *Scheduler) keepBodies() (waste bool, _ error) {
+	if s.keeper == nil {
+		return false, nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.keeper.keep()
+	return s.keeper.savesBodies() && s.keeper.snapshotsWaste(), err
+}
+
+// Take takes a snapshot now.
+func (s *Scheduler) Take() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.opts.Raft.Snapshot().Error()
+	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		s.store.growth.needsEntry.Store(true)
+		return nil
+	}
+	return err
+}
+
+// NeedsEntry reports whether a snapshot is due that raft takes only after another entry.
+func (s *Scheduler) NeedsEntry() bool {
+	return s.store.growth.needsEntry.Load() && s.store.growth.stillDue()
+}
+
+// Wake makes the scheduler remove unused files soon.
+func (s *Scheduler) Wake() { s.store.growth.wake() }
+
+// Pause waits for the running work, or until ctx ends. Then no snapshot is taken, and no file is
+// written or removed, until the caller calls resume.
+func (s *Scheduler) Pause(ctx context.Context) (resume func(), _ error) {
+	if err := s.mu.LockWithin(ctx); err != nil {
+		return nil, err
+	}
+	return s.mu.Unlock, nil
+}
+
+// ResizeTrailingLog sets how many entries raft keeps behind the next snapshots, so that they
+// have about TrailingBytes. A follower that is further behind needs a whole snapshot.
+func (s *Scheduler) ResizeTrailingLog() {
+	n, known := s.store.growth.entriesFor(s.opts.TrailingBytes)
+	if !known {
+		return
+	}
+	n = min(max(n, trailingEntriesMin), trailingEntriesMax)
+	var needed uint64 // by followers that get a snapshot
+	last := s.opts.Raft.LastIndex()
+	if from, sending := s.store.sent.oldest(time.Now()); sending && from < last {
+		needed = min(last-from, n*sentTrailing)
+	}
+	n = max(n, needed)
+	c := s.opts.Raft.ReloadableConfig()
+	trailing := c.TrailingLogs
+	if n > trailing/2 && n < trailing*2 && needed <= trailing {
+		return
+	}
+	c.TrailingLogs = n
+	if err := s.opts.Raft.ReloadConfig(c); err != nil {
+		s.store.opts.Logger.Warn("could not change the number of trailing log entries", "entries", trailing, "error", err)
+	}
+}
+
+// sentSnapshots are the snapshots that this leader sends to followers. The log after them is
+// kept until the followers had time to get it: otherwise they would need a newer snapshot, and
+// perhaps never catch up.
+type sentSnapshots struct {
+	mu  sync.Mutex
+	all map[raft.ServerID]sentTo
+}
+
+type sentTo struct {
+	index uint64    // of the snapshot
+	until time.Time // when the log after it may be deleted; zero: it is being sent
+}
+
+// sentGrace is the time in which a follower gets the log after its snapshot.
+const sentGrace = time.Minute
+
+// begin is called when a snapshot is sent. The caller calls finished afterwards.
+func (s *sentSnapshots) begin(to raft.ServerID, index uint64) (finished func()) {
+	s.set(to, sentTo{index: index})
+	return func() { s.set(to, sentTo{index, time.Now().Add(sentGrace)}) }
+}
+
+func (s *sentSnapshots) set(to raft.ServerID, x sentTo) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all == nil {
+		s.all = make(map[raft.ServerID]sentTo)
+	}
+	s.all[to] = x
+}
+
+// oldest returns the lowest index after which the log is needed.
+func (s *sentSnapshots) oldest(now time.Time) (index uint64, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for to, x := range s.all {
+		switch {
+		case !x.until.IsZero() && now.After(x.until):
+			delete(s.all, to)
+		case !ok || x.index < index:
+			index, ok = x.index, true
+		}
+	}
+	return index, ok
+}

@@ -1,0 +1,82 @@
+package snapshot
+
+import (
+	"errors"
+	"io"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+)
+
+// machine is a state machine that only counts its entries. It implements raft.FSM and State.
+type machine struct {
+	state *fsm.State
+	store *Store
+}
+
+func newMachine() *machine { return &machine{state: fsm.New(0)} }
+
+func (m *machine) Apply(l *raft.Log) any {
+	m.store.Applied(len(l.Data))
+	return nil
+}
+
+func (m *machine) Snapshot() (raft.FSMSnapshot, error)   { return m.store.Capture() }
+func (m *machine) Restore(io.ReadCloser) error           { return errors.ErrUnsupported }
+func (m *machine) View(f func(*fsm.View))                { f(&m.state.View) }
+func (m *machine) Change(f func(*fsm.State) error) error { return f(m.state) }
+func (m *machine) Applied() uint64                       { return m.state.Index() }
+func (m *machine) Unsaved() int64                        { return 0 }
+func (m *machine) Version() command.Version              { return m.state.Version() }
+func (m *machine) Err() error                            { return nil }
+
+type noMetrics struct{}
+
+func (noMetrics) SnapshotTaken(int64, time.Duration) {}
+func (noMetrics) BodiesChecked(int)                  {}
+func (noMetrics) FilesDamaged(int, int)              {}
+
+// While a follower gets a snapshot, and for some time after it, the leader keeps the log behind
+// that snapshot. Otherwise the follower would need the next snapshot at once.
+func TestLogIsKeptForAFollowerWithASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, log := newMachine(), raft.NewInmemStore()
+		m.store = NewStore(t.Context(), Options{State: m, Snapshots: raft.NewInmemSnapshotStore(), Logger: testkit.Logger(), Metrics: noMetrics{}})
+		c := raft.DefaultConfig()
+		c.LocalID, c.LogOutput = "leader", io.Discard
+		Configure(c)
+		addr, trans := raft.NewInmemTransport("leader")
+		r, err := raft.NewRaft(c, m, log, log, m.store, trans)
+		require.NoError(t, err)
+		defer func() { require.NoError(t, r.Shutdown().Error()) }()
+		require.NoError(t, r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: c.LocalID, Address: addr}}}).Error())
+		<-r.LeaderCh()
+		s := NewScheduler(m.store, SchedulerOptions{Raft: r, TrailingBytes: 1})
+		firstAfter := func(entries int) uint64 {
+			for range entries {
+				require.NoError(t, r.Apply([]byte("entry"), 0).Error())
+			}
+			s.ResizeTrailingLog()
+			require.NoError(t, s.Take())
+			first, err := log.FirstIndex()
+			require.NoError(t, err)
+			return first
+		}
+		require.Greater(t, firstAfter(2*trailingEntriesMin), uint64(trailingEntriesMin))
+
+		sent := r.LastIndex()
+		finished := m.store.sent.begin("follower", sent)
+		require.LessOrEqual(t, firstAfter(4*trailingEntriesMin), sent+1, "during the transfer")
+		finished()
+		require.LessOrEqual(t, firstAfter(10), sent+1, "after the transfer")
+		time.Sleep(sentGrace + time.Second)
+		require.Greater(t, firstAfter(10), sent+1, "when the follower had time to get the log")
+	})
+}

@@ -1,0 +1,197 @@
+package snapshot
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+)
+
+// errReplaced means that a snapshot from the leader has replaced the state meanwhile.
+var errReplaced = errors.New("a snapshot from the leader has replaced the state")
+
+// writer writes the state of a replica to snapshots and files.
+type writer struct {
+	Options
+	files  *Files // nil: all message bodies are in memory and in the snapshots
+	growth *logGrowth
+	pause  time.Duration // that waitForBodies has not waited yet
+}
+
+// captured is a state at one moment. It implements raft.FSMSnapshot.
+type captured struct {
+	snap   *fsm.Snapshot
+	change changeBodies // of the state that was captured
+	writer *writer
+	mark   growthMark
+}
+
+// capture captures the state of the replica.
+func (w *writer) capture() (c *captured, err error) {
+	if err := w.State.Err(); err != nil {
+		return nil, err
+	}
+	err = w.State.Change(func(state *fsm.State) error {
+		c = &captured{snap: state.Snapshot(), change: w.changer(state), writer: w, mark: w.growth.mark()}
+		return nil
+	})
+	return c, err
+}
+
+// Persist implements raft.FSMSnapshot. Raft then closes the sink, or cancels it after
+// an error.
+func (c *captured) Persist(sink raft.SnapshotSink) error {
+	began := time.Now()
+	out := newPacedWriter(sink, c.writer.Closing, nil)
+	indexBytes, err := c.write(sink, out)
+	if err != nil {
+		return fmt.Errorf("snapshot of group %d: %w", c.writer.Group, err)
+	}
+	c.writer.growth.persisted(c.mark, out.n+indexBytes) // the next snapshot reads the index files
+	c.writer.Metrics.SnapshotTaken(out.n, time.Since(began))
+	return nil
+}
+
+// Release implements raft.FSMSnapshot.
+func (c *captured) Release() { c.snap.Release() }
+
+// write writes the snapshot, and stores which files it needs. It returns the size of its index files.
+func (c *captured) write(sink raft.SnapshotSink, out io.Writer) (indexBytes int64, err error) {
+	index, err := c.writer.saveIndex(c.snap)
+	if err != nil {
+		return 0, err
+	}
+	bodies, err := c.writeTo(out, index)
+	if err == nil && c.writer.files != nil {
+		c.writer.files.needs(sink.ID(), bodies, filesOfSegments(index.Files))
+	}
+	return filesOfSegments(index.Files).size(), err
+}
+
+// writeTo writes the snapshot, and returns its message bodies, which are in files then. Nodes of the
+// first release need a snapshot that has all bodies itself. For such a snapshot it returns nil.
+func (c *captured) writeTo(out io.Writer, index fsm.SavedIndex) (*body.View, error) {
+	if c.writer.files == nil || !c.snap.Version().SavesBodies() {
+		_, err := c.snap.WriteTo(out)
+		return nil, err
+	}
+	segments, err := c.writer.saveBodies(c.change, c.snap.Bodies())
+	if err != nil {
+		return nil, err
+	}
+	_, err = c.snap.WriteIndex(out, segments, index)
+	return c.snap.Bodies().Saved(segments), err
+}
+
+// saveBodies writes the bodies of a view to files, and frees their memory. It returns all
+// segments that the view needs. Calls must not overlap.
+func (w *writer) saveBodies(change changeBodies, v *body.View) ([]*body.Segment, error) {
+	return v.Save(pacedFiles{w.files, w}, change.adopt)
+}
+
+// changeBodies calls f with the bodies of one state, while no entry is applied to it.
+type changeBodies func(f func(*body.Store) error) error
+
+// changer returns the changeBodies for a state of the replica. It fails once the replica has
+// another state.
+func (w *writer) changer(state *fsm.State) changeBodies {
+	return func(f func(*body.Store) error) error {
+		return w.State.Change(func(now *fsm.State) error {
+			if now != state {
+				return errReplaced
+			}
+			return f(state.Bodies())
+		})
+	}
+}
+
+// adopt makes the state read the bodies of some entries from a new file.
+func (change changeBodies) adopt(g *body.Segment, from, until uint64) error {
+	err := change(func(s *body.Store) error { return s.Adopt(g, from, until) })
+	for more := err == nil; more && err == nil; {
+		err = change(func(s *body.Store) error {
+			more = s.Move(moveStep)
+			return nil
+		})
+	}
+	return err
+}
+
+// moveStep is the number of bodies that are moved while no entry can be applied.
+const moveStep = 20_000
+
+// inlineIndexShare is the part of Options.BodyBytes up to which new chunks of the index are not
+// worth a file.
+const inlineIndexShare = 1024
+
+// saveIndex writes the chunks of a snapshot that are in no intact index file yet.
+func (w *writer) saveIndex(p *fsm.Snapshot) (fsm.SavedIndex, error) {
+	if w.files == nil || !p.Version().SavesBodies() {
+		return fsm.SavedIndex{}, nil
+	}
+	index, err := p.SaveIndex(pacedFiles{w.files, w}, w.files.indexFiles(), w.BodyBytes/inlineIndexShare)
+	if index.Damage != nil {
+		w.Logger.Error("an index file is missing or damaged: the new snapshot replaces it from memory", "error", index.Damage)
+	}
+	return index, err
+}
+
+// savesBodies reports whether message bodies are written to files.
+func (w *writer) savesBodies() bool { return w.files != nil && w.State.Version().SavesBodies() }
+
+// isClosing reports whether the group is closing.
+func (w *writer) isClosing() bool {
+	select {
+	case <-w.Closing:
+		return true
+	default:
+		return false
+	}
+}
+
+// bodiesDue reports whether so many bodies are in memory that they should be written to files.
+func (w *writer) bodiesDue() bool { return w.savesBodies() && w.State.Unsaved() >= w.BodyBytes }
+
+// pacedFiles writes files with pauses, unless much memory waits for them.
+type pacedFiles struct {
+	*Files
+	of *writer
+}
+
+type pacedFile struct {
+	body.File
+	*pacedWriter
+}
+
+func (p pacedFiles) Create() (body.File, error) {
+	f, err := p.Files.Create()
+	if err != nil {
+		return nil, err
+	}
+	return pacedFile{f, newPacedWriter(f, p.of.Closing, p.of.hurry)}, nil
+}
+
+func (f pacedFile) Write(b []byte) (int, error) { return f.pacedWriter.Write(b) }
+
+// hurry reports whether much more memory than planned has bodies that wait to be written.
+func (w *writer) hurry() bool { return w.State.Unsaved() >= 2*w.BodyBytes }
+
+// behindRate is the bytes of entries that are applied in a second while bodies wait to be written.
+const behindRate = 16 << 20
+
+// waitForBodies slows publishers down if bodies arrive faster than they are written. The wait is
+// limited, because the writer may itself wait for raft to capture a snapshot.
+func (w *writer) waitForBodies(entryBytes int) {
+	for w.pause += time.Duration(entryBytes) * time.Second / behindRate; w.pause >= time.Millisecond; w.pause -= time.Millisecond {
+		if w.State.Unsaved() < 4*w.BodyBytes {
+			w.pause = 0
+			return
+		}
+		time.Sleep(time.Millisecond)
+	}
+}

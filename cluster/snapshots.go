@@ -1,0 +1,69 @@
+package cluster
+
+import (
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+)
+
+// Snapshot takes a snapshot now.
+func (g *Group) Snapshot() error { return g.scheduler.Take() }
+
+func (g *Group) newSnapshots() *snapshot.Store {
+	o := &g.opts
+	return snapshot.NewStore(g.ctx, snapshot.Options{
+		Group: o.ID, State: snapshotState{g.fsm}, Snapshots: o.Stores.Snapshots, Bodies: o.Stores.Bodies, Peers: o.Peers,
+		SnapshotBytes: o.SnapshotBytes, BodyBytes: o.BodyBytes, Room: o.Room, Closing: g.fsm.closing,
+		Logger: g.log, Metrics: snapshotMetrics{o.Metrics, label(o.ID)},
+	})
+}
+
+func (g *Group) newReceiver() *snapshot.Receiver {
+	return snapshot.NewReceiver(g.snapshots, snapshot.ReceiverOptions{
+		Transport: g.transport, Log: g.entries, NodeOf: nodeOf,
+		Term:         func() uint64 { return g.raft.CurrentTerm() }, // raft is made after the receiver
+		CannotFollow: g.fsm.cannotFollow.Load, Unload: unloader{g}.unload,
+		OnConflict: g.reportStuck, OnFatal: g.reportFatal,
+	})
+}
+
+func (g *Group) newScheduler() *snapshot.Scheduler {
+	o := &g.opts
+	return snapshot.NewScheduler(g.snapshots, snapshot.SchedulerOptions{
+		Raft: g.raft, TrailingBytes: o.TrailingBytes,
+		LogBytes: o.Stores.LogBytes, Log: g.entries.Uncached(), LongLog: o.TrailingBytes > defaultTrailingBytes, OtherFull: g.space.anyFull.Load,
+	})
+}
+
+// findSnapshots implements snapshot.Find.
+func (n *Node) findSnapshots(group uint32) (_ *snapshot.Store, leader string, _ error) {
+	r, err := n.findReplica(group)
+	if err != nil {
+		return nil, "", err
+	}
+	info, _ := r.Leader()
+	return r.snapshots, info.Leader, nil
+}
+
+// snapshotState implements snapshot.State.
+type snapshotState struct{ a *adapter }
+
+func (s snapshotState) View(f func(*fsm.View))   { s.a.view(f) }
+func (s snapshotState) Applied() uint64          { return s.a.applied.get() }
+func (s snapshotState) Unsaved() int64           { return s.a.unsaved.Load() }
+func (s snapshotState) Version() command.Version { return command.Version(s.a.version.Load()) }
+
+func (s snapshotState) Change(f func(*fsm.State) error) error {
+	s.a.mu.Lock()
+	defer s.a.mu.Unlock()
+	err := f(s.a.state)
+	s.a.unsaved.Store(int64(s.a.state.Bodies().Unsaved()))
+	return err
+}
+
+func (s snapshotState) Err() error {
+	if s.a.stopped.Load() {
+		return ErrCorruptState
+	}
+	return nil
+}
