@@ -150,7 +150,7 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 	p.mu.Unlock()
 	p.compareDigests(ctx, replies)
 	p.raiseVersion()
-	p.sendEntry(replies)
+	p.unblockSnapshots(replies)
 	p.stuckIndex = p.r.unstick(p.stuckIndex)
 	out := make(map[raft.ServerID]*autopilot.ServerStats, len(replies))
 	for id, s := range replies {
@@ -163,13 +163,13 @@ func (p *pilot) FetchServerStats(ctx context.Context, servers map[raft.ServerID]
 	return out
 }
 
-// sendEntry proposes an entry that changes nothing if a member waits for one. Raft takes no snapshot
+// unblockSnapshots proposes an entry that changes nothing if a member waits for one. Raft takes no snapshot
 // after a start until it has applied an entry, and an idle cluster has none. Without a snapshot, the
 // member can neither finish a repair nor free its disk.
-func (p *pilot) sendEntry(replies map[string]StatsReply) {
+func (p *pilot) unblockSnapshots(replies map[string]StatsReply) {
 	for _, s := range replies {
 		if s.NeedsEntry && s.AppliedIndex >= p.r.fsm.applied.get() && p.r.snapshots.SavesBodies() {
-			p.node.currentHandler().RaiseVersion(p.r.ID(), p.r.MachineVersion())
+			p.proposeNoop()
 			return
 		}
 	}

@@ -51,27 +51,6 @@ func (n *Node) startCopy(r *replica, id [16]byte, c transport.Control) (*running
 	})
 }
 
-// VerifyRequest asks the leader for the entries that a backup on a follower must have.
-type VerifyRequest struct {
-	Group uint32 `body:"required"`
-}
-
-// VerifyReply answers a VerifyRequest.
-type VerifyReply struct {
-	Index uint64 `body:"required"` // includes all entries that were committed before the request
-}
-
-func (n *Node) onVerify(ctx context.Context, _ string, q VerifyRequest) (VerifyReply, error) {
-	r, err := n.findReplica(q.Group)
-	if err == nil {
-		err = r.Verify(ctx)
-	}
-	if err != nil {
-		return VerifyReply{}, err
-	}
-	return VerifyReply{Index: r.fsm.applied.get()}, nil
-}
-
 // beginsBackup reports whether a request is the first one of a backup.
 func beginsBackup(c transport.Control) bool {
 	var q transport.BackupRead
@@ -129,22 +108,6 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error
 	}
 	b.in, b.size, err = g.scheduler.Backup(h, id, g.checkDisk)
 	return err
-}
-
-// checkDisk returns an error if this node's disk has no room for so many more bytes.
-func (g *Group) checkDisk(size uint64) error {
-	return checkRoomOf(g.opts.Node, g.opts.Room().BeforeAlarm, size)
-}
-
-func checkRoomOf(node string, room int64, size uint64) error {
-	switch {
-	case room == 0:
-		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: it has the disk alarm", node)
-	case uint64(room) < size:
-		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: %d bytes are needed, and %d are left before the disk alarm",
-			node, size, room)
-	}
-	return nil
 }
 
 // serve returns the transport.BackupPiece that a client asks for. Its size is 0 while the backup is

@@ -64,7 +64,7 @@ func TestBackupIsRestoredToANewCluster(t *testing.T) {
 	var data []byte
 	var sent int
 	synctest.Test(t, func(t *testing.T) {
-		b, _ := newBacklog(t, 3000, withBodyFiles)
+		b, _ := newQueueSim(t, 3000, withBodyFiles)
 		defer b.close()
 		var err error
 		if data, err = readBackup(b.others(b.leader())[0].Node, 1); err != nil {
@@ -80,7 +80,7 @@ func TestBackupIsRestoredToANewCluster(t *testing.T) {
 		t.Error("the backup has no files")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := &backlog{nodeSim: newNodeSim(t, withBodyFiles), sent: sent}
+		b := &queueSim{nodeSim: newNodeSim(t, withBodyFiles), sent: sent}
 		defer b.close()
 		b.formed("a", "b", "c")
 		if err := restoreBackup(b.others(b.leader())[0].Node, 2, data); err != nil {
@@ -114,7 +114,7 @@ func TestBackupIsRestoredToANewCluster(t *testing.T) {
 // A backup that is damaged or cut off changes nothing, and a later one is restored.
 func TestDamagedBackupIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &backlog{nodeSim: newNodeSim(t, withBodyFiles)}
+		b := &queueSim{nodeSim: newNodeSim(t, withBodyFiles)}
 		defer b.close()
 		l := b.formed("a", "b", "c")
 		data, err := readBackup(l.Node, 1)
@@ -147,7 +147,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 // what was confirmed before, even if the follower did not have it yet.
 func TestFollowerMakesTheBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 500, withBodyFiles)
+		b, l := newQueueSim(t, 500, withBodyFiles)
 		defer b.close()
 		follower := b.others(l)[0]
 		b.publish(10)
@@ -217,7 +217,7 @@ func TestBackupPausesForOtherClients(t *testing.T) {
 // A client that stops in the middle frees everything after a minute. Only a few can run at once.
 func TestIdleBackupsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &backlog{nodeSim: newNodeSim(t, withBodyFiles)}
+		b := &queueSim{nodeSim: newNodeSim(t, withBodyFiles)}
 		defer b.close()
 		l := b.formed("a", "b", "c")
 		begin := func(id byte) error {

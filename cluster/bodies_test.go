@@ -15,22 +15,22 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
-// backlog publishes messages to a queue of a node simulation.
-type backlog struct {
+// queueSim publishes messages to a queue of a node simulation.
+type queueSim struct {
 	*nodeSim
 	number uint64 // of the last operation
 	sent   int
 }
 
-var backlogSession = api.SessionID{1}
+var queueSession = api.SessionID{1}
 
 // run applies a numbered operation at the leader. It attaches the session each time, as a new
 // leader has detached it.
-func (b *backlog) run(make func(command.OpHeader) command.Command) {
+func (b *queueSim) run(make func(command.OpHeader) command.Command) {
 	b.t.Helper()
 	b.number++
-	c := make(command.OpHeader{Session: backlogSession, Epoch: b.number, Number: b.number, AnsweredThrough: b.number - 1})
-	commands := command.Append(nil, &command.Attach{Session: backlogSession, Epoch: b.number, Node: "n"})
+	c := make(command.OpHeader{Session: queueSession, Epoch: b.number, Number: b.number, AnsweredThrough: b.number - 1})
+	commands := command.Append(nil, &command.Attach{Session: queueSession, Epoch: b.number, Node: "n"})
 	a, err := b.leader().Group(0).Propose(command.Append(commands, c), 2)()
 	if err != nil || a.Results[1].Code != api.CodeOK {
 		b.t.Fatalf("%T: %+v, %v", c, a.Results, err)
@@ -38,25 +38,25 @@ func (b *backlog) run(make func(command.OpHeader) command.Command) {
 }
 
 // open opens the session.
-func (b *backlog) open() {
+func (b *queueSim) open() {
 	b.t.Helper()
-	open := command.Append(nil, &command.Open{Session: backlogSession, Principal: "test"})
+	open := command.Append(nil, &command.Open{Session: queueSession, Principal: "test"})
 	if _, err := b.leader().Group(0).Propose(open, 1)(); err != nil {
 		b.t.Fatal(err)
 	}
 }
 
-func (b *backlog) begin() {
+func (b *queueSim) begin() {
 	b.t.Helper()
 	b.open()
 	b.run(func(h command.OpHeader) command.Command { return &command.QueueCreate{OpHeader: h, Queue: "q"} })
 }
 
-// newBacklog starts three nodes with machine version 2, and publishes messages. The caller closes
+// newQueueSim starts three nodes with machine version 2, and publishes messages. The caller closes
 // the simulation.
-func newBacklog(t *testing.T, messages int, tweak func(string, *NodeOptions)) (*backlog, *host) {
+func newQueueSim(t *testing.T, messages int, tweak func(string, *NodeOptions)) (*queueSim, *host) {
 	t.Helper()
-	b := &backlog{nodeSim: newNodeSim(t, tweak)}
+	b := &queueSim{nodeSim: newNodeSim(t, tweak)}
 	l := b.formed("a", "b", "c")
 	eventually(t, "machine version 2", func() bool { return l.Group(0).snapshots.SavesBodies() })
 	b.begin()
@@ -67,7 +67,7 @@ func newBacklog(t *testing.T, messages int, tweak func(string, *NodeOptions)) (*
 func bodyOf(n int) []byte { return bytes.Repeat([]byte{byte(n), byte(n >> 8)}, 500) }
 
 // publish publishes n messages of about 1 KiB, ten in an entry.
-func (b *backlog) publish(n int) {
+func (b *queueSim) publish(n int) {
 	b.t.Helper()
 	for ; n > 0; n -= 10 {
 		var records []byte
@@ -86,7 +86,7 @@ func (b *backlog) publish(n int) {
 }
 
 // missing returns why a node does not have all messages with their bodies, or "".
-func (b *backlog) missing(h *host) (fault string) {
+func (b *queueSim) missing(h *host) (fault string) {
 	var refs []body.Ref
 	h.Group(0).View(func(s *fsm.View) {
 		s.Messages("q", func(m fsm.MessageInfo) bool {
@@ -109,9 +109,9 @@ func (b *backlog) missing(h *host) (fault string) {
 	return fault
 }
 
-func (b *backlog) snaps(h *host) *body.MemoryFiles { return &h.snaps.(*memorySnapshots).bodies }
+func (b *queueSim) snaps(h *host) *body.MemoryFiles { return &h.snaps.(*memorySnapshots).bodies }
 
-func (b *backlog) filesOf(h *host) int {
+func (b *queueSim) filesOf(h *host) int {
 	names, err := b.snaps(h).Names()
 	if err != nil {
 		b.t.Fatal(err)
@@ -124,7 +124,7 @@ func (b *backlog) filesOf(h *host) int {
 func TestBacklogIsInFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const inMemory = 32 << 10
-		b, l := newBacklog(t, 500, func(_ string, o *NodeOptions) {
+		b, l := newQueueSim(t, 500, func(_ string, o *NodeOptions) {
 			o.Group.SnapshotBytes, o.Group.TrailingBytes, o.Group.BodyBytes = 256<<10, 1024, inMemory
 		})
 		defer b.close()
@@ -166,7 +166,7 @@ func TestBacklogIsInFiles(t *testing.T) {
 func TestOldSnapshotsWithBodiesAreReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := command.VersionFirst
-		b := &backlog{nodeSim: newNodeSim(t, func(_ string, o *NodeOptions) {
+		b := &queueSim{nodeSim: newNodeSim(t, func(_ string, o *NodeOptions) {
 			o.Group.SnapshotBytes, o.Group.BodyBytes, o.MachineVersion = 64<<10, 16<<10, held
 		})}
 		defer b.close()
@@ -202,7 +202,7 @@ func TestOldSnapshotsWithBodiesAreReplaced(t *testing.T) {
 
 func TestBodiesThatLeaveSoonAreOnlyInTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 0, func(_ string, o *NodeOptions) { o.Group.BodyBytes = 64 << 10 })
+		b, l := newQueueSim(t, 0, func(_ string, o *NodeOptions) { o.Group.BodyBytes = 64 << 10 })
 		defer b.close()
 		for range 20 {
 			b.publish(30)

@@ -28,7 +28,7 @@ func withOwnCuts(name string, o *NodeOptions) {
 }
 
 // onlyInFiles makes the running nodes need their files: no log has the messages any more.
-func (b *backlog) onlyInFiles() {
+func (b *queueSim) onlyInFiles() {
 	b.t.Helper()
 	for n := range uint64(2 * trailingEntriesMin) {
 		_, err := propose(b.leader().Group(0), n)
@@ -44,7 +44,7 @@ func (b *backlog) onlyInFiles() {
 }
 
 // bodyFilesOf returns the names of a node's files with bodies, and their size.
-func (b *backlog) bodyFilesOf(h *host) (names []string, bytes int64) {
+func (b *queueSim) bodyFilesOf(h *host) (names []string, bytes int64) {
 	all, err := b.snaps(h).Names()
 	require.NoError(b.t, err)
 	for _, name := range all {
@@ -67,7 +67,7 @@ func stateFiles(h *host) map[string]int64 {
 }
 
 // intact reports whether no file of a node has any damage, and the node is fit.
-func (b *backlog) intact(h *host) bool {
+func (b *queueSim) intact(h *host) bool {
 	names, _ := b.bodyFilesOf(h)
 	for _, name := range names {
 		g, err := body.OpenSegment(b.snaps(h), name)
@@ -82,7 +82,7 @@ func (b *backlog) intact(h *host) bool {
 }
 
 // awaitBacklog waits until a node has all messages, and reads them once.
-func (b *backlog) awaitBacklog(h *host) {
+func (b *queueSim) awaitBacklog(h *host) {
 	b.t.Helper()
 	eventually(b.t, "the node has the backlog", func() (has bool) {
 		h.Group(0).View(func(s *fsm.View) { has = s.Bodies().Len() == uint64(b.sent) })
@@ -92,7 +92,7 @@ func (b *backlog) awaitBacklog(h *host) {
 }
 
 // requireAlone requires that a node has all messages after a restart without the others, with its ID.
-func (b *backlog) requireAlone(h *host) {
+func (b *queueSim) requireAlone(h *host) {
 	b.t.Helper()
 	b.onlyInFiles()
 	for _, name := range b.names() {
@@ -128,13 +128,13 @@ func eachFileDamage(t *testing.T, test func(*testing.T, fileDamage)) {
 }
 
 // fileWith returns the file of a running node that has a message of the backlog.
-func (b *backlog) fileWith(h *host, message int) (name string) {
+func (b *queueSim) fileWith(h *host, message int) (name string) {
 	h.Group(0).View(func(s *fsm.View) { name = s.Bodies().SegmentAfter(b.item(s, message).Index - 1).Name() })
 	return name
 }
 
 // item returns a message of the queue, by its position.
-func (b *backlog) item(s *fsm.View, message int) (it api.AmendItem) {
+func (b *queueSim) item(s *fsm.View, message int) (it api.AmendItem) {
 	s.Messages("q", func(m fsm.MessageInfo) bool {
 		it = api.AmendItem{Place: m.Place, Index: m.ID.Index, Position: m.ID.Position}
 		message--
@@ -144,7 +144,7 @@ func (b *backlog) item(s *fsm.View, message int) (it api.AmendItem) {
 }
 
 // amend deletes or requeues the messages that a function chooses by their position.
-func (b *backlog) amend(action api.AmendAction, which func(message int) bool) {
+func (b *queueSim) amend(action api.AmendAction, which func(message int) bool) {
 	var items []api.AmendItem
 	b.leader().Group(0).View(func(s *fsm.View) {
 		n := 0
@@ -166,7 +166,7 @@ func (b *backlog) amend(action api.AmendAction, which func(message int) bool) {
 // Without any traffic, a node finds the damage, and mends it so that its next start finds none.
 func TestDamagedBodiesComeFromOtherNodes(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b, l := newBacklog(t, 500, withOwnCuts)
+		b, l := newQueueSim(t, 500, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		name := b.fileWith(l, 100)
@@ -185,7 +185,7 @@ func TestDamagedBodiesComeFromOtherNodes(t *testing.T) {
 // Two of three nodes start with damage. They keep their IDs and votes, and are unfit until they are mended.
 func TestNodesStartWithDamagedFiles(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b, l := newBacklog(t, 1000, withOwnCuts)
+		b, l := newQueueSim(t, 1000, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		two := b.others(l)
@@ -223,7 +223,7 @@ func TestNodesStartWithDamagedFiles(t *testing.T) {
 // The snapshot has the last entry, and no other one follows by itself.
 func TestFollowerOfAnIdleClusterIsMended(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 500, withOwnCuts)
+		b, l := newQueueSim(t, 500, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		far := b.others(l)[0]
@@ -239,7 +239,7 @@ func TestFollowerOfAnIdleClusterIsMended(t *testing.T) {
 // The log after the snapshot changes a message whose file is lost.
 func TestEntryWaitsForItsAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 500, withOwnCuts)
+		b, l := newQueueSim(t, 500, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		far := b.others(l)[0]
@@ -261,7 +261,7 @@ func TestEntryWaitsForItsAttributes(t *testing.T) {
 // No other node has the record any more, so the follower cannot apply its log.
 func TestFollowerWithoutAttributesIsRebuilt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 500, withOwnCuts)
+		b, l := newQueueSim(t, 500, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		far := b.others(l)[0]
@@ -282,7 +282,7 @@ func TestFollowerWithoutAttributesIsRebuilt(t *testing.T) {
 // A cluster of one node serves what is intact, and only a recovery gives the other messages up.
 func TestSingleNodeServesWhatIsIntact(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b := &backlog{nodeSim: newNodeSim(t, func(name string, o *NodeOptions) { withOwnCuts(name, o); o.Expect = 1 })}
+		b := &queueSim{nodeSim: newNodeSim(t, func(name string, o *NodeOptions) { withOwnCuts(name, o); o.Expect = 1 })}
 		defer b.close()
 		h := b.formed("a")
 		eventually(t, "machine version 2", h.Group(0).snapshots.SavesBodies)
@@ -321,7 +321,7 @@ func TestSingleNodeServesWhatIsIntact(t *testing.T) {
 // The leader's damage does not reach a node with a new disk, and does not keep it out.
 func TestTransferDoesNotSpreadDamage(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b, l := newBacklog(t, 10, withOwnCuts)
+		b, l := newQueueSim(t, 10, withOwnCuts)
 		defer b.close()
 		far := b.others(l)[0]
 		b.stop(far)
@@ -352,7 +352,7 @@ func TestTransferDoesNotSpreadDamage(t *testing.T) {
 // The only intact copy is on a node that is down. The two others still form a majority.
 func TestLostRecordDoesNotStopTheCluster(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b, l := newBacklog(t, 10, withOwnCuts)
+		b, l := newQueueSim(t, 10, withOwnCuts)
 		defer b.close()
 		far, intact := b.others(l)[0], b.others(l)[1]
 		b.stop(far)
@@ -378,7 +378,7 @@ func TestLostRecordDoesNotStopTheCluster(t *testing.T) {
 // A backup succeeds at once and has no damage, whatever is wrong with the files of its node.
 func TestBackupHasNoDamagedMessages(t *testing.T) {
 	eachFileDamage(t, func(t *testing.T, damage fileDamage) {
-		b, l := newBacklog(t, 1000, withOwnCuts)
+		b, l := newQueueSim(t, 1000, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		damage(b.snaps(l), b.fileWith(l, 100))
@@ -398,7 +398,7 @@ func TestBackupHasNoDamagedMessages(t *testing.T) {
 
 func TestBackupFailsIfNoNodeHasAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 1000, withBodyFiles)
+		b, l := newQueueSim(t, 1000, withBodyFiles)
 		defer b.close()
 		b.onlyInFiles()
 		for _, h := range b.hosts {
@@ -409,7 +409,7 @@ func TestBackupFailsIfNoNodeHasAMessage(t *testing.T) {
 	})
 }
 
-// smallDisk gives a node of a backlog a disk of a size, which only the files with bodies fill.
+// smallDisk gives a node of a queueSim a disk of a size, which only the files with bodies fill.
 type smallDisk struct {
 	of   atomic.Pointer[body.MemoryFiles]
 	size atomic.Int64
@@ -446,7 +446,7 @@ func TestDiskFollowsTheLiveMessages(t *testing.T) {
 	for _, every := range []int{3, 100} {
 		synctest.Test(t, func(t *testing.T) {
 			disk := &smallDisk{low: 1 << 20}
-			b, _ := newBacklog(t, 4000, disk.on("a"))
+			b, _ := newQueueSim(t, 4000, disk.on("a"))
 			defer b.close()
 			b.onlyInFiles()
 			disk.of.Store(b.snaps(b.hosts["a"]))
@@ -469,7 +469,7 @@ func TestDiskFollowsTheLiveMessages(t *testing.T) {
 func TestStartsLeaveNoFilesBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var starts int64
-		b, l := newBacklog(t, 10, func(name string, o *NodeOptions) {
+		b, l := newQueueSim(t, 10, func(name string, o *NodeOptions) {
 			starts++
 			withOwnCuts(name, o)
 			o.Group.BodyBytes += starts << 12
@@ -526,8 +526,8 @@ func countingWrites(node string, written *atomic.Int64, next func(string, *NodeO
 }
 
 // lagging returns a cluster whose node c is stopped, and has missed the last 500 of 4,000 messages.
-func lagging(t *testing.T, tweak func(string, *NodeOptions)) (*backlog, *host) {
-	b, _ := newBacklog(t, 3500, tweak)
+func lagging(t *testing.T, tweak func(string, *NodeOptions)) (*queueSim, *host) {
+	b, _ := newQueueSim(t, 3500, tweak)
 	b.onlyInFiles()
 	far := b.hosts["c"]
 	b.stop(far)
@@ -571,7 +571,7 @@ func TestRebuiltNodeUsesItsFiles(t *testing.T) {
 // The files of a rebuilt replica reach beyond the snapshot of the leader.
 func TestRebuiltNodeThatWasAheadOfTheSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 100, withOwnCuts)
+		b, l := newQueueSim(t, 100, withOwnCuts)
 		defer b.close()
 		b.onlyInFiles()
 		b.publish(400) // merges the files of the snapshot with newer bodies

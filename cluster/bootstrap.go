@@ -165,3 +165,10 @@ func (n *Node) onBootstrap(_ context.Context, from string, q BootstrapRequest) (
 	}
 	return emptyReply{}, nil
 }
+
+// Server is a voter of a new cluster.
+type Server struct {
+	Node     string
+	ServerID string
+	PeerAddr string
+}

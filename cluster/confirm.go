@@ -3,7 +3,6 @@ package cluster
 import (
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -77,28 +76,4 @@ func (t confirmingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddre
 		t.to.add(id, req.Term, round)
 	}
 	return err
-}
-
-// confirmCheckEvery is how soon a round notices that the leadership has ended.
-const confirmCheckEvery = 20 * time.Millisecond
-
-// confirmLeader waits until most voters have accepted a request of the term that was sent after the
-// call. So no other leader was elected before the call.
-func (g *Group) confirmLeader(term uint64) error {
-	round := g.confirmed.begin()
-	if err := g.raft.VerifyLeader().Error(); err != nil { // sends heartbeats at once
-		return err
-	}
-	for g.raft.State() == raft.Leader && g.raft.CurrentTerm() == term {
-		if g.confirmed.majority(g.servers(), raftID(g.opts.ServerID), term, round) {
-			return nil
-		}
-		select {
-		case <-g.confirmed.changed:
-		case <-time.After(confirmCheckEvery):
-		case <-g.ctx.Done():
-			return ErrClosed
-		}
-	}
-	return raft.ErrLeadershipLost
 }

@@ -1,42 +1,50 @@
 // Package cluster replicates an fsm.State with hashicorp/raft and manages the members
 // of the cluster.
 //
-// It owns the Raft groups (Group), the links between nodes (Peers) and the node
-// with both (Node): bootstrap, joining, promotion and removal. It never reads the
-// content of a command, never talks to clients, and never lets gossip decide which
-// servers vote. It imports neither a store nor memberlist: they are passed in as
-// Stores and Discovery.
+// The package is part of the server and no library for users, so its exported names may change.
 //
-// Where to start reading:
+// It owns the Raft groups (Group) and the node that has them (Node): bootstrap, joining,
+// promotion and removal. It never reads the content of a command, never talks to clients,
+// and never lets gossip decide which servers vote. It imports neither a store nor
+// memberlist: they are passed in as Stores and Discovery.
 //
-//	group.go           one replica of one group: open, close, snapshots by size
-//	propose.go         proposals, the meaning of their errors, linearizable reads
-//	confirm.go         the answers of followers that such a read needs
-//	leadership.go      the beginning and end of a leadership, leadership transfer
-//	adapter.go         raft.FSM for an fsm.State
-//	clocks.go          connects a group to its clocks, which are in internal/clock
-//	failover.go        an immediate election when the leader's process has ended
-//	quorum.go          reachable voters, and how many more nodes may fail
-//	unfit.go           why the cluster must not rely on a replica that runs
-//	internal/raftio    raft's connections, transport and log
-//	snapshots.go       connects a group to its snapshots and files, which are in internal/snapshot
-//	backup.go          a backup that a client reads; restore.go: one that it restores
-//	internal/link      links between nodes
-//	node.go            identity and lifecycle; bootstrap.go: the first start
-//	membership.go      joining, and two nodes with one name
-//	autopilot.go       promotes nodes
-//	rebuild.go         wipes a replica whose state differs from the others', or that
-//	                   cannot follow its leader
-//	recover.go         a new cluster from the data of one node
-//	remove.go          removes servers, by a command or because their node has a
-//	                   newer one
+// Four parts have packages of their own, and none of them knows Group or Node:
+//
+//	internal/link       the links between nodes; all groups of a node share them
+//	internal/raftio     raft's connections, transport and log
+//	internal/snapshot   snapshots and their files; snapshots.go connects a group to it
+//	internal/clock      the three clocks of entries; clocks.go connects a group to it
+//
+// Where to start reading about a group:
+//
+//	group.go            one replica of one group: how it is put together, and closed
+//	propose.go          proposals, and the meaning of their errors
+//	verify.go           linearizable reads; confirm.go: the answers of followers that they need
+//	leadership.go       the beginning and end of a leadership, leadership transfer
+//	adapter.go          raft.FSM for an fsm.State; applied.go, digests.go, attributes.go
+//	unload.go           frees the state while a snapshot from the leader is decoded
+//	room.go             the disk space of this replica and of the other voters
+//	unfit.go            why the cluster must not rely on a replica that runs
+//	copies.go           backups that clients read (backup.go) and restore (restore.go)
+//	recover.go          a new cluster from the data of one node
+//
+// And about a node:
+//
+//	node.go             its lifecycle; identity.go: its name and IDs; bootstrap.go: the first start
+//	requests.go         the requests between nodes; control.go: those of an operator
+//	membership.go       joining, and two nodes with one name
+//	autopilot.go        promotes nodes; machineversion.go: raises the machine version
+//	remove.go           removes servers, by a command or because their node has a newer one
+//	rebuild.go          wipes a replica that differs from the others, or cannot follow its leader
+//	failover.go         an immediate election when the leader's process has ended
+//	quorum.go           reachable voters, and how many more nodes may fail; status.go
 //
 // Facts that are not obvious and have caused bugs (docs/internals/decisions.md has the details):
 //
 //   - Heartbeats pass through raft's main loop like all other messages. Raft's fast
 //     path for them can write an entry of a deposed leader under a new term.
 //   - Raft replaces its state with any snapshot of the current term, even with an
-//     older one. So this package compares every snapshot before raft gets it.
+//     older one. So package snapshot compares every snapshot before raft gets it.
 //   - Raft installs a restored backup before it is committed, and cannot take it back.
 //   - Raft.VerifyLeader counts old answers, and those of servers without a vote.
 //   - If a proposal fails before raft has given the entry an index, the entry is never

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -156,6 +157,24 @@ func (g *Group) Lag() uint64 {
 // SlowLog reports whether this node's log is so slow that another node should lead. It
 // also returns the median duration of the last writes.
 func (g *Group) SlowLog() (slow bool, median time.Duration) { return g.entries.Slow() }
+
+// servers returns the latest configuration, committed or not.
+func (g *Group) servers() []raft.Server {
+	f := g.raft.GetConfiguration()
+	if f.Error() != nil { // cannot happen: raft answers from memory
+		return nil
+	}
+	return f.Configuration().Servers
+}
+
+// otherVoters returns all voters except this server, in the order of the configuration.
+func (g *Group) otherVoters() []raft.Server {
+	return slices.DeleteFunc(slices.Clone(g.servers()), func(s raft.Server) bool {
+		return s.Suffrage != raft.Voter || string(s.ID) == g.opts.ServerID
+	})
+}
+
+func (g *Group) hasState() bool { return g.raft.LastIndex() > 0 || len(g.servers()) > 0 }
 
 // Refresh makes leadLoop read the directory again and report changes.
 func (g *Group) Refresh() { chans.Signal(g.wake) }

@@ -93,6 +93,19 @@ func newServerID(name string) string {
 	return name + "-" + hex.EncodeToString(b[:])
 }
 
+// serverIDSuffix is the length of "-" and 8 hexadecimal digits.
+const serverIDSuffix = 9
+
+// nodeOf returns the name of the node that a server ID belongs to.
+func nodeOf(id raft.ServerID) string {
+	if n := len(id) - serverIDSuffix; n > 0 && id[n] == '-' {
+		return string(id[:n])
+	}
+	return string(id)
+}
+
+func raftID(s string) raft.ServerID { return raft.ServerID(s) }
+
 func newClusterID() (id [16]byte) {
 	rand.Read(id[:]) // never fails
 	return id

@@ -23,7 +23,7 @@ func withIndexFiles(_ string, o *NodeOptions) {
 }
 
 // indexFiles returns the index files that the newest snapshot of a node needs.
-func (b *backlog) indexFiles(h *host) []string {
+func (b *queueSim) indexFiles(h *host) []string {
 	b.t.Helper()
 	_, r, err := h.snaps.Open(newestSnapshot(b.t, h.Group(0)).ID)
 	require.NoError(b.t, err)
@@ -34,12 +34,12 @@ func (b *backlog) indexFiles(h *host) []string {
 }
 
 // reading returns the options with which a second snapshot.Store reads the disk of a node.
-func (b *backlog) reading(h *host) snapshot.Options {
+func (b *queueSim) reading(h *host) snapshot.Options {
 	return snapshot.Options{Snapshots: h.snaps, Bodies: b.snaps(h), Logger: testLogger()}
 }
 
 // sharedIndexFile cuts the leader's log with two snapshots, and returns an index file that both need.
-func (b *backlog) sharedIndexFile(h *host) string {
+func (b *queueSim) sharedIndexFile(h *host) string {
 	b.t.Helper()
 	for n := range uint64(2 * trailingEntriesMin) {
 		_, err := propose(h.Group(0), n)
@@ -86,7 +86,7 @@ func eachIndexDamage(t *testing.T, test func(t *testing.T, damage func(body.File
 // needs its snapshot.
 func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
-		b, l := newBacklog(t, 10, withIndexFiles)
+		b, l := newQueueSim(t, 10, withIndexFiles)
 		defer b.close()
 		far := b.others(l)[0]
 		b.stop(far)
@@ -123,7 +123,7 @@ func TestLeaderReplacesADamagedIndexFile(t *testing.T) {
 // A leader whose files with bodies were deleted writes them again when a follower needs its snapshot.
 func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, l := newBacklog(t, 10, withIndexFiles)
+		b, l := newQueueSim(t, 10, withIndexFiles)
 		defer b.close()
 		far := b.others(l)[0]
 		b.stop(far)
@@ -140,7 +140,7 @@ func TestLeaderReplacesMissingBodyFiles(t *testing.T) {
 // A running replica finds a damaged index file by itself, so that its next start does not.
 func TestDamagedIndexFileIsFoundInTheBackground(t *testing.T) {
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
-		b, l := newBacklog(t, 2000, withIndexFiles)
+		b, l := newQueueSim(t, 2000, withIndexFiles)
 		defer b.close()
 		require.NoError(t, damage(b.snaps(l), b.sharedIndexFile(l)))
 		time.Sleep(2 * checkPauseMin)
@@ -153,7 +153,7 @@ func TestDamagedIndexFileIsFoundInTheBackground(t *testing.T) {
 // A replica whose snapshots share a damaged index file names it at the start, and must be rebuilt.
 func TestStartNamesADamagedIndexFile(t *testing.T) {
 	eachIndexDamage(t, func(t *testing.T, damage func(body.Files, string) error) {
-		b, l := newBacklog(t, 2000, withIndexFiles)
+		b, l := newQueueSim(t, 2000, withIndexFiles)
 		defer b.close()
 		name := b.sharedIndexFile(l)
 		b.stop(l)

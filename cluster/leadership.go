@@ -12,11 +12,11 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
-	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/pending"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -206,6 +206,57 @@ func (g *Group) beginLeadership(last *announcement) {
 	}
 }
 
+// proposeFirst proposes the first entry of a leadership, and waits for it. With
+// GroupOptions.StartClosed, the very first entry of a cluster also sets an access document without
+// users. So no state of that cluster lets in a client without credentials.
+func (g *Group) proposeFirst(l *leadership) error {
+	commands, count := command.Append(nil, &command.Leader{Node: g.opts.Node}), 1
+	if g.opts.StartClosed && g.stateIsNew() {
+		// After a restart, the state of an old cluster looks new until its log is applied.
+		g.pending.Begin()
+		err := g.raft.Barrier(g.opts.EnqueueTimeout).Error()
+		g.pending.End()
+		if err != nil {
+			return err
+		}
+		if g.stateIsNew() {
+			commands = command.Append(commands, &command.SetVersion{Version: command.VersionUsers})
+			commands = command.Append(commands, &command.AccessSet{Document: access.Document{}.Encode()})
+			count += 2
+		}
+	}
+	l.proposals.begin()
+	_, err := g.append(l, command.Clock{}, commands, count)()
+	return err
+}
+
+func (g *Group) stateIsNew() (is bool) {
+	g.View(func(s *fsm.View) { is = s.Index() == 0 })
+	return is
+}
+
+// suspend ends the leadership, and waits for its proposals. This node proposes nothing until
+// resume is called. Then it begins a new leadership, if raft still leads, and continues the
+// clocks of the state.
+func (g *Group) suspend() (resume func(), err error) {
+	g.suspended.Store(true)
+	resume = func() {
+		g.suspended.Store(false)
+		g.Refresh()
+	}
+	l := g.leading()
+	if l == nil {
+		return resume, transport.Errorf(api.CodeNotLeader, "this node does not lead group %d", g.opts.ID)
+	}
+	l.fail(g)
+	ctx, cancel := context.WithTimeout(g.ctx, drainTimeout)
+	defer cancel()
+	if err := l.proposals.pending.Wait(ctx); err != nil {
+		return resume, transport.Errorf(api.CodeBusy, "proposals are still pending: %v", err)
+	}
+	return resume, nil
+}
+
 // transferLeadership transfers leadership to one of the nodes, or to any voter if nodes
 // is empty. It refuses new proposals. If the transfer fails, this node begins a new
 // leadership.
@@ -272,163 +323,4 @@ func (g *Group) tryTransfer(to raft.Server) error {
 // replicates reports whether raft sends entries to a server in this term.
 func (g *Group) replicates(id raft.ServerID, term uint64) bool {
 	return g.fsm.running.Load() && g.raft.State() == raft.Leader && g.raft.CurrentTerm() == term && g.member(string(id))
-}
-
-// otherVoters returns all voters except this server, in the order of the configuration.
-func (g *Group) otherVoters() []raft.Server {
-	return slices.DeleteFunc(slices.Clone(g.servers()), func(s raft.Server) bool {
-		return s.Suffrage != raft.Voter || string(s.ID) == g.opts.ServerID
-	})
-}
-
-// servers returns the latest configuration, committed or not.
-func (g *Group) servers() []raft.Server {
-	f := g.raft.GetConfiguration()
-	if f.Error() != nil { // cannot happen: raft answers from memory
-		return nil
-	}
-	return f.Configuration().Servers
-}
-
-// serverIDSuffix is the length of "-" and 8 hexadecimal digits.
-const serverIDSuffix = 9
-
-// nodeOf returns the name of the node that a server ID belongs to.
-func nodeOf(id raft.ServerID) string {
-	if n := len(id) - serverIDSuffix; n > 0 && id[n] == '-' {
-		return string(id[:n])
-	}
-	return string(id)
-}
-
-// Kinds of a transport.Control.
-const (
-	ControlTransferLeader = "transfer-leader" // Node: name of a node, "" for any
-	ControlRemove         = "remove"          // Node: name of a node, or a server ID
-	ControlFind           = "find-server"     // Node: as for ControlRemove; returns the server that ControlRemove would remove
-)
-
-const controlRetry = 100 * time.Millisecond
-
-// Control changes the members or the leader of a group, or copies its state. It may be
-// called on any node and forwards the request to the leader, except that a follower makes
-// a backup itself. While there is no leader, it retries until ctx ends.
-func (n *Node) Control(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
-	r, err := n.findReplica(c.Group)
-	if err != nil {
-		return transport.QueryReply{}, err
-	}
-	for {
-		info, self := r.Leader()
-		var reply transport.QueryReply
-		var err error = transport.Errorf(api.CodeNoLeader, "group %d has no leader", c.Group)
-		switch {
-		case self:
-			reply, err = n.onControl(ctx, n.opts.Name, c)
-		case r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader):
-			reply, err = n.control(ctx, r, c)
-		case info.Leader != "":
-			reply, err = link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
-		}
-		if !errors.Is(err, api.CodeNotLeader) && !errors.Is(err, api.CodeNoLeader) {
-			return reply, err
-		}
-		select {
-		case <-time.After(controlRetry):
-		case <-ctx.Done():
-			return reply, err
-		case <-n.ctx.Done():
-			return reply, transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
-		}
-	}
-}
-
-// onControl handles a Control request on the leader.
-func (n *Node) onControl(ctx context.Context, _ string, c transport.Control) (transport.QueryReply, error) {
-	r, err := n.findReplica(c.Group)
-	if err != nil {
-		return transport.QueryReply{}, err
-	}
-	if !r.copies.continues(c) {
-		if err := r.Verify(ctx); err != nil {
-			return transport.QueryReply{}, err
-		}
-	}
-	return n.control(ctx, r, c)
-}
-
-// control handles a Control request on the node that has to do it.
-func (n *Node) control(ctx context.Context, r *replica, c transport.Control) (_ transport.QueryReply, err error) {
-	var body []byte
-	switch c.Kind {
-	case ControlTransferLeader:
-		err = n.transferLeader(ctx, r, c.Node)
-	case ControlRemove, ControlFind:
-		var id raft.ServerID
-		if id, err = n.findServer(ctx, r, c.Node); err == nil && c.Kind == ControlRemove {
-			err = n.remove(ctx, r, id)
-		}
-		body = transport.Marshal(&transport.ControlReply{ServerID: string(id)})
-	case transport.ControlBackup, transport.ControlRestore:
-		body, err = n.onCopy(ctx, r, c)
-	default:
-		err = transport.Errorf(api.CodeUnsupported, "control %q", c.Kind)
-	}
-	if err != nil {
-		return transport.QueryReply{}, err
-	}
-	return transport.QueryReply{Index: r.raft.CommitIndex(), Body: body}, nil
-}
-
-func (n *Node) transferLeader(ctx context.Context, r *replica, node string) error {
-	if node == n.opts.Name {
-		return nil // it leads already
-	}
-	var to []string
-	if node != "" {
-		if !slices.ContainsFunc(r.otherVoters(), func(s raft.Server) bool { return nodeOf(s.ID) == node }) {
-			return transport.Errorf(api.CodeNotFound, "node %s is not a voter of group %d", node, r.ID())
-		}
-		to = []string{node}
-	}
-	if err := r.transferLeadership(ctx, to); err != nil {
-		return transport.Errorf(api.CodeConflict, "leadership transfer of group %d failed: %v", r.ID(), err)
-	}
-	return nil
-}
-
-const (
-	termWatchTime = time.Minute
-	termRiseMax   = 4 // more terms in termWatchTime than a rolling restart of three nodes needs
-)
-
-// termWatch detects a term that rises too often. Each change of the leader interrupts
-// all clients.
-type termWatch struct {
-	since    time.Time
-	from     uint64 // term at since
-	climbing bool
-}
-
-// observe reports whether the term rises too often, and whether this has just begun.
-func (w *termWatch) observe(term uint64, now time.Time) (climbing, begins bool) {
-	if w.since.IsZero() || now.Sub(w.since) >= termWatchTime {
-		w.climbing = w.climbing && term-w.from >= termRiseMax
-		w.since, w.from = now, term
-	}
-	if !w.climbing && term-w.from >= termRiseMax {
-		w.climbing = true
-		return true, true
-	}
-	return w.climbing, false
-}
-
-func (g *Group) watchTerm(w *termWatch) {
-	term := g.raft.CurrentTerm()
-	climbing, begins := w.observe(term, time.Now())
-	g.opts.Metrics.termClimbs(g.opts.ID, climbing)
-	if begins {
-		g.log.Warn("leaders change too often: the machine is too busy, or the network too slow, for the heartbeat timeout",
-			"term", term, "heartbeat_timeout", g.opts.HeartbeatTimeout)
-	}
 }

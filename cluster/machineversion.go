@@ -123,6 +123,10 @@ func (p *pilot) raiseVersion() {
 	}
 }
 
+// proposeNoop proposes an entry that every replica applies, and that changes nothing. It sets the
+// machine version that is active already, because the handler proposes all commands of a group.
+func (p *pilot) proposeNoop() { p.node.currentHandler().RaiseVersion(p.r.ID(), p.r.MachineVersion()) }
+
 func (n *Node) currentHandler() NodeHandler {
 	n.leadMu.Lock()
 	defer n.leadMu.Unlock()

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -15,9 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
-	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -186,13 +183,6 @@ func (n *Node) openReplica(group uint32) error {
 	return nil
 }
 
-func (s GroupStores) close() error {
-	if s.Close == nil {
-		return nil
-	}
-	return s.Close()
-}
-
 func closeTransport(t raft.Transport) error {
 	if c, ok := t.(raft.WithClose); ok {
 		return c.Close()
@@ -285,8 +275,6 @@ func (n *Node) HasState() bool {
 	return slices.ContainsFunc(n.groups, func(r *replica) bool { return r.hasState() })
 }
 
-func (g *Group) hasState() bool { return g.raft.LastIndex() > 0 || len(g.servers()) > 0 }
-
 // Ready reports whether the node can serve. NotReady returns the reason if it cannot.
 func (n *Node) Ready() bool { return n.NotReady() == nil }
 
@@ -376,140 +364,9 @@ func (n *Node) Close() error {
 	return errors.Join(errs...)
 }
 
-func raftID(s string) raft.ServerID { return raft.ServerID(s) }
-
 const (
-	defaultMembershipEvery = 500 * time.Millisecond
-	joinEvery              = time.Second
-	leaderlessMax          = 5 * time.Second  // a node that has no leader for longer asks whether it is still a member
-	requestTimeout         = 3 * time.Second  // of requests between nodes
-	reservationTime        = 30 * time.Second // how long a node that has agreed to a bootstrap refuses others
-	expectMax              = 9
+	joinEvery       = time.Second
+	leaderlessMax   = 5 * time.Second  // a node that has no leader for longer asks whether it is still a member
+	requestTimeout  = 3 * time.Second  // of requests between nodes
+	reservationTime = 30 * time.Second // how long a node that has agreed to a bootstrap refuses others
 )
-
-// GroupStores are the stores of one group and the function that closes them.
-type GroupStores struct {
-	Stores
-	Close func() error // nil: nothing to close
-}
-
-// Server is a voter of a new cluster.
-type Server struct {
-	Node     string
-	ServerID string
-	PeerAddr string
-}
-
-// NodeHandler receives the events of a node. The broker implements it.
-type NodeHandler interface {
-	PeerHandler
-
-	// LeaderChanged is called whenever the result of group.Leader changes, in order for
-	// each group. It must return soon.
-	LeaderChanged(group *Group, info transport.GroupInfo, self bool)
-
-	// RaiseVersion proposes a SetVersion command in a group that this node leads. The
-	// node calls it again if the command is lost.
-	RaiseVersion(group uint32, v command.Version)
-}
-
-// NodeOptions configures a node.
-type NodeOptions struct {
-	Name   string
-	Meta   Meta
-	Groups []uint32 // default: group 0
-
-	// OpenStores opens the stores of a group. It calls fatal when a store must not be
-	// used any more. If it returns ErrRebuild, the stores have lost acknowledged
-	// entries or a vote: NewNode returns the error, and the next NewNode calls
-	// WipeStores and uses a new server ID.
-	OpenStores func(group uint32, fatal func(error)) (GroupStores, error)
-	WipeStores func(group uint32) error
-
-	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
-	Network    transport.Network
-	PeerAddr   string             // address for other nodes
-	ClientAddr string             // address for clients
-	Keys       *transport.Keyring // nil: links are not authenticated
-	TLS        *transport.TLS     // the same as that of Mux; nil: links are not encrypted
-	Build      string
-
-	MachineVersion command.Version // newest machine version that the operator allows; 0: no limit
-
-	// Discovery finds the other nodes. With Expect, the first start bootstraps a
-	// cluster of that many servers. Without Discovery, Static lists the servers.
-	Discovery Discovery
-	Expect    int
-
-	WallSkew func() time.Duration      // see GroupOptions
-	Uptime   Uptime                    // see GroupOptions
-	Tracer   func(group uint32) Tracer // see GroupOptions; default: none
-
-	Group GroupOptions // timeouts and sizes of all groups; NewNode sets the other fields
-	Peers PeersOptions // the same for links
-
-	MembershipEvery time.Duration // default 500 ms
-	Logger          *slog.Logger
-	Metrics         *Metrics
-
-	// OnDigestMismatch is called for each replica whose state differs from its
-	// leader's.
-	OnDigestMismatch func(group uint32, node string, index uint64)
-	// OnClockAlarm is called when the wall clock of a leader on this node becomes
-	// wrong, and when it is right again.
-	OnClockAlarm func(group uint32, alarm bool, skew time.Duration)
-}
-
-func (o NodeOptions) withDefaults() NodeOptions {
-	if len(o.Groups) == 0 {
-		o.Groups = []uint32{0}
-	}
-	option.Default(&o.MembershipEvery, defaultMembershipEvery)
-	option.Default(&o.Logger, slog.Default())
-	if o.Metrics == nil {
-		o.Metrics = NewMetrics()
-	}
-	option.Default(&o.OnDigestMismatch, func(uint32, string, uint64) {})
-	option.Default(&o.OnClockAlarm, func(uint32, bool, time.Duration) {})
-	return o
-}
-
-// Validate returns all mistakes in the options, after applying the defaults.
-func (o NodeOptions) Validate() error {
-	o = o.withDefaults()
-	var m option.Mistakes
-	m.When(o.Name == "", "Name is empty")
-	m.When(o.Meta == nil, "Meta is missing")
-	m.When(o.OpenStores == nil, "OpenStores is missing")
-	m.When(o.WipeStores == nil, "WipeStores is missing")
-	m.When(o.Mux == nil, "Mux is missing")
-	m.When(o.Network == nil, "Network is missing")
-	m.When(o.PeerAddr == "", "PeerAddr is empty")
-	m.When(o.Expect < 0 || o.Expect > expectMax, "Expect %d is not within 0 to %d", o.Expect, expectMax)
-	m.When(o.Expect > 0 && o.Discovery == nil, "Expect needs Discovery")
-	m.When(o.MembershipEvery < 0, "MembershipEvery %v is negative", o.MembershipEvery)
-	groups := slices.Clone(o.Groups)
-	slices.Sort(groups)
-	m.When(len(slices.Compact(groups)) != len(o.Groups), "Groups contains a group twice")
-	return m.Err()
-}
-
-// Status returns the state of the cluster as this node sees it. For groups that this
-// node leads, it has the latest statistics of every member.
-func (n *Node) Status() transport.ClusterInfo {
-	info := transport.ClusterInfo{ClusterID: n.ClusterID(), Node: n.opts.Name}
-	for _, r := range n.groups {
-		leader, _ := r.Leader()
-		s := transport.GroupStatus{
-			Group: r.ID(), Leader: leader.Leader, Term: leader.Term,
-			CommitIndex: r.raft.CommitIndex(), AppliedIndex: r.fsm.applied.get(),
-			Members:        r.pilot.members(),
-			MachineVersion: uint16(r.MachineVersion()), VersionNote: n.versionNote(r),
-		}
-		if d, ok := r.fsm.digests.last(); ok {
-			s.AppliedIndex, s.Digest = d.Index, hex.EncodeToString(d.Digest[:])
-		}
-		info.Groups = append(info.Groups, s)
-	}
-	return info
-}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"time"
 
@@ -144,86 +143,6 @@ func (g *Group) appendSkipped() error {
 	future := g.raft.ApplyLog(raft.Log{Extensions: raftio.Fence(raftio.NoTerm)}, requestTimeout)
 	if err := future.Error(); err != nil {
 		return transport.Errorf(api.CodeUnknownOutcome, "group %d: %v", g.opts.ID, err)
-	}
-	return nil
-}
-
-// verifiesMax is the number of reads that may wait for the next round.
-const verifiesMax = 4096
-
-type verifyRequest struct {
-	done chan error // buffered
-}
-
-// Verify waits until this node has confirmed that it still leads, and has applied all
-// entries that were committed before the call. A View afterwards is linearizable. The
-// error is a *transport.Error.
-//
-// All calls that arrive during a round share the next one, so that a round of
-// heartbeats serves many reads.
-func (g *Group) Verify(ctx context.Context) error {
-	if g.closing.Load() {
-		return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
-	}
-	r := &verifyRequest{done: make(chan error, 1)}
-	select {
-	case g.verifies <- r:
-	case <-ctx.Done():
-		return verifyTimeout(ctx.Err())
-	case <-g.ctx.Done():
-		return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
-	}
-	select {
-	case err := <-r.done:
-		return err
-	case <-ctx.Done():
-		return verifyTimeout(ctx.Err())
-	case <-g.ctx.Done():
-		return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
-	}
-}
-
-func verifyTimeout(err error) error {
-	return transport.Errorf(api.CodeTimeout, "the read was not confirmed in time: %v", err)
-}
-
-func (g *Group) verifyLoop() {
-	for {
-		var round []*verifyRequest
-		select {
-		case r := <-g.verifies:
-			round = append(round, r)
-		case <-g.ctx.Done():
-			return
-		}
-		for len(g.verifies) > 0 && len(round) < verifiesMax { // only this goroutine receives
-			round = append(round, <-g.verifies)
-		}
-		err := g.verifyRound()
-		for _, r := range round {
-			r.done <- err
-		}
-	}
-}
-
-// verifyRound confirms the leadership with a quorum. It reads the commit index first: a
-// later value could be from a leader that was already replaced (raft#603). It waits for
-// the state machine and not for raft's AppliedIndex, which counts entries that are only
-// queued.
-func (g *Group) verifyRound() error {
-	l := g.leading()
-	if l == nil {
-		return transport.Errorf(api.CodeNotLeader, "this node does not lead group %d", g.opts.ID)
-	}
-	index := g.raft.CommitIndex()
-	if err := g.confirmLeader(l.term); err != nil {
-		return transport.Errorf(api.CodeNotLeader, "group %d: %v", g.opts.ID, err)
-	}
-	if err := g.fsm.applied.wait(g.ctx, index); err != nil {
-		if errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed) {
-			return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
-		}
-		return transport.Errorf(api.CodeInternal, "group %d: %v", g.opts.ID, err)
 	}
 	return nil
 }

@@ -1,12 +1,6 @@
 package cluster
 
 import (
-	"context"
-	"errors"
-	"fmt"
-	"strconv"
-	"time"
-
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
@@ -26,27 +20,6 @@ const (
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
 
-// StatsRequest asks for the statistics of a replica.
-type StatsRequest struct {
-	Group uint32 `body:"required"`
-}
-
-// StatsReply answers a StatsRequest.
-type StatsReply struct {
-	ServerID      string
-	LastContactMs int64 // time since the last contact with the leader; 0: the leader itself; -1: no contact yet
-	LastTerm      uint64
-	LastIndex     uint64
-	CommitIndex   uint64
-	AppliedIndex  uint64
-	DigestIndex   uint64 // 0: no digest yet
-	Digest        [32]byte
-	CannotFollow  bool `body:"required"` // it refuses the entries of the leader
-
-	Unfit      string // why the cluster must not rely on the replica (unfit.go), or ""
-	NeedsEntry bool   // it cannot take a snapshot that is due before it has applied another entry
-}
-
 func (n *Node) handleRequests() {
 	n.peers.Handle(RequestJoin, link.Answer(n.onJoin))
 	n.peers.Handle(RequestStats, link.Answer(n.onStats))
@@ -64,45 +37,3 @@ func (n *Node) handleRequests() {
 
 // emptyReply is the reply of a request that returns no data.
 type emptyReply struct{}
-
-func (n *Node) onStats(_ context.Context, _ string, q StatsRequest) (StatsReply, error) {
-	r, err := n.findReplica(q.Group)
-	if err != nil {
-		return StatsReply{}, err
-	}
-	return r.stats()
-}
-
-// stats returns the statistics of this replica.
-func (g *Group) stats() (s StatsReply, failure error) {
-	s = StatsReply{
-		ServerID: g.opts.ServerID, LastIndex: g.raft.LastIndex(),
-		CommitIndex: g.raft.CommitIndex(), AppliedIndex: g.fsm.applied.get(), LastContactMs: -1,
-		CannotFollow: g.fsm.cannotFollow.Load(), NeedsEntry: g.scheduler.NeedsEntry(),
-	}
-	if err := g.unfit(); err != nil {
-		s.Unfit = err.Error()
-	}
-	stats := g.raft.Stats()
-	number := func(name string) uint64 {
-		n, err := strconv.ParseUint(stats[name], 10, 64)
-		if err != nil {
-			failure = errors.Join(failure, fmt.Errorf("raft's %s: %w", name, err))
-		}
-		return n
-	}
-	// Right after a snapshot was installed, the log may be empty, and the last entry of
-	// the snapshot may be one that the state machine does not see.
-	s.LastTerm = max(number("last_log_term"), number("last_snapshot_term"))
-	s.AppliedIndex = max(s.AppliedIndex, number("last_snapshot_index"))
-	switch last := g.raft.LastContact(); {
-	case g.leading() != nil:
-		s.LastContactMs = 0
-	case !last.IsZero():
-		s.LastContactMs = time.Since(last).Milliseconds()
-	}
-	if d, ok := g.fsm.digests.last(); ok {
-		s.DigestIndex, s.Digest = d.Index, d.Digest
-	}
-	return s, failure
-}

@@ -66,22 +66,6 @@ func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy,
 	})
 }
 
-// checkOtherDisks returns an error if another voter has no room for a backup. A cluster has no leader
-// until a majority has the restored state, so it could not be drained either.
-func checkOtherDisks(g *Group, size uint64) (err error) {
-	if g.opts.RoomOf == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
-	defer cancel()
-	for _, s := range g.otherVoters() {
-		if room, answered := g.opts.RoomOf(ctx, nodeOf(s.ID)); answered && err == nil {
-			err = checkRoomOf(nodeOf(s.ID), room, size)
-		}
-	}
-	return err
-}
-
 // serve takes a piece of the backup.
 func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error) {
 	var q transport.RestoreWrite
@@ -267,26 +251,4 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 		return transport.Errorf(api.CodeUnknownOutcome, "the leader has the backup, but no majority has confirmed it: %v", err)
 	}
 	return nil
-}
-
-// suspend ends the leadership, and waits for its proposals. This node proposes nothing until
-// resume is called. Then it begins a new leadership, if raft still leads, and continues the
-// clocks of the state.
-func (g *Group) suspend() (resume func(), err error) {
-	g.suspended.Store(true)
-	resume = func() {
-		g.suspended.Store(false)
-		g.Refresh()
-	}
-	l := g.leading()
-	if l == nil {
-		return resume, transport.Errorf(api.CodeNotLeader, "this node does not lead group %d", g.opts.ID)
-	}
-	l.fail(g)
-	ctx, cancel := context.WithTimeout(g.ctx, drainTimeout)
-	defer cancel()
-	if err := l.proposals.pending.Wait(ctx); err != nil {
-		return resume, transport.Errorf(api.CodeBusy, "proposals are still pending: %v", err)
-	}
-	return resume, nil
 }

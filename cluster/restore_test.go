@@ -16,7 +16,7 @@ import (
 // smallBackup returns the backup of a cluster with ten messages, which is lost then.
 func smallBackup(t *testing.T) []byte {
 	t.Helper()
-	b, l := newBacklog(t, 10, nil)
+	b, l := newQueueSim(t, 10, nil)
 	defer b.close()
 	data, err := readBackup(l.Node, 1)
 	require.NoError(t, err)

@@ -136,3 +136,35 @@ func askRoom(p *Peers) func(context.Context, string) (int64, bool) {
 		return r.BeforeAlarm, err == nil
 	}
 }
+
+// checkDisk returns an error if this node's disk has no room for so many more bytes.
+func (g *Group) checkDisk(size uint64) error {
+	return checkRoomOf(g.opts.Node, g.opts.Room().BeforeAlarm, size)
+}
+
+func checkRoomOf(node string, room int64, size uint64) error {
+	switch {
+	case room == 0:
+		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: it has the disk alarm", node)
+	case uint64(room) < size:
+		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: %d bytes are needed, and %d are left before the disk alarm",
+			node, size, room)
+	}
+	return nil
+}
+
+// checkOtherDisks returns an error if another voter has no room for a backup. A cluster has no leader
+// until a majority has the restored state, so it could not be drained either.
+func checkOtherDisks(g *Group, size uint64) (err error) {
+	if g.opts.RoomOf == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
+	defer cancel()
+	for _, s := range g.otherVoters() {
+		if room, answered := g.opts.RoomOf(ctx, nodeOf(s.ID)); answered && err == nil {
+			err = checkRoomOf(nodeOf(s.ID), room, size)
+		}
+	}
+	return err
+}

@@ -47,7 +47,7 @@ func logLength(t *testing.T, h *host) uint64 {
 func TestLogIsTrimmedDuringTheAlarmAndWhenQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := newSmallDisks()
-		b, l := newBacklog(t, 1500, disks.tweak)
+		b, l := newQueueSim(t, 1500, disks.tweak)
 		defer b.close()
 		time.Sleep(2 * trimQuiet)
 		require.Greater(t, logLength(t, l), uint64(150), "a small log stays")
@@ -75,7 +75,7 @@ func TestLongTrailingLogStaysWithoutTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := newSmallDisks()
 		disks.logBytes.Store(trimLogBytes + 1)
-		b, l := newBacklog(t, 1500, func(name string, o *NodeOptions) {
+		b, l := newQueueSim(t, 1500, func(name string, o *NodeOptions) {
 			disks.tweak(name, o)
 			o.Group.TrailingBytes = 2 * defaultTrailingBytes
 		})
@@ -91,7 +91,7 @@ func TestLongTrailingLogStaysWithoutTraffic(t *testing.T) {
 func TestLeaderKnowsWhenItsMajorityHasNoRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disks := newSmallDisks()
-		b, l := newBacklog(t, 100, disks.tweak)
+		b, l := newQueueSim(t, 100, disks.tweak)
 		defer b.close()
 		require.Greater(t, l.Group(0).Space().UnderWay(), int64(100_000), "the bodies in memory")
 		othersFull := func() bool {

@@ -7,35 +7,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// proposeFirst proposes the first entry of a leadership, and waits for it. With
-// GroupOptions.StartClosed, the very first entry of a cluster also sets an access document without
-// users. So no state of that cluster lets in a client without credentials.
-func (g *Group) proposeFirst(l *leadership) error {
-	commands, count := command.Append(nil, &command.Leader{Node: g.opts.Node}), 1
-	if g.opts.StartClosed && g.stateIsNew() {
-		// After a restart, the state of an old cluster looks new until its log is applied.
-		g.pending.Begin()
-		err := g.raft.Barrier(g.opts.EnqueueTimeout).Error()
-		g.pending.End()
-		if err != nil {
-			return err
-		}
-		if g.stateIsNew() {
-			commands = command.Append(commands, &command.SetVersion{Version: command.VersionUsers})
-			commands = command.Append(commands, &command.AccessSet{Document: access.Document{}.Encode()})
-			count += 2
-		}
-	}
-	l.proposals.begin()
-	_, err := g.append(l, command.Clock{}, commands, count)()
-	return err
-}
-
-func (g *Group) stateIsNew() (is bool) {
-	g.View(func(s *fsm.View) { is = s.Index() == 0 })
-	return is
-}
-
 func (g *Group) access() (a fsm.Access) {
 	g.View(func(s *fsm.View) { a = s.Access() })
 	return a

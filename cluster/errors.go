@@ -1,0 +1,37 @@
+package cluster
+
+import (
+	"errors"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+)
+
+// The errors with which a group or a node stops or refuses a request.
+var (
+	// ErrClosed means that the group, the links or the node are closing.
+	ErrClosed = errors.New("cluster: closed")
+
+	// ErrRemoved means that the node's server was removed from the cluster, by a
+	// command or because the node has a new server. Its data folder is marked and
+	// cannot be used again.
+	ErrRemoved = errors.New("cluster: this node was removed from the cluster")
+
+	// ErrNameInUse means that another running server has the name of this node, or runs
+	// with a copy of its data folder.
+	ErrNameInUse = errors.New("cluster: the node's name is in use")
+
+	// ErrRebuild means that this replica cannot continue with its state. The next start
+	// wipes the state, and the node joins again under a new server ID.
+	ErrRebuild = snapshot.ErrRebuild
+
+	// ErrWrongServer means that a raft connection was meant for an earlier server of
+	// this node.
+	ErrWrongServer = errors.New("cluster: another server is meant")
+
+	// ErrTooOld means that a build does not support the machine version of the cluster.
+	ErrTooOld = errors.New("cluster: the build is too old")
+
+	// ErrCorruptState means that an entry could not be applied. The replica has
+	// stopped.
+	ErrCorruptState = errors.New("cluster: the state machine stopped")
+)

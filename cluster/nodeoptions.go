@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+const (
+	defaultMembershipEvery = 500 * time.Millisecond
+	expectMax              = 9
+)
+
+// GroupStores are the stores of one group and the function that closes them.
+type GroupStores struct {
+	Stores
+	Close func() error // nil: nothing to close
+}
+
+func (s GroupStores) close() error {
+	if s.Close == nil {
+		return nil
+	}
+	return s.Close()
+}
+
+// NodeHandler receives the events of a node. The broker implements it.
+type NodeHandler interface {
+	PeerHandler
+
+	// LeaderChanged is called whenever the result of group.Leader changes, in order for
+	// each group. It must return soon.
+	LeaderChanged(group *Group, info transport.GroupInfo, self bool)
+
+	// RaiseVersion proposes a SetVersion command in a group that this node leads. The
+	// node calls it again if the command is lost.
+	RaiseVersion(group uint32, v command.Version)
+}
+
+// NodeOptions configures a node.
+type NodeOptions struct {
+	Name   string
+	Meta   Meta
+	Groups []uint32 // default: group 0
+
+	// OpenStores opens the stores of a group. It calls fatal when a store must not be
+	// used any more. If it returns ErrRebuild, the stores have lost acknowledged
+	// entries or a vote: NewNode returns the error, and the next NewNode calls
+	// WipeStores and uses a new server ID.
+	OpenStores func(group uint32, fatal func(error)) (GroupStores, error)
+	WipeStores func(group uint32) error
+
+	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
+	Network    transport.Network
+	PeerAddr   string             // address for other nodes
+	ClientAddr string             // address for clients
+	Keys       *transport.Keyring // nil: links are not authenticated
+	TLS        *transport.TLS     // the same as that of Mux; nil: links are not encrypted
+	Build      string
+
+	MachineVersion command.Version // newest machine version that the operator allows; 0: no limit
+
+	// Discovery finds the other nodes. With Expect, the first start bootstraps a
+	// cluster of that many servers. Without Discovery, Static lists the servers.
+	Discovery Discovery
+	Expect    int
+
+	WallSkew func() time.Duration      // see GroupOptions
+	Uptime   Uptime                    // see GroupOptions
+	Tracer   func(group uint32) Tracer // see GroupOptions; default: none
+
+	Group GroupOptions // timeouts and sizes of all groups; NewNode sets the other fields
+	Peers PeersOptions // the same for links
+
+	MembershipEvery time.Duration // default 500 ms
+	Logger          *slog.Logger
+	Metrics         *Metrics
+
+	// OnDigestMismatch is called for each replica whose state differs from its
+	// leader's.
+	OnDigestMismatch func(group uint32, node string, index uint64)
+	// OnClockAlarm is called when the wall clock of a leader on this node becomes
+	// wrong, and when it is right again.
+	OnClockAlarm func(group uint32, alarm bool, skew time.Duration)
+}
+
+func (o NodeOptions) withDefaults() NodeOptions {
+	if len(o.Groups) == 0 {
+		o.Groups = []uint32{0}
+	}
+	option.Default(&o.MembershipEvery, defaultMembershipEvery)
+	option.Default(&o.Logger, slog.Default())
+	if o.Metrics == nil {
+		o.Metrics = NewMetrics()
+	}
+	option.Default(&o.OnDigestMismatch, func(uint32, string, uint64) {})
+	option.Default(&o.OnClockAlarm, func(uint32, bool, time.Duration) {})
+	return o
+}
+
+// Validate returns all mistakes in the options, after applying the defaults.
+func (o NodeOptions) Validate() error {
+	o = o.withDefaults()
+	var m option.Mistakes
+	m.When(o.Name == "", "Name is empty")
+	m.When(o.Meta == nil, "Meta is missing")
+	m.When(o.OpenStores == nil, "OpenStores is missing")
+	m.When(o.WipeStores == nil, "WipeStores is missing")
+	m.When(o.Mux == nil, "Mux is missing")
+	m.When(o.Network == nil, "Network is missing")
+	m.When(o.PeerAddr == "", "PeerAddr is empty")
+	m.When(o.Expect < 0 || o.Expect > expectMax, "Expect %d is not within 0 to %d", o.Expect, expectMax)
+	m.When(o.Expect > 0 && o.Discovery == nil, "Expect needs Discovery")
+	m.When(o.MembershipEvery < 0, "MembershipEvery %v is negative", o.MembershipEvery)
+	groups := slices.Clone(o.Groups)
+	slices.Sort(groups)
+	m.When(len(slices.Compact(groups)) != len(o.Groups), "Groups contains a group twice")
+	return m.Err()
+}

@@ -1,0 +1,95 @@
+package cluster
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// Status returns the state of the cluster as this node sees it. For groups that this
+// node leads, it has the latest statistics of every member.
+func (n *Node) Status() transport.ClusterInfo {
+	info := transport.ClusterInfo{ClusterID: n.ClusterID(), Node: n.opts.Name}
+	for _, r := range n.groups {
+		leader, _ := r.Leader()
+		s := transport.GroupStatus{
+			Group: r.ID(), Leader: leader.Leader, Term: leader.Term,
+			CommitIndex: r.raft.CommitIndex(), AppliedIndex: r.fsm.applied.get(),
+			Members:        r.pilot.members(),
+			MachineVersion: uint16(r.MachineVersion()), VersionNote: n.versionNote(r),
+		}
+		if d, ok := r.fsm.digests.last(); ok {
+			s.AppliedIndex, s.Digest = d.Index, hex.EncodeToString(d.Digest[:])
+		}
+		info.Groups = append(info.Groups, s)
+	}
+	return info
+}
+
+// StatsRequest asks for the statistics of a replica.
+type StatsRequest struct {
+	Group uint32 `body:"required"`
+}
+
+// StatsReply answers a StatsRequest.
+type StatsReply struct {
+	ServerID      string
+	LastContactMs int64 // time since the last contact with the leader; 0: the leader itself; -1: no contact yet
+	LastTerm      uint64
+	LastIndex     uint64
+	CommitIndex   uint64
+	AppliedIndex  uint64
+	DigestIndex   uint64 // 0: no digest yet
+	Digest        [32]byte
+	CannotFollow  bool `body:"required"` // it refuses the entries of the leader
+
+	Unfit      string // why the cluster must not rely on the replica (unfit.go), or ""
+	NeedsEntry bool   // it cannot take a snapshot that is due before it has applied another entry
+}
+
+func (n *Node) onStats(_ context.Context, _ string, q StatsRequest) (StatsReply, error) {
+	r, err := n.findReplica(q.Group)
+	if err != nil {
+		return StatsReply{}, err
+	}
+	return r.stats()
+}
+
+// stats returns the statistics of this replica.
+func (g *Group) stats() (s StatsReply, failure error) {
+	s = StatsReply{
+		ServerID: g.opts.ServerID, LastIndex: g.raft.LastIndex(),
+		CommitIndex: g.raft.CommitIndex(), AppliedIndex: g.fsm.applied.get(), LastContactMs: -1,
+		CannotFollow: g.fsm.cannotFollow.Load(), NeedsEntry: g.scheduler.NeedsEntry(),
+	}
+	if err := g.unfit(); err != nil {
+		s.Unfit = err.Error()
+	}
+	stats := g.raft.Stats()
+	number := func(name string) uint64 {
+		n, err := strconv.ParseUint(stats[name], 10, 64)
+		if err != nil {
+			failure = errors.Join(failure, fmt.Errorf("raft's %s: %w", name, err))
+		}
+		return n
+	}
+	// Right after a snapshot was installed, the log may be empty, and the last entry of
+	// the snapshot may be one that the state machine does not see.
+	s.LastTerm = max(number("last_log_term"), number("last_snapshot_term"))
+	s.AppliedIndex = max(s.AppliedIndex, number("last_snapshot_index"))
+	switch last := g.raft.LastContact(); {
+	case g.leading() != nil:
+		s.LastContactMs = 0
+	case !last.IsZero():
+		s.LastContactMs = time.Since(last).Milliseconds()
+	}
+	if d, ok := g.fsm.digests.last(); ok {
+		s.DigestIndex, s.Digest = d.Index, d.Digest
+	}
+	return s, failure
+}

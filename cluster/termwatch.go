@@ -1,0 +1,39 @@
+package cluster
+
+import "time"
+
+const (
+	termWatchTime = time.Minute
+	termRiseMax   = 4 // more terms in termWatchTime than a rolling restart of three nodes needs
+)
+
+// termWatch detects a term that rises too often. Each change of the leader interrupts
+// all clients.
+type termWatch struct {
+	since    time.Time
+	from     uint64 // term at since
+	climbing bool
+}
+
+// observe reports whether the term rises too often, and whether this has just begun.
+func (w *termWatch) observe(term uint64, now time.Time) (climbing, begins bool) {
+	if w.since.IsZero() || now.Sub(w.since) >= termWatchTime {
+		w.climbing = w.climbing && term-w.from >= termRiseMax
+		w.since, w.from = now, term
+	}
+	if !w.climbing && term-w.from >= termRiseMax {
+		w.climbing = true
+		return true, true
+	}
+	return w.climbing, false
+}
+
+func (g *Group) watchTerm(w *termWatch) {
+	term := g.raft.CurrentTerm()
+	climbing, begins := w.observe(term, time.Now())
+	g.opts.Metrics.termClimbs(g.opts.ID, climbing)
+	if begins {
+		g.log.Warn("leaders change too often: the machine is too busy, or the network too slow, for the heartbeat timeout",
+			"term", term, "heartbeat_timeout", g.opts.HeartbeatTimeout)
+	}
+}
