@@ -88,7 +88,7 @@ lint() { vet "$@" && staticcheck "$@"; }
 
 # packages [-v]: the packages of the harness; with -v all others.
 packages() {
-	go list ./... | grep "$@" -E "^$(go list -m)/($(either $harness))(/|\$)"
+	go list -tags tools ./... | grep "$@" -E "^$(go list -m)/($(either $harness))(/|\$)"
 }
 
 tests() { go test -race -count=1 -vet=off -ldflags=-w -timeout 20m "$@"; }
