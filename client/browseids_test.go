@@ -20,6 +20,7 @@ func TestMessagesAreFoundByTheirIDs(t *testing.T) {
 				c := newFakeCluster(t, "n1")
 				c.fill(messages)
 				c.ignoresIDs = older
+				c.pageSize = max(3, count/20) // each request for a page has all IDs
 				conn := c.connect()
 				defer conn.Close()
 				var first MessageID

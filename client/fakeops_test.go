@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"slices"
+	"sort"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -20,6 +22,7 @@ type fakeOps struct {
 	awaits      []transport.Await
 	browsed     []transport.BrowsedMessage // messages to browse
 	browsedSent int                        // messages in the replies to browses
+	pageSize    int                        // of a browse; 0: three messages
 	ignoresIDs  bool                       // of a browse, like an older node
 	ops         []transport.Op             // of the operations that were applied
 }
@@ -200,21 +203,25 @@ func (c *fakeCluster) lookMore(q transport.Query) []byte {
 	return nil
 }
 
-// browse returns pages of three messages.
+// browse returns pages of pageSize messages.
 func (c *fakeCluster) browse(body []byte) (reply transport.BrowseReply) {
 	var q transport.BrowseQuery
 	c.must(q.Decode(body))
-	named := map[transport.BrowseID]bool{}
+	if c.ignoresIDs {
+		q.IDs = nil
+	}
+	named := make(map[transport.BrowseID]bool, len(q.IDs))
 	for _, id := range q.IDs {
 		named[id] = true
 	}
-	for _, m := range c.browsed {
+	from := sort.Search(len(c.browsed), func(i int) bool { return c.browsed[i].Place > q.After })
+	for _, m := range c.browsed[from:] {
 		switch {
-		case m.Place <= q.After, !q.States.Has(m.State), q.Index != 0 && q.Index != m.Index,
+		case !q.States.Has(m.State), q.Index != 0 && q.Index != m.Index,
 			q.GroupKey != "" && q.GroupKey != m.GroupKey,
-			len(q.IDs) > 0 && !c.ignoresIDs && !named[transport.BrowseID{Index: m.Index, Position: m.Position}]:
+			len(q.IDs) > 0 && !named[transport.BrowseID{Index: m.Index, Position: m.Position}]:
 			continue
-		case len(reply.Messages) == 3:
+		case len(reply.Messages) == cmp.Or(c.pageSize, 3):
 			reply.More = true
 			return reply
 		}

@@ -38,7 +38,9 @@ func TestLineSet(t *testing.T) {
 func TestLineSetIsBounded(t *testing.T) {
 	var s Set
 	for n := uint64(2 * rangesMax); n > 0; n-- {
-		require.True(t, s.Add(n))
+		if !s.Add(n) { // require would take most of the time
+			t.Fatalf("line %d was refused", n)
+		}
 	}
 	require.LessOrEqual(t, cap(s), 2*rangesMax)
 	s = nil
