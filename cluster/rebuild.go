@@ -116,7 +116,7 @@ func (n *Node) onRebuild(_ context.Context, from string, q RebuildRequest) (empt
 // The leader has to agree because the same fault can affect all replicas. If each of them
 // wiped its state, all messages would be lost.
 //
-// The replica asks once each time it has refused a request of the leader (requestFilter). It
+// The replica asks once each time it has refused a request of the leader (reportStuck). It
 // does not repeat the question by itself. If it still cannot follow, the leader sends its
 // request again, and the replica asks again. If it refuses no more requests, it has caught up
 // or soon will, even if it has not applied an entry yet. With a repeated question, it would
