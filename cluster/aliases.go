@@ -31,7 +31,12 @@ var (
 )
 
 // NewPeers returns the links of a node. They dial no node before Start.
-func NewPeers(opts PeersOptions) (*Peers, error) { return link.NewPeers(opts) }
+func NewPeers(opts PeersOptions) (*Peers, error) {
+	if m, ok := opts.Metrics.(*Metrics); ok && m == nil { // the field had this type, and nil meant the default
+		opts.Metrics = nil
+	}
+	return link.NewPeers(opts)
+}
 
 // CheckPreface compares the cluster ID in a preface with this node's.
 func CheckPreface(p transport.Preface, own [16]byte, adopt func([16]byte) error) error {

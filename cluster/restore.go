@@ -223,7 +223,7 @@ func (g *Group) checkEmpty() (err error) {
 func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	goOn, err := g.scheduler.Pause(g.ctx)
 	if err != nil {
-		return err
+		return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
 	}
 	defer goOn()
 	prepared, err := g.snapshots.Prepare(g.raft, g.transport, state, g.fsm.configuration.Load())

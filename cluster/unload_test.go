@@ -18,6 +18,9 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
 
+// undecoded is in the error for a snapshot that the receiver cannot decode.
+const undecoded = "it cannot be decoded"
+
 // halfSent is a follower with 30 sessions that is short of memory. It has received half of a
 // snapshot with 60.
 type halfSent struct {
@@ -112,7 +115,7 @@ func TestUnloadedStateComesBackAfterAFailedTransfer(t *testing.T) {
 		withHalfSent(t, ownSnapshot, func(h halfSent) {
 			_, err := h.stream.Write(bytes.Repeat([]byte{0xff}, len(h.rest)))
 			require.NoError(h.t, err)
-			require.ErrorContains(h.t, <-h.answer, "it cannot be decoded")
+			require.ErrorContains(h.t, <-h.answer, undecoded)
 			require.Equal(h.t, 30, <-h.sessions)
 			h.goesOn()
 		})
@@ -178,6 +181,6 @@ func TestShortageDoesNotMakeASnapshotDamaged(t *testing.T) {
 
 		_, err = l.install(s.others(l)[0], l.raft.LastIndex()+100, l.raft.CurrentTerm(), make([]byte, 8<<20))
 		require.ErrorIs(t, err, syscall.ENOSPC)
-		require.NotContains(t, err.Error(), "it cannot be decoded", "the leader would discard its snapshot")
+		require.NotContains(t, err.Error(), undecoded, "the leader would discard its snapshot")
 	})
 }
