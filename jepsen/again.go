@@ -33,6 +33,10 @@ const (
 	keepSecure  = "secure" // missing in older reports
 )
 
+// edition rises when workloads change so that their checkers no longer fit the operations of
+// earlier runs.
+const edition = 1
+
 // savedOptions returns the options that repeat the run.
 func (s *session) savedOptions(p plan) map[string]string {
 	return map[string]string{
@@ -118,7 +122,8 @@ func conclude(out io.Writer, runs []report.Summary) error {
 	return nil
 }
 
-// recheck checks a run with the checkers of this program.
+// recheck checks a run with the checkers of this program. Workloads of an earlier edition keep
+// their verdicts.
 func recheck(dir, name string) (report.Summary, error) {
 	d, err := report.Read(dir)
 	if err != nil {
@@ -134,13 +139,19 @@ func recheck(dir, name string) (report.Summary, error) {
 	}
 	loads := loadsOf(d.Run)
 	all := checkers(d.Run.Nemesis, workload.Set(o.Set), loads, scale(o, len(loads)))
+	earlier := d.Run.Edition != edition
+	if earlier {
+		all = checkers(d.Run.Nemesis, workload.Set(o.Set), nil, scale(o, len(loads)))
+	}
 	// Single nodes' logs are not in the report, and a report of an older program
 	// also lacks whole entries.
 	missing := []string{agreementName}
 	if !logcheck.Whole(d.Run.Log) {
 		missing = append(missing, logcheck.Replay{}.Name())
 	}
-	kept := slices.DeleteFunc(slices.Clone(d.Verdicts), func(v check.Verdict) bool { return !slices.Contains(missing, v.Checker) })
+	kept := slices.DeleteFunc(slices.Clone(d.Verdicts), func(v check.Verdict) bool {
+		return !slices.Contains(missing, v.Checker) && !(earlier && v.Workload != "")
+	})
 	all = slices.DeleteFunc(all, func(c check.Checker) bool { return slices.Contains(missing, c.Name()) })
 	d.Verdicts = append(check.All(d.Run, all), kept...)
 	if err := report.Redraw(dir, d); err != nil {

@@ -200,6 +200,7 @@ type Run struct {
 	Nemesis string    `json:"nemesis"`
 	Began   time.Time `json:"began"`
 	Nodes   []string  `json:"nodes"`
+	Edition int       `json:"edition,omitempty"` // of the workloads
 
 	// Nanoseconds since Began.
 	Healed  int64 `json:"healed"`  // the last fault was over
