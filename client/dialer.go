@@ -1,6 +1,7 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -130,11 +131,11 @@ func (d *dialer) refusedBy(addr string, err error, now time.Time) {
 	}
 }
 
-// dialFailure returns why there is no link after a failed dial. A node that has refused is not dialled
-// for a while, so the errors of a dead node would hide its refusal.
+// dialFailure returns why there is no link after a failed dial. The answer of a node says more
+// than the errors of dead nodes, which must not hide it.
 func (d *dialer) dialFailure(err error) error {
-	if refusal := refusalOf(err); refusal != nil {
-		d.lastRefusal = refusal
+	if e, ok := errors.AsType[*Error](err); ok && (isFinal(e.Code) || isLeaderless(e.Code)) {
+		d.lastRefusal = e
 	} else if d.lastRefusal != nil {
 		return fmt.Errorf("%w; %w", d.lastRefusal, err)
 	}

@@ -97,6 +97,8 @@ func wordsFault(text string, filter bool) string {
 		case filter && word == "*", filter && word == ">" && i == len(words)-1:
 		case filter && word == ">":
 			return "> stands at the end only"
+		case filter && word == "#":
+			return `word "#": use > at the end for one or more words`
 		case strings.ContainsFunc(word, notOfWord):
 			return fmt.Sprintf("word %q: words are made of A-Z a-z 0-9 _ -", word)
 		}

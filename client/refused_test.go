@@ -129,18 +129,20 @@ func TestAnotherProgramListens(t *testing.T) {
 }
 
 func TestDeadNodeDoesNotHideTheRefusalOfTheOthers(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := newFakeCluster(t, "n1", "n2")
-		c.setDown("n2", true)
-		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
-			fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeDenied, "wrong token"))
-			return true
+	for code, want := range map[api.Code]error{api.CodeDenied: ErrDenied, api.CodeNoLeader: ErrNoLeader} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newFakeCluster(t, "n1", "n2")
+			c.setDown("n2", true)
+			c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+				fc.send(transport.OpError, f.Stream, transport.Errorf(code, "refused"))
+				return true
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 4*second)
+			defer cancel()
+			_, err := Dial(ctx, "ferry://n1:7700,n2:7700", WithDialer(c.dial))
+			if !errors.Is(err, ErrTimeout) || !errors.Is(err, want) || !strings.Contains(err.Error(), "dial n2:7700") {
+				t.Errorf("%v", err)
+			}
 		})
-		ctx, cancel := context.WithTimeout(t.Context(), 4*second)
-		defer cancel()
-		_, err := Dial(ctx, "ferry://n1:7700,n2:7700", WithDialer(c.dial))
-		if !errors.Is(err, ErrTimeout) || !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), "dial n2:7700") {
-			t.Errorf("%v", err)
-		}
-	})
+	}
 }

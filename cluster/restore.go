@@ -156,7 +156,10 @@ func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
 		return invalid(err)
 	}
 	needs := command.Version(d.MachineVersion)
-	if next, why := n.nextVersion(r.servers()); next < needs {
+	switch next, why := n.nextVersion(r.servers()); {
+	case next == 0:
+		return transport.Errorf(api.CodeUnsupported, "a restore needs every node, and %s: start it first", why)
+	case next < needs:
 		return transport.Errorf(api.CodeUnsupported, "the backup needs machine version %d: %s", needs, why)
 	}
 	state, done, err := files.ReadBackup(d)

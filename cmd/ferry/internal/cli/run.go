@@ -88,8 +88,11 @@ func oneLine(err error) string {
 	}
 	// Errors of the client begin with "ferry: ", also when another error wraps
 	// them.
+	for i := range lines {
+		lines[i] = strings.TrimSpace(lines[i])
+	}
 	text := strings.TrimPrefix(strings.Join(lines, "; "), "ferry: ")
-	return strings.NewReplacer(": ferry: ", ": ", "; ferry: ", "; ").Replace(text)
+	return strings.NewReplacer(":; ", ": ", ": ferry: ", ": ", "; ferry: ", "; ").Replace(text)
 }
 
 // app is the state of one run.

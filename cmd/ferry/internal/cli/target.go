@@ -90,6 +90,8 @@ func (t *target) explain(err error) error {
 func (t *target) withAdvice(err error) error {
 	refused := errors.Is(err, client.ErrDenied) || errors.Is(err, client.ErrHandshake)
 	switch {
+	case errors.Is(err, client.ErrNoLeader) && !refused: // a node has answered, and the cluster is the cause
+		return err
 	case errors.Is(err, client.ErrCredentials) && !t.hasValidCredentials():
 		return fmt.Errorf("%w%s", err, t.credentialsAdvice())
 	case errors.Is(err, client.ErrTimeout) && !refused && t.urlFrom != fromCredentials:
@@ -127,5 +129,5 @@ func (t *target) urlAdvice() string {
 
 // addressAdvice returns the end of an error's text about an address from a variable.
 func addressAdvice(variable string) string {
-	return fmt.Sprintf("; the address comes from %s: correct it, or run `unset %[1]s` to use the default", variable)
+	return fmt.Sprintf("; the address comes from %s: if that is left over from another cluster, run `unset %[1]s`", variable)
 }

@@ -19,7 +19,8 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 	t.Parallel()
 	_, addr, err := ports.Free()
 	require.NoError(t, err)
-	nobody, open, closed := "ferry://"+addr, newFakeNode(t), newFakeNode(t)
+	nobody, open, closed, leaderless := "ferry://"+addr, newFakeNode(t), newFakeNode(t), newFakeNode(t)
+	leaderless.change(func() { leaderless.refuses = api.CodeNoLeader })
 	closed.change(func() { closed.refuses = api.CodeDenied })
 
 	dir := t.TempDir()
@@ -45,6 +46,7 @@ func TestFailureToConnectNamesItsVariables(t *testing.T) {
 		"address of the file":    {env{credentials: forTLS}, nil, ExitUnavailable, []string{credentials}},
 		"refused token":          {env{credentials: withToken}, nil, ExitRefused, []string{credentials}},
 		"invalid URL":            {env{url: "localhost"}, nil, ExitUsage, []string{url}},
+		"node without a leader":  {env{url: leaderless.url + "," + addr}, nil, ExitUnavailable, nil},
 		"no node":                {env{url: nobody}, nil, ExitUnavailable, []string{url}},
 		"no node, good file":     {env{credentials: withToken, url: nobody}, nil, ExitUnavailable, []string{url}},
 		"flags": {env{credentials: missing, url: open.url}, []string{"--credentials", withToken, "--url", closed.url},
