@@ -120,7 +120,7 @@ type simulation struct {
 	skip     bool // a group continues while a message waits for its retry
 
 	now       time.Duration
-	queue     places
+	queue     sequences
 	events    events
 	groups    map[int]*simulatedGroup
 	processes []process
@@ -138,7 +138,7 @@ type process struct {
 
 // simulatedGroup is a message group. At most one of its messages is in the queue.
 type simulatedGroup struct {
-	waiting  places
+	waiting  sequences
 	queued   bool
 	given    int // messages of the current batch
 	leased   int // of these, those that are not settled
@@ -270,14 +270,14 @@ func (r *simulation) settle(e event, m *Message, g *simulatedGroup) {
 	r.offer(g)
 }
 
-// places are messages in the order of their publishes.
-type places []int
+// sequences are messages in the order of their publishes.
+type sequences []int
 
-func (p places) Len() int           { return len(p) }
-func (p places) Less(i, j int) bool { return p[i] < p[j] }
-func (p places) Swap(i, j int)      { p[i], p[j] = p[j], p[i] }
-func (p *places) Push(x any)        { *p = append(*p, x.(int)) }
-func (p *places) Pop() any {
+func (p sequences) Len() int           { return len(p) }
+func (p sequences) Less(i, j int) bool { return p[i] < p[j] }
+func (p sequences) Swap(i, j int)      { p[i], p[j] = p[j], p[i] }
+func (p *sequences) Push(x any)        { *p = append(*p, x.(int)) }
+func (p *sequences) Pop() any {
 	last := len(*p) - 1
 	x := (*p)[last]
 	*p = (*p)[:last]

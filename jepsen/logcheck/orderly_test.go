@@ -158,14 +158,14 @@ func (c *cluster) deliver(e *fsm.Effect) {
 	to.held = append(to.held, held{api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token}, o.Key, o.Queue})
 }
 
-func (c *cluster) queueOf(incarnation uint64) string {
-	if c.queues[incarnation] == "" {
+func (c *cluster) queueOf(queueID uint64) string {
+	if c.queues[queueID] == "" {
 		page, _ := c.state.Queues("", "", queuesMax)
 		for _, q := range page {
 			c.queues[q.Incarnation] = q.Name
 		}
 	}
-	return c.queues[incarnation]
+	return c.queues[queueID]
 }
 
 func (c *cluster) header(x *client) command.OpHeader {
