@@ -8,7 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// replica is what the broker has for one group of this node.
+// replica holds the broker's parts for one group of this node.
 type replica struct {
 	id         uint32
 	group      Group

@@ -37,7 +37,7 @@ var AlarmKinds = [...]AlarmKind{
 	{AlarmLag, api.ExplainLag, api.CauseLag, "the node's state is far behind its log"},
 }
 
-// memory is what the messages of a state use.
+// memory counts the bytes that the messages of a state use.
 type memory struct {
 	bodies   int64
 	overhead int64

@@ -6,7 +6,7 @@
 // client, checks a right or answers a query, and it knows a client only as a Receiver.
 //
 // A Node opens a Dispatcher for each group. Commands go in by Dispatcher.Submit, results come
-// out by a Receiver, and Dispatcher.Status tells everything else.
+// out by a Receiver, and Dispatcher.Status returns everything else.
 //
 // Start reading at node.go and dispatcher.go. Then submit.go queues a command, queue.go decides
 // whose commands are next, runner.go proposes them, collect.go waits for the entry, and

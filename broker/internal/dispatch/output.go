@@ -227,7 +227,7 @@ func (o *Output) add(e *fsm.Effect, h *Handle) {
 	}
 }
 
-// fromLeader adds what the leader sent for the clients of this node, except the results.
+// fromLeader adds the events that the leader sent for the clients of this node, except the results.
 func (g *grouping) fromLeader(e *transport.PeerEvents) {
 	s := &g.dispatcher.sessions
 	s.mu.Lock()

@@ -117,7 +117,7 @@ func (r *snapshotRules) ownEnded() {
 	}
 }
 
-// ownSnapshot tells the rules when raft has finished with a snapshot.
+// ownSnapshot notifies the rules when raft has finished with a snapshot.
 type ownSnapshot struct {
 	raft.FSMSnapshot
 	rules *snapshotRules

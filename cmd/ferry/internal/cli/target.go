@@ -47,7 +47,7 @@ func (a *app) sourceOf(flags *pflag.FlagSet, flag, variable string) source {
 	return fromDefault
 }
 
-// name returns what the user has to correct: the variable, or else the flag.
+// name returns the setting that the user has to correct: the variable, or else the flag.
 func (s source) name(flag, variable string) string {
 	if s == fromVariable {
 		return variable

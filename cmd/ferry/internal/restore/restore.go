@@ -171,7 +171,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 }
 
 // Finish deletes the progress queue, and returns an error if messages were refused. Call it only
-// after the user has been told that all is done: the same restore would now publish everything again.
+// after the command has reported its success: the same restore would now publish everything again.
 func (r *Restore) Finish(ctx context.Context) error {
 	if err := r.conn.DeleteQueue(ctx, r.progress); err != nil {
 		r.o.Note("All messages were handled, but the queue %s could not be deleted: %v", r.progress, err)
