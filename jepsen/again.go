@@ -33,9 +33,9 @@ const (
 	keepSecure  = "secure" // missing in older reports
 )
 
-// edition rises when workloads change so that their checkers no longer fit the operations of
+// workloadEdition rises when workloads change so that their checkers no longer fit the operations of
 // earlier runs.
-const edition = 1
+const workloadEdition = 1
 
 // savedOptions returns the options that repeat the run.
 func (s *session) savedOptions(p plan) map[string]string {
@@ -139,7 +139,7 @@ func recheck(dir, name string) (report.Summary, error) {
 	}
 	loads := loadsOf(d.Run)
 	all := checkers(d.Run.Nemesis, workload.Set(o.Set), loads, scale(o, len(loads)))
-	earlier := d.Run.Edition != edition
+	earlier := d.Run.Edition != workloadEdition
 	if earlier {
 		all = checkers(d.Run.Nemesis, workload.Set(o.Set), nil, scale(o, len(loads)))
 	}

@@ -15,7 +15,7 @@ import (
 
 // Today's checkers would look for queues that an earlier workload did not have.
 func TestWorkloadsOfAnEarlierEditionKeepTheirVerdicts(t *testing.T) {
-	for _, e := range []int{edition - 1, edition} {
+	for _, e := range []int{workloadEdition - 1, workloadEdition} {
 		dir := t.TempDir()
 		run := &history.Run{Nemesis: "none", Edition: e, Ops: []history.Op{{Workload: "timed", Kind: history.Publish, Outcome: history.Fail}}}
 		require.NoError(t, report.Write(dir, report.Data{
@@ -29,8 +29,8 @@ func TestWorkloadsOfAnEarlierEditionKeepTheirVerdicts(t *testing.T) {
 		has := func(checker string) bool {
 			return slices.ContainsFunc(d.Verdicts, func(v check.Verdict) bool { return v.Checker == checker })
 		}
-		require.Equal(t, e != edition, has("of that time"))
-		require.Equal(t, e == edition, has(check.Timed{}.Name()))
+		require.Equal(t, e != workloadEdition, has("of that time"))
+		require.Equal(t, e == workloadEdition, has(check.Timed{}.Name()))
 		require.True(t, has(check.Digests{}.Name()))
 	}
 }

@@ -35,7 +35,7 @@ const (
 
 // run executes the phases of a run until one fails.
 func (a *arena) run(n nemesis, loads []workload.Workload) (*history.Run, check.Verdict, error) {
-	run := &history.Run{Seed: a.seed, Nemesis: n.name, Began: a.rec.Began(), Nodes: names(a.machines), Edition: edition}
+	run := &history.Run{Seed: a.seed, Nemesis: n.name, Began: a.rec.Began(), Nodes: names(a.machines), Edition: workloadEdition}
 	agreement, err := a.phases(n, loads, run)
 	run.Ops, run.Faults, run.Ended = a.rec.Ops(), a.faults, a.rec.Now()
 	if err != nil {
