@@ -321,9 +321,11 @@ func TestMessagesOfDeletedQueueAreCollected(t *testing.T) {
 func TestCountsAreLimited(t *testing.T) {
 	d := newDriver(t)
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+	var consumes []command.Command
 	for i := range api.MaxConsumersPerSession {
-		d.do(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: uint32(i), CreditMessages: 1})
+		consumes = append(consumes, &command.Consume{OpHeader: d.op(), Queue: "q", Consumer: uint32(i), CreditMessages: 1})
 	}
+	d.do(consumes...)
 	busy := func(c command.Command) {
 		t.Helper()
 		if r := d.do(c).Results[0]; r.Code != api.CodeBusy || r.Cause != api.CauseSessions || r.RetryAfterMs == 0 {
@@ -335,9 +337,11 @@ func TestCountsAreLimited(t *testing.T) {
 	d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: 7, CreditMessages: 1})
 
 	// The sum of a session's credit limits how many messages an attach delivers again.
+	var cancels []command.Command
 	for i := range api.MaxConsumersPerSession {
-		d.do(&command.Cancel{OpHeader: d.op(), Consumer: uint32(i)})
+		cancels = append(cancels, &command.Cancel{OpHeader: d.op(), Consumer: uint32(i)})
 	}
+	d.do(cancels...)
 	for i := range api.MaxSessionCredit / api.MaxCreditMessages {
 		d.ok(&command.Consume{OpHeader: d.op(), Queue: "q", Consumer: uint32(i), CreditMessages: api.MaxCreditMessages})
 	}

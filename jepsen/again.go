@@ -33,8 +33,8 @@ const (
 	keepSecure  = "secure" // missing in older reports
 )
 
-// workloadEdition rises when workloads change so that their checkers no longer fit the operations of
-// earlier runs.
+// workloadEdition rises when workloads change so that their checkers no longer fit the operations
+// of earlier runs.
 const workloadEdition = 1
 
 // savedOptions returns the options that repeat the run.
