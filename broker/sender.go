@@ -176,6 +176,9 @@ func (s *sender) run() {
 
 // stopSending closes the connection because the client does not read its frames.
 func (s *sender) stopSending(err error) {
+	if errors.Is(err, transport.ErrClosed) {
+		return // it is being closed already, and Close would discard the Error frame with the reason
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		transport.LogRefusal(s.c.t.NetConn(), fmt.Errorf("the client took nothing for %v", s.o.SendTimeout))
 	}
