@@ -36,7 +36,7 @@ func decodeOpen(in *intake, payload []byte) (command.Command, error) {
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	if in.replica = in.c.b.replicas[m.Group]; in.replica == nil {
+	if in.replica = in.c.b.replicas.get(m.Group); in.replica == nil {
 		return nil, noGroup(m.Group)
 	}
 	secret := sha256.Sum256(m.Secret[:])
@@ -81,7 +81,7 @@ func decodeEnd(in *intake, payload []byte) (command.Command, error) {
 
 // handleFor returns the handle for an Attach, and creates it if necessary.
 func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
-	rep := in.c.b.replicas[m.Group]
+	rep := in.c.b.replicas.get(m.Group)
 	if rep == nil {
 		return nil, noGroup(m.Group)
 	}

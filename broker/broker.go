@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Broker serves the clients of a node. It makes and stops the parts that do the work.
@@ -26,7 +27,7 @@ type Broker struct {
 	loops  sync.WaitGroup // goroutines in the background
 
 	conns    *connSet
-	replicas replicas
+	replicas *replicas
 	dispatch *dispatch.Node
 	monitor  *monitor
 	queries  *queries
@@ -45,14 +46,11 @@ func New(o Options) (*Broker, error) {
 	}
 	o = withDefaults(o)
 	b := &Broker{
-		o: o, log: o.Logger, start: time.Now(), replicas: replicas{},
+		o: o, log: o.Logger, start: time.Now(), replicas: new(replicas),
 		limits:   userLimits{users: map[string]*usage{}},
 		failures: loginFailures{counts: map[failureKey]failureCount{}},
 	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
-	for _, g := range o.Groups {
-		b.replicas[g.ID()] = &replica{id: g.ID(), group: g}
-	}
 	b.conns = newConnSet(&b.o)
 	b.metrics = newMetrics(b)
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
@@ -64,24 +62,62 @@ func New(o Options) (*Broker, error) {
 		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit,
 	})
 	b.monitor = &monitor{o: &b.o, log: b.log, now: b.now, replicas: b.replicas, diskFree: b.metrics.diskFree, diskMinimum: b.metrics.diskLow}
-	b.rules = newNodeRules(&b.o, b.replicas[o.Groups[0].ID()], b.now, b.dispatch.Peers)
+	home := newReplica(o.Groups[0])
+	b.rules = newNodeRules(&b.o, home, b.now, b.dispatch.Peers)
 	b.queries = &queries{o: &b.o, now: b.now, replicas: b.replicas, rules: b.rules, conns: b.conns, linked: b.dispatch.Peers}
-	for _, rep := range b.replicas {
-		rep.dispatcher = b.dispatch.Open(rep.group, dispatch.GroupOptions{
-			Alarms:       func() dispatch.Alarms { return b.monitor.alarms(rep) },
-			RouteChanged: b.rules.routeChanged,
-		})
+	b.open(home)
+	for _, g := range o.Groups[1:] {
+		b.OpenGroup(g)
 	}
+	b.o.Groups = nil // they may be replaced, and must then be freed
 	background := func(loop func(context.Context)) { b.loops.Go(func() { loop(b.ctx) }) }
 	background(b.monitor.watchPressure)
 	background(b.monitor.watchDisk)
 	background(b.monitor.watchHealth)
-	for _, rep := range b.replicas {
+	for _, rep := range b.replicas.all() {
 		rep.setLeader(rep.group.Leader())
 	}
 	background((&revoker{o: &b.o, rules: b.rules, conns: b.conns, limits: &b.limits, failures: &b.failures}).run)
 	background(b.rules.watchLeader)
 	return b, nil
+}
+
+func (b *Broker) open(rep *replica) {
+	rep.dispatcher = b.dispatch.Open(rep.group, dispatch.GroupOptions{
+		Alarms:       func() dispatch.Alarms { return b.monitor.alarms(rep) },
+		RouteChanged: b.rules.routeChanged,
+	})
+	b.replicas.add(rep)
+}
+
+// OpenGroup adds a replica, or replaces that of the same group. The old one must be closed, and
+// LeaderChanged must have reported that it has no leader. Its clients stay connected, and attach again
+// when there is one. Calls of OpenGroup, RemoveGroup and LeaderChanged for one group must not overlap.
+func (b *Broker) OpenGroup(g Group) {
+	rep := b.replicas.get(g.ID())
+	if rep == nil {
+		b.rules.others.Store(true)
+		b.open(newReplica(g))
+		return
+	}
+	if rep == b.rules.home {
+		b.rules.rebuilds.Add(1)
+	}
+	rep.group.set(g)
+}
+
+// RemoveGroup stops serving a group whose replica is closed, and closes the connections that have a
+// session in it. The group with the users cannot be removed.
+func (b *Broker) RemoveGroup(group uint32) {
+	rep := b.replicas.get(group)
+	if rep == nil || rep == b.rules.home {
+		return
+	}
+	b.replicas.remove(rep)
+	rep.dispatcher.Close()
+	for _, h := range rep.handles() {
+		h.conn.evict(transport.Errorf(api.CodeNoLeader, "node %s no longer has a replica of group %d", b.o.Node, group))
+	}
 }
 
 // Collector returns the metrics of the broker.
@@ -100,7 +136,7 @@ func (b *Broker) QueueMetricsOf(prefix string) prometheus.Gatherer {
 // this node leads and has applied the first entry of its term. Call LeaderChanged in the
 // order of the changes, from one goroutine for each group, and not before New has returned.
 func (b *Broker) LeaderChanged(group uint32, info transport.GroupInfo, self bool) {
-	if rep := b.replicas[group]; rep != nil {
+	if rep := b.replicas.get(group); rep != nil {
 		rep.setLeader(info, self)
 	}
 }
@@ -109,7 +145,7 @@ func (b *Broker) LeaderChanged(group uint32, info transport.GroupInfo, self bool
 // nothing if this node no longer leads the group, and does not retry if the entry is lost.
 // Only the current leader knows whether every member supports the version.
 func (b *Broker) RaiseVersion(group uint32, v command.Version) {
-	if rep := b.replicas[group]; rep != nil {
+	if rep := b.replicas.get(group); rep != nil {
 		rep.dispatcher.Propose(&command.SetVersion{Version: v})
 	}
 }
@@ -127,7 +163,7 @@ func (b *Broker) PeerFrame(node string, f transport.Frame) { b.dispatch.PeerFram
 
 // Alarms returns the names of a group's alarms on this node: backlog, memory, disk, lag.
 func (b *Broker) Alarms(group uint32) []string {
-	if rep := b.replicas[group]; rep != nil {
+	if rep := b.replicas.get(group); rep != nil {
 		return alarmNames(rep.dispatcher.Status().Alarms)
 	}
 	return nil
@@ -135,7 +171,7 @@ func (b *Broker) Alarms(group uint32) []string {
 
 // Warnings lists the warnings of a group on this node by name: slow_disk, open_files.
 func (b *Broker) Warnings(group uint32) []string {
-	if rep := b.replicas[group]; rep != nil {
+	if rep := b.replicas.get(group); rep != nil {
 		return b.monitor.warnings(rep)
 	}
 	return nil

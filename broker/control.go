@@ -67,7 +67,7 @@ func closeConnection(ctx context.Context, b *Broker, m *transport.Control) error
 	if c == nil {
 		return transport.Errorf(api.CodeNotFound, "node %s has no connection %d", b.o.Node, which.Number)
 	}
-	for _, rep := range b.replicas {
+	for _, rep := range b.replicas.all() {
 		if err := endSessions(ctx, rep, c); err != nil {
 			return err
 		}

@@ -60,7 +60,8 @@ func (qs *queries) noLeaderReason(known string) transport.ExplainReason {
 func (qs *queries) explainAsLeader(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainVerify)
 	defer cancel()
-	switch err := rep.group.Verify(ctx); {
+	g := rep.group.get()
+	switch err := g.Verify(ctx); {
 	case errors.Is(err, api.CodeNotLeader):
 		return transport.QueryReply{}, err
 	case err != nil:
@@ -70,6 +71,9 @@ func (qs *queries) explainAsLeader(ctx context.Context, rep *replica, q *transpo
 		})
 	}
 	reply, err := qs.explainLocally(rep, q)
+	if rep.group.get() != g {
+		return transport.QueryReply{}, transport.Errorf(api.CodeNotLeader, "the replica on node %s was rebuilt", qs.o.Node)
+	}
 	reply.Stale = false
 	if err != nil {
 		return reply, err

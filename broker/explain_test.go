@@ -224,7 +224,7 @@ func TestExplainFullConnection(t *testing.T) {
 	near, far := attached(t, p.a, 1), attached(t, p.b, 2)
 	near.create("q")
 	far.consume("q", 1)
-	for _, h := range p.b.replicas[0].handles() {
+	for _, h := range p.b.replicas.get(0).handles() {
 		h.conn.sender.mu.Lock()
 		h.conn.sender.requests += h.conn.b.o.RequestsMax
 		h.conn.sender.mu.Unlock()

@@ -102,7 +102,7 @@ func TestOneFrameForEachEntry(t *testing.T) {
 	}
 }
 
-func queuedOps(b *Broker, g Group) int { return b.replicas[g.ID()].dispatcher.Status().Queued }
+func queuedOps(b *Broker, g Group) int { return b.replicas.get(g.ID()).dispatcher.Status().Queued }
 
 func TestCodesAgree(t *testing.T) {
 	codes := map[api.Code]api.Code{
@@ -142,4 +142,4 @@ func TestCodesAgree(t *testing.T) {
 	}
 }
 
-func statusOf(b *Broker) dispatch.Status { return b.replicas[0].dispatcher.Status() }
+func statusOf(b *Broker) dispatch.Status { return b.replicas.get(0).dispatcher.Status() }

@@ -59,7 +59,7 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
-		Groups:      c.b.replicas.leaders(o.Groups), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
+		Groups:      c.b.replicas.leaders(), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
 		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})

@@ -230,7 +230,7 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		outbox += c.t.Queued()
 	}
 	gauge(m.outbox, float64(outbox))
-	for _, rep := range m.b.replicas {
+	for _, rep := range m.b.replicas.all() {
 		m.collectGroup(rep, gauge, counter)
 	}
 }

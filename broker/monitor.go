@@ -20,7 +20,7 @@ type monitor struct {
 	o        *Options
 	log      *slog.Logger
 	now      func() int64
-	replicas replicas
+	replicas *replicas
 
 	diskFree, diskMinimum prometheus.Gauge
 
@@ -71,7 +71,7 @@ func (m *monitor) watchPressure(ctx context.Context) {
 		if n%int(sampleFilesEvery/sampleEvery) == 0 {
 			m.sampleFiles()
 		}
-		for _, rep := range m.replicas {
+		for _, rep := range m.replicas.all() {
 			status := rep.dispatcher.Status()
 			m.logBodies(rep, status.BodyBytes)
 			m.logBacklog(rep, &status)
@@ -83,7 +83,7 @@ func (m *monitor) watchPressure(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			for _, rep := range m.replicas {
+			for _, rep := range m.replicas.all() {
 				rep.missed.sample(rep.group, m.log, m.now(), true)
 			}
 			return

@@ -25,7 +25,7 @@ type Options struct {
 	// ClusterID returns the ID of the cluster, or zero while it is unknown.
 	ClusterID func() [16]byte
 
-	// Groups are the groups that this node has a replica of. The first has the users. Required.
+	// Groups are the replicas that this node has at first. The first one has the users. Required.
 	Groups []Group
 
 	// Peers is the connection to the other nodes. Required.

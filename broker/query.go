@@ -107,7 +107,7 @@ func queryError(err error) *transport.Error {
 type queries struct {
 	o        *Options
 	now      func() int64
-	replicas replicas
+	replicas *replicas
 	rules    *nodeRules
 	conns    *connSet
 	linked   func() []string // returns the nodes whose links are up
@@ -119,7 +119,7 @@ func (qs *queries) query(ctx context.Context, q *transport.Query) (transport.Que
 	case transport.QueryCluster:
 		info, err := qs.o.Admin.Status(ctx, q.Stale)
 		reply := transport.QueryReply{Stale: q.Stale, Body: info.AppendTo(nil)}
-		if rep := qs.replicas[q.Group]; q.Stale && rep != nil {
+		if rep := qs.replicas.get(q.Group); q.Stale && rep != nil {
 			return qs.addUnapplied(rep, reply, err)
 		}
 		return reply, err
@@ -207,10 +207,11 @@ func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 
 // readVerified answers a query after it has verified that this node still leads.
 func (qs *queries) readVerified(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
-	if err := rep.group.Verify(ctx); err != nil {
+	g := rep.group.get() // not its successor, which may be empty
+	if err := g.Verify(ctx); err != nil {
 		return transport.QueryReply{}, err
 	}
-	reply, err := qs.read(ctx, rep.group, q)
+	reply, err := qs.read(ctx, g, q)
 	reply.Stale = false
 	return reply, err
 }

@@ -111,7 +111,7 @@ func newQueueFamilies() *queueFamilies {
 // Gather implements prometheus.Gatherer.
 func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 	f := newQueueFamilies()
-	for _, rep := range m.b.replicas {
+	for _, rep := range m.b.replicas.all() {
 		if rep.leads() {
 			m.addGroup(f, rep)
 		}

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -66,7 +67,8 @@ func (m *monitor) watchHealth(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		for _, rep := range m.replicas {
+		maps.DeleteFunc(began, func(rep *replica, _ int64) bool { return m.replicas.get(rep.id) != rep })
+		for _, rep := range m.replicas.all() {
 			now := m.now()
 			if m.ownHealth(rep) == healthy {
 				delete(began, rep)

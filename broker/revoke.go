@@ -69,6 +69,9 @@ func (v *revoker) closeRevoked(revoked uint64) {
 		return
 	}
 	rep.group.View(func(s *fsm.View) {
+		if s.Access().Revoked < revoked {
+			return // the replica was rebuilt, and is catching up
+		}
 		for _, h := range handles {
 			// A session that was attached by older rules was attached before that change, so this
 			// replica has applied its Open.

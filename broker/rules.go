@@ -46,6 +46,10 @@ type nodeRules struct {
 	compared  atomic.Bool   // and since the leader or the link to it has changed
 	leaseEnd  atomic.Int64  // of contentsLease, in broker time
 
+	rebuilds atomic.Uint64 // how often the replica was replaced by an empty one
+	caughtUp atomic.Uint64 // the last of these that has reached the revision of a leader
+	others   atomic.Bool   // the node has had further groups, whose messages an empty state does not protect
+
 	changed chan struct{} // capacity 1: wakes the revoker
 	compare chan struct{} // capacity 1: wakes watchLeader
 }
@@ -65,16 +69,34 @@ type revisions struct {
 
 func (r *revisions) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
 
-// refresh reads the rules from the state.
+// refresh reads the rules from the state, and returns those in use.
 func (n *nodeRules) refresh() (a fsm.Access) {
 	n.home.group.View(func(s *fsm.View) {
 		a = s.Access()
-		if old := n.applied.Load(); old == nil || *old != a {
+		switch old := n.applied.Load(); {
+		case old != nil && n.rebuilding() && old.Rules.Revision() > a.Rules.Revision():
+			a = *old
+		case old == nil || *old != a:
 			n.applied.Store(new(a)) // inside of View, so that older rules never replace newer ones
 			signal(n.changed)
 		}
 	})
 	return a
+}
+
+// rebuilding reports whether the replica was rebuilt, and has not reached the revision of a leader yet. Its
+// state begins without users and allows everything, so the rules do not go back meanwhile. Afterwards
+// they may: the old replica can have had the users of a restore that was never committed.
+func (n *nodeRules) rebuilding() bool { return n.caughtUp.Load() != n.rebuilds.Load() }
+
+// endRebuilding ends rebuilding if the state has the revision that a leader has reported. rebuilds is
+// the number from before the leader was asked.
+func (n *nodeRules) endRebuilding(rebuilds, revision uint64) {
+	n.home.group.View(func(s *fsm.View) {
+		if s.Access().Rules.Revision() >= revision {
+			n.caughtUp.Store(rebuilds)
+		}
+	})
 }
 
 func (n *nodeRules) need(revision uint64) {
@@ -93,11 +115,11 @@ func (n *nodeRules) routeChanged() {
 }
 
 // usable returns the applied rules, and whether they may be used. A node that has no sign of
-// users does not wait for a leader. Credentials of a client are such a sign.
+// users does not wait for a leader, unless it has further groups. Credentials of a client are such a sign.
 func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
 	confirmed := n.confirmed.Load() // first, because it is set last
 	a := n.applied.Load()
-	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !a.HasUsers() && !n.o.ExpectUsers && !credentials)
+	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !a.HasUsers() && !n.o.ExpectUsers && !n.others.Load() && !credentials)
 }
 
 // await returns the rules. If they are outdated and there is a leader, it waits for newer
@@ -141,7 +163,7 @@ func (n *nodeRules) compareWithLeader(ctx context.Context) error {
 	if n.compared.Load() && !n.hasUsers() {
 		return nil // the leader announces the first users
 	}
-	began := n.now()
+	began, rebuilds := n.now(), n.rebuilds.Load()
 	var theirs revisions
 	switch route, leader := n.home.route(); route {
 	case dispatch.Leads:
@@ -159,6 +181,9 @@ func (n *nodeRules) compareWithLeader(ctx context.Context) error {
 	n.need(theirs.Revoked)
 	if !n.confirmed.Load() {
 		n.need(theirs.Applied)
+	}
+	if n.rebuilding() {
+		n.endRebuilding(rebuilds, theirs.Applied)
 	}
 	n.refresh()
 	n.confirmed.Store(true)

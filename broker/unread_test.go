@@ -44,7 +44,7 @@ func TestUnreadableMessageWaits(t *testing.T) {
 	if !slices.Equal(kinds, []string{api.ExplainUnreadable}) {
 		t.Fatalf("explained by %v", kinds)
 	}
-	now := b.replicas[0].group.Now().WallMillis
+	now := b.replicas.get(0).group.Now().WallMillis
 	if r := reply.Reasons[0]; r.Count != 1 || r.Name != id || r.AtMs <= now || !strings.Contains(r.Text, "node a cannot read") {
 		t.Fatalf("%+v, message %s", r, id)
 	}

@@ -40,13 +40,11 @@ type pilot struct {
 	state *autopilot.State      // of the last round
 	first bool                  // it was the first round of this leadership
 
-	givenUp map[raft.ServerID]bool // members whose rebuild this leader has agreed to; guarded by mu
-
 	stuckIndex uint64 // see unstick; used by autopilot's goroutine only
 }
 
 func newPilot(n *Node, r *replica) *pilot {
-	p := &pilot{node: n, r: r, wakeUp: make(chan struct{}, 1), givenUp: make(map[raft.ServerID]bool)}
+	p := &pilot{node: n, r: r, wakeUp: make(chan struct{}, 1)}
 	p.auto = autopilot.New(r.raft, p,
 		autopilot.WithLogger(hclogger.New(n.log.With("group", r.ID()), "")),
 		autopilot.WithPromoter(newPromoter()),
@@ -122,7 +120,7 @@ func (p *pilot) KnownServers() map[raft.ServerID]*autopilot.Server {
 	out := make(map[raft.ServerID]*autopilot.Server)
 	for _, s := range p.r.servers() {
 		status := autopilot.NodeFailed
-		if p.node.connected(s.ID) {
+		if p.node.roster.connected(s.ID) {
 			status = autopilot.NodeAlive
 		}
 		out[s.ID] = &autopilot.Server{
@@ -131,15 +129,6 @@ func (p *pilot) KnownServers() map[raft.ServerID]*autopilot.Server {
 		}
 	}
 	return out
-}
-
-// connected reports whether this node has a link to the server's process.
-func (n *Node) connected(id raft.ServerID) bool {
-	if string(id) == n.ServerID() {
-		return true
-	}
-	l := n.peers.Link(nodeOf(id))
-	return l != nil && l.Hello().ServerID == string(id)
 }
 
 // FetchServerStats implements autopilot.ApplicationIntegration.
@@ -210,7 +199,7 @@ func (p *pilot) members() []transport.MemberInfo {
 	p.mu.Unlock()
 	for _, s := range p.r.servers() {
 		node := nodeOf(s.ID)
-		connected := p.node.connected(s.ID)
+		connected := p.node.roster.connected(s.ID)
 		m := transport.MemberInfo{
 			Node: node, ServerID: string(s.ID), Addr: raftio.HostPort(s.Address), ClientAddr: p.node.peers.ClientAddr(node),
 			Voter: s.Suffrage == raft.Voter, Leader: node == leader.Leader && connected,

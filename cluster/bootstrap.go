@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -97,20 +96,12 @@ func (n *Node) finishForming() error {
 	if err := n.id.adopt(plan.ClusterID); err != nil {
 		return err
 	}
-	if err := n.bootstrapGroups(plan.Servers); err != nil {
-		return err
-	}
-	return n.id.update(func(id *Identity) { id.Founding = "" })
-}
-
-func (n *Node) bootstrapGroups(servers []Server) error {
-	var errs []error
-	for _, r := range n.groups {
-		if !r.hasState() {
-			errs = append(errs, r.Bootstrap(servers))
+	if g := n.Group(mainGroup); !g.hasState() {
+		if err := g.Bootstrap(plan.Servers); err != nil {
+			return err
 		}
 	}
-	return errors.Join(errs...)
+	return n.id.update(func(id *Identity) { id.Founding = "" })
 }
 
 // Bootstrap makes the servers the voters of the group. It fails if the group has any

@@ -26,22 +26,8 @@ const controlRetry = 100 * time.Millisecond
 // called on any node and forwards the request to the leader, except that a follower makes
 // a backup itself. While there is no leader, it retries until ctx ends.
 func (n *Node) Control(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
-	r, err := n.findReplica(c.Group)
-	if err != nil {
-		return transport.QueryReply{}, err
-	}
 	for {
-		info, self := r.Leader()
-		var reply transport.QueryReply
-		var err error = transport.Errorf(api.CodeNoLeader, "group %d has no leader", c.Group)
-		switch {
-		case self:
-			reply, err = n.onControl(ctx, n.opts.Name, c)
-		case r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader):
-			reply, err = n.control(ctx, r, c)
-		case info.Leader != "":
-			reply, err = link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
-		}
+		reply, err := n.routeControl(ctx, c)
 		if !errors.Is(err, api.CodeNotLeader) && !errors.Is(err, api.CodeNoLeader) {
 			return reply, err
 		}
@@ -53,6 +39,23 @@ func (n *Node) Control(ctx context.Context, c transport.Control) (transport.Quer
 			return reply, transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
 		}
 	}
+}
+
+// routeControl makes one attempt of Control.
+func (n *Node) routeControl(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
+	r, err := n.findReplica(c.Group)
+	if err != nil {
+		return transport.QueryReply{}, err
+	}
+	switch info, self := r.Leader(); {
+	case self:
+		return n.onControl(ctx, n.opts.Name, c)
+	case r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader):
+		return n.control(ctx, r, c)
+	case info.Leader != "":
+		return link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
+	}
+	return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "group %d has no leader", c.Group)
 }
 
 // onControl handles a Control request on the leader.

@@ -33,6 +33,8 @@ type quiet struct{}
 func (quiet) PeerUp(string)                                                 {}
 func (quiet) PeerDown(string)                                               {}
 func (quiet) PeerFrame(string, transport.Frame)                             {}
+func (quiet) ReplicaOpened(*cluster.Group)                                  {}
+func (quiet) ReplicaRemoved(uint32)                                         {}
 func (quiet) RaiseVersion(uint32, command.Version)                          {}
 func (quiet) LeaderChanged(_ *cluster.Group, _ transport.GroupInfo, _ bool) {}
 
@@ -58,7 +60,7 @@ func (d *diskNode) start(t *testing.T, b *cluster.MemoryDiscovery) {
 		Mux: d.mux, Network: transport.TCP{}, PeerAddr: d.addr, ClientAddr: d.addr,
 		Keys: transport.NewKeyring([]byte("key")), Discovery: b.Of(d.name), Expect: 3, Logger: log,
 		MembershipEvery: 50 * time.Millisecond,
-		OpenStores: func(g uint32, fatal func(error)) (cluster.GroupStores, error) {
+		OpenStores: func(g uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
 			st, err := store.Open(store.Options{Dir: groupDir(g), LogStore: d.logStore, OnFatal: fatal, Logger: log, SegmentBytes: 1 << 20})
 			if errors.Is(err, store.ErrDataLost) {
 				err = fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
@@ -173,7 +175,7 @@ func TestThreeNodesOnDisk(t *testing.T) {
 			l.stop(t)                 // stop the leader
 			open(t, nodes, 200, 2500) // enough entries for several snapshots
 			l.start(t, b)
-			within(t, "the old leader follows", func() bool { return sessionsOf(l) == 2500 && l.Ready() })
+			within(t, "the old leader follows", func() bool { return sessionsOf(l) == 2500 && l.NotReady(0) == nil })
 
 			for _, d := range nodes { // stop all nodes at once
 				d.stop(t)

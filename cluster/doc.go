@@ -30,9 +30,12 @@
 //
 // And about a node:
 //
-//	node.go             its lifecycle; identity.go: its name and IDs; bootstrap.go: the first start
+//	node.go             its lifecycle; bootstrap.go: the first start; membership.go: finds other nodes
+//	identity.go         its name and IDs (serverid.go), and their files (identityfile.go)
+//	replicaset.go       opens, replaces and closes its replicas; replica.go: one of them
+//	roster.go           the servers that the other nodes run, and those that they have wiped
 //	requests.go         the requests between nodes; control.go: those of an operator
-//	membership.go       joining, and two nodes with one name
+//	join.go             a replica joins its group; admit.go: two nodes with one name
 //	autopilot.go        promotes nodes; machineversion.go: raises the machine version
 //	remove.go           removes servers, by a command or because their node has a newer one
 //	rebuild.go          wipes a replica that differs from the others, or cannot follow its leader

@@ -20,15 +20,20 @@ var (
 	// with a copy of its data folder.
 	ErrNameInUse = errors.New("cluster: the node's name is in use")
 
-	// ErrRebuild means that this replica cannot continue with its state. The next start
-	// wipes the state, and the node joins again under a new server ID.
+	// ErrRebuild means that a replica cannot continue with its state. It is wiped, and joins
+	// again under a new server ID. A node with several groups does that while it runs. Any
+	// other node ends with this error, and its next start does it.
 	ErrRebuild = snapshot.ErrRebuild
+
+	// ErrHasReplica means that the node already has a replica of the group.
+	ErrHasReplica = errors.New("cluster: this node already has a replica")
 
 	// ErrWrongServer means that a raft connection was meant for an earlier server of
 	// this node.
 	ErrWrongServer = errors.New("cluster: another server is meant")
 
-	// ErrTooOld means that a build does not support the machine version of the cluster.
+	// ErrTooOld means that a build does not support the machine version of the cluster, or that
+	// this version does not allow a request.
 	ErrTooOld = errors.New("cluster: the build is too old")
 
 	// ErrCorruptState means that an entry could not be applied. The replica has

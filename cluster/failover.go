@@ -89,7 +89,7 @@ func (n *Node) failoverLoop() {
 		select {
 		case l := <-n.closedLinks:
 			var wg sync.WaitGroup
-			for _, r := range n.groups {
+			for _, r := range n.replicas.all() {
 				wg.Go(func() { n.replaceLeader(r, l) })
 			}
 			wg.Wait()
@@ -102,8 +102,10 @@ func (n *Node) failoverLoop() {
 // replaceLeader starts an election if the closed link was to the leader of the group
 // and the leader's process has ended.
 func (n *Node) replaceLeader(r *replica, l closedLink) {
-	leader, term := l.hello.ServerID, r.raft.CurrentTerm()
-	if _, id := r.raft.LeaderWithID(); string(id) != leader || r.roleOf(r.ServerID()) != voter || !n.processEnded(r, l) {
+	term := r.raft.CurrentTerm()
+	_, id := r.raft.LeaderWithID()
+	leader := string(id)
+	if folderOf(leader) != l.hello.ServerID || r.roleOf(r.ServerID()) != voter || !n.processEnded(r, l) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, failoverMax)
@@ -165,7 +167,7 @@ func (n *Node) majorityAgrees(ctx context.Context, r *replica, q FailoverRequest
 	missing := (len(others) + 1) / 2 // this node agrees
 	answers := make(chan bool, len(others))
 	for _, s := range others {
-		if string(s.ID) == q.Leader || !n.connected(s.ID) {
+		if string(s.ID) == q.Leader || !n.roster.connected(s.ID) {
 			answers <- false
 			continue
 		}

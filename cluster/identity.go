@@ -1,28 +1,29 @@
 package cluster
 
 import (
-	"bytes"
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"hash/crc32"
-	"io/fs"
-	"os"
-	"path/filepath"
+	"maps"
+	"reflect"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 )
+
+// mainGroup is the group that every node has. Its members are the nodes of the cluster.
+const mainGroup uint32 = 0
 
 // Identity is the information about a node that its data folder stores.
 type Identity struct {
 	Name      string    `json:"name"`
-	ServerID  string    `json:"server_id"`           // ID in Raft's configuration; new with every data folder and every rebuild
+	ServerID  string    `json:"server_id"`           // ID of the data folder (serverid.go); also new when the whole node is rebuilt
 	ClusterID clusterID `json:"cluster_id,omitzero"` // zero until the node belongs to a cluster; does not change afterwards
 	Removed   bool      `json:"removed,omitempty"`   // the server was removed; the folder cannot be used again
 	Rebuild   string    `json:"rebuild,omitempty"`   // reason for which the next start wipes the replicas, or ""
@@ -30,6 +31,52 @@ type Identity struct {
 	Stored    string    `json:"stored,omitempty"`    // groups that have stores under this server ID, such as "0 7"
 	Diverged  int       `json:"diverged,omitempty"`  // how often a replica was rebuilt because its state differed
 	Recovered bool      `json:"recovered,omitempty"` // the stores of a recovered cluster are complete, and must replace the old ones before the next start
+
+	// Replicas has the replicas with an ID of their own, by group. While it is empty, the node has
+	// only the main group and is rebuilt as a whole. It must be empty before machine version 3: for
+	// older releases, an unknown field breaks the checksum of the file.
+	Replicas map[uint32]ReplicaIdentity `json:"replicas,omitempty"`
+
+	// Wiped has the last servers of this data folder whose stores were wiped, oldest first. They can
+	// never run again. Older releases ignore the field, because it has a checksum of its own.
+	Wiped []string `json:"wiped,omitempty"`
+}
+
+// ReplicaIdentity is the part of an Identity that belongs to one replica.
+type ReplicaIdentity struct {
+	ServerID string `json:"server_id"`         // ID in Raft's configuration; "" until the stores are wiped for the first time
+	Rebuild  string `json:"rebuild,omitempty"` // reason for which the stores must be wiped before they are opened, or ""
+	Removed  bool   `json:"removed,omitempty"` // the server was removed from its group; the stores must be wiped for good
+}
+
+// wipedMax limits Identity.Wiped. A leader removes an older server after silentMax.
+const wipedMax = 256
+
+// addWiped adds the server of a replica to Wiped, if it has one.
+func (id *Identity) addWiped(group uint32) {
+	if server := id.Replica(group).ServerID; server != "" {
+		id.Wiped = lastOf(append(slices.Clone(id.Wiped), server), wipedMax)
+	}
+}
+
+// Replica returns the identity of the node's replica of a group.
+func (id Identity) Replica(group uint32) ReplicaIdentity {
+	r, own := id.Replicas[group]
+	if !own {
+		r.ServerID = id.ServerID
+	}
+	r.Rebuild = cmp.Or(id.Rebuild, r.Rebuild)
+	return r
+}
+
+// usable reports whether the replica may run with its stores and its ID.
+func (r ReplicaIdentity) usable() bool { return r.ServerID != "" && r.Rebuild == "" && !r.Removed }
+
+// groups returns the groups that the node has a replica of, in order.
+func (id Identity) groups() []uint32 {
+	groups := slices.AppendSeq([]uint32{mainGroup}, maps.Keys(id.Replicas))
+	slices.Sort(groups)
+	return slices.Compact(groups)
 }
 
 // InNewCluster returns the identity of the node in a new cluster that is recovered from its
@@ -57,26 +104,29 @@ func (c *clusterID) UnmarshalText(text []byte) error {
 // missing, the server has lost acknowledged entries and votes. Without this check, new
 // empty stores would look like those of a new server.
 func (id Identity) HasStores(group uint32) bool {
-	return slices.Contains(strings.Fields(id.Stored), strconv.FormatUint(uint64(group), 10))
+	return slices.Contains(strings.Fields(id.Stored), label(group))
 }
 
 // OtherVoters returns the names of the other nodes that have the data of a group.
 func (id Identity) OtherVoters(c raft.Configuration) (names []string) {
 	for _, s := range c.Servers {
-		if s.Suffrage == raft.Voter && string(s.ID) != id.ServerID {
+		if s.Suffrage == raft.Voter && folderOf(string(s.ID)) != id.ServerID {
 			names = append(names, nodeOf(s.ID))
 		}
 	}
 	return names
 }
 
-// storedGroups returns the value of Stored for the groups.
-func storedGroups(groups []uint32) string {
-	var b strings.Builder
-	for _, group := range slices.Sorted(slices.Values(groups)) {
-		fmt.Fprintf(&b, " %d", group)
+// setStored adds a group to Stored, or removes it.
+func (id *Identity) setStored(group uint32, stored bool) {
+	if id.HasStores(group) == stored {
+		return
 	}
-	return strings.TrimPrefix(b.String(), " ")
+	groups := slices.DeleteFunc(strings.Fields(id.Stored), func(g string) bool { return g == label(group) })
+	if stored {
+		groups = append(groups, label(group))
+	}
+	id.Stored = strings.Join(groups, " ")
 }
 
 // Meta stores the Identity. Save must return only when the data is durable.
@@ -85,26 +135,6 @@ type Meta interface {
 	Load() (Identity, bool, error)
 	Save(Identity) error
 }
-
-// newServerID returns "<name>-<8 hexadecimal digits>".
-func newServerID(name string) string {
-	var b [4]byte
-	rand.Read(b[:]) // never fails
-	return name + "-" + hex.EncodeToString(b[:])
-}
-
-// serverIDSuffix is the length of "-" and 8 hexadecimal digits.
-const serverIDSuffix = 9
-
-// nodeOf returns the name of the node that a server ID belongs to.
-func nodeOf(id raft.ServerID) string {
-	if n := len(id) - serverIDSuffix; n > 0 && id[n] == '-' {
-		return string(id[:n])
-	}
-	return string(id)
-}
-
-func raftID(s string) raft.ServerID { return raft.ServerID(s) }
 
 func newClusterID() (id [16]byte) {
 	rand.Read(id[:]) // never fails
@@ -135,21 +165,22 @@ func (m *MemoryMeta) Save(id Identity) error {
 
 // identity is the Identity in memory. Readers see a change only after it is saved.
 type identity struct {
-	meta Meta
+	meta    Meta
+	changed chan struct{} // capacity 1: wakes the roster
 
 	mu      sync.Mutex
-	current Identity
+	current Identity // its map and its slice are replaced, never changed
 }
 
-// openIdentity loads the identity or creates a new one. If the replicas must be
-// rebuilt, it wipes them and changes the server ID, because the old server's votes and
+// openIdentity loads the identity or creates a new one. If the node must be
+// rebuilt, it wipes the replicas and changes the server ID, because the old server's votes and
 // acknowledged entries are gone.
 func openIdentity(o NodeOptions) (*identity, error) {
 	id, ok, err := o.Meta.Load()
 	if err != nil {
 		return nil, fmt.Errorf("load the node's identity: %w", err)
 	}
-	x := &identity{meta: o.Meta, current: id}
+	x := &identity{meta: o.Meta, changed: make(chan struct{}, 1), current: id}
 	switch {
 	case !ok:
 		return x, x.update(func(id *Identity) {
@@ -160,27 +191,49 @@ func openIdentity(o NodeOptions) (*identity, error) {
 	case id.Name != o.Name:
 		return nil, fmt.Errorf("cluster: the data folder belongs to node %q, but this node is %q", id.Name, o.Name)
 	case id.Rebuild != "":
-		return x, x.rebuild(o)
+		o.Logger.Warn("wiping this node's replicas to rebuild them", "reason", id.Rebuild, "old_server_id", id.ServerID)
+		return x, x.wipeNode(o.WipeStores)
 	}
 	return x, nil
 }
 
-// rebuild wipes the replicas. It removes the mark last, so that a crash repeats the
-// wipe.
-func (x *identity) rebuild(o NodeOptions) error {
-	o.Logger.Warn("wiping this node's replicas to rebuild them", "reason", x.current.Rebuild, "old_server_id", x.current.ServerID)
+// wipeNode wipes all replicas. It removes the mark last, so that a crash repeats the wipe.
+func (x *identity) wipeNode(wipe func(group uint32) error) error {
+	groups := x.get().groups()
 	var errs []error
-	for _, group := range o.Groups {
-		errs = append(errs, o.WipeStores(group))
+	for _, group := range groups {
+		errs = append(errs, wipe(group))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("wipe: %w", err)
 	}
 	return x.update(func(id *Identity) {
-		id.ServerID, id.Stored = newServerID(id.Name), ""
-		id.Rebuild = ""
+		for _, group := range groups {
+			id.addWiped(group)
+		}
+		id.ServerID, id.Stored, id.Rebuild, id.Replicas = newServerID(id.Name), "", "", nil
 	})
 }
+
+// wipeReplica wipes the stores of one replica, which must be closed. Then the replica has a new ID, or is
+// gone if it was removed. Its mark is removed last, so that a crash repeats the wipe.
+func (x *identity) wipeReplica(group uint32, wipe func(group uint32) error) error {
+	if err := wipe(group); err != nil {
+		return fmt.Errorf("the stores of group %d could not be wiped: %w", group, err)
+	}
+	return x.update(func(id *Identity) {
+		id.setStored(group, false)
+		id.addWiped(group)
+		if id.Replicas[group].Removed {
+			delete(id.Replicas, group)
+		} else {
+			id.Replicas[group] = ReplicaIdentity{ServerID: newReplicaID(id.ServerID)}
+		}
+	})
+}
+
+// lastOf returns the last n elements, or all if there are fewer.
+func lastOf[T any](all []T, n int) []T { return all[max(0, len(all)-n):] }
 
 func (x *identity) get() Identity {
 	x.mu.Lock()
@@ -188,21 +241,27 @@ func (x *identity) get() Identity {
 	return x.current
 }
 
-// update saves the change that f makes, and then shows it to readers. The lock is held
-// while saving, because no goroutine may see an identity that is not durable. Changes
+// update saves the change that f makes, and then shows it to readers. f may write to Replicas. The lock
+// is held while saving, because no goroutine may see an identity that is not durable. Changes
 // are rare.
 func (x *identity) update(f func(*Identity)) error {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	next := x.current
+	next.Replicas = make(map[uint32]ReplicaIdentity)
+	maps.Copy(next.Replicas, x.current.Replicas)
 	f(&next)
-	if next == x.current {
+	if len(next.Replicas) == 0 {
+		next.Replicas = nil
+	}
+	if reflect.DeepEqual(next, x.current) {
 		return nil
 	}
 	if err := x.meta.Save(next); err != nil {
 		return fmt.Errorf("save the node's identity: %w", err)
 	}
 	x.current = next
+	chans.Signal(x.changed)
 	return nil
 }
 
@@ -226,171 +285,49 @@ func (x *identity) markRemoved() error {
 	return x.update(func(id *Identity) { id.Removed = true })
 }
 
-func (x *identity) markRebuild(reason string, diverged bool) error {
+// addReplica saves that the node has a replica of a further group, which has no stores yet.
+func (x *identity) addReplica(group uint32) (err error) {
+	saved := x.update(func(id *Identity) {
+		switch {
+		case id.Rebuild != "" || id.Removed:
+			err = ErrClosed
+		case slices.Contains(id.groups(), group):
+			err = fmt.Errorf("%w: group %d", ErrHasReplica, group)
+		default:
+			id.Replicas[group] = ReplicaIdentity{}
+		}
+	})
+	return errors.Join(err, saved)
+}
+
+// markReplicaRemoved saves that a server was removed from a further group.
+func (x *identity) markReplicaRemoved(group uint32, serverID string) error {
 	return x.update(func(id *Identity) {
-		id.Rebuild = reason
-		if diverged {
-			id.Diverged++
+		if r := id.Replicas[group]; r.ServerID == serverID {
+			r.Removed = true
+			id.Replicas[group] = r
 		}
 	})
 }
 
-// FileMeta stores the Identity in two JSON files, Path and a copy, each with a
-// checksum. With a single corrupt file, the node could not start, or would run as
-// another server.
-type FileMeta struct{ Path string }
-
-// copySuffix is appended to Path for the copy.
-const copySuffix = ".copy"
-
-// ErrIdentity means that both files of the identity are corrupt.
-var ErrIdentity = errors.New("the node's identity is corrupt")
-
-// identityFile is the JSON format of the Identity.
-type identityFile struct {
-	Identity
-	Revision uint64 `json:"revision"` // incremented by every Save; the higher one is newer
-	Checksum string `json:"checksum"` // CRC32C of the other fields as compact JSON, with an empty Checksum
-}
-
-var castagnoli = crc32.MakeTable(crc32.Castagnoli)
-
-func (f identityFile) sum() (string, error) {
-	f.Checksum = ""
-	b, err := json.Marshal(f)
-	return fmt.Sprintf("%08x", crc32.Checksum(b, castagnoli)), err
-}
-
-// Load implements Meta. It repairs a missing or corrupt file from the other one.
-func (m FileMeta) Load() (Identity, bool, error) {
-	f, ok, err := m.load()
-	return f.Identity, ok, err
-}
-
-// Inspect returns the Identity without repairing its files, and by path why a file cannot be used.
-// It returns false if neither can be used.
-func (m FileMeta) Inspect() (id Identity, ok bool, faults map[string]error) {
-	faults = make(map[string]error)
-	var revision uint64
-	for _, path := range m.paths() {
-		f, _, err := readIdentity(path)
-		if err != nil {
-			faults[path] = err
-		} else if !ok || f.Revision > revision {
-			id, revision, ok = f.Identity, f.Revision, true
+// markRebuild saves that the stores of a server must be wiped. It reports whether that replica is rebuilt
+// alone; otherwise the next start wipes the whole node.
+func (x *identity) markRebuild(group uint32, serverID string, reason error) (alone bool, err error) {
+	err = x.update(func(id *Identity) {
+		alone = len(id.Replicas) > 0 || serverID != id.ServerID
+		r := id.Replica(group)
+		if r.ServerID != serverID || r.Rebuild != "" {
+			return // it is marked already, or even wiped
 		}
-	}
-	return id, ok, faults
-}
-
-// paths returns the paths of the two files.
-func (m FileMeta) paths() [2]string { return [2]string{m.Path, m.Path + copySuffix} }
-
-// load returns the newer valid file, and rewrites the other one if it differs.
-func (m FileMeta) load() (newest identityFile, ok bool, err error) {
-	var bad []error
-	var texts [2][]byte
-	for i, path := range m.paths() {
-		var f identityFile
-		f, texts[i], err = readIdentity(path)
-		switch {
-		case errors.Is(err, ErrIdentity):
-			bad = append(bad, err)
-		case errors.Is(err, fs.ErrNotExist):
-		case err != nil:
-			return newest, false, err // only unreadable: it may be valid
-		case !ok || f.Revision > newest.Revision:
-			newest, ok = f, true
+		if errors.Is(reason, errDiverged) {
+			id.Diverged++
 		}
-	}
-	if !ok {
-		return newest, false, errors.Join(bad...)
-	}
-	text, err := newest.text()
-	if err != nil {
-		return newest, false, err
-	}
-	for i, path := range m.paths() {
-		if !bytes.Equal(texts[i], text) {
-			if err := replaceFile(path, text); err != nil {
-				return newest, false, err
-			}
+		if !alone {
+			id.Rebuild = reason.Error()
+			return
 		}
-	}
-	return newest, true, nil
-}
-
-func readIdentity(path string) (f identityFile, text []byte, err error) {
-	if text, err = os.ReadFile(path); err != nil {
-		return f, text, err
-	}
-	if err := json.Unmarshal(text, &f); err != nil {
-		return f, text, fmt.Errorf("%w: %s: %w", ErrIdentity, path, err)
-	}
-	sum, err := f.sum()
-	if err == nil && sum != f.Checksum {
-		err = fmt.Errorf("%w: %s: its checksum is %q, not %s", ErrIdentity, path, f.Checksum, sum)
-	}
-	return f, text, err
-}
-
-// Save implements Meta. It replaces the two files one after the other, so that one of
-// them is always complete.
-func (m FileMeta) Save(id Identity) error {
-	old, _, err := m.load()
-	if err != nil && !errors.Is(err, ErrIdentity) {
-		return err
-	}
-	f := identityFile{Identity: id, Revision: old.Revision + 1}
-	if f.Checksum, err = f.sum(); err != nil {
-		return err
-	}
-	text, err := f.text()
-	if err != nil {
-		return err
-	}
-	for _, path := range m.paths() {
-		if err := replaceFile(path, text); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// text returns the content of the file.
-func (f identityFile) text() ([]byte, error) {
-	b, err := json.MarshalIndent(f, "", "  ")
-	return append(b, '\n'), err
-}
-
-// replaceFile writes the file, and returns when it is durable.
-func replaceFile(path string, b []byte) error {
-	temp := path + ".new"
-	if err := writeSynced(temp, b); err != nil {
-		return errors.Join(err, os.Remove(temp))
-	}
-	if err := os.Rename(temp, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
-}
-
-func writeSynced(path string, b []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(b)
-	if err == nil {
-		err = f.Sync()
-	}
-	return errors.Join(err, f.Close())
-}
-
-func syncDir(path string) error {
-	d, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+		r.Rebuild = reason.Error()
+		id.Replicas[group] = r
+	})
+	return alone, err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"reflect"
 	"testing"
 	"testing/synctest"
 )
@@ -15,11 +16,12 @@ func TestFileMeta(t *testing.T) {
 		t.Fatal(ok, err)
 	}
 	want := Identity{Name: "n1", ServerID: newServerID("n1"), ClusterID: newClusterID(), Rebuild: "why", Founding: `{"x":1}`, Diverged: 2, Removed: true}
+	want.Replicas = map[uint32]ReplicaIdentity{12: {Removed: true}, 7: {ServerID: newReplicaID(want.ServerID), Rebuild: "why"}}
 	for range 2 {
 		if err := m.Save(want); err != nil {
 			t.Fatal(err)
 		}
-		if got, ok, err := m.Load(); got != want || !ok || err != nil {
+		if got, ok, err := m.Load(); !reflect.DeepEqual(got, want) || !ok || err != nil {
 			t.Fatalf("%+v %v %v", got, ok, err)
 		}
 	}
@@ -42,11 +44,16 @@ func TestFileMetaReadsAndKeepsTheFormat(t *testing.T) {
 	}
 	id, ok, err := m.Load()
 	want := Identity{Name: "n1", ServerID: "n1-0a0b0c0d", ClusterID: [16]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}, Stored: "0 7"}
-	if id != want || !ok || err != nil {
+	if !reflect.DeepEqual(id, want) || !ok || err != nil {
 		t.Fatalf("%+v %v %v", id, ok, err)
 	}
 	if b, err := os.ReadFile(m.Path + copySuffix); string(b) != written || err != nil {
 		t.Fatalf("the copy is %s: %v", b, err)
+	}
+	// An earlier release computes the checksum without the fields that it does not know.
+	want.Wiped = []string{"n1-01020304"}
+	if sum, _, err := (identityFile{Identity: want, Revision: 3}).sums(); sum != "803878ec" || err != nil {
+		t.Fatalf("after a rebuild the checksum is %s: %v", sum, err)
 	}
 }
 
@@ -54,7 +61,7 @@ func TestFileMetaReadsAndKeepsTheFormat(t *testing.T) {
 // error, so that the node does not start as another server.
 func TestFileMetaSurvivesRot(t *testing.T) {
 	m := FileMeta{Path: filepath.Join(t.TempDir(), "node.json")}
-	want := Identity{Name: "n1", ServerID: newServerID("n1"), ClusterID: newClusterID(), Stored: "0"}
+	want := Identity{Name: "n1", ServerID: newServerID("n1"), ClusterID: newClusterID(), Stored: "0", Wiped: []string{newServerID("n1")}}
 	if err := m.Save(want); err != nil {
 		t.Fatal(err)
 	}
@@ -70,10 +77,10 @@ func TestFileMetaSurvivesRot(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, ok, faults := m.Inspect()
-			if left, err := os.ReadFile(path); got != want || !ok || len(faults) > 1 || !bytes.Equal(left, rotten) || err != nil {
+			if left, err := os.ReadFile(path); !reflect.DeepEqual(got, want) || !ok || len(faults) > 1 || !bytes.Equal(left, rotten) || err != nil {
 				t.Fatalf("byte %d of %s: inspected as %+v %v %v, left as %s %v", i, path, got, ok, faults, left, err)
 			}
-			if got, ok, err := m.Load(); got != want || !ok || err != nil {
+			if got, ok, err := m.Load(); !reflect.DeepEqual(got, want) || !ok || err != nil {
 				t.Fatalf("byte %d of %s: %+v %v %v", i, path, got, ok, err)
 			}
 			if repaired, err := os.ReadFile(path); !bytes.Equal(repaired, whole) || err != nil {
@@ -92,15 +99,18 @@ func TestFileMetaSurvivesRot(t *testing.T) {
 	if err := m.Save(want); err != nil {
 		t.Fatal(err)
 	}
-	if got, _, err := m.Load(); got != want || err != nil {
+	if got, _, err := m.Load(); !reflect.DeepEqual(got, want) || err != nil {
 		t.Fatal(got, err)
 	}
 }
 
 func TestServerIDs(t *testing.T) {
-	for _, name := range []string{"n", "node-1", "a-b-c"} {
-		if got := nodeOf(raftID(newServerID(name))); got != name {
-			t.Errorf("%s became %s", name, got)
+	for _, name := range []string{"n", "node-1", "a-b-c", "a.example.com", "n-0a0b0c0d", "n-0a0b0c0d.0a0b0c0d"} {
+		folder := newServerID(name)
+		for _, id := range []string{folder, newReplicaID(folder)} {
+			if nodeOf(raftID(id)) != name || folderOf(id) != folder {
+				t.Errorf("%s is of node %s and folder %s", id, nodeOf(raftID(id)), folderOf(id))
+			}
 		}
 	}
 	if nodeOf("plain") != "plain" {
@@ -115,20 +125,16 @@ func TestIdentityRemembersItsStores(t *testing.T) {
 		var before []bool
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
-				id, _, err := o.Meta.Load()
-				if err != nil {
-					return GroupStores{}, err
-				}
-				before = append(before, id.HasStores(group))
-				return open(group, fatal)
+			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
+				before = append(before, existing)
+				return open(group, existing, fatal)
 			}
 		})
 		defer s.close()
 		h := s.add("a")
 		s.stop(h)
 		s.start(h)
-		if err := h.id.markRebuild("test", false); err != nil {
+		if _, err := h.id.markRebuild(0, h.ServerID(), ErrRebuild); err != nil {
 			t.Fatal(err)
 		}
 		s.stop(h)
@@ -143,7 +149,7 @@ func TestIdentityRemembersItsStores(t *testing.T) {
 
 func TestHasStores(t *testing.T) {
 	m := FileMeta{Path: filepath.Join(t.TempDir(), "identity.json")}
-	if err := m.Save(Identity{Name: "a", ServerID: "a-00000000", Stored: storedGroups([]uint32{12, 0})}); err != nil {
+	if err := m.Save(Identity{Name: "a", ServerID: "a-00000000", Stored: "0 12"}); err != nil {
 		t.Fatal(err)
 	}
 	id, _, err := m.Load()
@@ -154,5 +160,16 @@ func TestHasStores(t *testing.T) {
 		if id.HasStores(group) != want {
 			t.Errorf("group %d: %v", group, !want)
 		}
+	}
+}
+
+func TestWipedServersAreLimited(t *testing.T) {
+	var id Identity
+	for range wipedMax + 1 {
+		id.ServerID = newServerID("n")
+		id.addWiped(mainGroup)
+	}
+	if len(id.Wiped) != wipedMax || id.Wiped[wipedMax-1] != id.ServerID {
+		t.Error(id.Wiped)
 	}
 }

@@ -66,15 +66,15 @@ func (b build) tooOld(needed command.Version) string {
 
 // buildAt returns the build of a server, false while no link to it is up.
 func (n *Node) buildAt(serverID string) (build, bool) {
-	if serverID == n.ServerID() {
+	if folderOf(serverID) == n.ServerID() {
 		return n.ownBuild(), true
 	}
 	return buildOnLink(n.peers.Link(nodeOf(raftID(serverID))), serverID)
 }
 
-// buildOnLink returns the build of a server, or false if l is nil or a link to another server.
+// buildOnLink returns the build of a server, or false if l is nil or a link to another data folder.
 func buildOnLink(l *link.Link, serverID string) (build, bool) {
-	if l == nil || l.Hello().ServerID != serverID {
+	if l == nil || l.Hello().ServerID != folderOf(serverID) {
 		return build{}, false
 	}
 	return buildOf(l.Hello()), true
@@ -119,26 +119,20 @@ func (p *pilot) raiseVersion() {
 	v.raised.Store(uint32(next))
 	if next > active {
 		p.node.log.Info("raising the machine version", "group", p.r.ID(), "from", active, "to", next)
-		p.node.currentHandler().RaiseVersion(p.r.ID(), next)
+		p.node.handler.RaiseVersion(p.r.ID(), next)
 	}
 }
 
 // proposeNoop proposes an entry that every replica applies, and that changes nothing. It sets the
 // machine version that is active already, because the handler proposes all commands of a group.
-func (p *pilot) proposeNoop() { p.node.currentHandler().RaiseVersion(p.r.ID(), p.r.MachineVersion()) }
-
-func (n *Node) currentHandler() NodeHandler {
-	n.leadMu.Lock()
-	defer n.leadMu.Unlock()
-	return n.handler
-}
+func (p *pilot) proposeNoop() { p.node.handler.RaiseVersion(p.r.ID(), p.r.MachineVersion()) }
 
 // tooOld returns the connected nodes, members or not, that do not support the active
 // version.
 func (n *Node) tooOld(active command.Version) []transport.PeerHello {
 	var out []transport.PeerHello
-	for _, x := range n.peers.Nodes() {
-		if l := n.peers.Link(x.Node); l != nil && buildOf(l.Hello()).supports < active {
+	for _, l := range n.peers.Links() {
+		if buildOf(l.Hello()).supports < active {
 			out = append(out, *l.Hello())
 		}
 	}
@@ -225,21 +219,20 @@ func (n *Node) linkTarget(r *replica, serverID string) (string, error) {
 
 // checkLinkTarget checks the server ID of an accepted raft connection, and the versions
 // of both ends.
-func (n *Node) checkLinkTarget(group uint32, meant string) error {
-	id := n.ServerID()
+func (n *Node) checkLinkTarget(r *replica, meant string) error {
+	id := r.ServerID()
 	needed, sender := command.VersionFirst, command.VersionFirst
 	if len(meant) > len(id) && meant[:len(id)] == id {
 		if _, err := fmt.Sscanf(meant[len(id):], linkVersions, &needed, &sender); err == nil {
 			meant = id
 		}
 	}
-	r := n.replica(group)
 	switch supports := n.ownBuild().supports; {
 	case meant != id:
 		return fmt.Errorf("%w: the connection is for server %s, but this is server %s", ErrWrongServer, meant, id)
 	case needed > supports:
 		return fmt.Errorf("%w: the cluster is at machine version %d, this build supports %d: install a newer build", ErrTooOld, needed, supports)
-	case r != nil && sender < r.MachineVersion():
+	case sender < r.MachineVersion():
 		return fmt.Errorf("%w: the sender supports machine version %d, the cluster is at %d", ErrTooOld, sender, r.MachineVersion())
 	}
 	return nil

@@ -161,11 +161,11 @@ func TestNodeThatMissedTheRaiseIsNotTooOld(t *testing.T) {
 		}
 		eventually(t, "the links have ended", func() bool { return !frozen.Peers().Up(l.name) && !frozen.Peers().Up(other.name) })
 		for _, to := range []*host{l, other} {
-			target, err := frozen.linkTarget(frozen.replica(0), to.ServerID())
+			target, err := frozen.linkTarget(frozen.replicas.get(0), to.ServerID())
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := to.checkLinkTarget(0, target); err != nil {
+			if err := to.checkLinkTarget(to.replicas.get(0), target); err != nil {
 				t.Errorf("node %s refused the connection: %v", to.name, err)
 			}
 		}

@@ -148,9 +148,9 @@ func TestTransferLeader(t *testing.T) {
 	})
 }
 
-// A rebuilt replica joins under a new server ID, and gets its vote when an operator
-// has removed the old server.
-func TestRebuildUnderANewServerID(t *testing.T) {
+// A node with a new disk gets its vote before the minute is over when an operator has removed the old
+// server.
+func TestOperatorRemovesTheServerOfAnOldDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNodeSim(t, nil)
 		defer s.close()
@@ -160,16 +160,7 @@ func TestRebuildUnderANewServerID(t *testing.T) {
 		}
 		h := s.others(l)[0]
 		old := h.ServerID()
-		h.Group(0).rebuild(fmt.Errorf("%w: test", ErrRebuild))
-		<-h.Done()
-		if !errors.Is(h.Err(), ErrRebuild) {
-			t.Fatal(h.Err())
-		}
-		s.stop(h)
-		s.start(h)
-		if h.wiped != 1 || h.ServerID() == old {
-			t.Fatalf("wiped %d times, server %s, was %s", h.wiped, h.ServerID(), old)
-		}
+		s.replaceDisk(h)
 		eventually(t, "caught up beside its old self", func() bool { return h.Ready() && sessions(h.Group(0)) == 1 })
 		time.Sleep(10 * pilotStableFor)
 		if got := l.Group(0).servers(); len(got) != 4 || len(voters(l.Node)) != 3 {
@@ -196,8 +187,7 @@ func TestRebuildUnderANewServerID(t *testing.T) {
 	})
 }
 
-// The cluster keeps its majority although one node is rebuilt repeatedly and its dead
-// servers are not removed.
+// The cluster keeps its majority although one node is rebuilt repeatedly.
 func TestRebuildAgainKeepsTheMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newNodeSim(t, nil)
@@ -246,11 +236,11 @@ func TestStoreWithLostEntriesIsRebuilt(t *testing.T) {
 		forgot := false
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
+			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
 				if name == "b" && forgot {
 					return GroupStores{}, fmt.Errorf("%w: the store has lost acknowledged entries", ErrRebuild)
 				}
-				return open(group, fatal)
+				return open(group, existing, fatal)
 			}
 		})
 		defer s.close()

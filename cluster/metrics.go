@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"slices"
 	"strconv"
 	"time"
 
@@ -37,35 +36,26 @@ type Metrics struct {
 	linkBytes   *prometheus.CounterVec
 	linkRetries *prometheus.CounterVec
 
-	all    []prometheus.Collector
-	byNode []nodeVec // those with the label "node"
+	all []vector
 }
 
-// nodeVec is a collector that can delete the values of one node.
-type nodeVec interface {
+// vector is a collector that can delete the values of one node or group.
+type vector interface {
+	prometheus.Collector
 	DeletePartialMatch(prometheus.Labels) int
 }
 
 // NewMetrics returns the metrics.
 func NewMetrics() *Metrics {
 	m := &Metrics{}
-	add := func(c interface {
-		prometheus.Collector
-		nodeVec
-	}, labels []string) {
-		m.all = append(m.all, c)
-		if slices.Contains(labels, "node") {
-			m.byNode = append(m.byNode, c)
-		}
-	}
 	gauge := func(name, help string, labels ...string) *prometheus.GaugeVec {
 		g := prometheus.NewGaugeVec(prometheus.GaugeOpts{Namespace: "ferry", Subsystem: "cluster", Name: name, Help: help}, labels)
-		add(g, labels)
+		m.all = append(m.all, g)
 		return g
 	}
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		c := prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: "ferry", Subsystem: "cluster", Name: name, Help: help}, labels)
-		add(c, labels)
+		m.all = append(m.all, c)
 		return c
 	}
 	seconds := func(name, help string, from float64, labels ...string) *prometheus.HistogramVec {
@@ -73,7 +63,7 @@ func NewMetrics() *Metrics {
 			Namespace: "ferry", Subsystem: "cluster", Name: name, Help: help,
 			Buckets: prometheus.ExponentialBuckets(from, 4, 9),
 		}, labels)
-		add(h, labels)
+		m.all = append(m.all, h)
 		return h
 	}
 	m.term = gauge("term", "Raft term of the group.", "group")
@@ -181,9 +171,14 @@ func (m *Metrics) mismatch(group uint32, node string) {
 func (m *Metrics) LinkUp(node string, up bool) { m.linkUp.WithLabelValues(node).Set(boolGauge(up)) }
 
 // ForgetNode deletes the values of a node that left the cluster.
-func (m *Metrics) ForgetNode(node string) {
-	for _, c := range m.byNode {
-		c.DeletePartialMatch(prometheus.Labels{"node": node})
+func (m *Metrics) ForgetNode(node string) { m.forget("node", node) }
+
+// forgetGroup deletes the values of a replica that was removed.
+func (m *Metrics) forgetGroup(group uint32) { m.forget("group", label(group)) }
+
+func (m *Metrics) forget(name, value string) {
+	for _, c := range m.all {
+		c.DeletePartialMatch(prometheus.Labels{name: value})
 	}
 }
 

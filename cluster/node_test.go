@@ -214,14 +214,14 @@ func TestDivergedReplicaIsReportedAndRebuilt(t *testing.T) {
 			mu.Unlock()
 			s.stop(victim)
 			s.start(victim)
-			eventually(t, "rebuilt", func() bool { return victim.Node.Ready() && sessions(victim.Group(0)) == 20 })
+			eventually(t, "rebuilt", func() bool { return victim.Ready() && sessions(victim.Group(0)) == 20 })
 		}
 	})
 }
 
 func TestNodeOptionsNameEveryMistake(t *testing.T) {
-	err := NodeOptions{Expect: 100, Groups: []uint32{1, 1}}.Validate()
-	for _, want := range []string{"Name is empty", "Meta", "OpenStores", "Mux", "Network", "PeerAddr", "Expect 100", "Expect needs", "Groups"} {
+	err := NodeOptions{Expect: 100}.Validate()
+	for _, want := range []string{"Name is empty", "Meta", "OpenStores", "Mux", "Network", "PeerAddr", "Expect 100", "Expect needs"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is not named in %v", want, err)
 		}
@@ -237,8 +237,8 @@ func TestHungLogStoreStopsTheNode(t *testing.T) {
 		logs, fatals := make(map[string]*failingLog), make(map[string]func(error))
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
-				st, err := open(group, fatal)
+			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
+				st, err := open(group, existing, fatal)
 				logs[name], fatals[name] = &failingLog{LogStore: st.Log}, fatal
 				st.Log = logs[name]
 				return st, err

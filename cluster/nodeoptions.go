@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
@@ -32,8 +31,17 @@ func (s GroupStores) close() error {
 type NodeHandler interface {
 	PeerHandler
 
+	// ReplicaOpened is called for a replica that opens after Node.Start, before its first
+	// LeaderChanged. It replaces an earlier replica of its group, which is closed by then.
+	ReplicaOpened(group *Group)
+
+	// ReplicaRemoved is called when a replica is closed and has no successor. It is never
+	// called for group 0.
+	ReplicaRemoved(group uint32)
+
 	// LeaderChanged is called whenever the result of group.Leader changes, in order for
-	// each group. It must return soon.
+	// each group. A replica that closes while the node runs reports that it has no leader.
+	// LeaderChanged must return soon.
 	LeaderChanged(group *Group, info transport.GroupInfo, self bool)
 
 	// RaiseVersion proposes a SetVersion command in a group that this node leads. The
@@ -43,16 +51,19 @@ type NodeHandler interface {
 
 // NodeOptions configures a node.
 type NodeOptions struct {
-	Name   string
-	Meta   Meta
-	Groups []uint32 // default: group 0
+	Name string
+	Meta Meta
 
-	// OpenStores opens the stores of a group. It calls fatal when a store must not be
-	// used any more. If it returns ErrRebuild, the stores have lost acknowledged
-	// entries or a vote: NewNode returns the error, and the next NewNode calls
-	// WipeStores and uses a new server ID.
-	OpenStores func(group uint32, fatal func(error)) (GroupStores, error)
+	// OpenStores opens the stores of a group. With existing, they were opened before and must not
+	// be missing. It calls fatal when they must not be used any more. ErrRebuild, as its result or
+	// in fatal, means that the stores have lost acknowledged entries or a vote. Then WipeStores is
+	// called before the next OpenStores, and the replica gets a new server ID. WipeStores is also
+	// called for a new replica. Calls for different groups may overlap.
+	OpenStores func(group uint32, existing bool, fatal func(error)) (GroupStores, error)
 	WipeStores func(group uint32) error
+
+	// DeleteStores deletes all data of a replica that was removed. Default: WipeStores.
+	DeleteStores func(group uint32) error
 
 	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
 	Network    transport.Network
@@ -89,9 +100,7 @@ type NodeOptions struct {
 }
 
 func (o NodeOptions) withDefaults() NodeOptions {
-	if len(o.Groups) == 0 {
-		o.Groups = []uint32{0}
-	}
+	option.Default(&o.DeleteStores, o.WipeStores)
 	option.Default(&o.MembershipEvery, defaultMembershipEvery)
 	option.Default(&o.Logger, slog.Default())
 	if o.Metrics == nil {
@@ -116,8 +125,5 @@ func (o NodeOptions) Validate() error {
 	m.When(o.Expect < 0 || o.Expect > expectMax, "Expect %d is not within 0 to %d", o.Expect, expectMax)
 	m.When(o.Expect > 0 && o.Discovery == nil, "Expect needs Discovery")
 	m.When(o.MembershipEvery < 0, "MembershipEvery %v is negative", o.MembershipEvery)
-	groups := slices.Clone(o.Groups)
-	slices.Sort(groups)
-	m.When(len(slices.Compact(groups)) != len(o.Groups), "Groups contains a group twice")
 	return m.Err()
 }

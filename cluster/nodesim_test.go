@@ -24,11 +24,39 @@ type host struct {
 	log   *raft.InmemStore
 	snaps raft.SnapshotStore
 	wiped int
+	more  *furtherStores // of the other groups
 
 	*Node
 	mux    *transport.Mux
 	served chan error
 	events *recorder
+}
+
+// Ready reports whether the node can serve all its groups.
+func (h *host) Ready() bool {
+	return !slices.ContainsFunc(h.Groups(), func(g *Group) bool { return h.NotReady(g.ID()) != nil })
+}
+
+// furtherStores has the stores of a host's groups beside group 0.
+type furtherStores struct {
+	mu  sync.Mutex
+	all map[uint32]Stores
+}
+
+func (f *furtherStores) open(group uint32) Stores {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, exists := f.all[group]; !exists {
+		log, snaps := raft.NewInmemStore(), &memorySnapshots{}
+		f.all[group] = Stores{Log: log, Stable: log, Snapshots: snaps, Bodies: bodiesOf(snaps)}
+	}
+	return f.all[group]
+}
+
+func (f *furtherStores) wipe(group uint32) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.all, group)
 }
 
 // recorder records the events of a node's links and groups.
@@ -40,11 +68,26 @@ type recorder struct {
 	groups map[uint32]*Group
 }
 
+func (r *recorder) ReplicaOpened(g *Group) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.groups[g.ID()] = g
+}
+
+func (r *recorder) ReplicaRemoved(group uint32) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.groups, group)
+	delete(r.leader, group)
+}
+
 func (r *recorder) LeaderChanged(g *Group, info transport.GroupInfo, self bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.groups[g.ID()] != g {
+		panic("LeaderChanged for a replica that is not the last one opened")
+	}
 	r.leader[g.ID()] = leaderState{info, self}
-	r.groups[g.ID()] = g
 }
 
 func (r *recorder) RaiseVersion(group uint32, v command.Version) {
@@ -86,6 +129,9 @@ func (s *nodeSim) tryStart(h *host) error {
 	if h.at == "" {
 		h.at = h.name
 	}
+	if h.more == nil {
+		h.more = &furtherStores{all: make(map[uint32]Stores)}
+	}
 	network := s.network.Host(h.at)
 	l, err := network.Listen(h.at + ":7700")
 	if err != nil {
@@ -96,10 +142,17 @@ func (s *nodeSim) tryStart(h *host) error {
 	o := NodeOptions{
 		Name: h.name, Meta: h.meta, Mux: h.mux, Network: network,
 		PeerAddr: h.at + ":7700", ClientAddr: "client." + h.name + ":7700",
-		OpenStores: func(uint32, func(error)) (GroupStores, error) {
+		OpenStores: func(group uint32, _ bool, _ func(error)) (GroupStores, error) {
+			if group != mainGroup {
+				return GroupStores{Stores: h.more.open(group)}, nil
+			}
 			return GroupStores{Stores: Stores{Log: h.log, Stable: h.log, Snapshots: h.snaps, Bodies: bodiesOf(h.snaps)}}, nil
 		},
-		WipeStores: func(uint32) error {
+		WipeStores: func(group uint32) error {
+			if group != mainGroup {
+				h.more.wipe(group)
+				return nil
+			}
 			h.wiped++
 			h.log, h.snaps = raft.NewInmemStore(), &memorySnapshots{}
 			return nil
@@ -115,6 +168,9 @@ func (s *nodeSim) tryStart(h *host) error {
 	h.Node, err = NewNode(o)
 	if err != nil {
 		return errors.Join(err, h.mux.Close())
+	}
+	for _, g := range h.Groups() {
+		h.events.ReplicaOpened(g)
 	}
 	h.Node.Start(h.events)
 	return nil
@@ -157,16 +213,21 @@ func (s *nodeSim) names() []string {
 	return out
 }
 
-// leader waits for a leader that serves requests, and returns it.
+// leader waits for a leader of group 0 that serves requests, and returns it.
 func (s *nodeSim) leader() *host {
+	s.t.Helper()
+	return s.leaderOf(mainGroup)
+}
+
+func (s *nodeSim) leaderOf(group uint32) *host {
 	s.t.Helper()
 	var found *host
 	eventually(s.t, "a leader", func() bool {
 		for _, h := range s.hosts {
-			if h.Node == nil {
+			if h.Node == nil || h.Group(group) == nil {
 				continue
 			}
-			if _, self := h.Group(0).Leader(); self {
+			if _, self := h.Group(group).Leader(); self {
 				found = h
 				return true
 			}

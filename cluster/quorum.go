@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -36,7 +37,7 @@ func (n *Node) quorum(r *replica, without raft.ServerID) (q quorum) {
 			continue
 		}
 		q.voters++
-		if n.connected(s.ID) {
+		if n.roster.connected(s.ID) {
 			q.reached++
 		} else {
 			q.silent = append(q.silent, nodeOf(s.ID))
@@ -45,48 +46,49 @@ func (n *Node) quorum(r *replica, without raft.ServerID) (q quorum) {
 	return q
 }
 
-// NotReady returns the reason why the node cannot serve, or nil. A node can serve when
-// it is a member of every group, and every group has a leader that it can follow.
-func (n *Node) NotReady() error {
-	for _, r := range n.groups {
-		q := n.quorum(r, "")
-		if info, _ := r.Leader(); info.Leader == "" && q.voters > 0 {
-			return fmt.Errorf("%w (%v)", ErrNoLeader, q)
-		}
-		if !r.member(n.ServerID()) {
-			return ErrNotMember
-		}
-		if r.fsm.cannotFollow.Load() {
-			return ErrCannotFollow
-		}
+// NotReady returns the reason why this node cannot serve a group, or nil. It can when its
+// replica is a member, and has a leader that it can follow.
+func (n *Node) NotReady(group uint32) error {
+	r := n.replicas.get(group)
+	if r == nil || r.hasEnded() {
+		return ErrNotMember
+	}
+	q := n.quorum(r, "")
+	if info, _ := r.Leader(); info.Leader == "" && q.voters > 0 {
+		return fmt.Errorf("%w (%v)", ErrNoLeader, q)
+	}
+	if !r.member(r.ServerID()) {
+		return ErrNotMember
+	}
+	if r.fsm.cannotFollow.Load() {
+		return ErrCannotFollow
 	}
 	return nil
 }
 
-// Votes reports whether the node is a voter in every group.
+// Votes reports whether every replica of the node is a voter.
 func (n *Node) Votes() bool {
-	return !slices.ContainsFunc(n.groups, func(r *replica) bool { return r.roleOf(n.ServerID()) != voter })
+	return !slices.ContainsFunc(n.replicas.all(), func(r *replica) bool { return r.hasEnded() || r.roleOf(r.ServerID()) != voter })
 }
 
-// quorumLoop logs when a majority of a group's voters becomes unreachable, and when it
+// quorumLoop logs when a majority of the group's voters becomes unreachable, and when it
 // is reachable again.
-func (n *Node) quorumLoop() {
-	tick := time.NewTicker(n.opts.MembershipEvery)
+func (r *replica) quorumLoop(ctx context.Context) {
+	tick := time.NewTicker(r.node.opts.MembershipEvery)
 	defer tick.Stop()
+	var reachable quorumWatch
 	for {
 		select {
 		case <-tick.C:
-		case <-n.ctx.Done():
+		case <-ctx.Done():
 			return
 		}
-		for _, r := range n.groups {
-			q := n.quorum(r, "")
-			switch r.reachable.changed(q.lost()) {
-			case quorumLost:
-				n.log.Error(q.String()+": no writes", "group", r.ID(), "unreachable", q.silent)
-			case quorumBack:
-				n.log.Info(q.String()+": writes are possible again", "group", r.ID())
-			}
+		q := r.node.quorum(r, "")
+		switch reachable.changed(q.lost()) {
+		case quorumLost:
+			r.log.Error(q.String()+": no writes", "unreachable", q.silent)
+		case quorumBack:
+			r.log.Info(q.String() + ": writes are possible again")
 		}
 	}
 }
@@ -130,7 +132,8 @@ type redundancy struct {
 }
 
 // update sets the metric, and logs on the leader when the number has changed.
-func (x *redundancy) update(n *Node, r *replica) {
+func (x *redundancy) update(r *replica) {
+	n := r.node
 	status := transport.GroupStatus{Members: r.pilot.members()}
 	voters, healthy := status.Voters()
 	n.opts.Metrics.tolerance(r.ID(), status.FailureTolerance())

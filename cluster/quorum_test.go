@@ -51,7 +51,7 @@ func TestLostMajorityIsNamed(t *testing.T) {
 		s.add("c")
 		a := s.hosts["a"]
 		eventually(t, "all are ready", func() bool { return a.Ready() && s.hosts["b"].Ready() && s.hosts["c"].Ready() })
-		if err := a.NotReady(); err != nil {
+		if err := a.NotReady(0); err != nil {
 			t.Fatal(err)
 		}
 		if n := logs.count("0 of 0 voters"); n != 0 {
@@ -64,7 +64,7 @@ func TestLostMajorityIsNamed(t *testing.T) {
 		}
 		s.stop(s.hosts["c"])
 		time.Sleep(5 * time.Second)
-		if err := a.NotReady(); !errors.Is(err, ErrNoLeader) || err.Error() != "no leader (1 of 3 voters reachable)" {
+		if err := a.NotReady(0); !errors.Is(err, ErrNoLeader) || err.Error() != "no leader (1 of 3 voters reachable)" {
 			t.Errorf("not ready: %v", err)
 		}
 		if n := logs.count("1 of 3 voters reachable: no writes"); n != 1 {

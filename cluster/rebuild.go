@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -121,15 +120,15 @@ func (n *Node) onRebuild(_ context.Context, from string, q RebuildRequest) (empt
 // request again, and the replica asks again. If it refuses no more requests, it has caught up
 // or soon will, even if it has not applied an entry yet. With a repeated question, it would
 // still be wiped as soon as the other replicas follow.
-func (n *Node) rebuildIfStuck(r *replica) error {
-	why := r.stuckErr.Swap(nil)
+func (r *replica) rebuildIfStuck(ctx context.Context) error {
+	n, why := r.node, r.stuckErr.Swap(nil)
 	if why == nil || !r.fsm.cannotFollow.Load() || n.Err() != nil {
 		return nil
 	}
 	leader, _ := r.Leader()
-	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	q := GiveUpRequest{Group: r.ID(), ServerID: n.ServerID()}
+	q := GiveUpRequest{Group: r.ID(), ServerID: r.ServerID()}
 	if _, err := link.Ask[GiveUpRequest, emptyReply](ctx, n.peers, leader.Leader, RequestGiveUp, q); err != nil {
 		return err
 	}
@@ -169,21 +168,5 @@ func (n *Node) onGiveUp(ctx context.Context, from string, q GiveUpRequest) (empt
 		return emptyReply{}, transport.Errorf(api.CodeConflict,
 			"cannot rebuild server %s: only %d of %d voters of group %d follow the leader without it", q.ServerID, follow, voters, q.Group)
 	}
-	r.pilot.giveUp(raftID(q.ServerID))
 	return emptyReply{}, nil
-}
-
-// giveUp notes that a server wipes its state. It will not come back, so the next server of its node
-// gets its vote without waiting for that.
-func (p *pilot) giveUp(id raft.ServerID) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.givenUp[id] = true
-	maps.DeleteFunc(p.givenUp, func(id raft.ServerID, _ bool) bool { return !p.r.member(string(id)) })
-}
-
-func (p *pilot) hasGivenUp(id raft.ServerID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.givenUp[id]
 }

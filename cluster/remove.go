@@ -57,7 +57,7 @@ func (n *Node) findServer(ctx context.Context, r *replica, name string) (raft.Se
 	case len(named) == 1:
 		return named[0], nil
 	}
-	dead := slices.DeleteFunc(slices.Clone(named), func(id raft.ServerID) bool { return n.connected(id) })
+	dead := slices.DeleteFunc(slices.Clone(named), func(id raft.ServerID) bool { return n.roster.connected(id) })
 	if len(dead) != 1 {
 		return "", transport.Errorf(api.CodeConflict, "node %s has %d servers in group %d, %d of them not connected: use a server ID: %s",
 			name, len(named), r.ID(), len(dead), join(named))
@@ -180,7 +180,7 @@ func (x *removals) update(servers []string, now time.Time) error {
 			next.Removed = append(next.Removed, RemovedServer{ServerID: id, AtMs: now.UnixMilli()})
 		}
 	}
-	next.Removed = next.Removed[max(0, len(next.Removed)-removalsMax):]
+	next.Removed = lastOf(next.Removed, removalsMax)
 	raw, err := json.Marshal(next)
 	if err == nil {
 		err = x.stable.Set(removalsKey, raw)
@@ -308,7 +308,7 @@ const silentMax = time.Minute
 // replaceSilent removes a server that has been silent for a minute if its node has a
 // newer server that has caught up. Autopilot then promotes the newer one. Without such
 // a successor, the silent server stays, because its node may only be unreachable. A server
-// that was given up for a rebuild need not be silent for so long.
+// that its node has wiped cannot come back, and is removed as soon as it has a successor.
 //
 // The old server is removed before the new one becomes a voter. Otherwise a cluster of
 // three nodes would have four voters for a while, one of them dead, and would need all
@@ -320,7 +320,7 @@ func (p *pilot) replaceSilent() {
 	}
 	for _, old := range servers {
 		silent := p.r.transport.SilentFor(old.ID)
-		if silent < silentMax && !p.hasGivenUp(old.ID) || p.node.connected(old.ID) {
+		if silent < silentMax && !p.node.roster.wiped(old.ID) || p.node.roster.connected(old.ID) {
 			continue
 		}
 		successor, found := p.successor(servers, old.ID)
@@ -348,7 +348,7 @@ func (p *pilot) successor(servers []raft.Server, old raft.ServerID) (raft.Server
 		return "", false
 	}
 	for _, s := range servers {
-		if s.ID == old || nodeOf(s.ID) != nodeOf(old) || !p.node.connected(s.ID) {
+		if s.ID == old || nodeOf(s.ID) != nodeOf(old) || !p.node.roster.connected(s.ID) {
 			continue
 		}
 		if x := p.state.Servers[s.ID]; x != nil && x.Health.IsStable(time.Now(), pilotStableFor) {

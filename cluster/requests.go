@@ -17,6 +17,7 @@ const (
 	RequestAlive     = "alive"     // empty -> empty; shows that the process is running
 	RequestFailover  = "failover"  // FailoverRequest -> FailoverReply
 	RequestRoom      = "room"      // empty -> RoomReply
+	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
 
@@ -32,6 +33,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
 	snapshot.Serve(n.peers, n.opts.Name, n.refusals, n.findSnapshots)
 	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group.Room))
+	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 }
 

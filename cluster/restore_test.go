@@ -97,7 +97,7 @@ func TestRestoreNeedsRoomOnEveryVoter(t *testing.T) {
 			}
 		})
 		defer s.close()
-		require.NoError(t, s.formed("a", "b", "c").transferLeader(t.Context(), s.leader().groups[0], "a"))
+		require.NoError(t, s.formed("a", "b", "c").transferLeader(t.Context(), s.leader().replicas.get(0), "a"))
 		require.ErrorContains(t, restoreBackup(s.hosts["a"].Node, 1, data), "the disk of node c has no room")
 	})
 }

@@ -144,8 +144,8 @@ func failedRestore(t *testing.T, gapless bool) (s *nodeSim, old *host, backup []
 	stores := map[string]*cutAtSnapshot{}
 	s = newNodeSim(t, func(name string, o *NodeOptions) {
 		open := o.OpenStores
-		o.OpenStores = func(group uint32, fatal func(error)) (GroupStores, error) {
-			st, err := open(group, fatal)
+		o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
+			st, err := open(group, existing, fatal)
 			stores[name] = &cutAtSnapshot{SnapshotStore: st.Snapshots}
 			st.Snapshots = stores[name]
 			if gapless {
@@ -250,7 +250,7 @@ func TestNodeWithABackupThatNoMajorityHasConfirmsNothing(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.False(t, confirmed.Load(), "the node has confirmed an entry")
 		require.NoError(t, old.Err(), "the node is wiped although the others are no majority")
-		require.Error(t, old.NotReady())
+		require.Error(t, old.NotReady(0))
 		require.False(t, l.member(old.name).Healthy)
 
 		s.start(other)

@@ -15,7 +15,7 @@ import (
 // node leads, it has the latest statistics of every member.
 func (n *Node) Status() transport.ClusterInfo {
 	info := transport.ClusterInfo{ClusterID: n.ClusterID(), Node: n.opts.Name}
-	for _, r := range n.groups {
+	for _, r := range n.replicas.all() {
 		leader, _ := r.Leader()
 		s := transport.GroupStatus{
 			Group: r.ID(), Leader: leader.Leader, Term: leader.Term,

@@ -24,7 +24,7 @@ func (g *Group) unfit() error {
 
 // Unfit returns the reason why a replica of this node is unfit, or nil.
 func (n *Node) Unfit() error {
-	for _, r := range n.groups {
+	for _, r := range n.replicas.all() {
 		if err := r.unfit(); err != nil {
 			return err
 		}

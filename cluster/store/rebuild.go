@@ -70,3 +70,13 @@ func FinishRebuild(dir string) error {
 	}
 	return err
 }
+
+// Delete deletes the folder of a group that is closed, and all that were moved aside. It can be repeated.
+func Delete(dir string) error {
+	dir = filepath.Clean(dir)
+	olds, _, err := movedAside(dir)
+	for _, folder := range append(olds, dir) {
+		err = errors.Join(err, os.RemoveAll(folder))
+	}
+	return errors.Join(err, syncDir(filepath.Dir(dir)))
+}

@@ -42,6 +42,9 @@ func (v Version) KeepsUsers() bool { return v >= VersionUsers }
 // certificates are refused until an administrator allows them.
 func (v Version) RefusesCertificates() bool { return v >= VersionCertificates }
 
+// AllowsShards reports whether a cluster may have further groups beside group 0.
+func (v Version) AllowsShards() bool { return v >= 3 }
+
 // ChecksContents reports whether an operation number that is used again with other
 // contents is a conflict. Version 1 returns the first result.
 func (v Version) ChecksContents() bool { return v >= 2 }

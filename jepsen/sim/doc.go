@@ -9,8 +9,8 @@
 // node's identity is durable at once, and nodes find each other through
 // cluster.MemoryDiscovery instead of gossip. The host acts as the program's
 // supervisor and an init system do: it ends a process whose store failed, starts it
-// again, and rebuilds a replica that has lost confirmed entries. A simulated
-// operator removes the dead server after a rebuild.
+// again, and rebuilds a replica that has lost confirmed entries. Half of the
+// seeds have a second group with a client of its own (second.go).
 //
 // A seed decides the cluster's size, delays, fsyncs, the size of snapshots, the
 // rate, and a few kinds of faults (faults.go); a fault begins at least every 20

@@ -83,9 +83,12 @@ var faults = []fault{
 // any returns a random host.
 func (p *simulation) any() *Host { return p.w.Hosts[p.rand.IntN(len(p.w.Hosts))] }
 
-// leads returns the leader, or a random host while there is none.
+// anyGroup returns a random group.
+func (p *simulation) anyGroup() uint32 { return p.rand.Uint32N(p.groups) }
+
+// leads returns the leader of a random group, or a random host while it has none.
 func (p *simulation) leads() *Host {
-	if h := p.w.leader(); h != nil {
+	if h := p.w.leader(p.anyGroup()); h != nil {
 		return h
 	}
 	return p.any()
@@ -149,14 +152,15 @@ func (p *simulation) disk(b *activeFault, f disk.Faults) func() {
 		h = p.leads()
 	}
 	b.hit(h)
-	before, exits := h.disk.Counts(), h.exits.Load()
-	h.disk.SetFaults(f)
+	d := h.disks[p.anyGroup()]
+	before, exits := d.Counts(), h.exits.Load()
+	d.SetFaults(f)
 	if f.Slow > 0 {
 		b.lasts += storeDeadline
 	}
 	return func() {
-		h.disk.SetFaults(disk.Faults{})
-		b.bite("refused", h.disk.Counts().Bad()-before.Bad())
+		d.SetFaults(disk.Faults{})
+		b.bite("refused", d.Counts().Bad()-before.Bad())
 		b.bite("exits", h.exits.Load()-exits)
 	}
 }
@@ -164,26 +168,27 @@ func (p *simulation) disk(b *activeFault, f disk.Faults) func() {
 // storeDeadline is the time limit of calls of a store; package store has the same.
 const storeDeadline = 10 * time.Second
 
-// slow makes the fsyncs of one host, or of all, slow.
+// slow makes the fsyncs of a group slow, on one host or on all.
 func (p *simulation) slow(b *activeFault, all bool) func() {
 	hosts := p.some(1)
 	if all {
 		hosts = p.w.Hosts
 	}
 	b.hit(hosts...)
+	group := p.anyGroup()
 	slowed := func() (n int64) {
 		for _, h := range hosts {
-			n += h.disk.Counts().Slowed
+			n += h.disks[group].Counts().Slowed
 		}
 		return n
 	}
 	before := slowed()
 	for _, h := range hosts {
-		h.disk.SetFaults(disk.Faults{Slow: between(p.rand, 20*time.Millisecond, 900*time.Millisecond)})
+		h.disks[group].SetFaults(disk.Faults{Slow: between(p.rand, 20*time.Millisecond, 900*time.Millisecond)})
 	}
 	return func() {
 		for _, h := range hosts {
-			h.disk.SetFaults(disk.Faults{})
+			h.disks[group].SetFaults(disk.Faults{})
 		}
 		b.bite("slow fsyncs", slowed()-before)
 	}
@@ -199,7 +204,7 @@ func (p *simulation) rot(b *activeFault, place disk.Place) func() {
 	if !live {
 		h.do(func() { h.kill(p.rand.IntN(2) == 0) })
 	}
-	what := h.disk.Rot(place)
+	what := h.disks[p.anyGroup()].Rot(place)
 	if what == "" {
 		what = "nothing: there is none"
 	} else {

@@ -26,12 +26,12 @@ type Host struct {
 
 	world   *World
 	meta    *cluster.MemoryMeta // durable at once
-	disk    *disk.Disk
-	wanted  bool           // the process should run; owned by run
-	skew    atomic.Int64   // of its wall clock
-	uptime  cluster.Uptime // since power-on; owned by run
-	rebuilt atomic.Int64   // how often the node restarted with an empty disk
-	exits   atomic.Int64   // how often the process ended without a kill
+	disks   []*disk.Disk        // by group; they fail one by one, like folders
+	wanted  bool                // the process should run; owned by run
+	skew    atomic.Int64        // of its wall clock
+	uptime  cluster.Uptime      // since power-on; owned by run
+	rebuilt atomic.Int64        // how often a replica began again with an empty disk
+	exits   atomic.Int64        // how often the process ended without a kill
 
 	life   atomic.Pointer[process] // nil: no process runs
 	orders chan order
@@ -116,8 +116,14 @@ func (h *Host) kill(power bool) {
 	} else {
 		h.world.Network.Crash(h.Name)
 	}
-	h.disk.Crash(power)
+	h.crashDisks(power)
 	h.stopProcess(l)
+}
+
+func (h *Host) crashDisks(power bool) {
+	for _, d := range h.disks {
+		d.Crash(power)
+	}
 }
 
 func uptimeFromNow() cluster.Uptime {
@@ -173,7 +179,7 @@ func (h *Host) exit() time.Duration {
 	}
 	l.network.dead.Store(true)
 	h.world.Network.Crash(h.Name)
-	h.disk.Crash(false)
+	h.crashDisks(false)
 	<-closed
 	if isRebuild(reason) {
 		return 0
@@ -181,22 +187,26 @@ func (h *Host) exit() time.Duration {
 	return againAfter
 }
 
-func (h *Host) leads() bool {
-	l := h.life.Load()
-	if l == nil {
-		return false
+// leads reports whether the host leads group 0.
+func (h *Host) leads() bool { return h.leadsGroup(0) }
+
+func (h *Host) leadsGroup(group uint32) (self bool) {
+	if l := h.life.Load(); l != nil && l.cluster.Group(group) != nil {
+		_, self = l.cluster.Group(group).Leader()
 	}
-	_, self := l.cluster.Group(0).Leader()
 	return self
 }
 
-// status returns the host's status of its group; false while it does not run.
-func (h *Host) status() (transport.GroupStatus, bool) {
-	l := h.life.Load()
-	if l == nil {
-		return transport.GroupStatus{}, false
+// status returns the host's status of a group; false while it runs no replica of it.
+func (h *Host) status(group uint32) (transport.GroupStatus, bool) {
+	if l := h.life.Load(); l != nil {
+		for _, s := range l.cluster.Status().Groups {
+			if s.Group == group {
+				return s, true
+			}
+		}
 	}
-	return l.cluster.Status().Groups[0], true
+	return transport.GroupStatus{}, false
 }
 
 // String returns the name for traces.

@@ -13,7 +13,6 @@ import (
 	ferry "github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/jepsen/sim/disk"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -23,8 +22,7 @@ import (
 type process struct {
 	host    *Host
 	network *processNetwork
-	session *disk.Session
-	stores  *store.Store
+	disks   []*disk.Session // by group
 	mux     *transport.Mux
 	served  chan error
 	cluster *cluster.Node
@@ -51,8 +49,7 @@ func (n *processNetwork) Dial(ctx context.Context, addr string) (net.Conn, error
 func (h *Host) begin() (*process, error) {
 	l, err := h.live()
 	if errors.Is(err, cluster.ErrRebuild) {
-		h.world.trace.Note(h.Name, "moves its state aside: %v", err)
-		h.rebuilt.Add(1)
+		h.world.trace.Note(h.Name, "must be rebuilt: %v", err)
 		l, err = h.live()
 	}
 	return l, err
@@ -61,7 +58,10 @@ func (h *Host) begin() (*process, error) {
 func (h *Host) live() (*process, error) {
 	l := &process{
 		host: h, network: &processNetwork{Network: h.world.Network.Host(h.Name)},
-		session: h.disk.Open(), served: make(chan error, 1),
+		served: make(chan error, 1),
+	}
+	for _, d := range h.disks {
+		l.disks = append(l.disks, d.Open())
 	}
 	listener, err := l.network.Listen(h.Addr())
 	if err != nil {
@@ -79,14 +79,13 @@ func (l *process) open() (err error) {
 	h := l.host
 	logger := h.world.logger
 	l.cluster, err = cluster.NewNode(cluster.NodeOptions{
-		Name: h.Name, Meta: h.meta, OpenStores: l.openStores,
-		WipeStores: func(uint32) error { h.disk.Wipe(); return nil },
-		Mux:        l.mux, Network: l.network, PeerAddr: h.Addr(), ClientAddr: h.Addr(),
+		Name: h.Name, Meta: h.meta, OpenStores: l.openStores, WipeStores: h.wipe,
+		Mux: l.mux, Network: l.network, PeerAddr: h.Addr(), ClientAddr: h.Addr(),
 		Discovery: h.world.hub.Of(h.Name), Expect: len(h.world.Hosts), Group: h.world.group,
 		WallSkew: func() time.Duration { return time.Duration(h.skew.Load()) }, Uptime: h.uptime,
 		Logger: logger,
-		OnDigestMismatch: func(_ uint32, other string, index uint64) {
-			h.world.problem(h.Name, fmt.Sprintf("its digest at %d differs from that of %s", index, other))
+		OnDigestMismatch: func(group uint32, other string, index uint64) {
+			h.world.problem(h.Name, fmt.Sprintf("its digest of group %d at %d differs from that of %s", group, index, other))
 		},
 	})
 	if err != nil {
@@ -108,36 +107,47 @@ func (l *process) open() (err error) {
 			return l.broker.HandlePeerRequest(ctx, kind, body)
 		})
 	}
-	l.cluster.Start(handler{broker: l.broker, host: h})
+	l.cluster.Start(handler{l.broker, h})
 	l.mux.Handle(transport.KindClient, l.broker.Serve)
 	return nil
 }
 
 // openStores implements cluster.NodeOptions.OpenStores, as the ferry program does.
-func (l *process) openStores(group uint32, fatal func(error)) (cluster.GroupStores, error) {
-	id, _, err := l.host.meta.Load()
-	if err != nil {
-		return cluster.GroupStores{}, err
-	}
-	s, err := store.OpenOn(l.session, store.Options{
-		Existing: id.HasStores(group),
+func (l *process) openStores(group uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
+	s, err := store.OpenOn(l.disks[group], store.Options{
+		Existing: existing,
 		OnHang: func(op string, took time.Duration) {
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
-		OnFatal: fatal,
+		OnFatal: func(err error) { fatal(asRebuild(err)) },
 		Logger:  l.host.world.logger.With("node", l.host.Name),
 	})
-	if errors.Is(err, store.ErrDataLost) {
-		err = fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
-	}
 	if err != nil {
-		return cluster.GroupStores{}, err
+		return cluster.GroupStores{}, asRebuild(err)
 	}
-	l.stores = s
 	return cluster.GroupStores{
 		Stores: cluster.Stores{Log: s.Log(), Stable: guardedStable{s.Stable(), l}, Snapshots: s.Snapshots(), Bodies: s.Bodies()},
 		Close:  s.Close,
 	}, nil
+}
+
+// asRebuild adds cluster.ErrRebuild to the error of a store that has lost data.
+func asRebuild(err error) error {
+	if errors.Is(err, store.ErrDataLost) {
+		return fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
+	}
+	return err
+}
+
+// wipe implements cluster.NodeOptions.WipeStores.
+func (h *Host) wipe(group uint32) error {
+	id, _, err := h.meta.Load()
+	if id.HasStores(group) {
+		h.world.trace.Note(h.Name, "moves its state of group %d aside", group)
+		h.rebuilt.Add(1)
+	}
+	h.disks[group].Wipe()
+	return err
 }
 
 // guardedStable prevents a panic of raft in a process that has already ended: raft panics
@@ -173,51 +183,6 @@ func (l *process) stop() error {
 	return errors.Join(errs...)
 }
 
-const (
-	operatorLooks = time.Second
-	operatorWaits = 5 * time.Second // for one removal
-)
-
-// operate removes the dead server of a node that was rebuilt, which the product
-// leaves to an operator. It returns when end is closed.
-func (p *simulation) operate(end <-chan struct{}) {
-	tick := time.NewTicker(operatorLooks)
-	defer tick.Stop()
-	for {
-		select {
-		case <-end:
-			return
-		case <-tick.C:
-		}
-		if leader := p.w.leader(); leader != nil {
-			p.removeDead(leader)
-		}
-	}
-}
-
-func (p *simulation) removeDead(leader *Host) {
-	l := leader.life.Load()
-	if l == nil {
-		return
-	}
-	s := l.cluster.Status().Groups[0]
-	alive := map[string]bool{}
-	for _, m := range s.Members {
-		alive[m.Node] = alive[m.Node] || m.Healthy
-	}
-	for _, m := range s.Members {
-		if m.Healthy || !alive[m.Node] {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(p.ctx, operatorWaits)
-		_, err := l.cluster.Control(ctx, transport.Control{Kind: cluster.ControlRemove, Node: m.ServerID})
-		cancel()
-		if err == nil {
-			p.trace.Note("person", "removes the dead server of %s", m.Node)
-		}
-	}
-}
-
 // admin answers a broker's questions about the cluster from this node only, which
 // is enough for the simulation.
 type admin struct{ node *cluster.Node }
@@ -238,22 +203,22 @@ func (a admin) Control(ctx context.Context, c transport.Control) (transport.Quer
 
 // handler passes the cluster's notifications on to the broker.
 type handler struct {
-	broker
+	*ferry.Broker
 	host *Host
+}
+
+func (h handler) ReplicaOpened(g *cluster.Group) { h.OpenGroup(g) }
+
+func (h handler) ReplicaRemoved(group uint32) {
+	h.host.world.problem(h.host.Name, fmt.Sprintf("its replica of group %d was removed", group))
+	h.RemoveGroup(group)
 }
 
 func (h handler) LeaderChanged(g *cluster.Group, info transport.GroupInfo, self bool) {
 	if self {
-		h.host.world.trace.Note(h.host.Name, "leads term %d", info.Term)
+		h.host.world.trace.Note(h.host.Name, "leads term %d of group %d", info.Term, g.ID())
 	}
-	h.broker.LeaderChanged(g.ID(), info, self)
-}
-
-// broker is the part of a broker that a handler needs.
-type broker interface {
-	cluster.PeerHandler
-	LeaderChanged(group uint32, info transport.GroupInfo, self bool)
-	RaiseVersion(group uint32, v command.Version)
+	h.Broker.LeaderChanged(g.ID(), info, self)
 }
 
 func isRebuild(err error) bool {

@@ -89,13 +89,8 @@ func (p *simulation) all(length time.Duration) error {
 		go h.run(end)
 	}
 	each(p.w.Hosts, func(h *Host) { h.do(func() { h.wanted = true }) })
-	var person sync.WaitGroup
-	home := make(chan struct{})
-	person.Go(func() { p.operate(home) })
 	err := p.phases(length)
 	p.run.Ended = p.rec.Now()
-	close(home)
-	person.Wait()
 	close(end)
 	for _, h := range p.w.Hosts {
 		<-h.gone
@@ -109,15 +104,27 @@ func (p *simulation) traceSeed() {
 	for _, f := range p.kinds {
 		kinds = append(kinds, f.name)
 	}
-	p.trace.Note("seed", "%d: %d nodes, links %v ± %v, fsync %v, snapshots at %d KiB, %.0f messages/s, faults %v", p.seed, p.nodes,
+	p.trace.Note("seed", "%d: %d nodes, %d groups, links %v ± %v, fsync %v, snapshots at %d KiB, %.0f messages/s, faults %v", p.seed, p.nodes, p.groups,
 		p.calm.Delay.Round(time.Microsecond), p.calm.Jitter.Round(time.Microsecond), p.fsync.Round(time.Microsecond),
 		p.group.SnapshotBytes>>10, p.rate, kinds)
 }
 
 func (p *simulation) phases(length time.Duration) error {
-	if err := p.await(wholeIn, "a leader", func() bool { return p.w.leader() != nil }); err != nil {
+	if err := p.await(wholeIn, "a leader", func() bool { return p.w.leader(0) != nil }); err != nil {
 		return err
 	}
+	if p.groups == 1 {
+		return p.work(length)
+	}
+	second, err := p.startSecondGroup()
+	if err != nil {
+		return err
+	}
+	return errors.Join(p.work(length), second.finish())
+}
+
+// work runs the workloads in group 0, and the faults.
+func (p *simulation) work(length time.Duration) error {
 	loads := p.loads
 	envs := p.environments(loads)
 	for i, w := range loads {
@@ -139,7 +146,7 @@ func (p *simulation) phases(length time.Duration) error {
 	err = errors.Join(err, stop())
 	err = errors.Join(err, p.drain(loads, envs)) // also after an error, because it ends the workloads' goroutines
 	if err == nil {
-		err = p.await(wholeIn, "all replicas at one index", p.same)
+		err = p.await(wholeIn, "all replicas at one index", func() bool { return p.same(0) })
 	}
 	stopWatching()
 	return errors.Join(err, p.collect())
@@ -229,14 +236,24 @@ func (p *simulation) drain(loads []workload.Workload, envs []*workload.Env) erro
 	return err
 }
 
-// whole reports whether every host runs and votes, there are no other voters, and
-// all have applied about the same.
+// whole reports whether all groups are whole.
 func (p *simulation) whole() bool {
-	leader := p.w.leader()
+	for group := range p.groups {
+		if !p.wholeGroup(group) {
+			return false
+		}
+	}
+	return true
+}
+
+// wholeGroup reports whether every host runs and votes, there are no other voters, and
+// all have applied about the same.
+func (p *simulation) wholeGroup(group uint32) bool {
+	leader := p.w.leader(group)
 	if leader == nil {
 		return false
 	}
-	s, _ := leader.status()
+	s, _ := leader.status(group)
 	if len(s.Members) != len(p.w.Hosts) {
 		return false
 	}
@@ -246,7 +263,7 @@ func (p *simulation) whole() bool {
 		}
 	}
 	for _, h := range p.w.Hosts {
-		if x, runs := h.status(); !runs || x.Leader != leader.Name {
+		if x, runs := h.status(group); !runs || x.Leader != leader.Name {
 			return false
 		}
 	}
@@ -258,11 +275,11 @@ func (p *simulation) running() bool {
 	return !slices.ContainsFunc(p.w.Hosts, func(h *Host) bool { return h.life.Load() == nil })
 }
 
-// same reports whether all replicas have applied every entry.
-func (p *simulation) same() bool {
+// same reports whether all replicas of a group have applied every entry.
+func (p *simulation) same(group uint32) bool {
 	var at []uint64
 	for _, h := range p.w.Hosts {
-		s, runs := h.status()
+		s, runs := h.status(group)
 		if !runs || s.AppliedIndex == 0 {
 			return false
 		}

@@ -38,7 +38,7 @@ func TestSlowLeaderTransfersLeadership(t *testing.T) {
 			}
 			time.Sleep(bubbleEnds)
 		}()
-		for w.leader() == nil {
+		for w.leader(0) == nil {
 			time.Sleep(time.Second)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -56,8 +56,8 @@ func TestSlowLeaderTransfersLeadership(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		slow := w.leader()
-		slow.disk.SetFaults(disk.Faults{Slow: 400 * time.Millisecond})
+		slow := w.leader(0)
+		slow.disks[0].SetFaults(disk.Faults{Slow: 400 * time.Millisecond})
 		leaders := []string{slow.Name}
 		var last time.Duration
 		for began := time.Now(); time.Since(began) < 3*time.Minute; time.Sleep(200 * time.Millisecond) {
@@ -66,7 +66,7 @@ func TestSlowLeaderTransfersLeadership(t *testing.T) {
 				t.Fatal(err)
 			}
 			last = time.Since(at)
-			if l := w.leader(); l != nil && l.Name != leaders[len(leaders)-1] {
+			if l := w.leader(0); l != nil && l.Name != leaders[len(leaders)-1] {
 				leaders = append(leaders, l.Name)
 				t.Logf("%s leads after %v", l.Name, time.Since(began))
 			}

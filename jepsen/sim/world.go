@@ -51,10 +51,13 @@ func newWorld(d *decisions, trace *Trace, logger *slog.Logger) *World {
 		name := string(rune('a' + i))
 		seed := d.seed ^ uint64(i+1)<<32
 		h := &Host{
-			Name: name, world: w, meta: &cluster.MemoryMeta{}, disk: disk.New(seed, d.fsync),
+			Name: name, world: w, meta: &cluster.MemoryMeta{},
 			orders: make(chan order), gone: make(chan struct{}), uptime: uptimeFromNow(),
 		}
-		h.disk.OnCut(w.book.add)
+		for group := range d.groups {
+			h.disks = append(h.disks, disk.New(seed^uint64(group)<<48, d.fsync))
+		}
+		h.disks[0].OnCut(w.book.add)
 		w.Hosts = append(w.Hosts, h)
 	}
 	return w
@@ -80,10 +83,10 @@ func (w *World) url(i int) string {
 	return url
 }
 
-// leader returns the host that leads and serves, nil if none does.
-func (w *World) leader() *Host {
+// leader returns the host that leads a group and serves, nil if none does.
+func (w *World) leader(group uint32) *Host {
 	for _, h := range w.Hosts {
-		if h.leads() {
+		if h.leadsGroup(group) {
 			return h
 		}
 	}
@@ -120,10 +123,10 @@ func (p *simulation) watch() (stop func()) {
 	}
 }
 
-// probe records every host's status of its group.
+// probe records every host's status of group 0.
 func (p *simulation) probe(traced bool) {
 	for _, h := range p.w.Hosts {
-		s, runs := h.status()
+		s, runs := h.status(0)
 		if !runs {
 			p.probes = append(p.probes, history.Probe{At: p.rec.Now(), Node: h.Name, Error: "it does not run"})
 			continue
@@ -162,7 +165,7 @@ func (p *simulation) collect() error {
 		end = max(end, r.Applied)
 	}
 	for _, h := range p.w.Hosts {
-		logs := h.disk.Entries()
+		logs := h.disks[0].Entries()
 		for i, l := range logs {
 			if l.Index > end {
 				logs = logs[:i]
@@ -221,14 +224,15 @@ func (b *committedLog) log() ([]logjson.Entry, error) {
 
 // decisions has the random decisions before a run begins.
 type decisions struct {
-	seed  uint64
-	nodes int
-	calm  network.Rule  // of every link while nothing is wrong
-	fsync time.Duration // of every disk
-	group cluster.GroupOptions
-	rate  float64 // messages a second
-	kinds []fault // possible faults
-	rand  *rand.Rand
+	seed   uint64
+	nodes  int
+	groups uint32        // 1 or 2
+	calm   network.Rule  // of every link while nothing is wrong
+	fsync  time.Duration // of every disk
+	group  cluster.GroupOptions
+	rate   float64 // messages a second
+	kinds  []fault // possible faults
+	rand   *rand.Rand
 }
 
 // fiveNodes is the share of seeds with five nodes: a ring needs as many.
@@ -238,10 +242,11 @@ const fiveNodes = 0.25
 const raftTimeout = 300 * time.Millisecond
 
 // newDecisions makes the random decisions of a seed. A run has only a few kinds of
-// faults, because those that are absent let the others get further.
+// faults, because those that are absent let the others get further. Even seeds have two groups, whose
+// replicas are rebuilt alone; the nodes of odd seeds are rebuilt as a whole.
 func newDecisions(seed uint64) *decisions {
 	r := rand.New(rand.NewPCG(seed, 0x64726177))
-	d := &decisions{seed: seed, nodes: 3, rand: r}
+	d := &decisions{seed: seed, nodes: 3, groups: 2 - uint32(seed%2), rand: r}
 	if r.Float64() < fiveNodes {
 		d.nodes = 5
 	}
@@ -269,7 +274,7 @@ func between(r *rand.Rand, from, to time.Duration) time.Duration {
 
 // Trace has a line for each event of a run:
 //
-//	12.345 b      leads term 7
+//	12.345 b      leads term 7 of group 0
 //
 // These are the simulated second, the host and the event. Only a hash over all
 // lines is kept.

@@ -11,9 +11,9 @@ import (
 // wholeLook is how long Whole waits for the cluster before it removes dead servers.
 const wholeLook = 500 * time.Millisecond
 
-// Whole waits until every node is a healthy voter. A rebuilt node is a new server,
-// and becomes a voter only when its dead predecessor is removed, normally by an
-// operator. Whole removes it, and logs that.
+// Whole waits until every node is a healthy voter. A node with a new disk is a new server,
+// and becomes a voter only when its dead predecessor is removed, which takes the leader a
+// minute. Whole removes it sooner, and logs that.
 func Whole(ctx context.Context, c *nodes.Cluster, admin *client.Conn, logf func(string, ...any)) error {
 	for {
 		look, cancel := context.WithTimeout(ctx, wholeLook)

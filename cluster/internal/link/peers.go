@@ -203,6 +203,26 @@ func (p *Peers) Link(node string) *Link {
 	return x.current()
 }
 
+// Links returns the links that are up, ordered by node.
+func (p *Peers) Links() (up []*Link) {
+	for _, x := range p.Nodes() {
+		if l := p.Link(x.Node); l != nil {
+			up = append(up, l)
+		}
+	}
+	return up
+}
+
+// Reconnect closes the links that are up. Both sides get PeerDown, and PeerUp for the next link.
+func (p *Peers) Reconnect() {
+	for _, l := range p.Links() {
+		l.Close()
+	}
+}
+
+// Boot returns the number by which other nodes recognize this process.
+func (p *Peers) Boot() uint64 { return p.boot }
+
 // LastLink returns the newest link to a node, also if it has ended, or nil if there was none.
 func (p *Peers) LastLink(node string) *Link {
 	x := p.find(node)

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	seed   = 5
+	seed   = 6 // with two groups
 	length = 5 * time.Second
 )
 

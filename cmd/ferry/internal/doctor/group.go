@@ -67,9 +67,9 @@ func (c *check) group(number uint32) error {
 }
 
 func (g *group) checkAll() error {
-	if g.id.Rebuild != "" {
+	if reason := g.id.Replica(g.number).Rebuild; reason != "" {
 		g.next = rebuilds
-		g.damaged("rebuild", "../identity.json", errors.New(g.id.Rebuild), "The node has decided to rebuild its data.")
+		g.damaged("rebuild", "../identity.json", errors.New(reason), "The node has decided to rebuild its data.")
 	}
 	g.watermark()
 	if err := g.stores.Vote(); err != nil {
@@ -84,7 +84,7 @@ func (g *group) checkAll() error {
 	if g.known && !g.id.Removed && g.members != nil && len(g.members.Servers) > 0 && !g.isMember() {
 		g.report.next = max(g.report.next, fails)
 		g.report.add(Finding{Kind: "identity", Damage: true, File: "identity.json", Effect: otherIdentity,
-			Problem: fmt.Sprintf("The data of group %d does not know the server ID %s.", g.number, g.id.ServerID)})
+			Problem: fmt.Sprintf("The data of group %d does not know the server ID %s.", g.number, g.id.Replica(g.number).ServerID)})
 	}
 	g.leftovers()
 	return g.ctx.Err()
@@ -278,7 +278,8 @@ func (g *group) log() error {
 
 // isMember reports whether the server ID of the node is in the data.
 func (g *group) isMember() bool {
-	return g.known && g.members != nil && slices.ContainsFunc(g.members.Servers, func(s raft.Server) bool { return string(s.ID) == g.id.ServerID })
+	id := raft.ServerID(g.id.Replica(g.number).ServerID)
+	return g.known && g.members != nil && slices.ContainsFunc(g.members.Servers, func(s raft.Server) bool { return s.ID == id })
 }
 
 // has reports whether damage of one of the kinds was found.

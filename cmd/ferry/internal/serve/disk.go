@@ -21,7 +21,7 @@ const (
 type disk struct {
 	conf    *config.Config
 	reserve *store.Reserve
-	groups  atomic.Pointer[[]*cluster.Group] // nil until they are open
+	cluster atomic.Pointer[cluster.Node] // nil until it is open
 }
 
 // DiskSpace returns a function that returns the free disk space of a node that does not run, and
@@ -53,8 +53,8 @@ func (d *disk) space() (free, low uint64, err error) {
 }
 
 func (d *disk) open() []*cluster.Group {
-	if groups := d.groups.Load(); groups != nil {
-		return *groups
+	if n := d.cluster.Load(); n != nil {
+		return n.Groups()
 	}
 	return nil
 }

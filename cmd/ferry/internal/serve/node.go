@@ -39,9 +39,9 @@ type node struct {
 	gossip   *gossip.Gossip
 	cluster  *cluster.Node
 	broker   *broker.Broker
-	traces   map[uint32]*broker.Trace // by group; constant once the groups are open
-	watched  chan struct{}            // closed when the watcher has ended
-	quit     chan struct{}            // ends the watcher
+	traces   traces
+	watched  chan struct{} // closed when the watcher has ended
+	quit     chan struct{} // ends the watcher
 	caughtUp catchUp
 }
 
@@ -51,8 +51,8 @@ func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *s
 	n := &node{
 		conf: c, log: plain.With("node", c.Node), plain: plain, registry: prometheus.NewRegistry(),
 		failed: make(chan error, 1), quit: make(chan struct{}),
-		traces:   map[uint32]*broker.Trace{},
-		caughtUp: catchUp{target: map[uint32]uint64{}, done: map[uint32]bool{}},
+		traces:   traces{events: c.TraceEvents},
+		caughtUp: catchUp{groups: map[uint32]progress{}},
 		files:    filesOf(c),
 		disk:     &disk{conf: c, reserve: reserve},
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
@@ -80,7 +80,7 @@ func (n *node) start(version string) error {
 	n.logMemoryLimit()
 	n.files.log(n.conf, n.log)
 	n.watch()
-	n.cluster.Start(handler{n.broker})
+	n.cluster.Start(handler{n.broker, &n.traces})
 	n.mux.Handle(transport.KindClient, n.broker.Serve)
 	return nil
 }
@@ -139,6 +139,9 @@ func (n *node) openCluster(version string) error {
 		Meta:       meta(c),
 		OpenStores: n.openStores,
 		WipeStores: func(group uint32) error { return wipeStores(c, group, n.log) },
+
+		DeleteStores: func(group uint32) error { return store.Delete(groupDir(c, group)) },
+
 		Mux:        n.mux,
 		Network:    transport.TCP{},
 		PeerAddr:   c.Advertise,
@@ -151,7 +154,7 @@ func (n *node) openCluster(version string) error {
 		Uptime:         cluster.MachineUptime(),
 
 		Discovery: n.gossip,
-		Tracer:    n.tracer,
+		Tracer:    n.traces.begin,
 		Expect:    c.BootstrapExpect,
 		Group: cluster.GroupOptions{
 			HeartbeatTimeout: c.HeartbeatTimeout,
@@ -172,7 +175,7 @@ func (n *node) openCluster(version string) error {
 	if err != nil {
 		return err
 	}
-	n.disk.groups.Store(new(n.cluster.Groups()))
+	n.disk.cluster.Store(n.cluster)
 	return errors.Join(n.registry.Register(metrics), n.registry.Register(prometheus.CollectorFunc(n.collectSecurity)))
 }
 
@@ -214,7 +217,7 @@ func (n *node) openBroker() error {
 		OthersFull:       n.disk.othersFull,
 		Files:            filesLeft(),
 		MetricQueues:     n.conf.MetricQueues,
-		Trace:            func(group uint32) *broker.Trace { return n.traces[group] },
+		Trace:            n.traces.of,
 	})
 	if err != nil {
 		return err
@@ -231,16 +234,6 @@ func (n *node) openBroker() error {
 		n.registry.Register(prometheus.CollectorFunc(n.collectWarnings)))
 }
 
-// tracer returns the trace of a group, nil if traces are off.
-func (n *node) tracer(group uint32) cluster.Tracer {
-	if n.conf.TraceEvents == 0 {
-		return nil
-	}
-	t := broker.NewTrace(n.conf.TraceEvents)
-	n.traces[group] = t
-	return t
-}
-
 func (n *node) admin() admin { return admin{node: n.cluster, alarms: n.alarms} }
 
 func (n *node) alarms(group uint32) (alarms, warnings []string) {
@@ -251,7 +244,17 @@ func (n *node) alarms(group uint32) (alarms, warnings []string) {
 }
 
 // handler passes events of the cluster to the broker.
-type handler struct{ *broker.Broker }
+type handler struct {
+	*broker.Broker
+	traces *traces
+}
+
+func (h handler) ReplicaOpened(g *cluster.Group) { h.OpenGroup(g) }
+
+func (h handler) ReplicaRemoved(group uint32) {
+	h.RemoveGroup(group)
+	h.traces.forget(group)
+}
 
 func (h handler) LeaderChanged(g *cluster.Group, info transport.GroupInfo, self bool) {
 	h.Broker.LeaderChanged(g.ID(), info, self)

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,43 +20,60 @@ var (
 // readyTimeout bounds the requests to this node and to the leader.
 const readyTimeout = time.Second
 
-// catchUp stores the index that each group must reach before this node is ready: the
-// leader's commit index at the first check. Later a node is always a few entries
+// catchUp stores the index that each replica must reach before it is ready: the
+// leader's commit index at the first check. Later a replica is always a few entries
 // behind, which does not make it unready.
 type catchUp struct {
 	mu     sync.Mutex
-	target map[uint32]uint64
-	done   map[uint32]bool
+	groups map[uint32]progress
+}
+
+type progress struct {
+	server string // a rebuilt replica has another ID, and must catch up again
+	target uint64
+	done   bool
 }
 
 // ready implements Supervisor.Ready.
 func (n *node) ready(asVoter bool) error {
-	if err := n.cluster.NotReady(); err != nil {
-		return err
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
+	var first error
 	for _, g := range n.cluster.Groups() {
-		if err := n.caughtUp.check(ctx, n.admin(), g); err != nil {
-			return err
+		err := n.cluster.NotReady(g.ID())
+		if err == nil {
+			err = n.caughtUp.check(ctx, n.admin(), g)
 		}
+		if err == nil && !asVoter {
+			return nil
+		}
+		first = cmp.Or(first, err)
 	}
-	if !asVoter {
-		return nil
-	}
-	if !n.cluster.Votes() {
+	switch {
+	case first != nil:
+		return first
+	case !n.cluster.Votes():
 		return errNoVote
 	}
 	return n.cluster.Unfit()
 }
 
+// get returns the progress of a replica. The caller holds mu.
+func (c *catchUp) get(g *cluster.Group) progress {
+	if p := c.groups[g.ID()]; p.server == g.ServerID() {
+		return p
+	}
+	return progress{}
+}
+
 func (c *catchUp) check(ctx context.Context, a admin, g *cluster.Group) error {
 	c.mu.Lock()
-	done, target := c.done[g.ID()], c.target[g.ID()]
+	last := c.get(g)
 	c.mu.Unlock()
-	if done {
+	if last.done {
 		return nil
 	}
+	target := last.target
 	own, err := a.stats(ctx, a.node.Name(), g.ID())
 	if err != nil {
 		return fmt.Errorf("this node does not report its progress: %w", err)
@@ -73,7 +91,7 @@ func (c *catchUp) check(ctx context.Context, a admin, g *cluster.Group) error {
 	}
 	reached := target > 0 && own.AppliedIndex >= target
 	c.mu.Lock()
-	c.target[g.ID()], c.done[g.ID()] = target, reached || c.done[g.ID()] // another check may have been faster
+	c.groups[g.ID()] = progress{g.ServerID(), target, reached || c.get(g).done} // another check may have been faster
 	c.mu.Unlock()
 	if !reached {
 		return fmt.Errorf("%w: group %d has applied %d of %d", errCatchesUp, g.ID(), own.AppliedIndex, target)

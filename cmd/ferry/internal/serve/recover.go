@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
@@ -92,6 +93,8 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 	switch _, err := os.Stat(dir); {
 	case s.id.Removed:
 		return fmt.Errorf("node %s: %w", s.id.Name, ErrRemoved)
+	case len(strings.Fields(s.id.Stored)) > 1:
+		return fmt.Errorf("node %s has the groups %s, and only group 0 could be recovered", s.id.Name, s.id.Stored)
 	case s.id.ClusterID == [16]byte{}, errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w: node %s has no data of a cluster", ErrNothingToRecover, s.id.Name)
 	}
@@ -145,7 +148,7 @@ func readStopped(ctx context.Context, s *store.Store) (*cluster.StoppedReplica, 
 }
 
 func (s *Survivor) describe() {
-	s.Node, s.Cluster, s.Rebuild = s.id.Name, hex.EncodeToString(s.id.ClusterID[:]), s.id.Rebuild
+	s.Node, s.Cluster, s.Rebuild = s.id.Name, hex.EncodeToString(s.id.ClusterID[:]), s.id.Replica(recoveredGroup).Rebuild
 	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
 	s.Lost, s.Guessed = s.replica.Lost, s.replica.Guessed
@@ -195,7 +198,7 @@ func (s *Survivor) writeNew(ctx context.Context, serverID string) error {
 	}
 	err = store.LinkBodies(groupDir(s.conf, recoveredGroup), dir)
 	if err == nil {
-		err = s.replica.StartNewCluster(storesOf(stores), s.id.ServerID, serverID)
+		err = s.replica.StartNewCluster(storesOf(stores), s.id.Replica(recoveredGroup).ServerID, serverID)
 	}
 	if err := errors.Join(err, stores.Close()); err != nil {
 		return err

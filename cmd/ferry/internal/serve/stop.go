@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
@@ -27,7 +28,7 @@ func failureOf(err error) error {
 		errors.Is(err, cluster.ErrNameInUse), errors.Is(err, cluster.ErrCorruptState):
 		return err
 	case errors.Is(err, store.ErrDataLost):
-		return fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
+		return asRebuild(err)
 	default:
 		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
@@ -62,14 +63,18 @@ func (n *node) sayGoodbye(ctx context.Context) {
 func (n *node) handOver(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
 	defer cancel()
+	var transfers sync.WaitGroup
+	defer transfers.Wait()
 	for _, g := range n.cluster.Groups() {
 		if _, self := g.Leader(); !self {
 			continue
 		}
-		_, err := n.admin().Control(ctx, transport.Control{Kind: cluster.ControlTransferLeader, Group: g.ID()})
-		if err != nil {
-			n.log.Warn("leadership was not transferred", "group", g.ID(), "error", err)
-		}
+		transfers.Go(func() {
+			_, err := n.admin().Control(ctx, transport.Control{Kind: cluster.ControlTransferLeader, Group: g.ID()})
+			if err != nil {
+				n.log.Warn("leadership was not transferred", "group", g.ID(), "error", err)
+			}
+		})
 	}
 }
 

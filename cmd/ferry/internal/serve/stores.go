@@ -27,14 +27,10 @@ func GroupDir(data string, group uint32) string {
 func groupDir(c *config.Config, group uint32) string { return GroupDir(c.Data, group) }
 
 // openStores implements cluster.NodeOptions.OpenStores.
-func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores, error) {
-	id, _, err := meta(n.conf).Load()
-	if err != nil {
-		return cluster.GroupStores{}, err
-	}
+func (n *node) openStores(group uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
 	s, err := store.Open(store.Options{
 		Dir:        groupDir(n.conf, group),
-		Existing:   id.HasStores(group),
+		Existing:   existing,
 		LogStore:   n.conf.LogStore,
 		Deadline:   n.conf.StoreDeadline,
 		Reserve:    n.disk.reserve,
@@ -42,14 +38,14 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 		OnHang: func(op string, took time.Duration) {
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
-		OnFatal: fatal,
+		OnFatal: func(err error) { fatal(asRebuild(err)) },
 		Logger:  n.log.With("group", group),
 
 		SegmentBytes: int(n.conf.LogFileBytes),
 	})
 	switch {
 	case errors.Is(err, store.ErrDataLost):
-		return cluster.GroupStores{}, fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
+		return cluster.GroupStores{}, asRebuild(err)
 	case errors.Is(err, store.ErrLocked):
 		return cluster.GroupStores{}, fmt.Errorf("%w: %w", ErrLocked, err)
 	case err != nil:
@@ -59,6 +55,15 @@ func (n *node) openStores(group uint32, fatal func(error)) (cluster.GroupStores,
 		Stores: cluster.Stores{Log: s.Log(), Stable: s.Stable(), Snapshots: s.Snapshots(), Bodies: s.Bodies(), LogBytes: s.LogBytes},
 		Close:  s.Close,
 	}, nil
+}
+
+// asRebuild adds cluster.ErrRebuild to the error of a store that has lost data. It returns other errors
+// as they are.
+func asRebuild(err error) error {
+	if errors.Is(err, store.ErrDataLost) {
+		return fmt.Errorf("%w: %w", cluster.ErrRebuild, err)
+	}
+	return err
 }
 
 // wipeStores moves the stores of a group to another folder.

@@ -20,10 +20,6 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 )
 
-// rebuildsMax is how often a process rebuilds its state. If the replica still cannot
-// follow, an operator has to look for the reason.
-const rebuildsMax = 3
-
 var (
 	errNotStarted = errors.New("the node is starting")
 	errStopping   = errors.New("the node is stopping")
@@ -168,7 +164,7 @@ func (s *Supervisor) supervise(n *node) error {
 			return n.shutDown()
 		case reason := <-n.failed:
 			s.forget(false)
-			if !errors.Is(reason, cluster.ErrRebuild) || rebuilds == rebuildsMax {
+			if !errors.Is(reason, cluster.ErrRebuild) || rebuilds == cluster.RebuildsMax {
 				s.log.Error("the node has failed", "error", reason)
 				return errors.Join(reason, n.abandon())
 			}
@@ -190,8 +186,8 @@ func (s *Supervisor) forget(stopping bool) {
 	s.node, s.stopping = nil, stopping
 }
 
-// Ready returns nil once every group has a leader and this node has caught up. With asVoter,
-// the node must also vote: only then may a rollout stop the next node.
+// Ready returns nil once a replica of this node has a leader and has caught up. With asVoter, that
+// must hold for all replicas, and they must vote: only then may a rollout stop the next node.
 func (s *Supervisor) Ready(asVoter bool) error {
 	s.mu.Lock()
 	n, stopping := s.node, s.stopping

@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// aliveTimeout is how long a process may take to show that it is alive. A link without
+// any data is closed earlier.
+const aliveTimeout = 2 * time.Second
+
+// admit checks whether a node may open a link or announce itself. If two running
+// servers have the same node name, the voter keeps it, and among equals the server that
+// was connected first. So neither an empty node that was started under a name in use,
+// nor a copy of a data folder, can disturb the links of the other server.
+//
+// CodeFenced and CodeConflict are final: the refused node stops.
+func (n *Node) admit(h transport.PeerHello) error {
+	l := n.peers.Link(h.Node)
+	if l == nil || l.Hello().Boot == h.Boot {
+		return nil
+	}
+	other := *l.Hello()
+	if n.roleOfFolder(h.ServerID) > n.roleOfFolder(other.ServerID) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(n.ctx, aliveTimeout)
+	defer cancel()
+	if !isAlive(ctx, l) {
+		return nil // the old process has ended; this is the next one
+	}
+	if h.HasState && n.roleOfFolder(h.ServerID) == notMember {
+		return n.refuseRemoved(ctx, h, other)
+	}
+	err := transport.Errorf(api.CodeConflict, "server %s of node %s at %s is alive; start server %s at %s under another name, or stop the other one first",
+		other.ServerID, h.Node, other.PeerAddr, h.ServerID, h.PeerAddr)
+	n.refusals.Log(slog.LevelError, "", "refused a second server: "+err.Message, h.PeerAddr)
+	return err
+}
+
+// refuseRemoved refuses a server that was removed while its node has another running
+// server. Only the leader knows for certain whether it was removed.
+func (n *Node) refuseRemoved(ctx context.Context, h, other transport.PeerHello) error {
+	if err := n.Group(mainGroup).Verify(ctx); err != nil {
+		return transport.Errorf(api.CodeNotLeader, "node name %s is in use by server %s at %s; the leader knows whether server %s was removed",
+			h.Node, other.ServerID, other.PeerAddr, h.ServerID)
+	}
+	if n.roleOfFolder(h.ServerID) != notMember {
+		return nil // added in the meantime
+	}
+	return transport.Errorf(api.CodeFenced, "server %s was removed; node %s is server %s at %s now",
+		h.ServerID, h.Node, other.ServerID, other.PeerAddr)
+}
+
+// roleOfFolder returns the highest role that a server of a data folder has in the main group.
+func (n *Node) roleOfFolder(folder string) (role int) {
+	r := n.replicas.get(mainGroup)
+	for _, s := range r.servers() {
+		if id := string(s.ID); folderOf(id) == folder {
+			role = max(role, r.roleOf(id))
+		}
+	}
+	return role
+}
+
+// isAlive reports whether the process at the other end of the link responds.
+func isAlive(ctx context.Context, l *link.Link) bool {
+	_, err := l.Request(ctx, RequestAlive, nil)
+	return err == nil || errors.Is(err, api.CodeUnsupported) || errors.Is(err, api.CodeBusy)
+}
+
+func (n *Node) onAlive(context.Context, string, []byte) ([]byte, error) { return nil, nil }
+
+// onRefused stops this node if another node's refusal is final.
+func (n *Node) onRefused(err error) {
+	switch {
+	case n.Err() != nil:
+	case errors.Is(err, api.CodeFenced):
+		n.removed()
+	case errors.Is(err, api.CodeConflict):
+		n.fail(fmt.Errorf("%w: %w", ErrNameInUse, err))
+	}
+}

@@ -1,0 +1,225 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// memberLoop makes the replica a member of its group, and notices when it was removed or must be
+// rebuilt. Each replica has its own loop, so a group without a leader delays no other.
+func (r *replica) memberLoop(ctx context.Context) {
+	var voters redundancy
+	j := joiner{r: r}
+	warnings := rareWarnings{log: r.log}
+	for {
+		select {
+		case <-r.checkDue:
+		case <-ctx.Done():
+			return
+		}
+		if r.closing.Load() || r.hasEnded() {
+			continue
+		}
+		r.updateRemovals()
+		voters.update(r)
+		j.check(ctx)
+		if err := r.rebuildIfStuck(ctx); err != nil && ctx.Err() == nil {
+			warnings.warn("replica cannot follow its leader, and cannot be rebuilt yet", "error", err)
+		}
+	}
+}
+
+// joiner asks the leader of a group about the membership of a replica.
+type joiner struct {
+	r          *replica
+	asked      time.Time // when the leader was last asked
+	leaderSeen time.Time // when a leader was last known
+}
+
+// check asks the leader to add the replica if it is not a member. A member asks
+// in two cases: once after a start, because its address may have changed, and when it has
+// known no leader for leaderlessMax, because it may have been removed.
+func (j *joiner) check(ctx context.Context) {
+	r, now := j.r, time.Now()
+	if info, _ := r.Leader(); info.Leader != "" || j.leaderSeen.IsZero() {
+		j.leaderSeen = now
+	}
+	member, first := r.member(r.ServerID()), j.asked.IsZero()
+	due := !member || first || now.Sub(j.leaderSeen) > leaderlessMax
+	if !due || now.Sub(j.asked) < joinEvery || r.node.Err() != nil {
+		return
+	}
+	if j.join(ctx) || !first || !member {
+		j.asked = now
+	}
+}
+
+// JoinRequest asks the leader to add a server to a group, or to confirm that it is
+// still a member.
+type JoinRequest struct {
+	Group    uint32
+	Node     string
+	ServerID string
+	PeerAddr string
+	HasState bool `body:"required"` // of this group
+}
+
+// JoinReply answers a JoinRequest.
+type JoinReply struct {
+	Voter bool `body:"required"`
+}
+
+// join asks the linked nodes one after the other; only the leader accepts. It reports
+// whether there was an answer.
+func (j *joiner) join(ctx context.Context) bool {
+	r, n := j.r, j.r.node
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	q := JoinRequest{
+		Group: r.ID(), Node: n.opts.Name, ServerID: r.ServerID(),
+		PeerAddr: n.opts.PeerAddr, HasState: r.hasState(),
+	}
+	for _, node := range j.targets() {
+		_, err := link.Ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
+		switch {
+		case err == nil:
+			return true
+		case errors.Is(err, api.CodeFenced):
+			j.removed()
+			return true
+		}
+		n.log.Debug("asked to join", "group", r.ID(), "through", node, "answer", err)
+	}
+	return false
+}
+
+// targets returns the linked nodes, with the leader first.
+func (j *joiner) targets() []string {
+	var out []string
+	n := j.r.node
+	info, _ := j.r.Leader()
+	for _, x := range n.peers.Nodes() {
+		switch {
+		case x.Node == info.Leader && x.Node != n.opts.Name:
+			out = append([]string{x.Node}, out...)
+		case n.peers.Up(x.Node):
+			out = append(out, x.Node)
+		}
+	}
+	return out
+}
+
+// removed ends a replica whose removal the leader has confirmed. Without the main group, the node is
+// no longer in the cluster.
+func (j *joiner) removed() {
+	r, n := j.r, j.r.node
+	if r.ID() == mainGroup {
+		n.removed()
+		return
+	}
+	if err := n.id.markReplicaRemoved(r.ID(), r.ServerID()); err != nil {
+		n.fail(err)
+		return
+	}
+	r.log.Warn("this replica was removed from its group", "server", r.ServerID())
+	r.end()
+}
+
+// removed marks the data folder as removed and stops the node.
+func (n *Node) removed() {
+	err := error(ErrRemoved)
+	if saved := n.id.markRemoved(); saved != nil {
+		err = errors.Join(err, saved)
+	}
+	n.log.Error("this node was removed from the cluster")
+	n.fail(err)
+}
+
+// member reports whether the server is in the latest configuration.
+func (g *Group) member(serverID string) bool { return g.roleOf(serverID) != notMember }
+
+// onJoin handles a JoinRequest on the leader. It adds an unknown server as a non-voter;
+// autopilot promotes the server when it has caught up. An unknown server with state of
+// this group was a member before and has been removed.
+func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinReply, error) {
+	r, err := n.findReplica(q.Group)
+	if err != nil {
+		return JoinReply{}, err
+	}
+	if from != q.Node || nodeOf(raftID(q.ServerID)) != q.Node || q.PeerAddr == "" {
+		return JoinReply{}, transport.Errorf(api.CodeInvalid, "node %s asks for node %q, server %q", from, q.Node, q.ServerID)
+	}
+	if err := r.Verify(ctx); err != nil { // a deposed leader must not report a server as removed
+		return JoinReply{}, err
+	}
+	if err := n.refuseOldMember(r, q.ServerID); err != nil {
+		return JoinReply{}, err
+	}
+	addr := raftio.Addr(q.ServerID, q.PeerAddr)
+	for _, s := range r.servers() {
+		if string(s.ID) == q.ServerID {
+			return JoinReply{Voter: s.Suffrage == raft.Voter}, r.changeAddress(s, addr)
+		}
+	}
+	if q.HasState {
+		return JoinReply{}, transport.Errorf(api.CodeFenced, "server %s was removed from group %d", q.ServerID, q.Group)
+	}
+	n.log.Info("server joins as non-voter", "group", q.Group, "server", q.ServerID, "addr", q.PeerAddr)
+	return JoinReply{}, configError(r.raft.AddNonvoter(raftID(q.ServerID), addr, 0, requestTimeout))
+}
+
+// configError converts raft's error for a configuration change to an error of the
+// protocol. Without an index, the change was not appended.
+func configError(f raft.IndexFuture) error {
+	err := f.Error()
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+		return transport.Errorf(api.CodeNotLeader, "%v", err)
+	case errors.Is(err, raft.ErrEnqueueTimeout):
+		return transport.Errorf(api.CodeBusy, "another configuration change is in progress")
+	}
+	return transport.Errorf(api.CodeUnknownOutcome, "%v", err)
+}
+
+// Roles of a server in a configuration.
+const (
+	notMember = iota
+	nonVoter
+	voter
+)
+
+// roleOf returns the role of a server in the latest configuration.
+func (g *Group) roleOf(serverID string) int {
+	for _, s := range g.servers() {
+		switch {
+		case string(s.ID) != serverID:
+		case s.Suffrage == raft.Voter:
+			return voter
+		default:
+			return nonVoter
+		}
+	}
+	return notMember
+}
+
+// changeAddress changes the address of a member in raft's configuration.
+func (g *Group) changeAddress(s raft.Server, addr raft.ServerAddress) error {
+	if s.Address == addr {
+		return nil
+	}
+	defer g.transport.ChangeAddress(s.ID, addr)()
+	if s.Suffrage == raft.Voter {
+		return configError(g.raft.AddVoter(s.ID, addr, 0, requestTimeout))
+	}
+	return configError(g.raft.AddNonvoter(s.ID, addr, 0, requestTimeout))
+}

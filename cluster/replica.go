@@ -1,0 +1,181 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// replica is one server of this node: a Group with its stores, its raft connections and the
+// goroutines that keep it a member. It is opened, started, stopped, and then its stores are closed.
+type replica struct {
+	*Group
+	node     *Node
+	stores   GroupStores
+	layer    *raftio.StreamLayer
+	pilot    *pilot
+	removals *removals
+	failover failover
+	versions versions
+	stuckErr atomic.Pointer[error] // why the replica cannot follow its leader; rebuildIfStuck takes it
+
+	checkDue  chan struct{} // capacity 1: wakes memberLoop
+	tasks     sync.WaitGroup
+	stopTasks context.CancelFunc // nil before start
+
+	ended        chan struct{} // closed when the identity says that the stores must be wiped
+	end          func()        // closes ended, once
+	storesClosed atomic.Bool
+
+	leaderMu sync.Mutex   // guards the fields below, and orders the calls of LeaderChanged
+	leader   *leaderState // as last reported by the Group
+	started  bool         // the handler of the node knows this replica
+}
+
+type leaderState struct {
+	info transport.GroupInfo
+	self bool
+}
+
+// openReplica opens the stores of a group and runs raft on them.
+func openReplica(n *Node, group uint32, serverID string) (_ *replica, err error) {
+	r := &replica{node: n, checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
+	r.end = sync.OnceFunc(func() { close(r.ended) })
+	fatal := func(err error) { r.fail(group, serverID, err) }
+	if r.stores, err = n.opts.OpenStores(group, n.id.get().HasStores(group), fatal); err != nil {
+		return nil, fmt.Errorf("open the stores of group %d: %w", group, err)
+	}
+	if r.removals, err = openRemovals(r.stores.Stable); err != nil {
+		return nil, errors.Join(err, r.stores.close())
+	}
+	r.layer = raftio.NewStreamLayer(raftio.Addr(serverID, n.opts.PeerAddr), func(ctx context.Context, server, addr string) (net.Conn, error) {
+		p := transport.Preface{Kind: transport.KindRaft, ClusterID: n.ClusterID(), Group: group}
+		meant, err := n.linkTarget(r, server)
+		if err != nil {
+			return nil, err
+		}
+		return link.DialRaft(ctx, n.opts.Network, n.opts.TLS, meant, addr, p, n.opts.Keys)
+	})
+	o := r.groupOptions(group, serverID)
+	o.OnFatal, o.OnRebuild = fatal, fatal
+	if r.Group, err = OpenGroup(o); err != nil {
+		return nil, errors.Join(err, closeTransport(o.Transport), r.stores.close())
+	}
+	r.versions.group.Store(r.Group)
+	r.pilot = newPilot(n, r)
+	return r, nil
+}
+
+func (r *replica) groupOptions(group uint32, serverID string) GroupOptions {
+	n := r.node
+	o := n.opts.Group
+	o.ID, o.Node, o.ServerID = group, n.opts.Name, serverID
+	o.Stores, o.Directory, o.Peers = r.stores.Stores, serverDirectory{n.peers}, n.peers
+	o.Logger, o.Metrics, o.WallSkew, o.Uptime = n.log, n.opts.Metrics, n.opts.WallSkew, n.opts.Uptime
+	o.Transport = raftio.NewTransport(r.layer, o.Directory.PeerAddr, o.Logger)
+	if n.opts.Tracer != nil {
+		o.Tracer = n.opts.Tracer(group)
+	}
+	if o.Room != nil {
+		o.RoomOf = askRoom(n.peers)
+	}
+	o.OnLeader = func(_ *Group, info transport.GroupInfo, self bool) { r.leaderChanged(info, self) }
+	o.OnStuck = func(err error) { r.stuckErr.Store(&err) }
+	o.OnClockAlarm = func(alarm bool, skew time.Duration) { n.opts.OnClockAlarm(group, alarm, skew) }
+	return o
+}
+
+func closeTransport(t raft.Transport) error {
+	if c, ok := t.(raft.WithClose); ok {
+		return c.Close()
+	}
+	return nil
+}
+
+// start reports the leader to the handler of the node, and starts the goroutines.
+func (r *replica) start() {
+	r.leaderMu.Lock()
+	r.started = true
+	if l := r.leader; l != nil {
+		r.node.handler.LeaderChanged(r.Group, l.info, l.self)
+	}
+	r.leaderMu.Unlock()
+	var ctx context.Context
+	ctx, r.stopTasks = context.WithCancel(r.node.ctx)
+	r.tasks.Go(func() { r.pilot.run(ctx) })
+	r.tasks.Go(func() { r.memberLoop(ctx) })
+	r.tasks.Go(func() { r.quorumLoop(ctx) })
+}
+
+func (r *replica) leaderChanged(info transport.GroupInfo, self bool) {
+	r.leaderMu.Lock()
+	defer r.leaderMu.Unlock()
+	r.leader = &leaderState{info, self}
+	if r.started {
+		r.node.handler.LeaderChanged(r.Group, info, self)
+		r.pilot.wake()
+	}
+}
+
+// fail handles an error with which the replica cannot continue. It can be called while the Group is
+// still opening. Only a rebuild on a node with several groups leaves the node running.
+func (r *replica) fail(group uint32, serverID string, reason error) {
+	n := r.node
+	if r.storesClosed.Load() {
+		return // a late request has used them
+	}
+	if !errors.Is(reason, ErrRebuild) {
+		n.fail(reason)
+		return
+	}
+	if errors.Is(reason, errDiverged) && n.id.get().Diverged > 0 {
+		reason = fmt.Errorf("a state differs again after a rebuild, check the memory and the disk of this machine: %w", reason)
+	}
+	switch alone, err := n.id.markRebuild(group, serverID, reason); {
+	case !alone:
+		n.fail(errors.Join(reason, err))
+	case err != nil:
+		n.fail(fmt.Errorf("the replica of group %d cannot be rebuilt: %w", group, err))
+	default:
+		r.end()
+	}
+}
+
+// hasEnded reports whether the replica is closed or closing, because it is rebuilt or was removed.
+func (r *replica) hasEnded() bool {
+	select {
+	case <-r.ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// stop closes the Group, and waits for the goroutines. It may be called again.
+func (r *replica) stop() error {
+	err := r.Close()
+	if r.stopTasks != nil {
+		r.stopTasks()
+	}
+	r.tasks.Wait()
+	return err
+}
+
+// closeStores closes the stores of a replica that is stopped, once.
+func (r *replica) closeStores() error {
+	r.layer.Wait()
+	if r.storesClosed.Swap(true) {
+		return nil
+	}
+	return r.stores.close()
+}
