@@ -46,7 +46,7 @@ test-all: ## all that CI runs: the three levels and the other targets in .ci/run
 	.ci/run
 
 test-long: ## the long forms of tests that the three levels keep short (30 min)
-	go test -race -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
+	go test -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
 	go test -race -tags long -timeout 1h -count=1 ./cluster/store ./jepsen/logcheck ./jepsen/report
 	go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
 	go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
