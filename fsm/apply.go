@@ -38,7 +38,9 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 		s.trace.actor = actor{}
 		results = append(results, r)
 		if invariants && err == nil {
-			err = (&checker{&s.View}).afterCommand(len(results))
+			if err = (&checker{&s.View}).afterCommand(len(results)); err != nil {
+				return s.fail(err) // as the first error, because Each would blame the entry
+			}
 		}
 		return err
 	})
