@@ -47,6 +47,7 @@ const (
 // boltPages is a bbolt file that is being checked.
 type boltPages struct {
 	f        io.ReaderAt
+	buckets  int // how many buckets enclose the page that is being checked
 	pageSize uint64
 	pages    uint64 // below the high water mark
 	freelist uint64
@@ -213,8 +214,10 @@ func (b *boltPages) checkElements(raw, least, next []byte, depth int) error {
 			}
 			err = b.checkTree(u64(at[8:]), key, end, depth+1)
 		case u32(at) == boltBucketFlag:
+			b.buckets++
 			err = b.checkBucket(value, depth+1)
-		case u32(at) != 0:
+			b.buckets--
+		case u32(at) != 0, b.buckets == 0: // the root has only buckets
 			err = fmt.Errorf("%w: element %d has the flags %#x", errDamaged, i, u32(at))
 		}
 		if err != nil {
