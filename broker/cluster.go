@@ -81,3 +81,33 @@ func askNode(ctx context.Context, peers Peers, node, kind string, q interface{ A
 	}
 	return transport.Unmarshal(body, into)
 }
+
+// Catalog has the layout and the users on every node of a cluster with shards, also on one
+// without a replica of main. Only the methods with a context wait.
+type Catalog interface {
+	// Current returns the newest layout and users that this node knows. Both are on its disk,
+	// and their revisions only rise. Without a layout, it is fsm.EmptyCatalog.
+	Current() fsm.Catalog
+
+	// Confirmed reports whether this node has led a shard since its start, or has compared
+	// its catalog with that of a node that leads one.
+	Confirmed() bool
+
+	// Compare brings the catalogs of this node and another one to the newer revisions. The
+	// own name is allowed. It first takes those of the local replicas.
+	Compare(ctx context.Context, node string) error
+
+	// Spread is Compare with all connected nodes.
+	Spread(ctx context.Context)
+
+	// Leader returns the leader of the open generation of a shard, as that node has reported
+	// within the last seconds, and the revision of the users that it has applied.
+	Leader(group uint32) (info transport.GroupInfo, usersRevision uint64)
+
+	// AwaitUsers waits until the leader of every shard has applied a revision of the users.
+	// When ctx ends, it returns the names of the shards that have not.
+	AwaitUsers(ctx context.Context, revision uint64) (behind []string)
+
+	// Shards describes the layout, with all routes.
+	Shards() transport.ShardList
+}

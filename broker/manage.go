@@ -40,7 +40,7 @@ func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := in.namedHeader(&m.OpHeader, m.Queue)
-	return &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing}, err
+	return &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability}, err
 }
 
 func decodeQueueUpdate(in *intake, payload []byte) (command.Command, error) {
@@ -112,7 +112,7 @@ func decodeTopicCreate(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := in.namedHeader(&m.OpHeader, m.Topic)
-	return &command.TopicCreate{OpHeader: head, Topic: m.Topic, IfMissing: m.IfMissing, Settings: m.Settings}, err
+	return &command.TopicCreate{OpHeader: head, Topic: m.Topic, IfMissing: m.IfMissing, Durability: m.Durability, Settings: m.Settings}, err
 }
 
 func decodeTopicDelete(in *intake, payload []byte) (command.Command, error) {
@@ -132,6 +132,6 @@ func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
 	head, err := in.namedHeader(&m.OpHeader, m.Topic, m.Queue, m.Filter)
 	return &command.Subscribe{
 		OpHeader: head, Topic: m.Topic, Queue: m.Queue, Filter: m.Filter,
-		Required: m.Required, Session: m.Session, Settings: m.Settings, IfMissing: m.IfMissing,
+		Required: m.Required, Session: m.Session, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability,
 	}, err
 }

@@ -160,6 +160,8 @@ var operations = []operation{
 	{kind: command.KindUnread, forward: leaderOnly},
 	{kind: command.KindAccessSet, forward: leaderOnly},
 	{kind: command.KindCertificates, forward: leaderOnly},
+	{kind: command.KindLayoutSet, forward: leaderOnly},
+	{kind: command.KindCopy, forward: leaderOnly},
 
 	// Frames without a command.
 	{op: transport.OpQuery, serve: serveQuery},
@@ -175,6 +177,7 @@ var operations = []operation{
 	{op: transport.OpError, serve: refuseFrame},
 	{op: transport.OpGoAway, serve: refuseFrame},
 	{op: transport.OpQueryReply, serve: refuseFrame},
+	{op: transport.OpLayout, serve: refuseFrame},
 	{op: transport.OpPeerHello, serve: refuseFrame},
 	{op: transport.OpPeerClock, serve: refuseFrame},
 	{op: transport.OpPeerSubmit, serve: refuseFrame},

@@ -515,8 +515,8 @@ func countingWrites(node string, written *atomic.Int64, next func(string, *NodeO
 	return func(name string, o *NodeOptions) {
 		next(name, o)
 		open := o.OpenStores
-		o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-			s, err := open(group, existing, fatal)
+		o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+			s, err := open(q, fatal)
 			if name == node {
 				s.Bodies = countedFiles{s.Bodies, written}
 			}

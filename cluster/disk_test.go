@@ -60,7 +60,8 @@ func (d *diskNode) start(t *testing.T, b *cluster.MemoryDiscovery) {
 		Mux: d.mux, Network: transport.TCP{}, PeerAddr: d.addr, ClientAddr: d.addr,
 		Keys: transport.NewKeyring([]byte("key")), Discovery: b.Of(d.name), Expect: 3, Logger: log,
 		MembershipEvery: 50 * time.Millisecond,
-		OpenStores: func(g uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
+		OpenStores: func(q cluster.StoreRequest, fatal func(error)) (cluster.GroupStores, error) {
+			g := q.Group
 			st, err := store.Open(store.Options{Dir: groupDir(g), LogStore: d.logStore, OnFatal: fatal, Logger: log, SegmentBytes: 1 << 20})
 			if errors.Is(err, store.ErrDataLost) {
 				err = fmt.Errorf("%w: %w", cluster.ErrRebuild, err)

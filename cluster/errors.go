@@ -25,6 +25,8 @@ var (
 	// other node ends with this error, and its next start does it.
 	ErrRebuild = snapshot.ErrRebuild
 
+	// ErrCrashed means that a replica has lost the log that it kept in memory. Its snapshot is intact.
+	ErrCrashed = errors.New("cluster: the log in memory was lost in a crash")
 	// ErrHasReplica means that the node already has a replica of the group.
 	ErrHasReplica = errors.New("cluster: this node already has a replica")
 

@@ -27,8 +27,8 @@ func TestReturningNodeIsUnhealthyUntilItHasCaughtUp(t *testing.T) {
 				return
 			}
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-				stores, err := open(group, existing, fatal)
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				stores, err := open(q, fatal)
 				log.LogStore, stores.Log = stores.Log, log
 				return stores, err
 			}
@@ -104,8 +104,8 @@ func TestNodesStayHealthyWhenLeadershipIsTransferred(t *testing.T) {
 			if name == "c" { // the others commit the first entry of a term without it
 				takes = 50 * time.Millisecond
 			}
-			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-				stores, err := open(group, existing, fatal)
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				stores, err := open(q, fatal)
 				stores.Log = lateLog{stores.Log, takes}
 				return stores, err
 			}

@@ -125,9 +125,9 @@ func TestIdentityRemembersItsStores(t *testing.T) {
 		var before []bool
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-				before = append(before, existing)
-				return open(group, existing, fatal)
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				before = append(before, q.Existing)
+				return open(q, fatal)
 			}
 		})
 		defer s.close()

@@ -236,11 +236,11 @@ func TestStoreWithLostEntriesIsRebuilt(t *testing.T) {
 		forgot := false
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
 				if name == "b" && forgot {
 					return GroupStores{}, fmt.Errorf("%w: the store has lost acknowledged entries", ErrRebuild)
 				}
-				return open(group, existing, fatal)
+				return open(q, fatal)
 			}
 		})
 		defer s.close()

@@ -237,8 +237,8 @@ func TestHungLogStoreStopsTheNode(t *testing.T) {
 		logs, fatals := make(map[string]*failingLog), make(map[string]func(error))
 		s := newNodeSim(t, func(name string, o *NodeOptions) {
 			open := o.OpenStores
-			o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-				st, err := open(group, existing, fatal)
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				st, err := open(q, fatal)
 				logs[name], fatals[name] = &failingLog{LogStore: st.Log}, fatal
 				st.Log = logs[name]
 				return st, err

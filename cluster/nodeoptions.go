@@ -27,6 +27,19 @@ func (s GroupStores) close() error {
 	return s.Close()
 }
 
+// StoreRequest names the stores that a node opens.
+type StoreRequest struct {
+	Group    uint32
+	ServerID string // of the replica; "" for a source
+	Existing bool   // the stores were opened before, and must not be missing
+	// Memory keeps the log in memory. Close saves it, and the next OpenStores deletes what was saved.
+	// If existing stores have no saved log of this server, OpenStores returns ErrCrashed.
+	Memory bool
+	// Source opens the stores that KeepStores has kept, only to read them. They know by themselves
+	// whether their log was in memory, and it may be lost. Without a source, the error is fs.ErrNotExist.
+	Source bool
+}
+
 // NodeHandler receives the events of a node. The broker implements it.
 type NodeHandler interface {
 	PeerHandler
@@ -54,16 +67,25 @@ type NodeOptions struct {
 	Name string
 	Meta Meta
 
-	// OpenStores opens the stores of a group. With existing, they were opened before and must not
-	// be missing. It calls fatal when they must not be used any more. ErrRebuild, as its result or
-	// in fatal, means that the stores have lost acknowledged entries or a vote. Then WipeStores is
-	// called before the next OpenStores, and the replica gets a new server ID. WipeStores is also
-	// called for a new replica. Calls for different groups may overlap.
-	OpenStores func(group uint32, existing bool, fatal func(error)) (GroupStores, error)
+	// OpenStores opens the stores of a group. It calls fatal when they must not be used any more.
+	// ErrRebuild, as its result or in fatal, means that the stores have lost acknowledged entries or a
+	// vote. Then WipeStores is called before the next OpenStores, and the replica gets a new server ID.
+	// WipeStores is also called for a new replica. It leaves the source alone, but may give the new
+	// stores its files with bodies. The result ErrCrashed leads to KeepStores. All these functions are
+	// called only for closed stores, and may be repeated after a crash. Calls for different groups may overlap.
+	OpenStores func(q StoreRequest, fatal func(error)) (GroupStores, error)
 	WipeStores func(group uint32) error
-
-	// DeleteStores deletes all data of a replica that was removed. Default: WipeStores.
+	// DeleteStores deletes the stores of a replica that was removed, but not the source. Default: WipeStores.
 	DeleteStores func(group uint32) error
+	// KeepStores makes the stores of a replica that will never run again the source of their group,
+	// from which a recovery may begin. They replace an older source, unless they have no snapshot;
+	// then they are deleted. It is required in a cluster with shards, like DropSource.
+	KeepStores func(group uint32) error
+	// DropSource deletes the source of a group, if there is one. With aside, it is only moved to where
+	// an operator can still read it.
+	DropSource func(group uint32, aside bool) error
+
+	Zone string // of this node; replicas of a shard are placed in different ones
 
 	Mux        *transport.Mux // the shared port, on which the node serves peers and raft
 	Network    transport.Network

@@ -142,9 +142,9 @@ func (s *nodeSim) tryStart(h *host) error {
 	o := NodeOptions{
 		Name: h.name, Meta: h.meta, Mux: h.mux, Network: network,
 		PeerAddr: h.at + ":7700", ClientAddr: "client." + h.name + ":7700",
-		OpenStores: func(group uint32, _ bool, _ func(error)) (GroupStores, error) {
-			if group != mainGroup {
-				return GroupStores{Stores: h.more.open(group)}, nil
+		OpenStores: func(q StoreRequest, _ func(error)) (GroupStores, error) {
+			if q.Group != mainGroup {
+				return GroupStores{Stores: h.more.open(q.Group)}, nil
 			}
 			return GroupStores{Stores: Stores{Log: h.log, Stable: h.log, Snapshots: h.snaps, Bodies: bodiesOf(h.snaps)}}, nil
 		},

@@ -73,6 +73,9 @@ type GroupOptions struct {
 	Transport raft.Transport // the group closes it
 	Directory Directory      // default: no address is known
 
+	// Memory is set if Stores.Log is in memory.
+	Memory bool
+
 	// StartClosed makes a new cluster refuse clients without credentials. It has no effect on a
 	// cluster that has entries.
 	StartClosed bool

@@ -52,7 +52,7 @@ func openReplica(n *Node, group uint32, serverID string) (_ *replica, err error)
 	r := &replica{node: n, checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.end = sync.OnceFunc(func() { close(r.ended) })
 	fatal := func(err error) { r.fail(group, serverID, err) }
-	if r.stores, err = n.opts.OpenStores(group, n.id.get().HasStores(group), fatal); err != nil {
+	if r.stores, err = n.opts.OpenStores(StoreRequest{Group: group, ServerID: serverID, Existing: n.id.get().HasStores(group)}, fatal); err != nil {
 		return nil, fmt.Errorf("open the stores of group %d: %w", group, err)
 	}
 	if r.removals, err = openRemovals(r.stores.Stable); err != nil {

@@ -119,12 +119,12 @@ func TestStoresWithLostEntriesAreRebuiltAloneAtTheStart(t *testing.T) {
 	var lost atomic.Pointer[uint32]
 	eachGroup(t, func(_ string, o *NodeOptions) {
 		open := o.OpenStores
-		o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-			if g := lost.Load(); g != nil && *g == group {
+		o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+			if g := lost.Load(); g != nil && *g == q.Group {
 				lost.Store(nil)
 				return GroupStores{}, errWipe
 			}
-			return open(group, existing, fatal)
+			return open(q, fatal)
 		}
 	}, func(t *testing.T, s *nodeSim, group uint32) {
 		h := s.hosts["c"]

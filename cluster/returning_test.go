@@ -71,8 +71,8 @@ func TestReturningNodeGetsEntriesAtOnce(t *testing.T) {
 				s := newNodeSim(t, func(name string, o *NodeOptions) {
 					shortLogs(name, o)
 					open := o.OpenStores
-					o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-						stores, err := open(group, existing, fatal)
+					o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+						stores, err := open(q, fatal)
 						stores.Snapshots = openSnapshots{stores.Snapshots, &files}
 						return stores, err
 					}
@@ -155,8 +155,8 @@ func TestLeaderReplacesADamagedSnapshot(t *testing.T) {
 				s := newNodeSim(t, func(name string, o *NodeOptions) {
 					shortLogs(name, o)
 					open := o.OpenStores
-					o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-						stores, err := open(group, existing, fatal)
+					o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+						stores, err := open(q, fatal)
 						disks[name] = &damagedSnapshots{SnapshotStore: stores.Snapshots, checksum: checksum}
 						stores.Snapshots = disks[name]
 						return stores, err

@@ -29,8 +29,8 @@ func (d *smallDisks) tweak(name string, o *NodeOptions) {
 		return snapshot.UnlimitedRoom()
 	}
 	open := o.OpenStores
-	o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-		stores, err := open(group, existing, fatal)
+	o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+		stores, err := open(q, fatal)
 		stores.LogBytes = d.logBytes.Load
 		return stores, err
 	}

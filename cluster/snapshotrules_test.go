@@ -144,8 +144,8 @@ func failedRestore(t *testing.T, gapless bool) (s *nodeSim, old *host, backup []
 	stores := map[string]*cutAtSnapshot{}
 	s = newNodeSim(t, func(name string, o *NodeOptions) {
 		open := o.OpenStores
-		o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-			st, err := open(group, existing, fatal)
+		o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+			st, err := open(q, fatal)
 			stores[name] = &cutAtSnapshot{SnapshotStore: st.Snapshots}
 			st.Snapshots = stores[name]
 			if gapless {

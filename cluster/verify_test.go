@@ -20,8 +20,8 @@ func TestHeldAnswersDoNotConfirmADeposedLeader(t *testing.T) {
 			logs := map[string]*testkit.DelayedLog{}
 			s := newNodeSim(t, func(name string, o *NodeOptions) {
 				open := o.OpenStores
-				o.OpenStores = func(group uint32, existing bool, fatal func(error)) (GroupStores, error) {
-					st, err := open(group, existing, fatal)
+				o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+					st, err := open(q, fatal)
 					logs[name] = &testkit.DelayedLog{LogStore: st.Log}
 					st.Log = logs[name]
 					return st, err

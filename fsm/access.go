@@ -171,24 +171,17 @@ func (a Access) append(b []byte, v command.Version) []byte {
 	return b
 }
 
-func (x *restorer) access(c *wire.Cursor) error {
-	if !x.s.version.KeepsUsers() || c.Left() == 0 {
-		return nil
-	}
+func readAccess(c *wire.Cursor, v command.Version) (Access, error) {
 	revision, revoked, text := readCounter(c), readCounter(c), c.BytesMax(access.MaxDocumentBytes)
 	if c.Err() != nil {
-		return c.Err()
+		return Access{}, c.Err()
 	}
 	if revision == 0 || revoked > revision {
-		return fmt.Errorf("users of revision %d, revoked in %d", revision, revoked)
+		return Access{}, fmt.Errorf("users of revision %d, revoked in %d", revision, revoked)
 	}
 	rules, err := access.Compile(revision, text)
-	if err == nil && x.s.version.RefusesCertificates() {
+	if err == nil && v.RefusesCertificates() {
 		rules, err = readRefusals(c, rules)
 	}
-	if err != nil {
-		return err
-	}
-	x.s.access = Access{rules, revoked}
-	return nil
+	return Access{rules, revoked}, err
 }

@@ -193,6 +193,8 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindUnread:       system(unread),
 	command.KindAccessSet:    system((*State).setAccess),
 	command.KindCertificates: system(setCertificates),
+	command.KindLayoutSet:    system((*State).setLayout),
+	command.KindCopy:         system((*State).takeCopy),
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),

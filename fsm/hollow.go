@@ -6,5 +6,6 @@ package fsm
 func Hollow(s *State) *State {
 	h := New(s.group)
 	h.version, h.index, h.clock, h.digest, h.access = s.version, s.index, s.clock, s.digest, s.access
+	h.layout, h.generation = s.layout, s.generation
 	return h
 }

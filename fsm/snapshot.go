@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -79,6 +80,9 @@ type snapshotHead struct {
 	lastID  uint64
 	serials uint64
 	access  Access
+
+	layout     *layout.Layout
+	generation uint64
 }
 
 // Snapshot returns a snapshot of the state, in constant time. The first change of a queue,
@@ -87,7 +91,7 @@ func (s *State) Snapshot() *Snapshot {
 	s.gen++
 	return &Snapshot{
 		head: snapshotHead{group: s.group, version: s.version, index: s.index, clock: s.clock, digest: s.digest,
-			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access},
+			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access, layout: s.layout, generation: s.generation},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
 		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(),
 	}
@@ -190,7 +194,7 @@ func (p *Snapshot) writeHead(f *frameWriter) {
 	if h.version >= command.VersionSteadyTimes {
 		f.b = wire.AppendUint(f.b, uint64(h.clock.SteadyMillis))
 	}
-	f.b = h.access.append(f.b, h.version)
+	f.b = appendCatalog(f.b, h)
 }
 
 func (x *restorer) head(c *wire.Cursor) error {
@@ -214,7 +218,7 @@ func (x *restorer) head(c *wire.Cursor) error {
 	if s.version.SteadyTimes() {
 		s.clock.SteadyMillis = int64(c.UintMax(command.MaxClock))
 	}
-	return x.access(c)
+	return x.catalog(c)
 }
 
 // Restore reads a snapshot and returns its state. For bytes that are no valid snapshot it

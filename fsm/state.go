@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -28,14 +29,16 @@ type View struct {
 	lastID  uint64 // last ID of a queue or topic
 	serials uint64 // last number of a session, consumer, request or deletion; only used inside the state
 
-	queues    btree.Map[uint64, *queue] // by ID
-	sessions  btree.Map[uint64, *session]
-	consumers btree.Map[uint64, *consumer]
-	discarded btree.Map[uint64, *discarded] // messages of purged and deleted queues, not removed yet
-	topics    btree.Map[uint64, *topic]     // by ID
-	bodies    body.Store
-	requests  requests
-	access    Access
+	queues     btree.Map[uint64, *queue] // by ID
+	sessions   btree.Map[uint64, *session]
+	consumers  btree.Map[uint64, *consumer]
+	discarded  btree.Map[uint64, *discarded] // messages of purged and deleted queues, not removed yet
+	topics     btree.Map[uint64, *topic]     // by ID
+	bodies     body.Store
+	requests   requests
+	access     Access
+	layout     *layout.Layout
+	generation uint64 // of the shard, see layout.Shard
 
 	// The rest is derived from the fields above and in no snapshot.
 	gen                uint64 // generation, see queue below
@@ -94,7 +97,7 @@ var noLocks = btree.Options{NoLocks: true}
 // New returns the empty state of a group.
 func New(group uint32) *State {
 	return &State{View: View{
-		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()},
+		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()}, layout: layout.None(),
 		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
 		timers: newTimers(), detached: newDues(), bounds: defaultBounds(),
 	}}

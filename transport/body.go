@@ -26,6 +26,10 @@ type Hello struct {
 	Auth        string // AuthToken, or "" for a certificate or no credentials
 	AuthData    []byte // the token
 	Compression string `body:"required"` // reserved: any value except "" is refused
+
+	// Added later:
+
+	Routes bool // the client finds the shard of each name by itself, and wants OpLayout
 }
 
 // HelloOK has the settings of the connection.
@@ -46,6 +50,9 @@ type HelloOK struct {
 	Principal string // the user that the client is logged in as
 	// ReconnectDelayMs is an additional pause before the client connects again without work.
 	ReconnectDelayMs uint32
+	// Layout is the revision of the layout; 0: there is only the shard "main". Groups has all
+	// shards for a client that routes, and only the shard of its user for any other.
+	Layout uint64
 }
 
 // GroupInfo has the leader of a group, as far as this node knows.
@@ -151,9 +158,10 @@ type Credit struct {
 
 type QueueCreate struct {
 	OpHeader
-	Queue     string
-	Settings  api.QueueSettings `body:"required"`
-	IfMissing bool              // if the queue exists: CodeDuplicate, with CauseSettings if its settings differ
+	Queue      string
+	Settings   api.QueueSettings `body:"required"`
+	IfMissing  bool              // if the queue exists: CodeDuplicate, with CauseSettings if its settings differ
+	Durability api.Durability    // must be that of the shard
 }
 
 type QueueUpdate struct {
@@ -266,7 +274,8 @@ type Query struct {
 
 	// Added later:
 
-	Body []byte // BrowseQuery, TraceQuery, or empty
+	Body    []byte // BrowseQuery, TraceQuery, or empty
+	Partial bool   // a list of queues or topics may lack the shards that do not answer
 }
 
 // Values of Query.Kind, with the type of the QueryReply's body.
@@ -310,7 +319,9 @@ type QueryReply struct {
 
 	// Added later:
 
-	Unapplied uint64 // entries in the log of the answering node that its state does not include yet; 0 unless Stale
+	Unapplied uint64   // entries in the log of the answering node that its state does not include yet; 0 unless Stale
+	Group     uint32   // that has answered a query about one name or message
+	Missing   []string // with Query.Partial: the shards that the list lacks
 }
 
 // ClusterInfo is the reply to the query "cluster".
@@ -342,6 +353,8 @@ type GroupStatus struct {
 	VersionNote    string // why it is not the newest version, or which node is refused because of it
 
 	Warnings []string // reasons why another node should lead, although no publishes are refused: slow_disk, open_files
+	Shard    string   // name of the shard; "" in a cluster without further shards
+	Fault    string   // why this is not the status from the leader, in a cluster with shards; or ""
 }
 
 // Voters returns the number of voters, and how many of them are healthy.

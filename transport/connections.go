@@ -89,6 +89,8 @@ type ConsumerInfo struct {
 	HeldBytes      uint64
 	HeldSinceMs    int64    // when the message that it has held longest was delivered; 0: it holds none
 	Work           Workload `body:"required"` // of all consumers of the session on this queue
+
+	Group uint32 // of its queue
 }
 
 // ConsumerList is the reply to the query "consumers", ordered by ID.

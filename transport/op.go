@@ -54,6 +54,7 @@ const (
 	OpError      Op = 65 // Error: for one stream; stream 0 is the connection, which is then closed
 	OpGoAway     Op = 66 // GoAway: this node is stopping; has the other nodes
 	OpQueryReply Op = 67 // QueryReply
+	OpLayout     Op = 68 // LayoutChanged; only for a client whose Hello has Routes
 )
 
 // Ops on the link between two nodes.
@@ -76,7 +77,7 @@ var opNames = map[Op]string{
 	OpQueueBreaker: "QueueBreaker", OpGroupResume: "GroupResume", OpTenantWeight: "TenantWeight",
 	OpTopicCreate: "TopicCreate", OpTopicDelete: "TopicDelete", OpSubscribe: "Subscribe",
 	OpQuery: "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
-	OpGoAway: "GoAway", OpQueryReply: "QueryReply", OpPeerHello: "PeerHello",
+	OpGoAway: "GoAway", OpQueryReply: "QueryReply", OpLayout: "Layout", OpPeerHello: "PeerHello",
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",
 }

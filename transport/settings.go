@@ -23,9 +23,10 @@ const (
 // TopicCreate creates a topic. Topics and queues share one namespace.
 type TopicCreate struct {
 	OpHeader
-	Topic     string
-	Settings  api.TopicSettings `body:"required"`
-	IfMissing bool              // see QueueCreate
+	Topic      string
+	Settings   api.TopicSettings `body:"required"`
+	IfMissing  bool              // see QueueCreate
+	Durability api.Durability    // see QueueCreate
 }
 
 // TopicDelete deletes a topic and its subscriptions with their messages.
@@ -46,7 +47,8 @@ type Subscribe struct {
 	Session  bool              // delete the subscription when this session ends
 	Settings api.QueueSettings `body:"required"`
 
-	IfMissing bool // see QueueCreate; another filter is always a conflict
+	IfMissing  bool           // see QueueCreate; another filter is always a conflict
+	Durability api.Durability // see QueueCreate
 }
 
 // QueueReply is the reply to the query "queue".

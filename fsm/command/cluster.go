@@ -37,3 +37,31 @@ func (x *Certificates) fields(f *codec) {
 	f.text(&x.User)
 	f.bool(&x.Allowed)
 }
+
+// LayoutSet replaces the layout if it is still at the given revision. Only the leader of
+// main creates this command, from machine version 3 on.
+type LayoutSet struct {
+	Revision uint64
+	Document []byte // see package layout
+}
+
+func (*LayoutSet) Kind() Kind { return KindLayoutSet }
+
+func (x *LayoutSet) fields(f *codec) {
+	f.uint(&x.Revision)
+	f.binary(&x.Document)
+}
+
+// Copy gives a shard a newer layout, newer users, or both; see fsm.Catalog. Only the leader
+// of a shard other than main creates this command.
+type Copy struct {
+	Layout []byte
+	Access []byte
+}
+
+func (*Copy) Kind() Kind { return KindCopy }
+
+func (x *Copy) fields(f *codec) {
+	f.binary(&x.Layout)
+	f.binary(&x.Access)
+}

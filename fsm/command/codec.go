@@ -342,16 +342,24 @@ func (f *codec) settles(items *[]api.SettleItem) {
 	*items = list
 }
 
-// ifMissing is the last field of commands that create something. It is there only if it
-// is true, and only with the number of a connection.
-func (f *codec) ifMissing(v *bool) {
+// creation lists the last fields of commands that create something. They are there only up
+// to the last one that is set, and only with the number of a connection.
+func (f *codec) creation(ifMissing *bool, d *api.Durability) {
 	switch {
 	case f.version < VersionConnections:
-		*v = *v && !f.reads
+		if f.reads {
+			*ifMissing, *d = false, api.DurabilityDisk
+		}
 	case f.reads:
-		*v = f.in.Left() > 0 && f.in.Bool()
-	case *v:
-		f.out = wire.AppendBool(f.out, true)
+		*ifMissing, *d = f.in.Left() > 0 && f.in.Bool(), api.DurabilityDisk
+		if f.in.Left() > 0 {
+			small(f, d)
+		}
+	case *d != api.DurabilityDisk:
+		f.bool(ifMissing)
+		small(f, d)
+	case *ifMissing:
+		f.bool(ifMissing)
 	}
 }
 

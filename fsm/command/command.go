@@ -50,6 +50,8 @@ const (
 	KindUnread       Kind = 30
 	KindAccessSet    Kind = 31
 	KindCertificates Kind = 32
+	KindLayoutSet    Kind = 33
+	KindCopy         Kind = 34
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -89,6 +91,8 @@ var table = [...]struct {
 	KindUnread:       {"unread", func() Command { return new(Unread) }},
 	KindAccessSet:    {"accessset", func() Command { return new(AccessSet) }},
 	KindCertificates: {"certificates", func() Command { return new(Certificates) }},
+	KindLayoutSet:    {"layoutset", func() Command { return new(LayoutSet) }},
+	KindCopy:         {"copy", func() Command { return new(Copy) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -5,9 +5,10 @@ import "github.com/ferrymq/ferrymq/transport/api"
 // QueueCreate makes a queue and its dead-letter queue.
 type QueueCreate struct {
 	OpHeader
-	Queue     string
-	Settings  api.QueueSettings
-	IfMissing bool // an existing queue is accepted with other settings, too. Only with a Connection
+	Queue      string
+	Settings   api.QueueSettings
+	IfMissing  bool           // an existing queue is accepted with other settings, too. Only with a Connection
+	Durability api.Durability // only with a Connection, from machine version 3 on
 }
 
 func (*QueueCreate) Kind() Kind { return KindQueueCreate }
@@ -15,7 +16,7 @@ func (x *QueueCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
 	f.settings(&x.Settings)
-	f.ifMissing(&x.IfMissing)
+	f.creation(&x.IfMissing, &x.Durability)
 }
 
 // QueueUpdate replaces the settings of a queue.
@@ -77,9 +78,10 @@ func (x *QueuePause) fields(f *codec) {
 // TopicCreate makes a topic.
 type TopicCreate struct {
 	OpHeader
-	Topic     string
-	Settings  api.TopicSettings
-	IfMissing bool // as of QueueCreate
+	Topic      string
+	Settings   api.TopicSettings
+	IfMissing  bool           // as of QueueCreate
+	Durability api.Durability // only with a Connection, from machine version 3 on
 }
 
 func (*TopicCreate) Kind() Kind { return KindTopicCreate }
@@ -87,7 +89,7 @@ func (x *TopicCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Topic)
 	f.topicSettings(&x.Settings)
-	f.ifMissing(&x.IfMissing)
+	f.creation(&x.IfMissing, &x.Durability)
 }
 
 // TopicDelete deletes the topic and its subscriptions with their messages.
@@ -115,7 +117,8 @@ type Subscribe struct {
 	Session  bool // deleted when the session ends
 	Settings api.QueueSettings
 
-	IfMissing bool // as of QueueCreate
+	IfMissing  bool           // as of QueueCreate
+	Durability api.Durability // only with a Connection, from machine version 3 on
 }
 
 func (*Subscribe) Kind() Kind { return KindSubscribe }
@@ -127,5 +130,5 @@ func (x *Subscribe) fields(f *codec) {
 	f.bool(&x.Required)
 	f.bool(&x.Session)
 	f.settings(&x.Settings)
-	f.ifMissing(&x.IfMissing)
+	f.creation(&x.IfMissing, &x.Durability)
 }

@@ -29,6 +29,8 @@ const (
 	VersionUsers Version = 2
 	// VersionCertificates is the first version with the command Certificates.
 	VersionCertificates Version = 3
+	// VersionShards is the first version with the commands LayoutSet and Copy.
+	VersionShards Version = 3
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
@@ -43,7 +45,7 @@ func (v Version) KeepsUsers() bool { return v >= VersionUsers }
 func (v Version) RefusesCertificates() bool { return v >= VersionCertificates }
 
 // AllowsShards reports whether a cluster may have further groups beside group 0.
-func (v Version) AllowsShards() bool { return v >= 3 }
+func (v Version) AllowsShards() bool { return v >= VersionShards }
 
 // ChecksContents reports whether an operation number that is used again with other
 // contents is a conflict. Version 1 returns the first result.

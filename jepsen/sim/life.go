@@ -113,7 +113,8 @@ func (l *process) open() (err error) {
 }
 
 // openStores implements cluster.NodeOptions.OpenStores, as the ferry program does.
-func (l *process) openStores(group uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
+func (l *process) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.GroupStores, error) {
+	group, existing := q.Group, q.Existing
 	s, err := store.OpenOn(l.disks[group], store.Options{
 		Existing: existing,
 		OnHang: func(op string, took time.Duration) {

@@ -74,6 +74,10 @@ const (
 	CauseOtherTopic   Cause = 25 // conflict: the subscription belongs to another topic
 	CausePlainQueue   Cause = 26 // conflict: the queue is not a subscription
 	CauseUnreadable   Cause = 27 // lease_lost: the message could not be read from disk, and was not delivered
+
+	CauseOtherShard Cause = 28 // unsupported: another shard owns the name; Value has the revision of the layout
+	CauseDurability Cause = 29 // conflict: the shard that owns the name has another durability
+	CauseLayout     Cause = 30 // busy: the shard is not open yet, or the name is being given to another shard
 )
 
 // CodeNames maps each code to its name.
@@ -102,6 +106,7 @@ var CauseNames = map[Cause]string{
 	CauseRequeued: "requeued",
 	CauseSettings: "settings", CauseFilter: "filter", CauseOtherTopic: "other_topic", CausePlainQueue: "plain_queue",
 	CauseUnreadable: "unreadable",
+	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 }
 
 // String returns the name of the code, as in the documentation.

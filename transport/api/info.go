@@ -42,6 +42,9 @@ type QueueInfo struct {
 
 	Owner   string // of a subscription: the user who made it; "" if the cluster had no users then
 	Stopped bool   // the subscription gets no messages, because its owner lacks a right on the topic
+
+	Shard      string // "" in a cluster without further shards
+	Durability Durability
 }
 
 // BreakerState is the state of a queue's circuit breaker.
@@ -96,6 +99,11 @@ type TopicInfo struct {
 	Published     uint64 // since it was created
 	Duplicates    uint64 // refused by the deduplication window
 	DedupIDs      uint64 `body:"required"` // in the deduplication window now
+
+	// Added later:
+
+	Shard      string // as in QueueInfo
+	Durability Durability
 }
 
 // TenantInfo describes a tenant of a fair queue.

@@ -27,7 +27,8 @@ func GroupDir(data string, group uint32) string {
 func groupDir(c *config.Config, group uint32) string { return GroupDir(c.Data, group) }
 
 // openStores implements cluster.NodeOptions.OpenStores.
-func (n *node) openStores(group uint32, existing bool, fatal func(error)) (cluster.GroupStores, error) {
+func (n *node) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.GroupStores, error) {
+	group, existing := q.Group, q.Existing
 	s, err := store.Open(store.Options{
 		Dir:        groupDir(n.conf, group),
 		Existing:   existing,

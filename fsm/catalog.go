@@ -1,0 +1,185 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// Catalog is the part of main's state that all nodes and shards need: the layout and the
+// users. Only main changes them. The other shards get copies, and act only on those.
+type Catalog struct {
+	Layout *layout.Layout
+	Access Access
+}
+
+// EmptyCatalog returns the catalog of a cluster without shards and users.
+func EmptyCatalog() Catalog { return Catalog{layout.None(), Access{Rules: access.OpenRules()}} }
+
+// Catalog returns the layout and the users. The result never changes, and may be kept.
+func (s *View) Catalog() Catalog { return Catalog{s.layout, s.access} }
+
+// Generation returns the generation of the shard that this state belongs to.
+func (s *View) Generation() uint64 { return s.generation }
+
+// Newest returns the newer layout and the newer users of two catalogs.
+func (c Catalog) Newest(other Catalog) Catalog {
+	if other.Layout.Revision > c.Layout.Revision {
+		c.Layout = other.Layout
+	}
+	if other.Access.Rules.Revision() > c.Access.Rules.Revision() {
+		c.Access = other.Access
+	}
+	return c
+}
+
+// CopyFor returns the command that gives a holder of these revisions the newer parts.
+func (c Catalog) CopyFor(layoutRevision, usersRevision uint64) *command.Copy {
+	x := &command.Copy{}
+	if c.Layout.Revision > layoutRevision {
+		x.Layout = c.Layout.Text()
+	}
+	if c.Access.Rules.Revision() > usersRevision {
+		x.Access = c.Access.append(nil, command.VersionShards)
+	}
+	return x
+}
+
+// ReadCatalog returns the catalog in a command. Missing parts are those of EmptyCatalog.
+func ReadCatalog(x *command.Copy) (c Catalog, err error) {
+	c = EmptyCatalog()
+	if len(x.Layout) > 0 {
+		if c.Layout, err = layout.Parse(bytes.Clone(x.Layout)); err != nil {
+			return c, err
+		}
+	}
+	if len(x.Access) > 0 {
+		in := wire.NewCursor(bytes.Clone(x.Access))
+		c.Access, err = readAccess(&in, command.VersionShards)
+	}
+	return c, err
+}
+
+// setLayout replaces the layout of main. The value of its result is the revision afterwards.
+func (s *State) setLayout(c *command.LayoutSet) Result {
+	switch {
+	case !s.version.AllowsShards():
+		return Result{Code: api.CodeUnsupported, Detail: "shards need machine version 3"}
+	case s.group != route.Main:
+		return Result{Code: api.CodeInvalid, Detail: "only the shard main changes the layout"}
+	case c.Revision != s.layout.Revision:
+		return Result{Code: api.CodeConflict, Value: s.layout.Revision, Detail: "the layout was changed meanwhile"}
+	}
+	l, err := layout.Parse(bytes.Clone(c.Document))
+	if err != nil || l.Revision <= c.Revision { // the text of the error depends on the version of Go
+		return Result{Code: api.CodeInvalid, Detail: "the layout is invalid"}
+	}
+	s.layout = l
+	return Result{Value: l.Revision}
+}
+
+// takeCopy takes the parts of a catalog that are newer than those of the state. It may skip
+// revisions. The value of its result is the revision of the layout afterwards.
+func (s *State) takeCopy(x *command.Copy) Result {
+	if !s.version.AllowsShards() {
+		return Result{Code: api.CodeUnsupported, Detail: "shards need machine version 3"}
+	}
+	c, err := ReadCatalog(x)
+	if err != nil || s.group == route.Main {
+		return Result{Code: api.CodeInvalid, Detail: "the copy of the layout and the users is invalid"}
+	}
+	old := s.access
+	c = s.Catalog().Newest(c)
+	s.layout, s.access = c.Layout, c.Access
+	if s.access != old {
+		s.retireSessionsOf(s.revokedSince(old))
+		s.reviewSubscriptions()
+	}
+	return Result{Value: s.layout.Revision}
+}
+
+// revokedSince returns the users who may have lost a right since older rules. If a
+// revocation was in a revision that this shard has skipped, any user may have got a right,
+// used it and lost it again.
+func (s *State) revokedSince(old Access) map[string]bool {
+	was := old.Rules.Revision()
+	if s.access.Revoked <= was || s.access.Rules.Revision() == was+1 {
+		users, _ := s.access.Rules.Revoked(old.Rules)
+		return users
+	}
+	users := map[string]bool{}
+	s.sessions.Scan(func(_ uint64, x *session) bool {
+		users[x.user()] = x.user() != access.AdminUser
+		return true
+	})
+	return users
+}
+
+// appendCatalog appends the users and the layout to the head of a snapshot. Without a
+// layout, the head is the same as in a build without shards.
+func appendCatalog(b []byte, h *snapshotHead) []byte {
+	b = h.access.append(b, h.version)
+	if !h.layout.Exists() {
+		return b
+	}
+	if !h.access.HasUsers() {
+		b = wire.AppendNil(b)
+	}
+	return wire.AppendBytes(wire.AppendUint(b, h.generation), h.layout.Text())
+}
+
+func (x *restorer) catalog(c *wire.Cursor) (err error) {
+	s := x.s
+	if !s.version.KeepsUsers() || c.Left() == 0 {
+		return nil
+	}
+	noUsers := s.version.AllowsShards() && c.Nil()
+	if !noUsers {
+		if s.access, err = readAccess(c, s.version); err != nil || c.Left() == 0 || !s.version.AllowsShards() {
+			return err
+		}
+	}
+	s.generation = readCounter(c)
+	text := c.BytesMax(layout.MaxBytes)
+	if c.Err() != nil {
+		return c.Err()
+	}
+	s.layout, err = layout.Parse(bytes.Clone(text))
+	return err
+}
+
+// StartGeneration changes an empty or copied state, so that the newest generation of its
+// shard in the catalog can start with it. lastIndex and nowMillis are as for
+// StartNewCluster. It returns the queues and topics that it has dropped, because their names
+// belong to other shards: their deletion was lost.
+func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dropped []string, err error) {
+	shard := c.Layout.Shard(s.group)
+	if shard == nil {
+		return nil, fmt.Errorf("the layout has no group %d", s.group)
+	}
+	s.raiseVersion(command.VersionShards)
+	s.layout, s.generation = c.Layout, shard.Generation
+	ReplaceAccess(s, s.Catalog().Newest(c).Access)
+	s.tokens = max(s.tokens, shard.Start)
+	if err := StartNewCluster(s, max(lastIndex, shard.Start), nowMillis); err != nil {
+		return nil, err
+	}
+	dropped, err = s.dropForeign()
+	return dropped, errors.Join(err, s.Check())
+}
+
+// Numbers returns the highest index or token of the state.
+func (s *View) Numbers() uint64 { return max(s.index, s.tokens) }
+
+// NextStart returns layout.Shard.Start for a new generation. before is that of the last one,
+// or the highest index that is known of it.
+func NextStart(before uint64, nowMillis int64) uint64 {
+	return max(firstNumber(0, nowMillis), before+newClusterGap)
+}

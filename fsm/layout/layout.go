@@ -1,0 +1,189 @@
+// Package layout describes a cluster with shards: its nodes, the shards with their nodes,
+// and the names that each shard owns.
+//
+// The shard "main" keeps the layout in its state, and every other shard has a copy. The
+// package has only data and pure functions. It never talks to a node.
+//
+// Start reading at layout.go. names.go assigns names, place.go decides where replicas are,
+// and check.go has the rules that every layout keeps.
+//
+// The package is part of the server and no library for users: its names may change.
+package layout
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// MaxBytes limits the text of a layout.
+const MaxBytes = 2 << 20
+
+// Layout is one revision of the layout. The results of None, Parse and Seal never change,
+// and may be shared. To change one, call Edit, change the result, and call Seal.
+type Layout struct {
+	Revision  uint64             `json:"revision"`
+	Nodes     []Node             `json:"nodes"`             // ordered by name
+	Removed   []string           `json:"removed,omitempty"` // the last data folders that left the cluster
+	Shards    []Shard            `json:"shards"`            // ordered by group; the first is main
+	NextGroup uint32             `json:"next_group"`        // numbers are not used twice
+	Names     []route.Assignment `json:"names,omitempty"`   // ordered by pattern
+	Handover  *Handover          `json:"handover,omitempty"`
+	Homes     map[string]uint32  `json:"homes,omitempty"` // by user: the group of its clients that do not route
+
+	text   []byte
+	owners route.Table
+	next   route.Table // after the handover
+}
+
+// Node is a node of the cluster.
+type Node struct {
+	Name     string `json:"name"`
+	Folder   string `json:"folder"` // server ID of its data folder
+	Addr     string `json:"addr"`   // for other nodes
+	Zone     string `json:"zone,omitempty"`
+	Draining bool   `json:"draining,omitempty"` // it gives its replicas away, and gets none
+	Removing bool   `json:"removing,omitempty"` // and leaves the cluster, without waiting for their successors
+}
+
+// Shard is a Raft group, and the plan for its replicas.
+//
+// Creation, recovery and restore each begin a generation, whose number is the revision of
+// the layout. Its founder starts alone, and the generation is opened when a majority of
+// Nodes vote. Replicas of different generations never form one group.
+type Shard struct {
+	Group      uint32         `json:"group"`
+	Name       string         `json:"name"`
+	Family     string         `json:"family,omitempty"` // name of the shards that were created together
+	Durability api.Durability `json:"durability"`
+
+	Replicas int      `json:"replicas"`          // wanted; 0: one on every node
+	Nodes    []string `json:"nodes"`             // that should have a replica, ordered
+	Leaving  []string `json:"leaving,omitempty"` // that may still have one, until its removal is committed
+	Planned  uint64   `json:"planned"`           // revision in which Nodes last changed
+
+	Generation uint64 `json:"generation"`        // the newest; 0: main as the cluster was formed
+	Opened     uint64 `json:"opened"`            // the newest generation that was opened
+	Founder    string `json:"founder,omitempty"` // data folder that founds Generation; "" when it is open
+	Start      uint64 `json:"start,omitempty"`   // indexes and tokens of Generation are above this
+	// Recovery is the revision in which the majority was given up, or 0. All replicas of
+	// Opened must retire. It is cleared when the next generation is open.
+	Recovery uint64 `json:"recovery,omitempty"`
+	// Lost are the nodes that an operator has given up in this recovery.
+	Lost []string `json:"lost,omitempty"`
+}
+
+var none = &Layout{Shards: []Shard{{Name: api.MainShard}}, NextGroup: 1}
+
+// None returns the layout of a cluster without shards. Its revision is 0.
+func None() *Layout { return none }
+
+// Exists reports whether the cluster has a layout.
+func (l *Layout) Exists() bool { return l.Revision > 0 }
+
+// Parse returns the layout with a text, which it keeps.
+func Parse(text []byte) (*Layout, error) {
+	if len(text) > MaxBytes {
+		return nil, fmt.Errorf("the layout has %d bytes, at most %d", len(text), MaxBytes)
+	}
+	l := &Layout{text: text}
+	if err := json.Unmarshal(text, l); err != nil {
+		return nil, fmt.Errorf("the layout: %w", err)
+	}
+	if err := l.check(); err != nil {
+		return nil, err
+	}
+	l.owners = route.NewTable(l.Names)
+	l.next = l.owners
+	if l.Handover != nil {
+		l.next = route.NewTable(l.Handover.apply(l.Names))
+	}
+	return l, nil
+}
+
+// Text returns the bytes for Parse. None has no text.
+func (l *Layout) Text() []byte { return l.text }
+
+// Edit returns a copy with the next revision, which may be changed. Owner, Leaves and Text
+// do not work on it.
+func (l *Layout) Edit() *Layout {
+	next := &Layout{Shards: slices.Clone(none.Shards), NextGroup: none.NextGroup}
+	if l.Exists() {
+		next = &Layout{}
+		if err := json.Unmarshal(l.text, next); err != nil {
+			panic(fmt.Sprintf("layout: Edit of a layout that is not sealed: %v", err))
+		}
+	}
+	next.Revision++
+	return next
+}
+
+// Seal returns the layout that results from an edit, or why it is invalid.
+func (l *Layout) Seal() (*Layout, error) {
+	text, err := json.Marshal(l)
+	if err != nil {
+		return nil, err
+	}
+	return Parse(text)
+}
+
+// Shard returns the shard with a group, or nil.
+func (l *Layout) Shard(group uint32) *Shard {
+	return find(l.Shards, func(s *Shard) bool { return s.Group == group })
+}
+
+// Named returns the shard with a name, or all shards of the family with that name.
+func (l *Layout) Named(name string) (shards []*Shard) {
+	for i := range l.Shards {
+		if s := &l.Shards[i]; s.Name == name || s.Family == name && name != "" {
+			shards = append(shards, s)
+		}
+	}
+	return shards
+}
+
+// NameOf returns the name of the shard with a group, for texts.
+func (l *Layout) NameOf(group uint32) string {
+	if s := l.Shard(group); s != nil {
+		return s.Name
+	}
+	return fmt.Sprintf("number %d", group)
+}
+
+// Deleted reports whether a group was a shard, and never will be again.
+func (l *Layout) Deleted(group uint32) bool { return group < l.NextGroup && l.Shard(group) == nil }
+
+// Node returns the node with a name, or nil.
+func (l *Layout) Node(name string) *Node {
+	return find(l.Nodes, func(n *Node) bool { return n.Name == name })
+}
+
+func find[T any](all []T, matches func(*T) bool) *T {
+	for i := range all {
+		if matches(&all[i]) {
+			return &all[i]
+		}
+	}
+	return nil
+}
+
+// Home returns the group in which the clients of a user work if they do not route.
+func (l *Layout) Home(user string) uint32 { return l.Homes[user] }
+
+// IsOpen reports whether the newest generation is open, and has not lost its majority.
+func (s *Shard) IsOpen() bool { return s.Opened == s.Generation && s.Recovery == 0 }
+
+// IsFounding reports whether the newest generation was never open.
+func (s *Shard) IsFounding() bool { return s.Opened != s.Generation }
+
+// Plans reports whether a node should have a replica.
+func (s *Shard) Plans(node string) bool { return slices.Contains(s.Nodes, node) }
+
+// Lists reports whether a node may have a replica.
+func (s *Shard) Lists(node string) bool { return s.Plans(node) || slices.Contains(s.Leaving, node) }
+
+// Listed returns the nodes that may have a replica.
+func (s *Shard) Listed() []string { return slices.Concat(s.Nodes, s.Leaving) }

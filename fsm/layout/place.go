@@ -1,0 +1,226 @@
+package layout
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// DefaultReplicas is the number of replicas that a shard wants unless it is told otherwise.
+const DefaultReplicas = 3
+
+// placer changes the nodes of the shards in an edit. It prefers different zones, then
+// equal numbers of replicas on all nodes.
+type placer struct {
+	l    *Layout
+	up   func(node string) bool
+	load map[string]int // planned replicas, by node
+}
+
+func newPlacer(l *Layout, up func(node string) bool) *placer {
+	p := &placer{l: l, up: up, load: map[string]int{}}
+	for _, s := range l.Shards {
+		for _, node := range s.Nodes {
+			p.load[node]++
+		}
+	}
+	return p
+}
+
+// Fill changes an edit, so that no draining node is planned, and every shard has as many
+// replicas as it wants, as far as there are nodes. Only nodes that are up get a replica.
+// A shard keeps its last node, even if that drains.
+func (l *Layout) Fill(up func(node string) bool) {
+	p := newPlacer(l, up)
+	for i := range l.Shards {
+		p.fill(&l.Shards[i])
+	}
+}
+
+// Rebalance is like Fill. It also removes surplus replicas, and moves as few as necessary
+// until no move improves the zones or the balance. Nodes that are not up keep theirs.
+func (l *Layout) Rebalance(up func(node string) bool) {
+	p := newPlacer(l, up)
+	for i := range l.Shards {
+		p.fill(&l.Shards[i])
+		p.trim(&l.Shards[i])
+	}
+	for p.improve() {
+	}
+}
+
+// LimitMain ends the time in which every new node gets a replica of main.
+func (l *Layout) LimitMain() {
+	switch main := &l.Shards[0]; {
+	case main.Replicas > 0:
+	case len(main.Nodes) >= 5:
+		main.Replicas = 5
+	default:
+		main.Replicas = DefaultReplicas
+	}
+}
+
+func (p *placer) fill(s *Shard) {
+	draining := slices.DeleteFunc(slices.Clone(s.Nodes), func(node string) bool { return !p.l.Node(node).Draining })
+	for _, node := range draining {
+		p.remove(s, node)
+	}
+	for s.Replicas == 0 || len(s.Nodes) < s.Replicas {
+		free := p.free(s)
+		if len(free) == 0 {
+			break
+		}
+		p.add(s, slices.MinFunc(free, p.byCost(s)))
+	}
+	if len(s.Nodes) == 0 && len(draining) > 0 {
+		p.add(s, draining[0])
+	}
+}
+
+func (p *placer) trim(s *Shard) {
+	for s.Replicas > 0 && len(s.Nodes) > s.Replicas {
+		up := slices.DeleteFunc(slices.Clone(s.Nodes), func(node string) bool { return !p.up(node) })
+		if len(up) <= s.Replicas/2+1 {
+			return // the others would be no majority
+		}
+		slices.Reverse(up) // among equals, the last name goes
+		p.remove(s, slices.MaxFunc(up, p.byCost(s)))
+	}
+}
+
+// improve makes the best move, and reports whether any move is an improvement.
+func (p *placer) improve() bool {
+	var best struct {
+		shard          *Shard
+		from, to       string
+		zones, balance int // gains
+	}
+	for i := range p.l.Shards {
+		s := &p.l.Shards[i]
+		for _, to := range p.free(s) {
+			for _, from := range s.Nodes {
+				zones := p.sameZone(s, from, from) - p.sameZone(s, to, from)
+				balance := p.load[from] - p.load[to] - 1
+				if p.up(from) && cmp.Or(cmp.Compare(zones, best.zones), cmp.Compare(balance, best.balance)) > 0 {
+					best.shard, best.from, best.to, best.zones, best.balance = s, from, to, zones, balance
+				}
+			}
+		}
+	}
+	if best.shard == nil {
+		return false
+	}
+	p.remove(best.shard, best.from)
+	p.add(best.shard, best.to)
+	return true
+}
+
+// free returns the nodes that may get a replica of a shard, ordered by name.
+func (p *placer) free(s *Shard) (nodes []string) {
+	for _, n := range p.l.Nodes {
+		if !n.Draining && p.up(n.Name) && !s.Plans(n.Name) {
+			nodes = append(nodes, n.Name)
+		}
+	}
+	return nodes
+}
+
+// byCost orders nodes by how badly they suit a replica of a shard.
+func (p *placer) byCost(s *Shard) func(a, b string) int {
+	return func(a, b string) int {
+		return cmp.Or(cmp.Compare(p.sameZone(s, a, a), p.sameZone(s, b, b)), cmp.Compare(p.load[a], p.load[b]))
+	}
+}
+
+// sameZone returns how many planned nodes of a shard, except one, are in the zone of a node.
+func (p *placer) sameZone(s *Shard, node, except string) (n int) {
+	zone := p.l.Node(node).Zone
+	for _, other := range s.Nodes {
+		if zone != "" && other != except && p.l.Node(other).Zone == zone {
+			n++
+		}
+	}
+	return n
+}
+
+func (p *placer) add(s *Shard, node string) {
+	s.Nodes, s.Leaving = with(s.Nodes, node), without(s.Leaving, node)
+	s.Planned = p.l.Revision
+	p.load[node]++
+}
+
+func (p *placer) remove(s *Shard, node string) {
+	s.Nodes, s.Leaving = without(s.Nodes, node), with(s.Leaving, node)
+	s.Planned = p.l.Revision
+	p.load[node]--
+}
+
+func with(nodes []string, node string) []string {
+	nodes = append(without(nodes, node), node)
+	slices.Sort(nodes)
+	return nodes
+}
+
+func without(nodes []string, node string) []string {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node })
+}
+
+// Release takes a node out of a shard of an edit, when it certainly has no vote there.
+func (s *Shard) Release(node string) {
+	s.Nodes, s.Leaving = without(s.Nodes, node), without(s.Leaving, node)
+}
+
+// SetNode adds a node to an edit, or replaces the one with its name. A data folder that is
+// replaced cannot return.
+func (l *Layout) SetNode(n Node) {
+	if old := l.Node(n.Name); old != nil {
+		if old.Folder != n.Folder {
+			l.addRemoved(old.Folder)
+		}
+		*old = n
+		return
+	}
+	l.Nodes = append(l.Nodes, n)
+	slices.SortFunc(l.Nodes, func(a, b Node) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// RemoveNode takes a node out of an edit, and out of all shards. Its data folder cannot return.
+func (l *Layout) RemoveNode(name string) {
+	if n := l.Node(name); n != nil {
+		l.addRemoved(n.Folder)
+	}
+	l.Nodes = slices.DeleteFunc(l.Nodes, func(n Node) bool { return n.Name == name })
+	for i := range l.Shards {
+		l.Shards[i].Release(name)
+	}
+}
+
+func (l *Layout) addRemoved(folder string) {
+	l.Removed = append(l.Removed, folder)
+	l.Removed = l.Removed[max(0, len(l.Removed)-MaxRemoved):]
+}
+
+// Moves returns the moves of replicas that lead from one layout to another.
+func Moves(from, to *Layout) (moves []transport.Move) {
+	for _, s := range to.Shards {
+		old := from.Shard(s.Group)
+		if old == nil {
+			continue
+		}
+		gone := slices.DeleteFunc(slices.Clone(old.Nodes), s.Plans)
+		added := slices.DeleteFunc(slices.Clone(s.Nodes), old.Plans)
+		for i := range max(len(gone), len(added)) {
+			m := transport.Move{Shard: s.Name}
+			if i < len(gone) {
+				m.From = gone[i]
+			}
+			if i < len(added) {
+				m.To = added[i]
+			}
+			moves = append(moves, m)
+		}
+	}
+	return moves
+}
