@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/audit"
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -141,14 +142,25 @@ func (b *Broker) LeaderChanged(group uint32, info transport.GroupInfo, self bool
 	}
 }
 
-// RaiseVersion proposes a new machine version for a group that this node leads. It does
-// nothing if this node no longer leads the group, and does not retry if the entry is lost.
-// Only the current leader knows whether every member supports the version.
-func (b *Broker) RaiseVersion(group uint32, v command.Version) {
+// Propose proposes a command of the cluster in a group that this node leads, before those of
+// clients. It does not wait, and does not repeat a lost entry. The channel gets one result, which
+// the caller may ignore: CodeNoLeader if this node does not lead.
+func (b *Broker) Propose(group uint32, x command.Command) <-chan transport.Result {
 	if rep := b.replicas.get(group); rep != nil {
-		rep.dispatcher.Propose(&command.SetVersion{Version: v})
+		return rep.dispatcher.Propose(x)
 	}
+	refused := make(chan transport.Result, 1)
+	refused <- frames.Refusal(api.CodeNoLeader, "this node does not have the shard")
+	return refused
 }
+
+// RaiseVersion is Propose for a new machine version.
+func (b *Broker) RaiseVersion(group uint32, v command.Version) {
+	b.Propose(group, &command.SetVersion{Version: v})
+}
+
+// CatalogChanged reports that the layout, the users or a leader in Options.Catalog have changed.
+func (b *Broker) CatalogChanged() { b.rules.routeChanged() }
 
 // PeerUp reports that the link to a node is up. Calls of PeerUp, PeerDown and PeerFrame for
 // one node must not overlap.

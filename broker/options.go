@@ -28,6 +28,9 @@ type Options struct {
 	// Groups are the replicas that this node has at first. The first one has the users. Required.
 	Groups []Group
 
+	// Catalog has the layout of the shards and the users. Nil: the cluster never has shards.
+	Catalog Catalog
+
 	// Peers is the connection to the other nodes. Required.
 	Peers Peers
 
