@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -32,6 +34,7 @@ type readOptions struct {
 	stale     bool
 	unapplied *uint64
 	missing   *[]MissingNode
+	shards    *[]string // that a partial list lacks
 }
 
 func readOptionsOf(opts []ReadOption) *readOptions {
@@ -50,6 +53,10 @@ func Stale() ReadOption { return func(o *readOptions) { o.stale = true } }
 // result of a read with Stale does not include them. After a restart without a majority, a
 // node applies no entries, so queues that it has on disk may be missing.
 func Unapplied(n *uint64) ReadOption { return func(o *readOptions) { o.unapplied = n } }
+
+// MissingShards lets Queues and Topics leave out the shards that do not answer, and adds
+// their names to list. Without it, such a shard makes the list fail.
+func MissingShards(list *[]string) ReadOption { return func(o *readOptions) { o.shards = list } }
 
 // CreateQueue creates a queue and its dead-letter queue. If the queue exists with the same
 // settings, CreateQueue returns nil. If the settings differ, the error Is ErrConflict and,
@@ -166,9 +173,28 @@ func (c *Conn) Cluster(ctx context.Context, opts ...ReadOption) (ClusterInfo, er
 	return clusterInfoFrom(info), err
 }
 
-// TransferLeader moves leadership to the node, or to any suitable node if node is "".
+// TransferLeader moves the leadership of the shard "main" to the node, or to any suitable
+// node if node is "".
 func (c *Conn) TransferLeader(ctx context.Context, node string) error {
 	return c.steer(ctx, "transfer leader", transport.Control{Kind: "transfer-leader", Node: node})
+}
+
+// TransferShardLeader is like TransferLeader for the shard with this name. The error Is
+// ErrNotFound if there is no such shard.
+func (c *Conn) TransferShardLeader(ctx context.Context, shard, node string) error {
+	const op = "transfer leader"
+	if shard == api.MainShard {
+		return c.TransferLeader(ctx, node)
+	}
+	list, err := c.shardList(ctx, op, 0)
+	if err != nil && !errors.Is(err, ErrUnsupported) { // an older node has only main
+		return err
+	}
+	i := slices.IndexFunc(list.Shards, func(s transport.ShardInfo) bool { return s.Name == shard })
+	if i < 0 {
+		return errorf(api.CodeNotFound, op, shard, "no shard has this name")
+	}
+	return c.steer(ctx, op, transport.Control{Kind: "transfer-leader", Group: list.Shards[i].Group, Node: node})
 }
 
 // findServer is the kind of Control that looks up a server and changes nothing.
@@ -233,7 +259,7 @@ func (c *Conn) query(ctx context.Context, name string, q transport.Query, into a
 // their group themselves.
 func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, into any, opts []ReadOption) (group uint32, err error) {
 	o := readOptionsOf(opts)
-	q.Stale = o.stale
+	q.Stale, q.Partial = o.stale, o.shards != nil
 	switch q.Kind {
 	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions, transport.QueryTenants:
 		if err := checkQueue(name, q.Name); err != nil {
@@ -258,6 +284,11 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	}
 	if o.unapplied != nil {
 		*o.unapplied = reply.Unapplied
+	}
+	for _, shard := range reply.Missing {
+		if o.shards != nil && !slices.Contains(*o.shards, shard) {
+			*o.shards = append(*o.shards, shard)
+		}
 	}
 	if err := transport.Unmarshal(reply.Body, into); err != nil {
 		return 0, about(err, name, q.Name)
@@ -290,7 +321,7 @@ func (c *Conn) askControl(ctx context.Context, name string, body transport.Contr
 	return c.roundTrip(ctx, &rpc{
 		op: transport.OpControl, name: name, resource: body.Node, repeat: repeat, changes: body.Kind != findServer,
 		body: func(group uint32) []byte {
-			body.Group = group
+			body.Group = cmp.Or(body.Group, group)
 			return body.AppendTo(nil)
 		},
 	})

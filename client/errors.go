@@ -81,7 +81,8 @@ var (
 )
 
 // Errors by cause: why something is busy, a lease is lost or an existing queue conflicts.
-// Every api.Cause has one. The error also Is ErrBusy, ErrLeaseLost or ErrConflict.
+// Every api.Cause has one. The error also Is ErrBusy, ErrLeaseLost, ErrConflict or
+// ErrUnsupported.
 var (
 	ErrQueueFull       = causeError("queue is full", api.CauseMessages, api.CauseBytes)
 	ErrWindowFull      = causeError("too many unanswered operations", api.CauseWindow)
@@ -120,6 +121,17 @@ var (
 	ErrOtherTopic = causeError("another topic", api.CauseOtherTopic)
 	// ErrPlainQueue means that the queue exists and is not a subscription.
 	ErrPlainQueue = causeError("not a subscription", api.CausePlainQueue)
+
+	// ErrOtherShard means that a Tx, subscription, durable reply or move names queues of
+	// several shards, or that the name of an asynchronous publish had just been given to
+	// another shard. Nothing was applied. The error also Is ErrUnsupported.
+	ErrOtherShard = causeError("another shard", api.CauseOtherShard)
+	// ErrOtherDurability means that the shard that owns the name has another Durability, or
+	// that an update tried to change it. The error also Is ErrConflict.
+	ErrOtherDurability = causeError("another durability", api.CauseDurability)
+	// ErrShardChanging means that the shard is not open yet, or that the name is being given
+	// to another shard. A call that waits retries, and returns this error when its time is up.
+	ErrShardChanging = causeError("the shards are being changed", api.CauseLayout)
 )
 
 // Error is the type of the errors of this package. errors.Is matches the errors of its code

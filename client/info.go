@@ -50,6 +50,9 @@ type QueueInfo struct {
 	// crashed or lost its connection, and may return until its session expires. Older nodes
 	// always report 0.
 	ConsumersDetached int
+
+	Shard      string     // that owns it; "" in a cluster without further shards
+	Durability Durability // the same as in Settings
 }
 
 // BreakerState is the state of a circuit breaker.
@@ -92,11 +95,16 @@ type TopicInfo struct {
 	Published     uint64 // total since the topic was created
 	Duplicates    uint64 // dropped because the deduplication window had their DedupID
 	DedupIDs      uint64 // in the deduplication window now
+
+	Shard      string     // that owns it; "" in a cluster without further shards
+	Durability Durability // the same as in Settings
 }
 
 func queueInfoFrom(q api.QueueInfo) QueueInfo {
+	settings := SettingsOf(q.Settings)
+	settings.Durability = q.Durability
 	return QueueInfo{
-		Name: q.Name, Incarnation: q.Incarnation, Settings: SettingsOf(q.Settings),
+		Name: q.Name, Incarnation: q.Incarnation, Settings: settings, Shard: q.Shard, Durability: q.Durability,
 		Paused: q.Paused, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled,
 		Retrying: q.Retrying, Parked: q.Parked, Bytes: q.Bytes, Consumers: int(q.Consumers),
 		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
@@ -116,9 +124,10 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 }
 
 func topicInfoFrom(t api.TopicInfo) TopicInfo {
+	settings := TopicSettingsOf(t.Settings)
+	settings.Durability = t.Durability
 	return TopicInfo{
-		Name: t.Name, Incarnation: t.Incarnation,
-		Settings:      TopicSettingsOf(t.Settings),
+		Name: t.Name, Incarnation: t.Incarnation, Settings: settings, Shard: t.Shard, Durability: t.Durability,
 		Subscriptions: int(t.Subscriptions), Published: t.Published, Duplicates: t.Duplicates, DedupIDs: t.DedupIDs,
 	}
 }
@@ -143,7 +152,7 @@ type ClusterInfo struct {
 // NodeWarning is a problem in the setup of a node, such as a certificate that expires soon.
 type NodeWarning = api.NodeWarning
 
-// GroupInfo describes a Raft group.
+// GroupInfo describes the Raft group of a shard.
 type GroupInfo struct {
 	Group        uint32
 	Leader       string // name of the node; "" if unknown
@@ -170,6 +179,9 @@ type GroupInfo struct {
 	// not the newest one, or which node is refused because of it.
 	MachineVersion int
 	VersionNote    string
+
+	Shard string // its name; "" in a cluster without further shards
+	Fault string // why this is not the status from the shard's leader, or ""
 }
 
 // MemberInfo describes a replica of a group.
@@ -198,6 +210,7 @@ func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
 			CommitIndex: g.CommitIndex, AppliedIndex: g.AppliedIndex, Digest: g.Digest, Alarms: g.Alarms, Warnings: g.Warnings,
 			FailureTolerance: g.FailureTolerance(), Voters: voters, HealthyVoters: healthy,
 			MachineVersion: max(1, int(g.MachineVersion)), VersionNote: g.VersionNote,
+			Shard: g.Shard, Fault: g.Fault,
 		}
 		for _, m := range g.Members {
 			group.Members = append(group.Members, MemberInfo{

@@ -59,6 +59,18 @@ const (
 
 func (g GroupFailure) String() string { return api.GroupFailure(g).String() }
 
+// Durability says where a queue or topic has a message when it confirms it. It is chosen
+// at the creation, and cannot be changed.
+type Durability = api.Durability
+
+const (
+	// DurabilityDisk means on the disks of a majority. No crash loses a confirmed message.
+	DurabilityDisk = api.DurabilityDisk
+	// DurabilityMemory means in the memory of a majority. The crash of a majority may undo
+	// the changes of the last seconds.
+	DurabilityMemory = api.DurabilityMemory
+)
+
 // QueueSettings are the settings of a queue. Zero fields have the default. Durations are
 // rounded up to milliseconds.
 type QueueSettings struct {
@@ -86,12 +98,15 @@ type QueueSettings struct {
 	Breaker       bool // a circuit breaker stops deliveries while most attempts fail
 	DispatchRate  int  // deliveries per second; 0: unlimited
 	DispatchBurst int  // deliveries at once; 0: a tenth of the rate, at least 1
+
+	Durability Durability // cannot be changed; a subscription must have that of its topic
 }
 
 // TopicSettings are the settings of a topic. Zero fields have the default.
 type TopicSettings struct {
 	Dedup         time.Duration // as for a queue; checked once, before the message goes to the subscriptions
 	DedupCapacity int
+	Durability    Durability
 }
 
 func (s QueueSettings) wire() (api.QueueSettings, error) {
@@ -116,6 +131,7 @@ func (s QueueSettings) wire() (api.QueueSettings, error) {
 		DispatchRate:  uint32(p.number("dispatch rate", s.DispatchRate, 0, math.MaxUint32)),
 		DispatchBurst: uint32(p.number("dispatch burst", s.DispatchBurst, 0, math.MaxUint32)),
 	}
+	p.check(s.Durability <= DurabilityMemory, "durability %d: must be DurabilityDisk or DurabilityMemory", s.Durability)
 	return w, p.invalid()
 }
 
@@ -125,10 +141,12 @@ func (s TopicSettings) wire() (api.TopicSettings, error) {
 		DedupMs:       uint32(p.duration("deduplication window", s.Dedup, MinDedup, MaxDedup)),
 		DedupCapacity: uint32(p.number("deduplication capacity", s.DedupCapacity, 0, MaxDedupCapacity)),
 	}
+	p.check(s.Durability <= DurabilityMemory, "durability %d: must be DurabilityDisk or DurabilityMemory", s.Durability)
 	return w, p.invalid()
 }
 
-// SettingsOf returns the settings of a queue in a backup or an answer.
+// SettingsOf returns the settings of a queue in a backup or an answer. These do not include
+// the Durability.
 func SettingsOf(s api.QueueSettings) QueueSettings {
 	return QueueSettings{
 		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: Overflow(s.Overflow),
@@ -147,7 +165,8 @@ func SettingsOf(s api.QueueSettings) QueueSettings {
 	}
 }
 
-// TopicSettingsOf returns the settings of a topic in a backup or an answer.
+// TopicSettingsOf returns the settings of a topic in a backup or an answer. These do not
+// include the Durability.
 func TopicSettingsOf(s api.TopicSettings) TopicSettings {
 	return TopicSettings{Dedup: millis(s.DedupMs), DedupCapacity: int(s.DedupCapacity)}
 }
