@@ -38,6 +38,8 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	switch {
 	case !s.version.KeepsUsers():
 		return Result{Code: api.CodeUnsupported, Detail: "users need machine version 2"}
+	case s.keepsCopy():
+		return onlyMain
 	case len(c.Document) > access.MaxDocumentBytes:
 		return Result{Code: api.CodeTooLarge, Detail: "the access document is larger than 256 KiB"}
 	case s.access.HasUsers() && c.Revision == old.Revision()-1 && bytes.Equal(c.Document, old.Text()):
@@ -82,6 +84,9 @@ func (s *State) retireSessionsOf(users map[string]bool) {
 // checkAttachUser refuses an Attach that was checked by outdated rules, or is of another user.
 func (s *View) checkAttachUser(x *session, c *command.Attach) Result {
 	switch {
+	case s.keepsCopy() && c.Revision > s.access.Rules.Revision(): // the subscriptions of a new user would be stopped
+		return Result{Code: api.CodeBusy, Cause: api.CauseLag, RetryAfterMs: api.RetryEntryMillis,
+			Detail: "the shard has not applied the last change of users yet"}
 	case !s.access.HasUsers():
 	case c.Revision < s.access.Revoked, c.Revision == 0 && x.principal != "":
 		return Result{Code: api.CodeBusy, Cause: api.CauseLag, RetryAfterMs: api.RetryEntryMillis,
@@ -128,7 +133,10 @@ func (s *State) setOwner(q *queue, user string) {
 	if s.access.HasUsers() {
 		sub.owner = user
 	}
-	if sub.stopped = s.mustStop(&sub); sub.stopped == q.subscription.stopped {
+	if sub.stopped = s.mustStop(&sub); sub != *q.subscription {
+		s.definitions++
+	}
+	if sub.stopped == q.subscription.stopped {
 		q.subscription = &sub
 		return
 	}

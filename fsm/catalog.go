@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -57,15 +56,25 @@ func ReadCatalog(x *command.Copy) (c Catalog, err error) {
 	c = EmptyCatalog()
 	if len(x.Layout) > 0 {
 		if c.Layout, err = layout.Parse(bytes.Clone(x.Layout)); err != nil {
-			return c, err
+			return EmptyCatalog(), err
 		}
 	}
 	if len(x.Access) > 0 {
 		in := wire.NewCursor(bytes.Clone(x.Access))
-		c.Access, err = readAccess(&in, command.VersionShards)
+		if c.Access, err = readAccess(&in, command.VersionShards); err == nil {
+			err = in.Done()
+		}
 	}
-	return c, err
+	if err != nil {
+		return EmptyCatalog(), err
+	}
+	return c, nil
 }
+
+// keepsCopy reports whether the state gets its layout and users from main.
+func (s *View) keepsCopy() bool { return s.group != route.Main && s.layout.Exists() }
+
+var onlyMain = Result{Code: api.CodeInvalid, Detail: "only the shard main changes the layout and the users"}
 
 // setLayout replaces the layout of main. The value of its result is the revision afterwards.
 func (s *State) setLayout(c *command.LayoutSet) Result {
@@ -73,7 +82,7 @@ func (s *State) setLayout(c *command.LayoutSet) Result {
 	case !s.version.AllowsShards():
 		return Result{Code: api.CodeUnsupported, Detail: "shards need machine version 3"}
 	case s.group != route.Main:
-		return Result{Code: api.CodeInvalid, Detail: "only the shard main changes the layout"}
+		return onlyMain
 	case c.Revision != s.layout.Revision:
 		return Result{Code: api.CodeConflict, Value: s.layout.Revision, Detail: "the layout was changed meanwhile"}
 	}
@@ -86,13 +95,14 @@ func (s *State) setLayout(c *command.LayoutSet) Result {
 }
 
 // takeCopy takes the parts of a catalog that are newer than those of the state. It may skip
-// revisions. The value of its result is the revision of the layout afterwards.
+// revisions. The value of its result is the revision of the layout afterwards. Main takes a
+// copy only after a recovery, until it is open.
 func (s *State) takeCopy(x *command.Copy) Result {
 	if !s.version.AllowsShards() {
 		return Result{Code: api.CodeUnsupported, Detail: "shards need machine version 3"}
 	}
 	c, err := ReadCatalog(x)
-	if err != nil || s.group == route.Main {
+	if err != nil || s.group == route.Main && s.IsOpen() {
 		return Result{Code: api.CodeInvalid, Detail: "the copy of the layout and the users is invalid"}
 	}
 	old := s.access
@@ -155,24 +165,48 @@ func (x *restorer) catalog(c *wire.Cursor) (err error) {
 	return err
 }
 
+// checkCatalog checks the layout and the generation. A name of another shard is no fault: a
+// generation that was given up may still get the layouts of its successor.
+func (s *checker) checkCatalog() error {
+	if s.layout.Exists() && !s.version.AllowsShards() || s.generation > s.layout.Revision {
+		return fmt.Errorf("generation %d with layout %d in machine version %d", s.generation, s.layout.Revision, s.version)
+	}
+	return nil
+}
+
 // StartGeneration changes an empty or copied state, so that the newest generation of its
 // shard in the catalog can start with it. lastIndex and nowMillis are as for
 // StartNewCluster. It returns the queues and topics that it has dropped, because their names
-// belong to other shards: their deletion was lost.
+// belong to other shards: their deletion was lost. With a catalog without a layout, the state
+// loses its own.
 func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dropped []string, err error) {
 	shard := c.Layout.Shard(s.group)
 	if shard == nil {
 		return nil, fmt.Errorf("the layout has no group %d", s.group)
 	}
-	s.raiseVersion(command.VersionShards)
-	s.layout, s.generation = c.Layout, shard.Generation
-	ReplaceAccess(s, s.Catalog().Newest(c).Access)
-	s.tokens = max(s.tokens, shard.Start)
-	if err := StartNewCluster(s, max(lastIndex, shard.Start), nowMillis); err != nil {
-		return nil, err
+	if c.Layout.Exists() {
+		s.raiseVersion(command.VersionShards)
 	}
-	dropped, err = s.dropForeign()
-	return dropped, errors.Join(err, s.Check())
+	s.layout, s.generation = c.Layout, shard.Generation
+	first := func(known uint64) uint64 { return firstOfGeneration(shard.Start, known, nowMillis) }
+	err = startAt(s, first(max(s.index, lastIndex)), first(s.tokens), func() {
+		ReplaceAccess(s, s.Catalog().Newest(c).Access)
+		dropped = s.dropForeign()
+	})
+	return dropped, err
+}
+
+// firstOfGeneration returns the index or token above which a generation begins. That is its
+// start in the layout, because the next generation may have nothing else to go by. Only a start
+// that is not far above the known numbers is passed over.
+func firstOfGeneration(start, known uint64, nowMillis int64) uint64 {
+	switch {
+	case start == 0:
+		return firstNumber(known, nowMillis)
+	case start < known+newClusterGap/2:
+		return known + newClusterGap
+	}
+	return start
 }
 
 // Numbers returns the highest index or token of the state.

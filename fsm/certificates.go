@@ -16,6 +16,8 @@ func setCertificates(s *State, c *command.Certificates) Result {
 	switch {
 	case !s.version.RefusesCertificates():
 		return Result{Code: api.CodeUnsupported, Detail: "refusing and allowing certificates needs machine version 3"}
+	case s.keepsCopy():
+		return onlyMain
 	case !access.HasCertificates(c.User):
 		return Result{Code: api.CodeInvalid, Detail: "the certificates of admin and anonymous cannot be refused"}
 	case old.User(c.User) == nil:

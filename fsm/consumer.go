@@ -110,7 +110,7 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 		return Result{Code: api.CodeNotFound, Detail: "it is a topic, of which subscriptions are consumed"}
 	}
 	if q == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	}
 	if len(x.consumers) >= api.MaxConsumersPerSession || q.members.Len() >= api.MaxConsumersPerQueue ||
 		s.totalCredit(x)+uint64(want.creditMessages) > api.MaxSessionCredit {

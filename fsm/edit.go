@@ -18,7 +18,7 @@ func (s *State) edit(c *command.Amend) Result {
 	}
 	q := s.queueNamed(c.Queue)
 	if q == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	}
 	old, at := s.find(q, &c.Items[0])
 	if r := s.editable(q, &old, at, &info); r.Code != api.CodeOK {

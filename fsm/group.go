@@ -206,7 +206,7 @@ func (s *State) takeLowest(q *queue, l *subqueue) (sequence uint64, m message) {
 func (s *State) resumeGroup(_ *session, c *command.GroupResume) Result {
 	q := s.queueNamed(c.Queue)
 	if q == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	}
 	n, ok := uint32(0), false
 	if q.subqueues != nil && c.Group != "" {

@@ -45,10 +45,15 @@ func firstNumber(known uint64, nowMillis int64) uint64 {
 // All sessions end as if their clients had ended them: their leases return and do not count
 // as failures.
 func StartNewCluster(s *State, lastIndex uint64, nowMillis int64) error {
+	return startAt(s, firstNumber(max(s.index, lastIndex), nowMillis), firstNumber(s.tokens, nowMillis), func() {})
+}
+
+// startAt continues a state at an index and a token. It ends all sessions and then calls change,
+// like the commands of one entry.
+func startAt(s *State, index, token uint64, change func()) error {
 	if s.broken != nil {
 		return s.broken
 	}
-	index, token := firstNumber(max(s.index, lastIndex), nowMillis), firstNumber(s.tokens, nowMillis)
 	if index > firstNumberMax || token > firstNumberMax {
 		return fmt.Errorf("start a new cluster: index %d or token %d is above %d: check the clock of this machine",
 			index, token, uint64(firstNumberMax))
@@ -70,6 +75,7 @@ func StartNewCluster(s *State, lastIndex uint64, nowMillis int64) error {
 	for _, serial := range serials {
 		s.endSession(s.session(serial))
 	}
+	change()
 	s.work.budget = budget{limits: s.bounds}
 	s.endEntry()
 	s.work.release()

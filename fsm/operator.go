@@ -142,7 +142,7 @@ func (s *State) amendable(x *session, c *command.Amend) (*queue, Result) {
 	q := s.queueNamed(c.Queue)
 	switch {
 	case q == nil:
-		return nil, Result{Code: api.CodeNotFound}
+		return nil, s.notFound(c.Queue, "")
 	case q.deadLetter == 0 && c.Action > api.AmendMove:
 		return nil, Result{Code: api.CodeInvalid, Detail: "a dead letter is deleted or moved"}
 	case c.Action == api.AmendMove && c.To == c.Queue:
@@ -152,7 +152,7 @@ func (s *State) amendable(x *session, c *command.Amend) (*queue, Result) {
 			return nil, Result{Code: api.CodeInvalid, Detail: "a message is moved to a queue, not to a topic"}
 		}
 		if to := s.queueNamed(c.To); to == nil {
-			return nil, Result{Code: api.CodeNotFound, Detail: "no queue " + c.To + " to move to"}
+			return nil, s.spans(s.notFound(c.To, "no queue "+c.To+" to move to"), spanMove, c.To, s.group)
 		} else if to.deadLetter == 0 {
 			return nil, Result{Code: api.CodeInvalid, Detail: "a dead-letter queue is filled by the system only"}
 		}

@@ -1,12 +1,178 @@
 package fsm
 
 import (
+	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/tidwall/btree"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
+
+// A shard keeps its names as long as their queues and topics exist. So the state machine asks
+// its layout only when it creates a name or does not find one. A state without a layout owns
+// every name, and is on disk.
+//
+// The texts in this file are in results, which replicas compare. They change only with the
+// machine version.
+
+// Definitions returns a counter that rises whenever a queue, topic or subscription is created,
+// changed or deleted. It is in no snapshot, so it is only comparable within one State.
+func (s *View) Definitions() uint64 { return s.definitions }
+
+// Durability returns the durability of the shard, and so of all its queues and topics.
+func (s *View) Durability() api.Durability {
+	if shard := s.layout.Shard(s.group); shard != nil {
+		return shard.Durability
+	}
+	return api.DurabilityDisk
+}
+
+// shardName returns the name of the shard, or "" in a cluster without further shards.
+func (s *View) shardName() string {
+	if len(s.layout.Shards) == 1 {
+		return ""
+	}
+	return s.layout.NameOf(s.group)
+}
+
+// IsOpen reports whether the shard accepts sessions. Until its generation is opened, main may
+// begin again with another founder, and all that this one has confirmed would be lost.
+func (s *View) IsOpen() bool {
+	if !s.layout.Exists() || s.group == route.Main && s.generation == 0 {
+		return true
+	}
+	shard := s.layout.Shard(s.group)
+	return shard != nil && shard.Opened == s.generation
+}
+
+func layoutBusy(detail string) Result {
+	return Result{Code: api.CodeBusy, Cause: api.CauseLayout, RetryAfterMs: api.RetryEntryMillis, Detail: detail}
+}
+
+func (s *View) notOpen() Result {
+	return layoutBusy("the shard " + s.layout.NameOf(s.group) + " is not open: `ferry cluster status` shows what it waits for")
+}
+
+// OtherShard returns the refusal of a name for a client that has asked another shard than
+// its owner.
+func OtherShard(l *layout.Layout, name string) Result {
+	return otherShard(l, fmt.Sprintf("%s belongs to the shard %s: upgrade the client to a version that knows shards, "+
+		"or assign its user to that shard with `ferry shard assign SHARD --user USER`", name, l.NameOf(l.Owner(name))))
+}
+
+func otherShard(l *layout.Layout, detail string) Result {
+	return Result{Code: api.CodeUnsupported, Cause: api.CauseOtherShard, Value: l.Revision, Detail: detail}
+}
+
+func (s *View) owns(name string) bool { return !s.layout.Exists() || s.layout.Owner(name) == s.group }
+
+// checkOwner returns why this shard cannot create a name or say that it is missing, or CodeOK.
+// A name that is being handed over is busy in every shard: this one may be its next owner.
+func (s *View) checkOwner(name string) Result {
+	switch {
+	case s.layout.Leaves(name):
+		return layoutBusy(name + " is being assigned to another shard: retry")
+	case !s.owns(name):
+		return OtherShard(s.layout, name)
+	}
+	return Result{}
+}
+
+// notFound returns the result for a name that no queue or topic of this shard has.
+func (s *View) notFound(name, detail string) Result {
+	if r := s.checkOwner(name); r.Code != api.CodeOK {
+		return r
+	}
+	return Result{Code: api.CodeNotFound, Detail: detail}
+}
+
+// checkDurability returns why a create cannot ask for a durability in any shard, or CodeOK.
+func checkDurability(v command.Version, d api.Durability) Result {
+	switch {
+	case d > api.DurabilityMemory:
+		return Result{Code: api.CodeInvalid, Detail: "the durability is unknown: use disk or memory"}
+	case d != api.DurabilityDisk && !v.AllowsShards():
+		return Result{Code: api.CodeUnsupported, Detail: "memory queues and topics need machine version 3: upgrade all nodes"}
+	}
+	return Result{}
+}
+
+// checkNewName returns why this shard cannot create a name with a durability, or CodeOK. The
+// request must name the shard's durability, so that a forgotten assignment never weakens a queue.
+func (s *View) checkNewName(name string, d api.Durability) Result {
+	if r := s.checkOwner(name); r.Code != api.CodeOK || d == s.Durability() {
+		return r
+	}
+	return Result{Code: api.CodeConflict, Cause: api.CauseDurability, Detail: fmt.Sprintf(
+		"%s belongs to the shard %s, whose durability is %s: create it with --durability %[3]s, or assign the name to a %s shard",
+		name, s.layout.NameOf(s.group), s.Durability(), d)}
+}
+
+// existsWith returns the conflict with an existing queue, topic or subscription: that of its
+// other properties, or else that of the requested durability.
+func (s *View) existsWith(d api.Durability, conflict Result) Result {
+	if conflict.Code != api.CodeOK || d == s.Durability() {
+		return conflict
+	}
+	return otherSettings(s.version, true, "it exists with the durability "+s.Durability().String()+", which cannot be changed")
+}
+
+// spanning is an operation with two names, which must be in one shard.
+type spanning struct{ what, remedy string }
+
+const (
+	acrossShards = "publish with a deduplication ID, and then ack"
+	sameShard    = "choose a name of the same shard, or assign it with `ferry shard assign`"
+)
+
+var (
+	spanCommit       = spanning{"a transaction", acrossShards}
+	spanMove         = spanning{"a move of messages", "consume them, " + acrossShards}
+	spanReply        = spanning{"a request with its reply queue", sameShard}
+	spanSubscription = spanning{"a subscription with its topic", sameShard}
+	spanMemoryTopic  = spanning{"a subscription with its topic", "the topic is in memory, so create the subscription with --durability memory"}
+)
+
+// spans returns r, but if that refuses a name of another shard, its text says that the operation
+// also needs the shard with a group.
+func (s *View) spans(r Result, op spanning, name string, group uint32) Result {
+	if r.Cause != api.CauseOtherShard {
+		return r
+	}
+	return otherShard(s.layout, fmt.Sprintf("%s cannot span the shards %s and %s, which owns %s: %s",
+		op.what, s.layout.NameOf(group), s.layout.NameOf(s.layout.Owner(name)), name, op.remedy))
+}
+
+// checkSubscriptionOwners returns why this shard cannot have the names of a subscription and
+// its topic, or CodeOK.
+func (s *View) checkSubscriptionOwners(c *command.Subscribe) (r Result) {
+	for _, name := range [...]string{c.Topic, c.Queue} {
+		if r.Code != api.CodeBusy && !s.HasName(name) {
+			if refusal := s.checkOwner(name); refusal.Code != api.CodeOK {
+				r = refusal
+			}
+		}
+	}
+	group := s.layout.Owner(c.Topic)
+	if r.Code == api.CodeOK || group == s.layout.Owner(c.Queue) {
+		return r
+	}
+	op := spanSubscription
+	if c.Durability == api.DurabilityDisk && s.layout.Shard(group).Durability == api.DurabilityMemory {
+		op = spanMemoryTopic
+	}
+	return s.spans(r, op, c.Queue, group)
+}
+
+// usesShard reports whether a commit settles a message of this shard, or publishes to one of its names.
+func (s *View) usesShard(c *command.Commit) bool {
+	return len(c.Settles) > 0 || slices.ContainsFunc(c.Publishes, func(p command.CommitPublish) bool { return s.owns(p.Queue) })
+}
 
 // HasName reports whether a queue or topic has the name.
 func (s *View) HasName(name string) bool {
@@ -41,7 +207,31 @@ func (s *View) LeavingName() (found string) {
 	return ""
 }
 
-// dropForeign deletes the queues and topics whose names belong to other shards.
-func (s *State) dropForeign() (dropped []string, err error) {
-	return nil, nil // SHARDS-TODO
+// dropForeign deletes the queues and topics whose names belong to other shards, and the
+// subscriptions of those topics. It returns their names in order, without dead-letter queues.
+func (s *State) dropForeign() (dropped []string) {
+	for _, name := range s.names.Keys() {
+		queueID, _ := s.names.Get(name)
+		q, exists := s.queues.Get(queueID)
+		if !exists || q.deadLetter == 0 {
+			continue
+		}
+		foreign := !s.owns(name)
+		if sub := q.subscription; sub != nil {
+			t, _ := s.topics.Get(sub.topic)
+			foreign = foreign || !s.owns(t.name)
+		}
+		if foreign {
+			s.dissolvePair(s.queue(queueID), discardQueueDeleted)
+			dropped = append(dropped, name)
+		}
+	}
+	for _, name := range s.topicNames.Keys() {
+		if !s.owns(name) {
+			s.dissolveTopic(s.topicNamed(name))
+			dropped = append(dropped, name)
+		}
+	}
+	slices.Sort(dropped)
+	return dropped
 }

@@ -323,6 +323,9 @@ func (b *batch) checkCommit(x *session, c *command.Commit, recordsAt []int) Resu
 	for i := range c.Publishes {
 		part := &c.Publishes[i]
 		r := b.addTarget(part.Queue)
+		if r.Cause == api.CauseOtherShard && b.s.usesShard(c) {
+			r = b.s.spans(r, spanCommit, part.Queue, b.s.group)
+		}
 		if r.Code == api.CodeOK && part.Count == 0 {
 			r = Result{Code: api.CodeInvalid, Detail: "no messages"}
 		}

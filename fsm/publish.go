@@ -142,7 +142,7 @@ func (b *batch) addTarget(name string) Result {
 		b.targets = append(b.targets, target{topic: t})
 		return Result{}
 	}
-	return Result{Code: api.CodeNotFound}
+	return b.s.notFound(name, "")
 }
 
 // readRecords reads the structure of records for the target added last, which begin at an

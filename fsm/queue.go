@@ -130,6 +130,9 @@ func (s *State) create(_ *session, c *command.QueueCreate) Result {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
 	settings, r := withDefaults(c.Settings)
+	if r.Code == api.CodeOK {
+		r = checkDurability(s.version, c.Durability)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}
@@ -137,10 +140,14 @@ func (s *State) create(_ *session, c *command.QueueCreate) Result {
 		if q.subscription != nil {
 			return Result{Code: api.CodeConflict, Detail: "the queue is a subscription"}
 		}
-		return exists(q.id, c.IfMissing, otherSettings(s.version, q.settings != settings, "the queue exists with other settings"))
+		conflict := otherSettings(s.version, q.settings != settings, "the queue exists with other settings")
+		return exists(q.id, c.IfMissing, s.existsWith(c.Durability, conflict))
 	}
 	if s.isTopic(c.Queue) {
 		return Result{Code: api.CodeConflict, Detail: "the name is a topic's"}
+	}
+	if r := s.checkNewName(c.Queue, c.Durability); r.Code != api.CodeOK {
+		return r
 	}
 	if s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
@@ -177,6 +184,7 @@ func (s *State) newPair(name string, settings api.QueueSettings) *queue {
 	q := s.newQueue(name, settings)
 	d := s.newQueue(name+api.DeadLetterSuffix, deadLetterSettings(settings))
 	q.deadLetter, d.source = d.id, q.id
+	s.definitions++
 	return q
 }
 
@@ -193,7 +201,7 @@ func (s *State) newQueue(name string, settings api.QueueSettings) *queue {
 func (s *State) owned(name string) (*queue, Result) {
 	q := s.queueNamed(name)
 	if q == nil {
-		return nil, Result{Code: api.CodeNotFound}
+		return nil, s.notFound(name, "")
 	}
 	if q.deadLetter == 0 {
 		return nil, Result{Code: api.CodeInvalid, Detail: "a dead-letter queue is made, changed and deleted with its queue"}
@@ -224,6 +232,7 @@ func (s *State) update(_ *session, c *command.QueueUpdate) Result {
 	}
 	was := q.settings
 	q.settings = settings
+	s.definitions++
 	s.reorder(q, &was)
 	s.resetThrottling(q, &was)
 	if settings.Exclusive && !was.Exclusive || was.GroupFailure == api.GroupSkip && settings.GroupFailure != api.GroupSkip {
@@ -284,6 +293,7 @@ func (s *State) dissolvePair(q *queue, why discardReason) {
 	d := s.queue(q.deadLetter)
 	s.dissolve(q, why)
 	s.dissolve(d, why)
+	s.definitions++
 }
 
 // dissolve deletes a queue at once. Its messages are removed over the next entries, see
@@ -321,7 +331,7 @@ func (s *State) dissolve(q *queue, why discardReason) {
 func (s *State) purge(_ *session, c *command.QueuePurge) Result {
 	q := s.queueNamed(c.Queue)
 	if q == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	}
 	n := q.messageCount() - uint64(q.leased.Len())
 	switch {
@@ -355,9 +365,10 @@ func (s *State) purge(_ *session, c *command.QueuePurge) Result {
 func (s *State) pause(_ *session, c *command.QueuePause) Result {
 	q := s.queueNamed(c.Queue)
 	if q == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	}
 	q.paused = c.Paused
+	s.definitions++
 	s.deliverLater(q)
 	return Result{}
 }

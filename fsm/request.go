@@ -75,6 +75,9 @@ func (s *State) request(x *session, c *command.Request) Result {
 		if r := b.setDeadline(m, c); r.Code != api.CodeOK {
 			return r
 		}
+		if to := string(b.info.ReplyTo); b.info.Present.Has(record.TagReplyTo) && !s.owns(to) {
+			return s.spans(s.checkOwner(to), spanReply, to, s.group)
+		}
 		m.flags = flagRequest
 		if c.NoRetry {
 			m.flags |= flagNoRetry

@@ -77,6 +77,8 @@ func (x *session) lost(connection uint32) bool {
 // open creates a session. Repeating it changes nothing.
 func (s *State) open(c *command.Open) Result {
 	switch {
+	case !s.IsOpen():
+		return s.notOpen()
 	case len(c.Principal) > api.MaxPrincipalBytes:
 		return Result{Code: api.CodeInvalid, Detail: "principal is longer than 256 bytes"}
 	case c.IdleExpiryMillis != 0 && (c.IdleExpiryMillis < api.MinIdleExpiryMillis || c.IdleExpiryMillis > api.MaxIdleExpiryMillis):
@@ -182,6 +184,8 @@ func (s *View) leaseCount(x *session) (n int) {
 func (s *State) attach(c *command.Attach) Result {
 	x := s.session(s.byID[c.Session])
 	switch {
+	case !s.IsOpen():
+		return s.notOpen()
 	case x == nil:
 		return Result{Code: api.CodeSessionExpired}
 	case x.secret != c.Secret:

@@ -53,6 +53,7 @@ type View struct {
 	deadLettering      btree.Map[uint64, struct{}] // queues with message groups that still have to follow their dead-lettered head
 
 	messageMemory uint64 // see memory.go
+	definitions   uint64 // see Definitions
 
 	missedLog missedLog
 

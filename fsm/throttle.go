@@ -216,7 +216,7 @@ func (s *State) switchBreaker(_ *session, c *command.Breaker) Result {
 	q := s.queueNamed(c.Queue)
 	switch {
 	case q == nil:
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Queue, "")
 	case q.breaker == nil:
 		return Result{Code: api.CodeInvalid, Detail: "the queue has no circuit breaker"}
 	case c.Action != api.BreakerOpen && c.Action != api.BreakerClose:

@@ -67,11 +67,18 @@ func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
 	if fault := dedupFault(c.Settings.DedupMs, c.Settings.DedupCapacity); fault != "" {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
+	if r := checkDurability(s.version, c.Durability); r.Code != api.CodeOK {
+		return r
+	}
 	if t := s.topicNamed(c.Topic); t != nil {
-		return exists(t.id, c.IfMissing, otherSettings(s.version, t.settings != c.Settings, "the topic exists with other settings"))
+		conflict := otherSettings(s.version, t.settings != c.Settings, "the topic exists with other settings")
+		return exists(t.id, c.IfMissing, s.existsWith(c.Durability, conflict))
 	}
 	if _, ok := s.names.Get(c.Topic); ok {
 		return Result{Code: api.CodeConflict, Detail: "the name is a queue's"}
+	}
+	if r := s.checkNewName(c.Topic, c.Durability); r.Code != api.CodeOK {
+		return r
 	}
 	if s.topics.Len() >= api.MaxTopics {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
@@ -80,6 +87,7 @@ func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
 	t := &topic{gen: s.gen, name: c.Topic, id: s.lastID, settings: c.Settings}
 	s.topics.Set(t.id, t)
 	s.topicNames.Set(t.name, t.id)
+	s.definitions++
 	return Result{Value: t.id}
 }
 
@@ -87,12 +95,17 @@ func (s *State) createTopic(_ *session, c *command.TopicCreate) Result {
 func (s *State) deleteTopic(_ *session, c *command.TopicDelete) Result {
 	t := s.topicNamed(c.Topic)
 	if t == nil {
-		return Result{Code: api.CodeNotFound}
+		return s.notFound(c.Topic, "")
 	}
 	n := uint64(t.subscriptions.Len())
 	if c.IfUnused && n > 0 {
 		return Result{Code: api.CodeInUse, Value: n, Detail: "the topic has subscriptions"}
 	}
+	s.dissolveTopic(t)
+	return Result{Value: n}
+}
+
+func (s *State) dissolveTopic(t *topic) {
 	for _, queueID := range t.subscriptions.Keys() {
 		s.dissolvePair(s.queue(queueID), discardTopicDeleted)
 	}
@@ -101,7 +114,7 @@ func (s *State) deleteTopic(_ *session, c *command.TopicDelete) Result {
 	}
 	s.topicNames.Delete(t.name)
 	s.topics.Delete(t.id)
-	return Result{Value: n}
+	s.definitions++
 }
 
 // subscribe creates a queue that receives the matching messages of a topic.
@@ -120,6 +133,12 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	if r.Code == api.CodeOK {
 		settings, r = sub.adjustSettings(settings)
 	}
+	if r.Code == api.CodeOK {
+		r = checkDurability(s.version, c.Durability)
+	}
+	if r.Code == api.CodeOK {
+		r = s.checkSubscriptionOwners(c)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}
@@ -132,7 +151,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 		if have := q.subscription; have != nil {
 			sub.owner, sub.stopped = have.owner, have.stopped // another owner is no conflict
 		}
-		r := exists(q.id, c.IfMissing, s.conflictWith(q, &sub, &settings))
+		r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, s.conflictWith(q, &sub, &settings)))
 		if r.Code.Accepted() && q.subscription != nil {
 			s.adopt(q, x)
 		}
@@ -140,6 +159,9 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	}
 	if s.isTopic(c.Queue) {
 		return Result{Code: api.CodeConflict, Detail: "the name is a topic's"}
+	}
+	if r := s.checkNewName(c.Queue, c.Durability); r.Code != api.CodeOK {
+		return r
 	}
 	if t.subscriptions.Len() >= api.MaxSubscriptions && s.version.NamesConflicts() {
 		return Result{Code: api.CodeTooLarge, Detail: "the topic has 10000 subscriptions, which is the most"}

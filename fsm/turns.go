@@ -228,6 +228,7 @@ func (s *State) setTenantWeight(_ *session, c *command.TenantWeight) Result {
 	}
 	t := o.makeTenant(c.Tenant)
 	t.weight = weight
+	s.definitions++
 	o.yield(t)
 	o.forget(t)
 	q.dropEmptySubqueues()

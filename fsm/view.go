@@ -389,7 +389,7 @@ func (s *View) Topic(name string) (api.TopicInfo, bool) {
 		return api.TopicInfo{}, false
 	}
 	t, _ := s.topics.Get(topicID)
-	return t.info(), true
+	return s.topicInfo(t), true
 }
 
 // Topics returns topics, with the same arguments as Queues.
@@ -405,7 +405,7 @@ func (s *View) Topics(prefix, after string, limit int) (page []api.TopicInfo, mo
 			return false
 		}
 		t, _ := s.topics.Get(topicID)
-		page = append(page, t.info())
+		page = append(page, s.topicInfo(t))
 		return true
 	})
 	return page, more
@@ -432,16 +432,16 @@ func (s *View) Subscriptions(topic string, after uint64, limit int) (page []api.
 	return page, more, true
 }
 
-func (t *topic) info() api.TopicInfo {
+func (s *View) topicInfo(t *topic) api.TopicInfo {
 	return api.TopicInfo{Name: t.name, Incarnation: t.id, Settings: t.settings,
 		Subscriptions: uint32(t.subscriptions.Len()), Published: t.published, Duplicates: t.duplicates,
-		DedupIDs: uint64(t.window.len())}
+		DedupIDs: uint64(t.window.len()), Shard: s.shardName(), Durability: s.Durability()}
 }
 
 // info returns a queue's settings and counts, with those of its subscription.
 func (s *View) info(q *queue) api.QueueInfo {
 	i := q.info(s.clock)
-	i.DedupIDs = uint64(q.window.len())
+	i.DedupIDs, i.Shard, i.Durability = uint64(q.window.len()), s.shardName(), s.Durability()
 	if sub := q.subscription; sub != nil {
 		t, _ := s.topics.Get(sub.topic)
 		i.Topic, i.Filter, i.Required, i.Session = t.name, sub.filter, sub.required, sub.session != 0
