@@ -43,15 +43,16 @@ func everyCommand() []command.Command {
 			Items: []api.AmendItem{{Place: 1, Index: 2, Position: 3}, {Place: 1 << 60, Index: 1 << 61, Position: 1 << 31}}},
 		&command.Breaker{OpHeader: h, Queue: "q", Action: api.BreakerClose}, &command.GroupResume{OpHeader: h, Queue: "q", Group: "g"},
 		&command.TenantWeight{OpHeader: h, Queue: "q", Tenant: "t", Weight: 9},
-		&command.TopicCreate{OpHeader: h, Topic: "t", Settings: api.TopicSettings{DedupMs: 1000, DedupCapacity: 70000}, IfMissing: true},
+		&command.TopicCreate{OpHeader: h, Topic: "t", Settings: api.TopicSettings{DedupMs: 1000, DedupCapacity: 70000}, Durability: api.DurabilityMemory},
 		&command.TopicDelete{OpHeader: h, Topic: "t", IfUnused: true},
-		&command.Subscribe{OpHeader: h, Topic: "t", Queue: "q", Filter: "a.*", Required: true, Session: true, Settings: set, IfMissing: true},
+		&command.Subscribe{OpHeader: h, Topic: "t", Queue: "q", Filter: "a.*", Required: true, Session: true, Settings: set, IfMissing: true, Durability: 255},
 		&command.Request{OpHeader: h, Queue: "q", NoRetry: true, Taken: []uint64{3, 1 << 40}, Records: testRecords(1, 9)},
 		&command.Reply{OpHeader: h, Incarnation: 1, Place: 2, Token: 1 << 40, Records: testRecords(1, 9)},
 		&command.Await{Session: h.Session, Connection: 5, Epoch: 4, Number: 9},
 		&command.Unread{Incarnation: 1, Place: 2, Token: 1 << 40, Node: "n1"},
 		&command.AccessSet{Revision: 1 << 40, Document: []byte(`{"users":[]}`)},
 		&command.Certificates{User: "u", Allowed: true},
+		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},
 	}
 }
 

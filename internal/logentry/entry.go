@@ -64,6 +64,12 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(x.Document))
 	case *command.Certificates:
 		c.User, c.Allowed = x.User, x.Allowed
+	case *command.LayoutSet:
+		c.Revision, c.Layout = x.Revision, string(x.Document)
+	case *command.Copy:
+		if c.Layout = string(x.Layout); len(x.Access) > 0 {
+			c.Document = fmt.Sprintf("%x", sha256.Sum256(x.Access))
+		}
 	case *command.SetVersion:
 		c.Version = uint16(x.Version)
 	default:

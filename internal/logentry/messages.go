@@ -101,6 +101,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.QueueCreate:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Settings, c.IfMissing = x.Queue, new(x.Settings), x.IfMissing
+		c.Durability = x.Durability
 	case *command.QueueUpdate:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Settings = x.Queue, new(x.Settings)
@@ -116,6 +117,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.TopicCreate:
 		c = numbered(&x.OpHeader)
 		c.Topic, c.TopicSettings, c.IfMissing = x.Topic, new(x.Settings), x.IfMissing
+		c.Durability = x.Durability
 	case *command.TopicDelete:
 		c = numbered(&x.OpHeader)
 		c.Topic, c.IfUnused = x.Topic, x.IfUnused
@@ -123,6 +125,7 @@ func administration(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Topic, c.Queue, c.Filter, c.Settings = x.Topic, x.Queue, x.Filter, new(x.Settings)
 		c.Required, c.Bound, c.IfMissing = x.Required, x.Session, x.IfMissing
+		c.Durability = x.Durability
 	case *command.Amend:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.To, c.AtMillis, c.Reset = x.Queue, x.To, x.AtMillis, x.Reset

@@ -51,6 +51,7 @@ type Command struct {
 	Tokens         []uint64           `json:"tokens,omitempty"` // attach
 	Settings       *api.QueueSettings `json:"settings,omitempty"`
 	IfMissing      bool               `json:"if_missing,omitempty"` // commands that create something
+	Durability     api.Durability     `json:"durability,omitempty"` // as well
 	IfEmpty        bool               `json:"if_empty,omitempty"`
 	IfUnused       bool               `json:"if_unused,omitempty"`
 	Paused         bool               `json:"paused,omitempty"`
@@ -74,8 +75,9 @@ type Command struct {
 
 	User     string `json:"user,omitempty"`     // open, attach, certificates
 	Allowed  bool   `json:"allowed,omitempty"`  // certificates
-	Revision uint64 `json:"revision,omitempty"` // of the users; attach: at the node; accessset: before the change
-	Document string `json:"document,omitempty"` // accessset: its SHA-256
+	Revision uint64 `json:"revision,omitempty"` // of the users; attach: at the node; accessset: before the change. layoutset: of the layout before
+	Document string `json:"document,omitempty"` // accessset, copy: SHA-256 of the users
+	Layout   string `json:"layout,omitempty"`   // layoutset, copy: its text, which is JSON
 }
 
 // Messages are the messages of a command. Every field has one value for each message.
