@@ -126,6 +126,9 @@ func (g *Group) newLog() *raftio.Log {
 	return raftio.NewLog(g.opts.Stores.Log, raftio.LogOptions{
 		CacheBytes: g.opts.BodyBytes / 2,
 		NeedsFollowers: func() bool {
+			if g.opts.Memory { // its writes are quicker than a goroutine that would do them later
+				return false
+			}
 			return g.fsm.running.Load() && g.raft.State() == raft.Leader && len(g.otherVoters()) > 0
 		},
 		OnFailure: func(err error) {

@@ -36,6 +36,14 @@ func (c *checksumLog) StoreLog(log *raft.Log) error { return c.StoreLogs([]*raft
 // StoreLogs refuses an entry that was damaged before it arrived. The disk is not the
 // cause, so the store stays usable, and the leader sends the entry again.
 func (c *checksumLog) StoreLogs(logs []*raft.Log) error {
+	if err := stampOrCheck(logs); err != nil {
+		return err
+	}
+	return c.LogStore.StoreLogs(logs)
+}
+
+// stampOrCheck adds a checksum to the entries without one, and checks the others.
+func stampOrCheck(logs []*raft.Log) error {
 	for _, log := range logs {
 		if !stamped(log) {
 			stamp(log)
@@ -45,7 +53,7 @@ func (c *checksumLog) StoreLogs(logs []*raft.Log) error {
 			return fmt.Errorf("before it was stored: %w", err)
 		}
 	}
-	return c.LogStore.StoreLogs(logs)
+	return nil
 }
 
 // GetLog returns an entry only if it is valid. A damaged entry poisons the store,

@@ -44,6 +44,25 @@ type Disk interface {
 	Sweep() error
 }
 
+// MemoryDisk is a Disk that can also save a log that is in memory. LogStoreMemory needs it, and never
+// calls OpenLog.
+type MemoryDisk interface {
+	Disk
+	// OpenSavedLog opens the saved log, and returns its size. It returns fs.ErrNotExist if there is none.
+	OpenSavedLog() (io.ReadCloser, int64, error)
+	// DeleteSavedLog durably deletes the saved log, if there is one.
+	DeleteSavedLog() error
+	// CreateSavedLog begins a new saved log.
+	CreateSavedLog() (SavedLog, error)
+}
+
+// SavedLog is a saved log that is being written.
+type SavedLog interface {
+	io.Writer
+	Commit() error // makes it durable, and only then visible
+	Cancel()       // removes it after an error
+}
+
 // MarkFile is the open file of the watermark.
 type MarkFile interface {
 	io.ReaderAt
@@ -98,6 +117,9 @@ func openOn(disk Disk, lock io.Closer, opts Options) (*Store, error) {
 	err := s.open()
 	if errors.Is(err, errPanic) && !errors.Is(err, ErrDataLost) {
 		err = fmt.Errorf("%w: %w", ErrDataLost, err)
+	}
+	if opts.LogStore == LogStoreMemory && !opts.Source && errors.Is(err, ErrDataLost) {
+		err = fmt.Errorf("%w: %v", ErrCrashed, err) // its shard may then recover by itself
 	}
 	if err != nil {
 		return nil, errors.Join(err, s.Close())

@@ -5,6 +5,7 @@
 // libraries that write:
 //
 //	raft -> watermark -> checksum -> slices (boltdb) -> deadline, poison -> raft-wal or raft-boltdb
+//	raft -> memoryLog (a memory shard) ------------------------------> one file, at Close
 //	raft -> vote      ----------------------------> deadline, poison -> raft-boltdb
 //	raft -> snapshots -> folderSnapshots (fsyncs)   -----------------> raft.FileSnapshotStore
 //
@@ -18,6 +19,7 @@
 //	raft.db      term and vote, one record
 //	wal/         the log, if it is raft-wal
 //	log.db       the log, if it is raft-boltdb
+//	memory/      the log of a memory shard, while the store is closed
 //	snapshots/   raft.FileSnapshotStore, and a checksum of each snapshot's metadata
 //	bodies/      message bodies and index files that snapshots refer to, see package fsm/body
 //
@@ -30,9 +32,11 @@
 //     of the disk is then unknown, and only a restart reads it.
 //   - A replica that has lost an acknowledged entry or a vote does not start: Open
 //     returns ErrDataLost, and the replica is rebuilt under a new server ID.
+//   - A log in memory counts as lost unless Close has saved it: Open returns ErrCrashed.
 //
 // The package does not use queues, the content of entries, networks or elections.
-// Start reading at Open in folderdisk.go and open in store.go, then verify.go.
+// Start reading at Open in folderdisk.go and open in store.go, then verify.go. savedlog.go
+// opens a memory shard, and source.go keeps the folder of a replica that will never run again.
 //
 // The package is part of the server and no library for users: its names may change.
 package store

@@ -28,9 +28,18 @@ import (
 )
 
 // Open opens or creates the stores in opts.Dir and verifies them. It returns
-// ErrDataLost if this replica must be rebuilt, ErrLocked if the folder is in use, and
-// the error of the system if a file cannot be read.
-func Open(opts Options) (*Store, error) {
+// ErrDataLost or ErrCrashed if this replica needs a new server ID, ErrLocked if the folder is in use, and
+// the error of the system if a file cannot be read. For a missing source, that is fs.ErrNotExist.
+func Open(opts Options) (_ *Store, err error) {
+	if opts.Source {
+		if _, err := os.Stat(opts.Dir); err != nil {
+			return nil, err
+		}
+		if opts.LogStore, err = LogStoreOf(opts.Dir); err != nil {
+			return nil, err
+		}
+		opts.Existing = true
+	}
 	opts = opts.withDefaults()
 	if err := opts.Validate(); err != nil {
 		return nil, err
@@ -65,7 +74,7 @@ func (d folderDisk) SyncAll() error {
 
 // Found implements Disk.
 func (d folderDisk) Found() (string, error) {
-	for _, name := range []string{stableFile, boltFile, walFolder, snapshotsFolder} {
+	for _, name := range []string{stableFile, boltFile, walFolder, memoryFolder, snapshotsFolder} {
 		found, err := exists(d.path(name))
 		if err != nil {
 			return "", err
@@ -103,8 +112,11 @@ func (d folderDisk) OpenLog(background Failures) (LogFile, error) {
 	return &reservedLog{backend: b, reserve: d.o.Reserve}, nil
 }
 
-// LogBytes returns the size of the files of the log.
+// LogBytes returns the size of the log, in its files or in memory.
 func (s *Store) LogBytes() int64 {
+	if s.memory != nil {
+		return s.memory.BytesAfter(0)
+	}
 	bytes := fileSize(filepath.Join(s.opts.Dir, boltFile))
 	segments, _ := os.ReadDir(filepath.Join(s.opts.Dir, walFolder)) // the log has them in one place only
 	for _, e := range segments {
@@ -134,9 +146,9 @@ func (d folderDisk) Sweep() error {
 	return err
 }
 
-// incomplete returns the paths of incomplete snapshots and files with bodies.
+// incomplete returns the paths of incomplete snapshots, files with bodies and saved logs.
 func (d folderDisk) incomplete() (paths []string, err error) {
-	for _, folder := range []string{snapshotsFolder, bodiesFolder} {
+	for _, folder := range []string{snapshotsFolder, bodiesFolder, memoryFolder} {
 		entries, err := os.ReadDir(d.path(folder))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return paths, err
@@ -333,27 +345,34 @@ func openWAL(o Options, p Failures) (backend, error) {
 // IsMonotonic returns the property of the library's log store.
 func (b backend) IsMonotonic() bool { return isMonotonic(b.LogStore) }
 
-// LogStoreOf returns the log store that a group's folder has.
-func LogStoreOf(dir string) (string, error) {
-	found, err := exists(filepath.Join(dir, boltFile))
-	if found {
-		return LogStoreBolt, err
-	}
-	return LogStoreWAL, err
+// logFiles has a file or folder that only a folder with each log store has.
+var logFiles = []struct{ store, name string }{
+	{LogStoreBolt, boltFile},
+	{LogStoreMemory, memoryFolder},
+	{LogStoreWAL, filepath.Join(walFolder, metadb.FileName)},
 }
 
-// checkLogStore returns an error if the folder has the log of the other library.
+// LogStoreOf returns the log store that a group's folder has.
+func LogStoreOf(dir string) (string, error) {
+	for _, f := range logFiles {
+		if found, err := exists(filepath.Join(dir, f.name)); found || err != nil {
+			return f.store, err
+		}
+	}
+	return LogStoreWAL, nil
+}
+
+// checkLogStore returns an error if the folder has the log of another log store.
 func checkLogStore(o Options) error {
-	other := filepath.Join(o.Dir, boltFile)
-	if o.LogStore == LogStoreBolt {
-		other = filepath.Join(o.Dir, walFolder, metadb.FileName)
-	}
-	found, err := exists(other)
-	if err != nil {
-		return err
-	}
-	if found {
-		return fmt.Errorf("%w: %s exists, but the log store is %q", ErrLogStore, other, o.LogStore)
+	for _, f := range logFiles {
+		other := filepath.Join(o.Dir, f.name)
+		found, err := exists(other)
+		if err != nil {
+			return err
+		}
+		if found && f.store != o.LogStore {
+			return fmt.Errorf("%w: %s exists, but the log store is %q", ErrLogStore, other, o.LogStore)
+		}
 	}
 	return nil
 }

@@ -78,11 +78,11 @@ func TestLogUsesItsReserveAndThenRefusesEntries(t *testing.T) {
 	onSmallDisk(t, func(t *testing.T, disk string, o Options) {
 		s := open(t, o)
 		fill(t, s, 1, 3)
-		require.False(t, s.log.ShortOfRoom())
+		require.False(t, s.log.(*watermarkLog).ShortOfRoom())
 		free := smalldisk.Fill(t, disk)
 		last := appendUntilRefused(t, s, 3)
 		require.Greater(t, last, uint64(30), "2 MiB are reserved for the log")
-		require.True(t, s.log.ShortOfRoom())
+		require.True(t, s.log.(*watermarkLog).ShortOfRoom())
 
 		// Votes and snapshots have their own room, also after a start.
 		require.NoError(t, s.Close())

@@ -30,7 +30,7 @@ var ErrNoLog = errors.New("folder has no log")
 // entries. If f returns an error, ReadLog stops and returns it.
 //
 // ReadLog returns ErrLocked if another process has opened the folder, ErrNoLog if there
-// is no log, and ErrCorrupt if an acknowledged entry is damaged. In the last case, it
+// is no log, ErrCrashed if it was in memory and is lost, and ErrCorrupt if an acknowledged entry is damaged. In the last case, it
 // first reads all other entries.
 func ReadLog(dir string, from, to uint64, f func(*raft.Log) error) error {
 	lock, err := LockShared(dir)
@@ -120,8 +120,13 @@ func endOfGap(log raft.LogStore, from, last uint64) uint64 {
 	return missing
 }
 
-// openForReading opens the log of either library.
+// openForReading opens the log of either library, or a saved log.
 func openForReading(dir string) (backend, error) {
+	if found, err := exists(filepath.Join(dir, memoryFolder)); err != nil {
+		return backend{}, err
+	} else if found {
+		return openSavedForReading(dir)
+	}
 	if info, err := os.Stat(filepath.Join(dir, boltFile)); err == nil {
 		if info.Size() == 0 { // a crash while the file was created
 			return backend{new(raft.InmemStore), func() error { return nil }}, nil

@@ -16,21 +16,25 @@ import (
 const rebuildMark = "rebuilding"
 
 // Rebuild moves the folder of a group aside like Reset, and makes a new one that has only its files
-// with message bodies. The leader then sends only the records that they lack. It can be repeated after a
-// crash, and returns the new name of the old folder, or "" if there was none.
+// with message bodies, and those of its source. The leader then sends only the records that they lack. It can
+// be repeated after a crash, and returns the new name of the old folder, or "" if there was none with stores.
 //
 // Nothing that the old state needs is deleted before FinishRebuild, even by a second rebuild.
 func Rebuild(dir string) (moved string, err error) {
 	dir = filepath.Clean(dir)
-	switch err := os.WriteFile(filepath.Join(dir, rebuildMark), nil, 0o640); {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return "", err
+	used, err := hasStores(dir)
+	if err == nil && used {
+		if err = os.WriteFile(filepath.Join(dir, rebuildMark), nil, 0o640); err == nil {
+			moved, err = Reset(dir)
+		}
 	}
-	if moved, err = Reset(dir); err != nil {
+	if err != nil {
 		return "", err
 	}
 	olds, err := unfinishedRebuilds(dir)
+	if found, _ := exists(SourceDir(dir)); found { // without it, the leader only has to send more
+		olds = slices.Insert(olds, 0, SourceDir(dir))
+	}
 	if err == nil && len(olds) > 0 {
 		err = makeDir(filepath.Join(dir, bodiesFolder), syncDir)
 	}
@@ -40,10 +44,22 @@ func Rebuild(dir string) (moved string, err error) {
 	return moved, err
 }
 
+// hasStores reports whether a folder has more than Rebuild puts there.
+func hasStores(dir string) (bool, error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != bodiesFolder && e.Name() != lockFile }), err
+}
+
+// byNumber orders folders whose names differ only in a number at their end.
+func byNumber(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) }
+
 // unfinishedRebuilds returns the folders that were moved aside and have the mark, oldest first.
 func unfinishedRebuilds(dir string) ([]string, error) {
 	olds, _, err := movedAside(dir)
-	slices.SortFunc(olds, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	slices.SortFunc(olds, byNumber)
 	return slices.DeleteFunc(olds, func(old string) bool {
 		marked, err := exists(filepath.Join(old, rebuildMark))
 		return !marked && err == nil
@@ -71,7 +87,7 @@ func FinishRebuild(dir string) error {
 	return err
 }
 
-// Delete deletes the folder of a group that is closed, and all that were moved aside. It can be repeated.
+// Delete deletes the folder of a group that is closed, and all that were moved aside, but not its source. It can be repeated.
 func Delete(dir string) error {
 	dir = filepath.Clean(dir)
 	olds, _, err := movedAside(dir)

@@ -39,7 +39,9 @@ type Store struct {
 	backend    LogFile
 	logGuards  [2]*guard
 	sliced     *slicedLog // nil: the log store deletes quickly
-	log        *watermarkLog
+	log        raft.LogStore
+	memory     *memoryLog // nil: the log is on the disk
+	saver      *logSaver  // nil: Close saves no log
 
 	closeOnce sync.Once
 	closeErr  error
@@ -49,28 +51,40 @@ func (s *Store) open() error {
 	if err := s.disk.SyncAll(); err != nil {
 		return err
 	}
-	promised, err := s.openMark()
+	if s.opts.LogStore == LogStoreMemory {
+		return s.openInMemory()
+	}
+	promised, err := s.openAllButLog()
 	if err != nil {
 		return err
 	}
-	if err := s.openVote(promised); err != nil {
-		return err
-	}
-	if s.snaps, err = openSnapshots(s.disk, s.poison); err != nil {
-		return err
-	}
-	if err := s.snaps.verify(s.opts.Logger); err != nil {
-		return err
-	}
-	files, err := s.disk.OpenBodies()
-	if err != nil {
-		return err
-	}
-	s.bodies = bodies{files, newGuard(s.poison, s.opts.Deadline, bodyWorkers, isDiskFault)}
 	if err := s.openLog(promised); err != nil {
 		return err
 	}
 	return s.disk.Sweep()
+}
+
+// openAllButLog opens the stores that are always on the disk, and returns the watermark.
+func (s *Store) openAllButLog() (mark, error) {
+	promised, err := s.openMark()
+	if err != nil {
+		return promised, err
+	}
+	if err := s.openVote(promised); err != nil {
+		return promised, err
+	}
+	if s.snaps, err = openSnapshots(s.disk, s.poison); err != nil {
+		return promised, err
+	}
+	if err := s.snaps.verify(s.opts.Logger); err != nil {
+		return promised, err
+	}
+	files, err := s.disk.OpenBodies()
+	if err != nil {
+		return promised, err
+	}
+	s.bodies = bodies{files, newGuard(s.poison, s.opts.Deadline, bodyWorkers, isDiskFault)}
+	return promised, nil
 }
 
 func (s *Store) openMark() (mark, error) {
@@ -112,8 +126,9 @@ func (s *Store) openLog(promised mark) error {
 		log = s.sliced
 	}
 	log = &checksumLog{LogStore: log, poison: s.poison}
-	s.log = &watermarkLog{LogStore: log, mark: s.mark, snapshots: s.snaps, reserve: s.opts.Reserve}
-	end, err := verify(s.log, s.snaps.lastIndex(), promised, &s.log.found, s.opts.Logger)
+	marked := &watermarkLog{LogStore: log, mark: s.mark, snapshots: s.snaps, reserve: s.opts.Reserve}
+	s.log = marked
+	end, err := verify(marked, s.snaps.lastIndex(), promised, &marked.found, s.opts.Logger)
 	if err != nil {
 		return err
 	}
@@ -135,7 +150,7 @@ func (s *Store) Snapshots() raft.SnapshotStore { return s.snaps }
 // Bodies returns the files with message bodies.
 func (s *Store) Bodies() body.Files { return s.bodies }
 
-// Close closes the stores. If a call of a library still hangs, Close returns ErrHung
+// Close closes the stores, and saves a log that is in memory. If a call of a library still hangs, Close returns ErrHung
 // and leaves that library's files open. The lock of the folder then lasts until the
 // process ends.
 func (s *Store) Close() error {
@@ -159,6 +174,14 @@ func (s *Store) close() error {
 		return then()
 	}
 	var errs []error
+	if s.memory != nil {
+		s.memory.close()
+		defer s.memory.free()
+	}
+	if s.saver != nil {
+		errs = append(errs, s.saver.save(s.opts.ServerID, s.memory, s.snaps.lastIndex()))
+		errs = append(errs, end([]*guard{s.saver.guard}, func() error { return nil }))
+	}
 	if s.backend != nil {
 		errs = append(errs, end(s.logGuards[:], s.backend.Close))
 	}
@@ -215,6 +238,9 @@ func (h hooks) withDefaults() hooks {
 const (
 	LogStoreWAL  = "wal"
 	LogStoreBolt = "boltdb"
+
+	// LogStoreMemory keeps the log in memory. Close saves it, and Open deletes what was saved.
+	LogStoreMemory = "memory"
 )
 
 // DefaultSegmentBytes is the size of the files that hold the log.
@@ -249,9 +275,16 @@ type Options struct {
 	// missing, Open returns ErrDataLost and does not create new ones.
 	Existing bool
 
-	// LogStore is LogStoreWAL (default) or LogStoreBolt. It cannot change once the
+	// LogStore is LogStoreWAL (default), LogStoreBolt or LogStoreMemory. It cannot change once the
 	// folder has a log.
 	LogStore string
+
+	// ServerID is the ID of the replica. LogStoreMemory accepts only a log that this server has saved.
+	ServerID string
+
+	// Source opens an existing folder only to read its state, with the log store that it has. A saved
+	// log may be missing, and is neither deleted nor written.
+	Source bool
 
 	// Deadline limits every call of the log and of the vote, and every write of message
 	// bodies (default 10 s). Without it,
@@ -313,8 +346,11 @@ func (o Options) Validate() error {
 	if o.Dir == "" {
 		errs = append(errs, errors.New("store: Dir is empty"))
 	}
-	if o.LogStore != LogStoreWAL && o.LogStore != LogStoreBolt {
-		errs = append(errs, fmt.Errorf("store: LogStore is %q, must be %q or %q", o.LogStore, LogStoreWAL, LogStoreBolt))
+	if o.LogStore != LogStoreWAL && o.LogStore != LogStoreBolt && o.LogStore != LogStoreMemory {
+		errs = append(errs, fmt.Errorf("store: LogStore is %q, must be %q, %q or %q", o.LogStore, LogStoreWAL, LogStoreBolt, LogStoreMemory))
+	}
+	if o.LogStore == LogStoreMemory && !o.Source && (o.ServerID == "" || len(o.ServerID) > candidateMax) {
+		errs = append(errs, fmt.Errorf("store: ServerID has %d bytes, not 1 to %d", len(o.ServerID), candidateMax))
 	}
 	if o.Deadline < 0 {
 		errs = append(errs, fmt.Errorf("store: Deadline %v is negative", o.Deadline))
@@ -337,6 +373,14 @@ var (
 	// replica has acknowledged. It must not vote: move its data aside with Reset, and
 	// let it join again under a new server ID.
 	ErrDataLost = errors.New("data that this replica had acknowledged is lost or damaged")
+
+	// ErrCrashed means that a replica whose log is in memory has not stopped cleanly, or has lost
+	// other data. It must not vote: keep its folder with KeepAsSource, and let it join again under a
+	// new server ID.
+	ErrCrashed = errors.New("the log in memory is lost")
+
+	// ErrFormat means that a newer release has saved the log.
+	ErrFormat = errors.New("the saved log has an unknown format")
 
 	// ErrHung is the error of a call that exceeded the deadline. Its write may still
 	// happen later, so the store is poisoned.

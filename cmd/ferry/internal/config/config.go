@@ -23,6 +23,7 @@ import (
 // Config of a node.
 type Config struct {
 	Node string // name, unique in the cluster
+	Zone string // replicas of a shard are placed in different zones; "": none
 	Data string // folder
 
 	Listen          string // clients, peers and Raft

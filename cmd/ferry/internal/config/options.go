@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
 )
 
@@ -32,6 +33,7 @@ func (o *option) env() string {
 func options(c *Config) []*option {
 	return []*option{
 		text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
+		text("zone", &c.Zone, "zone of this node, such as its rack or data centre: the replicas of a shard are placed in different zones"),
 		text("data", &c.Data, "data folder"),
 		text("listen", &c.Listen, "address for clients, nodes and Raft"),
 		text("advertise", &c.Advertise, "address for connections of other nodes (default: --listen)"),
@@ -176,6 +178,9 @@ func (c *Config) Validate() error {
 	var m mistakes
 	if err := CheckNodeName(c.Node); err != nil {
 		m.add("node", "%v", err)
+	}
+	if err := layout.CheckWord("zone", c.Zone); c.Zone != "" && err != nil {
+		m.add("zone", "%v", err)
 	}
 	if c.Data == "" {
 		m.add("data", "is empty")

@@ -133,6 +133,9 @@ func (n *node) startGossip() error {
 func (n *node) openCluster(version string) error {
 	metrics := cluster.NewMetrics()
 	c := n.conf
+	if err := store.FinishDeletions(c.Data); err != nil {
+		n.log.Warn("could not finish deleting a folder", "error", err)
+	}
 	var err error
 	n.cluster, err = cluster.NewNode(cluster.NodeOptions{
 		Name:       c.Node,
@@ -141,6 +144,10 @@ func (n *node) openCluster(version string) error {
 		WipeStores: func(group uint32) error { return wipeStores(c, group, n.log) },
 
 		DeleteStores: func(group uint32) error { return store.Delete(groupDir(c, group)) },
+		KeepStores:   func(group uint32) error { return store.KeepAsSource(groupDir(c, group)) },
+		DropSource:   func(group uint32, aside bool) error { return dropSource(c, group, aside, n.log) },
+
+		Zone: c.Zone,
 
 		Mux:        n.mux,
 		Network:    transport.TCP{},

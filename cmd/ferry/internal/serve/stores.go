@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -28,10 +29,11 @@ func groupDir(c *config.Config, group uint32) string { return GroupDir(c.Data, g
 
 // openStores implements cluster.NodeOptions.OpenStores.
 func (n *node) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.GroupStores, error) {
-	group, existing := q.Group, q.Existing
-	s, err := store.Open(store.Options{
-		Dir:        groupDir(n.conf, group),
-		Existing:   existing,
+	o := store.Options{
+		Dir:        groupDir(n.conf, q.Group),
+		Existing:   q.Existing,
+		ServerID:   q.ServerID,
+		Source:     q.Source,
 		LogStore:   n.conf.LogStore,
 		Deadline:   n.conf.StoreDeadline,
 		Reserve:    n.disk.reserve,
@@ -40,11 +42,22 @@ func (n *node) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.Gr
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
 		OnFatal: func(err error) { fatal(asRebuild(err)) },
-		Logger:  n.log.With("group", group),
+		Logger:  n.log.With("group", q.Group),
 
 		SegmentBytes: int(n.conf.LogFileBytes),
-	})
+	}
+	if q.Memory {
+		o.LogStore = store.LogStoreMemory
+	}
+	if q.Source {
+		o.Dir, o.OnHang, o.OnFatal = store.SourceDir(o.Dir), nil, nil // its reader gets the errors
+	}
+	s, err := store.Open(o)
 	switch {
+	case errors.Is(err, store.ErrCrashed):
+		return cluster.GroupStores{}, fmt.Errorf("%w: %w", cluster.ErrCrashed, err)
+	case errors.Is(err, store.ErrDataLost) && q.Source: // a missing file in it must not look like a missing source
+		return cluster.GroupStores{}, fmt.Errorf("%w: %v", cluster.ErrRebuild, err)
 	case errors.Is(err, store.ErrDataLost):
 		return cluster.GroupStores{}, asRebuild(err)
 	case errors.Is(err, store.ErrLocked):
@@ -72,6 +85,18 @@ func wipeStores(c *config.Config, group uint32, log *slog.Logger) error {
 	to, err := store.Rebuild(groupDir(c, group))
 	if err == nil && to != "" {
 		log.Warn("the state of the group was moved", "group", group, "to", to)
+	}
+	return err
+}
+
+// dropSource implements cluster.NodeOptions.DropSource.
+func dropSource(c *config.Config, group uint32, aside bool, log *slog.Logger) error {
+	dir := groupDir(c, group)
+	_, missing := os.Stat(store.SourceDir(dir))
+	err := store.DropSource(dir, aside)
+	if err == nil && aside && missing == nil {
+		log.Warn("the state of an earlier generation of the group was moved aside: delete it when you no longer need it",
+			"group", group, "to", store.SourceDir(dir)+".old-N")
 	}
 	return err
 }

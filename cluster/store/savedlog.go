@@ -1,0 +1,249 @@
+package store
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"math"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/internal/shortage"
+)
+
+// A log in memory survives a clean stop in one file. Close writes it, and Open deletes it before raft
+// runs. So the file exists only while it has every entry that its server has acknowledged.
+//
+//	| magic "FERRYLOG" | format u16 | CRC32C u32 | server length u16 | server | first u64 | count u64 | entry … | CRC32C u32 |
+//
+//	entry: | term u64 | type u8 | appended i64 | extensions length u32 | data length u32 | extensions | data |
+//
+// The first checksum covers the magic and the format, so that damage is not mistaken for the format of
+// a newer release. The last one covers the whole file. appended is in Unix nanoseconds, or 0.
+const (
+	savedMagic     = "FERRYLOG"
+	savedFormat    = 1
+	savedHead      = len(savedMagic) + 2 + 4
+	savedEntryHead = 8 + 1 + 8 + 4 + 4
+	savedBuffer    = 1 << 20
+)
+
+func appendSavedHead(b []byte, format uint16) []byte {
+	from := len(b)
+	b = binary.BigEndian.AppendUint16(append(b, savedMagic...), format)
+	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b[from:], castagnoli))
+}
+
+// writeSaved writes the entries after an index of a closed log.
+func writeSaved(to io.Writer, server string, l *memoryLog, after uint64) error {
+	sum := crc32.New(castagnoli)
+	w := bufio.NewWriterSize(io.MultiWriter(to, sum), savedBuffer) // it keeps the first error
+	skipped := l.countUpTo(after)
+	b := binary.BigEndian.AppendUint16(appendSavedHead(nil, savedFormat), uint16(len(server)))
+	b = binary.BigEndian.AppendUint64(append(b, server...), l.first+skipped)
+	_, _ = w.Write(binary.BigEndian.AppendUint64(b, l.count-skipped))
+	for n := skipped; n < l.count; n++ {
+		e := l.at(n)
+		var appended int64
+		if !e.AppendedAt.IsZero() {
+			appended = e.AppendedAt.UnixNano()
+		}
+		b = append(binary.BigEndian.AppendUint64(b[:0], e.Term), byte(e.Type))
+		b = binary.BigEndian.AppendUint64(b, uint64(appended))
+		b = binary.BigEndian.AppendUint32(b, uint32(len(e.Extensions)))
+		b = binary.BigEndian.AppendUint32(b, uint32(len(e.Data)))
+		_, _ = w.Write(append(b, e.Extensions...))
+		if _, err := w.Write(e.Data); err != nil {
+			return err
+		}
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	_, err := to.Write(sum.Sum(nil))
+	return err
+}
+
+// errSavedDamaged means that a saved log is not as it was written.
+var errSavedDamaged = errors.New("the saved log is damaged")
+
+// savedReader reads the fields of a saved log. After the first error, all are empty.
+type savedReader struct {
+	in   *bufio.Reader
+	left int64 // of the file
+	sum  uint32
+	err  error
+}
+
+// bytes reads into new memory, but never allocates more than the file has.
+func (r *savedReader) bytes(n int64) []byte {
+	if r.err == nil && n > r.left {
+		r.err = fmt.Errorf("%w: it ends too early", errSavedDamaged)
+	}
+	if r.err != nil || n == 0 {
+		return nil
+	}
+	b := make([]byte, n)
+	if _, r.err = io.ReadFull(r.in, b); errors.Is(r.err, io.EOF) || errors.Is(r.err, io.ErrUnexpectedEOF) {
+		r.err = fmt.Errorf("%w: it ends too early", errSavedDamaged)
+	}
+	r.left -= n
+	r.sum = crc32.Update(r.sum, castagnoli, b)
+	return b
+}
+
+// fixed is like bytes, but returns zeros after an error.
+func (r *savedReader) fixed(n int) []byte {
+	if b := r.bytes(int64(n)); r.err == nil {
+		return b
+	}
+	return make([]byte, n)
+}
+
+func (r *savedReader) entry(index uint64) *raft.Log {
+	b := r.fixed(savedEntryHead)
+	e := &raft.Log{Index: index, Term: binary.BigEndian.Uint64(b), Type: raft.LogType(b[8])}
+	if appended := int64(binary.BigEndian.Uint64(b[9:])); appended != 0 {
+		e.AppendedAt = time.Unix(0, appended)
+	}
+	e.Extensions = r.bytes(int64(binary.BigEndian.Uint32(b[17:])))
+	e.Data = r.bytes(int64(binary.BigEndian.Uint32(b[21:])))
+	return e
+}
+
+// readSaved adds the entries of a saved log of a size to an empty log, and returns the ID of its
+// server. The error is errSavedDamaged, ErrFormat or that of the reader.
+func readSaved(from io.Reader, size int64, l *memoryLog) (server string, _ error) {
+	r := &savedReader{in: bufio.NewReaderSize(from, int(min(size, savedBuffer))), left: size}
+	head := r.fixed(savedHead)
+	switch format := binary.BigEndian.Uint16(head[len(savedMagic):]); {
+	case r.err != nil:
+		return "", r.err
+	case string(head) != string(appendSavedHead(nil, format)):
+		return "", fmt.Errorf("%w: its beginning is wrong", errSavedDamaged)
+	case format != savedFormat:
+		return "", fmt.Errorf("%w: it has format %d, and this build reads %d. Start the release that has written it", ErrFormat, format, savedFormat)
+	}
+	server = string(r.bytes(int64(binary.BigEndian.Uint16(r.fixed(2)))))
+	first, count := binary.BigEndian.Uint64(r.fixed(8)), binary.BigEndian.Uint64(r.fixed(8))
+	if count > 0 && (first == 0 || count > math.MaxUint64-first) {
+		return "", fmt.Errorf("%w: it has %d entries from %d on", errSavedDamaged, count, first)
+	}
+	for n := uint64(0); n < count && r.err == nil; n++ {
+		l.push(r.entry(first + n))
+	}
+	want := r.sum
+	if got := binary.BigEndian.Uint32(r.fixed(4)); r.err == nil && (got != want || r.left != 0) {
+		r.err = fmt.Errorf("%w: wrong checksum", errSavedDamaged)
+	}
+	return server, r.err
+}
+
+// loadSaved returns the saved log of a disk, and the ID of its server. It returns ErrCrashed if the
+// file is missing or damaged.
+func loadSaved(disk MemoryDisk, p *poison) (_ *memoryLog, server string, _ error) {
+	f, size, err := disk.OpenSavedLog()
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, "", fmt.Errorf("%w: it was not saved", ErrCrashed)
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	l := &memoryLog{poison: p}
+	server, err = readSaved(f, size, l)
+	if errors.Is(err, errSavedDamaged) {
+		err = fmt.Errorf("%w: %w", ErrCrashed, err)
+	}
+	return l, server, errors.Join(err, f.Close())
+}
+
+// openInMemory opens the stores of a memory shard. The saved log stays until nothing else can fail.
+func (s *Store) openInMemory() error {
+	disk, ok := s.disk.(MemoryDisk)
+	if !ok {
+		return fmt.Errorf("a %T cannot save a log", s.disk)
+	}
+	log, server, crashed := loadSaved(disk, s.poison)
+	if crashed == nil && !s.opts.Source && server != s.opts.ServerID {
+		crashed = fmt.Errorf("%w: the saved log is that of server %s", ErrCrashed, server)
+	}
+	if crashed != nil {
+		if !errors.Is(crashed, ErrCrashed) || s.opts.Existing && !s.opts.Source {
+			return crashed
+		}
+		log = &memoryLog{poison: s.poison}
+	}
+	promised, err := s.openAllButLog()
+	if err != nil {
+		return err
+	}
+	snapshot := s.snaps.lastIndex()
+	_, err = verify(log, snapshot, promised, new(scan), s.opts.Logger)
+	if s.opts.Source && errors.Is(err, ErrDataLost) { // the snapshot alone is a valid state
+		log, err = &memoryLog{poison: s.poison}, nil
+	}
+	if s.memory, s.log = log, log; err != nil || s.opts.Source {
+		return err
+	}
+	if crashed != nil && (s.vote.rec.term > 0 || snapshot > 0) { // the replica is not new, whatever the caller thinks
+		return crashed
+	}
+	s.snaps.onCommit = s.mark.raise // entries never reach the watermark
+	s.mark.raise(snapshot)
+	if err := s.disk.Sweep(); err != nil {
+		return err
+	}
+	s.saver = &logSaver{disk, newGuard(s.poison, s.opts.Deadline, 1, func(error) bool { return false })}
+	return s.saver.guard.do("delete the saved log", disk.DeleteSavedLog)
+}
+
+// logSaver writes a saved log, with a deadline for each step.
+type logSaver struct {
+	disk  MemoryDisk
+	guard *guard
+}
+
+const saveLog = "save the log"
+
+// save saves a closed log. On a full disk, it leaves out the entries that the snapshot has.
+func (v *logSaver) save(server string, l *memoryLog, snapshot uint64) error {
+	err := v.saveAfter(server, l, 0)
+	if shortage.OfSpace(err) && l.countUpTo(snapshot) > 0 {
+		err = v.saveAfter(server, l, snapshot)
+	}
+	if err != nil {
+		return fmt.Errorf("the log of a memory shard could not be saved, so this stop counts as a crash: %w", err)
+	}
+	return nil
+}
+
+func (v *logSaver) saveAfter(server string, l *memoryLog, index uint64) error {
+	f, err := call(v.guard, saveLog, v.disk.CreateSavedLog)
+	if err != nil {
+		return err
+	}
+	if err = writeSaved(guardedWriter{f, v.guard}, server, l, index); err == nil {
+		err = v.guard.do(saveLog, f.Commit)
+	}
+	if err != nil {
+		_ = v.guard.do(saveLog, func() error { // after a hang, the next start removes the file
+			f.Cancel()
+			return nil
+		})
+	}
+	return err
+}
+
+type guardedWriter struct {
+	w     io.Writer
+	guard *guard
+}
+
+func (w guardedWriter) Write(p []byte) (int, error) {
+	return call(w.guard, saveLog, func() (int, error) { return w.w.Write(p) })
+}

@@ -1,0 +1,155 @@
+//go:build !wasip1
+
+package store
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A source is the folder of a replica that will never run again: it has crashed with its log in
+// memory, or has retired. A new generation of its group may begin with its state.
+//
+//	group-1               the replica
+//	group-1.source        after KeepAsSource
+//	group-1.source.old-N  after DropSource, for an operator
+//	*.deleting            a folder that is being deleted, and is never read again
+//
+// A new replica shares the source's files with bodies by hard links. That is safe, because a file is never
+// changed, only replaced or removed under one of its names, and because the name has the checksums of the
+// content: two generations that write the same name write the same bytes.
+//
+// Each function can be repeated after a crash. The stores must be closed.
+const (
+	sourceSuffix   = ".source"
+	deletingSuffix = ".deleting"
+
+	// SourcesAsideMax is the number of a group's sources that stay after DropSource.
+	SourcesAsideMax = 2
+)
+
+// SourceDir returns the folder of the source that belongs to the folder of a group.
+func SourceDir(dir string) string { return filepath.Clean(dir) + sourceSuffix }
+
+// KeepAsSource makes the folder of a group its source, in place of an older one. A folder without a
+// state is deleted instead.
+func KeepAsSource(dir string) error {
+	dir = filepath.Clean(dir)
+	switch found, err := exists(dir); {
+	case err != nil:
+		return err
+	case !found:
+		return syncDir(filepath.Dir(dir)) // an earlier call may have ended before this
+	}
+	useful, err := hasState(dir)
+	if err != nil {
+		return err
+	}
+	if !useful {
+		return discard(dir)
+	}
+	if err := discard(SourceDir(dir)); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, SourceDir(dir)); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(dir))
+}
+
+// hasState reports whether a folder has an intact snapshot, or a log that needs none. Only the log of
+// the first generation of main begins with entry 1.
+func hasState(dir string) (found bool, err error) {
+	x, err := Inspect(dir, false)
+	if err != nil {
+		return false, err
+	}
+	defer func() { err = errors.Join(err, x.Close()) }()
+	snapshots, err := x.Snapshots()
+	if err != nil {
+		return false, err
+	}
+	for _, s := range snapshots {
+		if s.Err == nil {
+			s.Err = s.Read(func(int) error { return nil }, func(io.Reader) error { return nil })
+		}
+		if s.Err == nil || isIO(s.Err) && !errors.Is(s.Err, fs.ErrNotExist) {
+			return s.Err == nil, s.Err
+		}
+	}
+	var first uint64
+	err = safely(func() error {
+		log, err := openForReading(dir)
+		if err != nil {
+			return err
+		}
+		first, err = log.FirstIndex()
+		return errors.Join(err, log.Close())
+	})
+	if isIO(err) && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	return first == 1, nil
+}
+
+// DropSource deletes the source of a group, if it has one. With aside, it only renames the source, and
+// deletes the oldest ones that it has renamed before.
+func DropSource(dir string, aside bool) error {
+	source := SourceDir(dir)
+	if !aside {
+		return discard(source)
+	}
+	olds, highest, err := movedAside(source)
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(olds, byNumber)
+	to := fmt.Sprintf("%s.old-%d", source, highest+1)
+	if err := os.Rename(source, to); err == nil {
+		olds = append(olds, to)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := syncDir(filepath.Dir(source)); err != nil {
+		return err
+	}
+	for _, old := range olds[:max(0, len(olds)-SourcesAsideMax)] {
+		err = errors.Join(err, discard(old))
+	}
+	return err
+}
+
+// discard deletes a folder, if it exists. It renames the folder first, so that a crash leaves all of it
+// or nothing under its name.
+func discard(dir string) error {
+	doomed := dir + deletingSuffix
+	if err := os.RemoveAll(doomed); err != nil {
+		return err
+	}
+	if err := os.Rename(dir, doomed); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := syncDir(filepath.Dir(dir)); err != nil {
+		return err
+	}
+	return os.RemoveAll(doomed)
+}
+
+// FinishDeletions deletes what a crash has left of folders that were being deleted in a data folder.
+func FinishDeletions(data string) error {
+	entries, err := os.ReadDir(data)
+	for _, e := range entries {
+		if e.IsDir() && strings.HasPrefix(e.Name(), "group-") && filepath.Ext(e.Name()) == deletingSuffix {
+			err = errors.Join(err, os.RemoveAll(filepath.Join(data, e.Name())))
+		}
+	}
+	return err
+}
