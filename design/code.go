@@ -49,6 +49,7 @@ func Options(s client.QueueSettings) []Option {
 	o.flag("breaker", "Breaker", s.Breaker)
 	addNumber(&o, "dispatch-rate", "DispatchRate", s.DispatchRate)
 	addNumber(&o, "dispatch-burst", "DispatchBurst", s.DispatchBurst)
+	addWord(&o, "durability", "Durability", "Durability", s.Durability)
 	return o
 }
 
@@ -137,17 +138,24 @@ func (s *Setup) Topic() string {
 
 // Commands returns the commands that create the queue, and its topic if it has one.
 func (s *Setup) Commands() []string {
-	set := s.Settings
+	set, topic := s.split()
 	if s.Topic() == "" {
 		return []string{withOptions(remedy.Ferry("queue create", s.Queue), set)}
 	}
-	dedup := client.QueueSettings{Dedup: set.Dedup, DedupCapacity: set.DedupCapacity}
-	set.Dedup, set.DedupCapacity = 0, 0
 	subscribe := remedy.Ferry("topic subscribe", s.Topic(), s.Queue)
 	if s.required() {
 		subscribe = subscribe.Flag("--required")
 	}
-	return []string{withOptions(remedy.Ferry("topic create", s.Topic()), dedup), withOptions(subscribe, set)}
+	return []string{withOptions(remedy.Ferry("topic create", s.Topic()), topic), withOptions(subscribe, set)}
+}
+
+// split returns the settings of the queue, and those of its topic if it has one.
+func (s *Setup) split() (queue, topic client.QueueSettings) {
+	if queue = s.Settings; s.Topic() != "" {
+		topic = client.QueueSettings{Dedup: queue.Dedup, DedupCapacity: queue.DedupCapacity, Durability: queue.Durability}
+		queue.Dedup, queue.DedupCapacity = 0, 0
+	}
+	return queue, topic
 }
 
 func (s *Setup) required() bool { return s.Needs.Loss == LossNone }
@@ -166,12 +174,8 @@ func withOptions(c *remedy.Command, set client.QueueSettings) string {
 // Program returns a Go program that creates the queue and consumes it. It is one of the
 // processes of the setup.
 func (s *Setup) Program() string {
-	set, dedup := s.Settings, client.QueueSettings{}
-	if s.Topic() != "" {
-		dedup.Dedup, dedup.DedupCapacity = set.Dedup, set.DedupCapacity
-		set.Dedup, set.DedupCapacity = 0, 0
-	}
-	settings, topic, answer := literal(set), literal(dedup), s.Needs.Answer == Yes
+	set, ofTopic := s.split()
+	settings, topic, answer := literal(set), literal(ofTopic), s.Needs.Answer == Yes
 	message, parameters := s.message()
 	var text strings.Builder
 	err := program.Execute(&text, map[string]any{

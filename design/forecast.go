@@ -1,11 +1,16 @@
 package design
 
 import (
+	"cmp"
 	"fmt"
+	"math"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -43,11 +48,14 @@ const (
 	WarnMemory     = "memory"     // the backlog needs much memory
 	WarnDedup      = "dedup"      // the deduplication window has too few IDs
 	WarnThroughput = "throughput" // more than half of the measured throughput
+	WarnShards     = "shards"     // one shard is not enough
+	WarnDurability = "durability" // a memory queue does not keep what the answers ask for
 )
 
 // Sizes in a node, as in docs/choosing.md.
 const (
 	nodeMemory    = 512 << 20
+	memoryLog     = 128 << 20 // the most that the log of a memory shard holds
 	nodeDisk      = 1 << 30
 	memoryFactor  = 2.5     // publishes are refused when messages need half of the memory limit, which is 80 % of the memory
 	diskFactor    = 1.5     // of segments with acked messages
@@ -86,6 +94,9 @@ func (s *Setup) Forecast() Forecast {
 	dead := min(float64(s.Settings.DLQMessages), n.Rate*n.Rejected*deadFor.Seconds())
 	groups := min(float64(n.Groups), messages)
 	f.Memory = nodeMemory + whole(memoryFactor*(messages*each+dead*deadBytes+groups*groupBytes+float64(s.Settings.DedupCapacity)*dedupBytes))
+	if s.Settings.Durability == client.DurabilityMemory {
+		f.Memory += memoryLog
+	}
 	f.Disk = nodeDisk + whole(diskFactor*(messages+dead)*float64(n.Size+diskBytes))
 	f.Network = whole(n.highest() * float64(n.Size) * float64(n.Nodes))
 	f.Warnings = s.warnings(&n, &f)
@@ -173,12 +184,36 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	warn(set.Dedup > 0 && ids > float64(set.DedupCapacity), WarnDedup, "%s messages are published within the deduplication window of %s, and it has %s IDs (at most %s): more are refused. A window of %s would do",
 		Number(ids), durationText(set.Dedup), Number(float64(set.DedupCapacity)), Number(client.MaxDedupCapacity), About(seconds(float64(set.DedupCapacity)/n.highest())))
 	possible := n.Throughput * min(1, 1024/float64(n.Size))
-	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what the cluster can do, about %s. Measure yours with `ferry bench --workload e2e --size %d`",
+	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s. Measure yours with `ferry bench --workload e2e --size %d`",
 		Number(n.highest()), Number(possible), n.Size)
+	s.warnShards(warn, n, possible)
+	memory := set.Durability == client.DurabilityMemory
+	warn(memory && n.Loss == LossNone, WarnDurability, "no message may be lost, but a memory queue loses the publishes of the last seconds if a majority of its nodes crashes. Use --durability disk")
+	warn(memory && n.Twice == No, WarnDurability, "no message may be processed twice, but a memory queue delivers those of the last seconds again if a majority of its nodes crashes. Use --durability disk")
 	return all
 }
 
 type warnFunc func(is bool, kind, format string, args ...any)
+
+// warnShards suggests shards if one cannot carry the load. Each then works at half of what is possible.
+func (s *Setup) warnShards(warn warnFunc, n *Needs, possible float64) {
+	if n.highest() <= possible {
+		return
+	}
+	const first = "one shard is not enough, and a queue cannot span shards. "
+	shards := int(math.Ceil(min(2*n.highest()/possible, api.MaxShards)))
+	prefix, _, _ := strings.Cut(s.Queue, ".")
+	prefix = cmp.Or(prefix, "jobs")
+	switch {
+	case n.Order == OrderAll:
+		warn(true, WarnShards, first+"One order for all messages needs one queue: keep an order only for each customer, or publish less")
+	case shards >= api.MaxShards:
+		warn(true, WarnShards, first+"The load needs more than the %d shards of a cluster: use smaller messages, or several clusters", api.MaxShards)
+	default:
+		warn(true, WarnShards, first+"Split it into many queues, such as %s.eu and %[1]s.us, and spread them by `%v` over about %d nodes",
+			prefix, remedy.Ferry("shard create", prefix).Flag("--count", strconv.Itoa(shards)), 3*shards)
+	}
+}
 
 func (s *Setup) warnGroup(warn warnFunc, n *Needs, busy float64) {
 	if busy <= busyMax {

@@ -35,9 +35,11 @@ type Needs struct {
 	Groups  int     // message groups; 0: none
 	Hottest float64 // share of the messages that belong to the largest group; 0: all groups are equal
 
-	Nodes      int
+	Durability client.Durability
+
+	Nodes      int     // that have a replica of the queue's shard
 	Memory     uint64  // bytes that each node has
-	Throughput float64 // messages of 1 KiB that the cluster can publish, deliver and ack in a second
+	Throughput float64 // messages of 1 KiB that one shard can publish, deliver and ack in a second
 
 	Answers
 }
@@ -89,6 +91,7 @@ func (n *Needs) Validate() error {
 		within("drain", n.Drain, time.Minute, awayMax, durationText),
 		within("groups", n.Groups, 0, api.MaxGroups, func(v int) string { return Number(float64(v)) }),
 		within("hottest", n.Hottest, 0, 1, shareText),
+		within("durability", n.Durability, client.DurabilityDisk, client.DurabilityMemory, client.Durability.String),
 		within("nodes", n.Nodes, 1, nodesMax, strconv.Itoa),
 		within("memory", n.Memory, nodeMemory, 1<<50, sizeText),
 		within("throughput", n.Throughput, 1, math.MaxInt32, Number),
@@ -211,7 +214,8 @@ func (n *Needs) Fields() []Field {
 		{"ttl", "time after which a message is worthless", duration(&n.TTL)},
 		{"groups", "number of message groups, such as customers whose messages must stay in order", count(&n.Groups)},
 		{"hottest", "share of the messages that belong to the largest group (default: all groups are equal)", share(&n.Hottest)},
-		{"nodes", "nodes of the cluster", count(&n.Nodes)},
+		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
+		{"nodes", "nodes of the cluster, or of the queue's shard", count(&n.Nodes)},
 		{"memory", "memory of each node", size(&n.Memory)},
 		{"throughput", "messages of 1 KiB that the cluster can publish, deliver and ack in a second, as measured by ferry bench --workload e2e", number(&n.Throughput)},
 	}
@@ -274,6 +278,15 @@ func parseDuration(text string) (time.Duration, error) {
 		return 0, errors.New("want a duration like 500ms, 1m30s or 24h")
 	}
 	return v, nil
+}
+
+func durability(at *client.Durability) Value {
+	return value[client.Durability]{at, "disk|memory", func(text string) (d client.Durability, err error) {
+		if d.UnmarshalText([]byte(text)) != nil {
+			return d, errors.New("want disk or memory")
+		}
+		return d, nil
+	}, client.Durability.String}
 }
 
 func size(at *uint64) Value { return value[uint64]{at, "size", parseSize, sizeText} }

@@ -107,6 +107,10 @@ var Patterns = []Pattern{
 		"a publish without confirm",
 		"`ferry publish pings --no-confirm 'ping 17'`",
 		"`conn.PublishUnconfirmed`"},
+	{Answers{Loss: LossSome, Twice: Yes}, "a confirm must not wait for the disks",
+		"a memory queue. It loses nothing if a minority crashes. If a majority crashes, the last seconds of publishes and acks are undone",
+		"`ferry queue create views --durability memory`",
+		"`client.QueueSettings` with `Durability: client.DurabilityMemory`"},
 
 	{Answers{Order: OrderAny}, "roughly the order of publishing",
 		"nothing: only retries come later",

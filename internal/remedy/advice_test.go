@@ -32,7 +32,7 @@ var (
 
 	// A command with a value that did not go through Command.
 	unquoted = regexp.MustCompile(`\bferry (access|backup|breaker|cluster|connection|consumer?|design|dlq|doctor|explain|group|log|message|` +
-		`publish|queue|reply|request|secure|server|tenant|topic|trace|user)( [a-z-]+)*( --?[a-z-]+| [A-Z]+)* (%(\[\d\])?[sv]|\{\{)`)
+		`publish|queue|reply|request|secure|server|shard|tenant|topic|trace|user)( [a-z-]+)*( --?[a-z-]+| [A-Z]+)* (%(\[\d\])?[sv]|\{\{)`)
 )
 
 // mentions are texts that name such a command and do not advise it.

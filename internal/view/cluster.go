@@ -9,6 +9,10 @@ type Cluster struct {
 	Groups    []Group       `json:"groups"`
 	Warnings  []NodeWarning `json:"warnings,omitempty"`
 	Unapplied uint64        `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+
+	// Only in a cluster with shards:
+	Nodes  []Node  `json:"nodes,omitempty"`
+	Shards []Shard `json:"shards,omitempty"`
 }
 
 // NodeWarning is a problem of a node, with its remedy.
@@ -35,6 +39,9 @@ type Group struct {
 
 	MachineVersion int    `json:"machine_version"`
 	VersionNote    string `json:"machine_version_note"` // why it is not the newest, or which node is refused
+
+	Shard string `json:"shard,omitempty"` // its name, in a cluster with shards
+	Fault string `json:"fault,omitempty"` // why this is not the status from its leader
 }
 
 // Member is a node in a Raft group.
@@ -64,7 +71,7 @@ func ClusterOf(info client.ClusterInfo) Cluster {
 		w := Group{Group: g.Group, Leader: g.Leader, Term: g.Term, CommitIndex: g.CommitIndex,
 			AppliedIndex: g.AppliedIndex, Digest: g.Digest, Alarms: append([]string{}, g.Alarms...),
 			Warnings: append([]string{}, g.Warnings...), Members: []Member{}, FailureTolerance: g.FailureTolerance,
-			MachineVersion: g.MachineVersion, VersionNote: g.VersionNote}
+			MachineVersion: g.MachineVersion, VersionNote: g.VersionNote, Shard: g.Shard, Fault: g.Fault}
 		for _, m := range g.Members {
 			w.Members = append(w.Members, Member{
 				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr, Voter: m.Voter,

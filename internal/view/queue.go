@@ -37,6 +37,10 @@ type Queue struct {
 	TenantWeights map[string]int `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
 	Subscription  *Subscription  `json:"subscription,omitempty"`
 	Unapplied     uint64         `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+
+	// Only in a cluster with shards:
+	Shard      string `json:"shard,omitempty"`
+	Durability string `json:"durability,omitempty"`
 }
 
 // Settings is the JSON of a queue's settings, with durations in milliseconds.
@@ -86,6 +90,7 @@ func QueueOf(q client.QueueInfo) Queue {
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
 		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady),
 		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings),
+		Shard: q.Shard, Durability: durabilityOf(q.Shard, q.Durability),
 	}
 	if q.Topic != "" {
 		v.Subscription = &Subscription{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
@@ -113,6 +118,7 @@ var (
 	OverflowWords     = []string{"reject", "drop-oldest", "drop-new"}
 	RetryWords        = []string{"exponential", "fixed", "linear", "immediate"}
 	GroupFailureWords = []string{"block", "park", "dlq-group", "skip"}
+	DurabilityWords   = []string{"disk", "memory"}
 )
 
 // wordOf returns the word of a value, or its number if a later version has added

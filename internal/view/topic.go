@@ -13,6 +13,10 @@ type Topic struct {
 	DedupMillis   int64  `json:"dedup_window_ms"`
 	DedupCapacity int    `json:"dedup_capacity"`
 	Unapplied     uint64 `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+
+	// Only in a cluster with shards:
+	Shard      string `json:"shard,omitempty"`
+	Durability string `json:"durability,omitempty"`
 }
 
 // TopicOf converts a topic.
@@ -21,5 +25,6 @@ func TopicOf(t client.TopicInfo) Topic {
 		Name: t.Name, ID: t.Incarnation, Subscriptions: t.Subscriptions, Published: t.Published,
 		Duplicates: t.Duplicates, DedupIDs: t.DedupIDs,
 		DedupMillis: t.Settings.Dedup.Milliseconds(), DedupCapacity: t.Settings.DedupCapacity,
+		Shard: t.Shard, Durability: durabilityOf(t.Shard, t.Durability),
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // checkArguments returns a check of a command's arguments against its line of
@@ -51,6 +53,10 @@ func argumentFault(word, arg string) string {
 			return "it is empty"
 		}
 		return textFault(arg)
+	case "SHARD":
+		return faultOf(layout.CheckWord("shard", arg))
+	case "PATTERN":
+		return faultOf(route.CheckPattern(arg))
 	case "CONNECTION":
 		return detailOf(client.CheckConnectionID(arg))
 	case "USER":
@@ -59,6 +65,13 @@ func argumentFault(word, arg string) string {
 		return textFault(arg)
 	}
 	return ""
+}
+
+func faultOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
 }
 
 func nameFault(name string) string { return detailOf(client.CheckName(name)) }

@@ -45,6 +45,21 @@ func (a *app) progressCount(total int64, what string) *bar {
 	)}
 }
 
+// progressSteps starts a progress bar that counts steps.
+func (a *app) progressSteps(total int, what string) bar {
+	if !a.Terminal || total == 0 {
+		return bar{}
+	}
+	return bar{progressbar.NewOptions(total,
+		progressbar.OptionSetWriter(a.Err),
+		progressbar.OptionSetDescription(what),
+		progressbar.OptionShowCount(),
+		progressbar.OptionSetPredictTime(false),
+		progressbar.OptionSetRenderBlankState(true),
+		progressbar.OptionClearOnFinish(),
+	)}
+}
+
 // Errors of a progress bar are ignored.
 
 func (b *bar) add(n int) {
@@ -56,6 +71,13 @@ func (b *bar) add(n int) {
 func (b *bar) set(n uint64) {
 	if b.b != nil {
 		_ = b.b.Set64(int64(n))
+	}
+}
+
+// clear erases the bar, so that a line can be printed. The next step draws it again.
+func (b *bar) clear() {
+	if b.b != nil {
+		_ = b.b.Clear()
 	}
 }
 

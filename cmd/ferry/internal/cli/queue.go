@@ -2,7 +2,11 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -59,7 +63,11 @@ func (a *app) queueUpdate() *cobra.Command {
 			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.",
 	}
 	s := addSettings(c).addDedup()
+	c.Flag("durability").Hidden = true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if s.flags.Changed("durability") {
+			return usagef("--durability: it cannot be changed: create another queue, let the producers use it, and let the consumers empty this one")
+		}
 		if !s.any() {
 			return usagef("queue update: nothing to change was given")
 		}
@@ -100,7 +108,8 @@ func (a *app) queueList() *cobra.Command {
 		Long: "List queues, subscriptions and dead-letter queues. WAITING counts messages that are\n" +
 			"scheduled, or wait for a retry or for room in the dead-letter queue. CONSUMERS are the\n" +
 			"connected ones. Consumers that crashed or were cut off are detached until they come back\n" +
-			"or their session expires.",
+			"or their session expires.\n\n" +
+			"If a shard does not answer, the command prints the queues of the others, and then fails.",
 	}
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -110,7 +119,8 @@ func (a *app) queueList() *cobra.Command {
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			queues := []view.Queue{}
-			for info, err := range conn.Queues(ctx, prefix, a.readOptions(*stale)...) {
+			var missing []string
+			for info, err := range conn.Queues(ctx, prefix, append(a.readOptions(*stale), client.MissingShards(&missing))...) {
 				if err != nil {
 					return err
 				}
@@ -118,18 +128,42 @@ func (a *app) queueList() *cobra.Command {
 				q.Unapplied = a.unapplied
 				queues = append(queues, q)
 			}
-			if a.json() {
-				return printJSON(a.Out, queues)
-			}
-			rows := make([][]string, 0, len(queues))
-			for _, q := range queues {
-				rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes),
-					consumersText(q), count(q.Published), count(q.Acked), queueState(q)})
-			}
-			return table(a.Out, []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}, rows)
+			return errors.Join(a.printQueues(queues), incomplete(missing))
 		})
 	}
 	return a.remote(c)
+}
+
+func (a *app) printQueues(queues []view.Queue) error {
+	if a.json() {
+		return printJSON(a.Out, queues)
+	}
+	rows := make([][]string, 0, len(queues))
+	for _, q := range queues {
+		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes),
+			consumersText(q), count(q.Published), count(q.Acked), queueState(q), q.Shard, q.Durability})
+	}
+	return tableWithShards(a.Out, []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}, rows)
+}
+
+// tableWithShards prints rows that end with a shard and a durability. A cluster without shards has
+// neither column.
+func tableWithShards(w io.Writer, head []string, rows [][]string) error {
+	if slices.ContainsFunc(rows, func(row []string) bool { return row[len(head)] != "" }) {
+		return table(w, append(head, "SHARD", "DURABILITY"), rows)
+	}
+	for i := range rows {
+		rows[i] = rows[i][:len(head)]
+	}
+	return table(w, head, rows)
+}
+
+// incomplete returns the error of a list that lacks these shards, or nil for none.
+func incomplete(shards []string) error {
+	if len(shards) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: the list lacks the shard %s, which did not answer: see `ferry cluster status`", errUnavailable, strings.Join(shards, " and the shard "))
 }
 
 func (a *app) queueShow() *cobra.Command {

@@ -14,7 +14,7 @@ import (
 
 // printQueue prints the contents, counters and settings of a queue.
 func printQueue(w io.Writer, q view.Queue) error {
-	pairs := []string{"Name", q.Name}
+	pairs := append([]string{"Name", q.Name}, shardFields(q.Shard, q.Durability)...)
 	if s := q.Subscription; s != nil {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}
@@ -43,6 +43,17 @@ func printQueue(w io.Writer, q view.Queue) error {
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
 	return fields(w, append(pairs, settingsFields(q)...)...)
+}
+
+// shardFields returns nothing in a cluster without shards.
+func shardFields(shard, durability string) []string {
+	if shard == "" {
+		return nil
+	}
+	if durability == client.DurabilityMemory.String() {
+		durability += ": the crash of a majority can undo the last seconds"
+	}
+	return []string{"Shard", shard, "Durability", durability}
 }
 
 func settingsFields(q view.Queue) []string {

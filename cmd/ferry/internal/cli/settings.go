@@ -64,11 +64,22 @@ func addSettings(c *cobra.Command) *settings {
 	parsed(s, "dispatch-rate", f.Int("dispatch-rate", 0, "limit of deliveries per second; 0: no limit"), between(0, math.MaxUint32), func(q *q) *int { return &q.DispatchRate })
 	parsed(s, "dispatch-burst", f.Int("dispatch-burst", 0, "limit of deliveries at once; 0: a tenth of the rate"), between(0, math.MaxUint32), func(q *q) *int { return &q.DispatchBurst })
 
+	s.addDurability(c)
 	words(c, "overflow", view.OverflowWords)
 	words(c, "retry", view.RetryWords)
 	words(c, "group-failure", view.GroupFailureWords)
 	return s
 }
+
+// addDurability adds the durability of a queue, subscription or topic.
+func (s *settings) addDurability(c *cobra.Command) *settings {
+	given := s.flags.String("durability", "disk", "where a majority has a message when it is confirmed: disk, or memory, which is faster and loses the last seconds if a majority crashes")
+	parsed(s, "durability", given, parseDurability, func(q *client.QueueSettings) *client.Durability { return &q.Durability })
+	words(c, "durability", view.DurabilityWords)
+	return s
+}
+
+var parseDurability = oneOf[client.Durability](view.DurabilityWords)
 
 // addDedup adds the deduplication window of a queue or topic. A subscription has none: it
 // uses that of its topic.

@@ -27,13 +27,13 @@ func (a *app) topicCreate() *cobra.Command {
 			"also one with other settings. A topic and a queue cannot have the same name.",
 	}
 	ifMissing := ifMissingFlag(c)
-	dedup := (&settings{flags: c.Flags()}).addDedup()
+	given := (&settings{flags: c.Flags()}).addDedup().addDurability(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		q, err := dedup.apply(client.QueueSettings{})
+		q, err := given.apply(client.QueueSettings{})
 		if err != nil {
 			return err
 		}
-		s := client.TopicSettings{Dedup: q.Dedup, DedupCapacity: q.DedupCapacity}
+		s := client.TopicSettings{Dedup: q.Dedup, DedupCapacity: q.DedupCapacity, Durability: q.Durability}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			if !*ifMissing {
 				if err := conn.CreateTopic(ctx, args[0], s); err != nil {
@@ -73,13 +73,13 @@ func (a *app) topicDelete() *cobra.Command {
 }
 
 func printTopic(w io.Writer, t view.Topic) error {
-	return fields(w,
-		"Name", t.Name,
+	pairs := append([]string{"Name", t.Name}, shardFields(t.Shard, t.Durability)...)
+	return fields(w, append(pairs,
 		"Subscriptions", strconv.Itoa(t.Subscriptions),
 		"Published", count(t.Published),
 		"Duplicates", count(t.Duplicates),
 		"Deduplication window", dedupText(t.DedupMillis, t.DedupIDs, t.DedupCapacity),
-	)
+	)...)
 }
 
 func (a *app) topicList() *cobra.Command {
@@ -95,19 +95,20 @@ func (a *app) topicList() *cobra.Command {
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			topics, rows := []view.Topic{}, [][]string{}
-			for info, err := range conn.Topics(ctx, prefix, a.readOptions(*stale)...) {
+			var missing []string
+			for info, err := range conn.Topics(ctx, prefix, append(a.readOptions(*stale), client.MissingShards(&missing))...) {
 				if err != nil {
 					return err
 				}
 				t := view.TopicOf(info)
 				t.Unapplied = a.unapplied
 				topics = append(topics, t)
-				rows = append(rows, []string{t.Name, strconv.Itoa(t.Subscriptions), count(t.Published), count(t.Duplicates)})
+				rows = append(rows, []string{t.Name, strconv.Itoa(t.Subscriptions), count(t.Published), count(t.Duplicates), t.Shard, t.Durability})
 			}
 			if a.json() {
-				return printJSON(a.Out, topics)
+				return errors.Join(printJSON(a.Out, topics), incomplete(missing))
 			}
-			return table(a.Out, []string{"NAME", "SUBSCRIPTIONS", "PUBLISHED", "DUPLICATES"}, rows)
+			return errors.Join(tableWithShards(a.Out, []string{"NAME", "SUBSCRIPTIONS", "PUBLISHED", "DUPLICATES"}, rows), incomplete(missing))
 		})
 	}
 	return a.remote(c)
@@ -148,6 +149,8 @@ func (a *app) topicSubscribe() *cobra.Command {
 			"drop-oldest as well, it refuses only what it cannot make room for.\n\n" +
 			"An existing subscription with the same settings is no error, with --if-missing also one\n" +
 			"with other settings. Topic, filter and --required must be the same: they cannot change.\n\n" +
+			"A subscription is in the shard of its topic, so it needs a name of that shard. That of a\n" +
+			"memory topic needs --durability memory, except with --session.\n\n" +
 			"With --session the command prints the messages like `ferry consume --follow`, and deletes\n" +
 			"the subscription when it is interrupted. If it is killed, the subscription stays for\n" +
 			"--session-expiry, and cannot be created again until then.",
@@ -186,18 +189,18 @@ func (a *app) topicSubscribe() *cobra.Command {
 			}
 		}
 		if s.Session {
-			return a.watch(cmd.Context(), s, *expiry)
+			return a.watch(cmd.Context(), s, *expiry, f.Changed("durability"))
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			if !*ifMissing {
 				if err := conn.Subscribe(ctx, s); err != nil {
-					return existsHelp(err, "subscription", s.Queue)
+					return subscribeHelp(ctx, conn, s, err)
 				}
 				return a.done("subscription", s.Queue, "created")
 			}
 			found, err := conn.SubscribeIfMissing(ctx, s)
 			if err != nil {
-				return existsHelp(err, "subscription", s.Queue)
+				return subscribeHelp(ctx, conn, s, err)
 			}
 			return a.created("subscription", s.Queue, found)
 		})
@@ -217,24 +220,34 @@ func overflowMistake(s client.QueueSettings, required bool) error {
 	return nil
 }
 
-// watch creates a subscription for the time of the command and prints its messages.
-func (a *app) watch(ctx context.Context, s client.Subscription, expiry time.Duration) error {
+// watch creates a subscription for the time of the command and prints its messages. It has the
+// durability of its topic, unless one is given.
+func (a *app) watch(ctx context.Context, s client.Subscription, expiry time.Duration, durabilityGiven bool) error {
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
+		if !durabilityGiven {
+			if t, err := conn.Topic(ctx, s.Topic); err == nil { // Subscribe reports what is wrong
+				s.Settings.Durability = t.Durability
+			}
+		}
 		if err := conn.Subscribe(ctx, s); err != nil {
-			return ofAnother(ctx, conn, s, err)
+			return subscribeHelp(ctx, conn, s, err)
 		}
 		return a.printMessages(ctx, conn, &consumeFlags{follow: true, ack: true, prefetch: consumePrefetch}, s.Queue)
 	}, client.WithSessionExpiry(expiry))
 }
 
-// ofAnother adds to the error of a subscription that exists whether it belongs to
-// the session of another command.
-func ofAnother(ctx context.Context, conn *client.Conn, s client.Subscription, err error) error {
-	if !errors.Is(err, client.ErrConflict) {
+// subscribeHelp adds advice to the error of a subscription that does not fit its topic, or exists.
+func subscribeHelp(ctx context.Context, conn *client.Conn, s client.Subscription, err error) error {
+	switch {
+	case errors.Is(err, client.ErrOtherShard), errors.Is(err, client.ErrOtherDurability):
+		if t, e := conn.Topic(ctx, s.Topic); e == nil && t.Durability != s.Settings.Durability {
+			return fmt.Errorf("%w; a subscription has the durability of its topic: use --durability %v", err, t.Durability)
+		}
 		return err
-	}
-	if q, e := conn.Queue(ctx, s.Queue); e == nil && q.Session {
-		return fmt.Errorf("%w; it belongs to another session, and is deleted with it", err)
+	case s.Session && errors.Is(err, client.ErrConflict):
+		if q, e := conn.Queue(ctx, s.Queue); e == nil && q.Session {
+			return fmt.Errorf("%w; it belongs to another session, and is deleted with it", err)
+		}
 	}
 	return existsHelp(err, "subscription", s.Queue)
 }

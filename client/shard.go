@@ -1,0 +1,397 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// layoutPoll is the pause between two looks at a change of the layout that is under way.
+const layoutPoll = 200 * time.Millisecond
+
+// ShardLayout describes the shards of a cluster, as the connected node knows them.
+type ShardLayout struct {
+	Revision uint64       // grows with each change; 0: the cluster has only the shard "main"
+	Shards   []ShardInfo  // ordered by Group; the first is "main"
+	Nodes    []LayoutNode // ordered by name; none with revision 0
+}
+
+// ShardState says whether a shard accepts clients. Later versions may add states.
+type ShardState string
+
+const (
+	ShardOpen       = ShardState(transport.ShardOpen)
+	ShardStarting   = ShardState(transport.ShardStarting)   // it was just created, recovered or restored
+	ShardRecovering = ShardState(transport.ShardRecovering) // it has lost its majority, and its nodes report what they have
+)
+
+// ShardInfo describes a shard: a Raft group with its queues, topics and sessions.
+type ShardInfo struct {
+	Name       string
+	Group      uint32 // the first number in the IDs of its messages
+	Family     string // the name that CreateShard got with a Count above 1, or ""
+	Durability Durability
+	State      ShardState
+	Generation uint64 // rises with every recovery and restore
+	Leader     string // name of the node; "" if none is known
+	// Behind is set if the shard has not applied the last revocation of rights, or has no leader.
+	Behind bool
+
+	Replicas int      // how many it wants; 0: one on every node
+	Nodes    []string // that have a replica or will get one
+	Leaving  []string // whose replica is being removed
+	Voters   []string // whose replica votes
+
+	// Names are the assigned names and prefixes, as far as the rights of the user touch them.
+	// The shards of a family share their prefixes. "main" also has every name without an assignment.
+	Names []string
+	// MemoryNames were assigned only to create a memory queue or topic, and are released with it.
+	MemoryNames []string
+	Users       []string // see AssignUsers
+}
+
+// LayoutNode is a node of a cluster with shards.
+type LayoutNode struct {
+	Name      string
+	ServerID  string // of its data folder
+	Zone      string
+	Draining  bool // it gives its replicas away, and gets none
+	Connected bool // to the node that answered
+}
+
+// Shards returns the shards and the nodes that have their replicas. The connected node answers by
+// itself, also without a leader.
+func (c *Conn) Shards(ctx context.Context) (ShardLayout, error) { return c.readLayout(ctx, 0) }
+
+// readLayout returns the layout. The node waits a moment for a revision, and may return an older one.
+func (c *Conn) readLayout(ctx context.Context, revision uint64) (ShardLayout, error) {
+	const op = "list shards"
+	list, err := c.shardList(ctx, op, revision)
+	if err != nil {
+		return ShardLayout{}, olderNode(err, op)
+	}
+	return layoutFrom(list), nil
+}
+
+func layoutFrom(list transport.ShardList) ShardLayout {
+	l := ShardLayout{Revision: list.Revision}
+	for _, n := range list.Nodes {
+		l.Nodes = append(l.Nodes, LayoutNode{Name: n.Node, ServerID: n.ServerID, Zone: n.Zone, Draining: n.Draining, Connected: n.Connected})
+	}
+	for _, s := range list.Shards {
+		info := ShardInfo{
+			Name: s.Name, Group: s.Group, Family: s.Family, Durability: s.Durability, State: ShardState(s.State),
+			Generation: s.Generation, Leader: s.Leader, Behind: s.Behind,
+			Replicas: int(s.Replicas), Nodes: s.Nodes, Leaving: s.Leaving, Voters: s.Voters, Users: s.Users,
+		}
+		for _, a := range list.Routes {
+			switch {
+			case !slices.Contains(a.Groups, s.Group):
+			case a.Implicit:
+				info.MemoryNames = append(info.MemoryNames, a.Pattern)
+			default:
+				info.Names = append(info.Names, a.Pattern)
+			}
+		}
+		l.Shards = append(l.Shards, info)
+	}
+	return l
+}
+
+// Named returns the shard with a name, or all shards of the family with that name.
+func (l ShardLayout) Named(name string) []ShardInfo {
+	return slices.DeleteFunc(slices.Clone(l.Shards), func(s ShardInfo) bool { return s.Name != name && (s.Family != name || name == "") })
+}
+
+// Node returns the node with a name, or the zero LayoutNode.
+func (l ShardLayout) Node(name string) LayoutNode {
+	if i := slices.IndexFunc(l.Nodes, func(n LayoutNode) bool { return n.Name == name }); i >= 0 {
+		return l.Nodes[i]
+	}
+	return LayoutNode{}
+}
+
+// ShardSettings are the settings of a new shard. Zero fields have the default.
+type ShardSettings struct {
+	Names    []string // names and prefixes such as "tax.>", beside the prefix of the shard's own name
+	Users    []string // see AssignUsers
+	Replicas int      // 1, 3 or 5; 0: 3
+	// Count above 1 creates a family of so many shards, "web-0", "web-1" and so on. A hash of the
+	// word after a prefix chooses among them: "web.eu.orders" and "web.eu.mails" are in one shard.
+	Count      int
+	Durability Durability // of all its queues and topics
+}
+
+// LayoutChange is the result of a call that changes shards or moves their replicas.
+type LayoutChange struct {
+	Revision uint64      // of the layout afterwards
+	Moves    []ShardMove // of replicas
+	Leaders  []ShardMove // of leaderships, by Rebalance
+	Notes    []string    // warnings and findings for the operator
+}
+
+// ShardMove is the move of a replica or of a leadership from one node to another.
+type ShardMove struct {
+	Shard string
+	From  string // "": a replica is added
+	To    string // "": a replica is removed
+}
+
+// CreateShard creates a shard that owns the names which begin with its name and a dot, and waits
+// until it accepts clients. The error Is ErrInUse if a queue or topic has one of its names already.
+// The call may be repeated. Like all calls that change shards, it needs the right admin and machine
+// version 3.
+func (c *Conn) CreateShard(ctx context.Context, name string, s ShardSettings) (LayoutChange, error) {
+	const op = "create shard"
+	if s.Replicas != 0 && s.Replicas != 1 && s.Replicas != 3 && s.Replicas != 5 {
+		return LayoutChange{}, errorf(api.CodeInvalid, op, name, "a shard has 1, 3 or 5 replicas, not %d", s.Replicas)
+	}
+	if s.Count < 0 || s.Count >= api.MaxShards {
+		return LayoutChange{}, errorf(api.CodeInvalid, op, name, "the count is %d, and a cluster has at most %d shards, including main", s.Count, api.MaxShards)
+	}
+	return c.changeShard(ctx, op, transport.ControlCreateShard, transport.ShardChange{
+		Shard: name, Names: s.Names, Users: s.Users, Replicas: uint32(s.Replicas), Count: uint32(s.Count), Durability: s.Durability,
+	})
+}
+
+// DeleteShard deletes a shard, or all shards of a family, and releases their names. The error Is
+// ErrInUse if the shard has a queue or topic.
+func (c *Conn) DeleteShard(ctx context.Context, name string) (LayoutChange, error) {
+	return c.changeShard(ctx, "delete shard", transport.ControlDeleteShard, transport.ShardChange{Shard: name})
+}
+
+// AssignNames gives names and prefixes such as "tax.>" to a shard or family. The longest assignment
+// that matches a name decides its shard. Queues never move: the error Is ErrInUse if a queue or topic
+// would change its shard.
+func (c *Conn) AssignNames(ctx context.Context, shard string, names ...string) (LayoutChange, error) {
+	return c.changeShard(ctx, "assign to shard", transport.ControlAssign, transport.ShardChange{Shard: shard, Names: names})
+}
+
+// UnassignNames undoes AssignNames, under the same condition.
+func (c *Conn) UnassignNames(ctx context.Context, shard string, names ...string) (LayoutChange, error) {
+	return c.changeShard(ctx, "unassign from shard", transport.ControlUnassign, transport.ShardChange{Shard: shard, Names: names})
+}
+
+// AssignUsers makes the old clients of users work in a shard instead of "main", and closes their
+// connections. Old clients are those that were built before there were shards: they use only one.
+// This client ignores the assignment.
+func (c *Conn) AssignUsers(ctx context.Context, shard string, users ...string) (LayoutChange, error) {
+	return c.changeShard(ctx, "assign to shard", transport.ControlAssign, transport.ShardChange{Shard: shard, Users: users})
+}
+
+// UnassignUsers undoes AssignUsers.
+func (c *Conn) UnassignUsers(ctx context.Context, shard string, users ...string) (LayoutChange, error) {
+	return c.changeShard(ctx, "unassign from shard", transport.ControlUnassign, transport.ShardChange{Shard: shard, Users: users})
+}
+
+// RecoverOptions are the options of RecoverShard.
+type RecoverOptions struct {
+	Lost   []string // nodes whose replicas are given up
+	DryRun bool     // only check it; the Notes of the result name the replica from which the shard would continue
+}
+
+// RecoverShard starts a shard again that has lost its majority for good, from the newest replica that
+// is left. What only the lost nodes have is lost, even if it was confirmed. The call is refused while
+// the shard has a leader, or while another of its nodes is silent. It waits until the shard accepts
+// clients or ctx ends, and the recovery goes on in any case.
+func (c *Conn) RecoverShard(ctx context.Context, shard string, o RecoverOptions) (LayoutChange, error) {
+	body := transport.Marshal(transport.ShardRecovery{Shard: shard, Lost: o.Lost, DryRun: o.DryRun})
+	return c.awaitLayout(ctx, "recover shard", shard, transport.Control{Kind: transport.ControlRecoverShard, Body: body})
+}
+
+func (c *Conn) changeShard(ctx context.Context, op, kind string, change transport.ShardChange) (LayoutChange, error) {
+	for _, name := range change.Names {
+		if err := route.CheckPattern(name); err != nil {
+			return LayoutChange{}, errorf(api.CodeInvalid, op, change.Shard, "%v", err)
+		}
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	return c.awaitLayout(ctx, op, change.Shard, transport.Control{Kind: kind, Body: transport.Marshal(change)})
+}
+
+// awaitLayout sends a control until all shards have applied its change.
+func (c *Conn) awaitLayout(ctx context.Context, op, resource string, control transport.Control) (change LayoutChange, err error) {
+	const goesOn = "the change has begun and goes on; repeat the call to wait for it"
+	for begun := false; ; begun = true {
+		reply, err := c.changeLayout(ctx, op, resource, control)
+		switch {
+		case begun && control.Kind == transport.ControlDeleteShard && errors.Is(err, ErrNotFound):
+			return change, nil
+		case begun && (errors.Is(err, ErrTimeout) || errors.Is(err, ErrUnknownOutcome)):
+			return change, localError(api.CodeUnknownOutcome, op, resource, goesOn, ctxError(ctx))
+		case err != nil:
+			return change, err
+		}
+		change.add(reply)
+		if !reply.Pending {
+			return change, nil
+		}
+		if !pollAgain(ctx) {
+			return change, localError(api.CodeUnknownOutcome, op, resource, goesOn, ctxError(ctx))
+		}
+	}
+}
+
+// add adds what a reply says, unless an earlier reply to the same control has said it.
+func (l *LayoutChange) add(reply transport.ShardReply) {
+	l.Revision = reply.Revision
+	for _, m := range reply.Moves {
+		if !slices.Contains(l.Moves, ShardMove(m)) {
+			l.Moves = append(l.Moves, ShardMove(m))
+		}
+	}
+	for _, note := range reply.Notes {
+		if !slices.Contains(l.Notes, note) {
+			l.Notes = append(l.Notes, note)
+		}
+	}
+}
+
+// pollAgain pauses, and reports whether ctx has not ended.
+func pollAgain(ctx context.Context) bool {
+	select {
+	case <-time.After(layoutPoll):
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// MoveOptions are the options of Rebalance and DrainNode.
+type MoveOptions struct {
+	DryRun bool // only return the moves of replicas
+	// Progress, unless it is nil, is called several times a second on the caller's goroutine.
+	Progress func(MoveProgress)
+}
+
+// MoveProgress says how far the moves are. A step adds or removes one replica.
+type MoveProgress struct {
+	Done, Total int        // steps
+	Left        []MoveStep // ordered by shard
+}
+
+// MoveStep is a replica that has yet to get its vote, or to be removed.
+type MoveStep struct {
+	Shard     string
+	Node      string
+	Leaving   bool // the replica is removed
+	Connected bool // Node is connected to the node that answered
+	NoLeader  bool // the shard has no leader, so nothing moves
+}
+
+// String says what the step waits for.
+func (s MoveStep) String() string {
+	switch {
+	case s.NoLeader:
+		return fmt.Sprintf("shard %s has no leader, so its replica on node %s waits", s.Shard, s.Node)
+	case s.Leaving:
+		return fmt.Sprintf("shard %s has yet to remove its replica on node %s", s.Shard, s.Node)
+	case !s.Connected:
+		return fmt.Sprintf("shard %s waits for node %s, which is not connected", s.Shard, s.Node)
+	}
+	return fmt.Sprintf("shard %s waits for node %s to catch up", s.Shard, s.Node)
+}
+
+// Steps returns the steps that are left until every replica is where the layout wants it.
+func (l ShardLayout) Steps() (steps []MoveStep) {
+	if l.Revision == 0 {
+		return nil
+	}
+	for _, s := range l.Shards {
+		for _, node := range slices.Concat(s.Nodes, s.Leaving) {
+			if leaving := slices.Contains(s.Leaving, node); leaving || !slices.Contains(s.Voters, node) {
+				steps = append(steps, MoveStep{Shard: s.Name, Node: node, Leaving: leaving, Connected: l.Node(node).Connected, NoLeader: s.Leader == ""})
+			}
+		}
+	}
+	return steps
+}
+
+// Rebalance moves as few replicas as necessary, so that those of each shard are in different zones and
+// all nodes have about the same number. Then it spreads the leaders evenly. Clients work meanwhile.
+//
+// It waits until the moves are done. If ctx ends first, the error Is ErrUnknownOutcome, and the moves
+// go on: call it again to wait for them.
+func (c *Conn) Rebalance(ctx context.Context, o MoveOptions) (LayoutChange, error) {
+	const op = "rebalance"
+	change, err := c.moveReplicas(ctx, op, transport.Control{Kind: transport.ControlRebalance}, o)
+	if err != nil || o.DryRun {
+		return change, err
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	leaders, err := c.awaitLayout(ctx, "spread leaders", "", transport.Control{Kind: transport.ControlEvenLeaders})
+	change.Leaders, change.Notes = leaders.Moves, append(change.Notes, leaders.Notes...)
+	return change, err
+}
+
+// DrainNode moves all replicas of a node to other nodes, and gives it no new ones. The node still
+// serves clients, until RemoveNode. DrainNode is refused if a replica has nowhere to go. It waits like
+// Rebalance.
+func (c *Conn) DrainNode(ctx context.Context, node string, o MoveOptions) (LayoutChange, error) {
+	return c.moveReplicas(ctx, "drain node", transport.Control{Kind: transport.ControlDrain, Node: node}, o)
+}
+
+// UndoDrain lets a drained node get replicas again. Rebalance moves some there.
+func (c *Conn) UndoDrain(ctx context.Context, node string) (LayoutChange, error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	body := transport.Marshal(transport.PlacementChange{Undo: true})
+	return c.awaitLayout(ctx, "undo drain", node, transport.Control{Kind: transport.ControlDrain, Node: node, Body: body})
+}
+
+func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Control, o MoveOptions) (change LayoutChange, err error) {
+	control.Body = transport.Marshal(transport.PlacementChange{DryRun: o.DryRun})
+	reply, err := c.changeLayout(ctx, op, control.Node, control) // it is not repeated while pending, because awaitMoves waits for more
+	if err != nil {
+		return change, err
+	}
+	if change.add(reply); o.DryRun {
+		return change, nil
+	}
+	if left, err := c.awaitMoves(ctx, change, o.Progress); err != nil {
+		texts := []string{"the moves go on"}
+		for _, step := range left[:min(len(left), 3)] {
+			texts = append(texts, step.String())
+		}
+		return change, localError(api.CodeUnknownOutcome, op, control.Node, strings.Join(texts, "; "), err)
+	}
+	return change, nil
+}
+
+// awaitMoves waits until no step is left. With an error it returns the steps that it saw last.
+func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress func(MoveProgress)) (left []MoveStep, err error) {
+	total := 0
+	for _, m := range change.Moves {
+		if total++; m.From != "" && m.To != "" {
+			total++
+		}
+	}
+	for {
+		l, err := c.readLayout(ctx, change.Revision)
+		switch {
+		case err != nil && ctx.Err() == nil:
+			return left, errors.New(err.Error()) // not wrapped, because its code would say that nothing was done
+		case err == nil && l.Revision >= change.Revision:
+			left = l.Steps()
+			total = max(total, len(left))
+			if progress != nil {
+				progress(MoveProgress{Done: total - len(left), Total: total, Left: left})
+			}
+			if len(left) == 0 {
+				return nil, nil
+			}
+		}
+		if !pollAgain(ctx) {
+			return left, ctxError(ctx)
+		}
+	}
+}
