@@ -3,6 +3,7 @@ package view
 import (
 	"bytes"
 	"encoding/json"
+	"flag"
 	"fmt"
 	"os"
 	"reflect"
@@ -13,8 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+var update = flag.Bool("update", false, "write testdata/fields.txt")
+
 // Programs rely on the names and types of the fields, and on which are left out when they are empty.
-// After a field is added, testdata/fields.txt gets it too.
+// After a field is added, -update adds it to testdata/fields.txt.
 func TestFieldsStay(t *testing.T) {
 	var got bytes.Buffer
 	for _, v := range []any{
@@ -28,6 +31,9 @@ func TestFieldsStay(t *testing.T) {
 			require.NoError(t, err)
 			fmt.Fprintf(&got, "%s %s\n", value.Type().Name(), text)
 		}
+	}
+	if *update {
+		require.NoError(t, os.WriteFile("testdata/fields.txt", got.Bytes(), 0o644))
 	}
 	want, err := os.ReadFile("testdata/fields.txt")
 	require.NoError(t, err)

@@ -36,6 +36,9 @@ type fakeNode struct {
 	queryCode api.Code                          // refuses every query, if it is set
 	refuses   api.Code                          // refuses every connection, if it is set
 	silent    bool                              // answers no operation
+
+	controlReplies []body   // to controls, in turn; the last one stays
+	missing        []string // shards that a partial list lacks
 }
 
 type fakeOp struct {
@@ -150,7 +153,11 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 		}
 		c.sendDeliveries(n.held, c.consumer)
 		n.held = nil
-		c.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: reply.AppendTo(nil)})
+		answer := transport.QueryReply{Body: reply.AppendTo(nil)}
+		if q.Partial {
+			answer.Missing = n.missing
+		}
+		c.send(transport.OpQueryReply, f.Stream, answer)
 		if n.changes {
 			n.queryCode = api.CodeNoLeader
 			c.send(transport.OpReattach, 0, transport.Reattach{Handle: c.handle, Group: transport.GroupInfo{Leader: "n1", Term: 2}})
@@ -158,8 +165,9 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 	case transport.OpControl:
 		var m transport.Control
 		require.NoError(n.t, m.Decode(f.Payload))
+		m.Body = slices.Clone(m.Body)
 		n.controls = append(n.controls, m)
-		c.send(transport.OpQueryReply, f.Stream, transport.QueryReply{})
+		c.answerControl(f.Stream)
 	case transport.OpEnd, transport.OpCredit, transport.OpPong:
 	default:
 		n.ops = append(n.ops, fakeOp{f.Op, slices.Clone(f.Payload)})
@@ -167,6 +175,19 @@ func (c *fakeNodeConn) take(f transport.Frame) {
 			c.operate(f)
 		}
 	}
+}
+
+func (c *fakeNodeConn) answerControl(stream uint32) {
+	var answer transport.QueryReply
+	if all := c.n.controlReplies; len(all) > 0 {
+		c.n.controlReplies = all[min(1, len(all)-1):]
+		if refusal, ok := all[0].(*transport.Error); ok {
+			c.send(transport.OpError, stream, refusal)
+			return
+		}
+		answer.Body = all[0].AppendTo(nil)
+	}
+	c.send(transport.OpQueryReply, stream, answer)
 }
 
 func (c *fakeNodeConn) operate(f transport.Frame) {

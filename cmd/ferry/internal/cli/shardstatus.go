@@ -46,17 +46,17 @@ func (a *app) printShardedCluster(info client.ClusterInfo, l client.ShardLayout)
 		fmt.Fprintln(&b, "all nodes and shards are healthy")
 	}
 	printWarnings(&b, info.Warnings)
-	if err := printRows(&b, []string{"NODE", "HEALTH", "ZONE", "REPLICAS", "LEADS", "ADDRESS", "FOR CLIENTS", "SERVER ID", "BUILD"}, nodes); err != nil {
+	if err := printStatusRows(&b, []string{"NODE", "HEALTH", "ZONE", "REPLICAS", "LEADS", "ADDRESS", "FOR CLIENTS", "SERVER ID", "BUILD"}, nodes); err != nil {
 		return err
 	}
-	if err := printRows(&b, []string{"SHARD", "DURABILITY", "STATE", "LEADER", "HEALTHY VOTERS", "MAY FAIL", "TERM", "COMMIT", "NODES"}, shards); err != nil {
+	if err := printStatusRows(&b, []string{"SHARD", "DURABILITY", "STATE", "LEADER", "HEALTHY VOTERS", "MAY FAIL", "TERM", "COMMIT", "NODES"}, shards); err != nil {
 		return err
 	}
 	_, err := a.Out.Write(b.Bytes())
 	return err
 }
 
-func printRows(b *bytes.Buffer, head []string, rows []statusRow) error {
+func printStatusRows(b *bytes.Buffer, head []string, rows []statusRow) error {
 	slices.SortStableFunc(rows, func(x, y statusRow) int { return cmp.Compare(min(len(y.problems), 1), min(len(x.problems), 1)) })
 	var cells [][]string
 	for _, row := range rows {
