@@ -159,6 +159,8 @@ var testsOfUsers = []namedTest{
 	{"required subscription", TestRequiredSubscriptionStopsWithoutManageOnItsTopic},
 	{"tokens", TestTokenCannotGetAnotherHash},
 	{"certificates", TestCertificatesOfARemovedNameAreRefusedUntilAllowed},
+	{"copies of users", TestShardEndsSessionsByItsCopyOfTheUsers},
+	{"layouts", TestOnlyMainChangesTheLayoutFromTheRevisionThatWasRead},
 	{"unreadable", TestUnreadableMessagesWait},
 }
 

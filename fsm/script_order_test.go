@@ -22,7 +22,7 @@ func (l *scriptLine) orderSettings(t *api.QueueSettings) {
 
 // message has the attributes that a publish names.
 func (l *scriptLine) message() record.Message {
-	m := record.Message{Subject: l.text("subject"), DedupID: l.text("id"), GroupKey: l.text("group"), Tenant: l.text("tenant")}
+	m := record.Message{Subject: l.text("subject"), DedupID: l.text("id"), GroupKey: l.text("group"), Tenant: l.text("tenant"), ReplyTo: l.text("reply-to")}
 	if l.text("priority") != "" {
 		p := uint8(l.num("priority", 0))
 		m.Priority = &p

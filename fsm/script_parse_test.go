@@ -177,6 +177,8 @@ func (l *scriptLine) command() command.Command {
 		return &command.Await{Session: sessionID(l.word(1)), Connection: l.connection(), Epoch: l.num("epoch", 1), Number: l.parse(l.word(2))}
 	case "version":
 		return &command.SetVersion{Version: command.Version(l.parse(l.word(1)))}
+	case "layout":
+		return l.copyLayout()
 	case "checkpoint":
 		return &command.Checkpoint{}
 	}
@@ -202,7 +204,7 @@ func (l *scriptLine) operation() command.Command {
 	case "cancel":
 		return &command.Cancel{OpHeader: h, Consumer: uint32(l.parse(l.word(2))), Return: l.flag("return")}
 	case "create":
-		return &command.QueueCreate{OpHeader: h, Queue: l.word(2), Settings: l.settings(), IfMissing: l.flag("if-missing")}
+		return &command.QueueCreate{OpHeader: h, Queue: l.word(2), Settings: l.settings(), IfMissing: l.flag("if-missing"), Durability: l.durability()}
 	case "update":
 		return &command.QueueUpdate{OpHeader: h, Queue: l.word(2), Settings: l.settings()}
 	case "delete":

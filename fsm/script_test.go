@@ -420,4 +420,5 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseQueueGone: "queue_gone", api.CauseNotHolder: "not_holder", api.CauseUnknownToken: "unknown_token",
 	api.CauseSettings: "settings", api.CauseFilter: "filter", api.CauseOtherTopic: "other_topic", api.CausePlainQueue: "plain_queue",
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
-	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry"}
+	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
+	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

@@ -40,12 +40,13 @@ func (l *scriptLine) intake(h command.OpHeader) command.Command {
 	switch l.words[0] {
 	case "topic": // topic s1 t [window=millis ids=N] [if-missing]
 		t := l.settings()
-		return &command.TopicCreate{OpHeader: h, Topic: l.word(2), IfMissing: l.flag("if-missing"), Settings: api.TopicSettings{DedupMs: t.DedupMs, DedupCapacity: t.DedupCapacity}}
+		return &command.TopicCreate{OpHeader: h, Topic: l.word(2), IfMissing: l.flag("if-missing"), Durability: l.durability(),
+			Settings: api.TopicSettings{DedupMs: t.DedupMs, DedupCapacity: t.DedupCapacity}}
 	case "delete-topic": // delete-topic s1 t [if-unused]
 		return &command.TopicDelete{OpHeader: h, Topic: l.word(2), IfUnused: l.flag("if-unused")}
 	case "subscribe": // subscribe s1 t q filter [required] [session] [if-missing] [settings]
 		return &command.Subscribe{OpHeader: h, Topic: l.word(2), Queue: l.word(3), Filter: l.word(4),
-			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing")}
+			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing"), Durability: l.durability()}
 	case "commit": // commit s1 ack:queue-sequence-token ... publish:q publish:q*3 ...
 		c := &command.Commit{OpHeader: h}
 		for _, w := range l.rest(2) {
