@@ -32,6 +32,12 @@ func of[T any, P interface {
 	return sample{name: name, op: op, stream: stream, body: P(&v), empty: func() body { return P(new(T)) }}
 }
 
+// layoutChanged makes a body of LayoutChanged, which nodes and clients give to Marshal and Unmarshal.
+type layoutChanged LayoutChanged
+
+func (l layoutChanged) AppendTo(dst []byte) []byte   { return appendBody(dst, &l) }
+func (l *layoutChanged) Decode(payload []byte) error { return Unmarshal(payload, l) }
+
 func (s sample) payload() []byte {
 	if s.body == nil {
 		return nil
@@ -112,6 +118,7 @@ func samples(t testing.TB) []sample {
 		of("events", OpEvents, 0, Events{Results: results, Deliveries: []Delivery{delivery, dead}, Closed: []Closed{{Handle: 1, Consumer: 2, Code: api.CodeNotFound}}}),
 		of("error", OpError, 0, Error{Code: api.CodeMalformed, Message: "transport: malformed at offset 3 of the Publish"}),
 		of("error-noleader", OpError, 18, Error{Code: api.CodeNoLeader, Message: "no leader", Retryable: true, RetryAfterMs: 100, Leader: &sampleGroup}),
+		of("layout", OpLayout, 0, layoutChanged{Revision: 1003}),
 		of("goaway", OpGoAway, 0, GoAway{Message: "node-1 is shutting down", Nodes: nodes[1:]}),
 		of("queryreply", OpQueryReply, 16, QueryReply{Index: 1003, Body: QueueList{Queues: []api.QueueInfo{{
 			Name: "jobs", Incarnation: 12, Settings: settings, Ready: 3, Leased: 1, Bytes: 4096, Consumers: 1, Published: 5, Acked: 1,
