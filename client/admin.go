@@ -62,6 +62,10 @@ func MissingShards(list *[]string) ReadOption { return func(o *readOptions) { o.
 // settings, CreateQueue returns nil. If the settings differ, the error Is ErrConflict and,
 // from machine version 2 on, ErrOtherSettings. Use CreateQueueIfMissing to accept other
 // settings.
+//
+// With DurabilityMemory it first gives the name to the shard "memory", unless a memory shard
+// owns it. Without that, the error Is ErrOtherDurability for a name that an operator has
+// assigned to a memory shard.
 func (c *Conn) CreateQueue(ctx context.Context, name string, s QueueSettings) error {
 	_, err := c.createQueue(ctx, name, s, false)
 	return err
@@ -72,19 +76,34 @@ func (c *Conn) createQueue(ctx context.Context, name string, s QueueSettings, if
 	if err != nil {
 		return transport.Result{}, about(err, "create queue", name)
 	}
-	m := transport.QueueCreate{Queue: name, Settings: settings, IfMissing: ifMissing}
-	return c.result(ctx, transport.OpQueueCreate, "create queue", name, &m, &m.OpHeader)
+	m := transport.QueueCreate{Queue: name, Settings: settings, IfMissing: ifMissing, Durability: s.Durability}
+	return c.create(ctx, s.Durability, controlOf(transport.OpQueueCreate, "create queue", name, &m, &m.OpHeader), nil)
 }
 
 // UpdateQueue replaces the settings of a queue. A new TTL applies to messages that are published
 // afterwards: those in the queue keep their expiry, or none.
+//
+// s.Durability must be that of the queue, as in the settings that Queue returns. Otherwise the error
+// Is ErrConflict and ErrOtherDurability.
 func (c *Conn) UpdateQueue(ctx context.Context, name string, s QueueSettings) error {
+	const op = "update queue"
 	settings, err := s.wire()
 	if err != nil {
-		return about(err, "update queue", name)
+		return about(err, op, name)
 	}
+	if err := checkQueue(op, name); err != nil {
+		return err
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
 	m := transport.QueueUpdate{Queue: name, Settings: settings}
-	return c.change(ctx, transport.OpQueueUpdate, "update queue", name, &m, &m.OpHeader)
+	return c.routed(ctx, func() error {
+		if err := c.checkDurability(ctx, op, name, s.Durability); err != nil {
+			return err
+		}
+		_, err := c.laneOf(name).operate(ctx, new(controlOf(transport.OpQueueUpdate, op, name, &m, &m.OpHeader)), nil)
+		return err
+	})
 }
 
 // DeleteQueue deletes a queue, its dead-letter queue and all their messages.
@@ -241,13 +260,19 @@ func (c *Conn) result(ctx context.Context, op transport.Op, name, queue string, 
 	if err := checkQueue(name, queue); err != nil {
 		return transport.Result{}, err
 	}
-	return c.operate(ctx, &control{
+	r, _, err := c.operate(ctx, queue, func() *control { return new(controlOf(op, name, queue, body, header)) })
+	return r, err
+}
+
+// controlOf returns an operation on a queue or topic. header is the header of body.
+func controlOf(op transport.Op, name, queue string, body appender, header *transport.OpHeader) control {
+	return control{
 		op: op, name: name, resource: queue,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			*header = h
 			return body.AppendTo(dst)
 		},
-	}, nil)
+	}
 }
 
 func (c *Conn) query(ctx context.Context, name string, q transport.Query, into any, opts []ReadOption) error {
@@ -255,21 +280,43 @@ func (c *Conn) query(ctx context.Context, name string, q transport.Query, into a
 	return err
 }
 
-// queryGroup is like query, and also returns the group that was asked. Message IDs name
-// their group themselves.
+// queryGroup is like query, and also returns the group that has answered. Any node passes a query
+// to the right shard. But the lane of that shard leads to its leader, whatever happens to main.
 func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, into any, opts []ReadOption) (group uint32, err error) {
 	o := readOptionsOf(opts)
-	q.Stale, q.Partial = o.stale, o.shards != nil
+	q.Partial = o.shards != nil
+	named := false
 	switch q.Kind {
-	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions, transport.QueryTenants:
+	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions,
+		transport.QueryTenants, transport.QueryBrowse:
 		if err := checkQueue(name, q.Name); err != nil {
 			return 0, err
 		}
+		named = true
 	}
-	payload, err := c.roundTrip(ctx, &rpc{
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	err = c.routed(ctx, func() (err error) {
+		l := c.main
+		switch {
+		case o.stale:
+		case named:
+			l = c.laneOf(q.Name)
+		case q.Kind == transport.QueryTrace:
+			l = c.laneTo(q.Group)
+		}
+		group, err = l.query(ctx, name, q, into, o)
+		return err
+	})
+	return group, err
+}
+
+func (l *lane) query(ctx context.Context, name string, q transport.Query, into any, o *readOptions) (group uint32, err error) {
+	q.Stale = o.stale
+	payload, err := l.roundTrip(ctx, &rpc{
 		op: transport.OpQuery, name: name, resource: q.Name, repeat: true, local: o.stale,
 		body: func(group uint32) []byte {
-			if q.Kind != transport.QueryTrace {
+			if q.Kind != transport.QueryTrace { // a message ID names its group itself
 				q.Group = group
 			}
 			return q.AppendTo(nil)
@@ -293,7 +340,10 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	if err := transport.Unmarshal(reply.Body, into); err != nil {
 		return 0, about(err, name, q.Name)
 	}
-	return q.Group, nil
+	if l.isMain() {
+		return cmp.Or(reply.Group, q.Group), nil // an older node names no group
+	}
+	return reply.Group, nil
 }
 
 func (c *Conn) steer(ctx context.Context, name string, body transport.Control) error {

@@ -34,7 +34,8 @@ func (c *Conn) DeleteMessages(ctx context.Context, queue string, refs ...Message
 
 // MoveMessages moves messages to another queue. The messages keep their IDs. Leased
 // messages are not moved. If the target is full, the entry in errs Is ErrBusy and the
-// message stays where it is. See DeleteMessages for the results.
+// message stays where it is. If the target is in another shard, err Is ErrOtherShard. See
+// DeleteMessages for the results.
 func (c *Conn) MoveMessages(ctx context.Context, queue string, to Move, refs ...MessageRef) (errs []error, err error) {
 	const name = "move messages"
 	if to.To != "" {
@@ -92,13 +93,15 @@ func (c *Conn) EditMessage(ctx context.Context, queue string, ref MessageRef, m 
 	if err != nil {
 		return MessageRef{}, about(err, name, queue)
 	}
-	ctl := amendControl(name, a, refs)
-	ctl.messages, ctl.bytes = 1, len(a.Record)
-	r, err := c.operate(ctx, ctl, nil)
+	r, group, err := c.operate(ctx, queue, func() *control {
+		ctl := amendControl(name, a, refs, c.router.current())
+		ctl.messages, ctl.bytes = 1, len(a.Record)
+		return ctl
+	})
 	if err != nil {
 		return MessageRef{}, err
 	}
-	return MessageRef{Place: refs[0].Place, ID: MessageID{ctl.group, r.Index, r.Position}}, nil
+	return MessageRef{Place: refs[0].Place, ID: MessageID{group, r.Index, r.Position}}, nil
 }
 
 // amend changes the messages in operations of at most 1,000 each, one after the other. If
@@ -203,10 +206,14 @@ func (c *Conn) locate(ctx context.Context, queue string, refs []MessageRef) ([]M
 }
 
 // amendControl returns the operation that changes the messages.
-func amendControl(name string, a transport.Amend, refs []MessageRef) *control {
+func amendControl(name string, a transport.Amend, refs []MessageRef, r *routes) *control {
+	group := r.owner(a.Queue)
 	a.Items = make([]api.AmendItem, len(refs))
 	for i, ref := range refs {
 		a.Items[i] = api.AmendItem{Place: ref.Place, Index: ref.ID.Index, Position: ref.ID.Position}
+		if r != nil && ref.ID.Index != 0 && ref.ID.Group != group {
+			a.Items[i].Place = 0 // the frame has no group, and a message of this shard may have the same numbers
+		}
 	}
 	return &control{
 		op: transport.OpAmend, name: name, resource: a.Queue, count: len(refs),
@@ -220,7 +227,18 @@ func amendControl(name string, a transport.Amend, refs []MessageRef) *control {
 
 // amendOnce sends one operation and returns an error, or nil, for each message.
 func (c *Conn) amendOnce(ctx context.Context, name string, a transport.Amend, refs []MessageRef) ([]error, error) {
-	r, err := c.operate(ctx, amendControl(name, a, refs), nil)
+	var r transport.Result
+	var l *lane
+	err := c.routed(ctx, func() (err error) {
+		if r = (transport.Result{}); a.To != "" {
+			if err := c.together(ctx, name, a.Queue, a.To, moveByCopy); err != nil {
+				return err
+			}
+		}
+		l = c.laneOf(a.Queue)
+		r, err = l.operate(ctx, amendControl(name, a, refs, c.router.current()), nil)
+		return err
+	})
 	errs := make([]error, len(refs))
 	if err != nil && len(r.Items) == 0 {
 		return errs, err
@@ -231,7 +249,7 @@ func (c *Conn) amendOnce(ctx context.Context, name string, a transport.Amend, re
 			if v.Code == api.CodeInvalid && r.Detail != "" {
 				detail += ": " + r.Detail
 			}
-			errs[i] = verdictError(name, a.Queue, c.Node(), v, detail)
+			errs[i] = verdictError(name, a.Queue, l.nodeName(), v, detail)
 		}
 	}
 	return errs, nil

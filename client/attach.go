@@ -33,6 +33,9 @@ func (m *manager) openOrAttach(now time.Time) {
 	}
 	m.phase = phaseAttach
 	if taking := s.resumed && !s.used && s.epoch == 0; !m.epochSet && !taking {
+		if !s.used && !s.resumed && m.conn.router.current() != nil {
+			s.epoch = max(s.epoch, m.conn.owner.lastEpoch())
+		}
 		s.epoch++ // taking over starts below every epoch; the refusal contains the current one
 	}
 	m.epochSet = true
@@ -69,6 +72,9 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 		if s.resumed && !s.used {
 			// The session expired or never existed: open it again under the requested ID.
 			s.opened, s.resumed, m.epochSet = false, false, false
+			if m.conn.router.current() != nil || m.link.hello.Layout > 0 {
+				s.epoch = nextEpoch(m.conn.owner.lastEpoch()) // the former holder may still begin to use this shard
+			}
 			m.openOrAttach(now)
 			return
 		}
@@ -82,11 +88,14 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 		m.openOrAttach(now)
 	case r.Code == api.CodeDenied && !s.taken && s.user != m.link.hello.Principal:
 		// The credentials file now names another user, who cannot continue the session.
-		m.sessionExpired(nil, now)
+		m.replaceSession(nil, true, now)
 		m.openOrAttach(now)
 	case isFinal(r.Code):
 		m.sessionRefused(m.resultError("attach", "", r), now)
 	default:
+		if r.Code == api.CodeNotFound { // the shard was deleted, and the new routes end the lane
+			m.conn.router.refused(m.lane, 0)
+		}
 		m.retryAt = time.Time{}
 		m.attachAgain(m.resultError("attach", m.link.hello.Node, r), millis(r.RetryAfterMs), hint, now)
 	}
@@ -103,6 +112,7 @@ func (m *manager) attached(processed uint64, now time.Time) {
 	s := m.session
 	first := !s.used
 	s.used = true
+	m.conn.owner.attached(s.epoch)
 	s.continueFrom(processed)
 	m.endUnconfirmed()
 	s.rewind()
@@ -188,10 +198,15 @@ func (m *manager) retry(err *Error, atLeast time.Duration, now time.Time) {
 	m.retryAt = now.Add(max(m.dialer.pause.NextBackOff(), atLeast))
 }
 
-// sessionExpired ends every unanswered operation with an unknown outcome and starts a new
+// sessionExpired replaces the session. With shards it keeps the ID, which the others still have.
+func (m *manager) sessionExpired(answered *operation, now time.Time) {
+	m.replaceSession(answered, m.conn.router.current() == nil, now)
+}
+
+// replaceSession ends every unanswered operation with an unknown outcome and starts a new
 // session. The exception is the operation whose answer reported the expiry: if it was sent
 // only once, it was certainly not applied.
-func (m *manager) sessionExpired(answered *operation, now time.Time) {
+func (m *manager) replaceSession(answered *operation, newID bool, now time.Time) {
 	s := m.session
 	m.opts.logger.Warn("session expired", "unanswered", len(s.operations))
 	for _, op := range s.operations {
@@ -210,8 +225,12 @@ func (m *manager) sessionExpired(answered *operation, now time.Time) {
 	}
 	m.out.dropAttaches()
 	m.requests.end(ErrSessionExpired)
-	m.session = newSession(s.group, s.handle+1, m.conn.renewIdentity())
-	if group, ok := homeGroup(m.link.hello.Groups); ok {
+	if newID {
+		m.session = newSession(s.group, s.handle+1, m.conn.owner.replace(s.identity))
+	} else {
+		m.session = s.reopened()
+	}
+	if group, ok := m.lane.groupIn(&m.link.hello); ok {
 		m.session.group = group.Group
 	}
 	m.epochSet = false
@@ -222,17 +241,36 @@ func (m *manager) sessionExpired(answered *operation, now time.Time) {
 			m.consume(k)
 		}
 	}
-	m.conn.setState(Connected, err)
+	m.conn.status.set(m.lane, Connected, err)
 }
 
-// sessionRefused ends the session permanently. Another process has taken it over, or its
-// secret is wrong.
+// sessionRefused ends the session permanently, in all shards. Another process has taken it
+// over, or its secret is wrong.
 func (m *manager) sessionRefused(err *Error, now time.Time) {
-	m.opts.logger.Error("session refused", "error", err)
-	m.phase, m.refused = phaseIdle, true
+	first := m.conn.lanes.refuse(err)
+	m.phase = phaseIdle
+	m.refuse(err)
+	if first {
+		m.opts.logger.Error("session refused", "error", err)
+		m.conn.status.set(m.lane, m.conn.status.of(m.lane), err)
+	}
+}
+
+// refusedElsewhere ends the session because that of another shard was refused. It replaces the
+// link, so that the cluster no longer delivers to its consumers.
+func (m *manager) refusedElsewhere(err *Error, now time.Time) {
+	if m.link != nil && m.phase != phaseIdle {
+		addr := m.link.addr
+		m.dropLink(nil, false, now)
+		m.startRound(addr, now)
+	}
+	m.refuse(err)
+}
+
+func (m *manager) refuse(err *Error) {
+	m.refused = true
 	m.setStalled(err)
 	m.endSession(err)
-	m.conn.setState(m.conn.State(), err)
 }
 
 func (m *manager) endSession(err *Error) {
@@ -272,12 +310,12 @@ func (m *manager) recheck() {
 		return
 	}
 	m.rechecking = true
-	c := m.conn
-	c.goroutines.Go(func() {
-		for c.recheck() {
+	l := m.lane
+	m.conn.goroutines.Go(func() {
+		for l.recheck() {
 			select {
 			case <-time.After(recheckRetry):
-			case <-c.ctx.Done():
+			case <-l.ctx.Done():
 				return
 			}
 		}
@@ -302,8 +340,8 @@ func (m *manager) bindings() map[string][]binding {
 
 // recheck queries each queue once and ends the consumers of deleted queues. It reports
 // whether another check is necessary.
-func (c *Conn) recheck() (again bool) {
-	bindings, err := onManager(c.ctx, c, func(m *manager) map[string][]binding {
+func (l *lane) recheck() (again bool) {
+	bindings, err := onManager(l.ctx, l, func(m *manager) map[string][]binding {
 		m.recheckAgain = false
 		return m.bindings()
 	})
@@ -311,7 +349,7 @@ func (c *Conn) recheck() (again bool) {
 		return false
 	}
 	for queue, bound := range bindings {
-		info, err := c.Queue(c.ctx, queue)
+		info, err := l.conn.Queue(l.ctx, queue)
 		switch {
 		case errors.Is(err, ErrNotFound):
 			info.Incarnation = 0
@@ -323,11 +361,11 @@ func (c *Conn) recheck() (again bool) {
 		if len(bound) == 0 {
 			continue
 		}
-		if err := c.do(c.ctx, func(m *manager) { m.endMissed(bound) }); err != nil {
+		if err := l.do(l.ctx, func(m *manager) { m.endMissed(bound) }); err != nil {
 			return false
 		}
 	}
-	again, err = onManager(c.ctx, c, func(m *manager) bool {
+	again, err = onManager(l.ctx, l, func(m *manager) bool {
 		m.rechecking = again || m.recheckAgain
 		return m.rechecking
 	})
@@ -337,7 +375,7 @@ func (c *Conn) recheck() (again bool) {
 // endMissed ends consumers whose queue was deleted or replaced.
 func (m *manager) endMissed(gone []binding) {
 	for _, b := range gone {
-		if m.consumers[b.k.number] == b.k && b.k.queueID == b.queueID {
+		if m.serves(b.k) && b.k.queueID == b.queueID {
 			b.k.end(errorf(api.CodeNotFound, "consume", b.k.queue, ""))
 		}
 	}

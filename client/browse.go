@@ -115,7 +115,8 @@ func (c *Conn) browse(ctx context.Context, queue string, f Filter, bodies bool, 
 			messages = newIDSearch(c, f.IDs, opts).messages(ctx, q)
 		}
 		for m, err := range messages {
-			if (err != nil || f.fits(m.Death)) && !yield(m, err) {
+			foreign := f.ID.Index != 0 && m.ID.Group != f.ID.Group && c.router.current() != nil // the query has no group
+			if (err != nil || f.fits(m.Death) && !foreign) && !yield(m, err) {
 				return
 			}
 		}

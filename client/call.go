@@ -10,7 +10,8 @@ import (
 // publisher runs a Publish or PublishBatch on the goroutine of its caller. It sends the messages in
 // calls. A call ends at its first message that is refused as busy, and the next one begins with it.
 type publisher struct {
-	out     *outbox
+	conn    *Conn
+	out     *outbox // of the shard that owns the queue
 	queue   string
 	ms      []Message
 	results []PublishResult
@@ -19,6 +20,8 @@ type publisher struct {
 	since   uint64 // of the first call
 	ramp    ramp
 	refused *Error // the last refusal as busy
+	moved   *Error // the refusal of the last call, if another shard owns the queue
+	detour  detour
 }
 
 // errNotTried is the result of a message in a call that has stopped before it.
@@ -31,7 +34,7 @@ func (p *publisher) run(ctx context.Context) {
 		p.open[i] = i
 	}
 	last := lastAttempt(ctx)
-	for repeats := false; ; repeats = true {
+	for repeats := false; ; {
 		n := p.ramp.limit(len(p.open))
 		c := &call{
 			results: make([]PublishResult, n), locations: make([]location, n), left: n, done: make(chan struct{}),
@@ -41,6 +44,16 @@ func (p *publisher) run(ctx context.Context) {
 		pause := p.collect(c)
 		if len(p.open) == 0 {
 			return
+		}
+		if repeats = true; p.moved != nil {
+			if !p.detour.wait(ctx, p.conn) {
+				p.refused = p.moved.about("publish", p.queue) // a copy
+				break
+			}
+			if out := p.conn.laneOf(p.queue).out; out != p.out {
+				p.out, p.ramp, p.refused, repeats = out, ramp{}, nil, false
+			}
+			continue
 		}
 		if p.refused == nil && !sleep(ctx, pause) || p.refused != nil && !sleepBefore(ctx, pause, last) {
 			break
@@ -82,6 +95,7 @@ func (p *publisher) send(ctx context.Context, c *call) {
 // collect takes the final results of a finished call, and returns the pause before the next one.
 func (p *publisher) collect(c *call) time.Duration {
 	var busy *Error
+	p.moved = nil
 	n, accepted := len(c.results), 0
 	next := n // the messages that stay open gather before those that the call did not have
 	for j := n - 1; j >= 0; j-- {
@@ -95,6 +109,8 @@ func (p *publisher) collect(c *call) time.Duration {
 		case e == errNotTried:
 		case e != nil && e.Code == api.CodeBusy:
 			busy = e
+		case e != nil && e.misrouted():
+			p.moved = e
 		case e != nil && e.Code == api.CodeTimeout && p.refused != nil: // the refusal says more
 		default:
 			p.results[i] = r

@@ -11,31 +11,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
-
-// State is the state of a Conn.
-type State int32
-
-const (
-	Connecting   State = iota // no node has answered yet
-	Connected                 // to a node
-	Reconnecting              // after a lost connection
-	Closed
-)
-
-func (s State) String() string {
-	switch s {
-	case Connecting:
-		return "connecting"
-	case Connected:
-		return "connected"
-	case Reconnecting:
-		return "reconnecting"
-	case Closed:
-		return "closed"
-	}
-	return "unknown"
-}
 
 // closeTimeout limits how long Close waits for its last frames to be sent.
 const closeTimeout = 500 * time.Millisecond
@@ -43,10 +20,18 @@ const closeTimeout = 500 * time.Millisecond
 // Conn is a connection to a cluster. It is safe for concurrent use, and one Conn is enough
 // for a process. It follows the leader and reconnects automatically. Its session prevents
 // that a reconnect publishes or settles a message twice.
+//
+// In a cluster with shards, a Conn sends each operation to the shard that owns its name. It
+// has a network connection and a session for each shard that it uses.
 type Conn struct {
-	opts options
-	out  *outbox
-	m    *manager
+	opts   options
+	addrs  []string // of the URL
+	main   *lane
+	lanes  laneSet
+	router router
+	window *window
+	status status
+	owner  owner
 
 	ctx        context.Context // ends with Close
 	cancel     context.CancelFunc
@@ -55,13 +40,18 @@ type Conn struct {
 	ready      chan struct{} // closed after the first answer of a node
 	readyOnce  sync.Once
 	refused    chan *Error // capacity 1: every node refused the first connection with a final error
+	dialed     atomic.Bool // Dial has returned
 
-	state atomic.Int32
-	node  atomic.Pointer[string]
-	user  atomic.Pointer[string]
-	owner atomic.Pointer[identity]
-
+	contact atomic.Pointer[contact] // nil before the first handshake
 	inboxes inboxes
+	tracing sync.Mutex // held while a manager calls the function of WithAnswerFunc
+}
+
+// contact is the node with which any lane shook hands last. A new lane dials it first.
+type contact struct {
+	addr  string
+	user  string
+	nodes []transport.NodeInfo
 }
 
 // Dial connects to a cluster. url has the form ferry://host:port,host:port and lists one or
@@ -81,49 +71,60 @@ func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{opts: o, out: newOutbox(&o), ready: make(chan struct{}), refused: make(chan *Error, 1)}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	id := newIdentity()
-	if o.session != nil {
-		id = *o.session
-	}
-	c.owner.Store(&id)
-	c.linked("")
-	c.m = newManager(c, addrs)
-	c.goroutines.Go(c.m.run)
-	go c.out.notify() // runs user code, so Close does not wait for it; it ends with the outbox
-
+	c := newConn(o, addrs)
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	select {
 	case <-c.ready:
-		return c, nil
+		// Without its routes, the first asynchronous publishes would go to the wrong shard.
+		if c.router.catchUp(ctx, 0); ctx.Err() == nil || !c.router.lags() {
+			c.dialed.Store(true)
+			return c, nil
+		}
 	case refusal := <-c.refused:
 		return nil, join(refusal.about("dial", url), c.Close())
 	case <-ctx.Done():
 	}
-	c.out.mu.Lock()
-	reason := c.out.reason
-	c.out.mu.Unlock()
+	c.window.mu.Lock()
+	reason := c.main.out.reason
+	c.window.mu.Unlock()
 	return nil, errors.Join(localError(api.CodeTimeout, "dial", url, "", join(ctxError(ctx), reason)), c.Close())
 }
 
-// State returns the current state of the connection.
-func (c *Conn) State() State { return State(c.state.Load()) }
+// newConn returns a Conn that begins to dial.
+func newConn(o options, addrs []string) *Conn {
+	c := &Conn{opts: o, addrs: addrs, window: newWindow(&o), ready: make(chan struct{}), refused: make(chan *Error, 1)}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.owner.identity = newIdentity()
+	if o.session != nil {
+		c.owner.identity = *o.session
+	}
+	c.main = newLane(c, route.Main, "")
+	c.status.report, c.lanes.conn, c.router.conn, c.router.source = o.stateFunc, c, c, c.main
+	c.lanes.byGroup.Store(&map[uint32]*lane{route.Main: c.main})
+	c.goroutines.Go(c.main.m.run)
+	return c
+}
+
+// State returns the current state of the connection. With shards it is Reconnecting while the
+// connection for any of them is lost.
+func (c *Conn) State() State { return c.status.get() }
 
 // Session returns the ID and secret of the session, for WithSession. They change if the
-// session expires.
+// session expires. In a cluster with shards they are the same in all shards and do not change
+// then: the client opens a new session under the same ID.
 func (c *Conn) Session() (id, secret [16]byte) {
-	i := c.owner.Load()
+	i := c.owner.current()
 	return i.id, i.secret
 }
 
-// Node returns the name of the connected node, or "" while there is none.
-func (c *Conn) Node() string { return *c.node.Load() }
+// Node returns the name of the connected node, or "" while there is none. With shards it is
+// the node of the connection for the shard "main".
+func (c *Conn) Node() string { return c.main.nodeName() }
 
 // User returns the user that the last connected node has logged in: "anonymous" without
 // credentials, and "" if the node runs a build without users.
-func (c *Conn) User() string { return *c.user.Load() }
+func (c *Conn) User() string { return c.contact.Load().user }
 
 // Ping sends a ping to the connected node and returns the round-trip time.
 func (c *Conn) Ping(ctx context.Context) (time.Duration, error) {
@@ -136,7 +137,7 @@ func (c *Conn) Ping(ctx context.Context) (time.Duration, error) {
 // and its callbacks have returned. For PublishUnconfirmed it only waits until the messages
 // are sent.
 func (c *Conn) Flush(ctx context.Context) error {
-	over := c.out.seal()
+	over := c.window.seal()
 	if over == nil {
 		return nil
 	}
@@ -152,12 +153,19 @@ func (c *Conn) Flush(ctx context.Context) error {
 // settles, and then closes the connection. It also closes the connection if ctx ends first.
 // If ctx has no deadline, Drain waits for the cluster at most for the request timeout.
 func (c *Conn) Drain(ctx context.Context) error {
-	consumers, err := onManager(ctx, c, func(m *manager) []*Consumer {
-		for _, k := range m.consumers {
-			k.stop()
+	var consumers []*Consumer
+	var err error
+	for _, l := range c.lanes.all() {
+		stopped, failed := onManager(ctx, l, func(m *manager) []*Consumer {
+			for _, k := range m.consumers {
+				k.stop()
+			}
+			return slices.Collect(maps.Values(m.consumers))
+		})
+		if consumers = append(consumers, stopped...); failed != nil && !errors.Is(failed, ErrOtherShard) {
+			err = failed
 		}
-		return slices.Collect(maps.Values(m.consumers))
-	})
+	}
 	errs := make([]error, len(consumers))
 	var stops sync.WaitGroup
 	for i, k := range consumers {
@@ -175,65 +183,13 @@ func (c *Conn) Drain(ctx context.Context) error {
 // that may have been applied also with ErrUnknownOutcome. Close waits neither for handlers
 // nor for callbacks. It may be called more than once.
 func (c *Conn) Close() error {
-	c.closing.Do(func() { close(c.m.stop) })
-	c.goroutines.Wait()
+	c.closing.Do(func() {
+		c.lanes.close()
+		c.cancel()
+		c.goroutines.Wait()
+		c.status.close()
+	})
 	return nil
-}
-
-// shutdown ends the session and the link. It runs on the manager's goroutine.
-func (m *manager) shutdown() {
-	err := closedError("", "")
-	m.conn.cancel()
-	if m.dialer.dialing {
-		if d := <-m.dialer.dialed; d.link != nil {
-			m.conn.closeLink(d.link)
-		}
-	}
-	if l := m.link; l != nil {
-		if s := m.session; m.phase == phaseLive && m.opts.session == nil {
-			end := transport.End{Handle: s.handle}
-			m.sendFrame(transport.OpEnd, m.newStream(), 0, end.AppendTo)
-		}
-		m.conn.closeLink(l)
-		m.link = nil
-	}
-	m.endSession(err)
-	m.rpcs.end(err)
-	m.conn.linked("")
-	m.conn.setState(Closed, nil)
-}
-
-// closeLink closes the link after its queued frames are sent.
-func (c *Conn) closeLink(l *link) {
-	l.cancel()
-	if err := errors.Join(l.conn.CloseAfterFlush(closeTimeout), l.close()); err != nil {
-		c.opts.logger.Debug("closing a link", "node", l.hello.Node, "error", err)
-	}
-}
-
-func (c *Conn) do(ctx context.Context, f func(*manager)) error {
-	select {
-	case c.m.calls <- f:
-		return nil
-	case <-c.m.done:
-		return closedError("", "")
-	case <-ctx.Done():
-		return localError(api.CodeTimeout, "", "", "", ctxError(ctx))
-	}
-}
-
-// onManager runs f on the manager's goroutine and returns its result.
-func onManager[T any](ctx context.Context, c *Conn, f func(*manager) T) (result T, err error) {
-	answer := make(chan T, 1)
-	if err := c.do(ctx, func(m *manager) { answer <- f(m) }); err != nil {
-		return result, err
-	}
-	select {
-	case result = <-answer:
-		return result, nil
-	case <-c.m.done:
-		return result, closedError("", "")
-	}
 }
 
 func closedError(op, resource string) *Error { return errorf(codeClosed, op, resource, "") }
@@ -246,25 +202,10 @@ func (c *Conn) bounded(ctx context.Context) (context.Context, context.CancelFunc
 	return context.WithTimeout(ctx, c.opts.requestTimeout)
 }
 
-// Only the manager calls the following methods.
-
-func (c *Conn) setState(s State, err error) {
-	if State(c.state.Swap(int32(s))) != s || err != nil {
-		c.opts.stateFunc(s, err)
-	}
-}
-
-func (c *Conn) linked(node string) {
-	c.node.Store(&node)
-	if node != "" {
-		c.readyOnce.Do(func() { close(c.ready) })
-	}
-}
-
-func (c *Conn) identity() identity { return *c.owner.Load() }
-
-func (c *Conn) renewIdentity() identity {
-	id := newIdentity()
-	c.owner.Store(&id)
-	return id
+// greeted handles the handshake of a lane's new link. It runs on that lane's manager.
+func (c *Conn) greeted(l *lane, to *link) {
+	l.node.Store(new(to.hello.Node))
+	c.contact.Store(&contact{addr: to.addr, user: to.hello.Principal, nodes: to.hello.Nodes})
+	c.router.greeted(l, &to.hello)
+	c.readyOnce.Do(func() { close(c.ready) })
 }

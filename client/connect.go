@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -50,8 +51,8 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.setStalled(m.dialer.dialFailure(d.err))
 		m.lockout.refused(d.err, m.consumers, now)
 		// It was following a hint, or the program must learn that its login no longer works.
-		if m.conn.State() == Connected || m.dialer.everConnected && isLoginRefusal(d.err) {
-			m.conn.setState(Reconnecting, d.err)
+		if m.conn.status.of(m.lane) == Connected || m.dialer.everConnected && isLoginRefusal(d.err) {
+			m.conn.status.set(m.lane, Reconnecting, d.err)
 		}
 		m.dialNext(now)
 		return
@@ -66,9 +67,8 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.windowMax = api.WindowOperations
 	}
 	m.out.setLimits(hello.MessageMax, hello.MessagesMax)
-	m.conn.user.Store(new(hello.Principal))
-	m.conn.linked(hello.Node)
-	group, known := homeGroup(hello.Groups)
+	m.conn.greeted(m.lane, d.link)
+	group, known := m.lane.groupIn(hello)
 	if known && m.followLeader(group, now) {
 		return
 	}
@@ -78,9 +78,9 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.dialer.leaderless.begin(now)
 	}
 	m.opts.logger.Info("connected", "node", hello.Node, "addr", d.addr)
-	m.conn.setState(Connected, nil)
+	m.conn.status.set(m.lane, Connected, nil)
 	if known && m.session != nil && m.session.group != group.Group {
-		m.sessionExpired(nil, now) // the group was created again under a new number
+		m.replaceSession(nil, true, now) // the group was created again under a new number
 	}
 	if known && m.session == nil {
 		m.session = m.firstSession(group.Group)
@@ -94,7 +94,7 @@ func (m *manager) probed(d dialResult, now time.Time) {
 		m.dialer.refusedBy(d.addr, d.err, now)
 		return
 	}
-	switch group, ok := homeGroup(d.link.hello.Groups); {
+	switch group, ok := m.lane.groupIn(&d.link.hello); {
 	case ok && m.knowsLeader(group):
 		m.leaveLeaderless(d, now)
 	case ok && group.Leader == d.link.hello.Node && m.link.hello.Node != group.Leader:
@@ -107,20 +107,28 @@ func (m *manager) probed(d dialResult, now time.Time) {
 	}
 }
 
-// homeGroup returns the group with the lowest number. It has the directory of queues.
-func homeGroup(groups []transport.GroupInfo) (home transport.GroupInfo, ok bool) {
-	for _, g := range groups {
-		if !ok || g.Group < home.Group {
-			home, ok = g, true
+// groupIn returns what a node knows about the lane's group. Without a layout, that is the group with
+// the lowest number, and ok is false if the node has none yet.
+func (l *lane) groupIn(hello *transport.HelloOK) (group transport.GroupInfo, ok bool) {
+	if hello.Layout == 0 && l.isMain() {
+		for _, g := range hello.Groups {
+			if !ok || g.Group < group.Group {
+				group, ok = g, true
+			}
 		}
+		return group, ok
 	}
-	return home, ok
+	if i := slices.IndexFunc(hello.Groups, func(g transport.GroupInfo) bool { return g.Group == l.group }); i >= 0 {
+		return hello.Groups[i], true
+	}
+	return transport.GroupInfo{Group: l.group}, true // the node may lag behind
 }
 
 func (m *manager) firstSession(group uint32) *session {
-	s := newSession(group, 1, m.conn.identity())
-	if m.opts.session != nil {
-		s.opened, s.resumed, s.taken = true, true, true
+	s := newSession(group, 1, m.conn.owner.current())
+	s.taken = m.opts.session != nil
+	if m.lane.takesOver {
+		s.opened, s.resumed = true, true
 	}
 	return s
 }
@@ -169,9 +177,9 @@ func (m *manager) dropLink(cause error, shun bool, now time.Time) {
 	if cause != nil {
 		m.opts.logger.Info("disconnected", "node", l.hello.Node, "error", cause)
 		m.setStalled(cause)
-		m.conn.setState(Reconnecting, cause)
+		m.conn.status.set(m.lane, Reconnecting, cause)
 	}
-	m.conn.linked("")
+	m.lane.node.Store(new(""))
 }
 
 // linkLife is how long a link must have existed for an immediate reconnect.
@@ -198,6 +206,16 @@ func (m *manager) linkFailed(err error, now time.Time) {
 func isTimeout(err error) bool {
 	var t interface{ Timeout() bool }
 	return errors.As(err, &t) && t.Timeout()
+}
+
+// layoutChanged handles a node's announcement of a new revision of the layout.
+func (m *manager) layoutChanged(payload []byte, now time.Time) {
+	var changed transport.LayoutChanged
+	if err := transport.Unmarshal(payload, &changed); err != nil {
+		m.linkFailed(err, now)
+		return
+	}
+	m.conn.router.announced(m.lane, changed.Revision)
 }
 
 func (m *manager) goneAway(payload []byte, now time.Time) {

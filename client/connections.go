@@ -40,7 +40,7 @@ type ConnectionInfo struct {
 
 // ConsumerInfo describes a consumer of a queue.
 type ConsumerInfo struct {
-	ID          uint64 // unique in the cluster
+	ID          uint64 // unique in its shard
 	Queue       string
 	Session     [16]byte
 	Number      uint32 // in its session
@@ -56,6 +56,8 @@ type ConsumerInfo struct {
 	HeldBytes   int
 	HeldSince   time.Time // when the message that it has held longest was delivered; zero if it holds none
 	Workload              // of all consumers of the session on this queue
+
+	Group uint32 // of the shard of its queue
 }
 
 // MissingNode is a node that did not describe its clients.
@@ -106,9 +108,9 @@ func (c *Conn) ConnectionsOf(ctx context.Context, user string, opts ...ReadOptio
 	})
 }
 
-// Consumers lists the consumers of a queue, or of all queues if queue is "", the oldest
-// first. The connected node answers from its own state, as with Stale. If Consumers fails,
-// the last pair has the error. It Is ErrUnsupported if the connected node runs an older build.
+// Consumers lists the consumers of a queue, or of all queues if queue is "", by shard and
+// the oldest first. The connected node answers from its own state, as with Stale. If Consumers
+// fails, the last pair has the error. It Is ErrUnsupported if the connected node runs an older build.
 func (c *Conn) Consumers(ctx context.Context, queue string, opts ...ReadOption) iter.Seq2[ConsumerInfo, error] {
 	const op = "list consumers"
 	return paged(transport.Query{Kind: transport.QueryConsumers, Name: queue}, func(q transport.Query) ([]transport.ConsumerInfo, bool, error) {
@@ -118,14 +120,18 @@ func (c *Conn) Consumers(ctx context.Context, queue string, opts ...ReadOption) 
 		return list.Consumers, list.More, olderNode(err, op)
 	}, func(i transport.ConsumerInfo) (ConsumerInfo, string) {
 		info := ConsumerInfo{
-			ID: i.ID, Queue: i.Queue, Session: i.Session, Number: i.Consumer, Node: i.Node, Name: i.Name, Addr: i.Addr,
+			ID: i.ID, Group: i.Group, Queue: i.Queue, Session: i.Session, Number: i.Consumer, Node: i.Node, Name: i.Name, Addr: i.Addr,
 			Prefetch: int(i.CreditMessages), Concurrency: int(i.Concurrency), NoAck: i.NoAck, Closing: i.Closing,
 			Held: int(i.Held), HeldBytes: int(i.HeldBytes), HeldSince: timeOf(i.HeldSinceMs), Workload: workloadFrom(i.Work),
 		}
 		if i.Connection != 0 {
 			info.Connection = transport.ConnectionID(i.Node, i.Connection)
 		}
-		return info, strconv.FormatUint(i.ID, 10)
+		after := strconv.FormatUint(i.ID, 10)
+		if i.Group != 0 {
+			after = strconv.FormatUint(uint64(i.Group), 10) + "/" + after
+		}
+		return info, after
 	})
 }
 

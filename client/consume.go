@@ -78,33 +78,44 @@ func (c *Conn) consume(ctx context.Context, queue string, h Handler, opts []Cons
 	bound, cancel := c.bounded(ctx)
 	defer cancel()
 	o.adaptive = o.adaptive && c.mayAdaptPrefetch(bound, queue)
-	k := newConsumer(ctx, c, queue, h, o)
-	if h != nil {
-		for range o.concurrency {
+	var k *Consumer
+	err := c.routed(bound, func() error {
+		k = newConsumer(ctx, c.laneOf(queue), queue, h, o)
+		return k.start(bound)
+	})
+	if err != nil {
+		return nil, err
+	}
+	k.watch(ctx)
+	return k, nil
+}
+
+// start attaches a new consumer. If that fails, the consumer ends.
+func (k *Consumer) start(ctx context.Context) (err error) {
+	if k.handler != nil {
+		for range k.opts.concurrency {
 			k.workers.Go(k.work)
 		}
 	}
-	started := make(chan *Error, 1)
-	if err := c.do(bound, func(m *manager) { m.addConsumer(k, started) }); err != nil {
-		k.end(asError(about(err, "consume", queue)))
-		return nil, about(err, "consume", queue)
+	l, started := k.lane(), make(chan *Error, 1)
+	if err := l.do(ctx, func(m *manager) { m.addConsumer(k, started) }); err != nil {
+		k.end(asError(about(err, "consume", k.queue)))
+		return about(err, "consume", k.queue)
 	}
-	var err error
 	select {
 	case refused := <-started:
 		if refused == nil {
-			k.watch(ctx)
-			return k, nil
+			return nil
 		}
 		err = refused
-	case <-bound.Done():
-		err = c.out.notApplied("consume", queue, k.refused.Load(), ctxError(bound))
-	case <-c.m.done:
-		err = closedError("consume", queue)
+	case <-ctx.Done():
+		err = l.out.notApplied("consume", k.queue, k.refused.Load(), ctxError(ctx))
+	case <-l.m.done:
+		err = l.endedError("consume", k.queue)
 	}
 	k.stop()
 	k.abortHandlers()
-	return nil, err
+	return err
 }
 
 func (m *manager) addConsumer(k *Consumer, started chan<- *Error) {
@@ -189,12 +200,14 @@ func (k *Consumer) attachAnswered(err *Error) {
 	switch {
 	case err == nil:
 		k.pause = busyPause{}
+	case err.misrouted() && k.isRunning():
+		from, pause := k.lane(), k.pause.next(false, 0)
+		k.c.lanes.spawn(func() { k.relocate(from, pause) }) // if the Conn is closed, the consumer ends with it
 	case err.Retryable:
 		k.c.opts.logger.Warn("consumer not attached yet", "queue", k.queue, "error", err)
 		time.AfterFunc(k.pause.next(err.madeRoom(), err.RetryAfter), func() {
-			// The error means that the connection is closed, which ends the consumer.
-			_ = k.c.do(k.c.ctx, func(m *manager) {
-				if m.consumers[k.number] == k && k.isRunning() {
+			k.do(func(m *manager) {
+				if m.serves(k) && k.isRunning() {
 					m.consume(k)
 				}
 			})
@@ -202,6 +215,49 @@ func (k *Consumer) attachAnswered(err *Error) {
 	default:
 		k.end(err)
 	}
+}
+
+// relocate attaches a running consumer to the shard that owns its queue now. Its old shard has ended
+// its session and lost the queue, for example in a recovery, so the consumer holds no lease.
+func (k *Consumer) relocate(from *lane, pause time.Duration) {
+	c := k.c
+	sleep(c.ctx, pause)
+	c.router.reload(c.ctx)
+	to := c.laneOf(k.queue)
+	left, _ := onManager(c.ctx, from, func(m *manager) bool { // a manager that has ended has ended the consumer
+		if to == from && m.serves(k) && k.isRunning() {
+			m.consume(k)
+		}
+		return to != from && m.handOver(k, to)
+	})
+	if !left {
+		return
+	}
+	_, err := onManager(c.ctx, to, func(m *manager) bool {
+		running := k.isRunning()
+		if running {
+			m.addConsumer(k, nil)
+		}
+		return running
+	})
+	if err != nil {
+		k.end(asError(about(err, "consume", k.queue)))
+	}
+}
+
+// handOver removes a running consumer that is not attached, so that another lane can add it.
+func (m *manager) handOver(k *Consumer, to *lane) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.state != consuming || !m.serves(k) || k.accepted {
+		return false
+	}
+	delete(m.consumers, k.number)
+	m.forgetFormer(k)
+	k.number = 0 // no consumer of the other lane has it, if this one is cancelled before it is added
+	k.formerNumber.Store(0)
+	k.at.Store(to)
+	return true
 }
 
 func (m *manager) deliver(in *transport.Delivery, now time.Time) {

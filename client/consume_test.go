@@ -329,7 +329,7 @@ func TestIteratorReturnsUnsettledMessages(t *testing.T) {
 		}
 		time.Sleep(30 * second) // the lease has expired, and the client has forgotten the consumer
 		left := make(chan int, 1)
-		if err := conn.do(t.Context(), func(m *manager) { left <- len(m.consumers) }); err != nil || <-left != 0 {
+		if err := conn.main.do(t.Context(), func(m *manager) { left <- len(m.consumers) }); err != nil || <-left != 0 {
 			t.Errorf("consumers left, %v", err)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), second)

@@ -19,6 +19,7 @@ const recentTokens = 1024
 // Consumer receives the messages of one queue. Consume and Respond return it.
 type Consumer struct {
 	c            *Conn
+	at           atomic.Pointer[lane] // changes only while it runs and holds no lease; see relocate
 	queue        string
 	opts         consumeOptions
 	handler      Handler               // nil for Messages
@@ -76,13 +77,14 @@ const (
 	ended                   // final
 )
 
-func newConsumer(ctx context.Context, c *Conn, queue string, h Handler, o consumeOptions) *Consumer {
+func newConsumer(ctx context.Context, l *lane, queue string, h Handler, o consumeOptions) *Consumer {
 	k := &Consumer{
-		c: c, queue: queue, opts: o, handler: h,
+		c: l.conn, queue: queue, opts: o, handler: h,
 		wake: make(chan struct{}, 1), aborted: make(chan struct{}),
 		drained: make(chan struct{}), done: make(chan struct{}), returned: make(chan struct{}),
 		held: map[messageKey]*Delivery{}, recent: map[uint64]struct{}{},
 	}
+	k.at.Store(l)
 	k.pace.credit, k.pace.limit = o.prefetch, fastPrefetch
 	if o.adaptive {
 		k.pace.credit = o.concurrency
@@ -95,6 +97,19 @@ func newConsumer(ctx context.Context, c *Conn, queue string, h Handler, o consum
 	k.ctx, k.cancel = context.WithCancelCause(ctx)
 	return k
 }
+
+func (k *Consumer) lane() *lane  { return k.at.Load() }
+func (k *Consumer) out() *outbox { return k.lane().out }
+
+// do runs f on the goroutine of the consumer's manager, and does not wait for it. If that manager has
+// ended, so has the consumer.
+func (k *Consumer) do(f func(*manager)) {
+	_ = k.lane().do(k.c.ctx, f)
+}
+
+// serves reports whether a consumer is one of the manager's. Only then may it use the consumer's
+// fields.
+func (m *manager) serves(k *Consumer) bool { return k.lane() == m.lane && m.consumers[k.number] == k }
 
 // receive adds a delivery from the manager, unless it is a repeat.
 func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
@@ -120,7 +135,7 @@ func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
 	first := len(k.ready) == 0 || k.ready[0].state != stateQueued
 	k.ready = append(k.ready, d)
 	if first && !k.opts.noAck {
-		k.c.out.checkLeasesBy(earliest(d.startBy(), k.slowAt()))
+		k.out().checkLeasesBy(earliest(d.startBy(), k.slowAt()))
 	}
 	if k.state == cancelled && !k.opts.noAck {
 		k.returnPrefetched()
@@ -232,7 +247,7 @@ func (k *Consumer) startNext() (d *Delivery, more bool, err error) {
 		if k.opts.noAck {
 			k.countStarted(d)
 		} else {
-			k.c.out.checkLeasesBy(k.nextCheck(d))
+			k.out().checkLeasesBy(k.nextCheck(d))
 		}
 		return d, len(k.ready) > 0, nil
 	}
@@ -248,10 +263,10 @@ func (k *Consumer) countStarted(d *Delivery) {
 	k.startedCount++
 	k.startedBytes += len(d.record)
 	if k.startedThrough-k.creditedThrough >= uint64(max(k.opts.prefetch/2, 1)) || k.startedBytes >= k.opts.prefetchBytes/2 {
-		k.c.out.listCredit(k)
+		k.out().listCredit(k)
 	} else if len(k.ready) == 0 {
 		// The node may wait for free bytes although half of the messages are not used.
-		k.c.out.checkLeasesBy(time.Now().Add(creditIdle))
+		k.out().checkLeasesBy(time.Now().Add(creditIdle))
 	}
 }
 

@@ -92,8 +92,7 @@ func (o *outbox) pushInWindow(ctx context.Context, c *control) error {
 		if err := o.pushControlLocked(c); err != nil {
 			return false, err
 		}
-		o.messages += c.messages
-		o.bytes += c.bytes
+		o.occupy(c.messages, c.bytes)
 		c.out, c.gen = o, o.barrier.enter()
 		return true, nil
 	})
@@ -165,9 +164,9 @@ func (o *outbox) dropAttaches() {
 // necessary because the manager reuses the memory of the answer. ended, which may be nil,
 // is called once with the outcome, even if the caller stopped waiting. The rules for
 // control.done apply to it.
-func (c *Conn) operate(ctx context.Context, ctl *control, ended func(r *transport.Result, err *Error)) (transport.Result, error) {
+func (l *lane) operate(ctx context.Context, ctl *control, ended func(r *transport.Result, err *Error)) (transport.Result, error) {
 	if !ctl.patient {
-		bound, cancel := c.bounded(ctx)
+		bound, cancel := l.conn.bounded(ctx)
 		defer cancel()
 		ctx = bound
 	}
@@ -178,9 +177,9 @@ func (c *Conn) operate(ctx context.Context, ctl *control, ended func(r *transpor
 	}
 	answered := make(chan answer, 1)
 	ctl.done = func(r *transport.Result, err *Error) {
-		c.out.mu.Lock()
+		l.out.mu.Lock()
 		ctl.decided = true
-		c.out.mu.Unlock()
+		l.out.mu.Unlock()
 		if ended != nil {
 			ended(r, err) // this may end ctx, if ctx belongs to a delivery
 		}
@@ -190,9 +189,9 @@ func (c *Conn) operate(ctx context.Context, ctl *control, ended func(r *transpor
 		}
 		answered <- a
 	}
-	push := c.out.pushControl
+	push := l.out.pushControl
 	if ctl.messages > 0 {
-		push = func(ctl *control) error { return c.out.pushInWindow(ctx, ctl) }
+		push = func(ctl *control) error { return l.out.pushInWindow(ctx, ctl) }
 	}
 	if err := push(ctl); err != nil {
 		if ended != nil {
@@ -205,14 +204,14 @@ func (c *Conn) operate(ctx context.Context, ctl *control, ended func(r *transpor
 		return a.result, orNil(a.err)
 	case <-ctx.Done():
 	}
-	if c.out.withdrawControl(ctl) {
-		err := c.out.notApplied(ctl.name, ctl.resource, ctl.refused, ctxError(ctx))
+	if l.out.withdrawControl(ctl) {
+		err := l.out.notApplied(ctl.name, ctl.resource, ctl.refused, ctxError(ctx))
 		ctl.end(nil, err)
 		return transport.Result{}, err
 	}
-	c.out.mu.Lock()
+	l.out.mu.Lock()
 	decided := ctl.decided
-	c.out.mu.Unlock()
+	l.out.mu.Unlock()
 	if decided {
 		a := <-answered
 		return a.result, orNil(a.err)

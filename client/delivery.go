@@ -230,10 +230,10 @@ func (d *Delivery) Extend(ctx context.Context) error {
 	}
 	s := d.newSettle("extend", api.SettleItem{Action: api.ActionExtend})
 	s.answer = make(chan error, 1)
-	if err := d.k.c.out.pushSettle(s); err != nil {
+	if err := d.k.out().pushSettle(s); err != nil {
 		return err
 	}
-	return d.k.c.out.awaitSettle(ctx, s)
+	return d.k.out().awaitSettle(ctx, s)
 }
 
 // settleError returns why the delivery cannot be settled, or nil. The consumer's mutex is
@@ -286,29 +286,29 @@ func (d *Delivery) settleAndWait(ctx context.Context, op string, item api.Settle
 		return err
 	}
 	s.answer = make(chan error, 1)
-	if err := d.k.c.out.pushSettle(s); err != nil {
+	if err := d.k.out().pushSettle(s); err != nil {
 		d.settled(s, asError(err))
 		return err
 	}
-	return d.k.c.out.awaitSettle(ctx, s)
+	return d.k.out().awaitSettle(ctx, s)
 }
 
 // settleAsync settles the delivery and calls done on the goroutine of the callbacks. A zero
 // deadline means no timeout.
 func (d *Delivery) settleAsync(op string, item api.SettleItem, deadline time.Time, done func(error)) {
 	if d.k.opts.noAck {
-		d.k.c.out.callLater(done, nil)
+		d.k.out().callLater(done, nil)
 		return
 	}
 	s, err := d.beginSettle(op, item)
 	if err != nil {
-		d.k.c.out.callLater(done, err)
+		d.k.out().callLater(done, err)
 		return
 	}
 	s.done, s.deadline = done, deadline
-	if err := d.k.c.out.pushSettle(s); err != nil {
+	if err := d.k.out().pushSettle(s); err != nil {
 		d.settled(s, asError(err))
-		d.k.c.out.callLater(done, err)
+		d.k.out().callLater(done, err)
 	}
 }
 
@@ -342,7 +342,7 @@ func (d *Delivery) settled(s *settle, refused *Error) {
 		d.loseLease(refused) // it was returned unstarted, and its lease will expire
 	case !extension:
 		d.state = stateStarted // not settled, or the outcome is unknown: it may be settled again
-		k.c.out.checkLeasesBy(k.nextCheck(d))
+		k.out().checkLeasesBy(k.nextCheck(d))
 	}
 }
 

@@ -15,6 +15,8 @@ import (
 // owns it, and decides what becomes of a new link.
 type dialer struct {
 	conn    *Conn
+	lane    *lane
+	first   string // the address to dial first, or ""
 	dialing bool
 	dialed  chan dialResult
 
@@ -37,21 +39,27 @@ type dialResult struct {
 	err  error
 }
 
-func newDialer(c *Conn, addrs []string) dialer {
-	return dialer{
-		conn: c, dialed: make(chan dialResult, 1),
-		addresses: newAddressBook(addrs, c.opts.stay), leaderless: newLeaderless(),
+func newDialer(l *lane) dialer {
+	c := l.conn
+	d := dialer{
+		conn: c, lane: l, dialed: make(chan dialResult, 1),
+		addresses: newAddressBook(c.addrs, c.opts.stay), leaderless: newLeaderless(),
 		pause: &backoff.ExponentialBackOff{
 			InitialInterval: retryInitial, Multiplier: retryMultiplier,
 			RandomizationFactor: retryJitter, MaxInterval: retryMax,
 		},
 	}
+	if known := c.contact.Load(); known != nil {
+		d.first, d.everConnected = known.addr, true
+		d.addresses.learn(known.nodes)
+	}
+	return d
 }
 
 func (d *dialer) dial(addr string) {
 	d.dialing = true
 	d.conn.goroutines.Go(func() {
-		l, err := dialLink(d.conn.ctx, addr, &d.conn.opts, d.conn.out.wake)
+		l, err := dialLink(d.lane.ctx, addr, &d.conn.opts, d.lane.out.wake)
 		d.dialed <- dialResult{addr, l, err} // capacity 1 is enough, because only one dial runs at a time
 	})
 }

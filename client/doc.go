@@ -10,7 +10,10 @@
 // # Where to start reading
 //
 //   - conn.go has Conn, Dial and Close.
-//   - manager.go has the goroutine that owns the link and the session. link.go is the
+//   - lane.go has the way to one shard; a cluster without further shards needs only one.
+//     router.go chooses the lane of a name. layout.go places memory queues, and refuses what
+//     would span shards. window.go and status.go have what the lanes share.
+//   - manager.go has the goroutine that owns the link and the session of a lane. link.go is the
 //     connection to one node. dialer.go and address.go find a node, connect.go moves the link to
 //     it, and rest.go delays that for an idle connection.
 //   - credentials.go is the credentials file, login.go uses it for TLS and for the login.
@@ -24,13 +27,13 @@
 //     settle and publish in one step.
 //   - request.go, response.go and inbox.go implement requests and responses. rpc.go has reads
 //     and pings, which need no session.
-//   - admin.go, access.go, amend.go, browse.go, redrive.go, connections.go and info.go are for
-//     operators.
+//   - admin.go, access.go, amend.go, browse.go, redrive.go, connections.go, shard.go and
+//     info.go are for operators.
 //
 // # Goroutines
 //
-// A Conn has a manager goroutine, a notifier goroutine that runs the callbacks of
-// asynchronous calls, and two goroutines for each link beside those of package transport. A
+// A Conn has a manager goroutine for each lane, a notifier goroutine that runs the callbacks
+// of asynchronous calls, and two goroutines for each link beside those of package transport. A
 // consumer has one goroutine for each handler that may run at the same time. Close ends all
 // of them, and waits for those that run no user code.
 //
@@ -50,6 +53,8 @@
 //     result once more before they report an unknown outcome.
 //   - A consumer may have two numbers at the cluster for a moment, because its credit
 //     cannot be changed. See prefetch.go.
+//   - With shards, an expired session is opened again under its ID. A new ID in one shard
+//     would hide that session from a process that takes over the Conn with WithSession.
 //   - An answer of the state machine is final. A refusal by a node is final only for an
 //     operation that was sent once.
 package client

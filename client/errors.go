@@ -149,6 +149,7 @@ type Error struct {
 	Delivery *Delivery
 
 	wrapped error
+	spans   bool // the client has refused it, because it would span shards
 }
 
 func (e *Error) Error() string {

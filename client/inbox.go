@@ -67,9 +67,8 @@ func (c *Conn) openInbox(queue string) (*inbox, error) {
 		in.k, in.err = c.Consume(c.ctx, queue, in.take)
 		close(in.ready)
 	}
-	// Only the manager may add to the goroutines that Close waits for.
-	if err := c.do(c.ctx, func(m *manager) { m.conn.goroutines.Go(open) }); err != nil {
-		in.err = err
+	if !c.lanes.spawn(open) {
+		in.err = closedError("", "")
 		close(in.ready)
 	}
 	return in, nil

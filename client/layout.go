@@ -2,20 +2,32 @@ package client
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
+
+// What the layout means for calls: the shard of a new memory queue, and the refusal of operations
+// that would span shards.
+
+func shardsQuery(atLeast uint64) transport.Query {
+	return transport.Query{Kind: transport.QueryShards, Body: transport.Marshal(transport.ShardsQuery{AtLeast: atLeast})}
+}
 
 // shardList asks the connected node for the layout. The node waits a moment for the revision
 // atLeast. It needs no leader.
 func (c *Conn) shardList(ctx context.Context, op string, atLeast uint64) (list transport.ShardList, err error) {
-	q := transport.Query{Kind: transport.QueryShards, Body: transport.Marshal(transport.ShardsQuery{AtLeast: atLeast})}
-	err = c.query(ctx, op, q, &list, []ReadOption{Stale()})
+	err = c.query(ctx, op, shardsQuery(atLeast), &list, []ReadOption{Stale()})
 	return list, err
 }
 
-// changeLayout sends a control that changes the layout, once. resource is for errors.
+// changeLayout sends a control that changes the layout, once. The Conn has the new routes when it
+// returns. resource is for errors.
 func (c *Conn) changeLayout(ctx context.Context, op, resource string, control transport.Control) (reply transport.ShardReply, err error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
 	payload, err := c.askControl(ctx, op, control, true)
 	var q transport.QueryReply
 	if err == nil {
@@ -27,5 +39,178 @@ func (c *Conn) changeLayout(ctx context.Context, op, resource string, control tr
 	if err != nil {
 		return reply, about(err, op, resource)
 	}
+	c.router.catchUp(ctx, reply.Revision)
 	return reply, nil
+}
+
+// place gives an unused name to a shard with this durability, or back. A name that is in use stays
+// where it is, and its shard answers the creation.
+func (c *Conn) place(ctx context.Context, op, name string, d Durability) error {
+	control := transport.Control{Kind: transport.ControlPlaceName, Body: transport.Marshal(transport.NamePlacement{Name: name, Durability: d})}
+	var pause busyPause
+	for {
+		reply, err := c.changeLayout(ctx, op, name, control)
+		switch {
+		case hasCode(err, api.CodeInUse):
+			c.router.reload(ctx)
+			return nil
+		case hasCode(err, api.CodeUnsupported):
+			return localError(api.CodeUnsupported, op, name, "durability memory needs machine version 3, which begins when all nodes are upgraded", err)
+		case hasCode(err, api.CodeUnknownOutcome): // of the placement, which is harmless
+			return localError(api.CodeTimeout, op, name, "the name was not given to a shard", ctxError(ctx))
+		case err != nil:
+			return err
+		case !reply.Pending && c.router.current().reaches(reply.Revision):
+			return nil
+		}
+		if !sleep(ctx, pause.next(true, 0)) {
+			return &Error{
+				Code: api.CodeBusy, Cause: api.CauseLayout, Op: op, Resource: name, Retryable: true,
+				Detail: "the shard for the name is not ready", wrapped: ctxError(ctx),
+			}
+		}
+	}
+}
+
+// create runs an operation that creates a name, in a shard with this durability. check, which may be
+// nil, runs before each attempt.
+func (c *Conn) create(ctx context.Context, d Durability, ctl control, check func(context.Context) error) (r transport.Result, err error) {
+	op, name := ctl.name, ctl.resource
+	if err := checkQueue(op, name); err != nil {
+		return r, err
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	// The owner is asked first, so that finding an existing queue does not need main.
+	misplaced := false
+	try := func() (err error) {
+		if check != nil {
+			if err := check(ctx); err != nil {
+				return err
+			}
+		}
+		if misplaced || d == DurabilityMemory && c.router.current().shardOf(name).durability != d {
+			if err := c.place(ctx, op, name, d); err != nil {
+				return err
+			}
+		}
+		attempt := ctl
+		r, err = c.laneOf(name).operate(ctx, &attempt, nil)
+		return err
+	}
+	for range placeTries {
+		if err = c.routed(ctx, try); !errors.Is(err, ErrOtherDurability) {
+			break
+		}
+		// A queue with the other durability had the name, perhaps until a moment ago.
+		c.router.reload(ctx)
+		now := c.router.current()
+		if misplaced = now.isImplicit(name) != (d == DurabilityMemory); !misplaced && now.shardOf(name).durability != d {
+			break // an operator has assigned the name
+		}
+	}
+	return r, err
+}
+
+// placeTries limits the attempts to create a name that others create with another durability.
+const placeTries = 3
+
+// checkDurability refuses an update that names another durability than the queue has.
+func (c *Conn) checkDurability(ctx context.Context, op, queue string, d Durability) error {
+	if c.router.current().shardOf(queue).durability == d {
+		return nil
+	}
+	info, err := c.Queue(ctx, queue) // the routes may be old, or the queue may not exist
+	switch {
+	case hasCode(err, api.CodeDenied): // the user may change the queue, but not read it
+		c.router.reload(ctx)
+		info.Durability = c.router.current().shardOf(queue).durability
+	case err != nil:
+		return about(err, op, queue)
+	}
+	if info.Durability == d {
+		return nil
+	}
+	e := errorf(api.CodeConflict, op, queue, "its durability is %v, which cannot be changed: "+
+		"keep it in the settings, or create another queue with durability %v", info.Durability, d)
+	e.Cause = api.CauseDurability
+	return e
+}
+
+// spanError returns the error for an operation that would span shards.
+func spanError(op, resource, format string, args ...any) *Error {
+	e := errorf(api.CodeUnsupported, op, resource, format, args...)
+	e.Cause, e.spans = api.CauseOtherShard, true
+	return e
+}
+
+// checkRoutes returns the error of check. Before that it reloads the routes and checks again, because
+// old routes must not refuse an operation.
+func (c *Conn) checkRoutes(ctx context.Context, check func(*routes) error) error {
+	if check(c.router.current()) == nil {
+		return nil
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	c.router.reload(ctx)
+	return check(c.router.current())
+}
+
+// apart says in which shards two names are, or returns "" if they are in the same.
+func (r *routes) apart(a, b string) string {
+	if r.owner(a) == r.owner(b) {
+		return ""
+	}
+	return fmt.Sprintf("%q belongs to shard %s and %q to shard %s", a, r.shardOf(a).name, b, r.shardOf(b).name)
+}
+
+// The ways out of an operation that would span shards.
+const (
+	useOneShard    = "use names of one shard, or publish with a deduplication ID and then ack"
+	replyInOne     = "use a reply queue in the shard of the requests, or no durable reply"
+	moveByCopy     = "messages move only within a shard; to copy them, consume and publish them"
+	subscribeInOne = "give the subscription a name that belongs to the shard of its topic"
+)
+
+// together refuses an operation on two names of different shards.
+func (c *Conn) together(ctx context.Context, op, queue, other, remedy string) error {
+	return c.checkRoutes(ctx, func(r *routes) error {
+		if where := r.apart(queue, other); where != "" {
+			return spanError(op, queue, "%s: %s", where, remedy)
+		}
+		return nil
+	})
+}
+
+// checkShards refuses a subscription that would not be in the shard of its topic.
+func (s *Subscription) checkShards(r *routes) error {
+	const op = "subscribe"
+	topic, own, d := r.shardOf(s.Topic), r.shardOf(s.Queue), s.Settings.Durability
+	where := r.apart(s.Queue, s.Topic)
+	switch {
+	case d != topic.durability && (where != "" || d == DurabilityMemory):
+		return spanError(op, s.Queue, "topic %q has durability %v: give the subscription the same", s.Topic, topic.durability)
+	case where == "", d == DurabilityMemory && own.durability != d && topic.name == api.MemoryShard:
+		return nil // in the latter case the name is placed there
+	}
+	return spanError(op, s.Queue, "%s: %s", where, subscribeInOne)
+}
+
+// checkSubscription is checkShards with the newest routes. A topic that does not exist is reported as
+// such, because its shard may be chosen when it is created.
+func (c *Conn) checkSubscription(ctx context.Context, s *Subscription) error {
+	err := c.checkRoutes(ctx, s.checkShards)
+	if err == nil {
+		return nil
+	}
+	if _, missing := c.Topic(ctx, s.Topic); hasCode(missing, api.CodeNotFound) {
+		return aboutOther(missing, "subscribe", s.Queue, "topic", s.Topic)
+	}
+	if r := c.router.current(); r.isImplicit(s.Queue) && r.shardOf(s.Topic).durability == DurabilityDisk && s.Settings.Durability == DurabilityDisk {
+		if err := c.place(ctx, "subscribe", s.Queue, DurabilityDisk); err != nil { // a memory queue had the name
+			return err
+		}
+		return s.checkShards(c.router.current())
+	}
+	return err
 }

@@ -102,7 +102,7 @@ func (k *Consumer) checkLeases(now, grace time.Time) (next time.Time) {
 	defer k.mu.Unlock()
 	if k.opts.noAck {
 		if k.startedThrough > k.creditedThrough {
-			k.c.out.listCredit(k)
+			k.out().listCredit(k)
 		}
 		return next
 	}
@@ -151,13 +151,13 @@ func (k *Consumer) isAbandoned(now time.Time) bool {
 func (k *Consumer) checkLease(d *Delivery, now, grace time.Time) {
 	if k.extends() && !d.extending && !now.Before(d.until.Add(-d.lease/2)) {
 		s := d.newSettle("extend", api.SettleItem{Action: api.ActionExtend})
-		d.extending = k.c.out.pushSettle(s) == nil // refused: the connection is closed, which ends the consumer
+		d.extending = k.out().pushSettle(s) == nil // refused: the connection is closed, which ends the consumer
 	}
 	if !d.warned && !now.Before(d.until.Add(-time.Duration((1-warnAt)*float64(d.lease)))) {
 		d.warned = true
 		k.c.opts.logger.Warn("lease is running out", "queue", k.queue, "id", d.ID.String(), "left", d.until.Sub(now))
 		if warn := k.opts.leaseWarning; warn != nil {
-			k.c.out.callLater(func(error) { warn(d) }, nil)
+			k.out().callLater(func(error) { warn(d) }, nil)
 		}
 	}
 	if now.Before(d.until) {

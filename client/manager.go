@@ -43,14 +43,14 @@ const (
 	phaseLive                // attached: operations are sent
 )
 
-// manager is the goroutine that owns the link, session, requests and consumers of a Conn.
+// manager is the goroutine that owns the link, session, requests and consumers of a lane.
 // Other goroutines reach it through the outbox and through calls.
 type manager struct {
 	conn  *Conn
+	lane  *lane
 	opts  *options
 	out   *outbox
 	calls chan func(*manager)
-	stop  chan struct{} // closed by Close
 	done  chan struct{} // closed when the manager has ended
 
 	dialer   dialer
@@ -87,12 +87,11 @@ type manager struct {
 	recheckAgain bool            // it must check once more
 }
 
-func newManager(c *Conn, addrs []string) *manager {
+func newManager(l *lane) *manager {
 	return &manager{
-		conn: c, opts: &c.opts, out: c.out,
-		calls: make(chan func(*manager), maxCalls),
-		stop:  make(chan struct{}), done: make(chan struct{}),
-		dialer: newDialer(c, addrs), downAt: time.Now(),
+		conn: l.conn, lane: l, opts: &l.conn.opts, out: l.out,
+		calls: make(chan func(*manager), maxCalls), done: make(chan struct{}),
+		dialer: newDialer(l), downAt: time.Now(),
 		rpcs:      rpcTable{sent: map[uint32]*rpc{}},
 		requests:  requestTable{pending: map[uint64]*pendingRequest{}, awaits: map[uint32]*pendingRequest{}},
 		consumers: map[uint32]*Consumer{}, otherNumbers: map[uint32]*Consumer{}, strays: map[uint32]bool{},
@@ -103,8 +102,8 @@ func (m *manager) run() {
 	defer close(m.done)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	m.startRound("", time.Now())
-	stop := m.stop
+	m.startRound(m.dialer.first, time.Now())
+	stop := m.lane.stop
 	for {
 		var frames <-chan incoming
 		if m.link != nil {
@@ -120,7 +119,7 @@ func (m *manager) run() {
 		case <-m.out.wake:
 		case <-timer.C:
 		case <-stop:
-			if m.restUntil.IsZero() {
+			if m.restUntil.IsZero() || m.lane.endErr.misrouted() {
 				m.shutdown()
 				return
 			}
@@ -141,6 +140,9 @@ func (m *manager) run() {
 func (m *manager) advance(now time.Time) time.Time {
 	next := now.Add(time.Minute)
 	sooner := func(t time.Time) { next = earliest(next, t) }
+	if err := m.conn.lanes.refusal.Load(); err != nil && !m.refused {
+		m.refusedElsewhere(err, now)
+	}
 	sooner(m.out.expire(now))
 	sooner(m.out.resume(now))
 	sooner(m.out.expireSettles(now))
@@ -203,7 +205,7 @@ func (m *manager) advance(now time.Time) time.Time {
 // creates no session.
 func (m *manager) needsSession() bool {
 	s := m.session
-	return s != nil && (s.opened || s.resumed) || len(m.consumers) > 0 || m.out.busy()
+	return s != nil && (s.opened || s.taken) || len(m.consumers) > 0 || m.out.busy()
 }
 
 // send sends operations while the link and the session have room.
@@ -298,6 +300,6 @@ func (m *manager) checkStall(now time.Time) time.Time {
 
 // setStalled records why operations are not sent, or nil if they are.
 func (m *manager) setStalled(err error) {
-	m.reason = err
-	m.out.setStalled(err)
+	m.reason = m.lane.named(err)
+	m.out.setStalled(m.reason)
 }

@@ -93,7 +93,8 @@ func ParseMessageID(text string) (id MessageID, err error) {
 	return id, localError(api.CodeInvalid, "message id", text, "it is group-index-position", err)
 }
 
-// Receipt confirms that a message is on disk at a majority of nodes.
+// Receipt confirms that a message is on disk at a majority of nodes, or in their memory for
+// DurabilityMemory.
 type Receipt struct {
 	ID        MessageID
 	Duplicate bool      // the message was not stored, because First has the same DedupID

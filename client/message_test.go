@@ -89,6 +89,7 @@ func TestSettingsThroughTheWire(t *testing.T) {
 		Retry:           RetryPolicy{Kind: RetryLinear, Base: second, Max: time.Minute, Factor: 3},
 		StarvationGuard: StarvationGuardOff, GroupFailure: GroupSkip, GroupBatch: 5, Exclusive: true, Fair: true,
 		Dedup: time.Minute, DedupCapacity: 6, Breaker: true, DispatchRate: 7, DispatchBurst: 8,
+		Durability: DurabilityMemory,
 	}
 	for v, i := reflect.ValueOf(s), 0; i < v.NumField(); i++ {
 		if v.Field(i).IsZero() {
@@ -104,7 +105,7 @@ func TestSettingsThroughTheWire(t *testing.T) {
 			t.Errorf("%s is not sent", v.Type().Field(i).Name)
 		}
 	}
-	if got := SettingsOf(w); got != s {
+	if got := queueInfoFrom(api.QueueInfo{Settings: w, Durability: s.Durability}).Settings; got != s {
 		t.Errorf("got %+v, want %+v", got, s)
 	}
 	for name, s := range map[string]QueueSettings{

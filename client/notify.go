@@ -1,13 +1,14 @@
 package client
 
 import (
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // run is a range of messages of one batch that were published one after the other. The runs
-// have the order of all asynchronous publishes of a connection.
+// have the order of all asynchronous publishes of a lane.
 type run struct {
 	batch    *batch
 	from, to int
@@ -29,55 +30,65 @@ func appendRun(runs []run, b *batch, i int) []run {
 	return append(runs, run{b, i, i + 1})
 }
 
-// notify runs the callbacks until the outbox is closed and all callbacks have run. All
-// callbacks of a connection run on this goroutine. queueCallback starts it again if
-// necessary.
-func (o *outbox) notify() {
+// notify runs the callbacks until all outboxes are closed and all callbacks have run. All
+// callbacks of a connection run on this goroutine. It runs user code, so Close does not wait
+// for it.
+func (w *window) notify() {
 	for {
-		due, r, ok, closed := o.nextCallbacks()
+		due, o, r, closed := w.nextCallbacks()
 		for _, n := range due {
 			n.done(n.err)
 		}
-		if ok {
-			o.runCallbacks(r)
+		if o != nil {
+			r.runCallbacks()
 		}
 		switch {
-		case ok || len(due) > 0:
-			o.callbacksDone(due, r, ok)
+		case o != nil || len(due) > 0:
+			w.callbacksDone(due, o, r)
 		case closed:
 			return
 		default:
-			<-o.notifierWake
+			<-w.notifierWake
 		}
 	}
 }
 
-// nextCallbacks returns the callbacks of settles, and the oldest run if its batch has its
-// outcome. It frees the room of the run first, so that each callback can publish again.
-func (o *outbox) nextCallbacks() (due []callback, r run, ok, closed bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	due, o.callbacks = o.callbacks, nil
-	if len(o.runs) > 0 && o.runs[0].batch.decided {
-		r, ok = o.runs[0], true
-		o.runs = o.runs[1:]
-		o.freeRun(r)
+// startNotifier starts the notifier unless it runs. The mutex is held.
+func (w *window) startNotifier() {
+	if !w.notifying {
+		w.notifying = true
+		go w.notify()
 	}
-	closed = o.err != nil && len(o.runs) == 0
-	o.notifierEnded = closed && !ok && len(due) == 0
-	return due, r, ok, closed
+}
+
+// nextCallbacks returns the callbacks of settles, and the oldest run of an outbox if its batch has
+// its outcome. The outboxes take turns, so none waits for another. nextCallbacks frees the room of the
+// run first, so that each callback can publish again.
+func (w *window) nextCallbacks() (due []callback, from *outbox, r run, closed bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	due, w.callbacks = w.callbacks, nil
+	for range w.outboxes {
+		w.turn = (w.turn + 1) % len(w.outboxes)
+		if o := w.outboxes[w.turn]; len(o.runs) > 0 && o.runs[0].batch.decided {
+			r, o.runs = o.runs[0], o.runs[1:]
+			o.freeRun(r)
+			return due, o, r, false
+		}
+	}
+	w.outboxes = slices.DeleteFunc(w.outboxes, func(o *outbox) bool { return o.err != nil && len(o.runs) == 0 })
+	closed = len(w.outboxes) == 0
+	w.notifying = !closed || len(due) > 0
+	return due, nil, r, closed
 }
 
 // queueCallback adds a callback for the notifier. It starts the notifier again if that has
 // ended, because a settle may be answered or requested after the connection is closed. The
 // mutex is held.
-func (o *outbox) queueCallback(n callback) {
-	o.callbacks = append(o.callbacks, n)
-	if o.notifierEnded {
-		o.notifierEnded = false
-		go o.notify()
-	}
-	signal(o.notifierWake)
+func (w *window) queueCallback(n callback) {
+	w.callbacks = append(w.callbacks, n)
+	w.startNotifier()
+	signal(w.notifierWake)
 }
 
 func (o *outbox) freeRun(r run) {
@@ -95,7 +106,7 @@ func (o *outbox) freeRun(r run) {
 
 // runCallbacks calls the callbacks of a run. It needs no lock, because a batch with its
 // outcome does not change.
-func (o *outbox) runCallbacks(r run) {
+func (r run) runCallbacks() {
 	for i := r.from; i < r.to; i++ {
 		if done := r.batch.messages[i].done; done != nil {
 			done(r.batch.outcome(i))
@@ -103,13 +114,14 @@ func (o *outbox) runCallbacks(r run) {
 	}
 }
 
-func (o *outbox) callbacksDone(due []callback, r run, ok bool) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
+// callbacksDone follows the callbacks of settles, and those of a run of o unless that is nil.
+func (w *window) callbacksDone(due []callback, o *outbox, r run) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, n := range due {
-		o.barrier.leave(n.gen)
+		w.barrier.leave(n.gen)
 	}
-	if ok {
+	if o != nil {
 		r.batch.notified += r.to - r.from
 		if r.batch.finished && r.batch.notified == len(r.batch.messages)-r.batch.moved {
 			o.release(r.batch)
@@ -148,7 +160,7 @@ func (o *outbox) expire(now time.Time) (next time.Time) {
 }
 
 // barrier reports when everything that entered before a certain moment has left. Flush
-// waits for that. The outbox's mutex guards it.
+// waits for that. The window's mutex guards it.
 type barrier struct {
 	generations []*generation // oldest first; the last one is open
 }

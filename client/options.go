@@ -81,6 +81,9 @@ func WithRequestTimeout(d time.Duration) Option { return func(o *options) { o.re
 // total size. The defaults are 8,192 messages and 32 MiB, the maximum is 12,000 messages.
 // Publish, PublishBatch, PublishAsync and PublishUnconfirmed block when the limit is
 // reached.
+//
+// The limit is for all shards together. But the messages for a shard that cannot be reached do
+// not count against the others, so each such shard may hold up to the limit by itself.
 func WithMaxInFlight(messages, bytes int) Option {
 	return func(o *options) { o.inFlight, o.inFlightBytes = messages, bytes }
 }
@@ -104,7 +107,8 @@ func WithHeartbeat(d time.Duration) Option { return func(o *options) { o.heartbe
 
 // WithSession takes over a session that another process used, with the ID and secret from
 // Conn.Session. The other process gets ErrFenced. If the session does not exist, it is
-// created. Close does not end a session that was set in this way.
+// created. Close does not end a session that was set in this way. With shards, the Conn
+// connects to all of them, and takes the session over in each.
 func WithSession(id, secret [16]byte) Option {
 	return func(o *options) { o.session = &identity{id: id, secret: secret} }
 }
@@ -119,7 +123,7 @@ func WithSessionExpiry(d time.Duration) Option { return func(o *options) { o.ses
 
 // WithStateFunc sets a function that is called when the state of the connection changes,
 // with the reason if there is one. The function must not block and must not call the Conn,
-// because it runs on the goroutine that manages the connection.
+// because it runs on a goroutine that manages the connection. Its calls never overlap.
 func WithStateFunc(f func(State, error)) Option {
 	return func(o *options) { o.stateFunc, o.reportsState = f, f != nil }
 }

@@ -2,7 +2,6 @@ package client
 
 import (
 	"cmp"
-	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -12,36 +11,28 @@ import (
 )
 
 // outbox holds the messages, settles and other operations that callers have queued for the
-// manager. The manager numbers and sends them. The mutex is held only for short operations
-// in memory.
+// manager of a lane. The manager numbers and sends them.
 type outbox struct {
-	wake         chan struct{} // capacity 1: there is work for the manager
-	notifierWake chan struct{} // capacity 1: there is work for the notifier
-	room         chan struct{} // capacity 1: the window has room; a goroutine that receives from it signals again if there is more
+	wake chan struct{} // capacity 1: there is work for the manager
+	room chan struct{} // capacity 1: the window has room; a goroutine that receives from it signals again if there is more
 
-	timeout     time.Duration // of asynchronous operations
-	maxMessages int
-	maxBytes    int
-	retryBusy   bool
+	timeout   time.Duration // of asynchronous operations
+	retryBusy bool
 
-	mu            sync.Mutex
-	err           *Error // why the outbox is closed; nil while it is open
-	reason        error  // why nothing is sent; nil while the session is attached
-	sendQueues    map[sendQueueKey]*sendQueue
-	ready         []*sendQueue // those that may send a batch, in order
-	paused        []*sendQueue // those that wait before they repeat refused messages
-	settles       settleQueue
-	controls      []*control
-	repeated      []*control // refused, and waiting to be sent again
-	messages      int        // in flight: queued, but not answered or reported yet
-	bytes         int
-	blocked       int
-	runs          []run // asynchronous messages in publish order
-	callbacks     []callback
-	credits       []*Consumer // whose credit must be sent
-	checkAt       time.Time   // when to check leases and credits
-	barrier       barrier
-	notifierEnded bool // the notifier has ended; the next callback starts it again
+	*window           // its mutex guards the rest
+	err        *Error // why the outbox is closed; nil while it is open
+	reason     error  // why nothing is sent; nil while the session is attached
+	sendQueues map[sendQueueKey]*sendQueue
+	ready      []*sendQueue // those that may send a batch, in order
+	paused     []*sendQueue // those that wait before they repeat refused messages
+	settles    settleQueue
+	controls   []*control
+	repeated   []*control  // refused, and waiting to be sent again
+	own        volume      // in flight: queued, but not answered or reported yet
+	waiting    int         // goroutines that wait for room
+	runs       []run       // asynchronous messages in publish order
+	credits    []*Consumer // whose credit must be sent
+	checkAt    time.Time   // when to check leases and credits
 
 	messageMax  int  // of a message, headers and body; 0: unknown
 	messagesMax int  // of a batch
@@ -49,12 +40,17 @@ type outbox struct {
 	chains      bool // the cluster takes chained publishes
 }
 
-func newOutbox(o *options) *outbox {
-	return &outbox{
-		wake: make(chan struct{}, 1), notifierWake: make(chan struct{}, 1), room: make(chan struct{}, 1),
-		timeout: o.requestTimeout, maxMessages: o.inFlight, maxBytes: o.inFlightBytes, retryBusy: o.retryBusy,
-		sendQueues: map[sendQueueKey]*sendQueue{}, barrier: newBarrier(), messagesMax: batchMessages,
+func newOutbox(opts *options, w *window) *outbox {
+	o := &outbox{
+		wake: make(chan struct{}, 1), room: make(chan struct{}, 1), window: w,
+		timeout: opts.requestTimeout, retryBusy: opts.retryBusy,
+		sendQueues: map[sendQueueKey]*sendQueue{}, messagesMax: batchMessages,
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.outboxes = append(w.outboxes, o)
+	w.startNotifier()
+	return o
 }
 
 func signal(c chan struct{}) {
@@ -121,16 +117,9 @@ func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message) (p
 		o.runs = appendRun(o.runs, b, i)
 	}
 	l.pushed++
-	o.messages++
-	o.bytes += each.size
+	o.occupy(1, each.size)
 	o.schedule(l)
 	return true, nil
-}
-
-// hasRoom reports whether the window has room for a message. A message that is larger than
-// the window is sent alone.
-func (o *outbox) hasRoom(size int) bool {
-	return o.messages == 0 || o.messages < o.maxMessages && o.bytes+size <= o.maxBytes
 }
 
 func (o *outbox) sendQueue(key sendQueueKey) *sendQueue {
@@ -239,23 +228,8 @@ func (o *outbox) nextBatch(number uint64) payload {
 func (o *outbox) setStalled(reason error) {
 	o.mu.Lock()
 	o.reason = reason
+	o.wakeBlocked()
 	o.mu.Unlock()
-}
-
-// free returns room to the window and wakes a blocked goroutine.
-func (o *outbox) free(messages, bytes int) {
-	o.messages -= messages
-	o.bytes -= bytes
-	if o.blocked > 0 {
-		signal(o.room)
-	}
-}
-
-// seal returns the channel that Flush waits for.
-func (o *outbox) seal() <-chan struct{} {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.barrier.seal()
 }
 
 // recordError returns the error for a message that cannot be encoded.
@@ -274,6 +248,13 @@ func (o *outbox) setLimits(messageMax, messagesMax uint32) {
 	if o.messagesMax = batchMessages; messagesMax > 0 {
 		o.messagesMax = min(batchMessages, int(messagesMax))
 	}
+}
+
+// copyLimits takes the limits of another outbox, which hold until the first handshake.
+func (o *outbox) copyLimits(from *outbox) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.messageMax, o.messagesMax = from.messageMax, from.messagesMax
 }
 
 // setTerms takes from the result of an Attach how messages may be sent.

@@ -112,8 +112,7 @@ func (k *Consumer) recordWork(took time.Duration) {
 	k.pace.changing = k.pace.changing || change
 	k.mu.Unlock()
 	if change {
-		// The error means that the connection is closed, which ends the consumer.
-		_ = k.c.do(k.c.ctx, func(m *manager) { m.changeCredit(k, credit) })
+		k.do(func(m *manager) { m.changeCredit(k, credit) })
 	}
 }
 
@@ -182,7 +181,7 @@ func (m *manager) slowDown(k *Consumer, now time.Time) {
 
 // changeCredit attaches the consumer again with another credit.
 func (m *manager) changeCredit(k *Consumer, credit int) {
-	if m.consumers[k.number] != k || !k.accepted || m.session == nil {
+	if !m.serves(k) || !k.accepted || m.session == nil {
 		k.creditChanged(credit, errors.New("it is not attached"))
 		return
 	}
@@ -216,7 +215,7 @@ func (m *manager) changeCredit(k *Consumer, credit int) {
 			k.creditChanged(credit, err)
 			m.cancel(number, true) // the outcome may be unknown
 			return
-		case m.consumers[k.number] != k || !k.isRunning():
+		case !m.serves(k) || !k.isRunning():
 			m.cancel(number, true)
 			k.creditChanged(credit, ErrClosed)
 			return
@@ -261,7 +260,7 @@ func (k *Consumer) creditChanged(credit int, err error) {
 	k.pace.changing = false
 	k.pace.worked = 0
 	k.pace.measured, k.pace.took = 1, k.pace.work() // earlier messages count as one
-	k.c.out.checkLeasesBy(time.Now())               // messages may have arrived in the meantime
+	k.out().checkLeasesBy(time.Now())               // messages may have arrived in the meantime
 	if err != nil {
 		k.pace.notUntil = time.Now().Add(paceRetry)
 		return
@@ -375,7 +374,7 @@ func (k *Consumer) returnPrefetched() {
 // attempt. The mutex is held.
 func (k *Consumer) returnMessage(d *Delivery) {
 	d.state = stateSettling
-	if err := k.c.out.pushSettle(d.newSettle("nack", nackItem(ReasonUnstarted, ""))); err != nil {
+	if err := k.out().pushSettle(d.newSettle("nack", nackItem(ReasonUnstarted, ""))); err != nil {
 		d.state = stateLost // the outbox is closed: the message returns when the session ends
 		d.lost = asError(err)
 		k.forget(d)

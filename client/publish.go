@@ -46,8 +46,11 @@ func (c *Conn) PublishBatch(ctx context.Context, queue string, ms []Message) ([]
 // the message again, before any later one, until the request timeout. WithRetryBusy
 // makes it do so for every cause.
 //
-// The callbacks of a Conn run on one goroutine, in the order of the calls. A callback must
-// not block; it may publish one message.
+// If the name was given to another shard a moment ago, done gets an error that Is
+// ErrOtherShard. The message was not stored, and a later publish finds the new shard.
+//
+// The callbacks of a Conn run on one goroutine, those of one shard in the order of the calls.
+// A callback must not block; it may publish one message.
 func (c *Conn) PublishAsync(ctx context.Context, queue string, m Message, done func(Receipt, error)) error {
 	if err := checkQueue("publish", queue); err != nil {
 		return err
@@ -56,8 +59,9 @@ func (c *Conn) PublishAsync(ctx context.Context, queue string, m Message, done f
 	if err != nil {
 		return about(err, "publish", queue)
 	}
-	return c.out.whenRoom(ctx, queue, func() (bool, error) {
-		return c.out.push(queue, &r, message{done: done})
+	o := c.laneOf(queue).out
+	return o.whenRoom(ctx, queue, func() (bool, error) {
+		return o.push(queue, &r, message{done: done})
 	})
 }
 
@@ -68,41 +72,9 @@ func (c *Conn) publish(ctx context.Context, queue string, ms []Message, results 
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	p := publisher{out: c.out, queue: queue, ms: ms, results: results}
+	p := publisher{conn: c, out: c.laneOf(queue).out, queue: queue, ms: ms, results: results}
 	p.run(ctx)
 	return nil
-}
-
-// whenRoom calls push until it returns true, and waits for room in the window between the
-// calls.
-func (o *outbox) whenRoom(ctx context.Context, queue string, push func() (bool, error)) error {
-	pushed, err := push()
-	if pushed || err != nil {
-		return err
-	}
-	o.block(1)
-	defer o.block(-1)
-	for {
-		if pushed, err := push(); pushed || err != nil {
-			return err
-		}
-		select {
-		case <-o.room:
-		case <-ctx.Done():
-			return o.notApplied("publish", queue, nil, ctxError(ctx))
-		}
-	}
-}
-
-// block changes the number of goroutines that wait for room. A goroutine that ends its wait
-// wakes the next one, because there may be room for both.
-func (o *outbox) block(n int) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	o.blocked += n
-	if n < 0 && o.blocked > 0 && (o.err != nil || o.hasRoom(0)) {
-		signal(o.room)
-	}
 }
 
 // Publishing without confirms, at most once. If the connection or the leader is lost, the
@@ -136,8 +108,8 @@ func (c *Conn) PublishUnconfirmed(ctx context.Context, queue string, m Message) 
 	if err != nil {
 		return about(err, "publish", queue)
 	}
-	return c.out.whenRoom(ctx, queue, func() (bool, error) {
-		o := c.out
+	o := c.laneOf(queue).out
+	return o.whenRoom(ctx, queue, func() (bool, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		return o.pushLocked(sendQueueKey{queue, true}, &r, message{})

@@ -31,6 +31,8 @@ func (m *manager) receive(in incoming, now time.Time) {
 		m.handleReattach(in.payload, now)
 	case transport.OpGoAway:
 		m.goneAway(in.payload, now)
+	case transport.OpLayout:
+		m.layoutChanged(in.payload, now)
 	default: // sent by a later version; this client requested nothing that needs it
 		m.opts.logger.Debug("frame ignored", "op", in.op.String())
 	}
@@ -95,6 +97,9 @@ func (m *manager) result(r *transport.Result, hint *transport.GroupInfo, now tim
 // operationAnswered handles the answer to an operation.
 func (m *manager) operationAnswered(op *operation, r *transport.Result, hint *transport.GroupInfo, now time.Time) {
 	_, isBatch := op.payload.(*batch)
+	if r.Cause == api.CauseOtherShard {
+		m.conn.router.refused(m.lane, r.Value)
+	}
 	switch {
 	case r.Code == api.CodeOvertaken && isBatch:
 		m.end(op, r, nil) // its messages are repeated in their order
@@ -175,7 +180,7 @@ func (m *manager) end(op *operation, r *transport.Result, err *Error) {
 
 // finish reports the result of a payload, or err, to its callers.
 func (m *manager) finish(p payload, r *transport.Result, err *Error) {
-	node := m.conn.Node()
+	node := m.lane.nodeName()
 	switch p := p.(type) {
 	case *batch:
 		if err != nil {
@@ -201,7 +206,7 @@ func (m *manager) finish(p payload, r *transport.Result, err *Error) {
 
 func (m *manager) resultError(op, resource string, r *transport.Result) *Error {
 	v := api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}
-	return verdictError(op, resource, m.conn.Node(), v, r.Detail)
+	return verdictError(op, resource, m.lane.nodeName(), v, r.Detail)
 }
 
 // Answer describes a finished operation: its number, and the position in the group's log
@@ -239,7 +244,8 @@ type AnsweredPublish struct {
 
 // WithAnswerFunc sets a function that is called for every answered operation, before the
 // caller gets the result. It is meant for tracing and tests. The function must not block
-// and must not call the Conn, because it runs on the goroutine that manages the connection.
+// and must not call the Conn, because it runs on a goroutine that manages the connection.
+// Its calls never overlap.
 func WithAnswerFunc(f func(Answer)) Option { return func(o *options) { o.answerFunc = f } }
 
 // traceAnswer calls the answer function for an operation that ended with the result r.
@@ -269,5 +275,7 @@ func (m *manager) traceAnswer(op *operation, p payload, r *transport.Result) {
 			p.describe(&a)
 		}
 	}
+	m.conn.tracing.Lock()
+	defer m.conn.tracing.Unlock()
 	m.opts.answerFunc(a)
 }

@@ -63,6 +63,9 @@ func (c *Conn) Redrive(ctx context.Context, o RedriveOptions) (RedriveResult, er
 		if err != nil { // the target would refuse each message as if it did not exist
 			return r.result, aboutOther(err, "redrive", o.From, "to", o.To)
 		}
+		if err := c.together(ctx, "redrive", o.From, o.To, moveByCopy); err != nil {
+			return r.result, err
+		}
 	}
 	if !(o.Rate >= 0) { // also excludes NaN
 		return r.result, errorf(api.CodeInvalid, "redrive", o.From, "rate %v: must not be negative", o.Rate)

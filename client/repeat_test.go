@@ -101,10 +101,10 @@ func TestFullEntryIsRepeated(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				equal(t, "taken", taken(), want)
-				conn.out.mu.Lock()
-				defer conn.out.mu.Unlock()
-				if o := conn.out; o.messages != 0 || o.bytes != 0 || len(o.paused) != 0 || len(o.runs) != 0 {
-					t.Errorf("%d messages and %d bytes are left, %d lanes, %d runs", o.messages, o.bytes, len(o.paused), len(o.runs))
+				conn.main.out.mu.Lock()
+				defer conn.main.out.mu.Unlock()
+				if o := conn.main.out; o.own != (volume{}) || o.total != o.own || len(o.paused) != 0 || len(o.runs) != 0 {
+					t.Errorf("%d messages and %d bytes are left, %d lanes, %d runs", o.total.messages, o.total.bytes, len(o.paused), len(o.runs))
 				}
 			})
 		})

@@ -47,7 +47,8 @@ func NoRetry() RequestOption { return func(o *requestOptions) { o.noRetry = true
 //
 // The connection consumes the queue from the first such request until Close, so no other
 // connection may use the queue. Responses that arrive after the deadline of their request
-// are rejected to the dead-letter queue.
+// are rejected to the dead-letter queue. The queue must be in the shard of the requests;
+// otherwise the error Is ErrOtherShard.
 func WithDurableReply(queue string) RequestOption {
 	return func(o *requestOptions) { o.replyTo = queue }
 }
@@ -96,6 +97,9 @@ func (c *Conn) Request(ctx context.Context, queue string, m Message, opts ...Req
 		if err := checkReplyQueue(queue, o.replyTo); err != nil {
 			return nil, err
 		}
+		if err := c.together(ctx, "request", queue, o.replyTo, replyInOne); err != nil {
+			return nil, err
+		}
 		in, err := c.inbox(ctx, o.replyTo)
 		if err != nil {
 			return nil, aboutOther(err, "request", queue, "reply queue", o.replyTo)
@@ -136,6 +140,7 @@ func correlation() string {
 
 type requestCall struct {
 	c        *Conn
+	lane     *lane // of the current attempt
 	queue    string
 	noRetry  bool
 	deadline time.Time
@@ -162,31 +167,39 @@ func (q *requestCall) encode(m *Message) error {
 
 // send publishes the request until the queue is not busy, and waits for the response.
 func (q *requestCall) send(ctx context.Context) (response *Response, err error) {
-	err = whileBusy(ctx, func() (err error) {
-		response, err = q.sendOnce(ctx)
-		return err
+	err = q.c.routed(ctx, func() error {
+		if q.inbox != nil { // again, because the routes may have changed
+			if err := q.c.together(ctx, "request", q.queue, q.inbox.k.queue, replyInOne); err != nil {
+				return err
+			}
+		}
+		q.lane = q.c.laneOf(q.queue)
+		return whileBusy(ctx, func() (err error) {
+			response, err = q.sendOnce(ctx)
+			return err
+		})
 	})
 	return response, err
 }
 
 func (q *requestCall) sendOnce(ctx context.Context) (*Response, error) {
 	w := &pendingRequest{queue: q.queue, deadline: q.deadline, answer: make(chan requestResult, 1)}
-	sends := 0
+	m, sends := q.lane.m, 0
 	ctl := &control{
 		op: transport.OpRequest, name: "request", resource: q.queue,
 		messages: 1, bytes: len(q.records), callerRetries: true,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			sends++
-			q.c.m.requests.track(w, q.c.m.session, h.Number)
+			m.requests.track(w, m.session, h.Number)
 			return transport.Request{
 				OpHeader: h, Queue: q.queue, NoRetry: q.noRetry, Records: q.records, Taken: w.received,
 				WithinMs: uint32(max(time.Until(q.deadline).Milliseconds(), 1)),
 			}.AppendTo(dst)
 		},
 	}
-	r, err := q.c.operate(ctx, ctl, func(_ *transport.Result, err *Error) {
+	r, err := q.lane.operate(ctx, ctl, func(_ *transport.Result, err *Error) {
 		if sends > 0 { // otherwise it was never sent, and the manager does not track it
-			q.c.m.requests.stored(w, q.c.m.session, sends > 1, err)
+			m.requests.stored(w, m.session, sends > 1, err)
 		}
 	})
 	if err == nil {
@@ -194,7 +207,7 @@ func (q *requestCall) sendOnce(ctx context.Context) (*Response, error) {
 			return q.wait(ctx, w)
 		}
 	}
-	q.c.abandonRequest(w)
+	q.lane.abandonRequest(w)
 	select {
 	case a := <-w.answer: // the response came before the confirm
 		if a.err == nil {
@@ -239,7 +252,7 @@ func (q *requestCall) notStored(r *transport.Result) error {
 func (q *requestCall) wait(ctx context.Context, w *pendingRequest) (response *Response, err error) {
 	late := time.NewTimer(time.Until(q.deadline) + expirySlack)
 	defer late.Stop()
-	defer q.c.abandonRequest(w)
+	defer q.lane.abandonRequest(w)
 	var inboxDone <-chan struct{}
 	if q.inbox != nil {
 		inboxDone = q.inbox.k.Done()
@@ -258,11 +271,11 @@ func (q *requestCall) wait(ctx context.Context, w *pendingRequest) (response *Re
 			err = q.interrupted(ctx)
 		case <-inboxDone:
 			err = localError(api.CodeUnknownOutcome, "request", q.queue, "", q.inbox.k.Err())
-		case <-q.c.m.done:
-			err = localError(api.CodeUnknownOutcome, "request", q.queue, "", ErrClosed)
+		case <-q.lane.m.done:
+			err = localError(api.CodeUnknownOutcome, "request", q.queue, "", q.lane.endErr)
 		}
 	}
-	q.c.abandonRequest(w)
+	q.lane.abandonRequest(w)
 	select { // the response may have arrived at the same time
 	case a := <-w.answer:
 		if a.err != nil || q.inbox == nil || !a.response.Empty {
@@ -325,7 +338,8 @@ func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...C
 // holds.
 //
 // A Handler should return the error. It is Permanent if another attempt would only repeat the work:
-// the response is too large, the reply queue does not exist, or the user may not publish to it.
+// the response is too large, the reply queue does not exist or is in another shard, or the user may
+// not publish to it.
 func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 	switch {
 	case d.ReplyTo != "":
@@ -342,7 +356,7 @@ func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 	case d.IsRequest:
 		err = d.reply(ctx, m, true)
 	}
-	if hasCode(err, api.CodeTooLarge, api.CodeDenied, api.CodeNotFound) {
+	if hasCode(err, api.CodeTooLarge, api.CodeDenied, api.CodeNotFound) || hasCode(err, api.CodeUnsupported) && errors.Is(err, ErrOtherShard) {
 		return Permanent(err)
 	}
 	return err
@@ -388,7 +402,7 @@ func (d *Delivery) reply(ctx context.Context, m Message, patient bool) error {
 	if err != nil {
 		return err
 	}
-	_, err = d.k.c.operate(ctx, &control{
+	_, err = d.k.lane().operate(ctx, &control{
 		op: transport.OpReply, name: "reply", resource: d.Queue,
 		messages: 1, bytes: len(records), patient: patient,
 		encode: func(dst []byte, h transport.OpHeader) []byte {

@@ -70,7 +70,7 @@ func TestRequest(t *testing.T) {
 			t.Errorf("acked: %+v, %v", r, err)
 		}
 		left := make(chan int, 1)
-		if err := conn.do(t.Context(), func(m *manager) { left <- len(m.requests.pending) + len(m.requests.awaits) }); err != nil || <-left != 0 {
+		if err := conn.main.do(t.Context(), func(m *manager) { left <- len(m.requests.pending) + len(m.requests.awaits) }); err != nil || <-left != 0 {
 			t.Errorf("requests left, %v", err)
 		}
 	})

@@ -84,8 +84,8 @@ func (t *requestTable) finish(w *pendingRequest, a requestResult) {
 
 // abandonRequest stops tracking a request whose caller has stopped waiting. An error would
 // mean that the manager has ended, and its table with it.
-func (c *Conn) abandonRequest(w *pendingRequest) {
-	_, _ = onManager(context.Background(), c, func(m *manager) bool { m.requests.untrack(w); return true })
+func (l *lane) abandonRequest(w *pendingRequest) {
+	_, _ = onManager(context.Background(), l, func(m *manager) bool { m.requests.untrack(w); return true })
 }
 
 func (m *manager) responses(all []transport.Answer) {

@@ -33,7 +33,7 @@ type rpc struct {
 	reason    error          // the error after which it was repeated
 }
 
-// rpcTable has the RPCs of a Conn until they are answered. The manager owns it.
+// rpcTable has the RPCs of a lane until they are answered. The manager owns it.
 type rpcTable struct {
 	sent    map[uint32]*rpc // by stream
 	waiting []*rpc          // for a link, or for the end of a pause
@@ -51,27 +51,32 @@ type rpcResult struct {
 	err     error
 }
 
-// roundTrip sends an RPC and waits for its answer.
+// roundTrip sends an RPC that concerns the whole cluster, and waits for its answer.
 func (c *Conn) roundTrip(ctx context.Context, r *rpc) ([]byte, error) {
-	ctx, cancel := c.bounded(ctx)
+	return c.main.roundTrip(ctx, r)
+}
+
+// roundTrip sends an RPC and waits for its answer. It needs a link, but no session.
+func (l *lane) roundTrip(ctx context.Context, r *rpc) ([]byte, error) {
+	ctx, cancel := l.conn.bounded(ctx)
 	defer cancel()
 	r.answer = make(chan rpcResult, 1)
-	if err := c.do(ctx, func(m *manager) { m.rpcs.add(r) }); err != nil {
+	if err := l.do(ctx, func(m *manager) { m.rpcs.add(r) }); err != nil {
 		return nil, about(err, r.name, r.resource)
 	}
 	select {
 	case a := <-r.answer:
 		return a.payload, a.err
-	case <-c.m.done:
-		return nil, closedError(r.name, r.resource)
+	case <-l.m.done:
+		return nil, l.endedError(r.name, r.resource)
 	case <-ctx.Done():
 	}
-	return nil, c.cancelRPC(ctx, r)
+	return nil, l.cancelRPC(ctx, r)
 }
 
 // cancelRPC removes an RPC whose context has ended, and returns the error for the caller.
-func (c *Conn) cancelRPC(ctx context.Context, r *rpc) error {
-	timeout, err := onManager(context.WithoutCancel(ctx), c, func(m *manager) error {
+func (l *lane) cancelRPC(ctx context.Context, r *rpc) error {
+	timeout, err := onManager(context.WithoutCancel(ctx), l, func(m *manager) error {
 		m.rpcs.remove(r)
 		code, reason := api.CodeTimeout, r.reason
 		if r.sent && (!r.repeat || r.changes) {
@@ -139,7 +144,8 @@ func (m *manager) rpcAnswered(in incoming, now time.Time) bool {
 		return true
 	}
 	err := wireError(&e, r.name, r.resource, m.link.hello.Node)
-	if isLeaderless(err.Code) {
+	// With shards, another one may lack the leader. An attached session proves that.
+	if isLeaderless(err.Code) && (m.phase != phaseLive || m.conn.router.current() == nil) {
 		m.dialer.leaderless.begin(now)
 	}
 	again := e.Retryable && (r.repeat || e.Code == api.CodeNoLeader || e.Code == api.CodeNotLeader)
@@ -186,10 +192,10 @@ func (t *rpcTable) nextDue(now time.Time) (next time.Time) {
 	return next
 }
 
-// group returns the group for RPCs, or 0 until it is known.
+// group returns the group for RPCs.
 func (m *manager) group() uint32 {
 	if m.session == nil {
-		return 0
+		return m.lane.group
 	}
 	return m.session.group
 }

@@ -3,6 +3,7 @@ package client
 import (
 	"crypto/rand"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -23,6 +24,45 @@ func newIdentity() identity {
 	rand.Read(i.id[:]) // never fails
 	rand.Read(i.secret[:])
 	return i
+}
+
+// owner is the identity that the sessions of a Conn have in all shards, so that WithSession can take
+// over all of them.
+type owner struct {
+	mu       sync.Mutex
+	identity identity
+	// epoch is the highest of any lane. A new session continues from it. So a process that has taken
+	// over the Conn's sessions has the higher epochs also in a shard that neither has used yet.
+	epoch uint64
+}
+
+func (o *owner) current() identity {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.identity
+}
+
+// replace returns the successor of an identity. All lanes get the same.
+func (o *owner) replace(old identity) identity {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.identity == old {
+		o.identity = newIdentity()
+	}
+	return o.identity
+}
+
+func (o *owner) lastEpoch() uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.epoch
+}
+
+// attached records the epoch with which a session was attached.
+func (o *owner) attached(epoch uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.epoch = max(o.epoch, epoch)
 }
 
 // payload is the content of an operation: *batch, *settleBatch or *control.
@@ -69,6 +109,14 @@ type session struct {
 
 func newSession(group, handle uint32, i identity) *session {
 	return &session{identity: i, group: group, handle: handle, streams: map[uint32]*operation{}}
+}
+
+// reopened returns the session that follows an expired one under the same ID. Its epochs and operation
+// numbers continue, so that no late frame of the old session is taken for one of the new.
+func (s *session) reopened() *session {
+	next := newSession(s.group, s.handle+1, s.identity)
+	next.epoch, next.last, next.answeredThrough, next.taken = s.epoch, s.last, s.last, s.taken
+	return next
 }
 
 // hasRoom reports whether the session can take another operation.

@@ -161,7 +161,7 @@ func (k *Consumer) waitFor(answered <-chan struct{}) bool {
 			return true
 		case <-k.aborted: // everything was returned already
 			return true
-		case <-k.c.m.done:
+		case <-k.lane().m.done:
 			return true
 		case <-late:
 			late = nil
@@ -226,7 +226,7 @@ func (k *Consumer) cancelAtGroup(giveBack bool) <-chan struct{} {
 		close(over)
 		return over
 	}
-	err := k.c.out.pushControl(&control{
+	err := k.out().pushControl(&control{
 		op: transport.OpCancel, name: "cancel", resource: k.queue,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			return transport.Cancel{OpHeader: h, Consumer: k.number, Return: giveBack}.AppendTo(dst)
@@ -238,17 +238,14 @@ func (k *Consumer) cancelAtGroup(giveBack bool) <-chan struct{} {
 		close(over) // the connection is closed
 	}
 	if former := k.formerNumber.Load(); giveBack && former != 0 {
-		// The error means that the connection is closed: then the session ends, which
-		// returns the messages.
-		_ = k.c.do(k.c.ctx, func(m *manager) { m.cancel(former, true) })
+		k.do(func(m *manager) { m.cancel(former, true) })
 	}
 	return over
 }
 
 // retire makes the manager forget the consumer as soon as it holds no messages.
 func (k *Consumer) retire() {
-	// The error means that the manager has ended.
-	_ = k.c.do(k.c.ctx, func(m *manager) {
+	k.do(func(m *manager) {
 		k.mu.Lock()
 		defer k.mu.Unlock()
 		if len(k.held) == 0 || k.handler != nil {

@@ -42,8 +42,8 @@ func (c *Conn) createTopic(ctx context.Context, name string, s TopicSettings, if
 	if err != nil {
 		return transport.Result{}, about(err, "create topic", name)
 	}
-	m := transport.TopicCreate{Topic: name, Settings: settings, IfMissing: ifMissing}
-	return c.result(ctx, transport.OpTopicCreate, "create topic", name, &m, &m.OpHeader)
+	m := transport.TopicCreate{Topic: name, Settings: settings, IfMissing: ifMissing, Durability: s.Durability}
+	return c.create(ctx, s.Durability, controlOf(transport.OpTopicCreate, "create topic", name, &m, &m.OpHeader), nil)
 }
 
 // DeleteTopic deletes a topic, its subscriptions and their messages. With IfUnused, the
@@ -62,6 +62,9 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string, opts ...DeleteOptio
 // another session, the error Is ErrConflict. From machine version 2 on, it also Is one of
 // ErrOtherSettings, ErrOtherFilter, ErrOtherTopic and ErrPlainQueue. Use SubscribeIfMissing
 // to accept other settings. If the topic does not exist, the error Is ErrNotFound.
+//
+// A subscription is in the shard of its topic, and must have its Durability. Otherwise the
+// error Is ErrOtherShard or ErrOtherDurability.
 func (c *Conn) Subscribe(ctx context.Context, s Subscription) error {
 	_, err := c.subscribe(ctx, s, false)
 	return err
@@ -78,8 +81,12 @@ func (c *Conn) subscribe(ctx context.Context, s Subscription, ifMissing bool) (t
 	if err := CheckFilter(s.filter()); err != nil {
 		return transport.Result{}, localError(api.CodeInvalid, "subscribe", s.Queue, "", err)
 	}
-	m := transport.Subscribe{Topic: s.Topic, Queue: s.Queue, Filter: s.filter(), Required: s.Required, Session: s.Session, Settings: settings, IfMissing: ifMissing}
-	return c.result(ctx, transport.OpSubscribe, "subscribe", s.Queue, &m, &m.OpHeader)
+	m := transport.Subscribe{
+		Topic: s.Topic, Queue: s.Queue, Filter: s.filter(), Required: s.Required, Session: s.Session,
+		Settings: settings, IfMissing: ifMissing, Durability: s.Settings.Durability,
+	}
+	return c.create(ctx, m.Durability, controlOf(transport.OpSubscribe, "subscribe", s.Queue, &m, &m.OpHeader),
+		func(ctx context.Context) error { return c.checkSubscription(ctx, &s) })
 }
 
 func (s *Subscription) filter() string {

@@ -14,7 +14,8 @@ import (
 // everything is applied or nothing. A handler may commit its delivery in a Tx instead of
 // returning nil. Only one goroutine at a time may use a Tx.
 //
-// A Tx has at most 1,000 settles and messages, and 1 MiB of headers and bodies.
+// A Tx has at most 1,000 settles and messages, and 1 MiB of headers and bodies. All its queues
+// and topics must be in one shard; otherwise the error of Commit Is ErrOtherShard.
 type Tx struct {
 	c         *Conn
 	settles   []txSettle
@@ -156,12 +157,60 @@ func (t *Tx) commit(ctx context.Context, patient bool) (TxResult, error) {
 		ctx = bound
 	}
 	var result TxResult
-	err := whileBusy(ctx, func() (err error) {
-		result, err = t.commitOnce(ctx, patient)
-		return err
+	err := t.c.routed(ctx, func() error {
+		if err := t.c.checkRoutes(ctx, t.checkShards); err != nil {
+			t.refuse(asError(err))
+			return err
+		}
+		return whileBusy(ctx, func() (err error) {
+			result, err = t.commitOnce(ctx, patient)
+			return err
+		})
 	})
 	t.done = err == nil || errors.Is(err, ErrUnknownOutcome)
 	return result, err
+}
+
+// firstQueue returns the name of a queue of the Tx, which is not empty.
+func (t *Tx) firstQueue() string {
+	if len(t.settles) > 0 {
+		return t.settles[0].d.Queue
+	}
+	return t.publishes[0].Queue
+}
+
+// checkShards refuses a Tx with names of several shards.
+func (t *Tx) checkShards(r *routes) error {
+	if r == nil {
+		return nil
+	}
+	first, where := t.firstQueue(), ""
+	for i := 0; i < len(t.settles) && where == ""; i++ {
+		where = r.apart(first, t.settles[i].d.Queue)
+	}
+	for i := 0; i < len(t.publishes) && where == ""; i++ {
+		where = r.apart(first, t.publishes[i].Queue)
+	}
+	if where != "" {
+		return spanError("commit", "", "%s: %s", where, useOneShard)
+	}
+	return nil
+}
+
+// refuse tells the deliveries that the Tx has failed, as if the cluster had refused it. Otherwise a
+// handler that ignores the error would ack its message, and lose the publishes.
+func (t *Tx) refuse(err *Error) {
+	if began, _, failed := t.begin(); failed == nil {
+		endInTx(began, nil, err)
+	}
+}
+
+// lane returns the lane of the Tx. Only the session that holds a delivery can settle it.
+func (t *Tx) lane() *lane {
+	if len(t.settles) > 0 {
+		return t.settles[0].d.k.lane()
+	}
+	return t.c.laneOf(t.firstQueue())
 }
 
 func (t *Tx) commitOnce(ctx context.Context, patient bool) (TxResult, error) {
@@ -184,7 +233,7 @@ func (t *Tx) commitOnce(ctx context.Context, patient bool) (TxResult, error) {
 		}
 		ctl.resource = p.Queue
 	}
-	r, err := t.c.operate(ctx, ctl, func(r *transport.Result, err *Error) { endInTx(began, r, err) })
+	r, err := t.lane().operate(ctx, ctl, func(r *transport.Result, err *Error) { endInTx(began, r, err) })
 	if err != nil {
 		return TxResult{}, err
 	}

@@ -232,7 +232,7 @@ func TestTxWaitsForABusyQueue(t *testing.T) {
 			if op != transport.OpCommit || !busy {
 				return nil
 			}
-			conn.out.checkLeasesBy(time.Now()) // check the leases while the commit is in flight
+			conn.main.out.checkLeasesBy(time.Now()) // check the leases while the commit is in flight
 			return &transport.Result{Code: api.CodeBusy, Cause: api.CauseMessages, RetryAfterMs: 250}
 		})
 		tx := conn.NewTx()

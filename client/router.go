@@ -1,0 +1,310 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// routes say which shard owns a name. They never change. nil stands for a cluster without a layout,
+// in which main owns all names.
+type routes struct {
+	cluster  [16]byte
+	revision uint64
+	table    route.Table
+	shards   map[uint32]routedShard // by group
+}
+
+type routedShard struct {
+	name       string
+	durability Durability
+}
+
+func newRoutes(cluster [16]byte, list *transport.ShardList) *routes {
+	if list.Revision == 0 {
+		return nil
+	}
+	r := &routes{cluster: cluster, revision: list.Revision, table: route.NewTable(list.Routes), shards: map[uint32]routedShard{}}
+	for _, s := range list.Shards[:min(len(list.Shards), maxLanes)] {
+		r.shards[s.Group] = routedShard{s.Name, s.Durability}
+	}
+	return r
+}
+
+// maxLanes limits the shards that the client accepts from a node. Later versions may allow more
+// than this one.
+const maxLanes = 16 * api.MaxShards
+
+// reaches reports whether the routes have a revision of the layout, or a later one.
+func (r *routes) reaches(revision uint64) bool {
+	return revision == 0 || r != nil && r.revision >= revision
+}
+
+// owner returns the group that owns a name.
+func (r *routes) owner(name string) uint32 {
+	if r == nil {
+		return route.Main
+	}
+	return r.table.Owner(name)
+}
+
+func (r *routes) shard(group uint32) (s routedShard, exists bool) {
+	if r == nil {
+		return routedShard{name: api.MainShard}, group == route.Main
+	}
+	s, exists = r.shards[group]
+	return s, exists
+}
+
+// shardOf returns the shard that owns a name.
+func (r *routes) shardOf(name string) routedShard {
+	s, _ := r.shard(r.owner(name))
+	return s
+}
+
+// isImplicit reports whether a name is assigned only for the sake of a memory queue or topic.
+func (r *routes) isImplicit(name string) bool {
+	if r == nil {
+		return false
+	}
+	a := r.table.Match(name)
+	return a != nil && a.Implicit
+}
+
+// reloadRetry is the pause after a reload has failed.
+const reloadRetry = time.Second
+
+// router keeps the routes of a Conn up to date. A goroutine loads them when a node announces a new
+// revision or a shard refuses a name, one query at a time. Any node answers without a leader.
+type router struct {
+	conn   *Conn
+	routes atomic.Pointer[routes]
+
+	mu      sync.Mutex
+	cluster [16]byte      // as the last node has said
+	wanted  uint64        // the highest revision that a node has named
+	source  *lane         // whose node has named a revision last; it has a link, which main may lack
+	next    chan struct{} // closed when the load that begins next has ended; nil: none is requested
+	loading bool          // the goroutine runs
+}
+
+func (r *router) current() *routes { return r.routes.Load() }
+
+// greeted handles the handshake of a lane.
+func (r *router) greeted(l *lane, hello *transport.HelloOK) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.cluster != hello.ClusterID { // a new cluster at the same addresses counts revisions from 0
+		r.cluster, r.wanted = hello.ClusterID, 0
+	}
+	r.note(l, hello.Layout)
+}
+
+// announced handles a revision that the node of a lane has.
+func (r *router) announced(l *lane, revision uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.note(l, revision)
+}
+
+func (r *router) note(l *lane, revision uint64) {
+	if revision >= r.wanted {
+		r.wanted, r.source = revision, l
+	}
+	if r.isBehind() {
+		r.request()
+	}
+}
+
+// refused handles the refusal of a name by the shard of a lane. Even the same revision may have
+// other routes now, because the user may have got further rights.
+func (r *router) refused(l *lane, revision uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.wanted, r.source = max(r.wanted, revision), l
+	r.request()
+}
+
+// isBehind reports whether a node has newer routes. The mutex is held.
+func (r *router) isBehind() bool {
+	now := r.current()
+	if now == nil {
+		return r.wanted > 0
+	}
+	return now.revision < r.wanted || now.cluster != r.cluster
+}
+
+func (r *router) lags() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.isBehind()
+}
+
+// request returns a channel that is closed after the next load. The mutex is held.
+func (r *router) request() <-chan struct{} {
+	if r.next == nil {
+		r.next = make(chan struct{})
+	}
+	r.loading = r.loading || r.conn.lanes.spawn(r.run)
+	return r.next
+}
+
+// reload waits for a load that begins after the call, or until ctx ends. If the load fails, the
+// routes stay as they are.
+func (r *router) reload(ctx context.Context) {
+	r.mu.Lock()
+	loaded := r.request()
+	r.mu.Unlock()
+	r.await(ctx, loaded)
+}
+
+// catchUp is like reload, but only if the routes are older than revision, or than one that a node
+// has named.
+func (r *router) catchUp(ctx context.Context, revision uint64) {
+	var loaded <-chan struct{}
+	r.mu.Lock()
+	if revision > 0 {
+		r.note(r.conn.main, revision)
+	}
+	if r.isBehind() {
+		loaded = r.request()
+	}
+	r.mu.Unlock()
+	if loaded != nil {
+		r.await(ctx, loaded)
+	}
+}
+
+func (r *router) await(ctx context.Context, loaded <-chan struct{}) {
+	select {
+	case <-loaded:
+	case <-ctx.Done():
+	case <-r.conn.ctx.Done():
+	}
+}
+
+// run loads the routes as long as that is requested.
+func (r *router) run() {
+	c := r.conn
+	for {
+		loaded, source, cluster, wanted := r.begin()
+		if loaded == nil {
+			return
+		}
+		if isClosed(source.stop) {
+			source = c.main
+		}
+		var list transport.ShardList
+		_, err := source.query(c.ctx, "read shards", shardsQuery(wanted), &list, &readOptions{stale: true})
+		if err == nil {
+			r.install(cluster, &list)
+		}
+		close(loaded)
+		if err == nil || asError(err).Code == api.CodeUnsupported && !asError(err).misrouted() { // an older node
+			continue
+		}
+		c.opts.logger.Debug("routes not loaded", "error", err)
+		if !sleep(c.ctx, reloadRetry) {
+			return
+		}
+		r.announced(c.main, 0)
+	}
+}
+
+// begin takes the request for a load. Without one, loaded is nil and the goroutine must end.
+func (r *router) begin() (loaded chan struct{}, source *lane, cluster [16]byte, wanted uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	loaded, r.next = r.next, nil
+	r.loading = loaded != nil
+	return loaded, r.source, r.cluster, r.wanted
+}
+
+// install replaces the routes, unless a node that lags behind has sent older ones.
+func (r *router) install(cluster [16]byte, list *transport.ShardList) {
+	if now := r.current(); now != nil && now.cluster == cluster && list.Revision < now.revision {
+		return
+	}
+	next := newRoutes(cluster, list)
+	r.routes.Store(next)
+	r.conn.lanes.follow(next)
+}
+
+// laneOf returns the lane of the shard that owns a name, as far as the Conn knows.
+func (c *Conn) laneOf(name string) *lane {
+	r := c.router.current()
+	if r == nil {
+		return c.main
+	}
+	return c.laneTo(r.owner(name))
+}
+
+// laneTo returns the lane of a shard. If there is none, it returns that of main, which refuses what
+// it does not own.
+func (c *Conn) laneTo(group uint32) *lane {
+	if l := c.lanes.get(group); l != nil {
+		return l
+	}
+	return c.main
+}
+
+// misrouted reports whether an operation went to a shard that does not own its name. It was not
+// applied, and may succeed with newer routes.
+func (e *Error) misrouted() bool { return e.Cause == api.CauseOtherShard && !e.spans }
+
+// detour is the state of a call that has met a change of the layout.
+type detour struct {
+	tries int
+	pause busyPause
+	last  time.Time // no repeat begins later; zero: no limit
+}
+
+// wait prepares the next attempt, and reports whether it may begin. The first follows at once. Later
+// ones pause, because the owner of the name may not have applied the layout yet.
+func (d *detour) wait(ctx context.Context, c *Conn) bool {
+	if d.tries++; d.tries == 1 {
+		d.last = lastAttempt(ctx)
+	} else if !sleepBefore(ctx, d.pause.next(false, 0), d.last) {
+		return false
+	}
+	c.router.reload(ctx)
+	return ctx.Err() == nil
+}
+
+// routed calls try, and repeats it with new routes while it fails because the layout has changed or
+// is changing, until ctx ends.
+func (c *Conn) routed(ctx context.Context, try func() error) error {
+	var d detour
+	for {
+		err := try()
+		e, _ := err.(*Error)
+		if e == nil || !e.misrouted() && e.Cause != api.CauseLayout {
+			return err
+		}
+		if !d.wait(ctx, c) {
+			e = e.about(e.Op, e.Resource) // a copy
+			e.wrapped = ctxError(ctx)
+			return e
+		}
+	}
+}
+
+// operate runs the operation that newControl returns in the shard that owns a name, and returns the
+// group of that shard.
+func (c *Conn) operate(ctx context.Context, name string, newControl func() *control) (r transport.Result, group uint32, err error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	err = c.routed(ctx, func() (err error) {
+		ctl := newControl()
+		if r, err = c.laneOf(name).operate(ctx, ctl, nil); err == nil {
+			group = ctl.group
+		}
+		return err
+	})
+	return r, group, err
+}

@@ -1,0 +1,77 @@
+package client
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// State is the state of a Conn.
+type State int32
+
+const (
+	Connecting   State = iota // no node has answered yet
+	Connected                 // to a node, for each shard that the Conn uses
+	Reconnecting              // after a lost connection
+	Closed
+)
+
+func (s State) String() string {
+	switch s {
+	case Connecting:
+		return "connecting"
+	case Connected:
+		return "connected"
+	case Reconnecting:
+		return "reconnecting"
+	case Closed:
+		return "closed"
+	}
+	return "unknown"
+}
+
+// status combines the states of the lanes to that of the Conn, and reports it to the program.
+type status struct {
+	report func(State, error)
+	state  atomic.Int32
+
+	mu   sync.Mutex // also held during report, so that the calls are in order
+	down int        // lanes that are Reconnecting
+}
+
+func (s *status) get() State { return State(s.state.Load()) }
+
+// of returns the state of one lane.
+func (s *status) of(l *lane) State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return l.state
+}
+
+// set changes the state of a lane. The program gets err, if it is not nil, even without a change.
+func (s *status) set(l *lane, state State, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l.state == Reconnecting {
+		s.down--
+	}
+	if l.state = state; state == Reconnecting {
+		s.down++
+	}
+	if s.down > 0 {
+		state = Reconnecting
+	}
+	s.change(state, l.named(err))
+}
+
+// close reports the last state. All managers have ended.
+func (s *status) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.change(Closed, nil)
+}
+
+func (s *status) change(state State, err error) {
+	if State(s.state.Swap(int32(state))) != state || err != nil {
+		s.report(state, err)
+	}
+}
