@@ -24,10 +24,10 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 	return &command.Amend{
 		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
 		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
-	}, checkAmend(in.o, in.replica.group, &m)
+	}, checkAmend(in.o, in.shard, &m)
 }
 
-func checkAmend(o *Options, g Group, m *transport.Amend) error {
+func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
 	switch {
 	case len(m.Items) == 0:
 		return refuse(api.CodeInvalid, "no messages")
@@ -35,11 +35,11 @@ func checkAmend(o *Options, g Group, m *transport.Amend) error {
 		return refuse(api.CodeTooLarge, "%d messages, at most %d", len(m.Items), o.MessagesMax)
 	case len(m.Queue) > api.MaxSystemNameBytes, len(m.To) > api.MaxSystemNameBytes:
 		return refuse(api.CodeInvalid, "a queue's name is too long")
-	case lacksAttributes(g, m.Items):
+	case lacksAttributes(sh.group, m.Items):
 		return refuse(api.CodeConflict, "the file with one of the messages is lost on node %s: try again when it has "+
 			"come from another node. If no other node has it, `ferry cluster recover` gives its messages up", o.Node)
 	case m.Action == api.AmendEdit:
-		return checkEdit(o, g, m)
+		return checkEdit(o, sh, m)
 	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
 		return refuse(api.CodeInvalid, "unknown action %d", m.Action)
 	}
@@ -54,10 +54,8 @@ func lacksAttributes(g Group, items []api.AmendItem) (lacks bool) {
 
 // checkEdit checks the new record. It refuses edits in machine version 1, because a node with an
 // older build could not decode the command, and would stop.
-func checkEdit(o *Options, g Group, m *transport.Amend) error {
-	supported := false
-	g.View(func(s *fsm.View) { supported = s.Version().EditsMessages() })
-	if !supported {
+func checkEdit(o *Options, sh *shard, m *transport.Amend) error {
+	if !sh.version().EditsMessages() {
 		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
 	}
 	var check recordCheck

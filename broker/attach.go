@@ -16,10 +16,10 @@ import (
 // creates a new handle with the same number.
 type handle struct {
 	dispatch.Handle
-	conn    *conn
-	replica *replica
+	conn  *conn
+	shard *shard
 
-	revision atomic.Uint64 // of the rules at its first Attach
+	revision atomic.Uint64 // of the rules at its first Attach, which a shard with older ones refuses
 	reviewed uint64        // the last revocation that it was checked for; used by the revoker
 
 	work      workload // messages that the client has handled
@@ -36,15 +36,22 @@ func decodeOpen(in *intake, payload []byte) (command.Command, error) {
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	if in.replica = in.c.b.replicas.get(m.Group); in.replica == nil {
-		return nil, noGroup(m.Group)
+	var err error
+	if in.shard, err = in.findShard(m.Group); err != nil {
+		return nil, err
 	}
 	secret := sha256.Sum256(m.Secret[:])
 	return &command.Open{Session: m.Session, Secret: secret, Principal: in.c.sessionPrincipal(), IdleExpiryMillis: m.IdleExpiryMs}, nil
 }
 
-func noGroup(group uint32) error {
-	return refuse(api.CodeNotFound, "this node has no replica of group %d", group)
+// findShard returns the shard of an Open or Attach, or the refusal.
+func (in *intake) findShard(group uint32) (*shard, error) {
+	sh, err := in.c.b.shards.find(group)
+	if err != nil {
+		e := transport.AsError(err)
+		return nil, refuse(e.Code, "%s", e.Message)
+	}
+	return sh, nil
 }
 
 func decodeAttach(in *intake, payload []byte) (command.Command, error) {
@@ -57,7 +64,9 @@ func decodeAttach(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	in.use(h)
-	h.DrawConnection()
+	if h.Connection() == 0 && h.shard.version().FencesConnections() {
+		h.DrawConnection()
+	}
 	in.setTerms(true)
 	revision := in.c.rights.rules.Revision()
 	if !h.Attached() {
@@ -81,9 +90,12 @@ func decodeEnd(in *intake, payload []byte) (command.Command, error) {
 
 // handleFor returns the handle for an Attach, and creates it if necessary.
 func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
-	rep := in.c.b.replicas.get(m.Group)
-	if rep == nil {
-		return nil, noGroup(m.Group)
+	if err := in.c.checkHome(m); err != nil {
+		return nil, err
+	}
+	sh, err := in.findShard(m.Group)
+	if err != nil {
+		return nil, err
 	}
 	if len(m.Tokens) > api.MaxHeldTokens {
 		return nil, refuse(api.CodeTooLarge, "%d tokens, at most %d", len(m.Tokens), api.MaxHeldTokens)
@@ -94,7 +106,7 @@ func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
 		}
 	}
 	old := in.handles[m.Handle]
-	if old != nil && old.replica == rep && old.Session == m.Session && old.Epoch == m.Epoch && !old.Ended() {
+	if old != nil && old.shard == sh && old.Session == m.Session && old.Epoch == m.Epoch && !old.Ended() {
 		return old, nil
 	}
 	switch {
@@ -105,15 +117,15 @@ func (in *intake) handleFor(m *transport.Attach) (*handle, error) {
 		if len(in.handles) >= in.o.HandlesMax {
 			return nil, refuse(api.CodeLimit, "more than %d sessions on a connection", in.o.HandlesMax)
 		}
-	case !old.Ended() && (old.replica != rep || old.Session != m.Session):
+	case !old.Ended() && (old.shard != sh || old.Session != m.Session):
 		return nil, refuse(api.CodeInvalid, "handle %d belongs to another session", m.Handle)
 	default: // the same session with another epoch, or one that has ended
 		old.Remove()
 	}
-	h := &handle{conn: in.c, replica: rep}
+	h := &handle{conn: in.c, shard: sh}
 	h.Handle = dispatch.Handle{Receiver: &in.c.sender, Number: m.Handle, Session: m.Session, Epoch: m.Epoch, Owner: h}
 	in.handles[m.Handle] = h
-	rep.dispatcher.AddHandle(&h.Handle)
+	sh.dispatcher.AddHandle(&h.Handle)
 	return h, nil
 }
 

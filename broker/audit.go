@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -64,16 +66,76 @@ var controlOps = map[string]string{
 	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
 	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change",
 	transport.ControlSetCertificates: "user certificates",
+	transport.ControlCreateShard:     "shard create", transport.ControlDeleteShard: "shard delete",
+	transport.ControlAssign: "shard assign", transport.ControlUnassign: "shard unassign",
+	transport.ControlRecoverShard: "shard recover", transport.ControlPlaceName: "shard place",
 }
 
 func controlEvent(m *transport.Control) AuditEvent {
-	return AuditEvent{Op: cmp.Or(controlOps[m.Kind], "cluster "+m.Kind), Name: m.Node}
+	e := AuditEvent{Op: cmp.Or(controlOps[m.Kind], "cluster "+m.Kind), Name: m.Node}
+	describeLayoutControl(m, &e)
+	return e
+}
+
+// describeLayoutControl completes the event of a control that changes the layout. It reports whether the
+// control is one, and whether it is a dry run.
+func describeLayoutControl(m *transport.Control, e *AuditEvent) (is, dryRun bool) {
+	var details []string
+	list := func(what string, names []string) {
+		if len(names) > 0 {
+			details = append(details, what+" "+strings.Join(names, " "))
+		}
+	}
+	read := func(into any) { _ = transport.Unmarshal(m.Body, into) } // the outcome shows a malformed body
+	switch m.Kind {
+	case transport.ControlCreateShard, transport.ControlDeleteShard, transport.ControlAssign, transport.ControlUnassign:
+		var q transport.ShardChange
+		read(&q)
+		e.Name = q.Shard
+		list("names", q.Names)
+		list("users", q.Users)
+		if m.Kind == transport.ControlCreateShard {
+			details = append(details, "durability "+q.Durability.String())
+		}
+	case transport.ControlRecoverShard:
+		var q transport.ShardRecovery
+		read(&q)
+		e.Name, dryRun = q.Shard, q.DryRun
+		list("lost", q.Lost)
+	case transport.ControlPlaceName:
+		var q transport.NamePlacement
+		read(&q)
+		e.Name, details = q.Name, []string{"durability " + q.Durability.String()}
+	case transport.ControlRebalance, transport.ControlDrain:
+		var q transport.PlacementChange
+		read(&q)
+		if dryRun = q.DryRun; q.Undo {
+			details = []string{"undo"}
+		}
+	case transport.ControlEvenLeaders:
+	default:
+		return false, false
+	}
+	e.Detail = strings.Join(details, ", ")
+	return true, dryRun
+}
+
+// changedLayout reports whether the reply to a control shows a change since a revision of the layout.
+func changedLayout(m *transport.Control, revision uint64, reply []byte) bool {
+	var r transport.ShardReply
+	return transport.Unmarshal(reply, &r) != nil || r.Revision != revision || m.Kind == transport.ControlEvenLeaders && len(r.Moves) > 0
 }
 
 // auditControl audits a control that was allowed. Backups and restores consist of many controls, of
-// which few get a line. before are the rules before the control.
-func (c *conn) auditControl(m *transport.Control, before *access.Rules, reply []byte, err error) {
+// which few get a line. Dry runs and repetitions that change nothing get none. before has the
+// layout and the rules before the control.
+func (c *conn) auditControl(m *transport.Control, before fsm.Catalog, reply []byte, err error) {
 	e, wanted := controlEvent(m), true
+	if is, dryRun := describeLayoutControl(m, &e); dryRun {
+		return
+	} else if is {
+		wanted = changedLayout(m, before.Layout.Revision, reply)
+	}
 	switch m.Kind {
 	case "find-server": // only reads
 		return
@@ -81,7 +143,7 @@ func (c *conn) auditControl(m *transport.Control, before *access.Rules, reply []
 		if err != nil {
 			reply = m.Body
 		}
-		e.Name, e.Detail = describeChange(before, reply)
+		e.Name, e.Detail = describeChange(before.Access.Rules, reply)
 	case transport.ControlSetCertificates:
 		var q transport.UserCertificates
 		if q.Decode(m.Body) == nil && access.CheckUserName(q.User) == nil {

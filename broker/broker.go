@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -15,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // Broker serves the clients of a node. It makes and stops the parts that do the work.
@@ -28,15 +30,19 @@ type Broker struct {
 	loops  sync.WaitGroup // goroutines in the background
 
 	conns    *connSet
+	shards   *shardSet
 	replicas *replicas
 	dispatch *dispatch.Node
 	monitor  *monitor
 	queries  *queries
 	rules    *nodeRules
+	comparer *comparer
 	limits   userLimits
 	failures loginFailures
 	auditLog *audit.Log
 	metrics  *metrics
+
+	announced atomic.Uint64 // revision of the last layout that the connections were told of
 }
 
 // New starts a broker. It refuses the operations of clients until LeaderChanged reports a
@@ -63,13 +69,13 @@ func New(o Options) (*Broker, error) {
 		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit,
 	})
 	b.monitor = &monitor{o: &b.o, log: b.log, now: b.now, replicas: b.replicas, diskFree: b.metrics.diskFree, diskMinimum: b.metrics.diskLow}
-	home := newReplica(o.Groups[0])
-	b.rules = newNodeRules(&b.o, home, b.now, b.dispatch.Peers)
-	b.queries = &queries{o: &b.o, now: b.now, replicas: b.replicas, rules: b.rules, conns: b.conns, linked: b.dispatch.Peers}
-	b.open(home)
-	for _, g := range o.Groups[1:] {
-		b.OpenGroup(g)
+	b.shards = newShardSet(&b.o, b.replicas, b.connect)
+	for _, g := range o.Groups {
+		b.shards.openReplica(g)
 	}
+	b.rules = newNodeRules(&b.o, b.shards)
+	b.comparer = &comparer{o: &b.o, rules: b.rules, shards: b.shards, now: b.now, linked: b.dispatch.Peers, wake: make(chan struct{}, 1)}
+	b.queries = &queries{o: &b.o, now: b.now, shards: b.shards, rules: b.rules, comparer: b.comparer, conns: b.conns, linked: b.dispatch.Peers}
 	b.o.Groups = nil // they may be replaced, and must then be freed
 	background := func(loop func(context.Context)) { b.loops.Go(func() { loop(b.ctx) }) }
 	background(b.monitor.watchPressure)
@@ -78,47 +84,42 @@ func New(o Options) (*Broker, error) {
 	for _, rep := range b.replicas.all() {
 		rep.setLeader(rep.group.Leader())
 	}
-	background((&revoker{o: &b.o, rules: b.rules, conns: b.conns, limits: &b.limits, failures: &b.failures}).run)
-	background(b.rules.watchLeader)
+	b.shards.follow()
+	background((&revoker{o: &b.o, rules: b.rules, shards: b.shards, conns: b.conns, limits: &b.limits, failures: &b.failures}).run)
+	background(b.comparer.run)
 	return b, nil
 }
 
-func (b *Broker) open(rep *replica) {
-	rep.dispatcher = b.dispatch.Open(rep.group, dispatch.GroupOptions{
-		Alarms:       func() dispatch.Alarms { return b.monitor.alarms(rep) },
-		RouteChanged: b.rules.routeChanged,
+// connect starts the dispatcher of a shard.
+func (b *Broker) connect(sh *shard) *dispatch.Dispatcher {
+	return b.dispatch.Open(sh.group, dispatch.GroupOptions{
+		Alarms: func() dispatch.Alarms {
+			if rep := sh.local.Load(); rep != nil {
+				return b.monitor.alarms(rep)
+			}
+			return 0
+		},
+		RouteChanged: func() { b.comparer.routeChanged() },
 	})
-	b.replicas.add(rep)
 }
 
 // OpenGroup adds a replica, or replaces that of the same group. The old one must be closed, and
 // LeaderChanged must have reported that it has no leader. Its clients stay connected, and attach again
 // when there is one. Calls of OpenGroup, RemoveGroup and LeaderChanged for one group must not overlap.
 func (b *Broker) OpenGroup(g Group) {
-	rep := b.replicas.get(g.ID())
-	if rep == nil {
-		b.rules.others.Store(true)
-		b.open(newReplica(g))
-		return
-	}
-	if rep == b.rules.home {
+	if g.ID() == route.Main {
 		b.rules.rebuilds.Add(1)
 	}
-	rep.group.set(g)
+	b.shards.openReplica(g)
 }
 
-// RemoveGroup stops serving a group whose replica is closed, and closes the connections that have a
-// session in it. The group with the users cannot be removed.
+// RemoveGroup removes a replica that is closed. If its shard is main or in the layout, the clients stay,
+// and their commands go to the leader in the catalog. Otherwise their connections are closed.
 func (b *Broker) RemoveGroup(group uint32) {
-	rep := b.replicas.get(group)
-	if rep == nil || rep == b.rules.home {
-		return
+	if group == route.Main {
+		b.rules.rebuilds.Add(1)
 	}
-	b.replicas.remove(rep)
-	rep.dispatcher.Close()
-	for _, h := range rep.handles() {
-		h.conn.evict(transport.Errorf(api.CodeNoLeader, "node %s no longer has a replica of group %d", b.o.Node, group))
-	}
+	b.shards.removeReplica(group)
 }
 
 // Collector returns the metrics of the broker.
@@ -150,7 +151,7 @@ func (b *Broker) Propose(group uint32, x command.Command) <-chan transport.Resul
 		return rep.dispatcher.Propose(x)
 	}
 	refused := make(chan transport.Result, 1)
-	refused <- frames.Refusal(api.CodeNoLeader, "this node does not have the shard")
+	refused <- frames.Refusal(api.CodeNoLeader, "this node has no replica of the shard")
 	return refused
 }
 
@@ -160,7 +161,15 @@ func (b *Broker) RaiseVersion(group uint32, v command.Version) {
 }
 
 // CatalogChanged reports that the layout, the users or a leader in Options.Catalog have changed.
-func (b *Broker) CatalogChanged() { b.rules.routeChanged() }
+func (b *Broker) CatalogChanged() {
+	b.shards.follow()
+	b.rules.followCatalog()
+	if l := b.shards.layout(); b.announced.Swap(l.Revision) != l.Revision {
+		for _, c := range b.conns.all() {
+			c.followLayout(l)
+		}
+	}
+}
 
 // PeerUp reports that the link to a node is up. Calls of PeerUp, PeerDown and PeerFrame for
 // one node must not overlap.
@@ -208,6 +217,7 @@ func (b *Broker) Drain(ctx context.Context) error { return b.conns.drain(ctx) }
 // and have no effect.
 func (b *Broker) Close() error {
 	b.cancel()
+	b.shards.stop()
 	b.conns.close()
 	b.dispatch.Close()
 	b.conns.wait()

@@ -100,7 +100,7 @@ type Catalog interface {
 	// Spread is Compare with all connected nodes.
 	Spread(ctx context.Context)
 
-	// Leader returns the leader of the open generation of a shard, as that node has reported
+	// Leader returns the leader of the newest generation of a shard, as that node has reported
 	// within the last seconds, and the revision of the users that it has applied.
 	Leader(group uint32) (info transport.GroupInfo, usersRevision uint64)
 

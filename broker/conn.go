@@ -33,6 +33,10 @@ type conn struct {
 	identity  clientIdentity
 	heartbeat time.Duration
 
+	routes bool          // see transport.Hello
+	home   uint32        // the group in which the client works if it does not route
+	layout atomic.Uint64 // the last revision that was checked against home, or announced
+
 	intake  intake // used by the reader
 	sender  sender
 	queries chan struct{} // has one element for each read in flight
@@ -68,6 +72,7 @@ func serve(b *Broker, nc net.Conn, p transport.Preface, from caller) {
 		return
 	}
 	b.conns.add(c)
+	c.followLayout(b.shards.layout()) // it may have changed since HelloOK
 	b.metrics.connections.Inc()
 	b.metrics.opened.Inc()
 

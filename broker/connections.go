@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // The queries "connections" and "consumers". A node knows the names, addresses and speeds of
@@ -31,8 +33,8 @@ const (
 const clientsTimeout = 2 * time.Second
 
 // connectionList answers the query "connections" for all nodes.
-func (qs *queries) connectionList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
-	list, err := qs.ownConnections(rep, q)
+func (qs *queries) connectionList(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
+	list, err := qs.ownConnections(ctx, q)
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
@@ -54,18 +56,17 @@ func (qs *queries) connectionList(ctx context.Context, rep *replica, q *transpor
 				return
 			}
 			list.Connections = append(list.Connections, theirs.Connections...)
-			list.More = list.More || theirs.More
+			list.More, list.Faults = list.More || theirs.More, append(list.Faults, theirs.Faults...)
 		})
 	}
 	asked.Wait()
 	slices.SortFunc(list.Connections, func(a, b transport.ConnectionInfo) int {
 		return cmp.Or(strings.Compare(a.Node, b.Node), cmp.Compare(a.Number, b.Number))
 	})
-	if limit := page(q.Limit); len(list.Connections) > limit {
-		list.Connections, list.More = list.Connections[:limit], true
-	}
-	sortFaults(list.Faults)
-	return qs.addUnapplied(rep, transport.QueryReply{Stale: true, Index: indexOf(rep.group), Body: list.AppendTo(nil)}, nil)
+	list.Connections, list.More = cut(list.Connections, list.More, page(q.Limit))
+	list.Faults = sortFaults(list.Faults)
+	main := qs.shards.main
+	return qs.addUnapplied(main, transport.QueryReply{Stale: true, Index: indexOf(main.group), Body: list.AppendTo(nil)}, nil)
 }
 
 func nodeFault(node string, err error) transport.NodeFault {
@@ -81,12 +82,16 @@ func nodeFault(node string, err error) transport.NodeFault {
 	return f
 }
 
-func sortFaults(list []transport.NodeFault) {
-	slices.SortFunc(list, func(a, b transport.NodeFault) int { return strings.Compare(a.Node, b.Node) })
+// sortFaults orders faults by node, and removes repetitions.
+func sortFaults(list []transport.NodeFault) []transport.NodeFault {
+	slices.SortFunc(list, func(a, b transport.NodeFault) int {
+		return cmp.Or(strings.Compare(a.Node, b.Node), strings.Compare(a.Text, b.Text))
+	})
+	return slices.Compact(list)
 }
 
 // ownConnections returns the connections of this node that belong on the page of a query.
-func (qs *queries) ownConnections(rep *replica, q *transport.Query) (list transport.ConnectionList, err error) {
+func (qs *queries) ownConnections(ctx context.Context, q *transport.Query) (list transport.ConnectionList, err error) {
 	after, number, ok := transport.SplitConnectionID(q.After)
 	if !ok && q.After != "" {
 		return list, transport.Errorf(api.CodeInvalid, "connection %q is no node, slash and number", q.After)
@@ -104,48 +109,62 @@ func (qs *queries) ownConnections(rep *replica, q *transport.Query) (list transp
 		}
 	}
 	slices.SortFunc(conns, func(a, b *conn) int { return cmp.Compare(a.identity.number, b.identity.number) })
-	if limit := page(q.Limit); len(conns) > limit {
-		conns, list.More = conns[:limit], true
+	conns, list.More = cut(conns, false, page(q.Limit))
+	list.Connections = make([]transport.ConnectionInfo, len(conns))
+	infos := make(map[*conn]*transport.ConnectionInfo, len(conns))
+	for i, c := range conns {
+		list.Connections[i] = c.info()
+		infos[c] = &list.Connections[i]
 	}
-	handles := map[*conn][]*handle{}
-	for _, h := range rep.handles() {
-		if h.Attached() { // a refused Attach may name the session of another user
-			handles[h.conn] = append(handles[h.conn], h)
-		}
-	}
-	for _, c := range conns {
-		list.Connections = append(list.Connections, c.info(rep, handles[c]))
+	if silent := qs.addSessions(ctx, infos); len(silent) > 0 {
+		text := "the connections of node " + qs.o.Node + " are listed without their consumers in " + namedShards(silent) + ", whose leader did not answer"
+		list.Faults = []transport.NodeFault{{Node: qs.o.Node, Code: api.CodeNoLeader, Text: text}}
 	}
 	return list, nil
 }
 
-// info describes a connection and what its sessions hold.
-func (c *conn) info(rep *replica, handles []*handle) transport.ConnectionInfo {
-	now := c.b.now()
-	i := transport.ConnectionInfo{
-		Node: c.b.o.Node, Number: c.identity.number, Name: c.identity.name, Client: c.identity.library,
-		User: c.principal.User, Addr: c.remote, SinceMs: c.identity.since.UnixMilli(), Sessions: uint32(len(handles)),
+// addSessions adds to connections what their sessions hold. It returns the shards that did not say that.
+func (qs *queries) addSessions(ctx context.Context, infos map[*conn]*transport.ConnectionInfo) (silent []string) {
+	ctx, cancel := context.WithTimeout(ctx, clientsTimeout/2) // another node may wait for the list
+	defer cancel()
+	type part struct {
+		handles []*handle
+		states  []sessionState
+		err     error
 	}
-	c.mu.Lock()
-	i.Published, i.PublishedPerKilosecond = c.published.total, c.published.perKilosecond(now)
-	c.mu.Unlock()
-	oldest := uint64(0)
-	rep.group.View(func(s *fsm.View) {
-		for _, h := range handles {
-			for _, k := range s.Holders(h.Session) {
-				i.Consumers++
-				i.Held += uint64(k.Held)
-				if k.OldestToken != 0 && (oldest == 0 || k.OldestToken < oldest) {
-					oldest = k.OldestToken
-				}
-			}
-		}
+	shards := qs.shards.all()
+	parts := inParallel(shards, func(sh *shard) (p part) {
+		// A refused Attach may name the session of another user.
+		p.handles = slices.DeleteFunc(sh.handles(), func(h *handle) bool { return !h.Attached() || infos[h.conn] == nil })
+		p.states, p.err = sh.sessionsOf(ctx, p.handles, "")
+		return p
 	})
-	i.HeldSinceMs = rep.leases.began(oldest, time.Now().UnixMilli())
-	for _, h := range handles {
-		h.work.addTo(&i.Work, now)
+	now := qs.now()
+	for n, p := range parts {
+		for _, h := range p.handles {
+			infos[h.conn].Sessions++
+			h.work.addTo(&infos[h.conn].Work, now)
+		}
+		for at, s := range p.states {
+			i := infos[p.handles[at].conn]
+			i.Consumers, i.Held, i.HeldSinceMs = i.Consumers+s.Consumers, i.Held+s.Held, earliest(i.HeldSinceMs, s.HeldSinceMs)
+		}
+		if p.err != nil {
+			silent = append(silent, layoutOf(qs.o).NameOf(shards[n].id))
+		}
 	}
-	return i
+	return silent
+}
+
+// info describes a connection without its sessions.
+func (c *conn) info() transport.ConnectionInfo {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return transport.ConnectionInfo{
+		Node: c.b.o.Node, Number: c.identity.number, Name: c.identity.name, Client: c.identity.library,
+		User: c.principal.User, Addr: c.remote, SinceMs: c.identity.since.UnixMilli(),
+		Published: c.published.total, PublishedPerKilosecond: c.published.perKilosecond(c.b.now()),
+	}
 }
 
 // clientRef names the messages of one queue that a session handles.
@@ -175,10 +194,10 @@ type clientsReply struct {
 }
 
 // ownClients describes clients of this node.
-func (qs *queries) ownClients(rep *replica, refs []clientRef) []attachedClient {
+func (qs *queries) ownClients(sh *shard, refs []clientRef) []attachedClient {
 	now, list := qs.now(), make([]attachedClient, len(refs))
 	for i, r := range refs {
-		if bound := rep.dispatcher.HandleOf(r.Session); bound != nil {
+		if bound := sh.dispatcher.HandleOf(r.Session); bound != nil {
 			h := ownerOf(bound)
 			id := &h.conn.identity
 			list[i] = attachedClient{Connection: id.number, Name: id.name, Addr: h.conn.remote, Work: h.work.of(now, r.Queue)}
@@ -187,15 +206,43 @@ func (qs *queries) ownClients(rep *replica, refs []clientRef) []attachedClient {
 	return list
 }
 
-// consumerList answers the query "consumers".
+// consumerKey is the position of a consumer in a list, and the value of Query.After.
+type consumerKey struct {
+	group uint32
+	id    uint64
+}
+
+func (k consumerKey) String() string {
+	if k.group == route.Main {
+		return strconv.FormatUint(k.id, 10)
+	}
+	return fmt.Sprintf("%d/%d", k.group, k.id)
+}
+
+// parseConsumerKey is the reverse of String. "" is before all consumers.
+func parseConsumerKey(text string) (consumerKey, error) {
+	group, id, found := strings.Cut(cmp.Or(text, "0"), "/")
+	if !found {
+		group, id = "0", group
+	}
+	g, groupErr := strconv.ParseUint(group, 10, 32)
+	n, idErr := strconv.ParseUint(id, 10, 63)
+	if groupErr != nil || idErr != nil {
+		return consumerKey{}, transport.Errorf(api.CodeInvalid, "%q is no ID of a consumer", text)
+	}
+	return consumerKey{uint32(g), n}, nil
+}
+
+// consumerList answers the query "consumers" for one shard.
 func (qs *queries) consumerList(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
-	after := uint64(0)
-	if q.After != "" {
-		var err error
-		if after, err = strconv.ParseUint(q.After, 10, 64); err != nil {
-			return reply, transport.Errorf(api.CodeInvalid, "%q is no ID of a consumer", q.After)
-		}
+	key, err := parseConsumerKey(q.After)
+	if err != nil {
+		return reply, err
+	}
+	after := key.id
+	if q.Name == "" && key.group < rep.id && hasLayout(qs.o) { // a queue has one shard, and an old client names no group
+		after = 0
 	}
 	var infos []fsm.Holder
 	var list transport.ConsumerList
@@ -205,14 +252,14 @@ func (qs *queries) consumerList(ctx context.Context, rep *replica, q *transport.
 		reply.Index = s.Index()
 	})
 	if !found {
-		return qs.addUnapplied(rep, reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name))
+		return reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name)
 	}
 	wall := time.Now().UnixMilli()
 	byNode := map[string][]int{}
 	for i := range infos {
 		c := &infos[i]
 		list.Consumers = append(list.Consumers, transport.ConsumerInfo{
-			ID: c.Serial, Queue: c.Queue, Session: c.Session, Consumer: c.Consumer, Node: c.Node,
+			Group: rep.id, ID: c.Serial, Queue: c.Queue, Session: c.Session, Consumer: c.Consumer, Node: c.Node,
 			CreditMessages: c.CreditMessages, Concurrency: c.Concurrency, NoAck: c.NoAck, Closing: c.Closing,
 			Held: uint32(c.Held), HeldBytes: c.HeldBytes, HeldSinceMs: rep.leases.began(c.OldestToken, wall),
 		})
@@ -244,14 +291,14 @@ func (qs *queries) consumerList(ctx context.Context, rep *replica, q *transport.
 		})
 	}
 	asked.Wait()
-	sortFaults(list.Faults)
+	list.Faults = sortFaults(list.Faults)
 	reply.Body = list.AppendTo(nil)
-	return qs.addUnapplied(rep, reply, nil)
+	return reply, nil
 }
 
 func (qs *queries) clientsAt(ctx context.Context, rep *replica, node string, refs []clientRef) ([]attachedClient, error) {
 	if node == qs.o.Node {
-		return qs.ownClients(rep, refs), nil
+		return qs.ownClients(rep.shard, refs), nil
 	}
 	var reply clientsReply
 	err := askNode(ctx, qs.o.Peers, node, requestClients, &clientsRequest{Group: rep.id, Refs: refs}, &reply)
@@ -262,16 +309,12 @@ func (qs *queries) clientsAt(ctx context.Context, rep *replica, node string, ref
 }
 
 // onConnections answers requestConnections.
-func (qs *queries) onConnections(body []byte) ([]byte, error) {
+func (qs *queries) onConnections(ctx context.Context, body []byte) ([]byte, error) {
 	var q transport.Query
 	if err := q.Decode(body); err != nil {
 		return nil, err
 	}
-	rep, err := qs.replicas.find(q.Group)
-	if err != nil {
-		return nil, err
-	}
-	list, err := qs.ownConnections(rep, &q)
+	list, err := qs.ownConnections(ctx, &q)
 	return list.AppendTo(nil), err
 }
 
@@ -281,12 +324,12 @@ func (qs *queries) onClients(body []byte) ([]byte, error) {
 	if err := transport.Unmarshal(body, &q); err != nil {
 		return nil, err
 	}
-	rep, err := qs.replicas.find(q.Group)
+	sh, err := qs.shards.find(q.Group)
 	if err != nil {
 		return nil, err
 	}
 	if len(q.Refs) > pageMax {
 		return nil, transport.Errorf(api.CodeTooLarge, "%d sessions, at most %d", len(q.Refs), pageMax)
 	}
-	return transport.Marshal(&clientsReply{qs.ownClients(rep, q.Refs)}), nil
+	return transport.Marshal(&clientsReply{qs.ownClients(sh, q.Refs)}), nil
 }

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 func serveControl(c *conn, f transport.Frame) error {
@@ -17,9 +17,12 @@ func serveControl(c *conn, f transport.Frame) error {
 	if err := m.Decode(f.Payload); err != nil {
 		return err
 	}
+	if !c.routes && m.Group == c.home {
+		m.Group = route.Main // the client knows no other group, and means the cluster
+	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
 		if c.principal.User != access.AdminUser {
-			if err := c.b.rules.compareForControl(ctx, &m); err != nil {
+			if err := c.b.comparer.forControl(ctx, &m); err != nil {
 				return transport.QueryReply{}, err
 			}
 		}
@@ -27,13 +30,14 @@ func serveControl(c *conn, f transport.Frame) error {
 		if err != nil {
 			return transport.QueryReply{}, err
 		}
-		if why := r.need("", access.Admin); why != "" {
+		if why := r.checkControl(&m); why != "" {
 			return transport.QueryReply{}, c.deny(controlEvent(&m), why)
 		}
 		c.controls.Add(1)
 		context.AfterFunc(ctx, func() { c.controls.Add(-1) }) // respond cancels ctx after the reply
+		before := fsm.Catalog{Layout: layoutOf(&c.b.o), Access: fsm.Access{Rules: r.rules}}
 		reply, err := control(ctx, c.b, &m)
-		c.auditControl(&m, r.rules, reply.Body, err)
+		c.auditControl(&m, before, reply.Body, err)
 		return reply, err
 	})
 }
@@ -44,7 +48,7 @@ func control(ctx context.Context, b *Broker, m *transport.Control) (transport.Qu
 	case transport.ControlCloseConnection:
 		return transport.QueryReply{}, closeConnection(ctx, b, m)
 	case transport.ControlSetAccess, transport.ControlSetCertificates:
-		return changeUsers(ctx, b.rules, m.Kind, m.Body)
+		return changeUsers(ctx, b.comparer, m.Kind, m.Body)
 	}
 	return b.o.Admin.Control(ctx, *m)
 }
@@ -67,8 +71,8 @@ func closeConnection(ctx context.Context, b *Broker, m *transport.Control) error
 	if c == nil {
 		return transport.Errorf(api.CodeNotFound, "node %s has no connection %d", b.o.Node, which.Number)
 	}
-	for _, rep := range b.replicas.all() {
-		if err := endSessions(ctx, rep, c); err != nil {
+	for _, sh := range b.shards.all() {
+		if err := endSessions(ctx, sh, c); err != nil {
 			return err
 		}
 	}
@@ -94,11 +98,11 @@ const endPoll = 5 * time.Millisecond
 
 // endSessions ends the sessions of a connection, and waits until the state machine has done
 // so.
-func endSessions(ctx context.Context, rep *replica, c *conn) error {
-	if route, _ := rep.route(); route == dispatch.NoLeader {
-		return transport.Errorf(api.CodeNoLeader, "no leader is known")
+func endSessions(ctx context.Context, sh *shard, c *conn) error {
+	handles := slices.DeleteFunc(sh.handles(), func(h *handle) bool { return h.conn != c })
+	if _, err := sh.leader(); err != nil && (len(handles) > 0 || !hasLayout(sh.o)) {
+		return err
 	}
-	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return h.conn != c })
 	for _, h := range handles {
 		h.End()
 	}
@@ -107,13 +111,11 @@ func endSessions(ctx context.Context, rep *replica, c *conn) error {
 	poll := time.NewTicker(endPoll)
 	defer poll.Stop()
 	for {
-		ended := true
-		rep.group.View(func(s *fsm.View) {
-			for _, h := range handles {
-				x, exists := s.Session(h.Session)
-				ended = ended && (!exists || x.Epoch != h.Epoch)
-			}
-		})
+		states, err := sh.sessionsOf(ctx, handles, "")
+		ended := err == nil // otherwise the leader changes
+		for i, s := range states {
+			ended = ended && (!s.Exists || s.Epoch != handles[i].Epoch)
+		}
 		if ended {
 			return nil
 		}

@@ -16,20 +16,22 @@
 //   - intake decodes a frame into a command, checks the right and the rates, and submits it. The
 //     decoders are in files named after their operations, such as publish.go and settle.go.
 //   - Package internal/dispatch takes the command to the leader of its group, and returns results
-//     and deliveries. A replica joins a group with its dispatcher.
+//     and deliveries. A shard (shard.go) has the dispatcher of a group, on every node. A replica
+//     adds the parts that need the state on this node.
 //   - sender (sender.go, events.go) turns those into frames.
 //
 // Beside it:
 //
-//   - queries (query.go, explain.go, connections.go) asks the nodes that a query needs. read.go and
-//     browse.go read a replica's state, and package internal/trace has the history of messages.
-//     control.go performs controls, and peerrequests.go lists what other nodes may ask.
+//   - queries (query.go, lists.go, explain.go, connections.go) asks the shards and nodes that a query
+//     needs. read.go, browse.go and sessions.go read a replica's state, and package internal/trace has
+//     the history of messages. routes.go tells clients of the layout. control.go performs controls, and
+//     peerrequests.go lists what other nodes may ask.
 //   - monitor (monitor.go, warning.go, relieve.go) finds alarms and warnings, and moves leadership
 //     to a healthier node.
 //   - For users: login.go finds the user of a connection, rights.go checks rights, visible.go
-//     filters replies, nodeRules (rules.go) keeps the rules current, revoker closes connections,
-//     users.go changes the users, and limits.go limits them. audit.go describes what they did, and
-//     package internal/audit writes it.
+//     filters replies, nodeRules (rules.go) has the rules, comparer (compare.go) keeps them current,
+//     revoker closes connections, users.go changes the users, and limits.go limits them. audit.go
+//     describes what they did, and package internal/audit writes it.
 //
 // A connection has three goroutines. The reader is the caller of Serve, and owns the intake. The
 // sender builds Events frames. The writer belongs to package transport. Each query or control in

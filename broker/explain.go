@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -27,66 +27,93 @@ const explainPeers = time.Second
 const fullMax = 100
 
 // explain returns why a queue delivers no messages, or fewer than it could. It also works
-// without a leader, from this node's state, because the missing leader is a reason.
-func (qs *queries) explain(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+// without a leader, from any replica, because the missing leader is a reason.
+func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
 	if q.Stale {
-		reply, err := qs.explainLocally(rep, q)
-		return qs.addUnapplied(rep, reply, err)
+		return qs.askReplica(ctx, sh, q)
 	}
-	route, leader := rep.route()
-	switch route {
-	case dispatch.Leads:
-		reply, err := qs.explainAsLeader(ctx, rep, q)
+	l := qs.shards.layout()
+	route, leader := sh.route()
+	why := noLeaderReason(l, sh, leader)
+	switch s := l.Shard(sh.id); {
+	case s != nil && !s.IsOpen():
+	case route == dispatch.Leads:
+		reply, err := qs.explainAsLeader(ctx, sh, q)
 		if !errors.Is(err, api.CodeNotLeader) {
 			return reply, err
 		}
-	case dispatch.Forwards:
-		return qs.explainAtLeader(ctx, rep, leader, q)
+	case route == dispatch.Forwards:
+		var reply transport.QueryReply
+		err := askNode(ctx, qs.o.Peers, leader, requestQuery, q, &reply)
+		if err == nil || !transport.AsError(err).Code.Retryable() {
+			return reply, err
+		}
+		why.Text, why.Name = theLeader(l, sh, leader)+" does not answer: "+err.Error(), leader
 	}
-	reply, err := qs.explainLocally(rep, q, qs.noLeaderReason(leader))
-	return qs.addUnapplied(rep, reply, err)
+	reply, err := qs.askReplica(ctx, sh, q)
+	if errors.Is(err, api.CodeNoLeader) { // so it is not even known whether the queue exists
+		reply, err = transport.QueryReply{Stale: true, Body: transport.ExplainReply{Queue: q.Name}.AppendTo(nil)}, nil
+	}
+	return addReasons(reply, err, func(x []transport.ExplainReason) []transport.ExplainReason { return slices.Insert(x, 0, why) })
 }
 
-func (qs *queries) noLeaderReason(known string) transport.ExplainReason {
-	r := transport.ExplainReason{Kind: api.ExplainNoLeader, Text: "no leader is known at node " + qs.o.Node, Name: qs.o.Node}
-	if known != "" && known != qs.o.Node {
-		r.Text, r.Name = "node "+qs.o.Node+" has no link to the leader "+known, known
+// noLeaderReason says why this node can use no leader of a shard. known is the one that it knows, or "".
+func noLeaderReason(l *layout.Layout, sh *shard, known string) transport.ExplainReason {
+	node := sh.o.Node
+	r := transport.ExplainReason{Kind: api.ExplainNoLeader, Text: "no leader is known at node " + node, Name: node}
+	switch s := l.Shard(sh.id); {
+	case known != "" && known != node && (s == nil || s.IsOpen()):
+		r.Text, r.Name = "node "+node+" has no link to "+theLeader(l, sh, known), known
+	case l.Exists():
+		r.Text = leaderless(l, sh.id, node)
 	}
 	return r
 }
 
+// theLeader names a leader in a text, and its shard if there is a layout.
+func theLeader(l *layout.Layout, sh *shard, node string) string {
+	if l.Exists() {
+		return "the leader " + node + " of shard " + l.NameOf(sh.id)
+	}
+	return "the leader " + node
+}
+
+// addReasons changes the reasons of an explanation, unless there is an error.
+func addReasons(reply transport.QueryReply, err error, add func([]transport.ExplainReason) []transport.ExplainReason) (transport.QueryReply, error) {
+	var x transport.ExplainReply
+	if err == nil {
+		err = x.Decode(reply.Body)
+	}
+	if err == nil {
+		x.Reasons = add(x.Reasons)
+		reply.Body = x.AppendTo(nil)
+	}
+	return reply, err
+}
+
 // explainAsLeader explains a queue on the leader. The error is CodeNotLeader if this node
 // is no longer the leader.
-func (qs *queries) explainAsLeader(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) explainAsLeader(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, explainVerify)
 	defer cancel()
-	g := rep.group.get()
+	g := sh.group.get()
 	switch err := g.Verify(ctx); {
 	case errors.Is(err, api.CodeNotLeader):
 		return transport.QueryReply{}, err
 	case err != nil:
-		return qs.explainLocally(rep, q, transport.ExplainReason{
+		return qs.explainLocally(ctx, sh, q, transport.ExplainReason{
 			Kind: api.ExplainNoQuorum, Name: qs.o.Node,
-			Text: "the leader " + qs.o.Node + " reaches no majority: " + err.Error(),
+			Text: theLeader(layoutOf(qs.o), sh, qs.o.Node) + " reaches no majority: " + err.Error(),
 		})
 	}
-	reply, err := qs.explainLocally(rep, q)
-	if rep.group.get() != g {
+	reply, err := qs.explainLocally(ctx, sh, q)
+	if sh.group.get() != g {
 		return transport.QueryReply{}, transport.Errorf(api.CodeNotLeader, "the replica on node %s was rebuilt", qs.o.Node)
 	}
 	reply.Stale = false
-	if err != nil {
-		return reply, err
-	}
-	if others := qs.slowElsewhere(ctx, q); len(others) > 0 {
-		var x transport.ExplainReply
-		if err := x.Decode(reply.Body); err != nil {
-			return reply, err
-		}
-		x.Reasons = append(x.Reasons, others...)
-		reply.Body = x.AppendTo(nil)
-	}
-	return reply, nil
+	return addReasons(reply, err, func(x []transport.ExplainReason) []transport.ExplainReason {
+		return append(x, qs.slowElsewhere(ctx, q)...)
+	})
 }
 
 // slowElsewhere asks the other nodes for slow clients. It ignores nodes that do not answer
@@ -97,14 +124,7 @@ func (qs *queries) slowElsewhere(ctx context.Context, q *transport.Query) (full 
 	there := *q
 	there.Stale = true
 	ask := there.AppendTo(nil)
-	peers := qs.linked()
-	answers := make([][]transport.ExplainReason, len(peers))
-	var asked sync.WaitGroup
-	for i, node := range peers {
-		asked.Go(func() { answers[i] = qs.slowAt(ctx, node, ask) })
-	}
-	asked.Wait()
-	full = slices.Concat(answers...)
+	full = slices.Concat(inParallel(qs.linked(), func(node string) []transport.ExplainReason { return qs.slowAt(ctx, node, ask) })...)
 	slices.SortFunc(full, func(a, b transport.ExplainReason) int { return strings.Compare(a.Name, b.Name) })
 	return full
 }
@@ -131,27 +151,13 @@ func (qs *queries) slowAt(ctx context.Context, node string, ask []byte) (full []
 	return full
 }
 
-func (qs *queries) explainAtLeader(ctx context.Context, rep *replica, leader string, q *transport.Query) (transport.QueryReply, error) {
-	var reply transport.QueryReply
-	body, err := qs.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
-	if err != nil && transport.AsError(err).Code.Retryable() {
-		return qs.explainLocally(rep, q, transport.ExplainReason{
-			Kind: api.ExplainNoLeader, Text: "the leader " + leader + " does not answer: " + err.Error(), Name: leader,
-		})
-	}
-	if err == nil {
-		err = reply.Decode(body)
-	}
-	return reply, err
-}
-
 // explainLocally explains a queue from this node's state. The reasons in first are already
 // known, and are the most important ones.
-func (qs *queries) explainLocally(rep *replica, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
+func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
 	x := transport.ExplainReply{Queue: q.Name, Reasons: first}
 	var ok bool
-	rep.group.View(func(s *fsm.View) {
+	sh.group.View(func(s *fsm.View) {
 		var reasons []transport.ExplainReason
 		reasons, ok = reasonsOf(s, q.Name, qs.o.MessageMax)
 		x.Reasons = append(x.Reasons, reasons...)
@@ -160,8 +166,8 @@ func (qs *queries) explainLocally(rep *replica, q *transport.Query, first ...tra
 	if !ok {
 		return reply, transport.Errorf(api.CodeNotFound, "queue %q", q.Name)
 	}
-	x.Reasons = append(x.Reasons, slowConnections(rep, qs.o.Node, q.Name)...)
-	x.Reasons = append(x.Reasons, alarmReasons(rep.dispatcher.Status(), qs.o.Node)...)
+	x.Reasons = append(x.Reasons, slowConnections(ctx, sh, q.Name)...)
+	x.Reasons = append(x.Reasons, alarmReasons(sh.dispatcher.Status(), qs.o.Node)...)
 	reply.Body = x.AppendTo(nil)
 	return reply, nil
 }
@@ -179,9 +185,9 @@ func alarmReasons(s dispatch.Status, node string) (reasons []transport.ExplainRe
 
 // slowConnections returns the number of the queue's consumers that are connected to this
 // node and do not read their deliveries.
-func slowConnections(rep *replica, node, queue string) []transport.ExplainReason {
+func slowConnections(ctx context.Context, sh *shard, queue string) []transport.ExplainReason {
 	var full []*handle
-	for _, h := range rep.handles() {
+	for _, h := range sh.handles() {
 		if len(full) < fullMax && h.conn.sender.full() {
 			full = append(full, h)
 		}
@@ -189,18 +195,13 @@ func slowConnections(rep *replica, node, queue string) []transport.ExplainReason
 	if len(full) == 0 {
 		return nil
 	}
-	consumers := uint64(0)
-	rep.group.View(func(s *fsm.View) {
-		info, ok := s.Queue(queue)
-		for _, h := range full {
-			x, _ := s.Session(h.Session)
-			for i := range x.Consumers {
-				if ok && x.Consumers[i].Incarnation == info.Incarnation {
-					consumers++
-				}
-			}
-		}
-	})
+	ctx, cancel := context.WithTimeout(ctx, explainPeers)
+	defer cancel()
+	states, _ := sh.sessionsOf(ctx, full, queue) // a missing leader is a reason of its own
+	consumers, node := uint64(0), sh.o.Node
+	for _, s := range states {
+		consumers += uint64(s.Consumers)
+	}
 	if consumers == 0 {
 		return nil
 	}

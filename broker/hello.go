@@ -54,13 +54,14 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 	c.t.SetReadDeadline(time.Time{})
 	c.t.SetFrameMax(uint32(o.FrameMax))
 	c.t.SetHeartbeat(c.heartbeat)
+	l := c.b.shards.layout()
 	ok := transport.HelloOK{
 		Version: c.version, ClusterID: cluster, Node: o.Node,
 		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
-		Groups:      c.b.replicas.leaders(), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
-		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()),
+		Groups:      c.b.shards.leaders(c.greetWith(l)...), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
+		ReconnectDelayMs: uint32(reconnectDelay.Milliseconds()), Layout: l.Revision,
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
 }
@@ -77,7 +78,7 @@ func (c *conn) negotiate(h *transport.Hello) error {
 	case h.Compression != "":
 		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
 	}
-	c.version = transport.Version
+	c.version, c.routes = transport.Version, h.Routes
 	c.frameMax = c.b.o.FrameMax
 	if h.FrameMax != 0 {
 		if least := c.b.o.MessageMax + frameSlack; int(h.FrameMax) < least {

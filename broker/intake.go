@@ -27,7 +27,7 @@ type intake struct {
 	// The current operation. Its decoder completes these fields.
 	request dispatch.Request
 	handle  *handle // not set for an Open
-	replica *replica
+	shard   *shard
 }
 
 // refusedError is the answer to an operation that must not reach the log.
@@ -78,7 +78,7 @@ func (in *intake) header(m *transport.OpHeader, items int) (command.OpHeader, er
 
 // use sets the handle of the current operation.
 func (in *intake) use(h *handle) {
-	in.handle, in.request.Handle, in.replica = h, &h.Handle, h.replica
+	in.handle, in.request.Handle, in.shard = h, &h.Handle, h.shard
 }
 
 // submit passes a command to the dispatcher of its group. If the user lacks a right or exceeds
@@ -94,7 +94,7 @@ func (in *intake) submit(o *operation, x command.Command) (transport.Result, boo
 	if o.audit == always {
 		in.request.Event = new(o.describe(x))
 	}
-	return in.replica.dispatcher.Submit(&in.request, x)
+	return in.shard.dispatcher.Submit(&in.request, x)
 }
 
 // count counts the messages that an allowed command publishes and settles, or returns a refusal if

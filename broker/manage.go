@@ -34,12 +34,22 @@ func (in *intake) namedHeader(h *transport.OpHeader, name string, texts ...strin
 	return head, nil
 }
 
+// createHeader is like namedHeader, for an operation that creates a queue or topic. A node with an older
+// build could not decode a command with a durability, and would stop.
+func (in *intake) createHeader(h *transport.OpHeader, d api.Durability, name string, texts ...string) (command.OpHeader, error) {
+	head, err := in.namedHeader(h, name, texts...)
+	if err == nil && d != api.DurabilityDisk && !in.shard.version().AllowsShards() {
+		err = refuse(api.CodeUnsupported, "memory queues and topics need machine version %d: upgrade all nodes", command.VersionShards)
+	}
+	return head, err
+}
+
 func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 	var m transport.QueueCreate
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	head, err := in.createHeader(&m.OpHeader, m.Durability, m.Queue)
 	return &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability}, err
 }
 
@@ -111,7 +121,7 @@ func decodeTopicCreate(in *intake, payload []byte) (command.Command, error) {
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	head, err := in.namedHeader(&m.OpHeader, m.Topic)
+	head, err := in.createHeader(&m.OpHeader, m.Durability, m.Topic)
 	return &command.TopicCreate{OpHeader: head, Topic: m.Topic, IfMissing: m.IfMissing, Durability: m.Durability, Settings: m.Settings}, err
 }
 
@@ -129,7 +139,7 @@ func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
 	if err := m.Decode(payload); err != nil {
 		return nil, err
 	}
-	head, err := in.namedHeader(&m.OpHeader, m.Topic, m.Queue, m.Filter)
+	head, err := in.createHeader(&m.OpHeader, m.Durability, m.Topic, m.Queue, m.Filter)
 	return &command.Subscribe{
 		OpHeader: head, Topic: m.Topic, Queue: m.Queue, Filter: m.Filter,
 		Required: m.Required, Session: m.Session, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability,

@@ -60,6 +60,7 @@ type metrics struct {
 	breakers  *prometheus.Desc
 	missed    *prometheus.Desc // of a queue
 	misses    *prometheus.Desc // of a group
+	shardInfo *prometheus.Desc
 }
 
 var actionNames = map[api.Action]string{
@@ -149,6 +150,8 @@ func newMetrics(b *Broker) *metrics {
 	m.misses = desc("missed_messages_total", "Messages that subscriptions of the group have missed since this replica's state was created or restored.", "group")
 	m.consumers = desc("queue_consumers", "Consumers of a queue: attached ones are connected, detached ones may reconnect; the first queues by name, up to a bound.", "group", "queue", "state")
 	m.bytes = desc("queue_bytes", "Logical bytes of a queue's messages.", "group", "queue")
+	m.shardInfo = prometheus.NewDesc("ferry_shard_info", "1 for each shard of the cluster, with its name and durability.", []string{"group", "shard", "durability"}, nil)
+	m.descs = append(m.descs, m.shardInfo)
 	return m
 }
 
@@ -230,10 +233,20 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 		outbox += c.t.Queued()
 	}
 	gauge(m.outbox, float64(outbox))
+	for _, s := range layoutOf(&m.b.o).Shards {
+		gauge(m.shardInfo, 1, groupLabel(s.Group), s.Name, s.Durability.String())
+	}
+	for _, sh := range m.b.shards.all() {
+		status := sh.dispatcher.Status()
+		gauge(m.queued, float64(status.QueuedBytes), groupLabel(sh.id))
+		gauge(m.sessions, float64(status.Sessions), groupLabel(sh.id))
+	}
 	for _, rep := range m.b.replicas.all() {
 		m.collectGroup(rep, gauge, counter)
 	}
 }
+
+func groupLabel(group uint32) string { return strconv.FormatUint(uint64(group), 10) }
 
 type gaugeFunc func(d *prometheus.Desc, v float64, labels ...string)
 
@@ -245,7 +258,7 @@ func oneIf(is bool) float64 {
 }
 
 func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
-	group := strconv.FormatUint(uint64(rep.id), 10)
+	group := groupLabel(rep.id)
 	status := rep.dispatcher.Status()
 	for _, k := range dispatch.AlarmKinds {
 		gauge(m.alarms, oneIf(status.Alarms&k.Alarm != 0), group, k.Name)
@@ -254,8 +267,6 @@ func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
 		gauge(m.warnings, oneIf(m.b.monitor.hasWarning(rep, w)), group, warningNames[w])
 	}
 	gauge(m.inFlight, float64(status.InFlight), group)
-	gauge(m.queued, float64(status.QueuedBytes), group)
-	gauge(m.sessions, float64(status.Sessions), group)
 
 	var page []api.QueueInfo
 	var bodies, misses uint64

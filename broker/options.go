@@ -25,7 +25,7 @@ type Options struct {
 	// ClusterID returns the ID of the cluster, or zero while it is unknown.
 	ClusterID func() [16]byte
 
-	// Groups are the replicas that this node has at first. The first one has the users. Required.
+	// Groups are the replicas that this node has at first. With a Catalog there may be none.
 	Groups []Group
 
 	// Catalog has the layout of the shards and the users. Nil: the cluster never has shards.
@@ -159,8 +159,8 @@ func (o Options) Validate() error {
 	if o.Node == "" {
 		bad("Node is empty")
 	}
-	if len(o.Groups) == 0 {
-		bad("no Groups")
+	if len(o.Groups) == 0 && o.Catalog == nil {
+		bad("no Groups and no Catalog")
 	}
 	seen := map[uint32]bool{}
 	for _, g := range o.Groups {

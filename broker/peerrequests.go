@@ -14,8 +14,14 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	requestQuery: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.queries.onQuery(ctx, body)
 	},
-	requestConnections: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
-		return b.queries.onConnections(body)
+	requestStaleQuery: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.queries.onStaleQuery(ctx, body)
+	},
+	requestSessions: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return onSessions(b.replicas, body)
+	},
+	requestConnections: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.queries.onConnections(ctx, body)
 	},
 	requestClients: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.queries.onClients(body)
@@ -24,14 +30,14 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 		return b.monitor.onAlarms(body)
 	},
 	requestRevision: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
-		return b.rules.onRevision(ctx, body)
+		return b.comparer.onRevision(ctx, body)
 	},
 	requestCloseConnection: onCloseConnection,
 	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
-		return onChangeUsers(ctx, b.rules, transport.ControlSetAccess, body)
+		return onChangeUsers(ctx, b.comparer, transport.ControlSetAccess, body)
 	},
 	transport.ControlSetCertificates: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
-		return onChangeUsers(ctx, b.rules, transport.ControlSetCertificates, body)
+		return onChangeUsers(ctx, b.comparer, transport.ControlSetCertificates, body)
 	},
 }
 

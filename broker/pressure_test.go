@@ -398,7 +398,7 @@ func TestOptions(t *testing.T) {
 func TestMemoryAlarmIsLogged(t *testing.T) {
 	var out bytes.Buffer
 	m := &monitor{o: &Options{MemoryLimit: 800}, log: slog.New(slog.NewTextHandler(&out, nil))}
-	rep := &replica{}
+	rep := &replica{shard: &shard{}}
 	for _, bodies := range []int64{799, 800, 900, 799, 700, 699, 799} {
 		m.logBodies(rep, bodies)
 	}

@@ -3,14 +3,16 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
-	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 const (
@@ -18,8 +20,13 @@ const (
 	pageDefault  = 100
 	pageMax      = 1000 // queues, topics or messages in a reply
 
+	// replicaTimeout limits how long a stale query waits for one other node. It is above clientsTimeout.
+	replicaTimeout = 2500 * time.Millisecond
+
 	// requestQuery is the kind of PeerRequest with a Query for a leader.
 	requestQuery = "query"
+	// requestStaleQuery is the kind of PeerRequest with a Query for any node with a replica.
+	requestStaleQuery = "stale-query"
 )
 
 func serveQuery(c *conn, f transport.Frame) error {
@@ -28,10 +35,7 @@ func serveQuery(c *conn, f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
-		var notCompared error
-		if c.principal.User != access.AdminUser && (!q.Stale || c.b.rules.withholdsContents(&q)) {
-			notCompared = c.b.rules.compareWithLeader(ctx) // without a leader, the query fails or is answered as a stale one
-		}
+		x := c.b.queries.prepare(ctx, q, c.principal.User == access.AdminUser)
 		r, err := c.currentRights(ctx)
 		if err != nil {
 			return transport.QueryReply{}, err
@@ -41,13 +45,13 @@ func serveQuery(c *conn, f transport.Frame) error {
 			return transport.QueryReply{}, c.deny(event, why)
 		}
 		var reply transport.QueryReply
-		if notCompared != nil && c.b.rules.withholdsContents(&q) {
+		switch {
+		case c.principal.User != access.AdminUser && len(x.notCompared) > 0 && c.b.comparer.withholdsContents(&q, x.shards):
 			err = transport.Errorf(api.CodeNoLeader, "node %s has reached no leader for %v, so it shows contents of messages only to the user admin", c.b.o.Node, contentsLease)
-		} else {
-			reply, err = c.b.queries.visibleQuery(ctx, r, q)
-		}
-		if err == nil && !reply.Stale {
-			err = notCompared // a leader has answered after all, and may have newer rules
+		case !c.routes && x.layout.Exists():
+			reply, err = queryAtHome(ctx, c, r, x)
+		default:
+			reply, err = c.b.queries.visibleQuery(ctx, r, x)
 		}
 		if audited {
 			event.Code = outcomeOf(err)
@@ -102,76 +106,215 @@ func queryError(err error) *transport.Error {
 	return &e
 }
 
-// queries answers the queries of clients and of other nodes. It decides which nodes must be
-// asked, and joins their replies. It checks no rights; serveQuery does.
+// queries answers the queries of clients and of other nodes. It decides which shards and nodes must
+// be asked, and joins their replies. It checks no rights; serveQuery does.
 type queries struct {
 	o        *Options
 	now      func() int64
-	replicas *replicas
+	shards   *shardSet
 	rules    *nodeRules
+	comparer *comparer
 	conns    *connSet
 	linked   func() []string // returns the nodes whose links are up
 }
 
-// query answers a query from the leader's state or, if it is stale, from this node's.
-func (qs *queries) query(ctx context.Context, q *transport.Query) (transport.QueryReply, error) {
-	switch q.Kind {
-	case transport.QueryCluster:
-		info, err := qs.o.Admin.Status(ctx, q.Stale)
-		reply := transport.QueryReply{Stale: q.Stale, Body: info.AppendTo(nil)}
-		if rep := qs.replicas.get(q.Group); q.Stale && rep != nil {
-			return qs.addUnapplied(rep, reply, err)
+// routedQuery is a query with the shards that it concerns.
+type routedQuery struct {
+	transport.Query
+	layout      *layout.Layout
+	shards      []*shard         // ordered by group
+	unknown     error            // why there are none, if the query needs one
+	notCompared map[uint32]error // by group: why the rules were not compared with its leader
+}
+
+// scope says which shards a kind of query concerns in a cluster with a layout.
+type scope uint8
+
+const (
+	ofNode   scope = iota + 1 // none
+	ofMain                    // main
+	ofGroup                   // Query.Group
+	ofName                    // the owner of the name
+	ofAll                     // all
+	ofEither                  // ofName, or ofAll without a name
+)
+
+var queryScopes = map[string]scope{
+	transport.QueryCluster: ofNode, transport.QueryNodes: ofNode, transport.QueryShards: ofNode,
+	transport.QueryAccess: ofMain, transport.QueryTrace: ofGroup,
+	transport.QueryQueue: ofName, transport.QueryTopic: ofName, transport.QuerySubscriptions: ofName,
+	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName,
+	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,
+	transport.QueryConsumers: ofEither,
+}
+
+// nameOf returns the queue or topic of a query.
+func nameOf(q *transport.Query) string {
+	if q.Kind == transport.QueryBrowse {
+		queue, _ := browseTarget(q)
+		return queue
+	}
+	return q.Name
+}
+
+// route finds the shards of a query.
+func (qs *queries) route(q transport.Query) routedQuery {
+	x := routedQuery{Query: q, layout: qs.shards.layout()}
+	group := route.Main
+	switch scope := queryScopes[q.Kind]; {
+	case q.Kind == transport.QueryShards, x.layout.Exists() && (scope == ofNode || scope == 0):
+		return x
+	case scope == ofNode, scope == ofMain:
+	case scope == ofGroup, !x.layout.Exists():
+		group = q.Group
+	case scope == ofAll, scope == ofEither && q.Name == "":
+		x.shards = qs.shards.of(x.layout)
+		return x
+	default:
+		group = x.layout.Owner(nameOf(&q))
+	}
+	sh, err := qs.shards.find(group)
+	if x.unknown = err; err == nil {
+		x.shards = []*shard{sh}
+	} else if q.Kind == transport.QueryTrace && x.layout.Exists() && !x.layout.Deleted(group) {
+		x.unknown = transport.Errorf(api.CodeNotFound, "node %s knows no shard number %d", qs.o.Node, group)
+	}
+	return x
+}
+
+// prepare routes a query, and compares the rules with the leaders that will answer it. The built-in
+// administrator needs no rules, but the comparison also brings a newer layout.
+func (qs *queries) prepare(ctx context.Context, q transport.Query, admin bool) routedQuery {
+	x := qs.route(q)
+	if q.Stale && (admin || !qs.comparer.withholdsContents(&q, x.shards)) || admin && !x.layout.Exists() {
+		return x
+	}
+	for ctx.Err() == nil {
+		failed, before := qs.comparer.withLeaders(ctx, x.shards), x.shards
+		x = qs.route(q)
+		if x.notCompared = failed; slices.Equal(x.shards, before) {
+			break
 		}
-		return reply, err
+	}
+	return x
+}
+
+// query answers a query from the states of leaders or, if it is stale, from any replicas.
+func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryReply, error) {
+	switch {
+	case queryScopes[x.Kind] == 0:
+		return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "query %q", x.Kind)
+	case x.unknown != nil:
+		return transport.QueryReply{}, x.unknown
+	}
+	switch x.Kind {
+	case transport.QueryCluster:
+		return qs.cluster(ctx, x)
 	case transport.QueryNodes:
 		return transport.QueryReply{Stale: true, Body: transport.Marshal(qs.o.Peers.Nodes())}, nil
+	case transport.QueryConnections:
+		return qs.connectionList(ctx, &x.Query)
 	case transport.QueryAccess:
-		if rep := qs.rules.home; !q.Stale && !hasVersion(rep.group, command.VersionUsers) && qs.rules.compareWithLeader(ctx) == nil && !qs.rules.hasUsers() {
+		if x.Stale {
+			return qs.addUnapplied(qs.shards.main, readAccess(qs.rules), nil)
+		}
+		if qs.shards.main.version() < command.VersionUsers && qs.comparer.withMain(ctx) == nil && !qs.rules.hasUsers() {
 			reply := readAccess(qs.rules) // a leader with an older build would answer with a list of queues
 			reply.Stale = false
 			return reply, nil
 		}
-	case transport.QueryQueues, transport.QueryQueue, transport.QueryTopics, transport.QueryTopic,
-		transport.QuerySubscriptions, transport.QueryTenants, transport.QueryTrace, transport.QueryExplain, transport.QueryBrowse,
-		transport.QueryConsumers, transport.QueryConnections:
-	default:
-		return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "query %q", q.Kind)
-	}
-	rep, err := qs.replicas.find(q.Group)
-	if err != nil {
-		return transport.QueryReply{}, err
-	}
-	switch q.Kind {
-	case transport.QueryExplain:
-		return qs.explain(ctx, rep, q)
-	case transport.QueryConsumers:
-		return qs.consumerList(ctx, rep, q)
-	case transport.QueryConnections:
-		return qs.connectionList(ctx, rep, q)
-	}
-	if q.Stale {
-		reply, err := qs.read(ctx, rep.group, q)
-		return qs.addUnapplied(rep, reply, err)
-	}
-	switch route, leader := rep.route(); route {
-	case dispatch.Leads:
-		return qs.readVerified(ctx, rep, q)
-	case dispatch.Forwards:
-		body, err := qs.o.Peers.Request(ctx, leader, requestQuery, q.AppendTo(nil))
-		if err != nil {
-			return transport.QueryReply{}, err
+	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers:
+		if len(x.shards) > 1 {
+			return qs.mergedList(ctx, x)
 		}
-		var reply transport.QueryReply
-		err = reply.Decode(body)
-		return reply, err
 	}
-	return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "no leader of group %d is known", q.Group)
+	return qs.ask(ctx, x, x.shards[0])
+}
+
+// cluster answers the query "cluster".
+func (qs *queries) cluster(ctx context.Context, x *routedQuery) (transport.QueryReply, error) {
+	info, err := qs.o.Admin.Status(ctx, x.Stale)
+	reply := transport.QueryReply{Stale: x.Stale, Body: info.AppendTo(nil)}
+	switch {
+	case x.Stale:
+		return qs.addUnapplied(qs.shards.main, reply, err)
+	case err == nil:
+		err = x.notCompared[route.Main]
+	}
+	return reply, err
+}
+
+// ask answers a query for one shard.
+func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply transport.QueryReply, err error) {
+	q := x.Query
+	q.Group = sh.id
+	switch {
+	case q.Kind == transport.QueryExplain:
+		reply, err = qs.explain(ctx, sh, &q)
+	case q.Stale, q.Kind == transport.QueryConsumers:
+		reply, err = qs.askReplica(ctx, sh, &q)
+	default:
+		reply, err = qs.askLeader(ctx, sh, &q)
+	}
+	if reply.Group = sh.id; err == nil && !reply.Stale {
+		err = x.notCompared[sh.id] // a leader has answered after all, and may have newer rules
+	}
+	return reply, err
+}
+
+// askLeader answers a query from the state of the shard's leader.
+func (qs *queries) askLeader(ctx context.Context, sh *shard, q *transport.Query) (reply transport.QueryReply, err error) {
+	leader, err := sh.leader()
+	switch {
+	case err != nil:
+		return reply, err
+	case leader == qs.o.Node:
+		return qs.readVerified(ctx, sh, q)
+	}
+	err = askNode(ctx, qs.o.Peers, leader, requestQuery, q, &reply)
+	return reply, err
+}
+
+// askReplica answers a query from the replica of this node, or else from that of another one.
+func (qs *queries) askReplica(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
+	if rep := sh.readable(); rep != nil {
+		return qs.readStale(ctx, rep, q)
+	}
+	l := qs.shards.layout()
+	for _, node := range qs.holders(l, sh) {
+		var reply transport.QueryReply
+		asking, cancel := context.WithTimeout(ctx, replicaTimeout)
+		err := askNode(asking, qs.o.Peers, node, requestStaleQuery, q, &reply)
+		silent := err != nil && (asking.Err() != nil || transport.AsError(err).Code.Retryable())
+		if cancel(); !silent {
+			return reply, err
+		}
+	}
+	if rep := sh.local.Load(); rep != nil && (rep.group.Lag() > 0 || indexOf(rep.group) > 0) {
+		return qs.readStale(ctx, rep, q)
+	}
+	return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "node %s reaches no replica of shard %s", qs.o.Node, l.NameOf(sh.id))
+}
+
+// holders returns the other connected nodes that may have a replica of a shard, its leader first.
+func (qs *queries) holders(l *layout.Layout, sh *shard) (nodes []string) {
+	if leader, err := sh.leader(); err == nil && leader != qs.o.Node {
+		nodes = append(nodes, leader)
+	}
+	s, linked := l.Shard(sh.id), qs.linked()
+	slices.Sort(linked)
+	for _, node := range linked {
+		if s != nil && s.Lists(node) && !slices.Contains(nodes, node) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
 }
 
 // addUnapplied adds to a stale reply how many entries of the log this node has not applied.
 // After a restart without a majority, these can be all entries since the last snapshot.
-func (qs *queries) addUnapplied(rep *replica, reply transport.QueryReply, err error) (transport.QueryReply, error) {
-	reply.Unapplied = rep.group.Lag()
+func (qs *queries) addUnapplied(sh *shard, reply transport.QueryReply, err error) (transport.QueryReply, error) {
+	reply.Unapplied = sh.group.Lag()
 	if e := (*transport.Error)(nil); reply.Unapplied > 0 && errors.Is(err, api.CodeNotFound) && errors.As(err, &e) {
 		err = transport.Errorf(api.CodeNotFound, "%s (log entries that node %s has not applied yet: %d)",
 			e.Message, qs.o.Node, reply.Unapplied)
@@ -179,26 +322,44 @@ func (qs *queries) addUnapplied(rep *replica, reply transport.QueryReply, err er
 	return reply, err
 }
 
-// onQuery answers a query of another node: from the state if this node leads, or with this
-// node's part of an explanation.
+// onQuery answers requestQuery: from the state if this node leads, or with this node's part of an
+// explanation.
 func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
+	return qs.answerPeer(body, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
+		switch {
+		case q.Kind != transport.QueryExplain:
+			return qs.readVerified(ctx, sh, q)
+		case q.Stale:
+			x := transport.ExplainReply{Queue: q.Name, Reasons: slowConnections(ctx, sh, q.Name)}
+			return transport.QueryReply{Stale: true, Body: x.AppendTo(nil)}, nil
+		}
+		return qs.explainAsLeader(ctx, sh, q)
+	})
+}
+
+// onStaleQuery answers requestStaleQuery.
+func (qs *queries) onStaleQuery(ctx context.Context, body []byte) ([]byte, error) {
+	return qs.answerPeer(body, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
+		if rep := sh.readable(); rep != nil {
+			return qs.readStale(ctx, rep, q)
+		}
+		return transport.QueryReply{}, errNoReplica(api.CodeNoLeader, qs.o.Node, sh.id)
+	})
+}
+
+func (qs *queries) answerPeer(body []byte, answer func(*shard, *transport.Query) (transport.QueryReply, error)) ([]byte, error) {
 	var q transport.Query
 	if err := q.Decode(body); err != nil {
 		return nil, err
 	}
-	rep, err := qs.replicas.find(q.Group)
+	sh, err := qs.shards.find(q.Group)
+	if err != nil && hasLayout(qs.o) {
+		err = errNoReplica(api.CodeNoLeader, qs.o.Node, q.Group) // one of the two nodes has an older layout
+	}
 	if err != nil {
 		return nil, err
 	}
-	var reply transport.QueryReply
-	switch {
-	case q.Kind != transport.QueryExplain:
-		reply, err = qs.readVerified(ctx, rep, &q)
-	case q.Stale:
-		reply, err = qs.explainLocally(rep, &q)
-	default:
-		reply, err = qs.explainAsLeader(ctx, rep, &q)
-	}
+	reply, err := answer(sh, &q)
 	if err != nil {
 		return nil, err
 	}
@@ -206,14 +367,27 @@ func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 }
 
 // readVerified answers a query after it has verified that this node still leads.
-func (qs *queries) readVerified(ctx context.Context, rep *replica, q *transport.Query) (transport.QueryReply, error) {
-	g := rep.group.get() // not its successor, which may be empty
+func (qs *queries) readVerified(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
+	g := sh.group.get() // not its successor, which may be empty
 	if err := g.Verify(ctx); err != nil {
 		return transport.QueryReply{}, err
 	}
 	reply, err := qs.read(ctx, g, q)
 	reply.Stale = false
 	return reply, err
+}
+
+// readStale answers a query from this node's replica, and says how far that is behind.
+func (qs *queries) readStale(ctx context.Context, rep *replica, q *transport.Query) (reply transport.QueryReply, err error) {
+	switch q.Kind {
+	case transport.QueryConsumers:
+		reply, err = qs.consumerList(ctx, rep, q)
+	case transport.QueryExplain:
+		reply, err = qs.explainLocally(ctx, rep.shard, q)
+	default:
+		reply, err = qs.read(ctx, rep.group, q)
+	}
+	return qs.addUnapplied(rep.shard, reply, err)
 }
 
 // read answers a query from this node's replica.

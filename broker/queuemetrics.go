@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -133,7 +132,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 func (m *queueMetrics) addGroup(f *queueFamilies, rep *replica) {
 	loads := m.loads(rep.group)
 	ids := m.choose(rep.id, loads)
-	group := labelPair("group", strconv.FormatUint(uint64(rep.id), 10))
+	group := labelPair("group", groupLabel(rep.id))
 	f.leftOut.add(float64(len(loads)-len(ids)), []*dto.LabelPair{group})
 	now := rep.group.Now().WallMillis
 	page := make([]fsm.QueueCounts, 0, queuesAtOnce)

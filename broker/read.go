@@ -97,5 +97,5 @@ func readTrace(o *Options, g Group, q *transport.Query) (transport.QueryReply, e
 func readAccess(n *nodeRules) transport.QueryReply {
 	rules := n.refresh().Rules
 	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
-	return transport.QueryReply{Stale: true, Index: indexOf(n.home.group), Body: body.AppendTo(nil)}
+	return transport.QueryReply{Stale: true, Index: indexOf(n.shards.main.group), Body: body.AppendTo(nil)}
 }

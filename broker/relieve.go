@@ -100,12 +100,9 @@ func (m *monitor) relieve(ctx context.Context, rep *replica) (tried bool) {
 	defer cancel()
 	var nodes [refusing][]string // by their health
 	own := m.ownHealth(rep)
-	for _, x := range m.o.Peers.Nodes() {
-		if x.Node == m.o.Node {
-			continue
-		}
-		if h, known := m.healthAt(ctx, rep, x.Node); known && h < own {
-			nodes[h] = append(nodes[h], x.Node)
+	for _, node := range successors(m.o, rep.id) {
+		if h, known := m.healthAt(ctx, rep, node); known && h < own {
+			nodes[h] = append(nodes[h], node)
 		}
 	}
 	for _, node := range slices.Concat(nodes[:]...) {
@@ -119,6 +116,22 @@ func (m *monitor) relieve(ctx context.Context, rep *replica) (tried bool) {
 		m.log.Warn("leadership could not move to a healthier node", "group", rep.id, "asked", node, "alarms", alarms, "warnings", warnings, "error", err)
 	}
 	return tried
+}
+
+// successors returns the other nodes that may lead a group: with a layout, those whose replicas vote and stay.
+func successors(o *Options, group uint32) (nodes []string) {
+	if hasLayout(o) {
+		for _, s := range o.Catalog.Shards().Shards {
+			if s.Group == group {
+				nodes = slices.DeleteFunc(slices.Clone(s.Voters), func(node string) bool { return !slices.Contains(s.Nodes, node) })
+			}
+		}
+	} else {
+		for _, x := range o.Peers.Nodes() {
+			nodes = append(nodes, x.Node)
+		}
+	}
+	return slices.DeleteFunc(nodes, func(node string) bool { return node == o.Node })
 }
 
 // healthAt asks a node how well it would lead.

@@ -8,32 +8,23 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// replica holds the broker's parts for one group of this node.
+// replica holds the broker's parts for a shard of which this node has a replica.
 type replica struct {
-	id         uint32
-	group      *currentGroup
-	dispatcher *dispatch.Dispatcher
+	*shard
 
 	leases leaseStarts
 	missed missWatch
 	health replicaHealth
 }
 
-func newReplica(g Group) *replica {
-	rep := &replica{id: g.ID(), group: new(currentGroup)}
-	rep.group.set(g)
-	return rep
-}
-
-// currentGroup is a Group that a rebuilt one can replace. So the dispatcher, its handles and their
-// connections outlive a rebuild, but the state may go back to an empty one between two calls.
+// currentGroup is a Group that another one can replace. So the dispatcher, its handles and their
+// connections outlive a replica, but the state may go back to an empty one between two calls.
 type currentGroup struct{ current atomic.Pointer[Group] }
 
 func (c *currentGroup) set(g Group) { c.current.Store(&g) }
@@ -49,6 +40,26 @@ func (c *currentGroup) Now() command.Clock                  { return c.get().Now
 
 func (c *currentGroup) Propose(commands []byte, count int) func() (fsm.Applied, error) {
 	return c.get().Propose(commands, count)
+}
+
+// absentGroup is the Group of a shard without a replica on this node. It never leads, and its state is empty.
+type absentGroup struct{ empty *fsm.State }
+
+func newAbsentGroup(id uint32) absentGroup { return absentGroup{fsm.New(id)} }
+
+func (g absentGroup) ID() uint32                          { return g.empty.Group() }
+func (g absentGroup) Leader() (transport.GroupInfo, bool) { return transport.GroupInfo{}, false }
+func (g absentGroup) View(f func(*fsm.View))              { f(&g.empty.View) }
+func (g absentGroup) Lag() uint64                         { return 0 }
+func (g absentGroup) SlowLog() (bool, time.Duration)      { return false, 0 }
+func (g absentGroup) Now() command.Clock                  { return command.Clock{} }
+
+func (g absentGroup) Verify(context.Context) error {
+	return transport.Errorf(api.CodeNotLeader, "the leader of group %d has changed", g.ID())
+}
+
+func (g absentGroup) Propose([]byte, int) func() (fsm.Applied, error) {
+	return func() (fsm.Applied, error) { return fsm.Applied{}, g.Verify(context.Background()) }
 }
 
 // replicas has the replicas of this node.
@@ -75,7 +86,7 @@ func (s *replicas) get(group uint32) *replica {
 	return nil
 }
 
-// find returns the replica of a group, or an error for a client.
+// find returns the replica of a group, or an error for another node.
 func (s *replicas) find(group uint32) (*replica, error) {
 	if rep := s.get(group); rep != nil {
 		return rep, nil
@@ -97,43 +108,7 @@ func (s *replicas) remove(rep *replica) {
 	s.list.Store(new(slices.DeleteFunc(slices.Clone(s.all()), func(x *replica) bool { return x == rep })))
 }
 
-// leaders returns the leaders of the groups.
-func (s *replicas) leaders() (infos []transport.GroupInfo) {
-	for _, rep := range s.all() {
-		info := rep.dispatcher.Status().Info
-		info.Group = rep.id
-		infos = append(infos, info)
-	}
-	return infos
-}
-
-func (rep *replica) setLeader(info transport.GroupInfo, self bool) {
-	rep.missed.setLeader(rep.group, self) // before the first entry with messages
-	rep.dispatcher.SetLeader(info, self)
-}
-
-func (rep *replica) route() (_ dispatch.Route, leader string) {
-	s := rep.dispatcher.Status()
-	return s.Route, s.Info.Leader
-}
-
-// leads reports whether this node leads the group.
-func (rep *replica) leads() bool { return rep.dispatcher.Status().Route == dispatch.Leads }
-
-// handles returns the handles of this node's clients that have not ended and are not replaced.
-func (rep *replica) handles() (all []*handle) {
-	for _, h := range rep.dispatcher.Handles() {
-		all = append(all, ownerOf(h))
-	}
-	return all
-}
-
 func indexOf(g Group) (index uint64) {
 	g.View(func(s *fsm.View) { index = s.Index() })
 	return index
-}
-
-func hasVersion(g Group, v command.Version) (ok bool) {
-	g.View(func(s *fsm.View) { ok = s.Version() >= v })
-	return ok
 }

@@ -134,7 +134,6 @@ func TestGroupsComeAndGoWhileOthersServe(t *testing.T) {
 			b.LeaderChanged(g.id, transport.GroupInfo{}, false)
 			b.RemoveGroup(g.id)
 			c.wantError(api.CodeNoLeader)
-			b.RemoveGroup(0)
 			first.wantCode(first.publish("q", "m"), api.CodeOK)
 		}
 	})

@@ -3,9 +3,9 @@ package broker
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -15,6 +15,7 @@ import (
 type revoker struct {
 	o        *Options
 	rules    *nodeRules
+	shards   *shardSet
 	conns    *connSet
 	limits   *userLimits
 	failures *loginFailures
@@ -31,7 +32,7 @@ func (v *revoker) run(ctx context.Context) {
 		}
 		if v.rules.hasUsers() {
 			v.closeLoggedOut(time.Since(usableAt) > rulesWait)
-			v.closeRevoked(a.Revoked)
+			v.closeRevoked(ctx, a.Revoked)
 			v.limits.forget(a.Rules)
 		}
 		v.failures.forget(time.Now())
@@ -62,24 +63,32 @@ func (v *revoker) closeLoggedOut(outdated bool) {
 
 // closeRevoked closes the connections whose sessions a change of rights has ended. A client that
 // only waits for deliveries would not notice otherwise.
-func (v *revoker) closeRevoked(revoked uint64) {
-	rep := v.rules.home
-	handles := slices.DeleteFunc(rep.handles(), func(h *handle) bool { return !h.Attached() || h.reviewed >= revoked })
-	if len(handles) == 0 {
-		return
-	}
-	rep.group.View(func(s *fsm.View) {
-		if s.Access().Revoked < revoked {
-			return // the replica was rebuilt, and is catching up
+func (v *revoker) closeRevoked(ctx context.Context, revoked uint64) {
+	ctx, cancel := context.WithTimeout(ctx, 2*rulesEvery)
+	defer cancel()
+	var reviews sync.WaitGroup
+	for _, sh := range v.shards.all() {
+		handles := slices.DeleteFunc(sh.handles(), func(h *handle) bool {
+			return !h.Attached() || max(h.reviewed, h.revision.Load()) >= revoked
+		})
+		if len(handles) > 0 {
+			reviews.Go(func() { review(ctx, sh, handles, revoked) })
 		}
-		for _, h := range handles {
-			// A session that was attached by older rules was attached before that change, so this
-			// replica has applied its Open.
-			if h.reviewed = revoked; h.revision.Load() < revoked && !s.HasSession(h.Session) {
+	}
+	reviews.Wait()
+}
+
+// review checks handles that were attached before a revocation. So a state that has applied the
+// revocation has also applied their Open. If there is no such state yet, the next round tries again.
+func review(ctx context.Context, sh *shard, handles []*handle, revoked uint64) {
+	states, _ := sh.sessionsOf(ctx, handles, "")
+	for i, s := range states {
+		if h := handles[i]; s.Revoked >= revoked {
+			if h.reviewed = revoked; !s.Exists && !h.Ended() {
 				h.conn.evict(transport.Errorf(api.CodeSessionExpired, "the rights of user %s have changed", h.conn.principal.User))
 			}
 		}
-	})
+	}
 }
 
 // errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
@@ -94,8 +103,12 @@ func (c *conn) evict(why *transport.Error) {
 	if !c.evicted.CompareAndSwap(nil, why) {
 		return
 	}
+	wait := rulesWait
+	if hasLayout(&c.b.o) {
+		wait = shardsWait
+	}
 	c.b.loops.Go(func() {
-		pollUntil(c.ctx, rulesWait+rulesEvery, func() bool { return c.controls.Load() == 0 })
+		pollUntil(c.ctx, wait+rulesEvery, func() bool { return c.controls.Load() == 0 })
 		if err := c.t.Abort(why, closeTimeout); err != nil {
 			c.b.log.Debug("close of a connection", "remote", c.remote, "err", err)
 		}

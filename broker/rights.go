@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -14,7 +15,7 @@ import (
 )
 
 // The table in operations.go names the right of each command, and intake.submit checks it. serveQuery
-// checks every query, and serveControl every control. Controls and unknown queries need the right admin.
+// checks every query, and serveControl every control. Unknown queries and controls need the right admin.
 
 // rights are those of one user under one revision of the rules.
 type rights struct {
@@ -139,7 +140,7 @@ func (r rights) checkAmend(x *command.Amend) string {
 // visible.go.
 func (r rights) checkQuery(q *transport.Query) string {
 	switch q.Kind {
-	case transport.QueryCluster, transport.QueryNodes, transport.QueryQueues, transport.QueryTopics:
+	case transport.QueryCluster, transport.QueryNodes, transport.QueryShards, transport.QueryQueues, transport.QueryTopics:
 		return ""
 	case transport.QueryQueue, transport.QueryTopic, transport.QuerySubscriptions, transport.QueryTenants:
 		return r.need(q.Name, access.Any)
@@ -166,6 +167,15 @@ func (r rights) checkQuery(q *transport.Query) string {
 			return ""
 		}
 		return r.need(access.All, access.Look)
+	}
+	return r.need("", access.Admin)
+}
+
+// checkControl returns why the user may not send a control, or "".
+func (r rights) checkControl(m *transport.Control) string {
+	var place transport.NamePlacement
+	if m.Kind == transport.ControlPlaceName && transport.Unmarshal(m.Body, &place) == nil && !strings.ContainsAny(place.Name, "*>") {
+		return r.need(place.Name, access.Manage)
 	}
 	return r.need("", access.Admin)
 }

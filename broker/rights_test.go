@@ -146,7 +146,7 @@ func rightsRows(t *testing.T) []rightsRow {
 		amendRow("manage:q consume:q publish:q publish:r", transport.Amend{Queue: "q", Action: api.AmendEdit, Record: edited}),
 
 		queryRow("", "cluster", ""), queryRow("", "nodes", ""), queryRow("", "queues", ""), queryRow("", "topics", ""),
-		queryRow("", "consumers", ""), queryRow("", "connections", ""),
+		queryRow("", "consumers", ""), queryRow("", "connections", ""), queryRow("", "shards", ""),
 		queryRow("any:q", "queue", "q"), queryRow("any:q", "tenants", "q"),
 		queryRow("any:t", "topic", "t"), queryRow("any:t", "subscriptions", "t"),
 		queryRow("look:q", "explain", "q"), queryRow("look:q", "consumers", "q"), queryRow("look:>", "connections", "root"),
@@ -167,10 +167,12 @@ func rightsRows(t *testing.T) []rightsRow {
 			return transport.Control{Kind: "close-connection", Node: "a", Body: transport.ConnectionClose{Number: list.Connections[0].Number}.AppendTo(nil)}
 		}},
 	}
-	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore"} {
+	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
+		"create-shard", "delete-shard", "assign", "unassign", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))
 	}
-	return rows
+	place := transport.Control{Kind: "place-name", Body: transport.Marshal(&transport.NamePlacement{Name: "r", Durability: api.DurabilityMemory})}
+	return append(rows, fixedRow(transport.OpControl, "manage:r", place))
 }
 
 // userWith returns the user u with rights in the form of rightsRow.needs.
@@ -234,7 +236,7 @@ func TestEveryRequestNeedsExactlyItsRights(t *testing.T) {
 		})
 	}
 	for _, op := range []transport.Op{transport.OpHello, transport.OpHelloOK, transport.OpPong, transport.OpReattach, transport.OpEvents,
-		transport.OpError, transport.OpGoAway, transport.OpQueryReply, transport.OpPeerHello, transport.OpPeerClock,
+		transport.OpError, transport.OpGoAway, transport.OpQueryReply, transport.OpLayout, transport.OpPeerHello, transport.OpPeerClock,
 		transport.OpPeerSubmit, transport.OpPeerEvents, transport.OpPeerRequest, transport.OpPeerReply} {
 		covered[fmt.Sprint("Op", int(op))] = true // no requests of a user
 	}

@@ -19,7 +19,7 @@ func TestResultOfARestoreNeedsNoLeader(t *testing.T) {
 		compare := func(q transport.RestoreWrite) error {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			return b.rules.compareForControl(ctx, &transport.Control{Kind: transport.ControlRestore, Body: q.AppendTo(nil)})
+			return b.comparer.forControl(ctx, &transport.Control{Kind: transport.ControlRestore, Body: q.AppendTo(nil)})
 		}
 		require.NoError(t, compare(transport.RestoreWrite{Size: 2, Offset: 2}))
 		require.Error(t, compare(transport.RestoreWrite{Size: 2, Offset: 1, Data: []byte{1}}))

@@ -23,6 +23,7 @@ type sender struct {
 	output   []*dispatch.Output             // in the order of the entries
 	reattach map[uint32]transport.GroupInfo // by handle; nil if empty
 	away     *transport.GoAway
+	layout   uint64        // revision to announce; 0: none
 	requests int           // operations without an answer in the outbox
 	cost     int           // bytes of those operations
 	room     chan struct{} // closed when there is room for more operations; nil if the reader does not wait
@@ -127,6 +128,14 @@ func (s *sender) askLeave(away transport.GoAway) {
 	signal(s.wake)
 }
 
+// announceLayout tells the client of a new layout.
+func (s *sender) announceLayout(revision uint64) {
+	s.mu.Lock()
+	s.layout = max(s.layout, revision)
+	s.mu.Unlock()
+	signal(s.wake)
+}
+
 func (s *sender) busy() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -152,10 +161,10 @@ func (s *sender) run() {
 	w := &eventWriter{s: s}
 	for {
 		s.mu.Lock()
-		items, away, reattach := s.output, s.away, s.reattach
-		s.output, s.away, s.reattach = nil, nil, nil
+		items, away, reattach, layout := s.output, s.away, s.reattach, s.layout
+		s.output, s.away, s.reattach, s.layout = nil, nil, nil, 0
 		s.mu.Unlock()
-		err := s.sendControl(reattach, away)
+		err := s.sendControl(layout, reattach, away)
 		if err == nil {
 			err = w.write(items)
 		}
@@ -187,7 +196,12 @@ func (s *sender) stopSending(err error) {
 	}
 }
 
-func (s *sender) sendControl(reattach map[uint32]transport.GroupInfo, away *transport.GoAway) error {
+func (s *sender) sendControl(layout uint64, reattach map[uint32]transport.GroupInfo, away *transport.GoAway) error {
+	if layout != 0 {
+		if err := s.sendFrame(transport.Frame{Op: transport.OpLayout, Payload: transport.Marshal(&transport.LayoutChanged{Revision: layout})}); err != nil {
+			return err
+		}
+	}
 	for handle, info := range reattach {
 		body := transport.Reattach{Handle: handle, Group: info}
 		if err := s.sendFrame(transport.Frame{Op: transport.OpReattach, Payload: body.AppendTo(nil)}); err != nil {

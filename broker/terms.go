@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,11 +21,11 @@ type chainSupport struct {
 	notBefore int64 // broker time of the next look
 }
 
-// check reports whether this node's state has chained publishes. Unless fresh is set, a "no"
+// check reports whether the shard has chained publishes. Unless fresh is set, a "no"
 // can be chainsRecheck old.
-func (s *chainSupport) check(g Group, now int64, fresh bool) bool {
+func (s *chainSupport) check(sh *shard, now int64, fresh bool) bool {
 	if !s.known && (fresh || now >= s.notBefore) {
-		g.View(func(v *fsm.View) { s.known = v.Version().ChainsPublishes() })
+		s.known = sh.version().ChainsPublishes()
 		s.notBefore = now + chainsRecheck
 	}
 	return s.known
@@ -38,6 +37,6 @@ func (in *intake) setTerms(fresh bool) {
 	if own := in.rate; own != nil {
 		burst = min(own.bucket.Burst(), cmp.Or(burst, own.bucket.Burst()))
 	}
-	in.request.Chains = in.handle.chains.check(in.replica.group, in.request.Since, fresh)
+	in.request.Chains = in.handle.chains.check(in.shard, in.request.Since, fresh)
 	in.request.Burst = uint32(min(burst, api.MaxItems))
 }

@@ -56,8 +56,8 @@ func parseCertificates(body []byte) (command.Command, error) {
 }
 
 // changeUsers answers one of userControls.
-func changeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) (reply transport.QueryReply, err error) {
-	switch route, leader := n.home.route(); route {
+func changeUsers(ctx context.Context, n *comparer, kind string, body []byte) (reply transport.QueryReply, err error) {
+	switch route, leader := n.shards.main.route(); route {
 	case dispatch.Forwards:
 		if err = awaitUsersVersion(ctx, n, kind); err != nil {
 			return reply, err
@@ -73,7 +73,7 @@ func changeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) (r
 }
 
 // onChangeUsers proposes one of userControls on the leader.
-func onChangeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) ([]byte, error) {
+func onChangeUsers(ctx context.Context, n *comparer, kind string, body []byte) ([]byte, error) {
 	c, err := userControls[kind].parse(body)
 	if err != nil {
 		return nil, err
@@ -81,32 +81,38 @@ func onChangeUsers(ctx context.Context, n *nodeRules, kind string, body []byte) 
 	if err := awaitUsersVersion(ctx, n, kind); err != nil {
 		return nil, err
 	}
+	revoked := n.rules.refresh().Revoked
 	var r transport.Result
 	select {
-	case r = <-n.home.dispatcher.Propose(c):
+	case r = <-n.shards.main.dispatcher.Propose(c):
 	case <-ctx.Done():
 		return nil, transport.Errorf(api.CodeUnknownOutcome, "the change of users was not confirmed in time")
 	}
 	if r.Code != api.CodeOK {
 		return nil, transport.Errorf(r.Code, "%s", r.Detail)
 	}
-	n.announce(ctx)
+	if err := n.announce(ctx, revoked); err != nil {
+		return nil, err
+	}
 	set, ok := c.(*command.AccessSet)
 	if !ok {
 		return nil, nil
 	}
-	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
+	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.rules.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
 }
 
 // awaitUsersVersion returns an error that names an old node if the machine version lacks one of
 // userControls. Such a node could not decode the command, and would stop.
-func awaitUsersVersion(ctx context.Context, n *nodeRules, kind string) error {
+func awaitUsersVersion(ctx context.Context, n *comparer, kind string) error {
 	needs := userControls[kind]
-	rep := n.home
-	if route, _ := rep.route(); route == dispatch.NoLeader {
+	main := n.shards.main
+	if _, err := main.leader(); err != nil {
+		if hasLayout(n.o) {
+			return err
+		}
 		return transport.Errorf(api.CodeNoLeader, "no leader is known")
 	}
-	if pollUntil(ctx, versionWait, func() bool { return hasVersion(rep.group, needs.version) }) {
+	if pollUntil(ctx, versionWait, func() bool { return main.version() >= needs.version }) {
 		return nil
 	}
 	note := "upgrade all nodes"

@@ -225,7 +225,7 @@ func TestSamplerOfTheConsoleIsNeitherCountedNorListed(t *testing.T) {
 		consoleClient(t, s.b, "u", "").close()
 		synctest.Wait()
 		s.greet(s.b, "u").wantError(api.CodeLimit)
-		list, err := s.b.queries.ownConnections(s.b.rules.home, &transport.Query{Name: "u"})
+		list, err := s.b.queries.ownConnections(t.Context(), &transport.Query{Name: "u"})
 		require.NoError(t, err)
 		require.Len(t, list.Connections, 1)
 	})

@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -22,7 +21,10 @@ func (r rights) shown(name string) string {
 }
 
 // visibleQuery answers a query without the queues and topics that the user may not see.
-func (qs *queries) visibleQuery(ctx context.Context, r rights, q transport.Query) (transport.QueryReply, error) {
+func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (transport.QueryReply, error) {
+	if q.Kind == transport.QueryShards {
+		return qs.shardList(ctx, r, &q.Query)
+	}
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)
 	}
@@ -41,7 +43,7 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q transport.Query
 	case transport.QueryConsumers:
 		var l transport.ConsumerList
 		return visiblePage(ctx, qs, q, &l, &l.Consumers, &l.More, func(i *transport.ConsumerInfo) (string, bool) {
-			return strconv.FormatUint(i.ID, 10), r.may(access.Look, i.Queue)
+			return consumerKey{i.Group, i.ID}.String(), r.may(access.Look, i.Queue)
 		})
 	case transport.QueryQueue:
 		return editedReply(ctx, qs, &q, func(i *transport.QueueReply) { i.Topic = r.shown(i.Topic) })
@@ -58,11 +60,12 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q transport.Query
 // visiblePage reads a list until it has a full page of visible items, because a client continues
 // after the last item that it got. items and more are fields of list. visit returns the key of an
 // item for paging, and whether it is visible.
-func visiblePage[L, T any](ctx context.Context, qs *queries, q transport.Query, list *L, items *[]T, more *bool,
+func visiblePage[L, T any](ctx context.Context, qs *queries, q routedQuery, list *L, items *[]T, more *bool,
 	visit func(*T) (after string, visible bool)) (transport.QueryReply, error) {
 	limit := page(q.Limit)
 	q.Limit = pageMax
 	var found []T
+	var missing []string
 	for ctx.Err() == nil {
 		*list = *new(L)
 		reply, err := qs.query(ctx, &q)
@@ -72,6 +75,7 @@ func visiblePage[L, T any](ctx context.Context, qs *queries, q transport.Query, 
 		if err != nil {
 			return transport.QueryReply{}, err
 		}
+		missing = append(missing, reply.Missing...)
 		for _, item := range *items {
 			var visible bool
 			if q.After, visible = visit(&item); visible {
@@ -80,14 +84,15 @@ func visiblePage[L, T any](ctx context.Context, qs *queries, q transport.Query, 
 		}
 		if len(found) > limit || !*more {
 			*items, *more = found[:min(len(found), limit)], len(found) > limit
-			reply.Body = transport.Marshal(list)
+			slices.Sort(missing)
+			reply.Body, reply.Missing = transport.Marshal(list), slices.Compact(missing)
 			return reply, nil
 		}
 	}
 	return transport.QueryReply{}, ctx.Err()
 }
 
-func editedReply[T any](ctx context.Context, qs *queries, q *transport.Query, edit func(*T)) (transport.QueryReply, error) {
+func editedReply[T any](ctx context.Context, qs *queries, q *routedQuery, edit func(*T)) (transport.QueryReply, error) {
 	var body T
 	reply, err := qs.query(ctx, q)
 	if err == nil {

@@ -72,7 +72,8 @@ func (p *peer) takeSubmit(payload []byte) error {
 	}
 	d := p.node.groups()[s.Group]
 	if d == nil {
-		return transport.Errorf(api.CodeNotFound, "group %d", s.Group)
+		p.refuseUnserved(&s)
+		return nil
 	}
 	g := newGrouping(d)
 	growing := d.submitNeedsRoom(&s)
@@ -81,6 +82,10 @@ func (p *peer) takeSubmit(payload []byte) error {
 	key := flowKey{peer: p}
 	c := wire.NewCursor(s.Commands)
 	d.mu.Lock()
+	if lowest, ok := p.unserved[s.Group]; ok {
+		d.refused[p] = max(d.refused[p], lowest)
+		delete(p.unserved, s.Group)
+	}
 	for i := range int(s.Count) {
 		from := c.Offset()
 		content := c.Bytes() // Decode has checked that it is a binary
@@ -113,6 +118,23 @@ func (p *peer) takeSubmit(payload []byte) error {
 	d.signal()
 	g.flush()
 	return malformed
+}
+
+// unservedMax limits the groups without a dispatcher whose refusals a link remembers.
+const unservedMax = 16 * api.MaxShards
+
+// refuseUnserved answers commands for a group that this node does not serve yet, or no longer. If it
+// leads that group soon, it refuses the rest of their generation, too.
+func (p *peer) refuseUnserved(s *transport.PeerSubmit) {
+	if len(p.unserved) >= unservedMax {
+		clear(p.unserved)
+	}
+	item := new(Output)
+	for i := range uint64(s.Count) {
+		item.Results = append(item.Results, transport.PeerResult{Number: s.First + i, Result: frames.Refusal(api.CodeNotLeader, "")})
+		p.unserved[s.Group] = max(p.unserved[s.Group], (s.First+i)>>generationShift+1)
+	}
+	p.push(relayJob{group: s.Group, output: item})
 }
 
 // sessionOf returns the session of a client's command, which follows the kind.

@@ -121,6 +121,7 @@ type peer struct {
 	// Only PeerFrame uses these.
 	events   transport.PeerEvents // the frame being handled
 	grouping *grouping
+	unserved map[uint32]uint64 // by group without a dispatcher: the lowest generation that the link may use
 }
 
 // PeerUp reports that the link to a node is up. Calls of PeerUp, PeerDown and PeerFrame for
@@ -130,7 +131,7 @@ func (n *Node) PeerUp(node string) {
 	ctx, cancel := context.WithCancel(n.ctx)
 	p := &peer{
 		node: n, name: node, ctx: ctx, cancel: cancel, done: make(chan struct{}),
-		wake: make(chan struct{}, 1), grouping: newGrouping(nil),
+		wake: make(chan struct{}, 1), grouping: newGrouping(nil), unserved: map[uint32]uint64{},
 	}
 	n.mu.Lock()
 	if n.ctx.Err() != nil {

@@ -3,7 +3,6 @@ package dispatch
 import (
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -12,7 +11,8 @@ const (
 )
 
 type relayJob struct {
-	dispatcher *Dispatcher
+	group      uint32
+	dispatcher *Dispatcher // nil: the output has only results
 	term       uint64
 	output     *Output
 }
@@ -31,8 +31,12 @@ func (d *Dispatcher) relay(node string, item *Output) {
 	d.mu.Lock()
 	term := d.info.Term
 	d.mu.Unlock()
+	p.push(relayJob{group: d.id, dispatcher: d, term: term, output: item})
+}
+
+func (p *peer) push(j relayJob) {
 	p.mu.Lock()
-	p.queue = append(p.queue, relayJob{dispatcher: d, term: term, output: item})
+	p.queue = append(p.queue, j)
 	p.mu.Unlock()
 	signal(p.wake)
 }
@@ -65,7 +69,7 @@ func (p *peer) run() {
 
 // send sends the output of an entry to the node, in one frame unless it is too large.
 func (p *peer) send(j *relayJob) error {
-	e := transport.PeerEvents{Group: j.dispatcher.id, Term: j.term}
+	e := transport.PeerEvents{Group: j.group, Term: j.term}
 	size := 0
 	room := func(n int) error {
 		items := contents(&e)
@@ -139,7 +143,7 @@ func (p *peer) takeEvents(payload []byte) error {
 	}
 	d := p.node.groups()[e.Group]
 	if d == nil {
-		return transport.Errorf(api.CodeNotFound, "group %d", e.Group)
+		return nil // its shard was deleted meanwhile
 	}
 	if contents(e) == 0 {
 		d.leaderRestarted(p.name)

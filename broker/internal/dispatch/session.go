@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -62,18 +61,8 @@ func (h *Handle) Ended() bool { return h.ended.Load() }
 // Connection returns the number of the connection, see command.Attach; 0: it has none yet.
 func (h *Handle) Connection() uint32 { return h.connection.Load() }
 
-// DrawConnection gives the handle a random connection number, if the machine version
-// supports it.
-func (h *Handle) DrawConnection() {
-	if h.connection.Load() != 0 {
-		return
-	}
-	var version command.Version
-	h.dispatcher.group.View(func(s *fsm.View) { version = s.Version() })
-	if version >= command.VersionConnections {
-		h.connection.Store(1 + rand.Uint32N(math.MaxUint32))
-	}
-}
+// DrawConnection gives the handle a random connection number. The machine version must support that.
+func (h *Handle) DrawConnection() { h.connection.Store(1 + rand.Uint32N(math.MaxUint32)) }
 
 // Remove removes the handle, because another one replaces it or its session has ended.
 func (h *Handle) Remove() { h.dispatcher.sessions.remove(h) }

@@ -1,0 +1,299 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A node compares its rules with a leader: before the first client after a start, once a second, and
+// before it passes on a query or control. Operations need no comparison, see fsm/access.go.
+//
+// Without a layout, it asks main's leader for revisions, and waits until its replica has them. With a
+// layout, the catalog fetches newer users, and the leader of any shard will do. So the other shards do
+// not depend on main.
+
+const (
+	// requestRevision is the kind of PeerRequest in which two nodes exchange their revisions.
+	requestRevision = "access-revision"
+
+	compareEvery = time.Second
+
+	// contentsLease is how long after a comparison with its leader the node returns contents of the
+	// messages of a shard. A node that is cut off cannot learn of a revocation.
+	contentsLease = 2 * time.Second
+
+	// shardsWait is how long a change of users waits until all shards have applied it.
+	shardsWait = 2 * time.Second
+)
+
+// comparer compares the rules of this node with those of others.
+type comparer struct {
+	o      *Options
+	rules  *nodeRules
+	shards *shardSet
+	now    func() int64
+	linked func() []string // returns the nodes whose links are up
+
+	compared atomic.Bool   // with main's leader, since that or the link to it has changed
+	wake     chan struct{} // capacity 1: wakes run
+}
+
+// revisions is the body of requestRevision and of its reply.
+type revisions struct {
+	Applied uint64 // the receiver of a request waits for it
+	Revoked uint64 // see fsm.Access
+	Leads   bool   `body:"required"`
+}
+
+func (r *revisions) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
+
+// routeChanged causes a new comparison.
+func (c *comparer) routeChanged() {
+	c.compared.Store(false)
+	signal(c.wake)
+}
+
+// run compares regularly. Without a leader, other nodes may know of a revocation. The catalog does
+// all that by itself, so with a layout run only hastens the first comparison.
+func (c *comparer) run(ctx context.Context) {
+	for {
+		pause := compareEvery
+		switch {
+		case hasLayout(c.o):
+			if !c.rules.isConfirmed() {
+				c.withLeaders(ctx, c.shards.all())
+			}
+		case c.withMain(ctx) != nil:
+			pause = rulesEvery
+			c.exchange(ctx, revisions{}, rulesEvery)
+		}
+		select {
+		case <-time.After(pause):
+		case <-c.wake:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// withLeaders compares with the leaders of shards. It returns the failures by group.
+func (c *comparer) withLeaders(ctx context.Context, shards []*shard) (failed map[uint32]error) {
+	if len(shards) == 0 {
+		return nil
+	}
+	began := c.now()
+	var errs []error
+	if hasLayout(c.o) {
+		errs = c.catalogs(ctx, shards)
+	} else {
+		errs = slices.Repeat([]error{c.withMain(ctx)}, len(shards))
+	}
+	failed = map[uint32]error{}
+	for i, sh := range shards {
+		if errs[i] != nil {
+			failed[sh.id] = errs[i]
+		} else {
+			sh.leaseEnd.Store(began + int64(contentsLease))
+		}
+	}
+	return failed
+}
+
+// catalogs compares the catalog with the leader of each shard, and asks no node twice.
+func (c *comparer) catalogs(ctx context.Context, shards []*shard) []error {
+	ctx, cancel := context.WithTimeout(ctx, rulesWait)
+	defer cancel()
+	errs := make([]error, len(shards))
+	led := map[string][]int{}
+	for i, sh := range shards {
+		var leader string
+		if leader, errs[i] = sh.leader(); errs[i] == nil {
+			led[leader] = append(led[leader], i)
+		}
+	}
+	var asked sync.WaitGroup
+	for leader, indexes := range led {
+		asked.Go(func() {
+			if err := c.o.Catalog.Compare(ctx, leader); err != nil {
+				for _, i := range indexes {
+					errs[i] = errSilentLeader(c.o, shards[i].id, leader, err)
+				}
+			}
+		})
+	}
+	asked.Wait()
+	return errs
+}
+
+func errSilentLeader(o *Options, group uint32, leader string, why error) error {
+	if errors.Is(why, context.DeadlineExceeded) || errors.Is(why, api.CodeTimeout) {
+		return transport.Errorf(api.CodeNoLeader, "the leader %s of shard %s does not answer in time", leader, layoutOf(o).NameOf(group))
+	}
+	return transport.Errorf(api.CodeNoLeader, "the leader %s of shard %s does not answer: %v", leader, layoutOf(o).NameOf(group), why)
+}
+
+// withMain finds out from main's leader whether the rules of a node without a layout are outdated.
+func (c *comparer) withMain(ctx context.Context) error {
+	if c.compared.Load() && !c.rules.hasUsers() {
+		return nil // the leader announces the first users
+	}
+	began, rebuilds := c.now(), c.rules.rebuilds.Load()
+	var theirs revisions
+	switch route, leader := c.shards.main.route(); route {
+	case dispatch.Leads:
+		theirs.Leads = true
+	case dispatch.Forwards:
+		ctx, cancel := context.WithTimeout(ctx, rulesWait)
+		defer cancel()
+		if err := askNode(ctx, c.o.Peers, leader, requestRevision, &revisions{}, &theirs); err != nil {
+			theirs = revisions{Leads: errors.Is(err, api.CodeUnsupported)} // a build without users
+		}
+	}
+	if !theirs.Leads {
+		return transport.Errorf(api.CodeNoLeader, "node %s reaches no leader", c.o.Node)
+	}
+	c.rules.confirm(theirs, rebuilds)
+	c.compared.Store(true)
+	c.shards.main.leaseEnd.Store(began + int64(contentsLease))
+	return nil
+}
+
+// withholdsContents reports whether a query would reveal contents of messages after contentsLease.
+func (c *comparer) withholdsContents(q *transport.Query, shards []*shard) bool {
+	if q.Kind != transport.QueryBrowse || !c.rules.hasUsers() || len(shards) == 0 || c.now() < shards[0].leaseEnd.Load() {
+		return false
+	}
+	_, contents := browseTarget(q)
+	return contents
+}
+
+// forControl compares the rules before a control. Admin.Control would wait for a leader, and that
+// leader may know that the user has lost the right. So the control waits here instead.
+func (c *comparer) forControl(ctx context.Context, m *transport.Control) error {
+	if needsNoLeader(m) {
+		return nil
+	}
+	for {
+		shards := c.concernedBy(m)
+		failed := c.withLeaders(ctx, shards)
+		if len(failed) < len(shards) {
+			return nil
+		}
+		err := failed[shards[0].id]
+		if m.Kind == transport.ControlCloseConnection {
+			return err
+		}
+		select {
+		case <-time.After(frames.RetryAfterMillis * time.Millisecond):
+		case <-ctx.Done():
+			return err
+		}
+	}
+}
+
+// concernedBy returns the shards of which one must have a leader for a control.
+func (c *comparer) concernedBy(m *transport.Control) []*shard {
+	switch sh := c.shards.get(m.Group); {
+	case m.Kind == transport.ControlCloseConnection:
+		return c.shards.all()
+	case m.Kind == controlTransfer && sh != nil:
+		return []*shard{sh}
+	}
+	return []*shard{c.shards.main}
+}
+
+// needsNoLeader reports whether a control continues a backup, or asks for the result of a restore. No
+// leader is announced while the followers get a restored backup, which may take long.
+func needsNoLeader(m *transport.Control) bool {
+	var read transport.BackupRead
+	var write transport.RestoreWrite
+	switch m.Kind {
+	case transport.ControlBackup:
+		return read.Decode(m.Body) == nil && read.Offset > 0
+	case transport.ControlRestore:
+		return write.Decode(m.Body) == nil && write.Offset > 0 && len(write.Data) == 0
+	}
+	return false
+}
+
+// announce waits until the connected nodes use this node's rules, so that a new user can log in at
+// each of them. Without a layout, a node that is too slow learns that its rules are outdated.
+//
+// With a layout it also waits for the shards, whose copies decide about sessions and subscriptions.
+// revoked is that of the rules before the change. After a revocation, the error names the shards that
+// have not applied it.
+func (c *comparer) announce(ctx context.Context, revoked uint64) error {
+	a := c.rules.refresh()
+	if !hasLayout(c.o) {
+		c.exchange(ctx, revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}, rulesWait)
+		return nil
+	}
+	var spreading sync.WaitGroup
+	defer spreading.Wait()
+	spreading.Go(func() {
+		ctx, cancel := context.WithTimeout(ctx, rulesWait)
+		defer cancel()
+		c.o.Catalog.Spread(ctx)
+	})
+	waiting, cancel := context.WithTimeout(ctx, shardsWait)
+	defer cancel()
+	behind := c.o.Catalog.AwaitUsers(waiting, a.Rules.Revision())
+	revokes := a.Revoked != revoked || a.Revoked == a.Rules.Revision() // the latter for a repetition
+	if len(behind) == 0 || !revokes {
+		return nil
+	}
+	return transport.Errorf(api.CodeUnknownOutcome, "the users were changed, but the old rights may still hold in %s: "+
+		"the change is applied there as soon as a leader learns of it, see ferry cluster status", namedShards(behind))
+}
+
+// namedShards returns "shard a" or "shards a, b".
+func namedShards(names []string) string {
+	if len(names) == 1 {
+		return "shard " + names[0]
+	}
+	return "shards " + strings.Join(names, ", ")
+}
+
+// exchange sends revisions to all connected nodes, and notes the revocations that they know.
+func (c *comparer) exchange(ctx context.Context, ours revisions, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var asked sync.WaitGroup
+	for _, node := range c.linked() {
+		asked.Go(func() {
+			var theirs revisions
+			if err := askNode(ctx, c.o.Peers, node, requestRevision, &ours, &theirs); err != nil {
+				c.o.Logger.Debug("another node has not reported the revision of its users", "peer", node, "err", err)
+				return
+			}
+			c.rules.need(theirs.Revoked)
+		})
+	}
+	asked.Wait()
+}
+
+// onRevision answers requestRevision.
+func (c *comparer) onRevision(ctx context.Context, body []byte) ([]byte, error) {
+	var theirs revisions
+	if err := transport.Unmarshal(body, &theirs); err != nil {
+		return nil, err
+	}
+	c.rules.need(theirs.Revoked)
+	ours := revisions{Leads: c.shards.main.leads()}
+	pollUntil(ctx, rulesWait, func() bool {
+		a := c.rules.refresh()
+		ours.Applied, ours.Revoked = a.Rules.Revision(), a.Revoked
+		return ours.Applied >= theirs.Applied
+	})
+	return ours.AppendTo(nil), nil
+}

@@ -1,0 +1,168 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// What clients learn about the layout. A client that routes is told of each revision, and then queries
+// the routes. Any other client works in one shard, the home of its user.
+
+// layoutWait is how long the query "shards" waits for a revision. Catalogs are compared once a second.
+const layoutWait = 1500 * time.Millisecond
+
+// greetWith notes the layout that a client gets in HelloOK, and returns the groups that it may use.
+func (c *conn) greetWith(l *layout.Layout) (groups []uint32) {
+	c.layout.Store(l.Revision)
+	if c.home = l.Home(c.principal.User); !c.routes && l.Exists() {
+		return []uint32{c.home}
+	}
+	for _, sh := range c.b.shards.of(l) {
+		groups = append(groups, sh.id)
+	}
+	return groups
+}
+
+// followLayout announces a layout to the client, or closes the connection if the client cannot follow.
+func (c *conn) followLayout(l *layout.Layout) {
+	for {
+		known := c.layout.Load()
+		if known >= l.Revision {
+			return
+		}
+		if c.layout.CompareAndSwap(known, l.Revision) {
+			break
+		}
+	}
+	if c.routes {
+		c.sender.announceLayout(l.Revision)
+	} else if l.Home(c.principal.User) != c.home {
+		c.evict(transport.Errorf(api.CodeSessionExpired, "%s", c.worksIn(l)))
+	}
+}
+
+func (c *conn) worksIn(l *layout.Layout) string {
+	return "the clients of user " + c.principal.User + " now work in shard " + l.NameOf(l.Home(c.principal.User))
+}
+
+// checkHome refuses the Attach of a client that does not route, if its session is from before its user
+// was assigned. A client whose session has expired opens the next one in the group of HelloOK. But one
+// that resumes a session would open it again in the same group.
+func (c *conn) checkHome(m *transport.Attach) error {
+	if c.routes || m.Group == c.home || c.layout.Load() == 0 {
+		return nil
+	}
+	code := api.CodeSessionExpired
+	if m.Resume {
+		code = api.CodeUnsupported
+	}
+	return refuse(code, "%s", c.worksIn(c.b.shards.layout()))
+}
+
+// queryAtHome answers the query of a client that does not route. That client would put its own group
+// into the IDs of messages, and it cannot name a consumer of another group to get the next page.
+func queryAtHome(ctx context.Context, c *conn, r rights, x routedQuery) (transport.QueryReply, error) {
+	switch {
+	case x.Kind == transport.QueryBrowse, x.Kind == transport.QueryTrace:
+		if len(x.shards) == 1 && x.shards[0].id != c.home {
+			return transport.QueryReply{}, errForeign(c, &x)
+		}
+	case x.Kind == transport.QueryConsumers && len(x.shards) > 1:
+		x.Limit = pageMax
+		var list transport.ConsumerList
+		reply, err := c.b.queries.visibleQuery(ctx, r, x)
+		if err == nil && list.Decode(reply.Body) == nil && list.More {
+			err = transport.Errorf(api.CodeUnsupported, "this client cannot list more than %d consumers of several shards: name a queue, or upgrade the client", pageMax)
+		}
+		return reply, err
+	}
+	return c.b.queries.visibleQuery(ctx, r, x)
+}
+
+func errForeign(c *conn, x *routedQuery) error {
+	what, owner := "the message is", x.layout.NameOf(x.shards[0].id)
+	if x.Kind == transport.QueryBrowse {
+		what = "queue " + nameOf(&x.Query) + " is"
+	}
+	return transport.Errorf(api.CodeUnsupported, "%s in shard %s, but this client works only in shard %s: upgrade the client, or move all such clients of its user with %v",
+		what, owner, x.layout.NameOf(c.home), remedy.Ferry("shard assign", owner).Flag("--user", c.principal.User))
+}
+
+// shardList answers the query "shards".
+func (qs *queries) shardList(ctx context.Context, r rights, q *transport.Query) (transport.QueryReply, error) {
+	var m transport.ShardsQuery
+	if len(q.Body) > 0 {
+		if err := transport.Unmarshal(q.Body, &m); err != nil {
+			return transport.QueryReply{}, err
+		}
+	}
+	var list transport.ShardList
+	if qs.o.Catalog == nil {
+		info := qs.shards.leaders(route.Main)[0]
+		list.Shards = []transport.ShardInfo{{Name: api.MainShard, State: transport.ShardOpen, Leader: info.Leader}}
+	} else {
+		qs.awaitLayout(ctx, m.AtLeast)
+		list = qs.o.Catalog.Shards()
+	}
+	if !r.may(access.Look, access.All) {
+		list.Routes = slices.DeleteFunc(slices.Clone(list.Routes), func(a route.Assignment) bool { return !r.touches(a.Pattern) })
+	}
+	if !r.user.Admin {
+		list.Shards = slices.Clone(list.Shards)
+		for i := range list.Shards {
+			s := &list.Shards[i]
+			s.Users = slices.DeleteFunc(slices.Clone(s.Users), func(user string) bool { return user != r.user.Name })
+		}
+	}
+	return transport.QueryReply{Stale: true, Body: transport.Marshal(&list)}, nil
+}
+
+// awaitLayout waits a moment for a revision of the layout.
+func (qs *queries) awaitLayout(ctx context.Context, revision uint64) {
+	reached := func() bool { return qs.shards.layout().Revision >= revision }
+	if reached() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, layoutWait)
+	defer cancel()
+	qs.comparer.catalogs(ctx, []*shard{qs.shards.main}) // without its leader, another node may have the revision
+	pollUntil(ctx, layoutWait, reached)
+}
+
+// touches reports whether the user has a right on a name that an assignment matches.
+func (r rights) touches(pattern string) bool {
+	prefix, wildcard := route.Prefix(pattern)
+	if !wildcard {
+		return r.may(access.Any, pattern) || r.may(access.Any, pattern+api.DeadLetterSuffix)
+	}
+	return slices.ContainsFunc(access.NameVerbs[:], func(verb access.Verb) bool {
+		return slices.ContainsFunc(r.user.Patterns(verb), func(granted string) bool { return reachesBelow(granted, prefix) })
+	})
+}
+
+// reachesBelow reports whether the pattern of a right matches a name that begins with a prefix, which
+// ends with a dot.
+func reachesBelow(granted, prefix string) bool {
+	for prefix != "" {
+		var want, word string
+		var more bool
+		want, granted, more = strings.Cut(granted, ".")
+		word, prefix, _ = strings.Cut(prefix, ".")
+		if want == access.All {
+			return true
+		}
+		if !more || want != "*" && want != word {
+			return false
+		}
+	}
+	return true
+}

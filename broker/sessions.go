@@ -1,0 +1,121 @@
+package broker
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A node looks up the sessions of its clients to list them, and to see whether they have ended.
+// Without a layout it reads its own replica. With one it asks the leader, because it may have no
+// replica, or one that is still being filled.
+
+// requestSessions is the kind of PeerRequest with a sessionsRequest. The answer is a sessionsReply.
+const requestSessions = "sessions"
+
+type sessionsRequest struct {
+	Group    uint32
+	Queue    string          // only its consumers are counted; "": all
+	Sessions []api.SessionID `body:"required"` // at most pageMax
+}
+
+func (q *sessionsRequest) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(q)...) }
+
+type sessionsReply struct {
+	Sessions []sessionState `body:"required"` // in the order of the request
+}
+
+// sessionState describes a session in the state of a replica.
+type sessionState struct {
+	Exists      bool
+	Epoch       uint64
+	Consumers   uint32
+	Held        uint64
+	HeldSinceMs int64  // when the oldest of these messages was delivered; 0: there is none
+	Revoked     uint64 `body:"required"` // of the state, see fsm.Access
+}
+
+// sessionsOf returns the state of the session of each handle. It counts the consumers of a queue, or
+// all if that is "".
+func (sh *shard) sessionsOf(ctx context.Context, handles []*handle, queue string) (all []sessionState, _ error) {
+	for some := range slices.Chunk(handles, pageMax) {
+		q := sessionsRequest{Group: sh.id, Queue: queue}
+		for _, h := range some {
+			q.Sessions = append(q.Sessions, h.Session)
+		}
+		states, err := sh.askSessions(ctx, &q)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, states...)
+	}
+	return all, nil
+}
+
+func (sh *shard) askSessions(ctx context.Context, q *sessionsRequest) ([]sessionState, error) {
+	if rep := sh.local.Load(); rep != nil && (!hasLayout(sh.o) || sh.leads()) {
+		return readSessions(rep, q), nil
+	}
+	leader, err := sh.leader()
+	if err != nil {
+		return nil, err
+	}
+	var reply sessionsReply
+	if err := askNode(ctx, sh.o.Peers, leader, requestSessions, q, &reply); err != nil {
+		return nil, err
+	}
+	if len(reply.Sessions) != len(q.Sessions) {
+		return nil, transport.Errorf(api.CodeMalformed, "%d states for %d sessions", len(reply.Sessions), len(q.Sessions))
+	}
+	return reply.Sessions, nil
+}
+
+// onSessions answers requestSessions.
+func onSessions(replicas *replicas, body []byte) ([]byte, error) {
+	var q sessionsRequest
+	if err := transport.Unmarshal(body, &q); err != nil {
+		return nil, err
+	}
+	if len(q.Sessions) > pageMax {
+		return nil, transport.Errorf(api.CodeTooLarge, "%d sessions, at most %d", len(q.Sessions), pageMax)
+	}
+	rep := replicas.get(q.Group)
+	if rep == nil || !rep.leads() {
+		return nil, transport.Errorf(api.CodeNotLeader, "the leader of group %d has changed", q.Group)
+	}
+	return transport.Marshal(&sessionsReply{readSessions(rep, &q)}), nil
+}
+
+func readSessions(rep *replica, q *sessionsRequest) []sessionState {
+	states, oldest := make([]sessionState, len(q.Sessions)), make([]uint64, len(q.Sessions))
+	rep.group.View(func(s *fsm.View) {
+		for i, id := range q.Sessions {
+			x, exists := s.Session(id)
+			states[i] = sessionState{Exists: exists, Epoch: x.Epoch, Revoked: s.Access().Revoked}
+			for _, k := range s.Holders(id) {
+				if q.Queue == "" || k.Queue == q.Queue {
+					states[i].Consumers++
+					states[i].Held += uint64(k.Held)
+					oldest[i] = earliest(oldest[i], k.OldestToken)
+				}
+			}
+		}
+	})
+	now := time.Now().UnixMilli()
+	for i, token := range oldest {
+		states[i].HeldSinceMs = rep.leases.began(token, now)
+	}
+	return states
+}
+
+// earliest returns the lower of two tokens or times, where 0 means none.
+func earliest[T int64 | uint64](a, b T) T {
+	if a == 0 || b == 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}

@@ -1,0 +1,334 @@
+package broker
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// shard takes the commands of this node's clients to the leader of one group. It needs no replica on
+// this node, so clients stay connected while one is added, rebuilt or removed.
+type shard struct {
+	id         uint32
+	o          *Options
+	group      *currentGroup
+	dispatcher *dispatch.Dispatcher
+	local      atomic.Pointer[replica] // nil: this node has no replica
+
+	leaseEnd atomic.Int64 // of contentsLease, in broker time
+
+	mu       sync.Mutex  // keeps the changes of the leader in order
+	reported leaderState // by the replica
+	used     leaderState // by the dispatcher
+}
+
+type leaderState struct {
+	info transport.GroupInfo
+	self bool
+}
+
+// setLeader takes the leader that the replica reports.
+func (sh *shard) setLeader(info transport.GroupInfo, self bool) {
+	if rep := sh.local.Load(); rep != nil {
+		rep.missed.setLeader(sh.group, self) // before the first entry with messages
+	}
+	sh.chooseLeader(func() { sh.reported = leaderState{info, self} })
+}
+
+// chooseLeader applies a change, and gives the dispatcher the leader that the replica knows, or else
+// the one in the catalog.
+func (sh *shard) chooseLeader(change func()) {
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	change()
+	leader := sh.reported
+	if leader.info.Leader == "" && !leader.self && hasLayout(sh.o) {
+		if hint, _ := sh.o.Catalog.Leader(sh.id); hint.Leader != "" && hint.Leader != sh.o.Node {
+			leader.info = hint
+		}
+	}
+	leader.info.Group = sh.id
+	if leader != sh.used {
+		sh.used = leader
+		sh.dispatcher.SetLeader(leader.info, leader.self)
+	}
+}
+
+func (sh *shard) route() (_ dispatch.Route, leader string) {
+	s := sh.dispatcher.Status()
+	return s.Route, s.Info.Leader
+}
+
+// leads reports whether this node leads the group.
+func (sh *shard) leads() bool { return sh.dispatcher.Status().Route == dispatch.Leads }
+
+// leader returns the name of the leader, which may be this node, or an error if none is reachable.
+func (sh *shard) leader() (string, error) {
+	switch route, leader := sh.route(); route {
+	case dispatch.Leads:
+		return sh.o.Node, nil
+	case dispatch.Forwards:
+		return leader, nil
+	}
+	if l := layoutOf(sh.o); l.Exists() {
+		return "", transport.Errorf(api.CodeNoLeader, "%s", leaderless(l, sh.id, sh.o.Node))
+	}
+	return "", transport.Errorf(api.CodeNoLeader, "no leader of group %d is known", sh.id)
+}
+
+// leaderless says why a node can use no leader of a shard.
+func leaderless(l *layout.Layout, group uint32, node string) string {
+	switch s := l.Shard(group); {
+	case s == nil || s.IsOpen():
+		return fmt.Sprintf("node %s reaches no leader of shard %s", node, l.NameOf(group))
+	case s.Recovery != 0:
+		return fmt.Sprintf("shard %s has lost its majority, and is recovering", s.Name)
+	default:
+		return fmt.Sprintf("shard %s is starting", s.Name)
+	}
+}
+
+// handles returns the handles of this node's clients that have not ended and are not replaced.
+func (sh *shard) handles() (all []*handle) {
+	for _, h := range sh.dispatcher.Handles() {
+		all = append(all, ownerOf(h))
+	}
+	return all
+}
+
+// version returns a machine version that the group has reached.
+func (sh *shard) version() (v command.Version) {
+	if hasLayout(sh.o) {
+		v = command.VersionShards
+	}
+	sh.group.View(func(s *fsm.View) { v = max(v, s.Version()) })
+	return v
+}
+
+// readable returns the replica of this node, unless there is none or it is still being filled.
+func (sh *shard) readable() *replica {
+	rep, filled := sh.local.Load(), true
+	if rep != nil && hasLayout(sh.o) {
+		sh.group.View(func(s *fsm.View) { filled = s.Catalog().Layout.Exists() })
+	}
+	if !filled {
+		return nil
+	}
+	return rep
+}
+
+// layoutOf returns the newest layout that this node knows.
+func layoutOf(o *Options) *layout.Layout {
+	if o.Catalog == nil {
+		return layout.None()
+	}
+	return o.Catalog.Current().Layout
+}
+
+func hasLayout(o *Options) bool { return layoutOf(o).Exists() }
+
+// shardSet has the shards that this node serves: main, those of the layout, and those of its replicas.
+type shardSet struct {
+	o        *Options
+	main     *shard
+	replicas *replicas
+	connect  func(*shard) *dispatch.Dispatcher // starts the dispatcher of a new shard
+
+	list     atomic.Pointer[[]*shard] // ordered by group; replaced, never changed
+	revision atomic.Uint64            // of the last layout whose shards are in the list
+
+	mu      sync.Mutex // held by writers
+	stopped bool
+}
+
+func newShardSet(o *Options, replicas *replicas, connect func(*shard) *dispatch.Dispatcher) *shardSet {
+	s := &shardSet{o: o, replicas: replicas, connect: connect}
+	s.list.Store(new([]*shard))
+	s.main = s.add(route.Main)
+	return s
+}
+
+// all returns the shards, ordered by group.
+func (s *shardSet) all() []*shard { return *s.list.Load() }
+
+// get returns the shard of a group, or nil.
+func (s *shardSet) get(group uint32) *shard {
+	for _, sh := range s.all() {
+		if sh.id == group {
+			return sh
+		}
+	}
+	return nil
+}
+
+// layout returns the newest layout. Its shards are in the set, unless a later one has deleted them.
+func (s *shardSet) layout() *layout.Layout {
+	l := layoutOf(s.o)
+	if l.Revision > s.revision.Load() {
+		s.follow()
+	}
+	return l
+}
+
+// find returns the shard of a group, or an error for a client.
+func (s *shardSet) find(group uint32) (*shard, error) {
+	l := s.layout()
+	switch sh := s.get(group); {
+	case l.Deleted(group):
+		return nil, errDeleted(api.CodeNotFound, group)
+	case sh != nil:
+		return sh, nil
+	case s.o.Catalog == nil:
+		return nil, errNoReplica(api.CodeNotFound, s.o.Node, group)
+	}
+	return nil, transport.Errorf(api.CodeNoLeader, "node %s does not know the shard number %d yet", s.o.Node, group)
+}
+
+func errDeleted(code api.Code, group uint32) *transport.Error {
+	return transport.Errorf(code, "the shard number %d was deleted", group)
+}
+
+func errNoReplica(code api.Code, node string, group uint32) *transport.Error {
+	return transport.Errorf(code, "node %s has no replica of group %d", node, group)
+}
+
+// of returns the shards of a layout, ordered by group.
+func (s *shardSet) of(l *layout.Layout) []*shard {
+	return slices.DeleteFunc(slices.Clone(s.all()), func(sh *shard) bool { return l.Exists() && l.Shard(sh.id) == nil })
+}
+
+// hasLeader reports whether this node reaches the leader of any shard.
+func (s *shardSet) hasLeader() bool {
+	return slices.ContainsFunc(s.all(), func(sh *shard) bool {
+		route, _ := sh.route()
+		return route != dispatch.NoLeader
+	})
+}
+
+// add returns the shard of a group, and creates it if necessary. The caller holds s.mu.
+func (s *shardSet) add(group uint32) *shard {
+	if sh := s.get(group); sh != nil {
+		return sh
+	}
+	sh := &shard{id: group, o: s.o, group: new(currentGroup)}
+	sh.group.set(newAbsentGroup(group))
+	sh.dispatcher = s.connect(sh)
+	list := append(slices.Clone(s.all()), sh)
+	slices.SortFunc(list, func(a, b *shard) int { return cmp.Compare(a.id, b.id) })
+	s.list.Store(&list)
+	return sh
+}
+
+// change calls f with s.mu held, unless the broker has stopped.
+func (s *shardSet) change(f func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.stopped {
+		f()
+	}
+}
+
+// stop prevents that further dispatchers are started.
+func (s *shardSet) stop() { s.change(func() { s.stopped = true }) }
+
+// openReplica gives a shard a replica, or replaces it.
+func (s *shardSet) openReplica(g Group) {
+	s.change(func() {
+		sh := s.add(g.ID())
+		sh.group.set(g)
+		if sh.local.Load() == nil {
+			rep := &replica{shard: sh}
+			sh.local.Store(rep)
+			s.replicas.add(rep)
+		}
+	})
+}
+
+// removeReplica lets a shard continue without its replica.
+func (s *shardSet) removeReplica(group uint32) {
+	rep := s.replicas.get(group)
+	if rep == nil {
+		return
+	}
+	rep.setLeader(transport.GroupInfo{}, false)
+	s.change(func() {
+		s.replicas.remove(rep)
+		rep.local.Store(nil)
+		rep.group.set(newAbsentGroup(group))
+	})
+	s.follow()
+}
+
+// follow adds and closes shards as the layout says, and takes the leaders from the catalog. A deleted
+// shard stays until its replica is closed, because only that decides its entries in flight.
+func (s *shardSet) follow() {
+	var gone []*shard
+	l := layout.None()
+	s.change(func() {
+		l = layoutOf(s.o)
+		for i := range l.Shards {
+			s.add(l.Shards[i].Group)
+		}
+		var kept []*shard
+		for _, sh := range s.all() {
+			if l.Shard(sh.id) != nil || sh.local.Load() != nil {
+				kept = append(kept, sh)
+			} else {
+				gone = append(gone, sh)
+			}
+		}
+		s.list.Store(&kept)
+		s.revision.Store(l.Revision)
+	})
+	for _, sh := range gone {
+		why := errNoReplica(api.CodeNoLeader, s.o.Node, sh.id)
+		if l.Deleted(sh.id) {
+			why = errDeleted(api.CodeNoLeader, sh.id) // the client connects again, and may need other shards
+		}
+		sh.dispatcher.Close()
+		for _, h := range sh.handles() {
+			h.conn.evict(why)
+		}
+	}
+	for _, sh := range s.all() {
+		sh.chooseLeader(func() {})
+	}
+}
+
+// leaders returns the leaders of groups. A group that is not served has none.
+func (s *shardSet) leaders(groups ...uint32) (infos []transport.GroupInfo) {
+	for _, group := range groups {
+		var info transport.GroupInfo
+		if sh := s.get(group); sh != nil {
+			info = sh.dispatcher.Status().Info
+		}
+		info.Group = group
+		infos = append(infos, info)
+	}
+	return infos
+}
+
+// inParallel calls f for all items at once, and returns the results in their order.
+func inParallel[T, R any](items []T, f func(T) R) []R {
+	results := make([]R, len(items))
+	if len(items) == 1 {
+		results[0] = f(items[0])
+		return results
+	}
+	var calls sync.WaitGroup
+	for i, item := range items {
+		calls.Go(func() { results[i] = f(item) })
+	}
+	calls.Wait()
+	return results
+}
