@@ -5,23 +5,41 @@ import (
 	"crypto/rand"
 	"errors"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// BackupOption is an option of Backup.
+type BackupOption func(*backupOptions)
+
+type backupOptions struct{ without []string }
+
+// BackupWithout leaves shards, or families of shards, out of a backup. They need no leader then, and
+// are empty after a restore.
+func BackupWithout(shards ...string) BackupOption {
+	return func(o *backupOptions) { o.without = append(o.without, shards...) }
+}
+
 // Backup writes a consistent copy of everything in the cluster to w, in the format of
-// docs/internals/backup-format.md. It has every message that was confirmed before the call.
+// docs/internals/backup-format.md. It has every message that was confirmed before the call,
+// except those of memory queues. If a shard has no leader, the error Is ErrBusy and names it.
 // Backup calls progress, if it is not nil, with the number of bytes written and the size of the
 // backup; the size is 0 while the cluster prepares the backup.
 //
 // The node of the connection makes the backup. With WithFollowLeader(false) this can be a follower,
-// which leaves the leader more time for other clients. If the node stops, Backup fails with
-// ErrNotFound and can be called again.
-func (c *Conn) Backup(ctx context.Context, w io.Writer, progress func(written, size int64)) (err error) {
+// which leaves the leader more time for other clients. With shards, the node assembles what their
+// leaders send. If one of these nodes stops, Backup fails with ErrNotFound and can be called again.
+func (c *Conn) Backup(ctx context.Context, w io.Writer, progress func(written, size int64), opts ...BackupOption) (err error) {
 	const op = "back up"
-	q := transport.BackupRead{Backup: newCopyID()}
+	var o backupOptions
+	for _, opt := range opts {
+		opt(&o)
+	}
+	q := transport.BackupRead{Backup: newCopyID(), Format: transport.BackupFormatSections, Without: o.without}
 	defer func() {
 		if err != nil {
 			c.stopBackup(ctx, op, q.Backup)
@@ -79,15 +97,19 @@ type RestoreReport struct {
 
 	// Aged is true if the age of the backup was counted. A leader with an older build never does that.
 	Aged bool
+
+	// Unwatched is true if Restore could not wait for the shards to open, because the restored users
+	// do not admit this connection. They open by themselves.
+	Unwatched bool
 }
 
 // ReportRestore fills r after a successful Restore.
 func ReportRestore(r *RestoreReport) RestoreOption { return func(o *restoreOptions) { o.report = r } }
 
 // Restore replaces the state of an empty cluster by a backup of size bytes. It has no effect if
-// the cluster has a queue or topic, or if the backup is damaged. Sessions of the backup have
+// the cluster has a queue, a topic or a shard, or if the backup is damaged. Sessions of the backup have
 // ended, and messages that consumers held are ready. Restore calls progress, if it is not nil,
-// with the number of bytes that were sent.
+// with the number of bytes that were sent. It returns when all shards of the backup are open.
 //
 // After ErrUnknownOutcome, the cluster has either the whole backup or nothing of it. After
 // ErrNotFound it has nothing, and Restore can be called again.
@@ -110,8 +132,12 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 		if all && errors.Is(err, ErrNotFound) { // the leader has changed after it had everything
 			return errorf(api.CodeUnknownOutcome, op, "", "the leader has changed: the cluster has the whole backup or nothing of it")
 		}
-		if err != nil || reply.Done {
+		if err != nil {
+			return err
+		}
+		if reply.Done {
 			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped), Aged: reply.Aged}
+			o.report.Unwatched, err = c.awaitRestoredShards(ctx, op, reply.Revision)
 			return err
 		}
 		q.Offset += uint64(len(q.Data))
@@ -119,6 +145,58 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 			progress(int64(q.Offset))
 		}
 	}
+}
+
+const (
+	restoredPoll     = 100 * time.Millisecond // between two looks at the shards of a restore
+	restoredNodeWait = 30 * time.Second       // for a node of such a shard that is not connected
+)
+
+// awaitRestoredShards waits until all shards in a revision of the layout are open. Revision 0 has none.
+func (c *Conn) awaitRestoredShards(ctx context.Context, op string, revision uint64) (denied bool, _ error) {
+	unknown := func(format string, args ...any) error {
+		return errorf(api.CodeUnknownOutcome, op, "", "the cluster has the backup, but "+format, args...)
+	}
+	for connected := time.Now(); revision > 0; {
+		list, err := c.shardList(ctx, op, revision)
+		switch {
+		case errors.Is(err, ErrDenied):
+			return true, nil
+		case err != nil:
+			return false, unknown("its shards may not be open yet: `ferry shard list` shows them (%v)", err)
+		}
+		starting := slices.DeleteFunc(list.Shards, func(s transport.ShardInfo) bool { return s.State == transport.ShardOpen })
+		if list.Revision >= revision && len(starting) == 0 {
+			break
+		}
+		if i := slices.IndexFunc(starting, func(s transport.ShardInfo) bool { return s.State == transport.ShardRecovering }); i >= 0 {
+			return false, unknown("the node that received shard %s has lost it: restore the backup into a new cluster, or start the shard empty with %v "+
+				"and then restore its queues with --queues", starting[i].Name, remedy.Ferry("shard recover", starting[i].Name))
+		}
+		switch shard, node := silentNode(starting, list.Nodes); {
+		case node == "":
+			connected = time.Now()
+		case time.Since(connected) > restoredNodeWait:
+			return false, unknown("shard %s is not open yet, and its node %s does not answer: start that node, and the restore goes on", shard, node)
+		}
+		select {
+		case <-time.After(restoredPoll):
+		case <-ctx.Done(): // the next query fails
+		}
+	}
+	return false, nil
+}
+
+// silentNode returns a shard with one of its nodes that is not connected, or "" for both.
+func silentNode(shards []transport.ShardInfo, nodes []transport.PlacedNode) (shard, node string) {
+	for _, s := range shards {
+		for _, n := range nodes {
+			if !n.Connected && slices.Contains(s.Nodes, n.Node) {
+				return s.Name, n.Node
+			}
+		}
+	}
+	return "", ""
 }
 
 func newCopyID() (id [16]byte) {

@@ -106,7 +106,14 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error
 	if g.snapshots.Files() == nil {
 		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
 	}
-	b.in, b.size, err = g.scheduler.Backup(h, id, g.checkDisk)
+	made, err := g.scheduler.BeginBackup(g.ctx, g.checkDisk)
+	if err != nil {
+		return err
+	}
+	defer made.Close()
+	if err = made.Capture(); err == nil {
+		b.in, b.size, err = made.Write(h, id)
+	}
 	return err
 }
 

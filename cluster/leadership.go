@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -14,7 +13,6 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/pending"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -39,39 +37,6 @@ func (l *leadership) fail(g *Group) {
 	if l.proposals.close() {
 		g.Refresh()
 	}
-}
-
-// proposalGate counts the pending proposals, and refuses new ones once it is closed.
-type proposalGate struct {
-	mu      sync.Mutex
-	closed  bool
-	pending pending.Calls
-}
-
-func (t *proposalGate) begin() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.closed {
-		return false
-	}
-	t.pending.Begin()
-	return true
-}
-
-func (t *proposalGate) end() { t.pending.End() }
-
-func (t *proposalGate) close() (first bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	first = !t.closed
-	t.closed = true
-	return first
-}
-
-func (t *proposalGate) isClosed() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.closed
 }
 
 // leading returns the leadership if this node may write, or nil. It asks raft, so it

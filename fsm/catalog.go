@@ -209,6 +209,14 @@ func firstOfGeneration(start, known uint64, nowMillis int64) uint64 {
 	return start
 }
 
+// ReplaceLayout gives a copied state of main the layout of the cluster that it is restored to, which
+// may be layout.None.
+func ReplaceLayout(s *State, l *layout.Layout) {
+	if s.layout, s.generation = l, l.Shards[0].Generation; l.Exists() {
+		s.raiseVersion(command.VersionShards)
+	}
+}
+
 // Numbers returns the highest index or token of the state.
 func (s *View) Numbers() uint64 { return max(s.index, s.tokens) }
 

@@ -2,7 +2,7 @@ package transport
 
 import "math"
 
-// Values of Control.Kind that copy the whole state of a group, with the types of the bodies.
+// Values of Control.Kind that copy the whole state of a cluster, with the types of the bodies.
 const (
 	ControlBackup  = "backup"  // BackupRead -> BackupPiece
 	ControlRestore = "restore" // RestoreWrite -> RestoreReply
@@ -11,10 +11,19 @@ const (
 // BackupPieceMax is the largest number of bytes in a BackupPiece and in a RestoreWrite.
 const BackupPieceMax = 1 << 20
 
+// The formats of a backup.
+const (
+	BackupFormatSingle   = 1 // has only the shard main
+	BackupFormatSections = 2 // has a section for each shard
+)
+
 // BackupRead asks for the next piece of a backup. The first one, with offset 0, begins it.
 type BackupRead struct {
 	Backup [16]byte // chosen by the client at random
 	Offset uint64   `body:"required"` // the end of the last piece, or again its beginning; or BackupStop
+
+	Format  uint16   // the newest that the client can read; 0 means BackupFormatSingle
+	Without []string // shards, or families of shards, that are left out
 }
 
 // BackupStop as BackupRead.Offset ends a backup before the client has everything.
@@ -47,6 +56,9 @@ type RestoreReply struct {
 	Users   uint32 // in the backup, without "anonymous"; restored only with RestoreWrite.Access
 	Stopped uint32 // subscriptions that are stopped, because their owners lack the right in this cluster
 	Aged    bool   // the age of the backup was counted; nodes of older builds never do that
+	// Revision is that of the restored layout, or 0 if the backup has no further shards. They are still
+	// starting; the query "shards" tells when they are open.
+	Revision uint64
 }
 
 func (q BackupRead) AppendTo(dst []byte) []byte     { return appendBody(dst, &q) }

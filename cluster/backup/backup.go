@@ -1,13 +1,16 @@
-// Package backup has the format of a backup file: the whole state of a cluster at one entry
-// of its log, with all messages. docs/internals/backup-format.md describes it.
+// Package backup has the formats of a backup file. docs/internals/backup-format.md describes them.
+//
+// Format 1, in this file, is the whole state of one shard at one entry of its log, with all messages:
 //
 //	| magic "FERRYBAK" | format u16 = 1 | length u32 | header | files | snapshot | SHA-256 |
 //
 // Numbers are big endian. The header is a msgpack array with the fields of Header. The files
 // have the bodies of the messages, see package body, and the snapshot has everything else, see
-// fsm.Restore. The checksum is that of all bytes before it.
+// fsm.Restore. The checksum is that of all bytes before it. A Decoder reads this format from a
+// stream, and a File from a disk.
 //
-// A Decoder reads a backup from a stream, and a File from a disk. Neither changes anything.
+// Format 2, in sections.go, has a section in format 1 for each shard. A Reader reads either format
+// from a stream, and an Archive from a disk. Nothing in this package changes a backup.
 //
 // The package is part of the server and no library for users: its names may change.
 package backup
@@ -29,7 +32,6 @@ import (
 
 const (
 	magic     = "FERRYBAK"
-	format    = 1
 	fixed     = len(magic) + 2 + 4
 	headerMax = 16 << 20
 )
@@ -37,7 +39,7 @@ const (
 // ErrInvalid means that a file is no complete and undamaged backup.
 var ErrInvalid = errors.New("not a valid backup")
 
-// Header describes a backup.
+// Header describes a backup of format 1.
 type Header struct {
 	ClusterID      [16]byte
 	Node           string // the node that made it
@@ -84,13 +86,49 @@ func Encode(h *Header, contents []io.Reader) (io.Reader, int64, error) {
 	if len(header) > headerMax {
 		return nil, 0, fmt.Errorf("backup of %d files", len(h.Files))
 	}
-	head := binary.BigEndian.AppendUint16([]byte(magic), format)
-	head = binary.BigEndian.AppendUint32(head, uint32(len(header)))
-	head = append(head, header...)
+	head := newHead(transport.BackupFormatSingle, header)
 	parts := append([]io.Reader{bytes.NewReader(head)}, contents...)
 	sum := sha256.New()
 	all := io.MultiReader(io.TeeReader(io.MultiReader(parts...), sum), &checksum{of: sum})
 	return all, int64(len(head)) + int64(size) + sha256.Size, nil
+}
+
+// newHead returns the beginning of a backup, up to the end of its header.
+func newHead(format uint16, header []byte) []byte {
+	head := binary.BigEndian.AppendUint16([]byte(magic), format)
+	head = binary.BigEndian.AppendUint32(head, uint32(len(header)))
+	return append(head, header...)
+}
+
+// readHead reads the beginning of a backup, and returns its format and its header.
+func readHead(in io.Reader) (format uint16, header []byte, _ error) {
+	var head [fixed]byte
+	if _, err := io.ReadFull(in, head[:]); err != nil {
+		return 0, nil, cutOff(err)
+	}
+	if string(head[:len(magic)]) != magic {
+		return 0, nil, fmt.Errorf("%w: it does not begin with %s", ErrInvalid, magic)
+	}
+	if format = FormatOf(head[:]); format == 0 || format > transport.BackupFormatSections {
+		return 0, nil, fmt.Errorf("%w: format %d, this build knows up to %d", ErrInvalid, format, transport.BackupFormatSections)
+	}
+	n := binary.BigEndian.Uint32(head[len(magic)+2:])
+	if n > headerMax {
+		return 0, nil, fmt.Errorf("%w: its header is damaged", ErrInvalid)
+	}
+	header, err := io.ReadAll(io.LimitReader(in, int64(n)))
+	if err == nil && len(header) < int(n) {
+		err = io.ErrUnexpectedEOF
+	}
+	return format, header, cutOff(err)
+}
+
+// FormatOf returns the format that the first bytes of a backup name, or 0 if they are too few.
+func FormatOf(start []byte) uint16 {
+	if len(start) < len(magic)+2 {
+		return 0
+	}
+	return binary.BigEndian.Uint16(start[len(magic):])
 }
 
 // checksum reads the sum of everything that was written to the hash before the first Read.
@@ -106,41 +144,33 @@ func (c *checksum) Read(p []byte) (int, error) {
 	return c.sum.Read(p)
 }
 
-// Decoder reads a backup. After the header, Read returns the files and then the snapshot.
+// Decoder reads a backup of format 1. After the header, Read returns the files and then the snapshot.
 type Decoder struct {
 	Header
 	Size int64 // of the whole backup
 
-	in   io.Reader
-	left int64 // bytes of the files and the snapshot
-	sum  hash.Hash
+	in       io.Reader
+	left     int64 // bytes of the files and the snapshot
+	sum      hash.Hash
+	verified bool
 }
 
-// NewDecoder reads the header of a backup.
+// NewDecoder reads the header of a backup of format 1.
 func NewDecoder(r io.Reader) (*Decoder, error) {
-	d := &Decoder{in: r, sum: sha256.New()}
-	in := io.TeeReader(r, d.sum)
-	var head [fixed]byte
-	if _, err := io.ReadFull(in, head[:]); err != nil {
-		return nil, cutOff(err)
-	}
-	if string(head[:len(magic)]) != magic {
-		return nil, fmt.Errorf("%w: it does not begin with %s", ErrInvalid, magic)
-	}
-	if f := binary.BigEndian.Uint16(head[len(magic):]); f != format {
-		return nil, fmt.Errorf("%w: format %d, this build knows %d", ErrInvalid, f, format)
-	}
-	n := binary.BigEndian.Uint32(head[len(magic)+2:])
-	if n > headerMax {
-		return nil, fmt.Errorf("%w: its header is damaged", ErrInvalid)
-	}
-	header, err := io.ReadAll(io.LimitReader(in, int64(n)))
-	if err == nil && len(header) < int(n) {
-		err = io.ErrUnexpectedEOF
-	}
+	format, header, err := readHead(r)
 	if err != nil {
-		return nil, cutOff(err)
+		return nil, err
 	}
+	if format != transport.BackupFormatSingle {
+		return nil, fmt.Errorf("%w: a section has format %d", ErrInvalid, format)
+	}
+	return newDecoder(r, header)
+}
+
+// newDecoder returns the decoder of a backup whose header was just read.
+func newDecoder(r io.Reader, header []byte) (*Decoder, error) {
+	d := &Decoder{in: r, sum: sha256.New()}
+	d.sum.Write(newHead(transport.BackupFormatSingle, header))
 	if err := transport.Unmarshal(header, &d.Header); err != nil {
 		return nil, fmt.Errorf("%w: its header is damaged: %w", ErrInvalid, err)
 	}
@@ -149,7 +179,7 @@ func NewDecoder(r io.Reader) (*Decoder, error) {
 		return nil, fmt.Errorf("%w: its header is damaged: %w", ErrInvalid, err)
 	}
 	d.left = int64(size)
-	d.Size = int64(fixed) + int64(n) + d.left + sha256.Size
+	d.Size = int64(fixed+len(header)) + d.left + sha256.Size
 	return d, nil
 }
 
@@ -173,8 +203,11 @@ func (d *Decoder) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Verify reads the rest of the backup, and compares the checksum.
+// Verify reads the rest of the backup, and compares the checksum. It may be called again after a success.
 func (d *Decoder) Verify() error {
+	if d.verified {
+		return nil
+	}
 	if _, err := io.Copy(io.Discard, d); err != nil {
 		return err
 	}
@@ -185,10 +218,11 @@ func (d *Decoder) Verify() error {
 	if !bytes.Equal(d.sum.Sum(nil), sum[:]) {
 		return fmt.Errorf("%w: wrong checksum: it was damaged or changed", ErrInvalid)
 	}
+	d.verified = true
 	return nil
 }
 
-// File is a backup on a disk.
+// File is a backup of format 1 on a disk, or a section.
 type File struct {
 	Header
 	Size int64
@@ -200,15 +234,23 @@ type File struct {
 // Open reads the header of a backup, and compares its size.
 func Open(r io.ReaderAt, size int64) (*File, error) {
 	d, err := NewDecoder(io.NewSectionReader(r, 0, size))
-	switch {
-	case err != nil:
+	if err == nil {
+		err = checkSize(size, d.Size)
+	}
+	if err != nil {
 		return nil, err
-	case size < d.Size:
-		return nil, fmt.Errorf("%w: it is cut off: %d of %d bytes", ErrInvalid, size, d.Size)
-	case size > d.Size:
-		return nil, fmt.Errorf("%w: it has %d bytes and should have %d", ErrInvalid, size, d.Size)
 	}
 	return &File{Header: d.Header, Size: size, from: r, first: d.Size - sha256.Size - d.left}, nil
+}
+
+func checkSize(size, want int64) error {
+	switch {
+	case size < want:
+		return fmt.Errorf("%w: it is cut off: %d of %d bytes", ErrInvalid, size, want)
+	case size > want:
+		return fmt.Errorf("%w: it has %d bytes and should have %d", ErrInvalid, size, want)
+	}
+	return nil
 }
 
 // Verify reads the whole backup and compares the checksums. It calls progress with the number

@@ -8,11 +8,23 @@ type Backup struct {
 	ClusterID      string        `json:"cluster_id"`
 	Node           string        `json:"node"`
 	Build          string        `json:"build"`
-	Index          uint64        `json:"index"` // of the last log entry in it
+	Index          uint64        `json:"index"` // of the last log entry of the shard main
 	MachineVersion int           `json:"machine_version"`
 	Messages       *uint64       `json:"messages,omitempty"` // only of backup show, like the lists
 	Queues         []BackupQueue `json:"queues,omitempty"`
 	Topics         []string      `json:"topics,omitempty"`
+	Shards         []BackupShard `json:"shards,omitempty"`  // only in a backup of format 2
+	Without        []string      `json:"without,omitempty"` // shards that were left out
+}
+
+// BackupShard is the section of a shard in a backup.
+type BackupShard struct {
+	Name       string `json:"name"`
+	Group      uint32 `json:"group"`
+	Durability string `json:"durability"` // the section of a memory shard has no messages
+	Node       string `json:"node"`       // that led the shard
+	Index      uint64 `json:"index"`      // of the last log entry in it
+	Bytes      int64  `json:"bytes"`
 }
 
 // BackupQueue is a queue in a backup.
@@ -24,6 +36,7 @@ type BackupQueue struct {
 	Retrying  uint64 `json:"retrying"`
 	Parked    uint64 `json:"parked"`
 	Bytes     uint64 `json:"bytes"`
+	Shard     string `json:"shard,omitempty"` // only in a backup of format 2
 }
 
 // RestoredQueue is the JSON of a queue whose messages are restored.

@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"sync/atomic"
@@ -14,25 +15,48 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/body"
 )
 
-// Backup captures the state like a snapshot, and returns a backup with its size. It has opened all
-// files that it needs. The replica must have Files. The ID is that of the backup. checkRoom is
-// first called with the bytes that the backup writes to the disk, and may refuse it.
-func (s *Scheduler) Backup(h backup.Header, id string, checkRoom func(bytes uint64) error) (_ io.Reader, size int64, _ error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := s.store.writer
-	if err := checkRoom(w.bodiesToWrite()); err != nil {
-		return nil, 0, err
+// Backup is a backup of one replica that is being made. One goroutine calls Capture and Write, and
+// then Close. No snapshot is taken meanwhile.
+type Backup struct {
+	of       *Scheduler
+	captured *captured
+}
+
+// BeginBackup waits for the running work, or until ctx ends. The replica must have Files. checkRoom
+// is called with the bytes that the backup writes to the disk, and may refuse it.
+func (s *Scheduler) BeginBackup(ctx context.Context, checkRoom func(bytes uint64) error) (*Backup, error) {
+	if err := s.mu.LockWithin(ctx); err != nil {
+		return nil, err
 	}
-	if err := s.keeper.mend(); err != nil { // damage that is found later is mended on the way
-		return nil, 0, err
+	err := checkRoom(s.store.writer.bodiesToWrite())
+	if err == nil {
+		err = s.keeper.mend() // damage that is found later is mended on the way
 	}
-	c, err := w.capture()
 	if err != nil {
-		return nil, 0, err
+		s.mu.Unlock()
+		return nil, err
 	}
-	defer c.Release()
-	return c.backup(h, "backup-"+id)
+	return &Backup{of: s}, nil
+}
+
+// Capture captures the state like a snapshot. It takes no time.
+func (b *Backup) Capture() (err error) {
+	b.captured, err = b.of.store.writer.capture()
+	return err
+}
+
+// Write returns the captured state as a backup, and its size. It has opened all files that the reader
+// needs, so that works after Close. The ID is that of the backup.
+func (b *Backup) Write(h backup.Header, id string) (_ io.Reader, size int64, _ error) {
+	return b.captured.backup(h, "backup-"+id)
+}
+
+// Close lets the scheduler go on.
+func (b *Backup) Close() {
+	if b.captured != nil {
+		b.captured.Release()
+	}
+	b.of.mu.Unlock()
 }
 
 // bodiesToWrite returns the size of the message bodies that the next snapshot writes.

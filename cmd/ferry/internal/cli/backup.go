@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"time"
 
@@ -20,9 +20,8 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/view"
-	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport"
 )
 
 func (a *app) backup() *cobra.Command {
@@ -36,22 +35,25 @@ func (a *app) backupCreate() *cobra.Command {
 		Short: "Write a consistent copy of everything to a file",
 		Long: "Write a consistent copy of everything to a file, or with - to standard output: queues,\n" +
 			"topics, their settings, all messages and deduplication windows. It has every message that\n" +
-			"was confirmed before the command began.\n\n" +
+			"was confirmed before the command began. Of memory queues it has only the settings.\n\n" +
 			"Clients can go on meanwhile. The command reads from a follower, and pauses while the cluster\n" +
 			"has other work. If the follower stops, the command ends with 4: try again. FILE appears only\n" +
-			"when it is complete and verified.",
+			"when it is complete and verified.\n\n" +
+			"With shards, their leaders make the backup, and new operations wait once, for at most a\n" +
+			"second. A shard without a leader fails the backup, unless --without leaves it out.",
 		Example: "  ferry backup create /backups/monday.ferry\n" +
 			"  ferry backup create - | ssh vault 'cat > monday.ferry'",
 	}
 	force := c.Flags().Bool("force", false, "replace an existing FILE")
+	without := c.Flags().StringSlice("without", nil, "leave these shards out; a restore starts them empty")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if args[0] == "-" {
-			return a.download(cmd.Context(), a.Out)
+			return a.download(cmd.Context(), a.Out, *without)
 		}
 		if err := mayCreate(args[0], *force); err != nil {
 			return err
 		}
-		h, err := a.createBackup(cmd.Context(), args[0], *force)
+		h, err := a.createBackup(cmd.Context(), args[0], *force, *without)
 		if err != nil {
 			return err
 		}
@@ -74,7 +76,7 @@ func mayCreate(name string, force bool) error {
 
 // createBackup writes a backup to a temporary file, and verifies it meanwhile. Then it renames the
 // file.
-func (a *app) createBackup(ctx context.Context, name string, force bool) (_ *backup.File, err error) {
+func (a *app) createBackup(ctx context.Context, name string, force bool, without []string) (_ *backup.Archive, err error) {
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp")
 	if err != nil {
 		return nil, err
@@ -87,14 +89,14 @@ func (a *app) createBackup(ctx context.Context, name string, force bool) (_ *bac
 	in, copied := io.Pipe()
 	verified := make(chan error, 1)
 	go func() {
-		d, err := backup.NewDecoder(in)
+		d, err := backup.NewReader(in)
 		if err == nil {
 			err = d.Verify()
 		}
 		in.CloseWithError(err) // ends the download
 		verified <- err
 	}()
-	err = a.download(ctx, io.MultiWriter(&syncedFile{File: f}, copied))
+	err = a.download(ctx, io.MultiWriter(&syncedFile{File: f}, copied), without)
 	copied.CloseWithError(err)
 	if err = cmp.Or(err, <-verified); err != nil {
 		return nil, err
@@ -153,10 +155,10 @@ func syncFolder(name string) error {
 const copyGarbage = 1000
 
 // download writes a backup of the cluster.
-func (a *app) download(ctx context.Context, w io.Writer) error {
+func (a *app) download(ctx context.Context, w io.Writer, without []string) error {
 	defer debug.SetGCPercent(debug.SetGCPercent(copyGarbage))
 	var b *bar
-	return a.withFollower(ctx, func(conn *client.Conn) error {
+	return a.withFollower(ctx, len(without) > 0, func(conn *client.Conn) error {
 		err := conn.Backup(ctx, w, func(written, size int64) {
 			if b == nil && size > 0 {
 				b = a.progress(size, "backup")
@@ -164,12 +166,12 @@ func (a *app) download(ctx context.Context, w io.Writer) error {
 			if b != nil {
 				b.set(uint64(written))
 			}
-		})
+		}, client.BackupWithout(without...))
 		if b != nil {
 			b.finish()
 		}
 		if errors.Is(err, client.ErrNotFound) {
-			return fmt.Errorf("%w: the node has stopped during the backup: try again", errUnavailable)
+			return fmt.Errorf("%w: a node has stopped during the backup: try again", errUnavailable)
 		}
 		return err
 	})
@@ -179,16 +181,19 @@ func (a *app) download(ctx context.Context, w io.Writer) error {
 // here.
 const followerWait = time.Second
 
-// withFollower calls f with a connection to a follower, if one is healthy and can be reached. So a
-// backup takes no time from the leader.
-func (a *app) withFollower(ctx context.Context, f func(*client.Conn) error) error {
+// withFollower calls f with a connection to a follower of main, if one is healthy and can be reached. So
+// a backup takes no time from the leader. With anyNode it does not look for one, which needs a leader.
+func (a *app) withFollower(ctx context.Context, anyNode bool, f func(*client.Conn) error) error {
+	if anyNode {
+		return a.unbounded(ctx, func(_ context.Context, conn *client.Conn) error { return f(conn) }, client.WithFollowLeader(false))
+	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		info, err := conn.Cluster(ctx)
 		if err != nil {
 			return err
 		}
 		scheme, _, _ := strings.Cut(a.flags.url, "://")
-		for _, g := range info.Groups {
+		for _, g := range info.Groups[:min(1, len(info.Groups))] {
 			for _, m := range g.Members {
 				if m.Leader || !m.Healthy || m.ClientAddr == "" {
 					continue
@@ -205,16 +210,16 @@ func (a *app) withFollower(ctx context.Context, f func(*client.Conn) error) erro
 	})
 }
 
-func openBackup(f *os.File) (*backup.File, error) {
+func openBackup(f *os.File) (*backup.Archive, error) {
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
-	return backup.Open(f, info.Size())
+	return backup.OpenArchive(f, info.Size())
 }
 
 // verifyBackup opens a backup and compares its checksum.
-func (a *app) verifyBackup(ctx context.Context, name string, f *os.File) (*backup.File, error) {
+func (a *app) verifyBackup(ctx context.Context, name string, f *os.File) (*backup.Archive, error) {
 	h, err := openBackup(f)
 	if err == nil {
 		b := a.progress(h.Size, "verify")
@@ -231,7 +236,7 @@ func (a *app) verifyBackup(ctx context.Context, name string, f *os.File) (*backu
 }
 
 // withBackup calls f with a backup whose checksum is right.
-func (a *app) withBackup(ctx context.Context, name string, f func(*os.File, *backup.File) error) error {
+func (a *app) withBackup(ctx context.Context, name string, f func(*os.File, *backup.Archive) error) error {
 	file, err := os.Open(name)
 	if err != nil {
 		return usageError{err}
@@ -248,8 +253,8 @@ func (a *app) backupShow() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "show FILE",
 		Short: "Verify a backup, and print what is in it",
-		Long: "Verify the checksum of a backup, and print when and where it was made, and its queues and\n" +
-			"topics. A backup that is cut off or was changed ends the command with 6.",
+		Long: "Verify the checksum of a backup, and print when and where it was made, and its shards,\n" +
+			"queues and topics. A backup that is cut off or was changed ends the command with 6.",
 	}
 	output := c.Flags().StringP("output", "o", outputTable, "table or json")
 	pattern := addPattern(c, "print only these queues")
@@ -257,17 +262,18 @@ func (a *app) backupShow() *cobra.Command {
 		if err := mistakes(checkOutput(*output), checkPattern(c.Flags(), *pattern)); err != nil {
 			return err
 		}
-		return a.withBackup(cmd.Context(), args[0], func(_ *os.File, h *backup.File) error {
-			s, err := h.State()
+		return a.withBackup(cmd.Context(), args[0], func(_ *os.File, h *backup.Archive) error {
+			contents, err := restore.Read(h)
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}
-			v := describeBackup(args[0], h)
-			queues, err := restore.Select(s, *pattern)
+			queues, err := contents.Select(*pattern)
 			if err != nil {
 				return err
 			}
-			addContents(&v, s, queues)
+			v := describeBackup(args[0], h)
+			v.Topics = contents.Topics()
+			addQueues(&v, queues)
 			if *output == outputJSON {
 				return printJSON(a.Out, v)
 			}
@@ -277,44 +283,69 @@ func (a *app) backupShow() *cobra.Command {
 	return c
 }
 
-func describeBackup(name string, f *backup.File) view.Backup {
-	return view.Backup{
+func describeBackup(name string, f *backup.Archive) view.Backup {
+	main := f.Parts[0].File
+	v := view.Backup{
 		File: name, Bytes: f.Size, Created: view.Time(time.UnixMilli(f.CreatedMs)), ClusterID: hex.EncodeToString(f.ClusterID[:]),
-		Node: f.Node, Build: f.Build, Index: f.Index, MachineVersion: int(f.MachineVersion),
+		Node: f.Node, Build: f.Build, Index: main.Index, MachineVersion: int(main.MachineVersion), Without: f.Without,
 	}
+	if f.Format == transport.BackupFormatSingle {
+		return v
+	}
+	for _, p := range f.Parts {
+		v.Shards = append(v.Shards, view.BackupShard{Name: p.Shard, Group: p.Group, Durability: p.Durability.String(),
+			Node: p.File.Node, Index: p.File.Index, Bytes: p.File.Size})
+	}
+	return v
 }
 
-// addContents adds the queues and topics.
-func addContents(v *view.Backup, s *fsm.State, queues []api.QueueInfo) {
-	topics, _ := s.Topics("", "", math.MaxInt)
+// addQueues adds the queues, and the number of their messages.
+func addQueues(v *view.Backup, queues []restore.Saved) {
 	v.Messages = new(uint64)
 	for _, q := range queues {
-		v.Queues = append(v.Queues, view.BackupQueue{Name: q.Name, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled,
-			Retrying: q.Retrying, Parked: q.Parked, Bytes: q.Bytes})
-		*v.Messages += restore.MessagesOf(&q)
-	}
-	for _, t := range topics {
-		v.Topics = append(v.Topics, t.Name)
+		x := view.BackupQueue{Name: q.Name, Ready: q.Ready, Leased: q.Leased, Scheduled: q.Scheduled, Retrying: q.Retrying, Parked: q.Parked, Bytes: q.Bytes}
+		if len(v.Shards) > 0 {
+			x.Shard = q.Section.Shard
+		}
+		v.Queues = append(v.Queues, x)
+		*v.Messages += q.Messages()
 	}
 }
 
 func printBackup(w io.Writer, v *view.Backup) error {
-	if err := fields(w, "Created", v.Created, "Cluster", v.ClusterID, "Node", v.Node+", build "+v.Build,
+	pairs := []string{"Created", v.Created, "Cluster", v.ClusterID, "Node", v.Node + ", build " + v.Build,
 		"Size", bytesText(uint64(v.Bytes)), "Machine version", fmt.Sprint(v.MachineVersion), "Messages", count(*v.Messages),
-		"Topics", fmt.Sprint(len(v.Topics)), "Checksum", "correct"); err != nil {
-		return err
+		"Topics", fmt.Sprint(len(v.Topics)), "Checksum", "correct"}
+	if len(v.Without) > 0 {
+		pairs = append(pairs, "Left out", strings.Join(v.Without, ", "))
 	}
-	if len(v.Queues) == 0 {
-		return nil
+	var shards, queues [][]string
+	for _, s := range v.Shards {
+		has := "everything"
+		switch {
+		case slices.Contains(v.Without, s.Name):
+			has = "only the users and the list of shards"
+		case s.Durability == client.DurabilityMemory.String():
+			has = "no messages"
+		}
+		shards = append(shards, []string{s.Name, s.Durability, bytesText(uint64(s.Bytes)), has})
 	}
-	rows := make([][]string, 0, len(v.Queues))
+	head := []string{"QUEUE", "READY", "LEASED", "WAITING", "BYTES", "SHARD"}
 	for _, q := range v.Queues {
-		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes)})
+		queues = append(queues, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes), q.Shard})
+	}
+	return errors.Join(fields(w, pairs...), tableBelow(w, []string{"SHARD", "DURABILITY", "SIZE", "THE BACKUP HAS"}, shards), tableBelow(w, head, queues))
+}
+
+// tableBelow prints an empty line and the used columns of a table, unless it has no rows.
+func tableBelow(w io.Writer, head []string, rows [][]string) error {
+	if len(rows) == 0 {
+		return nil
 	}
 	if _, err := fmt.Fprintln(w); err != nil {
 		return err
 	}
-	return table(w, []string{"QUEUE", "READY", "LEASED", "WAITING", "BYTES"}, rows)
+	return tableUsed(w, head, rows)
 }
 
 // addPattern adds the flag that selects queues of a backup.

@@ -24,8 +24,9 @@ func (a *app) backupRestore() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a backup into a new, empty cluster, or some queues into any cluster",
-		Long: "Restore a backup into a new cluster of any size, which has no queues and no topics yet.\n" +
-			"A damaged backup is refused before anything in the cluster changes.\n\n" +
+		Long: "Restore a backup into a new cluster of any size, which has no queues, topics and shards yet.\n" +
+			"A damaged backup is refused before anything in the cluster changes. The shards of the\n" +
+			"backup are placed on the nodes of the cluster, and the command ends when all are open.\n\n" +
 			"Messages keep their order, groups, delays and attempts. Those that consumers held are\n" +
 			"ready again, which is no failure. Clients of the old cluster open new sessions.\n" +
 			"The cluster keeps its own users, rights and tokens, unless --access is given.\n\n" +
@@ -58,11 +59,14 @@ func (a *app) backupRestore() *cobra.Command {
 		case strings.HasSuffix(*to, api.DeadLetterSuffix):
 			return usagef("--to: only the system publishes to a dead-letter queue")
 		}
-		return a.withBackup(cmd.Context(), args[0], func(f *os.File, h *backup.File) error {
+		return a.withBackup(cmd.Context(), args[0], func(f *os.File, h *backup.Archive) error {
 			if *pattern != "" {
 				return a.restoreQueues(cmd.Context(), args[0], h, *pattern, *to)
 			}
 			a.sayExpiring(h, *freeze, time.Now())
+			if len(h.Without) > 0 {
+				a.say("The backup was made without these shards, which start empty: %s.", strings.Join(h.Without, ", "))
+			}
 			if err := a.upload(cmd.Context(), f, h.Size, *users, *freeze); err != nil {
 				return err
 			}
@@ -73,13 +77,35 @@ func (a *app) backupRestore() *cobra.Command {
 }
 
 // sayExpiring prints how many messages of a backup expire because of its age.
-func (a *app) sayExpiring(h *backup.File, freeze bool, now time.Time) {
-	s, err := h.State()
-	if err != nil { // the cluster may have a newer build, and decides
-		a.say("This program cannot tell how many messages expire by the age of the backup: %v", err)
-		return
+func (a *app) sayExpiring(h *backup.Archive, freeze bool, now time.Time) {
+	expired, steady := 0, true
+	for _, p := range h.Parts { // one state at a time, since each may fill the memory of a node
+		s, err := p.State()
+		if err != nil { // the cluster may have a newer build, and decides
+			a.say("This program cannot tell how many messages expire by the age of the backup: %v", err)
+			return
+		}
+		expired, steady = expired+countExpired(s, now), steady && s.Version().SteadyTimes()
 	}
-	expired := 0
+	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
+	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))
+	if expired == 0 {
+		text = fmt.Sprintf("The backup is %v old. No message has expired in that time", age)
+	}
+	switch {
+	case !steady:
+		a.say("%s. A backup of machine version 1 cannot be frozen.", text)
+	case freeze:
+		a.say("%s. With --freeze, that time does not count.", text)
+	case expired > 0:
+		a.say("%s: the restore lets them expire, and --freeze would keep them.", text)
+	default:
+		a.say("%s.", text)
+	}
+}
+
+// countExpired returns the number of messages whose TTL has ended at a time.
+func countExpired(s *fsm.State, now time.Time) (expired int) {
 	queues, _ := s.Queues("", "", math.MaxInt)
 	for _, q := range queues {
 		s.Messages(q.Name, func(m fsm.MessageInfo) bool {
@@ -89,21 +115,7 @@ func (a *app) sayExpiring(h *backup.File, freeze bool, now time.Time) {
 			return true
 		})
 	}
-	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
-	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))
-	if expired == 0 {
-		text = fmt.Sprintf("The backup is %v old. No message has expired in that time", age)
-	}
-	switch {
-	case !s.Version().SteadyTimes():
-		a.say("%s. A backup of machine version 1 cannot be frozen.", text)
-	case freeze:
-		a.say("%s. With --freeze, that time does not count.", text)
-	case expired > 0:
-		a.say("%s: the restore lets them expire, and --freeze would keep them.", text)
-	default:
-		a.say("%s.", text)
-	}
+	return expired
 }
 
 // upload restores a backup, with or without its users.
@@ -133,6 +145,9 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze 
 	case report.Users > 0:
 		a.say("Not restored: %s with rights and tokens. That needs --access.", api.Count(report.Users, "user"))
 	}
+	if report.Unwatched {
+		a.say("The shards are starting. As a restored user, `ferry shard list` shows when they are open.")
+	}
 	if !freeze && !report.Aged {
 		a.say("The age of the backup was not counted, because the leader has an older build: delays and TTLs continue where they were.")
 	}
@@ -144,7 +159,7 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze 
 
 // restoreQueues publishes the messages of the queues that a pattern selects. If to is not empty, it
 // is the queue for the messages of the only one.
-func (a *app) restoreQueues(ctx context.Context, file string, h *backup.File, pattern, to string) error {
+func (a *app) restoreQueues(ctx context.Context, file string, h *backup.Archive, pattern, to string) error {
 	var b *bar
 	r, err := restore.Plan(restore.Options{
 		Backup: h, File: file, Pattern: pattern, To: to, Timeout: a.flags.timeout, Note: a.say,
@@ -180,7 +195,7 @@ func (a *app) restoreQueues(ctx context.Context, file string, h *backup.File, pa
 }
 
 // announceRestore prints what will be published.
-func (a *app) announceRestore(h *backup.File, queues []*restore.Queue) error {
+func (a *app) announceRestore(h *backup.Archive, queues []*restore.Queue) error {
 	rows := make([][]string, len(queues))
 	for i, q := range queues {
 		state := "exists"

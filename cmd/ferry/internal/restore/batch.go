@@ -19,7 +19,7 @@ type batch struct {
 }
 
 // read returns the messages after a position, of one queue.
-func (r *Restore) read(at position, most int) (*batch, error) {
+func (r *run) read(at position, most int) (*batch, error) {
 	for _, q := range r.queues {
 		if q.InBackup.Name < at.queue {
 			continue
@@ -39,10 +39,10 @@ func (r *Restore) read(at position, most int) (*batch, error) {
 }
 
 // fill reads messages until the transaction is full or the queue ends.
-func (r *Restore) fill(c *batch, most int) error {
+func (r *run) fill(c *batch, most int) error {
 	size := 0
 	for more := true; more; {
-		page, _ := r.from.Browse(c.next.queue, fsm.BrowseQuery{After: c.next.sequence, Limit: most - len(c.messages)})
+		page, _ := c.of.InBackup.state.Browse(c.next.queue, fsm.BrowseQuery{After: c.next.sequence, Limit: most - len(c.messages)})
 		for i := range page.Messages {
 			b := &page.Messages[i]
 			if size += int(b.Bytes); size > api.MaxMessageBytes && len(c.messages) > 0 {

@@ -13,11 +13,26 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// run publishes to the queues of one shard of the cluster.
+type run struct {
+	*Restore
+	progress progressQueue
+	queues   []*Queue // sorted by their names in the backup
+
+	limit     int       // most messages of the next transaction
+	committed time.Time // when the last transaction was committed
+	unknown   *batch    // its outcome is unknown; nil: none
+}
+
 // Publish publishes all messages that no earlier restore has published.
-func (r *Restore) Publish(ctx context.Context) error {
-	err := r.createProgress(ctx)
-	if err == nil {
-		err = r.steps(ctx)
+func (r *Restore) Publish(ctx context.Context) (err error) {
+	for _, x := range r.runs {
+		if err = x.progress.create(ctx, r.conn); err == nil {
+			err = x.steps(ctx)
+		}
+		if err != nil {
+			break
+		}
 	}
 	if err == nil || errors.Is(err, ErrHeld) {
 		return err
@@ -25,30 +40,14 @@ func (r *Restore) Publish(ctx context.Context) error {
 	return fmt.Errorf("not finished: run the same command again to continue: %w", err)
 }
 
-// createProgress creates the progress queue with its first message, unless a restore has done that.
-func (r *Restore) createProgress(ctx context.Context) error {
-	if _, err := r.conn.CreateQueueIfMissing(ctx, r.progress, client.QueueSettings{FailureLimit: client.FailureLimitUnlimited,
-		Retry: client.RetryPolicy{Kind: client.RetryImmediate}, Dedup: client.MaxDedup, DedupCapacity: 1}); err != nil {
-		return err
-	}
-	info, err := r.conn.Queue(ctx, r.progress)
-	if err != nil || info.Published > 0 {
-		return err
-	}
-	first := position{}.marker()
-	first.DedupID = "first" // two commands may begin at once
-	_, err = r.conn.Publish(ctx, r.progress, first)
-	return err
-}
-
 // steps commits transactions until all messages are handled.
-func (r *Restore) steps(ctx context.Context) error {
+func (r *run) steps(ctx context.Context) error {
 	patience := r.o.Timeout
 	waiting, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	held := time.AfterFunc(patience, func() { stop(ErrHeld) })
 	defer held.Stop()
-	for d, err := range r.conn.Messages(waiting, r.progress, client.WithPrefetch(1)) {
+	for d, err := range r.conn.Messages(waiting, r.progress.name, client.WithPrefetch(1)) {
 		if errors.Is(err, client.ErrNotFound) {
 			return ErrHeld
 		}
@@ -58,7 +57,7 @@ func (r *Restore) steps(ctx context.Context) error {
 		held.Stop()
 		at, err := parsePosition(d.CorrelationID)
 		if err != nil {
-			return fmt.Errorf("progress queue %s: %q is no position", r.progress, d.CorrelationID)
+			return fmt.Errorf("progress queue %s: %q is no position", r.progress.name, d.CorrelationID)
 		}
 		if r.committed.IsZero() {
 			r.resume(at)
@@ -80,27 +79,28 @@ func (r *Restore) steps(ctx context.Context) error {
 }
 
 // resume counts what an interrupted restore has handled.
-func (r *Restore) resume(at position) {
+func (r *run) resume(at position) {
 	total, earlier := uint64(0), uint64(0)
 	for _, q := range r.queues {
 		switch {
 		case at.done || q.InBackup.Name < at.queue:
 			q.Earlier = q.Messages
 		case q.InBackup.Name == at.queue:
-			q.Earlier = q.Messages - r.countAfter(at)
+			q.Earlier = q.Messages - q.countAfter(at.sequence)
 		}
 		total, earlier = total+q.Messages, earlier+q.Earlier
 	}
 	if earlier > 0 {
-		r.o.Note("An interrupted restore has handled %d of %s. This one continues. To start from the beginning, delete the queue %s first: the record of what was restored is lost, so messages may be restored twice.", earlier, api.Count(total, "message"), r.progress)
+		r.o.Note("An interrupted restore has handled %d of %s. This one continues. To start from the beginning, delete the queue %s first: the record of what was restored is lost, so messages may be restored twice.", earlier, api.Count(total, "message"), r.progress.name)
 	}
-	r.handled, r.total = earlier, total
+	r.handled += earlier
 	r.o.Progress(r.handled, r.total)
 }
 
-func (r *Restore) countAfter(at position) (n uint64) {
-	for page, more := (fsm.BrowsePage{Next: at.sequence}), true; more; more = page.More {
-		page, _ = r.from.Browse(at.queue, fsm.BrowseQuery{After: page.Next, Limit: math.MaxInt})
+// countAfter returns the number of messages in the backup that come after a sequence number.
+func (q *Queue) countAfter(sequence uint64) (n uint64) {
+	for page, more := (fsm.BrowsePage{Next: sequence}), true; more; more = page.More {
+		page, _ = q.InBackup.state.Browse(q.InBackup.Name, fsm.BrowseQuery{After: page.Next, Limit: math.MaxInt})
 		n += uint64(len(page.Messages))
 	}
 	return n
@@ -115,7 +115,7 @@ const (
 
 // step publishes the next messages, and replaces the message in the progress queue. A queue that is
 // nearly full takes only a few at once.
-func (r *Restore) step(ctx context.Context, d *client.Delivery, at position) error {
+func (r *run) step(ctx context.Context, d *client.Delivery, at position) error {
 	for {
 		c, err := r.read(at, r.limit)
 		if err != nil {
@@ -158,7 +158,7 @@ func concernsMessage(err error) bool {
 	return errors.Is(err, client.ErrConflict) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, client.ErrInvalid)
 }
 
-func (r *Restore) commit(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
+func (r *run) commit(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitLimit) // an interrupt waits for the outcome
 	defer cancel()
 	tx := r.conn.NewTx()
@@ -166,11 +166,11 @@ func (r *Restore) commit(ctx context.Context, d *client.Delivery, c *batch) (cli
 	for _, m := range c.messages {
 		tx.Publish(c.of.Name, m)
 	}
-	tx.Publish(r.progress, c.next.marker())
+	tx.Publish(r.progress.name, c.next.marker())
 	return tx.Commit(ctx)
 }
 
-func (r *Restore) count(c *batch, result client.TxResult) {
+func (r *run) count(c *batch, result client.TxResult) {
 	for _, receipt := range result.Receipts[:len(c.messages)] {
 		switch {
 		case receipt.Duplicate:

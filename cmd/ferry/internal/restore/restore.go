@@ -4,7 +4,8 @@
 // It publishes in transactions. Each transaction also replaces the message in a progress queue, which
 // says how far the restore has come. So a restore that was killed can be repeated, and publishes no
 // message twice. The consumer of the progress queue is the only one that can go on, also if two
-// restores run at once.
+// restores run at once. No transaction spans shards, so each shard of the cluster that gets messages
+// has a progress queue of its own (progress.go).
 //
 // The package reaches the cluster only as a client, and prints nothing. Start reading at Restore in
 // restore.go, then publish.go.
@@ -22,7 +23,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
-	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -43,7 +43,7 @@ func mistakef(format string, args ...any) error { return Mistake(fmt.Sprintf(for
 
 // Options of a restore. All but To are required.
 type Options struct {
-	Backup  *backup.File
+	Backup  *backup.Archive
 	File    string        // name of the backup, for errors
 	Pattern string        // selects the queues
 	To      string        // queue for the messages of the only selected one; "": its own name
@@ -60,35 +60,32 @@ type Options struct {
 // Restore restores some queues of a backup. One goroutine calls Plan, Create, Publish and Finish, in
 // this order, and stops at the first error.
 type Restore struct {
-	o        Options
-	from     *fsm.State
-	queues   []*Queue // sorted by their names in the backup
-	progress string   // name of the progress queue
+	o      Options
+	id     string   // the same for each repetition of the command
+	queues []*Queue // sorted by their names in the backup
 
 	conn           *client.Conn
-	handled, total uint64    // messages
-	limit          int       // most messages of the next transaction
-	committed      time.Time // when the last transaction was committed
-	unknown        *batch    // its outcome is unknown; nil: none
-	first          error     // of the first refused message
+	runs           []*run
+	handled, total uint64 // messages
+	first          error  // of the first refused message
 }
 
 // Queue is a selected queue, with what has happened to its messages so far.
 type Queue struct {
 	view.RestoredQueue
-	InBackup api.QueueInfo `json:"-"`
+	InBackup Saved `json:"-"`
 }
 
 // Plan selects the queues of a restore.
 func Plan(o Options) (*Restore, error) {
 	h := o.Backup
-	s, err := h.State()
+	contents, err := Read(h)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o.File, err)
 	}
-	id := sha256.Sum256(fmt.Appendf(nil, "%x %s %d %d %q %q", h.ClusterID, h.Node, h.Index, h.CreatedMs, o.Pattern, o.To))
-	r := &Restore{o: o, from: s, limit: batchMax, progress: fmt.Sprintf("restore.%x", id[:8])}
-	if err := r.plan(o.Pattern, o.To); err != nil {
+	id := sha256.Sum256(fmt.Appendf(nil, "%x %s %d %d %q %q", h.ClusterID, h.Node, h.Parts[0].File.Index, h.CreatedMs, o.Pattern, o.To))
+	r := &Restore{o: o, id: fmt.Sprintf("%x", id[:8])}
+	if err := r.plan(contents, o.Pattern, o.To); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -104,14 +101,31 @@ func (r *Restore) Create(ctx context.Context, conn *client.Conn) error {
 		if err := r.create(ctx, q); err != nil {
 			return fmt.Errorf("nothing was published: %w", err)
 		}
+		r.total += q.Messages
+	}
+	shards, err := readShards(ctx, conn)
+	if err != nil {
+		return fmt.Errorf("nothing was published: %w", err)
+	}
+	byGroup := map[uint32]*run{}
+	for _, q := range r.queues {
+		if q.Messages == 0 {
+			continue
+		}
+		group := shards.owners.Owner(q.Name)
+		if byGroup[group] == nil {
+			byGroup[group] = &run{Restore: r, progress: shards.progressBeside(q.Name, r.id), limit: batchMax}
+			r.runs = append(r.runs, byGroup[group])
+		}
+		byGroup[group].queues = append(byGroup[group].queues, q)
 	}
 	return nil
 }
 
 // plan selects the queues. Only the system publishes to a dead-letter queue, so dead letters need
 // another queue.
-func (r *Restore) plan(pattern, to string) error {
-	selected, err := Select(r.from, pattern)
+func (r *Restore) plan(contents Contents, pattern, to string) error {
+	selected, err := contents.Select(pattern)
 	if err != nil {
 		return err
 	}
@@ -121,9 +135,9 @@ func (r *Restore) plan(pattern, to string) error {
 		case q.Session:
 			r.o.Note("Left out: the subscription %s, which ended with the session of its client.", q.Name)
 		case q.DeadLetter != "" || to != "" && q.Name == pattern:
-			r.queues = append(r.queues, &Queue{view.RestoredQueue{Name: cmp.Or(to, q.Name), Messages: MessagesOf(&q)}, q})
+			r.queues = append(r.queues, &Queue{view.RestoredQueue{Name: cmp.Or(to, q.Name), Messages: q.Messages()}, q})
 		default:
-			dead += MessagesOf(&q)
+			dead += q.Messages()
 		}
 	}
 	switch {
@@ -142,7 +156,8 @@ func (r *Restore) plan(pattern, to string) error {
 
 // create creates a queue with its settings. If it exists, it stays as it is.
 func (r *Restore) create(ctx context.Context, q *Queue) error {
-	settings := client.SettingsOf(q.InBackup.Settings)
+	from, settings := q.InBackup.state, client.SettingsOf(q.InBackup.Settings)
+	settings.Durability = q.InBackup.Section.Durability
 	now, err := r.conn.Queue(ctx, q.Name)
 	if !errors.Is(err, client.ErrNotFound) {
 		q.OtherSettings = err == nil && (now.Settings != settings || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter)
@@ -152,8 +167,10 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	if q.InBackup.Topic == "" || q.Name != q.InBackup.Name {
 		_, err = r.conn.CreateQueueIfMissing(ctx, q.Name, settings)
 	} else {
-		topic, _ := r.from.Topic(q.InBackup.Topic)
-		if _, err = r.conn.CreateTopicIfMissing(ctx, topic.Name, client.TopicSettingsOf(topic.Settings)); err == nil {
+		topic, _ := from.Topic(q.InBackup.Topic)
+		ofTopic := client.TopicSettingsOf(topic.Settings)
+		ofTopic.Durability = settings.Durability
+		if _, err = r.conn.CreateTopicIfMissing(ctx, topic.Name, ofTopic); err == nil {
 			_, err = r.conn.SubscribeIfMissing(ctx, client.Subscription{Topic: q.InBackup.Topic, Queue: q.Name, Filter: q.InBackup.Filter,
 				Required: q.InBackup.Required, Settings: settings})
 		}
@@ -161,7 +178,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	if err == nil && q.InBackup.Paused {
 		err = r.conn.PauseQueue(ctx, q.Name)
 	}
-	weights, _, _ := r.from.Tenants(q.InBackup.Name, "", math.MaxInt)
+	weights, _, _ := from.Tenants(q.InBackup.Name, "", math.MaxInt)
 	for _, t := range weights {
 		if err == nil {
 			err = r.conn.SetTenantWeight(ctx, q.Name, t.Name, int(t.Weight))
@@ -170,11 +187,13 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	return err
 }
 
-// Finish deletes the progress queue, and returns an error if messages were refused. Call it only
+// Finish deletes the progress queues, and returns an error if messages were refused. Call it only
 // after the command has reported its success: the same restore would now publish everything again.
 func (r *Restore) Finish(ctx context.Context) error {
-	if err := r.conn.DeleteQueue(ctx, r.progress); err != nil {
-		r.o.Note("All messages were handled, but the queue %s could not be deleted: %v", r.progress, err)
+	for _, x := range r.runs {
+		if err := x.progress.delete(ctx, r.conn); err != nil {
+			r.o.Note("All messages were handled, but the queue %s could not be deleted: %v", x.progress.name, err)
+		}
 	}
 	refused := uint64(0)
 	for _, q := range r.queues {

@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/internal/pending"
+)
+
+// holdMax is the longest time for which a backup holds new proposals.
+const holdMax = time.Second
+
+// proposalGate counts the pending proposals of a leadership, and refuses new ones once it is closed.
+// While a backup holds it, new proposals wait.
+type proposalGate struct {
+	mu      sync.Mutex
+	closed  bool
+	held    chan struct{} // closed when the hold ends; nil: there is none
+	pending pending.Calls
+}
+
+// begin counts a proposal, unless the gate is closed. It waits for the end of a hold.
+func (t *proposalGate) begin() bool {
+	for {
+		open, held := t.enter()
+		if held == nil {
+			return open
+		}
+		<-held
+	}
+}
+
+func (t *proposalGate) enter() (open bool, held <-chan struct{}) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed || t.held != nil {
+		return false, t.held
+	}
+	t.pending.Begin()
+	return true, nil
+}
+
+func (t *proposalGate) end() { t.pending.End() }
+
+func (t *proposalGate) close() (first bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	first = !t.closed
+	t.closed = true
+	t.endHold(t.held)
+	return first
+}
+
+func (t *proposalGate) isClosed() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.closed
+}
+
+// hold makes new proposals wait until release is called or the gate closes, but not for longer than
+// holdMax. The first call of release reports whether the hold has lasted until then. hold returns nil
+// if the gate is closed or held.
+func (t *proposalGate) hold() (release func() (lasted bool)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed || t.held != nil {
+		return nil
+	}
+	held := make(chan struct{})
+	t.held = held
+	end := func() bool {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		return t.endHold(held)
+	}
+	limit := time.AfterFunc(holdMax, func() { end() })
+	return func() bool {
+		limit.Stop()
+		return end()
+	}
+}
+
+// endHold ends a hold, and reports whether it was still on. The caller holds mu.
+func (t *proposalGate) endHold(held chan struct{}) bool {
+	if held == nil || t.held != held {
+		return false
+	}
+	close(held)
+	t.held = nil
+	return true
+}
