@@ -155,11 +155,6 @@ func (b *Broker) Propose(group uint32, x command.Command) <-chan transport.Resul
 	return refused
 }
 
-// RaiseVersion is Propose for a new machine version.
-func (b *Broker) RaiseVersion(group uint32, v command.Version) {
-	b.Propose(group, &command.SetVersion{Version: v})
-}
-
 // CatalogChanged reports that the layout, the users or a leader in Options.Catalog have changed.
 func (b *Broker) CatalogChanged() {
 	b.shards.follow()

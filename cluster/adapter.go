@@ -28,6 +28,7 @@ type adapter struct {
 	metrics   *Metrics
 	onFatal   func(error)
 	onStuck   func(error)
+	onCatalog func()      // see GroupOptions
 	proposes  func() bool // reports whether this node waits for the outcome of any entry
 	leads     func() bool // reports whether raft leads
 	tracer    Tracer      // nil: no tracer
@@ -39,16 +40,17 @@ type adapter struct {
 	unloaded *unloaded   // see unload.go
 	applying chans.Mutex // held during Apply, and while the state is unloaded or loaded again
 
-	applied       appliedIndex  // last index that the state includes
-	configuration atomic.Uint64 // index of the last configuration entry
-	version       atomic.Uint32 // the active machine version
-	wallMillis    atomic.Int64  // wall clock of the state, in milliseconds
-	unsaved       atomic.Int64  // bytes of bodies in memory
-	digests       digestRing    // of recent entries
-	closing       chan struct{} // closed when the group closes, so that a running snapshot ends soon
-	stopped       atomic.Bool   // an entry could not be applied; no more entries or snapshots follow
-	running       atomic.Bool   // raft has started, so Restore installs a snapshot from the leader
-	cannotFollow  atomic.Bool   // the leader lacks this replica's snapshot, or an entry lacks attributes; no entry was applied since
+	applied       appliedIndex                // last index that the state includes
+	configuration atomic.Uint64               // index of the last configuration entry
+	version       atomic.Uint32               // the active machine version
+	wallMillis    atomic.Int64                // wall clock of the state, in milliseconds
+	unsaved       atomic.Int64                // bytes of bodies in memory
+	digests       digestRing                  // of recent entries
+	catalog       atomic.Pointer[fsm.Catalog] // of the state
+	closing       chan struct{}               // closed when the group closes, so that a running snapshot ends soon
+	stopped       atomic.Bool                 // an entry could not be applied; no more entries or snapshots follow
+	running       atomic.Bool                 // raft has started, so Restore installs a snapshot from the leader
+	cannotFollow  atomic.Bool                 // the leader lacks this replica's snapshot, or an entry lacks attributes; no entry was applied since
 }
 
 // setTracer sends the events of messages to t from now on.
@@ -70,12 +72,14 @@ type outcome struct {
 func newAdapter(group uint32, log *slog.Logger, m *Metrics, clocks *clock.Clocks) *adapter {
 	a := &adapter{
 		group: group, log: log, metrics: m, clocks: clocks,
-		state:    fsm.New(group),
-		proposes: func() bool { return true },
-		closing:  make(chan struct{}),
-		applying: chans.NewMutex(),
+		state:     fsm.New(group),
+		proposes:  func() bool { return true },
+		onCatalog: func() {},
+		closing:   make(chan struct{}),
+		applying:  chans.NewMutex(),
 	}
 	a.version.Store(uint32(a.state.Version()))
+	a.catalog.Store(new(a.state.Catalog()))
 	return a
 }
 
@@ -113,6 +117,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 		a.version.Store(uint32(a.state.Version()))
 		a.wallMillis.Store(a.state.Clock().WallMillis)
 		a.unsaved.Store(int64(a.state.Bodies().Unsaved()))
+		a.noteCatalog()
 	}
 	a.mu.Unlock()
 	if err != nil {
@@ -147,6 +152,7 @@ func (a *adapter) stopAt(l *raft.Log, err error) *outcome {
 func (a *adapter) StoreConfiguration(index uint64, _ raft.Configuration) {
 	a.configuration.Store(index)
 	a.applied.advance(index)
+	a.onCatalog()
 }
 
 // Snapshot implements raft.FSM. It only captures the state; Persist writes it.
@@ -186,7 +192,18 @@ func (a *adapter) setState(state *fsm.State) {
 	a.version.Store(uint32(state.Version()))
 	a.wallMillis.Store(state.Clock().WallMillis)
 	a.unsaved.Store(int64(state.Bodies().Unsaved()))
+	a.noteCatalog()
 }
+
+// noteCatalog makes the layout and the users of the state readable without mu, which the caller holds.
+func (a *adapter) noteCatalog() {
+	if now := a.state.Catalog(); now != a.currentCatalog() {
+		a.catalog.Store(new(now))
+		a.onCatalog()
+	}
+}
+
+func (a *adapter) currentCatalog() fsm.Catalog { return *a.catalog.Load() }
 
 // view calls f with the state. No entry is applied during the call.
 func (a *adapter) view(f func(*fsm.View)) {

@@ -48,7 +48,16 @@ func (n *Node) admit(h transport.PeerHello) error {
 // refuseRemoved refuses a server that was removed while its node has another running
 // server. Only the leader knows for certain whether it was removed.
 func (n *Node) refuseRemoved(ctx context.Context, h, other transport.PeerHello) error {
-	if err := n.Group(mainGroup).Verify(ctx); err != nil {
+	if l := n.catalog.Layout(); l.Exists() && !l.Banned(h.ServerID) {
+		return transport.Errorf(api.CodeConflict, "node %s is server %s at %s now: to return to server %s, stop that one first", h.Node, other.ServerID, other.PeerAddr, h.ServerID)
+	} else if l.Exists() {
+		return transport.Errorf(api.CodeFenced, "server %s was removed", h.ServerID)
+	}
+	r, err := n.findReplica(mainGroup)
+	if err == nil {
+		err = r.Verify(ctx)
+	}
+	if err != nil {
 		return transport.Errorf(api.CodeNotLeader, "node name %s is in use by server %s at %s; the leader knows whether server %s was removed",
 			h.Node, other.ServerID, other.PeerAddr, h.ServerID)
 	}
@@ -60,8 +69,15 @@ func (n *Node) refuseRemoved(ctx context.Context, h, other transport.PeerHello) 
 }
 
 // roleOfFolder returns the highest role that a server of a data folder has in the main group.
+// A folder in the layout counts as a voter.
 func (n *Node) roleOfFolder(folder string) (role int) {
-	r := n.replicas.get(mainGroup)
+	l, r := n.catalog.Layout(), n.replicas.get(mainGroup)
+	if l.Exists() || r == nil {
+		if listed := l.Node(nodeOf(raftID(folder))); listed != nil && listed.Folder == folder {
+			return voter
+		}
+		return notMember
+	}
 	for _, s := range r.servers() {
 		if id := string(s.ID); folderOf(id) == folder {
 			role = max(role, r.roleOf(id))

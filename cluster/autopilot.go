@@ -47,7 +47,7 @@ func newPilot(n *Node, r *replica) *pilot {
 	p := &pilot{node: n, r: r, wakeUp: make(chan struct{}, 1)}
 	p.auto = autopilot.New(r.raft, p,
 		autopilot.WithLogger(hclogger.New(n.log.With("group", r.ID()), "")),
-		autopilot.WithPromoter(newPromoter()),
+		autopilot.WithPromoter(newPromoter(steward{r}.mustWait)),
 		autopilot.WithUpdateInterval(pilotUpdateEvery),
 		autopilot.WithReconcileInterval(pilotReconcileEvery))
 	return p
@@ -246,9 +246,14 @@ func healthyButForTerm(s *autopilot.ServerState, leaderIndex uint64) bool {
 // It does not promote a node that has only just become healthy. Autopilot's promoter does
 // so in the first ServerStabilizationTime of a leadership, because a new leader has not
 // known any node for longer.
-type promoter struct{ autopilot.Promoter }
+type promoter struct {
+	autopilot.Promoter
+	mustWait func(raft.ServerID) bool // the layout may have further reasons
+}
 
-func newPromoter() promoter { return promoter{autopilot.DefaultPromoter()} }
+func newPromoter(mustWait func(raft.ServerID) bool) promoter {
+	return promoter{autopilot.DefaultPromoter(), mustWait}
+}
 
 // CalculatePromotionsAndDemotions implements autopilot.Promoter.
 func (p promoter) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopilot.State) autopilot.RaftChanges {
@@ -261,7 +266,7 @@ func (p promoter) CalculatePromotionsAndDemotions(c *autopilot.Config, s *autopi
 	}
 	now := time.Now()
 	changes.Promotions = slices.DeleteFunc(changes.Promotions, func(id raft.ServerID) bool {
-		return voting[nodeOf(id)] || !s.Servers[id].Health.IsStable(now, c.ServerStabilizationTime)
+		return voting[nodeOf(id)] || p.mustWait(id) || !s.Servers[id].Health.IsStable(now, c.ServerStabilizationTime)
 	})
 	return changes
 }

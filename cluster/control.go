@@ -1,14 +1,16 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -26,9 +28,12 @@ const controlRetry = 100 * time.Millisecond
 // called on any node and forwards the request to the leader, except that a follower makes
 // a backup itself. While there is no leader, it retries until ctx ends.
 func (n *Node) Control(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
+	if controller.Performs(c.Kind) || c.Kind == ControlRemove || c.Kind == ControlFind {
+		c.Group = mainGroup
+	}
 	for {
 		reply, err := n.routeControl(ctx, c)
-		if !errors.Is(err, api.CodeNotLeader) && !errors.Is(err, api.CodeNoLeader) {
+		if !isLeaderless(err) {
 			return reply, err
 		}
 		select {
@@ -43,19 +48,32 @@ func (n *Node) Control(ctx context.Context, c transport.Control) (transport.Quer
 
 // routeControl makes one attempt of Control.
 func (n *Node) routeControl(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
-	r, err := n.findReplica(c.Group)
-	if err != nil {
+	leader, _ := n.catalog.Leader(c.Group)
+	switch r, err := n.findReplica(c.Group); {
+	case err != nil && !isLeaderless(err):
 		return transport.QueryReply{}, err
+	case err == nil:
+		info, self := r.Leader()
+		if self {
+			return n.onControl(ctx, n.opts.Name, c)
+		}
+		if r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader) {
+			return n.control(ctx, r, c)
+		}
+		leader.Leader = cmp.Or(info.Leader, leader.Leader)
 	}
-	switch info, self := r.Leader(); {
-	case self:
-		return n.onControl(ctx, n.opts.Name, c)
-	case r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader):
-		return n.control(ctx, r, c)
-	case info.Leader != "":
-		return link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, info.Leader, RequestControl, c)
+	if leader.Leader == "" {
+		return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "%s has no leader", describeGroup(n.catalog.Layout(), c.Group))
 	}
-	return transport.QueryReply{}, transport.Errorf(api.CodeNoLeader, "group %d has no leader", c.Group)
+	return link.Ask[transport.Control, transport.QueryReply](ctx, n.peers, leader.Leader, RequestControl, c)
+}
+
+// describeGroup returns "shard NAME", or "group 0" in a cluster without a layout.
+func describeGroup(l *layout.Layout, group uint32) string {
+	if l.Exists() {
+		return "shard " + l.NameOf(group)
+	}
+	return "group " + label(group)
 }
 
 // onControl handles a Control request on the leader.
@@ -79,20 +97,33 @@ func (n *Node) control(ctx context.Context, r *replica, c transport.Control) (_ 
 	case ControlTransferLeader:
 		err = n.transferLeader(ctx, r, c.Node)
 	case ControlRemove, ControlFind:
-		var id raft.ServerID
-		if id, err = n.findServer(ctx, r, c.Node); err == nil && c.Kind == ControlRemove {
-			err = n.remove(ctx, r, id)
-		}
-		body = transport.Marshal(&transport.ControlReply{ServerID: string(id)})
+		var id string
+		id, err = n.removeOrFind(ctx, r, c)
+		body = transport.Marshal(&transport.ControlReply{ServerID: id})
 	case transport.ControlBackup, transport.ControlRestore:
 		body, err = n.onCopy(ctx, r, c)
 	default:
-		err = transport.Errorf(api.CodeUnsupported, "control %q", c.Kind)
+		if !controller.Performs(c.Kind) {
+			return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "control %q", c.Kind)
+		}
+		body, err = n.controller.Control(ctx, c)
 	}
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
 	return transport.QueryReply{Index: r.raft.CommitIndex(), Body: body}, nil
+}
+
+// removeOrFind performs ControlRemove or ControlFind, and returns the ID of the server.
+func (n *Node) removeOrFind(ctx context.Context, r *replica, c transport.Control) (string, error) {
+	if r.fsm.currentCatalog().Layout.Exists() {
+		return shardParts{n}.removeNode(ctx, c)
+	}
+	id, err := n.findServer(ctx, r, c.Node)
+	if err == nil && c.Kind == ControlRemove {
+		err = n.remove(ctx, r, id)
+	}
+	return string(id), err
 }
 
 func (n *Node) transferLeader(ctx context.Context, r *replica, node string) error {
@@ -102,7 +133,7 @@ func (n *Node) transferLeader(ctx context.Context, r *replica, node string) erro
 	var to []string
 	if node != "" {
 		if !slices.ContainsFunc(r.otherVoters(), func(s raft.Server) bool { return nodeOf(s.ID) == node }) {
-			return transport.Errorf(api.CodeNotFound, "node %s is not a voter of group %d", node, r.ID())
+			return transport.Errorf(api.CodeNotFound, "node %s is not a voter of %s", node, describeGroup(n.catalog.Layout(), r.ID()))
 		}
 		to = []string{node}
 	}

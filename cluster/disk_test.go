@@ -35,7 +35,8 @@ func (quiet) PeerDown(string)                                               {}
 func (quiet) PeerFrame(string, transport.Frame)                             {}
 func (quiet) ReplicaOpened(*cluster.Group)                                  {}
 func (quiet) ReplicaRemoved(uint32)                                         {}
-func (quiet) RaiseVersion(uint32, command.Version)                          {}
+func (quiet) CatalogChanged()                                               {}
+func (quiet) Propose(uint32, command.Command) <-chan transport.Result       { return nil }
 func (quiet) LeaderChanged(_ *cluster.Group, _ transport.GroupInfo, _ bool) {}
 
 func (d *diskNode) start(t *testing.T, b *cluster.MemoryDiscovery) {

@@ -21,15 +21,12 @@ var (
 	ErrNameInUse = errors.New("cluster: the node's name is in use")
 
 	// ErrRebuild means that a replica cannot continue with its state. It is wiped, and joins
-	// again under a new server ID. A node with several groups does that while it runs. Any
+	// again under a new server ID. A node of a cluster with a layout does that while it runs. Any
 	// other node ends with this error, and its next start does it.
 	ErrRebuild = snapshot.ErrRebuild
 
 	// ErrCrashed means that a replica has lost the log that it kept in memory. Its snapshot is intact.
 	ErrCrashed = errors.New("cluster: the log in memory was lost in a crash")
-	// ErrHasReplica means that the node already has a replica of the group.
-	ErrHasReplica = errors.New("cluster: this node already has a replica")
-
 	// ErrWrongServer means that a raft connection was meant for an earlier server of
 	// this node.
 	ErrWrongServer = errors.New("cluster: another server is meant")

@@ -75,7 +75,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.snapshots = g.newSnapshots()
 	g.fsm.snapshots = g.snapshots
 	g.fsm.onFatal, g.fsm.onStuck = g.reportFatal, g.reportStuck
-	g.fsm.proposes = g.pending.Any
+	g.fsm.proposes, g.fsm.onCatalog = g.pending.Any, opts.OnCatalog
 	g.fsm.leads = func() bool { return g.fsm.running.Load() && g.raft.State() == raft.Leader }
 	steady, err := clock.Load(opts.Stores.Stable)
 	if err != nil {

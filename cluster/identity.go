@@ -14,11 +14,14 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// mainGroup is the group that every node has. Its members are the nodes of the cluster.
-const mainGroup uint32 = 0
+// mainGroup is the group of the shard main. Without a layout, every node has a replica of it,
+// and its members are the nodes of the cluster.
+const mainGroup = route.Main
 
 // Identity is the information about a node that its data folder stores.
 type Identity struct {
@@ -32,10 +35,18 @@ type Identity struct {
 	Diverged  int       `json:"diverged,omitempty"`  // how often a replica was rebuilt because its state differed
 	Recovered bool      `json:"recovered,omitempty"` // the stores of a recovered cluster are complete, and must replace the old ones before the next start
 
-	// Replicas has the replicas with an ID of their own, by group. While it is empty, the node has
-	// only the main group and is rebuilt as a whole. It must be empty before machine version 3: for
-	// older releases, an unknown field breaks the checksum of the file.
-	Replicas map[uint32]ReplicaIdentity `json:"replicas,omitempty"`
+	// The next fields must be empty before machine version 3: for older releases, an unknown
+	// field breaks the checksum of the file.
+
+	// Placed is set once the layout of the cluster decides which replicas the node has. Before,
+	// it has one of the main group with the ID of the folder, and is rebuilt as a whole.
+	Placed   bool                       `json:"placed,omitempty"`
+	Replicas map[uint32]ReplicaIdentity `json:"replicas,omitempty"` // with Placed: all, by group
+	Sources  []uint32                   `json:"sources,omitempty"`  // groups that have a source, see source.go
+	Founded  map[uint32]uint64          `json:"founded,omitempty"`  // the last generation that this folder has begun to found, by group
+	// RecoverMain makes the node found a generation of main without LostNodes.
+	RecoverMain bool     `json:"recover_main,omitempty"`
+	LostNodes   []string `json:"lost_nodes,omitempty"`
 
 	// Wiped has the last servers of this data folder whose stores were wiped, oldest first. They can
 	// never run again. Older releases ignore the field, because it has a checksum of its own.
@@ -47,6 +58,12 @@ type ReplicaIdentity struct {
 	ServerID string `json:"server_id"`         // ID in Raft's configuration; "" until the stores are wiped for the first time
 	Rebuild  string `json:"rebuild,omitempty"` // reason for which the stores must be wiped before they are opened, or ""
 	Removed  bool   `json:"removed,omitempty"` // the server was removed from its group; the stores must be wiped for good
+	Retired  bool   `json:"retired,omitempty"` // the server must never run again; the stores must become the source
+
+	Generation uint64 `json:"generation,omitempty"` // of its shard
+	Since      uint64 `json:"since,omitempty"`      // revision of the layout by which it was added
+	Memory     bool   `json:"memory,omitempty"`     // its log is in memory
+	Moving     bool   `json:"moving,omitempty"`     // it was added to take the place of another node's replica
 }
 
 // wipedMax limits Identity.Wiped. A leader removes an older server after silentMax.
@@ -62,7 +79,7 @@ func (id *Identity) addWiped(group uint32) {
 // Replica returns the identity of the node's replica of a group.
 func (id Identity) Replica(group uint32) ReplicaIdentity {
 	r, own := id.Replicas[group]
-	if !own {
+	if !own && !id.Placed {
 		r.ServerID = id.ServerID
 	}
 	r.Rebuild = cmp.Or(id.Rebuild, r.Rebuild)
@@ -70,13 +87,53 @@ func (id Identity) Replica(group uint32) ReplicaIdentity {
 }
 
 // usable reports whether the replica may run with its stores and its ID.
-func (r ReplicaIdentity) usable() bool { return r.ServerID != "" && r.Rebuild == "" && !r.Removed }
+func (r ReplicaIdentity) usable() bool {
+	return r.ServerID != "" && r.Rebuild == "" && !r.Removed && !r.Retired
+}
 
-// groups returns the groups that the node has a replica of, in order.
-func (id Identity) groups() []uint32 {
-	groups := slices.AppendSeq([]uint32{mainGroup}, maps.Keys(id.Replicas))
-	slices.Sort(groups)
-	return slices.Compact(groups)
+// Groups returns the groups that the node has a replica of, in order.
+func (id Identity) Groups() []uint32 {
+	if !id.Placed {
+		return []uint32{mainGroup}
+	}
+	return slices.Sorted(maps.Keys(id.Replicas))
+}
+
+func (id Identity) has(group uint32) bool { return slices.Contains(id.Groups(), group) }
+
+func (id Identity) hasSource(group uint32) bool { return slices.Contains(id.Sources, group) }
+
+// setSource adds a group to Sources, or removes it.
+func (id *Identity) setSource(group uint32, has bool) {
+	var next []uint32
+	for _, g := range id.Sources {
+		if g != group {
+			next = append(next, g)
+		}
+	}
+	if id.Sources = next; has {
+		id.Sources = append(next, group)
+	}
+}
+
+// place sets Placed.
+func (id *Identity) place() {
+	if !id.Placed {
+		id.Placed, id.Replicas = true, map[uint32]ReplicaIdentity{mainGroup: {ServerID: id.ServerID}}
+	}
+}
+
+// RecoveringMain returns the identity with which the next start founds a generation of main
+// without the lost nodes. The node's own replica of main, if it has one, is the source.
+func (id Identity) RecoveringMain(lost []string) Identity {
+	id.Replicas = maps.Clone(id.Replicas)
+	id.place()
+	if r, has := id.Replicas[mainGroup]; has {
+		r.Retired, r.Removed, r.Rebuild = true, false, ""
+		id.Replicas[mainGroup] = r
+	}
+	id.RecoverMain, id.LostNodes, id.Rebuild = true, lost, ""
+	return id
 }
 
 // InNewCluster returns the identity of the node in a new cluster that is recovered from its
@@ -134,6 +191,7 @@ type Meta interface {
 	// Load returns false if there is no Identity yet.
 	Load() (Identity, bool, error)
 	Save(Identity) error
+	catalog.File // the layout and the users, beside it
 }
 
 func newClusterID() (id [16]byte) {
@@ -143,9 +201,10 @@ func newClusterID() (id [16]byte) {
 
 // MemoryMeta stores the Identity in memory, for tests and simulations.
 type MemoryMeta struct {
-	mu    sync.Mutex
-	id    Identity
-	saved bool
+	mu      sync.Mutex
+	id      Identity
+	saved   bool
+	catalog []byte
 }
 
 // Load implements Meta.
@@ -160,6 +219,21 @@ func (m *MemoryMeta) Save(id Identity) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.id, m.saved = id, true
+	return nil
+}
+
+// LoadCatalog implements Meta.
+func (m *MemoryMeta) LoadCatalog() ([]byte, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.catalog, nil
+}
+
+// SaveCatalog implements Meta.
+func (m *MemoryMeta) SaveCatalog(text []byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.catalog = text
 	return nil
 }
 
@@ -199,7 +273,7 @@ func openIdentity(o NodeOptions) (*identity, error) {
 
 // wipeNode wipes all replicas. It removes the mark last, so that a crash repeats the wipe.
 func (x *identity) wipeNode(wipe func(group uint32) error) error {
-	groups := x.get().groups()
+	groups := x.get().Groups()
 	var errs []error
 	for _, group := range groups {
 		errs = append(errs, wipe(group))
@@ -211,12 +285,13 @@ func (x *identity) wipeNode(wipe func(group uint32) error) error {
 		for _, group := range groups {
 			id.addWiped(group)
 		}
-		id.ServerID, id.Stored, id.Rebuild, id.Replicas = newServerID(id.Name), "", "", nil
+		id.ServerID, id.Stored, id.Rebuild, id.Replicas, id.Placed = newServerID(id.Name), "", "", nil, false
 	})
 }
 
-// wipeReplica wipes the stores of one replica, which must be closed. Then the replica has a new ID, or is
-// gone if it was removed. Its mark is removed last, so that a crash repeats the wipe.
+// wipeReplica takes the stores of one replica away, which must be closed. Then the replica is
+// gone if it was removed or has retired, and otherwise has a new ID. Its mark is removed
+// last, so that a crash repeats the wipe.
 func (x *identity) wipeReplica(group uint32, wipe func(group uint32) error) error {
 	if err := wipe(group); err != nil {
 		return fmt.Errorf("the stores of group %d could not be wiped: %w", group, err)
@@ -224,11 +299,16 @@ func (x *identity) wipeReplica(group uint32, wipe func(group uint32) error) erro
 	return x.update(func(id *Identity) {
 		id.setStored(group, false)
 		id.addWiped(group)
-		if id.Replicas[group].Removed {
-			delete(id.Replicas, group)
-		} else {
-			id.Replicas[group] = ReplicaIdentity{ServerID: newReplicaID(id.ServerID)}
+		r := id.Replicas[group]
+		if r.Retired {
+			id.setSource(group, true)
 		}
+		if r.Removed || r.Retired {
+			delete(id.Replicas, group)
+			return
+		}
+		r.ServerID, r.Rebuild, r.Moving = newReplicaID(id.ServerID), "", r.Moving && r.ServerID == ""
+		id.Replicas[group] = r
 	})
 }
 
@@ -285,26 +365,44 @@ func (x *identity) markRemoved() error {
 	return x.update(func(id *Identity) { id.Removed = true })
 }
 
-// addReplica saves that the node has a replica of a further group, which has no stores yet.
-func (x *identity) addReplica(group uint32) (err error) {
-	saved := x.update(func(id *Identity) {
-		switch {
-		case id.Rebuild != "" || id.Removed:
-			err = ErrClosed
-		case slices.Contains(id.groups(), group):
-			err = fmt.Errorf("%w: group %d", ErrHasReplica, group)
-		default:
-			id.Replicas[group] = ReplicaIdentity{}
+// markPlaced saves that the layout decides which replicas the node has, unless the next start
+// wipes the whole node.
+func (x *identity) markPlaced() error {
+	return x.update(func(id *Identity) {
+		if id.Rebuild == "" {
+			id.place()
 		}
 	})
-	return errors.Join(err, saved)
 }
 
-// markReplicaRemoved saves that a server was removed from a further group.
-func (x *identity) markReplicaRemoved(group uint32, serverID string) error {
+// addReplica saves that the node has a replica of a group, which has no ID and no stores
+// yet, and whether it founds its generation.
+func (x *identity) addReplica(group uint32, r ReplicaIdentity, founds bool) error {
 	return x.update(func(id *Identity) {
-		if r := id.Replicas[group]; r.ServerID == serverID {
-			r.Removed = true
+		id.Replicas[group] = r
+		if founds {
+			founded := map[uint32]uint64{}
+			maps.Copy(founded, id.Founded)
+			founded[group] = r.Generation
+			id.Founded = founded
+		}
+	})
+}
+
+// forgetFounded removes the deleted shards from Founded.
+func (x *identity) forgetFounded(deleted func(group uint32) bool) error {
+	return x.update(func(id *Identity) {
+		founded := maps.Clone(id.Founded)
+		maps.DeleteFunc(founded, func(group uint32, _ uint64) bool { return deleted(group) })
+		id.Founded = founded
+	})
+}
+
+// markReplica saves the change that f makes to the replica of a group, if that is still this server.
+func (x *identity) markReplica(group uint32, serverID string, f func(*ReplicaIdentity)) error {
+	return x.update(func(id *Identity) {
+		if r, has := id.Replicas[group]; has && r.ServerID == serverID && !r.Removed && !r.Retired {
+			f(&r)
 			id.Replicas[group] = r
 		}
 	})
@@ -314,7 +412,7 @@ func (x *identity) markReplicaRemoved(group uint32, serverID string) error {
 // alone; otherwise the next start wipes the whole node.
 func (x *identity) markRebuild(group uint32, serverID string, reason error) (alone bool, err error) {
 	err = x.update(func(id *Identity) {
-		alone = len(id.Replicas) > 0 || serverID != id.ServerID
+		alone = id.Placed
 		r := id.Replica(group)
 		if r.ServerID != serverID || r.Rebuild != "" {
 			return // it is marked already, or even wiped

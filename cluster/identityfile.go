@@ -10,6 +10,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
+	"github.com/ferrymq/ferrymq/fsm"
 )
 
 // FileMeta stores the Identity in two JSON files, Path and a copy, each with a
@@ -151,6 +154,27 @@ func (f identityFile) text() ([]byte, error) {
 	b, err := json.MarshalIndent(f, "", "  ")
 	return append(b, '\n'), err
 }
+
+// CatalogPath returns the path of the file with the layout and the users.
+func (m FileMeta) CatalogPath() string { return filepath.Join(filepath.Dir(m.Path), "catalog.json") }
+
+// LoadCatalog implements Meta.
+func (m FileMeta) LoadCatalog() ([]byte, error) {
+	text, err := os.ReadFile(m.CatalogPath())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return text, err
+}
+
+// SaveCatalog implements Meta.
+func (m FileMeta) SaveCatalog(text []byte) error { return replaceFile(m.CatalogPath(), text) }
+
+// Catalog returns the saved layout and users, or fsm.EmptyCatalog in a cluster without a layout.
+func (m FileMeta) Catalog() (fsm.Catalog, error) { return catalog.Load(m) }
+
+// SetCatalog replaces the saved layout and users of a node that does not run.
+func (m FileMeta) SetCatalog(c fsm.Catalog) error { return catalog.Save(m, c) }
 
 // replaceFile writes the file, and returns when it is durable.
 func replaceFile(path string, b []byte) error {

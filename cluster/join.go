@@ -57,7 +57,7 @@ func (j *joiner) check(ctx context.Context) {
 	if !due || now.Sub(j.asked) < joinEvery || r.node.Err() != nil {
 		return
 	}
-	if j.join(ctx) || !first || !member {
+	if j.join(ctx) || (!first || !member) && !r.node.id.get().Placed { // with a layout, the next change may allow it
 		j.asked = now
 	}
 }
@@ -70,11 +70,16 @@ type JoinRequest struct {
 	ServerID string
 	PeerAddr string
 	HasState bool `body:"required"` // of this group
+
+	Generation uint64 // of the replica
 }
 
 // JoinReply answers a JoinRequest.
 type JoinReply struct {
 	Voter bool `body:"required"`
+
+	// Removed is the answer instead of CodeFenced in a cluster with a layout. It ends only the replica.
+	Removed bool
 }
 
 // join asks the linked nodes one after the other; only the leader accepts. It reports
@@ -85,15 +90,20 @@ func (j *joiner) join(ctx context.Context) bool {
 	defer cancel()
 	q := JoinRequest{
 		Group: r.ID(), Node: n.opts.Name, ServerID: r.ServerID(),
-		PeerAddr: n.opts.PeerAddr, HasState: r.hasState(),
+		PeerAddr: n.opts.PeerAddr, HasState: r.hasState(), Generation: r.generation,
 	}
 	for _, node := range j.targets() {
-		_, err := link.Ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
+		reply, err := link.Ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
 		switch {
 		case err == nil:
+			if reply.Removed && n.id.get().Placed {
+				if err := r.leave("its leader has removed it"); err != nil {
+					n.fail(err)
+				}
+			}
 			return true
 		case errors.Is(err, api.CodeFenced):
-			j.removed()
+			n.removed()
 			return true
 		}
 		n.log.Debug("asked to join", "group", r.ID(), "through", node, "answer", err)
@@ -101,10 +111,16 @@ func (j *joiner) join(ctx context.Context) bool {
 	return false
 }
 
-// targets returns the linked nodes, with the leader first.
+// targets returns the linked nodes, with the leader first. With a layout, it returns only the leader.
 func (j *joiner) targets() []string {
 	var out []string
 	n := j.r.node
+	if n.catalog.Layout().Exists() {
+		if lead, led := n.catalog.Lead(j.r.ID()); led {
+			out = append(out, lead.Node)
+		}
+		return out
+	}
 	info, _ := j.r.Leader()
 	for _, x := range n.peers.Nodes() {
 		switch {
@@ -115,22 +131,6 @@ func (j *joiner) targets() []string {
 		}
 	}
 	return out
-}
-
-// removed ends a replica whose removal the leader has confirmed. Without the main group, the node is
-// no longer in the cluster.
-func (j *joiner) removed() {
-	r, n := j.r, j.r.node
-	if r.ID() == mainGroup {
-		n.removed()
-		return
-	}
-	if err := n.id.markReplicaRemoved(r.ID(), r.ServerID()); err != nil {
-		n.fail(err)
-		return
-	}
-	r.log.Warn("this replica was removed from its group", "server", r.ServerID())
-	r.end()
 }
 
 // removed marks the data folder as removed and stops the node.
@@ -163,14 +163,22 @@ func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinRepl
 	if err := n.refuseOldMember(r, q.ServerID); err != nil {
 		return JoinReply{}, err
 	}
+	if q.Generation != r.generation {
+		return JoinReply{}, transport.Errorf(api.CodeNotLeader, "this node leads generation %d of group %d, not %d", r.generation, q.Group, q.Generation)
+	}
 	addr := raftio.Addr(q.ServerID, q.PeerAddr)
 	for _, s := range r.servers() {
 		if string(s.ID) == q.ServerID {
 			return JoinReply{Voter: s.Suffrage == raft.Voter}, r.changeAddress(s, addr)
 		}
 	}
-	if q.HasState {
+	switch l, plan := r.plan(); {
+	case q.HasState && l.Exists():
+		return JoinReply{Removed: true}, nil
+	case q.HasState:
 		return JoinReply{}, transport.Errorf(api.CodeFenced, "server %s was removed from group %d", q.ServerID, q.Group)
+	case l.Exists() && (plan == nil || !plan.Plans(q.Node) || l.Node(q.Node).Folder != folderOf(q.ServerID)):
+		return JoinReply{}, transport.Errorf(api.CodeBusy, "revision %d of the layout plans no replica of group %d for server %s", l.Revision, q.Group, q.ServerID)
 	}
 	n.log.Info("server joins as non-voter", "group", q.Group, "server", q.ServerID, "addr", q.PeerAddr)
 	return JoinReply{}, configError(r.raft.AddNonvoter(raftID(q.ServerID), addr, 0, requestTimeout))

@@ -190,6 +190,9 @@ func (g *Group) proposeFirst(l *leadership) error {
 			count += 2
 		}
 	}
+	if x := g.opts.FirstCommand(g.fsm.currentCatalog()); x != nil {
+		commands, count = command.Append(commands, x), count+1
+	}
 	l.proposals.begin()
 	_, err := g.append(l, command.Clock{}, commands, count)()
 	return err

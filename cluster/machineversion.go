@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -89,6 +90,12 @@ func (n *Node) nextVersion(members []raft.Server) (next command.Version, why str
 			next, why = v, fmt.Sprintf(format, args...)
 		}
 	}
+	members = slices.Clone(members)
+	for _, other := range n.catalog.Layout().Nodes { // any of them may get a replica
+		if !other.Removing {
+			members = append(members, raft.Server{ID: raftID(other.Folder)})
+		}
+	}
 	for _, s := range members {
 		b, known := n.buildAt(string(s.ID))
 		switch {
@@ -119,13 +126,15 @@ func (p *pilot) raiseVersion() {
 	v.raised.Store(uint32(next))
 	if next > active {
 		p.node.log.Info("raising the machine version", "group", p.r.ID(), "from", active, "to", next)
-		p.node.handler.RaiseVersion(p.r.ID(), next)
+		p.node.handler.Propose(p.r.ID(), &command.SetVersion{Version: next})
 	}
 }
 
 // proposeNoop proposes an entry that every replica applies, and that changes nothing. It sets the
 // machine version that is active already, because the handler proposes all commands of a group.
-func (p *pilot) proposeNoop() { p.node.handler.RaiseVersion(p.r.ID(), p.r.MachineVersion()) }
+func (p *pilot) proposeNoop() {
+	p.node.handler.Propose(p.r.ID(), &command.SetVersion{Version: p.r.MachineVersion()})
+}
 
 // tooOld returns the connected nodes, members or not, that do not support the active
 // version.

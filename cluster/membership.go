@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
-	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -73,12 +72,17 @@ func (m *membership) round() {
 	}
 }
 
-// configuredAddrs returns the addresses of each node in raft's configurations.
+// configuredAddrs returns the addresses of each node in the layout and in raft's configurations.
 func (n *Node) configuredAddrs() map[string][]string {
 	addrs := make(map[string][]string)
+	for _, other := range n.catalog.Layout().Nodes {
+		addrs[other.Name] = []string{other.Addr}
+	}
 	for _, r := range n.replicas.all() {
 		for _, s := range r.servers() {
-			addrs[nodeOf(s.ID)] = append(addrs[nodeOf(s.ID)], raftio.HostPort(s.Address))
+			if node := nodeOf(s.ID); !slices.Contains(addrs[node], hostPort(s)) {
+				addrs[node] = append(addrs[node], hostPort(s))
+			}
 		}
 	}
 	return addrs

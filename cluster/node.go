@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -17,13 +18,15 @@ import (
 // Node is this process's member of the cluster. It owns the node's identity, its
 // replicas and the links to the other nodes, and adds and removes servers.
 type Node struct {
-	opts     NodeOptions
-	log      *slog.Logger
-	id       *identity
-	peers    *Peers
-	replicas *replicaSet
-	roster   *roster
-	handler  NodeHandler // set by Start, before its callers run
+	opts       NodeOptions
+	log        *slog.Logger
+	id         *identity
+	peers      *Peers
+	replicas   *replicaSet
+	roster     *roster
+	catalog    *Catalog
+	controller *controller.Controller
+	handler    NodeHandler // set by Start, before its callers run
 
 	refusals *transport.LimitedLog // rate limited: other servers can cause these lines at any rate
 
@@ -66,6 +69,7 @@ func NewNode(opts NodeOptions) (*Node, error) {
 	}
 	n.roster = newRoster(n.id, n.peers)
 	n.handleRequests()
+	shardParts{n}.open()
 	if err := n.replicas.openAll(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
@@ -100,24 +104,18 @@ func (n *Node) Start(h NodeHandler) {
 	n.peers.Start(h)
 	n.loops.Go(n.membershipLoop)
 	n.loops.Go(n.failoverLoop)
-	n.loops.Go(func() { n.roster.announce(n.ctx) })
-}
-
-// AddReplica opens an empty replica of a further group, on a node that has started. The replica asks
-// the leader of the group to add it. For a new group, call Bootstrap on one replica. The node keeps the
-// replica, also after a restart, until the leader removes it.
-func (n *Node) AddReplica(group uint32) (*Group, error) {
-	r, err := n.replicas.add(group)
-	if err != nil {
-		return nil, err
+	agent := &agent{node: n, warnings: rareWarnings{log: n.log}}
+	for _, loop := range []func(context.Context){n.roster.announce, n.catalog.Run, n.controller.Run, agent.run, shardParts{n}.notify} {
+		n.loops.Go(func() { loop(n.ctx) })
 	}
-	return r.Group, nil
 }
 
 // findReplica returns this node's running replica of a group, or an error for the sender of a
 // request.
 func (n *Node) findReplica(group uint32) (*replica, error) {
 	switch r := n.replicas.get(group); {
+	case r == nil && n.catalog.Layout().Shard(group) != nil:
+		return nil, transport.Errorf(api.CodeNotLeader, "node %s has no replica of shard %s", n.opts.Name, n.catalog.Layout().NameOf(group))
 	case r == nil:
 		return nil, transport.Errorf(api.CodeNotFound, "this node has no replica of group %d", group)
 	case r.hasEnded():
@@ -128,7 +126,7 @@ func (n *Node) findReplica(group uint32) (*replica, error) {
 }
 
 // Group returns this node's replica of a group, or nil if it has none. A replica that is rebuilt is
-// closed, and replaced by another Group. There is always one of group 0.
+// closed, and replaced by another Group. Without a layout, there is always one of group 0.
 func (n *Node) Group(id uint32) *Group {
 	if r := n.replicas.get(id); r != nil {
 		return r.Group
@@ -158,9 +156,9 @@ func (n *Node) ServerID() string { return n.id.get().ServerID }
 // yet.
 func (n *Node) ClusterID() [16]byte { return n.id.get().ClusterID }
 
-// HasState reports whether any replica has ever been part of a cluster.
+// HasState reports whether the node or one of its replicas has ever been part of a cluster.
 func (n *Node) HasState() bool {
-	return slices.ContainsFunc(n.replicas.all(), func(r *replica) bool { return r.hasState() })
+	return n.id.get().Placed || slices.ContainsFunc(n.replicas.all(), func(r *replica) bool { return r.hasState() })
 }
 
 // Done returns a channel that is closed when the node must stop. Err then returns the
@@ -210,6 +208,7 @@ func (n *Node) onClock(node string, wallMillis int64) {
 // onHello is called when a link comes up. The node may have a new address.
 func (n *Node) onHello(h transport.PeerHello) {
 	n.roster.linkUp()
+	n.catalog.Wake()
 	for _, r := range n.replicas.all() {
 		for _, s := range r.servers() {
 			if folderOf(string(s.ID)) == h.ServerID {

@@ -48,8 +48,7 @@ type NodeHandler interface {
 	// LeaderChanged. It replaces an earlier replica of its group, which is closed by then.
 	ReplicaOpened(group *Group)
 
-	// ReplicaRemoved is called when a replica is closed and has no successor. It is never
-	// called for group 0.
+	// ReplicaRemoved is called when a replica is closed and has no successor yet.
 	ReplicaRemoved(group uint32)
 
 	// LeaderChanged is called whenever the result of group.Leader changes, in order for
@@ -57,9 +56,13 @@ type NodeHandler interface {
 	// LeaderChanged must return soon.
 	LeaderChanged(group *Group, info transport.GroupInfo, self bool)
 
-	// RaiseVersion proposes a SetVersion command in a group that this node leads. The
-	// node calls it again if the command is lost.
-	RaiseVersion(group uint32, v command.Version)
+	// Propose proposes a command in a group that this node leads, and does not repeat it. The
+	// channel gets one result, which the node may ignore.
+	Propose(group uint32, x command.Command) <-chan transport.Result
+
+	// CatalogChanged is called from one goroutine after a change of the layout, the users or
+	// the leaders in Node.Catalog. It must return soon.
+	CatalogChanged()
 }
 
 // NodeOptions configures a node.

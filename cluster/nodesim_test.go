@@ -9,11 +9,13 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/memnet"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // host is a node's machine. Its first fields survive the node's process.
@@ -24,7 +26,7 @@ type host struct {
 	log   *raft.InmemStore
 	snaps raft.SnapshotStore
 	wiped int
-	more  *furtherStores // of the other groups
+	more  *furtherStores // of the other groups, and the sources
 
 	*Node
 	mux    *transport.Mux
@@ -37,28 +39,6 @@ func (h *host) Ready() bool {
 	return !slices.ContainsFunc(h.Groups(), func(g *Group) bool { return h.NotReady(g.ID()) != nil })
 }
 
-// furtherStores has the stores of a host's groups beside group 0.
-type furtherStores struct {
-	mu  sync.Mutex
-	all map[uint32]Stores
-}
-
-func (f *furtherStores) open(group uint32) Stores {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if _, exists := f.all[group]; !exists {
-		log, snaps := raft.NewInmemStore(), &memorySnapshots{}
-		f.all[group] = Stores{Log: log, Stable: log, Snapshots: snaps, Bodies: bodiesOf(snaps)}
-	}
-	return f.all[group]
-}
-
-func (f *furtherStores) wipe(group uint32) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.all, group)
-}
-
 // recorder records the events of a node's links and groups.
 type recorder struct {
 	testkit.Links
@@ -66,6 +46,8 @@ type recorder struct {
 	mu     sync.Mutex
 	leader map[uint32]leaderState
 	groups map[uint32]*Group
+
+	proposing chans.Mutex // calls of Group.Propose must not overlap
 }
 
 func (r *recorder) ReplicaOpened(g *Group) {
@@ -90,11 +72,29 @@ func (r *recorder) LeaderChanged(g *Group, info transport.GroupInfo, self bool) 
 	r.leader[g.ID()] = leaderState{info, self}
 }
 
-func (r *recorder) RaiseVersion(group uint32, v command.Version) {
+func (r *recorder) CatalogChanged() {}
+
+func (r *recorder) Propose(group uint32, x command.Command) <-chan transport.Result {
+	result := make(chan transport.Result, 1)
 	r.mu.Lock()
 	g := r.groups[group]
 	r.mu.Unlock()
-	_, _ = g.Propose(command.Append(nil, &command.SetVersion{Version: v}), 1)()
+	if g == nil {
+		result <- transport.Result{Code: api.CodeNoLeader}
+		return result
+	}
+	r.proposing.Lock()
+	wait := g.Propose(command.Append(nil, x), 1)
+	r.proposing.Unlock()
+	go func() {
+		if applied, err := wait(); err != nil {
+			result <- transport.Result{Code: transport.AsError(err).Code}
+		} else {
+			x := applied.Results[0]
+			result <- transport.Result{Code: x.Code, Cause: x.Cause, Value: x.Value, Detail: x.Detail, Index: x.Index}
+		}
+	}()
+	return result
 }
 
 type nodeSim struct {
@@ -103,10 +103,12 @@ type nodeSim struct {
 	hub     *MemoryDiscovery
 	hosts   map[string]*host
 	tweak   func(name string, o *NodeOptions)
+
+	isolated map[string]bool // see cutOff
 }
 
 func newNodeSim(t *testing.T, tweak func(name string, o *NodeOptions)) *nodeSim {
-	return &nodeSim{t: t, network: memnet.NewNetwork(), hub: &MemoryDiscovery{}, hosts: make(map[string]*host), tweak: tweak}
+	return &nodeSim{t: t, network: memnet.NewNetwork(), hub: &MemoryDiscovery{}, hosts: make(map[string]*host), tweak: tweak, isolated: make(map[string]bool)}
 }
 
 // add makes a host with an empty disk and starts its node.
@@ -130,7 +132,7 @@ func (s *nodeSim) tryStart(h *host) error {
 		h.at = h.name
 	}
 	if h.more == nil {
-		h.more = &furtherStores{all: make(map[uint32]Stores)}
+		h.more = newFurtherStores()
 	}
 	network := s.network.Host(h.at)
 	l, err := network.Listen(h.at + ":7700")
@@ -138,25 +140,11 @@ func (s *nodeSim) tryStart(h *host) error {
 		return err
 	}
 	h.mux = transport.NewMux(l, transport.MuxOptions{})
-	h.events = &recorder{leader: make(map[uint32]leaderState), groups: make(map[uint32]*Group)}
+	h.events = &recorder{leader: make(map[uint32]leaderState), groups: make(map[uint32]*Group), proposing: chans.NewMutex()}
 	o := NodeOptions{
 		Name: h.name, Meta: h.meta, Mux: h.mux, Network: network,
 		PeerAddr: h.at + ":7700", ClientAddr: "client." + h.name + ":7700",
-		OpenStores: func(q StoreRequest, _ func(error)) (GroupStores, error) {
-			if q.Group != mainGroup {
-				return GroupStores{Stores: h.more.open(q.Group)}, nil
-			}
-			return GroupStores{Stores: Stores{Log: h.log, Stable: h.log, Snapshots: h.snaps, Bodies: bodiesOf(h.snaps)}}, nil
-		},
-		WipeStores: func(group uint32) error {
-			if group != mainGroup {
-				h.more.wipe(group)
-				return nil
-			}
-			h.wiped++
-			h.log, h.snaps = raft.NewInmemStore(), &memorySnapshots{}
-			return nil
-		},
+		OpenStores: h.openStores, WipeStores: h.wipeStores, KeepStores: h.keepStores, DropSource: h.more.dropSource,
 		Discovery: s.hub.Of(h.name), Expect: 3,
 		Logger: testLogger(),
 	}
@@ -224,7 +212,7 @@ func (s *nodeSim) leaderOf(group uint32) *host {
 	var found *host
 	eventually(s.t, "a leader", func() bool {
 		for _, h := range s.hosts {
-			if h.Node == nil || h.Group(group) == nil {
+			if h.Node == nil || s.isolated[h.name] || h.Group(group) == nil {
 				continue
 			}
 			if _, self := h.Group(group).Leader(); self {

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -126,6 +127,14 @@ type GroupOptions struct {
 	// return soon.
 	OnLeader func(group *Group, info transport.GroupInfo, self bool)
 
+	// OnCatalog is called when the state has another layout or other users, and when a
+	// configuration is applied. It must return at once.
+	OnCatalog func()
+
+	// FirstCommand returns a command for the first entry of a leadership, or nil. Its argument
+	// is the catalog in the state.
+	FirstCommand func(fsm.Catalog) command.Command
+
 	// OnFatal is called once, from any goroutine, when the replica must not continue
 	// and the process has to stop. It must return at once and must not call the group.
 	OnFatal func(error)
@@ -165,6 +174,8 @@ func (o GroupOptions) withDefaults() GroupOptions {
 	option.Default(&o.Room, snapshot.UnlimitedRoom)
 	option.Default(&o.MemoryShort, func() bool { return false })
 	option.Default(&o.OnLeader, func(*Group, transport.GroupInfo, bool) {})
+	option.Default(&o.OnCatalog, func() {})
+	option.Default(&o.FirstCommand, func(fsm.Catalog) command.Command { return nil })
 	option.Default(&o.OnFatal, func(error) {})
 	option.Default(&o.OnRebuild, func(error) {})
 	option.Default(&o.OnClockAlarm, func(bool, time.Duration) {})

@@ -33,7 +33,7 @@ func TestOnlyStableNodesArePromoted(t *testing.T) {
 		"b-00000002": server(autopilot.RaftNonVoter, pilotStableFor/2),
 		"c-00000003": server(autopilot.RaftNonVoter, 2*pilotStableFor),
 	}}
-	changes := promoter{youngLeader{}}.CalculatePromotionsAndDemotions((&pilot{}).AutopilotConfig(), state)
+	changes := promoter{youngLeader{}, func(raft.ServerID) bool { return false }}.CalculatePromotionsAndDemotions((&pilot{}).AutopilotConfig(), state)
 	if want := []raft.ServerID{"c-00000003"}; !slices.Equal(changes.Promotions, want) {
 		t.Errorf("promotions %v, want %v", changes.Promotions, want)
 	}

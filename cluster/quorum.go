@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -66,9 +67,23 @@ func (n *Node) NotReady(group uint32) error {
 	return nil
 }
 
-// Votes reports whether every replica of the node is a voter.
+// Votes reports whether the node votes in every group in which it should. A replica that is
+// moving in does not count, because the shard still has the one that it replaces.
 func (n *Node) Votes() bool {
-	return !slices.ContainsFunc(n.replicas.all(), func(r *replica) bool { return r.hasEnded() || r.roleOf(r.ServerID()) != voter })
+	id, l := n.id.get(), n.catalog.Layout()
+	if l.Exists() && (!id.Placed || l.Node(id.Name) == nil || l.Node(id.Name).Folder != id.ServerID) {
+		return false
+	}
+	return !slices.ContainsFunc(l.Shards, func(s layout.Shard) bool {
+		switch r := n.replicas.get(s.Group); {
+		case l.Exists() && !s.Plans(id.Name), id.Replica(s.Group).Moving:
+			return false
+		case r == nil:
+			return len(s.Leaving) == 0 || id.hasSource(s.Group)
+		default:
+			return r.hasEnded() || r.roleOf(r.ServerID()) != voter
+		}
+	})
 }
 
 // quorumLoop logs when a majority of the group's voters becomes unreachable, and when it

@@ -49,7 +49,7 @@ func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) 
 func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) (*StoppedReplica, error) {
 	r := &StoppedReplica{State: fsm.New(group)}
 	var err error
-	if r.term, err = s.Stable.GetUint64(currentTerm); err != nil && err.Error() != "not found" {
+	if r.term, err = getNumber(s.Stable, currentTerm); err != nil {
 		return nil, err
 	}
 	if r.steady, err = clock.Load(s.Stable); err != nil {
@@ -109,6 +109,17 @@ func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string)
 	if err := fsm.StartNewCluster(r.State, r.LastIndex, time.Now().UnixMilli()); err != nil {
 		return err
 	}
+	var addr string // a node announces its address when it starts
+	for _, x := range r.servers.Servers {
+		if string(x.ID) == oldServerID {
+			addr = raftio.HostPort(x.Address)
+		}
+	}
+	return r.writeAsOnlyVoter(s, serverID, addr)
+}
+
+// writeAsOnlyVoter writes the state without its lost messages to empty stores.
+func (r *StoppedReplica) writeAsOnlyVoter(s Stores, serverID, addr string) error {
 	if err := fsm.GiveUp(r.State, r.lost); err != nil {
 		return err
 	}
@@ -121,12 +132,6 @@ func (r *StoppedReplica) StartNewCluster(s Stores, oldServerID, serverID string)
 		r.steady.Term = term
 		if err := r.steady.Save(s.Stable); err != nil {
 			return err
-		}
-	}
-	var addr string // a node announces its address when it starts
-	for _, x := range r.servers.Servers {
-		if string(x.ID) == oldServerID {
-			addr = raftio.HostPort(x.Address)
 		}
 	}
 	servers := raft.Configuration{Servers: []raft.Server{{Suffrage: raft.Voter, ID: raftID(serverID), Address: raftio.Addr(serverID, addr)}}}

@@ -342,18 +342,21 @@ func (p *pilot) replaceSilent() {
 
 // successor returns a connected server of the same node that has caught up.
 func (p *pilot) successor(servers []raft.Server, old raft.ServerID) (raft.ServerID, bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.state == nil {
-		return "", false
-	}
 	for _, s := range servers {
-		if s.ID == old || nodeOf(s.ID) != nodeOf(old) || !p.node.roster.connected(s.ID) {
-			continue
-		}
-		if x := p.state.Servers[s.ID]; x != nil && x.Health.IsStable(time.Now(), pilotStableFor) {
+		if s.ID != old && nodeOf(s.ID) == nodeOf(old) && p.isStable(s.ID) {
 			return s.ID, true
 		}
 	}
 	return "", false
+}
+
+// isStable reports whether a server is connected, and has been healthy for a while.
+func (p *pilot) isStable(id raft.ServerID) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.state == nil || !p.node.roster.connected(id) {
+		return false
+	}
+	x := p.state.Servers[id]
+	return x != nil && x.Health.IsStable(time.Now(), pilotStableFor)
 }

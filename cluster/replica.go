@@ -13,6 +13,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -20,14 +22,15 @@ import (
 // goroutines that keep it a member. It is opened, started, stopped, and then its stores are closed.
 type replica struct {
 	*Group
-	node     *Node
-	stores   GroupStores
-	layer    *raftio.StreamLayer
-	pilot    *pilot
-	removals *removals
-	failover failover
-	versions versions
-	stuckErr atomic.Pointer[error] // why the replica cannot follow its leader; rebuildIfStuck takes it
+	generation uint64 // of its shard
+	node       *Node
+	stores     GroupStores
+	layer      *raftio.StreamLayer
+	pilot      *pilot
+	removals   *removals
+	failover   failover
+	versions   versions
+	stuckErr   atomic.Pointer[error] // why the replica cannot follow its leader; rebuildIfStuck takes it
 
 	checkDue  chan struct{} // capacity 1: wakes memberLoop
 	tasks     sync.WaitGroup
@@ -48,12 +51,19 @@ type leaderState struct {
 }
 
 // openReplica opens the stores of a group and runs raft on them.
-func openReplica(n *Node, group uint32, serverID string) (_ *replica, err error) {
-	r := &replica{node: n, checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
+func openReplica(n *Node, group uint32, own ReplicaIdentity) (_ *replica, err error) {
+	serverID := own.ServerID
+	r := &replica{node: n, generation: own.Generation, checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.end = sync.OnceFunc(func() { close(r.ended) })
 	fatal := func(err error) { r.fail(group, serverID, err) }
-	if r.stores, err = n.opts.OpenStores(StoreRequest{Group: group, ServerID: serverID, Existing: n.id.get().HasStores(group)}, fatal); err != nil {
+	q := StoreRequest{Group: group, ServerID: serverID, Existing: n.id.get().HasStores(group), Memory: own.Memory}
+	if r.stores, err = n.opts.OpenStores(q, fatal); err != nil {
 		return nil, fmt.Errorf("open the stores of group %d: %w", group, err)
+	}
+	if !q.Existing && own.Generation > 0 {
+		if err := r.stores.Stable.SetUint64(generationKey, own.Generation); err != nil {
+			return nil, errors.Join(err, r.stores.close())
+		}
 	}
 	if r.removals, err = openRemovals(r.stores.Stable); err != nil {
 		return nil, errors.Join(err, r.stores.close())
@@ -67,7 +77,7 @@ func openReplica(n *Node, group uint32, serverID string) (_ *replica, err error)
 		return link.DialRaft(ctx, n.opts.Network, n.opts.TLS, meant, addr, p, n.opts.Keys)
 	})
 	o := r.groupOptions(group, serverID)
-	o.OnFatal, o.OnRebuild = fatal, fatal
+	o.Memory, o.OnFatal, o.OnRebuild = own.Memory, fatal, fatal
 	if r.Group, err = OpenGroup(o); err != nil {
 		return nil, errors.Join(err, closeTransport(o.Transport), r.stores.close())
 	}
@@ -90,6 +100,8 @@ func (r *replica) groupOptions(group uint32, serverID string) GroupOptions {
 		o.RoomOf = askRoom(n.peers)
 	}
 	o.OnLeader = func(_ *Group, info transport.GroupInfo, self bool) { r.leaderChanged(info, self) }
+	o.OnCatalog = n.catalog.Wake
+	o.FirstCommand = func(own fsm.Catalog) command.Command { return newerCatalog(group, own, n.catalog.Current()) }
 	o.OnStuck = func(err error) { r.stuckErr.Store(&err) }
 	o.OnClockAlarm = func(alarm bool, skew time.Duration) { n.opts.OnClockAlarm(group, alarm, skew) }
 	return o
@@ -115,6 +127,9 @@ func (r *replica) start() {
 	r.tasks.Go(func() { r.pilot.run(ctx) })
 	r.tasks.Go(func() { r.memberLoop(ctx) })
 	r.tasks.Go(func() { r.quorumLoop(ctx) })
+	s := steward{r}
+	r.tasks.Go(func() { s.run(ctx, s.copyCatalog) })
+	r.tasks.Go(func() { s.run(ctx, s.followPlan) })
 }
 
 func (r *replica) leaderChanged(info transport.GroupInfo, self bool) {
@@ -125,10 +140,11 @@ func (r *replica) leaderChanged(info transport.GroupInfo, self bool) {
 		r.node.handler.LeaderChanged(r.Group, info, self)
 		r.pilot.wake()
 	}
+	r.node.catalog.Wake()
 }
 
 // fail handles an error with which the replica cannot continue. It can be called while the Group is
-// still opening. Only a rebuild on a node with several groups leaves the node running.
+// still opening. Only a rebuild in a cluster with a layout leaves the node running.
 func (r *replica) fail(group uint32, serverID string, reason error) {
 	n := r.node
 	if r.storesClosed.Load() {
@@ -151,7 +167,27 @@ func (r *replica) fail(group uint32, serverID string, reason error) {
 	}
 }
 
-// hasEnded reports whether the replica is closed or closing, because it is rebuilt or was removed.
+// leave ends a replica that its group no longer has. Its stores are deleted.
+func (r *replica) leave(reason string) error {
+	r.log.Info("this node's replica is deleted: "+reason, "server", r.ServerID())
+	return r.endAs(func(own *ReplicaIdentity) { own.Removed = true })
+}
+
+// retire ends a replica for ever. Its stores become the source.
+func (r *replica) retire() error {
+	r.log.Warn("this node's replica retires: its shard begins a new generation", "server", r.ServerID(), "generation", r.generation)
+	return r.endAs(func(own *ReplicaIdentity) { own.Retired = true })
+}
+
+func (r *replica) endAs(mark func(*ReplicaIdentity)) error {
+	if err := r.node.id.markReplica(r.ID(), r.ServerID(), mark); err != nil {
+		return err
+	}
+	r.end()
+	return nil
+}
+
+// hasEnded reports whether the replica is closed or closing, because it is rebuilt, was removed or retires.
 func (r *replica) hasEnded() bool {
 	select {
 	case <-r.ended:

@@ -2,37 +2,44 @@ package cluster
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 
-	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 )
 
 // RebuildsMax is how often a process rebuilds its replica of a group. If the replica still cannot
 // follow, an operator has to look for the reason.
 const RebuildsMax = 3
 
-// replicaSet opens and closes the replicas of a node. Each group has one goroutine, keep, which
-// replaces its replica when that has ended. The identity records every step first, so a start
+// replicaSet opens and closes the replicas of a node. Each group has a keeper, which alone
+// changes its replica while the node runs. The identity records every step first, so a start
 // completes an interrupted change.
 type replicaSet struct {
 	node *Node
 
-	// The list is ordered by group. It is never changed, but replaced with mu held. A replica that is
-	// rebuilt stays in it until its successor is open, so the main group is always there.
+	// The list is ordered by group. It is never changed, but replaced with mu held. A replica
+	// that is rebuilt stays in it until its successor is open.
 	list atomic.Pointer[[]*replica]
 
+	adding chans.Mutex // held while a keeper decides whether it may add a replica, and does so
+
+	ctx     context.Context // of the keepers; ends with stop
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
 	mu      sync.Mutex
-	running bool          // from start to stop
-	stopped chan struct{} // closed by stop
-	keepers sync.WaitGroup
+	keepers map[uint32]*keeper
 }
 
 func newReplicaSet(n *Node) *replicaSet {
-	s := &replicaSet{node: n, stopped: make(chan struct{})}
+	s := &replicaSet{node: n, adding: chans.NewMutex(), keepers: make(map[uint32]*keeper)}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.list.Store(new([]*replica))
 	return s
 }
@@ -64,7 +71,7 @@ func (s *replicaSet) set(group uint32, r *replica) {
 
 // openAll opens the replicas that the identity has.
 func (s *replicaSet) openAll() error {
-	for _, group := range s.node.id.get().groups() {
+	for _, group := range s.node.id.get().Groups() {
 		r, err := s.open(group)
 		if err != nil {
 			return err
@@ -74,16 +81,24 @@ func (s *replicaSet) openAll() error {
 	return nil
 }
 
-// open opens the replica of a group, or returns nil if it was removed. If its stores have lost
-// acknowledged entries or a vote, open wipes them and tries again. A node that is rebuilt as a whole
-// gets ErrRebuild instead.
+// open opens the replica of a group, or returns nil if it was removed or has retired. It
+// retires one whose log in memory is lost. If its stores have lost acknowledged entries or a
+// vote, open wipes them and tries again. A node that is rebuilt as a whole gets ErrRebuild instead.
 func (s *replicaSet) open(group uint32) (*replica, error) {
 	r, err := s.openOnce(group)
-	if !errors.Is(err, ErrRebuild) {
+	id := s.node.id
+	server := id.get().Replica(group).ServerID
+	switch {
+	case errors.Is(err, ErrCrashed):
+		s.node.log.Warn("a replica of a memory shard was not stopped cleanly: it gets its messages again from the others", "group", group, "reason", err)
+		if err := id.markReplica(group, server, func(r *ReplicaIdentity) { r.Retired = true }); err != nil {
+			return nil, err
+		}
+		return s.openOnce(group)
+	case !errors.Is(err, ErrRebuild):
 		return r, err
 	}
-	id := s.node.id
-	switch alone, saved := id.markRebuild(group, id.get().Replica(group).ServerID, err); {
+	switch alone, saved := id.markRebuild(group, server, err); {
 	case !alone:
 		return nil, errors.Join(err, saved)
 	case saved != nil:
@@ -97,24 +112,25 @@ func (s *replicaSet) open(group uint32) (*replica, error) {
 
 func (s *replicaSet) openOnce(group uint32) (*replica, error) {
 	n := s.node
-	if old := n.id.get().Replica(group); !old.usable() {
+	switch old := n.id.get().Replica(group); {
+	case old.Removed:
+		return nil, n.id.wipeReplica(group, n.opts.DeleteStores)
+	case old.Retired:
+		return nil, n.id.wipeReplica(group, n.opts.KeepStores)
+	case !old.usable():
 		if old.Rebuild != "" {
 			n.log.Warn("wiping a replica to rebuild it", "group", group, "reason", old.Rebuild, "old_server_id", old.ServerID)
 		}
-		wipe := n.opts.WipeStores
-		if old.Removed {
-			wipe = n.opts.DeleteStores
-		}
-		if err := n.id.wipeReplica(group, wipe); err != nil || old.Removed {
+		if err := n.id.wipeReplica(group, n.opts.WipeStores); err != nil {
 			return nil, err
 		}
 	}
-	r, err := openReplica(n, group, n.id.get().Replica(group).ServerID)
+	r, err := openReplica(n, group, n.id.get().Replica(group))
 	if err != nil {
 		return nil, err
 	}
-	// Save this before the replica votes or acknowledges entries: if a store is missing
-	// at a later start, it was lost and is not new.
+	// Save this before the replica votes or acknowledges entries: if a store is missing at a
+	// later start, it was lost and is not new.
 	if err := n.id.update(func(id *Identity) { id.setStored(group, true) }); err != nil {
 		return nil, errors.Join(err, r.stop(), r.closeStores())
 	}
@@ -125,48 +141,47 @@ func (s *replicaSet) openOnce(group uint32) (*replica, error) {
 func (s *replicaSet) start() {
 	for _, r := range s.all() {
 		r.start()
-		s.keepers.Go(func() { s.keep(r) })
+		s.keep(r.ID())
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.running = true
 }
 
-// add implements Node.AddReplica.
-func (s *replicaSet) add(group uint32) (*replica, error) {
-	if !s.beginChange() {
-		return nil, ErrClosed
+// keepAll starts a keeper for every shard of a layout, and for every source.
+func (s *replicaSet) keepAll(l *layout.Layout) {
+	for i := range l.Shards {
+		s.keep(l.Shards[i].Group)
 	}
-	defer s.keepers.Done()
-	n := s.node
-	// A main replica that was rebuilt alone does not know the version yet.
-	if v := s.get(mainGroup).MachineVersion(); !v.AllowsShards() && len(n.id.get().Replicas) == 0 {
-		return nil, fmt.Errorf("%w: machine version %d allows no further groups", ErrTooOld, v)
+	for _, group := range s.node.id.get().Sources {
+		s.keep(group)
 	}
-	if s.get(group) != nil { // also one that was removed, and is still closing
-		return nil, fmt.Errorf("%w: group %d", ErrHasReplica, group)
-	}
-	if err := n.id.addReplica(group); err != nil {
-		return nil, err
-	}
-	r, err := s.open(group)
-	if err != nil {
-		n.fail(err) // the identity has the replica, so the next start opens it
-		return nil, err
-	}
-	s.install(r)
-	s.keepers.Go(func() { s.keep(r) })
-	return r, nil
 }
 
-// beginChange reports whether the node runs. If so, stop waits for a call of keepers.Done.
-func (s *replicaSet) beginChange() bool {
+// keep starts the keeper of a group, unless it runs or the node stops.
+func (s *replicaSet) keep(group uint32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.running {
-		s.keepers.Add(1)
+	if s.keepers[group] != nil || s.ctx.Err() != nil {
+		return
 	}
-	return s.running
+	k := newKeeper(s, group)
+	s.keepers[group] = k
+	s.running.Go(func() {
+		if k.run(s.ctx); s.node.Err() == nil {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			delete(s.keepers, group)
+		}
+	})
+}
+
+// holding returns what the keeper of a group has. A source that no keeper has read counts as busy.
+func (s *replicaSet) holding(group uint32) holding {
+	s.mu.Lock()
+	k := s.keepers[group]
+	s.mu.Unlock()
+	if k == nil {
+		return holding{busy: s.node.id.get().hasSource(group)}
+	}
+	return *k.held.Load()
 }
 
 // install starts a replica that was opened while the node runs.
@@ -174,56 +189,23 @@ func (s *replicaSet) install(r *replica) {
 	s.node.handler.ReplicaOpened(r.Group)
 	r.start()
 	s.set(r.ID(), r)
+	s.node.catalog.Wake()
+	chans.Signal(r.checkDue)
 }
 
-// keep replaces each replica of a group that ends, until one is removed or the node stops.
-func (s *replicaSet) keep(r *replica) {
-	n, group := s.node, r.ID()
-	for rebuilds := 0; ; rebuilds++ {
-		select {
-		case <-r.ended:
-		case <-s.stopped:
-			return
-		}
-		if err := errors.Join(r.stop(), r.closeStores()); err != nil {
-			n.log.Warn("a replica did not close cleanly before it is wiped", "group", group, "error", err)
-		}
-		r.leaderChanged(transport.GroupInfo{Group: group}, false)
-		if old := n.id.get().Replica(group); !old.Removed && rebuilds == RebuildsMax {
-			n.fail(fmt.Errorf("%w: the replica of group %d was rebuilt %d times: %s", ErrCorruptState, group, rebuilds, old.Rebuild))
-			return
-		}
-		var err error
-		switch r, err = s.open(group); {
-		case err != nil:
-			n.fail(err)
-			return
-		case r == nil:
-			s.forget(group)
-			return
-		}
-		s.install(r)
-	}
-}
-
-// forget reports a removed replica to the handler, and drops its metrics.
+// forget reports a replica without a successor to the handler, and drops its metrics.
 func (s *replicaSet) forget(group uint32) {
-	n := s.node
-	n.handler.ReplicaRemoved(group)
-	n.opts.Metrics.forgetGroup(group)
-	// This node cannot reach the leader of the group any more to detach the sessions of its clients.
-	// The leader does that by itself when the link ends.
-	n.peers.Reconnect()
+	s.node.handler.ReplicaRemoved(group)
+	s.node.opts.Metrics.forgetGroup(group)
 	s.set(group, nil)
 }
 
 // stop waits for the changes in progress, and then stops all replicas at once. Their stores stay open.
 func (s *replicaSet) stop() error {
 	s.mu.Lock()
-	s.running = false
+	s.cancel()
 	s.mu.Unlock()
-	close(s.stopped)
-	s.keepers.Wait()
+	s.running.Wait()
 	all := s.all()
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup

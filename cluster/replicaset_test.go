@@ -12,11 +12,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
-const secondGroup uint32 = 7
+const secondGroup uint32 = 1
 
 var bothGroups = []uint32{mainGroup, secondGroup}
 
@@ -24,15 +23,7 @@ var bothGroups = []uint32{mainGroup, secondGroup}
 func (s *nodeSim) withTwoGroups() {
 	s.t.Helper()
 	s.formed("a", "b", "c")
-	eventually(s.t, "the newest machine version", func() bool { return s.atVersion(command.VersionCurrent) })
-	for _, name := range s.names() {
-		h := s.hosts[name]
-		g, err := h.AddReplica(secondGroup)
-		require.NoError(s.t, err)
-		if name == "b" {
-			require.NoError(s.t, g.Bootstrap([]Server{{Node: name, ServerID: g.ServerID(), PeerAddr: h.opts.PeerAddr}}))
-		}
-	}
+	s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "second"})
 	eventually(s.t, "all replicas vote", func() bool { return s.hosts["a"].Votes() && s.hosts["b"].Votes() && s.hosts["c"].Votes() })
 	for _, group := range bothGroups {
 		s.write(group, 1)
@@ -170,7 +161,7 @@ func TestInterruptedRebuildOfAReplica(t *testing.T) {
 		h := s.others(s.leaderOf(group))[0]
 		other := h.Group(otherGroup(group)).ServerID()
 		for i, step := range []string{"mark", "wipe", "new ID", "stores exist"} {
-			old, log, second := h.Group(group).ServerID(), h.log, h.more.open(secondGroup).Log
+			old, log, second := h.Group(group).ServerID(), h.log, h.more.logOf(secondGroup)
 			left.Store(int64(i + 1))
 			h.Group(group).rebuild(errWipe)
 			<-h.Done()
@@ -178,7 +169,7 @@ func TestInterruptedRebuildOfAReplica(t *testing.T) {
 			require.NotErrorIs(t, h.Err(), ErrRebuild, step)
 			s.restart(h)
 			require.Equal(t, step == "mark", h.Group(group).ServerID() == old, step)
-			require.Equal(t, step == "mark", h.log == log && h.more.open(secondGroup).Log == second, step)
+			require.Equal(t, step == "mark", h.log == log && h.more.logOf(secondGroup) == second, step)
 			require.Equal(t, other, h.Group(otherGroup(group)).ServerID(), step)
 			s.awaitVote(h, group)
 		}
@@ -235,94 +226,6 @@ func groupsInMetrics(t *testing.T, m *Metrics) map[string]bool {
 		}
 	}
 	return groups
-}
-
-// A node that is removed from a further group deletes that replica, and stays in the cluster.
-func TestRemovedReplicaClosesAlone(t *testing.T) {
-	for _, when := range []string{"it leads", "it follows", "its node is down"} {
-		t.Run(when, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := newNodeSim(t, nil)
-				defer s.close()
-				s.withTwoGroups()
-				h := s.leaderOf(secondGroup)
-				if when != "it leads" {
-					h = s.others(h)[0]
-				}
-				old := h.Group(secondGroup).ServerID()
-				if when == "its node is down" {
-					s.stop(h)
-				}
-				_, err := s.others(h)[0].Control(t.Context(), transport.Control{Kind: ControlRemove, Group: secondGroup, Node: h.name})
-				require.NoError(t, err)
-				if h.Node == nil {
-					s.start(h)
-				}
-				eventually(t, "the replica is gone", func() bool { return h.Group(secondGroup) == nil })
-				require.NoError(t, h.Err())
-				require.Empty(t, h.more.all)
-				require.NotContains(t, h.events.groups, secondGroup)
-				require.Equal(t, map[string]bool{"0": true}, groupsInMetrics(t, h.opts.Metrics))
-				require.Equal(t, "0", h.id.get().Stored)
-				s.write(mainGroup, 2)
-				s.write(secondGroup, 2)
-
-				s.restart(h)
-				require.Len(t, h.Groups(), 1)
-				eventually(t, "the node knows the version", func() bool { return s.atVersion(command.VersionCurrent) })
-				g, err := h.AddReplica(secondGroup)
-				require.NoError(t, err)
-				require.NotEqual(t, old, g.ServerID())
-				s.awaitVote(h, secondGroup)
-				s.write(secondGroup, 3)
-			})
-		})
-	}
-}
-
-// The main group says which nodes the cluster has, also if the replica has an ID of its own.
-func TestRemovalFromTheMainGroupEndsTheNode(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newNodeSim(t, nil)
-		defer s.close()
-		s.withTwoGroups()
-		h := s.others(s.leader())[0]
-		s.rebuildReplica(h, mainGroup)
-		s.awaitVote(h, mainGroup)
-		_, err := s.leader().control(t, ControlRemove, h.Group(0).ServerID())
-		require.NoError(t, err)
-		<-h.Done()
-		require.ErrorIs(t, h.Err(), ErrRemoved)
-	})
-}
-
-func TestAddReplicaRefuses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBuilds()
-		b.held["a"] = command.VersionUsers
-		s := newNodeSim(t, b.tweak)
-		defer s.close()
-		s.formed("a", "b", "c")
-		h := s.hosts["b"]
-		eventually(t, "version 2", func() bool { return s.atVersion(command.VersionUsers) })
-		_, err := h.AddReplica(secondGroup)
-		require.ErrorIs(t, err, ErrTooOld)
-		require.Nil(t, h.id.get().Replicas)
-
-		delete(b.held, "a")
-		s.restart(s.hosts["a"])
-		eventually(t, "the newest version", func() bool { return s.atVersion(command.VersionCurrent) })
-		_, err = h.AddReplica(secondGroup)
-		require.NoError(t, err)
-		for _, group := range bothGroups {
-			_, err = h.AddReplica(group)
-			require.ErrorIs(t, err, ErrHasReplica)
-		}
-		closed := h.Node
-		s.stop(h)
-		_, err = closed.AddReplica(secondGroup + 1)
-		require.ErrorIs(t, err, ErrClosed)
-	})
 }
 
 // Links name the data folder. A replica with an ID of its own is still found at a new address, and its

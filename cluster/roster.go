@@ -43,7 +43,7 @@ func newRoster(id *identity, peers *Peers) *roster {
 
 // running returns the servers of a node that may run.
 func (id Identity) running() (servers []string) {
-	for _, group := range id.groups() {
+	for _, group := range id.Groups() {
 		if r := id.Replica(group); r.usable() {
 			servers = append(servers, r.ServerID)
 		}

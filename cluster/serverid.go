@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // A server is a replica in Raft's configuration. A replica that may have forgotten an entry or a vote
@@ -14,7 +16,7 @@ import (
 //	n3-1f2e3d4c.9a0b1c2d  any other replica in that folder
 //
 // Links and discovery know only the first form. Releases up to machine version 2 cannot read the
-// second, so it is used only by a node that has further groups beside group 0.
+// second, so it is used only in a cluster with a layout.
 
 // idSuffix is the length of a separator and 8 hexadecimal digits.
 const idSuffix = 9
@@ -47,6 +49,8 @@ func nodeOf(id raft.ServerID) string {
 	}
 	return folder
 }
+
+func hostPort(s raft.Server) string { return raftio.HostPort(s.Address) }
 
 func raftID(s string) raft.ServerID { return raft.ServerID(s) }
 

@@ -23,6 +23,9 @@ func (n *Node) Status() transport.ClusterInfo {
 			Members:        r.pilot.members(),
 			MachineVersion: uint16(r.MachineVersion()), VersionNote: n.versionNote(r),
 		}
+		if l := n.catalog.Layout(); l.Exists() {
+			s.Shard = l.NameOf(r.ID())
+		}
 		if d, ok := r.fsm.digests.last(); ok {
 			s.AppliedIndex, s.Digest = d.Index, hex.EncodeToString(d.Digest[:])
 		}

@@ -13,6 +13,8 @@ package layout
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
+	"reflect"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -65,15 +67,17 @@ type Shard struct {
 	Leaving  []string `json:"leaving,omitempty"` // that may still have one, until its removal is committed
 	Planned  uint64   `json:"planned"`           // revision in which Nodes last changed
 
+	Created    uint64 `json:"created"`           // the first generation; data of older ones belongs to another shard
 	Generation uint64 `json:"generation"`        // the newest; 0: main as the cluster was formed
 	Opened     uint64 `json:"opened"`            // the newest generation that was opened
+	OpenedIn   uint64 `json:"opened_in"`         // the revision that opened it
 	Founder    string `json:"founder,omitempty"` // data folder that founds Generation; "" when it is open
 	Start      uint64 `json:"start,omitempty"`   // indexes and tokens of Generation are above this
 	// Recovery is the revision in which the majority was given up, or 0. All replicas of
 	// Opened must retire. It is cleared when the next generation is open.
 	Recovery uint64 `json:"recovery,omitempty"`
-	// Lost are the nodes that an operator has given up in this recovery.
-	Lost []string `json:"lost,omitempty"`
+	// NeedsSource is set while a shard is restored from a backup. It must not start empty.
+	NeedsSource bool `json:"needs_source,omitempty"`
 }
 
 var none = &Layout{Shards: []Shard{{Name: api.MainShard}}, NextGroup: 1}
@@ -107,18 +111,25 @@ func Parse(text []byte) (*Layout, error) {
 // Text returns the bytes for Parse. None has no text.
 func (l *Layout) Text() []byte { return l.text }
 
-// Edit returns a copy with the next revision, which may be changed. Owner, Leaves and Text
-// do not work on it.
+// Edit returns a copy with the next revision, which may be changed, except for the content of
+// its Handover and the groups of an assignment. Owner, Leaves and Text do not work on it.
 func (l *Layout) Edit() *Layout {
-	next := &Layout{Shards: slices.Clone(none.Shards), NextGroup: none.NextGroup}
-	if l.Exists() {
-		next = &Layout{}
-		if err := json.Unmarshal(l.text, next); err != nil {
-			panic(fmt.Sprintf("layout: Edit of a layout that is not sealed: %v", err))
-		}
+	next := &Layout{
+		Revision: l.Revision + 1, NextGroup: l.NextGroup, Handover: l.Handover, Homes: maps.Clone(l.Homes),
+		Nodes: slices.Clone(l.Nodes), Removed: slices.Clone(l.Removed), Shards: slices.Clone(l.Shards), Names: slices.Clone(l.Names),
 	}
-	next.Revision++
+	for i := range next.Shards {
+		s := &next.Shards[i]
+		s.Nodes, s.Leaving = slices.Clone(s.Nodes), slices.Clone(s.Leaving)
+	}
 	return next
+}
+
+// Differs reports whether an edit has changed anything but the revision.
+func (l *Layout) Differs(edit *Layout) bool {
+	same := l.Edit()
+	same.Revision = edit.Revision
+	return !reflect.DeepEqual(same, edit)
 }
 
 // Seal returns the layout that results from an edit, or why it is invalid.

@@ -64,6 +64,9 @@ func (l *Layout) LimitMain() {
 
 func (p *placer) fill(s *Shard) {
 	draining := slices.DeleteFunc(slices.Clone(s.Nodes), func(node string) bool { return !p.l.Node(node).Draining })
+	if len(s.Nodes) == 1 && len(p.free(s)) == 0 {
+		return
+	}
 	for _, node := range draining {
 		p.remove(s, node)
 	}
@@ -163,8 +166,14 @@ func with(nodes []string, node string) []string {
 	return nodes
 }
 
-func without(nodes []string, node string) []string {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n string) bool { return n == node })
+// without returns nil for an empty list, like Parse.
+func without(nodes []string, node string) (others []string) {
+	for _, n := range nodes {
+		if n != node {
+			others = append(others, n)
+		}
+	}
+	return others
 }
 
 // Release takes a node out of a shard of an edit, when it certainly has no vote there.
@@ -173,12 +182,9 @@ func (s *Shard) Release(node string) {
 }
 
 // SetNode adds a node to an edit, or replaces the one with its name. A data folder that is
-// replaced cannot return.
+// replaced may return: the node may only have been started with the wrong one.
 func (l *Layout) SetNode(n Node) {
 	if old := l.Node(n.Name); old != nil {
-		if old.Folder != n.Folder {
-			l.addRemoved(old.Folder)
-		}
 		*old = n
 		return
 	}
@@ -189,7 +195,7 @@ func (l *Layout) SetNode(n Node) {
 // RemoveNode takes a node out of an edit, and out of all shards. Its data folder cannot return.
 func (l *Layout) RemoveNode(name string) {
 	if n := l.Node(name); n != nil {
-		l.addRemoved(n.Folder)
+		l.Ban(n.Folder)
 	}
 	l.Nodes = slices.DeleteFunc(l.Nodes, func(n Node) bool { return n.Name == name })
 	for i := range l.Shards {
@@ -197,8 +203,12 @@ func (l *Layout) RemoveNode(name string) {
 	}
 }
 
-func (l *Layout) addRemoved(folder string) {
-	l.Removed = append(l.Removed, folder)
+// Banned reports whether a data folder has left the cluster.
+func (l *Layout) Banned(folder string) bool { return slices.Contains(l.Removed, folder) }
+
+// Ban notes in an edit that a data folder has left the cluster.
+func (l *Layout) Ban(folder string) {
+	l.Removed = append(without(l.Removed, folder), folder)
 	l.Removed = l.Removed[max(0, len(l.Removed)-MaxRemoved):]
 }
 

@@ -97,7 +97,7 @@ func (l *process) open() (err error) {
 	}
 	l.broker, err = ferry.New(ferry.Options{
 		Node: h.Name, ClusterID: l.cluster.ClusterID, Groups: groups,
-		Peers: l.cluster.Peers(), Admin: admin{l.cluster}, Logger: logger.With("node", h.Name),
+		Peers: l.cluster.Peers(), Catalog: l.cluster.Catalog(), Admin: admin{l.cluster}, Logger: logger.With("node", h.Name),
 	})
 	if err != nil {
 		return err

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -39,18 +38,9 @@ type secondLoad struct {
 
 // startSecondGroup gives every host a replica of the second group, and starts its client.
 func (p *simulation) startSecondGroup() (*secondLoad, error) {
-	for i, h := range p.w.Hosts {
-		node := h.life.Load().cluster
-		if err := p.await(wholeIn, "a machine version with shards", func() bool { return node.Group(0).MachineVersion().AllowsShards() }); err != nil {
-			return nil, err
-		}
-		g, err := node.AddReplica(secondGroup)
-		if err == nil && i == len(p.w.Hosts)-1 {
-			err = g.Bootstrap([]cluster.Server{{Node: h.Name, ServerID: g.ServerID(), PeerAddr: h.Addr()}})
-		}
-		if err != nil {
-			return nil, fmt.Errorf("add the second group to %s: %w", h.Name, err)
-		}
+	create := transport.Control{Kind: transport.ControlCreateShard, Body: transport.Marshal(&transport.ShardChange{Shard: secondQueue, Names: []string{secondQueue}})}
+	if _, err := p.w.Hosts[0].life.Load().cluster.Control(p.ctx, create); err != nil {
+		return nil, fmt.Errorf("create the second shard: %w", err)
 	}
 	if err := p.await(wholeIn, "the second group whole", p.whole); err != nil {
 		return nil, err

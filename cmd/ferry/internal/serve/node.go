@@ -205,6 +205,7 @@ func (n *node) openBroker() error {
 		ClusterID:        n.cluster.ClusterID,
 		Groups:           groups,
 		Peers:            n.cluster.Peers(),
+		Catalog:          n.cluster.Catalog(),
 		Admin:            n.admin(),
 		Logger:           n.log,
 		Refusals:         n.refusals,

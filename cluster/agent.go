@@ -1,0 +1,105 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+)
+
+// agent keeps a node in the layout, and starts a keeper for each shard. It does nothing in a
+// cluster without a layout.
+type agent struct {
+	node     *Node
+	warnings rareWarnings
+}
+
+func (a *agent) run(ctx context.Context) {
+	n := a.node
+	for {
+		changed := n.catalog.Changed()
+		var again <-chan time.Time
+		if l := n.catalog.Layout(); l.Exists() && n.Err() == nil {
+			if err := a.follow(ctx, l); err != nil {
+				n.fail(err)
+			}
+			again = time.After(n.opts.MembershipEvery)
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (a *agent) follow(ctx context.Context, l *layout.Layout) error {
+	n := a.node
+	own, listed := n.enlistment(), l.Node(n.opts.Name)
+	switch {
+	case l.Banned(own.Folder):
+		n.removed()
+		return nil
+	case n.id.get().RecoverMain:
+		return a.recoverMain(ctx)
+	case listed == nil || listed.Folder != own.Folder:
+		a.enlist(ctx, own)
+		return nil
+	}
+	if err := errors.Join(n.id.markPlaced(), n.id.forgetFounded(l.Deleted)); err != nil {
+		return err
+	}
+	n.replicas.keepAll(l)
+	if listed.Addr != own.Addr || listed.Zone != own.Zone {
+		a.enlist(ctx, own)
+	}
+	return nil
+}
+
+func (n *Node) enlistment() controller.Enlistment {
+	return controller.Enlistment{Folder: n.ServerID(), Addr: n.opts.PeerAddr, Zone: n.opts.Zone}
+}
+
+// enlist asks the leader of main for a place in the layout.
+func (a *agent) enlist(ctx context.Context, own controller.Enlistment) {
+	lead, led := a.node.catalog.Lead(mainGroup)
+	if !led {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if _, err := link.Ask[controller.Enlistment, emptyReply](ctx, a.node.peers, lead.Node, controller.RequestEnlist, own); err != nil && !isLeaderless(err) {
+		a.warnings.warn("this node is not in the layout of the cluster yet", "error", err)
+	}
+}
+
+// recoverMain begins a generation of main on this node, as `ferry cluster recover` has
+// decided. It first takes the newest layout and users of all nodes that are not lost.
+func (a *agent) recoverMain(ctx context.Context) error {
+	n, lost := a.node, a.node.id.get().LostNodes
+	asked := n.catalog.Layout()
+	silent := slices.DeleteFunc(controller.Survivors(asked, lost), func(node string) bool { return n.catalog.Compare(ctx, node) == nil })
+	if len(silent) > 0 {
+		a.warnings.warn("the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too", "nodes", silent)
+		return nil
+	}
+	newest := n.catalog.Current()
+	if newest.Layout != asked {
+		return nil // it may have further nodes
+	}
+	own := n.enlistment()
+	next, err := controller.NewMain(newest, layout.Node{Name: n.opts.Name, Folder: own.Folder, Addr: own.Addr, Zone: own.Zone}, lost)
+	if err != nil {
+		return err
+	}
+	n.log.Warn("a new generation of the shard main begins on this node", "generation", next.Layout.Revision, "lost", lost)
+	if err := n.catalog.Offer(next); err != nil {
+		return err
+	}
+	return n.id.update(func(id *Identity) { id.RecoverMain, id.LostNodes = false, nil })
+}

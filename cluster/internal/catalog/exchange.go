@@ -1,0 +1,159 @@
+package catalog
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Request is the kind of request in which two nodes exchange a Summary.
+const Request = "catalog"
+
+const (
+	compareEvery   = time.Second // with each node; a leader also reports each change at once
+	compareTimeout = 2 * time.Second
+	lookEvery      = 250 * time.Millisecond // at the local replicas
+)
+
+// Summary is the body of Request and of its reply.
+type Summary struct {
+	Layout uint64 // revision
+	Users  uint64 // revision
+	Boot   uint64 // as in the PeerHello of the sender
+	Serial uint64 // rises when Leads changes during that boot
+	Leads  []Lead
+	Copy   command.Copy `body:"required"` // the parts that the receiver is known to lack
+}
+
+// summary returns the summary of this node for one whose last summary is known, or nil.
+func (c *Catalog) summary(other *Summary) Summary {
+	own := c.refresh()
+	now := c.Current()
+	s := Summary{
+		Layout: now.Layout.Revision, Users: now.Access.Rules.Revision(),
+		Boot: c.o.Peers.Boot(), Serial: own.serial, Leads: own.leads,
+	}
+	if other != nil {
+		s.Copy = *now.CopyFor(other.Layout, other.Users)
+	}
+	return s
+}
+
+// receive takes the summary of another node.
+func (c *Catalog) receive(from string, s *Summary) error {
+	if len(s.Copy.Layout)+len(s.Copy.Access) > 0 {
+		theirs, err := fsm.ReadCatalog(&s.Copy)
+		if err != nil {
+			return transport.Errorf(api.CodeInvalid, "the catalog of node %s: %v", from, err)
+		}
+		_ = c.Offer(theirs) // it logs the error
+	}
+	now := c.Current()
+	if len(s.Leads) > 0 && now.Layout.Revision >= s.Layout && now.Access.Rules.Revision() >= s.Users {
+		c.confirmed.Store(true)
+	}
+	c.setLeads(from, report{boot: s.Boot, serial: s.Serial, leads: s.Leads, at: time.Now()})
+	return nil
+}
+
+func (c *Catalog) onSummary(_ context.Context, from string, theirs Summary) (Summary, error) {
+	if err := c.receive(from, &theirs); err != nil {
+		return Summary{}, err
+	}
+	return c.summary(&theirs), nil
+}
+
+// Compare brings the catalogs of this node and another one to the newer revisions. With the
+// name of this node, it is Refresh.
+func (c *Catalog) Compare(ctx context.Context, node string) error {
+	if node == c.o.Node {
+		c.Refresh()
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, compareTimeout)
+	defer cancel()
+	var last *Summary
+	for range 2 { // the second request has the parts that the first reply lacks
+		ours := c.summary(last)
+		theirs, err := link.Ask[Summary, Summary](ctx, c.o.Peers, node, Request, ours)
+		if err == nil {
+			err = c.receive(node, &theirs)
+		}
+		if err != nil || theirs.Layout >= ours.Layout && theirs.Users >= ours.Users {
+			return err
+		}
+		last = &theirs
+	}
+	return nil
+}
+
+// Spread is Compare with all connected nodes.
+func (c *Catalog) Spread(ctx context.Context) {
+	if c.Refresh(); !c.Layout().Exists() {
+		return
+	}
+	var asked sync.WaitGroup
+	for _, l := range c.o.Peers.Links() {
+		asked.Go(func() { _ = c.Compare(ctx, l.Hello().Node) }) // Run tries again
+	}
+	asked.Wait()
+}
+
+// contact is the state of Run for one link.
+type contact struct {
+	busy   bool
+	at     time.Time // of the last request
+	serial uint64    // of the leads in it
+}
+
+// Run compares the catalog with all connected nodes until ctx ends. A slow node delays no other.
+func (c *Catalog) Run(ctx context.Context) {
+	var asked sync.WaitGroup
+	defer asked.Wait()
+	contacts := make(map[*link.Link]contact)
+	done := make(chan *link.Link)
+	tick := time.NewTicker(lookEvery)
+	defer tick.Stop()
+	for {
+		var look <-chan time.Time
+		if own := c.refresh(); c.Layout().Exists() {
+			look = tick.C
+			known := contacts
+			contacts = make(map[*link.Link]contact, len(known))
+			for _, l := range c.o.Peers.Links() {
+				x := known[l]
+				if !x.busy && (x.serial != own.serial || time.Since(x.at) >= compareEvery) {
+					x = contact{busy: true, at: time.Now(), serial: own.serial}
+					asked.Go(func() { c.contact(ctx, l, done) })
+				}
+				contacts[l] = x
+			}
+		}
+		select {
+		case l := <-done:
+			x := contacts[l]
+			x.busy = false
+			contacts[l] = x
+		case <-c.wake:
+		case <-look:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (c *Catalog) contact(ctx context.Context, l *link.Link, done chan<- *link.Link) {
+	if err := c.Compare(ctx, l.Hello().Node); err != nil {
+		c.o.Logger.Debug("could not compare the layout and the users", "peer", l.Hello().Node, "error", err)
+	}
+	select {
+	case done <- l:
+	case <-ctx.Done():
+	}
+}

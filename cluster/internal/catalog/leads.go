@@ -1,0 +1,174 @@
+package catalog
+
+import (
+	"context"
+	"maps"
+	"reflect"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// reportLife is how long the report of a node counts.
+const reportLife = 3 * compareEvery
+
+// Lead is the report of a shard's leader. It is only a hint, but all of it was committed once.
+type Lead struct {
+	Node       string
+	Group      uint32
+	Generation uint64
+	Term       uint64
+	Layout     uint64   // revision that it has applied
+	Users      uint64   // the same
+	Members    []string // nodes in its configuration
+	Voters     []string
+	Settled    bool `body:"required"` // that configuration is committed
+}
+
+// report has the leads of one node.
+type report struct {
+	boot, serial uint64
+	leads        []Lead
+	at           time.Time
+}
+
+// setOwnLeads replaces the report of this node, and returns it.
+func (c *Catalog) setOwnLeads(leads []Lead, now time.Time) report {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	own := c.reports[c.o.Node]
+	if own.at = now; !reflect.DeepEqual(own.leads, leads) {
+		own.serial++
+		own.leads = leads
+		c.Wake()
+	}
+	c.reports[c.o.Node] = own
+	c.chooseLeaders(now)
+	return own
+}
+
+// setLeads replaces the report of another node, unless a newer one has overtaken it.
+func (c *Catalog) setLeads(node string, r report) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if last := c.reports[node]; last.boot != r.boot || last.serial <= r.serial {
+		c.reports[node] = r
+		c.chooseLeaders(r.at)
+	}
+}
+
+// chooseLeaders finds the leader of each shard's newest generation in the reports. The
+// caller holds mu.
+func (c *Catalog) chooseLeaders(now time.Time) {
+	maps.DeleteFunc(c.reports, func(node string, r report) bool {
+		if node == c.o.Node {
+			return false
+		}
+		l := c.o.Peers.Link(node)
+		return l == nil || l.Hello().Boot != r.boot || now.Sub(r.at) > reportLife
+	})
+	leaders := make(map[uint32]Lead, len(c.leaders))
+	for node, r := range c.reports {
+		for _, lead := range r.leads {
+			s := c.Layout().Shard(lead.Group)
+			if s != nil && s.Generation == lead.Generation && lead.Term > leaders[lead.Group].Term {
+				lead.Node = node
+				leaders[lead.Group] = lead
+			}
+		}
+	}
+	if len(leaders)+len(c.leaders) > 0 && !reflect.DeepEqual(leaders, c.leaders) {
+		c.leaders = leaders
+		c.announce()
+	}
+}
+
+// Lead returns the report of the leader of a shard's newest generation, or false if no
+// connected node has claimed that within the last seconds.
+func (c *Catalog) Lead(group uint32) (Lead, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	lead, known := c.leaders[group]
+	return lead, known
+}
+
+// Leader returns the leader as Lead does, and the revision of the users that it has applied.
+func (c *Catalog) Leader(group uint32) (info transport.GroupInfo, usersRevision uint64) {
+	lead, known := c.Lead(group)
+	info = transport.GroupInfo{Group: group, Leader: lead.Node, Term: lead.Term}
+	if known {
+		info.LeaderAddr = c.o.Peers.ClientAddr(lead.Node)
+	}
+	return info, lead.Users
+}
+
+// AwaitUsers waits until the leader of every shard has applied a revision of the users. When
+// ctx ends, it returns the names of the shards that have not. A shard that was never open
+// gets the newest users before it opens.
+func (c *Catalog) AwaitUsers(ctx context.Context, revision uint64) (behind []string) {
+	c.Await(ctx, func() bool {
+		behind = nil
+		shards := c.Layout().Shards
+		for i := range shards {
+			if c.isBehind(&shards[i], revision) {
+				behind = append(behind, shards[i].Name)
+			}
+		}
+		return len(behind) == 0
+	})
+	return behind
+}
+
+func (c *Catalog) isBehind(s *layout.Shard, usersRevision uint64) bool {
+	lead, _ := c.Lead(s.Group)
+	return s.Opened >= s.Created && c.Layout().Exists() && lead.Users < usersRevision
+}
+
+// Connected reports whether this node is the one in the layout, or has a link to its data folder.
+func (c *Catalog) Connected(n *layout.Node) bool {
+	if n == nil {
+		return false
+	}
+	l := c.o.Peers.Link(n.Name)
+	return n.Name == c.o.Node || l != nil && l.Hello().ServerID == n.Folder
+}
+
+// Shards describes the layout and the leaders.
+func (c *Catalog) Shards() transport.ShardList {
+	now := c.Current()
+	l := now.Layout
+	list := transport.ShardList{Revision: l.Revision, Routes: l.Names}
+	for i := range l.Shards {
+		s := &l.Shards[i]
+		lead, _ := c.Lead(s.Group)
+		info := transport.ShardInfo{
+			Group: s.Group, Name: s.Name, Family: s.Family, Durability: s.Durability, State: stateOf(s), Generation: s.Generation,
+			Replicas: uint32(s.Replicas), Nodes: s.Nodes, Leaving: s.Leaving,
+			Voters: lead.Voters, Leader: lead.Node, Behind: c.isBehind(s, now.Access.Revoked),
+		}
+		for _, user := range slices.Sorted(maps.Keys(l.Homes)) {
+			if l.Homes[user] == s.Group {
+				info.Users = append(info.Users, user)
+			}
+		}
+		list.Shards = append(list.Shards, info)
+	}
+	for i, n := range l.Nodes {
+		list.Nodes = append(list.Nodes, transport.PlacedNode{
+			Node: n.Name, ServerID: n.Folder, Zone: n.Zone, Draining: n.Draining, Connected: c.Connected(&l.Nodes[i]),
+		})
+	}
+	return list
+}
+
+func stateOf(s *layout.Shard) string {
+	switch {
+	case s.Recovery != 0:
+		return transport.ShardRecovering
+	case s.IsFounding():
+		return transport.ShardStarting
+	}
+	return transport.ShardOpen
+}

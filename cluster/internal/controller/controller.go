@@ -1,0 +1,240 @@
+package controller
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	lookEvery      = 250 * time.Millisecond
+	controlTimeout = 7 * time.Second // below the time that a client's control may take
+	writeTimeout   = 3 * time.Second
+	askTimeout     = time.Second
+)
+
+// Main is this node's replica of the shard main. Errors are *transport.Error.
+type Main interface {
+	// Leading returns the catalog in the state, and whether this node leads main.
+	Leading() (fsm.Catalog, bool)
+	// Members returns the nodes for the first layout, without their zones. It fails unless the
+	// machine version allows shards.
+	Members(ctx context.Context) ([]layout.Node, error)
+	// Propose appends the command, and returns when it is applied.
+	Propose(ctx context.Context, x *command.LayoutSet) error
+	// Transfer moves the leadership of any shard to a node.
+	Transfer(ctx context.Context, group uint32, node string) error
+}
+
+// Options are the options of a Controller. All are required.
+type Options struct {
+	Main    Main
+	Catalog *catalog.Catalog
+	Peers   *link.Peers
+	Logger  *slog.Logger
+}
+
+// Controller changes the layout while this node leads main.
+type Controller struct {
+	o       Options
+	writing chans.Mutex // held from reading the layout to writing it, and during a whole handover
+	unused  unusedNames
+}
+
+// New returns a controller, and serves the requests of other nodes for it.
+func New(o Options) *Controller {
+	c := &Controller{o: o, writing: chans.NewMutex()}
+	o.Peers.Handle(RequestEnlist, link.Answer(c.onEnlist))
+	return c
+}
+
+// controls has the kinds of transport.Control that only the controller performs.
+var controls = map[string]func(*Controller, context.Context, transport.Control) (transport.ShardReply, error){
+	transport.ControlCreateShard:  withBody((*Controller).createShard),
+	transport.ControlDeleteShard:  withBody((*Controller).deleteShard),
+	transport.ControlAssign:       withBody((*Controller).assign),
+	transport.ControlUnassign:     withBody((*Controller).unassign),
+	transport.ControlPlaceName:    withBody((*Controller).placeName),
+	transport.ControlRecoverShard: withBody((*Controller).recoverShard),
+	transport.ControlRebalance:    withBody((*Controller).rebalance),
+	transport.ControlDrain:        (*Controller).drain,
+	transport.ControlEvenLeaders:  (*Controller).evenLeaders,
+}
+
+func withBody[Q any](f func(*Controller, context.Context, Q) (transport.ShardReply, error)) func(*Controller, context.Context, transport.Control) (transport.ShardReply, error) {
+	return func(c *Controller, ctx context.Context, m transport.Control) (transport.ShardReply, error) {
+		var q Q
+		if err := transport.Unmarshal(m.Body, &q); err != nil {
+			return transport.ShardReply{}, transport.Errorf(api.CodeMalformed, "%v", err)
+		}
+		return f(c, ctx, q)
+	}
+}
+
+// Performs reports whether a kind of control is one for Control.
+func Performs(kind string) bool { return controls[kind] != nil }
+
+// Control performs a control, and returns the body of its reply. After CodeNotLeader, the
+// next leader must get the same control.
+func (c *Controller) Control(ctx context.Context, m transport.Control) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	reply, err := controls[m.Kind](c, ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	return transport.Marshal(&reply), nil
+}
+
+var errNotLeader = transport.Errorf(api.CodeNotLeader, "this node does not lead the shard main")
+
+// read returns the layout, and an edit of it. In a cluster without a layout, the edit is the
+// first one. The caller holds writing, so a handover that it finds was interrupted, and is cancelled.
+func (c *Controller) read(ctx context.Context) (l, edit *layout.Layout, err error) {
+	now, leads := c.o.Main.Leading()
+	if !leads {
+		return nil, nil, errNotLeader
+	}
+	l, edit = now.Layout, now.Layout.Edit()
+	if edit.Handover = nil; !l.Exists() {
+		err = c.addMembers(ctx, edit)
+	}
+	return l, edit, err
+}
+
+// write replaces the layout by an edit of it, if that has changed anything. It returns the
+// layout afterwards. The caller holds writing.
+func (c *Controller) write(ctx context.Context, l, edit *layout.Layout) (*layout.Layout, error) {
+	if !l.Differs(edit) {
+		return l, nil
+	}
+	next, err := seal(edit)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	if err := c.o.Main.Propose(ctx, &command.LayoutSet{Revision: l.Revision, Document: next.Text()}); err != nil {
+		return nil, err
+	}
+	c.o.Catalog.Refresh()
+	return next, nil
+}
+
+// seal is layout.Seal with an error for a client.
+func seal(edit *layout.Layout) (*layout.Layout, error) {
+	l, err := edit.Seal()
+	switch {
+	case errors.Is(err, layout.ErrLimit):
+		return nil, transport.Errorf(api.CodeLimit, "%v", err)
+	case err != nil:
+		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	return l, nil
+}
+
+func (c *Controller) lock(ctx context.Context) error {
+	if c.writing.LockWithin(ctx) != nil {
+		return transport.Errorf(api.CodeBusy, "other changes of the layout are in progress")
+	}
+	return nil
+}
+
+// errDryRun is the result of a change that must not be written.
+var errDryRun = errors.New("dry run")
+
+// update writes the change that f makes to an edit of the layout l. It returns the layout afterwards.
+func (c *Controller) update(ctx context.Context, f func(l, edit *layout.Layout) error) (*layout.Layout, error) {
+	if err := c.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer c.writing.Unlock()
+	l, edit, err := c.read(ctx)
+	if err == nil {
+		err = f(l, edit)
+	}
+	switch {
+	case errors.Is(err, errDryRun):
+		return l, nil
+	case err != nil:
+		return nil, err
+	}
+	return c.write(ctx, l, edit)
+}
+
+// up returns the function that reports whether a node of an edit can get a replica.
+func (c *Controller) up(edit *layout.Layout) func(node string) bool {
+	return func(node string) bool { return c.o.Catalog.Connected(edit.Node(node)) }
+}
+
+// await waits until shards are open and have applied a layout, and returns the reply.
+func (c *Controller) await(ctx context.Context, l *layout.Layout, groups ...uint32) transport.ShardReply {
+	done := c.o.Catalog.Await(ctx, func() bool {
+		now := c.o.Catalog.Layout()
+		return !slices.ContainsFunc(groups, func(group uint32) bool {
+			lead, _ := c.o.Catalog.Lead(group)
+			s := now.Shard(group)
+			return s != nil && (!s.IsOpen() || lead.Layout < max(l.Revision, s.OpenedIn))
+		})
+	})
+	return transport.ShardReply{Revision: max(l.Revision, c.o.Catalog.Layout().Revision), Pending: !done}
+}
+
+// Run does the work that needs no command, until ctx ends.
+func (c *Controller) Run(ctx context.Context) {
+	var loops sync.WaitGroup
+	defer loops.Wait()
+	g := generations{c: c, watches: make(map[uint32]*watch)}
+	loops.Go(func() { c.whileLeading(ctx, g.look, func() { clear(g.watches) }) })
+	loops.Go(func() { c.whileLeading(ctx, c.releaseUnused, c.unused.reset) })
+	c.whileLeading(ctx, c.tidy, func() {})
+}
+
+// whileLeading calls look regularly and after each change, if this node leads a cluster
+// with a layout. Otherwise it calls idle.
+func (c *Controller) whileLeading(ctx context.Context, look func(context.Context, *layout.Layout) error, idle func()) {
+	for {
+		changed := c.o.Catalog.Changed()
+		var again <-chan time.Time
+		if now, leads := c.o.Main.Leading(); leads && now.Layout.Exists() {
+			if err := look(ctx, now.Layout); err != nil && ctx.Err() == nil {
+				c.o.Logger.Debug("the layout was not changed", "error", err)
+				changed = nil // its own writes must not make it try again at once
+			}
+			again = time.After(lookEvery)
+		} else {
+			idle()
+		}
+		select {
+		case <-changed:
+		case <-again:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// tidy completes moves and removals, and gives shards the replicas that they lack.
+func (c *Controller) tidy(ctx context.Context, _ *layout.Layout) error {
+	_, err := c.update(ctx, func(_, edit *layout.Layout) error {
+		for i := range edit.Shards {
+			c.finishMoves(&edit.Shards[i])
+		}
+		c.finishRemovals(edit)
+		edit.Fill(c.up(edit))
+		return nil
+	})
+	return err
+}

@@ -1,0 +1,284 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+const (
+	// founderWait is how long a generation that is not open may lack both a leader and a busy
+	// founder. Then another one begins.
+	founderWait = 4 * time.Second
+	// leaveOutAfter is how long the recovery of a memory shard waits for its last node.
+	leaveOutAfter = 30 * time.Second
+	// waitLogEvery is how often the log names the nodes that a recovery waits for.
+	waitLogEvery = 30 * time.Second
+)
+
+// begin starts a generation of a shard in an edit. known is the highest index of its source.
+func begin(edit *layout.Layout, s *layout.Shard, founder string, known uint64) {
+	s.Generation, s.Founder = edit.Revision, edit.Node(founder).Folder
+	s.Start = fsm.NextStart(max(s.Start, known), time.Now().UnixMilli())
+}
+
+// generations opens new generations, and begins one for a shard that cannot go on without.
+// One goroutine uses it.
+type generations struct {
+	c       *Controller
+	watches map[uint32]*watch // of the shards that are not open, or have no leader
+}
+
+// watch is what the controller remembers about one stage of a shard.
+type watch struct {
+	generation, recovery uint64    // of the stage
+	since                time.Time // when it was first seen; of a founding: when it last made progress
+	logged               time.Time
+}
+
+func (g *generations) look(ctx context.Context, l *layout.Layout) error {
+	errs := make([]error, len(l.Shards))
+	var looks sync.WaitGroup
+	maps.DeleteFunc(g.watches, func(group uint32, _ *watch) bool { return l.Shard(group) == nil })
+	for i := range l.Shards {
+		s := &l.Shards[i]
+		if _, led := g.c.o.Catalog.Lead(s.Group); s.IsOpen() && (led || s.Durability != api.DurabilityMemory) {
+			delete(g.watches, s.Group)
+			continue
+		}
+		w := g.watches[s.Group]
+		if w == nil || w.generation != s.Generation || w.recovery != s.Recovery {
+			w = &watch{generation: s.Generation, recovery: s.Recovery, since: time.Now(), logged: time.Now()}
+			g.watches[s.Group] = w
+		}
+		looks.Go(func() { errs[i] = g.c.advance(ctx, l, s, w) })
+	}
+	looks.Wait()
+	return errors.Join(errs...)
+}
+
+// advance takes the next step for a shard that is not open, or has no leader.
+func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Shard, w *watch) error {
+	if lead, led := c.o.Catalog.Lead(s.Group); s.IsFounding() && led {
+		w.since = time.Now()
+		voting := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool { return !s.Plans(node) })
+		if !lead.Settled || len(voting) <= len(s.Nodes)/2 {
+			return nil
+		}
+		return c.open(ctx, l, s, lead.Node)
+	}
+	v := c.ask(ctx, l, s, s.Listed())
+	switch {
+	case s.IsOpen():
+		if !hasCrashed(l, v) {
+			return nil
+		}
+		return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
+			c.o.Logger.Error("most replicas of a memory shard have crashed: it is recovered, and its last changes may be lost", "shard", s.Name)
+			s.Recovery = edit.Revision
+		})
+	case !s.IsFounding():
+		if !v.allRetired(s) {
+			return nil
+		}
+	case slices.ContainsFunc(v.reports, func(r Report) bool { return r.Folder == s.Founder && r.Busy }):
+		w.since = time.Now()
+		return nil
+	case time.Since(w.since) < founderWait:
+		return nil
+	}
+	return c.beginNext(ctx, l, s, v, w)
+}
+
+// hasCrashed reports whether the voters that are known to be gone for ever leave no majority
+// in the newest configuration. A node that does not answer may still have its replica.
+func hasCrashed(l *layout.Layout, v survey) bool {
+	if slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy }) {
+		return false
+	}
+	voters := v.best().Best.Voters
+	if len(voters) == 0 {
+		return len(v.silent) == 0
+	}
+	left := 0
+	for _, id := range voters {
+		runs := slices.ContainsFunc(v.reports, func(r Report) bool { return r.ServerID == id })
+		mayRun := slices.ContainsFunc(v.silent, func(node string) bool { return strings.HasPrefix(id, l.Node(node).Name+"-") })
+		if runs || mayRun {
+			left++
+		}
+	}
+	return left <= len(voters)/2
+}
+
+// allRetired reports whether the nodes that have answered know of the recovery of a shard,
+// and run no replica from before it.
+func (v survey) allRetired(s *layout.Shard) bool {
+	return !slices.ContainsFunc(v.reports, func(r Report) bool {
+		return r.Layout < s.Recovery || r.HasReplica && r.Generation <= s.Opened
+	})
+}
+
+// beginNext begins a generation with the newest data as its source, unless a node that may
+// have newer data is silent.
+func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.Shard, v survey, w *watch) error {
+	best := v.best()
+	switch {
+	case len(v.reports) == 0, slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy }):
+		return nil
+	case s.NeedsSource && best.Best.Index == 0,
+		s.Recovery != 0 && len(v.silent) > 0 && !mayLeaveOut(s, v, time.Since(w.since)):
+		if time.Since(w.logged) >= waitLogEvery {
+			w.logged = time.Now()
+			c.o.Logger.Error("a shard waits for nodes that may have its newest data: start them", "shard", s.Name, "nodes", v.silent)
+		}
+		return nil
+	}
+	return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
+		c.o.Logger.Warn("a new generation of a shard begins", "shard", s.Name, "generation", edit.Revision, "founder", best.Node,
+			"source_generation", best.Best.Generation, "source_index", best.Best.Index, "left_out", v.silent)
+		for _, node := range s.Listed() {
+			if l.Banned(l.Node(node).Folder) {
+				s.Release(node)
+			}
+		}
+		begin(edit, s, best.Node, best.Best.Index)
+		edit.Fill(c.up(edit))
+	})
+}
+
+// mayLeaveOut reports whether the recovery of a memory shard may go on without the silent
+// node. That node alone must not be a majority in any configuration that it may have.
+func mayLeaveOut(s *layout.Shard, v survey, waited time.Duration) bool {
+	return s.Durability == api.DurabilityMemory && waited >= leaveOutAfter && len(v.silent) == 1 &&
+		len(s.Nodes) >= 3 && len(s.Leaving) == 0 && len(v.best().Best.Voters) >= 2
+}
+
+// open lets a generation accept sessions. The nodes of main may have kept a majority
+// without its founder, so all of them must have retired their replicas first.
+func (c *Controller) open(ctx context.Context, l *layout.Layout, s *layout.Shard, leader string) error {
+	nodes := []string{leader}
+	if s.Group == route.Main {
+		nodes = s.Listed()
+	}
+	v := c.ask(ctx, l, s, nodes)
+	if len(v.silent) > 0 || !v.allRetired(s) || v.of(leader) == nil {
+		return nil
+	}
+	return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
+		c.o.Logger.Info("a shard is open", "shard", s.Name, "group", s.Group, "generation", s.Generation, "nodes", s.Nodes)
+		s.Opened, s.OpenedIn, s.Founder, s.Recovery, s.NeedsSource = s.Generation, edit.Revision, "", 0, false
+		s.Start = max(s.Start, v.of(leader).Numbers)
+	})
+}
+
+// changeShard writes the change that f makes to a shard, if that is still at the stage and
+// on the nodes for which it was decided.
+func (c *Controller) changeShard(ctx context.Context, was *layout.Shard, f func(edit *layout.Layout, s *layout.Shard)) error {
+	_, err := c.update(ctx, func(_, edit *layout.Layout) error {
+		s := edit.Shard(was.Group)
+		if s != nil && s.Generation == was.Generation && s.Opened == was.Opened && s.Recovery == was.Recovery && slices.Equal(s.Listed(), was.Listed()) {
+			f(edit, s)
+		}
+		return nil
+	})
+	return err
+}
+
+// recoverShard performs transport.ControlRecoverShard.
+func (c *Controller) recoverShard(ctx context.Context, q transport.ShardRecovery) (transport.ShardReply, error) {
+	var notes []string
+	var group uint32
+	if now, _ := c.o.Main.Leading(); !now.Layout.Exists() && q.Shard != api.MainShard {
+		_, err := find(now.Layout, q.Shard)
+		return transport.ShardReply{}, err
+	}
+	l, err := c.update(ctx, func(l, edit *layout.Layout) (err error) {
+		s, err := recoverable(edit, q)
+		if err != nil {
+			return err
+		}
+		group = s.Group
+		lead, led := c.o.Catalog.Lead(group)
+		done := !q.DryRun && !slices.ContainsFunc(q.Lost, func(node string) bool { return s.Lists(node) && !c.up(edit)(node) })
+		switch {
+		case done && s.Generation > s.Created && (led || s.Recovery != 0) && !s.NeedsSource:
+			return nil // a repetition
+		case led:
+			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: to replace a node, see %v",
+				s.Name, lead.Node, remedy.Ferry("cluster drain"))
+		}
+		if notes, err = c.giveUp(ctx, l, edit, s, q.Lost); err == nil && q.DryRun {
+			return errDryRun
+		}
+		return err
+	})
+	if err != nil || q.DryRun {
+		return transport.ShardReply{Notes: notes}, err
+	}
+	reply := c.await(ctx, l, group)
+	if l = c.o.Catalog.Layout(); !reply.Pending && l.Shard(group) != nil {
+		for _, r := range c.ask(context.WithoutCancel(ctx), l, l.Shard(group), l.Shard(group).Nodes).reports {
+			reply.Notes = append(reply.Notes, r.Notes...)
+		}
+	}
+	return reply, nil
+}
+
+// recoverable returns the shard of a request.
+func recoverable(edit *layout.Layout, q transport.ShardRecovery) (*layout.Shard, error) {
+	groups, err := find(edit, q.Shard)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(groups) > 1:
+		return nil, transport.Errorf(api.CodeInvalid, "%s has %d shards: name one of them", q.Shard, len(groups))
+	case groups[0] == route.Main:
+		return nil, transport.Errorf(api.CodeConflict, "the shard main has a leader, and needs no recovery")
+	}
+	for _, node := range q.Lost {
+		if edit.Node(node) == nil && !slices.ContainsFunc(edit.Removed, func(folder string) bool { return strings.HasPrefix(folder, node+"-") }) {
+			return nil, transport.Errorf(api.CodeNotFound, "the cluster has no node %.200q", node)
+		}
+	}
+	return edit.Shard(groups[0]), nil
+}
+
+// giveUp replaces the lost nodes of a shard, and marks its recovery. All other nodes must answer.
+func (c *Controller) giveUp(ctx context.Context, l, edit *layout.Layout, s *layout.Shard, lost []string) (notes []string, _ error) {
+	isLost := func(node string) bool { return slices.Contains(lost, node) || l.Banned(l.Node(node).Folder) }
+	v := c.ask(ctx, l, s, slices.DeleteFunc(s.Listed(), isLost))
+	if len(v.silent) > 0 {
+		return nil, transport.Errorf(api.CodeConflict, "shard %s also has a replica on %s, which does not answer and may have the newest data: "+
+			"start it, or name it as lost too", s.Name, strings.Join(v.silent, ", "))
+	}
+	for _, node := range s.Listed() {
+		if isLost(node) {
+			s.Release(node)
+		}
+	}
+	up := c.up(edit)
+	edit.Fill(func(node string) bool { return up(node) && !isLost(node) })
+	if len(s.Nodes) == 0 {
+		return nil, transport.Errorf(api.CodeConflict, "no node is left that could take a replica of shard %s", s.Name)
+	}
+	s.Recovery, s.Planned, s.NeedsSource = cmp.Or(s.Recovery, edit.Revision), edit.Revision, false
+	notes = append(notes, fmt.Sprintf("no other node has data of shard %s, so it starts empty", s.Name))
+	if best := v.best(); best.Best.Index > 0 {
+		notes[0] = fmt.Sprintf("the newest data of shard %s is on node %s: entry %d of term %d", s.Name, best.Node, best.Best.Index, best.Best.Term)
+	}
+	return append(notes, "its replicas will be on "+strings.Join(s.Nodes, ", ")), nil
+}

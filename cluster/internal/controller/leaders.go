@@ -1,0 +1,99 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// leastLeading returns the node that leads or founds the fewest shards. Main counts only
+// among equals, because it has little to do in most clusters with shards.
+func (c *Controller) leastLeading(l *layout.Layout, nodes []string) string {
+	load := func(node string) (n int) {
+		for _, s := range l.Shards {
+			switch lead, _ := c.o.Catalog.Lead(s.Group); {
+			case lead.Node != node && s.Founder != l.Node(node).Folder:
+			case s.Group == route.Main:
+				n++
+			default:
+				n += 2
+			}
+		}
+		return n
+	}
+	return slices.MinFunc(nodes, func(a, b string) int { return cmp.Compare(load(a), load(b)) })
+}
+
+// seat is the leadership of a shard.
+type seat struct {
+	group  uint32
+	leader string
+	voters []string // nodes that could lead
+}
+
+// spread changes the leaders, until no chain of transfers makes their numbers on the nodes
+// more equal.
+func spread(seats []seat) {
+	load := map[string]int{}
+	for _, s := range seats {
+		load[s.leader]++
+	}
+	// relieve moves a seat from a node to one with fewer than most, if necessary through others.
+	var relieve func(node string, most int, seen map[string]bool) bool
+	relieve = func(node string, most int, seen map[string]bool) bool {
+		seen[node] = true
+		for _, direct := range []bool{true, false} {
+			for i := range seats {
+				for _, to := range seats[i].voters {
+					if seats[i].leader == node && !seen[to] && (load[to] < most || !direct && relieve(to, most, seen)) {
+						seats[i].leader = to
+						load[node]--
+						load[to]++
+						return true
+					}
+				}
+			}
+		}
+		return false
+	}
+	for slices.ContainsFunc(seats, func(s seat) bool { return relieve(s.leader, load[s.leader]-1, map[string]bool{}) }) {
+	}
+}
+
+// evenLeaders performs transport.ControlEvenLeaders.
+func (c *Controller) evenLeaders(ctx context.Context, _ transport.Control) (transport.ShardReply, error) {
+	l := c.o.Catalog.Layout()
+	var seats []seat
+	for _, s := range slices.Backward(l.Shards) { // main moves only if no other seat can
+		if lead, led := c.o.Catalog.Lead(s.Group); led && s.IsOpen() {
+			voters := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool { return !s.Plans(node) || !c.up(l)(node) })
+			seats = append(seats, seat{s.Group, lead.Node, voters})
+		}
+	}
+	before := slices.Clone(seats)
+	spread(seats)
+	errs := make([]error, len(seats))
+	var transfers sync.WaitGroup
+	for i, s := range seats {
+		if s.leader != before[i].leader {
+			transfers.Go(func() { errs[i] = c.o.Main.Transfer(ctx, s.group, s.leader) })
+		}
+	}
+	transfers.Wait()
+	reply := transport.ShardReply{Revision: l.Revision}
+	for i, s := range slices.Backward(seats) {
+		if errs[i] != nil {
+			reply.Notes = append(reply.Notes, fmt.Sprintf("node %s still leads shard %s: %v", before[i].leader, l.NameOf(s.group), errs[i]))
+		} else if s.leader != before[i].leader {
+			reply.Moves = append(reply.Moves, transport.Move{Shard: l.NameOf(s.group), From: before[i].leader, To: s.leader})
+			c.o.Catalog.Await(ctx, func() bool { lead, _ := c.o.Catalog.Lead(s.group); return lead.Node == s.leader })
+		}
+	}
+	return reply, nil
+}

@@ -1,0 +1,304 @@
+package controller
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// handoverTimeout is how long the old owners of names may take to report.
+const handoverTimeout = 4 * time.Second
+
+// plan changes an edit of the layout l, except for its assignments, and returns their
+// changes. It may be called twice.
+type plan func(l, edit *layout.Layout) ([]route.Assignment, error)
+
+// handOver writes a change that gives names to other shards, if none of those names exists.
+// It first marks them, and asks their old owners. It returns the layout afterwards.
+func (c *Controller) handOver(ctx context.Context, change plan) (*layout.Layout, error) {
+	if err := c.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer c.writing.Unlock()
+	l, base, err := c.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	edit := base.Edit()
+	edit.Revision = base.Revision
+	changes, err := apply(change, l, edit)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(changes) == 0:
+		return c.write(ctx, l, edit)
+	}
+	if _, err := seal(edit); err != nil { // before the mark disturbs any client
+		return nil, err
+	}
+	givers, err := c.givers(ctx, l, changes)
+	if err != nil {
+		return nil, err
+	}
+	base.Handover = &layout.Handover{Revision: base.Revision, Changes: changes}
+	if l, err = c.write(ctx, l, base); err != nil {
+		return nil, err
+	}
+	return c.finishHandover(ctx, l, givers, change)
+}
+
+// finishHandover makes the change if the old owners agree, and removes the mark in any case.
+func (c *Controller) finishHandover(ctx context.Context, marked *layout.Layout, givers []uint32, change plan) (*layout.Layout, error) {
+	unmarked := marked.Edit()
+	unmarked.Handover = nil
+	edit := marked.Edit()
+	edit.Handover = nil
+	err := c.askGivers(ctx, marked, givers)
+	if err == nil {
+		_, err = apply(change, marked, edit)
+	}
+	ctx = context.WithoutCancel(ctx)
+	if err == nil {
+		return c.write(ctx, marked, edit)
+	}
+	_, _ = c.write(ctx, marked, unmarked) // or tidy does it
+	return nil, err
+}
+
+// apply calls a plan, and makes those of its changes that the layout lacks. It returns them.
+func apply(change plan, l, edit *layout.Layout) ([]route.Assignment, error) {
+	changes, err := change(l, edit)
+	changes = slices.DeleteFunc(changes, func(a route.Assignment) bool {
+		old := l.Assignment(a.Pattern)
+		return old == nil && len(a.Groups) == 0 || old != nil && old.Implicit == a.Implicit && slices.Equal(old.Groups, a.Groups)
+	})
+	if len(changes) > 0 {
+		edit.Assign(changes)
+	}
+	return changes, err
+}
+
+// givers returns the shards that must agree to changes. It waits a moment for their leaders.
+func (c *Controller) givers(ctx context.Context, l *layout.Layout, changes []route.Assignment) ([]uint32, error) {
+	groups := slices.DeleteFunc(l.Givers(changes), func(group uint32) bool {
+		s := l.Shard(group)
+		return s.Opened < s.Created && !s.NeedsSource // it was never open, so it has no names
+	})
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for _, group := range groups {
+		led := func() bool { _, known := c.o.Catalog.Lead(group); return known || group == route.Main }
+		if s := l.Shard(group); !s.IsOpen() || !c.o.Catalog.Await(ctx, led) {
+			return nil, errNoAnswer(s.Name)
+		}
+	}
+	return groups, nil
+}
+
+func errNoAnswer(shard string) error {
+	return transport.Errorf(api.CodeBusy, "shard %s owns these names now, and has no leader that could say whether they exist: see %v",
+		shard, remedy.Ferry("shard show", shard))
+}
+
+// askGivers returns an error unless all old owners have applied the mark, and have none of the names.
+func (c *Controller) askGivers(ctx context.Context, marked *layout.Layout, givers []uint32) error {
+	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
+	defer cancel()
+	errs := make([]error, len(givers))
+	var asked sync.WaitGroup
+	for i, group := range givers {
+		asked.Go(func() { errs[i] = c.askGiver(ctx, marked, group) })
+	}
+	asked.Wait()
+	for _, err := range errs {
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *Controller) askGiver(ctx context.Context, marked *layout.Layout, group uint32) error {
+	shard := marked.NameOf(group)
+	for ctx.Err() == nil {
+		var node string
+		applied := c.o.Catalog.Await(ctx, func() bool {
+			lead, _ := c.o.Catalog.Lead(group)
+			node = lead.Node
+			return lead.Layout >= marked.Revision
+		})
+		if !applied {
+			break
+		}
+		q := ShardRequest{Group: group, Revision: marked.Handover.Revision}
+		switch reply, err := link.Ask[ShardRequest, Names](ctx, c.o.Peers, node, RequestLeaving, q); {
+		case err != nil:
+			chans.Pause(ctx, lookEvery)
+		case len(reply.Names) > 0:
+			return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue or topic cannot move to another shard: "+
+				"use another name or prefix for the new one", reply.Names[0], shard)
+		default:
+			return nil
+		}
+	}
+	return errNoAnswer(shard)
+}
+
+// placeName performs transport.ControlPlaceName.
+func (c *Controller) placeName(ctx context.Context, q transport.NamePlacement) (transport.ShardReply, error) {
+	if _, wildcard := route.Prefix(q.Name); wildcard || q.Durability > api.DurabilityMemory {
+		return transport.ShardReply{}, transport.Errorf(api.CodeInvalid, "%.200q is no name of a queue, or the durability is unknown", q.Name)
+	}
+	if err := route.CheckPattern(q.Name); err != nil {
+		return transport.ShardReply{}, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	if now, _ := c.o.Main.Leading(); !now.Layout.Exists() && q.Durability == api.DurabilityDisk {
+		return transport.ShardReply{}, nil
+	}
+	c.unused.keep(q.Name)
+	l, err := c.handOver(ctx, func(l, edit *layout.Layout) ([]route.Assignment, error) {
+		own := l.Assignment(q.Name)
+		switch {
+		case l.Shard(l.Owner(q.Name)).Durability == q.Durability:
+			return nil, nil
+		case q.Durability == api.DurabilityDisk && own != nil && own.Implicit:
+			return []route.Assignment{{Pattern: q.Name}}, nil
+		case q.Durability == api.DurabilityDisk:
+			return nil, nil // the shard refuses the queue, and says why
+		case own != nil:
+			return nil, transport.Errorf(api.CodeConflict, "%s is assigned to shard %s, which keeps its queues on disk: use another name, or see %v",
+				q.Name, l.NameOf(own.Groups[0]), remedy.Ferry("shard unassign", l.NameOf(own.Groups[0]), q.Name))
+		}
+		groups, err := c.ensureShards(edit, transport.ShardChange{Shard: api.MemoryShard, Durability: api.DurabilityMemory}, true)
+		return []route.Assignment{{Pattern: q.Name, Groups: groups, Implicit: true}}, err
+	})
+	if err != nil {
+		return transport.ShardReply{}, err
+	}
+	return c.await(ctx, l, l.Owner(q.Name)), nil
+}
+
+const (
+	// releaseEvery is how often the memory shard is asked for names that do not exist.
+	releaseEvery = 500 * time.Millisecond
+	// unusedMax is how long an implicit assignment waits for its queue.
+	unusedMax = time.Minute
+)
+
+// unusedNames remembers the implicit assignments, so that the name of a deleted queue is
+// released at once, but not that of one that is about to be created.
+type unusedNames struct {
+	mu    sync.Mutex
+	asked time.Time
+	since map[string]time.Time // when the name was first seen unused; zero: it has existed
+}
+
+func (u *unusedNames) reset() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.since = nil
+}
+
+// keep gives a name that is known the full time again.
+func (u *unusedNames) keep(name string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if _, known := u.since[name]; known {
+		u.since[name] = time.Now()
+	}
+}
+
+// isDue reports whether it is time to ask again.
+func (u *unusedNames) isDue() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if time.Since(u.asked) < releaseEvery {
+		return false
+	}
+	u.asked = time.Now()
+	return true
+}
+
+// update notes which of the implicit names are unused.
+func (u *unusedNames) update(implicit map[string]bool, unused []string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	next := make(map[string]time.Time, len(implicit))
+	for name := range implicit {
+		next[name] = time.Time{}
+	}
+	for _, name := range unused {
+		since, known := u.since[name]
+		if !known {
+			since = time.Now()
+		}
+		if implicit[name] {
+			next[name] = since
+		}
+	}
+	u.since = next
+}
+
+// expired returns those of the unused names that must be released.
+func (u *unusedNames) expired(unused []string) []string {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(unused), func(name string) bool {
+		since, known := u.since[name]
+		return !known || !since.IsZero() && time.Since(since) < unusedMax
+	})
+}
+
+// releaseUnused removes the implicit assignments whose queues and topics do not exist.
+func (c *Controller) releaseUnused(ctx context.Context, l *layout.Layout) error {
+	implicit, groups := map[string]bool{}, map[uint32]bool{}
+	for _, a := range l.Names {
+		if a.Implicit {
+			implicit[a.Pattern], groups[a.Groups[0]] = true, true
+		}
+	}
+	if !c.unused.isDue() {
+		return nil
+	}
+	var unused []string
+	for _, group := range slices.Sorted(maps.Keys(groups)) {
+		lead, _ := c.o.Catalog.Lead(group)
+		if !l.Shard(group).IsOpen() || lead.Layout < l.Revision {
+			return nil
+		}
+		asking, cancel := context.WithTimeout(ctx, askTimeout)
+		reply, err := link.Ask[ShardRequest, Names](asking, c.o.Peers, lead.Node, RequestUnused, ShardRequest{Group: group})
+		cancel()
+		if err != nil {
+			return err
+		}
+		unused = append(unused, reply.Names...)
+	}
+	c.unused.update(implicit, unused)
+	if unused = c.unused.expired(unused); len(unused) == 0 {
+		return nil
+	}
+	var release []string // chosen once, and with the lock, because placeName may have kept a name meanwhile
+	_, err := c.handOver(ctx, func(l, _ *layout.Layout) (changes []route.Assignment, _ error) {
+		if release == nil {
+			release = c.unused.expired(unused)
+		}
+		for _, name := range release {
+			if a := l.Assignment(name); a != nil && a.Implicit {
+				changes = append(changes, route.Assignment{Pattern: name})
+			}
+		}
+		return changes, nil
+	})
+	return err
+}

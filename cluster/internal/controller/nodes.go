@@ -1,0 +1,227 @@
+package controller
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// addMembers makes the first layout from the members of main.
+func (c *Controller) addMembers(ctx context.Context, edit *layout.Layout) error {
+	members, err := c.o.Main.Members(ctx)
+	if err != nil {
+		return err
+	}
+	main := &edit.Shards[0]
+	for _, n := range members {
+		edit.SetNode(n)
+		main.Nodes = append(main.Nodes, n.Name)
+	}
+	slices.Sort(main.Nodes)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	for _, r := range link.AskAll[ShardRequest, Report](ctx, c.o.Peers, main.Nodes, RequestReport, ShardRequest{}) {
+		if edit.Node(r.Node) != nil { // the others enlist when they are back
+			edit.SetNode(layout.Node{Name: r.Node, Folder: r.Folder, Addr: r.Addr, Zone: r.Zone})
+		}
+	}
+	return nil
+}
+
+// onEnlist adds a node to the layout, or notes its new data folder, address or zone.
+func (c *Controller) onEnlist(ctx context.Context, from string, q Enlistment) (struct{}, error) {
+	if !strings.HasPrefix(q.Folder, from+"-") {
+		return struct{}{}, transport.Errorf(api.CodeInvalid, "node %s asks for server %q", from, q.Folder)
+	}
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	_, err := c.update(ctx, func(l, edit *layout.Layout) error {
+		if !l.Exists() || l.Banned(q.Folder) {
+			return transport.Errorf(api.CodeConflict, "server %s cannot be added to the layout", q.Folder)
+		}
+		n := layout.Node{Name: from, Folder: q.Folder, Addr: q.Addr, Zone: q.Zone}
+		if old := l.Node(from); old != nil && (old.Folder == q.Folder || !old.Removing) {
+			n.Draining, n.Removing = old.Draining, old.Removing
+		}
+		edit.SetNode(n)
+		edit.Fill(c.up(edit))
+		return nil
+	})
+	return struct{}{}, err
+}
+
+// finishMoves takes the nodes out of a shard whose removal its leader has committed.
+func (c *Controller) finishMoves(s *layout.Shard) {
+	lead, _ := c.o.Catalog.Lead(s.Group)
+	if !s.IsOpen() || !lead.Settled || lead.Layout < s.Planned {
+		return
+	}
+	for _, node := range s.Leaving {
+		if !slices.Contains(lead.Members, node) {
+			s.Release(node)
+		}
+	}
+}
+
+// finishRemovals takes the nodes out of the layout that are being removed and are in no shard.
+func (c *Controller) finishRemovals(edit *layout.Layout) {
+	for _, n := range slices.Clone(edit.Nodes) {
+		if n.Removing && !slices.ContainsFunc(edit.Shards, func(s layout.Shard) bool { return s.Lists(n.Name) }) {
+			c.o.Logger.Warn("a node has left the cluster", "other", n.Name, "server", n.Folder)
+			edit.RemoveNode(n.Name)
+		}
+	}
+}
+
+// replan writes the change that f makes to the placement, and returns its moves.
+func (c *Controller) replan(ctx context.Context, dryRun bool, f func(edit *layout.Layout) error) (reply transport.ShardReply, _ error) {
+	l, err := c.update(ctx, func(_, edit *layout.Layout) error {
+		before := edit.Edit()
+		edit.LimitMain()
+		if err := f(edit); err != nil {
+			return err
+		}
+		reply.Moves, reply.Notes = layout.Moves(before, edit), warnings(edit, nil)
+		if dryRun {
+			return errDryRun
+		}
+		return nil
+	})
+	if err == nil {
+		reply.Revision = l.Revision
+	}
+	return reply, err
+}
+
+// rebalance performs transport.ControlRebalance.
+func (c *Controller) rebalance(ctx context.Context, q transport.PlacementChange) (transport.ShardReply, error) {
+	var notes []string
+	reply, err := c.replan(ctx, q.DryRun, func(edit *layout.Layout) error {
+		edit.Rebalance(c.up(edit))
+		for _, n := range edit.Nodes {
+			if !c.up(edit)(n.Name) {
+				notes = append(notes, "node "+n.Name+" is not connected: it keeps its replicas, and gets none")
+			}
+		}
+		return nil
+	})
+	reply.Notes = append(reply.Notes, notes...)
+	return reply, err
+}
+
+func errNoNode(name string) error {
+	return transport.Errorf(api.CodeNotFound, "the cluster has no node %.200q: see %v", name, remedy.Ferry("cluster status"))
+}
+
+// drain performs transport.ControlDrain.
+func (c *Controller) drain(ctx context.Context, m transport.Control) (transport.ShardReply, error) {
+	var q transport.PlacementChange
+	if err := transport.Unmarshal(m.Body, &q); err != nil {
+		return transport.ShardReply{}, transport.Errorf(api.CodeMalformed, "%v", err)
+	}
+	return c.replan(ctx, q.DryRun, func(edit *layout.Layout) error {
+		n := edit.Node(m.Node)
+		switch {
+		case n == nil:
+			return errNoNode(m.Node)
+		case q.Undo && n.Removing:
+			return transport.Errorf(api.CodeConflict, "node %s is being removed", n.Name)
+		}
+		before := edit.Edit()
+		n.Draining = !q.Undo
+		edit.Fill(c.up(edit))
+		for i := range edit.Shards {
+			if s := &edit.Shards[i]; !q.Undo && (s.Plans(n.Name) || len(s.Nodes) < min(s.Replicas, len(before.Shards[i].Nodes))) {
+				return transport.Errorf(api.CodeConflict, "the replica of shard %s on node %s has nowhere to go: "+
+					"add a node first, or remove this one without a drain, which leaves the shard with fewer replicas", s.Name, n.Name)
+			}
+		}
+		return nil
+	})
+}
+
+// Find returns the data folder of the node with a name or a data folder. It also finds a
+// folder that has left the cluster.
+func Find(l *layout.Layout, name string) (folder string, _ error) {
+	for _, n := range l.Nodes {
+		switch {
+		case n.Name == name, n.Folder == name:
+			return n.Folder, nil
+		case strings.HasPrefix(name, n.Folder+"."):
+			return "", transport.Errorf(api.CodeInvalid, "%s is one replica of node %s: in a cluster with shards, name the node. "+
+				"A replica that has a successor goes by itself", name, n.Name)
+		}
+	}
+	for _, folder := range slices.Backward(l.Removed) {
+		if folder == name || strings.HasPrefix(folder, name+"-") && !strings.Contains(folder[len(name)+1:], "-") {
+			return folder, nil
+		}
+	}
+	return "", errNoNode(name)
+}
+
+// Remove takes the node with a data folder out of every shard, and then out of the layout.
+func (c *Controller) Remove(ctx context.Context, folder string) error {
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
+	defer cancel()
+	listed := func(l *layout.Layout) int {
+		return slices.IndexFunc(l.Nodes, func(n layout.Node) bool { return n.Folder == folder })
+	}
+	_, err := c.update(ctx, func(_, edit *layout.Layout) error {
+		i := listed(edit)
+		if i < 0 || edit.Nodes[i].Removing {
+			return nil
+		}
+		n := &edit.Nodes[i]
+		for i := range edit.Shards {
+			if err := c.checkRemoval(edit, &edit.Shards[i], n.Name); err != nil {
+				return err
+			}
+		}
+		c.o.Logger.Warn("removing a node", "other", n.Name, "server", n.Folder)
+		n.Draining, n.Removing = true, true
+		edit.Fill(c.up(edit))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	gone := false
+	c.o.Catalog.Await(ctx, func() bool {
+		_, leads := c.o.Main.Leading()
+		gone = listed(c.o.Catalog.Layout()) < 0
+		return gone || !leads
+	})
+	switch {
+	case gone:
+		return nil
+	case ctx.Err() == nil:
+		return errNotLeader
+	}
+	return transport.Errorf(api.CodeUnknownOutcome, "the removal of server %s has begun, and goes on: see %v", folder, remedy.Ferry("shard list"))
+}
+
+// checkRemoval returns an error if a shard would have no connected majority without a node.
+func (c *Controller) checkRemoval(l *layout.Layout, s *layout.Shard, node string) error {
+	if !s.Lists(node) {
+		return nil
+	}
+	lead, led := c.o.Catalog.Lead(s.Group)
+	if !led || !s.IsOpen() && !s.IsFounding() {
+		return transport.Errorf(api.CodeConflict, "cannot remove node %s: its shard %s has no leader. Start its other nodes, or see %v",
+			node, s.Name, remedy.Ferry("shard show", s.Name))
+	}
+	others := slices.DeleteFunc(slices.Clone(lead.Voters), func(voter string) bool { return voter == node })
+	reached := len(slices.DeleteFunc(slices.Clone(others), func(voter string) bool { return !c.up(l)(voter) }))
+	if reached <= len(others)/2 {
+		return transport.Errorf(api.CodeConflict, "cannot remove node %s: shard %s would have %d voters, of which %d are reachable. See %v",
+			node, s.Name, len(others), reached, remedy.Ferry("cluster drain", node))
+	}
+	return nil
+}

@@ -1,0 +1,110 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+)
+
+// Kinds of requests between nodes. The controller answers the first one, and package cluster the others.
+const (
+	RequestEnlist  = "enlist"  // Enlistment -> nothing, by the leader of main
+	RequestReport  = "report"  // ShardRequest -> Report
+	RequestLeaving = "leaving" // ShardRequest -> Names: one that exists and that the handover would give away, or none
+	RequestUnused  = "unused"  // ShardRequest -> Names: those with an implicit assignment that do not exist
+)
+
+// Enlistment asks for a place of a node in the layout.
+type Enlistment struct {
+	Folder string // server ID of its data folder
+	Addr   string // for other nodes
+	Zone   string `body:"required"`
+}
+
+// ShardRequest asks about a shard.
+type ShardRequest struct {
+	Group    uint32
+	Revision uint64 `body:"required"` // RequestLeaving: that of the handover
+}
+
+// Names answers RequestLeaving and RequestUnused.
+type Names struct {
+	Names []string `body:"required"`
+}
+
+// Report says what a node has of a shard.
+type Report struct {
+	Node string
+	Enlistment
+	Layout uint64 // revision of the layout that the node follows
+	// Busy is set while the node founds the shard, or opens, closes or reads its stores.
+	Busy bool
+	// HasReplica is set if the node has a replica that has not retired.
+	HasReplica bool
+	ServerID   string   // of that replica; no other server of this data folder can run again
+	Generation uint64   // of that replica
+	Numbers    uint64   // the highest index or token in its state
+	Best       Position // of that replica or of the source, whichever is newer
+	Notes      []string `body:"required"` // what the last founding has dropped
+}
+
+// Position is the end of a replica's log. The zero value means that there is no data.
+type Position struct {
+	Generation uint64
+	Term       uint64
+	Index      uint64
+	Voters     []string `body:"required"` // server IDs in its last configuration; of a source, only in a memory shard
+}
+
+// Compare orders positions by generation, then term, then index.
+func (p Position) Compare(other Position) int {
+	if p.Index == 0 || other.Index == 0 {
+		return cmp.Compare(p.Index, other.Index)
+	}
+	return cmp.Or(cmp.Compare(p.Generation, other.Generation), cmp.Compare(p.Term, other.Term), cmp.Compare(p.Index, other.Index))
+}
+
+// survey has the reports of a shard's nodes.
+type survey struct {
+	reports []Report // ordered by node
+	silent  []string
+}
+
+// ask asks nodes for their reports on a shard. A node whose data folder has left the cluster
+// has nothing, and is in neither list.
+func (c *Controller) ask(ctx context.Context, l *layout.Layout, s *layout.Shard, nodes []string) (v survey) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	nodes = slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return l.Banned(l.Node(node).Folder) })
+	for _, r := range link.AskAll[ShardRequest, Report](ctx, c.o.Peers, nodes, RequestReport, ShardRequest{Group: s.Group}) {
+		if n := l.Node(r.Node); n != nil && n.Folder == r.Folder {
+			if r.Best.Generation < s.Created {
+				r.Best = Position{}
+			}
+			v.reports = append(v.reports, r)
+		}
+	}
+	slices.SortFunc(v.reports, func(a, b Report) int { return strings.Compare(a.Node, b.Node) })
+	v.silent = slices.DeleteFunc(nodes, func(node string) bool { return v.of(node) != nil })
+	return v
+}
+
+// of returns the report of a node, or nil.
+func (v survey) of(node string) *Report {
+	if i := slices.IndexFunc(v.reports, func(r Report) bool { return r.Node == node }); i >= 0 {
+		return &v.reports[i]
+	}
+	return nil
+}
+
+// best returns the report with the newest data, or the zero value if there is none.
+func (v survey) best() Report {
+	if len(v.reports) == 0 {
+		return Report{}
+	}
+	return slices.MaxFunc(v.reports, func(a, b Report) int { return a.Best.Compare(b.Best) })
+}

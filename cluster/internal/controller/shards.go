@@ -1,0 +1,228 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// createShard performs transport.ControlCreateShard. A shard that exists with the same
+// settings only gets the names and users.
+func (c *Controller) createShard(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
+	if err := checkCreation(q); err != nil {
+		return transport.ShardReply{}, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	q.Names = append([]string{q.Shard + ".>"}, q.Names...)
+	var groups []uint32
+	l, err := c.handOver(ctx, func(_, edit *layout.Layout) (_ []route.Assignment, err error) {
+		edit.LimitMain()
+		if groups, err = c.ensureShards(edit, q, false); err != nil {
+			return nil, err
+		}
+		return c.give(edit, q, groups)
+	})
+	if err != nil {
+		return transport.ShardReply{}, err
+	}
+	reply := c.await(ctx, l, groups...)
+	reply.Notes = warnings(l, groups)
+	return reply, nil
+}
+
+func checkCreation(q transport.ShardChange) error {
+	switch {
+	case q.Shard == api.MainShard:
+		return errors.New("the shard main always exists")
+	case q.Shard == api.MemoryShard && (q.Durability != api.DurabilityMemory || q.Count > 1):
+		return errors.New("the name memory is that of the one shard for memory queues: choose another one")
+	case !slices.Contains([]uint32{0, 1, 3, 5}, q.Replicas):
+		return fmt.Errorf("a shard has 1, 3 or 5 replicas, not %d", q.Replicas)
+	case q.Count >= api.MaxShards:
+		return fmt.Errorf("a cluster has at most %d shards, main included", api.MaxShards)
+	case q.Durability > api.DurabilityMemory:
+		return fmt.Errorf("the durability %v is unknown", q.Durability)
+	}
+	return layout.CheckWord("shard", q.Shard)
+}
+
+// ensureShards adds the shards of a request to an edit, unless they exist, and returns their
+// groups. With anyReplicas, an existing shard may want another number of replicas.
+func (c *Controller) ensureShards(edit *layout.Layout, q transport.ShardChange, anyReplicas bool) ([]uint32, error) {
+	count, replicas := int(max(q.Count, 1)), cmp.Or(int(q.Replicas), layout.DefaultReplicas)
+	if old := edit.Named(q.Shard); len(old) > 0 {
+		if s := old[0]; len(old) != count || s.Durability != q.Durability || s.Replicas != replicas && !anyReplicas {
+			return nil, transport.Errorf(api.CodeConflict, "shard %s exists with other settings: count %d, durability %v, %s",
+				q.Shard, len(old), s.Durability, api.Count(s.Replicas, "replica"))
+		}
+		return groupsOf(old), nil
+	}
+	for i := range count {
+		s := layout.Shard{Group: edit.NextGroup, Name: q.Shard, Durability: q.Durability, Replicas: replicas, Created: edit.Revision}
+		if count > 1 {
+			s.Name, s.Family = fmt.Sprintf("%s-%d", q.Shard, i), q.Shard
+		}
+		if len(edit.Named(s.Name)) > 0 {
+			return nil, transport.Errorf(api.CodeConflict, "shard %s exists", s.Name)
+		}
+		edit.Shards = append(edit.Shards, s)
+		edit.NextGroup++
+	}
+	edit.Fill(c.up(edit))
+	added := edit.Named(q.Shard)
+	for _, s := range added {
+		if len(s.Nodes) == 0 {
+			return nil, transport.Errorf(api.CodeConflict, "no node can take a replica of shard %s: all that are connected are draining", s.Name)
+		}
+		begin(edit, s, c.leastLeading(edit, s.Nodes), 0)
+	}
+	return groupsOf(added), nil
+}
+
+func groupsOf(shards []*layout.Shard) (groups []uint32) {
+	for _, s := range shards {
+		groups = append(groups, s.Group)
+	}
+	return groups
+}
+
+// warnings returns what an operator should know about the placement of shards.
+func warnings(l *layout.Layout, groups []uint32) (notes []string) {
+	for _, group := range groups {
+		if s := l.Shard(group); len(s.Nodes) < s.Replicas {
+			notes = append(notes, fmt.Sprintf("shard %s has %d of its %d replicas, and takes further nodes when they are there", s.Name, len(s.Nodes), s.Replicas))
+		}
+	}
+	for _, n := range l.Nodes {
+		replicas := 0
+		for i := range l.Shards {
+			if l.Shards[i].Plans(n.Name) {
+				replicas++
+			}
+		}
+		if replicas > api.ManyReplicas {
+			notes = append(notes, fmt.Sprintf("node %s has %d replicas: more than %d make every one slower, so add nodes", n.Name, replicas, api.ManyReplicas))
+		}
+	}
+	return notes
+}
+
+// give assigns the users of a request to a shard, and returns the assignments of its names.
+func (c *Controller) give(edit *layout.Layout, q transport.ShardChange, groups []uint32) (changes []route.Assignment, _ error) {
+	if len(q.Names)+len(q.Users) > api.MaxAssignments {
+		return nil, transport.Errorf(api.CodeLimit, "at most %d names and users", api.MaxAssignments)
+	}
+	now, _ := c.o.Main.Leading()
+	for _, user := range q.Users {
+		switch {
+		case len(groups) > 1:
+			return nil, transport.Errorf(api.CodeInvalid, "a user is assigned to one shard, and %s has %d: name one of them", q.Shard, len(groups))
+		case now.Access.Rules.User(user) == nil:
+			return nil, transport.Errorf(api.CodeNotFound, "user %.200q: see %v", user, remedy.Ferry("user list"))
+		case groups[0] == route.Main:
+			delete(edit.Homes, user)
+		case edit.Homes == nil:
+			edit.Homes = map[string]uint32{user: groups[0]}
+		default:
+			edit.Homes[user] = groups[0]
+		}
+	}
+	for _, pattern := range slices.Compact(slices.Sorted(slices.Values(q.Names))) {
+		if err := route.CheckPattern(pattern); err != nil {
+			return nil, transport.Errorf(api.CodeInvalid, "%v", err)
+		}
+		changes = append(changes, route.Assignment{Pattern: pattern, Groups: groups})
+	}
+	return changes, nil
+}
+
+// find returns the groups of a shard or family.
+func find(l *layout.Layout, name string) ([]uint32, error) {
+	shards := l.Named(name)
+	if len(shards) == 0 {
+		return nil, transport.Errorf(api.CodeNotFound, "shard %.200q: see %v", name, remedy.Ferry("shard list"))
+	}
+	return groupsOf(shards), nil
+}
+
+// change hands over the names that f returns for an existing shard, and waits for that shard.
+func (c *Controller) change(ctx context.Context, shard string, f func(edit *layout.Layout, groups []uint32) ([]route.Assignment, error)) (transport.ShardReply, error) {
+	now, _ := c.o.Main.Leading()
+	groups, err := find(now.Layout, shard) // before a first layout is made
+	if err != nil {
+		return transport.ShardReply{}, err
+	}
+	l, err := c.handOver(ctx, func(l, edit *layout.Layout) (_ []route.Assignment, err error) {
+		if groups, err = find(l, shard); err != nil {
+			return nil, err
+		}
+		return f(edit, groups)
+	})
+	if err != nil {
+		return transport.ShardReply{}, err
+	}
+	return c.await(ctx, l, groups...), nil
+}
+
+// assign performs transport.ControlAssign.
+func (c *Controller) assign(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
+	return c.change(ctx, q.Shard, func(edit *layout.Layout, groups []uint32) ([]route.Assignment, error) {
+		return c.give(edit, q, groups)
+	})
+}
+
+// unassign performs transport.ControlUnassign. A name or user without an assignment only
+// gets a note, because the control may be a repetition.
+func (c *Controller) unassign(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
+	var notes []string
+	reply, err := c.change(ctx, q.Shard, func(edit *layout.Layout, groups []uint32) (changes []route.Assignment, _ error) {
+		notes = nil
+		for _, user := range q.Users {
+			if home, assigned := edit.Homes[user]; assigned && slices.Contains(groups, home) {
+				delete(edit.Homes, user)
+			} else {
+				notes = append(notes, fmt.Sprintf("user %.200q is not assigned to shard %s", user, q.Shard))
+			}
+		}
+		for _, pattern := range slices.Compact(slices.Sorted(slices.Values(q.Names))) {
+			if a := edit.Assignment(pattern); a != nil && slices.Equal(a.Groups, groups) {
+				changes = append(changes, route.Assignment{Pattern: pattern})
+			} else {
+				notes = append(notes, fmt.Sprintf("%.200q is not assigned to shard %s", pattern, q.Shard))
+			}
+		}
+		return changes, nil
+	})
+	reply.Notes = notes
+	return reply, err
+}
+
+// deleteShard performs transport.ControlDeleteShard. A shard has only queues and topics whose
+// names it owns. So it is empty if it can give all its names away.
+func (c *Controller) deleteShard(ctx context.Context, q transport.ShardChange) (transport.ShardReply, error) {
+	return c.change(ctx, q.Shard, func(edit *layout.Layout, groups []uint32) (changes []route.Assignment, _ error) {
+		switch s := edit.Shard(groups[0]); {
+		case s.Group == route.Main:
+			return nil, transport.Errorf(api.CodeInvalid, "the shard main cannot be deleted")
+		case s.Family != "" && s.Family != q.Shard:
+			return nil, transport.Errorf(api.CodeInvalid, "shard %s shares its names with the other shards of %s, and can only be deleted with them", s.Name, s.Family)
+		}
+		gone := func(group uint32) bool { return slices.Contains(groups, group) }
+		for _, a := range edit.Names {
+			if slices.ContainsFunc(a.Groups, gone) {
+				changes = append(changes, route.Assignment{Pattern: a.Pattern})
+			}
+		}
+		maps.DeleteFunc(edit.Homes, func(_ string, home uint32) bool { return gone(home) })
+		edit.Shards = slices.DeleteFunc(edit.Shards, func(s layout.Shard) bool { return gone(s.Group) })
+		return changes, nil
+	})
+}

@@ -1,0 +1,234 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/catalog"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Catalog is a node's copy of the layout and the users, and the leaders of the shards.
+type Catalog = catalog.Catalog
+
+// Catalog returns the catalog of the node.
+func (n *Node) Catalog() *Catalog { return n.catalog }
+
+// shardParts connects the catalog and the controller of a node to its replicas.
+type shardParts struct{ n *Node }
+
+// open makes both parts, and serves the controller's requests.
+func (p shardParts) open() {
+	n := p.n
+	n.catalog = catalog.Open(catalog.Options{Node: n.opts.Name, Peers: n.peers, File: n.opts.Meta, Logger: n.log, Local: p.local})
+	n.controller = controller.New(controller.Options{Main: p, Catalog: n.catalog, Peers: n.peers, Logger: n.log})
+	n.peers.Handle(controller.RequestReport, link.Answer(p.onReport))
+	n.peers.Handle(controller.RequestLeaving, link.Answer(p.onLeaving))
+	n.peers.Handle(controller.RequestUnused, link.Answer(p.onUnused))
+}
+
+// local implements catalog.Options.Local. The state of main counts only on its leader: a
+// follower may have a restored backup that is never committed.
+func (p shardParts) local() (newest fsm.Catalog, leads []catalog.Lead) {
+	newest = fsm.EmptyCatalog()
+	for _, r := range p.n.replicas.all() {
+		own := r.fsm.currentCatalog()
+		info, self := r.Leader()
+		if self = self && !r.hasEnded(); self || r.ID() != mainGroup {
+			newest = newest.Newest(own)
+		}
+		if !self || !own.Layout.Exists() {
+			continue
+		}
+		servers, settled := r.committedServers()
+		leads = append(leads, catalog.Lead{
+			Group: r.ID(), Generation: r.generation, Term: info.Term, Layout: own.Layout.Revision, Users: own.Access.Rules.Revision(),
+			Members: nodesOf(servers), Voters: nodesOf(votersOf(servers)), Settled: settled,
+		})
+	}
+	return newest, leads
+}
+
+func votersOf(servers []raft.Server) []raft.Server {
+	return slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
+}
+
+// nodesOf returns the nodes of servers in order, each once.
+func nodesOf(servers []raft.Server) (nodes []string) {
+	for _, s := range servers {
+		nodes = append(nodes, nodeOf(s.ID))
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// notify passes the changes of the catalog on, until ctx ends.
+func (p shardParts) notify(ctx context.Context) {
+	for {
+		changed := p.n.catalog.Changed()
+		if p.n.catalog.Layout().Exists() {
+			p.n.handler.CatalogChanged()
+			for _, r := range p.n.replicas.all() {
+				chans.Signal(r.checkDue)
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// Leading implements controller.Main.
+func (p shardParts) Leading() (fsm.Catalog, bool) {
+	r, err := p.n.findReplica(mainGroup)
+	if err != nil {
+		return p.n.catalog.Current(), false
+	}
+	_, self := r.Leader()
+	return r.fsm.currentCatalog(), self
+}
+
+const (
+	// versionWait is how long the first layout waits for the machine version, which the leader
+	// raises shortly after a cluster was formed or upgraded.
+	versionWait = 3 * time.Second
+	versionPoll = 20 * time.Millisecond
+)
+
+// Members implements controller.Main.
+func (p shardParts) Members(ctx context.Context) (nodes []layout.Node, _ error) {
+	r, err := p.n.findReplica(mainGroup)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, versionWait)
+	defer cancel()
+	for !r.MachineVersion().AllowsShards() {
+		if !chans.Pause(ctx, versionPoll) {
+			return nil, transport.Errorf(api.CodeUnsupported, "shards and memory queues need machine version %d (%s)", command.VersionShards, p.n.versionNote(r))
+		}
+	}
+	for _, s := range r.servers() {
+		if node := nodeOf(s.ID); !slices.ContainsFunc(nodes, func(n layout.Node) bool { return n.Name == node }) {
+			nodes = append(nodes, layout.Node{Name: node, Folder: folderOf(string(s.ID)), Addr: hostPort(s)})
+		}
+	}
+	return nodes, nil
+}
+
+// Propose implements controller.Main. A change of the layout may be repeated, so every
+// failure that the next leader may not have is CodeNotLeader.
+func (p shardParts) Propose(ctx context.Context, x *command.LayoutSet) error {
+	select {
+	case r := <-p.n.handler.Propose(mainGroup, x):
+		switch {
+		case r.Code == api.CodeOK:
+			return nil
+		case r.Code != api.CodeConflict && !r.Code.Retryable():
+			return transport.Errorf(r.Code, "%s", r.Detail)
+		}
+	case <-ctx.Done():
+	}
+	return transport.Errorf(api.CodeNotLeader, "the change of the layout was not confirmed")
+}
+
+// Transfer implements controller.Main.
+func (p shardParts) Transfer(ctx context.Context, group uint32, node string) error {
+	_, err := p.n.Control(ctx, transport.Control{Kind: ControlTransferLeader, Group: group, Node: node})
+	return err
+}
+
+// onReport answers controller.RequestReport. The order of its reads matters: a keeper is busy
+// from before a replica leaves the identity until its source is read.
+func (p shardParts) onReport(_ context.Context, _ string, q controller.ShardRequest) (controller.Report, error) {
+	n := p.n
+	report := controller.Report{Node: n.opts.Name, Enlistment: n.enlistment(), Layout: n.catalog.Layout().Revision}
+	id := n.id.get()
+	if report.HasReplica = id.has(q.Group); report.HasReplica {
+		own := id.Replica(q.Group)
+		report.ServerID, report.Generation = own.ServerID, own.Generation
+	}
+	held := n.replicas.holding(q.Group)
+	report.Busy, report.Best, report.Notes = held.busy, held.source, held.notes
+	if r, err := n.findReplica(q.Group); err == nil {
+		s, err := r.stats()
+		if err != nil {
+			return report, err
+		}
+		at := controller.Position{Generation: r.generation, Term: s.LastTerm, Index: s.LastIndex, Voters: serverIDs(votersOf(r.servers()))}
+		if at.Compare(report.Best) > 0 {
+			report.Best = at
+		}
+		if _, self := r.Leader(); self {
+			r.View(func(v *fsm.View) { report.Numbers = v.Numbers() })
+		}
+	}
+	return report, nil
+}
+
+// onLeaving answers controller.RequestLeaving. A state with the mark has every name that was
+// created before it, and creates none afterwards. So any replica may answer.
+func (p shardParts) onLeaving(_ context.Context, _ string, q controller.ShardRequest) (reply controller.Names, _ error) {
+	r, err := p.n.findReplica(q.Group)
+	if err != nil {
+		return reply, err
+	}
+	r.View(func(v *fsm.View) {
+		l := v.Catalog().Layout
+		if s := l.Shard(q.Group); l.Handover == nil || l.Handover.Revision != q.Revision || s == nil || s.Opened != v.Generation() {
+			err = transport.Errorf(api.CodeBusy, "group %d has not applied the handover of revision %d", q.Group, q.Revision)
+		} else if name := v.LeavingName(); name != "" {
+			reply.Names = []string{name}
+		}
+	})
+	return reply, err
+}
+
+// namesAtOnce is the number of names that are looked up in one View, because no entry is applied during it.
+const namesAtOnce = 128
+
+// onUnused answers controller.RequestUnused.
+func (p shardParts) onUnused(_ context.Context, _ string, q controller.ShardRequest) (reply controller.Names, _ error) {
+	r, err := p.n.findReplica(q.Group)
+	if err != nil {
+		return reply, err
+	}
+	for some := range slices.Chunk(r.fsm.currentCatalog().Layout.Names, namesAtOnce) {
+		r.View(func(v *fsm.View) {
+			for _, a := range some {
+				if a.Implicit && a.Groups[0] == q.Group && !v.HasName(a.Pattern) {
+					reply.Names = append(reply.Names, a.Pattern)
+				}
+			}
+		})
+	}
+	return reply, nil
+}
+
+// removeNode performs ControlFind and ControlRemove in a cluster with a layout, and returns
+// the ID of the node's data folder.
+func (p shardParts) removeNode(ctx context.Context, c transport.Control) (folder string, err error) {
+	now, _ := p.Leading()
+	if folder, err = controller.Find(now.Layout, c.Node); err == nil && c.Kind == ControlRemove {
+		err = p.n.controller.Remove(ctx, folder)
+	}
+	return folder, err
+}
+
+// isLeaderless reports whether a request must be repeated at the next leader.
+func isLeaderless(err error) bool {
+	return errors.Is(err, api.CodeNotLeader) || errors.Is(err, api.CodeNoLeader)
+}

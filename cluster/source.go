@@ -1,0 +1,125 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A source is the stores of a replica that has retired or crashed. A node keeps one for each
+// group until it has the data again, because a recovery begins with the newest one.
+
+// generationKey is the key of the generation in the stable store of a replica.
+var generationKey = []byte("FerryGeneration")
+
+// withSource calls f with the stores of the source.
+func (k *keeper) withSource(f func(Stores) error) error {
+	stores, err := k.node.opts.OpenStores(StoreRequest{Group: k.group, Existing: true, Source: true}, func(error) {})
+	if err != nil {
+		return err
+	}
+	return errors.Join(f(stores.Stores), stores.close())
+}
+
+// readSource notes the position of the source. A source that cannot be read counts as none.
+func (k *keeper) readSource() error {
+	var at controller.Position
+	if k.node.id.get().hasSource(k.group) {
+		s := k.node.catalog.Layout().Shard(k.group)
+		err := k.withSource(func(stores Stores) (err error) {
+			at, err = positionOf(stores, s == nil || s.Durability == api.DurabilityMemory)
+			return err
+		})
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			k.giveUpSource(err)
+			return nil
+		}
+	}
+	k.change(func(h *holding) { h.source = at })
+	return nil
+}
+
+// giveUpSource reports that the source is damaged. A recovery then uses that of another node.
+func (k *keeper) giveUpSource(reason error) {
+	k.node.log.Error("the data of a retired replica cannot be read, so a recovery does not use it", "group", k.group, "error", reason)
+	k.change(func(h *holding) {
+		h.source = controller.Position{}
+		h.notes = []string{fmt.Sprintf("the data on node %s could not be used: %v", k.node.opts.Name, reason)}
+	})
+}
+
+// positionOf returns the end of closed stores. withVoters also looks for their last
+// configuration, which may read the whole log.
+func positionOf(s Stores, withVoters bool) (at controller.Position, err error) {
+	if at.Generation, err = getNumber(s.Stable, generationKey); err != nil {
+		return at, err
+	}
+	snapshots, err := s.Snapshots.List()
+	if err != nil {
+		return at, err
+	}
+	var config raft.Configuration
+	if len(snapshots) > 0 {
+		at.Index, at.Term, config = snapshots[0].Index, snapshots[0].Term, snapshots[0].Configuration
+	}
+	last, err := s.Log.LastIndex()
+	if err != nil {
+		return at, err
+	}
+	for index, inSnapshot := last, at.Index; index > inSnapshot && (withVoters || index == last); index-- {
+		var l raft.Log
+		if err := s.Log.GetLog(index, &l); err != nil {
+			return at, fmt.Errorf("entry %d: %w", index, err)
+		}
+		if index == last {
+			at.Index, at.Term = l.Index, l.Term
+		}
+		if l.Type == raft.LogConfiguration {
+			config = raft.DecodeConfiguration(l.Data)
+			break
+		}
+	}
+	if withVoters {
+		at.Voters = serverIDs(votersOf(config.Servers))
+	}
+	return at, nil
+}
+
+// getNumber returns a number in a stable store, or 0 if it is not there.
+func getNumber(s raft.StableStore, key []byte) (uint64, error) {
+	n, err := s.GetUint64(key)
+	if err != nil && err.Error() == "not found" {
+		return 0, nil
+	}
+	return n, err
+}
+
+// dropSource drops a source that no recovery can need any more. The data of a disk shard's
+// earlier generation may have confirmed messages that the recovery has lost, so it is only
+// moved aside.
+func (k *keeper) dropSource(l *layout.Layout) error {
+	n := k.node
+	if !n.id.get().hasSource(k.group) {
+		return nil
+	}
+	s, r := l.Shard(k.group), k.set.get(k.group)
+	switch {
+	case l.Deleted(k.group):
+	case s == nil, !s.IsOpen(), k.held.Load().source.Generation > s.Generation:
+		return nil
+	case s.Lists(n.opts.Name) && (r == nil || r.generation != s.Generation || r.roleOf(r.ServerID()) != voter):
+		return nil
+	}
+	aside := s != nil && s.Durability == api.DurabilityDisk && s.Generation > s.Created
+	if err := n.opts.DropSource(k.group, aside); err != nil {
+		return fmt.Errorf("drop the retired data of group %d: %w", k.group, err)
+	}
+	k.change(func(h *holding) { h.source = controller.Position{} })
+	return n.id.update(func(id *Identity) { id.setSource(k.group, false) })
+}
