@@ -177,8 +177,8 @@ func (s *checker) checkCatalog() error {
 // StartGeneration changes an empty or copied state, so that the newest generation of its
 // shard in the catalog can start with it. lastIndex and nowMillis are as for
 // StartNewCluster. It returns the queues and topics that it has dropped, because their names
-// belong to other shards: their deletion was lost. With a catalog without a layout, the state
-// loses its own.
+// belong to other shards: their deletion was lost. The state gets the layout and the users of
+// the catalog, even if its own are newer: it may come from another cluster.
 func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dropped []string, err error) {
 	shard := c.Layout.Shard(s.group)
 	if shard == nil {
@@ -190,7 +190,7 @@ func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dr
 	s.layout, s.generation = c.Layout, shard.Generation
 	first := func(known uint64) uint64 { return firstOfGeneration(shard.Start, known, nowMillis) }
 	err = startAt(s, first(max(s.index, lastIndex)), first(s.tokens), func() {
-		ReplaceAccess(s, s.Catalog().Newest(c).Access)
+		ReplaceAccess(s, c.Access)
 		dropped = s.dropForeign()
 	})
 	return dropped, err
