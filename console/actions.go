@@ -17,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // action is a button, with the command that does the same.
@@ -87,9 +88,7 @@ func (c *caller) act(w http.ResponseWriter, r *http.Request, do doer) {
 type doer func(c *caller, r *http.Request) (done string, err error)
 
 var doers = map[string]doer{
-	"create": onQueue("is created.", func(conn *client.Conn, ctx context.Context, queue string) error {
-		return conn.CreateQueue(ctx, queue, client.QueueSettings{})
-	}),
+	"create":        (*caller).create,
 	"pause":         onQueue("is paused.", (*client.Conn).PauseQueue),
 	"resume":        onQueue("delivers again.", (*client.Conn).ResumeQueue),
 	"breaker-open":  onQueue("has an open breaker.", (*client.Conn).OpenBreaker),
@@ -113,8 +112,17 @@ var doers = map[string]doer{
 	"connection-close": (*caller).closeConnection,
 	"transfer-leader": func(c *caller, r *http.Request) (string, error) {
 		node := r.PostForm.Get("node")
-		return "Node " + shown(node) + " leads.", c.conn.TransferLeader(r.Context(), node)
+		return "Node " + shown(node) + " leads.", c.conn.TransferShardLeader(r.Context(), cmp.Or(r.PostForm.Get("shard"), api.MainShard), node)
 	},
+}
+
+func (c *caller) create(r *http.Request) (string, error) {
+	var s client.QueueSettings
+	if word := r.PostForm.Get("durability"); word != "" && s.Durability.UnmarshalText([]byte(word)) != nil {
+		return "", inputf("the durability %q is neither disk nor memory", word)
+	}
+	queue := r.PostForm.Get("queue")
+	return shown(queue) + " is created.", c.conn.CreateQueue(r.Context(), queue, s)
 }
 
 func onQueue(done string, f func(conn *client.Conn, ctx context.Context, queue string) error) doer {

@@ -115,6 +115,7 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 		"topics":                  (*caller).topics,
 		"topics/{topic}":          (*caller).topic,
 		"cluster":                 (*caller).cluster,
+		"shards":                  (*caller).shards,
 		"design":                  (*caller).design,
 	} {
 		all["GET "+Path+pattern] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) {

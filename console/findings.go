@@ -54,7 +54,7 @@ const (
 
 // find returns the problems of the cluster and its queues, the most urgent first.
 func find(ctx context.Context, conn *client.Conn, s *sample, changesOf func(string) changes) []finding {
-	all := clusterFindings(s.cluster)
+	all := append(clusterFindings(s.cluster), missingFindings(s.missing)...)
 	var waiting []*client.QueueInfo
 	for i := range s.queues {
 		q := &s.queues[i]

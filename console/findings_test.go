@@ -27,9 +27,8 @@ func TestShortOutageOfANodeIsAFinding(t *testing.T) {
 			now, members[0].Healthy = now.Add(outagePoll), c == '+'
 			o.update(members, "n1", now)
 		}
-		info := client.ClusterInfo{Groups: []client.GroupInfo{{Members: members}}}
-		require.Len(t, o.findings(info, now), want, polls)
-		require.Empty(t, o.findings(info, now.Add(outageShown)), polls)
+		require.Len(t, o.findings(members, now), want, polls)
+		require.Empty(t, o.findings(members, now.Add(outageShown)), polls)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
+	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -17,6 +18,25 @@ type clusterState struct {
 	// Confirmed is true if a leader with a majority has answered. If not, the connected node may be
 	// the one that is cut off.
 	Confirmed bool
+	Layout    client.ShardLayout // zero in a cluster without shards
+}
+
+// Sharded reports whether the cluster has shards.
+func (c clusterState) Sharded() bool { return c.Layout.Revision > 0 }
+
+// Placed returns the nodes of a cluster with shards.
+func (c clusterState) Placed() []views.Node { return views.NodesOf(c.Layout, c.ClusterInfo) }
+
+// members returns the servers of the cluster. With shards there is one for each node, which is healthy
+// while it is connected.
+func (c clusterState) members() (all []client.MemberInfo) {
+	if !c.Sharded() && len(c.Groups) > 0 {
+		return c.Groups[0].Members
+	}
+	for _, n := range c.Layout.Nodes {
+		all = append(all, client.MemberInfo{Node: n.Name, ServerID: n.ServerID, Healthy: n.Connected})
+	}
+	return all
 }
 
 // clusterOf asks the leader, and the connected node if there is none.
@@ -24,10 +44,25 @@ func clusterOf(ctx context.Context, conn *client.Conn) (clusterState, error) {
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if info, err := conn.Cluster(short); err == nil {
-		return clusterState{info, true}, nil
+		return withLayout(ctx, conn, clusterState{ClusterInfo: info, Confirmed: true})
 	}
+	return staleClusterOf(ctx, conn)
+}
+
+// staleClusterOf asks only the connected node.
+func staleClusterOf(ctx context.Context, conn *client.Conn) (clusterState, error) {
 	info, err := conn.Cluster(ctx, client.Stale())
-	return clusterState{ClusterInfo: info}, err
+	if err != nil {
+		return clusterState{}, err
+	}
+	return withLayout(ctx, conn, clusterState{ClusterInfo: info})
+}
+
+func withLayout(ctx context.Context, conn *client.Conn, c clusterState) (_ clusterState, err error) {
+	if len(c.Groups) > 0 && c.Groups[0].Shard != "" {
+		c.Layout, err = conn.Shards(ctx)
+	}
+	return c, err
 }
 
 // answers reports whether a member runs and can be reached. It may be unhealthy nevertheless: while
@@ -61,26 +96,35 @@ func clusterFindings(c clusterState) (all []finding) {
 		all = append(all, finding{Level: notice, Key: "warning " + w.Node + " " + w.Kind, Link: clusterPath,
 			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
 	}
+	if c.Sharded() {
+		return slices.Concat(shardFindings(c), placedFindings(c), all)
+	}
 	for _, g := range c.Groups {
 		if !c.Confirmed {
 			all = append(all, leaderFinding(c.Node, &g))
 		}
-		for _, name := range slices.Concat(g.Alarms, g.Warnings) {
-			text, known := alarms[name]
-			if !known {
-				text[0] = "The leader reports: " + name
-			}
-			l := blocked
-			if slices.Contains(g.Alarms, name) {
-				l = urgent
-			}
-			all = append(all, finding{Level: l, Key: "alarm " + name, Title: text[0], Remedy: text[1], Link: clusterPath})
-		}
+		all = append(all, alarmFindings(&g)...)
 		for _, m := range g.Members {
 			if !m.Healthy && (c.Confirmed || !answers(m)) { // without a leader, no node is in step
 				all = append(all, memberFinding(c, &g, m))
 			}
 		}
+	}
+	return all
+}
+
+// alarmFindings returns the alarms and warnings of a group's leader.
+func alarmFindings(g *client.GroupInfo) (all []finding) {
+	for _, name := range slices.Concat(g.Alarms, g.Warnings) {
+		text, known := alarms[name]
+		if !known {
+			text[0] = "The leader reports: " + name
+		}
+		l := blocked
+		if slices.Contains(g.Alarms, name) {
+			l = urgent
+		}
+		all = append(all, finding{Level: l, Key: "alarm " + name, Title: text[0], Remedy: text[1], Link: clusterPath})
 	}
 	return all
 }

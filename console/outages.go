@@ -31,8 +31,8 @@ type outage struct {
 // watch asks the connected node until ctx ends. The node answers without asking other nodes.
 func (o *outages) watch(ctx context.Context, conn *client.Conn) {
 	for pause(ctx, outagePoll) {
-		if info, err := conn.Cluster(ctx, client.Stale()); err == nil && len(info.Groups) > 0 {
-			o.update(info.Groups[0].Members, info.Node, time.Now())
+		if c, err := staleClusterOf(ctx, conn); err == nil && len(c.Groups) > 0 {
+			o.update(c.members(), c.Node, time.Now())
 		}
 	}
 }
@@ -60,17 +60,15 @@ func (o *outages) update(members []client.MemberInfo, self string, now time.Time
 
 // findings returns the recent outages of the nodes that are healthy in a sample. clusterFindings
 // reports the other nodes.
-func (o *outages) findings(c client.ClusterInfo, now time.Time) (all []finding) {
+func (o *outages) findings(members []client.MemberInfo, now time.Time) (all []finding) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, g := range c.Groups {
-		for _, m := range g.Members {
-			if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
-				length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
-				all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: clusterPath,
-					Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + agoText(now.Sub(x.until)),
-					Remedy: "If you did not restart it, look for the cause in its log.", Command: remedy.Ferry("cluster status")})
-			}
+	for _, m := range members {
+		if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
+			length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
+			all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: clusterPath,
+				Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + agoText(now.Sub(x.until)),
+				Remedy: "If you did not restart it, look for the cause in its log.", Command: remedy.Ferry("cluster status")})
 		}
 	}
 	return all

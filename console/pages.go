@@ -29,6 +29,7 @@ type view struct {
 	Nav      string
 	Node     string
 	Leader   string
+	Sharded  bool
 	User     string // "" if the console has no login
 	Login    bool   // the user can log in
 	Logout   bool
@@ -50,7 +51,7 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 	o := &c.console.o
 	v.Write, v.ReadOnly = v.Write && o.Write, !o.Write
 	v.Done, v.Old = cmp.Or(v.Done, r.URL.Query().Get("done")), c.sampler.old()
-	v.Node, v.Leader = c.sampler.nodes()
+	v.Node, v.Leader, v.Sharded = c.sampler.nodes()
 	if c.principal.User == access.AnonymousUser {
 		v.Login = o.Users.Rules().Revision() > 0
 	} else {
@@ -130,14 +131,11 @@ func (c *caller) overview(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	findings := append(c.sampler.outages.findings(s.cluster.ClusterInfo, time.Now()), s.findings...)
+	findings := append(c.sampler.outages.findings(s.cluster.members(), time.Now()), s.findings...)
 	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
 	d := overviewData{Findings: findings, SeesAll: s.seesAll, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
-	up, all := 0, 0
-	for _, g := range s.cluster.Groups {
-		up, all = up+answering(g.Members), all+len(g.Members)
-	}
-	d.Nodes = fmt.Sprintf("%d of %d", up, all)
+	members := s.cluster.members()
+	d.Nodes = fmt.Sprintf("%d of %d", answering(members), len(members))
 	d.Charts = charts(c.sampler.history(""))
 	queues := s.sortedBy("busiest", func(q *client.QueueInfo, p point) float64 { return float64(p.in+p.out) + float64(backlog(q)) })
 	d.Queues, d.Busiest = len(queues), c.rows(s, queues[:min(8, len(queues))])
@@ -147,6 +145,8 @@ func (c *caller) overview(r *http.Request) (view, error) {
 type queueRow struct {
 	Name      string
 	Path      string
+	Shard     string // "" in a cluster without shards
+	Memory    bool
 	Backlog   uint64
 	Ready     uint64
 	Consumers int
@@ -161,6 +161,7 @@ func (c *caller) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
 	for _, q := range queues {
 		p := s.rates[q.Name]
 		r := queueRow{Name: q.Name, Path: queuePath(q.Name), Backlog: backlog(q), Ready: q.Ready, Consumers: q.Consumers - q.ConsumersDetached, In: p.in, Out: p.out}
+		r.Shard, r.Memory = q.Shard, q.Durability == client.DurabilityMemory
 		if !q.OldestReady.IsZero() {
 			r.Age = max(0, s.at.Sub(q.OldestReady))
 		}
@@ -199,6 +200,7 @@ type queuesData struct {
 	Sorts  []string
 	Rows   []queueRow
 	All    int
+	Lacks  []string // shards that did not answer
 	pager
 }
 
@@ -258,7 +260,7 @@ func (c *caller) queues(r *http.Request) (view, error) {
 	if filter := strings.ToLower(d.Filter); filter != "" {
 		rows = slices.DeleteFunc(slices.Clone(rows), func(q *client.QueueInfo) bool { return !strings.Contains(strings.ToLower(q.Name), filter) })
 	}
-	d.All = len(rows)
+	d.All, d.Lacks = len(rows), s.missing
 	from, _ := strconv.Atoi(values.Get("from"))
 	from = min(max(from, 0), len(rows))
 	d.Rows = c.rows(s, rows[from:min(from+rowsPerPage, len(rows))])
@@ -316,6 +318,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 
 type topicsData struct {
 	Topics []client.TopicInfo
+	Lacks  []string // shards that did not answer
 	More   bool
 }
 
@@ -327,7 +330,7 @@ func (c *caller) topics(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	var d topicsData
-	for t, err := range conn.Topics(r.Context(), "") {
+	for t, err := range conn.Topics(r.Context(), "", client.MissingShards(&d.Lacks)) {
 		if err != nil {
 			return view{}, err
 		}

@@ -21,7 +21,7 @@ func threeNodes(leader, nodes string) clusterState {
 		}
 		g.Members = append(g.Members, m)
 	}
-	return clusterState{client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{g}}, leader != ""}
+	return clusterState{ClusterInfo: client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{g}}, Confirmed: leader != ""}
 }
 
 func render(t *testing.T, v view) string {

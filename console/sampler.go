@@ -21,7 +21,7 @@ const (
 
 // sampler reads the queues that one user may see at regular intervals. A node answers from its
 // own replica, so that the leader has no work with it, and the history survives a change of
-// leader.
+// leader. For a shard of which it has no replica, it asks another node.
 type sampler struct {
 	o       *Options
 	user    string
@@ -41,6 +41,7 @@ type sample struct {
 	at       time.Time
 	took     time.Duration      // to list the queues
 	queues   []client.QueueInfo // by name
+	missing  []string           // shards that did not answer
 	cluster  clusterState
 	may      rights // of its user; nil: all
 	seesAll  bool   // its user may look at every queue
@@ -52,11 +53,18 @@ type sample struct {
 	sorted   sync.Map // results of sortedBy
 }
 
-// upToDate reports whether the node had caught up. If not, queues may be missing in the sample.
-func (s *sample) upToDate() bool {
-	return len(s.cluster.Groups) > 0 && slices.ContainsFunc(s.cluster.Groups[0].Members, func(m client.MemberInfo) bool {
-		return m.Node == s.cluster.Node && m.Healthy
-	})
+// upToDate reports whether a shard had answered, and the node had caught up with it. If not, queues may
+// be missing in the sample.
+func (s *sample) upToDate(shard string) bool {
+	i := slices.IndexFunc(s.cluster.Groups, func(g client.GroupInfo) bool { return g.Shard == shard })
+	if i < 0 || slices.Contains(s.missing, shard) {
+		return false
+	}
+	g := &s.cluster.Groups[i]
+	if own := slices.IndexFunc(g.Members, func(m client.MemberInfo) bool { return m.Node == s.cluster.Node }); own >= 0 {
+		return g.Members[own].Healthy
+	}
+	return s.cluster.Sharded() && g.Leader != ""
 }
 
 // couldSee reports whether a queue would be in the sample if it had existed. s may be nil.
@@ -143,17 +151,21 @@ func (s *sampler) await(ctx context.Context) (*sample, error) {
 	return s.now, nil
 }
 
-// nodes returns the names of the connected node and of the leader, or "".
-func (s *sampler) nodes() (connected, leader string) {
+// nodes returns the names of the connected node and of the leader, or "". A cluster with shards has no
+// single leader.
+func (s *sampler) nodes() (connected, leader string, sharded bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conn != nil {
 		connected = s.conn.Node()
 	}
-	if s.now != nil && len(s.now.cluster.Groups) > 0 {
-		leader = s.now.cluster.Groups[0].Leader
+	if s.now == nil || len(s.now.cluster.Groups) == 0 {
+		return connected, "", false
 	}
-	return connected, leader
+	if s.now.cluster.Sharded() {
+		return connected, "", true
+	}
+	return connected, s.now.cluster.Groups[0].Leader, false
 }
 
 // history returns copies of the series of a queue, or of all queues together for "".
@@ -177,13 +189,15 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	if last != nil {
 		next.queues = make([]client.QueueInfo, 0, len(last.queues)+len(last.queues)/16)
 	}
-	for q, err := range conn.Queues(ctx, "", client.Stale()) {
+	for q, err := range conn.Queues(ctx, "", client.Stale(), client.MissingShards(&next.missing)) {
 		if err != nil {
 			return nil, err
 		}
 		next.queues = append(next.queues, q)
 	}
-	next.took = time.Since(next.at)
+	if len(next.missing) == 0 { // otherwise most of the time was spent waiting
+		next.took = time.Since(next.at)
+	}
 	var err error
 	if next.cluster, err = clusterOf(ctx, conn); err != nil {
 		return nil, err
@@ -230,7 +244,7 @@ func (s *sampler) add(last, next *sample) {
 		var b *client.QueueInfo
 		if len(before) > 0 && before[0].Name == q.Name {
 			b = &before[0]
-		} else if last.couldSee(q.Name) && last.upToDate() { // the queue is new
+		} else if last.couldSee(q.Name) && last.upToDate(q.Shard) { // the queue is new
 			b = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
 		p := point{backlog: float32(backlog(q)), dead: q.Dead}
@@ -267,11 +281,11 @@ func (s *sampler) add(last, next *sample) {
 			}
 			s.queues[q.Name] = x
 		}
-		seen[q.Name] = true
+		seen[q.Name], x.shard = true, q.Shard
 		x.add(p, next.at)
 	}
-	for name := range s.queues {
-		if !seen[name] {
+	for name, x := range s.queues {
+		if !seen[name] && !slices.Contains(next.missing, x.shard) {
 			delete(s.queues, name)
 		}
 	}
@@ -319,6 +333,7 @@ const (
 // series is the history of a queue: the last ten minutes, and the last hour by minutes.
 type series struct {
 	queueID uint64
+	shard   string
 	recent  []point
 	hour    []point
 	minute  int       // points since the last minute

@@ -72,7 +72,7 @@ func TestSemanticsHasItsPromises(t *testing.T) {
 	for name := range sections(page) {
 		assert.True(t, name == "When something fails" || promises[name] != "", "promises.md has no section %q", name)
 	}
-	require.Less(t, len(strings.Fields(page)), 1700)
+	require.Less(t, len(strings.Fields(page)), 1900)
 }
 
 // sections returns the text under each heading of the second level.

@@ -20,12 +20,22 @@ groups:
         annotations:
           summary: "no node of {{ $labels.job }} answers"
 
+      # For a cluster without shards, and for the shard main. Every node exports ferry_shard_info for all shards.
       - alert: FerryNoLeader
-        expr: sum by (job, group) (ferry_cluster_leader) == 0
+        expr: |
+          sum by (job, group) (ferry_cluster_leader{group="0"} or 0 * ferry_shard_info{group="0"}) == 0
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} has no leader: nothing is published or delivered"
+          summary: "{{ $labels.job }} has no leader: nothing is published or delivered, except in other shards than main"
+
+      # It also fires if all nodes of the shard are down, and so export nothing.
+      - alert: FerryShardNoLeader
+        expr: group by (job, group, shard) (ferry_shard_info{group!="0"}) unless on (job, group) ferry_cluster_leader == 1
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "shard {{ $labels.shard }} of {{ $labels.job }} has no leader: its queues take and deliver nothing"
 
       - alert: FerryNodeDown
         expr: ferry:node_up == 0
@@ -34,7 +44,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
-      # A cluster of one node never tolerates a failure.
+      # A cluster of one node, or a shard with one replica, never tolerates a failure.
       - alert: FerryNoFailureTolerated
         expr: |
           max by (job, group) (ferry_cluster_failure_tolerance and on (job, instance, group) ferry_cluster_leader == 1) == 0
@@ -42,14 +52,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} stops if one more node fails"
+          summary: "{{ if ne $labels.group \"0\" }}the shard with group {{ $labels.group }} of {{ end }}{{ $labels.job }} stops if one more node fails"
 
       - alert: FerryPublishesRefused
         expr: max by (job, group, alarm) (ferry_broker_alarm and on (job, instance, group) ferry_cluster_leader == 1) == 1
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} refuses publishes, alarm: {{ $labels.alarm }}"
+          summary: "{{ if ne $labels.group \"0\" }}the shard with group {{ $labels.group }} of {{ end }}{{ $labels.job }} refuses publishes, alarm: {{ $labels.alarm }}"
 
       - alert: FerryNodeImpaired
         expr: max by (job, instance, warning) (ferry_broker_warning) == 1

@@ -73,7 +73,33 @@ tests:
       - {eval_time: 4m, alertname: FerryNoLeader, exp_alerts: []}
       - eval_time: 8m
         alertname: FerryNoLeader
-        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered"}}]
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main"}}]
+
+  - name: nodes have only some shards, and all nodes of one fail, then those of main
+    interval: 15s
+    input_series:
+      - {series: 'ferry_shard_info{job="ferry",instance="n7",group="0",shard="main",durability="disk"}', values: '1x60'}
+      - {series: 'ferry_shard_info{job="ferry",instance="n7",group="1",shard="billing",durability="disk"}', values: '1x60'}
+      - {series: 'ferry_shard_info{job="ferry",instance="n7",group="2",shard="deleted",durability="disk"}', values: '1x8 stale'}
+      - {series: 'ferry_cluster_leader{job="ferry",instance="n1",group="0"}', values: '1x40 stale'}
+      - {series: 'ferry_cluster_leader{job="ferry",instance="n4",group="1"}', values: '1x20 stale'}
+      - {series: 'ferry_cluster_leader{job="ferry",instance="n4",group="2"}', values: '1x8 stale'}
+      - {series: 'ferry_cluster_term{job="ferry",instance="n4",group="1"}', values: '1x20 stale'}
+      - {series: 'ferry_cluster_term{job="ferry",instance="n5",group="1"}', values: '1x10 stale'}
+      - {series: 'ferry_cluster_failure_tolerance{job="ferry",instance="n4",group="1"}', values: '1x10 0x9 stale'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS) or vector(0)', eval_time: 2m30s, exp_samples: [{labels: '{}', value: 0}]}
+    alert_rule_test:
+      - eval_time: 4m30s
+        alertname: FerryNoFailureTolerated
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1"}, exp_annotations: {summary: "the shard with group 1 of ferry stops if one more node fails"}}]
+      - eval_time: 8m
+        alertname: FerryShardNoLeader
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "1", shard: billing}, exp_annotations: {summary: "shard billing of ferry has no leader: its queues take and deliver nothing"}}]
+      - {eval_time: 8m, alertname: FerryNoLeader, exp_alerts: []}
+      - eval_time: 12m
+        alertname: FerryNoLeader
+        exp_alerts: [{exp_labels: {severity: critical, job: ferry, group: "0"}, exp_annotations: {summary: "ferry has no leader: nothing is published or delivered, except in other shards than main"}}]
 
   - name: all nodes fail, and return after more than a day
     interval: 1m

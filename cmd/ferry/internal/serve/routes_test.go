@@ -55,6 +55,7 @@ var routeRows = map[string]routeRow{
 	"GET /console/queues":                  {},
 	"GET /console/dead":                    {},
 	"GET /console/topics":                  {},
+	"GET /console/shards":                  {},
 	"GET /console/cluster":                 {},
 	"GET /console/design":                  {},
 	"GET /console/queues/{queue}":          {needs: "any"},
