@@ -127,8 +127,9 @@ func (p *fakePeers) down(node string) {
 
 // fakeAdmin returns fixed answers.
 type fakeAdmin struct {
-	info transport.ClusterInfo
-	err  error
+	info  transport.ClusterInfo
+	err   error
+	reply []byte // of controls
 
 	mu       sync.Mutex
 	controls []transport.Control
@@ -142,7 +143,7 @@ func (a *fakeAdmin) Control(_ context.Context, c transport.Control) (transport.Q
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.controls = append(a.controls, c)
-	return transport.QueryReply{}, a.err
+	return transport.QueryReply{Body: a.reply}, a.err
 }
 
 // record keeps the frames that are sent from now on.
