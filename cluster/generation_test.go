@@ -20,16 +20,13 @@ import (
 )
 
 // withMemoryQueue runs a test with the shard "fast" in memory as group 1. Its queue fast.old is
-// in a snapshot on every node, and fast.new only in the log.
+// in a snapshot on every node, and fast.new may be only in the log.
 func withMemoryQueue(t *testing.T, names []string, test func(t *testing.T, s *nodeSim, index uint64)) {
 	withNodes(t, names, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "fast", Durability: api.DurabilityMemory})
 		s.settle()
 		s.mustCreate("fast.old")
-		time.Sleep(100 * time.Millisecond)
-		for _, h := range s.hostsOf(s.layout().Shards[1].Nodes...) {
-			require.NoError(t, h.Group(1).Snapshot())
-		}
+		time.Sleep(2 * time.Second)
 		test(t, s, s.mustCreate("fast.new"))
 	})
 }
@@ -121,6 +118,7 @@ func TestMemoryShardLeavesOutOneSilentNode(t *testing.T) {
 						s.start(third)
 					}
 					s.settle()
+					time.Sleep(2 * time.Second) // for snapshots with these voters
 					require.True(t, s.hasQueue("fast.old") && s.hasQueue("fast.without-c"))
 				}
 			})

@@ -61,7 +61,7 @@ var losses = map[string]string{
 	"message delete":  "This permanently deletes the message.",
 	"message edit":    "The old body is lost.",
 	"cluster remove":  "This removes the node permanently: the cluster loses its vote, and never uses its data again.",
-	"cluster recover": "This makes a new cluster from one node. What only other nodes have is lost.",
+	"cluster recover": "This starts again from the data of one node. What only other nodes have is lost.",
 	"shard recover":   "This starts the shard again from the replicas that are left. What only the lost nodes have is lost.",
 	"--reset":         "The counts and errors of earlier attempts are lost.",
 }

@@ -23,6 +23,9 @@ const (
 	// founderWait is how long a generation that is not open may lack both a leader and a busy
 	// founder. Then another one begins.
 	founderWait = 4 * time.Second
+	// lastVoterWait is how long a generation with a majority waits for its other nodes before it
+	// opens. Until they vote, it would not survive the loss of one disk.
+	lastVoterWait = 2 * time.Second
 	// leaveOutAfter is how long the recovery of a memory shard waits for its last node.
 	leaveOutAfter = 30 * time.Second
 	// waitLogEvery is how often the log names the nodes that a recovery waits for.
@@ -46,6 +49,7 @@ type generations struct {
 type watch struct {
 	generation, recovery uint64    // of the stage
 	since                time.Time // when it was first seen; of a founding: when it last made progress
+	majority             time.Time // since when most nodes of a founding vote, or zero
 	logged               time.Time
 }
 
@@ -76,6 +80,14 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 		w.since = time.Now()
 		voting := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool { return !s.Plans(node) })
 		if !lead.Settled || len(voting) <= len(s.Nodes)/2 {
+			w.majority = time.Time{}
+			return nil
+		}
+		if w.majority.IsZero() {
+			w.majority = time.Now()
+		}
+		late := slices.ContainsFunc(s.Nodes, func(node string) bool { return c.up(l)(node) && !slices.Contains(voting, node) })
+		if late && time.Since(w.majority) < lastVoterWait {
 			return nil
 		}
 		return c.open(ctx, l, s, lead.Node)

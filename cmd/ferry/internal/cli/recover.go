@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -30,10 +31,14 @@ func (a *app) clusterRecover() *cobra.Command {
 			"The command shows what the node has, and asks before it changes anything. If it is\n" +
 			"interrupted, run it again, or start the node. The old data is kept in group-0.old-N.\n" +
 			"Other nodes join the new cluster with empty data folders.\n\n" +
+			"A cluster with shards or memory queues stays the same cluster. Name its lost nodes with\n" +
+			"--lost. Only the shard main starts again from this node's data, at its next start and when\n" +
+			"all other nodes run. For the other shards, see ferry shard recover.\n\n" +
 			"Exit codes: 3 no data, 10 a running node uses the folder, 11 the data is damaged.",
 	}
 	f := c.Flags()
 	data := f.String("data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
+	lost := f.StringSlice("lost", nil, "in a cluster with shards: the nodes that are lost, such as n2,n3")
 	force := f.Bool("force", false, "do not ask")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {
@@ -44,11 +49,26 @@ func (a *app) clusterRecover() *cobra.Command {
 			return fmt.Errorf("recover: %w", err)
 		}
 		defer s.Close() // after an error, which counts more
-		a.describeSurvivor(s)
-		if !*force {
+		confirm := func() error {
+			if *force {
+				return nil
+			}
 			if err := a.confirm(cmd.Context()); err != nil {
 				return fmt.Errorf("recover: nothing was changed: %w", err)
 			}
+			return nil
+		}
+		switch named := f.Changed("lost"); {
+		case s.HasLayout():
+			return a.recoverMain(s, *lost, named, confirm)
+		case named:
+			return usagef("--lost is for a cluster with shards: without them, all other nodes are given up")
+		}
+		a.describeSurvivor(s)
+		fmt.Fprint(a.Err, "This makes a new cluster. Nodes of the old one cannot join it with their data, and must\n"+
+			"not run any more.\n\n")
+		if err := confirm(); err != nil {
+			return err
 		}
 		id, err := s.StartNewCluster(cmd.Context())
 		if err != nil {
@@ -73,9 +93,45 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 	fmt.Fprint(a.Err, "Other nodes may have confirmed later entries. Messages that were published in them are\n"+
 		"lost, and messages that were acked in them are delivered again. It is not known how many,\n"+
 		"because this node does not have these entries. The last entries of its own log may never\n"+
-		"have been confirmed, but are used as well.\n\n"+
-		"This makes a new cluster. Nodes of the old one cannot join it with their data, and must\n"+
-		"not run any more.\n\n")
+		"have been confirmed, but are used as well.\n\n")
+}
+
+// recoverMain recovers the shard main of a cluster with a layout. named reports whether --lost was given.
+func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm func() error) error {
+	plan, err := s.PlanMainRecovery(lost)
+	switch {
+	case err != nil:
+		return usagef("--lost: %v", err)
+	case !named && len(plan.Waits) > 0:
+		return usagef("this cluster has shards or memory queues, so name the lost nodes with --lost, or none with --lost=. Its other nodes are %s",
+			strings.Join(plan.Waits, ","))
+	}
+	fmt.Fprint(a.Err, "This recovers the shard main. The other shards keep their data.\n\n")
+	if s.LastIndex > 0 {
+		a.describeSurvivor(s)
+	} else {
+		fmt.Fprintf(a.Err, "Node %s has no replica of main, so main starts EMPTY, and all its queues are lost. If a node\n"+
+			"with a replica is left, run this there.\n\n%s", s.Node, describeUsers(s.Rules))
+	}
+	if plan.MainRuns {
+		fmt.Fprint(a.Err, "The nodes that are not lost are a majority of main. If they can start, that loses nothing,\n"+
+			"and no recovery is needed.\n\n")
+	}
+	if len(lost) > 0 {
+		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data folders.\n\n", strings.Join(lost, ", "))
+	}
+	if err := confirm(); err != nil {
+		return err
+	}
+	if err := s.RecoverMain(lost); err != nil {
+		return fmt.Errorf("recover: %w", err)
+	}
+	fmt.Fprintf(a.Out, "main opens when these nodes run: %s\n", strings.Join(append([]string{s.Node}, plan.Waits...), ", "))
+	for _, shard := range plan.Leaderless {
+		next := remedy.Ferry("shard recover", shard).Flag("--lost", strings.Join(lost, ","))
+		fmt.Fprintf(a.Out, "shard %s has lost its majority too; unless it is in memory, then run: %v\n  %s\n", shard, next, next.Loss())
+	}
+	return nil
 }
 
 // describeLost lists the messages that the new cluster will not have. It writes a range for IDs that

@@ -9,7 +9,6 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
@@ -20,8 +19,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A recovery makes a new cluster from the data folder of one node. It can be interrupted at any
-// moment:
+// A recovery makes a new cluster from the data folder of one node, unless the cluster has a
+// layout (recovermain.go). It can be interrupted at any moment:
 //
 //  1. It writes the stores of the new cluster to group-0.new. Until they are complete, the old
 //     data is valid, and the next start removes group-0.new.
@@ -54,15 +53,16 @@ type Survivor struct {
 	logStore string
 	lock     *store.DirLock
 	stores   *store.Store
-	replica  *cluster.StoppedReplica
+	replica  *cluster.StoppedReplica // nil: the node has no replica of main
+	catalog fsm.Catalog
 }
 
-// recoveredGroup is the only group of a node.
+// recoveredGroup is the group of the shard main.
 const recoveredGroup = 0
 
 // OpenSurvivor reads the data folder of a stopped node, and applies its whole log.
 func OpenSurvivor(ctx context.Context, data string) (*Survivor, error) {
-	s := &Survivor{conf: &config.Config{Data: data}}
+	s := &Survivor{conf: &config.Config{Data: data}, catalog: fsm.EmptyCatalog()}
 	switch info, err := os.Stat(meta(s.conf).Path); {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("%w: %s is not the data folder of a node", ErrNothingToRecover, data)
@@ -90,11 +90,15 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 		return err
 	}
 	dir := groupDir(s.conf, recoveredGroup)
+	file, _ := meta(s.conf).Catalog() // if it is damaged, the replica of main may have the layout
 	switch _, err := os.Stat(dir); {
 	case s.id.Removed:
 		return fmt.Errorf("node %s: %w", s.id.Name, ErrRemoved)
-	case len(strings.Fields(s.id.Stored)) > 1:
-		return fmt.Errorf("node %s has the groups %s, and only group 0 could be recovered", s.id.Name, s.id.Stored)
+	case s.id.Placed, file.Layout.Exists():
+		if err := s.readMain(ctx); err != nil {
+			return err
+		}
+		return s.describeLayout(file)
 	case s.id.ClusterID == [16]byte{}, errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("%w: node %s has no data of a cluster", ErrNothingToRecover, s.id.Name)
 	}
@@ -106,6 +110,9 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 	}
 	if s.replica, err = readStopped(ctx, s.stores); err != nil {
 		return err
+	}
+	if s.replica.State.Catalog().Layout.Exists() {
+		return s.describeLayout(file)
 	}
 	if s.replica.State.Index() == 0 { // not even the entry that closes a secured cluster
 		return fmt.Errorf("%w: the log of node %s is empty", ErrNothingToRecover, s.id.Name)
@@ -149,6 +156,9 @@ func readStopped(ctx context.Context, s *store.Store) (*cluster.StoppedReplica, 
 
 func (s *Survivor) describe() {
 	s.Node, s.Cluster, s.Rebuild = s.id.Name, hex.EncodeToString(s.id.ClusterID[:]), s.id.Replica(recoveredGroup).Rebuild
+	if s.replica == nil {
+		return
+	}
 	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
 	s.Lost, s.Guessed = s.replica.Lost, s.replica.Guessed

@@ -1,0 +1,69 @@
+package controller
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func TestLeadersAreSpreadThroughOtherNodes(t *testing.T) {
+	seats := []seat{
+		{1, "a", []string{"a", "b"}}, {2, "a", []string{"a", "b"}},
+		{3, "b", []string{"b", "c"}}, {4, "d", []string{"d", "a"}},
+	}
+	spread(seats)
+	var leaders []string
+	for _, s := range seats {
+		leaders = append(leaders, s.leader)
+	}
+	require.Equal(t, []string{"b", "a", "c", "d"}, leaders)
+}
+
+func TestCrashIsOnlyConcludedFromAnswers(t *testing.T) {
+	l := layout.None().Edit()
+	for _, name := range []string{"a", "b", "c"} {
+		l.SetNode(layout.Node{Name: name, Folder: name + "-00000000"})
+	}
+	old := Position{Generation: 1, Term: 1, Index: 5, Voters: strings.Fields("a-00000000.1 b-00000000.1 c-00000000.1")}
+	newer := Position{Generation: 1, Term: 2, Index: 4, Voters: strings.Fields("a-00000000.1 b-00000000.2 c-00000000.1")}
+	crashed := Report{Node: "a", Best: old}
+	for name, c := range map[string]struct {
+		v    survey
+		want bool
+	}{
+		"two are silent":            {survey{[]Report{crashed}, []string{"b", "c"}}, false},
+		"one runs, one is silent":   {survey{[]Report{crashed, {Node: "b", ServerID: "b-00000000.1", Best: old}}, []string{"c"}}, false},
+		"two have crashed":          {survey{[]Report{crashed, {Node: "b", Best: old}}, []string{"c"}}, true},
+		"one runs under a new ID":   {survey{[]Report{crashed, {Node: "b", ServerID: "b-00000000.2", Best: old}}, []string{"c"}}, true},
+		"the new ID votes":          {survey{[]Report{crashed, {Node: "b", ServerID: "b-00000000.2", Best: newer}}, []string{"c"}}, false},
+		"one still reads its files": {survey{[]Report{crashed, {Node: "b", Busy: true}}, []string{"c"}}, false},
+		"only a silent one has any": {survey{[]Report{{Node: "a"}, {Node: "b"}}, []string{"c"}}, false},
+		"all have new folders":      {survey{[]Report{{Node: "a"}, {Node: "b"}, {Node: "c"}}, nil}, true},
+	} {
+		require.Equal(t, c.want, hasCrashed(l, c.v), name)
+	}
+}
+
+func TestNodeIsLeftOutOnlyIfItIsNoMajority(t *testing.T) {
+	s := layout.Shard{Durability: api.DurabilityMemory, Nodes: []string{"a", "b", "c"}}
+	v := survey{[]Report{{Best: Position{Index: 1, Voters: []string{"a", "b", "c"}}}}, []string{"c"}}
+	require.True(t, mayLeaveOut(&s, v, leaveOutAfter))
+	require.False(t, mayLeaveOut(&s, v, leaveOutAfter-time.Second))
+	for name, change := range map[string]func(*layout.Shard, *survey){
+		"on disk":            func(s *layout.Shard, _ *survey) { s.Durability = api.DurabilityDisk },
+		"two nodes":          func(s *layout.Shard, _ *survey) { s.Nodes = s.Nodes[1:] },
+		"a move":             func(s *layout.Shard, _ *survey) { s.Leaving = []string{"d"} },
+		"two are silent":     func(_ *layout.Shard, v *survey) { v.silent = []string{"b", "c"} },
+		"it was still alone": func(_ *layout.Shard, v *survey) { v.reports[0].Best.Voters = []string{"c"} },
+	} {
+		s, v := s, survey{slices.Clone(v.reports), v.silent}
+		change(&s, &v)
+		require.False(t, mayLeaveOut(&s, v, time.Hour), name)
+	}
+}

@@ -1,0 +1,100 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+)
+
+// In a cluster with a layout, a recovery keeps the cluster and its other shards. It only notes
+// in the identity which nodes are lost. At its next start, the node waits for the others and
+// founds a generation of main (cluster/agent.go). Until then, nothing is changed.
+
+// HasLayout reports whether the cluster has a layout. Then call RecoverMain, and not StartNewCluster.
+func (s *Survivor) HasLayout() bool { return s.catalog.Layout.Exists() }
+
+// readMain reads the node's replica of main, or what is kept of it after an earlier attempt.
+// The node may have neither.
+func (s *Survivor) readMain(ctx context.Context) (err error) {
+	o := store.Options{Dir: groupDir(s.conf, recoveredGroup), Existing: true, Source: true, Logger: slog.New(slog.DiscardHandler)}
+	if !s.id.HasStores(recoveredGroup) {
+		if o.Dir = store.SourceDir(o.Dir); !slices.Contains(s.id.Sources, recoveredGroup) {
+			return nil
+		}
+	}
+	switch s.stores, err = store.Open(o); {
+	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, store.ErrDataLost):
+		return nil
+	case err != nil:
+		return fmt.Errorf("%w: %w", ErrStorage, err)
+	}
+	s.replica, err = readStopped(ctx, s.stores)
+	return err
+}
+
+// describeLayout completes the description of a node whose cluster has a layout.
+func (s *Survivor) describeLayout(file fsm.Catalog) error {
+	if s.catalog = file; s.replica != nil {
+		s.catalog = file.Newest(s.replica.State.Catalog())
+	}
+	if !s.HasLayout() {
+		return fmt.Errorf("%w: node %s has lost the layout of its cluster: use another node", ErrNothingToRecover, s.id.Name)
+	}
+	s.describe()
+	s.Rules = s.catalog.Access.Rules
+	return nil
+}
+
+// MainRecovery is the effect of RecoverMain on the cluster, as far as this node knows its layout.
+type MainRecovery struct {
+	Waits      []string // nodes that must run before main opens
+	Leaderless []string // further shards that have lost their majority, and need a recovery of their own
+	MainRuns   bool     // the other nodes are a majority of main, so starting them would be enough
+}
+
+// PlanMainRecovery checks the names of the lost nodes, and returns what RecoverMain would do.
+func (s *Survivor) PlanMainRecovery(lost []string) (r MainRecovery, _ error) {
+	l := s.catalog.Layout
+	var names []string
+	for _, n := range l.Nodes {
+		if names = append(names, n.Name); n.Name != s.Node && !slices.Contains(lost, n.Name) && !l.Banned(n.Folder) {
+			r.Waits = append(r.Waits, n.Name)
+		}
+	}
+	for _, name := range lost {
+		if name == s.Node || l.Node(name) == nil {
+			return r, fmt.Errorf("%q is no other node of the cluster, which has %s", name, strings.Join(names, ", "))
+		}
+	}
+	hasMajority := func(x layout.Shard) bool {
+		left := slices.DeleteFunc(slices.Clone(x.Nodes), func(node string) bool { return slices.Contains(lost, node) })
+		return len(left) > len(x.Nodes)/2
+	}
+	r.MainRuns = hasMajority(l.Shards[0]) && l.Shards[0].IsOpen()
+	for _, x := range l.Shards[1:] {
+		if !hasMajority(x) {
+			r.Leaderless = append(r.Leaderless, x.Name)
+		}
+	}
+	return r, nil
+}
+
+// RecoverMain makes the next start of the node found a generation of main without the lost
+// nodes. The Survivor can only be closed afterwards.
+func (s *Survivor) RecoverMain(lost []string) error {
+	if err := s.closeStores(); err != nil {
+		return err
+	}
+	if err := meta(s.conf).SetCatalog(s.catalog); err != nil {
+		return err
+	}
+	return meta(s.conf).Save(s.id.RecoveringMain(lost))
+}
