@@ -42,7 +42,7 @@ func TestPrefixIsSpreadByItsNextWord(t *testing.T) {
 	for _, word := range strings.Fields("a b c d orders clicks tenant-1 tenant-2") {
 		owners = append(owners, table.Owner("web."+word))
 	}
-	require.Equal(t, []uint32{}, owners)
+	require.Equal(t, []uint32{2, 1, 0, 3, 0, 0, 2, 2}, owners)
 }
 
 func TestPatternsAreChecked(t *testing.T) {

@@ -54,7 +54,7 @@ type Survivor struct {
 	lock     *store.DirLock
 	stores   *store.Store
 	replica  *cluster.StoppedReplica // nil: the node has no replica of main
-	catalog fsm.Catalog
+	catalog  fsm.Catalog
 }
 
 // recoveredGroup is the group of the shard main.
