@@ -8,12 +8,14 @@
 // and never lets gossip decide which servers vote. It imports neither a store nor
 // memberlist: they are passed in as Stores and Discovery.
 //
-// Four parts have packages of their own, and none of them knows Group or Node:
+// Six parts have packages of their own, and none of them knows Group or Node:
 //
 //	internal/link       the links between nodes; all groups of a node share them
 //	internal/raftio     raft's connections, transport and log
 //	internal/snapshot   snapshots and their files; snapshots.go connects a group to it
 //	internal/clock      the three clocks of entries; clocks.go connects a group to it
+//	internal/catalog    the layout and the users on every node, and the leaders of the shards
+//	internal/controller changes of the layout; shards.go connects a node to both
 //
 // Where to start reading about a group:
 //
@@ -32,7 +34,10 @@
 //
 //	node.go             its lifecycle; bootstrap.go: the first start; membership.go: finds other nodes
 //	identity.go         its name and IDs (serverid.go), and their files (identityfile.go)
-//	replicaset.go       opens, replaces and closes its replicas; replica.go: one of them
+//	replicaset.go       opens and closes its replicas; replica.go: one of them
+//	agent.go            keeps the node in the layout
+//	keeper.go           replaces, adds and ends the replica of one shard; found.go, source.go
+//	steward.go          what the layout asks of a shard's leader
 //	roster.go           the servers that the other nodes run, and those that they have wiped
 //	requests.go         the requests between nodes; control.go: those of an operator
 //	join.go             a replica joins its group; admit.go: two nodes with one name

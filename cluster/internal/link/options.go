@@ -18,7 +18,7 @@ const (
 	linkDialTimeout      = 3 * time.Second
 	redialMin            = 50 * time.Millisecond
 	redialMax            = 2 * time.Second
-	linkRequestsMax      = 64   // requests of one node that are served at the same time
+	linkRequestsMax      = 512  // requests of one node that are served at the same time
 	peersMax             = 1024 // known nodes
 	slowHandler          = 250 * time.Millisecond
 )
