@@ -21,7 +21,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -108,8 +108,11 @@ false-election: ## watch a busy cluster for ten minutes: its term must not chang
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
 	bin/ferry bench suite $(if $(BENCH_OUT),--out '$(BENCH_OUT)')
 
-bench-peers: ## measure FerryMQ beside NATS JetStream on this machine (15 min; see scripts/peers/run)
+bench-peers: ## measure FerryMQ beside NATS JetStream on this machine (30 min; see scripts/peers/run)
 	scripts/peers/run
+
+bench-scale: build ## measure 3, 6 and 9 nodes with a tenth of a core each (4 min, as root); SCALE='--duration 10s --idle 0'
+	bin/ferry bench scale $(SCALE)
 
 bench-backlog: build ## measure a backlog of 5 GB in nodes of 512 MiB (10 min, 30 GB of disk space)
 	bin/ferry bench backlog

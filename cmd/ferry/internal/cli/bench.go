@@ -32,7 +32,8 @@ func (a *app) bench() *cobra.Command {
 			"  e2e             published, delivered and acked; as many consumers as producers\n" +
 			"  drain           only delivered and acked; --queue has --count messages",
 		Example: "  ferry bench --size 1024 --connections 8 --duration 10s\n" +
-			"  ferry bench --workload publish-single -o json",
+			"  ferry bench --workload publish-single --durability memory -o json\n" +
+			"  ferry bench --workload e2e --shard main,billing",
 	}
 	f := c.Flags()
 	f.StringVar(&o.Workload, "workload", load.Publish, "publish, publish-single, e2e or drain")
@@ -43,10 +44,12 @@ func (a *app) bench() *cobra.Command {
 	f.IntVar(&o.Rate, "rate", 0, "messages published a second, by all connections together; 0: as many as possible")
 	f.IntVar(&o.Window, "window", 0, "messages in flight on a connection (default 2,048)")
 	f.StringVar(&o.Queue, "queue", "", "existing queue to use (default: a new one, deleted at the end)")
+	f.TextVar(&o.Durability, "durability", api.DurabilityDisk, "`kind` of the new queue: disk or memory")
+	f.StringSliceVar(&o.Shards, "shard", nil, "load these shards or families, each in a new queue; the connections take them in turn")
 	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(load.Workloads(), cobra.ShellCompDirectiveNoFileComp))
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runBench(cmd.Context(), o) }
 	c = a.remote(c)
-	c.AddCommand(a.benchSuite(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth())
+	c.AddCommand(a.benchSuite(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth(), a.benchScale())
 	return c
 }
 
@@ -148,6 +151,57 @@ time. It prints the figures as JSON.`,
 		return json.NewEncoder(a.Out).Encode(rows)
 	}
 	return c
+}
+
+func (a *app) benchScale() *cobra.Command {
+	var nodes suite.Options
+	var o suite.ScaleOptions
+	c := &cobra.Command{
+		Use:   "scale",
+		Short: "Start three, six and nine nodes here and measure how the load grows with them",
+		Long: `Starts clusters of three, six and nine nodes on this machine, with a shard for
+every three nodes, and measures the messages that are published, delivered and
+acked in a second. Each node gets only a part of a core, which needs the right
+to make control groups of Linux. The exit code is 1 unless six nodes carry 1.8
+times and nine nodes 2.6 times the load of three. It also measures idle nodes.`,
+		Example: "  ferry bench scale\n  ferry bench scale --duration 10s --idle 0 -o json",
+		Args:    cobra.NoArgs,
+	}
+	f := c.Flags()
+	nodeFlags(f, &nodes)
+	f.DurationVar(&nodes.Duration, "duration", 30*time.Second, "of the load on each cluster")
+	f.Float64Var(&o.Cores, "cores", 0.1, "processor time of each node")
+	f.DurationVar(&o.Idle, "idle", 10*time.Second, "of each of the three measurements of idle nodes; 0: none")
+	f.StringVar(&o.Cgroup, "cgroup", "", "folder of the control group in which to make those of the nodes (default: that of this process)")
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		if err := mistakes(nodes.Validate(), o.Validate()); err != nil {
+			return err
+		}
+		nodes.Say = a.say
+		r, err := suite.Scale(cmd.Context(), nodes, o)
+		if err != nil {
+			return err
+		}
+		return errors.Join(a.printScale(&r), r.Err())
+	}
+	return c
+}
+
+func (a *app) printScale(r *suite.ScaleResult) error {
+	if a.json() {
+		return printJSON(a.Out, r)
+	}
+	var lines []string
+	for _, row := range r.Rows {
+		lines = append(lines, fmt.Sprintf("%d nodes", row.Nodes),
+			fmt.Sprintf("%.0f/s in %s, %.2f times the load of three", row.PerSecond, api.Count(len(row.Shards), "shard"), row.Ratio))
+	}
+	for _, idle := range r.Idle {
+		lines = append(lines, "Idle", fmt.Sprintf("%s: %.2f %% of a core, %.0f MiB of memory, %.0f MiB of disk",
+			idle.What, idle.CPUPercent, idle.MemoryMiB, idle.DiskMiB))
+	}
+	return fields(a.Out, append(lines, "Setup",
+		fmt.Sprintf("%g cores for each loaded node; all shared the disk and the network of this machine", r.Cores))...)
 }
 
 // nodeFlags adds the flags of benchmarks that start their own nodes.

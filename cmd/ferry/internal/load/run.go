@@ -73,26 +73,41 @@ const burstsPerSecond = 1000
 // next waits until the next message may be published. It returns false at the end of the run.
 func (r *run) next(ctx context.Context) bool { return r.pace.Wait(ctx) == nil && r.meter.next() }
 
-func (r *run) open(ctx context.Context) error {
+// open creates the queues, and only then opens the other connections, so that their routes have them.
+func (r *run) open(ctx context.Context) (err error) {
 	connections := r.o.Connections
 	if r.o.Workload == EndToEnd {
 		connections *= 2 // producers, then consumers
 	}
-	var err error
-	if r.conns, err = dial(ctx, r.o, connections); err != nil {
+	if r.conns, err = dial(ctx, r.o, 1); err != nil {
 		return err
 	}
+	if err = r.openQueues(ctx, r.conns[0]); err == nil {
+		var others []*client.Conn
+		others, err = dial(ctx, r.o, connections-1)
+		r.conns = append(r.conns, others...)
+	}
+	if err != nil {
+		return errors.Join(err, r.removeQueues(ctx))
+	}
+	return nil
+}
+
+func (r *run) openQueues(ctx context.Context, c *client.Conn) error {
 	if r.o.Queue != "" {
 		r.queues = []string{r.o.Queue}
-		_, err := r.conns[0].Queue(ctx, r.o.Queue)
+		_, err := c.Queue(ctx, r.o.Queue)
 		return err
 	}
-	for range max(r.o.Queues, 1) {
-		queue, err := newQueue(ctx, r.conns[0], client.QueueSettings{})
-		if err != nil {
-			return errors.Join(err, r.removeQueues(ctx))
+	planned, err := planQueues(ctx, c, r.o)
+	if err != nil {
+		return err
+	}
+	for _, q := range planned {
+		if err := c.CreateQueue(ctx, q.name, client.QueueSettings{Durability: q.durability}); err != nil {
+			return err
 		}
-		r.queues = append(r.queues, queue)
+		r.queues = append(r.queues, q.name)
 	}
 	return nil
 }
@@ -241,6 +256,9 @@ type Options struct {
 	Queue       string        // default: a new one, deleted at the end
 	Queues      int           // number of new queues, without Queue; 1
 	Timeout     time.Duration // of connecting and of a request; 10 s
+
+	Durability client.Durability // of the new queues, without Shards
+	Shards     []string          // shards and families; each shard gets a new queue
 }
 
 func (o Options) withDefaults() Options {
@@ -282,6 +300,11 @@ func (o Options) Validate() error {
 	}
 	if o.Workload == Drain && (o.Queue == "" || o.Count == 0) {
 		errs = append(errs, errors.New("--workload drain: needs --queue, and --count with the number of its messages"))
+	}
+	if memory := o.Durability != client.DurabilityDisk; o.Queue != "" && (memory || len(o.Shards) > 0) {
+		errs = append(errs, errors.New("--queue: an existing queue has its shard and durability; leave out --shard and --durability"))
+	} else if memory && len(o.Shards) > 0 {
+		errs = append(errs, errors.New("--durability: the queues get that of their shards; leave it out with --shard"))
 	}
 	between("size", o.Size, SizeMin, SizeMax)
 	between("connections", o.Connections, 1, ConnectionsMax)

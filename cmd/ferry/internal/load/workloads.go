@@ -2,9 +2,7 @@ package load
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"sync"
@@ -356,11 +354,7 @@ func withQueue(ctx context.Context, o Options, f func(c *client.Conn, queue stri
 
 // newQueue creates a queue with a random name.
 func newQueue(ctx context.Context, c *client.Conn, s client.QueueSettings) (string, error) {
-	var random [4]byte
-	if _, err := rand.Read(random[:]); err != nil {
-		return "", err
-	}
-	queue := "bench-" + hex.EncodeToString(random[:])
+	queue := randomName()
 	return queue, c.CreateQueue(ctx, queue, s)
 }
 

@@ -233,19 +233,23 @@ func (m *backlog) restart(ctx context.Context) error {
 // disk returns the size of the largest data folder.
 func (m *backlog) disk() (most int64) {
 	for _, n := range m.c.Nodes() {
-		size := int64(0)
-		_ = filepath.WalkDir(n.Data, func(_ string, d fs.DirEntry, err error) error { // files may vanish meanwhile
-			if err != nil {
-				return nil
-			}
-			if info, err := d.Info(); err == nil && !d.IsDir() {
-				size += info.Size()
-			}
-			return nil
-		})
-		most = max(most, size>>20)
+		most = max(most, folderSize(n.Data)>>20)
 	}
 	return most
+}
+
+// folderSize returns the bytes of the files in a folder.
+func folderSize(dir string) (size int64) {
+	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error { // files may vanish meanwhile
+		if err != nil {
+			return nil
+		}
+		if info, err := d.Info(); err == nil && !d.IsDir() {
+			size += info.Size()
+		}
+		return nil
+	})
+	return size
 }
 
 // watchMemory keeps the highest memory of a node in the result until stop is called.
