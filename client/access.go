@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -39,6 +40,9 @@ const opChangeUsers = "change users"
 // error of change ends the call, and nothing is stored. It needs the right admin.
 //
 // A user who loses a right loses all sessions. A Conn of that user opens a new one by itself.
+//
+// If a shard has not applied a revocation in time, the error Is ErrUnknownOutcome and names the
+// shard. The change stands then, and ChangeAccess also returns the new users.
 func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) error) (Access, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
@@ -57,11 +61,8 @@ func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) e
 		if a.Revision > 0 && bytes.Equal(before, a.Encode()) {
 			return a, nil
 		}
-		switch a, err = c.storeAccess(ctx, a); {
-		case err == nil:
-			return a, nil
-		case !errors.Is(err, ErrConflict):
-			return Access{}, err
+		if a, err = c.storeAccess(ctx, a); !errors.Is(err, ErrConflict) {
+			return a, err
 		}
 	}
 }
@@ -77,9 +78,32 @@ func (c *Conn) storeAccess(ctx context.Context, a Access) (Access, error) {
 		return stored, nil
 	}
 	if now, err := c.Access(ctx); err == nil && bytes.Equal(now.Encode(), a.Encode()) {
-		return now, nil
+		return now, c.shardsBehind(ctx, unknown)
 	}
 	return Access{}, unknown
+}
+
+// shardsBehind follows a change of the users that has turned out to be stored. It returns an error if
+// shards may still grant the old rights. unknown is the error of the change.
+func (c *Conn) shardsBehind(ctx context.Context, unknown error) error {
+	if c.router.current() == nil {
+		return nil
+	}
+	list, err := c.shardList(ctx, opChangeUsers, 0)
+	if err != nil {
+		return unknown
+	}
+	var behind []string
+	for _, s := range list.Shards {
+		if s.Behind {
+			behind = append(behind, s.Name)
+		}
+	}
+	if len(behind) == 0 {
+		return nil
+	}
+	return errorf(api.CodeUnknownOutcome, opChangeUsers, "", "the users were changed, but the old rights may still hold in shard %s: "+
+		"the change is applied there as soon as a leader learns of it, see ferry cluster status", strings.Join(behind, ", "))
 }
 
 func (c *Conn) sendAccess(ctx context.Context, a Access) (Access, error) {

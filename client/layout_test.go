@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -183,6 +184,44 @@ func TestHandlerWhoseTxSpansShardsDoesNotAck(t *testing.T) {
 				synctest.Wait()
 				equal(t, "settles", actions(s.settles()), []string{k.want})
 				equal(t, "billing", b.bodies(), nil)
+			})
+		})
+	}
+}
+
+func TestRevocationNamesTheShardsThatAreBehind(t *testing.T) {
+	for name, behind := range map[string]bool{"still behind": true, "caught up": false} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, b := withBilling(t)
+				b.about.Behind = behind
+				stored := transport.AccessDocument{Revision: 1, Document: (&access.Document{Users: []access.User{{Name: "a"}, {Name: "b"}}}).Encode()}
+				s.setHook(func(fc *fakeConn, f transport.Frame) bool {
+					switch {
+					case f.Op == transport.OpControl && stored.Revision == 1:
+						s.must(stored.Decode(decoded[transport.Control](s, f.Payload).Body))
+						stored.Revision++
+						fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnknownOutcome, "a shard is behind"))
+					case f.Op == transport.OpControl:
+						fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeConflict, "another revision"))
+					case f.Op == transport.OpQuery && decoded[transport.Query](s, f.Payload).Kind == transport.QueryAccess:
+						fc.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: stored.AppendTo(nil)})
+					default:
+						return s.take(fc, f)
+					}
+					return true
+				})
+				conn := s.connect()
+				defer conn.Close()
+				now, err := conn.ChangeAccess(t.Context(), func(d *access.Document) error { d.Users = d.Users[:1]; return nil })
+				if behind {
+					failWith(t, err, ErrUnknownOutcome, "were changed", "shard billing")
+				} else {
+					succeed(t, err)
+				}
+				if now.Revision != 2 || len(now.Users) != 1 {
+					t.Errorf("%+v", now)
+				}
 			})
 		})
 	}
