@@ -112,6 +112,29 @@ func TestCommandsForAShardThatTheReceiverLacksAreRefused(t *testing.T) {
 	})
 }
 
+// The second frame was sent before the refusal of the first one arrived, and must not overtake it.
+func TestRefusalOfAnUnknownShardOutlastsItsOpening(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		p.pa.record()
+		forward := func(number uint64) {
+			s := transport.PeerSubmit{Group: 7, First: number, Count: 1, Commands: command.Append(nil, &command.Open{Session: sessionID(1)})}
+			p.a.PeerFrame("b", transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(nil)})
+			synctest.Wait()
+		}
+		forward(0)
+		p.a.OpenGroup(otherGroup{newLeading(t, "a"), 7})
+		p.a.LeaderChanged(7, transport.GroupInfo{Leader: "a", Term: 1}, true)
+		forward(1)
+		forward(1 << generationShift)
+		var codes []api.Code
+		for _, e := range recorded[transport.PeerEvents](p.pa, transport.OpPeerEvents) {
+			codes = append(codes, e.Results[0].Result.Code)
+		}
+		require.Equal(t, []api.Code{api.CodeNotLeader, api.CodeNotLeader, api.CodeOK}, codes)
+	})
+}
+
 // fill creates queues and topics that alternate between the shards, each queue with two consumers.
 func fill(s *sharded, user string) (queues []string) {
 	for group, names := range [][]string{{"a", "c", "x"}, {"billing.a", "billing.b"}, {"web.a"}} {

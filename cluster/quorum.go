@@ -67,6 +67,12 @@ func (n *Node) NotReady(group uint32) error {
 	return nil
 }
 
+// MovingIn reports whether a replica is still catching up to take the place of another node's replica.
+func (n *Node) MovingIn(group uint32) bool {
+	s, r := n.catalog.Layout().Shard(group), n.replicas.get(group)
+	return s != nil && len(s.Leaving) > 0 && n.id.get().Replica(group).Moving && (r == nil || r.hasEnded() || r.roleOf(r.ServerID()) != voter)
+}
+
 // Votes reports whether the node votes in every group in which it should. A replica that is
 // moving in does not count, because the shard still has the one that it replaces.
 func (n *Node) Votes() bool {
@@ -76,7 +82,7 @@ func (n *Node) Votes() bool {
 	}
 	return !slices.ContainsFunc(l.Shards, func(s layout.Shard) bool {
 		switch r := n.replicas.get(s.Group); {
-		case l.Exists() && !s.Plans(id.Name), id.Replica(s.Group).Moving:
+		case l.Exists() && !s.Plans(id.Name), n.MovingIn(s.Group):
 			return false
 		case r == nil:
 			return len(s.Leaving) == 0 || id.hasSource(s.Group)

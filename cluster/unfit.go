@@ -22,10 +22,10 @@ func (g *Group) unfit() error {
 	return g.snapshots.Unfit()
 }
 
-// Unfit returns the reason why a replica of this node is unfit, or nil.
+// Unfit returns the reason why a replica of this node is unfit, or nil. One that is moving in does not count.
 func (n *Node) Unfit() error {
 	for _, r := range n.replicas.all() {
-		if err := r.unfit(); err != nil {
+		if err := r.unfit(); err != nil && !n.MovingIn(r.ID()) {
 			return err
 		}
 	}

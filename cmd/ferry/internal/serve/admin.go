@@ -1,15 +1,27 @@
 package serve
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// requestStatus requests the status of a group from its leader.
-const requestStatus = "status"
+const (
+	// requestStatus requests the status of a group from its leader.
+	requestStatus = "status"
+
+	// shardTimeout limits how long the status of a cluster with shards waits for one leader.
+	shardTimeout = 2 * time.Second
+)
 
 // admin implements broker.Admin.
 type admin struct {
@@ -19,26 +31,90 @@ type admin struct {
 	alarms func(group uint32) (alarms, warnings []string)
 }
 
-// Status returns the status of all groups as their leaders report it, or with stale
-// as this node knows it.
+// Status returns the status of all shards as their leaders report it, or with stale as this
+// node knows it. With a layout, a shard without a leader has a Fault, and is no error.
 func (a admin) Status(ctx context.Context, stale bool) (transport.ClusterInfo, error) {
-	info := a.status()
-	if stale {
-		info.Warnings = a.warningsOf(ctx, transport.MemberInfo{Node: info.Node})
-		return info, nil
-	}
-	for i := range info.Groups {
-		group, err := a.byLeader(ctx, info.Groups[i].Group)
+	info, l := a.status(), a.node.Catalog().Layout()
+	switch {
+	case l.Exists():
+		info.Groups = a.shards(ctx, l, info.Groups, stale)
+	case !stale || len(info.Groups) == 0:
+		main, err := a.byLeader(ctx, route.Main)
 		if err != nil {
 			return transport.ClusterInfo{}, err
 		}
-		info.Groups[i] = group
+		info.Groups = []transport.GroupStatus{main}
 	}
-	info.Warnings = a.warningsOf(ctx, info.Groups[0].Members...)
+	nodes := []string{info.Node}
+	if !stale {
+		nodes = nodesOf(l, info.Groups[0].Members)
+	}
+	info.Warnings = a.warningsOf(ctx, nodes)
 	return info, nil
 }
 
-// status returns the status of all groups as this node knows it.
+// nodesOf returns the nodes of a layout and the members of main in order, each once. A node that is being
+// replaced has two servers.
+func nodesOf(l *layout.Layout, members []transport.MemberInfo) (nodes []string) {
+	for _, n := range l.Nodes {
+		nodes = append(nodes, n.Name)
+	}
+	for _, m := range members {
+		nodes = append(nodes, m.Node)
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
+}
+
+// shards asks all leaders at once. own has the status of this node's replicas, which is enough if stale is set.
+func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.GroupStatus, stale bool) []transport.GroupStatus {
+	ctx, cancel := context.WithTimeout(ctx, shardTimeout)
+	defer cancel()
+	all := make([]transport.GroupStatus, len(l.Shards))
+	var asking sync.WaitGroup
+	for i := range l.Shards {
+		s := &l.Shards[i]
+		at := slices.IndexFunc(own, func(g transport.GroupStatus) bool { return g.Group == s.Group && len(g.Members) > 0 })
+		if at < 0 {
+			all[i] = a.planned(l, s)
+		} else if all[i] = own[at]; stale && own[at].Leader != "" {
+			continue
+		}
+		asking.Go(func() {
+			switch status, err := a.byLeader(ctx, s.Group); {
+			case err == nil:
+				all[i] = status
+			case ctx.Err() != nil:
+				all[i].Fault = "the leader did not answer within " + shardTimeout.String()
+			default:
+				all[i].Fault = cmp.Or(transport.AsError(err).Message, err.Error())
+			}
+		})
+	}
+	asking.Wait()
+	for i := range all {
+		all[i].Shard = l.Shards[i].Name
+	}
+	return all
+}
+
+// planned returns what the layout says of a shard. As on a follower, a member is healthy if it is connected.
+func (a admin) planned(l *layout.Layout, s *layout.Shard) transport.GroupStatus {
+	catalog := a.node.Catalog()
+	lead, reported := catalog.Lead(s.Group)
+	status := transport.GroupStatus{Group: s.Group, Leader: lead.Node, Term: lead.Term, MachineVersion: uint16(command.VersionShards)}
+	for _, name := range s.Listed() {
+		if n := l.Node(name); n != nil {
+			status.Members = append(status.Members, transport.MemberInfo{
+				Node: name, ServerID: n.Folder, Addr: n.Addr, ClientAddr: a.node.Peers().ClientAddr(name),
+				Voter: !reported || slices.Contains(lead.Voters, name), Leader: name == lead.Node, Healthy: catalog.Connected(n), LastContactMs: -1,
+			})
+		}
+	}
+	return status
+}
+
+// status returns the status of this node's replicas.
 func (a admin) status() transport.ClusterInfo {
 	info := a.node.Status()
 	for i := range info.Groups {
@@ -51,18 +127,21 @@ func (a admin) status() transport.ClusterInfo {
 // byLeader returns the status of a group from its leader, which verifies that it
 // still leads.
 func (a admin) byLeader(ctx context.Context, group uint32) (transport.GroupStatus, error) {
-	g := a.node.Group(group)
-	if g == nil {
-		return transport.GroupStatus{}, transport.Errorf(api.CodeNotFound, "group %d is not here", group)
+	hint, _ := a.node.Catalog().Leader(group)
+	leader := hint.Leader
+	if g := a.node.Group(group); g != nil {
+		info, self := g.Leader()
+		if self {
+			return a.led(ctx, g)
+		}
+		leader = cmp.Or(info.Leader, leader)
 	}
-	leader, self := g.Leader()
-	switch {
-	case self:
-		return a.led(ctx, g)
-	case leader.Leader == "":
+	if l := a.node.Catalog().Layout(); leader == "" && l.Exists() {
+		return transport.GroupStatus{}, transport.Errorf(api.CodeNoLeader, "shard %s has no leader", l.NameOf(group))
+	} else if leader == "" {
 		return transport.GroupStatus{}, transport.Errorf(api.CodeNoLeader, "group %d has no leader", group)
 	}
-	body, err := a.node.Peers().Request(ctx, leader.Leader, requestStatus, transport.Marshal(&cluster.StatsRequest{Group: group}))
+	body, err := a.node.Peers().Request(ctx, leader, requestStatus, transport.Marshal(&cluster.StatsRequest{Group: group}))
 	if err != nil {
 		return transport.GroupStatus{}, err
 	}

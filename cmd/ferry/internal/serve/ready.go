@@ -5,15 +5,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 )
 
 var (
 	errCatchesUp = errors.New("this node is catching up")
+	errNoShard   = fmt.Errorf("%w of any shard", cluster.ErrNoLeader)
 	errNoVote    = errors.New("this node is not a voter yet")
 )
 
@@ -34,28 +37,45 @@ type progress struct {
 	done   bool
 }
 
-// ready implements Supervisor.Ready.
+// ready implements Supervisor.Ready. The node must be able to serve one shard. As a voter, it must
+// also have caught up in all its replicas, except one that is moving in.
 func (n *node) ready(asVoter bool) error {
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
+	replicas := slices.DeleteFunc(n.cluster.Groups(), func(g *cluster.Group) bool { return n.cluster.MovingIn(g.ID()) })
+	serves := n.forwards(replicas)
 	var first error
-	for _, g := range n.cluster.Groups() {
+	for _, g := range replicas {
+		if serves && !asVoter {
+			break
+		}
 		err := n.cluster.NotReady(g.ID())
 		if err == nil {
 			err = n.caughtUp.check(ctx, n.admin(), g)
 		}
-		if err == nil && !asVoter {
-			return nil
-		}
-		first = cmp.Or(first, err)
+		serves, first = serves || err == nil, cmp.Or(first, err)
 	}
 	switch {
+	case !serves:
+		return cmp.Or(first, errNoShard)
+	case !asVoter:
+		return nil
 	case first != nil:
 		return first
 	case !n.cluster.Votes():
 		return errNoVote
 	}
 	return n.cluster.Unfit()
+}
+
+// forwards reports whether the node knows the current users, and reaches the leader of an open shard
+// of which it has none of the replicas.
+func (n *node) forwards(replicas []*cluster.Group) bool {
+	catalog := n.cluster.Catalog()
+	return catalog.Confirmed() && slices.ContainsFunc(catalog.Layout().Shards, func(s layout.Shard) bool {
+		_, led := catalog.Lead(s.Group)
+		return led && s.IsOpen() && !slices.ContainsFunc(replicas, func(g *cluster.Group) bool { return g.ID() == s.Group })
+	})
 }
 
 // get returns the progress of a replica. The caller holds mu.

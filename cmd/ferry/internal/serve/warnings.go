@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -18,6 +19,7 @@ const (
 	warningExpiry = "certificate_expires"
 	warningToken  = "token_expires"
 	warningReload = "reload_failed"
+	warningMany   = "many_replicas"
 
 	requestWarnings = "warnings"             // answered with a warningsReply
 	warningsTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
@@ -44,7 +46,18 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	if reason := n.security.notReloaded.Load().(string); reason != "" {
 		add(warningReload, reloadProblem+" ("+reason+")", "correct the files, or the next start fails")
 	}
+	if problem := manyReplicas(len(n.cluster.Groups())); problem != "" {
+		add(warningMany, problem, "add nodes and run ferry cluster rebalance, or use fewer shards")
+	}
 	return all
+}
+
+// manyReplicas returns the problem of a node with so many replicas, or "".
+func manyReplicas(count int) string {
+	if count <= api.ManyReplicas {
+		return ""
+	}
+	return fmt.Sprintf("this node has %d replicas, and more than %d make every one slower", count, api.ManyReplicas)
 }
 
 // onWarnings answers requestWarnings.
@@ -52,16 +65,10 @@ func (n *node) onWarnings(context.Context, string, []byte) ([]byte, error) {
 	return transport.Marshal(&warningsReply{n.warnings()}), nil
 }
 
-// warningsOf returns the warnings of the members that answer in time. Older builds have none.
-func (a admin) warningsOf(ctx context.Context, members ...transport.MemberInfo) []api.NodeWarning {
+// warningsOf returns the warnings of the nodes that answer in time. Older builds have none.
+func (a admin) warningsOf(ctx context.Context, nodes []string) []api.NodeWarning {
 	ctx, cancel := context.WithTimeout(ctx, warningsTimeout)
 	defer cancel()
-	var nodes []string
-	for _, m := range members {
-		nodes = append(nodes, m.Node)
-	}
-	slices.Sort(nodes)
-	nodes = slices.Compact(nodes) // a node that is being replaced has two servers
 	found := make([][]api.NodeWarning, len(nodes))
 	var asking sync.WaitGroup
 	for i, node := range nodes {
@@ -85,7 +92,7 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0}
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}
