@@ -66,7 +66,7 @@ func New(o Options) (*Broker, error) {
 		Now: b.now, Send: o.Peers.Send, MayForward: mayForward,
 		EntryBytes: o.EntryBytes, EntriesInFlight: o.EntriesInFlight,
 		SubmitQueueBytes: o.SubmitQueueBytes, SessionQueueBytes: o.SessionQueueBytes, ForwardBytes: o.ForwardBytes,
-		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit,
+		MemoryLimit: o.MemoryLimit, BacklogLimit: o.BacklogLimit, Divide: o.Budget.Buffer,
 	})
 	b.monitor = &monitor{o: &b.o, log: b.log, now: b.now, replicas: b.replicas, diskFree: b.metrics.diskFree, diskMinimum: b.metrics.diskLow}
 	b.shards = newShardSet(&b.o, b.replicas, b.connect)

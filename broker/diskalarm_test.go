@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -29,16 +30,32 @@ func TestDiskAlarmBeginsBeforeMuchMoreIsWritten(t *testing.T) {
 
 func TestLeaderRefusesPublishesForTheDisksOfItsMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var full atomic.Bool
-		b := startBroker(t, "a", newLeading(t, "a"), nil, func(o *Options) {
-			o.OthersFull = func(uint32) bool { return full.Load() }
-		})
+		g, shared := newLeading(t, "a"), budget.New(budget.Options{})
+		share := shared.NewShare(g.ID(), false, budget.Sizes{})
+		share.Join()
+		b := startBroker(t, "a", g, nil, func(o *Options) { o.Budget = shared })
 		c := attached(t, b, 1)
 		c.create("q")
 		c.consume("q", 1)
 		c.wantCode(c.publish("q", "x"), api.CodeOK)
-		full.Store(true)
-		require.Equal(t, api.CauseDisk, c.wantCode(c.publish("q", "x"), api.CodeBusy).Cause)
+		for reason, want := range map[budget.Shortage]struct {
+			alarm string
+			cause api.Cause
+			text  string
+		}{
+			budget.Disk:      {api.ExplainDisk, api.CauseDisk, "the disk is nearly full"},
+			budget.Backlog:   {api.ExplainBacklog, api.CauseMemory, "this shard shares"},
+			budget.Memory:    {api.ExplainMemory, api.CauseMemory, "this shard shares"},
+			budget.Snapshots: {api.ExplainSnapshots, api.CauseMemory, "snapshots too slowly"},
+		} {
+			share.SetOthers(reason)
+			refusal := c.wantCode(c.publish("q", "x"), api.CodeBusy)
+			require.Equal(t, want.cause, refusal.Cause)
+			require.Contains(t, refusal.Detail, want.text)
+			require.Equal(t, []string{want.alarm}, b.Alarms(g.ID()))
+		}
 		c.wantCode(c.settle(api.ActionAck, c.delivery()), api.CodeOK)
+		share.SetOthers(0)
+		c.wantCode(c.publish("q", "x"), api.CodeOK)
 	})
 }

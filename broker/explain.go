@@ -177,7 +177,7 @@ func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Q
 func alarmReasons(s dispatch.Status, node string) (reasons []transport.ExplainReason) {
 	for _, k := range dispatch.AlarmKinds {
 		if s.Route == dispatch.Leads && s.Alarms&k.Alarm != 0 {
-			reasons = append(reasons, transport.ExplainReason{Kind: k.Name, Text: "publishes are refused: " + k.Text, Name: node})
+			reasons = append(reasons, transport.ExplainReason{Kind: k.Name, Text: "publishes are refused: " + k.Text(s.Alarms), Name: node})
 		}
 	}
 	return reasons

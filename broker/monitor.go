@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // sampleEvery is how often the alarms are checked.
@@ -39,12 +40,30 @@ type replicaHealth struct {
 	backlogLogged bool
 }
 
+// shortageAlarms has the alarm for each reason of a shortage.
+var shortageAlarms = [...]struct {
+	reason budget.Shortage
+	alarm  dispatch.Alarms
+}{
+	{budget.Backlog, dispatch.AlarmBacklog}, {budget.Memory, dispatch.AlarmMemory},
+	{budget.Disk, dispatch.AlarmDisk}, {budget.Snapshots, dispatch.AlarmSnapshots},
+}
+
 // alarms returns the alarms of a replica that do not depend on its messages. It returns at once.
 func (m *monitor) alarms(rep *replica) (on dispatch.Alarms) {
+	short := m.o.Budget.Shortage(rep.id)
+	for _, x := range shortageAlarms {
+		if short&x.reason != 0 {
+			on |= x.alarm
+		}
+	}
+	if short&budget.OfMemory != 0 || short != 0 && m.o.Budget.Replicas() > 1 {
+		on |= dispatch.AlarmShared
+	}
 	if m.heapFull.Load() {
 		on |= dispatch.AlarmMemory
 	}
-	if m.diskLow.Load() || m.o.OthersFull != nil && m.o.OthersFull(rep.id) {
+	if m.diskLow.Load() {
 		on |= dispatch.AlarmDisk
 	}
 	if rep.health.lagging.Load() {
@@ -98,8 +117,7 @@ func (m *monitor) sampleHeap() {
 		return
 	}
 	live, limit := m.o.Heap()
-	mark := limit - limit/4
-	if is, changed := hold(&m.heapFull, live >= mark, live >= mark-limit/8); changed {
+	if is := m.o.Budget.NoteHeap(live, limit); m.heapFull.Swap(is) != is {
 		m.log.Warn("memory alarm", "on", is, "live_bytes", live, "limit_bytes", limit)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -81,16 +82,17 @@ type Options struct {
 
 	// Heap returns the live heap of the process at the last garbage collection, and its
 	// limit. Messages are refused at three quarters of the limit, even if something else
-	// uses the memory. Nil: no limit.
+	// uses the memory; with several replicas see Budget.NoteHeap. Nil: no limit.
 	Heap func() (live, limit int64)
 
 	// Disk returns the free bytes of the file system with the data folder, and the minimum
 	// below which messages are refused. Nil: no minimum.
 	Disk func() (free, low uint64, err error)
 
-	// OthersFull reports whether the leader of a group needs a node whose disk is nearly full
-	// for its majority. Messages are then refused. It must return at once. Nil: never.
-	OthersFull func(group uint32) bool
+	// Budget is that of the node's replicas. It divides SubmitQueueBytes and ForwardBytes among the shards,
+	// and says when a shard, here or on other nodes, is short of memory or disk space. Messages are then
+	// refused. Nil: never.
+	Budget *budget.Budget
 
 	// Files returns how many more files the process can open, and the minimum below which
 	// another node should lead. Nil: no minimum.
@@ -138,6 +140,9 @@ func withDefaults(o Options) Options {
 	}
 	if o.Audit == nil {
 		o.Audit = slog.New(slog.DiscardHandler)
+	}
+	if o.Budget == nil {
+		o.Budget = budget.New(budget.Options{})
 	}
 	if o.OnRules == nil {
 		o.OnRules = func(*access.Rules, bool, bool) {}

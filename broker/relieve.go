@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -85,9 +86,10 @@ func (m *monitor) watchHealth(ctx context.Context) {
 	}
 }
 
-// ownHealth returns the health of this node as the leader, or healthy if it does not lead.
+// ownHealth returns the health of this node as the leader, or healthy if it does not lead. So it does if
+// a node with several replicas lacks memory for the shard: every leader would have to refuse publishes.
 func (m *monitor) ownHealth(rep *replica) health {
-	if !rep.leads() {
+	if !rep.leads() || m.o.Budget.Shortage(rep.id)&budget.OfMemory != 0 {
 		return healthy
 	}
 	return healthOf(alarmNames(rep.dispatcher.Status().Alarms), m.warnings(rep))

@@ -104,7 +104,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	began := time.Now()
 	head, _ := command.DecodeEntryHeader(l.Data) // state.Apply returns the error
 	a.mu.Lock()
-	before := a.state.Clock().SteadyMillis
+	before, definitions := a.state.Clock().SteadyMillis, a.state.Definitions()
 	applied, err := a.state.Apply(l.Index, l.Data)
 	var digest [32]byte
 	if err == nil {
@@ -119,12 +119,16 @@ func (a *adapter) Apply(l *raft.Log) any {
 		a.unsaved.Store(int64(a.state.Bodies().Unsaved()))
 		a.noteCatalog()
 	}
+	redefined := a.state.Definitions() != definitions
 	a.mu.Unlock()
 	if err != nil {
 		return a.stopAt(l, err)
 	}
 	a.cannotFollow.Store(false)
 	a.digests.add(l.Index, digest)
+	if redefined || len(applied.Results) > 0 { // an entry that only advances the clocks can be repeated
+		a.snapshots.Changed(redefined)
+	}
 	a.snapshots.Applied(len(l.Data))
 	a.applied.advance(l.Index)
 	a.metrics.applied(a.group, l.Index, time.Since(began))
@@ -151,6 +155,7 @@ func (a *adapter) stopAt(l *raft.Log, err error) *outcome {
 // index, and a configuration entry at the end of the log would prevent snapshots.
 func (a *adapter) StoreConfiguration(index uint64, _ raft.Configuration) {
 	a.configuration.Store(index)
+	a.snapshots.Changed(true)
 	a.applied.advance(index)
 	a.onCatalog()
 }

@@ -72,6 +72,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, g.clocks)
 	g.fsm.setTracer(opts.Tracer)
+	g.space.open(g)
 	g.snapshots = g.newSnapshots()
 	g.fsm.snapshots = g.snapshots
 	g.fsm.onFatal, g.fsm.onStuck = g.reportFatal, g.reportStuck
@@ -89,7 +90,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, opts.Stores.Stable, steady, g.log) })
 	g.loops.Go(g.verifyLoop)
 	g.loops.Go(func() { g.scheduler.Run(g.ctx) })
-	g.space.start(g)
+	g.space.start()
 	return g, nil
 }
 
@@ -124,7 +125,7 @@ func (g *Group) startRaft(steady clock.Saved) error {
 // newLog returns the log that raft uses.
 func (g *Group) newLog() *raftio.Log {
 	return raftio.NewLog(g.opts.Stores.Log, raftio.LogOptions{
-		CacheBytes: g.opts.BodyBytes / 2,
+		CacheBytes: g.opts.BodyBytes / 2, Divide: g.space.share.Buffer,
 		NeedsFollowers: func() bool {
 			if g.opts.Memory { // its writes are quicker than a goroutine that would do them later
 				return false

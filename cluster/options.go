@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -42,7 +43,7 @@ type Stores struct {
 	Snapshots raft.SnapshotStore
 	Bodies    body.Files // nil: all message bodies stay in memory
 
-	// LogBytes returns the size of the log on the disk. nil: the log is never trimmed.
+	// LogBytes returns the size of the log, on the disk or in memory. nil: the log is never trimmed.
 	LogBytes func() int64
 }
 
@@ -74,8 +75,13 @@ type GroupOptions struct {
 	Transport raft.Transport // the group closes it
 	Directory Directory      // default: no address is known
 
-	// Memory is set if Stores.Log is in memory.
+	// Memory is set if Stores.Log is in memory. The replica then takes snapshots within seconds, and
+	// bounds its log. Default: set for a log of package store that is in memory.
 	Memory bool
+
+	// Budget divides SnapshotBytes, TrailingBytes, BodyBytes and the Room among the replicas of a node,
+	// which must all have the same one. Default: the replica has them alone, and no memory limit.
+	Budget *budget.Budget
 
 	// StartClosed makes a new cluster refuse clients without credentials. It has no effect on a
 	// cluster that has entries.
@@ -170,6 +176,12 @@ func (o GroupOptions) withDefaults() GroupOptions {
 	if o.Metrics == nil {
 		o.Metrics = NewMetrics()
 	}
+	if _, inMemory := o.Stores.Log.(snapshot.MemoryLog); inMemory {
+		o.Memory = true
+	}
+	if o.Budget == nil {
+		o.Budget = budget.New(budget.Options{})
+	}
 	option.Default(&o.Directory, Directory(unknownDirectory{}))
 	option.Default(&o.Room, snapshot.UnlimitedRoom)
 	option.Default(&o.MemoryShort, func() bool { return false })
@@ -243,6 +255,8 @@ func raftConfig(o GroupOptions) *raft.Config {
 	// node stops in order.
 	c.ShutdownOnRemove = false
 	c.NoLegacyTelemetry = true
-	c.Logger = hclogger.New(o.Logger, "raft")
+	if c.Logger = hclogger.New(o.Logger, "raft"); o.Memory {
+		c.Logger = hclogger.NewWithoutSnapshots(o.Logger, "raft")
+	}
 	return c
 }

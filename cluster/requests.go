@@ -16,7 +16,7 @@ const (
 	RequestRemovals  = "removals"  // RemovalsRequest -> RemovalsReply
 	RequestAlive     = "alive"     // empty -> empty; shows that the process is running
 	RequestFailover  = "failover"  // FailoverRequest -> FailoverReply
-	RequestRoom      = "room"      // empty -> RoomReply
+	RequestRoom      = "room"      // roomRequest or empty -> RoomReply
 	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 )
@@ -32,7 +32,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestAlive, n.onAlive)
 	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
 	snapshot.Serve(n.peers, n.opts.Name, n.refusals, n.findSnapshots)
-	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group.Room))
+	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group))
 	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 }

@@ -14,8 +14,9 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
-	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -23,117 +24,228 @@ import (
 // Room is how many more bytes a replica may write to its disk.
 type Room = snapshot.Room
 
-// Space watches the disk space of a replica: it knows what the replica still has to write, and on a
-// leader whether enough other voters have room.
+// Space watches the memory and the disk space of a replica. It knows what the replica still has to write,
+// and keeps its share of the node's budget up to date: with what the replica uses, and on a leader with
+// what the nodes of the other replicas lack.
 type Space struct {
-	g *Group
+	g     *Group
+	share *budget.Share
 
-	anyFull  atomic.Bool // another voter has its disk alarm
-	mostFull atomic.Bool // the voters without the alarm are no majority
+	anyFull atomic.Bool // another voter has its disk alarm
 }
 
-// Space returns the watcher of the group's disk space.
+// Space returns the watcher of the group's memory and disk space.
 func (g *Group) Space() *Space { return &g.space }
 
 // UnderWay returns the bytes that the replica will write even if no further message is published:
-// the bodies that are only in memory, and the next snapshot.
+// the bodies that are only in memory, the next snapshot, and a log in memory when the node stops.
 func (s *Space) UnderWay() int64 {
-	_, size := s.g.snapshots.Sizes()
+	logged, size := s.g.snapshots.Sizes()
+	if s.g.opts.Memory {
+		size += logged
+	}
 	return s.g.fsm.unsaved.Load() + size
 }
 
-// OthersFull reports whether this node leads, and needs a voter with a disk alarm for its majority.
-// It must then refuse publishes: if that disk were full, not even acks could be committed.
-func (s *Space) OthersFull() bool { return s.mostFull.Load() }
-
 const (
-	// A leader asks the other voters for their room before publishes at fillRate could have used it
+	// A leader asks the other replicas for their room before publishes at fillRate could have used it
 	// up, within these bounds.
 	fillRate    = 1 << 30 // bytes a second
 	askRoomMin  = 50 * time.Millisecond
+	askRoomNear = 100 * time.Millisecond // while a node is short of memory, or nearly
 	askRoomMax  = time.Second
 	askRoomWait = 500 * time.Millisecond
 )
 
-// start starts the work for which the group has options.
-func (s *Space) start(g *Group) {
+// open is called before the other parts of the group are made.
+func (s *Space) open(g *Group) {
+	o := &g.opts
 	s.g = g
-	if g.opts.RoomOf != nil {
-		g.loops.Go(s.watchVoters)
+	s.share = o.Budget.NewShare(o.ID, o.Memory, budget.Sizes{Bodies: o.BodyBytes, Snapshot: o.SnapshotBytes, Trailing: o.TrailingBytes})
+}
+
+// start starts the work for which the group has options.
+func (s *Space) start() {
+	s.share.Join()
+	s.g.loops.Go(s.measure)
+	if s.g.opts.RoomOf != nil && s.g.opts.Peers != nil {
+		s.g.loops.Go(s.watchOthers)
 	}
 }
 
-// watchVoters asks the other voters for their room while this node leads.
-func (s *Space) watchVoters() {
-	var rooms map[string]int64
+// room returns the part of the node's room that this replica may use.
+func (s *Space) room() Room {
+	room := s.g.opts.Room()
+	room.BeforeAlarm = s.share.Room(room.BeforeAlarm)
+	return room
+}
+
+// measure reports what the replica uses to the budget, until the group closes.
+func (s *Space) measure() {
+	defer s.share.Leave()
+	var was budget.Shortage
+	for wait := time.Duration(0); chans.Pause(s.g.ctx, wait); {
+		var u budget.Usage
+		if !s.share.Alone() {
+			s.g.View(func(v *fsm.View) {
+				u = budget.Usage{Messages: int64(v.MessageMemory()), Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
+			})
+			_, size := s.g.snapshots.Sizes()
+			u.Stored += size
+		}
+		u.Room = s.g.opts.Room().BeforeAlarm
+		wait = s.share.Update(u)
+		if is := s.share.Own(); is != was {
+			s.g.log.Warn("alarm of a shard on this node", "on", is != 0, "alarms", is.String(), "message_memory", u.Messages, "stored_bytes", u.Stored)
+			was = is
+		}
+	}
+}
+
+// watchOthers asks the other replicas for their room while this node leads.
+func (s *Space) watchOthers() {
+	var replies map[string]RoomReply
 	for wait := askRoomMax; chans.Pause(s.g.ctx, wait); {
-		var voters []raft.Server
+		var others []raft.Server
 		if s.g.leading() != nil {
-			voters = s.g.otherVoters()
+			others = slices.DeleteFunc(slices.Clone(s.g.servers()), func(x raft.Server) bool { return string(x.ID) == s.g.opts.ServerID })
 		}
-		rooms = s.ask(voters, rooms)
-		left := slices.Sorted(maps.Values(rooms))
-		room := int64(math.MaxInt64) // of the last voter that the majority needs
-		if needed := (len(voters) + 1) / 2; needed > 0 && len(left) >= needed {
-			room = left[len(left)-needed]
+		replies = s.ask(others, replies)
+		v := judgeRooms(others, replies)
+		s.anyFull.Store(v.anyFull)
+		changed := s.share.SetOthers(v.shortage) ^ v.shortage
+		if changed&budget.Disk != 0 {
+			s.g.log.Warn("disk alarm of other nodes", "on", v.shortage&budget.Disk != 0, "room_bytes", v.rooms)
 		}
-		s.anyFull.Store(len(left) > 0 && left[0] == 0)
-		if full := room == 0; s.mostFull.Swap(full) != full {
-			s.g.log.Warn("disk alarm of other nodes", "on", full, "room_bytes", rooms)
+		if changed&^budget.Disk != 0 {
+			s.g.log.Warn("alarm of a shard on other nodes", "on", v.shortage&^budget.Disk != 0, "alarms", v.alarms)
 		}
-		if wait = askRoomMax; room > 0 && room < fillRate {
-			wait = max(time.Duration(room)*time.Second/fillRate, askRoomMin)
-		}
+		wait = v.wait
 	}
 }
 
-// ask returns the room before the alarm of the voters that answer, by node.
-func (s *Space) ask(voters []raft.Server, before map[string]int64) map[string]int64 {
+// roomVerdict is what the replies of the other replicas mean for their leader.
+type roomVerdict struct {
+	shortage budget.Shortage
+	anyFull  bool          // a voter has its disk alarm
+	wait     time.Duration // until the next question
+
+	rooms  map[string]int64  // of the voters, by node
+	alarms map[string]string // by node
+}
+
+// judgeRooms decides whether a leader must refuse publishes. It must if any node would run out of memory.
+// A follower with a full disk or log only falls behind, so it counts if the majority needs it: not even
+// acks could be committed without it.
+func judgeRooms(others []raft.Server, replies map[string]RoomReply) roomVerdict {
+	v := roomVerdict{wait: askRoomMax, rooms: map[string]int64{}, alarms: map[string]string{}}
+	voters, withLog := 0, 0
+	for _, server := range others {
+		node := nodeOf(server.ID)
+		r, answered := replies[node]
+		v.shortage |= r.Shortage & budget.OfMemory
+		if r.Shortage != 0 {
+			v.alarms[node] = r.Shortage.String()
+		}
+		if r.Near {
+			v.wait = askRoomNear
+		}
+		if server.Suffrage != raft.Voter {
+			continue
+		}
+		if voters++; answered {
+			v.rooms[node] = r.BeforeAlarm
+		}
+		if answered && r.Shortage&budget.Snapshots == 0 {
+			withLog++
+		}
+	}
+	left, needed := slices.Sorted(maps.Values(v.rooms)), (voters+1)/2
+	v.anyFull = len(left) > 0 && left[0] == 0
+	if needed == 0 || len(left) < needed {
+		return v
+	}
+	if withLog < needed {
+		v.shortage |= budget.Snapshots
+	}
+	switch room := left[len(left)-needed]; { // of the last voter that the majority needs
+	case room == 0:
+		v.shortage |= budget.Disk
+	case room < fillRate:
+		v.wait = min(v.wait, max(time.Duration(room)*time.Second/fillRate, askRoomMin))
+	}
+	return v
+}
+
+// ask returns the replies of the servers that answer, by node.
+func (s *Space) ask(servers []raft.Server, before map[string]RoomReply) map[string]RoomReply {
 	ctx, cancel := context.WithTimeout(s.g.ctx, askRoomWait)
 	defer cancel()
-	rooms := make(map[string]int64, len(voters))
+	replies := make(map[string]RoomReply, len(servers))
 	var mu sync.Mutex
 	var asking sync.WaitGroup
-	for _, voter := range voters {
+	for _, server := range servers {
 		asking.Go(func() {
-			node := nodeOf(voter.ID)
-			room, answered := s.g.opts.RoomOf(ctx, node)
-			if was, known := before[node]; known && was == 0 && room < snapshot.RoomAgain {
-				room = 0
+			node := nodeOf(server.ID)
+			r, answered := requestRoom(ctx, s.g.opts.Peers, node, roomRequest{OfGroup: true, Group: s.g.opts.ID})
+			if was, known := before[node]; known && was.BeforeAlarm == 0 && r.BeforeAlarm < snapshot.RoomAgain {
+				r.BeforeAlarm = 0
 			}
 			mu.Lock()
 			defer mu.Unlock()
 			if answered {
-				rooms[node] = room
+				replies[node] = r
 			}
 		})
 	}
 	asking.Wait()
-	return rooms
+	return replies
 }
 
-// RoomReply answers the request for the room of a node, which has no content.
+// roomRequest asks for the room of a node, or for that of its replica of a group. An earlier build
+// sends no fields, and ignores them.
+type roomRequest struct {
+	OfGroup bool
+	Group   uint32
+}
+
+// RoomReply answers a roomRequest.
 type RoomReply struct {
 	BeforeAlarm int64
+	Shortage    budget.Shortage // of the replica; none from an earlier build
+	Near        bool            // see budget.Share.Near
 }
 
-// serveRoom returns the handler of RequestRoom.
-func serveRoom(room func() Room) RequestHandler {
-	option.Default(&room, snapshot.UnlimitedRoom)
-	return func(context.Context, string, []byte) ([]byte, error) {
-		return transport.Marshal(&RoomReply{BeforeAlarm: room().BeforeAlarm}), nil
+// serveRoom returns the handler of RequestRoom for a node whose groups have these options.
+func serveRoom(o GroupOptions) RequestHandler {
+	o = o.withDefaults()
+	return func(_ context.Context, _ string, body []byte) ([]byte, error) {
+		var q roomRequest
+		if transport.Unmarshal(body, &q) != nil {
+			q = roomRequest{}
+		}
+		r := RoomReply{BeforeAlarm: o.Room().BeforeAlarm}
+		if share := o.Budget.Of(q.Group); q.OfGroup && share != nil {
+			r = RoomReply{BeforeAlarm: share.Room(r.BeforeAlarm), Shortage: share.Own(), Near: share.Near()}
+		}
+		return transport.Marshal(&r), nil
 	}
 }
 
-// askRoom implements GroupOptions.RoomOf. A node of an earlier build does not know the request, and
-// counts as having room.
+// requestRoom sends a roomRequest. A node of an earlier build may not know it, and counts as having room.
+func requestRoom(ctx context.Context, p *Peers, node string, q roomRequest) (_ RoomReply, answered bool) {
+	r, err := link.Ask[roomRequest, RoomReply](ctx, p, node, RequestRoom, q)
+	if errors.Is(err, api.CodeUnsupported) {
+		return RoomReply{BeforeAlarm: math.MaxInt64}, true
+	}
+	return r, err == nil
+}
+
+// askRoom implements GroupOptions.RoomOf.
 func askRoom(p *Peers) func(context.Context, string) (int64, bool) {
 	return func(ctx context.Context, node string) (int64, bool) {
-		r, err := link.Ask[emptyReply, RoomReply](ctx, p, node, RequestRoom, emptyReply{})
-		if errors.Is(err, api.CodeUnsupported) {
-			return math.MaxInt64, true
-		}
-		return r.BeforeAlarm, err == nil
+		r, answered := requestRoom(ctx, p, node, roomRequest{})
+		return r.BeforeAlarm, answered
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // smallDisks gives each node of a simulation a disk whose alarm the test sets.
@@ -96,7 +97,7 @@ func TestLeaderKnowsWhenItsMajorityHasNoRoom(t *testing.T) {
 		require.Greater(t, l.Group(0).Space().UnderWay(), int64(100_000), "the bodies in memory")
 		othersFull := func() bool {
 			time.Sleep(3 * askRoomMax)
-			return l.Group(0).Space().OthersFull()
+			return l.Group(0).opts.Budget.Shortage(0) == budget.Disk
 		}
 		x, y := b.others(l)[0], b.others(l)[1]
 		disks.alarm[x.name].Store(true)

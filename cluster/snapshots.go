@@ -11,9 +11,11 @@ func (g *Group) Snapshot() error { return g.scheduler.Take() }
 
 func (g *Group) newSnapshots() *snapshot.Store {
 	o := &g.opts
+	memoryLog, _ := o.Stores.Log.(snapshot.MemoryLog)
 	return snapshot.NewStore(g.ctx, snapshot.Options{
 		Group: o.ID, State: snapshotState{g.fsm}, Snapshots: o.Stores.Snapshots, Bodies: o.Stores.Bodies, Peers: o.Peers,
-		SnapshotBytes: o.SnapshotBytes, BodyBytes: o.BodyBytes, Room: o.Room, Closing: g.fsm.closing,
+		Share: g.space.share, Room: g.space.room, Closing: g.fsm.closing,
+		MemoryLog: memoryLog, Leads: func() bool { return g.fsm.leads() },
 		Logger: g.log, Metrics: snapshotMetrics{o.Metrics, label(o.ID)},
 	})
 }
@@ -30,8 +32,8 @@ func (g *Group) newReceiver() *snapshot.Receiver {
 func (g *Group) newScheduler() *snapshot.Scheduler {
 	o := &g.opts
 	return snapshot.NewScheduler(g.snapshots, snapshot.SchedulerOptions{
-		Raft: g.raft, TrailingBytes: o.TrailingBytes,
-		LogBytes: o.Stores.LogBytes, Log: g.entries.Uncached(), LongLog: o.TrailingBytes > defaultTrailingBytes, OtherFull: g.space.anyFull.Load,
+		Raft: g.raft, Log: g.entries.Uncached(),
+		LogBytes: o.Stores.LogBytes, LongLog: o.TrailingBytes > defaultTrailingBytes, OtherFull: g.space.anyFull.Load,
 	})
 }
 

@@ -81,12 +81,13 @@ func answering(members []client.MemberInfo) (n int) {
 
 // What an alarm or a warning of a node means, and what to do.
 var alarms = map[string][2]string{
-	api.ExplainBacklog: {"There are too many messages for the memory, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
-	api.ExplainMemory:  {"The memory is nearly full, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
-	api.ExplainDisk:    {"The disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data folder. Acks are still accepted."},
-	api.ExplainLag:     {"The leader applies its log too slowly, so publishes are refused", "Look for other programs that use its processors."},
-	"slow_disk":        {"Writes to the log are slow", "Look for other programs that use the disk, or move the data folder to a faster one."},
-	"open_files":       {"The node can hardly open more files, so clients may be refused", "Raise ulimit -n, or LimitNOFILE of systemd."},
+	api.ExplainBacklog:   {"There are too many messages for the memory, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
+	api.ExplainMemory:    {"The memory is nearly full, so publishes are refused", "Let consumers drain the queues, or start the nodes with a higher --memory-limit."},
+	api.ExplainDisk:      {"The disk is nearly full, so publishes are refused", "Let consumers drain the queues, or free disk space outside the data folder. Acks are still accepted."},
+	api.ExplainLag:       {"The leader applies its log too slowly, so publishes are refused", "Look for other programs that use its processors."},
+	api.ExplainSnapshots: {"A memory shard cannot write its snapshots fast enough, so publishes are refused", "Publish more slowly, or look for other programs that use the disk."},
+	"slow_disk":          {"Writes to the log are slow", "Look for other programs that use the disk, or move the data folder to a faster one."},
+	"open_files":         {"The node can hardly open more files, so clients may be refused", "Raise ulimit -n, or LimitNOFILE of systemd."},
 }
 
 const clusterPath = Path + "cluster"

@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/internal/hclogger"
@@ -108,11 +109,16 @@ type folderSnapshots struct {
 	retained int
 	syncDir  func(string) error
 	logger   *slog.Logger
+	library  hclog.Logger // for raft.FileSnapshotStore
 	reserve  *Reserve
 }
 
 func openFolderSnapshots(o Options) (*folderSnapshots, error) {
-	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, o.SnapshotsRetained, hclogger.New(o.Logger, "snapshot"))
+	library := hclogger.New(o.Logger, "snapshot")
+	if o.LogStore == LogStoreMemory {
+		library = hclogger.NewWithoutSnapshots(o.Logger, "snapshot")
+	}
+	files, err := raft.NewFileSnapshotStoreWithLogger(o.Dir, o.SnapshotsRetained, library)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +126,7 @@ func openFolderSnapshots(o Options) (*folderSnapshots, error) {
 		return nil, err
 	}
 	dir := filepath.Join(o.Dir, snapshotsFolder)
-	s := &folderSnapshots{FileSnapshotStore: files, dir: dir, retained: o.SnapshotsRetained, syncDir: o.hooks.syncDir, logger: o.Logger, reserve: o.Reserve}
+	s := &folderSnapshots{FileSnapshotStore: files, dir: dir, retained: o.SnapshotsRetained, syncDir: o.hooks.syncDir, logger: o.Logger, library: library, reserve: o.Reserve}
 	return s, s.hideDamaged()
 }
 
@@ -194,7 +200,7 @@ type folderSink struct {
 
 func (k *folderSink) create(version raft.SnapshotVersion, index, term uint64, conf raft.Configuration,
 	confIndex uint64, trans raft.Transport) error {
-	files, err := raft.NewFileSnapshotStoreWithLogger(k.tmp, 1, hclogger.New(k.store.logger, "snapshot"))
+	files, err := raft.NewFileSnapshotStoreWithLogger(k.tmp, 1, k.store.library)
 	if err != nil {
 		return err
 	}

@@ -27,7 +27,9 @@ const OpenBodiesMax = 16
 // A delivery, a transfer or a backup may still read a file after its removal. So a file with a reader
 // is renamed to a temporary name, and deleted when the garbage collector has found the reader unused.
 type openBodies struct {
-	remover *remover
+	remover      *remover
+	sharing      sharing
+	collectAfter time.Duration // the wait from which on deleteUnread collects garbage
 
 	mu       sync.Mutex // also held while a file is opened or renamed, so that no read misses a rename
 	idle     sync.Cond  // a descriptor has no more readers
@@ -43,6 +45,10 @@ type openBodies struct {
 const (
 	deleteAfter    = 250 * time.Millisecond
 	deleteAfterMax = time.Minute
+
+	// collectRarely is for a memory shard, which removes a file with each of its frequent snapshots. It
+	// collects garbage only when it has removed none for longer than the time between them.
+	collectRarely = 4 * time.Second
 )
 
 func newOpenBodies(r *remover) *openBodies {
@@ -109,8 +115,10 @@ func (o *openBodies) acquire(p *bodyPath) (*bodyDescriptor, error) {
 		if o.closed {
 			return nil, fs.ErrClosed
 		}
-		if len(o.open) == OpenBodiesMax && !o.closeOldest() {
-			o.idle.Wait()
+		if len(o.open) >= o.sharing.part(OpenBodiesMax) {
+			if !o.closeOldest() {
+				o.idle.Wait()
+			}
 			continue
 		}
 		f, err := os.Open(p.path)
@@ -218,7 +226,10 @@ func (o *openBodies) unlink(path string) error {
 // garbage by itself.
 func (o *openBodies) deleteUnread() {
 	unread := func(p *bodyPath) bool { return p.reader.Value() == nil }
-	if o.deleteRemoved(unread) > 0 {
+	o.mu.Lock()
+	collect := o.wait >= o.collectAfter
+	o.mu.Unlock()
+	if o.deleteRemoved(unread) > 0 && collect {
 		runtime.GC()
 		o.deleteRemoved(unread)
 	}

@@ -14,6 +14,7 @@ import (
 // ready for use.
 type remover struct {
 	filesMax int // 0: DefaultRemovedMax
+	sharing  sharing
 	running  sync.WaitGroup
 
 	mu      sync.Mutex
@@ -47,7 +48,7 @@ func (r *remover) remove(path string, unlink func() error) error {
 func (r *remover) add(f *os.File) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closing || len(r.files) == cmp.Or(r.filesMax, DefaultRemovedMax) {
+	if r.closing || len(r.files) >= r.sharing.part(cmp.Or(r.filesMax, DefaultRemovedMax)) {
 		return false
 	}
 	if r.files = append(r.files, f); len(r.files) == 1 {

@@ -199,7 +199,7 @@ func (s *Store) openInMemory() error {
 		return err
 	}
 	s.saver = &logSaver{disk, newGuard(s.poison, s.opts.Deadline, 1, func(error) bool { return false })}
-	return s.saver.guard.do("delete the saved log", disk.DeleteSavedLog)
+	return s.saver.guard.do("open the saved log", disk.DeleteSavedLog)
 }
 
 // logSaver writes a saved log, with a deadline for each step.

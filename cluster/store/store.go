@@ -249,6 +249,20 @@ const DefaultSegmentBytes = 64 << 20
 // OpenSegmentsMax is the number of the log's files that are open, however long the log is.
 const OpenSegmentsMax = 16
 
+// SharedFilesMin is the number of files of each kind that a store may have open, however many share a limit.
+const SharedFilesMin = 2
+
+// sharing is Options.Sharing.
+type sharing func() int
+
+// part returns how many files of a limit one store may have open.
+func (s sharing) part(limit int) int {
+	if s == nil {
+		return limit
+	}
+	return max(limit/max(1, s()), min(limit, SharedFilesMin))
+}
+
 // segmentsFree is how many times its size must be free, so that a segment is allocated in advance.
 // Otherwise it grows with each write, which is a little slower.
 const segmentsFree = 8
@@ -316,6 +330,10 @@ type Options struct {
 	// with pauses (default DefaultRemovedMax).
 	RemovedMax int
 
+	// Sharing returns the number of stores that share RemovedMax, OpenBodiesMax and OpenSegmentsMax. It
+	// must return at once. Default: 1.
+	Sharing func() int
+
 	hooks      hooks
 	remover    *remover
 	openBodies *openBodies
@@ -334,8 +352,12 @@ func (o Options) withDefaults() Options {
 	o.SegmentBytes = cmp.Or(o.SegmentBytes, DefaultSegmentBytes)
 	o.SnapshotsRetained = cmp.Or(o.SnapshotsRetained, defaultSnapshotsRetained)
 	o.hooks = o.hooks.withDefaults()
-	o.remover = &remover{filesMax: o.RemovedMax}
+	o.remover = &remover{filesMax: o.RemovedMax, sharing: o.Sharing}
 	o.openBodies = newOpenBodies(o.remover)
+	o.openBodies.sharing = o.Sharing
+	if o.LogStore == LogStoreMemory {
+		o.openBodies.collectAfter = collectRarely
+	}
 	return o
 }
 

@@ -47,7 +47,7 @@ type walFS struct {
 }
 
 func newWalFS(o Options, fail func(error)) *walFS {
-	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, reserve: o.Reserve, fail: fail}
+	return &walFS{VFS: walfs.New(), syncDir: o.hooks.syncDir, remover: o.remover, reserve: o.Reserve, fail: fail, segments: openSegments{sharing: o.Sharing}}
 }
 
 func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error) {

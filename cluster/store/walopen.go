@@ -15,6 +15,8 @@ import (
 // be very long while a follower gets a snapshot. So the segments that were not read for the longest
 // time are closed, and opened again for the next read. The segment that is written stays open.
 type openSegments struct {
+	sharing sharing
+
 	mu   sync.Mutex     // also held while a file is opened
 	open []*segmentFile // the one that was used last is last
 	tail *segmentFile
@@ -43,11 +45,13 @@ func (o *openSegments) add(file types.ReadableFile, tail bool, reopen func() (ty
 	return s
 }
 
-// makeRoom closes a file if the limit is reached. There are fewer readers than files, so one is
-// idle. The caller holds mu.
+// makeRoom closes idle files while the limit is reached. The caller holds mu.
 func (o *openSegments) makeRoom() {
-	i := slices.IndexFunc(o.open, func(s *segmentFile) bool { return s.users == 0 && s != o.tail })
-	if len(o.open) >= OpenSegmentsMax && i >= 0 {
+	for len(o.open) >= o.sharing.part(OpenSegmentsMax) {
+		i := slices.IndexFunc(o.open, func(s *segmentFile) bool { return s.users == 0 && s != o.tail })
+		if i < 0 {
+			return
+		}
 		_ = o.open[i].shut() // all its writes are durable
 	}
 }

@@ -31,7 +31,8 @@ const (
 	ExplainBacklog           = "backlog" // too many messages for the memory of the leader
 	ExplainDisk              = "disk"
 	ExplainLag               = "lag"
-	ExplainWindow            = "window" // a connection does not read its data fast enough
+	ExplainSnapshots         = "snapshots" // the log of a memory shard is full, because its snapshots are too slow
+	ExplainWindow            = "window"    // a connection does not read its data fast enough
 )
 
 // Values of TraceEvent.Kind.

@@ -13,10 +13,14 @@ type Alarms uint8
 
 // The alarms. A refusal names the first one.
 const (
-	AlarmBacklog Alarms = 1 << iota // a group has too many messages: each needs memory besides its body
-	AlarmMemory                     // the message bodies of a group, or the heap, have reached their limit
-	AlarmDisk                       // the file system of the data folder is nearly full
-	AlarmLag                        // a group's state is far behind its log
+	AlarmBacklog   Alarms = 1 << iota // a group has too many messages: each needs memory besides its body
+	AlarmMemory                       // the message bodies of a group, or the heap, have reached their limit
+	AlarmDisk                         // the file system of the data folder is nearly full
+	AlarmLag                          // a group's state is far behind its log
+	AlarmSnapshots                    // a log in memory is full, because its snapshots are too slow
+
+	// AlarmShared is no alarm. It says that the others are about the shard's part of a node with several replicas.
+	AlarmShared
 )
 
 // AlarmKind describes an alarm.
@@ -24,17 +28,32 @@ type AlarmKind struct {
 	Alarm Alarms
 	Name  string
 	Cause api.Cause // for refused clients
-	Text  string
+	text  string
+
+	shared string // the text with AlarmShared, if it differs
+}
+
+// Text returns the reason of a refusal, and the way out.
+func (k *AlarmKind) Text(on Alarms) string {
+	if on&AlarmShared != 0 && k.shared != "" {
+		return k.shared
+	}
+	return k.text
 }
 
 // AlarmKinds has all alarms, in order.
 var AlarmKinds = [...]AlarmKind{
 	{AlarmBacklog, api.ExplainBacklog, api.CauseMemory,
-		"the queues have too many messages for the node's memory; let consumers drain them, or raise --memory-limit"},
+		"the queues have too many messages for the node's memory; let consumers drain them, or raise --memory-limit",
+		"the queues have too many messages for the memory of a node that this shard shares with others; let consumers drain them, or raise --memory-limit"},
 	{AlarmMemory, api.ExplainMemory, api.CauseMemory,
-		"the node's memory limit is reached; let consumers drain the queues, or raise --memory-limit"},
-	{AlarmDisk, api.ExplainDisk, api.CauseDisk, "the disk is nearly full, on the leader or on nodes that it needs for a majority"},
-	{AlarmLag, api.ExplainLag, api.CauseLag, "the node's state is far behind its log"},
+		"the node's memory limit is reached; let consumers drain the queues, or raise --memory-limit",
+		"the memory limit is reached on a node that this shard shares with others; let consumers drain the queues, or raise --memory-limit"},
+	{AlarmDisk, api.ExplainDisk, api.CauseDisk, "the disk is nearly full, on the leader or on nodes that it needs for a majority",
+		"the disk is nearly full, or this shard has used its share of it, on the leader or on nodes that it needs for a majority; let consumers drain the queues, or free disk space"},
+	{AlarmLag, api.ExplainLag, api.CauseLag, "the node's state is far behind its log", ""},
+	{AlarmSnapshots, api.ExplainSnapshots, api.CauseMemory,
+		"the log of this memory shard is full, because the disk takes its snapshots too slowly, on the leader or on nodes that it needs for a majority; publish more slowly, or use a faster disk", ""},
 }
 
 // memory counts the bytes that the messages of a state use.
@@ -93,7 +112,7 @@ func (d *Dispatcher) underAlarm() (pressed, backlogFull bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	_, pressed = d.alarmRefusal()
-	return pressed, pressed && d.overhead.full
+	return pressed, pressed && d.alarms()&AlarmBacklog != 0
 }
 
 // alarmRefusal returns the refusal of a command that needs room, if this node leads and has
@@ -105,7 +124,7 @@ func (d *Dispatcher) alarmRefusal() (transport.Result, bool) {
 	on := d.alarms()
 	for i := range AlarmKinds {
 		if k := &AlarmKinds[i]; on&k.Alarm != 0 {
-			r := frames.Refusal(api.CodeBusy, k.Text)
+			r := frames.Refusal(api.CodeBusy, k.Text(on))
 			r.Cause = k.Cause
 			return r, true
 		}

@@ -154,7 +154,7 @@ func (p *peer) refuse(d *Dispatcher, o *op, needsRoom func() bool) (transport.Re
 	if r, pressed := d.alarmRefusal(); pressed && needsRoom() {
 		return r, true
 	}
-	if d.queue.bytes > forwardedTimes*d.node.o.SubmitQueueBytes && needsRoom() {
+	if d.queue.bytes > forwardedTimes*d.node.part(d.node.o.SubmitQueueBytes) && needsRoom() {
 		r := frames.Refusal(api.CodeBusy, "the leader's queue is full")
 		r.Cause = api.CauseOutbox
 		return r, true

@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Options are the options of a Node. All are required, except the two limits of memory.
+// Options are the options of a Node. All are required, except the two limits of memory and Divide.
 type Options struct {
 	Node     string // the name of this node
 	Logger   *slog.Logger
@@ -37,6 +37,9 @@ type Options struct {
 	EntryBytes, EntriesInFlight                       int
 	SubmitQueueBytes, SessionQueueBytes, ForwardBytes int
 	MemoryLimit, BacklogLimit                         int64
+
+	// Divide returns the part of SubmitQueueBytes or ForwardBytes that each of so many groups gets. Nil: all.
+	Divide func(bytes int64, groups int) int64
 }
 
 // Metrics receive the measurements of the entries that this node proposes.
@@ -80,6 +83,14 @@ func (n *Node) Open(g Group, o GroupOptions) *Dispatcher {
 }
 
 func (n *Node) groups() map[uint32]*Dispatcher { return *n.dispatchers.Load() }
+
+// part returns how much of a limit each group has now.
+func (n *Node) part(bytes int) int {
+	if n.o.Divide == nil {
+		return bytes
+	}
+	return int(n.o.Divide(int64(bytes), len(n.groups())))
+}
 
 func (n *Node) changeGroups(change func(map[uint32]*Dispatcher)) {
 	n.mu.Lock()

@@ -170,7 +170,7 @@ func (r *runner) propose(b *batch) {
 func (r *runner) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 	d := r.d
 	take := d.queue.take
-	switch full := d.node.o.ForwardBytes; {
+	switch full := d.node.part(d.node.o.ForwardBytes); {
 	case d.sent.bytes >= full:
 		return nil, 0, idleWake // an answer wakes the runner
 	case d.sent.bytes >= full/2:

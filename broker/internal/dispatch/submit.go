@@ -108,7 +108,7 @@ func (d *Dispatcher) Submit(q *Request, x command.Command) (transport.Result, bo
 // small command of a session that has none there. The caller holds d.mu.
 func (d *Dispatcher) hasRoom(key flowKey, o *op) bool {
 	waiting := d.queue.waiting(key)
-	if d.queue.bytes >= d.node.o.SubmitQueueBytes {
+	if d.queue.bytes >= d.node.part(d.node.o.SubmitQueueBytes) {
 		return waiting == 0 && o.Cost <= smallBytes
 	}
 	return waiting < d.node.o.SessionQueueBytes

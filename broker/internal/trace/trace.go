@@ -25,10 +25,12 @@ const (
 // Its memory is limited, and it records how far back it reaches. Create it before the
 // replica is opened, and pass it to both.
 type Trace struct {
-	max int
+	most int // events that the ring has room for
 
 	mu       sync.Mutex
-	blocks   []*eventBlock // ring buffer
+	max      int           // events that are kept
+	blocks   []*eventBlock // ring buffer; after Keep, nil where it has no events
+	spare    *eventBlock   // that was emptied last
 	first    uint64        // number of the oldest event
 	next     uint64        // number of the next event
 	text     int           // size of the details
@@ -74,7 +76,19 @@ func (b *eventBlock) source(e *fsm.TraceEvent) uint16 {
 func New(events int) *Trace {
 	events = max(1, events)
 	// One more block, because a block is used again only when all its events are removed.
-	return &Trace{max: events, from: 1, blocks: make([]*eventBlock, (events+blockEvents-1)/blockEvents+1)}
+	return &Trace{most: events, max: events, from: 1, blocks: make([]*eventBlock, (events+blockEvents-1)/blockEvents+1)}
+}
+
+// Keep sets the number of events, at most that of New, and frees the memory of the older ones.
+func (t *Trace) Keep(events int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for t.max = min(max(1, events), t.most); t.next-t.first > uint64(t.max); {
+		t.forget()
+	}
+	for n, size := t.next/blockEvents+1, uint64(len(t.blocks)); n < t.first/blockEvents+size; n++ {
+		t.blocks[n%size] = nil
+	}
 }
 
 // Add adds an event and removes the oldest ones if there is no room.
@@ -99,7 +113,9 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 func (t *Trace) block(number uint64) *eventBlock {
 	b := &t.blocks[number/blockEvents%uint64(len(t.blocks))]
 	if *b == nil {
-		*b = new(eventBlock)
+		if *b, t.spare = t.spare, nil; *b == nil {
+			*b = new(eventBlock)
+		}
 	}
 	return *b
 }
@@ -115,7 +131,10 @@ func (t *Trace) forget() {
 	t.text -= len(s.detail)
 	s.detail = ""
 	t.from, t.fromWall = e.index+1, e.wallMillis
-	t.first++
+	if t.first++; t.max < t.most && t.first%blockEvents == 0 {
+		emptied := &t.blocks[(t.first-1)/blockEvents%uint64(len(t.blocks))]
+		t.spare, *emptied = *emptied, nil
+	}
 }
 
 // Restored reports that the state was replaced by a snapshot that includes the entry at

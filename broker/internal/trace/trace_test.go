@@ -72,3 +72,25 @@ func TestTraceGrowsInPlace(t *testing.T) {
 		}
 	}
 }
+
+func TestTraceFreesTheEventsThatItNoLongerKeeps(t *testing.T) {
+	const most = 20 * blockEvents
+	tr, index := New(most), uint64(0)
+	for _, keep := range []int{most, blockEvents + 7, 1, 3 * blockEvents, 2 * most} {
+		tr.Keep(keep)
+		keep = min(keep, most)
+		for range 2*most + 5 {
+			index++
+			tr.Add(fsm.TraceEvent{Index: index, ID: api.MessageID{Index: index}})
+		}
+		oldest, blocks := index-uint64(keep)+1, 0
+		for _, b := range tr.blocks {
+			if b != nil {
+				blocks++
+			}
+		}
+		if r := tr.Find(api.MessageID{Index: oldest}); len(r.Events) != 1 || r.FromIndex != oldest || blocks > keep/blockEvents+2 {
+			t.Fatalf("with %d events: %d blocks, and for %d: %+v", keep, blocks, oldest, r)
+		}
+	}
+}

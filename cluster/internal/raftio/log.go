@@ -13,11 +13,14 @@ const (
 	cacheBytesMax   = 16 << 20
 )
 
-// LogOptions configures a Log. All fields are required.
+// LogOptions configures a Log. Fields without a default are required.
 type LogOptions struct {
 	// CacheBytes is the size of the newest entries that stay in memory. It is kept between 4 and
 	// 16 MiB.
 	CacheBytes int64
+
+	// Divide returns the part of that size which this replica may use now. Default: all.
+	Divide func(bytes int64) int64
 
 	// NeedsFollowers reports whether this server leads, and cannot commit alone.
 	NeedsFollowers func() bool
@@ -54,6 +57,9 @@ func NewLog(store raft.LogStore, o LogOptions) *Log {
 	leader := &leaderLog{LogStore: timed, needsFollowers: needsFollowers, addChecksum: addChecksum, onFailure: o.OnFailure}
 	leader.changed.L = &leader.mu
 	cache := newLogCache(leader, cacheEntriesMax, int(min(max(o.CacheBytes, appendEntriesBytesMax), cacheBytesMax)))
+	if o.Divide != nil {
+		cache.divide = o.Divide
+	}
 	return &Log{logCache: cache, leader: leader, timed: timed}
 }
 

@@ -15,6 +15,7 @@ type logCache struct {
 
 	entriesMax int
 	bytesMax   int
+	divide     func(bytesMax int64) int64 // see LogOptions
 
 	mu    sync.Mutex
 	logs  map[uint64]*raft.Log // indexes first to last, without a gap
@@ -26,7 +27,8 @@ type logCache struct {
 func newLogCache(store raft.LogStore, entriesMax, bytesMax int) *logCache {
 	return &logCache{
 		LogStore: store, entriesMax: entriesMax, bytesMax: bytesMax,
-		logs: make(map[uint64]*raft.Log, entriesMax),
+		divide: func(bytes int64) int64 { return bytes },
+		logs:   make(map[uint64]*raft.Log, entriesMax),
 	}
 }
 
@@ -55,6 +57,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 	if err := c.LogStore.StoreLogs(logs); err != nil {
 		return err // unwrapped: raft returns it to the proposer
 	}
+	bytesMax := int(c.divide(int64(c.bytesMax)))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, l := range logs {
@@ -67,7 +70,7 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 		kept := *l // a copy: the store may have set Extensions, and raft continues to use l
 		c.logs[l.Index], c.last = &kept, l.Index
 		c.bytes += len(l.Data)
-		for c.last-c.first+1 > uint64(c.entriesMax) || c.bytes > c.bytesMax && c.first < c.last {
+		for c.last-c.first+1 > uint64(c.entriesMax) || c.bytes > bytesMax && c.first < c.last {
 			c.dropFirst()
 		}
 	}

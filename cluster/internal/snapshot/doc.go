@@ -12,6 +12,7 @@
 //	store.go      Store, the snapshots as raft sees them; start.go: the one that raft starts from
 //	rules.go      keeps Raft's rules where the log meets a snapshot
 //	schedule.go   Scheduler takes snapshots; growth.go: when one is due; trim.go: to free space
+//	memory.go     when a memory shard takes snapshots, and how its log is bounded
 //	write.go      writes a snapshot, and message bodies to files; pace.go: with pauses
 //	receive.go    Receiver takes a snapshot from the leader; room.go: if the disk has room
 //	files.go      Files, the files with message bodies, and which of them are still needed

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 )
@@ -17,12 +18,19 @@ type logGrowth struct {
 
 	needsEntry atomic.Bool // raft has refused a snapshot, because it has applied no entry since its start
 
+	threshold func() int64
+	inMemory  bool // the log is, so it cannot wait for a large snapshot
+
 	mu           sync.Mutex
-	threshold    int64
 	entries      uint64
 	bytes        int64
 	snapshotSize int64 // of the last snapshot; 0: there is none
 	required     bool  // a snapshot is due even if the log has not grown
+
+	// For changes that no captured snapshot has yet, see dueWithin.
+	deadline *time.Timer // nil: there is none
+	wait     time.Duration
+	overdue  bool
 }
 
 // growthMark is the count at the moment when a snapshot was captured.
@@ -31,13 +39,19 @@ type growthMark struct {
 	bytes   int64
 }
 
-func newLogGrowth(threshold int64) *logGrowth {
-	return &logGrowth{threshold: threshold, due: make(chan struct{}, 1)}
+func newLogGrowth(threshold func() int64, inMemory bool) *logGrowth {
+	return &logGrowth{threshold: threshold, inMemory: inMemory, due: make(chan struct{}, 1)}
 }
 
 func (g *logGrowth) wake() { chans.Signal(g.due) }
 
+// memoryEntryBytes is about what a log in memory needs for an entry beside its data.
+const memoryEntryBytes = 128
+
 func (g *logGrowth) add(bytes int) {
+	if g.inMemory {
+		bytes += memoryEntryBytes
+	}
 	g.mu.Lock()
 	g.entries++
 	g.bytes += int64(bytes)
@@ -51,7 +65,39 @@ func (g *logGrowth) add(bytes int) {
 // isDue returns true only after the log has grown by at least the size of the last
 // snapshot. Otherwise a large backlog would be written again and again. The caller
 // holds mu.
-func (g *logGrowth) isDue() bool { return g.required || g.bytes >= max(g.threshold, g.snapshotSize) }
+func (g *logGrowth) isDue() bool {
+	return g.required || g.overdue || g.bytes >= g.threshold() && (g.inMemory || g.bytes >= g.snapshotSize)
+}
+
+// dueWithin makes a snapshot due after a time, unless one is captured before.
+func (g *logGrowth) dueWithin(wait time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.deadline != nil {
+		if wait >= g.wait {
+			return
+		}
+		g.deadline.Stop() // this may delay the snapshot, but by less than wait
+	}
+	var deadline *time.Timer
+	deadline = time.AfterFunc(wait, func() {
+		g.mu.Lock()
+		g.overdue = g.overdue || g.deadline == deadline
+		g.mu.Unlock()
+		g.wake()
+	})
+	g.deadline, g.wait = deadline, wait
+}
+
+// captured is called when a snapshot has all changes so far. If it is not written, call require.
+func (g *logGrowth) captured() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.deadline != nil {
+		g.deadline.Stop()
+	}
+	g.deadline, g.overdue = nil, false
+}
 
 // require makes a snapshot due now.
 func (g *logGrowth) require() {

@@ -3,7 +3,7 @@ package snapshot
 import "testing"
 
 func TestGrowth(t *testing.T) {
-	g := newLogGrowth(1000)
+	g := newLogGrowth(func() int64 { return 1000 }, false)
 	g.add(900)
 	if g.stillDue() {
 		t.Fatal("due too early")

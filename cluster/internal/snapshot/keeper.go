@@ -27,9 +27,9 @@ type bodyKeeper struct {
 // keepEvery is how often a bodyKeeper looks at the files if nothing wakes it.
 const keepEvery = 5 * time.Second
 
-// The files of the state may waste BodyBytes or one part in sparseShare, and the files that only
-// snapshots need BodyBytes or one part in snapshotsShare. So the files take at most 1.35 times the
-// live bodies, and 2.2 times BodyBytes. Near the disk alarm, they may waste only wasteMin each.
+// The files of the state may waste bodyBytes or one part in sparseShare, and the files that only
+// snapshots need bodyBytes or one part in snapshotsShare. So the files take at most 1.35 times the
+// live bodies, and 2.2 times bodyBytes. Near the disk alarm, they may waste only wasteMin each.
 const (
 	sparseShare    = 5
 	snapshotsShare = 8
@@ -90,7 +90,7 @@ func (k *bodyKeeper) rewrite(of *fsm.State, r body.Range) error {
 
 // allowedWaste returns how many bytes may be wasted beside the live ones.
 func (k *bodyKeeper) allowedWaste(live, share int64) int64 {
-	return min(max(k.BodyBytes, live/share), max(k.files.room().BeforeAlarm, wasteMin))
+	return min(max(k.bodyBytes(), live/share), max(k.files.room().BeforeAlarm, wasteMin))
 }
 
 // shrink writes files with many removed bodies again. The next two snapshots free the old files, so on

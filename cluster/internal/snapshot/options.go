@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // The errors with which a replica stops or refuses a request. Package cluster describes them.
@@ -52,8 +53,11 @@ type Options struct {
 	Bodies    body.Files  // nil: the snapshots have all message bodies
 	Peers     *link.Peers // nil: no record comes from another node, and followers get whole files
 
-	SnapshotBytes int64 // how much the log grows before the next snapshot
-	BodyBytes     int64 // size of the message bodies in memory that are then written to files
+	Share *budget.Share // has the sizes of the log and of the bodies in memory; default: all are 0
+
+	// The next two are for a memory shard, as Share says.
+	MemoryLog MemoryLog   // nil: raft cuts the log, which then has no limit
+	Leads     func() bool // reports whether the replica leads
 
 	Room    func() Room     // default: there is always room
 	Closing <-chan struct{} // closed when the group begins to close, so that running work ends soon

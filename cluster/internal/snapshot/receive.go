@@ -159,6 +159,9 @@ func (r *Receiver) forward() {
 func (r *Receiver) toRaft(rpc raft.RPC) bool {
 	err := r.opts.Log.Flush()
 	if err == nil {
+		err = r.store.bound.admit(rpc.Command)
+	}
+	if err == nil {
 		rpc.Command, err = r.filter.admit(rpc.Command)
 	}
 	if err != nil {

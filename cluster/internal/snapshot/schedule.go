@@ -3,6 +3,7 @@ package snapshot
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 	"time"
 
@@ -20,7 +21,7 @@ const (
 	trailingEntriesMax  = 1 << 20
 	trailingEntriesFrom = 4096 // until the average size of an entry is known
 
-	// sentTrailing is how many times TrailingBytes of the log are kept while a follower gets
+	// sentTrailing is how many times the trailing log is kept while a follower gets
 	// a snapshot. If this is not enough, it needs another snapshot, but has most files of it.
 	sentTrailing = 16
 )
@@ -36,14 +37,13 @@ func Configure(c *raft.Config) {
 
 // SchedulerOptions configures a Scheduler.
 type SchedulerOptions struct {
-	Raft          *raft.Raft
-	TrailingBytes int64 // how much of the log is kept behind a snapshot for slow followers
+	Raft *raft.Raft
+	Log  raft.LogStore // of Raft
 
 	// The other fields are for trimming (trimmer).
-	LogBytes  func() int64  // returns the size of the log on the disk; nil: the log is never trimmed
-	Log       raft.LogStore // of Raft
-	LongLog   bool          // the operator wants TrailingBytes to stay also without traffic
-	OtherFull func() bool   // reports whether this replica leads, and another voter has its disk alarm
+	LogBytes  func() int64 // returns the size of the log on the disk; nil: the log is never trimmed
+	LongLog   bool         // the operator wants the trailing log to stay also without traffic
+	OtherFull func() bool  // reports whether this replica leads, and another voter has its disk alarm
 }
 
 // Scheduler takes the snapshots of a replica when they are due, and looks after its files in
@@ -60,6 +60,9 @@ type Scheduler struct {
 // Store.Unfit reports the files that were damaged at the start.
 func NewScheduler(store *Store, o SchedulerOptions) *Scheduler {
 	s := &Scheduler{opts: o, store: store, mu: chans.NewMutex()}
+	if store.bound != nil {
+		s.keepEntries(math.MaxUint64)
+	}
 	if store.files != nil {
 		s.keeper = &bodyKeeper{writer: store.writer}
 		s.keeper.report()
@@ -76,6 +79,9 @@ func (s *Scheduler) Run(ctx context.Context) {
 	}
 	if s.opts.LogBytes != nil {
 		loops.Go(func() { (&trimmer{of: s}).run(ctx) })
+	}
+	if bound := s.store.bound; bound != nil {
+		loops.Go(func() { bound.run(ctx, s) })
 	}
 	s.compact(ctx)
 	loops.Wait()
@@ -135,10 +141,14 @@ func (s *Scheduler) Take() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	err := s.opts.Raft.Snapshot().Error()
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+	switch {
+	case errors.Is(err, raft.ErrNothingNewToSnapshot):
 		s.store.growth.needsEntry.Store(true)
 		return nil
+	case err != nil && s.store.inMemory:
+		s.store.growth.require()
 	}
+	s.store.bound.snapshotTaken()
 	return err
 }
 
@@ -160,9 +170,12 @@ func (s *Scheduler) Pause(ctx context.Context) (resume func(), _ error) {
 }
 
 // ResizeTrailingLog sets how many entries raft keeps behind the next snapshots, so that they
-// have about TrailingBytes. A follower that is further behind needs a whole snapshot.
+// have about Sizes.Trailing. A follower that is further behind needs a whole snapshot.
 func (s *Scheduler) ResizeTrailingLog() {
-	n, known := s.store.growth.entriesFor(s.opts.TrailingBytes)
+	if s.store.bound != nil { // it cuts the log by its exact size
+		return
+	}
+	n, known := s.store.growth.entriesFor(s.store.opts.Share.Sizes().Trailing)
 	if !known {
 		return
 	}
@@ -173,11 +186,15 @@ func (s *Scheduler) ResizeTrailingLog() {
 		needed = min(last-from, n*sentTrailing)
 	}
 	n = max(n, needed)
+	if trailing := s.opts.Raft.ReloadableConfig().TrailingLogs; n <= trailing/2 || n >= trailing*2 || needed > trailing {
+		s.keepEntries(n)
+	}
+}
+
+// keepEntries makes raft keep so many entries when it cuts the log.
+func (s *Scheduler) keepEntries(n uint64) {
 	c := s.opts.Raft.ReloadableConfig()
 	trailing := c.TrailingLogs
-	if n > trailing/2 && n < trailing*2 && needed <= trailing {
-		return
-	}
 	c.TrailingLogs = n
 	if err := s.opts.Raft.ReloadConfig(c); err != nil {
 		s.store.opts.Logger.Warn("could not change the number of trailing log entries", "entries", trailing, "error", err)

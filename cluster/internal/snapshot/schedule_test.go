@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 // machine is a state machine that only counts its entries. It implements raft.FSM and State.
@@ -48,7 +49,8 @@ func (noMetrics) FilesDamaged(int, int)              {}
 func TestLogIsKeptForAFollowerWithASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m, log := newMachine(), raft.NewInmemStore()
-		m.store = NewStore(t.Context(), Options{State: m, Snapshots: raft.NewInmemSnapshotStore(), Logger: testkit.Logger(), Metrics: noMetrics{}})
+		m.store = NewStore(t.Context(), Options{Share: budget.New(budget.Options{}).NewShare(0, false, budget.Sizes{Trailing: 1}),
+			State: m, Snapshots: raft.NewInmemSnapshotStore(), Logger: testkit.Logger(), Metrics: noMetrics{}})
 		c := raft.DefaultConfig()
 		c.LocalID, c.LogOutput = "leader", io.Discard
 		Configure(c)
@@ -58,7 +60,7 @@ func TestLogIsKeptForAFollowerWithASnapshot(t *testing.T) {
 		defer func() { require.NoError(t, r.Shutdown().Error()) }()
 		require.NoError(t, r.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: c.LocalID, Address: addr}}}).Error())
 		<-r.LeaderCh()
-		s := NewScheduler(m.store, SchedulerOptions{Raft: r, TrailingBytes: 1})
+		s := NewScheduler(m.store, SchedulerOptions{Raft: r})
 		firstAfter := func(entries int) uint64 {
 			for range entries {
 				require.NoError(t, r.Apply([]byte("entry"), 0).Error())

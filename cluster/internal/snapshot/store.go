@@ -15,6 +15,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/shortage"
 )
 
@@ -31,6 +32,9 @@ type Store struct {
 	rules  *snapshotRules
 	sent   sentSnapshots
 	noRoom atomic.Pointer[noRoomError] // why the last incoming snapshot was refused, or nil
+
+	inMemory bool         // the log is
+	bound    *memoryBound // nil: the log is on the disk, or does not know its size
 
 	refusals rate.Sometimes // limits the snapshots that are taken because a follower refused one
 
@@ -57,14 +61,22 @@ type snapshotAt struct{ index, term, configuration uint64 }
 // NewStore returns the store of a replica. Its requests to other nodes end with ctx.
 func NewStore(ctx context.Context, o Options) *Store {
 	option.Default(&o.Room, UnlimitedRoom)
+	if o.Share == nil {
+		o.Share = budget.New(budget.Options{}).NewShare(o.Group, false, budget.Sizes{})
+	}
+	inMemory := o.Share.Sizes().LogMax > 0
 	s := &Store{
-		opts: o, growth: newLogGrowth(o.SnapshotBytes), rules: newSnapshotRules(),
+		opts: o, inMemory: inMemory, rules: newSnapshotRules(),
+		growth:   newLogGrowth(func() int64 { return o.Share.Sizes().Snapshot }, inMemory),
 		refusals: rate.Sometimes{Interval: refusedEvery}, bad: make(map[string]bool),
 	}
 	if o.Bodies != nil {
 		s.files = newFiles(ctx, o, s.growth.wake)
 	}
-	s.writer = &writer{Options: o, files: s.files, growth: s.growth}
+	if inMemory && o.MemoryLog != nil {
+		s.bound = &memoryBound{store: s, log: o.MemoryLog, grown: make(chan struct{}, 1)}
+	}
+	s.writer = &writer{Options: o, files: s.files, growth: s.growth, bound: s.bound}
 	return s
 }
 
@@ -79,11 +91,12 @@ func (s *Store) SavesBodies() bool { return s.writer.savesBodies() }
 func (s *Store) Sizes() (logged, snapshot int64) { return s.growth.sizes() }
 
 // Applied is called by raft's state machine after each entry. It waits a little if message bodies
-// arrive faster than they are written.
+// or a log in memory grow faster than they are written.
 func (s *Store) Applied(entryBytes int) {
 	s.growth.needsEntry.Store(false)
 	s.follows()
 	s.growth.add(entryBytes)
+	s.bound.applied(entryBytes)
 	if s.writer.bodiesDue() {
 		s.growth.wake()
 		s.writer.waitForBodies(entryBytes)
@@ -321,6 +334,7 @@ func (s *Store) Capture() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.growth.captured()
 	return ownSnapshot{c, s.rules}, nil
 }
 
@@ -329,6 +343,7 @@ func (s *Store) Restore(r io.ReadCloser) (*fsm.State, error) {
 	state, err := restoreState(r)
 	if err == nil {
 		s.growth.restored()
+		s.bound.snapshotTaken()
 	}
 	return state, err
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // trimmer makes the log and the snapshots follow the live data. Snapshots are otherwise due only
-// when the log has grown, and TrailingBytes of the log stay behind them. The trimmer takes a
+// when the log has grown, and the trailing log stays behind them. The trimmer takes a
 // snapshot, and deletes the log and the older snapshot before it, in two cases: during the disk
 // alarm, and when the replica has been quiet for a while. Followers that are far behind then need a
 // snapshot.
@@ -64,7 +64,7 @@ func (t *trimmer) look(now time.Time) error {
 	_, sending := store.sent.oldest(now)
 	quiet := now.Sub(t.quietSince) >= trimQuiet && !sending
 	// A follower with a full disk takes no more entries, but can take the snapshot after a drain.
-	wanted := o.OtherFull() || !o.LongLog && (outdated || o.LogBytes() > trimLogBytes)
+	wanted := o.OtherFull() || !o.LongLog && (outdated || !store.inMemory && o.LogBytes() > trimLogBytes)
 	if !pressed && !(quiet && wanted) {
 		return nil
 	}
@@ -100,7 +100,8 @@ func (t *trimmer) cut() error {
 	if err != nil {
 		return err
 	}
-	if until := min(newest, last-min(last, trailingEntriesMin)); first > 0 && first <= until {
+	// Entries in memory take no space on the disk.
+	if until := min(newest, last-min(last, trailingEntriesMin)); first > 0 && first <= until && store.bound == nil {
 		if err := o.Log.DeleteRange(first, until); err != nil {
 			return err
 		}

@@ -20,6 +20,7 @@ type writer struct {
 	Options
 	files  *Files // nil: all message bodies are in memory and in the snapshots
 	growth *logGrowth
+	bound  *memoryBound
 	pause  time.Duration // that waitForBodies has not waited yet
 }
 
@@ -47,7 +48,7 @@ func (w *writer) capture() (c *captured, err error) {
 // an error.
 func (c *captured) Persist(sink raft.SnapshotSink) error {
 	began := time.Now()
-	out := newPacedWriter(sink, c.writer.Closing, nil)
+	out := newPacedWriter(sink, c.writer.Closing, c.writer.logWaits)
 	indexBytes, err := c.write(sink, out)
 	if err != nil {
 		return fmt.Errorf("snapshot of group %d: %w", c.writer.Group, err)
@@ -125,7 +126,7 @@ func (change changeBodies) adopt(g *body.Segment, from, until uint64) error {
 // moveStep is the number of bodies that are moved while no entry can be applied.
 const moveStep = 20_000
 
-// inlineIndexShare is the part of Options.BodyBytes up to which new chunks of the index are not
+// inlineIndexShare is the part of bodyBytes up to which new chunks of the index are not
 // worth a file.
 const inlineIndexShare = 1024
 
@@ -134,7 +135,7 @@ func (w *writer) saveIndex(p *fsm.Snapshot) (fsm.SavedIndex, error) {
 	if w.files == nil || !p.Version().SavesBodies() {
 		return fsm.SavedIndex{}, nil
 	}
-	index, err := p.SaveIndex(pacedFiles{w.files, w}, w.files.indexFiles(), w.BodyBytes/inlineIndexShare)
+	index, err := p.SaveIndex(pacedFiles{w.files, w}, w.files.indexFiles(), w.bodyBytes()/inlineIndexShare)
 	if index.Damage != nil {
 		w.Logger.Error("an index file is missing or damaged: the new snapshot replaces it from memory", "error", index.Damage)
 	}
@@ -154,8 +155,11 @@ func (w *writer) isClosing() bool {
 	}
 }
 
+// bodyBytes returns the size of the message bodies in memory that are then written to files.
+func (w *writer) bodyBytes() int64 { return w.Share.Sizes().Bodies }
+
 // bodiesDue reports whether so many bodies are in memory that they should be written to files.
-func (w *writer) bodiesDue() bool { return w.savesBodies() && w.State.Unsaved() >= w.BodyBytes }
+func (w *writer) bodiesDue() bool { return w.savesBodies() && w.State.Unsaved() >= w.bodyBytes() }
 
 // pacedFiles writes files with pauses, unless much memory waits for them.
 type pacedFiles struct {
@@ -178,8 +182,11 @@ func (p pacedFiles) Create() (body.File, error) {
 
 func (f pacedFile) Write(b []byte) (int, error) { return f.pacedWriter.Write(b) }
 
-// hurry reports whether much more memory than planned has bodies that wait to be written.
-func (w *writer) hurry() bool { return w.State.Unsaved() >= 2*w.BodyBytes }
+// hurry reports whether much more memory than planned has bodies or entries that wait to be written.
+func (w *writer) hurry() bool { return w.State.Unsaved() >= 2*w.bodyBytes() || w.logWaits() }
+
+// logWaits reports whether a log in memory has half of its limit.
+func (w *writer) logWaits() bool { return w.bound.reached(2) }
 
 // behindRate is the bytes of entries that are applied in a second while bodies wait to be written.
 const behindRate = 16 << 20
@@ -188,7 +195,7 @@ const behindRate = 16 << 20
 // limited, because the writer may itself wait for raft to capture a snapshot.
 func (w *writer) waitForBodies(entryBytes int) {
 	for w.pause += time.Duration(entryBytes) * time.Second / behindRate; w.pause >= time.Millisecond; w.pause -= time.Millisecond {
-		if w.State.Unsaved() < 4*w.BodyBytes {
+		if w.State.Unsaved() < 4*w.bodyBytes() {
 			w.pause = 0
 			return
 		}

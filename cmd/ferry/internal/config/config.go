@@ -61,7 +61,7 @@ type Config struct {
 	PublishRate   int    // messages per second of one connection; 0: no limit
 	PublishBurst  int    // messages of one connection at once; 0: the rate
 	MetricQueues  int    // queues of a group with their own metrics
-	TraceEvents   int    // message events that are kept for each group; 0: none
+	TraceEvents   int    // message events that are kept, of all replicas; 0: none
 	Connections   int    // of clients
 	LogLevel      string // debug, info, warn, error
 	LogFormat     string // text or json

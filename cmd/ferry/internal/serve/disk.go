@@ -68,13 +68,3 @@ func (d *disk) room() cluster.Room {
 	low += low / 8 // the broker's alarm lasts until so much is free
 	return cluster.Room{BeforeAlarm: int64(free - min(free, low)), BeforeFull: int64(free) + d.reserve.ForBodies()}
 }
-
-// othersFull implements broker.Options.OthersFull.
-func (d *disk) othersFull(group uint32) bool {
-	for _, g := range d.open() {
-		if g.ID() == group {
-			return g.Space().OthersFull()
-		}
-	}
-	return false
-}

@@ -23,6 +23,7 @@ type openFiles struct {
 	streams int // of gossip
 	http    int
 	removed int // files whose space is freed with pauses
+	unused  int // beyond all that, for further replicas
 }
 
 // Limits of connections other than clients, for any number of files.
@@ -62,7 +63,23 @@ func divideFiles(limit int, c *config.Config) openFiles {
 	f.http = share(httpMax, 16, 4)
 	f.removed = share(store.DefaultRemovedMax, 64, 1)
 	f.clients = max(1, min(c.Connections, left-f.pending-f.spare-f.streams-f.http-f.removed))
+	f.unused = max(0, left-f.pending-f.spare-f.streams-f.http-f.removed-f.clients)
 	return f
+}
+
+// filesOfReplica is about what each further replica always has open: its lock, vote and watermark, and
+// its connections to the other replicas.
+const filesOfReplica = 12
+
+// sharing implements store.Options.Sharing. Replicas share the files of a single store only as far as
+// the node has no unused ones.
+func (f openFiles) sharing(replicas int) int {
+	if f.limit == 0 || replicas <= 1 {
+		return 1
+	}
+	ofStore := store.OpenBodiesMax + store.OpenSegmentsMax + f.removed
+	stores := 1 + max(0, f.unused-(replicas-1)*filesOfReplica)/ofStore
+	return (replicas + stores - 1) / stores
 }
 
 // log logs a warning if the open files limit the connections.

@@ -37,3 +37,11 @@ func TestLoweredConnectionsAreLogged(t *testing.T) {
 	divideFiles(256, c).log(c, log)
 	require.Contains(t, out.String(), "connections=85 asked_for=10000 open_files=256")
 }
+
+func TestReplicasShareFilesOnlyIfTheyAreScarce(t *testing.T) {
+	c := config.Default()
+	require.Equal(t, 1, divideFiles(0, c).sharing(64))
+	require.Equal(t, 1, divideFiles(1<<20, c).sharing(64))
+	require.Equal(t, 1, divideFiles(1024, c).sharing(1))
+	require.Equal(t, 8, divideFiles(1024, c).sharing(8))
+}

@@ -9,15 +9,11 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/memory"
 )
 
 const (
-	// messagesShare is the part of the memory limit that message bodies may take, and that
-	// messages may take besides their bodies. Mostly the bodies are in files, so that a
-	// quarter of the limit is left for frames, entries, the cache of the log and the runtime.
-	messagesShare = 2
-
 	// runtimePercentMax is the percentage of the available memory that the runtime may
 	// use when live data exceeds the limit.
 	runtimePercentMax = 92
@@ -42,7 +38,12 @@ func memoryLimit(c *config.Config) int64 { return int64(c.MemoryLimit.Bytes) }
 // messagesLimit returns the limit of message bodies in a group, and of the memory that messages
 // take besides them; 0: none.
 func messagesLimit(c *config.Config) int64 {
-	return memoryLimit(c) / messagesShare / int64(max(1, c.Nodes))
+	return memoryLimit(c) / budget.MessagesPart / int64(max(1, c.Nodes))
+}
+
+// budgetOf returns the budget of a node's replicas. The nodes of one process share its memory.
+func budgetOf(c *config.Config) *budget.Budget {
+	return budget.New(budget.Options{Memory: memoryLimit(c) / int64(max(1, c.Nodes)), FillDisk: c.DiskLow == config.Mark{}})
 }
 
 // Sizes of message bodies in memory that are then written to files. With more of them in memory,
@@ -53,7 +54,7 @@ const (
 	bodyBytesMax = 32 << 20
 )
 
-// bodyBytes returns how many message bodies of a group may be in memory before they are
+// bodyBytes returns how many message bodies of a node's only replica may be in memory before they are
 // written to files.
 func bodyBytes(c *config.Config) int64 {
 	limit := memoryLimit(c)
@@ -104,7 +105,7 @@ func (n *node) logMemoryLimit() {
 	var bodies, rest int64
 	for _, g := range n.cluster.Groups() {
 		g.View(func(s *fsm.View) {
-			bodies, rest = max(bodies, int64(s.Bodies().Held())), max(rest, int64(s.MessageMemory()))
+			bodies, rest = bodies+int64(s.Bodies().Held()), rest+int64(s.MessageMemory())
 		})
 	}
 	attrs := []any{"limit", limit, "message_bytes", bodies, "message_memory", rest, "each_max", bound}

@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -28,6 +29,7 @@ type node struct {
 	failed   chan error // gets one value if the node cannot continue
 	files    openFiles
 	disk     *disk
+	budget   *budget.Budget
 	refusals *transport.LimitedLog
 	tokens   tokenWatch
 	security *security
@@ -55,6 +57,7 @@ func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *s
 		caughtUp: catchUp{groups: map[uint32]progress{}},
 		files:    filesOf(c),
 		disk:     &disk{conf: c, reserve: reserve},
+		budget:   budgetOf(c),
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
 	}
 	n.keys.Store(new(sec.keys))
@@ -171,6 +174,7 @@ func (n *node) openCluster(version string) error {
 			SnapshotBytes:    snapshotBytes(c),
 			TrailingBytes:    int64(c.TrailingBytes),
 			BodyBytes:        bodyBytes(c),
+			Budget:           n.budget,
 			Room:             n.disk.room,
 			MemoryShort:      memoryShort(c),
 			StartClosed:      c.Secure != "",
@@ -222,7 +226,7 @@ func (n *node) openBroker() error {
 		PublishBurst:     n.conf.PublishBurst,
 		Heap:             heapOf(n.conf),
 		Disk:             n.disk.alarm(),
-		OthersFull:       n.disk.othersFull,
+		Budget:           n.budget,
 		Files:            filesLeft(),
 		MetricQueues:     n.conf.MetricQueues,
 		Trace:            n.traces.of,

@@ -38,6 +38,7 @@ func (n *node) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.Gr
 		Deadline:   n.conf.StoreDeadline,
 		Reserve:    n.disk.reserve,
 		RemovedMax: n.files.removed,
+		Sharing:    func() int { return n.files.sharing(n.budget.Replicas()) },
 		OnHang: func(op string, took time.Duration) {
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
@@ -95,7 +96,7 @@ func dropSource(c *config.Config, group uint32, aside bool, log *slog.Logger) er
 	_, missing := os.Stat(store.SourceDir(dir))
 	err := store.DropSource(dir, aside)
 	if err == nil && aside && missing == nil {
-		log.Warn("the state of an earlier generation of the group was moved aside: delete it when you no longer need it",
+		log.Warn("the state of an earlier generation of the group was moved aside: ferry doctor lists it",
 			"group", group, "to", store.SourceDir(dir)+".old-N")
 	}
 	return err

@@ -1,0 +1,229 @@
+package cluster
+
+import (
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
+)
+
+// memoryLogMax is the limit of the log on the nodes of a memorySim, which have little memory.
+const memoryLogMax = 8 << 20
+
+// memorySim has three nodes whose main group keeps its log in memory, like a memory shard.
+type memorySim struct {
+	*queueSim
+	disks map[string]*slowSnapshots
+}
+
+// slowSnapshots counts the snapshots of a node, and can hold them back.
+type slowSnapshots struct {
+	raft.SnapshotStore
+	created atomic.Int64
+	held    atomic.Bool
+}
+
+func (s *slowSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	for s.held.Load() {
+		time.Sleep(10 * time.Millisecond)
+	}
+	s.created.Add(1)
+	return s.SnapshotStore.Create(v, index, term, c, at, t)
+}
+
+func withMemoryLogs(t *testing.T, test func(t *testing.T, m *memorySim, leader *host)) {
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		m := &memorySim{disks: map[string]*slowSnapshots{"a": {}, "b": {}, "c": {}}}
+		var l *host
+		m.queueSim, l = newQueueSim(t, 0, func(name string, o *NodeOptions) {
+			o.Group.Budget = budget.New(budget.Options{Memory: 8 * memoryLogMax})
+			o.Group.Room = func() Room { return Room{BeforeAlarm: 1 << 40, BeforeFull: 1 << 40} }
+			open := o.OpenStores
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				real, err := store.Open(store.Options{Dir: filepath.Join(dir, name), LogStore: store.LogStoreMemory, ServerID: q.ServerID, Logger: testLogger()})
+				require.NoError(t, err)
+				stores, err := open(q, fatal)
+				m.disks[name].SnapshotStore = stores.Snapshots
+				stores.Log, stores.LogBytes, stores.Snapshots, stores.Close = real.Log(), real.LogBytes, m.disks[name], real.Close
+				return stores, err
+			}
+		})
+		defer m.close()
+		defer m.hold(false, m.others(nil)...)
+		time.Sleep(10 * time.Second)
+		test(t, m, l)
+	})
+}
+
+func (m *memorySim) hold(on bool, hosts ...*host) {
+	for _, h := range hosts {
+		m.disks[h.name].held.Store(on)
+	}
+}
+
+// snapshotsDuring returns how many snapshots each node begins while f runs and for a time afterwards.
+func (m *memorySim) snapshotsDuring(wait time.Duration, f func()) (counts []int64) {
+	for _, d := range m.disks {
+		d.created.Store(0)
+	}
+	f()
+	time.Sleep(wait)
+	for _, name := range m.names() {
+		counts = append(counts, m.disks[name].created.Load())
+	}
+	return counts
+}
+
+// fill appends entries of 64 KiB that leave nothing in the state.
+func (m *memorySim) fill(bytes int) {
+	for range bytes >> 16 {
+		x := &command.Publish{Queue: "q", Count: 1, Records: append([]byte{0xc5, 0xff, 0xff}, make([]byte, 0xffff)...)} // of no session
+		_, err := m.leader().Group(0).Propose(command.Append(nil, x), 1)()
+		require.NoError(m.t, err)
+		time.Sleep(time.Millisecond)
+	}
+}
+
+func logBytes(h *host) int64 { return h.Group(0).opts.Stores.LogBytes() }
+
+func shortageOf(h *host) budget.Shortage { return h.Group(0).opts.Budget.Shortage(0) }
+
+func TestMemoryShardSavesChangesWithinSeconds(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		none, one := []int64{0, 0, 0}, []int64{1, 1, 1}
+		require.Equal(t, none, m.snapshotsDuring(time.Minute, func() {
+			_, err := l.Group(0).Propose(nil, 0)()
+			require.NoError(t, err)
+		}), "an idle shard, whose clocks advance")
+		require.Equal(t, none, m.snapshotsDuring(4*time.Second, func() { m.publish(10) }))
+		require.Equal(t, one, m.snapshotsDuring(1500*time.Millisecond, func() { m.publish(10) }), "later changes do not delay it")
+		require.Equal(t, none, m.snapshotsDuring(10*time.Second, func() {}))
+		require.Equal(t, one, m.snapshotsDuring(time.Second, func() {
+			m.run(func(h command.OpHeader) command.Command { return &command.QueueCreate{OpHeader: h, Queue: "other"} })
+		}))
+		require.Equal(t, one, m.snapshotsDuring(time.Second, func() {
+			own := l.Group(0).servers()[0]
+			require.NoError(t, l.Group(0).raft.AddVoter(own.ID, own.Address, 0, 0).Error())
+		}), "an entry with the members")
+	})
+}
+
+func TestChangeDuringASlowSnapshotGetsTheNextOne(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		m.hold(true, l)
+		for range 2 {
+			m.publish(10)
+			time.Sleep(6 * time.Second)
+		}
+		m.hold(false, l)
+		time.Sleep(time.Second)
+		metas, err := l.snaps.List()
+		require.NoError(t, err)
+		require.Equal(t, l.Group(0).raft.LastIndex(), metas[0].Index)
+	})
+}
+
+func TestLogInMemoryStaysSmall(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		counts := m.snapshotsDuring(0, func() {
+			for range 24 {
+				m.fill(1 << 20)
+				for _, h := range m.others(nil) {
+					require.Zero(t, shortageOf(h))
+					require.Less(t, logBytes(h), int64(memoryLogMax*3/2))
+				}
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+		require.InDelta(t, 12, counts[0], 1, "one for each quarter of the limit")
+		require.Greater(t, logBytes(l), int64(memoryLogMax/2), "for followers that stand still")
+		time.Sleep(10 * time.Second)
+		for _, h := range m.others(nil) {
+			require.InDelta(t, memoryLogMax/8, logBytes(h), 1<<17)
+		}
+	})
+}
+
+func TestFollowerThatStandsStillNeedsNoSnapshot(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		slow := m.others(l)[0]
+		missed := slow.Group(0).raft.LastIndex() + 1
+		m.cutOff(slow)
+		m.fill(6 << 20)
+		time.Sleep(500 * time.Millisecond)
+		first, err := l.Group(0).opts.Stores.Log.FirstIndex()
+		require.NoError(t, err)
+		require.Less(t, first, missed)
+		m.reconnect(slow)
+	})
+}
+
+func TestSlowSnapshotsSlowDownAndThenRefusePublishes(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		m.hold(true, l)
+		began := time.Now()
+		m.fill(memoryLogMax / 2)
+		require.Less(t, time.Since(began), 200*time.Millisecond)
+		require.Zero(t, shortageOf(l))
+		m.fill(memoryLogMax / 8 * 3)
+		require.Greater(t, time.Since(began), 1900*time.Millisecond)
+		require.Equal(t, budget.Snapshots, shortageOf(l))
+		m.hold(false, l)
+		time.Sleep(100 * time.Millisecond)
+		require.Zero(t, shortageOf(l))
+	})
+}
+
+func TestFollowerWithSlowSnapshotsFallsBehindUnlessItIsNeeded(t *testing.T) {
+	withMemoryLogs(t, func(t *testing.T, m *memorySim, l *host) {
+		x, y := m.others(l)[0], m.others(l)[1]
+		m.hold(true, x)
+		m.fill(3 * memoryLogMax)
+		time.Sleep(2 * time.Second)
+		require.Zero(t, shortageOf(l))
+		require.Less(t, logBytes(x), int64(2*memoryLogMax))
+
+		m.hold(true, y)
+		m.fill(memoryLogMax)
+		time.Sleep(2 * time.Second)
+		require.Equal(t, budget.Snapshots, shortageOf(l))
+		m.publish(10) // stands for acks, which still get a majority
+
+		m.hold(false, x, y)
+		m.await(time.Minute, "all follow again", func() bool {
+			return shortageOf(l) == 0 && x.Group(0).fsm.applied.get() == l.Group(0).fsm.applied.get()
+		})
+	})
+}
+
+func TestLeaderRefusesPublishesForTheMemoryOfAnyNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newQueueSim(t, 100, func(_ string, o *NodeOptions) {
+			o.Group.Budget = budget.New(budget.Options{Memory: 1 << 30})
+			o.Group.Room = func() Room { return Room{BeforeAlarm: 1 << 40, BeforeFull: 1 << 40} }
+		})
+		defer b.close()
+		crowded := b.others(l)[0].Group(0).opts.Budget
+		other := crowded.NewShare(1, false, budget.Sizes{})
+		other.Join()
+		for _, step := range []struct {
+			messages int64
+			want     budget.Shortage
+		}{{512 << 20, 0}, {640 << 20, budget.Backlog}, {512 << 20, 0}} {
+			other.Update(budget.Usage{Messages: step.messages, Room: 1 << 40})
+			time.Sleep(2 * askRoomMax)
+			require.Equal(t, step.want, shortageOf(l), step.messages)
+		}
+		b.stop(b.others(l)[0])
+		require.Nil(t, crowded.Of(0))
+	})
+}

@@ -1,0 +1,110 @@
+// Package budget divides the memory and the disk of a node among its replicas.
+//
+// Buffers and logs are divided in advance (sizes.go). Backlogs are not: one shard may use all that the
+// others leave. Only when the node is nearly full, the shards above an equal share are short of room, and
+// their leaders refuse publishes (shortage.go). The other shards go on until the node's own limits are
+// reached. A replica that is alone on its node has everything, and never gets a shortage for its backlog.
+//
+// The package measures nothing, starts no goroutine and takes no lock for a reader. Start reading at Share.
+package budget
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// Budget has the shares of a node's replicas. Its methods may be called from any goroutine.
+type Budget struct {
+	Options
+
+	mu     sync.Mutex               // held by writers of shares
+	shares atomic.Pointer[[]*Share] // replaced, never changed
+
+	heapHigh, heapFull atomic.Bool
+}
+
+// Options are the limits of a node.
+type Options struct {
+	Memory   int64 // limit of the node; 0: none
+	FillDisk bool  // the node has no disk alarm, so no shard leaves room to the others
+}
+
+// New returns a budget without replicas.
+func New(o Options) *Budget {
+	b := &Budget{Options: o}
+	b.shares.Store(new([]*Share))
+	return b
+}
+
+func (b *Budget) all() []*Share { return *b.shares.Load() }
+
+// Replicas returns the number of replicas that have joined.
+func (b *Budget) Replicas() int { return len(b.all()) }
+
+// Of returns the share of a group, or nil if the node has no replica of it.
+func (b *Budget) Of(group uint32) *Share {
+	for _, s := range b.all() {
+		if s.group == group {
+			return s
+		}
+	}
+	return nil
+}
+
+// Shortage returns why this node, as the leader of a group, must refuse publishes.
+func (b *Budget) Shortage(group uint32) Shortage {
+	if s := b.Of(group); s != nil {
+		return s.Own() | Shortage(s.others.Load())
+	}
+	return 0
+}
+
+func (b *Budget) change(f func([]*Share) []*Share) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	all := f(slices.Clone(b.all()))
+	b.shares.Store(&all)
+	for _, s := range all {
+		s.resize()
+	}
+}
+
+// Share is the part of a Budget that one replica has. Update must be called from one goroutine, the other
+// methods from any.
+type Share struct {
+	of       *Budget
+	group    uint32
+	inMemory bool  // its log is
+	alone    Sizes // of the only replica of a node
+
+	sizes atomic.Pointer[Sizes]
+	usage atomic.Pointer[Usage]
+
+	backlog atomic.Uint32 // a Shortage, as of the last Update
+	others  atomic.Uint32 // the Shortage of other nodes, while this one leads
+	logFull atomic.Bool
+	near    atomic.Bool // a shortage may soon begin or end
+}
+
+// NewShare returns the share of a replica, which would have the given sizes if it were alone. The other
+// replicas get less from Join until Leave.
+func (b *Budget) NewShare(group uint32, inMemory bool, alone Sizes) *Share {
+	s := &Share{of: b, group: group, inMemory: inMemory, alone: alone}
+	s.usage.Store(&Usage{Room: plenty})
+	s.resize()
+	return s
+}
+
+// Join adds the share to its budget.
+func (s *Share) Join() {
+	s.of.change(func(all []*Share) []*Share { return append(all, s) })
+}
+
+// Leave gives the share back.
+func (s *Share) Leave() {
+	s.of.change(func(all []*Share) []*Share { return slices.DeleteFunc(all, func(x *Share) bool { return x == s }) })
+}
+
+// Alone reports whether the node has no other replica.
+func (s *Share) Alone() bool { return s.of.Replicas() <= 1 }

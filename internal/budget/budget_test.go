@@ -1,0 +1,131 @@
+package budget
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+const mib = 1 << 20
+
+var usual = Sizes{Bodies: 32 * mib, Snapshot: 256 * mib, Trailing: 256 * mib}
+
+func join(b *Budget, inMemory ...bool) (shares []*Share) {
+	for _, m := range inMemory {
+		s := b.NewShare(uint32(b.Replicas()), m, usual)
+		s.Join()
+		shares = append(shares, s)
+	}
+	return shares
+}
+
+// update reports a usage for each share, twice so that each has seen the others, and returns their shortages.
+func update(shares []*Share, usages ...Usage) (short []Shortage) {
+	for range 2 {
+		short = nil
+		for i, s := range shares {
+			s.Update(usages[i])
+			short = append(short, s.of.Shortage(s.group))
+		}
+	}
+	return short
+}
+
+func TestOnlyReplicaHasEverything(t *testing.T) {
+	b := New(Options{Memory: 128 * mib})
+	only := join(b, false)
+	require.Equal(t, []Shortage{0}, update(only, Usage{Messages: 1 << 40, Bodies: 1 << 40, Stored: 1 << 40}))
+	require.Equal(t, usual, only[0].Sizes())
+	require.EqualValues(t, 5, only[0].Room(5))
+	require.EqualValues(t, 8*mib, b.Buffer(8*mib, 1))
+	for _, step := range []struct {
+		live int64
+		full bool
+	}{{599, false}, {600, true}, {500, true}, {499, false}, {599, false}} {
+		require.Equal(t, step.full, b.NoteHeap(step.live, 800), step.live)
+	}
+}
+
+func TestSizesFollowTheReplicas(t *testing.T) {
+	b := New(Options{Memory: 1024 * mib})
+	shares := join(b, false, true)
+	require.Equal(t, usual, shares[0].Sizes(), "a memory shard takes nothing from main on a large node")
+	require.Equal(t, Sizes{Bodies: 32 * mib, Snapshot: 32 * mib, Trailing: 16 * mib, LogMax: 128 * mib}, shares[1].Sizes())
+
+	more := join(b, false, true, false, false, true, true)
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 64 * mib, Trailing: 64 * mib}, shares[0].Sizes())
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 8 * mib, Trailing: 4 * mib, LogMax: 32 * mib}, shares[1].Sizes())
+	shares[0].Update(Usage{Room: 256 * mib})
+	require.Equal(t, Sizes{Bodies: 8 * mib, Snapshot: 16 * mib, Trailing: 16 * mib}, shares[0].Sizes(), "on a disk that fills up")
+
+	for _, s := range append(more, shares[1]) {
+		s.Leave()
+	}
+	require.Equal(t, usual, shares[0].Sizes())
+	require.Nil(t, b.Of(1))
+}
+
+func TestSizesHaveALowerBound(t *testing.T) {
+	b := New(Options{Memory: 64 * mib})
+	join(b, make([]bool, 62)...)
+	shares := join(b, false, true)
+	require.Equal(t, Sizes{Bodies: mib, Snapshot: 8 * mib, Trailing: 8 * mib}, shares[0].Sizes())
+	require.Equal(t, Sizes{Bodies: mib, Snapshot: 2 * mib, Trailing: mib, LogMax: 8 * mib}, shares[1].Sizes())
+	require.EqualValues(t, 100, b.Buffer(100, 64))
+}
+
+func TestLargeBacklogIsRefusedFirst(t *testing.T) {
+	shares := join(New(Options{Memory: 2400}), false, false, true) // 1,200 for messages, 400 for each
+	for _, step := range []struct {
+		messages [3]int64
+		want     []Shortage
+	}{
+		{[3]int64{1100, 0, 99}, []Shortage{0, 0, 0}},
+		{[3]int64{1100, 0, 100}, []Shortage{Backlog, 0, 0}},
+		{[3]int64{1000, 0, 50}, []Shortage{Backlog, 0, 0}},
+		{[3]int64{1000, 0, 49}, []Shortage{0, 0, 0}},
+		{[3]int64{800, 10, 400}, []Shortage{Backlog, 0, Backlog}},
+		{[3]int64{1100, 300, 100}, []Shortage{Backlog, Backlog, Backlog}},
+		{[3]int64{900, 300, 100}, []Shortage{Backlog, 0, 0}},
+	} {
+		var usages []Usage
+		for _, bytes := range step.messages {
+			usages = append(usages, Usage{Messages: bytes, Room: plenty})
+		}
+		require.Equal(t, step.want, update(shares, usages...), step.messages)
+		require.True(t, shares[1].Near())
+	}
+}
+
+func TestHeapStopsLargeShardsFirst(t *testing.T) {
+	b := New(Options{Memory: 800})
+	shares := join(b, false, false)
+	usages := []Usage{{Messages: 150, Bodies: 50, Room: plenty}, {Messages: 10, Room: plenty}}
+	require.False(t, b.NoteHeap(600, 800))
+	require.Equal(t, []Shortage{Memory, 0}, update(shares, usages...))
+	require.True(t, b.NoteHeap(700, 800))
+	require.Equal(t, []Shortage{Memory, Memory}, update(shares, usages...))
+	require.False(t, b.NoteHeap(400, 800))
+	require.Equal(t, []Shortage{0, 0}, update(shares, usages...))
+}
+
+func TestLargeShardLeavesDiskSpaceToTheOthers(t *testing.T) {
+	shares := join(New(Options{}), false, true)
+	for _, step := range []struct {
+		large, small, room int64
+		want               []Shortage
+	}{
+		{690, 0, 110, []Shortage{0, 0}},
+		{700, 0, 100, []Shortage{Disk, 0}},
+		{690, 0, 110, []Shortage{Disk, 0}},
+		{700, 90, 10, []Shortage{Disk, 0}},
+		{700, 100, 0, []Shortage{Disk, Disk}},
+		{600, 80, 120, []Shortage{0, 0}},
+		{0, 0, 1, []Shortage{0, 0}}, // other programs fill the disk
+	} {
+		got := update(shares, Usage{Stored: step.large * mib, Room: step.room * mib}, Usage{Stored: step.small * mib, Room: step.room * mib})
+		require.Equal(t, step.want, got, step)
+	}
+	shares = join(New(Options{FillDisk: true}), false, true)
+	require.Equal(t, []Shortage{0, 0}, update(shares, Usage{Stored: 800 * mib}, Usage{}))
+}

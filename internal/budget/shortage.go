@@ -1,0 +1,175 @@
+package budget
+
+import (
+	"math"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// Shortage is a set of reasons for which the leader of a shard refuses publishes. Nodes send it to each
+// other, so the values must not change.
+type Shortage uint8
+
+// The reasons.
+const (
+	Backlog   Shortage = 1 << iota // the messages of all shards need too much memory beside their bodies
+	Memory                         // the bodies in memory, or all live data of the process, are too large
+	Disk                           // the disk is nearly full
+	Snapshots                      // the log in memory is full, because snapshots are too slow
+)
+
+// OfMemory are the reasons for which a node would run out of memory. Any replica's count, whereas the
+// others count only on the leader and on voters that it needs for a majority.
+const OfMemory = Backlog | Memory
+
+func (x Shortage) String() string {
+	var names []string
+	for i, name := range [...]string{"backlog", "memory", "disk", "snapshots"} {
+		if x&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ",")
+}
+
+// Usage is what a replica uses, in bytes.
+type Usage struct {
+	Messages int64 // memory of the messages beside their bodies
+	Bodies   int64 // bodies in memory
+	Stored   int64 // what the backlog needs on the disk
+	Room     int64 // of the whole node, before its disk alarm
+}
+
+// MessagesPart is the part of the memory limit that message bodies may take, and that messages may take
+// beside their bodies. Mostly the bodies are in files, so that a quarter of the limit is left for frames,
+// entries, logs and the runtime.
+const MessagesPart = 2
+
+const (
+	// Shards above an equal share leave one part in headroomPart of the disk to the others, up to headroomMax.
+	headroomPart = 8
+	headroomMax  = 1 << 30
+
+	plenty = math.MaxInt64 / 4 // more room than any disk has, and small enough for sums
+
+	// A replica is measured every updateMax, and more often if publishes at fillRate could use up its room.
+	updateMin = 20 * time.Millisecond
+	updateMax = 500 * time.Millisecond
+	fillRate  = 2 << 30 // bytes a second
+)
+
+// Update records what the replica uses, and decides on its shortage. It returns when to call it again.
+func (s *Share) Update(u Usage) time.Duration {
+	u.Room = min(u.Room, plenty)
+	s.usage.Store(&u)
+	s.of.mu.Lock() // so that the sizes after a Join are not overwritten
+	s.resize()
+	s.of.mu.Unlock()
+	if s.Alone() {
+		s.backlog.Store(0)
+		s.near.Store(false)
+		return updateMax
+	}
+	was, room := Shortage(s.backlog.Load()), s.Room(u.Room)
+	is, near := s.memoryShortage(was)
+	if !s.of.FillDisk && (room == 0 || was&Disk != 0 && room < s.headroom(u.Room)/8) {
+		is |= Disk
+	}
+	s.backlog.Store(uint32(is))
+	s.near.Store(near)
+	wait := updateMax
+	if near {
+		wait = updateMax / 5
+	}
+	if room > 0 && room < fillRate {
+		wait = min(wait, max(time.Duration(room)*time.Second/fillRate, updateMin))
+	}
+	return wait
+}
+
+// memoryShortage returns the reasons in OfMemory. Each lasts until an eighth of its limit is free again.
+func (s *Share) memoryShortage(was Shortage) (is Shortage, near bool) {
+	b, all := s.of, s.of.all()
+	if b.Memory == 0 || len(all) == 0 {
+		return 0, false
+	}
+	own, sum := s.usage.Load(), Usage{}
+	for _, x := range all {
+		u := x.usage.Load()
+		sum.Messages, sum.Bodies = sum.Messages+u.Messages, sum.Bodies+u.Bodies
+	}
+	limitOf := func(reason Shortage) (limit, share int64) {
+		if limit = b.Memory / MessagesPart; was&reason != 0 {
+			limit -= limit / 8
+		}
+		return limit, limit / int64(len(all))
+	}
+	short := func(reason Shortage, own, sum int64) bool {
+		limit, share := limitOf(reason)
+		near = near || sum >= limit-limit/4
+		return sum >= limit && own >= share || sum >= limit+limit/4 // the small ones must not fill the rest
+	}
+	if short(Backlog, own.Messages, sum.Messages) {
+		is |= Backlog
+	}
+	_, share := limitOf(Memory)
+	if short(Memory, own.Bodies, sum.Bodies) || b.heapFull.Load() || b.heapHigh.Load() && own.Messages+own.Bodies >= share {
+		is |= Memory
+	}
+	return is, near || b.heapHigh.Load()
+}
+
+// NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
+// publishes: from three quarters of the limit on. With several replicas, only those above an equal share
+// must then, and all from seven eighths on.
+func (b *Budget) NoteHeap(live, limit int64) (full bool) {
+	hold := func(on *atomic.Bool, mark int64) bool {
+		is := live >= mark || on.Load() && live >= mark-limit/8
+		on.Store(is)
+		return is
+	}
+	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
+	return full || high && b.Replicas() <= 1
+}
+
+// stored returns what all backlogs need on the disk.
+func (b *Budget) stored() (sum int64) {
+	for _, x := range b.all() {
+		sum += x.usage.Load().Stored
+	}
+	return sum
+}
+
+func (s *Share) headroom(nodeRoom int64) int64 {
+	return min((s.of.stored()+nodeRoom)/headroomPart, headroomMax)
+}
+
+// Room returns how much of the node's room before its disk alarm this replica may use. It may use all of
+// it up to an equal share of what the backlogs can take.
+func (s *Share) Room(nodeRoom int64) int64 {
+	replicas := int64(s.of.Replicas())
+	if replicas <= 1 || nodeRoom >= plenty || s.of.FillDisk {
+		return nodeRoom
+	}
+	share := (s.of.stored() + nodeRoom) / replicas
+	return max(0, nodeRoom-s.headroom(nodeRoom), min(nodeRoom, share-s.usage.Load().Stored))
+}
+
+// SetLogFull records whether the log in memory has reached Sizes.LogMax.
+func (s *Share) SetLogFull(full bool) { s.logFull.Store(full) }
+
+// SetOthers records the shortage on other nodes that counts for this leader, and returns the one before.
+func (s *Share) SetOthers(x Shortage) (before Shortage) { return Shortage(s.others.Swap(uint32(x))) }
+
+// Own returns the shortage of the replica on this node.
+func (s *Share) Own() Shortage {
+	x := Shortage(s.backlog.Load())
+	if s.logFull.Load() {
+		x |= Snapshots
+	}
+	return x
+}
+
+// Near reports whether a shortage of memory may soon begin or end, so that a leader should ask often.
+func (s *Share) Near() bool { return s.near.Load() || s.logFull.Load() }

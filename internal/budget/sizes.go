@@ -1,0 +1,70 @@
+package budget
+
+// Sizes are the bytes that a replica may use beside its backlog.
+type Sizes struct {
+	Bodies   int64 // of message bodies in memory, which are then written to files
+	Snapshot int64 // how much the log grows before the next snapshot
+	Trailing int64 // how much of the log stays behind a snapshot, for slow followers
+	LogMax   int64 // of a log in memory, at which publishes are refused; 0: the log is on the disk
+}
+
+const (
+	// A node has room for the full buffers of one replica in each memoryPerReplica of its memory limit.
+	// Without a limit, it has room for those of buffersFit.
+	memoryPerReplica = 512 << 20
+	buffersFit       = 4
+	bufferMin        = 1 << 20
+
+	// The logs in memory share one part in logsPart of the memory limit. A snapshot is due at a quarter
+	// of a log's limit, and an eighth stays behind it.
+	logsPart     = 8
+	memoryLogMax = 128 << 20
+	memoryLogMin = 8 << 20
+
+	// The logs on the disk share the sizes of a single one. On a disk that is filling up, they take at most
+	// one part in roomPart of what is left, both before and behind their snapshots.
+	roomPart   = 4
+	diskLogMin = 8 << 20
+)
+
+// Buffer returns the size of a buffer of which the node has one for each of so many groups. A single one
+// would have the size alone.
+func (b *Budget) Buffer(alone int64, groups int) int64 {
+	fit := int64(buffersFit)
+	if b.Memory > 0 {
+		fit = max(1, b.Memory/memoryPerReplica)
+	}
+	if int64(groups) <= fit {
+		return alone
+	}
+	return max(alone/int64(groups)*fit, min(alone, bufferMin))
+}
+
+// Buffer is like that of the Budget, for a buffer that each replica has.
+func (s *Share) Buffer(alone int64) int64 { return s.of.Buffer(alone, s.of.Replicas()) }
+
+// Sizes returns the present sizes. They change when replicas join and leave.
+func (s *Share) Sizes() Sizes { return *s.sizes.Load() }
+
+func (s *Share) resize() {
+	alike := int64(1) // replicas whose log is where this one's is
+	for _, x := range s.of.all() {
+		if x != s && x.inMemory == s.inMemory {
+			alike++
+		}
+	}
+	z := s.alone
+	z.Bodies = s.Buffer(z.Bodies)
+	switch {
+	case s.inMemory:
+		if z.LogMax = memoryLogMax; s.of.Memory > 0 {
+			z.LogMax = min(max(s.of.Memory/logsPart/alike, memoryLogMin), memoryLogMax)
+		}
+		z.Snapshot, z.Trailing = min(z.Snapshot, z.LogMax/4), min(z.Trailing, z.LogMax/8)
+	case !s.Alone():
+		room := s.usage.Load().Room / roomPart
+		part := func(alone int64) int64 { return max(min(alone, room)/alike, min(alone, diskLogMin)) }
+		z.Snapshot, z.Trailing = part(z.Snapshot), part(z.Trailing)
+	}
+	s.sizes.Store(&z)
+}
