@@ -47,6 +47,8 @@ func (a *agent) follow(ctx context.Context, l *layout.Layout) error {
 		return nil
 	case n.id.get().RecoverMain:
 		return a.recoverMain(ctx)
+	case a.foundingWasInterrupted(&l.Shards[0]):
+		return n.id.update(func(id *Identity) { id.RecoverMain = true })
 	case listed == nil || listed.Folder != own.Folder:
 		a.enlist(ctx, own)
 		return nil
@@ -59,6 +61,17 @@ func (a *agent) follow(ctx context.Context, l *layout.Layout) error {
 		a.enlist(ctx, own)
 	}
 	return nil
+}
+
+// foundingWasInterrupted reports whether this node has begun to found the newest generation of
+// main, and has nothing of it. No other node could begin the next one.
+func (a *agent) foundingWasInterrupted(main *layout.Shard) bool {
+	n, id := a.node, a.node.id.get()
+	if main.Founder != id.ServerID || id.Founded[mainGroup] < main.Generation || n.replicas.holding(mainGroup).busy {
+		return false
+	}
+	r := n.replicas.get(mainGroup)
+	return r == nil || !r.hasState()
 }
 
 func (n *Node) enlistment() controller.Enlistment {

@@ -21,6 +21,9 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 	n, s := k.node, now.Layout.Shard(k.group)
 	at := k.held.Load().source
 	hasSource := at.Index > 0 && at.Generation >= s.Created
+	if err := k.checkMain(); err != nil {
+		return err
+	}
 	if s.NeedsSource && !hasSource {
 		return nil // the controller looks for a node that has one
 	}
@@ -31,18 +34,21 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 		return err
 	}
 	var written error
-	if !hasSource {
-		written = k.writeGeneration(&StoppedReplica{State: fsm.New(k.group)}, now)
-	} else if err := k.withSource(func(stores Stores) error {
-		source, err := ReadReplica(ctx, k.group, stores, n.log)
+	write := func(source *StoppedReplica) error {
+		dropped, err := fsm.StartGeneration(source.State, now, source.LastIndex, time.Now().UnixMilli())
 		if err == nil {
-			written = k.writeGeneration(source, now)
+			written = k.writeGeneration(source, dropped)
 		}
 		return err
-	}); err != nil && ctx.Err() == nil {
+	}
+	if !hasSource {
+		if err := write(&StoppedReplica{State: fsm.New(k.group)}); err != nil {
+			return err
+		}
+	} else if err := k.readAll(ctx, write); err != nil && ctx.Err() == nil {
 		k.giveUpSource(err)
 	}
-	if err := errors.Join(written, ctx.Err()); err != nil {
+	if err := errors.Join(written, k.checkMain(), ctx.Err()); err != nil {
 		return fmt.Errorf("found generation %d of shard %s: %w", s.Generation, s.Name, err)
 	}
 	if err := k.open(); err != nil {
@@ -57,14 +63,30 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 	return nil
 }
 
+// checkMain returns an error if main would have to be founded without its damaged source. Unlike
+// for other shards, no controller could choose another founder.
+func (k *keeper) checkMain() error {
+	if k.group != mainGroup || k.damage == nil {
+		return nil
+	}
+	return fmt.Errorf("the shard main cannot be recovered from the data of this node, so try another one: %w", k.damage)
+}
+
+// readAll calls f with the whole state of the source, whose bodies can be read during the call.
+func (k *keeper) readAll(ctx context.Context, f func(*StoppedReplica) error) error {
+	return k.withSource(func(stores Stores) error {
+		source, err := ReadReplica(ctx, k.group, stores, k.node.log)
+		if err != nil {
+			return err
+		}
+		return f(source)
+	})
+}
+
 // writeGeneration writes the first snapshot of a generation to the empty stores of the replica.
-func (k *keeper) writeGeneration(source *StoppedReplica, now fsm.Catalog) error {
+func (k *keeper) writeGeneration(source *StoppedReplica, dropped []string) error {
 	n := k.node
 	own := n.id.get().Replica(k.group)
-	dropped, err := fsm.StartGeneration(source.State, now, source.LastIndex, time.Now().UnixMilli())
-	if err != nil {
-		return err
-	}
 	stores, err := n.opts.OpenStores(StoreRequest{Group: k.group, ServerID: own.ServerID, Memory: own.Memory}, n.fail)
 	if err != nil {
 		return err

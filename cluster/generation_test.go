@@ -195,6 +195,66 @@ func TestOperatorRecoversAShard(t *testing.T) {
 	})
 }
 
+// An operator who was told that a node has the data must agree again before the shard starts empty.
+func TestRecoveryWithADamagedSourceWaits(t *testing.T) {
+	withLostShard(t, func(t *testing.T, s *nodeSim) {
+		d := s.hosts["d"]
+		s.crash(s.hostsOf("d", "e", "f")...)
+		s.tweak = func(_ string, o *NodeOptions) {
+			open := o.OpenStores
+			o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+				stores, err := open(q, fatal)
+				if q.Source && err == nil {
+					last, _ := stores.Log.LastIndex()
+					err = stores.Log.DeleteRange(last-1, last-1)
+				}
+				return stores, err
+			}
+		}
+		s.start(d)
+		time.Sleep(5 * time.Second)
+		q := transport.ShardRecovery{Shard: "billing", Lost: []string{"e", "f"}}
+		_, err := s.change(transport.ControlRecoverShard, "", q)
+		require.Error(t, err, "it stays pending")
+		generation := s.generation(1)
+		time.Sleep(time.Minute)
+		require.Equal(t, generation, s.generation(1))
+		require.False(t, s.layout().Shard(1).IsOpen())
+		q.Lost = append(q.Lost, "d")
+		s.mustChange(transport.ControlRecoverShard, q)
+		s.mustCreate("billing.more")
+	})
+}
+
+// A recovery of main goes on by itself after its founder has crashed at any durable step.
+func TestInterruptedRecoveryOfMain(t *testing.T) {
+	for step := range int64(9) {
+		t.Run(fmt.Sprint(step), func(t *testing.T) {
+			withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+				s.mustChange(transport.ControlRebalance, transport.PlacementChange{})
+				s.mustCreate("jobs")
+				s.settle()
+				h := s.hosts["a"]
+				s.crash(s.others(nil)...)
+				s.hosts = map[string]*host{"a": h}
+				id, _, _ := h.meta.Load()
+				require.NoError(t, h.meta.Save(id.RecoveringMain([]string{"b", "c"})))
+				var left atomic.Int64
+				left.Store(step + 1)
+				s.tweak = func(_ string, o *NodeOptions) { o.Meta = failingSteps{o.Meta, &left} }
+				if s.tryStart(h) == nil {
+					time.Sleep(time.Second)
+					s.stop(h)
+				}
+				left.Store(0)
+				s.start(h)
+				s.awaitRecovery(15*time.Second, mainGroup, 0)
+				require.True(t, s.hasQueue("jobs"))
+			})
+		})
+	}
+}
+
 func TestShardWithoutAnyDataStartsEmpty(t *testing.T) {
 	withLostShard(t, func(t *testing.T, s *nodeSim) {
 		index := s.mustCreate("billing.more")

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -174,6 +175,10 @@ func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinRepl
 	}
 	switch l, plan := r.plan(); {
 	case q.HasState && l.Exists():
+		// The replica is deleted after this answer. Until the removal is committed, a majority may need it.
+		if servers, committed := r.committedServers(); !committed || slices.Contains(serverIDs(servers), q.ServerID) {
+			return JoinReply{}, transport.Errorf(api.CodeBusy, "the removal of server %s is not committed yet", q.ServerID)
+		}
 		return JoinReply{Removed: true}, nil
 	case q.HasState:
 		return JoinReply{}, transport.Errorf(api.CodeFenced, "server %s was removed from group %d", q.ServerID, q.Group)

@@ -31,6 +31,9 @@ type keeper struct {
 	group    uint32
 	rebuilds int
 	held     atomic.Pointer[holding]
+
+	damage  error               // why the source cannot be used, or nil
+	damaged controller.Position // of that source
 }
 
 // holding is what a keeper has beside its replica.

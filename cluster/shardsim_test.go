@@ -36,6 +36,9 @@ func (s *nodeSim) change(kind, node string, body any) (reply transport.ShardRepl
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
 	for reply.Pending = true; reply.Pending; {
+		if ctx.Err() != nil {
+			return reply, ctx.Err()
+		}
 		r, err := s.reachable()[0].Control(ctx, transport.Control{Kind: kind, Node: node, Body: transport.Marshal(body)})
 		if err != nil {
 			return reply, err

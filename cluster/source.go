@@ -41,6 +41,10 @@ func (k *keeper) readSource() error {
 			return nil
 		}
 	}
+	if k.damage != nil && at.Compare(k.damaged) == 0 {
+		return nil // only its end can be read
+	}
+	k.damage = nil
 	k.change(func(h *holding) { h.source = at })
 	return nil
 }
@@ -48,6 +52,7 @@ func (k *keeper) readSource() error {
 // giveUpSource reports that the source is damaged. A recovery then uses that of another node.
 func (k *keeper) giveUpSource(reason error) {
 	k.node.log.Error("the data of a retired replica cannot be read, so a recovery does not use it", "group", k.group, "error", reason)
+	k.damage, k.damaged = reason, k.held.Load().source
 	k.change(func(h *holding) {
 		h.source = controller.Position{}
 		h.notes = []string{fmt.Sprintf("the data on node %s could not be used: %v", k.node.opts.Name, reason)}

@@ -28,8 +28,12 @@ func (s steward) run(ctx context.Context, look func(context.Context) time.Durati
 	for {
 		changed := s.r.node.catalog.Changed()
 		var again <-chan time.Time
-		if _, self := s.r.Leader(); self && s.r.node.catalog.Layout().Exists() {
+		switch _, self := s.r.Leader(); {
+		case !s.r.node.catalog.Layout().Exists():
+		case self:
 			again = time.After(look(ctx))
+		default:
+			again = time.After(leadLoopEvery) // a short break of the leadership may change no report
 		}
 		select {
 		case <-changed:

@@ -76,7 +76,8 @@ type Shard struct {
 	// Recovery is the revision in which the majority was given up, or 0. All replicas of
 	// Opened must retire. It is cleared when the next generation is open.
 	Recovery uint64 `json:"recovery,omitempty"`
-	// NeedsSource is set while a shard is restored from a backup. It must not start empty.
+	// NeedsSource is set while a shard is restored from a backup, or recovered from data that a
+	// node has reported. Its founder must not start it empty.
 	NeedsSource bool `json:"needs_source,omitempty"`
 }
 

@@ -213,9 +213,11 @@ func (c *Controller) whileLeading(ctx context.Context, look func(context.Context
 				c.o.Logger.Debug("the layout was not changed", "error", err)
 				changed = nil // its own writes must not make it try again at once
 			}
-			again = time.After(lookEvery)
 		} else {
 			idle()
+		}
+		if c.o.Catalog.Layout().Exists() { // a short break of the leadership may change no report
+			again = time.After(lookEvery)
 		}
 		select {
 		case <-changed:

@@ -26,10 +26,7 @@ func TestLeadersAreSpreadThroughOtherNodes(t *testing.T) {
 }
 
 func TestCrashIsOnlyConcludedFromAnswers(t *testing.T) {
-	l := layout.None().Edit()
-	for _, name := range []string{"a", "b", "c"} {
-		l.SetNode(layout.Node{Name: name, Folder: name + "-00000000"})
-	}
+	s := &layout.Shard{Nodes: []string{"a", "b", "c"}}
 	old := Position{Generation: 1, Term: 1, Index: 5, Voters: strings.Fields("a-00000000.1 b-00000000.1 c-00000000.1")}
 	newer := Position{Generation: 1, Term: 2, Index: 4, Voters: strings.Fields("a-00000000.1 b-00000000.2 c-00000000.1")}
 	crashed := Report{Node: "a", Best: old}
@@ -46,8 +43,13 @@ func TestCrashIsOnlyConcludedFromAnswers(t *testing.T) {
 		"only a silent one has any": {survey{[]Report{{Node: "a"}, {Node: "b"}}, []string{"c"}}, false},
 		"all have new folders":      {survey{[]Report{{Node: "a"}, {Node: "b"}, {Node: "c"}}, nil}, true},
 	} {
-		require.Equal(t, c.want, hasCrashed(l, c.v), name)
+		require.Equal(t, c.want, hasCrashed(s, c.v, time.Hour), name)
 	}
+	stuck := survey{[]Report{crashed, {Node: "b", ServerID: "b-00000000.2", Best: newer}, {Node: "c", ServerID: "c-00000000.1"}}, nil}
+	require.False(t, hasCrashed(s, stuck, electionMax-time.Second))
+	require.True(t, hasCrashed(s, stuck, electionMax))
+	moved := &layout.Shard{Nodes: []string{"c", "d", "e"}}
+	require.False(t, hasCrashed(moved, survey{[]Report{{Node: "c", ServerID: "c-00000000.1", Best: old}}, []string{"d", "e"}}, time.Hour))
 }
 
 func TestNodeIsLeftOutOnlyIfItIsNoMajority(t *testing.T) {

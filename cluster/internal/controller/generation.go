@@ -26,6 +26,8 @@ const (
 	// lastVoterWait is how long a generation with a majority waits for its other nodes before it
 	// opens. Until they vote, it would not survive the loss of one disk.
 	lastVoterWait = 2 * time.Second
+	// electionMax is longer than any election among voters that reach each other.
+	electionMax = 15 * time.Second
 	// leaveOutAfter is how long the recovery of a memory shard waits for its last node.
 	leaveOutAfter = 30 * time.Second
 	// waitLogEvery is how often the log names the nodes that a recovery waits for.
@@ -95,7 +97,7 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 	v := c.ask(ctx, l, s, s.Listed())
 	switch {
 	case s.IsOpen():
-		if !hasCrashed(l, v) {
+		if !hasCrashed(s, v, time.Since(w.since)) {
 			return nil
 		}
 		return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
@@ -117,23 +119,29 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 
 // hasCrashed reports whether the voters that are known to be gone for ever leave no majority
 // in the newest configuration. A node that does not answer may still have its replica.
-func hasCrashed(l *layout.Layout, v survey) bool {
+//
+// A crash during a promotion can also leave voters that do not know each other as such. So
+// one crash is enough if all nodes answer, and have not elected a leader for electionMax.
+func hasCrashed(s *layout.Shard, v survey, leaderless time.Duration) bool {
 	if slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy }) {
 		return false
 	}
-	voters := v.best().Best.Voters
-	if len(voters) == 0 {
-		return len(v.silent) == 0
+	on := func(nodes []string, id string) bool {
+		return slices.ContainsFunc(nodes, func(node string) bool { return strings.HasPrefix(id, node+"-") })
 	}
-	left := 0
+	voters, left := v.best().Best.Voters, 0
 	for _, id := range voters {
-		runs := slices.ContainsFunc(v.reports, func(r Report) bool { return r.ServerID == id })
-		mayRun := slices.ContainsFunc(v.silent, func(node string) bool { return strings.HasPrefix(id, l.Node(node).Name+"-") })
-		if runs || mayRun {
+		if len(v.silent) > 0 && !on(s.Listed(), id) {
+			return false // the shard has moved since, so the silent nodes have a newer configuration
+		}
+		if on(v.silent, id) || slices.ContainsFunc(v.reports, func(r Report) bool { return r.ServerID == id }) {
 			left++
 		}
 	}
-	return left <= len(voters)/2
+	if len(v.silent) == 0 && (len(voters) == 0 || left < len(voters) && leaderless >= electionMax) {
+		return true
+	}
+	return len(voters) > 0 && left <= len(voters)/2
 }
 
 // allRetired reports whether the nodes that have answered know of the recovery of a shard,
@@ -151,15 +159,21 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 	switch {
 	case len(v.reports) == 0, slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy }):
 		return nil
-	case s.NeedsSource && best.Best.Index == 0,
+	case s.NeedsSource && best.Best.Index == 0 && (s.Recovery == 0 || s.Durability == api.DurabilityDisk),
 		s.Recovery != 0 && len(v.silent) > 0 && !mayLeaveOut(s, v, time.Since(w.since)):
 		if time.Since(w.logged) >= waitLogEvery {
 			w.logged = time.Now()
-			c.o.Logger.Error("a shard waits for nodes that may have its newest data: start them", "shard", s.Name, "nodes", v.silent)
+			c.o.Logger.Error("a shard waits for the node with its newest data: start it with its data folder", "shard", s.Name, "silent", v.silent)
 		}
 		return nil
 	}
 	return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
+		if edit.Node(best.Node).Folder != best.Folder {
+			return
+		}
+		if s.Recovery != 0 {
+			s.NeedsSource = best.Best.Index > 0
+		}
 		c.o.Logger.Warn("a new generation of a shard begins", "shard", s.Name, "generation", edit.Revision, "founder", best.Node,
 			"source_generation", best.Best.Generation, "source_index", best.Best.Index, "left_out", v.silent)
 		for _, node := range s.Listed() {
@@ -175,8 +189,9 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 // mayLeaveOut reports whether the recovery of a memory shard may go on without the silent
 // node. That node alone must not be a majority in any configuration that it may have.
 func mayLeaveOut(s *layout.Shard, v survey, waited time.Duration) bool {
+	best := v.best().Best
 	return s.Durability == api.DurabilityMemory && waited >= leaveOutAfter && len(v.silent) == 1 &&
-		len(s.Nodes) >= 3 && len(s.Leaving) == 0 && len(v.best().Best.Voters) >= 2
+		len(s.Nodes) >= 3 && len(s.Leaving) == 0 && (len(best.Voters) >= 2 || best.Generation > s.Opened)
 }
 
 // open lets a generation accept sessions. The nodes of main may have kept a majority
@@ -187,7 +202,7 @@ func (c *Controller) open(ctx context.Context, l *layout.Layout, s *layout.Shard
 		nodes = s.Listed()
 	}
 	v := c.ask(ctx, l, s, nodes)
-	if len(v.silent) > 0 || !v.allRetired(s) || v.of(leader) == nil {
+	if len(v.silent) > 0 || !v.allRetired(s) || v.of(leader) == nil || v.of(leader).Numbers == 0 {
 		return nil
 	}
 	return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
@@ -225,9 +240,9 @@ func (c *Controller) recoverShard(ctx context.Context, q transport.ShardRecovery
 		}
 		group = s.Group
 		lead, led := c.o.Catalog.Lead(group)
-		done := !q.DryRun && !slices.ContainsFunc(q.Lost, func(node string) bool { return s.Lists(node) && !c.up(edit)(node) })
+		down := slices.ContainsFunc(q.Lost, func(node string) bool { return s.Lists(node) && !c.up(edit)(node) })
 		switch {
-		case done && s.Generation > s.Created && (led || s.Recovery != 0) && !s.NeedsSource:
+		case !q.DryRun && (led && !down && s.Generation > s.Created || s.Recovery != 0 && !slices.ContainsFunc(q.Lost, s.Lists)):
 			return nil // a repetition
 		case led:
 			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: to replace a node, see %v",
@@ -285,9 +300,12 @@ func (c *Controller) giveUp(ctx context.Context, l, edit *layout.Layout, s *layo
 	up := c.up(edit)
 	edit.Fill(func(node string) bool { return up(node) && !isLost(node) })
 	if len(s.Nodes) == 0 {
+		edit.Fill(up) // a node that has only lost its data
+	}
+	if len(s.Nodes) == 0 {
 		return nil, transport.Errorf(api.CodeConflict, "no node is left that could take a replica of shard %s", s.Name)
 	}
-	s.Recovery, s.Planned, s.NeedsSource = cmp.Or(s.Recovery, edit.Revision), edit.Revision, false
+	s.Recovery, s.Planned, s.NeedsSource = cmp.Or(s.Recovery, edit.Revision), edit.Revision, v.best().Best.Index > 0
 	notes = append(notes, fmt.Sprintf("no other node has data of shard %s, so it starts empty", s.Name))
 	if best := v.best(); best.Best.Index > 0 {
 		notes[0] = fmt.Sprintf("the newest data of shard %s is on node %s: entry %d of term %d", s.Name, best.Node, best.Best.Index, best.Best.Term)

@@ -23,13 +23,21 @@ func (s *Survivor) HasLayout() bool { return s.catalog.Layout.Exists() }
 
 // readMain reads the node's replica of main, or what is kept of it after an earlier attempt.
 // The node may have neither.
-func (s *Survivor) readMain(ctx context.Context) (err error) {
-	o := store.Options{Dir: groupDir(s.conf, recoveredGroup), Existing: true, Source: true, Logger: slog.New(slog.DiscardHandler)}
-	if !s.id.HasStores(recoveredGroup) {
-		if o.Dir = store.SourceDir(o.Dir); !slices.Contains(s.id.Sources, recoveredGroup) {
-			return nil
+func (s *Survivor) readMain(ctx context.Context) error {
+	dir := groupDir(s.conf, recoveredGroup)
+	if s.id.HasStores(recoveredGroup) {
+		if err := s.readFolder(ctx, dir); err != nil || s.replica != nil && s.replica.LastIndex > 0 {
+			return err
 		}
 	}
+	if err := s.closeStores(); err != nil || !slices.Contains(s.id.Sources, recoveredGroup) {
+		return err
+	}
+	return s.readFolder(ctx, store.SourceDir(dir))
+}
+
+func (s *Survivor) readFolder(ctx context.Context, dir string) (err error) {
+	o := store.Options{Dir: dir, Existing: true, Source: true, Logger: slog.New(slog.DiscardHandler)}
 	switch s.stores, err = store.Open(o); {
 	case errors.Is(err, fs.ErrNotExist) && !errors.Is(err, store.ErrDataLost):
 		return nil
@@ -42,8 +50,9 @@ func (s *Survivor) readMain(ctx context.Context) (err error) {
 
 // describeLayout completes the description of a node whose cluster has a layout.
 func (s *Survivor) describeLayout(file fsm.Catalog) error {
-	if s.catalog = file; s.replica != nil {
-		s.catalog = file.Newest(s.replica.State.Catalog())
+	// The file comes first: the end of the log may have a revision that was never committed.
+	if s.catalog = file; !s.HasLayout() && s.replica != nil {
+		s.catalog = s.replica.State.Catalog()
 	}
 	if !s.HasLayout() {
 		return fmt.Errorf("%w: node %s has lost the layout of its cluster: use another node", ErrNothingToRecover, s.id.Name)
