@@ -21,7 +21,7 @@ TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,6 +78,9 @@ jepsen-secure: build $(OLD) ## make jepsen with TLS and a user with a token (10 
 
 jepsen-storage: build ## a backlog in files under two faults that overlap, with checks of resources (1 h; root); BUDGET=10m
 	bin/ferry jepsen run --set storage --seed $(SEED) --rounds 100 --budget $(BUDGET) --dir build/jepsen-storage
+
+jepsen-shards: build ## six nodes with disk and memory shards, faults that overlap, drains and moves (1 h; root); BUDGET=10m
+	bin/ferry jepsen run --set shards --seed $(SEED) --rounds 1000 --budget $(BUDGET) --dir build/jepsen-shards
 
 test-power: build ## 200 power losses of all nodes, and 200 times bit rot, with a backlog (30 min; root); ROUNDS=n
 	runs=$$((($(POWER) + 39) / 40)); \

@@ -137,6 +137,11 @@ func recheck(dir, name string) (report.Summary, error) {
 		d.Verdicts = check.All(d.Run, storage.Checkers())
 		return report.Summarize(name, d), report.Redraw(dir, d)
 	}
+	if o.Set == Shards {
+		kept := slices.DeleteFunc(d.Verdicts, func(v check.Verdict) bool { return v.Checker != agreementName })
+		d.Verdicts = append(o.checkShards(d.Run), kept...)
+		return report.Summarize(name, d), report.Redraw(dir, d)
+	}
 	loads := loadsOf(d.Run)
 	all := checkers(d.Run.Nemesis, workload.Set(o.Set), loads, scale(o, len(loads)))
 	earlier := d.Run.Edition != workloadEdition

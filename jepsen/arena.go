@@ -20,6 +20,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
+	"github.com/ferrymq/ferrymq/jepsen/shards"
 	"github.com/ferrymq/ferrymq/jepsen/watch"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
@@ -76,6 +77,9 @@ type arena struct {
 
 	credentials credentials
 
+	shards   shards.Plan // nil: the cluster has only main
+	keptLogs []keptLog
+
 	faults     []history.Fault
 	lastLeader string
 }
@@ -95,6 +99,9 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 	}
 	if count == 0 {
 		count = 3
+	}
+	if p.set == Shards {
+		count = shardNodes
 	}
 	a = &arena{
 		o: o, seed: p.seed, ctx: ctx, rand: rand.New(rand.NewPCG(p.seed, 0)), rec: history.NewRecorder(), nemesis: p.nemesis,
@@ -119,7 +126,7 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 			return nil, err
 		}
 	}
-	return a, a.startCluster(reportDir)
+	return a, a.startCluster(reportDir, p.set == Shards)
 }
 
 // mountMemory mounts the memory for all files of the run.
@@ -155,7 +162,7 @@ func (a *arena) addMachine(name string) error {
 // network.
 const key = "the nodes of a run trust each other with this key"
 
-func (a *arena) startCluster(reportDir string) error {
+func (a *arena) startCluster(reportDir string, sharded bool) error {
 	keyFile := filepath.Join(a.dir, "key")
 	if err := os.WriteFile(keyFile, []byte(key), 0o600); err != nil {
 		return err
@@ -173,6 +180,8 @@ func (a *arena) startCluster(reportDir string) error {
 		Args: args, Secure: a.o.Secure,
 		ArgsOf: func(i int) []string {
 			switch {
+			case sharded:
+				return shardArgs
 			case i < len(a.machines)-1:
 				return []string{"--trailing-bytes", trailingLong}
 			case a.nemesis.bolt:
@@ -340,4 +349,10 @@ func (a *arena) minority() (few, rest []*machine) {
 }
 
 // whole waits until every node is a healthy voter.
-func (a *arena) whole(ctx context.Context) error { return watch.Whole(ctx, a.cluster, a.admin, a.logf) }
+func (a *arena) whole(ctx context.Context) error {
+	if a.shards != nil {
+		_, err := a.wholeShards(ctx)
+		return err
+	}
+	return watch.Whole(ctx, a.cluster, a.admin, a.logf)
+}

@@ -25,30 +25,30 @@ import (
 // nodes keeps only a short log.
 const agreeFloor = 100
 
-// committed reads the logs of the stopped nodes and merges them. All nodes have
+// committed reads the logs of a group on the stopped nodes and merges them. All nodes have
 // applied the last index, so every entry up to it in any log is committed. committed
 // also checks that the logs agree.
-func (a *arena) committed(ctx context.Context, replicas []history.Replica) ([]logjson.Entry, check.Verdict, error) {
+func (a *arena) committed(ctx context.Context, group uint32, replicas []history.Replica) ([]logjson.Entry, check.Verdict, error) {
 	if len(replicas) == 0 {
 		return nil, check.Verdict{}, errors.New("no replica reported its index")
 	}
 	end := replicas[0].Applied
 	logs := map[string][]logjson.Entry{}
-	asides := make([][][]logjson.Entry, len(a.machines))
-	own := make([][]logjson.Entry, len(a.machines))
-	errs := make([]error, len(a.machines))
+	asides := make([][][]logjson.Entry, len(replicas))
+	own := make([][]logjson.Entry, len(replicas))
+	errs := make([]error, len(replicas))
 	var all sync.WaitGroup
-	for i, m := range a.machines {
-		all.Go(func() { own[i], asides[i], errs[i] = a.logsOf(ctx, m) })
+	for i, r := range replicas {
+		all.Go(func() { own[i], asides[i], errs[i] = a.logsOf(ctx, a.machine(r.Node), group) })
 	}
 	all.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return nil, check.Verdict{}, err
 	}
 	var each [][]logjson.Entry
-	for i, m := range a.machines {
+	for i, r := range replicas {
 		log := logcheck.UpTo(own[i], end)
-		logs[m.Name] = log
+		logs[r.Node] = log
 		each = append(each, log)
 	}
 	entries := logcheck.Merge(each...)
@@ -57,16 +57,20 @@ func (a *arena) committed(ctx context.Context, replicas []history.Replica) ([]lo
 			entries = logcheck.Fill(entries, old)
 		}
 	}
-	return entries, logcheck.Agreement(logs, end, agreeFloor), nil
+	floor := int64(agreeFloor)
+	if a.shards != nil {
+		floor = 1 // a replica that has just moved has a short log
+	}
+	return entries, logcheck.Agreement(logs, end, floor), nil
 }
 
 // logsOf reads the log of a node, and the logs that were moved aside when the node
 // was rebuilt.
-func (a *arena) logsOf(ctx context.Context, m *machine) (own []logjson.Entry, aside [][]logjson.Entry, err error) {
-	if own, err = a.dump(ctx, m, 0); err != nil {
+func (a *arena) logsOf(ctx context.Context, m *machine, group uint32) (own []logjson.Entry, aside [][]logjson.Entry, err error) {
+	if own, err = a.dump(ctx, m.Data, group, 0); err != nil {
 		return nil, nil, err
 	}
-	olds, err := filepath.Glob(filepath.Join(m.Data, "group-0.old-*"))
+	olds, err := filepath.Glob(filepath.Join(m.Data, fmt.Sprintf("group-%d.old-*", group)))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -75,7 +79,7 @@ func (a *arena) logsOf(ctx context.Context, m *machine) (own []logjson.Entry, as
 		if err != nil {
 			return nil, nil, err
 		}
-		log, err := a.dump(ctx, m, n)
+		log, err := a.dump(ctx, m.Data, group, n)
 		if err != nil {
 			a.logf("%v", err) // such a log may be corrupt
 		}
@@ -86,8 +90,8 @@ func (a *arena) logsOf(ctx context.Context, m *machine) (own []logjson.Entry, as
 
 // dump reads a log with the program under test. If the log is corrupt, dump may
 // return both its readable part and an error.
-func (a *arena) dump(ctx context.Context, m *machine, old int) ([]logjson.Entry, error) {
-	c := exec.CommandContext(ctx, a.o.Binary, "log", "dump", "--data", m.Data, "--old", strconv.Itoa(old), "--whole")
+func (a *arena) dump(ctx context.Context, data string, group uint32, old int) ([]logjson.Entry, error) {
+	c := exec.CommandContext(ctx, a.o.Binary, "log", "dump", "--data", data, "--group", fmt.Sprint(group), "--old", strconv.Itoa(old), "--whole")
 	var said bytes.Buffer
 	c.Stderr = &said
 	out, err := c.StdoutPipe()
@@ -99,7 +103,7 @@ func (a *arena) dump(ctx context.Context, m *machine, old int) ([]logjson.Entry,
 	}
 	entries, bad := logcheck.ReadLog(out)
 	if err := errors.Join(bad, c.Wait()); err != nil {
-		return entries, fmt.Errorf("log of %s (%d): %w: %s", m.Name, old, err, strings.TrimSpace(said.String()))
+		return entries, fmt.Errorf("log of group %d in %s (%d): %w: %s", group, data, old, err, strings.TrimSpace(said.String()))
 	}
 	return entries, nil
 }

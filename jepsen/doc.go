@@ -17,6 +17,7 @@
 //   - workload: what clients do
 //   - watch: what the nodes report during a run and at its end
 //   - storage: runs with a backlog in files under two faults that overlap
+//   - shards: workloads spread over shards, and the checks of each shard
 //   - lab: namespaces, the network between them, their clocks
 //   - ferryfs: disks that fail
 //   - report: the folder of a run and its pages

@@ -28,6 +28,8 @@ type nemesis struct {
 	bolt bool
 	// intact: the faults damage no durable data, so no node may find any damage.
 	intact bool
+	// sturdy: no majority of a memory shard crashes.
+	sturdy bool
 	// important: a session has runs with every set of workloads, even if it has no
 	// time for all runs.
 	important bool
@@ -43,29 +45,41 @@ var nemeses = slices.Concat(processNemeses, networkNemeses, diskNemeses, clockNe
 const frozenSettle = 3 * time.Second
 
 // calm injects no faults. A session includes it only if Options.Nemeses names it.
-var calm = nemesis{name: "none", important: true, does: func(ctx context.Context, _ *arena) error {
+var calm = nemesis{name: "none", important: true, sturdy: true, does: func(ctx context.Context, _ *arena) error {
 	<-ctx.Done()
 	return nil
 }}
 
 // NemesisNames returns the nemeses of a session without Options.Nemeses.
-func NemesisNames() []string {
-	var names []string
-	for _, n := range nemeses {
+func NemesisNames() []string { return nemesisNames(nemeses) }
+
+// ShardNemesisNames is NemesisNames for the set Shards.
+func ShardNemesisNames() []string { return nemesisNames(shardNemeses) }
+
+func nemesisNames(all []nemesis) (names []string) {
+	for _, n := range all {
 		names = append(names, n.name)
 	}
 	return names
 }
 
-func nemesisOf(name string) (nemesis, bool) {
-	if name == calm.name {
-		return calm, true
+func nemesisOf(name string) (nemesis, bool) { return Options{}.nemesis(name) }
+
+// nemeses returns those that the set of a session can have, without calm.
+func (o Options) nemeses() []nemesis {
+	if o.Set == Shards {
+		return shardNemeses
 	}
-	i := slices.IndexFunc(nemeses, func(n nemesis) bool { return n.name == name })
+	return nemeses
+}
+
+func (o Options) nemesis(name string) (nemesis, bool) {
+	all := append(slices.Clone(o.nemeses()), calm)
+	i := slices.IndexFunc(all, func(n nemesis) bool { return n.name == name })
 	if i < 0 {
 		return nemesis{}, false
 	}
-	return nemeses[i], true
+	return all[i], true
 }
 
 // fault is a fault that has begun. It must be ended once.

@@ -268,6 +268,16 @@ func (a *arena) powerLoss(name string, ms ...*machine) error {
 		return err
 	}
 	f := a.begin(name, ms)
+	lost, err := a.cutPower(ms)
+	if err == nil {
+		err = a.up(ms...)
+	}
+	f.end(lost)
+	return err
+}
+
+// cutPower is powerLoss without the start that follows.
+func (a *arena) cutPower(ms []*machine) (history.Bite, error) {
 	unsynced := func() bool {
 		for _, m := range ms {
 			if c := m.disk.Counters(); c.UnsyncedBytes == 0 && c.UnsyncedNames == 0 {
@@ -290,11 +300,7 @@ func (a *arena) powerLoss(name string, ms ...*machine) error {
 		lost, err = lost+n.Total(), errors.Join(err, e)
 		m.disk.PowerOn()
 	}
-	if err == nil {
-		err = a.up(ms...)
-	}
-	f.end(history.Bite{What: "unsynced changes lost", Count: lost})
-	return err
+	return history.Bite{What: "unsynced changes lost", Count: lost}, err
 }
 
 // requireIntact returns an error if a node has found damaged data. Other nodes or the log may

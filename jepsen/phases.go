@@ -34,8 +34,8 @@ const (
 )
 
 // run executes the phases of a run until one fails.
-func (a *arena) run(n nemesis, loads []workload.Workload) (*history.Run, check.Verdict, error) {
-	run := &history.Run{Seed: a.seed, Nemesis: n.name, Began: a.rec.Began(), Nodes: names(a.machines), Edition: workloadEdition}
+func (a *arena) run(n nemesis, loads []workload.Workload) (*history.Run, []check.Verdict, error) {
+	run := &history.Run{Seed: a.seed, Nemesis: n.name, Began: a.rec.Began(), Nodes: names(a.machines), Edition: workloadEdition, Shards: a.shards}
 	agreement, err := a.phases(n, loads, run)
 	run.Ops, run.Faults, run.Ended = a.rec.Ops(), a.faults, a.rec.Now()
 	if err != nil {
@@ -44,12 +44,10 @@ func (a *arena) run(n nemesis, loads []workload.Workload) (*history.Run, check.V
 	return run, agreement, err
 }
 
-func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (agreement check.Verdict, err error) {
+func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (agreement []check.Verdict, err error) {
 	envs := a.environments(loads)
-	for i, w := range loads {
-		if err := bounded(a.ctx, startsIn, func(ctx context.Context) error { return w.Setup(ctx, envs[i]) }); err != nil {
-			return agreement, fmt.Errorf("set up %s: %w", w.Name(), err)
-		}
+	if err := a.setUp(loads, envs); err != nil {
+		return nil, err
 	}
 	probing := watch.StartProber(a.ctx, a.rec, a.urls(), a.credentials.harness)
 	err = a.untilDrained(n, loads, envs, run)
@@ -61,8 +59,33 @@ func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (
 	if err := bounded(a.ctx, stopsIn, a.stopNodes); err != nil {
 		return agreement, err
 	}
-	run.Log, agreement, err = a.committed(a.ctx, run.Replicas)
-	return agreement, err
+	if a.shards != nil {
+		return a.shardLogs(run)
+	}
+	log, v, err := a.committed(a.ctx, 0, run.Replicas)
+	if err != nil {
+		return nil, err
+	}
+	run.Log = log
+	return []check.Verdict{v}, nil
+}
+
+// setUp creates the shards and the queues.
+func (a *arena) setUp(loads []workload.Workload, envs []*workload.Env) error {
+	if a.shards != nil {
+		if err := a.createShards(loads, envs); err != nil {
+			return err
+		}
+	}
+	for i, w := range loads {
+		if err := bounded(a.ctx, startsIn, func(ctx context.Context) error { return w.Setup(ctx, envs[i]) }); err != nil {
+			return fmt.Errorf("set up %s: %w", w.Name(), err)
+		}
+	}
+	if a.shards == nil {
+		return nil
+	}
+	return bounded(a.ctx, startsIn, func(ctx context.Context) error { return errors.Join(a.whole(ctx), a.shards.Number(ctx, a.admin)) })
 }
 
 // untilDrained executes the phases in which the nodes run.
@@ -76,7 +99,12 @@ func (a *arena) untilDrained(n nemesis, loads []workload.Workload, envs []*workl
 	}
 	run.Drained = a.rec.Now()
 	return bounded(a.ctx, agreesIn, func(ctx context.Context) (err error) {
-		if run.Replicas, err = watch.Replicas(ctx, a.urls(), a.credentials.harness); err != nil {
+		if a.shards != nil {
+			run.Replicas, err = a.shardReplicas(ctx)
+		} else {
+			run.Replicas, err = watch.Replicas(ctx, a.urls(), a.credentials.harness)
+		}
+		if err != nil {
 			err = fmt.Errorf("the replicas do not agree on an end: %w", err)
 		}
 		return err

@@ -34,7 +34,7 @@ func SetNames() []string {
 	for _, s := range workload.Sets() {
 		names = append(names, string(s))
 	}
-	return append(names, Storage)
+	return append(names, Storage, Shards)
 }
 
 // SetTexts returns a line with the workloads of each set.
@@ -163,8 +163,8 @@ func (s *session) printResult(p plan, r report.Summary, took time.Duration) {
 	for _, f := range r.Failures() {
 		s.screen.Say("    %s", f)
 	}
-	if p.set == Storage {
-		s.screen.Say("    to repeat it: ferry jepsen run --set %s --nemesis %s --seed %d", Storage, p.nemesis.name, p.seed)
+	if p.set == Storage || p.set == Shards && !r.OK() {
+		s.screen.Say("    to repeat it: ferry jepsen run --set %s --nemesis %s --seed %d", p.set, p.nemesis.name, p.seed)
 	}
 }
 
@@ -191,14 +191,19 @@ func (s *session) makeRun(ctx context.Context, p plan, dir string) (run *history
 	})
 	a.phase = s.screen.Phase
 	loads := o.loads(p.set)
+	if p.set == Shards {
+		a.shards, loads = o.dealShards(p)
+		a.logf("shards: %+v", a.shards)
+	}
 	run, agreement, err := a.run(p.nemesis, loads)
 	err = errors.Join(err, a.close(), events.Close())
 	s.screen.Phase("checking")
-	verdicts = check.All(run, checkers(p.nemesis.name, p.set, loads, scale(o, len(loads))))
-	if agreement.Checker != "" {
-		verdicts = append(verdicts, agreement)
+	if p.set == Shards {
+		verdicts = o.checkShards(run)
+	} else {
+		verdicts = check.All(run, checkers(p.nemesis.name, p.set, loads, scale(o, len(loads))))
 	}
-	return run, verdicts, err
+	return run, append(verdicts, agreement...), err
 }
 
 // scale returns the factor for the checkers' floors. Those of workloads are for ten
@@ -228,8 +233,11 @@ func (p plan) name() string {
 // workloads. The runs with the core workloads come first, then those of important
 // nemeses with the other workloads, then the rest as far as there is time.
 func (o Options) plans() []plan {
-	if o.Set == Storage {
+	switch o.Set {
+	case Storage:
 		return o.storagePlans()
+	case Shards:
+		return o.shardPlans()
 	}
 	var all, telling, spare []plan
 	for range o.Rounds {
@@ -277,7 +285,7 @@ type Options struct {
 	// Nemeses by name, one run each, in this order; empty: all of them.
 	Nemeses []string
 	// Set of workloads that a run has: the name of a workload.Set; Both, which
-	// makes runs with each and is the default; or Storage, which has its own nemeses.
+	// makes runs with each and is the default; or Storage or Shards, which have their own nemeses.
 	Set string
 	// Workloads by name; empty: all of the set.
 	Workloads []string
@@ -288,7 +296,7 @@ type Options struct {
 	// Faults is the number of faults of each run, for a nemesis that repeats them,
 	// however long they take; 0: as many as fit into Time.
 	Faults int
-	// Rate is how many messages a second all workloads publish together (6,000).
+	// Rate is how many messages a second all workloads publish together (6,000; Shards: 1,200).
 	Rate float64
 	// Rounds is how often all nemeses are repeated, with different seeds (1).
 	Rounds int
@@ -327,14 +335,16 @@ func (o Options) withDefaults() Options {
 	if o.Set == "" {
 		o.Set = Both
 	}
-	if o.Rate == 0 {
+	if o.Rate == 0 && o.Set == Shards {
+		o.Rate = shardRate
+	} else if o.Rate == 0 {
 		o.Rate = defaultRate
 	}
 	if o.Rounds == 0 {
 		o.Rounds = 1
 	}
 	if len(o.Nemeses) == 0 && o.Set != Storage {
-		o.Nemeses = NemesisNames()
+		o.Nemeses = nemesisNames(o.nemeses())
 	}
 	if len(o.Workloads) == 0 {
 		for _, s := range o.sets() {
@@ -353,11 +363,12 @@ var defaultTimes = map[workload.Set]time.Duration{
 	workload.SetCore:     5 * time.Second,
 	workload.SetFeatures: 4 * time.Second,
 	workload.SetBacklog:  4 * time.Second,
+	Shards:               shardTime,
 }
 
 // sets returns the sets of workloads for which the session has runs.
 func (o Options) sets() []workload.Set {
-	if o.Set == Both {
+	if o.Set == Both || o.Set == Shards {
 		return []workload.Set{workload.SetCore, workload.SetFeatures}
 	}
 	return []workload.Set{workload.Set(o.Set)}
@@ -400,9 +411,10 @@ func (o Options) Validate() error {
 	if o.Set == Storage {
 		return errors.Join(append(wrong, o.validateStorage())...)
 	}
+	bad(o.Set != Shards || o.Nodes == 0 && !o.Secure, "the set %q has six nodes without TLS", Shards)
 	for _, name := range o.Nemeses {
-		_, found := nemesisOf(name)
-		bad(found, "no nemesis is called %q: there are %q", name, NemesisNames())
+		_, found := o.nemesis(name)
+		bad(found, "no nemesis is called %q: there are %q", name, nemesisNames(o.nemeses()))
 	}
 	bad(slices.Contains(SetNames(), o.Set), "no set of workloads is called %q: there are %q", o.Set, SetNames())
 	for _, name := range o.Workloads {

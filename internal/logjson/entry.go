@@ -7,6 +7,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 
 // Entry is an entry of the Raft log.
 type Entry struct {
+	Group        uint32    `json:"group,omitempty"` // only in reports of the fault suite, which have several logs
 	Index        uint64    `json:"index"`
 	Term         uint64    `json:"term"`
 	WallMillis   int64     `json:"wall"`

@@ -169,7 +169,7 @@ func (n *Node) Ready(ctx context.Context) error {
 	tick := time.NewTicker(readyPoll)
 	defer tick.Stop()
 	for {
-		err := n.checkReady(ctx)
+		err := n.checkReady(ctx, "/readyz")
 		if err == nil {
 			return nil
 		}
@@ -187,8 +187,11 @@ func (n *Node) Ready(ctx context.Context) error {
 // pageMax bounds how much of a health page is read.
 const pageMax = 64 << 10
 
-func (n *Node) checkReady(ctx context.Context) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.http+"/readyz", nil)
+// CheckVoter returns why the node is not ready, or why one of its replicas does not vote.
+func (n *Node) CheckVoter(ctx context.Context) error { return n.checkReady(ctx, "/readyz?voter") }
+
+func (n *Node) checkReady(ctx context.Context, path string) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.http+path, nil)
 	if err != nil {
 		return err
 	}

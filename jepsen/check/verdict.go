@@ -261,5 +261,9 @@ const (
 	KindCrash     = "crash"      // a process ended without a cause
 	KindNoStart   = "no_start"   // a node does not start
 
+	// Of shards.
+	KindSplit     = "split"     // two shards, or two generations of one, have served a name at the same time
+	KindRecovered = "recovered" // a memory shard began a new generation although no majority had crashed
+
 	KindVacuous = "vacuous" // too little was checked
 )

@@ -211,10 +211,11 @@ type Run struct {
 	Ops      []Op            `json:"-"`
 	Faults   []Fault         `json:"faults"`
 	Probes   []Probe         `json:"-"`
-	Log      []logjson.Entry `json:"-"` // committed, by index; entries may be missing
+	Log      []logjson.Entry `json:"-"` // committed, by group and index; entries may be missing
 	Replicas []Replica       `json:"replicas"`
 
 	Storage *Storage `json:"storage,omitempty"` // only of runs of package storage
+	Shards  []Shard  `json:"shards,omitempty"`  // none: the cluster has only main
 }
 
 // Fault is one fault, from its start to its end.
@@ -224,6 +225,7 @@ type Fault struct {
 	From   int64    `json:"from"`            // ns since the run began
 	To     int64    `json:"to"`
 	Frozen bool     `json:"frozen,omitempty"` // a majority was never affected, and must have served
+	Spared []string `json:"spared,omitempty"` // the shards for which it is Frozen
 	Leader bool     `json:"leader,omitempty"` // it affected the leader
 	Bites  []Bite   `json:"bites"`
 }
@@ -249,6 +251,7 @@ func (f Fault) Bitten() bool {
 type Probe struct {
 	At      int64  `json:"t"`
 	Node    string `json:"node"`
+	Group   uint32 `json:"group,omitempty"`
 	Leader  string `json:"leader"` // "" if it knows none
 	Term    uint64 `json:"term"`
 	Applied uint64 `json:"applied"`
@@ -261,6 +264,7 @@ type Probe struct {
 // All replicas are at one index if they agree.
 type Replica struct {
 	Node    string  `json:"node"`
+	Group   uint32  `json:"group,omitempty"`
 	Applied uint64  `json:"applied"`
 	Digest  string  `json:"digest"`
 	Queues  []Queue `json:"queues"` // in its own state, not the leader's

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
@@ -31,6 +32,8 @@ const (
 // state machine gives when it applies the log, and the order of the log must be
 // possible in real time.
 type Replay struct {
+	Start Start // nil: the empty state of main
+
 	// Floors of compared operations, compared deliveries and applied entries.
 	Operations, Deliveries, Indexes int64
 }
@@ -40,7 +43,16 @@ func (Replay) Name() string { return "witness" }
 
 // Check applies the log.
 func (c Replay) Check(run *history.Run) check.Verdict {
-	x := newComparison(run)
+	if c.Start == nil {
+		c.Start = StartOf(nil, 0)
+	}
+	state, err := c.Start()
+	if err != nil {
+		v := check.NewVerdict(c.Name(), "")
+		v.Undecided(err.Error())
+		return v.Done()
+	}
+	x := newComparison(run, state)
 	x.replay()
 	x.deliveries()
 	x.unknowns()
@@ -106,9 +118,9 @@ type digest struct {
 	at           int64
 }
 
-func newComparison(run *history.Run) *comparison {
+func newComparison(run *history.Run, state *fsm.State) *comparison {
 	x := &comparison{
-		run: run, v: check.NewVerdict(Replay{}.Name(), ""), log: run.Log,
+		run: run, v: check.NewVerdict(Replay{}.Name(), ""), log: run.Log, end: state.Index(),
 		published: map[history.Key]*published{}, accepted: map[history.Key]history.LogPosition{},
 		stored: map[stored]history.LogPosition{}, keys: map[history.LogPosition]history.Key{},
 		digests: map[uint64][]digest{}, counts: map[uint64]map[string]history.Queue{},
@@ -137,7 +149,7 @@ func newComparison(run *history.Run) *comparison {
 			reads[o.Queue] = true
 		}
 	}
-	x.r = newReplay(reads)
+	x.r = newReplay(state, reads)
 	slices.SortFunc(x.placed, func(a, b int) int {
 		x, y := run.Ops[a].At, run.Ops[b].At
 		return cmp.Or(cmp.Compare(x.Index, y.Index), cmp.Compare(x.Position, y.Position))
@@ -151,7 +163,7 @@ func newComparison(run *history.Run) *comparison {
 func (x *comparison) bound() {
 	if len(x.log) == 0 {
 		if len(x.placed) > 0 { // the run failed before the logs were read
-			x.want, x.why = 1, "the run has no log"
+			x.want, x.why = x.end+1, "the run has no log"
 		}
 		return
 	}
@@ -171,7 +183,7 @@ func (x *comparison) incomplete() bool { return x.end < x.want }
 
 // replay applies the log up to the first missing entry, and compares the results.
 func (x *comparison) replay() {
-	next := 0 // in placed
+	next, start := 0, x.end // next is in placed
 	for i := range x.log {
 		e := &x.log[i]
 		if e.Index != x.end+1 {
@@ -193,7 +205,7 @@ func (x *comparison) replay() {
 			x.counts[e.Index] = x.r.queues()
 		}
 	}
-	for _, h := range holesOf(x.log) {
+	for _, h := range holesOf(x.log, start+1) {
 		x.v.Notes["holes"] += int64(h.To - h.From + 1)
 	}
 	if x.incomplete() {
@@ -244,7 +256,7 @@ func (x *comparison) storeOne(r *result, i int, queue, body string) {
 		x.v.Notes["messages without a key"]++
 		return
 	}
-	at := history.LogPosition{Index: r.Index, Position: r.Position + uint32(i)}
+	at := history.LogPosition{Group: x.r.state.Group(), Index: r.Index, Position: r.Position + uint32(i)}
 	message := stored{queue, key}
 	if first, twice := x.stored[message]; twice {
 		x.v.Add(KindTwice, 0, "message %s is in the log at %s and at %s", key, first, at)

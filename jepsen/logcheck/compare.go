@@ -160,9 +160,9 @@ func (x *comparison) compareLease(o *history.Op, l *lease) {
 // missing reports leases that ended with an ack or reject although no handler
 // got the message.
 func (x *comparison) missing(seen map[uint64]bool) {
-	for token := range x.r.leases {
-		l := &x.r.leases[token]
-		if (l.by == api.TraceAcked || l.by == api.TraceRejected) && !seen[uint64(token)] {
+	for i := range x.r.leases {
+		l, token := &x.r.leases[i], x.r.base+uint64(i)
+		if (l.by == api.TraceAcked || l.by == api.TraceRejected) && !seen[token] {
 			x.v.Add(KindDelivery, 0, "message %s of %s was %s under token %d in entry %d, but no handler got it",
 				x.keys[l.id], l.queue, l.by, token, l.ended)
 		}

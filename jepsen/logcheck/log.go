@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
 
@@ -77,9 +78,8 @@ func union(a, b []logjson.Entry) (all []logjson.Entry, differ []conflict) {
 	return append(append(all, a...), b...), differ
 }
 
-// holesOf returns the missing indexes from 1 to the last entry.
-func holesOf(entries []logjson.Entry) (holes []hole) {
-	next := uint64(1)
+// holesOf returns the missing indexes from next to the last entry.
+func holesOf(entries []logjson.Entry, next uint64) (holes []hole) {
 	for _, e := range entries {
 		if e.Index > next {
 			holes = append(holes, hole{next, e.Index - 1})
@@ -131,7 +131,11 @@ func Agreement(logs map[string][]logjson.Entry, applied uint64, floor int64) che
 				c.index, node, c.b.Term, describe(c.b), c.a.Term, describe(c.a))
 		}
 	}
-	for _, h := range holesOf(all) {
+	first := uint64(1)
+	if len(all) > 0 && all[0].Index > math.MaxUint32 { // the log of a shard begins high
+		first = all[0].Index
+	}
+	for _, h := range holesOf(all, first) {
 		v.Notes["holes"] += int64(h.To - h.From + 1)
 	}
 	v.Saw("logs", int64(len(logs)), 2)

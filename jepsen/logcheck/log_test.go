@@ -45,7 +45,7 @@ func TestReadLog(t *testing.T) {
 func TestMerge(t *testing.T) {
 	all := Merge(logOf(1, 3, 4, 5), logOf(1, 2, 3, 8), nil, logOf(1, 4))
 	require.Equal(t, []uint64{2, 3, 4, 5, 8}, indexes(all))
-	require.Equal(t, []hole{{1, 1}, {6, 7}}, holesOf(all))
+	require.Equal(t, []hole{{1, 1}, {6, 7}}, holesOf(all, 1))
 
 	other := logOf(1, 1, 2)
 	other[1].Term = 2

@@ -84,7 +84,7 @@ func orderly(seed uint64, operations int) *history.Run {
 
 // end adds the final state of the replicas.
 func (c *cluster) end() {
-	r := newReplay(nil)
+	r := newReplay(fsm.New(0), nil)
 	r.state = c.state
 	for _, node := range []string{"a", "b"} {
 		x := history.Replica{Node: node, Applied: c.state.Index(), Digest: fmt.Sprintf("%x", c.state.Digest())}

@@ -73,14 +73,15 @@ type counts struct {
 type replay struct {
 	state   *fsm.State
 	results []result           // of the last entry's commands that were carried out or refused there, by position
-	leases  []lease            // by token; the first is none
+	leases  []lease            // by token, less base; the first is none
+	base    uint64             // the last token before the log
 	unacked map[unacked]uint64 // index of the entry that delivered it
 	reads   map[string][]counts
 }
 
-// newReplay returns an empty state. It records the counts of the named queues.
-func newReplay(queues map[string]bool) *replay {
-	r := &replay{state: fsm.New(0), leases: make([]lease, 1), unacked: map[unacked]uint64{}, reads: map[string][]counts{}}
+// newReplay begins with a state. It records the counts of the named queues.
+func newReplay(s *fsm.State, queues map[string]bool) *replay {
+	r := &replay{state: s, leases: make([]lease, 1), base: s.LastToken(), unacked: map[unacked]uint64{}, reads: map[string][]counts{}}
 	for name := range queues {
 		r.reads[name] = nil
 	}
@@ -137,12 +138,12 @@ func (r *replay) trace(e fsm.TraceEvent) {
 			r.unacked[unacked{e.Queue, positionOf(e.ID)}] = e.Index
 			return
 		}
-		for uint64(len(r.leases)) <= e.Token {
+		for uint64(len(r.leases)) <= e.Token-r.base {
 			r.leases = append(r.leases, lease{})
 		}
-		r.leases[e.Token] = lease{queue: e.Queue, id: positionOf(e.ID), consumer: consumer{e.Session, e.Consumer}, index: e.Index}
+		*r.lease(e.Token) = lease{queue: e.Queue, id: positionOf(e.ID), consumer: consumer{e.Session, e.Consumer}, index: e.Index}
 	case api.TraceAcked, api.TraceNacked, api.TraceRejected:
-		r.leases[e.Token].ended, r.leases[e.Token].by = e.Index, e.Kind
+		r.lease(e.Token).ended, r.lease(e.Token).by = e.Index, e.Kind
 	}
 }
 
@@ -151,7 +152,7 @@ func (r *replay) delivered(e *fsm.Effect) {
 	if e.Kind != fsm.EffectDeliver || e.Token == 0 {
 		return
 	}
-	l := &r.leases[e.Token]
+	l := r.lease(e.Token)
 	l.attempt, l.failures = e.Attempt, e.Failures
 	if e.Death != nil {
 		l.dead = e.Death.Reason
@@ -192,10 +193,10 @@ func (r *replay) queues() map[string]history.Queue {
 
 // lease returns the lease of a token, nil if the log granted none.
 func (r *replay) lease(token uint64) *lease {
-	if token == 0 || token >= uint64(len(r.leases)) {
+	if token <= r.base || token-r.base >= uint64(len(r.leases)) {
 		return nil
 	}
-	return &r.leases[token]
+	return &r.leases[token-r.base]
 }
 
 func positionOf(id api.MessageID) history.LogPosition {

@@ -166,7 +166,7 @@ func headlineOf(s Summary, verdicts []check.Verdict) string {
 
 func tilesOf(run *history.Run, s Summary, all tally) []tile {
 	gap, from := gapOf(run.Ops)
-	first, last := termsOf(run.Probes)
+	first, last := termsOf(mainProbes(run))
 	bad := func(n int64) bool { return n > 0 }
 	return []tile{
 		{Name: "confirmed", Value: thousands(all.Confirmed), More: "of " + thousands(all.Published) + " published"},

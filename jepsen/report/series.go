@@ -189,7 +189,7 @@ func stripsOf(run *history.Run, a axis) (strips []strip, short int) {
 		}
 	}
 	last := make([]int, len(strips)) // the slot in which the last stretch began
-	for _, p := range sorted(run.Probes) {
+	for _, p := range sorted(mainProbes(run)) {
 		i, known := of[p.Node]
 		if !known {
 			continue
@@ -256,4 +256,9 @@ func sorted(probes []history.Probe) []history.Probe {
 	probes = slices.Clone(probes)
 	slices.SortStableFunc(probes, byTime)
 	return probes
+}
+
+// mainProbes returns the probes of the shard main, whose leaders and terms the page shows.
+func mainProbes(run *history.Run) []history.Probe {
+	return slices.DeleteFunc(slices.Clone(run.Probes), func(p history.Probe) bool { return p.Group != 0 })
 }

@@ -48,7 +48,7 @@ func (p *Prober) watch(ctx context.Context, name, url string) {
 	}
 	defer conn.Close() // it was never used for messages
 	for {
-		p.note(probe(ctx, p.rec, conn, name))
+		p.note(probe(ctx, p.rec, conn, name)...)
 		// All nodes are asked at the same moments. Otherwise two busy nodes rarely report the same
 		// index, and too few digests can be compared.
 		select {
@@ -59,10 +59,10 @@ func (p *Prober) watch(ctx context.Context, name, url string) {
 	}
 }
 
-func (p *Prober) note(x history.Probe) {
+func (p *Prober) note(x ...history.Probe) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.probes = append(p.probes, x)
+	p.probes = append(p.probes, x...)
 }
 
 // End stops the prober and returns the results.
@@ -76,19 +76,23 @@ func (p *Prober) End() []history.Probe {
 // too.
 const probeWithin = time.Second
 
-func probe(ctx context.Context, rec *history.Recorder, conn *client.Conn, name string) history.Probe {
+// probe returns a result for each replica of the node, or one with an error.
+func probe(ctx context.Context, rec *history.Recorder, conn *client.Conn, name string) (all []history.Probe) {
 	ctx, cancel := context.WithTimeout(ctx, probeWithin)
 	defer cancel()
-	x := history.Probe{At: rec.Now(), Node: name}
+	at := rec.Now()
 	info, err := conn.Cluster(ctx, client.Stale())
-	switch {
-	case err != nil:
-		x.Error = err.Error()
-	case len(info.Groups) == 0:
-		x.Error = "no group"
-	default:
-		g := info.Groups[0]
-		x.Leader, x.Term, x.Applied, x.Commit, x.Digest = g.Leader, g.Term, g.AppliedIndex, g.CommitIndex, g.Digest
+	if err != nil {
+		return []history.Probe{{At: at, Node: name, Error: err.Error()}}
 	}
-	return x
+	for _, g := range info.Groups {
+		if g.Digest != "" {
+			all = append(all, history.Probe{At: at, Node: name, Group: g.Group, Leader: g.Leader, Term: g.Term,
+				Applied: g.AppliedIndex, Commit: g.CommitIndex, Digest: g.Digest})
+		}
+	}
+	if len(all) == 0 {
+		return []history.Probe{{At: at, Node: name, Error: "no group"}}
+	}
+	return all
 }

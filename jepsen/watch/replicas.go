@@ -22,6 +22,11 @@ const replicasPoll = 50 * time.Millisecond
 // Replicas waits until every node has applied the same index, and returns each
 // node's digest and queues at that index.
 func Replicas(ctx context.Context, urls map[string]string, credentials string) ([]history.Replica, error) {
+	return ReplicasOf(ctx, 0, urls, credentials)
+}
+
+// ReplicasOf is Replicas for the nodes of one shard.
+func ReplicasOf(ctx context.Context, group uint32, urls map[string]string, credentials string) ([]history.Replica, error) {
 	conns := map[string]*client.Conn{}
 	defer func() {
 		for _, c := range conns {
@@ -38,7 +43,7 @@ func Replicas(ctx context.Context, urls map[string]string, credentials string) (
 	tick := time.NewTicker(replicasPoll)
 	defer tick.Stop()
 	for {
-		all, err := atOneIndex(ctx, conns)
+		all, err := atOneIndex(ctx, group, conns)
 		if err == nil {
 			return all, nil
 		}
@@ -52,21 +57,23 @@ func Replicas(ctx context.Context, urls map[string]string, credentials string) (
 
 // atOneIndex reads every replica between two reads of its applied index. All
 // indexes must be equal.
-func atOneIndex(ctx context.Context, conns map[string]*client.Conn) ([]history.Replica, error) {
+func atOneIndex(ctx context.Context, group uint32, conns map[string]*client.Conn) ([]history.Replica, error) {
 	var all []history.Replica
 	for name, c := range conns {
-		before, err := groupOf(ctx, c, name)
+		before, err := groupOf(ctx, c, name, group)
 		if err != nil {
 			return all, err
 		}
-		r := history.Replica{Node: name, Applied: before.AppliedIndex, Digest: before.Digest}
+		r := history.Replica{Node: name, Group: group, Applied: before.AppliedIndex, Digest: before.Digest}
 		for q, err := range c.Queues(ctx, "", client.Stale()) {
 			if err != nil {
 				return all, fmt.Errorf("queues of %s: %w", name, err)
 			}
-			r.Queues = append(r.Queues, workload.QueueOf(q))
+			if q.Shard == before.Shard {
+				r.Queues = append(r.Queues, workload.QueueOf(q))
+			}
 		}
-		after, err := groupOf(ctx, c, name)
+		after, err := groupOf(ctx, c, name, group)
 		if err != nil {
 			return all, err
 		}
@@ -78,15 +85,18 @@ func atOneIndex(ctx context.Context, conns map[string]*client.Conn) ([]history.R
 	return all, nil
 }
 
-func groupOf(ctx context.Context, c *client.Conn, name string) (client.GroupInfo, error) {
+func groupOf(ctx context.Context, c *client.Conn, name string, group uint32) (client.GroupInfo, error) {
 	info, err := c.Cluster(ctx, client.Stale())
 	switch {
 	case err != nil:
 		return client.GroupInfo{}, fmt.Errorf("ask %s: %w", name, err)
 	case info.Node != name:
 		return client.GroupInfo{}, fmt.Errorf("%s answered for %s", info.Node, name)
-	case len(info.Groups) == 0:
-		return client.GroupInfo{}, fmt.Errorf("%s knows of no group", name)
 	}
-	return info.Groups[0], nil
+	for _, g := range info.Groups {
+		if g.Group == group {
+			return g, nil
+		}
+	}
+	return client.GroupInfo{}, fmt.Errorf("%s knows of no group %d", name, group)
 }

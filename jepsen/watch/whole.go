@@ -1,7 +1,9 @@
 package watch
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -42,4 +44,48 @@ func removeDead(ctx context.Context, c *nodes.Cluster, admin *client.Conn, logf 
 			logf("a person removes the dead server %s: %v", m.ServerID, err)
 		}
 	}
+}
+
+// WholeShards waits until every shard is open, and has a healthy voter on exactly the nodes of its
+// plan. It returns the layout. Nothing helps the cluster.
+func WholeShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (client.ShardLayout, error) {
+	var last error
+	for {
+		l, err := lookAtShards(ctx, c, admin)
+		if err == nil {
+			return l, nil
+		}
+		select {
+		case <-ctx.Done():
+			return l, fmt.Errorf("the shards are not whole: %w", cmp.Or(last, err))
+		case <-time.After(2 * replicasPoll):
+			last = err
+		}
+	}
+}
+
+func lookAtShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (l client.ShardLayout, err error) {
+	ctx, cancel := context.WithTimeout(ctx, 4*wholeLook)
+	defer cancel()
+	for _, n := range c.Nodes() { // a leader may not have noticed a restart yet
+		if err := n.CheckVoter(ctx); err != nil {
+			return l, fmt.Errorf("%s: %w", n.Name, err)
+		}
+	}
+	if l, err = admin.Shards(ctx); err != nil {
+		return l, err
+	}
+	if steps := l.Steps(); len(steps) > 0 {
+		return l, fmt.Errorf("%v", steps)
+	}
+	info, err := admin.Cluster(ctx)
+	if err != nil || len(info.Groups) != len(l.Shards) {
+		return l, cmp.Or(err, fmt.Errorf("the status has %d groups of %d shards", len(info.Groups), len(l.Shards)))
+	}
+	for i, s := range l.Shards {
+		if g := info.Groups[i]; s.State != client.ShardOpen || s.Leader == "" || g.Fault != "" || g.HealthyVoters != len(s.Nodes) || len(g.Members) != len(s.Nodes) {
+			return l, fmt.Errorf("shard %s is %s on %v, and led by %q: %s %+v", s.Name, s.State, s.Nodes, s.Leader, g.Fault, g.Members)
+		}
+	}
+	return l, nil
 }

@@ -73,12 +73,23 @@ func (w *crew) randOf(d *Delivery) *rand.Rand { return rand.New(rand.NewPCG(w.se
 // the order of the queue can be checked.
 var atOnce = client.RetryPolicy{Kind: client.RetryImmediate}
 
+// connectFor returns a client that may create these names.
+func (w *crew) connectFor(ctx context.Context, names ...string) (*Client, error) {
+	if w.Assign != nil {
+		if err := w.Assign(ctx, names...); err != nil {
+			return nil, err
+		}
+	}
+	return w.connect(ctx, w.name, 0)
+}
+
 // setup creates queues.
 func (w *crew) setup(ctx context.Context, s client.QueueSettings, queues ...string) error {
-	c, err := w.connect(ctx, w.name, 0)
+	c, err := w.connectFor(ctx, queues...)
 	if err != nil {
 		return err
 	}
+	s.Durability = w.Durability
 	for _, queue := range queues {
 		err = errors.Join(err, c.Create(ctx, queue, s))
 	}

@@ -46,12 +46,12 @@ func (w *Topic) Name() string { return "topic" }
 // Setup makes the topic and its subscriptions.
 func (w *Topic) Setup(ctx context.Context, e *Env) error {
 	w.crew = newCrew(e, w.Name())
-	c, err := w.connect(ctx, w.name, 0)
+	c, err := w.connectFor(ctx, topicName, topicAll, topicEU, topicNone, topicNew, topicLossy)
 	if err != nil {
 		return err
 	}
-	err = c.conn.CreateTopic(ctx, topicName, client.TopicSettings{})
-	plain := client.QueueSettings{FailureLimit: client.FailureLimitUnlimited, Retry: atOnce}
+	err = c.conn.CreateTopic(ctx, topicName, client.TopicSettings{Durability: e.Durability})
+	plain := client.QueueSettings{FailureLimit: client.FailureLimitUnlimited, Retry: atOnce, Durability: e.Durability}
 	required, lossy := plain, plain
 	required.MaxMessages = topicNewMax
 	lossy.MaxMessages, lossy.DLQMessages, lossy.Overflow = topicLossyMax, topicLossyDLQ, client.OverflowDropOldest

@@ -36,6 +36,11 @@ type Env struct {
 
 	// Rate is about how many messages a second the workload publishes.
 	Rate float64
+
+	// Durability is that of the queues and topics that Setup creates. Assign, unless it is nil,
+	// gets their names before, to give them to a shard.
+	Durability client.Durability
+	Assign     func(ctx context.Context, names ...string) error
 }
 
 // Workload is one kind of traffic. Its methods are called in this order, each once,

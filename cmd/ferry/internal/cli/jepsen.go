@@ -22,7 +22,7 @@ func (a *app) jepsen() *cobra.Command {
 	c := group("jepsen", "Test a cluster of this program under faults",
 		a.jepsenRun(), a.jepsenReplay(), a.jepsenReport())
 	c.Long = "Test a cluster of this program under faults.\n\n" +
-		"Each run starts three or five nodes in separate namespaces, runs several workloads at\n" +
+		"Each run starts three to six nodes in separate namespaces, runs several workloads at\n" +
 		"the same time, injects one kind of fault, repairs it, empties the queues and accounts\n" +
 		"for every message. It needs Linux and root (or sudo without a password). Only the report\n" +
 		"remains afterwards."
@@ -39,6 +39,8 @@ func (a *app) jepsenRun() *cobra.Command {
 			jepsen.SetTexts() + "\n" +
 			"The set storage has a backlog in files under two faults that overlap, and checks disk space,\n" +
 			"memory and open files too. Its faults are pairs, such as record+replace or restore+kill.\n\n" +
+			"The set shards has six nodes with disk and memory shards, faults that overlap, and replicas\n" +
+			"that move. Its faults are " + strings.Join(jepsen.ShardNemesisNames(), ", ") + ".\n\n" +
 			"With a budget, the less important runs come last, and may be left out.\n\n" +
 			"The last line is for programs, and the exit code is 1 if a check failed.",
 		Example: "  ferry jepsen run\n" +
@@ -46,12 +48,12 @@ func (a *app) jepsenRun() *cobra.Command {
 	}
 	f := c.Flags()
 	f.StringSliceVar(&o.Nemeses, "nemesis", nil, "faults, one run each (default: all)")
-	f.StringVar(&o.Set, "set", jepsen.Both, "workloads of a run: core, features, both of these in turn, backlog, or storage")
+	f.StringVar(&o.Set, "set", jepsen.Both, "workloads of a run: core, features, both of these in turn, backlog, storage, or shards")
 	f.StringSliceVar(&o.Workloads, "workload", nil, "workloads that run together, all of one set (default: all)")
 	f.Uint64Var(&o.Seed, "seed", 0, "seed of all random choices (default: the time)")
-	f.DurationVar(&o.Time, "time", 0, "time of each run with faults (default 5s with core, 4s with others)")
+	f.DurationVar(&o.Time, "time", 0, "time of each run with faults (default 5s with core, 20s with shards, 4s with others)")
 	f.IntVar(&o.Faults, "faults", 0, "number of faults of each run (default: as many as fit into --time)")
-	f.Float64Var(&o.Rate, "rate", 0, "messages per second of all workloads together (default 6000)")
+	f.Float64Var(&o.Rate, "rate", 0, "messages per second of all workloads together (default 6000, with shards 1200)")
 	f.IntVar(&o.Rounds, "rounds", 0, "number of runs for each fault (default 1)")
 	f.IntVar(&o.Nodes, "nodes", 0, "number of nodes, 3 or 5 (default: as the fault requires)")
 	f.BoolVar(&o.Secure, "secure", false, "run the nodes with TLS, and the workloads as a user with a token")

@@ -1,0 +1,377 @@
+//go:build linux
+
+package jepsen
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/jepsen/ferryfs"
+	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// shardNemeses are those of the set Shards. Each is a series of episodes.
+var shardNemeses = []nemesis{
+	{name: "everything", does: episodes((*episode).everything)},
+	{name: "moves", does: episodes((*episode).moveUnderFaults)},
+	{name: "memory-majority", does: episodes((*episode).crashMajority)},
+	{name: "memory-minority", sturdy: true, does: episodes((*episode).spareMajority)},
+	{name: "overlap", does: episodes((*episode).overlap)},
+	{name: "shard-down", sturdy: true, does: episodes((*episode).freezeMajority)},
+}
+
+// wholeIn bounds the time from the end of an episode's faults until its moves are done, and all
+// shards are whole.
+const wholeIn = time.Minute
+
+// episode is a few faults that overlap. All shards are whole before it and after it. Its first
+// error ends the run; its methods do nothing afterwards.
+type episode struct {
+	a      *arena
+	number int // from 0, plus the seed: runs begin with different variants
+	layout client.ShardLayout
+	err    error
+
+	blows   []blow          // that are not lifted yet
+	crashed map[string]bool // nodes that have lost their memory
+	certain bool            // a majority of the memory shard had lost it at one moment
+	moved   func()          // waits for the end of the move; nil: none has begun
+}
+
+// blow is a fault of some machines.
+type blow struct {
+	hit  []*machine
+	lift func() error
+}
+
+// strike begins a fault on machines without one, and returns the function that ends it.
+type strike func(e *episode, hit []*machine) (lift func() error, err error)
+
+// episodes returns a nemesis that plays episodes, at least one.
+func episodes(play func(*episode)) func(context.Context, *arena) error {
+	return func(ctx context.Context, a *arena) error {
+		a.wait(a.ctx, time.Second) // before that, even the creation of a memory queue may be undone
+		return a.each(ctx, 1, func(i int) error {
+			e := &episode{a: a, number: i + int(a.seed%1024), crashed: map[string]bool{}}
+			if e.awaitWhole(); e.err != nil {
+				return e.err
+			}
+			began, before := a.rec.Now(), e.memoryNodes()
+			play(e)
+			e.liftAll()
+			if e.moved != nil {
+				e.moved()
+			}
+			e.awaitWhole()
+			e.noteCrashes(began, append(before, e.memoryNodes()...))
+			return e.err
+		})
+	}
+}
+
+func (e *episode) awaitWhole() {
+	if e.err != nil {
+		return
+	}
+	e.err = bounded(e.a.ctx, wholeIn, func(ctx context.Context) error {
+		l, err := e.a.wholeShards(ctx)
+		if err != nil {
+			return err
+		}
+		e.layout = l
+		text := fmt.Sprint("whole at revision ", l.Revision)
+		for _, s := range l.Shards {
+			text += fmt.Sprintf("; %s, generation %d, on %v, led by %s", s.Name, s.Generation, s.Nodes, s.Leader)
+		}
+		e.a.logf("%s", text)
+		return nil
+	})
+}
+
+// noteCrashes records that the memory shard may have lost its majority, if two of the nodes that
+// it has had in the episode have crashed.
+func (e *episode) noteCrashes(began int64, hosts []*machine) {
+	crashed := map[*machine]bool{}
+	for _, m := range hosts {
+		if e.crashed[m.Name] {
+			crashed[m] = true
+		}
+	}
+	if memory := e.a.shards.Memory(); len(crashed) >= 2 {
+		memory.Crashes = append(memory.Crashes, history.Crash{From: began, To: e.a.rec.Now(), Certain: e.certain})
+	}
+}
+
+// nodesOf returns the machines of a shard in random order.
+func (e *episode) nodesOf(s client.ShardInfo) (all []*machine) {
+	for _, i := range e.a.rand.Perm(len(s.Nodes)) {
+		all = append(all, e.a.machine(s.Nodes[i]))
+	}
+	return all
+}
+
+func (e *episode) memoryNodes() []*machine { return e.nodesOf(e.layout.Named(api.MemoryShard)[0]) }
+
+func (e *episode) anyShard() client.ShardInfo {
+	return e.layout.Shards[e.a.rand.IntN(len(e.layout.Shards))]
+}
+
+// victim returns a machine without a fault: often one of the likely ones, else any.
+func (e *episode) victim(likely ...string) *machine {
+	all := slices.Clone(e.a.machines)
+	for _, name := range likely {
+		all = append(all, slices.Repeat([]*machine{e.a.machine(name)}, 2*len(e.a.machines)/len(likely))...)
+	}
+	all = slices.DeleteFunc(all, func(m *machine) bool {
+		return slices.ContainsFunc(e.blows, func(b blow) bool { return slices.Contains(b.hit, m) })
+	})
+	return all[e.a.rand.IntN(len(all))]
+}
+
+func (e *episode) strike(s strike, hit ...*machine) {
+	if e.err != nil {
+		return
+	}
+	var lift func() error
+	if lift, e.err = s(e, hit); e.err == nil {
+		e.blows = append(e.blows, blow{hit, lift})
+	}
+}
+
+// pause waits for a random time.
+func (e *episode) pause(leastMillis, mostMillis int) {
+	e.a.wait(e.a.ctx, time.Duration(leastMillis+e.a.rand.IntN(mostMillis-leastMillis))*time.Millisecond)
+}
+
+// liftAll ends the faults in random order.
+func (e *episode) liftAll() {
+	for _, i := range e.a.rand.Perm(len(e.blows)) {
+		e.err = errors.Join(e.err, e.blows[i].lift())
+		e.pause(0, 500)
+	}
+	e.blows = nil
+}
+
+var (
+	crashes = []strike{killStrike, powerStrike}
+	strikes = []strike{killStrike, killStrike, powerStrike, powerStrike, freezeStrike, cutStrike, muteStrike, stopStrike}
+)
+
+func (e *episode) draw(from []strike) strike { return from[e.a.rand.IntN(len(from))] }
+
+// overlap injects two or three faults, each in the middle of the one before.
+func (e *episode) overlap() { e.overlapAt(e.anyShard().Leader) }
+
+func (e *episode) overlapAt(likely ...string) {
+	for range 2 + e.a.rand.IntN(2) {
+		e.strike(e.draw(strikes), e.victim(append(likely, e.anyShard().Leader)...))
+		e.pause(0, 1500)
+	}
+	e.pause(500, 2000)
+}
+
+// moveUnderFaults injects faults while replicas move, mostly on the nodes that give or get one.
+func (e *episode) moveUnderFaults() { e.overlapAt(e.move()...) }
+
+// everything crashes a majority of the memory shard while replicas move, or plays one of the others.
+func (e *episode) everything() {
+	switch e.number % 4 {
+	case 0:
+		e.moveUnderFaults()
+	case 1:
+		e.move()
+		e.strike(e.draw(crashes), e.memoryNodes()[:2]...)
+		e.strike(e.draw(strikes), e.victim(e.layout.Shards[0].Leader))
+		e.pause(500, 2000)
+	case 2:
+		e.move()
+		e.strike(powerStrike, e.a.machines...)
+	default:
+		e.crashMajority()
+	}
+}
+
+// crashMajority crashes two or three nodes of the memory shard.
+func (e *episode) crashMajority() {
+	nodes := e.memoryNodes()
+	switch e.certain = true; e.number % 5 {
+	case 0:
+		e.strike(e.draw(crashes), nodes...)
+	case 1: // the third has an old log, and returns after the others
+		e.strike(e.draw([]strike{cutStrike, freezeStrike, stopStrike}), nodes[2])
+		e.pause(1000, 2500)
+		e.strike(e.draw(crashes), nodes[:2]...)
+	case 2: // again, in the middle of the recovery
+		e.strike(e.draw(crashes), nodes[:2]...)
+		e.liftAll()
+		e.pause(0, 2000)
+		e.strike(e.draw(crashes), nodes[1:]...)
+	case 3: // one by one; the first may vote again in time
+		e.certain = false
+		e.strike(e.draw(crashes), nodes[0])
+		e.liftAll()
+		e.pause(0, 1000)
+		e.strike(e.draw(crashes), nodes[1])
+	default: // and main, which has to begin the recovery, may lose its leader
+		e.strike(e.draw(crashes), nodes[:2]...)
+		e.strike(e.draw(strikes), e.victim(e.layout.Shards[0].Leader))
+	}
+	e.pause(200, 2000)
+}
+
+// spareMajority crashes one node of the memory shard beside another fault, or stops all nodes
+// cleanly and then takes their power.
+func (e *episode) spareMajority() {
+	if e.number%3 == 0 {
+		e.strike(stopStrike, e.a.machines...)
+		return
+	}
+	nodes := e.memoryNodes()
+	e.strike(e.draw(crashes), nodes[0])
+	e.pause(0, 1000)
+	if e.number%3 == 1 {
+		e.strike(e.draw([]strike{cutStrike, freezeStrike, stopStrike}), nodes[1])
+	}
+	e.pause(200, 2000)
+}
+
+// frozenFor is how long a shard has no majority.
+const frozenFor = 8 * time.Second
+
+// freezeMajority stops the majority of one shard. The shards that keep theirs must serve.
+func (e *episode) freezeMajority() {
+	nodes := e.nodesOf(e.layout.Shards[e.number%len(e.layout.Shards)])
+	hit := nodes[:len(nodes)/2+1]
+	e.strike(freezeStrike, hit...)
+	e.a.wait(e.a.ctx, frozenFor)
+	if e.liftAll(); e.err != nil {
+		return
+	}
+	f := &e.a.faults[len(e.a.faults)-1]
+	for _, s := range e.layout.Shards {
+		if left := slices.DeleteFunc(e.nodesOf(s), func(m *machine) bool { return slices.Contains(hit, m) }); 2*len(left) > len(s.Nodes) {
+			f.Spared = append(f.Spared, s.Name)
+		}
+	}
+}
+
+// move begins a drain, or a rebalance after one. It returns the nodes that give or get a replica,
+// when the layout has the moves.
+func (e *episode) move() (nodes []string) {
+	a := e.a
+	name, drained := "drain", e.nodesOf(e.anyShard())[0].Name
+	run := func(ctx context.Context, o client.MoveOptions) (client.LayoutChange, error) {
+		return a.admin.DrainNode(ctx, drained, o)
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, wholeIn)
+	defer cancel()
+	if i := slices.IndexFunc(e.layout.Nodes, func(n client.LayoutNode) bool { return n.Draining }); i >= 0 {
+		name, run = "rebalance", a.admin.Rebalance
+		_, e.err = a.admin.UndoDrain(ctx, e.layout.Nodes[i].Name)
+	}
+	if e.err = errors.Join(e.err, a.keepLogs(e.layout)); e.err != nil {
+		return nil
+	}
+	// The call ends as soon as it reports progress: the cluster must finish the moves by itself.
+	begun := false
+	f := a.begin(name, nil)
+	change, err := run(ctx, client.MoveOptions{Progress: func(client.MoveProgress) { begun = true; cancel() }})
+	if !begun {
+		e.err = fmt.Errorf("%s: %w", name, err)
+		return nil
+	}
+	a.logf("moves: %v", change.Moves)
+	for _, m := range change.Moves {
+		nodes = append(nodes, m.From, m.To)
+	}
+	nodes = slices.DeleteFunc(nodes, func(node string) bool { return node == "" })
+	e.moved = func() {
+		e.awaitWhole()
+		f.f.Nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
+		f.end(history.Bite{What: "replicas moved", Count: int64(len(change.Moves))})
+		if name == "rebalance" && e.err == nil {
+			e.err = bounded(a.ctx, wholeIn, func(ctx context.Context) error { // nothing is left but the leaders
+				_, err := a.admin.Rebalance(ctx, client.MoveOptions{})
+				return err
+			})
+		}
+	}
+	e.pause(0, 700)
+	return nodes
+}
+
+// startAgain returns the function that ends a fault by starting its machines. It does not wait
+// for them, because other faults may keep them from getting ready.
+func startAgain(f *fault, hit []*machine, bites ...history.Bite) func() error {
+	return func() error {
+		defer f.end(append(bites, history.Bite{What: "processes ended", Count: int64(len(hit))})...)
+		return atOnce(hit, func(m *machine) error { return m.Start() })
+	}
+}
+
+func (e *episode) noteCrashed(hit []*machine) error {
+	for _, m := range hit {
+		if e.crashed[m.Name] = true; !m.Running() {
+			return fmt.Errorf("%s has ended by itself: %s", m.Name, m.Tail())
+		}
+	}
+	return nil
+}
+
+func killStrike(e *episode, hit []*machine) (func() error, error) {
+	return startAgain(e.a.begin("kill", hit), hit), errors.Join(e.noteCrashed(hit), e.a.kill(hit...))
+}
+
+func powerStrike(e *episode, hit []*machine) (func() error, error) {
+	f, ended := e.a.begin("power loss", hit), e.noteCrashed(hit)
+	lost, err := e.a.cutPower(hit)
+	return startAgain(f, hit, lost), errors.Join(ended, err)
+}
+
+// stopStrike stops nodes cleanly. They lose their power afterwards, which must cost nothing.
+func stopStrike(e *episode, hit []*machine) (func() error, error) {
+	f := e.a.begin("stop", hit)
+	errs := []error{bounded(e.a.ctx, stopsIn, func(ctx context.Context) error {
+		return atOnce(hit, func(m *machine) error { return m.Stop(ctx) })
+	})}
+	for _, m := range hit {
+		m.disk.Freeze()
+		_, err := m.disk.PowerLoss(ferryfs.Loss{Seed: e.a.rand.Uint64()})
+		m.disk.PowerOn()
+		errs = append(errs, err)
+	}
+	return startAgain(f, hit), errors.Join(errs...)
+}
+
+func freezeStrike(e *episode, hit []*machine) (func() error, error) {
+	f := e.a.begin("pause", hit)
+	return func() error {
+		f.end(history.Bite{What: "milliseconds paused", Count: time.Duration(e.a.rec.Now() - f.f.From).Milliseconds()})
+		return atOnce(hit, func(m *machine) error { return m.Process().Resume() })
+	}, atOnce(hit, func(m *machine) error { return m.Process().Pause() })
+}
+
+// cutStrike cuts nodes off from the other nodes, but not from the clients.
+func cutStrike(e *episode, hit []*machine) (func() error, error) {
+	return e.block("partition", hit, links(names(hit), names(e.a.machines))), nil
+}
+
+// muteStrike drops the packets from nodes to the other nodes.
+func muteStrike(e *episode, hit []*machine) (func() error, error) {
+	out := slices.DeleteFunc(links(names(hit), names(e.a.machines)), func(l link) bool { return !slices.Contains(names(hit), l.from) })
+	return e.block("not heard", hit, out), nil
+}
+
+func (e *episode) block(name string, hit []*machine, dead []link) func() error {
+	f, cut := e.a.begin(name, hit), e.a.applyRule(wire.Rule{Block: true}, dead...)
+	return func() error {
+		f.end(cut.lift()...)
+		return nil
+	}
+}
