@@ -10,7 +10,7 @@
 // cluster.MemoryDiscovery instead of gossip. The host acts as the program's
 // supervisor and an init system do: it ends a process whose store failed, starts it
 // again, and rebuilds a replica that has lost confirmed entries. Half of the
-// seeds have a second group with a client of its own (second.go).
+// seeds also have a disk shard and a memory shard, whose replicas an operator moves (shards.go).
 //
 // A seed decides the cluster's size, delays, fsyncs, the size of snapshots, the
 // rate, and a few kinds of faults (faults.go); a fault begins at least every 20

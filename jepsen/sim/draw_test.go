@@ -24,5 +24,5 @@ func TestSeedsDrawEverything(t *testing.T) {
 		require.GreaterOrEqual(t, kinds[f.name], 10, f.name)
 	}
 	require.Greater(t, sizes[3], sizes[5])
-	require.Greater(t, sizes[5], 20)
+	require.Greater(t, min(sizes[4], sizes[5], sizes[6]), 15)
 }

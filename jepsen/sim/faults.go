@@ -198,13 +198,15 @@ func (p *simulation) slow(b *activeFault, all bool) func() {
 // restart reads everything: a running process may not read a bad bit for a long
 // time.
 func (p *simulation) rot(b *activeFault, place disk.Place) func() {
-	h := p.any()
+	group := p.anyGroup()
+	hosts := p.w.hostsOf(group)
+	h := hosts[p.rand.IntN(len(hosts))]
 	b.hit(h)
 	live := p.rand.IntN(3) == 0
 	if !live {
 		h.do(func() { h.kill(p.rand.IntN(2) == 0) })
 	}
-	what := h.disks[p.anyGroup()].Rot(place)
+	what := h.disks[group].Rot(place)
 	if what == "" {
 		what = "nothing: there is none"
 	} else {
@@ -261,7 +263,7 @@ func halves(p *simulation, b *activeFault) func() {
 	return p.heal
 }
 
-// ring lets each of five nodes reach only its two neighbours, so that each node
+// ring lets each of five or six nodes reach only its two neighbours, so that each node
 // sees another majority.
 func ring(p *simulation, b *activeFault) func() {
 	b.hit(p.w.Hosts...)

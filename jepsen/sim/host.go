@@ -108,6 +108,7 @@ func (h *Host) kill(power bool) {
 	if l == nil {
 		return
 	}
+	h.world.crashes.note(h)
 	h.life.Store(nil)
 	l.network.dead.Store(true)
 	if power {
@@ -165,6 +166,7 @@ func (h *Host) exit() time.Duration {
 	reason := l.cluster.Err()
 	h.world.trace.Note(h.Name, "exits: %v", reason)
 	h.exits.Add(1)
+	h.world.crashes.note(h) // its log may not be saved
 	h.life.Store(nil)
 	closed := make(chan struct{})
 	go func() {
@@ -191,10 +193,18 @@ func (h *Host) exit() time.Duration {
 func (h *Host) leads() bool { return h.leadsGroup(0) }
 
 func (h *Host) leadsGroup(group uint32) (self bool) {
-	if l := h.life.Load(); l != nil && l.cluster.Group(group) != nil {
-		_, self = l.cluster.Group(group).Leader()
+	if g := h.replica(group); g != nil {
+		_, self = g.Leader()
 	}
 	return self
+}
+
+// replica returns the host's replica of a group, nil while it runs none.
+func (h *Host) replica(group uint32) *cluster.Group {
+	if l := h.life.Load(); l != nil {
+		return l.cluster.Group(group)
+	}
+	return nil
 }
 
 // status returns the host's status of a group; false while it runs no replica of it.

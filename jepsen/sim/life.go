@@ -79,8 +79,10 @@ func (l *process) open() (err error) {
 	h := l.host
 	logger := h.world.logger
 	l.cluster, err = cluster.NewNode(cluster.NodeOptions{
-		Name: h.Name, Meta: h.meta, OpenStores: l.openStores, WipeStores: h.wipe,
-		Mux: l.mux, Network: l.network, PeerAddr: h.Addr(), ClientAddr: h.Addr(),
+		Name: h.Name, Meta: guardedMeta{h.meta, l}, OpenStores: l.openStores, WipeStores: l.wipe,
+		DeleteStores: l.change((*disk.Session).Wipe), KeepStores: l.change((*disk.Session).Keep),
+		DropSource: func(group uint32, _ bool) error { return l.change((*disk.Session).DropSource)(group) },
+		Mux:        l.mux, Network: l.network, PeerAddr: h.Addr(), ClientAddr: h.Addr(),
 		Discovery: h.world.hub.Of(h.Name), Expect: len(h.world.Hosts), Group: h.world.group,
 		WallSkew: func() time.Duration { return time.Duration(h.skew.Load()) }, Uptime: h.uptime,
 		Logger: logger,
@@ -114,22 +116,43 @@ func (l *process) open() (err error) {
 
 // openStores implements cluster.NodeOptions.OpenStores, as the ferry program does.
 func (l *process) openStores(q cluster.StoreRequest, fatal func(error)) (cluster.GroupStores, error) {
-	group, existing := q.Group, q.Existing
-	s, err := store.OpenOn(l.disks[group], store.Options{
-		Existing: existing,
+	on := l.disks[q.Group]
+	o := store.Options{
+		Existing: q.Existing, ServerID: q.ServerID, Source: q.Source,
 		OnHang: func(op string, took time.Duration) {
 			fatal(fmt.Errorf("%w: %s takes longer than %s", store.ErrHung, op, took))
 		},
 		OnFatal: func(err error) { fatal(asRebuild(err)) },
 		Logger:  l.host.world.logger.With("node", l.host.Name),
-	})
+	}
+	if q.Source {
+		var err error
+		if on, q.Memory, err = on.Source(); err != nil {
+			return cluster.GroupStores{}, err
+		}
+	}
+	if q.Memory {
+		o.LogStore = store.LogStoreMemory
+	}
+	s, err := store.OpenOn(on, o)
+	if errors.Is(err, store.ErrCrashed) {
+		return cluster.GroupStores{}, fmt.Errorf("%w: %w", cluster.ErrCrashed, err)
+	}
 	if err != nil {
 		return cluster.GroupStores{}, asRebuild(err)
 	}
 	return cluster.GroupStores{
-		Stores: cluster.Stores{Log: s.Log(), Stable: guardedStable{s.Stable(), l}, Snapshots: s.Snapshots(), Bodies: s.Bodies()},
+		Stores: cluster.Stores{Log: s.Log(), Stable: guardedStable{s.Stable(), l}, Snapshots: s.Snapshots(), Bodies: s.Bodies(), LogBytes: s.LogBytes},
 		Close:  s.Close,
 	}, nil
+}
+
+// change returns a function that changes the folder of a group.
+func (l *process) change(f func(*disk.Session)) func(group uint32) error {
+	return func(group uint32) error {
+		f(l.disks[group])
+		return nil
+	}
 }
 
 // asRebuild adds cluster.ErrRebuild to the error of a store that has lost data.
@@ -141,14 +164,35 @@ func asRebuild(err error) error {
 }
 
 // wipe implements cluster.NodeOptions.WipeStores.
-func (h *Host) wipe(group uint32) error {
+func (l *process) wipe(group uint32) error {
+	h := l.host
 	id, _, err := h.meta.Load()
-	if id.HasStores(group) {
+	if id.HasStores(group) && group != memoryGroup {
 		h.world.trace.Note(h.Name, "moves its state of group %d aside", group)
 		h.rebuilt.Add(1)
 	}
-	h.disks[group].Wipe()
+	l.disks[group].Wipe()
 	return err
+}
+
+// guardedMeta keeps a process that has ended from changing the identity or the catalog of its host.
+type guardedMeta struct {
+	*cluster.MemoryMeta
+	l *process
+}
+
+func (m guardedMeta) Save(id cluster.Identity) error {
+	if m.l.network.dead.Load() {
+		return errDead
+	}
+	return m.MemoryMeta.Save(id)
+}
+
+func (m guardedMeta) SaveCatalog(text []byte) error {
+	if m.l.network.dead.Load() {
+		return errDead
+	}
+	return m.MemoryMeta.SaveCatalog(text)
 }
 
 // guardedStable prevents a panic of raft in a process that has already ended: raft panics
@@ -211,7 +255,7 @@ type handler struct {
 func (h handler) ReplicaOpened(g *cluster.Group) { h.OpenGroup(g) }
 
 func (h handler) ReplicaRemoved(group uint32) {
-	h.host.world.problem(h.host.Name, fmt.Sprintf("its replica of group %d was removed", group))
+	h.host.world.trace.Note(h.host.Name, "has no replica of group %d any more", group)
 	h.RemoveGroup(group)
 }
 

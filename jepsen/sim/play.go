@@ -12,8 +12,11 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/jepsen/history"
+	"github.com/ferrymq/ferrymq/jepsen/shards"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
+	"github.com/ferrymq/ferrymq/transport"
 )
 
 // Options of a run.
@@ -45,14 +48,17 @@ const (
 // those that mu guards.
 type simulation struct {
 	*decisions
-	w      *World
-	trace  *Trace
-	rec    *history.Recorder
-	ctx    context.Context
-	faults []history.Fault
-	probes []history.Probe
-	run    history.Run
-	loads  []workload.Workload
+	w        *World
+	trace    *Trace
+	rec      *history.Recorder
+	ctx      context.Context
+	faults   []history.Fault
+	moves    []history.Fault // of replicas
+	lifted   int64           // when the last fault was over
+	probes   []history.Probe
+	run      history.Run
+	loads    []workload.Workload
+	operator *operator // nil: the cluster has only main
 
 	mu sync.Mutex
 }
@@ -75,6 +81,11 @@ func Run(o Options) Result {
 	p.w = newWorld(p.decisions, p.trace, o.Logger)
 	p.loads = slices.DeleteFunc(workload.Core(), func(w workload.Workload) bool { return o.Only != "" && w.Name() != o.Only })
 	p.run = history.Run{Seed: o.Seed, Nemesis: "swarm", Began: p.rec.Began()}
+	if p.groups > 1 {
+		p.operator = &operator{p: p}
+		p.operator.plan, p.loads = shards.Deal(p.rand, p.loads, false, diskShard)
+		p.run.Shards = p.operator.plan
+	}
 	for _, h := range p.w.Hosts {
 		p.run.Nodes = append(p.run.Nodes, h.Name)
 	}
@@ -91,6 +102,9 @@ func (p *simulation) all(length time.Duration) error {
 	each(p.w.Hosts, func(h *Host) { h.do(func() { h.wanted = true }) })
 	err := p.phases(length)
 	p.run.Ended = p.rec.Now()
+	if o := p.operator; o != nil && o.conn != nil {
+		err = errors.Join(err, o.conn.Close())
+	}
 	close(end)
 	for _, h := range p.w.Hosts {
 		<-h.gone
@@ -113,43 +127,64 @@ func (p *simulation) phases(length time.Duration) error {
 	if err := p.await(wholeIn, "a leader", func() bool { return p.w.leader(0) != nil }); err != nil {
 		return err
 	}
-	if p.groups == 1 {
-		return p.work(length)
-	}
-	second, err := p.startSecondGroup()
-	if err != nil {
+	envs := p.environments(p.loads)
+	if err := p.setUp(envs); err != nil {
 		return err
 	}
-	return errors.Join(p.work(length), second.finish())
+	return p.work(length, p.loads, envs)
 }
 
-// work runs the workloads in group 0, and the faults.
-func (p *simulation) work(length time.Duration) error {
-	loads := p.loads
-	envs := p.environments(loads)
-	for i, w := range loads {
+// setUp creates the shards and the queues.
+func (p *simulation) setUp(envs []*workload.Env) error {
+	if p.operator != nil {
+		if err := p.operator.createShards(envs); err != nil {
+			return err
+		}
+	}
+	for i, w := range p.loads {
 		if err := w.Setup(p.ctx, envs[i]); err != nil {
 			return fmt.Errorf("set up %s: %w", w.Name(), err)
 		}
 	}
+	if p.operator == nil {
+		return nil
+	}
+	return errors.Join(p.await(wholeIn, "the shards whole", p.whole), p.operator.plan.Number(p.ctx, p.operator.conn))
+}
+
+// work runs the workloads and the faults.
+func (p *simulation) work(length time.Duration, loads []workload.Workload, envs []*workload.Env) error {
 	stopWatching := p.watch()
 	stop := p.traffic(loads, envs)
 	time.Sleep(warmUp)
+	stopMoves := func() []history.Fault { return nil }
+	if p.operator != nil {
+		stopMoves = p.operator.moveReplicas()
+	}
 	err := p.injectFaults(length)
+	p.moves = stopMoves()
 	p.heal()
 	// A process that failed may not have ended yet.
 	err = errors.Join(err, p.await(wholeIn, "every process", p.running))
-	p.run.Healed = p.rec.Now()
+	p.lifted = p.rec.Now()
+	p.run.Healed = p.lifted
 	err = errors.Join(err, p.await(wholeIn, "the cluster whole", p.whole))
+	if p.operator != nil { // a recovery or a move may have taken a while
+		p.run.Healed = p.rec.Now()
+		p.operator.plan.Memory().Crashes = p.w.crashes.whole(p.run.Healed)
+	}
 	time.Sleep(aftermath)
 	p.run.Stopped = p.rec.Now()
 	err = errors.Join(err, stop())
 	err = errors.Join(err, p.drain(loads, envs)) // also after an error, because it ends the workloads' goroutines
-	if err == nil {
-		err = p.await(wholeIn, "all replicas at one index", func() bool { return p.same(0) })
+	for group := range p.groups {
+		if err == nil {
+			err = p.await(wholeIn, "all replicas at one index", func() bool { return p.same(group) })
+		}
+		err = errors.Join(err, p.collect(group))
 	}
 	stopWatching()
-	return errors.Join(err, p.collect())
+	return err
 }
 
 // injectFaults injects faults until the time is over.
@@ -236,34 +271,26 @@ func (p *simulation) drain(loads []workload.Workload, envs []*workload.Env) erro
 	return err
 }
 
-// whole reports whether all groups are whole.
+// whole reports whether all shards that exist are whole.
 func (p *simulation) whole() bool {
-	for group := range p.groups {
-		if !p.wholeGroup(group) {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(p.w.layout().Shards, func(s layout.Shard) bool { return !p.wholeGroup(s.Group) })
 }
 
-// wholeGroup reports whether every host runs and votes, there are no other voters, and
+// wholeGroup reports whether every planned host runs and votes, there are no other members, and
 // all have applied about the same.
 func (p *simulation) wholeGroup(group uint32) bool {
-	leader := p.w.leader(group)
-	if leader == nil {
+	leader, hosts := p.w.leader(group), p.w.hostsOf(group)
+	if s := p.w.layout().Shard(group); leader == nil || !s.IsOpen() || len(s.Leaving) > 0 {
 		return false
 	}
 	s, _ := leader.status(group)
-	if len(s.Members) != len(p.w.Hosts) {
+	if len(s.Members) != len(hosts) {
 		return false
 	}
-	for _, m := range s.Members {
-		if !m.Voter || !m.Healthy {
-			return false
-		}
-	}
-	for _, h := range p.w.Hosts {
-		if x, runs := h.status(group); !runs || x.Leader != leader.Name {
+	for _, h := range hosts {
+		g := h.replica(group)
+		votes := func(m transport.MemberInfo) bool { return m.ServerID == g.ServerID() && m.Voter && m.Healthy }
+		if x, _ := h.status(group); g == nil || x.Leader != leader.Name || !slices.ContainsFunc(s.Members, votes) {
 			return false
 		}
 	}
@@ -278,7 +305,7 @@ func (p *simulation) running() bool {
 // same reports whether all replicas of a group have applied every entry.
 func (p *simulation) same(group uint32) bool {
 	var at []uint64
-	for _, h := range p.w.Hosts {
+	for _, h := range p.w.hostsOf(group) {
 		s, runs := h.status(group)
 		if !runs || s.AppliedIndex == 0 {
 			return false

@@ -2,12 +2,14 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/logcheck"
+	"github.com/ferrymq/ferrymq/jepsen/shards"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
 
@@ -19,6 +21,7 @@ type Result struct {
 	Faults    int
 	Bitten    int
 	Rebuilt   int64
+	Moved     int64 // replicas
 	Totals    check.Totals
 	Verdicts  []check.Verdict
 	Lines     int64
@@ -34,7 +37,7 @@ const (
 
 // result checks a run that ended with err.
 func (p *simulation) result(err error, length time.Duration) Result {
-	p.run.Ops, p.run.Faults, p.run.Probes = p.rec.Ops(), p.faults, p.probes
+	p.run.Ops, p.run.Faults, p.run.Probes = p.rec.Ops(), slices.Concat(p.faults, p.moves), p.probes
 	r := Result{Run: &p.run, Seed: p.seed, Simulated: time.Duration(p.run.Ended), Ops: int64(len(p.run.Ops)), Faults: len(p.faults)}
 	if err != nil {
 		r.wrong("%v", err)
@@ -47,11 +50,14 @@ func (p *simulation) result(err error, length time.Duration) Result {
 			r.Bitten++
 		}
 	}
+	for _, m := range p.moves {
+		r.Moved += m.Bites[0].Count
+	}
 	for _, h := range p.w.Hosts {
 		r.Rebuilt += h.rebuilt.Load()
 	}
 	if err == nil {
-		r.Verdicts = check.All(&p.run, p.checkers(length))
+		r.Verdicts = p.verdicts(length)
 		r.Totals = check.Sum(r.Verdicts)
 		p.measure(&r)
 	}
@@ -71,6 +77,14 @@ func (r *Result) wrong(format string, args ...any) {
 
 // share of the traffic of a run without faults that the checkers require.
 const share = 0.2
+
+func (p *simulation) verdicts(length time.Duration) []check.Verdict {
+	if p.operator == nil {
+		return check.All(&p.run, p.checkers(length))
+	}
+	messages := share * p.rate * length.Seconds() / float64(len(p.loads))
+	return shards.Check(&p.run, shards.Floors{Messages: int64(messages), Digests: int64(length.Seconds() / 4)})
+}
 
 // checkers returns the checkers of the workloads, and those of the whole run.
 func (p *simulation) checkers(length time.Duration) []check.Checker {
@@ -97,7 +111,7 @@ func (p *simulation) measure(r *Result) {
 		r.wrong("%d operations in %.0f s are fewer than %d a second", r.Ops, working.Seconds(), opsASecond)
 	}
 	last := int64(0)
-	for _, f := range append(p.run.Faults, history.Fault{From: p.run.Healed}) {
+	for _, f := range append(p.faults, history.Fault{From: p.lifted}) {
 		if gap := time.Duration(f.From - last); gap > faultGap && last != 0 {
 			r.wrong("no fault for %.1f s", gap.Seconds())
 		}
@@ -111,7 +125,7 @@ func (r Result) String() string {
 	if len(r.Wrong) > 0 {
 		verdict = "RED: " + strings.Join(r.Wrong, "; ")
 	}
-	return fmt.Sprintf("seed=%d simulated=%.0fs ops=%d faults=%d bitten=%d rebuilt=%d confirmed=%d lost=%d unexpected=%d ghost=%d trace=%s %s",
-		r.Seed, r.Simulated.Seconds(), r.Ops, r.Faults, r.Bitten, r.Rebuilt,
+	return fmt.Sprintf("seed=%d simulated=%.0fs ops=%d faults=%d bitten=%d rebuilt=%d moved=%d confirmed=%d lost=%d unexpected=%d ghost=%d trace=%s %s",
+		r.Seed, r.Simulated.Seconds(), r.Ops, r.Faults, r.Bitten, r.Rebuilt, r.Moved,
 		r.Totals.Confirmed, r.Totals.Lost, r.Totals.Unexpected, r.Totals.Ghost, r.Hash, verdict)
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/internal/logentry"
 	"github.com/ferrymq/ferrymq/internal/logjson"
 	"github.com/ferrymq/ferrymq/jepsen/history"
@@ -34,19 +35,21 @@ type World struct {
 	Network *network.Network
 	Hosts   []*Host
 
-	trace  *Trace
-	logger *slog.Logger
-	hub    cluster.MemoryDiscovery
-	group  cluster.GroupOptions
-	book   committedLog
+	trace   *Trace
+	logger  *slog.Logger
+	hub     cluster.MemoryDiscovery
+	group   cluster.GroupOptions
+	books   [memoryGroup]committedLog // of the disk shards
+	crashes crashLog
 
 	mu       sync.Mutex
 	problems []string
+	newest   *layout.Layout
 }
 
 // newWorld makes hosts with empty disks. No process runs yet.
 func newWorld(d *decisions, trace *Trace, logger *slog.Logger) *World {
-	w := &World{Network: network.New(d.seed, d.calm), trace: trace, logger: logger, group: d.group}
+	w := &World{Network: network.New(d.seed, d.calm), trace: trace, logger: logger, group: d.group, newest: layout.None()}
 	for i := range d.nodes {
 		name := string(rune('a' + i))
 		seed := d.seed ^ uint64(i+1)<<32
@@ -56,8 +59,10 @@ func newWorld(d *decisions, trace *Trace, logger *slog.Logger) *World {
 		}
 		for group := range d.groups {
 			h.disks = append(h.disks, disk.New(seed^uint64(group)<<48, d.fsync))
+			if group != memoryGroup {
+				h.disks[group].OnCut(w.books[group].add)
+			}
 		}
-		h.disks[0].OnCut(w.book.add)
 		w.Hosts = append(w.Hosts, h)
 	}
 	return w
@@ -114,7 +119,12 @@ func (p *simulation) watch() (stop func()) {
 			p.trace.Note("traffic", "confirmed %d delivered %d settled %d open %d",
 				now.Confirmed-before.Confirmed, now.Delivered-before.Delivered, now.Settled-before.Settled, now.Open)
 			before = now
-			p.probe(second%digestsEvery == 0)
+			for group := range p.groups {
+				p.probe(group, second%digestsEvery == 0)
+			}
+			if p.groups > memoryGroup && p.wholeGroup(memoryGroup) {
+				p.w.crashes.whole(p.rec.Now())
+			}
 		}
 	}()
 	return func() {
@@ -123,20 +133,20 @@ func (p *simulation) watch() (stop func()) {
 	}
 }
 
-// probe records every host's status of group 0.
-func (p *simulation) probe(traced bool) {
+// probe records every host's status of a group.
+func (p *simulation) probe(group uint32, traced bool) {
 	for _, h := range p.w.Hosts {
-		s, runs := h.status(0)
+		s, runs := h.status(group)
 		if !runs {
-			p.probes = append(p.probes, history.Probe{At: p.rec.Now(), Node: h.Name, Error: "it does not run"})
+			p.probes = append(p.probes, history.Probe{At: p.rec.Now(), Node: h.Name, Group: group, Error: "it runs no replica"})
 			continue
 		}
 		p.probes = append(p.probes, history.Probe{
-			At: p.rec.Now(), Node: h.Name, Leader: s.Leader, Term: s.Term,
+			At: p.rec.Now(), Node: h.Name, Group: group, Leader: s.Leader, Term: s.Term,
 			Applied: s.AppliedIndex, Commit: s.CommitIndex, Digest: s.Digest,
 		})
 		if traced {
-			p.trace.Note(h.Name, "term %d applied %d digest %.8s", s.Term, s.AppliedIndex, s.Digest)
+			p.trace.Note(h.Name, "group %d term %d applied %d digest %.8s", group, s.Term, s.AppliedIndex, s.Digest)
 		}
 	}
 }
@@ -144,16 +154,16 @@ func (p *simulation) probe(traced bool) {
 // queuesMax bounds the queues of a replica that are read.
 const queuesMax = 1000
 
-// collect reads the state of all replicas, and their logs, at the end.
-func (p *simulation) collect() error {
+// collect reads the state of all replicas of a group, and their logs, at the end.
+func (p *simulation) collect(group uint32) error {
 	end := uint64(0)
-	for _, h := range p.w.Hosts {
-		l := h.life.Load()
-		if l == nil {
-			return fmt.Errorf("%s does not run in the end", h.Name)
+	for _, h := range p.w.hostsOf(group) {
+		g := h.replica(group)
+		if g == nil {
+			return fmt.Errorf("%s runs no replica of group %d in the end", h.Name, group)
 		}
-		r := history.Replica{Node: h.Name}
-		l.cluster.Group(0).View(func(s *fsm.View) {
+		r := history.Replica{Node: h.Name, Group: group}
+		g.View(func(s *fsm.View) {
 			d := s.Digest()
 			r.Applied, r.Digest = s.Index(), fmt.Sprintf("%x", d)
 			all, _ := s.Queues("", "", queuesMax)
@@ -164,19 +174,23 @@ func (p *simulation) collect() error {
 		p.run.Replicas = append(p.run.Replicas, r)
 		end = max(end, r.Applied)
 	}
-	for _, h := range p.w.Hosts {
-		logs := h.disks[0].Entries()
+	if group == memoryGroup {
+		return nil
+	}
+	book := &p.w.books[group]
+	for _, h := range p.w.hostsOf(group) {
+		logs := h.disks[group].Entries()
 		for i, l := range logs {
 			if l.Index > end {
 				logs = logs[:i]
 				break
 			}
 		}
-		p.w.book.add(logs)
+		book.add(logs)
 	}
-	var err error
-	p.run.Log, err = p.w.book.log()
-	for _, index := range p.w.book.differ {
+	log, err := book.log(group)
+	p.run.Log = append(p.run.Log, log...)
+	for _, index := range book.differ {
 		p.w.problem("run", fmt.Sprintf("entry %d was committed twice, in two terms", index))
 	}
 	return err
@@ -205,7 +219,7 @@ func (b *committedLog) add(logs []raft.Log) {
 }
 
 // log returns the committed log, by index.
-func (b *committedLog) log() ([]logjson.Entry, error) {
+func (b *committedLog) log(group uint32) ([]logjson.Entry, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	all := make([]logjson.Entry, 0, len(b.entries))
@@ -217,6 +231,7 @@ func (b *committedLog) log() ([]logjson.Entry, error) {
 			errs = append(errs, err)
 			continue
 		}
+		e.Group = group
 		all = append(all, e)
 	}
 	return all, errors.Join(errs...)
@@ -226,7 +241,7 @@ func (b *committedLog) log() ([]logjson.Entry, error) {
 type decisions struct {
 	seed   uint64
 	nodes  int
-	groups uint32        // 1 or 2
+	groups uint32        // 1, or shardGroups
 	calm   network.Rule  // of every link while nothing is wrong
 	fsync  time.Duration // of every disk
 	group  cluster.GroupOptions
@@ -235,19 +250,21 @@ type decisions struct {
 	rand   *rand.Rand
 }
 
-// fiveNodes is the share of seeds with five nodes: a ring needs as many.
+// fiveNodes is the share of odd seeds with five nodes: a ring needs as many.
 const fiveNodes = 0.25
 
 // raftTimeout is shorter than the default: faults last only seconds.
 const raftTimeout = 300 * time.Millisecond
 
 // newDecisions makes the random decisions of a seed. A run has only a few kinds of
-// faults, because those that are absent let the others get further. Even seeds have two groups, whose
-// replicas are rebuilt alone; the nodes of odd seeds are rebuilt as a whole.
+// faults, because those that are absent let the others get further. Even seeds have shards, whose
+// replicas are rebuilt alone, on three, four or six nodes. The nodes of odd seeds are rebuilt as a whole.
 func newDecisions(seed uint64) *decisions {
 	r := rand.New(rand.NewPCG(seed, 0x64726177))
-	d := &decisions{seed: seed, nodes: 3, groups: 2 - uint32(seed%2), rand: r}
-	if r.Float64() < fiveNodes {
+	d := &decisions{seed: seed, nodes: 3, groups: 1, rand: r}
+	if size := r.Float64(); seed%2 == 0 {
+		d.groups, d.nodes = shardGroups, []int{6, 4, 4, 3}[int(4*size)]
+	} else if size < fiveNodes {
 		d.nodes = 5
 	}
 	d.calm = network.Rule{Delay: between(r, 50*time.Microsecond, 3*time.Millisecond)}

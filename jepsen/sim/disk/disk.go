@@ -89,6 +89,10 @@ type image struct {
 	log    []entry // without a gap
 	snaps  []snapshot
 	bodies map[string][]byte // files with message bodies
+
+	saved    []byte // the log of a memory shard after a clean stop; nil: no such file
+	inMemory bool   // the stores are those of a memory shard
+	source   *image // never changed; nil: none
 }
 
 func newImage() *image { return &image{stable: map[string][]byte{}, bodies: map[string][]byte{}} }
@@ -98,7 +102,7 @@ func (m *image) clone() *image {
 	return &image{
 		mark: slices.Clone(m.mark), stable: maps.Clone(m.stable),
 		log: slices.Clone(m.log), snaps: slices.Clone(m.snaps),
-		bodies: maps.Clone(m.bodies),
+		bodies: maps.Clone(m.bodies), saved: m.saved, inMemory: m.inMemory, source: m.source,
 	}
 }
 
@@ -142,16 +146,6 @@ func (d *Disk) decide(w *write, power bool) {
 	default:
 		d.counts.Kept++
 		w.apply(d.image)
-	}
-}
-
-// Wipe moves the content of the disk aside, as a rebuild does.
-func (d *Disk) Wipe() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.image = newImage()
-	if d.session != nil {
-		d.session.image = d.image
 	}
 }
 
