@@ -146,6 +146,7 @@ test-e2e)
 	rm -rf build/test-e2e
 	part core faults core isolate-leader,power-loss-all
 	part features faults features kill-one
+	part shards faults shards everything
 	;;
 test-tools)
 	need Linux test "$(uname)" = Linux
