@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"io"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 func (a *app) topic() *cobra.Command {
@@ -240,16 +243,31 @@ func (a *app) watch(ctx context.Context, s client.Subscription, expiry time.Dura
 func subscribeHelp(ctx context.Context, conn *client.Conn, s client.Subscription, err error) error {
 	switch {
 	case errors.Is(err, client.ErrOtherShard), errors.Is(err, client.ErrOtherDurability):
-		if t, e := conn.Topic(ctx, s.Topic); e == nil && t.Durability != s.Settings.Durability {
-			return fmt.Errorf("%w; a subscription has the durability of its topic: use --durability %v", err, t.Durability)
+		if t, e := conn.Topic(ctx, s.Topic); e == nil {
+			return fmt.Errorf("%w; %s", err, placeAdvice(ctx, conn, t, s))
 		}
-		return err
 	case s.Session && errors.Is(err, client.ErrConflict):
 		if q, e := conn.Queue(ctx, s.Queue); e == nil && q.Session {
 			return fmt.Errorf("%w; it belongs to another session, and is deleted with it", err)
 		}
 	}
 	return existsHelp(err, "subscription", s.Queue)
+}
+
+// placeAdvice says how a subscription gets into the shard of its topic.
+func placeAdvice(ctx context.Context, conn *client.Conn, t client.TopicInfo, s client.Subscription) string {
+	if t.Durability != s.Settings.Durability {
+		return fmt.Sprintf("a subscription has the durability of its topic: use --durability %v", t.Durability)
+	}
+	l, _ := conn.Shards(ctx) // without it the advice is more general
+	for _, shard := range l.Named(t.Shard) {
+		for _, pattern := range shard.Names {
+			if prefix, wildcard := route.Prefix(pattern); wildcard && strings.HasPrefix(t.Name, prefix) {
+				return fmt.Sprintf("a name like %s.%s is in the shard of the topic", t.Name, s.Queue)
+			}
+		}
+	}
+	return fmt.Sprintf("`%v` gives the name to the shard of the topic", remedy.Ferry("shard assign", t.Shard, s.Queue))
 }
 
 func (a *app) topicSubscriptions() *cobra.Command {

@@ -1,0 +1,268 @@
+//go:build e2e
+
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+)
+
+// shardRig is a cluster of processes whose nodes are started one after the other.
+type shardRig struct {
+	*nodes.Cluster
+	t      *testing.T
+	binary string // this build
+	admin  *client.Conn
+}
+
+// startShardRig prepares o.Nodes nodes, and forms a cluster of the first ones.
+func startShardRig(t *testing.T, first int, o nodes.Options) *shardRig {
+	t.Helper()
+	binary, err := nodes.Build(t.TempDir())
+	require.NoError(t, err)
+	o.Binary, o.Dir = cmp.Or(o.Binary, binary), t.TempDir()
+	o.ArgsOf = func(i int) []string {
+		if i >= first {
+			return []string{"--bootstrap-expect", "0"}
+		}
+		return []string{"--bootstrap-expect", fmt.Sprint(first)}
+	}
+	c, err := nodes.NewCluster(o)
+	require.NoError(t, err)
+	r := &shardRig{Cluster: c, t: t, binary: binary}
+	t.Cleanup(func() {
+		require.NoError(t, c.Close())
+		for _, n := range c.Nodes() {
+			if t.Failed() && n.Process() != nil {
+				t.Logf("end of the log of %s:\n%s", n.Name, n.Tail())
+			}
+		}
+	})
+	r.start(c.Nodes()[:first]...)
+	r.admin = r.dial(c.URL(0), c.Credentials())
+	return r
+}
+
+// step returns a context for one step of a test.
+func (r *shardRig) step() context.Context {
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)
+	r.t.Cleanup(cancel)
+	return ctx
+}
+
+func (r *shardRig) start(all ...*nodes.Node) {
+	r.t.Helper()
+	for _, n := range all {
+		require.NoError(r.t, n.Start())
+	}
+	for _, n := range all {
+		require.NoError(r.t, n.Ready(r.step()))
+	}
+}
+
+func (r *shardRig) kill(all ...*nodes.Node) {
+	r.t.Helper()
+	for _, n := range all {
+		require.NoError(r.t, n.Kill())
+	}
+}
+
+func (r *shardRig) dial(url, credentials string) *client.Conn {
+	r.t.Helper()
+	conn, err := client.Dial(r.step(), url, client.WithCredentials(credentials), client.WithRequestTimeout(time.Minute))
+	require.NoError(r.t, err)
+	r.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// run runs a command as the administrator. The words of line have spaces between.
+func (r *shardRig) run(line string) ran {
+	env := map[string]string{"FERRY_URL": r.URL(0), "FERRY_CREDENTIALS": r.Credentials(), "FERRY_TIMEOUT": patience}
+	return ferryContext(r.step(), env, "", strings.Fields(line)...)
+}
+
+// ok runs commands that must succeed, and returns the output of the last one.
+func (r *shardRig) ok(lines ...string) (out string) {
+	r.t.Helper()
+	for _, line := range lines {
+		result := r.run(line)
+		require.Equal(r.t, ExitOK, result.code, "%s: %s", line, result.err)
+		out = result.out
+	}
+	return out
+}
+
+// fails runs a command that must end with a code, and with an error that matches a pattern.
+func (r *shardRig) fails(code int, pattern, line string) ran {
+	r.t.Helper()
+	result := r.run(line)
+	require.Equal(r.t, code, result.code, "%s: %s", line, result.err)
+	require.Regexp(r.t, pattern, result.err, line)
+	return result
+}
+
+// awaitOutput repeats a command until it prints a text.
+func (r *shardRig) awaitOutput(line, text string) {
+	r.t.Helper()
+	for ctx := r.step(); ; time.Sleep(100 * time.Millisecond) {
+		result := r.run(line)
+		if strings.Contains(result.out, text) {
+			return
+		}
+		require.NoError(r.t, ctx.Err(), "%s does not print %q:\n%s%s", line, text, result.out, result.err)
+	}
+}
+
+// awaitHealthy waits until the layout has so many nodes, and every shard has all the voters that it can have.
+func (r *shardRig) awaitHealthy(nodes int) {
+	r.t.Helper()
+	require.EventuallyWithT(r.t, func(t *assert.CollectT) {
+		l, err := r.admin.Shards(r.t.Context())
+		require.NoError(t, err)
+		require.Len(t, l.Nodes, nodes)
+		require.Empty(t, l.Steps())
+		info, err := r.admin.Cluster(r.t.Context())
+		require.NoError(t, err)
+		for _, g := range info.Groups {
+			require.Empty(t, g.Fault)
+			require.GreaterOrEqual(t, g.HealthyVoters, min(nodes, 3), "%+v", g)
+			require.Len(t, g.Members, g.HealthyVoters, g.Shard)
+		}
+	}, 2*time.Minute, 100*time.Millisecond)
+}
+
+// nodesOf returns the nodes that have the replicas of a shard.
+func (r *shardRig) nodesOf(shard string) (all []*nodes.Node) {
+	r.t.Helper()
+	l, err := r.admin.Shards(r.step())
+	require.NoError(r.t, err)
+	for _, name := range l.Named(shard)[0].Nodes {
+		all = append(all, r.Node(name))
+	}
+	return all
+}
+
+// addUser adds a user with flags of rights, and returns the path of its credentials.
+func (r *shardRig) addUser(name, rights string) string {
+	r.t.Helper()
+	path := filepath.Join(r.t.TempDir(), name+".cred")
+	r.ok("user add " + name + " " + rights + " --out " + path)
+	return path
+}
+
+// startTwoShards returns six secured nodes: three have the shard main with the queue orders, and the
+// others the shard billing with the queue billing.in.
+func startTwoShards(t *testing.T) (r *shardRig, main, billing []*nodes.Node) {
+	r = startShardRig(t, 3, nodes.Options{Nodes: 6, Secure: true})
+	r.awaitOutput("cluster status", "machine version 3\n")
+	r.ok("cluster rebalance")
+	r.start(r.Nodes()[3:]...)
+	r.awaitHealthy(6)
+	r.ok("shard create billing", "queue create orders", "queue create billing.in")
+	r.awaitHealthy(6)
+	main, billing = r.nodesOf("main"), r.nodesOf("billing")
+	require.ElementsMatch(t, r.Nodes(), slices.Concat(main, billing))
+	return r, main, billing
+}
+
+// destroy kills nodes and deletes their data.
+func (r *shardRig) destroy(all ...*nodes.Node) {
+	r.t.Helper()
+	r.kill(all...)
+	for _, n := range all {
+		require.NoError(r.t, os.RemoveAll(n.Data))
+	}
+}
+
+// numberLoad publishes rising numbers to queues, one at a time, and consumes them.
+type numberLoad struct {
+	r       *shardRig
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	mu        sync.Mutex
+	confirmed map[string]int                         // by queue
+	delivered map[string]map[string]client.MessageID // by queue and body
+}
+
+func (r *shardRig) startLoad(queues ...string) *numberLoad {
+	ctx, stop := context.WithCancel(context.Background())
+	l := &numberLoad{r: r, stop: stop, confirmed: map[string]int{}, delivered: map[string]map[string]client.MessageID{}}
+	producer, consumer := r.dial(r.URL(0), r.Credentials()), r.dial(r.URL(0), r.Credentials())
+	r.t.Cleanup(func() { stop(); l.running.Wait() })
+	for _, queue := range queues {
+		l.confirmed[queue], l.delivered[queue] = 0, map[string]client.MessageID{}
+	}
+	for _, queue := range queues {
+		_, err := consumer.Consume(r.t.Context(), queue, l.handle)
+		require.NoError(r.t, err)
+		l.running.Go(func() {
+			for n := 1; ctx.Err() == nil; n++ {
+				_, err := producer.Publish(context.Background(), queue, client.Message{Body: fmt.Append(nil, n)})
+				if !assert.NoError(r.t, err) {
+					return
+				}
+				l.mu.Lock()
+				l.confirmed[queue] = n
+				l.mu.Unlock()
+				time.Sleep(20 * time.Millisecond)
+			}
+		})
+	}
+	return l
+}
+
+func (l *numberLoad) handle(_ context.Context, d *client.Delivery) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if first, again := l.delivered[d.Queue][string(d.Body)]; again {
+		assert.Equal(l.r.t, first, d.ID, "message %s of %s is stored twice", d.Body, d.Queue)
+	}
+	l.delivered[d.Queue][string(d.Body)] = d.ID
+	return nil
+}
+
+// continues waits until every queue has confirmed a further message.
+func (l *numberLoad) continues() {
+	l.r.t.Helper()
+	before := map[string]int{}
+	l.await(func(queue string, confirmed int) bool {
+		if _, known := before[queue]; !known {
+			before[queue] = confirmed
+		}
+		return confirmed > before[queue]
+	})
+}
+
+// finish ends the load, and waits until every confirmed message was delivered.
+func (l *numberLoad) finish() {
+	l.r.t.Helper()
+	l.stop()
+	l.running.Wait()
+	l.await(func(queue string, confirmed int) bool { return confirmed > 0 && len(l.delivered[queue]) == confirmed })
+}
+
+func (l *numberLoad) await(met func(queue string, confirmed int) bool) {
+	l.r.t.Helper()
+	require.EventuallyWithT(l.r.t, func(t *assert.CollectT) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		for queue, confirmed := range l.confirmed {
+			assert.True(t, met(queue, confirmed), "%s: %d confirmed, %d delivered", queue, confirmed, len(l.delivered[queue]))
+		}
+	}, time.Minute, 20*time.Millisecond)
+}

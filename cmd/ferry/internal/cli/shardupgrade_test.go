@@ -1,0 +1,93 @@
+//go:build e2e && upgrade
+
+package cli
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/nodes"
+)
+
+func releasedProgram(t *testing.T) string {
+	path := os.Getenv("FERRY_RELEASED")
+	require.NotEmpty(t, path, "FERRY_RELEASED is not set: use make test-upgrade")
+	return path
+}
+
+// Shards and memory queues are refused while a node is old or the machine version is held, and the way
+// back stays open until then.
+func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
+	old := releasedProgram(t)
+	r := startShardRig(t, 3, nodes.Options{Binary: old})
+	all, held := r.Nodes(), []string{"--machine-version", "2"}
+	r.ok("queue create orders")
+	load := r.startLoad("orders")
+	replace := func(n *nodes.Node, binary string, args []string) {
+		require.NoError(t, r.Settled(r.step(), r.admin))
+		require.NoError(t, n.Stop(r.step()))
+		n.Use(binary, args)
+		r.start(n)
+		require.NoError(t, r.Settled(r.step(), r.admin))
+		load.continues()
+	}
+	refused := func() {
+		for _, n := range all {
+			for _, line := range []string{"shard create billing", "queue create clicks --durability memory", "topic create hits --durability memory", "cluster rebalance"} {
+				r.fails(ExitRefused, "unsupported.*(older build|version)", line+" --url "+n.URL())
+			}
+		}
+		r.fails(ExitNotFound, "", "queue show clicks")
+	}
+	refused()
+	replace(all[0], r.binary, held)
+	r.ok("cluster transfer-leader n1")
+	refused()
+	replace(all[1], r.binary, nil)
+	replace(all[2], r.binary, nil)
+	refused()
+	replace(all[2], old, nil)
+	replace(all[0], r.binary, nil)
+	refused()
+	replace(all[2], r.binary, nil)
+
+	r.awaitOutput("cluster status", "machine version 3\n")
+	r.ok("shard create billing", "queue create billing.in", "queue create clicks --durability memory", "publish billing.in a", "publish clicks b")
+	load.continues()
+	load.finish()
+}
+
+// The released program works in the shard of its user through any node, and is refused by name in others.
+func TestShardsServeOldClients(t *testing.T) {
+	r, _, _ := startTwoShards(t)
+	credentials := r.addUser("legacy", "--publish > --consume > --manage > --look >")
+	old := func(n *nodes.Node, line string) (string, int) {
+		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)
+		c.Env = []string{"FERRY_URL=" + n.URL(), "FERRY_CREDENTIALS=" + credentials, "FERRY_TIMEOUT=" + patience}
+		out, _ := c.CombinedOutput() // the exit code says how it ended
+		return string(out), c.ProcessState.ExitCode()
+	}
+	check := func(own, foreign, owner string) {
+		r.ok("publish " + foreign + " foreign")
+		for _, n := range r.Nodes() {
+			for _, line := range []string{"publish " + own + " mine", "message browse " + own, "consume " + own + " --count 1 --idle 1m", "queue show " + own, "queue list", "cluster status"} {
+				out, code := old(n, line)
+				require.Equal(t, ExitOK, code, "%s through %s: %s", line, n.Name, out)
+			}
+			for _, line := range []string{"publish " + foreign + " x", "consume " + foreign, "message browse " + foreign, "queue create " + foreign + ".new"} {
+				out, code := old(n, line)
+				require.Equal(t, ExitRefused, code, "%s through %s: %s", line, n.Name, out)
+				require.Contains(t, out, owner, line)
+			}
+		}
+		require.Equal(t, "foreign\n", r.ok("consume "+foreign+" --count 1"))
+	}
+	check("orders", "billing.in", "billing")
+	r.ok("shard assign billing --user legacy")
+	check("billing.in", "orders", "main")
+	r.ok("publish orders new --credentials " + credentials)
+}
