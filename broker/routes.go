@@ -106,12 +106,13 @@ func (qs *queries) shardList(ctx context.Context, r rights, q *transport.Query) 
 		}
 	}
 	var list transport.ShardList
-	if qs.o.Catalog == nil {
-		info := qs.shards.leaders(route.Main)[0]
-		list.Shards = []transport.ShardInfo{{Name: api.MainShard, State: transport.ShardOpen, Leader: info.Leader}}
-	} else {
+	if qs.o.Catalog != nil {
 		qs.awaitLayout(ctx, m.AtLeast)
 		list = qs.o.Catalog.Shards()
+	}
+	if list.Revision == 0 { // without a layout, leaders do not report to the catalog
+		info := qs.shards.leaders(route.Main)[0]
+		list.Shards = []transport.ShardInfo{{Name: api.MainShard, State: transport.ShardOpen, Leader: info.Leader}}
 	}
 	if !r.may(access.Look, access.All) {
 		list.Routes = slices.DeleteFunc(slices.Clone(list.Routes), func(a route.Assignment) bool { return !r.touches(a.Pattern) })

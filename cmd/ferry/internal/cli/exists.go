@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -33,6 +34,8 @@ func (a *app) created(kind, name string, found client.Creation) error {
 // exists with other settings, or with another filter or topic.
 func existsHelp(err error, kind, name string) error {
 	switch {
+	case errors.Is(err, client.ErrOtherSettings) && strings.Contains(detailOf(err), "durability"): // no update helps
+		return fmt.Errorf("%w; choose another name, or accept it with --if-missing", err)
 	case errors.Is(err, client.ErrOtherSettings) && kind == "topic":
 		return fmt.Errorf("%w; `%v` shows them, --if-missing accepts them", err, remedy.Ferry("topic show", name))
 	case errors.Is(err, client.ErrOtherSettings):

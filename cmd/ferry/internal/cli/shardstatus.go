@@ -49,7 +49,7 @@ func (a *app) printShardedCluster(info client.ClusterInfo, l client.ShardLayout)
 	if err := printStatusRows(&b, []string{"NODE", "HEALTH", "ZONE", "REPLICAS", "LEADS", "ADDRESS", "FOR CLIENTS", "SERVER ID", "BUILD"}, nodes); err != nil {
 		return err
 	}
-	if err := printStatusRows(&b, []string{"SHARD", "DURABILITY", "STATE", "LEADER", "HEALTHY VOTERS", "MAY FAIL", "TERM", "COMMIT", "NODES"}, shards); err != nil {
+	if err := printStatusRows(&b, []string{"SHARD", "DURABILITY", "STATE", "LEADER", "HEALTHY VOTERS", "MAY FAIL", "TERM", "NODES"}, shards); err != nil {
 		return err
 	}
 	_, err := a.Out.Write(b.Bytes())
@@ -99,7 +99,7 @@ func shardRow(s client.ShardInfo, g client.GroupInfo) (row statusRow) {
 	if g.Voters > 0 {
 		voters, tolerance = fmt.Sprintf("%d of %d", g.HealthyVoters, g.Voters), strconv.Itoa(g.FailureTolerance)
 	}
-	row.cells = []string{s.Name, s.Durability.String(), shardState(s), orNone(s.Leader), voters, tolerance, some(g.Term), some(g.CommitIndex), replicasText(s)}
+	row.cells = []string{s.Name, s.Durability.String(), shardState(s), orNone(s.Leader), voters, tolerance, some(g.Term), replicasText(s)}
 	return row
 }
 

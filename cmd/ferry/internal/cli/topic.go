@@ -257,7 +257,7 @@ func subscribeHelp(ctx context.Context, conn *client.Conn, s client.Subscription
 // placeAdvice says how a subscription gets into the shard of its topic.
 func placeAdvice(ctx context.Context, conn *client.Conn, t client.TopicInfo, s client.Subscription) string {
 	if t.Durability != s.Settings.Durability {
-		return fmt.Sprintf("a subscription has the durability of its topic: use --durability %v", t.Durability)
+		return fmt.Sprintf("use --durability %v", t.Durability)
 	}
 	l, _ := conn.Shards(ctx) // without it the advice is more general
 	for _, shard := range l.Named(t.Shard) {
