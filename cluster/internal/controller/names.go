@@ -146,7 +146,7 @@ func (c *Controller) askGiver(ctx context.Context, marked *layout.Layout, group 
 			chans.Pause(ctx, lookEvery)
 		case len(reply.Names) > 0:
 			return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue or topic cannot move to another shard: "+
-				"use another name or prefix for the new one", reply.Names[0], shard)
+				"its name must stay in %[2]s for as long as it exists", reply.Names[0], shard)
 		default:
 			return nil
 		}
