@@ -49,6 +49,9 @@ func (s *sink) Accept(name string, level hclog.Level, msg string, args ...any) {
 	if slices.Contains(s.routine, msg) {
 		l = slog.LevelDebug
 	}
+	if msg == "failed to get log" && fmt.Sprintln(args...) == "index 1 error log not found\n" {
+		l = slog.LevelDebug // a new replica begins with a snapshot, as in every new shard
+	}
 	if !s.to.Enabled(context.Background(), l) {
 		return
 	}

@@ -163,7 +163,7 @@ func TestCommandsWorkInEveryShard(t *testing.T) {
 	r.awaitOutput("cluster status", "machine version 3\n")
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory")
 	for _, queue := range []string{"billing.in", "clicks"} {
-		id := strings.Fields(r.ok("publish " + queue + " one"))[0]
+		id := strings.Fields(r.ok("publish " + queue + " one"))[1]
 		require.Contains(t, r.ok("explain "+queue), "no_consumer")
 		r.ok("message requeue "+queue+" "+id, "queue update "+queue+" --lease 5s", "consume "+queue+" --count 1 --reject wrong")
 		require.Contains(t, r.ok("message browse "+queue+".dlq"), id)
