@@ -126,12 +126,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 		if _, err := io.ReadFull(r, q.Data); err != nil {
 			return err
 		}
-		var reply transport.RestoreReply
-		all := len(q.Data) == 0
-		err := c.copyPiece(ctx, op, transport.ControlRestore, all, q.AppendTo(nil), &reply)
-		if all && errors.Is(err, ErrNotFound) { // the leader has changed after it had everything
-			return errorf(api.CodeUnknownOutcome, op, "", "the leader has changed: the cluster has the whole backup or nothing of it")
-		}
+		reply, err := c.restorePiece(ctx, op, q)
 		if err != nil {
 			return err
 		}
@@ -143,6 +138,20 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 		q.Offset += uint64(len(q.Data))
 		if progress != nil {
 			progress(int64(q.Offset))
+		}
+	}
+}
+
+// restorePiece sends a piece until the node has taken it.
+func (c *Conn) restorePiece(ctx context.Context, op string, q transport.RestoreWrite) (transport.RestoreReply, error) {
+	for all := len(q.Data) == 0; ; {
+		var reply transport.RestoreReply
+		err := c.copyPiece(ctx, op, transport.ControlRestore, all, q.AppendTo(nil), &reply)
+		if all && errors.Is(err, ErrNotFound) { // the leader has changed after it had everything
+			err = errorf(api.CodeUnknownOutcome, op, "", "the leader has changed: the cluster has the whole backup or nothing of it")
+		}
+		if err != nil || !reply.Again {
+			return reply, err
 		}
 	}
 }
@@ -167,6 +176,7 @@ func (c *Conn) awaitRestoredShards(ctx context.Context, op string, revision uint
 		}
 		starting := slices.DeleteFunc(list.Shards, func(s transport.ShardInfo) bool { return s.State == transport.ShardOpen })
 		if list.Revision >= revision && len(starting) == 0 {
+			c.router.catchUp(ctx, list.Revision)
 			break
 		}
 		if i := slices.IndexFunc(starting, func(s transport.ShardInfo) bool { return s.State == transport.ShardRecovering }); i >= 0 {

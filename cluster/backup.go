@@ -5,65 +5,75 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// errCopyEnded is returned for a backup or restore that this node does not run.
-var errCopyEnded = transport.Errorf(api.CodeNotFound, "it has ended: its node has stopped, the leader has changed, or the client has paused for more than %v", copyIdle)
-
-// startCopy begins a backup, or a restore.
-func (n *Node) startCopy(r *replica, id [16]byte, c transport.Control) (*runningCopy, error) {
-	if c.Kind == transport.ControlRestore {
-		return n.startRestore(r, id, c.Body)
+// startBackup begins a backup on a replica of main that has all entries which were committed before the
+// request. So it also knows every shard that may have messages.
+func (c *copier) startBackup(r *replica, q transport.BackupRead) (*runningCopy, error) {
+	var l *layout.Layout
+	r.View(func(v *fsm.View) { l = v.Catalog().Layout })
+	if hasSections(l, q) {
+		c.node.catalog.Refresh()
+		return c.startAssembly(q)
 	}
-	var q transport.BackupRead
-	if err := q.Decode(c.Body); err != nil || q.Offset > 0 {
-		return nil, errCopyEnded
+	if len(q.Without) > 0 {
+		return nil, transport.Errorf(api.CodeInvalid, "no shard can be left out: the backup has only the shard main")
 	}
-	return r.copies.add(id, c.Kind, backupsMax, func() *runningCopy {
-		h := backup.Header{ClusterID: n.ClusterID(), Node: n.opts.Name, Build: n.opts.Build, CreatedMs: time.Now().UnixMilli()}
-		b := newSentBackup(r.fsm)
+	if i := slices.IndexFunc(l.Shards[1:], func(s layout.Shard) bool { return s.Durability == api.DurabilityDisk }); i >= 0 {
+		return nil, transport.Errorf(api.CodeUnsupported, "the cluster has the shard %s beside main, so its backup has format %d, which this client cannot read: "+
+			"make the backup with a newer ferry, such as that of the nodes", l.Shards[1+i].Name, transport.BackupFormatSections)
+	}
+	return r.copies.add(q.Backup, transport.ControlBackup, backupsMax, func() *runningCopy {
+		h, b := c.header(), newSentBackup(r.fsm)
 		r.loops.Go(func() {
 			defer close(b.made)
-			if b.err = r.makeBackup(b, h, hex.EncodeToString(id[:])); b.err != nil {
+			if b.err = r.makeBackup(b, h, hex.EncodeToString(q.Backup[:])); b.err != nil {
 				r.log.Warn("backup failed", "error", b.err)
 			}
 		})
-		return &runningCopy{end: func() {}, serve: func(ctx context.Context, request []byte) ([]byte, error) {
-			reply, over, err := b.serve(ctx, request)
-			if over {
-				r.copies.remove(id)
-			}
-			if errors.Is(err, body.ErrSegment) {
-				err = transport.Errorf(api.CodeInternal, "node %s has a damaged file, and could not get all its messages from other nodes. "+
-					"Start the nodes that are down, and try again: %v", n.opts.Name, err)
-			}
-			return reply, err
-		}}
+		return &runningCopy{end: func() {}, serve: b.server(h.Node, &r.copies, q.Backup)}
 	})
 }
 
-// beginsBackup reports whether a request is the first one of a backup.
-func beginsBackup(c transport.Control) bool {
-	var q transport.BackupRead
-	return c.Kind == transport.ControlBackup && q.Decode(c.Body) == nil && q.Offset == 0
+// hasSections reports whether a backup gets format 2.
+func hasSections(l *layout.Layout, q transport.BackupRead) bool {
+	return len(l.Shards) > 1 && q.Format >= transport.BackupFormatSections
+}
+
+// header returns the fields of a backup's header that do not depend on its state.
+func (c *copier) header() backup.Header {
+	n := c.node
+	return backup.Header{ClusterID: n.ClusterID(), Node: n.opts.Name, Build: n.opts.Build, CreatedMs: time.Now().UnixMilli()}
+}
+
+// explainDamage returns the error for a client if a backup has failed at a damaged file, and else err.
+func explainDamage(node string, err error) error {
+	if errors.Is(err, body.ErrSegment) {
+		return transport.Errorf(api.CodeInternal, "node %s has a damaged file, and could not get all its messages from other nodes. "+
+			"Start the nodes that are down, and try again: %v", node, err)
+	}
+	return err
 }
 
 // catchUp waits until this follower has applied all entries that were committed before the call. So
 // it can make a backup, while the leader and the other followers serve the clients. If catchUp
 // returns false, the leader must make the backup.
-func (n *Node) catchUp(ctx context.Context, r *replica, leader string) bool {
+func (c *copier) catchUp(ctx context.Context, r *replica, leader string) bool {
 	ctx, cancel := context.WithTimeout(ctx, copyWait)
 	defer cancel()
-	reply, err := link.Ask[VerifyRequest, VerifyReply](ctx, n.peers, leader, RequestVerify, VerifyRequest{r.ID()})
+	reply, err := link.Ask[VerifyRequest, VerifyReply](ctx, c.node.peers, leader, RequestVerify, VerifyRequest{r.ID()})
 	return err == nil && r.fsm.applied.wait(ctx, reply.Index) == nil
 }
 
@@ -75,13 +85,13 @@ type sentBackup struct {
 	size int64
 	err  error
 
-	mu     sync.Mutex // guards the rest, and orders the reads
-	from   uint64     // offset of the last piece
-	next   uint64     // its end
-	reply  []byte     // with this piece; the client may ask for it again
-	buffer []byte     // for reading
-	failed error      // of a read
-	sent   time.Time  // when the last reply was ready
+	mu     chans.Mutex // guards the rest, and orders the reads
+	from   uint64      // offset of the last piece
+	next   uint64      // its end
+	reply  []byte      // with this piece; the client may ask for it again
+	buffer []byte      // for reading
+	failed error       // of a read
+	sent   time.Time   // when the last reply was ready
 	pauses *snapshot.Pauses
 }
 
@@ -98,15 +108,24 @@ func newSentBackup(a *adapter) *sentBackup {
 		index = a.applied.get()
 		return index == before
 	}
-	return &sentBackup{made: make(chan struct{}), pauses: snapshot.NewPauses(a.closing, idle)}
+	return newPacedBackup(snapshot.NewPauses(a.closing, idle))
+}
+
+func newPacedBackup(pauses *snapshot.Pauses) *sentBackup {
+	return &sentBackup{made: make(chan struct{}), mu: chans.NewMutex(), pauses: pauses}
+}
+
+// beginBackup waits until the replica can capture its state for a backup.
+func (g *Group) beginBackup(ctx context.Context) (*snapshot.Backup, error) {
+	if g.snapshots.Files() == nil {
+		return nil, errNoFiles
+	}
+	return g.scheduler.BeginBackup(ctx, g.checkDisk)
 }
 
 // makeBackup makes the backup with an ID.
 func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error) {
-	if g.snapshots.Files() == nil {
-		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
-	}
-	made, err := g.scheduler.BeginBackup(g.ctx, g.checkDisk)
+	made, err := g.beginBackup(g.ctx)
 	if err != nil {
 		return err
 	}
@@ -115,6 +134,17 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error
 		b.in, b.size, err = made.Write(h, id)
 	}
 	return err
+}
+
+// server returns runningCopy.serve for the backup with an ID, which is among the copies of a node.
+func (b *sentBackup) server(node string, among *copies, id [16]byte) func(context.Context, []byte) ([]byte, error) {
+	return func(ctx context.Context, request []byte) ([]byte, error) {
+		reply, over, err := b.serve(ctx, request)
+		if over {
+			among.remove(id)
+		}
+		return reply, explainDamage(node, err)
+	}
 }
 
 // serve returns the transport.BackupPiece that a client asks for. Its size is 0 while the backup is

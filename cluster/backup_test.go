@@ -26,9 +26,13 @@ func copyRequest[R any](n *Node, kind string, q any) (r R, err error) {
 }
 
 // readBackup reads a backup from any node. It asks for each piece twice, as after a lost answer.
-func readBackup(n *Node, id byte) (data []byte, err error) {
+func readBackup(n *Node, id byte) ([]byte, error) {
+	return readBackupAs(n, transport.BackupRead{Backup: [16]byte{id}})
+}
+
+func readBackupAs(n *Node, q transport.BackupRead) (data []byte, err error) {
 	for {
-		q := transport.BackupRead{Backup: [16]byte{id}, Offset: uint64(len(data))}
+		q.Offset = uint64(len(data))
 		p, err := copyRequest[transport.BackupPiece](n, transport.ControlBackup, &q)
 		if err == nil && len(p.Data) > 0 {
 			p, err = copyRequest[transport.BackupPiece](n, transport.ControlBackup, &q)
@@ -42,8 +46,12 @@ func readBackup(n *Node, id byte) (data []byte, err error) {
 
 // restoreBackup sends a backup to any node, each piece twice.
 func restoreBackup(n *Node, id int, data []byte) error {
-	q := transport.RestoreWrite{Restore: [16]byte{byte(id), byte(id >> 8)}, Size: uint64(len(data))}
-	for {
+	return restoreBackupAs(n, transport.RestoreWrite{Restore: [16]byte{byte(id), byte(id >> 8)}}, data)
+}
+
+// restoreBackupAs begins at the offset of q.
+func restoreBackupAs(n *Node, q transport.RestoreWrite, data []byte) error {
+	for q.Size = uint64(len(data)); ; {
 		q.Data = data[q.Offset:min(int(q.Offset)+100_000, len(data))]
 		r, err := copyRequest[transport.RestoreReply](n, transport.ControlRestore, &q)
 		if err == nil {
@@ -52,7 +60,9 @@ func restoreBackup(n *Node, id int, data []byte) error {
 		if err != nil || r.Done {
 			return err
 		}
-		q.Offset += uint64(len(q.Data))
+		if !r.Again {
+			q.Offset += uint64(len(q.Data))
+		}
 	}
 }
 

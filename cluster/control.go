@@ -25,8 +25,8 @@ const (
 const controlRetry = 100 * time.Millisecond
 
 // Control changes the members or the leader of a group, or copies its state. It may be
-// called on any node and forwards the request to the leader, except that a follower makes
-// a backup itself. While there is no leader, it retries until ctx ends.
+// called on any node and forwards the request to the leader, except that it makes
+// a backup itself if it can. While there is no leader, it retries until ctx ends.
 func (n *Node) Control(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
 	if controller.Performs(c.Kind) || c.Kind == ControlRemove || c.Kind == ControlFind {
 		c.Group = mainGroup
@@ -48,6 +48,9 @@ func (n *Node) Control(ctx context.Context, c transport.Control) (transport.Quer
 
 // routeControl makes one attempt of Control.
 func (n *Node) routeControl(ctx context.Context, c transport.Control) (transport.QueryReply, error) {
+	if isCopy(c) {
+		return n.copies.control(ctx, c, false)
+	}
 	leader, _ := n.catalog.Leader(c.Group)
 	switch r, err := n.findReplica(c.Group); {
 	case err != nil && !isLeaderless(err):
@@ -56,9 +59,6 @@ func (n *Node) routeControl(ctx context.Context, c transport.Control) (transport
 		info, self := r.Leader()
 		if self {
 			return n.onControl(ctx, n.opts.Name, c)
-		}
-		if r.copies.continues(c) || beginsBackup(c) && n.catchUp(ctx, r, info.Leader) {
-			return n.control(ctx, r, c)
 		}
 		leader.Leader = cmp.Or(info.Leader, leader.Leader)
 	}
@@ -78,14 +78,15 @@ func describeGroup(l *layout.Layout, group uint32) string {
 
 // onControl handles a Control request on the leader.
 func (n *Node) onControl(ctx context.Context, _ string, c transport.Control) (transport.QueryReply, error) {
+	if isCopy(c) {
+		return n.copies.control(ctx, c, true)
+	}
 	r, err := n.findReplica(c.Group)
 	if err != nil {
 		return transport.QueryReply{}, err
 	}
-	if !r.copies.continues(c) {
-		if err := r.Verify(ctx); err != nil {
-			return transport.QueryReply{}, err
-		}
+	if err := r.Verify(ctx); err != nil {
+		return transport.QueryReply{}, err
 	}
 	return n.control(ctx, r, c)
 }
@@ -100,8 +101,6 @@ func (n *Node) control(ctx context.Context, r *replica, c transport.Control) (_ 
 		var id string
 		id, err = n.removeOrFind(ctx, r, c)
 		body = transport.Marshal(&transport.ControlReply{ServerID: id})
-	case transport.ControlBackup, transport.ControlRestore:
-		body, err = n.onCopy(ctx, r, c)
 	default:
 		if !controller.Performs(c.Kind) {
 			return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "control %q", c.Kind)

@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -16,7 +19,123 @@ const (
 	copyWait    = 3 * time.Second // the longest wait of a request, well below its timeout
 )
 
-// copies are the backups that clients read from this replica, and those that they restore to
+var (
+	// errCopyEnded is returned for a backup or restore that this node does not run.
+	errCopyEnded = transport.Errorf(api.CodeNotFound, "it has ended: its node has stopped, the leader has changed, or the client has paused for more than %v", copyIdle)
+	errNoFiles   = transport.Errorf(api.CodeUnsupported, "this node keeps no files")
+)
+
+// copier makes the backups and restores of a node, and its part in those of other nodes:
+//
+//	backup.go          a backup of main alone; what every backup does with its pieces
+//	backupshards.go    assembles a backup of several shards; backupsection.go: the part of each leader
+//	restore.go         a restore on the leader of main; restoreaccess.go: its users
+//	restoreshards.go   its further shards; restoresection.go: the part of each founder
+type copier struct {
+	node    *Node
+	running copies         // those that need no replica; the others end with their Group
+	work    sync.WaitGroup // their goroutines
+	inbox   sectionInbox
+
+	restoring sync.Map // has the marks of the restores that this node runs for main, until they can no longer be committed
+}
+
+// newCopier returns the copier of a node, and serves the requests of other nodes for it.
+func newCopier(n *Node) *copier {
+	c := &copier{node: n, inbox: sectionInbox{node: n, mu: chans.NewMutex()}}
+	n.peers.Handle(RequestSection, c.onSection)
+	n.peers.Handle(RequestSectionWrite, c.onSectionWrite)
+	n.peers.Handle(RequestSectionCheck, link.Answer(c.inbox.onCheck))
+	n.peers.Handle(RequestRestoreProgress, link.Answer(c.onRestoreProgress))
+	return c
+}
+
+// close ends what needs no replica, and waits for it.
+func (c *copier) close() {
+	c.running.close()
+	c.work.Wait()
+}
+
+// isCopy reports whether a control belongs to a backup or restore. Both concern the whole cluster,
+// whatever the group of the control.
+func isCopy(m transport.Control) bool {
+	return m.Kind == transport.ControlBackup || m.Kind == transport.ControlRestore
+}
+
+// control handles a request of a client's backup or restore. One that this node does not run and cannot
+// begin goes to the leader of main, unless it was forwarded already. A node need not lead to go on with
+// one: a restore interrupts the leadership.
+func (c *copier) control(ctx context.Context, m transport.Control, forwarded bool) (reply transport.QueryReply, err error) {
+	var read transport.BackupRead
+	var write transport.RestoreWrite
+	var id [16]byte
+	if m.Kind == transport.ControlBackup {
+		err = read.Decode(m.Body)
+		id = read.Backup
+	} else {
+		err = write.Decode(m.Body)
+		id = write.Restore
+	}
+	if err != nil {
+		return reply, transport.Errorf(api.CodeMalformed, "%v", err)
+	}
+	x := c.running.find(id)
+	r, noReplica := c.node.findReplica(mainGroup)
+	if x == nil && r != nil {
+		x = r.copies.find(id)
+	}
+	beginsBackup, leader := m.Kind == transport.ControlBackup && read.Offset == 0, c.mainLeader()
+	switch {
+	case x != nil:
+	case beginsBackup && hasSections(c.node.catalog.Layout(), read):
+		x, err = c.startAssembly(read)
+	case forwarded && r == nil:
+		err = noReplica
+	case forwarded, leader == c.node.opts.Name && r != nil:
+		x, err = c.startOnLeader(ctx, r, m.Kind, read, write)
+	case leader == "":
+		err = transport.Errorf(api.CodeNoLeader, "%s has no leader", describeGroup(c.node.catalog.Layout(), mainGroup))
+	case beginsBackup && r != nil && c.catchUp(ctx, r, leader):
+		x, err = c.startBackup(r, read)
+	default:
+		return link.Ask[transport.Control, transport.QueryReply](ctx, c.node.peers, leader, RequestControl, m)
+	}
+	if err == nil {
+		reply.Body, err = x.serve(ctx, m.Body)
+	}
+	if err != nil {
+		return transport.QueryReply{}, err
+	}
+	if r != nil {
+		reply.Index = r.raft.CommitIndex()
+	}
+	return reply, nil
+}
+
+// startOnLeader begins the backup or the restore of a kind, if this node leads main.
+func (c *copier) startOnLeader(ctx context.Context, r *replica, kind string, read transport.BackupRead, write transport.RestoreWrite) (*runningCopy, error) {
+	switch err := r.Verify(ctx); {
+	case err != nil:
+		return nil, err
+	case read.Offset > 0 || write.Offset > 0:
+		return nil, errCopyEnded
+	case kind == transport.ControlBackup:
+		return c.startBackup(r, read)
+	}
+	return c.startRestore(r, write)
+}
+
+// mainLeader returns the node that leads main as far as this one knows, or "".
+func (c *copier) mainLeader() string {
+	hint, _ := c.node.catalog.Leader(mainGroup)
+	if r, err := c.node.findReplica(mainGroup); err == nil {
+		own, _ := r.Leader()
+		return cmp.Or(own.Leader, hint.Leader)
+	}
+	return hint.Leader
+}
+
+// copies are the backups that clients read from a node or replica, and those that they restore to
 // it. Clients ask for each piece, so a slow client needs no memory here.
 type copies struct {
 	mu     sync.Mutex
@@ -31,21 +150,8 @@ type runningCopy struct {
 	end   func()
 	done  <-chan struct{} // closed when only the result is left; nil: never
 	idle  *time.Timer
-}
 
-// copyID returns the ID of a backup or restore.
-func copyID(c transport.Control) (id [16]byte, is bool, err error) {
-	switch c.Kind {
-	case transport.ControlBackup:
-		var q transport.BackupRead
-		err = q.Decode(c.Body)
-		return q.Backup, true, err
-	case transport.ControlRestore:
-		var q transport.RestoreWrite
-		err = q.Decode(c.Body)
-		return q.Restore, true, err
-	}
-	return id, false, nil
+	section *section // nil unless it is the section of a backup
 }
 
 // find returns a running backup or restore, or nil.
@@ -103,13 +209,14 @@ func (s *copies) remove(id [16]byte) {
 	}
 }
 
-// close ends all. No other one can start.
-func (s *copies) close() {
+// removeKind ends all of a kind, or with "" all.
+func (s *copies) removeKind(kind string) {
 	s.mu.Lock()
-	s.closed = true
 	var ids [][16]byte
-	for id := range s.all {
-		ids = append(ids, id)
+	for id, x := range s.all {
+		if kind == "" || x.kind == kind {
+			ids = append(ids, id)
+		}
 	}
 	s.mu.Unlock()
 	for _, id := range ids {
@@ -117,26 +224,12 @@ func (s *copies) close() {
 	}
 }
 
-// continues reports whether a request is for a backup or restore that this replica runs. It need
-// not lead for that: a restore interrupts the leadership.
-func (s *copies) continues(c transport.Control) bool {
-	id, is, err := copyID(c)
-	return is && err == nil && s.find(id) != nil
-}
-
-// onCopy handles a request for a backup or restore.
-func (n *Node) onCopy(ctx context.Context, r *replica, c transport.Control) ([]byte, error) {
-	id, _, err := copyID(c)
-	if err != nil {
-		return nil, transport.Errorf(api.CodeMalformed, "%v", err)
-	}
-	x := r.copies.find(id)
-	if x == nil {
-		if x, err = n.startCopy(r, id, c); err != nil {
-			return nil, err
-		}
-	}
-	return x.serve(ctx, c.Body)
+// close ends all. No other one can start.
+func (s *copies) close() {
+	s.mu.Lock()
+	s.closed = true
+	s.mu.Unlock()
+	s.removeKind("")
 }
 
 // waitFor waits until done is closed, for copyWait at most.

@@ -44,6 +44,7 @@ type Identity struct {
 	Replicas map[uint32]ReplicaIdentity `json:"replicas,omitempty"` // with Placed: all, by group
 	Sources  []uint32                   `json:"sources,omitempty"`  // groups that have a source, see source.go
 	Founded  map[uint32]uint64          `json:"founded,omitempty"`  // the last generation that this folder has begun to found, by group
+	Sections map[uint32]PendingSection  `json:"sections,omitempty"` // of a restore, by group; see restoresection.go
 	// RecoverMain makes the node found a generation of main without LostNodes.
 	RecoverMain bool     `json:"recover_main,omitempty"`
 	LostNodes   []string `json:"lost_nodes,omitempty"`

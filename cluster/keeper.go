@@ -95,6 +95,12 @@ func (k *keeper) run(ctx context.Context) {
 }
 
 func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
+	if inbox := &k.node.copies.inbox; inbox.isDecided(k.group) {
+		if err := k.busy(func() error { return errors.Join(inbox.settle(k.group), k.readSource()) }); err != nil {
+			return err
+		}
+		now = k.node.catalog.Current() // the layout that has decided may be newer
+	}
 	id, l := k.node.id.get(), now.Layout
 	listed := l.Node(id.Name)
 	follows := id.Placed && !id.RecoverMain && listed != nil && listed.Folder == id.ServerID

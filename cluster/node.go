@@ -26,6 +26,7 @@ type Node struct {
 	roster     *roster
 	catalog    *Catalog
 	controller *controller.Controller
+	copies     *copier
 	handler    NodeHandler // set by Start, before its callers run
 
 	refusals *transport.LimitedLog // rate limited: other servers can cause these lines at any rate
@@ -69,6 +70,7 @@ func NewNode(opts NodeOptions) (*Node, error) {
 	}
 	n.roster = newRoster(n.id, n.peers)
 	n.handleRequests()
+	n.copies = newCopier(n)
 	shardParts{n}.open()
 	if err := n.replicas.openAll(); err != nil {
 		return nil, errors.Join(err, n.Close())
@@ -105,7 +107,7 @@ func (n *Node) Start(h NodeHandler) {
 	n.loops.Go(n.membershipLoop)
 	n.loops.Go(n.failoverLoop)
 	agent := &agent{node: n, warnings: rareWarnings{log: n.log}}
-	for _, loop := range []func(context.Context){n.roster.announce, n.catalog.Run, n.controller.Run, agent.run, shardParts{n}.notify} {
+	for _, loop := range []func(context.Context){n.roster.announce, n.catalog.Run, n.controller.Run, agent.run, n.copies.inbox.run, shardParts{n}.notify} {
 		n.loops.Go(func() { loop(n.ctx) })
 	}
 }
@@ -224,6 +226,7 @@ func (n *Node) onHello(h transport.PeerHello) {
 func (n *Node) Close() error {
 	var errs []error
 	n.closeOnce.Do(func() {
+		n.copies.close()
 		errs = append(errs, n.replicas.stop())
 		n.stop()
 		n.loops.Wait()

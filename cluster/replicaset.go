@@ -173,13 +173,16 @@ func (s *replicaSet) keep(group uint32) {
 	})
 }
 
-// holding returns what the keeper of a group has. A source that no keeper has read counts as busy.
+// holding returns what the keeper of a group has. A source that no keeper has read counts as busy, and
+// so does the pending section of a restore.
 func (s *replicaSet) holding(group uint32) holding {
+	id := s.node.id.get()
+	_, pending := id.Sections[group]
 	s.mu.Lock()
 	k := s.keepers[group]
 	s.mu.Unlock()
-	if k == nil {
-		return holding{busy: s.node.id.get().hasSource(group)}
+	if k == nil || pending {
+		return holding{busy: pending || id.hasSource(group)}
 	}
 	return *k.held.Load()
 }

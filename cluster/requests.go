@@ -19,6 +19,11 @@ const (
 	RequestRoom      = "room"      // roomRequest or empty -> RoomReply
 	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
+
+	RequestSection         = "section"          // SectionRequest -> SectionReply or transport.BackupPiece, by the leader
+	RequestSectionWrite    = "section-write"    // SectionWrite -> transport.RestoreReply
+	RequestSectionCheck    = "section-check"    // SectionCheck -> nothing
+	RequestRestoreProgress = "restore-progress" // RestoreProgress -> RestoreProgressReply, by the leader of main
 )
 
 func (n *Node) handleRequests() {

@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/backup"
@@ -24,8 +27,11 @@ import (
 // The restore is committed with the first entry after the snapshot. If the leader is lost before
 // that, the next one has the whole backup or nothing of it. In the second case, the nodes that have
 // the snapshot cannot follow, and are rebuilt (internal/snapshot/rules.go).
+//
+// The state of main has the layout, so the same entry commits all other shards (restoreshards.go). A
+// node's catalog takes main's state only from a leadership, which begins with a committed entry.
 
-// receivedBackup is a backup that a client sends.
+// receivedBackup is a backup that a client sends, or a section that the leader of main passes on.
 type receivedBackup struct {
 	stop context.CancelCauseFunc
 	in   *pieces
@@ -38,32 +44,53 @@ type receivedBackup struct {
 
 	withUsers bool
 	countAge  bool
+	mayRepeat bool                   // the client knows RestoreReply.Again, because it knows the format of its backup
 	reply     transport.RestoreReply // set before done is closed
 }
 
-// startRestore begins to receive a backup, if the cluster is empty.
-func (n *Node) startRestore(r *replica, id [16]byte, body []byte) (*runningCopy, error) {
-	var q transport.RestoreWrite
-	if err := q.Decode(body); err != nil || q.Offset > 0 {
-		return nil, errCopyEnded
+func newReceivedBackup(ctx context.Context, first transport.RestoreWrite) *receivedBackup {
+	ctx, stop := context.WithCancelCause(ctx)
+	return &receivedBackup{
+		stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: first.Size, mu: chans.NewMutex()},
+		done: make(chan struct{}), asked: make(chan struct{}, 1), withUsers: first.Access, countAge: first.CountAge,
+		mayRepeat: backup.FormatOf(first.Data) >= transport.BackupFormatSections,
 	}
-	if err := errors.Join(r.checkEmpty(), r.checkDisk(q.Size), checkOtherDisks(r.Group, q.Size)); err != nil {
+}
+
+// start runs the function that reads the backup.
+func (b *receivedBackup) start(in *sync.WaitGroup, read func() error) *runningCopy {
+	in.Go(func() {
+		defer b.stop(nil) // after done, so that a piece which was not taken gets the error
+		defer close(b.done)
+		b.err = read()
+	})
+	return &runningCopy{end: func() { b.stop(errCopyEnded) }, serve: b.serve, done: b.done}
+}
+
+// startRestore begins to receive a backup, if the cluster is empty.
+func (c *copier) startRestore(r *replica, q transport.RestoreWrite) (*runningCopy, error) {
+	if err := r.checkEmpty(); err != nil {
 		return nil, err
 	}
-	return r.copies.add(id, transport.ControlRestore, restoresMax, func() *runningCopy {
-		ctx, stop := context.WithCancelCause(r.ctx)
-		b := &receivedBackup{stop: stop, in: &pieces{ctx: ctx, next: make(chan []byte, 1), size: q.Size, mu: chans.NewMutex()}, done: make(chan struct{})}
-		b.withUsers, b.countAge, b.asked = q.Access, q.CountAge, make(chan struct{}, 1)
-		r.loops.Go(func() {
-			defer close(b.done)
-			defer stop(nil)
-			if b.err = n.restoreBackup(r, b); b.err != nil {
-				r.log.Warn("a backup was not restored", "error", b.err)
+	return r.copies.add(q.Restore, transport.ControlRestore, restoresMax, func() *runningCopy {
+		b := newReceivedBackup(r.ctx, q)
+		return b.start(&r.loops, func() error {
+			err := invalidBackup(c.restore(r, b))
+			if err != nil {
+				r.log.Warn("a backup was not restored", "error", err)
 				r.scheduler.Wake() // removes the files
 			}
+			return err
 		})
-		return &runningCopy{end: func() { stop(errCopyEnded) }, serve: b.serve, done: b.done}
 	})
+}
+
+// invalidBackup returns the error for a client if a backup is damaged, and else err.
+func invalidBackup(err error) error {
+	if errors.Is(err, backup.ErrInvalid) || errors.Is(err, fsm.ErrSnapshot) {
+		return transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	return err
 }
 
 // serve takes a piece of the backup.
@@ -74,16 +101,23 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	}
 	var reply transport.RestoreReply
 	var err error
-	if len(q.Data) > 0 {
+	switch {
+	case len(q.Data) > 0 && b.mayRepeat: // the check of a large section may take longer than a request
+		soon, cancel := context.WithTimeout(ctx, copyWait)
+		defer cancel()
+		if err = b.in.put(soon, q.Offset, q.Data); errors.Is(err, context.DeadlineExceeded) {
+			reply.Again, err = true, nil
+		}
+	case len(q.Data) > 0:
 		err = b.in.put(ctx, q.Offset, q.Data)
-	} else {
+	default:
 		chans.Signal(b.asked)
 		reply.Done, err = waitFor(ctx, b.done)
 	}
 	select {
 	case <-b.done:
 		err = b.err
-		reply.Users, reply.Stopped, reply.Aged = b.reply.Users, b.reply.Stopped, b.countAge
+		reply.Users, reply.Stopped, reply.Revision, reply.Aged = b.reply.Users, b.reply.Stopped, b.reply.Revision, b.countAge
 	default:
 	}
 	return transport.Marshal(&reply), err
@@ -139,64 +173,85 @@ func (p *pieces) Read(b []byte) (int, error) {
 	return n, nil
 }
 
-// restoreBackup receives a backup and installs it.
-func (n *Node) restoreBackup(r *replica, b *receivedBackup) error {
-	files := r.snapshots.Files()
-	if files == nil {
-		return transport.Errorf(api.CodeUnsupported, "this node keeps no files")
+// restore receives a backup and installs it.
+func (c *copier) restore(r *replica, b *receivedBackup) error {
+	ctx, mark := b.in.ctx, rand.Text()
+	c.restoring.Store(mark, nil)
+	defer c.restoring.Delete(mark)
+	from, err := backup.NewReader(b.in)
+	if err == nil {
+		err = c.checkRestorable(r, from.Main)
 	}
-	invalid := func(err error) error {
-		if errors.Is(err, backup.ErrInvalid) || errors.Is(err, fsm.ErrSnapshot) {
-			return transport.Errorf(api.CodeInvalid, "%v", err)
-		}
+	if err != nil {
 		return err
 	}
-	d, err := backup.NewDecoder(b.in)
+	state, done, err := r.snapshots.Files().ReadBackup(from.Main)
+	defer done()
+	if err == nil {
+		err = from.Sections[0].CheckState(state)
+	}
 	if err != nil {
-		return invalid(err)
+		return err
+	}
+	own := r.fsm.currentCatalog()
+	if b.reply, err = restoreAccess(state, own.Access, r.MachineVersion(), b.withUsers); err != nil {
+		return err
+	}
+	shards, err := c.planShards(ctx, r, mark, own.Layout, state.Catalog().Layout, from.Sections)
+	if err != nil {
+		return err
+	}
+	stopped, err := shards.send(ctx, from, state.Access(), b.countAge)
+	if err != nil {
+		return err
+	}
+	if b.reply.Stopped += stopped; len(shards.layout.Shards) > 1 {
+		b.reply.Revision = shards.layout.Revision
+	}
+	select {
+	case <-b.asked:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if err := shards.checkFounders(ctx); err != nil {
+		return err
+	}
+	fsm.ReplaceLayout(state, shards.layout)
+	if err := b.renew(state, r.raft.LastIndex(), r.clocks.Peek(time.Now()).WallMillis); err != nil {
+		return err
+	}
+	return r.replaceState(state, func() error {
+		if r.access().Rules.Revision() != own.Access.Rules.Revision() {
+			return transport.Errorf(api.CodeConflict, "nothing was restored: the users were changed during the restore")
+		}
+		return shards.checkUnchanged()
+	})
+}
+
+// checkRestorable returns an error unless all nodes can take the section of main.
+func (c *copier) checkRestorable(r *replica, d *backup.Decoder) error {
+	if r.snapshots.Files() == nil {
+		return errNoFiles
+	}
+	if err := cmp.Or(r.checkDisk(uint64(d.Size)), checkOtherDisks(r.Group, uint64(d.Size))); err != nil {
+		return err
 	}
 	needs := command.Version(d.MachineVersion)
-	switch next, why := n.nextVersion(r.servers()); {
+	switch next, why := c.node.nextVersion(r.servers()); {
 	case next == 0:
 		return transport.Errorf(api.CodeUnsupported, "a restore needs every node, and %s: start it first", why)
 	case next < needs:
 		return transport.Errorf(api.CodeUnsupported, "the backup needs machine version %d: %s", needs, why)
 	}
-	state, done, err := files.ReadBackup(d)
-	defer done()
-	if err != nil {
-		return invalid(err)
-	}
-	if state.Group() != r.ID() {
-		return transport.Errorf(api.CodeInvalid, "the backup is of group %d, not %d", state.Group(), r.ID())
-	}
-	select {
-	case <-b.asked:
-	case <-b.in.ctx.Done():
-		return context.Cause(b.in.ctx)
-	}
-	users := r.access()
-	if b.reply, err = restoreAccess(state, users, r.MachineVersion(), b.withUsers); err != nil {
+	return nil
+}
+
+// renew changes a state of the backup for its new cluster. The arguments are those of fsm.StartNewCluster.
+func (b *receivedBackup) renew(state *fsm.State, lastIndex uint64, nowMillis int64) error {
+	if err := fsm.StartNewCluster(state, lastIndex, nowMillis); err != nil || !b.countAge {
 		return err
 	}
-	now := r.clocks.Peek(time.Now()).WallMillis
-	if err := fsm.StartNewCluster(state, r.raft.LastIndex(), now); err != nil {
-		return err
-	}
-	if b.countAge {
-		if err := fsm.CountAge(state, now); err != nil {
-			return err
-		}
-	}
-	for try := 1; ; try++ {
-		err := r.replaceState(state, users.Rules.Revision())
-		if !errors.Is(err, errMoved) {
-			return err
-		}
-		if try == replaceTries || !chans.Pause(r.ctx, time.Second) {
-			return transport.Errorf(api.CodeConflict, "nothing was restored: %v", err)
-		}
-	}
+	return fsm.CountAge(state, nowMillis)
 }
 
 // replaceTries is how often a state is replaced that could not be. The members of a new cluster
@@ -206,24 +261,38 @@ const replaceTries = 10
 // errMoved means that raft could not replace the state, and has changed nothing.
 var errMoved = errors.New("the leader or the members have just changed")
 
-// checkEmpty returns an error if the cluster has queues or topics.
+// checkEmpty returns an error if the cluster has queues, topics or shards.
 func (g *Group) checkEmpty() (err error) {
 	g.View(func(s *fsm.View) {
 		queues, _ := s.Queues("", "", 1)
 		topics, _ := s.Topics("", "", 1)
-		switch {
+		switch shards := s.Catalog().Layout.Shards; {
 		case len(queues) > 0:
 			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the queue %s", queues[0].Name)
 		case len(topics) > 0:
 			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the topic %s", topics[0].Name)
+		case len(shards) > 1:
+			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the shard %s", shards[1].Name)
 		}
 	})
 	return err
 }
 
 // replaceState replaces the state of an empty cluster. The index of the new state is above that
-// of the log. The users of the cluster must still be at the given revision.
-func (g *Group) replaceState(state *fsm.State, revision uint64) error {
+// of the log. check is called when nothing else can change the state any more, and may refuse it.
+func (g *Group) replaceState(state *fsm.State, check func() error) error {
+	for try := 1; ; try++ {
+		err := g.tryReplaceState(state, check)
+		if !errors.Is(err, errMoved) {
+			return err
+		}
+		if try == replaceTries || !chans.Pause(g.ctx, time.Second) {
+			return transport.Errorf(api.CodeConflict, "nothing was restored: %v", err)
+		}
+	}
+}
+
+func (g *Group) tryReplaceState(state *fsm.State, check func() error) error {
 	goOn, err := g.scheduler.Pause(g.ctx)
 	if err != nil {
 		return transport.Errorf(api.CodeShuttingDown, "this node is shutting down")
@@ -239,8 +308,8 @@ func (g *Group) replaceState(state *fsm.State, revision uint64) error {
 	if err == nil {
 		err = g.checkEmpty()
 	}
-	if err == nil && g.access().Rules.Revision() != revision {
-		err = transport.Errorf(api.CodeConflict, "nothing was restored: the users were changed during the restore")
+	if err == nil {
+		err = check()
 	}
 	if err != nil {
 		return err

@@ -115,6 +115,8 @@ func (k *keeper) dropSource(l *layout.Layout) error {
 	}
 	s, r := l.Shard(k.group), k.set.get(k.group)
 	switch {
+	case k.held.Load().source.Generation > l.Revision: // a restore may have used the number of a deleted shard
+		return nil
 	case l.Deleted(k.group):
 	case s == nil, !s.IsOpen(), k.held.Load().source.Generation > s.Generation:
 		return nil

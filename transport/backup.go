@@ -59,6 +59,10 @@ type RestoreReply struct {
 	// Revision is that of the restored layout, or 0 if the backup has no further shards. They are still
 	// starting; the query "shards" tells when they are open.
 	Revision uint64
+
+	// Again is set without Done if the node is still busy with earlier pieces, and has not taken this one.
+	// That happens only with BackupFormatSections.
+	Again bool
 }
 
 func (q BackupRead) AppendTo(dst []byte) []byte     { return appendBody(dst, &q) }

@@ -79,6 +79,8 @@ type Shard struct {
 	// NeedsSource is set while a shard is restored from a backup, or recovered from data that a
 	// node has reported. Its founder must not start it empty.
 	NeedsSource bool `json:"needs_source,omitempty"`
+	// Section is the mark of that restore until the shard is open. The founder has the data with this mark.
+	Section string `json:"section,omitempty"`
 }
 
 var none = &Layout{Shards: []Shard{{Name: api.MainShard}}, NextGroup: 1}

@@ -14,5 +14,6 @@
 //	generation.go  begins and opens generations; recovers a lost majority
 //	nodes.go     adds, drains and removes nodes; rebalance
 //	leaders.go   evens out the leaders
+//	restore.go   the layout of a restored backup
 //	mainloss.go  the first layout after main has lost its majority
 package controller

@@ -159,7 +159,12 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 	switch {
 	case len(v.reports) == 0, slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy }):
 		return nil
-	case s.NeedsSource && best.Best.Index == 0 && (s.Recovery == 0 || s.Durability == api.DurabilityDisk),
+	case s.Recovery == 0 && sectionIsLost(s, v):
+		return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
+			c.o.Logger.Error("no node has the data that a restore has given to a shard: it does not start by itself", "shard", s.Name)
+			s.Recovery = edit.Revision
+		})
+	case s.NeedsSource && best.Best.Index == 0 && (s.Section != "" || s.Durability == api.DurabilityDisk),
 		s.Recovery != 0 && len(v.silent) > 0 && !mayLeaveOut(s, v, time.Since(w.since)):
 		if time.Since(w.logged) >= waitLogEvery {
 			w.logged = time.Now()
@@ -208,7 +213,7 @@ func (c *Controller) open(ctx context.Context, l *layout.Layout, s *layout.Shard
 	return c.changeShard(ctx, s, func(edit *layout.Layout, s *layout.Shard) {
 		c.o.Logger.Info("a shard is open", "shard", s.Name, "group", s.Group, "generation", s.Generation, "nodes", s.Nodes)
 		s.Opened, s.OpenedIn, s.Founder, s.Recovery, s.NeedsSource = s.Generation, edit.Revision, "", 0, false
-		s.Start = max(s.Start, v.of(leader).Numbers)
+		s.Start, s.Section = max(s.Start, v.of(leader).Numbers), ""
 	})
 }
 
@@ -241,8 +246,9 @@ func (c *Controller) recoverShard(ctx context.Context, q transport.ShardRecovery
 		group = s.Group
 		lead, led := c.o.Catalog.Lead(group)
 		down := slices.ContainsFunc(q.Lost, func(node string) bool { return s.Lists(node) && !c.up(edit)(node) })
+		begun := s.Recovery != 0 && (s.Section == "" || !s.NeedsSource) // see sectionIsLost
 		switch {
-		case !q.DryRun && (led && !down && s.Generation > s.Created || s.Recovery != 0 && !slices.ContainsFunc(q.Lost, s.Lists)):
+		case !q.DryRun && (led && !down && s.Generation > s.Created || begun && !slices.ContainsFunc(q.Lost, s.Lists)):
 			return nil // a repetition
 		case led:
 			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: to replace a node, see %v",

@@ -1,0 +1,256 @@
+package cluster
+
+import (
+	"context"
+	"encoding/hex"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The leader of each shard makes its section of a backup in steps. The node that assembles the backup
+// (backupshards.go) asks for a step only when all leaders have done the one before.
+//
+// A message moves between shards by a publish in one, and after its confirm an ack in the other. The
+// backup must never have the ack without the publish. A leader that has captured its state confirms
+// nothing until stepConfirm, and by then all others have captured theirs. So if the backup lacks the
+// publish, it lacks the ack too. That needs each hold to last until stepConfirm, and no other leader in
+// between.
+const (
+	stepPrepare = iota // wait for a running snapshot, which may take long, and let no other one begin
+	stepCapture        // hold new proposals, wait for the pending ones, and capture the state
+	stepConfirm        // end the hold, and confirm that it has lasted and that this node has led throughout
+	stepWrite          // wait until the section can be read; also keeps it from ending as idle
+	stepRead           // return the piece at an offset, or end the section
+)
+
+// preparedMax is how long a leader takes no snapshots while the others prepare.
+const preparedMax = 30 * time.Second
+
+// SectionRequest asks the leader of a shard for a step. It may be repeated.
+type SectionRequest struct {
+	Backup    [16]byte // new for each attempt
+	Group     uint32
+	Step      uint8
+	CreatedMs int64  // from stepCapture on
+	Offset    uint64 `body:"required"` // stepRead: as in transport.BackupRead
+}
+
+// SectionReply answers a SectionRequest. The answer to stepRead is a transport.BackupPiece instead.
+type SectionReply struct {
+	Done       bool          // false: ask again
+	Generation uint64        // of the captured state; from stepCapture on
+	Shards     []ShardOfMain // in its layout; the same
+	Size       uint64        `body:"required"` // stepWrite
+}
+
+// ShardOfMain identifies a generation of a shard.
+type ShardOfMain struct {
+	Group      uint32
+	Generation uint64 `body:"required"`
+}
+
+func shardsOf(l *layout.Layout) (shards []ShardOfMain) {
+	for _, s := range l.Shards {
+		shards = append(shards, ShardOfMain{s.Group, s.Generation})
+	}
+	return shards
+}
+
+// section is the section of a backup that this leader makes. One goroutine runs the steps.
+type section struct {
+	*sentBackup
+	g      *Group
+	header backup.Header
+
+	asked   [stepWrite]chan SectionRequest // each has room for one
+	reached [stepWrite]chan struct{}       // closed when the step is done
+	failed  chan struct{}                  // closed when sentBackup.err is set
+	reply   SectionReply                   // set before reached[stepCapture] is closed
+}
+
+// onSection handles a SectionRequest.
+func (c *copier) onSection(ctx context.Context, _ string, request []byte) ([]byte, error) {
+	var q SectionRequest
+	if err := transport.Unmarshal(request, &q); err != nil || q.Step > stepRead {
+		return nil, transport.Errorf(api.CodeMalformed, "step %d of a backup: %v", q.Step, err)
+	}
+	r, err := c.node.findReplica(q.Group)
+	if err != nil {
+		return nil, err
+	}
+	x := r.copies.find(q.Backup)
+	if x == nil && q.Step == stepPrepare {
+		x, err = r.copies.add(q.Backup, transport.ControlBackup, backupsMax, func() *runningCopy { return c.startSection(r.Group, q.Backup) })
+	}
+	switch {
+	case err != nil:
+		return nil, err
+	case x == nil || x.section == nil:
+		return nil, errCopyEnded
+	case q.Step == stepRead:
+		return x.serve(ctx, transport.BackupRead{Offset: q.Offset}.AppendTo(nil))
+	}
+	reply, err := x.section.await(ctx, q)
+	return transport.Marshal(&reply), err
+}
+
+func (c *copier) startSection(g *Group, id [16]byte) *runningCopy {
+	s := &section{sentBackup: newSentBackup(g.fsm), g: g, header: c.header(), failed: make(chan struct{})}
+	for step := range stepWrite {
+		s.asked[step], s.reached[step] = make(chan SectionRequest, 1), make(chan struct{})
+	}
+	ctx, stop := context.WithCancelCause(g.ctx)
+	g.loops.Go(func() {
+		defer close(s.made)
+		if s.err = s.make(ctx, id); s.err != nil {
+			s.err = explainDamage(g.opts.Node, s.err)
+			close(s.failed)
+		}
+	})
+	return &runningCopy{serve: s.server(g.opts.Node, &g.copies, id), end: func() { stop(errCopyEnded) }, done: s.failed, section: s}
+}
+
+// await asks for a step, and waits for it, for copyWait at most.
+func (s *section) await(ctx context.Context, q SectionRequest) (reply SectionReply, _ error) {
+	reached := s.made
+	if q.Step < stepWrite {
+		reached = s.reached[q.Step]
+		select {
+		case s.asked[q.Step] <- q:
+		default:
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, copyWait)
+	defer cancel()
+	select {
+	case <-reached:
+	case <-s.failed:
+		return reply, s.err
+	case <-ctx.Done():
+		return reply, nil
+	}
+	if q.Step >= stepCapture {
+		reply = s.reply
+	}
+	if reply.Done = true; q.Step == stepWrite {
+		reply.Size = uint64(s.size)
+		return reply, s.err
+	}
+	return reply, nil
+}
+
+// next reports that the step before is done, and waits until a step is asked for.
+func (s *section) next(ctx context.Context, step int, limit time.Duration) (SectionRequest, error) {
+	close(s.reached[step-1])
+	select {
+	case q := <-s.asked[step]:
+		return q, nil
+	case <-time.After(limit):
+		return SectionRequest{}, transport.Errorf(api.CodeTimeout, "it has waited %v for the other shards", limit)
+	case <-ctx.Done():
+		return SectionRequest{}, context.Cause(ctx)
+	}
+}
+
+// make runs the steps.
+func (s *section) make(ctx context.Context, id [16]byte) (err error) {
+	l := s.g.leading()
+	if l == nil {
+		return errNotLeading
+	}
+	var memory bool
+	s.g.View(func(v *fsm.View) {
+		shard := v.Catalog().Layout.Shard(v.Group())
+		memory = shard != nil && shard.Durability == api.DurabilityMemory
+	})
+	if memory {
+		return s.makeDefinitions(ctx, l)
+	}
+	made, err := s.g.beginBackup(ctx)
+	if err != nil {
+		return err
+	}
+	defer made.Close()
+	if err = s.captureHeld(ctx, l, made); err == nil {
+		s.in, s.size, err = made.Write(s.header, hex.EncodeToString(id[:]))
+	}
+	return err
+}
+
+var errNotLeading = transport.Errorf(api.CodeNotLeader, "its leader has changed")
+
+// captureHeld does stepCapture and stepConfirm for a disk shard.
+func (s *section) captureHeld(ctx context.Context, l *leadership, made *snapshot.Backup) error {
+	q, err := s.next(ctx, stepCapture, preparedMax)
+	if err != nil {
+		return err
+	}
+	release := l.proposals.hold()
+	if release == nil {
+		return errNotLeading // no other backup can hold it, because this one has paused the snapshots
+	}
+	defer release()
+	errSlow := transport.Errorf(api.CodeTimeout, "the shards did not all capture their states within %v", holdMax)
+	draining, cancel := context.WithTimeout(ctx, holdMax)
+	defer cancel()
+	if l.proposals.pending.Wait(draining) != nil {
+		return errSlow
+	}
+	if err := made.Capture(); err != nil {
+		return err
+	}
+	s.g.View(func(v *fsm.View) { s.describe(v, q) })
+	if _, err := s.next(ctx, stepConfirm, holdMax); err != nil {
+		return err
+	}
+	if !release() && s.g.leading() == l {
+		return errSlow
+	}
+	return s.confirm(ctx, l)
+}
+
+// makeDefinitions runs the steps for a memory shard. Its section has no messages, so it needs no hold.
+func (s *section) makeDefinitions(ctx context.Context, l *leadership) error {
+	q, err := s.next(ctx, stepCapture, preparedMax)
+	if err != nil {
+		return err
+	}
+	var state *fsm.State
+	s.g.View(func(v *fsm.View) {
+		s.describe(v, q)
+		state, err = fsm.Definitions(v)
+	})
+	if err == nil {
+		_, err = s.next(ctx, stepConfirm, requestTimeout)
+	}
+	if err == nil {
+		err = s.confirm(ctx, l)
+	}
+	if err == nil {
+		s.in, s.size, err = backup.EncodeState(s.header, state)
+	}
+	return err
+}
+
+// describe notes what the assembling node must know of the captured state.
+func (s *section) describe(v *fsm.View, q SectionRequest) {
+	s.header.CreatedMs = q.CreatedMs
+	s.reply = SectionReply{Generation: v.Generation(), Shards: shardsOf(v.Catalog().Layout)}
+}
+
+// confirm ends stepConfirm if no other node has led since a leadership began.
+func (s *section) confirm(ctx context.Context, l *leadership) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if s.g.Verify(ctx) != nil || s.g.leading() != l {
+		return errNotLeading
+	}
+	close(s.reached[stepConfirm])
+	return nil
+}

@@ -1,0 +1,62 @@
+package controller
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// PlanRestore returns the layout of a cluster without shards after a backup is restored to it, and
+// writes nothing. It has the nodes and the shard main of the cluster, whose layout must still have the
+// revision base, and the other shards and the names of the backup's layout, saved. The groups in
+// sizes have a section of so many bytes, which their founders must keep with the mark.
+func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]uint64, mark string) (*layout.Layout, error) {
+	if err := c.lock(ctx); err != nil {
+		return nil, err
+	}
+	defer c.writing.Unlock()
+	l, edit, err := c.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if l.Revision != base {
+		return nil, transport.Errorf(api.CodeConflict, "nothing was restored: the nodes or shards were changed during the restore")
+	}
+	edit.Revision, edit.NextGroup = max(edit.Revision, saved.Revision+1), max(edit.NextGroup, saved.NextGroup)
+	edit.Names, edit.Homes = slices.Clone(saved.Names), maps.Clone(saved.Homes)
+	if saved.Shards[0].Replicas > 0 {
+		edit.LimitMain()
+	}
+	for _, s := range saved.Shards[1:] {
+		edit.Shards = append(edit.Shards, layout.Shard{
+			Group: s.Group, Name: s.Name, Family: s.Family, Durability: s.Durability, Replicas: s.Replicas, Created: edit.Revision, Start: s.Start,
+		})
+	}
+	edit.Fill(c.up(edit))
+	founds := map[string]int{} // by node; founders become the first leaders
+	for i := range edit.Shards[1:] {
+		s := &edit.Shards[1+i]
+		if len(s.Nodes) == 0 {
+			return nil, transport.Errorf(api.CodeConflict, "no node can take a replica of shard %s: all that are connected are draining", s.Name)
+		}
+		founder := slices.MinFunc(s.Nodes, func(a, b string) int { return cmp.Compare(founds[a], founds[b]) })
+		founds[founder]++
+		begin(edit, s, founder, 0)
+		if _, has := sizes[s.Group]; has {
+			s.NeedsSource, s.Section = true, mark
+		}
+	}
+	return seal(edit)
+}
+
+// sectionIsLost reports whether all nodes of a restored shard know it, and none has its data. The shard
+// is then marked as recovering, so that the restore does not wait for ever.
+func sectionIsLost(s *layout.Shard, v survey) bool {
+	return s.NeedsSource && len(v.silent) == 0 &&
+		!slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy || r.Layout < s.Created || r.Best.Index > 0 })
+}

@@ -1,0 +1,203 @@
+package cluster
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Before the commit, a founder is asked for its section so often, because it may have restarted.
+const (
+	founderTries = 10
+	founderPause = time.Second
+)
+
+// restoredShards is the part of a restore that concerns the shards beside main. The leader of main plans
+// their layout, and passes each section on to its founder (restoresection.go). Nothing of that has an
+// effect before main's state is replaced.
+type restoredShards struct {
+	node   *Node
+	main   *replica
+	mark   string // of this restore
+	term   uint64 // of main; founders drop their sections when a later leader knows no such restore
+	base   *layout.Layout
+	layout *layout.Layout // after the restore
+}
+
+// planShards places the shards of a backup, whose layout is saved, in a cluster with the layout base.
+func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, saved *layout.Layout, sections []backup.Section) (*restoredShards, error) {
+	s := &restoredShards{node: c.node, main: r, mark: mark, term: r.raft.CurrentTerm(), base: base, layout: base}
+	sizes := map[uint32]uint64{}
+	for _, x := range sections {
+		if shard := saved.Shard(x.Group); shard == nil || shard.Name != x.Shard || shard.Durability != x.Durability {
+			return nil, transport.Errorf(api.CodeInvalid, "%v: it has a section of shard %s, which is not in its layout", backup.ErrInvalid, x.Shard)
+		}
+		sizes[x.Group] = x.Size
+	}
+	if len(saved.Shards) == 1 {
+		return s, nil
+	}
+	err := r.Verify(ctx)
+	if err == nil {
+		s.layout, err = c.node.controller.PlanRestore(ctx, base.Revision, saved, sizes, mark)
+	}
+	if err != nil {
+		return nil, final(err)
+	}
+	return s, s.checkRoom(ctx, sizes)
+}
+
+// checkRoom returns an error if a node has no room for the shards that it gets.
+func (s *restoredShards) checkRoom(ctx context.Context, sizes map[uint32]uint64) error {
+	if s.main.opts.RoomOf == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	for _, n := range s.layout.Nodes {
+		var size uint64
+		for _, shard := range s.layout.Shards[1:] {
+			if shard.Plans(n.Name) {
+				size += sizes[shard.Group]
+			}
+		}
+		if size == 0 {
+			continue
+		}
+		if s.layout.Shards[0].Plans(n.Name) && n.Name != s.node.opts.Name { // this node has written it already
+			size += sizes[mainGroup]
+		}
+		if room, answered := s.main.opts.RoomOf(ctx, n.Name); answered {
+			if err := checkRoomOf(n.Name, room, size); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// founder returns the name of the node that founds a shard.
+func (s *restoredShards) founder(shard *layout.Shard) string {
+	return shard.Nodes[slices.IndexFunc(shard.Nodes, func(node string) bool { return s.layout.Node(node).Folder == shard.Founder })]
+}
+
+// send passes the remaining sections of a backup on. users are those of the cluster after the restore.
+// It returns the number of stopped subscriptions.
+func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fsm.Access, countAge bool) (stopped uint32, _ error) {
+	for x, in := from.Next(); in != nil; x, in = from.Next() {
+		shard := s.layout.Shard(x.Group)
+		q := SectionWrite{Write: transport.RestoreWrite{Size: x.Size, CountAge: countAge}, Begin: &SectionBegin{
+			PendingSection: PendingSection{Mark: s.mark, Base: s.base.Revision}, Generation: shard.Generation,
+			Summary: backup.Summary{ClusterID: from.ClusterID, CreatedMs: from.CreatedMs}, Section: x,
+			Users: fsm.Catalog{Layout: layout.None(), Access: users}.CopyFor(0, 0).Access,
+		}}
+		_, _ = rand.Read(q.Write.Restore[:]) // never fails
+		reply, err := s.sendSection(ctx, shard, q, in)
+		if err != nil {
+			return 0, err
+		}
+		stopped += reply.Stopped
+	}
+	return stopped, nil
+}
+
+func (s *restoredShards) sendSection(ctx context.Context, shard *layout.Shard, q SectionWrite, in io.Reader) (reply transport.RestoreReply, _ error) {
+	w := &q.Write
+	piece := make([]byte, min(transport.BackupPieceMax, w.Size))
+	for ; !reply.Done; w.Offset, q.Begin = w.Offset+uint64(len(w.Data)), nil {
+		w.Data = piece[:min(transport.BackupPieceMax, w.Size-w.Offset)]
+		if _, err := io.ReadFull(in, w.Data); errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+			return reply, transport.Errorf(api.CodeInvalid, "%v: it is cut off", backup.ErrInvalid)
+		} else if err != nil {
+			return reply, err
+		}
+		err := repeatPiece(ctx, func() (err error) {
+			ctx, cancel := context.WithTimeout(ctx, copyWait+requestTimeout)
+			defer cancel()
+			reply, err = link.Ask[SectionWrite, transport.RestoreReply](ctx, s.node.peers, s.founder(shard), RequestSectionWrite, q)
+			return err
+		})
+		if err != nil {
+			return reply, s.failure(shard, err)
+		}
+	}
+	return reply, nil
+}
+
+// failure returns the error for a client after a founder did not take or keep its section.
+func (s *restoredShards) failure(shard *layout.Shard, err error) error {
+	e := transport.AsError(err)
+	code := e.Code
+	if code == api.CodeNotFound {
+		code = api.CodeBusy
+	}
+	return final(transport.Errorf(code, "nothing was restored, because shard %s could not be given to node %s: %s", shard.Name, s.founder(shard), e.Message))
+}
+
+// checkFounders returns an error unless all founders still have their sections.
+func (s *restoredShards) checkFounders(ctx context.Context) error {
+	for i := range s.layout.Shards {
+		if shard := &s.layout.Shards[i]; shard.Section == s.mark {
+			if err := s.checkFounder(ctx, shard); err != nil {
+				return s.failure(shard, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *restoredShards) checkFounder(ctx context.Context, shard *layout.Shard) error {
+	for try := 1; ; try++ {
+		asking, cancel := context.WithTimeout(ctx, requestTimeout)
+		_, err := link.Ask[SectionCheck, emptyReply](asking, s.node.peers, s.founder(shard), RequestSectionCheck, SectionCheck{shard.Group, s.mark})
+		cancel()
+		if err == nil || errors.Is(err, api.CodeNotFound) || try == founderTries || !chans.Pause(ctx, founderPause) {
+			return err
+		}
+	}
+}
+
+// checkUnchanged returns an error if the plan is outdated. The proposals of main are stopped.
+func (s *restoredShards) checkUnchanged() error {
+	switch planned := s.layout != s.base; {
+	case s.main.fsm.currentCatalog().Layout.Revision != s.base.Revision,
+		planned && !s.base.Exists() && !slices.Equal(nodesOf(s.main.servers()), s.layout.Shards[0].Nodes):
+		return transport.Errorf(api.CodeConflict, "nothing was restored: the nodes or shards were changed during the restore")
+	case planned && s.main.raft.CurrentTerm() != s.term:
+		return final(transport.Errorf(api.CodeBusy, "nothing was restored: the leader has changed during the restore; try again"))
+	}
+	return nil
+}
+
+// RestoreProgress asks the leader of main about a restore.
+type RestoreProgress struct {
+	Mark string `body:"required"`
+}
+
+// RestoreProgressReply answers a RestoreProgress.
+type RestoreProgressReply struct {
+	Running bool   // false: it was committed, or never will be
+	Layout  uint64 `body:"required"` // the revision after everything that is committed
+}
+
+func (c *copier) onRestoreProgress(ctx context.Context, _ string, q RestoreProgress) (reply RestoreProgressReply, _ error) {
+	r, err := c.node.findReplica(mainGroup)
+	if err != nil {
+		return reply, err
+	}
+	_, reply.Running = c.restoring.Load(q.Mark) // first, so that the revision includes a commit before its end
+	err = r.Verify(ctx)
+	reply.Layout = r.fsm.currentCatalog().Layout.Revision
+	return reply, err
+}
