@@ -173,7 +173,7 @@ func (e *episode) overlapAt(likely ...string) {
 		e.strike(e.draw(strikes), e.victim(append(likely, e.anyShard().Leader)...))
 		e.pause(0, 1500)
 	}
-	e.pause(500, 2000)
+	e.pause(1000, 3000)
 }
 
 // moveUnderFaults injects faults while replicas move, mostly on the nodes that give or get one.
@@ -188,7 +188,7 @@ func (e *episode) everything() {
 		e.move()
 		e.strike(e.draw(crashes), e.memoryNodes()[:2]...)
 		e.strike(e.draw(strikes), e.victim(e.layout.Shards[0].Leader))
-		e.pause(500, 2000)
+		e.pause(1000, 3000)
 	case 2:
 		e.move()
 		e.strike(powerStrike, e.a.machines...)
@@ -242,7 +242,7 @@ func (e *episode) spareMajority() {
 }
 
 // frozenFor is how long a shard has no majority.
-const frozenFor = 8 * time.Second
+const frozenFor = 10 * time.Second
 
 // freezeMajority stops the majority of one shard. The shards that keep theirs must serve.
 func (e *episode) freezeMajority() {

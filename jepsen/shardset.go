@@ -35,8 +35,12 @@ const (
 var diskShards = []string{"left", "right"}
 
 // shardArgs are the last arguments of the nodes. All keep their logs: a replica that moves gets a
-// snapshot in any case. No disk hangs, so no node has a reason to end.
-var shardArgs = []string{"--snapshot-bytes", "512KiB", "--trailing-bytes", trailingLong, "--log-file-bytes", "1MiB", "--store-deadline", "30s"}
+// snapshot in any case. No disk hangs, so no node has a reason to end. Raft has its default
+// timeouts, because fourteen replicas share the machine.
+var shardArgs = []string{
+	"--snapshot-bytes", "512KiB", "--trailing-bytes", trailingLong, "--log-file-bytes", "1MiB", "--store-deadline", "30s",
+	"--raft-heartbeat-timeout", "1s", "--raft-election-timeout", "1s",
+}
 
 // shardPlans returns the runs of the set Shards. A budget may end the session after the first round.
 func (o Options) shardPlans() (all []plan) {

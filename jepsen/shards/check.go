@@ -18,7 +18,7 @@ type Floors struct {
 }
 
 // settle is how long a shard may respond late after the start of a fault that spares its majority.
-const settle = 4 * time.Second
+const settle = 6 * time.Second
 
 // Check returns the verdicts on all shards of a run. Those that concern no single workload have
 // the name of their shard instead.
@@ -38,16 +38,15 @@ func Check(run *history.Run, floors Floors) (all []check.Verdict) {
 func Label(s history.Shard) string { return "shard " + s.Name }
 
 func checkers(run *history.Run, s history.Shard, floors Floors) []check.Checker {
+	dedup := (*workload.Dedup)(nil).Name() // breaks its own connections
+	liveness := check.Liveness{Settle: settle, Except: []string{dedup}, Floors: check.LivenessFloors{Probes: 1}}
+	if slices.ContainsFunc(s.Workloads, func(name string) bool { return name != dedup }) {
+		liveness.Floors.Healed = 1
+	}
 	if len(s.Workloads) == 0 {
 		floors.Messages = 0
 	}
-	all := []check.Checker{
-		placed{s.Group}, check.Unique{}, check.Digests{Floor: floors.Digests},
-		check.Liveness{
-			Settle: settle, Except: []string{(*workload.Dedup)(nil).Name()},
-			Floors: check.LivenessFloors{Probes: 1, Healed: min(1, floors.Messages)},
-		},
-	}
+	all := []check.Checker{placed{s.Group}, check.Unique{}, check.Digests{Floor: floors.Digests}, liveness}
 	memory := &workload.Memory{}
 	if s.Memory {
 		all = append(all, check.Memory{Workload: memory.Name(), Floors: memoryFloors(s, floors)})

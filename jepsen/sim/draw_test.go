@@ -9,7 +9,7 @@ import (
 // Several hundred seeds include every kind of fault and every cluster size.
 func TestSeedsDrawEverything(t *testing.T) {
 	kinds, sizes := map[string]int{}, map[int]int{}
-	for seed := range uint64(200) {
+	for seed := range uint64(400) {
 		d := newDecisions(seed)
 		sizes[d.nodes]++
 		require.Equal(t, d.kinds[0].name, newDecisions(seed).kinds[0].name, "a seed draws the same every time")

@@ -47,6 +47,7 @@ var faults = []fault{
 	{"kill-leader", 3, false, func(p *simulation, b *activeFault) func() { return p.kill(b, false, p.leads()) }},
 	{"kill-all", 3, false, func(p *simulation, b *activeFault) func() { return p.kill(b, false, p.w.Hosts...) }},
 	{"rolling-restart", 3, false, rolling},
+	{"crash-again", 3, false, crashAgain},
 	{"power-one", 3, false, func(p *simulation, b *activeFault) func() { return p.kill(b, true, p.any()) }},
 	{"power-leader", 3, false, func(p *simulation, b *activeFault) func() { return p.kill(b, true, p.leads()) }},
 	{"power-all", 3, false, func(p *simulation, b *activeFault) func() { return p.kill(b, true, p.w.Hosts...) }},
@@ -390,6 +391,24 @@ func rolling(p *simulation, b *activeFault) func() {
 		p.revive(h)
 	}
 	b.bite("processes", int64(len(p.w.Hosts)))
+	return func() {}
+}
+
+// crashAgain crashes one or two hosts of the last shard several times, each time while it recovers
+// from the time before. One of the others may be silent meanwhile.
+func crashAgain(p *simulation, b *activeFault) func() {
+	hosts := p.w.hostsOf(p.groups - 1)
+	for range 6 {
+		p.rand.Shuffle(len(hosts), func(i, k int) { hosts[i], hosts[k] = hosts[k], hosts[i] })
+		if p.rand.IntN(4) == 0 {
+			hosts[2].silence()
+		}
+		revive := p.kill(b, p.rand.IntN(2) == 0, hosts[:1+p.rand.IntN(2)]...)
+		time.Sleep(between(p.rand, 0, 500*time.Millisecond))
+		revive()
+		time.Sleep(between(p.rand, 0, 100*time.Millisecond<<p.rand.IntN(5)))
+	}
+	p.heal()
 	return func() {}
 }
 

@@ -82,7 +82,7 @@ func Run(o Options) Result {
 	p.loads = slices.DeleteFunc(workload.Core(), func(w workload.Workload) bool { return o.Only != "" && w.Name() != o.Only })
 	p.run = history.Run{Seed: o.Seed, Nemesis: "swarm", Began: p.rec.Began()}
 	if p.groups > 1 {
-		p.operator = &operator{p: p}
+		p.operator = &operator{p: p, due: make(chan struct{})}
 		p.operator.plan, p.loads = shards.Deal(p.rand, p.loads, false, diskShard)
 		p.run.Shards = p.operator.plan
 	}
@@ -197,6 +197,9 @@ func (p *simulation) injectFaults(length time.Duration) error {
 			if err := p.await(wholeIn, "the cluster whole before "+f.name, p.whole); err != nil {
 				return err
 			}
+		}
+		if p.operator != nil && !f.whole {
+			p.operator.beforeFault()
 		}
 		p.injectFault(f)
 		confirmed := p.rec.Counts().Confirmed

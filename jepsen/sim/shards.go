@@ -22,8 +22,9 @@ const (
 	shardGroups = 3
 )
 
-// moveEvery is the longest pause between two moves of replicas.
-const moveEvery = 20 * time.Second
+// moveAhead is the longest time by which a move begins before a fault. Without one, a move takes
+// about as long.
+const moveAhead = 800 * time.Millisecond
 
 // operator is the administrator of a cluster with shards. Beside the faults it drains nodes and
 // rebalances, so that replicas move in the middle of them.
@@ -31,6 +32,7 @@ type operator struct {
 	p     *simulation
 	plan  shards.Plan
 	conn  *client.Conn
+	due   chan struct{}   // a move should begin
 	moves []history.Fault // owned by the goroutine of moveReplicas until it has ended
 }
 
@@ -52,8 +54,8 @@ func (o *operator) createShards(envs []*workload.Env) (err error) {
 	return o.plan.Create(p.ctx, o.conn)
 }
 
-// moveReplicas drains a node and rebalances in turn, until stop is called. A cluster of three has
-// no room for that.
+// moveReplicas drains a node and rebalances in turn, whenever a fault is near, until stop is
+// called. A cluster of three has no room for that.
 func (o *operator) moveReplicas() (stop func() []history.Fault) {
 	ctx, cancel := context.WithCancel(o.p.ctx)
 	r := rand.New(rand.NewPCG(o.p.seed, 0x6d6f7665))
@@ -63,7 +65,7 @@ func (o *operator) moveReplicas() (stop func() []history.Fault) {
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(between(r, time.Second, moveEvery)):
+			case <-o.due:
 				o.move(ctx, o.p.w.Hosts[r.IntN(len(o.p.w.Hosts))].Name)
 			}
 		}
@@ -72,6 +74,15 @@ func (o *operator) moveReplicas() (stop func() []history.Fault) {
 		cancel()
 		ended.Wait()
 		return o.moves
+	}
+}
+
+// beforeFault begins a move, unless one is under way, and waits a moment.
+func (o *operator) beforeFault() {
+	select {
+	case o.due <- struct{}{}:
+		time.Sleep(between(o.p.rand, 0, moveAhead))
+	default:
 	}
 }
 

@@ -22,6 +22,7 @@ var (
 	within = flag.Duration("time", 0, "begin no seed after so long; 0: no bound")
 	length = flag.Duration("length", 10*time.Second, "simulated time with faults of each seed")
 	only   = flag.String("only", "", "the name of one workload; default: all")
+	kind   = flag.String("fault", "", "the name of one kind of fault; default: those that each seed draws")
 	trace  = flag.Bool("trace", false, "print the trace")
 	queue  = flag.String("queue", "", "print what the log and the clients have of a queue")
 	debug  = flag.Bool("debug", false, "print the product's log")
@@ -91,7 +92,7 @@ func (c *campaign) seed(t *testing.T, seed uint64) {
 		return
 	}
 	began := time.Now()
-	r := simulate(t, Options{Seed: seed, Length: *length, Only: *only})
+	r := simulate(t, Options{Seed: seed, Length: *length, Only: *only, Fault: *kind})
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.runs++
