@@ -71,6 +71,8 @@ func (r *ScaleResult) Err() (err error) {
 
 const (
 	nodesPerShard = 3
+	// scaleMemory is the memory limit of a node. It is the same in all clusters, because buffers follow it.
+	scaleMemory = "1GiB"
 	// idleShards are created to measure an idle replica.
 	idleShards = 8
 	// idleSettle is the time for elections and first snapshots before nodes count as idle.
@@ -223,8 +225,14 @@ func withGrowing(ctx context.Context, o Options, size int, f func(*growing) erro
 		return err
 	}
 	g := &growing{o: o}
-	args := []string{"--log-store", o.LogStore, "--bootstrap-expect", fmt.Sprint(nodesPerShard)}
-	if g.c, err = nodes.NewCluster(nodes.Options{Binary: self, Dir: dir, Nodes: size, Args: args}); err != nil {
+	argsOf := func(i int) []string {
+		expect := nodesPerShard
+		if i >= expect {
+			expect = 0
+		}
+		return []string{"--log-store", o.LogStore, "--memory-limit", scaleMemory, "--bootstrap-expect", fmt.Sprint(expect)}
+	}
+	if g.c, err = nodes.NewCluster(nodes.Options{Binary: self, Dir: dir, Nodes: size, ArgsOf: argsOf}); err != nil {
 		return err
 	}
 	defer func() {
