@@ -17,6 +17,7 @@ type fakeShards struct {
 	*fakeCluster // main
 
 	layout   sync.Mutex
+	id       [16]byte // of the cluster; zero: the nodes have joined none
 	revision uint64
 	shards   map[uint32]*fakeShard
 	names    []route.Assignment
@@ -39,7 +40,7 @@ const (
 
 // newFakeShards returns a cluster without a layout.
 func newFakeShards(t *testing.T) *fakeShards {
-	s := &fakeShards{shards: map[uint32]*fakeShard{}, existing: map[string]Durability{}, sessions: map[*fakeConn]*fakeConn{}}
+	s := &fakeShards{id: [16]byte{1}, shards: map[uint32]*fakeShard{}, existing: map[string]Durability{}, sessions: map[*fakeConn]*fakeConn{}}
 	s.fakeCluster = s.addShard(t, route.Main, api.MainShard, DurabilityDisk).fakeCluster
 	s.hook = s.take
 	return s
@@ -145,7 +146,7 @@ func (s *fakeShards) hello(fc *fakeConn, f transport.Frame) {
 	ok := transport.HelloOK{
 		Version: 1, Node: fc.node.name, FrameMax: transport.FrameMax, HeartbeatMs: 2000,
 		Nodes:  []transport.NodeInfo{{Node: "n1", ClientAddr: "n1:7700"}, {Node: "n2", ClientAddr: "n2:7700"}},
-		Layout: locked(s, func() uint64 { return s.revision }),
+		Layout: locked(s, func() uint64 { return s.revision }), ClusterID: locked(s, func() [16]byte { return s.id }),
 	}
 	for group, shard := range locked(s, func() map[uint32]*fakeShard { return maps.Clone(s.shards) }) {
 		g := shard.info()

@@ -90,6 +90,7 @@ type router struct {
 	wanted  uint64        // the highest revision that a node has named
 	source  *lane         // whose node has named a revision last; it has a link, which main may lack
 	next    chan struct{} // closed when the load that begins next has ended; nil: none is requested
+	running chan struct{} // the same for the load that has begun
 	loading bool          // the goroutine runs
 }
 
@@ -97,6 +98,9 @@ func (r *router) current() *routes { return r.routes.Load() }
 
 // greeted handles the handshake of a lane.
 func (r *router) greeted(l *lane, hello *transport.HelloOK) {
+	if hello.ClusterID == [16]byte{} && hello.Layout == 0 {
+		return // the node has joined no cluster yet, and says nothing about the shards
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.cluster != hello.ClusterID { // a new cluster at the same addresses counts revisions from 0
@@ -113,10 +117,11 @@ func (r *router) announced(l *lane, revision uint64) {
 }
 
 func (r *router) note(l *lane, revision uint64) {
+	news := revision > r.wanted
 	if revision >= r.wanted {
 		r.wanted, r.source = revision, l
 	}
-	if r.isBehind() {
+	if r.isBehind() && (news || r.running == nil || isClosed(r.running)) {
 		r.request()
 	}
 }
@@ -164,13 +169,19 @@ func (r *router) reload(ctx context.Context) {
 }
 
 // catchUp is like reload, but only if the routes are older than revision, or than one that a node
-// has named.
+// has named. The load that has begun is usually enough.
 func (r *router) catchUp(ctx context.Context, revision uint64) {
+	r.mu.Lock()
+	if revision > r.wanted {
+		r.wanted, r.source = revision, r.conn.main
+	}
+	running, behind := r.running, r.isBehind()
+	r.mu.Unlock()
+	if behind && running != nil {
+		r.await(ctx, running)
+	}
 	var loaded <-chan struct{}
 	r.mu.Lock()
-	if revision > 0 {
-		r.note(r.conn.main, revision)
-	}
 	if r.isBehind() {
 		loaded = r.request()
 	}
@@ -221,7 +232,7 @@ func (r *router) begin() (loaded chan struct{}, source *lane, cluster [16]byte, 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	loaded, r.next = r.next, nil
-	r.loading = loaded != nil
+	r.running, r.loading = loaded, loaded != nil
 	return loaded, r.source, r.cluster, r.wanted
 }
 

@@ -509,3 +509,30 @@ func TestMessageIDsAndListsNameTheirShard(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyANewClusterTakesTheRoutesBack(t *testing.T) {
+	for name, k := range map[string]struct {
+		id   [16]byte
+		want uint32
+	}{
+		"a node that lags behind":           {[16]byte{1}, billing},
+		"a node that has joined no cluster": {[16]byte{}, billing},
+		"a new cluster":                     {[16]byte{2}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, _ := withBilling(t)
+				conn := s.connect()
+				defer conn.Close()
+				publishTo(t, conn, invoices, "a")
+				locked(s, func() bool { s.id, s.revision, s.names = k.id, 0, nil; return true })
+				s.cut("")
+				time.Sleep(5 * second)
+				conn.router.reload(t.Context())
+				if got := conn.laneOf(invoices).group; got != k.want {
+					t.Errorf("%s goes to group %d", invoices, got)
+				}
+			})
+		})
+	}
+}
