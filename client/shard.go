@@ -228,7 +228,7 @@ func (c *Conn) awaitLayout(ctx context.Context, op, resource string, control tra
 		case begun && (errors.Is(err, ErrTimeout) || errors.Is(err, ErrUnknownOutcome)):
 			return change, localError(api.CodeUnknownOutcome, op, resource, goesOn, ctxError(ctx))
 		case err != nil:
-			return change, err
+			return change, withUpgradeAdvice(err)
 		}
 		change.add(reply)
 		if !reply.Pending {
@@ -238,6 +238,16 @@ func (c *Conn) awaitLayout(ctx context.Context, op, resource string, control tra
 			return change, localError(api.CodeUnknownOutcome, op, resource, goesOn, ctxError(ctx))
 		}
 	}
+}
+
+// withUpgradeAdvice completes the error of a node that does not know a control.
+func withUpgradeAdvice(err error) error {
+	e := *asError(err)
+	if e.Code != api.CodeUnsupported || !strings.Contains(e.Detail, `control "`) {
+		return err
+	}
+	e.Detail += ": a node runs an older build, and shards need machine version 3, which begins when all nodes are upgraded"
+	return &e
 }
 
 // add adds what a reply says, unless an earlier reply to the same control has said it.
@@ -352,7 +362,7 @@ func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Co
 	control.Body = transport.Marshal(transport.PlacementChange{DryRun: o.DryRun})
 	reply, err := c.changeLayout(ctx, op, control.Node, control) // it is not repeated while pending, because awaitMoves waits for more
 	if err != nil {
-		return change, err
+		return change, withUpgradeAdvice(err)
 	}
 	if change.add(reply); o.DryRun {
 		return change, nil

@@ -57,7 +57,7 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 					"use admin.cred, first add a user with --admin, or give --force", client.ErrInUse)
 			}
 			if !a.forceAccess {
-				stops = checkSubscriptions(ctx, conn, before, d)
+				stops = a.checkSubscriptions(ctx, conn, before, d)
 			}
 			return errors.Join(lockout, stops)
 		})
@@ -76,8 +76,9 @@ func (a *app) changeAccess(ctx context.Context, change func(*access.Document) er
 const stoppingShownMax = 50
 
 // checkSubscriptions returns client.ErrInUse with the subscriptions that a change of the users would
-// stop. Session subscriptions do not count: they end with their sessions.
-func checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
+// stop. Session subscriptions do not count: they end with their sessions. A shard that does not answer
+// must not prevent a revocation.
+func (a *app) checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
 	old, err := access.Compile(0, before)
 	if err != nil {
 		return err
@@ -90,8 +91,9 @@ func checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, a
 		return nil
 	}
 	var list strings.Builder
+	var unchecked []string
 	count := 0
-	for q, err := range conn.Queues(ctx, "") {
+	for q, err := range conn.Queues(ctx, "", client.MissingShards(&unchecked)) {
 		if err != nil {
 			return err
 		}
@@ -101,6 +103,9 @@ func checkSubscriptions(ctx context.Context, conn *client.Conn, before []byte, a
 		if count++; count <= stoppingShownMax {
 			fmt.Fprintf(&list, "  %s (topic %s, owner %s)\n", q.Name, q.Topic, q.Owner)
 		}
+	}
+	if len(unchecked) > 0 {
+		a.say("Subscriptions may stop in the shards that did not answer: %s.", strings.Join(unchecked, ", "))
 	}
 	if count == 0 {
 		return nil
@@ -183,7 +188,7 @@ func (a *app) accessApply() *cobra.Command {
 				}
 				before := now.Encode()
 				v = replaceUsers(&now.Document, wanted)
-				if err = checkSubscriptions(ctx, conn, before, &now.Document); errors.Is(err, client.ErrInUse) {
+				if err = a.checkSubscriptions(ctx, conn, before, &now.Document); errors.Is(err, client.ErrInUse) {
 					a.say("%v", err)
 					return nil
 				}

@@ -142,17 +142,19 @@ func TestRevocationReachesEveryShard(t *testing.T) {
 	r.ok("shard create later", "queue create later.in")
 	r.fails(ExitRefused, "denied", "consume later.in --credentials "+ann)
 
+	r.ok("queue delete later.in", "shard delete later")
 	r.awaitHealthy(6)
 	r.destroy(billing[:2]...)
 	r.awaitOutput("cluster status", "problem: shard billing has no leader")
 	r.fails(ExitUnknown, "billing", "user revoke bob --consume >")
+	carl := r.addUser("carl", "--consume >")
 	lost := fmt.Sprintf("shard recover billing --lost %s,%s", billing[0].Name, billing[1].Name)
 	require.Contains(t, r.fails(ExitFailed, "nothing was changed", lost).err, billing[2].Name, "it shows the source")
 	r.ok(lost + " --force")
 	for _, user := range []string{ann, bob} {
 		r.fails(ExitRefused, "denied", "consume billing.in --credentials "+user+" --url "+billing[2].URL())
 	}
-	require.Equal(t, "secret\n", r.ok("consume billing.in --count 1"))
+	require.Equal(t, "secret\n", r.ok("consume billing.in --count 1 --credentials "+carl))
 	require.EqualValues(t, len(queues), delivered.Load())
 }
 

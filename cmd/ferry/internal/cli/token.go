@@ -124,7 +124,10 @@ func (a *app) issueToken(ctx context.Context, user string, f *tokenFlags, prepar
 		u.Tokens = append(u.Tokens, token)
 		return nil
 	})
-	if err != nil {
+	switch {
+	case errors.Is(err, client.ErrUnknownOutcome) && now.Revision > 0: // the token is stored, and would be lost
+		a.say("Not every shard has the change yet: %s", plainText(oneLine(err)))
+	case err != nil:
 		return err
 	}
 	if err := a.writeCredentials(view.Issued{User: user, TokenID: token.ID, File: f.out}, credentials); err != nil {
