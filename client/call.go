@@ -73,7 +73,7 @@ func (p *publisher) run(ctx context.Context) {
 // send queues the messages of a call, which are the first open ones, and waits for their results.
 func (p *publisher) send(ctx context.Context, c *call) {
 	which := p.open[:len(c.results)]
-	err := p.out.whenRoom(ctx, p.queue, func() (bool, error) {
+	err := p.out.whenRoom(ctx, p.queue, func(bool) (bool, error) {
 		for {
 			if before := c.pushed; p.out.pushCall(p.queue, p.ms, which, c) || c.pushed == before {
 				return c.pushed == len(which), nil
@@ -188,7 +188,7 @@ func (o *outbox) pushCall(queue string, ms []Message, which []int, c *call) (all
 			c.set(j, Receipt{}, about(err, "publish", queue))
 			continue
 		}
-		pushed, err := o.pushLocked(sendQueueKey{queue: queue}, &r, message{call: c, index: j})
+		pushed, err := o.pushLocked(sendQueueKey{queue: queue}, &r, message{call: c, index: j}, false)
 		if err != nil {
 			c.set(j, Receipt{}, err)
 		} else if !pushed {

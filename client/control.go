@@ -83,7 +83,7 @@ func (o *outbox) pushControlLocked(c *control) error {
 // pushInWindow queues an operation that carries messages as soon as the window has room for
 // them.
 func (o *outbox) pushInWindow(ctx context.Context, c *control) error {
-	err := o.whenRoom(ctx, c.resource, func() (bool, error) {
+	err := o.whenRoom(ctx, c.resource, func(bool) (bool, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.err == nil && !o.hasRoom(c.bytes) {

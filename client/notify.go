@@ -72,6 +72,9 @@ func (w *window) nextCallbacks() (due []callback, from *outbox, r run, closed bo
 		w.turn = (w.turn + 1) % len(w.outboxes)
 		if o := w.outboxes[w.turn]; len(o.runs) > 0 && o.runs[0].batch.decided {
 			r, o.runs = o.runs[0], o.runs[1:]
+			if w.isOverfull() {
+				w.spare = r.to - r.from
+			}
 			o.freeRun(r)
 			return due, o, r, false
 		}
@@ -118,6 +121,7 @@ func (r run) runCallbacks() {
 func (w *window) callbacksDone(due []callback, o *outbox, r run) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.spare = 0
 	for _, n := range due {
 		w.barrier.leave(n.gen)
 	}

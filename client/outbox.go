@@ -78,14 +78,14 @@ func earliest(a, b time.Time) time.Time {
 }
 
 // push adds a message. It returns false if the window is full; the caller must then wait
-// for room.
-func (o *outbox) push(queue string, m *record.Message, to message) (pushed bool, err error) {
+// for room. useSpare says that the caller may be a callback (see hasSpare).
+func (o *outbox) push(to sendQueueKey, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.pushLocked(sendQueueKey{queue: queue}, m, to)
+	return o.pushLocked(to, m, each, useSpare)
 }
 
-func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message) (pushed bool, err error) {
+func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
 	size := record.Size(m)
 	each.size = size + wire.BytesLenSize(size)
 	if o.err != nil {
@@ -95,9 +95,10 @@ func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message) (p
 		return false, errorf(api.CodeTooLarge, "publish", to.queue,
 			"at most %d bytes of headers and body are taken", o.messageMax)
 	}
-	if !o.hasRoom(each.size) {
+	if !o.hasRoom(each.size) && (!useSpare || !o.hasSpare(each.size)) {
 		return false, nil
 	}
+	o.spare = max(o.spare-1, 0)
 	l := o.sendQueue(to)
 	// A confirm has the number of queues only as a sum over the messages of a frame.
 	alone := m.Subject != "" && each.call != nil && !each.call.list

@@ -50,7 +50,9 @@ func (c *Conn) PublishBatch(ctx context.Context, queue string, ms []Message) ([]
 // ErrOtherShard. The message was not stored, and a later publish finds the new shard.
 //
 // The callbacks of a Conn run on one goroutine, those of one shard in the order of the calls.
-// A callback must not block; it may publish one message.
+// A callback must not block; it may publish one message, which takes the place of its own in
+// the window. Other goroutines can take that place first. If they publish as well, the callback
+// needs a ctx with a deadline, because no callback runs while it waits for room.
 func (c *Conn) PublishAsync(ctx context.Context, queue string, m Message, done func(Receipt, error)) error {
 	if err := checkQueue("publish", queue); err != nil {
 		return err
@@ -60,8 +62,8 @@ func (c *Conn) PublishAsync(ctx context.Context, queue string, m Message, done f
 		return about(err, "publish", queue)
 	}
 	o := c.laneOf(queue).out
-	return o.whenRoom(ctx, queue, func() (bool, error) {
-		return o.push(queue, &r, message{done: done})
+	return o.whenRoom(ctx, queue, func(first bool) (bool, error) {
+		return o.push(sendQueueKey{queue: queue}, &r, message{done: done}, first)
 	})
 }
 
@@ -109,10 +111,8 @@ func (c *Conn) PublishUnconfirmed(ctx context.Context, queue string, m Message) 
 		return about(err, "publish", queue)
 	}
 	o := c.laneOf(queue).out
-	return o.whenRoom(ctx, queue, func() (bool, error) {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		return o.pushLocked(sendQueueKey{queue, true}, &r, message{})
+	return o.whenRoom(ctx, queue, func(first bool) (bool, error) {
+		return o.push(sendQueueKey{queue, true}, &r, message{}, first)
 	})
 }
 

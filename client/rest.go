@@ -80,5 +80,5 @@ func (m *manager) busy() bool {
 func (o *outbox) busy() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.own.messages+len(o.settles.waiting)+len(o.settles.inFlight)+len(o.controls)+len(o.repeated)+len(o.credits) > 0
+	return o.own.messages+o.waiting+len(o.settles.waiting)+len(o.settles.inFlight)+len(o.controls)+len(o.repeated)+len(o.credits) > 0
 }

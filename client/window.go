@@ -17,6 +17,7 @@ type window struct {
 	turn      int       // index of the outbox whose callbacks run next
 	total     volume    // in flight in all outboxes
 	blocked   int       // goroutines that wait for room in any outbox
+	spare     int       // messages that the running callbacks may add to an overfull window
 	callbacks []callback
 	barrier   barrier
 	notifying bool // the notifier runs
@@ -74,6 +75,18 @@ func (o *outbox) hasRoom(size int) bool {
 	return o.limit.admits(inFlight, size)
 }
 
+// isOverfull reports whether more than the limit is in flight, which only an outage of a shard causes.
+func (w *window) isOverfull() bool {
+	return w.total.messages > w.limit.messages || w.total.messages > 1 && w.total.bytes > w.limit.bytes
+}
+
+// hasSpare reports whether a message may take the place of one whose callback runs. In an overfull
+// window that message leaves no room, and a callback cannot wait for more, because only the notifier
+// frees it. An outbox grows to twice the limit at most.
+func (o *outbox) hasSpare(size int) bool {
+	return o.spare > 0 && volume{2 * o.limit.messages, 2 * o.limit.bytes}.admits(o.own, size)
+}
+
 // occupy takes room in the window.
 func (o *outbox) occupy(messages, bytes int) {
 	o.own.add(messages, bytes)
@@ -87,16 +100,16 @@ func (o *outbox) free(messages, bytes int) {
 }
 
 // whenRoom calls push until it returns true, and waits for room in the window between the
-// calls.
-func (o *outbox) whenRoom(ctx context.Context, queue string, push func() (bool, error)) error {
-	pushed, err := push()
+// calls. Only the first call may use a spare place: a goroutine that waits is no new callback.
+func (o *outbox) whenRoom(ctx context.Context, queue string, push func(first bool) (bool, error)) error {
+	pushed, err := push(true)
 	if pushed || err != nil {
 		return err
 	}
 	o.block(1)
 	defer o.block(-1)
 	for {
-		if pushed, err := push(); pushed || err != nil {
+		if pushed, err := push(false); pushed || err != nil {
 			return err
 		}
 		select {
@@ -114,6 +127,9 @@ func (o *outbox) block(n int) {
 	defer o.mu.Unlock()
 	o.waiting += n
 	o.blocked += n
+	if n > 0 && o.reason != nil {
+		signal(o.wake) // an idle lane attaches, and then has room of its own
+	}
 	if n < 0 && o.waiting > 0 && (o.err != nil || o.hasRoom(0)) {
 		signal(o.room)
 	}
