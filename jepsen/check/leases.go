@@ -84,7 +84,7 @@ func (x *leases) mayHaveEnded(in *life, d *history.Op, before int64) bool {
 // mayHaveBeenLost is mayHaveEnded for a lease that no handler saw, granted to any
 // consumer after a moment, in a queue with other deliveries.
 func (x *leases) mayHaveBeenLost(queue string, from, before int64) bool {
-	if before-from >= int64(x.least[queue]-leaseSlack) || x.disconnected(from, before) || x.deleted(queue, from, before) {
+	if before-from >= int64(x.least[queue]-leaseSlack) || x.disconnected(from, before) || x.deleted(queue, from, before) || x.returning(from, before) {
 		return true
 	}
 	for _, gone := range x.gone {
@@ -93,6 +93,15 @@ func (x *leases) mayHaveBeenLost(queue string, from, before int64) bool {
 		}
 	}
 	return false
+}
+
+// returning reports whether a client may have attached between two moments, after a fault had kept
+// it away for most of its grace. It then returns the messages that no handler has begun, also those
+// that an earlier try to attach has just brought.
+func (x *leases) returning(from, before int64) bool {
+	return slices.ContainsFunc(x.run.Faults, func(f history.Fault) bool {
+		return from <= f.To+int64(aftermath) && before-f.From >= int64(x.grace*4/5)
+	})
 }
 
 // handedBack reports a nack, or a settle of unknown outcome.
