@@ -99,6 +99,19 @@ func lostOrUnreadable(what string, err error) error {
 	return openError(what, err)
 }
 
+// InMemory reports whether the log of the replica is in memory while it runs.
+func (x *Inspection) InMemory() bool {
+	kind, _ := LogStoreOf(x.dir) // the other checks find a folder that cannot be read
+	return kind == LogStoreMemory
+}
+
+// SavedLog checks the log that a memory shard has saved, and returns the ID of its server. It returns
+// ErrCrashed if the log is lost, with ErrSavedDamaged if the file exists.
+func (x *Inspection) SavedLog() (server string, _ error) {
+	_, server, err := loadSaved(folderDisk{Options{Dir: x.dir}}, nil)
+	return server, err
+}
+
 // LogReport is the result of reading a log.
 type LogReport struct {
 	First, Last uint64              // 0: the log is empty

@@ -69,9 +69,6 @@ func writeSaved(to io.Writer, server string, l *memoryLog, after uint64) error {
 	return err
 }
 
-// errSavedDamaged means that a saved log is not as it was written.
-var errSavedDamaged = errors.New("the saved log is damaged")
-
 // savedReader reads the fields of a saved log. After the first error, all are empty.
 type savedReader struct {
 	in   *bufio.Reader
@@ -83,14 +80,14 @@ type savedReader struct {
 // bytes reads into new memory, but never allocates more than the file has.
 func (r *savedReader) bytes(n int64) []byte {
 	if r.err == nil && n > r.left {
-		r.err = fmt.Errorf("%w: it ends too early", errSavedDamaged)
+		r.err = fmt.Errorf("%w: it ends too early", ErrSavedDamaged)
 	}
 	if r.err != nil || n == 0 {
 		return nil
 	}
 	b := make([]byte, n)
 	if _, r.err = io.ReadFull(r.in, b); errors.Is(r.err, io.EOF) || errors.Is(r.err, io.ErrUnexpectedEOF) {
-		r.err = fmt.Errorf("%w: it ends too early", errSavedDamaged)
+		r.err = fmt.Errorf("%w: it ends too early", ErrSavedDamaged)
 	}
 	r.left -= n
 	r.sum = crc32.Update(r.sum, castagnoli, b)
@@ -117,7 +114,7 @@ func (r *savedReader) entry(index uint64) *raft.Log {
 }
 
 // readSaved adds the entries of a saved log of a size to an empty log, and returns the ID of its
-// server. The error is errSavedDamaged, ErrFormat or that of the reader.
+// server. The error is ErrSavedDamaged, ErrFormat or that of the reader.
 func readSaved(from io.Reader, size int64, l *memoryLog) (server string, _ error) {
 	r := &savedReader{in: bufio.NewReaderSize(from, int(min(size, savedBuffer))), left: size}
 	head := r.fixed(savedHead)
@@ -125,21 +122,21 @@ func readSaved(from io.Reader, size int64, l *memoryLog) (server string, _ error
 	case r.err != nil:
 		return "", r.err
 	case string(head) != string(appendSavedHead(nil, format)):
-		return "", fmt.Errorf("%w: its beginning is wrong", errSavedDamaged)
+		return "", fmt.Errorf("%w: its beginning is wrong", ErrSavedDamaged)
 	case format != savedFormat:
 		return "", fmt.Errorf("%w: it has format %d, and this build reads %d. Start the release that has written it", ErrFormat, format, savedFormat)
 	}
 	server = string(r.bytes(int64(binary.BigEndian.Uint16(r.fixed(2)))))
 	first, count := binary.BigEndian.Uint64(r.fixed(8)), binary.BigEndian.Uint64(r.fixed(8))
 	if count > 0 && (first == 0 || count > math.MaxUint64-first) {
-		return "", fmt.Errorf("%w: it has %d entries from %d on", errSavedDamaged, count, first)
+		return "", fmt.Errorf("%w: it has %d entries from %d on", ErrSavedDamaged, count, first)
 	}
 	for n := uint64(0); n < count && r.err == nil; n++ {
 		l.push(r.entry(first + n))
 	}
 	want := r.sum
 	if got := binary.BigEndian.Uint32(r.fixed(4)); r.err == nil && (got != want || r.left != 0) {
-		r.err = fmt.Errorf("%w: wrong checksum", errSavedDamaged)
+		r.err = fmt.Errorf("%w: wrong checksum", ErrSavedDamaged)
 	}
 	return server, r.err
 }
@@ -156,7 +153,7 @@ func loadSaved(disk MemoryDisk, p *poison) (_ *memoryLog, server string, _ error
 	}
 	l := &memoryLog{poison: p}
 	server, err = readSaved(f, size, l)
-	if errors.Is(err, errSavedDamaged) {
+	if errors.Is(err, ErrSavedDamaged) {
 		err = fmt.Errorf("%w: %w", ErrCrashed, err)
 	}
 	return l, server, errors.Join(err, f.Close())

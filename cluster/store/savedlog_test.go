@@ -124,7 +124,7 @@ func TestEveryChangeOfASavedLogIsDamage(t *testing.T) {
 	}
 	for _, b := range changed {
 		_, err := readSaved(bytes.NewReader(b), int64(len(b)), emptyMemoryLog())
-		require.ErrorIs(t, err, errSavedDamaged)
+		require.ErrorIs(t, err, ErrSavedDamaged)
 	}
 }
 
@@ -135,7 +135,7 @@ func FuzzSavedLog(f *testing.F) {
 		l := emptyMemoryLog()
 		server, err := readSaved(bytes.NewReader(b), int64(len(b)), l)
 		if err != nil {
-			require.True(t, errors.Is(err, errSavedDamaged) || errors.Is(err, ErrFormat), err)
+			require.True(t, errors.Is(err, ErrSavedDamaged) || errors.Is(err, ErrFormat), err)
 		} else if l.count > 0 {
 			require.Equal(t, b, savedBytes(t, server, l))
 		}

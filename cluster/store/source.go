@@ -143,13 +143,22 @@ func discard(dir string) error {
 	return os.RemoveAll(doomed)
 }
 
-// FinishDeletions deletes what a crash has left of folders that were being deleted in a data folder.
-func FinishDeletions(data string) error {
+// UnfinishedDeletions returns what a crash has left of folders that were being deleted in a data folder.
+func UnfinishedDeletions(data string) (paths []string, _ error) {
 	entries, err := os.ReadDir(data)
 	for _, e := range entries {
 		if e.IsDir() && strings.HasPrefix(e.Name(), "group-") && filepath.Ext(e.Name()) == deletingSuffix {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(data, e.Name())))
+			paths = append(paths, filepath.Join(data, e.Name()))
 		}
+	}
+	return paths, err
+}
+
+// FinishDeletions deletes the UnfinishedDeletions.
+func FinishDeletions(data string) error {
+	paths, err := UnfinishedDeletions(data)
+	for _, path := range paths {
+		err = errors.Join(err, os.RemoveAll(path))
 	}
 	return err
 }

@@ -401,6 +401,9 @@ var (
 	// new server ID.
 	ErrCrashed = errors.New("the log in memory is lost")
 
+	// ErrSavedDamaged means that a saved log is not as it was written. It comes with ErrCrashed.
+	ErrSavedDamaged = errors.New("the saved log is damaged")
+
 	// ErrFormat means that a newer release has saved the log.
 	ErrFormat = errors.New("the saved log has an unknown format")
 

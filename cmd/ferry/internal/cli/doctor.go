@@ -70,7 +70,11 @@ func printFinding(w io.Writer, f doctor.Finding) error {
 	if f.Damage {
 		kind = "DAMAGE"
 	}
-	if _, err := fmt.Fprintf(w, "%s in %s\n", kind, plainText(f.File)); err != nil {
+	where := plainText(f.File)
+	if f.Shard != "" {
+		where += ", shard " + f.Shard
+	}
+	if _, err := fmt.Fprintf(w, "%s in %s\n", kind, where); err != nil {
 		return err
 	}
 	pairs := []string{"  problem", f.Problem}

@@ -22,7 +22,8 @@ func (a *app) logDump() *cobra.Command {
 			"of Raft itself have no commands; entries with \"void\" have no effect. Secrets are not\n" +
 			"printed, message bodies are.\n\n" +
 			"The command changes nothing in the folder. A torn last entry, as a crash leaves it, ends\n" +
-			"the output. The last entries of one node's log may not be committed.\n\n" +
+			"the output. The last entries of one node's log may not be committed. A memory shard has a\n" +
+			"log on the disk only after a clean stop.\n\n" +
 			"Exit codes: 3 no log, 10 a running process uses the folder, 11 some entries are corrupt\n" +
 			"(all others are printed).",
 		Example: "  ferry log dump --data /var/lib/ferry --from 1000 --to 2000\n" +
@@ -31,7 +32,9 @@ func (a *app) logDump() *cobra.Command {
 	var o logdump.Options
 	f := c.Flags()
 	f.StringVar(&o.Data, "data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
+	f.StringVar(&o.Shard, "shard", "", "name of the shard (default: main)")
 	f.Uint32Var(&o.Group, "group", 0, "Raft group")
+	f.BoolVar(&o.Source, "source", false, "read the log of a replica that has retired for a recovery, in group-G.source")
 	f.Uint64Var(&o.From, "from", 0, "first index (default: the log's first)")
 	f.Uint64Var(&o.To, "to", 0, "last index (default: the log's last)")
 	f.BoolVar(&o.Whole, "whole", false, "add each entry's whole bytes in base64 (with hashes of session secrets)")
@@ -40,6 +43,8 @@ func (a *app) logDump() *cobra.Command {
 		switch {
 		case o.Data == "":
 			return usagef("--data is empty")
+		case o.Shard != "" && f.Changed("group"):
+			return usagef("--shard and --group both select a shard: use only one")
 		case o.Old < 0:
 			return usagef("--old: %d is negative", o.Old)
 		case o.To != 0 && o.From > o.To:

@@ -2,8 +2,8 @@
 // messages are at risk, how the next start of the node handles it, and how the operator should.
 //
 // It never changes a file. The checks themselves are in packages cluster/store, fsm and fsm/body,
-// which also make them when a node starts. Start reading at Check, then group.go; explain.go has
-// the sentences.
+// which also make them when a node starts. Start reading at Check. shards.go decides which folders
+// are checked, group.go checks one, and explain.go has the sentences.
 package doctor
 
 import (
@@ -22,6 +22,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 )
 
 // Options select a data folder.
@@ -45,6 +46,7 @@ type check struct {
 	ctx    context.Context
 	id     cluster.Identity
 	known  bool // id could be read
+	layout *layout.Layout
 	report *Report
 }
 
@@ -55,7 +57,7 @@ func Check(ctx context.Context, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &check{Options: o, ctx: ctx, report: &Report{Data: o.Data, Findings: []Finding{}}}
+	c := &check{Options: o, ctx: ctx, layout: layout.None(), report: &Report{Data: o.Data, Findings: []Finding{}}}
 	var faults map[string]error
 	c.id, c.known, faults = serve.Identity(o.Data).Inspect()
 	reasons := errors.Join(slices.Collect(maps.Values(faults))...)
@@ -88,22 +90,28 @@ func (c *check) inUse(err error) error {
 // all makes all checks.
 func (c *check) all(groups []uint32, identityFaults map[string]error) error {
 	c.identity(identityFaults)
+	c.catalog()
 	for _, text := range strings.Fields(c.id.Stored) {
-		if n, err := strconv.ParseUint(text, 10, 32); err == nil && !slices.Contains(groups, uint32(n)) {
+		if n, err := strconv.ParseUint(text, 10, 32); err == nil {
 			groups = append(groups, uint32(n))
 		}
 	}
-	for _, n := range groups {
-		if err := c.group(n); err != nil {
+	slices.Sort(groups)
+	for _, n := range slices.Compact(groups) {
+		if err := c.folders(n); err != nil {
 			return err
 		}
+	}
+	deleted, _ := store.UnfinishedDeletions(c.Data) // findGroups has read the folder
+	for _, path := range deleted {
+		c.report.add(Finding{Kind: "incomplete", File: c.relative(path), Bytes: size(path), Problem: "A crash has interrupted the deletion of this folder.", Effect: removedAtStart})
 	}
 	c.disk()
 	c.report.conclude()
 	return nil
 }
 
-// findGroups returns the groups that have a folder.
+// findGroups returns the groups that have a folder of any kind.
 func findGroups(data string) (groups []uint32, err error) {
 	entries, err := os.ReadDir(data)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
@@ -111,7 +119,8 @@ func findGroups(data string) (groups []uint32, err error) {
 	}
 	for _, e := range entries {
 		number, ok := strings.CutPrefix(e.Name(), "group-")
-		if n, err := strconv.ParseUint(number, 10, 32); ok && err == nil && e.IsDir() {
+		number, _, _ = strings.Cut(number, ".")
+		if n, err := strconv.ParseUint(number, 10, 32); ok && err == nil && e.IsDir() && !slices.Contains(groups, uint32(n)) {
 			groups = append(groups, uint32(n))
 		}
 	}
@@ -184,7 +193,8 @@ func size(path string) (bytes uint64) {
 func Size(data string) (bytes int64) {
 	groups, _ := findGroups(data)
 	for _, n := range groups {
-		bytes += int64(size(serve.GroupDir(data, n)))
+		dir := serve.GroupDir(data, n)
+		bytes += int64(size(dir) + size(store.SourceDir(dir)))
 	}
 	return bytes
 }

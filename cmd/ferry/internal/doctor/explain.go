@@ -24,7 +24,8 @@ type Report struct {
 type Finding struct {
 	Kind    string `json:"kind"`
 	Damage  bool   `json:"damage"`
-	File    string `json:"file"` // within the data folder
+	File    string `json:"file"`            // within the data folder
+	Shard   string `json:"shard,omitempty"` // in a cluster with shards
 	Bytes   uint64 `json:"bytes,omitempty"`
 	Problem string `json:"problem"`
 	Detail  string `json:"detail,omitempty"` // for developers
@@ -62,7 +63,8 @@ const (
 const (
 	newFolder = "Check with `ferry cluster status` that the other nodes are healthy: what only this folder has is lost in the next step. " +
 		"Then start the node with an empty data folder and its old name, so that it gets all messages from them. Keep this folder until then."
-	fromBackup = "If you restore a backup instead, all that happened after it is lost."
+	deliversOthers = "The node starts and delivers all other messages, but not those in this file. If one of them was deleted or moved since the last snapshot, it ends instead."
+	fromBackup     = "If you restore a backup instead, all that happened after it is lost."
 )
 
 // Effects that do not depend on other findings.
@@ -99,7 +101,12 @@ var (
 	recovery       = Effect{"The node belongs to the new cluster.", "The node completes the recovery and uses this data.", "Nothing."}
 	removedAtStart = Effect{"The node does not need it.", "The node removes it.", "Nothing."}
 	unusedBodies   = Effect{"They are newer than the snapshots, or left over. The log has the same messages.", "The node removes them when it does not need them.", "Nothing."}
-	movedAside     = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
+	unlisted       = Effect{"The node does not need it.", "The node ignores it.", "If `ferry shard list` shows that the shard is healthy or deleted, delete the folder to free the space."}
+	sourceAside    = Effect{"The node does not need it. It may have confirmed messages that the recovery has lost: `ferry log dump --source --old` prints its log.",
+		"The node ignores it, and keeps the last two such folders of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
+	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}
+	noCatalog  = Effect{"No data is lost: every replica and every other node has them too.", "The node gets them again from its replicas and from the other nodes.", "Start the node while the other nodes run."}
+	movedAside = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
 )
 
 // add adds findings: damage before everything else.
@@ -121,45 +128,50 @@ func (r *Report) addGroup(g *group) {
 	alone := known && len(others) == 0
 	for i := range g.findings {
 		f := &g.findings[i]
-		if !f.Damage {
+		if f.Shard = g.shardName(); !f.Damage {
 			continue
 		}
 		f.Effect = g.effect(f.Kind, alone)
 		if f.Meaning == "" {
-			f.Meaning = risk(others, known)
+			f.Meaning = g.risk(others, known)
 		}
-		if alone && (g.next != starts || f.Kind == "messages" || g.mends && g.loses) {
+		if alone && (g.next != starts || g.role != replica && f.Kind != "watermark" || f.Kind == "messages" || g.mends && g.loses) {
 			r.atRisk = true
 		}
 	}
-	r.next = max(r.next, g.next)
+	if g.role == retiring && g.has("snapshot", "bodies", "messages") {
+		g.next = max(g.next, rebuilds)
+	}
+	if g.role != source { // the node starts without it
+		r.next = max(r.next, g.next)
+	}
 	r.add(g.findings...)
 }
 
-// others returns the other nodes that have the data of the group. It is false if they are unknown.
-func (g *group) others() (nodes []string, known bool) {
-	if !g.isMember() {
-		return nil, false
-	}
-	return g.id.OtherVoters(*g.members), true
-}
-
 // risk explains whether messages are at risk.
-func risk(others []string, known bool) string {
-	last := len(others) - 1
+func (g *group) risk(others []string, known bool) string {
+	last, crashed := len(others)-1, ""
+	if g.inMemory {
+		crashed = " or was lost in a crash"
+	}
 	switch {
 	case !known:
 		return "If the cluster has other nodes, they have the same messages."
+	case last < 0 && g.id.Placed:
+		return "Messages may be lost: this is the only replica of its shard."
 	case last < 0:
 		return "Messages may be lost: this is the only node of its cluster."
 	case last == 0:
-		return fmt.Sprintf("No message is lost: node %s has the same ones, unless its data is damaged too.", others[0])
+		return fmt.Sprintf("No message is lost: node %s has the same ones, unless its data is damaged too%s.", others[0], crashed)
 	}
-	return fmt.Sprintf("No message is lost: the nodes %s and %s have the same ones, unless their data is damaged too.", strings.Join(others[:last], ", "), others[last])
+	return fmt.Sprintf("No message is lost: the nodes %s and %s have the same ones, unless their data is damaged too%s.", strings.Join(others[:last], ", "), others[last], crashed)
 }
 
 // effect explains damage. Without a Meaning, it depends on the other nodes.
 func (g *group) effect(kind string, alone bool) Effect {
+	if e, differs := g.shardEffect(kind, alone); differs {
+		return e
+	}
 	switch {
 	case g.next == fails && alone:
 		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file, and copy the folder."}
@@ -181,7 +193,7 @@ func (g *group) effect(kind string, alone bool) Effect {
 	case kind == "bodies" && g.mends && !g.loses:
 		return Effect{"No data is lost: the directory of the file follows from its other contents.", "The node writes the file again.", "Start the node. Check the disk if this happens again."}
 	case kind == "bodies" && g.mends && alone:
-		return Effect{"", "The node starts and delivers all other messages, but not those in this file. If one of them was deleted or moved since the last snapshot, it ends instead.",
+		return Effect{"", deliversOthers,
 			"Copy the folder. Put the file back if you have a copy of it. If not, `ferry cluster recover` lists the lost messages and deletes them permanently."}
 	case kind == "bodies" && g.mends:
 		return Effect{"", "The node keeps its log and its vote, and gets the messages of this file from another node.", "Start the node while the other nodes run. Check the disk if this happens again."}

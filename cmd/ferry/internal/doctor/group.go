@@ -27,6 +27,8 @@ type group struct {
 	*check
 	number   uint32
 	dir      string
+	role     role
+	inMemory bool // its log is, while the node runs
 	stores   *store.Inspection
 	bodies   body.Files
 	next     outcome
@@ -42,34 +44,43 @@ type group struct {
 	allNamed  bool            // files has the files of all snapshots
 }
 
-// group checks the folder of a group.
-func (c *check) group(number uint32) error {
-	g := &group{check: c, number: number, dir: serve.NextDir(c.Data, c.id, number), files: map[string]bool{}, allNamed: true}
-	stores, err := store.Inspect(g.dir, c.id.HasStores(number))
+// newGroup returns the check of a folder.
+func (c *check) newGroup(number uint32, dir string, role role) *group {
+	return &group{check: c, number: number, dir: dir, role: role, inMemory: c.isInMemory(number), files: map[string]bool{}, allNamed: true}
+}
+
+// run checks the folder.
+func (g *group) run() error {
+	stores, err := store.Inspect(g.dir, g.role == source || g.id.HasStores(g.number))
 	switch {
 	case errors.Is(err, store.ErrLocked):
-		return c.inUse(err)
+		return g.inUse(err)
 	case errors.Is(err, fs.ErrNotExist):
 		g.next = rebuilds
 		g.damaged("group", ".", err, "The folder is missing.")
 	case err != nil:
 		return err
 	default:
-		g.stores, g.bodies = stores, stores.Bodies()
+		g.stores, g.bodies, g.inMemory = stores, stores.Bodies(), g.inMemory || stores.InMemory()
 		err = errors.Join(g.checkAll(), stores.Close())
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	g.otherFolders()
-	c.report.addGroup(g)
+	if g.inMemory && g.role == replica && g.next == rebuilds && g.id.Replica(g.number).Rebuild == "" {
+		g.role = retiring // any loss counts as a crash
+	}
 	return nil
 }
 
 func (g *group) checkAll() error {
-	if reason := g.id.Replica(g.number).Rebuild; reason != "" {
+	if reason := g.id.Replica(g.number).Rebuild; reason != "" && g.role == replica {
 		g.next = rebuilds
 		g.damaged("rebuild", "../identity.json", errors.New(reason), "The node has decided to rebuild its data.")
+	}
+	hasLog, err := g.savedLog()
+	if err != nil {
+		return err
 	}
 	g.watermark()
 	if err := g.stores.Vote(); err != nil {
@@ -78,15 +89,20 @@ func (g *group) checkAll() error {
 	if err := g.snapshots(); err != nil {
 		return err
 	}
-	if err := g.log(); err != nil {
+	if !hasLog {
+		g.mends = g.salvaged > g.used
+	} else if err := g.log(); err != nil {
 		return err
 	}
-	if g.known && !g.id.Removed && g.members != nil && len(g.members.Servers) > 0 && !g.isMember() {
+	// In a cluster with shards, a replica has data before it is a member.
+	if g.known && !g.id.Placed && !g.id.Removed && g.members != nil && len(g.members.Servers) > 0 && !g.isMember() {
 		g.report.next = max(g.report.next, fails)
 		g.report.add(Finding{Kind: "identity", Damage: true, File: "identity.json", Effect: otherIdentity,
 			Problem: fmt.Sprintf("The data of group %d does not know the server ID %s.", g.number, g.id.Replica(g.number).ServerID)})
 	}
-	g.leftovers()
+	if g.role == replica {
+		g.leftovers()
+	}
 	return g.ctx.Err()
 }
 
@@ -236,10 +252,37 @@ func (g *group) bodyFile(name string) bool {
 	return true
 }
 
+const savedLogFile = "memory/log"
+
+// savedLog checks the file in which a memory shard saves its log. It reports whether the folder has a log.
+func (g *group) savedLog() (hasLog bool, _ error) {
+	if !g.inMemory {
+		return true, nil
+	}
+	server, err := g.stores.SavedLog()
+	switch own := g.id.Replica(g.number).ServerID; {
+	case errors.Is(err, store.ErrFormat):
+		return false, fmt.Errorf("%s was written by a newer build, check it with that one: %w", g.relative(filepath.Join(g.dir, savedLogFile)), err)
+	case err == nil && (g.role != replica || !g.known || server == own):
+		return true, nil
+	case err == nil:
+		g.lost("log", savedLogFile, store.ErrDataLost, fmt.Sprintf("The log was saved by server %s, but this replica is %s.", server, own))
+		return true, nil
+	case errors.Is(err, store.ErrSavedDamaged):
+		g.lost("log", savedLogFile, fmt.Errorf("%w: %v", store.ErrDataLost, err), "The log that the memory shard has saved is damaged.")
+	case !errors.Is(err, store.ErrCrashed):
+		g.lost("log", savedLogFile, err, "")
+	case g.role == replica && (!g.known || g.id.HasStores(g.number)):
+		g.role = retiring
+		g.note("crashed", ".", 0, g.crashEffect(), "The node was not stopped cleanly, so the log that this shard keeps in memory is lost.")
+	}
+	return false, nil
+}
+
 // log checks the log, which must continue from a good snapshot.
 func (g *group) log() error {
 	file := "."
-	for _, name := range []string{"wal", "log.db"} {
+	for _, name := range []string{"wal", "log.db", savedLogFile} {
 		if _, err := os.Stat(filepath.Join(g.dir, name)); err == nil {
 			file = name
 		}
@@ -319,6 +362,10 @@ func (g *group) otherFolders() {
 	olds, _ := store.MovedAside(dir)
 	for _, old := range olds {
 		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), movedAside, "A rebuild or a recovery has moved the former data of this node here.")
+	}
+	olds, _ = store.MovedAside(store.SourceDir(dir))
+	for _, old := range olds {
+		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), sourceAside, "This is the data that the node had before the shard was recovered.")
 	}
 	incomplete := serve.NewDir(g.Data, g.number)
 	switch _, err := os.Stat(incomplete); {

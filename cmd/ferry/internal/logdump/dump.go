@@ -21,26 +21,53 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/internal/logentry"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // Options select a log and a part of it.
 type Options struct {
-	Data  string // the data folder of a node
-	Group uint32
-	Old   int    // not 0: the log that a rebuild moved aside to group-G.old-N
-	From  uint64 // 0: the first
-	To    uint64 // 0: the last
-	Whole bool   // add the whole bytes of each entry
+	Data   string // the data folder of a node
+	Group  uint32
+	Shard  string // not "": the name of the shard, in place of Group
+	Source bool   // the log of a replica that has retired, in group-G.source
+	Old    int    // not 0: the log that was moved aside to group-G.old-N or group-G.source.old-N
+	From   uint64 // 0: the first
+	To     uint64 // 0: the last
+	Whole  bool   // add the whole bytes of each entry
 }
 
 // folder returns the folder of the group's stores.
 func (o Options) folder() string {
-	name := fmt.Sprintf("group-%d", o.Group)
-	if o.Old != 0 {
-		name = fmt.Sprintf("%s.old-%d", name, o.Old)
+	dir := serve.GroupDir(o.Data, o.Group)
+	if o.Source {
+		dir = store.SourceDir(dir)
 	}
-	return filepath.Join(o.Data, name)
+	if o.Old != 0 {
+		dir = fmt.Sprintf("%s.old-%d", dir, o.Old)
+	}
+	return dir
+}
+
+// groupOf returns the group of a shard, from the layout that the node has saved.
+func groupOf(data, shard string) (uint32, error) {
+	if shard == api.MainShard {
+		return route.Main, nil
+	}
+	saved, err := serve.Identity(data).Catalog()
+	if err != nil {
+		return 0, fmt.Errorf("the names of the shards are not known, so use --group: %w", err)
+	}
+	var names []string
+	for _, s := range saved.Layout.Shards {
+		if s.Name == shard {
+			return s.Group, nil
+		}
+		names = append(names, s.Name)
+	}
+	return 0, fmt.Errorf("%w: the node in %s knows no shard %q, only %s", ErrNoLog, data, shard, strings.Join(names, ", "))
 }
 
 // ErrNoLog means that there is no log in the folder.
@@ -48,7 +75,12 @@ var ErrNoLog = errors.New("no log")
 
 // Dump writes the entries to out. Its errors are ErrNoLog, and those of
 // store.ReadLog, before which all readable entries are written.
-func Dump(ctx context.Context, o Options, out io.Writer) error {
+func Dump(ctx context.Context, o Options, out io.Writer) (err error) {
+	if o.Shard != "" {
+		if o.Group, err = groupOf(o.Data, o.Shard); err != nil {
+			return err
+		}
+	}
 	if err := exists(o); err != nil {
 		return err
 	}
@@ -77,8 +109,13 @@ func dump(ctx context.Context, o Options, out io.Writer) error {
 		}
 		return lines.Encode(e)
 	})
-	if errors.Is(err, store.ErrNoLog) {
+	switch {
+	case errors.Is(err, store.ErrNoLog):
 		err = fmt.Errorf("%w: %w", ErrNoLog, err)
+	case errors.Is(err, store.ErrSavedDamaged):
+		err = fmt.Errorf("%w: %w", store.ErrCorrupt, err)
+	case errors.Is(err, store.ErrCrashed):
+		err = fmt.Errorf("%w: a memory shard writes its log to the disk only when its node stops cleanly: %w", ErrNoLog, err)
 	}
 	return errors.Join(err, w.Flush())
 }
