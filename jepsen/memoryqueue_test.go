@@ -29,8 +29,8 @@ import (
 // snapshotWait is longer than a memory shard takes to get a message into a snapshot.
 const snapshotWait = 6500 * time.Millisecond
 
-// memoryQueue is a memory queue, and what its publisher was told.
-type memoryQueue struct {
+// trackedQueue is a memory queue, and what its publisher was told.
+type trackedQueue struct {
 	*stage
 	url string
 
@@ -43,15 +43,15 @@ type memoryQueue struct {
 
 const memoryQueueName = "clicks"
 
-func newMemoryQueue(s *stage, url string, voters int) *memoryQueue {
-	q := &memoryQueue{stage: s, url: url}
+func newTrackedQueue(s *stage, url string, voters int) *trackedQueue {
+	q := &trackedQueue{stage: s, url: url}
 	require.NoError(s.t, s.admin.CreateQueue(s.ctx, memoryQueueName, client.QueueSettings{Durability: client.DurabilityMemory}))
 	q.awaitVoters(voters)
 	return q
 }
 
 // connect returns a new connection, because a recovery ends the sessions of the old one.
-func (q *memoryQueue) connect() (conn *client.Conn) {
+func (q *trackedQueue) connect() (conn *client.Conn) {
 	q.await(func() bool {
 		var err error
 		conn, err = client.Dial(q.ctx, q.url)
@@ -60,7 +60,7 @@ func (q *memoryQueue) connect() (conn *client.Conn) {
 	return conn
 }
 
-func (q *memoryQueue) shard() (shard client.ShardInfo) {
+func (q *trackedQueue) shard() (shard client.ShardInfo) {
 	q.await(func() bool {
 		l, err := q.admin.Shards(q.ctx)
 		i := slices.IndexFunc(l.Shards, func(s client.ShardInfo) bool { return s.Durability == client.DurabilityMemory })
@@ -74,7 +74,7 @@ func (q *memoryQueue) shard() (shard client.ShardInfo) {
 
 // awaitVoters waits until all replicas vote. A crashed one is listed until its successor has joined, so
 // each node must say so too.
-func (q *memoryQueue) awaitVoters(n int) {
+func (q *trackedQueue) awaitVoters(n int) {
 	q.await(func() bool { return len(q.shard().Voters) == n }, "the voters of the memory shard")
 	if q.cluster == nil {
 		return
@@ -94,7 +94,7 @@ func (s *stage) ferryOutput(args ...string) ([]byte, error) {
 }
 
 // publish publishes messages, whose IDs must be above all earlier ones.
-func (q *memoryQueue) publish(n int) {
+func (q *trackedQueue) publish(n int) {
 	q.t.Helper()
 	conn := q.connect()
 	defer conn.Close()
@@ -114,7 +114,7 @@ func (q *memoryQueue) publish(n int) {
 }
 
 // lease takes a message and gives it back. Its token must be above all earlier ones.
-func (q *memoryQueue) lease() {
+func (q *trackedQueue) lease() {
 	q.t.Helper()
 	conn := q.connect()
 	defer conn.Close()
@@ -132,12 +132,12 @@ func (q *memoryQueue) lease() {
 	}
 }
 
-func (q *memoryQueue) awaitSnapshots() {
+func (q *trackedQueue) awaitSnapshots() {
 	time.Sleep(snapshotWait)
 	q.safe = len(q.confirmed)
 }
 
-func (q *memoryQueue) bodies() (all []string) {
+func (q *trackedQueue) bodies() (all []string) {
 	conn := q.connect()
 	defer conn.Close()
 	q.await(func() bool {
@@ -155,13 +155,13 @@ func (q *memoryQueue) bodies() (all []string) {
 	return all
 }
 
-func (q *memoryQueue) requireNothingLost() {
+func (q *trackedQueue) requireNothingLost() {
 	q.t.Helper()
 	require.Equal(q.t, q.confirmed, q.bodies())
 }
 
 // requireOnlyTheLastLost accepts the loss of the newest messages that were in no snapshot.
-func (q *memoryQueue) requireOnlyTheLastLost() {
+func (q *trackedQueue) requireOnlyTheLastLost() {
 	q.t.Helper()
 	left := q.bodies()
 	require.GreaterOrEqual(q.t, len(left), q.safe)
@@ -172,7 +172,7 @@ func (q *memoryQueue) requireOnlyTheLastLost() {
 	q.lease()
 }
 
-func (q *memoryQueue) startAgain(some ...*nodes.Node) {
+func (q *trackedQueue) startAgain(some ...*nodes.Node) {
 	for _, n := range some {
 		require.NoError(q.t, n.Start())
 	}
@@ -204,7 +204,7 @@ func (s *stage) requireDiagnosis(data, verdict string, findings ...string) (d di
 
 func TestMemoryQueueOnThreeNodes(t *testing.T) {
 	s := start(t, nodes.Options{})
-	q, all := newMemoryQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()
+	q, all := newTrackedQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()
 	first := q.shard().Generation
 	q.lease()
 
@@ -263,7 +263,7 @@ func TestMemoryQueueOnThreeNodes(t *testing.T) {
 func TestMemoryQueueAfterCrashesWhileANodeIsStopped(t *testing.T) {
 	t.Parallel() // waits most of the time
 	s := start(t, nodes.Options{})
-	q, all := newMemoryQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()
+	q, all := newTrackedQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()
 	q.lease()
 	q.publish(20)
 	require.NoError(t, all[2].Stop(s.ctx))
@@ -303,7 +303,7 @@ func TestMemoryQueueOnOneNode(t *testing.T) {
 	t.Parallel()
 	data, disks := faultyDisks(t)
 	s := start(t, nodes.Options{Nodes: 1, Data: data, Args: []string{"--log-file-bytes", "1MiB"}})
-	q, n, disk := newMemoryQueue(s, s.cluster.URL(0), 1), s.cluster.Nodes()[0], (*disks)[0]
+	q, n, disk := newTrackedQueue(s, s.cluster.URL(0), 1), s.cluster.Nodes()[0], (*disks)[0]
 	losePower := func() {
 		_, err := disk.PowerLoss(ferryfs.Loss{})
 		require.NoError(t, err)
@@ -390,7 +390,7 @@ func TestMemoryQueueWithFerryDev(t *testing.T) {
 		return p, string(bytes.TrimSpace(url))
 	}
 	p, url := run()
-	q := newMemoryQueue(s, url, 3)
+	q := newTrackedQueue(s, url, 3)
 	q.lease()
 	q.publish(20)
 	require.NoError(t, p.Stop(ctx))
@@ -406,7 +406,7 @@ func TestMemoryQueueWithFerryDev(t *testing.T) {
 func TestMemoryQueueConfirmsWithoutAnFsync(t *testing.T) {
 	data, disks := faultyDisks(t)
 	s := start(t, nodes.Options{Data: data, Args: []string{"--log-file-bytes", "1MiB"}})
-	newMemoryQueue(s, s.cluster.URL(0), 3)
+	newTrackedQueue(s, s.cluster.URL(0), 3)
 	const fsync = 200 * time.Millisecond
 	for _, disk := range *disks {
 		require.NoError(t, disk.Arm(ferryfs.SlowSync, ferryfs.Arming{Delay: fsync}))
@@ -475,7 +475,7 @@ func TestShardThatFillsTheMemoryOfAFollowerIsRefusedAlone(t *testing.T) {
 	s := start(t, nodes.Options{Args: []string{"--trace-events", "0"}, ArgsOf: func(i int) []string {
 		return []string{"--memory-limit", []string{"1GiB", "1GiB", "96MiB"}[i]}
 	}})
-	q, small := newMemoryQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()[2]
+	q, small := newTrackedQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()[2]
 	if q.shard().Leader == small.Name {
 		require.NoError(t, s.admin.TransferShardLeader(s.ctx, q.shard().Name, s.cluster.Nodes()[0].Name))
 	}
@@ -502,7 +502,7 @@ func TestShardThatFillsTheMemoryOfAFollowerIsRefusedAlone(t *testing.T) {
 func TestShardThatFillsTheDiskIsRefusedAlone(t *testing.T) {
 	data, disks := faultyDisks(t)
 	s := start(t, nodes.Options{Nodes: 1, Data: data, Args: []string{"--log-file-bytes", "1MiB", "--disk-low", "4MiB", "--memory-limit", "128MiB"}})
-	newMemoryQueue(s, s.cluster.URL(0), 1)
+	newTrackedQueue(s, s.cluster.URL(0), 1)
 	require.NoError(t, s.admin.CreateQueue(s.ctx, "on-disk", client.QueueSettings{}))
 	require.NoError(t, (*disks)[0].Arm(ferryfs.NoSpace, ferryfs.Arming{Bytes: 200 << 20}))
 	err := s.fillUntil("on-disk", "disk", func() []client.Message {

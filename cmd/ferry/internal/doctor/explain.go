@@ -101,7 +101,7 @@ var (
 	recovery       = Effect{"The node belongs to the new cluster.", "The node completes the recovery and uses this data.", "Nothing."}
 	removedAtStart = Effect{"The node does not need it.", "The node removes it.", "Nothing."}
 	unusedBodies   = Effect{"They are newer than the snapshots, or left over. The log has the same messages.", "The node removes them when it does not need them.", "Nothing."}
-	unlisted       = Effect{"The node does not need it.", "The node ignores it.", "If `ferry shard list` shows that the shard is healthy or deleted, delete the folder to free the space."}
+	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is healthy or deleted, delete the folder to free the space. What only this copy has is lost then."}
 	sourceAside    = Effect{"The node does not need it. It may have confirmed messages that the recovery has lost: `ferry log dump --source --old` prints its log.",
 		"The node ignores it, and keeps the last two such folders of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
 	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}

@@ -2,13 +2,13 @@ package doctor
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -107,7 +107,7 @@ func (g *group) recoverCommand() string {
 	case g.number == route.Main:
 		return "`ferry cluster recover`"
 	case name != "":
-		return fmt.Sprintf("`ferry shard recover %s`", name)
+		return "`" + remedy.Ferry("shard recover", name).String() + "`"
 	}
 	return "`ferry shard recover`"
 }
