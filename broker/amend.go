@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -36,12 +37,25 @@ func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
 	case len(m.Queue) > api.MaxSystemNameBytes, len(m.To) > api.MaxSystemNameBytes:
 		return refuse(api.CodeInvalid, "a queue's name is too long")
 	case lacksAttributes(sh.group, m.Items):
-		return refuse(api.CodeConflict, "the file with one of the messages is lost on node %s: try again when it has "+
-			"come from another node. If no other node has it, `ferry cluster recover` gives its messages up", o.Node)
+		return refuse(api.CodeConflict, "%s", fileIsLost(o.Node))
 	case m.Action == api.AmendEdit:
 		return checkEdit(o, sh, m)
 	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
 		return refuse(api.CodeInvalid, "unknown action %d", m.Action)
+	}
+	return nil
+}
+
+func fileIsLost(node string) string {
+	return "the file with one of the messages is lost on node " + node + ": try again when it has " +
+		"come from another node. If no other node has it, `ferry cluster recover` gives its messages up"
+}
+
+// refuseAmend checks a forwarded change on the leader, which would stop if no node had the attributes.
+// With a layout, the sender may have no replica to check it.
+func (sh *shard) refuseAmend(x *command.Amend) *transport.Result {
+	if hasLayout(sh.o) && lacksAttributes(sh.group, x.Items) {
+		return new(frames.Refusal(api.CodeConflict, fileIsLost(sh.o.Node)))
 	}
 	return nil
 }

@@ -100,6 +100,7 @@ func (b *Broker) connect(sh *shard) *dispatch.Dispatcher {
 			return 0
 		},
 		RouteChanged: func() { b.comparer.routeChanged() },
+		RefuseAmend:  sh.refuseAmend,
 	})
 }
 

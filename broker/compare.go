@@ -233,7 +233,7 @@ func needsNoLeader(m *transport.Control) bool {
 // revoked is that of the rules before the change. After a revocation, the error names the shards that
 // have not applied it.
 func (c *comparer) announce(ctx context.Context, revoked uint64) error {
-	a := c.rules.refresh()
+	a := c.rules.newest()
 	if !hasLayout(c.o) {
 		c.exchange(ctx, revisions{Applied: a.Rules.Revision(), Revoked: a.Revoked}, rulesWait)
 		return nil
@@ -291,7 +291,7 @@ func (c *comparer) onRevision(ctx context.Context, body []byte) ([]byte, error) 
 	c.rules.need(theirs.Revoked)
 	ours := revisions{Leads: c.shards.main.leads()}
 	pollUntil(ctx, rulesWait, func() bool {
-		a := c.rules.refresh()
+		a := c.rules.newest()
 		ours.Applied, ours.Revoked = a.Rules.Revision(), a.Revoked
 		return ours.Applied >= theirs.Applied
 	})

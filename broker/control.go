@@ -21,6 +21,13 @@ func serveControl(c *conn, f transport.Frame) error {
 		m.Group = route.Main // the client knows no other group, and means the cluster
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
+		if m.Kind == transport.ControlPlaceName && !c.b.rules.applied.Load().Rules.May(c.principal.User, access.Admin, "") {
+			done, err := c.usage.awaitPlacement(ctx)
+			if err != nil {
+				return transport.QueryReply{}, err
+			}
+			defer done()
+		}
 		if c.principal.User != access.AdminUser {
 			if err := c.b.comparer.forControl(ctx, &m); err != nil {
 				return transport.QueryReply{}, err
@@ -71,15 +78,18 @@ func closeConnection(ctx context.Context, b *Broker, m *transport.Control) error
 	if c == nil {
 		return transport.Errorf(api.CodeNotFound, "node %s has no connection %d", b.o.Node, which.Number)
 	}
-	for _, sh := range b.shards.all() {
-		if err := endSessions(ctx, sh, c); err != nil {
-			return err
-		}
+	unconfirmed, err := endSessions(ctx, b.shards, c)
+	if err != nil {
+		return err
 	}
 	b.log.Info("connection closed by an operator", "remote", c.t.RemoteAddr(), "name", c.identity.name)
 	e := transport.Errorf(api.CodeSessionExpired, "an operator closed the connection")
 	if err := c.t.Abort(e, closeTimeout); err != nil {
 		b.log.Debug("close of a connection", "remote", c.t.RemoteAddr(), "err", err)
+	}
+	if len(unconfirmed) > 0 {
+		return transport.Errorf(api.CodeUnknownOutcome, "the connection was closed, but its client may keep its messages in %s, "+
+			"where no leader has confirmed the end of its sessions: see ferry cluster status", namedShards(unconfirmed))
 	}
 	return nil
 }
@@ -93,19 +103,45 @@ func onCloseConnection(ctx context.Context, b *Broker, body []byte) ([]byte, err
 	return nil, closeConnection(ctx, b, &m)
 }
 
-// endPoll is how often endSessions checks whether the sessions have ended.
-const endPoll = 5 * time.Millisecond
+const (
+	endPoll = 5 * time.Millisecond // how often awaitEnd checks whether the sessions have ended
+	endWait = 5 * time.Second      // leaves time for the reply within queryTimeout
+)
 
-// endSessions ends the sessions of a connection, and waits until the state machine has done
-// so.
-func endSessions(ctx context.Context, sh *shard, c *conn) error {
-	handles := slices.DeleteFunc(sh.handles(), func(h *handle) bool { return h.conn != c })
-	if _, err := sh.leader(); err != nil && (len(handles) > 0 || !hasLayout(sh.o)) {
-		return err
+// endSessions ends the sessions of a connection, and returns the shards that have not confirmed that.
+// With an error it has ended none, because none of their shards has a leader.
+func endSessions(ctx context.Context, shards *shardSet, c *conn) (unconfirmed []string, err error) {
+	var used []*shard
+	handles, l := map[*shard][]*handle{}, shards.layout()
+	for _, sh := range shards.all() {
+		handles[sh] = slices.DeleteFunc(sh.handles(), func(h *handle) bool { return h.conn != c })
+		if len(handles[sh]) > 0 || !l.Exists() {
+			used = append(used, sh)
+		}
 	}
-	for _, h := range handles {
-		h.End()
+	if len(used) > 0 && !slices.ContainsFunc(used, (*shard).hasLeader) {
+		if _, err := used[0].leader(); err != nil {
+			return nil, err
+		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, endWait)
+	defer cancel()
+	ended := inParallel(used, func(sh *shard) bool {
+		for _, h := range handles[sh] {
+			h.End()
+		}
+		return sh.hasLeader() && awaitEnd(ctx, sh, handles[sh])
+	})
+	for i, sh := range used {
+		if !ended[i] {
+			unconfirmed = append(unconfirmed, l.NameOf(sh.id))
+		}
+	}
+	return unconfirmed, nil
+}
+
+// awaitEnd reports whether the state machine has ended the sessions of handles before ctx ends.
+func awaitEnd(ctx context.Context, sh *shard, handles []*handle) bool {
 	// The End of a refused Attach is fenced, so its session may never end.
 	handles = slices.DeleteFunc(handles, func(h *handle) bool { return !h.Attached() })
 	poll := time.NewTicker(endPoll)
@@ -117,12 +153,12 @@ func endSessions(ctx context.Context, sh *shard, c *conn) error {
 			ended = ended && (!s.Exists || s.Epoch != handles[i].Epoch)
 		}
 		if ended {
-			return nil
+			return true
 		}
 		select {
 		case <-poll.C:
 		case <-ctx.Done():
-			return ctx.Err()
+			return false
 		}
 	}
 }

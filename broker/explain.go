@@ -28,9 +28,9 @@ const fullMax = 100
 
 // explain returns why a queue delivers no messages, or fewer than it could. It also works
 // without a leader, from any replica, because the missing leader is a reason.
-func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query, users uint64) (transport.QueryReply, error) {
 	if q.Stale {
-		return qs.askReplica(ctx, sh, q)
+		return qs.askReplica(ctx, sh, q, users)
 	}
 	l := qs.shards.layout()
 	route, leader := sh.route()
@@ -50,7 +50,7 @@ func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query) (
 		}
 		why.Text, why.Name = theLeader(l, sh, leader)+" does not answer: "+err.Error(), leader
 	}
-	reply, err := qs.askReplica(ctx, sh, q)
+	reply, err := qs.askReplica(ctx, sh, q, users)
 	if errors.Is(err, api.CodeNoLeader) { // so it is not even known whether the queue exists
 		reply, err = transport.QueryReply{Stale: true, Body: transport.ExplainReply{Queue: q.Name}.AppendTo(nil)}, nil
 	}

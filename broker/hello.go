@@ -145,7 +145,8 @@ func (c *conn) login(h *transport.Hello) (err error) {
 		return asDenied(access.ErrLogin)
 	}
 	if c.isSampler() {
-		c.usage = &usage{connections: 1}
+		c.usage = newUsage()
+		c.usage.connections = 1
 		return nil
 	}
 	if c.usage, err = c.b.limits.connect(c.rights.user); err != nil {

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"net"
@@ -28,6 +29,33 @@ type usage struct {
 
 	mu   sync.Mutex
 	rate *publishRate
+
+	placing    chan struct{} // capacity 1: full while a control "place-name" runs
+	placements *rate.Limiter
+}
+
+// Each control "place-name" can change the layout, which every node and shard must then store.
+const (
+	placeRate  = 20 // in a second
+	placeBurst = 200
+)
+
+func newUsage() *usage {
+	return &usage{placing: make(chan struct{}, 1), placements: rate.NewLimiter(placeRate, placeBurst)}
+}
+
+// awaitPlacement waits for the user's turn to place a name. Unless it fails, the caller must call done.
+func (u *usage) awaitPlacement(ctx context.Context) (done func(), _ error) {
+	select {
+	case u.placing <- struct{}{}:
+		if u.placements.Wait(ctx) == nil {
+			return func() { <-u.placing }, nil
+		}
+		<-u.placing
+	case <-ctx.Done():
+	}
+	return nil, transport.Errorf(api.CodeBusy, "a user can place one name at a time, and %d in a second: create memory queues more slowly, "+
+		"or assign their prefix to a memory shard", placeRate)
 }
 
 // connect counts a connection, or returns why the user cannot have another one.
@@ -36,7 +64,7 @@ func (l *userLimits) connect(user *access.User) (*usage, error) {
 	defer l.mu.Unlock()
 	u := l.users[user.Name]
 	if u == nil {
-		u = &usage{}
+		u = newUsage()
 		l.users[user.Name] = u
 	}
 	if user.Connections > 0 && u.connections >= user.Connections {

@@ -7,8 +7,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // The lists of queues, topics and consumers of all shards. Each shard returns its next page, and the
@@ -16,6 +18,47 @@ import (
 
 // listTimeout limits how long a list waits for a shard. It is above replicaTimeout.
 const listTimeout = 3 * time.Second
+
+// listedShards returns those of all shards that can have a name with a prefix. One that was never open
+// has none, unless it starts from a backup.
+func listedShards(l *layout.Layout, all []*shard, prefix string) []*shard {
+	owners := ownersOf(l, prefix)
+	listed := slices.DeleteFunc(slices.Clone(all), func(sh *shard) bool {
+		s := l.Shard(sh.id)
+		return prefix != "" && !owners[sh.id] || s.Opened < s.Created && !s.NeedsSource
+	})
+	if len(listed) == 0 {
+		return all[:1] // main, whose leader knows whether they have opened meanwhile
+	}
+	return listed
+}
+
+// ownersOf returns the groups that can own a name with a prefix.
+func ownersOf(l *layout.Layout, prefix string) map[uint32]bool {
+	owners := map[uint32]bool{}
+	add := func(groups ...uint32) {
+		for _, group := range groups {
+			owners[group] = true
+		}
+	}
+	longest, around := "", []uint32{route.Main} // the assignment of the names that no longer one matches
+	for _, a := range l.Names {
+		text, wildcard := route.Prefix(a.Pattern)
+		if strings.HasPrefix(text, prefix) {
+			add(a.Groups...)
+		}
+		if wildcard && len(text) > len(longest) && strings.HasPrefix(prefix, text) {
+			longest, around = text, a.Groups
+		}
+	}
+	add(around...)
+	for n := range len(api.DeadLetterSuffix) + 1 { // billing.dlq is in the shard of billing, not of billing.>
+		if queue, ok := strings.CutSuffix(prefix, api.DeadLetterSuffix[:n]); ok {
+			add(l.Owner(queue + api.DeadLetterSuffix))
+		}
+	}
+	return owners
+}
 
 // mergedList answers a query for a list that concerns several shards.
 func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.QueryReply, error) {

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -25,9 +26,20 @@ const (
 
 	// requestQuery is the kind of PeerRequest with a Query for a leader.
 	requestQuery = "query"
-	// requestStaleQuery is the kind of PeerRequest with a Query for any node with a replica.
+	// requestStaleQuery is the kind of PeerRequest with a staleRequest for any node with a replica.
 	requestStaleQuery = "stale-query"
 )
+
+// staleRequest is the body of requestStaleQuery.
+type staleRequest struct {
+	Query []byte
+	Users uint64 `body:"required"` // the revision that has allowed the query
+}
+
+// anyUsers is the revision for a query of the built-in administrator, whose rights never change.
+const anyUsers = math.MaxUint64
+
+func (r *staleRequest) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
 
 func serveQuery(c *conn, f transport.Frame) error {
 	var q transport.Query
@@ -35,10 +47,18 @@ func serveQuery(c *conn, f transport.Frame) error {
 		return err
 	}
 	return c.respond(f.Stream, func(ctx context.Context) (transport.QueryReply, error) {
+		if q.Kind == transport.QueryShards {
+			if err := c.b.queries.awaitLayout(ctx, &q); err != nil {
+				return transport.QueryReply{}, err
+			}
+		}
 		x := c.b.queries.prepare(ctx, q, c.principal.User == access.AdminUser)
 		r, err := c.currentRights(ctx)
 		if err != nil {
 			return transport.QueryReply{}, err
+		}
+		if x.users = r.rules.Revision(); c.principal.User == access.AdminUser {
+			x.users = anyUsers
 		}
 		event, audited := queryEvent(&q)
 		if why := r.checkQuery(&q); why != "" {
@@ -123,6 +143,8 @@ type routedQuery struct {
 	transport.Query
 	layout      *layout.Layout
 	shards      []*shard         // ordered by group
+	merged      bool             // it is a list of a cluster with several shards
+	users       uint64           // see staleRequest
 	unknown     error            // why there are none, if the query needs one
 	notCompared map[uint32]error // by group: why the rules were not compared with its leader
 }
@@ -169,6 +191,9 @@ func (qs *queries) route(q transport.Query) routedQuery {
 		group = q.Group
 	case scope == ofAll, scope == ofEither && q.Name == "":
 		x.shards = qs.shards.of(x.layout)
+		if x.merged = len(x.shards) > 1 && q.Kind != transport.QueryConnections; x.merged {
+			x.shards = listedShards(x.layout, x.shards, q.Name)
+		}
 		return x
 	default:
 		group = x.layout.Owner(nameOf(&q))
@@ -224,7 +249,7 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 			return reply, nil
 		}
 	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers:
-		if len(x.shards) > 1 {
+		if x.merged {
 			return qs.mergedList(ctx, x)
 		}
 	}
@@ -250,9 +275,9 @@ func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply tr
 	q.Group = sh.id
 	switch {
 	case q.Kind == transport.QueryExplain:
-		reply, err = qs.explain(ctx, sh, &q)
+		reply, err = qs.explain(ctx, sh, &q, x.users)
 	case q.Stale, q.Kind == transport.QueryConsumers:
-		reply, err = qs.askReplica(ctx, sh, &q)
+		reply, err = qs.askReplica(ctx, sh, &q, x.users)
 	default:
 		reply, err = qs.askLeader(ctx, sh, &q)
 	}
@@ -276,7 +301,7 @@ func (qs *queries) askLeader(ctx context.Context, sh *shard, q *transport.Query)
 }
 
 // askReplica answers a query from the replica of this node, or else from that of another one.
-func (qs *queries) askReplica(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
+func (qs *queries) askReplica(ctx context.Context, sh *shard, q *transport.Query, users uint64) (transport.QueryReply, error) {
 	if rep := sh.readable(); rep != nil {
 		return qs.readStale(ctx, rep, q)
 	}
@@ -284,7 +309,11 @@ func (qs *queries) askReplica(ctx context.Context, sh *shard, q *transport.Query
 	for _, node := range qs.holders(l, sh) {
 		var reply transport.QueryReply
 		asking, cancel := context.WithTimeout(ctx, replicaTimeout)
-		err := askNode(asking, qs.o.Peers, node, requestStaleQuery, q, &reply)
+		err := askNode(asking, qs.o.Peers, node, requestStaleQuery, &staleRequest{q.AppendTo(nil), users}, &reply)
+		if errors.Is(err, api.CodeDenied) {
+			cancel()
+			return reply, transport.Errorf(api.CodeNoLeader, "node %s has not applied the last change of users", qs.o.Node)
+		}
 		silent := err != nil && (asking.Err() != nil || transport.AsError(err).Code.Retryable())
 		if cancel(); !silent {
 			return reply, err
@@ -337,9 +366,17 @@ func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
 	})
 }
 
-// onStaleQuery answers requestStaleQuery.
+// onStaleQuery answers requestStaleQuery. The sender has compared its users with nobody, and this
+// replica may be current. So it is denied if it has missed a revocation, or the first users.
 func (qs *queries) onStaleQuery(ctx context.Context, body []byte) ([]byte, error) {
-	return qs.answerPeer(body, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
+	var m staleRequest
+	if err := transport.Unmarshal(body, &m); err != nil {
+		return nil, err
+	}
+	if a := qs.rules.followCatalog(); m.Users < a.Revoked || m.Users == 0 && a.HasUsers() {
+		return nil, transport.Errorf(api.CodeDenied, "revision %d of the users is outdated", m.Users)
+	}
+	return qs.answerPeer(m.Query, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
 		if rep := sh.readable(); rep != nil {
 			return qs.readStale(ctx, rep, q)
 		}

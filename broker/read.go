@@ -95,7 +95,7 @@ func readTrace(o *Options, g Group, q *transport.Query) (transport.QueryReply, e
 
 // readAccess answers the query "access".
 func readAccess(n *nodeRules) transport.QueryReply {
-	rules := n.refresh().Rules
+	rules := n.newest().Rules
 	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
 	return transport.QueryReply{Stale: true, Index: indexOf(n.shards.main.group), Body: body.AppendTo(nil)}
 }

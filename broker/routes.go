@@ -76,7 +76,7 @@ func queryAtHome(ctx context.Context, c *conn, r rights, x routedQuery) (transpo
 		if len(x.shards) == 1 && x.shards[0].id != c.home {
 			return transport.QueryReply{}, errForeign(c, &x)
 		}
-	case x.Kind == transport.QueryConsumers && len(x.shards) > 1:
+	case x.Kind == transport.QueryConsumers && x.merged:
 		x.Limit = pageMax
 		var list transport.ConsumerList
 		reply, err := c.b.queries.visibleQuery(ctx, r, x)
@@ -98,16 +98,9 @@ func errForeign(c *conn, x *routedQuery) error {
 }
 
 // shardList answers the query "shards".
-func (qs *queries) shardList(ctx context.Context, r rights, q *transport.Query) (transport.QueryReply, error) {
-	var m transport.ShardsQuery
-	if len(q.Body) > 0 {
-		if err := transport.Unmarshal(q.Body, &m); err != nil {
-			return transport.QueryReply{}, err
-		}
-	}
+func (qs *queries) shardList(r rights) transport.QueryReply {
 	var list transport.ShardList
 	if qs.o.Catalog != nil {
-		qs.awaitLayout(ctx, m.AtLeast)
 		list = qs.o.Catalog.Shards()
 	}
 	if list.Revision == 0 { // without a layout, leaders do not report to the catalog
@@ -124,19 +117,27 @@ func (qs *queries) shardList(ctx context.Context, r rights, q *transport.Query) 
 			s.Users = slices.DeleteFunc(slices.Clone(s.Users), func(user string) bool { return user != r.user.Name })
 		}
 	}
-	return transport.QueryReply{Stale: true, Body: transport.Marshal(&list)}, nil
+	return transport.QueryReply{Stale: true, Body: transport.Marshal(&list)}
 }
 
-// awaitLayout waits a moment for a revision of the layout.
-func (qs *queries) awaitLayout(ctx context.Context, revision uint64) {
-	reached := func() bool { return qs.shards.layout().Revision >= revision }
-	if reached() {
-		return
+// awaitLayout waits a moment for the revision that a query "shards" asks for. That can also bring newer
+// users, so the rights are taken afterwards.
+func (qs *queries) awaitLayout(ctx context.Context, q *transport.Query) error {
+	var m transport.ShardsQuery
+	if len(q.Body) > 0 {
+		if err := transport.Unmarshal(q.Body, &m); err != nil {
+			return err
+		}
+	}
+	reached := func() bool { return qs.shards.layout().Revision >= m.AtLeast }
+	if qs.o.Catalog == nil || reached() {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, layoutWait)
 	defer cancel()
 	qs.comparer.catalogs(ctx, []*shard{qs.shards.main}) // without its leader, another node may have the revision
 	pollUntil(ctx, layoutWait, reached)
+	return nil
 }
 
 // touches reports whether the user has a right on a name that an assignment matches.

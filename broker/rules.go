@@ -13,8 +13,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// A node takes its rules from its replica of main, and with a layout also from the catalog. Both can
-// be behind the cluster. This file has the rules in use, and compare.go finds out about newer ones.
+// A node takes its rules from its replica of main, or with a layout from the catalog. Both can be
+// behind the cluster. This file has the rules in use, and compare.go finds out about newer ones.
 
 const (
 	rulesEvery = 250 * time.Millisecond // how often the rules are read from the state
@@ -70,13 +70,23 @@ func (n *nodeRules) followCatalog() fsm.Access {
 	defer n.mu.Unlock()
 	a := n.ofReplica
 	if hasLayout(n.o) {
-		if copied := n.o.Catalog.Current().Access; copied.Rules.Revision() >= a.Rules.Revision() {
-			a = copied
-		}
+		a = n.o.Catalog.Current().Access // the shards may never get a revision that only the replica has
 	}
 	if old := n.applied.Load(); old == nil || *old != a {
 		n.applied.Store(new(a))
 		signal(n.changed)
+	}
+	return a
+}
+
+// newest is like refresh, but returns the rules of the replica if the catalog has not taken them yet.
+// They show the result of a change on main's leader, and must not decide about rights.
+func (n *nodeRules) newest() fsm.Access {
+	a := n.refresh()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.ofReplica.Rules.Revision() > a.Rules.Revision() {
+		return n.ofReplica
 	}
 	return a
 }
@@ -116,13 +126,13 @@ func (n *nodeRules) need(revision uint64) {
 // hasUsers reports whether the cluster is known to have users.
 func (n *nodeRules) hasUsers() bool { return n.applied.Load().HasUsers() || n.needed.Load() > 0 }
 
-// usable returns the applied rules, and whether they may be used. A node that has no sign of
-// users does not wait for a leader. Credentials of a client are such a sign. So are further replicas
-// without a layout: the catalog is then lost, and an empty state of main does not protect their messages.
+// usable returns the applied rules, and whether they may be used. Only a node with neither shards nor a
+// sign of users does not wait for a leader. Credentials of a client are such a sign. Further replicas
+// count as shards also without a layout: the catalog is then lost.
 func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
 	confirmed := n.isConfirmed() // first, because it is set last
 	a := n.followCatalog()
-	signs := a.HasUsers() || n.o.ExpectUsers || credentials || len(n.shards.all()) > 1 && !hasLayout(n.o)
+	signs := a.HasUsers() || n.o.ExpectUsers || credentials || hasLayout(n.o) || len(n.shards.all()) > 1
 	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !signs)
 }
 

@@ -33,8 +33,9 @@ type shard struct {
 }
 
 type leaderState struct {
-	info transport.GroupInfo
-	self bool
+	info       transport.GroupInfo
+	self       bool
+	generation uint64 // of the replica that has reported another node
 }
 
 // setLeader takes the leader that the replica reports.
@@ -42,16 +43,23 @@ func (sh *shard) setLeader(info transport.GroupInfo, self bool) {
 	if rep := sh.local.Load(); rep != nil {
 		rep.missed.setLeader(sh.group, self) // before the first entry with messages
 	}
-	sh.chooseLeader(func() { sh.reported = leaderState{info, self} })
+	reported := leaderState{info: info, self: self}
+	if !self && info.Leader != "" && hasLayout(sh.o) {
+		sh.group.View(func(s *fsm.View) { reported.generation = s.Generation() })
+	}
+	sh.chooseLeader(func() { sh.reported = reported })
 }
 
 // chooseLeader applies a change, and gives the dispatcher the leader that the replica knows, or else
-// the one in the catalog.
+// the one in the catalog. A replica of an older generation, or an empty one, does not count.
 func (sh *shard) chooseLeader(change func()) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	change()
-	leader := sh.reported
+	leader := leaderState{info: sh.reported.info, self: sh.reported.self}
+	if s := layoutOf(sh.o).Shard(sh.id); s != nil && !leader.self && sh.reported.generation < s.Generation {
+		leader = leaderState{}
+	}
 	if leader.info.Leader == "" && !leader.self && hasLayout(sh.o) {
 		if hint, _ := sh.o.Catalog.Leader(sh.id); hint.Leader != "" && hint.Leader != sh.o.Node {
 			leader.info = hint
@@ -68,6 +76,9 @@ func (sh *shard) route() (_ dispatch.Route, leader string) {
 	s := sh.dispatcher.Status()
 	return s.Route, s.Info.Leader
 }
+
+// hasLeader reports whether this node leads the group, or reaches its leader.
+func (sh *shard) hasLeader() bool { return sh.dispatcher.Status().Route != dispatch.NoLeader }
 
 // leads reports whether this node leads the group.
 func (sh *shard) leads() bool { return sh.dispatcher.Status().Route == dispatch.Leads }
@@ -117,14 +128,17 @@ func (sh *shard) version() (v command.Version) {
 
 // readable returns the replica of this node, unless there is none or it is still being filled.
 func (sh *shard) readable() *replica {
-	rep, filled := sh.local.Load(), true
-	if rep != nil && hasLayout(sh.o) {
-		sh.group.View(func(s *fsm.View) { filled = s.Catalog().Layout.Exists() })
-	}
-	if !filled {
+	rep := sh.local.Load()
+	if rep != nil && hasLayout(sh.o) && !sh.knowsLayout() {
 		return nil
 	}
 	return rep
+}
+
+// knowsLayout reports whether the state of the replica has a layout.
+func (sh *shard) knowsLayout() (knows bool) {
+	sh.group.View(func(s *fsm.View) { knows = s.Catalog().Layout.Exists() })
+	return knows
 }
 
 // layoutOf returns the newest layout that this node knows.
@@ -188,7 +202,7 @@ func (s *shardSet) find(group uint32) (*shard, error) {
 		return nil, errDeleted(api.CodeNotFound, group)
 	case sh != nil:
 		return sh, nil
-	case s.o.Catalog == nil:
+	case s.o.Catalog == nil, !l.Exists() && s.main.hasLeader() && !s.main.knowsLayout():
 		return nil, errNoReplica(api.CodeNotFound, s.o.Node, group)
 	}
 	return nil, transport.Errorf(api.CodeNoLeader, "node %s does not know the shard number %d yet", s.o.Node, group)
@@ -209,10 +223,7 @@ func (s *shardSet) of(l *layout.Layout) []*shard {
 
 // hasLeader reports whether this node reaches the leader of any shard.
 func (s *shardSet) hasLeader() bool {
-	return slices.ContainsFunc(s.all(), func(sh *shard) bool {
-		route, _ := sh.route()
-		return route != dispatch.NoLeader
-	})
+	return slices.ContainsFunc(s.all(), (*shard).hasLeader)
 }
 
 // add returns the shard of a group, and creates it if necessary. The caller holds s.mu.

@@ -81,7 +81,7 @@ func onChangeUsers(ctx context.Context, n *comparer, kind string, body []byte) (
 	if err := awaitUsersVersion(ctx, n, kind); err != nil {
 		return nil, err
 	}
-	revoked := n.rules.refresh().Revoked
+	revoked := n.rules.newest().Revoked
 	var r transport.Result
 	select {
 	case r = <-n.shards.main.dispatcher.Propose(c):
@@ -98,7 +98,7 @@ func onChangeUsers(ctx context.Context, n *comparer, kind string, body []byte) (
 	if !ok {
 		return nil, nil
 	}
-	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.rules.refresh().Rules.RefusedUsers()}.AppendTo(nil), nil
+	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.rules.newest().Rules.RefusedUsers()}.AppendTo(nil), nil
 }
 
 // awaitUsersVersion returns an error that names an old node if the machine version lacks one of

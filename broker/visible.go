@@ -23,7 +23,7 @@ func (r rights) shown(name string) string {
 // visibleQuery answers a query without the queues and topics that the user may not see.
 func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (transport.QueryReply, error) {
 	if q.Kind == transport.QueryShards {
-		return qs.shardList(ctx, r, &q.Query)
+		return qs.shardList(r), nil
 	}
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)

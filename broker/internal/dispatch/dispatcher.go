@@ -19,7 +19,7 @@ type Group interface {
 	Now() command.Clock
 }
 
-// GroupOptions are the options of a Dispatcher. Both are required. They are called with the
+// GroupOptions are the options of a Dispatcher. The first two are required, and are called with the
 // dispatcher's mutex, so they must return at once and must not call the dispatcher.
 type GroupOptions struct {
 	// Alarms returns the alarms that do not depend on the messages of the group.
@@ -27,6 +27,10 @@ type GroupOptions struct {
 
 	// RouteChanged is called when the leader, its term or the link to it has changed.
 	RouteChanged func()
+
+	// RefuseAmend returns why this leader cannot take an Amend of another node, or nil. It may
+	// read the state.
+	RefuseAmend func(*command.Amend) *transport.Result
 }
 
 // Dispatcher sends the commands of clients to the leader of one Raft group. It has a queue

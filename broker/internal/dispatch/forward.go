@@ -63,6 +63,28 @@ func (f *forwarded) renew() { f.next = (f.next>>generationShift + 1) << generati
 // free space and their senders do not retry.
 const forwardedTimes = 4
 
+// refusedAmends returns the refusals of GroupOptions.RefuseAmend by the position of the command. The
+// caller must not hold d.mu, because an entry may block the state.
+func (d *Dispatcher) refusedAmends(s *transport.PeerSubmit) (refused map[int]*transport.Result) {
+	c := wire.NewCursor(s.Commands)
+	for i := range int(s.Count) {
+		from := c.Offset()
+		if content := c.Bytes(); len(content) == 0 || command.Kind(content[0]) != command.KindAmend || d.o.RefuseAmend == nil {
+			continue
+		}
+		entry := command.AppendEntryHeader(nil, command.VersionCurrent, command.Clock{}, 1)
+		_, commands, err := command.DecodeEntry(append(entry, s.Commands[from:c.Offset()]...))
+		if err != nil {
+			continue
+		}
+		if refused == nil {
+			refused = map[int]*transport.Result{}
+		}
+		refused[i] = d.o.RefuseAmend(commands[0].(*command.Amend))
+	}
+	return refused
+}
+
 // takeSubmit queues the commands that another node forwarded to this leader. It never waits
 // for room, because the link also carries results.
 func (p *peer) takeSubmit(payload []byte) error {
@@ -76,7 +98,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 		return nil
 	}
 	g := newGrouping(d)
-	growing := d.submitNeedsRoom(&s)
+	growing, amends := d.submitNeedsRoom(&s), d.refusedAmends(&s)
 	number := s.First
 	var malformed error
 	key := flowKey{peer: p}
@@ -107,6 +129,10 @@ func (p *peer) takeSubmit(payload []byte) error {
 		}
 		if r, refused := p.refuse(d, &o, needsRoom); refused {
 			g.peerResult(&o, r)
+			continue
+		}
+		if r := amends[i]; r != nil {
+			g.peerResult(&o, *r)
 			continue
 		}
 		if s.Sessions {
