@@ -32,7 +32,7 @@ type shardParts struct{ n *Node }
 func (p shardParts) open() {
 	n := p.n
 	n.catalog = catalog.Open(catalog.Options{Node: n.opts.Name, Peers: n.peers, File: n.opts.Meta, Logger: n.log, Local: p.local})
-	n.controller = controller.New(controller.Options{Main: p, Catalog: n.catalog, Peers: n.peers, Logger: n.log})
+	n.controller = controller.New(controller.Options{Node: n.opts.Name, Main: p, Catalog: n.catalog, Peers: n.peers, Logger: n.log})
 	n.peers.Handle(controller.RequestReport, link.Answer(p.onReport))
 	n.peers.Handle(controller.RequestLeaving, link.Answer(p.onLeaving))
 	n.peers.Handle(controller.RequestUnused, link.Answer(p.onUnused))
@@ -188,7 +188,11 @@ func (p shardParts) onLeaving(_ context.Context, _ string, q controller.ShardReq
 	}
 	r.View(func(v *fsm.View) {
 		l := v.Catalog().Layout
-		if s := l.Shard(q.Group); l.Handover == nil || l.Handover.Revision != q.Revision || s == nil || s.Opened != v.Generation() {
+		if q.Name != "" {
+			if v.HasName(q.Name) {
+				reply.Names = []string{q.Name}
+			}
+		} else if s := l.Shard(q.Group); l.Handover == nil || l.Handover.Revision != q.Revision || s == nil || s.Opened != v.Generation() {
 			err = transport.Errorf(api.CodeBusy, "group %d has not applied the handover of revision %d", q.Group, q.Revision)
 		} else if name := v.LeavingName(); name != "" {
 			reply.Names = []string{name}

@@ -19,7 +19,10 @@ func TestClusterWithoutShardsHasNoLayout(t *testing.T) {
 		s.mustChange(transport.ControlPlaceName, transport.NamePlacement{Name: "jobs"})
 		s.mustChange(transport.ControlRebalance, transport.PlacementChange{DryRun: true})
 		s.mustChange(transport.ControlEvenLeaders, struct{}{})
-		_, err := s.change(transport.ControlDeleteShard, "", transport.ShardChange{Shard: "billing"})
+		s.mustCreate("jobs")
+		_, err := s.change(transport.ControlPlaceName, "", placeInMemory("jobs"))
+		require.ErrorIs(t, err, api.CodeInUse)
+		_, err = s.change(transport.ControlDeleteShard, "", transport.ShardChange{Shard: "billing"})
 		require.ErrorIs(t, err, api.CodeNotFound)
 		time.Sleep(5 * time.Second)
 		for _, h := range s.hosts {

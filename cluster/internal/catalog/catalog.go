@@ -111,7 +111,7 @@ func (c *Catalog) refresh() report {
 	if !c.Layout().Exists() {
 		return report{}
 	}
-	if len(leads) > 0 {
+	if leadsAny(c.Layout(), leads) {
 		c.confirmed.Store(true)
 	}
 	return c.setOwnLeads(leads, time.Now())

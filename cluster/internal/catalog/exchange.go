@@ -55,7 +55,7 @@ func (c *Catalog) receive(from string, s *Summary) error {
 		_ = c.Offer(theirs) // it logs the error
 	}
 	now := c.Current()
-	if len(s.Leads) > 0 && now.Layout.Revision >= s.Layout && now.Access.Rules.Revision() >= s.Users {
+	if leadsAny(now.Layout, s.Leads) && now.Layout.Revision >= s.Layout && now.Access.Rules.Revision() >= s.Users {
 		c.confirmed.Store(true)
 	}
 	c.setLeads(from, report{boot: s.Boot, serial: s.Serial, leads: s.Leads, at: time.Now()})

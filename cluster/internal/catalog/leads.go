@@ -27,6 +27,14 @@ type Lead struct {
 	Settled    bool `body:"required"` // that configuration is committed
 }
 
+// leadsAny reports whether one of the leads is of the newest generation of its shard.
+func leadsAny(l *layout.Layout, leads []Lead) bool {
+	return slices.ContainsFunc(leads, func(lead Lead) bool {
+		s := l.Shard(lead.Group)
+		return s != nil && s.Generation == lead.Generation
+	})
+}
+
 // report has the leads of one node.
 type report struct {
 	boot, serial uint64

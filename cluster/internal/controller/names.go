@@ -47,6 +47,9 @@ func (c *Controller) handOver(ctx context.Context, change plan) (*layout.Layout,
 		return nil, err
 	}
 	givers, err := c.givers(ctx, l, changes)
+	if err == nil && len(changes) == 1 {
+		err = c.refuseExisting(ctx, l, changes[0])
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -105,6 +108,30 @@ func (c *Controller) givers(ctx context.Context, l *layout.Layout, changes []rou
 	return groups, nil
 }
 
+// refuseExisting returns an error if a change is for one name, and its owner has that name
+// now. It only saves the two revisions of a handover that would fail: a program may ask
+// for a memory queue again and again although the queue is on disk.
+func (c *Controller) refuseExisting(ctx context.Context, l *layout.Layout, change route.Assignment) error {
+	owner, node := l.Owner(change.Pattern), c.o.Node
+	if _, wildcard := route.Prefix(change.Pattern); wildcard || slices.Contains(change.Groups, owner) || len(change.Groups) == 0 && !l.Assignment(change.Pattern).Implicit {
+		return nil // it may stay with its owner
+	}
+	if lead, led := c.o.Catalog.Lead(owner); led {
+		node = lead.Node
+	}
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	if reply, err := link.Ask[ShardRequest, Names](ctx, c.o.Peers, node, RequestLeaving, ShardRequest{Group: owner, Name: change.Pattern}); err == nil && len(reply.Names) > 0 {
+		return errInUse(reply.Names[0], l.NameOf(owner))
+	}
+	return nil
+}
+
+func errInUse(name, shard string) error {
+	return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue or topic cannot move to another shard: "+
+		"use another name or prefix for the new one", name, shard)
+}
+
 func errNoAnswer(shard string) error {
 	return transport.Errorf(api.CodeBusy, "shard %s owns these names now, and has no leader that could say whether they exist: see %v",
 		shard, remedy.Ferry("shard show", shard))
@@ -145,8 +172,7 @@ func (c *Controller) askGiver(ctx context.Context, marked *layout.Layout, group 
 		case err != nil:
 			chans.Pause(ctx, lookEvery)
 		case len(reply.Names) > 0:
-			return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue or topic cannot move to another shard: "+
-				"its name must stay in %[2]s for as long as it exists", reply.Names[0], shard)
+			return errInUse(reply.Names[0], shard)
 		default:
 			return nil
 		}

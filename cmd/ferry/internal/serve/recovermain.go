@@ -50,9 +50,15 @@ func (s *Survivor) readFolder(ctx context.Context, dir string) (err error) {
 
 // describeLayout completes the description of a node whose cluster has a layout.
 func (s *Survivor) describeLayout(file fsm.Catalog) error {
-	// The file comes first: the end of the log may have a revision that was never committed.
-	if s.catalog = file; !s.HasLayout() && s.replica != nil {
-		s.catalog = s.replica.State.Catalog()
+	// The end of the log may have a revision that was never committed. Such a layout must not
+	// win, because it could delete a shard. The users may have a revocation that only this node has.
+	if s.catalog = file; s.replica != nil {
+		if s.catalog = file.Newest(s.replica.State.Catalog()); file.Layout.Exists() {
+			s.catalog.Layout = file.Layout
+		}
+	}
+	if !s.catalog.Access.HasUsers() && hasUsersMark(s.conf) {
+		return fmt.Errorf("%w: the cluster has users, but node %s does not know them: use another node", ErrNothingToRecover, s.id.Name)
 	}
 	if !s.HasLayout() {
 		return fmt.Errorf("%w: node %s has lost the layout of its cluster: use another node", ErrNothingToRecover, s.id.Name)
