@@ -31,9 +31,8 @@ func (c *copier) startBackup(r *replica, q transport.BackupRead) (*runningCopy, 
 	if len(q.Without) > 0 {
 		return nil, transport.Errorf(api.CodeInvalid, "no shard can be left out: the backup has only the shard main")
 	}
-	if i := slices.IndexFunc(l.Shards[1:], func(s layout.Shard) bool { return s.Durability == api.DurabilityDisk }); i >= 0 {
-		return nil, transport.Errorf(api.CodeUnsupported, "the cluster has the shard %s beside main, so its backup has format %d, which this client cannot read: "+
-			"make the backup with a newer ferry, such as that of the nodes", l.Shards[1+i].Name, transport.BackupFormatSections)
+	if err := checkOnlyMain(l); err != nil {
+		return nil, err
 	}
 	return r.copies.add(q.Backup, transport.ControlBackup, backupsMax, func() *runningCopy {
 		h, b := c.header(), newSentBackup(r.fsm)
@@ -131,6 +130,9 @@ func (g *Group) makeBackup(b *sentBackup, h backup.Header, id string) (err error
 	}
 	defer made.Close()
 	if err = made.Capture(); err == nil {
+		err = checkOnlyMain(g.fsm.currentCatalog().Layout) // a shard may have been created while it waited
+	}
+	if err == nil {
 		b.in, b.size, err = made.Write(h, id)
 	}
 	return err
@@ -191,4 +193,14 @@ func (b *sentBackup) serve(ctx context.Context, request []byte) (reply []byte, o
 		return nil, false, transport.Errorf(api.CodeInvalid, "offset %d, the next piece begins at %d", q.Offset, b.next)
 	}
 	return b.reply, false, nil
+}
+
+// checkOnlyMain returns an error unless a backup of format 1 has all messages that are on disk.
+func checkOnlyMain(l *layout.Layout) error {
+	i := slices.IndexFunc(l.Shards[1:], func(s layout.Shard) bool { return s.Durability == api.DurabilityDisk })
+	if i < 0 {
+		return nil
+	}
+	return transport.Errorf(api.CodeUnsupported, "the cluster has the shard %s beside main, so its backup has format %d, which this client cannot read: "+
+		"make the backup with a newer ferry, such as that of the nodes", l.Shards[1+i].Name, transport.BackupFormatSections)
 }

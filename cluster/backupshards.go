@@ -174,6 +174,11 @@ func (t *attempt) capture(ctx context.Context) error {
 	if err := t.stepAll(ctx, stepConfirm); err != nil {
 		return err
 	}
+	if len(t.parts) == 0 || t.parts[0].shard.Group != mainGroup { // the section of main will have the planned layout
+		if t.assembly.catalog.Spread(ctx); t.assembly.catalog.Layout() != t.catalog.Layout {
+			return transport.Errorf(api.CodeBusy, "shard main: the layout was changed meanwhile")
+		}
+	}
 	planned := shardsOf(t.catalog.Layout)
 	for _, p := range t.parts {
 		if p.reply.Generation != p.shard.Generation || p.shard.Group == mainGroup && !slices.Equal(p.reply.Shards, planned) {

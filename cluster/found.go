@@ -45,7 +45,9 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 		if err := write(&StoppedReplica{State: fsm.New(k.group)}); err != nil {
 			return err
 		}
-	} else if err := k.readAll(ctx, write); err != nil && ctx.Err() == nil {
+	} else if err := k.readAll(ctx, write); isTemporary(err) {
+		return err
+	} else if err != nil && ctx.Err() == nil {
 		k.giveUpSource(err)
 	}
 	if err := errors.Join(written, k.checkMain(), ctx.Err()); err != nil {

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,6 +122,36 @@ func TestMemoryShardLeavesOutOneSilentNode(t *testing.T) {
 					time.Sleep(2 * time.Second) // for snapshots with these voters
 					require.True(t, s.hasQueue("fast.old") && s.hasQueue("fast.without-c"))
 				}
+			})
+		})
+	}
+}
+
+// A lack of open files or space delays a recovery, wherever it strikes. It neither loses the
+// data nor stops the node.
+func TestShortageDelaysARecovery(t *testing.T) {
+	for first := range int64(4) {
+		t.Run(fmt.Sprint(first), func(t *testing.T) {
+			withMemoryQueue(t, []string{"a"}, func(t *testing.T, s *nodeSim, _ uint64) {
+				var opens atomic.Int64
+				s.tweak = func(_ string, o *NodeOptions) {
+					open := o.OpenStores
+					o.OpenStores = func(q StoreRequest, fatal func(error)) (GroupStores, error) {
+						if q.Group == 1 && (q.Source || opens.Load() > 0) {
+							if n := opens.Add(1) - 1; n >= first && n < first+3 {
+								return GroupStores{}, syscall.EMFILE
+							}
+						}
+						return open(q, fatal)
+					}
+				}
+				h, old := s.hosts["a"], s.generation(1)
+				s.crash(h)
+				s.start(h)
+				s.awaitRecovery(time.Minute, 1, old)
+				require.NoError(t, h.Err())
+				require.Greater(t, opens.Load(), first+3)
+				require.True(t, s.hasQueue("fast.old"))
 			})
 		})
 	}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -32,8 +33,10 @@ type keeper struct {
 	rebuilds int
 	held     atomic.Pointer[holding]
 
-	damage  error               // why the source cannot be used, or nil
-	damaged controller.Position // of that source
+	warnings rareWarnings
+	unread   bool                // the source could not be read for a temporary reason
+	damage   error               // why the source cannot be used, or nil
+	damaged  controller.Position // of that source
 }
 
 // holding is what a keeper has beside its replica.
@@ -44,7 +47,7 @@ type holding struct {
 }
 
 func newKeeper(s *replicaSet, group uint32) *keeper {
-	k := &keeper{set: s, node: s.node, group: group}
+	k := &keeper{set: s, node: s.node, group: group, warnings: rareWarnings{log: s.node.log}}
 	k.held.Store(&holding{busy: true})
 	return k
 }
@@ -59,7 +62,7 @@ func (k *keeper) change(f func(*holding)) {
 func (k *keeper) busy(f func() error) error {
 	k.change(func(h *holding) { h.busy = true })
 	err := f()
-	k.change(func(h *holding) { h.busy = err != nil })
+	k.change(func(h *holding) { h.busy = err != nil || k.unread })
 	return err
 }
 
@@ -101,6 +104,11 @@ func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 		}
 		now = k.node.catalog.Current() // the layout that has decided may be newer
 	}
+	if k.unread {
+		if err := k.busy(k.readSource); err != nil {
+			return err
+		}
+	}
 	id, l := k.node.id.get(), now.Layout
 	listed := l.Node(id.Name)
 	follows := id.Placed && !id.RecoverMain && listed != nil && listed.Folder == id.ServerID
@@ -123,9 +131,33 @@ func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 		return err
 	}
 	if s := l.Shard(k.group); s != nil && k.set.get(k.group) == nil {
-		return k.addIfWanted(ctx, now, s)
+		return k.postpone(ctx, k.addIfWanted(ctx, now, s))
 	}
 	return nil
+}
+
+// addAgainAfter is the pause after a new replica could not be opened.
+const addAgainAfter = 3 * time.Second
+
+// postpone deletes a new replica that could not be founded or opened for a temporary reason,
+// such as a full disk. The other shards of the node go on. It returns all other errors.
+func (k *keeper) postpone(ctx context.Context, err error) error {
+	id := k.node.id
+	if !isTemporary(err) || k.group == mainGroup && k.node.catalog.Layout().Shards[0].Founder == id.get().ServerID {
+		return err
+	}
+	k.warnings.warn("this node cannot take a replica of a shard now, and tries again", "group", k.group, "error", err)
+	err = k.busy(func() error {
+		if !id.get().has(k.group) {
+			return nil
+		}
+		if err := id.markReplica(k.group, id.get().Replica(k.group).ServerID, func(r *ReplicaIdentity) { r.Removed = true }); err != nil {
+			return err
+		}
+		return k.open()
+	})
+	chans.Pause(ctx, addAgainAfter)
+	return err
 }
 
 // endIfUnwanted retires or removes a replica as the layout says. A layout that is older than
@@ -180,7 +212,7 @@ func (k *keeper) addIfWanted(ctx context.Context, now fsm.Catalog, s *layout.Sha
 	own := ReplicaIdentity{Generation: s.Generation, Since: now.Layout.Revision, Memory: s.Durability == api.DurabilityMemory}
 	switch {
 	case s.Founder == id.ServerID:
-		if id.Founded[k.group] >= s.Generation {
+		if k.unread || id.Founded[k.group] >= s.Generation {
 			return nil // a second founding could make two groups of one generation
 		}
 		return k.busy(func() error { return k.found(ctx, now, own) })

@@ -203,7 +203,8 @@ func (s *replicaSet) forget(group uint32) {
 	s.set(group, nil)
 }
 
-// stop waits for the changes in progress, and then stops all replicas at once. Their stores stay open.
+// stop waits for the changes in progress, and then stops all replicas at once. It saves the
+// logs that are in memory. The other stores stay open.
 func (s *replicaSet) stop() error {
 	s.mu.Lock()
 	s.cancel()
@@ -213,7 +214,11 @@ func (s *replicaSet) stop() error {
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, r := range all {
-		wg.Go(func() { errs[i] = r.stop() })
+		wg.Go(func() {
+			if errs[i] = r.stop(); r.opts.Memory { // before a slow replica uses up the time for the stop
+				errs[i] = errors.Join(errs[i], r.closeStores())
+			}
+		})
 	}
 	wg.Wait()
 	return errors.Join(errs...)

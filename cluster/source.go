@@ -8,7 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/controller"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/shortage"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -27,16 +29,23 @@ func (k *keeper) withSource(f func(Stores) error) error {
 	return errors.Join(f(stores.Stores), stores.close())
 }
 
-// readSource notes the position of the source. A source that cannot be read counts as none.
+// readSource notes the position of the source. A damaged source counts as none. After any
+// other error the keeper stays busy, so that no recovery goes on without it, and reads it again.
 func (k *keeper) readSource() error {
 	var at controller.Position
+	k.unread = false
 	if k.node.id.get().hasSource(k.group) {
 		s := k.node.catalog.Layout().Shard(k.group)
 		err := k.withSource(func(stores Stores) (err error) {
 			at, err = positionOf(stores, s == nil || s.Durability == api.DurabilityMemory)
 			return err
 		})
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		switch {
+		case isTemporary(err):
+			k.warnings.warn("the data of a retired replica cannot be read now, and a recovery waits for it", "group", k.group, "error", err)
+			k.unread = true
+			return nil
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			k.giveUpSource(err)
 			return nil
 		}
@@ -47,6 +56,12 @@ func (k *keeper) readSource() error {
 	k.damage = nil
 	k.change(func(h *holding) { h.source = at })
 	return nil
+}
+
+// isTemporary reports whether an error of the stores says nothing about their data.
+func isTemporary(err error) bool {
+	_, ofFile := errors.AsType[*fs.PathError](err)
+	return shortage.Is(err) || ofFile && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, ErrRebuild) && !errors.Is(err, fsm.ErrSnapshot)
 }
 
 // giveUpSource reports that the source is damaged. A recovery then uses that of another node.
@@ -110,7 +125,7 @@ func getNumber(s raft.StableStore, key []byte) (uint64, error) {
 // moved aside.
 func (k *keeper) dropSource(l *layout.Layout) error {
 	n := k.node
-	if !n.id.get().hasSource(k.group) {
+	if !n.id.get().hasSource(k.group) || k.unread {
 		return nil
 	}
 	s, r := l.Shard(k.group), k.set.get(k.group)
@@ -123,7 +138,7 @@ func (k *keeper) dropSource(l *layout.Layout) error {
 	case s.Lists(n.opts.Name) && (r == nil || r.generation != s.Generation || r.roleOf(r.ServerID()) != voter):
 		return nil
 	}
-	aside := s != nil && s.Durability == api.DurabilityDisk && s.Generation > s.Created
+	aside := s != nil && (s.Durability == api.DurabilityDisk || k.damage != nil) && s.Generation > s.Created
 	if err := n.opts.DropSource(k.group, aside); err != nil {
 		return fmt.Errorf("drop the retired data of group %d: %w", k.group, err)
 	}

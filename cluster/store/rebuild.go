@@ -33,7 +33,7 @@ func Rebuild(dir string) (moved string, err error) {
 	}
 	olds, err := unfinishedRebuilds(dir)
 	if found, _ := exists(SourceDir(dir)); found { // without it, the leader only has to send more
-		olds = slices.Insert(olds, 0, SourceDir(dir))
+		olds = append(olds, SourceDir(dir))
 	}
 	if err == nil && len(olds) > 0 {
 		err = makeDir(filepath.Join(dir, bodiesFolder), syncDir)

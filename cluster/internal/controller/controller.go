@@ -40,7 +40,7 @@ type Main interface {
 
 // Options are the options of a Controller. All are required.
 type Options struct {
-	Node string
+	Node    string
 	Main    Main
 	Catalog *catalog.Catalog
 	Peers   *link.Peers

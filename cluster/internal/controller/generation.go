@@ -97,6 +97,9 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 	v := c.ask(ctx, l, s, s.Listed())
 	switch {
 	case s.IsOpen():
+		if len(v.silent) > 0 { // a node that returns needs time for an election
+			w.since = time.Now()
+		}
 		if !hasCrashed(s, v, time.Since(w.since)) {
 			return nil
 		}

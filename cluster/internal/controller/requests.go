@@ -29,7 +29,7 @@ type Enlistment struct {
 type ShardRequest struct {
 	Group    uint32
 	Revision uint64 `body:"required"` // RequestLeaving: that of the handover
-	Name string // RequestLeaving: only ask whether this name exists, without a handover
+	Name     string // RequestLeaving: only ask whether this name exists, without a handover
 }
 
 // Names answers RequestLeaving and RequestUnused.

@@ -124,7 +124,8 @@ func (m *memoryBound) run(ctx context.Context, s *Scheduler) {
 // cut deletes the log behind the snapshot, except Sizes.Trailing. A leader keeps the entries after recent,
 // and those after a snapshot that it sends, as far as the limit allows; extra reports that it did.
 func (m *memoryBound) cut(log raft.LogStore, recent uint64) (extra bool, _ error) {
-	o, newest := &m.store.opts, m.store.rules.newest.Load().index
+	o := &m.store.opts
+	newest := min(m.store.rules.newest.Load().index, o.State.Applied()) // a snapshot that is being installed may still fail
 	z := o.Share.Sizes()
 	o.Share.SetLogFull(m.reached(4))
 	until := min(m.log.Behind(newest, z.Trailing), newest-min(newest, 1))

@@ -187,3 +187,35 @@ func TestCommandsWorkInEveryShard(t *testing.T) {
 	r.ok("queue delete billing.in", "topic delete billing.events", "shard delete billing", "queue create billing.in", "queue delete clicks", "queue create clicks")
 	require.Regexp(t, `Shard: +main\nDurability: +disk`, r.ok("queue show clicks"))
 }
+
+// Two of three nodes are lost for good. The third gets all its shards back, and new nodes join it.
+func TestClusterWithShardsIsRecoveredFromOneNode(t *testing.T) {
+	r := startShardRig(t, 3, nodes.Options{Nodes: 3, Secure: true})
+	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory")
+	shop := " --credentials " + r.addUser("shop", "--consume >")
+	queues := []string{"orders", "billing.in", "clicks"}
+	for _, queue := range queues {
+		r.ok("publish " + queue + " kept")
+	}
+	r.awaitHealthy(3)
+	left, lost := r.Nodes()[0], r.Nodes()[1:]
+	for _, group := range []string{"main", "billing", "memory"} { // so that it has all entries
+		r.ok("cluster transfer-leader " + left.Name + " --shard " + group)
+	}
+	r.destroy(lost...)
+	require.NoError(t, left.Stop(r.step()))
+
+	recover := "cluster recover --force --data " + left.Data
+	r.fails(ExitUsage, "name the lost nodes with --lost.*n2,n3", recover)
+	r.fails(ExitUsage, `"n9" is no other node`, recover+" --lost n2,n9")
+	require.Contains(t, r.ok(recover+" --lost n2,n3"), "ferry shard recover billing --lost n2,n3")
+	r.start(left)
+	r.awaitOutput("shard show billing", "billing")
+	r.ok("shard recover billing --lost n2,n3 --force")
+	for _, queue := range queues {
+		require.Equal(t, "kept\n", r.ok("consume "+queue+" --count 1"+shop))
+	}
+	r.awaitHealthy(1)
+	r.start(lost...)
+	r.awaitHealthy(3)
+}
