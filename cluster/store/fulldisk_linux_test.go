@@ -174,3 +174,28 @@ func TestLackOfOpenFilesIsNoDamage(t *testing.T) {
 	require.True(t, shortage.Is(openError("log", errors.Join(syscall.ENFILE, os.ErrNotExist))))
 	require.NotErrorIs(t, openError("log", errors.Join(syscall.ENFILE, os.ErrNotExist)), ErrDataLost)
 }
+
+func TestLogInMemoryIsSavedWithTheReserve(t *testing.T) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	disk := smalldisk.Mount(t, 60<<20)
+	o := inMemory(filepath.Join(disk, "group"), false)
+	o.Reserve = OpenReserve(disk)
+	defer o.Reserve.Close()
+	s := open(t, o)
+	var last uint64
+	for s.LogBytes() < 12<<20 {
+		last++
+		require.NoError(t, s.Log().StoreLog(largeEntry(last)))
+	}
+	require.NoError(t, writeSnapshot(s, last/4*3, 1<<10)) // the 3 MiB after it fit into the reserve
+	smalldisk.Fill(t, disk)
+	require.NoError(t, s.Close())
+
+	o.Existing = true
+	s = open(t, o)
+	first, _ := s.Log().FirstIndex()
+	end, _ := s.Log().LastIndex()
+	require.Equal(t, []uint64{last/4*3 + 1, last}, []uint64{first, end})
+}
