@@ -158,6 +158,7 @@ func (c *Conn) restorePiece(ctx context.Context, op string, q transport.RestoreW
 
 const (
 	restoredPoll     = 100 * time.Millisecond // between two looks at the shards of a restore
+	restoredAskWait  = 2 * time.Second        // for one answer; a client that is locked out learns that only at its end
 	restoredNodeWait = 30 * time.Second       // for a node of such a shard that is not connected
 )
 
@@ -167,7 +168,7 @@ func (c *Conn) awaitRestoredShards(ctx context.Context, op string, revision uint
 		return errorf(api.CodeUnknownOutcome, op, "", "the cluster has the backup, but "+format, args...)
 	}
 	for connected := time.Now(); revision > 0; {
-		list, err := c.shardList(ctx, op, revision)
+		list, err := c.restoredShards(ctx, op, revision)
 		switch {
 		case errors.Is(err, ErrDenied):
 			return true, nil
@@ -195,6 +196,20 @@ func (c *Conn) awaitRestoredShards(ctx context.Context, op string, revision uint
 		}
 	}
 	return false, nil
+}
+
+// restoredShards is like shardList, but fails soon if the restored users refuse the login.
+func (c *Conn) restoredShards(ctx context.Context, op string, revision uint64) (transport.ShardList, error) {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	for {
+		soon, cancel := context.WithTimeout(ctx, restoredAskWait)
+		list, err := c.shardList(soon, op, revision)
+		cancel()
+		if !errors.Is(err, ErrTimeout) || errors.Is(err, ErrDenied) || ctx.Err() != nil {
+			return list, err
+		}
+	}
 }
 
 // silentNode returns a shard with one of its nodes that is not connected, or "" for both.

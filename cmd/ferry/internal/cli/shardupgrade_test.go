@@ -5,6 +5,7 @@ package cli
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -90,4 +91,27 @@ func TestShardsServeOldClients(t *testing.T) {
 	r.ok("shard assign billing --user legacy")
 	check("billing.in", "orders", "main")
 	r.ok("publish orders new --credentials " + credentials)
+}
+
+// A memory queue breaks no nightly backup by the released program. A second disk shard does, and says why.
+func TestShardsAndBackupsOfOldClients(t *testing.T) {
+	r := startShardRig(t, 3, nodes.Options{})
+	file := filepath.Join(t.TempDir(), "backup")
+	old := func(line string) (string, int) {
+		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)
+		c.Env = []string{"FERRY_URL=" + r.URL(0), "FERRY_TIMEOUT=" + patience}
+		out, _ := c.CombinedOutput() // the exit code says how it ended
+		return string(out), c.ProcessState.ExitCode()
+	}
+	r.ok("queue create orders", "publish orders kept", "queue create clicks --durability memory")
+	out, code := old("backup create " + file)
+	require.Equal(t, ExitOK, code, out)
+	r.ok("shard create billing")
+	out, code = old("backup create --force " + file)
+	require.Equal(t, ExitRefused, code, out)
+	require.Regexp(t, "shard billing.*newer ferry", out)
+
+	r = startShardRig(t, 1, nodes.Options{Nodes: 1, Binary: r.binary})
+	r.ok("backup restore "+file, "queue create clicks --durability memory")
+	require.Contains(t, r.ok("consume orders --count 1"), "kept")
 }
