@@ -5,6 +5,7 @@ package cli
 import (
 	"encoding/json"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -98,4 +99,17 @@ func TestRestoreOfShardsWithTheirUsers(t *testing.T) {
 	require.Contains(t, restored.err, "The shards are starting")
 	require.NotContains(t, other.ok("user list"), "stranger")
 	require.Contains(t, other.ok("consume billing.in --count 1"), "kept")
+}
+
+// The other shards are saved while main has no majority.
+func TestBackupWithoutMain(t *testing.T) {
+	t.Parallel()
+	r := startShardRig(t, 3, nodes.Options{})
+	r.ok("shard create lone --replicas 1", "shard create billing", "queue create lone.in", "publish lone.in kept")
+	left := r.nodesOf("lone")[0]
+	r.kill(slices.DeleteFunc(slices.Clone(r.Nodes()), func(n *nodes.Node) bool { return n == left })...)
+	file := filepath.Join(t.TempDir(), "backup")
+	r.fails(ExitUnavailable, "shard billing has no leader.*--without billing", "backup create --without main "+file)
+	r.ok("backup create --without main,billing " + file)
+	require.Regexp(t, `(?s)Left out: +main, billing.*lone.in +1`, r.ok("backup show "+file))
 }
