@@ -204,12 +204,19 @@ func (c *comparer) forControl(ctx context.Context, m *transport.Control) error {
 // concernedBy returns the shards of which one must have a leader for a control.
 func (c *comparer) concernedBy(m *transport.Control) []*shard {
 	switch sh := c.shards.get(m.Group); {
-	case m.Kind == transport.ControlCloseConnection:
+	case m.Kind == transport.ControlCloseConnection, leavesOutMain(m):
 		return c.shards.all()
 	case m.Kind == controlTransfer && sh != nil:
 		return []*shard{sh}
 	}
 	return []*shard{c.shards.main}
+}
+
+// leavesOutMain reports whether a control is for a backup without the shard main. Like a browse, it
+// shows only the contents of shards whose leaders were compared with.
+func leavesOutMain(m *transport.Control) bool {
+	var read transport.BackupRead
+	return m.Kind == transport.ControlBackup && read.Decode(m.Body) == nil && slices.Contains(read.Without, api.MainShard)
 }
 
 // needsNoLeader reports whether a control continues a backup, or asks for the result of a restore. No
