@@ -15,9 +15,10 @@ type termWatch struct {
 	climbing bool
 }
 
-// observe reports whether the term rises too often, and whether this has just begun.
+// observe reports whether the term rises too often, and whether this has just begun. A new replica
+// has the term 0 until it hears of a leader, which is no rise.
 func (w *termWatch) observe(term uint64, now time.Time) (climbing, begins bool) {
-	if w.since.IsZero() || now.Sub(w.since) >= termWatchTime {
+	if w.from == 0 || now.Sub(w.since) >= termWatchTime {
 		w.climbing = w.climbing && term-w.from >= termRiseMax
 		w.since, w.from = now, term
 	}

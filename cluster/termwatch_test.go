@@ -13,7 +13,8 @@ func TestClimbingTermIsReportedOnce(t *testing.T) {
 		term             uint64
 		climbing, begins bool
 	}{
-		{0, 7, false, false}, // the term at the start
+		{0, 0, false, false},
+		{time.Second, 7, false, false}, // the first term of a new replica
 		{20 * time.Second, 10, false, false},
 		{20 * time.Second, 11, true, true},
 		{10 * time.Second, 30, true, false},
