@@ -472,3 +472,24 @@ func randomChange(random *rand.Rand) transport.Control {
 	c.Body = transport.Marshal(&q)
 	return c
 }
+
+// The first founding may have given replicas to other nodes, which a second one would not know of.
+func TestFounderThatCrashesDoesNotFoundAgain(t *testing.T) {
+	withMemoryQueue(t, threeNodes, func(t *testing.T, s *nodeSim, _ uint64) {
+		old, all := s.generation(1), s.hostsOf(threeNodes...)
+		s.crash(all...)
+		s.startAll(all...)
+		hasFounded := func(h *host) bool { return h.id.get().Founded[1] > old && h.Group(1) != nil }
+		for end := time.Now().Add(time.Minute); !slices.ContainsFunc(all, hasFounded); time.Sleep(time.Millisecond) {
+			require.True(t, time.Now().Before(end), "no generation was founded")
+		}
+		founder := all[slices.IndexFunc(all, hasFounded)]
+		first := founder.id.get().Founded[1]
+		require.True(t, s.layout().Shard(1).IsFounding())
+		s.crash(founder)
+		s.start(founder)
+		s.awaitRecovery(time.Minute, 1, old)
+		require.Greater(t, s.generation(1), first)
+		require.True(t, s.hasQueue("fast.old"))
+	})
+}
