@@ -2,7 +2,6 @@ package client
 
 import (
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -33,9 +32,6 @@ func (m *manager) openOrAttach(now time.Time) {
 	}
 	m.phase = phaseAttach
 	if taking := s.resumed && !s.used && s.epoch == 0; !m.epochSet && !taking {
-		if !s.used && !s.resumed && m.conn.router.current() != nil {
-			s.epoch = max(s.epoch, m.conn.owner.lastEpoch())
-		}
 		s.epoch++ // taking over starts below every epoch; the refusal contains the current one
 	}
 	m.epochSet = true
@@ -61,9 +57,18 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 	opening := m.phase == phaseOpen
 	m.control = 0
 	s := m.session
+	taking := s.taken && !s.used && !opening
 	switch {
 	case r.Code == api.CodeOK && opening:
 		s.opened = true
+		m.openOrAttach(now)
+	case r.Code == api.CodeOK && taking && !m.conn.owner.confirm(s.epoch),
+		r.Code == api.CodeInvalid && taking && s.epoch == 0: // opened, but never attached
+		m.takeOver(0, now)
+		m.openOrAttach(now)
+	case r.Code == api.CodeOK && r.Value < s.processed && m.hasLayout():
+		// The session has expired, and a former holder has opened it again.
+		m.sessionExpired(nil, now)
 		m.openOrAttach(now)
 	case r.Code == api.CodeOK:
 		m.out.setTerms(r)
@@ -71,20 +76,13 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 	case r.Code == api.CodeSessionExpired && !opening:
 		if s.resumed && !s.used {
 			// The session expired or never existed: open it again under the requested ID.
-			s.opened, s.resumed, m.epochSet = false, false, false
-			if m.conn.router.current() != nil || m.link.hello.Layout > 0 {
-				s.epoch = nextEpoch(m.conn.owner.lastEpoch()) // the former holder may still begin to use this shard
-			}
-			m.openOrAttach(now)
-			return
+			s.opened, s.resumed = false, false
+			m.takeOver(0, now)
+		} else {
+			m.sessionExpired(nil, now)
 		}
-		m.sessionExpired(nil, now)
 		m.openOrAttach(now)
-	case r.Code == api.CodeFenced && !opening && s.resumed && !s.used && r.Value >= s.epoch:
-		s.epoch = nextEpoch(r.Value) // the epoch of the process that held the session
-		m.openOrAttach(now)
-	case r.Code == api.CodeInvalid && !opening && s.epoch == 0:
-		s.epoch = nextEpoch(0) // opened, but never attached
+	case r.Code == api.CodeFenced && taking && r.Value >= s.epoch && m.takeOver(r.Value, now):
 		m.openOrAttach(now)
 	case r.Code == api.CodeDenied && !s.taken && s.user != m.link.hello.Principal:
 		// The credentials file now names another user, who cannot continue the session.
@@ -101,10 +99,12 @@ func (m *manager) sessionAnswered(r *transport.Result, hint *transport.GroupInfo
 	}
 }
 
-// nextEpoch returns an epoch for taking over a session. It skips a random number of epochs.
-// The current holder, and other processes that take over the session, also raise the epoch.
-// With equal epochs, none of them would be fenced.
-func nextEpoch(epoch uint64) uint64 { return epoch + 2 + uint64(rand.Uint32()) }
+// takeOver sets the epoch that outbids another one. It returns false if a later process has that.
+func (m *manager) takeOver(epoch uint64, now time.Time) bool {
+	claim, ok := m.conn.owner.outbid(epoch, now)
+	m.session.epoch = max(m.session.epoch, claim)
+	return ok
+}
 
 // attached starts the flow of operations. It first resends all unanswered operations in
 // order, under the same numbers.
@@ -112,8 +112,11 @@ func (m *manager) attached(processed uint64, now time.Time) {
 	s := m.session
 	first := !s.used
 	s.used = true
-	m.conn.owner.attached(s.epoch)
+	s.processed = processed
 	s.continueFrom(processed)
+	if first && s.taken && m.hasLayout() {
+		s.continueFrom(s.epoch) // above all numbers that a former holder may still use
+	}
 	m.endUnconfirmed()
 	s.rewind()
 	m.requests.askAgain()
@@ -200,8 +203,11 @@ func (m *manager) retry(err *Error, atLeast time.Duration, now time.Time) {
 
 // sessionExpired replaces the session. With shards it keeps the ID, which the others still have.
 func (m *manager) sessionExpired(answered *operation, now time.Time) {
-	m.replaceSession(answered, m.conn.router.current() == nil, now)
+	m.replaceSession(answered, !m.hasLayout(), now)
 }
+
+// hasLayout reports whether the cluster has a layout, even if the routes are not loaded yet.
+func (m *manager) hasLayout() bool { return m.conn.router.current() != nil || m.link.hello.Layout > 0 }
 
 // replaceSession ends every unanswered operation with an unknown outcome and starts a new
 // session. The exception is the operation whose answer reported the expiry: if it was sent
@@ -275,12 +281,16 @@ func (m *manager) refuse(err *Error) {
 
 func (m *manager) endSession(err *Error) {
 	m.out.close(err)
+	reason := error(err)
+	if err.misrouted() { // ErrOtherShard would promise that nothing was applied
+		reason = errors.New(err.Detail)
+	}
 	if s := m.session; s != nil {
 		for _, op := range s.operations {
 			if op.answered {
 				continue
 			}
-			unknown := localError(api.CodeUnknownOutcome, "", "", "", err)
+			unknown := localError(api.CodeUnknownOutcome, "", "", "", reason)
 			p := op.payload
 			s.streams = map[uint32]*operation{}
 			op.answered, op.payload = true, nil
@@ -288,7 +298,7 @@ func (m *manager) endSession(err *Error) {
 		}
 		s.operations = nil
 	}
-	m.requests.end(err)
+	m.requests.end(reason)
 	for _, k := range m.consumers {
 		k.end(err)
 	}

@@ -109,7 +109,7 @@ func (p *publisher) collect(c *call) time.Duration {
 		case e == errNotTried:
 		case e != nil && e.Code == api.CodeBusy:
 			busy = e
-		case e != nil && e.misrouted():
+		case e != nil && e.misrouted() && accepted == 0: // it must not be stored behind a later one
 			p.moved = e
 		case e != nil && e.Code == api.CodeTimeout && p.refused != nil: // the refusal says more
 		default:

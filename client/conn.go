@@ -40,7 +40,6 @@ type Conn struct {
 	ready      chan struct{} // closed after the first answer of a node
 	readyOnce  sync.Once
 	refused    chan *Error // capacity 1: every node refused the first connection with a final error
-	dialed     atomic.Bool // Dial has returned
 
 	contact atomic.Pointer[contact] // nil before the first handshake
 	inboxes inboxes
@@ -78,7 +77,6 @@ func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 	case <-c.ready:
 		// Without its routes, the first asynchronous publishes would go to the wrong shard.
 		if c.router.catchUp(ctx, 0); ctx.Err() == nil || !c.router.lags() {
-			c.dialed.Store(true)
 			return c, nil
 		}
 	case refusal := <-c.refused:

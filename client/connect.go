@@ -126,9 +126,8 @@ func (l *lane) groupIn(hello *transport.HelloOK) (group transport.GroupInfo, ok 
 
 func (m *manager) firstSession(group uint32) *session {
 	s := newSession(group, 1, m.conn.owner.current())
-	s.taken = m.opts.session != nil
-	if m.lane.takesOver {
-		s.opened, s.resumed = true, true
+	if m.opts.session != nil {
+		s.taken, s.opened, s.resumed = true, true, true
 	}
 	return s
 }

@@ -123,8 +123,9 @@ var (
 	ErrPlainQueue = causeError("not a subscription", api.CausePlainQueue)
 
 	// ErrOtherShard means that a Tx, subscription, durable reply or move names queues of
-	// several shards, or that the name of an asynchronous publish had just been given to
-	// another shard. Nothing was applied. The error also Is ErrUnsupported.
+	// several shards, or that the name of an asynchronous publish or of a part of a batch had
+	// just been given to another shard. Nothing was applied. The error also Is
+	// ErrUnsupported.
 	ErrOtherShard = causeError("another shard", api.CauseOtherShard)
 	// ErrOtherDurability means that the shard that owns the name has another Durability, or
 	// that an update tried to change it. The error also Is ErrConflict.
@@ -148,8 +149,9 @@ type Error struct {
 	// Delivery is the delivery whose lease was lost, if that made a Tx fail.
 	Delivery *Delivery
 
-	wrapped error
-	spans   bool // the client has refused it, because it would span shards
+	wrapped  error
+	spans    bool   // the client has refused it, because it would span shards
+	revision uint64 // of the layout with which a shard has refused a name; 0: not known
 }
 
 func (e *Error) Error() string {

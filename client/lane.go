@@ -22,11 +22,6 @@ type lane struct {
 	out   *outbox
 	m     *manager
 
-	// takesOver says that the lane takes the session of WithSession from whichever process has
-	// it. The lanes of shards that are created after Dial do not: this process may have lost the
-	// session by then.
-	takesOver bool
-
 	ctx    context.Context // ends with the manager
 	cancel context.CancelFunc
 	stop   chan struct{} // closed by end
@@ -39,8 +34,7 @@ type lane struct {
 func newLane(c *Conn, group uint32, shard string) *lane {
 	l := &lane{
 		conn: c, group: group, shard: shard, out: newOutbox(&c.opts, c.window),
-		takesOver: c.opts.session != nil && (!c.dialed.Load() || c.owner.lastEpoch() == 0),
-		stop:      make(chan struct{}),
+		stop: make(chan struct{}),
 	}
 	l.ctx, l.cancel = context.WithCancel(c.ctx)
 	l.node.Store(new(""))
@@ -177,6 +171,21 @@ func (s *laneSet) get(group uint32) *lane {
 	s.byGroup.Store(&next)
 	s.conn.goroutines.Go(l.m.run)
 	return l
+}
+
+// linked returns a lane that has a link to another node than avoid: the preferred one if possible.
+// Otherwise it returns any lane with a link, or at least one that has not ended.
+func (s *laneSet) linked(preferred *lane, avoid string) *lane {
+	if isClosed(preferred.stop) {
+		preferred = s.conn.main
+	}
+	best := preferred
+	for _, l := range s.all() {
+		if node := best.nodeName(); l.nodeName() != "" && (node == "" || node == avoid) {
+			best = l
+		}
+	}
+	return best
 }
 
 // follow ends the lanes of the shards that the routes no longer have. With WithSession it opens the

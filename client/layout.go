@@ -45,7 +45,7 @@ func (c *Conn) changeLayout(ctx context.Context, op, resource string, control tr
 
 // place gives an unused name to a shard with this durability, or back. A name that is in use stays
 // where it is, and its shard answers the creation.
-func (c *Conn) place(ctx context.Context, op, name string, d Durability) error {
+func (c *Conn) place(ctx context.Context, op, name string, d Durability) (inUse bool, err error) {
 	control := transport.Control{Kind: transport.ControlPlaceName, Body: transport.Marshal(transport.NamePlacement{Name: name, Durability: d})}
 	var pause busyPause
 	for {
@@ -53,18 +53,18 @@ func (c *Conn) place(ctx context.Context, op, name string, d Durability) error {
 		switch {
 		case hasCode(err, api.CodeInUse):
 			c.router.reload(ctx)
-			return nil
+			return true, nil
 		case hasCode(err, api.CodeUnsupported):
-			return localError(api.CodeUnsupported, op, name, "durability memory needs machine version 3, which begins when all nodes are upgraded", err)
+			return false, localError(api.CodeUnsupported, op, name, "durability memory needs machine version 3, which begins when all nodes are upgraded", err)
 		case hasCode(err, api.CodeUnknownOutcome): // of the placement, which is harmless
-			return localError(api.CodeTimeout, op, name, "the name was not given to a shard", ctxError(ctx))
+			return false, localError(api.CodeTimeout, op, name, "the name was not given to a shard", ctxError(ctx))
 		case err != nil:
-			return err
+			return false, err
 		case !reply.Pending && c.router.current().reaches(reply.Revision):
-			return nil
+			return false, nil
 		}
 		if !sleep(ctx, pause.next(true, 0)) {
-			return &Error{
+			return false, &Error{
 				Code: api.CodeBusy, Cause: api.CauseLayout, Op: op, Resource: name, Retryable: true,
 				Detail: "the shard for the name is not ready", wrapped: ctxError(ctx),
 			}
@@ -72,9 +72,9 @@ func (c *Conn) place(ctx context.Context, op, name string, d Durability) error {
 	}
 }
 
-// create runs an operation that creates a name, in a shard with this durability. check, which may be
-// nil, runs before each attempt.
-func (c *Conn) create(ctx context.Context, d Durability, ctl control, check func(context.Context) error) (r transport.Result, err error) {
+// create runs an operation that creates a name, in a shard with this durability. sub is nil unless the
+// name is that of a subscription.
+func (c *Conn) create(ctx context.Context, d Durability, ctl control, sub *Subscription) (r transport.Result, err error) {
 	op, name := ctl.name, ctl.resource
 	if err := checkQueue(op, name); err != nil {
 		return r, err
@@ -84,13 +84,17 @@ func (c *Conn) create(ctx context.Context, d Durability, ctl control, check func
 	// The owner is asked first, so that finding an existing queue does not need main.
 	misplaced := false
 	try := func() (err error) {
-		if check != nil {
-			if err := check(ctx); err != nil {
+		if sub != nil {
+			if err := c.checkSubscription(ctx, sub); err != nil {
 				return err
 			}
 		}
 		if misplaced || d == DurabilityMemory && c.router.current().shardOf(name).durability != d {
-			if err := c.place(ctx, op, name, d); err != nil {
+			inUse, err := c.place(ctx, op, name, d)
+			if inUse && sub != nil {
+				err = c.together(ctx, op, name, sub.Topic, subscribeUnused)
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -166,10 +170,12 @@ func (r *routes) apart(a, b string) string {
 
 // The ways out of an operation that would span shards.
 const (
-	useOneShard    = "use names of one shard, or publish with a deduplication ID and then ack"
-	replyInOne     = "use a reply queue in the shard of the requests, or no durable reply"
-	moveByCopy     = "messages move only within a shard; to copy them, consume and publish them"
-	subscribeInOne = "give the subscription a name that belongs to the shard of its topic"
+	useOneShard     = "use names of one shard, or publish with a deduplication ID and then ack"
+	replyInOne      = "use a reply queue in the shard of the requests, or no durable reply"
+	respondInOne    = "set ReplyTo to a queue in the shard of the requests, or respond with Publish and then ack"
+	moveByCopy      = "messages move only within a shard; to copy them, consume and publish them"
+	subscribeInOne  = "give the subscription a name that belongs to the shard of its topic"
+	subscribeUnused = "the name is in use there; give the subscription another name"
 )
 
 // together refuses an operation on two names of different shards.
@@ -207,7 +213,7 @@ func (c *Conn) checkSubscription(ctx context.Context, s *Subscription) error {
 		return aboutOther(missing, "subscribe", s.Queue, "topic", s.Topic)
 	}
 	if r := c.router.current(); r.isImplicit(s.Queue) && r.shardOf(s.Topic).durability == DurabilityDisk && s.Settings.Durability == DurabilityDisk {
-		if err := c.place(ctx, "subscribe", s.Queue, DurabilityDisk); err != nil { // a memory queue had the name
+		if _, err := c.place(ctx, "subscribe", s.Queue, DurabilityDisk); err != nil { // a memory queue had the name
 			return err
 		}
 		return s.checkShards(c.router.current())

@@ -2,8 +2,11 @@ package client
 
 import (
 	"context"
+	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -171,7 +174,11 @@ func TestHandlerWhoseTxSpansShardsDoesNotAck(t *testing.T) {
 		}, "nack 1"},
 		"it responds": {func(ctx context.Context, _ *Conn, d *Delivery) error {
 			d.ReplyTo = invoices
-			return d.Respond(ctx, Message{})
+			err := d.Respond(ctx, Message{})
+			if !errors.Is(err, ErrOtherShard) || !strings.Contains(err.Error(), "shard billing: set ReplyTo") {
+				t.Error(err)
+			}
+			return err
 		}, "reject 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -225,4 +232,31 @@ func TestRevocationNamesTheShardsThatAreBehind(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSpanIsNotRepeatedUntilTheDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := withBilling(t)
+		ctx, start := t.Context(), time.Now()
+		conn := s.connect()
+		defer conn.Close()
+		failWith(t, errorOf(conn.Request(ctx, invoices, Message{ReplyTo: "replies"})), ErrOtherShard, "reply queue in the shard")
+
+		succeed(t, conn.CreateTopic(ctx, "clicks", TopicSettings{Durability: DurabilityMemory}))
+		succeed(t, conn.CreateQueue(ctx, "audit", QueueSettings{}))
+		before := s.placements()
+		failWith(t, conn.Subscribe(ctx, Subscription{Topic: "clicks", Queue: "audit", Settings: inMemory}), ErrOtherShard, "another name")
+		if n := s.placements() - before; n != 1 {
+			t.Errorf("%d placements", n)
+		}
+
+		revision := locked(s, func() uint64 { return s.revision })
+		b.setVerdict(func(transport.Op, []byte) *transport.Result {
+			return &transport.Result{Code: api.CodeUnsupported, Cause: api.CauseOtherShard, Value: revision, Detail: "it cannot span"}
+		})
+		failWith(t, errorOf(conn.PurgeQueue(ctx, invoices)), ErrOtherShard, "it cannot span")
+		if took := time.Since(start); took > 2*second {
+			t.Errorf("the refusals took %v", took)
+		}
+	})
 }

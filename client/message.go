@@ -56,7 +56,8 @@ type Message struct {
 	// Delay or DeliverAt delays the delivery by up to ten years. Set at most one of them.
 	Delay     time.Duration
 	DeliverAt time.Time
-	// ReplyTo is the queue for a durable response.
+	// ReplyTo is the queue for a durable response. Request and Respond need it in the shard of the
+	// message. Publish does not check that, because a handler may respond with Publish.
 	ReplyTo string
 	// Tenant is the tenant in a fair queue. Tenants take turns.
 	Tenant string

@@ -108,7 +108,9 @@ func WithHeartbeat(d time.Duration) Option { return func(o *options) { o.heartbe
 // WithSession takes over a session that another process used, with the ID and secret from
 // Conn.Session. The other process gets ErrFenced. If the session does not exist, it is
 // created. Close does not end a session that was set in this way. With shards, the Conn
-// connects to all of them, and takes the session over in each.
+// connects to all of them, and takes the session over in each. Of several processes that do so
+// at the same time, one keeps it in all shards. Their clocks should agree: if the shard that
+// answers first does not know the former process, the later time decides.
 func WithSession(id, secret [16]byte) Option {
 	return func(o *options) { o.session = &identity{id: id, secret: secret} }
 }

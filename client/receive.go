@@ -174,6 +174,9 @@ func isNodeRefusal(r *transport.Result) bool {
 func (m *manager) end(op *operation, r *transport.Result, err *Error) {
 	p := op.payload
 	m.session.answer(op)
+	if r != nil && r.Code.Accepted() {
+		m.session.processed = max(m.session.processed, op.number)
+	}
 	m.traceAnswer(op, p, r)
 	m.finish(p, r, err)
 }
@@ -206,7 +209,11 @@ func (m *manager) finish(p payload, r *transport.Result, err *Error) {
 
 func (m *manager) resultError(op, resource string, r *transport.Result) *Error {
 	v := api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}
-	return verdictError(op, resource, m.lane.nodeName(), v, r.Detail)
+	err := verdictError(op, resource, m.lane.nodeName(), v, r.Detail)
+	if r.Cause == api.CauseOtherShard {
+		err.revision = r.Value
+	}
+	return err
 }
 
 // Answer describes a finished operation: its number, and the position in the group's log

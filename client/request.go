@@ -114,6 +114,7 @@ func (c *Conn) Request(ctx context.Context, queue string, m Message, opts ...Req
 		defer in.forget(m.CorrelationID)
 		q.inbox = in
 	}
+	q.replyTo = m.ReplyTo
 	if err := q.encode(&m); err != nil {
 		return nil, err
 	}
@@ -142,6 +143,7 @@ type requestCall struct {
 	c        *Conn
 	lane     *lane // of the current attempt
 	queue    string
+	replyTo  string
 	noRetry  bool
 	deadline time.Time
 	records  []byte
@@ -168,8 +170,8 @@ func (q *requestCall) encode(m *Message) error {
 // send publishes the request until the queue is not busy, and waits for the response.
 func (q *requestCall) send(ctx context.Context) (response *Response, err error) {
 	err = q.c.routed(ctx, func() error {
-		if q.inbox != nil { // again, because the routes may have changed
-			if err := q.c.together(ctx, "request", q.queue, q.inbox.k.queue, replyInOne); err != nil {
+		if q.replyTo != "" { // at each attempt, because the routes may have changed
+			if err := q.c.together(ctx, "request", q.queue, q.replyTo, replyInOne); err != nil {
 				return err
 			}
 		}
@@ -352,6 +354,9 @@ func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 		_, err = tx.commit(ctx, true)
 		if hasCode(err, api.CodeInvalid) { // no message can be published under this name
 			return Permanent(err)
+		}
+		if e, _ := err.(*Error); e != nil && e.spans {
+			err = spanError("respond", d.Queue, "%s: %s", d.k.c.router.current().apart(d.Queue, d.ReplyTo), respondInOne)
 		}
 	case d.IsRequest:
 		err = d.reply(ctx, m, true)

@@ -76,8 +76,12 @@ func (r *routes) isImplicit(name string) bool {
 	return a != nil && a.Implicit
 }
 
-// reloadRetry is the pause after a reload has failed.
-const reloadRetry = time.Second
+const (
+	// loadTimeout limits a load of the routes. The next one asks another node.
+	loadTimeout = 3 * time.Second
+	// reloadRetry is the pause after a load has failed.
+	reloadRetry = time.Second
+)
 
 // router keeps the routes of a Conn up to date. A goroutine loads them when a node announces a new
 // revision or a shard refuses a name, one query at a time. Any node answers without a leader.
@@ -199,32 +203,43 @@ func (r *router) await(ctx context.Context, loaded <-chan struct{}) {
 	}
 }
 
-// run loads the routes as long as that is requested.
+// run loads the routes as long as that is requested, or a node has newer ones.
 func (r *router) run() {
 	c := r.conn
+	avoid := "" // the node that gave no new routes last
 	for {
 		loaded, source, cluster, wanted := r.begin()
 		if loaded == nil {
 			return
 		}
-		if isClosed(source.stop) {
-			source = c.main
-		}
-		var list transport.ShardList
-		_, err := source.query(c.ctx, "read shards", shardsQuery(wanted), &list, &readOptions{stale: true})
-		if err == nil {
-			r.install(cluster, &list)
-		}
+		source = c.lanes.linked(source, avoid)
+		avoid = source.nodeName()
+		err := r.load(source, cluster, wanted)
 		close(loaded)
-		if err == nil || asError(err).Code == api.CodeUnsupported && !asError(err).misrouted() { // an older node
-			continue
+		pause := rpcRetry // the node lags behind, or the layout has changed again
+		switch isOlderNode := hasCode(err, api.CodeUnsupported) && !asError(err).misrouted(); {
+		case (err == nil || isOlderNode) && !r.lags():
+			avoid, pause = "", 0
+		case err != nil:
+			c.opts.logger.Debug("routes not loaded", "error", err)
+			pause = reloadRetry
 		}
-		c.opts.logger.Debug("routes not loaded", "error", err)
-		if !sleep(c.ctx, reloadRetry) {
+		if pause > 0 && !sleep(c.ctx, pause) {
 			return
 		}
-		r.announced(c.main, 0)
+		r.announced(c.main, 0) // requests a load if the routes are still behind
 	}
+}
+
+func (r *router) load(source *lane, cluster [16]byte, wanted uint64) error {
+	ctx, cancel := context.WithTimeout(r.conn.ctx, loadTimeout)
+	defer cancel()
+	var list transport.ShardList
+	_, err := source.query(ctx, "read shards", shardsQuery(wanted), &list, &readOptions{stale: true})
+	if err == nil {
+		r.install(cluster, &list)
+	}
+	return err
 }
 
 // begin takes the request for a load. Without one, loaded is nil and the goroutine must end.
@@ -287,14 +302,24 @@ func (d *detour) wait(ctx context.Context, c *Conn) bool {
 	return ctx.Err() == nil
 }
 
+// agreedTries is more than 1, because the routes of one revision grow with the rights of the user.
+const agreedTries = 4
+
 // routed calls try, and repeats it with new routes while it fails because the layout has changed or
-// is changing, until ctx ends.
+// is changing, until ctx ends. A shard that keeps refusing with the revision of the routes does not
+// lag behind them, so its refusal is final.
 func (c *Conn) routed(ctx context.Context, try func() error) error {
 	var d detour
-	for {
+	for agreed := 0; ; {
+		used := c.router.current()
 		err := try()
 		e, _ := err.(*Error)
 		if e == nil || !e.misrouted() && e.Cause != api.CauseLayout {
+			return err
+		}
+		if used == nil || used.revision != e.revision {
+			agreed = 0
+		} else if agreed++; agreed == agreedTries {
 			return err
 		}
 		if !d.wait(ctx, c) {

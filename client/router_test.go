@@ -394,6 +394,7 @@ func TestTakeoverFencesAllShards(t *testing.T) {
 					old := s.connect(opts...)
 					defer old.Close()
 					k := consume(t, old, new(gather).handle)
+					time.Sleep(second)
 					successor := prepare(t, s, old)
 					defer successor.Close()
 					synctest.Wait()
@@ -531,6 +532,88 @@ func TestOnlyANewClusterTakesTheRoutesBack(t *testing.T) {
 				conn.router.reload(t.Context())
 				if got := conn.laneOf(invoices).group; got != k.want {
 					t.Errorf("%s goes to group %d", invoices, got)
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedPartOfABatchIsNotStoredBehindTheRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := withBilling(t)
+		conn := s.connect()
+		defer conn.Close()
+		refusal := &transport.Result{Code: api.CodeUnsupported, Cause: api.CauseOtherShard}
+		b.setVerdict(func(transport.Op, []byte) (r *transport.Result) { // the shard applies the layout after one frame
+			r, refusal = refusal, nil
+			return r
+		})
+		ms := make([]Message, 2*batchMessages)
+		for i := range ms {
+			ms[i].Body = []byte(time.Duration(i).String())
+		}
+		results, err := conn.PublishBatch(t.Context(), invoices, ms)
+		succeed(t, err)
+		var confirmed []string
+		for i, r := range results {
+			if r.Err == nil {
+				confirmed = append(confirmed, string(ms[i].Body))
+			} else {
+				failWith(t, r.Err, ErrOtherShard)
+			}
+		}
+		if len(confirmed) == 0 || !slices.Equal(b.bodies(), confirmed) {
+			t.Errorf("%d messages are confirmed, and the first stored one is %v", len(confirmed), b.bodies()[:1])
+		}
+	})
+}
+
+func TestUnknownOutcomeInADeletedShardIsNoRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := withBilling(t)
+		conn := s.connect()
+		defer conn.Close()
+		errs := make(chan error, 2)
+		go func() { errs <- errorOf(conn.Request(t.Context(), invoices, Message{})) }()
+		synctest.Wait()
+		b.setHook(func(_ *fakeConn, f transport.Frame) bool { return f.Op == transport.OpPublish })
+		go func() { errs <- errorOf(conn.Publish(t.Context(), invoices, Message{})) }()
+		synctest.Wait()
+		s.change(true, func() { s.release("billing.>"); delete(s.shards, billing) })
+		for range 2 {
+			err := <-errs
+			if failWith(t, err, ErrUnknownOutcome, "was deleted"); errors.Is(err, ErrOtherShard) {
+				t.Errorf("%v says that nothing was applied", err)
+			}
+		}
+	})
+}
+
+func TestRoutesAreLoadedDespiteOneNode(t *testing.T) {
+	for name, answer := range map[string]func(*fakeConn, transport.Frame){
+		"that does not answer": func(*fakeConn, transport.Frame) {},
+		"that lags behind": func(fc *fakeConn, f transport.Frame) {
+			fc.send(transport.OpQueryReply, f.Stream, transport.QueryReply{Body: transport.Marshal(transport.ShardList{})})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, _ := withBilling(t)
+				conn := s.connect()
+				defer conn.Close()
+				publishTo(t, conn, invoices, "a")
+				s.setHook(func(fc *fakeConn, f transport.Frame) bool {
+					if f.Op == transport.OpQuery && fc.node.name == "n1" {
+						answer(fc, f)
+						return true
+					}
+					return s.take(fc, f)
+				})
+				s.assign("late", billing)
+				conn.router.announced(conn.main, 2)
+				time.Sleep(5 * second)
+				if got := conn.laneOf("late").group; got != billing {
+					t.Errorf("the name goes to group %d", got)
 				}
 			})
 		})

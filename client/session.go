@@ -2,6 +2,7 @@ package client
 
 import (
 	"crypto/rand"
+	mathrand "math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -31,9 +32,11 @@ func newIdentity() identity {
 type owner struct {
 	mu       sync.Mutex
 	identity identity
-	// epoch is the highest of any lane. A new session continues from it. So a process that has taken
-	// over the Conn's sessions has the higher epochs also in a shard that neither has used yet.
-	epoch uint64
+	// claim is the epoch with which WithSession takes the session over in every shard. So two processes
+	// have the same rank in all shards, and the higher one survives. It may rise until a lane has
+	// attached with it.
+	claim uint64
+	final bool
 }
 
 func (o *owner) current() identity {
@@ -52,17 +55,33 @@ func (o *owner) replace(old identity) identity {
 	return o.identity
 }
 
-func (o *owner) lastEpoch() uint64 {
+// outbid returns the epoch that takes over a session with the given epoch. It returns false if
+// that belongs to a later takeover.
+func (o *owner) outbid(epoch uint64, now time.Time) (claim uint64, ok bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.epoch
+	if epoch >= o.claim && !o.final {
+		o.claim = nextEpoch(epoch, now)
+	}
+	return o.claim, epoch < o.claim
 }
 
-// attached records the epoch with which a session was attached.
-func (o *owner) attached(epoch uint64) {
+// confirm makes the claim final after a lane has attached with an epoch. It returns false if the
+// epoch is below the claim, which another lane has raised in the meantime.
+func (o *owner) confirm(epoch uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.epoch = max(o.epoch, epoch)
+	ok := epoch > 0 && epoch >= o.claim
+	o.final = o.final || ok
+	return ok
+}
+
+// nextEpoch returns an epoch for taking over a session. It is not below the time, because the shard
+// that answers first may not know the former holder. It skips a random number of epochs: the
+// current holder, and other processes that take over the session, also raise the epoch, and with
+// equal epochs none of them would be fenced.
+func nextEpoch(epoch uint64, now time.Time) uint64 {
+	return max(epoch, uint64(max(now.UnixMilli(), 0))<<20) + 2 + mathrand.Uint64N(1<<24)
 }
 
 // payload is the content of an operation: *batch, *settleBatch or *control.
@@ -99,6 +118,7 @@ type session struct {
 	used    bool   // was attached at least once
 
 	last            uint64 // the last number used
+	processed       uint64 // the highest number that the group is known to have processed
 	answeredThrough uint64
 	operations      []*operation // ordered by number, beginning with the first unanswered one
 	cursor          int          // index of the next operation to send on this attachment

@@ -85,8 +85,7 @@ func (c *Conn) subscribe(ctx context.Context, s Subscription, ifMissing bool) (t
 		Topic: s.Topic, Queue: s.Queue, Filter: s.filter(), Required: s.Required, Session: s.Session,
 		Settings: settings, IfMissing: ifMissing, Durability: s.Settings.Durability,
 	}
-	return c.create(ctx, m.Durability, controlOf(transport.OpSubscribe, "subscribe", s.Queue, &m, &m.OpHeader),
-		func(ctx context.Context) error { return c.checkSubscription(ctx, &s) })
+	return c.create(ctx, m.Durability, controlOf(transport.OpSubscribe, "subscribe", s.Queue, &m, &m.OpHeader), &s)
 }
 
 func (s *Subscription) filter() string {
