@@ -379,7 +379,7 @@ func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Co
 
 // awaitMoves waits until no step is left. With an error it returns the steps that it saw last.
 func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress func(MoveProgress)) (left []MoveStep, err error) {
-	total := 0
+	done, total := 0, 0
 	for _, m := range change.Moves {
 		if total++; m.From != "" && m.To != "" {
 			total++
@@ -393,8 +393,9 @@ func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress fun
 		case err == nil && l.Revision >= change.Revision:
 			left = l.Steps()
 			total = max(total, len(left))
+			done = max(done, total-len(left)) // during an election, the voters of a shard are unknown
 			if progress != nil {
-				progress(MoveProgress{Done: total - len(left), Total: total, Left: left})
+				progress(MoveProgress{Done: done, Total: total, Left: left})
 			}
 			if len(left) == 0 {
 				return nil, nil

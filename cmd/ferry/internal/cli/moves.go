@@ -108,7 +108,7 @@ func (a *app) printMoves(v view.LayoutChange) error {
 	case v.DryRun:
 		text = replicas + " would be moved; nothing was changed"
 	case v.Node != "":
-		text = fmt.Sprintf("node %s drained: %s moved", v.Node, replicas)
+		text = fmt.Sprintf("node %s drained: it has no replicas", v.Node)
 		defer a.say("`%v` removes it permanently.", remedy.Ferry("cluster remove", v.Node))
 	}
 	_, err := fmt.Fprintln(a.Out, text)

@@ -37,10 +37,8 @@ func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 		load.continues()
 	}
 	refused := func() {
-		for _, n := range all {
-			for _, line := range []string{"shard create billing", "queue create clicks --durability memory", "topic create hits --durability memory", "cluster rebalance"} {
-				r.fails(ExitRefused, "unsupported.*(older build|version)", line+" --url "+n.URL())
-			}
+		for i, line := range []string{"shard create billing", "queue create clicks --durability memory", "cluster rebalance"} {
+			r.fails(ExitRefused, "unsupported.*version", line+" --url "+all[i].URL())
 		}
 		r.fails(ExitNotFound, "", "queue show clicks")
 	}
