@@ -290,11 +290,13 @@ func (m *manager) endSession(err *Error) {
 			if op.answered {
 				continue
 			}
-			unknown := localError(api.CodeUnknownOutcome, "", "", "", reason)
-			p := op.payload
+			p, outcome := op.payload, localError(api.CodeUnknownOutcome, "", "", "", reason)
+			if err.misrouted() && createsName(p) {
+				outcome = err // only an empty shard is deleted, so the caller repeats it in the next owner
+			}
 			s.streams = map[uint32]*operation{}
 			op.answered, op.payload = true, nil
-			m.finish(p, nil, unknown)
+			m.finish(p, nil, outcome)
 		}
 		s.operations = nil
 	}
@@ -302,6 +304,11 @@ func (m *manager) endSession(err *Error) {
 	for _, k := range m.consumers {
 		k.end(err)
 	}
+}
+
+func createsName(p payload) bool {
+	op := p.opcode()
+	return op == transport.OpQueueCreate || op == transport.OpTopicCreate || op == transport.OpSubscribe
 }
 
 // recheckRetry is the pause before an incomplete check is repeated.

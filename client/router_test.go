@@ -589,6 +589,20 @@ func TestUnknownOutcomeInADeletedShardIsNoRefusal(t *testing.T) {
 	})
 }
 
+func TestCreationInADeletedShardIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := withBilling(t)
+		conn := s.connect()
+		defer conn.Close()
+		b.setHook(func(_ *fakeConn, f transport.Frame) bool { return f.Op == transport.OpQueueCreate })
+		time.AfterFunc(second, func() { s.change(true, func() { s.release("billing.>"); delete(s.shards, billing) }) })
+		succeed(t, conn.CreateQueue(t.Context(), invoices, QueueSettings{}))
+		if n := len(s.view().seen); n != 1 {
+			t.Errorf("%d operations in main", n)
+		}
+	})
+}
+
 func TestRoutesAreLoadedDespiteOneNode(t *testing.T) {
 	for name, answer := range map[string]func(*fakeConn, transport.Frame){
 		"that does not answer": func(*fakeConn, transport.Frame) {},
