@@ -27,10 +27,10 @@ const (
 	healsIn     = 30 * time.Second // until the cluster is whole after the last fault
 	aftermath   = 2 * time.Second  // traffic after healing
 	settlesIn   = 40 * time.Second // until every operation has its outcome
-	drainsIn    = 40 * time.Second // until every queue is empty
+	drainsIn    = 60 * time.Second // until every queue is empty
 	agreesIn    = 20 * time.Second // until all replicas are at one index
 	stopsIn     = 20 * time.Second // until a node has ended after SIGTERM
-	runPatience = 3 * time.Minute  // for all phases together
+	runPatience = 5 * time.Minute  // for all phases together
 )
 
 // run executes the phases of a run until one fails.

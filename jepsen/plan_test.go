@@ -127,3 +127,30 @@ func TestPlansOfTheSetStorage(t *testing.T) {
 	require.ErrorContains(t, o.Validate(), `no pair of faults is called "kill-one"`)
 	require.ErrorContains(t, o.Validate(), "without TLS")
 }
+
+// The set Shards has its own nemeses, and a budget may end it after their first round. Every
+// workload is in one shard, and shares the memory shard only if no majority of that crashes.
+func TestPlansOfShards(t *testing.T) {
+	o := Options{Binary: "ferry", Dir: "report", Set: Shards, Rounds: 20}.withDefaults()
+	require.NoError(t, o.Validate())
+	drawn := map[string]bool{}
+	for i, p := range o.plans() {
+		require.Equal(t, i >= len(shardNemeses), p.spare)
+		shards, loads := o.dealShards(p)
+		var placed []string
+		for _, s := range shards {
+			require.NotEmpty(t, s.Workloads, s.Name)
+			placed = append(placed, s.Workloads...)
+		}
+		require.ElementsMatch(t, namesOf(loads), placed)
+		require.True(t, p.nemesis.sturdy || len(shards.Memory().Workloads) == 1)
+		require.NotContains(t, shards.Memory().Workloads, "admin")
+		for _, name := range placed {
+			drawn[name] = true
+		}
+	}
+	require.Len(t, drawn, len(o.Workloads)+1)
+	o.Nemeses, o.Nodes = []string{"kill-one"}, 3
+	require.ErrorContains(t, o.Validate(), "memory-majority")
+	require.ErrorContains(t, o.Validate(), "six nodes")
+}
