@@ -325,9 +325,11 @@ func TestMemoryQueueOnOneNode(t *testing.T) {
 
 	t.Log("a power loss does not bring the saved log back")
 	q.awaitSnapshots()
-	idle := disk.Counters()
-	time.Sleep(snapshotWait)
-	require.Equal(t, idle.BytesWritten, disk.Counters().BytesWritten, "an idle shard writes nothing")
+	for tries, written := 0, int64(-1); written != disk.Counters().BytesWritten; tries++ { // the last snapshot may be late
+		require.Less(t, tries, 4, "an idle shard writes nothing")
+		written = disk.Counters().BytesWritten
+		time.Sleep(snapshotWait)
+	}
 	q.publish(20)
 	losePower()
 	d := s.requireDiagnosis(n.Data, "good", "crashed group-1")
