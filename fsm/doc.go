@@ -41,6 +41,7 @@
 //	idindex.go                                 where the message with an ID is
 //	overflow.go                                full queues
 //	access.go                                  users, and what ends when they lose a right
+//	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	dedup.go                                   deduplication
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	throttle.go                                circuit breakers and rate limits
