@@ -126,13 +126,17 @@ func (n *nodeRules) need(revision uint64) {
 // hasUsers reports whether the cluster is known to have users.
 func (n *nodeRules) hasUsers() bool { return n.applied.Load().HasUsers() || n.needed.Load() > 0 }
 
-// usable returns the applied rules, and whether they may be used. Only a node with neither shards nor a
-// sign of users does not wait for a leader. Credentials of a client are such a sign. Further replicas
-// count as shards also without a layout: the catalog is then lost.
+// usable returns the applied rules, and whether they may be used. A node without a sign of users does
+// not wait for a leader, so that an operator can see its status. Credentials of a client are such a
+// sign, and so are further replicas without a layout: the catalog is then lost. With a layout, the
+// node also waits as soon as it knows a leader.
 func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
 	confirmed := n.isConfirmed() // first, because it is set last
 	a := n.followCatalog()
-	signs := a.HasUsers() || n.o.ExpectUsers || credentials || hasLayout(n.o) || len(n.shards.all()) > 1
+	signs := a.HasUsers() || n.o.ExpectUsers || credentials
+	if !confirmed && !signs {
+		signs = hasLayout(n.o) && n.shards.hasLeader() || !hasLayout(n.o) && len(n.shards.all()) > 1
+	}
 	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !signs)
 }
 

@@ -17,20 +17,22 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// The first user may have been added while the node was down.
-func TestNodeWithALayoutAdmitsNobodyUntilItIsConfirmed(t *testing.T) {
+// The first user may have been added while the node was down. But without any leader, an operator
+// of a cluster without users needs the status.
+func TestNodeWithALayoutWaitsForTheUsersIfItKnowsALeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSharded(t)
 		for group := range s.groups {
 			s.lead(group, "")
 		}
 		d := s.start("d", false)
-		c := connectTo(t, d.Broker)
-		c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1})
-		c.wantError(api.CodeNoLeader)
-		require.False(t, d.OpenToAll())
+		require.True(t, d.OpenToAll())
 		s.lead(web, "b")
 		s.session("d", "", web, 1)
+		s.mu.Lock()
+		d.confirmed = false
+		s.mu.Unlock()
+		require.False(t, d.OpenToAll())
 	})
 }
 

@@ -15,8 +15,12 @@ import (
 // cluster without a layout.
 type agent struct {
 	node     *Node
+	started  time.Time
 	warnings rareWarnings
 }
+
+// linksWait is how long after its start a node waits for links and leaders before it recovers main.
+const linksWait = 5 * time.Second
 
 func (a *agent) run(ctx context.Context) {
 	n := a.node
@@ -96,6 +100,18 @@ func (a *agent) enlist(ctx context.Context, own controller.Enlistment) {
 func (a *agent) recoverMain(ctx context.Context) error {
 	n, lost := a.node, a.node.id.get().LostNodes
 	asked := n.catalog.Layout()
+	lead, led := n.catalog.Lead(mainGroup)
+	back := slices.DeleteFunc(slices.Clone(lost), func(node string) bool { return !n.catalog.Connected(asked.Node(node)) })
+	switch {
+	case len(lost) == 0:
+	case time.Since(a.started) < linksWait:
+		return nil
+	case led && asked.Shards[0].IsOpen() || len(back) > 0:
+		n.log.Error("the recovery of the cluster is cancelled: main has a leader, or a lost node runs with its data", "leader", lead.Node, "not_lost", back)
+		return n.id.update(func(id *Identity) { id.RecoverMain, id.LostNodes = false, nil })
+	case led:
+		return nil // another node may recover main
+	}
 	silent := slices.DeleteFunc(controller.Survivors(asked, lost), func(node string) bool { return n.catalog.Compare(ctx, node) == nil })
 	if len(silent) > 0 {
 		a.warnings.warn("the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too", "nodes", silent)

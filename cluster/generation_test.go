@@ -251,10 +251,35 @@ func TestRecoveryWithADamagedSourceWaits(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, generation, s.generation(1))
 		require.False(t, s.layout().Shard(1).IsOpen())
-		q.Lost = append(q.Lost, "d")
+		q.DryRun = true
+		require.Contains(t, s.mustChange(transport.ControlRecoverShard, q).Notes[0], "starts empty")
+		q.DryRun = false
 		s.mustChange(transport.ControlRecoverShard, q)
 		s.mustCreate("billing.more")
 	})
+}
+
+// The lost nodes were only down. A recovery would discard what they have confirmed since.
+func TestRecoveryOfMainIsCancelledIfItRuns(t *testing.T) {
+	for _, back := range [][]string{{"b", "c"}, {"b"}} {
+		t.Run(fmt.Sprint(back), func(t *testing.T) {
+			withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+				s.mustChange(transport.ControlRebalance, transport.PlacementChange{})
+				s.mustCreate("jobs")
+				s.settle()
+				s.crash(s.others(nil)...)
+				h := s.hosts["a"]
+				id, _, _ := h.meta.Load()
+				require.NoError(t, h.meta.Save(id.RecoveringMain([]string{"b", "c"})))
+				s.startAll(s.hostsOf(back...)...)
+				s.start(h)
+				time.Sleep(time.Minute)
+				require.False(t, h.id.get().RecoverMain)
+				require.Zero(t, s.generation(mainGroup))
+				require.True(t, h.Votes() && s.hasQueue("jobs"))
+			})
+		})
+	}
 }
 
 // A recovery of main goes on by itself after its founder has crashed at any durable step.
@@ -274,7 +299,7 @@ func TestInterruptedRecoveryOfMain(t *testing.T) {
 				left.Store(step + 1)
 				s.tweak = func(_ string, o *NodeOptions) { o.Meta = failingSteps{o.Meta, &left} }
 				if s.tryStart(h) == nil {
-					time.Sleep(time.Second)
+					time.Sleep(linksWait + time.Second)
 					s.stop(h)
 				}
 				left.Store(0)

@@ -125,11 +125,12 @@ func (id *Identity) place() {
 }
 
 // RecoveringMain returns the identity with which the next start founds a generation of main
-// without the lost nodes. The node's own replica of main, if it has one, is the source.
+// without the lost nodes. The node's own replica of main, if it has one, is the source. It
+// runs until then, because the recovery may be cancelled, unless it was about to be wiped.
 func (id Identity) RecoveringMain(lost []string) Identity {
 	id.Replicas = maps.Clone(id.Replicas)
 	id.place()
-	if r, has := id.Replicas[mainGroup]; has {
+	if r, has := id.Replicas[mainGroup]; has && !id.Replica(mainGroup).usable() {
 		r.Retired, r.Removed, r.Rebuild = true, false, ""
 		id.Replicas[mainGroup] = r
 	}

@@ -106,7 +106,7 @@ func (n *Node) Start(h NodeHandler) {
 	n.peers.Start(h)
 	n.loops.Go(n.membershipLoop)
 	n.loops.Go(n.failoverLoop)
-	agent := &agent{node: n, warnings: rareWarnings{log: n.log}}
+	agent := &agent{node: n, started: time.Now(), warnings: rareWarnings{log: n.log}}
 	for _, loop := range []func(context.Context){n.roster.announce, n.catalog.Run, n.controller.Run, agent.run, n.copies.inbox.run, shardParts{n}.notify} {
 		n.loops.Go(func() { loop(n.ctx) })
 	}

@@ -109,6 +109,21 @@ func TestMovesKeepTheMajority(t *testing.T) {
 	}
 }
 
+func TestUndoneDrainTakesStuckMovesBack(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+		s.grow("d")
+		s.settle()
+		require.NoError(t, s.drain("a"))
+		s.crash(s.hosts["d"])
+		time.Sleep(10 * time.Second)
+		_, err := s.change(transport.ControlDrain, "a", transport.PlacementChange{Undo: true})
+		require.NoError(t, err)
+		s.settle()
+		require.Len(t, s.hosts["a"].Groups(), 2)
+	})
+}
+
 func TestNodeThatWasRemovedWhileDownCannotReturn(t *testing.T) {
 	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
 		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})

@@ -50,13 +50,14 @@ type Options struct {
 // Controller changes the layout while this node leads main.
 type Controller struct {
 	o       Options
-	writing chans.Mutex // held from reading the layout to writing it, and during a whole handover
+	writing chans.Mutex     // held from reading the layout to writing it, and during a whole handover
+	shown   map[uint32]bool // by group: the last recovery that was asked for was a dry run; guarded by writing
 	unused  unusedNames
 }
 
 // New returns a controller, and serves the requests of other nodes for it.
 func New(o Options) *Controller {
-	c := &Controller{o: o, writing: chans.NewMutex()}
+	c := &Controller{o: o, writing: chans.NewMutex(), shown: make(map[uint32]bool)}
 	o.Peers.Handle(RequestEnlist, link.Answer(c.onEnlist))
 	return c
 }
@@ -93,6 +94,11 @@ func (c *Controller) Control(ctx context.Context, m transport.Control) ([]byte, 
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	reply, err := controls[m.Kind](c, ctx, m)
+	if errors.Is(err, api.CodeBusy) && m.Kind != transport.ControlPlaceName {
+		e := *transport.AsError(err)
+		e.Retryable = false // an operator needs the reason, and not a timeout
+		return nil, &e
+	}
 	if err != nil {
 		return nil, err
 	}

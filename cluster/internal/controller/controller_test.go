@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -68,4 +69,19 @@ func TestNodeIsLeftOutOnlyIfItIsNoMajority(t *testing.T) {
 		change(&s, &v)
 		require.False(t, mayLeaveOut(&s, v, time.Hour), name)
 	}
+}
+
+func TestEachRestoreOfAShardStartsHigher(t *testing.T) {
+	founded := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	saved := fsm.NextStart(0, founded.UnixMilli())
+	last := saved + 1<<31
+	for _, age := range []time.Duration{time.Second, 2 * time.Second, 34 * time.Minute, 36 * time.Minute, 100 * time.Hour} {
+		start := restoredStart(saved, founded.Add(age))
+		require.Greater(t, start, last+1<<20, age)
+		last = start
+	}
+	ahead := saved + 5<<32 // after five recoveries
+	first, second := restoredStart(ahead, founded.Add(time.Second)), restoredStart(ahead, founded.Add(2*time.Second))
+	require.GreaterOrEqual(t, first, ahead+1<<32)
+	require.Greater(t, second, first+1<<20)
 }

@@ -171,7 +171,8 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 		s.Recovery != 0 && len(v.silent) > 0 && !mayLeaveOut(s, v, time.Since(w.since)):
 		if time.Since(w.logged) >= waitLogEvery {
 			w.logged = time.Now()
-			c.o.Logger.Error("a shard waits for the node with its newest data: start it with its data folder", "shard", s.Name, "silent", v.silent)
+			c.o.Logger.Error("a shard waits for the node with its newest data: start it with its data folder, or give that data up",
+				"shard", s.Name, "silent", v.silent, "to_give_up", remedy.Ferry("shard recover", s.Name).String(), "loss", remedy.Ferry("shard recover").Loss())
 		}
 		return nil
 	}
@@ -250,8 +251,10 @@ func (c *Controller) recoverShard(ctx context.Context, q transport.ShardRecovery
 		lead, led := c.o.Catalog.Lead(group)
 		down := slices.ContainsFunc(q.Lost, func(node string) bool { return s.Lists(node) && !c.up(edit)(node) })
 		begun := s.Recovery != 0 && (s.Section == "" || !s.NeedsSource) // see sectionIsLost
+		shown := c.shown[group]                                         // a plan that the operator has just seen is no repetition
+		c.shown[group] = q.DryRun
 		switch {
-		case !q.DryRun && (led && !down && s.Generation > s.Created || begun && !slices.ContainsFunc(q.Lost, s.Lists)):
+		case !q.DryRun && (led && !down && s.Generation > s.Created || begun && !shown && !slices.ContainsFunc(q.Lost, s.Lists)):
 			return nil // a repetition
 		case led:
 			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: to replace a node, see %v",

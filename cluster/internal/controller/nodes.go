@@ -134,7 +134,9 @@ func (c *Controller) drain(ctx context.Context, m transport.Control) (transport.
 			return transport.Errorf(api.CodeConflict, "node %s is being removed", n.Name)
 		}
 		before := edit.Edit()
-		n.Draining = !q.Undo
+		if n.Draining = !q.Undo; q.Undo {
+			c.cancelMoves(edit, n.Name)
+		}
 		edit.Fill(c.up(edit))
 		for i := range edit.Shards {
 			if s := &edit.Shards[i]; !q.Undo && (s.Plans(n.Name) || len(s.Nodes) < min(s.Replicas, len(before.Shards[i].Nodes))) {
@@ -144,6 +146,19 @@ func (c *Controller) drain(ctx context.Context, m transport.Control) (transport.
 		}
 		return nil
 	})
+}
+
+// cancelMoves plans a node again for the shards in which it still votes, in place of a node that does not vote yet.
+func (c *Controller) cancelMoves(edit *layout.Layout, node string) {
+	for i := range edit.Shards {
+		s := &edit.Shards[i]
+		lead, _ := c.o.Catalog.Lead(s.Group)
+		joining := slices.IndexFunc(s.Nodes, func(other string) bool { return !slices.Contains(lead.Voters, other) })
+		if joining >= 0 && slices.Contains(s.Leaving, node) && slices.Contains(lead.Voters, node) {
+			s.Leaving[slices.Index(s.Leaving, node)], s.Nodes[joining], s.Planned = s.Nodes[joining], node, edit.Revision
+			slices.Sort(s.Nodes)
+		}
+	}
 }
 
 // Find returns the data folder of the node with a name or a data folder. It also finds a
@@ -175,14 +190,17 @@ func (c *Controller) Remove(ctx context.Context, folder string) error {
 	}
 	_, err := c.update(ctx, func(_, edit *layout.Layout) error {
 		i := listed(edit)
-		if i < 0 || edit.Nodes[i].Removing {
+		if i < 0 {
 			return nil
 		}
 		n := &edit.Nodes[i]
 		for i := range edit.Shards {
-			if err := c.checkRemoval(edit, &edit.Shards[i], n.Name); err != nil {
+			if err := c.checkRemoval(edit, &edit.Shards[i], n); err != nil {
 				return err
 			}
+		}
+		if n.Removing {
+			return nil
 		}
 		c.o.Logger.Warn("removing a node", "other", n.Name, "server", n.Folder)
 		n.Draining, n.Removing = true, true
@@ -208,8 +226,9 @@ func (c *Controller) Remove(ctx context.Context, folder string) error {
 }
 
 // checkRemoval returns an error if a shard would have no connected majority without a node.
-func (c *Controller) checkRemoval(l *layout.Layout, s *layout.Shard, node string) error {
-	if !s.Lists(node) {
+func (c *Controller) checkRemoval(l *layout.Layout, s *layout.Shard, n *layout.Node) error {
+	node := n.Name
+	if !s.Lists(node) || n.Removing && !l.Banned(n.Folder) { // a leader may be handing over
 		return nil
 	}
 	lead, led := c.o.Catalog.Lead(s.Group)

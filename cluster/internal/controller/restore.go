@@ -5,7 +5,9 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -46,7 +48,9 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 		}
 		founder := slices.MinFunc(s.Nodes, func(a, b string) int { return cmp.Compare(founds[a], founds[b]) })
 		founds[founder]++
+		saved := s.Start
 		begin(edit, s, founder, 0)
+		s.Start = restoredStart(saved, time.Now())
 		if _, has := sizes[s.Group]; has {
 			s.NeedsSource, s.Section = true, mark
 		}
@@ -59,4 +63,13 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 func sectionIsLost(s *layout.Shard, v survey) bool {
 	return s.NeedsSource && len(v.silent) == 0 &&
 		!slices.ContainsFunc(v.reports, func(r Report) bool { return r.Busy || r.Layout < s.Created || r.Best.Index > 0 })
+}
+
+// restoredStart returns the start of a shard whose start in a backup is saved. fsm.NextStart
+// gives every restore the same one while the clock is not far above saved. This one rises with
+// the clock, and is ahead of it by as many of NextStart's gaps as it takes.
+func restoredStart(saved uint64, now time.Time) uint64 {
+	clock := fsm.NextStart(0, now.UnixMilli())
+	gap := fsm.NextStart(clock, 0) - clock
+	return clock + gap*(1+(max(saved, clock)-clock+gap-1)/gap)
 }

@@ -110,15 +110,15 @@ func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm 
 	if s.LastIndex > 0 {
 		a.describeSurvivor(s)
 	} else {
-		fmt.Fprintf(a.Err, "Node %s has no replica of main, so main starts EMPTY, and all its queues are lost. If a node\n"+
-			"with a replica is left, run this there.\n\n%s", s.Node, describeUsers(s.Rules))
+		fmt.Fprintf(a.Err, "Node %s has no replica of main, so main starts EMPTY, and all its queues are lost.\n\n%s", s.Node, describeUsers(s.Rules))
 	}
 	if plan.MainRuns {
 		fmt.Fprint(a.Err, "The nodes that are not lost are a majority of main. If they can start, that loses nothing,\n"+
 			"and no recovery is needed.\n\n")
 	}
 	if len(lost) > 0 {
-		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data folders.\n\n", strings.Join(lost, ", "))
+		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data folders. If one\n"+
+			"runs with its data when this node starts, or main has a leader, the recovery is cancelled.\n\n", strings.Join(lost, ", "))
 	}
 	if err := confirm(); err != nil {
 		return err
@@ -129,7 +129,7 @@ func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm 
 	fmt.Fprintf(a.Out, "main opens when these nodes run: %s\n", strings.Join(append([]string{s.Node}, plan.Waits...), ", "))
 	for _, shard := range plan.Leaderless {
 		next := remedy.Ferry("shard recover", shard).Flag("--lost", strings.Join(lost, ","))
-		fmt.Fprintf(a.Out, "shard %s has lost its majority too; unless it is in memory, then run: %v\n  %s\n", shard, next, next.Loss())
+		fmt.Fprintf(a.Out, "shard %s has lost its majority too, so then run: %v\n  %s\n", shard, next, next.Loss())
 	}
 	return nil
 }

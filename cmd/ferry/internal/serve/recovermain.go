@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // In a cluster with a layout, a recovery keeps the cluster and its other shards. It only notes
@@ -89,13 +90,16 @@ func (s *Survivor) PlanMainRecovery(lost []string) (r MainRecovery, _ error) {
 			return r, fmt.Errorf("%q is no other node of the cluster, which has %s", name, strings.Join(names, ", "))
 		}
 	}
+	if holders := slices.DeleteFunc(slices.Clone(r.Waits), func(node string) bool { return !l.Shards[0].Plans(node) }); s.LastIndex == 0 && len(holders) > 0 {
+		return r, fmt.Errorf("node %s has no replica of main, but %s has: run this there, or name it as lost too", s.Node, holders[0])
+	}
 	hasMajority := func(x layout.Shard) bool {
 		left := slices.DeleteFunc(slices.Clone(x.Nodes), func(node string) bool { return slices.Contains(lost, node) })
 		return len(left) > len(x.Nodes)/2
 	}
 	r.MainRuns = hasMajority(l.Shards[0]) && l.Shards[0].IsOpen()
 	for _, x := range l.Shards[1:] {
-		if !hasMajority(x) {
+		if !hasMajority(x) && x.Durability == api.DurabilityDisk { // a memory shard returns by itself
 			r.Leaderless = append(r.Leaderless, x.Name)
 		}
 	}
