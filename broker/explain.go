@@ -66,6 +66,10 @@ func noLeaderReason(l *layout.Layout, sh *shard, known string) transport.Explain
 		r.Text, r.Name = "node "+node+" has no link to "+theLeader(l, sh, known), known
 	case l.Exists():
 		r.Text = leaderless(l, sh.id, node)
+		if s != nil && s.Durability == api.DurabilityMemory && s.Opened >= s.Created {
+			r.Text += ". A replica that has crashed cannot vote: the shard returns by itself when its nodes run and main has a leader. " +
+				"`ferry cluster status` names the nodes that it waits for"
+		}
 	}
 	return r
 }

@@ -151,6 +151,7 @@ type Error struct {
 
 	wrapped  error
 	spans    bool   // the client has refused it, because it would span shards
+	refusal  error  // why a node last refused a request whose time is up; not wrapped if the outcome is unknown
 	revision uint64 // of the layout with which a shard has refused a name; 0: not known
 }
 

@@ -57,7 +57,8 @@ func (c *Conn) place(ctx context.Context, op, name string, d Durability) (inUse 
 		case hasCode(err, api.CodeUnsupported):
 			return false, localError(api.CodeUnsupported, op, name, "durability memory needs machine version 3, which begins when all nodes are upgraded", err)
 		case hasCode(err, api.CodeUnknownOutcome): // of the placement, which is harmless
-			return false, localError(api.CodeTimeout, op, name, "the name was not given to a shard", ctxError(ctx))
+			return false, localError(api.CodeTimeout, op, name, "the name was not given to a shard, which needs a leader in the shard main",
+				join(ctxError(ctx), asError(err).refusal))
 		case err != nil:
 			return false, err
 		case !reply.Pending && c.router.current().reaches(reply.Revision):
@@ -170,12 +171,14 @@ func (r *routes) apart(a, b string) string {
 
 // The ways out of an operation that would span shards.
 const (
-	useOneShard     = "use names of one shard, or publish with a deduplication ID and then ack"
-	replyInOne      = "use a reply queue in the shard of the requests, or no durable reply"
+	useOneShard     = "use names of one shard, or publish with a deduplication ID and then ack" + orMissing
+	replyInOne      = "use a reply queue in the shard of the requests, or no durable reply" + orMissing
 	respondInOne    = "set ReplyTo to a queue in the shard of the requests, or respond with Publish and then ack"
 	moveByCopy      = "messages move only within a shard; to copy them, consume and publish them"
 	subscribeInOne  = "give the subscription a name that belongs to the shard of its topic"
 	subscribeUnused = "the name is in use there; give the subscription another name"
+
+	orMissing = "; or one of the queues does not exist" // a memory queue gets its shard when it is created
 )
 
 // together refuses an operation on two names of different shards.

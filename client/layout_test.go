@@ -37,7 +37,7 @@ func TestMemoryQueueIsPlacedAndThenCreated(t *testing.T) {
 		if got, err := conn.CreateQueueIfMissing(ctx, "clicks", QueueSettings{}); got != ExistedWithOtherSettings {
 			t.Error(got, err)
 		}
-		failWith(t, conn.CreateQueue(ctx, "views", inMemory), ErrTimeout)
+		failWith(t, conn.CreateQueue(ctx, "views", inMemory), ErrTimeout, "no leader")
 	})
 }
 

@@ -45,7 +45,7 @@ func checkReplyQueue(queue, name string) error {
 func aboutOther(err error, op, queue, what, name string) error {
 	e := asError(about(err, op, queue)) // a copy
 	detail := fmt.Sprintf("%s %q", what, name)
-	if e.Detail != "" {
+	if e.Detail != "" && e.Detail != detail {
 		detail += ": " + e.Detail
 	}
 	e.Detail = detail

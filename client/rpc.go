@@ -84,7 +84,9 @@ func (l *lane) cancelRPC(ctx context.Context, r *rpc) error {
 		} else if reason == nil {
 			reason = m.reason
 		}
-		return localError(code, r.name, r.resource, "", join(ctxError(ctx), reason))
+		e := localError(code, r.name, r.resource, "", join(ctxError(ctx), reason))
+		e.refusal = r.reason
+		return e
 	})
 	if err != nil {
 		return about(err, r.name, r.resource)

@@ -64,7 +64,8 @@ func (c *Conn) DeleteTopic(ctx context.Context, name string, opts ...DeleteOptio
 // to accept other settings. If the topic does not exist, the error Is ErrNotFound.
 //
 // A subscription is in the shard of its topic, and must have its Durability. Otherwise the
-// error Is ErrOtherShard or ErrOtherDurability.
+// error Is ErrOtherShard. It Is ErrOtherDurability instead if the memory shard of the topic
+// owns the name already, and only the Durability is missing.
 func (c *Conn) Subscribe(ctx context.Context, s Subscription) error {
 	_, err := c.subscribe(ctx, s, false)
 	return err

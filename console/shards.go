@@ -128,7 +128,12 @@ func shardFindings(c clusterState) (all []finding) {
 		}
 		const stands = "Its queues take and deliver no messages. Other shards are not affected."
 		nodes := strings.Join(s.Nodes, ", ")
-		switch {
+		switch back := views.ComebackOf(c.Layout, s.ShardInfo, s.Status); {
+		case back.Advice != "":
+			add(urgent, "state", "has no leader", "Unless node "+c.Node+" is cut off, its queues take and deliver no messages, and it applies no revocation of rights.", back.Advice)
+			if f := &all[len(all)-1]; back.Recover != nil && c.Confirmed && c.Groups[0].Leader != "" { // else this node may be the one that is cut off
+				f.Remedy, f.Command = f.Remedy+" Use this command only if they will not come back.", back.Recover
+			}
 		case s.State == client.ShardRecovering:
 			add(urgent, "state", "has lost its majority, and is recovering", stands, "It continues when its nodes have reported what they have. Start those that are down: "+nodes+".")
 		case s.State != client.ShardOpen:

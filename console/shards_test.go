@@ -73,3 +73,18 @@ func TestShardThatDoesNotAnswerKeepsItsHistoryAndMakesNoPeak(t *testing.T) {
 	recent, _ := s.history("billing.a")
 	require.Len(t, recent, 2)
 }
+
+func TestCrashedMemoryShardNamesTheNodeThatItWaitsFor(t *testing.T) {
+	c := sharded("n3")
+	c.Groups[1].Leader, c.Layout.Shards[1].Durability = "", client.DurabilityMemory
+	require.Regexp(t, `(?s)cannot vote.*not connected: n3\..*ferry shard recover billing --lost n3.*is lost`, clusterPage(t, c))
+	c.Groups[0].Leader = ""
+	require.NotContains(t, clusterPage(t, c), "shard recover", "this node may be cut off")
+}
+
+func TestPageOfAMemoryTopic(t *testing.T) {
+	d := topicData{TopicInfo: client.TopicInfo{Name: "views"}}
+	require.NotRegexp(t, `--durability|In the shard`, render(t, view{Page: "topic", Data: d}))
+	d.Shard, d.Durability = "memory", client.DurabilityMemory
+	require.Regexp(t, `(?s)In the shard.*In memory.*topic subscribe.*--durability memory`, render(t, view{Page: "topic", Data: d}))
+}

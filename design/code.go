@@ -128,12 +128,25 @@ func addWord[T interface {
 	o.add(flag, v.String(), field, code)
 }
 
-// Topic returns the name of the queue's topic, "" if it has none.
+// Topic returns the name of the queue's topic, "" if it has none. If the name of the queue has a prefix,
+// the topic keeps all its words, so that the prefix gives both to the same shard.
 func (s *Setup) Topic() string {
-	if s.Needs.To != ToMany {
+	switch {
+	case s.Needs.To != ToMany:
 		return ""
+	case strings.Contains(s.Queue, "."):
+		return s.Queue + ".events"
 	}
 	return s.Queue + "-events"
+}
+
+// ShardHint says how the topic gets into the shard of the queue. It is "" without a topic.
+func (s *Setup) ShardHint() string {
+	if s.Topic() == "" {
+		return ""
+	}
+	return fmt.Sprintf("Both must be in one shard. If %s is assigned to a shard by its exact name, first run `%v`.",
+		s.Queue, remedy.Ferry("shard assign", "SHARD", s.Topic()))
 }
 
 // Commands returns the commands that create the queue, and its topic if it has one.

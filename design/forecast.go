@@ -188,7 +188,8 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 		Number(n.highest()), Number(possible), n.Size)
 	s.warnShards(warn, n, possible)
 	memory := set.Durability == client.DurabilityMemory
-	warn(memory && n.Loss == LossNone, WarnDurability, "no message may be lost, but a memory queue loses the publishes of the last seconds if a majority of its nodes crashes. Use --durability disk")
+	warn(memory && n.Loss == LossNone, WarnDurability, "a memory queue loses the publishes of the last seconds if a majority of its nodes crashes. "+
+		"Accept that with --loss some (the default is none), or use --durability disk")
 	warn(memory && n.Twice == No, WarnDurability, "no message may be processed twice, but a memory queue delivers those of the last seconds again if a majority of its nodes crashes. Use --durability disk")
 	return all
 }

@@ -2,8 +2,10 @@ package view
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
 // Shard is the JSON of a shard.
@@ -102,6 +104,40 @@ func GroupOfShard(info client.ClusterInfo, s client.ShardInfo) client.GroupInfo 
 		return info.Groups[i]
 	}
 	return client.GroupInfo{Group: s.Group, Shard: s.Name, Leader: s.Leader}
+}
+
+// Comeback says how a memory shard without a leader returns. A majority of its nodes is not
+// enough for that, because a node that has crashed runs again without its replica.
+type Comeback struct {
+	Advice  string          // "" for a disk shard, and for one that has a leader or is starting
+	Recover *remedy.Command // gives up the nodes that are not connected; nil if all are, or none
+}
+
+// ComebackOf returns how a shard with the status g returns.
+func ComebackOf(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (c Comeback) {
+	stands := s.State == client.ShardRecovering || s.State == client.ShardOpen && g.Leader == ""
+	if s.Durability != client.DurabilityMemory || !stands {
+		return c
+	}
+	c.Advice = "A replica that has crashed cannot vote, even if its node runs again. " +
+		"The shard returns by itself when its nodes run and the shard main has a leader."
+	nodes := slices.Concat(s.Nodes, s.Leaving)
+	away := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return l.Node(node).Connected })
+	if len(away) > 0 {
+		c.Advice += " Start the nodes that are not connected: " + strings.Join(away, ", ") + "."
+	}
+	if len(away) > 0 && len(away) < len(nodes) {
+		c.Recover = remedy.Ferry("shard recover", s.Name).Flag("--lost", strings.Join(away, ","))
+	}
+	return c
+}
+
+// String returns the advice with the command, and what that loses.
+func (c Comeback) String() string {
+	if c.Recover == nil {
+		return c.Advice
+	}
+	return c.Advice + " Or give them up with `" + c.Recover.String() + "`. " + c.Recover.Loss()
 }
 
 // LayoutChange is the JSON of a change of shards, or of moves of their replicas.

@@ -203,7 +203,11 @@ func (a *app) printDesign(s *design.Setup, f *design.Forecast, flags *pflag.Flag
 	for _, w := range f.Warnings {
 		fmt.Fprintf(a.Out, "\n%s %s.\n", a.color("33")("Warning:"), w.Text)
 	}
-	_, err = fmt.Fprintf(a.Out, "\n%s\n\n  %s\n\n--program prints a Go program that consumes it.\n", bold("Create the queue"), strings.Join(s.Commands(), "\n  "))
+	fmt.Fprintf(a.Out, "\n%s\n\n  %s\n\n", bold("Create the queue"), strings.Join(s.Commands(), "\n  "))
+	if hint := s.ShardHint(); hint != "" {
+		fmt.Fprintln(a.Out, hint)
+	}
+	_, err = fmt.Fprintln(a.Out, "--program prints a Go program that consumes it.")
 	return err
 }
 

@@ -24,6 +24,7 @@ const (
 	devPort       = 7700
 	devPortStep   = 10
 	devReadyLimit = time.Minute
+	devShardLimit = 30 * time.Second // a memory shard may have to recover first
 	devReadyPoll  = 20 * time.Millisecond
 )
 
@@ -74,7 +75,13 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 			return err
 		}
 	}
-	if ready, err := nodes.ready(ctx); err != nil || !ready {
+	if ready, err := nodes.await(ctx, devReadyLimit, func(n *serve.Supervisor) error { return n.Ready(false) }); err != nil || !ready {
+		return err
+	}
+	switch ready, err := nodes.await(ctx, devShardLimit, (*serve.Supervisor).ShardsReady); {
+	case err != nil && ctx.Err() == nil: // the other shards work, and a repair needs the nodes
+		fmt.Fprintf(log, "Warning: %v. `ferry cluster status` says what it waits for.\n", err)
+	case !ready:
 		return err
 	}
 	if err := a.devBanner(settings, nodes.nodes[0].ConsoleURL(), dir, f.data == "", time.Since(began)); err != nil {
@@ -175,15 +182,15 @@ func (d *devCluster) start(c *config.Config, log *slog.Logger) error {
 	return nil
 }
 
-// ready waits until every node is ready. It returns false if a node ended.
-func (d *devCluster) ready(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, devReadyLimit)
+// await waits until ready returns nil for every node. It returns false if a node ended.
+func (d *devCluster) await(ctx context.Context, limit time.Duration, ready func(*serve.Supervisor) error) (bool, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tick := time.NewTicker(devReadyPoll)
 	defer tick.Stop()
 	for _, n := range d.nodes {
 		for {
-			err := n.Ready(false)
+			err := ready(n.Supervisor)
 			if err == nil {
 				break
 			}
@@ -195,7 +202,7 @@ func (d *devCluster) ready(ctx context.Context) (bool, error) {
 				if errors.Is(ctx.Err(), context.Canceled) {
 					return false, ctx.Err()
 				}
-				return false, fmt.Errorf("the nodes are not ready after %s: %w", devReadyLimit, err)
+				return false, fmt.Errorf("the nodes are not ready after %s: %w", limit, err)
 			}
 		}
 	}

@@ -444,3 +444,23 @@ func testOrderOfLines(t *testing.T, d *devServer) {
 	require.Equal(t, lines.String(), (<-consumed).out)
 	d.run(t, ExitOK, "", "queue", "delete", "narrow")
 }
+
+func TestDevIsReadyWhenAllShardsAre(t *testing.T) {
+	t.Parallel()
+	data := t.TempDir()
+	d := startDev(t, "--data", data)
+	require.Eventually(t, func() bool {
+		return strings.Contains(d.run(t, ExitOK, "", "cluster", "status").out, "machine version 3\n")
+	}, time.Minute, 100*time.Millisecond)
+	d.run(t, ExitOK, "", "shard", "create", "web", "--count", "3")
+	d.run(t, ExitOK, "", "queue", "create", "views", "--durability", "memory")
+	require.Equal(t, ExitOK, d.stop().code)
+
+	var shards []view.Shard
+	again := startDev(t, "--data", data)
+	require.NoError(t, json.Unmarshal([]byte(again.run(t, ExitOK, "", "shard", "show", "web", "-o", "json").out), &shards))
+	require.Len(t, shards, 3)
+	for _, s := range shards {
+		require.NotEmpty(t, s.Leader, s.Name)
+	}
+}

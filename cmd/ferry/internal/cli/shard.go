@@ -255,7 +255,7 @@ func (a *app) shardShow() *cobra.Command {
 				if i > 0 {
 					b.WriteByte('\n')
 				}
-				if err := printShard(&b, s, view.GroupOfShard(info, s)); err != nil {
+				if err := printShard(&b, l, s, view.GroupOfShard(info, s)); err != nil {
 					return err
 				}
 			}
@@ -266,7 +266,7 @@ func (a *app) shardShow() *cobra.Command {
 	return a.remote(c)
 }
 
-func printShard(b *bytes.Buffer, s client.ShardInfo, g client.GroupInfo) error {
+func printShard(b *bytes.Buffer, l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) error {
 	wanted := "one on every node"
 	if s.Replicas > 0 {
 		wanted = strconv.Itoa(s.Replicas)
@@ -278,6 +278,9 @@ func printShard(b *bytes.Buffer, s client.ShardInfo, g client.GroupInfo) error {
 	}
 	if g.Fault != "" {
 		fmt.Fprintf(b, "\nnot from its leader: %s\n", plainText(g.Fault))
+	}
+	if back := view.ComebackOf(l, s, g); back.Advice != "" {
+		fmt.Fprintf(b, "\n%s\n", plainText(back.String()))
 	}
 	if len(g.Members) == 0 {
 		return nil

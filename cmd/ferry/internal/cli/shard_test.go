@@ -198,3 +198,17 @@ func TestListWithoutAShardPrintsTheOthersAndFails(t *testing.T) {
 	require.Contains(t, r.err, "lacks the shard billing")
 	require.Contains(t, n.run(ExitUnavailable, "", "queue", "list", "-o", "json").out, `"shard":"memory","durability":"memory"`)
 }
+
+func TestCrashedMemoryShardNamesTheNodeThatItWaitsFor(t *testing.T) {
+	l := twoShards()
+	l.Nodes[3].Connected, l.Shards[1].Leader = false, ""
+	require.Contains(t, shardedNode(t, l).run(ExitOK, "", "cluster", "status").out, "it needs a majority of n2, n3, n4")
+
+	l.Shards[1].Durability = client.DurabilityMemory
+	n := shardedNode(t, l)
+	for _, command := range []string{"cluster status", "shard show billing"} {
+		out := n.run(ExitOK, "", strings.Fields(command)...).out
+		require.Regexp(t, "cannot vote.*main has a leader.*not connected: n4\\..*`ferry shard recover billing --lost n4`.*is lost", out)
+		require.NotContains(t, out, "needs a majority")
+	}
+}

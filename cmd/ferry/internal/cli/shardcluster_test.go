@@ -219,3 +219,23 @@ func TestClusterWithShardsIsRecoveredFromOneNode(t *testing.T) {
 	r.start(lost...)
 	r.awaitHealthy(3)
 }
+
+func TestCrashOfAMemoryShardIsExplainedAndRemembered(t *testing.T) {
+	r := startShardRig(t, 3, nodes.Options{Nodes: 3})
+	r.awaitOutput("cluster status", "machine version 3\n")
+	r.ok("queue create views --durability memory")
+	r.awaitHealthy(3)
+	require.NotContains(t, r.ok("cluster status"), "shard_recovered")
+
+	all := r.Nodes()
+	r.kill(all[1:]...)
+	r.start(all[1])
+	r.awaitOutput("cluster status", "`ferry shard recover memory --lost "+all[2].Name+"`")
+	require.Regexp(t, `\nmemory .* [01] of 3 `, r.ok("cluster status"))
+	require.Contains(t, r.ok("explain views"), "crashed cannot vote")
+
+	r.start(all[2])
+	r.awaitHealthy(3)
+	r.awaitOutput("cluster status", "shard memory was recovered at about")
+	require.Equal(t, 1, strings.Count(r.ok("cluster status"), "shard_recovered"))
+}

@@ -31,7 +31,7 @@ func (a *app) printShardedCluster(info client.ClusterInfo, l client.ShardLayout)
 		nodes = append(nodes, nodeRow(n, info.Node))
 	}
 	for _, s := range l.Shards {
-		shards = append(shards, shardRow(s, view.GroupOfShard(info, s)))
+		shards = append(shards, shardRow(l, s, view.GroupOfShard(info, s)))
 	}
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "cluster %s, answered by %s\n%s\n\n", info.ClusterID, info.Node, versionText(info.Groups[0]))
@@ -90,9 +90,9 @@ func nodeRow(n view.Node, answered string) (row statusRow) {
 	return row
 }
 
-func shardRow(s client.ShardInfo, g client.GroupInfo) (row statusRow) {
+func shardRow(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (row statusRow) {
 	s.Leader = g.Leader
-	for _, problem := range shardProblems(s, g) {
+	for _, problem := range shardProblems(l, s, g) {
 		row.problems = append(row.problems, "shard "+s.Name+" "+problem)
 	}
 	voters, tolerance := "", ""
@@ -104,9 +104,11 @@ func shardRow(s client.ShardInfo, g client.GroupInfo) (row statusRow) {
 }
 
 // shardProblems returns the problems of a shard, as words that follow its name.
-func shardProblems(s client.ShardInfo, g client.GroupInfo) (all []string) {
+func shardProblems(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (all []string) {
 	nodes := strings.Join(s.Nodes, ", ")
-	switch {
+	switch back := view.ComebackOf(l, s, g); {
+	case back.Advice != "":
+		return []string{"has no leader, so it confirms nothing and applies no revocation of rights. " + back.String()}
 	case s.State == client.ShardRecovering:
 		return []string{"has lost its majority, and recovers when its nodes have reported: " + nodes}
 	case s.State != client.ShardOpen:

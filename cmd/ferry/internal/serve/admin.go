@@ -89,6 +89,9 @@ func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.Gro
 			default:
 				all[i].Fault = cmp.Or(transport.AsError(err).Message, err.Error())
 			}
+			if all[i].Fault != "" && s.Durability == api.DurabilityMemory {
+				doubtReplicas(all[i].Members, a.node.Name(), at >= 0)
+			}
 		})
 	}
 	asking.Wait()
@@ -96,6 +99,16 @@ func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.Gro
 		all[i].Shard = l.Shards[i].Name
 	}
 	return all
+}
+
+// doubtReplicas corrects the members of a memory shard that no leader has reported. A connected node
+// may have lost its replica in a crash, so only that of this node counts, if it runs.
+func doubtReplicas(members []transport.MemberInfo, self string, runs bool) {
+	for i := range members {
+		if m := &members[i]; m.Healthy && (m.Node != self || !runs) {
+			m.Healthy, m.Unfit = false, "the node is connected, but its replica has no vote if it has crashed"
+		}
+	}
 }
 
 // planned returns what the layout says of a shard. As on a follower, a member is healthy if it is connected.

@@ -45,6 +45,8 @@ type node struct {
 	watched  chan struct{} // closed when the watcher has ended
 	quit     chan struct{} // ends the watcher
 	caughtUp catchUp
+
+	recoveries recoveries
 }
 
 // startNode starts all parts, each after those that it needs. plain is a log without
@@ -83,7 +85,7 @@ func (n *node) start(version string) error {
 	n.logMemoryLimit()
 	n.files.log(n.conf, n.log)
 	n.watch()
-	n.cluster.Start(handler{n.broker, &n.traces})
+	n.cluster.Start(handler{n.broker, &n.traces, n.noteRecoveries})
 	n.mux.Handle(transport.KindClient, n.broker.Serve)
 	return nil
 }
@@ -258,7 +260,14 @@ func (n *node) alarms(group uint32) (alarms, warnings []string) {
 // handler passes events of the cluster to the broker.
 type handler struct {
 	*broker.Broker
-	traces *traces
+	traces         *traces
+	catalogChanged func()
+}
+
+// CatalogChanged implements cluster.NodeHandler.
+func (h handler) CatalogChanged() {
+	h.catalogChanged()
+	h.Broker.CatalogChanged()
 }
 
 func (h handler) ReplicaOpened(g *cluster.Group) { h.OpenGroup(g) }

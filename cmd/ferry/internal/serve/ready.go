@@ -68,6 +68,18 @@ func (n *node) ready(asVoter bool) error {
 	return n.cluster.Unfit()
 }
 
+// shardsReady implements Supervisor.ShardsReady.
+func (n *node) shardsReady() error {
+	catalog := n.cluster.Catalog()
+	l := catalog.Layout()
+	for _, s := range l.Shards {
+		if _, led := catalog.Lead(s.Group); l.Exists() && (!led || !s.IsOpen()) {
+			return fmt.Errorf("shard %s has no leader, or is not open", s.Name)
+		}
+	}
+	return nil
+}
+
 // forwards reports whether the node knows the current users, and reaches the leader of an open shard
 // of which it has none of the replicas.
 func (n *node) forwards(replicas []*cluster.Group) bool {

@@ -189,6 +189,14 @@ func (s *Supervisor) forget(stopping bool) {
 // Ready returns nil once a replica of this node has a leader and has caught up. With asVoter, that
 // must hold for all replicas, and they must vote: only then may a rollout stop the next node.
 func (s *Supervisor) Ready(asVoter bool) error {
+	return s.check(func(n *node) error { return n.ready(asVoter) })
+}
+
+// ShardsReady returns nil if every shard is open, and has a leader that the node knows.
+func (s *Supervisor) ShardsReady() error { return s.check((*node).shardsReady) }
+
+// check returns the result of f for the running node, or why there is none.
+func (s *Supervisor) check(f func(*node) error) error {
 	s.mu.Lock()
 	n, stopping := s.node, s.stopping
 	s.mu.Unlock()
@@ -198,7 +206,7 @@ func (s *Supervisor) Ready(asVoter bool) error {
 	case n == nil:
 		return errNotStarted
 	}
-	return n.ready(asVoter)
+	return f(n)
 }
 
 // Gather implements prometheus.Gatherer with the metrics of the process and of the running

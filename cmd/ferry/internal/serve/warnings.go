@@ -14,12 +14,14 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The warnings of a node are about its setup. Unlike those of a group, they do not move leadership.
+// The warnings of a node are about its setup, or what it knows of the cluster. Unlike those of a group,
+// they do not move leadership.
 const (
-	warningExpiry = "certificate_expires"
-	warningToken  = "token_expires"
-	warningReload = "reload_failed"
-	warningMany   = "many_replicas"
+	warningExpiry    = "certificate_expires"
+	warningToken     = "token_expires"
+	warningReload    = "reload_failed"
+	warningMany      = "many_replicas"
+	warningRecovered = "shard_recovered"
 
 	requestWarnings = "warnings"             // answered with a warningsReply
 	warningsTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
@@ -48,6 +50,9 @@ func (n *node) warnings() (all []api.NodeWarning) {
 	}
 	if problem := manyReplicas(len(n.cluster.Groups())); problem != "" {
 		add(warningMany, problem, "add nodes and run ferry cluster rebalance, or use fewer shards")
+	}
+	if problem := n.recoveries.problem(n.cluster.Catalog().Layout(), time.Now()); problem != "" {
+		add(warningRecovered, problem, recoveredRemedy)
 	}
 	return all
 }
@@ -80,10 +85,15 @@ func (a admin) warningsOf(ctx context.Context, nodes []string) []api.NodeWarning
 		})
 	}
 	asking.Wait()
-	said := false // all nodes have the same tokens
-	return slices.DeleteFunc(slices.Concat(found...), func(w api.NodeWarning) bool {
-		again := said && w.Kind == warningToken
-		said = said || w.Kind == warningToken
+	return withoutRepeats(slices.Concat(found...))
+}
+
+// withoutRepeats keeps only the first warning of the kinds that all nodes have alike.
+func withoutRepeats(all []api.NodeWarning) []api.NodeWarning {
+	said := map[string]bool{}
+	return slices.DeleteFunc(all, func(w api.NodeWarning) bool {
+		again := said[w.Kind]
+		said[w.Kind] = w.Kind == warningToken || w.Kind == warningRecovered
 		return again
 	})
 }
@@ -92,7 +102,7 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}
