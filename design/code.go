@@ -128,14 +128,10 @@ func addWord[T interface {
 	o.add(flag, v.String(), field, code)
 }
 
-// Topic returns the name of the queue's topic, "" if it has none. If the name of the queue has a prefix,
-// the topic keeps all its words, so that the prefix gives both to the same shard.
+// Topic returns the name of the queue's topic, "" if it has none.
 func (s *Setup) Topic() string {
-	switch {
-	case s.Needs.To != ToMany:
+	if s.Needs.To != ToMany {
 		return ""
-	case strings.Contains(s.Queue, "."):
-		return s.Queue + ".events"
 	}
 	return s.Queue + "-events"
 }
@@ -145,7 +141,7 @@ func (s *Setup) ShardHint() string {
 	if s.Topic() == "" {
 		return ""
 	}
-	return fmt.Sprintf("Both must be in one shard. If %s is assigned to a shard by its exact name, first run `%v`.",
+	return fmt.Sprintf("If the cluster has shards, first give the topic to the shard of %s: `%v`.",
 		s.Queue, remedy.Ferry("shard assign", "SHARD", s.Topic()))
 }
 

@@ -7,7 +7,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 func warningsOfKind(t *testing.T, kind string, n Needs) (texts []string) {
@@ -50,15 +49,11 @@ func TestShardsAreSuggestedIfOneIsNotEnough(t *testing.T) {
 	require.Contains(t, warningsOfKind(t, WarnShards, n)[0], "several clusters")
 }
 
-func TestTopicIsInTheShardOfItsSubscription(t *testing.T) {
+func TestTopicKeepsItsNameAndIsAssignedToTheShardOfTheQueue(t *testing.T) {
 	n := Defaults()
 	n.Rate, n.Handler, n.To = 10, time.Millisecond, ToMany
-	spread := route.NewTable([]route.Assignment{{Pattern: "web.>", Groups: []uint32{1, 2, 3, 4, 5, 6, 7}}})
-	for queue, topic := range map[string]string{"web": "web-events", "web.views": "web.views.events", "web.eu.mails": "web.eu.mails.events"} {
-		s, err := Choose(queue, n)
-		require.NoError(t, err)
-		require.Equal(t, topic, s.Topic())
-		require.Equal(t, spread.Owner(queue), spread.Owner(topic), queue)
-		require.Contains(t, s.ShardHint(), "ferry shard assign SHARD "+topic)
-	}
+	s, err := Choose("web.views", n)
+	require.NoError(t, err)
+	require.Equal(t, "web.views-events", s.Topic())
+	require.Contains(t, s.ShardHint(), "ferry shard assign SHARD web.views-events")
 }
