@@ -34,6 +34,8 @@ type Disk interface {
 	// OpenLog opens or creates the log. It returns ErrDataLost if the log cannot be
 	// repaired.
 	OpenLog(background Failures) (LogFile, error)
+	// LogBytes returns the space that the log takes, or 0 if trimming it would free none.
+	LogBytes() int64
 	// OpenSnapshots opens or creates the snapshot store. A snapshot is durable when
 	// Close of its sink has returned nil.
 	OpenSnapshots() (raft.SnapshotStore, error)

@@ -112,15 +112,12 @@ func (d folderDisk) OpenLog(background Failures) (LogFile, error) {
 	return &reservedLog{backend: b, reserve: d.o.Reserve}, nil
 }
 
-// LogBytes returns the size of the log, in its files or in memory.
-func (s *Store) LogBytes() int64 {
-	if s.memory != nil {
-		return s.memory.BytesAfter(0)
-	}
-	bytes := fileSize(filepath.Join(s.opts.Dir, boltFile))
-	segments, _ := os.ReadDir(filepath.Join(s.opts.Dir, walFolder)) // the log has them in one place only
+// LogBytes implements Disk.
+func (d folderDisk) LogBytes() int64 {
+	bytes := fileSize(filepath.Join(d.o.Dir, boltFile))
+	segments, _ := os.ReadDir(filepath.Join(d.o.Dir, walFolder)) // the log has them in one place only
 	for _, e := range segments {
-		bytes += fileSize(filepath.Join(s.opts.Dir, walFolder, e.Name()))
+		bytes += fileSize(filepath.Join(d.o.Dir, walFolder, e.Name()))
 	}
 	return bytes
 }

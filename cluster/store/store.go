@@ -141,6 +141,14 @@ func (s *Store) openLog(promised mark) error {
 // is.
 func (s *Store) Log() raft.LogStore { return s.log }
 
+// LogBytes returns the size of the log, on the disk or in memory.
+func (s *Store) LogBytes() int64 {
+	if s.memory != nil {
+		return s.memory.BytesAfter(0)
+	}
+	return s.disk.LogBytes()
+}
+
 // Stable returns the store of term and vote for raft.
 func (s *Store) Stable() raft.StableStore { return s.vote }
 

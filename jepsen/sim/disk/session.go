@@ -120,5 +120,8 @@ func (s *Session) OpenStable() (store.StableFile, error) { return stable{s}, nil
 // OpenLog implements store.Disk.
 func (s *Session) OpenLog(store.Failures) (store.LogFile, error) { return logFile{s}, nil }
 
+// LogBytes implements store.Disk. The simulated disk does not count space.
+func (s *Session) LogBytes() int64 { return 0 }
+
 // OpenSnapshots implements store.Disk.
 func (s *Session) OpenSnapshots() (raft.SnapshotStore, error) { return snapshots{s}, nil }
