@@ -345,7 +345,7 @@ func (c *Conn) Rebalance(ctx context.Context, o MoveOptions) (LayoutChange, erro
 
 // DrainNode moves all replicas of a node to other nodes, and gives it no new ones. The node still
 // serves clients, until RemoveNode. DrainNode is refused if a replica has nowhere to go. It waits like
-// Rebalance.
+// Rebalance. The error Is ErrConflict if UndoDrain has left replicas on the node meanwhile.
 func (c *Conn) DrainNode(ctx context.Context, node string, o MoveOptions) (LayoutChange, error) {
 	return c.moveReplicas(ctx, "drain node", transport.Control{Kind: transport.ControlDrain, Node: node}, o)
 }
@@ -367,18 +367,22 @@ func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Co
 	if change.add(reply); o.DryRun {
 		return change, nil
 	}
-	if left, err := c.awaitMoves(ctx, change, o.Progress); err != nil {
-		texts := []string{"the moves go on"}
+	l, err := c.awaitMoves(ctx, change, o.Progress)
+	if err != nil {
+		texts, left := []string{"the moves go on"}, l.Steps()
 		for _, step := range left[:min(len(left), 3)] {
 			texts = append(texts, step.String())
 		}
 		return change, localError(api.CodeUnknownOutcome, op, control.Node, strings.Join(texts, "; "), err)
 	}
+	if slices.ContainsFunc(l.Shards, func(s ShardInfo) bool { return slices.Contains(s.Nodes, control.Node) }) {
+		return change, errorf(api.CodeConflict, op, control.Node, "the node has replicas, because its drain was undone meanwhile")
+	}
 	return change, nil
 }
 
-// awaitMoves waits until no step is left. With an error it returns the steps that it saw last.
-func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress func(MoveProgress)) (left []MoveStep, err error) {
+// awaitMoves waits until no step is left. It returns the layout that it saw last, also with an error.
+func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress func(MoveProgress)) (last ShardLayout, err error) {
 	done, total := 0, 0
 	for _, m := range change.Moves {
 		if total++; m.From != "" && m.To != "" {
@@ -389,20 +393,21 @@ func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress fun
 		l, err := c.readLayout(ctx, change.Revision)
 		switch {
 		case err != nil && ctx.Err() == nil:
-			return left, errors.New(err.Error()) // not wrapped, because its code would say that nothing was done
+			return last, errors.New(err.Error()) // not wrapped, because its code would say that nothing was done
 		case err == nil && l.Revision >= change.Revision:
-			left = l.Steps()
+			last = l
+			left := l.Steps()
 			total = max(total, len(left))
 			done = max(done, total-len(left)) // during an election, the voters of a shard are unknown
 			if progress != nil {
 				progress(MoveProgress{Done: done, Total: total, Left: left})
 			}
 			if len(left) == 0 {
-				return nil, nil
+				return last, nil
 			}
 		}
 		if !pollAgain(ctx) {
-			return left, ctxError(ctx)
+			return last, ctxError(ctx)
 		}
 	}
 }

@@ -126,21 +126,19 @@ func shardFindings(c clusterState) (all []finding) {
 			all = append(all, finding{Level: l, Key: "shard " + kind + " " + s.Name, Title: "Shard " + s.Name + " " + title, Detail: detail,
 				Remedy: advice, Command: remedy.Ferry("shard show", s.Name), Link: shardsPath})
 		}
-		const stands = "Its queues take and deliver no messages. Other shards are not affected."
-		nodes := strings.Join(s.Nodes, ", ")
 		switch back := views.ComebackOf(c.Layout, s.ShardInfo, s.Status); {
 		case back.Advice != "":
-			add(urgent, "state", "has no leader", "Unless node "+c.Node+" is cut off, its queues take and deliver no messages, and it applies no revocation of rights.", back.Advice)
+			title := "has no leader"
+			if s.State == client.ShardRecovering {
+				title = "has lost its majority, and is recovering"
+			}
+			add(urgent, "state", title, "Unless node "+c.Node+" is cut off, its queues take and deliver no messages, and it applies no revocation of rights.", back.Advice)
 			if f := &all[len(all)-1]; back.Recover != nil && c.Confirmed && c.Groups[0].Leader != "" { // else this node may be the one that is cut off
 				f.Remedy, f.Command = f.Remedy+" Use this command only if they will not come back.", back.Recover
 			}
-		case s.State == client.ShardRecovering:
-			add(urgent, "state", "has lost its majority, and is recovering", stands, "It continues when its nodes have reported what they have. Start those that are down: "+nodes+".")
 		case s.State != client.ShardOpen:
-			add(blocked, "state", "is "+string(s.State), stands, "It opens when a majority of its nodes votes: "+nodes+".")
-		case s.Leader == "":
-			add(urgent, "state", "has no leader", "Unless node "+c.Node+" is cut off, its queues take and deliver no messages, and it applies no revocation of rights.",
-				"Start the nodes that are down, or repair the network: a majority of "+nodes+" has to run.")
+			add(blocked, "state", "is "+string(s.State), "Its queues take and deliver no messages. Other shards are not affected.",
+				"It opens when a majority of its nodes votes: "+strings.Join(s.Nodes, ", ")+".")
 		case s.Behind:
 			add(urgent, "behind", "is behind with a revocation of rights", "Its clients may still have rights that were taken away.",
 				"Repair the network between its leader "+s.Leader+" and the other nodes.")

@@ -202,8 +202,6 @@ func TestListWithoutAShardPrintsTheOthersAndFails(t *testing.T) {
 func TestCrashedMemoryShardNamesTheNodeThatItWaitsFor(t *testing.T) {
 	l := twoShards()
 	l.Nodes[3].Connected, l.Shards[1].Leader = false, ""
-	require.Contains(t, shardedNode(t, l).run(ExitOK, "", "cluster", "status").out, "it needs a majority of n2, n3, n4")
-
 	l.Shards[1].Durability = client.DurabilityMemory
 	n := shardedNode(t, l)
 	for _, command := range []string{"cluster status", "shard show billing"} {
@@ -211,4 +209,24 @@ func TestCrashedMemoryShardNamesTheNodeThatItWaitsFor(t *testing.T) {
 		require.Regexp(t, "cannot vote.*main has a leader.*not connected: n4\\..*`ferry shard recover billing --lost n4`.*is lost", out)
 		require.NotContains(t, out, "needs a majority")
 	}
+}
+
+func TestDiskShardWithoutALeaderNamesTheNodesThatAreAway(t *testing.T) {
+	l := twoShards()
+	l.Nodes[3].Connected, l.Shards[1].Leader = false, ""
+	out := shardedNode(t, l).run(ExitOK, "", "cluster", "status").out
+	require.Contains(t, out, "It needs a majority of n2, n3, n4. Start the nodes that are not connected: n4.")
+	require.NotContains(t, out, "recover", "a majority runs, so nothing has to be given up")
+	require.Regexp(t, `billing +disk +no leader +none +2 +n2, n3, n4`, out, "no count of healthy voters")
+
+	l.Nodes[0].Connected, l.Shards[1].Leaving = false, []string{"n1"}
+	require.Regexp(t, "are moving.*not connected: n4, n1\\..*`ferry shard recover billing --lost n4,n1`.*is lost",
+		shardedNode(t, l).run(ExitOK, "", "cluster", "status").out)
+}
+
+func TestDrainFailsIfItWasUndone(t *testing.T) {
+	l := twoShards()
+	r := shardedNode(t, l, shardReply(transport.ShardReply{Revision: l.Revision})).run(ExitRefused, "", "cluster", "drain", "n4")
+	require.Contains(t, r.err, "its drain was undone")
+	require.Empty(t, r.out)
 }

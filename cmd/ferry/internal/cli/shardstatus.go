@@ -96,7 +96,7 @@ func shardRow(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (row
 		row.problems = append(row.problems, "shard "+s.Name+" "+problem)
 	}
 	voters, tolerance := "", ""
-	if g.Voters > 0 {
+	if g.Voters > 0 && g.Leader != "" { // only a leader knows which replicas vote and are healthy
 		voters, tolerance = fmt.Sprintf("%d of %d", g.HealthyVoters, g.Voters), strconv.Itoa(g.FailureTolerance)
 	}
 	row.cells = []string{s.Name, s.Durability.String(), shardState(s), orNone(s.Leader), voters, tolerance, some(g.Term), replicasText(s)}
@@ -105,16 +105,11 @@ func shardRow(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (row
 
 // shardProblems returns the problems of a shard, as words that follow its name.
 func shardProblems(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (all []string) {
-	nodes := strings.Join(s.Nodes, ", ")
 	switch back := view.ComebackOf(l, s, g); {
 	case back.Advice != "":
 		return []string{"has no leader, so it confirms nothing and applies no revocation of rights. " + back.String()}
-	case s.State == client.ShardRecovering:
-		return []string{"has lost its majority, and recovers when its nodes have reported: " + nodes}
 	case s.State != client.ShardOpen:
-		return []string{"is " + string(s.State) + ", and accepts clients when a majority of its nodes votes: " + nodes}
-	case g.Leader == "":
-		return []string{"has no leader, so it confirms nothing and applies no revocation of rights: it needs a majority of " + nodes}
+		return []string{"is " + string(s.State) + ", and accepts clients when a majority of its nodes votes: " + strings.Join(s.Nodes, ", ")}
 	case g.Fault != "":
 		all = append(all, "has no status from its leader "+g.Leader+": "+g.Fault)
 	case g.FailureTolerance == 0 && g.HealthyVoters < g.Voters:
