@@ -231,7 +231,8 @@ func TestCrashOfAMemoryShardIsExplainedAndRemembered(t *testing.T) {
 	r.kill(all[1:]...)
 	r.start(all[1])
 	r.awaitOutput("cluster status", "`ferry shard recover memory --lost "+all[2].Name+"`")
-	require.Regexp(t, `\nmemory .* [01] of 3 `, r.ok("cluster status"))
+	require.Regexp(t, `\nmemory +memory +no leader +none +(\d+ +)?n1`, r.ok("cluster status"), "no count of healthy voters")
+	require.Regexp(t, `[01] of 3 voters healthy`, r.ok("shard show memory"))
 	require.Contains(t, r.ok("explain views"), "crashed cannot vote")
 
 	r.start(all[2])
