@@ -114,6 +114,9 @@ func (g *Group) announce(last *announcement) {
 	*last = announcement{made: true, info: info, self: self}
 	g.opts.Metrics.leadership(g.opts.ID, info.Term, self)
 	g.log.Info("leadership", "leader", info.Leader, "term", info.Term, "self", self)
+	if self {
+		chans.Signal(g.space.leads)
+	}
 	g.opts.OnLeader(g, info, self)
 }
 

@@ -227,3 +227,30 @@ func TestLeaderRefusesPublishesForTheMemoryOfAnyNode(t *testing.T) {
 		require.Nil(t, crowded.Of(0))
 	})
 }
+
+// Publishes fill a small node within a second, so its leader must not hear of it a second later.
+func TestLeaderSoonHearsThatASmallNodeIsShortOfMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, l := newQueueSim(t, 100, func(_ string, o *NodeOptions) {
+			o.Group.Budget = budget.New(budget.Options{Memory: 96 << 20})
+			o.Group.Room = func() Room { return Room{BeforeAlarm: 1 << 40, BeforeFull: 1 << 40} }
+		})
+		defer b.close()
+		other := b.others(l)[0].Group(0).opts.Budget.NewShare(1, false, budget.Sizes{})
+		other.Join()
+		for idle := 2 * askRoomMax; idle < 3*askRoomMax; idle += askRoomMax / 7 {
+			other.Update(budget.Usage{Room: 1 << 40})
+			time.Sleep(idle)
+			require.Zero(t, shortageOf(l))
+			other.Update(budget.Usage{Messages: 60 << 20, Room: 1 << 40})
+			time.Sleep(askRoomMax / 5)
+			require.Equal(t, budget.Backlog, shortageOf(l), idle)
+		}
+
+		next := b.others(l)[1]
+		require.NoError(t, l.Group(0).transferLeadership(t.Context(), []string{next.Name()}))
+		b.await(time.Minute, "the next leader", func() bool { return next.Group(0).leading() != nil })
+		time.Sleep(askRoomMin)
+		require.Equal(t, budget.Backlog, shortageOf(next), "a new leader asks at once")
+	})
+}

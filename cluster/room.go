@@ -31,7 +31,8 @@ type Space struct {
 	g     *Group
 	share *budget.Share
 
-	anyFull atomic.Bool // another voter has its disk alarm
+	anyFull atomic.Bool   // another voter has its disk alarm
+	leads   chan struct{} // signals that this node has become the leader
 }
 
 // Space returns the watcher of the group's memory and disk space.
@@ -52,7 +53,6 @@ const (
 	// up, within these bounds.
 	fillRate    = 1 << 30 // bytes a second
 	askRoomMin  = 50 * time.Millisecond
-	askRoomNear = 100 * time.Millisecond // while a node is short of memory, or nearly
 	askRoomMax  = time.Second
 	askRoomWait = 500 * time.Millisecond
 )
@@ -60,7 +60,7 @@ const (
 // open is called before the other parts of the group are made.
 func (s *Space) open(g *Group) {
 	o := &g.opts
-	s.g = g
+	s.g, s.leads = g, make(chan struct{}, 1)
 	s.share = o.Budget.NewShare(o.ID, o.Memory, budget.Sizes{Bodies: o.BodyBytes, Snapshot: o.SnapshotBytes, Trailing: o.TrailingBytes})
 }
 
@@ -105,7 +105,15 @@ func (s *Space) measure() {
 // watchOthers asks the other replicas for their room while this node leads.
 func (s *Space) watchOthers() {
 	var replies map[string]RoomReply
-	for wait := askRoomMax; chans.Pause(s.g.ctx, wait); {
+	again := time.NewTimer(askRoomMax)
+	defer again.Stop()
+	for {
+		select {
+		case <-s.g.ctx.Done():
+			return
+		case <-s.leads:
+		case <-again.C:
+		}
 		var others []raft.Server
 		if s.g.leading() != nil {
 			others = slices.DeleteFunc(slices.Clone(s.g.servers()), func(x raft.Server) bool { return string(x.ID) == s.g.opts.ServerID })
@@ -120,7 +128,7 @@ func (s *Space) watchOthers() {
 		if changed&^budget.Disk != 0 {
 			s.g.log.Warn("alarm of a shard on other nodes", "on", v.shortage&^budget.Disk != 0, "alarms", v.alarms)
 		}
-		wait = v.wait
+		again.Reset(v.wait)
 	}
 }
 
@@ -147,8 +155,8 @@ func judgeRooms(others []raft.Server, replies map[string]RoomReply) roomVerdict 
 		if r.Shortage != 0 {
 			v.alarms[node] = r.Shortage.String()
 		}
-		if r.Near {
-			v.wait = askRoomNear
+		if r.Steady > 0 {
+			v.wait = min(v.wait, max(r.Steady, askRoomMin))
 		}
 		if server.Suffrage != raft.Voter {
 			continue
@@ -213,7 +221,7 @@ type roomRequest struct {
 type RoomReply struct {
 	BeforeAlarm int64
 	Shortage    budget.Shortage // of the replica; none from an earlier build
-	Near        bool            // see budget.Share.Near
+	Steady      time.Duration   // see budget.Share.Steady; 0 from an earlier build
 }
 
 // serveRoom returns the handler of RequestRoom for a node whose groups have these options.
@@ -226,7 +234,7 @@ func serveRoom(o GroupOptions) RequestHandler {
 		}
 		r := RoomReply{BeforeAlarm: o.Room().BeforeAlarm}
 		if share := o.Budget.Of(q.Group); q.OfGroup && share != nil {
-			r = RoomReply{BeforeAlarm: share.Room(r.BeforeAlarm), Shortage: share.Own(), Near: share.Near()}
+			r = RoomReply{BeforeAlarm: share.Room(r.BeforeAlarm), Shortage: share.Own(), Steady: share.Steady()}
 		}
 		return transport.Marshal(&r), nil
 	}

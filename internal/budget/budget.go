@@ -84,7 +84,7 @@ type Share struct {
 	backlog atomic.Uint32 // a Shortage, as of the last Update
 	others  atomic.Uint32 // the Shortage of other nodes, while this one leads
 	logFull atomic.Bool
-	near    atomic.Bool // a shortage may soon begin or end
+	steady  atomic.Int64 // a time.Duration, see Steady
 }
 
 // NewShare returns the share of a replica, which would have the given sizes if it were alone. The other
@@ -92,6 +92,7 @@ type Share struct {
 func (b *Budget) NewShare(group uint32, inMemory bool, alone Sizes) *Share {
 	s := &Share{of: b, group: group, inMemory: inMemory, alone: alone}
 	s.usage.Store(&Usage{Room: plenty})
+	s.steady.Store(int64(updateShort))
 	s.resize()
 	return s
 }

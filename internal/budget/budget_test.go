@@ -93,7 +93,7 @@ func TestLargeBacklogIsRefusedFirst(t *testing.T) {
 			usages = append(usages, Usage{Messages: bytes, Room: plenty})
 		}
 		require.Equal(t, step.want, update(shares, usages...), step.messages)
-		require.True(t, shares[1].Near())
+		require.LessOrEqual(t, shares[1].Steady(), updateShort)
 	}
 }
 

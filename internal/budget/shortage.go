@@ -53,10 +53,15 @@ const (
 
 	plenty = math.MaxInt64 / 4 // more room than any disk has, and small enough for sums
 
-	// A replica is measured every updateMax, and more often if publishes at fillRate could use up its room.
-	updateMin = 20 * time.Millisecond
-	updateMax = 500 * time.Millisecond
-	fillRate  = 2 << 30 // bytes a second
+	// A replica is measured every updateMax, and more often if publishes could use up its room meanwhile.
+	updateMin   = 20 * time.Millisecond
+	updateShort = 100 * time.Millisecond // while the node is short of memory
+	updateMax   = 500 * time.Millisecond
+	steadyMax   = time.Minute
+
+	// Bytes a second. Bodies leave the memory as they come, so it fills more slowly.
+	diskFillRate   = 2 << 30
+	memoryFillRate = 512 << 20
 )
 
 // Update records what the replica uses, and decides on its shortage. It returns when to call it again.
@@ -68,31 +73,33 @@ func (s *Share) Update(u Usage) time.Duration {
 	s.of.mu.Unlock()
 	if s.Alone() {
 		s.backlog.Store(0)
-		s.near.Store(false)
+		s.steady.Store(int64(steadyMax))
 		return updateMax
 	}
 	was, room := Shortage(s.backlog.Load()), s.Room(u.Room)
-	is, near := s.memoryShortage(was)
+	is, steady := s.memoryShortage(was)
 	if !s.of.FillDisk && (room == 0 || was&Disk != 0 && room < s.headroom(u.Room)/8) {
 		is |= Disk
 	}
 	s.backlog.Store(uint32(is))
-	s.near.Store(near)
-	wait := updateMax
-	if near {
-		wait = updateMax / 5
-	}
-	if room > 0 && room < fillRate {
-		wait = min(wait, max(time.Duration(room)*time.Second/fillRate, updateMin))
+	s.steady.Store(int64(steady))
+	wait := min(steady, updateMax)
+	if room > 0 {
+		wait = min(wait, timeToFill(room, diskFillRate))
 	}
 	return wait
 }
 
-// memoryShortage returns the reasons in OfMemory. Each lasts until an eighth of its limit is free again.
-func (s *Share) memoryShortage(was Shortage) (is Shortage, near bool) {
+func timeToFill(room, rate int64) time.Duration {
+	return max(time.Duration(min(float64(room)/float64(rate), steadyMax.Seconds())*float64(time.Second)), updateMin)
+}
+
+// memoryShortage returns the reasons in OfMemory, and how soon they could change. Each lasts until an
+// eighth of its limit is free again.
+func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration) {
 	b, all := s.of, s.of.all()
 	if b.Memory == 0 || len(all) == 0 {
-		return 0, false
+		return 0, steadyMax
 	}
 	own, sum := s.usage.Load(), Usage{}
 	for _, x := range all {
@@ -107,7 +114,6 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, near bool) {
 	}
 	short := func(reason Shortage, own, sum int64) bool {
 		limit, share := limitOf(reason)
-		near = near || sum >= limit-limit/4
 		return sum >= limit && own >= share || sum >= limit+limit/4 // the small ones must not fill the rest
 	}
 	if short(Backlog, own.Messages, sum.Messages) {
@@ -117,7 +123,11 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, near bool) {
 	if short(Memory, own.Bodies, sum.Bodies) || b.heapFull.Load() || b.heapHigh.Load() && own.Messages+own.Bodies >= share {
 		is |= Memory
 	}
-	return is, near || b.heapHigh.Load()
+	room := b.Memory/MessagesPart - max(sum.Messages, sum.Bodies)
+	if is != 0 || room <= 0 || b.heapHigh.Load() {
+		return is, updateShort
+	}
+	return is, timeToFill(room, memoryFillRate)
 }
 
 // NoteHeap records the live heap of the process and its limit. It reports whether all shards must refuse
@@ -171,5 +181,10 @@ func (s *Share) Own() Shortage {
 	return x
 }
 
-// Near reports whether a shortage of memory may soon begin or end, so that a leader should ask often.
-func (s *Share) Near() bool { return s.near.Load() || s.logFull.Load() }
+// Steady returns how soon a shortage of memory could begin or end. A leader must ask again by then.
+func (s *Share) Steady() time.Duration {
+	if s.logFull.Load() {
+		return updateShort
+	}
+	return time.Duration(s.steady.Load())
+}
