@@ -13,17 +13,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// BackupOption is an option of Backup.
-type BackupOption func(*backupOptions)
-
-type backupOptions struct{ without []string }
-
-// BackupWithout leaves shards, or families of shards, out of a backup. They need no leader then, and
-// are empty after a restore.
-func BackupWithout(shards ...string) BackupOption {
-	return func(o *backupOptions) { o.without = append(o.without, shards...) }
-}
-
 // Backup writes a consistent copy of everything in the cluster to w, in the format of
 // docs/internals/backup-format.md. It has every message that was confirmed before the call,
 // except those of memory queues. If a shard has no leader, the error Is ErrBusy and names it.
@@ -33,13 +22,15 @@ func BackupWithout(shards ...string) BackupOption {
 // The node of the connection makes the backup. With WithFollowLeader(false) this can be a follower,
 // which leaves the leader more time for other clients. With shards, the node assembles what their
 // leaders send. If one of these nodes stops, Backup fails with ErrNotFound and can be called again.
-func (c *Conn) Backup(ctx context.Context, w io.Writer, progress func(written, size int64), opts ...BackupOption) (err error) {
+func (c *Conn) Backup(ctx context.Context, w io.Writer, progress func(written, size int64)) error {
+	return c.BackupWithout(ctx, nil, w, progress)
+}
+
+// BackupWithout is like Backup, but leaves out shards, or families of shards. They need no leader then,
+// and are empty after a restore.
+func (c *Conn) BackupWithout(ctx context.Context, shards []string, w io.Writer, progress func(written, size int64)) (err error) {
 	const op = "back up"
-	var o backupOptions
-	for _, opt := range opts {
-		opt(&o)
-	}
-	q := transport.BackupRead{Backup: newCopyID(), Format: transport.BackupFormatSections, Without: o.without}
+	q := transport.BackupRead{Backup: newCopyID(), Format: transport.BackupFormatSections, Without: shards}
 	defer func() {
 		if err != nil {
 			c.stopBackup(ctx, op, q.Backup)

@@ -159,14 +159,14 @@ func (a *app) download(ctx context.Context, w io.Writer, without []string) error
 	defer debug.SetGCPercent(debug.SetGCPercent(copyGarbage))
 	var b *bar
 	return a.withFollower(ctx, len(without) > 0, func(conn *client.Conn) error {
-		err := conn.Backup(ctx, w, func(written, size int64) {
+		err := conn.BackupWithout(ctx, without, w, func(written, size int64) {
 			if b == nil && size > 0 {
 				b = a.progress(size, "backup")
 			}
 			if b != nil {
 				b.set(uint64(written))
 			}
-		}, client.BackupWithout(without...))
+		})
 		if b != nil {
 			b.finish()
 		}
