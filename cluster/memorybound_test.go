@@ -205,6 +205,18 @@ func TestFollowerWithSlowSnapshotsFallsBehindUnlessItIsNeeded(t *testing.T) {
 	})
 }
 
+// crowd adds a large and a small replica to a budget. use says what their messages take together.
+func crowd(b *budget.Budget) (use func(messages int64)) {
+	large, small := b.NewShare(1, false, budget.Sizes{}), b.NewShare(2, false, budget.Sizes{})
+	large.Join()
+	small.Join()
+	return func(messages int64) {
+		most := min(messages, b.Memory/budget.MessagesPart)
+		large.Update(budget.Usage{Messages: most, Room: 1 << 40})
+		small.Update(budget.Usage{Messages: messages - most, Room: 1 << 40})
+	}
+}
+
 func TestLeaderRefusesPublishesForTheMemoryOfAnyNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, l := newQueueSim(t, 100, func(_ string, o *NodeOptions) {
@@ -213,13 +225,12 @@ func TestLeaderRefusesPublishesForTheMemoryOfAnyNode(t *testing.T) {
 		})
 		defer b.close()
 		crowded := b.others(l)[0].Group(0).opts.Budget
-		other := crowded.NewShare(1, false, budget.Sizes{})
-		other.Join()
+		other := crowd(crowded)
 		for _, step := range []struct {
 			messages int64
 			want     budget.Shortage
 		}{{512 << 20, 0}, {640 << 20, budget.Backlog}, {512 << 20, 0}} {
-			other.Update(budget.Usage{Messages: step.messages, Room: 1 << 40})
+			other(step.messages)
 			time.Sleep(2 * askRoomMax)
 			require.Equal(t, step.want, shortageOf(l), step.messages)
 		}
@@ -236,13 +247,12 @@ func TestLeaderSoonHearsThatASmallNodeIsShortOfMemory(t *testing.T) {
 			o.Group.Room = func() Room { return Room{BeforeAlarm: 1 << 40, BeforeFull: 1 << 40} }
 		})
 		defer b.close()
-		other := b.others(l)[0].Group(0).opts.Budget.NewShare(1, false, budget.Sizes{})
-		other.Join()
+		other := crowd(b.others(l)[0].Group(0).opts.Budget)
 		for idle := 2 * askRoomMax; idle < 3*askRoomMax; idle += askRoomMax / 7 {
-			other.Update(budget.Usage{Room: 1 << 40})
+			other(0)
 			time.Sleep(idle)
 			require.Zero(t, shortageOf(l))
-			other.Update(budget.Usage{Messages: 60 << 20, Room: 1 << 40})
+			other(60 << 20)
 			time.Sleep(askRoomMax / 5)
 			require.Equal(t, budget.Backlog, shortageOf(l), idle)
 		}

@@ -87,6 +87,8 @@ func TestLargeBacklogIsRefusedFirst(t *testing.T) {
 		{[3]int64{800, 10, 400}, []Shortage{Backlog, 0, Backlog}},
 		{[3]int64{1100, 300, 100}, []Shortage{Backlog, Backlog, Backlog}},
 		{[3]int64{900, 300, 100}, []Shortage{Backlog, 0, 0}},
+		{[3]int64{1600, 0, 100}, []Shortage{Backlog, 0, 0}}, // what got in before the leader knew takes no room from the others
+		{[3]int64{1600, 200, 100}, []Shortage{Backlog, Backlog, Backlog}},
 	} {
 		var usages []Usage
 		for _, bytes := range step.messages {

@@ -101,29 +101,38 @@ func (s *Share) memoryShortage(was Shortage) (is Shortage, steady time.Duration)
 	if b.Memory == 0 || len(all) == 0 {
 		return 0, steadyMax
 	}
-	own, sum := s.usage.Load(), Usage{}
-	for _, x := range all {
-		u := x.usage.Load()
-		sum.Messages, sum.Bodies = sum.Messages+u.Messages, sum.Bodies+u.Bodies
-	}
 	limitOf := func(reason Shortage) (limit, share int64) {
 		if limit = b.Memory / MessagesPart; was&reason != 0 {
 			limit -= limit / 8
 		}
 		return limit, limit / int64(len(all))
 	}
-	short := func(reason Shortage, own, sum int64) bool {
+	own, room := s.usage.Load(), b.Memory/MessagesPart
+	short := func(reason Shortage, of func(*Usage) int64) bool {
 		limit, share := limitOf(reason)
-		return sum >= limit && own >= share || sum >= limit+limit/4 // the small ones must not fill the rest
+		var small, large int64
+		for _, x := range all {
+			if used := of(x.usage.Load()); used < share {
+				small += used
+			} else {
+				large += used
+			}
+		}
+		room = min(room, b.Memory/MessagesPart-small-large)
+		if of(own) >= share {
+			return small+large >= limit
+		}
+		// The small ones get a further quarter, even if the large ones grew past the limit before
+		// their leaders knew.
+		return small+min(large, limit) >= limit+limit/4
 	}
-	if short(Backlog, own.Messages, sum.Messages) {
+	if short(Backlog, func(u *Usage) int64 { return u.Messages }) {
 		is |= Backlog
 	}
 	_, share := limitOf(Memory)
-	if short(Memory, own.Bodies, sum.Bodies) || b.heapFull.Load() || b.heapHigh.Load() && own.Messages+own.Bodies >= share {
+	if short(Memory, func(u *Usage) int64 { return u.Bodies }) || b.heapFull.Load() || b.heapHigh.Load() && own.Messages+own.Bodies >= share {
 		is |= Memory
 	}
-	room := b.Memory/MessagesPart - max(sum.Messages, sum.Bodies)
 	if is != 0 || room <= 0 || b.heapHigh.Load() {
 		return is, updateShort
 	}
