@@ -475,7 +475,7 @@ func (s *stage) requireServing(queue string) {
 // The node with little memory leads no shard. The leader of the large one refuses publishes for it.
 func TestShardThatFillsTheMemoryOfAFollowerIsRefusedAlone(t *testing.T) {
 	s := start(t, nodes.Options{Args: []string{"--trace-events", "0"}, ArgsOf: func(i int) []string {
-		return []string{"--memory-limit", []string{"1GiB", "1GiB", "96MiB"}[i]}
+		return []string{"--memory-limit", []string{"1GiB", "1GiB", "192MiB"}[i]} // a follower lags, so up to 25 MB more get in
 	}})
 	q, small := newTrackedQueue(s, s.cluster.URL(0), 3), s.cluster.Nodes()[2]
 	if q.shard().Leader == small.Name {
