@@ -290,9 +290,7 @@ func faultyDisks(t *testing.T) (data func(string) string, disks *[]*ferryfs.FS) 
 		o := ferryfs.Options{Backing: filepath.Join(dir, name+".backing"), Mountpoint: filepath.Join(dir, name)}
 		require.NoError(t, errors.Join(os.Mkdir(o.Backing, 0o750), os.Mkdir(o.Mountpoint, 0o750)))
 		disk, err := ferryfs.Mount(o)
-		if err != nil {
-			t.Skipf("FUSE needs root and /dev/fuse: %v", err)
-		}
+		require.NoError(t, err, "FUSE needs root and /dev/fuse")
 		t.Cleanup(func() { require.NoError(t, disk.Close()) })
 		*disks = append(*disks, disk)
 		return filepath.Join(o.Mountpoint, "data")
