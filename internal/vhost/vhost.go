@@ -1,0 +1,133 @@
+// Package vhost maps the names of AMQP queues and exchanges to native names.
+//
+// AMQP allows any text of 255 bytes as a name, once in each virtual host. Native names have few
+// characters and one name space. The mapping is a pure function, so every node finds a queue without
+// a lookup. Stored names depend on it: it must never change.
+package vhost
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Name is the name of a virtual host: Default, or one word.
+type Name string
+
+// Default is the virtual host whose queues have no prefix.
+const Default Name = "/"
+
+// NameLabel is the label that keeps the original name of a queue or exchange whose native name ends
+// with a hash.
+const NameLabel = "amqp.name"
+
+const (
+	maxBytes   = 64       // of the name of a virtual host
+	root       = "vhost." // begins the native names of all virtual hosts but Default
+	hashMark   = "--"
+	hashDigits = 16
+	maxStem    = api.MaxNameBytes - len(hashMark) - hashDigits
+)
+
+// Parse returns the virtual host with the given name, or why there cannot be one.
+func Parse(s string) (Name, error) {
+	if Name(s) != Default && !isWord(s) {
+		return "", fmt.Errorf("the name of a vhost is / or 1 to %d of A-Z a-z 0-9 _ -", maxBytes)
+	}
+	return Name(s), nil
+}
+
+// Of returns the virtual host to which a native name belongs.
+func Of(native string) Name {
+	if rest, ok := strings.CutPrefix(native, root); ok {
+		if word, _, ok := strings.Cut(rest, "."); ok && isWord(word) {
+			return Name(word)
+		}
+	}
+	return Default
+}
+
+// Prefix returns the text with which the native names of the virtual host begin.
+func (v Name) Prefix() string {
+	if v == Default {
+		return ""
+	}
+	return root + string(v) + "."
+}
+
+// Clean removes CR and LF from a name, as RabbitMQ does.
+func Clean(original string) string {
+	return strings.ReplaceAll(strings.ReplaceAll(original, "\r", ""), "\n", "")
+}
+
+// Map returns the native name of a queue or exchange. The empty name, which is the default exchange,
+// stays empty. For an ordinary name of Default it does not allocate.
+func (v Name) Map(original string) string {
+	original = Clean(original)
+	if original == "" {
+		return ""
+	}
+	native := v.Prefix() + original
+	foreign := v == Default && strings.HasPrefix(original, root)
+	if !foreign && isPlain(native) {
+		return native
+	}
+	stem := []byte(native[:min(len(native), maxStem)])
+	for i := range stem {
+		if offends(native, i) {
+			stem[i] = '_'
+		}
+	}
+	if foreign { // else the rights and the shard of another virtual host would apply
+		stem[len(root)-1] = '_'
+	}
+	sum := sha256.Sum256([]byte(string(v) + "\x00" + original))
+	return string(hex.AppendEncode(append(stem, hashMark...), sum[:hashDigits/2]))
+}
+
+// Original returns the name by which AMQP programs know a queue or exchange. labels may be nil. It
+// ignores a NameLabel that does not map to the native name, because any manager can set labels.
+func Original(native string, labels map[string]string) string {
+	v := Of(native)
+	if name, ok := labels[NameLabel]; ok && v.Map(name) == native {
+		return name
+	}
+	return strings.TrimPrefix(native, v.Prefix())
+}
+
+// IsHashed reports whether a native name ends with a hash, so that Original needs its labels.
+func IsHashed(native string) bool {
+	at := len(native) - hashDigits
+	return at >= 0 && strings.HasSuffix(native[:at], hashMark) && strings.TrimLeft(native[at:], "0123456789abcdef") == ""
+}
+
+// isPlain reports whether a user may create a queue with the name, every pattern can match it, and no
+// other name maps to it.
+func isPlain(name string) bool {
+	for i := range len(name) {
+		if offends(name, i) {
+			return false
+		}
+	}
+	return len(name) <= api.MaxNameBytes && !strings.HasSuffix(name, api.DeadLetterSuffix) && !IsHashed(name)
+}
+
+// offends reports whether byte i is no character of native names, or a dot beside an empty word.
+func offends(name string, i int) bool {
+	if name[i] == '.' {
+		return i == 0 || i == len(name)-1 || name[i-1] == '.'
+	}
+	return !api.NameByte(name[i])
+}
+
+func isWord(s string) bool {
+	for i := range len(s) {
+		if s[i] == '.' || !api.NameByte(s[i]) {
+			return false
+		}
+	}
+	return s != "" && len(s) <= maxBytes
+}
