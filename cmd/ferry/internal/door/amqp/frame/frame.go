@@ -1,0 +1,155 @@
+package frame
+
+import (
+	"encoding/binary"
+	"io"
+)
+
+// Protocol is what a client sends first, and a server's answer to any other protocol.
+const Protocol = "AMQP\x00\x00\x09\x01"
+
+// Type is the type of a frame.
+type Type uint8
+
+// The types of frames. A message is a method, a content header, and as many body frames as its size needs.
+const (
+	TypeMethod    Type = 1
+	TypeHeader    Type = 2
+	TypeBody      Type = 3
+	TypeHeartbeat Type = 8
+)
+
+// A frame on the wire:
+//
+//	type (1) | channel (2) | size of the payload (4) | payload | 0xCE
+const (
+	// Overhead is what a frame adds to its payload. The limits of frames include it.
+	Overhead = headBytes + 1
+	// MinLimit is the smallest limit of frames that a peer may ask for.
+	MinLimit = 4096
+
+	headBytes = 7
+	endMark   = 0xCE
+)
+
+// Frame is a frame that was read.
+type Frame struct {
+	Type    Type
+	Channel uint16
+	Payload []byte // valid until the next call of the Reader
+}
+
+// Reader reads frames. Its buffer starts small, and grows up to about the limit when frames are large or
+// arrive faster than they are read.
+type Reader struct {
+	// Limit is the size of the largest frame that is accepted.
+	Limit int
+
+	from       io.Reader
+	buffer     []byte
+	start, end int // of the unread bytes
+}
+
+// NewReader returns a reader of frames of at most limit bytes.
+func NewReader(from io.Reader, limit int) *Reader {
+	return &Reader{Limit: limit, from: from, buffer: make([]byte, MinLimit)}
+}
+
+// Next returns the next frame. After an *Error the start of the following frame is unknown. After an
+// error of the source, such as a timeout, Next may be called again.
+func (r *Reader) Next() (Frame, error) {
+	if err := r.fill(headBytes); err != nil {
+		return Frame{}, err
+	}
+	head := r.buffer[r.start:]
+	f := Frame{Type: Type(head[0]), Channel: binary.BigEndian.Uint16(head[1:])}
+	size := int64(binary.BigEndian.Uint32(head[3:]))
+	if f.Type != TypeHeartbeat && (f.Type < TypeMethod || f.Type > TypeBody) {
+		return Frame{}, Errorf(FrameError, "the frame type %d is unknown", f.Type)
+	}
+	// Like RabbitMQ, this tolerates clients that leave the overhead out when they split a body.
+	if size > int64(r.Limit) {
+		return Frame{}, Errorf(FrameError, "frame_too_large: a frame has %d bytes, and the limit is %d", size+Overhead, r.Limit)
+	}
+	if err := r.fill(int(size) + Overhead); err != nil {
+		return Frame{}, err
+	}
+	last := r.start + headBytes + int(size)
+	if r.buffer[last] != endMark {
+		return Frame{}, Errorf(FrameError, "a frame ends with the byte %d instead of %d", r.buffer[last], endMark)
+	}
+	f.Payload = r.buffer[r.start+headBytes : last : last]
+	r.start = last + 1
+	return f, nil
+}
+
+// fill reads until n bytes are unread.
+func (r *Reader) fill(n int) error {
+	if r.end-r.start >= n {
+		return nil
+	}
+	unread := r.buffer[r.start:r.end]
+	if size := len(r.buffer); n > size || r.end == size && size < r.Limit {
+		r.buffer = make([]byte, max(n, min(2*size, r.Limit+Overhead)))
+	}
+	r.start, r.end = 0, copy(r.buffer, unread)
+	read, err := io.ReadAtLeast(r.from, r.buffer[r.end:], n-r.end)
+	r.end += read
+	return err
+}
+
+// Header is a content header.
+type Header struct {
+	BodySize   uint64
+	Properties []byte // from the flags on; part of the payload, and not checked
+}
+
+// ReadHeader decodes the payload of a content header.
+func ReadHeader(payload []byte) (h Header, err error) {
+	var class uint16
+	c := codec{b: payload, reading: true}.short(&class).unused(2).longLong(&h.BodySize)
+	switch {
+	case c.err != nil || len(c.b) < 2:
+		return Header{}, Errorf(FrameError, "cannot decode a content header: %v", errShort)
+	case class != ClassBasic:
+		return Header{}, Errorf(UnexpectedFrame, "expected content header for class %d, got one for class %d instead", ClassBasic, class)
+	}
+	h.Properties = c.b
+	return h, nil
+}
+
+// AppendHeader appends the frame of a content header. Empty properties stand for none.
+func AppendHeader(b []byte, channel uint16, h Header) []byte {
+	start, class := len(b), uint16(ClassBasic)
+	c := codec{b: begin(b, TypeHeader, channel)}.short(&class).unused(2).longLong(&h.BodySize)
+	if len(h.Properties) == 0 {
+		c = c.unused(2)
+	}
+	return finish(append(c.b, h.Properties...), start)
+}
+
+// AppendContent appends a content header, and the body in frames of at most limit bytes. The protocol
+// cannot split a header.
+func AppendContent(b []byte, channel uint16, properties, body []byte, limit int) []byte {
+	b = AppendHeader(b, channel, Header{BodySize: uint64(len(body)), Properties: properties})
+	for len(body) > 0 {
+		n := min(len(body), limit-Overhead)
+		b, body = Append(b, Frame{TypeBody, channel, body[:n]}), body[n:]
+	}
+	return b
+}
+
+// Append appends a frame.
+func Append(b []byte, f Frame) []byte {
+	return finish(append(begin(b, f.Type, f.Channel), f.Payload...), len(b))
+}
+
+func begin(b []byte, t Type, channel uint16) []byte {
+	return append(b, byte(t), byte(channel>>8), byte(channel), 0, 0, 0, 0)
+}
+
+// finish completes the frame that begins at start.
+func finish(b []byte, start int) []byte {
+	binary.BigEndian.PutUint32(b[start+3:], uint32(len(b)-start-headBytes))
+	return append(b, endMark)
+}
