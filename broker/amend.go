@@ -22,10 +22,14 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &command.Amend{
+	x := &command.Amend{
 		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
 		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
-	}, checkAmend(in.o, in.shard, &m)
+	}
+	if err := checkAmend(in.o, in.shard, &m); err != nil || m.Action != api.AmendEdit {
+		return x, err
+	}
+	return x, prepareEdit(in, x)
 }
 
 func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
@@ -38,9 +42,7 @@ func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
 		return refuse(api.CodeInvalid, "a queue's name is too long")
 	case lacksAttributes(sh.group, m.Items):
 		return refuse(api.CodeConflict, "%s", fileIsLost(o.Node))
-	case m.Action == api.AmendEdit:
-		return checkEdit(o, sh, m)
-	case m.Action < api.AmendDelete || m.Action > api.AmendSchedule:
+	case m.Action != api.AmendEdit && (m.Action < api.AmendDelete || m.Action > api.AmendSchedule):
 		return refuse(api.CodeInvalid, "unknown action %d", m.Action)
 	}
 	return nil
@@ -57,7 +59,7 @@ func (sh *shard) refuseAmend(x *command.Amend) *transport.Result {
 	if hasLayout(sh.o) && lacksAttributes(sh.group, x.Items) {
 		return new(frames.Refusal(api.CodeConflict, fileIsLost(sh.o.Node)))
 	}
-	return nil
+	return refuseErasingEdit(sh.o, sh.group, x)
 }
 
 // lacksAttributes reports whether this replica could not apply a change of the messages now.
@@ -66,14 +68,17 @@ func lacksAttributes(g Group, items []api.AmendItem) (lacks bool) {
 	return lacks
 }
 
-// checkEdit checks the new record. It refuses edits in machine version 1, because a node with an
-// older build could not decode the command, and would stop.
-func checkEdit(o *Options, sh *shard, m *transport.Amend) error {
-	if !sh.version().EditsMessages() {
+// prepareEdit completes and checks the new record. It refuses edits in machine version 1, because a
+// node with an older build could not decode the command, and would stop.
+func prepareEdit(in *intake, x *command.Amend) error {
+	if !in.shard.version().EditsMessages() {
 		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
 	}
-	var check recordCheck
-	return check.all(o, wire.AppendBytes(nil, m.Record), 1)
+	if err := keepEnvelope(in.o, in.shard.group, x); err != nil {
+		return err
+	}
+	check := recordCheck{in: in}
+	return check.all(wire.AppendBytes(nil, x.Record), 1)
 }
 
 // moveTarget returns the queue that messages are moved to.

@@ -111,8 +111,9 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 	}
 	x := browsedOf(m, at)
 	b.describe(&x)
+	x.Exchange, x.RoutingKey = originOf(data)
 	if b.q.Bodies {
-		x.Record = data
+		x.Record = recordForm{envelopes: b.q.Envelopes, messageMax: b.o.MessageMax}.of(data)
 	}
 	n := browsedBytes(&x)
 	if len(b.reply.Messages) > 0 && b.bytes+n > b.o.MessageMax {
@@ -169,7 +170,7 @@ func (b *browser) describe(x *transport.BrowsedMessage) {
 // hasHeader reports whether a record has the header. If value is not "", the header must
 // have this value.
 func hasHeader(data []byte, key, value string) bool {
-	v, err := record.Parse(data)
+	v, err := record.Parse(record.Plain(data, record.MessageMax))
 	if err != nil {
 		return false
 	}
@@ -201,6 +202,7 @@ func browsedOf(m *fsm.BrowsedMessage, at command.Clock) transport.BrowsedMessage
 
 func browsedBytes(x *transport.BrowsedMessage) int {
 	n := browseHead + len(x.GroupKey) + len(x.Tenant) + len(x.Record) + len(x.Taker.User) + len(x.Taker.Door)
+	n += len(x.Exchange) + len(x.RoutingKey)
 	if x.Death != nil {
 		n += frames.DeathBytes(x.Death)
 	}

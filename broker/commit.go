@@ -20,7 +20,7 @@ func decodeCommit(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	in.setTerms(false)
-	if err := checkCommit(in.o, &m, messages); err != nil {
+	if err := checkCommit(in, &m, messages); err != nil {
 		return nil, err
 	}
 	x := &command.Commit{OpHeader: head, Settles: m.Settles}
@@ -30,20 +30,20 @@ func decodeCommit(in *intake, payload []byte) (command.Command, error) {
 	return x, nil
 }
 
-func checkCommit(o *Options, m *transport.Commit, messages int) error {
+func checkCommit(in *intake, m *transport.Commit, messages int) error {
 	switch n := len(m.Settles) + messages; {
 	case n == 0:
 		return refuse(api.CodeInvalid, "nothing to commit")
-	case n > o.MessagesMax:
-		return refuse(api.CodeTooLarge, "%d settles and messages, at most %d", n, o.MessagesMax)
+	case n > in.o.MessagesMax:
+		return refuse(api.CodeTooLarge, "%d settles and messages, at most %d", n, in.o.MessagesMax)
 	}
 	if err := checkSettles(m.Settles); err != nil {
 		return err
 	}
-	var check recordCheck
+	check := recordCheck{in: in}
 	for i := range m.Publishes {
 		p := &m.Publishes[i]
-		if err := check.all(o, p.Records, p.Count); err != nil {
+		if err := check.all(p.Records, p.Count); err != nil {
 			return refuse(err.(*refusedError).Code, "publish %d: %v", i, err)
 		}
 	}

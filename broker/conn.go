@@ -33,6 +33,7 @@ type conn struct {
 	frameMax  int // largest payload that the client accepts
 	identity  clientIdentity
 	heartbeat time.Duration
+	records   recordForm
 
 	routes bool          // see transport.Hello
 	home   uint32        // the group in which the client works if it does not route

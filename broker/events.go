@@ -6,6 +6,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // eventWriter builds Events frames. The sender owns it.
@@ -70,10 +71,14 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 		if d.Handle.Replaced() {
 			continue
 		}
-		if err := w.room(d.Size()); err != nil {
+		size := d.Size()
+		if err := w.room(size); err != nil {
 			return err
 		}
 		if d.Load() {
+			if err := w.convert(&d.Delivery.Record, size); err != nil {
+				return err
+			}
 			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
 			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
 				ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
@@ -89,15 +94,31 @@ func (w *eventWriter) answers(item *dispatch.Output) error {
 		if a.Handle.Replaced() {
 			continue
 		}
-		if err := w.room(a.Size()); err != nil {
+		size := a.Size()
+		if err := w.room(size); err != nil {
 			return err
 		}
 		if a.Load() {
+			if err := w.convert(&a.Answer.Record, size); err != nil {
+				return err
+			}
 			w.e.Answers = append(w.e.Answers, a.Answer)
 			w.s.c.b.metrics.answers.WithLabelValues(a.Answer.Code.String()).Inc()
 		}
 	}
 	return nil
+}
+
+// convert gives a record the form in which the client gets it. size is the room that was made for its
+// delivery or response; a converted record may need more.
+func (w *eventWriter) convert(data *[]byte, size int) error {
+	if !record.HasEnvelope(*data) {
+		return nil
+	}
+	stored := len(*data)
+	*data = w.s.c.records.of(*data)
+	w.size -= size
+	return w.room(size + max(0, len(*data)-stored))
 }
 
 // room sends the current frame if n more bytes do not fit.

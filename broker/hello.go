@@ -81,6 +81,7 @@ func (c *conn) negotiate(h *transport.Hello) error {
 		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
 	}
 	c.version, c.routes = transport.Version, h.Routes
+	c.records = recordForm{envelopes: h.Envelopes, messageMax: c.b.o.MessageMax}
 	c.frameMax = c.b.o.FrameMax
 	if h.FrameMax != 0 {
 		if least := c.b.o.MessageMax + frameSlack; int(h.FrameMax) < least {

@@ -20,8 +20,8 @@ func decodePublish(in *intake, payload []byte) (command.Command, error) {
 	if err := checkChain(&m, in.request.Chains); err != nil {
 		return nil, err
 	}
-	var check recordCheck
-	if err := check.all(in.o, m.Records, m.Count); err != nil {
+	check := recordCheck{in: in}
+	if err := check.all(m.Records, m.Count); err != nil {
 		return nil, err
 	}
 	return &command.Publish{OpHeader: head, Stop: m.Stop, Queue: m.Queue, Count: m.Count, Records: m.Records}, nil

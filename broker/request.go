@@ -19,12 +19,12 @@ func decodeRequest(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	x := &command.Request{OpHeader: head, Queue: m.Queue, NoRetry: m.NoRetry, Taken: m.Taken, WithinMillis: m.WithinMs, Records: m.Records}
-	return x, checkRequest(in.o, &m)
+	return x, checkRequest(in, &m)
 }
 
-func checkRequest(o *Options, m *transport.Request) error {
-	var check recordCheck
-	if err := check.all(o, m.Records, 1); err != nil {
+func checkRequest(in *intake, m *transport.Request) error {
+	check := recordCheck{in: in}
+	if err := check.all(m.Records, 1); err != nil {
 		return err
 	}
 	var info record.Info
@@ -45,8 +45,8 @@ func decodeReply(in *intake, payload []byte) (command.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	var check recordCheck
-	if err := check.all(in.o, m.Records, 1); err != nil {
+	check := recordCheck{in: in}
+	if err := check.all(m.Records, 1); err != nil {
 		return nil, err
 	}
 	if check.bytes > api.MaxAnswerBytes {

@@ -68,6 +68,10 @@ type BrowsedMessage struct {
 	Tenant     string
 	Alone      bool // suspected of crashing its consumer: it is delivered only to a consumer without other messages
 
+	// Of a message with an Envelope only, also without WithEnvelopes.
+	Exchange   string
+	RoutingKey string
+
 	// Of a leased message only.
 	Token      uint64
 	Session    [16]byte
@@ -159,6 +163,7 @@ type browsed struct {
 
 func (c *Conn) browsePage(ctx context.Context, q transport.BrowseQuery, opts []ReadOption) (browsed, error) {
 	var reply transport.BrowseReply
+	q.Envelopes = c.opts.envelopes
 	group, err := c.queryGroup(ctx, "browse", transport.Query{
 		Kind: transport.QueryBrowse, Name: q.Queue, Body: q.AppendTo(nil),
 	}, &reply, opts)
@@ -210,6 +215,7 @@ func browsedFrom(group uint32, in *transport.BrowsedMessage, bodies bool) Browse
 		Attempts: int(in.Attempts), Failures: int(in.Failures),
 		EnqueuedAt: timeOf(in.EnqueuedMs), ReadyAt: timeOf(in.ReadyMs), ExpiresAt: timeOf(in.ExpiresMs),
 		Priority: in.Priority, Group: in.GroupKey, Tenant: in.Tenant, Alone: in.Alone,
+		Exchange: in.Exchange, RoutingKey: in.RoutingKey,
 		Token: in.Token, Session: in.Session, Consumer: in.Consumer, Taker: Taker(in.Taker), LeaseUntil: timeOf(in.DeadlineMs),
 		Death: deathOf(in.Death), History: attemptsOf(in.History), Forgotten: int(in.Forgotten),
 	}

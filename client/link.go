@@ -104,7 +104,7 @@ func shakeHands(ctx context.Context, conn *transport.Conn, o *options, token acc
 	hello := transport.Hello{
 		VersionMin: transport.Version, VersionMax: transport.Version,
 		Client: clientVersion, Name: o.name, FrameMax: transport.FrameMax,
-		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted, Routes: true,
+		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted, Routes: true, Envelopes: o.envelopes,
 	}
 	if !token.IsZero() {
 		hello.Auth, hello.AuthData = transport.AuthToken, []byte(token.Reveal())

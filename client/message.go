@@ -65,6 +65,10 @@ type Message struct {
 	// Subject is compared with the filters of a topic's subscriptions. It consists of words
 	// with dots in between. A word has the characters A-Z a-z 0-9 _ and -.
 	Subject string
+	// Envelope is the exchange, keys and properties of an AMQP publisher; see WithEnvelopes. When
+	// a message with an Envelope is published, its Header, ContentType and CorrelationID replace
+	// those in the envelope's properties.
+	Envelope *Envelope
 }
 
 // Priority returns a pointer to n, for Message.Priority.
@@ -171,20 +175,27 @@ func recordOf(m *Message) (record.Message, error) {
 			return r, err
 		}
 	}
-	if len(m.Header) == 0 {
-		return r, nil
+	if len(m.Header) > 0 {
+		r.Headers = sortedHeaders(m.Header)
 	}
-	names := make([]string, 0, len(m.Header))
-	for name := range m.Header {
+	if m.Envelope != nil {
+		return enclose(r, m.Envelope)
+	}
+	return r, nil
+}
+
+func sortedHeaders(h Header) (all []record.Header) {
+	names := make([]string, 0, len(h))
+	for name := range h {
 		names = append(names, name)
 	}
 	slices.Sort(names)
 	for _, name := range names {
-		for _, value := range m.Header[name] {
-			r.Headers = append(r.Headers, record.Header{Key: name, Value: value})
+		for _, value := range h[name] {
+			all = append(all, record.Header{Key: name, Value: value})
 		}
 	}
-	return r, nil
+	return all
 }
 
 func times(r *record.Message, m *Message) error {
@@ -220,13 +231,13 @@ func roundUp(d time.Duration) int64 {
 }
 
 // MessageOf returns the message of an encoded record, as backups and the log have it, and for a
-// request its deadline. The body shares the memory of the record.
+// request its deadline. The body and the properties of an envelope share the memory of the record.
 func MessageOf(b []byte) (m Message, deadline time.Time, err error) {
 	v, err := record.Parse(b)
 	if err != nil {
 		return m, deadline, err
 	}
-	m.Body = v.Body()
+	m.Body, m.Envelope = v.Body(), (*Envelope)(v.Envelope())
 	for tag, value := range v.Attributes() {
 		if tag == record.TagDeadline {
 			deadline = unixMilli(value)

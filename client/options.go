@@ -45,6 +45,7 @@ type options struct {
 	retryBusy      bool
 	repeats        api.Stop // the refusals as busy after which a waiting call tries again
 	stay           bool
+	envelopes      bool
 	heartbeat      time.Duration
 	session        *identity
 	sessionExpiry  time.Duration // 0: the default of the group

@@ -158,7 +158,7 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 		}
 		m := newMessage{offset: offset + c.Offset() - len(data), length: len(data), to: to}
 		var info record.Info
-		err := info.Peek(data)
+		err := peekNew(b.s.version, &info, data)
 		v := api.Verdict{}
 		switch {
 		case errors.Is(err, record.ErrTooLarge):
@@ -181,6 +181,14 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 		return 0, Result{Code: api.CodeInvalid, Detail: "records: " + err.Error()}
 	}
 	return sum, Result{}
+}
+
+// peekNew reads a record that is not stored yet, if the machine version knows its format.
+func peekNew(v command.Version, info *record.Info, data []byte) error {
+	if record.HasEnvelope(data) && !v.KeepsEnvelopes() {
+		return record.RefuseEnvelope(data)
+	}
+	return info.Peek(data)
 }
 
 // attributeFault returns why the attributes of a well-formed record are invalid, or "".
@@ -453,7 +461,7 @@ func (b *batch) firstFault() string {
 		switch v.Code {
 		case api.CodeInvalid, api.CodeTooLarge:
 			var info record.Info
-			fault := info.Peek(b.record(m))
+			fault := peekNew(b.s.version, &info, b.record(m))
 			if fault == nil {
 				return fmt.Sprintf("message %d: %s", i, b.attributeFault(&info, &b.targets[m.to]))
 			}

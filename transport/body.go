@@ -29,7 +29,8 @@ type Hello struct {
 
 	// Added later:
 
-	Routes bool // the client finds the shard of each name by itself, and wants OpLayout
+	Routes    bool // the client finds the shard of each name by itself, and wants OpLayout
+	Envelopes bool // the client reads records of version 2; for others the node converts them
 }
 
 // HelloOK has the settings of the connection.

@@ -21,7 +21,8 @@ type BrowseQuery struct {
 	Bodies        bool   `body:"required"` // return the records, too
 
 	// Added later, so that an older node returns the other messages, too:
-	IDs []BrowseID // only messages with one of these IDs; at most api.MaxItems
+	IDs       []BrowseID // only messages with one of these IDs; at most api.MaxItems
+	Envelopes bool       // like Hello.Envelopes, which the answering node may not know
 }
 
 // BrowseID is the ID of a message in the queried group.
@@ -65,7 +66,9 @@ type BrowsedMessage struct {
 
 	// Added later:
 
-	Taker api.Taker // of a taken lease, in place of Session and Consumer
+	Taker      api.Taker // of a taken lease, in place of Session and Consumer
+	Exchange   string    // of the envelope, like RoutingKey; both are empty without one
+	RoutingKey string
 }
 
 // ExplainReply is the reply to the query "explain": the reasons why a queue delivers no

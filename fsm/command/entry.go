@@ -52,6 +52,9 @@ func (v Version) AllowsShards() bool { return v >= VersionShards }
 // AllowsTakes reports whether messages can be leased to a user, without a consumer of a session.
 func (v Version) AllowsTakes() bool { return v >= VersionDoors }
 
+// KeepsEnvelopes reports whether a record can have an envelope.
+func (v Version) KeepsEnvelopes() bool { return v >= VersionDoors }
+
 // KeepsOptions reports whether queues can have options: labels and a dead-letter target.
 func (v Version) KeepsOptions() bool { return v >= VersionDoors }
 

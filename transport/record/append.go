@@ -9,7 +9,7 @@ import (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sizes has the sizes of a message's parts.
+// sizes has the sizes of a message's parts. An envelope counts as headers.
 type sizes struct{ attributes, headers, body int }
 
 func (s sizes) total() int { return HeadSize + s.attributes + s.headers + s.body }
@@ -24,8 +24,10 @@ func measure(m *Message) (s sizes) {
 		s.attributes += 1 + uvarintSize(n) + n
 	})
 	for i := range m.Headers {
-		k, v := len(m.Headers[i].Key), len(m.Headers[i].Value)
-		s.headers += uvarintSize(k) + k + uvarintSize(v) + v
+		s.headers += textSize(m.Headers[i].Key) + textSize(m.Headers[i].Value)
+	}
+	if m.Envelope != nil {
+		s.headers += m.Envelope.Size()
 	}
 	s.body = len(m.Body)
 	return s
@@ -58,6 +60,10 @@ func Append(dst []byte, m *Message) ([]byte, error) {
 		dst = appendText(dst, m.Headers[i].Key)
 		dst = appendText(dst, m.Headers[i].Value)
 	}
+	if m.Envelope != nil {
+		dst[start+offVersion] = VersionEnvelope
+		dst = m.Envelope.appendTo(dst)
+	}
 	dst = append(dst, m.Body...)
 	b := dst[start:]
 	binary.BigEndian.PutUint32(b[offCRC:], checksum(b))
@@ -89,6 +95,8 @@ func appendText(dst []byte, s string) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(s))), s...)
 }
 
+func textSize(s string) int { return uvarintSize(len(s)) + len(s) }
+
 func uvarintSize(n int) int {
 	size := 1
 	for ; n >= 0x80; n >>= 7 {
@@ -105,7 +113,7 @@ func (m *Message) check(s sizes) error {
 	if n := s.headers + s.body; n > MessageMax {
 		return bad(ErrTooLarge, "message", fmt.Sprintf("%d bytes of headers and body, at most %d", n, MessageMax))
 	}
-	if s.headers > HeaderBytesMax {
+	if s.headers > HeaderBytesMax && m.Envelope == nil {
 		return bad(ErrTooLarge, "headers", fmt.Sprintf("%d bytes, at most %d", s.headers, HeaderBytesMax))
 	}
 	if len(m.Headers) > HeadersMax {
@@ -124,18 +132,27 @@ func (m *Message) check(s sizes) error {
 			err = bad(ErrValue, t.String(), fmt.Sprintf("%d, at most %d", n, PriorityMax))
 		}
 	})
-	if err != nil {
+	switch {
+	case err != nil:
 		return err
+	case m.Envelope == nil:
+		return checkHeaderList(m.Headers)
+	case len(m.Headers) > 0:
+		return bad(ErrValue, "headers", "a message with an envelope has its headers there")
 	}
-	for i := range m.Headers {
-		h := &m.Headers[i]
+	return m.Envelope.check()
+}
+
+func checkHeaderList(headers []Header) error {
+	for i := range headers {
+		h := &headers[i]
 		switch {
 		case h.Key == "":
-			return bad(ErrValue, "headers", "empty key")
+			return fail(ErrValue, "headers", 0, "empty key")
 		case len(h.Key) > KeyMax:
-			return bad(ErrTooLarge, "headers", fmt.Sprintf("key of %d bytes, at most %d", len(h.Key), KeyMax))
+			return fail(ErrTooLarge, "headers", 0, fmt.Sprintf("key of %d bytes, at most %d", len(h.Key), KeyMax))
 		case !utf8.ValidString(h.Key) || !utf8.ValidString(h.Value):
-			return bad(ErrUTF8, "headers", fmt.Sprintf("header %q", h.Key))
+			return fail(ErrUTF8, "headers", 0, fmt.Sprintf("header %q", h.Key))
 		}
 	}
 	return nil

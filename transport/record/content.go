@@ -19,8 +19,9 @@ func isTraceHeader(key []byte) bool {
 }
 
 // Untraced returns the encoded headers and the body of record b in pieces, without the headers
-// traceparent and tracestate. A record without them is one piece. Like Peek, which must have
-// accepted b, it gives the same result on every replica: malformed headers count as body.
+// traceparent and tracestate. A record without them, or with an envelope, is one piece.
+// Like Peek, which must have accepted b, it gives the same result on every replica: malformed
+// headers count as body.
 func Untraced(b []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		h, err := scanHead(b)
@@ -28,7 +29,7 @@ func Untraced(b []byte) iter.Seq[[]byte] {
 			return
 		}
 		from := HeadSize + h.attributes
-		for off := from; off < h.body(); {
+		for off := from; off < h.body() && !h.envelope; {
 			key, _, next, err := nextHeader(b, off, h.body())
 			if err != nil {
 				break

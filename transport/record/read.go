@@ -109,7 +109,8 @@ func (i *Info) take(t Tag, value []byte) {
 // record.
 type head struct {
 	attributes int
-	headers    int
+	headers    int // or of the envelope
+	envelope   bool
 }
 
 // body returns the offset of the body.
@@ -119,13 +120,17 @@ func fail(err error, part string, offset int, detail string) error {
 	return &Error{Err: err, Part: part, Offset: offset, Detail: detail}
 }
 
+func unknownVersion(b []byte) error {
+	return fail(ErrVersion, "head", offVersion, fmt.Sprintf("%d", b[offVersion]))
+}
+
 // scanHead decodes the fixed part of the record b.
 func scanHead(b []byte) (h head, err error) {
 	if len(b) < HeadSize {
 		return h, fail(ErrTruncated, "head", len(b), fmt.Sprintf("%d bytes, at least %d", len(b), HeadSize))
 	}
-	if b[offVersion] != Version {
-		return h, fail(ErrVersion, "head", offVersion, fmt.Sprintf("%d", b[offVersion]))
+	if h.envelope = b[offVersion] == VersionEnvelope; b[offVersion] != Version && !h.envelope {
+		return h, unknownVersion(b)
 	}
 	if b[offFlags] != 0 {
 		return h, fail(ErrFlags, "head", offFlags, fmt.Sprintf("%#x", b[offFlags]))
@@ -141,7 +146,9 @@ func scanHead(b []byte) (h head, err error) {
 		return h, fail(ErrTooLarge, "attributes", offAttributes, fmt.Sprintf("%d bytes, at most %d", h.attributes, AttributesMax))
 	case left < 0:
 		return h, fail(ErrLength, "attributes", offAttributes, "longer than the record")
-	case headers > HeaderBytesMax:
+	case headers > EnvelopeMax && h.envelope:
+		return h, fail(ErrTooLarge, partEnvelope, offHeaders, fmt.Sprintf("%d bytes, at most %d", headers, EnvelopeMax))
+	case headers > HeaderBytesMax && !h.envelope:
 		return h, fail(ErrTooLarge, "headers", offHeaders, fmt.Sprintf("%d bytes, at most %d", headers, HeaderBytesMax))
 	case int(headers) > left:
 		return h, fail(ErrLength, "headers", offHeaders, "longer than the record")
@@ -215,16 +222,19 @@ func (a *attributes) next() (t Tag, value []byte, err error) {
 
 // nextHeader decodes the header at off. next is the offset of the following one.
 func nextHeader(b []byte, off, end int) (key, value []byte, next int, err error) {
-	n, from, err := uvarint(b, off, end, "headers")
-	if err != nil {
-		return nil, nil, 0, err
+	if key, next, err = nextText(b, off, end, "headers"); err == nil {
+		value, next, err = nextText(b, next, end, "headers")
 	}
-	key = b[from : from+n : from+n]
-	n, from, err = uvarint(b, from+n, end, "headers")
+	return key, value, next, err
+}
+
+// nextText decodes the length and the bytes at off. next is the offset behind them.
+func nextText(b []byte, off, end int, part string) (text []byte, next int, err error) {
+	n, from, err := uvarint(b, off, end, part)
 	if err != nil {
-		return nil, nil, 0, err
+		return nil, 0, err
 	}
-	return key, b[from : from+n : from+n], from + n, nil
+	return b[from : from+n : from+n], from + n, nil
 }
 
 // View gives access to a valid record. It aliases the record.
@@ -256,10 +266,10 @@ func (v View) Body() []byte {
 // LogicalSize returns the size of headers and body.
 func (v View) LogicalSize() int { return v.h.headers + len(v.Body()) }
 
-// Headers returns the headers in the producer's order.
+// Headers returns the headers in the producer's order. A record with an envelope has none.
 func (v View) Headers() iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
-		for off, end := HeadSize+v.h.attributes, v.h.body(); off < end && v.b != nil; {
+		for off, end := HeadSize+v.h.attributes, v.h.body(); off < end && v.b != nil && !v.h.envelope; {
 			key, value, next, err := nextHeader(v.b, off, end)
 			if err != nil || !yield(key, value) { // Parse has checked the headers
 				return
@@ -302,7 +312,17 @@ func (v View) CorrelationID() string { return v.Text(TagCorrelationID) }
 
 // Message returns a copy of the message.
 func (v View) Message() Message {
-	m := Message{Body: append([]byte(nil), v.Body()...)}
+	m := v.shared()
+	m.Body = append([]byte(nil), m.Body...)
+	if m.Envelope != nil {
+		m.Envelope.Properties = append([]byte(nil), m.Envelope.Properties...)
+	}
+	return m
+}
+
+// shared returns the message. Its body and properties alias the record.
+func (v View) shared() Message {
+	m := Message{Body: v.Body(), Envelope: v.Envelope()}
 	for key, value := range v.Headers() {
 		m.Headers = append(m.Headers, Header{Key: string(key), Value: string(value)})
 	}

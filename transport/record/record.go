@@ -6,7 +6,8 @@
 //
 // Start reading at the format below. append.go encodes a record. read.go decodes it in
 // three ways: the complete check of a new message, the attributes for the state
-// machine, and the content for the consumer.
+// machine, and the content for the consumer. envelope.go has version 2, for messages of
+// AMQP publishers, and plain.go converts it for clients that know only version 1.
 //
 // The package is no library for users: its names may change.
 package record
@@ -45,7 +46,7 @@ import (
 // HeadSize is the size of the fixed part.
 const HeadSize = 16
 
-// Version is the version of the format.
+// Version is the version of a record without an envelope.
 const Version = 1
 
 const (
@@ -129,6 +130,7 @@ type Header struct {
 type Message struct {
 	Body          []byte
 	Headers       []Header
+	Envelope      *Envelope // in place of Headers
 	ContentType   string
 	CorrelationID string
 
@@ -193,7 +195,7 @@ var (
 // Error describes an error in a record or a message.
 type Error struct {
 	Err    error  // one of the errors above
-	Part   string // "head", "attributes", "headers", "message", or the name of an attribute
+	Part   string // "head", "attributes", "headers", "envelope", "message", or the name of an attribute
 	Offset int    // in the record; 0 for a message
 	Detail string
 }
@@ -223,6 +225,9 @@ func Check(b []byte) error {
 	}
 	if err := checkAttributes(b, h); err != nil {
 		return err
+	}
+	if h.envelope {
+		return checkEnvelope(b, h)
 	}
 	return checkHeaders(b, h)
 }

@@ -1,0 +1,89 @@
+package broker
+
+import (
+	"strings"
+
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// A client gets records with envelopes only if it has asked for them in its Hello. Other clients get
+// them converted, and their edits keep the envelope that they have never seen.
+
+// recordForm is the form in which a client gets records.
+type recordForm struct {
+	envelopes  bool // see transport.Hello
+	messageMax int  // a converted message must not be larger, or it might not fit into a frame
+}
+
+// of returns a stored record as the client gets it.
+func (f recordForm) of(data []byte) []byte {
+	if f.envelopes {
+		return data
+	}
+	return record.Plain(data, f.messageMax)
+}
+
+// originOf returns the exchange and routing key of a record with an envelope, as valid UTF-8.
+func originOf(data []byte) (exchange, key string) {
+	exchangeBytes, keyBytes := record.Origin(data)
+	return strings.ToValidUTF8(string(exchangeBytes), "\uFFFD"), strings.ToValidUTF8(string(keyBytes), "\uFFFD")
+}
+
+// keepEnvelope gives an edit without an envelope that of the stored message, with the changes that
+// the edit makes to the headers. Its error is a refusal.
+func keepEnvelope(o *Options, g Group, x *command.Amend) error {
+	stored, ok := erasedEnvelope(g, x)
+	if !ok {
+		return nil
+	}
+	v, err := record.Parse(x.Record)
+	if err != nil {
+		return refuse(api.CodeInvalid, "%v", err)
+	}
+	edited, err := v.Message().Enclose(*stored.Envelope, stored.Plain(o.MessageMax))
+	if err == nil {
+		x.Record, err = record.Append(nil, &edited)
+	}
+	if err != nil {
+		return refuse(recordCode(err), "%v", err)
+	}
+	return nil
+}
+
+// refuseErasingEdit refuses a forwarded edit for which keepEnvelope did not find the message, because
+// the sender has no replica or one that lags.
+func refuseErasingEdit(o *Options, g Group, x *command.Amend) *transport.Result {
+	if _, ok := erasedEnvelope(g, x); !ok {
+		return nil
+	}
+	return new(frames.Refusal(api.CodeConflict, "the edit would erase the envelope of an AMQP message: repeat it at the leader, node "+o.Node))
+}
+
+// erasedEnvelope returns the stored message if it has an envelope and x is an edit without one. It
+// finds the message by its place, not by its ID: an edit that is repeated after it took effect then
+// gets the same record again, and so its first result.
+func erasedEnvelope(g Group, x *command.Amend) (stored record.Message, ok bool) {
+	if x.Action != api.AmendEdit || len(x.Items) != 1 || record.HasEnvelope(x.Record) {
+		return stored, false
+	}
+	var found fsm.BrowsePage
+	g.View(func(s *fsm.View) {
+		if s.Version().KeepsEnvelopes() {
+			found, _ = s.Browse(x.Queue, fsm.BrowseQuery{After: x.Items[0].Place - 1, Limit: 1})
+		}
+	})
+	if len(found.Messages) == 0 || found.Messages[0].Place != x.Items[0].Place {
+		return stored, false
+	}
+	data, err := found.Messages[0].Body.Load()
+	if err != nil || !record.HasEnvelope(data) { // an edit may replace a record that is lost
+		return stored, false
+	}
+	v, err := record.Parse(data)
+	return v.Message(), err == nil
+}
