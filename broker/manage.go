@@ -73,7 +73,10 @@ func decodeQueueDelete(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := in.namedHeader(&m.OpHeader, m.Queue)
-	return &command.QueueDelete{OpHeader: head, Queue: m.Queue, IfEmpty: m.IfEmpty, IfUnused: m.IfUnused}, err
+	if err == nil && (m.OnlyReady || m.Force) {
+		err = in.require(command.VersionDoors, "a forced delete, or one that counts only ready messages,")
+	}
+	return &command.QueueDelete{OpHeader: head, Queue: m.Queue, IfEmpty: m.IfEmpty, IfUnused: m.IfUnused, OnlyReady: m.OnlyReady, Force: m.Force}, err
 }
 
 func decodeQueuePurge(in *intake, payload []byte) (command.Command, error) {

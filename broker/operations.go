@@ -91,14 +91,18 @@ var operations = []operation{
 		right: by(rights.checkQueueOptions), audit: always, event: as(queueOptionsEvent),
 	},
 	{
+		op: transport.OpQueueTouch, kind: command.KindQueueTouch, decode: decodeQueueTouch, forward: anyNode,
+		right: onName(access.Any), audit: ifDenied,
+		event: as(func(x *command.QueueTouch) AuditEvent { return AuditEvent{Op: "queue touch", Name: x.Queue} }),
+	},
+	{
 		op: transport.OpQueueUpdate, kind: command.KindQueueUpdate, decode: decodeQueueUpdate, forward: anyNode,
 		right: onName(access.Manage), audit: always,
 		event: as(func(x *command.QueueUpdate) AuditEvent { return AuditEvent{Op: "queue update", Name: x.Queue} }),
 	},
 	{
 		op: transport.OpQueueDelete, kind: command.KindQueueDelete, decode: decodeQueueDelete, forward: anyNode,
-		right: onName(access.Manage), audit: always,
-		event: as(func(x *command.QueueDelete) AuditEvent { return AuditEvent{Op: "queue delete", Name: x.Queue} }),
+		right: by(rights.checkQueueDelete), audit: always, event: as(queueDeleteEvent),
 	},
 	{
 		op: transport.OpQueuePurge, kind: command.KindQueuePurge, decode: decodeQueuePurge, forward: anyNode,

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"cmp"
+	"math/bits"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -24,9 +25,21 @@ func decodeQueueOptions(in *intake, payload []byte) (command.Command, error) {
 	return &command.QueueOptions{OpHeader: head, Queue: m.Queue, Change: m.Change}, err
 }
 
+func decodeQueueTouch(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueTouch
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	if err == nil {
+		err = in.require(command.VersionDoors, "touching a queue")
+	}
+	return &command.QueueTouch{OpHeader: head, Queue: m.Queue}, err
+}
+
 // checkOptions refuses options that must not reach the log.
 func (in *intake) checkOptions(c *api.OptionsChange) error {
-	if err := in.require(command.VersionDoors, "a label or dead-letter target"); err != nil {
+	if err := in.require(command.VersionDoors, "a label or other queue option"); err != nil {
 		return err
 	}
 	if code, text := c.Fault(); code != api.CodeOK {
@@ -47,6 +60,14 @@ func (r rights) checkQueueOptions(x *command.QueueOptions) string {
 // divert messages to a queue that the user may read.
 func (r rights) checkOptions(queue string, o *api.QueueOptions) string {
 	why := r.need(queue, access.Manage)
+	if route := o.Rules.DeadLetterRoute; why == "" && route.Set {
+		if why = r.need(queue, access.Consume); why == "" && route.Exchange != "" {
+			why = r.need(route.Exchange, access.Publish)
+		}
+		if why != "" {
+			why += ", which a dead-letter exchange needs"
+		}
+	}
 	if why != "" || o.DeadLetterTarget == "" {
 		return why
 	}
@@ -56,12 +77,26 @@ func (r rights) checkOptions(queue string, o *api.QueueOptions) string {
 	return why
 }
 
+func (r rights) checkQueueDelete(x *command.QueueDelete) string {
+	if x.Force {
+		return r.need("", access.Admin)
+	}
+	return r.need(x.Queue, access.Manage)
+}
+
 func (r rights) checkMove(from, to string) string {
 	return cmp.Or(r.need(from, access.MoveVerbs()...), r.need(to, access.Publish))
 }
 
 func queueCreateEvent(x *command.QueueCreate) AuditEvent {
 	return AuditEvent{Op: "queue create", Name: x.Queue, Detail: describeOptions(&api.OptionsChange{Set: x.Options})}
+}
+
+func queueDeleteEvent(x *command.QueueDelete) AuditEvent {
+	if x.Force {
+		return AuditEvent{Op: "queue delete", Name: x.Queue, Detail: "even if it is owned"}
+	}
+	return AuditEvent{Op: "queue delete", Name: x.Queue}
 }
 
 func queueOptionsEvent(x *command.QueueOptions) AuditEvent {
@@ -75,6 +110,10 @@ func describeOptions(c *api.OptionsChange) string {
 		parts = append(parts, "dead-letter target "+target)
 	} else if c.RemoveTarget {
 		parts = append(parts, "no dead-letter target")
+	}
+	parts = append(parts, c.Set.Rules.Texts()...)
+	if c.RemoveRules != 0 {
+		parts = append(parts, "removes "+api.Count(bits.OnesCount16(uint16(c.RemoveRules)), "option"))
 	}
 	if n := len(c.Set.Labels); n > 0 {
 		parts = append(parts, "sets "+api.Count(n, "label"))

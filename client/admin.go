@@ -17,7 +17,11 @@ const listPage = 500
 // DeleteOption is an option of DeleteQueue and DeleteTopic.
 type DeleteOption func(*deleteOptions)
 
-type deleteOptions struct{ ifEmpty, ifUnused bool }
+type deleteOptions struct {
+	ifEmpty, ifUnused bool
+	onlyReady, force  bool
+	deleted           *uint64
+}
 
 // IfEmpty deletes the queue only if it has no messages.
 func IfEmpty() DeleteOption { return func(o *deleteOptions) { o.ifEmpty = true } }
@@ -25,6 +29,16 @@ func IfEmpty() DeleteOption { return func(o *deleteOptions) { o.ifEmpty = true }
 // IfUnused deletes the queue only if it has no consumers, or the topic only if it has no
 // subscriptions.
 func IfUnused() DeleteOption { return func(o *deleteOptions) { o.ifUnused = true } }
+
+// OnlyReady lets IfEmpty and CountDeleted count only the ready messages of the queue itself, and IfUnused
+// only its consumers that are not cancelled. It needs machine version 3.
+func OnlyReady() DeleteOption { return func(o *deleteOptions) { o.onlyReady = true } }
+
+// CountDeleted stores in n how many messages were deleted with a queue, including its dead letters.
+func CountDeleted(n *uint64) DeleteOption { return func(o *deleteOptions) { o.deleted = n } }
+
+// Force deletes the queue also if another session owns it. It needs the right admin and machine version 3.
+func Force() DeleteOption { return func(o *deleteOptions) { o.force = true } }
 
 // ReadOption is an option of methods that read. Reads are linearizable unless Stale is
 // given.
@@ -116,8 +130,20 @@ func (c *Conn) DeleteQueue(ctx context.Context, name string, opts ...DeleteOptio
 	for _, opt := range opts {
 		opt(&o)
 	}
-	m := transport.QueueDelete{Queue: name, IfEmpty: o.ifEmpty, IfUnused: o.ifUnused}
-	return c.change(ctx, transport.OpQueueDelete, "delete queue", name, &m, &m.OpHeader)
+	const op = "delete queue"
+	if o.onlyReady || o.force { // an older node would ignore them
+		ctx, cancel := c.bounded(ctx)
+		defer cancel()
+		if err := c.requireVersion(ctx, versionDoors, op, name); err != nil {
+			return err
+		}
+	}
+	m := transport.QueueDelete{Queue: name, IfEmpty: o.ifEmpty, IfUnused: o.ifUnused, OnlyReady: o.onlyReady, Force: o.force}
+	r, err := c.result(ctx, transport.OpQueueDelete, op, name, &m, &m.OpHeader)
+	if err == nil && o.deleted != nil {
+		*o.deleted = r.Value
+	}
+	return err
 }
 
 // PurgeQueue deletes all messages that are not leased to a consumer, and returns their

@@ -122,6 +122,13 @@ var (
 	// ErrPlainQueue means that the queue exists and is not a subscription.
 	ErrPlainQueue = causeError("not a subscription", api.CausePlainQueue)
 
+	// ErrLocked means that another session owns the queue (see QueueOptions.Owned), and is connected.
+	// The error also Is ErrInUse.
+	ErrLocked = causeError("another session owns the queue", api.CauseLocked)
+	// ErrOwnerDetached is like ErrLocked, but the owner is not connected. The queue is deleted unless
+	// the owner returns before its session expires.
+	ErrOwnerDetached = causeError("a session that is not connected owns the queue", api.CauseOwnerDetached)
+
 	// ErrOtherShard means that a Tx, subscription, durable reply or move names queues of
 	// several shards, or that the name of an asynchronous publish or of a part of a batch had
 	// just been given to another shard. Nothing was applied. The error also Is

@@ -35,7 +35,12 @@ type QueueInfo struct {
 	OldestReady time.Time // when the oldest ready message was enqueued, or its delay ended; zero if there is none
 
 	DeadLetterTarget string // see QueueOptions; "(hidden)" if the user has no right on it
-	DeadLetterOwner  string // the user who set the target; "" if the cluster had no users then
+	DeadLetterOwner  string // the user who set the target or route; "" if the cluster had no users then
+
+	Rules         QueueRules // the other options; a name on which the user has no right is "(hidden)"
+	OwnerDetached bool       // the queue is owned by a session that is not connected
+
+	ConsumersCancelled int // Consumers that get no more messages, and end when they have settled theirs
 
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
 
@@ -116,6 +121,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
+		Rules: q.Rules, OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
 		Breaker: BreakerInfo{
 			State: BreakerState(q.Breaker.State), ByHand: q.Breaker.ByHand,

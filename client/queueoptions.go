@@ -1,9 +1,11 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -19,6 +21,63 @@ type QueueOptions struct {
 	// wait in the dead-letter queue while it is missing or full. The user who sets it becomes its
 	// owner, and needs the rights of a move for as long as letters shall be moved.
 	DeadLetterTarget string
+	// DeadLetterRoute routes the dead letters through an exchange of the same shard, in place of a
+	// target. Its owner needs the rights consume on the queue and publish on the exchange.
+	DeadLetterRoute *DeadLetterRoute
+	// DropDeadLetters deletes messages that are rejected, expire or overflow, unless they have a target
+	// or route. Messages at the failure limit are still kept.
+	DropDeadLetters bool
+
+	// Owned binds the queue to the session of this Conn, and deletes it when that ends. Others may
+	// publish, but get ErrLocked if they consume, take, purge, delete, touch or create it. A session
+	// owns at most 1,024 queues.
+	Owned bool
+	// AutoDelete deletes the queue when its last consumer is cancelled or loses its session.
+	AutoDelete bool
+	// ExpiresAfter deletes the queue when it has had no consumer, take, touch or creation for this
+	// long. Like AutoDelete, it waits until the dead letters have reached their target or route.
+	ExpiresAfter time.Duration
+
+	// MaxReady and MaxReadyBytes limit the ready messages; nil is no limit, and 0 is one. The oldest
+	// messages above them that no consumer can get at once become dead letters.
+	MaxReady, MaxReadyBytes *uint64
+	// RefuseWhenFull refuses new messages at these limits with ErrQueueFull, and drops none.
+	RefuseWhenFull bool
+
+	// MaxPriority makes higher priorities count as this one, and a missing one as 0. With 0 the queue
+	// ignores priorities. Values above 31 count as 31.
+	MaxPriority *uint8
+}
+
+// DeadLetterRoute says how dead letters are routed.
+type DeadLetterRoute struct {
+	Exchange string  // "": the default exchange, for which a key names a queue
+	Key      *string // nil: each letter keeps its keys
+}
+
+// QueueRules are the options of a queue except its labels and its target, as values that can be compared.
+type QueueRules = api.QueueRules
+
+// Rules returns the options in the form that QueueInfo and OptionsChange have.
+func (o *QueueOptions) Rules() QueueRules {
+	r := QueueRules{Owned: o.Owned, AutoDelete: o.AutoDelete, ExpiresAfterMs: uint64(roundUp(max(o.ExpiresAfter, 0))),
+		RefuseWhenFull: o.RefuseWhenFull, DropDeadLetters: o.DropDeadLetters}
+	if o.MaxReady != nil {
+		r.MaxReady = api.LimitOf(*o.MaxReady)
+	}
+	if o.MaxReadyBytes != nil {
+		r.MaxReadyBytes = api.LimitOf(*o.MaxReadyBytes)
+	}
+	if o.MaxPriority != nil {
+		r.MaxPriority = api.LimitOf(uint64(min(*o.MaxPriority, api.HighestPriority)))
+	}
+	if route := o.DeadLetterRoute; route != nil {
+		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: route.Exchange, HasKey: route.Key != nil}
+		if route.Key != nil {
+			r.DeadLetterRoute.Key = *route.Key
+		}
+	}
+	return r
 }
 
 // OptionsChange names the options of a queue that change. All others stay as they are.
@@ -28,10 +87,14 @@ type OptionsChange struct {
 	// DeadLetterTarget sets the target, and "" removes it. Setting the same target again makes the
 	// user its owner.
 	DeadLetterTarget *string
+	// SetRules sets its fields that are not zero, after RemoveRules are removed. A dead-letter route and
+	// a target replace each other. Owned cannot change, and MaxPriority only while the queue is empty.
+	SetRules    QueueRules
+	RemoveRules api.RuleSet
 }
 
 func (ch *OptionsChange) wire() api.OptionsChange {
-	c := api.OptionsChange{RemoveLabels: slices.Clone(ch.RemoveLabels)}
+	c := api.OptionsChange{RemoveLabels: slices.Clone(ch.RemoveLabels), Set: api.QueueOptions{Rules: ch.SetRules}, RemoveRules: ch.RemoveRules}
 	for _, name := range slices.Sorted(maps.Keys(ch.SetLabels)) {
 		c.Set.Labels = append(c.Set.Labels, api.Label{Name: name, Value: ch.SetLabels[name]})
 	}
@@ -58,7 +121,10 @@ func (c *Conn) checkOptions(ctx context.Context, op, name string, change *api.Op
 // user becomes its owner.
 func (c *Conn) CreateQueueWithOptions(ctx context.Context, name string, s QueueSettings, o QueueOptions) (Creation, error) {
 	const op = "create queue"
-	change := (&OptionsChange{SetLabels: o.Labels, DeadLetterTarget: &o.DeadLetterTarget}).wire()
+	if o.ExpiresAfter < 0 {
+		return 0, errorf(api.CodeInvalid, op, name, "expiry %v: must not be negative", o.ExpiresAfter)
+	}
+	change := (&OptionsChange{SetLabels: o.Labels, DeadLetterTarget: &o.DeadLetterTarget, SetRules: o.Rules()}).wire()
 	if change.Set.IsZero() {
 		return c.CreateQueueIfMissing(ctx, name, s)
 	}
@@ -94,12 +160,40 @@ func (c *Conn) ChangeQueueOptions(ctx context.Context, name string, ch OptionsCh
 	if err := c.checkOptions(ctx, op, name, &m.Change); err != nil {
 		return err
 	}
-	if target := m.Change.Set.DeadLetterTarget; target != "" {
+	if target := cmp.Or(m.Change.Set.DeadLetterTarget, ch.SetRules.DeadLetterRoute.Exchange); target != "" {
 		if err := c.together(ctx, op, name, target, targetInOne); err != nil {
 			return err
 		}
 	}
 	return c.change(ctx, transport.OpQueueOptions, op, name, &m, &m.OpHeader)
+}
+
+// TouchedQueue is the result of TouchQueue.
+type TouchedQueue struct {
+	QueueInfo
+	Labels map[string]string
+}
+
+// TouchQueue returns the state and the labels of a queue, and counts as a use of it (see
+// QueueOptions.ExpiresAfter). The error Is ErrLocked or ErrOwnerDetached if another session owns the queue.
+// It writes a log entry only for a queue that expires or is owned, and needs any right on the queue.
+func (c *Conn) TouchQueue(ctx context.Context, name string) (TouchedQueue, error) {
+	const op = "touch queue"
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	info, err := c.Queue(ctx, name)
+	if err == nil && (info.Rules.Owned || info.Rules.ExpiresAfterMs > 0) {
+		m := transport.QueueTouch{Queue: name}
+		err = c.change(ctx, transport.OpQueueTouch, op, name, &m, &m.OpHeader)
+	}
+	var labels map[string]string
+	if err == nil {
+		labels, err = c.QueueLabels(ctx, name)
+	}
+	if err != nil {
+		return TouchedQueue{}, about(err, op, name)
+	}
+	return TouchedQueue{info, labels}, nil
 }
 
 // QueueLabels returns the labels of a queue. The map is never nil without an error.

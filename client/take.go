@@ -53,6 +53,7 @@ type Taken struct {
 	EnqueuedAt time.Time
 	LeaseUntil time.Time // on this process's clock
 	Death      *Death    // why the message was dead-lettered; nil for other messages
+	Remaining  uint64    // ready messages that the take has left in the queue
 }
 
 // Taker says who holds a taken message. It is zero for the lease of a consumer.
@@ -103,7 +104,8 @@ func (c *Conn) takeOnce(ctx context.Context, queue string, o *TakeOptions) (take
 				t.giveUp()
 				return err
 			}
-			taken, more = t.messages(queue), api.TakeOutcome(r.Value) == api.TookPart
+			outcome, remaining := api.TakeOutcomeOf(r.Value)
+			taken, more = t.messages(queue, remaining), outcome == api.TookPart
 			return nil
 		})
 	})
@@ -220,7 +222,7 @@ func (t *pendingTake) settle(deliveries []transport.Delivery, item api.SettleIte
 }
 
 // messages returns the taken messages. It nacks those that it cannot decode.
-func (t *pendingTake) messages(queue string) []Taken {
+func (t *pendingTake) messages(queue string, remaining uint64) []Taken {
 	if len(t.deliveries) == 0 {
 		return nil
 	}
@@ -236,7 +238,7 @@ func (t *pendingTake) messages(queue string) []Taken {
 		ref.messageKey, ref.token = messageKey{d.Incarnation, d.Place}, d.Token
 		taken = append(taken, Taken{
 			Message: m, Queue: queue, ID: MessageID{d.Group, d.Index, d.Position}, Handle: ref.handle(),
-			Attempt: int(d.Attempt), Failures: int(d.Failures), Token: d.Token,
+			Attempt: int(d.Attempt), Failures: int(d.Failures), Token: d.Token, Remaining: remaining,
 			EnqueuedAt: time.UnixMilli(d.EnqueuedMs), LeaseUntil: t.sentAt.Add(millis(d.LeaseMs)), Death: deathOf(d.Death),
 		})
 	}

@@ -107,6 +107,7 @@ func (s *State) endEntry() {
 			s.deliverReady(q)
 		}
 	}
+	enforceRules(s)
 	s.bodies.Settled(s.index)
 	s.countMemory()
 }
@@ -201,6 +202,7 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindQueueCreate:  operation(0, (*State).create),
 	command.KindQueueUpdate:  operation(0, (*State).update),
 	command.KindQueueOptions: operation(0, changeOptions),
+	command.KindQueueTouch:   operation(0, touchQueue),
 	command.KindQueueDelete:  operation(0, (*State).deleteQueue),
 	command.KindQueuePurge:   operation(0, purge),
 	command.KindQueuePause:   operation(0, (*State).pause),

@@ -16,11 +16,13 @@ import "github.com/ferrymq/ferrymq/transport/api"
 //	leases of attaches and takes                  Bounds.Held       busy, CauseEntry
 //	words of filters compared with subjects       Bounds.Words      busy, CauseEntry
 //	old messages dropped to make space            Bounds.Evictions  busy, CauseRoom; see overflow.go
+//	ready messages above a limit                  Bounds.Evictions  goes on in the next entry; see readylimit.go
 type budget struct {
 	limits    Bounds
 	spent     [workKinds]int
 	words     int                // compared, also for operations that were refused
 	evictions [purposes]eviction // to make space
+	trimmed   int                // ready messages above a limit
 }
 
 // The limits decide outcomes, so a change needs a new machine version.

@@ -36,6 +36,9 @@ func (s *checker) checkAfterEntry() (err error) {
 		if err = s.checkNothingDeliverable(q); err != nil {
 			err = fmt.Errorf("queue %d: %w", queueID, err)
 		}
+		if _, listed := s.overfull.Get(queueID); err == nil && listed != q.overfull() {
+			err = fmt.Errorf("queue %d has too many ready messages: %v, listed: %v", queueID, !listed, listed)
+		}
 		memory += q.memory()
 		return err == nil
 	})
@@ -290,6 +293,7 @@ func (s *checker) checkTimers() (err error) {
 		has(timerSteady, queueID, q.timersAt.steady)
 		has(timerWall, queueID, q.timersAt.wall)
 		has(timerReserved, queueID, q.isolation.until)
+		has(timerUnused, queueID, q.lifetime.endsAt)
 		if q.breaker != nil {
 			has(timerBreaker, queueID, q.breaker.until)
 		}

@@ -46,6 +46,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 		return fmt.Errorf("queue %d: %d messages, %d bytes counted, %d and %d found",
 			q.id, q.messageCount(), q.bytes, found.messages, found.bytes)
 	}
+	if aside := q.countAside(); aside != q.asideBytes {
+		return fmt.Errorf("queue %d: %d bytes wait or are parked, %d counted", q.id, aside, q.asideBytes)
+	}
 	if n := q.ids.len(); n != found.messages {
 		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.id, n, found.messages)
 	}

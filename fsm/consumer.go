@@ -131,6 +131,9 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 	if q == nil {
 		return s.notFound(c.Queue, "")
 	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
+		return r
+	}
 	if len(x.consumers) >= api.MaxConsumersPerSession || q.members.Len() >= api.MaxConsumersPerQueue ||
 		s.totalCredit(x)+uint64(want.creditMessages) > api.MaxSessionCredit {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
@@ -140,6 +143,7 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 	x.consumers = slices.Insert(slices.Clone(x.consumers), i, member{c.Consumer, want.serial})
 	q.members.Set(want.serial, struct{}{})
 	q.countConsumer(&want, 1)
+	noteConsumer(s, q)
 	s.updateAvailable(q, &want)
 	s.deliverLater(q)
 	return Result{Value: q.id}

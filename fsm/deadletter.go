@@ -15,6 +15,12 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	if reason == api.DeathFailures || reason == api.DeathRejected {
 		s.groupHeadFailed(q, m.subqueue)
 	}
+	if q.dropsDead(reason) {
+		s.countDead(q, reason)
+		s.trace.message(api.TraceDropped, q, m.index, m.position, nil, 0, "the queue drops its dead letters: "+reason)
+		s.endMessage(q, sequence, &m, api.CodeDeadLettered)
+		return
+	}
 	s.settleRequest(&m, api.CodeDeadLettered)
 	d := &api.Death{Queue: q.name, Reason: reason, Attempts: m.attempts, Failures: m.failures,
 		Error: note, AtMs: s.clock.WallMillis}
@@ -27,6 +33,7 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	m.flags &^= flagSuspect
 	if to.fits(m.size) != api.CauseNone {
 		q.parked.Set(sequence, m)
+		q.asideBytes += uint64(m.size)
 		s.trace.message(api.TraceParked, q, m.index, m.position, nil, 0, "the dead-letter queue is full")
 		return
 	}
@@ -64,6 +71,7 @@ func (s *State) moveParked(budget int) int {
 				break
 			}
 			q.parked.Delete(sequence)
+			q.asideBytes -= uint64(m.size)
 			s.moveToDLQ(q, d, sequence, m)
 		}
 	}

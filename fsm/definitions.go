@@ -4,7 +4,7 @@ import "github.com/ferrymq/ferrymq/fsm/command"
 
 // Definitions returns a new state with the topics, queues and subscriptions of s and their settings and options, but
 // without messages, counts, deduplication windows and sessions. A backup has that of a memory shard.
-// Subscriptions that end with a session are left out.
+// Queues and subscriptions that end with a session are left out.
 func Definitions(s *View) (*State, error) {
 	d := New(s.group)
 	d.version, d.index, d.clock, d.tokens = s.version, s.index, s.clock, s.tokens
@@ -17,7 +17,7 @@ func Definitions(s *View) (*State, error) {
 	})
 	d.lastID = s.lastID
 	s.queues.Scan(func(_ uint64, q *queue) bool {
-		if q.deadLetter != 0 && (q.subscription == nil || q.subscription.session == 0) {
+		if q.deadLetter != 0 && !q.rules().Owned && (q.subscription == nil || q.subscription.session == 0) {
 			dead, _ := s.queues.Get(q.deadLetter)
 			d.define(q, dead.paused)
 		}

@@ -46,6 +46,7 @@
 //	access.go                                  users, and what ends when they lose a right
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	options.go                                 labels and the dead-letter target of a queue
+//	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	dedup.go                                   deduplication
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	take.go                                    leases of a user, which need no session

@@ -33,6 +33,9 @@ func (s *State) edit(c *command.Amend) Result {
 	}
 	s.drop(old.index, old.position)
 	q.bytes = q.bytes - uint64(old.size) + uint64(m.size)
+	if at == heldWaiting || at == heldParked {
+		q.asideBytes = q.asideBytes - uint64(old.size) + uint64(m.size)
+	}
 	sequence := c.Items[0].Place
 	q.ids.remove(old.id(), sequence)
 	q.ids.add(m.id(), sequence)
@@ -68,7 +71,7 @@ func (s *State) editable(q *queue, m *message, at held, info *record.Info) Resul
 	switch old, err := s.infoOf(m.index, m.position); {
 	case err != nil:
 		s.fail(err)
-	case !bytes.Equal(old.Group, info.Group) || !bytes.Equal(old.Tenant, info.Tenant) || priorityOf(old) != priorityOf(info):
+	case !bytes.Equal(old.Group, info.Group) || !bytes.Equal(old.Tenant, info.Tenant) || !samePriority(&s.View, q, old, info):
 		return Result{Code: api.CodeInvalid, Detail: "an edit cannot change the group, tenant or priority of a message"}
 	case size <= m.size: // also in a queue that is above its limit
 	case !q.holds(size):
@@ -77,6 +80,15 @@ func (s *State) editable(q *queue, m *message, at held, info *record.Info) Resul
 		return Result{Code: api.CodeBusy, Cause: api.CauseBytes, RetryAfterMs: api.RetryFullMillis}
 	}
 	return Result{}
+}
+
+// samePriority reports whether two records have the same priority in a queue, and in the queue that a
+// dead letter came from.
+func samePriority(s *View, q *queue, a, b *record.Info) bool {
+	if source, ok := s.queues.Get(q.source); ok {
+		q = source
+	}
+	return q.priorityOf(a) == q.priorityOf(b)
 }
 
 // overwrite replaces the message with a sequence number. Its subqueue is never listed as empty

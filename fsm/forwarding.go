@@ -12,7 +12,7 @@ import (
 
 // lettersToForward returns the dead-letter queue of q, if q has a target and that queue has ready letters.
 func lettersToForward(s *View, q *queue) (letters *queue, ok bool) {
-	if q.options == nil || q.options.DeadLetterTarget == "" {
+	if !q.options.forwards() {
 		return nil, false
 	}
 	letters, _ = s.queues.Get(q.deadLetter)
@@ -58,6 +58,10 @@ type Forwarding struct {
 	Owner    string // "": the target was set before the cluster had users, and needs no rights
 	Letters  uint64 // that are ready in From
 
+	// With a route, To is its exchange, and there are no Items.
+	Route  api.DeadLetterRoute
+	Leased uint64 // letters of From
+
 	Items []api.AmendItem // letters that can be moved now, oldest first
 	// Obstacle is why other letters cannot be moved: api.ExplainTargetMissing, -Denied, -Full or
 	// -TooSmall. It is "" if there is none among the letters that were looked at.
@@ -89,10 +93,14 @@ func (s *View) Forwarding(queueID uint64, from LetterCursor, limit int) (f Forwa
 		return f, false
 	}
 	f = Forwarding{From: letters.name, To: q.options.DeadLetterTarget, Owner: q.options.owner, Letters: letters.ready()}
+	if f.Route = q.options.Rules.DeadLetterRoute; f.Route.Set {
+		f.To, f.Leased = f.Route.Exchange, uint64(letters.leased.Len())
+	}
 	targetID, exists := s.names.Get(f.To)
 	switch to, _ := s.queues.Get(targetID); {
-	case f.Owner != "" && !s.access.Rules.MayMove(f.Owner, f.From, f.To):
+	case !ownerMayForward(s, q):
 		f.Obstacle = api.ExplainTargetDenied
+	case f.Route.Set: // the forwarder takes the letters
 	case !exists:
 		f.Obstacle = api.ExplainTargetMissing
 	default:
@@ -123,7 +131,7 @@ func (f *Forwarding) choose(s *View, letters, to *queue, limit int) {
 		case !to.holds(x.size):
 			f.TooLarge++
 		case x.state != api.MessageReady, s.bodies.LacksAttributes(body.ID{Index: x.index, Position: x.position}):
-		case to.fitsAll(uint64(len(f.Items))+1, bytes+uint64(x.size)) != api.CauseNone:
+		case to.admits(amount{uint64(len(f.Items)) + 1, bytes + uint64(x.size)}) != api.CauseNone:
 			f.Obstacle, at.after = api.ExplainTargetFull, at.skipped
 			return
 		case !hasSubqueueRoom(s, to, &x.message):
@@ -164,5 +172,5 @@ func (e *explainer) forwarding() {
 // isForwarded reports whether a queue is a dead-letter queue whose letters have a target.
 func isForwarded(s *View, q *queue) bool {
 	source, ok := s.queues.Get(q.source)
-	return ok && source.options.get().DeadLetterTarget != ""
+	return ok && source.options.forwards()
 }

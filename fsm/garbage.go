@@ -27,8 +27,9 @@ const (
 	discardPurged       discardReason = iota + 1
 	discardQueueDeleted               // the queue was deleted
 	discardTopicDeleted               // the queue was a subscription of a deleted topic
-	discardSessionEnded               // the queue was a subscription that is deleted with its session
-	discardReasonLast   = discardSessionEnded
+	discardSessionEnded               // the queue was owned, or a subscription that is deleted with its session
+	discardUnused                     // the queue was auto-delete, or has expired
+	discardReasonLast   = discardUnused
 )
 
 // discard takes over the messages of a purged or deleted queue. The next entries remove
@@ -108,6 +109,8 @@ func (j *discarded) traceKind(now uint64) (kind, detail string) {
 		detail = "with its topic"
 	case discardSessionEnded:
 		detail = "with its session"
+	case discardUnused:
+		detail = "because it was unused"
 	}
 	if j.index != now {
 		if detail != "" {

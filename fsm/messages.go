@@ -326,6 +326,7 @@ func (s *State) putReady(q *queue, sequence uint64, m message) {
 // putWaiting lets a message wait until m.at, on the clock that its flags name.
 func (s *State) putWaiting(q *queue, sequence uint64, m message) {
 	q.waiting.Set(sequence, m)
+	q.asideBytes += uint64(m.size)
 	q.addTimes(sequence, &m)
 	s.setTimers(q)
 	if m.subqueue != 0 {

@@ -76,6 +76,7 @@ func startAt(s *State, index, token uint64, change func()) error {
 	for _, serial := range serials {
 		s.endSession(s.session(serial))
 	}
+	restartLifetimes(s)
 	change()
 	s.work.budget = budget{limits: s.bounds}
 	s.endEntry()

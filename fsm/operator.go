@@ -70,6 +70,7 @@ func (s *State) takeOut(q *queue, sequence uint64, m *message, at held) {
 		*m, _ = s.takeWaiting(q, sequence) // this also frees a reserved consumer
 	case heldParked:
 		q.parked.Delete(sequence)
+		q.asideBytes -= uint64(m.size)
 		s.markMovable(s.queue(q.deadLetter)) // the next parked message may be smaller
 	default:
 		s.takePacked(q, m.subqueue, sequence)
@@ -274,7 +275,7 @@ func (s *State) moveTo(q *queue, c *command.Amend, sequence uint64, m message, a
 	if !to.holds(m.size) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
-	if full := to.fits(m.size); full != api.CauseNone {
+	if full := to.admits(amount{1, uint64(m.size)}); full != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: full, RetryAfterMs: api.RetryFullMillis}
 	}
 	if cause := s.subqueueCause(to, info, nil); cause != api.CauseNone {

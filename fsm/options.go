@@ -11,17 +11,20 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
-// The state machine only stores the options of a queue. Doors interpret the labels, and the leader's
-// forwarder moves dead letters to the target with the rights of the owner.
+// This file changes and stores the options of a queue. Doors interpret the labels, and the leader's
+// forwarder moves dead letters to the target with the rights of the owner. rules.go acts on the rest.
 
 // queueOptions are the options of a queue. They never change, so snapshots share them. A queue
 // without options has nil.
 type queueOptions struct {
 	api.QueueOptions        // the labels are ordered by name
-	owner            string // the user who set the target; "": there is none, or the cluster had no users then
+	owner            string // the user who set the target or route; "": there is none, or the cluster had no users then
+	session          uint64 // serial of the session that owns the queue; 0: none
 }
 
 var spanTarget = spanning{"a queue with its dead-letter target", sameShard}
+
+var needsOptions = Result{Code: api.CodeUnsupported, Detail: "queue options need machine version 3: upgrade all nodes"}
 
 // get returns a copy that shares the labels.
 func (o *queueOptions) get() queueOptions {
@@ -41,22 +44,44 @@ func (o *queueOptions) memory() uint64 {
 
 func (o *queueOptions) equal(p *queueOptions) bool {
 	a, b := o.get(), p.get()
-	return a.DeadLetterTarget == b.DeadLetterTarget && a.owner == b.owner && slices.Equal(a.Labels, b.Labels)
+	return a.DeadLetterTarget == b.DeadLetterTarget && a.Rules == b.Rules && a.owner == b.owner && slices.Equal(a.Labels, b.Labels)
 }
 
-// with returns the options after a change. A new target has no owner yet.
+// with returns the options after a change. A new target or route has no owner yet.
 func (o *queueOptions) with(c *api.OptionsChange) *queueOptions {
 	next := o.get()
 	if len(c.Set.Labels)+len(c.RemoveLabels) > 0 {
 		next.Labels = changeLabels(next.Labels, c)
 	}
-	if target := c.Set.DeadLetterTarget; c.RemoveTarget || target != "" && target != next.DeadLetterTarget {
-		next.DeadLetterTarget, next.owner = target, ""
+	next.Rules = next.Rules.With(c.Set.Rules, c.RemoveRules)
+	if target := c.Set.DeadLetterTarget; target != "" {
+		next.DeadLetterTarget, next.Rules.DeadLetterRoute = target, api.DeadLetterRoute{}
+	} else if c.RemoveTarget || c.Set.Rules.DeadLetterRoute.Set {
+		next.DeadLetterTarget = ""
+	}
+	if o.losesTarget(c) {
+		next.owner = ""
 	}
 	if next.IsZero() {
 		return nil
 	}
 	return &next
+}
+
+// losesTarget reports whether a change removes the target or route, or names another one.
+func (o *queueOptions) losesTarget(c *api.OptionsChange) bool {
+	was := o.get()
+	removes := c.RemoveTarget && was.DeadLetterTarget != "" || c.RemoveRules&api.RuleDeadLetterRoute != 0 && was.Rules.DeadLetterRoute.Set
+	return removes || namesTarget(&c.Set) && !sameTarget(&c.Set, &was.QueueOptions)
+}
+
+// namesTarget reports whether options have a dead-letter target or route.
+func namesTarget(o *api.QueueOptions) bool {
+	return o.DeadLetterTarget != "" || o.Rules.DeadLetterRoute.Set
+}
+
+func sameTarget(a, b *api.QueueOptions) bool {
+	return a.DeadLetterTarget == b.DeadLetterTarget && a.Rules.DeadLetterRoute == b.Rules.DeadLetterRoute
 }
 
 // changeLabels returns a new list. Of two labels with the same name, the later one counts.
@@ -88,25 +113,28 @@ func (o *queueOptions) differ(wanted api.QueueOptions) bool {
 // or CodeOK.
 func checkOptions(v command.Version, name string, c *api.OptionsChange) Result {
 	if !v.KeepsOptions() {
-		return Result{Code: api.CodeUnsupported, Detail: "queue options need machine version 3: upgrade all nodes"}
+		return needsOptions
 	}
 	if code, text := c.Fault(); code != api.CodeOK {
 		return Result{Code: code, Detail: text}
 	}
-	if fault := targetFault(name, c.Set.DeadLetterTarget); fault != "" {
+	if fault := targetFault(name, &c.Set); fault != "" {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
 	return Result{}
 }
 
-func targetFault(queue, target string) string {
-	switch target {
+func targetFault(queue string, o *api.QueueOptions) string {
+	if exchange := o.Rules.DeadLetterRoute.Exchange; exchange != "" {
+		return nameFault("dead-letter exchange", exchange)
+	}
+	switch o.DeadLetterTarget {
 	case "":
 		return ""
 	case queue:
 		return "a queue cannot be its own dead-letter target"
 	}
-	return nameFault("dead-letter target", target)
+	return nameFault("dead-letter target", o.DeadLetterTarget)
 }
 
 // planOptions returns the options of a queue after a change that checkOptions has accepted, or why
@@ -119,30 +147,33 @@ func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (
 	if s.labelMemory-old.memory()+next.memory() > uint64(s.bounds.Labels) {
 		return nil, Result{Code: api.CodeTooLarge, Detail: "the labels of all queues in the shard would exceed 64 MiB"}
 	}
-	target := c.Set.DeadLetterTarget
-	if target == "" {
+	if old == nil && c.Set.Rules.Owned {
+		next.session = x.serial
+	}
+	if !namesTarget(&c.Set) {
 		return next, Result{}
 	}
-	if s.isTopic(target) {
+	if s.isTopic(c.Set.DeadLetterTarget) {
 		return nil, Result{Code: api.CodeInvalid, Detail: "the dead-letter target is a topic, and must be a queue"}
 	}
-	if r := s.checkOwner(target); r.Code != api.CodeOK && !s.HasName(target) {
+	target := cmp.Or(c.Set.DeadLetterTarget, c.Set.Rules.DeadLetterRoute.Exchange)
+	if r := s.checkOwner(target); target != "" && r.Code != api.CodeOK && !s.HasName(target) {
 		return nil, s.spans(r, spanTarget, target, s.group)
 	}
-	if s.access.HasUsers() && (c.RemoveTarget || target != old.get().DeadLetterTarget) {
+	if s.access.HasUsers() && old.losesTarget(c) {
 		next.owner = x.user()
 	}
 	return next, Result{}
 }
 
-// adoptTarget makes the user who names the same target again its owner, as adopt does for a
+// adoptTarget makes the user who names the same target or route again its owner, as adopt does for a
 // subscription. A client without credentials replaces only an owner who lacks a right.
-func adoptTarget(s *State, q *queue, x *session, target string) {
+func adoptTarget(s *State, q *queue, x *session, named *api.QueueOptions) {
 	o := q.options.get()
-	if target == "" || target != o.DeadLetterTarget || !s.access.HasUsers() {
+	if !namesTarget(named) || !sameTarget(named, &o.QueueOptions) || !s.access.HasUsers() {
 		return
 	}
-	if x.principal != "" || o.owner != "" && !s.access.Rules.MayMove(o.owner, q.name+api.DeadLetterSuffix, target) {
+	if x.principal != "" || !ownerMayForward(&s.View, q) {
 		o.owner = x.user()
 		setOptions(s, q, &o)
 	}
@@ -155,13 +186,16 @@ func (q *queue) divertsWith(next *api.QueueSettings) bool {
 	expires := next.ExpiredDead && (!was.ExpiredDead || next.TTLMs != was.TTLMs)
 	drops := next.Overflow == api.OverflowDropOldest &&
 		(next.Overflow != was.Overflow || next.MaxMessages != was.MaxMessages || next.MaxBytes != was.MaxBytes)
-	return (expires || drops) && q.options.get().DeadLetterTarget != ""
+	return (expires || drops) && q.options.forwards()
 }
 
 func setOptions(s *State, q *queue, o *queueOptions) {
 	if !q.options.equal(o) {
 		s.labelMemory += o.memory() - q.options.memory()
-		s.queue(q.id).options = o // a new queue is not yet among those whose memory the entry counts
+		q = s.queue(q.id) // a new queue is not yet among those whose memory the entry counts
+		was := q.rules()
+		q.options = o
+		rulesChanged(s, q, was)
 		s.definitions++
 	}
 }
@@ -176,11 +210,14 @@ func changeOptions(s *State, x *session, c *command.QueueOptions) Result {
 		return r
 	}
 	next, r := planOptions(&s.View, x, q.options, &c.Change)
+	if r.Code == api.CodeOK {
+		r = planRules(&s.View, x, q, next)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}
 	setOptions(s, q, next)
-	adoptTarget(s, q, x, c.Change.Set.DeadLetterTarget)
+	adoptTarget(s, q, x, &c.Change.Set)
 	return Result{Value: q.id}
 }
 
@@ -217,15 +254,17 @@ func optionsOf(s *View, name string) (o queueOptions, exists bool) {
 	return o, exists
 }
 
-// append appends the options to the item of their queue in a snapshot.
-func (o *queueOptions) append(b []byte, v command.Version) []byte {
+// appendOptions appends the options and the lifetime to the item of their queue in a snapshot.
+func appendOptions(b []byte, q *queue, v command.Version) []byte {
+	o := q.options
 	switch {
 	case !v.KeepsOptions():
 		return b
 	case o == nil:
 		return wire.AppendNil(b)
 	}
-	return wire.AppendString(command.AppendOptions(b, o.QueueOptions), o.owner)
+	b = wire.AppendUint(wire.AppendString(command.AppendOptions(b, o.QueueOptions), o.owner), o.session)
+	return wire.AppendInt(wire.AppendBool(wire.AppendBool(b, q.lifetime.consumed), q.lifetime.overdue), q.lifetime.endsAt)
 }
 
 func (x *restorer) options(c *wire.Cursor, q *queue) {
@@ -234,20 +273,31 @@ func (x *restorer) options(c *wire.Cursor, q *queue) {
 	}
 	q.options = new(queueOptions)
 	command.ReadOptions(c, &q.options.QueueOptions)
-	q.options.owner = c.StringMax(api.MaxPrincipalBytes)
+	q.options.owner, q.options.session = c.StringMax(api.MaxPrincipalBytes), c.Uint()
+	q.lifetime.consumed, q.lifetime.overdue = c.Bool(), c.Bool()
+	x.s.timers.move(timerUnused, q.id, &q.lifetime.endsAt, readDeadline(c))
 	x.s.labelMemory += q.options.memory()
 }
 
 // checkOptions checks the options of all queues, and the count of their labels.
 func (s *checker) checkOptions() (err error) {
-	memory := uint64(0)
+	memory, owned := uint64(0), 0
 	s.queues.Scan(func(_ uint64, q *queue) bool {
-		if fault := s.optionsFault(q); fault != "" {
+		if fault := cmp.Or(s.optionsFault(q), s.lifetimeFault(q)); fault != "" {
 			err = fmt.Errorf("options of queue %d: %s", q.id, fault)
 		}
 		memory += q.options.memory()
+		if q.rules().Owned {
+			owned++
+		}
 		return err == nil
 	})
+	for _, queues := range s.ownedQueues { // only counted
+		owned -= queues.Len()
+	}
+	if err == nil && owned != 0 {
+		err = fmt.Errorf("%d owned queues more than their sessions have", owned)
+	}
 	if err == nil && (memory != s.labelMemory || memory > api.MaxShardLabelBytes) {
 		err = fmt.Errorf("the labels take %d bytes, %d counted", memory, s.labelMemory)
 	}
@@ -261,14 +311,16 @@ func (s *checker) optionsFault(q *queue) string {
 		return ""
 	case o.IsZero() || q.deadLetter == 0 || !s.version.KeepsOptions():
 		return "it must have none"
-	case o.owner != "" && (o.DeadLetterTarget == "" || !s.access.HasUsers()):
+	case o.owner != "" && (!o.forwards() || !s.access.HasUsers()):
 		return "an owner without a target or without users"
+	case q.subscription != nil && o.Rules != noRules:
+		return "rules of a subscription"
 	}
 	for i := 1; i < len(o.Labels); i++ {
 		if o.Labels[i-1].Name >= o.Labels[i].Name {
 			return "the labels are out of order"
 		}
 	}
-	_, fault := api.LabelsFault(o.Labels)
-	return cmp.Or(fault, targetFault(q.name, o.DeadLetterTarget))
+	_, fault := (&api.OptionsChange{Set: o.QueueOptions}).Fault()
+	return cmp.Or(fault, targetFault(q.name, &o.QueueOptions))
 }

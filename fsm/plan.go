@@ -66,7 +66,7 @@ func (p *plan) checkSimple() (r Result, sure bool) {
 		return Result{}, true
 	}
 	q := b.targets[0].queue
-	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || !b.s.subqueuesFit(q, len(b.messages)) {
+	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || q.rules().RefuseWhenFull || !b.s.subqueuesFit(q, len(b.messages)) {
 		return Result{}, false
 	}
 	sum := uint64(0)
@@ -133,6 +133,9 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	r := p.space(q)
+	if cause := q.refusesReady(amount{r.taken.messages + 1, r.taken.bytes + uint64(a.size)}); cause != api.CauseNone {
+		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
+	}
 	v, evicted = p.b.s.checkSpaceIn(r, a.size, &p.evictions[why], reserved)
 	switch {
 	case why != forRefusing:

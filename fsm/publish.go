@@ -345,6 +345,7 @@ func (b *batch) arrival(i int) arrival {
 func (b *batch) record(m *newMessage) []byte { return b.s.work.entry[m.offset : m.offset+m.length] }
 
 func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival) api.Verdict {
+	deliverBeforeRefusing(b.s, q, a.size)
 	e := &b.s.work.budget.evictions[forRefusing]
 	v, evicted := b.s.checkSpace(q, a, e, 0)
 	if v.Code != api.CodeOK {

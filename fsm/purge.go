@@ -8,13 +8,16 @@ import (
 // purge removes all messages that are not leased, and resumes parked groups that have none
 // left. With Taken it also removes taken messages. If the entry cannot end all their leases, the
 // result is OK with CauseEntry, and the client purges again.
-func purge(s *State, _ *session, c *command.QueuePurge) Result {
+func purge(s *State, x *session, c *command.QueuePurge) Result {
 	if c.Taken && !s.version.AllowsTakes() {
 		return Result{Code: api.CodeUnsupported, Detail: "takes need machine version 3"}
 	}
 	q := s.queueNamed(c.Queue)
 	if q == nil {
 		return s.notFound(c.Queue, "")
+	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
+		return r
 	}
 	taken := c.Taken && q.takes.Len() > 0
 	switch {
@@ -67,7 +70,7 @@ func discardUnleased(s *State, q *queue) uint64 {
 	q.indexKept(&away)
 	s.keepSubqueues(q, away.subqueues)
 	s.discard(q, away, discardPurged)
-	q.bytes = q.leasedBytes
+	q.bytes, q.asideBytes = q.leasedBytes, 0
 	q.purged += n
 	s.markMovable(q)
 	return n

@@ -27,6 +27,7 @@ type queue struct {
 	*messages          // may be noMessages, see ownMessages
 	bytes       uint64 // headers and bodies of all messages
 	leasedBytes uint64 // of the leased ones
+	asideBytes  uint64 // of the waiting and parked ones; derived
 
 	published, acked, dead, purged uint64
 	overflowed, missed, duplicates uint64
@@ -34,6 +35,7 @@ type queue struct {
 	deliveries                     deliveries
 	recalled                       []uint64 // see settle.go
 
+	lifetime     lifetime      // see lifetime.go
 	isolation    isolation     // see isolation.go
 	breaker      *breaker      // nil: none
 	bucket       *bucket       // nil: no dispatch rate
@@ -151,6 +153,9 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 	if r := s.checkNewName(c.Queue, c.Durability); r.Code != api.CodeOK {
 		return r
 	}
+	if c.Options.Rules.Owned && s.ownedQueues.count(x.serial) >= api.MaxOwnedQueues {
+		return Result{Code: api.CodeTooLarge, Detail: "the session owns 1024 queues, which is the most"}
+	}
 	if s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
@@ -169,10 +174,14 @@ func createAgain(s *State, q *queue, x *session, c *command.QueueCreate, setting
 	if q.subscription != nil {
 		return Result{Code: api.CodeConflict, Detail: "the queue is a subscription"}
 	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
+		return r
+	}
 	conflict := otherSettings(s.version, q.settings != *settings || q.options.differ(c.Options), "the queue exists with other settings")
 	r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, conflict))
 	if r.Code.Accepted() {
-		adoptTarget(s, q, x, c.Options.DeadLetterTarget)
+		adoptTarget(s, q, x, &c.Options)
+		renew(s, q)
 	}
 	return r
 }
@@ -279,10 +288,19 @@ func (s *State) update(x *session, c *command.QueueUpdate) Result {
 }
 
 // deleteQueue deletes a queue and its dead-letter queue with all messages.
-func (s *State) deleteQueue(_ *session, c *command.QueueDelete) Result {
+func (s *State) deleteQueue(x *session, c *command.QueueDelete) Result {
+	if (c.OnlyReady || c.Force) && !s.version.KeepsOptions() {
+		return needsOptions
+	}
 	q, r := s.owned(c.Queue)
 	if q == nil {
 		return r
+	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK && !c.Force {
+		return r
+	}
+	if c.OnlyReady {
+		return deleteByReady(s, q, c)
 	}
 	d := s.queue(q.deadLetter)
 	n := q.messageCount() + d.messageCount()
@@ -294,6 +312,19 @@ func (s *State) deleteQueue(_ *session, c *command.QueueDelete) Result {
 	}
 	if takes := q.takes.Len() + d.takes.Len(); c.IfUnused && takes > 0 {
 		return Result{Code: api.CodeInUse, Value: uint64(takes), Detail: "the queue or its dead-letter queue has taken messages"}
+	}
+	s.dissolvePair(q, discardQueueDeleted)
+	return Result{Value: n}
+}
+
+// deleteByReady deletes a queue. Only its ready messages and running consumers count.
+func deleteByReady(s *State, q *queue, c *command.QueueDelete) Result {
+	n := q.ready() + q.reservedCount()
+	if c.IfEmpty && n > 0 {
+		return Result{Code: api.CodeInUse, Value: n, Detail: "the queue has messages"}
+	}
+	if used := runningConsumers(&s.View, q, q.members.Len()); c.IfUnused && used > 0 {
+		return Result{Code: api.CodeInUse, Value: uint64(used), Detail: "the queue has consumers"}
 	}
 	s.dissolvePair(q, discardQueueDeleted)
 	return Result{Value: n}
@@ -352,6 +383,9 @@ func (s *State) dissolve(q *queue, why discardReason) {
 	s.discard(q, *q.messages, why)
 	s.setMemory(&q.memoryCounted, 0)
 	s.labelMemory -= q.options.memory()
+	renew(s, q)
+	s.ownedQueues.remove(q)
+	s.overfull.Delete(q.id)
 	s.movable.Delete(q.id)
 	s.deadLettering.Delete(q.id)
 	s.names.Delete(q.name)

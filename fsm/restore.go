@@ -24,6 +24,7 @@ func (x *restorer) derive() error {
 	var err error
 	s.queues.Scan(func(_ uint64, q *queue) bool {
 		if q.bytes, err = x.claimBodies(q.messages); err == nil {
+			q.asideBytes = q.countAside()
 			x.indexTimes(q)
 			err = (&checker{&s.View}).checkPair(q)
 		}
@@ -64,6 +65,8 @@ func (x *restorer) derive() error {
 		}
 		s.setMemory(&q.memoryCounted, q.memory())
 		s.markMovable(q)
+		s.markOverfull(q)
+		s.ownedQueues.add(q)
 		return true
 	})
 	return s.Check()
@@ -233,7 +236,7 @@ func (x *restorer) deriveSubqueues(q *queue) (err error) {
 	}
 	o.findFree()
 	front, _, ok := q.front()
-	o.list(&o.plain, o.tenant(""), 0, api.DefaultPriority, front, ok)
+	o.list(&o.plain, o.tenant(""), 0, q.plainPriority(), front, ok)
 	o.all.Scan(func(n uint32, l *subqueue) bool {
 		ready := l.readyList.ready()
 		l.messages += ready

@@ -339,7 +339,7 @@ func (s *State) endSession(x *session) bool {
 		s.endLeases(c, ending{cause: api.CauseSessionEnded, lost: true}, nil)
 		s.remove(x, c)
 	}
-	if !s.deleteBoundSubscriptions(x) {
+	if !s.deleteBoundSubscriptions(x) || !deleteOwnedQueues(s, x) {
 		return false
 	}
 	s.work.budget.spent[workTimed]++
@@ -397,7 +397,7 @@ func (s *State) makeRoomForSession(principal string) Result {
 }
 
 // evict ends the session that has been detached longest among the eligible ones without consumers,
-// subscriptions and requests. It reports whether there was one. A session with stored
+// subscriptions, owned queues and requests. It reports whether there was one. A session with stored
 // results that its client may still ask for is ended only if all others have such results
 // too.
 func (s *State) evict(eligible func(*session) bool) bool {
@@ -408,7 +408,7 @@ func (s *State) evict(eligible func(*session) bool) bool {
 		if !eligible(x) {
 			return true // other users have at most MaxSessions - MaxUserSessions
 		}
-		if len(x.consumers) == 0 && s.boundSubscriptions[x.serial] == nil && s.requests.count[x.serial] == 0 {
+		if len(x.consumers) == 0 && s.boundSubscriptions[x.serial] == nil && s.ownedQueues.count(x.serial) == 0 && s.requests.count[x.serial] == 0 {
 			if found == 0 || len(x.results) == 0 {
 				found = x.serial
 			}

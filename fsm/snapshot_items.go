@@ -28,7 +28,7 @@ func (f *frameWriter) queue(q *queue) bool {
 	if f.version.LimitsIsolation() {
 		b = wire.AppendBool(wire.AppendInt(wire.AppendUint(b, q.isolation.consumer), q.isolation.until), q.isolation.lapsed)
 	}
-	f.b = appendSubscription(q.options.append(b, f.version), q)
+	f.b = appendSubscription(appendOptions(b, q, f.version), q)
 	if f.hasUsers && q.subscription != nil {
 		f.b = wire.AppendString(f.b, q.subscription.owner)
 	}

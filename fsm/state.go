@@ -47,10 +47,12 @@ type View struct {
 	byID               map[api.SessionID]uint64
 	sessionCounts      map[string]int                          // of the sessions in byID, by principal
 	boundSubscriptions map[uint64]*btree.Map[uint64, struct{}] // subscriptions that are deleted with a session, by its serial
+	ownedQueues        ownedQueues
 	timers             timers
 	detached           *btree.BTreeG[due]          // detached sessions, by the time when they were detached
 	movable            btree.Map[uint64, struct{}] // queues whose first parked message fits into the dead-letter queue
 	deadLettering      btree.Map[uint64, struct{}] // queues with message groups that still have to follow their dead-lettered head
+	overfull           btree.Map[uint64, struct{}] // queues that still have to drop ready messages
 
 	takes         int    // consumers that are takes
 	messageMemory uint64 // see memory.go
@@ -103,7 +105,7 @@ func New(group uint32) *State {
 	return &State{View: View{
 		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()}, layout: layout.None(),
 		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
-		timers: newTimers(), detached: newDues(), bounds: defaultBounds(),
+		ownedQueues: ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(),
 	}}
 }
 

@@ -30,7 +30,7 @@ func (q *queue) subqueueFault(l *subqueue) string {
 		return "key is out of bounds"
 	case l.tenant != "" && !q.settings.Fair:
 		return "tenant of a queue that is not fair"
-	case l.group == "" && l.tenant == "" && l.priority == api.DefaultPriority:
+	case l.group == "" && l.tenant == "" && l.priority == q.plainPriority():
 		return "it is the default subqueue"
 	case l.group == "" && (l.given != 0 || l.last != 0 || l.parked || l.deadLettering):
 		return "it is no group"
@@ -50,8 +50,8 @@ func (q *queue) subqueueKeyOf(info *record.Info) (subqueueKey, bool) {
 	if info.Present.Has(record.TagGroupKey) {
 		return subqueueKey{group: string(info.Group)}, true
 	}
-	tenant, priority := q.tenantOf(info), priorityOf(info)
-	return subqueueKey{tenant: tenant, priority: priority}, tenant != "" || priority != api.DefaultPriority
+	tenant, priority := q.tenantOf(info), q.priorityOf(info)
+	return subqueueKey{tenant: tenant, priority: priority}, tenant != "" || priority != q.plainPriority()
 }
 
 func (q *queue) tenantOf(info *record.Info) string {
@@ -59,13 +59,6 @@ func (q *queue) tenantOf(info *record.Info) string {
 		return string(info.Tenant)
 	}
 	return ""
-}
-
-func priorityOf(info *record.Info) uint8 {
-	if info.Present.Has(record.TagPriority) {
-		return info.Priority
-	}
-	return api.DefaultPriority
 }
 
 // findSubqueue returns the number of a message's subqueue, if it exists.
@@ -151,7 +144,7 @@ func (q *queue) subqueueFor(info *record.Info) uint32 {
 	if n, ok := o.named[key]; ok {
 		return n
 	}
-	l := &subqueue{gen: o.gen, number: o.takeFree(), group: key.group, tenant: q.tenantOf(info), priority: priorityOf(info)}
+	l := &subqueue{gen: o.gen, number: o.takeFree(), group: key.group, tenant: q.tenantOf(info), priority: q.priorityOf(info)}
 	o.add(l)
 	return l.number
 }
@@ -315,7 +308,7 @@ func (q *queue) relistPlain() {
 	o := q.subqueues
 	front, _, ok := q.front()
 	t := o.tenant("")
-	o.list(&o.plain, t, 0, api.DefaultPriority, front, ok)
+	o.list(&o.plain, t, 0, q.plainPriority(), front, ok)
 	q.level(t)
 }
 
@@ -454,6 +447,7 @@ func (q *queue) removePacked(n uint32, sequence uint64) {
 func (s *State) takeWaiting(q *queue, sequence uint64) (message, bool) {
 	m, ok := q.waiting.Delete(sequence)
 	if ok {
+		q.asideBytes -= uint64(m.size)
 		q.removeTimes(sequence, &m)
 	}
 	if ok && m.subqueue != 0 {

@@ -33,7 +33,7 @@ func (s *View) mayConsume(user string, q *queue) bool {
 var takeAgain = Result{Code: api.CodeBusy, Cause: api.CauseWindow, RetryAfterMs: api.RetryWindowMillis}
 
 // take carries out a Take, or sends the leases of an earlier one with the same number again. The stored
-// result has the serial of the take as its value, and the returned one an api.TakeOutcome.
+// result has the serial of the take as its value, and the returned one what api.TakeOutcomeOf reads.
 func take(s *State, c *command.Take) Result {
 	x, r := s.admit(&c.OpHeader, 1)
 	first := x != nil
@@ -59,10 +59,11 @@ func take(s *State, c *command.Take) Result {
 		return takeAgain
 	}
 	s.closed(x, t.number, api.CodeOK)
-	r.Value = uint64(api.TookAll)
+	outcome := api.TookAll
 	if _, ready := q.next(); ready && !q.settings.Exclusive && s.mayDeliver(q) {
-		r.Value = uint64(api.TookPart)
+		outcome = api.TookPart
 	}
+	r.Value = outcome.Value(q.ready() + q.reservedCount())
 	return r
 }
 
@@ -72,6 +73,10 @@ func startTake(s *State, x *session, c *command.Take) Result {
 	if q == nil {
 		return r
 	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
+		return r
+	}
+	renew(s, q)
 	t := &consumer{
 		gen: s.gen, serial: s.nextSerial(), session: x.serial, queue: q.id, number: c.Consumer, live: true,
 		taker:          api.Taker{User: x.user(), Door: c.Door},
@@ -88,6 +93,7 @@ func startTake(s *State, x *session, c *command.Take) Result {
 			s.wake(q, kind)
 		}
 	}
+	trimReady(s, q)
 	s.consumers.Set(t.serial, t)
 	s.addTake(q, t)
 	s.work.takenFrom = append(s.work.takenFrom, q.id)

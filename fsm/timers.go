@@ -23,7 +23,8 @@ const (
 	timerAnswer   timerKind = 10 // the same, on the steady clock
 	timerSteady   timerKind = 11 // a message of a queue waits for the steady clock
 	timerReserved timerKind = 12 // a consumer is no longer reserved for the suspects of a queue
-	timerKinds              = 13
+	timerUnused   timerKind = 13 // an unused queue is deleted
+	timerKinds              = 14
 )
 
 type timer struct {
@@ -36,7 +37,7 @@ type timer struct {
 // field of its owner, so no snapshot has it. A consumer has one timer for all its leases.
 // It is set to the earliest one or before, and corrected when it fires, so that deliveries
 // and acks change no timer. A queue has one timer for each clock, and one each for its
-// breaker, its rate and its reserved consumer.
+// breaker, its rate, its reserved consumer and its lifetime.
 type timers struct {
 	lease, steady, wall *btree.BTreeG[timer]
 	count               [timerKinds]int
@@ -91,7 +92,7 @@ type Deadline struct {
 // NextDeadline returns when the state needs the next entry, rounded up to 10 ms. It is
 // false if no timer is set.
 func (s *View) NextDeadline() (d Deadline, ok bool) {
-	if s.discarded.Len() > 0 || s.movable.Len() > 0 || s.deadLettering.Len() > 0 {
+	if s.discarded.Len() > 0 || s.movable.Len() > 0 || s.deadLettering.Len() > 0 || s.overfull.Len() > 0 {
 		d.LeaseMillis = dueNow(s.clock.LeaseMillis)
 	} else if t, waits := s.timers.lease.Min(); waits {
 		d.LeaseMillis = roundedDeadline(t.deadline, s.clock.LeaseMillis)
@@ -123,8 +124,8 @@ func dueNow(clock int64) int64 {
 }
 
 // NeedsClock reports whether a timer is pending on the steady clock, or on the lease
-// clock except for sessions without leases. While one is, the leader proposes a clock
-// entry if no other entry has moved the clocks for a while. This limits the time that a
+// clock except for sessions without leases and unused queues. While one is, the leader
+// proposes a clock entry if no other entry has moved the clocks for a while. This limits the time that a
 // new leader can lose: if it does not know how much time has passed, it continues from
 // the last entry.
 func (s *View) NeedsClock() bool {
@@ -168,6 +169,8 @@ func (s *State) fire(t timer) bool {
 		return s.endRequest(t.id)
 	case timerReserved:
 		return s.lapseReservation(s.queue(t.id))
+	case timerUnused:
+		return endUnused(s, s.queue(t.id))
 	case timerDedup:
 		return s.expireIDs(t.id)
 	}

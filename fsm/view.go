@@ -136,7 +136,7 @@ func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m 
 	i := MessageInfo{State: state, Place: sequence, ID: api.MessageID{Group: s.group, Index: m.index, Position: m.position},
 		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
-		Priority: api.DefaultPriority, Suspect: m.flags&flagSuspect != 0}
+		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0}
 	if m.subqueue != 0 {
 		l, _ := q.subqueues.all.Get(m.subqueue)
 		i.Priority, i.Group, i.Tenant = l.priority, l.group, l.tenant
@@ -468,7 +468,9 @@ func (s *View) info(q *queue) api.QueueInfo {
 	i.DedupIDs, i.Shard, i.Durability = uint64(q.window.len()), s.shardName(), s.Durability()
 	if o := q.options; o != nil {
 		i.DeadLetterTarget, i.DeadLetterOwner = o.DeadLetterTarget, o.owner
+		i.Rules, i.OwnerDetached = o.Rules, ownerDetached(s, q)
 	}
+	i.ConsumersCancelled = i.Consumers - uint32(runningConsumers(s, q, math.MaxInt))
 	if sub := q.subscription; sub != nil {
 		t, _ := s.topics.Get(sub.topic)
 		i.Topic, i.Filter, i.Required, i.Session = t.name, sub.filter, sub.required, sub.session != 0

@@ -180,6 +180,11 @@ type QueueDelete struct {
 	Queue    string
 	IfEmpty  bool
 	IfUnused bool `body:"required"`
+
+	// From machine version 3 on:
+
+	OnlyReady bool // the conditions and the result count only ready messages, and consumers that are not cancelled
+	Force     bool // also if another session owns it; needs the right admin
 }
 
 type QueuePurge struct {
@@ -202,7 +207,7 @@ type Result struct {
 	RetryAfterMs uint32
 	Index        uint64 // log entry in which the operation was applied
 	Position     uint32 // position of the first message in that entry; message i of a publish has Position+i
-	Value        uint64 // Attach: last processed operation number; CodeFenced: the current epoch; purge and GroupResume: number of messages; Consume, creates and Subscribe: ID of the queue or topic; publish to a topic: number of queues that got a message; Await: 1 if there is an answer; Take: an api.TakeOutcome
+	Value        uint64 // Attach: last processed operation number; CodeFenced: the current epoch; purge and GroupResume: number of messages; Consume, creates and Subscribe: ID of the queue or topic; publish to a topic: number of queues that got a message; Await: 1 if there is an answer; Take: see api.TakeOutcomeOf
 	Detail       string
 	Items        []api.Verdict `body:"required"` // one for each message, settle item or amended message; empty if all have the result Code
 

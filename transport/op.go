@@ -31,6 +31,8 @@ const (
 	OpAwait   Op = 25 // Await: not an operation, answered by a Result
 	OpTake    Op = 26 // Take
 
+	OpQueueTouch Op = 29 // QueueTouch
+
 	OpQueueCreate  Op = 32 // QueueCreate
 	OpQueueUpdate  Op = 33 // QueueUpdate
 	OpQueueDelete  Op = 34 // QueueDelete
@@ -82,7 +84,8 @@ var opNames = map[Op]string{
 	OpCommit: "Commit", OpAmend: "Amend", OpRequest: "Request", OpReply: "Reply", OpAwait: "Await", OpTake: "Take",
 	OpQueueBreaker: "QueueBreaker", OpGroupResume: "GroupResume", OpTenantWeight: "TenantWeight",
 	OpTopicCreate: "TopicCreate", OpTopicDelete: "TopicDelete", OpSubscribe: "Subscribe", OpQueueOptions: "QueueOptions",
-	OpQuery: "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
+	OpQueueTouch: "QueueTouch",
+	OpQuery:      "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
 	OpGoAway: "GoAway", OpQueryReply: "QueryReply", OpLayout: "Layout", OpPeerHello: "PeerHello",
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",

@@ -15,6 +15,16 @@ type QueueOptions struct {
 func (q QueueOptions) AppendTo(dst []byte) []byte   { return appendBody(dst, &q) }
 func (q *QueueOptions) Decode(payload []byte) error { return Unmarshal(payload, q) }
 
+// QueueTouch renews the expiry of a queue, and is refused if another session owns it. It needs machine
+// version 3.
+type QueueTouch struct {
+	OpHeader
+	Queue string `body:"required"`
+}
+
+func (q QueueTouch) AppendTo(dst []byte) []byte   { return appendBody(dst, &q) }
+func (q *QueueTouch) Decode(payload []byte) error { return Unmarshal(payload, q) }
+
 // LabelList is the reply to the query "labels".
 type LabelList struct {
 	Labels []api.Label `body:"required"` // ordered by name

@@ -5,7 +5,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
-// Take leases messages to the user of the session. The value of its result is an api.TakeOutcome.
+// Take leases messages to the user of the session. api.TakeOutcomeOf reads the value of its result.
 // The messages follow as deliveries for Consumer, and then a Closed with api.CodeOK. Until then the
 // operation is unanswered: if the client repeats it, it gets the leases that still exist.
 type Take struct {

@@ -54,6 +54,7 @@ const (
 	KindCopy         Kind = 34
 	KindTake         Kind = 35
 	KindQueueOptions Kind = 36
+	KindQueueTouch   Kind = 37
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -97,6 +98,7 @@ var table = [...]struct {
 	KindCopy:         {"copy", func() Command { return new(Copy) }},
 	KindTake:         {"take", func() Command { return new(Take) }},
 	KindQueueOptions: {"queueoptions", func() Command { return new(QueueOptions) }},
+	KindQueueTouch:   {"queuetouch", func() Command { return new(QueueTouch) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -40,6 +40,11 @@ type QueueDelete struct {
 	Queue    string
 	IfEmpty  bool
 	IfUnused bool
+
+	// From machine version 3 on, and only written if one of them is set:
+
+	OnlyReady bool // the conditions and the result count only ready messages, and consumers that are not cancelled
+	Force     bool // also if another session owns it
 }
 
 func (*QueueDelete) Kind() Kind { return KindQueueDelete }
@@ -48,6 +53,10 @@ func (x *QueueDelete) fields(f *codec) {
 	f.text(&x.Queue)
 	f.bool(&x.IfEmpty)
 	f.bool(&x.IfUnused)
+	if x.OnlyReady || x.Force || f.reads && f.in.Left() > 0 {
+		f.bool(&x.OnlyReady)
+		f.bool(&x.Force)
+	}
 }
 
 // QueuePurge deletes the messages of a queue that no consumer holds.

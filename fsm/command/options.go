@@ -21,6 +21,22 @@ func (x *QueueOptions) fields(f *codec) {
 		f.text(&x.Change.RemoveLabels[i])
 	}
 	f.bool(&x.Change.RemoveTarget)
+	remove := uint32(x.Change.RemoveRules)
+	if f.uint32(&remove); f.reads {
+		x.Change.RemoveRules = api.RuleSet(remove)
+	}
+}
+
+// QueueTouch renews the expiry of a queue.
+type QueueTouch struct {
+	OpHeader
+	Queue string
+}
+
+func (*QueueTouch) Kind() Kind { return KindQueueTouch }
+func (x *QueueTouch) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
 }
 
 // options lists the fields of queue options.
@@ -30,6 +46,17 @@ func (f *codec) options(o *api.QueueOptions) {
 		f.text(&o.Labels[i].Value)
 	}
 	f.text(&o.DeadLetterTarget)
+	r, route := &o.Rules, &o.Rules.DeadLetterRoute
+	for _, flag := range [...]*bool{&r.Owned, &r.AutoDelete, &r.RefuseWhenFull, &r.DropDeadLetters, &route.Set, &route.HasKey} {
+		f.bool(flag)
+	}
+	f.uint(&r.ExpiresAfterMs)
+	for _, l := range [...]*api.Limit{&r.MaxReady, &r.MaxReadyBytes, &r.MaxPriority} {
+		f.bool(&l.Set)
+		f.uint(&l.Max)
+	}
+	f.text(&route.Exchange)
+	f.text(&route.Key)
 }
 
 // queueCreation is like creation, with the options as the last field. A command with options has all

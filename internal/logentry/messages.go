@@ -107,12 +107,16 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.QueueOptions:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Options = x.Queue, options(x.Change)
+	case *command.QueueTouch:
+		c = numbered(&x.OpHeader)
+		c.Queue = x.Queue
 	case *command.QueueUpdate:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Settings = x.Queue, new(x.Settings)
 	case *command.QueueDelete:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.IfEmpty, c.IfUnused = x.Queue, x.IfEmpty, x.IfUnused
+		c.OnlyReady, c.Force = x.OnlyReady, x.Force
 	case *command.QueuePurge:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.WithTaken = x.Queue, x.Taken

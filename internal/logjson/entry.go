@@ -55,6 +55,8 @@ type Command struct {
 	Settings       *api.QueueSettings `json:"settings,omitempty"`
 	Options        *api.OptionsChange `json:"options,omitempty"`
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
+	OnlyReady      bool               `json:"only_ready,omitempty"`
+	Force          bool               `json:"force,omitempty"`
 	IfMissing      bool               `json:"if_missing,omitempty"` // commands that create something
 	Durability     api.Durability     `json:"durability,omitempty"` // as well
 	IfEmpty        bool               `json:"if_empty,omitempty"`

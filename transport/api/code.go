@@ -78,6 +78,9 @@ const (
 	CauseOtherShard Cause = 28 // unsupported: another shard owns the name; Value has the revision of the layout
 	CauseDurability Cause = 29 // conflict: the shard that owns the name has another durability
 	CauseLayout     Cause = 30 // busy: the shard is not open yet, or the name is being given to another shard
+
+	CauseLocked        Cause = 31 // in_use: another session owns the queue
+	CauseOwnerDetached Cause = 32 // in_use: the same, and that session is not connected
 )
 
 // CodeNames maps each code to its name.
@@ -106,6 +109,7 @@ var CauseNames = map[Cause]string{
 	CauseRequeued: "requeued",
 	CauseSettings: "settings", CauseFilter: "filter", CauseOtherTopic: "other_topic", CausePlainQueue: "plain_queue",
 	CauseUnreadable: "unreadable",
+	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 }
 

@@ -47,9 +47,13 @@ type QueueInfo struct {
 	Durability Durability
 
 	DeadLetterTarget string // see QueueOptions
-	DeadLetterOwner  string // the user who set the target; "" if the cluster had no users then
+	DeadLetterOwner  string // the user who set the target or route; "" if the cluster had no users then
 
 	Polled bool // it had a take or watch in the last minute; only the leader knows, not the state
+
+	Rules              QueueRules
+	OwnerDetached      bool   // it is owned by a session that is not connected
+	ConsumersCancelled uint32 // consumers that only settle what they hold; included in Consumers
 }
 
 // BreakerState is the state of a queue's circuit breaker.

@@ -25,16 +25,21 @@ type Label struct {
 type QueueOptions struct {
 	Labels           []Label
 	DeadLetterTarget string `body:"required"` // the queue to which dead letters are moved; "": none
+	Rules            QueueRules
 }
 
 // IsZero reports whether no option is set.
-func (o *QueueOptions) IsZero() bool { return len(o.Labels) == 0 && o.DeadLetterTarget == "" }
+func (o *QueueOptions) IsZero() bool {
+	return len(o.Labels) == 0 && o.DeadLetterTarget == "" && o.Rules == QueueRules{}
+}
 
-// OptionsChange names the options of a queue that change. Removals come first.
+// OptionsChange names the options of a queue that change. Removals come first. A dead-letter target and a
+// dead-letter route replace each other.
 type OptionsChange struct {
 	Set          QueueOptions // a zero field stays as it is, and so do other labels
 	RemoveLabels []string
 	RemoveTarget bool `body:"required"`
+	RemoveRules  RuleSet
 }
 
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
@@ -51,6 +56,15 @@ func (c *OptionsChange) Fault() (Code, string) {
 	}
 	if len(c.Set.DeadLetterTarget) > MaxNameBytes {
 		return CodeInvalid, fmt.Sprintf("the name of the dead-letter target is longer than %d bytes", MaxNameBytes)
+	}
+	if fault := c.Set.Rules.Fault(); fault != "" {
+		return CodeInvalid, fault
+	}
+	switch {
+	case c.Set.DeadLetterTarget != "" && c.Set.Rules.DeadLetterRoute.Set:
+		return CodeInvalid, "a queue has either a dead-letter target or a dead-letter exchange"
+	case c.RemoveRules&^allRules != 0:
+		return CodeInvalid, "an option to remove is unknown"
 	}
 	return CodeOK, ""
 }

@@ -7,7 +7,7 @@ const (
 	MaxDoorBytes = 16      // of the name of a door
 )
 
-// TakeOutcome is the value of the result of a take.
+// TakeOutcome is the two lowest bits of the value of the result of a take.
 type TakeOutcome uint64
 
 // Unless it is TookNothing, the deliveries follow the result, and a Closed follows them.
@@ -16,6 +16,16 @@ const (
 	TookAll     TakeOutcome = 1 // another take would have got nothing
 	TookPart    TakeOutcome = 2 // more messages were ready
 )
+
+const takeOutcomeBits = 2
+
+// Value returns the value of the result of a take that leaves this number of ready messages.
+func (o TakeOutcome) Value(remaining uint64) uint64 { return remaining<<takeOutcomeBits | uint64(o) }
+
+// TakeOutcomeOf returns the parts of the value of a take's result. With TookNothing, remaining is 0.
+func TakeOutcomeOf(value uint64) (o TakeOutcome, remaining uint64) {
+	return TakeOutcome(value & (1<<takeOutcomeBits - 1)), value >> takeOutcomeBits
+}
 
 // Taker says who has taken a message. It is zero for a lease of an ordinary consumer.
 type Taker struct {

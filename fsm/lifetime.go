@@ -1,0 +1,198 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/tidwall/btree"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Three options delete a queue without a command.
+//
+//  1. An owned queue ends with its session. Until then it is locked for all others, but they may publish.
+//  2. An auto-delete queue ends with its last consumer. A cancelled consumer is gone, whatever it still
+//     holds. A detached one stays until its session ends.
+//  3. A queue that expires ends when it has had no consumer, take, touch or creation for its time.
+//
+// The last two wait until their dead letters have been forwarded.
+
+// ownedQueues has the IDs of the queues that each session owns, by its serial. It is derived, and is
+// looked up, never iterated.
+type ownedQueues map[uint64]*btree.Map[uint64, struct{}]
+
+func (o ownedQueues) count(session uint64) int {
+	if o[session] == nil {
+		return 0
+	}
+	return o[session].Len()
+}
+
+// add adds a queue if it is owned.
+func (o ownedQueues) add(q *queue) {
+	session := q.options.get().session
+	if session == 0 {
+		return
+	}
+	if o[session] == nil {
+		o[session] = &btree.Map[uint64, struct{}]{}
+	}
+	o[session].Set(q.id, struct{}{})
+}
+
+func (o ownedQueues) remove(q *queue) {
+	if session := q.options.get().session; o.count(session) > 1 {
+		o[session].Delete(q.id)
+	} else {
+		delete(o, session)
+	}
+}
+
+// checkLock returns why a session may not use a queue that another one owns, or CodeOK.
+func checkLock(s *View, x *session, q *queue) Result {
+	if q.options == nil || q.options.session == 0 || q.options.session == x.serial {
+		return Result{}
+	}
+	if ownerDetached(s, q) {
+		return Result{Code: api.CodeInUse, Cause: api.CauseOwnerDetached}
+	}
+	return Result{Code: api.CodeInUse, Cause: api.CauseLocked}
+}
+
+func ownerDetached(s *View, q *queue) bool {
+	owner, owned := s.sessions.Get(q.options.get().session)
+	return owned && !owner.attached
+}
+
+// deleteOwnedQueues deletes the queues of a session that ends, the oldest first. It returns false if the
+// entry's budget is used up.
+func deleteOwnedQueues(s *State, x *session) bool {
+	for s.ownedQueues.count(x.serial) > 0 {
+		if !s.work.budget.take(workTimed, 1) {
+			return false
+		}
+		queueID, _, _ := s.ownedQueues[x.serial].Min()
+		s.dissolvePair(s.queue(queueID), discardSessionEnded)
+	}
+	return true
+}
+
+// lifetime is the state of a queue that is deleted when it is unused.
+type lifetime struct {
+	consumed bool  // it is auto-delete, and has had a consumer
+	overdue  bool  // its time has come, but dead letters wait to be forwarded
+	endsAt   int64 // its timer, on the lease clock; 0: none
+}
+
+// renew begins the time of a queue again. reviewLifetime sets the timer at the end of the entry.
+func renew(s *State, q *queue) {
+	q.lifetime.overdue = false
+	s.timers.move(timerUnused, q.id, &q.lifetime.endsAt, 0)
+}
+
+// noteConsumer notes that a queue has a consumer, which may be gone before the entry ends.
+func noteConsumer(s *State, q *queue) {
+	q.lifetime.consumed = q.rules().AutoDelete
+	renew(s, q)
+}
+
+// touchQueue renews a queue. The value of the result is its ID.
+func touchQueue(s *State, x *session, c *command.QueueTouch) Result {
+	if !s.version.KeepsOptions() {
+		return needsOptions
+	}
+	q := s.queueNamed(c.Queue)
+	if q == nil {
+		return s.notFound(c.Queue, "")
+	}
+	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
+		return r
+	}
+	renew(s, q)
+	return Result{Value: q.id}
+}
+
+// runningConsumers counts the consumers of a queue that are not cancelled, up to most.
+func runningConsumers(s *View, q *queue, most int) (n int) {
+	if q.detached == 0 {
+		return min(q.present, most)
+	}
+	q.members.Scan(func(serial uint64, _ struct{}) bool {
+		if c, _ := s.consumers.Get(serial); !c.closing {
+			n++
+		}
+		return n < most
+	})
+	return n
+}
+
+// reviewLifetime deletes a queue whose time has come, or sets its timer.
+func reviewLifetime(s *State, q *queue) {
+	l, now := &q.lifetime, max(1, s.clock.LeaseMillis) // a deadline of 0 would be none
+	switch after := int64(q.rules().ExpiresAfterMs); {
+	case runningConsumers(&s.View, q, 1) > 0:
+		noteConsumer(s, q)
+	case l.consumed || l.overdue:
+		if !endUnused(s, q) {
+			s.timers.move(timerUnused, q.id, &l.endsAt, now)
+		}
+	case after > 0 && l.endsAt == 0:
+		s.timers.move(timerUnused, q.id, &l.endsAt, s.clock.LeaseMillis+after)
+	}
+}
+
+// endUnused deletes an unused queue, unless it has dead letters to forward. It returns false if the
+// entry's budget is used up.
+func endUnused(s *State, q *queue) bool {
+	if awaitsForwarding(&s.View, q) {
+		renew(s, q)
+		q.lifetime.overdue = true
+		return true
+	}
+	if !s.work.budget.take(workTimed, 1) {
+		return false
+	}
+	s.dissolvePair(q, discardUnused)
+	return true
+}
+
+// awaitsForwarding reports whether a queue has dead letters to forward, or is about to have some: the
+// timers of the lease clock fire before those that end a time to live.
+func awaitsForwarding(s *View, q *queue) bool {
+	if !q.options.forwards() {
+		return false
+	}
+	d, _ := s.queues.Get(q.deadLetter)
+	at := q.timersAt
+	due := at.steady != 0 && at.steady <= s.clock.SteadyMillis || at.wall != 0 && at.wall <= s.clock.WallMillis
+	return due || q.overfull() || d.messageCount() > 0 || q.parked.Len() > 0
+}
+
+// restartLifetimes treats all queues as new, for a state that has lost its consumers with its cluster.
+// Otherwise a restored backup would lack its auto-delete queues.
+func restartLifetimes(s *State) {
+	for _, q := range s.queues.Values() {
+		if r := q.rules(); r.AutoDelete || r.ExpiresAfterMs > 0 {
+			q = s.queue(q.id)
+			q.lifetime.consumed = false
+			renew(s, q)
+		}
+	}
+}
+
+// lifetimeFault returns why the owner or the lifetime of a queue is wrong, or "".
+func (s *checker) lifetimeFault(q *queue) string {
+	r, l, session := q.rules(), &q.lifetime, q.options.get().session
+	switch _, known := s.sessions.Get(session); {
+	case r.Owned != known || r.Owned != (session != 0):
+		return fmt.Sprintf("owned is %v, by session %d", r.Owned, session)
+	case s.ownedQueues.count(session) > api.MaxOwnedQueues:
+		return "its session owns too many queues"
+	case l.consumed && !r.AutoDelete, (l.overdue || l.endsAt != 0) && !l.consumed && r.ExpiresAfterMs == 0:
+		return fmt.Sprintf("lifetime %+v without its option", *l)
+	case (l.overdue || l.endsAt != 0) && runningConsumers(s.View, q, 1) > 0:
+		return fmt.Sprintf("lifetime %+v with a consumer", *l)
+	}
+	return ""
+}

@@ -1,0 +1,95 @@
+package fsm
+
+import (
+	"cmp"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The limits of ready messages do not count leased, scheduled, retrying or parked ones. So a queue can
+// also pass them without a publish, for example by a nack.
+//
+// A queue that refuses checks each new message, and keeps what returns to it. Any other queue accepts
+// all messages, and delivers what it can. Then its oldest ready messages become dead letters, until it
+// is within its limits. So a waiting consumer gets a message even with a limit of 0.
+
+func (q *queue) readyBytes() uint64 { return q.bytes - q.leasedBytes - q.asideBytes }
+
+// readyCause returns which limit the ready messages exceed together with more.
+func (q *queue) readyCause(more amount) api.Cause {
+	switch r := q.rules(); {
+	case !r.MaxReady.Allows(q.ready() + more.messages):
+		return api.CauseMessages
+	case !r.MaxReadyBytes.Allows(q.readyBytes() + more.bytes):
+		return api.CauseBytes
+	}
+	return api.CauseNone
+}
+
+// refusesReady returns the limit of ready messages at which a queue refuses more, or CauseNone.
+func (q *queue) refusesReady(more amount) api.Cause {
+	if q.options == nil || !q.options.Rules.RefuseWhenFull {
+		return api.CauseNone
+	}
+	return q.readyCause(more)
+}
+
+// admits returns the limit of its settings or options at which a queue refuses moved messages, or CauseNone.
+func (q *queue) admits(more amount) api.Cause {
+	return cmp.Or(q.fitsAll(more.messages, more.bytes), q.refusesReady(more))
+}
+
+// overfull reports whether a queue has to drop ready messages.
+func (q *queue) overfull() bool {
+	return q.options != nil && !q.options.Rules.RefuseWhenFull && q.readyCause(amount{}) != api.CauseNone
+}
+
+// deliverBeforeRefusing delivers now what would be delivered at the end of the entry, if the queue would
+// refuse a message. So the outcome does not depend on how many messages share an entry. A queue that
+// also drops by its settings is left out, because a plan relies on the messages that it can drop.
+func deliverBeforeRefusing(s *State, q *queue, size uint32) {
+	if q.refusesReady(amount{1, uint64(size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+		s.deliverReady(q)
+	}
+}
+
+// trimReady drops the oldest ready messages of a queue that has too many. An entry drops about as many
+// as it can have stored, and Bounds.Evictions more. The next entries drop the rest.
+func trimReady(s *State, q *queue) {
+	if q.overfull() {
+		s.deliverReady(q)
+	}
+	b, before := &s.work.budget, q.overflowed
+	for most := s.bounds.Evictions + int(s.work.position) + b.spent[workFanOut]; q.overfull() && b.trimmed < most && s.broken == nil; b.trimmed++ {
+		_, n, _ := q.oldestReady()
+		sequence, m := s.takeReady(q, n)
+		q.overflowed++
+		s.setTimers(q)
+		s.deadLetter(q, sequence, m, api.DeathOverflow, "")
+	}
+	if q.overflowed != before { // the entry may have delivered from both queues already
+		s.deliverReady(q)
+		s.deliverReady(s.queue(q.deadLetter))
+	}
+	s.markOverfull(q)
+}
+
+// markOverfull notes whether the next entry has to drop messages of a queue.
+func (s *View) markOverfull(q *queue) {
+	if q.overfull() {
+		s.overfull.Set(q.id, struct{}{})
+	} else {
+		s.overfull.Delete(q.id)
+	}
+}
+
+// countAside returns the size of the waiting and parked messages.
+func (h *messages) countAside() (bytes uint64) {
+	add := func(_ uint64, m message) bool {
+		bytes += uint64(m.size)
+		return true
+	}
+	h.waiting.Scan(add)
+	h.parked.Scan(add)
+	return bytes
+}

@@ -1,0 +1,121 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// The rules are the options that the state machine acts on. lifetime.go deletes queues, and readylimit.go
+// limits their ready messages. This file has what they share, priorities and dead letters.
+
+// noRules is shared by all queues without options. It is never changed.
+var noRules api.QueueRules
+
+// rules returns the rules of a queue, for reading.
+func (q *queue) rules() *api.QueueRules {
+	if q.options == nil {
+		return &noRules
+	}
+	return &q.options.Rules
+}
+
+// planRules returns why a queue cannot change its rules to those of next, or CodeOK.
+func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
+	was, now := q.rules(), next.get().Rules
+	drops := !now.RefuseWhenFull && (now.MaxReady.Set || now.MaxReadyBytes.Set) &&
+		(was.RefuseWhenFull || now.MaxReady != was.MaxReady || now.MaxReadyBytes != was.MaxReadyBytes)
+	switch {
+	case q.subscription != nil && now != noRules:
+		return Result{Code: api.CodeInvalid, Detail: "the only options of a subscription are labels and a dead-letter target"}
+	case now.Owned != was.Owned:
+		return Result{Code: api.CodeInvalid, Detail: "a queue can be owned only from its creation"}
+	case now.MaxPriority != was.MaxPriority && (q.messageCount() > 0 || q.parksGroups()):
+		return Result{Code: api.CodeConflict, Detail: "the highest priority can be changed only while the queue is empty and no message group is parked"}
+	case drops && next.forwards() && !s.mayConsume(x.user(), q): // see divertsWith
+		return Result{Code: api.CodeDenied, Detail: "these limits send waiting messages to the dead-letter target, which needs the right consume on the queue"}
+	}
+	return Result{}
+}
+
+// rulesChanged brings the state of a queue in line with its new rules.
+func rulesChanged(s *State, q *queue, was *api.QueueRules) {
+	now := q.rules()
+	if now.AutoDelete != was.AutoDelete || now.ExpiresAfterMs != was.ExpiresAfterMs {
+		q.lifetime.consumed = q.lifetime.consumed && now.AutoDelete
+		renew(s, q)
+	}
+	s.ownedQueues.add(q)
+	s.overfull.Delete(q.id) // enforceRules looks at it again
+}
+
+// enforceRules applies the rules to the queues that the entry has changed, in the order of their IDs.
+// It follows the deliveries.
+func enforceRules(s *State) {
+	if !s.version.KeepsOptions() {
+		return
+	}
+	ids := append(make([]uint64, 0, 16), s.overfull.Keys()...)
+	for _, queueID := range s.work.changed {
+		q, ok := s.queues.Get(queueID)
+		if ok && q.source != 0 { // its last letter may have been forwarded
+			q, ok = s.queues.Get(q.source)
+		}
+		if ok && q.options != nil && q.options.Rules != noRules {
+			ids = append(ids, q.id)
+		}
+	}
+	slices.Sort(ids)
+	for _, queueID := range slices.Compact(ids) {
+		q := s.queue(queueID)
+		trimReady(s, q)
+		reviewLifetime(s, q)
+	}
+}
+
+// plainPriority returns the priority of messages without one. They need no subqueue.
+func (q *queue) plainPriority() uint8 {
+	if q.rules().MaxPriority.Set {
+		return 0
+	}
+	return api.DefaultPriority
+}
+
+// priorityOf returns the priority that a message has in a queue.
+func (q *queue) priorityOf(info *record.Info) uint8 {
+	switch highest := q.rules().MaxPriority; {
+	case !info.Present.Has(record.TagPriority):
+		return q.plainPriority()
+	case highest.Allows(uint64(info.Priority)):
+		return info.Priority
+	default:
+		return uint8(highest.Max)
+	}
+}
+
+// forwards reports whether dead letters have a target or a route.
+func (o *queueOptions) forwards() bool {
+	return o != nil && (o.DeadLetterTarget != "" || o.Rules.DeadLetterRoute.Set)
+}
+
+// dropsDead reports whether a queue deletes a dead letter at once. Messages that have failed are kept, so
+// that a person can look at them.
+func (q *queue) dropsDead(reason string) bool {
+	return q.rules().DropDeadLetters && !q.options.forwards() && reason != api.DeathFailures && reason != api.DeathGroup
+}
+
+// ownerMayForward reports whether the owner of a queue's target or route has the rights that it needs.
+// Those on the queues behind the default exchange are checked for each letter.
+func ownerMayForward(s *View, q *queue) bool {
+	o, rules := q.options, s.access.Rules
+	switch exchange := o.Rules.DeadLetterRoute.Exchange; {
+	case o.owner == "":
+		return true
+	case o.DeadLetterTarget != "":
+		return rules.MayMove(o.owner, q.name+api.DeadLetterSuffix, o.DeadLetterTarget)
+	default:
+		return rules.May(o.owner, access.Consume, q.name+api.DeadLetterSuffix) && (exchange == "" || rules.May(o.owner, access.Publish, exchange))
+	}
+}

@@ -1,0 +1,143 @@
+package api
+
+import (
+	"fmt"
+	"time"
+)
+
+// Limits of the rules of queues. They belong to the machine version.
+const (
+	MaxOwnedQueues        = 1024 // of a session in a shard
+	HighestPriority       = 31
+	MaxDeadLetterKeyBytes = 255
+)
+
+// QueueRules are the options of a queue that the state machine acts on. The zero value has none.
+type QueueRules struct {
+	Owned          bool   // by the session that creates it
+	AutoDelete     bool   // after its last consumer, once it has had one
+	ExpiresAfterMs uint64 // it is deleted when it has been unused for so long; 0: never
+
+	MaxReady       Limit // ready messages
+	MaxReadyBytes  Limit
+	RefuseWhenFull bool // at these two limits; otherwise the oldest ready messages become dead letters
+
+	MaxPriority Limit // higher priorities count as this one, and a missing one as 0
+
+	DropDeadLetters bool            // except those at the failure limit; without effect while they have a target or route
+	DeadLetterRoute DeadLetterRoute `body:"required"`
+}
+
+// Limit is an upper limit that may be 0. The zero value is no limit.
+type Limit struct {
+	Set bool
+	Max uint64 `body:"required"`
+}
+
+// LimitOf returns the limit n.
+func LimitOf(n uint64) Limit { return Limit{Set: true, Max: n} }
+
+// Allows reports whether n is within the limit.
+func (l Limit) Allows(n uint64) bool { return !l.Set || n <= l.Max }
+
+// DeadLetterRoute is an exchange through which dead letters are routed. The zero value is none.
+type DeadLetterRoute struct {
+	Set      bool
+	Exchange string // "": the default exchange
+	HasKey   bool   // otherwise each letter keeps its own keys
+	Key      string `body:"required"`
+}
+
+// RuleSet names fields of QueueRules.
+type RuleSet uint16
+
+const (
+	RuleAutoDelete RuleSet = 1 << iota
+	RuleExpiresAfter
+	RuleMaxReady
+	RuleMaxReadyBytes
+	RuleRefuseWhenFull
+	RuleMaxPriority
+	RuleDropDeadLetters
+	RuleDeadLetterRoute
+
+	allRules = RuleDeadLetterRoute<<1 - 1
+)
+
+// With returns the rules without the removed ones, and with the fields of set that are not zero.
+func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
+	changeRule(&r.Owned, set.Owned, 0)
+	changeRule(&r.AutoDelete, set.AutoDelete, remove&RuleAutoDelete)
+	changeRule(&r.ExpiresAfterMs, set.ExpiresAfterMs, remove&RuleExpiresAfter)
+	changeRule(&r.MaxReady, set.MaxReady, remove&RuleMaxReady)
+	changeRule(&r.MaxReadyBytes, set.MaxReadyBytes, remove&RuleMaxReadyBytes)
+	changeRule(&r.RefuseWhenFull, set.RefuseWhenFull, remove&RuleRefuseWhenFull)
+	changeRule(&r.MaxPriority, set.MaxPriority, remove&RuleMaxPriority)
+	changeRule(&r.DropDeadLetters, set.DropDeadLetters, remove&RuleDropDeadLetters)
+	changeRule(&r.DeadLetterRoute, set.DeadLetterRoute, remove&RuleDeadLetterRoute)
+	return r
+}
+
+func changeRule[T comparable](rule *T, set T, remove RuleSet) {
+	var zero T
+	if set != zero || remove != 0 {
+		*rule = set
+	}
+}
+
+// Fault returns why no queue can have the rules, or "". The texts are in results, so they change only
+// with the machine version.
+func (r *QueueRules) Fault() string {
+	for _, l := range [...]Limit{r.MaxReady, r.MaxReadyBytes, r.MaxPriority} {
+		if !l.Set && l.Max != 0 {
+			return "a limit has a value, but is not set"
+		}
+	}
+	switch route := &r.DeadLetterRoute; {
+	case r.ExpiresAfterMs > TenYearsMillis:
+		return "the expiry of the queue is longer than ten years"
+	case r.MaxPriority.Max > HighestPriority:
+		return fmt.Sprintf("the highest priority is above %d", HighestPriority)
+	case len(route.Exchange) > MaxNameBytes:
+		return fmt.Sprintf("the name of the dead-letter exchange is longer than %d bytes", MaxNameBytes)
+	case len(route.Key) > MaxDeadLetterKeyBytes:
+		return fmt.Sprintf("the dead-letter key is longer than %d bytes", MaxDeadLetterKeyBytes)
+	case !route.Set && *route != DeadLetterRoute{}, !route.HasKey && route.Key != "":
+		return "the dead-letter route or its key has a value, but is not set"
+	}
+	return ""
+}
+
+// Texts describes each rule that is set in a few words.
+func (r *QueueRules) Texts() (texts []string) {
+	add := func(set bool, format string, args ...any) {
+		if set {
+			texts = append(texts, fmt.Sprintf(format, args...))
+		}
+	}
+	full := "drops the oldest above"
+	if r.RefuseWhenFull {
+		full = "refuses more than"
+	}
+	add(r.Owned, "owned by a session")
+	add(r.AutoDelete, "deleted after its last consumer")
+	add(r.ExpiresAfterMs > 0, "deleted when unused for %v", time.Duration(r.ExpiresAfterMs)*time.Millisecond)
+	add(r.MaxReady.Set, "%s %s", full, Count(r.MaxReady.Max, "ready message"))
+	add(r.MaxReadyBytes.Set, "%s %s", full, Count(r.MaxReadyBytes.Max, "ready byte"))
+	add(r.MaxPriority.Set, "highest priority %d", r.MaxPriority.Max)
+	add(r.DropDeadLetters && !r.DeadLetterRoute.Set, "drops dead letters")
+	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
+	return texts
+}
+
+// Text describes a route that is set.
+func (r DeadLetterRoute) Text() string {
+	text := "the default exchange"
+	if r.Exchange != "" {
+		text = "the exchange " + r.Exchange
+	}
+	if r.HasKey {
+		text += fmt.Sprintf(" with the key %q", r.Key)
+	}
+	return text
+}
