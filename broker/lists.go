@@ -13,7 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// The lists of queues, topics and consumers of all shards. Each shard returns its next page, and the
+// The lists of queues, topics, exchanges and consumers of all shards. Each shard returns its next page, and the
 // first items of all these pages are the next page of the cluster.
 
 // listTimeout limits how long a list waits for a shard. It is above replicaTimeout.
@@ -67,6 +67,11 @@ func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.Qu
 		var all transport.QueueList
 		return mergePages(ctx, qs, x, &all, func(l *transport.QueueList) {
 			all.Queues, all.More = mergeByName(all.Queues, l.Queues, all.More || l.More, page(x.Limit), func(i *api.QueueInfo) string { return i.Name })
+		})
+	case transport.QueryExchanges:
+		var all transport.ExchangeList
+		return mergePages(ctx, qs, x, &all, func(l *transport.ExchangeList) {
+			all.Exchanges, all.More = mergeByName(all.Exchanges, l.Exchanges, all.More || l.More, exchangePage(x.Limit), func(i *api.ExchangeInfo) string { return i.Name })
 		})
 	case transport.QueryTopics:
 		var all transport.TopicList

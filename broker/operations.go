@@ -170,6 +170,27 @@ var operations = []operation{
 		right: by(rights.checkAmend), audit: always, event: as(amendEvent),
 	},
 
+	// Exchanges and bindings.
+	{
+		op: transport.OpExchangeCreate, kind: command.KindExchangeCreate, decode: decodeExchangeCreate, forward: anyNode,
+		right: by(checkExchangeCreate), audit: always, event: as(exchangeCreateEvent),
+	},
+	{
+		op: transport.OpExchangeDelete, kind: command.KindExchangeDelete, decode: decodeExchangeDelete, forward: anyNode,
+		right: onName(access.Manage), audit: always,
+		event: as(func(x *command.ExchangeDelete) AuditEvent { return AuditEvent{Op: "exchange delete", Name: x.Name} }),
+	},
+	{
+		op: transport.OpBind, kind: command.KindBind, decode: decodeBind, forward: anyNode,
+		right: by(checkBind), audit: always,
+		event: as(func(x *command.Bind) AuditEvent { return bindingEvent("bind", &x.Binding) }),
+	},
+	{
+		op: transport.OpUnbind, kind: command.KindUnbind, decode: decodeUnbind, forward: anyNode,
+		right: by(checkUnbind), audit: always,
+		event: as(func(x *command.Unbind) AuditEvent { return bindingEvent("unbind", &x.Binding) }),
+	},
+
 	// Commands of the leader itself.
 	{kind: command.KindLeader, forward: leaderOnly},
 	{kind: command.KindDetachNode, forward: leaderOnly},

@@ -173,6 +173,8 @@ var queryScopes = map[string]scope{
 	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName, transport.QueryLabels: ofName,
 	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,
 	transport.QueryConsumers: ofEither,
+	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName,
+	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
 }
 
 // nameOf returns the queue or topic of a query.
@@ -236,6 +238,10 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		return transport.QueryReply{}, transport.Errorf(api.CodeUnsupported, "query %q", x.Kind)
 	case x.unknown != nil:
 		return transport.QueryReply{}, x.unknown
+	case isExchangeQuery(x.Kind) && !x.merged: // a leader with an older build would answer with a list of queues
+		if err := x.shards[0].require(command.VersionDoors, "reading exchanges"); err != nil {
+			return transport.QueryReply{}, err
+		}
 	}
 	switch x.Kind {
 	case transport.QueryCluster:
@@ -257,7 +263,7 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		if err := x.shards[0].require(command.VersionDoors, "reading labels"); err != nil {
 			return transport.QueryReply{}, err
 		}
-	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers:
+	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges:
 		if x.merged {
 			return qs.mergedList(ctx, x)
 		}
@@ -447,6 +453,9 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 		return readBrowse(ctx, qs.o, g, q)
 	case transport.QueryTrace:
 		return readTrace(qs.o, g, q)
+	}
+	if isExchangeQuery(q.Kind) {
+		return readExchanges(g, q)
 	}
 	return readQueues(g, q, polledQueues(ctx, sh))
 }

@@ -38,6 +38,9 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)
 	}
+	if isExchangeQuery(q.Kind) {
+		return visibleExchanges(ctx, qs, r, q)
+	}
 	switch q.Kind {
 	case transport.QueryQueues, transport.QuerySubscriptions:
 		var l transport.QueueList

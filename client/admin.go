@@ -14,7 +14,7 @@ import (
 // listPage is the number of queues in one page of a list.
 const listPage = 500
 
-// DeleteOption is an option of DeleteQueue and DeleteTopic.
+// DeleteOption is an option of DeleteQueue, DeleteTopic and DeleteExchange.
 type DeleteOption func(*deleteOptions)
 
 type deleteOptions struct {
@@ -69,11 +69,11 @@ func Stale() ReadOption { return func(o *readOptions) { o.stale = true } }
 // node applies no entries, so queues that it has on disk may be missing.
 func Unapplied(n *uint64) ReadOption { return func(o *readOptions) { o.unapplied = n } }
 
-// MissingShards lets Queues and Topics leave out the shards that do not answer, and adds
+// MissingShards lets Queues, Topics and Exchanges leave out the shards that do not answer, and adds
 // their names to list. Without it, such a shard makes the list fail.
 func MissingShards(list *[]string) ReadOption { return func(o *readOptions) { o.shards = list } }
 
-// After lets Queues, Topics and Subscriptions begin behind a name, to continue an earlier list.
+// After lets Queues, Topics, Exchanges and Subscriptions begin behind a name, to continue an earlier list.
 func After(name string) ReadOption { return func(o *readOptions) { o.after = name } }
 
 // CreateQueue creates a queue and its dead-letter queue. If the queue exists with the same
@@ -344,7 +344,8 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	named := false
 	switch q.Kind {
 	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions,
-		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels:
+		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels,
+		transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange:
 		if err := checkQueue(name, q.Name); err != nil {
 			return 0, err
 		}

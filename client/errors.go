@@ -121,6 +121,8 @@ var (
 	ErrOtherTopic = causeError("another topic", api.CauseOtherTopic)
 	// ErrPlainQueue means that the queue exists and is not a subscription.
 	ErrPlainQueue = causeError("not a subscription", api.CausePlainQueue)
+	// ErrNoExchange comes with ErrNotFound if it is an exchange that an operation does not find.
+	ErrNoExchange = causeError("no such exchange", api.CauseNoExchange)
 
 	// ErrLocked means that another session owns the queue (see QueueOptions.Owned), and is connected.
 	// The error also Is ErrInUse.

@@ -65,6 +65,7 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	}
 	s.retireSessionsOf(users)
 	reviewTakes(s)
+	reviewBindings(s)
 	s.reviewSubscriptions()
 	return Result{Value: rules.Revision()}
 }
@@ -166,6 +167,7 @@ func ReplaceAccess(s *State, a Access) (stopped int) {
 	if !a.Rules.Refusals().IsZero() {
 		s.raiseVersion(command.VersionCertificates)
 	}
+	reviewBindings(s)
 	return s.reviewSubscriptions()
 }
 

@@ -102,6 +102,7 @@ func (s *State) endEntry() {
 	s.moveGroups(s.moveParked(s.bounds.Move))
 	s.evictForShortfalls()
 	s.collectDiscarded()
+	clearBindings(s)
 	for _, queueID := range s.work.deliverFrom {
 		if q := s.queue(queueID); q != nil {
 			s.deliverReady(q)
@@ -212,6 +213,11 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindTopicCreate:  operation(0, (*State).createTopic),
 	command.KindTopicDelete:  operation(0, (*State).deleteTopic),
 	command.KindSubscribe:    operation(0, (*State).subscribe),
+
+	command.KindExchangeCreate: operation(0, createExchange),
+	command.KindExchangeDelete: operation(0, deleteExchange),
+	command.KindBind:           operation(0, addBinding),
+	command.KindUnbind:         operation(0, removeBinding),
 
 	command.KindAmend:   func(s *State, c command.Command) (Result, error) { return s.amendAll(c.(*command.Amend)), nil },
 	command.KindTake:    func(s *State, c command.Command) (Result, error) { return take(s, c.(*command.Take)), nil },

@@ -11,6 +11,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 //	taken leases that a purge ends                Bounds.Due        OK, CauseEntry: the client purges again
 //	parked messages that move                     Bounds.Move       goes on in the next entry
 //	bodies of purged and deleted queues           Bounds.Collect    goes on in the next entry
+//	bindings of deleted queues and exchanges      Bounds.Collect    goes on in the next entry
 //	subqueues and tenants that are looked at      Bounds.Subqueues  busy, CauseEntry
 //	messages put into subscriptions               Bounds.FanOut     busy, CauseEntry
 //	leases of attaches and takes                  Bounds.Held       busy, CauseEntry
@@ -22,6 +23,7 @@ type budget struct {
 	spent     [workKinds]int
 	words     int                // compared, also for operations that were refused
 	evictions [purposes]eviction // to make space
+	unbound   int                // steps of exchange.Store.Clear
 	trimmed   int                // ready messages above a limit
 }
 
@@ -45,12 +47,15 @@ type Bounds struct {
 	Suspects int // that a queue sets aside
 	Takes    int // of a group
 	Labels   int // bytes in a shard
+
+	Exchanges, Bindings, ExchangeBytes int // of a shard
 }
 
 func defaultBounds() Bounds {
 	return Bounds{Due: dueMax, Move: moveMax, Collect: collectMax, Subqueues: api.MaxGroups, FanOut: api.MaxFanOut,
 		Held: api.MaxSessionCredit, Words: api.MaxFilterWords, Evictions: evictionsMax, Tenants: api.MaxTenants, Groups: api.MaxGroups,
-		Suspects: suspectsMax, Takes: api.MaxTakes, Labels: api.MaxShardLabelBytes}
+		Suspects: suspectsMax, Takes: api.MaxTakes, Labels: api.MaxShardLabelBytes,
+		Exchanges: api.MaxExchanges, Bindings: api.MaxBindings, ExchangeBytes: api.MaxShardExchangeBytes}
 }
 
 // Bounds returns the bounds of the state.

@@ -111,6 +111,7 @@ func (s *State) takeCopy(x *command.Copy) Result {
 	if s.access != old {
 		s.retireSessionsOf(s.revokedSince(old))
 		reviewTakes(s)
+		reviewBindings(s)
 		s.reviewSubscriptions()
 	}
 	return Result{Value: s.layout.Revision}
@@ -177,7 +178,7 @@ func (s *checker) checkCatalog() error {
 
 // StartGeneration changes an empty or copied state, so that the newest generation of its
 // shard in the catalog can start with it. lastIndex and nowMillis are as for
-// StartNewCluster. It returns the queues and topics that it has dropped, because their names
+// StartNewCluster. It returns the queues, topics and exchanges that it has dropped, because their names
 // belong to other shards: their deletion was lost. The state gets the layout and the users of
 // the catalog, even if its own are newer: it may come from another cluster.
 func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dropped []string, err error) {

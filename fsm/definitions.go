@@ -2,7 +2,7 @@ package fsm
 
 import "github.com/ferrymq/ferrymq/fsm/command"
 
-// Definitions returns a new state with the topics, queues and subscriptions of s and their settings and options, but
+// Definitions returns a new state with the topics, queues, subscriptions, exchanges and bindings of s and their settings and options, but
 // without messages, counts, deduplication windows and sessions. A backup has that of a memory shard.
 // Queues and subscriptions that end with a session are left out.
 func Definitions(s *View) (*State, error) {
@@ -23,6 +23,7 @@ func Definitions(s *View) (*State, error) {
 		}
 		return true
 	})
+	defineExchanges(d, s.exchanges)
 	d.endEntry()
 	d.work.release()
 	return d, d.Check()

@@ -20,7 +20,7 @@ import (
 // The texts in this file are in results, which replicas compare. They change only with the
 // machine version.
 
-// Definitions returns a counter that rises whenever a queue, topic or subscription is created,
+// Definitions returns a counter that rises whenever a queue, topic, subscription, exchange or binding is created,
 // changed or deleted. It is in no snapshot, so it is only comparable within one State.
 func (s *View) Definitions() uint64 { return s.definitions }
 
@@ -174,20 +174,23 @@ func (s *View) usesShard(c *command.Commit) bool {
 	return len(c.Settles) > 0 || slices.ContainsFunc(c.Publishes, func(p command.CommitPublish) bool { return s.owns(p.Queue) })
 }
 
-// HasName reports whether a queue or topic has the name.
+// HasName reports whether a queue, topic or exchange has the name.
 func (s *View) HasName(name string) bool {
 	_, queue := s.names.Get(name)
 	_, topic := s.topicNames.Get(name)
-	return queue || topic
+	return queue || topic || s.exchanges.InUse(name)
 }
 
-// LeavingName returns a queue or topic whose name the handover in the layout would give to
+// LeavingName returns a queue, topic or exchange whose name the handover in the layout would give to
 // another shard, or "" if there is none.
 func (s *View) LeavingName() (found string) {
 	if s.layout.Handover == nil {
 		return ""
 	}
 	for _, change := range s.layout.Handover.Changes {
+		if found = leavingExchange(s, change.Pattern); found != "" {
+			return found
+		}
 		prefix, wildcard := route.Prefix(change.Pattern)
 		for _, names := range []*btree.Map[string, uint64]{&s.names, &s.topicNames} {
 			names.Ascend(prefix, func(name string, _ uint64) bool {
@@ -207,7 +210,7 @@ func (s *View) LeavingName() (found string) {
 	return ""
 }
 
-// dropForeign deletes the queues and topics whose names belong to other shards, and the
+// dropForeign deletes the queues, topics and exchanges whose names belong to other shards, and the
 // subscriptions of those topics. It returns their names in order, without dead-letter queues.
 func (s *State) dropForeign() (dropped []string) {
 	for _, name := range s.names.Keys() {
@@ -232,6 +235,7 @@ func (s *State) dropForeign() (dropped []string) {
 			dropped = append(dropped, name)
 		}
 	}
+	dropped = append(dropped, dropForeignExchanges(s)...)
 	slices.Sort(dropped)
 	return dropped
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/exchange"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -352,6 +353,7 @@ func (s *State) dissolvePair(q *queue, why discardReason) {
 	d := s.queue(q.deadLetter)
 	s.dissolve(q, why)
 	s.dissolve(d, why)
+	deleteEnd(s, exchange.End{Name: q.name})
 	s.definitions++
 }
 

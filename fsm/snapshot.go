@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/exchange"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -66,6 +67,7 @@ type Snapshot struct {
 	consumers *btree.Map[uint64, *consumer]
 	discarded *btree.Map[uint64, *discarded]
 	requests  *btree.Map[uint64, *requestState]
+	exchanges *exchange.Store
 	bodies    *body.View
 }
 
@@ -93,7 +95,7 @@ func (s *State) Snapshot() *Snapshot {
 		head: snapshotHead{group: s.group, version: s.version, index: s.index, clock: s.clock, digest: s.digest,
 			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access, layout: s.layout, generation: s.generation},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
-		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(),
+		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(), exchanges: s.exchanges.Copy(),
 	}
 }
 
@@ -156,6 +158,7 @@ func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	f.version, f.hasUsers = p.head.version, p.head.access.HasUsers()
 	p.writeHead(f)
 	p.topics.Scan(func(_ uint64, t *topic) bool { return f.item(tagTopic) && f.topic(t) })
+	f.exchanges(p.exchanges)
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.item(tagQueue) && f.queue(q) })
 	p.sessions.Scan(func(_ uint64, x *session) bool { return f.item(tagSession) && f.session(x) })
 	p.consumers.Scan(func(_ uint64, c *consumer) bool { return f.item(tagConsumer) && f.consumer(c) })
@@ -319,6 +322,9 @@ func (x *restorer) item(tag byte, c *wire.Cursor) error {
 	case tagHead:
 		return x.head(c)
 	case tagTopic:
+		if c.Nil() {
+			return x.s.exchanges.ReadItem(c, x.s.access.Rules)
+		}
 		return x.topic(c)
 	case tagQueue:
 		return x.queue(c)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/exchange"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -35,6 +36,7 @@ type View struct {
 	discarded  btree.Map[uint64, *discarded] // messages of purged and deleted queues, not removed yet
 	topics     btree.Map[uint64, *topic]     // by ID
 	bodies     body.Store
+	exchanges  *exchange.Store
 	requests   requests
 	access     Access
 	layout     *layout.Layout
@@ -105,7 +107,7 @@ func New(group uint32) *State {
 	return &State{View: View{
 		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()}, layout: layout.None(),
 		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
-		ownedQueues: ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(),
+		ownedQueues: ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(), exchanges: exchange.New(),
 	}}
 }
 

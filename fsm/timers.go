@@ -92,7 +92,7 @@ type Deadline struct {
 // NextDeadline returns when the state needs the next entry, rounded up to 10 ms. It is
 // false if no timer is set.
 func (s *View) NextDeadline() (d Deadline, ok bool) {
-	if s.discarded.Len() > 0 || s.movable.Len() > 0 || s.deadLettering.Len() > 0 || s.overfull.Len() > 0 {
+	if s.discarded.Len() > 0 || s.movable.Len() > 0 || s.deadLettering.Len() > 0 || s.exchanges.Clearing() || s.overfull.Len() > 0 {
 		d.LeaseMillis = dueNow(s.clock.LeaseMillis)
 	} else if t, waits := s.timers.lease.Min(); waits {
 		d.LeaseMillis = roundedDeadline(t.deadline, s.clock.LeaseMillis)

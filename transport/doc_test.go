@@ -153,6 +153,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
 		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{}, api.Taker{},
 		api.Label{}, api.OptionsChange{},
+		api.Exchange{}, api.ExchangeInfo{}, api.Binding{}, api.BindingInfo{},
 	} {
 		sent[reflect.TypeOf(s).Name()] = reflect.TypeOf(s).NumField()
 	}

@@ -46,6 +46,11 @@ const (
 	OpSubscribe    Op = 42 // Subscribe
 	OpQueueOptions Op = 43 // QueueOptions
 
+	OpExchangeCreate Op = 44 // ExchangeCreate
+	OpExchangeDelete Op = 45 // ExchangeDelete
+	OpBind           Op = 46 // Bind
+	OpUnbind         Op = 47 // Unbind
+
 	OpQuery   Op = 48 // Query; answered by QueryReply or Error
 	OpControl Op = 49 // Control (membership, leadership); answered by QueryReply or Error
 	OpWatch   Op = 50 // Watch; answered by QueryReply or Error
@@ -84,6 +89,7 @@ var opNames = map[Op]string{
 	OpCommit: "Commit", OpAmend: "Amend", OpRequest: "Request", OpReply: "Reply", OpAwait: "Await", OpTake: "Take",
 	OpQueueBreaker: "QueueBreaker", OpGroupResume: "GroupResume", OpTenantWeight: "TenantWeight",
 	OpTopicCreate: "TopicCreate", OpTopicDelete: "TopicDelete", OpSubscribe: "Subscribe", OpQueueOptions: "QueueOptions",
+	OpExchangeCreate: "ExchangeCreate", OpExchangeDelete: "ExchangeDelete", OpBind: "Bind", OpUnbind: "Unbind",
 	OpQueueTouch: "QueueTouch",
 	OpQuery:      "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
 	OpGoAway: "GoAway", OpQueryReply: "QueryReply", OpLayout: "Layout", OpPeerHello: "PeerHello",

@@ -1,7 +1,7 @@
 // Package command has the commands of the state machine and their bytes in the log.
 //
 // It owns the form of an entry (entry.go) and of each command. command.go lists the kinds.
-// session.go, message.go, definition.go, options.go, operator.go and cluster.go have the structs with their
+// session.go, message.go, definition.go, options.go, exchange.go, operator.go and cluster.go have the structs with their
 // fields in order, and codec.go writes and reads them. It does not know the effects of a command,
 // which are in package fsm.
 //
@@ -55,6 +55,11 @@ const (
 	KindTake         Kind = 35
 	KindQueueOptions Kind = 36
 	KindQueueTouch   Kind = 37
+
+	KindExchangeCreate Kind = 38
+	KindExchangeDelete Kind = 39
+	KindBind           Kind = 40
+	KindUnbind         Kind = 41
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -99,6 +104,11 @@ var table = [...]struct {
 	KindTake:         {"take", func() Command { return new(Take) }},
 	KindQueueOptions: {"queueoptions", func() Command { return new(QueueOptions) }},
 	KindQueueTouch:   {"queuetouch", func() Command { return new(QueueTouch) }},
+
+	KindExchangeCreate: {"exchangecreate", func() Command { return new(ExchangeCreate) }},
+	KindExchangeDelete: {"exchangedelete", func() Command { return new(ExchangeDelete) }},
+	KindBind:           {"bind", func() Command { return new(Bind) }},
+	KindUnbind:         {"unbind", func() Command { return new(Unbind) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

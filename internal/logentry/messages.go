@@ -135,6 +135,19 @@ func administration(x command.Command) (c logjson.Command) {
 		c.Topic, c.Queue, c.Filter, c.Settings = x.Topic, x.Queue, x.Filter, new(x.Settings)
 		c.Required, c.Bound, c.IfMissing = x.Required, x.Session, x.IfMissing
 		c.Durability = x.Durability
+	case *command.ExchangeCreate:
+		c = numbered(&x.OpHeader)
+		c.Exchange, c.Properties = x.Name, new(x.Exchange)
+		c.Properties.Labels = slices.Clone(x.Exchange.Labels)
+	case *command.ExchangeDelete:
+		c = numbered(&x.OpHeader)
+		c.Exchange, c.IfUnused = x.Name, x.IfUnused
+	case *command.Bind:
+		c = numbered(&x.OpHeader)
+		c.Binding = binding(x.Binding)
+	case *command.Unbind:
+		c = numbered(&x.OpHeader)
+		c.Binding = binding(x.Binding)
 	case *command.Amend:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.To, c.AtMillis, c.Reset = x.Queue, x.To, x.AtMillis, x.Reset
@@ -162,4 +175,10 @@ func administration(x command.Command) (c logjson.Command) {
 func options(c api.OptionsChange) *api.OptionsChange {
 	c.Set.Labels = slices.Clone(c.Set.Labels)
 	return &c
+}
+
+// binding returns a copy that shares no arguments with the command.
+func binding(b api.Binding) *api.Binding {
+	b.Arguments = slices.Clone(b.Arguments)
+	return &b
 }

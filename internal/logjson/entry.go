@@ -54,6 +54,9 @@ type Command struct {
 	Tokens         []uint64           `json:"tokens,omitempty"` // attach
 	Settings       *api.QueueSettings `json:"settings,omitempty"`
 	Options        *api.OptionsChange `json:"options,omitempty"`
+	Exchange       string             `json:"exchange,omitempty"`
+	Properties     *api.Exchange      `json:"properties,omitempty"` // exchangecreate
+	Binding        *api.Binding       `json:"binding,omitempty"`
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
 	OnlyReady      bool               `json:"only_ready,omitempty"`
 	Force          bool               `json:"force,omitempty"`

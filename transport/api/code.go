@@ -81,6 +81,7 @@ const (
 
 	CauseLocked        Cause = 31 // in_use: another session owns the queue
 	CauseOwnerDetached Cause = 32 // in_use: the same, and that session is not connected
+	CauseNoExchange    Cause = 33 // not_found: it is an exchange that is missing
 )
 
 // CodeNames maps each code to its name.
@@ -111,6 +112,7 @@ var CauseNames = map[Cause]string{
 	CauseUnreadable: "unreadable",
 	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
+	CauseNoExchange: "no_exchange",
 }
 
 // String returns the name of the code, as in the documentation.

@@ -1,0 +1,181 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Exchanges and bindings: their decoders, rights, audit events and queries.
+
+// exchangeHeader is like namedHeader. It also refuses a fault that must not reach the log, unless that is nil.
+func exchangeHeader(in *intake, h *transport.OpHeader, name string, fault func() (api.Code, string)) (command.OpHeader, error) {
+	head, err := in.header(h, 0)
+	if err == nil {
+		err = in.require(command.VersionDoors, "an exchange or binding")
+	}
+	if err == nil && len(name) > api.MaxNameBytes {
+		err = refuse(api.CodeInvalid, "the name of the exchange is longer than %d bytes", api.MaxNameBytes)
+	}
+	if err == nil && fault != nil {
+		if code, text := fault(); code != api.CodeOK {
+			err = refuse(code, "%s", text)
+		}
+	}
+	return head, err
+}
+
+func decodeExchangeCreate(in *intake, payload []byte) (command.Command, error) {
+	var m transport.ExchangeCreate
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := exchangeHeader(in, &m.OpHeader, m.Name, m.Exchange.Fault)
+	return &command.ExchangeCreate{OpHeader: head, Name: m.Name, Exchange: m.Exchange}, err
+}
+
+func decodeExchangeDelete(in *intake, payload []byte) (command.Command, error) {
+	var m transport.ExchangeDelete
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := exchangeHeader(in, &m.OpHeader, m.Name, nil)
+	return &command.ExchangeDelete{OpHeader: head, Name: m.Name, IfUnused: m.IfUnused}, err
+}
+
+func decodeBind(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Bind
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := exchangeHeader(in, &m.OpHeader, m.Binding.Source, m.Binding.Fault)
+	return &command.Bind{OpHeader: head, Binding: m.Binding}, err
+}
+
+func decodeUnbind(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Unbind
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := exchangeHeader(in, &m.OpHeader, m.Binding.Source, m.Binding.Fault)
+	return &command.Unbind{OpHeader: head, Binding: m.Binding}, err
+}
+
+// checkExchangeCreate needs the rights of a move for an alternate, as checkOptions does for a dead-letter target.
+func checkExchangeCreate(r rights, x *command.ExchangeCreate) string {
+	why := r.need(x.Name, access.Manage)
+	if why != "" || x.Exchange.Alternate == "" {
+		return why
+	}
+	if why = r.checkMove(x.Name, x.Exchange.Alternate); why != "" {
+		why += ", which an alternate exchange needs"
+	}
+	return why
+}
+
+func checkBind(r rights, x *command.Bind) string {
+	return cmp.Or(r.need(x.Binding.Source, access.Consume), r.need(x.Binding.Destination, access.BindVerbs()...))
+}
+
+func checkUnbind(r rights, x *command.Unbind) string {
+	if r.may(access.Manage, x.Binding.Source) || r.may(access.Manage, x.Binding.Destination) {
+		return ""
+	}
+	return fmt.Sprintf("%s or on %.200q", r.need(x.Binding.Destination, access.Manage), x.Binding.Source)
+}
+
+func exchangeCreateEvent(x *command.ExchangeCreate) AuditEvent {
+	detail := "type " + x.Exchange.Type.String()
+	if x.Exchange.Alternate != "" {
+		detail += ", alternate " + x.Exchange.Alternate
+	}
+	return AuditEvent{Op: "exchange create", Name: x.Name, Detail: detail}
+}
+
+func bindingEvent(op string, b *api.Binding) AuditEvent {
+	kind := "queue"
+	if b.ToExchange {
+		kind = "exchange"
+	}
+	return AuditEvent{Op: op, Name: b.Source, Detail: fmt.Sprintf("to %s %s, key %q", kind, b.Destination, b.Key)}
+}
+
+// isExchangeQuery reports whether readExchanges answers a kind of query.
+func isExchangeQuery(kind string) bool {
+	switch kind {
+	case transport.QueryExchanges, transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange:
+		return true
+	}
+	return false
+}
+
+// exchangePage is like page. Labels and arguments make the items large.
+func exchangePage(limit uint32) int { return min(page(limit), api.MaxExchangeListPageItems) }
+
+// readExchanges answers a query about exchanges or bindings from one replica.
+func readExchanges(g Group, q *transport.Query) (transport.QueryReply, error) {
+	reply := transport.QueryReply{Stale: true}
+	var body any
+	var err error
+	g.View(func(s *fsm.View) {
+		reply.Index = s.Index()
+		body, err = exchangeReply(s, q)
+	})
+	if err == nil {
+		reply.Body = transport.Marshal(body)
+	}
+	return reply, err
+}
+
+func exchangeReply(s *fsm.View, q *transport.Query) (body any, err error) {
+	exchanges, limit := fsm.ExchangesOf(s), exchangePage(q.Limit)
+	if q.Kind == transport.QueryExchanges {
+		var list transport.ExchangeList
+		list.Exchanges, list.More = exchanges.List(q.Name, q.After, limit)
+		return list, nil
+	}
+	if q.Kind == transport.QueryBindingsToQueue {
+		if _, exists := s.QueueOptions(q.Name); !exists {
+			return nil, transport.Errorf(api.CodeNotFound, "queue %q", q.Name)
+		}
+	} else if info, exists := exchanges.Get(q.Name); !exists {
+		return nil, transport.Errorf(api.CodeNotFound, "exchange %q", q.Name)
+	} else if q.Kind == transport.QueryExchange {
+		return info, nil
+	}
+	after, err := transport.ParseBindingCursor(q.After)
+	var list transport.BindingList
+	if q.Kind == transport.QueryBindings {
+		list.Bindings, list.More = exchanges.From(q.Name, after, limit)
+	} else {
+		list.Bindings, list.More = exchanges.To(q.Name, q.Kind == transport.QueryBindingsToExchange, after, limit)
+	}
+	return list, err
+}
+
+// visibleExchanges is like visibleQuery, for exchanges and bindings. A user sees a binding only with a
+// right on both ends.
+func visibleExchanges(ctx context.Context, qs *queries, r rights, q routedQuery) (transport.QueryReply, error) {
+	q.Limit = uint32(exchangePage(q.Limit))
+	hideAlternate := func(i *api.ExchangeInfo) { i.Exchange.Alternate = r.shown(i.Exchange.Alternate) }
+	switch q.Kind {
+	case transport.QueryExchange:
+		return editedReply(ctx, qs, &q, hideAlternate)
+	case transport.QueryExchanges:
+		var l transport.ExchangeList
+		return visiblePage(ctx, qs, q, &l, &l.Exchanges, &l.More, func(i *api.ExchangeInfo) (string, bool) {
+			hideAlternate(i)
+			return i.Name, r.may(access.Any, i.Name)
+		})
+	}
+	var l transport.BindingList
+	return visiblePage(ctx, qs, q, &l, &l.Bindings, &l.More, func(i *api.BindingInfo) (string, bool) {
+		return transport.BindingCursor(&i.Binding), r.may(access.Any, i.Binding.Source) && r.may(access.Any, i.Binding.Destination)
+	})
+}

@@ -1,0 +1,294 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"iter"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// ExchangeType says how an exchange chooses the bindings for a message.
+type ExchangeType = api.ExchangeType
+
+// The types of exchanges, with the bindings that they choose.
+const (
+	ExchangeDirect  = api.ExchangeDirect  // those whose key is the routing key
+	ExchangeFanout  = api.ExchangeFanout  // all
+	ExchangeTopic   = api.ExchangeTopic   // those whose key matches the routing key: * is one word, and # is any number of words
+	ExchangeHeaders = api.ExchangeHeaders // those whose arguments match the headers: all, or one with the argument x-match "any"
+)
+
+// Exchange has the properties of an exchange, which passes messages to the queues and exchanges that are
+// bound to it. Exchanges have their own name space. They need machine version 3; before that, the calls
+// that use them fail with ErrUnsupported.
+type Exchange struct {
+	Type       ExchangeType
+	AutoDelete bool // delete it when its last binding is removed
+	Internal   bool // only other exchanges can route to it
+	Delayed    bool // apply the delay of a routed message
+	// Alternate is an exchange of the same shard that gets the messages which match no binding. It need
+	// not exist. The user who names it becomes its owner, and needs manage and consume on this exchange
+	// and publish on the alternate for as long as it shall get messages.
+	Alternate string
+	// Labels are named texts in UTF-8 that the broker only stores, with 4 KiB of names and values.
+	Labels map[string]string
+}
+
+// ExchangeInfo describes an exchange.
+type ExchangeInfo struct {
+	Name string
+	Exchange
+	Standard bool   // it exists without being created, like amq.topic, and cannot be deleted
+	Bindings int    // that have it as their source
+	Owner    string // of the alternate; "" if there is none, or if the cluster had no users then
+	Stopped  bool   // the alternate gets nothing, because the owner lacks a right
+}
+
+func exchangeInfoFrom(i api.ExchangeInfo) ExchangeInfo {
+	e := &i.Exchange
+	info := ExchangeInfo{Name: i.Name, Bindings: int(i.Bindings), Owner: i.Owner, Stopped: i.Stopped,
+		Exchange: Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed, Alternate: e.Alternate}}
+	_, info.Standard = api.StandardExchange(i.Name)
+	if len(e.Labels) > 0 {
+		info.Labels = make(map[string]string, len(e.Labels))
+	}
+	for _, l := range e.Labels {
+		info.Labels[l.Name] = l.Value
+	}
+	return info
+}
+
+// Binding passes messages from an exchange to a queue or another exchange of the same shard. It is
+// deleted with either end. Two bindings are the same if all their fields are, whatever the order of the
+// arguments.
+type Binding struct {
+	Source      string
+	Destination string
+	ToExchange  bool        // the destination is an exchange, not a queue
+	Key         string      // at most 255 bytes
+	Arguments   table.Table // at most 4 KiB
+}
+
+// BindingInfo describes a binding.
+type BindingInfo struct {
+	Binding
+	Owner   string // "" if the cluster had no users when it was made
+	Stopped bool   // it passes nothing, because the owner lacks a right
+}
+
+// BindingFilter selects bindings by their ends. An empty name selects any.
+type BindingFilter struct {
+	Source      string
+	Destination string
+	ToExchange  bool // Destination is an exchange, not a queue
+	// After continues an earlier list behind this binding. It needs a Source or a Destination.
+	After *Binding
+}
+
+const (
+	alternateInOne = "choose an alternate exchange in the shard of the exchange"
+	bindInOne      = "a binding needs both ends in one shard: assign their names with `ferry shard assign`"
+)
+
+// CreateExchange creates an exchange unless it exists, and never changes an existing one. It returns
+// ExistedWithOtherSettings if that has other properties, or lacks one of the given labels. If it has the
+// given alternate, the user becomes the owner of that.
+func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Creation, error) {
+	const op = "create exchange"
+	m := transport.ExchangeCreate{Name: name, Exchange: api.Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal,
+		Delayed: e.Delayed, Alternate: e.Alternate, Labels: (&OptionsChange{SetLabels: e.Labels}).wire().Set.Labels}}
+	if code, text := m.Exchange.Fault(); code != api.CodeOK {
+		return 0, errorf(code, op, name, "%s", text)
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	err := checkExchange(ctx, c, op, name)
+	if err == nil && e.Alternate != "" {
+		if err = checkOther(op, name, "alternate exchange", e.Alternate); err == nil {
+			err = c.together(ctx, op, name, e.Alternate, alternateInOne)
+		}
+	}
+	if err != nil {
+		return 0, err
+	}
+	switch r, err := c.result(ctx, transport.OpExchangeCreate, op, name, &m, &m.OpHeader); {
+	case err != nil:
+		return 0, err
+	case r.Cause == api.CauseSettings:
+		return ExistedWithOtherSettings, nil
+	case r.Code == api.CodeDuplicate:
+		return Existed, nil
+	}
+	return Created, nil
+}
+
+// checkExchange refuses an invalid name, and a cluster that has no exchanges yet.
+func checkExchange(ctx context.Context, c *Conn, op, name string) error {
+	if err := checkQueue(op, name); err != nil {
+		return err
+	}
+	return c.requireVersion(ctx, versionDoors, op, name)
+}
+
+// DeleteExchange deletes an exchange and the bindings from and to it. With IfUnused, the error Is
+// ErrInUse if it is the source of a binding. IfEmpty has no effect.
+func (c *Conn) DeleteExchange(ctx context.Context, name string, opts ...DeleteOption) error {
+	const op = "delete exchange"
+	var o deleteOptions
+	for _, opt := range opts {
+		opt(&o)
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	if err := checkExchange(ctx, c, op, name); err != nil {
+		return err
+	}
+	m := transport.ExchangeDelete{Name: name, IfUnused: o.ifUnused}
+	return c.change(ctx, transport.OpExchangeDelete, op, name, &m, &m.OpHeader)
+}
+
+// Exchange returns the properties of an exchange.
+func (c *Conn) Exchange(ctx context.Context, name string, opts ...ReadOption) (ExchangeInfo, error) {
+	var info api.ExchangeInfo
+	err := queryExchanges(ctx, c, "read exchange", transport.Query{Kind: transport.QueryExchange, Name: name}, &info, opts)
+	return exchangeInfoFrom(info), err
+}
+
+// Exchanges lists the exchanges whose names begin with prefix, ordered by name. It has a standard exchange
+// of a virtual host only while that is the source of a binding. If it fails, the last pair has the error.
+func (c *Conn) Exchanges(ctx context.Context, prefix string, opts ...ReadOption) iter.Seq2[ExchangeInfo, error] {
+	q := transport.Query{Kind: transport.QueryExchanges, Name: prefix, After: readOptionsOf(opts).after}
+	return paged(q, func(q transport.Query) ([]api.ExchangeInfo, bool, error) {
+		var list transport.ExchangeList
+		err := queryExchanges(ctx, c, "list exchanges", q, &list, opts)
+		return list.Exchanges, list.More, err
+	}, func(info api.ExchangeInfo) (ExchangeInfo, string) { return exchangeInfoFrom(info), info.Name })
+}
+
+func queryExchanges(ctx context.Context, c *Conn, op string, q transport.Query, into any, opts []ReadOption) error {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	if err := c.requireVersion(ctx, versionDoors, op, q.Name); err != nil {
+		return err
+	}
+	return c.query(ctx, op, q, into, opts)
+}
+
+func (b *Binding) wire() api.Binding {
+	return api.Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Arguments: bytes.Clone(b.Arguments)}
+}
+
+// checkBinding refuses a binding that no shard can have.
+func checkBinding(ctx context.Context, c *Conn, op string, b *api.Binding) error {
+	if code, text := b.Fault(); code != api.CodeOK {
+		return errorf(code, op, b.Source, "%s", text)
+	}
+	if err := table.Table(b.Arguments).Check(); err != nil {
+		return errorf(api.CodeInvalid, op, b.Source, "the arguments: %v", err)
+	}
+	if err := checkOther(op, b.Source, "destination", b.Destination); err != nil {
+		return err
+	}
+	return checkExchange(ctx, c, op, b.Source)
+}
+
+// Bind adds a binding unless it exists. In both cases the user becomes its owner, and needs consume on
+// the source, and manage and publish on the destination, for as long as it shall pass messages.
+//
+// The error Is ErrNotFound if an end is missing, and also ErrNoExchange if that is an exchange. It Is
+// ErrOtherShard if the ends are in different shards.
+func (c *Conn) Bind(ctx context.Context, b Binding) error {
+	const op = "bind"
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	m := transport.Bind{Binding: b.wire()}
+	if err := checkBinding(ctx, c, op, &m.Binding); err != nil {
+		return err
+	}
+	if err := c.together(ctx, op, b.Source, b.Destination, bindInOne); err != nil {
+		return err
+	}
+	return c.change(ctx, transport.OpBind, op, b.Source, &m, &m.OpHeader)
+}
+
+// Unbind removes a binding. It returns nil also if the binding or one of its ends does not exist.
+func (c *Conn) Unbind(ctx context.Context, b Binding) error {
+	_, err := c.UnbindIfBound(ctx, b)
+	return err
+}
+
+// UnbindIfBound is like Unbind, and reports whether the binding existed.
+func (c *Conn) UnbindIfBound(ctx context.Context, b Binding) (existed bool, err error) {
+	const op = "unbind"
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	m := transport.Unbind{Binding: b.wire()}
+	if err := checkBinding(ctx, c, op, &m.Binding); err != nil {
+		return false, err
+	}
+	r, err := c.result(ctx, transport.OpUnbind, op, b.Source, &m, &m.OpHeader)
+	return err == nil && r.Value > 0, err
+}
+
+// Bindings lists bindings, ordered by source and key. A user sees those with a right on both ends. The
+// error Is ErrNotFound if the filter names a queue or exchange that does not exist. If the list fails,
+// the last pair has the error.
+func (c *Conn) Bindings(ctx context.Context, f BindingFilter, opts ...ReadOption) iter.Seq2[BindingInfo, error] {
+	q := transport.Query{Kind: transport.QueryBindings, Name: f.Source}
+	switch {
+	case f.Destination != "" && f.ToExchange:
+		q.Kind, q.Name = transport.QueryBindingsToExchange, f.Destination
+	case f.Destination != "":
+		q.Kind, q.Name = transport.QueryBindingsToQueue, f.Destination
+	case f.Source == "":
+		return allBindings(ctx, c, opts)
+	}
+	if f.After != nil {
+		q.After = transport.BindingCursor(new(f.After.wire()))
+	}
+	list := paged(q, func(q transport.Query) ([]api.BindingInfo, bool, error) {
+		var list transport.BindingList
+		err := queryExchanges(ctx, c, "list bindings", q, &list, opts)
+		return list.Bindings, list.More, err
+	}, func(i api.BindingInfo) (BindingInfo, string) {
+		b := &i.Binding
+		info := BindingInfo{Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key}, i.Owner, i.Stopped}
+		if len(b.Arguments) > 0 {
+			info.Arguments = b.Arguments
+		}
+		return info, transport.BindingCursor(b)
+	})
+	return func(yield func(BindingInfo, error) bool) {
+		for b, err := range list {
+			if (err != nil || f.Source == "" || f.Source == b.Source) && !yield(b, err) {
+				return
+			}
+		}
+	}
+}
+
+// allBindings lists the bindings of one exchange after the other.
+func allBindings(ctx context.Context, c *Conn, opts []ReadOption) iter.Seq2[BindingInfo, error] {
+	return func(yield func(BindingInfo, error) bool) {
+		for e, err := range c.Exchanges(ctx, "", opts...) {
+			if err != nil {
+				yield(BindingInfo{}, err)
+				return
+			}
+			if e.Bindings == 0 {
+				continue
+			}
+			for b, err := range c.Bindings(ctx, BindingFilter{Source: e.Name}, opts...) {
+				if hasCode(err, api.CodeNotFound) {
+					break // it was deleted meanwhile
+				}
+				if !yield(b, err) || err != nil {
+					return
+				}
+			}
+		}
+	}
+}

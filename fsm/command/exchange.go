@@ -1,0 +1,111 @@
+package command
+
+import (
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// KeepsExchanges reports whether the state can have exchanges and bindings.
+func (v Version) KeepsExchanges() bool { return v >= VersionDoors }
+
+// ExchangeCreate makes an exchange unless it exists.
+type ExchangeCreate struct {
+	OpHeader
+	Name     string
+	Exchange api.Exchange
+}
+
+func (*ExchangeCreate) Kind() Kind { return KindExchangeCreate }
+func (x *ExchangeCreate) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Name)
+	f.exchange(&x.Exchange)
+}
+
+// ExchangeDelete deletes an exchange and the bindings from and to it.
+type ExchangeDelete struct {
+	OpHeader
+	Name     string
+	IfUnused bool // only if it is the source of no binding
+}
+
+func (*ExchangeDelete) Kind() Kind { return KindExchangeDelete }
+func (x *ExchangeDelete) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Name)
+	f.bool(&x.IfUnused)
+}
+
+// Bind adds a binding unless it exists.
+type Bind struct {
+	OpHeader
+	Binding api.Binding
+}
+
+func (*Bind) Kind() Kind { return KindBind }
+func (x *Bind) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.binding(&x.Binding)
+}
+
+// Unbind removes a binding if it exists.
+type Unbind struct {
+	OpHeader
+	Binding api.Binding
+}
+
+func (*Unbind) Kind() Kind { return KindUnbind }
+func (x *Unbind) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.binding(&x.Binding)
+}
+
+func (f *codec) exchange(e *api.Exchange) {
+	small(f, &e.Type)
+	f.bool(&e.AutoDelete)
+	f.bool(&e.Internal)
+	f.bool(&e.Delayed)
+	f.text(&e.Alternate)
+	for i := range resize(f, &e.Labels, 2) {
+		f.text(&e.Labels[i].Name)
+		f.text(&e.Labels[i].Value)
+	}
+}
+
+func (f *codec) binding(b *api.Binding) {
+	f.text(&b.Source)
+	f.text(&b.Destination)
+	f.bool(&b.ToExchange)
+	f.text(&b.Key)
+	f.binary(&b.Arguments)
+}
+
+// AppendExchange appends the properties of an exchange, as snapshots have them too.
+func AppendExchange(dst []byte, e api.Exchange) []byte {
+	f := codec{out: dst}
+	f.exchange(&e)
+	return f.out
+}
+
+// ReadExchange reads the properties that AppendExchange wrote.
+func ReadExchange(c *wire.Cursor) (e api.Exchange) {
+	f := codec{reads: true, in: *c}
+	f.exchange(&e)
+	*c = f.in
+	return e
+}
+
+// AppendBinding appends a binding, as snapshots have it too.
+func AppendBinding(dst []byte, b api.Binding) []byte {
+	f := codec{out: dst}
+	f.binding(&b)
+	return f.out
+}
+
+// ReadBinding reads the binding that AppendBinding wrote. The arguments alias the input.
+func ReadBinding(c *wire.Cursor) (b api.Binding) {
+	f := codec{reads: true, in: *c}
+	f.binding(&b)
+	*c = f.in
+	return b
+}

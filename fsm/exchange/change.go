@@ -1,0 +1,121 @@
+package exchange
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// A queue or exchange may have more bindings than one entry of the log can remove. So Delete only
+// notes the end, and Clear removes its bindings in pieces. Until then they dangle: they pass nothing
+// and are in no list, and a new queue or exchange with the name cannot be bound.
+
+// LabelBytes returns the part of Store.Bytes that the labels of an exchange use.
+func LabelBytes(labels []api.Label) int {
+	return api.LabelBytes(labels) + len(labels)*api.LabelOverheadBytes
+}
+
+// Create adds an exchange for which Get returns nil. The store keeps the labels, which must be ordered
+// by name.
+func (s *Store) Create(name string, e api.Exchange) {
+	s.exchanges.Set(name, &Exchange{Name: name, Exchange: e})
+	s.bytes += LabelBytes(e.Labels)
+}
+
+// Bind adds a binding that Find does not find and that would not dangle. Both ends must exist. The
+// store keeps the arguments. The binding has no owner yet.
+func (s *Store) Bind(b api.Binding) *Binding {
+	added := &Binding{Binding: b}
+	s.add(added)
+	return added
+}
+
+func (s *Store) add(b *Binding) {
+	s.index(b)
+	s.bytes += len(b.Arguments)
+	if !s.isDeleted(sourceOf(&b.Binding)) {
+		source := *s.Get(b.Source)
+		source.Bindings++
+		s.exchanges.Set(source.Name, &source)
+	}
+}
+
+// index adds a binding to both indexes, or replaces the one that equals it.
+func (s *Store) index(b *Binding) {
+	s.bySource.Set(sourceItem{b.Source, b.Key, b})
+	s.byDestination.Set(destinationItem{destinationOf(&b.Binding), b})
+}
+
+// Unbind removes a binding of the store. If it was the last one of an auto-delete exchange, Unbind
+// deletes that.
+func (s *Store) Unbind(b *Binding) {
+	s.bySource.Delete(sourceItem{b.Source, b.Key, b})
+	s.byDestination.Delete(destinationItem{destinationOf(&b.Binding), b})
+	s.bytes -= len(b.Arguments)
+	if s.isDeleted(sourceOf(&b.Binding)) {
+		return
+	}
+	source := *s.Get(b.Source)
+	source.Bindings--
+	_, standard := api.StandardExchange(source.Name)
+	switch {
+	case source.Bindings == 0 && standard:
+		s.exchanges.Delete(source.Name)
+	case source.Bindings == 0 && source.AutoDelete:
+		s.Delete(End{source.Name, true})
+	default:
+		s.exchanges.Set(source.Name, &source)
+	}
+}
+
+// Delete deletes an exchange, or notes that a queue was deleted. Their bindings dangle from now on.
+func (s *Store) Delete(end End) {
+	if end.IsExchange {
+		if e, ok := s.exchanges.Delete(end.Name); ok {
+			s.bytes -= LabelBytes(e.Labels)
+		}
+	}
+	if s.anyBinding(end) != nil {
+		s.deleted.Set(end)
+	}
+}
+
+// Clear removes dangling bindings, which may delete auto-delete exchanges and so make more bindings
+// dangle. It takes at most limit steps, and returns their number.
+func (s *Store) Clear(limit int) (steps int) {
+	for ; steps < limit; steps++ {
+		end, ok := s.deleted.Min()
+		if !ok {
+			break
+		}
+		if b := s.anyBinding(end); b != nil {
+			s.Unbind(b)
+		}
+		if s.anyBinding(end) == nil {
+			s.deleted.Delete(end)
+		}
+	}
+	return steps
+}
+
+// Clearing reports whether Clear has work.
+func (s *Store) Clearing() bool { return s.deleted.Len() > 0 }
+
+// Dangles reports whether an end of a binding was deleted, and Clear is not done with that end.
+func (s *Store) Dangles(b *api.Binding) bool {
+	return s.Clearing() && (s.isDeleted(sourceOf(b)) || s.isDeleted(destinationOf(b)))
+}
+
+func (s *Store) isDeleted(end End) bool {
+	_, ok := s.deleted.Get(end)
+	return ok
+}
+
+// anyBinding returns the first binding to or from an end, or nil.
+func (s *Store) anyBinding(end End) *Binding {
+	for b := range s.To(end, nil) {
+		return b
+	}
+	if end.IsExchange {
+		for b := range s.From(end.Name) {
+			return b
+		}
+	}
+	return nil
+}

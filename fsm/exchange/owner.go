@@ -1,0 +1,53 @@
+package exchange
+
+import "github.com/ferrymq/ferrymq/transport/access"
+
+// A binding or an alternate passes messages with the rights of its owner, and stops while the owner
+// lacks one. In a cluster without users nothing has an owner.
+
+func bindingOwner(b *Binding, user string, rules *access.Rules) (owner string, stopped bool) {
+	if user == "" || rules.Revision() == 0 {
+		return "", false
+	}
+	return user, !rules.MayBind(user, b.Source, b.Destination)
+}
+
+func alternateOwner(e *Exchange, user string, rules *access.Rules) (owner string, stopped bool) {
+	if user == "" || rules.Revision() == 0 || e.Alternate == "" {
+		return "", false
+	}
+	return user, !rules.MayMove(user, e.Name, e.Alternate)
+}
+
+// SetBindingOwner makes a user the owner of a binding of the store, and reports whether that has changed it.
+func (s *Store) SetBindingOwner(b *Binding, user string, rules *access.Rules) bool {
+	owner, stopped := bindingOwner(b, user, rules)
+	if owner == b.Owner && stopped == b.Stopped {
+		return false
+	}
+	s.index(&Binding{Binding: b.Binding, Owner: owner, Stopped: stopped})
+	return true
+}
+
+// SetAlternateOwner is like SetBindingOwner, for the alternate of an exchange.
+func (s *Store) SetAlternateOwner(e *Exchange, user string, rules *access.Rules) bool {
+	next := *e
+	if next.Owner, next.Stopped = alternateOwner(e, user, rules); next.Owner == e.Owner && next.Stopped == e.Stopped {
+		return false
+	}
+	s.exchanges.Set(e.Name, &next)
+	return true
+}
+
+// Review stops and restarts bindings and alternates after a change of the rules. It reports whether it
+// has changed any.
+func (s *Store) Review(rules *access.Rules) (changed bool) {
+	before := s.Copy()
+	for e := range before.Exchanges("") {
+		changed = s.SetAlternateOwner(e, e.Owner, rules) || changed
+	}
+	for b := range before.All() {
+		changed = s.SetBindingOwner(b, b.Owner, rules) || changed
+	}
+	return changed
+}

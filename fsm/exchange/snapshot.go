@@ -1,0 +1,140 @@
+package exchange
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"iter"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// The kinds of items in a snapshot, in their order. An item is its kind and then its fields.
+const (
+	itemExchange = iota + 1
+	itemDeleted
+	itemBinding
+)
+
+// Items returns the store as the items of a snapshot. Each is valid until the next one.
+func (s *Store) Items() iter.Seq[[]byte] {
+	return func(yield func([]byte) bool) {
+		var item []byte
+		for e := range s.Exchanges("") {
+			if _, standard := api.StandardExchange(e.Name); standard {
+				continue
+			}
+			item = wire.AppendString(wire.AppendUint(item[:0], itemExchange), e.Name)
+			if item = wire.AppendString(command.AppendExchange(item, e.Exchange), e.Owner); !yield(item) {
+				return
+			}
+		}
+		for _, end := range s.deleted.Items() {
+			item = wire.AppendString(wire.AppendUint(item[:0], itemDeleted), end.Name)
+			if item = wire.AppendBool(item, end.IsExchange); !yield(item) {
+				return
+			}
+		}
+		for b := range s.All() {
+			item = command.AppendBinding(wire.AppendUint(item[:0], itemBinding), b.Binding)
+			if item = wire.AppendString(item, b.Owner); !yield(item) {
+				return
+			}
+		}
+	}
+}
+
+// ReadItem adds the next item of a snapshot to the store. Call Check after the last one.
+func (s *Store) ReadItem(c *wire.Cursor, rules *access.Rules) error {
+	switch kind := c.Uint8(); kind {
+	case itemExchange:
+		e := &Exchange{Name: c.StringMax(api.MaxNameBytes), Exchange: command.ReadExchange(c), Owner: c.StringMax(api.MaxPrincipalBytes)}
+		if s.Get(e.Name) != nil {
+			return fmt.Errorf("exchange %q twice", e.Name)
+		}
+		_, e.Stopped = alternateOwner(e, e.Owner, rules)
+		s.exchanges.Set(e.Name, e)
+		s.bytes += LabelBytes(e.Labels)
+	case itemDeleted:
+		if s.bySource.Len() > 0 {
+			return errors.New("a deleted end behind a binding")
+		}
+		s.deleted.Set(End{c.StringMax(api.MaxNameBytes), c.Bool()})
+	case itemBinding:
+		b := &Binding{Binding: command.ReadBinding(c), Owner: c.StringMax(api.MaxPrincipalBytes)}
+		if s.Find(b.Binding) != nil || s.Get(b.Source) == nil && !s.isDeleted(sourceOf(&b.Binding)) {
+			return fmt.Errorf("binding from %.200q: twice, or without its source", b.Source)
+		}
+		b.Arguments = bytes.Clone(b.Arguments)
+		_, b.Stopped = bindingOwner(b, b.Owner, rules)
+		s.add(b)
+	default:
+		return fmt.Errorf("item %d of the exchanges", kind)
+	}
+	return c.Err()
+}
+
+// Check returns the first invariant that does not hold. hasQueue reports whether a queue exists and can
+// be bound.
+func (s *Store) Check(rules *access.Rules, hasQueue func(name string) bool) error {
+	size, counts := 0, map[string]int{}
+	for b := range s.All() {
+		if fault := s.bindingFault(b, rules, hasQueue); fault != "" {
+			return fmt.Errorf("binding from %.200q to %.200q: %s", b.Source, b.Destination, fault)
+		}
+		if size += len(b.Arguments); !s.isDeleted(sourceOf(&b.Binding)) {
+			counts[b.Source]++
+		}
+	}
+	for e := range s.Exchanges("") {
+		if fault := exchangeFault(e, counts[e.Name], rules); fault != "" {
+			return fmt.Errorf("exchange %q: %s", e.Name, fault)
+		}
+		size += LabelBytes(e.Labels)
+	}
+	if size != s.bytes || s.bySource.Len() != s.byDestination.Len() {
+		return fmt.Errorf("exchanges take %d bytes, %d counted; %d bindings by source, %d by destination",
+			size, s.bytes, s.bySource.Len(), s.byDestination.Len())
+	}
+	return nil
+}
+
+func (s *Store) bindingFault(b *Binding, rules *access.Rules, hasQueue func(string) bool) string {
+	if _, fault := b.Fault(); fault != "" {
+		return fault
+	}
+	twin, _ := s.byDestination.Get(destinationItem{destinationOf(&b.Binding), b})
+	sorted, valid := SortArguments(b.Arguments)
+	owner, stopped := bindingOwner(b, b.Owner, rules)
+	switch {
+	case twin.binding != b:
+		return "the indexes differ"
+	case !valid || !bytes.Equal(sorted, b.Arguments):
+		return "the arguments are invalid or out of order"
+	case owner != b.Owner || stopped != b.Stopped:
+		return "its owner or state does not follow from the users"
+	case s.Dangles(&b.Binding):
+	case !s.Has(b.Source), b.ToExchange && s.Get(b.Destination) == nil, !b.ToExchange && !hasQueue(b.Destination):
+		return "an end is missing"
+	}
+	return ""
+}
+
+func exchangeFault(e *Exchange, bindings int, rules *access.Rules) string {
+	for i := 1; i < len(e.Labels); i++ {
+		if e.Labels[i-1].Name >= e.Labels[i].Name {
+			return "the labels are out of order"
+		}
+	}
+	if _, standard := api.StandardExchange(e.Name); e.Bindings != bindings || standard && bindings == 0 {
+		return fmt.Sprintf("%d bindings, %d counted", bindings, e.Bindings)
+	}
+	if owner, stopped := alternateOwner(e, e.Owner, rules); owner != e.Owner || stopped != e.Stopped {
+		return "its owner or state does not follow from the users"
+	}
+	_, fault := e.Fault()
+	return fault
+}

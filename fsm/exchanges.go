@@ -1,0 +1,286 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/exchange"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The commands of exchanges and bindings. Package exchange stores them. Exchanges have their own name
+// space, but a name belongs to one shard, whether a queue or an exchange has it.
+
+var (
+	spanBinding   = spanning{"a binding", sameShard}
+	spanAlternate = spanning{"an exchange with its alternate", sameShard}
+
+	exchangesTooNew   = Result{Code: api.CodeUnsupported, Detail: "exchanges need machine version 3: upgrade all nodes"}
+	exchangesTooLarge = Result{Code: api.CodeTooLarge, Detail: "the arguments of all bindings and the labels of all exchanges in the shard would exceed 64 MiB"}
+)
+
+// findExchange returns an exchange of this shard, or why there is none.
+func findExchange(s *View, name string) (*exchange.Exchange, Result) {
+	e := s.exchanges.Get(name)
+	if e != nil && e.Bindings > 0 {
+		return e, Result{}
+	}
+	if r := checkExchangeOwner(s, name); r.Code != api.CodeOK {
+		return nil, r
+	}
+	if e == nil {
+		return nil, Result{Code: api.CodeNotFound, Cause: api.CauseNoExchange}
+	}
+	return e, Result{}
+}
+
+// checkExchangeOwner is like checkOwner, but accepts a name that an exchange keeps in this shard.
+func checkExchangeOwner(s *View, name string) Result {
+	if s.exchanges.Has(name) {
+		return Result{}
+	}
+	return s.checkOwner(name)
+}
+
+// createExchange makes an exchange, and never changes one that exists. The alternate need not exist.
+func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
+	if r := checkExchange(s.version, c); r.Code != api.CodeOK {
+		return r
+	}
+	wanted := c.Exchange
+	wanted.Labels = changeLabels(nil, &api.OptionsChange{Set: api.QueueOptions{Labels: wanted.Labels}})
+	e, r := findExchange(&s.View, c.Name)
+	if e != nil {
+		return createExchangeAgain(s, x, e, &wanted)
+	}
+	if r.Code != api.CodeNotFound {
+		return r
+	}
+	if alternate := wanted.Alternate; alternate != "" {
+		if r := checkExchangeOwner(&s.View, alternate); r.Code != api.CodeOK {
+			return s.spans(r, spanAlternate, alternate, s.group)
+		}
+	}
+	if n, _ := s.exchanges.Len(); n >= s.bounds.Exchanges {
+		return Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf("a shard can have at most %d exchanges", s.bounds.Exchanges)}
+	}
+	if s.exchanges.Bytes()+exchange.LabelBytes(wanted.Labels) > s.bounds.ExchangeBytes {
+		return exchangesTooLarge
+	}
+	s.exchanges.Create(c.Name, wanted)
+	s.exchanges.SetAlternateOwner(s.exchanges.Get(c.Name), x.user(), s.access.Rules)
+	s.definitions++
+	return Result{}
+}
+
+// checkExchange returns why no shard can create an exchange, or CodeOK.
+func checkExchange(v command.Version, c *command.ExchangeCreate) Result {
+	if !v.KeepsExchanges() {
+		return exchangesTooNew
+	}
+	if code, text := c.Exchange.Fault(); code != api.CodeOK {
+		return Result{Code: code, Detail: text}
+	}
+	if fault := exchangeNamesFault(c.Name, c.Exchange.Alternate); fault != "" {
+		return Result{Code: api.CodeInvalid, Detail: fault}
+	}
+	return Result{}
+}
+
+func exchangeNamesFault(name, alternate string) string {
+	if fault := nameFault("exchange", name); fault != "" || alternate == "" {
+		return fault
+	}
+	return nameFault("alternate exchange", alternate)
+}
+
+// createExchangeAgain returns the result of creating an exchange that exists. Labels that the command does
+// not name are no difference. Who names the same alternate again becomes its owner, by the rule of adopt.
+func createExchangeAgain(s *State, x *session, e *exchange.Exchange, wanted *api.Exchange) Result {
+	if wanted.Alternate == e.Alternate && (e.Stopped || x.principal != "") && s.exchanges.SetAlternateOwner(e, x.user(), s.access.Rules) {
+		s.definitions++
+	}
+	if wanted.Type != e.Type || wanted.AutoDelete != e.AutoDelete || wanted.Internal != e.Internal || wanted.Delayed != e.Delayed ||
+		wanted.Alternate != e.Alternate || slices.ContainsFunc(wanted.Labels, func(l api.Label) bool { return !slices.Contains(e.Labels, l) }) {
+		return Result{Code: api.CodeDuplicate, Cause: api.CauseSettings}
+	}
+	return Result{Code: api.CodeDuplicate}
+}
+
+// deleteExchange deletes an exchange and the bindings from and to it.
+func deleteExchange(s *State, _ *session, c *command.ExchangeDelete) Result {
+	if !s.version.KeepsExchanges() {
+		return exchangesTooNew
+	}
+	if _, standard := api.StandardExchange(c.Name); standard {
+		return Result{Code: api.CodeInvalid, Detail: "a standard exchange cannot be deleted"}
+	}
+	e, r := findExchange(&s.View, c.Name)
+	switch {
+	case e == nil:
+		return r
+	case !c.IfUnused || e.Bindings == 0:
+	case s.exchanges.Clearing(): // the count may include bindings of deleted queues
+		return entryFull()
+	default:
+		return Result{Code: api.CodeInUse, Value: uint64(e.Bindings), Detail: "the exchange has bindings"}
+	}
+	deleteEnd(s, exchange.End{Name: c.Name, IsExchange: true})
+	s.definitions++
+	return Result{}
+}
+
+// checkBinding returns the binding of a command as it is stored, or why no shard can have it.
+func checkBinding(v command.Version, b api.Binding) (api.Binding, Result) {
+	if !v.KeepsExchanges() {
+		return b, exchangesTooNew
+	}
+	if code, text := b.Fault(); code != api.CodeOK {
+		return b, Result{Code: code, Detail: text}
+	}
+	if fault := cmp.Or(nameFault("source", b.Source), nameFault("destination", b.Destination)); fault != "" {
+		return b, Result{Code: api.CodeInvalid, Detail: fault}
+	}
+	var valid bool
+	if b.Arguments, valid = exchange.SortArguments(b.Arguments); !valid {
+		return b, Result{Code: api.CodeInvalid, Detail: "the arguments of the binding are no valid table"}
+	}
+	return b, Result{}
+}
+
+// checkEnds returns why the ends of a binding cannot be bound in this shard, or CodeOK.
+func checkEnds(s *View, b *api.Binding) Result {
+	source, r := findExchange(s, b.Source)
+	switch {
+	case r.Code == api.CodeNotFound:
+		r.Detail = "the source " + b.Source + " is no exchange"
+		return r
+	case source == nil:
+		return r
+	case source.Type == api.ExchangeHeaders && !exchange.ValidMatch(b.Arguments):
+		return Result{Code: api.CodeInvalid, Detail: "the argument x-match must be all, any, all-with-x or any-with-x"}
+	}
+	switch {
+	case b.ToExchange:
+		if _, r = findExchange(s, b.Destination); r.Code == api.CodeNotFound {
+			r.Detail = "the destination " + b.Destination + " is no exchange"
+		}
+	case s.isTopic(b.Destination):
+		r = Result{Code: api.CodeInvalid, Detail: "the destination is a topic, and must be a queue or an exchange"}
+	case !hasOwnQueue(s, b.Destination):
+		r = s.notFound(b.Destination, "the destination "+b.Destination+" is no queue")
+	}
+	return s.spans(r, spanBinding, b.Destination, s.group)
+}
+
+// hasOwnQueue reports whether a queue has the name, and is no dead-letter queue.
+func hasOwnQueue(s *View, name string) bool {
+	queueID, _ := s.names.Get(name)
+	q, ok := s.queues.Get(queueID)
+	return ok && q.deadLetter != 0
+}
+
+// addBinding adds a binding. Who binds again becomes its owner, by the rule of adopt.
+func addBinding(s *State, x *session, c *command.Bind) Result {
+	b, r := checkBinding(s.version, c.Binding)
+	if r.Code == api.CodeOK {
+		r = checkEnds(&s.View, &b)
+	}
+	if r.Code != api.CodeOK {
+		return r
+	}
+	if s.exchanges.Dangles(&b) {
+		return entryFull()
+	}
+	if old := s.exchanges.Find(b); old != nil {
+		if (old.Stopped || x.principal != "") && s.exchanges.SetBindingOwner(old, x.user(), s.access.Rules) {
+			s.definitions++
+		}
+		return Result{Code: api.CodeDuplicate}
+	}
+	if _, n := s.exchanges.Len(); n >= s.bounds.Bindings {
+		return Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf("a shard can have at most %d bindings", s.bounds.Bindings)}
+	}
+	if s.exchanges.Bytes()+len(b.Arguments) > s.bounds.ExchangeBytes {
+		return exchangesTooLarge
+	}
+	s.exchanges.SetBindingOwner(s.exchanges.Bind(b), x.user(), s.access.Rules)
+	s.definitions++
+	return Result{}
+}
+
+// removeBinding removes a binding. It is no mistake if the binding or one of its ends is missing.
+func removeBinding(s *State, _ *session, c *command.Unbind) Result {
+	b, r := checkBinding(s.version, c.Binding)
+	if r.Code != api.CodeOK {
+		return r
+	}
+	old := s.exchanges.Find(b)
+	if old == nil || s.exchanges.Dangles(&b) {
+		return checkExchangeOwner(&s.View, b.Source)
+	}
+	s.exchanges.Unbind(old)
+	clearBindings(s)
+	s.definitions++
+	return Result{Value: 1}
+}
+
+// deleteEnd deletes an exchange with its bindings, or the bindings of a deleted queue.
+func deleteEnd(s *State, end exchange.End) {
+	s.exchanges.Delete(end)
+	clearBindings(s)
+}
+
+// clearBindings removes bindings of deleted queues and exchanges, as many as the entry still may.
+func clearBindings(s *State) {
+	budget := &s.work.budget
+	if steps := s.exchanges.Clear(budget.limits.Collect - budget.unbound); steps > 0 {
+		budget.unbound += steps
+		s.definitions++
+	}
+}
+
+// reviewBindings stops and restarts bindings and alternates after a change of the users.
+func reviewBindings(s *State) {
+	if s.exchanges.Review(s.access.Rules) {
+		s.definitions++
+	}
+}
+
+// dropForeignExchanges deletes the exchanges whose names belong to other shards, with their bindings. It
+// returns their names.
+func dropForeignExchanges(s *State) (dropped []string) {
+	before := s.exchanges.Copy()
+	for e := range before.Exchanges("") {
+		if !s.owns(e.Name) {
+			s.exchanges.Delete(exchange.End{Name: e.Name, IsExchange: true})
+			dropped = append(dropped, e.Name)
+		}
+	}
+	for b := range before.All() {
+		if b.ToExchange && !s.owns(b.Destination) { // a standard exchange, too
+			s.exchanges.Delete(exchange.End{Name: b.Destination, IsExchange: true})
+		}
+	}
+	s.exchanges.Clear(math.MaxInt)
+	return dropped
+}
+
+// defineExchanges gives a state from Definitions the exchanges of another one, and the bindings whose
+// queues it has.
+func defineExchanges(d *State, like *exchange.Store) {
+	for e := range like.Exchanges("") {
+		if d.exchanges.Get(e.Name) == nil {
+			d.exchanges.Create(e.Name, e.Exchange)
+			d.exchanges.SetAlternateOwner(d.exchanges.Get(e.Name), e.Owner, d.access.Rules)
+		}
+	}
+	for b := range like.All() {
+		if !like.Dangles(&b.Binding) && (b.ToExchange || hasOwnQueue(&d.View, b.Destination)) {
+			d.exchanges.SetBindingOwner(d.exchanges.Bind(b.Binding), b.Owner, d.access.Rules)
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Limits of exchanges and bindings. They belong to the machine version.
+const (
+	MaxExchanges             = 65536    // of a shard
+	MaxBindings              = 262144   // of a shard
+	MaxBindingKeyBytes       = 255      // of one binding
+	MaxBindingArgumentBytes  = 4 << 10  // of one binding
+	MaxExchangeLabelBytes    = 4 << 10  // names and values of one exchange
+	MaxShardExchangeBytes    = 64 << 20 // arguments of all bindings of a shard, and labels of its exchanges
+	MaxExchangeListPageItems = 128      // exchanges or bindings in a reply
+)
+
+// ExchangeType says how an exchange chooses the bindings for a message.
+type ExchangeType uint8
+
+const (
+	ExchangeDirect  ExchangeType = iota // those whose key is the routing key
+	ExchangeFanout                      // all
+	ExchangeTopic                       // those whose key is a pattern that matches the routing key
+	ExchangeHeaders                     // those whose arguments match the headers
+)
+
+func (t ExchangeType) String() string { return NameOf(t, "direct", "fanout", "topic", "headers") }
+
+// ParseExchangeType returns the type with a name.
+func ParseExchangeType(name string) (ExchangeType, error) {
+	for t := range ExchangeHeaders + 1 {
+		if t.String() == name {
+			return t, nil
+		}
+	}
+	return 0, fmt.Errorf("the exchange type %.32q is unknown: use direct, fanout, topic or headers", name)
+}
+
+// Exchange has the properties of an exchange. They never change.
+type Exchange struct {
+	Type       ExchangeType
+	AutoDelete bool    // it is deleted when its last binding is removed
+	Internal   bool    // only other exchanges can route to it
+	Delayed    bool    // it applies the delay of a routed message
+	Alternate  string  // the exchange that gets the messages which match no binding; "": none
+	Labels     []Label `body:"required"`
+}
+
+// Fault returns CodeInvalid or CodeTooLarge with a text if no shard could have the exchange, or else
+// CodeOK. The texts are in results, so they change only with the machine version.
+func (e *Exchange) Fault() (Code, string) {
+	switch n := LabelBytes(e.Labels); {
+	case e.Type > ExchangeHeaders:
+		return CodeInvalid, "the exchange type is unknown: use direct, fanout, topic or headers"
+	case len(e.Alternate) > MaxNameBytes:
+		return CodeInvalid, fmt.Sprintf("the name of the alternate exchange is longer than %d bytes", MaxNameBytes)
+	case len(e.Labels) > MaxLabels:
+		return CodeTooLarge, fmt.Sprintf("an exchange can have at most %d labels", MaxLabels)
+	case n > MaxExchangeLabelBytes:
+		return CodeTooLarge, fmt.Sprintf("the labels have %d bytes, and an exchange can have at most %d", n, MaxExchangeLabelBytes)
+	}
+	return LabelsFault(e.Labels)
+}
+
+// ExchangeInfo describes an exchange.
+type ExchangeInfo struct {
+	Name     string
+	Exchange Exchange // the labels are ordered by name
+	Bindings uint32   // that have it as their source
+	Owner    string   // the user who named the alternate; "": there is none, or the cluster had no users then
+	Stopped  bool     `body:"required"` // the alternate gets nothing, because the owner lacks a right
+}
+
+// Binding passes messages from an exchange to a queue or another exchange. Two bindings are the same if
+// all their fields are, whatever the order of the arguments.
+type Binding struct {
+	Source      string
+	Destination string
+	ToExchange  bool // the destination is an exchange, not a queue
+	Key         string
+	Arguments   []byte `body:"required"` // a table of package table
+}
+
+// Fault is like Exchange.Fault. It does not look into the arguments.
+func (b *Binding) Fault() (Code, string) {
+	switch {
+	case len(b.Source) > MaxNameBytes || len(b.Destination) > MaxNameBytes:
+		return CodeInvalid, fmt.Sprintf("the name of the source or destination is longer than %d bytes", MaxNameBytes)
+	case len(b.Key) > MaxBindingKeyBytes:
+		return CodeInvalid, fmt.Sprintf("the key of the binding is longer than %d bytes", MaxBindingKeyBytes)
+	case len(b.Arguments) > MaxBindingArgumentBytes:
+		return CodeTooLarge, fmt.Sprintf("the arguments have %d bytes, and a binding can have at most %d", len(b.Arguments), MaxBindingArgumentBytes)
+	}
+	return CodeOK, ""
+}
+
+// BindingInfo describes a binding.
+type BindingInfo struct {
+	Binding Binding // the arguments are ordered by name
+	Owner   string  // the user who made it; "": the cluster had no users then
+	Stopped bool    `body:"required"` // it passes nothing, because the owner lacks a right
+}
+
+// StandardExchanges returns the names of the exchanges that exist without being created, in order.
+func StandardExchanges() []string {
+	return []string{"amq.direct", "amq.fanout", "amq.headers", "amq.match", "amq.topic"}
+}
+
+// StandardExchange reports whether a name is one of StandardExchanges, alone or behind the prefix of a
+// virtual host ("vhost.NAME."), and returns the type of that exchange.
+func StandardExchange(name string) (ExchangeType, bool) {
+	if rest, ok := strings.CutPrefix(name, "vhost."); ok {
+		var host string
+		if host, name, _ = strings.Cut(rest, "."); !isVhost(host) {
+			return 0, false
+		}
+	}
+	switch name {
+	case "amq.direct":
+		return ExchangeDirect, true
+	case "amq.fanout":
+		return ExchangeFanout, true
+	case "amq.topic":
+		return ExchangeTopic, true
+	case "amq.headers", "amq.match":
+		return ExchangeHeaders, true
+	}
+	return 0, false
+}
+
+// isVhost reports whether a word without dots can be the name of a virtual host.
+func isVhost(word string) bool {
+	const maxBytes = 64
+	for i := range len(word) {
+		if !NameByte(word[i]) {
+			return false
+		}
+	}
+	return word != "" && len(word) <= maxBytes
+}

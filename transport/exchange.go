@@ -1,0 +1,87 @@
+package transport
+
+import (
+	"encoding/hex"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The operations and queries of exchanges and bindings. All need machine version 3.
+
+// Values of Query.Kind, with the type of the QueryReply's body. For a BindingList, Query.After is the
+// BindingCursor of the last binding.
+const (
+	QueryExchanges          = "exchanges"            // ExchangeList: exchanges whose names begin with Name
+	QueryExchange           = "exchange"             // api.ExchangeInfo
+	QueryBindings           = "bindings"             // BindingList: bindings whose source is the exchange Name
+	QueryBindingsToQueue    = "bindings-to-queue"    // BindingList: bindings whose destination is the queue Name
+	QueryBindingsToExchange = "bindings-to-exchange" // BindingList: bindings whose destination is the exchange Name
+)
+
+// ExchangeCreate creates an exchange. If it exists, the result is CodeDuplicate, with CauseSettings if
+// it has other properties.
+type ExchangeCreate struct {
+	OpHeader
+	Name     string
+	Exchange api.Exchange `body:"required"`
+}
+
+// ExchangeDelete deletes an exchange and the bindings from and to it.
+type ExchangeDelete struct {
+	OpHeader
+	Name     string
+	IfUnused bool `body:"required"` // only if it is the source of no binding
+}
+
+// Bind adds a binding. If it exists, the result is CodeDuplicate.
+type Bind struct {
+	OpHeader
+	Binding api.Binding `body:"required"`
+}
+
+// Unbind removes a binding. The value of its result is 1, or 0 if there was none.
+type Unbind struct {
+	OpHeader
+	Binding api.Binding `body:"required"`
+}
+
+// ExchangeList is a page of exchanges, ordered by name.
+type ExchangeList struct {
+	Exchanges []api.ExchangeInfo
+	More      bool `body:"required"`
+}
+
+// BindingList is a page of bindings.
+type BindingList struct {
+	Bindings []api.BindingInfo
+	More     bool `body:"required"`
+}
+
+func (e ExchangeCreate) AppendTo(dst []byte) []byte   { return appendBody(dst, &e) }
+func (e *ExchangeCreate) Decode(payload []byte) error { return Unmarshal(payload, e) }
+func (e ExchangeDelete) AppendTo(dst []byte) []byte   { return appendBody(dst, &e) }
+func (e *ExchangeDelete) Decode(payload []byte) error { return Unmarshal(payload, e) }
+func (b Bind) AppendTo(dst []byte) []byte             { return appendBody(dst, &b) }
+func (b *Bind) Decode(payload []byte) error           { return Unmarshal(payload, b) }
+func (b Unbind) AppendTo(dst []byte) []byte           { return appendBody(dst, &b) }
+func (b *Unbind) Decode(payload []byte) error         { return Unmarshal(payload, b) }
+func (l ExchangeList) AppendTo(dst []byte) []byte     { return appendBody(dst, &l) }
+func (l *ExchangeList) Decode(payload []byte) error   { return Unmarshal(payload, l) }
+func (l BindingList) AppendTo(dst []byte) []byte      { return appendBody(dst, &l) }
+func (l *BindingList) Decode(payload []byte) error    { return Unmarshal(payload, l) }
+
+// BindingCursor returns the Query.After that continues a list behind a binding: its encoded struct in
+// hexadecimal.
+func BindingCursor(b *api.Binding) string { return hex.EncodeToString(Marshal(b)) }
+
+// ParseBindingCursor returns the binding of a BindingCursor, or nil for "".
+func ParseBindingCursor(after string) (*api.Binding, error) {
+	if after == "" {
+		return nil, nil
+	}
+	var b api.Binding
+	if data, err := hex.DecodeString(after); err != nil || Unmarshal(data, &b) != nil {
+		return nil, Errorf(api.CodeInvalid, "%.32q is no position in a list of bindings", after)
+	}
+	return &b, nil
+}
