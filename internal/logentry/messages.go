@@ -43,6 +43,8 @@ func message(b []byte) (body string, size int, a logjson.Attributes) {
 		return "", -1, a
 	}
 	a = attributes(&info)
+	exchange, key := record.Origin(b)
+	a.Exchange, a.RoutingKey = text(exchange), text(key)
 	v, err := record.Parse(b)
 	if err != nil {
 		return "", info.Logical, a

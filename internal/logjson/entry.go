@@ -115,6 +115,8 @@ type Attributes struct {
 	Subject         string `json:"subject,omitempty"`
 	ReplyTo         string `json:"reply_to,omitempty"`
 	DeadlineMillis  uint64 `json:"deadline,omitempty"`
+	Exchange        string `json:"exchange,omitempty"` // of the envelope, like the routing key
+	RoutingKey      string `json:"routing_key,omitempty"`
 }
 
 // Item settles a message.

@@ -17,6 +17,7 @@ func FuzzRecord(f *testing.F) {
 	f.Add(build("", "\x01k\xff\xff\xff\xff\x0f", ""))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var info Info
+		EnvelopeHeaders(b)
 		peek := info.Peek(b)
 		v, parse := Parse(b)
 		if parse == nil && peek != nil {
@@ -47,6 +48,9 @@ func repaired(t *testing.T, b []byte) {
 }
 
 func same(t *testing.T, v View) {
+	if plain := Plain(v.Bytes(), MessageMax); HasEnvelope(plain) || Check(plain) != nil {
+		t.Fatalf("%x became %x in version 1", v.Bytes(), plain)
+	}
 	for tag := range v.Attributes() {
 		if tag >= tagIgnorable {
 			return

@@ -24,6 +24,10 @@ func goldens() map[string]*Message {
 			ContentType: "application/json", CorrelationID: "c-1",
 			Headers: []Header{{"trace", "abc"}, {"größe", ""}},
 		},
+		"envelope": {
+			Body: []byte("x"), Priority: &priority,
+			Envelope: &Envelope{Exchange: "events", Keys: []string{"key", "cc"}, Properties: []byte("\xa0\x00\x01t\x00\x00\x00\x04\x01nb\x07")},
+		},
 		"full": {
 			Body: []byte("x"), DedupID: "d", GroupKey: "g", Priority: &priority, TTLMillis: 1000, DelayMillis: 2000,
 			DeliverAtMillis: 1767225600000, ReplyTo: "r", Tenant: "t", DeadlineMillis: 1767225660000, Subject: "order.created",

@@ -176,7 +176,7 @@ func TestWrongStructure(t *testing.T) {
 		want error
 		peek bool // Peek finds it too
 	}{
-		"version":            {head(offVersion, 2), ErrVersion, true},
+		"version":            {head(offVersion, VersionEnvelope+1), ErrVersion, true},
 		"flags":              {head(offFlags, 1), ErrFlags, true},
 		"length":             {head(3, 1), ErrLength, true},
 		"attributes beyond":  {head(offAttributes+1, 5), ErrLength, true},

@@ -110,14 +110,15 @@ func (a *app) printBrowsed(ctx context.Context, conn *client.Conn, queue string,
 }
 
 func printRows(w io.Writer, rows [][]string) error {
-	return tableUsed(w, []string{"ID", "STATE", "AGE", "BYTES", "ATTEMPTS", "FAILURES", "PRIORITY", "GROUP", "TENANT",
+	return tableUsed(w, []string{"ID", "STATE", "AGE", "BYTES", "ATTEMPTS", "FAILURES", "PRIORITY", "GROUP", "TENANT", "EXCHANGE", "ROUTING KEY",
 		"READY AT", "EXPIRES AT", "TOKEN", "SESSION", "HOLDER", "LEASE UNTIL", "DIED IN", "REASON", "ERROR", "BODY"}, rows)
 }
 
 func browsedRow(m *client.BrowsedMessage, now time.Time) []string {
 	v := view.BrowsedOf(m)
 	row := []string{v.ID, v.State, agoText(m.EnqueuedAt, now), strconv.Itoa(v.Bytes), some(v.Attempts), some(v.Failures),
-		priorityText(v.Priority), v.Group, v.Tenant, v.ReadyAt, v.ExpiresAt, some(v.Token), shortSession(v.Session), m.Taker.String(), v.LeaseUntil}
+		priorityText(v.Priority), v.Group, v.Tenant, v.Exchange, v.RoutingKey,
+		v.ReadyAt, v.ExpiresAt, some(v.Token), shortSession(v.Session), m.Taker.String(), v.LeaseUntil}
 	died, reason, text := "", "", v.Error
 	switch {
 	case v.Death != nil:

@@ -454,6 +454,8 @@ components:
         group: *string
         tenant: *string
         alone: {type: boolean, description: It is suspected of crashing its consumer.}
+        exchange: {type: string, description: Where an AMQP client published it; absent for the default exchange.}
+        routing_key: {type: string, description: The routing key of an AMQP client.}
         token: *integer
         session: *string
         consumer: *integer
