@@ -18,6 +18,7 @@ const (
 	DoorTCP     Door = "tcp"
 	DoorHTTP    Door = "http"
 	DoorSQS     Door = "sqs"
+	DoorAMQP    Door = "amqp"
 	DoorConsole Door = "console"
 )
 

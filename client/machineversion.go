@@ -19,6 +19,12 @@ const (
 	versionPoll = 50 * time.Millisecond
 )
 
+// RequireMachineVersion returns an error that Is ErrUnsupported, and says what the cluster waits for,
+// unless the connected node has reached a machine version. It gives a new cluster a moment.
+func (c *Conn) RequireMachineVersion(ctx context.Context, version int) error {
+	return c.requireVersion(ctx, version, "check the machine version", "")
+}
+
 // requireVersion returns an error that Is ErrUnsupported unless the connected node has reached a
 // machine version. Call it before sending a new operation or field, because an older node ignores
 // fields that it does not know. It sends nothing once the version is known to be active.

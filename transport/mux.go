@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"container/list"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -189,7 +190,7 @@ func (m *Mux) encrypt(c *muxConn, first []byte, deadline time.Time) error {
 	if m.opts.TLS == nil {
 		return prefaceError(ErrMagic, 0, "a TLS handshake, but this node has no certificate")
 	}
-	encrypted, err := m.opts.TLS.accept(c.socket, first, deadline)
+	encrypted, err := m.opts.TLS.accept(c.socket, first, deadline, tls.VersionTLS13)
 	if err != nil {
 		if !errors.Is(err, net.ErrClosed) {
 			LogRefusal(c, err)

@@ -23,7 +23,7 @@ const nodeProtocol = "ferry-node"
 
 // TLS encrypts the connections that a node accepts and dials, on all its ports. It remembers the
 // certificates of open connections, to close those that lose its trust. A nil *TLS is a node
-// without certificates, for Dial, Listener and Required.
+// without certificates, for Dial, Listener, AcceptForeign and Required.
 type TLS struct {
 	// Keyless is set, before the first use, if the node has no cluster key. Only the role in a
 	// certificate proves a node then.
@@ -73,10 +73,29 @@ func (t *TLS) Dial(ctx context.Context, network Network, addr string) (net.Conn,
 	return network.Dial(ctx, addr)
 }
 
-// accept does the handshake on a connection whose first bytes were read. nc has the deadline
-// already. The caller closes nc after an error.
-func (t *TLS) accept(nc net.Conn, first []byte, deadline time.Time) (*tlsConn, error) {
+// AcceptForeign returns the connection of a client of another protocol, encrypted if its first byte
+// asks for that. Many such clients lack TLS 1.3, so it also allows 1.2. Refusing a plain connection
+// is left to the caller, who also closes nc after an error. nc keeps the deadline.
+func (t *TLS) AcceptForeign(nc net.Conn, deadline time.Time) (net.Conn, error) {
+	first, err := readFirstByte(nc, deadline)
+	switch {
+	case err != nil:
+		return nil, err
+	case t == nil || first[0] != tlsFirstByte:
+		return &recordConn{Conn: nc, unread: first}, nil
+	}
+	c, err := t.accept(nc, first, deadline, tls.VersionTLS12)
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// accept does the handshake on a connection whose first bytes were read, with no version of TLS before
+// oldest. nc has the deadline already. The caller closes nc after an error.
+func (t *TLS) accept(nc net.Conn, first []byte, deadline time.Time, oldest uint16) (*tlsConn, error) {
 	config := t.holder.ServerConfig()
+	config.MinVersion = oldest
 	records := t.track(nc, config)
 	records.unread = first
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (_ *tls.Config, err error) {

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -77,7 +78,7 @@ func (l *mixedListener) handshake(nc net.Conn) (net.Conn, error) {
 	if first[0] != tlsFirstByte {
 		return &recordConn{Conn: nc, unread: first}, nil
 	}
-	c, err := l.tls.accept(nc, first, deadline)
+	c, err := l.tls.accept(nc, first, deadline, tls.VersionTLS13)
 	if err != nil {
 		if !errors.Is(err, net.ErrClosed) {
 			l.refusals.Log(slog.LevelWarn, "http", "HTTP connection closed: "+err.Error(), nc.RemoteAddr().String())
