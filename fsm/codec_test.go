@@ -34,7 +34,7 @@ func everyCommand() []command.Command {
 		&command.Cancel{OpHeader: h, Consumer: 13, Return: true},
 		&command.Credit{Session: h.Session, Connection: 4, Epoch: 14, Consumer: 15, Through: 16},
 		&command.QueueCreate{OpHeader: h, Queue: "q", Settings: set, IfMissing: true}, &command.QueueUpdate{OpHeader: h, Queue: long, Settings: set},
-		&command.QueueDelete{OpHeader: h, Queue: "q", IfEmpty: true, IfUnused: true},
+		&command.QueueDelete{OpHeader: h, Queue: "q", IfEmpty: true, IfUnused: true, OnlyReady: true, Force: true},
 		&command.QueuePurge{OpHeader: h, Queue: "q", Taken: true}, &command.QueuePause{OpHeader: h, Queue: "q", Paused: true},
 		&command.SetVersion{Version: 1}, &command.Checkpoint{},
 		&command.Commit{OpHeader: h, Settles: []api.SettleItem{{Incarnation: 1, Place: 2, Token: 3, Action: api.ActionAck}},
@@ -59,8 +59,11 @@ func everyCommand() []command.Command {
 		&command.Certificates{User: "u", Allowed: true},
 		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},
 		&command.Take{OpHeader: h, Consumer: 1 << 31, Queue: "q", MaxMessages: 9, MaxBytes: 10, LeaseMillis: 11, QueueLease: true, Door: "http"},
-		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true,
-			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to"}}},
+		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true, RemoveRules: 300,
+			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{
+				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),
+				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}}}}},
+		&command.QueueTouch{OpHeader: h, Queue: "q"},
 	}
 }
 

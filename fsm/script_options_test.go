@@ -12,9 +12,9 @@ func (l *scriptLine) list(key string) []string {
 	return strings.FieldsFunc(l.text(key), func(c rune) bool { return c == ',' })
 }
 
-// options parses: [labels=name:value,...] [fill=name:length] [target=queue]
+// options parses: [labels=name:value,...] [fill=name:length] [target=queue], and rules.
 func (l *scriptLine) options() api.QueueOptions {
-	o := api.QueueOptions{DeadLetterTarget: l.text("target")}
+	o := api.QueueOptions{DeadLetterTarget: l.text("target"), Rules: l.rules()}
 	for _, text := range l.list("labels") {
 		name, value, _ := strings.Cut(text, ":")
 		o.Labels = append(o.Labels, api.Label{Name: name, Value: value})
@@ -23,6 +23,20 @@ func (l *scriptLine) options() api.QueueOptions {
 		o.Labels = append(o.Labels, api.Label{Name: name, Value: strings.Repeat("x", int(l.parse(length)))})
 	}
 	return o
+}
+
+// rules parses: [owned] [auto-delete] [unused=ms] [ready=N] [ready-bytes=N] [refuse] [highest=N] [drop-dead] [dlx=exchange[:key]]
+func (l *scriptLine) rules() api.QueueRules {
+	limit := func(key string) api.Limit {
+		_, set := l.get(key)
+		return api.Limit{Set: set, Max: l.num(key, 0)}
+	}
+	r := api.QueueRules{Owned: l.flag("owned"), AutoDelete: l.flag("auto-delete"), ExpiresAfterMs: l.num("unused", 0), MaxReady: limit("ready"),
+		MaxReadyBytes: limit("ready-bytes"), RefuseWhenFull: l.flag("refuse"), MaxPriority: limit("highest"), DropDeadLetters: l.flag("drop-dead")}
+	route := &r.DeadLetterRoute
+	_, route.Set = l.get("dlx")
+	route.Exchange, route.Key, route.HasKey = strings.Cut(l.text("dlx"), ":")
+	return r
 }
 
 // changeOptions parses: options s1 q [remove=name,...] [no-target], and options.
@@ -36,6 +50,9 @@ func (r *script) lookOptions(queue string) {
 	fmt.Fprintf(&r.out, "%s: target=%q", queue, o.DeadLetterTarget)
 	for _, l := range o.Labels {
 		fmt.Fprintf(&r.out, " %s=%.8q", l.Name, l.Value)
+	}
+	for _, text := range o.Rules.Texts() {
+		fmt.Fprintf(&r.out, "; %s", text)
 	}
 	fmt.Fprintln(&r.out)
 }

@@ -215,7 +215,10 @@ func (l *scriptLine) operation() command.Command {
 	case "update":
 		return &command.QueueUpdate{OpHeader: h, Queue: l.word(2), Settings: l.settings()}
 	case "delete":
-		return &command.QueueDelete{OpHeader: h, Queue: l.word(2), IfEmpty: l.flag("if-empty"), IfUnused: l.flag("if-unused")}
+		return &command.QueueDelete{OpHeader: h, Queue: l.word(2), IfEmpty: l.flag("if-empty"), IfUnused: l.flag("if-unused"),
+			OnlyReady: l.flag("only-ready"), Force: l.flag("force")}
+	case "touch":
+		return &command.QueueTouch{OpHeader: h, Queue: l.word(2)}
 	case "purge":
 		return &command.QueuePurge{OpHeader: h, Queue: l.word(2), Taken: l.flag("taken")}
 	case "resume-group": // resume-group s1 q group

@@ -114,7 +114,11 @@ func (g *generator) narrow(t *rapid.T, q *queue, s *api.QueueSettings) {
 
 func (g *generator) remove(t *rapid.T) Command {
 	careful := percent(t, "careful")
-	return Command{Command: &command.QueueDelete{OpHeader: g.header(t), Queue: g.queue(t), IfEmpty: careful < 60, IfUnused: careful > 30}}
+	x := &command.QueueDelete{OpHeader: g.header(t), Queue: g.queue(t), IfEmpty: careful < 60, IfUnused: careful > 30}
+	if g.m.version >= 3 {
+		x.OnlyReady, x.Force = percent(t, "only ready") < 30, percent(t, "force") < 30
+	}
+	return Command{Command: x}
 }
 
 func (g *generator) purge(t *rapid.T) Command {

@@ -1,6 +1,7 @@
 package modeltest
 
 import (
+	"cmp"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -92,7 +93,7 @@ func (m *Model) edit(x *command.Amend, d Draft, got fsm.Result) Outcome {
 		return answer(api.CodeNotFound)
 	case msg.status == leased:
 		return answer(api.CodeInUse)
-	case msg.request, d.Group != msg.draft.Group, d.Tenant != msg.draft.Tenant, d.priority() != msg.draft.priority():
+	case msg.request, d.Group != msg.draft.Group, d.Tenant != msg.draft.Tenant, cmp.Or(q.source, q).priorityOf(d) != cmp.Or(q.source, q).priorityOf(msg.draft):
 		return answer(api.CodeInvalid)
 	case d.Size > msg.size() && q.neverHolds(d.Size):
 		return answer(api.CodeTooLarge)
@@ -157,7 +158,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	if to.neverHolds(msg.size()) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
-	if cause := to.fits(msg.size()); cause != api.CauseNone {
+	if cause := cmp.Or(to.fits(msg.size()), m.refusesReady(to, msg.size())); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
 	if cause := m.subqueueCause(to, msg.draft); cause != api.CauseNone {

@@ -14,6 +14,7 @@ func (m *Model) attempt(do func() bool) {
 	m.attempting, m.refusedShortfall, m.refusedFull = true, nil, nil
 	for _, q := range m.queues {
 		q.stored, q.freed = amount{}, amount{}
+		q.readyBefore = q.readyUse()
 		q.couldEvict = q.dlq != nil && q.oldest() != nil
 	}
 	m.startSubqueueCount()

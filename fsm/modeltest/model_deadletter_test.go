@@ -20,6 +20,11 @@ func (m *Model) deadLetter(q *queue, msg *message, reason, note string) {
 		q.remove(msg)
 		return
 	}
+	if q.dropsDead(reason) {
+		q.dead++
+		m.takeAway(q, msg)
+		return
+	}
 	msg.death = &api.Death{
 		Queue: q.name, Reason: reason, Attempts: msg.attempts, Failures: msg.failures,
 		Error: truncate(note), AtMs: m.clock.WallMillis, History: msg.history, Forgotten: msg.forgotten,

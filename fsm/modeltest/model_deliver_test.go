@@ -27,7 +27,14 @@ func (m *Model) checkDeliveries(effects []fsm.Effect) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", q.name, err)
 		}
-		if len(rest) > 0 {
+		of[q.id] = rest
+	}
+	queues := m.queueList()
+	if err := m.enforceRules(of); err != nil {
+		return err
+	}
+	for _, q := range queues {
+		if rest := of[q.id]; len(rest) > 0 {
 			return fmt.Errorf("%s: unexpected delivery: %+v\n%s", q.name, rest[0], q)
 		}
 		delete(of, q.id)

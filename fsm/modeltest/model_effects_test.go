@@ -32,10 +32,10 @@ func (m *Model) consumerClosed(c *consumer, why api.Code) {
 	}
 }
 
-// checkEffects compares the effects of commands and timers with those of the machine. It
-// returns the deliveries and the answers to requests, which are compared later: deliveries
-// can cause answers, too.
-func (m *Model) checkEffects(got []fsm.Effect) (rest, answers []fsm.Effect, err error) {
+// checkEffects compares the effects of commands with those of the machine. It returns the
+// deliveries, the effects of timers and the answers to requests, which are compared later:
+// deliveries can cause answers, and unused queues are deleted after them.
+func (m *Model) checkEffects(got []fsm.Effect) (rest, timed, answers []fsm.Effect, err error) {
 	var others []fsm.Effect
 	for _, e := range got {
 		if e.Kind == fsm.EffectAnswer {
@@ -45,14 +45,13 @@ func (m *Model) checkEffects(got []fsm.Effect) (rest, answers []fsm.Effect, err 
 		}
 	}
 	if len(others) < len(m.effects) {
-		return nil, nil, fmt.Errorf("%d effects, the commands alone have %d", len(others), len(m.effects))
+		return nil, nil, nil, fmt.Errorf("%d effects, the commands alone have %d", len(others), len(m.effects))
 	}
 	for i, want := range m.effects {
 		if err := m.sameEffect(others[i], want); err != nil {
-			return nil, nil, fmt.Errorf("effect %d: %w", i, err)
+			return nil, nil, nil, fmt.Errorf("effect %d: %w", i, err)
 		}
 	}
-	var timed []fsm.Effect
 	for _, e := range others[len(m.effects):] {
 		if e.Kind == fsm.EffectDeliver {
 			rest = append(rest, e)
@@ -60,10 +59,7 @@ func (m *Model) checkEffects(got []fsm.Effect) (rest, answers []fsm.Effect, err 
 			timed = append(timed, e)
 		}
 	}
-	if err := m.sameInAnyOrder(timed, m.timedEffects); err != nil {
-		return nil, nil, fmt.Errorf("effects of timers: %w", err)
-	}
-	return rest, answers, nil
+	return rest, timed, answers, nil
 }
 
 func (m *Model) sameInAnyOrder(got, want []fsm.Effect) error {

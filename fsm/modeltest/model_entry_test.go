@@ -41,12 +41,15 @@ func (m *Model) Apply(index uint64, clock command.Clock, commands []Command, got
 	if err := m.collectDiscarded(events); err != nil {
 		return err
 	}
-	rest, answers, err := m.checkEffects(got.Effects)
+	rest, timed, answers, err := m.checkEffects(got.Effects)
 	if err != nil {
 		return err
 	}
 	if err := m.checkDeliveries(rest); err != nil {
 		return err
+	}
+	if err := m.sameInAnyOrder(timed, m.timedEffects); err != nil {
+		return fmt.Errorf("effects of timers: %w", err)
 	}
 	if err := m.sameInAnyOrder(answers, m.answers); err != nil {
 		return fmt.Errorf("answers: %w", err)
@@ -175,6 +178,8 @@ func (m *Model) numbered(c Command, got fsm.Result) (o Outcome, numbered bool) {
 		return run(&x.OpHeader, 0, func() Outcome { return m.delete(x) })
 	case *command.QueueOptions:
 		return run(&x.OpHeader, 0, func() Outcome { return m.changeOptions(x) })
+	case *command.QueueTouch:
+		return run(&x.OpHeader, 0, func() Outcome { return m.touch(x) })
 	case *command.QueuePurge:
 		return run(&x.OpHeader, 0, func() Outcome { return m.purge(x) })
 	case *command.QueuePause:
@@ -305,7 +310,7 @@ func isCause(got, want api.Cause) bool {
 
 // work counts what each entry may do only a limited amount of. An operation that fails does
 // not give its part back, as the work was done.
-type work struct{ subqueues, fanOut, held int }
+type work struct{ subqueues, fanOut, held, trimmed int }
 
 // affords adds n to done. It returns false, and adds nothing, if the entry would exceed its
 // limit. The first operation is always allowed.

@@ -27,6 +27,11 @@ func (m *Model) evict(q *queue, msg *message) {
 	m.release(msg)
 	m.unreserveMessage(q, msg)
 	m.answerRequest(msg, api.CodeDeadLettered)
+	if q.dropsDead(api.DeathOverflow) {
+		q.dead++
+		q.remove(msg)
+		return
+	}
 	msg.death = &api.Death{
 		Queue: q.name, Reason: api.DeathOverflow, Attempts: msg.attempts, Failures: msg.failures,
 		AtMs: m.clock.WallMillis, History: msg.history, Forgotten: msg.forgotten,

@@ -209,10 +209,16 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 
 // storeInQueue stores a message in a queue if there is space, or evictions make space.
 func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
+	if !m.attempting && m.refusesReady(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+		m.deliverInCommand(q)
+	}
 	if q.neverHolds(d.Size) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
 	if cause := m.subqueueCause(q, d); cause != api.CauseNone {
+		return api.Verdict{Code: api.CodeBusy, Cause: cause}
+	}
+	if cause := m.refusesReady(q, d.Size); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
 	if cause := m.makeRoom(q, d.Size); cause != api.CauseNone {

@@ -30,14 +30,23 @@ func (m *Model) create(x *command.QueueCreate) Outcome {
 		return answer(api.CodeInvalid)
 	case m.topics[x.Queue] != nil, q != nil && q.subscription != nil:
 		return answer(api.CodeConflict)
+	case m.locked(q, x.Session):
+		return q.lock()
 	case q != nil:
-		return m.existing(q.id, q.settings == s && q.options.after(change).equal(q.options), x.IfMissing)
+		o := m.existing(q.id, q.settings == s && q.options.after(change).equal(q.options), x.IfMissing)
+		if accepted(o.Code) {
+			q.renew()
+		}
+		return o
 	}
 	if code := m.refusesOptions(options{}, change); code != api.CodeOK {
 		return answer(code)
 	}
 	q := m.newPair(x.Queue, s)
 	q.options = q.options.after(change)
+	if x.Options.Rules.Owned {
+		q.lifetime.owner = m.sessions[x.Session]
+	}
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
@@ -139,6 +148,12 @@ func (m *Model) delete(x *command.QueueDelete) Outcome {
 	if q == nil {
 		return answer(code)
 	}
+	switch {
+	case m.locked(q, x.Session) && !x.Force:
+		return q.lock()
+	case x.OnlyReady:
+		return m.deleteByReady(q, x)
+	}
 	messages := uint64(len(q.messages) + len(q.dlq.messages))
 	consumers := uint64(0)
 	for _, c := range slices.Concat(q.consumers, q.dlq.consumers) {
@@ -179,6 +194,9 @@ func (m *Model) purge(x *command.QueuePurge) Outcome {
 	q := m.queues[x.Queue]
 	if q == nil {
 		return answer(api.CodeNotFound)
+	}
+	if m.locked(q, x.Session) {
+		return q.lock()
 	}
 	taken := x.Taken && len(q.takes) > 0
 	switch {

@@ -136,6 +136,7 @@ func (m *Model) removeSession(s *session) {
 	}
 	s.requests = nil
 	m.unsubscribe(s)
+	m.removeOwned(s)
 }
 
 // endConsumer ends a consumer. Its messages return to the queue without a failure.
@@ -190,6 +191,9 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	if q == nil {
 		return answer(api.CodeNotFound)
 	}
+	if m.locked(q, x.Session) {
+		return q.lock()
+	}
 	credit := uint64(asked.CreditMessages)
 	for _, other := range s.consumers {
 		credit += uint64(other.options.CreditMessages)
@@ -200,6 +204,7 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	c := &consumer{session: s, number: x.Consumer, serial: m.nextSerial(), queue: q, options: asked}
 	s.consumers[x.Consumer] = c
 	q.consumers = append(q.consumers, c)
+	q.noteConsumer()
 	m.updateAvailable(c)
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }

@@ -13,6 +13,7 @@ type subqueue struct {
 	tenant   string
 	priority uint8
 	group    string
+	plain    bool // the default subqueue
 
 	parked        bool // a group whose first message failed: not delivered until it is resumed
 	deadLettering bool // a group whose first message failed: the others follow it to the dead-letter queue
@@ -22,17 +23,15 @@ type subqueue struct {
 
 // subqueueKey returns the group, tenant and priority of a message's subqueue.
 func (q *queue) subqueueKey(d Draft) subqueue {
-	want := subqueue{priority: api.DefaultPriority}
+	want := subqueue{priority: api.DefaultPriority, plain: true}
 	if q.dlq == nil {
 		return want
 	}
 	if q.settings.Fair {
 		want.tenant = d.Tenant
 	}
-	if d.Priority != nil {
-		want.priority = *d.Priority
-	}
-	want.group = d.Group
+	want.priority, want.group = q.priorityOf(d), d.Group
+	want.plain = want.group == "" && want.tenant == "" && want.priority == q.priorityOf(Draft{})
 	return want
 }
 
@@ -45,7 +44,7 @@ func (q *queue) subqueueOf(d Draft) *subqueue {
 	if i := slices.IndexFunc(q.subqueues, want.sameKey); i >= 0 {
 		return q.subqueues[i]
 	}
-	if want.group != "" || want.tenant != "" || want.priority != api.DefaultPriority {
+	if !want.plain {
 		want.number = q.freeNumber()
 	}
 	q.subqueues = append(q.subqueues, &want)
@@ -95,9 +94,7 @@ func (m *Model) startSubqueueCount() {
 	}
 }
 
-func (l *subqueue) isDefault() bool {
-	return l.group == "" && l.tenant == "" && l.priority == api.DefaultPriority
-}
+func (l *subqueue) isDefault() bool { return l.plain }
 
 // tenants returns the tenants of a fair queue that have messages or a weight.
 func (q *queue) tenants() map[string]bool {

@@ -46,6 +46,7 @@ func (m *Model) take(x *command.Take, run runner) Outcome {
 	if q.fillBucket(m.clock.LeaseMillis); q.nextMessage() != nil && !q.settings.Exclusive && !q.paused && q.breaker.allows() && q.hasToken() {
 		o.Value = uint64(api.TookPart)
 	}
+	o.Value += 4 * q.count(ready)
 	return o
 }
 
@@ -63,7 +64,10 @@ func (m *Model) startTake(x *command.Take) Outcome {
 		return busy(api.CauseSessions)
 	case !affords(&m.work.held, 1, m.bounds.Held):
 		return busy(api.CauseEntry)
+	case m.locked(q, x.Session):
+		return q.lock()
 	}
+	q.renew()
 	s := m.sessions[x.Session]
 	c := &consumer{
 		session: s, number: x.Consumer, serial: m.nextSerial(), queue: q, taker: api.Taker{User: cmp.Or(s.principal, "anonymous"), Door: x.Door},
@@ -76,6 +80,7 @@ func (m *Model) startTake(x *command.Take) Outcome {
 	m.retryNow(q)
 	m.runQueueTimers(q, false, m.clock.SteadyMillis)
 	m.runQueueTimers(q, true, m.clock.WallMillis)
+	m.trim(q, m.deliverInCommand)
 	q.takes = append(q.takes, c)
 	m.updateAvailable(c)
 	m.deliverInCommand(q)

@@ -117,6 +117,7 @@ type queue struct {
 	id        uint64
 	settings  api.QueueSettings // defaults filled in
 	options   options
+	lifetime  lifetime
 	paused    bool
 	gone      bool   // deleted
 	dlq       *queue // dead-letter queue; nil if this is one
@@ -142,6 +143,7 @@ type queue struct {
 	hasShortfall     bool          // an eviction shortfall was found in this entry
 	stored           amount        // messages stored in the current operation
 	freed            amount        // messages acked in it
+	readyBefore      amount        // ready messages before it
 	couldEvict       bool          // a message could be evicted before it
 	attemptSubqueues []*subqueue   // nil if the operation is not all or nothing; see countedSubqueues
 	newTenants       []string      // tenants of the messages that are stored in it
@@ -319,6 +321,8 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Scheduled: q.count(scheduled), Retrying: q.count(retrying), Expired: q.expired, Overflowed: q.overflowed,
 		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(now),
 		OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
+		Rules: q.options.rules, OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
+		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
 	}
 	i.Groups, i.GroupsParked = q.groups()
 	for _, c := range q.consumers {

@@ -184,6 +184,7 @@ func (m *Model) earliest() (do func()) {
 		if b := q.breaker; b != nil {
 			consider(b.until, 6, int64(q.id), func() { b.begin(1) })
 		}
+		consider(q.lifetime.endsAt, 13, int64(q.id), func() { m.endUnused(q) })
 		consider(q.reservation.until, 12, int64(q.id), func() { m.lapse(q) })
 	}
 	return do

@@ -48,6 +48,9 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 // endSessions ends all sessions, in the order in which they were opened.
 func (h *history) endSessions(t *rapid.T) {
 	sessions := slices.SortedFunc(maps.Values(h.model.sessions), func(a, b *session) int { return int(a.serial) - int(b.serial) })
+	for _, q := range h.model.queues { // their lifetimes begin again
+		q.lifetime = lifetime{owner: q.lifetime.owner}
+	}
 	ends := h.generate.endTakes()
 	for _, x := range sessions {
 		ends = append(ends, Command{Command: &command.End{Session: x.id, Connection: x.connection, Epoch: x.epoch}})

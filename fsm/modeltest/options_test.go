@@ -16,11 +16,12 @@ import (
 type options struct {
 	labels map[string]string
 	target string
+	rules  api.QueueRules
 }
 
 // after returns the options after a change.
 func (o options) after(c api.OptionsChange) options {
-	next := options{labels: map[string]string{}, target: o.target}
+	next := options{labels: map[string]string{}, target: o.target, rules: rulesAfter(o.rules, c)}
 	maps.Copy(next.labels, o.labels)
 	for _, name := range c.RemoveLabels {
 		delete(next.labels, name)
@@ -28,13 +29,15 @@ func (o options) after(c api.OptionsChange) options {
 	for _, l := range c.Set.Labels {
 		next.labels[l.Name] = l.Value
 	}
-	if c.RemoveTarget || c.Set.DeadLetterTarget != "" {
+	if c.RemoveTarget || c.Set.DeadLetterTarget != "" || c.Set.Rules.DeadLetterRoute.Set {
 		next.target = c.Set.DeadLetterTarget
 	}
 	return next
 }
 
-func (o options) equal(p options) bool { return o.target == p.target && maps.Equal(o.labels, p.labels) }
+func (o options) equal(p options) bool {
+	return o.target == p.target && o.rules == p.rules && maps.Equal(o.labels, p.labels)
+}
 
 func (o options) size() (n int) {
 	for name, value := range o.labels {
@@ -50,7 +53,7 @@ func wrongOptions(queue string, o api.QueueOptions) bool {
 			return true
 		}
 	}
-	return o.DeadLetterTarget != "" && (o.DeadLetterTarget == queue || !goodName(o.DeadLetterTarget))
+	return o.DeadLetterTarget != "" && (o.Rules.DeadLetterRoute.Set || o.DeadLetterTarget == queue || !goodName(o.DeadLetterTarget))
 }
 
 // refusesOptions returns why the state does not allow a change of options, or CodeOK.
@@ -76,10 +79,13 @@ func (m *Model) changeOptions(x *command.QueueOptions) Outcome {
 	if q != nil {
 		code = m.refusesOptions(q.options, x.Change)
 	}
+	if code == api.CodeOK {
+		code = q.refusesRules(q.options.after(x.Change).rules)
+	}
 	if code != api.CodeOK {
 		return answer(code)
 	}
-	q.options = q.options.after(x.Change)
+	q.setOptions(q.options.after(x.Change))
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
@@ -96,6 +102,9 @@ var labelNames = []string{"a", "b", "c"}
 func (g *generator) options(t *rapid.T) (o api.QueueOptions) {
 	for range choose(t, "labels", 0, 1, 1, 3) {
 		o.Labels = append(o.Labels, api.Label{Name: choose(t, "label", labelNames...), Value: choose(t, "value", "", "1", "a longer value")})
+	}
+	if percent(t, "rules") < 60 {
+		o.Rules = g.rules(t)
 	}
 	switch p := percent(t, "target"); {
 	case p < 35:
@@ -115,6 +124,9 @@ func (g *generator) changeOptions(t *rapid.T) Command {
 	}
 	x := &command.QueueOptions{OpHeader: g.header(t), Queue: g.queue(t)}
 	x.Change = api.OptionsChange{Set: g.options(t), RemoveTarget: percent(t, "remove target") < 20}
+	if percent(t, "remove rules") < 30 {
+		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 8))
+	}
 	for range choose(t, "removed labels", 0, 0, 1, 2) {
 		x.Change.RemoveLabels = append(x.Change.RemoveLabels, choose(t, "label", labelNames...))
 	}

@@ -16,6 +16,7 @@ var kinds = map[command.Kind]string{
 	command.KindTenantWeight: "tenant weight", command.KindTopicCreate: "topic create", command.KindTopicDelete: "topic delete",
 	command.KindSubscribe: "subscribe", command.KindRequest: "request", command.KindReply: "reply", command.KindAwait: "await",
 	command.KindUnread: "unread", command.KindQueueOptions: "options", command.KindTake: "take",
+	command.KindQueueTouch: "touch",
 }
 
 // codes has the result codes of commands: all except Unsupported, which only nodes return,
@@ -40,6 +41,7 @@ var causes = map[api.Cause]string{
 	api.CauseExpired: "expired", api.CauseSettled: "settled", api.CauseSessionEnded: "session_ended",
 	api.CauseQueueGone: "queue_gone", api.CauseNotHolder: "not_holder", api.CauseUnknownToken: "unknown_token",
 	api.CauseRequeued: "requeued", api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
+	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached",
 }
 
 // reached has the states that a run must reach.
@@ -59,6 +61,7 @@ var rare = map[string]bool{
 	"code duplicate": true, "code overtaken": true, "code too_large": true, "code expired": true,
 	"answer ok": true, "answer responder_lost": true, "answer expired": true, "answer dead_lettered": true,
 	"cause room": true, "cause entry": true, "cause expired": true, "cause session_ended": true, "cause requeued": true, "cause dedup": true,
+	"cause locked": true, "cause owner_detached": true,
 }
 
 // leastOf returns the least count of a code or cause.

@@ -87,6 +87,9 @@ func (m *Model) waitsForLease() (due int64, needs bool) {
 		}
 		await(q.nextToken(m.clock.LeaseMillis))
 		await(q.reservation.until)
+		if due = earlier(due, q.lifetime.endsAt); q.overfull() {
+			due = max(1, m.clock.LeaseMillis)
+		}
 	}
 	for _, t := range m.topics {
 		for _, e := range t.window.entries {
