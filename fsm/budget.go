@@ -24,6 +24,7 @@ type budget struct {
 	words     int                // compared, also for operations that were refused
 	evictions [purposes]eviction // to make space
 	unbound   int                // steps of exchange.Store.Clear
+	arrived   int                // messages that were put into queues
 	trimmed   int                // ready messages above a limit
 }
 

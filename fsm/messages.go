@@ -180,6 +180,7 @@ func (s *State) arrive(q *queue, a *arrival) {
 		s.relist(q, n)
 	}
 	q.bytes += uint64(a.size)
+	s.work.budget.arrived++
 	q.published++
 	s.deliverLater(q)
 	s.trace.message(api.TracePublished, q, a.index, a.position, nil, 0, "")

@@ -53,14 +53,14 @@ func deliverBeforeRefusing(s *State, q *queue, size uint32) {
 	}
 }
 
-// trimReady drops the oldest ready messages of a queue that has too many. An entry drops about as many
-// as it can have stored, and Bounds.Evictions more. The next entries drop the rest.
+// trimReady drops the oldest ready messages of a queue that has too many. An entry drops as many
+// as it has stored, and Bounds.Evictions more. The next entries drop the rest.
 func trimReady(s *State, q *queue) {
 	if q.overfull() {
 		s.deliverReady(q)
 	}
 	b, before := &s.work.budget, q.overflowed
-	for most := s.bounds.Evictions + int(s.work.position) + b.spent[workFanOut]; q.overfull() && b.trimmed < most && s.broken == nil; b.trimmed++ {
+	for most := s.bounds.Evictions + b.arrived; q.overfull() && b.trimmed < most && s.broken == nil; b.trimmed++ {
 		_, n, _ := q.oldestReady()
 		sequence, m := s.takeReady(q, n)
 		q.overflowed++

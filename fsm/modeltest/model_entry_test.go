@@ -58,7 +58,7 @@ func (m *Model) Apply(index uint64, clock command.Clock, commands []Command, got
 }
 
 func (m *Model) begin(index uint64, clock command.Clock) {
-	m.index, m.position = index, 0
+	m.index, m.position, m.arrived = index, 0, 0
 	m.effects, m.timedEffects, m.answers = nil, nil, nil
 	m.endedSessions, m.deadByTime, m.commandsDone = nil, map[*queue][]*message{}, false
 	m.evictions, m.evictionsLossy, m.shortfalls, m.work = 0, 0, nil, work{}

@@ -239,6 +239,7 @@ func (m *Model) store(q *queue, d Draft, id api.MessageID) *message {
 	wait, forWall := d.wait(m.clock.WallMillis)
 	m.setTimes(msg, wait, forWall, ttlOf(q.settings, d), 0)
 	q.add(msg)
+	m.arrived++
 	q.stored = amount{q.stored.messages + 1, q.stored.bytes + d.Size}
 	return msg
 }

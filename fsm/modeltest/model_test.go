@@ -39,7 +39,8 @@ type Model struct {
 	takeFault      error                 // first difference in the deliveries during a take
 	commandsDone   bool                  // the timers are running
 
-	work work
+	work    work
+	arrived int // messages stored in the entry
 
 	evictions, evictionsLossy int         // see overflow.go
 	shortfalls                []shortfall // in the order in which they were found

@@ -197,7 +197,7 @@ func (m *Model) trim(q *queue, deliver func(*queue)) {
 		deliver(q)
 	}
 	before := m.work.trimmed
-	for ; q.overfull() && m.work.trimmed < m.bounds.Evictions+int(m.position)+m.work.fanOut; m.work.trimmed++ {
+	for ; q.overfull() && m.work.trimmed < m.bounds.Evictions+m.arrived; m.work.trimmed++ {
 		q.overflowed++
 		m.deadLetter(q, q.messages[slices.IndexFunc(q.messages, (*message).isLimited)], api.DeathOverflow, "")
 		if m.commandsDone { // the order is not the machine's choice
