@@ -11,10 +11,13 @@ func decodeConsume(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	if err == nil && m.Sole {
+		err = in.require(command.VersionStreams, "a sole consumer")
+	}
 	return &command.Consume{
 		OpHeader: head, Consumer: m.Consumer, Queue: m.Queue,
 		CreditMessages: m.CreditMessages, CreditBytes: m.CreditBytes, Concurrency: m.Concurrency,
-		NoAck: m.NoAck, LeaseMillis: m.LeaseMs,
+		NoAck: m.NoAck, LeaseMillis: m.LeaseMs, Sole: m.Sole,
 	}, err
 }
 
@@ -44,6 +47,18 @@ func decodeCancel(in *intake, payload []byte) (command.Command, error) {
 	}
 	head, err := in.header(&m.OpHeader, 0)
 	return &command.Cancel{OpHeader: head, Consumer: m.Consumer, Return: m.Return}, err
+}
+
+func decodeSetCredit(in *intake, payload []byte) (command.Command, error) {
+	var m transport.SetCredit
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.header(&m.OpHeader, 0)
+	if err == nil {
+		err = in.require(command.VersionStreams, "a change of credit")
+	}
+	return &command.SetCredit{OpHeader: head, Consumer: m.Consumer, CreditMessages: m.CreditMessages, CreditBytes: m.CreditBytes}, err
 }
 
 func decodeCredit(in *intake, payload []byte) (command.Command, error) {

@@ -78,6 +78,7 @@ var operations = []operation{
 	{op: transport.OpSettle, kind: command.KindSettle, decode: decodeSettle, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpCredit, kind: command.KindCredit, decode: decodeCredit, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpCancel, kind: command.KindCancel, decode: decodeCancel, forward: anyNode, right: anyUser, audit: ifDenied},
+	{op: transport.OpSetCredit, kind: command.KindSetCredit, decode: decodeSetCredit, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpReply, kind: command.KindReply, decode: decodeReply, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpAwait, kind: command.KindAwait, decode: decodeAwait, forward: anyNode, right: anyUser, audit: ifDenied},
 

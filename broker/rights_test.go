@@ -107,6 +107,7 @@ func rightsRows(t *testing.T) []rightsRow {
 			return transport.Settle{OpHeader: s.h(), Items: settlesOf(api.ActionAck, s.held)}
 		}},
 		{transport.OpCancel, "", func(s scene) payload { return transport.Cancel{OpHeader: s.h(), Consumer: 1} }},
+		{transport.OpSetCredit, "", func(s scene) payload { return transport.SetCredit{OpHeader: s.h(), Consumer: 1} }},
 		{transport.OpReply, "", func(s scene) payload {
 			return transport.Reply{OpHeader: s.h(), Incarnation: s.held.Incarnation, Place: s.held.Place, Token: s.held.Token, Records: appendRecord(nil, &record.Message{})}
 		}},

@@ -14,6 +14,9 @@ import (
 
 // openOrAttach opens the session, or attaches it if it is open.
 func (m *manager) openOrAttach(now time.Time) {
+	if m.refused {
+		return
+	}
 	s := m.session
 	if s == nil { // no node has reported a group yet: ask the next one
 		m.dropLink(errorf(api.CodeNoLeader, "attach", m.link.hello.Node, "no group yet"), false, now)
@@ -120,6 +123,7 @@ func (m *manager) attached(processed uint64, now time.Time) {
 	m.endUnconfirmed()
 	s.rewind()
 	m.requests.askAgain()
+	m.ending.stream = 0
 	m.phase, m.tries, m.dialer.redirects = phaseLive, 0, 0
 	m.setStalled(nil)
 	m.dialer.leaderless.end()
@@ -213,6 +217,14 @@ func (m *manager) hasLayout() bool { return m.conn.router.current() != nil || m.
 // session. The exception is the operation whose answer reported the expiry: if it was sent
 // only once, it was certainly not applied.
 func (m *manager) replaceSession(answered *operation, newID bool, now time.Time) {
+	switch {
+	case m.ending.wanted:
+		m.ending.finish(m)
+		return
+	case m.opts.fixed:
+		m.sessionRefused(errorf(api.CodeSessionExpired, "session", "", ""), now)
+		return
+	}
 	s := m.session
 	m.opts.logger.Warn("session expired", "unanswered", len(s.operations))
 	for _, op := range s.operations {
@@ -251,11 +263,11 @@ func (m *manager) replaceSession(answered *operation, newID bool, now time.Time)
 }
 
 // sessionRefused ends the session permanently, in all shards. Another process has taken it
-// over, or its secret is wrong.
+// over, its secret is wrong, or it is a fixed session that cannot go on.
 func (m *manager) sessionRefused(err *Error, now time.Time) {
 	first := m.conn.lanes.refuse(err)
-	m.phase = phaseIdle
-	m.refuse(err)
+	m.conn.end(err) // first, so that a caller whose operation fails can ask why
+	m.stopSession(err)
 	if first {
 		m.opts.logger.Error("session refused", "error", err)
 		m.conn.status.set(m.lane, m.conn.status.of(m.lane), err)
@@ -273,10 +285,21 @@ func (m *manager) refusedElsewhere(err *Error, now time.Time) {
 	m.refuse(err)
 }
 
+// stopSession ends the session of this lane with err. The link stays, for reads.
+func (m *manager) stopSession(err *Error) {
+	if m.control = 0; m.link != nil {
+		m.phase = phaseIdle
+	}
+	m.refuse(err)
+}
+
 func (m *manager) refuse(err *Error) {
 	m.refused = true
 	m.setStalled(err)
 	m.endSession(err)
+	if m.opts.fixed { // its reads have no timeout
+		m.rpcs.end(err)
+	}
 }
 
 func (m *manager) endSession(err *Error) {

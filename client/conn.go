@@ -32,6 +32,10 @@ type Conn struct {
 	window *window
 	status status
 	owner  owner
+	blocks blocks
+
+	ended context.Context // see Done
+	end   context.CancelCauseFunc
 
 	ctx        context.Context // ends with Close
 	cancel     context.CancelFunc
@@ -96,6 +100,7 @@ func Dial(ctx context.Context, url string, opts ...Option) (*Conn, error) {
 func newConn(o options, addrs []string) *Conn {
 	c := &Conn{opts: o, addrs: addrs, window: newWindow(&o), ready: make(chan struct{}), refused: make(chan *Error, 1)}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.ended, c.end = context.WithCancelCause(context.Background())
 	c.owner.identity = newIdentity()
 	if o.session != nil {
 		c.owner.identity = *o.session
@@ -186,6 +191,7 @@ func (c *Conn) Drain(ctx context.Context) error {
 // nor for callbacks. It may be called more than once.
 func (c *Conn) Close() error {
 	c.closing.Do(func() {
+		c.end(closedError("", ""))
 		c.lanes.close()
 		c.cancel()
 		c.goroutines.Wait()

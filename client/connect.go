@@ -49,6 +49,9 @@ func (m *manager) connected(d dialResult, now time.Time) {
 		m.dialer.addresses.failed(d.addr, now)
 		m.dialer.refusedBy(d.addr, d.err, now)
 		m.setStalled(m.dialer.dialFailure(d.err))
+		if refusal := refusalOf(d.err); m.opts.fixed && m.dialer.everConnected && !m.refused && refusal != nil && errors.Is(refusal, ErrDenied) {
+			m.sessionRefused(refusal, now)
+		}
 		m.lockout.refused(d.err, m.consumers, now)
 		// It was following a hint, or the program must learn that its login no longer works.
 		if m.conn.status.of(m.lane) == Connected || m.dialer.everConnected && isLoginRefusal(d.err) {

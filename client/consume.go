@@ -133,14 +133,14 @@ func (m *manager) number(k *Consumer) {
 // consume sends the operation that attaches the consumer. If the session expires, the
 // operation ends with it, and sessionExpired calls consume again.
 func (m *manager) consume(k *Consumer) {
-	session, sends := m.session, 0
+	session, sends, credit, bytes := m.session, 0, k.pace.credit, k.pace.bytes
 	k.queueID, k.accepted = 0, false // not known yet in this session
 	k.notifyAttached(false)
 	ctl := &control{
 		op: transport.OpConsume, name: "consume", resource: k.queue, attaches: k,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			sends++
-			return k.attachment(h, k.number, k.pace.credit).AppendTo(dst)
+			return k.attachment(h, k.number, credit, bytes).AppendTo(dst)
 		},
 	}
 	ctl.done = func(r *transport.Result, err *Error) {
@@ -167,12 +167,12 @@ func (m *manager) consume(k *Consumer) {
 	}
 }
 
-func (k *Consumer) attachment(h transport.OpHeader, number uint32, credit int) transport.Consume {
+func (k *Consumer) attachment(h transport.OpHeader, number uint32, credit, bytes int) transport.Consume {
 	return transport.Consume{
 		OpHeader: h, Consumer: number, Queue: k.queue,
-		CreditMessages: uint32(credit), CreditBytes: uint32(k.opts.prefetchBytes),
+		CreditMessages: uint32(credit), CreditBytes: uint32(bytes),
 		Concurrency: uint32(k.opts.concurrency), NoAck: k.opts.noAck,
-		LeaseMs: uint32(k.opts.lease.Milliseconds()),
+		LeaseMs: uint32(k.opts.lease.Milliseconds()), Sole: k.opts.sole,
 	}
 }
 
@@ -277,9 +277,10 @@ func (m *manager) deliver(in *transport.Delivery, now time.Time) {
 const maxStrays = 4096
 
 // cancelStray cancels an unknown consumer. A process that held this session before left it
-// behind, and the cluster would keep sending messages to it.
+// behind, and the cluster would keep sending messages to it. Or it is a cancelled Stream of a
+// fixed session, whose late deliveries would stay leased for hours.
 func (m *manager) cancelStray(number uint32) {
-	if !m.session.taken || m.strays[number] || len(m.strays) >= maxStrays {
+	if !m.session.taken && !m.opts.fixed || m.strays[number] || len(m.strays) >= maxStrays {
 		return
 	}
 	m.strays[number] = true
@@ -405,6 +406,7 @@ type consumeOptions struct {
 	concurrency   int
 	adaptive      bool // the prefetch adapts to the speed of the handlers
 	noAck         bool
+	sole          bool
 	limit         uint64 // total messages of a consumer without acks; 0: no limit
 	lease         time.Duration
 	noExtend      bool

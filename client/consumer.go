@@ -22,7 +22,8 @@ type Consumer struct {
 	at           atomic.Pointer[lane] // changes only while it runs and holds no lease; see relocate
 	queue        string
 	opts         consumeOptions
-	handler      Handler               // nil for Messages and a Receiver
+	handler      Handler               // nil for Messages, a Receiver and a Stream
+	stream       *Stream               // nil unless it is one
 	number       uint32                // set by the manager before it is used
 	refused      atomic.Pointer[Error] // the last refusal after which the attach was repeated
 	formerNumber atomic.Uint32         // before the last change of credit; 0: none
@@ -63,7 +64,7 @@ type Consumer struct {
 	startedBytes    int    // bytes of the assignments since then
 	listed          bool   // its credit is about to be sent; guarded by the outbox
 	handlersDone    bool   // all handlers have returned
-	abandoned       bool   // the loop of Messages ended with unsettled messages
+	abandoned       bool   // it has no handler, and was stopped with unsettled messages
 
 	started chan<- *Error // receives the answer to the first attach; the manager's
 }
@@ -85,7 +86,7 @@ func newConsumer(ctx context.Context, l *lane, queue string, h Handler, o consum
 		held: map[messageKey]*Delivery{}, recent: map[uint64]struct{}{},
 	}
 	k.at.Store(l)
-	k.pace.credit, k.pace.limit = o.prefetch, fastPrefetch
+	k.pace.credit, k.pace.bytes, k.pace.limit = o.prefetch, o.prefetchBytes, fastPrefetch
 	if o.adaptive {
 		k.pace.credit = o.concurrency
 	}
@@ -132,6 +133,10 @@ func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
 		d.received = now
 		k.held[d.key] = d
 	}
+	if k.stream != nil && k.state == consuming {
+		k.stream.add(d)
+		return
+	}
 	first := len(k.ready) == 0 || k.ready[0].state != stateQueued
 	k.ready = append(k.ready, d)
 	if first && !k.opts.noAck {
@@ -172,6 +177,9 @@ func (k *Consumer) forget(d *Delivery) {
 	if k.held[d.key] == d {
 		delete(k.held, d.key)
 	}
+	if k.abandoned && len(k.held) == 0 {
+		k.out().checkLeasesBy(time.Now()) // which removes the consumer
+	}
 	if len(k.ring) < recentTokens {
 		k.ring = append(k.ring, d.Token)
 	} else {
@@ -207,12 +215,21 @@ func (k *Consumer) poll() (*Delivery, error) {
 		if d == nil {
 			return nil, err
 		}
-		if d.Message, d.Deadline, err = MessageOf(d.record); err == nil {
-			d.record = nil
+		if k.decode(d) {
 			return d, nil
 		}
-		k.corrupt(d, err)
 	}
+}
+
+// decode fills a started delivery from its record. It nacks a corrupt message, and returns false then.
+func (k *Consumer) decode(d *Delivery) bool {
+	var err error
+	if d.Message, d.Deadline, err = MessageOf(d.record); err != nil {
+		k.corrupt(d, err)
+		return false
+	}
+	d.record = nil
+	return true
 }
 
 // startNext starts the oldest prefetched delivery. It returns nil if there is none.

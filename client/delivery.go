@@ -186,8 +186,15 @@ func (d *Delivery) Ack(ctx context.Context) error {
 // If the handler has already returned, done is the last chance; after that the client nacks
 // the message.
 func (d *Delivery) AckAsync(done func(error)) {
-	deadline := time.Now().Add(d.k.c.opts.requestTimeout)
-	d.settleAsync("ack", api.SettleItem{Action: api.ActionAck}, deadline, done)
+	d.settleAsync("ack", api.SettleItem{Action: api.ActionAck}, d.settleDeadline(), done)
+}
+
+// settleDeadline returns when an asynchronous settle times out that begins now, or zero for never.
+func (d *Delivery) settleDeadline() time.Time {
+	if d.k.stream != nil {
+		return time.Time{}
+	}
+	return time.Now().Add(d.k.c.opts.requestTimeout)
 }
 
 // Nack returns the message to its position in the queue for another attempt. The delay
@@ -208,12 +215,18 @@ func (d *Delivery) NackAsync(done func(error), opts ...NackOption) {
 		d.k.out().callLater(done, about(err, "nack", d.Queue))
 		return
 	}
-	d.settleAsync("nack", item, time.Now().Add(d.k.c.opts.requestTimeout), done)
+	d.settleAsync("nack", item, d.settleDeadline(), done)
 }
 
 // Reject moves the message to the dead-letter queue.
 func (d *Delivery) Reject(ctx context.Context, reason string) error {
 	return d.settleAndWait(ctx, "reject", rejectItem(reason))
+}
+
+// RejectAsync is like Reject but does not wait. It calls done, which may be nil, with the result,
+// like AckAsync.
+func (d *Delivery) RejectAsync(done func(error), reason string) {
+	d.settleAsync("reject", rejectItem(reason), d.settleDeadline(), done)
 }
 
 func rejectItem(reason string) api.SettleItem {

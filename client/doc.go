@@ -22,7 +22,9 @@
 //   - outbox.go queues messages, settles and other operations for the manager. sendqueue.go
 //     keeps the order of messages, call.go runs Publish and PublishBatch.
 //   - consumer.go and delivery.go handle deliveries, lease.go extends leases, prefetch.go
-//     decides how many messages a consumer prefetches. receiver.go returns deliveries in batches.
+//     decides how many messages a consumer prefetches. receiver.go returns deliveries in batches,
+//     and stream.go hands them over as they arrive.
+//   - end.go ends the session, and fixed.go has the rules of a Conn that ends with its session.
 //   - hook.go has the hooks before a publish and around a handler.
 //   - control.go runs all other operations. tx.go, request.go and settle.go have those that
 //     settle and publish in one step.
@@ -54,8 +56,8 @@
 //     client asks for responses again after every attach, even on the same link.
 //   - Delivering a result to a caller may end the caller's context. So callers check for a
 //     result once more before they report an unknown outcome.
-//   - A consumer may have two numbers at the cluster for a moment, because its credit
-//     cannot be changed. See prefetch.go.
+//   - A consumer may have two numbers at the cluster for a moment, because below machine
+//     version 3 its credit cannot be changed. See prefetch.go.
 //   - With shards, an expired session is opened again under its ID. A new ID in one shard
 //     would hide that session from a process that takes over the Conn with WithSession.
 //   - An answer of the state machine is final. A refusal by a node is final only for an

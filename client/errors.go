@@ -142,6 +142,13 @@ var (
 	// ErrShardChanging means that the shard is not open yet, or that the name is being given
 	// to another shard. A call that waits retries, and returns this error when its time is up.
 	ErrShardChanging = causeError("the shards are being changed", api.CauseLayout)
+
+	// ErrSoleConsumer means that the queue has a sole consumer, or that a sole consumer was asked for and
+	// the queue has others. The error also Is ErrInUse.
+	ErrSoleConsumer = causeError("a sole consumer cannot share its queue", api.CauseSoleConsumer)
+	// ErrSoleDetached is like ErrSoleConsumer, but the other consumers have lost their connection. Try
+	// again: soon they are back, or end with their session. The error also Is ErrBusy.
+	ErrSoleDetached = causeError("a consumer without a connection is in the way of a sole consumer", api.CauseSoleDetached)
 )
 
 // Error is the type of the errors of this package. errors.Is matches the errors of its code

@@ -126,7 +126,7 @@ func (k *Consumer) checkLeases(now, grace time.Time) (next time.Time) {
 // extends reports whether the client extends the leases of the consumer. It does not after
 // the loop of Messages has ended.
 func (k *Consumer) extends() bool {
-	return !k.opts.noExtend && k.state < ended && (k.handler != nil || k.state == consuming)
+	return !k.opts.noExtend && k.state < ended && (k.handler != nil || k.stream != nil || k.state == consuming)
 }
 
 // isAbandoned reports whether the loop of Messages has ended and its last lease was settled
@@ -138,7 +138,7 @@ func (k *Consumer) isAbandoned(now time.Time) bool {
 		return false
 	}
 	for _, d := range k.held {
-		if now.Before(d.until) {
+		if now.Before(d.until) || k.extends() {
 			return false
 		}
 	}

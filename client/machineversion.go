@@ -11,6 +11,9 @@ import (
 // versionDoors is the first machine version with takes, watches and queue options.
 const versionDoors = 3
 
+// versionStreams is the first machine version with SetCredit and sole consumers.
+const versionStreams = 3
+
 const (
 	// versionWait is how long a call waits for a machine version, which a new cluster raises just
 	// after its first election.

@@ -73,6 +73,8 @@ type manager struct {
 	reason    error     // why no operations are sent
 	wasLive   bool      // the state that consumers were last notified of
 	refused   bool      // the session was refused with a final error
+	fixed     fixedWatch
+	ending    ending
 
 	session   *session // nil until a node has reported its groups
 	windowMax uint32
@@ -81,6 +83,7 @@ type manager struct {
 
 	consumers    map[uint32]*Consumer
 	otherNumbers map[uint32]*Consumer // by former numbers, and by numbers whose attach is not answered yet
+	streams      []*Stream            // that have deliveries to hand over
 	nextConsumer uint32
 	strays       map[uint32]bool // cancelled consumers of a former holder of the session
 	rechecking   bool            // a goroutine checks whether consumers have ended
@@ -91,7 +94,7 @@ func newManager(l *lane) *manager {
 	return &manager{
 		conn: l.conn, lane: l, opts: &l.conn.opts, out: l.out,
 		calls: make(chan func(*manager), maxCalls), done: make(chan struct{}),
-		dialer: newDialer(l), downAt: time.Now(),
+		dialer: newDialer(l), downAt: time.Now(), ending: ending{done: make(chan struct{})},
 		rpcs:      rpcTable{sent: map[uint32]*rpc{}},
 		requests:  requestTable{pending: map[uint64]*pendingRequest{}, awaits: map[uint32]*pendingRequest{}},
 		consumers: map[uint32]*Consumer{}, otherNumbers: map[uint32]*Consumer{}, strays: map[uint32]bool{},
@@ -189,6 +192,8 @@ func (m *manager) advance(now time.Time) time.Time {
 	if m.phase == phaseLive {
 		m.send(now)
 	}
+	m.ending.advance(m)
+	sooner(m.fixed.check(m, now))
 	if live := m.phase == phaseLive; live != m.wasLive {
 		m.wasLive = live
 		for _, k := range m.consumers {

@@ -52,6 +52,8 @@ type options struct {
 	stateFunc      func(State, error)
 	reportsState   bool // the program has set stateFunc
 	answerFunc     func(Answer)
+	fixed          bool // the session is never replaced
+	blockedFunc    func(string)
 	publishHooks   publishHooks
 	handlerHooks   handlerHooks
 }
@@ -150,6 +152,9 @@ func (o *options) fillDefaults() {
 		o.dialer = func(ctx context.Context, addr string) (net.Conn, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}
+	}
+	if o.requestTimeout == 0 && o.fixed {
+		o.requestTimeout = forever
 	}
 	if o.requestTimeout == 0 {
 		o.requestTimeout = defaultRequestTimeout

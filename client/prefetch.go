@@ -19,10 +19,10 @@ import (
 // handlers need that many, because each new message needs a log entry, which takes 10 ms
 // or more beside bulk producers.
 //
-// A consumer's credit is fixed when it is attached. To change it, the client attaches
-// another consumer for the same handlers, under another number, and cancels the old one.
-// An exclusive queue would then go to the next program, and has no other consumer to share
-// with. So its consumer keeps the default prefetch.
+// The client changes the credit with SetCredit. Below machine version 3 it attaches another
+// consumer for the same handlers, under another number, and cancels the old one. An exclusive
+// queue would then go to the next program, and has no other consumer to share with. So its
+// consumer keeps the default prefetch.
 
 const (
 	// fastPrefetch is the largest prefetch that follows from fast handlers.
@@ -44,9 +44,10 @@ const (
 )
 
 // pace is the measured speed of a consumer's handlers, and the resulting credit. The
-// consumer's mutex guards it; only the manager changes credit.
+// consumer's mutex guards it; only the manager changes credit and bytes.
 type pace struct {
 	credit     int
+	bytes      int           // credit in bytes
 	limit      int           // largest credit for fast handlers
 	worked     int           // messages since the last change of credit
 	measured   int           // measured messages; older ones are removed
@@ -179,7 +180,7 @@ func (m *manager) slowDown(k *Consumer, now time.Time) {
 	}
 }
 
-// changeCredit attaches the consumer again with another credit.
+// changeCredit gives the consumer another credit.
 func (m *manager) changeCredit(k *Consumer, credit int) {
 	if !m.serves(k) || !k.accepted || m.session == nil {
 		k.creditChanged(credit, errors.New("it is not attached"))
@@ -194,6 +195,29 @@ func (m *manager) changeCredit(k *Consumer, credit int) {
 			return
 		}
 	}
+	if m.conn.contact.Load().version < versionStreams {
+		m.attachWithCredit(k, credit)
+		return
+	}
+	ctl := k.creditControl(credit, k.pace.bytes)
+	ctl.done = func(_ *transport.Result, err *Error) { k.creditChanged(credit, orNil(err)) }
+	if err := m.out.pushControl(ctl); err != nil {
+		k.creditChanged(credit, err)
+	}
+}
+
+// creditControl returns the operation that replaces the credit of the consumer.
+func (k *Consumer) creditControl(messages, bytes int) *control {
+	return &control{
+		op: transport.OpSetCredit, name: "set credit", resource: k.queue,
+		encode: func(dst []byte, h transport.OpHeader) []byte {
+			return transport.SetCredit{OpHeader: h, Consumer: k.number, CreditMessages: uint32(messages), CreditBytes: uint32(bytes)}.AppendTo(dst)
+		},
+	}
+}
+
+// attachWithCredit attaches the consumer again under a new number, and cancels the old one.
+func (m *manager) attachWithCredit(k *Consumer, credit int) {
 	m.nextConsumer++
 	number, session, sends := m.nextConsumer, m.session, 0
 	m.otherNumbers[number] = k // the first messages may arrive before the answer
@@ -201,7 +225,7 @@ func (m *manager) changeCredit(k *Consumer, credit int) {
 		op: transport.OpConsume, name: "consume", resource: k.queue,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			sends++
-			return k.attachment(h, number, credit).AppendTo(dst)
+			return k.attachment(h, number, credit, k.pace.bytes).AppendTo(dst)
 		},
 	}
 	ctl.done = func(r *transport.Result, err *Error) {

@@ -51,6 +51,11 @@ func (m *manager) events(e *transport.Events, now time.Time) {
 	for i := range e.Deliveries {
 		m.deliver(&e.Deliveries[i], now)
 	}
+	for _, s := range m.streams {
+		s.handOver()
+	}
+	clear(m.streams)
+	m.streams = m.streams[:0]
 	for i := range e.Closed {
 		m.closed(&e.Closed[i], now)
 	}
@@ -82,6 +87,10 @@ func (m *manager) result(r *transport.Result, hint *transport.GroupInfo, now tim
 	if m.session == nil {
 		return
 	}
+	if m.ending.stream != 0 && r.Stream == m.ending.stream {
+		m.ending.answered(m, r, hint, now)
+		return
+	}
 	if w := m.requests.awaits[r.Stream]; w != nil {
 		delete(m.requests.awaits, r.Stream)
 		m.awaitAnswered(w, r, hint, now)
@@ -97,6 +106,7 @@ func (m *manager) result(r *transport.Result, hint *transport.GroupInfo, now tim
 // operationAnswered handles the answer to an operation.
 func (m *manager) operationAnswered(op *operation, r *transport.Result, hint *transport.GroupInfo, now time.Time) {
 	_, isBatch := op.payload.(*batch)
+	m.fixed.answered(m, op.payload, r, now)
 	if r.Cause == api.CauseOtherShard {
 		m.conn.router.refused(m.lane, r.Value)
 	}

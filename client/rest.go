@@ -25,6 +25,9 @@ const restExtraMax = api.MaxReconnectDelayMillis * time.Millisecond
 // setRestExtra takes the delay that a node with many clients asks for. The session must not expire
 // during it.
 func (m *manager) setRestExtra(delay time.Duration) {
+	if m.opts.fixed {
+		return // a long rest would count as an outage
+	}
 	m.restExtra = min(delay, restExtraMax, cmp.Or(m.opts.sessionExpiry/4, restExtraMax))
 }
 
@@ -63,7 +66,7 @@ func (m *manager) endRest(now time.Time) time.Time {
 
 // busy reports whether anything waits to be sent, answered or settled.
 func (m *manager) busy() bool {
-	if len(m.session.operations)+m.rpcs.len()+len(m.requests.pending) > 0 || !m.closeBy.IsZero() || m.out.busy() {
+	if len(m.session.operations)+m.rpcs.len()+len(m.requests.pending) > 0 || !m.closeBy.IsZero() || m.ending.wanted || m.out.busy() {
 		return true
 	}
 	for _, k := range m.consumers {

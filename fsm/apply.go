@@ -200,6 +200,7 @@ var handlers = [command.Kinds + 1]handler{
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),
+	command.KindSetCredit:    operation(0, setCredit),
 	command.KindQueueCreate:  operation(0, (*State).create),
 	command.KindQueueUpdate:  operation(0, (*State).update),
 	command.KindQueueOptions: operation(0, changeOptions),

@@ -139,7 +139,7 @@ func (s *checker) checkSession(x *session) error {
 	if x.lastOrdered > x.lastNumber {
 		return fmt.Errorf("last ordered operation %d, last operation %d", x.lastOrdered, x.lastNumber)
 	}
-	if len(x.consumers) > api.MaxConsumersPerSession || s.totalCredit(x) > api.MaxSessionCredit {
+	if len(x.consumers) > s.version.MaxConsumers() || s.totalCredit(x) > api.MaxSessionCredit {
 		return fmt.Errorf("%d consumers with a credit of %d", len(x.consumers), s.totalCredit(x))
 	}
 	return nil
@@ -199,20 +199,21 @@ func (s *checker) checkConsumer(c *consumer) error {
 	if i, ok := x.find(c.number); !ok || x.consumers[i].serial != c.serial || c.live != x.attached {
 		return fmt.Errorf("not number %d of its session, or not as live", c.number)
 	}
-	if c.creditMessages == 0 || c.creditMessages > api.MaxCreditMessages || c.creditBytes > api.MaxCreditBytes || leaseFault(c.leaseMillis) != "" {
+	if c.creditMessages == 0 || creditFault(s.version, c.creditMessages, c.creditBytes) != "" || leaseFault(c.leaseMillis) != "" {
 		return fmt.Errorf("credit %d, %d bytes, lease %d", c.creditMessages, c.creditBytes, c.leaseMillis)
 	}
 	can := c.present() && !q.isReserved(c) && !c.holdsSuspect && c.outstanding() < int(c.creditMessages)
 	if at, in := q.available.Get(c.turn); can != (c.turn != 0) || can && (!in || at != c.serial) || c.turn > q.turns {
 		return fmt.Errorf("turn %d of %d, can take %v", c.turn, q.turns, can)
 	}
-	if c.outstanding() > int(c.creditMessages) {
+	fixed := !s.version.ChangesCredit() // otherwise the credit may have been lowered
+	if c.outstanding() > int(s.version.MaxCredit()) || fixed && c.outstanding() > int(c.creditMessages) {
 		return fmt.Errorf("%d of %d messages outstanding", c.outstanding(), c.creditMessages)
 	}
-	if n := c.outstanding(); n > 1 && c.heldBytes > uint64(c.creditBytes) {
+	if n := c.outstanding(); n > 1 && (c.heldBytes > api.MaxCreditBytes || fixed && c.heldBytes > uint64(c.creditBytes)) {
 		return fmt.Errorf("%d of %d bytes outstanding", c.heldBytes, c.creditBytes)
 	}
-	if err := checkSuspect(q, c); err != nil {
+	if err := cmp.Or(checkSuspect(q, c), checkAlone(s.View, q, c)); err != nil {
 		return err
 	}
 	if !c.noAck {

@@ -23,6 +23,7 @@ type consumer struct {
 	concurrency    uint32
 	leaseMillis    uint32 // 0: the queue's
 	noAck          bool
+	sole           bool   // see sole.go
 	closing        bool   // cancelled: it is removed with its last settle
 	live           bool   // its session is attached
 	turn           uint64 // key in queue.available; 0: not available
@@ -109,11 +110,14 @@ func (c *consumer) room() uint64 {
 
 // consume attaches a consumer.
 func (s *State) consume(x *session, c *command.Consume) Result {
-	if fault := consumeFault(c); fault != "" {
+	if c.Sole && !s.version.AllowsSoleConsumers() {
+		return Result{Code: api.CodeUnsupported, Detail: "a sole consumer needs machine version 3"}
+	}
+	if fault := consumeFault(s.version, c); fault != "" {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
 	want := consumer{
-		gen: s.gen, session: x.serial, number: c.Consumer, noAck: c.NoAck, leaseMillis: c.LeaseMillis, live: x.attached,
+		gen: s.gen, session: x.serial, number: c.Consumer, noAck: c.NoAck, sole: c.Sole, leaseMillis: c.LeaseMillis, live: x.attached,
 		creditMessages: orDefault(c.CreditMessages, api.DefaultCreditMessages),
 		creditBytes:    orDefault(c.CreditBytes, api.DefaultCreditBytes),
 		concurrency:    orDefault(c.Concurrency, api.DefaultConcurrency),
@@ -134,7 +138,10 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
 		return r
 	}
-	if len(x.consumers) >= api.MaxConsumersPerSession || q.members.Len() >= api.MaxConsumersPerQueue ||
+	if r := checkSole(&s.View, q, c.Sole); r.Code != api.CodeOK {
+		return r
+	}
+	if len(x.consumers) >= s.version.MaxConsumers() || q.members.Len() >= api.MaxConsumersPerQueue ||
 		s.totalCredit(x)+uint64(want.creditMessages) > api.MaxSessionCredit {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
@@ -151,20 +158,18 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 
 // repeated returns the result for a consumer number that is in use.
 func (c *consumer) repeated(q *queue, name string, want *consumer) Result {
-	if c.closing || q.name != name || c.noAck != want.noAck || c.leaseMillis != want.leaseMillis ||
+	if c.closing || q.name != name || c.noAck != want.noAck || c.sole != want.sole || c.leaseMillis != want.leaseMillis ||
 		c.creditMessages != want.creditMessages || c.creditBytes != want.creditBytes || c.concurrency != want.concurrency {
 		return Result{Code: api.CodeConflict, Detail: "the consumer's number is in use with other settings"}
 	}
 	return Result{Value: c.queue}
 }
 
-func consumeFault(c *command.Consume) string {
-	switch {
-	case c.CreditMessages > api.MaxCreditMessages:
-		return "credit is more than 4096 messages"
-	case c.CreditBytes > api.MaxCreditBytes:
-		return "credit is more than 1 GiB"
-	case c.Concurrency > api.MaxConcurrency:
+func consumeFault(v command.Version, c *command.Consume) string {
+	if fault := creditFault(v, c.CreditMessages, c.CreditBytes); fault != "" {
+		return fault
+	}
+	if c.Concurrency > api.MaxConcurrency {
 		return "concurrency is more than 4096"
 	}
 	return leaseFault(c.LeaseMillis)
@@ -182,15 +187,6 @@ func orDefault(v, otherwise uint32) uint32 {
 		return otherwise
 	}
 	return v
-}
-
-// totalCredit returns the credit of all consumers of a session, in messages.
-func (s *View) totalCredit(x *session) (n uint64) {
-	for _, m := range x.consumers {
-		c, _ := s.consumers.Get(m.serial)
-		n += uint64(c.creditMessages)
-	}
-	return n
 }
 
 // cancel ends a consumer: at once, returning the messages that it holds, or with its last

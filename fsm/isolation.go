@@ -11,6 +11,8 @@ import (
 //
 //  1. A message becomes a suspect when its consumer crashes for the second time while working on it.
 //     After one crash it becomes a suspect only if its next failure would dead-letter it.
+//     A queue without a failure limit makes no suspects, because a crash cannot dead-letter its
+//     messages. So its consumers may hold many messages for hours.
 //  2. A suspect whose turn has come is set aside, and the messages behind it go on. It does not join
 //     the batch of its message group, and the rest of the group waits for it.
 //  3. While no suspect of the queue is leased, the oldest one goes to an idle consumer before all
@@ -48,7 +50,7 @@ func (m *message) noteCrash() {
 
 // suspect decides whether a message is a suspect after its lease has ended and its failure is counted.
 func (q *queue) suspect(v command.Version, m *message, e *ending) {
-	if e.crashed && e.failed && q.deadLetter != 0 {
+	if e.crashed && e.failed && q.deadLetter != 0 && (q.settings.FailureLimit > 0 || !v.LimitsIsolation()) {
 		if !v.LimitsIsolation() || m.more.crashed() {
 			m.flags |= flagSuspect
 		} else {

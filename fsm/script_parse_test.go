@@ -200,7 +200,10 @@ func (l *scriptLine) operation() command.Command {
 	case "consume":
 		return &command.Consume{OpHeader: h, Consumer: uint32(l.parse(l.word(2))), Queue: l.word(3),
 			CreditMessages: uint32(l.num("credit", 0)), CreditBytes: uint32(l.num("bytes", 0)),
-			Concurrency: uint32(l.num("handlers", 0)), NoAck: l.flag("noack"), LeaseMillis: uint32(l.num("lease", 0))}
+			Concurrency: uint32(l.num("handlers", 0)), NoAck: l.flag("noack"), LeaseMillis: uint32(l.num("lease", 0)), Sole: l.flag("sole")}
+	case "setcredit": // setcredit s1 1 [credit=N] [bytes=N]
+		return &command.SetCredit{OpHeader: h, Consumer: uint32(l.parse(l.word(2))),
+			CreditMessages: uint32(l.num("credit", 0)), CreditBytes: uint32(l.num("bytes", 0))}
 	case "take": // take s1 q [max=N] [bytes=N] [lease=N]
 		_, ownLease := l.get("lease")
 		return &command.Take{OpHeader: h, Consumer: 100, Queue: l.word(2), MaxMessages: uint32(l.num("max", 0)),

@@ -427,6 +427,9 @@ func (f *frameWriter) consumer(c *consumer) bool {
 	for _, n := range c.sizes {
 		b = wire.AppendUint(b, uint64(n))
 	}
+	if f.version.AllowsSoleConsumers() {
+		b = wire.AppendBool(b, c.sole)
+	}
 	if c.isTake() { // a reader knows it by the session 0
 		b = wire.AppendString(wire.AppendString(b, c.taker.User), c.taker.Door)
 	}
@@ -441,11 +444,12 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 		noAck: c.Bool(), closing: c.Bool(), turn: c.Uint(), reservedFor: c.Uint()}
 	armedAt := readDeadline(c)
 	y.assigned, y.taken = readCounter(c), readCounter(c)
-	for range c.ArrayLen(api.MaxCreditMessages) {
+	for range c.ArrayLen(int(s.version.MaxCredit())) {
 		n := c.Uint32()
 		y.sizes = append(y.sizes, n)
 		y.heldBytes += uint64(n)
 	}
+	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
 	if y.session == 0 && s.version.AllowsTakes() {
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}
 	}

@@ -144,6 +144,7 @@ type Consume struct {
 	Concurrency    uint32 // number of concurrent handlers, 0 means 1; determines which leases count as started
 	NoAck          bool   // at-most-once
 	LeaseMs        uint32 `body:"required"` // 0: the setting of the queue
+	Sole           bool   // no other consumer may run beside it; from machine version 3 on
 }
 
 // Cancel detaches a consumer.

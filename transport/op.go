@@ -19,17 +19,18 @@ const (
 	OpEnd      Op = 7 // End: end the session and requeue its messages
 	OpReattach Op = 8 // sent by the server: Reattach, "attach again in this group, with the same epoch"
 
-	OpPublish Op = 16 // Publish
-	OpSettle  Op = 17 // Settle
-	OpConsume Op = 18 // Consume
-	OpCancel  Op = 19 // Cancel
-	OpCredit  Op = 20 // Credit: not an operation, never answered
-	OpCommit  Op = 21 // Commit
-	OpAmend   Op = 22 // Amend
-	OpRequest Op = 23 // Request
-	OpReply   Op = 24 // Reply
-	OpAwait   Op = 25 // Await: not an operation, answered by a Result
-	OpTake    Op = 26 // Take
+	OpPublish   Op = 16 // Publish
+	OpSettle    Op = 17 // Settle
+	OpConsume   Op = 18 // Consume
+	OpCancel    Op = 19 // Cancel
+	OpCredit    Op = 20 // Credit: not an operation, never answered
+	OpCommit    Op = 21 // Commit
+	OpAmend     Op = 22 // Amend
+	OpRequest   Op = 23 // Request
+	OpReply     Op = 24 // Reply
+	OpAwait     Op = 25 // Await: not an operation, answered by a Result
+	OpTake      Op = 26 // Take
+	OpSetCredit Op = 28 // SetCredit
 
 	OpQueueTouch Op = 29 // QueueTouch
 
@@ -84,7 +85,8 @@ var opNames = map[Op]string{
 	OpHello: "Hello", OpHelloOK: "HelloOK", OpPing: "Ping", OpPong: "Pong",
 	OpOpen: "Open", OpAttach: "Attach", OpEnd: "End", OpReattach: "Reattach",
 	OpPublish: "Publish", OpSettle: "Settle", OpConsume: "Consume", OpCancel: "Cancel",
-	OpCredit: "Credit", OpQueueCreate: "QueueCreate", OpQueueUpdate: "QueueUpdate",
+	OpSetCredit: "SetCredit",
+	OpCredit:    "Credit", OpQueueCreate: "QueueCreate", OpQueueUpdate: "QueueUpdate",
 	OpQueueDelete: "QueueDelete", OpQueuePurge: "QueuePurge", OpQueuePause: "QueuePause",
 	OpCommit: "Commit", OpAmend: "Amend", OpRequest: "Request", OpReply: "Reply", OpAwait: "Await", OpTake: "Take",
 	OpQueueBreaker: "QueueBreaker", OpGroupResume: "GroupResume", OpTenantWeight: "TenantWeight",

@@ -108,6 +108,8 @@ func samples(t testing.TB) []sample {
 		of("consume", OpConsume, 11, Consume{OpHeader: OpHeader{Handle: 1, Number: 44, AnsweredThrough: 43}, Consumer: 3, Queue: "jobs", CreditMessages: 32, CreditBytes: 8 << 20, Concurrency: 4}),
 		of("take", OpTake, 19, Take{OpHeader: OpHeader{Handle: 1, Number: 48, AnsweredThrough: 47}, Consumer: 1<<31 | 48, Queue: "jobs", MaxMessages: 10, LeaseMs: 30_000}),
 		of("cancel", OpCancel, 13, Cancel{OpHeader: OpHeader{Handle: 1, Number: 45, AnsweredThrough: 44}, Consumer: 3, Return: true}),
+		of("consume-sole", OpConsume, 11, Consume{OpHeader: OpHeader{Handle: 1, Number: 44, AnsweredThrough: 43}, Consumer: 3, Queue: "jobs", Sole: true}),
+		of("set-credit", OpSetCredit, 12, SetCredit{OpHeader: OpHeader{Handle: 1, Number: 45, AnsweredThrough: 44}, Consumer: 3, CreditMessages: 500, CreditBytes: 16 << 20}),
 		of("credit", OpCredit, 0, Credit{Handle: 1, Consumer: 4, Through: 1 << 20}),
 		of("queuecreate", OpQueueCreate, 5, QueueCreate{OpHeader: OpHeader{Handle: 1, Number: 1}, Queue: "jobs", Settings: settings}),
 		of("queueupdate", OpQueueUpdate, 6, QueueUpdate{OpHeader: OpHeader{Handle: 1, Number: 2, AnsweredThrough: 1}, Queue: "jobs", Settings: api.QueueSettings{}}),

@@ -60,6 +60,7 @@ const (
 	KindExchangeDelete Kind = 39
 	KindBind           Kind = 40
 	KindUnbind         Kind = 41
+	KindSetCredit      Kind = 42
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -109,6 +110,7 @@ var table = [...]struct {
 	KindExchangeDelete: {"exchangedelete", func() Command { return new(ExchangeDelete) }},
 	KindBind:           {"bind", func() Command { return new(Bind) }},
 	KindUnbind:         {"unbind", func() Command { return new(Unbind) }},
+	KindSetCredit:      {"setcredit", func() Command { return new(SetCredit) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

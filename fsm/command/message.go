@@ -44,6 +44,7 @@ type Consume struct {
 	Concurrency    uint32
 	NoAck          bool
 	LeaseMillis    uint32
+	Sole           bool // since version 3; it is there only if it is set
 }
 
 func (*Consume) Kind() Kind { return KindConsume }
@@ -56,6 +57,9 @@ func (x *Consume) fields(f *codec) {
 	f.uint32(&x.Concurrency)
 	f.bool(&x.NoAck)
 	f.uint32(&x.LeaseMillis)
+	if x.Sole || f.reads && f.in.Left() > 0 {
+		f.bool(&x.Sole)
+	}
 }
 
 // Take leases messages to the user of the session. Since version 3.

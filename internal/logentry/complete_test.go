@@ -19,7 +19,7 @@ import (
 // examples are one command of every kind.
 var examples = []command.Command{
 	&command.Leader{}, &command.DetachNode{}, &command.Open{}, &command.Attach{}, &command.Detach{}, &command.End{}, &command.Publish{}, &command.Settle{},
-	&command.Consume{}, &command.Cancel{}, &command.Credit{}, &command.QueueCreate{}, &command.QueueUpdate{}, &command.QueueDelete{},
+	&command.Consume{}, &command.SetCredit{}, &command.Cancel{}, &command.Credit{}, &command.QueueCreate{}, &command.QueueUpdate{}, &command.QueueDelete{},
 	&command.QueueOptions{}, &command.QueueTouch{}, &command.QueuePurge{}, &command.QueuePause{}, &command.SetVersion{}, &command.Checkpoint{}, &command.Commit{}, &command.Amend{}, &command.Breaker{},
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
 	&command.Reply{}, &command.Await{}, &command.AccessSet{}, &command.Certificates{}, &command.LayoutSet{}, &command.Copy{}, &command.Take{},

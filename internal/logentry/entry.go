@@ -106,7 +106,10 @@ func traffic(x command.Command) (c logjson.Command) {
 	case *command.Consume:
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.Queue, c.NoAck, c.LeaseMillis = x.Consumer, x.Queue, x.NoAck, x.LeaseMillis
-		c.CreditMessages, c.CreditBytes, c.Concurrency = x.CreditMessages, x.CreditBytes, x.Concurrency
+		c.CreditMessages, c.CreditBytes, c.Concurrency, c.Sole = x.CreditMessages, x.CreditBytes, x.Concurrency, x.Sole
+	case *command.SetCredit:
+		c = numbered(&x.OpHeader)
+		c.Consumer, c.CreditMessages, c.CreditBytes = x.Consumer, x.CreditMessages, x.CreditBytes
 	case *command.Take:
 		c = numbered(&x.OpHeader)
 		c.Consumer, c.Queue, c.CreditMessages, c.CreditBytes = x.Consumer, x.Queue, x.MaxMessages, x.MaxBytes

@@ -39,6 +39,7 @@ type Command struct {
 	Items          []Item             `json:"items,omitempty"`     // settle, commit, reply
 	Consumer       uint32             `json:"consumer,omitempty"`
 	NoAck          bool               `json:"noack,omitempty"`
+	Sole           bool               `json:"sole,omitempty"`
 	CreditMessages uint32             `json:"credit,omitempty"`
 	CreditBytes    uint32             `json:"credit_bytes,omitempty"`
 	Concurrency    uint32             `json:"concurrency,omitempty"`

@@ -82,6 +82,9 @@ const (
 	CauseLocked        Cause = 31 // in_use: another session owns the queue
 	CauseOwnerDetached Cause = 32 // in_use: the same, and that session is not connected
 	CauseNoExchange    Cause = 33 // not_found: it is an exchange that is missing
+
+	CauseSoleConsumer Cause = 34 // in_use: a sole consumer and another one cannot share a queue
+	CauseSoleDetached Cause = 35 // busy: the same, but the consumers that are in the way have no connection
 )
 
 // CodeNames maps each code to its name.
@@ -112,6 +115,7 @@ var CauseNames = map[Cause]string{
 	CauseUnreadable: "unreadable",
 	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
+	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
 	CauseNoExchange: "no_exchange",
 }
 

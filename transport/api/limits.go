@@ -38,6 +38,10 @@ const (
 	MaxHeldTokens          = MaxSessionCredit
 	MaxConcurrency         = MaxCreditMessages
 
+	// From machine version 3 on, these replace MaxConsumersPerSession and MaxCreditMessages.
+	MaxConsumersPerSessionV3 = 1024
+	MaxCreditMessagesV3      = 65535
+
 	WindowOperations = 1024  // pending operations of a session in a group
 	WindowItems      = 16384 // messages and settle items in the stored results of a session
 )

@@ -1,0 +1,80 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Done returns a channel that is closed when the Conn can no longer publish or consume: after Close, after
+// another process has taken its session over, and as WithFixedSession says. Call Close in any case.
+func (c *Conn) Done() <-chan struct{} { return c.ended.Done() }
+
+// Err returns why the channel of Done is closed, or nil while it is open.
+func (c *Conn) Err() error { return context.Cause(c.ended) }
+
+// End is like Close, but waits until the cluster has ended the session in every shard, also across a change
+// of leader. Its consumers are gone then, and its messages return to their queues without a failure. End
+// does not wait for earlier publishes and settles: call Flush for that. If ctx ends first, End closes the
+// Conn and returns an error that Is ErrUnknownOutcome, and the session expires later.
+func (c *Conn) End(ctx context.Context) error {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	defer c.Close()
+	lanes := c.lanes.all()
+	for _, l := range lanes {
+		_ = l.do(ctx, func(m *manager) { m.ending.wanted = true }) // if it fails, the wait below ends too
+	}
+	for _, l := range lanes {
+		select {
+		case <-l.m.ending.done:
+		case <-l.m.done:
+		case <-ctx.Done():
+			return localError(api.CodeUnknownOutcome, "end", "", "", ctxError(ctx))
+		}
+	}
+	return nil
+}
+
+// ending is the state of End in one lane. The manager owns it.
+type ending struct {
+	wanted bool
+	stream uint32        // of the End that was sent since the last attach; 0: none
+	done   chan struct{} // closed when the session has ended, or cannot be ended
+}
+
+// advance sends End when it is wanted and possible.
+func (e *ending) advance(m *manager) {
+	switch s := m.session; {
+	case !e.wanted || isClosed(e.done):
+	case m.refused || s == nil || !s.opened:
+		e.finish(m)
+	case m.phase != phaseLive:
+		e.stream = 0
+	case e.stream == 0:
+		e.stream = m.newStream()
+		m.sendFrame(transport.OpEnd, e.stream, 0, transport.End{Handle: s.handle}.AppendTo)
+	}
+}
+
+// answered handles the answer to End.
+func (e *ending) answered(m *manager, r *transport.Result, hint *transport.GroupInfo, now time.Time) {
+	e.stream = 0
+	switch {
+	case !r.Code.Retryable():
+		e.finish(m)
+	case m.phase == phaseLive:
+		m.attachAgain(m.resultError("end", m.link.hello.Node, r), millis(r.RetryAfterMs), hint, now)
+	}
+}
+
+func (e *ending) finish(m *manager) {
+	if !m.refused {
+		m.stopSession(closedError("", ""))
+	}
+	if !isClosed(e.done) {
+		close(e.done)
+	}
+}

@@ -1,0 +1,146 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// MaxStreamCredit is the largest credit of a Stream, in messages. All consumers of a Conn together
+// have at most 65,536 in each shard.
+const MaxStreamCredit = api.MaxCreditMessagesV3
+
+// StreamOptions are the settings of a Stream.
+type StreamOptions struct {
+	Credit      int           // unsettled messages that it may hold, up to MaxStreamCredit; 0: 32
+	CreditBytes int           // their total size, up to MaxPrefetchBytes; 0: 8 MiB
+	Lease       time.Duration // 1 s to 24 h; 0: that of the queue
+	Sole        bool          // no other consumer may run beside it
+}
+
+// Stream is a consumer without goroutines of its own, for a program that passes messages on, such as a
+// gateway. The client hands over each message as it arrives, and extends its lease until it is settled.
+// AckAsync, NackAsync and RejectAsync of its deliveries have no timeout. A Stream is safe for concurrent
+// use, and needs machine version 3.
+type Stream struct {
+	k       *Consumer
+	deliver func([]*Delivery)
+	arrived []*Delivery // not handed over yet; the manager's
+}
+
+// Stream attaches a consumer to a queue. ctx limits only the wait for that. The Stream runs until Cancel
+// is called, the queue is deleted or the Conn ends. A lost connection or a change of leader neither loses,
+// repeats nor reorders its deliveries, as long as the session keeps its leases.
+//
+// deliver gets the messages in order, and may keep the slice. It may be called before Stream returns. It
+// may settle asynchronously, but must not block, because it runs on the goroutine that manages the
+// connection. closed, which may be nil, is called once if the Stream ends for another reason than Cancel.
+//
+// The error Is ErrSoleConsumer or ErrSoleDetached if a sole consumer would share the queue, and
+// ErrTooMany if the session has too many consumers or too much credit.
+func (c *Conn) Stream(ctx context.Context, queue string, o StreamOptions, deliver func([]*Delivery), closed func(error)) (*Stream, error) {
+	p := creditProblems(o.Credit, o.CreditBytes)
+	p.duration("lease", o.Lease, MinLease, MaxLease)
+	p.check(deliver != nil, "no function for the deliveries")
+	if err := errors.Join(p...); err != nil {
+		return nil, localError(api.CodeInvalid, "consume", queue, "", err)
+	}
+	if err := checkQueue("consume", queue); err != nil {
+		return nil, err
+	}
+	bound, cancel := c.bounded(ctx)
+	defer cancel()
+	if err := c.requireVersion(bound, versionStreams, "consume", queue); err != nil {
+		return nil, err
+	}
+	settings := consumeOptions{prefetch: cmp.Or(o.Credit, defaultPrefetch), prefetchBytes: o.CreditBytes, lease: o.Lease, sole: o.Sole}
+	settings.fillDefaults()
+	var s *Stream
+	err := c.routed(bound, func() error {
+		s = &Stream{k: newConsumer(context.WithoutCancel(ctx), c.laneOf(queue), queue, nil, settings), deliver: deliver}
+		s.k.stream = s
+		return s.k.start(bound)
+	})
+	if err != nil {
+		if s != nil {
+			s.k.cancelAtGroup(true) // it may have been attached after all, and the caller cannot settle its messages
+		}
+		return nil, err
+	}
+	if closed != nil {
+		context.AfterFunc(s.k.ctx, func() {
+			if why := s.k.Err(); why != nil {
+				closed(why)
+			}
+		})
+	}
+	return s, nil
+}
+
+func creditProblems(messages, bytes int) (p problems) {
+	p.number("credit", messages, 0, MaxStreamCredit)
+	p.number("credit in bytes", bytes, 0, MaxPrefetchBytes)
+	return p
+}
+
+// SetCredit replaces the credit. 0 means the default, as in StreamOptions. A Stream that holds more keeps
+// its messages, and gets no others until it is below the new credit. The error Is ErrTooMany if the
+// consumers of the Conn would have too much credit together, and ErrNotFound if the Stream has ended.
+func (s *Stream) SetCredit(ctx context.Context, messages, bytes int) error {
+	if err := errors.Join(creditProblems(messages, bytes)...); err != nil {
+		return localError(api.CodeInvalid, "set credit", s.k.queue, "", err)
+	}
+	messages, bytes = cmp.Or(messages, defaultPrefetch), cmp.Or(bytes, defaultPrefetchBytes)
+	k := s.k
+	_, err := k.lane().operate(ctx, k.creditControl(messages, bytes), func(_ *transport.Result, err *Error) {
+		if err == nil { // then this is the manager's goroutine
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			k.pace.credit, k.pace.bytes = messages, bytes
+		}
+	})
+	return err
+}
+
+// Cancel stops the deliveries, and waits for the cluster. The messages that were delivered stay leased
+// until they are settled. Those that were still on their way return to the queue. If ctx ends first, the
+// client goes on cancelling.
+func (s *Stream) Cancel(ctx context.Context) error {
+	ctx, cancel := s.k.c.bounded(ctx)
+	defer cancel()
+	s.k.stop()
+	select {
+	case <-s.k.done:
+		return nil
+	case <-ctx.Done():
+		return localError(api.CodeUnknownOutcome, "cancel", s.k.queue, "", ctxError(ctx))
+	}
+}
+
+// add starts a delivery that has arrived. The consumer's mutex is held.
+func (s *Stream) add(d *Delivery) {
+	d.state = stateStarted
+	if len(s.arrived) == 0 {
+		m := s.k.lane().m
+		m.streams = append(m.streams, s)
+		m.out.checkLeasesBy(s.k.nextCheck(d))
+	}
+	s.arrived = append(s.arrived, d)
+}
+
+// handOver gives the deliveries that have arrived to the program.
+func (s *Stream) handOver() {
+	good := s.arrived[:0]
+	for _, d := range s.arrived {
+		if s.k.decode(d) {
+			good = append(good, d)
+		}
+	}
+	if s.arrived = nil; len(good) > 0 {
+		s.deliver(good)
+	}
+}

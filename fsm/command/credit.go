@@ -1,0 +1,45 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// VersionStreams is the first version with the command SetCredit and with sole consumers.
+const VersionStreams Version = 3
+
+// ChangesCredit reports whether the credit of a running consumer can be changed, and whether a
+// cancelled consumer uses only as much of its session's credit as it holds.
+func (v Version) ChangesCredit() bool { return v >= VersionStreams }
+
+// AllowsSoleConsumers reports whether a consumer can lock all others out of its queue.
+func (v Version) AllowsSoleConsumers() bool { return v >= VersionStreams }
+
+// MaxConsumers returns how many consumers a session may have.
+func (v Version) MaxConsumers() int {
+	if v >= VersionStreams {
+		return api.MaxConsumersPerSessionV3
+	}
+	return api.MaxConsumersPerSession
+}
+
+// MaxCredit returns the largest credit of a consumer, in messages.
+func (v Version) MaxCredit() uint32 {
+	if v >= VersionStreams {
+		return api.MaxCreditMessagesV3
+	}
+	return api.MaxCreditMessages
+}
+
+// SetCredit replaces the credit of a consumer. Since version 3.
+type SetCredit struct {
+	OpHeader
+	Consumer       uint32
+	CreditMessages uint32
+	CreditBytes    uint32
+}
+
+func (*SetCredit) Kind() Kind { return KindSetCredit }
+func (x *SetCredit) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.uint32(&x.Consumer)
+	f.uint32(&x.CreditMessages)
+	f.uint32(&x.CreditBytes)
+}

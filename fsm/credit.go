@@ -1,0 +1,67 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The credit of a consumer limits the messages that it holds. The sum for a session is limited too,
+// because an attach names and sends all of its leases in one step.
+
+// setCredit replaces the credit of a consumer. A consumer that holds more keeps its messages.
+func setCredit(s *State, x *session, c *command.SetCredit) Result {
+	if !s.version.ChangesCredit() {
+		return Result{Code: api.CodeUnsupported, Detail: "changing the credit needs machine version 3"}
+	}
+	if fault := creditFault(s.version, c.CreditMessages, c.CreditBytes); fault != "" {
+		return Result{Code: api.CodeInvalid, Detail: fault}
+	}
+	i, ok := x.find(c.Consumer)
+	if !ok {
+		return Result{Code: api.CodeNotFound}
+	}
+	y := s.consumer(x.consumers[i].serial)
+	if y.closing {
+		return Result{Code: api.CodeNotFound, Detail: "the consumer is cancelled"}
+	}
+	messages := orDefault(c.CreditMessages, api.DefaultCreditMessages)
+	if s.totalCredit(x)-y.claimedCredit(s.version)+uint64(messages) > api.MaxSessionCredit {
+		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis,
+			Detail: "the consumers of a session have a credit of at most 65536 messages together"}
+	}
+	y.creditMessages, y.creditBytes = messages, orDefault(c.CreditBytes, api.DefaultCreditBytes)
+	q := s.queue(y.queue)
+	s.updateAvailable(q, y)
+	s.deliverLater(q)
+	return Result{Value: q.id}
+}
+
+// creditFault returns what is wrong with a credit, or "".
+func creditFault(v command.Version, messages, bytes uint32) string {
+	switch {
+	case messages > v.MaxCredit():
+		return fmt.Sprintf("credit is more than %d messages", v.MaxCredit())
+	case bytes > api.MaxCreditBytes:
+		return "credit is more than 1 GiB"
+	}
+	return ""
+}
+
+// claimedCredit returns the most messages that a consumer can come to hold without another command.
+func (c *consumer) claimedCredit(v command.Version) uint64 {
+	if c.closing && v.ChangesCredit() {
+		return uint64(c.outstanding())
+	}
+	return max(uint64(c.creditMessages), uint64(c.outstanding()))
+}
+
+// totalCredit returns the credit that the consumers of a session claim, in messages.
+func (s *View) totalCredit(x *session) (n uint64) {
+	for _, m := range x.consumers {
+		c, _ := s.consumers.Get(m.serial)
+		n += c.claimedCredit(s.version)
+	}
+	return n
+}
