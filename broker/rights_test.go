@@ -193,6 +193,7 @@ func rightsRows(t *testing.T) []rightsRow {
 			return transport.Control{Kind: "close-connection", Node: "a", Body: transport.ConnectionClose{Number: list.Connections[0].Number}.AppendTo(nil)}
 		}},
 	}
+	rows = append(rows, exchangeRightsRows()...)
 	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
 		"create-shard", "delete-shard", "assign", "unassign", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))

@@ -199,7 +199,8 @@ func checkBinding(ctx context.Context, c *Conn, op string, b *api.Binding) error
 // the source, and manage and publish on the destination, for as long as it shall pass messages.
 //
 // The error Is ErrNotFound if an end is missing, and also ErrNoExchange if that is an exchange. It Is
-// ErrOtherShard if the ends are in different shards.
+// ErrOtherShard if the ends are in different shards, and ErrLocked or ErrOwnerDetached if another session
+// owns the queue.
 func (c *Conn) Bind(ctx context.Context, b Binding) error {
 	const op = "bind"
 	ctx, cancel := c.bounded(ctx)

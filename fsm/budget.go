@@ -11,7 +11,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 //	taken leases that a purge ends                Bounds.Due        OK, CauseEntry: the client purges again
 //	parked messages that move                     Bounds.Move       goes on in the next entry
 //	bodies of purged and deleted queues           Bounds.Collect    goes on in the next entry
-//	bindings of deleted queues and exchanges      Bounds.Collect    goes on in the next entry
+//	bindings of deleted queues and exchanges      Bounds.Unbinds    goes on in the next entry
 //	subqueues and tenants that are looked at      Bounds.Subqueues  busy, CauseEntry
 //	messages put into subscriptions               Bounds.FanOut     busy, CauseEntry
 //	leases of attaches and takes                  Bounds.Held       busy, CauseEntry
@@ -50,13 +50,14 @@ type Bounds struct {
 	Labels   int // bytes in a shard
 
 	Exchanges, Bindings, ExchangeBytes int // of a shard
+	Unbinds                            int // in one entry
 }
 
 func defaultBounds() Bounds {
 	return Bounds{Due: dueMax, Move: moveMax, Collect: collectMax, Subqueues: api.MaxGroups, FanOut: api.MaxFanOut,
 		Held: api.MaxSessionCredit, Words: api.MaxFilterWords, Evictions: evictionsMax, Tenants: api.MaxTenants, Groups: api.MaxGroups,
 		Suspects: suspectsMax, Takes: api.MaxTakes, Labels: api.MaxShardLabelBytes,
-		Exchanges: api.MaxExchanges, Bindings: api.MaxBindings, ExchangeBytes: api.MaxShardExchangeBytes}
+		Exchanges: api.MaxExchanges, Bindings: api.MaxBindings, ExchangeBytes: api.MaxShardExchangeBytes, Unbinds: collectMax}
 }
 
 // Bounds returns the bounds of the state.

@@ -176,6 +176,15 @@ func checkEnds(s *View, b *api.Binding) Result {
 	return s.spans(r, spanBinding, b.Destination, s.group)
 }
 
+// checkDestinationLock refuses to change the bindings of a queue that another session owns.
+func checkDestinationLock(s *View, x *session, b *api.Binding) Result {
+	queueID, _ := s.names.Get(b.Destination)
+	if q, ok := s.queues.Get(queueID); ok && !b.ToExchange {
+		return checkLock(s, x, q)
+	}
+	return Result{}
+}
+
 // hasOwnQueue reports whether a queue has the name, and is no dead-letter queue.
 func hasOwnQueue(s *View, name string) bool {
 	queueID, _ := s.names.Get(name)
@@ -188,6 +197,9 @@ func addBinding(s *State, x *session, c *command.Bind) Result {
 	b, r := checkBinding(s.version, c.Binding)
 	if r.Code == api.CodeOK {
 		r = checkEnds(&s.View, &b)
+	}
+	if r.Code == api.CodeOK {
+		r = checkDestinationLock(&s.View, x, &b)
 	}
 	if r.Code != api.CodeOK {
 		return r
@@ -213,8 +225,11 @@ func addBinding(s *State, x *session, c *command.Bind) Result {
 }
 
 // removeBinding removes a binding. It is no mistake if the binding or one of its ends is missing.
-func removeBinding(s *State, _ *session, c *command.Unbind) Result {
+func removeBinding(s *State, x *session, c *command.Unbind) Result {
 	b, r := checkBinding(s.version, c.Binding)
+	if r.Code == api.CodeOK {
+		r = checkDestinationLock(&s.View, x, &b)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}
@@ -237,7 +252,7 @@ func deleteEnd(s *State, end exchange.End) {
 // clearBindings removes bindings of deleted queues and exchanges, as many as the entry still may.
 func clearBindings(s *State) {
 	budget := &s.work.budget
-	if steps := s.exchanges.Clear(budget.limits.Collect - budget.unbound); steps > 0 {
+	if steps := s.exchanges.Clear(budget.limits.Unbinds - budget.unbound); steps > 0 {
 		budget.unbound += steps
 		s.definitions++
 	}

@@ -243,6 +243,9 @@ func (l *scriptLine) operation() command.Command {
 	case "pause", "resume":
 		return &command.QueuePause{OpHeader: h, Queue: l.word(2), Paused: l.words[0] == "pause"}
 	}
+	if c := l.exchangeCommand(h); c != nil {
+		return c
+	}
 	if c := l.intake(h); c != nil {
 		return c
 	}

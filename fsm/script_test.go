@@ -132,6 +132,7 @@ func withBounds(t *testing.T, b Bounds, settings []string) Bounds {
 	bounds := map[string]*int{
 		"room": &b.Evictions, "tenants": &b.Tenants, "groups": &b.Groups, "lines": &b.Subqueues, "fanout": &b.FanOut,
 		"held": &b.Held, "move": &b.Move, "due": &b.Due, "reclaim": &b.Collect, "words": &b.Words,
+		"exchanges": &b.Exchanges, "bindings": &b.Bindings, "exchange-bytes": &b.ExchangeBytes, "unbinds": &b.Unbinds,
 		"suspects": &b.Suspects, "labels": &b.Labels, "takes": &b.Takes,
 	}
 	for _, x := range settings {
@@ -298,6 +299,8 @@ func (r *script) look(f []string) {
 		r.some("expired", q.Expired)
 		r.some("ids", q.DedupIDs)
 		fmt.Fprintln(&r.out)
+	case "exchanges":
+		r.lookExchanges()
 	case "options":
 		r.lookOptions(f[1])
 	case "messages":

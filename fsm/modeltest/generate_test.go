@@ -82,6 +82,7 @@ var weights = []struct {
 	{30, (*generator).cancel},
 	{30, (*generator).update},
 	{36, (*generator).changeOptions},
+	{110, (*generator).changeExchanges},
 	{24, (*generator).touch},
 	{24, (*generator).remove},
 	{18, (*generator).purge},

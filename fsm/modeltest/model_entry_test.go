@@ -213,6 +213,14 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 		return run(&x.OpHeader, 0, func() Outcome { return m.topicCreate(x) })
 	case *command.TopicDelete:
 		return run(&x.OpHeader, 0, func() Outcome { return m.topicDelete(x) })
+	case *command.ExchangeCreate:
+		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeCreate(x) })
+	case *command.ExchangeDelete:
+		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeDelete(x) })
+	case *command.Bind:
+		return run(&x.OpHeader, 0, func() Outcome { return m.bind(x) })
+	case *command.Unbind:
+		return run(&x.OpHeader, 0, func() Outcome { return m.unbind(x) })
 	case *command.Subscribe:
 		return run(&x.OpHeader, 0, func() Outcome { return m.subscribe(x) })
 	case *command.Request:

@@ -26,6 +26,8 @@ type Model struct {
 	queuesByID map[uint64]*queue // every queue that ever existed, by ID
 	discarded  []*discarded      // oldest first
 	bounds     fsm.Bounds
+	exchanges  map[string]api.Exchange // without the standard ones
+	bindings   []binding
 
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order

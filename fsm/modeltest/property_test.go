@@ -118,6 +118,11 @@ func bounds(t *rapid.T) fsm.Bounds {
 		Move:      b.Move,
 		Due:       b.Due,
 		Collect:   choose(t, "reclaim", 1, 1, 2, 5, b.Collect),
+
+		Exchanges:     choose(t, "exchanges", 2, b.Exchanges, b.Exchanges),
+		Bindings:      choose(t, "bindings", 2, b.Bindings, b.Bindings),
+		ExchangeBytes: choose(t, "exchange bytes", 40, b.ExchangeBytes, b.ExchangeBytes),
+		Unbinds:       b.Unbinds,
 	}
 }
 
