@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // recentTokens is how many tokens of settled leases a consumer remembers. It uses them to
@@ -223,12 +224,13 @@ func (k *Consumer) poll() (*Delivery, error) {
 
 // decode fills a started delivery from its record. It nacks a corrupt message, and returns false then.
 func (k *Consumer) decode(d *Delivery) bool {
-	var err error
-	if d.Message, d.Deadline, err = MessageOf(d.record); err != nil {
+	v, err := record.Parse(d.record)
+	if err != nil {
 		k.corrupt(d, err)
 		return false
 	}
-	d.record = nil
+	d.Message, d.Deadline = messageOfView(v)
+	d.record, d.size = nil, uint32(v.LogicalSize())
 	return true
 }
 

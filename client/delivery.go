@@ -100,6 +100,8 @@ type Delivery struct {
 	ctx             context.Context
 	cancel          context.CancelCauseFunc
 	hasContext      uint32 // 1: ctx is set; no atomic.Bool, so that programs may copy a Delivery
+
+	size uint32 // does not change once it is started; here it fills a gap
 }
 
 // messageKey identifies a message: the ID of its queue and its sequence number there.
@@ -163,6 +165,10 @@ func (d *Delivery) endContext() {
 		d.cancel(nil)
 	}
 }
+
+// Size returns the bytes of the message's headers or envelope, and of its body. They count against the
+// consumer's credit in bytes until the message is settled.
+func (d *Delivery) Size() int { return int(d.size) }
 
 // LeaseEnd returns when the lease ends, including extensions, on this process's clock.
 // While the cluster has no leader, leases do not expire.

@@ -237,6 +237,11 @@ func MessageOf(b []byte) (m Message, deadline time.Time, err error) {
 	if err != nil {
 		return m, deadline, err
 	}
+	m, deadline = messageOfView(v)
+	return m, deadline, nil
+}
+
+func messageOfView(v record.View) (m Message, deadline time.Time) {
 	m.Body, m.Envelope = v.Body(), (*Envelope)(v.Envelope())
 	for tag, value := range v.Attributes() {
 		if tag == record.TagDeadline {
@@ -251,7 +256,7 @@ func MessageOf(b []byte) (m Message, deadline time.Time, err error) {
 		}
 		m.Header.Add(string(key), string(value))
 	}
-	return m, deadline, nil
+	return m, deadline
 }
 
 func (m *Message) set(tag record.Tag, value []byte) {
