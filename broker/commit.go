@@ -43,6 +43,7 @@ func checkCommit(in *intake, m *transport.Commit, messages int) error {
 	check := recordCheck{in: in}
 	for i := range m.Publishes {
 		p := &m.Publishes[i]
+		check.routed = p.Queue == "" && in.require(command.VersionDoors, "routing") == nil
 		if err := check.all(p.Records, p.Count); err != nil {
 			return refuse(err.(*refusedError).Code, "publish %d: %v", i, err)
 		}

@@ -75,6 +75,7 @@ var operations = []operation{
 	},
 	// For taken leases, the state machine checks the right of a commit or settle.
 	{op: transport.OpCommit, kind: command.KindCommit, decode: decodeCommit, forward: anyNode, right: by(rights.checkCommit), audit: ifDenied},
+	{op: transport.OpRoute, kind: command.KindRoute, decode: decodeRoute, forward: anyNode, right: by(checkRoute), audit: ifDenied},
 	{op: transport.OpSettle, kind: command.KindSettle, decode: decodeSettle, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpCredit, kind: command.KindCredit, decode: decodeCredit, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpCancel, kind: command.KindCancel, decode: decodeCancel, forward: anyNode, right: anyUser, audit: ifDenied},

@@ -8,12 +8,14 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 // recordCheck checks every record of an operation once, on arrival. Invalid records never
 // reach the log. The state machine checks the rest.
 type recordCheck struct {
 	in       *intake // has the handle of the operation
+	routed   bool    // the records are behind addresses
 	messages int     // so far
 	bytes    int     // headers and bodies of those messages
 }
@@ -43,7 +45,12 @@ func recordCode(err error) api.Code {
 	return api.CodeInvalid
 }
 
-func (k *recordCheck) one(r []byte) error {
+func (k *recordCheck) one(r []byte) (err error) {
+	if k.routed {
+		if _, r, err = routed.Split(r); err != nil {
+			return err
+		}
+	}
 	if record.HasEnvelope(r) && k.in.require(command.VersionDoors, "an envelope") != nil {
 		return record.RefuseEnvelope(r) // like a node of an older release
 	}

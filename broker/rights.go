@@ -84,7 +84,13 @@ func (r rights) checkRequest(x *command.Request) string {
 
 func (r rights) checkCommit(x *command.Commit) string {
 	for _, p := range x.Publishes {
-		if why := r.checkMessages(p.Queue, p.Records, p.Count); why != "" {
+		var why string
+		if p.Routed() {
+			why = checkRouted(r, p.Records, p.Count)
+		} else {
+			why = r.checkMessages(p.Queue, p.Records, p.Count)
+		}
+		if why != "" {
 			return why
 		}
 	}

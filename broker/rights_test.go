@@ -125,6 +125,14 @@ func rightsRows(t *testing.T) []rightsRow {
 		}},
 		{transport.OpConsume, "consume:q", func(s scene) payload { return transport.Consume{OpHeader: s.h(), Queue: "q", Consumer: 2} }},
 		{transport.OpTake, "consume:q", func(s scene) payload { return transport.Take{OpHeader: s.h(), Queue: "q", Consumer: 2} }},
+		{transport.OpRoute, "publish:q publish:to publish:r", func(s scene) payload {
+			s.g.raise(command.VersionDoors)
+			return transport.Route{OpHeader: s.h(), Count: 2, Records: slices.Concat(routedTo("", "", "q", ""), routedTo("r", "", "q", "to"))}
+		}},
+		{transport.OpCommit, "publish:q publish:to", func(s scene) payload {
+			s.g.raise(command.VersionDoors)
+			return transport.Commit{OpHeader: s.h(), Publishes: []transport.CommitPublish{{Count: 1, Records: routedTo("", "", "q", "to")}}}
+		}},
 		{transport.OpQueueCreate, "manage:r", func(s scene) payload { return transport.QueueCreate{OpHeader: s.h(), Queue: "r"} }},
 		{transport.OpQueueCreate, "manage:r consume:r publish:to", func(s scene) payload {
 			s.g.raise(command.VersionDoors)

@@ -9,7 +9,7 @@ import (
 
 // The terms say how a client may publish: whether the machine version has chained publishes, and
 // how many messages the publish rates allow at once. They can change while it is connected, so
-// they are part of each result of an Attach, Publish or Commit.
+// they are part of each result of an Attach, Publish, Route or Commit.
 
 // chainsRecheck is how often a handle looks whether the machine version was raised. A look can
 // wait for an entry that is being applied.

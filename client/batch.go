@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -144,9 +145,9 @@ func (b *batch) full(limit int) bool {
 	return b.single || len(b.messages) >= limit || len(b.records) >= batchBytes
 }
 
-func (b *batch) add(m *record.Message, size int) error {
+func (b *batch) add(a *routed.Address, m *record.Message, size int) error {
 	start := len(b.records)
-	out, err := record.Append(wire.AppendBytesLen(b.records, size), m)
+	out, err := record.Append(a.AppendTo(wire.AppendBytesLen(b.records, size)), m)
 	if err != nil {
 		b.records = out[:start]
 		return err
@@ -179,6 +180,8 @@ func (b *batch) setResult(r *transport.Result) {
 	if b.form == formWhole {
 		b.result.Detail = strings.TrimPrefix(r.Detail, "publish 0: ")
 		b.halve = r.Index != 0 && !r.Code.Accepted() && r.Code != api.CodeNotFound
+	} else if b.sendQueue.routes() { // its messages have other exchanges, and so need other rights
+		b.halve = len(b.messages) > 1 && refusesOne(r)
 	}
 	if b.halve || r.Code == api.CodeOvertaken && !b.sendQueue.unconfirmed {
 		b.result = transport.Result{Code: api.CodeOutOfOrder}
@@ -186,6 +189,17 @@ func (b *batch) setResult(r *transport.Result) {
 }
 
 func (b *batch) outcome(i int) (Receipt, error) {
+	receipt, err := b.publishOutcome(i)
+	switch {
+	case err == nil:
+		return receipt, nil
+	case b.sendQueue.routes():
+		return receipt, b.routeError(i, err)
+	}
+	return receipt, err
+}
+
+func (b *batch) publishOutcome(i int) (Receipt, *Error) {
 	if b.err != nil {
 		return Receipt{}, b.err
 	}
@@ -219,7 +233,7 @@ func (b *batch) detailOf(i int, code api.Code) string {
 		if n, err := strconv.Atoi(number); err == nil && n == i {
 			return rest
 		}
-	} else if code == api.CodeBusy {
+	} else if code == api.CodeBusy || code == api.CodeRefused {
 		return text
 	}
 	if all {
@@ -236,6 +250,8 @@ func receiptOf(group uint32, r *transport.Result, i, n int, v api.Verdict) Recei
 		First:     firstOf(group, v),
 		Dropped:   v.Code == api.CodeDropped,
 		Queues:    int(r.Value),
+
+		Unroutable: v.Code == api.CodeUnroutable,
 	}
 	if n > 1 && r.Value > 0 {
 		receipt.Queues = -1
@@ -255,13 +271,20 @@ func (b *batch) items() int { return len(b.messages) }
 func (b *batch) size() int  { return len(b.records) }
 
 func (b *batch) opcode() transport.Op {
-	if b.form == formWhole {
+	switch {
+	case b.sendQueue.routes():
+		return transport.OpRoute
+	case b.form == formWhole:
 		return transport.OpCommit
 	}
 	return transport.OpPublish
 }
 
 func (b *batch) appendTo(dst []byte, h transport.OpHeader) []byte {
+	if b.sendQueue.routes() { // all clusters that route have chains
+		h.Predecessor = b.follows
+		return transport.Route{OpHeader: h, Count: uint32(len(b.messages)), Records: b.records, Stop: b.stop}.AppendTo(dst)
+	}
 	p := transport.Publish{OpHeader: h, Queue: b.sendQueue.queue, Count: uint32(len(b.messages)), Records: b.records}
 	switch b.form {
 	case formWhole:

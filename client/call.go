@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 // publisher runs a Publish or PublishBatch on the goroutine of its caller. It sends the messages in
@@ -13,6 +14,7 @@ type publisher struct {
 	conn    *Conn
 	out     *outbox // of the shard that owns the queue
 	queue   string
+	address *routed.Address // of a Route; queue is then its name
 	ms      []Message
 	results []PublishResult
 
@@ -75,7 +77,7 @@ func (p *publisher) send(ctx context.Context, c *call) {
 	which := p.open[:len(c.results)]
 	err := p.out.whenRoom(ctx, p.queue, func(bool) (bool, error) {
 		for {
-			if before := c.pushed; p.out.pushCall(p.queue, p.ms, which, c) || c.pushed == before {
+			if before := c.pushed; p.out.pushCall(p, which, c) || c.pushed == before {
 				return c.pushed == len(which), nil
 			}
 		}
@@ -175,7 +177,11 @@ func (c *call) skipRest(err error) {
 
 // pushCall adds some more messages of a call while the window has room, so that they share frames.
 // It reports whether none is left. Invalid messages get their error at once.
-func (o *outbox) pushCall(queue string, ms []Message, which []int, c *call) (all bool) {
+func (o *outbox) pushCall(p *publisher, which []int, c *call) (all bool) {
+	var to sendQueueKey
+	if p.address == nil {
+		to.queue = p.queue
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if c.stopped {
@@ -183,12 +189,12 @@ func (o *outbox) pushCall(queue string, ms []Message, which []int, c *call) (all
 	}
 	for end := min(len(which), c.pushed+batchMessages); c.pushed < end; c.pushed++ {
 		j := c.pushed
-		r, err := recordOf(&ms[which[j]])
+		r, err := recordOf(&p.ms[which[j]])
 		if err != nil {
-			c.set(j, Receipt{}, about(err, "publish", queue))
+			c.set(j, Receipt{}, about(err, "publish", p.queue))
 			continue
 		}
-		pushed, err := o.pushLocked(sendQueueKey{queue: queue}, &r, message{call: c, index: j}, false)
+		pushed, err := o.pushLocked(to, p.address, &r, message{call: c, index: j}, false)
 		if err != nil {
 			c.set(j, Receipt{}, err)
 		} else if !pushed {

@@ -66,6 +66,11 @@ var (
 	ErrExpired = codeError("request expired", api.CodeExpired)
 	// ErrDeadLettered means that a request failed too often, was rejected or was deleted.
 	ErrDeadLettered = codeError("request dead-lettered", api.CodeDeadLettered)
+	// ErrUnroutable means that the keys of a routed message lead to no queue.
+	ErrUnroutable = codeError("unroutable", api.CodeUnroutable)
+	// ErrRefused means that a queue did not take a routed message, usually because it is full.
+	// Unless the message was part of a Tx, its other queues have it.
+	ErrRefused = codeError("refused by a queue", api.CodeRefused)
 	// ErrUnknownOutcome means that the operation may or may not have been applied.
 	ErrUnknownOutcome = codeError("outcome unknown", api.CodeUnknownOutcome)
 	ErrMalformed      = codeError("malformed", api.CodeMalformed)

@@ -13,10 +13,10 @@ import (
 
 // Outgoing is a message that is about to be published.
 type Outgoing struct {
-	// Op is "request" for Request, "reply" for Delivery.Reply, "commit" for a message of a Tx, and
-	// otherwise "publish". A response to a ReplyTo queue is part of a Tx.
+	// Op is "request" for Request, "reply" for Delivery.Reply, "commit" for a message of a Tx,
+	// "route" for Route and RouteAsync, and otherwise "publish". A response to a ReplyTo queue is part of a Tx.
 	Op string
-	// Queue is the queue or topic of the message. For a reply it is the queue of the request.
+	// Queue is the queue, topic or exchange of the message. For a reply it is the queue of the request.
 	Queue string
 	// Message is a copy that the hook may change. Its Header is not nil, and is a copy too. The
 	// bytes of its Body are not, so replace a body instead of writing to it.
@@ -124,12 +124,7 @@ func (hooks publishHooks) batch(ctx context.Context, c *Conn, queue string, ms [
 // async runs the hooks around PublishAsync, which either returns an error or calls its callback.
 func (hooks publishHooks) async(ctx context.Context, c *Conn, queue string, m Message, callback func(Receipt, error)) error {
 	m, done := hooks.before(ctx, "publish", queue, m)
-	err := c.publishAsync(ctx, queue, &m, func(r Receipt, err error) {
-		done(r, err)
-		if callback != nil {
-			callback(r, err)
-		}
-	})
+	err := c.publishAsync(ctx, queue, &m, bothOf(done, callback))
 	if err != nil {
 		done(Receipt{}, err)
 	}
@@ -140,13 +135,23 @@ func (hooks publishHooks) async(ctx context.Context, c *Conn, queue string, m Me
 // Tx.Publish has no context and a Tx may be dropped. t keeps its messages for another Commit.
 func (hooks publishHooks) commit(ctx context.Context, t *Tx, patient bool) (TxResult, error) {
 	changed := *t
-	changed.publishes, changed.messages, changed.logical = nil, 0, 0
+	changed.publishes, changed.routed, changed.messages, changed.logical = nil, nil, 0, 0
 	for _, p := range t.publishes {
 		changed.bytes -= len(p.Records)
 	}
 	var waiting []func(Receipt, error)
 	for _, p := range t.publishes {
 		err := transport.EachRecord(p.Records, p.Count, func(record []byte) error {
+			if p.Queue == "" {
+				r, err := routeOf(record)
+				if err == nil {
+					var done func(Receipt, error)
+					r.Message, done = hooks.before(ctx, "commit", r.name(), r.Message)
+					waiting = append(waiting, done)
+					changed.Route(r)
+				}
+				return err
+			}
 			m, _, err := MessageOf(record)
 			if err == nil {
 				m, done := hooks.before(ctx, "commit", p.Queue, m)

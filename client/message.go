@@ -125,10 +125,12 @@ type Receipt struct {
 	Duplicate bool      // the message was not stored, because First has the same DedupID
 	First     MessageID // of a duplicate: the ID of the stored message; also set beside ErrConflict, from machine version 3 on
 	Dropped   bool      // the queue was full and has OverflowDropNew: the message was not stored
-	// Queues is how many queues got the message from a topic. It is 0 for a queue. It is -1
-	// for messages that were published together by PublishBatch, PublishAsync or a Tx,
-	// because the cluster only reports their sum.
+	// Queues is how many queues got the message from a topic or exchange. It is 0 for a queue. It
+	// is -1 for messages that were published together by PublishBatch, PublishAsync, RouteAsync or
+	// a Tx, because the cluster only reports their sum.
 	Queues int
+	// Unroutable is set only for a Route of a Tx: its keys led to no queue.
+	Unroutable bool
 }
 
 // PublishResult is the result of one message of a batch.

@@ -7,6 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -79,15 +80,15 @@ func earliest(a, b time.Time) time.Time {
 }
 
 // push adds a message. It returns false if the window is full; the caller must then wait
-// for room. useSpare says that the caller may be a callback (see hasSpare).
-func (o *outbox) push(to sendQueueKey, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
+// for room. Only a routed message has an address. useSpare says that the caller may be a callback (see hasSpare).
+func (o *outbox) push(to sendQueueKey, a *routed.Address, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.pushLocked(to, m, each, useSpare)
+	return o.pushLocked(to, a, m, each, useSpare)
 }
 
-func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
-	size := record.Size(m)
+func (o *outbox) pushLocked(to sendQueueKey, a *routed.Address, m *record.Message, each message, useSpare bool) (pushed bool, err error) {
+	size := a.Size() + record.Size(m)
 	each.size = size + wire.BytesLenSize(size)
 	if o.err != nil {
 		return false, o.err.about("publish", to.queue)
@@ -102,9 +103,9 @@ func (o *outbox) pushLocked(to sendQueueKey, m *record.Message, each message, us
 	o.spare = max(o.spare-1, 0)
 	l := o.sendQueue(to)
 	// A confirm has the number of queues only as a sum over the messages of a frame.
-	alone := m.Subject != "" && each.call != nil && !each.call.list
+	alone := (m.Subject != "" || a != nil) && each.call != nil && !each.call.list
 	b := o.open(l, &each, alone)
-	if err := b.add(m, size); err != nil {
+	if err := b.add(a, m, size); err != nil {
 		o.discardEmpty(b)
 		return false, recordError(to.queue, err)
 	}

@@ -70,7 +70,7 @@ func (c *Conn) publishAsync(ctx context.Context, queue string, m *Message, done 
 	}
 	o := c.laneOf(queue).out
 	return o.whenRoom(ctx, queue, func(first bool) (bool, error) {
-		return o.push(sendQueueKey{queue: queue}, &r, message{done: done}, first)
+		return o.push(sendQueueKey{queue: queue}, nil, &r, message{done: done}, first)
 	})
 }
 
@@ -134,7 +134,7 @@ func (c *Conn) publishUnconfirmed(ctx context.Context, queue string, m *Message)
 	}
 	o := c.laneOf(queue).out
 	return o.whenRoom(ctx, queue, func(first bool) (bool, error) {
-		return o.push(sendQueueKey{queue, true}, &r, message{}, first)
+		return o.push(sendQueueKey{queue, true}, nil, &r, message{}, first)
 	})
 }
 

@@ -233,8 +233,8 @@ func (m *manager) resultError(op, resource string, r *transport.Result) *Error {
 // settles, a Tx, a request, a reply, or a change of a queue, topic, consumer or of
 // messages.
 type Answer struct {
-	Op       string // "publish", "settle", "commit", "request", "reply", "create queue", "move messages", ...
-	Resource string // the queue or topic; "" for settles; the queue of a Tx that publishes to only one
+	Op       string // "publish", "route", "settle", "commit", "request", "reply", "create queue", "move messages", ...
+	Resource string // the queue or topic; "" for settles and routed messages; the queue of a Tx that publishes to only one
 	Session  [16]byte
 	Group    uint32
 	Number   uint64
@@ -288,7 +288,9 @@ func (m *manager) traceAnswer(op *operation, p payload, r *transport.Result) {
 	}
 	switch p := p.(type) {
 	case *batch:
-		a.Op, a.Resource = "publish", p.sendQueue.queue
+		if a.Op, a.Resource = "publish", p.sendQueue.queue; p.sendQueue.routes() {
+			a.Op = "route"
+		}
 	case *settleBatch:
 		a.Op = "settle"
 		a.addSettles(p.list)

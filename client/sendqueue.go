@@ -28,7 +28,8 @@ const (
 	manyQueues = 8
 )
 
-// sendQueueKey identifies a send queue. Messages of PublishUnconfirmed have separate send queues.
+// sendQueueKey identifies a send queue. Messages of PublishUnconfirmed have separate send queues, and
+// routed messages share the one without a name.
 type sendQueueKey struct {
 	queue       string
 	unconfirmed bool
@@ -95,7 +96,7 @@ func (l *sendQueue) waits(chains bool) bool {
 
 // link decides how a batch is sent, and records that it is in flight. retryBusy and repeats are options.
 func (l *sendQueue) link(b *batch, chains, retryBusy bool, repeats api.Stop) {
-	chains = chains && !l.unconfirmed // a lost batch must not affect the following ones
+	chains = l.routes() || chains && !l.unconfirmed // a lost batch must not affect the following ones
 	switch {
 	case b.list:
 		b.stop = repeats

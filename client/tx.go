@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -24,6 +25,7 @@ type Tx struct {
 	settles   []txSettle
 	taken     []Settlement // sent behind the settles
 	publishes []transport.CommitPublish
+	routed    []string // the exchanges of its routed messages, and their queues in the default exchange
 	messages  int
 	logical   int
 	bytes     int // estimated size of the frame
@@ -47,9 +49,9 @@ const (
 
 // TxResult is the result of a committed Tx.
 type TxResult struct {
-	// Receipts of the messages, in the order of the calls of Publish.
+	// Receipts of the messages, in the order of the calls of Publish and Route.
 	Receipts []Receipt
-	// Queues is the total number of queues that got the messages from topics.
+	// Queues is the total number of queues that got the messages from topics and exchanges.
 	Queues int
 }
 
@@ -93,21 +95,29 @@ func (t *Tx) Publish(queue string, m Message) {
 		t.wrong(err)
 		return
 	}
-	r, err := recordOf(&m)
+	t.add("publish", queue, nil, &m)
+}
+
+// add adds a message for a name. Only a routed message has an address.
+func (t *Tx) add(op, name string, a *routed.Address, m *Message) {
+	r, err := recordOf(m)
 	if err != nil {
-		t.wrong(about(err, "publish", queue))
+		t.wrong(about(err, op, name))
 		return
 	}
-	size := record.Size(&r)
+	size, queue := a.Size()+record.Size(&r), name
+	if a != nil {
+		queue = ""
+	}
 	last := len(t.publishes) - 1
 	if last < 0 || t.publishes[last].Queue != queue {
 		t.publishes = append(t.publishes, transport.CommitPublish{Queue: queue})
 		last++
 	}
 	p := &t.publishes[last]
-	records, err := record.Append(wire.AppendBytesLen(p.Records, size), &r)
+	records, err := record.Append(a.AppendTo(wire.AppendBytesLen(p.Records, size)), &r)
 	if err != nil {
-		t.wrong(recordError(queue, err))
+		t.wrong(recordError(name, err).about(op, name))
 		return
 	}
 	t.bytes += len(records) - len(p.Records)
@@ -115,7 +125,7 @@ func (t *Tx) Publish(queue string, m Message) {
 	p.Records = records
 	p.Count++
 	t.messages++
-	t.fits("publish", queue)
+	t.fits(op, name)
 }
 
 func (t *Tx) settle(d *Delivery, op string, item api.SettleItem) {
@@ -182,6 +192,12 @@ func (t *Tx) send(ctx context.Context, patient bool) (TxResult, error) {
 		defer cancel()
 		ctx = bound
 	}
+	if len(t.routed) > 0 {
+		if err := t.c.requireVersion(ctx, versionDoors, "commit", ""); err != nil {
+			t.refuse(asError(err))
+			return TxResult{}, err
+		}
+	}
 	var result TxResult
 	err := t.c.routed(ctx, func() error {
 		if err := t.c.checkRoutes(ctx, t.checkShards); err != nil {
@@ -202,6 +218,8 @@ func (t *Tx) firstQueue() string {
 	switch {
 	case len(t.settles) > 0:
 		return t.settles[0].d.Queue
+	case len(t.routed) > 0:
+		return t.routed[0]
 	case len(t.publishes) > 0:
 		return t.publishes[0].Queue
 	}
@@ -215,7 +233,10 @@ func (t *Tx) checkShards(r *routes) error {
 		where = r.apart(first, t.settles[i].d.Queue)
 	}
 	for i := 0; i < len(t.publishes) && where == ""; i++ {
-		where = r.apart(first, t.publishes[i].Queue)
+		where = r.apart(first, cmp.Or(t.publishes[i].Queue, first))
+	}
+	for i := 0; i < len(t.routed) && where == ""; i++ {
+		where = r.apart(first, t.routed[i])
 	}
 	if where != "" {
 		return spanError("commit", "", "%s: %s", where, useOneShard)

@@ -222,6 +222,7 @@ var handlers = [command.Kinds + 1]handler{
 
 	command.KindAmend:   func(s *State, c command.Command) (Result, error) { return s.amendAll(c.(*command.Amend)), nil },
 	command.KindTake:    func(s *State, c command.Command) (Result, error) { return take(s, c.(*command.Take)), nil },
+	command.KindRoute:   func(s *State, c command.Command) (Result, error) { return storeRoute(s, c.(*command.Route)), nil },
 	command.KindRequest: operation(1, (*State).request),
 	command.KindReply:   operation(1, (*State).reply),
 }

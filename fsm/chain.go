@@ -14,17 +14,17 @@ import (
 
 // checkChain returns why a publish cannot continue its chain. The result of its predecessor is
 // missing if a node refused that operation, or if the client has let the session forget it.
-func (x *session) checkChain(c *command.Publish, v command.Version) Result {
+func (x *session) checkChain(stop api.Stop, predecessor uint64, v command.Version) Result {
 	switch {
-	case c.Stop == api.StopNever:
+	case stop == api.StopNever:
 		return Result{}
 	case !v.ChainsPublishes():
 		return Result{Code: api.CodeUnsupported, Detail: "chained publishes need machine version 3"}
-	case c.Predecessor == 0:
+	case predecessor == 0:
 		return Result{}
 	}
-	k := x.resultAt(c.Predecessor)
-	if k == nil || c.Stop.At(api.Verdict{Code: k.code, Cause: k.cause}) || slices.ContainsFunc(k.verdicts, c.Stop.At) {
+	k := x.resultAt(predecessor)
+	if k == nil || stop.At(api.Verdict{Code: k.code, Cause: k.cause}) || slices.ContainsFunc(k.verdicts, stop.At) {
 		return Result{Code: api.CodeOutOfOrder}
 	}
 	return Result{}

@@ -60,6 +60,7 @@ func everyCommand() []command.Command {
 		&command.Certificates{User: "u", Allowed: true},
 		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},
 		&command.Take{OpHeader: h, Consumer: 1 << 31, Queue: "q", MaxMessages: 9, MaxBytes: 10, LeaseMillis: 11, QueueLease: true, Door: "http"},
+		&command.Route{OpHeader: h, Stop: api.StopBusy, Count: 2, Records: testRecords(2, 9)},
 		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true, RemoveRules: 300,
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{
 				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),

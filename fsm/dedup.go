@@ -124,11 +124,11 @@ func untracedHash(rec []byte) (h hash, size int) {
 
 // dedupID returns the entry for a message in the deduplication window. It is false if the
 // message has no ID or its queue or topic has no window.
-func (b *batch) dedupID(m *newMessage, a *arrival) (x newID, ok bool) {
+func (b *batch) dedupID(to *target, m *newMessage, a *arrival) (x newID, ok bool) {
 	if !m.present.Has(record.TagDedupID) {
 		return x, false
 	}
-	w := b.targets[m.to].window()
+	w := to.window()
 	if w.millis == 0 {
 		return x, false
 	}

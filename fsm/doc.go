@@ -50,6 +50,7 @@
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	dedup.go                                   deduplication
 //	topic.go, request.go                       subscriptions; requests and their answers
+//	route.go, router.go                        routed messages; the queues that an exchange and keys lead to
 //	exchanges*.go, package exchange            exchanges and bindings
 //	take.go                                    leases of a user, which need no session
 //	throttle.go                                circuit breakers and rate limits

@@ -21,13 +21,20 @@ const (
 func (s *View) MessageMemory() uint64 { return s.messageMemory }
 
 // StoresMoreThan reports whether publishes may store more messages than a limit. A message for a
-// topic counts once for each matching subscription. It also returns true if it would have to compare
+// topic or exchange counts once for each queue. It also returns true if it would have to compare
 // more words of filters than an entry may.
 func (s *View) StoresMoreThan(publishes []command.CommitPublish, limit uint64) bool {
 	var count uint64
 	var matched []uint64
 	wordsLeft := api.MaxFilterWords
 	for _, p := range publishes {
+		if p.Routed() {
+			copies, words := countCopies(s, p.Records, wordsLeft)
+			if count, wordsLeft = count+copies, wordsLeft-words; wordsLeft < 0 {
+				return true
+			}
+			continue
+		}
 		id, isTopic := s.topicNames.Get(p.Queue)
 		if !isTopic {
 			count += uint64(p.Count)

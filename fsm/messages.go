@@ -141,6 +141,7 @@ type arrival struct {
 	flags    flags        // of a request
 	deadline int64        // of a request; 0: none
 	info     *record.Info // nil if it has no attribute that the queue uses
+	via      string       // of a routed message, for the trace
 }
 
 // carried are the attributes that a queue does not use.
@@ -183,7 +184,7 @@ func (s *State) arrive(q *queue, a *arrival) {
 	s.work.budget.arrived++
 	q.published++
 	s.deliverLater(q)
-	s.trace.message(api.TracePublished, q, a.index, a.position, nil, 0, "")
+	s.trace.message(api.TracePublished, q, a.index, a.position, nil, 0, a.via)
 }
 
 // timed are the messages of a queue that wait for a clock, in the order in which they are

@@ -114,7 +114,7 @@ func (s *State) storeResult(x *session, h *command.OpHeader, items int, r Result
 
 func (r *Result) accepted() bool {
 	for _, v := range r.Items {
-		if !v.Code.Accepted() {
+		if !v.Code.Accepted() && v.Code != api.CodeUnroutable {
 			return false
 		}
 	}

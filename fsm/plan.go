@@ -33,7 +33,7 @@ func (p *plan) check() Result {
 	b := p.b
 	for _, v := range b.verdicts {
 		if v.Code != api.CodeOK {
-			return Result{Code: v.Code, Detail: b.firstFault()}
+			return withRevision(&b.s.View, Result{Code: v.Code, Cause: v.Cause, RetryAfterMs: v.RetryAfterMs, Detail: b.firstFault()})
 		}
 	}
 	if r, sure := p.checkSimple(); sure {
@@ -93,7 +93,10 @@ func (p *plan) store(i int) (v api.Verdict) {
 	m := &p.b.messages[i]
 	to := &p.b.targets[m.to]
 	a := p.b.arrival(i)
-	x, identified := p.b.dedupID(m, &a)
+	if to.routed() {
+		return p.storeRouted(m, a)
+	}
+	x, identified := p.b.dedupID(to, m, &a)
 	if identified {
 		if v := to.checkID(p.b.s.version, p, &x); v.Code != api.CodeOK {
 			return v
@@ -241,11 +244,14 @@ func (p *plan) neverFits(from int) bool {
 	for i := from; i < len(b.messages); i++ {
 		m := &b.messages[i]
 		to := &b.targets[m.to]
-		if to.queue != q && !slices.Contains(b.matched[m.from:m.until], q.id) {
+		if to.queue != q && !slices.Contains(b.queuesOf(m), q.id) {
 			continue
 		}
+		if to.routed() {
+			to = &target{queue: q}
+		}
 		a := b.arrival(i)
-		if x, identified := b.dedupID(m, &a); identified {
+		if x, identified := b.dedupID(to, m, &a); identified {
 			if to.checkID(p.b.s.version, p, &x).Code != api.CodeOK {
 				continue
 			}
@@ -310,7 +316,7 @@ func (s *State) commit(c *command.Commit, recordsAt []int) Result {
 	}
 	settle(false)
 	if messages > 0 {
-		r = b.storeEach()
+		r = committed(b.storeEach(), b.verdicts)
 	}
 	settle(true)
 	return s.storeResult(x, &c.OpHeader, items, s.at(r, messages))
@@ -325,7 +331,7 @@ func (b *batch) checkCommit(x *session, c *command.Commit, recordsAt []int) Resu
 	sum := 0
 	for i := range c.Publishes {
 		part := &c.Publishes[i]
-		r := b.addTarget(part.Queue)
+		r := b.addPart(part)
 		if r.Cause == api.CauseOtherShard && b.s.usesShard(c) {
 			r = b.s.spans(r, spanCommit, part.Queue, b.s.group)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -19,6 +20,7 @@ type batch struct {
 	verdicts []api.Verdict // one for each message
 	stop     api.Stop      // of a chained publish
 
+	router    router
 	matched   []uint64 // subscriptions that messages match, see newMessage
 	subject   string   // of the last message that was matched
 	fanOut    int      // messages that these become in subscriptions
@@ -34,7 +36,7 @@ type batch struct {
 	info record.Info // of the current message
 }
 
-// target is the queue or the topic that messages are published to.
+// target is the queue or the topic that messages are published to. That of routed messages has neither.
 type target struct {
 	queue *queue
 	topic *topic
@@ -55,8 +57,9 @@ type newMessage struct {
 	present        record.Set
 	flags          flags // of a request
 	to             int32 // index in targets
-	matched        bool  // published to a topic; from and until are its part of matched
+	matched        bool  // its queues are known: its part of matched for a topic, else its way
 	from, until    int32
+	way            int32 // of a routed message: index in the router's ways
 }
 
 // publish stores messages. Each has its own result; if the publish is ordered, all are
@@ -70,7 +73,7 @@ func (s *State) publish(c *command.Publish) Result {
 	if !x.inOrder(&c.OpHeader) {
 		return s.storeResult(x, &c.OpHeader, items, s.at(Result{Code: api.CodeOutOfOrder}, 1))
 	}
-	if r = x.checkChain(c, s.version); r.Code != api.CodeOK {
+	if r = x.checkChain(c.Stop, c.Predecessor, s.version); r.Code != api.CodeOK {
 		return s.storeResult(x, &c.OpHeader, items, s.at(r, 1))
 	}
 	b := s.newBatch()
@@ -93,6 +96,7 @@ func (s *State) newBatch() *batch {
 	b.targets, b.messages, b.verdicts, b.matched = b.targets[:0], b.messages[:0], b.verdicts[:0], b.matched[:0]
 	b.fanOut, b.fannedOut, b.words, b.gaveUp = 0, 0, 0, false
 	b.refusedBy, b.refusers, b.missed = nil, false, nil
+	b.router.reset()
 	return b
 }
 
@@ -102,6 +106,7 @@ const matchedKept = 16 << 10
 // release removes references to queues that may be deleted.
 func (b *batch) release() {
 	clear(b.targets)
+	b.router.reset()
 	b.info, b.refusedBy = record.Info{}, nil
 	if cap(b.matched) > matchedKept {
 		b.matched = nil
@@ -113,17 +118,22 @@ func (b *batch) prepare(c *command.Publish) Result {
 	if r := b.addTarget(c.Queue); r.Code != api.CodeOK {
 		return r
 	}
+	return b.read(c.Count, c.Records, c.Ordered)
+}
+
+// read reads the records at the end of the current command. whole says that they are all or nothing.
+func (b *batch) read(count uint32, records []byte, whole bool) Result {
 	switch {
-	case c.Count == 0:
+	case count == 0:
 		return Result{Code: api.CodeInvalid, Detail: "no messages"}
-	case c.Count > api.MaxItems:
+	case count > api.MaxItems:
 		return Result{Code: api.CodeTooLarge, Detail: "more than 1000 messages"}
 	}
-	sum, r := b.readRecords(c.Count, c.Records, b.s.work.recordsAt(c.Records))
+	sum, r := b.readRecords(count, records, b.s.work.recordsAt(records))
 	if r.Code != api.CodeOK {
 		return r
 	}
-	if !c.Ordered {
+	if !whole {
 		b.postpone()
 	}
 	return b.checkSize(sum)
@@ -156,6 +166,13 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 		if c.Err() != nil {
 			break
 		}
+		var address []byte
+		if b.targets[to].routed() {
+			var err error
+			if address, data, err = routed.Split(data); err != nil {
+				return 0, Result{Code: api.CodeInvalid, Detail: fmt.Sprintf("message %d: %v", len(b.messages), err)}
+			}
+		}
 		m := newMessage{offset: offset + c.Offset() - len(data), length: len(data), to: to}
 		var info record.Info
 		err := peekNew(b.s.version, &info, data)
@@ -170,6 +187,8 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 		default:
 			if b.targets[to].topic != nil {
 				b.match(&m, &info)
+			} else if address != nil {
+				v = b.follow(&m, address)
 			}
 			m.size, m.present = uint32(info.Logical), info.Present
 			sum += info.Logical
@@ -249,8 +268,8 @@ func (b *batch) postpone() {
 	fanOut := 0
 	for i := range b.messages {
 		m := &b.messages[i]
-		fanOut += int(m.until - m.from)
-		if v := &b.verdicts[i]; v.Code == api.CodeOK && b.targets[m.to].topic != nil && !m.matched {
+		fanOut += len(b.queuesOf(m))
+		if v := &b.verdicts[i]; v.Code == api.CodeOK && b.targets[m.to].queue == nil && !m.matched {
 			r := entryFull()
 			*v = api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}
 		}
@@ -306,7 +325,10 @@ func (b *batch) store(i int) api.Verdict {
 	m := &b.messages[i]
 	to := &b.targets[m.to]
 	a := b.arrival(i)
-	x, identified := b.dedupID(m, &a)
+	if to.routed() {
+		return b.storeRouted(m, a)
+	}
+	x, identified := b.dedupID(to, m, &a)
 	if identified {
 		if v := to.checkID(b.s.version, nil, &x); v.Code != api.CodeOK {
 			if v.Code == api.CodeDuplicate {
@@ -318,7 +340,7 @@ func (b *batch) store(i int) api.Verdict {
 	}
 	var v api.Verdict
 	if to.queue != nil {
-		v = b.storeInQueue(to.queue, m, &a)
+		v = b.storeInQueue(to.queue, m, &a, false)
 	} else {
 		v = b.storeInSubscriptions(to.topic, m, &a)
 	}
@@ -344,7 +366,8 @@ func (b *batch) arrival(i int) arrival {
 
 func (b *batch) record(m *newMessage) []byte { return b.s.work.entry[m.offset : m.offset+m.length] }
 
-func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival) api.Verdict {
+// storeInQueue stores a message in a queue, or returns why not. shared says that another queue has its record.
+func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival, shared bool) api.Verdict {
 	deliverBeforeRefusing(b.s, q, a.size)
 	e := &b.s.work.budget.evictions[forRefusing]
 	v, evicted := b.s.checkSpace(q, a, e, 0)
@@ -360,12 +383,24 @@ func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival) api.Verdict {
 		return v
 	}
 	b.s.makeRoom(q, evicted, e)
-	if err := b.s.bodies.Add(a.index, a.position, b.s.work.entry, m.offset, m.length); err != nil {
-		b.s.fail(err)
-		return api.Verdict{}
+	if b.keepRecord(m, a, shared) {
+		b.s.arrive(q, a)
 	}
-	b.s.arrive(q, a)
 	return api.Verdict{}
+}
+
+// keepRecord stores the record of a message for one more queue. If it returns false, the state is broken.
+func (b *batch) keepRecord(m *newMessage, a *arrival, shared bool) bool {
+	var err error
+	if shared {
+		err = b.s.bodies.Retain(a.index, a.position)
+	} else {
+		err = b.s.bodies.Add(a.index, a.position, b.s.work.entry, m.offset, m.length)
+	}
+	if err != nil {
+		b.s.fail(err)
+	}
+	return err == nil
 }
 
 // storeInSubscriptions stores a message in all subscriptions that it matches, or returns
@@ -392,17 +427,10 @@ func (b *batch) storeInSubscriptions(t *topic, m *newMessage, a *arrival) api.Ve
 			continue
 		}
 		s.makeRoom(q, evicted, e)
-		var err error
-		if stored {
-			err = s.bodies.Retain(a.index, a.position)
-		} else {
-			err = s.bodies.Add(a.index, a.position, s.work.entry, m.offset, m.length)
-			stored = true
-		}
-		if err != nil {
-			s.fail(err)
+		if !b.keepRecord(m, a, stored) {
 			return api.Verdict{}
 		}
+		stored = true
 		s.arrive(q, a)
 		b.fannedOut++
 	}
@@ -458,6 +486,9 @@ func (b *batch) refusal() string {
 // firstFault returns why the first invalid message is invalid, or "".
 func (b *batch) firstFault() string {
 	for i, v := range b.verdicts {
+		if fault := b.addressFault(i); fault != "" {
+			return fault
+		}
 		m := &b.messages[i]
 		switch v.Code {
 		case api.CodeInvalid, api.CodeTooLarge:

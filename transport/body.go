@@ -212,7 +212,7 @@ type Result struct {
 	Detail       string
 	Items        []api.Verdict `body:"required"` // one for each message, settle item or amended message; empty if all have the result Code
 
-	// Added later, in results of Attach, Publish and Commit; sent only if one of them is set:
+	// Added later, in results of Attach, Publish, Route and Commit; sent only if one of them is set:
 
 	Chains bool   // the group takes chained publishes
 	Burst  uint32 // most messages in one operation that the publish rates allow; 0: no limit

@@ -192,7 +192,8 @@ type Commit struct {
 	Publishes []CommitPublish `body:"required"`
 }
 
-// CommitPublish has the messages of a Commit for one queue or topic, as in Publish.
+// CommitPublish has the messages of a Commit for one queue or topic, as in Publish. If Queue is "",
+// it has routed messages, as in Route.
 type CommitPublish struct {
 	Queue   string
 	Count   uint32

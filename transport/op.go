@@ -30,6 +30,7 @@ const (
 	OpReply     Op = 24 // Reply
 	OpAwait     Op = 25 // Await: not an operation, answered by a Result
 	OpTake      Op = 26 // Take
+	OpRoute     Op = 27 // Route
 	OpSetCredit Op = 28 // SetCredit
 
 	OpQueueTouch Op = 29 // QueueTouch
@@ -98,6 +99,7 @@ var opNames = map[Op]string{
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",
 	OpWatch: "Watch", OpPeerWatch: "PeerWatch", OpPeerWatchReply: "PeerWatchReply",
+	OpRoute: "Route",
 }
 
 // String returns the name of the op, as in the documentation.

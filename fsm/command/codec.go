@@ -40,8 +40,11 @@ func (f codec) run(c Command) codec {
 
 // Append appends a command as one msgpack binary: its kind, then its fields.
 func Append(dst []byte, c Command) []byte {
-	if c, ok := c.(*Publish); ok {
+	switch c := c.(type) {
+	case *Publish:
 		return appendPublish(dst, c)
+	case *Route:
+		return appendRoute(dst, c)
 	}
 	f := codec{out: append(dst, byte(c.Kind()))}.run(c)
 	return addLength(f.out, len(dst), 0)

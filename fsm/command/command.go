@@ -61,6 +61,7 @@ const (
 	KindBind           Kind = 40
 	KindUnbind         Kind = 41
 	KindSetCredit      Kind = 42
+	KindRoute          Kind = 43
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -111,6 +112,7 @@ var table = [...]struct {
 	KindBind:           {"bind", func() Command { return new(Bind) }},
 	KindUnbind:         {"unbind", func() Command { return new(Unbind) }},
 	KindSetCredit:      {"setcredit", func() Command { return new(SetCredit) }},
+	KindRoute:          {"route", func() Command { return new(Route) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -86,6 +86,9 @@ func traffic(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Messages = x.Queue, messages(x.Records, x.Count)
 		c.Stop = named(stops[:], uint8(x.Stop))
+	case *command.Route:
+		c = numbered(&x.OpHeader)
+		c.Messages, c.Stop = routedMessages(x.Records, x.Count), named(stops[:], uint8(x.Stop))
 	case *command.Settle:
 		c = numbered(&x.OpHeader)
 		c.Items = items(x.Items)
@@ -93,7 +96,11 @@ func traffic(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Items = items(x.Settles)
 		for _, p := range x.Publishes {
-			c.Publishes = append(c.Publishes, logjson.Publishing{Queue: p.Queue, Messages: messages(p.Records, p.Count)})
+			convert := messages
+			if p.Routed() {
+				convert = routedMessages
+			}
+			c.Publishes = append(c.Publishes, logjson.Publishing{Queue: p.Queue, Messages: convert(p.Records, p.Count)})
 		}
 	case *command.Request:
 		c = numbered(&x.OpHeader)

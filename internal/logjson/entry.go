@@ -96,6 +96,17 @@ type Messages struct {
 	Bodies     []string     `json:"bodies,omitempty"`     // the first 64 bytes of each
 	Sizes      []int        `json:"sizes,omitempty"`      // the logical bytes of each
 	Attributes []Attributes `json:"attributes,omitempty"` // none if no message has any
+	Addresses  []Address    `json:"addresses,omitempty"`  // only of routed messages
+}
+
+// Address says where a routed message goes.
+type Address struct {
+	Exchange string   `json:"exchange"`
+	Keys     []string `json:"keys"`
+	Except   []string `json:"except,omitempty"`
+
+	DelayIfDelayed bool `json:"delay_if_delayed,omitempty"`
+	DeadLetter     bool `json:"dead_letter,omitempty"`
 }
 
 // Publishing are the messages that a commit publishes to one queue or topic.

@@ -29,6 +29,8 @@ const (
 	CodeResponderLost  Code = 18 // request without retry: the lease of the message ended before it was settled
 	CodeExpired        Code = 19 // request: no answer before the deadline
 	CodeDeadLettered   Code = 20 // request: the message failed too often, was rejected or was removed
+	CodeUnroutable     Code = 21 // route: the keys lead to no queue
+	CodeRefused        Code = 22 // route: a queue did not take the message, and Cause may say why; the other queues have it
 
 	CodeUnknownOutcome Code = 256 // it may have been applied or not; retry with the same number
 	CodeNoLeader       Code = 257 // no leader is known; not applied
@@ -96,6 +98,7 @@ var CodeNames = map[Code]string{
 	CodeTooLarge: "too_large", CodeInvalid: "invalid", CodeUnsupported: "unsupported",
 	CodeDenied: "denied", CodeInUse: "in_use", CodeNoResponders: "no_responders",
 	CodeResponderLost: "responder_lost", CodeExpired: "expired", CodeDeadLettered: "dead_lettered",
+	CodeUnroutable: "unroutable", CodeRefused: "refused",
 	CodeUnknownOutcome: "unknown_outcome", CodeNoLeader: "no_leader", CodeNotLeader: "not_leader",
 	CodeMalformed: "malformed", CodeVersion: "version", CodeHandshake: "handshake",
 	CodeShuttingDown: "shutting_down", CodeTimeout: "timeout", CodeLimit: "limit",

@@ -37,7 +37,7 @@ const minWeight = 256
 // moves it to a dead-letter queue.
 func mayNeedRoom(x command.Command) bool {
 	switch x := x.(type) {
-	case *command.Publish, *command.Request:
+	case *command.Publish, *command.Route, *command.Request:
 		return true
 	case *command.Amend:
 		return x.Action == api.AmendEdit
@@ -89,7 +89,7 @@ func acksOf(settles []api.SettleItem) (acks uint64) {
 // the state can decide.
 func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool) {
 	switch kind {
-	case command.KindPublish, command.KindRequest:
+	case command.KindPublish, command.KindRoute, command.KindRequest:
 		return nil, true
 	case command.KindCommit, command.KindAmend: // their content decides
 	default:

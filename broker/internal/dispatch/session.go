@@ -84,7 +84,7 @@ func (h *Handle) End() {
 
 // publishesMuch reports whether a request is a large publish, or a publish soon after one.
 func (h *Handle) publishesMuch(q *Request) bool {
-	if q.Kind != command.KindPublish {
+	if q.Kind != command.KindPublish && q.Kind != command.KindRoute {
 		return false
 	}
 	if q.Cost > smallBytes {

@@ -1,0 +1,33 @@
+package command
+
+import "github.com/ferrymq/ferrymq/transport/api"
+
+// Route carries Count routed messages (package routed), each as one msgpack binary, back to back.
+// Since version 3.
+type Route struct {
+	OpHeader
+	Stop    api.Stop // as in Publish
+	Count   uint32
+	Records []byte
+}
+
+func (*Route) Kind() Kind { return KindRoute }
+func (x *Route) fields(f *codec) {
+	f.header(&x.OpHeader)
+	small(f, &x.Stop)
+	f.uint32(&x.Count)
+	f.rest(&x.Records)
+}
+
+// appendRoute is like appendPublish.
+func appendRoute(dst []byte, x *Route) []byte {
+	from := len(dst)
+	f := codec{out: append(dst, byte(KindRoute))}
+	head := Route{OpHeader: x.OpHeader, Stop: x.Stop, Count: x.Count}
+	head.fields(&f)
+	return append(addLength(f.out, from, len(x.Records)), x.Records...)
+}
+
+// Routed reports whether a part of a commit has routed messages in place of records. Before
+// version 3 such a part names a queue that does not exist.
+func (p *CommitPublish) Routed() bool { return p.Queue == "" }

@@ -1,0 +1,83 @@
+package exchange
+
+import (
+	"bytes"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// A binding of a headers exchange matches if the message has all of its arguments as headers, or with
+// x-match "any" one of them. Arguments that begin with x- count only with "all-with-x" and "any-with-x".
+// An argument without a value matches each header of its name.
+
+type header struct {
+	name  []byte
+	value table.Value
+}
+
+type headerMatcher struct {
+	headers []header // of the message, ordered by name
+}
+
+// match passes a message through the bindings of a source whose arguments match its headers.
+func (h *headerMatcher) match(w *Walker, source string) {
+	if !w.reach.ByHeaders {
+		w.reach.ByHeaders = true
+		h.read(w.record)
+		w.spend(len(h.headers))
+	}
+	for b := range w.store.From(source) {
+		matches, words := h.compare(b.Arguments)
+		if !w.spend(1+words) || matches && !w.pass(b) {
+			return
+		}
+	}
+}
+
+// read reads the headers of a record's envelope, or else its own.
+func (h *headerMatcher) read(rec []byte) {
+	if headers, enveloped := record.EnvelopeHeaders(rec); enveloped {
+		for name, value := range headers.All() {
+			h.headers = append(h.headers, header{name, value})
+		}
+	} else if v, err := record.Parse(rec); err == nil {
+		for name, text := range v.Headers() {
+			h.headers = append(h.headers, header{name, table.Value{Type: table.TypeText, Raw: text}})
+		}
+	}
+	slices.SortStableFunc(h.headers, func(a, b header) int { return bytes.Compare(a.name, b.name) })
+}
+
+// release drops the references to the record.
+func (h *headerMatcher) release() {
+	clear(h.headers)
+	if h.headers = h.headers[:0]; cap(h.headers) > keptMax {
+		h.headers = nil
+	}
+}
+
+// compare reports whether the headers match the arguments of a binding, and returns the work of that.
+func (h *headerMatcher) compare(arguments table.Table) (matches bool, words int) {
+	mode, _ := arguments.Get("x-match")
+	oneIsEnough, withX := bytes.HasPrefix(mode.Raw, []byte("any")), bytes.HasSuffix(mode.Raw, []byte("-with-x"))
+	words = len(arguments) / 64
+	for name, want := range arguments.All() {
+		if words++; string(name) == "x-match" || !withX && bytes.HasPrefix(name, []byte("x-")) {
+			continue
+		}
+		i, has := slices.BinarySearchFunc(h.headers, name, func(x header, name []byte) int { return bytes.Compare(x.name, name) })
+		if has && want.Type != table.TypeVoid {
+			have := h.headers[i].value
+			if want.Type == table.TypeTable || want.Type == table.TypeArray { // each field may be searched in the other table
+				words += (1 + len(want.Raw)/8) * (1 + (len(want.Raw)+len(have.Raw))/8) / 8
+			}
+			has = table.Equal(want, have)
+		}
+		if has == oneIsEnough {
+			return oneIsEnough, words
+		}
+	}
+	return !oneIsEnough, words
+}

@@ -1,0 +1,124 @@
+package exchange
+
+import "strings"
+
+// The key of a topic exchange's binding is a pattern: * matches one word, and # any number of words.
+//
+// Patterns that begin with the same words are neighbours in the index, which therefore serves as a tree of
+// words. A path is the first words of at least one pattern. The matcher reads the key word by word, and
+// keeps the paths that match the words so far. So it visits each pair of a path and a word once, whereas
+// trying each length of each # would take exponential time.
+
+// path is the beginning of a pattern.
+type path struct {
+	words string
+	begun bool // false: it has no words; "" is otherwise one empty word
+}
+
+type topicMatcher struct {
+	walk   *Walker
+	source string
+
+	exact, next []path // match the words so far, and do not end with #; those for the next word
+	open        []path // end with #, so they also match all later words
+	opened      map[string]struct{}
+
+	probes strings.Builder // has the texts of many searches, which so need no memory of their own
+}
+
+// probesBytes is the size of a block of probes.
+const probesBytes = 16 << 10
+
+// match passes a message through the bindings of a source whose patterns match a key.
+func (t *topicMatcher) match(w *Walker, source, key string) {
+	t.walk, t.source = w, source
+	t.next, t.open, t.opened = t.next[:0], t.open[:0], emptied(t.opened)
+	t.reach(path{})
+	for word := range wordsOf(key) {
+		t.exact, t.next = t.next, t.exact[:0]
+		open := t.open // a # that this word leads to has not matched it
+		t.step(t.exact, word)
+		t.step(open, word)
+		if len(t.next)+len(t.open) == 0 || !w.spend(0) {
+			return
+		}
+	}
+	for _, ends := range [...][]path{t.next, t.open} {
+		for _, p := range ends {
+			w.passKey(source, p.words)
+		}
+	}
+}
+
+// step continues paths with a word of the key.
+func (t *topicMatcher) step(from []path, word string) {
+	for _, p := range from {
+		if word != "*" && word != "#" { // in a pattern these are wildcards
+			if child, ok := t.child(p, word); ok {
+				t.reach(child)
+			}
+		}
+		if child, ok := t.child(p, "*"); ok {
+			t.reach(child)
+		}
+	}
+}
+
+// reach adds a path that matches the words so far, and those that continue it with #.
+func (t *topicMatcher) reach(p path) {
+	t.next = append(t.next, p)
+	for {
+		var ok bool
+		if p, ok = t.child(p, "#"); !ok {
+			return
+		}
+		if _, known := t.opened[p.words]; known {
+			return
+		}
+		t.opened[p.words] = struct{}{}
+		t.open = append(t.open, p)
+	}
+}
+
+// child returns a path with one more word, if a pattern begins so.
+func (t *topicMatcher) child(p path, word string) (child path, ok bool) {
+	if !t.walk.spend(1) {
+		return child, false
+	}
+	withDot := t.probe(p, word)
+	words := withDot[:len(withDot)-1]
+	key, ok := t.firstKey(words)
+	if ok && len(key) > len(words) && key[len(words)] != '.' { // a longer word, which may come before the dot
+		key, ok = t.firstKey(withDot)
+	}
+	if !ok {
+		return child, false
+	}
+	return path{key[:len(words)], true}, true
+}
+
+// probe returns the text of a path with one more word, and a dot.
+func (t *topicMatcher) probe(p path, word string) string {
+	b := &t.probes
+	if b.Cap()-b.Len() < len(p.words)+len(word)+2 {
+		b.Reset()
+		b.Grow(probesBytes)
+	}
+	from := b.Len()
+	if p.begun {
+		b.WriteString(p.words)
+		b.WriteByte('.')
+	}
+	b.WriteString(word)
+	b.WriteByte('.')
+	return b.String()[from:]
+}
+
+// firstKey returns the first pattern of the source that has a prefix.
+func (t *topicMatcher) firstKey(prefix string) (key string, ok bool) {
+	t.walk.store.bySource.Ascend(sourceItem{source: t.source, key: prefix}, func(item sourceItem) bool {
+		key, ok = item.key, item.source == t.source && strings.HasPrefix(item.key, prefix)
+		return false
+	})
+	return key, ok
+}

@@ -1,0 +1,174 @@
+package exchange
+
+import (
+	"iter"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A message visits each exchange once, so bindings may form circles. An exchange passes it to the
+// destinations of its matching bindings, or to its alternate if none matches.
+//
+// The work of a walk is counted in words: one for each exchange, each binding that is looked at, and each
+// word or header that is compared. The count decides outcomes, so it changes only with the machine version.
+
+// Reach is the outcome of a walk.
+type Reach struct {
+	Queues  []string // may repeat; valid until the next walk
+	Delayed int      // the last so many of them are behind a delayed exchange
+	Words   int      // if they are more than the walk was allowed, it has stopped early
+
+	ByHeaders bool // it depends on the headers of the message
+}
+
+// Walker finds the queues of messages. It only reads a store, and uses its memory again.
+type Walker struct {
+	store  *Store
+	keys   []string
+	record []byte
+	most   int
+	reach  Reach
+
+	seen    map[string]struct{} // looked up, never walked
+	next    []*Exchange
+	delayed []*Exchange // wait until all others are visited
+	matched bool        // a binding of the current exchange has passed the message
+
+	topics  topicMatcher
+	headers headerMatcher
+}
+
+// keptMax is the longest list, and the largest set, whose memory is used again.
+const keptMax = 4096
+
+// Walk returns the queues that a message with this record reaches from an exchange. It stops soon after
+// most words.
+func (w *Walker) Walk(s *Store, from *Exchange, keys []string, record []byte, most int) Reach {
+	if cap(w.reach.Queues) > keptMax {
+		w.reach.Queues = nil
+	}
+	w.store, w.keys, w.record, w.most = s, keys, record, most
+	w.reach, w.seen = Reach{Queues: w.reach.Queues[:0]}, emptied(w.seen)
+
+	w.enter(from)
+	w.visitAll(false)
+	undelayed := len(w.reach.Queues)
+	w.visitAll(true)
+	w.reach.Delayed = len(w.reach.Queues) - undelayed
+
+	w.store, w.keys, w.record = nil, nil, nil
+	w.next, w.delayed = w.next[:0], w.delayed[:0]
+	w.headers.release()
+	return w.reach
+}
+
+// emptied returns an empty set. Clearing a set that once was large would slow down every later walk.
+func emptied(set map[string]struct{}) map[string]struct{} {
+	if set == nil || len(set) > 64 {
+		return map[string]struct{}{}
+	}
+	clear(set)
+	return set
+}
+
+// spend counts work, and reports whether the walk may go on.
+func (w *Walker) spend(words int) bool {
+	w.reach.Words += words
+	return w.reach.Words <= w.most
+}
+
+// enter notes an exchange for a visit, unless it is nil or was noted before.
+func (w *Walker) enter(e *Exchange) {
+	if e == nil {
+		return
+	}
+	if _, seen := w.seen[e.Name]; seen {
+		return
+	}
+	w.seen[e.Name] = struct{}{}
+	if e.Delayed {
+		w.delayed = append(w.delayed, e)
+	} else {
+		w.next = append(w.next, e)
+	}
+}
+
+// visitAll visits the noted exchanges and those that they lead to, with or without the delayed ones.
+func (w *Walker) visitAll(delayed bool) {
+	for {
+		list := &w.next
+		if len(w.next) == 0 && delayed {
+			list = &w.delayed
+		}
+		last := len(*list) - 1
+		if last < 0 || !w.spend(1) {
+			return
+		}
+		e := (*list)[last]
+		*list = (*list)[:last]
+		w.visit(e)
+	}
+}
+
+func (w *Walker) visit(e *Exchange) {
+	w.matched = false
+	switch e.Type {
+	case api.ExchangeDirect:
+		for _, key := range w.keys {
+			w.passKey(e.Name, key)
+		}
+	case api.ExchangeFanout:
+		for b := range w.store.From(e.Name) {
+			if !w.pass(b) {
+				break
+			}
+		}
+	case api.ExchangeTopic:
+		for _, key := range w.keys {
+			w.topics.match(w, e.Name, key)
+		}
+	case api.ExchangeHeaders:
+		w.headers.match(w, e.Name)
+	}
+	if name := e.ActiveAlternate(); !w.matched && name != "" {
+		w.enter(w.store.Get(name))
+	}
+}
+
+// passKey passes the message through the bindings of a source that have a key.
+func (w *Walker) passKey(source, key string) {
+	if !w.spend(1) {
+		return
+	}
+	for b := range w.store.WithKey(source, key) {
+		if !w.pass(b) {
+			return
+		}
+	}
+}
+
+// pass passes the message through a matching binding, and reports whether the walk may go on.
+func (w *Walker) pass(b *Binding) bool {
+	if w.store.Active(b) {
+		w.matched = true
+		if b.ToExchange {
+			w.enter(w.store.Get(b.Destination))
+		} else {
+			w.reach.Queues = append(w.reach.Queues, b.Destination)
+		}
+	}
+	return w.spend(1)
+}
+
+// wordsOf returns the words of a key. They may be empty, but the empty key has none.
+func wordsOf(key string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for rest, more := key, key != ""; more; {
+			var word string
+			if word, rest, more = strings.Cut(rest, "."); !yield(word) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,261 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// A routed message names an exchange and keys in place of a queue. Its record is stored once, and each
+// queue that the address leads to (router.go) gets one copy. A full queue refuses only its own copy, and
+// that verdict is final: a repeat would reach the other queues twice. Busy means that no queue got the
+// message. In a commit, one full queue refuses everything.
+
+// storeRoute stores routed messages. Each has its own result.
+func storeRoute(s *State, c *command.Route) Result {
+	items := int(min(c.Count, api.MaxItems))
+	x, r := s.admit(&c.OpHeader, items)
+	if x == nil {
+		return r
+	}
+	b := s.newBatch()
+	b.stop = c.Stop
+	switch {
+	case s.version < command.VersionDoors:
+		r = Result{Code: api.CodeUnsupported, Detail: "routed messages need machine version 3"}
+	case c.Ordered || c.Stop > api.StopBusy:
+		r = Result{Code: api.CodeInvalid, Detail: "routed messages cannot be ordered, and their stop is 0, 1 or 2"}
+	default:
+		r = x.checkChain(c.Stop, c.Predecessor, s.version)
+	}
+	if r.Code == api.CodeOK {
+		b.targets = append(b.targets, target{})
+		r = b.read(c.Count, c.Records, false)
+	}
+	if r.Code != api.CodeOK {
+		return s.storeResult(x, &c.OpHeader, items, s.at(r, 1))
+	}
+	return s.storeResult(x, &c.OpHeader, items, s.at(withRevision(&s.View, b.storeEach()), items))
+}
+
+// addPart adds the target of a part of a commit.
+func (b *batch) addPart(part *command.CommitPublish) Result {
+	if !part.Routed() || b.s.version < command.VersionDoors {
+		return b.addTarget(part.Queue)
+	}
+	b.targets = append(b.targets, target{})
+	return Result{}
+}
+
+// withRevision adds the revision of the layout to the refusal of a name that another shard owns.
+func withRevision(s *View, r Result) Result {
+	if r.Cause == api.CauseOtherShard {
+		r.Value = s.layout.Revision
+	}
+	return r
+}
+
+// routed reports whether the messages of the target have addresses.
+func (t *target) routed() bool { return t.queue == nil && t.topic == nil }
+
+// follow finds the queues of a routed message, or returns why its address is refused. Like match, it
+// leaves a message unmatched that is beyond the work that the entry has left.
+func (b *batch) follow(m *newMessage, address []byte) api.Verdict {
+	budget := &b.s.work.budget
+	left := budget.fanOutLeft()
+	if b.fanOut > left || b.gaveUp {
+		return api.Verdict{}
+	}
+	at, words := b.router.find(&b.s.View, address, b.record(m), budget.wordsLeft())
+	budget.words += words
+	b.words += words
+	if at == noWay {
+		b.gaveUp = true
+		return api.Verdict{}
+	}
+	w := &b.router.ways[at]
+	if b.fanOut += len(w.queues); b.fanOut <= left {
+		m.way, m.matched = at, true
+	}
+	return w.refusal
+}
+
+// wayOf returns the way of a routed message, or nil if it has none.
+func (b *batch) wayOf(m *newMessage) *way {
+	if !m.matched || !b.targets[m.to].routed() {
+		return nil
+	}
+	return &b.router.ways[m.way]
+}
+
+// queuesOf returns the queues that a matched message goes to: subscriptions, or those of its address.
+func (b *batch) queuesOf(m *newMessage) []uint64 {
+	if w := b.wayOf(m); w != nil {
+		return w.queues
+	}
+	return b.matched[m.from:m.until]
+}
+
+// copies puts one routed message into its queues.
+type copies struct {
+	b *batch
+	m *newMessage
+	a *arrival
+
+	id     newID // with the hashes, which are the same in all queues
+	hashed bool
+	stored bool // the record
+}
+
+// storeRouted stores a message in each of its queues that takes it, and returns its verdict.
+func (b *batch) storeRouted(m *newMessage, a arrival) api.Verdict {
+	w := b.wayOf(m)
+	c := copies{b: b, m: m, a: &a}
+	if len(w.queues) > 1 {
+		if v := c.awaitRoom(w.queues); v.Code != api.CodeOK {
+			return v
+		}
+	}
+	if b.s.trace.to != nil {
+		a.via = w.describe()
+	}
+	all := api.Verdict{Code: api.CodeUnroutable}
+	for i, queueID := range w.queues {
+		if i == w.delayed && a.info != nil {
+			a.info.Present &^= 1 << record.TagDelay
+		}
+		q := b.s.queue(queueID)
+		v := c.store(q)
+		if v.Cause == api.CauseRoom && len(w.queues) == 1 {
+			return v
+		}
+		if !v.Code.Accepted() {
+			b.noteRefusal(q, v)
+			b.s.trace.message(api.TraceDropped, q, a.index, a.position, nil, 0, "the queue "+q.refusalText(v))
+			v = refused(v)
+		}
+		if weight(v) > weight(all) {
+			all = v
+		}
+	}
+	return all
+}
+
+// refused returns the final verdict for a message that a queue does not take.
+func refused(why api.Verdict) api.Verdict {
+	return api.Verdict{Code: api.CodeRefused, Cause: why.Cause}
+}
+
+// weight orders the verdicts of copies. The first of the heaviest is that of the message.
+func weight(v api.Verdict) int {
+	switch v.Code {
+	case api.CodeUnroutable:
+		return 0
+	case api.CodeOK:
+		return 2
+	case api.CodeRefused:
+		return 3
+	}
+	return 1 // duplicate, dropped
+}
+
+// awaitRoom returns busy if a queue must first drop more old messages than the entry allows.
+func (c *copies) awaitRoom(queues []uint64) api.Verdict {
+	s, reserved := c.b.s, 0
+	for _, queueID := range queues {
+		q := s.queue(queueID)
+		if v, _ := c.checkID(q, nil); v.Code != api.CodeOK {
+			continue
+		}
+		v, evicted := s.checkSpace(q, c.a, &s.work.budget.evictions[forRefusing], reserved)
+		if v.Cause == api.CauseRoom {
+			c.b.noteRefusal(q, v)
+			s.needsSpace(v, q, forRefusing, c.a)
+			return v
+		}
+		if v.Code == api.CodeOK {
+			reserved += evicted - 1
+		}
+	}
+	return api.Verdict{}
+}
+
+// checkID returns whether the message is new to the deduplication window of a queue, and whether
+// that window has to keep its ID.
+func (c *copies) checkID(q *queue, p *plan) (v api.Verdict, identified bool) {
+	if q.settings.DedupMs == 0 || !c.m.present.Has(record.TagDedupID) {
+		return api.Verdict{}, false
+	}
+	to := target{queue: q}
+	if !c.hashed {
+		c.id, c.hashed = c.b.dedupID(&to, c.m, c.a)
+	}
+	c.id.due = c.b.s.clock.LeaseMillis + int64(q.settings.DedupMs)
+	return to.checkID(c.b.s.version, p, &c.id), true
+}
+
+// store gives a copy to a queue, or returns why not.
+func (c *copies) store(q *queue) api.Verdict {
+	s := c.b.s
+	v, identified := c.checkID(q, nil)
+	if v.Code == api.CodeDuplicate {
+		q.duplicates++
+		s.trace.duplicate(&target{queue: q}, v)
+	}
+	if v.Code == api.CodeOK {
+		v = c.b.storeInQueue(q, c.m, c.a, c.stored)
+	}
+	if v.Code != api.CodeOK {
+		return v
+	}
+	c.stored = true
+	c.b.fannedOut++
+	if identified {
+		s.storeID(&target{queue: q}, &c.id)
+	}
+	return v
+}
+
+// storeRouted plans to store a message in all its queues, or returns the verdict of the first that
+// does not take it.
+func (p *plan) storeRouted(m *newMessage, a arrival) api.Verdict {
+	c := copies{b: p.b, m: m, a: &a}
+	for _, queueID := range p.b.queuesOf(m) {
+		q, _ := p.b.s.queues.Get(queueID)
+		v, identified := c.checkID(q, p)
+		if v.Code == api.CodeOK {
+			v = p.storeInQueue(q, &a, forRefusing)
+		}
+		switch {
+		case v.Code == api.CodeOK && identified:
+			p.addID(q.id, &c.id)
+		case v.Code.Accepted():
+		case v.Cause == api.CauseRoom:
+			p.b.noteRefusal(q, v)
+			return v
+		default:
+			p.b.noteRefusal(q, v)
+			return refused(v)
+		}
+	}
+	return api.Verdict{}
+}
+
+// addressFault returns why the address of message i is refused, or "".
+func (b *batch) addressFault(i int) string {
+	if w := b.wayOf(&b.messages[i]); w != nil && w.fault != "" {
+		return fmt.Sprintf("message %d: %s", i, w.fault)
+	}
+	return ""
+}
+
+// committed returns the result of a commit that was carried out. Unroutable messages do not refuse it.
+func committed(r Result, verdicts []api.Verdict) Result {
+	if r.Code == api.CodeUnroutable {
+		r.Code, r.Items = api.CodeOK, slices.Clone(verdicts)
+	}
+	return r
+}

@@ -1,0 +1,191 @@
+package fsm
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm/exchange"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/routed"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// way is where an address leads.
+type way struct {
+	queues  []uint64 // by ID: first those in which the message keeps its delay, then the others
+	delayed int      // number of the former
+
+	exchange, key string // the first key
+	via           string // see describe
+
+	refusal api.Verdict // of the address; then there are no queues
+	fault   string      // why
+}
+
+// describe returns the exchange and the key in words, for the trace. It is "" for the default exchange.
+func (w *way) describe() string {
+	if w.via == "" && w.exchange != "" {
+		w.via = "through exchange " + w.exchange + ` with key "` + strings.ToValidUTF8(w.key, "?") + `"`
+	}
+	return w.via
+}
+
+// noWay stands for the way of an address whose search was given up.
+const noWay = -1
+
+// router finds the queues of the routed messages of one operation. Messages with the same address share
+// their way, unless it depends on their headers. It only reads the state, and uses its memory again.
+type router struct {
+	ways    []way
+	known   map[string]int32 // index in ways, by encoded address; looked up, never walked
+	queues  []uint64         // memory of the ways' lists
+	address routed.Address
+	walker  exchange.Walker
+}
+
+// reset forgets the ways, which the next command may change.
+func (r *router) reset() {
+	if len(r.ways) == 0 {
+		return
+	}
+	clear(r.ways)
+	clear(r.known)
+	r.ways, r.queues = r.ways[:0], r.queues[:0]
+	if cap(r.queues) > matchedKept {
+		r.queues = nil
+	}
+}
+
+// find returns the index of a message's way, and how many words it has compared. If that is more than
+// most, the index is noWay, unless no entry could compare so many.
+func (r *router) find(s *View, address, record []byte, most int) (at int32, words int) {
+	if at, ok := r.known[string(address)]; ok {
+		return at, 0
+	}
+	encoded := string(address)
+	r.address.Read(encoded)
+	var w way
+	var reach exchange.Reach
+	if r.address.Exchange == "" {
+		w = r.byName(s)
+	} else {
+		w, reach = r.byExchange(s, record, most)
+	}
+	switch {
+	case reach.Words > most && most < s.bounds.Words:
+		return noWay, reach.Words
+	case reach.Words > most:
+		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 1048576 bindings, words and headers to compare"})
+	case len(w.queues) > api.MaxFanOut:
+		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 100000 queues"})
+	}
+	at, w.exchange, w.key = int32(len(r.ways)), r.address.Exchange, r.address.Keys[0]
+	r.ways = append(r.ways, w)
+	if r.known == nil {
+		r.known = map[string]int32{}
+	}
+	if !reach.ByHeaders {
+		r.known[encoded] = at
+	}
+	return at, reach.Words
+}
+
+// byExchange returns the way through the exchange of the address, unless its walk takes more than most words.
+func (r *router) byExchange(s *View, record []byte, most int) (w way, reach exchange.Reach) {
+	a := &r.address
+	e, refusal := findExchange(s, a.Exchange)
+	switch {
+	case refusal.Code == api.CodeNotFound && a.DeadLetter:
+		return way{}, reach
+	case refusal.Code == api.CodeNotFound:
+		refusal.Detail = "exchange " + strings.ToValidUTF8(a.Exchange, "?")
+	case e != nil && e.Internal && !a.DeadLetter:
+		refusal = Result{Code: api.CodeDenied, Detail: "the exchange " + e.Name + " is internal: only other exchanges can route to it"}
+	}
+	if refusal.Code != api.CodeOK {
+		return refusedWay(refusal), reach
+	}
+	if reach = r.walker.Walk(s.exchanges, e, a.Keys, record, most); reach.Words > most {
+		return way{}, reach
+	}
+	from := len(r.queues)
+	for _, name := range reach.Queues {
+		queueID, _ := s.names.Get(name) // an active binding has its queue
+		r.queues = append(r.queues, queueID)
+	}
+	return r.wayTo(s, from, reach.Delayed), reach
+}
+
+func refusedWay(r Result) way {
+	return way{refusal: api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}, fault: r.Detail}
+}
+
+// byName returns the way through the default exchange. Only the owner of a name knows that it is missing.
+func (r *router) byName(s *View) way {
+	from := len(r.queues)
+	for _, name := range r.address.Keys {
+		if queueID, ok := s.names.Get(name); ok {
+			if q, _ := s.queues.Get(queueID); q.deadLetter != 0 {
+				r.queues = append(r.queues, queueID)
+			}
+		} else if refusal := s.checkOwner(name); name != "" && refusal.Code != api.CodeOK {
+			r.queues = r.queues[:from]
+			return refusedWay(refusal)
+		}
+	}
+	return r.wayTo(s, from, 0)
+}
+
+// wayTo returns the way to the queues that were appended from an index on. The last of them, as many as
+// delayed, were reached through a delayed exchange. A queue that was also reached otherwise is not delayed.
+func (r *router) wayTo(s *View, from, delayed int) way {
+	all := r.queues[from:]
+	slices.Reverse(all)
+	later, now := distinct(all[:delayed]), distinct(all[delayed:])
+	later = without(later, now)
+	if len(r.address.Except) > 0 {
+		var except []uint64
+		for _, name := range r.address.Except {
+			queueID, _ := s.names.Get(name)
+			except = append(except, queueID)
+		}
+		slices.Sort(except)
+		later, now = without(later, except), without(now, except)
+	}
+	all = append(later, now...)
+	r.queues = r.queues[:from+len(all)]
+	if !r.address.DelayIfDelayed {
+		return way{queues: all, delayed: len(all)}
+	}
+	return way{queues: all, delayed: len(later)}
+}
+
+func distinct(ids []uint64) []uint64 {
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// without removes the IDs of a sorted list from another list.
+func without(ids, sorted []uint64) []uint64 {
+	return slices.DeleteFunc(ids, func(id uint64) bool {
+		_, found := slices.BinarySearch(sorted, id)
+		return found
+	})
+}
+
+// countCopies returns how many copies routed messages would become, and how many words it has compared.
+// If that is more than most, it has stopped early.
+func countCopies(s *View, messages []byte, most int) (copies uint64, words int) {
+	var r router
+	for c := wire.NewCursor(messages); c.Left() > 0 && words <= most; {
+		address, record, err := routed.Split(c.Bytes())
+		if err != nil {
+			break // Apply refuses them
+		}
+		at, compared := r.find(s, address, record, most-words)
+		if words += compared; at != noWay {
+			copies += uint64(len(r.ways[at].queues))
+		}
+	}
+	return copies, words
+}
