@@ -189,7 +189,7 @@ func (q *queue) consumerCauses(all *reasons) {
 }
 
 // isForwarded reports whether the leader moves the letters of a dead-letter queue on, so that it needs no consumer.
-func (q *queue) isForwarded() bool { return q.source != nil && q.source.options.target != "" }
+func (q *queue) isForwarded() bool { return q.source != nil && q.source.options.forwards() }
 
 // readyWithoutReservation returns the number of ready messages that do not wait for a reserved consumer.
 func (q *queue) readyWithoutReservation() (n uint64) {
