@@ -5,13 +5,14 @@ import (
 	"math/bits"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The options of a queue: their decoder, rights and audit events.
+// The options of a queue: their decoder, rights, audit events and explanations.
 
 func decodeQueueOptions(in *intake, payload []byte) (command.Command, error) {
 	var m transport.QueueOptions
@@ -122,4 +123,21 @@ func describeOptions(c *api.OptionsChange) string {
 		parts = append(parts, "removes "+api.Count(n, "label"))
 	}
 	return strings.Join(parts, ", ")
+}
+
+// ruleText explains a cause that comes from the options of a queue.
+func ruleText(y *fsm.ExplainedCause) string {
+	switch {
+	case y.Kind == api.ExplainOwned && y.Detached:
+		return "only the session that owns the queue may consume it, and it is not connected. The queue is deleted when that session expires"
+	case y.Kind == api.ExplainOwned:
+		return "only the session that owns the queue may consume it"
+	case y.Kind == api.ExplainReadyLimit && y.Refuses:
+		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + ", and refuses new ones"
+	case y.Kind == api.ExplainReadyLimit:
+		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + ", and drops the oldest for new ones"
+	case y.LeaseMillis == 0:
+		return "the queue is unused, and is deleted as soon as its dead letters are forwarded"
+	}
+	return "the queue is unused, and is kept only for a limited time"
 }

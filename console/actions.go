@@ -163,7 +163,13 @@ func typed(what string) doer {
 			return "", inputf("nothing was done: type the name of the queue, %s, to %s it", shown(queue), what)
 		}
 		if what == "delete" {
-			return shown(queue) + " is deleted.", c.conn.DeleteQueue(r.Context(), queue)
+			err := c.conn.DeleteQueue(r.Context(), queue)
+			if errors.Is(err, client.ErrLocked) || errors.Is(err, client.ErrOwnerDetached) {
+				if forced := c.conn.DeleteQueue(r.Context(), queue, client.Force()); !errors.Is(forced, client.ErrDenied) {
+					err = forced // an administrator may delete an owned queue
+				}
+			}
+			return shown(queue) + " is deleted.", err
 		}
 		n, err := c.conn.PurgeQueue(r.Context(), queue)
 		return plural(n, "message") + " deleted.", err

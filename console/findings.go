@@ -109,6 +109,11 @@ func queueFindings(q *client.QueueInfo, s *sample, c changes) (all []finding) {
 		if q.DeadLetterTarget != "" { // they do not stay in the dead-letter queue
 			f.Link, f.deadLetter, f.Command = queuePath(q.Name), "", remedy.Ferry("message browse", q.DeadLetterTarget)
 			f.Detail, f.Remedy = "They go to "+shown(q.DeadLetterTarget)+".", "Look at them there."
+		} else if route := q.Rules.DeadLetterRoute; route.Set {
+			f.Link, f.deadLetter, f.Command = queuePath(q.Name), "", remedy.Ferry("queue show", q.Name)
+			f.Detail, f.Remedy = "They go to "+shown(route.Text())+".", "Look at them in the queues behind it."
+		} else if q.Rules.DropDeadLetters {
+			f.Detail = "The queue keeps only those that reached its failure limit."
 		}
 	}
 	for _, limit := range []struct {

@@ -35,7 +35,7 @@ func unforwarded(s *sample) (queues []*client.QueueInfo) {
 	hasTarget := map[string]bool{}
 	for i := range s.queues { // ordered by name, so a queue comes before its dead-letter queue
 		q := &s.queues[i]
-		if q.DeadLetterTarget != "" {
+		if q.DeadLetterTarget != "" || q.Rules.DeadLetterRoute.Set {
 			hasTarget[q.Name] = true
 		}
 		source, isLetters := strings.CutSuffix(q.Name, api.DeadLetterSuffix)

@@ -22,6 +22,8 @@ type ExplainedCause struct {
 	Held        uint64 // ExplainNoCredit, ExplainAloneWaits: messages that the consumers have and did not settle
 	ByHand      bool   // ExplainBreakerOpen: open until an operator closes it
 	Full        bool   // ExplainMissed: the subscription would accept larger messages if it was empty
+	Refuses     bool   // ExplainReadyLimit: new messages; otherwise it drops the oldest
+	Detached    bool   // ExplainOwned: the owner is not connected
 	Takes       int64  // ExplainMissed, ExplainTopicRefuses: largest message in bytes that the subscription accepts now; -1: none
 	LeaseMillis int64  // lease clock at which the cause ends by itself; 0: never, or not known
 	WallMillis  int64  // the same by the wall clock
@@ -64,6 +66,7 @@ func (s *View) Explain(name string, largest uint32) (Explanation, bool) {
 	e.waitingMessages()
 	e.topic()
 	e.forwarding()
+	e.rules()
 	return Explanation{Queue: q.name, Reasons: e.reasons}, true
 }
 

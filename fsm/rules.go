@@ -3,7 +3,6 @@ package fsm
 import (
 	"slices"
 
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -75,6 +74,14 @@ func enforceRules(s *State) {
 	}
 }
 
+// rules adds the rules that keep messages from consumers now, or are about to delete the queue.
+func (e *explainer) rules() {
+	q, l := e.q, &e.q.lifetime
+	e.add(q.rules().Owned && q.present == 0, ExplainedCause{Kind: api.ExplainOwned, Detached: ownerDetached(e.s, q)})
+	e.add(q.readyCause(amount{1, 1}) != api.CauseNone, ExplainedCause{Kind: api.ExplainReadyLimit, Count: q.ready(), Refuses: q.rules().RefuseWhenFull})
+	e.add(l.overdue || l.endsAt != 0, ExplainedCause{Kind: api.ExplainUnused, LeaseMillis: l.endsAt})
+}
+
 // plainPriority returns the priority of messages without one. They need no subqueue.
 func (q *queue) plainPriority() uint8 {
 	if q.rules().MaxPriority.Set {
@@ -110,12 +117,12 @@ func (q *queue) dropsDead(reason string) bool {
 // Those on the queues behind the default exchange are checked for each letter.
 func ownerMayForward(s *View, q *queue) bool {
 	o, rules := q.options, s.access.Rules
-	switch exchange := o.Rules.DeadLetterRoute.Exchange; {
+	switch {
 	case o.owner == "":
 		return true
 	case o.DeadLetterTarget != "":
 		return rules.MayMove(o.owner, q.name+api.DeadLetterSuffix, o.DeadLetterTarget)
 	default:
-		return rules.May(o.owner, access.Consume, q.name+api.DeadLetterSuffix) && (exchange == "" || rules.May(o.owner, access.Publish, exchange))
+		return rules.MayForward(o.owner, q.name+api.DeadLetterSuffix, o.Rules.DeadLetterRoute.Exchange)
 	}
 }

@@ -36,11 +36,12 @@ type Queue struct {
 	OldestReady  string  `json:"oldest_ready,omitempty"` // RFC 3339
 	Breaker      Breaker `json:"breaker"`
 	Settings
+	Options
 	TenantWeights map[string]int `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
 	Subscription  *Subscription  `json:"subscription,omitempty"`
 	Unapplied     uint64         `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
 
-	// Only with a dead-letter target:
+	// Only with a dead-letter target, or for the owner a dead-letter exchange:
 	DeadLetterTarget string `json:"dead_letter_target,omitempty"`
 	DeadLetterOwner  string `json:"dead_letter_owner,omitempty"` // the user whose rights the moves need
 
@@ -96,7 +97,7 @@ func QueueOf(q client.QueueInfo) Queue {
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
 		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner,
-		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings),
+		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings), Options: optionsOf(&q),
 		Shard: q.Shard, Durability: durabilityOf(q.Shard, q.Durability),
 	}
 	if q.Topic != "" {

@@ -121,6 +121,12 @@ func (r *Rules) MayMove(user, from, to string) bool {
 	return r.May(user, Publish, to) && !slices.ContainsFunc(MoveVerbs(), func(v Verb) bool { return !r.May(user, v, from) })
 }
 
+// MayForward reports whether a user has the rights to route the letters of a dead-letter queue through an
+// exchange. The default exchange, "", needs the right publish on each queue instead.
+func (r *Rules) MayForward(user, from, exchange string) bool {
+	return r.May(user, Consume, from) && (exchange == "" || r.May(user, Publish, exchange))
+}
+
 // MoveVerbs returns the rights that a move needs on the queue that the messages leave.
 func MoveVerbs() []Verb { return []Verb{Manage, Consume} }
 

@@ -31,6 +31,9 @@ const (
 	ExplainTargetFull        = "target_full"
 	ExplainTargetDenied      = "target_denied"    // the owner of the dead-letter target lacks a right to move the letters
 	ExplainTargetTooSmall    = "target_too_small" // dead letters are larger than their target's limit in bytes
+	ExplainOwned             = "owned"            // the only session that may consume the queue does not
+	ExplainReadyLimit        = "ready_limit"      // the queue has as many ready messages or bytes as it may
+	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
 	ExplainNoLeader          = "no_leader"
 	ExplainNoQuorum          = "no_quorum"
 	ExplainMemory            = "memory"

@@ -87,7 +87,7 @@ func changeRule[T comparable](rule *T, set T, remove RuleSet) {
 
 // Fault returns why no queue can have the rules, or "". The texts are in results, so they change only
 // with the machine version.
-func (r *QueueRules) Fault() string {
+func (r QueueRules) Fault() string {
 	for _, l := range [...]Limit{r.MaxReady, r.MaxReadyBytes, r.MaxPriority} {
 		if !l.Set && l.Max != 0 {
 			return "a limit has a value, but is not set"
@@ -109,7 +109,7 @@ func (r *QueueRules) Fault() string {
 }
 
 // Texts describes each rule that is set in a few words.
-func (r *QueueRules) Texts() (texts []string) {
+func (r QueueRules) Texts() (texts []string) {
 	add := func(set bool, format string, args ...any) {
 		if set {
 			texts = append(texts, fmt.Sprintf(format, args...))

@@ -63,8 +63,12 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 		if q.Owner != "" && !q.Stopped && !q.Session && !next.MaySubscribe(q.Owner, q.Topic, q.Required) {
 			subscriptions.add("%s (topic %s, owner %s)", q.Name, q.Topic, q.Owner)
 		}
-		if owner, target := q.DeadLetterOwner, q.DeadLetterTarget; old.MayMove(owner, q.DeadLetter, target) && !next.MayMove(owner, q.DeadLetter, target) {
+		if owner, target := q.DeadLetterOwner, q.DeadLetterTarget; target != "" && old.MayMove(owner, q.DeadLetter, target) && !next.MayMove(owner, q.DeadLetter, target) {
 			targets.add("%s (target %s, owner %s)", q.Name, target, owner)
+		}
+		if owner, route := q.DeadLetterOwner, q.Rules.DeadLetterRoute; route.Set &&
+			old.MayForward(owner, q.DeadLetter, route.Exchange) && !next.MayForward(owner, q.DeadLetter, route.Exchange) {
+			targets.add("%s (%s, owner %s)", q.Name, route.Text(), owner)
 		}
 	}
 	if len(unchecked) > 0 {

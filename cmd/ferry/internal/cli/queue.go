@@ -30,15 +30,20 @@ func (a *app) queueCreate() *cobra.Command {
 			"without undoing an operator's changes.",
 	}
 	s := addSettings(c).addDedup()
-	ifMissing, target := ifMissingFlag(c), deadLetterToFlag(c)
+	ifMissing := ifMissingFlag(c)
+	addOptions(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		settings, err := s.apply(client.QueueSettings{})
 		if err != nil {
 			return err
 		}
+		options, err := givenOptions(cmd.Flags())
+		if err != nil {
+			return err
+		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if *ifMissing || *target != "" {
-				return a.createWithTarget(ctx, conn, args[0], settings, *target, *ifMissing)
+			if _, given := options.Change(); *ifMissing || given {
+				return a.createWithOptions(ctx, conn, args[0], settings, options.Set, *ifMissing)
 			}
 			if err := conn.CreateQueue(ctx, args[0], settings); err != nil {
 				return existsHelp(err, "queue", args[0])
@@ -54,12 +59,12 @@ func (a *app) queueUpdate() *cobra.Command {
 		Use:   "update NAME",
 		Short: "Change settings of a queue",
 		Long: "Change settings of a queue, or of a subscription. Those that are not given stay as\n" +
-			"they are. --fair can be changed only while the queue is empty.\n\n" +
+			"they are. --fair and --max-priority can be changed only while the queue is empty.\n\n" +
 			"--ttl applies to messages that are published afterwards. Waiting messages keep the expiry\n" +
 			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.",
 	}
 	s := addSettings(c).addDedup()
-	target := deadLetterToFlag(c)
+	addOptions(c)
 	c.Flag("durability").Hidden = true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if s.flags.Changed("durability") {
@@ -69,10 +74,11 @@ func (a *app) queueUpdate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var options client.OptionsChange
-		if s.flags.Changed(deadLetterTo) {
-			options.DeadLetterTarget = target
-		} else if len(change.Values) == 0 {
+		options, err := givenOptions(cmd.Flags())
+		if err != nil {
+			return err
+		}
+		if _, given := options.Change(); !given && len(change.Values) == 0 {
 			return usagef("queue update: nothing to change was given")
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
@@ -85,8 +91,9 @@ func (a *app) queueUpdate() *cobra.Command {
 	return a.remote(c)
 }
 
-// updateQueue changes the dead-letter target and then the settings, in two operations.
-func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change view.Change, options client.OptionsChange) error {
+// updateQueue changes the options and then the settings, in two operations.
+func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change view.Change, given view.GivenOptions) error {
+	options, hasOptions := given.Change()
 	if len(change.Values) == 0 {
 		return conn.ChangeQueueOptions(ctx, name, options)
 	}
@@ -98,14 +105,14 @@ func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, c
 	if err != nil {
 		return mistakes(err)
 	}
-	if options.DeadLetterTarget != nil {
+	if hasOptions {
 		if err := conn.ChangeQueueOptions(ctx, name, options); err != nil {
 			return err
 		}
 	}
 	if err := conn.UpdateQueue(ctx, name, settings); err != nil {
-		if options.DeadLetterTarget != nil {
-			a.say("The dead-letter target was changed.")
+		if hasOptions {
+			a.say("The options were changed.")
 		}
 		return err
 	}
@@ -203,7 +210,7 @@ func (a *app) queueShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return printQueue(a.Out, v)
+			return printQueue(a.Out, v, optionFields(&info)...)
 		})
 	}
 	return a.remote(c)
@@ -216,6 +223,7 @@ func (a *app) queueDelete() *cobra.Command {
 	}
 	ifEmpty := c.Flags().Bool("if-empty", false, "refuse if it holds messages")
 	ifUnused := c.Flags().Bool("if-unused", false, "refuse if it has consumers")
+	force := c.Flags().Bool("force", false, "also delete a queue that a client owns; needs the right admin")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		var opts []client.DeleteOption
 		if *ifEmpty {
@@ -224,8 +232,14 @@ func (a *app) queueDelete() *cobra.Command {
 		if *ifUnused {
 			opts = append(opts, client.IfUnused())
 		}
+		if *force {
+			opts = append(opts, client.Force())
+		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if err := conn.DeleteQueue(ctx, args[0], opts...); err != nil {
+			switch err := conn.DeleteQueue(ctx, args[0], opts...); {
+			case errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrOwnerDetached):
+				return fmt.Errorf("%w: an administrator can delete it with --force", err)
+			case err != nil:
 				return err
 			}
 			return a.done("queue", args[0], "deleted")

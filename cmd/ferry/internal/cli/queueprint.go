@@ -13,7 +13,7 @@ import (
 )
 
 // printQueue prints the contents, counters and settings of a queue.
-func printQueue(w io.Writer, q view.Queue) error {
+func printQueue(w io.Writer, q view.Queue, options ...string) error {
 	pairs := append([]string{"Name", q.Name}, shardFields(q.Shard, q.Durability)...)
 	if s := q.Subscription; s != nil {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
@@ -42,7 +42,7 @@ func printQueue(w io.Writer, q view.Queue) error {
 		pairs = append(pairs, "Missed", count(q.Missed))
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
-	pairs = append(pairs, targetFields(q)...)
+	pairs = append(pairs, options...)
 	return fields(w, append(pairs, settingsFields(q)...)...)
 }
 

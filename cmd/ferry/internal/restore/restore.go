@@ -134,6 +134,8 @@ func (r *Restore) plan(contents Contents, pattern, to string) error {
 		switch {
 		case q.Session:
 			r.o.Note("Left out: the subscription %s, which ended with the session of its client.", q.Name)
+		case q.Rules.Owned:
+			r.o.Note("Left out: the queue %s, which ended with the session that owned it.", q.Name)
 		case q.DeadLetter != "" || to != "" && q.Name == pattern:
 			r.queues = append(r.queues, &Queue{view.RestoredQueue{Name: cmp.Or(to, q.Name), Messages: q.Messages()}, q})
 		default:
@@ -144,7 +146,7 @@ func (r *Restore) plan(contents Contents, pattern, to string) error {
 	case len(r.queues) == 0 && strings.HasSuffix(pattern, api.DeadLetterSuffix):
 		return mistakef("--queues: %s is a dead-letter queue, to which only the system publishes: give another one with --to QUEUE", pattern)
 	case len(r.queues) == 0:
-		return fmt.Errorf("%w: %q selects only subscriptions that ended with the sessions of their clients", ErrNotFound, pattern)
+		return fmt.Errorf("%w: %q selects only queues and subscriptions that ended with the sessions of their clients", ErrNotFound, pattern)
 	case to != "" && len(r.queues) > 1:
 		return mistakef("--to: --queues %s selects %d queues, and not one", pattern, len(r.queues))
 	}
@@ -161,7 +163,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	now, err := r.conn.Queue(ctx, q.Name)
 	if !errors.Is(err, client.ErrNotFound) {
 		q.OtherSettings = err == nil && (now.Settings != settings || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter ||
-			now.DeadLetterTarget != q.InBackup.DeadLetterTarget)
+			now.DeadLetterTarget != q.InBackup.DeadLetterTarget || now.Rules != q.InBackup.Rules)
 		return err
 	}
 	q.Created = true
@@ -191,37 +193,50 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	return err
 }
 
-// setOptions gives a new queue its labels and its dead-letter target. If this cluster or user cannot
-// have them, the messages are restored all the same.
+// setOptions gives a new queue its options. Its expiry is left to Finish, because publishing does not keep
+// a queue alive.
 func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
-	set := func(option string, change client.OptionsChange) error {
-		err := r.conn.ChangeQueueOptions(ctx, q.Name, change)
-		for _, refusal := range [...]error{client.ErrUnsupported, client.ErrDenied, client.ErrInvalid, client.ErrTooLarge} {
-			if errors.Is(err, refusal) {
-				r.o.Note("Left out: the %s of %s: %v", option, q.Name, err)
-				return nil
-			}
-		}
-		return err
-	}
 	saved, _ := q.InBackup.state.QueueOptions(q.InBackup.Name)
-	if len(saved.Labels) > 0 {
-		labels := map[string]string{}
-		for _, l := range saved.Labels {
-			labels[l.Name] = l.Value
+	labels, rules, route := map[string]string{}, saved.Rules, saved.Rules.DeadLetterRoute
+	for _, l := range saved.Labels {
+		labels[l.Name] = l.Value
+	}
+	rules.ExpiresAfterMs, rules.DeadLetterRoute = 0, api.DeadLetterRoute{}
+	for _, part := range [...]struct {
+		name   string
+		exists bool
+		change client.OptionsChange
+	}{
+		{"labels", len(labels) > 0, client.OptionsChange{SetLabels: labels}},
+		{"options", rules != api.QueueRules{}, client.OptionsChange{SetRules: rules}},
+		{"dead-letter target", saved.DeadLetterTarget != "", client.OptionsChange{DeadLetterTarget: &saved.DeadLetterTarget}},
+		{"dead-letter exchange", route.Set, client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}},
+	} {
+		if !part.exists {
+			continue
 		}
-		if err := set("labels", client.OptionsChange{SetLabels: labels}); err != nil {
+		if err := r.setOption(ctx, q, part.name, part.change); err != nil {
 			return err
 		}
 	}
-	if saved.DeadLetterTarget == "" {
-		return nil
-	}
-	return set("dead-letter target", client.OptionsChange{DeadLetterTarget: &saved.DeadLetterTarget})
+	return nil
 }
 
-// Finish deletes the progress queues, and returns an error if messages were refused. Call it only
-// after the command has reported its success: the same restore would now publish everything again.
+// setOption changes an option. If this cluster or user cannot have it, the messages are restored all the same.
+func (r *Restore) setOption(ctx context.Context, q *Queue, option string, change client.OptionsChange) error {
+	err := r.conn.ChangeQueueOptions(ctx, q.Name, change)
+	for _, refusal := range [...]error{client.ErrUnsupported, client.ErrDenied, client.ErrInvalid, client.ErrTooLarge} {
+		if errors.Is(err, refusal) {
+			r.o.Note("Left out: the %s of %s: %v", option, q.Name, err)
+			return nil
+		}
+	}
+	return err
+}
+
+// Finish deletes the progress queues, lets new queues expire as in the backup, and returns an error if
+// messages were refused. Call it only after the command has reported its success: the same restore would
+// now publish everything again.
 func (r *Restore) Finish(ctx context.Context) error {
 	for _, x := range r.runs {
 		if err := x.progress.delete(ctx, r.conn); err != nil {
@@ -231,6 +246,11 @@ func (r *Restore) Finish(ctx context.Context) error {
 	refused := uint64(0)
 	for _, q := range r.queues {
 		refused += q.Refused
+		if ms := q.InBackup.Rules.ExpiresAfterMs; q.Created && ms > 0 {
+			if err := r.conn.ChangeQueueOptions(ctx, q.Name, client.OptionsChange{SetRules: api.QueueRules{ExpiresAfterMs: ms}}); err != nil {
+				r.o.Note("Left out: the expiry of %s: %v", q.Name, err)
+			}
+		}
 	}
 	if refused == 0 {
 		return nil

@@ -56,6 +56,7 @@ paths:
       parameters:
         - {name: if_empty, in: query, schema: *boolean, description: Refuse if it has messages.}
         - {name: if_unused, in: query, schema: *boolean, description: Refuse if it has consumers.}
+        - {name: force, in: query, schema: *boolean, description: Also if a client owns it. Needs the right admin.}
       responses: &done
         "204": {description: Done.}
         default: *error
@@ -308,6 +309,13 @@ components:
       properties:
         <<: [*settings, *topic_settings]
         dead_letter_target: {<<: *text, description: The queue to which dead letters are moved on. An empty text removes it.}
+        drop_dead_letters: {type: boolean, description: "Rejected, expired and overflowed messages are deleted if they have no target."}
+        auto_delete: {type: boolean, description: The queue is deleted after its last consumer.}
+        expires_after_ms: {<<: *ten_years, description: The queue is deleted when it has had no consumer or take for this long. 0 is never.}
+        max_ready: {type: integer, format: int64, minimum: -1, description: Limit of ready messages. -1 is no limit.}
+        max_ready_bytes: {type: integer, format: int64, minimum: -1, description: Limit of their bytes. -1 is no limit.}
+        refuse_when_full: {type: boolean, description: "At these two limits new messages are refused, instead of dead-lettering the oldest."}
+        max_priority: {type: integer, minimum: -1, maximum: 31, description: "The highest priority; messages without one have 0. -1 is off."}
 
     Message:
       type: object
@@ -525,6 +533,17 @@ components:
         dead_letter_queue: *string
         dead_letter_target: *string
         dead_letter_owner: *string
+        dead_letter_exchange: *string
+        dead_letter_key: *string
+        drop_dead_letters: *boolean
+        owned: *boolean
+        owner_detached: *boolean
+        auto_delete: *boolean
+        expires_after_ms: *integer
+        max_ready: *integer
+        max_ready_bytes: *integer
+        refuse_when_full: *boolean
+        max_priority: *integer
         oldest_ready: *time
         breaker: {$ref: "#/components/schemas/Breaker"}
         max_messages: *integer

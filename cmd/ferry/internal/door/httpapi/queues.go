@@ -18,6 +18,7 @@ var (
 	ifMissing = boolean("if_missing")
 	ifEmpty   = boolean("if_empty")
 	ifUnused  = boolean("if_unused")
+	force     = boolean("force")
 
 	namePrefix = text("prefix")
 	afterName  = text("after")
@@ -37,7 +38,7 @@ func createQueue(c *call) error {
 	if err != nil {
 		return misfit(err)
 	}
-	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, client.QueueOptions{DeadLetterTarget: c.text(deadLetterTarget)})
+	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, c.options().Set)
 	if err != nil {
 		return err
 	}
@@ -72,8 +73,8 @@ func showQueue(c *call) error {
 	return c.answer(http.StatusOK, v)
 }
 
-// updateQueue changes the dead-letter target and the settings, which are two operations. The
-// target comes first, because it needs more rights.
+// updateQueue changes the options and the settings, which are two operations. The options
+// come first, because a dead-letter target needs more rights.
 func updateQueue(c *call) error {
 	if len(c.values) == 0 {
 		return door.Invalid("the body: it names no setting to change")
@@ -87,9 +88,10 @@ func updateQueue(c *call) error {
 	if err != nil {
 		return misfit(err)
 	}
-	if c.has(deadLetterTarget) {
-		err := c.conn.ChangeQueueOptions(c.Context(), c.queue, client.OptionsChange{DeadLetterTarget: new(c.text(deadLetterTarget))})
-		if err != nil {
+	given := c.options()
+	options, hasOptions := given.Change()
+	if hasOptions {
+		if err := c.conn.ChangeQueueOptions(c.Context(), c.queue, options); err != nil {
 			return err
 		}
 	}
@@ -99,8 +101,8 @@ func updateQueue(c *call) error {
 	switch {
 	case err == nil:
 		return c.answer(http.StatusOK, outcome{Name: c.queue, Done: "updated"})
-	case c.has(deadLetterTarget):
-		return partly("dead_letter_target was changed, but the settings failed", err)
+	case hasOptions:
+		return partly("the options were changed, but the settings failed", err)
 	}
 	return err
 }
@@ -121,6 +123,9 @@ func (c *call) deleteOptions() (opts []client.DeleteOption) {
 	}
 	if c.is(ifUnused) {
 		opts = append(opts, client.IfUnused())
+	}
+	if c.is(force) {
+		opts = append(opts, client.Force())
 	}
 	return opts
 }

@@ -46,7 +46,7 @@ var routes = []*route{
 	{"create_queue", "PUT", "queues/{queue}", fields{ifMissing}, body{fields: queueFields}, createQueue},
 	{"show_queue", "GET", "queues/{queue}", nil, body{}, showQueue},
 	{"update_queue", "PATCH", "queues/{queue}", nil, body{fields: queueFields}, updateQueue},
-	{"delete_queue", "DELETE", "queues/{queue}", fields{ifEmpty, ifUnused}, body{}, deleteQueue},
+	{"delete_queue", "DELETE", "queues/{queue}", fields{ifEmpty, ifUnused, force}, body{}, deleteQueue},
 	{"publish", "POST", "queues/{queue}/messages", messageParams, rawBody, publish},
 	{"publish_batch", "POST", "queues/{queue}/batch", nil, batchBody, publishBatch},
 	{"take", "POST", "queues/{queue}/take", fields{takeMax, takeWait, lease}, body{}, take},

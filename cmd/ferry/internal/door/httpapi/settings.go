@@ -13,12 +13,13 @@ import (
 // The bodies that create and change queues, topics and subscriptions.
 var (
 	settingFields = fieldsOf(view.AllSettings) // in the same order
+	optionFields  = fieldsOfOptions()          // in the order of view.AllOptions
 
 	deadLetterTarget = checked(text("dead_letter_target"), checkNameOrNone)
 	filter           = checked(text("filter"), client.CheckFilter)
 	isRequired       = boolean("required")
 
-	queueFields = slices.Concat(settingFields, fields{deadLetterTarget})
+	queueFields = slices.Concat(settingFields, optionFields, fields{deadLetterTarget})
 	topicFields = settingsWhere(func(name string) bool { return isDedup(name) || name == "durability" })
 	// A subscription uses the deduplication window of its topic.
 	subscriptionFields = append(settingsWhere(func(name string) bool { return !isDedup(name) }), filter, isRequired)
@@ -79,6 +80,37 @@ func (v values) change() view.Change {
 		}
 	}
 	return c
+}
+
+func fieldsOfOptions() (all fields) {
+	for _, o := range view.AllOptions {
+		f := number(o.Field, o.Kind.None(), o.Max)
+		if o.Kind == view.SwitchOption {
+			f = boolean(o.Field)
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+// options returns the options that a request has given.
+func (v values) options() (given view.GivenOptions) {
+	if v.has(deadLetterTarget) {
+		given.AddTarget(v.text(deadLetterTarget))
+	}
+	for i, o := range view.AllOptions {
+		switch value := v[optionFields[i]].(type) {
+		case int64:
+			given.Add(o, value)
+		case bool:
+			if value {
+				given.Add(o, 1)
+			} else {
+				given.Add(o, 0)
+			}
+		}
+	}
+	return given
 }
 
 // misfit returns the error of settings that do not fit together.
