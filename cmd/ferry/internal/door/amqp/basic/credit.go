@@ -1,0 +1,237 @@
+package basic
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// firstCredit is the credit with which a consumer without a prefetch starts.
+	firstCredit = 64
+	// A credit above idleCredit is halved if less than a quarter of it was used for reviewAfter.
+	idleCredit  = 1024
+	reviewAfter = 5 * time.Second
+
+	// The credit of a session grows up to these sums, so that some is left for new consumers.
+	shareWithoutPrefetch = api.MaxSessionCredit / 2
+	shareWithPrefetch    = api.MaxSessionCredit * 15 / 16
+	// Beyond the first share a new consumer gets this part of the rest, so that 1,024 consumers fit.
+	scarcePart = 256
+
+	// The credit in bytes stays between minAhead and maxAhead above the unacked bytes that the socket has
+	// taken. So a client that does not read costs at most maxAhead for each consumer.
+	minAhead = 4 << 20
+	maxAhead = 8 << 20
+)
+
+// creditPool shares the credit of a session between its consumers.
+type creditPool struct {
+	mu   sync.Mutex
+	used int
+}
+
+// take returns up to n messages of credit, as far as the sum stays within share.
+func (p *creditPool) take(n, share int) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	n = max(0, min(n, share-p.used))
+	p.used += n
+	return n
+}
+
+// takeFirst returns the credit of a new consumer: n while the pool is half empty, less and less when it is
+// nearly used up, and at least 1.
+func (p *creditPool) takeFirst(n int) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	scarce := min(firstCredit, (api.MaxSessionCredit-p.used)/scarcePart)
+	n = min(n, max(shareWithoutPrefetch-p.used, scarce, 1))
+	p.used += n
+	return n
+}
+
+func (p *creditPool) give(n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.used -= n
+}
+
+// allowance is how much a consumer may hold.
+type allowance struct{ messages, bytes int }
+
+// credit decides the allowance of a consumer, and tells the cluster. Each change is a log entry, so the
+// allowance changes in large steps, and only one change is under way at a time.
+type credit struct {
+	pool *creditPool
+
+	mu       sync.Mutex
+	set      func(allowance) error // nil before start and after end
+	ended    bool
+	limit    int // the prefetch; 0: none
+	wanted   allowance
+	granted  allowance     // what the cluster has
+	reserved int           // messages from the pool, at least those of wanted and granted
+	held     int           // messages that were received, and whose settles are not answered
+	peak     int           // of held, since the last review
+	written  int           // bytes of the unacked messages that the socket has taken
+	changing chan struct{} // closed when granted has followed wanted; nil if it has
+	refused  bool          // the last change has failed; the review tries again
+	review   *time.Timer   // nil if none is planned
+}
+
+func newCredit(pool *creditPool, limit int) *credit {
+	first := allowance{pool.takeFirst(cmp.Or(limit, firstCredit)), maxAhead}
+	return &credit{pool: pool, limit: limit, wanted: first, granted: first, reserved: first.messages}
+}
+
+// first returns the allowance with which the consumer starts.
+func (c *credit) first() allowance {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.granted
+}
+
+// start allows changes, which set makes. It may wait.
+func (c *credit) start(set func(allowance) error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.set = set
+	c.plan()
+}
+
+// end allows no more changes. The pool gets the credit back when the last message is settled.
+func (c *credit) end() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.set, c.ended = nil, true
+	if c.review != nil {
+		c.review.Stop()
+	}
+	c.giveBack()
+}
+
+// setLimit changes the prefetch. If the cluster must lower the credit, it returns a channel that is
+// closed afterwards.
+func (c *credit) setLimit(limit int) <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.limit = limit
+	c.plan()
+	if limit > 0 && c.reserved > limit {
+		return c.changing
+	}
+	return nil
+}
+
+func (c *credit) received(n int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.held += n
+	c.peak = max(c.peak, c.held)
+	c.plan()
+}
+
+func (c *credit) settled() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.held--; c.ended {
+		c.giveBack()
+	}
+}
+
+// addWritten counts bytes that the socket has taken, or with a negative number those that are settled.
+func (c *credit) addWritten(bytes int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.written += bytes
+	c.planBytes()
+	c.change()
+}
+
+// plan decides the allowance, and begins to change it. The mutex is held.
+func (c *credit) plan() {
+	if c.set == nil {
+		return
+	}
+	starved := false
+	switch have := c.wanted.messages; {
+	case c.limit > 0 && have >= c.limit:
+		c.wanted.messages = c.limit
+	case c.held >= have:
+		goal, share := max(2*have, firstCredit), shareWithoutPrefetch
+		if c.limit > 0 {
+			goal, share = min(goal, c.limit), shareWithPrefetch
+		}
+		c.reserved += c.pool.take(goal-c.reserved, share)
+		c.wanted.messages = min(goal, c.reserved)
+		starved = c.held >= c.wanted.messages && c.wanted.messages < goal
+	}
+	c.planBytes()
+	c.change()
+	if c.review == nil && (starved || c.refused || c.wanted.messages > idleCredit) {
+		c.review = time.AfterFunc(reviewAfter, c.reconsider)
+	}
+}
+
+func (c *credit) planBytes() {
+	if ahead := c.wanted.bytes - c.written; ahead < minAhead || ahead > maxAhead {
+		c.wanted.bytes = min(max(c.written+(minAhead+maxAhead)/2, maxAhead), api.MaxCreditBytes)
+	}
+}
+
+// reconsider gives up credit that is not used, and asks again for credit that was not to be had.
+func (c *credit) reconsider() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if have := c.wanted.messages; have > idleCredit && c.peak < have/4 {
+		c.wanted.messages = max(have/2, idleCredit)
+	}
+	c.review, c.refused, c.peak = nil, false, c.held
+	c.plan()
+}
+
+// change starts a goroutine that tells the cluster what is wanted, unless one runs. The mutex is held.
+func (c *credit) change() {
+	if c.changing != nil || !c.differs() {
+		return
+	}
+	c.changing = make(chan struct{})
+	go func(set func(allowance) error, next allowance) {
+		for more := true; more; {
+			next, more = c.changed(next, set(next))
+		}
+	}(c.set, c.wanted)
+}
+
+func (c *credit) differs() bool { return c.wanted != c.granted && c.set != nil && !c.refused }
+
+// changed takes the result of a change, and returns the next one.
+func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.refused = err != nil; !c.refused {
+		c.granted = to
+	}
+	c.giveBack()
+	if c.plan(); c.differs() {
+		return c.wanted, true
+	}
+	close(c.changing)
+	c.changing = nil
+	return allowance{}, false
+}
+
+// giveBack returns to the pool what the consumer does not need any more. The mutex is held.
+func (c *credit) giveBack() {
+	needed := max(c.wanted.messages, c.granted.messages)
+	if c.ended && c.held == 0 {
+		needed = 0
+	}
+	if c.reserved > needed {
+		c.pool.give(c.reserved - needed)
+		c.reserved = needed
+	}
+}

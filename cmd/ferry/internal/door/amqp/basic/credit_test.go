@@ -1,0 +1,152 @@
+package basic
+
+import (
+	"errors"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// creditLog stands for the cluster. It takes 1 ms for each change.
+type creditLog struct {
+	*credit
+	mu      sync.Mutex
+	changes []allowance
+	err     error
+}
+
+func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
+	l := &creditLog{credit: newCredit(pool, limit)}
+	l.changes = []allowance{l.first()}
+	l.start(func(a allowance) error {
+		time.Sleep(time.Millisecond)
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if l.err == nil {
+			l.changes = append(l.changes, a)
+		}
+		return l.err
+	})
+	t.Cleanup(l.end)
+	return l
+}
+
+// now returns the allowance that the cluster has after the changes under way.
+func (l *creditLog) now() allowance {
+	time.Sleep(10 * time.Millisecond)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changes[len(l.changes)-1]
+}
+
+// fill delivers messages until the credit no longer grows, and returns their number.
+func (l *creditLog) fill() (held int) {
+	for held < l.now().messages {
+		n := l.now().messages - held
+		l.received(n)
+		held += n
+	}
+	return held
+}
+
+func (l *creditLog) settle(n int) {
+	for range n {
+		l.settled()
+	}
+}
+
+func TestCreditWithoutPrefetchDoublesUpToHalfOfTheSession(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := startCredit(t, &creditPool{}, 0)
+		l.received(firstCredit - 1)
+		require.Equal(t, firstCredit, l.now().messages)
+		l.settle(firstCredit - 1)
+		require.Equal(t, api.MaxSessionCredit/2, l.fill())
+		require.Len(t, l.changes, 10)
+	})
+}
+
+func TestAllConsumersOfASessionFitBesideGreedyOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := &creditPool{}
+		sum := startCredit(t, pool, 65535).fill() + startCredit(t, pool, 0).fill()
+		for range 1022 {
+			sum += newCredit(pool, 1000).first().messages
+		}
+		require.LessOrEqual(t, sum, api.MaxSessionCredit)
+	})
+}
+
+func TestUnusedCreditGoesToAConsumerThatWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := &creditPool{}
+		idle := startCredit(t, pool, 0)
+		idle.settle(idle.fill())
+		waiting := startCredit(t, pool, 0)
+		require.Equal(t, firstCredit, waiting.fill())
+		time.Sleep(time.Minute)
+		require.Equal(t, idleCredit, idle.now().messages)
+		require.Equal(t, 2*firstCredit, waiting.now().messages)
+	})
+}
+
+func TestCreditReturnsToThePoolWithTheLastSettle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := &creditPool{}
+		l := startCredit(t, pool, 10)
+		l.received(2)
+		l.end()
+		l.settle(1)
+		require.Equal(t, 10, pool.used)
+		l.settle(1)
+		require.Zero(t, pool.used)
+	})
+}
+
+func TestManyChangesOfThePrefetchShareFewEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := startCredit(t, &creditPool{}, 500)
+		var done <-chan struct{}
+		for limit := 499; limit >= 100; limit-- {
+			done = l.setLimit(limit)
+		}
+		<-done
+		require.Equal(t, []allowance{{500, maxAhead}, {499, maxAhead}, {100, maxAhead}}, l.changes)
+		require.Nil(t, l.setLimit(300), "a higher prefetch is not waited for")
+		require.Equal(t, 300, l.fill())
+	})
+}
+
+func TestCreditInBytesFollowsWhatTheSocketHasTaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const step = 100 << 10
+		l, written := startCredit(t, &creditPool{}, 1000), 0
+		for _, change := range []int{step, -step} {
+			for range 300 {
+				l.addWritten(change)
+				written += change
+				require.GreaterOrEqual(t, l.now().bytes, written+minAhead)
+				require.LessOrEqual(t, l.now().bytes, written+maxAhead)
+			}
+		}
+		require.Less(t, len(l.changes), 30)
+	})
+}
+
+func TestRefusedChangeOfCreditIsRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := startCredit(t, &creditPool{}, 0)
+		l.err = errors.New("busy")
+		require.Equal(t, firstCredit, l.fill())
+		l.mu.Lock()
+		l.err = nil
+		l.mu.Unlock()
+		time.Sleep(reviewAfter)
+		require.Equal(t, 2*firstCredit, l.now().messages)
+	})
+}

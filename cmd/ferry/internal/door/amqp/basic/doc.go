@@ -1,0 +1,26 @@
+// Package basic serves the classes basic, confirm and tx of an AMQP channel. It translates them to
+// calls of the connection's client.Conn, and has no rule of a queue.
+//
+// # Where to start reading
+//
+//   - channel.go has Channel, which gives each method to one of the parts below.
+//   - compose.go turns a publish into a client.Route. publisher.go sends it, and reports confirms
+//     and returns.
+//   - consume.go starts and cancels consumers. credit.go decides how much the cluster sends them.
+//   - deliverer.go sends their messages, content.go gives these their AMQP form, and tags.go keeps
+//     those that are unacked.
+//   - settler.go acks and returns messages. get.go does so for those of basic.get.
+//   - tx.go is the transaction.
+//
+// # Order
+//
+// The client sorts its operations by kind, so this package restores the order of a channel. A settle
+// waits for the publishes before it, and is dropped if one of them fails: otherwise a job could be
+// acked without its successor. A method with an answer waits for both.
+//
+// # Goroutines
+//
+// A channel has none of its own. The client's callbacks and the connection's writer call into it, and
+// a short goroutine runs for a batch of confirms, of credit changes or of settles of gets. The mutexes
+// are taken in the order publisher, deliverer, settler, and then those of credit and gets.
+package basic
