@@ -192,6 +192,14 @@ func (c *Conn) together(ctx context.Context, op, queue, other, remedy string) er
 	})
 }
 
+// CheckSameShard returns an error that Is ErrOtherShard if two names belong to different shards. Neither
+// needs to exist.
+func (c *Conn) CheckSameShard(ctx context.Context, name, other string) error {
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	return c.together(ctx, "compare shards", name, other, "assign both names to one with `ferry shard assign`")
+}
+
 // checkShards refuses a subscription that would not be in the shard of its topic.
 func (s *Subscription) checkShards(r *routes) error {
 	const op = "subscribe"

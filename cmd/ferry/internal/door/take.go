@@ -22,10 +22,6 @@ const (
 	// together, and waking the process for each one would cost more than answering it.
 	longPoll = 5 * time.Second
 	pollStep = 250 * time.Millisecond
-
-	// forwardTime is how long DeleteQueue waits for the forwarder, and forwardPoll how often it looks.
-	forwardTime = 2 * time.Second
-	forwardPoll = 50 * time.Millisecond
 )
 
 var errLoggedOut = &Problem{Status: http.StatusUnauthorized, Code: api.CodeDenied.String(),
@@ -105,25 +101,4 @@ func giveBack(c *client.Conn, taken []client.Taken) {
 		items[i] = taken[i].Handle.Return()
 	}
 	_, _ = c.Settle(context.Background(), items...)
-}
-
-// DeleteQueue deletes a queue. That deletes its dead letters too, so it first gives the forwarder a
-// moment to move them to the queue's dead-letter target.
-func DeleteQueue(ctx context.Context, c *client.Conn, queue string, opts ...client.DeleteOption) error {
-	wait, cancel := context.WithTimeout(ctx, forwardTime)
-	defer cancel()
-	if q, err := c.Queue(wait, queue); err == nil && q.DeadLetterTarget != "" {
-		for hasMessages(wait, c, q.DeadLetter) {
-			select {
-			case <-time.After(forwardPoll):
-			case <-wait.Done():
-			}
-		}
-	}
-	return c.DeleteQueue(ctx, queue, opts...)
-}
-
-func hasMessages(ctx context.Context, c *client.Conn, queue string) bool {
-	q, err := c.Queue(ctx, queue)
-	return err == nil && ctx.Err() == nil && q.Ready+q.Leased > 0
 }

@@ -59,6 +59,9 @@ func (c *Connection) ErrorAbout(err error, kind, name string) error {
 		return frame.Errorf(frame.NotFound, "no %s '%s' in vhost '%s'", kind, name, c.Vhost)
 	case codeOf(err) == frame.AccessRefused:
 		return frame.Errorf(frame.AccessRefused, "access to %s '%s' in vhost '%s' refused for user '%s': %s", kind, name, c.Vhost, c.User, detailOf(err))
+	case errors.Is(err, client.ErrLocked):
+		return frame.Errorf(frame.ResourceLocked, "cannot obtain exclusive access to locked %s '%s' in vhost '%s': "+
+			"another connection has declared it, or the exclusive property does not match", kind, name, c.Vhost)
 	}
 	return ErrorOf(err)
 }
