@@ -81,5 +81,8 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 			settings.LeaseMs = 5000
 			u.ok(transport.OpQueueUpdate, transport.QueueUpdate{OpHeader: u.header(), Queue: "q", Settings: settings})
 		}
+		limit := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(0)}}}
+		require.Equal(t, api.CodeDenied, u.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: limit}))
+		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "plain", Change: limit})
 	})
 }

@@ -140,6 +140,15 @@ func rightsRows(t *testing.T) []rightsRow {
 		}},
 		optionsRow("manage:q", api.OptionsChange{Set: api.QueueOptions{Labels: []api.Label{{Name: "n"}}}, RemoveTarget: true}),
 		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}}),
+		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "to"}}}}),
+		{transport.OpQueueTouch, "any:q", func(s scene) payload {
+			s.g.raise(command.VersionDoors)
+			return transport.QueueTouch{OpHeader: s.h(), Queue: "q"}
+		}},
+		{transport.OpQueueDelete, "admin", func(s scene) payload {
+			s.g.raise(command.VersionDoors)
+			return transport.QueueDelete{OpHeader: s.h(), Queue: "q", Force: true}
+		}},
 		{transport.OpQuery, "any:q", func(s scene) payload {
 			s.g.raise(command.VersionDoors)
 			return transport.Query{Kind: transport.QueryLabels, Name: "q"}

@@ -152,7 +152,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
 		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{}, api.Taker{},
-		api.Label{}, api.OptionsChange{},
+		api.Label{}, api.OptionsChange{}, api.QueueRules{}, api.Limit{}, api.DeadLetterRoute{},
 		api.Exchange{}, api.ExchangeInfo{}, api.Binding{}, api.BindingInfo{},
 	} {
 		sent[reflect.TypeOf(s).Name()] = reflect.TypeOf(s).NumField()

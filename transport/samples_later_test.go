@@ -58,8 +58,10 @@ func adminSamples() []sample {
 		of("queuebreaker", OpQueueBreaker, 28, QueueBreaker{OpHeader: head(56), Queue: "jobs", Action: api.BreakerClose}),
 		of("groupresume", OpGroupResume, 29, GroupResume{OpHeader: head(57), Queue: "jobs", GroupKey: "customer-7"}),
 		of("tenantweight", OpTenantWeight, 30, TenantWeight{OpHeader: head(58), Queue: "jobs", Tenant: "acme", Weight: 3}),
+		of("queuetouch", OpQueueTouch, 60, QueueTouch{OpHeader: head(70), Queue: "jobs"}),
 		of("queueoptions", OpQueueOptions, 60, QueueOptions{OpHeader: head(70), Queue: "jobs", Change: api.OptionsChange{
-			Set: api.QueueOptions{Labels: []api.Label{{Name: "team", Value: "billing"}}, DeadLetterTarget: "failed"}, RemoveLabels: []string{"old"}}}),
+			Set: api.QueueOptions{Labels: []api.Label{{Name: "team", Value: "billing"}}, DeadLetterTarget: "failed",
+				Rules: api.QueueRules{ExpiresAfterMs: 60_000, MaxReady: api.LimitOf(0)}}, RemoveLabels: []string{"old"}, RemoveRules: api.RuleAutoDelete}}),
 		of("topiccreate", OpTopicCreate, 31, TopicCreate{OpHeader: head(59), Topic: "events", Settings: api.TopicSettings{DedupMs: 60000, DedupCapacity: 1000}, IfMissing: true}),
 		of("topicdelete", OpTopicDelete, 32, TopicDelete{OpHeader: head(60), Topic: "events", IfUnused: true}),
 		of("subscribe", OpSubscribe, 33, Subscribe{OpHeader: head(61), Topic: "events", Queue: "audit", Filter: "order.*.paid", Required: true, Session: true,

@@ -12,7 +12,7 @@ var (
 	tooLarge  = Draft{Record: record(1, nil, make([]byte, api.MaxMessageBytes+1)), Size: api.MaxMessageBytes + 1, Fault: api.CodeTooLarge}
 	large     = Draft{Record: record(1, nil, make([]byte, 600<<10)), Size: 600 << 10}
 	unknown   = Draft{Record: record(1, []byte{99, 1, 7}, []byte("u")), Size: 1, Fault: api.CodeInvalid}
-	newer     = Draft{Record: record(2, nil, []byte("n")), Size: 1, Fault: api.CodeInvalid}
+	newer     = Draft{Record: record(3, nil, []byte("n")), Size: 1, Fault: api.CodeInvalid}
 	truncated = Draft{Record: record(1, nil, []byte("body"))[:18], Size: 4, Fault: api.CodeInvalid}
 	empty     = Draft{Record: record(1, nil, nil)}
 )

@@ -18,7 +18,29 @@ func TestQueueOptionsOnAClusterWithUsersAndShards(t *testing.T) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1, Secure: true})
 	testLabelsAndBackup(t, r)
 	testPurgeAndConflict(t, r)
+	testRules(t, r)
 	testDeadLetterTarget(t, r)
+}
+
+func testRules(t *testing.T, r *shardRig) {
+	const create = "queue create ruled.a --max-ready 0 --max-ready-bytes 1KiB --max-priority 5 --auto-delete --expires-after 1h"
+	r.ok(create, create)
+	r.fails(ExitRefused, "other settings or options", "queue create ruled.a --max-ready 1")
+	r.fails(ExitUsage, "--max-priority: .* within 0 and 31", "queue update ruled.a --max-priority 32")
+	require.Contains(t, r.ok("explain ruled.a"), "drops the oldest")
+	r.ok("queue update ruled.a --max-ready off --auto-delete=false --refuse-when-full", "publish ruled.a kept")
+	const options = `Options: +deleted when unused for 1h0m0s; refuses more than 1,?024 ready bytes; highest priority 5\n`
+	require.Regexp(t, options, r.ok("queue show ruled.a"))
+
+	_, err := r.admin.CreateQueueWithOptions(t.Context(), "ruled.owned", client.QueueSettings{}, client.QueueOptions{Owned: true})
+	require.NoError(t, err)
+	file := filepath.Join(t.TempDir(), "backup")
+	r.fails(ExitRefused, "another session owns.*--force", "queue delete ruled.owned")
+	r.ok("backup create "+file, "queue delete ruled.a", "queue delete ruled.owned --force")
+	ran := r.run("backup restore " + file + " --queues ruled.>")
+	require.Zero(t, ran.code, ran.err)
+	require.Contains(t, ran.err, "Left out: the queue ruled.owned")
+	require.Regexp(t, options, r.ok("queue show ruled.a"))
 }
 
 func testDeadLetterTarget(t *testing.T, r *shardRig) {
