@@ -100,9 +100,13 @@ func New(o Options) (*Broker, error) {
 // connect gives a new shard its watches, and starts its dispatcher and its forwarder of dead letters.
 func (b *Broker) connect(sh *shard) {
 	sh.watches = watch.NewShard(watch.ShardOptions{Node: b.o.Node, Group: sh.group, Relay: b.relay, Leader: sh.leader})
-	forwarder := deadletter.New(deadletter.Options{
-		Node: b.o.Node, Logger: b.log, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
-		Moved: func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
+	sh.forwarder = deadletter.New(deadletter.Options{
+		Node: b.o.Node, Logger: b.log, MessageMax: b.o.MessageMax, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
+		Moved:   func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
+		Dropped: func(letters int) { b.metrics.unroutableLetters.Add(float64(letters)) },
+		Unreadable: func(id api.MessageID, err error) {
+			frames.LogUnreadable(b.o.Refusals, "dead letter not routed", sh.id, id.Index, id.Position, err)
+		},
 	})
 	sh.dispatcher = b.dispatch.Open(sh.group, dispatch.GroupOptions{
 		Alarms: func() dispatch.Alarms {
@@ -114,17 +118,17 @@ func (b *Broker) connect(sh *shard) {
 		RouteChanged: func() {
 			b.comparer.routeChanged()
 			sh.watches.RouteChanged()
-			forwarder.LeaderChanged()
+			sh.forwarder.LeaderChanged()
 		},
 		RefuseAmend: sh.refuseAmend,
 		Applied: func(a fsm.Activity) {
 			sh.watches.Applied(a)
-			forwarder.Changed(a.Forwardings)
+			sh.forwarder.Changed(a.Forwardings)
 		},
 	})
 	ctx, stop := context.WithCancel(b.ctx)
 	sh.stopForwarder = stop
-	b.loops.Go(func() { forwarder.Run(ctx) })
+	b.loops.Go(func() { sh.forwarder.Run(ctx) })
 }
 
 // OpenGroup adds a replica, or replaces that of the same group. The old one must be closed, and

@@ -168,7 +168,7 @@ func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Q
 		if id, _ := s.QueueID(q.Name); polled(id) {
 			reasons = reasonsOfPolled(s, id, reasons)
 		}
-		x.Reasons = append(x.Reasons, reasons...)
+		x.Reasons = slices.Concat(x.Reasons, reasons, routeReasons(s, sh, q.Name))
 		reply.Index = s.Index()
 	})
 	if !ok {
@@ -344,6 +344,9 @@ func reasonsOfPolled(s *fsm.View, queueID uint64, reasons []transport.ExplainRea
 
 // targetFault returns why dead letters cannot be moved to their target, and the way out.
 func targetFault(y *fsm.ExplainedCause) string {
+	if y.Routed {
+		return routeFault(y)
+	}
 	switch y.Kind {
 	case api.ExplainTargetMissing:
 		return "the shard has no such queue. Create it, or change the target"
@@ -354,4 +357,32 @@ func targetFault(y *fsm.ExplainedCause) string {
 			"Give the right back, or set the target again as a user who has it"
 	}
 	return "its limit in bytes is below the size of each. Raise the limit, or redrive them to another queue"
+}
+
+// routeFault is like targetFault, for letters that go through an exchange.
+func routeFault(y *fsm.ExplainedCause) string {
+	switch y.Kind {
+	case api.ExplainTargetFull:
+		return "a queue behind this exchange is full, or too small for the oldest letter. Consume its messages, or raise its limits"
+	case api.ExplainTargetDenied:
+		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
+			"Give the right back, or set the exchange again as a user who has it"
+	}
+	return "the oldest letter is for another shard. Change the dead-letter exchange, or move or delete the letter"
+}
+
+// routeReasons returns why the leader's forwarder does not route the dead letters of a queue. name may
+// be that of its dead-letter queue.
+func routeReasons(s *fsm.View, sh *shard, name string) []transport.ExplainReason {
+	id, _ := s.QueueID(strings.TrimSuffix(name, api.DeadLetterSuffix))
+	o, ok := sh.forwarder.Obstacle(id)
+	if !ok {
+		return nil
+	}
+	f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
+	if !f.Route.Set || f.Obstacle != "" {
+		return nil
+	}
+	y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: true}
+	return []transport.ExplainReason{{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(&y)}}
 }

@@ -22,26 +22,27 @@ const replicaQueues = 100
 type metrics struct {
 	b *Broker
 
-	published   prometheus.Counter
-	confirmed   prometheus.Counter
-	delivered   prometheus.Counter
-	forwarded   prometheus.Counter
-	settled     *prometheus.CounterVec
-	settles     [api.ActionExtend + 1]prometheus.Counter // elements of settled, by action
-	replies     prometheus.Counter                       // element of settled
-	answers     *prometheus.CounterVec                   // by code
-	refusals    *prometheus.CounterVec
-	busy        *prometheus.CounterVec // by cause
-	entries     dispatch.Metrics
-	answerTime  prometheus.Histogram
-	waiting     *timeHistogram
-	handling    *timeHistogram
-	lateness    map[string]prometheus.Observer // by clock
-	connections prometheus.Gauge
-	opened      prometheus.Counter // connections
-	diskFree    prometheus.Gauge
-	diskLow     prometheus.Gauge
-	queues      *queueMetrics
+	published         prometheus.Counter
+	confirmed         prometheus.Counter
+	delivered         prometheus.Counter
+	forwarded         prometheus.Counter
+	unroutableLetters prometheus.Counter
+	settled           *prometheus.CounterVec
+	settles           [api.ActionExtend + 1]prometheus.Counter // elements of settled, by action
+	replies           prometheus.Counter                       // element of settled
+	answers           *prometheus.CounterVec                   // by code
+	refusals          *prometheus.CounterVec
+	busy              *prometheus.CounterVec // by cause
+	entries           dispatch.Metrics
+	answerTime        prometheus.Histogram
+	waiting           *timeHistogram
+	handling          *timeHistogram
+	lateness          map[string]prometheus.Observer // by clock
+	connections       prometheus.Gauge
+	opened            prometheus.Counter // connections
+	diskFree          prometheus.Gauge
+	diskLow           prometheus.Gauge
+	queues            *queueMetrics
 
 	failedLogins *prometheus.CounterVec // by door
 	auditLost    prometheus.Counter
@@ -96,7 +97,8 @@ func newMetrics(b *Broker) *metrics {
 	m.published = counter("published_messages_total", "Messages that clients of this node published and that were confirmed or refused.")
 	m.confirmed = counter("confirmed_messages_total", "Published messages that were confirmed.")
 	m.delivered = counter("delivered_messages_total", "Messages sent to consumers connected to this node.")
-	m.forwarded = counter("forwarded_dead_letters_total", "Dead letters that this node, as the leader, has moved to the dead-letter targets of their queues.")
+	m.forwarded = counter("forwarded_dead_letters_total", "Dead letters that this node, as the leader, has moved to the dead-letter targets or through the dead-letter exchanges of their queues.")
+	m.unroutableLetters = counter("unroutable_dead_letters_total", "Dead letters that this node, as the leader, has dropped because their exchange led to no queue, or only in a circle.")
 	m.settled = vec("settles_total", "Settles that clients of this node sent.", "action")
 	for a, name := range actionNames {
 		m.settles[a] = m.settled.WithLabelValues(name)

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/ferrymq/ferrymq/broker/internal/deadletter"
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
 	"github.com/ferrymq/ferrymq/fsm"
@@ -27,6 +28,7 @@ type shard struct {
 	watches    *watch.Shard
 	local      atomic.Pointer[replica] // nil: this node has no replica
 
+	forwarder     *deadletter.Forwarder
 	stopForwarder func()
 
 	leaseEnd atomic.Int64 // of contentsLease, in broker time

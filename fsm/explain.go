@@ -21,6 +21,7 @@ type ExplainedCause struct {
 	Of          uint64 // ExplainNoCredit: connected consumers
 	Held        uint64 // ExplainNoCredit, ExplainAloneWaits: messages that the consumers have and did not settle
 	ByHand      bool   // ExplainBreakerOpen: open until an operator closes it
+	Routed      bool   // ExplainTargetFull, -Denied, -Missing: the letters have an exchange in place of a target
 	Full        bool   // ExplainMissed: the subscription would accept larger messages if it was empty
 	Refuses     bool   // ExplainReadyLimit: new messages; otherwise it drops the oldest
 	Detached    bool   // ExplainOwned: the owner is not connected

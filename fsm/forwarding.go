@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"cmp"
+
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -52,15 +54,17 @@ func (s *View) Forwardings(after uint64, limit int) (ids []uint64, last uint64) 
 	return ids, last
 }
 
+// defaultExchangeName is what an explanation calls the default exchange, as RabbitMQ does.
+const defaultExchangeName = "amq.default"
+
 // Forwarding is the next step for the dead letters of a queue with a target.
 type Forwarding struct {
 	From, To string // the dead-letter queue and the target
 	Owner    string // "": the target was set before the cluster had users, and needs no rights
 	Letters  uint64 // that are ready in From
 
-	// With a route, To is its exchange, and there are no Items.
-	Route  api.DeadLetterRoute
-	Leased uint64 // letters of From
+	// With a route, To names its exchange, and RoutedLetters has the letters in place of Items.
+	Route api.DeadLetterRoute
 
 	Items []api.AmendItem // letters that can be moved now, oldest first
 	// Obstacle is why other letters cannot be moved: api.ExplainTargetMissing, -Denied, -Full or
@@ -94,13 +98,13 @@ func (s *View) Forwarding(queueID uint64, from LetterCursor, limit int) (f Forwa
 	}
 	f = Forwarding{From: letters.name, To: q.options.DeadLetterTarget, Owner: q.options.owner, Letters: letters.ready()}
 	if f.Route = q.options.Rules.DeadLetterRoute; f.Route.Set {
-		f.To, f.Leased = f.Route.Exchange, uint64(letters.leased.Len())
+		f.To = cmp.Or(f.Route.Exchange, defaultExchangeName)
 	}
 	targetID, exists := s.names.Get(f.To)
 	switch to, _ := s.queues.Get(targetID); {
 	case !ownerMayForward(s, q):
 		f.Obstacle = api.ExplainTargetDenied
-	case f.Route.Set: // the forwarder takes the letters
+	case f.Route.Set: // only the result of a commit shows other obstacles
 	case !exists:
 		f.Obstacle = api.ExplainTargetMissing
 	default:
@@ -162,7 +166,7 @@ func (e *explainer) forwarding() {
 		id = e.q.source
 	}
 	f, _ := e.s.Forwarding(id, LetterCursor{}, api.MaxItems)
-	y := ExplainedCause{Kind: f.Obstacle, Count: f.Letters - uint64(len(f.Items)), Name: f.To, Note: f.Owner}
+	y := ExplainedCause{Kind: f.Obstacle, Count: f.Letters - uint64(len(f.Items)), Name: f.To, Note: f.Owner, Routed: f.Route.Set}
 	if f.Obstacle == api.ExplainTargetTooSmall {
 		y.Count = f.TooLarge
 	}

@@ -66,6 +66,9 @@ func (s *State) checkSettles(x *session, items []api.SettleItem, lateAcks bool) 
 // checkSettle returns the queue of a settle, or why it is refused. With lateAcks it also accepts
 // the ack of a taken lease that has run out, see lateAckTarget.
 func (s *State) checkSettle(x *session, it *api.SettleItem, lateAcks bool) (*queue, api.Verdict) {
+	if it.Action == api.ActionForward {
+		return checkForward(s, it)
+	}
 	if it.Action < api.ActionAck || it.Action > api.ActionExtend {
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
@@ -157,6 +160,9 @@ func (s *State) settle(q *queue, it *api.SettleItem) {
 		l.flags |= flagExtended
 		q.leased.Set(it.Place, l)
 		s.trace.message(api.TraceExtended, q, l.index, l.position, c, l.token, "")
+		return
+	case api.ActionForward:
+		removeForwarded(s, q, it)
 		return
 	case api.ActionAck:
 		e.outcome = toDone

@@ -136,7 +136,7 @@ type Item struct {
 	Incarnation uint64 `json:"q"`
 	Place       uint64 `json:"place"`
 	Token       uint64 `json:"token"`
-	Action      string `json:"action"` // "ack", "nack", "reject", "extend"; "reply"
+	Action      string `json:"action"` // "ack", "nack", "reject", "extend", "forward"; "reply"
 	Reason      string `json:"reason,omitempty"`
 	DelayMillis uint32 `json:"delay,omitempty"`
 	Error       string `json:"error,omitempty"`

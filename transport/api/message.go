@@ -39,6 +39,10 @@ const (
 	ActionNack   Action = 2 // requeue at the same position, for another attempt
 	ActionReject Action = 3 // move to the dead-letter queue
 	ActionExtend Action = 4 // renew the lease
+
+	// ActionForward removes a dead letter that is not leased; Token is the index of its ID. Only the
+	// leader's forwarder uses it, and nodes refuse it from clients.
+	ActionForward Action = 5
 )
 
 // Reason is the reason of a nack.

@@ -1,11 +1,15 @@
-// Package deadletter moves dead letters on to the dead-letter targets of their queues. It runs on the
-// leader of a shard, and changes the state only by the commands of an ordinary client.
+// Package deadletter moves dead letters on to the dead-letter targets of their queues, or routes them
+// through their dead-letter exchanges. It runs on the leader of a shard, and changes the state only by
+// commands in a session.
 //
 // Each batch of letters is moved in a session of the target's owner, which is opened and ended with
 // it. The session is attached with the revision of the rules that allowed the move, so the state
 // machine refuses the move if the owner has lost a right since. A move names each letter by its place
 // and ID. So it is harmless to repeat one whose outcome is unknown, and the package keeps nothing that
 // the next leader would need.
+//
+// forwarder.go has the loop and the moves to a queue. route.go has the moves through an exchange, for
+// which letter.go makes a copy of each letter and history.go its header x-death.
 package deadletter
 
 import (
@@ -37,8 +41,9 @@ const (
 
 // Options are the options of a Forwarder. All are required.
 type Options struct {
-	Node   string // the name of this node
-	Logger *slog.Logger
+	Node       string // the name of this node
+	Logger     *slog.Logger
+	MessageMax int // a letter gets its history only if it stays within this size
 
 	// View calls f with this node's state, between two entries.
 	View func(f func(*fsm.View))
@@ -52,6 +57,12 @@ type Options struct {
 
 	// Moved counts forwarded letters.
 	Moved func(letters int)
+
+	// Dropped counts letters that an exchange has routed to no queue.
+	Dropped func(letters int)
+
+	// Unreadable reports a letter whose record this node cannot read.
+	Unreadable func(id api.MessageID, err error)
 }
 
 // Forwarder forwards the dead letters of one shard.
@@ -60,20 +71,25 @@ type Forwarder struct {
 	wake   chan struct{}     // capacity 1
 	queues map[uint64]*queue // by ID: those that have letters to forward; Run owns it
 
-	mu       sync.Mutex
-	reported map[uint64]bool // queues that entries have changed since the last round
-	rescan   bool            // the leader has changed since then
+	mu        sync.Mutex
+	reported  map[uint64]bool     // queues that entries have changed since the last round
+	rescan    bool                // the leader has changed since then
+	obstacles map[uint64]Obstacle // of some of the queues
 }
 
 // queue is a queue whose dead letters wait for the forwarder.
 type queue struct {
-	cursor    fsm.LetterCursor
+	cursor    fsm.LetterCursor // for a target
+	pace      pace             // for an exchange
 	notBefore time.Time
 }
 
 // New returns a Forwarder. It does nothing until Run is called.
 func New(o Options) *Forwarder {
-	return &Forwarder{o: o, wake: make(chan struct{}, 1), queues: map[uint64]*queue{}, reported: map[uint64]bool{}}
+	return &Forwarder{
+		o: o, wake: make(chan struct{}, 1), queues: map[uint64]*queue{},
+		reported: map[uint64]bool{}, obstacles: map[uint64]Obstacle{},
+	}
 }
 
 // LeaderChanged makes the forwarder look at all queues, if this node now leads. It returns at once.
@@ -128,7 +144,7 @@ func (f *Forwarder) takeReported() []uint64 {
 	f.reported, f.rescan = map[uint64]bool{}, false
 	f.mu.Unlock()
 	if rescan {
-		clear(f.queues) // the replica may be another one
+		f.forgetAll() // the replica may be another one
 	}
 	for last := uint64(0); rescan && f.o.Leads(); rescan = last != 0 {
 		var ids []uint64
@@ -140,17 +156,25 @@ func (f *Forwarder) takeReported() []uint64 {
 	return slices.Sorted(maps.Keys(reported))
 }
 
+func (f *Forwarder) forgetAll() {
+	clear(f.queues)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	clear(f.obstacles)
+}
+
 // move is a batch of letters on its way.
 type move struct {
 	fsm.Forwarding
 	queueID uint64
-	result  <-chan transport.Result // of the Amend
+	routed  int                     // letters of a Commit
+	result  <-chan transport.Result // of the Amend or Commit
 }
 
 // round moves one batch of each queue that has one, and waits for the results.
 func (f *Forwarder) round(ctx context.Context, ids []uint64) {
 	if !f.o.Leads() {
-		clear(f.queues)
+		f.forgetAll()
 		return
 	}
 	var moves []move
@@ -162,7 +186,11 @@ func (f *Forwarder) round(ctx context.Context, ids []uint64) {
 	for i := range moves {
 		select {
 		case r := <-moves[i].result:
-			f.finish(&moves[i], &r)
+			if m := &moves[i]; m.Route.Set {
+				f.finishCommit(m, &r)
+			} else {
+				f.finishAmend(m, &r)
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -178,47 +206,56 @@ func (f *Forwarder) begin(id uint64) (m move, ok bool) {
 	if time.Now().Before(q.notBefore) {
 		return m, false
 	}
-	var revision uint64
+	var rules *access.Rules
+	var letters fsm.RoutedLetters
 	f.o.View(func(s *fsm.View) {
 		m.Forwarding, ok = s.Forwarding(id, q.cursor, batchLetters)
-		revision = s.Access().Rules.Revision()
+		if rules = s.Access().Rules; m.Route.Set && m.Obstacle == "" {
+			letters = s.RoutedLetters(id, q.pace.limit()+unreadableLetters)
+		}
 	})
+	if len(letters.Letters) == 0 {
+		f.setObstacle(id, Obstacle{})
+	}
 	if !ok {
 		delete(f.queues, id)
 		return m, false
 	}
-	f.queues[id], q.cursor = q, m.Next
-	if len(m.Items) == 0 {
-		return m, false
+	f.queues[id], q.cursor, m.queueID = q, m.Next, id
+	switch {
+	case len(m.Items) > 0:
+		x := &command.Amend{Queue: m.From, Action: api.AmendMove, To: m.To, Items: m.Items}
+		m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
+	case len(letters.Letters) > 0:
+		if x := f.commitOf(&m, &letters, rules); x != nil {
+			m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
+		}
 	}
-	m.queueID, m.result = id, f.propose(&m.Forwarding, revision)
-	return m, true
+	return m, m.result != nil
 }
 
-// propose proposes a move in a new session of the owner.
-func (f *Forwarder) propose(x *fsm.Forwarding, revision uint64) <-chan transport.Result {
+// propose proposes a command in a new session of the owner. It fills in head, which is that of the command.
+func (f *Forwarder) propose(x command.Command, head *command.OpHeader, owner string, revision uint64) <-chan transport.Result {
 	const epoch, connection = 1, 1
 	var id api.SessionID
 	var secret command.SecretHash
 	rand.Read(id[:])
 	rand.Read(secret[:])
-	principal := x.Owner
+	*head = command.OpHeader{Session: id, Epoch: epoch, Connection: connection, Number: 1}
+	principal := owner
 	if principal == access.AnonymousUser {
 		principal = "" // as sessions store it
 	}
 	return f.o.Propose(id,
 		&command.Open{Session: id, Secret: secret, Principal: principal, IdleExpiryMillis: api.MinIdleExpiryMillis},
 		&command.Attach{Session: id, Secret: secret, Principal: principal, Epoch: epoch, Connection: connection, Node: f.o.Node, Revision: revision},
-		&command.Amend{
-			OpHeader: command.OpHeader{Session: id, Epoch: epoch, Connection: connection, Number: 1},
-			Queue:    x.From, Action: api.AmendMove, To: x.To, Items: x.Items,
-		},
+		x,
 		&command.End{Session: id, Epoch: epoch, Connection: connection},
 	)[2]
 }
 
-// finish counts the letters that a move has moved. The entry has reported the queue again if it has more.
-func (f *Forwarder) finish(m *move, r *transport.Result) {
+// finishAmend counts the letters that a move has moved. The entry has reported the queue again if it has more.
+func (f *Forwarder) finishAmend(m *move, r *transport.Result) {
 	moved := 0
 	for i := range m.Items {
 		if len(r.Items) == 0 && r.Code == api.CodeOK || i < len(r.Items) && r.Items[i].Code == api.CodeOK {

@@ -1,0 +1,144 @@
+package deadletter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// The header x-death is the history of a dead letter as RabbitMQ writes it: an array of tables, the
+// newest first, with one table for each pair of queue and reason.
+
+const (
+	historyHeader = "x-death"
+	firstPrefix   = "x-first-death-"
+	lastPrefix    = "x-last-death-"
+
+	reasonRejected = "rejected"
+)
+
+// reasons has RabbitMQ's names for the reasons of a death.
+var reasons = map[string]string{
+	api.DeathRejected: reasonRejected, api.DeathGroup: reasonRejected,
+	api.DeathExpired: "expired", api.DeathOverflow: "maxlen", api.DeathFailures: "delivery_limit",
+}
+
+// death is one death of a message. Its names are those that AMQP programs know.
+type death struct {
+	queue, reason string
+	at            time.Time
+	exchange      string // of the publish that brought the message into the queue, like key
+	key           string
+	expiration    string // the property that the message had
+}
+
+// entry is one table of a history.
+type entry struct {
+	queue, reason string
+	count         int64
+	fields        table.Table // without the count
+}
+
+// history is the decoded header x-death.
+type history []entry
+
+// historyOf returns the history in a message's headers. A publisher can set the header to anything.
+// Of several tables with the same queue and reason the first is kept; if it has no count, they are counted.
+func historyOf(headers table.Table) (h history) {
+	type place struct {
+		index   int
+		counted bool
+	}
+	seen := map[[2]string]place{}
+	list, _ := headers.Get(historyHeader)
+	for item := range list.Items() {
+		fields, ok := item.Table()
+		if !ok {
+			continue
+		}
+		e := entry{queue: textOf(fields, "queue"), reason: textOf(fields, "reason"), count: 1, fields: fields.Without("count")}
+		key := [2]string{e.queue, e.reason}
+		if first, again := seen[key]; again {
+			if !first.counted {
+				h[first.index].count++
+			}
+			continue
+		}
+		count, _ := fields.Get("count")
+		n, counted := count.Int()
+		e.count = max(n, 1)
+		seen[key], h = place{len(h), counted}, append(h, e)
+	}
+	return h
+}
+
+func textOf(t table.Table, name string) string {
+	v, _ := t.Get(name)
+	text, _ := v.Text()
+	return text
+}
+
+// with returns the history after one more death. An earlier death in the same queue for the same reason
+// is counted again and moves to the front; its time and keys stay.
+func (h history) with(d *death, headers table.Table) history {
+	i := slices.IndexFunc(h, func(e entry) bool { return e.queue == d.queue && e.reason == d.reason })
+	if i < 0 {
+		return slices.Concat(history{{queue: d.queue, reason: d.reason, count: 1, fields: d.fields(headers)}}, h)
+	}
+	again := h[i]
+	again.count = max(again.count, again.count+1) // it does not overflow
+	return slices.Concat(history{again}, h[:i], h[i+1:])
+}
+
+// fields returns the table of a first death. Its routing keys have those of the header CC, but not of BCC.
+func (d *death) fields(headers table.Table) (t table.Table) {
+	keys := []table.Value{table.Text(d.key)}
+	copies, _ := headers.Get("CC")
+	for key := range copies.Items() {
+		if key.Type == table.TypeText {
+			keys = append(keys, key)
+		}
+	}
+	t = table.Append(t, "reason", table.Text(d.reason))
+	t = table.Append(t, "queue", table.Text(d.queue))
+	t = table.Append(t, "time", table.Time(d.at))
+	t = table.Append(t, "exchange", table.Text(d.exchange))
+	t = table.Append(t, "routing-keys", table.Array(keys...))
+	if d.expiration != "" {
+		t = table.Append(t, "original-expiration", table.Text(d.expiration))
+	}
+	return t
+}
+
+// circle returns the queues in which the message has died since it was last rejected. It must not
+// enter them again, or it would circle without end and without any consumer's doing.
+func (h history) circle() (queues []string) {
+	for _, e := range h {
+		if e.reason == reasonRejected {
+			break
+		}
+		queues = append(queues, e.queue)
+	}
+	return queues
+}
+
+// write returns the headers with the history h, whose newest death is d.
+func (h history) write(headers table.Table, d *death) table.Table {
+	if _, diedBefore := headers.Get(historyHeader); !diedBefore {
+		headers = d.summarize(headers, firstPrefix)
+	}
+	items := make([]table.Value, len(h))
+	for i, e := range h {
+		items[i] = table.Nested(append(table.Append(nil, "count", table.Int(e.count)), e.fields...))
+	}
+	return d.summarize(headers.Without(historyHeader).With(historyHeader, table.Array(items...)), lastPrefix)
+}
+
+// summarize returns the headers with the exchange, queue and reason of d behind a prefix.
+func (d *death) summarize(headers table.Table, prefix string) table.Table {
+	exchange, queue, reason := prefix+"exchange", prefix+"queue", prefix+"reason"
+	headers = headers.Without(exchange, queue, reason).With(exchange, table.Text(d.exchange))
+	return table.Append(table.Append(headers, queue, table.Text(d.queue)), reason, table.Text(d.reason))
+}

@@ -1,0 +1,127 @@
+package deadletter
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// persistent is the delivery mode of a message that was not published by AMQP.
+const persistent = 2
+
+// rewriter makes the routed copies of one queue's dead letters.
+type rewriter struct {
+	route      api.DeadLetterRoute
+	queue      string // the native name
+	messageMax int
+
+	// The names that AMQP programs know:
+	queueName, exchangeName string
+}
+
+// originalName returns the name by which AMQP programs know a queue or exchange.
+func originalName(native string, labels []api.Label) string {
+	if i := slices.IndexFunc(labels, func(l api.Label) bool { return l.Name == vhost.NameLabel }); i >= 0 {
+		return vhost.Original(native, map[string]string{vhost.NameLabel: labels[i].Value})
+	}
+	return vhost.Original(native, nil)
+}
+
+// read loads a letter and rewrites it.
+func (w *rewriter) read(letter *fsm.BrowsedMessage) (routed.Address, []byte, error) {
+	stored, err := letter.Body.Load()
+	if err != nil {
+		return routed.Address{}, nil, err
+	}
+	return w.rewrite(stored, letter.Death)
+}
+
+// rewrite returns the address and the record of a letter's copy. It fails only for a corrupt record.
+func (w *rewriter) rewrite(stored []byte, died *api.Death) (routed.Address, []byte, error) {
+	v, err := record.Parse(stored)
+	if err != nil {
+		return routed.Address{}, nil, err
+	}
+	m := v.Message()
+	m.TTLMillis, m.DelayMillis, m.DeliverAtMillis, m.DeadlineMillis, m.DedupID = 0, 0, 0, 0, ""
+	letter, enclosed := w.enclose(m)
+	was := letter.Envelope
+	p, err := table.ReadProperties(was.Properties)
+	if err != nil {
+		return routed.Address{}, nil, err
+	}
+	d := death{
+		queue: w.queueName, reason: reasons[died.Reason], at: time.UnixMilli(died.AtMs),
+		exchange: was.Exchange, key: was.Keys[0], expiration: p.Expiration,
+	}
+	h, keys := historyOf(p.Headers).with(&d, p.Headers), was.Keys
+	if w.route.HasKey {
+		keys, p.Headers = []string{w.route.Key}, p.Headers.Without("CC")
+	}
+	p.Expiration, p.Flags = "", p.Flags&^table.HasExpiration
+	to := w.address(keys, h)
+
+	// The copy has as much as fits: the history, or else the new exchange and keys, or else nothing new.
+	for _, headers := range [...]table.Table{h.write(p.Headers, &d), p.Headers} {
+		p.Headers = headers
+		letter.Envelope = &record.Envelope{Exchange: w.exchangeName, Keys: keys, Properties: p.AppendTo(nil)}
+		if enclosed && record.LogicalSize(&letter) <= w.messageMax {
+			if data, err := record.Append(nil, &letter); err == nil {
+				return to, data, nil
+			}
+		}
+	}
+	data, err := record.Append(nil, &m)
+	return to, data, err
+}
+
+// enclose gives a message of another protocol the envelope of a publish to its queue. If its headers do
+// not fit into one, it returns false and a message that has only that envelope.
+func (w *rewriter) enclose(m record.Message) (record.Message, bool) {
+	if m.Envelope != nil {
+		return m, true
+	}
+	p := table.Properties{DeliveryMode: persistent, ReplyTo: vhost.Original(m.ReplyTo, nil)}
+	if m.Priority != nil {
+		p.Priority = *m.Priority
+	}
+	e := record.Envelope{Keys: []string{w.queueName}, Properties: p.AppendTo(nil)}
+	if enclosed, err := m.Enclose(e, record.Message{}); err == nil {
+		return enclosed, true
+	}
+	return record.Message{Envelope: &e}, false
+}
+
+// address returns where a letter with these keys and this history goes.
+func (w *rewriter) address(keys []string, h history) routed.Address {
+	host := vhost.Of(w.queue)
+	to := routed.Address{Exchange: w.route.Exchange, DeadLetter: true}
+	for _, key := range keys {
+		if to.Exchange == "" {
+			key = w.native(host, key)
+		}
+		if len(key) <= api.MaxRouteKeyBytes && len(to.Keys) < api.MaxRouteKeys { // the first always is
+			to.Keys = append(to.Keys, key)
+		}
+	}
+	circle := h.circle()
+	for _, queue := range circle[:min(len(circle), api.MaxRouteKeys)] {
+		to.Except = append(to.Except, w.native(host, queue))
+	}
+	return to
+}
+
+// native returns the native name of a queue. That of a queue which AMQP did not create may be one
+// that nothing maps to.
+func (w *rewriter) native(host vhost.Name, queue string) string {
+	if queue == w.queueName {
+		return w.queue
+	}
+	return host.Map(queue)
+}
