@@ -264,7 +264,9 @@ func (m *manager) deliver(in *transport.Delivery, now time.Time) {
 	if m.session == nil || in.Handle != m.session.handle {
 		return // for an expired session
 	}
-	if k := m.consumerOf(in.Consumer); k != nil {
+	if k := m.consumerOf(in.Consumer); k != nil && k.stream != nil {
+		k.stream.receive(in, m.phase == phaseLive, now)
+	} else if k != nil {
 		k.receive(in, now)
 	} else if in.Consumer&takeBit == 0 {
 		m.cancelStray(in.Consumer)

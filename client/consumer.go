@@ -349,6 +349,9 @@ func (k *Consumer) expired(why *Error) {
 	for _, d := range k.ready {
 		d.number = 0 // not an assignment of the new session
 	}
+	if s := k.stream; s != nil {
+		s.early, s.last = nil, 0
+	}
 	clear(k.recent)
 	k.ring, k.oldest = nil, 0
 	k.receivedThrough, k.startedThrough, k.creditedThrough, k.startedBytes = 0, 0, 0, 0

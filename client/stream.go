@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -29,7 +30,11 @@ type StreamOptions struct {
 type Stream struct {
 	k       *Consumer
 	deliver func([]*Delivery)
-	arrived []*Delivery // not handed over yet; the manager's
+
+	// The manager owns the rest.
+	arrived []*Delivery          // not handed over yet
+	early   []transport.Delivery // arrived while the session was detached; by token
+	last    uint64               // the highest token that was handed over
 }
 
 // Stream attaches a consumer to a queue. ctx limits only the wait for that. The Stream runs until Cancel
@@ -121,9 +126,41 @@ func (s *Stream) Cancel(ctx context.Context) error {
 	}
 }
 
-// add starts a delivery that has arrived. The consumer's mutex is held.
+// A Stream hands its deliveries over in the order of their tokens, and each one once. A node may send
+// them in another order:
+//
+//   - If its link to the leader broke, it may have missed some. The attach that follows sends them again.
+//     So deliveries that arrive before the answer to this attach wait until one with a higher token comes.
+//   - A former leader may send its last ones late, when they are settled and forgotten. So a delivery with
+//     an old token is returned. The cluster refuses that, unless the Stream has never got it.
+
+// receive takes a delivery from the manager. attached says whether the session is.
+func (s *Stream) receive(in *transport.Delivery, attached bool, now time.Time) {
+	i, known := slices.BinarySearchFunc(s.early, in.Token, func(d transport.Delivery, token uint64) int { return cmp.Compare(d.Token, token) })
+	if !attached {
+		if !known {
+			s.early = slices.Insert(s.early, i, *in)
+		}
+		return
+	}
+	for j := range i {
+		s.k.receive(&s.early[j], now)
+	}
+	if known {
+		i++
+	}
+	clear(s.early[:i])
+	s.early = s.early[i:]
+	s.k.receive(in, now)
+}
+
+// add starts a delivery that the consumer does not have yet. The consumer's mutex is held.
 func (s *Stream) add(d *Delivery) {
-	d.state = stateStarted
+	if d.Token <= s.last {
+		s.k.returnMessage(d)
+		return
+	}
+	d.state, s.last = stateStarted, d.Token
 	if len(s.arrived) == 0 {
 		m := s.k.lane().m
 		m.streams = append(m.streams, s)

@@ -154,7 +154,7 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 	}
 	line("commands", c.commands, commandsMin)
 	for k := command.KindLeader; int(k) <= command.Kinds; k++ {
-		if k >= command.KindAccessSet && k != command.KindTake {
+		if k >= command.KindAccessSet && k != command.KindTake && k != command.KindSetCredit {
 			continue // the model has no users and no layout; fsm/access_test.go and fsm/ownership_test.go have random changes of them
 		}
 		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/100)

@@ -15,12 +15,25 @@ func (g *generator) consume(t *rapid.T) Command {
 	}
 	return Command{Command: &command.Consume{
 		OpHeader: h, Consumer: uint32(pick(t, 1, 4, "consumer")), Queue: g.queue(t),
-		CreditMessages: uint32(choose(t, "credit", 0, 1, 2, 3, 5, 8, 5000)),
+		CreditMessages: uint32(choose(t, "credit", 0, 1, 2, 3, 5, 8, 5000, 65536)),
 		CreditBytes:    uint32(choose(t, "bytes", 0, 0, 20, 60, 100)),
 		Concurrency:    uint32(choose(t, "concurrency", 0, 1, 2, 3)),
+		Sole:           percent(t, "sole") >= 92,
 		NoAck:          percent(t, "noack") < 25,
 		LeaseMillis:    uint32(choose(t, "lease", 0, 0, 1000, 5000, 60000, 999)),
 	}}
+}
+
+func (g *generator) setCredit(t *rapid.T) Command {
+	x := &command.SetCredit{
+		OpHeader: g.header(t), Consumer: uint32(pick(t, 1, 4, "consumer")),
+		CreditMessages: uint32(choose(t, "credit", 0, 1, 1, 2, 3, 8, 65535, 65536)),
+		CreditBytes:    uint32(choose(t, "bytes", 0, 0, 20, 60, 100)),
+	}
+	if s := g.m.sessions[x.Session]; s != nil && len(s.consumers) > 0 && percent(t, "running") < 90 {
+		x.Consumer = choose(t, "consumer", s.consumerList()...).number
+	}
+	return Command{Command: x}
 }
 
 func (g *generator) cancel(t *rapid.T) Command {

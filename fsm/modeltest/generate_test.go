@@ -80,6 +80,7 @@ var weights = []struct {
 	{25, (*generator).open},
 	{24, (*generator).credit},
 	{30, (*generator).cancel},
+	{30, (*generator).setCredit},
 	{30, (*generator).update},
 	{36, (*generator).changeOptions},
 	{110, (*generator).changeExchanges},

@@ -168,6 +168,8 @@ func (m *Model) numbered(c Command, got fsm.Result) (o Outcome, numbered bool) {
 		return run(&x.OpHeader, len(x.Items), func() Outcome { return m.settle(x) })
 	case *command.Consume:
 		return run(&x.OpHeader, 0, func() Outcome { return m.consume(x) })
+	case *command.SetCredit:
+		return run(&x.OpHeader, 0, func() Outcome { return m.setCredit(x) })
 	case *command.Cancel:
 		return run(&x.OpHeader, 0, func() Outcome { return m.cancel(x) })
 	case *command.QueueCreate:

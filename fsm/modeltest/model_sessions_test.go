@@ -175,7 +175,9 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	fill(&asked.CreditBytes, api.DefaultCreditBytes)
 	fill(&asked.Concurrency, api.DefaultConcurrency)
 	switch {
-	case asked.CreditMessages > api.MaxCreditMessages, asked.CreditBytes > api.MaxCreditBytes,
+	case asked.Sole && m.version < 3:
+		return answer(api.CodeUnsupported)
+	case !m.allowsCredit(asked.CreditMessages, asked.CreditBytes),
 		asked.Concurrency > api.MaxConcurrency,
 		asked.LeaseMillis != 0 && (asked.LeaseMillis < api.MinLeaseMillis || asked.LeaseMillis > api.MaxLeaseMillis):
 		return answer(api.CodeInvalid)
@@ -194,11 +196,10 @@ func (m *Model) consume(x *command.Consume) Outcome {
 	if m.locked(q, x.Session) {
 		return q.lock()
 	}
-	credit := uint64(asked.CreditMessages)
-	for _, other := range s.consumers {
-		credit += uint64(other.options.CreditMessages)
+	if o, refused := q.refusesBeside(asked.Sole); refused {
+		return o
 	}
-	if len(s.consumers) >= api.MaxConsumersPerSession || credit > api.MaxSessionCredit {
+	if len(s.consumers) >= m.consumersMax() || m.creditBeside(s, nil)+int(asked.CreditMessages) > api.MaxSessionCredit {
 		return busy(api.CauseSessions)
 	}
 	c := &consumer{session: s, number: x.Consumer, serial: m.nextSerial(), queue: q, options: asked}

@@ -196,7 +196,7 @@ func (m *Model) endLease(msg *message, e ending) {
 	if e.failed && !e.uncounted {
 		msg.failures++
 	}
-	if e.crash && q.dlq != nil {
+	if e.crash && q.dlq != nil && (m.version < 3 || q.settings.FailureLimit != api.FailureLimitUnlimited) {
 		msg.suspect = msg.suspect || msg.crashed || m.version < 3
 		msg.crashed = m.version >= 3
 	}

@@ -15,7 +15,8 @@ var kinds = map[command.Kind]string{
 	command.KindAmend: "amend", command.KindBreaker: "breaker", command.KindGroupResume: "group resume",
 	command.KindTenantWeight: "tenant weight", command.KindTopicCreate: "topic create", command.KindTopicDelete: "topic delete",
 	command.KindSubscribe: "subscribe", command.KindRequest: "request", command.KindReply: "reply", command.KindAwait: "await",
-	command.KindUnread: "unread", command.KindQueueOptions: "options", command.KindTake: "take",
+	command.KindSetCredit: "set credit",
+	command.KindUnread:    "unread", command.KindQueueOptions: "options", command.KindTake: "take",
 	command.KindExchangeCreate: "exchange create", command.KindExchangeDelete: "exchange delete", command.KindBind: "bind", command.KindUnbind: "unbind",
 	command.KindQueueTouch: "touch",
 }

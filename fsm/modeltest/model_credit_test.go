@@ -1,0 +1,66 @@
+package modeltest
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func (m *Model) allowsCredit(messages, bytes uint32) bool {
+	return bytes <= api.MaxCreditBytes && (messages <= 4096 || m.version >= 3 && messages <= 65535)
+}
+
+func (m *Model) consumersMax() int {
+	if m.version >= 3 {
+		return 1024
+	}
+	return 256
+}
+
+// creditBeside returns the credit that the consumers of a session use, without one of them.
+func (m *Model) creditBeside(s *session, without *consumer) (sum int) {
+	for _, c := range s.consumers {
+		switch held := len(c.held) + len(c.untaken); {
+		case c == without:
+		case c.closing && m.version >= 3:
+			sum += held
+		default:
+			sum += max(held, int(c.options.CreditMessages))
+		}
+	}
+	return sum
+}
+
+// setCredit replaces the credit of a running consumer.
+func (m *Model) setCredit(x *command.SetCredit) Outcome {
+	s, messages, bytes := m.sessions[x.Session], x.CreditMessages, x.CreditBytes
+	fill(&messages, api.DefaultCreditMessages)
+	fill(&bytes, api.DefaultCreditBytes)
+	c := s.consumers[x.Consumer]
+	switch {
+	case m.version < 3:
+		return answer(api.CodeUnsupported)
+	case !m.allowsCredit(messages, bytes):
+		return answer(api.CodeInvalid)
+	case c == nil || c.closing:
+		return answer(api.CodeNotFound)
+	case m.creditBeside(s, c)+int(messages) > api.MaxSessionCredit:
+		return busy(api.CauseSessions)
+	}
+	c.options.CreditMessages, c.options.CreditBytes = messages, bytes
+	m.updateAvailable(c)
+	return Outcome{Code: api.CodeOK, Value: c.queue.id}
+}
+
+// refusesBeside returns the refusal of a new consumer if it, or one that runs, is sole.
+func (q *queue) refusesBeside(sole bool) (o Outcome, refused bool) {
+	for _, c := range q.consumers {
+		switch {
+		case c.closing || !sole && !c.options.Sole:
+		case c.session.attached():
+			return Outcome{Code: api.CodeInUse, Cause: api.CauseSoleConsumer}, true
+		default:
+			o, refused = busy(api.CauseSoleDetached), true
+		}
+	}
+	return o, refused
+}
