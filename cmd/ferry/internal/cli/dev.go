@@ -131,6 +131,7 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 		c.Node = fmt.Sprintf("n%d", i+1)
 		c.Data = filepath.Join(dir, c.Node)
 		c.Listen, c.Gossip, c.HTTP, c.API = addrs[i].clients, addrs[i].gossip, addrs[i].http, addrs[i].api
+		c.AMQP = addrs[i].amqp
 		c.Advertise, c.AdvertiseClient, c.AdvertiseGossip = c.Listen, c.Listen, c.Gossip
 		c.Join, c.BootstrapExpect = gossip, devNodes
 		c.Console = config.ConsoleWrite
@@ -140,23 +141,23 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 }
 
 // devAddresses are the addresses of one node, in the order of their ports.
-type devAddresses struct{ clients, gossip, http, api string }
+type devAddresses struct{ clients, gossip, http, api, amqp string }
 
 // addresses returns the addresses of the nodes. It reports a port in use before any node starts. Only
-// the API takes a free port instead, so that it is in the way of no other program.
+// the doors take free ports instead, so that they are in the way of no other program.
 func (f *devFlags) addresses() (all [devNodes]devAddresses, _ error) {
 	listen := func(port int) (net.Listener, error) {
 		return net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port)))
 	}
 	for i := range all {
 		a := &all[i]
-		for j, addr := range []*string{&a.clients, &a.gossip, &a.http, &a.api} {
+		for j, addr := range []*string{&a.clients, &a.gossip, &a.http, &a.api, &a.amqp} {
 			port := 0
 			if f.port != 0 {
 				port = f.port + i*devPortStep + j
 			}
 			l, err := listen(port)
-			if err != nil && addr == &a.api {
+			if err != nil && (addr == &a.api || addr == &a.amqp) {
 				l, err = listen(0)
 			}
 			if err != nil {

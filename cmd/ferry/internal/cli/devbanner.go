@@ -28,6 +28,7 @@ func (a *app) devBanner(settings []*config.Config, console, dir string, temporar
 	}
 	fmt.Fprintf(&b, "\n  console  %s\n", bold(console))
 	fmt.Fprintf(&b, "  api      %s  %s\n", bold("http://"+settings[0].API), dim("HTTP/JSON and SQS; also "+settings[1].API+" and "+settings[2].API))
+	fmt.Fprintf(&b, "  amqp     %s  %s\n", bold("amqp://guest:guest@"+settings[0].AMQP), dim("for RabbitMQ's clients; also "+settings[1].AMQP+" and "+settings[2].AMQP))
 	fmt.Fprintf(&b, "  data     %s\n\nConnect with\n\n  %s\n\nTry, in another terminal\n\n", dir, bold(url))
 	for _, line := range a.firstCommands(url) {
 		fmt.Fprintf(&b, "  %s\n", bold(line))

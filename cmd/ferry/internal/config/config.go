@@ -33,6 +33,7 @@ type Config struct {
 	AdvertiseGossip string // "": Gossip
 	HTTP            string // metrics and health, or HTTPOff
 	API             string // the HTTP API and SQS; "" or HTTPOff: off
+	AMQP            string // "" or HTTPOff: off
 	APIURL          string // how programs reach API, without a final slash; "": as in each request
 
 	Join            []string // gossip addresses of other nodes
@@ -127,6 +128,7 @@ func Default() *Config {
 		Gossip:          "127.0.0.1:7701",
 		HTTP:            "127.0.0.1:7702",
 		API:             HTTPOff,
+		AMQP:            HTTPOff,
 		LogStore:        LogStoreWAL,
 		StoreDeadline:   10 * time.Second,
 		SnapshotBytes:   DefaultSnapshotBytes,

@@ -43,6 +43,7 @@ func options(c *Config) []*option {
 		text("http", &c.HTTP, "address for /metrics, /livez and /readyz, or off"),
 		text("api", &c.API, "address for the HTTP API and for Amazon SQS, such as 127.0.0.1:7703, or off"),
 		text("api-url", &c.APIURL, "URL under which programs reach --api, for the URLs of SQS queues (default: the scheme and host of each request)"),
+		text("amqp", &c.AMQP, "address for AMQP 0-9-1, the protocol of RabbitMQ, such as 127.0.0.1:5672, or off"),
 		list("join", &c.Join, "gossip addresses of other nodes"),
 		number("bootstrap-expect", &c.BootstrapExpect, "form a new cluster when this number of nodes have found each other; 0: never"),
 		text("cluster-key-file", &c.ClusterKeyFile, "file with the secret with which nodes authenticate each other (at least 32 bytes)"),
@@ -190,6 +191,7 @@ func (c *Config) Validate() error {
 	}
 	c.validateAddresses(&m)
 	c.validateAPI(&m)
+	c.validateAMQP(&m)
 	c.validateCluster(&m)
 	c.validateSecurity(&m)
 	c.validateLimits(&m)

@@ -67,9 +67,9 @@ func (c *Config) validateSecurity(m *mistakes) {
 	}
 }
 
-// OffLoopback reports whether other machines can reach the port of clients, of HTTP or of the API.
+// OffLoopback reports whether other machines can reach the port of clients, of HTTP, of the API or of AMQP.
 func (c *Config) OffLoopback() bool {
-	for _, addr := range []string{c.Listen, c.HTTP, c.API} {
+	for _, addr := range []string{c.Listen, c.HTTP, c.API, c.AMQP} {
 		if host, err := splitAddr(addr); err == nil && !loopback(host) {
 			return true
 		}

@@ -23,6 +23,7 @@ type openFiles struct {
 	streams int // of gossip
 	http    int
 	api     int // connections of the HTTP API and SQS
+	amqp    int
 	removed int // files whose space is freed with pauses
 	unused  int // beyond all that, for further replicas
 }
@@ -35,7 +36,7 @@ const (
 	nodesMin   = 24 // three for each of eight other nodes
 	streamsMax = 64
 	httpMax    = 64
-	apiMin     = 4
+	doorMin    = 4
 )
 
 // filesReserved is for store.OpenBodiesMax body files that are read, 16 files that are always open
@@ -53,7 +54,10 @@ func divideFiles(limit int, c *config.Config) openFiles {
 	f := openFiles{limit: limit, clients: c.Connections,
 		spare: spareMax, pending: pendingMax, nodes: nodesMax, streams: streamsMax, http: httpMax, removed: store.DefaultRemovedMax}
 	if c.HasAPI() {
-		f.api = max(apiMin, c.Connections)
+		f.api = max(doorMin, c.Connections)
+	}
+	if c.HasAMQP() {
+		f.amqp = c.Connections + spareMax // the broker refuses the spare ones with a reason
 	}
 	if limit == 0 {
 		return f
@@ -68,9 +72,11 @@ func divideFiles(limit int, c *config.Config) openFiles {
 	f.http = share(httpMax, 16, 4)
 	f.removed = share(store.DefaultRemovedMax, 64, 1)
 	left -= f.pending + f.spare + f.streams + f.http + f.removed
-	f.api = share(f.api, 2, apiMin)
-	f.clients = max(1, min(c.Connections, left-f.api))
-	f.unused = max(0, left-f.api-f.clients)
+	ports := 1 + min(1, f.api) + min(1, f.amqp)
+	f.api, f.amqp = share(f.api, ports, doorMin), share(f.amqp, ports, doorMin)
+	left -= f.api + f.amqp
+	f.clients = max(1, min(c.Connections, left))
+	f.unused = max(0, left-f.clients)
 	return f
 }
 
@@ -95,10 +101,14 @@ func (f openFiles) log(c *config.Config, log *slog.Logger) {
 		log.Warn("the limit of open files bounds the client connections: raise it (ulimit -n, LimitNOFILE)",
 			"connections", f.clients, "asked_for", c.Connections, "open_files", f.limit)
 	}
-	if c.HasAPI() && f.api < c.Connections {
-		log.Warn("the limit of open files bounds the connections of --api: raise it (ulimit -n, LimitNOFILE)",
-			"connections", f.api, "asked_for", c.Connections, "open_files", f.limit)
+	warnOf := func(flag string, connections int) {
+		if connections > 0 && connections < c.Connections {
+			log.Warn("the limit of open files bounds the connections of "+flag+": raise it (ulimit -n, LimitNOFILE)",
+				"connections", connections, "asked_for", c.Connections, "open_files", f.limit)
+		}
 	}
+	warnOf("--api", f.api)
+	warnOf("--amqp", f.amqp)
 }
 
 // openFilesFolder lists the open files of this process on Linux.

@@ -94,16 +94,19 @@ func (a httpAccess) brokerFor(r *http.Request, hasSecret bool, door broker.Door)
 // connect connects a client inside of the process. It stays at this node, which answers from its own
 // replica or forwards, so a change of leader does not interrupt it.
 func (a httpAccess) connect(ctx context.Context, p access.Principal, door broker.Door, remote string, opts ...client.Option) (*client.Conn, error) {
-	dial := func(context.Context, string) (net.Conn, error) {
-		b, err := a.broker()
-		if err != nil {
-			return nil, err
-		}
-		ours, theirs := net.Pipe()
-		go b.ServeAs(theirs, p, door, remote) // it ends when either side closes
-		return ours, nil
-	}
+	dial := func(context.Context, string) (net.Conn, error) { return a.pipe(p, door, remote) }
 	return client.Dial(ctx, "ferry://"+a.conf.AdvertiseClient, append(opts, client.WithDialer(dial), client.WithFollowLeader(false))...)
+}
+
+// pipe returns a connection to the broker with the rights of a principal.
+func (a httpAccess) pipe(p access.Principal, door broker.Door, remote string) (net.Conn, error) {
+	b, err := a.broker()
+	if err != nil {
+		return nil, err
+	}
+	ours, theirs := net.Pipe()
+	go b.ServeAs(theirs, p, door, remote) // it ends when either side closes
+	return ours, nil
 }
 
 // asRefusal adds the HTTP status to a login that the broker has denied.

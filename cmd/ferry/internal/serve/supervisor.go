@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp"
 )
 
 var (
@@ -37,6 +38,7 @@ type Supervisor struct {
 	reserve *store.Reserve
 	http    *httpServer
 	api     *door.Port // nil without --api
+	amqp    *amqp.Port // nil without --amqp
 
 	security   *security
 	endConsole func()
@@ -95,6 +97,9 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	var first *node
 	if s.api, err = startAPI(from.access, sec, s.base, s.log); err == nil {
+		s.amqp, err = startAMQP(from.access, sec, version, s.base, s.log)
+	}
+	if err == nil {
 		first, err = s.open()
 	}
 	if err != nil {
@@ -103,7 +108,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s.log.Info("started", "version", version, "pid", os.Getpid(), "data", c.Data,
 		"listen", c.Listen, "advertise", c.Advertise, "advertise_client", c.AdvertiseClient,
-		"gossip", c.AdvertiseGossip, "http", s.http.addr, "api", c.API, "log_store", c.LogStore)
+		"gossip", c.AdvertiseGossip, "http", s.http.addr, "api", c.API, "amqp", c.AMQP, "log_store", c.LogStore)
 	go s.run(first)
 	return s, nil
 }
@@ -111,6 +116,11 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 // endClients ends the clients inside of the process: those of the console and of the doors.
 func (s *Supervisor) endClients() {
 	s.endConsole()
+	var closing sync.WaitGroup
+	defer closing.Wait()
+	if s.amqp != nil {
+		closing.Go(s.amqp.Close)
+	}
 	if s.api != nil {
 		s.api.Close()
 	}

@@ -1,4 +1,4 @@
-// Package doortest starts a node inside of the process, for the tests of the doors. It imports serve,
+// Package doortest starts nodes inside of the process, for the tests of the doors. It imports serve,
 // which imports the doors, so only a door's external test package can use it.
 package doortest
 
@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -22,40 +24,67 @@ import (
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
-const (
-	nodeName  = "n1"
-	startTime = time.Minute
-)
+const startTime = time.Minute
 
-// Node is a cluster of one node with --api. It stops at the end of the test.
+// Node is a node with --api. It stops at the end of the test.
 type Node struct {
 	URL    string       // of the port of the doors
 	Conn   *client.Conn // of the administrator
 	Client *http.Client // trusts the node's certificate, and has no credentials
 	Config *config.Config
+	Folder secure.Folder // of the certificates; "" without TLS
 	Stop   func()
 
-	t testing.TB
+	supervisor *serve.Supervisor
+	t          testing.TB
 }
 
-// Start returns a node without users and TLS. flags are further flags of ferry server.
+// Start returns a cluster of one node without users and TLS. flags are further flags of ferry server.
 func Start(t testing.TB, flags ...string) *Node {
 	t.Helper()
-	c := configure(t, freeAddress(t), flags)
-	return run(t, c, "http://", &http.Transport{}, "ferry://"+c.Listen, "")
+	return StartCluster(t, false, flags)[0]
 }
 
-// StartSecure returns a node that requires TLS and credentials. Config.AuditLog is a file.
+// StartSecure returns a cluster of one node that requires TLS and credentials. Config.AuditLog is a file.
 func StartSecure(t testing.TB, flags ...string) *Node {
 	t.Helper()
-	folder, listen := secure.Folder(t.TempDir()), freeAddress(t)
-	require.NoError(t, folder.Init([]secure.Node{{Name: nodeName, Hosts: []string{listen}}}, 0))
-	c := configure(t, listen, append([]string{"--secure", folder.Node(nodeName), "--audit-log", filepath.Join(t.TempDir(), "audit")}, flags...))
-	ca, err := os.ReadFile(folder.CA())
-	require.NoError(t, err)
-	trust, err := certs.ClientConfig(ca, nil, nil, "127.0.0.1")
-	require.NoError(t, err)
-	return run(t, c, "https://", &http.Transport{TLSClientConfig: trust}, "ferrys://"+c.Listen, folder.Admin())
+	return StartCluster(t, true, flags)[0]
+}
+
+// StartCluster returns a node for each list of flags, named n1, n2 and so on, when all are voters.
+func StartCluster(t testing.TB, withUsers bool, flags ...[]string) []*Node {
+	t.Helper()
+	var members []secure.Node
+	var gossip []string
+	for i := range flags {
+		members = append(members, secure.Node{Name: "n" + strconv.Itoa(i+1), Hosts: []string{freeAddress(t)}})
+		gossip = append(gossip, freeAddress(t))
+	}
+	var folder secure.Folder
+	if withUsers {
+		folder = secure.Folder(t.TempDir())
+		require.NoError(t, folder.Init(members, 0))
+	}
+	var nodes []*Node
+	for i, m := range members {
+		own := []string{"--node", m.Name, "--listen", m.Hosts[0], "--gossip", gossip[i], "--bootstrap-expect", strconv.Itoa(len(members))}
+		if len(members) > 1 {
+			own = append(own, "--join", strings.Join(gossip, ","))
+		}
+		if withUsers {
+			own = append(own, "--secure", folder.Node(m.Name), "--audit-log", filepath.Join(t.TempDir(), "audit"))
+		}
+		nodes = append(nodes, run(t, configure(t, append(own, flags[i]...)), folder))
+	}
+	t.Cleanup(func() { // at once, because the last ones could not transfer their leadership
+		for _, n := range nodes {
+			n.supervisor.Stop()
+		}
+	})
+	for _, n := range nodes {
+		n.connect()
+	}
+	return nodes
 }
 
 func freeAddress(t testing.TB) string {
@@ -64,33 +93,47 @@ func freeAddress(t testing.TB) string {
 	return address
 }
 
-func configure(t testing.TB, listen string, flags []string) *config.Config {
+func configure(t testing.TB, flags []string) *config.Config {
 	set := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	registered := config.Register(set)
 	require.NoError(t, set.Parse(append([]string{
-		"--node", nodeName, "--data", t.TempDir(), "--bootstrap-expect", "1", "--log-file-bytes", "4MiB",
-		"--listen", listen, "--gossip", freeAddress(t), "--http", freeAddress(t), "--api", freeAddress(t),
+		"--data", t.TempDir(), "--log-file-bytes", "4MiB", "--http", freeAddress(t), "--api", freeAddress(t),
 	}, flags...)))
 	c, err := config.Load(registered, func(string) (string, bool) { return "", false })
 	require.NoError(t, err)
 	return c
 }
 
-func run(t testing.TB, c *config.Config, scheme string, transport *http.Transport, url, credentials string) *Node {
+func run(t testing.TB, c *config.Config, folder secure.Folder) *Node {
 	s, err := serve.Supervise(c, slog.New(slog.DiscardHandler), "test")
 	require.NoError(t, err)
-	n := &Node{URL: scheme + c.API, Client: &http.Client{Transport: transport, Timeout: 2 * time.Minute}, Config: c, t: t}
+	n := &Node{Config: c, Folder: folder, supervisor: s, t: t}
 	n.Stop = func() {
 		s.Stop()
 		require.NoError(t, s.Wait())
 	}
 	t.Cleanup(n.Stop)
+	return n
+}
+
+// connect waits until the node is ready, and makes its clients.
+func (n *Node) connect() {
+	t, transport := n.t, &http.Transport{}
+	web, native, credentials := "http://", "ferry://", ""
+	if n.Folder != "" {
+		web, native, credentials = "https://", "ferrys://", n.Folder.Admin()
+		ca, err := os.ReadFile(n.Folder.CA())
+		require.NoError(t, err)
+		transport.TLSClientConfig, err = certs.ClientConfig(ca, nil, nil, "127.0.0.1")
+		require.NoError(t, err)
+	}
+	n.URL, n.Client = web+n.Config.API, &http.Client{Transport: transport, Timeout: 2 * time.Minute}
 	t.Cleanup(transport.CloseIdleConnections)
-	require.Eventually(t, func() bool { return s.Ready(true) == nil }, startTime, 10*time.Millisecond)
-	n.Conn, err = client.Dial(t.Context(), url, client.WithCredentials(credentials))
+	require.Eventually(t, func() bool { return n.supervisor.Ready(true) == nil }, startTime, 10*time.Millisecond)
+	var err error
+	n.Conn, err = client.Dial(t.Context(), native+n.Config.Listen, client.WithCredentials(credentials))
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = n.Conn.Close() })
-	return n
 }
 
 // SetUser adds or replaces a user.

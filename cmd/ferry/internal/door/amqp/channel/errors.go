@@ -20,6 +20,7 @@ var replyCodes = []struct {
 		client.ErrNoLeader, client.ErrTimeout, client.ErrShardChanging, context.Canceled, context.DeadlineExceeded,
 	}},
 	{frame.AccessRefused, []error{client.ErrDenied}},
+	{frame.ResourceLocked, []error{client.ErrLocked}},
 	{frame.NotFound, []error{client.ErrNotFound}},
 	{frame.PreconditionFailed, []error{
 		client.ErrConflict, client.ErrInUse, client.ErrInvalid, client.ErrTooLarge, client.ErrLeaseLost,

@@ -18,7 +18,8 @@ import (
 
 // Connection is what the channels of a connection share. Its fields do not change.
 type Connection struct {
-	// Context ends when the connection begins to close. Client works until all channels are closed.
+	// Context ends when the channels of a closing connection are closed, but at most 3 s after the
+	// connection has failed or is lost. Client works until its queues are deleted too.
 	Context context.Context
 	Client  *client.Conn
 	Vhost   vhost.Name

@@ -1,6 +1,10 @@
 package frame
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
 
 // ID identifies a method: its class in the upper 16 bits, and its number in the lower. 0 is no method.
 type ID uint32
@@ -27,6 +31,15 @@ func (id ID) String() string {
 	}
 	return fmt.Sprintf("method %d of class %d", uint16(id), id.Class())
 }
+
+// IsRequest reports whether a client can send the method on its own account: it is neither an answer nor a
+// message of the server.
+func (id ID) IsRequest() bool {
+	k, known := kindsByID[id]
+	return known && !strings.HasSuffix(k.name, "-ok") && !slices.Contains(ofServer, k.name)
+}
+
+var ofServer = []string{"connection.start", "connection.secure", "connection.tune", "basic.return", "basic.deliver", "basic.get-empty"}
 
 // Method is a pointer to one of the structs of this package, such as *QueueDeclare.
 type Method interface {

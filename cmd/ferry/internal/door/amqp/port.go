@@ -1,0 +1,107 @@
+package amqp
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// acceptPause follows an error of the listener, such as a lack of files.
+const acceptPause = 50 * time.Millisecond
+
+// Node is the node of a port.
+type Node interface {
+	// Login returns the user of a token, else of a certificate, else the anonymous user. It audits a
+	// refusal, which Is api.CodeDenied.
+	Login(token access.Secret, role certs.Role, remote string) (access.Principal, error)
+	// LoginFailed audits a login that the door has refused itself.
+	LoginFailed(remote string, why error)
+	Rules() *access.Rules
+	// Dial returns a connection to the broker inside of the process, with the rights of a principal.
+	Dial(p access.Principal, remote string) (net.Conn, error)
+}
+
+// Options configure a Port.
+type Options struct {
+	Node Node
+	// Address is the node's address for native clients, and Version that of the program.
+	Address, Version string
+	// Connections limits the sockets, including those that have not logged in.
+	Connections int
+	// MessageMax is the node's limit for the size of a message.
+	MessageMax int
+	TLS        *transport.TLS // nil: none
+	Logger     *slog.Logger
+	// Refusals logs why connections were closed, without flooding the log.
+	Refusals *transport.LimitedLog
+}
+
+// Port serves AMQP connections.
+type Port struct {
+	o        Options
+	listener net.Listener
+	sockets  *sockets
+	metrics  *metrics
+	connect  connector
+
+	stopping context.Context // ends when Close begins
+	stop     context.CancelFunc
+	running  sync.WaitGroup
+}
+
+// Open serves the connections of l until Close.
+func Open(l net.Listener, o Options) *Port { return open(l, o, connectBroker) }
+
+func open(l net.Listener, o Options, connect connector) *Port {
+	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections}, connect: connect}
+	p.metrics = newMetrics(p.sockets)
+	p.stopping, p.stop = context.WithCancel(context.Background())
+	p.running.Go(p.accept)
+	return p
+}
+
+// Close closes all connections with the code 320, after a moment for their publishes and settles, and
+// waits for that. It may be called more than once.
+func (p *Port) Close() {
+	p.stop()
+	_ = p.listener.Close() // fails the second time
+	p.running.Wait()
+}
+
+func (p *Port) accept() {
+	for p.stopping.Err() == nil {
+		nc, err := p.listener.Accept()
+		switch {
+		case errors.Is(err, net.ErrClosed):
+			return
+		case err != nil:
+			p.logRefusal("", "cannot accept a connection: "+err.Error())
+			time.Sleep(acceptPause)
+			continue
+		}
+		if s := p.sockets.admit(p.stopping, nc); s != nil {
+			p.running.Go(func() { p.serve(s) })
+		} else {
+			p.logRefusal(nc.RemoteAddr().String(), "the port has reached its limit of connections: see --connections")
+			_ = nc.Close()
+		}
+	}
+}
+
+func (p *Port) serve(s *socket) {
+	defer s.release()
+	if c := greet(p, s); c != nil {
+		c.run()
+	}
+}
+
+func (p *Port) logRefusal(remote, why string) {
+	p.o.Refusals.Log(slog.LevelWarn, "amqp", "AMQP connection refused: "+why, remote)
+}
