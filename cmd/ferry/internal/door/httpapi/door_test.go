@@ -16,6 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // The cases share a node. Each has the names that begin with q.
@@ -41,6 +42,7 @@ func TestRoutes(t *testing.T) {
 		{"leases are settled one by one", singleSettles},
 		{"a settle has a result for each item", settleResults},
 		{"a commit is all or nothing", commitIsAtomic},
+		{"a message from AMQP has its headers as text", amqpMessage},
 		{"browsing has pages", browsePages},
 		{"a redrive says when more is left", redriveInSteps},
 		{"topics reach their subscriptions", topics},
@@ -180,6 +182,15 @@ func contentSurvives(c caller, q string) {
 			got.has("body", nil, "body_base64", encoded)
 		}
 	}
+}
+
+func amqpMessage(c caller, q string) {
+	c.want(201, "PUT queues/"+q)
+	p := table.Properties{ContentType: "text/plain", Headers: table.Table(nil).With("n", table.Int(7))}
+	_, err := c.node.Conn.Publish(c.Context(), q, client.Message{Envelope: &client.Envelope{Exchange: "x", Keys: []string{"k"}, Properties: p.AppendTo(nil)}})
+	require.NoError(c, err)
+	c.want(200, "GET queues/"+q+"/messages").has("messages.0.exchange", "x", "messages.0.routing_key", "k")
+	c.takeOne(q, "").has("header.n.0", "7", "content_type", "text/plain")
 }
 
 func largeBodies(c caller, q string) {

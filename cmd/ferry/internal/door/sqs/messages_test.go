@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 func TestMessages(t *testing.T) {
@@ -124,6 +125,11 @@ func crossDoors(c *caller) {
 	}, taken[0].Message)
 	c.delete(q, answer{ReceiptHandle: string(taken[0].Handle)})
 	assert.Equal(c, "0 1 0", c.counts(q))
+
+	p := table.Properties{Headers: table.Table(nil).With("list", table.Array(table.Int(7)))}
+	_, err = c.node.Conn.Publish(c.Context(), q, client.Message{Body: []byte("amqp"), Envelope: &client.Envelope{Properties: p.AppendTo(nil)}})
+	require.NoError(c, err)
+	assert.Equal(c, map[string]object{"list": text("String", "[7]")}, c.one(q).MessageAttributes)
 }
 
 func visibility(c *caller) {
