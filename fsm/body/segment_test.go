@@ -59,6 +59,9 @@ func (b *bodies) add() {
 		if b.rng.IntN(3) == 0 {
 			m.GroupKey, m.TTLMillis = fmt.Sprint("g", b.rng.IntN(9)), uint64(b.rng.IntN(3))
 		}
+		if len(m.Body)%4 == 0 {
+			m.Envelope = &record.Envelope{Exchange: "x"}
+		}
 		entry = append(entry, make([]byte, b.rng.IntN(50))...)
 		from := len(entry)
 		var err error
