@@ -20,6 +20,10 @@ type TakeOptions struct {
 	MaxBytes int           // of their headers and bodies, at most 8 MiB; 0: 8 MiB. The first message may be larger
 	Wait     time.Duration // for a message, if none is ready; 0: Take does not wait
 	Lease    time.Duration // up to 24 h, or ZeroLease; 0: the lease of the queue
+
+	// NoWatch writes a log entry at once, instead of first asking whether a message is ready. Then an
+	// empty queue also checks its owner and counts as used. It cannot be combined with Wait.
+	NoWatch bool
 }
 
 func (o *TakeOptions) check(queue string) error {
@@ -30,6 +34,8 @@ func (o *TakeOptions) check(queue string) error {
 		return errorf(api.CodeInvalid, "take", queue, "%d bytes: must be 1 to %d", o.MaxBytes, api.MaxTakeBytes)
 	case o.Wait < 0:
 		return errorf(api.CodeInvalid, "take", queue, "wait %v: must not be negative", o.Wait)
+	case o.Wait > 0 && o.NoWatch:
+		return errorf(api.CodeInvalid, "take", queue, "wait %v: waiting needs a watch", o.Wait)
 	}
 	return join(checkQueue("take", queue), orNil(checkTakenLease("take", queue, o.Lease)))
 }
@@ -79,6 +85,10 @@ func (c *Conn) Take(ctx context.Context, queue string, o TakeOptions) ([]Taken, 
 	}
 	if err := c.requireVersion(ctx, versionDoors, "take", queue); err != nil {
 		return nil, err
+	}
+	if o.NoWatch {
+		taken, _, err := c.takeOnce(ctx, queue, &o)
+		return taken, err
 	}
 	for end := time.Now().Add(o.Wait); ; {
 		ready, err := c.awaitMessages(ctx, queue, max(1, o.Max), time.Until(end))
