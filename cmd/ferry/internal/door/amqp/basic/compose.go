@@ -115,7 +115,9 @@ func (c *composer) addKeys(header string, value table.Value) error {
 // delayOf returns the delay of the header x-delay: milliseconds as a number or as text. Anything else is no delay.
 func delayOf(value table.Value) time.Duration {
 	millis, _ := value.Float()
-	if text, ok := value.Text(); ok {
+	if n, ok := value.Int(); ok {
+		millis = float64(n)
+	} else if text, ok := value.Text(); ok {
 		n, _ := strconv.ParseInt(text, 10, 64)
 		millis = float64(n)
 	}

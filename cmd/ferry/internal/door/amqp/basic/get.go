@@ -38,8 +38,8 @@ func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
 		return frame.Errorf(frame.PreconditionFailed, "this channel has %d unacked messages from basic.get, which is its limit", maxGets)
 	}
 	var taken []client.Taken
-	err = whileDetached(ctx, func() (err error) {
-		taken, err = g.link.Client.Take(ctx, from.native, client.TakeOptions{Lease: getLease})
+	err = channel.WhileDetached(ctx, func() (err error) {
+		taken, err = g.link.Client.Take(ctx, from.native, client.TakeOptions{Lease: getLease, NoWatch: true})
 		return err
 	})
 	if err != nil {
