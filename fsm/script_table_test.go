@@ -105,7 +105,7 @@ var signs = [5]func(p *scriptPart) bool{
 var (
 	elects   = regexp.MustCompile(`(?m)^leader$`)
 	detaches = regexp.MustCompile(`(?m)^(detach|lost|leader)\b`)
-	fills    = regexp.MustCompile(`(?m)busy\{(messages|bytes)\}|\[dropped\]|: dropped @|missed=|overflowed=|^parked |parked_dlq_full`)
+	fills    = regexp.MustCompile(`(?m)(busy|refused)\{(messages|bytes)\}|\[dropped\]|: dropped @|missed=|overflowed=|^parked |parked_dlq_full`)
 )
 
 // scriptPart is what a script does from one comment to the next.

@@ -426,7 +426,8 @@ var codeNames = map[api.Code]string{api.CodeOK: "ok", api.CodeDuplicate: "duplic
 	api.CodeLeaseLost: "lease_lost", api.CodeBusy: "busy", api.CodeConflict: "conflict", api.CodeNotFound: "not_found", api.CodeOvertaken: "overtaken",
 	api.CodeOutOfOrder: "out_of_order", api.CodeSessionExpired: "session_expired", api.CodeFenced: "fenced", api.CodeTooLarge: "too_large",
 	api.CodeInvalid: "invalid", api.CodeUnsupported: "unsupported", api.CodeDenied: "denied", api.CodeInUse: "in_use",
-	api.CodeNoResponders: "no_responders", api.CodeResponderLost: "responder_lost", api.CodeExpired: "expired", api.CodeDeadLettered: "dead_lettered"}
+	api.CodeNoResponders: "no_responders", api.CodeResponderLost: "responder_lost", api.CodeExpired: "expired", api.CodeDeadLettered: "dead_lettered",
+	api.CodeUnroutable: "unroutable", api.CodeRefused: "refused"}
 
 var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBytes: "bytes", api.CauseWindow: "window",
 	api.CauseSessions: "sessions", api.CauseDedup: "dedup", api.CauseExpired: "expired", api.CauseSettled: "settled", api.CauseSessionEnded: "session_ended",

@@ -47,10 +47,16 @@ func (l *scriptLine) intake(h command.OpHeader) command.Command {
 	case "subscribe": // subscribe s1 t q filter [required] [session] [if-missing] [settings]
 		return &command.Subscribe{OpHeader: h, Topic: l.word(2), Queue: l.word(3), Filter: l.word(4),
 			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing"), Durability: l.durability()}
-	case "commit": // commit s1 ack:queue-sequence-token ... publish:q publish:q*3 ...
+	case "route":
+		return l.route(h)
+	case "commit": // commit s1 ack:queue-sequence-token ... publish:q publish:q*3 route:exchange/key ...
 		c := &command.Commit{OpHeader: h}
 		for _, w := range l.rest(2) {
 			verb, what, _ := strings.Cut(w, ":")
+			if verb == "route" {
+				c.Publishes = append(c.Publishes, command.CommitPublish{Count: 1, Records: l.routed(what)})
+				continue
+			}
 			if verb == "publish" {
 				name, count, _ := strings.Cut(what, "*")
 				n := 1

@@ -473,10 +473,14 @@ func refusalText(reason api.Verdict) string {
 		return "cannot hold a message that large"
 	case api.CodeDropped:
 		return "is full, and drops new messages"
+	case api.CodeConflict:
+		return "knows its deduplication ID with other content"
 	}
 	switch reason.Cause {
 	case api.CauseRoom:
 		return "is full, and has to drop more than one entry may"
+	case api.CauseDedup:
+		return "has a full deduplication window"
 	case api.CauseTenants:
 		return "has too many tenants"
 	case api.CauseGroups:

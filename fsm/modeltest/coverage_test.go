@@ -159,7 +159,7 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 		}
 		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/100)
 	}
-	for code := api.CodeOK; code <= api.CodeDeadLettered; code++ {
+	for code := api.CodeOK; code <= api.CodeRefused; code++ {
 		name, events := codes[code]
 		ending, ends := answerCodes[code]
 		if events {

@@ -28,7 +28,10 @@ func (g *generator) commit(t *rapid.T) Command {
 			drafts = nil
 		}
 		p := command.CommitPublish{Queue: g.destination(t)}
-		p.Count, p.Records = records(drafts)
+		if p.Count, p.Records = records(drafts); g.m.version >= 3 && percent(t, "routed") < 35 {
+			p.Queue = ""
+			p.Count, p.Records = g.address(t, drafts)
+		}
 		x.Publishes = append(x.Publishes, p)
 		c.Drafts = append(c.Drafts, drafts...)
 	}

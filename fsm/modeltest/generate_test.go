@@ -72,7 +72,8 @@ var weights = []struct {
 	weight int
 	make   func(*generator, *rapid.T) Command
 }{
-	{170, (*generator).publish},
+	{120, (*generator).publish},
+	{80, (*generator).route},
 	{190, (*generator).settle},
 	{70, (*generator).consume},
 	{60, (*generator).attach},

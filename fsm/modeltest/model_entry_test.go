@@ -97,6 +97,10 @@ func shortened(c command.Command) any {
 		short := *x
 		short.Records = nil
 		return short
+	case *command.Route:
+		short := *x
+		short.Records = nil
+		return short
 	case *command.Settle:
 		short := *x
 		short.Items = slices.Clone(x.Items[:min(len(x.Items), itemsShown)])
@@ -196,6 +200,8 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 	switch x := c.Command.(type) {
 	case *command.Take:
 		return m.take(x, run), true
+	case *command.Route:
+		return run(&x.OpHeader, int(min(x.Count, api.MaxItems)), func() Outcome { return m.route(x, c, got) })
 	case *command.Commit:
 		return run(&x.OpHeader, commitItems(x), func() Outcome { return m.commit(x, c, got) })
 	case *command.Amend:
@@ -260,7 +266,7 @@ func busy(cause api.Cause) Outcome { return Outcome{Code: api.CodeBusy, Cause: c
 
 // accepted reports whether a code means that the item was accepted.
 func accepted(c api.Code) bool {
-	return c == api.CodeOK || c == api.CodeDuplicate || c == api.CodeDropped
+	return c == api.CodeOK || c == api.CodeDuplicate || c == api.CodeDropped || c == api.CodeUnroutable
 }
 
 // difference returns how a result differs from the outcome, or "".
@@ -338,10 +344,15 @@ func (q *queue) needsRelist(s api.QueueSettings) bool {
 	return s.GroupBatch != was.GroupBatch || s.GroupFailure != was.GroupFailure || s.Exclusive != was.Exclusive
 }
 
-// fanOutSize returns how many messages a publish adds to subscriptions.
+// fanOutSize returns how many messages a publish adds to subscriptions, or routed messages to queues.
 func (m *Model) fanOutSize(to target, drafts []Draft) (n int) {
+	for _, d := range drafts {
+		if to.routed && m.fault(to, d) == api.CodeOK {
+			n += len(m.allDestinations(d))
+		}
+	}
 	if to.topic == nil {
-		return 0
+		return n
 	}
 	for _, d := range drafts {
 		for _, q := range m.subscriptions(to.topic) {

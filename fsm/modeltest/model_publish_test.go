@@ -8,17 +8,19 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 // target is the queue or the topic of a publish.
 type target struct {
-	queue *queue
-	topic *topic
+	queue  *queue
+	topic  *topic
+	routed bool // neither: each message has an address
 }
 
 // target returns the target with a name, or the code for a name that has none.
 func (m *Model) target(name string) (target, api.Code) {
-	to := target{m.queues[name], m.topics[name]}
+	to := target{queue: m.queues[name], topic: m.topics[name]}
 	switch {
 	case to.queue != nil && to.queue.dlq == nil:
 		return to, api.CodeInvalid
@@ -87,6 +89,9 @@ func (m *Model) faults(to target, drafts []Draft) Outcome {
 		if code := m.fault(to, d); code != api.CodeOK {
 			return answer(code)
 		}
+		if v := m.addressFault(d); v.Code != api.CodeOK {
+			return Outcome{Code: v.Code, Cause: v.Cause}
+		}
 	}
 	return answer(api.CodeOK)
 }
@@ -116,11 +121,14 @@ func (m *Model) everHolds(q *queue, rest []part) bool {
 	for _, p := range rest {
 		for _, d := range p.drafts {
 			subscribed := p.to.topic != nil && q.subscription != nil && q.subscription.topic == p.to.topic && matches(q.subscription.options.Filter, d.Subject)
-			w := m.window(p.to)
-			if p.to.queue != q && !subscribed || w.check(d, m.clock.LeaseMillis).Code != api.CodeOK {
+			to := p.to
+			if to.routed && slices.Contains(m.allDestinations(d), q) {
+				to = target{queue: q}
+			}
+			if to.queue != q && !subscribed || m.window(to).check(d, m.clock.LeaseMillis).Code != api.CodeOK {
 				continue
 			}
-			w.add(d, api.MessageID{}, m.clock.LeaseMillis, p.to.windowMillis())
+			m.window(to).add(d, api.MessageID{}, m.clock.LeaseMillis, to.windowMillis())
 			sum = amount{sum.messages + 1, sum.bytes + d.Size}
 		}
 	}
@@ -152,7 +160,7 @@ func (m *Model) storeEach(to target, drafts []Draft, position uint32, stop api.S
 	}
 	m.work.fanOut += n
 	for i, d := range drafts[:fit] {
-		if m.fault(to, d) == api.CodeOK && stops(stop, o.Items...) {
+		if m.fault(to, d) == api.CodeOK && m.addressFault(d).Code == api.CodeOK && stops(stop, o.Items...) {
 			o.Items = append(o.Items, api.Verdict{Code: api.CodeOutOfOrder})
 			continue
 		}
@@ -188,6 +196,9 @@ func (m *Model) storeAll(to target, drafts []Draft, position uint32) (o Outcome)
 func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdict, queues uint64) {
 	if code := m.fault(to, d); code != api.CodeOK {
 		return api.Verdict{Code: code}, 0
+	}
+	if to.routed {
+		return m.storeRouted(d, id)
 	}
 	w := m.window(to)
 	if v := w.check(d, m.clock.LeaseMillis); v.Code != api.CodeOK {
@@ -250,6 +261,8 @@ type Draft struct {
 	Record []byte
 	Size   uint64   // length of headers and body
 	Fault  api.Code // CodeOK, or the code for an invalid record
+
+	Address routed.Address // of a routed message
 
 	// Attributes.
 	Content   []byte // the body

@@ -331,6 +331,9 @@ func (m *Model) parts(x *command.Commit, c Command) (all []part, o Outcome) {
 	rest, bytes, spread := c.Drafts, uint64(0), 0
 	for i, p := range x.Publishes {
 		to, code := m.target(p.Queue)
+		if p.Routed() && m.version >= 3 {
+			to, code = target{routed: true}, api.CodeOK
+		}
 		switch {
 		case code != api.CodeOK:
 			return nil, answer(code)

@@ -18,7 +18,7 @@ var kinds = map[command.Kind]string{
 	command.KindSetCredit: "set credit",
 	command.KindUnread:    "unread", command.KindQueueOptions: "options", command.KindTake: "take",
 	command.KindExchangeCreate: "exchange create", command.KindExchangeDelete: "exchange delete", command.KindBind: "bind", command.KindUnbind: "unbind",
-	command.KindQueueTouch: "touch",
+	command.KindQueueTouch: "touch", command.KindRoute: "route",
 }
 
 // codes has the result codes of commands: all except Unsupported, which only nodes return,
@@ -28,7 +28,7 @@ var codes = map[api.Code]string{
 	api.CodeLeaseLost: "lease_lost", api.CodeBusy: "busy", api.CodeConflict: "conflict", api.CodeNotFound: "not_found",
 	api.CodeOvertaken: "overtaken", api.CodeOutOfOrder: "out_of_order", api.CodeSessionExpired: "session_expired",
 	api.CodeFenced: "fenced", api.CodeTooLarge: "too_large", api.CodeInvalid: "invalid", api.CodeDenied: "denied", api.CodeInUse: "in_use",
-	api.CodeNoResponders: "no_responders", api.CodeExpired: "expired",
+	api.CodeNoResponders: "no_responders", api.CodeExpired: "expired", api.CodeUnroutable: "unroutable", api.CodeRefused: "refused",
 }
 
 // answerCodes has the codes that a request can end with.
