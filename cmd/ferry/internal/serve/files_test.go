@@ -37,6 +37,15 @@ func TestTheAPIHasItsOwnShareOfFiles(t *testing.T) {
 	}
 }
 
+func TestAMQPHasItsOwnShareOfFiles(t *testing.T) {
+	c := config.Default()
+	c.API, c.AMQP = "127.0.0.1:7703", "127.0.0.1:5672"
+	for limit, want := range map[int][3]int{1024: {153, 151, 151}, 1 << 20: {10_000, 10_000, 10_000 + spareMax}} {
+		f := divideFiles(limit, c)
+		require.Equal(t, want, [3]int{f.clients, f.api, f.amqp}, limit)
+	}
+}
+
 func TestLoweredConnectionsAreLogged(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&out, nil))
