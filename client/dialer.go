@@ -127,7 +127,8 @@ func (d *dialer) refusedBy(addr string, err error, now time.Time) {
 	if refusal == nil && !d.everConnected {
 		refusal = notFerry(err)
 	}
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeLimit && d.conn.opts.repeats != api.StopBusy && !isClosed(d.conn.ready) {
+	gateway := d.conn.opts.repeats != api.StopBusy || d.conn.opts.fixed
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == api.CodeLimit && gateway && !isClosed(d.conn.ready) {
 		refusal = e
 	}
 	if refusal == nil {

@@ -41,16 +41,14 @@ func consume(t *testing.T, conn *amqp.Connection) (*amqp.Channel, <-chan amqp.De
 	return ch, deliveries
 }
 
-// refusal logs in frame by frame, because the client library hides why a handshake has failed.
+// refusal logs in frame by frame, because the client library hides why connection.open has failed.
 func refusal(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) string {
-	var nc io.ReadWriteCloser
 	nc, err := amqp.DefaultDial(amqptest.Patience)("tcp", n.Config.AMQP)
-	if encrypted {
-		require.NoError(t, nc.Close())
-		nc, err = tls.Dial("tcp", n.Config.AMQP, n.TLS())
-	}
 	require.NoError(t, err)
 	defer nc.Close()
+	if encrypted {
+		nc = tls.Client(nc, n.TLS())
+	}
 	wire := []byte(frame.Protocol)
 	for _, m := range []frame.Method{
 		&frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password},
@@ -134,7 +132,7 @@ func TestACertificateLogsInItsUser(t *testing.T) {
 	amqptest.RequireError(t, declareQueue("other", nil)(ch), amqp.AccessRefused, "for user 'app'")
 
 	_, err = dial("stranger")
-	require.ErrorIs(t, err, amqp.ErrCredentials)
+	amqptest.RequireError(t, err, amqp.AccessRefused, "the user of the certificate does not exist")
 	_, err = n.TryDial(amqp.Config{SASL: []amqp.Authentication{&amqp.ExternalAuth{}}})
 	require.ErrorIs(t, err, amqp.ErrSASL)
 }
@@ -170,8 +168,8 @@ func TestTheEndOfATokenClosesItsConnectionsUnlessTheyHaveAnother(t *testing.T) {
 	require.NoError(t, updated.UpdateSecret(next.Reveal(), "rotation"))
 	user.Tokens = user.Tokens[1:]
 	n.SetUser(*user)
-	amqptest.RequireError(t, amqptest.Receive(t, idleClosed), amqp.ConnectionForced, "denied")
-	amqptest.RequireError(t, amqptest.Receive(t, busyClosed), amqp.ConnectionForced, "denied")
+	amqptest.RequireError(t, amqptest.Receive(t, idleClosed), amqp.ConnectionForced, "the login of user app has ended")
+	amqptest.RequireError(t, amqptest.Receive(t, busyClosed), amqp.ConnectionForced, "the login of user app has ended")
 
 	require.NoError(t, held.Ack(false))
 	require.NoError(t, publishTo("", amqp.Table{"n": "next"})(ch))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/declare"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -65,14 +67,9 @@ type brokerSession struct {
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, principal: o.principal, open: map[*pipe]bool{}}}
-	// The client would dial again after these errors, and the program would not learn of them.
-	ctx, refuse := context.WithCancelCause(ctx)
-	defer refuse(nil)
-	onState := func(state client.State, err error) {
-		switch {
-		case state == client.Connecting && errors.Is(err, client.ErrLimit):
-			refuse(frame.Errorf(frame.NotAllowed, "connection refused: %v", err))
-		case errors.Is(err, client.ErrSessionExpired): // also if an operator closes a connection that has no session
+	// If an operator closes a connection that has no session yet, the client would only dial again.
+	onState := func(_ client.State, err error) {
+		if errors.Is(err, client.ErrSessionExpired) {
 			o.ended(forced(err))
 		}
 	}
@@ -102,14 +99,21 @@ func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 
 // refusedOpen returns the answer to a connection.open that has failed.
 func refusedOpen(err error) *frame.Error {
-	e := channel.ErrorOf(err)
-	if errors.Is(err, client.ErrLimit) && !e.Hard() {
-		return frame.Errorf(frame.NotAllowed, "connection refused: %v", err)
+	if errors.Is(err, client.ErrLimit) {
+		return frame.Errorf(frame.NotAllowed, "connection refused: %s", reasonOf(err))
 	}
-	return e
+	return channel.ErrorOf(err)
 }
 
-func forced(why error) *frame.Error { return frame.Errorf(frame.ConnectionForced, "%v", why) }
+func forced(why error) *frame.Error { return frame.Errorf(frame.ConnectionForced, "%s", reasonOf(why)) }
+
+// reasonOf returns the words of the broker, if an error has them.
+func reasonOf(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Detail != "" && e.Code != api.CodeNoLeader {
+		return e.Detail
+	}
+	return strings.TrimPrefix(err.Error(), "ferry: ")
+}
 
 func (s *brokerSession) open(link *channel.Link) handler {
 	queues := declare.NewChannel(link, s.declare)
