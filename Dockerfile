@@ -7,7 +7,7 @@ ENV FERRY_DATA=/data \
     FERRY_GOSSIP=0.0.0.0:7701 \
     FERRY_HTTP=0.0.0.0:7702
 VOLUME /data
-EXPOSE 7700 7701/tcp 7701/udp 7702 7703
+EXPOSE 7700 7701/tcp 7701/udp 7702 7703 7704
 HEALTHCHECK --interval=2s --timeout=3s --start-period=20s --retries=5 CMD ["/ferry", "health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/ferry"]

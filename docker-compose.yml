@@ -38,10 +38,12 @@ services:
       - --memory-limit=25%
       - --console=read
       - --api=0.0.0.0:7703
+      - --amqp=0.0.0.0:7704
     ports:
       - "127.0.0.1:${FERRY_PORT1:-7700}:7700"
       - "127.0.0.1:${FERRY_HTTP_PORT1:-7702}:7702" # console and metrics
       - "127.0.0.1:${FERRY_API_PORT1:-7703}:7703" # HTTP API and SQS
+      - "127.0.0.1:${FERRY_AMQP_PORT1:-7704}:7704" # AMQP
     volumes:
       - node1:/data
       - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node1", target: /secure, read_only: true}
@@ -61,10 +63,12 @@ services:
       - --memory-limit=25%
       - --console=read
       - --api=0.0.0.0:7703
+      - --amqp=0.0.0.0:7704
     ports:
       - "127.0.0.1:${FERRY_PORT2:-7710}:7700"
       - "127.0.0.1:${FERRY_HTTP_PORT2:-7712}:7702" # console and metrics
       - "127.0.0.1:${FERRY_API_PORT2:-7713}:7703" # HTTP API and SQS
+      - "127.0.0.1:${FERRY_AMQP_PORT2:-7714}:7704" # AMQP
     volumes:
       - node2:/data
       - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node2", target: /secure, read_only: true}
@@ -84,10 +88,12 @@ services:
       - --memory-limit=25%
       - --console=read
       - --api=0.0.0.0:7703
+      - --amqp=0.0.0.0:7704
     ports:
       - "127.0.0.1:${FERRY_PORT3:-7720}:7700"
       - "127.0.0.1:${FERRY_HTTP_PORT3:-7722}:7702" # console and metrics
       - "127.0.0.1:${FERRY_API_PORT3:-7723}:7703" # HTTP API and SQS
+      - "127.0.0.1:${FERRY_AMQP_PORT3:-7724}:7704" # AMQP
     volumes:
       - node3:/data
       - {type: bind, source: "${FERRY_SECURE_DIR:-./secure}/node3", target: /secure, read_only: true}
