@@ -47,7 +47,8 @@ type ExchangeInfo struct {
 	Stopped  bool   // the alternate gets nothing, because the owner lacks a right
 }
 
-func exchangeInfoFrom(i api.ExchangeInfo) ExchangeInfo {
+// ExchangeInfoOf converts an exchange in a backup or an answer.
+func ExchangeInfoOf(i api.ExchangeInfo) ExchangeInfo {
 	e := &i.Exchange
 	info := ExchangeInfo{Name: i.Name, Bindings: int(i.Bindings), Owner: i.Owner, Stopped: i.Stopped,
 		Exchange: Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed, Alternate: e.Alternate}}
@@ -154,7 +155,7 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, opts ...DeleteOp
 func (c *Conn) Exchange(ctx context.Context, name string, opts ...ReadOption) (ExchangeInfo, error) {
 	var info api.ExchangeInfo
 	err := queryExchanges(ctx, c, "read exchange", transport.Query{Kind: transport.QueryExchange, Name: name}, &info, opts)
-	return exchangeInfoFrom(info), err
+	return ExchangeInfoOf(info), err
 }
 
 // Exchanges lists the exchanges whose names begin with prefix, ordered by name. It has a standard exchange
@@ -165,7 +166,7 @@ func (c *Conn) Exchanges(ctx context.Context, prefix string, opts ...ReadOption)
 		var list transport.ExchangeList
 		err := queryExchanges(ctx, c, "list exchanges", q, &list, opts)
 		return list.Exchanges, list.More, err
-	}, func(info api.ExchangeInfo) (ExchangeInfo, string) { return exchangeInfoFrom(info), info.Name })
+	}, func(info api.ExchangeInfo) (ExchangeInfo, string) { return ExchangeInfoOf(info), info.Name })
 }
 
 func queryExchanges(ctx context.Context, c *Conn, op string, q transport.Query, into any, opts []ReadOption) error {

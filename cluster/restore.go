@@ -261,16 +261,19 @@ const replaceTries = 10
 // errMoved means that raft could not replace the state, and has changed nothing.
 var errMoved = errors.New("the leader or the members have just changed")
 
-// checkEmpty returns an error if the cluster has queues, topics or shards.
+// checkEmpty returns an error if the cluster has queues, topics, exchanges or shards.
 func (g *Group) checkEmpty() (err error) {
 	g.View(func(s *fsm.View) {
 		queues, _ := s.Queues("", "", 1)
 		topics, _ := s.Topics("", "", 1)
+		exchange := fsm.ExchangesOf(s).FirstInUse()
 		switch shards := s.Catalog().Layout.Shards; {
 		case len(queues) > 0:
 			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the queue %s", queues[0].Name)
 		case len(topics) > 0:
 			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the topic %s", topics[0].Name)
+		case exchange != "":
+			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the exchange %s", exchange)
 		case len(shards) > 1:
 			err = transport.Errorf(api.CodeConflict, "the cluster is not empty: it has the shard %s", shards[1].Name)
 		}

@@ -51,7 +51,9 @@ func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
 		return r
 	}
 	wanted := c.Exchange
-	wanted.Labels = changeLabels(nil, &api.OptionsChange{Set: api.QueueOptions{Labels: wanted.Labels}})
+	if len(wanted.Labels) > 0 {
+		wanted.Labels = changeLabels(nil, &api.OptionsChange{Set: api.QueueOptions{Labels: wanted.Labels}})
+	}
 	e, r := findExchange(&s.View, c.Name)
 	if e != nil {
 		return createExchangeAgain(s, x, e, &wanted)

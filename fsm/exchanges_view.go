@@ -80,6 +80,14 @@ func (v Exchanges) page(bindings iter.Seq[*exchange.Binding], limit int) (list [
 // source of a binding.
 func (v Exchanges) Count() (exchanges, bindings int) { return v.s.exchanges.Len() }
 
+// FirstInUse returns an exchange that was created or has a binding, or "" if there is none.
+func (v Exchanges) FirstInUse() string {
+	for name := range v.s.exchanges.NamesInUse("") {
+		return name
+	}
+	return ""
+}
+
 // leavingExchange is like LeavingName, for the exchanges whose names match a pattern of the handover. A
 // standard exchange is in use while a binding begins or ends at it.
 func leavingExchange(s *View, pattern string) string {

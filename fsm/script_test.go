@@ -435,5 +435,5 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseSettings: "settings", api.CauseFilter: "filter", api.CauseOtherTopic: "other_topic", api.CausePlainQueue: "plain_queue",
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
 	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
-	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached",
+	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange",
 	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

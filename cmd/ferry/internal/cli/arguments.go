@@ -46,7 +46,7 @@ func pathOf(c *cobra.Command) string {
 // argumentFault returns why an argument is invalid, or "".
 func argumentFault(word, arg string) string {
 	switch word {
-	case "NAME", "QUEUE", "TOPIC":
+	case "NAME", "QUEUE", "TOPIC", "EXCHANGE", "DESTINATION":
 		return nameFault(arg)
 	case "GROUP", "NODE":
 		if arg == "" {

@@ -78,6 +78,8 @@ var exits = []struct {
 	{client.ErrCredentials, ExitUsage},
 	{client.ErrConflict, ExitRefused},
 	{client.ErrInUse, ExitRefused},
+	{client.ErrUnroutable, ExitRefused},
+	{client.ErrRefused, ExitRefused},
 	{client.ErrTooLarge, ExitRefused},
 	{client.ErrInvalid, ExitRefused},
 	{client.ErrUnsupported, ExitRefused},

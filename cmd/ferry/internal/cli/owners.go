@@ -14,7 +14,7 @@ import (
 // stoppingShownMax is the number of queues of each kind that the error of checkOwners names.
 const stoppingShownMax = 50
 
-// stopping lists the subscriptions or dead-letter targets that would stop.
+// stopping lists the subscriptions, dead-letter targets or bindings that would stop.
 type stopping struct {
 	count int
 	lines strings.Builder
@@ -39,7 +39,7 @@ func (s *stopping) err(kind, effect, remedy string) error {
 		client.ErrInUse, api.Count(s.count, kind), effect, list, remedy)
 }
 
-// checkOwners returns client.ErrInUse with the subscriptions and dead-letter targets that a change of
+// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets and bindings that a change of
 // the users would stop. Session subscriptions do not count: they end with their sessions. A shard that
 // does not answer must not prevent a revocation.
 func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
@@ -56,9 +56,13 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 	}
 	var subscriptions, targets stopping
 	var unchecked []string
+	owned := map[string]bool{}
 	for q, err := range conn.Queues(ctx, "", client.MissingShards(&unchecked)) {
 		if err != nil {
 			return err
+		}
+		if q.Rules.Owned {
+			owned[q.Name] = true
 		}
 		if q.Owner != "" && !q.Stopped && !q.Session && !next.MaySubscribe(q.Owner, q.Topic, q.Required) {
 			subscriptions.add("%s (topic %s, owner %s)", q.Name, q.Topic, q.Owner)
@@ -71,12 +75,46 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 			targets.add("%s (%s, owner %s)", q.Name, route.Text(), owner)
 		}
 	}
+	ofBindings := checkBindingOwners(ctx, conn, next, owned, &unchecked)
 	if len(unchecked) > 0 {
-		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets.", strings.Join(unchecked, ", "))
+		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets and bindings.", strings.Join(unchecked, ", "))
 	}
 	return errors.Join(
 		subscriptions.err("subscription", "and miss all new messages",
 			"subscribe again as another user (ferry topic subscribe TOPIC QUEUE --if-missing, with the same --filter and --required)"),
 		targets.err("dead-letter target", "and get no further letters",
-			"set it again as another user (ferry queue update QUEUE --dead-letter-to TARGET)"))
+			"set it again as another user (ferry queue update QUEUE --dead-letter-to TARGET)"),
+		ofBindings)
+}
+
+// checkBindingOwners is the part of checkOwners for bindings and alternate exchanges. Bindings of owned
+// queues do not count: they end with their sessions. It adds the shards that do not answer to unchecked.
+func checkBindingOwners(ctx context.Context, conn *client.Conn, next *access.Rules, owned map[string]bool, unchecked *[]string) error {
+	var bindings, alternates stopping
+	for e, err := range conn.Exchanges(ctx, "", client.MissingShards(unchecked)) {
+		if errors.Is(err, client.ErrUnsupported) { // before machine version 3
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if e.Owner != "" && !e.Stopped && !next.MayMove(e.Owner, e.Name, e.Alternate) {
+			alternates.add("%s (alternate %s, owner %s)", e.Name, e.Alternate, e.Owner)
+		}
+		if e.Bindings == 0 {
+			continue
+		}
+		for b, err := range conn.Bindings(ctx, client.BindingFilter{Source: e.Name}) {
+			if err != nil && !errors.Is(err, client.ErrNotFound) {
+				return err
+			}
+			if b.Owner != "" && !b.Stopped && (b.ToExchange || !owned[b.Destination]) && !next.MayBind(b.Owner, b.Source, b.Destination) {
+				bindings.add("%s to %s (key %q, owner %s)", b.Source, destinationText(b.Binding), b.Key, b.Owner)
+			}
+		}
+	}
+	return errors.Join(
+		bindings.err("binding", "and pass no further messages", "bind again as another user (ferry exchange bind)"),
+		alternates.err("alternate exchange", "and get no further messages",
+			"create its exchange again as another user (ferry exchange create NAME --alternate ALTERNATE --if-missing)"))
 }

@@ -35,6 +35,8 @@ var statuses = map[api.Code]int{
 	api.CodeConflict:       http.StatusConflict,
 	api.CodeInUse:          http.StatusConflict,
 	api.CodeLeaseLost:      http.StatusConflict,
+	api.CodeUnroutable:     http.StatusConflict,
+	api.CodeRefused:        http.StatusConflict,
 	api.CodeTooLarge:       http.StatusRequestEntityTooLarge,
 	api.CodeBusy:           http.StatusTooManyRequests,
 	api.CodeLimit:          http.StatusTooManyRequests,

@@ -23,6 +23,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -156,7 +157,7 @@ func (r *Restore) plan(contents Contents, pattern, to string) error {
 	return nil
 }
 
-// create creates a queue with its settings and options. If it exists, it stays as it is.
+// create creates a queue with its settings, options and bindings. If it exists, it stays as it is.
 func (r *Restore) create(ctx context.Context, q *Queue) error {
 	from, settings := q.InBackup.state, client.SettingsOf(q.InBackup.Settings)
 	settings.Durability = q.InBackup.Section.Durability
@@ -180,6 +181,9 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	}
 	if err == nil {
 		err = r.setOptions(ctx, q)
+	}
+	if err == nil && q.Name == q.InBackup.Name {
+		err = binder{r.conn, fsm.ExchangesOf(&from.View), r.o.Note}.bindQueue(ctx, q.Name)
 	}
 	if err == nil && q.InBackup.Paused {
 		err = r.conn.PauseQueue(ctx, q.Name)
@@ -225,11 +229,9 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 // setOption changes an option. If this cluster or user cannot have it, the messages are restored all the same.
 func (r *Restore) setOption(ctx context.Context, q *Queue, option string, change client.OptionsChange) error {
 	err := r.conn.ChangeQueueOptions(ctx, q.Name, change)
-	for _, refusal := range [...]error{client.ErrUnsupported, client.ErrDenied, client.ErrInvalid, client.ErrTooLarge} {
-		if errors.Is(err, refusal) {
-			r.o.Note("Left out: the %s of %s: %v", option, q.Name, err)
-			return nil
-		}
+	if isRefusal(err) {
+		r.o.Note("Left out: the %s of %s: %v", option, q.Name, err)
+		return nil
 	}
 	return err
 }

@@ -3,7 +3,7 @@ info:
   title: FerryMQ
   version: "1"
   description: >-
-    Publishes, takes and settles messages, and manages queues and topics. Every node answers every
+    Publishes, takes and settles messages, and manages queues, topics and exchanges. Every node answers every
     request. Unknown parameters and fields are errors; answers may get further fields. Names that end
     in _ms are milliseconds, and times are RFC 3339 in UTC.
 servers:
@@ -66,15 +66,15 @@ paths:
       operationId: publish
       summary: Publish the body of the request, with its Content-Type
       parameters: &message_parameters
-        - {name: delay_ms, in: query, schema: &ten_years {type: integer, format: int64, minimum: 0, maximum: 316224000000}, description: Delays the delivery.}
-        - {name: ttl_ms, in: query, schema: *ten_years, description: "Time until it expires; 0 is that of the queue."}
-        - {name: group, in: query, schema: *text, description: The messages of a group are delivered in order.}
-        - {name: tenant, in: query, schema: *text, description: The tenants of a fair queue take turns.}
-        - {name: priority, in: query, schema: &priority {type: integer, minimum: 0, maximum: 31, default: 4}, description: Higher ones are delivered first.}
-        - {name: subject, in: query, schema: *text, description: Compared with the filters of a topic's subscriptions.}
-        - {name: correlation_id, in: query, schema: *text}
-        - {name: reply_to, in: query, schema: *text, description: The queue for an answer.}
-        - {name: header, in: query, schema: &strings {type: array, items: &string {type: string}}, description: "NAME=VALUE, up to 64 times."}
+        - &delay_ms_parameter {name: delay_ms, in: query, schema: &ten_years {type: integer, format: int64, minimum: 0, maximum: 316224000000}, description: Delays the delivery.}
+        - &ttl_ms_parameter {name: ttl_ms, in: query, schema: *ten_years, description: "Time until it expires; 0 is that of the queue."}
+        - &group_parameter {name: group, in: query, schema: *text, description: The messages of a group are delivered in order.}
+        - &tenant_parameter {name: tenant, in: query, schema: *text, description: The tenants of a fair queue take turns.}
+        - &priority_parameter {name: priority, in: query, schema: &priority {type: integer, minimum: 0, maximum: 31, default: 4}, description: Higher ones are delivered first.}
+        - &subject_parameter {name: subject, in: query, schema: *text, description: Compared with the filters of a topic's subscriptions.}
+        - &correlation_id_parameter {name: correlation_id, in: query, schema: *text}
+        - &reply_to_parameter {name: reply_to, in: query, schema: *text, description: The queue for an answer.}
+        - &header_parameter {name: header, in: query, schema: &strings {type: array, items: &string {type: string}}, description: "NAME=VALUE, up to 64 times."}
         - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It is refused without dedup_window_ms.}
       requestBody: &raw {description: At most 1 MiB with the headers., content: {"*/*": {schema: {type: string, format: binary}}}}
       responses: &confirmed
@@ -244,6 +244,89 @@ paths:
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/SubscriptionSettings"}}}}
       responses: *created
 
+  /v1/exchanges:
+    get:
+      operationId: list_exchanges
+      summary: List the exchanges on which the user has a right
+      parameters: *list
+      responses:
+        "200": {description: Ordered by name., content: {application/json: {schema: {$ref: "#/components/schemas/ExchangeList"}}}}
+        default: *error
+  /v1/exchanges/{exchange}:
+    parameters:
+      - &exchange {name: exchange, in: path, required: true, schema: *string}
+    put:
+      operationId: create_exchange
+      summary: Create an exchange
+      parameters: [*if_missing]
+      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/ExchangeSettings"}}}}
+      responses: *created
+    get:
+      operationId: show_exchange
+      summary: Show the settings of an exchange
+      responses:
+        "200": {description: The exchange., content: {application/json: {schema: {$ref: "#/components/schemas/Exchange"}}}}
+        default: *error
+    delete:
+      operationId: delete_exchange
+      summary: Delete an exchange and the bindings from and to it
+      parameters:
+        - {name: if_unused, in: query, schema: *boolean, description: Refuse if it is the source of a binding.}
+      responses: *done
+  /v1/exchanges/{exchange}/messages:
+    parameters: [*exchange]
+    post:
+      operationId: publish_to_exchange
+      summary: Publish the body of the request to the queues that its key or headers lead to
+      parameters:
+        - &key {name: key, in: query, schema: {type: string, maxLength: 255}, description: The routing key.}
+        - *delay_ms_parameter
+        - *ttl_ms_parameter
+        - *group_parameter
+        - *tenant_parameter
+        - *priority_parameter
+        - *subject_parameter
+        - *correlation_id_parameter
+        - *reply_to_parameter
+        - *header_parameter
+        - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It counts only in queues with dedup_window_ms.}
+      requestBody: *raw
+      responses:
+        "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Routed"}}}}
+        default: *error
+  /v1/exchanges/{exchange}/bindings:
+    parameters: [*exchange]
+    put:
+      operationId: bind
+      summary: Bind a queue or another exchange, unless the binding exists
+      parameters: &binding
+        - {name: destination, in: query, required: true, schema: *text}
+        - {name: to_exchange, in: query, schema: *boolean, description: "The destination is an exchange, not a queue."}
+        - *key
+        - {name: arguments, in: query, schema: {type: string, maxLength: 16384}, description: "A JSON object with the headers that a headers exchange compares, and x-match."}
+      responses: *done
+    delete:
+      operationId: unbind
+      summary: Remove a binding
+      parameters: *binding
+      responses: *done
+    get:
+      operationId: list_bindings
+      summary: List the bindings from an exchange, of which the user has a right on both ends
+      parameters: &binding_page
+        - {name: after, in: query, schema: {type: string, maxLength: 8192}, description: The field next of the page before.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+      responses: &bindings
+        "200": {description: Ordered by source and key., content: {application/json: {schema: {$ref: "#/components/schemas/BindingList"}}}}
+        default: *error
+  /v1/queues/{queue}/bindings:
+    parameters: [*queue]
+    get:
+      operationId: list_queue_bindings
+      summary: List the bindings to a queue, of which the user has a right on both ends
+      parameters: *binding_page
+      responses: *bindings
+
   /v1/openapi.json:
     get:
       operationId: openapi
@@ -258,7 +341,7 @@ components:
   responses:
     Error:
       description: >-
-        400 invalid, 401 and 403 denied, 404 not_found, 409 conflict, in_use and lease_lost, 413
+        400 invalid, 401 and 403 denied, 404 not_found, 409 conflict, in_use, lease_lost, unroutable and refused, 413
         too_large, 501 unsupported. After 429 and 503 nothing was done. After 504 the outcome is unknown.
       headers:
         Retry-After: {schema: {type: integer}, description: "Seconds, with 429 and 503."}
@@ -274,6 +357,15 @@ components:
         durability: &durability {type: string, enum: [disk, memory], description: It cannot be changed.}
         dedup_window_ms: {type: integer, minimum: 0, maximum: 604800000, description: "0, or at least 1000 and with dedup_capacity."}
         dedup_capacity: {type: integer, minimum: 0, maximum: 4194304}
+    ExchangeSettings:
+      type: object
+      additionalProperties: false
+      properties:
+        type: &exchange_type {type: string, enum: [direct, fanout, topic, headers], default: direct}
+        auto_delete: {type: boolean, description: It is deleted when its last binding is removed.}
+        internal: {type: boolean, description: Only other exchanges can route to it.}
+        delayed: {type: boolean, description: The header x-delay of an AMQP message delays it.}
+        alternate: {<<: *text, description: The exchange that gets the messages which match no binding.}
     SubscriptionSettings:
       type: object
       additionalProperties: false
@@ -623,6 +715,53 @@ components:
       properties:
         topics: {type: array, items: {$ref: "#/components/schemas/Topic"}}
         more: *more
+
+    Exchange:
+      type: object
+      required: [name, type, bindings]
+      properties:
+        name: *string
+        amqp_name: {type: string, description: "The name in its virtual host, if that is another one."}
+        type: *exchange_type
+        auto_delete: *boolean
+        internal: *boolean
+        delayed: *boolean
+        standard: {type: boolean, description: "It always exists, like amq.topic."}
+        bindings: {<<: *integer, description: Those that have it as their source.}
+        alternate: *string
+        alternate_owner: *string
+        alternate_stopped: {type: boolean, description: The owner lacks a right.}
+    ExchangeList:
+      type: object
+      required: [exchanges, more]
+      properties:
+        exchanges: {type: array, items: {$ref: "#/components/schemas/Exchange"}}
+        more: *more
+    Binding:
+      type: object
+      required: [source, destination, to_exchange, key]
+      properties:
+        source: *string
+        destination: *string
+        to_exchange: *boolean
+        key: *string
+        arguments: {type: object, additionalProperties: true}
+        owner: *string
+        stopped: {type: boolean, description: The owner lacks a right.}
+    BindingList:
+      type: object
+      required: [bindings, more]
+      properties:
+        bindings: {type: array, items: {$ref: "#/components/schemas/Binding"}}
+        more: *more
+        next: {type: string, description: The parameter after for the next page.}
+    Routed:
+      type: object
+      required: [id, exchange, queues]
+      properties:
+        id: *string
+        exchange: *string
+        queues: {type: integer, description: The queues that got the message.}
 
     Explanation:
       type: object

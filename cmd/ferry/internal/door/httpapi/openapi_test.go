@@ -145,6 +145,7 @@ func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 		"Failure": failure{}, "Outcome": outcome{}, "QueueList": queueList{}, "TopicList": topicList{},
 		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[view.Receipt]{},
 		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
+		"ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": view.Routed{},
 	} {
 		checkType(t, name, spec(t).at("components", "schemas", name), reflect.TypeOf(v))
 	}
@@ -160,6 +161,8 @@ func checkType(t *testing.T, place string, schema object, of reflect.Type) {
 	case kind == reflect.Pointer:
 		checkType(t, place, schema, of.Elem())
 		return
+	case of == reflect.TypeFor[view.Arguments]():
+		want = "object"
 	case kind == reflect.String, of == reflect.TypeFor[time.Time](), of == reflect.TypeFor[[]byte]():
 		want = "string"
 	case kind == reflect.Bool:

@@ -89,15 +89,20 @@ func (c *call) readHeader(name string, f *field) (err error) {
 	return nil
 }
 
-func publish(c *call) error {
+// rawMessage returns the message whose body is that of the request.
+func rawMessage(c *call) (client.Message, error) {
 	if err := cmp.Or(c.readHeader("Content-Type", contentType), c.readHeader(idempotencyKey, dedupID)); err != nil {
-		return err
+		return client.Message{}, err
 	}
 	if c.has(dedupID) && c.text(dedupID) == "" {
-		return door.Invalid("%s: it is empty", idempotencyKey)
+		return client.Message{}, door.Invalid("%s: it is empty", idempotencyKey)
 	}
 	c.values[textBody] = c.raw
-	m, err := messageOf(c.values)
+	return messageOf(c.values)
+}
+
+func publish(c *call) error {
+	m, err := rawMessage(c)
 	to := cmp.Or(c.queue, c.topic)
 	if err == nil && m.DedupID != "" {
 		err = c.checkWindow(to, idempotencyKey)

@@ -20,6 +20,7 @@ import (
 
 // rightsRow is a request with the rights that it needs. In all of its texts, $Q is a queue with a dead
 // letter and a message that is taken under the handle $H. $O is another queue, $T a topic, and $N a new name.
+// $T is also an exchange, to which it is bound itself, as is $O.
 type rightsRow struct {
 	route, request, body string
 	needs                []string // such as "manage $Q"; "any" stands for each of the four rights
@@ -59,6 +60,16 @@ var rightsTable = []rightsRow{
 	{"publish_batch_to_topic", "POST topics/$T/batch", `{"messages":[{"dedup_id":"k"}]}`, []string{"publish $T"}},
 	{"subscribe", "PUT topics/$T/subscriptions/$N", "", []string{"consume $T", "manage $N"}},
 	{"subscribe", "PUT topics/$T/subscriptions/$N", `{"required":true}`, []string{"consume $T", "manage $T", "manage $N"}},
+	{"list_exchanges", "GET exchanges", "", nil},
+	{"create_exchange", "PUT exchanges/$N", "", []string{"manage $N"}},
+	{"create_exchange", "PUT exchanges/$N", `{"alternate":"$T"}`, []string{"manage $N", "consume $N", "publish $T"}},
+	{"show_exchange", "GET exchanges/$T", "", []string{"any $T"}},
+	{"delete_exchange", "DELETE exchanges/$T", "", []string{"manage $T"}},
+	{"publish_to_exchange", "POST exchanges/$T/messages", "x", []string{"publish $T"}},
+	{"bind", "PUT exchanges/$T/bindings?destination=$Q", "", []string{"consume $T", "manage $Q", "publish $Q"}},
+	{"unbind", "DELETE exchanges/$T/bindings?destination=$T&to_exchange=true", "", []string{"manage $T"}},
+	{"list_bindings", "GET exchanges/$T/bindings", "", []string{"any $T"}},
+	{"list_queue_bindings", "GET queues/$O/bindings", "", []string{"any $O"}},
 	{"openapi", "GET openapi.json", "", nil},
 }
 
@@ -151,7 +162,11 @@ func newScene(c caller, prefix string) *scene {
 	require.NoError(c, conn.CreateQueue(ctx, queue, client.QueueSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
 	require.NoError(c, conn.CreateQueue(ctx, prefix+".o", client.QueueSettings{}))
 	require.NoError(c, conn.CreateTopic(ctx, prefix+".t", client.TopicSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
-	_, err := conn.PublishBatch(ctx, queue, make([]client.Message, 3))
+	_, err := conn.CreateExchange(ctx, prefix+".t", client.Exchange{})
+	require.NoError(c, err)
+	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".o"}))
+	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".t", ToExchange: true}))
+	_, err = conn.PublishBatch(ctx, queue, make([]client.Message, 3))
 	require.NoError(c, err)
 	taken, err := conn.Take(ctx, queue, client.TakeOptions{Max: 2, Lease: client.MaxLease})
 	require.NoError(c, err)
@@ -173,6 +188,10 @@ func (s *scene) state() string {
 	for t, err := range s.node.Conn.Topics(s.Context(), s.prefix+".") {
 		require.NoError(s, err)
 		fmt.Fprintln(&b, t)
+	}
+	for e, err := range s.node.Conn.Exchanges(s.Context(), s.prefix+".") {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, e)
 	}
 	return b.String()
 }

@@ -18,7 +18,7 @@ const prefix = "/v1/"
 type route struct {
 	name   string // in metrics, and the operationId of the OpenAPI description
 	method string
-	path   string // behind prefix; {queue}, {topic} and {handle} stand for one segment
+	path   string // behind prefix; {queue}, {topic}, {exchange} and {handle} stand for one segment
 	params fields
 	body   body
 	serve  func(*call) error
@@ -70,13 +70,23 @@ var routes = []*route{
 	{"publish_batch_to_topic", "POST", "topics/{topic}/batch", nil, batchBody, publishBatch},
 	{"subscribe", "PUT", "topics/{topic}/subscriptions/{queue}", fields{ifMissing}, body{fields: subscriptionFields}, subscribe},
 
+	{"list_exchanges", "GET", "exchanges", listParams, body{}, listExchanges},
+	{"create_exchange", "PUT", "exchanges/{exchange}", fields{ifMissing}, body{fields: exchangeFields}, createExchange},
+	{"show_exchange", "GET", "exchanges/{exchange}", nil, body{}, showExchange},
+	{"delete_exchange", "DELETE", "exchanges/{exchange}", fields{ifUnused}, body{}, deleteExchange},
+	{"publish_to_exchange", "POST", "exchanges/{exchange}/messages", routeParams, rawBody, publishToExchange},
+	{"bind", "PUT", "exchanges/{exchange}/bindings", bindingParams, body{}, bind},
+	{"unbind", "DELETE", "exchanges/{exchange}/bindings", bindingParams, body{}, unbind},
+	{"list_bindings", "GET", "exchanges/{exchange}/bindings", bindingListParams, body{}, listBindings},
+	{"list_queue_bindings", "GET", "queues/{queue}/bindings", bindingListParams, body{}, listBindings},
+
 	{"openapi", "GET", "openapi.json", nil, body{}, describe},
 }
 
 // names are the variable segments of a path.
 type names struct {
-	queue, topic string
-	handle       client.Handle
+	queue, topic, exchange string
+	handle                 client.Handle
 }
 
 // find returns the route of a request. Unlike http.ServeMux it never redirects, because "." and
@@ -114,6 +124,8 @@ func (r *route) match(path string) (n names, ok bool) {
 			n.queue = got
 		case want == "{topic}":
 			n.topic = got
+		case want == "{exchange}":
+			n.exchange = got
 		case want == "{handle}":
 			n.handle = client.Handle(got)
 		case want != got:

@@ -1,0 +1,100 @@
+package cli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/internal/secure"
+)
+
+// exchangeRig runs commands as the administrator of a node in this process.
+type exchangeRig struct {
+	t    *testing.T
+	node *doortest.Node
+}
+
+func (x exchangeRig) run(code int, line string) ran {
+	x.t.Helper()
+	r := ferry(x.t, map[string]string{credentialsVariable: secure.Folder(filepath.Dir(x.node.Config.Secure)).Admin()}, "", strings.Fields(line)...)
+	require.Equal(x.t, code, r.code, "%s: %s", line, r.err)
+	return r
+}
+
+// ok returns the output of the last command.
+func (x exchangeRig) ok(lines ...string) (out string) {
+	x.t.Helper()
+	for _, line := range lines {
+		out = x.run(ExitOK, line).out
+	}
+	return out
+}
+
+func TestExchangeCommands(t *testing.T) {
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	require.Equal(t, "exchange orders created\n", x.ok("queue create paid", "exchange create orders --type topic --alternate rest"))
+	require.Contains(t, x.run(ExitRefused, "exchange create orders").err, "other settings")
+	require.Contains(t, x.ok("exchange create orders --if-missing"), "exists, with other settings")
+	require.Contains(t, x.run(ExitUsage, "exchange create x --type random").err, "use direct, fanout")
+	x.run(ExitUsage, "exchange bind orders paid --arguments [1]")
+	require.Contains(t, x.run(ExitNotFound, "exchange bind missing paid").err, "no such exchange")
+	require.Contains(t, x.run(ExitNotFound, "exchange bind orders missing").err, "is no queue")
+
+	x.ok("exchange bind orders paid --key *.paid", "exchange bind amq.fanout orders --to-exchange")
+	require.Regexp(t, `amq.topic +topic +0 +standard.*\norders +topic +1 +rest`, x.ok("exchange list"))
+	require.JSONEq(t, `{"name":"orders","type":"topic","auto_delete":false,"internal":false,"delayed":false,"standard":false,"bindings":1,
+		"alternate":"rest"}`, x.ok("exchange show orders -o json"))
+	require.Regexp(t, `amq.fanout +exchange orders +active\norders +queue paid +\*.paid +active`, x.ok("exchange bindings"))
+	require.JSONEq(t, `[{"source":"orders","destination":"paid","to_exchange":false,"key":"*.paid"}]`, x.ok("exchange bindings --to paid -o json"))
+
+	require.Contains(t, x.ok("exchange publish amq.fanout seven --key order.paid"), "in 1 queue")
+	require.Contains(t, x.run(ExitRefused, "exchange publish orders eight --key order.sent").err, "unroutable")
+	require.Contains(t, x.ok("queue show paid -o json"), `"ready":1,`)
+
+	narrow := client.Binding{Source: "amq.match", Destination: "paid", Arguments: []byte("\x01nb\x07")} // an integer of 8 bits
+	require.NoError(t, x.node.Conn.Bind(t.Context(), narrow))
+	x.ok(`exchange unbind amq.match paid --arguments {"n":7}`)
+	x.run(ExitNotFound, `exchange unbind amq.match paid --arguments {"n":7}`)
+	x.run(ExitRefused, "exchange delete orders --if-unused")
+	require.Equal(t, "[]\n", x.ok("exchange delete orders", "exchange bindings -o json"))
+}
+
+func TestRemovingTheOwnerOfABindingNeedsForce(t *testing.T) {
+	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "shop.cred")
+	x.ok("user add shop --manage > --consume > --publish > --out "+file, "queue create q",
+		"exchange create x --alternate rest --credentials "+file, "exchange bind x q --key k --credentials "+file)
+	refusal := x.run(ExitRefused, "user remove shop").err
+	require.Regexp(t, `1 binding would stop.*x to queue q \(key "k", owner shop\)`, refusal)
+	require.Regexp(t, `1 alternate exchange would stop.*x \(alternate rest, owner shop\)`, refusal)
+	require.Regexp(t, `shop +stopped`, x.ok("user remove shop --force", "exchange bindings x"))
+	x.run(ExitRefused, "exchange publish x m --key k")
+	x.ok("exchange bind x q --key k", "exchange publish x m --key k")
+}
+
+func TestARestoredQueueGetsItsBindings(t *testing.T) {
+	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "backup")
+	before := x.ok("queue create q", "exchange create first --type fanout", "exchange create second --type topic --auto-delete",
+		"exchange bind first second --to-exchange", "exchange bind second second --to-exchange --key loop", "exchange bind second q --key #",
+		`exchange bind amq.match q --arguments {"a":1}`, "exchange bindings")
+	x.ok("backup create "+file, "queue delete q", "exchange delete second")
+	require.Contains(t, x.run(ExitRefused, "backup restore "+file).err, "it has the exchange first")
+	require.Equal(t, before, x.ok("backup restore "+file+" --queues q", "exchange bindings"))
+	require.Regexp(t, `Type: +topic\nFlags: +auto-delete`, x.ok("exchange show second"))
+	require.Equal(t, before, x.ok("backup restore "+file+" --queues q --to copy", "exchange bindings"), "a copy gets no new messages")
+}
+
+func TestExchangesStayInTheirShards(t *testing.T) {
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	x.ok("shard create shop", "shard assign shop vhost.shop.>", "queue create vhost.shop.q", "exchange create vhost.shop.x", "exchange create x",
+		"exchange create z.x", "exchange bind vhost.shop.amq.topic vhost.shop.q")
+	require.Regexp(t, `(?s)amq.topic .*\nvhost.shop.amq.topic .*\nvhost.shop.x .*\nx .*\nz.x `, x.ok("exchange list"))
+	require.Contains(t, x.run(ExitRefused, "exchange bind x vhost.shop.q").err, "both ends in one shard")
+	require.Contains(t, x.run(ExitRefused, "shard assign shop z.>").err, "z.x")
+	x.ok("queue delete vhost.shop.q")
+	require.Contains(t, x.run(ExitRefused, "shard delete shop").err, "vhost.shop.x")
+	x.ok("exchange delete vhost.shop.x", "shard delete shop")
+}
