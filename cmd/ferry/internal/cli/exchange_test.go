@@ -47,9 +47,9 @@ func TestExchangeCommands(t *testing.T) {
 	x.ok("exchange bind orders paid --key *.paid", "exchange bind amq.fanout orders --to-exchange")
 	require.Regexp(t, `amq.topic +topic +0 +standard.*\norders +topic +1 +rest`, x.ok("exchange list"))
 	require.JSONEq(t, `{"name":"orders","type":"topic","auto_delete":false,"internal":false,"delayed":false,"standard":false,"bindings":1,
-		"alternate":"rest"}`, x.ok("exchange show orders -o json"))
-	require.Regexp(t, `amq.fanout +exchange orders +active\norders +queue paid +\*.paid +active`, x.ok("exchange bindings"))
-	require.JSONEq(t, `[{"source":"orders","destination":"paid","to_exchange":false,"key":"*.paid"}]`, x.ok("exchange bindings --to paid -o json"))
+		"alternate":"rest","alternate_owner":"admin"}`, x.ok("exchange show orders -o json"))
+	require.Regexp(t, `amq.fanout +exchange orders +admin +active\norders +queue paid +\*.paid +admin +active`, x.ok("exchange bindings"))
+	require.JSONEq(t, `[{"source":"orders","destination":"paid","to_exchange":false,"key":"*.paid","owner":"admin"}]`, x.ok("exchange bindings --to paid -o json"))
 
 	require.Contains(t, x.ok("exchange publish amq.fanout seven --key order.paid"), "in 1 queue")
 	require.Contains(t, x.run(ExitRefused, "exchange publish orders eight --key order.sent").err, "unroutable")
