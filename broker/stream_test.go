@@ -67,6 +67,17 @@ func (s *stage) changeLeader() {
 	s.b.LeaderChanged(0, info, false)
 }
 
+// nextOf returns the next value of a channel, which must come within a minute.
+func nextOf[T any](t *testing.T, c <-chan T) (v T) {
+	t.Helper()
+	select {
+	case v = <-c:
+	case <-time.After(time.Minute):
+		t.Fatal("nothing came")
+	}
+	return v
+}
+
 var retryAtOnce = client.QueueSettings{Retry: client.RetryPolicy{Kind: client.RetryImmediate}}
 
 func TestStreamLosesRepeatsAndReordersNothingUnderFaults(t *testing.T) {
@@ -150,7 +161,7 @@ func TestStreamReportsItsDeletedQueue(t *testing.T) {
 		s := newTakeStage(t, retryAtOnce)
 		x := s.stream(s.far, client.StreamOptions{}, nil)
 		require.NoError(t, s.near.DeleteQueue(t.Context(), "q"))
-		require.ErrorIs(t, <-x.closed, client.ErrNotFound)
+		require.ErrorIs(t, nextOf(t, x.closed), client.ErrNotFound)
 		require.NoError(t, x.Cancel(t.Context()))
 	})
 }
@@ -212,18 +223,23 @@ func TestFixedSessionEndsTheConn(t *testing.T) {
 	for want, outage := range map[error]time.Duration{client.ErrSessionExpired: 8 * time.Second, client.ErrNoLeader: time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newTakeStage(t, retryAtOnce)
-			conn := s.dial(s.b, client.WithFixedSession(nil), client.WithSessionExpiry(time.Second))
+			conn := s.dial(s.b, client.WithFixedSession(nil))
 			x := s.stream(conn, client.StreamOptions{}, nil)
 			disconnect(s.pa, s.pb, s.a, s.b)
 			began, published := time.Now(), make(chan error, 1)
 			require.NoError(t, conn.PublishAsync(t.Context(), "q", client.Message{}, func(_ client.Receipt, err error) { published <- err }))
 			back := time.AfterFunc(outage, func() { connect(s.pa, s.pb, s.a, s.b) })
-			<-conn.Done()
+			if want == client.ErrSessionExpired {
+				other := s.dial(s.a, client.WithSession(conn.Session()))
+				require.NoError(t, other.CreateQueue(t.Context(), "other", retryAtOnce))
+				require.NoError(t, other.End(t.Context()))
+			}
+			nextOf(t, conn.Done())
 			require.ErrorIs(t, conn.Err(), want)
 			require.GreaterOrEqual(t, time.Since(began), min(outage, client.FixedSessionOutage))
 			require.Less(t, time.Since(began), client.FixedSessionOutage+time.Second)
-			require.ErrorIs(t, <-x.closed, want)
-			require.ErrorIs(t, <-published, want)
+			require.ErrorIs(t, nextOf(t, x.closed), want)
+			require.ErrorIs(t, nextOf(t, published), want)
 			if back.Stop() {
 				connect(s.pa, s.pb, s.a, s.b)
 			}
@@ -239,13 +255,13 @@ func TestFixedSessionWaitsForAnAlarmAndReportsIt(t *testing.T) {
 		s.diskFull.Store(true)
 		time.Sleep(2 * sampleEvery)
 		require.NoError(t, conn.PublishAsync(t.Context(), "q", client.Message{}, func(_ client.Receipt, err error) { published <- err }))
-		require.Contains(t, <-reasons, "disk")
+		require.Contains(t, nextOf(t, reasons), "disk")
 		time.Sleep(2 * time.Minute)
 		require.Empty(t, reasons)
 		require.Empty(t, published)
 		s.diskFull.Store(false)
-		require.NoError(t, <-published)
-		require.Empty(t, <-reasons)
+		require.NoError(t, nextOf(t, published))
+		require.Empty(t, nextOf(t, reasons))
 	})
 }
 
