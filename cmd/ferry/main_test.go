@@ -29,7 +29,7 @@ func TestKilledLeaderLosesNothing(t *testing.T) {
 	const queue, messages = "orders", 600
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cluster := startCluster(t, ctx)
+	cluster := startCluster(t, ctx, nil)
 	conn, err := client.Dial(ctx, cluster.URL(0), client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
 	defer conn.Close()
@@ -85,11 +85,11 @@ func TestKilledLeaderLosesNothing(t *testing.T) {
 
 // startCluster starts three nodes. At the end of the test it requires that none has reported a
 // data race, because a killed node cannot say so with its exit code.
-func startCluster(t *testing.T, ctx context.Context) *nodes.Cluster {
+func startCluster(t *testing.T, ctx context.Context, argsOf func(i int) []string) *nodes.Cluster {
 	t.Setenv(isProgram, "1")
 	self, err := os.Executable()
 	require.NoError(t, err)
-	cluster, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: t.TempDir()})
+	cluster, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: t.TempDir(), ArgsOf: argsOf})
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		require.NoError(t, cluster.Close())

@@ -1,0 +1,93 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/amqptest"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/ports"
+)
+
+// A publisher and a consumer use the two followers, and the leader gets SIGKILL while messages, confirms
+// and acks are under way. Both keep their channels. Every message arrives once and in order, and tags from
+// before the kill can be acked after it.
+func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
+	const queue, messages, kept = "orders", 3000, 10
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	var addresses [3]string
+	for i := range addresses {
+		var err error
+		_, addresses[i], err = ports.Free()
+		require.NoError(t, err)
+	}
+	cluster := startCluster(t, ctx, func(i int) []string { return []string{"--amqp", addresses[i]} })
+	conn, err := client.Dial(ctx, cluster.URL(0), client.WithRequestTimeout(time.Minute))
+	require.NoError(t, err)
+	defer conn.Close()
+	require.NoError(t, cluster.Settled(ctx, conn))
+	leader, _, err := cluster.Leader(ctx, conn)
+	require.NoError(t, err)
+	channelAfter := func(n *nodes.Node, steps int) *amqp.Channel {
+		c, err := amqp.Dial("amqp://guest:guest@" + addresses[(slices.Index(cluster.Nodes(), n)+steps)%len(addresses)])
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) })
+		return amqptest.Channel(t, c)
+	}
+	publisher, consumer := channelAfter(leader, 1), channelAfter(leader, 2)
+
+	_, err = publisher.QueueDeclare(queue, true, false, false, false, nil)
+	require.NoError(t, err)
+	require.NoError(t, publisher.Confirm(false))
+	confirms := publisher.NotifyPublish(make(chan amqp.Confirmation, messages+1))
+	publish := func(from, to int) {
+		for i := from; i < to; i++ {
+			require.NoError(t, publisher.Publish("", queue, true, false, amqp.Publishing{Body: fmt.Append(nil, i)}))
+		}
+	}
+	publish(0, 1)
+	require.True(t, amqptest.Receive(t, confirms).Ack)
+	got, ok, err := consumer.Get(queue, false)
+	require.NoError(t, err)
+	require.True(t, ok)
+
+	require.NoError(t, consumer.Qos(200, 0, false))
+	deliveries, err := consumer.Consume(queue, "", false, false, false, false, nil)
+	require.NoError(t, err)
+	receive := func(from, to int) {
+		for i := from; i < to; i++ {
+			d := amqptest.Receive(t, deliveries)
+			require.Equal(t, fmt.Sprint(i), string(d.Body))
+			require.EqualValues(t, i+1, d.DeliveryTag)
+			require.False(t, d.Redelivered, "message %d", i)
+			if i > kept {
+				require.NoError(t, d.Ack(false))
+			}
+		}
+	}
+	publish(1, messages/3)
+	receive(1, messages/6)
+	publish(messages/3, 2*messages/3)
+	require.NoError(t, leader.Kill())
+	publish(2*messages/3, messages)
+	receive(messages/6, messages)
+	for tag := 2; tag <= messages; tag++ {
+		require.Equal(t, amqp.Confirmation{DeliveryTag: uint64(tag), Ack: true}, amqptest.Receive(t, confirms))
+	}
+
+	require.NoError(t, got.Ack(false))
+	require.NoError(t, consumer.Ack(kept+1, true))
+	require.NoError(t, consumer.Close())
+	require.NoError(t, publisher.Close())
+	q, err := conn.Queue(ctx, queue)
+	require.NoError(t, err)
+	require.Equal(t, [4]uint64{messages, messages, 0, 0}, [4]uint64{q.Published, q.Acked, q.Ready, q.Leased})
+}
