@@ -79,6 +79,7 @@ func entryOf(at command.Clock, commands ...command.Command) []byte {
 
 func TestCommandsKeepEveryField(t *testing.T) {
 	all := everyCommand()
+	slices.SortFunc(all, func(a, b command.Command) int { return int(a.Kind()) - int(b.Kind()) })
 	if len(all) != command.Kinds {
 		t.Fatalf("%d commands, %d kinds", len(all), command.Kinds)
 	}

@@ -157,6 +157,8 @@ func (m *Model) bind(x *command.Bind) Outcome {
 		return noExchange
 	case !b.toExchange && m.queues[b.destination] == nil:
 		return answer(api.CodeNotFound)
+	case !b.toExchange && m.locked(m.queues[b.destination], x.Session):
+		return m.queues[b.destination].lock()
 	case slices.Contains(m.bindings, b):
 		return answer(api.CodeDuplicate)
 	case len(m.bindings) >= m.bounds.Bindings || bytes+len(b.arguments) > m.bounds.ExchangeBytes:
@@ -171,6 +173,8 @@ func (m *Model) unbind(x *command.Unbind) Outcome {
 	switch {
 	case b.invalid():
 		return answer(api.CodeInvalid)
+	case !b.toExchange && m.locked(m.queues[b.destination], x.Session):
+		return m.queues[b.destination].lock()
 	case !slices.Contains(m.bindings, b):
 		return answer(api.CodeOK)
 	}
