@@ -24,6 +24,8 @@ func storeRoute(s *State, c *command.Route) Result {
 	b := s.newBatch()
 	b.stop = c.Stop
 	switch {
+	case !x.inOrder(&c.OpHeader):
+		r = Result{Code: api.CodeOutOfOrder}
 	case s.version < command.VersionDoors:
 		r = Result{Code: api.CodeUnsupported, Detail: "routed messages need machine version 3"}
 	case c.Ordered || c.Stop > api.StopBusy:

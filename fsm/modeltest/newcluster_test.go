@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // A new cluster starts with the state that the old one would have if every client had ended
@@ -23,6 +24,7 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 		for range entries / 4 {
 			h.step(t)
 		}
+		h.keepUnusedQueues(t)
 		h.apply(t, nil) // an entry that raises the version does not use the steady clock
 		next, again := bounded(h.copied(t, h.state), h.bounds), bounded(h.copied(t, h.state), h.bounds)
 		lastIndex := h.index + uint64(percent(t, "entries of raft"))
@@ -45,12 +47,24 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 	})
 }
 
+// keepUnusedQueues removes auto-delete and expiry from all queues. A new cluster keeps such queues, unlike
+// one whose clients end their sessions.
+func (h *history) keepUnusedQueues(t *rapid.T) {
+	head := command.OpHeader{Session: api.SessionID{'k'}}
+	commands := []Command{{Command: &command.Open{Session: head.Session}}}
+	for _, q := range h.model.queueList() {
+		if r := q.options.rules; r.AutoDelete || r.ExpiresAfterMs > 0 {
+			head.Number++
+			change := api.OptionsChange{RemoveRules: api.RuleAutoDelete | api.RuleExpiresAfter}
+			commands = append(commands, Command{Command: &command.QueueOptions{OpHeader: head, Queue: q.name, Change: change}})
+		}
+	}
+	h.apply(t, commands)
+}
+
 // endSessions ends all sessions, in the order in which they were opened.
 func (h *history) endSessions(t *rapid.T) {
 	sessions := slices.SortedFunc(maps.Values(h.model.sessions), func(a, b *session) int { return int(a.serial) - int(b.serial) })
-	for _, q := range h.model.queues { // their lifetimes begin again
-		q.lifetime = lifetime{owner: q.lifetime.owner}
-	}
 	ends := h.generate.endTakes()
 	for _, x := range sessions {
 		ends = append(ends, Command{Command: &command.End{Session: x.id, Connection: x.connection, Epoch: x.epoch}})
