@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
 )
 
@@ -26,6 +27,10 @@ func TestAdviceOfDevWorksAsPrinted(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, page.Body.Close())
 	require.Equal(t, http.StatusOK, page.StatusCode)
+
+	conn, err := amqp.Dial(regexp.MustCompile(`amqp://\S+`).FindString(banner))
+	require.NoError(t, err)
+	require.NoError(t, conn.Close())
 
 	_, commands, _ := strings.Cut(banner, "another terminal\n\n")
 	env, printed := maps.Clone(left), ""

@@ -3,6 +3,7 @@ package amqp_test
 import (
 	"crypto/tls"
 	"io"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -41,23 +42,34 @@ func consume(t *testing.T, conn *amqp.Connection) (*amqp.Channel, <-chan amqp.De
 	return ch, deliveries
 }
 
-// refusal logs in frame by frame, because the client library hides why connection.open has failed.
-func refusal(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) string {
+// rawLogin sends a whole handshake, and reads nothing.
+func rawLogin(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) net.Conn {
 	nc, err := amqp.DefaultDial(amqptest.Patience)("tcp", n.Config.AMQP)
 	require.NoError(t, err)
-	defer nc.Close()
+	t.Cleanup(func() { _ = nc.Close() })
 	if encrypted {
 		nc = tls.Client(nc, n.TLS())
 	}
-	wire := []byte(frame.Protocol)
-	for _, m := range []frame.Method{
-		&frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password},
-		&frame.ConnectionTuneOk{}, &frame.ConnectionOpen{Vhost: vhost},
-	} {
-		wire = frame.AppendMethod(wire, 0, m)
-	}
-	_, err = nc.Write(wire)
+	_, err = io.WriteString(nc, frame.Protocol)
 	require.NoError(t, err)
+	rawSend(t, nc, 0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password},
+		&frame.ConnectionTuneOk{}, &frame.ConnectionOpen{Vhost: vhost})
+	return nc
+}
+
+func rawSend(t *testing.T, nc net.Conn, channel uint16, methods ...frame.Method) {
+	var wire []byte
+	for _, m := range methods {
+		wire = frame.AppendMethod(wire, channel, m)
+	}
+	_, err := nc.Write(wire)
+	require.NoError(t, err)
+}
+
+// refusal returns the code and text with which a handshake fails, or "open".
+func refusal(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) string {
+	nc := rawLogin(t, n, encrypted, user, password, vhost)
+	defer nc.Close()
 	for frames := frame.NewReader(nc, frame.MinLimit); ; {
 		f, err := frames.Next()
 		require.NoError(t, err)
@@ -189,9 +201,12 @@ func TestLimitsOfConnectionsAreNamed(t *testing.T) {
 	token := n.AddUser(user)
 	n.DialAs("app", token, "")
 	require.Regexp(t, "530 NOT_ALLOWED - .*limit of 1 connection", refusal(t, n, false, "app", token, "/"))
-	n.Dial()
-	n.Dial()
-	require.Regexp(t, "530 NOT_ALLOWED - .*limit", refusal(t, n, false, "guest", "guest", "/"))
+	var err error
+	for open := 1; err == nil; open++ { // the node's other clients count too
+		require.LessOrEqual(t, open, 4)
+		_, err = n.TryDial(amqp.Config{})
+	}
+	amqptest.RequireError(t, err, amqp.NotAllowed, "too many connections")
 }
 
 func TestAClusterBelowMachineVersion3RefusesToOpen(t *testing.T) {
@@ -308,4 +323,46 @@ func TestAStoppingNodeCloses320AndReturnsItsMessagesAtOnce(t *testing.T) {
 	d, found, err := nodes[1].Channel().Get("q", true)
 	require.NoError(t, err)
 	require.True(t, found && d.Redelivered)
+}
+
+func TestAConsumerThatDoesNotReadGetsFewMessagesAndLosesNone(t *testing.T) {
+	t.Parallel()
+	const count, size = 80, 500_000
+	n := amqptest.Start(t)
+	ch := n.Channel()
+	require.NoError(t, declareQueue("q", nil)(ch))
+	deaf := rawLogin(t, n, false, "guest", "guest", "/")
+	rawSend(t, deaf, 1, &frame.ChannelOpen{}, &frame.BasicConsume{Queue: "q"})
+	for range count {
+		require.NoError(t, ch.Publish("", "q", false, false, amqp.Publishing{Body: make([]byte, size)}))
+	}
+	require.NoError(t, synced(ch, nil))
+	require.Eventually(t, func() bool {
+		info, err := n.Conn.Queue(t.Context(), "q")
+		return err == nil && info.Ready < count
+	}, amqptest.Patience, 10*time.Millisecond)
+
+	_, deliveries := consume(t, n.Dial())
+	for i := range count {
+		if i == count/2 { // the others are in the door, in the socket or still ready
+			require.NoError(t, deaf.Close())
+		}
+		require.NoError(t, amqptest.Receive(t, deliveries).Ack(false))
+	}
+}
+
+func TestWithoutALeaderAConnectionIsClosedAndNothingIsNacked(t *testing.T) {
+	t.Parallel()
+	nodes := amqptest.StartCluster(t)
+	conn := nodes[0].Dial()
+	closed, ch := closing(conn), amqptest.Channel(t, conn)
+	require.NoError(t, declareQueue("q", nil)(ch))
+	require.NoError(t, ch.Confirm(false))
+	confirms := ch.NotifyPublish(make(chan amqp.Confirmation, 1))
+	nodes[1].Stop()
+	nodes[2].Stop()
+	require.NoError(t, ch.Publish("", "q", false, false, amqp.Publishing{}))
+	amqptest.RequireError(t, amqptest.Receive(t, closed), amqp.ConnectionForced, "no leader")
+	c, answered := <-confirms
+	require.False(t, answered, "%+v", c)
 }
