@@ -321,6 +321,8 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return api.Count(y.Count, "required subscription") + " of topic " + y.Name + " not checked, and may refuse messages as well"
 	case api.ExplainOwned, api.ExplainReadyLimit, api.ExplainUnused:
 		return ruleText(y)
+	case api.ExplainBound, api.ExplainBindingStopped:
+		return bindingText(y)
 	case api.ExplainParked:
 		return api.Count(y.Count, "dead message") + " waiting for room in " + y.Name
 	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall:

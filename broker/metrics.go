@@ -24,6 +24,8 @@ type metrics struct {
 
 	published         prometheus.Counter
 	confirmed         prometheus.Counter
+	unroutable        prometheus.Counter
+	refusedByQueue    prometheus.Counter
 	delivered         prometheus.Counter
 	forwarded         prometheus.Counter
 	unroutableLetters prometheus.Counter
@@ -96,6 +98,8 @@ func newMetrics(b *Broker) *metrics {
 	}
 	m.published = counter("published_messages_total", "Messages that clients of this node published and that were confirmed or refused.")
 	m.confirmed = counter("confirmed_messages_total", "Published messages that were confirmed.")
+	m.unroutable = counter("unroutable_messages_total", "Messages that clients of this node published to an exchange, and that reached no queue.")
+	m.refusedByQueue = counter("refused_messages_total", "Messages that clients of this node published to an exchange, and that a queue refused; of a transaction all its messages.")
 	m.delivered = counter("delivered_messages_total", "Messages sent to consumers connected to this node.")
 	m.forwarded = counter("forwarded_dead_letters_total", "Dead letters that this node, as the leader, has moved to the dead-letter targets or through the dead-letter exchanges of their queues.")
 	m.unroutableLetters = counter("unroutable_dead_letters_total", "Dead letters that this node, as the leader, has dropped because their exchange led to no queue, or only in a circle.")
@@ -176,6 +180,8 @@ func (m *metrics) answered(q *dispatch.Request, r *transport.Result, now int64) 
 		return
 	}
 	m.published.Add(float64(q.Items))
+	countCode(m.unroutable, api.CodeUnroutable, q, r)
+	countCode(m.refusedByQueue, api.CodeRefused, q, r)
 	taken := 0
 	for i := range r.Items {
 		if r.Items[i].Code.Accepted() {

@@ -1,6 +1,13 @@
 package broker
 
 import (
+	"fmt"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -8,7 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
-// Messages that name an exchange and keys.
+// Messages that name an exchange and keys: their frames, rights, explanations and counts.
 
 func decodeRoute(in *intake, payload []byte) (command.Command, error) {
 	var m transport.Route
@@ -75,4 +82,63 @@ func checkAddress(r rights, a *routed.Address) string {
 		}
 	}
 	return ""
+}
+
+// bindingText describes a binding in an explanation.
+func bindingText(y *fsm.ExplainedCause) string {
+	binding := fmt.Sprintf("exchange %s with key %q", y.Name, y.Key)
+	text := "the queue is bound to " + binding
+	if y.Kind == api.ExplainBindingStopped {
+		end, on := "this queue", "its destination"
+		if y.Upstream {
+			end = "an exchange before this queue"
+		}
+		if y.Lacks == access.Consume {
+			on = "its source"
+		}
+		text = fmt.Sprintf("the binding from %s to %s is stopped: its owner %s lacks the right %v on %s. "+
+			"Give the right back, or bind again as a user who has it", binding, end, y.Note, y.Lacks, on)
+	}
+	if y.Count > 0 {
+		text += ". The list leaves out " + api.Count(y.Count, "such binding")
+	}
+	return text
+}
+
+// hideBinding hides a binding in an explanation, unless the user has a right on its source.
+func hideBinding(r rights, y *transport.ExplainReason) {
+	switch {
+	case r.shown(y.Name) != hiddenName:
+	case y.Kind == api.ExplainBound:
+		y.Name, y.Text = hiddenName, "the queue is bound to exchange "+hiddenName
+	case y.Kind == api.ExplainBindingStopped:
+		y.Name, y.Text = hiddenName, "a binding from exchange "+hiddenName+" is stopped: its owner lacks a right"
+	}
+}
+
+// hideExchange hides the exchange and the key in the detail of a published message, unless the user has a
+// right on that exchange.
+func hideExchange(r rights, detail string) string {
+	const before = "through exchange "
+	rest, routed := strings.CutPrefix(detail, before)
+	if name, _, _ := strings.Cut(rest, " "); routed && r.shown(name) == hiddenName {
+		return before + hiddenName
+	}
+	return detail
+}
+
+// countCode adds the messages of an operation that have a code to a counter.
+func countCode(c prometheus.Counter, code api.Code, q *dispatch.Request, r *transport.Result) {
+	n := 0
+	for i := range r.Items {
+		if r.Items[i].Code == code {
+			n++
+		}
+	}
+	if len(r.Items) == 0 && r.Code == code {
+		n = int(q.Items)
+	}
+	if n > 0 {
+		c.Add(float64(n))
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -195,5 +196,50 @@ func TestRouteNeedsMachineVersion3(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newSecured(t).root
 		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpRoute, transport.Route{OpHeader: c.header(), Count: 1, Records: routedTo("", "", "q")}))
+	})
+}
+
+func TestExplainAndTraceShowBindingsToThoseWhoMaySeeThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		binder := access.User{Name: "binder", Consume: []string{"amq.>"}, Manage: []string{"amq.topic", "q"}, Publish: []string{"amq.topic", "q"}}
+		s := newSecured(t, binder, access.User{Name: "guest", Look: []string{"q"}}, access.User{Name: "sender", Publish: []string{"amq.fanout"}})
+		s.g.raise(command.VersionDoors)
+		root, owner := s.root, s.attach(s.b, "binder", 2)
+		root.ok(transport.OpQueueCreate, transport.QueueCreate{OpHeader: root.header(), Queue: "q", Settings: api.QueueSettings{MaxMessages: 1}})
+		root.ok(transport.OpBind, transport.Bind{OpHeader: root.header(), Binding: api.Binding{Source: "amq.topic", Destination: "q", Key: "a.#"}})
+		root.ok(transport.OpBind, transport.Bind{OpHeader: root.header(), Binding: api.Binding{Source: "amq.fanout", Destination: "q"}})
+		owner.ok(transport.OpBind, transport.Bind{OpHeader: owner.header(), Binding: api.Binding{Source: "amq.direct", Destination: "amq.topic", ToExchange: true, Key: "k"}})
+		s.users.Users[0].Publish = []string{"q"}
+		s.applyUsers(s.g)
+		time.Sleep(time.Minute)
+
+		_, reply := root.explained("q")
+		require.Equal(t, `the binding from exchange amq.direct with key "k" to an exchange before this queue is stopped: its owner binder lacks `+
+			`the right publish on its destination. Give the right back, or bind again as a user who has it`, reply.Reasons[0].Text)
+		require.Equal(t, `the queue is bound to exchange amq.topic with key "a.#"`, reply.Reasons[len(reply.Reasons)-1].Text)
+		kinds, reply := s.greet(s.b, "guest").explained("q")
+		require.Equal(t, []string{api.ExplainBindingStopped, api.ExplainEmpty, api.ExplainNoConsumer, api.ExplainBound, api.ExplainBound}, kinds)
+		require.NotContains(t, fmt.Sprint(reply), "amq.")
+
+		sender := s.attach(s.b, "sender", 3)
+		messages := slices.Repeat(routedTo("", "amq.fanout", "k"), 3)
+		r := sender.result(sender.send(transport.OpRoute, transport.Route{OpHeader: sender.header(), Count: 3, Records: messages}))
+		require.Equal(t, "queue (hidden) is full", r.Detail)
+		root.outcome(transport.OpRoute, transport.Route{OpHeader: root.header(), Count: 1, Records: routedTo("", "amq.direct", "k")})
+		registry, counted := prometheus.NewPedanticRegistry(), map[string]float64{}
+		registry.MustRegister(s.b.Collector())
+		families, err := registry.Gather()
+		require.NoError(t, err)
+		for _, f := range families {
+			counted[f.GetName()] = f.GetMetric()[0].GetCounter().GetValue()
+		}
+		require.Equal(t, []float64{1, 2}, []float64{counted["ferry_broker_unroutable_messages_total"], counted["ferry_broker_refused_messages_total"]})
+
+		rules := s.b.rules.applied.Load().Rules
+		for user, want := range map[string]string{"guest": "through exchange (hidden)", "root": `through exchange amq.fanout with key "k"`} {
+			trace := transport.TraceReply{Events: []transport.TraceEvent{{Queue: "q", Kind: api.TracePublished, Detail: `through exchange amq.fanout with key "k"`}}}
+			newRights(rules, user).hideEvents(&trace)
+			require.Equal(t, want, trace.Events[0].Detail)
+		}
 	})
 }

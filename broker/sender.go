@@ -37,7 +37,7 @@ func (s *sender) Answered(q *dispatch.Request, r *transport.Result, now int64) {
 	s.c.b.metrics.answered(q, r, now)
 	s.complete(q, r)
 	if r.Detail != "" {
-		r.Detail = s.c.visibleDetail(r.Detail)
+		r.Detail = s.c.visibleDetail(q.Kind, r.Detail)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -131,6 +132,7 @@ var namedAfter = map[string]string{
 func (r rights) hideReasons(x *transport.ExplainReply) {
 	for i := range x.Reasons {
 		y := &x.Reasons[i]
+		hideBinding(r, y)
 		if before, ok := namedAfter[y.Kind]; ok {
 			y.Text, y.Name = strings.Replace(y.Text, before+y.Name, before+r.shown(y.Name), 1), r.shown(y.Name)
 		}
@@ -140,16 +142,24 @@ func (r rights) hideReasons(x *transport.ExplainReply) {
 func (r rights) hideEvents(x *transport.TraceReply) {
 	x.Events = slices.DeleteFunc(x.Events, func(e transport.TraceEvent) bool { return !r.may(access.Look, e.Queue) })
 	for i := range x.Events {
-		if e := &x.Events[i]; e.Kind == api.TraceMoved {
+		switch e := &x.Events[i]; e.Kind {
+		case api.TraceMoved:
 			e.Detail = r.shown(e.Detail)
+		case api.TracePublished:
+			e.Detail = hideExchange(r, e.Detail)
 		}
 	}
 }
 
-// visibleDetail returns the text of a result of the state machine. Two of them name something that
-// the client has not named: the full subscription of a topic, and the topic of an existing queue.
-func (c *conn) visibleDetail(detail string) string {
-	for _, before := range [...]string{"subscription ", "the queue is a subscription of topic "} {
+// visibleDetail returns the text of a result of the state machine. Some name something that the
+// client has not named: the full subscription of a topic, the topic of an existing queue, and the full
+// queue behind an exchange.
+func (c *conn) visibleDetail(kind command.Kind, detail string) string {
+	named := []string{"subscription ", "the queue is a subscription of topic "}
+	if kind == command.KindRoute || kind == command.KindCommit {
+		named = append(named, "queue ")
+	}
+	for _, before := range named {
 		if rest, ok := strings.CutPrefix(detail, before); ok {
 			name, _, _ := strings.Cut(rest, " ")
 			if !c.b.rules.applied.Load().Rules.May(c.principal.User, access.Any, name) {

@@ -52,11 +52,12 @@ type Options struct {
 
 // Console serves the pages. Close it to end its work.
 type Console struct {
-	o        Options
-	samplers *samplers
-	jobs     jobs
-	pages    map[string]*template.Template
-	handler  http.Handler
+	o         Options
+	samplers  *samplers
+	jobs      jobs
+	originals originals
+	pages     map[string]*template.Template
+	handler   http.Handler
 }
 
 // New returns a console that begins to connect to the cluster.
@@ -113,6 +114,8 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 		"dead/{queue}":            (*caller).deadLetters,
 		"topics":                  (*caller).topics,
 		"topics/{topic}":          (*caller).topic,
+		"exchanges":               exchangesPage,
+		"exchanges/{exchange}":    exchangePage,
 		"cluster":                 (*caller).cluster,
 		"shards":                  (*caller).shards,
 		"design":                  (*caller).design,

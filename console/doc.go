@@ -5,9 +5,9 @@
 // request (caller.go, login.go). One sampler reads the queues every few seconds for all browsers
 // of a user, so that many open pages cost no more than one.
 //
-// Start with New. The pages are in pages.go and their templates in web; findings.go and
-// nodefindings.go decide what the overview warns of. Each command on a page is a remedy.Command, so
-// the page says what it destroys.
+// Start with New. The pages are in pages.go and exchanges.go, and their templates in web;
+// findings.go and nodefindings.go decide what the overview warns of. Each command on a page is a
+// remedy.Command, so the page says what it destroys.
 //
 // The package is part of the server and no library for users: its names may change.
 package console

@@ -189,6 +189,9 @@ func explained(ctx context.Context, conn *client.Conn, q *client.QueueInfo, deli
 		if slices.Contains(waits, r.Kind) || r.Kind == api.ExplainStopped || isTargetFault(*r) { // the last two have findings of their own
 			continue
 		}
+		if r.Kind == api.ExplainBindingStopped || r.Kind == api.ExplainBound { // they hold no message back
+			continue
+		}
 		f := standstill(q, delivers, shown(r.Text))
 		if advise := remedies[r.Kind]; advise != nil {
 			f.Remedy, f.Command = advise(q.Name, r)

@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"html/template"
@@ -138,12 +139,13 @@ func (c *caller) overview(r *http.Request) (view, error) {
 	d.Nodes = fmt.Sprintf("%d of %d", answering(members), len(members))
 	d.Charts = charts(c.sampler.history(""))
 	queues := s.sortedBy("busiest", func(q *client.QueueInfo, p point) float64 { return float64(p.in+p.out) + float64(backlog(q)) })
-	d.Queues, d.Busiest = len(queues), c.rows(s, queues[:min(8, len(queues))])
+	d.Queues, d.Busiest = len(queues), c.rows(r.Context(), s, queues[:min(8, len(queues))])
 	return view{Page: "overview", Title: "Overview", Live: true, Data: d}, nil
 }
 
 type queueRow struct {
 	Name      string
+	Original  string // see originalName
 	Path      string
 	Shard     string // "" in a cluster without shards
 	Memory    bool
@@ -158,7 +160,7 @@ type queueRow struct {
 	Spark     template.HTML
 }
 
-func (c *caller) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
+func (c *caller) rows(ctx context.Context, s *sample, queues []*client.QueueInfo) (rows []queueRow) {
 	for _, q := range queues {
 		p := s.rates[q.Name]
 		r := queueRow{Name: q.Name, Path: queuePath(q.Name), Backlog: backlog(q), Ready: q.Ready, Consumers: q.Consumers - q.ConsumersDetached, In: p.in, Out: p.out}
@@ -166,6 +168,7 @@ func (c *caller) rows(s *sample, queues []*client.QueueInfo) (rows []queueRow) {
 		if !q.OldestReady.IsZero() {
 			r.Age = max(0, s.at.Sub(q.OldestReady))
 		}
+		r.Original = c.console.originals.of(ctx, c, q)
 		r.State, r.Class = stateOf(q, r.Consumers)
 		recent, _ := c.sampler.history(q.Name)
 		r.Spark = spark(recent, pointBacklog)
@@ -264,7 +267,7 @@ func (c *caller) queues(r *http.Request) (view, error) {
 	d.All, d.Lacks = len(rows), s.missing
 	from, _ := strconv.Atoi(values.Get("from"))
 	from = min(max(from, 0), len(rows))
-	d.Rows = c.rows(s, rows[from:min(from+rowsPerPage, len(rows))])
+	d.Rows = c.rows(r.Context(), s, rows[from:min(from+rowsPerPage, len(rows))])
 	at := func(from int) string {
 		values.Set("from", strconv.Itoa(from))
 		return Path + "queues?" + values.Encode()
@@ -289,6 +292,8 @@ type queueData struct {
 	Actions  []action
 	DeadPath string
 	Clients  clientList
+	Original string // see originalName
+	Bindings bindingList
 }
 
 func (c *caller) queue(r *http.Request) (view, error) {
@@ -306,6 +311,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if d.Charts = charts(c.sampler.history(name)); q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
 	}
+	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q)
 	d.Clients.Missing = []string{"you lack the right look on this queue"}
 	if c.may(access.Look, name) {
 		e, err := conn.Explain(r.Context(), name)

@@ -31,7 +31,7 @@
 //	garbage.go                                 messages of purged and deleted queues are removed in pieces
 //	snapshot.go, snapshot_*.go, restore.go     the whole state as bytes, and back
 //	salvage.go                                 a state whose files are damaged
-//	view.go, browse.go, explain.go, trace.go   what readers see
+//	view.go, browse.go, explain*.go, trace.go  what readers see
 //	offer.go                                   what a take would get, for watches
 //	forwarding.go                              which dead letters can be moved to their target
 //	check.go, check_queue.go, invariants_*.go  what must always hold

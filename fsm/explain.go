@@ -5,6 +5,7 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -39,9 +40,14 @@ type ExplainedCause struct {
 	Taker api.Taker // ExplainTaken: of the oldest take
 
 	// ExplainUnreadable: the message that is tried next, and which node could not read it.
-	// ExplainStopped, ExplainTargetDenied: Note is the owner.
+	// ExplainStopped, ExplainTargetDenied, ExplainBindingStopped: Note is the owner.
 	ID   api.MessageID
 	Note string
+
+	// ExplainBound, ExplainBindingStopped: Name is the source, and Count the further bindings without a cause.
+	Key      string
+	Upstream bool        // it leads to an exchange before the queue
+	Lacks    access.Verb // of the owner: Consume on the source, or another one on the destination
 }
 
 // explainMax is the most subqueues and the most times that an explanation looks at. In
@@ -58,7 +64,9 @@ func (s *View) Explain(name string, largest uint32) (Explanation, bool) {
 	}
 	q, _ := s.queues.Get(queueID)
 	e := explainer{s: s, q: q, now: s.clock.LeaseMillis, largest: largest, scansLeft: explainScans}
+	stopped, working := explainBindings(s, q)
 	e.stopped()
+	e.reasons = append(e.reasons, stopped...)
 	e.queueState()
 	e.consumers()
 	e.messageGroups()
@@ -68,6 +76,9 @@ func (s *View) Explain(name string, largest uint32) (Explanation, bool) {
 	e.topic()
 	e.forwarding()
 	e.rules()
+	if q.messageCount() == 0 {
+		e.reasons = append(e.reasons, working...)
+	}
 	return Explanation{Queue: q.name, Reasons: e.reasons}, true
 }
 

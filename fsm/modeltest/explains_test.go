@@ -34,7 +34,7 @@ func checkExplanations(m *Model, s *fsm.State) error {
 				got = append(got, fsm.ExplainedCause{Kind: y.Kind, Count: y.Count, Of: y.Of, Held: y.Held})
 			}
 		}
-		want := m.causes(q, uint64(largest))
+		want := append(m.causes(q, uint64(largest)), m.boundCauses(q)...)
 		if !slices.Equal(got, want) {
 			return fmt.Errorf("queue %s is explained by %+v, want %+v\n%s", q.name, got, want, q)
 		}

@@ -175,6 +175,20 @@ func (m *Model) lacksRoom(all []*queue, d Draft) bool {
 	return false
 }
 
+// boundCauses returns the bindings that the explanation of a queue names.
+func (m *Model) boundCauses(q *queue) (all []fsm.ExplainedCause) {
+	for _, b := range m.bindings {
+		switch {
+		case b.toExchange || b.destination != q.name || len(q.messages) > 0:
+		case len(all) == 8:
+			all[7].Count++
+		default:
+			all = append(all, fsm.ExplainedCause{Kind: api.ExplainBound})
+		}
+	}
+	return all
+}
+
 // route publishes before version 3, in which no node proposes routed messages.
 func (g *generator) route(t *rapid.T) Command {
 	if g.m.version < 3 {

@@ -34,6 +34,8 @@ const (
 	ExplainOwned             = "owned"            // the only session that may consume the queue does not
 	ExplainReadyLimit        = "ready_limit"      // the queue has as many ready messages or bytes as it may
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
+	ExplainBindingStopped    = "binding_stopped"  // the owner of a binding on the way to the queue lacks a right
+	ExplainBound             = "bound"            // of an empty queue: a binding through which it gets messages
 	ExplainNoLeader          = "no_leader"
 	ExplainNoQuorum          = "no_quorum"
 	ExplainMemory            = "memory"

@@ -55,11 +55,13 @@ var routeRows = map[string]routeRow{
 	"GET /console/queues":                  {},
 	"GET /console/dead":                    {},
 	"GET /console/topics":                  {},
+	"GET /console/exchanges":               {},
 	"GET /console/shards":                  {},
 	"GET /console/cluster":                 {},
 	"GET /console/design":                  {},
 	"GET /console/queues/{queue}":          {needs: "any"},
 	"GET /console/topics/{topic}":          {needs: "any"},
+	"GET /console/exchanges/{exchange}":    {needs: "any"},
 	"GET /console/queues/{queue}/messages": {needs: "look"},
 	"GET /console/messages/{id}":           {needs: "look", values: "queue={queue}"},
 	"GET /console/dead/{queue}":            {needs: "look", path: "/console/dead/{queue}.dlq"},
@@ -116,7 +118,7 @@ type routeScene struct {
 }
 
 // prepare creates {queue} with the delayed message {id} and the dead letter {dead}, the queue
-// {stopped} that is paused and has an open breaker, and {topic}.
+// {stopped} that is paused and has an open breaker, {topic} and {exchange}.
 func (s *routeScene) prepare() {
 	ctx, queue, stopped, topic := s.Context(), s.prefix+"queue", s.prefix+"stopped", s.prefix+"topic"
 	for _, name := range []string{queue, stopped} {
@@ -125,12 +127,14 @@ func (s *routeScene) prepare() {
 	require.NoError(s, s.conn.PauseQueue(ctx, stopped))
 	require.NoError(s, s.conn.OpenBreaker(ctx, stopped))
 	require.NoError(s, s.conn.CreateTopic(ctx, topic, client.TopicSettings{}))
+	_, err := s.conn.CreateExchange(ctx, s.prefix+"exchange", client.Exchange{})
+	require.NoError(s, err)
 	s.publish(queue, "1")
 	s.kill(queue, func(string) string { return "wrong" })
-	_, err := s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour})
+	_, err = s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour})
 	require.NoError(s, err)
 	delayed, dead := s.message(queue), s.message(queue+".dlq")
-	s.words = strings.NewReplacer("{$}", "", "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{token}", s.token,
+	s.words = strings.NewReplacer("{$}", "", "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{exchange}", s.prefix+"exchange", "{token}", s.token,
 		"{id}", delayed.ID.String(), "{dead}", dead.ID.String(), "{connection}", s.adminConnection(),
 		"{place}", fmt.Sprint(delayed.Place), "{dead place}", fmt.Sprint(dead.Place))
 }

@@ -1,0 +1,60 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/exchange"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// explainedBindings is the most bindings of each kind that an explanation names.
+const explainedBindings = 8
+
+// explainBindings returns the stopped bindings on the ways to a queue, the nearest first, and the queue's
+// own bindings that work. The last cause of each list counts the bindings that it does not name.
+func explainBindings(s *View, q *queue) (stopped, working []ExplainedCause) {
+	add := func(list []ExplainedCause, y ExplainedCause) []ExplainedCause {
+		if len(list) < explainedBindings {
+			return append(list, y)
+		}
+		list[len(list)-1].Count++
+		return list
+	}
+	ends, looked := []exchange.End{{Name: q.name}}, 0
+	var seen map[string]bool
+	for i := 0; i < len(ends); i++ {
+		for b := range s.exchanges.To(ends[i], nil) {
+			if looked++; looked > explainMax {
+				return stopped, working
+			}
+			y := ExplainedCause{Name: b.Source, Key: b.Key, Upstream: b.ToExchange}
+			switch {
+			case s.exchanges.Dangles(&b.Binding):
+				continue
+			case b.Stopped:
+				y.Kind, y.Note, y.Lacks = api.ExplainBindingStopped, b.Owner, lackedRight(s.access.Rules, b)
+				stopped = add(stopped, y)
+			case !b.ToExchange:
+				y.Kind = api.ExplainBound
+				working = add(working, y)
+			}
+			if seen == nil {
+				seen = map[string]bool{}
+			}
+			if !seen[b.Source] {
+				seen[b.Source], ends = true, append(ends, exchange.End{Name: b.Source, IsExchange: true})
+			}
+		}
+	}
+	return stopped, working
+}
+
+// lackedRight returns a right that the owner of a stopped binding lacks: on its destination, or else
+// Consume on its source.
+func lackedRight(rules *access.Rules, b *exchange.Binding) access.Verb {
+	for _, verb := range access.BindVerbs() {
+		if !rules.May(b.Owner, verb, b.Destination) {
+			return verb
+		}
+	}
+	return access.Consume
+}
