@@ -34,6 +34,7 @@
 //	view.go, browse.go, explain*.go, trace.go  what readers see
 //	offer.go                                   what a take would get, for watches
 //	forwarding.go                              which dead letters can be moved to their target
+//	letters.go                                 dead letters that leave through an exchange
 //	check.go, check_queue.go, invariants_*.go  what must always hold
 //
 // And what each feature adds:
