@@ -50,7 +50,7 @@ func take(s *State, c *command.Take) Result {
 		return r
 	}
 	t, holds := s.consumers.Get(r.Value)
-	if r.Value = uint64(api.TookNothing); !holds {
+	if r.Value = uint64(api.TookNothing); !holds || !t.isTake() { // a result of version 1 may be that of another operation
 		return r
 	}
 	q, _ := s.queues.Get(t.queue)
