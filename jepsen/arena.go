@@ -60,6 +60,7 @@ type arena struct {
 	seed    uint64
 	nemesis nemesis
 	backlog bool            // the run has workload.SetBacklog
+	amqp    bool            // a workload needs --amqp, which older programs lack
 	ctx     context.Context // ends with the run
 	rand    *rand.Rand      // of the nemesis
 	rec     *history.Recorder
@@ -105,8 +106,8 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 	}
 	a = &arena{
 		o: o, seed: p.seed, ctx: ctx, rand: rand.New(rand.NewPCG(p.seed, 0)), rec: history.NewRecorder(), nemesis: p.nemesis,
-		backlog: p.set == workload.SetBacklog,
-		events:  events, phase: func(string) {},
+		backlog: p.set == workload.SetBacklog, amqp: slices.ContainsFunc(o.loadsOf(p), workload.UsesAMQP),
+		events: events, phase: func(string) {},
 		dir: filepath.Join(lab.Dir, "arena"),
 	}
 	defer func() {
@@ -189,7 +190,7 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 			}
 			return []string{"--trailing-bytes", trailingShort}
 		},
-		Addresses: func(i int) (nodes.Addresses, error) { return addressesOn(a.machines[i].host), nil },
+		Addresses: func(i int) (nodes.Addresses, error) { return a.addressesOn(a.machines[i].host), nil },
 		Data:      func(name string) string { return filepath.Join(a.dir, name, "data") },
 		Start: func(name, binary string, args []string, logPath string) (*nodes.Process, error) {
 			return a.lab.Start(a.machine(name).at.Name, binary, args, logPath)
@@ -223,9 +224,13 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 }
 
 // addressesOn returns the addresses of a node that runs on the host.
-func addressesOn(h *lab.Host) nodes.Addresses {
+func (a *arena) addressesOn(h *lab.Host) nodes.Addresses {
 	ip := h.IP.String()
-	return nodes.Addresses{Clients: ip + ":7700", Gossip: ip + ":7701", HTTP: ip + ":7702"}
+	all := nodes.Addresses{Clients: ip + ":7700", Gossip: ip + ":7701", HTTP: ip + ":7702"}
+	if a.amqp {
+		all.AMQP = ip + ":5672"
+	}
+	return all
 }
 
 const adminTimeout = 5 * time.Second

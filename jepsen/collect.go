@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -159,13 +160,16 @@ func checkers(nemesis string, set workload.Set, loads []workload.Workload, scale
 		after, frozen = after/busier, frozen/busier
 		replay.Operations, replay.Deliveries = replay.Operations/busier, replay.Deliveries/busier
 	}
+	if len(loads) > 0 && !slices.ContainsFunc(loads, func(w workload.Workload) bool { return !workload.UsesAMQP(w) }) {
+		after, frozen, replay.Operations = 0, 0, 0 // neither checker counts the operations of AMQP
+	}
 	return append(all,
 		replay,
 		check.Digests{Floor: digests},
 		check.Liveness{
 			// An election and the clients' time-outs take this long.
 			Settle: frozenSettle,
-			Except: []string{(*workload.Dedup)(nil).Name()},
+			Except: workload.WithoutLiveness(),
 			Floors: check.LivenessFloors{Probes: probed, Healed: after, Frozen: frozen},
 		},
 	)

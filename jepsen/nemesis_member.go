@@ -236,14 +236,14 @@ func newAddress(ctx context.Context, a *arena) error {
 			if err := a.kill(m); err != nil {
 				return err
 			}
-			m.MoveTo(addressesOn(m.at))
+			m.MoveTo(a.addressesOn(m.at))
 			err := a.up(m)
 			if err == nil {
 				err = bounded(a.ctx, movesIn, a.whole)
 			}
 			if err != nil {
 				m.at = m.host
-				m.MoveTo(addressesOn(m.host))
+				m.MoveTo(a.addressesOn(m.host))
 				return errors.Join(fmt.Errorf("%s under another address: %w", m.Name, err), a.kill(m))
 			}
 			moves++

@@ -199,6 +199,7 @@ func (a *arena) environments(loads []workload.Workload) []*workload.Env {
 				opts = append([]client.Option{client.WithHeartbeat(heartbeat), client.WithCredentials(a.credentials.workloads)}, opts...)
 				return a.clients.dial(ctx, a.cluster.URL(i), opts...)
 			},
+			DialAMQP: a.dialAMQP,
 			Recorder: a.rec,
 			Rand:     rand.New(rand.NewPCG(a.seed, uint64(i)+1)),
 			Rate:     a.o.Rate / float64(len(loads)),
@@ -285,7 +286,7 @@ func (a *arena) stopNodes(ctx context.Context) error {
 // the end of the run, because the next run has its cluster at the same addresses.
 type clients struct {
 	mu     sync.Mutex
-	conns  []*client.Conn
+	conns  []io.Closer
 	closed bool
 }
 
@@ -296,13 +297,21 @@ func (c *clients) dial(ctx context.Context, url string, opts ...client.Option) (
 	if err != nil {
 		return nil, err
 	}
+	if err := c.add(conn); err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// add adds a connection, or closes it if the run is over.
+func (c *clients) add(conn io.Closer) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return nil, errors.Join(errRunOver, conn.Close())
+		return errors.Join(errRunOver, conn.Close())
 	}
 	c.conns = append(c.conns, conn)
-	return conn, nil
+	return nil
 }
 
 // close closes all connections, and refuses new ones.

@@ -3,6 +3,7 @@
 package jepsen
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -60,6 +61,15 @@ func TestPlansOfOneSet(t *testing.T) {
 
 	o.Set, o.Workloads = Both, []string{"fifo"}
 	require.Len(t, o.plans(), len(all), "no run is without a workload")
+}
+
+func TestUpgradesHaveNoAMQP(t *testing.T) {
+	o := Options{Binary: "ferry", Dir: "report", Set: "features", Nemeses: []string{"kill-one", "upgrade"}}.withDefaults()
+	for _, p := range o.plans() {
+		require.Equal(t, p.nemesis.name != "upgrade", slices.ContainsFunc(o.loadsOf(p), workload.UsesAMQP), p.name())
+	}
+	o.Workloads = []string{"amqp-work"}
+	require.Len(t, o.plans(), 1)
 }
 
 // A report has the options that repeat its run, and no others.
@@ -145,6 +155,7 @@ func TestPlansOfShards(t *testing.T) {
 		require.ElementsMatch(t, namesOf(loads), placed)
 		require.True(t, p.nemesis.sturdy || len(shards.Memory().Workloads) == 1)
 		require.NotContains(t, shards.Memory().Workloads, "admin")
+		require.NotContains(t, shards.Memory().Workloads, "amqp-work")
 		for _, name := range placed {
 			drawn[name] = true
 		}

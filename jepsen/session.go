@@ -190,7 +190,7 @@ func (s *session) makeRun(ctx context.Context, p plan, dir string) (run *history
 		Confirmed: func() int64 { return a.rec.Counts().Confirmed },
 	})
 	a.phase = s.screen.Phase
-	loads := o.loads(p.set)
+	loads := o.loadsOf(p)
 	if p.set == Shards {
 		a.shards, loads = o.dealShards(p)
 		a.logf("shards: %+v", a.shards)
@@ -246,7 +246,7 @@ func (o Options) plans() []plan {
 			for _, set := range o.sets() {
 				p := plan{nemesis: n, set: set, spare: o.Set == Both && set != workload.SetCore}
 				switch {
-				case len(o.loads(set)) == 0: // none of its workloads is selected
+				case len(o.loadsOf(p)) == 0: // none of its workloads is selected
 				case p.spare && n.important:
 					telling = append(telling, p)
 				case p.spare:
@@ -269,6 +269,15 @@ func (o Options) loads(set workload.Set) []workload.Workload {
 	return slices.DeleteFunc(set.Workloads(), func(w workload.Workload) bool {
 		return !slices.Contains(o.Workloads, w.Name())
 	})
+}
+
+// loadsOf returns the workloads of a run. An upgrade begins below the machine version that AMQP needs.
+func (o Options) loadsOf(p plan) []workload.Workload {
+	if p.set == Shards {
+		_, loads := o.dealShards(p)
+		return loads
+	}
+	return slices.DeleteFunc(o.loads(p.set), func(w workload.Workload) bool { return p.nemesis.old && workload.UsesAMQP(w) })
 }
 
 // Options of a session of runs.

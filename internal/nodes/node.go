@@ -27,6 +27,7 @@ type Node struct {
 	Secure string // folder for --secure from the next start on; "": none
 	gossip string
 	http   string
+	amqp   string
 	binary string
 	join   []string // gossip addresses of the others
 	expect int      // nodes that form the cluster
@@ -37,8 +38,8 @@ type Node struct {
 	process *Process
 }
 
-// Addresses of a node, each host:port.
-type Addresses struct{ Clients, Gossip, HTTP string }
+// Addresses of a node, each host:port. AMQP may be "".
+type Addresses struct{ Clients, Gossip, HTTP, AMQP string }
 
 // Loopback returns three free ports of this machine. It ignores its argument.
 func Loopback(int) (a Addresses, err error) {
@@ -76,6 +77,9 @@ func (n *Node) arguments() []string {
 	if n.Secure != "" {
 		args = append(args, "--secure", n.Secure)
 	}
+	if n.amqp != "" {
+		args = append(args, "--amqp", n.amqp)
+	}
 	if len(n.join) > 0 {
 		args = append(args, "--join", strings.Join(n.join, ","))
 	}
@@ -99,7 +103,9 @@ func (n *Node) scheme() string {
 func (n *Node) Gossip() string { return n.gossip }
 
 // MoveTo sets the addresses that the node uses from its next start on.
-func (n *Node) MoveTo(a Addresses) { n.Addr, n.gossip, n.http = a.Clients, a.Gossip, a.HTTP }
+func (n *Node) MoveTo(a Addresses) {
+	n.Addr, n.gossip, n.http, n.amqp = a.Clients, a.Gossip, a.HTTP, a.AMQP
+}
 
 // Use sets the program that the node runs from its next start on, and its last
 // arguments.
@@ -123,6 +129,9 @@ func (n *Node) Running() bool { return n.process != nil && n.process.Running() }
 
 // HTTP returns the address of metrics and health.
 func (n *Node) HTTP() string { return n.http }
+
+// AMQP returns the address for AMQP clients, or "".
+func (n *Node) AMQP() string { return n.amqp }
 
 // Process returns the last process of the node, nil before the first start.
 func (n *Node) Process() *Process { return n.process }

@@ -22,6 +22,9 @@ func (u Unique) Check(run *history.Run) Verdict {
 		} else if o.Kind != history.Deliver {
 			continue
 		}
+		if id == (history.LogPosition{}) { // AMQP clients see none
+			continue
+		}
 		if first := ids[id]; first == nil {
 			ids[id] = o
 		} else if first.Key != o.Key {

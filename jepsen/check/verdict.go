@@ -261,6 +261,9 @@ const (
 	KindCrash     = "crash"      // a process ended without a cause
 	KindNoStart   = "no_start"   // a node does not start
 
+	// Of AMQP.
+	KindDisconnected = "disconnected" // a connection ended although no fault had hit its node
+
 	// Of shards.
 	KindSplit     = "split"     // two shards, or two generations of one, have served a name at the same time
 	KindRecovered = "recovered" // a memory shard began a new generation although no majority had crashed

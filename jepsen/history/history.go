@@ -109,6 +109,7 @@ type Op struct {
 	Value  uint64 `json:"v,omitempty"`     // purge: messages; an extension or a lease: its milliseconds
 	Counts *Queue `json:"counts,omitempty"`
 	Error  string `json:"error,omitempty"`
+	Node   string `json:"node,omitempty"` // that an AMQP client connects to
 }
 
 // String describes the operation.

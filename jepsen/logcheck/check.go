@@ -231,17 +231,17 @@ func (x *comparison) absent(next int, index uint64) int {
 // store records the messages that a command publishes and the log accepts.
 func (x *comparison) store(r *result) {
 	c := r.command
-	if c.Kind != "publish" && c.Kind != "commit" && c.Kind != "request" {
+	if c.Kind != "publish" && c.Kind != "commit" && c.Kind != "request" && c.Kind != "route" {
 		return
 	}
 	i := 0
 	for k := range c.Bodies {
-		x.storeOne(r, i, c.Queue, c.Bodies[k])
+		x.storeOne(r, i, target(c.Queue, &c.Messages, k), c.Bodies[k])
 		i++
 	}
 	for p := range c.Publishes {
 		for k := range c.Publishes[p].Bodies {
-			x.storeOne(r, i, c.Publishes[p].Queue, c.Publishes[p].Bodies[k])
+			x.storeOne(r, i, target(c.Publishes[p].Queue, &c.Publishes[p].Messages, k), c.Publishes[p].Bodies[k])
 			i++
 		}
 	}

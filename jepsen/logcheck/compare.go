@@ -112,6 +112,7 @@ func mismatch(o *history.Op, c *logjson.Command, i int) string {
 func (x *comparison) deliveries() {
 	consumers := map[consumer]uint32{} // numbers in the history, by consumer of the log
 	once, seen := map[unacked]bool{}, map[uint64]bool{}
+	var ofAMQP []*history.Op
 	for i := range x.run.Ops {
 		o := &x.run.Ops[i]
 		if o.Kind != history.Deliver {
@@ -121,6 +122,10 @@ func (x *comparison) deliveries() {
 		seen[o.Token] = true
 		if _, ok := x.accepted[o.Key]; !ok {
 			x.unaccepted(o)
+			continue
+		}
+		if isAMQP(o) {
+			ofAMQP = append(ofAMQP, o)
 			continue
 		}
 		if o.Token == 0 {
@@ -142,6 +147,7 @@ func (x *comparison) deliveries() {
 		}
 		consumers[l.consumer] = o.Consumer
 	}
+	x.amqpDeliveries(ofAMQP, seen)
 	x.missing(seen)
 }
 

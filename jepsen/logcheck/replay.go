@@ -143,7 +143,9 @@ func (r *replay) trace(e fsm.TraceEvent) {
 		}
 		*r.lease(e.Token) = lease{queue: e.Queue, id: positionOf(e.ID), consumer: consumer{e.Session, e.Consumer}, index: e.Index}
 	case api.TraceAcked, api.TraceNacked, api.TraceRejected:
-		r.lease(e.Token).ended, r.lease(e.Token).by = e.Index, e.Kind
+		if l := r.lease(e.Token); l != nil { // a dead letter is forwarded without one
+			l.ended, l.by = e.Index, e.Kind
+		}
 	}
 }
 

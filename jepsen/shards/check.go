@@ -38,9 +38,9 @@ func Check(run *history.Run, floors Floors) (all []check.Verdict) {
 func Label(s history.Shard) string { return "shard " + s.Name }
 
 func checkers(run *history.Run, s history.Shard, floors Floors) []check.Checker {
-	dedup := (*workload.Dedup)(nil).Name() // breaks its own connections
-	liveness := check.Liveness{Settle: settle, Except: []string{dedup}, Floors: check.LivenessFloors{Probes: 1}}
-	if slices.ContainsFunc(s.Workloads, func(name string) bool { return name != dedup }) {
+	except := workload.WithoutLiveness()
+	liveness := check.Liveness{Settle: settle, Except: except, Floors: check.LivenessFloors{Probes: 1}}
+	if slices.ContainsFunc(s.Workloads, func(name string) bool { return !slices.Contains(except, name) }) {
 		liveness.Floors.Healed = 1
 	}
 	if len(s.Workloads) == 0 {
@@ -48,18 +48,23 @@ func checkers(run *history.Run, s history.Shard, floors Floors) []check.Checker 
 	}
 	all := []check.Checker{placed{s.Group}, check.Unique{}, check.Digests{Floor: floors.Digests}, liveness}
 	memory := &workload.Memory{}
+	loads := slices.DeleteFunc(append(workload.All(), memory, &workload.Takes{Twin: true}), func(w workload.Workload) bool {
+		return !slices.Contains(s.Workloads, w.Name())
+	})
 	if s.Memory {
 		all = append(all, check.Memory{Workload: memory.Name(), Floors: memoryFloors(s, floors)})
 	} else {
-		all = append(all, logcheck.Replay{Start: logcheck.StartOf(run.Log, s.Group), Operations: floors.Messages, Deliveries: floors.Messages / 2})
+		replay := logcheck.Replay{Start: logcheck.StartOf(run.Log, s.Group), Deliveries: floors.Messages / 2}
+		if slices.ContainsFunc(loads, func(w workload.Workload) bool { return !workload.UsesAMQP(w) }) {
+			replay.Operations = floors.Messages // those of AMQP have no position in the log
+		}
+		all = append(all, replay)
 	}
 	if len(s.Crashes) > 0 {
 		return all
 	}
-	for _, w := range append(workload.All(), memory, &workload.Takes{Twin: true}) {
-		if slices.Contains(s.Workloads, w.Name()) {
-			all = append(all, w.Checkers(0)...)
-		}
+	for _, w := range loads {
+		all = append(all, w.Checkers(0)...)
 	}
 	return all
 }

@@ -32,8 +32,9 @@ func Deal(r *rand.Rand, loads []workload.Workload, sturdy bool, disks ...string)
 	next := 0
 	for i, k := range r.Perm(len(loads)) {
 		s := &p[next%(len(p)-1)]
-		// Admin deletes its queues, and with a memory queue its name leaves the shard.
-		if _, deletes := loads[k].(*workload.Admin); sturdy && i >= len(p)-1 && !deletes {
+		// Admin deletes its queues, and with a memory queue its name leaves the shard. AMQP creates
+		// only disk queues.
+		if _, deletes := loads[k].(*workload.Admin); sturdy && i >= len(p)-1 && !deletes && !workload.UsesAMQP(loads[k]) {
 			s, sturdy = p.Memory(), false
 		} else {
 			next++

@@ -5,6 +5,7 @@ package workload_test
 import (
 	"context"
 	"math/rand/v2"
+	"net"
 	"slices"
 	"sync"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/ports"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
@@ -41,7 +43,13 @@ func TestWorkloadsOnAHealthyCluster(t *testing.T) {
 // belowFloors runs workloads on a new cluster, and returns the names of those whose
 // checkers saw too little. Any other problem fails the test.
 func belowFloors(t *testing.T, ferry string, all []workload.Workload, traffic time.Duration) map[string]bool {
-	c, err := nodes.NewCluster(nodes.Options{Binary: ferry, Dir: t.TempDir()})
+	c, err := nodes.NewCluster(nodes.Options{Binary: ferry, Dir: t.TempDir(), Addresses: func(i int) (nodes.Addresses, error) {
+		a, err := nodes.Loopback(i)
+		if err == nil {
+			_, a.AMQP, err = ports.Free()
+		}
+		return a, err
+	}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, c.Close()) }()
 	ctx, cancel := context.WithTimeout(t.Context(), traffic+2*time.Minute)
@@ -74,6 +82,11 @@ func work(ctx context.Context, t *testing.T, c *nodes.Cluster, all []workload.Wo
 		e := &workload.Env{
 			Dial: func(ctx context.Context, i int, opts ...client.Option) (*client.Conn, error) {
 				return client.Dial(ctx, c.URL(i), opts...)
+			},
+			DialAMQP: func(ctx context.Context, i int) (workload.AMQPLink, error) {
+				n := c.Nodes()[i%len(c.Nodes())]
+				conn, err := new(net.Dialer).DialContext(ctx, "tcp", n.AMQP())
+				return workload.AMQPLink{Conn: conn, Node: n.Name, User: "guest", Password: "guest"}, err
 			},
 			Recorder: rec, Rand: rand.New(rand.NewPCG(1, uint64(i))), Rate: rate,
 		}

@@ -31,6 +31,9 @@ type Env struct {
 	// wraps it.
 	Net func(ctx context.Context, addr string) (net.Conn, error)
 
+	// DialAMQP connects to the port for AMQP of the i-th node, modulo their number. See UsesAMQP.
+	DialAMQP func(ctx context.Context, i int) (AMQPLink, error)
+
 	Recorder *history.Recorder
 	Rand     *rand.Rand // for this workload alone
 
@@ -108,7 +111,7 @@ func Core() []Workload {
 func Features() []Workload {
 	return []Workload{
 		&Pipeline{}, &Retry{}, &Timed{}, &Groups{}, &Topic{}, &Request{}, &Window{}, &Limits{},
-		&Exclusive{}, &Throttle{}, &Desk{}, &Ranks{}, &Takes{},
+		&Exclusive{}, &Throttle{}, &Desk{}, &Ranks{}, &Takes{}, &AMQPWork{}, &AMQPExchanges{},
 	}
 }
 

@@ -1,0 +1,43 @@
+package logcheck
+
+import (
+	"github.com/ferrymq/ferrymq/internal/logjson"
+	"github.com/ferrymq/ferrymq/jepsen/history"
+)
+
+// An AMQP client sees no message ID and no token. So its deliveries are compared with the leases of the
+// log by queue and key: it cannot have got a message more often than the log leases it.
+
+// isAMQP reports whether an AMQP client got a delivery.
+func isAMQP(o *history.Op) bool { return o.Token == 0 && o.ID == history.LogPosition{} }
+
+// target returns the queue or topic to which message i is published, or the exchange that routes it.
+func target(queue string, m *logjson.Messages, i int) string {
+	if i < len(m.Addresses) {
+		return "exchange " + m.Addresses[i].Exchange
+	}
+	return queue
+}
+
+// amqpDeliveries compares the deliveries to AMQP clients with the leases. It adds the tokens of their
+// messages to seen.
+func (x *comparison) amqpDeliveries(all []*history.Op, seen map[uint64]bool) {
+	leased := map[stored]int{}
+	for _, o := range all {
+		leased[stored{o.Queue, o.Key}] = 0
+	}
+	for i := range x.r.leases {
+		l := &x.r.leases[i]
+		message := stored{l.queue, x.keys[l.id]}
+		if _, got := leased[message]; got {
+			leased[message]++
+			seen[x.r.base+uint64(i)] = true
+		}
+	}
+	for _, o := range all {
+		message := stored{o.Queue, o.Key}
+		if leased[message]--; leased[message] < 0 {
+			x.wrong(o, "the log leases it less often")
+		}
+	}
+}
