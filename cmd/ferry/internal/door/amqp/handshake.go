@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"regexp"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
@@ -26,10 +27,12 @@ const (
 	openTimeout   = 10 * time.Second // for the connection to the broker
 )
 
+const failureClose = "authentication_failure_close"
+
 // capabilities are the extensions of RabbitMQ that the door has.
 var capabilities = []string{
 	"publisher_confirms", "exchange_exchange_bindings", "basic.nack", "consumer_cancel_notify",
-	"connection.blocked", "authentication_failure_close", "per_consumer_qos", "direct_reply_to",
+	"connection.blocked", failureClose, "per_consumer_qos", "direct_reply_to",
 }
 
 // agreement is the result of a handshake.
@@ -148,7 +151,7 @@ func (h *handshake) start() error {
 	for _, name := range capabilities {
 		has = has.With(name, table.Bool(true))
 	}
-	own := table.Table{}.With("product", table.Text("FerryMQ")).With("version", table.Text(h.port.o.Version)).
+	own := table.Table{}.With("product", table.Text("FerryMQ")).With("version", table.Text(releaseOf(h.port.o.Version))).
 		With("platform", table.Text("Go")).With("capabilities", table.Nested(has))
 	if err := h.send(&frame.ConnectionStart{VersionMinor: 9, Properties: own, Mechanisms: h.peer.mechanisms(), Locales: "en_US"}); err != nil {
 		return err
@@ -161,6 +164,11 @@ func (h *handshake) start() error {
 	h.principal, h.login, err = h.peer.login(ok.Mechanism, ok.Response)
 	return err
 }
+
+var release = regexp.MustCompile(`\d+\.\d+\.\d+`)
+
+// releaseOf returns the three numbers of a version, or 0.0.0. Programs parse the server's version.
+func releaseOf(version string) string { return cmp.Or(release.FindString(version), "0.0.0") }
 
 func (h *handshake) tune() error {
 	if err := h.send(&frame.ConnectionTune{ChannelMax: channelMax, FrameMax: frameMax, Heartbeat: heartbeatSeconds}); err != nil {
@@ -212,9 +220,13 @@ func expect[M frame.Method](h *handshake) (want M, err error) {
 	return want, frame.Errorf(frame.CommandInvalid, "expected '%v', got '%v'", want.ID(), m.ID())
 }
 
-// refuse sends an error, and gives the client a moment to answer.
+// refuse sends an error, and gives the client a moment to answer. As in RabbitMQ, the refusal of a login is
+// sent only to a client that has asked for it.
 func (h *handshake) refuse(e *frame.Error) {
 	h.port.metrics.count(e)
+	if e.Code == frame.AccessRefused && h.last == new(frame.ConnectionStartOk).ID() && !h.understands(failureClose) {
+		return
+	}
 	_ = h.nc.SetDeadline(time.Now().Add(goodbyeTimeout)) // if it is closed, sending fails
 	if h.send(&frame.ConnectionClose{Code: e.Code, Text: e.Text, Cause: h.last}) == nil {
 		awaitCloseOk(h.frames, h.nc, func() { _ = h.send(&frame.ConnectionCloseOk{}) })

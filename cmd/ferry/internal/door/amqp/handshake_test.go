@@ -15,6 +15,24 @@ import (
 
 var usual frame.ConnectionTuneOk
 
+// WantsRefusals are the properties of a client that asks why its login has failed.
+var WantsRefusals = table.Table{}.With("capabilities", table.Nested(table.Table{}.With(failureClose, table.Bool(true))))
+
+func TestABadLoginOfAnOldClientOnlyClosesTheSocket(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.start()
+		c.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
+		c.wantEnd()
+		require.Contains(s, strings.Join(s.happened(), ""), "must be a token")
+	})
+}
+
+func TestTheVersionIsThreeNumbers(t *testing.T) {
+	for version, want := range map[string]string{"dev": "0.0.0", "80cf660b-dirty": "0.0.0", "v0.3.0": "0.3.0", "v1.12.0-4-gabc": "1.12.0"} {
+		require.Equal(t, want, releaseOf(version))
+	}
+}
+
 func TestOtherProtocolsGetTheHeaderOf091(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
 		for _, first := range []string{"AMQP\x00\x01\x00\x00", "AMQP\x01\x01\x08\x00", "GET / HTTP/1.1\r\n\r\n"} {
@@ -43,7 +61,7 @@ func TestBadLoginsAreRefusedAndAuditedWithoutTheirSecret(t *testing.T) {
 			{token, "", "use one of PLAIN AMQPLAIN"},
 		} {
 			c := s.start()
-			c.send(0, &frame.ConnectionStartOk{Mechanism: row.mechanism, Response: row.response})
+			c.send(0, &frame.ConnectionStartOk{Mechanism: row.mechanism, Response: row.response, Properties: WantsRefusals})
 			text := c.wantClose(frame.AccessRefused, row.want).Text
 			audited := strings.Join(s.happened(), "")
 			require.Contains(s, audited, row.want)

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	port "github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/amqptest"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -52,7 +53,7 @@ func rawLogin(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vh
 	}
 	_, err = io.WriteString(nc, frame.Protocol)
 	require.NoError(t, err)
-	rawSend(t, nc, 0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password},
+	rawSend(t, nc, 0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password, Properties: port.WantsRefusals},
 		&frame.ConnectionTuneOk{}, &frame.ConnectionOpen{Vhost: vhost})
 	return nc
 }
