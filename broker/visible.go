@@ -24,6 +24,9 @@ func (r rights) shown(name string) string {
 // hideNames hides the other queues and topics that a queue names.
 func (r rights) hideNames(i *api.QueueInfo) {
 	i.Topic, i.DeadLetterTarget = r.shown(i.Topic), r.shown(i.DeadLetterTarget)
+	if i.Rules == nil {
+		return
+	}
 	if route := &i.Rules.DeadLetterRoute; route.Exchange != "" {
 		route.Exchange = r.shown(route.Exchange)
 	} else if route.HasKey { // the name of a queue

@@ -121,7 +121,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
-		Rules: q.Rules, OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
+		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
 		Breaker: BreakerInfo{
 			State: BreakerState(q.Breaker.State), ByHand: q.Breaker.ByHand,

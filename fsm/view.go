@@ -468,7 +468,9 @@ func (s *View) info(q *queue) api.QueueInfo {
 	i.DedupIDs, i.Shard, i.Durability = uint64(q.window.len()), s.shardName(), s.Durability()
 	if o := q.options; o != nil {
 		i.DeadLetterTarget, i.DeadLetterOwner = o.DeadLetterTarget, o.owner
-		i.Rules, i.OwnerDetached = o.Rules, ownerDetached(s, q)
+		if o.Rules != noRules {
+			i.Rules, i.OwnerDetached = new(o.Rules), ownerDetached(s, q)
+		}
 	}
 	i.ConsumersCancelled = i.Consumers - uint32(runningConsumers(s, q, math.MaxInt))
 	if sub := q.subscription; sub != nil {

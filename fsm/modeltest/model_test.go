@@ -324,7 +324,7 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Scheduled: q.count(scheduled), Retrying: q.count(retrying), Expired: q.expired, Overflowed: q.overflowed,
 		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(now),
 		OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
-		Rules: q.options.rules, OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
+		Rules: onlyIf(q.options.rules != api.QueueRules{}, new(q.options.rules)), OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
 		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
 	}
 	i.Groups, i.GroupsParked = q.groups()

@@ -51,9 +51,9 @@ type QueueInfo struct {
 
 	Polled bool // it had a take or watch in the last minute; only the leader knows, not the state
 
-	Rules              QueueRules
-	OwnerDetached      bool   // it is owned by a session that is not connected
-	ConsumersCancelled uint32 // consumers that only settle what they hold; included in Consumers
+	Rules              *QueueRules // nil: none
+	OwnerDetached      bool        // it is owned by a session that is not connected
+	ConsumersCancelled uint32      // consumers that only settle what they hold; included in Consumers
 }
 
 // BreakerState is the state of a queue's circuit breaker.

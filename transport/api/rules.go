@@ -28,6 +28,14 @@ type QueueRules struct {
 	DeadLetterRoute DeadLetterRoute `body:"required"`
 }
 
+// OrNone returns the rules, or for nil the zero value.
+func (r *QueueRules) OrNone() QueueRules {
+	if r == nil {
+		return QueueRules{}
+	}
+	return *r
+}
+
 // Limit is an upper limit that may be 0. The zero value is no limit.
 type Limit struct {
 	Set bool

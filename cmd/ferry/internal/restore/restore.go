@@ -135,7 +135,7 @@ func (r *Restore) plan(contents Contents, pattern, to string) error {
 		switch {
 		case q.Session:
 			r.o.Note("Left out: the subscription %s, which ended with the session of its client.", q.Name)
-		case q.Rules.Owned:
+		case q.Rules.OrNone().Owned:
 			r.o.Note("Left out: the queue %s, which ended with the session that owned it.", q.Name)
 		case q.DeadLetter != "" || to != "" && q.Name == pattern:
 			r.queues = append(r.queues, &Queue{view.RestoredQueue{Name: cmp.Or(to, q.Name), Messages: q.Messages()}, q})
@@ -164,7 +164,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	now, err := r.conn.Queue(ctx, q.Name)
 	if !errors.Is(err, client.ErrNotFound) {
 		q.OtherSettings = err == nil && (now.Settings != settings || now.Topic != q.InBackup.Topic || now.Filter != q.InBackup.Filter ||
-			now.DeadLetterTarget != q.InBackup.DeadLetterTarget || now.Rules != q.InBackup.Rules)
+			now.DeadLetterTarget != q.InBackup.DeadLetterTarget || now.Rules != q.InBackup.Rules.OrNone())
 		return err
 	}
 	q.Created = true
@@ -248,7 +248,7 @@ func (r *Restore) Finish(ctx context.Context) error {
 	refused := uint64(0)
 	for _, q := range r.queues {
 		refused += q.Refused
-		if ms := q.InBackup.Rules.ExpiresAfterMs; q.Created && ms > 0 {
+		if ms := q.InBackup.Rules.OrNone().ExpiresAfterMs; q.Created && ms > 0 {
 			if err := r.conn.ChangeQueueOptions(ctx, q.Name, client.OptionsChange{SetRules: api.QueueRules{ExpiresAfterMs: ms}}); err != nil {
 				r.o.Note("Left out: the expiry of %s: %v", q.Name, err)
 			}
