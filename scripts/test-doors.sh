@@ -9,7 +9,7 @@ target=test-doors
 . scripts/need.sh
 
 python=/usr/bin/python3 # the one that has Debian's packages
-for module in boto3 celery pycurl flake8 mypy; do
+for module in boto3 celery pika pycurl flake8 mypy; do
 	need "python3-$module" $python -c "import $module"
 done
 for program in curl jq shellcheck; do
@@ -36,7 +36,7 @@ part() {
 
 python_lint() {
 	set -- examples/workers/*.py scripts/doors/testdata/*.py
-	# boto3 and Celery have no types.
+	# boto3, Celery and pika have no types.
 	$python -m flake8 --max-line-length 120 "$@" &&
 		$python -m mypy --strict --ignore-missing-imports --allow-untyped-decorators --cache-dir "$dir/mypy" "$@"
 }

@@ -1,15 +1,19 @@
 package view
 
 import (
+	"context"
+	"errors"
 	"iter"
 	"strconv"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/vhost"
 )
 
 // Queue is the JSON of a queue.
 type Queue struct {
 	Name         string  `json:"name"`
+	AMQPName     string  `json:"amqp_name,omitempty"` // the name in its virtual host, if that is another one
 	ID           uint64  `json:"incarnation"`
 	Paused       bool    `json:"paused"`
 	Ready        uint64  `json:"ready"`
@@ -104,6 +108,22 @@ func QueueOf(q client.QueueInfo) Queue {
 		v.Subscription = &Subscription{Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped}
 	}
 	return v
+}
+
+// AMQPNameOf returns Queue.AMQPName. It reads the labels of a queue whose name ends with a hash.
+func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts ...client.ReadOption) (_ string, err error) {
+	var labels map[string]string
+	if vhost.IsHashed(q.Name) {
+		labels, err = c.QueueLabels(ctx, q.Name, opts...)
+	}
+	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrUnsupported) {
+		return "", nil // it was deleted meanwhile, or the cluster has no labels yet
+	}
+	// AMQP has no name for a dead-letter queue.
+	if name := vhost.Original(q.Name, labels); err == nil && name != q.Name && q.DeadLetter != "" {
+		return name, nil
+	}
+	return "", err
 }
 
 // WeightsOf converts the tenants of a queue, for Queue.TenantWeights.

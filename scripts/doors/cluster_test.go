@@ -23,6 +23,7 @@ import (
 type site struct {
 	admin   *client.Conn
 	api     []string          // the URL of each node
+	amqp    []string          // the address of each node
 	ca      string            // file; "" without TLS
 	cluster nodestest.Cluster // zero for ferry dev
 	binary  string
@@ -32,10 +33,13 @@ func startDev(t *testing.T) *site {
 	s := &site{binary: nodestest.Binary(t)}
 	dev := start(t, nil, s.binary, "dev", "--port", "0")
 	t.Cleanup(func() { dev.stop(t) }) // so that it removes its data
-	for _, address := range regexp.MustCompile(`127\.0\.0\.1:\d+`).FindAllString(dev.await(t, "  api "), -1) {
+	addresses := regexp.MustCompile(`127\.0\.0\.1:\d+`)
+	for _, address := range addresses.FindAllString(dev.await(t, "  api "), -1) {
 		s.api = append(s.api, "http://"+address)
 	}
 	require.Len(t, s.api, 3)
+	s.amqp = addresses.FindAllString(dev.await(t, "  amqp "), -1)
+	require.Len(t, s.amqp, 3)
 	var err error
 	s.admin, err = client.Dial(t.Context(), strings.TrimSpace(dev.await(t, "ferry://")))
 	require.NoError(t, err)
@@ -53,7 +57,10 @@ func startServers(t *testing.T, secure bool) *site {
 		_, address, err := ports.Free()
 		require.NoError(t, err)
 		s.api = append(s.api, scheme+address)
-		return []string{"--api", address}
+		_, amqp, err := ports.Free()
+		require.NoError(t, err)
+		s.amqp = append(s.amqp, amqp)
+		return []string{"--api", address, "--amqp", amqp}
 	}})
 	if s.admin = s.cluster.Dial(t); secure {
 		s.ca = s.cluster.Secure().CA()

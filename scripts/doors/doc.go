@@ -1,5 +1,5 @@
-// Package doors tests the HTTP and SQS doors with real processes and unchanged clients: the programs
-// in examples/workers, boto3, Celery and aws-sdk-go-v2. `make test-doors` installs them and runs it.
+// Package doors tests the HTTP, SQS and AMQP doors with real processes and unchanged clients: the programs
+// in examples/workers, boto3, pika, Celery and aws-sdk-go-v2. `make test-doors` installs them and runs it.
 //
 // It is a module of its own, so that the product does not require the SDK of AWS.
 package doors

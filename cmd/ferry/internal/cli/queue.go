@@ -148,6 +148,9 @@ func (a *app) queueList() *cobra.Command {
 				}
 				q := view.QueueOf(info)
 				q.Unapplied = a.unapplied
+				if q.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
+					return err
+				}
 				queues = append(queues, q)
 			}
 			return errors.Join(a.printQueues(queues), incomplete(missing))
@@ -165,7 +168,14 @@ func (a *app) printQueues(queues []view.Queue) error {
 		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes),
 			consumersText(q), count(q.Published), count(q.Acked), queueState(q), q.Shard, q.Durability})
 	}
-	return tableWithShards(a.Out, []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}, rows)
+	head := []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}
+	if slices.ContainsFunc(queues, func(q view.Queue) bool { return q.AMQPName != "" }) {
+		for i, q := range queues {
+			rows[i] = slices.Insert(rows[i], len(head), q.AMQPName)
+		}
+		head = append(head, "AMQP NAME")
+	}
+	return tableWithShards(a.Out, head, rows)
 }
 
 // tableWithShards prints rows that end with a shard and a durability. A cluster without shards has
@@ -202,6 +212,9 @@ func (a *app) queueShow() *cobra.Command {
 			}
 			v := view.QueueOf(info)
 			v.Unapplied = a.unapplied
+			if v.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
+				return err
+			}
 			if info.Settings.Fair {
 				if v.TenantWeights, err = view.WeightsOf(conn.Tenants(ctx, args[0], a.readOptions(*stale)...)); err != nil {
 					return err

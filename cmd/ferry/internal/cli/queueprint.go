@@ -15,6 +15,9 @@ import (
 // printQueue prints the contents, counters and settings of a queue.
 func printQueue(w io.Writer, q view.Queue, options ...string) error {
 	pairs := append([]string{"Name", q.Name}, shardFields(q.Shard, q.Durability)...)
+	if q.AMQPName != "" {
+		pairs = append(pairs, "AMQP name", plainText(q.AMQPName))
+	}
 	if s := q.Subscription; s != nil {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}

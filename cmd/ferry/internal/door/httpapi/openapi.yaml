@@ -622,6 +622,7 @@ components:
         groups: *integer
         groups_parked: *integer
         dedup_ids: *integer
+        amqp_name: {type: string, description: "The name in its virtual host, if that is another one. Not in lists."}
         dead_letter_queue: *string
         dead_letter_target: *string
         dead_letter_owner: *string

@@ -65,6 +65,9 @@ func showQueue(c *call) error {
 		return err
 	}
 	v := view.QueueOf(info)
+	if v.AMQPName, err = view.AMQPNameOf(c.Context(), c.conn, &info); err != nil {
+		return err
+	}
 	if info.Settings.Fair {
 		if v.TenantWeights, err = view.WeightsOf(c.conn.Tenants(c.Context(), c.queue)); err != nil {
 			return err

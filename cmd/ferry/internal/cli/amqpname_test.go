@@ -1,0 +1,28 @@
+package cli
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/internal/vhost"
+)
+
+func TestQueuesShowTheirAMQPNames(t *testing.T) {
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	require.NotContains(t, x.ok("queue create plain", "queue list")+x.ok("queue show plain"), "AMQP")
+
+	const original = "celery@a\x1b.pidbox"
+	hashed := vhost.Default.Map(original)
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), hashed, client.QueueSettings{}, client.QueueOptions{Labels: map[string]string{vhost.NameLabel: original}})
+	require.NoError(t, err)
+	list := x.ok("queue create vhost.shop.orders", "queue list")
+	require.Regexp(t, `STATE +AMQP NAME\n`+hashed+` .* "celery@a.+pidbox"\n`, list)
+	require.Regexp(t, `\nvhost.shop.orders .* orders\nvhost.shop.orders.dlq [^q]*$`, list)
+	show := x.ok("queue show " + hashed)
+	require.Regexp(t, `AMQP name: +"celery@a.+pidbox"\n`, show)
+	require.NotContains(t, list+show, "\x1b")
+	require.Contains(t, x.ok("queue show vhost.shop.orders -o json"), `"amqp_name":"orders"`)
+}

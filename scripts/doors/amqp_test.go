@@ -1,0 +1,197 @@
+package doors
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+var celeryTasks = flag.Int("tasks", loadMessages, "how many tasks Celery runs over AMQP, at most the default")
+
+// amqpEnv returns the variables of a program that tries the nodes at these addresses in their order.
+func amqpEnv(addresses ...string) []string {
+	return []string{"FERRY_AMQP=amqp://guest:guest@" + strings.Join(addresses, ",amqp://guest:guest@"), "PYTHONPATH=testdata:" + examples}
+}
+
+// awaitQueue waits until a queue exists and meets a condition.
+func (s *site) awaitQueue(t *testing.T, queue, what string, met func(client.QueueInfo) bool) {
+	t.Helper()
+	require.Eventually(t, func() bool {
+		q, err := s.admin.Queue(t.Context(), queue)
+		return err == nil && met(q)
+	}, patience, poll, "%s: %s", queue, what)
+}
+
+func TestAMQPExamplesWithFerryDev(t *testing.T) {
+	s := startDev(t)
+	env := amqpEnv(s.amqp...)
+
+	t.Run("pika", func(t *testing.T) {
+		first, loseFirst := balance(t, "amqp://"+s.amqp[0])
+		worker := start(t, amqpEnv(strings.TrimPrefix(first, "amqp://"), s.amqp[1]), python, examples+"amqp_pika.py", "orders")
+		require.NoError(t, start(t, env, python, examples+"amqp_pika.py", "orders", "two chairs", "a <table> & ä").wait(t))
+		worker.await(t, "shipped a <table> & ä")
+		s.awaitMessages(t, "orders", 0)
+		assert.Equal(t, "shipped two chairs\nshipped a <table> & ä\n", worker.output())
+
+		loseFirst()
+		s.publish(t, "orders", "a lamp")
+		worker.await(t, "shipped a lamp")
+		s.awaitMessages(t, "orders", 0)
+		require.NoError(t, syscall.Kill(worker.Pid(), syscall.SIGINT))
+		require.NoError(t, worker.wait(t))
+	})
+
+	t.Run("Celery", func(t *testing.T) {
+		caller := start(t, env, python, examples+"amqp_celery.py", "two chairs")
+		s.awaitMessages(t, "celery", 1)
+		worker := start(t, env, python, "-m", "celery", "-A", "amqp_celery", "worker", "--concurrency", "1")
+		require.NoError(t, caller.wait(t))
+		assert.Equal(t, "shipped two chairs\n", caller.output())
+		s.awaitMessages(t, "celery", 0)
+		worker.stop(t)
+	})
+
+	t.Run("import", func(t *testing.T) {
+		for range 2 {
+			imported := start(t, nil, python, examples+"amqp_import.py", "testdata/definitions.json", "amqp://guest:guest@"+s.amqp[0])
+			require.Error(t, imported.wait(t))
+			assert.Regexp(t, `^exchanges: 2\n.*'history'.*'stream' is not supported.*\nqueues: 2\nbindings: 3\nthe policy 'short' is left out`, imported.output())
+		}
+		_, err := s.admin.Route(t.Context(), client.Route{Exchange: "events", Keys: []string{"order.paid"}})
+		require.NoError(t, err)
+		s.awaitMessages(t, "bills", 1)
+		s.awaitQueue(t, "bills", "the arguments are missing", func(q client.QueueInfo) bool {
+			return q.Settings.FailureLimit == 4 && q.Rules.DeadLetterRoute.Exchange == "audit"
+		})
+	})
+}
+
+// celery runs testdata/load_celery_amqp.py on three nodes. The leader is the first of addresses.
+type celery struct {
+	load
+	addresses []string
+}
+
+func startCelery(t *testing.T) celery {
+	c := celery{load: load{site: startServers(t, false)}}
+	c.leader = c.cluster.SettledLeader(t, c.admin)
+	c.addresses = rotated(c.amqp, slices.Index(c.cluster.Nodes(), c.leader))
+	return c
+}
+
+func rotated(all []string, first int) []string { return slices.Concat(all[first:], all[:first]) }
+
+func (c celery) worker(t *testing.T, name string, addresses ...string) program {
+	return start(t, amqpEnv(addresses...), python, "-m", "celery", "-A", "load_celery_amqp", "worker", "--concurrency", "1", "--hostname", name+"@test")
+}
+
+// send starts to send tasks, through the node with the given index if that answers.
+func (c celery) send(t *testing.T, node int, args ...any) program {
+	return start(t, amqpEnv(rotated(c.addresses, node)...), python, append([]string{"testdata/load_celery_amqp.py"}, strings.Fields(fmt.Sprintln(args...))...)...)
+}
+
+// awaitConsumers waits until the queue has this many connected consumers.
+func (c celery) awaitConsumers(t *testing.T, n int) {
+	t.Helper()
+	c.awaitQueue(t, "load", fmt.Sprint("the number of consumers is not ", n), func(q client.QueueInfo) bool {
+		return q.Consumers-q.ConsumersDetached == n
+	})
+}
+
+// requireAllGoOn sends the 50 tasks from first on, and checks that all are done, and some by each worker.
+func (c celery) requireAllGoOn(t *testing.T, first int, workers ...program) {
+	t.Helper()
+	const tasks = 50
+	done := func(workers ...program) (n int) {
+		output := outputOf(workers...)()
+		for task := first; task < first+tasks; task++ {
+			n += min(1, strings.Count(output, fmt.Sprintln("received", task)))
+		}
+		return n
+	}
+	require.NoError(t, c.send(t, 1, first, first+tasks, 1).wait(t))
+	require.Eventually(t, func() bool { return done(workers...) == tasks }, patience, 5*poll, "tasks from %d on are not done", first)
+	for i, w := range workers {
+		require.Positive(t, done(w), "worker %d has stalled", i)
+	}
+}
+
+func (p program) kill(t *testing.T) {
+	require.NoError(t, syscall.Kill(-p.Pid(), syscall.SIGKILL))
+	<-p.Done()
+}
+
+func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
+	c, tasks := startCelery(t), *celeryTasks
+	var workers, senders []program
+	for node := range c.addresses {
+		workers = append(workers, c.worker(t, fmt.Sprint("w", node), rotated(c.addresses, node)...))
+	}
+	c.awaitConsumers(t, len(workers))
+	for node := range c.addresses {
+		senders = append(senders, c.send(t, node, node, tasks, len(c.addresses)))
+	}
+
+	output, most, grew := outputOf(slices.Concat(workers, senders)...), 0, time.Now()
+	for range time.Tick(5 * poll) {
+		sent, received := progress(output())
+		if sent == tasks && received == tasks {
+			break
+		}
+		switch {
+		case c.leader.Running() && received >= tasks/10:
+			require.NoError(t, c.leader.Kill())
+			t.Logf("killed the leader after %d tasks were sent and %d done", sent, received)
+		case workers[2].Running() && received >= tasks/2:
+			workers[2].kill(t)
+			t.Logf("killed a worker after %d tasks were sent and %d done", sent, received)
+		}
+		if sent+received > most {
+			most, grew = sent+received, time.Now()
+		}
+		require.Less(t, time.Since(grew), patience, "%d tasks were sent and %d done", sent, received)
+	}
+	require.False(t, c.leader.Running() || workers[2].Running(), "the tasks were done before both kills")
+	for _, sender := range senders {
+		assert.NoError(t, sender.wait(t))
+	}
+	c.awaitMessages(t, "load", 0)
+	c.awaitConsumers(t, 2)
+	c.requireAllGoOn(t, loadMessages, workers[:2]...) // the first one has lost its node
+}
+
+// A worker holds a task with a countdown unacked, and raises the prefetch of its running consumer by one.
+func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
+	const held, hours = 20, 3 * 3600 // each time five times the prefetch
+	c := startCelery(t)
+	hold := func(total int) {
+		require.NoError(t, c.send(t, 1, total-held, total, 1, hours).wait(t))
+		c.awaitQueue(t, "load", "the tasks are not held", func(q client.QueueInfo) bool { return q.Leased == uint64(total) && q.Ready == 0 })
+	}
+	lost := c.worker(t, "lost", c.addresses[0])
+	hold(held)
+	c.requireAllGoOn(t, 100, lost)
+	survivor := c.worker(t, "survivor", c.addresses[1])
+	c.awaitConsumers(t, 2)
+	hold(2 * held)
+
+	require.NoError(t, c.leader.Kill())
+	lost.kill(t)
+	c.awaitConsumers(t, 1)
+	c.requireAllGoOn(t, 200, survivor)
+	c.awaitQueue(t, "load", "the survivor does not hold the tasks of the lost worker", func(q client.QueueInfo) bool {
+		return q.Consumers == 1 && q.Leased == 2*held && q.Ready == 0
+	})
+	c.requireAllGoOn(t, 300, survivor)
+	c.awaitMessages(t, "load", 2*held)
+}
