@@ -85,7 +85,7 @@ func TestDeadLetterRouteHasAnOwner(t *testing.T) {
 	require.True(t, ownerMayForward(&d.s.View, d.s.queueNamed("q")))
 
 	info := change("a", api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}})
-	require.Equal(t, []any{"a", api.QueueRules{}}, []any{info.DeadLetterOwner, info.Rules}, "a target replaces the route")
+	require.Equal(t, []any{"a", api.QueueRules{}}, []any{info.DeadLetterOwner, info.Rules.OrNone()}, "a target replaces the route")
 	change("b", api.OptionsChange{Set: api.QueueOptions{Rules: route}})
 	require.Empty(t, change("a", api.OptionsChange{RemoveRules: api.RuleDeadLetterRoute}).DeadLetterOwner)
 }
