@@ -76,14 +76,14 @@ func TestAMQPExamplesWithFerryDev(t *testing.T) {
 	})
 }
 
-// celery runs testdata/load_celery_amqp.py on three nodes. The leader is the first of addresses.
-type celery struct {
+// amqpLoad runs testdata/load_celery_amqp.py on three nodes. The leader is the first of addresses.
+type amqpLoad struct {
 	load
 	addresses []string
 }
 
-func startCelery(t *testing.T) celery {
-	c := celery{load: load{site: startServers(t, false)}}
+func startAMQP(t *testing.T) amqpLoad {
+	c := amqpLoad{load: load{site: startServers(t, false)}}
 	c.leader = c.cluster.SettledLeader(t, c.admin)
 	c.addresses = rotated(c.amqp, slices.Index(c.cluster.Nodes(), c.leader))
 	return c
@@ -91,17 +91,17 @@ func startCelery(t *testing.T) celery {
 
 func rotated(all []string, first int) []string { return slices.Concat(all[first:], all[:first]) }
 
-func (c celery) worker(t *testing.T, name string, addresses ...string) program {
+func (c amqpLoad) worker(t *testing.T, name string, addresses ...string) program {
 	return start(t, amqpEnv(addresses...), python, "-m", "celery", "-A", "load_celery_amqp", "worker", "--concurrency", "1", "--hostname", name+"@test")
 }
 
 // send starts to send tasks, through the node with the given index if that answers.
-func (c celery) send(t *testing.T, node int, args ...any) program {
+func (c amqpLoad) send(t *testing.T, node int, args ...any) program {
 	return start(t, amqpEnv(rotated(c.addresses, node)...), python, append([]string{"testdata/load_celery_amqp.py"}, strings.Fields(fmt.Sprintln(args...))...)...)
 }
 
 // awaitConsumers waits until the queue has this many connected consumers.
-func (c celery) awaitConsumers(t *testing.T, n int) {
+func (c amqpLoad) awaitConsumers(t *testing.T, n int) {
 	t.Helper()
 	c.awaitQueue(t, "load", fmt.Sprint("the number of consumers is not ", n), func(q client.QueueInfo) bool {
 		return q.Consumers-q.ConsumersDetached == n
@@ -109,7 +109,7 @@ func (c celery) awaitConsumers(t *testing.T, n int) {
 }
 
 // requireAllGoOn sends the 50 tasks from first on, and checks that all are done, and some by each worker.
-func (c celery) requireAllGoOn(t *testing.T, first int, workers ...program) {
+func (c amqpLoad) requireAllGoOn(t *testing.T, first int, workers ...program) {
 	t.Helper()
 	const tasks = 50
 	done := func(workers ...program) (n int) {
@@ -132,7 +132,7 @@ func (p program) kill(t *testing.T) {
 }
 
 func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
-	c, tasks := startCelery(t), *celeryTasks
+	c, tasks := startAMQP(t), *celeryTasks
 	var workers, senders []program
 	for node := range c.addresses {
 		workers = append(workers, c.worker(t, fmt.Sprint("w", node), rotated(c.addresses, node)...))
@@ -173,7 +173,7 @@ func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
 // A worker holds a task with a countdown unacked, and raises the prefetch of its running consumer by one.
 func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
 	const held, hours = 20, 3 * 3600 // each time five times the prefetch
-	c := startCelery(t)
+	c := startAMQP(t)
 	hold := func(total int) {
 		require.NoError(t, c.send(t, 1, total-held, total, 1, hours).wait(t))
 		c.awaitQueue(t, "load", "the tasks are not held", func(q client.QueueInfo) bool { return q.Leased == uint64(total) && q.Ready == 0 })
@@ -194,4 +194,17 @@ func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
 	})
 	c.requireAllGoOn(t, 300, survivor)
 	c.awaitMessages(t, "load", 2*held)
+}
+
+func TestAClientGetsItsExclusiveQueueBackAfterItsNodeIsKilled(t *testing.T) {
+	for name, node := range map[string]int{"leader": 0, "follower": 1} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel() // both only wait for a session to expire
+			c := startAMQP(t)
+			owner := start(t, amqpEnv(c.addresses[node], c.addresses[2]), python, "testdata/exclusive_pika.py")
+			owner.await(t, "declared")
+			require.NoError(t, c.cluster.Nodes()[slices.Index(c.amqp, c.addresses[node])].Kill())
+			owner.await(t, "declared again")
+		})
+	}
 }
