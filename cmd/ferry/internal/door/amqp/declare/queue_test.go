@@ -276,3 +276,31 @@ func TestOfConcurrentDeclarationsOneWins(t *testing.T) {
 	}
 	assert.Equal(t, 1, winners)
 }
+
+func TestAnAutoDeleteQueueIsGoneWhenItsConnectionHasClosed(t *testing.T) {
+	n := amqptest.Start(t)
+	conn, other := n.Dial(), n.Dial()
+	run(t, amqptest.Channel(t, conn), queue("dead", 0), queue("q", autoDelete, dlx, "", dlk, "dead"), publish("", "q"), reject("q"), consume("q"))
+	require.NoError(t, conn.Close())
+	fails("", 404, noQueue, has("dead", 1, 0), queue("q", passive)).run(t, other)
+}
+
+func TestAConnectionHasALimitOfExclusiveQueues(t *testing.T) {
+	n := amqptest.Start(t)
+	conn := n.Dial()
+	var all sync.WaitGroup
+	for range 32 {
+		ch := amqptest.Channel(t, conn)
+		all.Go(func() {
+			for range api.MaxOwnedQueues / 32 {
+				assert.NoError(t, queue("", exclusive, dlx, "x")(ch))
+			}
+		})
+	}
+	all.Wait()
+	fails("", 406, "1024", queue("", exclusive)).run(t, conn)
+	require.NoError(t, conn.Close())
+	for q, err := range n.Conn.Queues(t.Context(), "") {
+		require.Failf(t, "a queue is left", "%s %v", q.Name, err)
+	}
+}
