@@ -98,7 +98,7 @@ var rights = []right{
 		_, _ = ch.Consume("q", "tag", false, false, false, false, nil)
 		return ch.Cancel("tag", false)
 	}},
-	{"basic.consume", "manage amq.rabbitmq.reply-to.*, consume amq.rabbitmq.reply-to.*", func(ch *amqp.Channel) error {
+	{"basic.consume", "manage amq.rabbitmq.reply-to.USER.*, consume amq.rabbitmq.reply-to.USER.*", func(ch *amqp.Channel) error {
 		return second(ch.Consume("amq.rabbitmq.reply-to", "", true, false, false, false, nil))
 	}},
 	{"basic.get basic.ack", "consume q", afterGet(func(d amqp.Delivery) error { return d.Ack(false) })},
@@ -145,7 +145,7 @@ func trialsOf(row right) (trials []trial) {
 	named := strings.Split(strings.ReplaceAll(row.needs, " or ", ", "), ", ")
 	var others []string
 	for _, verb := range []string{"look", "publish", "consume", "manage"} {
-		for _, name := range []string{"q", "from", "to", "new", "amq.gen-USER.*", "amq.rabbitmq.reply-to.*"} {
+		for _, name := range []string{"q", "from", "to", "new", "amq.gen-USER.*", "amq.rabbitmq.reply-to.USER.*"} {
 			if grant := verb + " " + name; !slices.Contains(named, grant) {
 				others = append(others, grant)
 			}

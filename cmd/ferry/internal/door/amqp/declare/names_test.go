@@ -1,8 +1,10 @@
 package declare_test
 
 import (
+	"strings"
 	"testing"
 
+	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -44,6 +46,31 @@ func TestAPatternGivesAUserItsServerNamedQueues(t *testing.T) {
 	run(t, ch, publish("", second.Name), has(first.Name, 0, 0), has(second.Name, 1, 0), deleteQueue("", 0, 1))
 	amqptest.RequireError(t, queue(first.Name, exclusive)(ch), 403, "reserved prefix")
 	fails("", 403, "access to queue 'amq.gen-bob.", queue("", 0)).run(t, n.DialAs("bob", n.AddUser(owner("bob", "amq.gen-ann.*")), ""))
+}
+
+// With rights on the reply queues of others, a requester could pause them or divert their replies.
+func TestAPatternGivesAUserOnlyItsOwnReplyQueues(t *testing.T) {
+	n := amqptest.StartSecure(t)
+	for _, v := range []vhost.Name{"/", "shop"} {
+		ann := strings.Repeat("a", 64) // the longest name gets no hash
+		own, requests := []string{v.Map(replyTo+"."+ann) + ".*"}, []string{v.Map("requests")}
+		requester := amqptest.Channel(t, n.DialAs(ann, n.AddUser(&access.User{Name: ann, Manage: own, Consume: own, Publish: requests}), string(v)))
+		replies, err := requester.Consume(replyTo, "", true, false, false, false, nil)
+		require.NoError(t, err)
+
+		token := n.AddUser(&access.User{Name: "server", Manage: requests, Consume: requests, Publish: []string{v.Map(replyTo) + ".>"}})
+		responder := amqptest.Channel(t, n.DialAs("server", token, string(v)))
+		run(t, responder, queue("requests", 0))
+		asked, err := responder.Consume("requests", "", true, false, false, false, nil)
+		require.NoError(t, err)
+		require.NoError(t, requester.Publish("", "requests", false, false, amqp.Publishing{ReplyTo: replyTo}))
+		require.NoError(t, responder.Publish("", amqptest.Receive(t, asked).ReplyTo, false, false, amqp.Publishing{Body: []byte("r")}))
+		assert.Equal(t, "r", string(amqptest.Receive(t, replies).Body))
+
+		other := amqptest.Channel(t, n.DialAs("bob", n.AddUser(owner("bob", own...)), string(v)))
+		_, err = other.Consume(replyTo, "", true, false, false, false, nil)
+		amqptest.RequireError(t, err, 403, "access to queue '"+replyTo+".bob.")
+	}
 }
 
 func TestAnyRightDeclaresWhatExists(t *testing.T) {

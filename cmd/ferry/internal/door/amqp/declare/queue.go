@@ -44,8 +44,7 @@ func (c *Channel) declareQueue(ctx context.Context, m *frame.QueueDeclare) (*fra
 	case strings.HasPrefix(q.name, reservedPrefix):
 		err = q.errReserved()
 	case q.name == "":
-		// The name of the user lets a pattern give the rights on these queues.
-		q = c.resource(kindQueue, reservedPrefix+"gen-"+c.user()+"."+rand.Text())
+		q = c.randomQueue(reservedPrefix + "gen-")
 		err = c.createRandom(ctx, q, m)
 	default:
 		info, err = c.ensureQueue(ctx, q, m)
@@ -121,6 +120,12 @@ func (c *Channel) declareAgain(ctx context.Context, q resource, d declaration, e
 	return nil
 }
 
+// randomQueue returns a queue with a new name. The name has that of the user, so that a pattern can
+// give rights on these queues without those of other users.
+func (c *Channel) randomQueue(prefix string) resource {
+	return c.resource(kindQueue, prefix+c.user()+"."+rand.Text())
+}
+
 // createRandom creates a queue whose name is random, so that it cannot exist.
 func (c *Channel) createRandom(ctx context.Context, q resource, m *frame.QueueDeclare) error {
 	d, err := queueDeclaration(q, m)
@@ -153,7 +158,7 @@ func (c *Channel) create(ctx context.Context, q resource, d declaration, exclusi
 
 // DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
 func (c *Channel) DeclareReplyQueue(ctx context.Context) (string, error) {
-	q := c.resource(kindQueue, directReplyTo+"."+rand.Text())
+	q := c.randomQueue(directReplyTo + ".")
 	return q.name, c.errorAbout(q, c.createRandom(ctx, q, &frame.QueueDeclare{Exclusive: true, AutoDelete: true}))
 }
 
