@@ -149,7 +149,7 @@ func TestAClientThatDoesNotReadIsNotReadAndHoldsUpNoOther(t *testing.T) {
 			deaf.send(1, &frame.BasicGet{})
 		}
 		require.Len(s, s.happened(), unwrittenMax>>20)
-		require.Less(s, link.Socket.Unwritten(), unwrittenMax+2<<20)
+		require.Less(s, link.Socket.(*writer).Unwritten(), unwrittenMax+2<<20)
 		deaf.write(heartbeat)
 		synctest.Wait()
 		require.Equal(s, 1.0, valueOf(s.port.metrics.stalled))

@@ -9,7 +9,7 @@
 // handshake, and waits to close everything.
 //
 // Memory is bounded by not reading: the reader waits while too much is unwritten or queued, and at a
-// publish while the connection is blocked.
+// publish while the connection is blocked. Deliveries never stop the reader, because consumers wait first.
 //
 // Start reading at port.go, then handshake.go, connection.go and channel.go. session.go leads to the broker.
 package amqp

@@ -256,16 +256,16 @@ func TestAnOperatorSeesAndClosesConnections(t *testing.T) {
 
 func TestARateBlocksAConnectionAndLosesNothing(t *testing.T) {
 	t.Parallel()
-	const count = 60
+	const rate, count = 20, 80
 	n, user := amqptest.Start(t), app()
-	user.PublishRate = count / 3
+	user.PublishRate = rate
 	conn := n.DialAs("app", n.AddUser(user), "")
 	blocks := conn.NotifyBlocked(make(chan amqp.Blocking, 4*count))
 	_, deliveries := consume(t, n.Dial())
 	ch := amqptest.Channel(t, conn)
 	for i := range count {
 		require.NoError(t, ch.Publish("", "q", false, false, amqp.Publishing{Body: []byte(strconv.Itoa(i))}))
-		if i%5 == 4 { // the limit lets a single batch of any size pass
+		if i%rate == rate-1 { // the limit lets a single batch of any size pass
 			require.NoError(t, synced(ch, nil))
 		}
 	}
@@ -349,6 +349,55 @@ func TestAConsumerThatDoesNotReadGetsFewMessagesAndLosesNone(t *testing.T) {
 			require.NoError(t, deaf.Close())
 		}
 		require.NoError(t, amqptest.Receive(t, deliveries).Ack(false))
+	}
+}
+
+// Clients with one thread, such as py-amqp, read nothing while they publish.
+func TestAClientWithManyBusyConsumersCanPublishWithoutReading(t *testing.T) {
+	t.Parallel()
+	const consumers, count, size = 16, 4, 900_000
+	n := amqptest.Start(t)
+	ch, worker := n.Channel(), rawLogin(t, n, false, "guest", "guest", "/")
+	require.NoError(t, declareQueue("q", nil)(ch))
+	methods := []frame.Method{&frame.ChannelOpen{}}
+	for i := range consumers {
+		queue := "jobs" + strconv.Itoa(i)
+		require.NoError(t, declareQueue(queue, nil)(ch))
+		require.NoError(t, ch.QueueBind(queue, "", "amq.fanout", false, nil))
+		methods = append(methods, &frame.BasicConsume{Queue: queue, ConsumerTag: queue, NoAck: i%2 == 0})
+	}
+	for i := range count {
+		require.NoError(t, ch.Publish("amq.fanout", strconv.Itoa(i), false, false, amqp.Publishing{Body: make([]byte, size)}))
+	}
+	require.NoError(t, synced(ch, nil))
+
+	// The publish waits for the consumers to start. Later ones are read after all deliveries have arrived.
+	rawSend(t, worker, 1, methods...)
+	for results := range uint64(3) {
+		require.NoError(t, worker.SetDeadline(time.Now().Add(amqptest.Patience)))
+		wire := frame.AppendMethod(nil, 1, &frame.BasicPublish{RoutingKey: "q"})
+		require.NoError(t, second(worker.Write(frame.AppendContent(wire, 1, nil, nil, frame.MinLimit))))
+		require.Eventually(t, func() bool {
+			info, err := n.Conn.Queue(t.Context(), "q")
+			return err == nil && info.Ready > results
+		}, amqptest.Patience, 10*time.Millisecond)
+	}
+
+	require.NoError(t, worker.SetDeadline(time.Now().Add(amqptest.Patience)))
+	received := map[string]int{}
+	for frames, left := frame.NewReader(worker, size), consumers*count; left > 0; {
+		f, err := frames.Next()
+		require.NoError(t, err)
+		if f.Type != frame.TypeMethod {
+			continue
+		}
+		m, err := frame.ReadMethod(f.Payload)
+		require.NoError(t, err)
+		if d, ok := m.(*frame.BasicDeliver); ok {
+			require.Equal(t, strconv.Itoa(received[d.ConsumerTag]), d.RoutingKey)
+			received[d.ConsumerTag]++
+			left--
+		}
 	}
 }
 

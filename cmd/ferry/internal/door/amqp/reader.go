@@ -13,7 +13,7 @@ import (
 
 // Limits above which a connection is not read.
 const (
-	// unwrittenMax leaves room beside the deliveries, which credit limits.
+	// unwrittenMax is reached only by answers and returned messages: see deliveriesMax.
 	unwrittenMax = 32 << 20
 	// queuedMax limits the commands that wait behind a method of their channel.
 	queuedMax = 4 << 20

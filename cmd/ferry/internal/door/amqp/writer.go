@@ -14,6 +14,9 @@ const (
 	writeBytes = 256 << 10
 	// pooledBytes is the size of the largest buffer that is used again.
 	pooledBytes = 4 << 20
+	// deliveriesMax is the number of unwritten bytes above which consumers wait. It is far below
+	// unwrittenMax, because many clients read nothing while they write.
+	deliveriesMax = 8 << 20
 )
 
 // writer gathers the frames of a connection, and writes all that have gathered at once. Sending never
@@ -21,14 +24,15 @@ const (
 type writer struct {
 	frameMax int
 	progress gate          // notified after each write
-	wake     chan struct{} // has a value if next or closed has changed
+	wake     chan struct{} // has a value if next, waiting or closed has changed
 	sent     atomic.Int64  // bytes
 	written  atomic.Int64  // bytes
 	reported atomic.Int64  // bytes that are written, and whose callbacks have returned
 
-	mu     sync.Mutex
-	next   *batch // nil if nothing has gathered, so that an idle connection has no buffer
-	closed bool
+	mu      sync.Mutex
+	next    *batch   // nil if nothing has gathered, so that an idle connection has no buffer
+	waiting []func() // see WhenRoom
+	closed  bool
 }
 
 // batch is a sequence of frames.
@@ -49,10 +53,42 @@ func newWriter(frameMax int) *writer {
 	return &writer{frameMax: frameMax, wake: make(chan struct{}, 1)}
 }
 
-// Unwritten implements channel.Socket.
+// Unwritten returns how many bytes have been sent, but not yet taken by the socket.
 func (w *writer) Unwritten() int {
 	written := w.written.Load()
 	return int(w.sent.Load() - written)
+}
+
+// Room implements channel.Socket.
+func (w *writer) Room() int { return deliveriesMax - w.Unwritten() }
+
+// WhenRoom implements channel.Socket.
+func (w *writer) WhenRoom(resume func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waiting = append(w.waiting, resume)
+	w.signal() // the last write may have ended since the caller has asked for room
+}
+
+// resumeWaiting calls the waiting functions as long as there is room.
+func (w *writer) resumeWaiting() {
+	for w.Room() > 0 {
+		resume := w.nextWaiting()
+		if resume == nil {
+			return
+		}
+		resume()
+	}
+}
+
+func (w *writer) nextWaiting() (resume func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.waiting) > 0 {
+		resume, w.waiting[0] = w.waiting[0], nil
+		w.waiting = w.waiting[1:]
+	}
+	return resume
 }
 
 // add appends frames, unless the writer is closed or muted is set. muted may be nil. It is read under the
@@ -134,6 +170,7 @@ func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
 		if err := w.write(to, b); err != nil || last {
 			return err
 		}
+		w.resumeWaiting()
 	}
 }
 

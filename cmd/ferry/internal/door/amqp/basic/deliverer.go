@@ -10,7 +10,8 @@ import (
 )
 
 // deliverer sends the messages of a channel's consumers and gets, and keeps them until they are settled.
-// The cluster knows no channels, so the deliverer holds messages back to keep a channel's prefetch.
+// The cluster knows no channels, so the deliverer holds messages back to keep a channel's prefetch. It
+// also does so while the socket has no room.
 type deliverer struct {
 	link    *channel.Link
 	settler *settler
@@ -86,7 +87,7 @@ func (d *deliverer) offer(c *consumer) {
 	switch {
 	case len(c.heldBack) == 0:
 	case c.noAck:
-		d.send(c, len(c.heldBack))
+		d.sendOrWait(c, len(c.heldBack))
 	default:
 		d.turns = append(d.turns, c)
 		d.sendInTurn()
@@ -99,18 +100,34 @@ func (d *deliverer) sendInTurn() {
 	for len(d.turns) > 0 && !d.stopped && (d.prefetch == 0 || d.counted < d.prefetch) {
 		c := d.turns[0]
 		d.turns = dropFront(d.turns, 1)
-		switch {
-		case d.prefetch == 0:
-			d.send(c, len(c.heldBack))
-		case len(d.turns) == 0:
-			d.send(c, min(len(c.heldBack), d.prefetch-d.counted))
-		default:
-			d.send(c, 1)
+		n := 1
+		if d.prefetch == 0 {
+			n = len(c.heldBack)
+		} else if len(d.turns) == 0 {
+			n = min(len(c.heldBack), d.prefetch-d.counted)
 		}
-		if len(c.heldBack) > 0 {
+		if waits := d.sendOrWait(c, n); !waits && len(c.heldBack) > 0 {
 			d.turns = append(d.turns, c)
 		}
 	}
+}
+
+// sendOrWait sends the first n held messages of a consumer, as far as the socket has room. It reports
+// whether the consumer waits for more room, and is offered again then. The mutex is held.
+func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
+	fitting := 0
+	for room := d.link.Socket.Room(); room > 0 && fitting < n; fitting++ {
+		room -= c.heldBack[fitting].Size()
+	}
+	d.send(c, fitting)
+	if waits = fitting < n && !d.stopped; waits {
+		d.link.Socket.WhenRoom(func() {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			d.offer(c)
+		})
+	}
+	return waits
 }
 
 // send sends the first n held messages of a consumer. The mutex is held.

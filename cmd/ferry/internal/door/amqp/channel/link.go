@@ -38,8 +38,12 @@ type Connection struct {
 
 // Socket is the sending side of a connection. Any goroutine may call it.
 type Socket interface {
-	// Unwritten returns how many bytes have been sent, but not yet taken by the socket.
-	Unwritten() int
+	// Room returns how many more bytes of deliveries may be sent. It is 0 or less while the client reads
+	// too slowly.
+	Room() int
+	// WhenRoom makes the connection's writer call resume once there is room, in the order of the calls, and
+	// never if the connection ends first. resume must not block, and may send.
+	WhenRoom(resume func())
 }
 
 // Link is one channel of a connection.
