@@ -80,6 +80,9 @@ func (k *Consumer) stopFor(why error) {
 	k.state = stopping
 	if why != nil {
 		k.err = why
+		if k.stream != nil {
+			k.cancel(why) // which calls its function closed
+		}
 	}
 	k.beginEnd()
 }

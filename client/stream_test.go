@@ -78,3 +78,19 @@ func TestStreamKeepsItsOrderWhateverANodeSendsAroundAnAttach(t *testing.T) {
 		})
 	}
 }
+
+func TestStreamReportsThatARefusedLoginHasEndedIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		c.setVersion(versionStreams)
+		conn := c.connect()
+		defer conn.Close()
+		closed := make(chan error, 1)
+		_, err := conn.Stream(t.Context(), "q", StreamOptions{}, func([]*Delivery) {}, func(why error) { closed <- why })
+		require.NoError(t, err)
+		c.expireToken()
+		time.Sleep(lockoutMax + 3*loginRefusedFor)
+		require.Len(t, closed, 1)
+		require.ErrorIs(t, <-closed, ErrDenied)
+	})
+}
