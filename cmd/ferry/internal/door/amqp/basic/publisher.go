@@ -142,7 +142,7 @@ func (p *publisher) answer(m *publication, err error) {
 	default:
 		m.failure = p.errorOf(m, err)
 	}
-	if cap(m.content) > keptBytes {
+	if cap(m.content) > keptBytes || !p.open[0].answered { // behind a slow shard, no window limits the answered ones
 		m.content = nil
 	}
 	switch {

@@ -71,6 +71,17 @@ func TestUnknownOutcomeClosesTheConnectionWithoutANack(t *testing.T) {
 	require.Equal(t, []string{"CONNECTION_FORCED - outcome unknown"}, frames)
 }
 
+func TestPublishesBehindASlowShardKeepNoCopies(t *testing.T) {
+	p := newPublisher(&channel.Link{Sender: &sentFrames{}}, func(uint64) {})
+	_, err := p.begin()
+	require.NoError(t, err)
+	m, err := p.begin()
+	require.NoError(t, err)
+	m.mandatory, m.content = true, []byte("a copy for basic.return")
+	m.done(client.Receipt{}, nil)
+	require.Nil(t, m.content)
+}
+
 func TestComposingAnOrdinaryPublishAllocatesNothing(t *testing.T) {
 	c := composer{conn: &channel.Connection{Vhost: "shop"}}
 	p := table.Properties{ContentType: "application/json", DeliveryMode: 2, MessageID: "m-1", Headers: table.Append(nil, "a", table.Int(1))}
