@@ -30,7 +30,7 @@ type budget struct {
 
 // The limits decide outcomes, so a change needs a new machine version.
 const (
-	dueMax       = 4096 // a consumer's credit is at most this
+	dueMax       = 4096 // the leases of one consumer end together, even if they are more
 	moveMax      = 4096
 	collectMax   = 4096
 	evictionsMax = 8192             // besides one for each message that is stored: about 10 ms
