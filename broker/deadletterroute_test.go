@@ -3,6 +3,7 @@ package broker
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -91,6 +92,21 @@ func TestRoutedLettersWaitInOrderForAFullQueue(t *testing.T) {
 		}
 		require.NotContains(t, s.reasons("q"), api.ExplainTargetFull)
 		s.wantNoEntries()
+	})
+}
+
+func TestQueueThatDropsNewMessagesHoldsUpNoLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newRouting(t, client.QueueOptions{}, slices.Repeat([]string{"a"}, 21)...), t.Context()
+		require.NoError(t, s.near.Unbind(ctx, client.Binding{Source: "dlx", Destination: "failed"}))
+		s.declare("full", client.QueueSettings{MaxMessages: 1, Overflow: client.OverflowDropNew}, client.QueueOptions{})
+		require.NoError(t, s.near.Bind(ctx, client.Binding{Source: "dlx", Destination: "full"}))
+		for range 21 {
+			s.reject(1)
+		}
+		require.Empty(t, s.contents("q.dlq"))
+		require.Len(t, s.contents("full"), 1)
+		require.Equal(t, 21, countOf(t, s.a.metrics.forwarded))
 	})
 }
 

@@ -101,7 +101,7 @@ func (f *Forwarder) commitOf(m *move, r *fsm.RoutedLetters, rules *access.Rules)
 // finishCommit counts the letters that a commit has routed and dropped, or prepares the next attempt.
 func (f *Forwarder) finishCommit(m *move, r *transport.Result) {
 	p := &f.queues[m.queueID].pace
-	if r.Code == api.CodeOK {
+	if r.Code.Accepted() { // also if full queues have dropped all copies
 		dropped := 0
 		for i := range r.Items {
 			if r.Items[i].Code == api.CodeUnroutable {
