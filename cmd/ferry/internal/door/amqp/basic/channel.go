@@ -7,7 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 )
 
-// Queues is what a channel needs from the class queue.
+// Queues has the calls that a channel needs from the class queue.
 type Queues interface {
 	// LastQueue returns the queue that the channel has declared last, or "".
 	LastQueue() string
@@ -17,7 +17,7 @@ type Queues interface {
 	DeclareReplyQueue(ctx context.Context) (string, error)
 }
 
-// Shared is what the channels of a connection have in common.
+// Shared is the state that the channels of a connection share.
 type Shared struct{ credit creditPool }
 
 // Channel serves the classes basic, confirm and tx of one channel. Its calls must not overlap. After an
@@ -62,15 +62,15 @@ func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error 
 }
 
 // Handle serves any method but basic.publish, and sends its answer. For basic.ack, basic.nack and
-// basic.reject it does not wait.
+// basic.reject it waits only in lowerCredit.
 func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
 	switch m := method.(type) {
 	case *frame.BasicAck:
-		return c.settle(m.DeliveryTag, m.Multiple, ack)
+		return c.settle(ctx, m.DeliveryTag, m.Multiple, ack)
 	case *frame.BasicNack:
-		return c.settle(m.DeliveryTag, m.Multiple, refusal(m.Requeue))
+		return c.settle(ctx, m.DeliveryTag, m.Multiple, refusal(m.Requeue))
 	case *frame.BasicReject:
-		return c.settle(m.DeliveryTag, false, refusal(m.Requeue))
+		return c.settle(ctx, m.DeliveryTag, false, refusal(m.Requeue))
 	}
 	if err := c.Flush(ctx); err != nil {
 		return err
@@ -110,7 +110,7 @@ func (c *Channel) answer(err error, ok frame.Method) error {
 	return err
 }
 
-func (c *Channel) settle(tag uint64, multiple bool, how action) error {
+func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how action) error {
 	list, err := c.deliverer.remove(c.settling[:0], tag, multiple)
 	if err != nil {
 		return err
@@ -118,20 +118,24 @@ func (c *Channel) settle(tag uint64, multiple bool, how action) error {
 	if c.tx != nil {
 		err = c.tx.settle(list, how)
 	} else {
-		c.settler.settleAfter(c.publisher.count, list, how)
-		c.deliverer.release(list)
+		c.apply(ctx, list, how)
 	}
 	c.settling = reuse(list)
 	return err
+}
+
+// apply settles removed messages, after the channel's earlier publishes.
+func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
+	lowerCredit(ctx, list)
+	c.settler.settleAfter(c.publisher.count, list, how)
+	c.deliverer.release(list)
 }
 
 func (c *Channel) recover(ctx context.Context, requeue bool) error {
 	if !requeue {
 		return frame.Errorf(frame.NotImplemented, "requeue=false")
 	}
-	list := c.deliverer.removeAll()
-	c.settler.settleAfter(c.publisher.count, list, giveBack)
-	c.deliverer.release(list)
+	c.apply(ctx, c.deliverer.removeAll(), giveBack)
 	return c.settler.requested.wait(ctx)
 }
 

@@ -150,7 +150,7 @@ func argumentFault(arguments table.Table) (name, fault string) {
 	return "", ""
 }
 
-// cancel serves basic.cancel. Messages that the cluster has assigned until then are still delivered.
+// cancel serves basic.cancel. Messages that were not sent yet return to their queue.
 func (s *consumers) cancel(ctx context.Context, m *frame.BasicCancel) error {
 	if c := s.find(m.ConsumerTag); c != nil && s.remove(c) {
 		if err := s.stop(ctx, c); err != nil {
@@ -217,12 +217,8 @@ func (s *consumers) qos(ctx context.Context, m *frame.BasicQos) error {
 		}
 	}
 	s.deliverer.setPrefetch(s.perChannel)
-	for _, done := range lowered { // else the cluster may assign a message that is only held back
-		select {
-		case <-done:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
+	if err := awaitAll(ctx, lowered); err != nil { // else the cluster may assign a message that is only held back
+		return err
 	}
 	s.link.Send(&frame.BasicQosOk{})
 	return nil

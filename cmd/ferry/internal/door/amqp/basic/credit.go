@@ -2,6 +2,7 @@ package basic
 
 import (
 	"cmp"
+	"context"
 	"sync"
 	"time"
 
@@ -25,6 +26,8 @@ const (
 	// taken. So a client that does not read costs at most maxAhead for each consumer.
 	minAhead = 4 << 20
 	maxAhead = 8 << 20
+	// A settle that would free more than maxFreed waits until the cluster has the lower credit.
+	maxFreed = 4 * maxAhead
 )
 
 // creditPool shares the credit of a session between its consumers.
@@ -62,7 +65,7 @@ func (p *creditPool) give(n int) {
 // allowance is how much a consumer may hold.
 type allowance struct{ messages, bytes int }
 
-// credit decides the allowance of a consumer, and tells the cluster. Each change is a log entry, so the
+// credit decides the allowance of a consumer, and sends it to the cluster. Each change is a log entry, so the
 // allowance changes in large steps, and only one change is under way at a time.
 type credit struct {
 	pool *creditPool
@@ -72,7 +75,7 @@ type credit struct {
 	ended    bool
 	limit    int // the prefetch; 0: none
 	wanted   allowance
-	granted  allowance     // what the cluster has
+	granted  allowance     // the allowance in the cluster
 	reserved int           // messages from the pool, at least those of wanted and granted
 	held     int           // messages that were received, and whose settles are not answered
 	peak     int           // of held, since the last review
@@ -142,13 +145,44 @@ func (c *credit) settled() {
 	}
 }
 
-// addWritten counts bytes that the socket has taken, or with a negative number those that are settled.
-func (c *credit) addWritten(bytes int) {
+// addWritten counts bytes that the socket has taken, or with a negative number those that are about to be
+// settled. If their settle must wait, it returns a channel that is closed afterwards.
+func (c *credit) addWritten(bytes int) <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.written += bytes
 	c.planBytes()
 	c.change()
+	if c.granted.bytes-c.written > maxFreed {
+		return c.changing
+	}
+	return nil
+}
+
+// lowerCredit takes the bytes of messages from the credit of their consumers, before they are settled.
+// Otherwise the cluster would answer one ack for a gigabyte with another, however slowly the client reads.
+func lowerCredit(ctx context.Context, list []unacked) {
+	var changes []<-chan struct{}
+	for i := range list {
+		if u := &list[i]; u.consumer != nil {
+			if done := u.consumer.credit.addWritten(-u.bytes); done != nil {
+				changes = append(changes, done)
+			}
+		}
+	}
+	_ = awaitAll(ctx, changes) // the connection is closing
+}
+
+// awaitAll waits for changes of credit.
+func awaitAll(ctx context.Context, changes []<-chan struct{}) error {
+	for _, done := range changes {
+		select {
+		case <-done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }
 
 // plan decides the allowance, and begins to change it. The mutex is held.
@@ -193,7 +227,7 @@ func (c *credit) reconsider() {
 	c.plan()
 }
 
-// change starts a goroutine that tells the cluster what is wanted, unless one runs. The mutex is held.
+// change starts a goroutine that sends the wanted allowance, unless one runs. The mutex is held.
 func (c *credit) change() {
 	if c.changing != nil || !c.differs() {
 		return
@@ -224,7 +258,7 @@ func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
 	return allowance{}, false
 }
 
-// giveBack returns to the pool what the consumer does not need any more. The mutex is held.
+// giveBack returns the credit that the consumer no longer needs to the pool. The mutex is held.
 func (c *credit) giveBack() {
 	needed := max(c.wanted.messages, c.granted.messages)
 	if c.ended && c.held == 0 {

@@ -2,6 +2,7 @@ package basic
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -148,5 +149,21 @@ func TestRefusedChangeOfCreditIsRepeated(t *testing.T) {
 		l.mu.Unlock()
 		time.Sleep(reviewAfter)
 		require.Equal(t, 2*firstCredit, l.now().messages)
+	})
+}
+
+func TestOnlyALargeSettleWaitsForTheLowerCredit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 1 << 20
+		l := startCredit(t, &creditPool{}, 500)
+		list := slices.Repeat([]unacked{{consumer: &consumer{credit: l.credit}, bytes: size}}, 500)
+		l.addWritten(len(list) * size)
+		require.Greater(t, l.now().bytes, len(list)*size)
+
+		began := time.Now()
+		lowerCredit(t.Context(), list[:10])
+		require.Zero(t, time.Since(began))
+		lowerCredit(t.Context(), list[10:])
+		require.Equal(t, maxAhead, l.first().bytes)
 	})
 }

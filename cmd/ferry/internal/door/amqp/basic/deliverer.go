@@ -240,8 +240,7 @@ func (d *deliverer) release(list []unacked) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range list {
-		if u := &list[i]; u.consumer != nil {
-			u.consumer.credit.addWritten(-u.bytes)
+		if list[i].consumer != nil {
 			d.counted--
 		}
 	}

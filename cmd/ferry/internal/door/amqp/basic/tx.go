@@ -79,6 +79,7 @@ func (t *transaction) commit(ctx context.Context) error {
 	if t == nil {
 		return errNoTransaction
 	}
+	lowerCredit(ctx, t.settles) // if the commit fails, the channel closes
 	result, err := t.open().Commit(ctx)
 	if err != nil {
 		return t.errorOf(err)
