@@ -2,7 +2,6 @@ package serve
 
 import (
 	"fmt"
-	"log/slog"
 	"net"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -14,7 +13,7 @@ import (
 )
 
 // startAMQP opens the port of the AMQP door. It returns nil without --amqp.
-func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.Registerer, log *slog.Logger) (*amqp.Port, error) {
+func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
 	c := a.conf
 	if !c.HasAMQP() {
 		return nil, nil
@@ -25,7 +24,7 @@ func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.R
 	}
 	port := amqp.Open(l, amqp.Options{
 		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
-		MessageMax: int(c.MessageMax), TLS: sec.tls, Logger: log, Refusals: sec.refusals,
+		MessageMax: int(c.MessageMax), TLS: sec.tls, Refusals: sec.refusals,
 	})
 	metrics.MustRegister(port.Metrics()...)
 	return port, nil

@@ -97,7 +97,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	var first *node
 	if s.api, err = startAPI(from.access, sec, s.base, s.log); err == nil {
-		s.amqp, err = startAMQP(from.access, sec, version, s.base, s.log)
+		s.amqp, err = startAMQP(from.access, sec, version, s.base)
 	}
 	if err == nil {
 		first, err = s.open()

@@ -7,7 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 )
 
-// commandBytes is about what a waiting command takes besides its frames.
+// commandBytes is about the memory that a waiting command takes besides its frames.
 const commandBytes = 256
 
 // command is one thing for a channel to do: a method of the client, or else a step of the door.

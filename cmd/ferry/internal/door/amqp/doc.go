@@ -1,11 +1,11 @@
 // Package amqp is the door for AMQP 0-9-1, which lets programs written for RabbitMQ use FerryMQ. It owns
-// the port, the logins, and the life of connections and channels. What the methods mean is in the
-// packages declare and basic. Like every door it is a user of the Go client, with one client.Conn for each
+// the port, the logins, and the life of connections and channels. The packages declare and basic serve
+// the methods. Like every door it is a user of the Go client, with one client.Conn for each
 // AMQP connection, and checks no rights itself.
 //
 // A connection has three goroutines. The reader assembles commands, and runs publishes and settles itself.
 // A method that may wait gets a goroutine of its channel, and that channel's later commands queue behind
-// it. The writer sends what has gathered, so sending never blocks. The first goroutine did the
+// it. The writer sends frames in batches, so sending never blocks. The first goroutine did the
 // handshake, and waits to close everything.
 //
 // Memory is bounded by not reading: the reader waits while too much is unwritten or queued, and at a

@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// What the door offers, and the limits of a handshake.
+// The offers of the door, and the limits of a handshake.
 const (
 	channelMax       = 2047
 	frameMax         = 128 << 10

@@ -20,7 +20,7 @@ import (
 // guest is RabbitMQ's default for both name and password. It stands for the anonymous user.
 const guest = "guest"
 
-// The texts of refusals never repeat what the client has sent: it may be a secret.
+// The texts of refusals never repeat the client's response: it may be a secret.
 var (
 	errResponse      = errors.New("the response does not fit the mechanism")
 	errNoToken       = errors.New("the password must be a token of the named user: see ferry user add")
@@ -35,7 +35,7 @@ type peer struct {
 	remote       string
 	role         certs.Role // of its certificate
 	encrypted    bool
-	confidential bool // no other machine can read what it sends
+	confidential bool // no other machine can read its frames
 }
 
 func peerOf(node Node, nc net.Conn) peer {

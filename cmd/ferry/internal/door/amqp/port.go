@@ -38,7 +38,6 @@ type Options struct {
 	// MessageMax is the node's limit for the size of a message.
 	MessageMax int
 	TLS        *transport.TLS // nil: none
-	Logger     *slog.Logger
 	// Refusals logs why connections were closed, without flooding the log.
 	Refusals *transport.LimitedLog
 }

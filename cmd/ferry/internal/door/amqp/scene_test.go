@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"net"
 	"slices"
 	"sync"
@@ -50,7 +49,7 @@ func withScene(t *testing.T, connections int, play func(s *scene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{T: t, accepted: make(chan net.Conn, 100)}
 		s.closed, s.close = newSignal()
-		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, Logger: slog.New(slog.DiscardHandler)}
+		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20}
 		s.port = open(s, o, func(_ context.Context, o sessionOptions) (session, error) {
 			s.set(func() { s.options = o })
 			return fakeSession{s}, nil

@@ -47,7 +47,7 @@ type connector func(ctx context.Context, o sessionOptions) (session, error)
 // sessionOptions describe a new session. Its functions do not block.
 type sessionOptions struct {
 	port      Options
-	shared    *channel.Connection // complete but for Client
+	shared    *channel.Connection // without Client, which the connector sets
 	principal access.Principal
 	remote    string
 	name      string              // for lists of connections

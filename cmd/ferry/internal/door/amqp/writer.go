@@ -20,7 +20,7 @@ const (
 )
 
 // writer gathers the frames of a connection, and writes all that have gathered at once. Sending never
-// blocks. The senders limit what is unwritten.
+// blocks. The senders limit the unwritten bytes.
 type writer struct {
 	frameMax int
 	progress gate          // notified after each write
@@ -136,7 +136,7 @@ func (w *writer) awaitWritten(stop <-chan struct{}) {
 	w.progress.await(stop, func() bool { return w.reported.Load() >= sent })
 }
 
-// close makes run return when it has written what was sent before.
+// close makes run return when it has written the earlier frames.
 func (w *writer) close() {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -70,7 +70,7 @@ type takenLeases struct {
 	held    map[client.Handle]struct{}
 	timer   *time.Timer // of the next extension; nil if none is planned
 	queued  []client.Settlement
-	sending bool // a goroutine sends what is queued
+	sending bool // a goroutine sends the queued settlements
 }
 
 func (l *takenLeases) count() int {
@@ -145,7 +145,7 @@ func (l *takenLeases) send() {
 	}
 }
 
-// next returns what is queued. If that is nothing, the goroutine must end.
+// next returns the queued settlements. If there are none, the goroutine must end.
 func (l *takenLeases) next() (list []client.Settlement) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

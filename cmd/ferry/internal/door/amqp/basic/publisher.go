@@ -17,7 +17,7 @@ const keptBytes = 64 << 10
 // answer independently.
 type publisher struct {
 	link       *channel.Link
-	stored     func(count uint64) // told how many of the first publishes are done, none with a failure
+	stored     func(count uint64) // gets the number of the first publishes that are done without a failure
 	unanswered *pending
 	count      uint64 // of publishes; only the channel's calls use it
 
@@ -59,7 +59,7 @@ func (m *publication) recycle() {
 	publications.Put(m)
 }
 
-// returnable has what basic.return needs of a message.
+// returnable has the parts of a message that basic.return needs.
 type returnable struct {
 	exchange, key string
 	content       []byte // the properties, then the body

@@ -50,7 +50,7 @@ func codeOf(err error) uint16 {
 
 func textOf(err error) string { return strings.TrimPrefix(err.Error(), "ferry: ") }
 
-// ErrorAbout is like ErrorOf, but has RabbitMQ's words for what is missing or denied. kind is "queue" or
+// ErrorAbout is like ErrorOf, but has RabbitMQ's words for a missing name or right. kind is "queue" or
 // "exchange", and name is the name that the client used. It returns nil for nil.
 func (c *Connection) ErrorAbout(err error, kind, name string) error {
 	switch {

@@ -9,14 +9,13 @@ package channel
 
 import (
 	"context"
-	"log/slog"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 	"github.com/ferrymq/ferrymq/internal/vhost"
 )
 
-// Connection is what the channels of a connection share. Its fields do not change.
+// Connection has the values that the channels of a connection share. Its fields do not change.
 type Connection struct {
 	// Context ends when the channels of a closing connection are closed, but at most 3 s after the
 	// connection has failed or is lost. Client works until its queues are deleted too.
@@ -33,7 +32,6 @@ type Connection struct {
 	MessageMax int
 	Budget     *Budget
 	Socket     Socket
-	Logger     *slog.Logger
 }
 
 // Socket is the sending side of a connection. Any goroutine may call it.

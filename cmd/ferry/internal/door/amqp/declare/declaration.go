@@ -50,7 +50,7 @@ var fields = []string{fieldType, fieldDurable, fieldAutoDelete, fieldInternal}
 // argument is a known argument of a declaration. All others are ignored.
 type argument struct {
 	name string
-	// read returns the value in one form for all its encodings, or what is wrong with it.
+	// read returns the value in one form for all its encodings, or why it is invalid.
 	read func(table.Value) (_ table.Value, fault string)
 }
 

@@ -18,7 +18,7 @@ func queueFields(durable, autoDelete bool) declaration {
 	return declaration{}.with(fieldDurable, table.Bool(durable)).with(fieldAutoDelete, table.Bool(autoDelete))
 }
 
-// queueDeclaration returns what a method declares, or why no queue can be declared so.
+// queueDeclaration returns the declaration of a method, or why no queue can be declared so.
 func queueDeclaration(q resource, m *frame.QueueDeclare) (declaration, error) {
 	// An exclusive queue ends with its connection, so RabbitMQ does not count it as durable.
 	d, err := queueFields(m.Durable && !m.Exclusive, m.AutoDelete).withArguments(q, queueArguments, m.Arguments)

@@ -16,7 +16,7 @@ import (
 // maxNoted is how many queues a connection remembers before it forgets those that are gone.
 const maxNoted = api.MaxOwnedQueues
 
-// Shared is what the channels of a connection share. Any goroutine may use it.
+// Shared is the state that the channels of a connection share. Any goroutine may use it.
 type Shared struct {
 	client *client.Conn
 

@@ -14,7 +14,7 @@ var errShort = errors.New("the frame ends within a field")
 // codec reads or writes fields, so that a method lists them once for both directions. It is passed by
 // value, which keeps it off the heap.
 type codec struct {
-	b       []byte // what is left to read, or what has been written
+	b       []byte // the unread bytes, or the written ones
 	reading bool
 	err     error // the first error of reading; later fields stay as they are
 }

@@ -5,7 +5,7 @@ import (
 	"io"
 )
 
-// Protocol is what a client sends first, and a server's answer to any other protocol.
+// Protocol is the header that a client sends first, and a server's answer to any other protocol.
 const Protocol = "AMQP\x00\x00\x09\x01"
 
 // Type is the type of a frame.
@@ -23,7 +23,7 @@ const (
 //
 //	type (1) | channel (2) | size of the payload (4) | payload | 0xCE
 const (
-	// Overhead is what a frame adds to its payload. The limits of frames include it.
+	// Overhead is the number of bytes that a frame adds to its payload. The limits of frames include it.
 	Overhead = headBytes + 1
 	// MinLimit is the smallest limit of frames that a peer may ask for.
 	MinLimit = 4096
