@@ -153,6 +153,9 @@ func (h *handshake) start() error {
 	}
 	own := table.Table{}.With("product", table.Text("FerryMQ")).With("version", table.Text(releaseOf(h.port.o.Version))).
 		With("platform", table.Text("Go")).With("capabilities", table.Nested(has))
+	for _, name := range []string{"cluster_name", "copyright", "information"} { // programs read them without a check
+		own = own.With(name, table.Text("FerryMQ"))
+	}
 	if err := h.send(&frame.ConnectionStart{VersionMinor: 9, Properties: own, Mechanisms: h.peer.mechanisms(), Locales: "en_US"}); err != nil {
 		return err
 	}

@@ -33,6 +33,17 @@ func TestTheVersionIsThreeNumbers(t *testing.T) {
 	}
 }
 
+func TestTheServerHasAllPropertiesOfRabbitMQ(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.dial()
+		c.write([]byte(frame.Protocol))
+		start := next[*frame.ConnectionStart](c, 0)
+		for _, name := range []string{"cluster_name", "copyright", "information", "platform", "product", "version"} {
+			require.NotEmpty(s, textIn(start.Properties, name), name)
+		}
+	})
+}
+
 func TestOtherProtocolsGetTheHeaderOf091(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
 		for _, first := range []string{"AMQP\x00\x01\x00\x00", "AMQP\x01\x01\x08\x00", "GET / HTTP/1.1\r\n\r\n"} {

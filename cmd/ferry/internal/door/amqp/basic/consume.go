@@ -19,6 +19,8 @@ const (
 	// consumerLease is the longest lease. AMQP programs hold messages for hours, and the end of their
 	// session returns them.
 	consumerLease = 24 * time.Hour
+	// shortTTL is a time to live that can end while the credit of a consumer grows.
+	shortTTL = time.Second
 	// directReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to.
 	directReplyTo = "amq.rabbitmq.reply-to"
 	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, it expects a prefetch without
@@ -40,6 +42,7 @@ type consumer struct {
 	// The mutex of the deliverer guards the rest.
 	state    consumerState
 	heldBack []*client.Delivery
+	hasTurn  bool // it is among the deliverer's turns
 }
 
 type consumerState uint8
@@ -77,7 +80,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	if c.from, err = s.sourceOf(ctx, m); err != nil {
 		return err
 	}
-	c.credit = newCredit(s.pool, s.limitOf(c))
+	c.credit = newCredit(s.pool, s.limitOf(c), s.startOf(ctx, c))
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
 
@@ -233,6 +236,19 @@ func (s *consumers) limitOf(c *consumer) int {
 		return max(c.prefetch, s.perChannel)
 	}
 	return min(c.prefetch, s.perChannel)
+}
+
+// startOf returns the first credit of a consumer without a prefetch. Messages beyond the credit wait in the
+// queue until it has grown, so a queue that would drop them meanwhile gets the most that stays when idle.
+func (s *consumers) startOf(ctx context.Context, c *consumer) int {
+	if s.limitOf(c) > 0 {
+		return firstCredit
+	}
+	q, _ := s.link.Client.Queue(ctx, c.from.native) // if it fails, starting the consumer says why
+	if ttl := q.Settings.TTL; q.Rules.MaxReady.Set || q.Rules.MaxReadyBytes.Set || ttl > 0 && ttl <= shortTTL {
+		return idleCredit
+	}
+	return firstCredit
 }
 
 // replyQueue returns the queue for direct replies, or "" if it has no consumer.

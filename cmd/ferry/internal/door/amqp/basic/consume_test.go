@@ -72,6 +72,33 @@ func TestConsume(t *testing.T) {
 			p.expectClose(amqp.PreconditionFailed, "unknown delivery tag 4")
 			require.Equal(t, []int{0, 0}, second.failures())
 		},
+		"a full channel leaves its messages to an idle consumer": func(t *testing.T, p *program) {
+			second := p.withQueue(".second", amqp.Table{"x-queue-type": "quorum"})
+			p.send("a")
+			second.send("x")
+			p.must(p.Qos(1, 0, true))
+			p.expect(p.consume(p.queue, "", false), "a")
+			later := p.consume(second.queue, "", false)
+			p.eventually("the door holds it", func() bool { return second.info().Leased == 1 })
+			d := second.expect(second.consume(second.queue, "idle", false), "x")
+			require.Equal(t, amqp.Table{"x-delivery-count": int64(0)}, d.Headers, "it is no failure")
+			second.must(second.Cancel("idle", false))
+			second.send("y")
+			p.must(p.Ack(1, false))
+			p.expect(later, "y")
+		},
+		"a queue that keeps nothing gives a burst to a consumer without a prefetch": func(t *testing.T, p *program) {
+			many := strings.Repeat("m", 1000)
+			for _, name := range []string{"x-max-length", "x-max-length-bytes", "x-message-ttl"} {
+				q := p.withQueue("."+name, amqp.Table{name: 0})
+				deliveries := p.consume(q.queue, "", false)
+				q.must(q.Tx())
+				q.send(many)
+				q.must(q.TxCommit())
+				require.EqualValues(t, len(many), q.info().Leased, name)
+				p.expect(deliveries, many)
+			}
+		},
 		"without a prefetch a consumer holds many messages": func(t *testing.T, p *program) {
 			many := strings.Repeat("m", 3000)
 			p.send(many)

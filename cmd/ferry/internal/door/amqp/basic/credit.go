@@ -85,8 +85,9 @@ type credit struct {
 	review   *time.Timer   // nil if none is planned
 }
 
-func newCredit(pool *creditPool, limit int) *credit {
-	first := allowance{pool.takeFirst(cmp.Or(limit, firstCredit)), maxAhead}
+// newCredit returns the credit of a consumer. Without a limit it begins with start messages.
+func newCredit(pool *creditPool, limit, start int) *credit {
+	first := allowance{pool.takeFirst(cmp.Or(limit, start)), maxAhead}
 	return &credit{pool: pool, limit: limit, wanted: first, granted: first, reserved: first.messages}
 }
 

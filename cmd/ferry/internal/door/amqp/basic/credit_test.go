@@ -22,7 +22,7 @@ type creditLog struct {
 }
 
 func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
-	l := &creditLog{credit: newCredit(pool, limit)}
+	l := &creditLog{credit: newCredit(pool, limit, firstCredit)}
 	l.changes = []allowance{l.first()}
 	l.start(func(a allowance) error {
 		time.Sleep(time.Millisecond)
@@ -77,7 +77,7 @@ func TestAllConsumersOfASessionFitBesideGreedyOnes(t *testing.T) {
 		pool := &creditPool{}
 		sum := startCredit(t, pool, 65535).fill() + startCredit(t, pool, 0).fill()
 		for range 1022 {
-			sum += newCredit(pool, 1000).first().messages
+			sum += newCredit(pool, 1000, firstCredit).first().messages
 		}
 		require.LessOrEqual(t, sum, api.MaxSessionCredit)
 	})

@@ -24,7 +24,8 @@ type deliverer struct {
 	unwritten []unacked   // sent without acks, and not yet taken by the socket
 	prefetch  int         // of the channel; 0: no limit
 	counted   int         // unacked messages of consumers
-	turns     []*consumer // that have messages held back, the next one first
+	turns     []*consumer // that have messages held back, or have handed them back; the next one first
+	handBack  handBack
 	method    frame.BasicDeliver
 }
 
@@ -43,9 +44,9 @@ func (d *deliverer) receive(c *consumer, list []*client.Delivery) {
 		d.settler.returnUnstarted(c, list)
 		return
 	}
-	hadTurn := len(c.heldBack) > 0
+	waiting := len(c.heldBack) > 0 // for its turn, or for room
 	c.heldBack = append(c.heldBack, list...)
-	if c.state == running && !hadTurn {
+	if c.state == running && !waiting {
 		d.offer(c)
 	}
 }
@@ -82,14 +83,16 @@ func (d *deliverer) setPrefetch(n int) {
 	d.sendInTurn()
 }
 
-// offer sends the messages of a consumer that has no turn yet, as far as the prefetch allows. The mutex is held.
+// offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
 func (d *deliverer) offer(c *consumer) {
 	switch {
 	case len(c.heldBack) == 0:
 	case c.noAck:
 		d.sendOrWait(c, len(c.heldBack))
 	default:
-		d.turns = append(d.turns, c)
+		if !c.hasTurn {
+			d.turns, c.hasTurn = append(d.turns, c), true
+		}
 		d.sendInTurn()
 	}
 }
@@ -100,16 +103,18 @@ func (d *deliverer) sendInTurn() {
 	for len(d.turns) > 0 && !d.stopped && (d.prefetch == 0 || d.counted < d.prefetch) {
 		c := d.turns[0]
 		d.turns = dropFront(d.turns, 1)
-		n := 1
+		n := min(len(c.heldBack), 1)
 		if d.prefetch == 0 {
 			n = len(c.heldBack)
 		} else if len(d.turns) == 0 {
 			n = min(len(c.heldBack), d.prefetch-d.counted)
 		}
-		if waits := d.sendOrWait(c, n); !waits && len(c.heldBack) > 0 {
+		waits := d.sendOrWait(c, n)
+		if c.hasTurn = !waits && len(c.heldBack) > 0; c.hasTurn {
 			d.turns = append(d.turns, c)
 		}
 	}
+	d.handBack.plan(d)
 }
 
 // sendOrWait sends the first n held messages of a consumer, as far as the socket has room. It reports
