@@ -28,7 +28,7 @@ func (f recordForm) of(data []byte) []byte {
 	return record.Plain(data, f.messageMax)
 }
 
-// originOf returns the exchange and routing key of a record with an envelope, as valid UTF-8.
+// originOf returns the exchange and routing key of a record, as valid UTF-8.
 func originOf(data []byte) (exchange, key string) {
 	exchangeBytes, keyBytes := record.Origin(data)
 	return strings.ToValidUTF8(string(exchangeBytes), "\uFFFD"), strings.ToValidUTF8(string(keyBytes), "\uFFFD")

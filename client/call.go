@@ -189,7 +189,7 @@ func (o *outbox) pushCall(p *publisher, which []int, c *call) (all bool) {
 	}
 	for end := min(len(which), c.pushed+batchMessages); c.pushed < end; c.pushed++ {
 		j := c.pushed
-		r, err := recordOf(&p.ms[which[j]])
+		r, err := recordFor(p.address, &p.ms[which[j]])
 		if err != nil {
 			c.set(j, Receipt{}, about(err, "publish", p.queue))
 			continue

@@ -69,6 +69,15 @@ type Message struct {
 	// a message with an Envelope is published, its Header, ContentType and CorrelationID replace
 	// those in the envelope's properties.
 	Envelope *Envelope
+	// Origin is set in a received message that a client has routed through an exchange without an
+	// Envelope. Route replaces it, and Publish keeps it.
+	Origin *Origin
+}
+
+// Origin is where a message was published. AMQP consumers see it, and a dead letter is routed by its key.
+type Origin struct {
+	Exchange string
+	Key      string // the first routing key
 }
 
 // Priority returns a pointer to n, for Message.Priority.
@@ -172,6 +181,9 @@ func recordOf(m *Message) (record.Message, error) {
 		DedupID: m.DedupID, GroupKey: m.GroupKey, Priority: m.Priority,
 		ReplyTo: m.ReplyTo, Tenant: m.Tenant, Subject: m.Subject,
 	}
+	if m.Origin != nil {
+		r.Exchange, r.RoutingKey = m.Origin.Exchange, m.Origin.Key
+	}
 	if m.TTL != 0 || m.Delay != 0 || !m.DeliverAt.IsZero() {
 		if err := times(&r, m); err != nil {
 			return r, err
@@ -248,6 +260,8 @@ func messageOfView(v record.View) (m Message, deadline time.Time) {
 	for tag, value := range v.Attributes() {
 		if tag == record.TagDeadline {
 			deadline = unixMilli(value)
+		} else if tag == record.TagExchange && m.Envelope == nil {
+			m.Origin = originOf(v)
 		} else {
 			m.set(tag, value)
 		}
@@ -259,6 +273,11 @@ func messageOfView(v record.View) (m Message, deadline time.Time) {
 		m.Header.Add(string(key), string(value))
 	}
 	return m, deadline
+}
+
+func originOf(v record.View) *Origin {
+	exchange, key := record.Origin(v.Bytes())
+	return &Origin{Exchange: string(exchange), Key: string(key)}
 }
 
 func (m *Message) set(tag record.Tag, value []byte) {

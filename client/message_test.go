@@ -21,7 +21,7 @@ func TestMessageThroughItsRecord(t *testing.T) {
 	m := Message{
 		Body: []byte("body"), Header: Header{"b": {"1", "2"}, "a": {"3"}}, ContentType: "text/plain",
 		CorrelationID: "c", DedupID: "d", GroupKey: "g", Priority: Priority(0), TTL: time.Minute,
-		Delay: time.Second, ReplyTo: "r", Tenant: "t", Subject: "a.b",
+		Delay: time.Second, ReplyTo: "r", Tenant: "t", Subject: "a.b", Origin: &Origin{Exchange: "e", Key: "\xff"},
 	}
 	late := m
 	late.Delay, late.DeliverAt = 0, time.UnixMilli(1<<41)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/routed"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -114,7 +115,7 @@ func routeAsync(ctx context.Context, c *Conn, r *Route, done func(Receipt, error
 	if err := checkRoute(ctx, c, &a); err != nil {
 		return err
 	}
-	rec, err := recordOf(&r.Message)
+	rec, err := recordFor(&a, &r.Message)
 	if err != nil {
 		return aboutRoute(err, &a)
 	}
@@ -122,6 +123,19 @@ func routeAsync(ctx context.Context, c *Conn, r *Route, done func(Receipt, error
 	return aboutRoute(o.whenRoom(ctx, "", func(first bool) (bool, error) {
 		return o.push(sendQueueKey{}, &a, &rec, message{done: done}, first)
 	}), &a)
+}
+
+// recordFor converts a message to a record. With an address, the record gets its exchange and first key,
+// unless an envelope has them or the exchange is the default one.
+func recordFor(a *routed.Address, m *Message) (record.Message, error) {
+	r, err := recordOf(m)
+	if a != nil {
+		r.Exchange, r.RoutingKey = "", ""
+		if a.Exchange != "" && r.Envelope == nil {
+			r.Exchange, r.RoutingKey = a.Exchange, a.Keys[0]
+		}
+	}
+	return r, err
 }
 
 // checkRoute returns why a message cannot be sent to an address.
@@ -195,13 +209,13 @@ func (t *Tx) Route(r Route) {
 
 // routeOf decodes a routed message.
 func routeOf(message []byte) (r Route, err error) {
-	address, record, err := routed.Split(message)
+	address, content, err := routed.Split(message)
 	if err != nil {
 		return r, err
 	}
 	var a routed.Address
 	a.Read(string(address))
 	r = Route{Exchange: a.Exchange, Keys: a.Keys, Except: a.Except, DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter}
-	r.Message, _, err = MessageOf(record)
+	r.Message, _, err = MessageOf(content)
 	return r, err
 }

@@ -100,7 +100,7 @@ func (t *Tx) Publish(queue string, m Message) {
 
 // add adds a message for a name. Only a routed message has an address.
 func (t *Tx) add(op, name string, a *routed.Address, m *Message) {
-	r, err := recordOf(m)
+	r, err := recordFor(a, m)
 	if err != nil {
 		t.wrong(about(err, op, name))
 		return

@@ -124,6 +124,10 @@ func (m *Message) check(s sizes) error {
 		isText, _ := t.text()
 		switch {
 		case err != nil:
+		case t >= tagIgnorable:
+			if len(text) > EnvelopeNameMax {
+				err = bad(ErrTooLarge, "attributes", fmt.Sprintf("exchange and routing key have at most %d bytes", EnvelopeNameMax))
+			}
 		case isText && len(text) > KeyMax:
 			err = bad(ErrTooLarge, t.String(), fmt.Sprintf("%d bytes, at most %d", len(text), KeyMax))
 		case isText && !utf8.ValidString(text):

@@ -153,11 +153,30 @@ func EnvelopeHeaders(b []byte) (table.Table, bool) {
 	return table.HeadersOf(peekEnvelope(b).properties), HasEnvelope(b)
 }
 
-// Origin returns the exchange and the routing key in the envelope of the record b, or nothing. It
-// verifies nothing.
+// Origin returns the exchange and the routing key in the envelope of the record b, or without one
+// in its attributes, or nothing. It verifies nothing.
 func Origin(b []byte) (exchange, key []byte) {
+	if h, err := scanHead(b); err == nil && !h.envelope {
+		return routedBy(b, h)
+	}
 	p := peekEnvelope(b)
 	return p.exchange, p.key
+}
+
+// routedBy returns TagExchange and TagRoutingKey, as far as they can be read.
+func routedBy(b []byte, h head) (exchange, key []byte) {
+	for a := h.eachAttribute(b); a.more(); {
+		switch t, value, err := a.next(); {
+		case err != nil:
+			return exchange, key
+		case len(value) > EnvelopeNameMax:
+		case t == TagExchange:
+			exchange = value
+		case t == TagRoutingKey:
+			key = value
+		}
+	}
+	return exchange, key
 }
 
 // peekEnvelope returns the parts of an envelope that can be read.

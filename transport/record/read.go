@@ -329,6 +329,8 @@ func (v View) shared() Message {
 	for t, value := range v.Attributes() {
 		m.set(t, value)
 	}
+	exchange, key := routedBy(v.b, v.h)
+	m.Exchange, m.RoutingKey = string(exchange), string(key)
 	return m
 }
 

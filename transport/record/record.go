@@ -93,6 +93,13 @@ const (
 	tagIgnorable = 128
 )
 
+// The attributes of a message that went through an exchange without an envelope. Older releases
+// ignore them, so no reader refuses their values: it ignores those above EnvelopeNameMax.
+const (
+	TagExchange   Tag = 128
+	TagRoutingKey Tag = 129
+)
+
 var tagNames = [...]string{
 	TagContentType: "content type", TagCorrelationID: "correlation id",
 	TagDedupID: "dedup id", TagGroupKey: "group key", TagPriority: "priority",
@@ -144,6 +151,8 @@ type Message struct {
 	Tenant          string
 	DeadlineMillis  uint64 // Unix
 	Subject         string
+	Exchange        string // the native name
+	RoutingKey      string // need not be UTF-8
 }
 
 // each calls f for the existing attributes, ordered by tag. Numbers are in n, texts in
@@ -173,6 +182,8 @@ func (m *Message) each(f func(t Tag, s string, n uint64)) {
 	text(TagTenant, m.Tenant)
 	number(TagDeadline, m.DeadlineMillis)
 	text(TagSubject, m.Subject)
+	text(TagExchange, m.Exchange)
+	text(TagRoutingKey, m.RoutingKey)
 }
 
 // Errors in a record or a message. They are wrapped in an *Error, which has the part;

@@ -214,6 +214,10 @@ func TestWrongStructure(t *testing.T) {
 	if err != nil || string(v.Body()) != "body" || v.ContentType() != "a" {
 		t.Errorf("unknown attributes from 128 on: %v", err)
 	}
+	v, err = Parse(build("\x80\x01e\x81\x80\x02"+strings.Repeat("k", EnvelopeNameMax+1), "", "body"))
+	if m := v.Message(); err != nil || m.Exchange != "e" || m.RoutingKey != "" {
+		t.Errorf("a key that AMQP cannot carry must be ignored: %q, %q, %v", m.Exchange, m.RoutingKey, err)
+	}
 }
 
 func TestZeroView(t *testing.T) {

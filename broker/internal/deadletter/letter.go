@@ -81,8 +81,8 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (routed.Address, []by
 	return to, data, err
 }
 
-// enclose gives a message of another protocol the envelope of a publish to its queue. If its headers do
-// not fit into one, it returns false and a message that has only that envelope.
+// enclose gives a message of another protocol the envelope of a publish to its exchange, or else to its
+// queue. If its headers do not fit into one, it returns false and a message that has only that envelope.
 func (w *rewriter) enclose(m record.Message) (record.Message, bool) {
 	if m.Envelope != nil {
 		return m, true
@@ -92,6 +92,10 @@ func (w *rewriter) enclose(m record.Message) (record.Message, bool) {
 		p.Priority = *m.Priority
 	}
 	e := record.Envelope{Keys: []string{w.queueName}, Properties: p.AppendTo(nil)}
+	if m.Exchange != "" {
+		e.Exchange, e.Keys[0] = vhost.Original(m.Exchange, nil), m.RoutingKey
+	}
+	m.Exchange, m.RoutingKey = "", ""
 	if enclosed, err := m.Enclose(e, record.Message{}); err == nil {
 		return enclosed, true
 	}

@@ -31,6 +31,9 @@ func (s *source) contentOf(m *client.Message, attempt, failures int) content {
 		c = content{e.Exchange, e.Keys[0], e.Properties}
 	} else {
 		c = content{"", s.name, nativeProperties(m, vhost.Of(s.native))}
+		if o := m.Origin; o != nil {
+			c.exchange, c.key = vhost.Original(o.Exchange, nil), o.Key
+		}
 	}
 	if s.quorum && attempt > 1 {
 		c.properties = withDeliveryCount(c.properties, failures)
