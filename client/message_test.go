@@ -25,7 +25,8 @@ func TestMessageThroughItsRecord(t *testing.T) {
 	}
 	late := m
 	late.Delay, late.DeliverAt = 0, time.UnixMilli(1<<41)
-	for _, m := range []Message{m, late, {}} {
+	enveloped := Message{Envelope: &Envelope{Exchange: "e", Keys: []string{"k", "cc"}, Properties: []byte{0, 0}}}
+	for _, m := range []Message{m, late, enveloped, {}} {
 		r, err := recordOf(&m)
 		if err != nil {
 			t.Fatal(err)
@@ -48,7 +49,7 @@ func TestMessageThroughItsRecord(t *testing.T) {
 	}
 	v := reflect.ValueOf(m)
 	for i := range v.NumField() {
-		if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "DeliverAt" {
+		if name := v.Type().Field(i).Name; v.Field(i).IsZero() && name != "DeliverAt" && name != "Envelope" {
 			t.Errorf("%s is not tried", name)
 		}
 	}
