@@ -99,8 +99,11 @@ func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 
 // refusedOpen returns the answer to a connection.open that has failed.
 func refusedOpen(err error) *frame.Error {
-	if errors.Is(err, client.ErrLimit) {
+	switch {
+	case errors.Is(err, client.ErrLimit):
 		return frame.Errorf(frame.NotAllowed, "connection refused: %s", reasonOf(err))
+	case errors.Is(err, client.ErrUnsupported):
+		return frame.Errorf(frame.NotImplemented, "the cluster is not upgraded for AMQP yet: %s", reasonOf(err))
 	}
 	return channel.ErrorOf(err)
 }
