@@ -52,7 +52,7 @@ func (r *run) fill(c *batch, most int) error {
 			if err != nil {
 				return err
 			}
-			m, deadline, err := client.MessageOf(record)
+			m, deadline, err := client.MessageOf(r.envelopes.fit(record, r.o.Note))
 			if err != nil {
 				return fmt.Errorf("message %v: %w", b.ID, err)
 			}

@@ -66,6 +66,7 @@ type Restore struct {
 	queues []*Queue // sorted by their names in the backup
 
 	conn           *client.Conn
+	envelopes      envelopes
 	runs           []*run
 	handled, total uint64 // messages
 	first          error  // of the first refused message
@@ -98,6 +99,9 @@ func (r *Restore) Queues() []*Queue { return r.queues }
 // Create creates the queues that are missing. The restore goes on to use conn.
 func (r *Restore) Create(ctx context.Context, conn *client.Conn) error {
 	r.conn = conn
+	if err := r.envelopes.ask(ctx, conn, int(r.o.Backup.Parts[0].File.MachineVersion)); err != nil {
+		return fmt.Errorf("nothing was published: %w", err)
+	}
 	for _, q := range r.queues {
 		if err := r.create(ctx, q); err != nil {
 			return fmt.Errorf("nothing was published: %w", err)
