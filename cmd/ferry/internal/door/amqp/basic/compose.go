@@ -146,7 +146,7 @@ func (c *composer) readProperties(blind bool) error {
 		c.priority = min(p.Priority, maxPriority)
 		c.route.Message.Priority = &c.priority
 	}
-	direct := p.ReplyTo == directReplyTo
+	direct := p.ReplyTo == channel.DirectReplyTo
 	if direct {
 		if p.ReplyTo = c.replyQueue(); p.ReplyTo == "" {
 			return frame.Errorf(frame.PreconditionFailed, "fast reply consumer does not exist")

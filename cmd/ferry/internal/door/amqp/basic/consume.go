@@ -21,8 +21,6 @@ const (
 	consumerLease = 24 * time.Hour
 	// shortTTL is a time to live that can end while the credit of a consumer grows.
 	shortTTL = time.Second
-	// directReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to.
-	directReplyTo = "amq.rabbitmq.reply-to"
 	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, it expects a prefetch without
 	// the flag global to limit the channel, and running consumers to follow it.
 	pyAMQP = "py-amqp"
@@ -101,7 +99,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 		s.end(c)
 		return c.from.errorOf(s.link, err)
 	}
-	s.add(c, m.Queue == directReplyTo)
+	s.add(c, m.Queue == channel.DirectReplyTo)
 	if !m.NoWait {
 		s.link.Send(&frame.BasicConsumeOk{ConsumerTag: c.tag})
 	}
@@ -112,7 +110,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 
 // sourceOf checks a basic.consume and returns its queue. For direct replies it creates one.
 func (s *consumers) sourceOf(ctx context.Context, m *frame.BasicConsume) (source, error) {
-	if m.Queue != directReplyTo {
+	if m.Queue != channel.DirectReplyTo {
 		from, err := sourceOf(s.link, s.queues, m.Queue)
 		if err != nil {
 			return from, err

@@ -200,6 +200,44 @@ func TestConsume(t *testing.T) {
 			p.send("b")
 			p.expect(p.consume("", "mine", false), "b")
 		},
+		"the tags of gets stay valid after their queue is deleted": func(t *testing.T, p *program) {
+			p.send("abc")
+			acked, nacked := p.get(), p.get()
+			p.get()
+			_, err := p.other().QueueDelete(p.queue, false, false, false)
+			p.must(err)
+			p.must(acked.Ack(false))
+			p.must(nacked.Nack(false, true))
+			p.must(p.Recover(true))
+			p.declare(p.queue, nil)
+			require.Zero(t, p.ready())
+		},
+		"a recover returns more bytes than one settle may free": func(t *testing.T, p *program) {
+			const messages = 40
+			deliveries := p.consume(p.queue, "", false)
+			for range messages {
+				p.publish(amqp.Publishing{Body: make([]byte, 900<<10)})
+			}
+			for _, again := range []bool{false, true} {
+				for range messages {
+					require.Equal(t, again, amqptest.Receive(t, deliveries).Redelivered)
+				}
+				p.must(p.Recover(true))
+			}
+		},
+		"the next single active consumer starts with the unacked messages": func(t *testing.T, p *program) {
+			first := p.withQueue(".single", amqp.Table{"x-single-active-consumer": true})
+			second, third := first.other(), first.other()
+			first.send("abcde")
+			first.must(first.Qos(2, 0, false))
+			second.must(second.Qos(2, 0, false))
+			first.expect(first.consume(first.queue, "", false), "ab")
+			next, last := second.consume(first.queue, "", false), third.consume(first.queue, "", false)
+			first.must(first.Close())
+			second.expect(next, "ab")
+			second.must(second.socket.Close())
+			third.expect(last, "abcde")
+		},
 		"refusals have RabbitMQ's codes": func(t *testing.T, p *program) {
 			_, err := p.Consume(p.queue, "mine", false, true, false, false, nil)
 			p.must(err)

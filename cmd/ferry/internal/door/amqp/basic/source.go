@@ -22,7 +22,7 @@ func sourceOf(link *channel.Link, queues Queues, name string) (source, error) {
 		name = queues.LastQueue()
 	}
 	if name == "" {
-		return source{}, frame.Errorf(frame.NotFound, "no previously declared queue")
+		return source{}, channel.ErrNoLastQueue
 	}
 	return source{name: name, native: link.Vhost.Map(name)}, nil
 }

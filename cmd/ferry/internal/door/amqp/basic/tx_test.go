@@ -76,6 +76,14 @@ func TestTransaction(t *testing.T) {
 			}
 			p.expectClose(amqp.PreconditionFailed, "1000 publishes and acks")
 		},
+		"the empty key reaches no queue": func(t *testing.T, p *program) {
+			returns := p.NotifyReturn(make(chan amqp.Return, 2))
+			p.must(p.Publish("", "", true, false, amqp.Publishing{}))
+			p.must(p.Tx())
+			p.must(p.Publish("", "", true, false, amqp.Publishing{}))
+			p.must(p.TxCommit())
+			require.Len(t, returns, 2)
+		},
 		"confirms and transactions exclude each other": func(t *testing.T, p *program) {
 			amqptest.RequireError(t, p.other().TxCommit(), amqp.PreconditionFailed, "channel is not transactional")
 			amqptest.RequireError(t, p.other().TxRollback(), amqp.PreconditionFailed, "channel is not transactional")

@@ -9,6 +9,9 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 )
 
+// ErrNoLastQueue answers the empty name of a queue on a channel that has declared none.
+var ErrNoLastQueue = frame.Errorf(frame.NotFound, "no previously declared queue")
+
 // replyCodes has the reply codes for errors of the client. The first row that matches counts. An unknown
 // outcome closes the connection: that is the only way in which AMQP can say it.
 var replyCodes = []struct {

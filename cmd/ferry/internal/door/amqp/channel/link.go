@@ -15,6 +15,10 @@ import (
 	"github.com/ferrymq/ferrymq/internal/vhost"
 )
 
+// DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
+// also begins the names of such queues.
+const DirectReplyTo = "amq.rabbitmq.reply-to"
+
 // Connection has the values that the channels of a connection share. Its fields do not change.
 type Connection struct {
 	// Context ends when the channels of a closing connection are closed, but at most 3 s after the

@@ -14,18 +14,13 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// directReplyTo stands for the reply queue of a channel, and begins the names of such queues.
-const directReplyTo = "amq.rabbitmq.reply-to"
-
 // maxRounds limits how often a declaration starts again because others create and delete the same name.
 const maxRounds = 100
-
-var errNoLastQueue = frame.Errorf(frame.NotFound, "no previously declared queue")
 
 // queue returns the queue that a method other than declare names.
 func (c *Channel) queue(name string) (resource, error) {
 	if name == "" && c.lastQueue == "" {
-		return resource{}, errNoLastQueue
+		return resource{}, channel.ErrNoLastQueue
 	}
 	return c.resource(kindQueue, cmp.Or(name, c.lastQueue)), nil
 }
@@ -35,7 +30,7 @@ func (c *Channel) declareQueue(ctx context.Context, m *frame.QueueDeclare) (*fra
 	var info client.QueueInfo
 	var err error
 	switch {
-	case strings.HasPrefix(q.name, directReplyTo):
+	case strings.HasPrefix(q.name, channel.DirectReplyTo):
 		info, err = c.findReplyQueue(ctx, q)
 	case m.Passive:
 		var touched client.TouchedQueue
@@ -158,14 +153,14 @@ func (c *Channel) create(ctx context.Context, q resource, d declaration, exclusi
 
 // DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
 func (c *Channel) DeclareReplyQueue(ctx context.Context) (string, error) {
-	q := c.randomQueue(directReplyTo + ".")
+	q := c.randomQueue(channel.DirectReplyTo + ".")
 	return q.name, c.errorAbout(q, c.createRandom(ctx, q, &frame.QueueDeclare{Exclusive: true, AutoDelete: true}))
 }
 
 // findReplyQueue answers the declaration of a name for direct replies. It creates nothing: a responder
 // asks whether the requester is still there, and Spring asks with the bare name whether the feature exists.
 func (c *Channel) findReplyQueue(ctx context.Context, q resource) (_ client.QueueInfo, err error) {
-	if q.name != directReplyTo {
+	if q.name != channel.DirectReplyTo {
 		_, err = c.link.Client.Queue(ctx, q.native)
 	}
 	return client.QueueInfo{Consumers: 1}, err
