@@ -45,15 +45,24 @@ func consume(t *testing.T, conn *amqp.Connection) (*amqp.Channel, <-chan amqp.De
 
 // rawLogin sends a whole handshake, and reads nothing.
 func rawLogin(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) net.Conn {
+	var config *tls.Config
+	if encrypted {
+		config = n.TLS()
+	}
+	return rawHandshake(t, n, config, "PLAIN", "\x00"+user+"\x00"+password, vhost)
+}
+
+// rawHandshake is like rawLogin for any mechanism. config may be nil.
+func rawHandshake(t *testing.T, n *amqptest.Node, config *tls.Config, mechanism, response, vhost string) net.Conn {
 	nc, err := amqp.DefaultDial(amqptest.Patience)("tcp", n.Config.AMQP)
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = nc.Close() })
-	if encrypted {
-		nc = tls.Client(nc, n.TLS())
+	if config != nil {
+		nc = tls.Client(nc, config)
 	}
 	_, err = io.WriteString(nc, frame.Protocol)
 	require.NoError(t, err)
-	rawSend(t, nc, 0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00" + user + "\x00" + password, Properties: port.WantsRefusals},
+	rawSend(t, nc, 0, &frame.ConnectionStartOk{Mechanism: mechanism, Response: response, Properties: port.WantsRefusals},
 		&frame.ConnectionTuneOk{}, &frame.ConnectionOpen{Vhost: vhost})
 	return nc
 }
@@ -69,7 +78,10 @@ func rawSend(t *testing.T, nc net.Conn, channel uint16, methods ...frame.Method)
 
 // refusal returns the code and text with which a handshake fails, or "open".
 func refusal(t *testing.T, n *amqptest.Node, encrypted bool, user, password, vhost string) string {
-	nc := rawLogin(t, n, encrypted, user, password, vhost)
+	return refusalOn(t, rawLogin(t, n, encrypted, user, password, vhost))
+}
+
+func refusalOn(t *testing.T, nc net.Conn) string {
 	defer nc.Close()
 	for frames := frame.NewReader(nc, frame.MinLimit); ; {
 		f, err := frames.Next()
@@ -130,22 +142,22 @@ func TestACertificateLogsInItsUser(t *testing.T) {
 	require.NoError(t, err)
 	authority, err := certs.LoadAuthority(ca, caKey)
 	require.NoError(t, err)
-	dial := func(user string) (*amqp.Connection, error) {
+	configOf := func(user string) *tls.Config {
 		cert, key, err := authority.IssueUser(user, time.Hour)
 		require.NoError(t, err)
 		config, err := certs.ClientConfig(ca, cert, key, "127.0.0.1")
 		require.NoError(t, err)
-		return n.TryDial(amqp.Config{SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, TLSClientConfig: config})
+		return config
 	}
 	n.SetUser(access.User{Name: "app", Manage: []string{"q"}})
-	conn, err := dial("app")
+	conn, err := n.TryDial(amqp.Config{SASL: []amqp.Authentication{&amqp.ExternalAuth{}}, TLSClientConfig: configOf("app")})
 	require.NoError(t, err)
 	ch := amqptest.Channel(t, conn)
 	require.NoError(t, declareQueue("q", nil)(ch))
 	amqptest.RequireError(t, declareQueue("other", nil)(ch), amqp.AccessRefused, "for user 'app'")
 
-	_, err = dial("stranger")
-	amqptest.RequireError(t, err, amqp.AccessRefused, "the user of the certificate does not exist")
+	stranger := rawHandshake(t, n, configOf("stranger"), "EXTERNAL", "", "/") // RabbitMQ's Go client does not ask for refusals
+	require.Regexp(t, "403 .*the user of the certificate does not exist", refusalOn(t, stranger))
 	_, err = n.TryDial(amqp.Config{SASL: []amqp.Authentication{&amqp.ExternalAuth{}}})
 	require.ErrorIs(t, err, amqp.ErrSASL)
 }
