@@ -24,7 +24,7 @@ func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.R
 	}
 	port := amqp.Open(l, amqp.Options{
 		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
-		MessageMax: int(c.MessageMax), TLS: sec.tls, Refusals: sec.refusals,
+		MessageMax: int(c.MessageMax), Memory: portMemory(c), TLS: sec.tls, Refusals: sec.refusals,
 	})
 	metrics.MustRegister(port.Metrics()...)
 	return port, nil

@@ -24,9 +24,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
-// apiMemoryPart is the part of the node's memory limit that the requests of the doors may hold.
-const apiMemoryPart = 8
-
 // doors returns the doors of --api. The last one gets the requests that no other owns.
 func doors() []door.Door {
 	return []door.Door{httpapi.Door{}, sqs.New()}
@@ -49,7 +46,7 @@ func startAPI(a httpAccess, sec *security, metrics prometheus.Registerer, log *s
 	}
 	port := door.Open(l, door.Options{
 		Doors: doors(), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
-		Connections: filesOf(c).api, Memory: int64(c.MemoryLimit.Bytes) / int64(max(1, c.Nodes)) / apiMemoryPart,
+		Connections: filesOf(c).api, Memory: portMemory(c),
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})
 	metrics.MustRegister(port.Metrics()...)

@@ -35,6 +35,13 @@ const (
 // memoryLimit returns the memory limit of the process; 0: none.
 func memoryLimit(c *config.Config) int64 { return int64(c.MemoryLimit.Bytes) }
 
+// portMemoryPart is the part of the node's memory limit that --api and --amqp may each hold for their clients.
+const portMemoryPart = 8
+
+func portMemory(c *config.Config) int64 {
+	return memoryLimit(c) / int64(max(1, c.Nodes)) / portMemoryPart
+}
+
 // messagesLimit returns the limit of message bodies in a group, and of the memory that messages
 // take besides them; 0: none.
 func messagesLimit(c *config.Config) int64 {

@@ -77,7 +77,7 @@ func newConnection(h *handshake) (_ *connection, err error) {
 	c.shared = &channel.Connection{
 		Vhost: c.vhost, User: c.principal.User, Login: c.login, Product: textIn(c.properties, "product"),
 		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2),
-		Budget: new(channel.Budget), Socket: c.out,
+		Budget: new(channel.Budget), Windows: &p.windows, Socket: c.out,
 	}
 	c.ending, c.end = newSignal()
 	c.hurried, c.hurry = newSignal()

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -37,7 +38,9 @@ type Options struct {
 	Connections int
 	// MessageMax is the node's limit for the size of a message.
 	MessageMax int
-	TLS        *transport.TLS // nil: none
+	// Memory is shared by the consumers whose clients do not read: see channel.Windows. 0 means no limit.
+	Memory int64
+	TLS    *transport.TLS // nil: none
 	// Refusals logs why connections were closed, without flooding the log.
 	Refusals *transport.LimitedLog
 }
@@ -47,6 +50,7 @@ type Port struct {
 	o        Options
 	listener net.Listener
 	sockets  *sockets
+	windows  channel.Windows
 	metrics  *metrics
 	connect  connector
 
@@ -59,7 +63,7 @@ type Port struct {
 func Open(l net.Listener, o Options) *Port { return open(l, o, connectBroker) }
 
 func open(l net.Listener, o Options, connect connector) *Port {
-	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections}, connect: connect}
+	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections}, windows: channel.Windows{Memory: o.Memory}, connect: connect}
 	p.metrics = newMetrics(p.sockets)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	p.running.Go(p.accept)

@@ -78,7 +78,7 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	if c.from, err = s.sourceOf(ctx, m); err != nil {
 		return err
 	}
-	c.credit = newCredit(s.pool, s.limitOf(c), s.startOf(ctx, c))
+	c.credit = newCredit(s.pool, s.link.Windows, s.limitOf(c), s.startOf(ctx, c))
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
 

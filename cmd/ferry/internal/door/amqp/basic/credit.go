@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,12 +23,8 @@ const (
 	// Beyond the first share a new consumer gets this part of the rest, so that 1,024 consumers fit.
 	scarcePart = 256
 
-	// The credit in bytes stays between minAhead and maxAhead above the unacked bytes that the socket has
-	// taken. So a client that does not read costs at most maxAhead for each consumer.
-	minAhead = 4 << 20
-	maxAhead = 8 << 20
-	// A settle that would free more than maxFreed waits until the cluster has the lower credit.
-	maxFreed = 4 * maxAhead
+	// A settle that would free more bytes than so many windows waits until the cluster has the lower credit.
+	freedWindows = 4
 )
 
 // creditPool shares the credit of a session between its consumers.
@@ -68,7 +65,9 @@ type allowance struct{ messages, bytes int }
 // credit decides the allowance of a consumer, and sends it to the cluster. Each change is a log entry, so the
 // allowance changes in large steps, and only one change is under way at a time.
 type credit struct {
-	pool *creditPool
+	pool    *creditPool
+	windows *channel.Windows
+	window  int // bytes, from windows
 
 	mu       sync.Mutex
 	set      func(allowance) error // nil before start and after end
@@ -86,9 +85,9 @@ type credit struct {
 }
 
 // newCredit returns the credit of a consumer. Without a limit it begins with start messages.
-func newCredit(pool *creditPool, limit, start int) *credit {
-	first := allowance{pool.takeFirst(cmp.Or(limit, start)), maxAhead}
-	return &credit{pool: pool, limit: limit, wanted: first, granted: first, reserved: first.messages}
+func newCredit(pool *creditPool, windows *channel.Windows, limit, start int) *credit {
+	first := allowance{pool.takeFirst(cmp.Or(limit, start)), windows.Take()}
+	return &credit{pool: pool, windows: windows, window: first.bytes, limit: limit, wanted: first, granted: first, reserved: first.messages}
 }
 
 // first returns the allowance with which the consumer starts.
@@ -110,6 +109,9 @@ func (c *credit) start(set func(allowance) error) {
 func (c *credit) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if !c.ended {
+		c.windows.Give(c.window)
+	}
 	c.set, c.ended = nil, true
 	if c.review != nil {
 		c.review.Stop()
@@ -154,7 +156,7 @@ func (c *credit) addWritten(bytes int) <-chan struct{} {
 	c.written += bytes
 	c.planBytes()
 	c.change()
-	if c.granted.bytes-c.written > maxFreed {
+	if c.granted.bytes-c.written > freedWindows*c.window {
 		return c.changing
 	}
 	return nil
@@ -211,9 +213,11 @@ func (c *credit) plan() {
 	}
 }
 
+// planBytes keeps the credit in bytes between half a window and a whole one above the unacked bytes that the
+// socket has taken.
 func (c *credit) planBytes() {
-	if ahead := c.wanted.bytes - c.written; ahead < minAhead || ahead > maxAhead {
-		c.wanted.bytes = min(max(c.written+(minAhead+maxAhead)/2, maxAhead), api.MaxCreditBytes)
+	if ahead := c.wanted.bytes - c.written; ahead < c.window/2 || ahead > c.window {
+		c.wanted.bytes = min(max(c.written+c.window*3/4, c.window), api.MaxCreditBytes)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,7 +23,7 @@ type creditLog struct {
 }
 
 func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
-	l := &creditLog{credit: newCredit(pool, limit, firstCredit)}
+	l := &creditLog{credit: newCredit(pool, &channel.Windows{}, limit, firstCredit)}
 	l.changes = []allowance{l.first()}
 	l.start(func(a allowance) error {
 		time.Sleep(time.Millisecond)
@@ -77,7 +78,7 @@ func TestAllConsumersOfASessionFitBesideGreedyOnes(t *testing.T) {
 		pool := &creditPool{}
 		sum := startCredit(t, pool, 65535).fill() + startCredit(t, pool, 0).fill()
 		for range 1022 {
-			sum += newCredit(pool, 1000, firstCredit).first().messages
+			sum += newCredit(pool, &channel.Windows{}, 1000, firstCredit).first().messages
 		}
 		require.LessOrEqual(t, sum, api.MaxSessionCredit)
 	})
@@ -117,7 +118,7 @@ func TestManyChangesOfThePrefetchShareFewEntries(t *testing.T) {
 			done = l.setLimit(limit)
 		}
 		<-done
-		require.Equal(t, []allowance{{500, maxAhead}, {499, maxAhead}, {100, maxAhead}}, l.changes)
+		require.Equal(t, []allowance{{500, channel.MaxWindow}, {499, channel.MaxWindow}, {100, channel.MaxWindow}}, l.changes)
 		require.Nil(t, l.setLimit(300), "a higher prefetch is not waited for")
 		require.Equal(t, 300, l.fill())
 	})
@@ -131,11 +132,38 @@ func TestCreditInBytesFollowsWhatTheSocketHasTaken(t *testing.T) {
 			for range 300 {
 				l.addWritten(change)
 				written += change
-				require.GreaterOrEqual(t, l.now().bytes, written+minAhead)
-				require.LessOrEqual(t, l.now().bytes, written+maxAhead)
+				require.GreaterOrEqual(t, l.now().bytes, written+channel.MaxWindow/2)
+				require.LessOrEqual(t, l.now().bytes, written+channel.MaxWindow)
 			}
 		}
 		require.Less(t, len(l.changes), 30)
+	})
+}
+
+func TestConsumersShareTheMemoryOfThePort(t *testing.T) {
+	const extra = channel.MaxWindow - channel.MinWindow
+	windows := &channel.Windows{Memory: extra + 100}
+	next := func() *credit { return newCredit(&creditPool{}, windows, 0, firstCredit) }
+	first := next()
+	require.Equal(t, channel.MaxWindow, first.first().bytes)
+	require.Equal(t, channel.MinWindow+100, next().first().bytes)
+	require.Equal(t, channel.MinWindow, next().first().bytes)
+	first.end()
+	first.end()
+	require.Equal(t, channel.MaxWindow, next().first().bytes)
+	require.Equal(t, channel.MinWindow, next().first().bytes)
+}
+
+func TestTheSmallestWindowAlwaysHasRoomForTheLargestMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, written := startCredit(t, &creditPool{}, 1000), 0
+		l.window = channel.MinWindow
+		for range 100 {
+			l.addWritten(100 << 10)
+			written += 100 << 10
+			require.GreaterOrEqual(t, l.now().bytes, written+api.MaxMessageBytes)
+			require.LessOrEqual(t, l.now().bytes, written+channel.MinWindow)
+		}
 	})
 }
 
@@ -164,6 +192,6 @@ func TestOnlyALargeSettleWaitsForTheLowerCredit(t *testing.T) {
 		lowerCredit(t.Context(), list[:10])
 		require.Zero(t, time.Since(began))
 		lowerCredit(t.Context(), list[10:])
-		require.Equal(t, maxAhead, l.first().bytes)
+		require.Equal(t, channel.MaxWindow, l.first().bytes)
 	})
 }

@@ -35,6 +35,7 @@ type Connection struct {
 	// MessageMax is the size of the largest message, with its properties.
 	MessageMax int
 	Budget     *Budget
+	Windows    *Windows // of the port
 	Socket     Socket
 }
 
