@@ -46,8 +46,12 @@ func pathOf(c *cobra.Command) string {
 // argumentFault returns why an argument is invalid, or "".
 func argumentFault(word, arg string) string {
 	switch word {
-	case "NAME", "QUEUE", "TOPIC", "EXCHANGE", "DESTINATION":
+	case "NAME", "TOPIC":
 		return nameFault(arg)
+	case "QUEUE", "DESTINATION":
+		return nativeNameFault(arg, "queue")
+	case "EXCHANGE":
+		return nativeNameFault(arg, "exchange")
 	case "GROUP", "NODE":
 		if arg == "" {
 			return "it is empty"
@@ -75,6 +79,15 @@ func faultOf(err error) string {
 }
 
 func nameFault(name string) string { return detailOf(client.CheckName(name)) }
+
+// nativeNameFault is nameFault for a queue or exchange that AMQP programs may know by another name.
+func nativeNameFault(name, kind string) string {
+	fault := nameFault(name)
+	if fault == "" || name == "" {
+		return fault
+	}
+	return fmt.Sprintf("%s; `ferry %s list` has the native names of AMQP %ss", fault, kind, kind)
+}
 
 // detailOf returns the detail of a client's error, without its operation.
 func detailOf(err error) string {
