@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
 	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // exchangeRig runs commands as the administrator of a node in this process.
@@ -85,6 +86,31 @@ func TestARestoredQueueGetsItsBindings(t *testing.T) {
 	require.Equal(t, before, x.ok("backup restore "+file+" --queues q", "exchange bindings"))
 	require.Regexp(t, `Type: +topic\nFlags: +auto-delete`, x.ok("exchange show second"))
 	require.Equal(t, before, x.ok("backup restore "+file+" --queues q --to copy", "exchange bindings"), "a copy gets no new messages")
+}
+
+func TestARestoredCopyPassesNothingOnAndStays(t *testing.T) {
+	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "backup")
+	ctx, conn := t.Context(), x.node.Conn
+	x.ok("queue create live", "exchange create dead --type fanout", "exchange bind dead live",
+		"queue create moves --dead-letter-to live --max-priority 3 --auto-delete --expires-after 1h --max-ready 5",
+		"queue create routes --max-priority 3 --drop-dead-letters")
+	route := api.DeadLetterRoute{Set: true, Exchange: "dead"}
+	require.NoError(t, conn.ChangeQueueOptions(ctx, "routes", client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}))
+	x.ok("backup create " + file)
+	for _, name := range []string{"moves", "routes"} {
+		said := x.run(ExitOK, "backup restore "+file+" --queues "+name+" --to copy."+name).err
+		info, err := conn.Queue(ctx, "copy."+name)
+		require.NoError(t, err)
+		require.Empty(t, info.DeadLetterTarget)
+		require.Equal(t, api.QueueRules{MaxPriority: api.LimitOf(3)}, info.Rules)
+		require.Contains(t, said, "a copy keeps its dead letters")
+	}
+
+	const warning = "dropped while the exchange dead is missing"
+	x.ok("queue delete routes", "queue delete live", "exchange delete dead")
+	require.Contains(t, x.run(ExitOK, "backup restore "+file+" --queues routes").err, warning)
+	x.ok("queue delete routes")
+	require.NotContains(t, x.run(ExitOK, "backup restore "+file+" --queues *").err, warning)
 }
 
 func TestExchangesStayInTheirShards(t *testing.T) {

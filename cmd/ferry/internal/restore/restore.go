@@ -78,6 +78,9 @@ type Queue struct {
 	InBackup Saved `json:"-"`
 }
 
+// isCopy reports whether the messages go to a queue with another name.
+func (q *Queue) isCopy() bool { return q.Name != q.InBackup.Name }
+
 // Plan selects the queues of a restore.
 func Plan(o Options) (*Restore, error) {
 	h := o.Backup
@@ -107,6 +110,9 @@ func (r *Restore) Create(ctx context.Context, conn *client.Conn) error {
 			return fmt.Errorf("nothing was published: %w", err)
 		}
 		r.total += q.Messages
+	}
+	for _, q := range r.queues {
+		r.checkDeadLetterExchange(ctx, q)
 	}
 	shards, err := readShards(ctx, conn)
 	if err != nil {
@@ -172,7 +178,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 		return err
 	}
 	q.Created = true
-	if q.InBackup.Topic == "" || q.Name != q.InBackup.Name {
+	if q.InBackup.Topic == "" || q.isCopy() {
 		_, err = r.conn.CreateQueueIfMissing(ctx, q.Name, settings)
 	} else {
 		topic, _ := from.Topic(q.InBackup.Topic)
@@ -186,7 +192,7 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	if err == nil {
 		err = r.setOptions(ctx, q)
 	}
-	if err == nil && q.Name == q.InBackup.Name {
+	if err == nil && !q.isCopy() {
 		err = binder{r.conn, fsm.ExchangesOf(&from.View), r.o.Note}.bindQueue(ctx, q.Name)
 	}
 	if err == nil && q.InBackup.Paused {
@@ -205,6 +211,9 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 // a queue alive.
 func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 	saved, _ := q.InBackup.state.QueueOptions(q.InBackup.Name)
+	if q.isCopy() {
+		saved = r.optionsOfCopy(q, saved)
+	}
 	labels, rules, route := map[string]string{}, saved.Rules, saved.Rules.DeadLetterRoute
 	for _, l := range saved.Labels {
 		labels[l.Name] = l.Value
@@ -230,6 +239,29 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 	return nil
 }
 
+// optionsOfCopy returns the options that a copy gets. It is there to be looked at, so it must neither pass
+// messages on to queues that are in use, nor drop them, nor delete itself. The labels describe those options.
+func (r *Restore) optionsOfCopy(q *Queue, saved api.QueueOptions) api.QueueOptions {
+	switch {
+	case saved.DeadLetterTarget != "":
+		r.o.Note("Left out: the dead-letter target of %s, because a copy keeps its dead letters.", q.Name)
+	case saved.Rules.DeadLetterRoute.Set:
+		r.o.Note("Left out: the dead-letter exchange of %s, because a copy keeps its dead letters.", q.Name)
+	}
+	return api.QueueOptions{Rules: api.QueueRules{MaxPriority: saved.Rules.MaxPriority}}
+}
+
+// checkDeadLetterExchange tells the user if a new queue will drop its dead letters for lack of their exchange.
+func (r *Restore) checkDeadLetterExchange(ctx context.Context, q *Queue) {
+	name := q.InBackup.Rules.OrNone().DeadLetterRoute.Exchange
+	if !q.Created || q.isCopy() || name == "" {
+		return
+	}
+	if _, err := r.conn.Exchange(ctx, name); errors.Is(err, client.ErrNotFound) {
+		r.o.Note("The dead letters of %s are dropped while the exchange %s is missing. It is restored with a queue that is bound to it.", q.Name, name)
+	}
+}
+
 // setOption changes an option. If this cluster or user cannot have it, the messages are restored all the same.
 func (r *Restore) setOption(ctx context.Context, q *Queue, option string, change client.OptionsChange) error {
 	err := r.conn.ChangeQueueOptions(ctx, q.Name, change)
@@ -252,7 +284,7 @@ func (r *Restore) Finish(ctx context.Context) error {
 	refused := uint64(0)
 	for _, q := range r.queues {
 		refused += q.Refused
-		if ms := q.InBackup.Rules.OrNone().ExpiresAfterMs; q.Created && ms > 0 {
+		if ms := q.InBackup.Rules.OrNone().ExpiresAfterMs; q.Created && !q.isCopy() && ms > 0 {
 			if err := r.conn.ChangeQueueOptions(ctx, q.Name, client.OptionsChange{SetRules: api.QueueRules{ExpiresAfterMs: ms}}); err != nil {
 				r.o.Note("Left out: the expiry of %s: %v", q.Name, err)
 			}
