@@ -292,6 +292,9 @@ func (m *manager) cancelStray(number uint32) {
 			return transport.Cancel{OpHeader: h, Consumer: number, Return: true}.AppendTo(dst)
 		},
 		done: func(_ *transport.Result, err *Error) {
+			if m.opts.fixed { // it may cancel any number of streams, and no delivery follows the result
+				delete(m.strays, number)
+			}
 			if err != nil {
 				m.opts.logger.Debug("stray consumer not cancelled", "consumer", number, "error", err)
 			}

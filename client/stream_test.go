@@ -2,6 +2,7 @@ package client
 
 import (
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,6 +78,40 @@ func TestStreamKeepsItsOrderWhateverANodeSendsAroundAnAttach(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFixedSessionReturnsLateDeliveriesOfAnyNumberOfStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		c.setVersion(versionStreams)
+		var node *fakeConn
+		var to transport.Take
+		var returned atomic.Int64
+		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			var m transport.Consume
+			switch f.Op {
+			case transport.OpConsume:
+				c.must(m.Decode(f.Payload))
+				node, to = fc, transport.Take{OpHeader: m.OpHeader, Consumer: m.Consumer}
+			case transport.OpCancel:
+				returned.Add(1)
+			default:
+				return false
+			}
+			fc.answer(f.Stream, transport.Result{Index: 1})
+			return true
+		})
+		conn := c.connect(WithFixedSession(func(string) {}))
+		defer conn.Close()
+		_, err := conn.Stream(t.Context(), "q", StreamOptions{Lease: time.Hour}, func([]*Delivery) {}, nil)
+		require.NoError(t, err)
+		for range maxStrays + 1 {
+			to.Consumer++
+			node.send(transport.OpEvents, 0, takeEvents(to, false, 1))
+			synctest.Wait()
+		}
+		require.EqualValues(t, maxStrays+1, returned.Load())
+	})
 }
 
 func TestStreamReportsThatARefusedLoginHasEndedIt(t *testing.T) {
