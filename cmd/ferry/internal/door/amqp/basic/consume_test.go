@@ -156,7 +156,7 @@ func TestConsume(t *testing.T) {
 			deliveries := p.consume(p.queue, "", false)
 			p.expect(deliveries, "bcd")
 			p.must(p.Ack(3, false))
-			p.must(p.Recover(true))
+			p.must(recoverAll(p.Channel, true))
 			var again []string
 			for range 3 {
 				d := amqptest.Receive(t, deliveries)
@@ -208,7 +208,7 @@ func TestConsume(t *testing.T) {
 			p.must(err)
 			p.must(acked.Ack(false))
 			p.must(nacked.Nack(false, true))
-			p.must(p.Recover(true))
+			p.must(recoverAll(p.Channel, true))
 			p.declare(p.queue, nil)
 			require.Zero(t, p.ready())
 		},
@@ -222,7 +222,7 @@ func TestConsume(t *testing.T) {
 				for range messages {
 					require.Equal(t, again, amqptest.Receive(t, deliveries).Redelivered)
 				}
-				p.must(p.Recover(true))
+				p.must(recoverAll(p.Channel, true))
 			}
 		},
 		"the next single active consumer starts with the unacked messages": func(t *testing.T, p *program) {
@@ -250,7 +250,7 @@ func TestConsume(t *testing.T) {
 			_, err = p.other().Consume(p.queue, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
 			amqptest.RequireError(t, err, amqp.PreconditionFailed, "invalid arg 'x-stream-offset'")
 			amqptest.RequireError(t, p.other().Qos(1, 1, false), amqp.NotImplemented, "prefetch_size!=0")
-			amqptest.RequireError(t, p.other().Recover(false), amqp.NotImplemented, "requeue=false")
+			amqptest.RequireError(t, recoverAll(p.other().Channel, false), amqp.NotImplemented, "requeue=false")
 
 			owned, err := p.QueueDeclare("", false, false, true, false, nil)
 			p.must(err)
@@ -260,4 +260,8 @@ func TestConsume(t *testing.T) {
 			amqptest.RequireError(t, err, amqp.NotAllowed, "attempt to reuse consumer tag 'mine'")
 		},
 	}.run(t)
+}
+
+func recoverAll(ch *amqp.Channel, requeue bool) error {
+	return ch.Recover(requeue) //lint:ignore SA1019 programs use it
 }

@@ -31,7 +31,9 @@ func TestPublish(t *testing.T) {
 			confirms, returns := p.NotifyPublish(make(chan amqp.Confirmation, 2)), p.NotifyReturn(make(chan amqp.Return, 2))
 			p.must(p.Publish("", p.queue, true, false, amqp.Publishing{Body: []byte("stays")}))
 			p.must(p.Publish("amq.direct", "no key", true, false, amqp.Publishing{MessageId: "7", Body: []byte("back")}))
-			require.True(t, amqptest.Receive(t, confirms).Ack && amqptest.Receive(t, confirms).Ack)
+			for range 2 {
+				require.True(t, amqptest.Receive(t, confirms).Ack)
+			}
 			require.Len(t, returns, 1)
 			require.Equal(t, amqp.Return{
 				ReplyCode: amqp.NoRoute, ReplyText: "NO_ROUTE", Exchange: "amq.direct", RoutingKey: "no key", MessageId: "7", Body: []byte("back"),
