@@ -49,6 +49,7 @@ var licences = map[string]string{
 	"github.com/prometheus/client_model":      "Apache-2.0",
 	"github.com/prometheus/common":            "Apache-2.0",
 	"github.com/prometheus/procfs":            "Apache-2.0",
+	"github.com/rabbitmq/amqp091-go":          "BSD-2-Clause",
 	"github.com/rivo/uniseg":                  "MIT",
 	"github.com/schollz/progressbar/v3":       "MIT",
 	"github.com/sean-/seed":                   "MIT AND BSD-3-Clause",
