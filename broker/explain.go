@@ -370,7 +370,7 @@ func routeFault(y *fsm.ExplainedCause) string {
 		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
 			"Give the right back, or set the exchange again as a user who has it"
 	}
-	return "the oldest letter is for another shard. Change the dead-letter exchange, or move or delete the letter"
+	return "the oldest letter is for another shard. Change the dead-letter exchange, or move the letter"
 }
 
 // routeReasons returns why the leader's forwarder does not route the dead letters of a queue. name may

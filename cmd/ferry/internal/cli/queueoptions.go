@@ -23,7 +23,7 @@ func addOptions(c *cobra.Command) {
 	f.String(deadLetterTo, "", `queue of the same shard to which the cluster moves dead letters, with your rights; "": none`)
 	f.Bool("drop-dead-letters", false, "delete rejected, expired and overflowed messages if they have no target")
 	f.Bool("auto-delete", false, "delete the queue after its last consumer")
-	f.Duration("expires-after", 0, "delete the queue when it has had no consumer or take for this long; 0: never")
+	f.Duration("expires-after", 0, "delete the queue permanently after this long without a consumer or take; 0: never")
 	f.String("max-ready", off, "limit of ready messages, which may be 0; or off")
 	f.String("max-ready-bytes", off, "limit of bytes in ready messages, which may be 0; or off")
 	f.Bool("refuse-when-full", false, "refuse new messages at these two limits, instead of dead-lettering the oldest")
