@@ -115,15 +115,7 @@ func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Cre
 	if err != nil {
 		return 0, err
 	}
-	switch r, err := c.result(ctx, transport.OpExchangeCreate, op, name, &m, &m.OpHeader); {
-	case err != nil:
-		return 0, err
-	case r.Cause == api.CauseSettings:
-		return ExistedWithOtherSettings, nil
-	case r.Code == api.CodeDuplicate:
-		return Existed, nil
-	}
-	return Created, nil
+	return creationOf(c.result(ctx, transport.OpExchangeCreate, op, name, &m, &m.OpHeader))
 }
 
 // checkExchange refuses an invalid name, and a cluster that has no exchanges yet.

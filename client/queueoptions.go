@@ -138,7 +138,12 @@ func (c *Conn) CreateQueueWithOptions(ctx context.Context, name string, s QueueS
 		return 0, err
 	}
 	m := transport.QueueCreate{Queue: name, Settings: settings, IfMissing: true, Durability: s.Durability, Options: &change.Set}
-	switch r, err := c.create(ctx, s.Durability, controlOf(transport.OpQueueCreate, op, name, &m, &m.OpHeader), nil); {
+	return creationOf(c.create(ctx, s.Durability, controlOf(transport.OpQueueCreate, op, name, &m, &m.OpHeader), nil))
+}
+
+// creationOf returns the outcome of an operation that creates a missing queue or exchange.
+func creationOf(r transport.Result, err error) (Creation, error) {
+	switch {
 	case err != nil:
 		return 0, err
 	case r.Cause == api.CauseSettings:
