@@ -38,7 +38,7 @@ func setCredit(s *State, x *session, c *command.SetCredit) Result {
 	return Result{Value: q.id}
 }
 
-// creditFault returns what is wrong with a credit, or "".
+// creditFault returns the mistake in a credit, or "".
 func creditFault(v command.Version, messages, bytes uint32) string {
 	switch {
 	case messages > v.MaxCredit():

@@ -61,7 +61,7 @@ func (m *Model) bindingsFrom(source string) (n int) {
 	return n
 }
 
-// exchangeUse returns what the limits of a shard count.
+// exchangeUse returns the exchanges and bytes that count against the limits of a shard.
 func (m *Model) exchangeUse() (exchanges, bytes int) {
 	for _, e := range m.exchanges {
 		exchanges++

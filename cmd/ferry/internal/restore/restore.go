@@ -251,7 +251,7 @@ func (r *Restore) optionsOfCopy(q *Queue, saved api.QueueOptions) api.QueueOptio
 	return api.QueueOptions{Rules: api.QueueRules{MaxPriority: saved.Rules.MaxPriority}}
 }
 
-// checkDeadLetterExchange tells the user if a new queue will drop its dead letters for lack of their exchange.
+// checkDeadLetterExchange warns if a new queue will drop its dead letters for lack of their exchange.
 func (r *Restore) checkDeadLetterExchange(ctx context.Context, q *Queue) {
 	name := q.InBackup.Rules.OrNone().DeadLetterRoute.Exchange
 	if !q.Created || q.isCopy() || name == "" {

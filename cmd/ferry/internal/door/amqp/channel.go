@@ -10,13 +10,13 @@ import (
 
 // openChannel is a channel from channel.open to the last channel.close-ok. It implements channel.Sender.
 type openChannel struct {
-	conn     *connection
-	number   uint16
-	handler  handler
-	commands commandQueue
-	muted    atomic.Bool // the handler's frames are dropped
-	failure  atomic.Pointer[failure]
-	told     atomic.Bool // channel.close is sent
+	conn      *connection
+	number    uint16
+	handler   handler
+	commands  commandQueue
+	muted     atomic.Bool // the handler's frames are dropped
+	failure   atomic.Pointer[failure]
+	sentClose atomic.Bool
 
 	finished bool // only used by commands
 
@@ -81,7 +81,7 @@ func (ch *openChannel) receiveWhileClosing(f frame.Frame) error {
 	switch {
 	case is[*frame.ChannelOpen](f):
 		return frame.Errorf(frame.ChannelError, "second 'channel.open' seen")
-	case is[*frame.ChannelCloseOk](f) && ch.told.Load() && !ch.closing:
+	case is[*frame.ChannelCloseOk](f) && ch.sentClose.Load() && !ch.closing:
 		ch.conn.channels.remove(ch)
 	case is[*frame.ChannelClose](f) && !ch.closing:
 		ch.closing = true
@@ -245,7 +245,7 @@ func (ch *openChannel) finish() {
 	c.port.metrics.channels.Dec()
 	if f := ch.failure.Load(); f != nil {
 		c.port.metrics.count(f.Error)
-		ch.told.Store(true)
+		ch.sentClose.Store(true)
 		c.out.send(ch.number, nil, &frame.ChannelClose{Code: f.Code, Text: f.Text, Cause: f.cause})
 	}
 }

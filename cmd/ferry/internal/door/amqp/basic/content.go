@@ -42,7 +42,7 @@ func (s *source) contentOf(m *client.Message, attempt, failures int) content {
 }
 
 // nativeProperties returns the properties of a message without an envelope. A header with several values
-// becomes an array. What is too long for AMQP is left out.
+// becomes an array. Texts that are too long for AMQP are left out.
 func nativeProperties(m *client.Message, v vhost.Name) []byte {
 	p := table.Properties{DeliveryMode: persistent, ContentType: ifShort(m.ContentType), CorrelationID: ifShort(m.CorrelationID)}
 	if m.Priority != nil {

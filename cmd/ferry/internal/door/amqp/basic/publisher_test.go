@@ -31,7 +31,7 @@ func (s *sentFrames) SendContent(m frame.Method, _, _ []byte, _ func()) bool {
 func (s *sentFrames) Fail(err error, _ frame.ID) { s.list = append(s.list, err.Error()) }
 
 // answerBackwards gives a publisher the outcomes of its publishes, the last one first, as several shards
-// may. It returns what the publisher sends, and how many publishes it reports as done.
+// may. It returns the publisher's frames, and how many publishes it reports as done.
 func answerBackwards(t *testing.T, outcomes ...error) (frames []string, stored uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := &sentFrames{}

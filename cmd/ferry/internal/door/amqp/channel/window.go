@@ -11,7 +11,7 @@ const (
 
 // Windows shares memory between the consumers of a port. Any goroutine may use it.
 type Windows struct {
-	// Memory limits the sum of what the windows have above MinWindow. 0 means no limit.
+	// Memory limits the bytes that all windows have above MinWindow. 0 means no limit.
 	Memory int64
 
 	mu   sync.Mutex
