@@ -27,6 +27,15 @@ type QueueOptions struct {
 	// DropDeadLetters deletes messages that are rejected, expire or overflow, unless they have a target
 	// or route. Messages at the failure limit are still kept.
 	DropDeadLetters bool
+	// DeadLetterTTL deletes a dead letter permanently this long after it became one; 0: never. It also
+	// applies to the letters that are there when it is set.
+	DeadLetterTTL time.Duration
+
+	// Unique keeps a deduplication ID taken for as long as its message is in the queue: a second
+	// publish is confirmed as a duplicate. It can be switched on only while the queue is empty.
+	Unique bool
+	// UniqueReplace lets a second publish replace the waiting message instead. It implies Unique.
+	UniqueReplace bool
 
 	// Owned binds the queue to the session of this Conn, and deletes it when that ends. Others may
 	// publish, but get ErrLocked if they consume, take, purge, delete, touch or create it. A session
@@ -61,7 +70,8 @@ type QueueRules = api.QueueRules
 // Rules returns the options in the form that QueueInfo and OptionsChange have.
 func (o *QueueOptions) Rules() QueueRules {
 	r := QueueRules{Owned: o.Owned, AutoDelete: o.AutoDelete, ExpiresAfterMs: uint64(roundUp(max(o.ExpiresAfter, 0))),
-		RefuseWhenFull: o.RefuseWhenFull, DropDeadLetters: o.DropDeadLetters}
+		RefuseWhenFull: o.RefuseWhenFull, DropDeadLetters: o.DropDeadLetters, DeadLetterTTLMs: uint64(roundUp(max(o.DeadLetterTTL, 0))),
+		Unique: o.Unique || o.UniqueReplace, UniqueReplace: o.UniqueReplace}
 	if o.MaxReady != nil {
 		r.MaxReady = api.LimitOf(*o.MaxReady)
 	}
@@ -123,6 +133,9 @@ func (c *Conn) CreateQueueWithOptions(ctx context.Context, name string, s QueueS
 	const op = "create queue"
 	if o.ExpiresAfter < 0 {
 		return 0, errorf(api.CodeInvalid, op, name, "expiry %v: must not be negative", o.ExpiresAfter)
+	}
+	if o.DeadLetterTTL < 0 {
+		return 0, errorf(api.CodeInvalid, op, name, "time to live of dead letters %v: must not be negative", o.DeadLetterTTL)
 	}
 	change := (&OptionsChange{SetLabels: o.Labels, DeadLetterTarget: &o.DeadLetterTarget, SetRules: o.Rules()}).wire()
 	if change.Set.IsZero() {

@@ -64,7 +64,7 @@ func everyCommand() []command.Command {
 		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true, RemoveRules: 300,
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{
 				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),
-				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}}}}},
+				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}, UniqueReplace: true, DeadLetterTTLMs: 1 << 35}}}},
 		&command.QueueTouch{OpHeader: h, Queue: "q"},
 	}
 }

@@ -313,7 +313,7 @@ func (s *checker) optionsFault(q *queue) string {
 		return "it must have none"
 	case o.owner != "" && (!o.forwards() || !s.access.HasUsers()):
 		return "an owner without a target or without users"
-	case q.subscription != nil && o.Rules != noRules:
+	case q.subscription != nil && !o.Rules.FitSubscription():
 		return "rules of a subscription"
 	}
 	for i := 1; i < len(o.Labels); i++ {

@@ -27,8 +27,8 @@ func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
 	drops := !now.RefuseWhenFull && (now.MaxReady.Set || now.MaxReadyBytes.Set) &&
 		(was.RefuseWhenFull || now.MaxReady != was.MaxReady || now.MaxReadyBytes != was.MaxReadyBytes)
 	switch {
-	case q.subscription != nil && now != noRules:
-		return Result{Code: api.CodeInvalid, Detail: "the only options of a subscription are labels and a dead-letter target"}
+	case q.subscription != nil && !now.FitSubscription():
+		return Result{Code: api.CodeInvalid, Detail: "the only options of a subscription are labels, unique jobs, a dead-letter target and a time to live of dead letters"}
 	case now.Owned != was.Owned:
 		return Result{Code: api.CodeInvalid, Detail: "a queue can be owned only from its creation"}
 	case now.MaxPriority != was.MaxPriority && (q.messageCount() > 0 || q.parksGroups()):

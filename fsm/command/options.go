@@ -57,6 +57,9 @@ func (f *codec) options(o *api.QueueOptions) {
 	}
 	f.text(&route.Exchange)
 	f.text(&route.Key)
+	f.bool(&r.Unique)
+	f.bool(&r.UniqueReplace)
+	f.uint(&r.DeadLetterTTLMs)
 }
 
 // queueCreation is like creation, with the options as the last field. A command with options has all

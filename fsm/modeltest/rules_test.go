@@ -37,6 +37,11 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.AutoDelete = set.AutoDelete || r.AutoDelete && kept(api.RuleAutoDelete)
 	next.RefuseWhenFull = set.RefuseWhenFull || r.RefuseWhenFull && kept(api.RuleRefuseWhenFull)
 	next.DropDeadLetters = set.DropDeadLetters || r.DropDeadLetters && kept(api.RuleDropDeadLetters)
+	next.UniqueReplace = set.UniqueReplace || r.UniqueReplace && kept(api.RuleUnique) && kept(api.RuleUniqueReplace)
+	next.Unique = set.Unique || set.UniqueReplace || r.Unique && kept(api.RuleUnique)
+	if next.DeadLetterTTLMs = set.DeadLetterTTLMs; set.DeadLetterTTLMs == 0 && kept(api.RuleDeadLetterTTL) {
+		next.DeadLetterTTLMs = r.DeadLetterTTLMs
+	}
 	next.ExpiresAfterMs = cmp.Or(set.ExpiresAfterMs, onlyIf(kept(api.RuleExpiresAfter), r.ExpiresAfterMs))
 	next.MaxReady = cmp.Or(set.MaxReady, onlyIf(kept(api.RuleMaxReady), r.MaxReady))
 	next.MaxReadyBytes = cmp.Or(set.MaxReadyBytes, onlyIf(kept(api.RuleMaxReadyBytes), r.MaxReadyBytes))
@@ -55,7 +60,7 @@ func onlyIf[T any](condition bool, v T) (result T) {
 // refusesRules returns why a queue cannot get other rules, or CodeOK.
 func (q *queue) refusesRules(next api.QueueRules) api.Code {
 	switch was := q.options.rules; {
-	case q.subscription != nil && next != api.QueueRules{}, next.Owned != was.Owned:
+	case q.subscription != nil && !next.FitSubscription(), next.Owned != was.Owned:
 		return api.CodeInvalid
 	case next.MaxPriority != was.MaxPriority && (len(q.messages) > 0 || q.hasParkedGroups()):
 		return api.CodeConflict

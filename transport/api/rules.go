@@ -26,6 +26,15 @@ type QueueRules struct {
 
 	DropDeadLetters bool            // except those at the failure limit; without effect while they have a target or route
 	DeadLetterRoute DeadLetterRoute `body:"required"`
+
+	Unique          bool   // a deduplication ID is taken for as long as its message is in the queue
+	UniqueReplace   bool   // a publish with a taken ID replaces the waiting message; implies Unique
+	DeadLetterTTLMs uint64 // a dead letter is deleted so long after it became one; 0: never
+}
+
+// FitSubscription reports whether a subscription can have the rules.
+func (r QueueRules) FitSubscription() bool {
+	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs}
 }
 
 // OrNone returns the rules, or for nil the zero value.
@@ -68,8 +77,11 @@ const (
 	RuleMaxPriority
 	RuleDropDeadLetters
 	RuleDeadLetterRoute
+	RuleUnique // removes UniqueReplace too
+	RuleUniqueReplace
+	RuleDeadLetterTTL
 
-	allRules = RuleDeadLetterRoute<<1 - 1
+	allRules = RuleDeadLetterTTL<<1 - 1
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -83,6 +95,9 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeRule(&r.MaxPriority, set.MaxPriority, remove&RuleMaxPriority)
 	changeRule(&r.DropDeadLetters, set.DropDeadLetters, remove&RuleDropDeadLetters)
 	changeRule(&r.DeadLetterRoute, set.DeadLetterRoute, remove&RuleDeadLetterRoute)
+	changeRule(&r.Unique, set.Unique || set.UniqueReplace, remove&RuleUnique)
+	changeRule(&r.UniqueReplace, set.UniqueReplace, remove&(RuleUnique|RuleUniqueReplace))
+	changeRule(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
 	return r
 }
 
@@ -104,6 +119,8 @@ func (r QueueRules) Fault() string {
 	switch route := &r.DeadLetterRoute; {
 	case r.ExpiresAfterMs > TenYearsMillis:
 		return "the expiry of the queue is longer than ten years"
+	case r.DeadLetterTTLMs > TenYearsMillis:
+		return "the time to live of dead letters is longer than ten years"
 	case r.MaxPriority.Max > HighestPriority:
 		return fmt.Sprintf("the highest priority is above %d", HighestPriority)
 	case len(route.Exchange) > MaxNameBytes:
@@ -135,6 +152,9 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.MaxPriority.Set, "highest priority %d", r.MaxPriority.Max)
 	add(r.DropDeadLetters && !r.DeadLetterRoute.Set, "drops dead letters")
 	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
+	add(r.DeadLetterTTLMs > 0, "dead letters expire after %v", time.Duration(r.DeadLetterTTLMs)*time.Millisecond)
+	add(r.Unique && !r.UniqueReplace, "unique jobs")
+	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts
 }
 
