@@ -4,14 +4,11 @@ import (
 	"cmp"
 	"context"
 	"crypto/subtle"
-	"embed"
 	"html/template"
-	"io/fs"
 	"log/slog"
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -20,9 +17,6 @@ import (
 
 // Path is where the console is served.
 const Path = "/console/"
-
-//go:embed web
-var web embed.FS
 
 const (
 	requestTimeout = 8 * time.Second
@@ -84,25 +78,10 @@ func (c *Console) Routes() []string { return slices.Sorted(maps.Keys(c.routes())
 
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
 
-func parsePages() map[string]*template.Template {
-	pages := map[string]*template.Template{}
-	base := template.Must(template.New("layout.html").Funcs(functions).ParseFS(web, "web/layout.html"))
-	names, _ := fs.Glob(web, "web/*.html")
-	for _, name := range names {
-		short := strings.TrimSuffix(strings.TrimPrefix(name, "web/"), ".html")
-		if short != "layout" {
-			pages[short] = template.Must(template.Must(base.Clone()).ParseFS(web, name))
-		}
-	}
-	return pages
-}
-
 func (c *Console) routes() map[string]http.HandlerFunc {
 	all := map[string]http.HandlerFunc{}
-	static, _ := fs.Sub(web, "web")
-	files := http.StripPrefix(Path+"static/", http.FileServerFS(static))
-	for _, name := range []string{"console.css", "console.js", "icon.svg"} {
-		all["GET "+Path+"static/"+name] = files.ServeHTTP
+	for name, pattern := range staticFiles {
+		all["GET "+Path+"static/"+name] = serveJoined(name, pattern)
 	}
 	for pattern, page := range map[string]func(*caller, *http.Request) (view, error){
 		"{$}":                     (*caller).overview,

@@ -5,7 +5,7 @@
 // request (caller.go, login.go). One sampler reads the queues every few seconds for all browsers
 // of a user, so that many open pages cost no more than one.
 //
-// Start with New. The pages are in pages.go and exchanges.go, and their templates in web;
+// Start with New. Each page has a file of its name, and a template in web (see web.go);
 // findings.go and nodefindings.go decide what the overview warns of. Each command on a page is a
 // remedy.Command, so the page says what it destroys.
 //

@@ -1,0 +1,51 @@
+package console
+
+import (
+	"html/template"
+	"net/http"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+type queueData struct {
+	client.QueueInfo
+	Backlog  uint64
+	State    string
+	Class    string
+	Reasons  []client.Reasoned
+	Charts   []template.HTML
+	Settings []setting
+	Actions  []action
+	DeadPath string
+	Clients  clientList
+	Original string // see originalName
+	Bindings bindingList
+}
+
+func (c *caller) queue(r *http.Request) (view, error) {
+	conn, err := c.connected(r.Context())
+	if err != nil {
+		return view{}, err
+	}
+	name := r.PathValue("queue")
+	q, err := conn.Queue(r.Context(), name)
+	if err != nil {
+		return view{}, err
+	}
+	d := queueData{QueueInfo: q, Backlog: backlog(&q), Settings: settingsOf(q.Settings), Actions: queueActions(&q)}
+	d.State, d.Class = stateOf(&q, q.Consumers-q.ConsumersDetached)
+	if d.Charts = charts(c.sampler.history(name)); q.DeadLetter != "" {
+		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
+	}
+	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q)
+	d.Clients.Missing = []string{"you lack the right look on this queue"}
+	if c.may(access.Look, name) {
+		e, err := conn.Explain(r.Context(), name)
+		if err != nil {
+			return view{}, err
+		}
+		d.Reasons, d.Clients = e.Reasons, consumersOf(r.Context(), conn, name)
+	}
+	return view{Page: "queue", Title: shown(name), Live: true, Write: c.may(access.Manage, name), Data: d}, nil
+}
