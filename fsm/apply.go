@@ -66,7 +66,7 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 func (w *work) begin(entry []byte, limits Bounds) {
 	w.effects, w.deliverFrom, w.changed = nil, w.deliverFrom[:0], w.changed[:0]
 	w.position, w.checkpoint, w.shortfalls = 0, false, w.shortfalls[:0]
-	w.budget, w.takenFrom = budget{limits: limits}, nil
+	w.budget, w.takenFrom, w.rescheduled = budget{limits: limits}, nil, false
 	w.entry = entry
 }
 

@@ -27,6 +27,8 @@ type Activity struct {
 	Changed     []uint64 // the entry may have changed or deleted them
 	TakenFrom   []uint64 // the entry had takes of them
 	Forwardings []uint64 // they have dead letters to forward, and the entry has changed them or those
+
+	Schedules bool // the entry has changed a schedule, so the scheduler must look again
 }
 
 // activity returns the Activity of the entry. Before machine version 3 the leader has no use for it.
@@ -34,7 +36,8 @@ func activity(s *State) Activity {
 	if s.version < command.VersionDoors {
 		return Activity{}
 	}
-	return Activity{Changed: append([]uint64(nil), s.work.changed...), TakenFrom: s.work.takenFrom, Forwardings: changedForwardings(s)}
+	return Activity{Changed: append([]uint64(nil), s.work.changed...), TakenFrom: s.work.takenFrom, Forwardings: changedForwardings(s),
+		Schedules: s.work.rescheduled}
 }
 
 // effectLists has the memory of released effects, as *[]Effect.

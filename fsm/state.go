@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/exchange"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -37,6 +38,7 @@ type View struct {
 	topics     btree.Map[uint64, *topic]     // by ID
 	bodies     body.Store
 	exchanges  *exchange.Store
+	schedules  *schedule.Store
 	requests   requests
 	access     Access
 	layout     *layout.Layout
@@ -83,6 +85,7 @@ type work struct {
 	changed     []uint64 // queues that the entry may have changed
 	takenFrom   []uint64 // queues of the entry's takes
 	checkpoint  bool
+	rescheduled bool // see Activity.Schedules
 	budget      budget
 	shortfalls  []shortfall // queues that must drop messages, in the order in which they were found
 	delayEnds   delayEnds
@@ -108,6 +111,7 @@ func New(group uint32) *State {
 		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()}, layout: layout.None(),
 		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
 		ownedQueues: ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(), exchanges: exchange.New(),
+		schedules: schedule.New(),
 	}}
 }
 

@@ -34,6 +34,7 @@ const (
 	OpSetCredit Op = 28 // SetCredit
 
 	OpQueueTouch Op = 29 // QueueTouch
+	OpSchedule   Op = 30 // Schedule
 
 	OpQueueCreate  Op = 32 // QueueCreate
 	OpQueueUpdate  Op = 33 // QueueUpdate
@@ -99,7 +100,7 @@ var opNames = map[Op]string{
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",
 	OpWatch: "Watch", OpPeerWatch: "PeerWatch", OpPeerWatchReply: "PeerWatchReply",
-	OpRoute: "Route",
+	OpRoute: "Route", OpSchedule: "Schedule",
 }
 
 // String returns the name of the op, as in the documentation.

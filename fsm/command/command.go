@@ -1,8 +1,8 @@
 // Package command has the commands of the state machine and their bytes in the log.
 //
 // It owns the form of an entry (entry.go) and of each command. command.go lists the kinds.
-// session.go, message.go, definition.go, options.go, exchange.go, operator.go and cluster.go have the structs with their
-// fields in order, and codec.go writes and reads them. It does not know the effects of a command,
+// session.go, message.go, definition.go, options.go, exchange.go, schedule.go, operator.go and cluster.go have
+// the structs with their fields in order, and codec.go writes and reads them. It does not know the effects of a command,
 // which are in package fsm.
 //
 // Bytes never change within a machine version. New fields come with a new version.
@@ -62,6 +62,8 @@ const (
 	KindUnbind         Kind = 41
 	KindSetCredit      Kind = 42
 	KindRoute          Kind = 43
+	KindSchedule       Kind = 44
+	KindScheduleTick   Kind = 45
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -113,6 +115,8 @@ var table = [...]struct {
 	KindUnbind:         {"unbind", func() Command { return new(Unbind) }},
 	KindSetCredit:      {"setcredit", func() Command { return new(SetCredit) }},
 	KindRoute:          {"route", func() Command { return new(Route) }},
+	KindSchedule:       {"schedule", func() Command { return new(Schedule) }},
+	KindScheduleTick:   {"scheduletick", func() Command { return new(ScheduleTick) }},
 }
 
 // Kinds is the number of kinds; the first is 1.
