@@ -45,6 +45,7 @@ var licences = map[string]string{
 	"github.com/miekg/dns":                    "BSD-3-Clause",
 	"github.com/mitchellh/colorstring":        "MIT",
 	"github.com/munnerz/goautoneg":            "BSD-3-Clause",
+	"github.com/netresearch/go-cron":          "MIT",
 	"github.com/prometheus/client_golang":     "Apache-2.0",
 	"github.com/prometheus/client_model":      "Apache-2.0",
 	"github.com/prometheus/common":            "Apache-2.0",
