@@ -344,7 +344,7 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 	named := false
 	switch q.Kind {
 	case transport.QueryQueue, transport.QueryTopic, transport.QueryExplain, transport.QuerySubscriptions,
-		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels,
+		transport.QueryTenants, transport.QueryBrowse, transport.QueryLabels, transport.QuerySchedule,
 		transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange:
 		if err := checkQueue(name, q.Name); err != nil {
 			return 0, err

@@ -31,9 +31,9 @@
 //   - take.go leases messages without a consumer, handle.go names these leases, and
 //     settlement.go settles them.
 //   - request.go, response.go and inbox.go implement requests and responses. rpc.go has reads
-//   - admin.go, queueoptions.go, access.go, awskeys.go, amend.go, browse.go, redrive.go, connections.go, shard.go and
 //     and pings, which need no session. watch.go lets takes wait for messages.
-//     info.go are for operators.
+//   - admin.go, queueoptions.go, access.go, awskeys.go, amend.go, browse.go, redrive.go, connections.go, shard.go and
+//     info.go are for operators. schedule.go has recurring messages.
 //
 // # Goroutines
 //

@@ -146,7 +146,7 @@ func (c *Conn) DeleteExchange(ctx context.Context, name string, opts ...DeleteOp
 // Exchange returns the properties of an exchange.
 func (c *Conn) Exchange(ctx context.Context, name string, opts ...ReadOption) (ExchangeInfo, error) {
 	var info api.ExchangeInfo
-	err := queryExchanges(ctx, c, "read exchange", transport.Query{Kind: transport.QueryExchange, Name: name}, &info, opts)
+	err := queryVersion3(ctx, c, "read exchange", transport.Query{Kind: transport.QueryExchange, Name: name}, &info, opts)
 	return ExchangeInfoOf(info), err
 }
 
@@ -156,12 +156,13 @@ func (c *Conn) Exchanges(ctx context.Context, prefix string, opts ...ReadOption)
 	q := transport.Query{Kind: transport.QueryExchanges, Name: prefix, After: readOptionsOf(opts).after}
 	return paged(q, func(q transport.Query) ([]api.ExchangeInfo, bool, error) {
 		var list transport.ExchangeList
-		err := queryExchanges(ctx, c, "list exchanges", q, &list, opts)
+		err := queryVersion3(ctx, c, "list exchanges", q, &list, opts)
 		return list.Exchanges, list.More, err
 	}, func(info api.ExchangeInfo) (ExchangeInfo, string) { return ExchangeInfoOf(info), info.Name })
 }
 
-func queryExchanges(ctx context.Context, c *Conn, op string, q transport.Query, into any, opts []ReadOption) error {
+// queryVersion3 runs a query that only a cluster with machine version 3 knows.
+func queryVersion3(ctx context.Context, c *Conn, op string, q transport.Query, into any, opts []ReadOption) error {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	if err := c.requireVersion(ctx, versionDoors, op, q.Name); err != nil {
@@ -245,7 +246,7 @@ func (c *Conn) Bindings(ctx context.Context, f BindingFilter, opts ...ReadOption
 	}
 	list := paged(q, func(q transport.Query) ([]api.BindingInfo, bool, error) {
 		var list transport.BindingList
-		err := queryExchanges(ctx, c, "list bindings", q, &list, opts)
+		err := queryVersion3(ctx, c, "list bindings", q, &list, opts)
 		return list.Bindings, list.More, err
 	}, func(i api.BindingInfo) (BindingInfo, string) {
 		b := &i.Binding
