@@ -51,9 +51,8 @@ func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 	}
 	head, err := in.createHeader(&m.OpHeader, m.Durability, m.Queue)
 	x := &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability}
-	if err == nil && m.Options != nil && !m.Options.IsZero() {
-		x.Options = *m.Options
-		err = in.checkOptions(&api.OptionsChange{Set: x.Options})
+	if err == nil {
+		x.Options, err = in.firstOptions(m.Options)
 	}
 	return x, err
 }
@@ -151,8 +150,12 @@ func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := in.createHeader(&m.OpHeader, m.Durability, m.Topic, m.Queue, m.Filter)
-	return &command.Subscribe{
+	x := &command.Subscribe{
 		OpHeader: head, Topic: m.Topic, Queue: m.Queue, Filter: m.Filter,
 		Required: m.Required, Session: m.Session, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability,
-	}, err
+	}
+	if err == nil {
+		x.Options, err = in.firstOptions(m.Options)
+	}
+	return x, err
 }

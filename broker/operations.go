@@ -164,7 +164,11 @@ var operations = []operation{
 		op: transport.OpSubscribe, kind: command.KindSubscribe, decode: decodeSubscribe, forward: anyNode,
 		right: by(rights.checkSubscribe), audit: always,
 		event: as(func(x *command.Subscribe) AuditEvent {
-			return AuditEvent{Op: "subscribe", Name: x.Queue, Detail: "topic " + x.Topic + ", filter " + x.Filter}
+			detail := "topic " + x.Topic + ", filter " + x.Filter
+			if !x.Options.IsZero() {
+				detail += ", " + describeOptions(&api.OptionsChange{Set: x.Options})
+			}
+			return AuditEvent{Op: "subscribe", Name: x.Queue, Detail: detail}
 		}),
 	},
 	{

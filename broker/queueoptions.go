@@ -38,6 +38,14 @@ func decodeQueueTouch(in *intake, payload []byte) (command.Command, error) {
 	return &command.QueueTouch{OpHeader: head, Queue: m.Queue}, err
 }
 
+// firstOptions returns the options of a queue or subscription that is created. They may be missing.
+func (in *intake) firstOptions(o *api.QueueOptions) (api.QueueOptions, error) {
+	if o == nil || o.IsZero() {
+		return api.QueueOptions{}, nil
+	}
+	return *o, in.checkOptions(&api.OptionsChange{Set: *o})
+}
+
 // checkOptions refuses options that must not reach the log.
 func (in *intake) checkOptions(c *api.OptionsChange) error {
 	if err := in.require(command.VersionDoors, "a label or other queue option"); err != nil {

@@ -98,7 +98,7 @@ func (r rights) checkCommit(x *command.Commit) string {
 }
 
 func (r rights) checkSubscribe(x *command.Subscribe) string {
-	return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.need(x.Queue, access.Manage))
+	return cmp.Or(r.need(x.Topic, access.SubscribeVerbs(x.Required)...), r.checkOptions(x.Queue, &x.Options))
 }
 
 func (r rights) checkTopicDelete(x *command.TopicDelete) string {

@@ -27,6 +27,10 @@ type Subscription struct {
 	// example with Close. After a session has expired, the program must subscribe again.
 	Session  bool
 	Settings QueueSettings
+	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace and
+	// DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3. An existing
+	// subscription that lacks one of them counts as one with other settings.
+	Rules QueueRules
 }
 
 // CreateTopic creates a topic. If it exists with the same settings, CreateTopic returns
@@ -85,6 +89,14 @@ func (c *Conn) subscribe(ctx context.Context, s Subscription, ifMissing bool) (t
 	m := transport.Subscribe{
 		Topic: s.Topic, Queue: s.Queue, Filter: s.filter(), Required: s.Required, Session: s.Session,
 		Settings: settings, IfMissing: ifMissing, Durability: s.Settings.Durability,
+	}
+	if s.Rules != (QueueRules{}) {
+		ctx, cancel := c.bounded(ctx)
+		defer cancel()
+		m.Options = &api.QueueOptions{Rules: s.Rules}
+		if err := c.checkOptions(ctx, "subscribe", s.Queue, &api.OptionsChange{Set: *m.Options}); err != nil {
+			return transport.Result{}, err
+		}
 	}
 	return c.create(ctx, m.Durability, controlOf(transport.OpSubscribe, "subscribe", s.Queue, &m, &m.OpHeader), &s)
 }

@@ -26,6 +26,9 @@ var spanTarget = spanning{"a queue with its dead-letter target", sameShard}
 
 var needsOptions = Result{Code: api.CodeUnsupported, Detail: "queue options need machine version 3: upgrade all nodes"}
 
+var notForSubscriptions = Result{Code: api.CodeInvalid,
+	Detail: "the only options of a subscription are labels, unique jobs, a dead-letter target and a time to live of dead letters"}
+
 // get returns a copy that shares the labels.
 func (o *queueOptions) get() queueOptions {
 	if o == nil {
@@ -122,6 +125,18 @@ func checkOptions(v command.Version, name string, c *api.OptionsChange) Result {
 		return Result{Code: api.CodeInvalid, Detail: fault}
 	}
 	return Result{}
+}
+
+// checkSubscriptionOptions is like checkOptions, for a subscription that is created.
+func checkSubscriptionOptions(v command.Version, c *command.Subscribe) Result {
+	if c.Options.IsZero() {
+		return Result{}
+	}
+	r := checkOptions(v, c.Queue, &api.OptionsChange{Set: c.Options})
+	if r.Code == api.CodeOK && !c.Options.Rules.FitSubscription() {
+		return notForSubscriptions
+	}
+	return r
 }
 
 func targetFault(queue string, o *api.QueueOptions) string {

@@ -28,7 +28,7 @@ func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
 		(was.RefuseWhenFull || now.MaxReady != was.MaxReady || now.MaxReadyBytes != was.MaxReadyBytes)
 	switch {
 	case q.subscription != nil && !now.FitSubscription():
-		return Result{Code: api.CodeInvalid, Detail: "the only options of a subscription are labels, unique jobs, a dead-letter target and a time to live of dead letters"}
+		return notForSubscriptions
 	case now.Owned != was.Owned:
 		return Result{Code: api.CodeInvalid, Detail: "a queue can be owned only from its creation"}
 	case now.MaxPriority != was.MaxPriority && (q.messageCount() > 0 || q.parksGroups()):

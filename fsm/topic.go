@@ -137,6 +137,9 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 		r = checkDurability(s.version, c.Durability)
 	}
 	if r.Code == api.CodeOK {
+		r = checkSubscriptionOptions(s.version, c)
+	}
+	if r.Code == api.CodeOK {
 		r = s.checkSubscriptionOwners(c)
 	}
 	if r.Code != api.CodeOK {
@@ -151,9 +154,10 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 		if have := q.subscription; have != nil {
 			sub.owner, sub.stopped = have.owner, have.stopped // another owner is no conflict
 		}
-		r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, s.conflictWith(q, &sub, &settings)))
+		r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, s.conflictWith(q, &sub, &settings, c.Options)))
 		if r.Code.Accepted() && q.subscription != nil {
 			s.adopt(q, x)
+			adoptTarget(s, q, x, &c.Options)
 		}
 		return r
 	}
@@ -169,8 +173,13 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	if t.subscriptions.Len() >= api.MaxSubscriptions || s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
+	options, r := planOptions(&s.View, x, nil, &api.OptionsChange{Set: c.Options})
+	if r.Code != api.CodeOK {
+		return r
+	}
 	q := s.newPair(c.Queue, settings)
 	q.subscription = &sub
+	setOptions(s, q, options)
 	t.bind(q, s.boundSubscriptions)
 	s.setOwner(q, x.user())
 	return Result{Value: q.id}
@@ -178,10 +187,10 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 
 // conflictWith returns the difference between an existing queue and the requested
 // subscription as a conflict. Its code is OK if there is none.
-func (s *View) conflictWith(q *queue, sub *subscription, settings *api.QueueSettings) Result {
+func (s *View) conflictWith(q *queue, sub *subscription, settings *api.QueueSettings, options api.QueueOptions) Result {
 	have := q.subscription
 	switch {
-	case have != nil && *have == *sub && q.settings == *settings:
+	case have != nil && *have == *sub && q.settings == *settings && !q.options.differ(options):
 		return Result{}
 	case !s.version.NamesConflicts():
 		return Result{Code: api.CodeConflict, Detail: "the queue exists, and is not the same subscription"}

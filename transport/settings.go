@@ -47,8 +47,9 @@ type Subscribe struct {
 	Session  bool              // delete the subscription when this session ends
 	Settings api.QueueSettings `body:"required"`
 
-	IfMissing  bool           // see QueueCreate; another filter is always a conflict
-	Durability api.Durability // see QueueCreate
+	IfMissing  bool              // see QueueCreate; another filter is always a conflict
+	Durability api.Durability    // see QueueCreate
+	Options    *api.QueueOptions // see QueueCreate
 }
 
 // QueueReply is the reply to the query "queue".

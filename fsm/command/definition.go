@@ -17,7 +17,7 @@ func (x *QueueCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
 	f.settings(&x.Settings)
-	f.queueCreation(x)
+	f.queueCreation(&x.IfMissing, &x.Durability, &x.Options)
 }
 
 // QueueUpdate replaces the settings of a queue.
@@ -131,8 +131,9 @@ type Subscribe struct {
 	Session  bool // deleted when the session ends
 	Settings api.QueueSettings
 
-	IfMissing  bool           // as of QueueCreate
-	Durability api.Durability // only with a Connection, from machine version 3 on
+	IfMissing  bool             // as of QueueCreate
+	Durability api.Durability   // only with a Connection, from machine version 3 on
+	Options    api.QueueOptions // as of QueueCreate
 }
 
 func (*Subscribe) Kind() Kind { return KindSubscribe }
@@ -144,5 +145,5 @@ func (x *Subscribe) fields(f *codec) {
 	f.bool(&x.Required)
 	f.bool(&x.Session)
 	f.settings(&x.Settings)
-	f.creation(&x.IfMissing, &x.Durability)
+	f.queueCreation(&x.IfMissing, &x.Durability, &x.Options)
 }

@@ -64,18 +64,18 @@ func (f *codec) options(o *api.QueueOptions) {
 
 // queueCreation is like creation, with the options as the last field. A command with options has all
 // fields even without the number of a connection: its session may have been attached in version 1.
-func (f *codec) queueCreation(x *QueueCreate) {
-	hasOptions := !x.Options.IsZero()
+func (f *codec) queueCreation(ifMissing *bool, d *api.Durability, o *api.QueueOptions) {
+	hasOptions := !o.IsZero()
 	if f.reads {
 		hasOptions = f.in.Left() > creationMax
 	}
 	if !hasOptions {
-		f.creation(&x.IfMissing, &x.Durability)
+		f.creation(ifMissing, d)
 		return
 	}
-	f.bool(&x.IfMissing)
-	small(f, &x.Durability)
-	f.options(&x.Options)
+	f.bool(ifMissing)
+	small(f, d)
+	f.options(o)
 }
 
 // creationMax is the largest size of the fields of creation.

@@ -136,7 +136,9 @@ func administration(x command.Command) (c logjson.Command) {
 		c = numbered(&x.OpHeader)
 		c.Topic, c.Queue, c.Filter, c.Settings = x.Topic, x.Queue, x.Filter, new(x.Settings)
 		c.Required, c.Bound, c.IfMissing = x.Required, x.Session, x.IfMissing
-		c.Durability = x.Durability
+		if c.Durability = x.Durability; !x.Options.IsZero() {
+			c.Options = options(api.OptionsChange{Set: x.Options})
+		}
 	case *command.ExchangeCreate:
 		c = numbered(&x.OpHeader)
 		c.Exchange, c.Properties = x.Name, new(x.Exchange)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 // The delays of a retry policy that names none.
@@ -23,55 +24,145 @@ type Setting struct {
 	Flag  string // without dashes
 	Field string
 	// Zero has the type of its values: uint64, int, bool, time.Duration, or string for a word.
-	Zero any
+	Zero    any
+	Words   []string // all values of a word
+	OwnForm bool     // people write it otherwise than its type: as a size, or with a word for no limit
+	Default string   // as Format writes it
+	Help    string
 
-	set func(*client.QueueSettings, any) error
+	Subscriptions, Topics bool // they have it too. A subscription uses the deduplication window of its topic
+
+	form form
+	get  func(*client.QueueSettings) any
+	set  func(*client.QueueSettings, any) error
 }
 
 type settings = client.QueueSettings
 
 // AllSettings has every field of client.QueueSettings.
 var AllSettings = []*Setting{
-	setting("max-messages", "max_messages", plain, func(q *settings) *uint64 { return &q.MaxMessages }),
-	setting("max-bytes", "max_bytes", plain, func(q *settings) *uint64 { return &q.MaxBytes }),
-	setting("overflow", "overflow", OneOf[client.Overflow](OverflowWords), func(q *settings) *client.Overflow { return &q.Overflow }),
-	setting("failure-limit", "failure_limit", betweenOr(client.FailureLimitUnlimited, 1, math.MaxInt32), func(q *settings) *int { return &q.FailureLimit }),
-	setting("lease", "lease_ms", between(client.MinLease, client.MaxLease), func(q *settings) *time.Duration { return &q.Lease }),
-	setting("dlq-max-messages", "dlq_max_messages", plain, func(q *settings) *uint64 { return &q.DLQMessages }),
-	setting("dlq-max-bytes", "dlq_max_bytes", plain, func(q *settings) *uint64 { return &q.DLQBytes }),
+	setting("max-messages", "max_messages", plain, func(q *settings) *uint64 { return &q.MaxMessages }).
+		described("0", "limit of messages in the queue; 0: no limit"),
+	setting("max-bytes", "max_bytes", plain, func(q *settings) *uint64 { return &q.MaxBytes }).
+		described("0", "limit of bytes in the queue (like 64MiB); 0: no limit").written(sizeForm),
+	word("overflow", "overflow", OverflowWords, func(q *settings) *client.Overflow { return &q.Overflow }).
+		described("reject", "what a full queue does with a new message: reject, drop-oldest or drop-new"),
+	setting("failure-limit", "failure_limit", betweenOr(client.FailureLimitUnlimited, 1, math.MaxInt32), func(q *settings) *int { return &q.FailureLimit }).
+		described("10", "failures after which a message is dead-lettered, or unlimited").written(countOr(Unlimited, client.FailureLimitUnlimited)),
+	setting("lease", "lease_ms", between(client.MinLease, client.MaxLease), func(q *settings) *time.Duration { return &q.Lease }).
+		described("1m", "time until an unsettled message goes to another consumer"),
+	setting("dlq-max-messages", "dlq_max_messages", plain, func(q *settings) *uint64 { return &q.DLQMessages }).
+		described("0", "limit of the dead-letter queue; 0: none"),
+	setting("dlq-max-bytes", "dlq_max_bytes", plain, func(q *settings) *uint64 { return &q.DLQBytes }).
+		described("0", "limit of the dead-letter queue; 0: none").written(sizeForm),
 
-	setting("ttl", "ttl_ms", betweenOr(0, time.Millisecond, client.MaxTTL), func(q *settings) *time.Duration { return &q.TTL }),
-	setting("expired-to-dlq", "expired_to_dlq", plain, func(q *settings) *bool { return &q.ExpiredDead }),
-	setting("retry", "retry", OneOf[client.RetryKind](RetryWords), func(q *settings) *client.RetryKind { return &q.Retry.Kind }),
-	setting("retry-base", "retry_base_ms", between(time.Millisecond, client.MaxRetryDelay), func(q *settings) *time.Duration { return &q.Retry.Base }),
-	setting("retry-max", "retry_max_ms", between(time.Millisecond, client.MaxRetryDelay), func(q *settings) *time.Duration { return &q.Retry.Max }),
-	setting("retry-factor", "retry_factor", between(1, math.MaxUint32), func(q *settings) *int { return &q.Retry.Factor }),
+	setting("ttl", "ttl_ms", betweenOr(0, time.Millisecond, client.MaxTTL), func(q *settings) *time.Duration { return &q.TTL }).
+		described("0s", "time until a message expires; 0: never"),
+	setting("expired-to-dlq", "expired_to_dlq", plain, func(q *settings) *bool { return &q.ExpiredDead }).
+		described("false", "dead-letter expired messages instead of dropping them"),
+	word("retry", "retry", RetryWords, func(q *settings) *client.RetryKind { return &q.Retry.Kind }).
+		described("exponential", "how the delays between attempts grow: exponential, linear, fixed or immediate"),
+	setting("retry-base", "retry_base_ms", between(time.Millisecond, client.MaxRetryDelay), func(q *settings) *time.Duration { return &q.Retry.Base }).
+		described(duration.Format(DefaultRetryBase), "delay after the first failure"),
+	setting("retry-max", "retry_max_ms", between(time.Millisecond, client.MaxRetryDelay), func(q *settings) *time.Duration { return &q.Retry.Max }).
+		described(duration.Format(DefaultRetryMax), "longest delay"),
+	setting("retry-factor", "retry_factor", between(1, math.MaxUint32), func(q *settings) *int { return &q.Retry.Factor }).
+		described("2", "growth of the delay with --retry exponential"),
 
-	setting("starvation-guard", "starvation_guard", betweenOr(client.StarvationGuardOff, 1, math.MaxInt32), func(q *settings) *int { return &q.StarvationGuard }),
-	setting("group-failure", "group_failure", OneOf[client.GroupFailure](GroupFailureWords), func(q *settings) *client.GroupFailure { return &q.GroupFailure }),
-	setting("group-batch", "group_batch", between(1, client.MaxGroupBatch), func(q *settings) *int { return &q.GroupBatch }),
-	setting("exclusive", "exclusive", plain, func(q *settings) *bool { return &q.Exclusive }),
-	setting("fair", "fair", plain, func(q *settings) *bool { return &q.Fair }),
+	setting("starvation-guard", "starvation_guard", betweenOr(client.StarvationGuardOff, 1, math.MaxInt32), func(q *settings) *int { return &q.StarvationGuard }).
+		described("20", "after this number of messages, deliver one of a lower priority; or off").written(countOr(Off, client.StarvationGuardOff)),
+	word("group-failure", "group_failure", GroupFailureWords, func(q *settings) *client.GroupFailure { return &q.GroupFailure }).
+		described("block", "what a message group does when its first message fails: block, park, dlq-group or skip"),
+	setting("group-batch", "group_batch", between(1, client.MaxGroupBatch), func(q *settings) *int { return &q.GroupBatch }).
+		described("1", "messages of a group that a consumer may hold at the same time"),
+	setting("exclusive", "exclusive", plain, func(q *settings) *bool { return &q.Exclusive }).
+		described("false", "deliver to one consumer; the others are on standby"),
+	setting("fair", "fair", plain, func(q *settings) *bool { return &q.Fair }).
+		described("false", "tenants take turns"),
 
-	setting("breaker", "breaker", plain, func(q *settings) *bool { return &q.Breaker }),
-	setting("dispatch-rate", "dispatch_rate", between(0, math.MaxUint32), func(q *settings) *int { return &q.DispatchRate }),
-	setting("dispatch-burst", "dispatch_burst", between(0, math.MaxUint32), func(q *settings) *int { return &q.DispatchBurst }),
+	setting("breaker", "breaker", plain, func(q *settings) *bool { return &q.Breaker }).
+		described("false", "stop deliveries while most attempts fail (circuit breaker)"),
+	setting("dispatch-rate", "dispatch_rate", between(0, math.MaxUint32), func(q *settings) *int { return &q.DispatchRate }).
+		described("0", "limit of deliveries per second; 0: no limit"),
+	setting("dispatch-burst", "dispatch_burst", between(0, math.MaxUint32), func(q *settings) *int { return &q.DispatchBurst }).
+		described("0", "limit of deliveries at once; 0: a tenth of the rate"),
 
-	setting("durability", "durability", OneOf[client.Durability](DurabilityWords), func(q *settings) *client.Durability { return &q.Durability }),
-	setting("dedup-window", "dedup_window_ms", betweenOr(0, client.MinDedup, client.MaxDedup), func(q *settings) *time.Duration { return &q.Dedup }),
-	setting("dedup-capacity", "dedup_capacity", between(0, client.MaxDedupCapacity), func(q *settings) *int { return &q.DedupCapacity }),
+	word("durability", "durability", DurabilityWords, func(q *settings) *client.Durability { return &q.Durability }).
+		described("disk", "where a majority has a message when it is confirmed: disk, or memory, which is faster and loses the last seconds if a majority crashes").ofAll(),
+	setting("dedup-window", "dedup_window_ms", betweenOr(0, client.MinDedup, client.MaxDedup), func(q *settings) *time.Duration { return &q.Dedup }).
+		described("0s", "how long a --dedup-id is remembered, 1s to 168h; 0: no deduplication").ofTopicsAndQueues(),
+	setting("dedup-capacity", "dedup_capacity", between(0, client.MaxDedupCapacity), func(q *settings) *int { return &q.DedupCapacity }).
+		described("0", "limit of remembered IDs; required with a window").ofTopicsAndQueues(),
 }
 
-func setting[V, T any](flag, field string, parse func(V) (T, error), at func(*settings) *T) *Setting {
+func setting[V any](flag, field string, check func(V) (V, error), at func(*settings) *V) *Setting {
 	var zero V
-	return &Setting{Flag: flag, Field: field, Zero: zero, set: func(q *settings, v any) (err error) {
-		*at(q), err = parse(v.(V))
-		return err
-	}}
+	return &Setting{Flag: flag, Field: field, Zero: zero, Subscriptions: true, form: usualForm(zero),
+		get: func(q *settings) any { return *at(q) },
+		set: func(q *settings, v any) (err error) {
+			*at(q), err = check(v.(V))
+			return err
+		}}
+}
+
+// word returns a setting whose values are words. The value of a word is its index.
+func word[T ~uint8](flag, field string, words []string, at func(*settings) *T) *Setting {
+	return &Setting{Flag: flag, Field: field, Zero: "", Words: words, Subscriptions: true, form: usualForm(""),
+		get: func(q *settings) any {
+			if i := int(*at(q)); i < len(words) {
+				return words[i]
+			}
+			return fmt.Sprint(*at(q)) // a newer cluster knows it
+		},
+		set: func(q *settings, v any) (err error) {
+			*at(q), err = OneOf[T](words)(v.(string))
+			return err
+		}}
+}
+
+func (s *Setting) described(byDefault, help string) *Setting {
+	s.Default, s.Help = byDefault, help
+	return s
+}
+
+func (s *Setting) written(f form) *Setting {
+	s.form, s.OwnForm = f, true
+	return s
+}
+
+func (s *Setting) ofAll() *Setting {
+	s.Topics = true
+	return s
+}
+
+func (s *Setting) ofTopicsAndQueues() *Setting {
+	s.Topics, s.Subscriptions = true, false
+	return s
 }
 
 // Check returns why the setting cannot have a value, which has the type of Zero.
 func (s *Setting) Check(v any) error { return s.set(new(settings), v) }
+
+// Parse reads a value as people write it, and checks it.
+func (s *Setting) Parse(text string) (any, error) {
+	v, err := s.form.parse(text)
+	if err != nil {
+		return nil, err
+	}
+	return v, s.Check(v)
+}
+
+// Format returns the text that Parse reads as v.
+func (s *Setting) Format(v any) string { return s.form.format(v) }
+
+// Get returns the value of the setting in q. A zero that stands for the default is returned as the default.
+func (s *Setting) Get(q client.QueueSettings) any {
+	v := s.get(&q)
+	if v == s.Zero {
+		v, _ = s.Parse(s.Default)
+	}
+	return v
+}
 
 func plain[T any](v T) (T, error) { return v, nil }
 

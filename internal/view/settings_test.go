@@ -52,3 +52,46 @@ func TestErrorsNameFlagsOrFields(t *testing.T) {
 	_, err = c.Apply(client.QueueSettings{})
 	assert.EqualError(t, err, "--dedup-window: it needs --dedup-capacity")
 }
+
+func TestValuesAreReadAsTheyAreWritten(t *testing.T) {
+	for _, s := range AllSettings {
+		assert.Equal(t, s.Default, s.Format(s.Get(client.QueueSettings{})), s.Flag)
+	}
+	for flag, text := range map[string]string{"ttl": "7d", "max-bytes": "1GB", "failure-limit": "unlimited", "starvation-guard": "off",
+		"retry": "linear", "fair": "true", "max-messages": "18446744073709551615", "group-batch": "3"} {
+		s := byFlag(flag)
+		v, err := s.Parse(text)
+		require.NoError(t, err, flag)
+		q, err := Change{Values: map[*Setting]any{s: v}}.Apply(client.QueueSettings{})
+		require.NoError(t, err, flag)
+		assert.Equal(t, text, s.Format(s.Get(q)), flag)
+	}
+	for flag, text := range map[string]string{"ttl": "7", "max-messages": "-1", "failure-limit": "0", "fair": "yes", "retry": "", "group-batch": "-3"} {
+		_, err := byFlag(flag).Parse(text)
+		assert.Error(t, err, flag)
+	}
+}
+
+func TestOptionsAreSetShownAndRemovedByTheirRow(t *testing.T) {
+	texts := map[OptionKind]string{SwitchOption: "true", MillisOption: "7d", CountOption: "0", BytesOption: "64MiB"}
+	var ofSubscriptions []string
+	for _, o := range AllOptions {
+		v, err := o.Parse(texts[o.Kind])
+		require.NoError(t, err, o.Flag)
+		var set, removed GivenOptions
+		set.Add(o, v)
+		rules := set.Set.Rules()
+		assert.Equal(t, texts[o.Kind], o.Format(o.Get(rules)), o.Flag)
+		shown, err := json.Marshal(optionsOf(&client.QueueInfo{Rules: rules}))
+		require.NoError(t, err)
+		assert.Contains(t, string(shown), `"`+o.Field+`":`)
+
+		removed.Add(o, o.Kind.None())
+		change, _ := removed.Change()
+		assert.Equal(t, o.Kind.None(), o.Get(rules.With(change.SetRules, change.RemoveRules)), o.Flag)
+		if o.Subscriptions {
+			ofSubscriptions = append(ofSubscriptions, o.Flag)
+		}
+	}
+	assert.Equal(t, []string{"dlq-ttl", "unique", "unique-replace"}, ofSubscriptions)
+}

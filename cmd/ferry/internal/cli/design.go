@@ -44,7 +44,7 @@ func (a *app) design() *cobra.Command {
 			"  ferry design checkout --rate 200 --handler 80ms --program > main.go",
 	}
 	flags := c.Flags()
-	given := addSettings(c).addDedup()
+	given := addSettings(c, ofQueues)
 	flags.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
 	needs := design.Defaults()
 	settings := map[*pflag.Flag]design.Field{} // needs that are also settings

@@ -29,7 +29,7 @@ func (a *app) queueCreate() *cobra.Command {
 			"--if-missing also one with other settings: a service can run this at each start\n" +
 			"without undoing an operator's changes.",
 	}
-	s := addSettings(c).addDedup()
+	s := addSettings(c, ofQueues)
 	ifMissing := ifMissingFlag(c)
 	addOptions(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -59,11 +59,14 @@ func (a *app) queueUpdate() *cobra.Command {
 		Use:   "update NAME",
 		Short: "Change settings of a queue",
 		Long: "Change settings of a queue, or of a subscription. Those that are not given stay as\n" +
-			"they are. --fair and --max-priority can be changed only while the queue is empty.\n\n" +
+			"they are. --fair and --max-priority can be changed only while the queue is empty,\n" +
+			"and --unique can be switched on only then.\n\n" +
 			"--ttl applies to messages that are published afterwards. Waiting messages keep the expiry\n" +
-			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.",
+			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.\n\n" +
+			"--dlq-ttl applies to all dead letters: those that are already older are deleted permanently\n" +
+			"at once.",
 	}
-	s := addSettings(c).addDedup()
+	s := addSettings(c, ofQueues)
 	addOptions(c)
 	c.Flag("durability").Hidden = true
 	c.RunE = func(cmd *cobra.Command, args []string) error {

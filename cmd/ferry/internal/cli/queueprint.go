@@ -163,7 +163,7 @@ func dedupText(millis int64, ids uint64, capacity int) string {
 
 func rateText(s view.Settings) string {
 	if s.DispatchRate == 0 {
-		return unlimited
+		return view.Unlimited
 	}
 	return fmt.Sprintf("%s a second, bursts of %d", api.Count(s.DispatchRate, "message"), s.DispatchBurst)
 }
@@ -181,7 +181,7 @@ func limits(messages, bytes uint64) string {
 
 func failureText(limit int) string {
 	if limit == client.FailureLimitUnlimited {
-		return unlimited
+		return view.Unlimited
 	}
 	return strconv.Itoa(limit)
 }

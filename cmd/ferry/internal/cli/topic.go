@@ -30,7 +30,7 @@ func (a *app) topicCreate() *cobra.Command {
 			"also one with other settings. A topic and a queue cannot have the same name.",
 	}
 	ifMissing := ifMissingFlag(c)
-	given := (&settings{flags: c.Flags()}).addDedup().addDurability(c)
+	given := addSettings(c, ofTopics)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		change, err := given.change()
 		if err != nil {
@@ -170,7 +170,8 @@ func (a *app) topicSubscribe() *cobra.Command {
 	f.BoolVar(&s.Session, "session", false, "print the messages, and delete the subscription at the end")
 	expiry := f.Duration("session-expiry", sessionExpiry, "with --session: how long the subscription stays if this command is killed or cut off, 1s to 168h")
 	ifMissing := ifMissingFlag(c)
-	queue := addSettings(c)
+	queue := addSettings(c, ofSubscriptions)
+	addSubscriptionOptions(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		s.Topic, s.Queue = args[0], args[1]
 		if err := quoted("filter", s.Filter, detailOf(client.CheckFilter(s.Filter))); err != nil {
@@ -193,6 +194,11 @@ func (a *app) topicSubscribe() *cobra.Command {
 		if s.Settings, err = change.ApplyToSubscription(client.QueueSettings{}, s.Required); err != nil {
 			return mistakes(err)
 		}
+		options, err := givenOptions(f)
+		if err != nil {
+			return err
+		}
+		s.Rules = options.Set.Rules()
 		if s.Session {
 			return a.watch(cmd.Context(), s, *expiry, f.Changed("durability"))
 		}

@@ -392,6 +392,9 @@ components:
           breaker: *boolean
           dispatch_rate: {type: integer, format: int64, minimum: 0, maximum: 4294967295, description: Deliveries a second. 0 is no limit.}
           dispatch_burst: {type: integer, format: int64, minimum: 0, maximum: 4294967295}
+          dlq_ttl_ms: {<<: *ten_years, description: "Dead letters are deleted this long after they became one, also those that are there now. 0 is never."}
+          unique: {type: boolean, description: "A dedup_id is taken for as long as its message is in the queue. It can be switched on only while the queue is empty."}
+          unique_replace: {type: boolean, description: "A new message replaces the waiting one with its dedup_id. It implies unique."}
         durability: *durability
         filter: {<<: *text, description: "Subjects: * matches one word, and > at the end one or more. The default is >."}
         required: {type: boolean, description: The topic refuses messages while the subscription is full.}
@@ -629,6 +632,9 @@ components:
         dead_letter_exchange: *string
         dead_letter_key: *string
         drop_dead_letters: *boolean
+        dlq_ttl_ms: *integer
+        unique: *boolean
+        unique_replace: *boolean
         owned: *boolean
         owner_detached: *boolean
         auto_delete: *boolean

@@ -38,7 +38,11 @@ func createQueue(c *call) error {
 	if err != nil {
 		return misfit(err)
 	}
-	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, c.options().Set)
+	options, err := c.options()
+	if err != nil {
+		return misfit(err)
+	}
+	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, options.Set)
 	if err != nil {
 		return err
 	}
@@ -91,7 +95,10 @@ func updateQueue(c *call) error {
 	if err != nil {
 		return misfit(err)
 	}
-	given := c.options()
+	given, err := c.options()
+	if err != nil {
+		return misfit(err)
+	}
 	options, hasOptions := given.Change()
 	if hasOptions {
 		if err := c.conn.ChangeQueueOptions(c.Context(), c.queue, options); err != nil {

@@ -20,15 +20,20 @@ var (
 	isRequired       = boolean("required")
 
 	queueFields = slices.Concat(settingFields, optionFields, fields{deadLetterTarget})
-	topicFields = settingsWhere(func(name string) bool { return isDedup(name) || name == "durability" })
-	// A subscription uses the deduplication window of its topic.
-	subscriptionFields = append(settingsWhere(func(name string) bool { return !isDedup(name) }), filter, isRequired)
+	topicFields = where(settingFields, view.AllSettings, func(s *view.Setting) bool { return s.Topics })
+
+	subscriptionFields = slices.Concat(where(settingFields, view.AllSettings, func(s *view.Setting) bool { return s.Subscriptions }),
+		where(optionFields, view.AllOptions, func(o *view.Option) bool { return o.Subscriptions }), fields{filter, isRequired})
 )
 
-func isDedup(name string) bool { return name == "dedup_window_ms" || name == "dedup_capacity" }
-
-func settingsWhere(keep func(name string) bool) fields {
-	return slices.DeleteFunc(slices.Clone(settingFields), func(f *field) bool { return !keep(f.name) })
+// where returns the fields whose rows of the table keep accepts.
+func where[Row any](all fields, table []Row, keep func(Row) bool) (kept fields) {
+	for i, row := range table {
+		if keep(row) {
+			kept = append(kept, all[i])
+		}
+	}
+	return kept
 }
 
 func checkNameOrNone(name string) error {
@@ -94,7 +99,7 @@ func fieldsOfOptions() (all fields) {
 }
 
 // options returns the options that a request has given.
-func (v values) options() (given view.GivenOptions) {
+func (v values) options() (given view.GivenOptions, _ error) {
 	if v.has(deadLetterTarget) {
 		given.AddTarget(v.text(deadLetterTarget))
 	}
@@ -110,7 +115,7 @@ func (v values) options() (given view.GivenOptions) {
 			}
 		}
 	}
-	return given
+	return given, given.Check()
 }
 
 // misfit returns the error of settings that do not fit together.

@@ -52,6 +52,11 @@ func subscribe(c *call) (err error) {
 	if s.Settings, err = c.change().ApplyToSubscription(client.QueueSettings{}, s.Required); err != nil {
 		return misfit(err)
 	}
+	options, err := c.options()
+	if err != nil {
+		return misfit(err)
+	}
+	s.Rules = options.Set.Rules()
 	// SubscribeIfMissing makes the user the owner also if the settings differ. A request that ends
 	// with a conflict must not do that.
 	found := client.Existed
