@@ -170,11 +170,11 @@ func (c *comparer) withMain(ctx context.Context) error {
 
 // withholdsContents reports whether a query would reveal contents of messages after contentsLease.
 func (c *comparer) withholdsContents(q *transport.Query, shards []*shard) bool {
-	if q.Kind != transport.QueryBrowse || !c.rules.hasUsers() || len(shards) == 0 || c.now() < shards[0].leaseEnd.Load() {
-		return false
+	contents := isScheduleQuery(q.Kind)
+	if q.Kind == transport.QueryBrowse {
+		_, contents = browseTarget(q)
 	}
-	_, contents := browseTarget(q)
-	return contents
+	return contents && c.rules.hasUsers() && slices.ContainsFunc(shards, func(sh *shard) bool { return c.now() >= sh.leaseEnd.Load() })
 }
 
 // forControl compares the rules before a control. Admin.Control would wait for a leader, and that

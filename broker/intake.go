@@ -116,7 +116,7 @@ func (in *intake) count(x command.Command) (transport.Result, bool) {
 	var settles []api.SettleItem
 	published := 0
 	switch x := x.(type) {
-	case *command.Publish, *command.Route, *command.Request:
+	case *command.Publish, *command.Route, *command.Request, *command.Schedule:
 		published = int(in.request.Items)
 	case *command.Commit:
 		published, settles = int(in.request.Items), x.Settles

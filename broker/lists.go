@@ -13,8 +13,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// The lists of queues, topics, exchanges and consumers of all shards. Each shard returns its next page, and the
-// first items of all these pages are the next page of the cluster.
+// The lists of queues, topics, exchanges, schedules and consumers of all shards. Each shard returns its next
+// page, and the first items of all these pages are the next page of the cluster.
 
 // listTimeout limits how long a list waits for a shard. It is above replicaTimeout.
 const listTimeout = 3 * time.Second
@@ -73,6 +73,9 @@ func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.Qu
 		return mergePages(ctx, qs, x, &all, func(l *transport.ExchangeList) {
 			all.Exchanges, all.More = mergeByName(all.Exchanges, l.Exchanges, all.More || l.More, exchangePage(x.Limit), func(i *api.ExchangeInfo) string { return i.Name })
 		})
+	case transport.QuerySchedules, transport.QuerySchedulesNamed:
+		var all transport.ScheduleList
+		return mergePages(ctx, qs, x, &all, func(l *transport.ScheduleList) { all = mergeSchedules(all, *l, x.Limit) })
 	case transport.QueryTopics:
 		var all transport.TopicList
 		return mergePages(ctx, qs, x, &all, func(l *transport.TopicList) {

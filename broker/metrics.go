@@ -175,7 +175,7 @@ func (m *metrics) answered(q *dispatch.Request, r *transport.Result, now int64) 
 		}
 	}
 	switch q.Kind {
-	case command.KindPublish, command.KindRoute, command.KindCommit, command.KindRequest:
+	case command.KindPublish, command.KindRoute, command.KindCommit, command.KindRequest, command.KindSchedule:
 	default:
 		return
 	}

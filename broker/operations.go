@@ -197,6 +197,12 @@ var operations = []operation{
 		event: as(func(x *command.Unbind) AuditEvent { return bindingEvent("unbind", &x.Binding) }),
 	},
 
+	// Schedules.
+	{
+		op: transport.OpSchedule, kind: command.KindSchedule, decode: decodeSchedule, forward: anyNode,
+		right: by(checkSchedule), audit: always, event: as(scheduleEvent),
+	},
+
 	// Commands of the leader itself.
 	{kind: command.KindLeader, forward: leaderOnly},
 	{kind: command.KindDetachNode, forward: leaderOnly},
@@ -207,6 +213,7 @@ var operations = []operation{
 	{kind: command.KindCertificates, forward: leaderOnly},
 	{kind: command.KindLayoutSet, forward: leaderOnly},
 	{kind: command.KindCopy, forward: leaderOnly},
+	{kind: command.KindScheduleTick, forward: leaderOnly},
 
 	// Frames without a command.
 	{op: transport.OpQuery, serve: serveQuery},

@@ -66,7 +66,7 @@ func serveQuery(c *conn, f transport.Frame) error {
 		}
 		var reply transport.QueryReply
 		switch {
-		case c.principal.User != access.AdminUser && len(x.notCompared) > 0 && c.b.comparer.withholdsContents(&q, x.shards):
+		case q.Kind == transport.QueryBrowse && c.b.queries.mustWithhold(r, &x):
 			err = transport.Errorf(api.CodeNoLeader, "node %s has reached no leader for %v, so it shows contents of messages only to the user admin", c.b.o.Node, contentsLease)
 		case !c.routes && x.layout.Exists():
 			reply, err = queryAtHome(ctx, c, r, x)
@@ -175,13 +175,17 @@ var queryScopes = map[string]scope{
 	transport.QueryConsumers: ofEither,
 	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName,
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
+	transport.QuerySchedules: ofEither, transport.QuerySchedulesNamed: ofAll, transport.QuerySchedule: ofName,
 }
 
 // nameOf returns the queue or topic of a query.
 func nameOf(q *transport.Query) string {
-	if q.Kind == transport.QueryBrowse {
+	switch q.Kind {
+	case transport.QueryBrowse:
 		queue, _ := browseTarget(q)
 		return queue
+	case transport.QuerySchedulesNamed:
+		return ""
 	}
 	return q.Name
 }
@@ -199,7 +203,7 @@ func (qs *queries) route(q transport.Query) routedQuery {
 	case scope == ofAll, scope == ofEither && q.Name == "":
 		x.shards = qs.shards.of(x.layout)
 		if x.merged = len(x.shards) > 1 && q.Kind != transport.QueryConnections; x.merged {
-			x.shards = listedShards(x.layout, x.shards, q.Name)
+			x.shards = listedShards(x.layout, x.shards, nameOf(&q))
 		}
 		return x
 	default:
@@ -231,6 +235,11 @@ func (qs *queries) prepare(ctx context.Context, q transport.Query, admin bool) r
 	return x
 }
 
+// mustWithhold reports whether the rights of a user may be too old to show contents of messages.
+func (qs *queries) mustWithhold(r rights, x *routedQuery) bool {
+	return r.user.Name != access.AdminUser && len(x.notCompared) > 0 && qs.comparer.withholdsContents(&x.Query, x.shards)
+}
+
 // query answers a query from the states of leaders or, if it is stale, from any replicas.
 func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryReply, error) {
 	switch {
@@ -240,6 +249,10 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		return transport.QueryReply{}, x.unknown
 	case isExchangeQuery(x.Kind) && !x.merged: // a leader with an older build would answer with a list of queues
 		if err := x.shards[0].require(command.VersionDoors, "reading exchanges"); err != nil {
+			return transport.QueryReply{}, err
+		}
+	case isScheduleQuery(x.Kind) && !x.merged:
+		if err := x.shards[0].require(command.VersionDoors, "reading schedules"); err != nil {
 			return transport.QueryReply{}, err
 		}
 	}
@@ -263,7 +276,8 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		if err := x.shards[0].require(command.VersionDoors, "reading labels"); err != nil {
 			return transport.QueryReply{}, err
 		}
-	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges:
+	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges,
+		transport.QuerySchedules, transport.QuerySchedulesNamed:
 		if x.merged {
 			return qs.mergedList(ctx, x)
 		}
@@ -456,6 +470,9 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 	}
 	if isExchangeQuery(q.Kind) {
 		return readExchanges(g, q)
+	}
+	if isScheduleQuery(q.Kind) {
+		return readSchedules(g, q)
 	}
 	return readQueues(g, q, polledQueues(ctx, sh))
 }

@@ -159,6 +159,11 @@ func (r rights) checkQuery(q *transport.Query) string {
 		return r.need(q.Name, access.Any)
 	case transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange:
 		return r.need(q.Name, access.Any)
+	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedule:
+		if nameOf(q) == "" && q.Kind != transport.QuerySchedule {
+			return ""
+		}
+		return r.need(q.Name, access.Any)
 	case transport.QueryExplain:
 		return r.need(q.Name, access.Look)
 	case transport.QueryBrowse:

@@ -39,6 +39,9 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 	if q.Kind == transport.QueryShards {
 		return qs.shardList(r), nil
 	}
+	if isScheduleQuery(q.Kind) {
+		return visibleSchedules(ctx, qs, r, q)
+	}
 	if r.may(access.Look, access.All) {
 		return qs.query(ctx, &q)
 	}
@@ -162,10 +165,15 @@ func (c *conn) visibleDetail(kind command.Kind, detail string) string {
 	if kind == command.KindRoute || kind == command.KindCommit {
 		named = append(named, "queue ")
 	}
-	for _, before := range named {
+	visible := func(name string) bool { return c.b.rules.applied.Load().Rules.May(c.principal.User, access.Any, name) }
+	return hideNameAfter(detail, visible, named...)
+}
+
+// hideNameAfter hides the name in a text that has one of the beginnings before it, unless it is visible.
+func hideNameAfter(detail string, visible func(name string) bool, beginnings ...string) string {
+	for _, before := range beginnings {
 		if rest, ok := strings.CutPrefix(detail, before); ok {
-			name, _, _ := strings.Cut(rest, " ")
-			if !c.b.rules.applied.Load().Rules.May(c.principal.User, access.Any, name) {
+			if name, _, _ := strings.Cut(rest, " "); !visible(name) {
 				return before + hiddenName + rest[len(name):]
 			}
 		}

@@ -12,8 +12,8 @@ import (
 )
 
 // The node of a client checks its rights. The state machine only ends what outlives that check.
-// The entry that takes a right away ends the user's sessions, and the takes and subscriptions that
-// needed the right. After it, no session can be attached through a node with the old rules.
+// The entry that takes a right away ends the user's sessions, and the takes, subscriptions and
+// schedules that needed the right. After it, no session can be attached through a node with the old rules.
 
 // Access has the users of a cluster.
 type Access struct {
@@ -66,6 +66,7 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	s.retireSessionsOf(users)
 	reviewTakes(s)
 	reviewBindings(s)
+	reviewSchedules(s)
 	s.reviewSubscriptions()
 	return Result{Value: rules.Revision()}
 }
@@ -168,6 +169,7 @@ func ReplaceAccess(s *State, a Access) (stopped int) {
 		s.raiseVersion(command.VersionCertificates)
 	}
 	reviewBindings(s)
+	reviewSchedules(s)
 	return s.reviewSubscriptions()
 }
 

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -67,7 +68,7 @@ func (w *work) begin(entry []byte, limits Bounds) {
 	w.effects, w.deliverFrom, w.changed = nil, w.deliverFrom[:0], w.changed[:0]
 	w.position, w.checkpoint, w.shortfalls = 0, false, w.shortfalls[:0]
 	w.budget, w.takenFrom, w.rescheduled = budget{limits: limits}, nil, false
-	w.entry = entry
+	w.entry = slices.Clip(entry) // schedules append their messages
 }
 
 // release frees the entry and a deleted queue, which would otherwise stay in memory.
@@ -197,6 +198,7 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindCertificates: system(setCertificates),
 	command.KindLayoutSet:    system((*State).setLayout),
 	command.KindCopy:         system((*State).takeCopy),
+	command.KindScheduleTick: system(tickSchedules),
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),
@@ -225,6 +227,8 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindRoute:   func(s *State, c command.Command) (Result, error) { return storeRoute(s, c.(*command.Route)), nil },
 	command.KindRequest: operation(1, (*State).request),
 	command.KindReply:   operation(1, (*State).reply),
+
+	command.KindSchedule: operation(1, actOnSchedule),
 }
 
 // system returns the handler of a command without an operation number.

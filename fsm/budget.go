@@ -15,6 +15,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 //	subqueues and tenants that are looked at      Bounds.Subqueues  busy, CauseEntry
 //	messages put into subscriptions               Bounds.FanOut     busy, CauseEntry
 //	leases of attaches and takes                  Bounds.Held       busy, CauseEntry
+//	bytes of messages that schedules publish      Bounds.Scheduled  busy, CauseEntry
 //	words of filters compared with subjects       Bounds.Words      busy, CauseEntry
 //	old messages dropped to make space            Bounds.Evictions  busy, CauseRoom; see overflow.go
 //	ready messages above a limit                  Bounds.Evictions  goes on in the next entry; see readylimit.go
@@ -30,12 +31,14 @@ type budget struct {
 
 // The limits decide outcomes, so a change needs a new machine version.
 const (
-	dueMax       = 4096 // the leases of one consumer end together, even if they are more
-	moveMax      = 4096
-	collectMax   = 4096
-	evictionsMax = 8192             // besides one for each message that is stored: about 10 ms
-	scansFree    = 64               // messages looked at in vain to evict one that do not count
-	scansMax     = 4 * evictionsMax // other messages looked at in vain: about 2 ms
+	dueMax        = 4096 // the leases of one consumer end together, even if they are more
+	moveMax       = 4096
+	collectMax    = 4096
+	scheduledMax  = 4 << 20
+	scheduledWork = 1 << 10          // for each message of a schedule, besides its bytes
+	evictionsMax  = 8192             // besides one for each message that is stored: about 10 ms
+	scansFree     = 64               // messages looked at in vain to evict one that do not count
+	scansMax      = 4 * evictionsMax // other messages looked at in vain: about 2 ms
 )
 
 // Bounds are limits that tests lower to reach them. All replicas must have the same ones
@@ -51,13 +54,17 @@ type Bounds struct {
 
 	Exchanges, Bindings, ExchangeBytes int // of a shard
 	Unbinds                            int // in one entry
+
+	Schedules, ScheduleBytes int // of a shard
+	Scheduled                int // in one entry
 }
 
 func defaultBounds() Bounds {
 	return Bounds{Due: dueMax, Move: moveMax, Collect: collectMax, Subqueues: api.MaxGroups, FanOut: api.MaxFanOut,
 		Held: api.MaxSessionCredit, Words: api.MaxFilterWords, Evictions: evictionsMax, Tenants: api.MaxTenants, Groups: api.MaxGroups,
 		Suspects: suspectsMax, Takes: api.MaxTakes, Labels: api.MaxShardLabelBytes,
-		Exchanges: api.MaxExchanges, Bindings: api.MaxBindings, ExchangeBytes: api.MaxShardExchangeBytes, Unbinds: collectMax}
+		Exchanges: api.MaxExchanges, Bindings: api.MaxBindings, ExchangeBytes: api.MaxShardExchangeBytes, Unbinds: collectMax,
+		Schedules: api.MaxSchedules, ScheduleBytes: api.MaxShardScheduleBytes, Scheduled: scheduledMax}
 }
 
 // Bounds returns the bounds of the state.
@@ -73,6 +80,7 @@ const (
 	workSubqueues                 // is looked at for new settings or a purge
 	workFanOut                    // is put into subscriptions
 	workHeld                      // consumers of attaching sessions and their leases; takes and their leases
+	workScheduled                 // bytes of the messages of schedules
 	workKinds
 )
 
@@ -84,6 +92,8 @@ func (b *budget) limit(kind workKind) int {
 		return b.limits.Subqueues
 	case workFanOut:
 		return b.limits.FanOut
+	case workScheduled:
+		return b.limits.Scheduled
 	}
 	return b.limits.Held
 }

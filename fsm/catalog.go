@@ -112,6 +112,7 @@ func (s *State) takeCopy(x *command.Copy) Result {
 		s.retireSessionsOf(s.revokedSince(old))
 		reviewTakes(s)
 		reviewBindings(s)
+		reviewSchedules(s)
 		s.reviewSubscriptions()
 	}
 	return Result{Value: s.layout.Revision}
@@ -191,7 +192,7 @@ func StartGeneration(s *State, c Catalog, lastIndex uint64, nowMillis int64) (dr
 	}
 	s.layout, s.generation = c.Layout, shard.Generation
 	first := func(known uint64) uint64 { return firstOfGeneration(shard.Start, known, nowMillis) }
-	err = startAt(s, first(max(s.index, lastIndex)), first(s.tokens), func() {
+	err = startAt(s, first(max(s.index, lastIndex)), first(s.tokens), nowMillis, func() {
 		ReplaceAccess(s, c.Access)
 		dropped = s.dropForeign()
 	})

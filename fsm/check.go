@@ -62,7 +62,7 @@ func (s *checker) checkAfterCommand() error {
 	for _, check := range []func() error{
 		func() error { return s.checkQueues(&all) }, s.checkSessions, s.checkConsumers, s.checkTopics,
 		func() error { return s.checkRequests(&all) }, func() error { return s.checkBodies(&all) }, s.checkTimers, s.checkCatalog,
-		s.checkOptions, s.checkExchanges,
+		s.checkOptions, s.checkExchanges, s.checkSchedules,
 	} {
 		if err := check(); err != nil {
 			return fmt.Errorf("%w: %w", ErrBroken, err)

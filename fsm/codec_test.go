@@ -66,6 +66,9 @@ func everyCommand() []command.Command {
 				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),
 				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}, UniqueReplace: true, DeadLetterTTLMs: 1 << 35}}}},
 		&command.QueueTouch{OpHeader: h, Queue: "q"},
+		&command.Schedule{OpHeader: h, Action: api.ScheduleSet, Schedule: api.Schedule{Target: "q", Name: long,
+			Timing: api.Timing{Cron: "0 3 * * *", Zone: "Europe/Berlin", EveryMs: 1 << 40}, Record: []byte("record"), Paused: true}},
+		&command.ScheduleTick{Ticks: []command.Tick{{ID: 1, Revision: 1 << 40, DueMs: 1 << 41, Missed: 3, SinceMs: -1, NextMs: 1 << 42}, {}}},
 	}
 }
 

@@ -2,9 +2,9 @@ package fsm
 
 import "github.com/ferrymq/ferrymq/fsm/command"
 
-// Definitions returns a new state with the topics, queues, subscriptions, exchanges and bindings of s and their settings and options, but
-// without messages, counts, deduplication windows and sessions. A backup has that of a memory shard.
-// Queues and subscriptions that end with a session are left out.
+// Definitions returns a new state with the topics, queues, subscriptions, exchanges, bindings and schedules of s and their
+// settings and options, but without messages, counts, deduplication windows and sessions. A backup has that of a memory
+// shard. Queues and subscriptions that end with a session are left out.
 func Definitions(s *View) (*State, error) {
 	d := New(s.group)
 	d.version, d.index, d.clock, d.tokens = s.version, s.index, s.clock, s.tokens
@@ -24,6 +24,7 @@ func Definitions(s *View) (*State, error) {
 		return true
 	})
 	defineExchanges(d, s.exchanges)
+	defineSchedules(d, s.schedules)
 	d.endEntry()
 	d.work.release()
 	return d, d.Check()

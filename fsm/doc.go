@@ -53,6 +53,7 @@
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	route.go, router.go                        routed messages; the queues that an exchange and keys lead to
 //	exchanges*.go, package exchange            exchanges and bindings
+//	schedules*.go, package schedule            recurring messages
 //	take.go                                    leases of a user, which need no session
 //	throttle.go                                circuit breakers and rate limits
 //

@@ -180,11 +180,10 @@ func checkEnds(s *View, b *api.Binding) Result {
 
 // checkDestinationLock refuses to change the bindings of a queue that another session owns.
 func checkDestinationLock(s *View, x *session, b *api.Binding) Result {
-	queueID, _ := s.names.Get(b.Destination)
-	if q, ok := s.queues.Get(queueID); ok && !b.ToExchange {
-		return checkLock(s, x, q)
+	if b.ToExchange {
+		return Result{}
 	}
-	return Result{}
+	return checkLockByName(s, x, b.Destination)
 }
 
 // hasOwnQueue reports whether a queue has the name, and is no dead-letter queue.

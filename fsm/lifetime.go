@@ -60,6 +60,15 @@ func checkLock(s *View, x *session, q *queue) Result {
 	return Result{Code: api.CodeInUse, Cause: api.CauseLocked}
 }
 
+// checkLockByName is like checkLock. A name that no queue has is not locked.
+func checkLockByName(s *View, x *session, name string) Result {
+	queueID, _ := s.names.Get(name)
+	if q, ok := s.queues.Get(queueID); ok {
+		return checkLock(s, x, q)
+	}
+	return Result{}
+}
+
 func ownerDetached(s *View, q *queue) bool {
 	owner, owned := s.sessions.Get(q.options.get().session)
 	return owned && !owner.attached

@@ -16,9 +16,9 @@ const (
 )
 
 // MessageMemory returns about how much memory the messages of the group take besides their
-// records, together with the labels of the queues. Details of failed attempts are not counted. It is
-// the same on every replica.
-func (s *View) MessageMemory() uint64 { return s.messageMemory }
+// records, together with the labels of the queues and the schedules. Details of failed attempts are not
+// counted. It is the same on every replica.
+func (s *View) MessageMemory() uint64 { return s.messageMemory + s.schedules.Memory() }
 
 // StoresMoreThan reports whether publishes may store more messages than a limit. A message for a
 // topic or exchange counts once for each queue. It also returns true if it would have to compare

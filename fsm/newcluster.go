@@ -43,14 +43,14 @@ func firstNumber(known uint64, nowMillis int64) uint64 {
 // (firstNumber). Messages keep their IDs.
 //
 // All sessions end as if their clients had ended them: their leases return and do not count
-// as failures. So do the leases of takes.
+// as failures. So do the leases of takes. Schedules go on with their first due time after nowMillis.
 func StartNewCluster(s *State, lastIndex uint64, nowMillis int64) error {
-	return startAt(s, firstNumber(max(s.index, lastIndex), nowMillis), firstNumber(s.tokens, nowMillis), func() {})
+	return startAt(s, firstNumber(max(s.index, lastIndex), nowMillis), firstNumber(s.tokens, nowMillis), nowMillis, func() {})
 }
 
 // startAt continues a state at an index and a token. It ends all sessions and then calls change,
 // like the commands of one entry.
-func startAt(s *State, index, token uint64, change func()) error {
+func startAt(s *State, index, token uint64, nowMillis int64, change func()) error {
 	if s.broken != nil {
 		return s.broken
 	}
@@ -78,6 +78,7 @@ func startAt(s *State, index, token uint64, change func()) error {
 	}
 	restartLifetimes(s)
 	change()
+	skipPastTimes(s, nowMillis)
 	s.work.budget = budget{limits: s.bounds}
 	s.endEntry()
 	s.work.release()

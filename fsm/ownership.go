@@ -20,8 +20,8 @@ import (
 // The texts in this file are in results, which replicas compare. They change only with the
 // machine version.
 
-// Definitions returns a counter that rises whenever a queue, topic, subscription, exchange or binding is created,
-// changed or deleted. It is in no snapshot, so it is only comparable within one State.
+// Definitions returns a counter that rises whenever a queue, topic, subscription, exchange, binding or schedule is
+// created, changed or deleted. It is in no snapshot, so it is only comparable within one State.
 func (s *View) Definitions() uint64 { return s.definitions }
 
 // Durability returns the durability of the shard, and so of all its queues and topics.

@@ -182,7 +182,7 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 			v.Code = api.CodeTooLarge
 		case err != nil:
 			v.Code = api.CodeInvalid
-		case b.attributeFault(&info, &b.targets[to]) != "":
+		case attributeFault(b.s.clock, &info, b.targets[to].topic != nil) != "":
 			v.Code = api.CodeInvalid
 		default:
 			if b.targets[to].topic != nil {
@@ -211,13 +211,13 @@ func peekNew(v command.Version, info *record.Info, data []byte) error {
 }
 
 // attributeFault returns why the attributes of a well-formed record are invalid, or "".
-func (b *batch) attributeFault(info *record.Info, to *target) string {
-	if to.topic != nil && info.Present.Has(record.TagSubject) {
+func attributeFault(now command.Clock, info *record.Info, toTopic bool) string {
+	if toTopic && info.Present.Has(record.TagSubject) {
 		if fault := wordsFault(string(info.Subject), false); fault != "" {
 			return "subject: " + fault
 		}
 	}
-	return whenFault(b.s.clock, info)
+	return whenFault(now, info)
 }
 
 // match finds the subscriptions that get a message. Messages of the same subject one after
@@ -495,7 +495,7 @@ func (b *batch) firstFault() string {
 			var info record.Info
 			fault := peekNew(b.s.version, &info, b.record(m))
 			if fault == nil {
-				return fmt.Sprintf("message %d: %s", i, b.attributeFault(&info, &b.targets[m.to]))
+				return fmt.Sprintf("message %d: %s", i, attributeFault(b.s.clock, &info, b.targets[m.to].topic != nil))
 			}
 			return fmt.Sprintf("message %d: %v", i, fault)
 		}

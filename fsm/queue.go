@@ -354,6 +354,7 @@ func (s *State) dissolvePair(q *queue, why discardReason) {
 	s.dissolve(q, why)
 	s.dissolve(d, why)
 	deleteEnd(s, exchange.End{Name: q.name})
+	deleteSchedulesOf(s, q.name)
 	s.definitions++
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/exchange"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
@@ -68,6 +69,7 @@ type Snapshot struct {
 	discarded *btree.Map[uint64, *discarded]
 	requests  *btree.Map[uint64, *requestState]
 	exchanges *exchange.Store
+	schedules *schedule.Store
 	bodies    *body.View
 }
 
@@ -96,6 +98,7 @@ func (s *State) Snapshot() *Snapshot {
 			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access, layout: s.layout, generation: s.generation},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
 		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(), exchanges: s.exchanges.Copy(),
+		schedules: s.schedules.Copy(),
 	}
 }
 
@@ -159,6 +162,7 @@ func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	p.writeHead(f)
 	p.topics.Scan(func(_ uint64, t *topic) bool { return f.item(tagTopic) && f.topic(t) })
 	f.exchanges(p.exchanges)
+	f.schedules(p.schedules)
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.item(tagQueue) && f.queue(q) })
 	p.sessions.Scan(func(_ uint64, x *session) bool { return f.item(tagSession) && f.session(x) })
 	p.consumers.Scan(func(_ uint64, c *consumer) bool { return f.item(tagConsumer) && f.consumer(c) })
@@ -322,10 +326,13 @@ func (x *restorer) item(tag byte, c *wire.Cursor) error {
 	case tagHead:
 		return x.head(c)
 	case tagTopic:
-		if c.Nil() {
+		if !c.Nil() {
+			return x.topic(c)
+		}
+		if !c.Nil() {
 			return x.s.exchanges.ReadItem(c, x.s.access.Rules)
 		}
-		return x.topic(c)
+		return x.s.schedules.ReadItem(c, x.s.access.Rules)
 	case tagQueue:
 		return x.queue(c)
 	case tagSession:

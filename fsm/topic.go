@@ -112,6 +112,7 @@ func (s *State) dissolveTopic(t *topic) {
 	if t.window != nil {
 		s.timers.move(timerDedup, t.id, &t.window.armedAt, 0)
 	}
+	deleteSchedulesOf(s, t.name)
 	s.topicNames.Delete(t.name)
 	s.topics.Delete(t.id)
 	s.definitions++

@@ -77,6 +77,7 @@ func bodies(t testing.TB) map[Op]func() body {
 		1015: func() body { return new(LabelList) },
 		1020: func() body { return new(ExchangeList) },
 		1021: func() body { return new(BindingList) },
+		1022: func() body { return new(ScheduleList) },
 	}
 	for _, s := range samples(t) {
 		if s.body != nil {
@@ -109,6 +110,7 @@ func FuzzBodies(f *testing.F) {
 	f.Add(uint16(1014), AccessDocument{Revision: 1, Document: []byte("{}")}.AppendTo(nil))
 	f.Add(uint16(1020), ExchangeList{Exchanges: make([]api.ExchangeInfo, 50)}.AppendTo(nil))
 	f.Add(uint16(1021), BindingList{Bindings: make([]api.BindingInfo, 50)}.AppendTo(nil))
+	f.Add(uint16(1022), ScheduleList{Schedules: make([]api.ScheduleInfo, 50)}.AppendTo(nil))
 	f.Add(uint16(OpCommit), append([]byte{0x93, 0x95, 0, 0, 0, 0xc2, 0, 0x90, 0xdc, 0x03, 0xe8}, bytes.Repeat([]byte{0x92, 0xa0, 0x90}, 1000)...))
 	f.Add(uint16(OpEvents), append([]byte{0x93, 0xdc, 0xff, 0xff}, make([]byte, 600)...))
 	f.Add(uint16(OpPublish), []byte{0x93, 0x95, 0, 0, 0, 0xc2, 0, 0xa0, 0xdd, 0xff, 0xff, 0xff, 0xff})

@@ -147,6 +147,7 @@ func samples(t testing.TB) []sample {
 	out = append(out, commitSamples(record, rich)...)
 	out = append(out, adminSamples()...)
 	out = append(out, exchangeSamples()...)
+	out = append(out, scheduleSamples(record)...)
 	out = append(out, watchSamples()...)
 	return append(out, inspectSamples(record)...)
 }

@@ -130,7 +130,7 @@ func (s *Store) findLive(x *stored, index uint64, position uint32) (entry, error
 
 // Add stores the record at entry[offset:offset+length] with the ID (index, position) and
 // one reference. Indexes must not descend, and positions within an index must ascend. The
-// store keeps the slice, so the caller must not change it.
+// store keeps the slice, so the caller must not change it. It may append to it between two records.
 func (s *Store) Add(index uint64, position uint32, entry []byte, offset, length int) error {
 	if offset < 0 || length < 0 || offset+length > len(entry) || len(entry) > math.MaxUint32 {
 		return fmt.Errorf("body %d-%d: %d+%d outside of %d bytes", index, position, offset, length, len(entry))
@@ -141,6 +141,10 @@ func (s *Store) Add(index uint64, position uint32, entry []byte, offset, length 
 		s.blocks.Set(index, b)
 		s.held += uint64(len(entry))
 		s.last, s.lastAt = b, index
+	}
+	if len(entry) > len(b.data) {
+		s.held += uint64(len(entry) - len(b.data))
+		b.data = entry
 	}
 	if n := len(b.slots); n > 0 && b.slots[n-1].position >= position {
 		return fmt.Errorf("body %d-%d: added out of order", index, position)

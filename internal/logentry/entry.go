@@ -70,6 +70,10 @@ func describe(x command.Command) (c logjson.Command) {
 		if c.Layout = string(x.Layout); len(x.Access) > 0 {
 			c.Document = fmt.Sprintf("%x", sha256.Sum256(x.Access))
 		}
+	case *command.ScheduleTick:
+		for _, t := range x.Ticks {
+			c.Ticks = append(c.Ticks, logjson.Tick(t))
+		}
 	case *command.SetVersion:
 		c.Version = uint16(x.Version)
 	default:

@@ -152,6 +152,12 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.Unbind:
 		c = numbered(&x.OpHeader)
 		c.Binding = binding(x.Binding)
+	case *command.Schedule:
+		c = numbered(&x.OpHeader)
+		c.Action, c.Schedule = x.Action.String(), new(x.Schedule)
+		if c.Schedule.Record = nil; len(x.Schedule.Record) > 0 {
+			c.Messages = messages(wire.AppendBytes(nil, x.Schedule.Record), 1)
+		}
 	case *command.Amend:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.To, c.AtMillis, c.Reset = x.Queue, x.To, x.AtMillis, x.Reset

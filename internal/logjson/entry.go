@@ -58,6 +58,8 @@ type Command struct {
 	Exchange       string             `json:"exchange,omitempty"`
 	Properties     *api.Exchange      `json:"properties,omitempty"` // exchangecreate
 	Binding        *api.Binding       `json:"binding,omitempty"`
+	Schedule       *api.Schedule      `json:"schedule,omitempty"` // without its record, which is in Messages
+	Ticks          []Tick             `json:"ticks,omitempty"`
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
 	OnlyReady      bool               `json:"only_ready,omitempty"`
 	Force          bool               `json:"force,omitempty"`
@@ -97,6 +99,16 @@ type Messages struct {
 	Sizes      []int        `json:"sizes,omitempty"`      // the logical bytes of each
 	Attributes []Attributes `json:"attributes,omitempty"` // none if no message has any
 	Addresses  []Address    `json:"addresses,omitempty"`  // only of routed messages
+}
+
+// Tick is one step of a schedule. Times are Unix milliseconds.
+type Tick struct {
+	ID       uint64 `json:"id"`
+	Revision uint64 `json:"revision"`
+	DueMs    int64  `json:"due,omitempty"` // 0: nothing is published
+	Missed   uint64 `json:"missed,omitempty"`
+	SinceMs  int64  `json:"since"`
+	NextMs   int64  `json:"next"`
 }
 
 // Address says where a routed message goes.

@@ -41,6 +41,8 @@ func mayNeedRoom(x command.Command) bool {
 		return true
 	case *command.Amend:
 		return x.Action == api.AmendEdit
+	case *command.Schedule:
+		return x.Action == api.ScheduleRun
 	case *command.Commit:
 		return weightOf(x.Publishes) > minWeight*acksOf(x.Settles)
 	}
@@ -91,7 +93,7 @@ func commandNeedsRoom(kind command.Kind, encoded []byte) (*command.Commit, bool)
 	switch kind {
 	case command.KindPublish, command.KindRoute, command.KindRequest:
 		return nil, true
-	case command.KindCommit, command.KindAmend: // their content decides
+	case command.KindCommit, command.KindAmend, command.KindSchedule: // their content decides
 	default:
 		return nil, false
 	}

@@ -1,0 +1,226 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
+	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Schedules: their decoder, rights, audit events and queries.
+
+func decodeSchedule(in *intake, payload []byte) (command.Command, error) {
+	var m transport.Schedule
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	messages := 0
+	if m.Action == api.ScheduleRun {
+		messages = 1
+	}
+	head, err := in.header(&m.OpHeader, messages)
+	if err == nil {
+		err = in.require(command.VersionDoors, "a schedule")
+	}
+	switch d := &m.Schedule; {
+	case err != nil:
+	case len(d.Target) > api.MaxSystemNameBytes || len(d.Name) > api.MaxNameBytes:
+		err = refuse(api.CodeInvalid, "the name of the schedule or of its target is longer than %d bytes", api.MaxNameBytes)
+	case m.Action.Defines():
+		err = checkDefinition(in, d)
+	default:
+		*d = api.Schedule{Target: d.Target, Name: d.Name}
+	}
+	return &command.Schedule{OpHeader: head, Action: m.Action, Schedule: m.Schedule}, err
+}
+
+// checkDefinition refuses a schedule that must not reach the log. The state machine reads neither
+// expressions nor zones, and does not know the limits of this node.
+func checkDefinition(in *intake, d *api.Schedule) error {
+	if code, text := schedule.Fault(d); code != api.CodeOK {
+		return refuse(code, "%s", text)
+	}
+	if err := (&recordCheck{in: in}).one(d.Record); err != nil {
+		return refuse(recordCode(err), "the message of the schedule: %v", err)
+	}
+	if _, err := calendarOf(d.Timing); err != nil {
+		return refuse(api.CodeInvalid, "%v", err)
+	}
+	return nil
+}
+
+func calendarOf(t api.Timing) (*calendar.Calendar, error) {
+	return calendar.New(t.Cron, t.Zone, time.Duration(t.EveryMs)*time.Millisecond)
+}
+
+func checkSchedule(r rights, x *command.Schedule) string {
+	if x.Action.Owns() {
+		return r.need(x.Schedule.Target, access.ScheduleVerbs()...)
+	}
+	return r.need(x.Schedule.Target, access.Manage)
+}
+
+func scheduleEvent(x *command.Schedule) AuditEvent {
+	e := AuditEvent{Op: "schedule " + x.Action.String(), Name: x.Schedule.Target, Detail: "schedule " + x.Schedule.Name}
+	switch t := x.Schedule.Timing; {
+	case t.EveryMs != 0:
+		e.Detail += fmt.Sprintf(", every %v", time.Duration(t.EveryMs)*time.Millisecond)
+	case t.Zone != "":
+		e.Detail += fmt.Sprintf(", at %q in %s", t.Cron, t.Zone)
+	case t.Cron != "":
+		e.Detail += fmt.Sprintf(", at %q", t.Cron)
+	}
+	return e
+}
+
+// isScheduleQuery reports whether readSchedules answers a kind of query.
+func isScheduleQuery(kind string) bool {
+	return kind == transport.QuerySchedules || kind == transport.QuerySchedulesNamed || kind == transport.QuerySchedule
+}
+
+// schedulePage collects a page of schedules. Its limits are a number of schedules, and the bytes of their messages.
+type schedulePage struct {
+	transport.ScheduleList
+	limit, bytes int
+}
+
+func newSchedulePage(limit uint32) *schedulePage {
+	return &schedulePage{limit: min(page(limit), api.MaxScheduleListPageItems)}
+}
+
+// add adds a schedule, or returns false because the page is full.
+func (p *schedulePage) add(i api.ScheduleInfo) bool {
+	if p.bytes += len(i.Schedule.Record); len(p.Schedules) == p.limit || p.bytes > api.MaxScheduleListPageBytes {
+		p.More = true
+		return false
+	}
+	p.Schedules = append(p.Schedules, i)
+	return true
+}
+
+// firstSchedules returns the beginning of a list that fits into a page.
+func firstSchedules(l transport.ScheduleList, limit uint32) transport.ScheduleList {
+	p := newSchedulePage(limit)
+	p.More = l.More
+	for _, i := range l.Schedules {
+		if !p.add(i) {
+			break
+		}
+	}
+	return p.ScheduleList
+}
+
+// readSchedules answers a query about schedules from one replica.
+func readSchedules(g Group, q *transport.Query) (reply transport.QueryReply, err error) {
+	var list transport.ScheduleList
+	g.View(func(s *fsm.View) {
+		reply.Index = s.Index()
+		list, err = findSchedules(fsm.SchedulesOf(s), q)
+	})
+	reply.Stale, reply.Body = true, list.AppendTo(nil)
+	return reply, err
+}
+
+func findSchedules(all fsm.Schedules, q *transport.Query) (transport.ScheduleList, error) {
+	p := newSchedulePage(q.Limit)
+	ofTarget := q.Kind == transport.QuerySchedule || q.Kind == transport.QuerySchedules && q.Name != ""
+	if ofTarget && !all.HasTarget(q.Name) {
+		return p.ScheduleList, transport.Errorf(api.CodeNotFound, "queue or topic %.200q", q.Name)
+	}
+	if q.Kind == transport.QuerySchedule {
+		x := all.Find(q.Name, q.After)
+		if x == nil {
+			return p.ScheduleList, transport.Errorf(api.CodeNotFound, "schedule %.200q of %q", q.After, q.Name)
+		}
+		p.add(all.Info(x))
+		return p.ScheduleList, nil
+	}
+	target, name := transport.ParseScheduleCursor(q.After)
+	if ofTarget && target < q.Name {
+		target, name = q.Name, ""
+	}
+	for x := range all.From(target, name) {
+		if x.Target == target && x.Name == name || q.Kind == transport.QuerySchedulesNamed && x.Name != q.Name {
+			continue
+		}
+		if ofTarget && x.Target != q.Name || !p.add(all.Info(x)) {
+			break
+		}
+	}
+	return p.ScheduleList, nil
+}
+
+func cursorOf(i *api.ScheduleInfo) string { return transport.ScheduleCursor(&i.Schedule) }
+
+// mergeSchedules joins the pages of two shards. A page that has ended early, because of its bytes, ends
+// the joined one there: the next schedule of its shard may come before those of the other one.
+func mergeSchedules(a, b transport.ScheduleList, limit uint32) transport.ScheduleList {
+	var all transport.ScheduleList
+	all.Schedules, all.More = mergeByName(slices.Clip(a.Schedules), b.Schedules, a.More || b.More, len(a.Schedules)+len(b.Schedules), cursorOf)
+	for _, l := range []transport.ScheduleList{a, b} {
+		if n := len(l.Schedules); l.More && n > 0 {
+			last := cursorOf(&l.Schedules[n-1])
+			all.Schedules = slices.DeleteFunc(slices.Clone(all.Schedules), func(i api.ScheduleInfo) bool { return cursorOf(&i) > last })
+		}
+	}
+	return firstSchedules(all, limit)
+}
+
+// visibleSchedules is like visibleQuery, for schedules, and adds their upcoming times. Any right on the
+// target shows a schedule, but only consume or manage its message.
+func visibleSchedules(ctx context.Context, qs *queries, r rights, q routedQuery) (reply transport.QueryReply, err error) {
+	var l transport.ScheduleList
+	if q.Limit = uint32(newSchedulePage(q.Limit).limit); r.may(access.Look, access.All) {
+		if reply, err = qs.query(ctx, &q); err == nil {
+			err = l.Decode(reply.Body)
+		}
+	} else {
+		reply, err = visiblePage(ctx, qs, q, &l, &l.Schedules, &l.More, func(i *api.ScheduleInfo) (string, bool) {
+			i.Refused = hideNameAfter(i.Refused, func(name string) bool { return r.may(access.Any, name) }, "subscription ")
+			return cursorOf(i), r.may(access.Any, i.Schedule.Target)
+		})
+	}
+	if err != nil {
+		return transport.QueryReply{}, err
+	}
+	l = firstSchedules(l, q.Limit)
+	outdated := qs.mustWithhold(r, &q)
+	for i := range l.Schedules {
+		x := &l.Schedules[i]
+		if target := x.Schedule.Target; outdated || !r.may(access.Consume, target) && !r.may(access.Manage, target) {
+			x.Schedule.Record, x.Hidden = nil, true
+		}
+		x.Upcoming = upcoming(x, time.Now())
+	}
+	reply.Body = l.AppendTo(nil)
+	return reply, nil
+}
+
+// upcoming returns the next due times of a schedule. If the first is past, the others are after now,
+// because one message will stand for all times until then.
+func upcoming(x *api.ScheduleInfo, now time.Time) (times []int64) {
+	c, err := calendarOf(x.Schedule.Timing)
+	if err != nil || x.Schedule.Paused || x.Stopped || x.NextMs == api.ScheduleNever {
+		return nil
+	}
+	first := time.UnixMilli(x.NextMs)
+	if since := time.UnixMilli(x.SinceMs); x.NextMs == 0 {
+		first = c.Next(since, since)
+	}
+	times = append(times, first.UnixMilli())
+	if first.After(now) {
+		now = first
+	}
+	for _, t := range c.Upcoming(c.Next(first, now), api.ScheduleUpcoming-1) {
+		times = append(times, t.UnixMilli())
+	}
+	return times
+}

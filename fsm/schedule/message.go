@@ -1,0 +1,71 @@
+package schedule
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// Run is what a message of a schedule stands for.
+type Run struct {
+	DueMs  int64
+	Missed uint64 // earlier due times
+	Manual bool
+}
+
+// Message returns the record that a schedule without a Fault publishes for a run.
+func Message(d *api.Schedule, run Run) ([]byte, error) {
+	v, err := record.Parse(d.Record)
+	if err != nil {
+		return nil, err
+	}
+	m := v.Message()
+	m.Headers = append(m.Headers,
+		record.Header{Key: api.HeaderSchedule, Value: d.Name},
+		record.Header{Key: api.HeaderScheduleDue, Value: time.UnixMilli(run.DueMs).UTC().Format(time.RFC3339Nano)})
+	switch {
+	case run.Manual:
+		m.Headers = append(m.Headers, record.Header{Key: api.HeaderScheduleManual, Value: "true"})
+	case run.Missed > 0:
+		m.Headers = append(m.Headers, record.Header{Key: api.HeaderScheduleMissed, Value: strconv.FormatUint(run.Missed, 10)})
+	}
+	return record.Append(nil, &m)
+}
+
+// longestRun is the run with the longest headers.
+var longestRun = Run{DueMs: 1, Missed: math.MaxUint64}
+
+// Fault returns CodeInvalid or CodeTooLarge with a text if no shard could have the timing or the message
+// of a schedule, or else CodeOK. The texts are in results, so they change only with the machine version.
+func Fault(d *api.Schedule) (api.Code, string) {
+	if fault := d.Timing.Fault(); fault != "" {
+		return api.CodeInvalid, fault
+	}
+	v, err := record.Parse(d.Record)
+	if err != nil {
+		return api.CodeInvalid, "the message of the schedule: " + err.Error()
+	}
+	if n := v.LogicalSize(); n > api.MaxScheduleMessageBytes {
+		return api.CodeTooLarge, fmt.Sprintf("the message has %d bytes, and that of a schedule can have at most %d", n, api.MaxScheduleMessageBytes)
+	}
+	switch m := v.Message(); {
+	case m.Envelope != nil:
+		return api.CodeInvalid, "the message of a schedule cannot have the properties of AMQP"
+	case m.DeliverAtMillis != 0 || m.DeadlineMillis != 0:
+		return api.CodeInvalid, "the message of a schedule cannot have a fixed time of delivery or a deadline"
+	case m.ReplyTo != "": // it would need a further right
+		return api.CodeInvalid, "the message of a schedule cannot have a reply-to"
+	case slices.ContainsFunc(m.Headers, func(h record.Header) bool { return strings.HasPrefix(h.Key, api.HeaderSchedule) }):
+		return api.CodeInvalid, "the schedule itself sets the headers that begin with " + api.HeaderSchedule
+	}
+	if _, err := Message(d, longestRun); err != nil {
+		return api.CodeTooLarge, "the message has no room for the three headers that the schedule adds: " + err.Error()
+	}
+	return api.CodeOK, ""
+}

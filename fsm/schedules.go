@@ -1,0 +1,189 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// The actions of clients on schedules, and what other changes of the state do to them. Package schedule
+// stores them, and schedules_publish.go publishes their messages. A schedule belongs to its target, so it
+// needs no rule of its own for shards.
+
+var schedulesTooNew = Result{Code: api.CodeUnsupported, Detail: "schedules need machine version 3: upgrade all nodes"}
+
+// actOnSchedule carries out the action of a client.
+func actOnSchedule(s *State, x *session, c *command.Schedule) Result {
+	d := &c.Schedule
+	switch {
+	case !s.version.KeepsSchedules():
+		return schedulesTooNew
+	case c.Action < api.ScheduleCreate || c.Action > api.ScheduleDelete:
+		return Result{Code: api.CodeInvalid, Detail: "the action is unknown"}
+	case c.Action.Defines():
+		return defineSchedule(s, x, d, c.Action == api.ScheduleSet)
+	}
+	old := s.schedules.Find(d.Target, d.Name)
+	if old == nil {
+		return missingSchedule(&s.View, d)
+	}
+	if c.Action == api.ScheduleDelete {
+		deleteSchedule(s, old)
+		return Result{}
+	}
+	next, now := *old, s.clock.WallMillis
+	if c.Action.Owns() {
+		next = next.OwnedBy(x.user(), s.access.Rules, now)
+	}
+	if c.Action == api.ScheduleRun {
+		redefineSchedule(s, old, next)
+		return runSchedule(s, next)
+	}
+	wanted := old.Schedule
+	wanted.Paused = c.Action == api.SchedulePause
+	redefineSchedule(s, old, next.Redefined(wanted, now))
+	return Result{}
+}
+
+func missingSchedule(s *View, d *api.Schedule) Result {
+	if r := checkScheduleNames(d); r.Code != api.CodeOK {
+		return r
+	}
+	if !isScheduleTarget(s, d.Target) {
+		return s.notFound(d.Target, "the target "+d.Target+" is no queue or topic")
+	}
+	return Result{Code: api.CodeNotFound, Detail: d.Target + " has no schedule " + d.Name}
+}
+
+func checkScheduleNames(d *api.Schedule) Result {
+	if fault := cmp.Or(nameFault("schedule", d.Name), nameFault("target", d.Target)); fault != "" {
+		return Result{Code: api.CodeInvalid, Detail: fault}
+	}
+	return Result{}
+}
+
+func isScheduleTarget(s *View, name string) bool { return hasOwnQueue(s, name) || s.isTopic(name) }
+
+// checkSchedule returns why this shard cannot have a schedule, whatever its limits, or CodeOK.
+func checkSchedule(s *View, d *api.Schedule) Result {
+	if !isScheduleTarget(s, d.Target) {
+		return missingSchedule(s, d)
+	}
+	if r := checkScheduleNames(d); r.Code != api.CodeOK {
+		return r
+	}
+	if code, text := schedule.Fault(d); code != api.CodeOK {
+		return Result{Code: code, Detail: text}
+	}
+	var info record.Info
+	_ = info.Peek(d.Record) // Fault has read it
+	if fault := attributeFault(s.clock, &info, s.isTopic(d.Target)); fault != "" {
+		return Result{Code: api.CodeInvalid, Detail: "the message of the schedule: " + fault}
+	}
+	return Result{}
+}
+
+// defineSchedule creates a schedule. If it exists and is not replaced, it is no difference that an operator
+// has paused or resumed it since.
+func defineSchedule(s *State, x *session, d *api.Schedule, replace bool) Result {
+	if r := checkSchedule(&s.View, d); r.Code != api.CodeOK {
+		return r
+	}
+	if r := checkLockByName(&s.View, x, d.Target); r.Code != api.CodeOK {
+		return r
+	}
+	old, now := s.schedules.Find(d.Target, d.Name), s.clock.WallMillis
+	if old != nil && !replace {
+		if d.Timing != old.Timing || !bytes.Equal(d.Record, old.Record) {
+			return Result{Code: api.CodeConflict, Cause: api.CauseSettings, Detail: "the schedule exists with other times or another message"}
+		}
+		redefineSchedule(s, old, old.OwnedBy(x.user(), s.access.Rules, now))
+		return Result{Code: api.CodeDuplicate}
+	}
+	if r := checkScheduleRoom(&s.View, old, d); r.Code != api.CodeOK {
+		return r
+	}
+	wanted := *d
+	wanted.Record = bytes.Clone(d.Record) // or it would keep the entry in memory
+	if old != nil {
+		redefineSchedule(s, old, old.OwnedBy(x.user(), s.access.Rules, now).Redefined(wanted, now))
+		return Result{Value: 1}
+	}
+	s.lastID++
+	putSchedule(s, schedule.Schedule{Schedule: wanted, ID: s.lastID, SinceMs: now}.OwnedBy(x.user(), s.access.Rules, now))
+	s.definitions++
+	return Result{}
+}
+
+// checkScheduleRoom returns why the shard has no room for a schedule, or CodeOK. old is the one that it replaces, or nil.
+func checkScheduleRoom(s *View, old *schedule.Schedule, d *api.Schedule) Result {
+	size := s.schedules.Bytes() + len(d.Record)
+	if old != nil {
+		size -= len(old.Record)
+	} else if s.schedules.Len() >= s.bounds.Schedules {
+		return Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf("a shard can have at most %d schedules", s.bounds.Schedules)}
+	}
+	if size > s.bounds.ScheduleBytes {
+		return Result{Code: api.CodeTooLarge, Detail: "the messages of all schedules in the shard would exceed 64 MiB"}
+	}
+	return Result{}
+}
+
+func putSchedule(s *State, x schedule.Schedule) {
+	s.schedules.Put(x)
+	s.work.rescheduled = true
+}
+
+// redefineSchedule replaces a schedule if its definition, its owner or its times have changed.
+func redefineSchedule(s *State, old *schedule.Schedule, next schedule.Schedule) {
+	if next.Revision != old.Revision || next.Owner != old.Owner || !bytes.Equal(next.Record, old.Record) {
+		putSchedule(s, next)
+		s.definitions++
+	}
+}
+
+func deleteSchedule(s *State, x *schedule.Schedule) {
+	s.schedules.Delete(x)
+	s.work.rescheduled = true
+	s.definitions++
+}
+
+// deleteSchedulesOf deletes the schedules of a queue or topic that is deleted.
+func deleteSchedulesOf(s *State, target string) {
+	for _, x := range slices.Collect(s.schedules.Of(target)) {
+		deleteSchedule(s, x)
+	}
+}
+
+// reviewSchedules stops and restarts schedules after a change of the users.
+func reviewSchedules(s *State) {
+	for x := range s.schedules.Copy().All() {
+		redefineSchedule(s, x, x.OwnedBy(x.Owner, s.access.Rules, s.clock.WallMillis))
+	}
+}
+
+// skipPastTimes lets the schedules of a copied state go on from nowMillis. The original may have published
+// the due times until then, and none may be published twice.
+func skipPastTimes(s *State, nowMillis int64) {
+	now := min(max(nowMillis, 0), command.MaxClock)
+	for x := range s.schedules.Copy().ByWake() {
+		if x.NextMs <= now {
+			putSchedule(s, x.Restarted(now))
+		}
+	}
+}
+
+// defineSchedules gives a state from Definitions those schedules of another one whose targets it has.
+func defineSchedules(d *State, like *schedule.Store) {
+	for x := range like.All() {
+		if isScheduleTarget(&d.View, x.Target) {
+			d.schedules.Put(schedule.Schedule{Schedule: x.Schedule, ID: x.ID, Owner: x.Owner, Stopped: x.Stopped, SinceMs: x.SinceMs, NextMs: x.NextMs})
+		}
+	}
+}

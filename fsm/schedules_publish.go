@@ -1,0 +1,103 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// A schedule publishes like a client, when the leader proposes a tick or a user runs it. A tick names
+// the revision that the leader has seen, and raises it. So a tick that is repeated, also by another leader,
+// does nothing, and no due time is doubled. The next time stays until the target has the message, so none
+// is skipped.
+
+// tickSchedules carries out ticks. Each has its own result, and its own position in the entry.
+func tickSchedules(s *State, c *command.ScheduleTick) Result {
+	switch {
+	case !s.version.KeepsSchedules():
+		return schedulesTooNew
+	case len(c.Ticks) == 0 || len(c.Ticks) > api.MaxScheduleTicks:
+		return Result{Code: api.CodeInvalid, Detail: "a command has 1 to 1000 ticks"}
+	}
+	first := s.work.position
+	verdicts := make([]api.Verdict, len(c.Ticks))
+	for i := range c.Ticks {
+		verdicts[i] = tickSchedule(s, &c.Ticks[i])
+		s.work.position++
+	}
+	r := verdict(verdicts, "")
+	r.Index, r.Position = s.index, first
+	return r
+}
+
+func tickSchedule(s *State, t *command.Tick) api.Verdict {
+	x := s.schedules.Get(t.ID)
+	switch {
+	case t.NextMs == 0 || min(t.DueMs, t.SinceMs, t.NextMs) < 0 || max(t.DueMs, t.SinceMs, t.NextMs) > command.MaxClock:
+		return api.Verdict{Code: api.CodeInvalid}
+	case x == nil || x.Revision != t.Revision || !x.Runs():
+		return api.Verdict{Code: api.CodeConflict}
+	case t.DueMs == 0:
+		putSchedule(s, x.Ticked(t))
+		return api.Verdict{}
+	}
+	v, r := publishScheduled(s, x, schedule.Run{DueMs: t.DueMs, Missed: t.Missed})
+	switch {
+	case v.Code.Accepted():
+		putSchedule(s, x.Counted(v.Code == api.CodeOK).Ticked(t))
+	case v.Cause != api.CauseEntry && v.Cause != api.CauseRoom: // these end with the next entries
+		putSchedule(s, x.Refused(r.Detail, s.clock.WallMillis))
+	}
+	return api.Verdict{Code: v.Code, Cause: v.Cause, RetryAfterMs: v.RetryAfterMs}
+}
+
+// runSchedule publishes the message of a schedule for a user, also while it is paused.
+func runSchedule(s *State, x schedule.Schedule) Result {
+	v, r := publishScheduled(s, &x, schedule.Run{DueMs: s.clock.WallMillis, Manual: true})
+	if v.Code.Accepted() {
+		putSchedule(s, x.Counted(v.Code == api.CodeOK))
+	}
+	return r
+}
+
+// publishScheduled publishes one message at the current position. It returns its verdict, and the result
+// of a publish with it. The text of a refusal names the queue that refuses.
+func publishScheduled(s *State, x *schedule.Schedule, run schedule.Run) (api.Verdict, Result) {
+	b := s.newBatch()
+	r := readScheduled(b, x, run)
+	if r.Code != api.CodeOK {
+		return api.Verdict{Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs}, r
+	}
+	r = b.storeEach()
+	v := &b.verdicts[0]
+	switch {
+	case v.Code == api.CodeConflict: // the window has its ID. The content differs by the due time
+		v.Code = api.CodeDuplicate
+		r = verdict(b.verdicts, "")
+	case v.Code.Accepted() || v.Cause == api.CauseEntry || r.Detail != "":
+	case b.targets[0].queue != nil:
+		r.Detail = b.targets[0].queue.label() + " " + refusalText(*v)
+	default:
+		r.Detail = "topic " + x.Target + " " + refusalText(*v)
+	}
+	return *v, r
+}
+
+// readScheduled makes the message of a schedule, and adds it to a batch. The records of an entry must be in
+// one slice, so it is appended to a copy of the entry.
+func readScheduled(b *batch, x *schedule.Schedule, run schedule.Run) Result {
+	w := &b.s.work
+	if !w.budget.take(workScheduled, scheduledWork+len(x.Record)) {
+		return entryFull()
+	}
+	data, err := schedule.Message(&x.Schedule, run)
+	if err != nil {
+		b.s.fail(err) // checkSchedule has tried it
+		return Result{Code: api.CodeInvalid}
+	}
+	from := len(w.entry)
+	w.entry = wire.AppendBytes(w.entry, data)
+	w.end = len(w.entry)
+	return b.prepare(&command.Publish{Queue: x.Target, Count: 1, Records: w.entry[from:]})
+}
