@@ -42,6 +42,10 @@ type QueueInfo struct {
 
 	ConsumersCancelled int // Consumers that get no more messages, and end when they have settled theirs
 
+	// Delivered counts the deliveries since the queue was created, repeated ones included. Older nodes
+	// always report 0.
+	Delivered uint64
+
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
 
 	Groups       uint64 // message groups with messages, and parked ones
@@ -131,7 +135,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 			Cause: q.Breaker.Cause(), LastError: q.Breaker.LastError, LastErrorAt: timeOf(q.Breaker.LastErrorMs),
 		},
 		Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
-		ConsumersDetached: int(q.ConsumersDetached),
+		ConsumersDetached: int(q.ConsumersDetached), Delivered: q.Delivered,
 	}
 }
 

@@ -98,6 +98,9 @@ func (m *Model) nextDelivery(q *queue) (*message, *consumer) {
 func (m *Model) deliver(c *consumer, msg *message, e fsm.Effect) error {
 	q := c.queue
 	q.countDelivery(msg)
+	if m.version.CountsDeliveries() {
+		q.delivered++
+	}
 	q.takeToken()
 	msg.attempts++
 	msg.reservedFor, msg.aside = nil, false

@@ -151,6 +151,7 @@ type queue struct {
 	attemptSubqueues []*subqueue   // nil if the operation is not all or nothing; see countedSubqueues
 	newTenants       []string      // tenants of the messages that are stored in it
 
+	delivered                              uint64
 	published, acked, dead, purged         uint64
 	expired, overflowed, missed, duplicate uint64
 	removed                                uint64 // left the queue, and are in none of the other counters
@@ -323,7 +324,7 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		Consumers: uint32(len(q.consumers)), Published: q.published, Acked: q.acked, Dead: q.dead, Purged: q.purged,
 		Scheduled: q.count(scheduled), Retrying: q.count(retrying), Expired: q.expired, Overflowed: q.overflowed,
 		Missed: q.missed, Duplicates: q.duplicate, DedupIDs: uint64(len(q.window.entries)), Breaker: q.breaker.info(now),
-		OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
+		Delivered: q.delivered, OldestReadyMs: q.oldestReady(), DeadLetterTarget: q.options.target,
 		Rules: onlyIf(q.options.rules != api.QueueRules{}, new(q.options.rules)), OwnerDetached: q.lifetime.owner != nil && !q.lifetime.owner.attached(),
 		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
 	}

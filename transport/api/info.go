@@ -54,6 +54,8 @@ type QueueInfo struct {
 	Rules              *QueueRules // nil: none
 	OwnerDetached      bool        // it is owned by a session that is not connected
 	ConsumersCancelled uint32      // consumers that only settle what they hold; included in Consumers
+
+	Delivered uint64 // deliveries since it was created, repeated ones included; 0 at machine version 1
 }
 
 // BreakerState is the state of a queue's circuit breaker.
