@@ -188,7 +188,7 @@ func rightsRows(t *testing.T) []rightsRow {
 		}},
 
 		queryRow("", "cluster", ""), queryRow("", "nodes", ""), queryRow("", "queues", ""), queryRow("", "topics", ""),
-		queryRow("", "consumers", ""), queryRow("", "connections", ""), queryRow("", "shards", ""),
+		queryRow("", "consumers", ""), queryRow("", "connections", ""), queryRow("", "shards", ""), queryRow("", "identity", ""),
 		queryRow("any:q", "queue", "q"), queryRow("any:q", "tenants", "q"),
 		queryRow("any:t", "topic", "t"), queryRow("any:t", "subscriptions", "t"),
 		queryRow("look:q", "explain", "q"), queryRow("look:q", "consumers", "q"), queryRow("look:>", "connections", "root"),

@@ -32,7 +32,7 @@
 //     settlement.go settles them.
 //   - request.go, response.go and inbox.go implement requests and responses. rpc.go has reads
 //     and pings, which need no session. watch.go lets takes wait for messages.
-//   - admin.go, queueoptions.go, access.go, awskeys.go, amend.go, browse.go, redrive.go, connections.go, shard.go and
+//   - admin.go, queueoptions.go, access.go, identity.go, awskeys.go, amend.go, browse.go, redrive.go, connections.go, shard.go and
 //     info.go are for operators. schedule.go has recurring messages.
 //
 // # Goroutines

@@ -146,7 +146,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 	for _, s := range []any{
 		OpHeader{}, GroupInfo{}, NodeInfo{}, Result{}, Delivery{}, Closed{}, Answer{}, ClusterInfo{}, GroupStatus{}, MemberInfo{},
 		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
-		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{},
+		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{}, Identity{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
 		ShardList{}, ShardInfo{}, PlacedNode{}, ShardChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},

@@ -327,6 +327,14 @@ paths:
       parameters: *binding_page
       responses: *bindings
 
+  /v1/whoami:
+    get:
+      operationId: whoami
+      summary: Show the user of the request, with its rights
+      responses:
+        "200": {description: The user., content: {application/json: {schema: {$ref: "#/components/schemas/Identity"}}}}
+        default: *error
+
   /v1/openapi.json:
     get:
       operationId: openapi
@@ -780,6 +788,28 @@ components:
       type: object
       required: [kind, text]
       properties: {kind: *string, text: *string, count: *integer, until: *time, name: *string, takesBytes: *integer}
+    Identity:
+      type: object
+      required: [user, without_users, node]
+      properties:
+        user: *string
+        login: {type: string, enum: [none, token, certificate]}
+        token_id: *string
+        token_expires: *time
+        without_users: {type: boolean, description: "The cluster has no users, so every client may do everything."}
+        rights: {$ref: "#/components/schemas/Rights"}
+        node: *string
+    Rights:
+      type: object
+      required: [admin, publish, consume, manage, look, publish_rate, connections]
+      properties:
+        admin: {type: boolean, description: Includes all other rights.}
+        publish: &name_patterns {type: array, items: *string, description: Names and patterns.}
+        consume: *name_patterns
+        manage: *name_patterns
+        look: *name_patterns
+        publish_rate: {type: integer, description: "Messages a second at each node; 0: no limit."}
+        connections: {type: integer, description: "At each node; 0: no limit."}
     Purged:
       type: object
       required: [purged]

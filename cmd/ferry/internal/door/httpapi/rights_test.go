@@ -70,6 +70,7 @@ var rightsTable = []rightsRow{
 	{"unbind", "DELETE exchanges/$T/bindings?destination=$T&to_exchange=true", "", []string{"manage $T"}},
 	{"list_bindings", "GET exchanges/$T/bindings", "", []string{"any $T"}},
 	{"list_queue_bindings", "GET queues/$O/bindings", "", []string{"any $O"}},
+	{"whoami", "GET whoami", "", nil},
 	{"openapi", "GET openapi.json", "", nil},
 }
 

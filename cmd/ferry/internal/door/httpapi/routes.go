@@ -80,6 +80,7 @@ var routes = []*route{
 	{"list_bindings", "GET", "exchanges/{exchange}/bindings", bindingListParams, body{}, listBindings},
 	{"list_queue_bindings", "GET", "queues/{queue}/bindings", bindingListParams, body{}, listBindings},
 
+	{"whoami", "GET", "whoami", nil, body{}, whoami},
 	{"openapi", "GET", "openapi.json", nil, body{}, describe},
 }
 

@@ -1,0 +1,28 @@
+package broker
+
+import (
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// readIdentity answers the query "identity". The reply has nothing of other users, and no hash of a token.
+func readIdentity(node string, p access.Principal, r rights) transport.QueryReply {
+	u := r.user
+	id := transport.Identity{
+		User: p.User, Login: transport.LoginCertificate, TokenID: p.Token, Node: node,
+		Admin: u.Admin, Publish: u.Publish, Consume: u.Consume, Manage: u.Manage, Look: u.Look,
+		PublishRate: uint32(u.PublishRate), Connections: uint32(u.Connections),
+	}
+	switch {
+	case p.Token != "":
+		id.Login = transport.LoginToken
+	case p.User == access.AnonymousUser:
+		id.Login, id.WithoutUsers = transport.LoginNone, r.rules.Revision() == 0
+	}
+	for _, t := range u.Tokens {
+		if t.ID == p.Token && !t.Expires.IsZero() {
+			id.TokenExpiresMs = t.Expires.UnixMilli()
+		}
+	}
+	return transport.QueryReply{Stale: true, Body: transport.Marshal(&id)}
+}

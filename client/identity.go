@@ -1,0 +1,47 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// Login is how a client has logged in.
+type Login string
+
+const (
+	LoginNone        Login = transport.LoginNone // it has no credentials, and is the user "anonymous"
+	LoginToken       Login = transport.LoginToken
+	LoginCertificate Login = transport.LoginCertificate
+)
+
+// Identity says who a Conn is to the cluster, and what it may do.
+type Identity struct {
+	User         string
+	Login        Login
+	TokenID      string       // with LoginToken
+	TokenExpires time.Time    // zero: never
+	WithoutUsers bool         // the cluster has no users, so every client may do everything
+	Rights       *access.User // with the limits, and without tokens
+	Node         string       // that has answered
+}
+
+// Identity returns the user of the Conn with its rights. It needs no right. A node with an older build
+// tells only User and Node: Login is "" then, and Rights is nil.
+func (c *Conn) Identity(ctx context.Context, opts ...ReadOption) (Identity, error) {
+	if to := c.contact.Load(); to.version == 0 { // such a node would ask for the right admin
+		return Identity{User: cmp.Or(to.user, access.AnonymousUser), Node: c.Node()}, nil
+	}
+	var r transport.Identity
+	if err := c.query(ctx, "read identity", transport.Query{Kind: transport.QueryIdentity}, &r, opts); err != nil {
+		return Identity{}, err
+	}
+	return Identity{
+		User: r.User, Login: Login(r.Login), TokenID: r.TokenID, TokenExpires: timeOf(r.TokenExpiresMs), WithoutUsers: r.WithoutUsers, Node: r.Node,
+		Rights: &access.User{Name: r.User, Admin: r.Admin, Publish: r.Publish, Consume: r.Consume, Manage: r.Manage, Look: r.Look,
+			PublishRate: int(r.PublishRate), Connections: int(r.Connections)},
+	}, nil
+}
