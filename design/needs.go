@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/duration"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -202,16 +203,16 @@ func (n *Needs) Fields() []Field {
 		{"rate", "messages published a second", number(&n.Rate)},
 		{"peak", "a higher rate for a limited time, like 1000/10m", peak(&n.Peak)},
 		{"size", "size of a message, headers included", size(&n.Size)},
-		{"handler", "mean time for which a handler works on a message", duration(&n.Handler)},
-		{"handler-p99", "99 % of the messages take at most this time (default: five times --handler)", duration(&n.HandlerP99)},
+		{"handler", "mean time for which a handler works on a message", period(&n.Handler)},
+		{"handler-p99", "99 % of the messages take at most this time (default: five times --handler)", period(&n.HandlerP99)},
 		{"failures", "share of the attempts that fail", share(&n.Failures)},
 		{"rejected", "share of the messages that can never succeed", share(&n.Rejected)},
-		{"consumers-away", "longest outage of all consumers", duration(&n.ConsumersAway)},
-		{"downstream-away", "longest outage of a service that the handlers call", duration(&n.DownstreamAway)},
-		{"dedup-window", "how long a producer may take to publish a message again", duration(&n.DedupWindow)},
-		{"wait-p99", "99 % of the messages must be delivered within this time", duration(&n.WaitP99)},
-		{"drain", "time until the backlog of an outage must be gone", duration(&n.Drain)},
-		{"ttl", "time after which a message is worthless", duration(&n.TTL)},
+		{"consumers-away", "longest outage of all consumers", period(&n.ConsumersAway)},
+		{"downstream-away", "longest outage of a service that the handlers call", period(&n.DownstreamAway)},
+		{"dedup-window", "how long a producer may take to publish a message again", period(&n.DedupWindow)},
+		{"wait-p99", "99 % of the messages must be delivered within this time", period(&n.WaitP99)},
+		{"drain", "time until the backlog of an outage must be gone", period(&n.Drain)},
+		{"ttl", "time after which a message is worthless", period(&n.TTL)},
 		{"groups", "number of message groups, such as customers whose messages must stay in order", count(&n.Groups)},
 		{"hottest", "share of the messages that belong to the largest group (default: all groups are equal)", share(&n.Hottest)},
 		{"durability", "disk, or memory, which confirms faster and loses the last seconds if a majority of the nodes crashes", durability(&n.Durability)},
@@ -268,16 +269,8 @@ func count(at *int) Value {
 	}, strconv.Itoa}
 }
 
-func duration(at *time.Duration) Value {
-	return value[time.Duration]{at, "duration", parseDuration, durationText}
-}
-
-func parseDuration(text string) (time.Duration, error) {
-	v, err := time.ParseDuration(text)
-	if err != nil {
-		return 0, errors.New("want a duration like 500ms, 1m30s or 24h")
-	}
-	return v, nil
+func period(at *time.Duration) Value {
+	return value[time.Duration]{at, "duration", duration.Parse, durationText}
 }
 
 func durability(at *client.Durability) Value {
@@ -312,7 +305,7 @@ func peak(at *Peak) Value {
 		}
 		rate, long, _ := strings.Cut(text, "/")
 		if p.Rate, err = strconv.ParseFloat(strings.TrimSpace(rate), 64); err == nil {
-			p.For, err = parseDuration(strings.TrimSpace(long))
+			p.For, err = duration.Parse(strings.TrimSpace(long))
 		}
 		if err != nil {
 			return Peak{}, errors.New("want a rate and a duration, like 1000/10m")

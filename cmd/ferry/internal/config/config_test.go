@@ -95,7 +95,7 @@ func TestMistakes(t *testing.T) {
 		{args: []string{"--memory-limit", "1MiB"}, want: "--memory-limit: 1MiB is less than 32MiB"},
 		{args: []string{"--memory-limit", "101%"}, want: `--memory-limit: "101%" is not a percentage between 1% and 100%`},
 		{args: []string{"--message-max", "1025KiB"}, want: "--message-max: 1025KiB is not between 1KiB and 1MiB"},
-		{args: []string{"--message-max", "1MB"}, want: `--message-max: "1MB" is not a size`},
+		{args: []string{"--message-max", "1M"}, want: `--message-max: "1M" is not a size`},
 		{args: []string{"--message-max", "99999999999GiB"}, want: "too large"},
 		{args: []string{"--connections", "0"}, want: "--connections"},
 		{args: []string{"--disk-low", "60%"}, want: `--disk-low: "60%" is not a percentage`},

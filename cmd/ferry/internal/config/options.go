@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 // option is a setting: its name, parser and printer.
@@ -59,7 +60,7 @@ func options(c *Config) []*option {
 		text("audit-log", &c.AuditLog, "file for the audit log, as JSON lines (default: the log, with audit=true)"),
 		number("machine-version", &c.MachineVersion, "limit of the cluster's machine version; the version in force, on one node, keeps a downgrade possible; 0: no limit"),
 		text("log-store", &c.LogStore, "store of the Raft log: wal or boltdb"),
-		duration("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
+		timeout("store-deadline", &c.StoreDeadline, "stop the node when a write to the log takes longer"),
 		size("snapshot-bytes", &c.SnapshotBytes, "log written between two snapshots; by default at most a quarter of the memory limit"),
 		size("trailing-bytes", &c.TrailingBytes, "log kept behind a snapshot for slow nodes"),
 		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB"),
@@ -73,11 +74,11 @@ func options(c *Config) []*option {
 		number("trace-events", &c.TraceEvents, "number of message events that are kept in memory for ferry trace, divided among the shards of the node; 0: none"),
 		text("log-level", &c.LogLevel, "debug, info, warn or error"),
 		text("log-format", &c.LogFormat, "text or json"),
-		duration("raft-heartbeat-timeout", &c.HeartbeatTimeout, "time without a message of the leader until a node starts an election (default: 1s, or --raft-election-timeout if that is shorter)"),
-		duration("raft-election-timeout", &c.ElectionTimeout, "time until a candidate repeats an election without a result (default: 1s, or --raft-heartbeat-timeout if that is longer)"),
-		duration("raft-leader-lease-timeout", &c.LeaderLeaseTimeout, "time without a quorum until a leader steps down (default: 1s, or --raft-heartbeat-timeout if that is shorter)"),
-		duration("raft-commit-timeout", &c.CommitTimeout, "time until an idle leader sends its commit index"),
-		duration("shutdown-timeout", &c.ShutdownTimeout, "limit of a clean stop"),
+		timeout("raft-heartbeat-timeout", &c.HeartbeatTimeout, "time without a message of the leader until a node starts an election (default: 1s, or --raft-election-timeout if that is shorter)"),
+		timeout("raft-election-timeout", &c.ElectionTimeout, "time until a candidate repeats an election without a result (default: 1s, or --raft-heartbeat-timeout if that is longer)"),
+		timeout("raft-leader-lease-timeout", &c.LeaderLeaseTimeout, "time without a quorum until a leader steps down (default: 1s, or --raft-heartbeat-timeout if that is shorter)"),
+		timeout("raft-commit-timeout", &c.CommitTimeout, "time until an idle leader sends its commit index"),
+		timeout("shutdown-timeout", &c.ShutdownTimeout, "limit of a clean stop"),
 		boolean("pprof", &c.Pprof, "serve /debug/pprof on the HTTP address"),
 		text("console", &c.Console, "web console on the HTTP address: off, read, or write to allow changes (default: read on a loopback address, otherwise off)"),
 		boolean("console-bodies", &c.ConsoleBodies, "show headers and bodies of messages in the web console"),
@@ -117,12 +118,12 @@ func number(name string, p *int, usage string) *option {
 		show: func() string { return strconv.Itoa(*p) }}
 }
 
-func duration(name string, p *time.Duration, usage string) *option {
+func timeout(name string, p *time.Duration, usage string) *option {
 	return &option{name: name, kind: "duration", usage: usage,
 		store: func(s string) error {
-			d, err := time.ParseDuration(s)
+			d, err := duration.Parse(s)
 			if err != nil {
-				return fmt.Errorf("%q is not a duration: want 300ms, 10s or 1m30s", s)
+				return err
 			}
 			*p = d
 			return nil
