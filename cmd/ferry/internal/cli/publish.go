@@ -18,6 +18,7 @@ type publishFlags struct {
 	lines     bool
 	only      string // line numbers
 	raw       bool
+	skipBlank bool
 	noConfirm bool
 }
 
@@ -45,6 +46,7 @@ func (a *app) publish() *cobra.Command {
 	c.Flags().BoolVar(&p.lines, "lines", false, "publish each line as a message")
 	c.Flags().StringVar(&p.only, "only", "", "with --lines: only these lines, like 5-7,12,31-")
 	c.Flags().BoolVar(&p.raw, "raw", false, "with --lines: keep a byte-order mark, and do not decode UTF-16")
+	c.Flags().BoolVar(&p.skipBlank, "skip-blank", false, "with --lines: leave out lines that are empty or have only white space")
 	c.Flags().BoolVar(&p.noConfirm, "no-confirm", false, "send without confirmation: at most once")
 	p.message = addMessage(c)
 	p.message.addReplyTo(c)
@@ -65,6 +67,9 @@ func (a *app) runPublish(ctx context.Context, p *publishFlags, args []string) er
 	}
 	if !p.lines && (p.raw || p.flags.Changed("only")) {
 		return usagef("publish: --only and --raw need --lines")
+	}
+	if !p.lines && p.skipBlank {
+		return usagef("publish: --skip-blank needs --lines")
 	}
 	if err := empty(p.flags, "file"); err != nil {
 		return err
@@ -95,16 +100,16 @@ func (a *app) publishUnconfirmed(ctx context.Context, conn *client.Conn, queue s
 	if conn.Flush(ctx) != nil {
 		return errNotSent
 	}
-	return a.printSent(queue, 1)
+	return a.printSent(queue, 1, blankLines{})
 }
 
 // errNotSent is returned when messages still wait for a connection at the end. They
 // are lost.
 var errNotSent = fmt.Errorf("%w: not everything was sent in time", errUnavailable)
 
-func (a *app) printSent(queue string, sent uint64) error {
+func (a *app) printSent(queue string, sent uint64, blank blankLines) error {
 	if a.json() {
-		return printJSON(a.Out, map[string]any{"queue": queue, "sent": sent})
+		return printJSON(a.Out, blank.addTo(map[string]any{"queue": queue, "sent": sent}))
 	}
 	_, err := fmt.Fprintf(a.Out, "sent %s, unconfirmed\n", api.Count(sent, "message"))
 	return err

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,33 @@ type publishing struct {
 	again bool                    // the input is a file, which can be read again
 
 	awaited sync.WaitGroup // lines that are published and have no outcome yet
+	blank   blankLines
 	outcome
+}
+
+// blankLines counts the lines that are empty or have only white space.
+type blankLines struct{ sent, skipped uint64 }
+
+// addTo adds the counts that are not 0 to the JSON of a result, and returns it.
+func (b blankLines) addTo(result map[string]any) map[string]any {
+	if b.sent > 0 {
+		result["blank"] = b.sent
+	}
+	if b.skipped > 0 {
+		result["skipped"] = b.skipped
+	}
+	return result
+}
+
+// note prints the counts on standard error, because scripts read the lines of the result.
+func (b blankLines) note(a *app) {
+	switch {
+	case a.json():
+	case b.sent > 0:
+		a.say("Sent %s. --skip-blank leaves such lines out.", api.Count(b.sent, "blank line"))
+	case b.skipped > 0:
+		a.say("Skipped %s.", api.Count(b.skipped, "blank line"))
+	}
 }
 
 // outcome counts the confirms and keeps the first failure.
@@ -112,7 +139,7 @@ func isFile(in io.Reader) bool {
 }
 
 // read publishes all lines or the selected ones, also a last one without a line
-// end. Lines that it does not publish become unconfirmed.
+// end. Lines that it does not reach become unconfirmed. Skipped lines keep their numbers.
 func (p *publishing) read(ctx context.Context, in *lines.Reader, only lines.Set, m client.Message) error {
 	for number := uint64(1); only == nil || number <= only.Last(); number++ {
 		body, err := in.Next()
@@ -122,12 +149,21 @@ func (p *publishing) read(ctx context.Context, in *lines.Reader, only lines.Set,
 		if err == nil && only != nil && !only.Has(number) {
 			continue
 		}
+		blank := err == nil && len(bytes.TrimSpace(body)) == 0
+		if blank && p.flags.skipBlank {
+			p.blank.skipped++
+			p.bar.add(len(body) + 1)
+			continue
+		}
 		if err == nil {
 			m.Body = body
 			err = p.publish(ctx, number, m)
 		}
 		if err == nil {
 			p.sent++
+			if blank {
+				p.blank.sent++
+			}
 			continue
 		}
 		p.mu.Lock()
@@ -219,8 +255,9 @@ func (p *publishing) report(ctx context.Context, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	a := p.app
+	defer p.blank.note(a)
 	if p.flags.noConfirm {
-		return errors.Join(err, a.printSent(p.queue, p.sent))
+		return errors.Join(err, a.printSent(p.queue, p.sent, p.blank))
 	}
 	p.unconfirmed.Merge()
 	p.unknown.Merge()
@@ -234,7 +271,7 @@ func (p *publishing) report(ctx context.Context, err error) error {
 		if unknown != "" {
 			v["unknown"] = unknown
 		}
-		err = errors.Join(err, printJSON(a.Out, v))
+		err = errors.Join(err, printJSON(a.Out, p.blank.addTo(v)))
 	} else {
 		text := fmt.Sprintf("confirmed %d of %s", p.confirmed, api.Count(p.sent, "message"))
 		if p.dropped > 0 {

@@ -95,3 +95,22 @@ func TestPermanentRefusal(t *testing.T) {
 	require.Equal(t, ExitRefused, r.code)
 	require.Contains(t, r.err, "no common protocol version")
 }
+
+func TestBlankLinesAreCountedOrSkipped(t *testing.T) {
+	const input = "\ufeff\r\none\r\n \t\r\n two \n\n"
+	n := newFakeNode(t)
+	r := n.run(ExitOK, input, "publish", "q", "--lines")
+	require.Equal(t, "confirmed 5 of 5 messages\n", r.out)
+	require.Equal(t, "Sent 3 blank lines. --skip-blank leaves such lines out.\n", r.err)
+	require.Equal(t, []string{"", "one", " \t", " two ", ""}, n.published())
+	require.JSONEq(t, `{"queue":"q","sent":5,"blank":3}`, n.run(ExitOK, input, "publish", "q", "--lines", "--no-confirm", "-o", "json").out)
+
+	n = newFakeNode(t)
+	require.Equal(t, "Skipped 3 blank lines.\n", n.run(ExitOK, input, "publish", "q", "--lines", "--skip-blank").err)
+	r = n.run(ExitOK, input, "publish", "q", "--lines", "--skip-blank", "--only", "3-4", "-o", "json")
+	require.JSONEq(t, `{"queue":"q","sent":1,"confirmed":1,"dropped":0,"failed":0,"skipped":1}`, r.out)
+	require.Equal(t, []string{"one", " two ", " two "}, n.published())
+
+	n.change(func() { n.results[transport.OpPublish] = transport.Result{Index: 9, Code: api.CodeInvalid} })
+	require.Contains(t, n.run(ExitRefused, input, "publish", "q", "--lines", "--skip-blank").out, "not stored: lines 2,4\n")
+}
