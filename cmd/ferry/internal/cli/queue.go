@@ -168,8 +168,8 @@ func (a *app) printQueues(queues []view.Queue) error {
 	}
 	rows := make([][]string, 0, len(queues))
 	for _, q := range queues {
-		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes),
-			consumersText(q), count(q.Published), count(q.Acked), queueState(q), q.Shard, q.Durability})
+		rows = append(rows, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Waiting()), bytesText(q.Bytes),
+			consumersText(q), count(q.Published), count(q.Acked), q.State(), q.Shard, q.Durability})
 	}
 	head := []string{"NAME", "READY", "LEASED", "WAITING", "BYTES", "CONSUMERS", "PUBLISHED", "ACKED", "STATE"}
 	if slices.ContainsFunc(queues, func(q view.Queue) bool { return q.AMQPName != "" }) {

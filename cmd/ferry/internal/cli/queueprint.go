@@ -22,7 +22,7 @@ func printQueue(w io.Writer, q view.Queue, options ...string) error {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))
 	}
 	pairs = append(pairs,
-		"State", queueState(q),
+		"State", q.State(),
 		"Ready", count(q.Ready),
 		"Leased", count(q.Leased),
 		"Scheduled", count(q.Scheduled),
@@ -196,17 +196,4 @@ func consumersText(q view.Queue) string {
 		text += " (polled)"
 	}
 	return text
-}
-
-// queueState returns the first reason why the queue delivers nothing, or "running".
-func queueState(q view.Queue) string {
-	switch {
-	case q.Subscription != nil && q.Subscription.Stopped:
-		return "stopped"
-	case q.Paused:
-		return "paused"
-	case q.Breaker.State == client.BreakerOpen.String():
-		return "breaker open"
-	}
-	return "running"
 }

@@ -283,7 +283,7 @@ func (a *app) topicSubscriptions() *cobra.Command {
 				q.Unapplied = a.unapplied
 				queues = append(queues, q)
 				rows = append(rows, []string{q.Name, info.Filter, kindText(info), count(q.Ready), count(q.Leased),
-					bytesText(q.Bytes), count(q.Published), count(q.Missed), queueState(q)})
+					bytesText(q.Bytes), count(q.Published), count(q.Missed), q.State()})
 			}
 			if a.json() {
 				return printJSON(a.Out, queues)

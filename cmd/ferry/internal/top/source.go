@@ -1,0 +1,104 @@
+package top
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
+)
+
+// Sample is what a cluster has answered at one time.
+type Sample struct {
+	Queues   []client.QueueInfo
+	Nodes    []view.TopNode
+	Problems []string
+}
+
+// Source reads a sample. It is not called concurrently.
+type Source func(context.Context) (Sample, error)
+
+// Cluster reads samples from a cluster. It connects when it has no connection.
+type Cluster struct {
+	Dial    func(context.Context) (*client.Conn, error)
+	Prefix  string        // of the queues
+	Timeout time.Duration // for one sample
+
+	conn *client.Conn
+}
+
+// Read is a Source.
+func (c *Cluster) Read(ctx context.Context) (Sample, error) {
+	if c.conn != nil && c.conn.Err() != nil {
+		c.Close()
+	}
+	if c.conn == nil {
+		conn, err := c.Dial(ctx)
+		if err != nil {
+			return Sample{}, err
+		}
+		c.conn = conn
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+	defer cancel()
+	// The counters are read last, so that they belong to the time at which Read returns.
+	info, err := c.conn.Cluster(ctx)
+	if err != nil {
+		return Sample{}, err
+	}
+	s := Sample{Nodes: nodesOf(info), Problems: problemsOf(info)}
+	var missing []string
+	for q, err := range c.conn.Queues(ctx, c.Prefix, client.MissingShards(&missing)) {
+		if err != nil {
+			return Sample{}, err
+		}
+		s.Queues = append(s.Queues, q)
+	}
+	for _, shard := range missing {
+		s.Problems = append(s.Problems, fmt.Sprintf("The queues of shard %s are missing, because it does not answer: see ferry cluster status.", shard))
+	}
+	return s, nil
+}
+
+// Close closes the connection, if there is one.
+func (c *Cluster) Close() {
+	if c.conn != nil {
+		_ = c.conn.Close() // nothing was sent that could be lost
+		c.conn = nil
+	}
+}
+
+// nodesOf returns the nodes, ordered by name. A node is healthy if all its replicas are.
+func nodesOf(info client.ClusterInfo) []view.TopNode {
+	nodes := map[string]view.TopNode{}
+	for _, g := range info.Groups {
+		for _, m := range g.Members {
+			n, seen := nodes[m.Node]
+			n.Name, n.Healthy = m.Node, m.Healthy && (n.Healthy || !seen)
+			if m.Leader {
+				n.Leads++
+			}
+			nodes[m.Node] = n
+		}
+	}
+	return slices.SortedFunc(maps.Values(nodes), func(a, b view.TopNode) int { return strings.Compare(a.Name, b.Name) })
+}
+
+// problemsOf returns the alarms of the leaders, which explain why nothing is published.
+func problemsOf(info client.ClusterInfo) (problems []string) {
+	for _, g := range info.Groups {
+		if len(g.Alarms) == 0 {
+			continue
+		}
+		who := "The cluster"
+		if g.Shard != "" {
+			who = "Shard " + g.Shard
+		}
+		problems = append(problems, fmt.Sprintf("%s refuses messages. Alarms: %s.", who, strings.Join(g.Alarms, ", ")))
+	}
+	return problems
+}

@@ -1,0 +1,57 @@
+package view
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// Top is the JSON of a frame of `ferry top`.
+type Top struct {
+	Time     time.Time  `json:"time"`
+	Answered bool       `json:"answered"` // if not, it has only the time and a problem
+	Problems []string   `json:"problems,omitempty"`
+	Nodes    []TopNode  `json:"nodes"`
+	Total    TopFigures `json:"total"`
+	Queues   []TopQueue `json:"queues"`
+}
+
+// TopNode is a node in a Top.
+type TopNode struct {
+	Name    string `json:"name"`
+	Healthy bool   `json:"healthy"`
+	Leads   int    `json:"leads"` // number of shards
+}
+
+// TopQueue is a queue in a Top.
+type TopQueue struct {
+	Name  string `json:"name"`
+	State string `json:"state"`
+	Shard string `json:"shard,omitempty"`
+	TopFigures
+}
+
+// TopFigures are the figures of a queue, or of all.
+type TopFigures struct {
+	Ready     uint64 `json:"ready"`
+	Leased    uint64 `json:"leased"`
+	Waiting   uint64 `json:"waiting"`
+	Bytes     uint64 `json:"bytes"`
+	Consumers int    `json:"consumers_connected"`
+	TopRates
+}
+
+// TopRates are the messages a second since the frame before. A rate that is unknown is nil.
+type TopRates struct {
+	Published *float64 `json:"published_per_second"`
+	Delivered *float64 `json:"delivered_per_second"`
+	Acked     *float64 `json:"acked_per_second"`
+	Dead      *float64 `json:"dead_per_second"`
+}
+
+// TopQueueOf converts a queue, without rates.
+func TopQueueOf(info client.QueueInfo) TopQueue {
+	q := QueueOf(info)
+	return TopQueue{Name: q.Name, State: q.State(), Shard: q.Shard, TopFigures: TopFigures{
+		Ready: q.Ready, Leased: q.Leased, Waiting: q.Waiting(), Bytes: q.Bytes, Consumers: q.Consumers - q.Detached}}
+}
