@@ -23,10 +23,10 @@ func checkArguments(use string) cobra.PositionalArgs {
 	return func(c *cobra.Command, args []string) error {
 		path := pathOf(c)
 		for i, arg := range args {
-			if i >= len(words) && (len(words) == 0 || !strings.HasSuffix(words[len(words)-1], "...")) {
+			word, ok := wordOf(words, i)
+			if !ok {
 				return usagef("%s: one argument too many: %q", path, arg)
 			}
-			word := strings.Trim(words[min(i, len(words)-1)], "[.]")
 			if fault := argumentFault(word, arg); fault != "" {
 				return usagef("%s: %s %q: %s", path, word, arg, fault)
 			}
@@ -36,6 +36,14 @@ func checkArguments(use string) cobra.PositionalArgs {
 		}
 		return nil
 	}
+}
+
+// wordOf returns the word of a line of use that stands for argument i, if the command takes so many.
+func wordOf(words []string, i int) (word string, ok bool) {
+	if i >= len(words) && (len(words) == 0 || !strings.HasSuffix(words[len(words)-1], "...")) {
+		return "", false
+	}
+	return strings.Trim(words[min(i, len(words)-1)], "[.]"), true
 }
 
 // pathOf returns the name of a command without the name of the program.
@@ -198,6 +206,9 @@ func flagError(_ *cobra.Command, err error) error {
 	if !ok {
 		return err
 	}
+	if fault := unitFault(e); fault != nil {
+		return usagef("--%s: %w", e.GetFlag().Name, fault)
+	}
 	return usagef("--%s: %q %s", e.GetFlag().Name, e.GetValue(), parseFault(e))
 }
 
@@ -205,8 +216,6 @@ func parseFault(e *pflag.InvalidValueError) string {
 	switch kind := e.GetFlag().Value.Type(); {
 	case errors.Is(e, strconv.ErrRange):
 		return "is out of range"
-	case kind == "duration":
-		return "is no duration like 500ms, 1m30s or 24h"
 	case strings.HasPrefix(kind, "uint"):
 		return "is no whole number of 0 and more"
 	case strings.HasPrefix(kind, "int"):
@@ -217,16 +226,6 @@ func parseFault(e *pflag.InvalidValueError) string {
 		return "is neither true nor false"
 	}
 	return "is not possible: " + e.Unwrap().Error()
-}
-
-// checkAllArguments sets the checks of arguments for a command and all below it.
-func checkAllArguments(c *cobra.Command) {
-	if c.Args == nil {
-		c.Args = checkArguments(c.Use)
-	}
-	for _, sub := range c.Commands() {
-		checkAllArguments(sub)
-	}
 }
 
 // words makes a shell complete the value of a flag.

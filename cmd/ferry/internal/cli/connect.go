@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 const (
@@ -41,10 +42,10 @@ func (a *app) remote(c *cobra.Command) *cobra.Command {
 }
 
 func parseTimeout(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
+	d, err := duration.Parse(text)
 	switch {
 	case err != nil:
-		return 0, fmt.Errorf("%q is no duration like 500ms, 1m30s or 24h", text)
+		return 0, err
 	case d <= 0:
 		return 0, fmt.Errorf("%v is not above 0", d)
 	}

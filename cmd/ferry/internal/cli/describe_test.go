@@ -16,7 +16,11 @@ func describeCommands() (all []string) {
 	for _, c := range withSubcommands(commandTree()) {
 		all = append(all, strings.Join(append([]string{c.CommandPath()}, strings.Fields(c.Use)[1:]...), " "))
 		c.Flags().VisitAll(func(f *pflag.Flag) {
-			line := fmt.Sprintf("%s --%s %s default=%q", c.CommandPath(), f.Name, f.Value.Type(), f.DefValue)
+			byDefault := f.DefValue
+			if byDefault == "0" && f.Value.String() == "0s" {
+				byDefault = "0s" // the same duration
+			}
+			line := fmt.Sprintf("%s --%s %s default=%q", c.CommandPath(), f.Name, f.Value.Type(), byDefault)
 			if f.Shorthand != "" {
 				line += " short=-" + f.Shorthand
 			}

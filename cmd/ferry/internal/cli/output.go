@@ -17,8 +17,16 @@ const (
 // formatted adds the flag for the format of the output.
 func (a *app) formatted(c *cobra.Command) *cobra.Command {
 	c.Flags().StringVarP(&a.flags.output, "output", "o", outputTable, "table or json")
+	asJSON := c.Flags().Bool(outputJSON, false, "the same as --output json")
+	c.Flag(outputJSON).Hidden = true
 	run := c.RunE
 	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if *asJSON {
+			if c.Flags().Changed("output") && !a.json() {
+				return usagef("--json: it cannot be used with --output %q", a.flags.output)
+			}
+			a.flags.output = outputJSON
+		}
 		if err := checkOutput(a.flags.output); err != nil {
 			return err
 		}

@@ -116,7 +116,6 @@ func (a *app) root() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.NoArgs,
-		RunE:          help,
 		PersistentPreRunE: func(*cobra.Command, []string) error {
 			a.ran = true
 			return nil
@@ -137,9 +136,10 @@ func (a *app) root() *cobra.Command {
 	}
 	add("nodes", a.dev(), a.server(), a.secure(), a.health(), a.doctor(), a.jepsen())
 	add("messages", a.publish(), a.consume(), a.request(), a.reply(), a.message(), a.dlq(), a.bench())
-	add("admin", a.choose(), a.design(), a.queue(), a.topic(), exchangeGroup(a), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), a.explain(), a.trace(), a.cluster(), a.shard(), a.user(), a.access(), a.console(), a.backup(), a.log())
+	add("admin", a.choose(), a.design(), a.queue(), a.topic(), exchangeGroup(a), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), topCommand(a), a.explain(), a.trace(), a.cluster(), a.shard(), a.user(), whoamiCommand(a), a.access(), a.console(), a.backup(), a.log())
 	add("", a.version(), a.raftAlone())
-	checkAllArguments(root)
+	addVersionFlag(root)
+	applyConventions(a, root)
 	return root
 }
 

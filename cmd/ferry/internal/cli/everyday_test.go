@@ -1,0 +1,89 @@
+package cli
+
+import (
+	"encoding/json"
+	"net"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// completions returns what a shell gets for a line, without the directive.
+func completions(t *testing.T, url, line string) string {
+	t.Helper()
+	r := ferry(t, map[string]string{"FERRY_URL": url}, "", append([]string{"__complete"}, strings.Split(line, " ")...)...)
+	require.Equal(t, ExitOK, r.code, r.err)
+	require.Equal(t, "Completion ended with directive: ShellCompDirectiveNoFileComp\n", r.err, line)
+	return strings.Join(strings.Fields(strings.TrimSuffix(r.out, ":4\n")), " ")
+}
+
+func TestEverydayCommands(t *testing.T) {
+	d := startDev(t)
+	d.run(t, ExitOK, "", "queue", "create", "orders", "--ttl", "7d", "--max-bytes", "1GB", "--timeout", "1d")
+	d.run(t, ExitOK, "", "topic", "create", "offers")
+	d.run(t, ExitOK, "", "exchange", "create", "outside")
+
+	t.Run("units", func(t *testing.T) {
+		var q view.Queue
+		require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "queue", "show", "orders", "--json").out), &q))
+		require.EqualValues(t, 7*24*3600*1000, q.TTLMillis)
+		require.EqualValues(t, 1e9, q.MaxBytes)
+	})
+	t.Run("whoami", func(t *testing.T) {
+		require.Regexp(t, `^User: +anonymous\nLogin: +without credentials\nRights: +all, because the cluster has no users\nNode: +\w+\n`, d.run(t, ExitOK, "", "whoami").out)
+		require.Contains(t, d.run(t, ExitOK, "", "whoami", "--json").out, `"login":"none","without_users":true,"rights":{"admin":true,`)
+	})
+	t.Run("top", func(t *testing.T) {
+		d.run(t, ExitOK, "a\nb\nc\n", "publish", "orders", "--lines")
+		d.run(t, ExitOK, "", "consume", "orders", "--count", "1")
+		var f view.Top
+		require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "top", "ord", "-n", "1", "--interval", "100ms", "--json").out), &f))
+		require.Len(t, f.Nodes, 3)
+		require.Len(t, f.Queues, 1)
+		require.EqualValues(t, 2, f.Total.Ready)
+		require.Equal(t, new(0.0), f.Total.Delivered, "the node counts deliveries")
+		require.Contains(t, d.run(t, ExitUsage, "", "top", "--sort", "colour", "--interval", "0").err, "2 mistakes")
+	})
+	t.Run("completion", func(t *testing.T) {
+		for line, want := range map[string]string{
+			"consume o": "orders orders.dlq", "publish o": "offers orders orders.dlq", "queue show orders.": "orders.dlq",
+			"topic delete ": "offers", "exchange show ou": "outside", "exchange bind outside ord": "orders orders.dlq", "top or": "orders orders.dlq",
+			"dlq redrive orders --to orders.": "orders.dlq", "user grant ": "anonymous",
+			"queue create o": "", "topic subscribe offers o": "", "publish orders o": "", "consume orders o": "",
+		} {
+			require.Equal(t, want, completions(t, d.url, line), line)
+		}
+		require.Equal(t, "offers", completions(t, "nonsense", "topic show --url "+d.url+" o"))
+	})
+}
+
+func TestCompletionIsSilentWithoutAnAnswer(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	url := "ferry://" + l.Addr().String()
+	require.Empty(t, completions(t, url, "consume "), "it accepts, and says nothing")
+	require.NoError(t, l.Close())
+	require.Empty(t, completions(t, url, "consume "))
+	require.Empty(t, completions(t, "nonsense", "consume "))
+	n := newFakeNode(t)
+	require.Empty(t, completions(t, n.url, "consume --credentials missing.cred "))
+	n.change(func() { n.refuses = api.CodeDenied })
+	require.Empty(t, completions(t, n.url, "consume "))
+}
+
+func TestCompletionOffersOnlyNamesThatMeanNothingToAShell(t *testing.T) {
+	n := newFakeNode(t)
+	n.replies[transport.QueryQueues] = transport.QueueList{Queues: []api.QueueInfo{{Name: "$HOME"}, {Name: "a\nb"}, {Name: "fine"}}}
+	require.Equal(t, "fine", completions(t, n.url, "consume "))
+}
+
+func TestWhoamiAtAnOlderNode(t *testing.T) {
+	n := newFakeNode(t)
+	require.Contains(t, n.run(ExitOK, "", "whoami").out, "unknown: the node runs an older build")
+	require.JSONEq(t, `{"user":"anonymous","without_users":false,"node":"n1"}`, n.run(ExitOK, "", "whoami", "-o", "json").out)
+}

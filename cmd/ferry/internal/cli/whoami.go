@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func whoamiCommand(a *app) *cobra.Command {
+	c := &cobra.Command{
+		Use:   "whoami",
+		Short: "Show your user, your rights and the node that answers",
+	}
+	stale := staleFlag(c)
+	c.RunE = func(cmd *cobra.Command, _ []string) error {
+		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			id, err := conn.Identity(ctx, a.readOptions(*stale)...)
+			if err != nil {
+				return err
+			}
+			if a.json() {
+				return printJSON(a.Out, view.IdentityOf(id))
+			}
+			return fields(a.Out, identityFields(id, &a.flags.target)...)
+		})
+	}
+	return a.remote(c)
+}
+
+func identityFields(id client.Identity, t *target) []string {
+	pairs := []string{"User", id.User}
+	if id.Login != "" {
+		pairs = append(pairs, "Login", loginText(id))
+	}
+	if t.credentials != "" {
+		pairs = append(pairs, "Credentials", t.credentials+" (from "+t.credentialsFrom.name("credentials", credentialsVariable)+")")
+	}
+	switch u := id.Rights; {
+	case u == nil:
+		pairs = append(pairs, "Rights", "unknown: the node runs an older build")
+	case id.WithoutUsers:
+		pairs = append(pairs, "Rights", "all, because the cluster has no users")
+	default:
+		pairs = append(pairs, "Rights", orNone(rightsText(u)))
+		if u.PublishRate > 0 {
+			pairs = append(pairs, "Publish rate", api.Count(u.PublishRate, "message")+" a second at each node")
+		}
+		if u.Connections > 0 {
+			pairs = append(pairs, "Connections", some(u.Connections)+" at each node")
+		}
+	}
+	pairs = append(pairs, "Node", id.Node, "URL", t.url)
+	for i := range pairs {
+		pairs[i] = plainText(pairs[i])
+	}
+	return pairs
+}
+
+func loginText(id client.Identity) string {
+	switch {
+	case id.Login == client.LoginNone:
+		return "without credentials"
+	case id.Login != client.LoginToken:
+		return string(id.Login)
+	case id.TokenExpires.IsZero():
+		return "token " + id.TokenID
+	}
+	return "token " + id.TokenID + ", expires " + view.Time(id.TokenExpires)
+}
