@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/visible"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -115,14 +116,14 @@ func (c *conn) identify(h *transport.Hello) {
 // Everything that could control a terminal, or hide other text, is replaced.
 func printable(text string) string {
 	var b strings.Builder
-	for _, r := range text {
-		if !unicode.IsPrint(r) {
-			r = unicode.ReplacementChar
+	for piece, ok := range visible.Pieces(text) {
+		if !ok {
+			piece = string(unicode.ReplacementChar)
 		}
-		if b.Len()+len(string(r)) > api.MaxClientNameBytes {
+		if b.Len()+len(piece) > api.MaxClientNameBytes {
 			break
 		}
-		b.WriteRune(r)
+		b.WriteString(piece)
 	}
 	return b.String()
 }

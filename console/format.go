@@ -5,15 +5,13 @@ import (
 	"html/template"
 	"net/url"
 	"regexp"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
 	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/visible"
 )
 
 var functions = template.FuncMap{
@@ -93,22 +91,5 @@ func agoText(d time.Duration) string {
 	return design.About(d) + " ago"
 }
 
-// shown makes control characters visible, and bytes that are no text. Names, errors and bodies
-// come from programs.
-func shown(s string) string {
-	clean := func(r rune) bool { return r == '\n' || r == '\t' || unicode.IsGraphic(r) }
-	if utf8.ValidString(s) && strings.IndexFunc(s, func(r rune) bool { return !clean(r) }) < 0 {
-		return s
-	}
-	var b strings.Builder
-	for i := 0; i < len(s); {
-		r, n := utf8.DecodeRuneInString(s[i:])
-		if clean(r) && (r != utf8.RuneError || n > 1) {
-			b.WriteString(s[i : i+n])
-		} else {
-			fmt.Fprintf(&b, "\\x%02x", s[i:i+n])
-		}
-		i += n
-	}
-	return b.String()
-}
+// shown escapes what could hide or reorder text. Names, errors and bodies come from programs.
+func shown(s string) string { return visible.Lines(s) }

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/visible"
 )
 
 // table prints rows in aligned columns.
@@ -115,12 +115,7 @@ func some[T ~int | ~uint32 | ~uint64](n T) string {
 
 // plainText quotes text that has more than printable characters, so that it cannot
 // move the cursor of a terminal.
-func plainText(text string) string {
-	if strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) || r == unicode.ReplacementChar }) {
-		return strconv.Quote(text)
-	}
-	return text
-}
+func plainText(text string) string { return visible.Line(text) }
 
 func millisText(ms int64) string { return (time.Duration(ms) * time.Millisecond).String() }
 
