@@ -163,7 +163,11 @@ type ClusterInfo struct {
 	Node      string // the node that answered
 	Groups    []GroupInfo
 	Warnings  []NodeWarning // with Stale, only those of the connected node
+	Usage     []NodeUsage   // of the same nodes, except those with an older build
 }
+
+// NodeUsage is the uptime of a node, and what it uses of memory, disk and open files.
+type NodeUsage = api.NodeUsage
 
 // NodeWarning is a problem in the setup of a node, such as a certificate that expires soon.
 type NodeWarning = api.NodeWarning
@@ -218,7 +222,7 @@ type MemberInfo struct {
 }
 
 func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
-	info := ClusterInfo{ClusterID: hex.EncodeToString(c.ClusterID[:]), Node: c.Node, Warnings: c.Warnings}
+	info := ClusterInfo{ClusterID: hex.EncodeToString(c.ClusterID[:]), Node: c.Node, Warnings: c.Warnings, Usage: c.Usage}
 	for _, g := range c.Groups {
 		voters, healthy := g.Voters()
 		group := GroupInfo{

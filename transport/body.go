@@ -345,6 +345,7 @@ type ClusterInfo struct {
 	// Added later:
 
 	Warnings []api.NodeWarning // of all nodes that answer; if stale, of this one
+	Usage    []api.NodeUsage   // of the same nodes, except those with an older build
 }
 
 // GroupStatus is the status of a group, as its leader or another node sees it.

@@ -120,8 +120,8 @@ func TestDeepElementsAreSkipped(t *testing.T) {
 	group := []byte{0x97, 0, 0xa0, 0, 0, 0, 0xa0, 0x91} // a GroupStatus up to its list of members
 	group = append(group, member...)
 	payload := Marshal(ClusterInfo{Node: "n"})
-	payload = append(append(payload[:len(payload)-2], 0x91), group...)
-	payload = append(payload, 0x90) // no warnings
+	payload = append(append(payload[:len(payload)-3], 0x91), group...)
+	payload = append(payload, 0x90, 0x90) // no warnings and no usage
 	var info ClusterInfo
 	if err := info.Decode(payload); err != nil || info.Groups[0].Members[0].Node != "n" {
 		t.Errorf("%+v, %v", info, err)

@@ -8,6 +8,7 @@ type Cluster struct {
 	Node      string        `json:"answered_by"`
 	Groups    []Group       `json:"groups"`
 	Warnings  []NodeWarning `json:"warnings,omitempty"`
+	Usage     []NodeUsage   `json:"usage,omitempty"`             // of the nodes that answer
 	Unapplied uint64        `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
 
 	// Only in a cluster with shards:
@@ -21,6 +22,18 @@ type NodeWarning struct {
 	Kind    string `json:"kind"`
 	Problem string `json:"problem"`
 	Remedy  string `json:"remedy"`
+}
+
+// NodeUsage is what a node uses of its machine. 0 means unknown, or no limit.
+type NodeUsage struct {
+	Node           string `json:"node"`
+	UptimeMs       uint64 `json:"uptime_ms"`
+	MemoryBytes    uint64 `json:"memory_bytes"`
+	MemoryLimit    uint64 `json:"memory_limit_bytes"`
+	DiskFree       uint64 `json:"disk_free_bytes"`
+	DiskTotal      uint64 `json:"disk_total_bytes"`
+	OpenFiles      uint64 `json:"open_files"`
+	OpenFilesLimit uint64 `json:"open_files_limit"`
 }
 
 // Group is a Raft group.
@@ -66,6 +79,9 @@ func ClusterOf(info client.ClusterInfo) Cluster {
 	v := Cluster{ClusterID: info.ClusterID, Node: info.Node, Groups: []Group{}}
 	for _, w := range info.Warnings {
 		v.Warnings = append(v.Warnings, NodeWarning(w))
+	}
+	for _, u := range info.Usage {
+		v.Usage = append(v.Usage, NodeUsage(u))
 	}
 	for _, g := range info.Groups {
 		w := Group{Group: g.Group, Leader: g.Leader, Term: g.Term, CommitIndex: g.CommitIndex,

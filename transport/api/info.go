@@ -155,3 +155,16 @@ type NodeWarning struct {
 	Problem string
 	Remedy  string `body:"required"`
 }
+
+// NodeUsage is what a node uses of its machine. A value is 0 if the system does not tell it. Nodes
+// that share a process, as in `ferry dev`, each report its memory and files.
+type NodeUsage struct {
+	Node           string
+	UptimeMs       uint64
+	MemoryBytes    uint64 // live data at the last garbage collection, which the memory alarm watches
+	MemoryLimit    uint64 // 0: none
+	DiskFree       uint64 // bytes, on the file system of the data folder
+	DiskTotal      uint64
+	OpenFiles      uint64
+	OpenFilesLimit uint64 `body:"required"`
+}

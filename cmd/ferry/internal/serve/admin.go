@@ -49,7 +49,7 @@ func (a admin) Status(ctx context.Context, stale bool) (transport.ClusterInfo, e
 	if !stale {
 		nodes = nodesOf(l, info.Groups[0].Members)
 	}
-	info.Warnings = a.warningsOf(ctx, nodes)
+	info.Warnings, info.Usage = a.reportsOf(ctx, nodes)
 	return info, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -27,6 +28,7 @@ type node struct {
 	plain    *slog.Logger
 	registry *prometheus.Registry
 	failed   chan error // gets one value if the node cannot continue
+	started  time.Time
 	files    openFiles
 	disk     *disk
 	budget   *budget.Budget
@@ -58,6 +60,7 @@ func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *s
 		traces:   traces{events: c.TraceEvents},
 		caughtUp: catchUp{groups: map[uint32]progress{}},
 		files:    filesOf(c),
+		started:  time.Now(),
 		disk:     &disk{conf: c, reserve: reserve},
 		budget:   budgetOf(c),
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
@@ -244,7 +247,7 @@ func (n *node) openBroker() error {
 		})
 	}
 	n.cluster.Peers().Handle(requestStatus, n.admin().onStatus)
-	n.cluster.Peers().Handle(requestWarnings, n.onWarnings)
+	n.cluster.Peers().Handle(requestReport, n.onReport)
 	return errors.Join(n.registry.Register(b.Collector()), n.registry.Register(newLimits(n)),
 		n.registry.Register(prometheus.CollectorFunc(n.collectWarnings)))
 }

@@ -1,15 +1,12 @@
 package serve
 
 import (
-	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -22,14 +19,7 @@ const (
 	warningReload    = "reload_failed"
 	warningMany      = "many_replicas"
 	warningRecovered = "shard_recovered"
-
-	requestWarnings = "warnings"             // answered with a warningsReply
-	warningsTimeout = 300 * time.Millisecond // a frozen node must not hold up the status
 )
-
-type warningsReply struct {
-	Warnings []api.NodeWarning
-}
 
 // warnings returns the warnings of this node.
 func (n *node) warnings() (all []api.NodeWarning) {
@@ -63,29 +53,6 @@ func manyReplicas(count int) string {
 		return ""
 	}
 	return fmt.Sprintf("this node has %d replicas, and more than %d make every one slower", count, api.ManyReplicas)
-}
-
-// onWarnings answers requestWarnings.
-func (n *node) onWarnings(context.Context, string, []byte) ([]byte, error) {
-	return transport.Marshal(&warningsReply{n.warnings()}), nil
-}
-
-// warningsOf returns the warnings of the nodes that answer in time. Older builds have none.
-func (a admin) warningsOf(ctx context.Context, nodes []string) []api.NodeWarning {
-	ctx, cancel := context.WithTimeout(ctx, warningsTimeout)
-	defer cancel()
-	found := make([][]api.NodeWarning, len(nodes))
-	var asking sync.WaitGroup
-	for i, node := range nodes {
-		asking.Go(func() {
-			var reply warningsReply
-			if body, err := a.node.Peers().Request(ctx, node, requestWarnings, nil); err == nil && transport.Unmarshal(body, &reply) == nil {
-				found[i] = reply.Warnings
-			}
-		})
-	}
-	asking.Wait()
-	return withoutRepeats(slices.Concat(found...))
 }
 
 // withoutRepeats keeps only the first warning of the kinds that all nodes have alike.
