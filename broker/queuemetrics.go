@@ -103,7 +103,7 @@ func newQueueFamilies() *queueFamilies {
 		acked:       counter("acked", "Messages that consumers have acked."),
 		dead:        counter("dead", "Messages that became dead letters, by reason. Those from before machine version 2 have the reason unknown."),
 		missed:      counter("missed", "Messages of its topic that a subscription could not accept."),
-		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer."),
+		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer. For a dead-letter queue, the letters that were deleted by age."),
 		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters (drop-oldest)."),
 	}
 }
@@ -214,8 +214,8 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	f.delivered.add(float64(q.Delivered), labels)
 	f.redelivered.add(float64(q.Redelivered), labels)
 	f.acked.add(float64(q.Acked), labels)
+	f.expired.add(float64(q.Expired), labels)
 	if !q.DeadLetters {
-		f.expired.add(float64(q.Expired), labels)
 		f.dropped.add(float64(q.Overflowed), labels)
 	}
 	if q.Subscription {
@@ -224,7 +224,7 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	unknown := q.Dead
 	for i, reason := range api.DeathReasons {
 		unknown -= q.DeadBy[i]
-		if !q.DeadLetters || reason == api.DeathRejected { // nothing else removes a message from a dead-letter queue
+		if !q.DeadLetters || reason == api.DeathRejected { // nothing else dies in a dead-letter queue
 			f.dead.add(float64(q.DeadBy[i]), append(labels[:2:2], reasonLabels[i]))
 		}
 	}

@@ -100,6 +100,7 @@ func advance(now, at command.Clock, v command.Version) command.Clock {
 // endEntry does the work that follows the commands of every entry.
 func (s *State) endEntry() {
 	s.expire()
+	expireLetters(s)
 	s.moveGroups(s.moveParked(s.bounds.Move))
 	s.evictForShortfalls()
 	s.collectDiscarded()
@@ -110,6 +111,7 @@ func (s *State) endEntry() {
 		}
 	}
 	enforceRules(s)
+	setLetterTimers(s)
 	s.bodies.Settled(s.index)
 	s.countMemory()
 }

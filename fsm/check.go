@@ -33,7 +33,7 @@ func (s *View) Check() error {
 func (s *checker) checkAfterEntry() (err error) {
 	memory := uint64(0)
 	s.queues.Scan(func(queueID uint64, q *queue) bool {
-		if err = s.checkNothingDeliverable(q); err != nil {
+		if err = cmp.Or(s.checkNothingDeliverable(q), checkLetterExpiry(s.View, q)); err != nil {
 			err = fmt.Errorf("queue %d: %w", queueID, err)
 		}
 		if _, listed := s.overfull.Get(queueID); err == nil && listed != q.overfull() {
@@ -294,6 +294,7 @@ func (s *checker) checkTimers() (err error) {
 		has(timerSteady, queueID, q.timersAt.steady)
 		has(timerWall, queueID, q.timersAt.wall)
 		has(timerReserved, queueID, q.isolation.until)
+		has(timerLetters, queueID, q.lettersExpireAt)
 		has(timerUnused, queueID, q.lifetime.endsAt)
 		if q.breaker != nil {
 			has(timerBreaker, queueID, q.breaker.until)
@@ -313,7 +314,7 @@ func (s *checker) checkTimers() (err error) {
 	if n := s.detached.Len(); err == nil && n != waiting {
 		err = fmt.Errorf("%d detached sessions, %d in the index", waiting, n)
 	}
-	if all := s.timers.lease.Len() + s.timers.steady.Len() + s.timers.wall.Len(); err == nil && n != all {
+	if all := s.timers.lease.Len() + s.timers.steady.Len() + s.timers.wall.Len() + s.timers.letters.Len(); err == nil && n != all {
 		err = fmt.Errorf("%d timers, %d deadlines", all, n)
 	}
 	return err

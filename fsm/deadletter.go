@@ -22,8 +22,8 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 		return
 	}
 	s.settleRequest(&m, api.CodeDeadLettered)
-	d := &api.Death{Queue: q.name, Reason: reason, Attempts: m.attempts, Failures: m.failures,
-		Error: note, AtMs: s.clock.WallMillis}
+	d := &death{Death: api.Death{Queue: q.name, Reason: reason, Attempts: m.attempts, Failures: m.failures,
+		Error: note, AtMs: s.clock.WallMillis}}
 	if m.more != nil {
 		d.History, d.Forgotten = m.more.history, m.more.forgotten
 	}
@@ -46,6 +46,7 @@ func (s *State) moveToDLQ(q, d *queue, sequence uint64, m message) {
 	s.removeFromQueue(q, sequence, &m)
 	m.attempts, m.failures, m.lastToken, m.lastEnd = 0, 0, 0, api.CauseNone
 	m.expires, m.subqueue, m.flags = millis{}, 0, 0
+	m.markEntered(&s.View)
 	d.ownMessages()
 	d.published++
 	d.bytes += uint64(m.size)

@@ -40,6 +40,7 @@
 // And what each feature adds:
 //
 //	deadletter.go                              messages that failed finally
+//	letterexpiry.go                            dead letters that expire
 //	subqueue.go, group.go, turns.go            subqueues: message groups, priorities and fair tenants
 //	rotation.go                                which consumer gets a message
 //	isolation.go                               messages that may crash their consumers

@@ -65,16 +65,16 @@ type more struct {
 	history   []api.Attempt // the last attempts that ended without success, oldest first
 	forgotten uint32        // attempts before those
 	inCrash   bool          // a consumer was lost while it worked on the message, see isolation.go
-	death     *api.Death    // of a dead letter, also while it is parked
+	death     *death        // of a dead letter, also while it is parked
 
 	delayEnded int64 // wall clock; 0: it was never delayed or scheduled, see age.go
 }
 
 func (m *message) death() *api.Death {
-	if m.more == nil {
+	if m.more == nil || m.more.death == nil {
 		return nil
 	}
-	return m.more.death
+	return &m.more.death.Death
 }
 
 // lastCause returns how the last lease of a message ended, for the answer to a late settle.

@@ -37,6 +37,7 @@ type queue struct {
 	recalled                       []uint64 // see settle.go
 
 	lifetime     lifetime      // see lifetime.go
+	letterExpiry *letterExpiry // of a dead-letter queue; nil: its letters stay
 	isolation    isolation     // see isolation.go
 	breaker      *breaker      // nil: none
 	bucket       *bucket       // nil: no dispatch rate
@@ -56,8 +57,9 @@ type queue struct {
 	reservations *btree.Map[uint64, uint64]  // suspects that wait: sequence number to reserved consumer, or to 0; nil: none
 
 	// Derived from the messages, with the same rules.
-	timed    *timed  // messages that wait for a clock; nil: none
-	timersAt wakings // times of its timers
+	timed           *timed  // messages that wait for a clock; nil: none
+	timersAt        wakings // times of its timers
+	lettersExpireAt int64   // its timerLetters
 
 	memoryCounted uint64 // part of the state's messageMemory, see memory.go
 }
@@ -377,8 +379,9 @@ func (s *State) dissolve(q *queue, why discardReason) {
 	for _, serial := range q.takes.Keys() {
 		removeTake(s, q, s.consumer(serial))
 	}
-	q.timed = nil
+	q.timed, q.letterExpiry = nil, nil
 	s.setTimers(q)
+	setLetterTimer(s, q)
 	if q.window != nil {
 		s.timers.move(timerDedup, q.id, &q.window.armedAt, 0)
 	}

@@ -85,6 +85,7 @@ func (x *restorer) indexTimes(q *queue) {
 	q.eachReturned(watch)
 	q.waiting.Scan(watch)
 	x.s.setTimers(q)
+	setLetterTimer(x.s, q)
 }
 
 // claimBodies counts the references of the messages to their bodies. It returns the sum of

@@ -46,6 +46,7 @@ func rulesChanged(s *State, q *queue, was *api.QueueRules) {
 		q.lifetime.consumed = q.lifetime.consumed && now.AutoDelete
 		renew(s, q)
 	}
+	setLetterExpiry(s, q)
 	s.ownedQueues.add(q)
 	s.overfull.Delete(q.id) // enforceRules looks at it again
 }

@@ -44,9 +44,10 @@ func (l *scriptLine) intake(h command.OpHeader) command.Command {
 			Settings: api.TopicSettings{DedupMs: t.DedupMs, DedupCapacity: t.DedupCapacity}}
 	case "delete-topic": // delete-topic s1 t [if-unused]
 		return &command.TopicDelete{OpHeader: h, Topic: l.word(2), IfUnused: l.flag("if-unused")}
-	case "subscribe": // subscribe s1 t q filter [required] [session] [if-missing] [settings]
+	case "subscribe": // subscribe s1 t q filter [required] [session] [if-missing] [settings] [options]
 		return &command.Subscribe{OpHeader: h, Topic: l.word(2), Queue: l.word(3), Filter: l.word(4),
-			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing"), Durability: l.durability()}
+			Required: l.flag("required"), Session: l.flag("session"), Settings: l.settings(), IfMissing: l.flag("if-missing"), Durability: l.durability(),
+			Options: l.options()}
 	case "route":
 		return l.route(h)
 	case "commit": // commit s1 ack:queue-sequence-token ... publish:q publish:q*3 route:exchange/key ...

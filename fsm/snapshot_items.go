@@ -28,6 +28,7 @@ func (f *frameWriter) queue(q *queue) bool {
 	if f.version.LimitsIsolation() {
 		b = wire.AppendBool(wire.AppendInt(wire.AppendUint(b, q.isolation.consumer), q.isolation.until), q.isolation.lapsed)
 	}
+	b = q.letterExpiry.append(b, f.version)
 	f.b = appendSubscription(appendOptions(b, q, f.version), q)
 	if f.hasUsers && q.subscription != nil {
 		f.b = wire.AppendString(f.b, q.subscription.owner)
@@ -56,6 +57,7 @@ func (x *restorer) queue(c *wire.Cursor) error {
 		s.timers.move(timerReserved, q.id, &q.isolation.until, readDeadline(c))
 		q.isolation.lapsed = c.Bool()
 	}
+	q.letterExpiry = readLetterExpiry(c, s.version)
 	x.options(c, q)
 	x.subscription(c, q)
 	if last, _, ok := s.queues.Max(); ok && last >= q.id {

@@ -215,6 +215,9 @@ func (f *frameWriter) message(o owner, part uint64, sequence uint64, m *message)
 	if f.version.LimitsIsolation() {
 		f.b = wire.AppendBool(f.b, m.more.crashed())
 	}
+	if f.version.KeepsOptions() && m.death() != nil {
+		f.b = wire.AppendUint(f.b, uint64(m.more.death.entered))
+	}
 	return true
 }
 
@@ -238,6 +241,9 @@ func (x *restorer) message(c *wire.Cursor) error {
 			return fmt.Errorf("message %d was in a crash, and has no history", sequence)
 		}
 		m.noteCrash()
+	}
+	if x.s.version.KeepsOptions() && m.death() != nil {
+		m.more.death.entered = int64(c.UintMax(command.MaxClock))
 	}
 	switch part {
 	case partReturned:
@@ -309,8 +315,8 @@ func readMore(c *wire.Cursor) *more {
 	}
 	m := &more{history: readAttempts(c), forgotten: c.Uint32()}
 	if !c.Nil() {
-		m.death = &api.Death{Queue: c.String(), Reason: c.String(), Attempts: c.Uint32(), Failures: c.Uint32(),
-			Error: c.String(), AtMs: int64(c.UintMax(command.MaxClock)), History: readAttempts(c), Forgotten: c.Uint32()}
+		m.death = &death{Death: api.Death{Queue: c.String(), Reason: c.String(), Attempts: c.Uint32(), Failures: c.Uint32(),
+			Error: c.String(), AtMs: int64(c.UintMax(command.MaxClock)), History: readAttempts(c), Forgotten: c.Uint32()}}
 	}
 	return m
 }

@@ -24,7 +24,8 @@ const (
 	timerSteady   timerKind = 11 // a message of a queue waits for the steady clock
 	timerReserved timerKind = 12 // a consumer is no longer reserved for the suspects of a queue
 	timerUnused   timerKind = 13 // an unused queue is deleted
-	timerKinds              = 14
+	timerLetters  timerKind = 14 // a dead letter expires
+	timerKinds              = 15
 )
 
 type timer struct {
@@ -40,6 +41,7 @@ type timer struct {
 // breaker, its rate, its reserved consumer and its lifetime.
 type timers struct {
 	lease, steady, wall *btree.BTreeG[timer]
+	letters             *btree.BTreeG[timer] // on the steady clock, see letterexpiry.go
 	count               [timerKinds]int
 }
 
@@ -51,7 +53,7 @@ func newTimers() timers {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.id, b.id)) < 0
 	}
 	set := func() *btree.BTreeG[timer] { return btree.NewBTreeGOptions(less, noLocks) }
-	return timers{lease: set(), steady: set(), wall: set()}
+	return timers{lease: set(), steady: set(), wall: set(), letters: set()}
 }
 
 func (t *timers) of(kind timerKind) *btree.BTreeG[timer] {
@@ -60,6 +62,8 @@ func (t *timers) of(kind timerKind) *btree.BTreeG[timer] {
 		return t.wall
 	case timerSteady, timerAnswer:
 		return t.steady
+	case timerLetters:
+		return t.letters
 	}
 	return t.lease
 }
@@ -97,8 +101,10 @@ func (s *View) NextDeadline() (d Deadline, ok bool) {
 	} else if t, waits := s.timers.lease.Min(); waits {
 		d.LeaseMillis = roundedDeadline(t.deadline, s.clock.LeaseMillis)
 	}
-	if t, waits := s.timers.steady.Min(); waits {
-		d.SteadyMillis = roundedDeadline(t.deadline, s.clock.SteadyMillis)
+	for _, set := range [...]*btree.BTreeG[timer]{s.timers.steady, s.timers.letters} {
+		if t, waits := set.Min(); waits {
+			d.SteadyMillis = sooner(d.SteadyMillis, roundedDeadline(t.deadline, s.clock.SteadyMillis))
+		}
 	}
 	if t, waits := s.timers.wall.Min(); waits {
 		d.WallMillis = roundedDeadline(t.deadline, s.clock.WallMillis)
@@ -130,7 +136,7 @@ func dueNow(clock int64) int64 {
 // the last entry.
 func (s *View) NeedsClock() bool {
 	n := &s.timers.count
-	return n[timerLease]+n[timerGrace]+n[timerQueue]+n[timerDedup]+n[timerBreaker]+n[timerRate]+n[timerAnswer]+n[timerSteady]+n[timerReserved] > 0
+	return n[timerLease]+n[timerGrace]+n[timerQueue]+n[timerDedup]+n[timerBreaker]+n[timerRate]+n[timerAnswer]+n[timerSteady]+n[timerReserved]+n[timerLetters] > 0
 }
 
 // expire carries out everything that is due on the three clocks, by deadline, kind and ID,

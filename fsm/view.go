@@ -137,6 +137,9 @@ func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m 
 		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
 		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0}
+	if q.letterExpiry != nil {
+		i.ExpiresMillis = s.clock.SteadyOnWall(q.letterExpiry.of(m))
+	}
 	if m.subqueue != 0 {
 		l, _ := q.subqueues.all.Get(m.subqueue)
 		i.Priority, i.Group, i.Tenant = l.priority, l.group, l.tenant

@@ -61,7 +61,7 @@ func sameQueue(q *queue, got api.QueueInfo, now command.Clock, s *fsm.State) err
 		bySequence[info.Place] = info
 	}
 	for _, msg := range q.messages {
-		got, want := bySequence[msg.seq], msg.info(s.Clock())
+		got, want := bySequence[msg.seq], msg.info(q, s.Clock())
 		if text := differences(got, want); text != "" {
 			return fmt.Errorf("message at %d: %s\n%s", msg.seq, text, q)
 		}

@@ -64,6 +64,7 @@ func (c *coverage) note(commands []Command, a fsm.Applied) {
 // look counts the states that the model has now.
 func (c *coverage) look(m *Model) {
 	for _, q := range m.queues {
+		c.see(q.dlq == nil && q.expired > 0, "dead letters that expired")
 		for _, msg := range q.messages {
 			c.see(msg.status == parked, "parked messages")
 			c.see(msg.status == scheduled, "scheduled messages")

@@ -4,6 +4,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (g *generator) topicName(t *rapid.T) string {
@@ -44,6 +45,11 @@ func (g *generator) subscribe(t *rapid.T) Command {
 		Settings: g.settings(t)}
 	if percent(t, "dedup") < 95 {
 		x.Settings.DedupMs, x.Settings.DedupCapacity = 0, 0
+	}
+	if g.m.version >= 3 && percent(t, "options") < 30 {
+		r := g.rules(t)
+		x.Options.Rules = api.QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs,
+			AutoDelete: percent(t, "not for subscriptions") < 10}
 	}
 	if percent(t, "wrong") < 4 {
 		x.Filter = choose(t, "filter", wrongFilters...)

@@ -55,7 +55,8 @@ func (m *Model) moveOrPark(q *queue, msg *message) {
 func (m *Model) moveToDLQ(q *queue, msg *message) {
 	q.remove(msg)
 	q.dead++
-	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, released: msg.released, status: ready, death: msg.death})
+	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, released: msg.released, status: ready, death: msg.death,
+		entered: onlyIf(m.version >= 3, m.clock.SteadyMillis)})
 }
 
 // moveParked moves parked messages to their dead-letter queues in order, as many as fit.

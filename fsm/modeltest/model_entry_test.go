@@ -84,6 +84,7 @@ func (m *Model) finishEntry(effects []fsm.Effect, look Look) {
 	m.runTimers(true)
 	m.expireIDs()
 	m.moveDead(effects, look)
+	m.expireLetters()
 	m.moveParked()
 	m.deadLetterGroup()
 	m.moveDead(effects, look)

@@ -43,7 +43,7 @@ func (m *Model) create(x *command.QueueCreate) Outcome {
 		return answer(code)
 	}
 	q := m.newPair(x.Queue, s)
-	q.options = q.options.after(change)
+	m.setOptions(q, q.options.after(change))
 	if x.Options.Rules.Owned {
 		q.lifetime.owner = m.sessions[x.Session]
 	}

@@ -90,6 +90,7 @@ type message struct {
 	history   []api.Attempt
 	forgotten uint32
 	death     *api.Death
+	entered   int64 // the dead-letter queue, on the steady clock; 0: before version 3
 
 	suspect     bool      // suspected of crashing a consumer
 	crashed     bool      // a consumer was lost while it processed the message; from version 3 on
@@ -116,21 +117,22 @@ func (msg *message) size() uint64 { return msg.draft.Size }
 // queue is a queue. A queue that is deleted and created again is a new one. Its messages
 // are in order of their sequence numbers.
 type queue struct {
-	name      string
-	id        uint64
-	settings  api.QueueSettings // defaults filled in
-	options   options
-	lifetime  lifetime
-	paused    bool
-	gone      bool   // deleted
-	dlq       *queue // dead-letter queue; nil if this is one
-	source    *queue // queue whose dead-letter queue this is
-	messages  []*message
-	subqueues []*subqueue
-	lastSeq   uint64 // last sequence number
-	consumers []*consumer
-	takes     []*consumer // see model_take_test.go
-	available []*consumer // consumers that can take a message, the next one first
+	name          string
+	id            uint64
+	settings      api.QueueSettings // defaults filled in
+	options       options
+	lifetime      lifetime
+	expiringSince command.Clock // when its dead letters began to expire
+	paused        bool
+	gone          bool   // deleted
+	dlq           *queue // dead-letter queue; nil if this is one
+	source        *queue // queue whose dead-letter queue this is
+	messages      []*message
+	subqueues     []*subqueue
+	lastSeq       uint64 // last sequence number
+	consumers     []*consumer
+	takes         []*consumer // see model_take_test.go
+	available     []*consumer // consumers that can take a message, the next one first
 
 	limitsIsolation  bool // the machine version is 3 or later
 	reservation      reservation
@@ -359,7 +361,7 @@ func (q *queue) oldestReady() (since int64) {
 	return since
 }
 
-func (msg *message) info(now command.Clock) fsm.MessageInfo {
+func (msg *message) info(q *queue, now command.Clock) fsm.MessageInfo {
 	onWall := func(steady int64) int64 { return max(1, now.WallMillis+steady-now.SteadyMillis) }
 	i := fsm.MessageInfo{
 		State: api.MessageState(msg.status), Place: msg.seq, ID: msg.id, Bytes: uint32(msg.size()),
@@ -377,6 +379,9 @@ func (msg *message) info(now command.Clock) fsm.MessageInfo {
 		}
 	case msg.steady:
 		i.ExpiresMillis += msg.at
+	}
+	if at := q.letterExpires(msg); at != 0 {
+		i.ExpiresMillis = onWall(at)
 	}
 	if msg.status == leased {
 		i.Token, i.Session, i.Consumer = msg.token, msg.holder.session.id, msg.holder.number

@@ -123,7 +123,7 @@ func (m *Model) subscribe(x *command.Subscribe) Outcome {
 	s, fault := withDefaults(want.Settings)
 	s = adjustSettings(s, x.Required)
 	want.Settings = s
-	t, q := m.topics[x.Topic], m.queues[x.Queue]
+	t, q, change := m.topics[x.Topic], m.queues[x.Queue], api.OptionsChange{Set: x.Options}
 	switch {
 	case !goodName(x.Queue), !goodFilter(x.Filter):
 		return answer(api.CodeInvalid)
@@ -131,12 +131,14 @@ func (m *Model) subscribe(x *command.Subscribe) Outcome {
 		return answer(fault)
 	case !validFor(s, x.Required):
 		return answer(api.CodeInvalid)
+	case !x.Options.Rules.FitSubscription():
+		return answer(api.CodeInvalid)
 	case t == nil:
 		return answer(api.CodeNotFound)
 	case m.topics[x.Queue] != nil:
 		return answer(api.CodeConflict)
 	case q != nil && q.subscription != nil && q.subscription.topic == t && q.subscription.same(want, m.sessions[x.OpHeader.Session]):
-		return m.existing(q.id, q.settings == s, x.IfMissing)
+		return m.existing(q.id, q.settings == s && q.options.after(change).equal(q.options), x.IfMissing)
 	case q != nil && m.version < 2:
 		return answer(api.CodeConflict)
 	case q != nil && q.subscription == nil:
@@ -147,6 +149,7 @@ func (m *Model) subscribe(x *command.Subscribe) Outcome {
 		return Outcome{Code: api.CodeConflict, Cause: api.CauseFilter}
 	}
 	q = m.newPair(x.Queue, s)
+	m.setOptions(q, q.options.after(change))
 	q.subscription = &subscription{topic: t, options: want, required: x.Required}
 	if x.Session {
 		q.subscription.session = m.sessions[x.OpHeader.Session]

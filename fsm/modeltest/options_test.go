@@ -85,7 +85,7 @@ func (m *Model) changeOptions(x *command.QueueOptions) Outcome {
 	if code != api.CodeOK {
 		return answer(code)
 	}
-	q.setOptions(q.options.after(x.Change))
+	m.setOptions(q, q.options.after(x.Change))
 	return Outcome{Code: api.CodeOK, Value: q.id}
 }
 
@@ -125,7 +125,7 @@ func (g *generator) changeOptions(t *rapid.T) Command {
 	x := &command.QueueOptions{OpHeader: g.header(t), Queue: g.queue(t)}
 	x.Change = api.OptionsChange{Set: g.options(t), RemoveTarget: percent(t, "remove target") < 20}
 	if percent(t, "remove rules") < 30 {
-		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 8))
+		x.Change.RemoveRules = api.RuleSet(bits(t, "removed rules", 11))
 	}
 	for range choose(t, "removed labels", 0, 0, 1, 2) {
 		x.Change.RemoveLabels = append(x.Change.RemoveLabels, choose(t, "label", labelNames...))

@@ -56,6 +56,7 @@ var reached = []string{
 	"windows with ids", "open breakers", "breakers that probe", "later rounds of probes", "rates that are used up",
 	"stored answers", "restored with discarded subqueues", "discarded requests",
 	"entries that leave something due", "taken messages", "taken messages of a group", "messages whose take ran out",
+	"dead letters that expired",
 }
 
 // rare has the codes and causes that a short run may not reach.

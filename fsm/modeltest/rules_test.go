@@ -39,9 +39,7 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.DropDeadLetters = set.DropDeadLetters || r.DropDeadLetters && kept(api.RuleDropDeadLetters)
 	next.UniqueReplace = set.UniqueReplace || r.UniqueReplace && kept(api.RuleUnique) && kept(api.RuleUniqueReplace)
 	next.Unique = set.Unique || set.UniqueReplace || r.Unique && kept(api.RuleUnique)
-	if next.DeadLetterTTLMs = set.DeadLetterTTLMs; set.DeadLetterTTLMs == 0 && kept(api.RuleDeadLetterTTL) {
-		next.DeadLetterTTLMs = r.DeadLetterTTLMs
-	}
+	next.DeadLetterTTLMs = cmp.Or(set.DeadLetterTTLMs, onlyIf(kept(api.RuleDeadLetterTTL), r.DeadLetterTTLMs))
 	next.ExpiresAfterMs = cmp.Or(set.ExpiresAfterMs, onlyIf(kept(api.RuleExpiresAfter), r.ExpiresAfterMs))
 	next.MaxReady = cmp.Or(set.MaxReady, onlyIf(kept(api.RuleMaxReady), r.MaxReady))
 	next.MaxReadyBytes = cmp.Or(set.MaxReadyBytes, onlyIf(kept(api.RuleMaxReadyBytes), r.MaxReadyBytes))
@@ -257,6 +255,7 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 	r.MaxReady = choose(t, "max ready", api.Limit{}, api.Limit{}, api.LimitOf(0), api.LimitOf(1), api.LimitOf(3))
 	r.MaxReadyBytes = choose(t, "max ready bytes", api.Limit{}, api.Limit{}, api.Limit{}, api.LimitOf(50))
 	r.MaxPriority = choose(t, "max priority", api.Limit{}, api.Limit{}, api.LimitOf(0), api.LimitOf(5))
+	r.DeadLetterTTLMs = uint64(choose(t, "letters expire", 0, 1, 1500, 20_000))
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}
 	}

@@ -120,6 +120,9 @@ func (m *Model) waitsFor(wall bool) (due int64) {
 		if msg, at := q.nextOn(wall); msg != nil {
 			due = earlier(due, at)
 		}
+		if _, at := q.nextLetter(); !wall {
+			due = earlier(due, at)
+		}
 	}
 	for _, s := range m.sessions {
 		for _, r := range s.requests {

@@ -82,7 +82,7 @@ func (r *Restore) setTimes(m *client.Message, b *fsm.MessageInfo) {
 			m.DeliverAt = time.UnixMilli(b.ReadyMillis)
 		}
 	}
-	if b.ExpiresMillis != 0 {
+	if b.ExpiresMillis != 0 && b.Death == nil { // a dead letter expires only in its dead-letter queue
 		m.TTL = min(time.Duration(max(1, b.ExpiresMillis-from))*time.Millisecond, client.MaxTTL)
 	}
 }

@@ -1,0 +1,161 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// The option DeadLetterTTLMs deletes the letters of a dead-letter queue.
+//
+//  1. The time of a letter begins when it enters the dead-letter queue, on the steady clock. A message
+//     that is parked for lack of room does not expire.
+//  2. A letter stores when it entered, not when it expires. So a new time to live applies to all
+//     letters without changing any, and the order of their sequence numbers is the order of expiry.
+//  3. A leased letter stays. If it comes back too late, it is deleted before the next delivery.
+//  4. Letters with a target or route do not expire: they are on their way.
+
+// death is why and when a message became a dead letter.
+type death struct {
+	api.Death
+	entered int64 // the dead-letter queue, on the steady clock; 0: it is parked, or entered before version 3
+}
+
+// markEntered notes that a message enters the dead-letter queue.
+func (m *message) markEntered(s *View) {
+	if s.version.KeepsOptions() {
+		x, d := *m.more, *m.more.death
+		x.death, d.entered = &d, s.clock.SteadyMillis
+		m.more = &x
+	}
+}
+
+// letterExpiry is the state of a dead-letter queue whose letters expire. It never changes, so snapshots
+// share it.
+type letterExpiry struct {
+	ttl int64
+	// The clocks when the letters began to expire. They translate the wall clock of a letter from
+	// before version 3 once, so that a later jump of that clock deletes nothing.
+	wall, steady int64
+}
+
+// of returns when a letter expires, on the steady clock. It is never 0.
+func (e *letterExpiry) of(m *message) int64 {
+	var entered int64
+	switch d := m.death(); {
+	case d == nil: // a damaged snapshot, which Check refuses
+	case m.more.death.entered == 0:
+		entered = e.steady - max(0, e.wall-d.AtMs)
+	default:
+		entered = m.more.death.entered
+	}
+	return max(1, entered+e.ttl)
+}
+
+// letterTTL returns after how long the dead letters of a queue expire, 0 for never.
+func (q *queue) letterTTL() int64 {
+	if q.options.forwards() {
+		return 0
+	}
+	return int64(q.rules().DeadLetterTTLMs)
+}
+
+// setLetterExpiry passes the options of a queue on to its dead-letter queue.
+func setLetterExpiry(s *State, q *queue) {
+	letters, _ := s.queues.Get(q.deadLetter)
+	was, ttl := letters.letterExpiry, q.letterTTL()
+	var next *letterExpiry
+	switch {
+	case was == nil && ttl == 0:
+		return
+	case was == nil:
+		next = &letterExpiry{ttl, s.clock.WallMillis, s.clock.SteadyMillis}
+	case ttl != 0:
+		next = &letterExpiry{ttl, was.wall, was.steady}
+	}
+	letters = s.queue(letters.id)
+	letters.letterExpiry = next
+	setLetterTimer(s, letters)
+}
+
+// nextToExpire returns the letter without a lease that expires first, and when; 0: none does.
+func (q *queue) nextToExpire() (sequence uint64, at int64) {
+	if q.letterExpiry == nil {
+		return 0, 0
+	}
+	if ready, m, ok := q.returned.Min(); ok {
+		sequence, at = ready, q.letterExpiry.of(&m)
+	}
+	if waiting, m, ok := q.waiting.Min(); ok && (at == 0 || q.letterExpiry.of(&m) < at) {
+		sequence, at = waiting, q.letterExpiry.of(&m)
+	}
+	return sequence, at
+}
+
+func setLetterTimer(s *State, letters *queue) {
+	_, at := letters.nextToExpire()
+	s.timers.move(timerLetters, letters.id, &letters.lettersExpireAt, at)
+}
+
+// setLetterTimers sets the timers of the dead-letter queues that the entry has changed so far.
+func setLetterTimers(s *State) {
+	for _, id := range s.work.changed {
+		if q, ok := s.queues.Get(id); ok && q.letterExpiry != nil {
+			setLetterTimer(s, s.queue(id))
+		}
+	}
+}
+
+// expireLetters deletes the letters whose time is over, until the entry's budget is used up. It follows
+// the other timers, which may end the leases of letters.
+func expireLetters(s *State) {
+	setLetterTimers(s)
+	for s.broken == nil {
+		t, ok := s.timers.letters.Min()
+		if !ok || t.deadline > s.clock.SteadyMillis || !s.work.budget.take(workTimed, 1) {
+			return
+		}
+		letters := s.queue(t.id)
+		sequence, _ := letters.nextToExpire()
+		s.expireMessage(letters, sequence)
+		s.setTimers(letters)
+		setLetterTimer(s, letters)
+	}
+}
+
+func (e *letterExpiry) append(b []byte, v command.Version) []byte {
+	switch {
+	case !v.KeepsOptions():
+		return b
+	case e == nil:
+		return wire.AppendNil(b)
+	}
+	return wire.AppendUint(wire.AppendUint(wire.AppendUint(b, uint64(e.ttl)), uint64(e.wall)), uint64(e.steady))
+}
+
+func readLetterExpiry(c *wire.Cursor, v command.Version) *letterExpiry {
+	if !v.KeepsOptions() || c.Nil() {
+		return nil
+	}
+	return &letterExpiry{int64(c.UintMax(api.TenYearsMillis)), int64(c.UintMax(command.MaxClock)), int64(c.UintMax(command.MaxClock))}
+}
+
+// checkLetterExpiry checks that the letters of a queue expire as the options of its source say.
+func checkLetterExpiry(s *View, q *queue) error {
+	var has, want int64
+	if source, ok := s.queues.Get(q.source); ok {
+		want = source.letterTTL()
+	}
+	if q.letterExpiry != nil {
+		has = q.letterExpiry.ttl
+	}
+	if has != want || has == 0 && q.letterExpiry != nil {
+		return fmt.Errorf("its letters expire after %d ms, want %d", has, want)
+	}
+	if _, at := q.nextToExpire(); at != q.lettersExpireAt {
+		return fmt.Errorf("its next letter expires at %d, timer at %d", at, q.lettersExpireAt)
+	}
+	return nil
+}
