@@ -3,10 +3,13 @@ package cli
 import (
 	"context"
 	"iter"
+	"net"
 	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -119,19 +122,22 @@ func mayBlock(path string) bool {
 	return err == nil && !info.Mode().IsRegular()
 }
 
-// connectOnce gives up after one failure for each address, so that a shell does not wait for a
-// cluster that is not running.
+// connectOnce gives up when each address has failed, so that a shell does not wait for a cluster
+// that is not running.
 func connectOnce(ctx context.Context, a *app) (*client.Conn, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	attempts := strings.Count(a.flags.url, ",") + 1
-	return a.connect(ctx, client.WithStateFunc(func(_ client.State, err error) {
-		if err == nil {
-			return
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	addresses := int64(strings.Count(a.flags.url, ",") + 1)
+	var failed sync.Map
+	var failures atomic.Int64
+	return a.connect(ctx, silently, client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+		nc, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
+		if err != nil {
+			if _, again := failed.Swap(addr, true); !again && failures.Add(1) == addresses {
+				giveUp()
+			}
 		}
-		if attempts--; attempts == 0 {
-			cancel()
-		}
+		return nc, err
 	}))
 }
 

@@ -89,6 +89,9 @@ func (a *app) loginWarning() func(client.State, error) {
 	}
 }
 
+// silently is the option of a connection without loginWarning.
+var silently = client.WithStateFunc(func(client.State, error) {})
+
 // with connects and runs f within the timeout.
 func (a *app) with(ctx context.Context, f func(context.Context, *client.Conn) error) error {
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {

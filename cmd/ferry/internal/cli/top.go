@@ -58,6 +58,3 @@ func topCommand(a *app) *cobra.Command {
 	}
 	return a.remote(c)
 }
-
-// silently replaces loginWarning.
-var silently = client.WithStateFunc(func(client.State, error) {})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -23,31 +24,37 @@ func completions(t *testing.T, url, line string) string {
 }
 
 func TestEverydayCommands(t *testing.T) {
-	d := startDev(t)
-	d.run(t, ExitOK, "", "queue", "create", "orders", "--ttl", "7d", "--max-bytes", "1GB", "--timeout", "1d")
-	d.run(t, ExitOK, "", "topic", "create", "offers")
-	d.run(t, ExitOK, "", "exchange", "create", "outside")
+	url := "ferry://" + doortest.Start(t).Config.Listen
+	run := func(t *testing.T, code int, in string, args ...string) ran {
+		t.Helper()
+		r := ferry(t, map[string]string{"FERRY_URL": url, "FERRY_TIMEOUT": patience}, in, args...)
+		require.Equal(t, code, r.code, "ferry %q: %s%s", args, r.out, r.err)
+		return r
+	}
+	run(t, ExitOK, "", "queue", "create", "orders", "--ttl", "7d", "--max-bytes", "1GB", "--timeout", "1d")
+	run(t, ExitOK, "", "topic", "create", "offers")
+	run(t, ExitOK, "", "exchange", "create", "outside")
 
 	t.Run("units", func(t *testing.T) {
 		var q view.Queue
-		require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "queue", "show", "orders", "--json").out), &q))
+		require.NoError(t, json.Unmarshal([]byte(run(t, ExitOK, "", "queue", "show", "orders", "--json").out), &q))
 		require.EqualValues(t, 7*24*3600*1000, q.TTLMillis)
 		require.EqualValues(t, 1e9, q.MaxBytes)
 	})
 	t.Run("whoami", func(t *testing.T) {
-		require.Regexp(t, `^User: +anonymous\nLogin: +without credentials\nRights: +all, because the cluster has no users\nNode: +\w+\n`, d.run(t, ExitOK, "", "whoami").out)
-		require.Contains(t, d.run(t, ExitOK, "", "whoami", "--json").out, `"login":"none","without_users":true,"rights":{"admin":true,`)
+		require.Regexp(t, `^User: +anonymous\nLogin: +without credentials\nRights: +all, because the cluster has no users\nNode: +\w+\n`, run(t, ExitOK, "", "whoami").out)
+		require.Contains(t, run(t, ExitOK, "", "whoami", "--json").out, `"login":"none","without_users":true,"rights":{"admin":true,`)
 	})
 	t.Run("top", func(t *testing.T) {
-		d.run(t, ExitOK, "a\nb\nc\n", "publish", "orders", "--lines")
-		d.run(t, ExitOK, "", "consume", "orders", "--count", "1")
+		run(t, ExitOK, "a\nb\nc\n", "publish", "orders", "--lines")
+		run(t, ExitOK, "", "consume", "orders", "--count", "1")
 		var f view.Top
-		require.NoError(t, json.Unmarshal([]byte(d.run(t, ExitOK, "", "top", "ord", "-n", "1", "--interval", "100ms", "--json").out), &f))
-		require.Len(t, f.Nodes, 3)
+		require.NoError(t, json.Unmarshal([]byte(run(t, ExitOK, "", "top", "ord", "-n", "1", "--interval", "100ms", "--json").out), &f))
+		require.Len(t, f.Nodes, 1)
 		require.Len(t, f.Queues, 1)
 		require.EqualValues(t, 2, f.Total.Ready)
 		require.Equal(t, new(0.0), f.Total.Delivered, "the node counts deliveries")
-		require.Contains(t, d.run(t, ExitUsage, "", "top", "--sort", "colour", "--interval", "0").err, "2 mistakes")
+		require.Contains(t, run(t, ExitUsage, "", "top", "--sort", "colour", "--interval", "0").err, "2 mistakes")
 	})
 	t.Run("completion", func(t *testing.T) {
 		for line, want := range map[string]string{
@@ -56,9 +63,9 @@ func TestEverydayCommands(t *testing.T) {
 			"dlq redrive orders --to orders.": "orders.dlq", "user grant ": "anonymous",
 			"queue create o": "", "topic subscribe offers o": "", "publish orders o": "", "consume orders o": "",
 		} {
-			require.Equal(t, want, completions(t, d.url, line), line)
+			require.Equal(t, want, completions(t, url, line), line)
 		}
-		require.Equal(t, "offers", completions(t, "nonsense", "topic show --url "+d.url+" o"))
+		require.Equal(t, "offers", completions(t, "nonsense", "topic show --url "+url+" o"))
 	})
 }
 
