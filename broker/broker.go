@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/broker/internal/deadletter"
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/broker/internal/scheduler"
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -97,7 +98,7 @@ func New(o Options) (*Broker, error) {
 	return b, nil
 }
 
-// connect gives a new shard its watches, and starts its dispatcher and its forwarder of dead letters.
+// connect gives a new shard its watches, and starts its dispatcher, its forwarder of dead letters and its scheduler.
 func (b *Broker) connect(sh *shard) {
 	sh.watches = watch.NewShard(watch.ShardOptions{Node: b.o.Node, Group: sh.group, Relay: b.relay, Leader: sh.leader})
 	sh.forwarder = deadletter.New(deadletter.Options{
@@ -107,6 +108,11 @@ func (b *Broker) connect(sh *shard) {
 		Unreadable: func(id api.MessageID, err error) {
 			frames.LogUnreadable(b.o.Refusals, "dead letter not routed", sh.id, id.Index, id.Position, err)
 		},
+	})
+	sh.scheduler = scheduler.New(scheduler.Options{
+		Logger: b.log, Metrics: &b.metrics.scheduled, View: sh.group.View, Leads: sh.leads, Now: sh.group.Now,
+		Alarm:   func() string { return alarmText(sh.dispatcher.Status().Alarms) },
+		Propose: func(x command.Command) <-chan transport.Result { return sh.dispatcher.Propose(x) },
 	})
 	sh.dispatcher = b.dispatch.Open(sh.group, dispatch.GroupOptions{
 		Alarms: func() dispatch.Alarms {
@@ -119,16 +125,21 @@ func (b *Broker) connect(sh *shard) {
 			b.comparer.routeChanged()
 			sh.watches.RouteChanged()
 			sh.forwarder.LeaderChanged()
+			sh.scheduler.LeaderChanged()
 		},
 		RefuseAmend: sh.refuseAmend,
 		Applied: func(a fsm.Activity) {
 			sh.watches.Applied(a)
 			sh.forwarder.Changed(a.Forwardings)
+			if a.Schedules {
+				sh.scheduler.Changed()
+			}
 		},
 	})
 	ctx, stop := context.WithCancel(b.ctx)
-	sh.stopForwarder = stop
+	sh.stopLoops = stop
 	b.loops.Go(func() { sh.forwarder.Run(ctx) })
+	b.loops.Go(func() { sh.scheduler.Run(ctx) })
 }
 
 // OpenGroup adds a replica, or replaces that of the same group. The old one must be closed, and

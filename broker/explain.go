@@ -168,7 +168,7 @@ func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Q
 		if id, _ := s.QueueID(q.Name); polled(id) {
 			reasons = reasonsOfPolled(s, id, reasons)
 		}
-		x.Reasons = slices.Concat(x.Reasons, reasons, routeReasons(s, sh, q.Name))
+		x.Reasons = slices.Concat(x.Reasons, reasons, routeReasons(s, sh, q.Name), scheduleReasons(s, q.Name))
 		reply.Index = s.Index()
 	})
 	if !ok {

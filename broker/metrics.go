@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/scheduler"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -36,6 +37,7 @@ type metrics struct {
 	refusals          *prometheus.CounterVec
 	busy              *prometheus.CounterVec // by cause
 	entries           dispatch.Metrics
+	scheduled         scheduler.Metrics
 	answerTime        prometheus.Histogram
 	waiting           *timeHistogram
 	handling          *timeHistogram
@@ -64,6 +66,7 @@ type metrics struct {
 	breakers  *prometheus.Desc
 	missed    *prometheus.Desc // of a queue
 	misses    *prometheus.Desc // of a group
+	schedules *prometheus.Desc
 	shardInfo *prometheus.Desc
 }
 
@@ -103,6 +106,11 @@ func newMetrics(b *Broker) *metrics {
 	m.delivered = counter("delivered_messages_total", "Messages sent to consumers connected to this node.")
 	m.forwarded = counter("forwarded_dead_letters_total", "Dead letters that this node, as the leader, has moved to the dead-letter targets or through the dead-letter exchanges of their queues.")
 	m.unroutableLetters = counter("unroutable_dead_letters_total", "Dead letters that this node, as the leader, has dropped because their exchange led to no queue, or only in a circle.")
+	runs := vec("schedule_runs_total", "Messages of due schedules that this node, as the leader, has tried to publish, by outcome.", "outcome")
+	m.scheduled = scheduler.Metrics{
+		Sent: runs.WithLabelValues("sent"), Skipped: runs.WithLabelValues("skipped"), Refused: runs.WithLabelValues("refused"),
+		Missed: counter("schedule_missed_times_total", "Due times for which this node, as the leader, has published a later message."),
+	}
 	m.settled = vec("settles_total", "Settles that clients of this node sent.", "action")
 	for a, name := range actionNames {
 		m.settles[a] = m.settled.WithLabelValues(name)
@@ -158,6 +166,7 @@ func newMetrics(b *Broker) *metrics {
 	m.misses = desc("missed_messages_total", "Messages that subscriptions of the group have missed since this replica's state was created or restored.", "group")
 	m.consumers = desc("queue_consumers", "Consumers of a queue: attached ones are connected, detached ones may reconnect; the first queues by name, up to a bound.", "group", "queue", "state")
 	m.bytes = desc("queue_bytes", "Logical bytes of a queue's messages.", "group", "queue")
+	m.schedules = desc("schedules", "Schedules of a group that this node leads: running, paused, stopped or refused.", "group", "state")
 	m.shardInfo = prometheus.NewDesc("ferry_shard_info", "1 for each shard of the cluster, with its name and durability.", []string{"group", "shard", "durability"}, nil)
 	m.descs = append(m.descs, m.shardInfo)
 	return m
@@ -280,10 +289,17 @@ func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
 
 	var page []api.QueueInfo
 	var bodies, misses uint64
+	var schedules map[string]int
 	rep.group.View(func(s *fsm.View) {
 		page, _ = s.Queues("", "", replicaQueues)
 		bodies, misses = s.Bodies().Bytes(), s.MissedTotal()
+		if status.Route == dispatch.Leads {
+			schedules = scheduler.States(s)
+		}
 	})
+	for state, n := range schedules {
+		gauge(m.schedules, float64(n), group, state)
+	}
 	gauge(m.bodies, float64(bodies), group)
 	counter(m.misses, float64(misses), group)
 	for i := range page {

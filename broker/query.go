@@ -474,7 +474,7 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 		return readExchanges(g, q)
 	}
 	if isScheduleQuery(q.Kind) {
-		return readSchedules(g, q)
+		return readSchedules(g, sh.scheduler, q)
 	}
 	return readQueues(g, q, polledQueues(ctx, sh))
 }

@@ -6,16 +6,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/scheduler"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/schedule"
-	"github.com/ferrymq/ferrymq/internal/calendar"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Schedules: their decoder, rights, audit events and queries.
+// Schedules: their decoder, rights, audit events, queries and explanations.
 
 func decodeSchedule(in *intake, payload []byte) (command.Command, error) {
 	var m transport.Schedule
@@ -51,14 +52,10 @@ func checkDefinition(in *intake, d *api.Schedule) error {
 	if err := (&recordCheck{in: in}).one(d.Record); err != nil {
 		return refuse(recordCode(err), "the message of the schedule: %v", err)
 	}
-	if _, err := calendarOf(d.Timing); err != nil {
+	if _, err := scheduler.CalendarOf(d.Timing); err != nil {
 		return refuse(api.CodeInvalid, "%v", err)
 	}
 	return nil
-}
-
-func calendarOf(t api.Timing) (*calendar.Calendar, error) {
-	return calendar.New(t.Cron, t.Zone, time.Duration(t.EveryMs)*time.Millisecond)
 }
 
 func checkSchedule(r rights, x *command.Schedule) string {
@@ -119,12 +116,15 @@ func firstSchedules(l transport.ScheduleList, limit uint32) transport.ScheduleLi
 }
 
 // readSchedules answers a query about schedules from one replica.
-func readSchedules(g Group, q *transport.Query) (reply transport.QueryReply, err error) {
+func readSchedules(g Group, own *scheduler.Scheduler, q *transport.Query) (reply transport.QueryReply, err error) {
 	var list transport.ScheduleList
 	g.View(func(s *fsm.View) {
 		reply.Index = s.Index()
 		list, err = findSchedules(fsm.SchedulesOf(s), q)
 	})
+	for i := range list.Schedules {
+		list.Schedules[i].Refused = own.Obstacle(&list.Schedules[i])
+	}
 	reply.Stale, reply.Body = true, list.AppendTo(nil)
 	return reply, err
 }
@@ -207,7 +207,7 @@ func visibleSchedules(ctx context.Context, qs *queries, r rights, q routedQuery)
 // upcoming returns the next due times of a schedule. If the first is past, the others are after now,
 // because one message will stand for all times until then.
 func upcoming(x *api.ScheduleInfo, now time.Time) (times []int64) {
-	c, err := calendarOf(x.Schedule.Timing)
+	c, err := scheduler.CalendarOf(x.Schedule.Timing)
 	if err != nil || x.Schedule.Paused || x.Stopped || x.NextMs == api.ScheduleNever {
 		return nil
 	}
@@ -223,4 +223,36 @@ func upcoming(x *api.ScheduleInfo, now time.Time) (times []int64) {
 		times = append(times, t.UnixMilli())
 	}
 	return times
+}
+
+// alarmText returns why a leader with these alarms refuses publishes, or "".
+func alarmText(on dispatch.Alarms) string {
+	for _, k := range dispatch.AlarmKinds {
+		if on&k.Alarm != 0 {
+			return k.Text(on)
+		}
+	}
+	return ""
+}
+
+// scheduleReasonsMax limits the schedules that an explanation names.
+const scheduleReasonsMax = 8
+
+// scheduleReasons returns the schedules of a queue that are stopped or refused. The last reason counts
+// the further ones.
+func scheduleReasons(s *fsm.View, queue string) (reasons []transport.ExplainReason) {
+	for x := range fsm.SchedulesOf(s).Of(queue) {
+		switch {
+		case x.Paused || !x.Stopped && x.Refusal.Text == "":
+		case len(reasons) == scheduleReasonsMax:
+			reasons[len(reasons)-1].Count++
+		case x.Stopped:
+			reasons = append(reasons, transport.ExplainReason{Kind: api.ExplainScheduleStopped, Name: x.Name,
+				Text: "the schedule " + x.Name + " is stopped: " + api.ScheduleStoppedText(x.Owner)})
+		default:
+			reasons = append(reasons, transport.ExplainReason{Kind: api.ExplainScheduleRefused, Name: x.Name,
+				Text: "the message of the schedule " + x.Name + " is due, and will be tried again: " + x.Refusal.Text})
+		}
+	}
+	return reasons
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/deadletter"
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/scheduler"
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -28,8 +29,9 @@ type shard struct {
 	watches    *watch.Shard
 	local      atomic.Pointer[replica] // nil: this node has no replica
 
-	forwarder     *deadletter.Forwarder
-	stopForwarder func()
+	forwarder *deadletter.Forwarder
+	scheduler *scheduler.Scheduler
+	stopLoops func() // of the forwarder and the scheduler
 
 	leaseEnd atomic.Int64 // of contentsLease, in broker time
 
@@ -333,7 +335,7 @@ func (s *shardSet) follow() {
 		if l.Deleted(sh.id) {
 			why = errDeleted(api.CodeNoLeader, sh.id) // the client connects again, and may need other shards
 		}
-		sh.stopForwarder()
+		sh.stopLoops()
 		sh.dispatcher.Close()
 		for _, h := range sh.handles() {
 			h.conn.evict(why)

@@ -46,7 +46,7 @@ func New(cron, zone string, every time.Duration) (*Calendar, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cron expression %.80q: %w", cron, err)
 	}
-	location, err := loadZone(zone)
+	location, err := Zone(zone)
 	if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,8 @@ var zoneName = regexp.MustCompile(`^[A-Z][\w+-]{0,31}(/[A-Z][\w+-]{0,31}){0,2}$`
 // zones has the *time.Location of each name that was loaded. The database has about 600.
 var zones sync.Map
 
-func loadZone(name string) (*time.Location, error) {
+// Zone returns the time zone with a name, and UTC for "". An error is a text for the user.
+func Zone(name string) (*time.Location, error) {
 	if name == "" {
 		return time.UTC, nil
 	}

@@ -36,6 +36,8 @@ const (
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
 	ExplainBindingStopped    = "binding_stopped"  // the owner of a binding on the way to the queue lacks a right
 	ExplainBound             = "bound"            // of an empty queue: a binding through which it gets messages
+	ExplainScheduleStopped   = "schedule_stopped" // the owner of a schedule of the queue lacks a right
+	ExplainScheduleRefused   = "schedule_refused" // the queue has refused the message of a schedule
 	ExplainNoLeader          = "no_leader"
 	ExplainNoQuorum          = "no_quorum"
 	ExplainMemory            = "memory"

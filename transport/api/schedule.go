@@ -107,3 +107,8 @@ type ScheduleInfo struct {
 	Missed  uint64 // due times for which a later message stood
 	Skipped uint64 `body:"required"` // messages that the target dropped, or took for duplicates
 }
+
+// ScheduleStoppedText returns why a schedule with this owner is stopped, and the way out.
+func ScheduleStoppedText(owner string) string {
+	return "its owner " + owner + " lacks manage or publish on the target. Give the right back, or resume the schedule as a user who has both"
+}

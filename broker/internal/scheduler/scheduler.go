@@ -1,0 +1,247 @@
+// Package scheduler proposes the ticks that publish the messages of due schedules. It runs on the
+// leader of a shard.
+//
+// A tick names the revision of its schedule, and the state machine ignores one that is stale. So it is
+// harmless to repeat a tick whose outcome is unknown, and the package keeps nothing that the next leader
+// would need. The state has the schedules in the order of their times: while none is due, the scheduler
+// reads the first of them once a second, and writes nothing to the log.
+//
+// scheduler.go has the loop, tick.go the times of one tick and the rules for a clock that was set, and
+// metrics.go the counters.
+package scheduler
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
+	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// The limits of one command. Only one is on its way at a time, so clients get their turns.
+	batchTicks = 250
+	batchBytes = 256 << 10 // of the messages
+
+	// gather is the pause after a batch that was not full. Schedules that are due close together then share an entry.
+	gather = 20 * time.Millisecond
+	// failedPause is the pause after a batch that has changed nothing.
+	failedPause = 100 * time.Millisecond
+	// clockLook is the longest sleep while a schedule runs. A timer does not notice that the wall clock is set.
+	clockLook = time.Second
+
+	maxCalendars = 4096 // that are kept for the next tick
+)
+
+// Options are the options of a Scheduler. All are required.
+type Options struct {
+	Logger  *slog.Logger
+	Metrics *Metrics
+
+	// View calls f with this node's state, between two entries.
+	View func(f func(*fsm.View))
+
+	// Leads reports whether this node leads the shard.
+	Leads func() bool
+
+	// Now returns the clocks that the next entry would have.
+	Now func() command.Clock
+
+	// Alarm returns why this leader refuses publishes, or "".
+	Alarm func() string
+
+	// Propose proposes a command if this node leads. The channel gets its result.
+	Propose func(command.Command) <-chan transport.Result
+}
+
+// Scheduler runs the schedules of one shard.
+type Scheduler struct {
+	o         Options
+	wake      chan struct{} // capacity 1
+	newLeader atomic.Bool
+
+	// Run owns these.
+	calendars  map[api.Timing]*calendar.Calendar
+	unreadable map[api.Timing]bool // for example because only another node knows the zone
+}
+
+// New returns a Scheduler. It does nothing until Run is called.
+func New(o Options) *Scheduler {
+	return &Scheduler{o: o, wake: make(chan struct{}, 1), calendars: map[api.Timing]*calendar.Calendar{}, unreadable: map[api.Timing]bool{}}
+}
+
+// LeaderChanged makes the scheduler start or stop, as this node now leads or not. It returns at once.
+func (s *Scheduler) LeaderChanged() {
+	s.newLeader.Store(true)
+	s.Changed()
+}
+
+// Changed is called after an entry of this leader has changed a schedule. It returns at once.
+func (s *Scheduler) Changed() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Run proposes ticks until ctx ends.
+func (s *Scheduler) Run(ctx context.Context) {
+	timer := time.NewTimer(clockLook)
+	timer.Stop()
+	defer timer.Stop()
+	for wake := s.wake; ; {
+		select {
+		case <-wake:
+		case <-timer.C:
+		case <-ctx.Done():
+			return
+		}
+		if s.newLeader.Swap(false) {
+			clear(s.calendars)
+			clear(s.unreadable)
+		}
+		var w work
+		if wake = s.wake; s.o.Leads() {
+			w = s.find()
+		}
+		switch {
+		case len(w.due) > 0 && s.o.Alarm() != "":
+			timer.Reset(clockLook)
+		case len(w.due) > 0:
+			timer.Reset(s.tick(ctx, &w))
+			wake = nil // its own entry wakes it, and must not end the pause
+		case w.sleep > 0:
+			timer.Reset(w.sleep)
+		default:
+			timer.Stop()
+		}
+	}
+}
+
+// work is the next batch of schedules that need a tick.
+type work struct {
+	due   []*schedule.Schedule
+	bytes int
+	sleep time.Duration // until the next look, if none is due; 0: no schedule runs
+}
+
+func (w *work) full() bool { return len(w.due) >= batchTicks || w.bytes >= batchBytes }
+
+// find returns the schedules that are ahead of a corrected clock, and then those that are due the longest.
+func (s *Scheduler) find() (w work) {
+	now := s.o.Now().WallMillis
+	add := func(x *schedule.Schedule) {
+		if !s.unreadable[x.Timing] {
+			w.due, w.bytes = append(w.due, x), w.bytes+len(x.Record)
+		}
+	}
+	s.o.View(func(v *fsm.View) {
+		for x := range fsm.SchedulesOf(v).BySeen() {
+			if w.full() || !isAhead(x.SeenMs(), now) {
+				break
+			}
+			add(x)
+		}
+		for x := range fsm.SchedulesOf(v).ByWake() {
+			if left := x.WakeMs() - now; w.full() || left > 0 {
+				w.sleep = time.Duration(min(left, clockLook.Milliseconds())) * time.Millisecond
+				break
+			}
+			if !isAhead(x.SeenMs(), now) {
+				add(x)
+			}
+		}
+	})
+	return w
+}
+
+// tick proposes the ticks of a batch, and waits for their results. It returns the pause before the next batch.
+func (s *Scheduler) tick(ctx context.Context, w *work) time.Duration {
+	now := s.o.Now().WallMillis // read after the state, or a pause of this process would look like a step back
+	ticks := make([]command.Tick, 0, len(w.due))
+	for _, x := range w.due {
+		if c := s.calendarOf(x); c != nil {
+			ticks = append(ticks, tickOf(x, c, now))
+		}
+	}
+	if len(ticks) == 0 || now == 0 { // a replica that is being replaced has no clock
+		return gather
+	}
+	var r transport.Result
+	select {
+	case r = <-s.o.Propose(&command.ScheduleTick{Ticks: ticks}):
+	case <-ctx.Done():
+		return 0
+	}
+	changed, left := false, w.full()
+	for i := range ticks {
+		v := api.Verdict{Code: r.Code, Cause: r.Cause}
+		if i < len(r.Items) {
+			v = r.Items[i]
+		}
+		refused := r.Index != 0 && isRefusal(v)
+		changed, left = changed || v.Code.Accepted() || refused, left || v.Cause == api.CauseEntry
+		s.o.Metrics.count(&ticks[i], v.Code, refused)
+	}
+	switch {
+	case !changed:
+		s.o.Logger.Debug("no schedule has advanced", "schedules", len(ticks), "code", r.Code.String(), "detail", r.Detail)
+		return failedPause
+	case left:
+		return 0
+	}
+	return gather
+}
+
+// isRefusal reports whether the target has refused the message of a tick. The state then has a pause for the schedule.
+func isRefusal(v api.Verdict) bool {
+	return !v.Code.Accepted() && v.Code != api.CodeConflict && v.Cause != api.CauseEntry && v.Cause != api.CauseRoom
+}
+
+// calendarOf returns the calendar of a schedule, or nil if this node cannot read it. The schedule then
+// keeps its next time, for a leader that can.
+func (s *Scheduler) calendarOf(x *schedule.Schedule) *calendar.Calendar {
+	if c := s.calendars[x.Timing]; c != nil || s.unreadable[x.Timing] {
+		return c
+	}
+	c, err := CalendarOf(x.Timing)
+	if err != nil {
+		if len(s.unreadable) >= api.MaxSchedules { // the others belong to deleted schedules
+			clear(s.unreadable)
+		}
+		s.unreadable[x.Timing] = true
+		s.o.Logger.Error("a schedule does not run, because this leader cannot read its times", "schedule", x.Name, "target", x.Target, "error", err)
+		return nil
+	}
+	if len(s.calendars) >= maxCalendars {
+		clear(s.calendars)
+	}
+	s.calendars[x.Timing] = c
+	return c
+}
+
+// Obstacle returns why the message of a running schedule is due but not stored, or "". It knows the
+// reasons of this leader as well as the refusals in the state.
+func (s *Scheduler) Obstacle(x *api.ScheduleInfo) string {
+	if x.Schedule.Paused || x.Stopped || x.Refused != "" || !s.o.Leads() {
+		return x.Refused
+	}
+	now := s.o.Now().WallMillis
+	if x.NextMs > now {
+		return ""
+	}
+	c, err := CalendarOf(x.Schedule.Timing)
+	switch since := time.UnixMilli(x.SinceMs); {
+	case err != nil:
+		return "the leader cannot read its times: " + err.Error()
+	case x.NextMs == 0 && c.Next(since, since).UnixMilli() > now:
+		return ""
+	}
+	return s.o.Alarm()
+}
