@@ -1,329 +1,154 @@
 package console
 
 import (
-	"bytes"
-	"cmp"
-	"context"
-	"encoding/json"
-	"errors"
-	"fmt"
-	"net/http"
 	"net/url"
-	"strconv"
+	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// action is a button, with the command that does the same.
+// action is something that a user can do. A POST to do/NAME does it, and a GET shows its form.
 type action struct {
-	Name    string
-	Label   string
-	Command *remedy.Command
-	Type    string // a name that the user has to type first; "": none
-	Fields  []headerRow
+	label  string // of its button
+	danger bool   // it deletes something
+	// on are the values that say what it acts on. A page gives them, and the form passes them on.
+	on []string
+	// may reports whether the user is expected to have the rights. The node decides.
+	may     func(c *caller, on url.Values) bool
+	command func(on url.Values) *remedy.Command // that does the same
+	// ask returns its form. It reads from the cluster all that the form names, so that no text of an
+	// address is shown. Without ask, the button acts at once.
+	ask func(t *task) (*form.Form, error)
+	do  func(t *task) (outcome, error)
 }
 
-func queueActions(q *client.QueueInfo) []action {
-	name := []headerRow{{"queue", q.Name}}
-	all := []action{{Name: "pause", Label: "Pause", Command: remedy.Ferry("queue pause", q.Name), Fields: name}}
-	if q.Paused {
-		all[0] = action{Name: "resume", Label: "Resume", Command: remedy.Ferry("queue resume", q.Name), Fields: name}
-	}
-	switch q.Breaker.State {
-	case client.BreakerClosed:
-		all = append(all, action{Name: "breaker-open", Label: "Open the breaker", Command: remedy.Ferry("breaker open", q.Name), Fields: name})
-	case client.BreakerOpen, client.BreakerHalfOpen:
-		all = append(all, action{Name: "breaker-close", Label: "Close the breaker", Command: remedy.Ferry("breaker close", q.Name), Fields: name})
-	}
-	return append(all,
-		action{Name: "purge", Label: "Purge", Command: remedy.Ferry("queue purge", q.Name), Type: q.Name, Fields: name},
-		action{Name: "delete", Label: "Delete", Command: remedy.Ferry("queue delete", q.Name), Type: q.Name, Fields: name})
-}
-
-func messageActions(queue string, m *client.BrowsedMessage) []action {
-	id := m.ID.String()
-	fields := []headerRow{{"queue", queue}, {"id", id}, {"place", strconv.FormatUint(m.Place, 10)}}
-	all := []action{{Name: "message-requeue", Label: "Requeue", Command: remedy.Ferry("message requeue", queue, id), Fields: fields}}
-	if m.Death != nil && m.State != client.Parked {
-		all[0] = action{Name: "message-return", Label: "Return to " + shown(m.Death.Queue), Command: remedy.Ferry("message move", queue, id).Flag("--reset"), Fields: fields}
-	}
-	if m.State == client.Scheduled || m.State == client.Retrying {
-		all = append(all, action{Name: "message-now", Label: "Deliver now", Command: remedy.Ferry("message schedule", queue, id).Flag("--now"), Fields: fields})
-	}
-	return append(all, action{Name: "message-delete", Label: "Delete", Command: remedy.Ferry("message delete", queue, id), Fields: fields})
-}
-
-// act does what a form asks for, and returns to the page that it came from.
-func (c *caller) act(w http.ResponseWriter, r *http.Request, do doer) {
-	if !c.console.o.Write {
-		http.Error(w, "This console only shows. Start it with --console write to change something.", http.StatusForbidden)
-		return
-	}
-	_, err := c.connected(r.Context())
-	if e := r.ParseForm(); e != nil {
-		err = inputf("%v", e)
-	}
-	done := ""
-	if err == nil {
-		done, err = do(c, r)
-	}
-	if err != nil {
-		c.show(w, r, view{}, err)
-		return
-	}
-	back := backTo(r.PostForm.Get("back"))
-	values := back.Query()
-	values.Set("done", done)
-	back.RawQuery = values.Encode()
-	http.Redirect(w, r, back.String(), http.StatusSeeOther)
-}
-
-// doer does an action for a caller that is connected.
-type doer func(c *caller, r *http.Request) (done string, err error)
-
-var doers = map[string]doer{
-	"create":        (*caller).create,
-	"pause":         onQueue("is paused.", (*client.Conn).PauseQueue),
-	"resume":        onQueue("delivers again.", (*client.Conn).ResumeQueue),
-	"breaker-open":  onQueue("has an open breaker.", (*client.Conn).OpenBreaker),
-	"breaker-close": onQueue("has a closed breaker.", (*client.Conn).CloseBreaker),
-	"purge":         typed("purge"),
-	"delete":        typed("delete"),
-	"message-requeue": onMessage("is ready again, behind all others.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-		return conn.RequeueMessages(ctx, queue, false, m)
-	}),
-	"message-now": onMessage("is ready.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-		return conn.ScheduleMessages(ctx, queue, time.Now(), m)
-	}),
-	"message-return": onMessage("is back in its queue.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-		return conn.MoveMessages(ctx, queue, client.Move{Reset: true}, m)
-	}),
-	"message-delete": onMessage("is deleted.", func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error) {
-		return conn.DeleteMessages(ctx, queue, m)
-	}),
-	"message-edit":     (*caller).edit,
-	"redrive":          (*caller).redrive,
-	"connection-close": (*caller).closeConnection,
-	"transfer-leader": func(c *caller, r *http.Request) (string, error) {
-		node := r.PostForm.Get("node")
-		return "Node " + shown(node) + " leads.", c.conn.TransferShardLeader(r.Context(), cmp.Or(r.PostForm.Get("shard"), api.MainShard), node)
-	},
-}
-
-func (c *caller) create(r *http.Request) (string, error) {
-	var s client.QueueSettings
-	if word := r.PostForm.Get("durability"); word != "" && s.Durability.UnmarshalText([]byte(word)) != nil {
-		return "", inputf("the durability %q is neither disk nor memory", word)
-	}
-	queue := r.PostForm.Get("queue")
-	return shown(queue) + " is created.", c.conn.CreateQueue(r.Context(), queue, s)
-}
-
-func onQueue(done string, f func(conn *client.Conn, ctx context.Context, queue string) error) doer {
-	return func(c *caller, r *http.Request) (string, error) {
-		queue := r.PostForm.Get("queue")
-		return shown(queue) + " " + done, f(c.conn, r.Context(), queue)
-	}
-}
-
-func onMessage(done string, f func(conn *client.Conn, ctx context.Context, queue string, m client.MessageRef) ([]error, error)) doer {
-	return func(c *caller, r *http.Request) (string, error) {
-		ref, err := refOf(r.PostForm)
-		if err != nil {
-			return "", err
-		}
-		errs, err := f(c.conn, r.Context(), r.PostForm.Get("queue"), ref)
-		return "The message " + done, errors.Join(append(errs, err)...)
-	}
-}
-
-func refOf(form url.Values) (ref client.MessageRef, err error) {
-	if ref.ID, err = client.ParseMessageID(form.Get("id")); err != nil {
-		return ref, inputf("%v", err)
-	}
-	if sequence := form.Get("place"); sequence != "" {
-		if ref.Place, err = strconv.ParseUint(sequence, 10, 64); err != nil {
-			return ref, inputf("%q is no place in a queue", sequence)
-		}
-	}
-	return ref, nil
-}
-
-// typed purges or deletes a queue if the user has typed its name.
-func typed(what string) doer {
-	return func(c *caller, r *http.Request) (string, error) {
-		queue := r.PostForm.Get("queue")
-		if r.PostForm.Get("typed") != queue {
-			return "", inputf("nothing was done: type the name of the queue, %s, to %s it", shown(queue), what)
-		}
-		if what == "delete" {
-			err := c.conn.DeleteQueue(r.Context(), queue)
-			if errors.Is(err, client.ErrLocked) || errors.Is(err, client.ErrOwnerDetached) {
-				if forced := c.conn.DeleteQueue(r.Context(), queue, client.Force()); !errors.Is(forced, client.ErrDenied) {
-					err = forced // an administrator may delete an owned queue
-				}
-			}
-			return shown(queue) + " is deleted.", err
-		}
-		n, err := c.conn.PurgeQueue(r.Context(), queue)
-		return plural(n, "message") + " deleted.", err
-	}
-}
-
-// edit replaces the body of a message, and leads to the page of its new ID.
-func (c *caller) edit(r *http.Request) (string, error) {
-	queue := r.PostForm.Get("queue")
-	ref, err := refOf(r.PostForm)
-	if err != nil {
-		return "", err
-	}
-	m, err := find1(r, c.conn, queue, ref.ID, true)
-	if err != nil {
-		return "", err
-	}
-	if m == nil || m.Message == nil || m.ID != ref.ID {
-		return "", inputf("the message is no longer in %s", shown(queue))
-	}
-	edited, err := c.conn.EditMessage(r.Context(), queue, m.MessageRef, mended(*m.Message, r.PostForm.Get("body")))
-	if err != nil {
-		return "", err
-	}
-	r.PostForm.Set("back", messagePath(queue, edited.ID.String()))
-	return fmt.Sprintf("The message is saved. Its ID is now %v.", edited.ID), nil
-}
-
-// mended returns the message with the body from a form.
-func mended(m client.Message, text string) client.Message {
-	// Browsers send the ends of lines as CR LF.
-	body := []byte(strings.ReplaceAll(text, "\r\n", "\n"))
-	// The page shows JSON on several lines. JSON that had one line gets one line again.
-	if json.Valid(m.Body) && !bytes.Contains(m.Body, []byte("\n")) {
-		var line bytes.Buffer
-		if json.Compact(&line, body) == nil {
-			body = line.Bytes()
-		}
-	}
-	m.Body = body
-	return m
-}
-
-const (
-	jobsMax    = 20
-	jobTime    = time.Hour
-	redriveMax = 100_000 // messages a second
+var (
+	onQueue    = []string{"queue"}
+	onMessages = []string{"queue", "id", "place"}
+	onSchedule = []string{"target", "schedule"}
 )
 
-// redrive returns the dead letters with one error to their queues, beside the page.
-func (c *caller) redrive(r *http.Request) (string, error) {
-	queue, key := r.PostForm.Get("queue"), r.PostForm.Get("error")
-	rate, err := strconv.ParseFloat(cmp.Or(r.PostForm.Get("rate"), "0"), 64)
-	if err != nil || !(rate >= 0 && rate <= redriveMax) {
-		return "", inputf("%q is no number of messages a second up to %d", r.PostForm.Get("rate"), redriveMax)
-	}
-	letters, _, err := readDeadLetters(r, c.conn, queue)
-	if err != nil {
-		return "", err
-	}
-	for _, e := range byError(letters) {
-		if e.Key != key {
-			continue
-		}
-		o := client.RedriveOptions{From: queue, IDs: e.IDs, Rate: rate, Reset: true}
-		if !c.moves(queue) { // the node refuses it at once, and the page shows why
-			_, err := c.conn.Redrive(r.Context(), o)
-			return "The redrive has ended.", err
-		}
-		if !c.console.jobs.start(c.conn, c.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+shown(queue), o) {
-			return "", fmt.Errorf("%d redrives are running already", jobsMax)
-		}
-		c.release = nil
-		return "The redrive has begun.", nil
-	}
-	return "", inputf("nothing was done: these dead letters are gone, or are now grouped differently; look at the page again")
+// actions has all that the console can change.
+var actions = map[string]*action{
+	"create": {label: "New queue", may: mayCreate, command: ferry("queue create", "queue"), ask: askNewQueue, do: createQueue},
+	"settings": {label: "Change settings", on: onQueue, may: manages("queue"), command: ferry("queue update", "queue"),
+		ask: askSettings, do: changeSettings},
+	"pause": {label: "Pause", on: onQueue, may: manages("queue"), command: ferry("queue pause", "queue"),
+		do: switchQueue("is paused.", (*client.Conn).PauseQueue)},
+	"resume": {label: "Resume", on: onQueue, may: manages("queue"), command: ferry("queue resume", "queue"),
+		do: switchQueue("delivers again.", (*client.Conn).ResumeQueue)},
+	"breaker-open": {label: "Open the breaker", on: onQueue, may: manages("queue"), command: ferry("breaker open", "queue"),
+		do: switchQueue("has an open breaker.", (*client.Conn).OpenBreaker)},
+	"breaker-close": {label: "Close the breaker", on: onQueue, may: manages("queue"), command: ferry("breaker close", "queue"),
+		do: switchQueue("has a closed breaker.", (*client.Conn).CloseBreaker)},
+	"group-resume": {label: "Resume a group", on: onQueue, may: manages("queue"), command: ferry("group resume", "queue", "group"),
+		ask: askGroup, do: resumeGroup},
+	"purge": {label: "Purge", danger: true, on: onQueue, may: manages("queue"), command: ferry("queue purge", "queue"),
+		ask: askPurge, do: purgeQueue},
+	"delete": {label: "Delete", danger: true, on: onQueue, may: manages("queue"), command: ferry("queue delete", "queue"),
+		ask: askDeleteQueue, do: deleteQueue},
+
+	"publish": {label: "Publish a message", on: []string{"queue", "topic", "exchange"}, may: mayPublish, command: publishCommand,
+		ask: askMessage, do: publishMessage},
+	"message-requeue": {label: "Requeue", on: onMessages, may: manages("queue"), command: ferry("message requeue", "queue", "id"), do: requeueMessages},
+	"message-now": {label: "Deliver now", on: onMessages, may: manages("queue"), command: flagged(ferry("message schedule", "queue", "id"), "--now"),
+		do: deliverMessages},
+	"message-return": {label: "Redrive", on: onMessages, may: mayMove, command: flagged(ferry("message move", "queue", "id"), "--reset"),
+		ask: askReturn, do: returnMessages},
+	"message-move": {label: "Move", on: onMessages, may: mayMove, command: flagged(ferry("message move", "queue", "id"), "--to", "QUEUE"),
+		ask: askMove, do: moveMessages},
+	"message-edit": {label: "Edit", on: onMessages, may: mayEdit, command: flagged(ferry("message edit", "queue", "id"), "--file", "FILE"),
+		ask: askBody, do: editMessage},
+	"message-delete": {label: "Delete", danger: true, on: onMessages, may: manages("queue"), command: ferry("message delete", "queue", "id"),
+		ask: askDeleteMessages, do: deleteMessages},
+	"redrive": {label: "Return these to their queues", on: []string{"queue", "error"}, may: mayRedrive, ask: askRedrive, do: redrive},
+
+	"topic-create": {label: "New topic", may: mayCreate, command: ferry("topic create", "topic"), ask: askNewTopic, do: createTopic},
+	"topic-delete": {label: "Delete", danger: true, on: []string{"topic"}, may: manages("topic"), command: ferry("topic delete", "topic"),
+		ask: askDeleteTopic, do: deleteTopic},
+	"subscribe": {label: "New subscription", on: []string{"topic"}, may: maySubscribe, command: ferry("topic subscribe", "topic", "queue"),
+		ask: askSubscription, do: subscribe},
+
+	"exchange-create": {label: "New exchange", may: mayCreate, command: ferry("exchange create", "exchange"), ask: askNewExchange, do: createExchange},
+	"exchange-delete": {label: "Delete", danger: true, on: []string{"exchange"}, may: manages("exchange"), command: ferry("exchange delete", "exchange"),
+		ask: askDeleteExchange, do: deleteExchange},
+	"bind": {label: "New binding", may: mayCreate, command: ferry("exchange bind", "exchange", "destination"), ask: askBinding, do: bind},
+	"unbind": {label: "Delete", danger: true, on: []string{"exchange", "destination", "to-exchange", "key", "arguments"}, may: mayUnbind,
+		ask: askUnbind, do: unbind},
+
+	"schedule-add":    {label: "New schedule", may: mayCreate, ask: askNewSchedule, do: addSchedule},
+	"schedule-change": {label: "Change", on: onSchedule, may: maySchedule, ask: askSchedule, do: changeSchedule},
+	"schedule-run":    {label: "Run now", on: onSchedule, may: maySchedule, command: cronCommand("run"), do: runSchedule},
+	"schedule-pause": {label: "Pause", on: onSchedule, may: manages("target"), command: cronCommand("pause"),
+		do: switchSchedule("is paused.", client.Schedules.Pause)},
+	"schedule-resume": {label: "Resume", on: onSchedule, may: maySchedule, command: cronCommand("resume"),
+		do: switchSchedule("runs again.", client.Schedules.Resume)},
+	"schedule-delete": {label: "Delete", danger: true, on: onSchedule, may: manages("target"), command: cronCommand("delete"),
+		ask: askDeleteSchedule, do: switchSchedule("is deleted.", client.Schedules.Delete)},
+
+	"connection-close": {label: "Close", on: []string{"connection"}, may: isAdmin, command: ferry("connection close", "connection"), do: closeConnection},
+	"transfer-leader":  {label: "Move leadership", may: isAdmin, command: ferry("cluster transfer-leader", "node"), ask: askLeader, do: transferLeader},
 }
 
-// job is a redrive that runs beside the pages.
-type job struct {
-	Title       string
-	Done, Total int
-	Ended       bool
-	Result      string
-
-	queue  string
-	cancel context.CancelFunc
+func manages(value string) func(*caller, url.Values) bool {
+	return func(c *caller, on url.Values) bool { return c.may(access.Manage, on.Get(value)) }
 }
 
-type jobs struct {
-	running sync.WaitGroup
+func mayCreate(c *caller, _ url.Values) bool { return c.managesSome() }
+func isAdmin(c *caller, _ url.Values) bool   { return c.may(access.Admin, "") }
 
-	mu      sync.Mutex
-	all     []*job
-	stopped bool
-}
-
-// list returns the jobs of the queues that a user may look at.
-func (j *jobs) list(may rights) (all []job) {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	for _, x := range j.all {
-		if may(access.Look, x.queue) {
-			all = append(all, *x)
+// ferry returns the command of an action. Its operands are the values with these names, or in place of
+// a missing one its name in capitals.
+func ferry(verb string, names ...string) func(url.Values) *remedy.Command {
+	return func(on url.Values) *remedy.Command {
+		var operands []string
+		for _, name := range names {
+			if on.Get(name) == "" {
+				operands = append(operands, strings.ToUpper(name))
+			} else {
+				operands = append(operands, on[name]...)
+			}
 		}
+		return remedy.Ferry(verb, operands...)
+	}
+}
+
+func flagged(command func(url.Values) *remedy.Command, flag string, values ...string) func(url.Values) *remedy.Command {
+	return func(on url.Values) *remedy.Command { return command(on).Flag(flag, values...) }
+}
+
+// offer is the button of an action on a page.
+type offer struct {
+	Name, Label string
+	Danger      bool
+	Asks        bool // it opens a form
+	Allowed     bool // otherwise a page shows only the command
+	On          url.Values
+	Command     *remedy.Command
+}
+
+// offers returns the buttons of some actions on the same thing.
+func (c *caller) offers(on url.Values, names ...string) (all []offer) {
+	for _, name := range names {
+		a := actions[name]
+		all = append(all, offer{Name: name, Label: a.label, Danger: a.danger, Asks: a.ask != nil,
+			Allowed: c.console.o.Write && a.may(c, on), On: on, Command: a.commandOn(on)})
 	}
 	return all
 }
 
-// stop ends all jobs and waits for them.
-func (j *jobs) stop() {
-	j.mu.Lock()
-	j.stopped = true
-	for _, x := range j.all {
-		x.cancel()
-	}
-	j.mu.Unlock()
-	j.running.Wait()
+// anyAllowed reports whether a page shows one of the buttons.
+func anyAllowed(all []offer) bool {
+	return slices.ContainsFunc(all, func(o offer) bool { return o.Allowed })
 }
 
-// start reports whether it has started a job, which then calls release at its end.
-func (j *jobs) start(conn *client.Conn, release func(), title string, o client.RedriveOptions) bool {
-	x := &job{Title: title, Total: len(o.IDs), queue: o.From}
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	if j.stopped {
-		return false
+func (a *action) commandOn(on url.Values) *remedy.Command {
+	if a.command == nil {
+		return nil
 	}
-	if len(j.all) >= jobsMax {
-		if !j.all[0].Ended {
-			return false
-		}
-		j.all = j.all[1:]
-	}
-	j.all = append(j.all, x)
-	change := func(f func()) {
-		j.mu.Lock()
-		defer j.mu.Unlock()
-		f()
-	}
-	o.Progress = func(done, total int) { change(func() { x.Done, x.Total = done, total }) }
-	ctx, cancel := context.WithTimeout(context.Background(), jobTime)
-	x.cancel = cancel
-	j.running.Go(func() {
-		defer release()
-		defer cancel()
-		result, err := conn.Redrive(ctx, o)
-		change(func() {
-			x.Ended, x.Done = true, result.Moved
-			x.Result = fmt.Sprintf("%d returned, %d gone, %d refused", result.Moved, result.Gone, result.Failed)
-			if err != nil {
-				x.Result += ": " + shown(err.Error())
-			}
-		})
-	})
-	return true
+	return a.command(on)
 }

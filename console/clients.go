@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"iter"
-	"net/http"
 	"slices"
 	"time"
 
@@ -37,6 +36,7 @@ type clientRow struct {
 	Speed      float32       // messages a second that it settles
 	Published  float32       // messages a second
 	Failed     int
+	Offers     []offer
 }
 
 // clientList is the part of a page that lists consumers or connections. If they cannot be read,
@@ -120,12 +120,4 @@ func listClients[T any](all iter.Seq2[T, error], missing *[]client.MissingNode, 
 	slices.SortStableFunc(l.Rows, func(a, b clientRow) int { return cmp.Compare(b.Oldest, a.Oldest) })
 	l.Rows = l.Rows[:min(len(l.Rows), clientsShown)]
 	return l
-}
-
-func (c *caller) closeConnection(r *http.Request) (string, error) {
-	id := r.PostForm.Get("connection")
-	if err := client.CheckConnectionID(id); err != nil {
-		return "", inputf("%v", err)
-	}
-	return "Connection " + shown(id) + " is closed. Its messages go to other consumers.", c.conn.CloseConnection(r.Context(), id)
 }

@@ -2,8 +2,7 @@ package console
 
 import (
 	"net/http"
-
-	"github.com/ferrymq/ferrymq/transport/access"
+	"net/url"
 )
 
 type clusterData struct {
@@ -21,5 +20,9 @@ func (c *caller) cluster(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	return view{Page: "cluster", Title: "Cluster", Live: true, Write: c.may(access.Admin, ""), Data: clusterData{info, clusterFindings(info), connectionsOf(r.Context(), conn)}}, nil
+	clients := connectionsOf(r.Context(), conn)
+	for i := range clients.Rows {
+		clients.Rows[i].Offers = c.offers(url.Values{"connection": {clients.Rows[i].Connection}}, "connection-close")
+	}
+	return view{Page: "cluster", Title: "Cluster", Live: true, Offers: c.offers(nil, "transfer-leader"), Data: clusterData{info, clusterFindings(info), clients}}, nil
 }

@@ -49,6 +49,7 @@ type Console struct {
 	o         Options
 	samplers  *samplers
 	jobs      jobs
+	reports   reports
 	originals originals
 	pages     map[string]*template.Template
 	handler   http.Handler
@@ -98,15 +99,18 @@ func (c *Console) routes() map[string]http.HandlerFunc {
 		"cluster":                 (*caller).cluster,
 		"shards":                  (*caller).shards,
 		"design":                  (*caller).design,
+		"schedules":               schedulesPage,
+		"do/{action}":             formPage,
 	} {
 		all["GET "+Path+pattern] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) {
 			v, err := page(from, r)
 			from.show(w, r, v, err)
 		})
 	}
-	for name, do := range doers {
-		all["POST "+Path+"do/"+name] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { from.act(w, r, do) })
+	for name := range actions {
+		all["POST "+Path+"do/"+name] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { act(from, w, r, name) })
 	}
+	all["GET "+Path+"messages/{id}/body"] = c.asCaller(download)
 	all[Path] = c.asCaller(func(from *caller, w http.ResponseWriter, r *http.Request) { from.show(w, r, view{}, errNoPage) })
 	if c.o.Users != nil {
 		all["GET "+Path+"login"], all["POST "+Path+"login"], all["POST "+Path+"logout"] = c.loginPage, c.logIn, logOut

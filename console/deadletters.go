@@ -2,7 +2,9 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -66,8 +68,8 @@ type deadLetter struct {
 }
 
 // readDeadLetters returns the first dead letters of a queue, and whether there are more.
-func readDeadLetters(r *http.Request, conn *client.Conn, queue string) (all []deadLetter, more bool, err error) {
-	for m, err := range conn.Browse(r.Context(), queue, client.Filter{}) {
+func readDeadLetters(ctx context.Context, conn *client.Conn, queue string) (all []deadLetter, more bool, err error) {
+	for m, err := range conn.Browse(ctx, queue, client.Filter{}) {
 		switch {
 		case err != nil:
 			return nil, false, err
@@ -91,6 +93,7 @@ type deadError struct {
 	IDs         []client.MessageID
 	Command     *remedy.Command
 	Others      int // dead letters with other errors that Command also redrives
+	Offers      []offer
 
 	pattern errorPattern
 }
@@ -150,7 +153,7 @@ func (c *caller) deadLetters(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	queue := r.PathValue("queue")
-	letters, more, err := readDeadLetters(r, conn, queue)
+	letters, more, err := readDeadLetters(r.Context(), conn, queue)
 	if err != nil {
 		return view{}, err
 	}
@@ -158,8 +161,9 @@ func (c *caller) deadLetters(r *http.Request) (view, error) {
 	d := deadLettersData{Queue: queue, Errors: all[:min(len(all), errorsShown)], LeftOut: max(0, len(all)-errorsShown),
 		Looked: len(letters), More: more, Jobs: c.console.jobs.list(c.may)}
 	for _, e := range d.Errors {
-		e.offerRedrive(queue, letters)
+		if e.offerRedrive(queue, letters); e.Command != nil {
+			e.Offers = c.offers(url.Values{"queue": {queue}, "error": {e.Key}}, "redrive")
+		}
 	}
-	return view{Page: "deadletters", Title: "Dead letters of " + shown(strings.TrimSuffix(queue, api.DeadLetterSuffix)), Live: true,
-		Write: c.moves(queue), Data: d}, nil
+	return view{Page: "deadletters", Title: "Dead letters of " + shown(strings.TrimSuffix(queue, api.DeadLetterSuffix)), Live: true, Data: d}, nil
 }

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"html/template"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -51,6 +53,7 @@ type designData struct {
 	Chart     template.HTML
 	Settings  []setting
 	Patterns  []design.Pattern
+	Offers    []offer
 }
 
 type designField struct{ Name, Usage, Value string }
@@ -82,7 +85,7 @@ func (c *caller) design(r *http.Request) (view, error) {
 		text := strings.TrimSpace(values.Get(f.Name))
 		if text != "" {
 			if err := f.Value.Set(text); err != nil {
-				d.Problems = append(d.Problems, f.Name+": "+shown(err.Error()))
+				d.Problems = append(d.Problems, f.Name+": "+withoutQuotes(err))
 			}
 		}
 		if answers[f.Name] {
@@ -100,12 +103,30 @@ func (c *caller) design(r *http.Request) (view, error) {
 	if len(d.Problems) == 0 {
 		s, err := design.Choose(d.Queue, needs)
 		if err != nil {
-			d.Problems = strings.Split(shown(err.Error()), "\n")
+			d.Problems = strings.Split(withoutQuotes(err), "\n")
 		} else {
 			d.fill(s)
+			d.Offers = designOffers(c, s)
 		}
 	}
 	return view{Page: "design", Title: "Designer", Data: d}, nil
+}
+
+// designOffers returns the buttons that open forms with the values of a design. Each form takes the
+// settings that it has fields for.
+func designOffers(c *caller, s *design.Setup) []offer {
+	on := url.Values{"queue": {s.Queue}}
+	for _, o := range design.Options(s.Settings) {
+		on.Set(o.Flag, cmp.Or(o.Value, form.On))
+	}
+	if s.Topic() == "" {
+		return c.offers(on, "create")
+	}
+	on.Set("topic", s.Topic())
+	if s.Needs.Loss == design.LossNone {
+		on.Set("required", form.On)
+	}
+	return c.offers(on, "topic-create", "subscribe")
 }
 
 func (d *designData) fill(s *design.Setup) {

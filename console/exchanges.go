@@ -12,9 +12,6 @@ import (
 const (
 	exchangesMax = 1000 // of a list
 	bindingsMax  = 1000 // of a table
-
-	// versionExchanges is the first machine version with exchanges.
-	versionExchanges = 3
 )
 
 type exchangeRow struct {
@@ -44,7 +41,7 @@ func exchangesPage(c *caller, r *http.Request) (view, error) {
 		}
 		d.Rows = append(d.Rows, exchangeRow{e, originalName(e.Name, e.Labels)})
 	}
-	return view{Page: "exchanges", Title: "Exchanges", Live: true, Data: d}, nil
+	return view{Page: "exchanges", Title: "Exchanges", Live: true, Offers: c.offers(nil, "exchange-create"), Data: d}, nil
 }
 
 type exchangeData struct {
@@ -64,21 +61,34 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 	}
 	d := exchangeData{
 		exchangeRow: exchangeRow{e, originalName(name, e.Labels)},
-		From:        bindingsOf(r.Context(), conn, client.BindingFilter{Source: name}),
-		To:          bindingsOf(r.Context(), conn, client.BindingFilter{Destination: name, ToExchange: true}),
+		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).withOffers(c),
+		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).withOffers(c),
 	}
-	return view{Page: "exchange", Title: shown(name), Live: true, Data: d}, nil
+	return view{Page: "exchange", Title: shown(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil
 }
 
 // bindingList is a table of bindings.
 type bindingList struct {
-	Rows    []client.BindingInfo
+	Rows    []bindingRow
 	More    bool
 	Failure string // why it is incomplete
 }
 
-func bindingsOf(ctx context.Context, conn *client.Conn, f client.BindingFilter) (list bindingList) {
-	for b, err := range conn.Bindings(ctx, f) {
+type bindingRow struct {
+	client.BindingInfo
+	Offers []offer
+}
+
+// withOffers returns the list with a button in each row.
+func (list bindingList) withOffers(c *caller) bindingList {
+	for i := range list.Rows {
+		list.Rows[i].Offers = c.offers(bindingValues(&list.Rows[i].Binding), "unbind")
+	}
+	return list
+}
+
+func bindingsOf(ctx context.Context, c *caller, f client.BindingFilter) (list bindingList) {
+	for b, err := range c.conn.Bindings(ctx, f) {
 		if err != nil {
 			list.Failure = err.Error()
 			break
@@ -86,17 +96,22 @@ func bindingsOf(ctx context.Context, conn *client.Conn, f client.BindingFilter) 
 		if list.More = len(list.Rows) == bindingsMax; list.More {
 			break
 		}
-		list.Rows = append(list.Rows, b)
+		list.Rows = append(list.Rows, bindingRow{BindingInfo: b})
 	}
 	return list
 }
 
-// queueBindings returns the bindings to a queue. It does not ask a cluster without exchanges, because the
-// client would wait for their machine version.
-func queueBindings(ctx context.Context, c *caller, q *client.QueueInfo) bindingList {
+// hasVersion3 reports whether the cluster has exchanges and schedules. Pages do not ask an older one for
+// them, because the client would wait for their machine version.
+func hasVersion3(ctx context.Context, c *caller) bool {
 	s, err := c.sampler.await(ctx)
-	if err != nil || q.DeadLetter == "" || len(s.cluster.Groups) == 0 || s.cluster.Groups[0].MachineVersion < versionExchanges {
+	return err == nil && len(s.cluster.Groups) > 0 && s.cluster.Groups[0].MachineVersion >= 3
+}
+
+// queueBindings returns the bindings to a queue.
+func queueBindings(ctx context.Context, c *caller, q *client.QueueInfo) bindingList {
+	if q.DeadLetter == "" || !hasVersion3(ctx, c) {
 		return bindingList{}
 	}
-	return bindingsOf(ctx, c.conn, client.BindingFilter{Destination: q.Name})
+	return bindingsOf(ctx, c, client.BindingFilter{Destination: q.Name})
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"html/template"
 	"net/url"
-	"regexp"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -20,7 +19,7 @@ var functions = template.FuncMap{
 	"rate":    rateText,
 	"bytes":   func(n uint64) string { return bytesize.Bytes(n).Rounded() },
 	"ago":     func(t time.Time) string { return agoText(time.Since(t)) },
-	"time":    func(t time.Time) string { return t.Format("2006-01-02 15:04:05") },
+	"time":    func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
 	"iso":     func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
 	"about":   design.About,
 	"shown":   shown,
@@ -33,21 +32,15 @@ var functions = template.FuncMap{
 	"ferry":   remedy.Ferry,
 	"answers": answers,
 	"message": messagePath,
-	"pattern": regexp.QuoteMeta,
+	"reason":  reason,
 	"nav":     func(path, text, here string) navLink { return navLink{path, text, path == here} },
-	"actions": func(write bool, all []action) any { return actionList{write, all} },
+	"allowed": anyAllowed,
 }
 
 // navLink is a link of the navigation.
 type navLink struct {
 	Path, Text string
 	Here       bool
-}
-
-// actionList are the buttons of a page. Without Write, only their commands are shown.
-type actionList struct {
-	Write   bool
-	Actions []action
 }
 
 // count returns a number with separators, or a short one if it is long.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -31,7 +32,7 @@ type Users interface {
 	Rules() *access.Rules
 }
 
-// Refusal is an error of Users with its HTTP status.
+// Refusal is an error, for example of Users, with its HTTP status.
 type Refusal struct {
 	Status int
 	Reason string
@@ -133,6 +134,7 @@ func logOut(w http.ResponseWriter, r *http.Request) {
 
 // statusOf returns the HTTP status of a failed page or action.
 func statusOf(err error) int {
+	_, mistaken := errors.AsType[form.Mistakes](err)
 	switch refusal, refused := errors.AsType[*Refusal](err); {
 	case refused:
 		return refusal.Status
@@ -140,8 +142,10 @@ func statusOf(err error) int {
 		return http.StatusForbidden
 	case errors.Is(err, errNoPage), errors.Is(err, client.ErrNotFound):
 		return http.StatusNotFound
-	case errors.Is(err, errInput), errors.Is(err, client.ErrInvalid):
+	case mistaken, errors.Is(err, errInput), errors.Is(err, client.ErrInvalid):
 		return http.StatusBadRequest
+	case errors.Is(err, client.ErrConflict), errors.Is(err, client.ErrInUse):
+		return http.StatusConflict
 	}
 	return http.StatusServiceUnavailable
 }

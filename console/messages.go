@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -17,7 +18,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 const (
@@ -36,14 +37,16 @@ func inputf(format string, args ...any) error {
 }
 
 type messagesData struct {
-	Queue  string
-	Path   string
-	Filter url.Values
-	States []string
-	Rows   []messageRow
-	Looked int    // messages whose text was searched
-	After  string // address of the next page
-	Hidden bool
+	Queue   string
+	Path    string
+	Filter  url.Values
+	States  []string
+	Rows    []messageRow
+	Looked  int    // messages whose text was searched
+	After   string // address of the next page
+	Hidden  bool
+	Offers  []offer // for the selected messages
+	Mistake string  // in Filter
 }
 
 type messageRow struct {
@@ -73,7 +76,7 @@ func filterOf(v url.Values) (f client.Filter, err error) {
 	f.Group, f.Tenant, f.Reason = v.Get("group"), v.Get("tenant"), v.Get("reason")
 	f.Header, f.HeaderValue, _ = strings.Cut(v.Get("header"), "=")
 	if older := v.Get("older"); older != "" {
-		if f.OlderThan, err = time.ParseDuration(older); err != nil {
+		if f.OlderThan, err = duration.Parse(older); err != nil {
 			return f, inputf("%q is no duration like 10m", older)
 		}
 	}
@@ -91,19 +94,23 @@ func (c *caller) messages(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	queue, values := r.PathValue("queue"), r.URL.Query()
-	d := messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue)}
-	f, err := filterOf(values)
-	if err != nil {
+	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, queue)}
+	if _, err := conn.Queue(r.Context(), queue); err != nil { // the title must not be any text of the address
 		return view{}, err
 	}
+	v := view{Page: "messages", Title: "Messages of " + shown(queue), Data: d}
+	f, err := filterOf(values)
 	text := []byte(values.Get("text"))
 	if d.Hidden && (len(text) > 0 || f.Header != "") {
-		return view{}, inputf("this console does not show you headers and bodies, so it does not search them")
+		err = inputf("this console does not show you headers and bodies, so it does not search them")
+	}
+	if err != nil {
+		return v.withMistake(&d.Mistake, err)
 	}
 	last, began := uint64(0), time.Now()
-	for m, err := range browse(r, conn, queue, f, !d.Hidden) {
+	for m, err := range browse(r.Context(), conn, queue, f, !d.Hidden) {
 		if err != nil {
-			return view{}, err
+			return v.withMistake(&d.Mistake, err)
 		}
 		if len(d.Rows) == messagesPerPage || len(text) > 0 && (d.Looked == searchMax || time.Since(began) > searchTime) {
 			values.Set("after", strconv.FormatUint(last, 10))
@@ -115,14 +122,14 @@ func (c *caller) messages(r *http.Request) (view, error) {
 			d.Rows = append(d.Rows, rowOf(queue, m))
 		}
 	}
-	return view{Page: "messages", Title: "Messages of " + shown(queue), Data: d}, nil
+	return v, nil
 }
 
-func browse(r *http.Request, conn *client.Conn, queue string, f client.Filter, bodies bool) iter.Seq2[client.BrowsedMessage, error] {
+func browse(ctx context.Context, conn *client.Conn, queue string, f client.Filter, bodies bool) iter.Seq2[client.BrowsedMessage, error] {
 	if bodies {
-		return conn.BrowseMessages(r.Context(), queue, f)
+		return conn.BrowseMessages(ctx, queue, f)
 	}
-	return conn.Browse(r.Context(), queue, f)
+	return conn.Browse(ctx, queue, f)
 }
 
 func rowOf(queue string, m client.BrowsedMessage) messageRow {
@@ -149,7 +156,6 @@ type messageData struct {
 	Editable bool
 	Headers  []headerRow
 	Events   []client.TraceEvent
-	Actions  []action
 	Hidden   bool
 }
 
@@ -165,19 +171,19 @@ func (c *caller) message(r *http.Request) (view, error) {
 		return view{}, inputf("%v", err)
 	}
 	d := messageData{Queue: r.URL.Query().Get("queue"), ID: id.String()}
+	var offers []offer
 	if d.Queue != "" {
 		d.Hidden = !c.seesBodies(d.Queue)
-		m, err := find1(r, conn, d.Queue, id, !d.Hidden)
+		m, err := find1(r.Context(), conn, d.Queue, id, !d.Hidden)
 		if err != nil {
 			return view{}, err
 		}
 		if m != nil {
-			row := rowOf(d.Queue, *m)
-			d.Found, d.Actions = &row, messageActions(d.Queue, m)
+			d.Found = new(rowOf(d.Queue, *m))
 			if m.Message != nil && !d.Hidden {
 				d.show(m.Message)
-				d.Editable = d.Editable && m.State != client.Leased && c.moves(d.Queue)
 			}
+			offers = messageOffers(c, d.Queue, m, d.Editable)
 		}
 	}
 	t, err := conn.Trace(r.Context(), id)
@@ -185,12 +191,12 @@ func (c *caller) message(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d.Events = t.Events
-	return view{Page: "message", Title: "Message " + d.ID, Write: c.may(access.Manage, d.Queue), Data: d}, nil
+	return view{Page: "message", Title: "Message " + d.ID, Offers: offers, Data: d}, nil
 }
 
 // find1 returns a message of a queue, nil if it is not there.
-func find1(r *http.Request, conn *client.Conn, queue string, id client.MessageID, body bool) (*client.BrowsedMessage, error) {
-	for m, err := range browse(r, conn, queue, client.Filter{ID: id}, body) {
+func find1(ctx context.Context, conn *client.Conn, queue string, id client.MessageID, body bool) (*client.BrowsedMessage, error) {
+	for m, err := range browse(ctx, conn, queue, client.Filter{ID: id}, body) {
 		if err != nil {
 			return nil, err
 		}

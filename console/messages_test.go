@@ -22,7 +22,7 @@ func TestOnlyBodiesShownAsTheyAreCanBeEdited(t *testing.T) {
 
 func TestMendedMessage(t *testing.T) {
 	old := client.Message{Body: []byte(`{"order": 1}`), DedupID: "1", Delay: time.Hour, GroupKey: "customer 7"}
-	require.Equal(t, client.Message{Body: []byte(`{"order":2}`), DedupID: "1", Delay: time.Hour, GroupKey: "customer 7"}, mended(old, "{\r\n  \"order\": 2\r\n}"))
+	require.Equal(t, client.Message{Body: []byte(`{"order":2}`), DedupID: "1", Delay: time.Hour, GroupKey: "customer 7"}, mended(old, "{\n  \"order\": 2\n}"))
 	old.Body = []byte("{\n}")
-	require.Equal(t, "{\n}\n", string(mended(old, "{\r\n}\r\n").Body))
+	require.Equal(t, "{\n}\n", string(mended(old, "{\n}\n").Body))
 }

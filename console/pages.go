@@ -6,8 +6,11 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strings"
+	"unicode/utf8"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -24,9 +27,10 @@ type view struct {
 	User     string // "" if the console has no login
 	Login    bool   // the user can log in
 	Logout   bool
-	Write    bool   // the page shows its forms
-	ReadOnly bool   // the console changes nothing, for any user
-	Done     string // result of the last action
+	Offers   []offer // the buttons beside the title
+	ReadOnly bool    // the console changes nothing, for any user
+	Done     report  // of the last action
+	Status   int     // 0: OK
 	Failure  string
 	Old      string // why the values are old
 }
@@ -35,13 +39,13 @@ var errNoPage = errors.New("there is no such page")
 
 // show writes a page, or an error in place of its content.
 func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error) {
-	status := http.StatusOK
+	status := cmp.Or(v.Status, http.StatusOK)
 	if err != nil {
 		status, v = statusOf(err), failureView(r, err)
 	}
 	o := &c.console.o
-	v.Write, v.ReadOnly = v.Write && o.Write, !o.Write
-	v.Done, v.Old = cmp.Or(v.Done, r.URL.Query().Get("done")), c.sampler.old()
+	v.ReadOnly, v.Old = !o.Write, c.sampler.old()
+	v.Done = c.console.reports.get(c.principal.User, r.URL.Query().Get(reportParameter))
 	v.Node, v.Leader, v.Sharded = c.sampler.nodes()
 	if c.principal.User == access.AnonymousUser {
 		v.Login = o.Users.Rules().Revision() > 0
@@ -54,8 +58,34 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 func failureView(r *http.Request, err error) view {
 	// A refused page is not read again, because each refusal goes into the audit log.
 	live := r.Method == http.MethodGet && statusOf(err) != http.StatusForbidden
-	return view{Page: "failure", Title: "This page cannot be shown", Failure: shown(err.Error()), Live: live}
+	return view{Page: "failure", Title: "This page cannot be shown", Failure: withoutQuotes(err), Live: live}
 }
+
+// withMistake returns the page with the error at its search form, if the user can mend it there.
+func (v view) withMistake(at *string, err error) (view, error) {
+	if v.Status = statusOf(err); v.Status != http.StatusBadRequest && v.Status != http.StatusNotFound {
+		return view{}, err
+	}
+	*at = withoutQuotes(err)
+	return v, nil
+}
+
+var quoted = regexp.MustCompile(`"(\\.|[^"\\])*"`)
+
+// withoutQuotes returns the text of an error about an address. Anyone can write a link, so of all that
+// the error quotes, only single characters and short names stay.
+func withoutQuotes(err error) string {
+	const longestName = 64
+	return reason(quoted.ReplaceAllStringFunc(err.Error(), func(q string) string {
+		if text := q[1 : len(q)-1]; utf8.RuneCountInString(text) <= 1 || len(text) <= longestName && client.CheckName(text) == nil {
+			return q
+		}
+		return `"…"`
+	}))
+}
+
+// reason returns the text of an error as a page shows it.
+func reason(text string) string { return shown(strings.ReplaceAll(text, "ferry: ", "")) }
 
 func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v view) {
 	v.Nav = nav(r.URL.Path)

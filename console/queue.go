@@ -3,6 +3,7 @@ package console
 import (
 	"html/template"
 	"net/http"
+	"net/url"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -10,17 +11,18 @@ import (
 
 type queueData struct {
 	client.QueueInfo
-	Backlog  uint64
-	State    string
-	Class    string
-	Reasons  []client.Reasoned
-	Charts   []template.HTML
-	Settings []setting
-	Actions  []action
-	DeadPath string
-	Clients  clientList
-	Original string // see originalName
-	Bindings bindingList
+	Backlog   uint64
+	State     string
+	Class     string
+	Reasons   []client.Reasoned
+	Charts    []template.HTML
+	Settings  []setting
+	Schedules int
+	Bind      []offer
+	DeadPath  string
+	Clients   clientList
+	Original  string // see originalName
+	Bindings  bindingList
 }
 
 func (c *caller) queue(r *http.Request) (view, error) {
@@ -33,12 +35,15 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := queueData{QueueInfo: q, Backlog: backlog(&q), Settings: settingsOf(q.Settings), Actions: queueActions(&q)}
+	d := queueData{QueueInfo: q, Backlog: backlog(&q), Settings: settingsOf(q.Settings), Schedules: countSchedules(r.Context(), c, name)}
 	d.State, d.Class = stateOf(&q, q.Consumers-q.ConsumersDetached)
 	if d.Charts = charts(c.sampler.history(name)); q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
 	}
-	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q)
+	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q).withOffers(c)
+	if q.DeadLetter != "" && q.Topic == "" && hasVersion3(r.Context(), c) && c.may(access.Manage, name) {
+		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
+	}
 	d.Clients.Missing = []string{"you lack the right look on this queue"}
 	if c.may(access.Look, name) {
 		e, err := conn.Explain(r.Context(), name)
@@ -47,5 +52,5 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		d.Reasons, d.Clients = e.Reasons, consumersOf(r.Context(), conn, name)
 	}
-	return view{Page: "queue", Title: shown(name), Live: true, Write: c.may(access.Manage, name), Data: d}, nil
+	return view{Page: "queue", Title: shown(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

@@ -149,5 +149,5 @@ func (c *caller) queues(r *http.Request) (view, error) {
 	if from+rowsPerPage < len(rows) {
 		d.After = at(from + rowsPerPage)
 	}
-	return view{Page: "queues", Title: "Queues", Live: true, Write: c.managesSome(), Data: d}, nil
+	return view{Page: "queues", Title: "Queues", Live: true, Offers: c.offers(nil, "create"), Data: d}, nil
 }

@@ -3,6 +3,7 @@ package console
 import (
 	"bytes"
 	"html"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -66,15 +67,25 @@ func TestRemediesOfQueuesDestroyNothing(t *testing.T) {
 	}
 }
 
-func TestButtonsSayWhatTheyDestroy(t *testing.T) {
-	q := client.QueueInfo{Name: "orders"}
-	page := render(t, view{Page: "queue", Write: true, Data: queueData{QueueInfo: q, Actions: queueActions(&q)}})
+func TestCommandsOfButtonsSayWhatTheyDestroy(t *testing.T) {
+	c := &caller{console: &Console{}}
+	q := client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq"}
+	page := render(t, view{Page: "queue", Offers: queueOffers(c, &q), Data: queueData{QueueInfo: q}})
 	require.Contains(t, page, "permanently deletes all messages")
 	require.Contains(t, page, "permanently deletes the queue")
+	require.NotContains(t, page, "/console/do/", "the console only shows")
 	m := client.BrowsedMessage{Death: &client.Death{Queue: "orders"}}
-	page = render(t, view{Page: "message", Write: true, Data: messageData{Found: &messageRow{BrowsedMessage: m}, Editable: true, Actions: messageActions("orders.dlq", &m)}})
+	page = render(t, view{Page: "message", Offers: messageOffers(c, "orders.dlq", &m, true), Data: messageData{Found: &messageRow{BrowsedMessage: m}}})
 	for _, loss := range []string{"permanently deletes the message", "earlier attempts are lost", "old body is lost"} {
 		require.Contains(t, page, loss)
+	}
+}
+
+func TestEveryDeletionAsksFirst(t *testing.T) {
+	for name, a := range actions {
+		if a.danger || strings.Contains(name, "delete") || a.command != nil && a.command(nil).Loss() != "" {
+			require.NotNil(t, a.ask, name)
+		}
 	}
 }
 

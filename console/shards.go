@@ -9,7 +9,6 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	views "github.com/ferrymq/ferrymq/internal/view"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -84,7 +83,6 @@ func (r shardRow) Owns() string {
 type shardsData struct {
 	Findings []finding
 	Rows     []shardRow // none in a cluster without shards
-	Nodes    []client.LayoutNode
 	Moves    []client.MoveStep
 }
 
@@ -101,11 +99,11 @@ func (c *caller) shards(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	return view{Page: "shards", Title: "Shards", Live: true, Write: c.may(access.Admin, ""), Data: shardsOf(state, s)}, nil
+	return view{Page: "shards", Title: "Shards", Live: true, Offers: c.offers(nil, "transfer-leader"), Data: shardsOf(state, s)}, nil
 }
 
 func shardsOf(c clusterState, s *sample) shardsData {
-	d := shardsData{Findings: shardFindings(c), Rows: c.shardRows(), Nodes: c.Layout.Nodes, Moves: c.Layout.Steps()}
+	d := shardsData{Findings: shardFindings(c), Rows: c.shardRows(), Moves: c.Layout.Steps()}
 	byName := map[string]*shardRow{}
 	for i := range d.Rows {
 		byName[d.Rows[i].Name] = &d.Rows[i]

@@ -52,7 +52,7 @@ func TestPageOfShards(t *testing.T) {
 	c := sharded()
 	c.Layout.Shards[1].Names, c.Layout.Shards[1].Voters = []string{"billing.>"}, []string{"n1", "n2"}
 	s := &sample{queues: []client.QueueInfo{{Name: "billing.a", Shard: "billing", DeadLetter: "billing.a.dlq", Ready: 1234}}}
-	page := render(t, view{Page: "shards", Write: true, Data: shardsOf(c, s)})
+	page := render(t, view{Page: "shards", Data: shardsOf(c, s)})
 	require.Regexp(t, `(?s)row-billing.*works.*n3 \(joining\).*1,234.*billing\.>.*waits for node n3`, page)
 	require.Contains(t, render(t, view{Page: "shards", Data: shardsOf(threeNodes("n1", "+++"), s)}), "All queues are in one shard")
 }

@@ -3,6 +3,7 @@ package console
 import (
 	"cmp"
 	"net/http"
+	"net/url"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -13,6 +14,8 @@ type topicData struct {
 	Subject       string
 	Subscriptions []subscriptionRow
 	More          bool
+	Schedules     int
+	Mistake       string // in Subject
 }
 
 type subscriptionRow struct {
@@ -20,6 +23,7 @@ type subscriptionRow struct {
 	Backlog uint64
 	Path    string
 	Gets    bool // a message with the subject
+	Offers  []offer
 }
 
 func (c *caller) topic(r *http.Request) (view, error) {
@@ -32,12 +36,7 @@ func (c *caller) topic(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := topicData{TopicInfo: t, Subject: r.URL.Query().Get("subject")}
-	if d.Subject != "" {
-		if err := client.CheckSubject(d.Subject); err != nil {
-			return view{}, inputf("%v", err)
-		}
-	}
+	d := &topicData{TopicInfo: t, Subject: r.URL.Query().Get("subject"), Schedules: countSchedules(r.Context(), c, name)}
 	for q, err := range conn.Subscriptions(r.Context(), name) {
 		if err != nil {
 			return view{}, err
@@ -46,7 +45,12 @@ func (c *caller) topic(r *http.Request) (view, error) {
 			d.More = true
 			break
 		}
-		d.Subscriptions = append(d.Subscriptions, subscriptionRow{q, backlog(&q), queuePath(q.Name), api.FilterMatches(cmp.Or(q.Filter, ">"), d.Subject)})
+		d.Subscriptions = append(d.Subscriptions, subscriptionRow{q, backlog(&q), queuePath(q.Name), api.FilterMatches(cmp.Or(q.Filter, ">"), d.Subject),
+			c.offers(url.Values{"queue": {q.Name}}, "delete")})
 	}
-	return view{Page: "topic", Title: shown(name), Live: true, Data: d}, nil
+	v := view{Page: "topic", Title: shown(name), Live: true, Offers: c.offers(url.Values{"topic": {name}}, "publish", "subscribe", "topic-delete"), Data: d}
+	if err := client.CheckSubject(d.Subject); err != nil && d.Subject != "" {
+		return v.withMistake(&d.Mistake, err)
+	}
+	return v, nil
 }

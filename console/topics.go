@@ -30,5 +30,5 @@ func (c *caller) topics(r *http.Request) (view, error) {
 		}
 		d.Topics = append(d.Topics, t)
 	}
-	return view{Page: "topics", Title: "Topics", Live: true, Data: d}, nil
+	return view{Page: "topics", Title: "Topics", Live: true, Offers: c.offers(nil, "topic-create"), Data: d}, nil
 }

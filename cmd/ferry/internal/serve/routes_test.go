@@ -28,7 +28,7 @@ type routeRow struct {
 	path    string // "": that of the pattern
 	values  string // of the query or form
 	status  int    // if it is allowed; 0: 200, or 303 for a POST
-	changes bool   // the queues differ afterwards
+	changes bool   // routeScene.state differs afterwards
 }
 
 var routeRows = map[string]routeRow{
@@ -59,6 +59,9 @@ var routeRows = map[string]routeRow{
 	"GET /console/shards":                  {},
 	"GET /console/cluster":                 {},
 	"GET /console/design":                  {},
+	"GET /console/schedules":               {},
+	"GET /console/do/{action}":             {needs: "manage", path: "/console/do/settings", values: "queue={queue}"},
+	"GET /console/messages/{id}/body":      {needs: "look consume", values: "queue={queue}"},
 	"GET /console/queues/{queue}":          {needs: "any"},
 	"GET /console/topics/{topic}":          {needs: "any"},
 	"GET /console/exchanges/{exchange}":    {needs: "any"},
@@ -79,6 +82,23 @@ var routeRows = map[string]routeRow{
 	"POST /console/do/message-return":   {needs: "manage consume publish", changes: true, values: "queue={queue}.dlq&id={dead}&place={dead place}"},
 	"POST /console/do/message-edit":     {needs: "look manage consume publish", changes: true, values: "queue={queue}&id={id}&body=new"},
 	"POST /console/do/redrive":          {needs: "look manage consume publish", changes: true, values: "queue={queue}.dlq&error=rejected:+wrong"},
+	"POST /console/do/settings":         {needs: "manage", changes: true, values: "queue={queue}&lease=5m&dlq-ttl=7d"},
+	"POST /console/do/group-resume":     {needs: "manage", values: "queue={queue}&group=g"},
+	"POST /console/do/publish":          {needs: "publish", changes: true, values: "queue={queue}&body=test"},
+	"POST /console/do/message-move":     {needs: "manage consume publish", changes: true, values: "queue={queue}&id={id}@{place}&to={stopped}"},
+	"POST /console/do/topic-create":     {needs: "manage", changes: true, values: "topic={topic}-new"},
+	"POST /console/do/topic-delete":     {needs: "manage", changes: true, values: "topic={topic}&typed={topic}&if-unused=true"},
+	"POST /console/do/subscribe":        {needs: "manage consume", changes: true, values: "topic={topic}&queue={queue}-new"},
+	"POST /console/do/exchange-create":  {needs: "manage", changes: true, values: "exchange={exchange}-new"},
+	"POST /console/do/exchange-delete":  {needs: "manage", changes: true, values: "exchange={exchange}&typed={exchange}"},
+	"POST /console/do/bind":             {needs: "manage consume publish", changes: true, values: "exchange={exchange}&destination={queue}&key=new"},
+	"POST /console/do/unbind":           {needs: "manage", changes: true, values: "exchange={exchange}&destination={queue}"},
+	"POST /console/do/schedule-add":     {needs: "manage publish", changes: true, values: "target={queue}&schedule=new&every=7d"},
+	"POST /console/do/schedule-change":  {needs: "manage publish", changes: true, values: "target={queue}&schedule=running&every=8d"},
+	"POST /console/do/schedule-run":     {needs: "manage publish", changes: true, values: "target={queue}&schedule=running"},
+	"POST /console/do/schedule-pause":   {needs: "manage", changes: true, values: "target={queue}&schedule=running"},
+	"POST /console/do/schedule-resume":  {needs: "manage publish", changes: true, values: "target={queue}&schedule=paused"},
+	"POST /console/do/schedule-delete":  {needs: "manage", changes: true, values: "target={queue}&schedule=running"},
 	"POST /console/do/connection-close": {needs: "admin", values: "connection={connection}"},
 	"POST /console/do/transfer-leader":  {needs: "admin", values: "node=n1"},
 }
@@ -118,7 +138,8 @@ type routeScene struct {
 }
 
 // prepare creates {queue} with the delayed message {id} and the dead letter {dead}, the queue
-// {stopped} that is paused and has an open breaker, {topic} and {exchange}.
+// {stopped} that is paused and has an open breaker, {topic}, and {exchange} with a binding to
+// {queue}. That has the schedules "running" and "paused".
 func (s *routeScene) prepare() {
 	ctx, queue, stopped, topic := s.Context(), s.prefix+"queue", s.prefix+"stopped", s.prefix+"topic"
 	for _, name := range []string{queue, stopped} {
@@ -129,9 +150,14 @@ func (s *routeScene) prepare() {
 	require.NoError(s, s.conn.CreateTopic(ctx, topic, client.TopicSettings{}))
 	_, err := s.conn.CreateExchange(ctx, s.prefix+"exchange", client.Exchange{})
 	require.NoError(s, err)
+	require.NoError(s, s.conn.Bind(ctx, client.Binding{Source: s.prefix + "exchange", Destination: queue}))
+	for _, name := range []string{"running", "paused"} {
+		_, err = s.conn.Schedules().Create(ctx, client.Schedule{Target: queue, Name: name, Every: 24 * time.Hour, Paused: name == "paused"})
+		require.NoError(s, err)
+	}
 	s.publish(queue, "1")
 	s.kill(queue, func(string) string { return "wrong" })
-	_, err = s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour})
+	_, err = s.conn.Publish(ctx, queue, client.Message{Delay: time.Hour, GroupKey: "g"})
 	require.NoError(s, err)
 	delayed, dead := s.message(queue), s.message(queue+".dlq")
 	s.words = strings.NewReplacer("{$}", "", "{queue}", queue, "{stopped}", stopped, "{topic}", topic, "{exchange}", s.prefix+"exchange", "{token}", s.token,
@@ -157,15 +183,27 @@ func (s *routeScene) adminConnection() (id string) {
 	return id
 }
 
-// state describes the queues and their messages.
+// state describes the queues with their messages and schedules, the topics and the exchanges.
 func (s *routeScene) state() (lines []string) {
 	for q, err := range s.conn.Queues(s.Context(), s.prefix) {
 		require.NoError(s, err)
-		lines = append(lines, fmt.Sprint(q.Name, q.Paused, q.Breaker.State))
+		lines = append(lines, fmt.Sprint(q.Name, q.Paused, q.Breaker.State, q.Settings, q.Rules))
+		for x, err := range s.conn.Schedules().List(s.Context(), client.ScheduleFilter{Target: q.Name}) {
+			require.NoError(s, err)
+			lines = append(lines, fmt.Sprint(x.Name, x.Every, x.Paused))
+		}
 		for m, err := range s.conn.Browse(s.Context(), q.Name, client.Filter{}) {
 			require.NoError(s, err)
 			lines = append(lines, fmt.Sprint(m.ID, m.Place, m.State))
 		}
+	}
+	for topic, err := range s.conn.Topics(s.Context(), s.prefix) {
+		require.NoError(s, err)
+		lines = append(lines, topic.Name)
+	}
+	for e, err := range s.conn.Exchanges(s.Context(), s.prefix) {
+		require.NoError(s, err)
+		lines = append(lines, fmt.Sprint(e.Name, e.Bindings))
 	}
 	return lines
 }

@@ -1,0 +1,171 @@
+package console
+
+import (
+	"bytes"
+	"encoding/hex"
+	"errors"
+	"net/url"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+func exchangePath(exchange string) string { return Path + "exchanges/" + pathOf(exchange) }
+
+// exchangeOffers returns the buttons on the page of an exchange.
+func exchangeOffers(c *caller, e *client.ExchangeInfo) []offer {
+	var names []string
+	if !e.Internal {
+		names = append(names, "publish")
+	}
+	if names = append(names, "bind"); !e.Standard {
+		names = append(names, "exchange-delete")
+	}
+	return c.offers(url.Values{"exchange": {e.Name}}, names...)
+}
+
+var exchangeTypes = []client.ExchangeType{client.ExchangeDirect, client.ExchangeFanout, client.ExchangeTopic, client.ExchangeHeaders}
+
+func parseExchangeType(text string) (client.ExchangeType, error) {
+	for _, x := range exchangeTypes {
+		if x.String() == text {
+			return x, nil
+		}
+	}
+	return 0, errors.New("there is no such type")
+}
+
+func askNewExchange(*task) (*form.Form, error) {
+	kind := form.Field{Name: "type", Label: "Type", Kind: form.Choice, Value: client.ExchangeDirect.String(),
+		Help: "which bindings match: those with the key, all, those with a pattern of the key, or by headers"}
+	for _, x := range exchangeTypes {
+		kind.Choices = append(kind.Choices, form.Options(x.String())...)
+	}
+	f := &form.Form{Title: "New exchange", Text: "An exchange gives a message to the queues whose bindings match it.", Submit: "Create"}
+	return f.Add(nameField("exchange", "Name", "shop"), kind).Fold("More options",
+		form.Field{Name: "alternate", Label: "Alternate", Help: "an exchange that gets the messages which match no binding"},
+		form.Field{Name: "auto-delete", Label: "Auto delete", Kind: form.Switch, Help: "it ends with its last binding"},
+		form.Field{Name: "internal", Label: "Internal", Kind: form.Switch, Help: "only other exchanges can route to it"},
+		form.Field{Name: "delayed", Label: "Delayed", Kind: form.Switch, Help: "the header x-delay of an AMQP message delays it"}), nil
+}
+
+func createExchange(t *task) (outcome, error) {
+	name := t.name("exchange")
+	e := client.Exchange{Type: form.Parse(t.Input, "type", parseExchangeType), AutoDelete: t.On("auto-delete"), Internal: t.On("internal"), Delayed: t.On("delayed")}
+	if t.Text("alternate") != "" {
+		e.Alternate = t.name("alternate")
+	}
+	if err := t.Err(); err != nil {
+		return outcome{}, err
+	}
+	found, err := t.conn.CreateExchange(t.ctx, name, e)
+	if err == nil && found != client.Created {
+		return outcome{}, t.Wrong("exchange", "an exchange with this name exists already")
+	}
+	return done("The exchange " + shown(name) + " is created.").at(exchangePath(name)), err
+}
+
+func askDeleteExchange(t *task) (*form.Form, error) {
+	e, err := t.conn.Exchange(t.ctx, t.Text("exchange"))
+	f := &form.Form{Title: "Delete the exchange " + shown(e.Name) + "?", Text: "Queues and their messages stay.",
+		Loss: "This permanently deletes the exchange, its " + plural(e.Bindings, "binding") + ", and all bindings to it."}
+	return f.Add(typedField(e.Name)), err
+}
+
+func deleteExchange(t *task) (outcome, error) {
+	name := t.Text("exchange")
+	if err := t.confirmed(name); err != nil {
+		return outcome{}, err
+	}
+	return done("The exchange " + shown(name) + " is deleted.").at(Path + "exchanges"), t.conn.DeleteExchange(t.ctx, name)
+}
+
+func askBinding(t *task) (*form.Form, error) {
+	f := &form.Form{Title: "New binding", Text: "A binding passes the messages that match it from an exchange to a queue.", Submit: "Bind"}
+	return f.Add(nameField("exchange", "From the exchange", "amq.topic"), nameField("destination", "To", "orders"),
+		form.Field{Name: "key", Label: "Routing key", Help: "for a topic exchange, * matches one word and # any number of words"},
+		form.Field{Name: "to-exchange", Label: "To an exchange", Kind: form.Switch, Help: "the destination is an exchange, not a queue"},
+		form.Field{Name: "arguments", Label: "Arguments", Kind: form.Lines, Rows: 2, Placeholder: `{"x-match": "any", "region": "eu"}`,
+			Help: "for a headers exchange: the headers to compare, as a JSON object"}).Suggest(t.Input), nil
+}
+
+func bind(t *task) (outcome, error) {
+	b := client.Binding{Source: t.name("exchange"), Destination: t.name("destination"), ToExchange: t.On("to-exchange"), Key: t.Text("key"),
+		Arguments: form.Parse(t.Input, "arguments", func(text string) (table.Table, error) { return table.FromJSON([]byte(text)) })}
+	if err := t.Err(); err != nil {
+		return outcome{}, err
+	}
+	return done(shown(b.Destination) + " is bound to " + shown(b.Source) + "."), t.conn.Bind(t.ctx, b)
+}
+
+// bindingValues identifies a binding. Its key and arguments are in hex, because they may be any bytes.
+func bindingValues(b *client.Binding) url.Values {
+	on := url.Values{"exchange": {b.Source}, "destination": {b.Destination},
+		"key": {hex.EncodeToString([]byte(b.Key))}, "arguments": {hex.EncodeToString(b.Arguments)}}
+	if b.ToExchange {
+		on.Set("to-exchange", form.On)
+	}
+	return on
+}
+
+// binding reads the result of bindingValues.
+func (t *task) binding() (client.Binding, error) {
+	b := client.Binding{Source: t.Text("exchange"), Destination: t.Text("destination"), ToExchange: t.On("to-exchange"),
+		Key: string(form.Parse(t.Input, "key", hex.DecodeString)), Arguments: form.Parse(t.Input, "arguments", hex.DecodeString)}
+	return b, t.Err()
+}
+
+func mayUnbind(c *caller, on url.Values) bool {
+	return c.may(access.Manage, on.Get("exchange")) || c.may(access.Manage, on.Get("destination"))
+}
+
+func askUnbind(t *task) (*form.Form, error) {
+	wanted, err := t.binding()
+	if err != nil {
+		return nil, err
+	}
+	for b, err := range t.conn.Bindings(t.ctx, client.BindingFilter{Source: wanted.Source, Destination: wanted.Destination, ToExchange: wanted.ToExchange}) {
+		if err != nil {
+			return nil, err
+		}
+		if b.Key != wanted.Key || !bytes.Equal(b.Arguments, wanted.Arguments) {
+			continue
+		}
+		f := &form.Form{Title: "Delete this binding?", Text: "An auto-delete exchange ends with its last binding.",
+			Loss:  "This permanently deletes the binding. " + shown(b.Destination) + " keeps its messages, and gets no more through it.",
+			Items: []string{"from " + shown(b.Source) + " to " + shown(b.Destination)}}
+		if b.Key != "" {
+			f.Items = append(f.Items, "key "+shown(b.Key))
+		}
+		if len(b.Arguments) > 0 {
+			f.Items = append(f.Items, "arguments "+shown(b.Arguments.String()))
+		}
+		return f, nil
+	}
+	return nil, inputf("this binding does not exist any more")
+}
+
+func unbind(t *task) (outcome, error) {
+	b, err := t.binding()
+	if err != nil {
+		return outcome{}, err
+	}
+	existed, err := t.conn.UnbindIfBound(t.ctx, b)
+	if err != nil {
+		return outcome{}, err
+	}
+	o := done("The binding is deleted.")
+	if !existed {
+		o.Text = "The binding did not exist any more."
+	}
+	if nav(t.back.Path) != "exchanges" {
+		return o, nil
+	}
+	if _, err := t.conn.Exchange(t.ctx, b.Source); errors.Is(err, client.ErrNotFound) { // by auto-delete, with its page
+		o.Text += " The exchange " + shown(b.Source) + " has ended with it."
+		return o.at(Path + "exchanges"), nil
+	}
+	return o, nil
+}

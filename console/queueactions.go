@@ -1,0 +1,222 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/console/internal/queueform"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// queueOffers returns the buttons on the page of a queue.
+func queueOffers(c *caller, q *client.QueueInfo) []offer {
+	var names []string
+	isOwn := q.DeadLetter != "" // a dead-letter queue belongs to its queue
+	if isOwn && q.Topic == "" {
+		names = append(names, "publish")
+	}
+	if isOwn {
+		names = append(names, "settings")
+	}
+	if q.Paused {
+		names = append(names, "resume")
+	} else {
+		names = append(names, "pause")
+	}
+	switch q.Breaker.State {
+	case client.BreakerClosed:
+		names = append(names, "breaker-open")
+	case client.BreakerOpen, client.BreakerHalfOpen:
+		names = append(names, "breaker-close")
+	}
+	if q.GroupsParked > 0 {
+		names = append(names, "group-resume")
+	}
+	if names = append(names, "purge"); isOwn {
+		names = append(names, "delete")
+	}
+	return c.offers(url.Values{"queue": {q.Name}}, names...)
+}
+
+func (t *task) queue() (client.QueueInfo, error) { return t.conn.Queue(t.ctx, t.Text("queue")) }
+
+func askNewQueue(t *task) (*form.Form, error) {
+	f := &form.Form{Title: "New queue", Text: "An empty field has its default.", Submit: "Create"}
+	return queueform.AddForQueue(f.Add(nameField("queue", "Name", "orders"))).Suggest(t.Input), nil
+}
+
+// newQueueName returns the name in the field "queue", which no queue may have.
+func (t *task) newQueueName() string {
+	return t.Checked("queue", func(name string) error {
+		if err := client.CheckName(name); err != nil || !t.by.may(access.Manage, name) { // the node refuses the creation
+			return err
+		}
+		if _, err := t.conn.Queue(t.ctx, name); err == nil {
+			return errors.New("a queue with this name exists already")
+		}
+		return nil
+	})
+}
+
+func createQueue(t *task) (outcome, error) {
+	name, options := t.newQueueName(), queueform.Options(t.Input)
+	settings, err := queueform.Settings(t.Input).Apply(client.QueueSettings{})
+	if err := queueform.Err(t.Input, err); err != nil {
+		return outcome{}, err
+	}
+	created := done(shown(name) + " is created.").at(queuePath(name))
+	if _, given := options.Change(); !given {
+		return created, t.conn.CreateQueue(t.ctx, name, settings)
+	}
+	found, err := t.conn.CreateQueueWithOptions(t.ctx, name, settings, options.Set)
+	if found == client.ExistedWithOtherSettings {
+		return outcome{}, t.Wrong("queue", "someone has created this queue meanwhile, with other settings")
+	}
+	return created, err
+}
+
+func settingsForm(q *client.QueueInfo) *form.Form {
+	return queueform.AddToChange(&form.Form{Title: "Settings of " + shown(q.Name), Submit: "Save",
+		Text: "Only the fields that you change are saved. An empty field has its default."}, q)
+}
+
+func askSettings(t *task) (*form.Form, error) {
+	q, err := t.queue()
+	return settingsForm(&q), err
+}
+
+// changeSettings applies the changed fields to what the queue has now. Options and settings are two
+// operations, and the options go first, because the cluster refuses them more often.
+func changeSettings(t *task) (outcome, error) {
+	q, err := t.queue()
+	if err != nil {
+		return outcome{}, err
+	}
+	t.CompareWith(settingsForm(&q))
+	changed, options := queueform.Settings(t.Input), queueform.Options(t.Input)
+	settings, err := changed.Update(q)
+	if err := queueform.Err(t.Input, err); err != nil {
+		return outcome{}, err
+	}
+	change, hasOptions := options.Change()
+	if !hasOptions && len(changed.Values) == 0 {
+		return done("You have changed nothing."), nil
+	}
+	if hasOptions {
+		if err := t.conn.ChangeQueueOptions(t.ctx, q.Name, change); err != nil {
+			return outcome{}, err
+		}
+	}
+	if len(changed.Values) > 0 {
+		if err = t.conn.UpdateQueue(t.ctx, q.Name, settings); err != nil && hasOptions {
+			err = fmt.Errorf("the options are saved, but saving the settings has failed: %w", err)
+		}
+	}
+	return done("The settings of " + shown(q.Name) + " are saved."), err
+}
+
+func switchQueue(result string, do func(*client.Conn, context.Context, string) error) func(*task) (outcome, error) {
+	return func(t *task) (outcome, error) {
+		return done(shown(t.Text("queue")) + " " + result), do(t.conn, t.ctx, t.Text("queue"))
+	}
+}
+
+// parkedGroup returns the name of one parked group of the queue, or "".
+func (t *task) parkedGroup() string {
+	if !t.by.may(access.Look, t.Text("queue")) {
+		return ""
+	}
+	e, err := t.conn.Explain(t.ctx, t.Text("queue"))
+	if i := slices.IndexFunc(e.Reasons, func(r client.Reasoned) bool { return r.Kind == api.ExplainGroupsParked }); err == nil && i >= 0 {
+		return e.Reasons[i].Name
+	}
+	return ""
+}
+
+func askGroup(t *task) (*form.Form, error) {
+	q, err := t.queue()
+	f := &form.Form{Title: "Resume a group of " + shown(q.Name), Submit: "Resume",
+		Text: "It has " + plural(q.GroupsParked, "parked group") + ". A group is parked when its first message becomes a dead letter. " +
+			"If you resume it, its next message is delivered, and the dead letter stays where it is."}
+	return f.Add(form.Field{Name: "group", Label: "Group", Value: groupText(t.parkedGroup()), Required: true}), err
+}
+
+// groupText returns the name of a group so that a field can hold it.
+func groupText(group string) string { return strings.ReplaceAll(shown(group), "\n", `\n`) }
+
+func resumeGroup(t *task) (outcome, error) {
+	group := t.Exact("group")
+	if parked := t.parkedGroup(); groupText(parked) == group {
+		group = parked
+	}
+	n, err := t.conn.ResumeGroup(t.ctx, t.Text("queue"), group)
+	if errors.Is(err, client.ErrNotFound) {
+		return outcome{}, t.Wrong("group", "the queue has no such group")
+	}
+	return done("The group " + shown(group) + " continues, with " + plural(n, "message") + "."), err
+}
+
+// messagesIn returns the number of all messages of a queue.
+func messagesIn(q *client.QueueInfo) uint64 {
+	return q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked
+}
+
+func askPurge(t *task) (*form.Form, error) {
+	q, err := t.queue()
+	f := &form.Form{Title: "Purge " + shown(q.Name) + "?",
+		Loss: "This permanently deletes all messages of the queue that no consumer holds: now " + plural(messagesIn(&q)-q.Leased, "message") + "."}
+	return f.Add(typedField(q.Name)), err
+}
+
+func purgeQueue(t *task) (outcome, error) {
+	if err := t.confirmed(t.Text("queue")); err != nil {
+		return outcome{}, err
+	}
+	n, err := t.conn.PurgeQueue(t.ctx, t.Text("queue"))
+	return done(plural(n, "message") + " deleted."), err
+}
+
+func askDeleteQueue(t *task) (*form.Form, error) {
+	q, err := t.queue()
+	if err != nil {
+		return nil, err
+	}
+	lost := []string{plural(messagesIn(&q), "message"), "its dead letters"}
+	if dead, err := t.conn.Queue(t.ctx, q.DeadLetter); err == nil {
+		lost[1] = plural(messagesIn(&dead), "dead letter")
+	}
+	if n := len(queueBindings(t.ctx, t.by, &q).Rows); n > 0 {
+		lost = append(lost, plural(n, "binding"))
+	}
+	lost = append(lost, t.lostSchedules(q.Name)...)
+	f := &form.Form{Title: "Delete " + shown(q.Name) + "?", Loss: "This permanently deletes the queue with " + listed(lost) + "."}
+	if q.Consumers > 0 {
+		f.Text = "It has " + plural(q.Consumers, "consumer") + " now."
+	}
+	return f.Add(typedField(q.Name)), nil
+}
+
+func deleteQueue(t *task) (outcome, error) {
+	name := t.Text("queue")
+	if err := t.confirmed(name); err != nil {
+		return outcome{}, err
+	}
+	err := t.conn.DeleteQueue(t.ctx, name)
+	if errors.Is(err, client.ErrLocked) || errors.Is(err, client.ErrOwnerDetached) {
+		if forced := t.conn.DeleteQueue(t.ctx, name, client.Force()); !errors.Is(forced, client.ErrDenied) {
+			err = forced // an administrator may delete an owned queue
+		}
+	}
+	deleted := done(shown(name) + " is deleted.")
+	if nav(t.back.Path) == "topics" {
+		return deleted, err
+	}
+	return deleted.at(Path + "queues"), err
+}

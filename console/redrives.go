@@ -1,0 +1,157 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// The action "redrive" returns all dead letters with one error to their queues, beside the pages.
+
+const (
+	jobsMax    = 20
+	jobTime    = time.Hour
+	redriveMax = 100_000 // messages a second
+)
+
+func mayRedrive(c *caller, on url.Values) bool { return c.moves(on.Get("queue")) }
+
+// deadError returns the dead letters that the task acts on.
+func (t *task) deadError() (*deadError, error) {
+	letters, _, err := readDeadLetters(t.ctx, t.conn, t.Text("queue"))
+	if err != nil {
+		return nil, err
+	}
+	all := byError(letters)
+	i := slices.IndexFunc(all, func(e *deadError) bool { return e.Key == t.on.Get("error") })
+	if i < 0 {
+		return nil, inputf("nothing was done: these dead letters are gone, or are now grouped differently; look at the page again")
+	}
+	return all[i], nil
+}
+
+func askRedrive(t *task) (*form.Form, error) {
+	e, err := t.deadError()
+	if err != nil {
+		return nil, err
+	}
+	f := &form.Form{Title: "Redrive " + plural(len(e.IDs), "dead letter") + "?", Items: []string{e.Title}, Submit: "Redrive",
+		Text: "The dead letters with this error return to the queues in which they died.", Loss: "The counts and errors of earlier attempts are lost."}
+	return f.Add(form.Field{Name: "rate", Label: "Messages a second", Placeholder: "no limit"}), nil
+}
+
+func parseRate(text string) (float64, error) {
+	rate, err := strconv.ParseFloat(text, 64)
+	if err != nil || !(rate >= 0 && rate <= redriveMax) {
+		return 0, fmt.Errorf("%q is no number of messages a second up to %d", text, redriveMax)
+	}
+	return rate, nil
+}
+
+func redrive(t *task) (outcome, error) {
+	o := client.RedriveOptions{From: t.Text("queue"), Rate: form.Parse(t.Input, "rate", parseRate), Reset: true}
+	if err := t.Err(); err != nil {
+		return outcome{}, err
+	}
+	e, err := t.deadError()
+	if err != nil {
+		return outcome{}, err
+	}
+	if o.IDs = e.IDs; !t.by.moves(o.From) { // the node refuses it at once, and the form shows why
+		_, err := t.conn.Redrive(t.ctx, o)
+		return done("The redrive has ended."), err
+	}
+	if !t.by.console.jobs.start(t.conn, t.by.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+shown(o.From), o) {
+		return outcome{}, fmt.Errorf("%d redrives are running already", jobsMax)
+	}
+	t.by.release = nil
+	return done("The redrive has begun."), nil
+}
+
+// job is a redrive that runs beside the pages.
+type job struct {
+	Title       string
+	Done, Total int
+	Ended       bool
+	Result      string
+
+	queue  string
+	cancel context.CancelFunc
+}
+
+type jobs struct {
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	all     []*job
+	stopped bool
+}
+
+// list returns the jobs of the queues that a user may look at.
+func (j *jobs) list(may rights) (all []job) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for _, x := range j.all {
+		if may(access.Look, x.queue) {
+			all = append(all, *x)
+		}
+	}
+	return all
+}
+
+// stop ends all jobs and waits for them.
+func (j *jobs) stop() {
+	j.mu.Lock()
+	j.stopped = true
+	for _, x := range j.all {
+		x.cancel()
+	}
+	j.mu.Unlock()
+	j.running.Wait()
+}
+
+// start reports whether it has started a job, which then calls release at its end.
+func (j *jobs) start(conn *client.Conn, release func(), title string, o client.RedriveOptions) bool {
+	x := &job{Title: title, Total: len(o.IDs), queue: o.From}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.stopped {
+		return false
+	}
+	if len(j.all) >= jobsMax {
+		if !j.all[0].Ended {
+			return false
+		}
+		j.all = j.all[1:]
+	}
+	j.all = append(j.all, x)
+	change := func(f func()) {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		f()
+	}
+	o.Progress = func(done, total int) { change(func() { x.Done, x.Total = done, total }) }
+	ctx, cancel := context.WithTimeout(context.Background(), jobTime)
+	x.cancel = cancel
+	j.running.Go(func() {
+		defer release()
+		defer cancel()
+		result, err := conn.Redrive(ctx, o)
+		change(func() {
+			x.Ended, x.Done = true, result.Moved
+			x.Result = fmt.Sprintf("%d returned, %d gone, %d refused", result.Moved, result.Gone, result.Failed)
+			if err != nil {
+				x.Result += ": " + shown(err.Error())
+			}
+		})
+	})
+	return true
+}
