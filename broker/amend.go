@@ -26,10 +26,23 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 		OpHeader: head, Queue: m.Queue, Action: m.Action, To: m.To,
 		AtMillis: m.AtMs, Reset: m.Reset, Items: m.Items, Record: m.Record,
 	}
-	if err := checkAmend(in.o, in.shard, &m); err != nil || m.Action != api.AmendEdit {
+	switch err := checkAmend(in.o, in.shard, &m); {
+	case err != nil:
 		return x, err
+	case m.Action == api.AmendEdit:
+		return x, prepareEdit(in, x)
+	case in.shard.leads():
+		addDedupIDs(in.shard.group, x)
 	}
-	return x, prepareEdit(in, x)
+	return x, nil
+}
+
+// addDedupIDs completes a change that brings messages into a queue with unique jobs. The leader does it,
+// because another node may not have the records.
+func addDedupIDs(g Group, x *command.Amend) {
+	var records fsm.MovedRecords
+	g.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
+	x.DedupIDs = records.DedupIDs()
 }
 
 func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
@@ -53,12 +66,13 @@ func fileIsLost(node string) string {
 		"come from another node. If no other node has it, `ferry cluster recover` gives its messages up"
 }
 
-// refuseAmend checks a forwarded change on the leader, which would stop if no node had the attributes.
-// With a layout, the sender may have no replica to check it.
-func (sh *shard) refuseAmend(x *command.Amend) *transport.Result {
+// prepareAmend checks and completes a forwarded change on the leader, which would stop if no node had the
+// attributes. With a layout, the sender may have no replica to check it.
+func (sh *shard) prepareAmend(x *command.Amend) *transport.Result {
 	if hasLayout(sh.o) && lacksAttributes(sh.group, x.Items) {
 		return new(frames.Refusal(api.CodeConflict, fileIsLost(sh.o.Node)))
 	}
+	addDedupIDs(sh.group, x)
 	return refuseErasingEdit(sh.o, sh.group, x)
 }
 

@@ -127,7 +127,7 @@ func (b *Broker) connect(sh *shard) {
 			sh.forwarder.LeaderChanged()
 			sh.scheduler.LeaderChanged()
 		},
-		RefuseAmend: sh.refuseAmend,
+		PrepareAmend: sh.prepareAmend,
 		Applied: func(a fsm.Activity) {
 			sh.watches.Applied(a)
 			sh.forwarder.Changed(a.Forwardings)

@@ -187,7 +187,7 @@ func browsedOf(m *fsm.BrowsedMessage, at command.Clock) transport.BrowsedMessage
 		Place: m.Place, Index: m.ID.Index, Position: m.ID.Position,
 		State: m.State, Bytes: m.Bytes, Attempts: m.Attempts, Failures: m.Failures,
 		EnqueuedMs: m.EnqueuedMillis, ReadyMs: m.ReadyMillis, ExpiresMs: m.ExpiresMillis,
-		Alone: m.Suspect,
+		Alone: m.Suspect, Successor: m.Successor,
 		Token: m.Token, Session: m.Session, Consumer: m.Consumer, Taker: m.Taker,
 		Death: m.Death, History: m.History, Forgotten: m.Forgotten,
 	}

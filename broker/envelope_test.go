@@ -144,7 +144,7 @@ func TestRepeatedEditOfAnEnvelopedMessageGetsItsFirstResult(t *testing.T) {
 		items := []api.AmendItem{{Place: m.Place, Index: m.ID.Index, Position: m.ID.Position}}
 
 		forwarded := &command.Amend{Queue: "q", Action: api.AmendEdit, Items: items, Record: plain}
-		require.Contains(t, s.a.shards.main.refuseAmend(forwarded).Detail, "would erase the envelope")
+		require.Contains(t, s.a.shards.main.prepareAmend(forwarded).Detail, "would erase the envelope")
 
 		c := attached(t, s.b, 1)
 		edit := transport.Amend{OpHeader: c.header(), Queue: "q", Action: api.AmendEdit, Items: items, Record: plain}

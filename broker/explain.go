@@ -300,6 +300,8 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return api.Count(y.Count, "message") + " scheduled for later"
 	case api.ExplainRetrying:
 		return api.Count(y.Count, "message") + " waiting for the next attempt"
+	case api.ExplainSuccessors:
+		return api.Count(y.Count, "unique job") + " must wait until the leased message with the same deduplication ID is settled"
 	case api.ExplainUnreadable:
 		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note +
 			". Start the nodes that are down; ferry doctor --data DIR shows the damage of a stopped node"
@@ -325,7 +327,7 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return bindingText(y)
 	case api.ExplainParked:
 		return api.Count(y.Count, "dead message") + " waiting for room in " + y.Name
-	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall:
+	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall, api.ExplainTargetTaken:
 		return api.Count(y.Count, "dead letter") + " cannot be moved to the target " + y.Name + ": " + targetFault(y)
 	}
 	return y.Kind
@@ -354,6 +356,8 @@ func targetFault(y *fsm.ExplainedCause) string {
 		return "the shard has no such queue. Create it, or change the target"
 	case api.ExplainTargetFull:
 		return "it is full. Consume its messages, or raise its limits"
+	case api.ExplainTargetTaken:
+		return "it has unique jobs, and other messages there have their deduplication IDs. They follow when those are done"
 	case api.ExplainTargetDenied:
 		return "the user " + y.Note + ", who set it, lacks a right (manage and consume on this queue, publish on the target). " +
 			"Give the right back, or set the target again as a user who has it"
@@ -373,7 +377,7 @@ func routeFault(y *fsm.ExplainedCause) string {
 	return "the oldest letter is for another shard. Change the dead-letter exchange, or move the letter"
 }
 
-// routeReasons returns why the leader's forwarder does not route the dead letters of a queue. name may
+// routeReasons returns why the leader's forwarder does not forward the dead letters of a queue. name may
 // be that of its dead-letter queue.
 func routeReasons(s *fsm.View, sh *shard, name string) []transport.ExplainReason {
 	id, _ := s.QueueID(strings.TrimSuffix(name, api.DeadLetterSuffix))
@@ -382,9 +386,12 @@ func routeReasons(s *fsm.View, sh *shard, name string) []transport.ExplainReason
 		return nil
 	}
 	f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
-	if !f.Route.Set || f.Obstacle != "" {
+	y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: o.Kind != api.ExplainTargetTaken}
+	if f.Letters == 0 || f.Route.Set != y.Routed || f.Obstacle != "" {
 		return nil
 	}
-	y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: true}
+	if !y.Routed {
+		y.Count = min(y.Count, o.Letters)
+	}
 	return []transport.ExplainReason{{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(&y)}}
 }

@@ -76,7 +76,7 @@ type queueFamilies struct {
 	consumers, polled, age, leaseAge         family
 	maxMessages, maxBytes, breaker           family
 	published, delivered, redelivered, acked family
-	dead, missed, expired, dropped           family
+	dead, missed, expired, dropped, replaced family
 }
 
 func newQueueFamilies() *queueFamilies {
@@ -105,6 +105,7 @@ func newQueueFamilies() *queueFamilies {
 		missed:      counter("missed", "Messages of its topic that a subscription could not accept."),
 		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer. For a dead-letter queue, the letters that were deleted by age."),
 		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters (drop-oldest)."),
+		replaced:    counter("replaced", "Unique jobs that newer ones have replaced, if the queue does or did that."),
 	}
 }
 
@@ -117,7 +118,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 		}
 	}
 	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.polled, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
-		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped} {
+		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced} {
 		if len(x.metrics) == 0 {
 			continue
 		}
@@ -217,6 +218,9 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	f.expired.add(float64(q.Expired), labels)
 	if !q.DeadLetters {
 		f.dropped.add(float64(q.Overflowed), labels)
+	}
+	if q.Replaces {
+		f.replaced.add(float64(q.Replaced), labels)
 	}
 	if q.Subscription {
 		f.missed.add(float64(q.Missed), labels)

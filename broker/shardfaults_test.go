@@ -189,11 +189,11 @@ func TestLeaderChecksTheAmendOfANodeWithoutAReplica(t *testing.T) {
 		sh.dispatcher.Close()
 		sh.dispatcher = b.dispatch.Open(sh.group, dispatch.GroupOptions{
 			Alarms: func() dispatch.Alarms { return 0 }, RouteChanged: func() {},
-			RefuseAmend: func(x *command.Amend) *transport.Result {
+			PrepareAmend: func(x *command.Amend) *transport.Result {
 				if x.Items[0].Index == 1 {
 					return new(frames.Refusal(api.CodeConflict, fileIsLost("b")))
 				}
-				return sh.refuseAmend(x)
+				return sh.prepareAmend(x)
 			},
 		})
 		sh.dispatcher.SetLeader(s.leaderOf(web), true)

@@ -132,7 +132,7 @@ var namedAfter = map[string]string{
 	api.ExplainMissed: "of topic ", api.ExplainTopicUnseen: "of topic ", api.ExplainStopped: "on topic ",
 	api.ExplainTopicRefuses:  "required subscription ",
 	api.ExplainTargetMissing: "the target ", api.ExplainTargetFull: "the target ",
-	api.ExplainTargetDenied: "the target ", api.ExplainTargetTooSmall: "the target ",
+	api.ExplainTargetDenied: "the target ", api.ExplainTargetTooSmall: "the target ", api.ExplainTargetTaken: "the target ",
 }
 
 func (r rights) hideReasons(x *transport.ExplainReply) {

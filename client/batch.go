@@ -252,6 +252,7 @@ func receiptOf(group uint32, r *transport.Result, i, n int, v api.Verdict) Recei
 		Queues:    int(r.Value),
 
 		Unroutable: v.Code == api.CodeUnroutable,
+		Replaced:   v.Code == api.CodeOK && v.FirstIndex != 0,
 	}
 	if n > 1 && r.Value > 0 {
 		receipt.Queues = -1

@@ -67,6 +67,7 @@ type BrowsedMessage struct {
 	Group      string
 	Tenant     string
 	Alone      bool // suspected of crashing its consumer: it is delivered only to a consumer without other messages
+	Successor  bool // Scheduled, and also waiting until the leased message with its DedupID is settled; see QueueOptions.UniqueReplace
 
 	// Of a message with an Envelope only, also without WithEnvelopes.
 	Exchange   string
@@ -214,7 +215,7 @@ func browsedFrom(group uint32, in *transport.BrowsedMessage, bodies bool) Browse
 		State:      MessageState(in.State), Bytes: int(in.Bytes),
 		Attempts: int(in.Attempts), Failures: int(in.Failures),
 		EnqueuedAt: timeOf(in.EnqueuedMs), ReadyAt: timeOf(in.ReadyMs), ExpiresAt: timeOf(in.ExpiresMs),
-		Priority: in.Priority, Group: in.GroupKey, Tenant: in.Tenant, Alone: in.Alone,
+		Priority: in.Priority, Group: in.GroupKey, Tenant: in.Tenant, Alone: in.Alone, Successor: in.Successor,
 		Exchange: in.Exchange, RoutingKey: in.RoutingKey,
 		Token: in.Token, Session: in.Session, Consumer: in.Consumer, Taker: Taker(in.Taker), LeaseUntil: timeOf(in.DeadlineMs),
 		Death: deathOf(in.Death), History: attemptsOf(in.History), Forgotten: int(in.Forgotten),

@@ -154,6 +154,10 @@ var (
 	// ErrSoleDetached is like ErrSoleConsumer, but the other consumers have lost their connection. Try
 	// again: soon they are back, or end with their session. The error also Is ErrBusy.
 	ErrSoleDetached = causeError("a consumer without a connection is in the way of a sole consumer", api.CauseSoleDetached)
+
+	// ErrIDTaken means that a message was not moved or requeued, because the queue has unique jobs and another
+	// message in it has the same DedupID. The message stays where it is. The error also Is ErrConflict.
+	ErrIDTaken = causeError("another message in the queue has its deduplication ID", api.CauseIDTaken)
 )
 
 // Error is the type of the errors of this package. errors.Is matches the errors of its code

@@ -30,7 +30,7 @@ type QueueInfo struct {
 	Expired     uint64
 	Overflowed  uint64    // dropped or dead-lettered because the queue was full
 	Missed      uint64    // messages of the topic that a subscription did not get because it was full
-	Duplicates  uint64    // dropped because the deduplication window had their DedupID
+	Duplicates  uint64    // dropped because the deduplication window or a unique job had their DedupID
 	DeadLetter  string    // name of the dead-letter queue; "" for a dead-letter queue
 	OldestReady time.Time // when the oldest ready message was enqueued, or its delay ended; zero if there is none
 
@@ -45,6 +45,9 @@ type QueueInfo struct {
 	// Delivered counts the deliveries since the queue was created, repeated ones included. Older nodes
 	// always report 0.
 	Delivered uint64
+
+	UniqueIDs uint64 // DedupIDs that unique jobs have now
+	Replaced  uint64 // unique jobs that newer ones have replaced, since the queue was created
 
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
 
@@ -126,7 +129,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
 		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
-		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
+		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		Breaker: BreakerInfo{
 			State: BreakerState(q.Breaker.State), ByHand: q.Breaker.ByHand,
 			Until: timeOf(q.Breaker.UntilMs), OpenFor: millis(q.Breaker.OpenMs),

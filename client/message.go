@@ -140,6 +140,8 @@ type Receipt struct {
 	Queues int
 	// Unroutable is set only for a Route of a Tx: its keys led to no queue.
 	Unroutable bool
+	// Replaced means that the message was stored in the place of First, a unique job with the same DedupID.
+	Replaced bool
 }
 
 // PublishResult is the result of one message of a batch.

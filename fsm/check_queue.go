@@ -75,7 +75,7 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if err = s.checkSubqueues(q); err != nil {
 		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
-	if err = cmp.Or(s.checkThrottling(q), s.checkIsolation(q)); err != nil {
+	if err = cmp.Or(s.checkThrottling(q), s.checkIsolation(q), checkJobs(q)); err != nil {
 		return fmt.Errorf("queue %d: %w", q.id, err)
 	}
 	return nil
@@ -110,7 +110,7 @@ func (q *queue) checkTimed() (err error) {
 			return false
 		}
 		if m.flags&flagScheduled != 0 {
-			scheduled++
+			scheduled += uint64(bit(!m.flags.isSuccessor()))
 			if end := m.expires.int64(); end != 0 && end <= m.at.int64() && !(m.flags.awaitsWall() && m.flags&flagSteady != 0) {
 				err = fmt.Errorf("message %d is ready at %d, after it expires", sequence, m.at.int64())
 				return false

@@ -83,6 +83,7 @@ type QueueCounts struct {
 	Name         string
 	DeadLetters  bool // it is a dead-letter queue
 	Subscription bool
+	Replaces     bool // it replaces unique jobs, or did so
 
 	Messages      uint64 // in any state
 	Ready         uint64
@@ -101,6 +102,7 @@ type QueueCounts struct {
 	Missed      uint64
 	Expired     uint64
 	Overflowed  uint64
+	Replaced    uint64
 	Dead        uint64
 	Delivered   uint64
 	Redelivered uint64
@@ -121,6 +123,10 @@ func (s *View) QueueCounts(id uint64) (_ QueueCounts, ok bool) {
 		Published: q.published, Acked: q.acked, Missed: q.missed, Expired: q.expired, Overflowed: q.overflowed, Dead: q.dead,
 		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead,
 	}
+	if q.jobs != nil {
+		c.Replaced = q.jobs.Replaced
+	}
+	c.Replaces = q.rules().UniqueReplace || c.Replaced > 0
 	if q.breaker != nil {
 		c.Breaker = q.breaker.state
 	}

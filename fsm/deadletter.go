@@ -34,6 +34,7 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	if to.fits(m.size) != api.CauseNone {
 		q.parked.Set(sequence, m)
 		q.asideBytes += uint64(m.size)
+		freeID(s, q, sequence)
 		s.trace.message(api.TraceParked, q, m.index, m.position, nil, 0, "the dead-letter queue is full")
 		return
 	}

@@ -101,6 +101,7 @@ func (t *target) window() idWindow {
 type newID struct {
 	dedupEntry
 	traced []byte // headers and body, if content leaves out some headers; aliases the entry
+	known  bool   // the window has the ID; set by checkID
 }
 
 // repeats reports whether the message has the content of an earlier one. The hash of a message
@@ -150,23 +151,26 @@ func (b *batch) dedupID(to *target, m *newMessage, a *arrival) (x newID, ok bool
 // that are planned in the same operation; it may be nil.
 func (t *target) checkID(v command.Version, p *plan, x *newID) api.Verdict {
 	w := t.window()
-	old, ok := (*w.window).get(x.id)
-	n := (*w.window).len()
-	if planned := p.idsOf(w.ownerID); !ok && planned != nil {
-		old, ok = planned[x.id]
-		n += len(planned)
+	planned, added := p.idsOf(w.ownerID)
+	old, ok := planned[x.id]
+	if !ok {
+		old, ok = (*w.window).get(x.id)
 	}
-	switch {
+	var stop api.Verdict
+	switch x.known = ok; {
 	case ok && x.repeats(&old):
-		return api.Verdict{Code: api.CodeDuplicate, FirstIndex: old.index, FirstPosition: old.position}
+		stop = api.Verdict{Code: api.CodeDuplicate, FirstIndex: old.index, FirstPosition: old.position}
 	case ok && v.NamesFirstInConflict():
-		return api.Verdict{Code: api.CodeConflict, FirstIndex: old.index, FirstPosition: old.position}
+		stop = api.Verdict{Code: api.CodeConflict, FirstIndex: old.index, FirstPosition: old.position}
 	case ok:
-		return api.Verdict{Code: api.CodeConflict}
-	case n >= int(w.capacity):
-		return api.Verdict{Code: api.CodeBusy, Cause: api.CauseDedup, RetryAfterMs: api.RetryFullMillis}
+		stop = api.Verdict{Code: api.CodeConflict}
+	case (*w.window).len()+added >= int(w.capacity):
+		stop = api.Verdict{Code: api.CodeBusy, Cause: api.CauseDedup, RetryAfterMs: api.RetryFullMillis}
 	}
-	return api.Verdict{}
+	if stop.Code != api.CodeOK && t.queue != nil && overrulesWindow(t.queue, p, x.id, stop) {
+		return api.Verdict{}
+	}
+	return stop
 }
 
 // storeID adds the ID of a stored message to the deduplication window.
@@ -177,11 +181,12 @@ func (s *State) storeID(t *target, x *newID) {
 		w = newDedupWindow()
 		*i.window = w
 	}
-	w.ids.Set(x.dedupEntry)
-	w.due.Set(x.dedupEntry)
-	if w.armedAt == 0 || x.due < w.armedAt {
-		s.timers.move(timerDedup, i.ownerID, &w.armedAt, x.due)
+	if old, replaced := w.ids.Set(x.dedupEntry); replaced { // by a newer unique job
+		w.due.Delete(old)
 	}
+	w.due.Set(x.dedupEntry)
+	first, _ := w.due.Min()
+	s.timers.move(timerDedup, i.ownerID, &w.armedAt, first.due)
 }
 
 // expireIDs removes the expired IDs from the deduplication window of a queue or topic. It

@@ -51,6 +51,7 @@
 //	options.go                                 labels and the dead-letter target of a queue
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	dedup.go                                   deduplication
+//	unique*.go, package unique                 unique jobs: IDs that are taken while their messages are in the queue
 //	topic.go, request.go                       subscriptions; requests and their answers
 //	route.go, router.go                        routed messages; the queues that an exchange and keys lead to
 //	exchanges*.go, package exchange            exchanges and bindings

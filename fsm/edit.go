@@ -24,6 +24,9 @@ func (s *State) edit(c *command.Amend) Result {
 	if r := s.editable(q, &old, at, &info); r.Code != api.CodeOK {
 		return r
 	}
+	if changesJobID(q, c, at, &info) {
+		return Result{Code: api.CodeInvalid, Detail: "an edit cannot change the deduplication ID in a queue with unique jobs"}
+	}
 	m := old
 	m.index, m.position, m.size = s.index, s.work.position, uint32(info.Logical)
 	m.lastEnd = m.lastCause() // a late ack must not delete a record that its taker has not seen

@@ -166,6 +166,9 @@ func (e *explainer) waitingMessages() {
 		e.add(t.scheduled > 0, ExplainedCause{Kind: api.ExplainScheduled, Count: t.scheduled, WallMillis: e.firstScheduled()})
 		e.retries(t.lease)
 	}
+	if n := e.q.jobs.Successors(); n > 0 {
+		e.add(true, ExplainedCause{Kind: api.ExplainSuccessors, Count: uint64(n)})
+	}
 	if n := e.q.parked.Len(); n > 0 {
 		e.add(true, ExplainedCause{Kind: api.ExplainParked, Count: uint64(n), Name: e.q.name + api.DeadLetterSuffix})
 	}
@@ -382,15 +385,15 @@ func (e *explainer) acceptedAfterEvictions(r *space, most int64, drops int) (siz
 	if r.queue.subqueues != nil {
 		look = scansInSubqueues
 	}
-	r.queue.eachUnleased(func(n uint32) bool {
+	r.queue.eachUnleased(func(m droppable) bool {
 		if e.scansLeft -= look; e.scansLeft < 0 {
 			return false
 		}
-		r.deadMessages, r.deadBytes = r.deadMessages+1, r.deadBytes+uint64(n)
+		r.deadMessages, r.deadBytes = r.deadMessages+1, r.deadBytes+uint64(m.size)
 		if r.dead.within(r.deadMessages, r.deadBytes) != api.CauseNone {
 			return false
 		}
-		r.messages, r.bytes = r.messages-1, r.bytes-uint64(n)
+		r.messages, r.bytes = r.messages-1, r.bytes-uint64(m.size)
 		drops--
 		return drops > 0 && r.largestFit(most) < most
 	})

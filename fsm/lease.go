@@ -75,6 +75,8 @@ func (s *State) endLease(q *queue, sequence uint64, e ending) {
 	case e.lost && m.flags&flagNoRetry != 0: // the requester gets "responder lost"
 		q.expired++
 		s.endMessage(q, sequence, &m, api.CodeResponderLost)
+	case e.outcome == toBack && hasSuccessor(q, sequence):
+		yieldToSuccessor(s, q, sequence, &m)
 	case e.outcome == toBack:
 		s.requeue(q, sequence, m, e.reset)
 	case e.outcome == toDead:
@@ -83,6 +85,8 @@ func (s *State) endLease(q *queue, sequence uint64, e ending) {
 		s.deadLetter(q, sequence, m, api.DeathFailures, e.note)
 	case q.followsDeadHead(&m):
 		s.deadLetter(q, sequence, m, api.DeathGroup, e.note)
+	case hasSuccessor(q, sequence):
+		yieldToSuccessor(s, q, sequence, &m)
 	default:
 		if delay := e.retryDelay(q, &m); delay > 0 {
 			m.at = millisOf(s.clock.LeaseMillis + delay)
@@ -119,8 +123,14 @@ func (s *State) endMessage(q *queue, sequence uint64, m *message, code api.Code)
 	s.drop(m.index, m.position)
 }
 
-// removeFromQueue updates the counts of a queue after a message left it.
+// removeFromQueue updates the counts and unique jobs of a queue after a message left it.
 func (s *State) removeFromQueue(q *queue, sequence uint64, m *message) {
+	freeID(s, q, sequence)
+	uncount(s, q, sequence, m)
+}
+
+// uncount removes a message from the counts of its queue, and from the index of message IDs.
+func uncount(s *State, q *queue, sequence uint64, m *message) {
 	q.ids.remove(m.id(), sequence)
 	q.bytes -= uint64(m.size)
 	if m.subqueue != 0 {

@@ -13,6 +13,7 @@ const (
 	messageBytes  = 120 // any other message
 	whereBytes    = 8   // a ready message of a subqueue, in addition
 	subqueueBytes = 730 // a subqueue: a message group, or a priority of a tenant
+	jobBytes      = 80  // a unique job, in addition
 )
 
 // MessageMemory returns about how much memory the messages of the group take besides their
@@ -58,7 +59,9 @@ func (s *View) StoresMoreThan(publishes []command.CommitPublish, limit uint64) b
 }
 
 // memory returns the part of messageMemory that a queue has.
-func (q *queue) memory() uint64 { return q.messages.memory() + q.options.memory() }
+func (q *queue) memory() uint64 {
+	return q.messages.memory() + q.options.memory() + uint64(q.jobs.Messages())*jobBytes
+}
 
 // memory returns the part of messageMemory that these messages have.
 func (h *messages) memory() uint64 {

@@ -48,12 +48,20 @@ const (
 	flagSteady                      // expires by the steady clock; while it waits for the wall clock, expires is its TTL
 )
 
+// flagSuccessor marks a scheduled message that also waits for the lease of another one, see uniquejobs.go.
+// It shares its bit with flagExtended, which only leased messages have.
+const flagSuccessor = flagExtended
+
+func (f flags) isSuccessor() bool {
+	return f&(flagScheduled|flagSuccessor) == flagScheduled|flagSuccessor
+}
+
 // flagsOfTime are the flags that name a clock.
 const flagsOfTime = flagScheduled | flagDelayed | flagSteady
 
 // fitting reports whether a message that is not leased may have these flags.
 func (f flags) fitting() bool {
-	return f&flagExtended == 0 && f&(flagRequest|flagNoRetry) != flagNoRetry && f&(flagScheduled|flagDelayed) != flagDelayed
+	return (f&flagExtended == 0 || f.isSuccessor()) && f&(flagRequest|flagNoRetry) != flagNoRetry && f&(flagScheduled|flagDelayed) != flagDelayed
 }
 
 // awaitsWall reports whether a message is scheduled for a time of the wall clock.

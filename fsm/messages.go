@@ -159,32 +159,38 @@ func (s *State) enter(q *queue, m message, info *record.Info) {
 	s.deliverLater(q)
 }
 
-// arrive puts a new message at the end of a queue. Its body is stored already, and the
-// queue has space for it.
+// arrive puts a new message into a queue. Its body is stored already, and checkSpace has accepted it.
 func (s *State) arrive(q *queue, a *arrival) {
 	q.ownMessages()
-	n := q.subqueueFor(a.info)
-	sequence := q.nextSequence(messageID{a.index, a.position})
-	q.countInSubqueue(n)
-	p := packed{index: a.index, wall: a.wall, position: a.position, size: a.size}
-	m := p.message()
-	m.subqueue, m.flags = n, a.flags
+	m := message{index: a.index, wall: millisOf(a.wall), position: a.position, size: a.size, subqueue: q.subqueueFor(a.info), flags: a.flags}
+	q.countInSubqueue(m.subqueue)
 	wait, forWall := readyIn(s.clock, a.info)
 	s.setTimes(&m, wait, forWall, q.life(a.info), a.deadline)
+	q.bytes += uint64(a.size)
+	s.work.budget.arrived++
+	q.published++
+	s.deliverLater(q)
+	s.trace.message(api.TracePublished, q, a.index, a.position, nil, 0, a.via)
+	if id, ok := jobID(q, a.info); ok {
+		putJob(s, q, id, m)
+	} else {
+		putNew(s, q, m)
+	}
+}
+
+// putNew puts a message that was just published behind all others, and returns its sequence number.
+func putNew(s *State, q *queue, m message) (sequence uint64) {
+	sequence = q.nextSequence(m.id())
 	switch {
 	case m.flags&flagScheduled != 0:
 		s.putWaiting(q, sequence, m)
 	case !m.expires.zero():
 		s.putReady(q, sequence, m)
 	default:
-		q.messages.append(n, sequence, p)
-		s.relist(q, n)
+		q.messages.append(m.subqueue, sequence, packed{index: m.index, wall: m.wall.int64(), position: m.position, size: m.size})
+		s.relist(q, m.subqueue)
 	}
-	q.bytes += uint64(a.size)
-	s.work.budget.arrived++
-	q.published++
-	s.deliverLater(q)
-	s.trace.message(api.TracePublished, q, a.index, a.position, nil, 0, a.via)
+	return sequence
 }
 
 // timed are the messages of a queue that wait for a clock, in the order in which they are
@@ -227,6 +233,7 @@ func (m *message) dues() (lease, steady, wall int64) {
 		lease = m.at.int64()
 	}
 	switch {
+	case m.flags.isSuccessor(): // nothing is due until it is released
 	case m.flags&flagDelayed != 0:
 		steady = m.at.int64()
 	case m.flags&flagScheduled != 0:

@@ -96,7 +96,7 @@ func (s *State) amendAll(c *command.Amend) Result {
 	w := &s.work
 	w.verdicts = w.verdicts[:0]
 	for i := range c.Items {
-		w.verdicts = append(w.verdicts, s.amend(q, c, &c.Items[i]))
+		w.verdicts = append(w.verdicts, s.amend(q, c, i))
 	}
 	s.deliverLater(q)
 	r = verdict(w.verdicts, amendFault(c, w.verdicts))
@@ -162,7 +162,8 @@ func (s *State) amendable(x *session, c *command.Amend) (*queue, Result) {
 }
 
 // amend changes one message.
-func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict {
+func (s *State) amend(q *queue, c *command.Amend, item int) api.Verdict {
+	it := &c.Items[item]
 	m, at := s.find(q, it)
 	switch {
 	case at == heldNowhere:
@@ -174,6 +175,8 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 		return api.Verdict{}
 	case at == heldLeased:
 		return api.Verdict{Code: api.CodeInUse}
+	case m.flags.isSuccessor() && (c.Action == api.AmendRequeue || c.Action == api.AmendSchedule):
+		return idTaken
 	}
 	switch c.Action {
 	case api.AmendDelete:
@@ -182,17 +185,30 @@ func (s *State) amend(q *queue, c *command.Amend, it *api.AmendItem) api.Verdict
 		s.endMessage(q, it.Place, &m, api.CodeDeadLettered)
 		s.trace.message(api.TraceDeleted, q, m.index, m.position, nil, 0, "")
 	case api.AmendMove:
-		return s.moveTo(q, c, it.Place, m, at)
+		return s.moveTo(q, c, item, m, at)
 	case api.AmendRequeue:
-		s.takeOut(q, it.Place, &m, at)
-		if at == heldParked || m.flags&flagScheduled != 0 {
-			s.restartTTL(q, &m)
-		}
-		s.requeue(q, it.Place, m, c.Reset)
+		return requeueUnleased(s, q, c, item, m, at)
 	case api.AmendSchedule:
 		return s.reschedule(q, it.Place, m, at, c.AtMillis)
 	}
 	return api.Verdict{}
+}
+
+// requeueUnleased requeues an item of an Amend that no consumer holds.
+func requeueUnleased(s *State, q *queue, c *command.Amend, item int, m message, at held) (v api.Verdict) {
+	id, sequence := noJobID, c.Items[item].Place
+	if at == heldParked { // its ID was freed when it died
+		if id, v = movedID(q, c, item); v.Code != api.CodeOK {
+			return v
+		}
+	}
+	s.takeOut(q, sequence, &m, at)
+	if at == heldParked || m.flags&flagScheduled != 0 {
+		s.restartTTL(q, &m)
+	}
+	s.requeue(q, sequence, m, c.Reset)
+	takeMovedID(s, q, id)
+	return v
 }
 
 // requeue makes a message ready behind all others.
@@ -203,6 +219,7 @@ func (s *State) requeue(q *queue, sequence uint64, m message, reset bool) {
 	}
 	q.ids.remove(m.id(), sequence)
 	s.putReady(q, q.nextSequence(m.id()), m)
+	renumberJob(s, q, sequence, q.sequences)
 	s.trace.message(api.TraceRequeued, q, m.index, m.position, nil, 0, "")
 }
 
@@ -254,8 +271,8 @@ func (s *State) reschedule(q *queue, sequence uint64, m message, at held, when i
 
 // moveTo moves a message to another queue. It keeps its ID, its age and, unless they are
 // reset, its attempts.
-func (s *State) moveTo(q *queue, c *command.Amend, sequence uint64, m message, at held) api.Verdict {
-	name := c.To
+func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held) api.Verdict {
+	name, sequence := c.To, c.Items[item].Place
 	if name == "" {
 		d := m.death()
 		if d == nil || d.Queue == q.name {
@@ -271,6 +288,10 @@ func (s *State) moveTo(q *queue, c *command.Amend, sequence uint64, m message, a
 	if err != nil {
 		s.fail(err)
 		return api.Verdict{}
+	}
+	id, v := movedID(to, c, item)
+	if v.Code != api.CodeOK {
+		return v
 	}
 	if !to.holds(m.size) {
 		return api.Verdict{Code: api.CodeTooLarge}
@@ -291,6 +312,7 @@ func (s *State) moveTo(q *queue, c *command.Amend, sequence uint64, m message, a
 	m.lastToken, m.lastEnd, m.flags = 0, api.CauseNone, m.flags&flagSuspect
 	s.setTimes(&m, 0, false, to.life(info), 0)
 	s.enter(to, m, info)
+	takeMovedID(s, to, id)
 	s.trace.message(api.TraceMoved, q, m.index, m.position, nil, 0, to.name)
 	return api.Verdict{}
 }

@@ -63,13 +63,23 @@ type space struct {
 	shortfall    bool   // the queue must drop more than the entry allows
 
 	gone, taken amount // removed by acks before; taken by the plan
+	readied     amount // unique jobs that the plan may make ready, besides those that it takes
 
-	// Sizes of the messages that may be dropped, oldest first: those of the queue, read
+	// The messages that may be dropped, oldest first: those of the queue, read
 	// as far as needed, and behind them the planned ones.
-	known   []uint32
+	known   []droppable
 	all     bool // known has all of the queue's
-	planned []uint32
+	planned []droppable
 	dropped int // planned to be dropped, from the front
+
+	droppedThrough uint64            // sequence number of the last of those
+	resized        map[uint64]uint32 // sizes of the planned replacements, by sequence number; looked up, never iterated
+}
+
+// droppable is a message that a full queue may drop.
+type droppable struct {
+	sequence uint64
+	size     uint32
 }
 
 // spaceOf returns the space of a queue after acks removed some messages from it and from
@@ -83,8 +93,11 @@ func (s *View) spaceOf(q *queue, gone, deadGone amount) space {
 }
 
 // checkSpace returns whether a queue takes a new message now, and how many of its oldest
-// messages it has to drop for it.
+// messages it has to drop for it. For a unique job, the verdict names the message that it repeats or replaces.
 func (s *View) checkSpace(q *queue, a *arrival, e *eviction, reserved int) (v api.Verdict, evicted int) {
+	if h := holderFor(q, a); h.settles(q) {
+		return repeat{of: h, bytes: q.bytes, readyBytes: q.readyBytes()}.check(s, q, a), 0
+	}
 	if !q.holds(a.size) {
 		return api.Verdict{Code: api.CodeTooLarge}, 0
 	}
@@ -162,55 +175,62 @@ func (r *space) evictions(size uint32, most int) (n int, enough, final bool) {
 	messages, bytes, deadMessages, deadBytes := r.messages+1, r.bytes+uint64(size), r.deadMessages, r.deadBytes
 	for !enough && n < most {
 		dropped, ok := r.oldest(n, most)
-		deadMessages, deadBytes = deadMessages+1, deadBytes+uint64(dropped)
+		deadMessages, deadBytes = deadMessages+1, deadBytes+uint64(dropped.size)
 		if !ok || r.dead.within(deadMessages, deadBytes) != api.CauseNone {
 			return n, false, true
 		}
-		messages, bytes = messages-1, bytes-uint64(dropped)
+		messages, bytes = messages-1, bytes-uint64(dropped.size)
 		enough = r.queue.within(messages, bytes) == api.CauseNone
 		n++
 	}
 	return n, enough, false
 }
 
-// oldest returns the size of message k from the front. The caller needs at most the first
+// oldest returns message k from the front. The caller needs at most the first
 // most of them.
-func (r *space) oldest(k, most int) (size uint32, ok bool) {
+func (r *space) oldest(k, most int) (m droppable, ok bool) {
 	most += r.dropped
 	k += r.dropped
 	if k >= len(r.known) && !r.all {
 		r.read(min(2*k+1, most))
 	}
-	if k < len(r.known) {
-		return r.known[k], true
+	switch {
+	case k < len(r.known):
+		m = r.known[k]
+	case k-len(r.known) < len(r.planned):
+		m = r.planned[k-len(r.known)]
+	default:
+		return m, false
 	}
-	if k -= len(r.known); k < len(r.planned) {
-		return r.planned[k], true
+	if size, replaced := r.resized[m.sequence]; replaced {
+		m.size = size
 	}
-	return 0, false
+	return m, true
 }
 
-// read reads the sizes of the first n messages that may be dropped.
+// read reads the first n messages that may be dropped.
 func (r *space) read(n int) {
 	r.known = slices.Grow(r.known[:0], min(n, 1<<10))
-	r.queue.eachUnleased(func(size uint32) bool {
-		r.known = append(r.known, size)
+	r.queue.eachUnleased(func(m droppable) bool {
+		r.known = append(r.known, m)
 		return len(r.known) < n
 	})
 	r.all = len(r.known) < n
 }
 
-// add plans that the queue takes a message and drops some for it.
-func (r *space) add(size uint32, evicted int) {
+// add plans that the queue takes a message and drops some for it. It returns the message's sequence number.
+func (r *space) add(size uint32, evicted int) (sequence uint64) {
 	for range evicted {
-		n, _ := r.oldest(0, evicted)
-		r.dropped++
-		r.messages, r.bytes = r.messages-1, r.bytes-uint64(n)
-		r.deadMessages, r.deadBytes = r.deadMessages+1, r.deadBytes+uint64(n)
+		m, _ := r.oldest(0, evicted)
+		r.dropped, r.droppedThrough = r.dropped+1, m.sequence
+		r.messages, r.bytes = r.messages-1, r.bytes-uint64(m.size)
+		r.deadMessages, r.deadBytes = r.deadMessages+1, r.deadBytes+uint64(m.size)
 	}
 	r.messages, r.bytes = r.messages+1, r.bytes+uint64(size)
 	r.taken.messages, r.taken.bytes = r.taken.messages+1, r.taken.bytes+uint64(size)
-	r.planned = append(r.planned, size)
+	sequence = r.queue.sequences + r.taken.messages
+	r.planned = append(r.planned, droppable{sequence, size})
+	return sequence
 }
 
 // makeRoom drops the oldest unleased messages of a queue for a new one.
@@ -262,19 +282,19 @@ func (q *queue) sizeOf(o *oldest) uint32 {
 	return m.size
 }
 
-// eachUnleased visits the sizes of the messages that dropOldest would drop, in its order.
-func (q *queue) eachUnleased(visit func(size uint32) bool) {
+// eachUnleased visits the messages that dropOldest would drop, in its order.
+func (q *queue) eachUnleased(visit func(droppable) bool) {
 	ready, waiting := q.walkReady(), q.waiting.Iter()
 	more := waiting.First()
 	for {
 		sequence, size, ok := ready.next()
 		for more && (!ok || waiting.Key() < sequence) {
-			if m := waiting.Value(); !visit(m.size) {
+			if !visit(droppable{waiting.Key(), waiting.Value().size}) {
 				return
 			}
 			more = waiting.Next()
 		}
-		if !ok || !visit(size) {
+		if !ok || !visit(droppable{sequence, size}) {
 			return
 		}
 	}

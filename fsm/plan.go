@@ -16,6 +16,8 @@ type plan struct {
 	b         *batch
 	spaces    map[uint64]*space              // by queue; the maps are looked up, never walked
 	ids       map[uint64]map[hash]dedupEntry // message IDs by queue or topic
+	newIDs    map[uint64]int                 // of those, how many the window does not have yet
+	jobs      map[jobKey]plannedJob          // unique jobs that the plan has changed
 	freed     map[uint64]amount              // by queue: what acks remove before
 	subqueues map[uint64]*subqueuePlan       // by queue
 	evictions [purposes]eviction             // with those of the entry so far
@@ -66,7 +68,7 @@ func (p *plan) checkSimple() (r Result, sure bool) {
 		return Result{}, true
 	}
 	q := b.targets[0].queue
-	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || q.rules().RefuseWhenFull || !b.s.subqueuesFit(q, len(b.messages)) {
+	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || q.rules().RefuseWhenFull || q.rules().Unique || !b.s.subqueuesFit(q, len(b.messages)) {
 		return Result{}, false
 	}
 	sum := uint64(0)
@@ -120,7 +122,11 @@ func (p *plan) storeInQueue(q *queue, a *arrival, why purpose) api.Verdict {
 	if v.Code != api.CodeOK {
 		return v
 	}
-	p.space(q).add(a.size, evicted)
+	if id, ok := jobID(q, a.info); ok {
+		p.addJob(q, id, a, evicted)
+	} else {
+		p.space(q).add(a.size, evicted)
+	}
 	p.evictions[why].dropped += evicted - 1
 	p.addSubqueue(q, a.info)
 	return v
@@ -129,6 +135,9 @@ func (p *plan) storeInQueue(q *queue, a *arrival, why purpose) api.Verdict {
 // checkSpace returns whether a queue takes a message if those before it were stored, and how
 // many old messages it drops for it.
 func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v api.Verdict, evicted int) {
+	if v, repeats := p.checkRepeat(q, a); repeats {
+		return v, 0
+	}
 	if !q.holds(a.size) {
 		return api.Verdict{Code: api.CodeTooLarge}, 0
 	}
@@ -136,7 +145,7 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	r := p.space(q)
-	if cause := q.refusesReady(amount{r.taken.messages + 1, r.taken.bytes + uint64(a.size)}); cause != api.CauseNone {
+	if cause := q.refusesReady(amount{r.taken.messages + r.readied.messages + 1, r.taken.bytes + r.readied.bytes + uint64(a.size)}); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	v, evicted = p.b.s.checkSpaceIn(r, a.size, &p.evictions[why], reserved)
@@ -158,6 +167,9 @@ func (p *plan) storeInSubscriptions(m *newMessage, a *arrival) api.Verdict {
 	for _, queueID := range all {
 		if q, _ := s.queues.Get(queueID); q.subscription.required {
 			v, evicted := p.checkSpace(q, a, forRefusing, reserved)
+			if v.Code == api.CodeDuplicate {
+				continue
+			}
 			if v.Code != api.CodeOK {
 				p.b.noteRefusal(q, v)
 				return v
@@ -217,17 +229,21 @@ func (p *plan) space(q *queue) *space {
 	return r
 }
 
-// idsOf returns the planned message IDs of a queue or topic. A nil plan has none.
-func (p *plan) idsOf(ownerID uint64) map[hash]dedupEntry {
+// idsOf returns the planned message IDs of a queue or topic, and by how many they make its window grow.
+// A nil plan has none.
+func (p *plan) idsOf(ownerID uint64) (ids map[hash]dedupEntry, added int) {
 	if p == nil {
-		return nil
+		return nil, 0
 	}
-	return p.ids[ownerID]
+	return p.ids[ownerID], p.newIDs[ownerID]
 }
 
 func (p *plan) addID(ownerID uint64, x *newID) {
 	if p.ids == nil {
-		p.ids = map[uint64]map[hash]dedupEntry{}
+		p.ids, p.newIDs = map[uint64]map[hash]dedupEntry{}, map[uint64]int{}
+	}
+	if !x.known {
+		p.newIDs[ownerID]++
 	}
 	if p.ids[ownerID] == nil {
 		p.ids[ownerID] = map[hash]dedupEntry{}
@@ -256,6 +272,9 @@ func (p *plan) neverFits(from int) bool {
 				continue
 			}
 			p.addID(to.window().ownerID, &x)
+		}
+		if p.repeatsJob(q, &a) {
+			continue
 		}
 		sum.messages++
 		sum.bytes += uint64(m.size)
@@ -353,6 +372,7 @@ func (b *batch) checkCommit(x *session, c *command.Commit, recordsAt []int) Resu
 	}
 	p := b.newPlan(b.s.freedBy(c.Settles))
 	p.endSubqueues(c.Settles)
+	p.endJobs(c.Settles)
 	return p.check()
 }
 

@@ -368,11 +368,13 @@ func (b *batch) record(m *newMessage) []byte { return b.s.work.entry[m.offset : 
 
 // storeInQueue stores a message in a queue, or returns why not. shared says that another queue has its record.
 func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival, shared bool) api.Verdict {
-	deliverBeforeRefusing(b.s, q, a.size)
+	deliverBeforeRefusing(b.s, q, a)
 	e := &b.s.work.budget.evictions[forRefusing]
 	v, evicted := b.s.checkSpace(q, a, e, 0)
 	if v.Code != api.CodeOK {
 		switch v.Code {
+		case api.CodeDuplicate:
+			countDuplicate(b.s, q, v)
 		case api.CodeDropped:
 			q.overflowed++
 			b.s.trace.message(api.TraceDropped, q, a.index, a.position, nil, 0, "the queue is full")
@@ -386,7 +388,7 @@ func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival, shared bool) a
 	if b.keepRecord(m, a, shared) {
 		b.s.arrive(q, a)
 	}
-	return api.Verdict{}
+	return v
 }
 
 // keepRecord stores the record of a message for one more queue. If it returns false, the state is broken.
@@ -418,6 +420,10 @@ func (b *batch) storeInSubscriptions(t *topic, m *newMessage, a *arrival) api.Ve
 		why := q.purpose()
 		e := &s.work.budget.evictions[why]
 		v, evicted := s.checkSpace(q, a, e, 0)
+		if v.Code == api.CodeDuplicate {
+			countDuplicate(s, q, v)
+			continue
+		}
 		if v.Code == api.CodeOK {
 			v = b.missed[missedKey{m.offset, queueID}]
 		}
@@ -449,6 +455,9 @@ func (b *batch) refusedByRequired(all []uint64, a *arrival) api.Verdict {
 			continue
 		}
 		v, evicted := b.s.checkSpace(q, a, &b.s.work.budget.evictions[forRefusing], reserved)
+		if v.Code == api.CodeDuplicate {
+			continue
+		}
 		if v.Code != api.CodeOK {
 			b.noteRefusal(q, v)
 			b.s.needsSpace(v, q, forRefusing, a)

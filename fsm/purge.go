@@ -68,6 +68,7 @@ func discardUnleased(s *State, q *queue) uint64 {
 		q.messages = &messages{leased: kept}
 	}
 	q.indexKept(&away)
+	freePurgedIDs(q, &away)
 	s.keepSubqueues(q, away.subqueues)
 	s.discard(q, away, discardPurged)
 	q.bytes, q.asideBytes = q.leasedBytes, 0

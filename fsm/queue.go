@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/exchange"
+	"github.com/ferrymq/ferrymq/fsm/unique"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -43,6 +44,7 @@ type queue struct {
 	bucket       *bucket       // nil: no dispatch rate
 	subscription *subscription // nil: it is not a subscription
 	window       *dedupWindow  // of message IDs; nil: empty
+	jobs         *unique.Index // see uniquejobs.go; nil: it never had one
 
 	// Derived from the consumers. No snapshot has it, and it must not be read from a
 	// snapshot's queue.

@@ -47,8 +47,9 @@ func (q *queue) overfull() bool {
 // deliverBeforeRefusing delivers now what would be delivered at the end of the entry, if the queue would
 // refuse a message. So the outcome does not depend on how many messages share an entry. A queue that
 // also drops by its settings is left out, because a plan relies on the messages that it can drop.
-func deliverBeforeRefusing(s *State, q *queue, size uint32) {
-	if q.refusesReady(amount{1, uint64(size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+// So is a unique job that needs no place.
+func deliverBeforeRefusing(s *State, q *queue, a *arrival) {
+	if q.refusesReady(amount{1, uint64(a.size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest && !holderFor(q, a).settles(q) {
 		s.deliverReady(q)
 	}
 }

@@ -204,8 +204,7 @@ func (c *copies) store(q *queue) api.Verdict {
 	s := c.b.s
 	v, identified := c.checkID(q, nil)
 	if v.Code == api.CodeDuplicate {
-		q.duplicates++
-		s.trace.duplicate(&target{queue: q}, v)
+		countDuplicate(s, q, v)
 	}
 	if v.Code == api.CodeOK {
 		v = c.b.storeInQueue(q, c.m, c.a, c.stored)

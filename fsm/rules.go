@@ -33,6 +33,8 @@ func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
 		return Result{Code: api.CodeInvalid, Detail: "a queue can be owned only from its creation"}
 	case now.MaxPriority != was.MaxPriority && (q.messageCount() > 0 || q.parksGroups()):
 		return Result{Code: api.CodeConflict, Detail: "the highest priority can be changed only while the queue is empty and no message group is parked"}
+	case now.Unique && !was.Unique && q.messageCount() > 0:
+		return Result{Code: api.CodeConflict, Detail: "unique jobs can be switched on only while the queue is empty"}
 	case drops && next.forwards() && !s.mayConsume(x.user(), q): // see divertsWith
 		return Result{Code: api.CodeDenied, Detail: "these limits send waiting messages to the dead-letter target, which needs the right consume on the queue"}
 	}
@@ -47,6 +49,9 @@ func rulesChanged(s *State, q *queue, was *api.QueueRules) {
 		renew(s, q)
 	}
 	setLetterExpiry(s, q)
+	if !now.Unique {
+		forgetJobs(s, q)
+	}
 	s.ownedQueues.add(q)
 	s.overfull.Delete(q.id) // enforceRules looks at it again
 }

@@ -16,6 +16,7 @@ func (l *scriptLine) amend(h command.OpHeader) *command.Amend {
 	if a.Action == api.AmendEdit {
 		var m record.Message
 		m.Body, m.GroupKey = append([]byte(l.text("body")), make([]byte, l.num("size", 0))...), l.text("group")
+		m.DedupID = l.text("id")
 		a.Record, _ = record.Append(nil, &m)
 	}
 	for i, w := range l.words[3:] {
@@ -25,6 +26,9 @@ func (l *scriptLine) amend(h command.OpHeader) *command.Amend {
 		}
 		l.word(3 + i)
 		a.Items = append(a.Items, api.AmendItem{Place: l.parse(p[0]), Index: l.parse(p[1]) + l.r.shifted, Position: uint32(l.parse(p[2]))})
+	}
+	if !l.flag("without-ids") { // as the leader does
+		a.DedupIDs = RecordsToIdentify(&l.r.s.View, a).DedupIDs()
 	}
 	return a
 }

@@ -41,10 +41,17 @@ func (l *scriptLine) rules() api.QueueRules {
 	return r
 }
 
-// changeOptions parses: options s1 q [remove=name,...] [no-target], and options.
+// changeOptions parses: options s1 q [remove=name,...] [no-target] [no-unique] [no-replace], and options.
 func (l *scriptLine) changeOptions(h command.OpHeader) command.Command {
+	var rules api.RuleSet
+	if l.flag("no-unique") {
+		rules |= api.RuleUnique
+	}
+	if l.flag("no-replace") {
+		rules |= api.RuleUniqueReplace
+	}
 	return &command.QueueOptions{OpHeader: h, Queue: l.word(2),
-		Change: api.OptionsChange{Set: l.options(), RemoveLabels: l.list("remove"), RemoveTarget: l.flag("no-target")}}
+		Change: api.OptionsChange{Set: l.options(), RemoveLabels: l.list("remove"), RemoveTarget: l.flag("no-target"), RemoveRules: rules}}
 }
 
 func (r *script) lookOptions(queue string) {

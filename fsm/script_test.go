@@ -298,6 +298,8 @@ func (r *script) look(f []string) {
 		r.some("retrying", q.Retrying)
 		r.some("expired", q.Expired)
 		r.some("ids", q.DedupIDs)
+		r.some("jobs", q.UniqueIDs)
+		r.some("replaced", q.Replaced)
 		fmt.Fprintln(&r.out)
 	case "exchanges":
 		r.lookExchanges()
@@ -310,6 +312,9 @@ func (r *script) look(f []string) {
 			showIf(&r.out, "at", m.ReadyMillis)
 			showIf(&r.out, "expires", m.ExpiresMillis)
 			r.order(&m)
+			if m.Successor {
+				fmt.Fprint(&r.out, " successor")
+			}
 			if m.Token != 0 {
 				fmt.Fprintf(&r.out, " token=%d until=%d", m.Token, m.DeadlineMillis)
 			}
@@ -436,5 +441,5 @@ var causeNames = map[api.Cause]string{api.CauseMessages: "messages", api.CauseBy
 	api.CauseRequeued: "requeued", api.CauseRequests: "requests",
 	api.CauseTenants: "tenants", api.CauseGroups: "groups", api.CauseRoom: "room", api.CauseEntry: "entry",
 	api.CauseLocked: "locked", api.CauseOwnerDetached: "owner_detached", api.CauseNoExchange: "no_exchange",
-	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached",
+	api.CauseSoleConsumer: "sole_consumer", api.CauseSoleDetached: "sole_detached", api.CauseIDTaken: "id_taken", api.CauseLag: "lag", api.CauseUnreadable: "unreadable",
 	api.CauseOtherShard: "other_shard", api.CauseDurability: "durability", api.CauseLayout: "layout"}

@@ -167,7 +167,7 @@ func (p *Snapshot) write(f *frameWriter, index SavedIndex) {
 	p.sessions.Scan(func(_ uint64, x *session) bool { return f.item(tagSession) && f.session(x) })
 	p.consumers.Scan(func(_ uint64, c *consumer) bool { return f.item(tagConsumer) && f.consumer(c) })
 	p.topics.Scan(func(_ uint64, t *topic) bool { return f.dedupWindow(t.id, t.window) })
-	p.queues.Scan(func(_ uint64, q *queue) bool { return f.dedupWindow(q.id, q.window) })
+	p.queues.Scan(func(_ uint64, q *queue) bool { return f.dedupWindow(q.id, q.window) && f.jobs(q) })
 	p.requests.Scan(func(_ uint64, a *requestState) bool { return f.item(tagRequest) && f.request(a) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.tenants(q) })
 	p.queues.Scan(func(_ uint64, q *queue) bool { return f.subqueues(q) })
@@ -340,6 +340,9 @@ func (x *restorer) item(tag byte, c *wire.Cursor) error {
 	case tagConsumer:
 		return x.consumer(c)
 	case tagDedupEntry:
+		if c.Nil() {
+			return x.job(c)
+		}
 		return x.dedupEntry(c)
 	case tagRequest:
 		return x.request(c)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/unique"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
@@ -311,6 +312,44 @@ func (x *restorer) dedupEntry(c *wire.Cursor) error {
 	w.due.Set(y)
 	if w.armedAt == 0 || y.due < w.armedAt {
 		x.s.timers.move(timerDedup, ownerID, &w.armedAt, y.due)
+	}
+	return nil
+}
+
+// jobs writes the IDs of a queue's unique jobs by sequence number. The number 0 has the count of replaced
+// messages in place of an ID. Each item begins with nil, unlike those of a window.
+func (f *frameWriter) jobs(q *queue) bool {
+	begin := func(sequence uint64) []byte {
+		return wire.AppendUint(wire.AppendUint(wire.AppendNil(f.b), q.id), sequence)
+	}
+	if q.jobs != nil && q.jobs.Replaced > 0 && f.item(tagDedupEntry) {
+		f.b = wire.AppendUint(begin(0), q.jobs.Replaced)
+	}
+	for sequence, id := range q.jobs.All() {
+		if !f.item(tagDedupEntry) {
+			break
+		}
+		f.b = wire.AppendBytes(begin(sequence), id[:])
+	}
+	return f.err == nil
+}
+
+func (x *restorer) job(c *wire.Cursor) error {
+	queueID, sequence := c.Uint(), c.UintMax(maxSequence)
+	q, ok := x.s.queues.Get(queueID)
+	if !ok || !x.s.version.KeepsOptions() {
+		return fmt.Errorf("unique job of queue %d, which cannot have any", queueID)
+	}
+	if q.jobs == nil {
+		q.jobs = unique.New()
+	}
+	if sequence == 0 {
+		q.jobs.Replaced = readCounter(c)
+		return nil
+	}
+	var id unique.ID
+	if c.Fixed(id[:]); !q.jobs.Add(id, sequence) {
+		return fmt.Errorf("unique job %d of queue %d is out of order, or a second successor", sequence, queueID)
 	}
 	return nil
 }

@@ -196,7 +196,7 @@ func (q *queue) clone(gen uint64) *queue {
 		own := q.messages.clone(gen)
 		c.messages = &own
 	}
-	c.window = q.window.clone()
+	c.window, c.jobs = q.window.clone(), q.jobs.Copy()
 	c.breaker, c.bucket = q.breaker.clone(), q.bucket.clone()
 	return &c
 }

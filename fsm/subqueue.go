@@ -449,6 +449,7 @@ func (s *State) takeWaiting(q *queue, sequence uint64) (message, bool) {
 	if ok {
 		q.asideBytes -= uint64(m.size)
 		q.removeTimes(sequence, &m)
+		m.flags &^= flagSuccessor
 	}
 	if ok && m.subqueue != 0 {
 		l := q.subqueues.at(m.subqueue)

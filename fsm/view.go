@@ -56,6 +56,9 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	if q.timed != nil {
 		i.Scheduled, i.Retrying = q.timed.scheduled, uint64(q.timed.lease.Len())
 	}
+	if j := q.jobs; j != nil {
+		i.UniqueIDs, i.Replaced, i.Scheduled = uint64(j.Jobs()), j.Replaced, i.Scheduled+uint64(j.Successors())
+	}
 	if q.subqueues != nil {
 		i.Groups, i.GroupsParked = q.subqueues.groups, q.subqueues.groupsParked
 	}
@@ -81,6 +84,7 @@ type MessageInfo struct {
 	Group          string
 	Tenant         string
 	Suspect        bool   // suspected of crashing a consumer: delivered only to a consumer without other leases
+	Successor      bool   // a scheduled unique job that also waits until the leased message with its ID is settled
 	Token          uint64 // this and the next five: only if leased
 	Session        api.SessionID
 	Consumer       uint32
@@ -136,7 +140,7 @@ func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m 
 	i := MessageInfo{State: state, Place: sequence, ID: api.MessageID{Group: s.group, Index: m.index, Position: m.position},
 		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
-		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0}
+		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0, Successor: m.flags.isSuccessor()}
 	if q.letterExpiry != nil {
 		i.ExpiresMillis = s.clock.SteadyOnWall(q.letterExpiry.of(m))
 	}

@@ -69,6 +69,7 @@ type BrowsedMessage struct {
 	Taker      api.Taker // of a taken lease, in place of Session and Consumer
 	Exchange   string    // of the envelope, like RoutingKey; both are empty without one
 	RoutingKey string
+	Successor  bool // a scheduled unique job that also waits until the leased message with its ID is settled
 }
 
 // ExplainReply is the reply to the query "explain": the reasons why a queue delivers no

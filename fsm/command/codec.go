@@ -428,8 +428,13 @@ func ReadTopicSettings(c *wire.Cursor, v Version, s *api.TopicSettings) {
 
 // Contents returns a checksum of an encoded operation, never 0. It leaves out the parts
 // that may differ when a client sends the operation again: the connection, the epoch,
-// which answers the client has, and how long it still waits for one.
+// which answers the client has, how long it still waits for one, and what the leader adds.
 func Contents(content []byte) uint32 {
+	if Kind(content[0]) == KindAmend {
+		if x, err := Decode(content); err == nil {
+			content = content[:len(content)-len(x.(*Amend).DedupIDs)]
+		}
+	}
 	c := wire.NewCursor(content[1:])
 	connected := len(c.Bytes()) > len(api.SessionID{})
 	c.SkipN(3) // epoch, number, answered_through

@@ -12,6 +12,9 @@ type Amend struct {
 	Reset    bool   // AmendMove: forget attempts, failures and history
 	Items    []api.AmendItem
 	Record   []byte // AmendEdit: the new record
+	// DedupIDs is set by the leader if AmendMove or AmendRequeue brings messages into a queue with unique
+	// jobs, see fsm.RecordsToIdentify. It is no part of what the client has sent.
+	DedupIDs []byte
 }
 
 func (*Amend) Kind() Kind { return KindAmend }
@@ -28,8 +31,13 @@ func (x *Amend) fields(f *codec) {
 		f.uint(&it.Index)
 		f.uint32(&it.Position)
 	}
-	if x.Action == api.AmendEdit {
+	switch x.Action {
+	case api.AmendEdit:
 		f.rest(&x.Record)
+	case api.AmendMove, api.AmendRequeue:
+		if !f.reads || f.in.Left() > 0 {
+			f.rest(&x.DedupIDs)
+		}
 	}
 }
 

@@ -135,7 +135,8 @@ type Browsed struct {
 	Group      string    `json:"group,omitempty"`
 	Tenant     string    `json:"tenant,omitempty"`
 	Alone      bool      `json:"alone,omitempty"`
-	Exchange   string    `json:"exchange,omitempty"` // of an AMQP publisher, like the routing key
+	Successor  bool      `json:"successor,omitempty"` // it waits for the leased message with its deduplication ID
+	Exchange   string    `json:"exchange,omitempty"`  // of an AMQP publisher, like the routing key
 	RoutingKey string    `json:"routing_key,omitempty"`
 
 	Token      uint64 `json:"token,omitempty"`
@@ -158,7 +159,7 @@ func BrowsedOf(m *client.BrowsedMessage) Browsed {
 		ID: m.ID.String(), Sequence: m.Place, State: m.State.String(), Bytes: m.Bytes,
 		Attempts: m.Attempts, Failures: m.Failures, EnqueuedAt: m.EnqueuedAt.UTC(),
 		ReadyAt: Time(m.ReadyAt), ExpiresAt: Time(m.ExpiresAt),
-		Priority: m.Priority, Group: m.Group, Tenant: m.Tenant, Alone: m.Alone, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
+		Priority: m.Priority, Group: m.Group, Tenant: m.Tenant, Alone: m.Alone, Successor: m.Successor, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Token: m.Token, Session: sessionText(m.Session), Consumer: m.Consumer, Taker: Taker(m.Taker), LeaseUntil: Time(m.LeaseUntil),
 		Death: deathOf(m.Death), History: attemptsOf(m.History), Forgotten: m.Forgotten,
 	}

@@ -36,6 +36,8 @@ type Queue struct {
 	Groups       uint64  `json:"groups"`
 	GroupsParked uint64  `json:"groups_parked"`
 	DedupIDs     uint64  `json:"dedup_ids"`
+	UniqueIDs    uint64  `json:"unique_ids,omitempty"`
+	Replaced     uint64  `json:"replaced,omitempty"`
 	DeadLetter   string  `json:"dead_letter_queue"`
 	OldestReady  string  `json:"oldest_ready,omitempty"` // RFC 3339
 	Breaker      Breaker `json:"breaker"`
@@ -98,7 +100,7 @@ func QueueOf(q client.QueueInfo) Queue {
 		Bytes: q.Bytes, Consumers: q.Consumers, Detached: q.ConsumersDetached, Polled: q.Polled,
 		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
-		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs,
+		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner,
 		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings), Options: optionsOf(&q),

@@ -12,16 +12,17 @@ import (
 type Receipt struct {
 	Dropped   bool   `json:"dropped"` // by a full queue
 	Duplicate bool   `json:"duplicate"`
-	First     string `json:"first,omitempty"` // of a duplicate: the ID of the first message
+	First     string `json:"first,omitempty"` // the ID of the message that it duplicates or has replaced
 	ID        string `json:"id"`
-	Queue     string `json:"queue"`            // or topic
-	Queues    int    `json:"queues,omitempty"` // subscriptions that got it
+	Queue     string `json:"queue"`              // or topic
+	Queues    int    `json:"queues,omitempty"`   // subscriptions that got it
+	Replaced  bool   `json:"replaced,omitempty"` // it has replaced a unique job
 }
 
 // ReceiptOf converts the receipt of a queue or topic.
 func ReceiptOf(queue string, r client.Receipt) Receipt {
-	v := Receipt{Queue: queue, ID: r.ID.String(), Duplicate: r.Duplicate, Dropped: r.Dropped, Queues: max(r.Queues, 0)}
-	if r.Duplicate {
+	v := Receipt{Queue: queue, ID: r.ID.String(), Duplicate: r.Duplicate, Dropped: r.Dropped, Queues: max(r.Queues, 0), Replaced: r.Replaced}
+	if r.Duplicate || r.Replaced {
 		v.First = r.First.String()
 	}
 	return v

@@ -87,6 +87,8 @@ const (
 
 	CauseSoleConsumer Cause = 34 // in_use: a sole consumer and another one cannot share a queue
 	CauseSoleDetached Cause = 35 // busy: the same, but the consumers that are in the way have no connection
+
+	CauseIDTaken Cause = 36 // conflict: the queue has unique jobs, and another message in it has the deduplication ID
 )
 
 // CodeNames maps each code to its name.
@@ -119,7 +121,7 @@ var CauseNames = map[Cause]string{
 	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
-	CauseNoExchange: "no_exchange",
+	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken",
 }
 
 // String returns the name of the code, as in the documentation.

@@ -21,6 +21,7 @@ const (
 	ExplainRate              = "rate"
 	ExplainScheduled         = "scheduled"
 	ExplainRetrying          = "retrying"
+	ExplainSuccessors        = "successors"    // unique jobs that wait until the leased messages with their IDs are settled
 	ExplainUnreadable        = "unreadable"    // messages that no node can read from its disk
 	ExplainMissed            = "missed"        // of a subscription: messages of its topic that it could not accept
 	ExplainTopicRefuses      = "topic_refuses" // the topic refuses messages because a required subscription is too full for them
@@ -31,6 +32,7 @@ const (
 	ExplainTargetFull        = "target_full"
 	ExplainTargetDenied      = "target_denied"    // the owner of the dead-letter target lacks a right to move the letters
 	ExplainTargetTooSmall    = "target_too_small" // dead letters are larger than their target's limit in bytes
+	ExplainTargetTaken       = "target_id_taken"  // the target has unique jobs, and the IDs of dead letters are taken there
 	ExplainOwned             = "owned"            // the only session that may consume the queue does not
 	ExplainReadyLimit        = "ready_limit"      // the queue has as many ready messages or bytes as it may
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
@@ -69,7 +71,7 @@ const (
 	TraceQueueDeleted = "queue_deleted"
 	TraceRequeued     = "requeued"
 	TraceScheduled    = "scheduled"
-	TraceReplaced     = "replaced" // by an edit; the detail is the new ID
+	TraceReplaced     = "replaced" // by an edit or a newer unique job; the detail is the new ID
 	TraceEdited       = "edited"   // the detail is the former ID
 	TraceAnswered     = "answered"
 	TraceDropped      = "dropped"

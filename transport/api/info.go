@@ -29,7 +29,7 @@ type QueueInfo struct {
 	Expired      uint64 // since it was created
 	Overflowed   uint64 // messages that were dropped or dead-lettered because the queue was full
 	Missed       uint64 // of a subscription: messages that it could not accept
-	Duplicates   uint64 // refused by the deduplication window
+	Duplicates   uint64 // refused by the deduplication window, or because a unique job has their ID
 	DedupIDs     uint64 // in the deduplication window now
 	Breaker      BreakerInfo
 
@@ -56,6 +56,8 @@ type QueueInfo struct {
 	ConsumersCancelled uint32      // consumers that only settle what they hold; included in Consumers
 
 	Delivered uint64 // deliveries since it was created, repeated ones included; 0 at machine version 1
+	UniqueIDs uint64 // taken by unique jobs now
+	Replaced  uint64 // unique jobs that newer ones have replaced
 }
 
 // BreakerState is the state of a queue's circuit breaker.

@@ -75,7 +75,7 @@ type Verdict struct {
 
 	// Added later; sent only if not zero:
 
-	FirstIndex    uint64 // CodeDuplicate, and from machine version 3 on CodeConflict: with FirstPosition, the ID of the first message; 0: unknown
+	FirstIndex    uint64 // CodeDuplicate, and from machine version 3 on CodeConflict: with FirstPosition, the ID of the first message; 0: unknown. CodeOK: that of the unique job that was replaced
 	FirstPosition uint32
 }
 

@@ -9,7 +9,8 @@
 // the next leader would need.
 //
 // forwarder.go has the loop and the moves to a queue. route.go has the moves through an exchange, for
-// which letter.go makes a copy of each letter and history.go its header x-death.
+// which letter.go makes a copy of each letter and history.go its header x-death. unique.go has the moves
+// to a queue with unique jobs.
 package deadletter
 
 import (
@@ -80,6 +81,7 @@ type Forwarder struct {
 // queue is a queue whose dead letters wait for the forwarder.
 type queue struct {
 	cursor    fsm.LetterCursor // for a target
+	taken     uint64           // letters since the cursor's beginning whose IDs are taken in the target
 	pace      pace             // for an exchange
 	notBefore time.Time
 }
@@ -214,7 +216,7 @@ func (f *Forwarder) begin(id uint64) (m move, ok bool) {
 			letters = s.RoutedLetters(id, q.pace.limit()+unreadableLetters)
 		}
 	})
-	if len(letters.Letters) == 0 {
+	if len(letters.Letters) == 0 && (!ok || m.Route.Set) {
 		f.setObstacle(id, Obstacle{})
 	}
 	if !ok {
@@ -223,9 +225,11 @@ func (f *Forwarder) begin(id uint64) (m move, ok bool) {
 	}
 	f.queues[id], q.cursor, m.queueID = q, m.Next, id
 	switch {
-	case len(m.Items) > 0:
+	case !m.Route.Set:
 		x := &command.Amend{Queue: m.From, Action: api.AmendMove, To: m.To, Items: m.Items}
-		m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
+		if f.identify(&m, x); len(x.Items) > 0 {
+			m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
+		}
 	case len(letters.Letters) > 0:
 		if x := f.commitOf(&m, &letters, rules); x != nil {
 			m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
@@ -263,7 +267,7 @@ func (f *Forwarder) finishAmend(m *move, r *transport.Result) {
 		}
 	}
 	if f.o.Moved(moved); moved < len(m.Items) {
-		f.queues[m.queueID].cursor = fsm.LetterCursor{} // no later letter overtakes the others
+		f.queues[m.queueID].cursor, f.queues[m.queueID].taken = fsm.LetterCursor{}, 0 // no later letter overtakes the others
 	}
 	if moved == 0 {
 		f.queues[m.queueID].notBefore = time.Now().Add(refusedPause)

@@ -36,13 +36,14 @@ func (p *pace) limit() int {
 	return p.letters
 }
 
-// Obstacle is why the oldest dead letter of a queue is not routed.
+// Obstacle is why dead letters of a queue are not forwarded, if the state does not show it.
 type Obstacle struct {
-	Kind string // api.ExplainTargetFull, -Denied or -Missing
-	Name string // the exchange, or for the default exchange the queue that is denied
+	Kind    string // api.ExplainTargetFull, -Denied or -Missing for an exchange; -Taken for a target
+	Name    string // the exchange or target, or for the default exchange the queue that is denied
+	Letters uint64 // whose IDs are taken
 }
 
-// Obstacle returns what has stopped the last attempt to route the letters of a queue, if this node leads.
+// Obstacle returns what has stopped the last attempt to forward the letters of a queue, if this node leads.
 // It does not read the state.
 func (f *Forwarder) Obstacle(queueID uint64) (Obstacle, bool) {
 	f.mu.Lock()
@@ -81,7 +82,7 @@ func (f *Forwarder) commitOf(m *move, r *fsm.RoutedLetters, rules *access.Rules)
 			continue
 		}
 		if at := slices.IndexFunc(to.Keys, denied); at >= 0 {
-			obstacle = Obstacle{api.ExplainTargetDenied, to.Keys[at]}
+			obstacle = Obstacle{Kind: api.ExplainTargetDenied, Name: to.Keys[at]}
 			break
 		}
 		size := to.Size() + len(data)
@@ -122,9 +123,9 @@ func (f *Forwarder) finishCommit(m *move, r *transport.Result) {
 	var obstacle Obstacle
 	switch {
 	case r.Code == api.CodeRefused, r.Code == api.CodeTooLarge:
-		obstacle = Obstacle{api.ExplainTargetFull, m.To}
+		obstacle = Obstacle{Kind: api.ExplainTargetFull, Name: m.To}
 	case r.Cause == api.CauseOtherShard:
-		obstacle = Obstacle{api.ExplainTargetMissing, m.To}
+		obstacle = Obstacle{Kind: api.ExplainTargetMissing, Name: m.To}
 	}
 	f.wait(m.queueID, obstacle)
 }

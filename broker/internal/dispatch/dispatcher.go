@@ -28,9 +28,9 @@ type GroupOptions struct {
 	// RouteChanged is called when the leader, its term or the link to it has changed.
 	RouteChanged func()
 
-	// RefuseAmend returns why this leader cannot take an Amend of another node, or nil. It may
-	// read the state.
-	RefuseAmend func(*command.Amend) *transport.Result
+	// PrepareAmend returns why this leader cannot take an Amend of another node, or nil. It may
+	// read the state, and set DedupIDs.
+	PrepareAmend func(*command.Amend) *transport.Result
 
 	// Applied gets the activity of each entry of this leader, after the entry's answers. It may read
 	// the state, and delays the answers of the next entry.

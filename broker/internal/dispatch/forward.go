@@ -63,13 +63,19 @@ func (f *forwarded) renew() { f.next = (f.next>>generationShift + 1) << generati
 // free space and their senders do not retry.
 const forwardedTimes = 4
 
-// refusedAmends returns the refusals of GroupOptions.RefuseAmend by the position of the command. The
-// caller must not hold d.mu, because an entry may block the state.
-func (d *Dispatcher) refusedAmends(s *transport.PeerSubmit) (refused map[int]*transport.Result) {
+// preparedAmend is the outcome of GroupOptions.PrepareAmend.
+type preparedAmend struct {
+	refusal *transport.Result
+	command []byte // nil: it is unchanged
+}
+
+// preparedAmends calls GroupOptions.PrepareAmend, and returns the outcomes by the position of the command.
+// The caller must not hold d.mu, because an entry may block the state.
+func (d *Dispatcher) preparedAmends(s *transport.PeerSubmit) (prepared map[int]preparedAmend) {
 	c := wire.NewCursor(s.Commands)
 	for i := range int(s.Count) {
 		from := c.Offset()
-		if content := c.Bytes(); len(content) == 0 || command.Kind(content[0]) != command.KindAmend || d.o.RefuseAmend == nil {
+		if content := c.Bytes(); len(content) == 0 || command.Kind(content[0]) != command.KindAmend || d.o.PrepareAmend == nil {
 			continue
 		}
 		entry := command.AppendEntryHeader(nil, command.VersionCurrent, command.Clock{}, 1)
@@ -77,12 +83,17 @@ func (d *Dispatcher) refusedAmends(s *transport.PeerSubmit) (refused map[int]*tr
 		if err != nil {
 			continue
 		}
-		if refused == nil {
-			refused = map[int]*transport.Result{}
+		if prepared == nil {
+			prepared = map[int]preparedAmend{}
 		}
-		refused[i] = d.o.RefuseAmend(commands[0].(*command.Amend))
+		x := commands[0].(*command.Amend)
+		outcome := preparedAmend{refusal: d.o.PrepareAmend(x)}
+		if len(x.DedupIDs) > 0 {
+			outcome.command = command.Append(nil, x)
+		}
+		prepared[i] = outcome
 	}
-	return refused
+	return prepared
 }
 
 // takeSubmit queues the commands that another node forwarded to this leader. It never waits
@@ -98,7 +109,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 		return nil
 	}
 	g := newGrouping(d)
-	growing, amends := d.submitNeedsRoom(&s), d.refusedAmends(&s)
+	growing, amends := d.submitNeedsRoom(&s), d.preparedAmends(&s)
 	number := s.First
 	var malformed error
 	key := flowKey{peer: p}
@@ -131,9 +142,12 @@ func (p *peer) takeSubmit(payload []byte) error {
 			g.peerResult(&o, r)
 			continue
 		}
-		if r := amends[i]; r != nil {
-			g.peerResult(&o, *r)
+		switch amend := amends[i]; {
+		case amend.refusal != nil:
+			g.peerResult(&o, *amend.refusal)
 			continue
+		case amend.command != nil:
+			command = amend.command
 		}
 		if s.Sessions {
 			key.session = sessionOf(content)

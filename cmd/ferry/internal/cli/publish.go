@@ -123,6 +123,8 @@ func (a *app) printReceipt(queue string, r client.Receipt) error {
 	switch {
 	case r.Duplicate:
 		text += ": a duplicate of " + r.First.String()
+	case r.Replaced:
+		text += ": it replaced " + r.First.String()
 	case r.Dropped:
 		text += ": dropped, the queue is full"
 	case r.Queues > 0:

@@ -41,6 +41,9 @@ func printQueue(w io.Writer, q view.Queue, options ...string) error {
 		"Overflowed", count(q.Overflowed),
 		"Duplicates", count(q.Duplicates),
 	)
+	if q.UniqueIDs > 0 || q.Replaced > 0 {
+		pairs = append(pairs, "Replaced", count(q.Replaced), "Taken IDs", count(q.UniqueIDs))
+	}
 	if q.Subscription != nil {
 		pairs = append(pairs, "Missed", count(q.Missed))
 	}

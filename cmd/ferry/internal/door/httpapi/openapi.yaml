@@ -75,7 +75,7 @@ paths:
         - &correlation_id_parameter {name: correlation_id, in: query, schema: *text}
         - &reply_to_parameter {name: reply_to, in: query, schema: *text, description: The queue for an answer.}
         - &header_parameter {name: header, in: query, schema: &strings {type: array, items: &string {type: string}}, description: "NAME=VALUE, up to 64 times."}
-        - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It is refused without dedup_window_ms.}
+        - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It is refused without dedup_window_ms or unique.}
       requestBody: &raw {description: At most 1 MiB with the headers., content: {"*/*": {schema: {type: string, format: binary}}}}
       responses: &confirmed
         "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
@@ -289,7 +289,7 @@ paths:
         - *correlation_id_parameter
         - *reply_to_parameter
         - *header_parameter
-        - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It counts only in queues with dedup_window_ms.}
+        - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It counts only in queues with dedup_window_ms or unique.}
       requestBody: *raw
       responses:
         "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Routed"}}}}
@@ -501,6 +501,7 @@ components:
         id: *string
         queue: {type: string, description: Or topic.}
         duplicate: {type: boolean, description: "It was not stored, because first has the same deduplication ID."}
+        replaced: {type: boolean, description: "It was stored in the place of first, a unique job with the same deduplication ID."}
         first: *string
         dropped: {type: boolean, description: "It was not stored, because the queue is full and has the overflow drop-new."}
         queues: {type: integer, description: The subscriptions that got a single message.}
@@ -565,6 +566,7 @@ components:
         group: *string
         tenant: *string
         alone: {type: boolean, description: It is suspected of crashing its consumer.}
+        successor: {type: boolean, description: It is a unique job that waits until the leased message with its deduplication ID is settled.}
         exchange: {type: string, description: Where an AMQP client published it; absent for the default exchange.}
         routing_key: {type: string, description: The routing key of an AMQP client.}
         token: *integer
@@ -628,6 +630,8 @@ components:
         purged: *integer
         expired: *integer
         overflowed: *integer
+        replaced: *integer
+        unique_ids: *integer
         missed: *integer
         duplicates: *integer
         groups: *integer

@@ -130,16 +130,29 @@ func withFirst(r client.Receipt, err error) error {
 // checkWindow refuses a deduplication ID that the queue or topic would ignore.
 func (c *call) checkWindow(name, given string) error {
 	q, err := c.conn.Queue(c.Context(), name)
-	window := q.Settings.Dedup
+	counts := q.Settings.Dedup != 0 || q.Rules.Unique
 	if errors.Is(err, client.ErrNotFound) {
 		if t, topicErr := c.conn.Topic(c.Context(), name); !errors.Is(topicErr, client.ErrNotFound) {
-			window, err = t.Settings.Dedup, topicErr
+			counts, err = t.Settings.Dedup != 0, topicErr
+		}
+		if err == nil && !counts {
+			counts, err = c.hasUniqueSubscription(name)
 		}
 	}
-	if err == nil && window == 0 {
-		return door.Invalid("%s: %q has no deduplication window; it needs dedup_window_ms and dedup_capacity", given, name)
+	if err == nil && !counts {
+		return door.Invalid("%s: %q has no deduplication window; it needs dedup_window_ms and dedup_capacity, or unique jobs", given, name)
 	}
 	return err
+}
+
+// hasUniqueSubscription reports whether a subscription of a topic has unique jobs.
+func (c *call) hasUniqueSubscription(topic string) (bool, error) {
+	for q, err := range c.conn.Subscriptions(c.Context(), topic) {
+		if err != nil || q.Rules.Unique {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
 // result is the JSON of one message of a batch: a receipt or an error.

@@ -216,9 +216,9 @@ func (o *outgoing) checkIDs(q *queue) error {
 			return wire.InvalidParameterValue.Errorf("%s has at most %d letters, digits and punctuation marks of ASCII", id.Name, maxIDBytes)
 		}
 	}
-	if q.Settings.Dedup == 0 && (q.fifo() || o.DedupID != "") {
+	if q.Settings.Dedup == 0 && !q.Rules.Unique && (q.fifo() || o.DedupID != "") {
 		update := remedy.Ferry("queue update", q.Name).Flag("--dedup-window", "5m").Flag("--dedup-capacity", "1000000")
-		return wire.InvalidParameterValue.Errorf("MessageDeduplicationId and FIFO queues need a deduplication window, "+
+		return wire.InvalidParameterValue.Errorf("MessageDeduplicationId and FIFO queues need a deduplication window or unique jobs, "+
 			"and this queue has none: %s", update)
 	}
 	return nil

@@ -1,0 +1,40 @@
+package deadletter
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A target with unique jobs refuses letters whose deduplication IDs are taken. Only their records have the
+// IDs, so the forwarder reads them, and leaves such letters out. They cost no log entry, and later letters
+// pass them. After each pass over the letters that has left some out, the queue pauses.
+
+// identify completes a move to a target with unique jobs, and removes the letters that it would refuse.
+func (f *Forwarder) identify(m *move, x *command.Amend) {
+	q := f.queues[m.queueID]
+	var records fsm.MovedRecords
+	f.o.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
+	if records != nil {
+		x.DedupIDs = records.DedupIDs()
+		f.o.View(func(s *fsm.View) { q.taken += uint64(m.SkipTaken(s, x)) })
+		q.cursor = m.Next
+	}
+	if !m.More {
+		var obstacle Obstacle
+		if q.taken > 0 {
+			obstacle = Obstacle{Kind: api.ExplainTargetTaken, Name: m.To, Letters: q.taken}
+		}
+		f.setObstacle(m.queueID, obstacle)
+		q.taken = 0
+	}
+	switch {
+	case len(x.Items) > 0 || len(records) == 0:
+	case m.More:
+		f.Changed([]uint64{m.queueID})
+	default:
+		q.notBefore = time.Now().Add(refusedPause)
+	}
+}

@@ -1,0 +1,331 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/unique"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// In a queue with unique jobs, a deduplication ID is taken while its message is ready, scheduled, retrying
+// or leased. A parked message is dead, and has no ID. queue.jobs has the IDs.
+//
+//  1. A new message with a taken ID is a duplicate.
+//  2. With UniqueReplace it replaces the waiting message instead, and gets its sequence number. So a job
+//     that is replaced again and again still reaches the front of the queue.
+//  3. If the message is leased, the new one is its successor. A successor is in messages.waiting, scheduled
+//     and with flagSuccessor, and has no timer. When the leased message leaves, the successor loses the
+//     flag. A leased message that would wait again is replaced by its successor.
+//  4. A message that is moved to the queue, or requeued from the parked ones, needs its ID to be free. The
+//     state does not know that ID, so the leader puts it into the command (uniquemoves.go).
+//
+// uniqueplan.go has the same rules for operations that are all or nothing.
+
+// jobID returns the ID of a new message. It is false if the message has none, or the queue has no unique jobs.
+func jobID(q *queue, info *record.Info) (id unique.ID, ok bool) {
+	if info == nil || !info.Present.Has(record.TagDedupID) || !q.rules().Unique {
+		return id, false
+	}
+	return unique.ID(hashOf(info.DedupID)), true
+}
+
+// holder is a message that has an ID. The zero value is none.
+type holder struct {
+	id       messageID
+	sequence uint64
+	size     uint32
+	leased   bool
+	ready    bool
+}
+
+func (h holder) exists() bool { return h.sequence != 0 }
+
+// settles reports whether the holder alone decides what becomes of a new message with its ID. Otherwise
+// that message needs a place in the queue.
+func (h holder) settles(q *queue) bool { return h.exists() && !(h.leased && q.rules().UniqueReplace) }
+
+// holderAt returns the message with a sequence number of the index, or for 0 none.
+func holderAt(q *queue, sequence uint64) holder {
+	if sequence == 0 {
+		return holder{}
+	}
+	m, at := locate(q, sequence)
+	return holder{id: m.id(), sequence: sequence, size: m.size, leased: at == heldLeased, ready: at == heldPacked || at == heldReturned}
+}
+
+// holderOf returns the newest message with an ID.
+func holderOf(q *queue, id unique.ID) holder {
+	j := q.jobs.Job(id)
+	return holderAt(q, max(j.First, j.Successor))
+}
+
+// holderFor returns the newest message that has the ID of a new one.
+func holderFor(q *queue, a *arrival) holder {
+	if id, ok := jobID(q, a.info); ok {
+		return holderOf(q, id)
+	}
+	return holder{}
+}
+
+// locate returns the message with a sequence number, unless it is parked. It needs no attributes.
+func locate(q *queue, sequence uint64) (message, held) {
+	if l, ok := q.leased.Get(sequence); ok {
+		return l.rest(), heldLeased
+	}
+	if m, ok := q.waiting.Get(sequence); ok {
+		return m, heldWaiting
+	}
+	if m, ok := q.returnedAt(sequence); ok {
+		return m, heldReturned
+	}
+	var n uint32
+	if q.subqueues != nil {
+		n, _ = q.subqueues.where.Get(sequence)
+	}
+	p, ok := q.readyListOf(n).packed.find(sequence)
+	if !ok {
+		return message{}, heldNowhere
+	}
+	m := p.message()
+	m.subqueue = n
+	return m, heldPacked
+}
+
+// repeat is a new message whose holder settles it, with the state of the queue: now, or after the planned
+// part of an operation.
+type repeat struct {
+	of                holder
+	bytes, readyBytes uint64
+	subqueues         *subqueuePlan // nil: nothing is planned
+}
+
+// check returns that the message is a duplicate, or whether it can replace the holder. A replacement needs
+// space only for the bytes by which it is larger, and no other message is dropped for it.
+func (r repeat) check(s *View, q *queue, a *arrival) api.Verdict {
+	v := api.Verdict{FirstIndex: r.of.id.index, FirstPosition: r.of.id.position}
+	rules := q.rules()
+	if !rules.UniqueReplace {
+		v.Code = api.CodeDuplicate
+		return v
+	}
+	busy := api.Verdict{Code: api.CodeBusy, Cause: api.CauseBytes, RetryAfterMs: api.RetryFullMillis}
+	growth := less(uint64(a.size), uint64(r.of.size))
+	full := growth > 0 && q.within(0, r.bytes+growth) != api.CauseNone
+	switch cause := s.subqueueCause(q, a.info, r.subqueues); {
+	case growth > 0 && !q.holds(a.size):
+		return api.Verdict{Code: api.CodeTooLarge}
+	case cause != api.CauseNone:
+		busy.Cause = cause
+		return busy
+	case growth > 0 && rules.RefuseWhenFull && !rules.MaxReadyBytes.Allows(r.readyBytes+growth):
+		return busy
+	case full && q.settings.Overflow == api.OverflowDropNew:
+		return api.Verdict{Code: api.CodeDropped}
+	case full:
+		return busy
+	}
+	return v
+}
+
+// overrulesWindow reports whether a taken ID lets a message pass that the deduplication window would stop.
+// It is then a duplicate of the holder, or replaces it. But a repeat of the last content stays a duplicate,
+// and a replacement needs a place in the window.
+func overrulesWindow(q *queue, p *plan, id hash, v api.Verdict) bool {
+	rules := q.rules()
+	return rules.Unique && (!rules.UniqueReplace || v.Code == api.CodeConflict) && plannedHolder(p, q, unique.ID(id)).exists()
+}
+
+// countDuplicate counts and traces a message that a queue has already.
+func countDuplicate(s *State, q *queue, v api.Verdict) {
+	q.duplicates++
+	s.trace.duplicate(&target{queue: q}, v)
+}
+
+// putJob puts a new message with an ID into its queue, which has counted it.
+func putJob(s *State, q *queue, id unique.ID, m message) {
+	switch h := holderOf(q, id); {
+	case !h.exists():
+		takeID(s, q, id, putNew(s, q, m))
+	case h.leased:
+		sequence := q.nextSequence(m.id())
+		takeID(s, q, id, sequence)
+		putSuccessor(s, q, sequence, m)
+	default:
+		replace(s, q, h.sequence, m)
+	}
+}
+
+// takeID adds the newest message of a queue to the index.
+func takeID(s *State, q *queue, id unique.ID, sequence uint64) {
+	if q.jobs == nil {
+		q.jobs = unique.New()
+	}
+	if !q.jobs.Add(id, sequence) {
+		s.failf("message %d of queue %d cannot take its ID", sequence, q.id)
+	}
+}
+
+// putSuccessor lets a message wait for the end of a lease, and for its own delay.
+func putSuccessor(s *State, q *queue, sequence uint64, m message) {
+	if m.flags&flagScheduled == 0 {
+		m.at = millisOf(s.clock.SteadyMillis)
+		m.flags |= flagScheduled | flagDelayed
+	}
+	m.flags |= flagSuccessor
+	s.putWaiting(q, sequence, m)
+	s.trace.message(api.TraceScheduled, q, m.index, m.position, nil, 0, "after the leased message with its deduplication ID")
+}
+
+// replace puts a new message in the place of one that is not leased.
+func replace(s *State, q *queue, sequence uint64, m message) {
+	old, at := locate(q, sequence)
+	m.lastToken, m.lastEnd = old.lastToken, old.lastCause() // a late ack must not delete the new message
+	countReplaced(s, q, &old, m.id())
+	wasSuccessor, waits := old.flags.isSuccessor(), m.flags&flagScheduled != 0
+	if at != heldWaiting && !waits && m.subqueue == old.subqueue { // its tenant keeps its turn
+		q.removeTimes(sequence, &old)
+		s.overwrite(q, sequence, m, at)
+		s.setTimers(q)
+	} else {
+		s.takeOut(q, sequence, &old, at)
+		switch {
+		case wasSuccessor:
+			putSuccessor(s, q, sequence, m)
+		case waits:
+			s.putWaiting(q, sequence, m)
+		default:
+			s.putReady(q, sequence, m)
+		}
+	}
+	s.settleRequest(&old, api.CodeDeadLettered)
+	uncount(s, q, sequence, &old)
+	q.ids.add(m.id(), sequence)
+	s.drop(old.index, old.position)
+}
+
+func countReplaced(s *State, q *queue, old *message, by messageID) {
+	q.jobs.Replaced++
+	if s.trace.to != nil {
+		id := api.MessageID{Group: s.group, Index: by.index, Position: by.position}
+		s.trace.message(api.TraceReplaced, q, old.index, old.position, nil, 0, id.Text())
+	}
+}
+
+// hasSuccessor reports whether another message waits for the end of this one's lease.
+func hasSuccessor(q *queue, sequence uint64) bool {
+	return q.jobs.Successors() > 0 && q.jobs.JobOf(sequence).Successor != 0
+}
+
+// yieldToSuccessor ends a message whose lease has ended, because only one of the two may wait.
+func yieldToSuccessor(s *State, q *queue, sequence uint64, m *message) {
+	countReplaced(s, q, m, holderAt(q, q.jobs.JobOf(sequence).Successor).id)
+	s.endMessage(q, sequence, m, api.CodeDeadLettered)
+}
+
+// freeID frees the ID of a message that has left its queue or is parked, or passes it to the successor.
+func freeID(s *State, q *queue, sequence uint64) {
+	if q.jobs == nil {
+		return
+	}
+	if successor := q.jobs.Remove(sequence); successor != 0 {
+		releaseSuccessor(s, q, successor)
+	}
+}
+
+// releaseSuccessor makes a successor ready, or lets it wait for the rest of its delay.
+func releaseSuccessor(s *State, q *queue, sequence uint64) {
+	m, _ := q.waiting.Get(sequence)
+	m.flags &^= flagSuccessor
+	q.waiting.Set(sequence, m)
+	q.addTimes(sequence, &m)
+	now := s.clock.SteadyMillis
+	if m.flags.awaitsWall() {
+		now = s.clock.WallMillis
+	}
+	if m.at.int64() <= now { // not by its timer, because a later message of its group must not overtake it
+		s.makeReady(q, sequence)
+	}
+	s.setTimers(q)
+}
+
+// renumberJob lets a requeued message keep its ID. It has no successor.
+func renumberJob(s *State, q *queue, from, to uint64) {
+	if j := q.jobs.JobOf(from); j.First != 0 {
+		q.jobs.Remove(from)
+		takeID(s, q, j.ID, to)
+	}
+}
+
+// freePurgedIDs frees the IDs of the messages that a purge has taken from a queue. It takes time for those
+// or for the leased ones, whichever are fewer.
+func freePurgedIDs(q *queue, purged *messages) {
+	was := q.jobs
+	switch {
+	case was.Messages() == 0:
+	case purged.messageCount() < q.messageCount():
+		purged.eachID(func(_ messageID, sequence uint64) { was.Remove(sequence) })
+	default:
+		q.jobs = was.Emptied()
+		q.leased.Scan(func(sequence uint64, _ lease) bool {
+			if j := was.JobOf(sequence); j.First != 0 {
+				q.jobs.Add(j.ID, sequence)
+			}
+			return true
+		})
+	}
+}
+
+// forgetJobs frees all IDs of a queue whose jobs are not unique any more. Successors become ordinary messages.
+func forgetJobs(s *State, q *queue) {
+	was := q.jobs
+	if was.Messages() == 0 {
+		return
+	}
+	q.jobs = was.Emptied()
+	if was.Successors() == 0 {
+		return
+	}
+	q.leased.Scan(func(sequence uint64, _ lease) bool {
+		if j := was.JobOf(sequence); j.Successor != 0 {
+			releaseSuccessor(s, q, j.Successor)
+		}
+		return true
+	})
+}
+
+// changesJobID reports whether an edit would give a message of a queue with unique jobs another ID.
+func changesJobID(q *queue, c *command.Amend, at held, info *record.Info) bool {
+	id, _ := jobID(q, info)
+	return at != heldParked && id != q.jobs.JobOf(c.Items[0].Place).ID
+}
+
+// checkJobs checks that the index has only messages that may have an ID, and that exactly the successors
+// have their flag.
+func checkJobs(q *queue) error {
+	if q.jobs.Messages() > 0 && !q.rules().Unique || q.rules().UniqueReplace && !q.rules().Unique {
+		return fmt.Errorf("%d IDs are taken or jobs are replaced, but they are not unique", q.jobs.Jobs())
+	}
+	for sequence, id := range q.jobs.All() {
+		m, at := locate(q, sequence)
+		j := q.jobs.Job(id)
+		switch {
+		case at == heldNowhere || sequence != j.First && sequence != j.Successor:
+			return fmt.Errorf("message %d has an ID, but is missing in the queue or its job", sequence)
+		case m.flags.isSuccessor() != (sequence == j.Successor):
+			return fmt.Errorf("message %d has the flags %d, and the successor of its job is %d", sequence, m.flags, j.Successor)
+		case sequence == j.First && j.Successor != 0 && at != heldLeased:
+			return fmt.Errorf("messages %d and %d wait with the same ID", sequence, j.Successor)
+		}
+	}
+	flagged := 0
+	q.waiting.Scan(func(_ uint64, m message) bool {
+		flagged += int(bit(m.flags.isSuccessor()))
+		return true
+	})
+	if flagged != q.jobs.Successors() {
+		return fmt.Errorf("%d successors, %d in the index", flagged, q.jobs.Successors())
+	}
+	return nil
+}

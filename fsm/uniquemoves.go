@@ -1,0 +1,113 @@
+package fsm
+
+import (
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/unique"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// The deduplication ID of a stored message is only in its record, which Apply does not read. So before the
+// leader proposes an Amend that brings messages into a queue with unique jobs, it reads their records and
+// sets Amend.DedupIDs. That has a unique.ID for each item, one after the other.
+
+var (
+	noJobID         = unique.ID{}  // the message has no deduplication ID
+	unreadableJobID = unique.ID{1} // the leader did not find the record, or could not read it
+)
+
+// MovedRecords are the records of the messages of an Amend. They stay valid outside of the View.
+type MovedRecords []body.Ref
+
+// RecordsToIdentify returns the records whose deduplication IDs an Amend needs, or nil if it needs none.
+func RecordsToIdentify(s *View, c *command.Amend) MovedRecords {
+	name := c.To
+	switch {
+	case c.Action == api.AmendRequeue:
+		name = c.Queue
+	case c.Action != api.AmendMove:
+		return nil
+	case name == "":
+		name = strings.TrimSuffix(c.Queue, api.DeadLetterSuffix)
+	}
+	if o, _ := optionsOf(s, name); !o.Rules.Unique || len(c.Items) > api.MaxItems {
+		return nil
+	}
+	records := make(MovedRecords, len(c.Items))
+	for i, it := range c.Items {
+		records[i], _ = s.bodies.Get(it.Index, it.Position) // an empty one is unreadable
+	}
+	return records
+}
+
+// DedupIDs reads the records and returns the value of Amend.DedupIDs. It may wait for the disk, so it must
+// not be called while the state is locked.
+func (records MovedRecords) DedupIDs() (ids []byte) {
+	for _, r := range records {
+		var info record.Info
+		id := noJobID
+		if data, err := r.Load(); err != nil || info.Peek(data) != nil {
+			id = unreadableJobID
+		} else if info.Present.Has(record.TagDedupID) {
+			id = unique.ID(hashOf(info.DedupID))
+		}
+		ids = append(ids, id[:]...)
+	}
+	return ids
+}
+
+// movedID returns the ID with which an item of an Amend enters a queue, or why it cannot.
+func movedID(q *queue, c *command.Amend, item int) (id unique.ID, v api.Verdict) {
+	if !q.rules().Unique {
+		return noJobID, v
+	}
+	if len(c.DedupIDs) != len(c.Items)*len(id) { // the option or the leader has changed since the command was made
+		return id, api.Verdict{Code: api.CodeBusy, Cause: api.CauseLag, RetryAfterMs: api.RetryEntryMillis}
+	}
+	switch id = unique.ID(c.DedupIDs[item*len(id):]); {
+	case id == unreadableJobID:
+		v = api.Verdict{Code: api.CodeConflict, Cause: api.CauseUnreadable}
+	case q.jobs.Job(id).First != 0:
+		v = idTaken
+	}
+	return id, v
+}
+
+var idTaken = api.Verdict{Code: api.CodeConflict, Cause: api.CauseIDTaken}
+
+// takeMovedID gives the result of movedID to the newest message of a queue.
+func takeMovedID(s *State, q *queue, id unique.ID) {
+	if id != noJobID {
+		takeID(s, q, id, q.sequences)
+	}
+}
+
+// SkipTaken removes the letters from the move of a Forwarding that their target would refuse for their IDs,
+// and returns how many IDs are taken. The next step then begins behind them, so they hold up no other letter.
+func (f *Forwarding) SkipTaken(s *View, move *command.Amend) (taken int) {
+	targetID, _ := s.names.Get(f.To)
+	to, exists := s.queues.Get(targetID)
+	if !exists || !to.rules().Unique {
+		return 0
+	}
+	var items []api.AmendItem
+	var ids []byte
+	chosen := map[unique.ID]bool{} // looked up, never iterated
+	for i, it := range move.Items {
+		switch id, v := movedID(to, move, i); {
+		case v == idTaken || chosen[id]:
+			taken++
+		case v.Code == api.CodeOK:
+			chosen[id] = id != noJobID
+			items, ids = append(items, it), append(ids, id[:]...)
+		}
+	}
+	if len(items) < len(move.Items) && f.Obstacle == api.ExplainTargetFull { // they were counted as filling the target
+		f.Next.after, f.More = move.Items[len(move.Items)-1].Place, true
+	}
+	f.Items, move.Items, move.DedupIDs = items, items, ids
+	return taken
+}
