@@ -38,9 +38,9 @@ func TestEveryDurationTakesDaysAndEverySizeAUnit(t *testing.T) {
 }
 
 func TestSettingsOfANodeTakeUnits(t *testing.T) {
-	r := ferry(t, map[string]string{"FERRY_SNAPSHOT_BYTES": "1GB"}, "", "server", "--print-config", "--node", "n1", "--disk-low", "5%,2GB", "--shutdown-timeout", "0.001d")
+	r := ferry(t, map[string]string{"FERRY_SNAPSHOT_BYTES": "1GB"}, "", "server", "--print-config", "--node", "n1", "--disk-low", "5%,2GB", "--shutdown-timeout", "0.0005d")
 	require.Equal(t, ExitOK, r.code, r.err)
-	for _, want := range []string{"snapshot-bytes: 1GB", "5%,2GB", "shutdown-timeout: 1m26.4s"} {
+	for _, want := range []string{"snapshot-bytes: 1GB", "5%,2GB", "shutdown-timeout: 43.2s"} {
 		require.Contains(t, r.out, want)
 	}
 	r = ferry(t, nil, "", "server", "--print-config", "--store-deadline", "7d")
