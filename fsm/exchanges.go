@@ -162,7 +162,7 @@ func checkEnds(s *View, b *api.Binding) Result {
 		return r
 	case source == nil:
 		return r
-	case source.Type == api.ExchangeHeaders && !exchange.ValidMatch(b.Arguments):
+	case source.Type == api.ExchangeHeaders && !api.ValidMatch(b.Arguments):
 		return Result{Code: api.CodeInvalid, Detail: "the argument x-match must be all, any, all-with-x or any-with-x"}
 	}
 	switch {

@@ -24,6 +24,9 @@ const Default Name = "/"
 // with a hash.
 const NameLabel = "amqp.name"
 
+// DeclarationLabel is the label that keeps the declaration of a queue or exchange, as JSON.
+const DeclarationLabel = "amqp.declaration"
+
 const (
 	maxBytes   = 64       // of the name of a virtual host
 	root       = "vhost." // begins the native names of all virtual hosts but Default

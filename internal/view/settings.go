@@ -143,6 +143,9 @@ func (s *Setting) ofTopicsAndQueues() *Setting {
 // Check returns why the setting cannot have a value, which has the type of Zero.
 func (s *Setting) Check(v any) error { return s.set(new(settings), v) }
 
+// Set gives the setting a value in q, or returns the error of Check. Other settings stay as they are.
+func (s *Setting) Set(q *client.QueueSettings, v any) error { return s.set(q, v) }
+
 // Parse reads a value as people write it, and checks it.
 func (s *Setting) Parse(text string) (any, error) {
 	v, err := s.form.parse(text)

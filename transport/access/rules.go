@@ -85,13 +85,16 @@ func (r *Rules) User(name string) *User { return r.users[name] }
 // May reports whether a user has a right on the name of a queue or topic, or on All.
 func (r *Rules) May(user string, verb Verb, name string) bool {
 	u := r.users[user]
+	return u != nil && u.May(verb, name)
+}
+
+// May reports whether the user has a right on the name of a queue or topic, or on All.
+func (u *User) May(verb Verb, name string) bool {
 	switch {
-	case u == nil:
-		return false
 	case u.Admin:
 		return true
 	case verb == Any:
-		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return r.May(user, v, name) })
+		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return u.May(v, name) })
 	}
 	return slices.ContainsFunc(u.Patterns(verb), func(p string) bool { return allows(p, name) })
 }

@@ -2,7 +2,10 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // Limits of exchanges and bindings. They belong to the machine version.
@@ -94,6 +97,13 @@ func (b *Binding) Fault() (Code, string) {
 		return CodeTooLarge, fmt.Sprintf("the arguments have %d bytes, and a binding can have at most %d", len(b.Arguments), MaxBindingArgumentBytes)
 	}
 	return CodeOK, ""
+}
+
+// ValidMatch reports whether a headers exchange understands the argument x-match of a binding.
+func ValidMatch(arguments table.Table) bool {
+	value, given := arguments.Get("x-match")
+	mode, _ := value.Text()
+	return !given || slices.Contains([]string{"all", "any", "all-with-x", "any-with-x"}, mode)
 }
 
 // BindingInfo describes a binding.

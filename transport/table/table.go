@@ -15,6 +15,7 @@
 package table
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -148,6 +149,23 @@ func (t Table) Without(names ...string) Table {
 func (t Table) has(name string) bool {
 	_, ok := t.Get(name)
 	return ok
+}
+
+// Sorted returns a copy of t that is ordered by name. Entries with the same name keep their order.
+func (t Table) Sorted() (sorted Table) {
+	type field struct {
+		name  []byte
+		value Value
+	}
+	var fields []field
+	for name, value := range t.All() {
+		fields = append(fields, field{name, value})
+	}
+	slices.SortStableFunc(fields, func(a, b field) int { return bytes.Compare(a.name, b.name) })
+	for _, f := range fields {
+		sorted = Append(sorted, string(f.name), f.value)
+	}
+	return sorted
 }
 
 // With returns a copy of t with one more entry at its end. To replace an

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/ferrymq/ferrymq/internal/bom"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,7 +23,10 @@ const (
 	MaxBytes = 16 * api.MaxMessageBytes
 )
 
-var errTooLong = fmt.Errorf("longer than %d bytes", MaxBytes)
+var (
+	errTooLong = fmt.Errorf("longer than %d bytes", MaxBytes)
+	errUTF16   = fmt.Errorf("%w: --raw publishes the bytes unchanged", bom.ErrNotUTF16)
+)
 
 // Reader reads the lines of an input.
 type Reader struct{ in *bufio.Reader }
@@ -33,7 +37,7 @@ type Reader struct{ in *bufio.Reader }
 func NewReader(ctx context.Context, in io.Reader, raw bool) *Reader {
 	r := &Reader{bufio.NewReaderSize(readUntil(ctx, in), readAhead)}
 	if !raw {
-		r.in = decodeMarked(r.in)
+		r.in = bom.Decode(r.in)
 	}
 	return r
 }
@@ -52,6 +56,8 @@ func (r *Reader) Next() ([]byte, error) {
 			return nil, errTooLong
 		case errors.Is(err, io.EOF) && len(line) > 0:
 			return line, nil
+		case errors.Is(err, bom.ErrNotUTF16):
+			return nil, errUTF16
 		case err != nil:
 			return nil, err
 		}

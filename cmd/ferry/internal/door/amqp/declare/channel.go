@@ -105,7 +105,7 @@ func (r resource) labels(d declaration) (map[string]string, error) {
 	if !utf8.ValidString(r.name) {
 		return nil, frame.Errorf(frame.PreconditionFailed, "the name of the %s is not UTF-8", r)
 	}
-	labels := map[string]string{declarationLabel: d.label()}
+	labels := map[string]string{vhost.DeclarationLabel: d.label()}
 	if vhost.IsHashed(r.native) {
 		labels[vhost.NameLabel] = r.name
 	}

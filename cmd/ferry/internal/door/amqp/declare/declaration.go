@@ -8,12 +8,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
-
-// declarationLabel is the label that keeps a declaration, as JSON.
-const declarationLabel = "amqp.declaration"
 
 // Names in a declaration.
 const (
@@ -130,7 +128,7 @@ type declaration struct{ entries table.Table }
 // declarationIn returns the declaration that labels keep. There is none if a native client has created
 // the queue or exchange, or if an operator has removed or spoiled the label.
 func declarationIn(labels map[string]string) (d declaration, ok bool) {
-	entries, err := table.FromJSON([]byte(labels[declarationLabel]))
+	entries, err := table.FromJSON([]byte(labels[vhost.DeclarationLabel]))
 	return declaration{entries}, err == nil && len(entries) > 0
 }
 

@@ -1,4 +1,5 @@
-package lines
+// Package bom reads text files as Windows saves them: with a byte-order mark, and perhaps in UTF-16.
+package bom
 
 import (
 	"bufio"
@@ -8,14 +9,12 @@ import (
 	"unicode/utf8"
 )
 
-// Text files of Windows may begin with a byte-order mark and be in UTF-16. They are
-// converted to UTF-8 before they are split into lines.
+// ErrNotUTF16 is the error of a text that does not keep the promise of its mark.
+var ErrNotUTF16 = errors.New("the byte-order mark is UTF-16, but the text is not")
 
-var errUTF16 = errors.New("the byte-order mark is UTF-16, but the text is not: --raw publishes the bytes unchanged")
-
-// decodeMarked removes a byte-order mark, and converts the text to UTF-8 if the mark
+// Decode removes a byte-order mark, and converts the text to UTF-8 if the mark
 // is UTF-16. Text without a mark stays as it is.
-func decodeMarked(in *bufio.Reader) *bufio.Reader {
+func Decode(in *bufio.Reader) *bufio.Reader {
 	begins := func(mark string) bool {
 		for i := range len(mark) { // a byte at a time, because more may take long to arrive
 			b, err := in.Peek(i + 1)
@@ -32,10 +31,10 @@ func decodeMarked(in *bufio.Reader) *bufio.Reader {
 	case begins("\xff\xfe\x00\x00"): // UTF-32
 	case begins("\xff\xfe"):
 		drop(2)
-		return bufio.NewReaderSize(&utf16Reader{in: in}, readAhead)
+		return bufio.NewReaderSize(&utf16Reader{in: in}, in.Size())
 	case begins("\xfe\xff"):
 		drop(2)
-		return bufio.NewReaderSize(&utf16Reader{in: in, bigEndian: true}, readAhead)
+		return bufio.NewReaderSize(&utf16Reader{in: in, bigEndian: true}, in.Size())
 	}
 	return in
 }
@@ -72,11 +71,11 @@ func (r *utf16Reader) char() (rune, error) {
 	}
 	second, err := r.unit()
 	if errors.Is(err, io.EOF) {
-		return 0, errUTF16
+		return 0, ErrNotUTF16
 	}
 	char := utf16.DecodeRune(first, second)
 	if err == nil && char == utf8.RuneError {
-		err = errUTF16
+		err = ErrNotUTF16
 	}
 	return char, err
 }
@@ -88,7 +87,7 @@ func (r *utf16Reader) unit() (rune, error) {
 	}
 	b, err := r.in.ReadByte()
 	if errors.Is(err, io.EOF) {
-		return 0, errUTF16
+		return 0, ErrNotUTF16
 	}
 	if r.bigEndian {
 		a, b = b, a
