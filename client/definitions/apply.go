@@ -1,0 +1,217 @@
+package definitions
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Options are the options of Apply.
+type Options struct {
+	DryRun bool // only return the changes; the user needs no right to make them
+	// Prune deletes the definitions that the document lacks. It is refused for a document whose lists
+	// are all nil, as they are for an empty file.
+	Prune  bool
+	Force  bool   // with Prune, also delete queues that have messages or dead letters
+	Prefix string // in place of Document.Prefix, which must be empty or the same
+}
+
+// Result has the changes of Apply, in the order in which they are begun.
+type Result struct {
+	Changes []Change `json:"changes"`
+	Notes   []string `json:"notes"` // those of the document, and warnings
+}
+
+// Change is the creation, update or deletion of one definition.
+type Change struct {
+	Action Action `json:"action"`
+	Kind   string `json:"kind"` // shard, queue, topic, subscription, exchange, binding or schedule
+	// Name is for people. That of a binding or schedule has all that identifies it: "nightly to reports".
+	Name        string       `json:"name"`
+	Differences []Difference `json:"differences,omitempty"`
+	Outcome     Outcome      `json:"outcome"`
+	Error       string       `json:"error,omitempty"` // why it is neither Planned nor Done
+}
+
+// Difference is a value that a change sets. From and To are for people, and empty if there is no value.
+type Difference struct {
+	Key  string `json:"key"` // as in the file; an entry is named like "labels.team"
+	From string `json:"from,omitempty"`
+	To   string `json:"to,omitempty"`
+}
+
+// Action says what a change does.
+type Action string
+
+// The actions.
+const (
+	Create Action = "create"
+	Update Action = "update"
+	Delete Action = "delete"
+)
+
+// Outcome says how far a change has come.
+type Outcome string
+
+// The outcomes.
+const (
+	Planned Outcome = "planned" // it was not begun
+	Done    Outcome = "done"
+	Failed  Outcome = "failed"  // it has changed nothing
+	Partial Outcome = "partial" // it needs several operations, and only the first ones were made
+	Unknown Outcome = "unknown" // it may or may not have been made
+)
+
+// Apply makes a cluster match a document. A setting that the document leaves out gets its default.
+// If nothing differs, Apply only reads.
+//
+// It first checks the document, and all changes against the cluster and the user's rights. If that
+// finds mistakes, the error is an *Error, and nothing is changed.
+//
+// The changes are no transaction. After one has failed, Apply begins no further one, and returns that
+// error with a Result that has the outcome of each. Call it again to continue. The error Is
+// client.ErrUnknownOutcome if the cluster became unavailable after some changes.
+func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Result, error) {
+	result := Result{Changes: []Change{}, Notes: append([]string{}, d.Notes...)}
+	d, err := checked(d, o)
+	if err != nil {
+		return result, err
+	}
+	p, err := newPlan(ctx, conn, d, o)
+	if err != nil {
+		return result, err
+	}
+	result.Notes = append(result.Notes, p.notes...)
+	if !o.DryRun {
+		err = run(ctx, p.phases[:])
+	}
+	result.Changes = append(result.Changes, p.changes()...)
+	if err == nil && !o.DryRun && p.mayLoseExchanges() {
+		if p, err = newPlan(ctx, conn, d, o); err == nil {
+			err = run(ctx, p.phases[:])
+			result.Changes = append(result.Changes, p.changes()...)
+		}
+	}
+	if err != nil {
+		return result, stopped(result.Changes, err)
+	}
+	return result, nil
+}
+
+// checked returns the document with the prefix of the options, or its mistakes.
+func checked(d *Document, o Options) (*Document, error) {
+	var m mistakes
+	limited := *d
+	switch {
+	case d.Prefix == "":
+		limited.Prefix = o.Prefix
+	case o.Prefix != "" && o.Prefix != d.Prefix:
+		m.atLine(0, "the file has the prefix %q, not %q", d.Prefix, o.Prefix)
+	}
+	if o.Force && !o.Prune {
+		m.atLine(0, "force has an effect only with prune")
+	}
+	if o.Prune && d.blank() {
+		m.atLine(0, "the file is empty, so prune would permanently delete everything; if you mean that, write `queues: []`")
+	}
+	check(&m, &limited)
+	return &limited, m.err(d.File, client.ErrInvalid)
+}
+
+// refusals are the errors that a repetition alone does not mend. No caller takes them for "nothing was done".
+var refusals = []error{client.ErrConflict, client.ErrInUse, client.ErrDenied, client.ErrInvalid, client.ErrNotFound, client.ErrTooLarge, client.ErrUnsupported}
+
+// stopped returns the error of a run that has not made all changes.
+func stopped(changes []Change, cause error) error {
+	done, begun := 0, false
+	for _, c := range changes {
+		if c.Outcome == Done {
+			done++
+		}
+		begun = begun || c.Outcome != Planned && c.Outcome != Failed
+	}
+	err := fmt.Errorf("stopped after %d of %s: %w", done, api.Count(len(changes), "change"), cause)
+	refused := slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(cause, refusal) })
+	if begun && !refused {
+		return errors.Join(err, &client.Error{Code: api.CodeUnknownOutcome, Op: "apply", Detail: "apply again to continue"})
+	}
+	return err
+}
+
+// task is a change with the operations that make it.
+type task struct {
+	Change
+	steps []step
+	// alone is set if it changes the layout of the shards, which the cluster does one at a time.
+	alone bool
+}
+
+// step is one operation.
+type step struct {
+	done string // says that it was made, for the error of a later step
+	run  func(context.Context) error
+}
+
+func (t *task) then(done string, run func(context.Context) error) {
+	t.steps = append(t.steps, step{done, run})
+}
+
+func (t *task) run(ctx context.Context) error {
+	for i, s := range t.steps {
+		err := s.run(ctx)
+		if err == nil || t.Action == Delete && errors.Is(err, client.ErrNotFound) {
+			continue
+		}
+		if t.Outcome = Failed; i > 0 {
+			t.Outcome, err = Partial, fmt.Errorf("after %s: %w", t.steps[i-1].done, err)
+		}
+		if errors.Is(err, client.ErrUnknownOutcome) {
+			t.Outcome = Unknown
+		}
+		t.Error = plainError.Replace(err.Error())
+		return fmt.Errorf("%s %s: %w", t.Kind, t.Name, err)
+	}
+	t.Outcome = Done
+	return nil
+}
+
+var plainError = strings.NewReplacer("ferry: ", "", "\n", "; ")
+
+// run makes the changes of one phase after the other. After an error it waits for the changes that have
+// begun, so that their outcomes are known.
+func run(ctx context.Context, phases [][]*task) error {
+	for _, tasks := range phases {
+		g, open := errgroup.WithContext(ctx)
+		g.SetLimit(concurrency)
+		var alone []*task
+		for _, t := range tasks {
+			if t.alone {
+				alone = append(alone, t)
+				continue
+			}
+			g.Go(func() error {
+				if open.Err() != nil {
+					return ctx.Err()
+				}
+				return t.run(ctx)
+			})
+		}
+		err := g.Wait()
+		for i := 0; i < len(alone) && err == nil; i++ {
+			if err = ctx.Err(); err == nil {
+				err = alone[i].run(ctx)
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

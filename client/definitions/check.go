@@ -1,0 +1,342 @@
+package definitions
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// check finds the mistakes for which every cluster would refuse a part of a document.
+func check(m *mistakes, d *Document) {
+	c := checker{mistakes: m, prefix: d.Prefix, seen: map[string]subject{}}
+	if err := checkPrefix(d.Prefix); err != nil {
+		m.atLine(0, "%v", err)
+		c.prefix = ""
+	}
+	for i := range d.Shards {
+		c.shard(&d.Shards[i])
+	}
+	for i := range d.Topics {
+		t := &d.Topics[i]
+		c.named(t.subject(), kindQueue, t.Name)
+		c.settings(t.subject(), t.queueSettings())
+	}
+	for i := range d.Queues {
+		c.queue(&d.Queues[i])
+	}
+	for i := range d.Exchanges {
+		c.exchange(&d.Exchanges[i])
+	}
+	for i := range d.Bindings {
+		c.binding(&d.Bindings[i])
+	}
+	for i := range d.Schedules {
+		c.schedule(&d.Schedules[i])
+	}
+}
+
+func checkPrefix(prefix string) error {
+	if prefix != "" && client.CheckName(prefix) != nil {
+		return fmt.Errorf("prefix %.64q: want the beginning of names without a wildcard, such as %q", prefix, "billing.")
+	}
+	return nil
+}
+
+// checkName returns why no user can create a queue, topic or exchange with a name.
+func checkName(name string) error {
+	switch {
+	case len(name) > client.MaxNameBytes:
+		return fmt.Errorf("a name has 1 to %d characters", client.MaxNameBytes)
+	case strings.HasSuffix(name, api.DeadLetterSuffix):
+		return errors.New("names that end in .dlq are those of dead-letter queues, which come with their queues")
+	case strings.HasPrefix(name, "$"):
+		return errors.New("names that begin with $ are the system's")
+	}
+	return client.CheckName(name)
+}
+
+type checker struct {
+	*mistakes
+	prefix string
+	seen   map[string]subject // by name space and name
+}
+
+// once refuses a second definition with a name in a name space.
+func (c *checker) once(s subject, space, name string) {
+	key := space + " " + name
+	switch first, again := c.seen[key]; {
+	case !again:
+		c.seen[key] = s
+	case first.kind == s.kind:
+		c.add(s, "", "it is defined twice, also in line %d", first.Line)
+	default:
+		c.add(s, "", "the %s in line %d has the same name", first.kind, first.Line)
+	}
+}
+
+// owned checks the name by which a definition belongs to the prefix.
+func (c *checker) owned(s subject, key, name string) {
+	c.check(s, key, checkName(name))
+	if !strings.HasPrefix(name, c.prefix) {
+		c.add(s, key, "it does not begin with the prefix %q", c.prefix)
+	}
+}
+
+func (c *checker) named(s subject, space, name string) {
+	c.owned(s, "name", name)
+	c.once(s, space, name)
+}
+
+var shardName = regexp.MustCompile(fmt.Sprintf(`^\w[\w-]{0,%d}$`, api.MaxShardNameBytes-1))
+
+func (c *checker) shard(x *Shard) {
+	s := x.subject()
+	c.once(s, kindShard, x.Name)
+	switch {
+	case c.prefix != "":
+		c.add(s, "", "shards belong to the whole cluster, so a file with a prefix has none")
+	case !shardName.MatchString(x.Name):
+		c.add(s, "name", "want 1 to %d of A-Z a-z 0-9 _ -, and no - at the beginning", api.MaxShardNameBytes)
+	case x.Name == api.MemoryShard && (x.Durability != client.DurabilityMemory || x.Count > 1):
+		c.add(s, "", "this is the one shard for memory queues: it needs `durability: memory`, and has no count")
+	}
+	if !slices.Contains([]int{0, 1, 3, 5}, x.Replicas) {
+		c.add(s, "replicas", "want 1, 3 or 5")
+	}
+	if x.Count < 0 || x.Count >= api.MaxShards {
+		c.add(s, "count", "a cluster has at most %d shards, including main", api.MaxShards)
+	}
+	if x.Count > 1 && len(x.Users) > 0 {
+		c.add(s, "users", "a user is assigned to one shard: give %s-0 an entry with the users", x.Name)
+	}
+	for _, pattern := range x.Names {
+		c.check(s, "names", route.CheckPattern(pattern))
+		c.assignedOnce(s, "names", pattern)
+	}
+	for _, user := range x.Users {
+		c.check(s, "users", access.CheckUserName(user))
+		c.assignedOnce(s, "users", user)
+	}
+}
+
+func (c *checker) assignedOnce(s subject, key, name string) {
+	if first, again := c.seen[key+" "+name]; again {
+		c.add(s, key, "%s is also assigned to %v in line %d", printable(name), first, first.lineOf(key))
+	}
+	c.seen[key+" "+name] = s
+}
+
+func (c *checker) queue(q *Queue) {
+	s := q.subject()
+	c.named(s, kindQueue, q.Name)
+	c.settings(s, q.Settings)
+	c.options(q)
+	if q.Topic != "" {
+		c.subscription(q)
+	} else if q.Filter != "" || q.Required {
+		c.add(s, "", "a filter and required need a topic")
+	}
+	if len(q.Tenants) > 0 && !q.Settings.Fair {
+		c.needs(s, keyTenants, "fair")
+	}
+	if len(q.Tenants) > api.MaxTenants {
+		c.add(s, keyTenants, "a queue has at most %d", api.MaxTenants)
+	}
+	for _, tenant := range slices.Sorted(maps.Keys(q.Tenants)) {
+		c.text(s, keyTenants, tenant)
+		if weight := q.Tenants[tenant]; weight < 1 || weight > client.MaxTenantWeight {
+			c.add(s, keyTenants, "the weight of %s is not within 1 and %d", printable(tenant), client.MaxTenantWeight)
+		}
+	}
+}
+
+// needs adds that a key needs another one, unless that is given and could not be read.
+func (c *checker) needs(s subject, key, other string) {
+	if !s.gives(other) || !c.unread[s.lineOf(other)] {
+		c.add(s, key, "it needs %s", other)
+	}
+}
+
+func (c *checker) text(s subject, key, text string) {
+	if len(text) > client.MaxTextBytes {
+		c.add(s, key, "a text has %d bytes, and at most %d are possible", len(text), client.MaxTextBytes)
+	}
+}
+
+// millis refuses a duration that the cluster would round, and that would then differ at each run.
+func (c *checker) millis(s subject, key string, d time.Duration) {
+	if d < 0 || d > client.MaxTTL || d%time.Millisecond != 0 {
+		c.add(s, key, "want whole milliseconds, from 0 to ten years")
+	}
+}
+
+func (c *checker) settings(s subject, q client.QueueSettings) {
+	for _, setting := range view.AllSettings {
+		v := setting.Get(q)
+		if err := setting.Check(v); err != nil {
+			c.check(s, setting.Flag, err)
+		} else if d, ok := v.(time.Duration); ok {
+			c.millis(s, setting.Flag, d)
+		}
+	}
+	if q.DispatchBurst > 0 && q.DispatchRate == 0 {
+		c.needs(s, "dispatch-burst", "dispatch-rate")
+	}
+	if q.Dedup > 0 && q.DedupCapacity == 0 {
+		c.needs(s, "dedup-window", "dedup-capacity")
+	} else if q.Dedup == 0 && q.DedupCapacity > 0 {
+		c.needs(s, "dedup-capacity", "dedup-window")
+	}
+}
+
+func (c *checker) options(q *Queue) {
+	s, o := q.subject(), &q.Options
+	if o.Owned {
+		c.add(s, "", "a queue that a session owns is no definition")
+	}
+	if s.gives("unique") && !o.Unique && o.UniqueReplace {
+		c.needs(s, "unique-replace", "unique")
+	}
+	if o.DeadLetterTarget == q.Name {
+		c.add(s, keyTarget, "a queue cannot be its own target")
+	} else if o.DeadLetterTarget != "" {
+		c.check(s, keyTarget, checkName(o.DeadLetterTarget))
+	}
+	switch route := o.DeadLetterRoute; {
+	case route == nil:
+	case o.DeadLetterTarget != "":
+		c.add(s, keyTarget, "a queue has either this or a %s", keyExchange)
+	case s.gives(keyRoutingKey) && !s.gives(keyExchange):
+		c.add(s, keyRoutingKey, `it needs %s, which is "" for the default exchange`, keyExchange)
+	case route.Exchange != "":
+		c.check(s, keyExchange, checkName(route.Exchange))
+	}
+	if fault := o.Rules().Fault(); fault != "" {
+		c.add(s, keyRoutingKey, "%s", fault)
+	}
+	if code, fault := api.LabelsFault(labelList(o.Labels)); code != api.CodeOK {
+		c.add(s, keyLabels, "%s", fault)
+	}
+}
+
+func labelList(labels map[string]string) (all []api.Label) {
+	for _, name := range slices.Sorted(maps.Keys(labels)) {
+		all = append(all, api.Label{Name: name, Value: labels[name]})
+	}
+	return all
+}
+
+func (c *checker) subscription(q *Queue) {
+	s := q.subject()
+	c.check(s, "topic", checkName(q.Topic))
+	if q.Filter != "" {
+		c.check(s, "filter", client.CheckFilter(q.Filter))
+	}
+	switch overflow := q.Settings.Overflow; {
+	case overflow == client.OverflowReject && s.gives("overflow") && !q.Required:
+		c.add(s, "overflow", "a subscription that refuses messages needs `required: true`")
+	case overflow == client.OverflowDropNew && q.Required:
+		c.add(s, "overflow", "a required subscription would miss messages; it takes reject or drop-oldest")
+	}
+	if q.Settings.Dedup != 0 || !q.Options.Rules().FitSubscription() {
+		c.add(s, "", "it has a deduplication window or an option that only a queue can have")
+	}
+}
+
+func (c *checker) exchange(e *Exchange) {
+	s := e.subject()
+	c.named(s, kindExchange, e.Name)
+	if e.Alternate != "" {
+		c.check(s, "alternate", checkName(e.Alternate))
+	}
+	if code, fault := (&api.Exchange{Type: e.Type, Labels: labelList(e.Labels)}).Fault(); code != api.CodeOK {
+		c.add(s, keyLabels, "%s", fault)
+	}
+}
+
+func (c *checker) binding(b *Binding) {
+	s := b.subject()
+	c.once(s, kindBinding, s.name)
+	c.check(s, "source", checkName(b.Source))
+	c.owned(s, "destination", b.Destination)
+	c.check(s, "arguments", b.Arguments.Check())
+	if code, fault := (&api.Binding{Key: b.Key}).Fault(); code != api.CodeOK {
+		c.add(s, "key", "%s", fault)
+	}
+	if code, fault := (&api.Binding{Arguments: b.Arguments}).Fault(); code != api.CodeOK {
+		c.add(s, "arguments", "%s", fault)
+	}
+}
+
+func (c *checker) schedule(x *Schedule) {
+	s := x.subject()
+	c.once(s, kindSchedule, s.name)
+	c.check(s, "name", checkName(x.Name))
+	c.owned(s, "to", x.Target)
+	c.message(s, &x.Message)
+	timing := api.Timing{Cron: x.Cron, Zone: x.Zone, EveryMs: uint64(x.Every.Milliseconds())}
+	switch fault := timing.Fault(); {
+	case x.Cron == "" && x.Every == 0 && s.gives("every"):
+		c.add(s, "every", "the interval is at least one second")
+	case (x.Cron == "") == (x.Every == 0):
+		c.add(s, "at", "a schedule has either a cron expression here, or an interval in the key every")
+	case fault != "":
+		c.add(s, "every", "%s", fault)
+	case x.Cron == "":
+		c.millis(s, "every", x.Every)
+	default:
+		_, err := calendar.New(x.Cron, "", 0)
+		c.check(s, "at", err)
+		_, err = calendar.New("@daily", x.Zone, 0)
+		c.check(s, "zone", err)
+	}
+}
+
+// addedHeaders is the largest number of headers that a schedule adds to its message.
+const addedHeaders = 3
+
+func (c *checker) message(s subject, m *client.Message) {
+	c.text(s, "group", m.GroupKey)
+	c.text(s, "tenant", m.Tenant)
+	c.text(s, "dedup-id", m.DedupID)
+	c.text(s, "content-type", m.ContentType)
+	c.text(s, "correlation-id", m.CorrelationID)
+	c.millis(s, "ttl", m.TTL)
+	c.millis(s, "delay", m.Delay)
+	if m.Subject != "" {
+		c.check(s, "subject", client.CheckSubject(m.Subject))
+	}
+	if m.ReplyTo != "" || !m.DeliverAt.IsZero() || m.Envelope != nil {
+		c.add(s, "", "its message cannot have a reply-to, a time of delivery or an envelope")
+	}
+	content := record.Message{Body: m.Body}
+	for _, name := range slices.Sorted(maps.Keys(m.Header)) {
+		if strings.HasPrefix(name, client.HeaderSchedule) {
+			c.add(s, "headers", "the schedule itself sets those that begin with %s", client.HeaderSchedule)
+		}
+		for _, value := range m.Header[name] {
+			content.Headers = append(content.Headers, record.Header{Key: name, Value: value})
+		}
+	}
+	encoded, err := record.Append(nil, &content)
+	switch v, _ := record.Parse(encoded); {
+	case len(content.Headers) > client.MaxHeaders-addedHeaders:
+		c.add(s, "headers", "a schedule has at most %d values", client.MaxHeaders-addedHeaders)
+	case len(m.Body) > api.MaxScheduleMessageBytes || err == nil && v.LogicalSize() > api.MaxScheduleMessageBytes:
+		c.add(s, "body", "with its headers it has more than %d bytes", api.MaxScheduleMessageBytes)
+	default:
+		c.check(s, "headers", err)
+	}
+}

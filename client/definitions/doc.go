@@ -1,0 +1,13 @@
+// Package definitions keeps the shards, queues, topics, subscriptions, exchanges, bindings and
+// schedules of a cluster in a YAML file. `ferry export` and `ferry apply` are built on it, and
+// docs/definitions.md describes the file.
+//
+// Export returns the Document of a cluster, and Write prints it. Read parses a file, and Apply makes
+// a cluster match a Document. A program can also build a Document itself.
+//
+// A Document has no messages, counters, users or owners, and does not say what is paused. It has no
+// dead-letter queues and no temporary queues, and Apply never deletes those.
+//
+// Start reading at Document. The tables in fields.go have every key of the file: reading, writing and
+// comparing all follow them. state.go reads a cluster, plan.go finds the changes, and apply.go makes them.
+package definitions

@@ -1,0 +1,159 @@
+package definitions
+
+import (
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// Document has the definitions of a cluster, or of a part of it. A field that is zero has its default.
+type Document struct {
+	File string // the name of the file in mistakes
+	// Prefix limits the document to the names that begin with it: Apply neither changes nor deletes
+	// others. A binding counts by its destination, and a schedule by its target. A document with a
+	// prefix has no shards.
+	Prefix string
+
+	Shards    []Shard
+	Queues    []Queue // and subscriptions
+	Topics    []Topic
+	Exchanges []Exchange
+	Bindings  []Binding
+	Schedules []Schedule
+
+	// Notes say what Export or Read has left out. Write ignores them, and Apply repeats them in its Result.
+	Notes []string
+}
+
+// blank reports whether the document has no list at all. An empty list says that there shall be nothing.
+func (d *Document) blank() bool {
+	return d.Shards == nil && d.Queues == nil && d.Topics == nil && d.Exchanges == nil && d.Bindings == nil && d.Schedules == nil
+}
+
+// Position is the place of a definition in its file.
+type Position struct {
+	Line int // 0: it is from no file
+
+	keys map[string]int // the line of each key that the file gives
+}
+
+// lineOf returns the line of a key, or that of the definition if the file does not give the key.
+func (p Position) lineOf(key string) int {
+	if line, given := p.keys[key]; given {
+		return line
+	}
+	return p.Line
+}
+
+func (p Position) gives(key string) bool { return p.keys[key] > 0 }
+
+// Shard is a shard, or a family of shards. The shard "main" and the members of a family, such as
+// "web-0", can have a Shard too, with only Names and Users.
+type Shard struct {
+	Position
+	Name string
+	client.ShardSettings
+	NoOwnPrefix bool // the names that begin with its name and a dot are not assigned to it
+}
+
+// Queue is a queue, or with a Topic a subscription.
+type Queue struct {
+	Position
+	Name string
+
+	Topic    string
+	Filter   string // "": all messages
+	Required bool
+
+	Settings client.QueueSettings // a subscription always has the Durability of its topic
+	Options  client.QueueOptions  // Owned must not be set
+	Tenants  map[string]int       // weights in a fair queue; other tenants have 1
+}
+
+// Topic is a topic without its subscriptions.
+type Topic struct {
+	Position
+	Name     string
+	Settings client.TopicSettings
+}
+
+// Exchange is an exchange without its bindings.
+type Exchange struct {
+	Position
+	Name string
+	client.Exchange
+}
+
+// Binding is a binding.
+type Binding struct {
+	Position
+	client.Binding
+}
+
+// Schedule is a recurring message. Its field Paused is ignored.
+type Schedule struct {
+	Position
+	client.Schedule
+}
+
+// subject is a definition as changes and mistakes name it.
+type subject struct {
+	Position
+	kind string
+	name string // unique in its kind, and safe to print
+}
+
+func (s subject) String() string { return s.kind + " " + s.name }
+
+// The values of Change.Kind.
+const (
+	kindShard        = "shard"
+	kindQueue        = "queue"
+	kindTopic        = "topic"
+	kindSubscription = "subscription"
+	kindExchange     = "exchange"
+	kindBinding      = "binding"
+	kindSchedule     = "schedule"
+)
+
+// definition is a pointer to one of the types above.
+type definition[T any] interface {
+	*T
+	subject() subject
+	position() *Position
+}
+
+func (p *Position) position() *Position { return p }
+
+func (s *Shard) subject() subject    { return subject{s.Position, kindShard, printable(s.Name)} }
+func (t *Topic) subject() subject    { return subject{t.Position, kindTopic, printable(t.Name)} }
+func (e *Exchange) subject() subject { return subject{e.Position, kindExchange, printable(e.Name)} }
+
+func (q *Queue) subject() subject {
+	if q.Topic != "" {
+		return subject{q.Position, kindSubscription, printable(q.Name)}
+	}
+	return subject{q.Position, kindQueue, printable(q.Name)}
+}
+
+func (s *Schedule) subject() subject {
+	return subject{s.Position, kindSchedule, printable(s.Name) + " to " + printable(s.Target)}
+}
+
+func (b *Binding) subject() subject {
+	name := b.route()
+	if len(b.Arguments) > 0 {
+		name += " with " + oneLine(argumentsNode(b.Arguments))
+	}
+	return subject{b.Position, kindBinding, name}
+}
+
+// route describes the binding without its arguments.
+func (b *Binding) route() string {
+	text := printable(b.Source) + " to "
+	if b.ToExchange {
+		text += "exchange "
+	}
+	if text += printable(b.Destination); b.Key != "" {
+		text += " by " + printable(b.Key)
+	}
+	return text
+}

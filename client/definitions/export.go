@@ -1,0 +1,53 @@
+package definitions
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// ExportOptions are the options of Export.
+type ExportOptions struct {
+	Prefix string // see Document.Prefix
+}
+
+// Export returns the definitions of a cluster, as far as the user may see them. Only an administrator
+// gets the shards. The Notes name the definitions that are paused, and those that are left out because
+// the user may see only a part of them.
+func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document, error) {
+	if err := checkPrefix(o.Prefix); err != nil {
+		return nil, &Error{Mistakes: []Mistake{{Text: err.Error()}}, cause: client.ErrInvalid}
+	}
+	s, err := load(ctx, conn, o.Prefix)
+	if err != nil {
+		return nil, err
+	}
+	d := &Document{Prefix: o.Prefix}
+	if o.Prefix == "" && !s.user.Admin {
+		d.Notes = append(d.Notes, fmt.Sprintf("user %s is no administrator: the shards are left out, and so is each name without a right", s.user.Name))
+	}
+	d.Shards, d.Queues, d.Topics = exported(d, s.shards), exported(d, s.queues), exported(d, s.topics)
+	d.Exchanges, d.Bindings, d.Schedules = exported(d, s.exchanges), exported(d, s.bindings), exported(d, s.schedules)
+	return d, nil
+}
+
+// exported returns the managed definitions in order, and adds notes to d.
+func exported[T any, P definition[T]](d *Document, have map[string]*existing[T]) []T {
+	all := []T{}
+	for _, name := range slices.Sorted(maps.Keys(have)) {
+		switch x := have[name]; x.standing {
+		case partlyShown:
+			d.Notes = append(d.Notes, fmt.Sprintf("%v is left out: %s", P(&x.def).subject(), hiddenPart))
+		case managed:
+			if all = append(all, x.def); x.paused {
+				d.Notes = append(d.Notes, fmt.Sprintf("%v is paused, which the file does not say", P(&x.def).subject()))
+			}
+		}
+	}
+	return all
+}
+
+const hiddenPart = "the user may not see its message, or a name in it"

@@ -1,0 +1,224 @@
+package definitions
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ferrymq/ferrymq/internal/duration"
+)
+
+// field is a key of the file, for definitions of the type T.
+type field[T any] struct {
+	key       string
+	role      role
+	byDefault string              // as a change shows it; "": nothing
+	write     func(*T) *yaml.Node // nil: it has the default
+	read      func(*reader, *T, *yaml.Node)
+}
+
+// role says how a field of an existing definition is changed.
+type role uint8
+
+const (
+	roleFixed   role = iota // it cannot be changed
+	roleName                // it identifies the definition, and a file must give it
+	roleNeeded              // like roleFixed, and a file must give it
+	roleSetting             // the others are changed with one operation for each role
+	roleOption
+	roleWeights
+)
+
+func (f field[T]) as(r role) field[T] {
+	f.role = r
+	return f
+}
+
+// valueField returns a field whose value needs no quotes. format returns "" for the default.
+func valueField[T any](key string, format func(*T) string, parse func(*T, string) error) field[T] {
+	return field[T]{key: key,
+		write: func(x *T) *yaml.Node {
+			if text := format(x); text != "" {
+				return plainNode(text)
+			}
+			return nil
+		},
+		read: func(r *reader, x *T, n *yaml.Node) {
+			if text, ok := r.text(n); ok {
+				r.check(n, parse(x, text))
+			}
+		}}
+}
+
+// typedField returns a field whose default is the zero value.
+func typedField[T any, V comparable](key string, at func(*T) *V, format func(V) string, parse func(string) (V, error)) field[T] {
+	var zero V
+	return valueField(key, func(x *T) string {
+		if *at(x) == zero {
+			return ""
+		}
+		return format(*at(x))
+	}, func(x *T, text string) error {
+		v, err := parse(text)
+		if err == nil {
+			*at(x) = v
+		}
+		return err
+	})
+}
+
+func switchField[T any](key string, at func(*T) *bool) field[T] {
+	f := typedField(key, at, strconv.FormatBool, parseSwitch)
+	f.byDefault = "false"
+	return f
+}
+
+func durationField[T any](key string, at func(*T) *time.Duration) field[T] {
+	return typedField(key, at, duration.Format, duration.Parse)
+}
+
+// countField returns a field for a number above 0. The value 0 stands for byDefault.
+func countField[T any](key string, byDefault int, at func(*T) *int) field[T] {
+	f := typedField(key, at, func(n int) string {
+		if n == byDefault {
+			return ""
+		}
+		return strconv.Itoa(n)
+	}, parseCount)
+	f.byDefault = strconv.Itoa(byDefault)
+	return f
+}
+
+func parseSwitch(text string) (bool, error) {
+	if text != "true" && text != "false" {
+		return false, fmt.Errorf("%q is neither true nor false", text)
+	}
+	return text == "true", nil
+}
+
+func parseCount(text string) (int, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 1 {
+		return 0, fmt.Errorf("%q is no whole number above 0", text)
+	}
+	return n, nil
+}
+
+// optionalField returns a field for a text that may be empty. get returns nil for the default.
+func optionalField[T any](key string, get func(*T) *string, set func(*T, string)) field[T] {
+	return field[T]{key: key,
+		write: func(x *T) *yaml.Node {
+			if text := get(x); text != nil {
+				return textNode(*text)
+			}
+			return nil
+		},
+		read: func(r *reader, x *T, n *yaml.Node) {
+			if text, ok := r.text(n); ok {
+				set(x, text)
+			}
+		}}
+}
+
+// textField returns a field for a text. The empty text is its default, and so are those in same.
+func textField[T any](key string, at func(*T) *string, same ...string) field[T] {
+	return optionalField(key, func(x *T) *string {
+		if *at(x) == "" || slices.Contains(same, *at(x)) {
+			return nil
+		}
+		return at(x)
+	}, func(x *T, text string) { *at(x) = text })
+}
+
+// setField returns a field for texts whose order has no meaning.
+func setField[T any](key string, at func(*T) *[]string) field[T] {
+	return field[T]{key: key,
+		write: func(x *T) *yaml.Node { return listNode(slices.Compact(slices.Sorted(slices.Values(*at(x))))) },
+		read:  func(r *reader, x *T, n *yaml.Node) { *at(x) = r.texts(n) }}
+}
+
+// mapField returns a field whose keys the user chooses.
+func mapField[T, V any, M ~map[string]V](key string, at func(*T) *M, write func(V) *yaml.Node, read func(*reader, *yaml.Node) (V, bool)) field[T] {
+	return field[T]{key: key,
+		write: func(x *T) *yaml.Node { return mapNode(*at(x), write) },
+		read: func(r *reader, x *T, n *yaml.Node) {
+			all := M{}
+			for _, e := range r.entries(n) {
+				if v, ok := read(r, e.value); ok {
+					all[e.key] = v
+				}
+			}
+			*at(x) = all
+		}}
+}
+
+// maxShownBytes limits a value in a Difference.
+const maxShownBytes = 120
+
+// difference is a Difference with its field.
+type difference struct {
+	Difference
+	key  string // of the field; Difference.Key may also name an entry in it
+	role role
+}
+
+// compare returns the fields in which two definitions differ, except those that identify them.
+func compare[T any](fields []field[T], have, want *T) (all []difference) {
+	for _, f := range fields {
+		if f.role == roleName {
+			continue
+		}
+		from, to := flatten(f.key, f.write(have)), flatten(f.key, f.write(want))
+		keys := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
+		slices.Sort(keys)
+		shown := func(value string) string {
+			if value == "" {
+				return f.byDefault
+			}
+			return shortened(value, maxShownBytes)
+		}
+		for _, key := range slices.Compact(keys) {
+			if from[key] != to[key] {
+				all = append(all, difference{Difference{key, shown(from[key]), shown(to[key])}, f.key, f.role})
+			}
+		}
+	}
+	return all
+}
+
+// flatten returns the value of a field by its key, or each of its entries by a key such as "labels.team".
+func flatten(key string, n *yaml.Node) map[string]string {
+	switch {
+	case n == nil:
+		return nil
+	case n.Kind != yaml.MappingNode:
+		return map[string]string{key: oneLine(n)}
+	}
+	all := map[string]string{}
+	for pair := range slices.Chunk(n.Content, 2) {
+		all[key+"."+oneLine(pair[0])] = oneLine(pair[1])
+	}
+	return all
+}
+
+// given returns the fields of a new definition that do not have their default.
+func given[T any](fields []field[T], x *T) []difference {
+	all := compare(fields, new(T), x)
+	for i := range all {
+		all[i].From = ""
+	}
+	return all
+}
+
+// withRole returns the differences of one role.
+func withRole(all []difference, r role) []difference {
+	return slices.DeleteFunc(slices.Clone(all), func(d difference) bool { return d.role != r })
+}
+
+func hasKey(all []difference, keys ...string) bool {
+	return slices.ContainsFunc(all, func(d difference) bool { return slices.Contains(keys, d.key) })
+}

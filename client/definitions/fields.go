@@ -1,0 +1,294 @@
+package definitions
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The keys of the file, in the order in which they are written. They are the names of the flags that
+// set the same. Those of settings and options come from the tables of package view.
+
+// The keys that rules refer to.
+const (
+	keyPrefix     = "prefix"
+	keyDurability = "durability"
+	keyTarget     = "dead-letter-target"
+	keyExchange   = "dead-letter-exchange"
+	keyRoutingKey = "dead-letter-key"
+	keyLabels     = "labels"
+	keyTenants    = "tenants"
+)
+
+var sections = []field[Document]{
+	textField(keyPrefix, func(d *Document) *string { return &d.Prefix }),
+	section(kindShard, shardFields, func(d *Document) *[]Shard { return &d.Shards }),
+	section(kindQueue, queueFields, func(d *Document) *[]Queue { return &d.Queues }),
+	section(kindTopic, topicFields, func(d *Document) *[]Topic { return &d.Topics }),
+	section(kindSubscription, subscriptionFields, func(d *Document) *[]Queue { return &d.Queues }),
+	section(kindExchange, exchangeFields, func(d *Document) *[]Exchange { return &d.Exchanges }),
+	section(kindBinding, bindingFields, func(d *Document) *[]Binding { return &d.Bindings }),
+	section(kindSchedule, scheduleFields, func(d *Document) *[]Schedule { return &d.Schedules }),
+}
+
+// section returns the field with the list of a kind.
+func section[T any, P definition[T]](kind string, fields []field[T], at func(*Document) *[]T) field[Document] {
+	return field[Document]{key: kind + "s",
+		write: func(d *Document) *yaml.Node { return writeList[T, P](kind, *at(d), fields) },
+		read:  func(r *reader, d *Document, n *yaml.Node) { readList[T, P](r, kind, at(d), fields, n) }}
+}
+
+// defaultReplicas is the number of replicas of a shard that names none.
+const defaultReplicas = 3
+
+var shardFields = []field[Shard]{
+	textField("name", func(s *Shard) *string { return &s.Name }).as(roleName),
+	countField("count", 1, func(s *Shard) *int { return &s.Count }),
+	countField("replicas", defaultReplicas, func(s *Shard) *int { return &s.Replicas }),
+	shardDurability(),
+	ownPrefixField(),
+	setField("names", func(s *Shard) *[]string { return &s.Names }).as(roleSetting),
+	setField("users", func(s *Shard) *[]string { return &s.Users }).as(roleSetting),
+}
+
+func shardDurability() field[Shard] {
+	f := typedField(keyDurability, func(s *Shard) *client.Durability { return &s.Durability },
+		client.Durability.String, view.OneOf[client.Durability](view.DurabilityWords))
+	f.byDefault = client.DurabilityDisk.String()
+	return f
+}
+
+func ownPrefixField() field[Shard] {
+	f := typedField("own-prefix", func(s *Shard) *bool { return &s.NoOwnPrefix }, func(bool) string { return "false" },
+		func(text string) (bool, error) {
+			own, err := parseSwitch(text)
+			return !own, err
+		})
+	f.role, f.byDefault = roleSetting, "true"
+	return f
+}
+
+var (
+	queueName    = textField("name", func(q *Queue) *string { return &q.Name }).as(roleName)
+	queueTarget  = textField(keyTarget, func(q *Queue) *string { return &q.Options.DeadLetterTarget }).as(roleOption)
+	queueLabels  = mapField(keyLabels, func(q *Queue) *map[string]string { return &q.Options.Labels }, textNode, (*reader).text).as(roleOption)
+	queueTenants = mapField(keyTenants, func(q *Queue) *map[string]int { return &q.Tenants }, weightNode, readWeight).as(roleWeights)
+
+	queueFields = slices.Concat([]field[Queue]{queueName}, settingFields(false), optionFields(false),
+		[]field[Queue]{queueTarget, routeExchange, routeKey, queueTenants, queueLabels})
+
+	subscriptionFields = slices.Concat([]field[Queue]{
+		queueName,
+		textField("topic", func(q *Queue) *string { return &q.Topic }).as(roleNeeded),
+		textField("filter", func(q *Queue) *string { return &q.Filter }, ">"),
+		switchField("required", func(q *Queue) *bool { return &q.Required }),
+	}, settingFields(true), optionFields(true), []field[Queue]{queueTarget, queueTenants, queueLabels})
+
+	routeExchange = optionalField(keyExchange, func(q *Queue) *string {
+		if route := q.Options.DeadLetterRoute; route != nil {
+			return &route.Exchange
+		}
+		return nil
+	}, func(q *Queue, name string) { q.makeRoute().Exchange = name }).as(roleOption)
+
+	routeKey = optionalField(keyRoutingKey, func(q *Queue) *string {
+		if route := q.Options.DeadLetterRoute; route != nil {
+			return route.Key
+		}
+		return nil
+	}, func(q *Queue, key string) { q.makeRoute().Key = &key }).as(roleOption)
+)
+
+func (q *Queue) makeRoute() *client.DeadLetterRoute {
+	if q.Options.DeadLetterRoute == nil {
+		q.Options.DeadLetterRoute = &client.DeadLetterRoute{}
+	}
+	return q.Options.DeadLetterRoute
+}
+
+// fields returns the keys that the queue or subscription can have.
+func (q *Queue) fields() []field[Queue] {
+	if q.Topic != "" {
+		return subscriptionFields
+	}
+	return queueFields
+}
+
+// ownSettings returns the settings without the values that the cluster derives from others.
+func (q *Queue) ownSettings() client.QueueSettings {
+	s := q.Settings
+	if s.DispatchRate > 0 && s.DispatchBurst == max(1, s.DispatchRate/10) {
+		s.DispatchBurst = 0
+	}
+	if q.Topic != "" && !q.Required && s.Overflow == client.OverflowDropOldest {
+		s.Overflow = client.OverflowReject // the zero value
+	}
+	return s
+}
+
+func settingFields(ofSubscription bool) (all []field[Queue]) {
+	for _, s := range view.AllSettings {
+		if ofSubscription && (!s.Subscriptions || s.Flag == keyDurability) {
+			continue
+		}
+		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) error { return s.Set(&q.Settings, v) })
+		if s.Flag != keyDurability {
+			f.role = roleSetting
+		}
+		if ofSubscription && s.Flag == "overflow" {
+			f.byDefault = "" // it depends on required
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func settingField[T any](s *view.Setting, get func(*T) client.QueueSettings, set func(*T, any) error) field[T] {
+	byDefault := s.Get(client.QueueSettings{})
+	f := valueField(s.Flag, func(x *T) string {
+		if v := s.Get(get(x)); v != byDefault {
+			return s.Format(v)
+		}
+		return ""
+	}, func(x *T, text string) error {
+		v, err := s.Parse(text)
+		if err != nil {
+			return err
+		}
+		return set(x, v)
+	})
+	f.byDefault = s.Default
+	return f
+}
+
+func optionFields(ofSubscription bool) (all []field[Queue]) {
+	for _, o := range view.AllOptions {
+		if ofSubscription && !o.Subscriptions {
+			continue
+		}
+		f := valueField(o.Flag, func(q *Queue) string {
+			if v := o.Get(q.Options.Rules()); v != o.Kind.None() {
+				return o.Format(v)
+			}
+			return ""
+		}, func(q *Queue, text string) error {
+			v, err := o.Parse(text)
+			if err == nil {
+				g := view.GivenOptions{Set: q.Options}
+				g.Add(o, v)
+				q.Options = g.Set
+			}
+			return err
+		})
+		f.role, f.byDefault = roleOption, o.Format(o.Kind.None())
+		all = append(all, f)
+	}
+	return all
+}
+
+func weightNode(weight int) *yaml.Node {
+	if weight == 1 {
+		return nil
+	}
+	return plainNode(strconv.Itoa(weight))
+}
+
+func readWeight(r *reader, n *yaml.Node) (int, bool) {
+	text, ok := r.text(n)
+	if !ok {
+		return 0, false
+	}
+	weight, err := parseCount(text)
+	return weight, r.check(n, err)
+}
+
+var topicFields = append([]field[Topic]{textField("name", func(t *Topic) *string { return &t.Name }).as(roleName)}, topicSettingFields()...)
+
+func topicSettingFields() (all []field[Topic]) {
+	for _, s := range view.AllSettings {
+		if s.Topics {
+			all = append(all, settingField(s, (*Topic).queueSettings, func(t *Topic, v any) error {
+				q := t.queueSettings()
+				err := s.Set(&q, v)
+				t.Settings = client.TopicSettings{Dedup: q.Dedup, DedupCapacity: q.DedupCapacity, Durability: q.Durability}
+				return err
+			}))
+		}
+	}
+	return all
+}
+
+func (t *Topic) queueSettings() client.QueueSettings {
+	return client.QueueSettings{Dedup: t.Settings.Dedup, DedupCapacity: t.Settings.DedupCapacity, Durability: t.Settings.Durability}
+}
+
+var exchangeFields = []field[Exchange]{
+	textField("name", func(e *Exchange) *string { return &e.Name }).as(roleName),
+	valueField("type", func(e *Exchange) string { return e.Type.String() }, func(e *Exchange, text string) (err error) {
+		e.Type, err = api.ParseExchangeType(text)
+		return err
+	}),
+	textField("alternate", func(e *Exchange) *string { return &e.Alternate }),
+	switchField("auto-delete", func(e *Exchange) *bool { return &e.AutoDelete }),
+	switchField("internal", func(e *Exchange) *bool { return &e.Internal }),
+	switchField("delayed", func(e *Exchange) *bool { return &e.Delayed }),
+	mapField(keyLabels, func(e *Exchange) *map[string]string { return &e.Labels }, textNode, (*reader).text),
+}
+
+var bindingFields = []field[Binding]{
+	textField("source", func(b *Binding) *string { return &b.Source }).as(roleName),
+	textField("destination", func(b *Binding) *string { return &b.Destination }).as(roleName),
+	switchField("to-exchange", func(b *Binding) *bool { return &b.ToExchange }),
+	textField("key", func(b *Binding) *string { return &b.Key }),
+	{key: "arguments",
+		write: func(b *Binding) *yaml.Node { return argumentsNode(b.Arguments) },
+		read:  func(r *reader, b *Binding, n *yaml.Node) { b.Arguments = readArguments(r, n) }},
+}
+
+// One operation replaces all fields of a schedule, so they need no roles.
+var scheduleFields = []field[Schedule]{
+	textField("name", func(s *Schedule) *string { return &s.Name }).as(roleName),
+	textField("to", func(s *Schedule) *string { return &s.Target }).as(roleName),
+	textField("at", func(s *Schedule) *string { return &s.Cron }),
+	textField("zone", func(s *Schedule) *string { return &s.Zone }, "UTC"),
+	durationField("every", func(s *Schedule) *time.Duration { return &s.Every }),
+	textField("subject", func(s *Schedule) *string { return &s.Message.Subject }),
+	textField("group", func(s *Schedule) *string { return &s.Message.GroupKey }),
+	textField("tenant", func(s *Schedule) *string { return &s.Message.Tenant }),
+	typedField("priority", func(s *Schedule) **uint8 { return &s.Message.Priority }, func(p *uint8) string { return fmt.Sprint(*p) }, parsePriority),
+	durationField("ttl", func(s *Schedule) *time.Duration { return &s.Message.TTL }),
+	durationField("delay", func(s *Schedule) *time.Duration { return &s.Message.Delay }),
+	textField("dedup-id", func(s *Schedule) *string { return &s.Message.DedupID }),
+	textField("content-type", func(s *Schedule) *string { return &s.Message.ContentType }),
+	textField("correlation-id", func(s *Schedule) *string { return &s.Message.CorrelationID }),
+	mapField("headers", func(s *Schedule) *client.Header { return &s.Message.Header }, headerNode,
+		func(r *reader, n *yaml.Node) ([]string, bool) { return r.texts(n), true }),
+	optionalField("body", func(s *Schedule) *string {
+		if len(s.Message.Body) == 0 {
+			return nil
+		}
+		return new(string(s.Message.Body))
+	}, func(s *Schedule, body string) { s.Message.Body = []byte(body) }),
+}
+
+func parsePriority(text string) (*uint8, error) {
+	n, err := strconv.ParseUint(text, 10, 8)
+	if err != nil || n > client.MaxPriority {
+		return nil, fmt.Errorf("%q is no whole number within 0 and %d", text, client.MaxPriority)
+	}
+	return new(uint8(n)), nil
+}
+
+func headerNode(values []string) *yaml.Node {
+	if len(values) == 1 {
+		return textNode(values[0])
+	}
+	return listNode(values)
+}

@@ -1,0 +1,118 @@
+package definitions
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+const (
+	maxMistakes     = 100 // that an Error lists
+	maxMistakeBytes = 600 // of a text, which may quote a value of any length
+)
+
+// Mistake is a reason why a document cannot be applied.
+type Mistake struct {
+	Line int    `json:"line,omitempty"` // 0: it is about no line, such as a queue that the file lacks
+	Text string `json:"text"`
+}
+
+// Error lists the mistakes in a document. Nothing was changed. It Is client.ErrInvalid if no cluster
+// could have the document, client.ErrDenied if the user lacks a right, and client.ErrConflict if the
+// document does not fit this cluster.
+type Error struct {
+	File     string    `json:"file"`
+	Mistakes []Mistake `json:"mistakes"`       // the first 100, ordered by line
+	More     int       `json:"more,omitempty"` // the number of further ones
+
+	cause error
+}
+
+// Error returns a line such as "queues.yaml:7: queue orders: ..." for each mistake.
+func (e *Error) Error() string {
+	lines := make([]string, len(e.Mistakes))
+	for i, m := range e.Mistakes {
+		lines[i] = located(e.File, m.Line, m.Text)
+	}
+	if e.More > 0 {
+		lines = append(lines, located(e.File, 0, fmt.Sprintf("and %d more", e.More)))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Unwrap returns the error of package client that says what kind of mistakes these are.
+func (e *Error) Unwrap() error { return e.cause }
+
+func located(file string, line int, text string) string {
+	switch {
+	case file != "" && line > 0:
+		return fmt.Sprintf("%s:%d: %s", file, line, text)
+	case file != "":
+		return file + ": " + text
+	case line > 0:
+		return fmt.Sprintf("line %d: %s", line, text)
+	}
+	return text
+}
+
+// mistakes collects the mistakes of a document.
+type mistakes struct {
+	all  []Mistake
+	more int
+	// unread has the lines that could not be read. Further mistakes in them would only be consequences.
+	unread map[int]bool
+}
+
+func (m *mistakes) atLine(line int, format string, args ...any) {
+	if len(m.all) == maxMistakes {
+		m.more++
+		return
+	}
+	if mistake := (Mistake{line, shortened(fmt.Sprintf(format, args...), maxMistakeBytes)}); !slices.Contains(m.all, mistake) {
+		m.all = append(m.all, mistake)
+	}
+}
+
+// add adds a mistake in a key of a definition, or with the key "" in the whole of it.
+func (m *mistakes) add(s subject, key, format string, args ...any) {
+	if line := s.lineOf(key); !m.unread[line] {
+		m.atLine(line, "%s", about(s, key, fmt.Sprintf(format, args...)))
+	}
+}
+
+func about(s subject, key, text string) string {
+	if key != "" {
+		text = key + ": " + text
+	}
+	return shortened(s.String(), maxMistakeBytes/2) + ": " + text
+}
+
+// check adds the error of a check, unless it is nil.
+func (m *mistakes) check(s subject, key string, err error) {
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		m.add(s, key, "%s", e.Detail)
+	} else if err != nil {
+		m.add(s, key, "%v", err)
+	}
+}
+
+// err returns an *Error, or nil if there is no mistake.
+func (m *mistakes) err(file string, cause error) error {
+	if len(m.all) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(m.all, func(a, b Mistake) int { return cmp.Compare(a.Line, b.Line) })
+	return &Error{File: file, Mistakes: m.all, More: m.more, cause: cause}
+}
+
+// shortened replaces the middle of a text that has more than so many bytes.
+func shortened(text string, most int) string {
+	if len(text) <= most {
+		return text
+	}
+	return strings.ToValidUTF8(text[:most/2]+"…"+text[len(text)-most/2:], "")
+}

@@ -1,0 +1,119 @@
+package definitions
+
+import (
+	"encoding/base64"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// This file makes the nodes of YAML that Write prints, and that changes show.
+
+// The tags of YAML.
+const (
+	tagText   = "!!str"
+	tagBinary = "!!binary"
+	tagNull   = "!!null"
+	tagMerge  = "!!merge"
+	tagBool   = "!!bool"
+	tagInt    = "!!int"
+	tagFloat  = "!!float"
+)
+
+// plainNode returns a number, duration or word, which needs no quotes.
+func plainNode(text string) *yaml.Node { return &yaml.Node{Kind: yaml.ScalarNode, Value: text} }
+
+// misread has the texts that some readers of YAML take for something else without quotes.
+var misread = []string{"y", "n", "yes", "no", "on", "off", "<<", "="}
+
+// textNode returns a node from which exactly these bytes are read again.
+func textNode(text string) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.ScalarNode, Tag: tagText, Value: text}
+	switch {
+	case !utf8.ValidString(text):
+		n.Tag, n.Value = tagBinary, base64.StdEncoding.EncodeToString([]byte(text))
+	case fitsBlock(text):
+		n.Style = yaml.LiteralStyle
+	case strings.ContainsFunc(text, unprintable) || slices.Contains(misread, strings.ToLower(text)):
+		n.Style = yaml.DoubleQuotedStyle
+	}
+	return n
+}
+
+func unprintable(r rune) bool { return !unicode.IsPrint(r) }
+
+// fitsBlock reports whether a text has several lines that editors and indentation do not change.
+func fitsBlock(text string) bool {
+	return strings.Contains(text, "\n") && !strings.ContainsFunc(strings.ReplaceAll(text, "\n", ""), unprintable) &&
+		strings.TrimSpace(text) == strings.TrimSuffix(text, "\n") && text[0] != '\n' && !strings.Contains(text, " \n")
+}
+
+// listNode returns a list of texts in one line, or nil if there are none.
+func listNode(texts []string) *yaml.Node {
+	if len(texts) == 0 {
+		return nil
+	}
+	n := &yaml.Node{Kind: yaml.SequenceNode, Style: yaml.FlowStyle}
+	for _, text := range texts {
+		n.Content = append(n.Content, textNode(text))
+	}
+	return n
+}
+
+// mapNode returns the entries in order, without those for which value returns nil. It returns nil if
+// none is left.
+func mapNode[V any](all map[string]V, value func(V) *yaml.Node) *yaml.Node {
+	n := &yaml.Node{Kind: yaml.MappingNode}
+	for _, key := range slices.Sorted(maps.Keys(all)) {
+		if v := value(all[key]); v != nil {
+			n.Content = append(n.Content, textNode(key), v)
+		}
+	}
+	if len(n.Content) == 0 {
+		return nil
+	}
+	return n
+}
+
+// printable returns a text as it is if it is one word, and otherwise in quotes.
+func printable(text string) string {
+	special := func(r rune) bool { return unprintable(r) || strings.ContainsRune(` ",:[]{}!`, r) }
+	if text == "" || !utf8.ValidString(text) || strings.ContainsFunc(text, special) {
+		return strconv.Quote(text)
+	}
+	return text
+}
+
+// oneLine returns a node as a line that is safe to print, and nil as "". Different values have different lines.
+func oneLine(n *yaml.Node) string {
+	if n == nil {
+		return ""
+	}
+	var items []string
+	switch n.Kind {
+	case yaml.SequenceNode:
+		for _, item := range n.Content {
+			items = append(items, oneLine(item))
+		}
+		return "[" + strings.Join(items, ", ") + "]"
+	case yaml.MappingNode:
+		for pair := range slices.Chunk(n.Content, 2) {
+			items = append(items, oneLine(pair[0])+": "+oneLine(pair[1]))
+		}
+		return "{" + strings.Join(items, ", ") + "}"
+	}
+	switch {
+	case n.Tag == "":
+		return n.Value
+	case n.Tag != tagText:
+		return n.Tag + " " + n.Value
+	case plainNode(n.Value).ShortTag() != tagText: // it looks like a number
+		return strconv.Quote(n.Value)
+	}
+	return printable(n.Value)
+}

@@ -1,0 +1,141 @@
+package definitions
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/ferrymq/ferrymq/internal/bom"
+	"github.com/ferrymq/ferrymq/internal/bytesize"
+)
+
+// This file turns the bytes of a file into a tree of bounded size and depth, without aliases.
+
+// MaxBytes is the size of the largest file that Read accepts.
+const MaxBytes = 32 << 20
+
+const (
+	maxDepth = 64
+	// aliasWeight is how much aliases may add to a file. A node weighs 1, and 1 more for each bytesPerWeight.
+	aliasWeight    = 1 << 20
+	bytesPerWeight = 16
+)
+
+// decode returns a file as UTF-8 without a byte-order mark.
+func decode(m *mistakes, data []byte) (text []byte, ok bool) {
+	if len(data) > MaxBytes {
+		m.atLine(0, "the file is larger than %v: split it by prefixes", bytesize.Bytes(MaxBytes))
+		return nil, false
+	}
+	text, err := io.ReadAll(bom.Decode(bufio.NewReader(bytes.NewReader(data))))
+	if err != nil {
+		m.atLine(0, "%v: save the file as UTF-8", err)
+		return nil, false
+	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		m.atLine(0, "the file is binary, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8")
+		return nil, false
+	}
+	number := 0
+	for line := range bytes.Lines(text) {
+		if number++; !utf8.Valid(line) {
+			m.atLine(number, "the line is not UTF-8: save the file as UTF-8")
+			return nil, false
+		}
+	}
+	return text, true
+}
+
+// parse returns the only document of a file, or nil if it has none or cannot be read.
+func parse(m *mistakes, text []byte) (root *yaml.Node) {
+	for in := yaml.NewDecoder(bytes.NewReader(text)); ; {
+		var doc yaml.Node
+		switch err := in.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			if e := (expander{m, aliasWeight + len(text)}); root == nil || !e.expand(root, root.Line, 0) {
+				return nil
+			}
+			return root
+		case err != nil:
+			explainSyntax(m, string(text), err)
+			return nil
+		case len(doc.Content) == 0 || doc.Content[0].ShortTag() == tagNull:
+		case root != nil:
+			m.atLine(doc.Line, "`---` begins a second YAML document, but all definitions must be in one: join their lists")
+			return nil
+		default:
+			root = doc.Content[0]
+		}
+	}
+}
+
+var (
+	syntaxError   = regexp.MustCompile(`(?s)^yaml: (?:line (\d+): )?(.*)`)
+	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)' referenced`)
+	needsQuotes   = regexp.MustCompile(`(:|^\s*-)\s+([@%]|[*>]([^\w\s]|\s+\S)|\*$)`)
+)
+
+// explainSyntax adds an error of the parser. That names no line for some errors, and for others the line
+// in which the enclosing list begins, so this looks for the usual causes.
+func explainSyntax(m *mistakes, text string, err error) {
+	parts := syntaxError.FindStringSubmatch(err.Error())
+	if parts == nil {
+		m.atLine(0, "invalid YAML: %v", err)
+		return
+	}
+	from, _ := strconv.Atoi(parts[1])
+	anchor := unknownAnchor.FindStringSubmatch(parts[2])
+	for i, line := range strings.Split(text, "\n") {
+		line = strings.TrimSuffix(line, "\r")
+		switch number, near := i+1, i+1 >= from && i <= from; {
+		case from == 0 && strings.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\r' }):
+			m.atLine(number, `invalid YAML: the line has a control character; in double quotes, write it like \x1b`)
+		case anchor != nil && strings.Contains(line, "*"+anchor[1]):
+			m.atLine(number, "invalid YAML: no anchor &%s comes before this alias; a text that begins with * needs quotes", anchor[1])
+		case near && strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
+			m.atLine(number, "invalid YAML: the line is indented with a tab: use spaces")
+		case near && needsQuotes.MatchString(line):
+			m.atLine(number, "invalid YAML: a text that begins with * > @ or %% needs quotes")
+		default:
+			continue
+		}
+		return
+	}
+	m.atLine(max(from, 1), "invalid YAML, here or below: %s", parts[2])
+}
+
+// expander replaces aliases by the nodes that they stand for.
+type expander struct {
+	*mistakes
+	weight int // that is left
+}
+
+// expand reports whether the tree stays within its bounds. An alias that contains itself exceeds the depth.
+func (e *expander) expand(n *yaml.Node, line, depth int) bool {
+	if e.weight -= 1 + len(n.Value)/bytesPerWeight; e.weight < 0 {
+		e.atLine(line, "the aliases repeat too much: they may add about a million values to a file")
+		return false
+	}
+	if depth > maxDepth {
+		e.atLine(line, "the values are nested more than %d deep, or an alias contains itself", maxDepth)
+		return false
+	}
+	for i, child := range n.Content {
+		line = max(line, child.Line) // an anchor comes before its aliases
+		if child.Kind == yaml.AliasNode {
+			n.Content[i] = child.Alias
+		}
+		if !e.expand(n.Content[i], line, depth+1) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,115 @@
+package definitions
+
+import (
+	"fmt"
+	"maps"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// placement says which shard has a name, now or after a plan.
+type placement struct {
+	shards   []place             // the index is the group in table; the first is main
+	groups   map[string][]uint32 // by the name of a shard or family
+	assigned map[string]string   // the shard or family of each pattern
+	implicit map[string]bool     // the patterns that are assigned only for a memory queue or topic
+	table    route.Table         // as of the last call of seal
+}
+
+// place is one shard.
+type place struct {
+	name       string
+	family     string // its own name if it has none
+	durability client.Durability
+}
+
+// placementOf returns the placement of a cluster.
+func placementOf(s *state) *placement {
+	p := &placement{groups: map[string][]uint32{}, assigned: map[string]string{}, implicit: map[string]bool{}}
+	p.addShard(&Shard{Name: api.MainShard})
+	for _, x := range s.shards {
+		if i := s.layout.Named(x.def.Name)[0]; i.Family == "" || i.Family == x.def.Name {
+			p.addShard(&x.def)
+		}
+	}
+	for _, x := range s.shards {
+		for _, pattern := range p.patternsOf(&x.def) {
+			p.assigned[pattern] = x.def.Name
+		}
+	}
+	for _, i := range s.layout.Shards {
+		for _, name := range i.MemoryNames {
+			if s.queues[name] != nil || s.topics[name] != nil || s.exchanges[name] != nil { // otherwise it is being released
+				p.assigned[name], p.implicit[name] = i.Name, true
+			}
+		}
+	}
+	p.seal()
+	return p
+}
+
+// addShard adds a shard or family without its names, unless it is known.
+func (p *placement) addShard(x *Shard) {
+	if p.groups[x.Name] != nil {
+		return
+	}
+	for i := range max(x.Count, 1) {
+		group, name := uint32(len(p.shards)), x.Name
+		if p.groups[x.Name] = append(p.groups[x.Name], group); x.Count > 1 {
+			name = memberName(x.Name, i)
+			p.groups[name] = []uint32{group}
+		}
+		p.shards = append(p.shards, place{name, x.Name, x.Durability})
+	}
+}
+
+func memberName(family string, i int) string { return fmt.Sprintf("%s-%d", family, i) }
+
+// familyOf returns the family of a known shard, or else its name.
+func (p *placement) familyOf(name string) string {
+	if groups := p.groups[name]; groups != nil {
+		return p.shards[groups[0]].family
+	}
+	return name
+}
+
+// isPart reports whether a name is that of main or of a member of a family. Only their assignments are defined.
+func (p *placement) isPart(name string) bool {
+	return name == api.MainShard || p.familyOf(name) != name
+}
+
+// patternsOf returns all that a definition assigns to its shard.
+func (p *placement) patternsOf(x *Shard) []string {
+	if x.NoOwnPrefix || p.isPart(x.Name) {
+		return x.Names
+	}
+	return append([]string{ownPrefix(x.Name)}, x.Names...)
+}
+
+// release removes the assignments of a shard, except those for memory queues.
+func (p *placement) release(shard string) {
+	maps.DeleteFunc(p.assigned, func(pattern, to string) bool { return to == shard && !p.implicit[pattern] })
+}
+
+// placeInMemory does for the name of a new memory queue or topic what the cluster will do.
+func (p *placement) placeInMemory(name string) {
+	if p.assigned[name] == "" && p.shardOf(name).durability != client.DurabilityMemory {
+		p.addShard(&Shard{Name: api.MemoryShard, ShardSettings: client.ShardSettings{Durability: client.DurabilityMemory}})
+		p.assigned[name], p.implicit[name] = api.MemoryShard, true
+	}
+}
+
+func (p *placement) isImplicit(name string) bool { return p.implicit[name] }
+
+// seal makes shardOf follow the assignments.
+func (p *placement) seal() {
+	var all []route.Assignment
+	for pattern, shard := range p.assigned {
+		all = append(all, route.Assignment{Pattern: pattern, Groups: p.groups[shard]})
+	}
+	p.table = route.NewTable(all)
+}
+
+func (p *placement) shardOf(name string) place { return p.shards[p.table.Owner(name)] }

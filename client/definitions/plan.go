@@ -1,0 +1,231 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// phase orders the changes. Those of one phase do not depend on each other.
+type phase uint8
+
+const (
+	phaseAssign       phase = iota // first, because a longer assignment can keep a queue out of a new shard
+	phaseShards                    // before the names that they get
+	phaseMembers                   // of new families
+	phaseTopics                    // before their subscriptions
+	phaseQueues                    // a memory queue gets its shard when it is created
+	phaseExchanges                 // so these come afterwards
+	phaseUpdates                   // and so do dead-letter targets of memory queues
+	phaseRoutes                    // bindings and schedules need both ends
+	phasePruneRoutes               // nothing is deleted before all else is done
+	phasePruneQueues               // no binding or schedule fills them any more
+	phasePruneSources              // topics and exchanges, which are unused now
+	phasePruneShards               // which are empty now
+	phases
+)
+
+// plan has the changes that make a cluster match a document. Making it changes nothing.
+type plan struct {
+	conn *client.Conn
+	want *Document
+	have *state
+	o    Options
+
+	// What exists afterwards, by name:
+	queues    map[string]*Queue
+	topics    map[string]*Topic
+	exchanges map[string]*Exchange
+	places    *placement
+
+	unbound map[string]uint64 // the number of pruned bindings, by their source
+
+	phases [phases][]*task
+	notes  []string
+
+	mistakes
+	denied bool // a mistake is a missing right
+}
+
+// newPlan compares a cluster with a document that has passed check.
+func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*plan, error) {
+	have, err := load(ctx, conn, d.Prefix)
+	if err != nil {
+		return nil, err
+	}
+	if err := have.loadKeptWeights(ctx, conn, d.Queues); err != nil {
+		return nil, err
+	}
+	p := &plan{conn: conn, want: d, have: have, o: o, unbound: map[string]uint64{},
+		queues: afterwards(d.Queues, have.queues, o.Prune), topics: afterwards(d.Topics, have.topics, o.Prune),
+		exchanges: afterwards(d.Exchanges, have.exchanges, o.Prune)}
+	if err := planShards(ctx, p); err != nil {
+		return nil, err
+	}
+	planTopics(p)
+	planQueues(p)
+	planExchanges(p)
+	planBindings(p)
+	planSchedules(p)
+	pruneSources(p)
+	if p.denied {
+		return p, p.err(d.File, client.ErrDenied)
+	}
+	return p, p.err(d.File, client.ErrConflict)
+}
+
+// afterwards returns the definitions of a document, and those of the cluster that stay.
+func afterwards[T any, P definition[T]](want []T, have map[string]*existing[T], prune bool) map[string]*T {
+	all := map[string]*T{}
+	for name, x := range have {
+		if !prune || x.standing != managed {
+			all[name] = &x.def
+		}
+	}
+	for i := range want {
+		all[P(&want[i]).subject().name] = &want[i]
+	}
+	return all
+}
+
+// pruned returns the definitions of the cluster that do not stay, in order.
+func pruned[T any](have map[string]*existing[T], staying map[string]*T) (all []*existing[T]) {
+	for _, name := range slices.Sorted(maps.Keys(have)) {
+		if staying[name] == nil {
+			all = append(all, have[name])
+		}
+	}
+	return all
+}
+
+// change adds a change. The caller gives it its steps.
+func (p *plan) change(when phase, a Action, s subject, differences []difference) *task {
+	t := &task{Change: Change{Action: a, Kind: s.kind, Name: s.name, Outcome: Planned}}
+	for _, d := range differences {
+		t.Differences = append(t.Differences, d.Difference)
+	}
+	p.phases[when] = append(p.phases[when], t)
+	return t
+}
+
+func (p *plan) changes() (all []Change) {
+	for _, t := range slices.Concat(p.phases[:]...) {
+		all = append(all, t.Change)
+	}
+	return all
+}
+
+// mayLoseExchanges reports whether the cluster may delete an exchange of the document by itself, because
+// the plan removes its last binding. A second plan then creates it again.
+func (p *plan) mayLoseExchanges() bool {
+	return len(p.phases[phasePruneRoutes]) > 0 && slices.ContainsFunc(p.want.Exchanges, func(e Exchange) bool { return e.AutoDelete })
+}
+
+func (p *plan) note(s subject, key, format string, args ...any) {
+	p.notes = append(p.notes, located(p.want.File, s.lineOf(key), about(s, key, fmt.Sprintf(format, args...))))
+}
+
+// needsRights adds a mistake unless the user has the rights on a name. A dry run needs none.
+func (p *plan) needsRights(s subject, name string, verbs ...access.Verb) {
+	for _, verb := range verbs {
+		if !p.o.DryRun && !p.have.user.May(verb, name) {
+			p.denied = true
+			p.add(s, "", "user %s lacks the right %v on %s", p.have.user.Name, verb, name)
+		}
+	}
+}
+
+// needsNewVersion adds a mistake if the cluster has no shards, options, exchanges and schedules yet.
+func (p *plan) needsNewVersion(s subject, key string) { p.check(s, key, p.have.tooOld) }
+
+// isComparable adds a mistake unless an existing definition can be compared with that of the file.
+func (p *plan) isComparable(s subject, st standing) bool {
+	switch st {
+	case ofSession:
+		p.add(s, "", "a temporary queue has this name, until the session of its client ends")
+	case partlyShown:
+		p.denied = true
+		p.add(s, "", "it cannot be compared with the cluster: %s", hiddenPart)
+	}
+	return st != ofSession && st != partlyShown
+}
+
+// recreate is the way out for something that cannot be changed.
+const recreate = "use another name, or first permanently delete the old one"
+
+// refuseFixed adds a mistake for each difference that needs a new definition.
+func (p *plan) refuseFixed(s subject, all []difference) {
+	shown := func(value string) string { return cmp.Or(value, "nothing") }
+	for _, d := range all {
+		if d.role == roleFixed || d.role == roleNeeded {
+			p.add(s, d.key, "it cannot be changed from %s to %s: %s", shown(d.From), shown(d.To), recreate)
+		}
+	}
+}
+
+// missing says why a name that a definition refers to is no queue, topic or exchange afterwards.
+func (p *plan) missing(kind, name string, exists bool) string {
+	switch {
+	case exists:
+		return fmt.Sprintf("the %s %s is not in the file, and prune would permanently delete it", kind, name)
+	case !p.have.user.May(access.Any, name):
+		return fmt.Sprintf("the %s %s is not in the file, and user %s has no right on it", kind, name, p.have.user.Name)
+	}
+	return fmt.Sprintf("the %s %s is neither in the file nor in the cluster", kind, name)
+}
+
+// exchange returns an exchange that exists afterwards, or nil.
+func (p *plan) exchange(name string) *Exchange {
+	if e := p.have.exchange(name); p.exchanges[name] == nil && e != nil && e.standing != managed {
+		return &e.def
+	}
+	return p.exchanges[name]
+}
+
+func (p *plan) missingExchange(name string) string {
+	return p.missing(kindExchange, name, p.have.exchanges[name] != nil)
+}
+
+// together adds a mistake unless two names are in one shard afterwards.
+func (p *plan) together(s subject, key, name, other string) {
+	if a, b := p.places.shardOf(name), p.places.shardOf(other); a != b {
+		p.add(s, key, "%s is in shard %s and %s in shard %s, but both must be in one", name, a.name, other, b.name)
+	}
+}
+
+// doorLabels begin the labels in which the doors keep what their clients have declared.
+var doorLabels = []string{"amqp.", "sqs."}
+
+// withDoorLabels returns the wanted labels, and the existing ones of each door of which none is wanted.
+// So a file that a person has written does not break the programs that use a queue.
+func withDoorLabels(want, have map[string]string) map[string]string {
+	all := map[string]string{}
+	for _, door := range doorLabels {
+		ofDoor := func(name string) bool { return strings.HasPrefix(name, door) }
+		if slices.ContainsFunc(slices.Collect(maps.Keys(want)), ofDoor) {
+			continue
+		}
+		for name, value := range have {
+			if ofDoor(name) {
+				all[name] = value
+			}
+		}
+	}
+	maps.Copy(all, want)
+	return all
+}
+
+// created returns the error of a creation. Another client may have been quicker.
+func created(c client.Creation, err error) error {
+	if err == nil && c == client.ExistedWithOtherSettings {
+		return &client.Error{Code: api.CodeConflict, Op: "create", Detail: "another client has just created it with other settings: apply again"}
+	}
+	return err
+}

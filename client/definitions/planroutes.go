@@ -1,0 +1,142 @@
+package definitions
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// This file plans the changes of what brings messages to queues: exchanges, bindings and schedules.
+
+func planExchanges(p *plan) {
+	for _, e := range p.want.Exchanges {
+		s := e.subject()
+		p.needsNewVersion(s, "")
+		if e.Alternate != "" && p.exchange(e.Alternate) == nil {
+			p.note(s, "alternate", "%s", p.missingExchange(e.Alternate))
+		}
+		if have := p.have.exchange(e.Name); have != nil {
+			if e.Labels = withDoorLabels(e.Labels, have.def.Labels); p.isComparable(s, have.standing) {
+				p.refuseFixed(s, compare(exchangeFields, &have.def, &e))
+			}
+			continue
+		}
+		if p.needsRights(s, e.Name, access.Manage); e.Alternate != "" {
+			p.together(s, "alternate", e.Name, e.Alternate)
+			p.needsRights(s, e.Name, access.Consume)
+			p.needsRights(s, e.Alternate, access.Publish)
+		}
+		p.change(phaseExchanges, Create, s, given(exchangeFields, &e)).then("", func(ctx context.Context) error {
+			return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange))
+		})
+	}
+}
+
+func planBindings(p *plan) {
+	staying := afterwards(p.want.Bindings, p.have.bindings, p.o.Prune)
+	// A program may have made a binding of the file with other types of numbers. That is no difference.
+	others := map[string][]*existing[Binding]{} // that are not in the file, by their route
+	for _, b := range pruned(p.have.bindings, afterwards(p.want.Bindings, nil, false)) {
+		others[b.def.route()] = append(others[b.def.route()], b)
+	}
+	for _, b := range p.want.Bindings {
+		s, alike := b.subject(), others[b.route()]
+		if checkEnds(p, &b); p.have.bindings[s.name] != nil {
+			continue
+		}
+		if i := slices.IndexFunc(alike, func(x *existing[Binding]) bool {
+			return table.Equal(table.Nested(x.def.Arguments), table.Nested(b.Arguments))
+		}); i >= 0 {
+			staying[alike[i].def.subject().name] = &b
+			others[b.route()] = slices.Delete(alike, i, i+1)
+			continue
+		}
+		p.needsRights(s, b.Source, access.Consume)
+		p.needsRights(s, b.Destination, access.BindVerbs()...)
+		p.change(phaseRoutes, Create, s, nil).then("", func(ctx context.Context) error { return p.conn.Bind(ctx, b.Binding) })
+	}
+	for _, x := range pruned(p.have.bindings, staying) {
+		b := &x.def
+		if !p.have.user.May(access.Manage, b.Source) { // either end is enough
+			p.needsRights(b.subject(), b.Destination, access.Manage)
+		}
+		p.unbound[b.Source]++
+		p.change(phasePruneRoutes, Delete, b.subject(), nil).then("", func(ctx context.Context) error { return p.conn.Unbind(ctx, b.Binding) })
+	}
+}
+
+func checkEnds(p *plan, b *Binding) {
+	s, source := b.subject(), p.exchange(b.Source)
+	p.needsNewVersion(s, "")
+	if source == nil {
+		p.add(s, "source", "%s", p.missingExchange(b.Source))
+	} else if source.Type == client.ExchangeHeaders && !api.ValidMatch(b.Arguments) {
+		p.add(s, "arguments", "x-match must be all, any, all-with-x or any-with-x")
+	}
+	switch have := p.have.queues[b.Destination]; {
+	case b.ToExchange && p.exchange(b.Destination) == nil:
+		p.add(s, "destination", "%s", p.missingExchange(b.Destination))
+	case !b.ToExchange && p.queues[b.Destination] == nil && p.exchange(b.Destination) != nil:
+		p.add(s, "destination", "%s is no queue; for the exchange, add `to-exchange: true`", b.Destination)
+	case !b.ToExchange && p.queues[b.Destination] == nil:
+		p.add(s, "destination", "%s", p.missing(kindQueue, b.Destination, have != nil))
+	case !b.ToExchange && have != nil && have.standing == ofSession:
+		p.add(s, "destination", "%s is a temporary queue", b.Destination)
+	case source != nil:
+		p.together(s, "destination", b.Source, b.Destination)
+	}
+}
+
+func planSchedules(p *plan) {
+	for _, x := range p.want.Schedules {
+		s := x.subject()
+		p.needsNewVersion(s, "")
+		if p.queues[x.Target] == nil && p.topics[x.Target] == nil {
+			p.add(s, "to", "%s", p.missing("queue or topic", x.Target, p.have.queues[x.Target] != nil || p.have.topics[x.Target] != nil))
+		}
+		var t *task
+		if have := p.have.schedules[s.name]; have == nil {
+			x.Paused, t = false, p.change(phaseRoutes, Create, s, given(scheduleFields, &x))
+		} else if differences := compare(scheduleFields, &have.def, &x); p.isComparable(s, have.standing) && len(differences) > 0 {
+			x.Paused, t = have.paused, p.change(phaseRoutes, Update, s, differences)
+		} else {
+			continue
+		}
+		p.needsRights(s, x.Target, access.Manage, access.Publish)
+		t.then("", func(ctx context.Context) error {
+			_, err := p.conn.Schedules().Set(ctx, x.Schedule)
+			return err
+		})
+	}
+	for _, have := range pruned(p.have.schedules, afterwards(p.want.Schedules, p.have.schedules, p.o.Prune)) {
+		x := &have.def
+		p.needsRights(x.subject(), x.Target, access.Manage)
+		p.change(phasePruneRoutes, Delete, x.subject(), nil).then("", func(ctx context.Context) error {
+			return p.conn.Schedules().Delete(ctx, x.Target, x.Name)
+		})
+	}
+}
+
+// pruneSources deletes topics and exchanges, but never with them a subscription or binding that is left alone.
+func pruneSources(p *plan) {
+	unsubscribed := map[string]uint64{}
+	for _, q := range pruned(p.have.queues, p.queues) {
+		unsubscribed[q.def.Topic]++
+	}
+	remove := func(s subject, name string, left uint64, what string, remove func(context.Context, string, ...client.DeleteOption) error) {
+		if p.needsRights(s, name, access.Manage); left > 0 {
+			p.add(s, "", "it is not in the file, but keeps %s, such as of a temporary queue or outside of the prefix: add it to the file", api.Count(left, what))
+		}
+		p.change(phasePruneSources, Delete, s, nil).then("", func(ctx context.Context) error { return remove(ctx, name, client.IfUnused()) })
+	}
+	for _, t := range pruned(p.have.topics, p.topics) {
+		remove(t.def.subject(), t.def.Name, t.holds-min(t.holds, unsubscribed[t.def.Name]), kindSubscription, p.conn.DeleteTopic)
+	}
+	for _, e := range pruned(p.have.exchanges, p.exchanges) {
+		remove(e.def.subject(), e.def.Name, e.holds-min(e.holds, p.unbound[e.def.Name]), kindBinding, p.conn.DeleteExchange)
+	}
+}

@@ -1,0 +1,237 @@
+package definitions
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// planShards plans the changes of shards, and finds the shard that each name has afterwards.
+func planShards(ctx context.Context, p *plan) error {
+	before := placementOf(p.have)
+	want, gone := wantedShards(p)
+	placeNames(p, want)
+	var assignees []*Shard // that get users
+	for _, x := range want {
+		s, have := x.subject(), p.have.shards[x.Name]
+		old := &Shard{Name: x.Name}
+		if have != nil {
+			old = &have.def
+		}
+		if len(without(x.Users, old.Users)) > 0 {
+			assignees = append(assignees, x)
+		}
+		p.needsNewVersion(s, "")
+		switch differences := compare(shardFields, old, x); {
+		case p.places.isPart(x.Name) && hasKey(differences, "count", "replicas", keyDurability, "own-prefix"):
+			p.add(s, "", "main and the members of a family have only names and users")
+		case have == nil && !p.places.isPart(x.Name):
+			createShard(p, x)
+		case len(differences) > 0:
+			p.refuseFixed(s, differences)
+			assign(p, old, x, differences)
+		}
+	}
+	for _, x := range gone {
+		shardChange(p, phasePruneShards, Delete, x, nil).then("", func(ctx context.Context) error { return noChange(p.conn.DeleteShard(ctx, x.Name)) })
+	}
+	checkMoves(p, before, want, gone)
+	return checkUsers(ctx, p, assignees)
+}
+
+// wantedShards returns the definitions that the shards shall match, and the shards to prune. Pruning
+// takes only the assignments from a shard that cannot be deleted, or that memory queues need.
+func wantedShards(p *plan) (want, gone []*Shard) {
+	p.places = placementOf(p.have)
+	claimed := map[string]bool{}
+	for _, x := range p.want.Shards {
+		want = append(want, &x)
+		for _, pattern := range x.Names {
+			claimed[pattern] = true
+		}
+		if x.Count > 1 {
+			addFamily(p, &x)
+		}
+	}
+	for _, x := range want {
+		own := ownPrefix(x.Name)
+		if p.places.addShard(x); !p.places.isPart(x.Name) && claimed[own] {
+			x.NoOwnPrefix = !slices.Contains(x.Names, own)
+			x.Names = without(x.Names, []string{own})
+		}
+	}
+	if n := len(p.places.shards); n > api.MaxShards {
+		p.atLine(0, "the cluster would have %d shards, and can have at most %d", n, api.MaxShards)
+	}
+	staying := afterwards(p.want.Shards, p.have.shards, p.o.Prune)
+	for _, have := range pruned(p.have.shards, staying) {
+		switch x := have.def; {
+		case x.Name == api.MemoryShard || p.places.isPart(x.Name) && (x.Name == api.MainShard || staying[p.places.familyOf(x.Name)] != nil):
+			x.Names, x.Users, x.NoOwnPrefix = nil, nil, x.Name == api.MemoryShard
+			want = append(want, &x)
+		case !p.places.isPart(x.Name):
+			gone = append(gone, &x)
+		}
+	}
+	return want, gone
+}
+
+// addFamily adds a family before the entries of its members are looked at.
+func addFamily(p *plan, x *Shard) {
+	for i := 0; i < x.Count && p.places.groups[x.Name] == nil; i++ {
+		if member := memberName(x.Name, i); p.places.groups[member] != nil {
+			p.add(x.subject(), "count", "the name of its member %s is taken", member)
+		}
+	}
+	p.places.addShard(x)
+}
+
+// placeNames makes p.places the placement after the plan.
+func placeNames(p *plan, want []*Shard) {
+	for _, x := range want {
+		p.places.release(x.Name)
+	}
+	for _, x := range want {
+		for _, pattern := range p.places.patternsOf(x) {
+			p.places.assigned[pattern], p.places.implicit[pattern] = x.Name, false
+		}
+	}
+	p.places.seal()
+	for _, t := range p.want.Topics {
+		if p.have.topics[t.Name] == nil && t.Settings.Durability == client.DurabilityMemory {
+			p.places.placeInMemory(t.Name)
+		}
+	}
+	for _, q := range p.want.Queues {
+		if p.have.queues[q.Name] == nil && p.durabilityOf(&q) == client.DurabilityMemory {
+			p.places.placeInMemory(q.Name)
+		}
+	}
+	p.places.seal()
+}
+
+func shardChange(p *plan, when phase, a Action, x *Shard, differences []difference) *task {
+	if !p.o.DryRun && !p.have.user.Admin {
+		p.denied = true
+		p.add(x.subject(), "", "user %s lacks the right %v", p.have.user.Name, access.Admin)
+	}
+	t := p.change(when, a, x.subject(), differences)
+	t.alone = true
+	return t
+}
+
+func noChange(_ client.LayoutChange, err error) error { return err }
+
+func without(all, these []string) []string {
+	return slices.DeleteFunc(slices.Clone(all), func(name string) bool { return slices.Contains(these, name) })
+}
+
+func createShard(p *plan, x *Shard) {
+	t := shardChange(p, phaseShards, Create, x, given(shardFields, x))
+	t.then("its creation", func(ctx context.Context) error { return noChange(p.conn.CreateShard(ctx, x.Name, x.ShardSettings)) })
+	if !x.NoOwnPrefix {
+		return
+	}
+	own := ownPrefix(x.Name) // a new shard takes it in any case
+	t.then("the release of its prefix", func(ctx context.Context) error { return noChange(p.conn.UnassignNames(ctx, x.Name, own)) })
+	if other := p.places.assigned[own]; other != "" {
+		t.then("", func(ctx context.Context) error {
+			if err := noChange(p.conn.AssignNames(ctx, other, own)); !errors.Is(err, client.ErrNotFound) {
+				return err
+			}
+			return nil // that shard takes it when it is created
+		})
+	}
+}
+
+// assign changes the names and users of a shard. A name that another shard gets is left for that to take.
+func assign(p *plan, old, x *Shard, differences []difference) {
+	when := phaseAssign
+	if p.have.shards[x.Name] == nil && x.Name != api.MainShard {
+		when = phaseMembers
+	}
+	t := shardChange(p, when, Update, x, differences)
+	had, has := p.places.patternsOf(old), p.places.patternsOf(x)
+	released := slices.DeleteFunc(without(had, has), func(pattern string) bool { return p.places.assigned[pattern] != "" && !p.places.implicit[pattern] })
+	for _, op := range []struct {
+		done string
+		all  []string
+		call func(context.Context, string, ...string) (client.LayoutChange, error)
+	}{
+		{"the assignment of names", without(has, had), p.conn.AssignNames},
+		{"the release of names", released, p.conn.UnassignNames},
+		{"the assignment of users", without(x.Users, old.Users), p.conn.AssignUsers},
+		{"the release of users", without(old.Users, x.Users), p.conn.UnassignUsers},
+	} {
+		if len(op.all) > 0 {
+			t.then(op.done, func(ctx context.Context) error { return noChange(op.call(ctx, x.Name, op.all...)) })
+		}
+	}
+}
+
+// checkMoves refuses a plan that would move an existing name to another shard, or leave one in a pruned shard.
+func checkMoves(p *plan, before *placement, want, gone []*Shard) {
+	names := map[string]subject{}
+	for name, e := range p.have.exchanges {
+		if _, standard := api.StandardExchange(name); !standard || e.holds > 0 {
+			names[name] = e.def.subject()
+		}
+	}
+	for name, t := range p.have.topics {
+		names[name] = t.def.subject()
+	}
+	for name, q := range p.have.queues {
+		names[name] = q.def.subject()
+	}
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		from, to := before.shardOf(name), p.places.shardOf(name)
+		if from.name == to.name {
+			continue
+		}
+		s := subject{kind: kindShard, name: to.name}
+		for _, shard := range []string{from.family, from.name, to.family, to.name} { // the last one that the file has
+			if i := slices.IndexFunc(want, func(x *Shard) bool { return x.Name == shard }); i >= 0 {
+				s = want[i].subject()
+			}
+		}
+		p.add(s, "", "%v would move from shard %s to %s, but it never changes its shard", names[name], from.name, to.name)
+	}
+	staying := slices.Concat(slices.Collect(maps.Keys(p.queues)), slices.Collect(maps.Keys(p.topics)), slices.Collect(maps.Keys(p.exchanges)))
+	slices.Sort(staying)
+	for _, x := range gone {
+		if i := slices.IndexFunc(staying, func(name string) bool {
+			_, standard := api.StandardExchange(name)
+			return !standard && p.places.shardOf(name).family == x.Name
+		}); i >= 0 {
+			p.add(x.subject(), "", "it is not in the file, but %s is in it: add the shard to the file", staying[i])
+		}
+	}
+}
+
+// checkUsers refuses the assignment of a user who does not exist.
+func checkUsers(ctx context.Context, p *plan, assignees []*Shard) error {
+	if len(assignees) == 0 || !p.have.user.Admin || p.have.tooOld != nil {
+		return nil
+	}
+	users, err := p.conn.Access(ctx)
+	if err != nil {
+		return err
+	}
+	for _, x := range assignees {
+		added := x.Users
+		if have := p.have.shards[x.Name]; have != nil {
+			added = without(added, have.def.Users)
+		}
+		for _, user := range added {
+			if users.User(user) == nil {
+				p.add(x.subject(), "users", "the cluster has no user %s: add the user first", user)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,331 @@
+package definitions
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+const (
+	// concurrency is the number of requests that wait for the cluster at a time. They share log entries.
+	concurrency = 32
+	// newVersion is the first machine version with shards, options, exchanges and schedules.
+	newVersion = 3
+	// hiddenName is what a cluster shows in place of a name on which the user has no right.
+	hiddenName = "(hidden)"
+)
+
+// state is what a user sees of a cluster. It has all queues, topics and exchanges, but their labels,
+// weights, bindings and schedules only within the prefix.
+type state struct {
+	prefix string
+	user   *access.User // an administrator if the node cannot tell
+	tooOld error        // why the cluster has no newVersion; nil if it has
+	layout client.ShardLayout
+
+	// Each by the name of its subject:
+	shards    map[string]*existing[Shard]
+	queues    map[string]*existing[Queue]
+	topics    map[string]*existing[Topic]
+	exchanges map[string]*existing[Exchange]
+	bindings  map[string]*existing[Binding]
+	schedules map[string]*existing[Schedule]
+}
+
+// existing is a definition in a cluster.
+type existing[T any] struct {
+	def      T
+	standing standing
+	paused   bool
+	// holds is the number of messages of a queue, subscriptions of a topic or bindings from an exchange.
+	holds       uint64
+	deadLetters uint64
+}
+
+// standing says what Export and Apply may do with an existing definition.
+type standing uint8
+
+const (
+	managed     standing = iota // it is exported, changed and pruned
+	leftAlone                   // temporary, built in or outside of the prefix: changed only if a file has it
+	ofSession                   // it ends with a session, and cannot be in a file
+	partlyShown                 // the user may not see all of it, so it cannot be compared
+)
+
+// load reads the definitions of a cluster. It writes nothing to the log.
+func load(ctx context.Context, conn *client.Conn, prefix string) (*state, error) {
+	id, err := conn.Identity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s := &state{prefix: prefix, user: id.Rights, tooOld: conn.RequireMachineVersion(ctx, newVersion),
+		shards: map[string]*existing[Shard]{}, queues: map[string]*existing[Queue]{}, topics: map[string]*existing[Topic]{},
+		exchanges: map[string]*existing[Exchange]{}, bindings: map[string]*existing[Binding]{}, schedules: map[string]*existing[Schedule]{}}
+	if s.tooOld != nil && !errors.Is(s.tooOld, client.ErrUnsupported) {
+		return nil, s.tooOld
+	}
+	if s.user == nil || id.WithoutUsers {
+		s.user = &access.User{Name: id.User, Admin: true}
+	}
+	steps := []func(context.Context, *client.Conn) error{s.loadQueues, s.loadTopics}
+	if s.tooOld == nil {
+		steps = append(steps, s.loadShards, s.loadExchanges, s.loadBindings, s.loadSchedules)
+	}
+	for _, step := range steps {
+		if err := step(ctx, conn); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// standingOf returns the standing of a definition that belongs to a name.
+func (s *state) standingOf(name string) standing {
+	if strings.HasPrefix(name, s.prefix) {
+		return managed
+	}
+	return leftAlone
+}
+
+// standingAt is like standingOf for a binding or schedule, which is temporary if its queue is.
+func (s *state) standingAt(name string) standing {
+	if q := s.queues[name]; q != nil && (q.standing == leftAlone || q.standing == ofSession) {
+		return leftAlone
+	}
+	return s.standingOf(name)
+}
+
+func collect[T any](list iter.Seq2[T, error]) (all []T, _ error) {
+	for x, err := range list {
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, x)
+	}
+	return all, nil
+}
+
+// forEach calls f with the numbers below n, several at a time. ErrNotFound is no error: what was
+// listed a moment ago may be gone.
+func forEach(ctx context.Context, n int, f func(ctx context.Context, i int) error) error {
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(concurrency)
+	for i := 0; i < n && gctx.Err() == nil; i++ {
+		g.Go(func() error {
+			if err := f(gctx, i); !errors.Is(err, client.ErrNotFound) {
+				return err
+			}
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	return ctx.Err()
+}
+
+func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
+	infos, err := collect(conn.Queues(ctx, ""))
+	if err != nil {
+		return err
+	}
+	messages := map[string]uint64{}
+	for _, i := range infos {
+		messages[i.Name] = i.Ready + i.Leased + i.Scheduled + i.Retrying + i.Parked
+	}
+	var detailed []*existing[Queue]
+	for _, i := range infos {
+		if i.DeadLetter == "" {
+			continue
+		}
+		q := &existing[Queue]{def: queueOf(&i), standing: s.standingOf(i.Name), paused: i.Paused, holds: messages[i.Name], deadLetters: messages[i.DeadLetter]}
+		switch route := i.Rules.DeadLetterRoute; {
+		case i.Rules.Owned || i.Session:
+			q.standing = ofSession
+		case q.standing != managed:
+		case slices.Contains([]string{i.Topic, i.DeadLetterTarget, route.Exchange, route.Key}, hiddenName):
+			q.standing = partlyShown
+		default:
+			detailed = append(detailed, q)
+		}
+		s.queues[i.Name] = q
+	}
+	return forEach(ctx, len(detailed), func(ctx context.Context, i int) (err error) {
+		q := &detailed[i].def
+		if s.tooOld == nil {
+			q.Options.Labels, err = conn.QueueLabels(ctx, q.Name)
+		}
+		if err == nil && q.Settings.Fair {
+			q.Tenants, err = weightsOf(ctx, conn, q.Name)
+		}
+		if err != nil || isTemporary(q) {
+			detailed[i].standing = leftAlone
+		}
+		return err
+	})
+}
+
+func queueOf(i *client.QueueInfo) Queue {
+	var given view.GivenOptions
+	for _, o := range view.AllOptions {
+		given.Add(o, o.Get(i.Rules))
+	}
+	q := Queue{Name: i.Name, Topic: i.Topic, Filter: i.Filter, Required: i.Required, Settings: i.Settings, Options: given.Set}
+	// A file has no larger sizes, and no queue could notice the difference.
+	q.Settings.MaxBytes, q.Settings.DLQBytes = min(q.Settings.MaxBytes, math.MaxInt64), min(q.Settings.DLQBytes, math.MaxInt64)
+	q.Options.DeadLetterTarget = i.DeadLetterTarget
+	if route := i.Rules.DeadLetterRoute; route.Set {
+		if q.makeRoute().Exchange = route.Exchange; route.HasKey {
+			q.Options.DeadLetterRoute.Key = &route.Key
+		}
+	}
+	return q
+}
+
+func weightsOf(ctx context.Context, conn *client.Conn, queue string) (map[string]int, error) {
+	tenants, err := collect(conn.Tenants(ctx, queue))
+	weights := make(map[string]int, len(tenants))
+	for _, t := range tenants {
+		weights[t.Name] = t.Weight
+	}
+	return weights, err
+}
+
+// loadKeptWeights reads the weights of the queues that shall become fair. They may have some from an earlier time.
+func (s *state) loadKeptWeights(ctx context.Context, conn *client.Conn, want []Queue) error {
+	return forEach(ctx, len(want), func(ctx context.Context, i int) (err error) {
+		if have := s.queues[want[i].Name]; have != nil && want[i].Settings.Fair && !have.def.Settings.Fair {
+			have.def.Tenants, err = weightsOf(ctx, conn, want[i].Name)
+		}
+		return err
+	})
+}
+
+// isTemporary reports whether an AMQP program has declared a queue for the time that it runs: with a
+// name that the broker chose, or as not durable and to be deleted by the broker.
+func isTemporary(q *Queue) bool {
+	if strings.HasPrefix(vhost.Original(q.Name, nil), "amq.gen-") {
+		return true
+	}
+	declaration, _ := table.FromJSON([]byte(q.Options.Labels[vhost.DeclarationLabel])) // without it, the table is empty
+	value, _ := declaration.Get("durable")
+	durable, declared := value.Bool()
+	return declared && !durable && (q.Options.AutoDelete || q.Options.ExpiresAfter > 0)
+}
+
+func (s *state) loadTopics(ctx context.Context, conn *client.Conn) error {
+	infos, err := collect(conn.Topics(ctx, ""))
+	for _, i := range infos {
+		s.topics[i.Name] = &existing[Topic]{def: Topic{Name: i.Name, Settings: i.Settings}, standing: s.standingOf(i.Name), holds: uint64(i.Subscriptions)}
+	}
+	return err
+}
+
+func (s *state) loadExchanges(ctx context.Context, conn *client.Conn) error {
+	infos, err := collect(conn.Exchanges(ctx, ""))
+	for _, i := range infos {
+		e := &existing[Exchange]{def: Exchange{Name: i.Name, Exchange: i.Exchange}, standing: s.standingOf(i.Name), holds: uint64(i.Bindings)}
+		if i.Standard {
+			e.standing = leftAlone
+		} else if i.Alternate == hiddenName && e.standing == managed {
+			e.standing = partlyShown
+		}
+		s.exchanges[i.Name] = e
+	}
+	return err
+}
+
+// exchange returns an existing exchange, also a standard one that no list has, or nil.
+func (s *state) exchange(name string) *existing[Exchange] {
+	if t, standard := api.StandardExchange(name); standard && s.exchanges[name] == nil {
+		return &existing[Exchange]{def: Exchange{Name: name, Exchange: client.Exchange{Type: t}}, standing: leftAlone}
+	}
+	return s.exchanges[name]
+}
+
+func (s *state) loadBindings(ctx context.Context, conn *client.Conn) error {
+	sources := slices.DeleteFunc(slices.Collect(maps.Keys(s.exchanges)), func(name string) bool { return s.exchanges[name].holds == 0 })
+	lists := make([][]client.BindingInfo, len(sources))
+	err := forEach(ctx, len(sources), func(ctx context.Context, i int) (err error) {
+		lists[i], err = collect(conn.Bindings(ctx, client.BindingFilter{Source: sources[i]}))
+		return err
+	})
+	for _, i := range slices.Concat(lists...) {
+		b := &existing[Binding]{def: Binding{Binding: i.Binding}, standing: s.standingOf(i.Destination)}
+		if !i.ToExchange {
+			b.standing = s.standingAt(i.Destination)
+		}
+		s.bindings[b.def.subject().name] = b
+	}
+	return err
+}
+
+func (s *state) loadSchedules(ctx context.Context, conn *client.Conn) error {
+	infos, err := collect(conn.Schedules().List(ctx, client.ScheduleFilter{}))
+	for _, i := range infos {
+		x := &existing[Schedule]{def: Schedule{Schedule: i.Schedule}, standing: s.standingAt(i.Target), paused: i.Paused}
+		if x.def.Paused = false; i.Hidden && x.standing != leftAlone {
+			x.standing = partlyShown
+		}
+		s.schedules[x.def.subject().name] = x
+	}
+	return err
+}
+
+// loadShards gives a family one Shard with the names that its members share. A member has another one
+// with its own names and users.
+func (s *state) loadShards(ctx context.Context, conn *client.Conn) (err error) {
+	if s.layout, err = conn.Shards(ctx); err != nil {
+		return err
+	}
+	add := func(x Shard, builtIn bool) {
+		e := &existing[Shard]{def: x}
+		if s.prefix != "" || !s.user.Admin || builtIn && len(x.Names)+len(x.Users) == 0 {
+			e.standing = leftAlone
+		}
+		s.shards[x.Name] = e
+	}
+	for _, i := range s.layout.Shards {
+		x := Shard{Name: i.Name, ShardSettings: client.ShardSettings{Names: slices.Clone(i.Names), Users: i.Users}}
+		switch members := s.layout.Named(i.Family); {
+		case i.Name == api.MainShard:
+			add(x, true)
+		case i.Family == "":
+			x.Replicas, x.Durability = i.Replicas, i.Durability
+			hideOwnPrefix(&x)
+			add(x, i.Name == api.MemoryShard && x.NoOwnPrefix && i.Replicas == defaultReplicas)
+		default:
+			shared := func(name string) bool {
+				return slices.Contains(members[0].Names, name) && slices.Contains(members[len(members)-1].Names, name)
+			}
+			family := Shard{Name: i.Family, ShardSettings: client.ShardSettings{Count: len(members), Replicas: i.Replicas, Durability: i.Durability,
+				Names: slices.DeleteFunc(slices.Clone(i.Names), func(name string) bool { return !shared(name) })}}
+			hideOwnPrefix(&family)
+			add(family, false)
+			x.Names = slices.DeleteFunc(x.Names, shared)
+			add(x, true)
+		}
+	}
+	return nil
+}
+
+func ownPrefix(shard string) string { return shard + ".>" }
+
+// hideOwnPrefix moves the own prefix of a shard from its Names to NoOwnPrefix.
+func hideOwnPrefix(x *Shard) {
+	x.NoOwnPrefix = !slices.Contains(x.Names, ownPrefix(x.Name))
+	x.Names = slices.DeleteFunc(x.Names, func(name string) bool { return name == ownPrefix(x.Name) })
+}

@@ -1,0 +1,68 @@
+package definitions
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/view"
+)
+
+// maxListedKeys is the largest number of keys that a mistake lists.
+const maxListedKeys = 16
+
+// adviseKey says what to write in place of an unknown key.
+func adviseKey(kind, key string, known []string) string {
+	ofQueues := slices.ContainsFunc(view.AllSettings, func(s *view.Setting) bool { return s.Flag == key }) ||
+		slices.ContainsFunc(view.AllOptions, func(o *view.Option) bool { return o.Flag == key }) || key == keyExchange || key == keyRoutingKey
+	switch {
+	case key == "paused":
+		return "a pause is no definition, and apply neither begins nor ends one"
+	case kind == kindSubscription && key == keyDurability:
+		return "a subscription has the durability of its topic"
+	case (kind == kindSubscription || kind == kindTopic) && ofQueues:
+		return "a queue has it, but a " + kind + " does not"
+	case kind == kindQueue && (key == "topic" || key == "filter" || key == "required"):
+		return "a queue with a topic belongs into the list subscriptions"
+	}
+	if similar := closest(key, known); similar != "" {
+		return "did you mean " + similar + "?"
+	}
+	if len(known) > maxListedKeys {
+		return "the keys are the flags of `ferry queue create`"
+	}
+	return "a " + kind + " has " + strings.Join(known, ", ")
+}
+
+// closest returns the key that a word most likely stands for, or "". It knows the names in JSON too.
+func closest(word string, keys []string) (best string) {
+	letters := strings.NewReplacer("-", "", "_", "", " ", "")
+	word = letters.Replace(strings.TrimSuffix(strings.ToLower(shortened(word, 64)), "_ms"))
+	least := min(len(word)/3, 2) + 1
+	for _, key := range keys {
+		if d := distance(word, letters.Replace(key)); d < least {
+			best, least = key, d
+		}
+	}
+	return best
+}
+
+// distance returns the number of bytes to insert, remove, replace or swap with the next to get from a to b.
+func distance(a, b string) int {
+	d := make([][]int, len(a)+1)
+	for i := range d {
+		d[i] = make([]int, len(b)+1)
+		for j := range d[i] {
+			switch {
+			case i == 0 || j == 0:
+				d[i][j] = i + j
+			case a[i-1] == b[j-1]:
+				d[i][j] = d[i-1][j-1]
+			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
+				d[i][j] = 1 + d[i-2][j-2]
+			default:
+				d[i][j] = 1 + min(d[i-1][j], d[i][j-1], d[i-1][j-1])
+			}
+		}
+	}
+	return d[len(a)][len(b)]
+}
