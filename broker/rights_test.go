@@ -211,6 +211,7 @@ func rightsRows(t *testing.T) []rightsRow {
 		}},
 	}
 	rows = append(rows, exchangeRightsRows()...)
+	rows = append(rows, scheduleRightsRows()...)
 	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
 		"create-shard", "delete-shard", "assign", "unassign", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))

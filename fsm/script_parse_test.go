@@ -179,6 +179,8 @@ func (l *scriptLine) command() command.Command {
 		return &command.SetVersion{Version: command.Version(l.parse(l.word(1)))}
 	case "layout":
 		return l.copyLayout()
+	case "tick":
+		return l.ticks()
 	case "checkpoint":
 		return &command.Checkpoint{}
 	}
@@ -208,6 +210,8 @@ func (l *scriptLine) operation() command.Command {
 		_, ownLease := l.get("lease")
 		return &command.Take{OpHeader: h, Consumer: 100, Queue: l.word(2), MaxMessages: uint32(l.num("max", 0)),
 			MaxBytes: uint32(l.num("bytes", 0)), LeaseMillis: uint32(l.num("lease", 0)), QueueLease: !ownLease, Door: l.text("door")}
+	case "cron":
+		return l.schedule(h)
 	case "cancel":
 		return &command.Cancel{OpHeader: h, Consumer: uint32(l.parse(l.word(2))), Return: l.flag("return")}
 	case "create":

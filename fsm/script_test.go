@@ -133,6 +133,7 @@ func withBounds(t *testing.T, b Bounds, settings []string) Bounds {
 		"room": &b.Evictions, "tenants": &b.Tenants, "groups": &b.Groups, "lines": &b.Subqueues, "fanout": &b.FanOut,
 		"held": &b.Held, "move": &b.Move, "due": &b.Due, "reclaim": &b.Collect, "words": &b.Words,
 		"exchanges": &b.Exchanges, "bindings": &b.Bindings, "exchange-bytes": &b.ExchangeBytes, "unbinds": &b.Unbinds,
+		"schedules": &b.Schedules, "schedule-bytes": &b.ScheduleBytes, "scheduled": &b.Scheduled,
 		"suspects": &b.Suspects, "labels": &b.Labels, "takes": &b.Takes,
 	}
 	for _, x := range settings {
@@ -157,9 +158,10 @@ func (r *script) must(err error) {
 	}
 }
 
+func (r *script) wall() int64 { return r.lease + r.without + 1_000_000 + r.ahead }
+
 func (r *script) apply(commands []byte, names []string) {
-	steady := r.lease + r.without
-	at := command.Clock{WallMillis: steady + 1_000_000 + r.ahead, LeaseMillis: r.lease, SteadyMillis: steady}
+	at := command.Clock{WallMillis: r.wall(), LeaseMillis: r.lease, SteadyMillis: r.lease + r.without}
 	entry := append(command.AppendEntryHeader(nil, command.VersionCurrent, at, len(names)), commands...)
 	if r.sent != nil {
 		r.sent(r.s, entry)
@@ -301,6 +303,8 @@ func (r *script) look(f []string) {
 		r.some("jobs", q.UniqueIDs)
 		r.some("replaced", q.Replaced)
 		fmt.Fprintln(&r.out)
+	case "schedules":
+		r.lookSchedules()
 	case "exchanges":
 		r.lookExchanges()
 	case "options":

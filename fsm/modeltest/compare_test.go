@@ -32,6 +32,9 @@ func same(m *Model, s *fsm.State) error {
 	if err := sameTopics(m, s); err != nil {
 		return err
 	}
+	if err := sameSchedules(m, s); err != nil {
+		return err
+	}
 	if err := sameExchanges(m, s); err != nil {
 		return err
 	}

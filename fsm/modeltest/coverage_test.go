@@ -163,6 +163,9 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 	for k := command.KindExchangeCreate; k <= command.KindUnbind; k++ { // they share one weight, and need version 3
 		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/1000)
 	}
+	for k := command.KindSchedule; k <= command.KindScheduleTick; k++ { // the same
+		line("command "+kinds[k], c.kinds[k], c.commands*percentMin/1000)
+	}
 	for code := api.CodeOK; code <= api.CodeRefused; code++ {
 		name, events := codes[code]
 		ending, ends := answerCodes[code]

@@ -85,6 +85,7 @@ var weights = []struct {
 	{30, (*generator).update},
 	{36, (*generator).changeOptions},
 	{90, (*generator).changeExchanges},
+	{70, (*generator).changeSchedules},
 	{24, (*generator).touch},
 	{24, (*generator).remove},
 	{23, (*generator).purge},

@@ -122,6 +122,9 @@ func (m *Model) command(c Command, got fsm.Result) Outcome {
 	if o, numbered := m.numbered(c, got); numbered {
 		return o
 	}
+	if x, ok := c.Command.(*command.ScheduleTick); ok {
+		return m.tickSchedules(x, got)
+	}
 	o := m.unnumbered(c.Command)
 	o.Index = m.index
 	return o
@@ -222,6 +225,8 @@ func (m *Model) numberedMore(c Command, got fsm.Result, run runner) (o Outcome, 
 		return run(&x.OpHeader, 0, func() Outcome { return m.topicCreate(x) })
 	case *command.TopicDelete:
 		return run(&x.OpHeader, 0, func() Outcome { return m.topicDelete(x) })
+	case *command.Schedule:
+		return run(&x.OpHeader, 1, func() Outcome { return m.actOnSchedule(x, c.Drafts, got) })
 	case *command.ExchangeCreate:
 		return run(&x.OpHeader, 0, func() Outcome { return m.exchangeCreate(x) })
 	case *command.ExchangeDelete:
@@ -327,7 +332,7 @@ func isCause(got, want api.Cause) bool {
 
 // work counts what each entry may do only a limited amount of. An operation that fails does
 // not give its part back, as the work was done.
-type work struct{ subqueues, fanOut, held, trimmed int }
+type work struct{ subqueues, fanOut, held, scheduled, trimmed int }
 
 // affords adds n to done. It returns false, and adds nothing, if the entry would exceed its
 // limit. The first operation is always allowed.

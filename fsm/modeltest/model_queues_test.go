@@ -186,6 +186,7 @@ func (m *Model) removeQueue(q *queue, reason string) {
 	}
 	q.gone, q.messages, q.subqueues = true, nil, nil
 	delete(m.queues, q.name)
+	m.removeSchedules(q.name)
 	m.removeBindings(func(b binding) bool { return !b.toExchange && b.destination == q.name })
 }
 

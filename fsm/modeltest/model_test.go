@@ -28,6 +28,7 @@ type Model struct {
 	bounds     fsm.Bounds
 	exchanges  map[string]api.Exchange // without the standard ones
 	bindings   []binding
+	schedules  []*schedule
 
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order

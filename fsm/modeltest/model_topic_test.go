@@ -114,6 +114,7 @@ func (m *Model) topicDelete(x *command.TopicDelete) Outcome {
 		m.removeQueue(q.dlq, "with its topic")
 	}
 	delete(m.topics, t.name)
+	m.removeSchedules(t.name)
 	return Outcome{Code: api.CodeOK, Value: uint64(len(all))}
 }
 

@@ -41,6 +41,7 @@ func TestNewClusterHasTheStateWithoutSessions(t *testing.T) {
 		sameHash(t, next, h.copied(t, next), "new cluster, restored")
 		h.endSessions(t)
 		h.model.index = next.Index()
+		h.model.skipPastTimes(now)
 		if err := same(h.model, next); err != nil {
 			t.Fatal(err)
 		}

@@ -123,6 +123,10 @@ func bounds(t *rapid.T) fsm.Bounds {
 		Bindings:      choose(t, "bindings", 2, b.Bindings, b.Bindings),
 		ExchangeBytes: choose(t, "exchange bytes", 40, b.ExchangeBytes, b.ExchangeBytes),
 		Unbinds:       b.Unbinds,
+
+		Schedules:     choose(t, "schedules", 2, b.Schedules, b.Schedules),
+		ScheduleBytes: choose(t, "schedule bytes", 80, b.ScheduleBytes, b.ScheduleBytes),
+		Scheduled:     choose(t, "scheduled", 1, b.Scheduled, b.Scheduled),
 	}
 }
 
