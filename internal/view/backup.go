@@ -2,19 +2,20 @@ package view
 
 // Backup is a backup as JSON for programs.
 type Backup struct {
-	File           string        `json:"file"`
-	Bytes          int64         `json:"bytes"`
-	Created        string        `json:"created"` // RFC 3339
-	ClusterID      string        `json:"cluster_id"`
-	Node           string        `json:"node"`
-	Build          string        `json:"build"`
-	Index          uint64        `json:"index"` // of the last log entry of the shard main
-	MachineVersion int           `json:"machine_version"`
-	Messages       *uint64       `json:"messages,omitempty"` // only of backup show, like the lists
-	Queues         []BackupQueue `json:"queues,omitempty"`
-	Topics         []string      `json:"topics,omitempty"`
-	Shards         []BackupShard `json:"shards,omitempty"`  // only in a backup of format 2
-	Without        []string      `json:"without,omitempty"` // shards that were left out
+	File           string           `json:"file"`
+	Bytes          int64            `json:"bytes"`
+	Created        string           `json:"created"` // RFC 3339
+	ClusterID      string           `json:"cluster_id"`
+	Node           string           `json:"node"`
+	Build          string           `json:"build"`
+	Index          uint64           `json:"index"` // of the last log entry of the shard main
+	MachineVersion int              `json:"machine_version"`
+	Messages       *uint64          `json:"messages,omitempty"` // only of backup show, like the lists
+	Queues         []BackupQueue    `json:"queues,omitempty"`
+	Topics         []string         `json:"topics,omitempty"`
+	Schedules      []BackupSchedule `json:"schedules,omitempty"`
+	Shards         []BackupShard    `json:"shards,omitempty"`  // only in a backup of format 2
+	Without        []string         `json:"without,omitempty"` // shards that were left out
 }
 
 // BackupShard is the section of a shard in a backup.
@@ -37,6 +38,16 @@ type BackupQueue struct {
 	Parked    uint64 `json:"parked"`
 	Bytes     uint64 `json:"bytes"`
 	Shard     string `json:"shard,omitempty"` // only in a backup of format 2
+}
+
+// BackupSchedule is a schedule in a backup.
+type BackupSchedule struct {
+	Name    string `json:"name"`
+	Target  string `json:"target"`
+	Cron    string `json:"cron,omitempty"`
+	Zone    string `json:"zone,omitempty"`
+	EveryMs uint64 `json:"every_ms,omitempty"`
+	Paused  bool   `json:"paused"`
 }
 
 // RestoredQueue is the JSON of a queue whose messages are restored.

@@ -20,7 +20,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/backup"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
+	"github.com/ferrymq/ferrymq/internal/duration"
 	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/visible"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -254,7 +256,7 @@ func (a *app) backupShow() *cobra.Command {
 		Use:   "show FILE",
 		Short: "Verify a backup, and print what is in it",
 		Long: "Verify the checksum of a backup, and print when and where it was made, and its shards,\n" +
-			"queues and topics. A backup that is cut off or was changed ends the command with 6.",
+			"queues, topics and schedules. A backup that is cut off or was changed ends the command with 6.",
 	}
 	output := c.Flags().StringP("output", "o", outputTable, "table or json")
 	pattern := addPattern(c, "print only these queues")
@@ -274,6 +276,10 @@ func (a *app) backupShow() *cobra.Command {
 			v := describeBackup(args[0], h)
 			v.Topics = contents.Topics()
 			addQueues(&v, queues)
+			for _, s := range contents.Schedules(*pattern) {
+				v.Schedules = append(v.Schedules, view.BackupSchedule{Name: s.Name, Target: s.Target,
+					Cron: s.Timing.Cron, Zone: s.Timing.Zone, EveryMs: s.Timing.EveryMs, Paused: s.Paused})
+			}
 			if *output == outputJSON {
 				return printJSON(a.Out, v)
 			}
@@ -334,7 +340,23 @@ func printBackup(w io.Writer, v *view.Backup) error {
 	for _, q := range v.Queues {
 		queues = append(queues, []string{q.Name, count(q.Ready), count(q.Leased), count(q.Scheduled + q.Retrying + q.Parked), bytesText(q.Bytes), q.Shard})
 	}
-	return errors.Join(fields(w, pairs...), tableBelow(w, []string{"SHARD", "DURABILITY", "SIZE", "THE BACKUP HAS"}, shards), tableBelow(w, head, queues))
+	return errors.Join(fields(w, pairs...), tableBelow(w, []string{"SHARD", "DURABILITY", "SIZE", "THE BACKUP HAS"}, shards), tableBelow(w, head, queues),
+		printBackupSchedules(w, v.Schedules))
+}
+
+func printBackupSchedules(w io.Writer, schedules []view.BackupSchedule) error {
+	var rows [][]string
+	for _, s := range schedules {
+		when, state := strings.TrimSpace(visible.Line(s.Cron+" "+s.Zone)), ""
+		if s.EveryMs != 0 {
+			when = "every " + duration.Format(time.Duration(s.EveryMs)*time.Millisecond)
+		}
+		if s.Paused {
+			state = "paused"
+		}
+		rows = append(rows, []string{s.Name, s.Target, when, state})
+	}
+	return tableBelow(w, []string{"SCHEDULE", "TO", "WHEN", "STATE"}, rows)
 }
 
 // tableBelow prints an empty line and the used columns of a table, unless it has no rows.

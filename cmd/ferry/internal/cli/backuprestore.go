@@ -63,7 +63,7 @@ func (a *app) backupRestore() *cobra.Command {
 			if *pattern != "" {
 				return a.restoreQueues(cmd.Context(), args[0], h, *pattern, *to)
 			}
-			a.sayExpiring(h, *freeze, time.Now())
+			a.sayEffects(h, *freeze, time.Now())
 			if len(h.Without) > 0 {
 				a.say("The backup was made without these shards, which start empty: %s.", strings.Join(h.Without, ", "))
 			}
@@ -76,9 +76,9 @@ func (a *app) backupRestore() *cobra.Command {
 	return a.remote(c)
 }
 
-// sayExpiring prints how many messages of a backup expire because of its age.
-func (a *app) sayExpiring(h *backup.Archive, freeze bool, now time.Time) {
-	expired, steady := 0, true
+// sayEffects prints how many schedules of a backup will publish, and how many messages expire because of its age.
+func (a *app) sayEffects(h *backup.Archive, freeze bool, now time.Time) {
+	expired, schedules, steady := 0, 0, true
 	for _, p := range h.Parts { // one state at a time, since each may fill the memory of a node
 		s, err := p.State()
 		if err != nil { // the cluster may have a newer build, and decides
@@ -86,6 +86,12 @@ func (a *app) sayExpiring(h *backup.Archive, freeze bool, now time.Time) {
 			return
 		}
 		expired, steady = expired+countExpired(s, now), steady && s.Version().SteadyTimes()
+		for range fsm.SchedulesOf(&s.View).ByWake() {
+			schedules++
+		}
+	}
+	if schedules > 0 {
+		a.say("%s will publish in this cluster from the next due time on. `ferry cron list` shows if an owner lacks a right here.", api.Count(schedules, "schedule"))
 	}
 	age := max(now.Sub(time.UnixMilli(h.CreatedMs)), 0).Round(time.Second)
 	text := fmt.Sprintf("The backup is %v old. In that time, the TTL of %s has ended", age, api.Count(expired, "message"))

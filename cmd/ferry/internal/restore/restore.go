@@ -167,7 +167,7 @@ func (r *Restore) plan(contents Contents, pattern, to string) error {
 	return nil
 }
 
-// create creates a queue with its settings, options and bindings. If it exists, it stays as it is.
+// create creates a queue with its settings, options, bindings and schedules. If it exists, it stays as it is.
 func (r *Restore) create(ctx context.Context, q *Queue) error {
 	from, settings := q.InBackup.state, client.SettingsOf(q.InBackup.Settings)
 	settings.Durability = q.InBackup.Section.Durability
@@ -178,13 +178,16 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 		return err
 	}
 	q.Created = true
+	newTopic := false
 	if q.InBackup.Topic == "" || q.isCopy() {
 		_, err = r.conn.CreateQueueIfMissing(ctx, q.Name, settings)
 	} else {
 		topic, _ := from.Topic(q.InBackup.Topic)
 		ofTopic := client.TopicSettingsOf(topic.Settings)
 		ofTopic.Durability = settings.Durability
-		if _, err = r.conn.CreateTopicIfMissing(ctx, topic.Name, ofTopic); err == nil {
+		var found client.Creation
+		if found, err = r.conn.CreateTopicIfMissing(ctx, topic.Name, ofTopic); err == nil {
+			newTopic = found == client.Created
 			_, err = r.conn.SubscribeIfMissing(ctx, client.Subscription{Topic: q.InBackup.Topic, Queue: q.Name, Filter: q.InBackup.Filter,
 				Required: q.InBackup.Required, Settings: settings})
 		}
@@ -204,7 +207,10 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 			err = r.conn.SetTenantWeight(ctx, q.Name, t.Name, int(t.Weight))
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return scheduler{r.conn.Schedules(), fsm.SchedulesOf(&from.View), r.o.Note}.restoreQueue(ctx, q, newTopic)
 }
 
 // setOptions gives a new queue its options. Its expiry is left to Finish, because publishing does not keep
