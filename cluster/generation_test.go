@@ -15,9 +15,11 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/schedule"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // withMemoryQueue runs a test with the shard "fast" in memory as group 1. Its queue fast.old is
@@ -516,5 +518,29 @@ func TestFounderThatCrashesDoesNotFoundAgain(t *testing.T) {
 		s.awaitRecovery(time.Minute, 1, old)
 		require.Greater(t, s.generation(1), first)
 		require.True(t, s.hasQueue("fast.old"))
+	})
+}
+
+func TestMemoryShardKeepsItsSchedulesAndDoublesNoDueTime(t *testing.T) {
+	withMemoryQueue(t, threeNodes, func(t *testing.T, s *nodeSim, _ uint64) {
+		message, err := record.Append(nil, &record.Message{Body: []byte("job")})
+		require.NoError(t, err)
+		wanted := api.Schedule{Target: "fast.old", Name: "a", Timing: api.Timing{EveryMs: 1000}, Record: message}
+		r := s.inSession(1, func(h command.OpHeader) command.Command {
+			return &command.Schedule{OpHeader: h, Action: api.ScheduleCreate, Schedule: wanted}
+		})
+		require.Equal(t, api.CodeOK, r.Code, r.Detail)
+		time.Sleep(5 * time.Second) // the snapshots know nothing of ticks in this time
+
+		old, crashed := s.generation(1), time.Now()
+		s.crash(s.others(nil)...)
+		s.startAll(s.hostsOf(threeNodes...)...)
+		s.awaitRecovery(15*time.Second, 1, old)
+		var found *schedule.Schedule
+		s.leaderOf(1).Group(1).View(func(v *fsm.View) { found = fsm.SchedulesOf(v).Find("fast.old", "a") })
+		require.NotNil(t, found)
+		require.Equal(t, wanted, found.Schedule)
+		require.Zero(t, found.NextMs)
+		require.GreaterOrEqual(t, found.SinceMs, crashed.UnixMilli())
 	})
 }
