@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-func scheduleOf(t *testing.T, target, name string, m record.Message) api.Schedule {
+func scheduleOf(t testing.TB, target, name string, m record.Message) api.Schedule {
 	data, err := record.Append(nil, &m)
 	require.NoError(t, err)
 	return api.Schedule{Target: target, Name: name, Timing: api.Timing{EveryMs: 1000}, Record: data}
@@ -30,6 +30,17 @@ func (d *driver) act(user string, action api.ScheduleAction, x api.Schedule) api
 func (d *driver) tickOf(x api.Schedule, due, next int64) *command.ScheduleTick {
 	found := d.s.schedules.Find(x.Target, x.Name)
 	return &command.ScheduleTick{Ticks: []command.Tick{{ID: found.ID, Revision: found.Revision, DueMs: due, SinceMs: d.lease, NextMs: next}}}
+}
+
+// withSchedule returns a state with a schedule that has published a message, and whose next one was refused.
+func withSchedule(t testing.TB) *driver {
+	d, x := newDriver(t), scheduleOf(t, "q", "a", record.Message{Body: []byte("job")})
+	d.ok(&command.SetVersion{Version: command.VersionDoors})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{MaxMessages: 1}})
+	d.ok(&command.Schedule{OpHeader: d.op(), Action: api.ScheduleCreate, Schedule: x})
+	d.ok(d.tickOf(x, 1000, 2000))
+	d.do(d.tickOf(x, 2000, 3000))
+	return d
 }
 
 func TestScheduledMessagesShareAnEntryWithPublishedOnes(t *testing.T) {

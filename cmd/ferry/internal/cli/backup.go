@@ -36,8 +36,8 @@ func (a *app) backupCreate() *cobra.Command {
 		Use:   "create FILE",
 		Short: "Write a consistent copy of everything to a file",
 		Long: "Write a consistent copy of everything to a file, or with - to standard output: queues,\n" +
-			"topics, their settings, all messages and deduplication windows. It has every message that\n" +
-			"was confirmed before the command began. Of memory queues it has only the settings.\n\n" +
+			"topics, schedules, their settings, all messages and deduplication windows. It has every\n" +
+			"message that was confirmed before the command began. Of memory queues it has no messages.\n\n" +
 			"Clients can go on meanwhile. The command reads from a follower, and pauses while the cluster\n" +
 			"has other work. If the follower stops, the command ends with 4: try again. FILE appears only\n" +
 			"when it is complete and verified.\n\n" +
