@@ -27,6 +27,13 @@ type messageFlags struct {
 }
 
 func addMessage(c *cobra.Command) *messageFlags {
+	m := addTimelessMessage(c)
+	m.flags.StringVar(&m.deliverAt, "deliver-at", "", "earliest time of delivery, like 2027-01-31T08:00:00Z")
+	return m
+}
+
+// addTimelessMessage adds the flags that also fit a recurring message.
+func addTimelessMessage(c *cobra.Command) *messageFlags {
 	m := &messageFlags{flags: c.Flags()}
 	f := m.flags
 	f.StringArrayVar(&m.header, "header", nil, "header as name=value; may be repeated")
@@ -37,7 +44,6 @@ func addMessage(c *cobra.Command) *messageFlags {
 	f.StringVar(&m.tenant, "tenant", "", "tenant: in a fair queue tenants take turns")
 	f.DurationVar(&m.ttl, "ttl", 0, "time until the message expires; 0: the queue's setting")
 	f.DurationVar(&m.delay, "delay", 0, "time until the message can be delivered")
-	f.StringVar(&m.deliverAt, "deliver-at", "", "earliest time of delivery, like 2027-01-31T08:00:00Z")
 	f.StringVar(&m.dedupID, "dedup-id", "", "deduplication ID: a later message with the same ID is a duplicate")
 	f.StringVar(&m.subject, "subject", "", "subject that subscriptions of a topic filter by, like order.created")
 	return m

@@ -14,7 +14,7 @@ import (
 // stoppingShownMax is the number of queues of each kind that the error of checkOwners names.
 const stoppingShownMax = 50
 
-// stopping lists the subscriptions, dead-letter targets or bindings that would stop.
+// stopping lists the subscriptions, dead-letter targets, bindings or schedules that would stop.
 type stopping struct {
 	count int
 	lines strings.Builder
@@ -39,7 +39,7 @@ func (s *stopping) err(kind, effect, remedy string) error {
 		client.ErrInUse, api.Count(s.count, kind), effect, list, remedy)
 }
 
-// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets and bindings that a change of
+// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets, bindings and schedules that a change of
 // the users would stop. Session subscriptions do not count: they end with their sessions. A shard that
 // does not answer must not prevent a revocation.
 func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
@@ -76,15 +76,33 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 		}
 	}
 	ofBindings := checkBindingOwners(ctx, conn, next, owned, &unchecked)
+	ofSchedules := checkScheduleOwners(ctx, conn, next, &unchecked)
 	if len(unchecked) > 0 {
-		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets and bindings.", strings.Join(unchecked, ", "))
+		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets, bindings and schedules.", strings.Join(unchecked, ", "))
 	}
 	return errors.Join(
 		subscriptions.err("subscription", "and miss all new messages",
 			"subscribe again as another user (ferry topic subscribe TOPIC QUEUE --if-missing, with the same --filter and --required)"),
 		targets.err("dead-letter target", "and get no further letters",
 			"set it again as another user (ferry queue update QUEUE --dead-letter-to TARGET)"),
-		ofBindings)
+		ofBindings, ofSchedules)
+}
+
+// checkScheduleOwners is the part of checkOwners for schedules. It adds the shards that do not answer to unchecked.
+func checkScheduleOwners(ctx context.Context, conn *client.Conn, next *access.Rules, unchecked *[]string) error {
+	var schedules stopping
+	for s, err := range conn.Schedules().List(ctx, client.ScheduleFilter{}, client.MissingShards(unchecked)) {
+		if errors.Is(err, client.ErrUnsupported) { // before machine version 3
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if s.Owner != "" && !s.Stopped && !s.Paused && !next.MaySchedule(s.Owner, s.Target) {
+			schedules.add("%s to %s (owner %s)", s.Name, s.Target, s.Owner)
+		}
+	}
+	return schedules.err("schedule", "and publish no further messages", "resume it as another user (ferry cron resume NAME)")
 }
 
 // checkBindingOwners is the part of checkOwners for bindings and alternate exchanges. Bindings of owned

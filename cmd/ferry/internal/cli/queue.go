@@ -235,7 +235,7 @@ func (a *app) queueShow() *cobra.Command {
 func (a *app) queueDelete() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
-		Short: "Delete a queue and the messages in it",
+		Short: "Delete a queue, the messages in it and its schedules",
 	}
 	ifEmpty := c.Flags().Bool("if-empty", false, "refuse if it holds messages")
 	ifUnused := c.Flags().Bool("if-unused", false, "refuse if it has consumers")

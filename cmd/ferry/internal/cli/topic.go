@@ -60,7 +60,7 @@ func (a *app) topicCreate() *cobra.Command {
 func (a *app) topicDelete() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "delete NAME",
-		Short: "Delete a topic, its subscriptions and the messages in them",
+		Short: "Delete a topic, its schedules, its subscriptions and the messages in them",
 	}
 	ifUnused := c.Flags().Bool("if-unused", false, "refuse if it has subscriptions")
 	c.RunE = func(cmd *cobra.Command, args []string) error {

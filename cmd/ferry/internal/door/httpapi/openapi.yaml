@@ -327,6 +327,59 @@ paths:
       parameters: *binding_page
       responses: *bindings
 
+  /v1/schedules:
+    get:
+      operationId: list_schedules
+      summary: List the schedules of the queues and topics on which the user has a right
+      parameters:
+        - {name: target, in: query, schema: *text, description: Only those of this queue or topic.}
+        - {name: after, in: query, schema: {type: string, maxLength: 512}, description: The field next of the page before.}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1000}}
+      responses:
+        "200": {description: Ordered by target and name., content: {application/json: {schema: {$ref: "#/components/schemas/ScheduleList"}}}}
+        default: *error
+  /v1/schedules/{target}/{schedule}:
+    parameters: &schedule
+      - {name: target, in: path, required: true, schema: *string, description: A queue or topic.}
+      - {name: schedule, in: path, required: true, schema: *string}
+    put:
+      operationId: put_schedule
+      summary: Create a schedule, and become its owner
+      parameters:
+        - {name: replace, in: query, schema: *boolean, description: Replace one that exists with other times or another message.}
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ScheduleSettings"}}}}
+      responses: *created
+    get:
+      operationId: show_schedule
+      summary: Show a schedule with its next times
+      responses:
+        "200": {description: The schedule., content: {application/json: {schema: {$ref: "#/components/schemas/Schedule"}}}}
+        default: *error
+    delete:
+      operationId: delete_schedule
+      summary: Delete a schedule
+      responses: *done
+  /v1/schedules/{target}/{schedule}/pause:
+    parameters: *schedule
+    post:
+      operationId: pause_schedule
+      summary: Pause a schedule
+      responses: *done
+  /v1/schedules/{target}/{schedule}/resume:
+    parameters: *schedule
+    post:
+      operationId: resume_schedule
+      summary: Resume a paused or stopped schedule, and become its owner
+      responses: *done
+  /v1/schedules/{target}/{schedule}/run:
+    parameters: *schedule
+    post:
+      operationId: run_schedule
+      summary: Publish the message of a schedule now, and become its owner
+      responses:
+        "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
+        default: *error
+
   /v1/whoami:
     get:
       operationId: whoami
@@ -433,6 +486,27 @@ components:
           dedup_id: *text
           subject: *text
           reply_to: *text
+        delay_ms: *ten_years
+        ttl_ms: *ten_years
+        group: *text
+        tenant: *text
+        priority: *priority
+    ScheduleSettings:
+      type: object
+      additionalProperties: false
+      description: Either cron or every_ms, and the message.
+      properties:
+        cron: {<<: *text, description: "A cron expression with five fields, or a name such as @daily."}
+        zone: {<<: *text, description: "The time zone of cron, such as Europe/Berlin. The default is UTC."}
+        every_ms: {<<: *ten_years, minimum: 1000}
+        paused: *boolean
+        body: {type: string, description: A body that is UTF-8.}
+        body_base64: {type: string, format: byte, description: "Any other body, in place of body."}
+        header: {type: object, additionalProperties: *strings}
+        content_type: *text
+        correlation_id: *text
+        dedup_id: *text
+        subject: *text
         delay_ms: *ten_years
         ttl_ms: *ten_years
         group: *text
@@ -781,6 +855,38 @@ components:
         id: *string
         exchange: *string
         queues: {type: integer, description: The queues that got the message.}
+
+    Schedule:
+      type: object
+      required: [name, target, to_topic, paused, state, next, sent, missed, skipped]
+      properties:
+        name: *string
+        target: *string
+        to_topic: *boolean
+        cron: *string
+        zone: *string
+        every_ms: *integer
+        paused: *boolean
+        state: {type: string, enum: [running, paused, stopped, refused]}
+        problem: {type: string, description: Why it is stopped or refused.}
+        owner: *string
+        next: {type: array, items: *time, description: The next due times.}
+        last: {<<: *time, description: The due time of the last message.}
+        sent: *integer
+        missed: {<<: *integer, description: Due times for which a later message stood.}
+        skipped: {<<: *integer, description: "Messages that were dropped, or were duplicates."}
+        message: {$ref: "#/components/schemas/ScheduledMessage"}
+    ScheduledMessage:
+      type: object
+      description: Only for users with consume or manage on the target.
+      properties: *message
+    ScheduleList:
+      type: object
+      required: [schedules, more]
+      properties:
+        schedules: {type: array, items: {$ref: "#/components/schemas/Schedule"}}
+        more: *more
+        next: {type: string, description: The parameter after for the next page.}
 
     Explanation:
       type: object

@@ -145,7 +145,7 @@ func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 		"Failure": failure{}, "Outcome": outcome{}, "QueueList": queueList{}, "TopicList": topicList{},
 		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[view.Receipt]{},
 		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
-		"ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": view.Routed{}, "Identity": view.Identity{},
+		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": view.Routed{}, "Identity": view.Identity{},
 	} {
 		checkType(t, name, spec(t).at("components", "schemas", name), reflect.TypeOf(v))
 	}

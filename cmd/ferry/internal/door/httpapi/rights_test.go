@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -20,7 +21,7 @@ import (
 
 // rightsRow is a request with the rights that it needs. In all of its texts, $Q is a queue with a dead
 // letter and a message that is taken under the handle $H. $O is another queue, $T a topic, and $N a new name.
-// $T is also an exchange, to which it is bound itself, as is $O.
+// $T is also an exchange, to which it is bound itself, as is $O. $O has the schedule s.
 type rightsRow struct {
 	route, request, body string
 	needs                []string // such as "manage $Q"; "any" stands for each of the four rights
@@ -70,6 +71,14 @@ var rightsTable = []rightsRow{
 	{"unbind", "DELETE exchanges/$T/bindings?destination=$T&to_exchange=true", "", []string{"manage $T"}},
 	{"list_bindings", "GET exchanges/$T/bindings", "", []string{"any $T"}},
 	{"list_queue_bindings", "GET queues/$O/bindings", "", []string{"any $O"}},
+	{"list_schedules", "GET schedules", "", nil},
+	{"put_schedule", "PUT schedules/$O/new", `{"cron":"@yearly"}`, []string{"manage $O", "publish $O"}},
+	{"put_schedule", "PUT schedules/$O/s?replace=true", `{"cron":"@yearly"}`, []string{"manage $O", "publish $O"}},
+	{"show_schedule", "GET schedules/$O/s", "", []string{"any $O"}},
+	{"delete_schedule", "DELETE schedules/$O/s", "", []string{"manage $O"}},
+	{"pause_schedule", "POST schedules/$O/s/pause", "", []string{"manage $O"}},
+	{"resume_schedule", "POST schedules/$O/s/resume", "", []string{"manage $O", "publish $O"}},
+	{"run_schedule", "POST schedules/$O/s/run", "", []string{"manage $O", "publish $O"}},
 	{"whoami", "GET whoami", "", nil},
 	{"openapi", "GET openapi.json", "", nil},
 }
@@ -167,6 +176,8 @@ func newScene(c caller, prefix string) *scene {
 	require.NoError(c, err)
 	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".o"}))
 	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".t", ToExchange: true}))
+	_, err = conn.Schedules().Create(ctx, client.Schedule{Target: prefix + ".o", Name: "s", Every: 1000 * time.Hour})
+	require.NoError(c, err)
 	_, err = conn.PublishBatch(ctx, queue, make([]client.Message, 3))
 	require.NoError(c, err)
 	taken, err := conn.Take(ctx, queue, client.TakeOptions{Max: 2, Lease: client.MaxLease})
@@ -193,6 +204,10 @@ func (s *scene) state() string {
 	for e, err := range s.node.Conn.Exchanges(s.Context(), s.prefix+".") {
 		require.NoError(s, err)
 		fmt.Fprintln(&b, e)
+	}
+	for x, err := range s.node.Conn.Schedules().List(s.Context(), client.ScheduleFilter{Target: s.prefix + ".o"}) {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, x.Name, x.Cron, x.Paused, x.Owner, x.Sent)
 	}
 	return b.String()
 }

@@ -18,7 +18,7 @@ const prefix = "/v1/"
 type route struct {
 	name   string // in metrics, and the operationId of the OpenAPI description
 	method string
-	path   string // behind prefix; {queue}, {topic}, {exchange} and {handle} stand for one segment
+	path   string // behind prefix; a word in braces stands for one segment
 	params fields
 	body   body
 	serve  func(*call) error
@@ -80,6 +80,14 @@ var routes = []*route{
 	{"list_bindings", "GET", "exchanges/{exchange}/bindings", bindingListParams, body{}, listBindings},
 	{"list_queue_bindings", "GET", "queues/{queue}/bindings", bindingListParams, body{}, listBindings},
 
+	{"list_schedules", "GET", "schedules", scheduleListParams, body{}, listSchedules},
+	{"put_schedule", "PUT", "schedules/{target}/{schedule}", fields{replace}, scheduleBody, putSchedule},
+	{"show_schedule", "GET", "schedules/{target}/{schedule}", nil, body{}, showSchedule},
+	{"delete_schedule", "DELETE", "schedules/{target}/{schedule}", nil, body{}, changeSchedule(client.Schedules.Delete)},
+	{"pause_schedule", "POST", "schedules/{target}/{schedule}/pause", nil, body{}, changeSchedule(client.Schedules.Pause)},
+	{"resume_schedule", "POST", "schedules/{target}/{schedule}/resume", nil, body{}, changeSchedule(client.Schedules.Resume)},
+	{"run_schedule", "POST", "schedules/{target}/{schedule}/run", nil, body{}, runSchedule},
+
 	{"whoami", "GET", "whoami", nil, body{}, whoami},
 	{"openapi", "GET", "openapi.json", nil, body{}, describe},
 }
@@ -87,6 +95,7 @@ var routes = []*route{
 // names are the variable segments of a path.
 type names struct {
 	queue, topic, exchange string
+	target, schedule       string
 	handle                 client.Handle
 }
 
@@ -127,6 +136,10 @@ func (r *route) match(path string) (n names, ok bool) {
 			n.topic = got
 		case want == "{exchange}":
 			n.exchange = got
+		case want == "{target}":
+			n.target = got
+		case want == "{schedule}":
+			n.schedule = got
 		case want == "{handle}":
 			n.handle = client.Handle(got)
 		case want != got:
