@@ -132,6 +132,7 @@ func TestConsoleInABrowser(t *testing.T) {
 		require.NoError(t, conn.CreateQueue(ctx, "mails", client.QueueSettings{}))
 		publish(t, conn, "mails", 30, script)
 		b.waitFor("#findings", "mails delivers nothing, and has 30 messages")
+		b.do(chromedp.Click("#findings summary"))
 		b.waitFor("#findings", "ferry message browse mails")
 	})
 
@@ -283,7 +284,7 @@ func TestConsoleInABrowser(t *testing.T) {
 		}
 		b, lost := first.another(t), first.another(t)
 		b.open(follower, "")
-		b.waitFor("#charts", "Waiting messages")
+		b.waitFor("#charts", "Backlog")
 		before := b.eval("chartPoints()")
 		lost.open(leader, "")
 		require.NoError(t, leader.Kill())

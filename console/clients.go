@@ -1,20 +1,16 @@
 package console
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"iter"
-	"slices"
+	"net/http"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
 const (
-	clientsRead  = 10_000 // clients of which those with the oldest messages are searched
-	clientsShown = 100
-
 	// A consumer that holds a message for longer, and settles none, is marked.
 	stuckAfter = 10 * time.Second
 )
@@ -42,15 +38,29 @@ type clientRow struct {
 // clientList is the part of a page that lists consumers or connections. If they cannot be read,
 // for example from an older node, the rest of the page is still shown.
 type clientList struct {
-	Rows    []clientRow
-	All     int
-	More    bool     // there are more than clientsRead
+	list[clientRow]
 	Missing []string // why the list is incomplete
 }
 
-func consumersOf(ctx context.Context, conn *client.Conn, queue string) clientList {
+var clientTable = table.Layout[clientRow]{Default: "held-for", Columns: map[string]table.Column[clientRow]{
+	"name":       table.Text(func(r *clientRow) string { return r.Name }),
+	"user":       table.Text(func(r *clientRow) string { return r.User }),
+	"door":       table.Text(func(r *clientRow) string { return r.Door }),
+	"state":      table.Text(func(r *clientRow) string { return r.State }),
+	"address":    table.Text(func(r *clientRow) string { return r.Addr }),
+	"node":       table.Text(func(r *clientRow) string { return r.Node }),
+	"connection": table.Text(func(r *clientRow) string { return r.Connection }),
+	"held-for":   table.Number(func(r *clientRow) time.Duration { return r.Oldest }),
+	"leased":     table.Number(func(r *clientRow) int { return r.Held }),
+	"settled":    table.Number(func(r *clientRow) float32 { return r.Speed }),
+	"failed":     table.Number(func(r *clientRow) int { return r.Failed }),
+	"published":  table.Number(func(r *clientRow) float32 { return r.Published }),
+	"consumers":  table.Number(func(r *clientRow) int { return r.Consumers }),
+}}
+
+func consumersOf(r *http.Request, conn *client.Conn, queue string) clientList {
 	var missing []client.MissingNode
-	return listClients(conn.Consumers(ctx, queue, client.MissingNodes(&missing)), &missing, func(i client.ConsumerInfo) clientRow {
+	return listClients(r, conn.Consumers(r.Context(), queue, client.MissingNodes(&missing)), &missing, func(i client.ConsumerInfo) clientRow {
 		r := clientRow{
 			Key: fmt.Sprint(i.ID), Connection: i.Connection, Name: i.Name, Addr: i.Addr, Node: i.Node,
 			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
@@ -69,9 +79,9 @@ func consumersOf(ctx context.Context, conn *client.Conn, queue string) clientLis
 	})
 }
 
-func connectionsOf(ctx context.Context, conn *client.Conn) clientList {
+func connectionsOf(r *http.Request, conn *client.Conn) clientList {
 	var missing []client.MissingNode
-	return listClients(conn.Connections(ctx, client.MissingNodes(&missing)), &missing, func(i client.ConnectionInfo) clientRow {
+	return listClients(r, conn.Connections(r.Context(), client.MissingNodes(&missing)), &missing, func(i client.ConnectionInfo) clientRow {
 		r := clientRow{
 			Key: i.ID, Connection: i.ID, Name: i.Name, User: i.User, Door: i.Door, Addr: i.Addr, Node: i.Node, Consumers: i.Consumers,
 			Held: i.Held, Oldest: heldFor(i.HeldSince), Speed: float32(i.Speed), Failed: i.Failed,
@@ -100,24 +110,17 @@ func heldFor(since time.Time) time.Duration {
 	return max(time.Millisecond, time.Since(since)) // the clocks of nodes differ
 }
 
-// listClients returns the clients that have held a message longest.
-func listClients[T any](all iter.Seq2[T, error], missing *[]client.MissingNode, row func(T) clientRow) (l clientList) {
-	for i, err := range all {
-		if err != nil {
-			l.Missing = append(l.Missing, shown(err.Error()))
-			break
-		}
-		if l.All == clientsRead {
-			l.More = true
-			break
-		}
-		l.Rows = append(l.Rows, row(i))
-		l.All++
+// listClients returns a page of clients, by default those that have held a message longest.
+func listClients[T any](r *http.Request, all iter.Seq2[T, error], missing *[]client.MissingNode, row func(T) clientRow) (l clientList) {
+	rows, more, err := collect(all, row)
+	if err != nil {
+		l.Missing = append(l.Missing, shown(err.Error()))
 	}
 	for _, m := range *missing {
 		l.Missing = append(l.Missing, shown(m.Text))
 	}
-	slices.SortStableFunc(l.Rows, func(a, b clientRow) int { return cmp.Compare(b.Oldest, a.Oldest) })
-	l.Rows = l.Rows[:min(len(l.Rows), clientsShown)]
+	if l.list, err = arrange(r, clientTable, rows, more); err != nil {
+		l.Missing = append(l.Missing, shown(err.Error()))
+	}
 	return l
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
 // pageOf returns the text of a page with the data.
@@ -22,7 +24,7 @@ func pageOf(t *testing.T, name string, data any) string {
 func TestPagesSurviveAnOlderNode(t *testing.T) {
 	var fails iter.Seq2[int, error] = func(yield func(int, error) bool) { yield(0, client.ErrUnsupported) }
 	missing := []client.MissingNode{{Node: "n3", Text: "node n3 runs an \x1b older build", Old: true}}
-	l := listClients(fails, &missing, func(int) clientRow { return clientRow{} })
+	l := listClients(plainRequest, fails, &missing, func(int) clientRow { return clientRow{} })
 	require.Equal(t, []string{client.ErrUnsupported.Error(), `node n3 runs an \x1b older build`}, l.Missing)
 	require.Empty(t, l.Rows)
 
@@ -39,18 +41,18 @@ func TestClientsWithTheOldestMessageAreShown(t *testing.T) {
 		for i := 0; yield(i, nil); i++ {
 		}
 	}
-	l := listClients(many, new([]client.MissingNode), func(i int) clientRow { return clientRow{Held: 1, Oldest: time.Duration(i)} })
+	l := listClients(plainRequest, many, new([]client.MissingNode), func(i int) clientRow { return clientRow{Held: 1, Oldest: time.Duration(i)} })
 	require.True(t, l.More)
-	require.Equal(t, clientsRead, l.All)
-	require.Len(t, l.Rows, clientsShown)
-	require.Equal(t, time.Duration(clientsRead-1), l.Rows[0].Oldest)
+	require.Equal(t, listMax, l.All)
+	require.Len(t, l.Rows, table.PageRows)
+	require.Equal(t, time.Duration(listMax-1), l.Rows[0].Oldest)
 }
 
 func TestPagesShowTheUsersOfDoors(t *testing.T) {
 	q := client.QueueInfo{Name: "orders", Ready: 1, Polled: true}
-	state, _ := stateOf(&q, 0)
-	require.Equal(t, "works", state)
+	require.Equal(t, status.Works, status.Queue{QueueInfo: &q}.State())
 	require.Contains(t, pageOf(t, "queue", queueData{QueueInfo: q}), "Programs poll this queue")
-	page := pageOf(t, "cluster", clusterData{Clients: clientList{Rows: []clientRow{{User: "ann", Door: "sqs", Addr: "192.0.2.7"}}}})
-	require.Contains(t, page, "<td>ann</td><td>sqs</td><td>192.0.2.7</td>")
+	var d clusterData
+	d.Clients.Rows = []clientRow{{User: "ann", Door: "sqs", Addr: "192.0.2.7"}}
+	require.Regexp(t, "<td>ann</td><td>sqs</td>.*192.0.2.7", pageOf(t, "cluster", d))
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -17,7 +18,7 @@ func closeConnection(t *task) (outcome, error) {
 }
 
 func askLeader(t *task) (*form.Form, error) {
-	state, err := clusterOf(t.ctx, t.conn)
+	state, err := status.ClusterOf(t.ctx, t.conn)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +33,7 @@ func askLeader(t *task) (*form.Form, error) {
 		}
 		f.Add(form.Field{Name: "shard", Label: "Of the shard", Kind: form.Choice, Choices: form.Options(shards...)})
 	} else {
-		for _, m := range state.members() {
+		for _, m := range state.Members() {
 			if m.Voter && m.Healthy && !m.Leader {
 				nodes = append(nodes, m.Node)
 			}

@@ -20,33 +20,6 @@ const (
 	samplesShown = 3      // dead letters of each group
 )
 
-type deadData struct {
-	Queues  []deadRow
-	SeesAll bool
-}
-
-type deadRow struct {
-	Name     string // of the dead-letter queue
-	Path     string
-	Messages uint64
-	Oldest   time.Time
-}
-
-func (c *caller) dead(r *http.Request) (view, error) {
-	s, err := c.sampler.await(r.Context())
-	if err != nil {
-		return view{}, err
-	}
-	d := deadData{SeesAll: s.seesAll}
-	for i := range s.queues {
-		if q := &s.queues[i]; q.DeadLetter == "" && backlog(q) > 0 {
-			d.Queues = append(d.Queues, deadRow{q.Name, Path + "dead/" + pathOf(q.Name), backlog(q), q.OldestReady})
-		}
-	}
-	slices.SortStableFunc(d.Queues, func(a, b deadRow) int { return cmp.Compare(b.Messages, a.Messages) })
-	return view{Page: "dead", Title: "Dead letters", Live: true, Data: d}, nil
-}
-
 type deadLettersData struct {
 	Queue   string
 	Errors  []*deadError

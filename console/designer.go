@@ -135,14 +135,5 @@ func (d *designData) fill(s *design.Setup) {
 	for _, o := range design.Options(s.Settings) {
 		d.Settings = append(d.Settings, setting{"--" + o.Flag + " " + o.Value, s.ReasonFor(o.Flag)})
 	}
-	var points []point
-	for _, p := range d.Forecast.Backlog.Points {
-		points = append(points, point{backlog: float32(p.Messages)})
-	}
-	end := "0"
-	if n := len(d.Forecast.Backlog.Points); n > 0 {
-		end = design.About(d.Forecast.Backlog.Points[n-1].At)
-	}
-	d.Chart = chart("Backlog after the beginning of an outage", "0", end, points,
-		func(v float32) string { return count(int(v)) }, line{"", "backlog", pointBacklog})
+	d.Chart = forecastChart(&d.Forecast)
 }

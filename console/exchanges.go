@@ -2,17 +2,15 @@ package console
 
 import (
 	"context"
+	"errors"
 	"net/http"
+	"strconv"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
 // The pages of exchanges, and the bindings on the page of a queue.
-
-const (
-	exchangesMax = 1000 // of a list
-	bindingsMax  = 1000 // of a table
-)
 
 type exchangeRow struct {
 	client.ExchangeInfo
@@ -20,11 +18,17 @@ type exchangeRow struct {
 }
 
 type exchangesData struct {
+	list[exchangeRow]
 	Prefix string
-	Rows   []exchangeRow
 	Lacks  []string // shards that did not answer
-	More   bool
 }
+
+var exchangeTable = table.Layout[exchangeRow]{Default: "name", Columns: map[string]table.Column[exchangeRow]{
+	"name":      table.Text(func(e *exchangeRow) string { return e.Name }),
+	"type":      table.Text(func(e *exchangeRow) string { return e.Type.String() }),
+	"bindings":  table.Number(func(e *exchangeRow) int { return e.Bindings }),
+	"alternate": table.Text(func(e *exchangeRow) string { return e.Alternate }),
+}}
 
 func exchangesPage(c *caller, r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
@@ -32,16 +36,13 @@ func exchangesPage(c *caller, r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d := exchangesData{Prefix: r.URL.Query().Get("prefix")}
-	for e, err := range conn.Exchanges(r.Context(), d.Prefix, client.MissingShards(&d.Lacks)) {
-		if err != nil {
-			return view{}, err
-		}
-		if d.More = len(d.Rows) == exchangesMax; d.More {
-			break
-		}
-		d.Rows = append(d.Rows, exchangeRow{e, originalName(e.Name, e.Labels)})
+	rows, more, err := collect(conn.Exchanges(r.Context(), d.Prefix, client.MissingShards(&d.Lacks)), func(e client.ExchangeInfo) exchangeRow {
+		return exchangeRow{e, originalName(e.Name, e.Labels)}
+	})
+	if err == nil {
+		d.list, err = arrange(r, exchangeTable, rows, more)
 	}
-	return view{Page: "exchanges", Title: "Exchanges", Live: true, Offers: c.offers(nil, "exchange-create"), Data: d}, nil
+	return view{Page: "exchanges", Title: "Exchanges", Live: true, Offers: c.offers(nil, "exchange-create"), Data: d}, err
 }
 
 type exchangeData struct {
@@ -61,17 +62,16 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 	}
 	d := exchangeData{
 		exchangeRow: exchangeRow{e, originalName(name, e.Labels)},
-		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).withOffers(c),
-		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).withOffers(c),
+		From:        bindingsOf(r.Context(), c, client.BindingFilter{Source: name}).page(r, c, "out-"),
+		To:          bindingsOf(r.Context(), c, client.BindingFilter{Destination: name, ToExchange: true}).page(r, c, "in-"),
 	}
 	return view{Page: "exchange", Title: shown(name), Live: true, Offers: exchangeOffers(c, &e), Data: d}, nil
 }
 
 // bindingList is a table of bindings.
 type bindingList struct {
-	Rows    []bindingRow
-	More    bool
-	Failure string // why it is incomplete
+	list[bindingRow]
+	Failure error // why it is incomplete
 }
 
 type bindingRow struct {
@@ -79,33 +79,34 @@ type bindingRow struct {
 	Offers []offer
 }
 
-// withOffers returns the list with a button in each row.
-func (list bindingList) withOffers(c *caller) bindingList {
-	for i := range list.Rows {
-		list.Rows[i].Offers = c.offers(bindingValues(&list.Rows[i].Binding), "unbind")
-	}
-	return list
+var bindingColumns = map[string]table.Column[bindingRow]{
+	"source":      table.Text(func(b *bindingRow) string { return b.Source }),
+	"destination": table.Text(func(b *bindingRow) string { return b.Destination }),
+	"key":         table.Text(func(b *bindingRow) string { return b.Key }),
+	"arguments":   table.Text(func(b *bindingRow) string { return b.Arguments.String() }),
+	"state":       table.Text(func(b *bindingRow) string { return strconv.FormatBool(!b.Stopped) }), // "stopped" before "works"
 }
 
-func bindingsOf(ctx context.Context, c *caller, f client.BindingFilter) (list bindingList) {
-	for b, err := range c.conn.Bindings(ctx, f) {
-		if err != nil {
-			list.Failure = err.Error()
-			break
-		}
-		if list.More = len(list.Rows) == bindingsMax; list.More {
-			break
-		}
-		list.Rows = append(list.Rows, bindingRow{BindingInfo: b})
+// bindingsOf returns all bindings that match.
+func bindingsOf(ctx context.Context, c *caller, f client.BindingFilter) (l bindingList) {
+	l.Rows, l.More, l.Failure = collect(c.conn.Bindings(ctx, f), func(b client.BindingInfo) bindingRow { return bindingRow{BindingInfo: b} })
+	return l
+}
+
+// page returns the bindings that a request asks for, each with a button. prefix is that of table.Layout.
+func (l bindingList) page(r *http.Request, c *caller, prefix string) bindingList {
+	page, err := arrange(r, table.Layout[bindingRow]{Prefix: prefix, Columns: bindingColumns}, l.Rows, l.More)
+	for i := range page.Rows {
+		page.Rows[i].Offers = c.offers(bindingValues(&page.Rows[i].Binding), "unbind")
 	}
-	return list
+	return bindingList{page, errors.Join(l.Failure, err)}
 }
 
 // hasVersion3 reports whether the cluster has exchanges and schedules. Pages do not ask an older one for
 // them, because the client would wait for their machine version.
 func hasVersion3(ctx context.Context, c *caller) bool {
 	s, err := c.sampler.await(ctx)
-	return err == nil && len(s.cluster.Groups) > 0 && s.cluster.Groups[0].MachineVersion >= 3
+	return err == nil && s.cluster.HasVersion3()
 }
 
 // queueBindings returns the bindings to a queue.

@@ -18,13 +18,14 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 const (
 	messagesPerPage = 50
-	searchMax       = 5000            // messages whose text is searched for a page
-	searchTime      = 3 * time.Second // for which it is searched
+	searchMax       = 5000            // messages that are searched or sorted for a page
+	searchTime      = 3 * time.Second // for which they are read
 	previewBytes    = 120
 	bodyShownMax    = 64 << 10
 )
@@ -37,13 +38,13 @@ func inputf(format string, args ...any) error {
 }
 
 type messagesData struct {
+	list[messageRow]
 	Queue   string
 	Path    string
 	Filter  url.Values
 	States  []string
-	Rows    []messageRow
 	Looked  int    // messages whose text was searched
-	After   string // address of the next page
+	Further string // address of the messages behind those
 	Hidden  bool
 	Offers  []offer // for the selected messages
 	Mistake string  // in Filter
@@ -55,6 +56,16 @@ type messageRow struct {
 	Preview string
 	Error   string
 }
+
+var messageTable = table.Layout[messageRow]{Columns: map[string]table.Column[messageRow]{
+	"id":        table.Number(func(m *messageRow) uint64 { return m.Place }),
+	"state":     table.Text(func(m *messageRow) string { return m.State.String() }),
+	"body":      table.Text(func(m *messageRow) string { return m.Preview }),
+	"bytes":     table.Number(func(m *messageRow) int { return m.Bytes }),
+	"failures":  table.Number(func(m *messageRow) int { return m.Failures }),
+	"published": table.Number(func(m *messageRow) int64 { return m.EnqueuedAt.UnixMilli() }),
+	"error":     table.Text(func(m *messageRow) string { return m.Error }),
+}}
 
 func states() []string {
 	var all []string
@@ -107,20 +118,27 @@ func (c *caller) messages(r *http.Request) (view, error) {
 	if err != nil {
 		return v.withMistake(&d.Mistake, err)
 	}
-	last, began := uint64(0), time.Now()
+	var rows []messageRow
+	last, began, sorted := uint64(0), time.Now(), values.Has("sort") // a sorted list needs more messages than one page
 	for m, err := range browse(r.Context(), conn, queue, f, !d.Hidden) {
 		if err != nil {
 			return v.withMistake(&d.Mistake, err)
 		}
-		if len(d.Rows) == messagesPerPage || len(text) > 0 && (d.Looked == searchMax || time.Since(began) > searchTime) {
+		if !sorted && len(rows) == messagesPerPage || (sorted || len(text) > 0) && (d.Looked == searchMax || time.Since(began) > searchTime) {
 			values.Set("after", strconv.FormatUint(last, 10))
-			d.After = d.Path + "/messages?" + values.Encode()
+			values.Del("from")
+			d.Further = d.Path + "/messages?" + values.Encode()
 			break
 		}
 		last = m.Place
 		if d.Looked++; len(text) == 0 || m.Message != nil && bytes.Contains(m.Message.Body, text) {
-			d.Rows = append(d.Rows, rowOf(queue, m))
+			row := rowOf(queue, m)
+			row.Message = nil // thousands of bodies would fill the memory
+			rows = append(rows, row)
 		}
+	}
+	if d.list, err = arrange(r, messageTable, rows, false); err != nil {
+		return v.withMistake(&d.Mistake, err)
 	}
 	return v, nil
 }

@@ -1,51 +1,22 @@
 package console
 
 import (
-	"cmp"
-	"fmt"
-	"html/template"
 	"net/http"
-	"slices"
 	"time"
 
-	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 )
 
-func pointIn(p point) float32      { return p.in }
-func pointOut(p point) float32     { return p.out }
-func pointBacklog(p point) float32 { return p.backlog }
-func pointAge(p point) float32     { return p.age }
-
-func charts(recent, hour []point) (all []template.HTML) {
-	ofCount := func(v float32) string { return count(int(v)) }
-	ofAge := func(v float32) string { return design.About(time.Duration(v * float32(time.Second))) }
-	if len(hour)*perMinute <= len(recent)+perMinute {
-		hour = nil // it shows nothing that recent does not show
-	}
-	for _, points := range [][]point{recent, hour} {
-		if len(points) < 2 {
-			continue
-		}
-		span := agoText(timeOf(points))
-		all = append(all,
-			chart("Messages a second", span, present, points, rateText, line{"published", "in", pointIn}, line{"acked", "out", pointOut}),
-			chart("Waiting messages", span, present, points, ofCount, line{"", "backlog", pointBacklog}),
-			chart("Oldest ready message", span, present, points, ofAge, line{"", "age", pointAge}))
-	}
-	return all
-}
+const overviewQueues = 8
 
 type overviewData struct {
-	Findings []finding
-	SeesAll  bool // the user may look at every queue
-	Charts   []template.HTML
-	Backlog  uint64
-	In, Out  float32
-	Queues   int
-	Dead     uint64
-	Nodes    string
-	Busiest  []queueRow
+	totals
+	Answering, Nodes int
+	Charts           chartSet
+	Findings         []finding.Finding
+	SeesAll          bool // the user may look at every queue
+	Queues           list[queueRow]
 }
 
 func (c *caller) overview(r *http.Request) (view, error) {
@@ -53,13 +24,16 @@ func (c *caller) overview(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	findings := append(c.sampler.outages.findings(s.cluster.members(), time.Now()), s.findings...)
-	slices.SortStableFunc(findings, func(a, b finding) int { return cmp.Compare(a.Level, b.Level) })
-	d := overviewData{Findings: findings, SeesAll: s.seesAll, In: s.total.in, Out: s.total.out, Backlog: s.backlog, Dead: s.dead}
-	members := s.cluster.members()
-	d.Nodes = fmt.Sprintf("%d of %d", answering(members), len(members))
-	d.Charts = charts(c.sampler.history(""))
-	queues := s.sortedBy("busiest", func(q *client.QueueInfo, p point) float64 { return float64(p.in+p.out) + float64(backlog(q)) })
-	d.Queues, d.Busiest = len(queues), c.rows(r.Context(), s, queues[:min(8, len(queues))])
+	members := s.cluster.Members()
+	d := overviewData{totals: s.totals, SeesAll: s.seesAll, Answering: status.Answering(members), Nodes: len(members)}
+	d.Findings = finding.Rank(append(c.sampler.outages.Findings(members, time.Now()), s.findings...))
+	if d.Charts, err = chartsOf(r, c.sampler, ""); err != nil {
+		return view{}, err
+	}
+	if d.Queues, err = arrange(r, queueTable("busiest"), queueRows(s, ""), false); err != nil {
+		return view{}, err
+	}
+	d.Queues.Rows = d.Queues.Rows[:min(overviewQueues, len(d.Queues.Rows))]
+	complete(r.Context(), c, d.Queues.Rows)
 	return view{Page: "overview", Title: "Overview", Live: true, Data: d}, nil
 }

@@ -1,21 +1,20 @@
 package console
 
 import (
-	"html/template"
 	"net/http"
 	"net/url"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 type queueData struct {
 	client.QueueInfo
-	Backlog   uint64
-	State     string
-	Class     string
+	Waiting   uint64
+	State     status.State
 	Reasons   []client.Reasoned
-	Charts    []template.HTML
+	Charts    chartSet
 	Settings  []setting
 	Schedules int
 	Bind      []offer
@@ -35,12 +34,15 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	d := queueData{QueueInfo: q, Backlog: backlog(&q), Settings: settingsOf(q.Settings), Schedules: countSchedules(r.Context(), c, name)}
-	d.State, d.Class = stateOf(&q, q.Consumers-q.ConsumersDetached)
-	if d.Charts = charts(c.sampler.history(name)); q.DeadLetter != "" {
+	d := queueData{QueueInfo: q, Settings: settingsOf(q.Settings), Schedules: countSchedules(r.Context(), c, name)}
+	d.State, d.Waiting = status.Queue{QueueInfo: &q}.State(), status.Queue{QueueInfo: &q}.Waiting()
+	if d.Charts, err = chartsOf(r, c.sampler, name); err != nil {
+		return view{}, err
+	}
+	if q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
 	}
-	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q).withOffers(c)
+	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && hasVersion3(r.Context(), c) && c.may(access.Manage, name) {
 		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
 	}
@@ -50,7 +52,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		if err != nil {
 			return view{}, err
 		}
-		d.Reasons, d.Clients = e.Reasons, consumersOf(r.Context(), conn, name)
+		d.Reasons, d.Clients = e.Reasons, consumersOf(r, conn, name)
 	}
 	return view{Page: "queue", Title: shown(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

@@ -3,17 +3,19 @@ package console
 import (
 	"bytes"
 	"html"
+	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 )
 
 // threeNodes returns the state that n1 reports. Each node is + (healthy), ~ (connected, but
 // unhealthy) or - (not connected).
-func threeNodes(leader, nodes string) clusterState {
+func threeNodes(leader, nodes string) status.Cluster {
 	g := client.GroupInfo{Leader: leader}
 	for i, name := range []string{"n1", "n2", "n3"} {
 		m := client.MemberInfo{Node: name, ServerID: name + "-0a", Voter: true, Healthy: nodes[i] == '+'}
@@ -22,8 +24,10 @@ func threeNodes(leader, nodes string) clusterState {
 		}
 		g.Members = append(g.Members, m)
 	}
-	return clusterState{ClusterInfo: client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{g}}, Confirmed: leader != ""}
+	return status.Cluster{ClusterInfo: client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{g}}, Confirmed: leader != ""}
 }
+
+var plainRequest = httptest.NewRequest("GET", Path, nil)
 
 func render(t *testing.T, v view) string {
 	t.Helper()
@@ -32,8 +36,10 @@ func render(t *testing.T, v view) string {
 	return html.UnescapeString(b.String())
 }
 
-func clusterPage(t *testing.T, c clusterState) string {
-	return render(t, view{Page: "cluster", Data: clusterData{clusterState: c, Findings: clusterFindings(c)}})
+func clusterPage(t *testing.T, c status.Cluster) string {
+	d, err := clusterDataOf(plainRequest, c)
+	require.NoError(t, err)
+	return render(t, view{Page: "cluster", Data: d})
 }
 
 func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
@@ -42,7 +48,7 @@ func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	unfit := threeNodes("n1", "++~")
 	unfit.Groups[0].Members[2].Unfit = "its log is ahead"
 	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
-	for want, c := range map[string]clusterState{
+	for want, c := range map[string]status.Cluster{
 		"Node n1 is connected, but not in step": threeNodes("n1", "~~~"),
 		"its log is ahead":                      unfit,
 		"3 of 3 voters answer":                  threeNodes("", "~++"),
@@ -57,14 +63,6 @@ func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	page := clusterPage(t, threeNodes("n1", "++-"))
 	require.Contains(t, page, "ferry cluster remove n3-0a")
 	require.Contains(t, page, "removes the node permanently")
-}
-
-func TestRemediesOfQueuesDestroyNothing(t *testing.T) {
-	for kind, advise := range remedies {
-		_, command := advise("--force", &client.Reasoned{Name: "a b"})
-		require.Empty(t, command.Loss(), kind)
-		require.Contains(t, command.String(), " -- --force", kind)
-	}
 }
 
 func TestCommandsOfButtonsSayWhatTheyDestroy(t *testing.T) {

@@ -3,11 +3,16 @@ package console
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
+	"github.com/ferrymq/ferrymq/console/internal/history"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -26,31 +31,53 @@ type sampler struct {
 	o       *Options
 	user    string
 	tried   chan struct{} // closed after the first attempt to read
-	outages outages
+	outages finding.Outages
+	finder  finding.Finder // only run uses it
 
 	mu     sync.Mutex
 	conn   *client.Conn // nil until it is connected
 	err    error        // of the last attempt to connect or to read
 	now    *sample      // nil before the first one
-	total  series
+	total  history.Series
 	queues map[string]*series // of the queues that were used last
 }
 
-// sample is the state at one time. Only sorted changes after it was read.
+// series is the history of a queue.
+type series struct {
+	history.Series
+	queueID uint64
+	shard   string
+	used    time.Time // when a message was last published or acked
+}
+
+// sample is the state at one time. It does not change after it was read.
 type sample struct {
 	at       time.Time
-	took     time.Duration      // to list the queues
-	queues   []client.QueueInfo // by name
-	missing  []string           // shards that did not answer
-	cluster  clusterState
-	may      rights // of its user; nil: all
-	seesAll  bool   // its user may look at every queue
-	findings []finding
-	rates    map[string]point
-	total    point
-	backlog  uint64   // messages of all queues
-	dead     uint64   // messages of all dead-letter queues
-	sorted   sync.Map // results of sortedBy
+	took     time.Duration  // to list the queues
+	queues   []status.Queue // by name, with the dead-letter queues
+	missing  []string       // shards that did not answer
+	cluster  status.Cluster
+	may      rights            // of its user; nil: all
+	seesAll  bool              // its user may look at every queue
+	findings []finding.Finding // ranked
+	totals   totals
+}
+
+// totals are the sums of all queues. The messages of dead-letter queues count only in Dead.
+type totals struct {
+	Ready, Leased, Waiting, Dead uint64
+	Consumers                    int
+	In, Out                      float32
+	Age                          time.Duration // the highest
+}
+
+func (t *totals) add(q status.Queue) {
+	if q.IsDeadLetters() {
+		t.Dead += q.Backlog()
+		return
+	}
+	t.Ready, t.Leased, t.Waiting = t.Ready+q.Ready, t.Leased+q.Leased, t.Waiting+q.Waiting()
+	t.Consumers, t.In, t.Out, t.Age = t.Consumers+q.Connected(), t.In+q.In, t.Out+q.Out, max(t.Age, q.Age)
 }
 
 // upToDate reports whether a shard had answered, and the node had caught up with it. If not, queues may
@@ -96,7 +123,7 @@ func (s *sampler) run(ctx context.Context) {
 func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried func()) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watching.Go(func() { s.outages.watch(ctx, conn) })
+	watching.Go(func() { s.outages.Watch(ctx, conn) })
 	for {
 		began := time.Now()
 		next, err := s.read(ctx, conn)
@@ -134,7 +161,7 @@ func (s *sampler) old() string {
 	if s.now == nil || s.err == nil || time.Since(s.now.at) < 2*sampleEvery {
 		return ""
 	}
-	return "These values are from " + agoText(time.Since(s.now.at)) + ", because the node does not answer: " + shown(s.err.Error())
+	return "These values are from " + words.Ago(time.Since(s.now.at)) + ", because the node does not answer: " + shown(s.err.Error())
 }
 
 // await returns the last sample. It waits for the first one.
@@ -168,45 +195,53 @@ func (s *sampler) nodes() (connected, leader string, sharded bool) {
 	return connected, s.now.cluster.Groups[0].Leader, false
 }
 
-// history returns copies of the series of a queue, or of all queues together for "".
-func (s *sampler) history(queue string) (recent, hour []point) {
+// history returns the points of a queue in a range, or of all queues together for "", and the last sample.
+func (s *sampler) history(queue string, r history.Range) (points []history.Point, last history.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	x := &s.total
-	if queue != "" {
-		if x = s.queues[queue]; x == nil {
-			return nil, nil
-		}
+	if queue == "" {
+		return s.total.Points(r), s.total.Last()
 	}
-	return slices.Clone(x.recent), slices.Clone(x.hour)
+	if x := s.queues[queue]; x != nil {
+		return x.Points(r), x.Last()
+	}
+	return nil, history.Point{}
+}
+
+// grown returns by how many messages the backlog of a queue has grown in the last minutes.
+func (s *sampler) grown(queue string) float32 {
+	points, last := s.history(queue, history.Recent)
+	if len(points) == 0 {
+		return 0
+	}
+	return last.Backlog - points[0].Backlog
 }
 
 func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	next := &sample{at: time.Now(), may: s.o.rightsOf(s.user), rates: map[string]point{}}
+	next := &sample{at: time.Now(), may: s.o.rightsOf(s.user)}
 	last := s.now // only this goroutine changes it
-	if last != nil {
-		next.queues = make([]client.QueueInfo, 0, len(last.queues)+len(last.queues)/16)
-	}
 	for q, err := range conn.Queues(ctx, "", client.Stale(), client.MissingShards(&next.missing)) {
 		if err != nil {
 			return nil, err
 		}
-		next.queues = append(next.queues, q)
+		next.queues = append(next.queues, status.Queue{QueueInfo: &q})
 	}
 	if len(next.missing) == 0 { // otherwise most of the time was spent waiting
 		next.took = time.Since(next.at)
 	}
 	var err error
-	if next.cluster, err = clusterOf(ctx, conn); err != nil {
+	if next.cluster, err = status.ClusterOf(ctx, conn); err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	s.add(last, next)
 	s.mu.Unlock()
 	next.seesAll = s.seesAll(ctx, conn, last)
-	next.findings = find(ctx, conn, next, s.changesOf)
+	found := s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
+		MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
+	next.findings = finding.Rank(found)
 	return next, nil
 }
 
@@ -226,78 +261,60 @@ func (s *sampler) seesAll(ctx context.Context, conn *client.Conn, last *sample) 
 	return true
 }
 
-// add calculates the rates since the last sample. The caller holds s.mu.
+// add calculates the rates since the last sample, and continues the histories. The caller holds s.mu.
 func (s *sampler) add(last, next *sample) {
-	var before []client.QueueInfo
-	var seconds float32
+	var earlier []status.Queue
 	if last != nil {
-		seconds = float32(next.at.Sub(last.at).Seconds())
-		before = last.queues
+		earlier = last.queues
 	}
 	full := false // no further queue can get a history
 	seen := make(map[string]bool, len(s.queues))
 	for i := range next.queues {
 		q := &next.queues[i]
-		for len(before) > 0 && before[0].Name < q.Name {
-			before = before[1:]
+		for len(earlier) > 0 && earlier[0].Name < q.Name {
+			earlier = earlier[1:]
 		}
-		var b *client.QueueInfo
-		if len(before) > 0 && before[0].Name == q.Name {
-			b = &before[0]
+		var before *client.QueueInfo
+		if len(earlier) > 0 && earlier[0].Name == q.Name {
+			before = earlier[0].QueueInfo
 		} else if last.couldSee(q.Name) && last.upToDate(q.Shard) { // the queue is new
-			b = &client.QueueInfo{Incarnation: q.Incarnation}
+			before = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
-		p := point{backlog: float32(backlog(q)), dead: q.Dead}
 		if !q.OldestReady.IsZero() {
-			p.age = float32(max(0, next.at.Sub(q.OldestReady).Seconds()))
+			q.Age = max(0, next.at.Sub(q.OldestReady))
 		}
-		if b != nil && b.Incarnation == q.Incarnation && seconds > 0 {
-			p.in, p.out = float32(less(q.Published, b.Published))/seconds, float32(less(q.Acked, b.Acked))/seconds
+		if before != nil && before.Incarnation == q.Incarnation && next.at.After(last.at) {
+			seconds := float32(next.at.Sub(last.at).Seconds())
+			q.In, q.Out = float32(less(q.Published, before.Published))/seconds, float32(less(q.Acked, before.Acked))/seconds
 		}
-		if q.DeadLetter != "" { // a dead-letter queue has the same messages once more
-			next.total.in, next.total.out = next.total.in+p.in, next.total.out+p.out
-			next.total.backlog += p.backlog
-			next.total.age = max(next.total.age, p.age)
-			next.backlog += backlog(q)
-		} else {
-			next.dead += backlog(q)
-		}
-		if p.in+p.out > 0 {
-			next.rates[q.Name] = p
-		}
+		next.totals.add(*q)
+		s.finder.Note(q.QueueInfo, before, next.at)
 		x := s.queues[q.Name]
 		if x == nil || x.queueID != q.Incarnation {
-			if p.in+p.out+p.backlog == 0 || full {
+			if q.In+q.Out == 0 && q.Backlog() == 0 || full {
 				continue
 			}
 			if full = !s.room(next); full {
 				continue
 			}
-			x = &series{queueID: q.Incarnation}
-			if b != nil {
-				x.add(point{dead: b.Dead}, last.at)
-			} else if last.couldSee(q.Name) {
-				x.add(point{}, last.at)
+			x = &series{queueID: q.Incarnation, used: next.at}
+			if last.couldSee(q.Name) {
+				x.Add(history.Point{}, last.at)
 			}
 			s.queues[q.Name] = x
 		}
-		seen[q.Name], x.shard = true, q.Shard
-		x.add(p, next.at)
-	}
-	for name, x := range s.queues {
-		if !seen[name] && !slices.Contains(next.missing, x.shard) {
-			delete(s.queues, name)
+		if seen[q.Name], x.shard = true, q.Shard; q.In+q.Out > 0 {
+			x.used = next.at
 		}
+		x.Add(history.Point{In: q.In, Out: q.Out, Backlog: float32(q.Backlog()), Age: float32(q.Age.Seconds())}, next.at)
 	}
-	s.total.add(next.total, next.at)
+	maps.DeleteFunc(s.queues, func(name string, x *series) bool { return !seen[name] && !slices.Contains(next.missing, x.shard) })
+	t := &next.totals
+	s.total.Add(history.Point{In: t.In, Out: t.Out, Backlog: float32(t.Ready + t.Leased + t.Waiting), Age: float32(t.Age.Seconds())}, next.at)
 }
 
 // less returns how much a counter has grown. It can be smaller after a restart of the node.
 func less(now, before uint64) uint64 { return now - min(now, before) }
-
-func backlog(q *client.QueueInfo) uint64 {
-	return q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked
-}
 
 // room reports whether a queue may get a history, and drops the one that was idle longest. The
 // caller holds s.mu.
@@ -313,82 +330,4 @@ func (s *sampler) room(next *sample) bool {
 	}
 	delete(s.queues, name)
 	return name != ""
-}
-
-// point is what happened to a queue at one time.
-type point struct {
-	at      int64   // Unix time in seconds
-	in, out float32 // messages a second
-	backlog float32 // messages
-	age     float32 // of the oldest ready message, in seconds
-	dead    uint64  // dead letters so far
-}
-
-const (
-	recentPoints = 120 // 10 minutes
-	hourPoints   = 60
-	perMinute    = int(time.Minute / sampleEvery)
-)
-
-// series is the history of a queue: the last ten minutes, and the last hour by minutes.
-type series struct {
-	queueID uint64
-	shard   string
-	recent  []point
-	hour    []point
-	minute  int       // points since the last minute
-	used    time.Time // when a message was last published or acked
-}
-
-func (x *series) add(p point, at time.Time) {
-	if p.in+p.out > 0 || x.used.IsZero() {
-		x.used = at
-	}
-	p.at = at.Unix()
-	x.recent = push(x.recent, p, recentPoints)
-	if x.minute++; x.minute < perMinute {
-		return
-	}
-	x.minute = 0
-	mean := p
-	last := x.recent[max(0, len(x.recent)-perMinute):]
-	mean.in, mean.out = 0, 0
-	for _, p := range last {
-		mean.in += p.in / float32(len(last))
-		mean.out += p.out / float32(len(last))
-	}
-	x.hour = push(x.hour, mean, hourPoints)
-}
-
-func push(to []point, p point, most int) []point {
-	if len(to) < most {
-		return append(to, p)
-	}
-	copy(to, to[1:])
-	to[most-1] = p
-	return to
-}
-
-// timeOf returns the time from the first point to the last one. With many queues, the sampler
-// rests longer than sampleEvery.
-func timeOf(points []point) time.Duration {
-	return time.Duration(points[len(points)-1].at-points[0].at) * time.Second
-}
-
-// changes is what happened to a queue since its first recent point.
-type changes struct {
-	dead  uint64  // new dead letters
-	grown float32 // by how many messages the backlog has grown
-	over  time.Duration
-}
-
-func (s *sampler) changesOf(queue string) changes {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	x := s.queues[queue]
-	if x == nil || len(x.recent) < 2 {
-		return changes{}
-	}
-	first, last := x.recent[0], x.recent[len(x.recent)-1]
-	return changes{dead: less(last.dead, first.dead), grown: last.backlog - first.backlog, over: timeOf(x.recent)}
 }

@@ -1,36 +1,67 @@
 package console
 
 import (
+	"fmt"
+	"net/http/httptest"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 )
 
-func TestChangesOverLongRests(t *testing.T) {
-	s := &sampler{queues: map[string]*series{}}
+func sampleOf(at time.Time, queues ...client.QueueInfo) *sample {
+	s := &sample{at: at}
+	for _, q := range queues {
+		s.queues = append(s.queues, status.Queue{QueueInfo: &q})
+	}
+	return s
+}
+
+func TestGrowthOverLongRests(t *testing.T) {
+	s := newSampler(nil, "")
 	var last *sample
-	for i := range 3 {
-		next := &sample{at: time.Unix(0, 0).Add(time.Duration(i) * time.Minute), rates: map[string]point{}}
-		next.queues = []client.QueueInfo{{Name: "orders", DeadLetter: "orders.dlq", Ready: uint64(i + 1), Dead: uint64(i)}}
+	for i := range int64(3) {
+		next := sampleOf(time.Unix(60*i, 0), client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq", Ready: uint64(i + 1)})
 		s.add(last, next)
 		last = next
 	}
-	require.Equal(t, changes{dead: 2, grown: 2, over: 2 * time.Minute}, s.changesOf("orders"))
+	require.EqualValues(t, 2, s.grown("orders"))
+}
+
+func TestThousandsOfQueuesHaveABoundedNumberOfHistories(t *testing.T) {
+	var queues []client.QueueInfo
+	for i := range 5 * seriesMax {
+		queues = append(queues, client.QueueInfo{Name: fmt.Sprintf("q%05d", i), DeadLetter: "x", Ready: 1})
+	}
+	s, next := newSampler(nil, ""), sampleOf(time.Unix(5, 0), queues...)
+	s.add(nil, next)
+	require.Len(t, s.queues, seriesMax)
+	require.EqualValues(t, len(queues), s.total.Last().Backlog)
+}
+
+func TestTotalsUseTheWordsOfTheCommandLine(t *testing.T) {
+	next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "a", DeadLetter: "a.dlq", Ready: 1, Leased: 2, Scheduled: 4, Retrying: 8, Parked: 16},
+		client.QueueInfo{Name: "a.dlq", Ready: 32})
+	newSampler(nil, "").add(nil, next)
+	require.Equal(t, totals{Ready: 1, Leased: 2, Waiting: 28, Dead: 32}, next.totals)
 }
 
 func TestQueuesAreSortedByRankThenName(t *testing.T) {
-	s := &sample{rates: map[string]point{"c": {in: 5, out: 9}}, queues: []client.QueueInfo{
-		{Name: "a", DeadLetter: "a.dlq"},
-		{Name: "a.dlq", Ready: 9},
-		{Name: "b", DeadLetter: "b.dlq", Ready: 2, OldestReady: time.Unix(20, 0)},
-		{Name: "c", DeadLetter: "c.dlq", Ready: 1, OldestReady: time.Unix(10, 0)},
-	}}
+	s := sampleOf(time.Unix(30, 0),
+		client.QueueInfo{Name: "a", DeadLetter: "a.dlq"},
+		client.QueueInfo{Name: "a.dlq", Ready: 9},
+		client.QueueInfo{Name: "b", DeadLetter: "b.dlq", Ready: 2, OldestReady: time.Unix(20, 0)},
+		client.QueueInfo{Name: "c", DeadLetter: "c.dlq", Ready: 1, OldestReady: time.Unix(10, 0)})
+	newSampler(nil, "").add(nil, s)
+	s.queues[3].In, s.queues[3].Out = 5, 9
 	for order, want := range map[string]string{"name": "abc", "backlog": "bca", "age": "cba", "published": "cab", "growth": "abc"} {
+		l, err := arrange(httptest.NewRequest("GET", "/?sort="+order, nil), queueTable(""), queueRows(s, ""), false)
+		require.NoError(t, err)
 		got := ""
-		for _, q := range s.sortedBy(order, sorts[order]) {
+		for _, q := range l.Rows {
 			got += q.Name
 		}
 		require.Equal(t, want, got, order)
@@ -39,12 +70,10 @@ func TestQueuesAreSortedByRankThenName(t *testing.T) {
 
 func TestFirstMessagesOfANewQueueAreCounted(t *testing.T) {
 	for healthy, want := range map[bool]float32{true: 10, false: 0} {
-		s, last := &sampler{queues: map[string]*series{}}, &sample{at: time.Unix(0, 0)}
+		last := sampleOf(time.Unix(0, 0))
 		last.cluster.ClusterInfo = client.ClusterInfo{Node: "n1", Groups: []client.GroupInfo{{Members: []client.MemberInfo{{Node: "n1", Healthy: healthy}}}}}
-		next := &sample{at: time.Unix(5, 0), rates: map[string]point{}}
-		next.queues = []client.QueueInfo{{Name: "orders", DeadLetter: "orders.dlq", Incarnation: 1, Published: 50, Acked: 47, Dead: 3}}
-		s.add(last, next)
-		require.Equal(t, want, next.total.in)
-		require.Equal(t, healthy, s.changesOf("orders").dead == 3)
+		next := sampleOf(time.Unix(5, 0), client.QueueInfo{Name: "orders", DeadLetter: "orders.dlq", Incarnation: 1, Published: 50, Acked: 47})
+		newSampler(nil, "").add(last, next)
+		require.Equal(t, want, next.totals.In)
 	}
 }

@@ -8,11 +8,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/finding"
+	"github.com/ferrymq/ferrymq/console/internal/history"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 )
 
 // sharded returns the state of two shards on the nodes n1 to n3, of which some are down.
-func sharded(down ...string) clusterState {
-	c := clusterState{ClusterInfo: client.ClusterInfo{Node: "n1"}, Confirmed: true, Layout: client.ShardLayout{Revision: 3}}
+func sharded(down ...string) status.Cluster {
+	c := status.Cluster{ClusterInfo: client.ClusterInfo{Node: "n1"}, Confirmed: true, Layout: client.ShardLayout{Revision: 3}}
 	nodes := []string{"n1", "n2", "n3"}
 	var members []client.MemberInfo
 	for _, name := range nodes {
@@ -29,48 +32,53 @@ func sharded(down ...string) clusterState {
 }
 
 func TestEachProblemOfAShardIsOneFinding(t *testing.T) {
-	require.Empty(t, clusterFindings(sharded()))
-	for want, change := range map[string]func(*clusterState){
-		"Shard billing has no leader":             func(c *clusterState) { c.Groups[1].Leader, c.Layout.Shards[1].Behind = "", true },
-		"Shard billing has lost its majority":     func(c *clusterState) { c.Layout.Shards[1].State = client.ShardRecovering },
-		"Shard billing is behind":                 func(c *clusterState) { c.Layout.Shards[1].Behind = true },
-		"Shard billing: the disk is nearly full":  func(c *clusterState) { c.Groups[1].Alarms = []string{"disk"} },
-		"Node n2 is being drained, and still has": func(c *clusterState) { c.Layout.Nodes[1].Draining = true },
-		"Node n3 does not answer":                 func(c *clusterState) { *c = sharded("n3") },
+	require.Empty(t, finding.OfCluster(sharded()))
+	for want, change := range map[string]func(*status.Cluster){
+		"Shard billing has no leader":             func(c *status.Cluster) { c.Groups[1].Leader, c.Layout.Shards[1].Behind = "", true },
+		"Shard billing has lost its majority":     func(c *status.Cluster) { c.Layout.Shards[1].State = client.ShardRecovering },
+		"Shard billing is behind":                 func(c *status.Cluster) { c.Layout.Shards[1].Behind = true },
+		"Shard billing: the disk is nearly full":  func(c *status.Cluster) { c.Groups[1].Alarms = []string{"disk"} },
+		"Node n2 is being drained, and still has": func(c *status.Cluster) { c.Layout.Nodes[1].Draining = true },
+		"Node n3 does not answer":                 func(c *status.Cluster) { *c = sharded("n3") },
 	} {
 		c := sharded()
 		change(&c)
-		all := clusterFindings(c)
+		all := finding.OfCluster(c)
 		require.Len(t, all, 1, want)
 		require.Contains(t, all[0].Title, want)
 		require.Contains(t, clusterPage(t, c), want)
 	}
-	require.Equal(t, urgent, clusterFindings(sharded("n3"))[0].Level)
+	require.Equal(t, finding.Critical, finding.OfCluster(sharded("n3"))[0].Harm)
 }
 
 func TestPageOfShards(t *testing.T) {
 	c := sharded()
 	c.Layout.Shards[1].Names, c.Layout.Shards[1].Voters = []string{"billing.>"}, []string{"n1", "n2"}
-	s := &sample{queues: []client.QueueInfo{{Name: "billing.a", Shard: "billing", DeadLetter: "billing.a.dlq", Ready: 1234}}}
-	page := render(t, view{Page: "shards", Data: shardsOf(c, s)})
-	require.Regexp(t, `(?s)row-billing.*works.*n3 \(joining\).*1,234.*billing\.>.*waits for node n3`, page)
-	require.Contains(t, render(t, view{Page: "shards", Data: shardsOf(threeNodes("n1", "+++"), s)}), "All queues are in one shard")
+	s := sampleOf(time.Time{}, client.QueueInfo{Name: "billing.a", Shard: "billing", DeadLetter: "billing.a.dlq", Ready: 1234})
+	pageOf := func(c status.Cluster) string {
+		d, err := shardsOf(plainRequest, c, s)
+		require.NoError(t, err)
+		return render(t, view{Page: "shards", Data: d})
+	}
+	page := pageOf(c)
+	require.Regexp(t, `(?s)row-billing.*works.*1,234.*n3 \(joining\).*billing\.>.*waits for node n3`, page)
+	require.Contains(t, pageOf(threeNodes("n1", "+++")), "All queues are in one shard")
 }
 
 func TestShardThatDoesNotAnswerKeepsItsHistoryAndMakesNoPeak(t *testing.T) {
 	s := &sampler{queues: map[string]*series{}}
 	var last *sample
 	for i := range 3 {
-		next := &sample{at: time.Unix(int64(5*i), 0), rates: map[string]point{}, cluster: sharded()}
+		next := &sample{at: time.Unix(int64(5*i), 0), cluster: sharded()}
 		if next.missing = []string{"billing"}; i != 1 {
 			next.missing = nil
-			next.queues = []client.QueueInfo{{Name: "billing.a", Shard: "billing", DeadLetter: "billing.a.dlq", Incarnation: 1, Ready: 5, Published: 1000}}
+			next.queues = []status.Queue{{QueueInfo: &client.QueueInfo{Name: "billing.a", Shard: "billing", DeadLetter: "billing.a.dlq", Incarnation: 1, Ready: 5, Published: 1000}}}
 		}
 		s.add(last, next)
-		require.Zero(t, next.total.in)
+		require.Zero(t, next.totals.In)
 		last = next
 	}
-	recent, _ := s.history("billing.a")
+	recent, _ := s.history("billing.a", history.Recent)
 	require.Len(t, recent, 2)
 }
 

@@ -4,27 +4,37 @@ import (
 	"cmp"
 	"net/http"
 	"net/url"
+	"strconv"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 type topicData struct {
 	client.TopicInfo
 	Subject       string
-	Subscriptions []subscriptionRow
-	More          bool
+	Subscriptions list[subscriptionRow]
 	Schedules     int
 	Mistake       string // in Subject
 }
 
 type subscriptionRow struct {
-	client.QueueInfo
-	Backlog uint64
-	Path    string
-	Gets    bool // a message with the subject
-	Offers  []offer
+	status.Queue
+	Gets   bool // a message with the subject
+	Offers []offer
 }
+
+var subscriptionTable = table.Layout[subscriptionRow]{Default: "name", Columns: map[string]table.Column[subscriptionRow]{
+	"name":    table.Text(func(s *subscriptionRow) string { return s.Name }),
+	"filter":  table.Text(func(s *subscriptionRow) string { return s.Filter }),
+	"gets":    table.Text(func(s *subscriptionRow) string { return strconv.FormatBool(s.Gets) }), // "no" before "yes"
+	"ready":   table.Number(func(s *subscriptionRow) uint64 { return s.Ready }),
+	"leased":  table.Number(func(s *subscriptionRow) uint64 { return s.Leased }),
+	"waiting": table.Number(func(s *subscriptionRow) uint64 { return s.Waiting() }),
+	"missed":  table.Number(func(s *subscriptionRow) uint64 { return s.Missed }),
+}}
 
 func (c *caller) topic(r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
@@ -37,16 +47,17 @@ func (c *caller) topic(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d := &topicData{TopicInfo: t, Subject: r.URL.Query().Get("subject"), Schedules: countSchedules(r.Context(), c, name)}
-	for q, err := range conn.Subscriptions(r.Context(), name) {
-		if err != nil {
-			return view{}, err
-		}
-		if len(d.Subscriptions) == topicsMax {
-			d.More = true
-			break
-		}
-		d.Subscriptions = append(d.Subscriptions, subscriptionRow{q, backlog(&q), queuePath(q.Name), api.FilterMatches(cmp.Or(q.Filter, ">"), d.Subject),
-			c.offers(url.Values{"queue": {q.Name}}, "delete")})
+	rows, more, err := collect(conn.Subscriptions(r.Context(), name), func(q client.QueueInfo) subscriptionRow {
+		return subscriptionRow{Queue: status.Queue{QueueInfo: &q}, Gets: api.FilterMatches(cmp.Or(q.Filter, ">"), d.Subject)}
+	})
+	if err == nil {
+		d.Subscriptions, err = arrange(r, subscriptionTable, rows, more)
+	}
+	if err != nil {
+		return view{}, err
+	}
+	for i, s := range d.Subscriptions.Rows {
+		d.Subscriptions.Rows[i].Offers = c.offers(url.Values{"queue": {s.Name}}, "delete")
 	}
 	v := view{Page: "topic", Title: shown(name), Live: true, Offers: c.offers(url.Values{"topic": {name}}, "publish", "subscribe", "topic-delete"), Data: d}
 	if err := client.CheckSubject(d.Subject); err != nil && d.Subject != "" {

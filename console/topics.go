@@ -4,15 +4,19 @@ import (
 	"net/http"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
 type topicsData struct {
-	Topics []client.TopicInfo
-	Lacks  []string // shards that did not answer
-	More   bool
+	list[client.TopicInfo]
+	Lacks []string // shards that did not answer
 }
 
-const topicsMax = 1000
+var topicTable = table.Layout[client.TopicInfo]{Default: "name", Columns: map[string]table.Column[client.TopicInfo]{
+	"name":          table.Text(func(t *client.TopicInfo) string { return t.Name }),
+	"subscriptions": table.Number(func(t *client.TopicInfo) int { return t.Subscriptions }),
+	"published":     table.Number(func(t *client.TopicInfo) uint64 { return t.Published }),
+}}
 
 func (c *caller) topics(r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
@@ -20,15 +24,9 @@ func (c *caller) topics(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	var d topicsData
-	for t, err := range conn.Topics(r.Context(), "", client.MissingShards(&d.Lacks)) {
-		if err != nil {
-			return view{}, err
-		}
-		if len(d.Topics) == topicsMax {
-			d.More = true
-			break
-		}
-		d.Topics = append(d.Topics, t)
+	rows, more, err := collect(conn.Topics(r.Context(), "", client.MissingShards(&d.Lacks)), func(t client.TopicInfo) client.TopicInfo { return t })
+	if err == nil {
+		d.list, err = arrange(r, topicTable, rows, more)
 	}
-	return view{Page: "topics", Title: "Topics", Live: true, Offers: c.offers(nil, "topic-create"), Data: d}, nil
+	return view{Page: "topics", Title: "Topics", Live: true, Offers: c.offers(nil, "topic-create"), Data: d}, err
 }

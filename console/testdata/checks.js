@@ -62,3 +62,37 @@ function withoutOutline() {
 function chartPoints() {
   return document.querySelector("#charts path.line")?.getAttribute("d").split(/[ML]/).slice(1) ?? [];
 }
+
+const every = selector => [...document.querySelectorAll(selector)];
+
+function texts(selector) {
+  return every(selector).map(e => e.innerText);
+}
+
+// column returns the cells below a heading of the table in an element.
+function column(selector, title) {
+  const head = every(`${selector} thead th`).find(th => th.innerText === title);
+  return texts(`${selector} tbody tr > :nth-child(${head.cellIndex + 1})`);
+}
+
+// withoutSorting returns the headings of columns that do not sort.
+function withoutSorting() {
+  return every("thead th").filter(th => th.innerText && !th.querySelector("a[href*='sort=']")).map(nameOf);
+}
+
+// beyondTheEdge returns the elements that the user would have to scroll sideways for.
+function beyondTheEdge(selector) {
+  return every(selector).filter(e => e.getBoundingClientRect().right > innerWidth).map(nameOf);
+}
+
+// outOfSight returns the elements that are cut off, or not on the first screen.
+function outOfSight(selector) {
+  const hidden = e => !visible(e) || e.getBoundingClientRect().bottom > innerHeight || e.scrollWidth > e.clientWidth + 1;
+  return [...every(selector).filter(hidden).map(nameOf), ...beyondTheEdge(selector)];
+}
+
+// placeIn returns x and y of a place at half the height of an element, and at a part of its width.
+function placeIn(selector, part) {
+  const box = document.querySelector(selector).getBoundingClientRect();
+  return [box.left + part * (box.width - 1), box.top + box.height / 2].map(String);
+}

@@ -92,6 +92,15 @@
     setTimeout(refresh, every);
   }
 
+  // A link with data-view changes only how the page is shown, so it keeps the scroll position and the focus.
+  document.addEventListener("click", event => {
+    const link = event.target instanceof Element && event.target.closest("a[data-view]");
+    if (!(link instanceof HTMLAnchorElement) || event.ctrlKey || event.metaKey || event.shiftKey) return;
+    event.preventDefault();
+    history.replaceState(null, "", link.href);
+    read();
+  });
+
   document.addEventListener("page:read", read);
   setTimeout(refresh, every);
 })();

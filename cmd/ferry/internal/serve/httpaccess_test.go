@@ -112,23 +112,23 @@ func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {
 	boss := access.User{Name: "boss", Look: []string{">"}, Consume: []string{">"}}
 	all, some := n.logIn(n.addUser(&boss)), n.logIn(n.addUser(&access.User{Name: "shop", Look: []string{"orders"}}))
 
-	page := all.waitFor("/console/", `<span class="backlog"> 7</span>`) // in the chart
+	page := all.waitFor("/console/", `<span class="backlog">7</span>`) // in the chart
 	require.Contains(t, page, "salaries delivers nothing")
 	require.Contains(t, all.want(http.StatusOK, "/console/queues/orders/messages"), "two chairs")
 
 	seesOnlyOrders := func(n *consoleNode) {
 		page := n.want(http.StatusOK, "/console/")
-		for _, text := range []string{"orders delivers nothing", "Waiting messages</dt><dd>2<", `dead">0<`, "All 1 queues"} {
+		for _, text := range []string{"orders delivers nothing", "Ready</dt><dd>2<", `dead">0<`, "Show all 1<"} {
 			require.Contains(t, page, text)
 		}
-		require.NotContains(t, page, "most 7<")
+		require.NotContains(t, page, "[&#34;7&#34;]")
 		for _, path := range []string{"", "queues", "dead", "topics", "cluster", "queues/orders", "queues/orders/messages", "dead/orders.dlq"} {
 			require.NotRegexp(t, "salaries|two chairs|/console/do/", n.want(http.StatusOK, "/console/"+path))
 		}
 		n.want(http.StatusForbidden, "/console/queues/salaries")
 		n.want(http.StatusForbidden, "/console/queues/missing")
 	}
-	some.waitFor("/console/", `<span class="backlog"> 2</span>`)
+	some.waitFor("/console/", `<span class="backlog">2</span>`)
 	seesOnlyOrders(some)
 	boss.Look, boss.Consume = []string{"orders"}, nil
 	n.setUser(boss)

@@ -1,4 +1,4 @@
-package console
+package finding
 
 import (
 	"context"
@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 )
@@ -16,9 +18,9 @@ const (
 	outageShown = 10 * time.Minute
 )
 
-// outages remembers the last outage of each other node. A node that crashes and is restarted at
+// Outages remembers the last outage of each other node. A node that crashes and is restarted at
 // once is back before the next sample.
-type outages struct {
+type Outages struct {
 	mu    sync.Mutex
 	nodes map[string]outage // by server ID; only members that were healthy once
 }
@@ -28,16 +30,21 @@ type outage struct {
 	from, until time.Time // of the last outage that lasted for outageMin
 }
 
-// watch asks the connected node until ctx ends. The node answers without asking other nodes.
-func (o *outages) watch(ctx context.Context, conn *client.Conn) {
-	for pause(ctx, outagePoll) {
-		if c, err := staleClusterOf(ctx, conn); err == nil && len(c.Groups) > 0 {
-			o.update(c.members(), c.Node, time.Now())
+// Watch asks the connected node until ctx ends. The node answers without asking other nodes.
+func (o *Outages) Watch(ctx context.Context, conn *client.Conn) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(outagePoll):
+		}
+		if c, err := status.StaleClusterOf(ctx, conn); err == nil && len(c.Groups) > 0 {
+			o.update(c.Members(), c.Node, time.Now())
 		}
 	}
 }
 
-func (o *outages) update(members []client.MemberInfo, self string, now time.Time) {
+func (o *Outages) update(members []client.MemberInfo, self string, now time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	next := make(map[string]outage, len(members))
@@ -58,16 +65,17 @@ func (o *outages) update(members []client.MemberInfo, self string, now time.Time
 	o.nodes = next
 }
 
-// findings returns the recent outages of the nodes that are healthy in a sample. clusterFindings
+// Findings returns the recent outages of the nodes that are healthy in a sample. OfCluster
 // reports the other nodes.
-func (o *outages) findings(members []client.MemberInfo, now time.Time) (all []finding) {
+func (o *Outages) Findings(members []client.MemberInfo, now time.Time) (all []Finding) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, m := range members {
 		if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
 			length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
-			all = append(all, finding{Level: blocked, Key: "outage " + m.ServerID, Link: clusterPath,
-				Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + agoText(now.Sub(x.until)),
+			all = append(all, Finding{Harm: Degraded, Key: "outage " + m.ServerID, Link: clusterPage,
+				kind: kind{"outage", "nodes were unavailable in the last minutes"}, subject: m.Node,
+				Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + words.Ago(now.Sub(x.until)),
 				Remedy: "If you did not restart it, look for the cause in its log.", Command: remedy.Ferry("cluster status")})
 		}
 	}

@@ -1,0 +1,86 @@
+package finding
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+)
+
+const (
+	askMax    = 20  // queues about which one kind of question is asked for a sample
+	probeRest = 100 // a probe rests this many times longer than it took
+)
+
+// Sample is what a user sees of the cluster at one time.
+type Sample struct {
+	At      time.Time
+	Queues  []status.Queue // by name, with the dead-letter queues
+	Missing []string       // shards that did not answer
+	Cluster status.Cluster
+	MayLook func(queue string) bool
+	Grown   func(queue string) float32 // by how many messages a backlog has grown in the last minutes
+}
+
+// queue returns the queue with a name, and whether the sample has it.
+func (s *Sample) queue(name string) (status.Queue, bool) {
+	i, found := slices.BinarySearchFunc(s.Queues, name, func(q status.Queue, name string) int { return strings.Compare(q.Name, name) })
+	if !found {
+		return status.Queue{}, false
+	}
+	return s.Queues[i], true
+}
+
+// Finder finds the problems in one sample after another. The zero value is ready, for one goroutine.
+type Finder struct {
+	losses               map[string]losses // of the queues that have lost messages lately
+	consumers, schedules probe
+}
+
+// Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
+func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
+	f.forget(s)
+	stuck := f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) })
+	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck,
+		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
+		standstills(ctx, conn, s, stuck), unforwardedLetters(ctx, conn, s))
+	asked := 0
+	for _, q := range s.Queues {
+		if q.IsDeadLetters() {
+			continue
+		}
+		lost := f.losses[q.Name]
+		all = append(append(append(all, lostMessages(q, s, lost)...), limits(q)...), slowness(q, s)...)
+		if dead, found := deadLetters(q, s, lost.dead); found {
+			if lost.dead.count > 0 && keepsLetters(q) && asked < askMax && s.MayLook(q.DeadLetter) {
+				asked++
+				dead.Detail = strings.TrimSpace(dead.Detail + " " + newestDeadLetter(ctx, conn, q.DeadLetter, s.At.Sub(lost.dead.last)))
+			}
+			all = append(all, dead)
+		}
+	}
+	return all
+}
+
+// probe remembers the result of a search through a list that can be long, so that the search takes a
+// small part of the time.
+type probe struct {
+	due   time.Time
+	found []Finding
+}
+
+func (p *probe) run(search func() []Finding) []Finding {
+	if began := time.Now(); !began.Before(p.due) {
+		p.found = search()
+		p.due = began.Add(min(probeRest*time.Since(began), time.Minute))
+	}
+	return p.found
+}
+
+// about returns a finding about a queue.
+func about(q status.Queue, harm Harm, k kind, messages uint64) Finding {
+	return Finding{Harm: harm, Key: k.id + " " + q.Name, Link: queuePage(q.Name), kind: k, subject: q.Name, messages: messages}
+}

@@ -1,0 +1,158 @@
+package finding
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+)
+
+var start = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// sampleOf returns a sample of a user who may not look, so that nothing is asked of a cluster.
+func sampleOf(at time.Time, queues ...client.QueueInfo) *Sample {
+	s := &Sample{At: at, MayLook: func(string) bool { return false }, Grown: func(string) float32 { return 0 }}
+	for _, q := range queues {
+		if !strings.HasSuffix(q.Name, ".dlq") {
+			q.DeadLetter = q.Name + ".dlq"
+		}
+		s.Queues = append(s.Queues, status.Queue{QueueInfo: &q})
+	}
+	slices.SortFunc(s.Queues, func(a, b status.Queue) int { return strings.Compare(a.Name, b.Name) })
+	return s
+}
+
+// find returns the ranked findings of a sample. last may be nil.
+func find(t *testing.T, f *Finder, last, s *Sample) []Finding {
+	for _, q := range s.Queues {
+		var before status.Queue
+		if last != nil {
+			before, _ = last.queue(q.Name)
+		}
+		f.Note(q.QueueInfo, before.QueueInfo, s.At)
+	}
+	return Rank(f.Find(t.Context(), nil, s))
+}
+
+func titles(all []Finding) (titles []string) {
+	for _, f := range all {
+		titles = append(titles, f.Title)
+	}
+	return titles
+}
+
+func TestFindingsAreRankedByHarmAndEqualOnesJoined(t *testing.T) {
+	queues := []client.QueueInfo{
+		{Name: "paused", Ready: 1, Paused: true}, {Name: "bills"}, {Name: "bills.dlq", Ready: 2}, {Name: "audit", Topic: "events", Missed: 691},
+		{Name: "small", Scheduled: 9, Bytes: 10, Settings: client.QueueSettings{MaxMessages: 10, MaxBytes: 10}},
+	}
+	for i := range 5000 {
+		queues = append(queues, client.QueueInfo{Name: fmt.Sprint("q", i), Ready: uint64(1 + i/4999)})
+	}
+	all := find(t, &Finder{}, nil, sampleOf(start, queues...))
+	require.Equal(t, []string{"The subscription audit has missed 691 messages", "bills has 2 dead letters", "small is 100 % full",
+		"5,000 queues have no consumer", "paused delivers nothing, and has 1 message"}, titles(all))
+	require.Equal(t, "5,001 messages · q4999, q0, q1, …", all[3].Aside)
+	require.Len(t, all[3].Members, membersMax)
+	require.Equal(t, 5000-membersMax, all[3].More)
+	require.Equal(t, all, Rank(all), "the overview ranks them again with the outages")
+}
+
+func TestLossesAreFindingsForAWhile(t *testing.T) {
+	var f Finder
+	q := client.QueueInfo{Name: "a", DeadLetterTarget: "failed", Dead: 5, Overflowed: 5}
+	first := sampleOf(start, q)
+	require.Empty(t, find(t, &f, nil, first), "these losses may be old")
+	q.Dead, q.Overflowed, q.Missed = 6, 7, 3
+	all := find(t, &f, first, sampleOf(start.Add(time.Minute), q))
+	require.Equal(t, []string{"The subscription a has missed 3 messages", "a was full, and has pushed out 2 messages", "a has 1 new dead letter"}, titles(all))
+	require.Equal(t, "They go to failed.", all[2].Detail)
+	same := sampleOf(start, q)
+	require.Len(t, find(t, &f, same, sampleOf(start.Add(2*lossShown), q)), 1)
+	require.Empty(t, find(t, &f, same, sampleOf(start.Add(2*missedShown), q)))
+	require.Empty(t, f.losses)
+}
+
+func TestLossesEndWithTheirQueue(t *testing.T) {
+	for _, next := range []*Sample{sampleOf(start), sampleOf(start, client.QueueInfo{Name: "a", Incarnation: 2})} {
+		var f Finder
+		first := sampleOf(start, client.QueueInfo{Name: "a", Missed: 1})
+		require.Len(t, find(t, &f, nil, first), 1)
+		require.Empty(t, find(t, &f, first, next))
+		require.Empty(t, f.losses)
+	}
+}
+
+func TestDeadLettersThatWereRedrivenAreNoFinding(t *testing.T) {
+	letters := client.QueueInfo{Name: "a.dlq"}
+	require.Empty(t, find(t, &Finder{}, sampleOf(start, client.QueueInfo{Name: "a"}, letters), sampleOf(start, client.QueueInfo{Name: "a", Dead: 3}, letters)))
+}
+
+func TestOnlyLettersWithATargetCanBeUnforwarded(t *testing.T) {
+	s := sampleOf(start, client.QueueInfo{Name: "a", DeadLetterTarget: "failed"}, client.QueueInfo{Name: "a.dlq", Ready: 1},
+		client.QueueInfo{Name: "b", DeadLetterTarget: "failed"}, client.QueueInfo{Name: "b.dlq"},
+		client.QueueInfo{Name: "c"}, client.QueueInfo{Name: "c.dlq", Ready: 1})
+	s.MayLook = func(string) bool { return true }
+	require.Equal(t, s.Queues[1:2], unforwarded(s))
+}
+
+func TestStoppedSubscriptionIsAFindingEvenIfEmpty(t *testing.T) {
+	all := find(t, &Finder{}, nil, sampleOf(start, client.QueueInfo{Name: "work", Topic: "events", Owner: "ann", Stopped: true}))
+	require.Len(t, all, 1)
+	require.Equal(t, Lost, all[0].Harm)
+	require.Contains(t, all[0].Detail, "owner ann")
+}
+
+func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
+	for _, c := range []struct {
+		lease, held time.Duration
+		want        []string
+	}{
+		{time.Minute, 4 * time.Minute, nil},
+		{time.Second, 6 * time.Second, nil},
+		{time.Minute, 5 * time.Minute, []string{"A consumer of jobs has held a message for 5m"}},
+		{12 * time.Hour, time.Hour, []string{"A consumer of jobs has held a message for 1h"}},
+	} {
+		consumers := func(yield func(client.ConsumerInfo, error) bool) {
+			_ = yield(client.ConsumerInfo{Queue: "jobs"}, nil) && yield(client.ConsumerInfo{Queue: "jobs", Held: 1, HeldSince: start.Add(-c.held)}, nil)
+		}
+		s := sampleOf(start, client.QueueInfo{Name: "jobs", Settings: client.QueueSettings{Lease: c.lease}})
+		require.Equal(t, c.want, titles(stuckAmong(consumers, s)))
+	}
+}
+
+func TestFailingSchedulesSayWhy(t *testing.T) {
+	i := client.ScheduleInfo{Schedule: client.Schedule{Name: "nightly", Target: "reports"}, Owner: "ann", Refused: "queue reports is full"}
+	require.Equal(t, "queue reports is full", failingSchedule(&i).Detail)
+	i.Stopped = true
+	require.Contains(t, failingSchedule(&i).Detail, "owner ann")
+	require.Equal(t, "ferry cron resume nightly --to reports", failingSchedule(&i).Command.String())
+}
+
+func TestRemediesOfQueuesDestroyNothing(t *testing.T) {
+	for _, c := range causes {
+		command := standstill(status.Queue{QueueInfo: &client.QueueInfo{Name: "--force"}}, c, "").Command
+		require.Empty(t, command.Loss(), c.reason)
+		require.Contains(t, command.String(), " -- --force", c.reason)
+	}
+}
+
+func TestShortOutageOfANodeIsAFinding(t *testing.T) {
+	// One character for each poll: + is healthy.
+	for polls, want := range map[string]int{"+----+": 1, "+-+-+": 0, "----+": 0, "+----": 0} {
+		var o Outages
+		now, members := time.Unix(0, 0), []client.MemberInfo{{Node: "n2", ServerID: "n2/1"}}
+		for _, c := range polls {
+			now, members[0].Healthy = now.Add(outagePoll), c == '+'
+			o.update(members, "n1", now)
+		}
+		require.Len(t, o.Findings(members, now), want, polls)
+		require.Empty(t, o.Findings(members, now.Add(outageShown)), polls)
+	}
+}

@@ -1,0 +1,154 @@
+package finding
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/url"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/visible"
+)
+
+const (
+	// For so long after the last rise of its counter, a loss is a finding.
+	lossShown   = time.Hour
+	missedShown = 24 * time.Hour // nothing else shows that a subscription lacks messages
+
+	newestMax    = 1000        // dead letters among which the newest is searched
+	newestWithin = time.Minute // before the sample that has counted it
+)
+
+// rise is the growth of a counter since it last stood still for long.
+type rise struct {
+	count uint64
+	last  time.Time
+}
+
+func (r *rise) add(now, before uint64, at time.Time, shown time.Duration) {
+	if at.Sub(r.last) > shown {
+		*r = rise{}
+	}
+	if now > before { // a counter can be smaller after a restart of the node
+		r.count, r.last = r.count+now-before, at
+	}
+}
+
+type losses struct{ dead, overflowed, missed rise }
+
+// Note records what a queue has lost since the last sample. before is nil if that did not have the
+// queue although it may have existed.
+func (f *Finder) Note(q, before *client.QueueInfo, at time.Time) {
+	l := f.losses[q.Name]
+	if before == nil {
+		before = &client.QueueInfo{Dead: q.Dead, Overflowed: q.Overflowed}
+	} else if before.Incarnation != q.Incarnation {
+		l, before = losses{}, &client.QueueInfo{}
+	}
+	l.dead.add(q.Dead, before.Dead, at, lossShown)
+	l.overflowed.add(q.Overflowed, before.Overflowed, at, lossShown)
+	l.missed.add(q.Missed, before.Missed, at, missedShown)
+	switch {
+	case l == losses{}:
+		delete(f.losses, q.Name)
+	case f.losses == nil:
+		f.losses = map[string]losses{q.Name: l}
+	default:
+		f.losses[q.Name] = l
+	}
+}
+
+// forget drops the losses of deleted queues.
+func (f *Finder) forget(s *Sample) {
+	maps.DeleteFunc(f.losses, func(name string, _ losses) bool {
+		_, exists := s.queue(name)
+		return !exists && len(s.Missing) == 0
+	})
+}
+
+var (
+	stopped    = kind{"stopped", "subscriptions are stopped, and miss all new messages"}
+	missed     = kind{"missed", "subscriptions have missed messages"}
+	overflowed = kind{"overflowed", "full queues have pushed messages out"}
+	dead       = kind{"dead", "queues have dead letters"}
+)
+
+// lostMessages returns the findings about messages that a queue did not get, or did not keep.
+func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
+	name, show := words.Name(q.Name), remedy.Ferry("queue show", q.Name)
+	if q.Stopped {
+		f := about(q, Lost, stopped, q.Missed)
+		f.Title = "The subscription " + name + " is stopped, and misses all new messages"
+		f.Detail = fmt.Sprintf("Its owner %s lacks a right on the topic %s: consume, or manage for a required subscription.", visible.Lines(q.Owner), visible.Lines(q.Topic))
+		f.Remedy, f.Command = "Give the right back, or subscribe again as a user who has it.", show
+		all = append(all, f)
+	} else if l.missed.count > 0 {
+		f := about(q, Lost, missed, q.Missed)
+		f.Title, f.Aside = "The subscription "+name+" has missed "+words.Plural(q.Missed, "message"), "of "+words.Name(q.Topic)
+		f.Detail = "It could not take them when they were published, usually because it was full. They do not come later."
+		f.Remedy, f.Command = "Start more consumers, or raise its limits. A required subscription misses nothing: its topic refuses publishes instead.", remedy.Ferry("explain", q.Name)
+		all = append(all, f)
+	}
+	if r := l.overflowed; r.count > 0 {
+		f := about(q, Lost, overflowed, r.count)
+		f.Title, f.Aside = name+" was full, and has pushed out "+words.Plural(r.count, "message"), "the last "+words.Ago(s.At.Sub(r.last))
+		f.Detail = "Its settings drop or dead-letter the oldest messages to make room for new ones."
+		f.Remedy, f.Command = "Start more consumers, raise its limits, or let it refuse publishes with --overflow reject.", show
+		all = append(all, f)
+	}
+	return all
+}
+
+// keepsLetters reports whether dead letters stay in the dead-letter queue.
+func keepsLetters(q status.Queue) bool {
+	return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set
+}
+
+// deadLetters returns the finding about the letters in the dead-letter queue of q, or about the new
+// ones that went elsewhere.
+func deadLetters(q status.Queue, s *Sample, r rise) (f Finding, found bool) {
+	letters, seen := s.queue(q.DeadLetter)
+	f = about(q, Dead, dead, r.count)
+	f.Title = words.Name(q.Name) + " has " + words.Plural(r.count, "new dead letter")
+	if r.count > 0 {
+		f.Aside = "the last " + words.Ago(s.At.Sub(r.last))
+	}
+	switch route := q.Rules.DeadLetterRoute; {
+	case q.DeadLetterTarget != "":
+		f.Detail, f.Remedy, f.Command = "They go to "+visible.Lines(q.DeadLetterTarget)+".", "Look at them there.", remedy.Ferry("message browse", q.DeadLetterTarget)
+	case route.Set:
+		f.Detail, f.Remedy, f.Command = "They go to "+visible.Lines(route.Text())+".", "Look at them in the queues behind it.", remedy.Ferry("queue show", q.Name)
+	case q.Rules.DropDeadLetters && (!seen || letters.Backlog() == 0):
+		f.Detail, f.Command = "The queue keeps only those that reached its failure limit.", remedy.Ferry("queue show", q.Name)
+	default:
+		if seen {
+			f.messages = letters.Backlog()
+			f.Title = words.Name(q.Name) + " has " + words.Plural(f.messages, "dead letter")
+		}
+		f.Link = "dead/" + url.PathEscape(q.DeadLetter)
+		f.Remedy, f.Command = "Look at their errors, and redrive them when the cause is gone.", remedy.Ferry("dlq redrive", q.DeadLetter).Flag("--all").Flag("--dry-run")
+	}
+	return f, f.messages > 0
+}
+
+// newestDeadLetter describes the last message of a dead-letter queue, which was counted so long ago.
+func newestDeadLetter(ctx context.Context, conn *client.Conn, queue string, ago time.Duration) string {
+	last, seen := client.BrowsedMessage{}, 0
+	for m, err := range conn.Browse(ctx, queue, client.Filter{YoungerThan: (ago + newestWithin).Round(time.Second)}, client.Stale()) {
+		if seen++; err != nil || seen > newestMax {
+			break
+		}
+		if m.Death != nil && (last.Death == nil || m.Death.At.After(last.Death.At)) {
+			last = m
+		}
+	}
+	if last.Death == nil {
+		return ""
+	}
+	return fmt.Sprintf("The last is %v: %s", last.ID, cmp.Or(visible.Lines(last.Death.Error), last.Death.Reason))
+}

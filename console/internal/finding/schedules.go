@@ -1,0 +1,46 @@
+package finding
+
+import (
+	"context"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/visible"
+)
+
+var (
+	scheduleStopped = kind{"schedule stopped", "schedules are stopped, and publish nothing"}
+	scheduleRefused = kind{"schedule refused", "schedules cannot publish"}
+)
+
+// failingSchedules returns the schedules that should publish, and do not. It ends at an error: the page
+// of the schedules shows it.
+func failingSchedules(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
+	if !s.Cluster.HasVersion3() {
+		return nil
+	}
+	for i, err := range conn.Schedules().List(ctx, client.ScheduleFilter{}, client.Stale(), client.MissingShards(new([]string))) {
+		if err != nil {
+			break
+		}
+		if !i.Paused && (i.Stopped || i.Refused != "") {
+			all = append(all, failingSchedule(&i))
+		}
+	}
+	return all
+}
+
+func failingSchedule(i *client.ScheduleInfo) Finding {
+	f := Finding{Harm: Lost, Key: "schedule " + i.Target + " " + i.Name, Link: schedulesPage, Aside: "to " + words.Name(i.Target), subject: i.Name}
+	if i.Stopped {
+		f.kind, f.Title = scheduleStopped, "The schedule "+words.Name(i.Name)+" is stopped, and publishes nothing"
+		f.Detail = "Its owner " + visible.Lines(i.Owner) + " lacks the right manage or publish on " + visible.Lines(i.Target) + "."
+		f.Remedy, f.Command = "Give the rights back, or resume it as a user who has them.", remedy.Ferry("cron resume", i.Name).Flag("--to", i.Target)
+		return f
+	}
+	f.kind, f.Title, f.Detail = scheduleRefused, "The schedule "+words.Name(i.Name)+" cannot publish", visible.Lines(i.Refused)
+	f.Remedy = "Remove the cause. The leader tries again, and one message then stands for all due times that were missed."
+	f.Command = remedy.Ferry("cron list").Flag("--to", i.Target)
+	return f
+}

@@ -1,0 +1,156 @@
+package finding
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// cause is a reason of `ferry explain` for which the console has advice.
+type cause struct {
+	reason  string
+	state   status.State // of a queue whose counts show the cause
+	plural  string
+	advice  string
+	command string // takes the name of the queue
+}
+
+var causes = []cause{
+	{api.ExplainPaused, status.Paused, "queues are paused", "Resume the queue, if the reason for the pause is gone.", "queue resume"},
+	{api.ExplainNoConsumer, status.NoConsumer, "queues have no consumer",
+		"Start the program that handles these messages. This command shows them, and changes nothing.", "message browse"},
+	{api.ExplainBreakerOpen, status.BreakerOpen, "queues have an open breaker",
+		"Repair what the handlers need. The breaker tests it by itself, unless an operator has opened it.", "breaker show"},
+	{api.ExplainGroupsParked, status.GroupsParked, "queues have parked groups",
+		"Remove the cause, and resume the group. It goes on without its failed message, which is a dead letter.", "explain"},
+	{api.ExplainParked, status.State{Text: "dead-letter queue full"}, "queues have a full dead-letter queue",
+		"Redrive dead letters, or raise --dlq-max-messages or --dlq-max-bytes of the queue.", "queue show"},
+}
+
+var otherCause = cause{reason: "other", plural: "queues are held up", command: "explain"}
+
+// harmless are the reasons that end by themselves, hold no message back, or have findings of their own.
+var harmless = slices.Concat(targetFaults, []string{
+	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
+	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
+	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound,
+})
+
+const noLook = "Ask a user with the right look on this queue, who sees more."
+
+// standstills returns the queues that deliver nothing, or less than they could. The cluster explains the
+// largest ones, and the counts of the others have to do. A queue with a stuck consumer needs no second finding
+// for the same cause.
+func standstills(ctx context.Context, conn *client.Conn, s *Sample, stuck []Finding) (all []Finding) {
+	var standing []status.Queue
+	for _, q := range s.Queues {
+		if !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && q.Out == 0 || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
+			standing = append(standing, q)
+		}
+	}
+	// Queues whose counts show no cause need an explanation most.
+	slices.SortStableFunc(standing, func(a, b status.Queue) int {
+		return cmp.Or(cmp.Compare(len(causesInCounts(a)), len(causesInCounts(b))), cmp.Compare(b.Ready, a.Ready))
+	})
+	for i, q := range standing {
+		switch {
+		case !s.MayLook(q.Name):
+			all = append(all, unexplained(q, false)...)
+		case i >= askMax || slices.ContainsFunc(stuck, func(f Finding) bool { return f.subject == q.Name }):
+			all = append(all, unexplained(q, true)...)
+		default:
+			all = append(all, explained(ctx, conn, q)...)
+		}
+	}
+	return all
+}
+
+// causesInCounts returns the cause that the counts of a queue show, or none.
+func causesInCounts(q status.Queue) []cause {
+	if i := slices.IndexFunc(causes, func(c cause) bool { return c.state == q.State() }); i >= 0 {
+		return causes[i : i+1]
+	}
+	return nil
+}
+
+func standstill(q status.Queue, c cause, detail string) Finding {
+	f := about(q, Held, kind{c.reason, c.plural}, q.Backlog())
+	f.Title = words.Name(q.Name) + " delivers nothing, and has " + words.Plural(q.Backlog(), "message")
+	if q.Out > 0 {
+		f.Title = "A part of " + words.Name(q.Name) + " is held up"
+	}
+	f.Aside, f.Detail, f.Remedy, f.Command = c.state.Text, detail, c.advice, remedy.Ferry(c.command, q.Name)
+	return f
+}
+
+// explained returns the first reason of the cluster that needs somebody to act.
+func explained(ctx context.Context, conn *client.Conn, q status.Queue) []Finding {
+	e, err := conn.Explain(ctx, q.Name, client.Stale())
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		return nil
+	case err != nil:
+		return unexplained(q, !errors.Is(err, client.ErrDenied))
+	}
+	at := slices.IndexFunc(e.Reasons, func(r client.Reasoned) bool { return !slices.Contains(harmless, r.Kind) })
+	if at < 0 {
+		return nil
+	}
+	r, c := e.Reasons[at], otherCause
+	if i := slices.IndexFunc(causes, func(c cause) bool { return c.reason == r.Kind }); i >= 0 {
+		c = causes[i]
+	}
+	f := standstill(q, c, visible.Lines(r.Text))
+	if r.Kind == api.ExplainGroupsParked && remedy.Fits(r.Name) {
+		f.Command = remedy.Ferry("group resume", q.Name, r.Name)
+	}
+	return []Finding{f}
+}
+
+// unexplained returns what the counts of a queue say about why it is held up.
+func unexplained(q status.Queue, mayLook bool) (all []Finding) {
+	for _, c := range causesInCounts(q) {
+		if !mayLook {
+			c.advice, c.command = noLook, "explain"
+		}
+		all = append(all, standstill(q, c, "Its state: "+c.state.Text+"."))
+	}
+	return all
+}
+
+// targetFaults are the reasons why dead letters cannot be moved to their target.
+var targetFaults = []string{api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall}
+
+// unforwardedLetters returns the queues whose dead letters cannot be moved to their targets.
+func unforwardedLetters(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
+	for _, q := range unforwarded(s) {
+		e, err := conn.Explain(ctx, q.Name, client.Stale())
+		if i := slices.IndexFunc(e.Reasons, func(r client.Reasoned) bool { return slices.Contains(targetFaults, r.Kind) }); err == nil && i >= 0 {
+			f := about(q, Dead, kind{"target", "dead-letter queues cannot forward their letters"}, q.Ready)
+			f.Title, f.Detail, f.Command = words.Name(q.Name)+" cannot forward its letters", visible.Lines(e.Reasons[i].Text), remedy.Ferry("explain", q.Name)
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+// unforwarded returns the first dead-letter queues that have both letters and a target.
+func unforwarded(s *Sample) (queues []status.Queue) {
+	for _, q := range s.Queues {
+		if q.IsDeadLetters() || keepsLetters(q) {
+			continue
+		}
+		if letters, seen := s.queue(q.DeadLetter); seen && letters.Ready > 0 && len(queues) < askMax && s.MayLook(letters.Name) {
+			queues = append(queues, letters)
+		}
+	}
+	return queues
+}

@@ -1,0 +1,72 @@
+// Package status says what the answers of a cluster mean: which nodes answer, how a shard is, and
+// whether a queue works. Pages and findings both use it, so that they agree.
+package status
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// State is a state in a word or two.
+type State struct {
+	Text  string
+	Class string // its colour in the style sheet, or ""
+}
+
+// The colours of states and findings.
+const (
+	Urgent  = "urgent"
+	Blocked = "blocked"
+	Notice  = "notice"
+	Good    = "good"
+)
+
+// The states of a queue.
+var (
+	Paused       = State{"paused", Blocked}
+	BreakerOpen  = State{"breaker open", Blocked}
+	BreakerTests = State{"breaker tests", Notice}
+	GroupsParked = State{"groups parked", Blocked}
+	NoConsumer   = State{"no consumer", Blocked}
+	Empty        = State{"empty", ""}
+	Works        = State{"works", Good}
+)
+
+// Queue is a queue with what a sample adds to it.
+type Queue struct {
+	*client.QueueInfo
+	In, Out float32       // messages a second that are published and acked
+	Age     time.Duration // of the oldest ready message; 0 if there is none
+}
+
+// IsDeadLetters reports whether the queue has the dead letters of another.
+func (q Queue) IsDeadLetters() bool { return q.DeadLetter == "" }
+
+// Waiting returns the messages that are neither ready nor leased, like WAITING of `ferry queue list`.
+func (q Queue) Waiting() uint64 { return q.Scheduled + q.Retrying + q.Parked }
+
+// Backlog returns all messages of the queue.
+func (q Queue) Backlog() uint64 { return q.Ready + q.Leased + q.Waiting() }
+
+// Connected returns the number of consumers that are connected.
+func (q Queue) Connected() int { return q.Consumers - q.ConsumersDetached }
+
+// State returns the state of the queue, as far as its counts tell it.
+func (q Queue) State() State {
+	switch {
+	case q.Paused:
+		return Paused
+	case q.Breaker.State == client.BreakerOpen:
+		return BreakerOpen
+	case q.Breaker.State == client.BreakerHalfOpen:
+		return BreakerTests
+	case q.GroupsParked > 0:
+		return GroupsParked
+	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled:
+		return NoConsumer
+	case q.Backlog() == 0:
+		return Empty
+	}
+	return Works
+}

@@ -1,0 +1,73 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const namesShown = 8 // of a shard, in its row
+
+// Shard is a shard with the status of its Raft group.
+type Shard struct {
+	client.ShardInfo
+	Status client.GroupInfo
+	Known  bool // Status is from its leader
+}
+
+// Shards returns the shards, and none in a cluster without any.
+func (c Cluster) Shards() (rows []Shard) {
+	for _, s := range c.Layout.Shards {
+		g := view.GroupOfShard(c.ClusterInfo, s)
+		s.Leader = g.Leader
+		rows = append(rows, Shard{ShardInfo: s, Status: g, Known: c.Confirmed && g.Leader != "" && g.Fault == "" && g.Voters > 0})
+	}
+	return rows
+}
+
+// Health returns the state of the shard.
+func (r Shard) Health() (h State) {
+	switch h.Class = Blocked; {
+	case r.State != client.ShardOpen:
+		h.Text = string(r.State)
+	case r.Leader == "":
+		h.Text, h.Class = "no leader", Urgent
+	case len(r.Status.Alarms) > 0:
+		h.Text, h.Class = "refuses publishes", Urgent
+	case r.Behind:
+		h.Text = "behind"
+	case r.Status.Fault != "":
+		h.Text = "does not answer"
+	default:
+		h.Text, h.Class = "works", Good
+	}
+	return h
+}
+
+// Replica returns what happens to the replica on a node of the shard, or "".
+func (r Shard) Replica(node string) string {
+	if r.Leader != "" && !slices.Contains(r.Voters, node) {
+		return "joining"
+	}
+	return ""
+}
+
+// Owns returns the first names of the shard.
+func (r Shard) Owns() string {
+	names := slices.Concat(r.Names, r.MemoryNames)
+	if r.Name == api.MainShard {
+		names = append([]string{"all that are not assigned"}, names...)
+	}
+	text := strings.Join(names[:min(len(names), namesShown)], ", ")
+	if len(names) > namesShown {
+		text += fmt.Sprintf(" and %d more", len(names)-namesShown)
+	}
+	if r.Family != "" {
+		text += " (shared with the other shards of " + r.Family + ")"
+	}
+	return text
+}

@@ -1,0 +1,57 @@
+// Package words writes numbers, times and names as all pages of the console show them.
+package words
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/visible"
+)
+
+// nameMax is the number of characters of a name that leave room for the numbers beside it.
+const nameMax = 48
+
+// Count returns a number with separators, or a short one if it is long.
+func Count[N ~int | ~uint64](n N) string {
+	if n >= 10_000_000 {
+		return fmt.Sprintf("%.1f M", float64(n)/1e6)
+	}
+	return design.Number(float64(n))
+}
+
+// Plural returns a number with a noun, such as "2 messages".
+func Plural[N ~int | ~uint64](n N, one string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Count(n) + " " + one + "s"
+}
+
+// Rate returns a rate, with a decimal if it is low.
+func Rate(perSecond float32) string {
+	switch {
+	case perSecond == 0:
+		return "0"
+	case perSecond < 10:
+		return fmt.Sprintf("%.1f", perSecond)
+	}
+	return Count(int(perSecond + 0.5))
+}
+
+// Ago returns how long ago something happened.
+func Ago(d time.Duration) string {
+	if d < time.Second {
+		return "just now"
+	}
+	return design.About(d) + " ago"
+}
+
+// Name returns a name for a line or a row. A long one loses its middle, because names with a common
+// prefix differ at the end.
+func Name(name string) string {
+	if runes := []rune(name); len(runes) > nameMax {
+		name = string(runes[:nameMax/2]) + "…" + string(runes[len(runes)-nameMax/2+1:])
+	}
+	return visible.Lines(name)
+}
