@@ -84,6 +84,9 @@ func (g *generator) attribute(t *rapid.T, d *Draft) {
 		d.Content = []byte(choose(t, "content", "one content", "one content", "another one"))
 		d.Trace = choose(t, "trace", "", "", "t0", "t1")
 	}
+	if g.jobs && percent(t, "job") < 75 {
+		d.DedupID = choose(t, "dedup id", "d0", "d0", "d1", "d2")
+	}
 	d.Subject = choose(t, "subject", "", "", "a", "a.b", "a.b.c", "b", "b.c")
 	if percent(t, "subject") < 2 {
 		d.Subject = choose(t, "subject", "a.*", ">", "a..b", ".", "ä")

@@ -77,6 +77,9 @@ func (c *coverage) look(m *Model) {
 			c.see(msg.aside, "suspects that are set aside")
 			c.see(msg.status == leased && msg.holder.isTake(), "taken messages")
 			c.see(msg.status == leased && msg.holder.isTake() && msg.subqueue.group != "", "taken messages of a group")
+			c.see(q.isJob(msg), "unique jobs")
+			c.see(q.isJob(msg) && msg.status == leased, "jobs that are leased")
+			c.see(msg.successor, "successors")
 			c.see(msg.takeRanOut, "messages whose take ran out")
 			if msg.death != nil {
 				c.seen["dead: "+msg.death.Reason]++
@@ -93,6 +96,7 @@ func (c *coverage) look(m *Model) {
 		c.see(len(q.ring) > 1, "tenants that take turns")
 		c.see(q.active != nil, "exclusive queues with a consumer")
 		c.see(len(q.window.entries) > 0, "windows with ids")
+		c.see(q.replaced > 0, "replaced jobs")
 		c.see(q.missed > 0, "subscriptions that missed something")
 		if q.breaker != nil {
 			c.see(q.breaker.state == api.BreakerIsOpen, "open breakers")

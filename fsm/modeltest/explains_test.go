@@ -70,7 +70,8 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 		vacant = q.setAside()[0]
 	}
 	all.add(!q.hasToken() && (q.readyWithoutReservation() > 0 || vacant != nil), fsm.ExplainedCause{Kind: api.ExplainRate})
-	all.some(api.ExplainScheduled, q.count(scheduled))
+	_, successors := q.countJobs()
+	all.some(api.ExplainScheduled, q.count(scheduled)-successors)
 	unreadable := uint64(0)
 	for _, msg := range q.messages {
 		if msg.status == retrying && msg.lastEnd == api.CauseUnreadable {
@@ -79,6 +80,7 @@ func (m *Model) causes(q *queue, largest uint64) []fsm.ExplainedCause {
 	}
 	all.some(api.ExplainUnreadable, unreadable)
 	all.some(api.ExplainRetrying, q.count(retrying)-unreadable)
+	all.some(api.ExplainSuccessors, successors)
 	all.some(api.ExplainParked, q.count(parked))
 	if q.subscription != nil {
 		m.topicRefuses(q, largest, &all)

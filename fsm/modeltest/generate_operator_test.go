@@ -33,6 +33,7 @@ func (g *generator) amend(t *rapid.T) Command {
 	for range pick(t, 1, 3, "items") {
 		x.Items = append(x.Items, g.amended(t, x.Queue))
 	}
+	g.identify(t, x)
 	return Command{Command: x}
 }
 
@@ -48,6 +49,9 @@ func (g *generator) edit(t *rapid.T) Command {
 	if q := g.m.queues[x.Queue]; q != nil && d.Fault == api.CodeOK && percent(t, "same order") < 90 {
 		if msg := q.find(it.Place); msg != nil {
 			d.Group, d.Tenant, d.Priority = msg.draft.Group, msg.draft.Tenant, msg.draft.Priority
+			if q.isJob(msg) {
+				d.DedupID = msg.draft.DedupID
+			}
 			d = d.sealed("")
 		}
 	}

@@ -79,6 +79,9 @@ func (g *generator) create(t *rapid.T) Command {
 	if g.m.version >= 3 && percent(t, "options") < 30 {
 		x.Options = g.options(t)
 	}
+	if g.jobs {
+		x.Options.Rules.Unique, x.Options.Rules.UniqueReplace = g.jobRules(t)
+	}
 	return Command{Command: x}
 }
 

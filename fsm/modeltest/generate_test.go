@@ -47,6 +47,7 @@ func choose[T any](t *rapid.T, what string, all ...T) T { return all[percent(t, 
 // generator generates commands. Most of them have an effect in the current state of the
 // model, and some have not.
 type generator struct {
+	jobs   bool // the history is about unique jobs
 	m      *Model
 	unique uint64
 	next   map[api.SessionID]uint64 // next operation number in this entry

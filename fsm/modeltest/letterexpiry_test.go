@@ -16,6 +16,11 @@ func (m *Model) setOptions(q *queue, o options) {
 	if q.setOptions(o); was == 0 {
 		q.dlq.expiringSince = m.clock
 	}
+	for _, msg := range q.messages {
+		if !o.rules.Unique && msg.status == leased {
+			m.releaseSuccessor(q, msg)
+		}
+	}
 }
 
 // letterExpires returns when a message expires as a dead letter, on the steady clock; 0: never.

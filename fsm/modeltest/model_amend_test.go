@@ -41,6 +41,8 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 		return api.Verdict{Code: api.CodeNotFound}
 	case msg.status == leased && x.Action != api.AmendRequeue:
 		return api.Verdict{Code: api.CodeInUse}
+	case msg.successor && x.Action > api.AmendMove:
+		return api.Verdict{Code: api.CodeConflict, Cause: api.CauseIDTaken}
 	}
 	switch x.Action {
 	case api.AmendDelete:
@@ -50,6 +52,9 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 	case api.AmendMove:
 		return m.move(q, to, msg, x)
 	case api.AmendRequeue:
+		if v := q.checkMovedID(msg, x); msg.status == parked && v.Code != api.CodeOK {
+			return v
+		}
 		if msg.status != leased {
 			m.unreserveMessage(q, msg)
 			if msg.status == scheduled || msg.status == parked {
@@ -99,6 +104,8 @@ func (m *Model) edit(x *command.Amend, d Draft, got fsm.Result) Outcome {
 		return answer(api.CodeTooLarge)
 	case d.Size > msg.size() && q.neverHolds(q.bytes()-msg.size()+d.Size):
 		return busy(api.CauseBytes)
+	case q.options.rules.Unique && msg.status != parked && d.DedupID != msg.draft.DedupID:
+		return answer(api.CodeInvalid)
 	}
 	msg.id.Index, msg.id.Position, msg.draft = m.index, got.Position, d
 	msg.takeRanOut = false // the taker has not seen this record
@@ -154,6 +161,9 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 		if to == q {
 			return api.Verdict{Code: api.CodeInvalid}
 		}
+	}
+	if v := to.checkMovedID(msg, x); v.Code != api.CodeOK {
+		return v
 	}
 	if to.neverHolds(msg.size()) {
 		return api.Verdict{Code: api.CodeTooLarge}

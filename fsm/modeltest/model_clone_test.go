@@ -13,7 +13,10 @@ func (m *Model) attempt(do func() bool) {
 	before := (&copier{map[unsafe.Pointer]reflect.Value{}}).value(reflect.ValueOf(m).Elem())
 	m.attempting, m.refusedShortfall, m.refusedFull = true, nil, nil
 	for _, q := range m.queues {
-		q.stored, q.freed = amount{}, amount{}
+		q.stored, q.freed, q.readied = amount{}, amount{}, amount{}
+		for _, msg := range q.messages {
+			msg.countsReady = msg.isLimited()
+		}
 		q.readyBefore = q.readyUse()
 		q.couldEvict = q.dlq != nil && q.oldest() != nil
 	}

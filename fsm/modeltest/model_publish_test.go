@@ -117,7 +117,7 @@ func (m *Model) refuseWhole(o Outcome, rest []part) Outcome {
 // everHolds reports whether the empty queue could hold the messages that the operation
 // stored, and the rest of them.
 func (m *Model) everHolds(q *queue, rest []part) bool {
-	sum := q.stored
+	sum, jobs := q.stored, map[string]bool{}
 	for _, p := range rest {
 		for _, d := range p.drafts {
 			subscribed := p.to.topic != nil && q.subscription != nil && q.subscription.topic == p.to.topic && matches(q.subscription.options.Filter, d.Subject)
@@ -125,10 +125,14 @@ func (m *Model) everHolds(q *queue, rest []part) bool {
 			if to.routed && slices.Contains(m.allDestinations(d), q) {
 				to = target{queue: q}
 			}
-			if to.queue != q && !subscribed || m.window(to).check(d, m.clock.LeaseMillis).Code != api.CodeOK {
+			if to.queue != q && !subscribed || m.checkID(to, d).Code != api.CodeOK {
 				continue
 			}
 			m.window(to).add(d, api.MessageID{}, m.clock.LeaseMillis, to.windowMillis())
+			if q.job(d) != nil || jobs[d.DedupID] {
+				continue
+			}
+			jobs[d.DedupID] = q.options.rules.Unique && d.DedupID != ""
 			sum = amount{sum.messages + 1, sum.bytes + d.Size}
 		}
 	}
@@ -201,7 +205,7 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 		return m.storeRouted(d, id)
 	}
 	w := m.window(to)
-	if v := w.check(d, m.clock.LeaseMillis); v.Code != api.CodeOK {
+	if v := m.checkID(to, d); v.Code != api.CodeOK {
 		if v.Code == api.CodeDuplicate {
 			to.duplicate()
 		}
@@ -220,6 +224,12 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 
 // storeInQueue stores a message in a queue if there is space, or evictions make space.
 func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
+	if v, repeats := m.checkRepeat(q, d); repeats {
+		if m.storeRepeat(q, d, id, v); v.Code == api.CodeDropped {
+			q.overflowed++
+		}
+		return v
+	}
 	if !m.attempting && m.refusesReady(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
 		m.deliverInCommand(q)
 	}
@@ -246,12 +256,21 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 
 // store appends a message to a queue.
 func (m *Model) store(q *queue, d Draft, id api.MessageID) *message {
-	msg := &message{id: id, draft: d, enqueued: m.clock.WallMillis}
+	msg := m.newMessage(q, d, id)
+	if q.job(d) != nil {
+		m.hold(msg)
+	}
+	q.add(msg)
+	q.stored = amount{q.stored.messages + 1, q.stored.bytes + d.Size}
+	return msg
+}
+
+// newMessage returns a message that arrives in a queue.
+func (m *Model) newMessage(q *queue, d Draft, id api.MessageID) *message {
+	msg := &message{id: id, draft: d, enqueued: m.clock.WallMillis, countsReady: true}
 	wait, forWall := d.wait(m.clock.WallMillis)
 	m.setTimes(msg, wait, forWall, ttlOf(q.settings, d), 0)
-	q.add(msg)
 	m.arrived++
-	q.stored = amount{q.stored.messages + 1, q.stored.bytes + d.Size}
 	return msg
 }
 
@@ -414,6 +433,7 @@ func (w *dedupWindow) add(d Draft, id api.MessageID, now, length int64) {
 		if w.untraced {
 			d.Trace = ""
 		}
+		w.entries = slices.DeleteFunc(w.entries, func(e dedupEntry) bool { return e.dedupID == d.DedupID }) // of a replaced job
 		w.entries = append(w.entries, dedupEntry{d.DedupID, d.Content, d.Trace, id, now + length})
 	}
 }

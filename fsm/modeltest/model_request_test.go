@@ -62,10 +62,14 @@ func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Ou
 	id := api.MessageID{Group: m.group, Index: m.index, Position: got.Position}
 	v, _ := m.storeMessage(to, d, id)
 	if v.Code == api.CodeOK {
-		msg := q.messages[len(q.messages)-1]
+		msg := q.messages[slices.IndexFunc(q.messages, func(msg *message) bool { return msg.id == id })]
+		successor := msg.successor
 		msg.request, msg.noRetry = true, x.NoRetry
 		deadline := m.now() + left
 		m.setTimes(msg, wait, forWall, ttlOf(q.settings, d), deadline)
+		if successor {
+			m.hold(msg)
+		}
 		s.requests[x.Number] = &request{number: x.Number, id: id, deadline: deadline, steady: m.version >= 2}
 	}
 	return m.refuseWhole(Outcome{Items: []api.Verdict{v}}, nil)

@@ -202,6 +202,7 @@ func (m *Model) endLease(msg *message, e ending) {
 	}
 	msg.suspect = q.mustIsolate(msg)
 	m.moveMessage(q, msg, e)
+	m.releaseSuccessor(q, msg)
 	q.leaseEnded(msg.subqueue)
 	m.removeIfDone(c)
 }
@@ -218,6 +219,7 @@ func (m *Model) moveMessage(q *queue, msg *message, e ending) {
 		q.removed++
 		q.remove(msg)
 		m.answerRequest(msg, api.CodeResponderLost)
+	case e.destination == behind && m.yields(q, msg):
 	case e.destination == behind:
 		m.requeue(q, msg, e.reset)
 	case e.destination == dead:
@@ -228,7 +230,7 @@ func (m *Model) moveMessage(q *queue, msg *message, e ending) {
 		m.deadLetter(q, msg, api.DeathFailures, e.text)
 	case msg.subqueue.deadLettering:
 		m.deadLetter(q, msg, api.DeathGroup, e.text)
-	default:
+	case !m.yields(q, msg):
 		m.retry(q, msg, e)
 	}
 }

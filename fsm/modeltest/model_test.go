@@ -99,6 +99,8 @@ type message struct {
 	reservedFor *consumer // the message is ready, and waits for this consumer
 	request     bool      // it was published as a request
 	noRetry     bool      // a request that is delivered only once
+	successor   bool      // scheduled: a unique job that also waits for the leased message with its ID
+	countsReady bool      // for the limits of ready messages, in an operation that is all or nothing
 
 	// Only while it is leased.
 	holder      *consumer
@@ -149,6 +151,7 @@ type queue struct {
 	hasShortfall     bool          // an eviction shortfall was found in this entry
 	stored           amount        // messages stored in the current operation
 	freed            amount        // messages acked in it
+	readied          amount        // unique jobs that count as ready since then, besides the stored ones
 	readyBefore      amount        // ready messages before it
 	couldEvict       bool          // a message could be evicted before it
 	attemptSubqueues []*subqueue   // nil if the operation is not all or nothing; see countedSubqueues
@@ -157,6 +160,7 @@ type queue struct {
 	delivered                              uint64
 	published, acked, dead, purged         uint64
 	expired, overflowed, missed, duplicate uint64
+	replaced                               uint64 // a part of removed
 	removed                                uint64 // left the queue, and are in none of the other counters
 }
 
@@ -332,6 +336,8 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		ConsumersCancelled: uint32(len(q.consumers)) - uint32(q.running()),
 	}
 	i.Groups, i.GroupsParked = q.groups()
+	i.UniqueIDs, _ = q.countJobs()
+	i.Replaced = q.replaced
 	for _, c := range q.consumers {
 		if !c.session.attached() {
 			i.ConsumersDetached++
@@ -368,7 +374,7 @@ func (msg *message) info(q *queue, now command.Clock) fsm.MessageInfo {
 		State: api.MessageState(msg.status), Place: msg.seq, ID: msg.id, Bytes: uint32(msg.size()),
 		Attempts: msg.attempts, Failures: msg.failures, EnqueuedMillis: msg.enqueued, ReadyMillis: msg.at,
 		ExpiresMillis: msg.expires, Priority: msg.subqueue.priority, Group: msg.subqueue.group, Tenant: msg.subqueue.tenant,
-		Suspect: msg.suspect, Death: msg.death,
+		Suspect: msg.suspect, Successor: msg.successor, Death: msg.death,
 	}
 	switch {
 	case msg.delayed:

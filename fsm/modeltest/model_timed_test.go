@@ -59,7 +59,7 @@ func (m *Model) setTimes(msg *message, wait int64, forWall bool, life, deadline 
 // release notes the end of a message's delay. It is called before the state of a message changes.
 func (m *Model) release(msg *message) {
 	if msg.status == scheduled && m.version >= 3 {
-		msg.released = m.clock.WallMillis
+		msg.released, msg.successor = m.clock.WallMillis, false
 	}
 }
 
@@ -76,7 +76,7 @@ func (q *queue) nextOn(wall bool) (first *message, at int64) {
 		due, byWall := int64(0), true
 		switch msg.status {
 		case scheduled:
-			due, byWall = msg.at, !msg.delayed
+			due, byWall = onlyIf(!msg.successor, msg.at), !msg.delayed
 		case ready, retrying:
 			due, byWall = msg.expires, !msg.steady
 		}
@@ -108,13 +108,18 @@ func (m *Model) runQueueTimers(q *queue, wall bool, now int64) {
 			m.expire(q, msg)
 			continue
 		}
-		if msg.steady && !msg.delayed {
-			msg.expires += m.clock.SteadyMillis
-		}
-		m.release(msg)
-		msg.status, msg.at, msg.delayed = ready, 0, false
-		q.updateTurns()
+		m.endDelay(q, msg)
 	}
+}
+
+// endDelay makes a scheduled message ready.
+func (m *Model) endDelay(q *queue, msg *message) {
+	if msg.steady && !msg.delayed {
+		msg.expires += m.clock.SteadyMillis
+	}
+	m.release(msg)
+	msg.status, msg.at, msg.delayed = ready, 0, false
+	q.updateTurns()
 }
 
 // expire ends a message whose TTL has passed.

@@ -43,7 +43,12 @@ func (m *Model) fanOut(t *topic, d Draft, id api.MessageID) (v api.Verdict, queu
 		if !matches(q.subscription.options.Filter, d.Subject) {
 			continue
 		}
-		switch {
+		switch v, repeats := m.checkRepeat(q, d); {
+		case repeats && q.subscription.required && v.Code == api.CodeOK:
+			reserved--
+		case repeats && q.subscription.required && v.Code != api.CodeDuplicate:
+			return v, 0
+		case repeats:
 		case q.subscription.required && q.neverHolds(d.Size):
 			return api.Verdict{Code: api.CodeTooLarge}, 0
 		case q.subscription.required:
@@ -59,7 +64,11 @@ func (m *Model) fanOut(t *topic, d Draft, id api.MessageID) (v api.Verdict, queu
 	}
 	t.published++
 	for _, q := range into {
-		if !q.neverHolds(d.Size) && m.subqueueCause(q, d) == api.CauseNone && m.makeRoom(q, d.Size) == api.CauseNone {
+		if v, repeats := m.checkRepeat(q, d); repeats {
+			m.storeRepeat(q, d, id, v)
+			queues += onlyIf(v.Code == api.CodeOK, uint64(1))
+			q.missed += onlyIf(v.Code != api.CodeOK && v.Code != api.CodeDuplicate, uint64(1))
+		} else if !q.neverHolds(d.Size) && m.subqueueCause(q, d) == api.CauseNone && m.makeRoom(q, d.Size) == api.CauseNone {
 			m.store(q, d, id)
 			queues++
 		} else {

@@ -149,7 +149,7 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 			if verdict = (api.Verdict{Code: api.CodeRefused, Cause: v.Cause}); m.attempting {
 				return verdict, copies
 			}
-		case v.Code == api.CodeOK, verdict.Code == api.CodeUnroutable:
+		case v.Code == api.CodeOK && verdict.Code != api.CodeOK, verdict.Code == api.CodeUnroutable:
 			verdict = v
 		}
 	}
@@ -160,8 +160,14 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 func (m *Model) lacksRoom(all []*queue, d Draft) bool {
 	reserved := 0
 	for _, q := range all {
-		if m.window(target{queue: q}).check(d, m.clock.LeaseMillis).Code != api.CodeOK || q.neverHolds(d.Size) ||
-			m.refusesReady(q, d.Size) != api.CauseNone {
+		if m.checkID(target{queue: q}, d).Code != api.CodeOK {
+			continue
+		}
+		v, repeats := m.checkRepeat(q, d)
+		if repeats && v.Code == api.CodeOK {
+			reserved--
+		}
+		if repeats || q.neverHolds(d.Size) || m.refusesReady(q, d.Size) != api.CauseNone {
 			continue
 		}
 		switch cause, drops := m.refuses(q, d, reserved); cause {

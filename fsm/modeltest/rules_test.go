@@ -60,6 +60,8 @@ func (q *queue) refusesRules(next api.QueueRules) api.Code {
 	switch was := q.options.rules; {
 	case q.subscription != nil && !next.FitSubscription(), next.Owned != was.Owned:
 		return api.CodeInvalid
+	case next.Unique && !was.Unique && len(q.messages) > 0:
+		return api.CodeConflict
 	case next.MaxPriority != was.MaxPriority && (len(q.messages) > 0 || q.hasParkedGroups()):
 		return api.CodeConflict
 	}
@@ -187,11 +189,16 @@ func (m *Model) refusesReady(q *queue, size uint64) api.Cause {
 	if !q.options.rules.RefuseWhenFull {
 		return api.CauseNone
 	}
-	use := q.readyUse()
-	if m.attempting {
-		use = amount{q.readyBefore.messages + q.stored.messages, q.readyBefore.bytes + q.stored.bytes}
-	}
+	use := m.readyUse(q)
 	return q.readyLimitAt(amount{use.messages + 1, use.bytes + size})
+}
+
+// readyUse returns the messages that count as ready for a queue that refuses at its limits.
+func (m *Model) readyUse(q *queue) amount {
+	if !m.attempting {
+		return q.readyUse()
+	}
+	return amount{q.readyBefore.messages + q.stored.messages + q.readied.messages, q.readyBefore.bytes + q.stored.bytes + q.readied.bytes}
 }
 
 // trim delivers and drops the messages above the limits of a queue, as many as the entry may.
@@ -256,6 +263,7 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 	r.MaxReadyBytes = choose(t, "max ready bytes", api.Limit{}, api.Limit{}, api.Limit{}, api.LimitOf(50))
 	r.MaxPriority = choose(t, "max priority", api.Limit{}, api.Limit{}, api.LimitOf(0), api.LimitOf(5))
 	r.DeadLetterTTLMs = uint64(choose(t, "letters expire", 0, 1, 1500, 20_000))
+	r.Unique, r.UniqueReplace = g.jobRules(t)
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}
 	}
