@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -150,6 +151,9 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 			x.Result = fmt.Sprintf("%d returned, %d gone, %d refused", result.Moved, result.Gone, result.Failed)
 			if err != nil {
 				x.Result += ": " + shown(err.Error())
+			} else if len(result.Errors) > 0 {
+				first := views.Refused(result)[0]
+				x.Result += ", for example " + first.String() + ": " + shown(result.Errors[first].Error())
 			}
 		})
 	})

@@ -116,6 +116,9 @@ func printRows(w io.Writer, rows [][]string) error {
 
 func browsedRow(m *client.BrowsedMessage, now time.Time) []string {
 	v := view.BrowsedOf(m)
+	if v.Successor {
+		v.State += ", successor"
+	}
 	row := []string{v.ID, v.State, agoText(m.EnqueuedAt, now), strconv.Itoa(v.Bytes), some(v.Attempts), some(v.Failures),
 		priorityText(v.Priority), v.Group, v.Tenant, v.Exchange, v.RoutingKey,
 		v.ReadyAt, v.ExpiresAt, some(v.Token), shortSession(v.Session), m.Taker.String(), v.LeaseUntil}

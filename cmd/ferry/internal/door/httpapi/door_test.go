@@ -238,6 +238,13 @@ func deduplication(c caller, q string) {
 		keyed.with("Idempotency-Key", "l").want(400, "POST "+kind+name+"/messages").says("invalid", "twice")
 		c.with("Idempotency-Key", "").want(400, "POST "+kind+name+"/messages").says("invalid", "empty")
 	}
+
+	c.want(201, "PUT queues/"+q, `{"unique":true}`)
+	id := keyed.want(200, "POST queues/"+q+"/messages", "x").str("id")
+	keyed.want(200, "POST queues/"+q+"/messages", "y").has("duplicate", true, "first", id)
+	c.want(200, "PATCH queues/"+q, `{"unique_replace":true}`)
+	keyed.want(200, "POST queues/"+q+"/messages", "z").has("duplicate", false, "replaced", true, "first", id)
+	c.want(200, "GET queues/"+q).has("ready", 1, "replaced", 1, "unique_ids", 1)
 }
 
 func singleSettles(c caller, q string) {

@@ -18,16 +18,17 @@ import (
 
 func TestMessages(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
-		"arrive unchanged":                   bodyArrives,
-		"keep their attributes":              attributesArrive,
-		"are refused by name":                badMessages,
-		"cross doors":                        crossDoors,
-		"are hidden and return":              visibility,
-		"are deleted by their newest handle": handles,
-		"have a result each in a batch":      batches,
-		"keep their order in a FIFO queue":   fifoOrder,
-		"are deduplicated in a FIFO queue":   fifoDeduplication,
-		"are not refused by an old cache":    staleCache,
+		"arrive unchanged":                      bodyArrives,
+		"keep their attributes":                 attributesArrive,
+		"are refused by name":                   badMessages,
+		"cross doors":                           crossDoors,
+		"are hidden and return":                 visibility,
+		"are deleted by their newest handle":    handles,
+		"have a result each in a batch":         batches,
+		"keep their order in a FIFO queue":      fifoOrder,
+		"are deduplicated in a FIFO queue":      fifoDeduplication,
+		"are unique jobs if the queue has them": uniqueJobs,
+		"are not refused by an old cache":       staleCache,
 	})
 }
 
@@ -236,6 +237,15 @@ func fifoDeduplication(c *caller) {
 	require.ElementsMatch(c, []string{"a", "b"}, bodies(got))
 	assert.Equal(c, id, got[0].Attributes["MessageDeduplicationId"])
 	assert.Empty(c, got[0].MessageAttributes)
+}
+
+func uniqueJobs(c *caller) {
+	q := c.queue()
+	require.NoError(c, c.node.Conn.ChangeQueueOptions(c.Context(), q, client.OptionsChange{SetRules: client.QueueRules{Unique: true}}))
+	first := c.send(q, "first", "MessageDeduplicationId", "1")
+	assert.Equal(c, first.MessageID, c.send(q, "other", "MessageDeduplicationId", "1").MessageID)
+	c.delete(q, c.one(q))
+	assert.NotEqual(c, first.MessageID, c.send(q, "next", "MessageDeduplicationId", "1").MessageID)
 }
 
 // staleCache replaces a queue as a request to another node would.

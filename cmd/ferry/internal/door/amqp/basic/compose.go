@@ -73,7 +73,7 @@ func (c *composer) compose(m *frame.BasicPublish, properties, body []byte) (*cli
 // forget lets go of the last message, which an idle channel would keep in memory.
 func (c *composer) forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
 
-// readHeaders takes the further keys and the delay from the headers. blind reports whether they have BCC.
+// readHeaders takes the further keys, the delay and the deduplication ID from the headers. blind reports whether they have BCC.
 func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
 	var copies, blindCopies table.Value
 	for name, value := range headers.All() {
@@ -84,6 +84,10 @@ func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
 			blindCopies = value
 		case "x-delay":
 			c.route.Message.Delay = delayOf(value)
+		case dedupHeader:
+			if c.route.Message.DedupID = dedupIDOf(value); len(c.route.Message.DedupID) > api.MaxKeyBytes {
+				return false, frame.Errorf(frame.PreconditionFailed, "invalid message: '%s' may have %d bytes", dedupHeader, api.MaxKeyBytes)
+			}
 		}
 	}
 	if err := c.addKeys("CC", copies); err != nil {
@@ -110,6 +114,18 @@ func (c *composer) addKeys(header string, value table.Value) error {
 		c.envelope.Keys = append(c.envelope.Keys, string(item.Raw))
 	}
 	return nil
+}
+
+// dedupHeader has the deduplication ID of a message, as for RabbitMQ's plugin rabbitmq-message-deduplication.
+const dedupHeader = "x-deduplication-header"
+
+// dedupIDOf returns the deduplication ID of a header: a text or a whole number. Anything else is no ID.
+func dedupIDOf(value table.Value) string {
+	if n, ok := value.Int(); ok {
+		return strconv.FormatInt(n, 10)
+	}
+	text, _ := value.Text()
+	return text
 }
 
 // delayOf returns the delay of the header x-delay: milliseconds as a number or as text. Anything else is no delay.

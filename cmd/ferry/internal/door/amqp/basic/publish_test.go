@@ -91,6 +91,15 @@ func TestPublish(t *testing.T) {
 			require.Equal(t, 1, p.ready())
 			require.EqualValues(t, 1, p.info().Scheduled)
 		},
+		"x-deduplication-header is the ID of a unique job": func(t *testing.T, p *program) {
+			p.must(p.node.Conn.ChangeQueueOptions(t.Context(), p.queue, client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true}}))
+			p.declare(p.queue, nil)
+			for i, id := range []any{"7", "x", 7} {
+				p.publish(amqp.Publishing{Body: []byte{'a' + byte(i)}, Headers: amqp.Table{"x-deduplication-header": id}})
+			}
+			require.Equal(t, 2, p.ready())
+			require.Equal(t, "cb", p.drain(p.queue))
+		},
 		"a purge does not overtake publishes": func(t *testing.T, p *program) {
 			for range 500 {
 				p.publish(amqp.Publishing{})
