@@ -160,7 +160,7 @@ func administration(x command.Command) (c logjson.Command) {
 		}
 	case *command.Amend:
 		c = numbered(&x.OpHeader)
-		c.Queue, c.To, c.AtMillis, c.Reset = x.Queue, x.To, x.AtMillis, x.Reset
+		c.Queue, c.To, c.AtMillis, c.Reset, c.DedupIDs = x.Queue, x.To, x.AtMillis, x.Reset, x.DedupIDs
 		c.Action = named(amendments[:], uint8(x.Action))
 		if len(x.Record) > 0 {
 			c.Messages = messages(wire.AppendBytes(nil, x.Record), 1)

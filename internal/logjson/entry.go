@@ -68,10 +68,11 @@ type Command struct {
 	IfEmpty        bool               `json:"if_empty,omitempty"`
 	IfUnused       bool               `json:"if_unused,omitempty"`
 	Paused         bool               `json:"paused,omitempty"`
-	Action         string             `json:"action,omitempty"` // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
-	To             string             `json:"to,omitempty"`     // amend
-	AtMillis       int64              `json:"at,omitempty"`     // amend
-	Reset          bool               `json:"reset,omitempty"`  // amend
+	Action         string             `json:"action,omitempty"`    // amend, breaker: "delete", "move", "requeue", "schedule", "edit"; "open", "close"
+	To             string             `json:"to,omitempty"`        // amend
+	AtMillis       int64              `json:"at,omitempty"`        // amend
+	Reset          bool               `json:"reset,omitempty"`     // amend
+	DedupIDs       []byte             `json:"dedup_ids,omitempty"` // amend: hashes, for a queue with unique jobs
 	Targets        []Target           `json:"targets,omitempty"`
 	Group          string             `json:"group,omitempty"`  // groupresume
 	Tenant         string             `json:"tenant,omitempty"` // tenantweight

@@ -1,0 +1,60 @@
+package fsm
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+func publishJob(d *driver, queue, id string) Result {
+	return d.ok(&command.Publish{OpHeader: d.as(""), Queue: queue, Count: 1, Records: recordsOfKind(1, 10, record.Message{DedupID: id})})
+}
+
+func TestOnlyUniqueJobsTakeMemoryForTheirIDs(t *testing.T) {
+	d := newOptionsDriver(t)
+	d.ok(createWith(d.as(""), "plain", api.QueueRules{}))
+	d.ok(createWith(d.as(""), "jobs", api.QueueRules{Unique: true}))
+	publishJob(d, "plain", "a")
+	require.Nil(t, d.s.queueNamed("plain").jobs)
+	require.EqualValues(t, packedBytes, d.s.MessageMemory())
+	publishJob(d, "jobs", "a")
+	require.EqualValues(t, 2*packedBytes+jobBytes, d.s.MessageMemory())
+	d.ok(&command.QueueDelete{OpHeader: d.as(""), Queue: "jobs"})
+	require.EqualValues(t, packedBytes, d.s.MessageMemory())
+}
+
+func TestNewClusterKeepsOneMessageOfAJobAndFreesTheIDsOfLostOnes(t *testing.T) {
+	d := newOptionsDriver(t)
+	d.ok(createWith(d.as(""), "q", api.QueueRules{UniqueReplace: true}))
+	d.ok(&command.Consume{OpHeader: d.as(""), Consumer: 1, Queue: "q", CreditMessages: 1})
+	publishJob(d, "q", "a")
+	successor, lost := publishJob(d, "q", "a"), publishJob(d, "q", "b")
+
+	s := copyOf(t, d.s)
+	require.NoError(t, StartNewCluster(s, 0, 1_800_000_000_000))
+	require.NoError(t, GiveUp(s, []body.ID{{Index: lost.Index, Position: lost.Position}}))
+	q := s.queueNamed("q")
+	idOf := func(text string) messageID {
+		id, _ := jobID(q, &record.Info{Present: 1 << record.TagDedupID, DedupID: []byte(text)})
+		return holderOf(q, id).id
+	}
+	require.Equal(t, messageID{successor.Index, successor.Position}, idOf("a"))
+	require.Zero(t, idOf("b"))
+	require.EqualValues(t, 1, q.ready())
+}
+
+func TestMoveOfAJobThatTheLeaderCannotReadIsRefused(t *testing.T) {
+	d := newOptionsDriver(t)
+	d.ok(createWith(d.as(""), "plain", api.QueueRules{}))
+	d.ok(createWith(d.as(""), "jobs", api.QueueRules{Unique: true}))
+	m := publishJob(d, "plain", "a")
+	move := &command.Amend{OpHeader: d.as(""), Queue: "plain", Action: api.AmendMove, To: "jobs",
+		Items: []api.AmendItem{{Place: 1, Index: m.Index, Position: m.Position}}, DedupIDs: MovedRecords{{}}.DedupIDs()}
+	require.Equal(t, api.CodeConflict, d.code(move))
+	require.EqualValues(t, 1, d.queue("plain").Ready)
+}
