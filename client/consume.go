@@ -14,7 +14,7 @@ import (
 // Handler processes one delivery. If it returns nil, the message is acked. If it returns an
 // error, the message is nacked with the text of the error; RetryAfter and Downstream change
 // how. Permanent sends the message to the dead-letter queue. A panic counts as an error.
-// ctx ends when the lease is lost or the consumer stops.
+// ctx ends when the lease is lost, the consumer stops, or at the limit of WithTimeLimit.
 //
 // A handler may also settle the delivery itself with Ack, Nack, Reject, Reply or a Tx. Its
 // result is then ignored. But if the Reply or Tx failed, the message is nacked in any case.
@@ -71,6 +71,9 @@ func (c *Conn) consume(ctx context.Context, queue string, h Handler, opts []Cons
 	o.fillDefaults()
 	if err := o.validate(); err != nil {
 		return nil, localError(api.CodeInvalid, "consume", queue, "", err)
+	}
+	if h == nil && o.timeLimit != 0 {
+		return nil, errorf(api.CodeInvalid, "consume", queue, "a time limit needs a handler")
 	}
 	if err := checkQueue("consume", queue); err != nil {
 		return nil, err
@@ -171,7 +174,7 @@ func (k *Consumer) attachment(h transport.OpHeader, number uint32, credit, bytes
 	return transport.Consume{
 		OpHeader: h, Consumer: number, Queue: k.queue,
 		CreditMessages: uint32(credit), CreditBytes: uint32(bytes),
-		Concurrency: uint32(k.opts.concurrency), NoAck: k.opts.noAck,
+		Concurrency: uint32(k.opts.processed()), NoAck: k.opts.noAck,
 		LeaseMs: uint32(k.opts.lease.Milliseconds()), Sole: k.opts.sole,
 	}
 }
@@ -328,18 +331,25 @@ func (m *manager) closed(in *transport.Closed, now time.Time) {
 // work runs the handler for one message after the other. It is one of the consumer's
 // goroutines.
 func (k *Consumer) work() {
+	if b := k.opts.batches; b != nil {
+		b.work(k)
+		return
+	}
 	for {
 		d, err := k.next(context.Background()) // ends with the consumer, not with a context
 		if err != nil {
 			return
 		}
-		k.handle(d)
+		if k.limit == nil {
+			k.finish(d, k.callHandler(handlerContext{d}, d))
+			continue
+		}
+		k.limit.run(d.Context(), []*Delivery{d}, func(ctx context.Context) []error { return []error{k.callHandler(ctx, d)} })
 	}
 }
 
-// handle runs the handler and settles the delivery according to its result.
-func (k *Consumer) handle(d *Delivery) {
-	err := k.callHandler(handlerContext{d}, d)
+// finish settles a delivery according to the result of its handler.
+func (k *Consumer) finish(d *Delivery, err error) {
 	if k.opts.noAck {
 		if err != nil {
 			k.opts.errorFunc(fmt.Errorf("handler of %s: %w", d.ID, err))
@@ -387,13 +397,16 @@ func (k *Consumer) callHandler(ctx context.Context, d *Delivery) (err error) {
 		began := time.Now()
 		defer func() { k.recordWork(time.Since(began)) }()
 	}
-	defer func() {
-		if p := recover(); p != nil {
-			k.c.opts.logger.Error("handler panicked", "queue", k.queue, "id", d.ID.String(), "panic", p)
-			err = fmt.Errorf("panic: %v", p)
-		}
-	}()
+	defer k.catchPanic(d, &err)
 	return k.handler(ctx, d)
+}
+
+// catchPanic converts the panic of a handler to an error. It must be deferred.
+func (k *Consumer) catchPanic(d *Delivery, err *error) {
+	if p := recover(); p != nil {
+		k.c.opts.logger.Error("handler panicked", "queue", k.queue, "id", d.ID.String(), "panic", p)
+		*err = fmt.Errorf("panic: %v", p)
+	}
 }
 
 // Defaults of a consumer.
@@ -402,7 +415,7 @@ const (
 	defaultPrefetchBytes = api.DefaultCreditBytes
 )
 
-// ConsumeOption is an option of Consume, Messages, NewReceiver and Respond.
+// ConsumeOption is an option of Consume, ConsumeBatches, Messages, NewReceiver and Respond.
 type ConsumeOption func(*consumeOptions)
 
 type consumeOptions struct {
@@ -415,6 +428,8 @@ type consumeOptions struct {
 	limit         uint64 // total messages of a consumer without acks; 0: no limit
 	lease         time.Duration
 	noExtend      bool
+	timeLimit     time.Duration // of a handler; 0: none
+	batches       *batcher      // nil: the handler gets one message
 	errorFunc     func(error)
 	reportsErrors bool // the program has set errorFunc
 	leaseWarning  func(*Delivery)
@@ -478,7 +493,21 @@ func WithAttachedFunc(f func(attached bool)) ConsumeOption {
 	return func(o *consumeOptions) { o.attachedFunc = f }
 }
 
+// processed returns how many messages the handlers may process at the same time.
+func (o *consumeOptions) processed() int {
+	if o.batches == nil {
+		return o.concurrency
+	}
+	return min(o.concurrency*o.batches.Size, MaxPrefetch)
+}
+
 func (o *consumeOptions) fillDefaults() {
+	if o.concurrency == 0 {
+		o.concurrency = 1
+	}
+	if o.prefetch == 0 && o.batches != nil {
+		o.prefetch = max(1, o.processed())
+	}
 	if o.prefetch == 0 {
 		o.prefetch, o.adaptive = defaultPrefetch, !o.noAck
 	}
@@ -488,9 +517,6 @@ func (o *consumeOptions) fillDefaults() {
 	if o.limit > 0 && o.prefetch > 0 && o.prefetchBytes > 0 {
 		few := max(1, o.prefetchBytes/api.MaxMessageBytes)
 		o.prefetch = int(min(o.limit, uint64(min(o.prefetch, few))))
-	}
-	if o.concurrency == 0 {
-		o.concurrency = 1
 	}
 	if o.errorFunc == nil {
 		o.errorFunc = func(error) {}
@@ -504,5 +530,9 @@ func (o *consumeOptions) validate() error {
 	p.number("concurrency", o.concurrency, 1, MaxConcurrency)
 	p.check(o.limit == 0 || o.noAck, "limit %d: only possible without acks", o.limit)
 	p.duration("lease", o.lease, MinLease, MaxLease)
+	p.duration("time limit", o.timeLimit, time.Millisecond, MaxTimeLimit)
+	if o.batches != nil {
+		o.batches.check(&p, o)
+	}
 	return errors.Join(p...)
 }

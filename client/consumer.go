@@ -17,7 +17,7 @@ import (
 // drop deliveries that were already in flight when the lease was settled.
 const recentTokens = 1024
 
-// Consumer receives the messages of one queue. Consume and Respond return it.
+// Consumer receives the messages of one queue. Consume, ConsumeBatches and Respond return it.
 type Consumer struct {
 	c            *Conn
 	at           atomic.Pointer[lane] // changes only while it runs and holds no lease; see relocate
@@ -25,6 +25,7 @@ type Consumer struct {
 	opts         consumeOptions
 	handler      Handler               // nil for Messages, a Receiver and a Stream
 	stream       *Stream               // nil unless it is one
+	limit        *timeLimit            // nil: handlers have none
 	number       uint32                // set by the manager before it is used
 	refused      atomic.Pointer[Error] // the last refusal after which the attach was repeated
 	formerNumber atomic.Uint32         // before the last change of credit; 0: none
@@ -39,6 +40,7 @@ type Consumer struct {
 	unwatch  func() bool
 	settled  func(error)   // gets the result of each settle that follows a handler
 	wake     chan struct{} // capacity 1: ready or state has changed
+	stopping chan struct{} // closed when it starts no more messages
 	aborted  chan struct{} // closed when the consumer no longer waits for its handlers
 	drained  chan struct{} // closed when no handler runs and no settle is unanswered
 	done     chan struct{}
@@ -82,11 +84,14 @@ const (
 func newConsumer(ctx context.Context, l *lane, queue string, h Handler, o consumeOptions) *Consumer {
 	k := &Consumer{
 		c: l.conn, queue: queue, opts: o, handler: h,
-		wake: make(chan struct{}, 1), aborted: make(chan struct{}),
+		wake: make(chan struct{}, 1), stopping: make(chan struct{}), aborted: make(chan struct{}),
 		drained: make(chan struct{}), done: make(chan struct{}), returned: make(chan struct{}),
 		held: map[messageKey]*Delivery{}, recent: map[uint64]struct{}{},
 	}
 	k.at.Store(l)
+	if o.timeLimit > 0 {
+		k.limit = newTimeLimit(k)
+	}
 	k.pace.credit, k.pace.bytes, k.pace.limit = o.prefetch, o.prefetchBytes, fastPrefetch
 	if o.adaptive {
 		k.pace.credit = o.concurrency

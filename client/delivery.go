@@ -95,6 +95,7 @@ type Delivery struct {
 	warned          bool
 	lastSettle      *lastSettle // nil before the first settle
 	onSettle        func(op string) func(error)
+	overdue         bool   // its handler has exceeded the time limit
 	handlerReturned bool   // the handler has returned
 	lost            *Error // why the lease was lost
 	ctx             context.Context

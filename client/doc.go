@@ -24,6 +24,7 @@
 //   - consumer.go and delivery.go handle deliveries, lease.go extends leases, prefetch.go
 //     decides how many messages a consumer prefetches. receiver.go returns deliveries in batches,
 //     and stream.go hands them over as they arrive.
+//   - timelimit.go limits the time of a handler, and batchhandler.go runs handlers for batches.
 //   - end.go ends the session, and fixed.go has the rules of a Conn that ends with its session.
 //   - hook.go has the hooks before a publish and around a handler.
 //   - control.go runs all other operations. tx.go, request.go and settle.go have those that

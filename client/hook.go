@@ -47,6 +47,10 @@ func WithPublishHook(h PublishHook) Option {
 
 // WithHandlerHook adds a hook around the handlers of Consume and Respond. The first hook is the
 // outermost. Messages and Receiver have no handler, and do not use it.
+//
+// With ConsumeBatches the hooks run for each message of a batch, each on its own goroutine. Their next
+// Handler returns the result of the batch, so a hook must not wait for the end of another message. The
+// BatchHandler does not get the contexts that the hooks pass on.
 func WithHandlerHook(h HandlerHook) Option {
 	return func(o *options) {
 		if h != nil {

@@ -87,7 +87,7 @@ func (m *manager) graceUntil(now time.Time) time.Time {
 // nextCheck returns when to check a started delivery again. The mutex is held.
 func (k *Consumer) nextCheck(d *Delivery) time.Time {
 	switch {
-	case k.extends() && !d.extending:
+	case k.extends() && !d.extending && !d.overdue:
 		return d.until.Add(-d.lease / 2)
 	case !d.warned:
 		return d.until.Add(-time.Duration((1 - warnAt) * float64(d.lease)))
@@ -149,7 +149,7 @@ func (k *Consumer) isAbandoned(now time.Time) bool {
 // context when it expires. The delivery stays held even then, because the group's clock
 // decides and may be behind.
 func (k *Consumer) checkLease(d *Delivery, now, grace time.Time) {
-	if k.extends() && !d.extending && !now.Before(d.until.Add(-d.lease/2)) {
+	if k.extends() && !d.extending && !d.overdue && !now.Before(d.until.Add(-d.lease/2)) {
 		s := d.newSettle("extend", api.SettleItem{Action: api.ActionExtend})
 		d.extending = k.out().pushSettle(s) == nil // refused: the connection is closed, which ends the consumer
 	}

@@ -56,7 +56,7 @@ func (k *Consumer) noAnswer() error {
 }
 
 // Done returns a channel that is closed when the consumer has stopped and its handlers have
-// returned. If the consumer stops because its context ended, it does not wait long for the
+// returned, or were abandoned (see WithTimeLimit). If the consumer stops because its context ended, it does not wait long for the
 // cluster. The remaining settles are then sent later, if the connection stays open.
 func (k *Consumer) Done() <-chan struct{} { return k.done }
 
@@ -110,6 +110,7 @@ func (k *Consumer) end(why *Error) {
 
 // beginEnd starts the goroutine that stops the consumer. The mutex is held.
 func (k *Consumer) beginEnd() {
+	close(k.stopping)
 	signal(k.wake)
 	go k.shutDown() // it belongs to the consumer: it closes done
 }

@@ -1,0 +1,247 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// MaxBatchWait is the longest time for which a batch collects messages.
+const MaxBatchWait = time.Hour
+
+// BatchHandler processes several deliveries at once. Its result settles all of them, like that of a
+// Handler: nil acks them, and an error or a panic fails them. It may settle single ones itself, for
+// example reject an invalid one; the result applies to the others.
+//
+// The batch is never empty, and is in the order of delivery. ctx ends when the consumer stops, or when
+// a lease is lost and no other is left. Delivery.Context tells of each single lease.
+type BatchHandler func(ctx context.Context, batch []*Delivery) error
+
+// BatchOptions say when a batch is complete.
+type BatchOptions struct {
+	Size int           // messages, 1 to MaxPrefetch
+	Wait time.Duration // for more messages after the first, up to MaxBatchWait; 0: it has those that are there
+}
+
+// ConsumeBatches is like Consume, but calls h when b.Size messages have come, or b.Wait after the first
+// of them. The client extends their leases while the batch collects and while it runs. Stop and Drain
+// let a batch that still collects run at once.
+//
+// WithConcurrency is the number of batches that run at the same time, and WithTimeLimit the time of one
+// call of h. Batches that have messages of the same message group run one after the other. The prefetch
+// is b.Size for each handler, unless WithPrefetch sets it. A batch is also limited by WithPrefetchBytes.
+func (c *Conn) ConsumeBatches(ctx context.Context, queue string, b BatchOptions, h BatchHandler, opts ...ConsumeOption) (*Consumer, error) {
+	if h == nil {
+		return nil, errorf(api.CodeInvalid, "consume", queue, "no handler")
+	}
+	batches := &batcher{BatchOptions: b, handler: h, hooked: len(c.opts.handlerHooks) > 0,
+		collecting: make(chan struct{}, 1), running: map[string]chan struct{}{}}
+	return c.consume(ctx, queue, c.opts.handlerHooks.around(batches.join),
+		append(slices.Clip(opts), func(o *consumeOptions) { o.batches = batches }))
+}
+
+// batcher collects and runs the batches of a consumer.
+type batcher struct {
+	BatchOptions
+	handler BatchHandler
+	hooked  bool // the Conn has handler hooks
+
+	collecting chan struct{} // capacity 1: one batch collects at a time, so that it fills up
+
+	mu      sync.Mutex
+	running map[string]chan struct{} // by message group: closed at the end of the last batch that has it
+}
+
+func (b *batcher) check(p *problems, o *consumeOptions) {
+	p.number("batch size", b.Size, 1, MaxPrefetch)
+	p.check(b.Wait >= 0 && b.Wait <= MaxBatchWait, "wait of a batch %v: must be 0s to %v", b.Wait, MaxBatchWait)
+	p.check(o.prefetch >= b.Size || b.Size > MaxPrefetch || o.limit > 0, "prefetch %d: must not be less than a batch of %d", o.prefetch, b.Size)
+}
+
+// work runs one batch after the other. It is one of the consumer's goroutines.
+func (b *batcher) work(k *Consumer) {
+	for {
+		b.collecting <- struct{}{}
+		batch := b.collect(k)
+		earlier, end := b.enter(batch)
+		<-b.collecting
+		if len(batch) == 0 {
+			return
+		}
+		for _, ended := range earlier {
+			<-ended
+		}
+		b.run(k, stillToRun(k, batch))
+		end()
+	}
+}
+
+// collect waits for the next batch. It is empty if the consumer has stopped.
+func (b *batcher) collect(k *Consumer) (batch []*Delivery) {
+	d, err := k.next(context.Background()) // ends with the consumer, not with a context
+	if err != nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), b.Wait)
+	defer cancel()
+	for ; err == nil; d, err = k.next(ctx) {
+		if batch = append(batch, d); len(batch) == b.Size {
+			break
+		}
+	}
+	return batch
+}
+
+// enter notes the message groups of a batch. It returns the ends of the earlier batches that have one of
+// them, and the function that ends this batch.
+func (b *batcher) enter(batch []*Delivery) (earlier []chan struct{}, end func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	var groups []string
+	ended := make(chan struct{})
+	for _, d := range batch {
+		last := b.running[d.GroupKey]
+		if d.GroupKey == "" || last == ended {
+			continue
+		}
+		if last != nil {
+			earlier = append(earlier, last)
+		}
+		groups, b.running[d.GroupKey] = append(groups, d.GroupKey), ended
+	}
+	return earlier, func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		for _, group := range groups {
+			if b.running[group] == ended {
+				delete(b.running, group)
+			}
+		}
+		close(ended)
+	}
+}
+
+// stillToRun removes the deliveries whose leases were lost while the batch waited. If the context of the
+// consumer has ended, it returns the others to the queue.
+func stillToRun(k *Consumer, batch []*Delivery) []*Delivery {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	batch = slices.DeleteFunc(batch, func(d *Delivery) bool { return d.state != stateStarted })
+	if k.ctx.Err() == nil || k.opts.noAck {
+		return batch
+	}
+	for _, d := range batch {
+		k.returnMessage(d)
+	}
+	return nil
+}
+
+// run calls the handler, and settles the batch.
+func (b *batcher) run(k *Consumer, batch []*Delivery) {
+	if len(batch) == 0 {
+		return
+	}
+	ctx, cancel := batchContext(k.ctx, batch)
+	defer cancel()
+	call := func(ctx context.Context) []error {
+		if b.hooked {
+			return b.callThroughHooks(ctx, k, batch)
+		}
+		return slices.Repeat([]error{b.call(ctx, k, batch)}, len(batch))
+	}
+	if k.limit != nil {
+		k.limit.run(ctx, batch, call)
+		return
+	}
+	for i, err := range call(ctx) {
+		k.finish(batch[i], err)
+	}
+}
+
+func (b *batcher) call(ctx context.Context, k *Consumer, batch []*Delivery) (err error) {
+	defer k.catchPanic(batch[0], &err)
+	return b.handler(ctx, slices.Clone(batch)) // it may sort or filter them
+}
+
+// batchContext returns a context that ends when a lease of the batch is lost and no other is left.
+func batchContext(parent context.Context, batch []*Delivery) (context.Context, func()) {
+	ctx, cancel := context.WithCancelCause(parent)
+	var ended atomic.Int32
+	var lost atomic.Pointer[error]
+	var stops []func() bool
+	for _, d := range batch {
+		own := d.Context()
+		stops = append(stops, context.AfterFunc(own, func() {
+			if why := context.Cause(own); errors.Is(why, ErrLeaseLost) {
+				lost.Store(&why)
+			}
+			if int(ended.Add(1)) == len(batch) && lost.Load() != nil {
+				cancel(*lost.Load())
+			}
+		}))
+	}
+	return ctx, func() {
+		for _, stop := range stops {
+			stop()
+		}
+		cancel(nil)
+	}
+}
+
+// A HandlerHook is written for one message. So each message of a batch goes through the hooks on a
+// goroutine of its own, and waits in the innermost Handler for the result of the batch.
+
+// place is the place of a message in a batch that goes through hooks.
+type place struct {
+	batcher *batcher
+	taken   atomic.Bool
+	joined  chan *Delivery // capacity 1; nil if a hook has returned without calling the next Handler
+	result  chan error     // capacity 1
+}
+
+type placeKey struct{}
+
+// callThroughHooks calls the handler with the messages that the hooks pass on. The hooks decide the
+// result of each message.
+func (b *batcher) callThroughHooks(ctx context.Context, k *Consumer, batch []*Delivery) []error {
+	results := make([]error, len(batch))
+	var hooks sync.WaitGroup
+	var passed []*Delivery
+	var places []*place
+	for i, d := range batch {
+		p := &place{batcher: b, joined: make(chan *Delivery, 1), result: make(chan error, 1)}
+		hooks.Go(func() {
+			results[i] = k.callHandler(context.WithValue(ctx, placeKey{}, p), d)
+			if !p.taken.Swap(true) {
+				p.joined <- nil
+			}
+		})
+		if d := <-p.joined; d != nil {
+			passed, places = append(passed, d), append(places, p)
+		}
+	}
+	if len(passed) > 0 {
+		err := b.call(ctx, k, passed)
+		for _, p := range places {
+			p.result <- err
+		}
+	}
+	hooks.Wait()
+	return results
+}
+
+// join is the innermost Handler. If a hook calls it again, or with an unrelated context, the message is a
+// batch of its own.
+func (b *batcher) join(ctx context.Context, d *Delivery) error {
+	p, ok := ctx.Value(placeKey{}).(*place)
+	if !ok || p.batcher != b || p.taken.Swap(true) {
+		return b.handler(ctx, []*Delivery{d})
+	}
+	p.joined <- d
+	return <-p.result
+}

@@ -1,0 +1,193 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// consumeBatches starts a consumer, and returns a channel with the bodies of each batch that begins.
+func consumeBatches(ctx context.Context, t *testing.T, conn *Conn, b BatchOptions, h BatchHandler, opts ...ConsumeOption) (*Consumer, <-chan string) {
+	t.Helper()
+	begun := make(chan string, 100)
+	k, err := conn.ConsumeBatches(ctx, "q", b, func(ctx context.Context, batch []*Delivery) error {
+		var bodies []string
+		for _, d := range batch {
+			bodies = append(bodies, string(d.Body))
+		}
+		begun <- strings.Join(bodies, " ")
+		return h(ctx, batch)
+	}, opts...)
+	require.NoError(t, err)
+	return k, begun
+}
+
+func acceptBatch(context.Context, []*Delivery) error { return nil }
+
+func TestBatchEndsByCountOrTime(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 3, Wait: time.Minute}, acceptBatch, WithConcurrency(2))
+		asked := c.view().consumes[0]
+		require.Equal(t, []uint32{6, 6}, []uint32{asked.CreditMessages, asked.Concurrency}, "a crash counts for all messages of a batch")
+		time.Sleep(time.Hour)
+		began := time.Now()
+		c.deliver(1, 1, false, "a", "b", "c", "d")
+		require.Equal(t, "a b c", <-begun)
+		require.Zero(t, time.Since(began))
+		time.Sleep(30 * time.Second)
+		c.deliver(1, 5, false, "e")
+		require.Equal(t, "d e", <-begun)
+		require.Equal(t, time.Minute, time.Since(began))
+		require.Equal(t, []string{"ack 1", "ack 2", "ack 3", "ack 4", "ack 5"}, c.settledAfter(0))
+		require.Subset(t, actions(c.settles()), []string{"extend 4", "extend 5"})
+	})
+}
+
+func TestResultOfABatchSettlesWhatItsHandlerHasNot(t *testing.T) {
+	for want, result := range map[string]func() error{
+		"ack":    func() error { return nil },
+		"nack":   func() error { panic("oops") },
+		"reject": func() error { return Permanent(errors.New("never")) },
+	} {
+		onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+			consumeBatches(t.Context(), t, conn, BatchOptions{Size: 3, Wait: time.Second}, func(ctx context.Context, batch []*Delivery) error {
+				assert.NoError(t, batch[1].Nack(ctx))
+				assert.NoError(t, ctx.Err())
+				clear(batch)
+				return result()
+			})
+			c.deliver(1, 1, false, "a", "b", "c")
+			require.Equal(t, []string{"nack 2", want + " 1", want + " 3"}, c.settledAfter(time.Second))
+		})
+	}
+}
+
+func TestTimeLimitOfABatchBeginsWithItsHandler(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		consumeBatches(t.Context(), t, conn, BatchOptions{Size: 3, Wait: time.Minute}, func(ctx context.Context, _ []*Delivery) error {
+			<-ctx.Done()
+			assert.ErrorIs(t, context.Cause(ctx), ErrTimeLimit)
+			return nil
+		}, WithTimeLimit(20*time.Second))
+		c.deliver(1, 1, false, "a", "b")
+		require.Empty(t, c.settledAfter(79*time.Second))
+		require.Equal(t, []string{"nack 1", "nack 2"}, c.settledAfter(time.Second))
+	})
+}
+
+func TestStopRunsTheBatchThatCollectsAndCancelReturnsIt(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		b := BatchOptions{Size: 9, Wait: time.Hour}
+		k, begun := consumeBatches(t.Context(), t, conn, b, acceptBatch, WithConcurrency(2))
+		c.deliver(1, 1, false, "a", "b")
+		synctest.Wait()
+		began := time.Now()
+		require.NoError(t, k.Stop(t.Context()))
+		require.Equal(t, "a b", <-begun)
+		require.Zero(t, time.Since(began))
+
+		ctx, cancel := context.WithCancel(t.Context())
+		k, begun = consumeBatches(ctx, t, conn, b, acceptBatch)
+		c.deliver(2, 3, false, "c")
+		synctest.Wait()
+		cancel()
+		<-k.Done()
+		require.Empty(t, begun)
+		require.Equal(t, []string{"ack 1", "ack 2", "nack 3"}, c.settledAfter(0))
+		require.Equal(t, api.ReasonUnstarted, c.settles()[2].Reason)
+	})
+}
+
+func TestBatchLosesItsLeases(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		causes := make(chan error, 1)
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 2, Wait: time.Second}, func(ctx context.Context, _ []*Delivery) error {
+			<-ctx.Done()
+			causes <- context.Cause(ctx)
+			return nil
+		}, WithConcurrency(2))
+		c.deliver(1, 1, false, "runs", "too", "collects")
+		require.Equal(t, "runs too", <-begun)
+		synctest.Wait()
+		c.expire()
+		c.cut("n1")
+		require.ErrorIs(t, <-causes, ErrLeaseLost)
+		require.Empty(t, c.settledAfter(time.Minute))
+		require.Empty(t, begun)
+	})
+}
+
+func TestBatchesOfAMessageGroupRunInOrder(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 2, Wait: time.Second}, func(context.Context, []*Delivery) error {
+			time.Sleep(time.Minute)
+			return nil
+		}, WithConcurrency(3))
+		fc, handle := c.attached()
+		var e transport.Events
+		for i, body := range []string{"x1", "x2", "x3", "y1", "z1", "z2"} {
+			data, err := record.Append(nil, &record.Message{Body: []byte(body), GroupKey: body[:1]})
+			require.NoError(t, err)
+			n := uint64(i + 1)
+			e.Deliveries = append(e.Deliveries, transport.Delivery{Handle: handle, Consumer: 1, Place: n, Token: n, LeaseMs: c.leaseMs, Record: data})
+		}
+		began := time.Now()
+		fc.send(transport.OpEvents, 0, &e)
+		require.ElementsMatch(t, []string{"x1 x2", "z1 z2"}, []string{<-begun, <-begun})
+		require.Equal(t, "x3 y1", <-begun)
+		require.Equal(t, time.Minute, time.Since(began))
+		require.Len(t, c.settledAfter(time.Minute), 6)
+	})
+}
+
+func TestHooksSeeAndDecideEachMessageOfABatch(t *testing.T) {
+	failure := errors.New("batch failed")
+	hook := func(next Handler) Handler {
+		return func(ctx context.Context, d *Delivery) error {
+			switch string(d.Body) {
+			case "skipped":
+				return nil
+			case "panics":
+				panic("oops")
+			case "final":
+				return Permanent(next(ctx, d))
+			case "again":
+				assert.ErrorIs(t, next(ctx, d), failure)
+			}
+			return next(ctx, d)
+		}
+	}
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 5, Wait: time.Second}, func(_ context.Context, batch []*Delivery) error {
+			if len(batch) == 1 {
+				return nil
+			}
+			return failure
+		})
+		c.deliver(1, 1, false, "plain", "skipped", "panics", "final", "again")
+		require.Equal(t, []string{"plain final again", "again"}, []string{<-begun, <-begun})
+		require.Equal(t, []string{"nack 1", "ack 2", "nack 3", "reject 4", "ack 5"}, c.settledAfter(0))
+	}, WithHandlerHook(hook))
+}
+
+func TestBatchOptionsAreChecked(t *testing.T) {
+	onFake(t, func(t *testing.T, _ *fakeCluster, conn *Conn) {
+		for want, b := range map[string]BatchOptions{
+			"batch size 0": {}, "batch size 4097": {Size: 4097}, "wait of a batch -1s": {Size: 1, Wait: -time.Second}, "less than a batch of 11": {Size: 11},
+		} {
+			_, err := conn.ConsumeBatches(t.Context(), "q", b, acceptBatch, WithPrefetch(10))
+			require.ErrorIs(t, err, ErrInvalid)
+			require.ErrorContains(t, err, want)
+		}
+	})
+}
