@@ -21,8 +21,13 @@ type TakeOptions struct {
 	Wait     time.Duration // for a message, if none is ready; 0: Take does not wait
 	Lease    time.Duration // up to 24 h, or ZeroLease; 0: the lease of the queue
 
+	// Collect is how long Take waits for further messages after the first, until it has Max or MaxBytes;
+	// the last one may exceed MaxBytes. The leases run meanwhile, so it ends early when half of the first
+	// one has passed.
+	Collect time.Duration
+
 	// NoWatch writes a log entry at once, instead of first asking whether a message is ready. Then an
-	// empty queue also checks its owner and counts as used. It cannot be combined with Wait.
+	// empty queue also checks its owner and counts as used. It cannot be combined with Wait or Collect.
 	NoWatch bool
 }
 
@@ -34,8 +39,10 @@ func (o *TakeOptions) check(queue string) error {
 		return errorf(api.CodeInvalid, "take", queue, "%d bytes: must be 1 to %d", o.MaxBytes, api.MaxTakeBytes)
 	case o.Wait < 0:
 		return errorf(api.CodeInvalid, "take", queue, "wait %v: must not be negative", o.Wait)
-	case o.Wait > 0 && o.NoWatch:
-		return errorf(api.CodeInvalid, "take", queue, "wait %v: waiting needs a watch", o.Wait)
+	case o.Collect < 0:
+		return errorf(api.CodeInvalid, "take", queue, "time to collect %v: must not be negative", o.Collect)
+	case (o.Wait > 0 || o.Collect > 0) && o.NoWatch:
+		return errorf(api.CodeInvalid, "take", queue, "wait %v: waiting needs a watch", max(o.Wait, o.Collect))
 	}
 	return join(checkQueue("take", queue), orNil(checkTakenLease("take", queue, o.Lease)))
 }
@@ -60,6 +67,8 @@ type Taken struct {
 	LeaseUntil time.Time // on this process's clock
 	Death      *Death    // why the message was dead-lettered; nil for other messages
 	Remaining  uint64    // ready messages that the take has left in the queue
+
+	size int // of its record
 }
 
 // Taker says who holds a taken message. It is zero for the lease of a consumer.
@@ -75,7 +84,7 @@ func (t Taker) String() string { return api.Taker(t).Text() }
 // belong to no connection or node, and the client does not extend them. Settle them by their handles,
 // with Settle or Tx.Settle of any Conn. A lease that runs out counts as a failure of its message.
 //
-// Take returns as soon as it has a message, or nothing after o.Wait or when its node stops. Waiting
+// Take returns as soon as it has a message (but see Collect), or nothing after o.Wait or when its node stops. Waiting
 // writes no log entry, and the calls that have waited longest are served first. Take continues after a lost
 // connection without leasing further messages. If ctx ends while it is under way, the client gives the
 // messages back. It needs the right consume and machine version 3.
@@ -90,12 +99,48 @@ func (c *Conn) Take(ctx context.Context, queue string, o TakeOptions) ([]Taken, 
 		taken, _, err := c.takeOnce(ctx, queue, &o)
 		return taken, err
 	}
+	taken, err := c.takeFirst(ctx, queue, &o)
+	if len(taken) == 0 || o.Collect == 0 {
+		return taken, err
+	}
+	return collectMore(ctx, c, queue, o, taken)
+}
+
+// collectMore adds further messages to those that a take has. An error only ends it: the next take will
+// report it.
+func collectMore(ctx context.Context, c *Conn, queue string, o TakeOptions, taken []Taken) ([]Taken, error) {
+	collecting, cancel := context.WithTimeout(ctx, time.Until(taken[0].LeaseUntil)/2)
+	defer cancel()
+	end := time.Now().Add(o.Collect)
+	o.Max, o.MaxBytes = max(1, o.Max), cmp.Or(o.MaxBytes, api.MaxTakeBytes)
+	for more := taken; len(more) > 0; taken = append(taken, more...) {
+		for i := range more {
+			o.Max, o.MaxBytes = o.Max-1, o.MaxBytes-more[i].size
+		}
+		if o.Wait = time.Until(end); o.Max <= 0 || o.MaxBytes <= 0 || o.Wait <= 0 {
+			break
+		}
+		more, _ = c.takeFirst(collecting, queue, &o)
+	}
+	if ctx.Err() == nil {
+		return taken, nil
+	}
+	back := make([]Settlement, len(taken))
+	for i := range taken {
+		back[i] = taken[i].Handle.Return()
+	}
+	c.lanes.spawn(func() { _, _ = c.Settle(c.ctx, back...) }) // if that fails, the leases run out
+	return nil, localError(api.CodeTimeout, "take", queue, "", ctxError(ctx))
+}
+
+// takeFirst waits for messages, and takes those that are ready.
+func (c *Conn) takeFirst(ctx context.Context, queue string, o *TakeOptions) ([]Taken, error) {
 	for end := time.Now().Add(o.Wait); ; {
 		ready, err := c.awaitMessages(ctx, queue, max(1, o.Max), time.Until(end))
 		if !ready {
 			return nil, err
 		}
-		taken, more, err := c.takeOnce(ctx, queue, &o)
+		taken, more, err := c.takeOnce(ctx, queue, o)
 		if c.watches.took(queue, more); err != nil || len(taken) > 0 || !time.Now().Before(end) {
 			return taken, err
 		}
@@ -248,7 +293,7 @@ func (t *pendingTake) messages(queue string, remaining uint64) []Taken {
 		ref.messageKey, ref.token = messageKey{d.Incarnation, d.Place}, d.Token
 		taken = append(taken, Taken{
 			Message: m, Queue: queue, ID: MessageID{d.Group, d.Index, d.Position}, Handle: ref.handle(),
-			Attempt: int(d.Attempt), Failures: int(d.Failures), Token: d.Token, Remaining: remaining,
+			Attempt: int(d.Attempt), Failures: int(d.Failures), Token: d.Token, Remaining: remaining, size: len(d.Record),
 			EnqueuedAt: time.UnixMilli(d.EnqueuedMs), LeaseUntil: t.sentAt.Add(millis(d.LeaseMs)), Death: deathOf(d.Death),
 		})
 	}

@@ -44,7 +44,7 @@ func FuzzHandle(f *testing.F) {
 }
 
 func TestTakeRefusesOptionsOutOfRange(t *testing.T) {
-	for _, o := range []TakeOptions{{Max: -1}, {Max: 1001}, {MaxBytes: 8<<20 + 1}, {Wait: -1}, {Wait: 1, NoWatch: true}, {Lease: -2}, {Lease: 24*time.Hour + 1}} {
+	for _, o := range []TakeOptions{{Max: -1}, {Max: 1001}, {MaxBytes: 8<<20 + 1}, {Wait: -1}, {Wait: 1, NoWatch: true}, {Collect: -1}, {Collect: 1, NoWatch: true}, {Lease: -2}, {Lease: 24*time.Hour + 1}} {
 		_, err := new(Conn).Take(t.Context(), "q", o)
 		require.ErrorIs(t, err, ErrInvalid, "%+v", o)
 	}

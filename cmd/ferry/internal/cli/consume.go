@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,14 +45,19 @@ func (a *app) consume() *cobra.Command {
 	f := &consumeFlags{}
 	c := &cobra.Command{
 		Use:   "consume QUEUE",
-		Short: "Print and ack messages",
+		Short: "Print and ack messages, or run a command for them",
 		Long: "Print each message on a line and ack it after that. Without --follow the command ends\n" +
 			"when no message has come for --idle; with --count after that number of messages. With\n" +
 			"--no-ack the queue deletes a message on delivery (at most once); with --ack=false\n" +
 			"messages return to the queue when the command ends.\n\n" +
-			"--nack returns each message to the queue for a retry, --reject dead-letters it.",
+			"--nack returns each message to the queue for a retry, --reject dead-letters it.\n\n" +
+			"--exec runs a shell command for each message instead, as `ferry reply` does, but its output\n" +
+			"is printed and is no reply. With --batch it runs once for several messages, and reads them\n" +
+			"on its standard input as this command would print them: use -o json if bodies have line\n" +
+			"ends. Its exit code then settles all of them.",
 		Example: "  ferry consume orders --follow -o json\n" +
-			"  ferry consume orders --count 1 --reject 'no such customer'",
+			"  ferry consume orders --count 1 --reject 'no such customer'\n" +
+			"  ferry consume events --follow --exec ./load --batch 500 --batch-wait 5s --time-limit 1m",
 	}
 	flags := c.Flags()
 	flags.Uint64VarP(&f.count, "count", "n", 0, "end after this number of messages; 0: no limit")
@@ -65,14 +71,17 @@ func (a *app) consume() *cobra.Command {
 	flags.DurationVar(&f.delay, "delay", 0, "with --nack: time until the retry, instead of the queue's retry policy")
 	flags.BoolVar(&f.downstream, "downstream", false, "with --nack: a service that the consumer needs has failed, not the message")
 	flags.BoolVar(&f.shutdown, "shutdown", false, "with --nack: the consumer stops; this is no failure")
-	consumer := addConsumer(c)
+	consumer, exec := addConsumer(c), addExec(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := f.check(flags); err != nil {
+		if err := cmp.Or(f.check(flags), exec.check(f)); err != nil {
 			return err
 		}
 		var err error
 		if f.consumer, err = consumer.options(); err != nil {
 			return err
+		}
+		if exec.line != "" {
+			return a.runExec(cmd.Context(), f, exec, args[0])
 		}
 		return a.runConsume(cmd.Context(), f, args[0])
 	}
@@ -163,7 +172,6 @@ type printer struct {
 	out     *bufio.Writer
 	printed uint64
 	idle    *idleness
-	asked   bool               // the leader has answered since the last message or attachment
 	waiting []*client.Delivery // in the output buffer, not acked yet
 	acks    sync.WaitGroup
 
@@ -199,10 +207,8 @@ func (p *printer) run(ctx context.Context, conn *client.Conn, queue string) erro
 				return p.stop(nil, cancel, deliveries)
 			}
 			p.idle.came()
-			p.asked = false
 			idle.Reset(flushAfter)
 		case <-p.idle.changed:
-			p.asked = false // the node that answered may not lead any more
 			idle.Reset(0)
 		case <-idle.C:
 			more, err := p.quiet(ctx, conn, queue, idle)
@@ -213,12 +219,8 @@ func (p *printer) run(ctx context.Context, conn *client.Conn, queue string) erro
 	}
 }
 
-const (
-	// flushAfter bounds how long printed messages stay in the buffer.
-	flushAfter = 5 * time.Millisecond
-	// lastLook is the time for deliveries that the leader sent with its answer.
-	lastLook = 100 * time.Millisecond
-)
+// flushAfter bounds how long printed messages stay in the buffer.
+const flushAfter = 5 * time.Millisecond
 
 // quiet is called when no message has come for a while. It returns whether to
 // continue.
@@ -226,29 +228,12 @@ func (p *printer) quiet(ctx context.Context, conn *client.Conn, queue string, id
 	if err := p.flush(); err != nil {
 		return false, err
 	}
-	if p.flags.follow {
-		idle.Reset(time.Hour)
-		return true, nil
+	wait := time.Hour
+	if !p.flags.follow {
+		wait, err = p.idle.check(ctx, conn, queue)
 	}
-	left, attached := p.idle.left()
-	switch {
-	case left > 0:
-		idle.Reset(left)
-		return true, nil
-	case !attached:
-		return false, fmt.Errorf("not attached to the queue's leader for %v, so messages may wait: %w", p.idle.timeout, errUnavailable)
-	case p.asked:
-		return false, nil
-	}
-	// A leader that hangs or was just cut off sends no deliveries either.
-	ask, cancel := context.WithTimeout(ctx, p.idle.timeout)
-	defer cancel()
-	if _, err := conn.Queue(ask, queue); err != nil {
-		return false, fmt.Errorf("check whether messages wait: %w", err)
-	}
-	p.asked = true // deliveries that were delayed like the answer come first
-	idle.Reset(lastLook)
-	return true, nil
+	idle.Reset(wait)
+	return wait > 0, err
 }
 
 // stop ends the receiver and waits for it. Its messages return to the queue.
@@ -276,7 +261,7 @@ func receive(ctx context.Context, conn *client.Conn, queue string, opts []client
 }
 
 func (p *printer) print(d *client.Delivery, flush bool) error {
-	if err := p.write(d); err != nil {
+	if err := p.app.printDelivery(p.out, d); err != nil {
 		return err
 	}
 	p.printed++
@@ -289,14 +274,15 @@ func (p *printer) print(d *client.Delivery, flush bool) error {
 	return nil
 }
 
-func (p *printer) write(d *client.Delivery) error {
-	if p.app.json() {
-		return printJSON(p.out, view.DeliveryOf(d))
+// printDelivery prints the line of a message.
+func (a *app) printDelivery(out *bufio.Writer, d *client.Delivery) error {
+	if a.json() {
+		return printJSON(out, view.DeliveryOf(d))
 	}
-	if _, err := p.out.Write(d.Body); err != nil {
+	if _, err := out.Write(d.Body); err != nil {
 		return err
 	}
-	return p.out.WriteByte('\n')
+	return out.WriteByte('\n')
 }
 
 // flush writes the buffer and then acks the written messages.

@@ -1,8 +1,12 @@
 package cli
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"time"
+
+	"github.com/ferrymq/ferrymq/client"
 )
 
 // idleness measures how long no message has come. The time counts only while the
@@ -16,6 +20,7 @@ type idleness struct {
 	mu       sync.Mutex
 	attached bool
 	since    time.Time // of the last message or change of attached
+	asked    time.Time // when the leader was asked, the last time that it answered
 }
 
 func newIdleness(idle, timeout time.Duration) *idleness {
@@ -49,4 +54,37 @@ func (i *idleness) left() (left time.Duration, attached bool) {
 		wait = i.timeout
 	}
 	return time.Until(i.since.Add(wait)), i.attached
+}
+
+// lastLook is the time for deliveries that the leader sent with its answer.
+const lastLook = 100 * time.Millisecond
+
+// check returns how long to wait for a message before the next check, or 0 if the queue is idle.
+func (i *idleness) check(ctx context.Context, conn *client.Conn, queue string) (wait time.Duration, err error) {
+	switch left, attached := i.left(); {
+	case left > 0:
+		return left, nil
+	case !attached:
+		return 0, fmt.Errorf("not attached to the queue's leader for %v, so messages may wait: %w", i.timeout, errUnavailable)
+	case i.leaderAnswered():
+		return 0, nil
+	}
+	// A leader that hangs or was just cut off sends no deliveries either.
+	ctx, cancel := context.WithTimeout(ctx, i.timeout)
+	defer cancel()
+	began := time.Now()
+	if _, err := conn.Queue(ctx, queue); err != nil {
+		return 0, fmt.Errorf("check whether messages wait: %w", err)
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.asked = began
+	return lastLook, nil // deliveries that were delayed like the answer come first
+}
+
+// leaderAnswered reports whether the leader has answered since the last message or change of attached.
+func (i *idleness) leaderAnswered() bool {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	return i.asked.After(i.since)
 }

@@ -52,9 +52,9 @@ func (r *Request) Take(c *client.Conn, queue string, o client.TakeOptions, answe
 func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]client.Taken, error) {
 	p := r.port
 	o.Wait = inStep(o.Wait)
-	ctx, cancel := context.WithTimeout(r.HTTP.Context(), o.Wait+RequestTimeout)
+	ctx, cancel := context.WithTimeout(r.HTTP.Context(), o.Wait+o.Collect+RequestTimeout)
 	defer cancel()
-	if o.Wait > 0 {
+	if o.Wait > 0 || o.Collect > 0 {
 		// The other connections are for the publishes that the takes wait for, and for their acks.
 		most := p.o.Connections - max(1, p.o.Connections/8)
 		defer p.waiting.Add(-1)

@@ -1,5 +1,5 @@
-// Package shell runs a shell command for each message, for `ferry reply --exec`. It owns the
-// processes of these commands: none outlives its lease or this process, even after SIGKILL.
+// Package shell runs a shell command for each message, for --exec of `ferry reply` and `ferry consume`.
+// It owns the processes of these commands: none outlives its lease or this process, even after SIGKILL.
 //
 // It neither connects to a cluster nor settles messages. Start reading at Command in command.go, then
 // running.go and guard_unix.go.
@@ -51,10 +51,15 @@ type Command struct {
 // ctx ends. Run is a client.Responder.
 func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, error) {
 	var out output
-	var words lastWords
-	p := exec.CommandContext(ctx, "sh", "-c", c.Line)
-	p.Stdin, p.Stdout, p.Stderr = bytes.NewReader(d.Body), &out, io.MultiWriter(&words, c.Log)
-	p.Env = append(os.Environ(),
+	if err := c.Handle(ctx, d, &out); err != nil {
+		return client.Message{}, err
+	}
+	return client.Message{Body: out.kept, ContentType: c.ContentType}, nil
+}
+
+// Handle is like Run, but writes the output of the command to out.
+func (c Command) Handle(ctx context.Context, d *client.Delivery, out io.Writer) error {
+	return c.run(ctx, bytes.NewReader(d.Body), out, append(headerVariables(d.Header),
 		"FERRY_QUEUE="+d.Queue,
 		"FERRY_ID="+d.ID.String(),
 		"FERRY_ATTEMPT="+strconv.Itoa(d.Attempt),
@@ -62,13 +67,23 @@ func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, e
 		"FERRY_CONTENT_TYPE="+d.ContentType,
 		"FERRY_CORRELATION_ID="+d.CorrelationID,
 		"FERRY_SUBJECT="+d.Subject,
-	)
-	p.Env = append(p.Env, headerVariables(d.Header)...)
-	p.WaitDelay = outputDelay
+	))
+}
+
+// HandleBatch is like Handle, for a batch of size messages that are written in input.
+func (c Command) HandleBatch(ctx context.Context, queue string, size int, input io.Reader, out io.Writer) error {
+	return c.run(ctx, input, out, []string{"FERRY_QUEUE=" + queue, "FERRY_BATCH_SIZE=" + strconv.Itoa(size)})
+}
+
+func (c Command) run(ctx context.Context, in io.Reader, out io.Writer, variables []string) error {
+	var words lastWords
+	p := exec.CommandContext(ctx, "sh", "-c", c.Line)
+	p.Stdin, p.Stdout, p.Stderr = in, out, io.MultiWriter(&words, c.Log)
+	p.Env, p.WaitDelay = append(os.Environ(), variables...), outputDelay
 	if err := started.run(p); err != nil {
-		return client.Message{}, failure(ctx, err, words.line())
+		return failure(ctx, err, words.line())
 	}
-	return client.Message{Body: out.Bytes(), ContentType: c.ContentType}, nil
+	return nil
 }
 
 // headerVariables returns the headers of a message as variables of the environment, like
@@ -119,13 +134,14 @@ func failure(ctx context.Context, err error, said string) error {
 }
 
 // output accepts as many bytes as a message may have.
-type output struct{ bytes.Buffer }
+type output struct{ kept []byte }
 
 func (o *output) Write(p []byte) (int, error) {
-	if o.Len()+len(p) > api.MaxMessageBytes {
+	if len(o.kept)+len(p) > api.MaxMessageBytes {
 		return 0, errOutput
 	}
-	return o.Buffer.Write(p)
+	o.kept = append(o.kept, p...)
+	return len(p), nil
 }
 
 // lastWords keeps the end of the written text.

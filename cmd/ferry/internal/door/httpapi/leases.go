@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -15,9 +16,10 @@ import (
 const maxWait = time.Minute
 
 var (
-	takeMax  = number("max", 1, maxItems)
-	takeWait = millis("wait_ms", maxWait)
-	lease    = millis("lease_ms", client.MaxLease)
+	takeMax     = number("max", 1, maxItems)
+	takeWait    = millis("wait_ms", maxWait)
+	takeCollect = millis("collect_ms", maxWait)
+	lease       = millis("lease_ms", client.MaxLease)
 
 	retryDelay = millis("delay_ms", client.MaxNackDelay)
 	// The client keeps the beginning of an error, so a stack trace does not make a nack fail.
@@ -34,7 +36,10 @@ var (
 )
 
 func take(c *call) error {
-	o := client.TakeOptions{Max: c.number(takeMax), Wait: c.duration(takeWait), Lease: leaseOf(c.values)}
+	o := client.TakeOptions{Max: c.number(takeMax), Wait: c.duration(takeWait), Collect: c.duration(takeCollect), Lease: leaseOf(c.values)}
+	if o.Wait+o.Collect > maxWait {
+		return door.Invalid("wait_ms and collect_ms: together they must not exceed %d", maxWait.Milliseconds())
+	}
 	answered := false
 	err := c.Take(c.conn, c.queue, o, func(taken []client.Taken) error {
 		answered = true

@@ -107,6 +107,7 @@ paths:
       parameters:
         - {name: max, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 1}}
         - {name: wait_ms, in: query, schema: {type: integer, minimum: 0, maximum: 60000, default: 0}, description: How long to wait for the first message.}
+        - {name: collect_ms, in: query, schema: {type: integer, minimum: 0, maximum: 60000, default: 0}, description: "How long to wait for further messages after the first, until there are max. With wait_ms at most 60000."}
         - &lease {name: lease_ms, in: query, schema: &one_day {type: integer, minimum: 0, maximum: 86400000}, description: From now on. The default is the lease of the queue.}
       responses:
         "200": {description: "The messages, or none after the wait.", content: {application/json: {schema: {$ref: "#/components/schemas/TakenList"}}}}

@@ -49,7 +49,7 @@ var routes = []*route{
 	{"delete_queue", "DELETE", "queues/{queue}", fields{ifEmpty, ifUnused, force}, body{}, deleteQueue},
 	{"publish", "POST", "queues/{queue}/messages", messageParams, rawBody, publish},
 	{"publish_batch", "POST", "queues/{queue}/batch", nil, batchBody, publishBatch},
-	{"take", "POST", "queues/{queue}/take", fields{takeMax, takeWait, lease}, body{}, take},
+	{"take", "POST", "queues/{queue}/take", fields{takeMax, takeWait, takeCollect, lease}, body{}, take},
 	{"browse", "GET", "queues/{queue}/messages", fields{bodies, afterPlace, limit}, body{}, browse},
 	{"explain", "GET", "queues/{queue}/explain", nil, body{}, explain},
 	{"purge", "POST", "queues/{queue}/purge", fields{purgeTaken}, body{}, purge},
