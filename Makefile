@@ -69,7 +69,7 @@ test-api: ## compare the Go packages for users with those of the last release (i
 
 test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first release under load, and go back (2 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
-	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClientsReadWhatAMQPHasStored)$$'
+	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
 
 jepsen: build $(OLD) ## break real clusters in 26 ways, with both sets of workloads (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen

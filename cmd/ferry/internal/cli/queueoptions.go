@@ -90,6 +90,9 @@ func optionFields(q *client.QueueInfo) (pairs []string) {
 		if q.DeadLetterOwner != "" {
 			to += ", with the rights of " + q.DeadLetterOwner
 		}
+		if rules.DeadLetterTTLMs > 0 {
+			to += "; they do not expire while they wait for that"
+		}
 		pairs = append(pairs, "Dead letters move to", to)
 	}
 	if texts := rules.Texts(); len(texts) > 0 {

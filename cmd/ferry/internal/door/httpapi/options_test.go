@@ -2,6 +2,7 @@ package httpapi_test
 
 import (
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -94,4 +95,63 @@ func expiringQueue(c caller, q string) {
 		bodies += string(m.Body)
 	}
 	require.Equal(c, "123", bodies)
+}
+
+func optionsOutliveRequestsThatDoNotNameThem(c caller, q string) {
+	const options = `{"unique_replace":true,"dlq_ttl_ms":604800000}`
+	c.want(201, "PUT topics/"+q+".topic")
+	c.want(201, "PUT topics/"+q+".topic/subscriptions/"+q+".sub", options)
+	c.want(200, "PUT topics/"+q+".topic/subscriptions/"+q+".sub").has("done", "exists")
+	c.want(409, "PUT topics/"+q+".topic/subscriptions/"+q+".sub", `{"dlq_ttl_ms":1}`)
+	c.want(201, "PUT queues/"+q, options)
+	c.want(200, "PUT queues/"+q).has("done", "exists")
+	for _, name := range []string{q, q + ".sub"} {
+		_, err := c.node.Conn.Schedules().Create(c.Context(), client.Schedule{Target: name, Name: "daily", Every: 24 * time.Hour})
+		require.NoError(c, err)
+		c.want(200, "PATCH queues/"+name, `{"lease_ms":5000}`)
+		c.want(200, "GET queues/"+name).has("unique", true, "unique_replace", true, "dlq_ttl_ms", 604800000)
+		_, err = c.node.Conn.Schedules().Get(c.Context(), name, "daily")
+		require.NoError(c, err)
+		c.want(400, "PATCH queues/"+name, `{"unique":false,"unique_replace":true}`).says("invalid", "unique is switched off")
+		c.want(200, "PATCH queues/"+name, `{"unique":false}`)
+		c.want(200, "GET queues/"+name).has("unique", nil, "unique_replace", nil, "dlq_ttl_ms", 604800000)
+	}
+}
+
+// No client writes anything after the change, so the leader has to end the time by itself.
+func expiringDeadLetters(c caller, q string) {
+	c.want(201, "PUT queues/"+q, `{"max_ready":0,"dlq_ttl_ms":3600000}`)
+	c.want(200, "POST queues/"+q+"/messages", "x")
+	expires, err := time.Parse(time.RFC3339, c.want(200, "GET queues/"+q+".dlq/messages").str("messages.0.expires_at"))
+	require.NoError(c, err)
+	require.WithinDuration(c, time.Now().Add(time.Hour), expires, time.Minute)
+	c.want(200, "PATCH queues/"+q, `{"dlq_ttl_ms":300}`)
+	require.EventuallyWithT(c, func(t *assert.CollectT) {
+		letters, err := c.node.Conn.Queue(c.Context(), q+api.DeadLetterSuffix)
+		require.NoError(t, err)
+		require.Equal(t, []uint64{0, 1}, []uint64{letters.Ready, letters.Expired})
+	}, time.Minute, 10*time.Millisecond)
+}
+
+func collectingTake(c caller, q string) {
+	c.want(201, "PUT queues/"+q, `{"lease_ms":600000}`)
+	c.want(400, "POST queues/"+q+"/take?wait_ms=60000&collect_ms=1").says("invalid", "together")
+	c.want(200, "POST queues/"+q+"/messages", "first")
+	var publisher sync.WaitGroup
+	publisher.Go(func() {
+		assert.Eventually(c, func() bool {
+			info, err := c.node.Conn.Queue(c.Context(), q)
+			return err == nil && info.Leased == 1
+		}, time.Minute, 10*time.Millisecond)
+		_, err := c.node.Conn.PublishBatch(c.Context(), q, []client.Message{{Body: []byte("second")}, {Body: []byte("third")}})
+		assert.NoError(c, err)
+	})
+	c.want(200, "POST queues/"+q+"/take?max=2&collect_ms=60000").has("messages.0.body", "first", "messages.1.body", "second")
+	publisher.Wait()
+	c.want(200, "POST queues/"+q+"/take?max=2&collect_ms=50").has("messages.0.body", "third")
+
+	c.want(200, "POST queues/"+q+"/messages", "short lease")
+	began := time.Now()
+	c.want(200, "POST queues/"+q+"/take?max=2&collect_ms=60000&lease_ms=1000").has("messages.0.body", "short lease")
+	require.Less(c, time.Since(began), 30*time.Second)
 }

@@ -20,6 +20,7 @@ func TestQueues(t *testing.T) {
 		"have attributes that change":         attributesChange,
 		"refuse bad attributes by name":       badAttributes,
 		"of other doors keep their settings":  queuesOfOtherDoors,
+		"keep options and schedules":          optionsAreKept,
 		"of other kinds are found":            otherKinds,
 		"forward their dead letters":          deadLetters,
 		"are listed in pages":                 listsHavePages,
@@ -242,4 +243,19 @@ func notOffered(c *caller) {
 	assert.Equal(c, "0 0 0", c.counts(q))
 	assert.Equal(c, http.StatusOK, c.do(http.MethodPost, "/123456789012/"+q, http.Header{}, send).Status)
 	assert.Equal(c, "1 0 0", c.counts(q))
+}
+
+func optionsAreKept(c *caller) {
+	q, conn, rules := c.queue(), c.node.Conn, client.QueueRules{Unique: true, UniqueReplace: true, DeadLetterTTLMs: 60_000}
+	require.NoError(c, conn.ChangeQueueOptions(c.Context(), q, client.OptionsChange{SetRules: rules}))
+	_, err := conn.Schedules().Create(c.Context(), client.Schedule{Target: q, Name: "daily", Every: 24 * time.Hour})
+	require.NoError(c, err)
+
+	c.ok("CreateQueue", object{"QueueName": q})
+	c.ok("SetQueueAttributes", on(q, "Attributes", attributes("VisibilityTimeout", "40", "RedrivePolicy", redrive(c.queue(), 3))))
+	info, err := conn.Queue(c.Context(), q)
+	require.NoError(c, err)
+	assert.Equal(c, []any{40 * time.Second, rules}, []any{info.Settings.Lease, info.Rules})
+	_, err = conn.Schedules().Get(c.Context(), q, "daily")
+	assert.NoError(c, err)
 }

@@ -304,3 +304,22 @@ func TestAConnectionHasALimitOfExclusiveQueues(t *testing.T) {
 		require.Failf(t, "a queue is left", "%s %v", q.Name, err)
 	}
 }
+
+func TestDeclarationKeepsOptionsAndSchedulesThatItCannotName(t *testing.T) {
+	n, ctx := amqptest.Start(t), t.Context()
+	ch := n.Channel()
+	run(t, ch, queue("jobs", durable))
+	require.NoError(t, n.Conn.ChangeQueueOptions(ctx, "jobs", client.OptionsChange{SetRules: client.QueueRules{UniqueReplace: true, DeadLetterTTLMs: 60_000}}))
+	_, err := n.Conn.Schedules().Create(ctx, client.Schedule{Target: "jobs", Name: "daily", Every: 24 * time.Hour})
+	require.NoError(t, err)
+	before, err := n.Conn.Queue(ctx, "jobs")
+	require.NoError(t, err)
+
+	run(t, n.Channel(), queue("jobs", durable))
+	after, err := n.Conn.Queue(ctx, "jobs")
+	require.NoError(t, err)
+	assert.True(t, after.Rules.UniqueReplace)
+	assert.Equal(t, before.Rules, after.Rules)
+	_, err = n.Conn.Schedules().Get(ctx, "jobs", "daily")
+	assert.NoError(t, err)
+}
