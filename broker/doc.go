@@ -28,6 +28,7 @@
 //     peerrequests.go lists what other nodes may ask.
 //   - watch.go checks a watch, and package internal/watch lets it wait at the leader.
 //   - Package internal/deadletter moves dead letters to the targets of their queues.
+//   - Package internal/scheduler publishes the messages of due schedules.
 //   - monitor (monitor.go, warning.go, relieve.go) finds alarms and warnings, and moves leadership
 //     to a healthier node.
 //   - For users: login.go finds the user of a connection, rights.go checks rights, visible.go

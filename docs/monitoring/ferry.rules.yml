@@ -216,3 +216,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.queue }} misses messages of its topic"
+
+      - alert: FerrySchedulesFail
+        expr: max by (job, group, state) (ferry_broker_schedules{state=~"stopped|refused"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "schedules that are {{ $labels.state }}: {{ $value }}"

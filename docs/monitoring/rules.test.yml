@@ -246,6 +246,18 @@ tests:
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
 
+  - name: schedules that publish nothing
+    interval: 1m
+    input_series:
+      - {series: 'ferry_broker_schedules{job="ferry",instance="n1",group="0",state="paused"}', values: '3x10'}
+      - {series: 'ferry_broker_schedules{job="ferry",instance="n1",group="0",state="refused"}', values: '1 1 0x8'}
+      - {series: 'ferry_broker_schedules{job="ferry",instance="n1",group="0",state="stopped"}', values: '2x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: FerrySchedulesFail, exp_alerts: []}
+      - eval_time: 6m
+        alertname: FerrySchedulesFail
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", state: stopped}, exp_annotations: {summary: "schedules that are stopped: 2"}}]
+
   - name: a token that expires, and is replaced too late
     interval: 1m
     input_series:

@@ -15,7 +15,7 @@ import (
 // there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
 	var lines []string
-	for _, page := range []string{"README.md", "docs/choosing.md", "docs/errors.md", "docs/go-client.md", "docs/queue-settings.md", "docs/cluster.md", "docs/operating.md", "docs/scaling.md", "docs/semantics.md", "docs/performance.md", "docs/internals/decisions.md"} {
+	for _, page := range []string{"README.md", "docs/choosing.md", "docs/errors.md", "docs/go-client.md", "docs/queue-settings.md", "docs/cluster.md", "docs/operating.md", "docs/scaling.md", "docs/schedules.md", "docs/semantics.md", "docs/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
 		joined := strings.ReplaceAll(string(text), "\\\n", "")
