@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -68,7 +67,7 @@ func (w *work) begin(entry []byte, limits Bounds) {
 	w.effects, w.deliverFrom, w.changed = nil, w.deliverFrom[:0], w.changed[:0]
 	w.position, w.checkpoint, w.shortfalls = 0, false, w.shortfalls[:0]
 	w.budget, w.takenFrom, w.rescheduled = budget{limits: limits}, nil, false
-	w.entry = slices.Clip(entry) // schedules append their messages
+	w.entry = entry[:len(entry):len(entry)] // schedules append their messages
 }
 
 // release frees the entry and a deleted queue, which would otherwise stay in memory.
