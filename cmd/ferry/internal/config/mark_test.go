@@ -18,7 +18,7 @@ func TestMark(t *testing.T) {
 		require.NoError(t, err, text)
 		require.Equal(t, m, again)
 	}
-	for _, text := range []string{"", "%", "0%", "51%", "5%,6%", "1GiB,2GiB", "5%,", "0,5%", "1GB"} {
+	for _, text := range []string{"", "%", "0%", "51%", "5%,6%", "1GiB,2GiB", "5%,", "0,5%", "1G"} {
 		_, err := ParseMark(text, 50)
 		require.Error(t, err, text)
 	}
