@@ -80,8 +80,8 @@ var actions = map[string]*action{
 	"unbind": {label: "Delete", danger: true, on: []string{"exchange", "destination", "to-exchange", "key", "arguments"}, may: mayUnbind,
 		ask: askUnbind, do: unbind},
 
-	"schedule-add":    {label: "New schedule", may: mayCreate, ask: askNewSchedule, do: addSchedule},
-	"schedule-change": {label: "Change", on: onSchedule, may: maySchedule, ask: askSchedule, do: changeSchedule},
+	"schedule-add":    {label: "New schedule", may: mayCreate, command: newScheduleCommand, ask: askNewSchedule, do: addSchedule},
+	"schedule-change": {label: "Change", on: onSchedule, may: maySchedule, command: cronCommand("update"), ask: askSchedule, do: changeSchedule},
 	"schedule-run":    {label: "Run now", on: onSchedule, may: maySchedule, command: cronCommand("run"), do: runSchedule},
 	"schedule-pause": {label: "Pause", on: onSchedule, may: manages("target"), command: cronCommand("pause"),
 		do: switchSchedule("is paused.", client.Schedules.Pause)},

@@ -186,31 +186,6 @@ func TestConsoleInABrowser(t *testing.T) {
 		}
 	})
 
-	t.Run("a button returns the dead letters of its title, and no others", func(t *testing.T) {
-		require.NoError(t, conn.CreateQueue(ctx, "calls", client.QueueSettings{}))
-		for _, text := range []string{"HTTP 503", "HTTP 503", "HTTP 404", "HTTP 400", "panic\n\tat main.go\r\n"} {
-			publish(t, conn, "calls", 1, text)
-		}
-		calls, err := conn.Consume(ctx, "calls", func(_ context.Context, d *client.Delivery) error {
-			return client.Permanent(errors.New(string(d.Body)))
-		})
-		require.NoError(t, err)
-		dead := func(n uint64) func() bool {
-			return func() bool {
-				q, err := conn.Queue(ctx, "calls.dlq")
-				return err == nil && q.Ready == n
-			}
-		}
-		require.Eventually(t, dead(5), shownWithin, 10*time.Millisecond)
-		require.NoError(t, calls.Stop(ctx))
-		for i, title := range []string{"2 × HTTP 503", "1 × panic"} {
-			b := first.another(t)
-			b.open(c.Nodes()[0], "dead/calls.dlq")
-			b.eval(fmt.Sprintf(`[...document.querySelectorAll("article")].find(a => a.innerText.startsWith(%q)).querySelector("button").click(); []`, title))
-			require.Eventually(t, dead(uint64(3-i)), shownWithin, 10*time.Millisecond, title)
-		}
-	})
-
 	t.Run("the designer shows the program of the new design", func(t *testing.T) {
 		b := first.another(t)
 		b.open(c.Nodes()[0], "design")

@@ -9,5 +9,8 @@
 // findings.go and nodefindings.go decide what the overview warns of. Each command on a page is a
 // remedy.Command, so the page says what it destroys.
 //
+// actions.go has the table of all that a user can change, and task.go serves an action and its form.
+// The packages form, queueform and messageform describe forms and read their input.
+//
 // The package is part of the server and no library for users: its names may change.
 package console

@@ -66,6 +66,8 @@ func published(c *caller, r client.Receipt, target string, isQueue bool) outcome
 		return outcome{report: report{Text: "The queue is full, and has dropped the message.", Warns: true}}
 	case r.Duplicate:
 		id, n = r.First, report{Text: "Nothing was stored: message " + r.First.String() + " has the same deduplication ID.", Warns: true}
+	case r.Replaced:
+		n.Text = "Message " + id.String() + " has replaced " + r.First.String() + ", which had the same deduplication ID."
 	case !isQueue && r.Queues == 0:
 		return outcome{report: report{Text: "The message is published, but no queue has got it.", Warns: true}}
 	case !isQueue:

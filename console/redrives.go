@@ -149,6 +149,10 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 		change(func() {
 			x.Ended, x.Done = true, result.Moved
 			x.Result = fmt.Sprintf("%d returned, %d gone, %d refused", result.Moved, result.Gone, result.Failed)
+			for id, refusal := range result.Errors {
+				x.Result += fmt.Sprintf(", for example %v (%s)", id, reason(refusal.Error()))
+				break
+			}
 			if err != nil {
 				x.Result += ": " + shown(err.Error())
 			} else if len(result.Errors) > 0 {

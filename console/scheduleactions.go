@@ -24,6 +24,10 @@ func cronCommand(verb string) func(url.Values) *remedy.Command {
 	}
 }
 
+func newScheduleCommand(url.Values) *remedy.Command {
+	return remedy.Ferry("cron add", "NAME", "MESSAGE").Flag("--at", "0 3 * * *").Flag("--to", "QUEUE")
+}
+
 // scheduleOffers returns the buttons in the row of a schedule.
 func scheduleOffers(c *caller, s *client.ScheduleInfo) []offer {
 	toggle := "schedule-pause"

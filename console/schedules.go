@@ -1,13 +1,13 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"net/url"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	views "github.com/ferrymq/ferrymq/internal/view"
 )
 
 const (
@@ -25,11 +25,11 @@ type schedulesData struct {
 }
 
 type scheduleRow struct {
-	client.ScheduleInfo
-	TargetPath   string
-	When         string
-	State, Class string
-	Offers       []offer
+	views.Schedule
+	TargetPath string
+	Class      string
+	Cursor     string
+	Offers     []offer
 }
 
 func schedulesPath(target string) string { return Path + "schedules?target=" + url.QueryEscape(target) }
@@ -51,7 +51,7 @@ func schedulesPage(c *caller, r *http.Request) (view, error) {
 			return v.withMistake(&d.Mistake, err)
 		}
 		if len(d.Rows) == schedulesPerPage {
-			d.After = schedulesPath(d.Target) + "&after=" + url.QueryEscape(d.Rows[len(d.Rows)-1].Cursor())
+			d.After = schedulesPath(d.Target) + "&after=" + url.QueryEscape(d.Rows[len(d.Rows)-1].Cursor)
 			break
 		}
 		d.Rows = append(d.Rows, scheduleRowOf(c, s))
@@ -59,31 +59,13 @@ func schedulesPage(c *caller, r *http.Request) (view, error) {
 	return v, nil
 }
 
+var scheduleClasses = map[string]string{"running": "good", "paused": "notice"}
+
 func scheduleRowOf(c *caller, s client.ScheduleInfo) scheduleRow {
-	row := scheduleRow{ScheduleInfo: s, TargetPath: queuePath(s.Target), When: s.Cron, Offers: scheduleOffers(c, &s)}
-	if s.ToTopic {
+	s.Next = s.Next[:min(len(s.Next), nextTimesShown)]
+	row := scheduleRow{Schedule: views.ScheduleOf(s), TargetPath: queuePath(s.Target), Cursor: s.Cursor(), Offers: scheduleOffers(c, &s)}
+	if row.Class = cmp.Or(scheduleClasses[row.State], "blocked"); s.ToTopic {
 		row.TargetPath = topicPath(s.Target)
-	}
-	if s.Every > 0 {
-		row.When = "every " + duration.Format(s.Every)
-	}
-	switch {
-	case s.Paused:
-		row.State, row.Class = "paused", "notice"
-	case s.Stopped:
-		row.State, row.Class = "stopped", "blocked"
-	case s.Refused != "":
-		row.State, row.Class = "refused", "blocked"
-	default:
-		row.State, row.Class = "active", "good"
-	}
-	zone, err := time.LoadLocation(s.Zone)
-	if err != nil { // only the node that calculates the times knows it
-		zone = time.UTC
-	}
-	row.Next = nil
-	for _, next := range s.Next[:min(len(s.Next), nextTimesShown)] {
-		row.Next = append(row.Next, next.In(zone))
 	}
 	return row
 }

@@ -156,7 +156,7 @@ func (t *task) name(field string) string { return t.Checked(field, client.CheckN
 
 // typedField asks for a name, so that nobody deletes many messages with a stray click.
 func typedField(name string) form.Field {
-	return form.Field{Name: "typed", Label: "Type " + shown(name) + " to confirm", Required: true}
+	return form.Field{Name: "typed", Label: `Type "` + shown(name) + `" to confirm`, Required: true}
 }
 
 // confirmed returns a mistake unless the user has typed the name.

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -188,13 +189,15 @@ func (s *routeScene) state() (lines []string) {
 	for q, err := range s.conn.Queues(s.Context(), s.prefix) {
 		require.NoError(s, err)
 		lines = append(lines, fmt.Sprint(q.Name, q.Paused, q.Breaker.State, q.Settings, q.Rules))
-		for x, err := range s.conn.Schedules().List(s.Context(), client.ScheduleFilter{Target: q.Name}) {
-			require.NoError(s, err)
-			lines = append(lines, fmt.Sprint(x.Name, x.Every, x.Paused))
-		}
 		for m, err := range s.conn.Browse(s.Context(), q.Name, client.Filter{}) {
 			require.NoError(s, err)
 			lines = append(lines, fmt.Sprint(m.ID, m.Place, m.State))
+		}
+	}
+	for x, err := range s.conn.Schedules().List(s.Context(), client.ScheduleFilter{Target: s.prefix + "queue"}) {
+		if !errors.Is(err, client.ErrNotFound) { // its queue is deleted
+			require.NoError(s, err)
+			lines = append(lines, fmt.Sprint(x.Name, x.Every, x.Paused))
 		}
 	}
 	for topic, err := range s.conn.Topics(s.Context(), s.prefix) {
