@@ -94,7 +94,7 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 	_, err := conn.Schedules().Create(ctx, client.Schedule{Name: "nightly", Target: "reports", Every: time.Second})
 	require.NoError(t, err)
 	require.NoError(t, conn.CreateQueue(ctx, "later", client.QueueSettings{}))
-	_, err = conn.Publish(ctx, "later", client.Message{}, client.Delay(time.Hour))
+	_, err = conn.Publish(ctx, "later", client.Message{Delay: time.Hour})
 	require.NoError(t, err)
 	missMessages(t, conn, "audit")
 	first := startBrowser(t)

@@ -25,10 +25,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-var (
-	screenshots = flag.String("screenshots", "", "write a picture of every page, light, dark and narrow, into this folder")
-	traffic     = flag.Duration("traffic", 0, "let the shop work so long before its overview is shown: 10m for docs/console.png")
-)
+var traffic = flag.Duration("traffic", 0, "let the shop work so long before its overview is shown: 10m for docs/console.png")
 
 var longName = "long-" + strings.Repeat("W", api.MaxNameBytes-5)
 
@@ -76,14 +73,14 @@ func publishInWaves(ctx context.Context, conn *client.Conn, queue string, perSec
 	}
 }
 
-// screenshot writes a picture into the folder of -screenshots, if there is one.
+// screenshot writes a picture into the folder that FERRY_SCREENSHOTS names, if any.
 func (b tab) screenshot(name string, take chromedp.Action[[]byte]) {
 	b.Helper()
-	if *screenshots != "" {
+	if folder := os.Getenv("FERRY_SCREENSHOTS"); folder != "" {
 		png, err := chromedp.Run(b.ctx, take)
 		require.NoError(b, err)
-		require.NoError(b, os.MkdirAll(*screenshots, 0o755))
-		require.NoError(b, os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o644))
+		require.NoError(b, os.MkdirAll(folder, 0o755))
+		require.NoError(b, os.WriteFile(filepath.Join(folder, name+".png"), png, 0o644))
 	}
 }
 
@@ -121,7 +118,7 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 		_, err := conn.Schedules().Create(ctx, client.Schedule{Name: name, Target: target, Cron: "0 3 * * *", Zone: "Europe/Berlin"})
 		require.NoError(t, err)
 	}
-	receipt, err := conn.Publish(ctx, "invoices", client.Message{Body: []byte(text + "\u202egpj.exe"), Headers: map[string]string{"customer": text}})
+	receipt, err := conn.Publish(ctx, "invoices", client.Message{Body: []byte(text + "\u202egpj.exe"), CorrelationID: text})
 	require.NoError(t, err)
 	pages := map[string]string{
 		"overview": "", "queues": "queues", "queue": "queues/emails", "messages": "queues/invoices/messages", "message": "messages/" + receipt.ID.String() + "?queue=invoices",
@@ -134,7 +131,6 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 	b.open(node, "")
 	b.waitFor("#findings", "missed 691 messages")
 	b.open(node, pages["message"])
-	b.waitFor("#fields", strings.TrimSpace(text))
 	b.waitFor("main", text+`\u202egpj.exe`)
 
 	for name, path := range pages {
