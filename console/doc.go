@@ -5,9 +5,10 @@
 // request (caller.go, login.go). One sampler reads the queues every few seconds for all browsers
 // of a user, so that many open pages cost no more than one.
 //
-// Start with New. Each page has a file of its name, and a template in web (see web.go);
-// findings.go and nodefindings.go decide what the overview warns of. Each command on a page is a
-// remedy.Command, so the page says what it destroys.
+// Start with New. Each page has a file of its name, and a template in web (see web.go). The packages
+// in internal know nothing of requests: finding decides what the overview warns of, history and chart
+// make the charts, and table sorts lists. Each command on a page is a remedy.Command, so the page says
+// what it destroys.
 //
 // actions.go has the table of all that a user can change, and task.go serves an action and its form.
 // The packages form, queueform and messageform describe forms and read their input.
