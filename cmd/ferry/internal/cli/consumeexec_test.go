@@ -40,11 +40,15 @@ func TestCommandsWorkOnQueues(t *testing.T) {
 		asked(t, o.url, "", "queue", "create", "hangs", "--failure-limit", "1", "--dlq-ttl", "7d")
 		asked(t, o.url, "", "publish", "hangs", "x")
 		w := pulse.New(t)
-		r := ferry(t, env, "", "consume", "hangs", "--exec", w.Begin()+"wait", "--time-limit", "2s", "--count", "1")
-		require.Equal(t, ExitFailed, r.code, r.err)
+		consumed, script := make(chan ran, 1), w.Begin()+"wait"
+		go func() {
+			consumed <- ferry(t, env, "", "consume", "hangs", "--exec", script, "--time-limit", "3s", "--count", "1")
+		}()
 		w.Alive()
+		r := <-consumed
+		require.Equal(t, ExitFailed, r.code, r.err)
 		w.Gone()
-		require.Contains(t, asked(t, o.url, "", "message", "browse", "hangs.dlq", "-o", "json"), "exceeded its time limit of 2s")
+		require.Contains(t, asked(t, o.url, "", "message", "browse", "hangs.dlq", "-o", "json"), "exceeded its time limit of 3s")
 
 		file := filepath.Join(t.TempDir(), "backup")
 		asked(t, o.url, "", "backup", "create", file)

@@ -51,7 +51,10 @@ type Command struct {
 // ctx ends. Run is a client.Responder.
 func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, error) {
 	var out output
-	if err := c.Handle(ctx, d, &out); err != nil {
+	switch err := c.Handle(ctx, d, &out); {
+	case out.exceeded: // the command may have ended with a broken pipe
+		return client.Message{}, client.Permanent(errOutput)
+	case err != nil:
 		return client.Message{}, err
 	}
 	return client.Message{Body: out.kept, ContentType: c.ContentType}, nil
@@ -114,9 +117,6 @@ func failure(ctx context.Context, err error, said string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	if errors.Is(err, errOutput) {
-		return client.Permanent(errOutput)
-	}
 	exit, ok := errors.AsType[*exec.ExitError](err)
 	if !ok {
 		return err
@@ -134,10 +134,14 @@ func failure(ctx context.Context, err error, said string) error {
 }
 
 // output accepts as many bytes as a message may have.
-type output struct{ kept []byte }
+type output struct {
+	kept     []byte
+	exceeded bool
+}
 
 func (o *output) Write(p []byte) (int, error) {
 	if len(o.kept)+len(p) > api.MaxMessageBytes {
+		o.exceeded = true
 		return 0, errOutput
 	}
 	o.kept = append(o.kept, p...)
