@@ -12,7 +12,7 @@ import (
 )
 
 func publishJob(d *driver, queue, id string) Result {
-	return d.ok(&command.Publish{OpHeader: d.as(""), Queue: queue, Count: 1, Records: recordsOfKind(1, 10, record.Message{DedupID: id})})
+	return d.ok(&command.Publish{OpHeader: d.as(""), Queue: queue, Count: 1, Records: recordsOfKind(1, 10, record.Message{DedupID: id})}).Results[0]
 }
 
 func TestOnlyUniqueJobsTakeMemoryForTheirIDs(t *testing.T) {
