@@ -4,7 +4,6 @@
   "use strict";
   const dialog = document.createElement("dialog");
   dialog.setAttribute("aria-labelledby", "dialog-title");
-  let sending = false;
 
   /**
    * @param {string} tag
@@ -61,6 +60,7 @@
    * @param {string} address
    * @param {boolean} posts
    * @param {string} title of a failure
+   * @returns {Promise<boolean>} whether the browser goes to another page
    */
   async function send(form, address, posts, title) {
     const body = new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]));
@@ -68,7 +68,7 @@
     const answer = await (posts ? fetch(address, {method: "POST", body, signal}) : fetch(`${address}?${body}`, {signal}));
     if (answer.redirected) {
       location.assign(answer.url);
-      return;
+      return true;
     }
     const text = await answer.text();
     const page = new DOMParser().parseFromString(text, "text/html");
@@ -81,6 +81,7 @@
       fail(form, title, page.getElementById("failure")?.textContent ?? text);
     }
     if (posts) document.dispatchEvent(new Event("page:read")); // a part of it may be done
+    return false;
   }
 
   document.addEventListener("submit", async event => {
@@ -89,18 +90,20 @@
     const address = button?.getAttribute("formaction") ?? form.getAttribute("action") ?? "";
     if (!address.startsWith("/console/do/")) return;
     event.preventDefault();
-    if (sending) return; // a double click must not publish twice
+    if (document.querySelector("form[aria-busy]")) return; // a double click must not publish twice
     const posts = (button?.getAttribute("formmethod") ?? form.getAttribute("method")) === "post";
     const title = button?.textContent?.replace("…", "") ?? "";
-    sending = true;
     form.setAttribute("aria-busy", "true");
     try {
-      await send(form, address, posts, title);
+      if (await send(form, address, posts, title)) return; // it stays busy until the next page is there
     } catch {
       fail(form, title, posts ? "The node does not answer. It is unknown whether this was done." : "The node does not answer.");
     }
     form.removeAttribute("aria-busy");
-    sending = false;
+  });
+
+  addEventListener("pageshow", ({persisted}) => {
+    if (persisted && document.querySelector("form[aria-busy]")) location.reload(); // the user has gone back
   });
 
   dialog.addEventListener("click", event => {
