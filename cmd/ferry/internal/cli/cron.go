@@ -55,7 +55,7 @@ func (x cronCommands) add() *cobra.Command {
 		return x.a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			switch found, err := conn.Schedules().Create(ctx, s); {
 			case errors.Is(err, client.ErrConflict):
-				return fmt.Errorf("%w; `%v` changes it", err, remedy.Ferry("cron update", s.Name).Flag("to", s.Target))
+				return fmt.Errorf("%w; `%v` changes it", err, remedy.Ferry("cron update", s.Name).Flag("--to", s.Target))
 			case err != nil:
 				return err
 			case found == client.Created:

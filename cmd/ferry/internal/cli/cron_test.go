@@ -25,7 +25,7 @@ func TestCronCommands(t *testing.T) {
 	x.run(ExitNotFound, add+"sales")
 	require.Regexp(t, `^schedule yearly created; next: \w+ \d+-01-01 00:00:00 CET\n$`, x.ok("queue create reports", add+"sales"))
 	require.Contains(t, x.ok(add+"sales"), "exists")
-	require.Contains(t, x.run(ExitRefused, add+"costs").err, "ferry cron update")
+	require.Contains(t, x.run(ExitRefused, add+"costs").err, "ferry cron update yearly --to reports")
 	require.Regexp(t, `yearly +reports +@yearly +Europe/Berlin +running +\w+ \d+-01-01 00:00:00 CET +0 +0`, x.ok("cron list"))
 	require.Regexp(t, `(?s)Owner: +admin.*Then:.*TTL: +7d.*Header: +a=b\nBody: +sales`, x.ok("cron show yearly"))
 
