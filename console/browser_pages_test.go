@@ -7,9 +7,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -133,9 +135,9 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 	b.open(node, pages["message"])
 	b.waitFor("main", text+`\u202egpj.exe`)
 
-	for name, path := range pages {
-		b.open(node, path)
-		require.Empty(t, b.eval("withoutSorting()"), name)
+	for _, name := range slices.Sorted(maps.Keys(pages)) {
+		b.open(node, pages[name])
+		assert.Empty(t, b.eval("withoutSorting()"), name)
 		for _, look := range []struct {
 			name, colors string
 			width        int64

@@ -36,5 +36,3 @@ func arrange[R any](r *http.Request, l table.Layout[R], rows []R, more bool) (li
 	}
 	return list[R]{t, more}, nil
 }
-
-type pager = list[struct{}]

@@ -3,34 +3,44 @@ package console
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/table"
 	views "github.com/ferrymq/ferrymq/internal/view"
 )
 
 const (
-	schedulesPerPage = 100
 	schedulesCounted = 1000 // of one target
 	nextTimesShown   = 3
 )
 
 type schedulesData struct {
+	list[scheduleRow]
 	Target      string
-	Rows        []scheduleRow
 	Unsupported bool // the cluster has an older machine version
 	Mistake     string
-	pager
 }
 
 type scheduleRow struct {
 	views.Schedule
+	next       int64 // its next due time in Unix milliseconds; the highest value if it has none
 	TargetPath string
 	Class      string
-	Cursor     string
 	Offers     []offer
 }
+
+var scheduleTable = table.Layout[scheduleRow]{Default: "name", Columns: map[string]table.Column[scheduleRow]{
+	"name":   table.Text(func(s *scheduleRow) string { return s.Name }),
+	"state":  table.Text(func(s *scheduleRow) string { return s.State }),
+	"when":   table.Text(func(s *scheduleRow) string { return fmt.Sprintf("%020d %s", s.EveryMs, s.Cron) }), // expressions, then intervals by length
+	"next":   table.Number(func(s *scheduleRow) int64 { return s.next }),
+	"sent":   table.Number(func(s *scheduleRow) uint64 { return s.Sent }),
+	"missed": table.Number(func(s *scheduleRow) uint64 { return s.Missed }),
+}}
 
 func schedulesPath(target string) string { return Path + "schedules?target=" + url.QueryEscape(target) }
 
@@ -46,15 +56,14 @@ func schedulesPage(c *caller, r *http.Request) (view, error) {
 		return v, nil
 	}
 	v.Offers = c.offers(url.Values{"target": {d.Target}}, "schedule-add")
-	for s, err := range conn.Schedules().List(r.Context(), client.ScheduleFilter{Target: d.Target}, client.After(values.Get("after"))) {
-		if err != nil {
-			return v.withMistake(&d.Mistake, err)
-		}
-		if len(d.Rows) == schedulesPerPage {
-			d.After = schedulesPath(d.Target) + "&after=" + url.QueryEscape(d.Rows[len(d.Rows)-1].Cursor)
-			break
-		}
-		d.Rows = append(d.Rows, scheduleRowOf(c, s))
+	rows, more, err := collect(conn.Schedules().List(r.Context(), client.ScheduleFilter{Target: d.Target}), func(s client.ScheduleInfo) scheduleRow {
+		return scheduleRowOf(c, s)
+	})
+	if err == nil {
+		d.list, err = arrange(r, scheduleTable, rows, more)
+	}
+	if err != nil {
+		return v.withMistake(&d.Mistake, err)
 	}
 	return v, nil
 }
@@ -63,9 +72,12 @@ var scheduleClasses = map[string]string{"running": "good", "paused": "notice"}
 
 func scheduleRowOf(c *caller, s client.ScheduleInfo) scheduleRow {
 	s.Next = s.Next[:min(len(s.Next), nextTimesShown)]
-	row := scheduleRow{Schedule: views.ScheduleOf(s), TargetPath: queuePath(s.Target), Cursor: s.Cursor(), Offers: scheduleOffers(c, &s)}
+	row := scheduleRow{Schedule: views.ScheduleOf(s), TargetPath: queuePath(s.Target), Offers: scheduleOffers(c, &s)}
 	if row.Class = cmp.Or(scheduleClasses[row.State], "blocked"); s.ToTopic {
 		row.TargetPath = topicPath(s.Target)
+	}
+	if row.Message, row.next = nil, math.MaxInt64; len(s.Next) > 0 { // thousands of messages would fill the memory
+		row.next = s.Next[0].UnixMilli()
 	}
 	return row
 }

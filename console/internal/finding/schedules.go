@@ -2,6 +2,7 @@ package finding
 
 import (
 	"context"
+	"net/url"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/words"
@@ -32,7 +33,7 @@ func failingSchedules(ctx context.Context, conn *client.Conn, s *Sample) (all []
 }
 
 func failingSchedule(i *client.ScheduleInfo) Finding {
-	f := Finding{Harm: Lost, Key: "schedule " + i.Target + " " + i.Name, Link: schedulesPage, Aside: "to " + words.Name(i.Target), subject: i.Name}
+	f := Finding{Harm: Lost, Key: "schedule " + i.Target + " " + i.Name, Link: schedulesPage + "?target=" + url.QueryEscape(i.Target), Aside: "to " + words.Name(i.Target), subject: i.Name}
 	if i.Stopped {
 		f.kind, f.Title = scheduleStopped, "The schedule "+words.Name(i.Name)+" is stopped, and publishes nothing"
 		f.Detail = "Its owner " + visible.Lines(i.Owner) + " lacks the right manage or publish on " + visible.Lines(i.Target) + "."
