@@ -153,6 +153,10 @@ var Patterns = []Pattern{
 		"a subscription with a limit",
 		"`ferry topic subscribe events search --max-messages 10000`, `ferry topic show events`",
 		"`client.Subscription` with `Settings`"},
+	{Answers{To: ToMany}, "the queues of all services must be reviewed, and be the same in test and production",
+		"definitions in a file that is kept in git",
+		"`ferry export`, `ferry apply ferry.yaml --dry-run`, `ferry apply ferry.yaml`",
+		"`definitions.Export`, `definitions.Read`, `definitions.Apply`"},
 
 	{Answers{Answer: Yes}, "an answer from any free worker",
 		"a request. Set a short deadline: until then the answer is kept in memory",

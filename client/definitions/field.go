@@ -38,6 +38,13 @@ func (f field[T]) as(r role) field[T] {
 	return f
 }
 
+func keysOf[T any](fields []field[T]) (keys []string) {
+	for _, f := range fields {
+		keys = append(keys, f.key)
+	}
+	return keys
+}
+
 // valueField returns a field whose value needs no quotes. format returns "" for the default.
 func valueField[T any](key string, format func(*T) string, parse func(*T, string) error) field[T] {
 	return field[T]{key: key,

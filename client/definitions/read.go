@@ -81,12 +81,13 @@ func readList[T any, P definition[T]](r *reader, kind string, all *[]T, fields [
 			r.failf(item.Line, "want `- %s: ...`, with further keys below it", fields[0].key)
 			continue
 		}
-		entries := r.entries(item)
-		if i := slices.IndexFunc(entries, func(e entry) bool { return e.key == "name" }); i >= 0 && entries[i].value.Value != "" {
-			r.path = kind + " " + shortened(printable(entries[i].value.Value), maxShownBytes) + ": "
+		for pair := range slices.Chunk(item.Content, 2) {
+			if pair[0].Value == "name" && pair[1].Value != "" {
+				r.path = kind + " " + shortened(printable(pair[1].Value), maxShownBytes) + ": "
+			}
 		}
 		var x T
-		at := Position{Line: item.Line, keys: readFields(r, kind, &x, fields, entries)}
+		at := Position{Line: item.Line, keys: readFields(r, kind, &x, fields, r.entries(item))}
 		*P(&x).position() = at
 		if isComplete(r, &x, fields, at) {
 			*all = append(*all, x)
@@ -113,11 +114,7 @@ func readFields[T any](r *reader, kind string, x *T, fields []field[T], entries 
 	for _, e := range entries {
 		i := slices.IndexFunc(fields, func(f field[T]) bool { return f.key == e.key })
 		if i < 0 {
-			keys := make([]string, len(fields))
-			for i, f := range fields {
-				keys[i] = f.key
-			}
-			r.atLine(e.line, "%sunknown key %.64q: %s", path, e.key, adviseKey(kind, e.key, keys))
+			r.atLine(e.line, "%sunknown key %.64q: %s", path, e.key, adviseKey(kind, e.key, keysOf(fields)))
 			continue
 		}
 		lines[e.key], r.path = e.line, path+e.key+": "

@@ -41,6 +41,9 @@ func TestCommandsOfPages(t *testing.T) {
 		}
 		assert.NoError(t, c.ValidateArgs(c.Flags().Args()), line)
 		if c.Flag("url") != nil && c.Parent().Name() != "secure" {
+			if c.CommandPath() == "ferry apply" { // its file is an example
+				args[1] = "-"
+			}
 			r := ferry(t, map[string]string{"FERRY_URL": "ferry://127.0.0.1:1"}, "", append(args, "--timeout", "1ms")...)
 			want := ExitUnavailable
 			if try := c.Flag("try"); try != nil && !try.Changed {

@@ -32,6 +32,7 @@ const (
 	ExitState       = 12 // server: the state machine cannot apply an entry
 	ExitRemoved     = 13 // server, doctor: the node was removed from the cluster
 	ExitDead        = 14 // request: it was dead-lettered or removed
+	ExitDiffers     = 15 // apply --dry-run: the cluster differs from the file; no error has this code
 	ExitInterrupted = 130
 )
 
@@ -62,6 +63,7 @@ var exits = []struct {
 }{
 	{client.ErrUnknownOutcome, ExitUnknown},
 	{context.Canceled, ExitInterrupted},
+	{errDiffers, ExitDiffers},
 	{client.ErrNoResponders, ExitNoResponder},
 	{client.ErrExpired, ExitExpired},
 	{client.ErrResponderLost, ExitLost},

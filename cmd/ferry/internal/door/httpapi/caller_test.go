@@ -54,7 +54,7 @@ func (c caller) send(request string, body io.Reader) answer {
 	require.NoError(c, err)
 	httpapi.CheckAnswer(c, resp, data)
 	a := answer{Response: resp, t: c.T, text: string(data)}
-	if len(data) > 0 {
+	if resp.Header.Get("Content-Type") == "application/json" {
 		require.NoError(c, json.Unmarshal(data, &a.json))
 	}
 	return a

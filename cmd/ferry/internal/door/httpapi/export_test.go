@@ -30,14 +30,21 @@ func RouteOf(r *http.Request) string {
 func CheckAnswer(t testing.TB, resp *http.Response, body []byte) {
 	t.Helper()
 	described := spec(t).at("components", "responses", "Error")
+	route, _, _, err := find(resp.Request.Method, resp.Request.URL.EscapedPath())
+	if route != nil {
+		described = operationOf(t, route).at("responses", "default")
+	}
 	if resp.StatusCode < http.StatusBadRequest {
-		route, _, _, err := find(resp.Request.Method, resp.Request.URL.EscapedPath())
 		require.NoError(t, err)
 		described = operationOf(t, route).at("responses", strconv.Itoa(resp.StatusCode))
 		require.NotNil(t, described, "%s has no status %d", route.name, resp.StatusCode)
 	}
 	if described.at("content") == nil {
 		require.Empty(t, body)
+		return
+	}
+	if described.at("content", "application/yaml") != nil {
+		require.Equal(t, "application/yaml", resp.Header.Get("Content-Type"))
 		return
 	}
 	require.Equal(t, "application/json", resp.Header.Get("Content-Type"))

@@ -381,6 +381,32 @@ paths:
         "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
         default: *error
 
+  /v1/definitions:
+    get:
+      operationId: export_definitions
+      summary: Export the shards, queues, topics, subscriptions, exchanges, bindings and schedules that the user may see
+      parameters:
+        - {name: prefix, in: query, schema: *text, description: Only names that begin with it. The file keeps it.}
+      responses:
+        "200": {description: The file., content: {application/yaml: {schema: {type: string}}}}
+        default: *error
+    post:
+      operationId: apply_definitions
+      summary: Make the cluster match a file of definitions
+      parameters:
+        - {name: dry_run, in: query, schema: *boolean, description: Only return the changes.}
+        - {name: prune, in: query, schema: *boolean, description: "Permanently delete what the file lacks, but no queue with messages."}
+        - {name: force, in: query, schema: *boolean, description: "With prune, also delete queues with messages, which are lost."}
+        - {name: prefix, in: query, schema: *text, description: Change and delete only names that begin with it.}
+      requestBody:
+        description: YAML or JSON of at most 1 MiB.
+        content: {application/yaml: {schema: {type: string}}}
+      responses:
+        "200": {description: No changes if the cluster matched the file., content: {application/json: {schema: {$ref: "#/components/schemas/Applied"}}}}
+        default:
+          description: With mistakes, nothing was changed. Otherwise changes says how far it came.
+          content: {application/json: {schema: {$ref: "#/components/schemas/ApplyFailure"}}}
+
   /v1/whoami:
     get:
       operationId: whoami
@@ -921,6 +947,29 @@ components:
         look: *name_patterns
         publish_rate: {type: integer, description: "Messages a second at each node; 0: no limit."}
         connections: {type: integer, description: "At each node; 0: no limit."}
+    Applied:
+      type: object
+      required: [changes, notes]
+      properties:
+        changes: &changes {type: array, items: {$ref: "#/components/schemas/Change"}}
+        notes: {type: array, items: {type: string}, description: "Warnings, and what was left out of the file."}
+    ApplyFailure:
+      type: object
+      required: [error]
+      properties:
+        <<: *failure
+        mistakes: {type: array, items: {type: object, required: [text], properties: {line: *integer, text: *string}}}
+        changes: *changes
+    Change:
+      type: object
+      required: [action, kind, name, outcome]
+      properties:
+        action: {type: string, enum: [create, update, delete]}
+        kind: {type: string, enum: [shard, queue, topic, subscription, exchange, binding, schedule]}
+        name: *string
+        differences: {type: array, items: {type: object, required: [key], properties: {key: *string, from: *string, to: *string}}}
+        outcome: {type: string, enum: [planned, done, failed, partial, unknown]}
+        error: *string
     Purged:
       type: object
       required: [purged]

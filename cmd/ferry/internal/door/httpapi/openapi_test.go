@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -87,8 +88,9 @@ func TestOpenAPIHasTheParametersAndFieldsOfEachRoute(t *testing.T) {
 			op := operationOf(t, r)
 			checkFields(t, r.params, object{"properties": map[string]any(parametersIn(op, "query", "%s"))})
 			checkFields(t, r.body.fields, op.at("requestBody").jsonSchema())
-			assert.Equal(t, r.body.raw, op.at("requestBody", "content", "*/*") != nil)
-			assert.Equal(t, r.body.raw, parametersIn(op, "header", "%s")[idempotencyKey] != nil)
+			message := op.at("requestBody", "content", "*/*") != nil
+			assert.Equal(t, r.body.raw, message || op.at("requestBody", "content", "application/yaml") != nil)
+			assert.Equal(t, message, parametersIn(op, "header", "%s")[idempotencyKey] != nil)
 		})
 	}
 }
@@ -146,6 +148,7 @@ func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[view.Receipt]{},
 		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
 		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": view.Routed{}, "Identity": view.Identity{},
+		"Applied": definitions.Result{}, "ApplyFailure": applyFailure{},
 	} {
 		checkType(t, name, spec(t).at("components", "schemas", name), reflect.TypeOf(v))
 	}

@@ -79,6 +79,9 @@ var rightsTable = []rightsRow{
 	{"pause_schedule", "POST schedules/$O/s/pause", "", []string{"manage $O"}},
 	{"resume_schedule", "POST schedules/$O/s/resume", "", []string{"manage $O", "publish $O"}},
 	{"run_schedule", "POST schedules/$O/s/run", "", []string{"manage $O", "publish $O"}},
+	{"export_definitions", "GET definitions", "", nil},
+	{"apply_definitions", "POST definitions", "queues: [{name: $N}]", []string{"manage $N"}},
+	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-target: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
 	{"whoami", "GET whoami", "", nil},
 	{"openapi", "GET openapi.json", "", nil},
 }

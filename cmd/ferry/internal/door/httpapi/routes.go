@@ -27,7 +27,7 @@ type route struct {
 // body describes the body of a request. The zero value accepts none, or an empty object.
 type body struct {
 	fields   fields
-	raw      bool // it is the body of a message, not JSON
+	raw      bool // it is a message or a file, not JSON
 	maxBytes int  // 0: maxSettingsBytes
 }
 
@@ -87,6 +87,9 @@ var routes = []*route{
 	{"pause_schedule", "POST", "schedules/{target}/{schedule}/pause", nil, body{}, changeSchedule(client.Schedules.Pause)},
 	{"resume_schedule", "POST", "schedules/{target}/{schedule}/resume", nil, body{}, changeSchedule(client.Schedules.Resume)},
 	{"run_schedule", "POST", "schedules/{target}/{schedule}/run", nil, body{}, runSchedule},
+
+	{"export_definitions", "GET", "definitions", fields{namePrefix}, body{}, exportDefinitions},
+	{"apply_definitions", "POST", "definitions", applyParams, definitionsBody, applyDefinitions},
 
 	{"whoami", "GET", "whoami", nil, body{}, whoami},
 	{"openapi", "GET", "openapi.json", nil, body{}, describe},

@@ -1,0 +1,94 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// maxDefinitionsBytes is below the limit of the command, because a node reads the file.
+	maxDefinitionsBytes = 1 << 20
+	// definitionsTime limits an export or apply, which makes many calls. Each has the usual limit.
+	definitionsTime = 2 * time.Minute
+)
+
+var (
+	dryRun = boolean("dry_run")
+	prune  = boolean("prune")
+
+	applyParams     = fields{dryRun, prune, force, namePrefix}
+	definitionsBody = body{raw: true, maxBytes: maxDefinitionsBytes}
+)
+
+// readingYAML lets a node read one file at a time. The tree of a file can take a hundred times its size.
+var readingYAML sync.Mutex
+
+func exportDefinitions(c *call) error {
+	ctx, cancel := context.WithTimeout(c.HTTP.Context(), definitionsTime)
+	defer cancel()
+	d, err := definitions.Export(ctx, c.conn, definitions.ExportOptions{Prefix: c.text(namePrefix)})
+	if err != nil {
+		return definitionsProblem(err)
+	}
+	c.w.Header().Set("Content-Type", "application/yaml")
+	_ = definitions.Write(c.w, d) // the caller has left
+	return nil
+}
+
+// applyFailure is the JSON of an error of applyDefinitions.
+type applyFailure struct {
+	failure
+	Mistakes []definitions.Mistake `json:"mistakes,omitempty"`
+	Changes  []definitions.Change  `json:"changes,omitempty"`
+}
+
+func applyDefinitions(c *call) error {
+	ctx, cancel := context.WithTimeout(c.HTTP.Context(), definitionsTime)
+	defer cancel()
+	var result definitions.Result
+	d, err := readDefinitions(c.raw)
+	if err == nil {
+		result, err = definitions.Apply(ctx, c.conn, d, definitions.Options{DryRun: c.is(dryRun), Prune: c.is(prune), Force: c.is(force), Prefix: c.text(namePrefix)})
+	}
+	if err == nil {
+		return c.answer(http.StatusOK, result)
+	}
+	p := definitionsProblem(err)
+	if p.RetryAfter > 0 { // nothing was done
+		return p
+	}
+	f := applyFailure{failure: failureOf(p), Changes: result.Changes}
+	if e, ok := errors.AsType[*definitions.Error](err); ok {
+		f.Mistakes = e.Mistakes
+	}
+	return c.answer(p.Status, f)
+}
+
+func readDefinitions(data []byte) (*definitions.Document, error) {
+	readingYAML.Lock()
+	defer readingYAML.Unlock()
+	return definitions.Read("", data)
+}
+
+func definitionsProblem(err error) *door.Problem {
+	_, mistakes := errors.AsType[*definitions.Error](err)
+	switch {
+	case mistakes && errors.Is(err, client.ErrDenied):
+		return door.Problemf(api.CodeDenied, "%v", err)
+	case mistakes && errors.Is(err, client.ErrConflict):
+		return door.Problemf(api.CodeConflict, "%v", err)
+	case mistakes:
+		return door.Invalid("%v", err)
+	case errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, client.ErrUnknownOutcome):
+		return door.Problemf(api.CodeTimeout, "the cluster has not answered in time: nothing was done")
+	}
+	return door.ProblemOf(err)
+}
