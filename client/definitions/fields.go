@@ -20,7 +20,7 @@ import (
 const (
 	keyPrefix     = "prefix"
 	keyDurability = "durability"
-	keyTarget     = "dead-letter-target"
+	keyTarget     = "dead-letter-to"
 	keyExchange   = "dead-letter-exchange"
 	keyRoutingKey = "dead-letter-key"
 	keyLabels     = "labels"

@@ -127,6 +127,11 @@ func pruneSources(p *plan) {
 	for _, q := range pruned(p.have.queues, p.queues) {
 		unsubscribed[q.def.Topic]++
 	}
+	for _, q := range p.want.Queues { // its own mistake says that its topic is missing
+		if have := p.have.queues[q.Name]; have != nil {
+			unsubscribed[have.def.Topic]++
+		}
+	}
 	remove := func(s subject, name string, left uint64, what string, remove func(context.Context, string, ...client.DeleteOption) error) {
 		if p.needsRights(s, name, access.Manage); left > 0 {
 			p.add(s, "", "it is not in the file, but keeps %s, such as of a temporary queue or outside of the prefix: add it to the file", api.Count(left, what))

@@ -24,6 +24,9 @@ func adviseKey(kind, key string, known []string) string {
 	case kind == kindQueue && (key == "topic" || key == "filter" || key == "required"):
 		return "a queue with a topic belongs into the list subscriptions"
 	}
+	if closest(key, []string{"dead_letter_target"}) != "" && slices.Contains(known, keyTarget) { // its name in JSON
+		key = keyTarget
+	}
 	if similar := closest(key, known); similar != "" {
 		return "did you mean " + similar + "?"
 	}
@@ -58,7 +61,7 @@ func distance(a, b string) int {
 			case a[i-1] == b[j-1]:
 				d[i][j] = d[i-1][j-1]
 			case i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]:
-				d[i][j] = 1 + d[i-2][j-2]
+				d[i][j] = 1 + min(d[i-2][j-2], d[i-1][j], d[i][j-1])
 			default:
 				d[i][j] = 1 + min(d[i-1][j], d[i][j-1], d[i-1][j-1])
 			}

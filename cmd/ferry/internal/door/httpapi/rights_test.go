@@ -81,7 +81,7 @@ var rightsTable = []rightsRow{
 	{"run_schedule", "POST schedules/$O/s/run", "", []string{"manage $O", "publish $O"}},
 	{"export_definitions", "GET definitions", "", nil},
 	{"apply_definitions", "POST definitions", "queues: [{name: $N}]", []string{"manage $N"}},
-	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-target: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
+	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-to: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
 	{"whoami", "GET whoami", "", nil},
 	{"openapi", "GET openapi.json", "", nil},
 }
