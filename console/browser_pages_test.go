@@ -90,7 +90,7 @@ func TestOverviewOfAShop(t *testing.T) {
 	c, _ := startShop(t)
 	time.Sleep(*traffic)
 	b := startBrowser(t)
-	b.do(chromedp.EmulateViewport(1280, 860))
+	b.do(chromedp.EmulateViewport(1280, 835))
 	b.open(c.Nodes()[0], "")
 	b.waitFor("#findings", "invoices delivers nothing, and has 42 messages")
 	require.NotContains(t, b.eval(`texts("#findings")`)[0], "orders")
