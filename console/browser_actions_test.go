@@ -238,7 +238,8 @@ func mendsAMessage(u user) {
 
 	u.press("Delete")
 	u.sees("dialog .loses", "permanently deletes 1 message")
-	u.do(chromedp.KeyEvent(kb.Enter)) // the focus is on Cancel
+	u.sees("dialog :focus", "Cancel")
+	u.do(chromedp.KeyEvent(kb.Escape))
 	u.press("Delete")
 	u.confirm("1 message deleted")
 	u.isAt("queues/single/messages")
