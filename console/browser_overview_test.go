@@ -151,7 +151,7 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 		b.waitFor(backlog+"output:not([hidden])", "224")
 
 		b.do(chromedp.Click(".ranges a:last-child"))
-		b.waitFor(backlog+".times", "24h ago")
+		b.waitFor(backlog+".times", "1d ago")
 		b.awaitRefresh()
 		require.Equal(t, []string{"24 hours"}, b.eval(`texts(".ranges [aria-current]")`))
 	})

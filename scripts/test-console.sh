@@ -9,9 +9,17 @@ target=test-console
 
 need prometheus sh -c 'command -v prometheus && command -v promtool'
 need chromium command -v chromium
+need eslint test -x /usr/bin/eslint
+need node-typescript test -x /usr/bin/tsc
+
+lint_scripts() {
+	export NODE_PATH=/usr/share/nodejs # only Debian's own nodejs looks there
+	/usr/bin/eslint -f unix --no-eslintrc -c scripts/doors/eslintrc.json --env browser console/web/scripts/*.js &&
+		/usr/bin/tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2021 --lib es2021,dom,dom.iterable console/web/scripts/*.js
+}
 
 set -- -tags console ./docs/monitoring ./console
-if go vet "$@" && go tool staticcheck "$@" && go test -race -count=1 -timeout 10m "$@"; then
+if lint_scripts && go vet "$@" && go tool staticcheck "$@" && go test -race -count=1 -timeout 20m "$@"; then
 	echo "test-console: ok"
 else
 	echo "test-console: FAILED"

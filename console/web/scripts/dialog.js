@@ -64,6 +64,7 @@
    */
   async function send(form, address, posts, title) {
     const body = new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]));
+    // @ts-ignore: the types of TypeScript 4 lack AbortSignal.timeout
     const signal = AbortSignal.timeout(20000);
     const answer = await (posts ? fetch(address, {method: "POST", body, signal}) : fetch(`${address}?${body}`, {signal}));
     if (answer.redirected) {

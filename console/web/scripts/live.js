@@ -73,6 +73,7 @@
     const number = ++reads;
     let lost = false;
     try {
+      // @ts-ignore: the types of TypeScript 4 lack AbortSignal.timeout
       const answer = await fetch(location.href, {signal: AbortSignal.timeout(10000)});
       if (answer.status === 401) { // the login has ended
         location.reload();

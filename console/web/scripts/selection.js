@@ -3,7 +3,7 @@
   "use strict";
 
   /** @type {(selector: string) => HTMLInputElement[]} */
-  const inputs = selector => [...document.querySelectorAll(selector)].filter(e => e instanceof HTMLInputElement);
+  const inputs = selector => [...document.querySelectorAll(selector)].flatMap(e => (e instanceof HTMLInputElement ? [e] : []));
   const boxes = () => inputs("input[form=selection]");
 
   function count() {
