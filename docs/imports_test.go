@@ -24,6 +24,8 @@ var mayImport = map[string][]string{
 	"client":    {"transport"},
 	"design":    {"client", "transport"},
 	"console":   {"design", "client", "transport"},
+
+	"client/definitions": {"design", "transport"}, // it is built on the client, which does not import it
 }
 
 func TestImportsPointOneWay(t *testing.T) {
@@ -32,7 +34,10 @@ func TestImportsPointOneWay(t *testing.T) {
 		require.Contains(t, code, folder)
 	}
 	for from := range code {
-		allowed, limited := mayImport[topFolder(from)]
+		allowed, limited := mayImport[from]
+		if !limited {
+			allowed, limited = mayImport[topFolder(from)]
+		}
 		if !limited {
 			continue
 		}

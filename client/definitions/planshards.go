@@ -14,7 +14,7 @@ import (
 // planShards plans the changes of shards, and finds the shard that each name has afterwards.
 func planShards(ctx context.Context, p *plan) error {
 	before := placementOf(p.have)
-	want, gone := wantedShards(p)
+	want := wantedShards(p)
 	placeNames(p, want)
 	var assignees []*Shard // that get users
 	for _, x := range want {
@@ -34,19 +34,20 @@ func planShards(ctx context.Context, p *plan) error {
 			createShard(p, x)
 		case len(differences) > 0:
 			p.refuseFixed(s, differences)
-			assign(p, old, x, differences)
+			when := phaseAssign
+			if have == nil && x.Name != api.MainShard {
+				when = phaseMembers
+			}
+			assign(p, when, old, x, differences)
 		}
 	}
-	for _, x := range gone {
-		shardChange(p, phasePruneShards, Delete, x, nil).then("", func(ctx context.Context) error { return noChange(p.conn.DeleteShard(ctx, x.Name)) })
-	}
-	checkMoves(p, before, want, gone)
+	checkMoves(p, before, want)
+	pruneShards(p)
 	return checkUsers(ctx, p, assignees)
 }
 
-// wantedShards returns the definitions that the shards shall match, and the shards to prune. Pruning
-// takes only the assignments from a shard that cannot be deleted, or that memory queues need.
-func wantedShards(p *plan) (want, gone []*Shard) {
+// wantedShards returns the shards of the document, and adds the new ones to p.places.
+func wantedShards(p *plan) (want []*Shard) {
 	p.places = placementOf(p.have)
 	claimed := map[string]bool{}
 	for _, x := range p.want.Shards {
@@ -68,17 +69,7 @@ func wantedShards(p *plan) (want, gone []*Shard) {
 	if n := len(p.places.shards); n > api.MaxShards {
 		p.atLine(0, "the cluster would have %d shards, and can have at most %d", n, api.MaxShards)
 	}
-	staying := afterwards(p.want.Shards, p.have.shards, p.o.Prune)
-	for _, have := range pruned(p.have.shards, staying) {
-		switch x := have.def; {
-		case x.Name == api.MemoryShard || p.places.isPart(x.Name) && (x.Name == api.MainShard || staying[p.places.familyOf(x.Name)] != nil):
-			x.Names, x.Users, x.NoOwnPrefix = nil, nil, x.Name == api.MemoryShard
-			want = append(want, &x)
-		case !p.places.isPart(x.Name):
-			gone = append(gone, &x)
-		}
-	}
-	return want, gone
+	return want
 }
 
 // addFamily adds a family before the entries of its members are looked at.
@@ -150,14 +141,13 @@ func createShard(p *plan, x *Shard) {
 }
 
 // assign changes the names and users of a shard. A name that another shard gets is left for that to take.
-func assign(p *plan, old, x *Shard, differences []difference) {
-	when := phaseAssign
-	if p.have.shards[x.Name] == nil && x.Name != api.MainShard {
-		when = phaseMembers
-	}
+func assign(p *plan, when phase, old, x *Shard, differences []difference) {
 	t := shardChange(p, when, Update, x, differences)
 	had, has := p.places.patternsOf(old), p.places.patternsOf(x)
-	released := slices.DeleteFunc(without(had, has), func(pattern string) bool { return p.places.assigned[pattern] != "" && !p.places.implicit[pattern] })
+	released := slices.DeleteFunc(without(had, has), func(pattern string) bool {
+		to := p.places.assigned[pattern]
+		return to != "" && to != x.Name && !p.places.isImplicit(pattern)
+	})
 	for _, op := range []struct {
 		done string
 		all  []string
@@ -174,8 +164,8 @@ func assign(p *plan, old, x *Shard, differences []difference) {
 	}
 }
 
-// checkMoves refuses a plan that would move an existing name to another shard, or leave one in a pruned shard.
-func checkMoves(p *plan, before *placement, want, gone []*Shard) {
+// checkMoves refuses a plan that would move an existing name to another shard.
+func checkMoves(p *plan, before *placement, want []*Shard) {
 	names := map[string]subject{}
 	for name, e := range p.have.exchanges {
 		if _, standard := api.StandardExchange(name); !standard || e.holds > 0 {
@@ -201,14 +191,48 @@ func checkMoves(p *plan, before *placement, want, gone []*Shard) {
 		}
 		p.add(s, "", "%v would move from shard %s to %s, but it never changes its shard", names[name], from.name, to.name)
 	}
-	staying := slices.Concat(slices.Collect(maps.Keys(p.queues)), slices.Collect(maps.Keys(p.topics)), slices.Collect(maps.Keys(p.exchanges)))
-	slices.Sort(staying)
-	for _, x := range gone {
-		if i := slices.IndexFunc(staying, func(name string) bool {
-			_, standard := api.StandardExchange(name)
-			return !standard && p.places.shardOf(name).family == x.Name
-		}); i >= 0 {
-			p.add(x.subject(), "", "it is not in the file, but %s is in it: add the shard to the file", staying[i])
+}
+
+// pruneShards deletes the shards that the document lacks. Afterwards it takes the assignments from those that
+// it lacks and that cannot be deleted, or that memory queues need.
+func pruneShards(p *plan) {
+	staying := afterwards(p.want.Shards, p.have.shards, p.o.Prune)
+	left := *p.places
+	left.assigned = maps.Clone(left.assigned)
+	var emptied []*Shard
+	for _, have := range pruned(p.have.shards, staying) {
+		switch x := &have.def; {
+		case x.Name == api.MainShard || x.Name == api.MemoryShard || left.isPart(x.Name) && staying[left.familyOf(x.Name)] != nil:
+			emptied = append(emptied, x)
+		case !left.isPart(x.Name):
+			for _, group := range left.groups[x.Name] {
+				left.release(left.shards[group].name)
+			}
+			checkUnused(p, &left, x)
+			shardChange(p, phasePruneShards, Delete, x, nil).then("", func(ctx context.Context) error { return noChange(p.conn.DeleteShard(ctx, x.Name)) })
+		}
+	}
+	for _, old := range emptied {
+		x := *old
+		x.Names, x.Users, x.NoOwnPrefix = nil, nil, x.Name == api.MemoryShard
+		if differences := compare(shardFields, old, &x); len(differences) > 0 {
+			checkUnused(p, &left, old)
+			assign(p, phasePruneShards, old, &x, differences)
+		}
+	}
+}
+
+// checkUnused takes the assignments of a shard out of left, and refuses that if a name that stays needs them.
+func checkUnused(p *plan, left *placement, x *Shard) {
+	left.release(x.Name)
+	left.seal()
+	names := slices.Concat(slices.Collect(maps.Keys(p.queues)), slices.Collect(maps.Keys(p.topics)), slices.Collect(maps.Keys(p.exchanges)))
+	slices.Sort(names)
+	for _, name := range names {
+		_, standard := api.StandardExchange(name)
+		if now := p.places.shardOf(name); !standard && (now.name == x.Name || now.family == x.Name) && left.shardOf(name) != now {
+			p.add(x.subject(), "", "it is not in the file, but %s is in it: add the shard to the file", name)
+			return
 		}
 	}
 }
