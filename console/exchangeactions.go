@@ -69,7 +69,7 @@ func createExchange(t *task) (outcome, error) {
 
 func askDeleteExchange(t *task) (*form.Form, error) {
 	e, err := t.conn.Exchange(t.ctx, t.Text("exchange"))
-	f := &form.Form{Title: "Delete the exchange " + shown(e.Name) + "?", Text: "Queues and their messages stay.",
+	f := &form.Form{Title: "Delete the exchange " + shown(e.Name) + " permanently?", Text: "Queues and their messages stay.",
 		Loss: "This permanently deletes the exchange, its " + plural(e.Bindings, "binding") + ", and all bindings to it."}
 	return f.Add(typedField(e.Name)), err
 }

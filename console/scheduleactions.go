@@ -150,6 +150,6 @@ func switchSchedule(result string, do func(client.Schedules, context.Context, st
 
 func askDeleteSchedule(t *task) (*form.Form, error) {
 	s, err := t.schedule()
-	return &form.Form{Title: "Delete the schedule " + shown(s.Name) + "?", Text: "The messages that it has published to " + shown(s.Target) + " stay.",
+	return &form.Form{Title: "Delete the schedule " + shown(s.Name) + " permanently?", Text: "The messages that it has published to " + shown(s.Target) + " stay.",
 		Loss: "This permanently deletes the schedule and its message."}, err
 }

@@ -39,7 +39,7 @@ func askDeleteTopic(t *task) (*form.Form, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &form.Form{Title: "Delete the topic " + shown(topic.Name) + "?"}
+	f := &form.Form{Title: "Delete the topic " + shown(topic.Name) + " permanently?"}
 	lost := t.lostSchedules(topic.Name)
 	if topic.Subscriptions == 0 {
 		f.Text, f.Hidden = "It has no subscription.", url.Values{"if-unused": {form.On}} // the user has not agreed to lose a new one
