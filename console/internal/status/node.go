@@ -35,9 +35,6 @@ var (
 // Uptime returns how long the node has run, or 0.
 func (n Node) Uptime() time.Duration { return time.Duration(n.Usage.UptimeMs) * time.Millisecond }
 
-// DiskUsed returns the bytes that are not free on the disk of the node.
-func (n Node) DiskUsed() uint64 { return n.Usage.DiskTotal - min(n.Usage.DiskFree, n.Usage.DiskTotal) }
-
 // Nodes returns the servers of the cluster.
 func (c Cluster) Nodes() []Node {
 	nodes := c.memberNodes()
