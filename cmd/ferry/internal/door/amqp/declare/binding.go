@@ -6,13 +6,14 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
+	"github.com/ferrymq/ferrymq/internal/declaration"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // request is a binding as the four methods that bind and unbind name it.
 type request struct {
 	source      string
-	kind        string // of the destination
+	kind        declaration.Kind // of the destination
 	destination string
 	key         string
 	arguments   table.Table
@@ -27,23 +28,23 @@ func (c *Channel) unbind(ctx context.Context, r request) error {
 }
 
 func (c *Channel) changeBinding(ctx context.Context, r request, change func(context.Context, client.Binding) error) (err error) {
-	from, to := c.resource(kindExchange, r.source), c.resource(r.kind, r.destination)
-	if r.kind == kindQueue && r.destination == "" {
+	from, to := c.resource(declaration.KindExchange, r.source), c.resource(r.kind, r.destination)
+	if r.kind == declaration.KindQueue && r.destination == "" {
 		if to, err = c.queue(""); err != nil {
 			return err
 		}
 		if r.key == "" {
-			r.key = to.name
+			r.key = to.Name
 		}
 	}
-	if from.name == "" || to.kind == kindExchange && to.name == "" {
+	if from.Name == "" || to.Kind == declaration.KindExchange && to.Name == "" {
 		return errDefaultExchange
 	}
-	b := client.Binding{Source: from.native, Destination: to.native, ToExchange: to.kind == kindExchange, Key: r.key, Arguments: r.arguments}
+	b := client.Binding{Source: from.Native, Destination: to.Native, ToExchange: to.Kind == declaration.KindExchange, Key: r.key, Arguments: r.arguments}
 	err = channel.WhileDetached(ctx, func() error { return change(ctx, b) })
 	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrDenied) {
 		// The error does not say which end it means. The source is at fault if it cannot even be read.
-		if _, sourceErr := c.link.Client.Exchange(ctx, from.native); sourceErr != nil {
+		if _, sourceErr := c.link.Client.Exchange(ctx, from.Native); sourceErr != nil {
 			return c.errorAbout(from, sourceErr)
 		}
 	}

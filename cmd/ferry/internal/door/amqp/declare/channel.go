@@ -1,25 +1,20 @@
 // Package declare answers the AMQP methods that make and remove queues, exchanges and bindings.
 //
-// It has no rules of queues: it turns a declaration into settings and options, and the errors of the
-// client into RabbitMQ's. A label keeps each declaration, so a later one is compared with what a program
-// has declared, and not with settings that an operator has changed since.
+// It has no rules of queues: package declaration turns a declaration into settings and options, and this
+// one turns the errors of the client into RabbitMQ's.
 //
-// Start at Channel.Handle. declaration.go has the table of arguments, and settings.go their effects.
+// Start at Channel.Handle.
 package declare
 
 import (
 	"context"
-	"fmt"
+	"errors"
 	"math"
-	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
-	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/internal/declaration"
 )
-
-// reservedPrefix begins the names that only the server gives.
-const reservedPrefix = "amq."
 
 // Channel serves the classes queue and exchange for one channel. Its calls must not overlap.
 type Channel struct {
@@ -53,10 +48,10 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) (err error) {
 		noWait = m.NoWait
 	case *frame.QueueBind:
 		answer, noWait = &frame.QueueBindOk{}, m.NoWait
-		err = c.bind(ctx, request{m.Exchange, kindQueue, m.Queue, m.RoutingKey, m.Arguments})
+		err = c.bind(ctx, request{m.Exchange, declaration.KindQueue, m.Queue, m.RoutingKey, m.Arguments})
 	case *frame.QueueUnbind:
 		answer = &frame.QueueUnbindOk{}
-		err = c.unbind(ctx, request{m.Exchange, kindQueue, m.Queue, m.RoutingKey, m.Arguments})
+		err = c.unbind(ctx, request{m.Exchange, declaration.KindQueue, m.Queue, m.RoutingKey, m.Arguments})
 	case *frame.ExchangeDeclare:
 		answer, noWait = &frame.ExchangeDeclareOk{}, m.NoWait
 		err = c.declareExchange(ctx, m)
@@ -65,10 +60,10 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) (err error) {
 		err = c.deleteExchange(ctx, m)
 	case *frame.ExchangeBind:
 		answer, noWait = &frame.ExchangeBindOk{}, m.NoWait
-		err = c.bind(ctx, request{m.Source, kindExchange, m.Destination, m.RoutingKey, m.Arguments})
+		err = c.bind(ctx, request{m.Source, declaration.KindExchange, m.Destination, m.RoutingKey, m.Arguments})
 	case *frame.ExchangeUnbind:
 		answer, noWait = &frame.ExchangeUnbindOk{}, m.NoWait
-		err = c.unbind(ctx, request{m.Source, kindExchange, m.Destination, m.RoutingKey, m.Arguments})
+		err = c.unbind(ctx, request{m.Source, declaration.KindExchange, m.Destination, m.RoutingKey, m.Arguments})
 	default:
 		return frame.Errorf(frame.CommandInvalid, "a client cannot send %s", method.ID())
 	}
@@ -78,47 +73,20 @@ func (c *Channel) Handle(ctx context.Context, method frame.Method) (err error) {
 	return err
 }
 
-const (
-	kindQueue    = "queue"
-	kindExchange = "exchange"
-)
-
-// resource is a queue or exchange, which need not exist.
-type resource struct {
-	kind   string
-	vhost  vhost.Name
-	name   string // as programs know it
-	native string
+func (c *Channel) resource(kind declaration.Kind, name string) declaration.Resource {
+	return declaration.NewResource(kind, c.link.Vhost, name)
 }
 
-func (c *Channel) resource(kind, name string) resource {
-	return resource{kind, c.link.Vhost, vhost.Clean(name), c.link.Vhost.Map(name)}
+func errReserved(r declaration.Resource) error {
+	return frame.Errorf(frame.AccessRefused, "%s name '%s' contains reserved prefix '%s*'", r.Kind, r.Name, declaration.ReservedPrefix)
 }
 
-// String returns the words by which RabbitMQ's errors name a resource.
-func (r resource) String() string {
-	return fmt.Sprintf("%s '%s' in vhost '%s'", r.kind, r.name, r.vhost)
-}
-
-// labels returns the labels of a new resource.
-func (r resource) labels(d declaration) (map[string]string, error) {
-	if !utf8.ValidString(r.name) {
-		return nil, frame.Errorf(frame.PreconditionFailed, "the name of the %s is not UTF-8", r)
+// errorAbout returns the reply for an error of the client or of a declaration, or nil for nil.
+func (c *Channel) errorAbout(r declaration.Resource, err error) error {
+	if refusal, ok := errors.AsType[*declaration.Error](err); ok {
+		return frame.Errorf(frame.PreconditionFailed, "%v", refusal)
 	}
-	labels := map[string]string{vhost.DeclarationLabel: d.label()}
-	if vhost.IsHashed(r.native) {
-		labels[vhost.NameLabel] = r.name
-	}
-	return labels, nil
-}
-
-func (r resource) errReserved() error {
-	return frame.Errorf(frame.AccessRefused, "%s name '%s' contains reserved prefix '%s*'", r.kind, r.name, reservedPrefix)
-}
-
-// errorAbout returns the reply for an error of the client, or nil for nil.
-func (c *Channel) errorAbout(r resource, err error) error {
-	return c.link.ErrorAbout(err, r.kind, r.name)
+	return c.link.ErrorAbout(err, string(r.Kind), r.Name)
 }
 
 // count fits a number of messages into a reply.

@@ -11,6 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/declaration"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -18,28 +19,28 @@ import (
 const maxRounds = 100
 
 // queue returns the queue that a method other than declare names.
-func (c *Channel) queue(name string) (resource, error) {
+func (c *Channel) queue(name string) (declaration.Resource, error) {
 	if name == "" && c.lastQueue == "" {
-		return resource{}, channel.ErrNoLastQueue
+		return declaration.Resource{}, channel.ErrNoLastQueue
 	}
-	return c.resource(kindQueue, cmp.Or(name, c.lastQueue)), nil
+	return c.resource(declaration.KindQueue, cmp.Or(name, c.lastQueue)), nil
 }
 
 func (c *Channel) declareQueue(ctx context.Context, m *frame.QueueDeclare) (*frame.QueueDeclareOk, error) {
-	q := c.resource(kindQueue, m.Queue)
+	q := c.resource(declaration.KindQueue, m.Queue)
 	var info client.QueueInfo
 	var err error
 	switch {
-	case strings.HasPrefix(q.name, channel.DirectReplyTo):
+	case strings.HasPrefix(q.Name, channel.DirectReplyTo):
 		info, err = c.findReplyQueue(ctx, q)
 	case m.Passive:
 		var touched client.TouchedQueue
 		touched, err = c.touch(ctx, q)
 		info = touched.QueueInfo
-	case strings.HasPrefix(q.name, reservedPrefix):
-		err = q.errReserved()
-	case q.name == "":
-		q = c.randomQueue(reservedPrefix + "gen-")
+	case strings.HasPrefix(q.Name, declaration.ReservedPrefix):
+		err = errReserved(q)
+	case q.Name == "":
+		q = c.randomQueue(declaration.GeneratedPrefix)
 		err = c.createRandom(ctx, q, m)
 	default:
 		info, err = c.ensureQueue(ctx, q, m)
@@ -47,19 +48,25 @@ func (c *Channel) declareQueue(ctx context.Context, m *frame.QueueDeclare) (*fra
 	if err != nil {
 		return nil, c.errorAbout(q, err)
 	}
-	c.lastQueue = q.name
-	return &frame.QueueDeclareOk{Queue: q.name, MessageCount: count(info.Ready), ConsumerCount: uint32(info.Consumers - info.ConsumersCancelled)}, nil
+	c.lastQueue = q.Name
+	return &frame.QueueDeclareOk{Queue: q.Name, MessageCount: count(info.Ready), ConsumerCount: uint32(info.Consumers - info.ConsumersCancelled)}, nil
+}
+
+// queueDeclaration returns the declaration of a method, or why no queue can be declared so.
+func queueDeclaration(q declaration.Resource, m *frame.QueueDeclare) (declaration.Declaration, error) {
+	return declaration.OfQueue(q, declaration.Queue{Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete,
+		ServerNamed: m.Queue == "", Arguments: m.Arguments})
 }
 
 func (c *Channel) user() string { return cmp.Or(c.link.User, access.AnonymousUser) }
 
 // touch reads a queue, and renews its expiry. It fails for an exclusive queue of another connection.
-func (c *Channel) touch(ctx context.Context, q resource) (touched client.TouchedQueue, err error) {
-	if q.native == "" {
+func (c *Channel) touch(ctx context.Context, q declaration.Resource) (touched client.TouchedQueue, err error) {
+	if q.Native == "" {
 		return touched, client.ErrNotFound
 	}
 	err = channel.WhileDetached(ctx, func() (err error) {
-		touched, err = c.link.Client.TouchQueue(ctx, q.native)
+		touched, err = c.link.Client.TouchQueue(ctx, q.Native)
 		return err
 	})
 	return touched, err
@@ -67,7 +74,7 @@ func (c *Channel) touch(ctx context.Context, q resource) (touched client.Touched
 
 // ensureQueue creates a queue, or compares it with the method. It looks before it creates, because that
 // needs no right to manage the queue, and usually no log entry.
-func (c *Channel) ensureQueue(ctx context.Context, q resource, m *frame.QueueDeclare) (client.QueueInfo, error) {
+func (c *Channel) ensureQueue(ctx context.Context, q declaration.Resource, m *frame.QueueDeclare) (client.QueueInfo, error) {
 	d, err := queueDeclaration(q, m)
 	if err != nil {
 		return client.QueueInfo{}, err
@@ -85,26 +92,22 @@ func (c *Channel) ensureQueue(ctx context.Context, q resource, m *frame.QueueDec
 			return client.QueueInfo{}, err
 		}
 	}
-	return client.QueueInfo{}, q.errContended()
+	return client.QueueInfo{}, errContended(q)
 }
 
-func (r resource) errContended() error {
+func errContended(r declaration.Resource) error {
 	return frame.Errorf(frame.PreconditionFailed, "other clients keep creating and deleting %s", r)
 }
 
 // declareAgain returns why an existing queue is not the declared one, or nil.
-func (c *Channel) declareAgain(ctx context.Context, q resource, d declaration, exclusive bool, existing client.TouchedQueue) error {
+func (c *Channel) declareAgain(ctx context.Context, q declaration.Resource, d declaration.Declaration, exclusive bool, existing client.TouchedQueue) error {
 	if existing.Rules.Owned != exclusive {
 		return client.ErrLocked
 	}
-	current, ok := declarationIn(existing.Labels)
-	if !ok {
-		current = queueFields(!exclusive, existing.Rules.AutoDelete)
-	}
-	if err := d.compare(q, queueArguments, current); err != nil {
+	if err := d.CompareQueue(q, existing.Rules, existing.Labels); err != nil {
 		return err
 	}
-	c.shared.note(ctx, q.native, existing.Rules)
+	c.shared.note(ctx, q.Native, existing.Rules)
 	if !existing.Rules.DeadLetterRoute.Set || cmp.Or(existing.DeadLetterOwner, access.AnonymousUser) == c.user() {
 		return nil
 	}
@@ -117,12 +120,12 @@ func (c *Channel) declareAgain(ctx context.Context, q resource, d declaration, e
 
 // randomQueue returns a queue with a new name. The name has that of the user, so that a pattern can
 // give rights on these queues without those of other users.
-func (c *Channel) randomQueue(prefix string) resource {
-	return c.resource(kindQueue, prefix+c.user()+"."+rand.Text())
+func (c *Channel) randomQueue(prefix string) declaration.Resource {
+	return c.resource(declaration.KindQueue, prefix+c.user()+"."+rand.Text())
 }
 
 // createRandom creates a queue whose name is random, so that it cannot exist.
-func (c *Channel) createRandom(ctx context.Context, q resource, m *frame.QueueDeclare) error {
+func (c *Channel) createRandom(ctx context.Context, q declaration.Resource, m *frame.QueueDeclare) error {
 	d, err := queueDeclaration(q, m)
 	if err == nil {
 		_, err = c.create(ctx, q, d, m.Exclusive)
@@ -131,37 +134,37 @@ func (c *Channel) createRandom(ctx context.Context, q resource, m *frame.QueueDe
 }
 
 // create creates a queue unless it exists, and reports whether it did.
-func (c *Channel) create(ctx context.Context, q resource, d declaration, exclusive bool) (created bool, err error) {
-	o := d.options(q)
-	o.Owned = exclusive
-	if o.Labels, err = q.labels(d); err != nil {
+func (c *Channel) create(ctx context.Context, q declaration.Resource, d declaration.Declaration, exclusive bool) (created bool, err error) {
+	o, err := d.Options(q)
+	if err != nil {
 		return false, err
 	}
+	o.Owned = exclusive
 	if route := o.DeadLetterRoute; route != nil && route.Exchange == "" && route.Key != nil && *route.Key != "" {
 		// The broker checks the shard of an exchange. Here the key names the target.
-		if err := c.link.Client.CheckSameShard(ctx, q.native, q.vhost.Map(*route.Key)); err != nil {
+		if err := c.link.Client.CheckSameShard(ctx, q.Native, q.Vhost.Map(*route.Key)); err != nil {
 			return false, err
 		}
 	}
-	creation, err := c.link.Client.CreateQueueWithOptions(ctx, q.native, d.settings(), o)
+	creation, err := c.link.Client.CreateQueueWithOptions(ctx, q.Native, d.Settings(), o)
 	if err != nil || creation != client.Created {
 		return false, err
 	}
-	c.shared.note(ctx, q.native, o.Rules())
+	c.shared.note(ctx, q.Native, o.Rules())
 	return true, nil
 }
 
 // DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
 func (c *Channel) DeclareReplyQueue(ctx context.Context) (string, error) {
 	q := c.randomQueue(channel.DirectReplyTo + ".")
-	return q.name, c.errorAbout(q, c.createRandom(ctx, q, &frame.QueueDeclare{Exclusive: true, AutoDelete: true}))
+	return q.Name, c.errorAbout(q, c.createRandom(ctx, q, &frame.QueueDeclare{Exclusive: true, AutoDelete: true}))
 }
 
 // findReplyQueue answers the declaration of a name for direct replies. It creates nothing: a responder
 // asks whether the requester is still there, and Spring asks with the bare name whether the feature exists.
-func (c *Channel) findReplyQueue(ctx context.Context, q resource) (_ client.QueueInfo, err error) {
-	if q.name != channel.DirectReplyTo {
-		_, err = c.link.Client.Queue(ctx, q.native)
+func (c *Channel) findReplyQueue(ctx context.Context, q declaration.Resource) (_ client.QueueInfo, err error) {
+	if q.Name != channel.DirectReplyTo {
+		_, err = c.link.Client.Queue(ctx, q.Native)
 	}
 	return client.QueueInfo{Consumers: 1}, err
 }
@@ -169,8 +172,7 @@ func (c *Channel) findReplyQueue(ctx context.Context, q resource) (_ client.Queu
 // IsQuorum reports whether a queue was declared as a quorum queue. A queue that cannot be read was not.
 func (c *Channel) IsQuorum(ctx context.Context, native string) bool {
 	labels, _ := c.link.Client.QueueLabels(ctx, native)
-	d, _ := declarationIn(labels)
-	return d.is(argQueueType, typeQuorum)
+	return declaration.IsQuorum(labels)
 }
 
 func (c *Channel) purgeQueue(ctx context.Context, m *frame.QueuePurge) (*frame.QueuePurgeOk, error) {
@@ -180,7 +182,7 @@ func (c *Channel) purgeQueue(ctx context.Context, m *frame.QueuePurge) (*frame.Q
 	}
 	var purged uint64
 	err = channel.WhileDetached(ctx, func() (err error) {
-		purged, err = c.link.Client.PurgeQueue(ctx, q.native)
+		purged, err = c.link.Client.PurgeQueue(ctx, q.Native)
 		return err
 	})
 	return &frame.QueuePurgeOk{MessageCount: count(purged)}, c.errorAbout(q, err)
@@ -199,7 +201,7 @@ func (c *Channel) deleteQueue(ctx context.Context, m *frame.QueueDelete) (*frame
 	if m.IfUnused {
 		opts = append(opts, client.IfUnused())
 	}
-	switch err := channel.WhileDetached(ctx, func() error { return door.DeleteQueue(ctx, c.link.Client, q.native, opts...) }); {
+	switch err := channel.WhileDetached(ctx, func() error { return door.DeleteQueue(ctx, c.link.Client, q.Native, opts...) }); {
 	case err == nil, errors.Is(err, client.ErrNotFound):
 		return &frame.QueueDeleteOk{MessageCount: count(deleted)}, nil
 	case !errors.Is(err, client.ErrInUse), errors.Is(err, client.ErrLocked), errors.Is(err, client.ErrOwnerDetached):
@@ -207,12 +209,14 @@ func (c *Channel) deleteQueue(ctx context.Context, m *frame.QueueDelete) (*frame
 	case m.IfEmpty && (!m.IfUnused || c.hasReady(ctx, q)):
 		return nil, frame.Errorf(frame.PreconditionFailed, "%s not empty", q)
 	}
-	return nil, q.errInUse()
+	return nil, errInUse(q)
 }
 
-func (c *Channel) hasReady(ctx context.Context, q resource) bool {
-	info, err := c.link.Client.Queue(ctx, q.native)
+func (c *Channel) hasReady(ctx context.Context, q declaration.Resource) bool {
+	info, err := c.link.Client.Queue(ctx, q.Native)
 	return err == nil && info.Ready > 0
 }
 
-func (r resource) errInUse() error { return frame.Errorf(frame.PreconditionFailed, "%s in use", r) }
+func errInUse(r declaration.Resource) error {
+	return frame.Errorf(frame.PreconditionFailed, "%s in use", r)
+}
