@@ -1,20 +1,27 @@
 package definitions
 
-import (
-	"encoding/json"
-	"slices"
-)
+import "github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
 
 // isRabbitMQ reports whether a file has the definitions that RabbitMQ exports, of a whole broker or of
 // one virtual host.
-func isRabbitMQ(text []byte) bool {
-	var top map[string]json.RawMessage
-	if json.Unmarshal(text, &top) != nil {
-		return false
-	}
-	return slices.ContainsFunc([]string{"rabbit_version", "rabbitmq_version", "vhosts", "policies"}, func(key string) bool { return top[key] != nil })
-}
+func isRabbitMQ(text []byte) bool { return rabbitmq.Recognize(text) }
 
-func readRabbitMQ(r *reader, _ []byte, _ *Document) {
-	r.failf(0, "these are definitions of RabbitMQ: write them as `ferry export` prints them")
+func readRabbitMQ(r *reader, text []byte, d *Document) {
+	from := rabbitmq.Read(text)
+	for _, m := range from.Mistakes {
+		r.atLine(m.Line, "%s", m.Text) // not failf: an export is one line, and its other mistakes count too
+	}
+	for _, n := range from.Notes {
+		d.Notes = append(d.Notes, located(d.File, n.Line, n.Text))
+	}
+	d.Prefix = from.Prefix
+	for _, q := range from.Queues {
+		d.Queues = append(d.Queues, Queue{Position: Position{Line: q.Line}, Name: q.Name, Settings: q.Settings, Options: q.Options})
+	}
+	for _, e := range from.Exchanges {
+		d.Exchanges = append(d.Exchanges, Exchange{Position{Line: e.Line}, e.Name, e.Exchange})
+	}
+	for _, b := range from.Bindings {
+		d.Bindings = append(d.Bindings, Binding{Position{Line: b.Line}, b.Binding})
+	}
 }

@@ -12,11 +12,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/internal/declaration"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
-	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 const (
@@ -171,7 +170,7 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 		if err == nil && q.Settings.Fair {
 			q.Tenants, err = weightsOf(ctx, conn, q.Name)
 		}
-		if err != nil || isTemporary(q) {
+		if err != nil || declaration.IsTemporary(q.Name, q.Options) {
 			detailed[i].standing = leftAlone
 		}
 		return err
@@ -212,18 +211,6 @@ func (s *state) loadKeptWeights(ctx context.Context, conn *client.Conn, want []Q
 		}
 		return err
 	})
-}
-
-// isTemporary reports whether an AMQP program has declared a queue for the time that it runs: with a
-// name that the broker chose, or as not durable and to be deleted by the broker.
-func isTemporary(q *Queue) bool {
-	if strings.HasPrefix(vhost.Original(q.Name, nil), "amq.gen-") {
-		return true
-	}
-	declaration, _ := table.FromJSON([]byte(q.Options.Labels[vhost.DeclarationLabel])) // without it, the table is empty
-	value, _ := declaration.Get("durable")
-	durable, declared := value.Bool()
-	return declared && !durable && (q.Options.AutoDelete || q.Options.ExpiresAfter > 0)
 }
 
 func (s *state) loadTopics(ctx context.Context, conn *client.Conn) error {

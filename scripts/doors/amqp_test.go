@@ -60,20 +60,18 @@ func TestAMQPExamplesWithFerryDev(t *testing.T) {
 		s.awaitMessages(t, "celery", 0)
 		worker.stop(t)
 	})
+}
 
-	t.Run("import", func(t *testing.T) {
-		for range 2 {
-			imported := start(t, nil, python, examples+"amqp_import.py", "testdata/definitions.json", "amqp://guest:guest@"+s.amqp[0])
-			require.Error(t, imported.wait(t))
-			assert.Regexp(t, `^exchanges: 2\n.*'history'.*'stream' is not supported.*\nqueues: 2\nbindings: 3\nthe policy 'short' is left out`, imported.output())
-		}
-		_, err := s.admin.Route(t.Context(), client.Route{Exchange: "events", Keys: []string{"order.paid"}})
-		require.NoError(t, err)
-		s.awaitMessages(t, "bills", 1)
-		s.awaitQueue(t, "bills", "the arguments are missing", func(q client.QueueInfo) bool {
-			return q.Settings.FailureLimit == 4 && q.Rules.DeadLetterRoute.Exchange == "audit"
-		})
-	})
+// The program is the one that has filled RabbitMQ, and has passed its checks there.
+func TestProgramOfRabbitMQRunsOnItsDefinitions(t *testing.T) {
+	const folder = "../../client/definitions/testdata/rabbitmq/"
+	s := startDev(t)
+	s.ferry(t, "", "apply", folder+"3.10.8.json")
+	s.ferry(t, "", "user", "add", "shop", "--manage", "vhost.shop.>") // so that the vhost exists
+	_, port, _ := strings.Cut(s.amqp[0], ":")
+	p := start(t, nil, python, folder+"program.py", port, "declare", "check")
+	require.NoError(t, p.wait(t))
+	assert.Equal(t, "the policies work\n", p.output())
 }
 
 // amqpLoad runs testdata/load_celery_amqp.py on three nodes. The leader is the first of addresses.

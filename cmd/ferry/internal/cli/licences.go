@@ -22,6 +22,7 @@ var licences = map[string]string{
 	"github.com/coreos/etcd":                  "Apache-2.0",
 	"github.com/coreos/go-systemd":            "Apache-2.0",
 	"github.com/coreos/pkg":                   "Apache-2.0",
+	"github.com/dlclark/regexp2/v2":           "MIT",
 	"github.com/fatih/color":                  "MIT",
 	"github.com/go-json-experiment/json":      "BSD-3-Clause",
 	"github.com/gofrs/flock":                  "BSD-3-Clause",

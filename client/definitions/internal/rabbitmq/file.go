@@ -1,0 +1,185 @@
+package rabbitmq
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// maxEntries bounds the keys at the top of a file and the entries of their lists, together.
+const maxEntries = 500_000
+
+var errTooMany = fmt.Errorf("the file has more than %d entries: export one vhost at a time", maxEntries)
+
+// section is a key at the top of a file. It has items if its value is a list, and otherwise a text.
+type section struct {
+	item
+	key   string
+	items []item
+}
+
+// item is a value of JSON, and the line in which it begins.
+type item struct {
+	line int
+	text json.RawMessage
+}
+
+func (s section) empty() bool {
+	return len(s.items) == 0 && slices.Contains([]string{"", "null", "{}"}, string(s.text))
+}
+
+// Recognize reports whether a file has definitions of RabbitMQ, even if it is damaged further down.
+func Recognize(text []byte) bool {
+	all, _ := split(text)
+	return slices.ContainsFunc(all, func(s section) bool {
+		var first map[string]json.RawMessage
+		if len(s.items) > 0 && json.Unmarshal(s.items[0].text, &first) == nil && (first["vhost"] != nil || first["destination_type"] != nil) {
+			return true
+		}
+		return slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name", "vhosts", "policies"}, s.key)
+	})
+}
+
+// split returns the sections of a file. With a mistake, it returns those up to there.
+func split(text []byte) ([]section, *Remark) {
+	s := splitter{in: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
+	err := s.file()
+	if err == nil {
+		return s.sections, nil
+	}
+	if errors.Is(err, errTooMany) {
+		return s.sections, &Remark{s.line, err.Error()}
+	}
+	// A decoder does not count its offsets from the beginning of the file.
+	offset := len(text)
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &struct{}{})); ok {
+		offset, err = int(syntax.Offset), syntax
+	}
+	line := 1 + bytes.Count(text[:max(offset-1, 0)], []byte("\n"))
+	return s.sections, &Remark{line, fmt.Sprintf("invalid JSON at byte %d: %v", offset, err)}
+}
+
+type splitter struct {
+	in       *json.Decoder
+	text     []byte
+	offset   int // up to which the lines are counted
+	line     int
+	entries  int
+	sections []section
+}
+
+// peek returns the first byte of the next value, or 0, and moves line to it.
+func (s *splitter) peek() byte {
+	rest := bytes.TrimLeft(s.text[s.in.InputOffset():], " \t\r\n,:")
+	next := len(s.text) - len(rest)
+	s.line += bytes.Count(s.text[s.offset:next], []byte("\n"))
+	if s.offset = next; len(rest) == 0 {
+		return 0
+	}
+	return rest[0]
+}
+
+func (s *splitter) file() error {
+	if first, err := s.in.Token(); err != nil || first != json.Delim('{') {
+		return errors.New("want an object")
+	}
+	for s.in.More() {
+		key, err := s.in.Token()
+		if err != nil {
+			return err
+		}
+		if s.entries++; s.entries > maxEntries {
+			return errTooMany
+		}
+		name, _ := key.(string) // the decoder allows no other key
+		s.sections = append(s.sections, section{key: name})
+		if err := s.value(&s.sections[len(s.sections)-1]); err != nil {
+			return err
+		}
+	}
+	if _, err := s.in.Token(); err != nil {
+		return err
+	}
+	if _, err := s.in.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("want the end of the file")
+	}
+	return nil
+}
+
+func (s *splitter) value(to *section) error {
+	first := s.peek()
+	if to.line = s.line; first != '[' {
+		return s.in.Decode(&to.text)
+	}
+	if _, err := s.in.Token(); err != nil {
+		return err
+	}
+	for s.in.More() {
+		if s.entries++; s.entries > maxEntries {
+			return errTooMany
+		}
+		s.peek()
+		it := item{line: s.line}
+		if err := s.in.Decode(&it.text); err != nil {
+			return err
+		}
+		to.items = append(to.items, it)
+	}
+	_, err := s.in.Token()
+	return err
+}
+
+// each calls f with the entries of a list that have no mistake.
+func each[T any](r *reader, key string, f func(line int, entry T)) {
+	s := r.sections[key]
+	if s.text != nil && !s.empty() {
+		r.failf(s.line, "%s: want a list", key)
+	}
+	for i, it := range s.items {
+		var entry T
+		if r.decode(fmt.Sprintf("%s, entry %d", key, i+1), it, &entry) {
+			f(it.line, entry)
+		}
+	}
+}
+
+// value returns the value of a key at the top of the file, or zero.
+func value[T any](r *reader, key string) (v T) {
+	if s := r.sections[key]; s.text != nil {
+		r.decode(key, s.item, &v)
+	}
+	return v
+}
+
+// wanted describes the types of values.
+var wanted = map[reflect.Kind]string{reflect.String: "a text", reflect.Bool: "true or false", reflect.Float64: "a number",
+	reflect.Struct: "an object", reflect.Map: "an object"}
+
+// decode reports whether an item fits into a value, and otherwise adds a mistake.
+func (r *reader) decode(path string, it item, into any) bool {
+	err := json.Unmarshal(it.text, into)
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		if e.Field != "" {
+			path += ": " + e.Field[strings.LastIndexByte(e.Field, '.')+1:]
+		}
+		r.failf(it.line, "%s: want %s", path, wanted[e.Type.Kind()])
+	} else if err != nil {
+		r.failf(it.line, "%s: %v", path, err)
+	}
+	return err == nil
+}
+
+// object is an object of JSON. RabbitMQ writes some empty ones as [].
+type object[T any] struct{ value T }
+
+func (o *object[T]) UnmarshalJSON(text []byte) error {
+	if len(bytes.Trim(text, "[] \t\r\n")) == 0 {
+		return nil
+	}
+	return json.Unmarshal(text, &o.value)
+}

@@ -1,0 +1,77 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+const (
+	maxMistakes = 10_000
+	maxNotes    = 200
+	maxSubjects = 20 // that a note names
+)
+
+// Reasons why something is left out.
+const (
+	noCounterpart = "FerryMQ has nothing like it"
+	noEffect      = "it has no effect in FerryMQ"
+)
+
+// notes collects the notes of a file. Those with the same text become one, which lists their subjects.
+type notes struct {
+	groups  []*group
+	byText  map[string]*group
+	dropped int
+}
+
+type group struct {
+	line     int // of the first subject
+	text     string
+	subjects []string
+	more     int
+}
+
+// note adds a text about a subject, or with the subject "" about the file.
+func (n *notes) note(line int, text, subject string) {
+	g := n.byText[text]
+	switch {
+	case g != nil:
+	case len(n.groups) == maxNotes:
+		n.dropped++
+		return
+	default:
+		if n.byText == nil {
+			n.byText = map[string]*group{}
+		}
+		g = &group{line: line, text: text}
+		n.groups, n.byText[text] = append(n.groups, g), g
+	}
+	if len(g.subjects) == maxSubjects {
+		g.more++
+	} else if subject != "" {
+		g.subjects = append(g.subjects, subject)
+	}
+}
+
+func (n *notes) leaveOut(line int, why, subject string) { n.note(line, "left out ("+why+")", subject) }
+
+// remarks returns the notes ordered by line.
+func (n *notes) remarks() (all []Remark) {
+	for _, g := range n.groups {
+		text := g.text
+		if len(g.subjects) > 0 {
+			text += ": " + strings.Join(g.subjects, ", ")
+		}
+		if g.more > 0 {
+			text += fmt.Sprintf(" and %d more", g.more)
+		}
+		all = append(all, Remark{g.line, text})
+	}
+	slices.SortStableFunc(all, func(a, b Remark) int { return cmp.Compare(a.Line, b.Line) })
+	if n.dropped > 0 {
+		all = append(all, Remark{0, fmt.Sprintf("and %d more notes", n.dropped)})
+	}
+	return all
+}

@@ -1,0 +1,225 @@
+// Package rabbitmq reads the definitions that RabbitMQ 3.8 to 4.x exports, of a whole broker or of one
+// virtual host. It returns the queues, exchanges and bindings that the AMQP door would make of them,
+// with the settings of their policies. It knows no cluster, and never repeats passwords or parameters.
+//
+// Start at Read. file.go has the JSON, policy.go the rules of policies, and resources.go the rest.
+package rabbitmq
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/vhost"
+)
+
+// Definitions are those of a file, with native names.
+type Definitions struct {
+	Prefix    string // of all names, if the file is that of one virtual host
+	Queues    []Queue
+	Exchanges []Exchange
+	Bindings  []Binding
+
+	Notes    []Remark // what is left out or works differently
+	Mistakes []Remark
+}
+
+// Queue is a queue and its line.
+type Queue struct {
+	Line     int
+	Name     string
+	Settings client.QueueSettings
+	Options  client.QueueOptions
+}
+
+// Exchange is an exchange and its line.
+type Exchange struct {
+	Line int
+	Name string
+	client.Exchange
+}
+
+// Binding is a binding and its line.
+type Binding struct {
+	Line int
+	client.Binding
+}
+
+// Remark is a text about a line of the file. It may have control characters.
+type Remark struct {
+	Line int
+	Text string
+}
+
+// reader has what is known of a file so far.
+type reader struct {
+	Definitions
+	notes
+
+	sections map[string]section
+	version  version
+	// onlyVhost is the virtual host of the entries that name none.
+	onlyVhost    string
+	defaultTypes map[string]string // of queues, by virtual host
+
+	policies, operatorPolicies map[string][]*policy // by virtual host, the highest priority first
+	allPolicies                []*policy            // in the order of the file
+	matchUntil                 time.Time
+	tooSlow                    bool // matching has been given up
+
+	made  map[end]bool // false: it is left out
+	bound map[bindingKey]bool
+	noted map[vhost.Name]bool
+}
+
+// Read translates a file in UTF-8. After a mistake it goes on, so that it finds them all.
+func Read(text []byte) Definitions {
+	all, mistake := split(text)
+	if mistake != nil {
+		return Definitions{Mistakes: []Remark{*mistake}}
+	}
+	r := &reader{sections: map[string]section{}, defaultTypes: map[string]string{}, policies: map[string][]*policy{},
+		operatorPolicies: map[string][]*policy{}, matchUntil: time.Now().Add(maxMatchTime),
+		made: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
+	for _, s := range all {
+		if first, again := r.sections[s.key]; again {
+			r.failf(s.line, "the key %.64q is given twice, first in line %d", s.key, first.line)
+		}
+		r.sections[s.key] = s
+	}
+	r.readVersion()
+	r.readVhosts()
+	r.noteOthers(all)
+	r.readPolicies()
+	each(r, "queues", r.readQueue)
+	each(r, "exchanges", r.readExchange)
+	each(r, "bindings", r.readBinding)
+	r.notePolicies()
+	r.Notes = r.remarks()
+	return r.Definitions
+}
+
+func (r *reader) failf(line int, format string, args ...any) {
+	if len(r.Mistakes) < maxMistakes {
+		r.Mistakes = append(r.Mistakes, Remark{line, fmt.Sprintf(format, args...)})
+	}
+}
+
+// version is a release of RabbitMQ: 310 is 3.10.
+type version int
+
+// newest counts as the version of a file that names none.
+const newest version = 9999
+
+func (r *reader) readVersion() {
+	text := cmp.Or(value[string](r, "rabbitmq_version"), value[string](r, "rabbit_version"))
+	var major, minor version
+	r.version = newest
+	if _, err := fmt.Sscanf(text, "%2d.%2d", &major, &minor); err == nil {
+		r.version = 100*major + minor
+	}
+}
+
+// defaults are the properties of a virtual host, which stand beside its name or in its metadata.
+type defaults struct {
+	QueueType string `json:"default_queue_type"`
+}
+
+func (r *reader) readVhosts() {
+	each(r, "vhosts", func(line int, v struct {
+		defaults
+		Name     string           `json:"name"`
+		Metadata object[defaults] `json:"metadata"`
+	}) {
+		r.defaultTypes[v.Name] = cmp.Or(v.Metadata.value.QueueType, v.QueueType)
+	})
+	const key = "original_vhost_name"
+	r.onlyVhost = value[string](r, key)
+	if r.onlyVhost == "" && r.sections["vhosts"].key == "" && !r.namesVhosts("queues", "exchanges", "bindings") {
+		// Older releases do not name the virtual host of such a file, but some leave it in its policies.
+		if r.onlyVhost = cmp.Or(r.firstVhost("policies"), r.firstVhost("parameters")); r.onlyVhost == "" {
+			r.note(1, "the file names no vhost, so it counts as that of /; for another, add \""+key+"\": \"NAME\" at its top", "")
+		}
+	}
+	if v, err := vhost.Parse(r.onlyVhost); err == nil {
+		r.Prefix = v.Prefix()
+	}
+	r.onlyVhost = cmp.Or(r.onlyVhost, string(vhost.Default))
+	if t := cmp.Or(value[object[defaults]](r, "metadata").value.QueueType, value[string](r, "default_queue_type")); t != "" {
+		r.defaultTypes[r.onlyVhost] = t
+	}
+}
+
+func (r *reader) namesVhosts(keys ...string) bool {
+	return slices.ContainsFunc(keys, func(key string) bool { return r.firstVhost(key) != "" })
+}
+
+// firstVhost returns the virtual host that the first entry of a list names, or "".
+func (r *reader) firstVhost(key string) string {
+	var first named
+	if items := r.sections[key].items; len(items) > 0 {
+		_ = json.Unmarshal(items[0].text, &first) // each reports the mistake
+	}
+	return first.Vhost
+}
+
+// named has the keys that most entries have.
+type named struct {
+	Name  string `json:"name"`
+	Vhost string `json:"vhost"`
+}
+
+func (r *reader) vhostOf(n named) string { return cmp.Or(n.Vhost, r.onlyVhost) }
+
+// describe returns the name of an entry for notes and mistakes.
+func (r *reader) describe(kind string, n named) string {
+	return r.inVhost(kind+" "+quote(n.Name), n)
+}
+
+func (r *reader) inVhost(text string, n named) string {
+	if v := r.vhostOf(n); v != string(vhost.Default) {
+		return text + " in vhost " + quote(v)
+	}
+	return text
+}
+
+func quote(text string) string {
+	const most = 255
+	if len(text) > most {
+		text = strings.ToValidUTF8(text[:most], "") + "…"
+	}
+	return strconv.Quote(text)
+}
+
+// silentKeys are the keys of a file that are read elsewhere, or that only describe it.
+var silentKeys = []string{"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format",
+	"original_vhost_name", "explanation", "description", "metadata", "default_queue_type", "vhosts", "policies", "parameters",
+	"queues", "exchanges", "bindings"}
+
+// noteOthers lists the parts of a file that are no queues, exchanges, bindings or policies.
+func (r *reader) noteOthers(all []section) {
+	for _, s := range all {
+		switch s.key {
+		case "users":
+			each(r, s.key, func(line int, u named) {
+				r.leaveOut(line, "`ferry user add` makes users, with tokens in place of passwords", "user "+quote(u.Name))
+			})
+		case "permissions", "topic_permissions":
+			each(r, s.key, func(line int, p struct{ User, Vhost string }) {
+				what := strings.ReplaceAll(s.key, "_", " ") + " of " + quote(p.User)
+				r.leaveOut(line, "rights are patterns of names, such as vhost.NAME.>", r.inVhost(what, named{Vhost: p.Vhost}))
+			})
+		case "global_parameters":
+			each(r, s.key, func(line int, p named) { r.leaveOut(line, noCounterpart, "parameter "+quote(p.Name)) })
+		default:
+			if !slices.Contains(silentKeys, s.key) && !s.empty() {
+				r.leaveOut(s.line, noCounterpart, "the key "+quote(s.key))
+			}
+		}
+	}
+}

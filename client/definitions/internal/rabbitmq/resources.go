@@ -1,0 +1,220 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/declaration"
+	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+const (
+	argQueueType = "x-queue-type"
+	typeClassic  = "classic"
+	typeQuorum   = "quorum"
+)
+
+// entry is a queue or exchange in the file.
+type entry struct {
+	named
+	Type       string              `json:"type"`
+	Durable    *bool               `json:"durable"`
+	AutoDelete bool                `json:"auto_delete"`
+	Internal   bool                `json:"internal"`
+	Arguments  object[table.Table] `json:"arguments"`
+}
+
+func (e *entry) durable() bool { return e.Durable == nil || *e.Durable }
+
+// end is a queue or exchange as a binding names it.
+type end struct {
+	kind declaration.Kind
+	named
+}
+
+func (r *reader) endOf(kind declaration.Kind, n named) end {
+	return end{kind, named{n.Name, r.vhostOf(n)}}
+}
+
+// resource returns the queue or exchange of an entry, unless that is left out or has a mistake.
+func (r *reader) resource(line int, kind declaration.Kind, n named) (_ declaration.Resource, ok bool) {
+	subject := r.describe(string(kind), n)
+	r.made[r.endOf(kind, n)] = false
+	v, err := vhost.Parse(r.vhostOf(n))
+	switch {
+	case vhost.Clean(n.Name) == "" || len(n.Name) > math.MaxUint8:
+		r.failf(line, "%s: a name has 1 to %d bytes", subject, math.MaxUint8)
+	case err != nil:
+		r.leaveOut(line, err.Error()+"; rename it in the file and in the URLs of its programs", subject)
+	case strings.HasPrefix(n.Name, declaration.ReservedPrefix):
+		r.leaveOut(line, "only the broker gives names that begin with "+declaration.ReservedPrefix, subject)
+	default:
+		r.noteVhost(line, v)
+		return declaration.NewResource(kind, v, n.Name), true
+	}
+	return declaration.Resource{}, false
+}
+
+// noteVhost says once for each virtual host what its programs still need.
+func (r *reader) noteVhost(line int, v vhost.Name) {
+	if v != vhost.Default && !r.noted[v] {
+		r.noted[v] = true
+		r.note(line, "programs can connect to a vhost only once a user has a right on its names, so add users for", v.Prefix()+">")
+	}
+}
+
+// refused reports whether there is an error. It adds a note if RabbitMQ may accept what the door refuses,
+// and otherwise a mistake.
+func (r *reader) refused(line int, subject string, err error) bool {
+	switch e, _ := errors.AsType[*declaration.Error](err); {
+	case err == nil:
+		return false
+	case e != nil && errors.Is(e, errors.ErrUnsupported):
+		r.leaveOut(line, strings.TrimPrefix(e.Part, "invalid ")+": "+e.Cause.Error(), subject)
+	case e != nil:
+		r.failf(line, "%s: %s: %v", subject, e.Part, e.Cause)
+	default:
+		r.failf(line, "%s: %v", subject, err)
+	}
+	return true
+}
+
+// accept records that a queue or exchange is made, and notes its arguments that have no effect.
+func (r *reader) accept(line int, kind declaration.Kind, e entry) {
+	r.made[r.endOf(kind, e.named)] = true
+	for name := range e.Arguments.value.All() {
+		if !declaration.HasEffect(kind, string(name)) {
+			r.note(line, "the argument "+quote(string(name))+" has no effect", r.describe(string(kind), e.named))
+		}
+	}
+}
+
+// queueType returns the type of a queue, and whether its programs may have left that to RabbitMQ.
+func (r *reader) queueType(e entry) (name string, byDefault bool) {
+	const none = "undefined" // some releases store this for a virtual host without a default
+	own, standard := "", r.defaultTypes[r.vhostOf(e.named)]
+	if v, given := e.Arguments.value.Get(argQueueType); given && v.String() != none {
+		own = v.String()
+	}
+	if standard == none || e.AutoDelete || !e.durable() {
+		standard = ""
+	}
+	name = cmp.Or(own, e.Type, standard, typeClassic)
+	return name, name != typeClassic && (own == "" || own == standard)
+}
+
+func (r *reader) readQueue(line int, e entry) {
+	q, ok := r.resource(line, declaration.KindQueue, e.named)
+	if !ok {
+		return
+	}
+	subject := r.describe("queue", e.named)
+	queueType, byDefault := r.queueType(e)
+	d, err := declaration.OfQueue(q, declaration.Queue{Durable: e.durable(), AutoDelete: e.AutoDelete,
+		Arguments: e.Arguments.value.Without(argQueueType).With(argQueueType, table.Text(queueType))})
+	if r.refused(line, subject, err) {
+		return
+	}
+	if byDefault {
+		d = d.WithTypeByDefault()
+	}
+	d = r.withPolicies(d, e.named, queueType)
+	options, err := d.Options(q)
+	if r.refused(line, subject, err) {
+		return
+	}
+	if declaration.IsTemporary(q.Native, options) {
+		r.leaveOut(line, "it is temporary, and its program declares it", subject)
+		return
+	}
+	if _, limited := d.Argument(argumentOf(keyDeliveryLimit)); !limited && queueType == typeQuorum && r.version < 400 {
+		r.note(line, fmt.Sprintf("a quorum queue gets the delivery limit %d, as in RabbitMQ 4", declaration.QuorumDeliveryLimit), subject)
+	}
+	r.accept(line, declaration.KindQueue, e)
+	r.Queues = append(r.Queues, Queue{line, q.Native, d.Settings(), options})
+}
+
+func isStandard(exchange string) bool {
+	_, standard := api.StandardExchange(exchange)
+	return standard && strings.HasPrefix(exchange, declaration.ReservedPrefix)
+}
+
+func (r *reader) readExchange(line int, e entry) {
+	if isStandard(e.Name) {
+		return
+	}
+	x, ok := r.resource(line, declaration.KindExchange, e.named)
+	if !ok {
+		return
+	}
+	subject := r.describe("exchange", e.named)
+	if e.Type == "" {
+		r.failf(line, "%s: type is missing", subject)
+		return
+	}
+	d, err := declaration.OfExchange(x, declaration.Exchange{Type: e.Type, Durable: e.durable(), AutoDelete: e.AutoDelete,
+		Internal: e.Internal, Arguments: e.Arguments.value})
+	if r.refused(line, subject, err) {
+		return
+	}
+	if exchange, err := r.withExchangePolicy(d, e.named).Exchange(x); !r.refused(line, subject, err) {
+		r.accept(line, declaration.KindExchange, e)
+		r.Exchanges = append(r.Exchanges, Exchange{line, x.Native, exchange})
+	}
+}
+
+// bindingEntry is a binding in the file.
+type bindingEntry struct {
+	Vhost       string              `json:"vhost"`
+	Source      string              `json:"source"`
+	Destination string              `json:"destination"`
+	Kind        declaration.Kind    `json:"destination_type"`
+	Key         string              `json:"routing_key"`
+	Arguments   object[table.Table] `json:"arguments"`
+}
+
+// bindingKey identifies a binding. A file has one twice if its arguments had different types of numbers.
+type bindingKey struct {
+	from, to       end
+	key, arguments string
+}
+
+func (r *reader) readBinding(line int, e bindingEntry) {
+	from, to := r.endOf(declaration.KindExchange, named{e.Source, e.Vhost}), r.endOf(e.Kind, named{e.Destination, e.Vhost})
+	subject := r.inVhost("binding of "+quote(e.Source)+" to "+quote(e.Destination), from.named)
+	arguments := e.Arguments.value.Sorted()
+	key := bindingKey{from, to, e.Key, string(arguments)}
+	v, err := vhost.Parse(from.Vhost)
+	switch why := cmp.Or(r.lacks(from), r.lacks(to)); {
+	case e.Kind != declaration.KindQueue && e.Kind != declaration.KindExchange:
+		r.failf(line, "%s: destination_type: want queue or exchange", subject)
+	case r.bound[key], e.Source == "" && e.Key == e.Destination: // the default exchange needs no bindings
+	case err != nil:
+		r.leaveOut(line, "so is its vhost", subject)
+	case why != "":
+		r.leaveOut(line, why, subject)
+	default:
+		r.bound[key] = true
+		r.Bindings = append(r.Bindings, Binding{line, client.Binding{Source: v.Map(e.Source), Destination: v.Map(e.Destination),
+			ToExchange: e.Kind == declaration.KindExchange, Key: e.Key, Arguments: arguments}})
+	}
+}
+
+// lacks returns why a binding cannot have this end, or "".
+func (r *reader) lacks(e end) string {
+	switch made, inFile := r.made[e]; {
+	case made, e.kind == declaration.KindExchange && isStandard(e.Name):
+		return ""
+	case inFile:
+		return "so is its " + string(e.kind)
+	case e.kind == declaration.KindExchange:
+		return "its exchange is not in the file; rabbitmqctl exports no internal ones, but the management plugin does"
+	}
+	return "its queue is not in the file, perhaps because it is exclusive"
+}
