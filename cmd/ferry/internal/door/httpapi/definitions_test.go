@@ -23,7 +23,7 @@ func TestDefinitionsAreAppliedAndExported(t *testing.T) {
 	c.want(400, "POST definitions?prune=true").says("invalid", "the file is empty")
 	c.want(400, "GET definitions?prefix=a.*").says("invalid", "wildcard")
 	c.want(413, "POST definitions", strings.Repeat("#", 1<<20+1))
-	c.want(201, "POST queues/jobs/messages", "x")
+	c.want(200, "POST queues/jobs/messages", "x")
 	c.want(409, "POST definitions?prune=true", "queues: []").says("conflict", "has 1 message")
 	c.want(200, "POST definitions?prune=true&force=true", "queues: []").has("changes.0.action", "delete")
 
