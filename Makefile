@@ -16,12 +16,13 @@ ROUNDS    ?= 3
 BUDGET    ?= 1h
 POWER     := $(if $(filter command line environment,$(origin ROUNDS)),$(ROUNDS),200)
 MUTANTS   ?=
+PLATFORMS ?=
 ORDERS    ?=
 TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static test test-e2e test-tools test-all test-long test-console test-doors test-access test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static release test test-e2e test-tools test-all test-long test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -32,6 +33,9 @@ build: ## build bin/ferry
 static: ## build build/image/ferry, static and without the fault suite, for the image
 	@mkdir -p build/image
 	CGO_ENABLED=0 GOOS=linux go build -trimpath -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
+
+release: ## build archives, Debian packages and checksums in build/release; VERSION=1.2.0, PLATFORMS=linux/amd64
+	scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
 
 test: ## gofmt, vet, staticcheck, the tests in memory with -race, and three nodes that lose their leader
 	scripts/test.sh test
@@ -63,6 +67,9 @@ test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go S
 
 test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
+
+test-release: release ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
+	scripts/release/test.sh build/release
 
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
 	scripts/test-api.sh $(RELEASED)

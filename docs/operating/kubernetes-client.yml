@@ -9,6 +9,8 @@ spec:
     spec:
       restartPolicy: Never
       securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
         runAsUser: 65532
         fsGroup: 65532
       containers:
@@ -17,6 +19,10 @@ spec:
           args: [publish, orders.new, hi]
           env:
             - {name: FERRY_CREDENTIALS, value: /credentials/billing.cred}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: credentials, mountPath: /credentials, readOnly: true}
       volumes:

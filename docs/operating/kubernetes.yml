@@ -37,6 +37,8 @@ spec:
       enableServiceLinks: false # they would add variables that begin with FERRY_
       automountServiceAccountToken: false
       securityContext:
+        runAsNonRoot: true
+        seccompProfile: {type: RuntimeDefault}
         runAsUser: 65532
         runAsGroup: 65532
         fsGroup: 65532

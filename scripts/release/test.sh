@@ -1,0 +1,27 @@
+#!/bin/sh
+# Tests the files of a release: test.sh FOLDER. It needs root and Debian's package archive, from which
+# it installs a fresh system; DEBIAN_MIRROR names another one.
+set -u
+FERRY_RELEASE=$(realpath "${1:?the folder of the release}") || exit 1
+export FERRY_RELEASE
+cd "$(dirname "$0")/../.." || exit 1
+
+target=test-release
+. scripts/need.sh
+
+if [ "$(id -u)" != 0 ]; then
+	echo "$target: FAILED: it needs root"
+	exit 1
+fi
+for program in debootstrap shellcheck; do
+	need $program command -v $program
+done
+need systemd-container command -v systemd-nspawn
+
+if shellcheck -x scripts/release/*.sh scripts/release/debian/p* && staticcheck=$(go tool -n staticcheck) && cd scripts/release &&
+	go mod tidy -diff && go vet . && "$staticcheck" . && go test -count=1 -timeout 15m .; then
+	echo "$target: ok"
+else
+	echo "$target: FAILED"
+	exit 1
+fi
