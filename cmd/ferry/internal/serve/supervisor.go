@@ -68,6 +68,9 @@ func Run(ctx context.Context, c *config.Config, log *slog.Logger, version string
 
 // Supervise starts a node.
 func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor, error) {
+	if runtime.GOOS == "windows" { // it cannot sync a folder, so a confirmed message might be lost
+		return nil, fmt.Errorf("nodes do not run on Windows, only the other commands do; use WSL or Docker: %w", errors.ErrUnsupported)
+	}
 	limitMemory(c) // before the state is read, which may be as large as the limit
 
 	sec, err := loadSecurity(c, log.With("node", c.Node))
