@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -55,7 +56,11 @@ func valueField[T any](key string, format func(*T) string, parse func(*T, string
 			return nil
 		},
 		read: func(r *reader, x *T, n *yaml.Node) {
-			if text, ok := r.text(n); ok {
+			text, ok := r.text(n)
+			if n.ShortTag() == tagBool { // YAML also has True and TRUE
+				text = strings.ToLower(text)
+			}
+			if ok {
 				r.check(n, parse(x, text))
 			}
 		}}

@@ -81,7 +81,7 @@ func TestDefaultsAndOrderMakeNoDifference(t *testing.T) {
 x-slow: &slow {lease: 600s, ttl: 168h}
 subscriptions: [{name: s, topic: t, filter: ">", overflow: drop-oldest}]
 queues:
-  - {name: b, lease: 60s, failure-limit: 10, dispatch-rate: 100, dispatch-burst: 10, max-ready: off, fair: true, tenants: {x: 1}}
+  - {name: b, lease: 60s, failure-limit: 10, dispatch-rate: 100, dispatch-burst: 10, max-ready: off, fair: True, tenants: {x: 1}}
   - {<<: *slow, name: 007, ttl: 1d, max-bytes: 1024KiB}
 `)
 	assert.Equal(t, `queues:
