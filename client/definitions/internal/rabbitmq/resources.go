@@ -2,6 +2,7 @@ package rabbitmq
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -188,7 +189,7 @@ type bindingKey struct {
 func (r *reader) readBinding(line int, e bindingEntry) {
 	from, to := r.endOf(declaration.KindExchange, named{e.Source, e.Vhost}), r.endOf(e.Kind, named{e.Destination, e.Vhost})
 	subject := r.inVhost("binding of "+quote(e.Source)+" to "+quote(e.Destination), from.named)
-	arguments := e.Arguments.value.Sorted()
+	arguments := withUsualIntegers(e.Arguments.value.Sorted())
 	key := bindingKey{from, to, e.Key, string(arguments)}
 	v, err := vhost.Parse(from.Vhost)
 	switch why := cmp.Or(r.lacks(from), r.lacks(to)); {
@@ -204,6 +205,18 @@ func (r *reader) readBinding(line int, e bindingEntry) {
 		r.Bindings = append(r.Bindings, Binding{line, client.Binding{Source: v.Map(e.Source), Destination: v.Map(e.Destination),
 			ToExchange: e.Kind == declaration.KindExchange, Key: e.Key, Arguments: arguments}})
 	}
+}
+
+// withUsualIntegers gives integers 32 bits if they fit, as most clients do. JSON has lost their types,
+// and a program that binds again with another type gets a second binding.
+func withUsualIntegers(arguments table.Table) (usual table.Table) {
+	for name, v := range arguments.All() {
+		if n, ok := v.Int(); ok && n == int64(int32(n)) {
+			v = table.Value{Type: table.TypeInt32, Raw: binary.BigEndian.AppendUint32(nil, uint32(n))}
+		}
+		usual = table.Append(usual, string(name), v)
+	}
+	return usual
 }
 
 // lacks returns why a binding cannot have this end, or "".

@@ -81,7 +81,8 @@ func TestProgramsRunOnDefinitionsOfRabbitMQ(t *testing.T) {
 	run(t, c.Channel, queue("orders", durable, "x-max-length", 5), queue("short.long", durable, "x-message-ttl", 3600000),
 		queue("full.classic", durable), queue("bills", durable, "x-queue-type", "quorum"), queue("scratch", 0), queue(odd, durable),
 		queue("urgent", durable, "x-max-priority", 5, "x-queue-mode", "lazy", "x-team", "sales"),
-		exchange("events", "topic", durable), exchange("by kind", "headers", durable), bind("amq.topic", odd, "odd.*"))
+		exchange("events", "topic", durable), exchange("by kind", "headers", durable), bind("amq.topic", odd, "odd.*"),
+		bind("by kind", "reports", "", "x-match", "all", "kind", "report", "year", 2027, "final", true))
 	run(t, shop.Channel, queue("orders", durable), exchange("sales", "direct", durable, "alternate-exchange", "amq.fanout"))
 	amqptest.RequireError(t, queue("orders", durable, "x-max-length", 2)(n.Channel()), 406, "received '2' but current is '5'")
 	assert.Equal(t, before, exported(t, n), "declaring again has changed something")
