@@ -49,7 +49,7 @@ func (a *app) bench() *cobra.Command {
 	_ = c.RegisterFlagCompletionFunc("workload", cobra.FixedCompletions(load.Workloads(), cobra.ShellCompDirectiveNoFileComp))
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runBench(cmd.Context(), o) }
 	c = a.remote(c)
-	c.AddCommand(a.benchSuite(), a.benchDoors(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth(), a.benchScale())
+	c.AddCommand(a.benchSuite(), a.benchDoors(), a.benchSchedules(), a.benchTimers(), a.benchNeighbours(), a.benchBacklog(), a.benchGrowth(), a.benchScale())
 	return c
 }
 
@@ -108,6 +108,14 @@ func (a *app) benchDoors() *cobra.Command {
 	}
 	c.Flags().IntVar(&o.Connections, "connections", 8, "of which each publishes, takes and acks batches of 10 in turn")
 	return a.figures(c, &o, suite.Doors)
+}
+
+func (a *app) benchSchedules() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "schedules",
+		Short: "Start three nodes here, and measure what 10,000 schedules cost while none is due",
+	}
+	return a.figures(c, new(suite.Options), suite.Schedules)
 }
 
 // figures completes a command that starts nodes and prints named figures.

@@ -8,14 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/load"
 	"github.com/ferrymq/ferrymq/internal/ports"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
-	doorNodes  = 3
 	doorRounds = 3
 
 	idlePolls      = 5000
@@ -25,9 +23,8 @@ const (
 
 // doors is a run of the benchmark of the doors. It has nodes of its own, with --api.
 type doors struct {
-	suite
+	*quiet
 	apis []string // of each node
-	conn *client.Conn
 }
 
 // Doors compares HTTP and SQS with client.Take, and measures what idle long polls cost. Like Run it
@@ -38,34 +35,24 @@ func Doors(ctx context.Context, o Options) (map[string]float64, error) {
 }
 
 func measureDoors(ctx context.Context, o Options, figures map[string]float64) (err error) {
-	addresses := make([]string, doorNodes)
-	d := &doors{suite: suite{o: o, figures: figures}}
+	addresses := make([]string, quietNodes)
+	var apis []string
 	for i := range addresses {
 		if _, addresses[i], err = ports.Free(); err != nil {
 			return err
 		}
-		d.apis = append(d.apis, "http://"+addresses[i])
+		apis = append(apis, "http://"+addresses[i])
 	}
-	o.Dir, o.nodes = filepath.Join(o.Dir, "doors"), doorNodes
+	o.Dir = filepath.Join(o.Dir, "doors")
 	o.argsOf = func(i int) []string { return []string{"--api", addresses[i]} }
 	o.Say("starting three nodes with --api in %s", o.Dir)
-	if d.ferry, err = startNodes(ctx, o); err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, stopNodes(d.ferry)) }()
-	starting, cancel := context.WithTimeout(ctx, startMax)
-	defer cancel()
-	if d.conn, err = client.Dial(starting, d.ferry.URL(0)); err != nil {
-		return err
-	}
-	defer d.conn.Close()
-	if err := d.ferry.Settled(starting, d.conn); err != nil {
-		return err
-	}
-	if err := d.polls(ctx); err != nil { // first, so that the nodes have no work left from the load
-		return err
-	}
-	return d.batches(ctx)
+	return withQuietNodes(ctx, o, figures, func(q *quiet) error {
+		d := &doors{q, apis}
+		if err := d.polls(ctx); err != nil { // first, so that the nodes have no work left from the load
+			return err
+		}
+		return d.batches(ctx)
+	})
 }
 
 // batches measures the three ways in turns, because the speed of a machine varies, and keeps the
@@ -100,12 +87,6 @@ func (d *doors) batches(ctx context.Context) error {
 	return nil
 }
 
-// cost is what all nodes together have done while no message moved.
-type cost struct {
-	entries uint64
-	core    float64 // share of one core
-}
-
 // polls compares nodes that have idle long polls with the same nodes without them.
 func (d *doors) polls(ctx context.Context) error {
 	var without, with cost
@@ -120,34 +101,9 @@ func (d *doors) polls(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.set("idle_entries", float64(without.entries))
-	d.set("idle_core_share", without.core)
-	d.set("idle_polls_entries", float64(with.entries))
-	d.set("idle_polls_core_share", with.core)
+	d.setCost("idle", without)
+	d.setCost("idle_polls", with)
 	d.o.Say("%d idle long polls of %v on %d queues: %d log entries, and %.1f %% of a core for all three nodes; without them: %d and %.1f %%",
 		p.Count, p.Wait, p.Queues, with.entries, 100*with.core, without.entries, 100*without.core)
 	return nil
-}
-
-// idleCost lets the nodes come to rest for the duration of a measurement, and measures twice as long.
-func (d *doors) idleCost(ctx context.Context) (cost, error) {
-	var index [2]uint64
-	var cpu [2]float64
-	var at [2]time.Time
-	for i := range 2 {
-		select {
-		case <-time.After(time.Duration(i+1) * d.o.Duration):
-		case <-ctx.Done():
-			return cost{}, ctx.Err()
-		}
-		_, group, err := d.ferry.Leader(ctx, d.conn)
-		if err != nil {
-			return cost{}, err
-		}
-		if cpu[i], err = cpuSeconds(d.ferry); err != nil {
-			return cost{}, err
-		}
-		index[i], at[i] = group.CommitIndex, time.Now()
-	}
-	return cost{index[1] - index[0], (cpu[1] - cpu[0]) / at[1].Sub(at[0]).Seconds()}, nil
 }
