@@ -63,12 +63,14 @@ func TestPlansOfOneSet(t *testing.T) {
 	require.Len(t, o.plans(), len(all), "no run is without a workload")
 }
 
-func TestUpgradesHaveNoAMQP(t *testing.T) {
+func TestUpgradesHaveNoWorkloadOfVersion3(t *testing.T) {
 	o := Options{Binary: "ferry", Dir: "report", Set: "features", Nemeses: []string{"kill-one", "upgrade"}}.withDefaults()
 	for _, p := range o.plans() {
-		require.Equal(t, p.nemesis.name != "upgrade", slices.ContainsFunc(o.loadsOf(p), workload.UsesAMQP), p.name())
+		for _, name := range []string{"amqp-work", "amqp-exchanges", "schedules", "unique-jobs"} {
+			require.Equal(t, p.nemesis.name != "upgrade", slices.Contains(namesOf(o.loadsOf(p)), name), "%s in %s", name, p.name())
+		}
 	}
-	o.Workloads = []string{"amqp-work"}
+	o.Workloads = []string{"amqp-work", "schedules", "unique-jobs"}
 	require.Len(t, o.plans(), 1)
 }
 

@@ -271,13 +271,13 @@ func (o Options) loads(set workload.Set) []workload.Workload {
 	})
 }
 
-// loadsOf returns the workloads of a run. An upgrade begins below the machine version that AMQP needs.
+// loadsOf returns the workloads of a run. An upgrade begins below the machine version that some need.
 func (o Options) loadsOf(p plan) []workload.Workload {
 	if p.set == Shards {
 		_, loads := o.dealShards(p)
 		return loads
 	}
-	return slices.DeleteFunc(o.loads(p.set), func(w workload.Workload) bool { return p.nemesis.old && workload.UsesAMQP(w) })
+	return slices.DeleteFunc(o.loads(p.set), func(w workload.Workload) bool { return p.nemesis.old && workload.NeedsVersion3(w) })
 }
 
 // Options of a session of runs.

@@ -27,6 +27,7 @@ type Accounting struct {
 	DeadLetters  bool          // the dead-letter queues are drained too
 	Churn        bool          // queues are purged and deleted
 	Moved        bool          // messages are moved from one of the queues to another
+	Replacing    []string      // queues in which a unique job replaces the one that waits
 
 	Floors AccountingFloors
 }
@@ -87,13 +88,19 @@ func (c *accountingCheck) published(m *message) {
 	if m.reused {
 		c.v.Add(KindReusedKey, p.Call, "%s was published twice", m.key)
 	}
+	if p.Tick != nil {
+		c.v.Notes["scheduled"]++
+		return
+	}
 	c.attempted++
 	switch p.Outcome {
 	case history.OK:
 		c.confirmed++
 		switch {
-		case m.delivered():
-		case c.Churn && c.maybePurged(m):
+		case p.Code == CodeDuplicate && m.delivered():
+			c.v.Add(KindGhost, first(m).Call, "%s was a duplicate, and then: %s", m.key, first(m))
+		case p.Code == CodeDuplicate, m.delivered():
+		case c.swept(m):
 			c.v.Notes["swept"]++
 		default:
 			c.undelivered = append(c.undelivered, m)
@@ -111,6 +118,12 @@ func (c *accountingCheck) published(m *message) {
 	if m.delivered() {
 		c.v.Notes["recovered"]++
 	}
+}
+
+// swept reports whether a message may have left its queue without a settle.
+func (c *accountingCheck) swept(m *message) bool {
+	return c.Churn && c.maybePurged(m) || m.amended(Remove).most > 0 ||
+		m.publish != nil && slices.Contains(c.Replacing, m.publish.Queue) && c.maybeReplaced(m)
 }
 
 // first returns the first delivery of a message.
@@ -352,8 +365,13 @@ func endedByAck(x *life, d *history.Op) bool {
 func (c *accountingCheck) settled(m *message) {
 	for _, x := range []*life{&m.source, &m.dead} {
 		var by *history.Op
+		redrives := m.amended(Redrive).most
 		for _, s := range x.settles {
 			if s.Outcome != history.OK || !ends(s) || s.Token == 0 {
+				continue
+			}
+			if s.Kind == history.Reject && redrives > 0 {
+				redrives--
 				continue
 			}
 			if by != nil {
@@ -372,7 +390,7 @@ func (c *accountingCheck) settled(m *message) {
 	switch {
 	case c.over(m):
 		c.done++
-	case c.Churn && c.maybePurged(m):
+	case c.swept(m):
 		c.v.Notes["swept"]++
 	case c.run.Drained != 0:
 		c.v.Add(KindUnsettled, first(m).Call, "%s is gone, but was never settled: %s", m.key, first(m))
@@ -401,10 +419,14 @@ func (c *accountingCheck) over(m *message) bool {
 			return true
 		}
 	}
+	settles := uint64(0)
 	for _, s := range x.settles {
 		if ends(s) && maybe(s) {
-			return true
+			settles++
 		}
+	}
+	if settles > m.amended(Redrive).least { // each redrive undoes one
+		return true
 	}
 	// It died of its failures, and no consumer reads dead letters.
 	return x == &m.source && c.FailureLimit > 0 && !c.DeadLetters && x.failures()+1 >= c.FailureLimit
@@ -455,6 +477,7 @@ func (c *accountingCheck) died(m *message) {
 // greatest possible value of each.
 type tallied struct {
 	published, acked, rejected, purged bounds
+	replaced, redriven                 bounds
 	made, deleted                      bool // the queue certainly had a message; it may have been deleted
 }
 
@@ -481,8 +504,11 @@ func tally(l *ledger) map[string]*tallied {
 		return t
 	}
 	for _, m := range l.messages {
-		if p := m.publish; p != nil && p.Outcome != history.Fail {
+		if p := m.publish; p != nil && p.Outcome != history.Fail && p.Code != CodeDuplicate {
 			t := of(p.Queue)
+			if p.Job != "" {
+				t.replaced.add(1, p.Replaced != history.LogPosition{})
+			}
 			certain := p.Outcome == history.OK || m.delivered()
 			t.published.add(1, certain)
 			t.made = t.made || certain
@@ -500,6 +526,15 @@ func tally(l *ledger) map[string]*tallied {
 		switch o.Kind {
 		case history.Purge:
 			purged(of(o.Queue), o)
+		case Remove:
+			if maybe(o) {
+				of(o.Queue).purged.add(1, o.Outcome == history.OK)
+			}
+		case Redrive:
+			if maybe(o) {
+				of(o.Queue).redriven.add(1, o.Outcome == history.OK)
+				of(strings.TrimSuffix(o.Queue, deadLetterSuffix)).published.add(1, o.Outcome == history.OK)
+			}
 		case history.Delete:
 			if maybe(o) {
 				of(strings.TrimSuffix(o.Queue, deadLetterSuffix)).deleted = true

@@ -8,13 +8,14 @@ import (
 )
 
 // Conservation checks the counts of each replica at the end: every published
-// message is still in the queue or left it in one of three ways, all replicas
+// message is still in the queue or left it in a way that is counted, all replicas
 // agree, no message is left after the drain, and the counts match those of the
 // clients.
 type Conservation struct {
-	Workload string
-	Queues   []string // none: all of the workload
-	Churn    bool     // queues are deleted and created again: their counts restart
+	Workload      string
+	Queues        []string // none: all of the workload
+	Churn         bool     // queues are deleted and created again: their counts restart
+	LettersExpire bool     // the queues have a time to live for dead letters
 
 	Floors ConservationFloors
 }
@@ -43,7 +44,7 @@ func (c Conservation) Check(run *history.Run) Verdict {
 			continue
 		}
 		for _, q := range seen {
-			c.queue(v, run, q)
+			c.queue(v, run, q, tallies[name].redriven)
 		}
 		q := seen[0].Queue
 		if !isDeadLetters(name) {
@@ -91,12 +92,16 @@ func (c Conservation) replicas(v *Verdict, run *history.Run, name string) (seen 
 	return seen
 }
 
-// queue checks one replica's counts alone.
-func (c Conservation) queue(v *Verdict, run *history.Run, q counted) {
-	if sum := q.Ready + q.Leased + q.Parked + q.Acked + q.Dead + q.Purged; sum != q.Published {
+// queue checks one replica's counts. No queue counts the messages that are moved out of it.
+func (c Conservation) queue(v *Verdict, run *history.Run, q counted, moved bounds) {
+	sum := q.Left() + q.Acked + q.Dead + q.Purged + q.Replaced
+	if c.LettersExpire && isDeadLetters(q.Name) {
+		sum += q.Expired
+	}
+	if q.Published < sum+moved.least || q.Published > sum+moved.most {
 		v.Add(KindSum, 0, "%s on %s took %d messages and accounts for %d: %+v", q.Name, q.node, q.Published, sum, q.Queue)
 	}
-	if left := q.Ready + q.Leased + q.Parked; left > 0 && run.Drained != 0 {
+	if left := q.Left(); left > 0 && run.Drained != 0 {
 		v.Add(KindLeft, run.Drained, "%s on %s was drained and has %d messages: %+v", q.Name, q.node, left, q.Queue)
 	}
 }
@@ -135,4 +140,5 @@ func (c Conservation) totals(v *Verdict, t *tallied, q history.Queue) {
 	}
 	within("acked", q.Acked, t.acked.least, t.acked.most)
 	within("purged", q.Purged, t.purged.least, t.purged.most)
+	within("replaced", q.Replaced, t.replaced.least, t.replaced.most)
 }

@@ -19,15 +19,19 @@ type ledger struct {
 	ops      []*history.Op
 	messages []*message
 	byKey    map[history.Key]*message
-	purges   map[string][]*history.Op // purges and deletes that may have happened
+	purges   map[string][]*history.Op            // purges and deletes that may have happened
+	ticks    map[history.LogPosition]history.Key // the keys that the ledger has given to messages of schedules
+	newest   map[job]history.LogPosition         // the highest id that clients saw of each unique job
 }
 
 // message is everything that happened to one key: in its queue, and in the
 // dead-letter queue, where attempts restart at 1.
 type message struct {
 	key     history.Key
-	publish *history.Op // nil: never
-	reused  bool        // published twice
+	id      history.LogPosition // zero: no client saw it
+	publish *history.Op         // nil: never
+	amends  []*history.Op       // of the kinds Remove and Redrive
+	reused  bool                // published twice
 	source  life
 	dead    life
 }
@@ -62,6 +66,7 @@ func newLedger(run *history.Run, workload string, queues []string) *ledger {
 	l := &ledger{
 		run: run, ops: pick(run, workload, queues),
 		byKey: map[history.Key]*message{}, purges: map[string][]*history.Op{},
+		ticks: map[history.LogPosition]history.Key{}, newest: map[job]history.LogPosition{},
 	}
 	keys := l.keysByToken()
 	for _, o := range l.ops {
@@ -95,15 +100,26 @@ func (l *ledger) add(o *history.Op, keys map[lease]history.Key) {
 	switch o.Kind {
 	case history.Publish:
 		m := l.message(o.Key)
+		if o.Outcome == history.OK && o.Code != CodeDuplicate {
+			l.identify(m, o, o.At)
+		}
 		m.reused = m.reused || m.publish != nil
 		if m.publish == nil {
 			m.publish = o
 		}
 	case history.Deliver:
-		x := l.message(o.Key).at(o)
+		m := l.message(l.keyOf(o))
+		l.identify(m, o, o.ID)
+		x := m.at(o)
 		x.deliveries = append(x.deliveries, o)
+	case Listed:
+		l.identify(l.message(o.Key), o, o.ID)
+	case Remove, Redrive:
+		m := l.message(o.Key)
+		l.identify(m, o, o.ID)
+		m.amends = append(m.amends, o)
 	case history.Ack, history.Nack, history.Reject, history.Extend:
-		key := o.Key
+		key := l.keyOf(o)
 		if key == (history.Key{}) {
 			key = keys[lease{o.ID.Group, o.Token}]
 		}
@@ -114,6 +130,50 @@ func (l *ledger) add(o *history.Op, keys map[lease]history.Key) {
 			l.purges[o.Queue] = append(l.purges[o.Queue], o)
 		}
 	}
+}
+
+// keyOf returns the key of a delivery or settle. The messages of a schedule all have its key and no
+// publish, so each gets a key of its own, and a publish that no client knows the outcome of.
+func (l *ledger) keyOf(o *history.Op) history.Key {
+	if o.Tick == nil {
+		return o.Key
+	}
+	k, known := l.ticks[o.ID]
+	if !known {
+		k = history.Key{Producer: o.Key.Producer, Seq: uint64(len(l.ticks) + 1)}
+		l.ticks[o.ID] = k
+		l.message(k).publish = &history.Op{Kind: history.Publish, Queue: o.Queue, Key: k, Tick: o.Tick, Outcome: history.Unknown}
+	}
+	return k
+}
+
+// identify notes the id that an operation shows of its message.
+func (l *ledger) identify(m *message, o *history.Op, id history.LogPosition) {
+	if m.id = id; o.Job != "" && l.newest[jobOf(o)].Before(id) {
+		l.newest[jobOf(o)] = id
+	}
+}
+
+// amended counts the operations of a kind that certainly, and that possibly, changed the message.
+func (m *message) amended(kind history.Kind) (b bounds) {
+	for _, o := range m.amends {
+		if o.Kind == kind && maybe(o) {
+			b.add(1, o.Outcome == history.OK)
+		}
+	}
+	return b
+}
+
+// maybeReplaced reports whether a newer message has the ID of a unique job. One that no client saw does not
+// count, because it would have been replaced by a still newer one.
+func (l *ledger) maybeReplaced(m *message) bool {
+	entered := m.id
+	for _, o := range m.amends {
+		if o.Kind == Redrive && entered.Before(o.At) {
+			entered = o.At
+		}
+	}
+	return entered.Before(l.newest[jobOf(m.publish)])
 }
 
 func (l *ledger) message(k history.Key) *message {
@@ -153,6 +213,11 @@ func maybe(o *history.Op) bool { return o.Outcome == history.OK || o.Outcome == 
 
 // ends reports whether a settle ends a message if it takes effect.
 func ends(o *history.Op) bool { return o.Kind == history.Ack || o.Kind == history.Reject }
+
+// comparePositions orders two positions in the log of one group.
+func comparePositions(a, b history.LogPosition) int {
+	return cmp.Or(cmp.Compare(a.Index, b.Index), cmp.Compare(a.Position, b.Position))
+}
 
 const forever = math.MaxInt64
 

@@ -1,7 +1,6 @@
 package check
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -176,7 +175,7 @@ func (c *memoryCheck) losses(messages []*message) {
 	messages = slices.DeleteFunc(slices.Clone(messages), func(m *message) bool { return m.publish == nil || m.publish.Outcome != history.OK })
 	// From the newest back: a message whose ack was undone, and that never returned, was undone as a whole.
 	slices.SortFunc(messages, func(a, b *message) int {
-		return cmp.Or(cmp.Compare(b.publish.At.Index, a.publish.At.Index), cmp.Compare(b.publish.At.Position, a.publish.At.Position))
+		return comparePositions(b.publish.At, a.publish.At)
 	})
 	for _, m := range messages {
 		switch p := m.publish; {

@@ -58,17 +58,20 @@ func (t Timed) Name() string { return "timed" }
 // Check takes time linear in the operations, except for sorting.
 func (t Timed) Check(run *history.Run) Verdict {
 	v := NewVerdict(t.Name(), t.Workload)
-	slack := int64(wallSlack)
-	for _, f := range run.Faults {
-		if strings.Contains(f.Name, skewFault) {
-			slack = int64(wallSkew)
-		}
-	}
+	slack := clockSlack(run)
 	punctual := !slices.ContainsFunc(run.Faults, func(f history.Fault) bool { return f.Name != killFault })
 	t.delayed(v, run, slack, punctual)
 	t.expiring(v, run, slack)
 	t.idle(v, run, slack, punctual)
 	return v.Done()
+}
+
+// clockSlack returns by how much the cluster's wall clock may differ from that of the clients.
+func clockSlack(run *history.Run) int64 {
+	if slices.ContainsFunc(run.Faults, func(f history.Fault) bool { return strings.Contains(f.Name, skewFault) }) {
+		return int64(wallSkew)
+	}
+	return int64(wallSlack)
 }
 
 // delayed checks that messages are not delivered before their time. If punctual is true, a

@@ -17,7 +17,7 @@ func (u Unique) Check(run *history.Run) Verdict {
 	for i := range run.Ops {
 		o := &run.Ops[i]
 		id := o.ID
-		if o.Kind == history.Publish && o.Outcome == history.OK {
+		if o.Kind == history.Publish && o.Outcome == history.OK && o.Code != CodeDuplicate {
 			id = o.At
 		} else if o.Kind != history.Deliver {
 			continue

@@ -248,6 +248,14 @@ const (
 	KindStarved   = "starved"             // a lower priority, passed by when it was its turn
 	KindTurn      = "out_of_turn"         // more, or less, of a tenant than its turn while another waited
 
+	// Of schedules and unique jobs.
+	KindDueTwice   = "due_twice"   // two messages stand for one due time
+	KindDueSkipped = "due_skipped" // no message stands for a due time
+	KindFolded     = "folded"      // a due time got no message of its own, although nothing prevented that
+	KindPaused     = "paused"      // a message for a time in which its schedule was paused
+	KindWaitsTwice = "waits_twice" // a queue had two messages with the ID of a unique job
+	KindNotFreed   = "not_freed"   // an ID counted as taken, although no message can have had it
+
 	// Of storage.
 	KindDamaged   = "damaged"    // a body that cannot be read, or a folder that cannot be repaired
 	KindSpread    = "spread"     // damage on a node whose files no fault has touched

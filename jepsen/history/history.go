@@ -110,6 +110,18 @@ type Op struct {
 	Counts *Queue `json:"counts,omitempty"`
 	Error  string `json:"error,omitempty"`
 	Node   string `json:"node,omitempty"` // that an AMQP client connects to
+
+	Job      string      `json:"job,omitempty"`     // the deduplication ID of a unique job
+	Replaced LogPosition `json:"replaced,omitzero"` // by a publish: the id of the job that was waiting
+	Tick     *Tick       `json:"tick,omitempty"`    // of a message that a schedule has published; Key is the schedule's
+	Stored   int64       `json:"stored,omitempty"`  // of some deliveries: when the message was stored, on the cluster's clock
+}
+
+// Tick has the headers that a schedule gives to a message.
+type Tick struct {
+	Due    int64  `json:"due"` // on the cluster's clock, in ns since the run began
+	Missed uint64 `json:"missed,omitempty"`
+	Manual bool   `json:"manual,omitempty"`
 }
 
 // String describes the operation.
@@ -117,6 +129,12 @@ func (o Op) String() string {
 	s := fmt.Sprintf("%.3fs client %d %s %s", float64(o.Call)/1e9, o.Client, o.Kind, o.Queue)
 	if o.Key != (Key{}) {
 		s += " " + o.Key.String()
+	}
+	if o.Job != "" {
+		s += " " + o.Job
+	}
+	if o.Tick != nil {
+		s += fmt.Sprintf(" due %.3fs missed %d", float64(o.Tick.Due)/1e9, o.Tick.Missed)
 	}
 	if o.Token != 0 {
 		s += fmt.Sprintf(" token %d attempt %d", o.Token, o.Attempt)
@@ -149,7 +167,8 @@ type Queue struct {
 	Expired     uint64 `json:"expired,omitempty"`
 	Overflowed  uint64 `json:"overflowed,omitempty"` // dropped, old or new, because the queue was full
 	Missed      uint64 `json:"missed,omitempty"`     // of a subscription: published while it could not accept them
-	Duplicates  uint64 `json:"duplicates,omitempty"` // refused by the deduplication window
+	Duplicates  uint64 `json:"duplicates,omitempty"` // refused by the deduplication window, or for a unique job
+	Replaced    uint64 `json:"replaced,omitempty"`   // unique jobs
 }
 
 // Left returns the number of messages in the queue.

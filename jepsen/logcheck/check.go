@@ -79,6 +79,8 @@ type comparison struct {
 	accepted  map[history.Key]history.LogPosition // messages that the log accepts
 	stored    map[stored]history.LogPosition
 	keys      map[history.LogPosition]history.Key
+	ticks     ticks
+	unique    []string                            // the queues to which clients published unique jobs
 	digests   map[uint64][]digest                 // reported by nodes, by index
 	counts    map[uint64]map[string]history.Queue // of all queues, at the indexes of the replicas
 	end       uint64                              // index of the last entry applied
@@ -95,11 +97,14 @@ type published struct {
 }
 
 // add keeps the strongest outcome: Fail only if every publish failed. A
-// request that failed may have been published.
+// request that failed may have been published, and the duplicate of a unique job was not.
 func (p *published) add(o *history.Op) {
 	outcome := o.Outcome
-	if o.Kind == check.Ask && outcome == history.Fail {
+	switch {
+	case o.Kind == check.Ask && outcome == history.Fail:
 		outcome = history.Unknown
+	case o.Job != "" && o.Code == check.CodeDuplicate:
+		outcome = history.Fail
 	}
 	if outcome == history.OK || p.outcome == history.Fail {
 		p.outcome = outcome
@@ -123,6 +128,7 @@ func newComparison(run *history.Run, state *fsm.State) *comparison {
 		run: run, v: check.NewVerdict(Replay{}.Name(), ""), log: run.Log, end: state.Index(),
 		published: map[history.Key]*published{}, accepted: map[history.Key]history.LogPosition{},
 		stored: map[stored]history.LogPosition{}, keys: map[history.LogPosition]history.Key{},
+		ticks:   ticks{keys: map[uint64]history.Key{}, stored: map[history.LogPosition]history.Tick{}},
 		digests: map[uint64][]digest{}, counts: map[uint64]map[string]history.Queue{},
 	}
 	for _, r := range run.Replicas {
@@ -145,6 +151,9 @@ func newComparison(run *history.Run, state *fsm.State) *comparison {
 				x.published[o.Key] = &published{o, history.Fail}
 			}
 			x.published[o.Key].add(o)
+			if o.Job != "" && !slices.Contains(x.unique, o.Queue) {
+				x.unique = append(x.unique, o.Queue)
+			}
 		case history.Read:
 			reads[o.Queue] = true
 		}
@@ -198,7 +207,9 @@ func (x *comparison) replay() {
 		x.applied++
 		for k := range x.r.results {
 			x.store(&x.r.results[k])
+			x.storeScheduled(&x.r.results[k])
 		}
+		x.checkJobs()
 		next = x.compare(next, e.Index)
 		x.compareDigests(e.Index)
 		if _, asked := x.counts[e.Index]; asked {

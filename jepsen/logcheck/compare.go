@@ -53,6 +53,8 @@ func (x *comparison) compareOne(o *history.Op, r *result) {
 		x.v.Add(KindOutput, o.Return, "%s: the log accepts it", o)
 	case o.Outcome == history.Fail && !sameRefusal(o, want):
 		x.v.Add(KindOutput, o.Return, "%s %s: the log says %s %s", o, o.Cause, want.Code, causeOf(want))
+	case o.Outcome == history.OK && (o.Replaced.Index != want.FirstIndex || o.Replaced.Position != want.FirstPosition):
+		x.v.Add(KindOutput, o.Return, "%s, in the place of %s: the log says %d-%d", o, o.Replaced, want.FirstIndex, want.FirstPosition)
 	case o.Outcome == history.OK && o.Kind == history.Purge && o.Value != r.Value:
 		x.v.Add(KindOutput, o.Return, "%s of %d messages: the log says %d", o, o.Value, r.Value)
 	}
@@ -102,6 +104,15 @@ func mismatch(o *history.Op, c *logjson.Command, i int) string {
 		}
 	case check.OpenBreaker, check.CloseBreaker:
 		if c.Kind == "breaker" && c.Queue == o.Queue && (c.Action == "open") == (o.Kind == check.OpenBreaker) {
+			return ""
+		}
+	case check.PauseSchedule, check.ResumeSchedule, check.RunSchedule:
+		if c.Kind == "schedule" && c.Schedule.Target == o.Queue && c.Action+"_schedule" == string(o.Kind) {
+			return ""
+		}
+	case check.Remove, check.Redrive:
+		if c.Kind == "amend" && c.Queue == o.Queue && (c.Action == "move") == (o.Kind == check.Redrive) &&
+			len(c.Targets) == 1 && c.Targets[0].Index == o.ID.Index && c.Targets[0].Position == o.ID.Position {
 			return ""
 		}
 	}
@@ -158,6 +169,8 @@ func (x *comparison) compareLease(o *history.Op, l *lease) {
 	case int(l.attempt) != o.Attempt || int(l.failures) != o.Failures || o.Redelivered != (l.attempt > 1):
 		x.v.Add(KindDelivery, o.Call, "%s, failures %d, redelivered %t: the log has attempt %d, failures %d",
 			o, o.Failures, o.Redelivered, l.attempt, l.failures)
+	case o.Tick != nil && !x.ticks.match(o):
+		x.wrong(o, fmt.Sprintf("the log has %+v", x.ticks.stored[o.ID]))
 	case l.dead != o.Dead:
 		x.wrong(o, fmt.Sprintf("the log has the reason %q for its death", l.dead))
 	}

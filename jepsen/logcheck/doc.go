@@ -9,5 +9,6 @@
 // fsm/modeltest, which has a second implementation.
 //
 // Start reading in check.go. replay.go applies the log, log.go reads and merges
-// the logs of the nodes.
+// the logs of the nodes. schedules.go knows the messages that no client published, and
+// uniquejobs.go looks for an ID that waits twice.
 package logcheck

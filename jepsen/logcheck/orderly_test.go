@@ -103,7 +103,7 @@ func (c *cluster) entry(commands []command.Command, then []func(fsm.Result)) {
 	elapsed := int64(c.r.IntN(3))
 	c.clock.WallMillis += elapsed
 	c.clock.LeaseMillis += elapsed
-	b := command.AppendEntryHeader(nil, command.VersionFirst, c.clock, len(commands))
+	b := command.AppendEntryHeader(nil, c.state.Version(), c.clock, len(commands))
 	for _, x := range commands {
 		b = command.Append(b, x)
 	}

@@ -211,7 +211,7 @@ func CountsOf(q *api.QueueInfo) history.Queue {
 		Name: q.Name, Incarnation: q.Incarnation, Ready: q.Ready, Leased: q.Leased,
 		Scheduled: q.Scheduled, Retrying: q.Retrying, Parked: q.Parked,
 		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
-		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
+		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates, Replaced: q.Replaced,
 	}
 }
 

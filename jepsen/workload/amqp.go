@@ -15,7 +15,7 @@ import (
 // when that is back. So whichever node leads, some clients lose their node with it and others survive it.
 const amqpPlaces = 3
 
-// UsesAMQP reports whether a workload needs Env.DialAMQP, and so machine version 3 and a disk shard.
+// UsesAMQP reports whether a workload needs Env.DialAMQP, and so a disk shard.
 func UsesAMQP(w Workload) bool {
 	switch w.(type) {
 	case *AMQPWork, *AMQPExchanges:

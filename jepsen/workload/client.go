@@ -107,6 +107,8 @@ var controls = map[history.Kind]string{
 	history.Create: "create queue", history.Update: "update queue", history.Delete: "delete queue",
 	history.Purge: "purge queue", history.Pause: "pause queue", history.Resume: "resume queue",
 	check.OpenBreaker: "open breaker", check.CloseBreaker: "close breaker",
+	check.PauseSchedule: "pause schedule", check.ResumeSchedule: "resume schedule", check.RunSchedule: "run schedule",
+	check.Remove: "delete messages", check.Redrive: "move messages",
 }
 
 // Create creates a queue.
@@ -161,7 +163,7 @@ func QueueOf(q client.QueueInfo) history.Queue {
 		Name: q.Name, Incarnation: q.Incarnation, Ready: q.Ready, Leased: q.Leased,
 		Scheduled: q.Scheduled, Retrying: q.Retrying, Parked: q.Parked,
 		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
-		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
+		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates, Replaced: q.Replaced,
 	}
 }
 
@@ -175,6 +177,18 @@ func (c *Client) control(kind history.Kind, queue string, f func(*history.Op) er
 			c.answers.answer(o, controls[kind], queue)
 		}
 		o.Value = answer.Value
+	})
+	return err
+}
+
+// change makes one change of a message or a schedule, as o.
+func (c *Client) change(o history.Op, f func() error) error {
+	place := c.env.Recorder.Invoke(o)
+	err := f()
+	c.env.Recorder.Complete(place, OutcomeOf(err), func(o *history.Op) {
+		if refused(o, err); err == nil {
+			c.answers.answer(o, controls[o.Kind], o.Queue)
+		}
 	})
 	return err
 }
@@ -288,6 +302,9 @@ func (c *Client) confirmed(place int, r client.Receipt, err error, alone bool) {
 			o.Code, o.At = check.CodeDuplicate, positionOf(r.First)
 		default:
 			c.answers.receipt(o, r.ID)
+			if r.Replaced {
+				o.Replaced = positionOf(r.First)
+			}
 		}
 	})
 }

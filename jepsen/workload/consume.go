@@ -20,6 +20,9 @@ type consuming struct {
 	Lease       time.Duration // 0: the queue's, which the history then lacks
 	NoAck       bool
 	NoExtend    bool
+
+	// note, unless it is nil, adds to the record of a delivery what only its workload needs.
+	note func(*history.Op, *client.Delivery)
 }
 
 func (k consuming) options(report func(error)) []client.ConsumeOption {
@@ -90,6 +93,9 @@ func (c *Client) delivered(ctx context.Context, d *client.Delivery, k consuming,
 		o.Dead = d.Death.Reason
 	}
 	o.Value = uint64(k.Lease.Milliseconds())
+	if k.note != nil {
+		k.note(&o, d)
+	}
 	c.env.Recorder.Event(o)
 	return &Delivery{Key: key, Token: d.Token, c: c, d: d, base: o, ctx: ctx}
 }

@@ -112,7 +112,17 @@ func Features() []Workload {
 	return []Workload{
 		&Pipeline{}, &Retry{}, &Timed{}, &Groups{}, &Topic{}, &Request{}, &Window{}, &Limits{},
 		&Exclusive{}, &Throttle{}, &Desk{}, &Ranks{}, &Takes{}, &AMQPWork{}, &AMQPExchanges{},
+		&Schedules{}, &UniqueJobs{},
 	}
+}
+
+// NeedsVersion3 reports whether a workload cannot be set up in a cluster with an older machine version.
+func NeedsVersion3(w Workload) bool {
+	switch w.(type) {
+	case *Schedules, *UniqueJobs:
+		return true
+	}
+	return UsesAMQP(w)
 }
 
 // All returns new workloads of all sets.
