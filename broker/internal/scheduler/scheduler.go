@@ -6,11 +6,12 @@
 // would need. The state has the schedules in the order of their times: while none is due, the scheduler
 // reads the first of them once a second, and writes nothing to the log.
 //
-// scheduler.go has the loop, tick.go the times of one tick and the rules for a clock that was set, and
-// metrics.go the counters.
+// scheduler.go has the loop, tick.go the times of one tick and the rules for a clock that was set,
+// timetable.go the counts of missed times, rates.go the limits of owners, and metrics.go the counters.
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync/atomic"
@@ -65,15 +66,21 @@ type Scheduler struct {
 	o         Options
 	wake      chan struct{} // capacity 1
 	newLeader atomic.Bool
+	limited   atomic.Pointer[map[string]int] // see work.limited
 
 	// Run owns these.
 	calendars  map[api.Timing]*calendar.Calendar
 	unreadable map[api.Timing]bool // for example because only another node knows the zone
+	counts     counts
+	rates      rates
 }
 
 // New returns a Scheduler. It does nothing until Run is called.
 func New(o Options) *Scheduler {
-	return &Scheduler{o: o, wake: make(chan struct{}, 1), calendars: map[api.Timing]*calendar.Calendar{}, unreadable: map[api.Timing]bool{}}
+	s := &Scheduler{o: o, wake: make(chan struct{}, 1),
+		calendars: map[api.Timing]*calendar.Calendar{}, unreadable: map[api.Timing]bool{}, counts: counts{}}
+	s.limited.Store(new(map[string]int))
+	return s
 }
 
 // LeaderChanged makes the scheduler start or stop, as this node now leads or not. It returns at once.
@@ -105,11 +112,13 @@ func (s *Scheduler) Run(ctx context.Context) {
 		if s.newLeader.Swap(false) {
 			clear(s.calendars)
 			clear(s.unreadable)
+			clear(s.counts)
 		}
 		var w work
 		if wake = s.wake; s.o.Leads() {
 			w = s.find()
 		}
+		s.limited.Store(new(w.limited))
 		switch {
 		case len(w.due) > 0 && s.o.Alarm() != "":
 			timer.Reset(clockLook)
@@ -126,9 +135,10 @@ func (s *Scheduler) Run(ctx context.Context) {
 
 // work is the next batch of schedules that need a tick.
 type work struct {
-	due   []*schedule.Schedule
-	bytes int
-	sleep time.Duration // until the next look, if none is due; 0: no schedule runs
+	due     []*schedule.Schedule
+	bytes   int
+	sleep   time.Duration  // until the next look, if none is due; 0: no schedule runs
+	limited map[string]int // the publish rates of the owners whose schedules wait because of them
 }
 
 func (w *work) full() bool { return len(w.due) >= batchTicks || w.bytes >= batchBytes }
@@ -136,6 +146,8 @@ func (w *work) full() bool { return len(w.due) >= batchTicks || w.bytes >= batch
 // find returns the schedules that are ahead of a corrected clock, and then those that are due the longest.
 func (s *Scheduler) find() (w work) {
 	now := s.o.Now().WallMillis
+	s.rates.renew()
+	w.limited = map[string]int{}
 	add := func(x *schedule.Schedule) {
 		if !s.unreadable[x.Timing] {
 			w.due, w.bytes = append(w.due, x), w.bytes+len(x.Record)
@@ -153,11 +165,18 @@ func (s *Scheduler) find() (w work) {
 				w.sleep = time.Duration(min(left, clockLook.Milliseconds())) * time.Millisecond
 				break
 			}
-			if !isAhead(x.SeenMs(), now) {
+			switch owner := v.Access().Rules.User(x.Owner); {
+			case isAhead(x.SeenMs(), now):
+			case x.NextMs == 0 || s.rates.take(owner):
 				add(x)
+			default:
+				w.limited[x.Owner] = owner.PublishRate
 			}
 		}
 	})
+	if len(w.limited) > 0 {
+		w.sleep = min(cmp.Or(w.sleep, clockLook), max(time.Until(s.rates.end), gather))
+	}
 	return w
 }
 
@@ -167,7 +186,7 @@ func (s *Scheduler) tick(ctx context.Context, w *work) time.Duration {
 	ticks := make([]command.Tick, 0, len(w.due))
 	for _, x := range w.due {
 		if c := s.calendarOf(x); c != nil {
-			ticks = append(ticks, tickOf(x, c, now))
+			ticks = append(ticks, tickOf(x, timetable{c, x.Timing, s.counts}, now))
 		}
 	}
 	if len(ticks) == 0 || now == 0 { // a replica that is being replaced has no clock
@@ -242,6 +261,9 @@ func (s *Scheduler) Obstacle(x *api.ScheduleInfo) string {
 		return "the leader cannot read its times: " + err.Error()
 	case x.NextMs == 0 && c.Next(since, since).UnixMilli() > now:
 		return ""
+	}
+	if rate := (*s.limited.Load())[x.Owner]; rate > 0 {
+		return "its owner " + x.Owner + " may publish only " + api.Count(rate, "message") + " a second"
 	}
 	return s.o.Alarm()
 }

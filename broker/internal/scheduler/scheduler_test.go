@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -40,6 +41,7 @@ type shard struct {
 	state    *fsm.State
 	index    uint64
 	sessions byte
+	user     string // of the next session
 	leader   int
 	skew     [3]time.Duration
 	alarm    string
@@ -139,8 +141,8 @@ func (s *shard) operate(commands func(header func() command.OpHeader) []command.
 		s.sessions++
 		h := command.OpHeader{Session: api.SessionID{s.sessions}, Epoch: 1, Connection: 1}
 		all := slices.Concat([]command.Command{
-			&command.Open{Session: h.Session, IdleExpiryMillis: api.MinIdleExpiryMillis},
-			&command.Attach{Session: h.Session, Epoch: 1, Connection: 1, Node: "a"},
+			&command.Open{Session: h.Session, Principal: s.user, IdleExpiryMillis: api.MinIdleExpiryMillis},
+			&command.Attach{Session: h.Session, Epoch: 1, Connection: 1, Node: "a", Principal: s.user, Revision: s.state.Access().Rules.Revision()},
 		}, commands(func() command.OpHeader { h.Number++; return h }))
 		for _, r := range s.apply(all...) {
 			require.Equal(s.t, api.CodeOK, r.Code, r.Detail)
@@ -210,6 +212,13 @@ func (s *shard) counted() (batches []int, looks int) {
 }
 
 func every(d time.Duration) api.Timing { return api.Timing{EveryMs: uint64(d.Milliseconds())} }
+
+func numbered(count int) (names []string) {
+	for i := range count {
+		names = append(names, fmt.Sprint("s", i))
+	}
+	return names
+}
 
 func TestAMessageIsPublishedAtItsDueTimeAndNotBefore(t *testing.T) {
 	run(t, func(s *shard) {
@@ -332,10 +341,7 @@ func TestAStepBackDoesNotDoubleTheLastDueTime(t *testing.T) {
 func TestManySchedulesAreIdleWithoutEntriesAndDueInBatches(t *testing.T) {
 	run(t, func(s *shard) {
 		const count = 10_000
-		var names []string
-		for i := range count {
-			names = append(names, fmt.Sprint("s", i))
-		}
+		names := numbered(count)
 		for some := range slices.Chunk(names, 200) {
 			s.add(api.Timing{Cron: "@hourly"}, some...)
 		}
@@ -365,5 +371,31 @@ func TestAZoneThatTheLeaderLacksHoldsUpNoOtherSchedule(t *testing.T) {
 		require.Contains(s.t, s.nodes[0].Obstacle(&info), `unknown time zone "Europe/Atlantis"`)
 		_, looks := s.counted()
 		require.Less(s.t, looks, 130)
+	})
+}
+
+func TestSchedulesKeepToThePublishRateOfTheirOwner(t *testing.T) {
+	run(t, func(s *shard) {
+		q, names := []string{"q"}, numbered(300)
+		users := access.Document{Users: []access.User{{Name: "slow", Manage: q, Publish: q, PublishRate: 30}, {Name: "other", Admin: true}}}
+		s.locked(func() {
+			require.Equal(s.t, api.CodeOK, s.apply(&command.AccessSet{Document: users.Encode()})[0].Code)
+		})
+		s.user = "slow"
+		s.add(every(time.Second), names...)
+		s.user = "other"
+		s.add(every(2*time.Second), "a")
+		s.sleep(20*time.Second + 500*time.Millisecond)
+
+		for _, name := range names {
+			_, sent := s.info(name)
+			require.Len(s.t, sent, 2, "each of them has its turn once in ten seconds")
+		}
+		info, sent := s.info("a")
+		require.Equal(s.t, []any{10, uint64(0)}, []any{len(sent), info.Missed}, "another owner does not wait for them")
+		info, _ = s.info(names[0])
+		require.Equal(s.t, "its owner slow may publish only 30 messages a second", s.nodes[0].Obstacle(&info))
+		_, looks := s.counted()
+		require.Less(s.t, looks, 100)
 	})
 }

@@ -28,7 +28,7 @@ func CalendarOf(t api.Timing) (*calendar.Calendar, error) {
 }
 
 // tickOf returns the tick of a schedule that is due, has no next time yet, or is ahead of the clock.
-func tickOf(x *schedule.Schedule, c *calendar.Calendar, nowMs int64) command.Tick {
+func tickOf(x *schedule.Schedule, c timetable, nowMs int64) command.Tick {
 	t := command.Tick{ID: x.ID, Revision: x.Revision, SinceMs: nowMs}
 	now, next := time.UnixMilli(nowMs), time.UnixMilli(x.NextMs)
 	anchor := next
@@ -42,7 +42,7 @@ func tickOf(x *schedule.Schedule, c *calendar.Calendar, nowMs int64) command.Tic
 		next, t.SinceMs = firstUnpublished(c, anchor, anchor, x.LastMs), max(nowMs, x.SinceMs)
 	}
 	if !next.After(now) {
-		due, missed := c.Due(next, now)
+		due, missed := c.due(next, now)
 		t.DueMs, t.Missed, next = due.UnixMilli(), missed, c.Next(due, now)
 	}
 	t.NextMs = min(next.UnixMilli(), api.ScheduleNever)
@@ -51,7 +51,7 @@ func tickOf(x *schedule.Schedule, c *calendar.Calendar, nowMs int64) command.Tic
 
 // firstUnpublished returns the first due time after t. It passes over the last one that was published,
 // unless the clock has gone back so far that the schedule would be stuck.
-func firstUnpublished(c *calendar.Calendar, anchor, t time.Time, lastMs int64) time.Time {
+func firstUnpublished(c timetable, anchor, t time.Time, lastMs int64) time.Time {
 	next := c.Next(anchor, t)
 	if ms := next.UnixMilli(); ms == lastMs || ms < lastMs && !isAhead(lastMs, t.UnixMilli()) {
 		return c.Next(anchor, time.UnixMilli(lastMs))
