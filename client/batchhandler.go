@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -29,8 +30,9 @@ type BatchOptions struct {
 }
 
 // ConsumeBatches is like Consume, but calls h when b.Size messages have come, or b.Wait after the first
-// of them. The client extends their leases while the batch collects and while it runs. Stop and Drain
-// let a batch that still collects run at once.
+// of them. The client extends their leases while the batch collects and while it runs. If
+// WithAutoExtend is off, a batch collects for at most half of the first lease. Stop and Drain let a batch
+// that still collects run at once.
 //
 // WithConcurrency is the number of batches that run at the same time, and WithTimeLimit the time of one
 // call of h. Batches that have messages of the same message group run one after the other. The prefetch
@@ -87,7 +89,11 @@ func (b *batcher) collect(k *Consumer) (batch []*Delivery) {
 	if err != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), b.Wait)
+	wait := b.Wait
+	if k.opts.noExtend && !k.opts.noAck { // or the messages would fail before the handler has seen them
+		wait = min(wait, time.Until(d.LeaseEnd())/2)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	for ; err == nil; d, err = k.next(ctx) {
 		if batch = append(batch, d); len(batch) == b.Size {
@@ -126,19 +132,17 @@ func (b *batcher) enter(batch []*Delivery) (earlier []chan struct{}, end func())
 	}
 }
 
-// stillToRun removes the deliveries whose leases were lost while the batch waited. If the context of the
-// consumer has ended, it returns the others to the queue.
+// stillToRun removes the deliveries whose leases were lost while the batch waited. It returns those to the
+// queue whose contexts have ended, because their leases have run out or the consumer's context has ended.
 func stillToRun(k *Consumer, batch []*Delivery) []*Delivery {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	batch = slices.DeleteFunc(batch, func(d *Delivery) bool { return d.state != stateStarted })
-	if k.ctx.Err() == nil || k.opts.noAck {
-		return batch
-	}
-	for _, d := range batch {
-		k.returnMessage(d)
-	}
-	return nil
+	return slices.DeleteFunc(batch, func(d *Delivery) bool {
+		if d.state == stateStarted && !k.opts.noAck && cmp.Or(k.ctx.Err(), d.context().Err()) != nil {
+			k.returnMessage(d)
+		}
+		return d.state != stateStarted
+	})
 }
 
 // run calls the handler, and settles the batch.

@@ -127,6 +127,35 @@ func TestBatchLosesItsLeases(t *testing.T) {
 	})
 }
 
+func TestBatchWithoutExtensionsRunsBeforeItsLeasesEnd(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		consumeBatches(t.Context(), t, conn, BatchOptions{Size: 9, Wait: time.Hour}, func(ctx context.Context, _ []*Delivery) error {
+			return ctx.Err()
+		}, WithAutoExtend(false))
+		c.deliver(1, 1, false, "a", "b")
+		require.Empty(t, c.settledAfter(4*time.Second))
+		require.Equal(t, []string{"ack 1", "ack 2"}, c.settledAfter(time.Second), "at half of the lease")
+	})
+}
+
+func TestMessageWhoseLeaseRanOutBeforeItsBatchIsReturned(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 9, Wait: time.Minute}, acceptBatch)
+		c.setVerdict(func(op transport.Op, _ []byte) *transport.Result {
+			if op != transport.OpSettle {
+				return nil
+			}
+			return &transport.Result{Code: api.CodeInvalid}
+		})
+		c.deliver(1, 1, false, "not extended")
+		time.Sleep(59 * time.Second)
+		c.setVerdict(nil)
+		c.deliver(1, 2, false, "fresh")
+		require.Equal(t, "fresh", <-begun)
+		require.Equal(t, []string{"nack 1", "ack 2"}, c.settledAfter(0))
+	})
+}
+
 func TestBatchesOfAMessageGroupRunInOrder(t *testing.T) {
 	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
 		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 2, Wait: time.Second}, func(context.Context, []*Delivery) error {

@@ -56,8 +56,9 @@ func (k *Consumer) noAnswer() error {
 }
 
 // Done returns a channel that is closed when the consumer has stopped and its handlers have
-// returned, or were abandoned (see WithTimeLimit). If the consumer stops because its context ended, it does not wait long for the
-// cluster. The remaining settles are then sent later, if the connection stays open.
+// returned, or were abandoned (see WithTimeLimit). If the consumer stops because its context
+// ended, it does not wait long for the cluster. The remaining settles are then sent later, if
+// the connection stays open.
 func (k *Consumer) Done() <-chan struct{} { return k.done }
 
 // Err returns why the consumer ended. It is nil while the consumer runs and after Stop.
