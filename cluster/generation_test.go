@@ -541,6 +541,6 @@ func TestMemoryShardKeepsItsSchedulesAndDoublesNoDueTime(t *testing.T) {
 		require.NotNil(t, found)
 		require.Equal(t, wanted, found.Schedule)
 		require.Zero(t, found.NextMs)
-		require.GreaterOrEqual(t, found.SinceMs, crashed.UnixMilli())
+		require.Greater(t, found.SinceMs+int64(wanted.Timing.EveryMs), crashed.UnixMilli(), "the first due time")
 	})
 }

@@ -154,7 +154,8 @@ func deleteSchedule(s *State, x *schedule.Schedule) {
 	s.definitions++
 }
 
-// deleteSchedulesOf deletes the schedules of a queue or topic that is deleted.
+// deleteSchedulesOf deletes the schedules of a queue or topic that is deleted. The work budget does not count
+// them: Bounds.Schedules limits them, and each takes a few microseconds.
 func deleteSchedulesOf(s *State, target string) {
 	for _, x := range slices.Collect(s.schedules.Of(target)) {
 		deleteSchedule(s, x)
@@ -174,7 +175,7 @@ func skipPastTimes(s *State, nowMillis int64) {
 	now := min(max(nowMillis, 0), command.MaxClock)
 	for x := range s.schedules.Copy().ByWake() {
 		if x.NextMs <= now {
-			putSchedule(s, x.Restarted(now))
+			putSchedule(s, x.Skipping(now))
 		}
 	}
 }

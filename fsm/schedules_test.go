@@ -186,24 +186,29 @@ func TestACopiedStateDoublesNoDueTime(t *testing.T) {
 	d.ok(&command.TopicCreate{OpHeader: d.as(""), Topic: "t"})
 	for name, next := range map[string]int64{"new": 0, "past": now - 1, "now": now, "later": now + 1} {
 		x := scheduleOf(t, "q", name, record.Message{})
+		if name == "new" {
+			x.Timing = api.Timing{Cron: "@daily"}
+		}
 		if d.act("", api.ScheduleCreate, x); next != 0 {
 			d.ok(d.tickOf(x, 0, next))
 		}
 	}
+	d.lease = 60_700
 	d.act("", api.ScheduleCreate, scheduleOf(t, "t", "a", record.Message{}))
 	nextTimes := func(s *State) (all []string) {
 		for x := range s.schedules.All() {
-			all = append(all, fmt.Sprint(x.Name, " ", x.SinceMs == now, " ", x.NextMs))
+			all = append(all, fmt.Sprint(x.Name, " ", max(x.SinceMs-now, -1000), " ", x.NextMs))
 		}
 		return all
 	}
-	ofQueue := []string{"later false 1800000000001", "new true 0", "now true 0", "past true 0"}
+	// An interval keeps its rhythm. If it began anew, a long one would never be due in a shard that starts often.
+	ofQueue := []string{"later -1000 1800000000001", "new 0 0", "now 0 0", "past -1 0"}
 
 	definitions, err := Definitions(&d.s.View)
 	require.NoError(t, err)
 	for _, s := range []*State{copyOf(t, d.s), definitions} {
 		require.NoError(t, StartNewCluster(s, 0, now))
-		require.Equal(t, append(slices.Clone(ofQueue), "a true 0"), nextTimes(s))
+		require.Equal(t, append(slices.Clone(ofQueue), "a -300 0"), nextTimes(s))
 	}
 	c := d.s.Catalog()
 	c.Layout = owning(t, 2, assigned("t", groupMemory))

@@ -56,9 +56,17 @@ func (x *schedule) redefine(d api.Schedule, now int64) {
 // skipPastTimes does to the schedules what the start of a new cluster does.
 func (m *Model) skipPastTimes(now int64) {
 	for _, x := range m.schedules {
-		if !x.Paused && x.next <= now {
-			x.restart(now)
+		if x.Paused || x.next > now {
+			continue
 		}
+		since, due := now, x.next
+		if due == 0 {
+			due = x.since
+		}
+		if every := int64(x.Timing.EveryMs); every > 0 && due <= now {
+			since = due + (now-due)/every*every
+		}
+		x.restart(since)
 	}
 }
 

@@ -15,6 +15,8 @@
 package schedule
 
 import (
+	"cmp"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -68,6 +70,14 @@ func (x Schedule) Restarted(nowMs int64) Schedule {
 	x.SinceMs, x.NextMs, x.Refusal = nowMs, 0, Refusal{}
 	x.Revision++
 	return x
+}
+
+// Skipping returns the schedule without its due times until nowMs. An interval keeps its rhythm.
+func (x Schedule) Skipping(nowMs int64) Schedule {
+	if every, due := int64(x.Timing.EveryMs), cmp.Or(x.NextMs, x.SinceMs); every != 0 && due <= nowMs {
+		nowMs -= (nowMs - due) % every
+	}
+	return x.Restarted(nowMs)
 }
 
 // Redefined returns the schedule with another definition. It keeps its next time unless the timing
