@@ -103,7 +103,7 @@ type executor struct {
 	ending  bool
 	running int    // commands
 	started uint64 // messages
-	wrong   uint64 // messages whose command failed
+	worked  uint64 // messages whose command succeeded
 }
 
 // handle is a client.BatchHandler. Without --batch, a batch is one message.
@@ -172,8 +172,8 @@ func (x *executor) end(n int, err error) {
 	x.idle.came()
 	x.counts.Lock()
 	defer x.counts.Unlock()
-	if err != nil {
-		x.wrong += uint64(n)
+	if err == nil {
+		x.worked += uint64(n)
 	}
 	x.running--
 }
@@ -209,12 +209,13 @@ func (x *executor) endUnlessBusy() bool {
 	return true
 }
 
-// failures returns an error if a command has failed.
+// failures returns an error if a command has failed. So has one that has not ended: the consumer has abandoned
+// it at its time limit.
 func (x *executor) failures() error {
 	x.counts.Lock()
 	defer x.counts.Unlock()
-	if x.wrong == 0 {
+	if x.worked == x.started {
 		return nil
 	}
-	return fmt.Errorf("the command failed for %d of %s", x.wrong, api.Count(x.started, "message"))
+	return fmt.Errorf("the command failed for %d of %s", x.started-x.worked, api.Count(x.started, "message"))
 }

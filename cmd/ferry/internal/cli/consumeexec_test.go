@@ -58,6 +58,14 @@ func TestCommandsWorkOnQueues(t *testing.T) {
 		asked(t, o.url, "", "backup", "restore", file, "--queues", "hangs.dlq", "--to", "rescued")
 		require.NotContains(t, browsed(t, o.url, "rescued")[0], "expires_at")
 	})
+	t.Run("a command whose output stays open after the time limit has failed", func(t *testing.T) {
+		asked(t, o.url, "", "queue", "create", "open")
+		asked(t, o.url, "", "publish", "open", "x")
+		const script = `perl -e 'setpgrp; sleep 3' & wait`
+		r := ferry(t, env, "", "consume", "open", "--exec", script, "--time-limit", "1s", "--count", "1")
+		require.Equal(t, ExitFailed, r.code, r.err)
+		require.Contains(t, r.err, "failed for 1 of 1 message")
+	})
 	t.Run("a requester learns of the time limit", func(t *testing.T) {
 		asked(t, o.url, "", "queue", "create", "slow")
 		ctx, interrupt := context.WithCancel(t.Context())
