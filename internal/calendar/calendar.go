@@ -13,12 +13,14 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
 	// MinInterval and MaxInterval bound the interval of a schedule.
-	MinInterval = time.Second
-	MaxInterval = 3650 * 24 * time.Hour
+	MinInterval = api.MinScheduleEveryMillis * time.Millisecond
+	MaxInterval = api.TenYearsMillis * time.Millisecond
 
 	// MaxCounted is the largest number of missed times that Due counts for a cron expression.
 	MaxCounted = 2000
@@ -58,7 +60,7 @@ func newInterval(zone string, every time.Duration) (*Calendar, error) {
 	case zone != "":
 		return nil, errors.New("an interval has no time zone: for a time of day, use a cron expression")
 	case every < MinInterval || every > MaxInterval:
-		return nil, fmt.Errorf("interval %v: must be 1s to 3650d", every)
+		return nil, fmt.Errorf("interval %v: must be 1s to ten years", every)
 	case every%time.Millisecond != 0:
 		return nil, fmt.Errorf("interval %v: must be whole milliseconds", every)
 	}

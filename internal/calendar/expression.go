@@ -8,11 +8,11 @@ import (
 	"time"
 
 	cron "github.com/netresearch/go-cron"
+
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
-	maxExpressionBytes = 256
-
 	// searchYears is longer than any wait for a date: 40 years, for the fifth Monday of a February.
 	searchYears = 50
 
@@ -45,8 +45,8 @@ func (e *expression) hourly() bool { return e.spec.Hour&allHours == allHours }
 func parse(text string) (*expression, error) {
 	words := strings.Fields(text)
 	switch {
-	case len(text) > maxExpressionBytes:
-		return nil, fmt.Errorf("it has %d bytes, and at most %d are allowed", len(text), maxExpressionBytes)
+	case len(text) > api.MaxCronBytes:
+		return nil, fmt.Errorf("it has %d bytes, and at most %d are allowed", len(text), api.MaxCronBytes)
 	case strings.Contains(text, "TZ="):
 		return nil, errors.New("give the time zone separately, not in the expression")
 	case len(words) > 0 && words[0] == "@every":

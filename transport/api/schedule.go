@@ -7,7 +7,7 @@ const (
 	MaxSchedules            = 65536    // of a shard
 	MaxShardScheduleBytes   = 64 << 20 // records of all schedules of a shard
 	MaxScheduleMessageBytes = 64 << 10 // headers and body
-	MaxCronBytes            = 512
+	MaxCronBytes            = 256
 	MaxTimeZoneBytes        = 64
 	MinScheduleEveryMillis  = 1_000 // the longest interval is TenYearsMillis
 	MaxScheduleTicks        = 1000  // in one command
