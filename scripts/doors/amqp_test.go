@@ -65,7 +65,7 @@ func TestAMQPExamplesWithFerryDev(t *testing.T) {
 // The program is the one that has filled RabbitMQ, and has passed its checks there.
 func TestProgramOfRabbitMQRunsOnItsDefinitions(t *testing.T) {
 	const folder = "../../client/definitions/testdata/rabbitmq/"
-	s := startDev(t)
+	s := startServers(t, false)
 	s.ferry(t, "", "apply", folder+"3.10.8.json")
 	s.ferry(t, "", "user", "add", "shop", "--manage", "vhost.shop.>") // so that the vhost exists
 	_, port, _ := strings.Cut(s.amqp[0], ":")
