@@ -41,8 +41,8 @@ type Message struct {
 
 	// DedupID identifies the message for deduplication. If the deduplication window of the
 	// queue has the same DedupID, the message is a duplicate and is not stored again. If
-	// its content differs, the error Is ErrConflict. Queues without a deduplication window
-	// ignore the DedupID.
+	// its content differs, the error Is ErrConflict. It is also the ID of a unique job, see
+	// QueueOptions.Unique. Queues with neither a window nor unique jobs ignore it.
 	DedupID string
 	// GroupKey names a message group. The messages of a group are delivered in order, and
 	// the next one only after the previous one is settled. QueueSettings.GroupBatch can

@@ -95,7 +95,7 @@ func (s *View) spaceOf(q *queue, gone, deadGone amount) space {
 // checkSpace returns whether a queue takes a new message now, and how many of its oldest
 // messages it has to drop for it. For a unique job, the verdict names the message that it repeats or replaces.
 func (s *View) checkSpace(q *queue, a *arrival, e *eviction, reserved int) (v api.Verdict, evicted int) {
-	if h := holderFor(q, a); h.settles(q) {
+	if h := holderFor(q, a); h.absorbs(q) {
 		return repeat{of: h, bytes: q.bytes, readyBytes: q.readyBytes()}.check(s, q, a), 0
 	}
 	if !q.holds(a.size) {

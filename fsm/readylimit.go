@@ -49,7 +49,7 @@ func (q *queue) overfull() bool {
 // also drops by its settings is left out, because a plan relies on the messages that it can drop.
 // So is a unique job that needs no place.
 func deliverBeforeRefusing(s *State, q *queue, a *arrival) {
-	if q.refusesReady(amount{1, uint64(a.size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest && !holderFor(q, a).settles(q) {
+	if q.refusesReady(amount{1, uint64(a.size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest && !holderFor(q, a).absorbs(q) {
 		s.deliverReady(q)
 	}
 }

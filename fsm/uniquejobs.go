@@ -18,6 +18,7 @@ import (
 //  3. If the message is leased, the new one is its successor. A successor is in messages.waiting, scheduled
 //     and with flagSuccessor, and has no timer. When the leased message leaves, the successor loses the
 //     flag. A leased message that would wait again is replaced by its successor.
+//     The TTL of a successor begins when it is ready, like that of any scheduled message.
 //  4. A message that is moved to the queue, or requeued from the parked ones, needs its ID to be free. The
 //     state does not know that ID, so the leader puts it into the command (uniquemoves.go).
 //
@@ -42,9 +43,9 @@ type holder struct {
 
 func (h holder) exists() bool { return h.sequence != 0 }
 
-// settles reports whether the holder alone decides what becomes of a new message with its ID. Otherwise
-// that message needs a place in the queue.
-func (h holder) settles(q *queue) bool { return h.exists() && !(h.leased && q.rules().UniqueReplace) }
+// absorbs reports whether a new message with the holder's ID is its duplicate or replaces it. Otherwise that
+// message needs a place in the queue.
+func (h holder) absorbs(q *queue) bool { return h.exists() && !(h.leased && q.rules().UniqueReplace) }
 
 // holderAt returns the message with a sequence number of the index, or for 0 none.
 func holderAt(q *queue, sequence uint64) holder {
@@ -93,7 +94,7 @@ func locate(q *queue, sequence uint64) (message, held) {
 	return m, heldPacked
 }
 
-// repeat is a new message whose holder settles it, with the state of the queue: now, or after the planned
+// repeat is a new message that its holder absorbs, with the state of the queue: now, or after the planned
 // part of an operation.
 type repeat struct {
 	of                holder
@@ -238,6 +239,9 @@ func freeID(s *State, q *queue, sequence uint64) {
 func releaseSuccessor(s *State, q *queue, sequence uint64) {
 	m, _ := q.waiting.Get(sequence)
 	m.flags &^= flagSuccessor
+	if m.flags&(flagDelayed|flagRequest) == flagDelayed && !m.expires.zero() { // a request keeps its deadline
+		m.expires = millisOf(m.expires.int64() + max(0, s.clock.SteadyMillis-m.at.int64()))
+	}
 	q.waiting.Set(sequence, m)
 	q.addTimes(sequence, &m)
 	now := s.clock.SteadyMillis
@@ -248,6 +252,30 @@ func releaseSuccessor(s *State, q *queue, sequence uint64) {
 		s.makeReady(q, sequence)
 	}
 	s.setTimers(q)
+}
+
+// expireJobs ends the delays and TTLs of unique jobs before the commands of an entry. Other timers fire after
+// them, so a publish would be confirmed as the duplicate of a message that expires in the same entry.
+func expireJobs(s *State) {
+	for _, clock := range [...]struct {
+		kind timerKind
+		now  int64
+	}{{timerSteady, s.clock.SteadyMillis}, {timerWall, s.clock.WallMillis}} {
+		var due []uint64
+		looks := s.bounds.Due
+		s.timers.of(clock.kind).Scan(func(t timer) bool {
+			if looks--; looks < 0 || t.deadline > clock.now {
+				return false
+			}
+			if q, ok := s.queues.Get(t.id); ok && t.kind == clock.kind && q.rules().Unique {
+				due = append(due, t.id)
+			}
+			return true
+		})
+		for _, queueID := range due {
+			s.wake(s.queue(queueID), clock.kind)
+		}
+	}
 }
 
 // renumberJob lets a requeued message keep its ID. It has no successor.

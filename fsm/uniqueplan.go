@@ -75,7 +75,7 @@ func (p *plan) checkRepeat(q *queue, a *arrival) (api.Verdict, bool) {
 		return api.Verdict{}, false
 	}
 	h := plannedHolder(p, q, id)
-	if !h.settles(q) {
+	if !h.absorbs(q) {
 		return api.Verdict{}, false
 	}
 	r := p.space(q)

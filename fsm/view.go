@@ -141,6 +141,9 @@ func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m 
 		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
 		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0, Successor: m.flags.isSuccessor()}
+	if i.Successor && i.ExpiresMillis != 0 && m.flags&flagRequest == 0 { // its TTL has not begun
+		i.ExpiresMillis += max(0, s.clock.WallMillis-i.ReadyMillis)
+	}
 	if q.letterExpiry != nil {
 		i.ExpiresMillis = s.clock.SteadyOnWall(q.letterExpiry.of(m))
 	}

@@ -387,6 +387,9 @@ func (msg *message) info(q *queue, now command.Clock) fsm.MessageInfo {
 	case msg.steady:
 		i.ExpiresMillis += msg.at
 	}
+	if msg.successor && !msg.request && msg.expires != 0 {
+		i.ExpiresMillis += max(0, now.WallMillis-i.ReadyMillis)
+	}
 	if at := q.letterExpires(msg); at != 0 {
 		i.ExpiresMillis = onWall(at)
 	}

@@ -164,9 +164,22 @@ func (m *Model) releaseSuccessor(q *queue, first *message) {
 	}
 	msg := q.messages[i]
 	msg.successor = false
+	if msg.delayed && !msg.request && msg.expires != 0 {
+		msg.expires += max(0, m.clock.SteadyMillis-msg.at)
+	}
 	q.countReady(msg, msg.size())
 	if msg.delayed && msg.at <= m.clock.SteadyMillis || !msg.delayed && msg.at <= m.clock.WallMillis {
 		m.endDelay(q, msg)
+	}
+}
+
+// expireJobs runs the timers of unique jobs, before the commands of an entry.
+func (m *Model) expireJobs() {
+	for _, q := range m.queueList() {
+		if q.options.rules.Unique {
+			m.runQueueTimers(q, false, m.clock.SteadyMillis)
+			m.runQueueTimers(q, true, m.clock.WallMillis)
+		}
 	}
 }
 
