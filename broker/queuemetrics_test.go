@@ -257,3 +257,24 @@ func TestTrafficCounts(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 }
+
+func TestExpiredDeadLettersAreCountedForTheDeadLetterQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLeading(t, "a")
+		g.raise(command.VersionCurrent)
+		b := startBroker(t, "a", g, nil)
+		c := attached(t, b, 1)
+		options := &api.QueueOptions{Rules: api.QueueRules{DeadLetterTTLMs: 5000}}
+		c.wantCode(c.send(transport.OpQueueCreate, transport.QueueCreate{OpHeader: c.header(), Queue: "q", Options: options}), api.CodeOK)
+		c.wantCode(c.publish("q", "1", "2"), api.CodeOK)
+		c.consume("q", 1)
+		for i, d := range []transport.Delivery{c.delivery(), c.delivery()} {
+			c.wantCode(c.settle(api.ActionReject, d), api.CodeOK)
+			time.Sleep(3 * time.Second)
+			wantMetrics(t, gathered(t, b.QueueMetrics()), map[string]float64{
+				"ferry_queue_expired_messages_total q.dlq": float64(i), "ferry_queue_expired_messages_total q": 0,
+				"ferry_queue_messages q.dlq": 1, "ferry_queue_dead_messages_total q rejected": float64(i + 1),
+			})
+		}
+	})
+}
