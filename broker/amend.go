@@ -1,9 +1,6 @@
 package broker
 
 import (
-	"cmp"
-	"strings"
-
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -31,7 +28,7 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 		return x, err
 	case m.Action == api.AmendEdit:
 		return x, prepareEdit(in, x)
-	case in.shard.leads():
+	case in.shard.leads() && in.c.rights.checkAmend(x) == "": // a change that will be denied must not read records
 		addDedupIDs(in.shard.group, x)
 	}
 	return x, nil
@@ -95,11 +92,6 @@ func prepareEdit(in *intake, x *command.Amend) error {
 	return check.all(wire.AppendBytes(nil, x.Record), 1)
 }
 
-// moveTarget returns the queue that messages are moved to.
-func moveTarget(x *command.Amend) string {
-	return cmp.Or(x.To, strings.TrimSuffix(x.Queue, api.DeadLetterSuffix))
-}
-
 var amendNames = map[api.AmendAction]string{
 	api.AmendDelete: "message delete", api.AmendMove: "message move", api.AmendRequeue: "message requeue",
 	api.AmendSchedule: "message schedule", api.AmendEdit: "message edit",
@@ -111,7 +103,7 @@ func amendEvent(x *command.Amend) AuditEvent {
 		e.Detail = "message " + api.MessageID{Index: x.Items[0].Index, Position: x.Items[0].Position}.Text()
 	}
 	if x.Action == api.AmendMove {
-		e.Detail += " to " + moveTarget(x)
+		e.Detail += " to " + x.Target()
 	}
 	return e
 }

@@ -142,7 +142,7 @@ func (r rights) checkAmend(x *command.Amend) string {
 	case api.AmendDelete, api.AmendRequeue, api.AmendSchedule:
 		return r.need(x.Queue, access.Manage)
 	case api.AmendMove:
-		return r.checkMove(x.Queue, moveTarget(x))
+		return r.checkMove(x.Queue, x.Target())
 	case api.AmendEdit:
 		return cmp.Or(r.need(x.Queue, access.Manage, access.Consume, access.Publish), r.checkReplyTo(x.Record))
 	}

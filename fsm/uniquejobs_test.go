@@ -58,3 +58,19 @@ func TestMoveOfAJobThatTheLeaderCannotReadIsRefused(t *testing.T) {
 	require.Equal(t, api.CodeConflict, d.code(move))
 	require.EqualValues(t, 1, d.queue("plain").Ready)
 }
+
+func TestRequeueReadsRecordsOnlyForParkedJobs(t *testing.T) {
+	d := newOptionsDriver(t)
+	create := createWith(d.as(""), "q", api.QueueRules{Unique: true, MaxReady: api.Limit{Set: true, Max: 1}})
+	create.Settings.DLQMessages = 1
+	d.ok(create)
+	publishJob(d, "q", "dead")
+	parked, ready := publishJob(d, "q", "parked"), publishJob(d, "q", "ready")
+	require.EqualValues(t, 1, d.queue("q").Parked)
+
+	requeue := func(place uint64, m Result) *command.Amend {
+		return &command.Amend{Queue: "q", Action: api.AmendRequeue, Items: []api.AmendItem{{Place: place, Index: m.Index, Position: m.Position}}}
+	}
+	require.Len(t, RecordsToIdentify(&d.s.View, requeue(2, parked)), 1)
+	require.Nil(t, RecordsToIdentify(&d.s.View, requeue(3, ready)))
+}

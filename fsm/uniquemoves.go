@@ -1,7 +1,7 @@
 package fsm
 
 import (
-	"strings"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -24,16 +24,7 @@ type MovedRecords []body.Ref
 
 // RecordsToIdentify returns the records whose deduplication IDs an Amend needs, or nil if it needs none.
 func RecordsToIdentify(s *View, c *command.Amend) MovedRecords {
-	name := c.To
-	switch {
-	case c.Action == api.AmendRequeue:
-		name = c.Queue
-	case c.Action != api.AmendMove:
-		return nil
-	case name == "":
-		name = strings.TrimSuffix(c.Queue, api.DeadLetterSuffix)
-	}
-	if o, _ := optionsOf(s, name); !o.Rules.Unique || len(c.Items) > api.MaxItems {
+	if len(c.Items) > api.MaxItems || !bringsJobs(s, c) {
 		return nil
 	}
 	records := make(MovedRecords, len(c.Items))
@@ -41,6 +32,23 @@ func RecordsToIdentify(s *View, c *command.Amend) MovedRecords {
 		records[i], _ = s.bodies.Get(it.Index, it.Position) // an empty one is unreadable
 	}
 	return records
+}
+
+// bringsJobs reports whether an Amend moves messages to a queue with unique jobs, or requeues its parked ones.
+func bringsJobs(s *View, c *command.Amend) bool {
+	switch c.Action {
+	case api.AmendMove:
+		o, _ := optionsOf(s, c.Target())
+		return o.Rules.Unique
+	case api.AmendRequeue:
+		queueID, _ := s.names.Get(c.Queue)
+		q, ok := s.queues.Get(queueID)
+		return ok && q.rules().Unique && slices.ContainsFunc(c.Items, func(it api.AmendItem) bool {
+			_, parked := q.parked.Get(it.Place)
+			return parked
+		})
+	}
+	return false
 }
 
 // DedupIDs reads the records and returns the value of Amend.DedupIDs. It may wait for the disk, so it must
@@ -64,7 +72,7 @@ func movedID(q *queue, c *command.Amend, item int) (id unique.ID, v api.Verdict)
 	if !q.rules().Unique {
 		return noJobID, v
 	}
-	if len(c.DedupIDs) != len(c.Items)*len(id) { // the option or the leader has changed since the command was made
+	if len(c.DedupIDs) != len(c.Items)*len(id) { // the queue or the leader has changed since the command was made
 		return id, api.Verdict{Code: api.CodeBusy, Cause: api.CauseLag, RetryAfterMs: api.RetryEntryMillis}
 	}
 	switch id = unique.ID(c.DedupIDs[item*len(id):]); {

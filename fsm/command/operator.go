@@ -1,6 +1,11 @@
 package command
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"cmp"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // Amend does one thing to messages of a queue. Each has its own result.
 type Amend struct {
@@ -18,6 +23,11 @@ type Amend struct {
 }
 
 func (*Amend) Kind() Kind { return KindAmend }
+
+// Target returns the queue that AmendMove moves messages to.
+func (x *Amend) Target() string {
+	return cmp.Or(x.To, strings.TrimSuffix(x.Queue, api.DeadLetterSuffix))
+}
 func (x *Amend) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
