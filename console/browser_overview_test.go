@@ -116,6 +116,14 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 		require.Equal(t, []string{"Ready", "222", "Leased", "1", "Waiting", "1", "Dead letters", "2"}, b.eval(`texts("#tiles dt, #tiles dd")`)[:8])
 	})
 
+	t.Run("the queue of a stuck consumer does not work", func(t *testing.T) {
+		b := first.another(t)
+		b.open(node, "queues")
+		b.waitFor("#row-videos", "consumer stuck")
+		b.open(node, "queues/videos")
+		b.waitFor("#state", "consumer stuck")
+	})
+
 	t.Run("a finding unfolds, and stays open", func(t *testing.T) {
 		b := first.another(t)
 		b.open(node, "")

@@ -35,7 +35,8 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d := queueData{QueueInfo: q, Settings: settingsOf(q.Settings), Schedules: countSchedules(r.Context(), c, name)}
-	d.State, d.Waiting = status.Queue{QueueInfo: &q}.State(), status.Queue{QueueInfo: &q}.Waiting()
+	now := c.sampler.last().measure(&q)
+	d.State, d.Waiting = now.State(), now.Waiting()
 	if d.Charts, err = chartsOf(r, c.sampler, name); err != nil {
 		return view{}, err
 	}

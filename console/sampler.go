@@ -22,6 +22,9 @@ const (
 	queueRest   = 500 * time.Microsecond // and at least this long for each queue and dead-letter queue
 	seriesMax   = 1000
 	reconnect   = time.Second
+
+	rereadMax  = 10_000 // with more queues and dead-letter queues, the result of an action waits for the next sample
+	rereadWait = requestTimeout / 2
 )
 
 // sampler reads the queues that one user may see at regular intervals. A node answers from its
@@ -30,9 +33,13 @@ const (
 type sampler struct {
 	o       *Options
 	user    string
-	tried   chan struct{} // closed after the first attempt to read
+	tried   chan struct{}      // closed after the first attempt to read
+	rereads chan chan struct{} // run closes each channel when it has read the queues again
 	outages finding.Outages
-	finder  finding.Finder // only run uses it
+
+	// Only run uses these.
+	finder  finding.Finder
+	regular *sample // the last one in the histories
 
 	mu     sync.Mutex
 	conn   *client.Conn // nil until it is connected
@@ -99,8 +106,28 @@ func (s *sample) couldSee(queue string) bool {
 	return s != nil && (s.may == nil || s.may(access.Any, queue))
 }
 
+// measure returns a newer state of a queue with what only a sample knows of it. s may be nil.
+func (s *sample) measure(info *client.QueueInfo) status.Queue {
+	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
+	if s == nil {
+		return q
+	}
+	if was := status.Find(s.queues, q.Name); was != nil && was.Incarnation == q.Incarnation {
+		q.In, q.Out, q.Stuck = was.In, was.Out, was.Stuck
+	}
+	return q
+}
+
+// ageOf returns the age of the oldest ready message, and 0 if there is none.
+func ageOf(q *client.QueueInfo, at time.Time) time.Duration {
+	if q.OldestReady.IsZero() {
+		return 0
+	}
+	return max(0, at.Sub(q.OldestReady))
+}
+
 func newSampler(o *Options, user string) *sampler {
-	return &sampler{o: o, user: user, tried: make(chan struct{}), queues: map[string]*series{}}
+	return &sampler{o: o, user: user, tried: make(chan struct{}), rereads: make(chan chan struct{}), queues: map[string]*series{}}
 }
 
 func (s *sampler) run(ctx context.Context) {
@@ -129,7 +156,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		next, err := s.read(ctx, conn)
 		s.mu.Lock()
 		if s.err = err; err == nil {
-			s.now = next
+			s.now, s.regular = next, next
 		}
 		s.mu.Unlock()
 		tried()
@@ -137,10 +164,72 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		if err == nil {
 			rest = max(rest, sampleRest*next.took, time.Duration(len(next.queues))*queueRest)
 		}
-		if !pause(ctx, rest) {
+		if !s.rest(ctx, conn, rest) {
 			return
 		}
 	}
+}
+
+// rest serves showChange for a time. It returns false if ctx has ended.
+func (s *sampler) rest(ctx context.Context, conn *client.Conn, d time.Duration) bool {
+	for over := time.After(d); ; {
+		select {
+		case done := <-s.rereads:
+			s.reread(ctx, conn)
+			close(done)
+		case <-over:
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// showChange waits a short time for a sample that has the result of an action, so that the next page
+// does not contradict its report.
+func (s *sampler) showChange(ctx context.Context) {
+	if last := s.last(); last == nil || len(last.queues) > rereadMax {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, rereadWait)
+	defer cancel()
+	done := make(chan struct{})
+	select {
+	case s.rereads <- done:
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	case <-ctx.Done():
+	}
+}
+
+// reread replaces the queues and findings of the last sample. It asks the leaders, because the node may
+// not have applied an action yet. Rates and histories stay: one message in a few milliseconds would be a peak.
+func (s *sampler) reread(ctx context.Context, conn *client.Conn) {
+	ctx, cancel := context.WithTimeout(ctx, rereadWait)
+	defer cancel()
+	next := *s.regular
+	next.at, next.queues, next.missing, next.totals = time.Now(), nil, nil, totals{}
+	for info, err := range conn.Queues(ctx, "", client.MissingShards(&next.missing)) {
+		if err != nil {
+			return // the next regular sample shows the change, or the error
+		}
+		q := s.regular.measure(&info)
+		next.queues = append(next.queues, q)
+		next.totals.add(q)
+	}
+	s.find(ctx, conn, &next)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.now = &next
+}
+
+// last returns the last sample, or nil.
+func (s *sampler) last() *sample {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.now
 }
 
 func pause(ctx context.Context, d time.Duration) bool {
@@ -221,7 +310,7 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	next := &sample{at: time.Now(), may: s.o.rightsOf(s.user)}
-	last := s.now // only this goroutine changes it
+	last := s.regular
 	for q, err := range conn.Queues(ctx, "", client.Stale(), client.MissingShards(&next.missing)) {
 		if err != nil {
 			return nil, err
@@ -239,10 +328,14 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	s.add(last, next)
 	s.mu.Unlock()
 	next.seesAll = s.seesAll(ctx, conn, last)
-	found := s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
-		MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown})
-	next.findings = finding.Rank(found)
+	s.find(ctx, conn, next)
 	return next, nil
+}
+
+// find gives a sample its findings.
+func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
+	next.findings = finding.Rank(s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
+		MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown}))
 }
 
 // seesAll reports whether the user may look at every queue. A console without users does not know the
@@ -280,9 +373,7 @@ func (s *sampler) add(last, next *sample) {
 		} else if last.couldSee(q.Name) && last.upToDate(q.Shard) { // the queue is new
 			before = &client.QueueInfo{Incarnation: q.Incarnation}
 		}
-		if !q.OldestReady.IsZero() {
-			q.Age = max(0, next.at.Sub(q.OldestReady))
-		}
+		q.Age = ageOf(q.QueueInfo, next.at)
 		if before != nil && before.Incarnation == q.Incarnation && next.at.After(last.at) {
 			seconds := float32(next.at.Sub(last.at).Seconds())
 			q.In, q.Out = float32(less(q.Published, before.Published))/seconds, float32(less(q.Acked, before.Acked))/seconds

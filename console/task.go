@@ -109,6 +109,7 @@ func act(c *caller, w http.ResponseWriter, r *http.Request, name string) {
 		c.show(w, r, t.failed(name, err), nil)
 		return
 	}
+	c.sampler.showChange(r.Context())
 	next := t.back
 	if result.page != "" {
 		next = backTo(result.page)

@@ -50,6 +50,17 @@ func stuckAmong(consumers iter.Seq2[client.ConsumerInfo, error], s *Sample) (all
 	return all
 }
 
+// markStuck marks the queues of stuck consumers. The findings can be older than the sample, so it returns
+// only those whose queue still has a leased message.
+func markStuck(s *Sample, found []Finding) (current []Finding) {
+	for _, f := range found {
+		if q := status.Find(s.Queues, f.subject); q != nil && q.Leased > 0 {
+			q.Stuck, current = true, append(current, f)
+		}
+	}
+	return current
+}
+
 func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Finding {
 	f := about(q, Stuck, stuck, uint64(c.Held))
 	f.Key += fmt.Sprint(" ", c.ID)

@@ -27,11 +27,10 @@ type Sample struct {
 
 // queue returns the queue with a name, and whether the sample has it.
 func (s *Sample) queue(name string) (status.Queue, bool) {
-	i, found := slices.BinarySearchFunc(s.Queues, name, func(q status.Queue, name string) int { return strings.Compare(q.Name, name) })
-	if !found {
-		return status.Queue{}, false
+	if q := status.Find(s.Queues, name); q != nil {
+		return *q, true
 	}
-	return s.Queues[i], true
+	return status.Queue{}, false
 }
 
 // Finder finds the problems in one sample after another. The zero value is ready, for one goroutine.
@@ -41,12 +40,13 @@ type Finder struct {
 }
 
 // Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
+// It sets Stuck in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
-	stuck := f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) })
+	stuck := markStuck(s, f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) }))
 	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck,
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
-		standstills(ctx, conn, s, stuck), unforwardedLetters(ctx, conn, s))
+		standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0
 	for _, q := range s.Queues {
 		if q.IsDeadLetters() {

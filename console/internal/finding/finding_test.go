@@ -127,6 +127,15 @@ func TestConsumerIsStuckAfterSeveralLeases(t *testing.T) {
 	}
 }
 
+func TestQueueThatNeedsSomebodyDoesNotWork(t *testing.T) {
+	s := sampleOf(start, client.QueueInfo{Name: "a", Leased: 1, Consumers: 1}, client.QueueInfo{Name: "b", Leased: 1, Consumers: 1},
+		client.QueueInfo{Name: "c", Consumers: 1}, client.QueueInfo{Name: "d", Stopped: true})
+	require.Equal(t, []Finding{{subject: "a"}}, markStuck(s, []Finding{{subject: "a"}, {subject: "c"}, {subject: "deleted"}}))
+	for i, want := range []status.State{status.Stuck, status.Works, status.Empty, status.Stopped} {
+		require.Equal(t, want, s.Queues[i].State())
+	}
+}
+
 func TestFailingSchedulesSayWhy(t *testing.T) {
 	i := client.ScheduleInfo{Schedule: client.Schedule{Name: "nightly", Target: "reports"}, Owner: "ann", Refused: "queue reports is full"}
 	require.Equal(t, "queue reports is full", failingSchedule(&i).Detail)

@@ -49,7 +49,7 @@ const noLook = "Ask a user with the right look on this queue, who sees more."
 // standstills returns the queues that deliver nothing, or less than they could. The cluster explains the
 // largest ones, and the counts of the others have to do. A queue with a stuck consumer needs no second finding
 // for the same cause.
-func standstills(ctx context.Context, conn *client.Conn, s *Sample, stuck []Finding) (all []Finding) {
+func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
 	var standing []status.Queue
 	for _, q := range s.Queues {
 		if !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && q.Out == 0 || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
@@ -64,7 +64,7 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample, stuck []Find
 		switch {
 		case !s.MayLook(q.Name):
 			all = append(all, unexplained(q, false)...)
-		case i >= askMax || slices.ContainsFunc(stuck, func(f Finding) bool { return f.subject == q.Name }):
+		case i >= askMax || q.Stuck:
 			all = append(all, unexplained(q, true)...)
 		default:
 			all = append(all, explained(ctx, conn, q)...)

@@ -3,6 +3,8 @@
 package status
 
 import (
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -29,6 +31,8 @@ var (
 	BreakerTests = State{"breaker tests", Notice}
 	GroupsParked = State{"groups parked", Blocked}
 	NoConsumer   = State{"no consumer", Blocked}
+	Stuck        = State{"consumer stuck", Blocked}
+	Stopped      = State{"stopped", Urgent}
 	Empty        = State{"empty", ""}
 	Works        = State{"works", Good}
 )
@@ -38,6 +42,15 @@ type Queue struct {
 	*client.QueueInfo
 	In, Out float32       // messages a second that are published and acked
 	Age     time.Duration // of the oldest ready message; 0 if there is none
+	Stuck   bool          // a consumer has held one of its messages for long
+}
+
+// Find returns the queue with a name in a list that is sorted by name, or nil.
+func Find(queues []Queue, name string) *Queue {
+	if i, found := slices.BinarySearchFunc(queues, name, func(q Queue, name string) int { return strings.Compare(q.Name, name) }); found {
+		return &queues[i]
+	}
+	return nil
 }
 
 // IsDeadLetters reports whether the queue has the dead letters of another.
@@ -52,7 +65,7 @@ func (q Queue) Backlog() uint64 { return q.Ready + q.Leased + q.Waiting() }
 // Connected returns the number of consumers that are connected.
 func (q Queue) Connected() int { return q.Consumers - q.ConsumersDetached }
 
-// State returns the state of the queue, as far as its counts tell it.
+// State returns the state of the queue, as far as a sample tells it.
 func (q Queue) State() State {
 	switch {
 	case q.Paused:
@@ -65,6 +78,10 @@ func (q Queue) State() State {
 		return GroupsParked
 	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled:
 		return NoConsumer
+	case q.Stopped:
+		return Stopped
+	case q.Stuck && q.Leased > 0:
+		return Stuck
 	case q.Backlog() == 0:
 		return Empty
 	}

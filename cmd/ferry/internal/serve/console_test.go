@@ -253,6 +253,21 @@ func TestConsoleRefusesOthers(t *testing.T) {
 	require.False(t, q.Paused)
 }
 
+func TestListsShowAnActionAtOnce(t *testing.T) {
+	n := startConsoleNode(t, config.ConsoleWrite)
+	after := func(action, path string) string {
+		status, text := n.post("/console/do/"+action, url.Values{"queue": {"orders"}, "typed": {"orders"}})
+		require.Equal(t, http.StatusSeeOther, status, text)
+		_, page := n.get(path)
+		return page
+	}
+	require.Contains(t, after("create", "/console/queues"), "row-orders")
+	require.Contains(t, after("publish", "/console/"), "orders delivers nothing, and has 1 message")
+	require.Contains(t, after("purge", "/console/"), "Nothing needs you")
+	require.Contains(t, after("pause", "/console/queues"), ">paused<")
+	require.NotContains(t, after("delete", "/console/queues"), "row-orders")
+}
+
 func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	n := startConsoleNode(t, config.ConsoleWrite)
 	status, _ := n.post("/console/do/create", url.Values{"queue": {"two words"}})
