@@ -91,7 +91,7 @@ var actions = map[string]*action{
 		ask: askDeleteSchedule, do: switchSchedule("is deleted.", client.Schedules.Delete)},
 
 	"connection-close": {label: "Close", on: []string{"connection"}, may: isAdmin, command: ferry("connection close", "connection"), do: closeConnection},
-	"transfer-leader":  {label: "Move leadership", may: isAdmin, command: ferry("cluster transfer-leader", "node"), ask: askLeader, do: transferLeader},
+	"transfer-leader":  {label: "Move leadership", on: []string{"shard"}, may: isAdmin, command: leaderCommand, ask: askLeader, do: transferLeader},
 }
 
 func manages(value string) func(*caller, url.Values) bool {

@@ -46,7 +46,11 @@ func (c *caller) cluster(r *http.Request) (view, error) {
 	for i, row := range d.Clients.Rows {
 		d.Clients.Rows[i].Offers = c.offers(url.Values{"connection": {row.Connection}}, "connection-close")
 	}
-	return view{Page: "cluster", Title: "Cluster", Live: true, Offers: c.offers(nil, "transfer-leader"), Data: d}, err
+	v := view{Page: "cluster", Title: "Cluster", Live: true, Data: d}
+	if !state.Sharded() { // otherwise each shard has this button
+		v.Offers = c.offers(nil, "transfer-leader")
+	}
+	return v, err
 }
 
 func clusterDataOf(r *http.Request, c status.Cluster) (clusterData, error) {

@@ -2,10 +2,13 @@ package console
 
 import (
 	"cmp"
+	"net/url"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,30 +25,39 @@ func askLeader(t *task) (*form.Form, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &form.Form{Title: "Move leadership", Text: "Clients follow the new leader by themselves.", Submit: "Move"}
-	var shards, nodes []string
-	if state.Sharded() {
-		for _, s := range state.Layout.Shards {
-			shards = append(shards, s.Name)
-		}
-		for _, n := range state.Layout.Nodes {
-			nodes = append(nodes, n.Name)
-		}
-		f.Add(form.Field{Name: "shard", Label: "Of the shard", Kind: form.Choice, Choices: form.Options(shards...)})
-	} else {
-		for _, m := range state.Members() {
-			if m.Voter && m.Healthy && !m.Leader {
-				nodes = append(nodes, m.Node)
-			}
-		}
+	shard := cmp.Or(t.on.Get("shard"), api.MainShard)
+	at := slices.IndexFunc(state.Groups, func(g client.GroupInfo) bool { return cmp.Or(g.Shard, api.MainShard) == shard })
+	if at < 0 {
+		return nil, inputf("there is no such shard")
 	}
+	group := state.Groups[at]
+	nodes := status.Successors(group)
 	if len(nodes) == 0 {
 		return nil, inputf("no other node can lead now")
+	}
+	f := &form.Form{Title: "Move leadership", Text: "Clients follow the new leader by themselves.", Submit: "Move"}
+	if state.Sharded() {
+		f.Title += " of the shard " + shown(shard)
+	}
+	if group.Leader != "" {
+		f.Text = "Node " + shown(group.Leader) + " leads now. " + f.Text
 	}
 	return f.Add(form.Field{Name: "node", Label: "To the node", Kind: form.Choice, Choices: form.Options(nodes...)}), nil
 }
 
 func transferLeader(t *task) (outcome, error) {
-	node := t.Text("node")
-	return done("Node " + shown(node) + " leads."), t.conn.TransferShardLeader(t.ctx, cmp.Or(t.Text("shard"), api.MainShard), node)
+	node, shard := t.Text("node"), t.Text("shard")
+	result := done("Node " + shown(node) + " leads.")
+	if shard != "" {
+		result = done("Node " + shown(node) + " leads the shard " + shown(shard) + ".")
+	}
+	return result, t.conn.TransferShardLeader(t.ctx, cmp.Or(shard, api.MainShard), node)
+}
+
+func leaderCommand(on url.Values) *remedy.Command {
+	command := remedy.Ferry("cluster transfer-leader", "NODE")
+	if shard := on.Get("shard"); shard != "" {
+		return command.Flag("--shard", shard)
+	}
+	return command
 }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -16,6 +17,7 @@ type shardRow struct {
 	Queues  int
 	Backlog uint64
 	In      float32
+	Offers  []offer
 }
 
 var shardTable = table.Layout[shardRow]{Columns: map[string]table.Column[shardRow]{
@@ -51,7 +53,12 @@ func (c *caller) shards(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d, err := shardsOf(r, state, s)
-	return view{Page: "shards", Title: "Shards", Live: true, Offers: c.offers(nil, "transfer-leader"), Data: d}, err
+	for i, row := range d.Rows {
+		if len(status.Successors(row.Status)) > 0 {
+			d.Rows[i].Offers = c.offers(url.Values{"shard": {row.Name}}, "transfer-leader")
+		}
+	}
+	return view{Page: "shards", Title: "Shards", Live: true, Data: d}, err
 }
 
 func shardsOf(r *http.Request, c status.Cluster, s *sample) (shardsData, error) {

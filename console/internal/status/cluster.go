@@ -75,6 +75,16 @@ func Answering(members []client.MemberInfo) (n int) {
 	return n
 }
 
+// Successors returns the nodes that can take over the leadership of a group.
+func Successors(g client.GroupInfo) (nodes []string) {
+	for _, m := range g.Members {
+		if m.Voter && m.Healthy && !m.Leader {
+			nodes = append(nodes, m.Node)
+		}
+	}
+	return nodes
+}
+
 // HasVersion3 reports whether the cluster has exchanges and schedules. If not, they must not be asked
 // for, because the client would wait for their machine version.
 func (c Cluster) HasVersion3() bool { return len(c.Groups) > 0 && c.Groups[0].MachineVersion >= 3 }
