@@ -37,6 +37,7 @@ func TestEveryActionInABrowser(t *testing.T) {
 		{"create from the designer", createsADesign},
 		{"pause, breaker, purge and delete", operatesAQueue},
 		{"publish", publishes},
+		{"replace a unique job", replacesAJob},
 		{"one message", mendsAMessage},
 		{"several messages", selectsMessages},
 		{"dead letters and a parked group", handlesDeadLetters},
@@ -46,6 +47,7 @@ func TestEveryActionInABrowser(t *testing.T) {
 		{"a node that does not answer", losesTheNode},
 		{"without scripts", worksWithoutScripts},
 		{"cluster", func(u user) { steersTheCluster(u, c) }},
+		{"shards", steersAShard},
 	}
 	told := 0
 	for _, story := range stories {
@@ -178,6 +180,7 @@ func operatesAQueue(u user) {
 	u.fill("typed", "work")
 	u.confirm("work is deleted.")
 	u.isAt("queues")
+	require.False(u, u.has("#row-work"))
 	_, err = u.conn.Queue(u.Context(), "work")
 	require.ErrorIs(u, err, client.ErrNotFound)
 }
@@ -201,10 +204,26 @@ func publishes(u user) {
 
 	u.click("#done a", "Look at it")
 	const layout = "2006-01-02 15:04:05 MST"
-	for _, text := range []string{"Due\n" + m.ReadyAt.Format(layout), "Expires\n" + m.ExpiresAt.Format(layout), "Priority\n9"} {
+	for _, text := range []string{"Due\n" + m.ReadyAt.Format(layout), "Expires\n" + m.ExpiresAt.Format(layout), "Priority\n9", "Header customer\n7"} {
 		u.sees("#fields", text)
 	}
 	u.looksGood()
+}
+
+func replacesAJob(u user) {
+	u.visit("queues")
+	u.press("New queue")
+	u.fill("queue", "latest", "unique-replace", "on")
+	u.confirm("latest is created.")
+	for _, step := range []struct{ body, report string }{{"old", "is published"}, {"new", "has replaced"}} {
+		u.press("Publish")
+		u.fill("body", step.body, "dedup-id", "job")
+		u.confirm(step.report)
+	}
+	u.sees("#totals", "1 replaced")
+	u.click("#done a", "Look at it")
+	u.sees("#body", "new")
+	require.Equal(u, []string{"new"}, u.bodies("latest"))
 }
 
 func mendsAMessage(u user) {
@@ -540,4 +559,21 @@ func steersTheCluster(u user, c *nodes.Cluster) {
 	leader, _, err := c.Leader(u.Context(), u.conn)
 	require.NoError(u, err)
 	require.Equal(u, next, leader.Name)
+}
+
+func steersAShard(u user) {
+	for name, replicas := range map[string]int{"tax": 3, "solo": 1} {
+		_, err := u.conn.CreateShard(u.Context(), name, client.ShardSettings{Replicas: replicas})
+		require.NoError(u, err)
+	}
+	u.visit("shards")
+	u.click("#row-tax button", "Move leadership")
+	u.sees("dialog h2", "of the shard tax")
+	require.Len(u, u.eval(`[...document.querySelectorAll("dialog option")].map(o => o.value)`), 2, "the leader is no choice")
+	require.False(u, u.has("#row-solo button"), "no other node has a replica")
+	u.looksGood()
+	next := u.value("node")
+	u.confirm("Node " + next + " leads the shard tax.")
+	u.sees("#row-tax td:nth-child(8)", next)
+	u.looksGood()
 }

@@ -146,6 +146,7 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: look.colors}}}))
 			b.screenshot(name+"-"+look.name, chromedp.FullScreenshot(100))
 			assert.Empty(t, b.eval("[...tooWide(), ...hardToRead()]"), "%s, %s", name, look.name)
+			assert.Empty(t, b.eval(`beyondTheEdge("button")`), "%s, %s", name, look.name)
 			if name == "queues" || name == "overview" {
 				assert.Empty(t, b.eval(`beyondTheEdge(innerWidth > 400 ? "td" : "td:nth-child(-n+5)")`), "a long name must not push the numbers out: %s, %s", name, look.name)
 			}

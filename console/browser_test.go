@@ -23,7 +23,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/nodes"
 )
 
-const shownWithin = 40 * time.Second // a sample, a refresh of the page, and a busy machine
+const shownWithin = 90 * time.Second // the longest rest of a probe, a sample, a refresh of the page, and a busy machine
 
 // checks are functions that the tests call in a page.
 //

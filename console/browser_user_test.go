@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"regexp"
 	"sync"
 	"sync/atomic"
@@ -176,8 +174,7 @@ func (u user) refused(field, mistake string) {
 
 var noLetters = regexp.MustCompile(`[^a-zA-Z0-9]+`)
 
-// looksGood checks the page or its dialog in light and dark, wide and narrow. If FERRY_SCREENSHOTS
-// names a folder, it saves pictures there.
+// looksGood checks the page or its dialog in light and dark, wide and narrow.
 func (u user) looksGood() {
 	u.Helper()
 	for _, look := range []struct {
@@ -186,12 +183,8 @@ func (u user) looksGood() {
 	}{{"dark", 400}, {"light", 1280}} {
 		u.do(chromedp.EmulateViewport(look.width, 800), call(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: look.colors}}}))
-		if folder := os.Getenv("FERRY_SCREENSHOTS"); folder != "" {
-			picture, err := chromedp.Run(u.ctx, chromedp.CaptureScreenshot())
-			require.NoError(u, err)
-			title := u.eval(`[(document.querySelector("dialog[open] h2") ?? document.querySelector("h1")).innerText + (document.querySelector(".mistake, #failure") ? " mistake" : "")]`)[0]
-			require.NoError(u, os.WriteFile(filepath.Join(folder, noLetters.ReplaceAllString(title+" "+look.colors, "-")+".png"), picture, 0o600))
-		}
+		title := u.eval(`[(document.querySelector("dialog[open] h2") ?? document.querySelector("h1")).innerText + (document.querySelector(".mistake, #failure") ? " mistake" : "")]`)[0]
+		u.screenshot(noLetters.ReplaceAllString(title+" "+look.colors, "-"), chromedp.CaptureScreenshot())
 		require.Empty(u, u.eval(`(() => {`+checks+`
 			const sideways = [...document.querySelectorAll("dialog, dialog .content")].filter(e => e.scrollWidth > e.clientWidth);
 			return [...tooWide(), ...hardToRead(), ...sideways.map(nameOf)] })()`), "%v", look)

@@ -240,7 +240,7 @@ func (d *messageData) show(m *client.Message) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.Header)) {
 		for _, v := range m.Header[name] {
-			d.Headers = append(d.Headers, headerRow{shown(name), shown(v)})
+			d.Headers = append(d.Headers, headerRow{"Header " + shown(name), shown(v)}) // a header can be named "State"
 		}
 	}
 	for _, x := range []headerRow{
