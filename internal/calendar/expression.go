@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -24,9 +25,35 @@ const (
 var parser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
 	cron.Extended | cron.DowOrDom | cron.StepWildcard).WithMaxSearchYears(searchYears)
 
-// fields has the name and the values of each field of an expression, for errors.
-var fields = [...]struct{ name, values string }{
-	{"minute", "0-59"}, {"hour", "0-23"}, {"day of the month", "1-31 or L"}, {"month", "1-12 or JAN-DEC"}, {"day of the week", "0-7 or SUN-SAT"},
+// field is one of the five parts of an expression.
+type field struct {
+	name      string
+	low, high int
+	words     string // that it takes besides numbers
+	ofDays    bool
+}
+
+var fields = [...]field{
+	{name: "minute", high: 59},
+	{name: "hour", high: 23},
+	{name: "day of the month", low: 1, high: 31, words: " or L", ofDays: true},
+	{name: "month", low: 1, high: 12, words: " or JAN-DEC"},
+	{name: "day of the week", high: 7, words: " or SUN-SAT", ofDays: true},
+}
+
+// forParser rewrites the items of a list that the library reads otherwise than crontab(5). It refuses
+// a step of a whole round, such as */60, and takes a star anywhere in a list of days for its beginning.
+func (f field) forParser(word string) string {
+	items := strings.Split(word, ",")
+	for i, item := range items {
+		switch {
+		case !f.ofDays && item == fmt.Sprintf("*/%d", f.high-f.low+1):
+			items[i] = strconv.Itoa(f.low)
+		case i > 0 && (item == "*" || item == "*/1"):
+			items[i] = fmt.Sprintf("%d-%d", f.low, f.high)
+		}
+	}
+	return strings.Join(items, ",")
 }
 
 var shorthands = []string{"@hourly", "@daily", "@midnight", "@weekly", "@monthly", "@yearly", "@annually"}
@@ -56,7 +83,7 @@ func parse(text string) (*expression, error) {
 			return nil, fmt.Errorf("the names are %s", strings.Join(shorthands, ", "))
 		}
 	default:
-		if err := checkFields(words); err != nil {
+		if err := readFields(words); err != nil {
 			return nil, err
 		}
 	}
@@ -72,14 +99,16 @@ func parse(text string) (*expression, error) {
 	return e, nil
 }
 
-// checkFields reads each field alone, so that an error can name it.
-func checkFields(words []string) error {
+// readFields rewrites each field for the parser, and reads it alone, so that an error can name it.
+func readFields(words []string) error {
 	if len(words) != len(fields) {
 		return fmt.Errorf("it needs 5 fields and has %d: minute, hour, day of the month, month and day of the week, as in \"0 3 * * *\"", len(words))
 	}
 	for i, word := range words {
+		f := fields[i]
+		words[i] = f.forParser(word)
 		alone := []string{"*", "*", "*", "*", "*"}
-		alone[i] = word
+		alone[i] = words[i]
 		_, err := parser.Parse(strings.Join(alone, " "))
 		if err == nil && !slices.ContainsFunc(strings.Split(word, ","), misread) {
 			continue
@@ -88,7 +117,7 @@ func checkFields(words []string) error {
 		if strings.Contains(word, "/") {
 			advice = ". A step must be smaller than its range; for other rhythms, use an interval"
 		}
-		return fmt.Errorf("the %s is %.40q: it takes %s, *, and lists, ranges and steps of these%s", fields[i].name, word, fields[i].values, advice)
+		return fmt.Errorf("the %s is %.40q: it takes %d-%d%s, *, and lists, ranges and steps of these%s", f.name, word, f.low, f.high, f.words, advice)
 	}
 	return nil
 }
