@@ -35,8 +35,11 @@ type BatchOptions struct {
 // that still collects run at once.
 //
 // WithConcurrency is the number of batches that run at the same time, and WithTimeLimit the time of one
-// call of h. Batches that have messages of the same message group run one after the other. The prefetch
-// is b.Size for each handler, unless WithPrefetch sets it. A batch is also limited by WithPrefetchBytes.
+// call of h. The prefetch is b.Size for each handler, unless WithPrefetch sets it. A batch is also limited
+// by WithPrefetchBytes.
+//
+// Batches that have messages of the same message group run one after the other. If such a message is not
+// acked, the later ones of its group that have not begun return to the queue, without a failure.
 func (c *Conn) ConsumeBatches(ctx context.Context, queue string, b BatchOptions, h BatchHandler, opts ...ConsumeOption) (*Consumer, error) {
 	if h == nil {
 		return nil, errorf(api.CodeInvalid, "consume", queue, "no handler")
@@ -133,12 +136,13 @@ func (b *batcher) enter(batch []*Delivery) (earlier []chan struct{}, end func())
 }
 
 // stillToRun removes the deliveries whose leases were lost while the batch waited. It returns those to the
-// queue whose contexts have ended, because their leases have run out or the consumer's context has ended.
+// queue whose contexts have ended, because their leases have run out or the consumer's context has ended,
+// and those that would overtake a failed message of their group.
 func stillToRun(k *Consumer, batch []*Delivery) []*Delivery {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.DeleteFunc(batch, func(d *Delivery) bool {
-		if d.state == stateStarted && !k.opts.noAck && cmp.Or(k.ctx.Err(), d.context().Err()) != nil {
+		if d.state == stateStarted && !k.opts.noAck && (cmp.Or(k.ctx.Err(), d.context().Err()) != nil || k.order.overtakes(d)) {
 			k.returnMessage(d)
 		}
 		return d.state != stateStarted

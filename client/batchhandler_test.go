@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -156,22 +157,81 @@ func TestMessageWhoseLeaseRanOutBeforeItsBatchIsReturned(t *testing.T) {
 	})
 }
 
+// deliverGroups delivers messages whose group is their first letter. Their places and tokens count up.
+func deliverGroups(t *testing.T, c *fakeCluster, place, token uint64, bodies ...string) {
+	t.Helper()
+	fc, handle := c.attached()
+	var e transport.Events
+	for i, body := range bodies {
+		data, err := record.Append(nil, &record.Message{Body: []byte(body), GroupKey: body[:1]})
+		require.NoError(t, err)
+		e.Deliveries = append(e.Deliveries, transport.Delivery{
+			Handle: handle, Consumer: 1, Place: place + uint64(i), Token: token + uint64(i), LeaseMs: c.leaseMs, Record: data})
+	}
+	fc.send(transport.OpEvents, 0, &e)
+}
+
+func TestNoBatchOvertakesAFailedMessageOfItsGroup(t *testing.T) {
+	failures := map[string]BatchHandler{
+		"error":      func(context.Context, []*Delivery) error { return errors.New("failed") },
+		"permanent":  func(context.Context, []*Delivery) error { return Permanent(errors.New("never")) },
+		"own nack":   func(ctx context.Context, batch []*Delivery) error { return batch[1].Nack(ctx) },
+		"time limit": func(ctx context.Context, _ []*Delivery) error { <-ctx.Done(); return nil },
+	}
+	for name, fail := range failures {
+		for _, concurrency := range []int{1, 3} { // x3 and x4 are prefetched, or in batches that wait
+			t.Run(fmt.Sprint(name, " ", concurrency), func(t *testing.T) {
+				onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+					k, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 2, Wait: time.Second}, func(ctx context.Context, batch []*Delivery) error {
+						if batch[0].Token != 1 {
+							return nil
+						}
+						time.Sleep(2 * time.Second)
+						return fail(ctx, batch)
+					}, WithConcurrency(concurrency), WithPrefetch(6), WithTimeLimit(5*time.Second))
+					deliverGroups(t, c, 1, 1, "x1", "x2", "x3", "y1", "x4")
+					require.Len(t, c.settledAfter(time.Minute), 5)
+					require.Equal(t, []any{"x1 x2", "y1", 0}, []any{<-begun, <-begun, len(begun)})
+					var unstarted []uint64
+					for _, it := range c.settles() {
+						if it.Action == api.ActionNack && it.Reason == api.ReasonUnstarted {
+							unstarted = append(unstarted, it.Place)
+						}
+					}
+					require.Equal(t, []uint64{3, 5}, unstarted)
+
+					deliverGroups(t, c, 2, 10, "x2", "x3")
+					require.Equal(t, "x2 x3", <-begun, "the group goes on when it is delivered again")
+					require.NoError(t, k.Stop(t.Context()))
+					require.Empty(t, k.order.groups)
+					require.Empty(t, k.order.turns)
+				})
+			})
+		}
+	}
+}
+
+func TestBatchThatIsAckedInATxHoldsBackNoMessage(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 1}, func(ctx context.Context, batch []*Delivery) error {
+			tx := conn.NewTx()
+			tx.Ack(batch[0])
+			_, err := tx.Commit(ctx)
+			return err
+		}, WithPrefetch(2))
+		deliverGroups(t, c, 1, 1, "x1", "x2")
+		require.Equal(t, []string{"x1", "x2"}, []string{<-begun, <-begun})
+	})
+}
+
 func TestBatchesOfAMessageGroupRunInOrder(t *testing.T) {
 	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
 		_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 2, Wait: time.Second}, func(context.Context, []*Delivery) error {
 			time.Sleep(time.Minute)
 			return nil
 		}, WithConcurrency(3))
-		fc, handle := c.attached()
-		var e transport.Events
-		for i, body := range []string{"x1", "x2", "x3", "y1", "z1", "z2"} {
-			data, err := record.Append(nil, &record.Message{Body: []byte(body), GroupKey: body[:1]})
-			require.NoError(t, err)
-			n := uint64(i + 1)
-			e.Deliveries = append(e.Deliveries, transport.Delivery{Handle: handle, Consumer: 1, Place: n, Token: n, LeaseMs: c.leaseMs, Record: data})
-		}
 		began := time.Now()
-		fc.send(transport.OpEvents, 0, &e)
+		deliverGroups(t, c, 1, 1, "x1", "x2", "x3", "y1", "z1", "z2")
 		require.ElementsMatch(t, []string{"x1 x2", "z1 z2"}, []string{<-begun, <-begun})
 		require.Equal(t, "x3 y1", <-begun)
 		require.Equal(t, time.Minute, time.Since(began))

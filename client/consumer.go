@@ -56,6 +56,7 @@ type Consumer struct {
 	ready      []*Delivery // prefetched, oldest first
 	detachedAt time.Time   // when the session was detached; zero while it is attached
 	held       map[messageKey]*Delivery
+	order      *groupOrder // nil unless it has batches and acks
 	recent     map[uint64]struct{}
 	ring       []uint64 // ring buffer with the keys of recent
 	oldest     int
@@ -91,6 +92,9 @@ func newConsumer(ctx context.Context, l *lane, queue string, h Handler, o consum
 	k.at.Store(l)
 	if o.timeLimit > 0 {
 		k.limit = newTimeLimit(k)
+	}
+	if o.batches != nil && !o.noAck {
+		k.order = newGroupOrder()
 	}
 	k.pace.credit, k.pace.bytes, k.pace.limit = o.prefetch, o.prefetchBytes, fastPrefetch
 	if o.adaptive {
@@ -138,6 +142,7 @@ func (k *Consumer) receive(in *transport.Delivery, now time.Time) {
 		d.LeaseUntil = d.until
 		d.received = now
 		k.held[d.key] = d
+		k.order.add(d)
 	}
 	if k.stream != nil && k.state == consuming {
 		k.stream.add(d)
@@ -183,6 +188,7 @@ func (k *Consumer) forget(d *Delivery) {
 	if k.held[d.key] == d {
 		delete(k.held, d.key)
 	}
+	k.order.remove(d)
 	if k.abandoned && len(k.held) == 0 {
 		k.out().checkLeasesBy(time.Now()) // which removes the consumer
 	}

@@ -293,7 +293,7 @@ func (d *Delivery) beginSettle(op string, item api.SettleItem) (*settle, error) 
 	err, onSettle := d.settleError(op), d.onSettle
 	if err == nil {
 		d.state = stateSettling
-		d.lastSettle = &lastSettle{op: op, item: item}
+		d.lastSettle = &lastSettle{op: op, item: item, acks: item.Action == api.ActionAck}
 	}
 	d.k.mu.Unlock()
 	if err != nil {
@@ -311,6 +311,7 @@ func (d *Delivery) beginSettle(op string, item api.SettleItem) (*settle, error) 
 type lastSettle struct {
 	op     string
 	item   api.SettleItem
+	acks   bool // also in a Reply or Tx, unless that failed
 	failed error
 }
 

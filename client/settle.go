@@ -288,7 +288,7 @@ func (d *Delivery) beginInTx(op string, item api.SettleItem) (*settle, error) {
 		return nil, err
 	}
 	d.k.mu.Lock()
-	d.lastSettle = &lastSettle{op: op}
+	d.lastSettle = &lastSettle{op: op, acks: item.Action == api.ActionAck}
 	d.k.mu.Unlock()
 	return s, nil
 }
