@@ -114,6 +114,9 @@ func (x *executor) handle(ctx context.Context, batch []*client.Delivery) error {
 		return nil
 	}
 	err := x.execute(ctx, batch)
+	if err == nil && errors.Is(context.Cause(ctx), client.ErrTimeLimit) { // the client fails the messages
+		err = context.Cause(ctx)
+	}
 	defer x.end(n, err)
 	switch {
 	case err == nil:

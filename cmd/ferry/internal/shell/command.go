@@ -36,9 +36,16 @@ const (
 	// outputDelay is how long background processes of a command may keep its
 	// output open.
 	outputDelay = time.Second
+	// killDelay is how long the end of a killed command is awaited. A process that has left its group
+	// survives and keeps the output open, and the client abandons a handler soon after its time limit.
+	killDelay = 100 * time.Millisecond
 )
 
-var errOutput = fmt.Errorf("the command printed more than %d bytes", api.MaxMessageBytes)
+var (
+	errOutput     = fmt.Errorf("the command printed more than %d bytes", api.MaxMessageBytes)
+	errBackground = errors.New("the command ended, but a background process still had its input or output open: " +
+		"end the command with wait, or start that process with >/dev/null 2>&1")
+)
 
 // Command is a shell command that handles messages.
 type Command struct {
@@ -52,6 +59,8 @@ type Command struct {
 func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, error) {
 	var out output
 	switch err := c.Handle(ctx, d, &out); {
+	case err != nil && ctx.Err() != nil: // out may still be written
+		return client.Message{}, err
 	case out.exceeded: // the command may have ended with a broken pipe
 		return client.Message{}, client.Permanent(errOutput)
 	case err != nil:
@@ -60,7 +69,8 @@ func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, e
 	return client.Message{Body: out.kept, ContentType: c.ContentType}, nil
 }
 
-// Handle is like Run, but writes the output of the command to out.
+// Handle is like Run, but writes the output of the command to out. If ctx has ended, the last of
+// it may be written after Handle has returned.
 func (c Command) Handle(ctx context.Context, d *client.Delivery, out io.Writer) error {
 	return c.run(ctx, bytes.NewReader(d.Body), out, append(headerVariables(d.Header),
 		"FERRY_QUEUE="+d.Queue,
@@ -83,7 +93,19 @@ func (c Command) run(ctx context.Context, in io.Reader, out io.Writer, variables
 	p := exec.CommandContext(ctx, "sh", "-c", c.Line)
 	p.Stdin, p.Stdout, p.Stderr = in, out, io.MultiWriter(&words, c.Log)
 	p.Env, p.WaitDelay = append(os.Environ(), variables...), outputDelay
-	if err := started.run(p); err != nil {
+	ended := make(chan error, 1)
+	go func() { ended <- started.run(p) }() // it ends at most outputDelay after the command
+	var err error
+	select {
+	case err = <-ended:
+	case <-ctx.Done():
+		select {
+		case err = <-ended:
+		case <-time.After(killDelay):
+			return context.Cause(ctx)
+		}
+	}
+	if err != nil {
 		return failure(ctx, err, words.line())
 	}
 	return nil
@@ -116,6 +138,9 @@ func headerVariables(headers client.Header) (vars []string) {
 func failure(ctx context.Context, err error, said string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
+	}
+	if errors.Is(err, exec.ErrWaitDelay) {
+		return errBackground
 	}
 	exit, ok := errors.AsType[*exec.ExitError](err)
 	if !ok {

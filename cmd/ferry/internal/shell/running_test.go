@@ -36,6 +36,37 @@ func TestCommandEndsWithItsLease(t *testing.T) {
 	w.Gone()
 }
 
+func TestBackgroundProcessThatKeepsTheOutputIsNamed(t *testing.T) {
+	t.Parallel()
+	w := pulse.New(t)
+	_, err := Command{Line: w.Begin() + "echo done", Log: io.Discard}.Run(t.Context(), &client.Delivery{})
+	require.ErrorIs(t, err, errBackground)
+	w.Gone()
+}
+
+// stuckWriter ends a context at its first write, and blocks until it is released.
+type stuckWriter struct {
+	end      func()
+	released <-chan struct{}
+}
+
+func (s stuckWriter) Write(p []byte) (int, error) {
+	s.end()
+	<-s.released
+	return len(p), nil
+}
+
+// The output stays open like this if a child has left the process group.
+func TestKilledCommandDoesNotWaitForItsOutput(t *testing.T) {
+	t.Parallel()
+	w := pulse.New(t)
+	ctx, end := context.WithCancelCause(t.Context())
+	log := stuckWriter{func() { end(client.ErrTimeLimit) }, t.Context().Done()}
+	_, err := Command{Line: w.Begin() + "echo working >&2; wait", Log: log}.Run(ctx, &client.Delivery{})
+	require.ErrorIs(t, err, client.ErrTimeLimit)
+	w.Gone()
+}
+
 // A command that reads from the terminal fails instead of waiting for ever.
 func TestCommandHasNoTerminal(t *testing.T) {
 	c := exec.Command("cat")
