@@ -161,7 +161,7 @@ func (s Schedules) Run(ctx context.Context, target, name string) (Receipt, error
 }
 
 func (s Schedules) act(ctx context.Context, action api.ScheduleAction, schedule *Schedule) (r transport.Result, group uint32, err error) {
-	op, target := action.String()+" schedule", schedule.Target
+	op, target := action.String()+" schedule for", schedule.Target
 	m := transport.Schedule{Action: action, Schedule: api.Schedule{Target: target, Name: schedule.Name}}
 	if err = checkSchedule(op, target, schedule.Name); err == nil && action.Defines() {
 		m.Schedule, err = schedule.wire(op)
@@ -186,7 +186,7 @@ func checkSchedule(op, target, name string) error {
 
 // Get returns a schedule with its state.
 func (s Schedules) Get(ctx context.Context, target, name string, opts ...ReadOption) (ScheduleInfo, error) {
-	const op = "read schedule"
+	const op = "read schedule for"
 	if err := checkSchedule(op, target, name); err != nil {
 		return ScheduleInfo{}, err
 	}

@@ -59,9 +59,9 @@ func (x cronCommands) add() *cobra.Command {
 			case err != nil:
 				return err
 			case found == client.Created:
-				return x.done(ctx, conn, &s, "created")
+				return x.defined(ctx, conn, &s, "created")
 			}
-			return x.done(ctx, conn, &s, "exists")
+			return x.defined(ctx, conn, &s, "exists")
 		})
 	}
 	return x.a.remote(c)
@@ -157,7 +157,7 @@ func (x cronCommands) update() *cobra.Command {
 		if _, err := conn.Schedules().Set(ctx, s.Schedule); err != nil {
 			return err
 		}
-		return x.done(ctx, conn, &s.Schedule, "updated")
+		return x.defined(ctx, conn, &s.Schedule, "updated")
 	})
 }
 
@@ -183,6 +183,17 @@ func (x cronCommands) change(call func(client.Schedules, context.Context, string
 		}
 		return x.done(ctx, conn, &s.Schedule, done)
 	}
+}
+
+// defined is like done, and warns if the queue ignores the deduplication ID of the schedule.
+func (x cronCommands) defined(ctx context.Context, conn *client.Conn, s *client.Schedule, what string) error {
+	if s.Message.DedupID != "" {
+		if q, err := conn.Queue(ctx, s.Target); err == nil && !q.Rules.Unique && q.Settings.Dedup == 0 {
+			x.a.say("Note: queue %s ignores --dedup-id, so runs can pile up. While it is empty, `%v --unique` changes that.",
+				s.Target, remedy.Ferry("queue update", s.Target))
+		}
+	}
+	return x.done(ctx, conn, s, what)
 }
 
 // done prints a result like "schedule nightly created", with the next time if there is one. The change

@@ -46,6 +46,18 @@ func TestCronCommands(t *testing.T) {
 	x.run(ExitNotFound, "cron run yearly")
 }
 
+func TestCronSaysThatAQueueIgnoresTheDedupID(t *testing.T) {
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	const add = "cron add sync --at @yearly --to jobs --dedup-id sync m"
+	require.Contains(t, x.run(ExitNotFound, add).err, `create schedule for "jobs": not found`)
+	x.ok("queue create jobs")
+	for _, command := range []string{add, "cron update sync --dedup-id other"} {
+		require.Contains(t, x.run(0, command).err, "`ferry queue update jobs --unique`")
+	}
+	x.ok("queue update jobs --unique")
+	require.Empty(t, x.run(0, "cron update sync --dedup-id sync").err)
+}
+
 func TestCronNamesMistakesBeforeItConnects(t *testing.T) {
 	for want, args := range map[string][]string{
 		"--to is missing":            {"add", "n", "--every", "5m"},

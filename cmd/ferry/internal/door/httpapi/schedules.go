@@ -38,6 +38,11 @@ func putSchedule(c *call) error {
 	if err != nil {
 		return door.Invalid("%v", err)
 	}
+	if m.DedupID != "" {
+		if err := c.checkWindow(c.target, dedupID.name); err != nil {
+			return err
+		}
+	}
 	s := client.Schedule{Target: c.target, Name: c.schedule, Cron: c.text(cronExpression), Zone: c.text(timeZone),
 		Every: c.duration(every), Paused: c.is(isPaused), Message: m}
 	if !c.is(replace) {

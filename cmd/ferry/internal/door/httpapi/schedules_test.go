@@ -17,6 +17,10 @@ func TestSchedulesAreManagedAndPublish(t *testing.T) {
 	c.want(409, "PUT schedules/q/yearly", `{"cron":"@daily"}`)
 	c.want(400, "PUT schedules/q/other", `{"cron":"0 25 * * *"}`).says("invalid", "the hour")
 	c.want(400, "PUT schedules/q/other", `{"body":"x"}`).says("invalid", "cron expression or an interval")
+	c.want(400, "PUT schedules/q/other", `{"cron":"@daily","dedup_id":"a"}`).says("invalid", "or unique jobs")
+	c.want(201, "PUT queues/unique", `{"unique":true}`)
+	c.want(201, "PUT schedules/unique/other", `{"cron":"@daily","dedup_id":"a"}`)
+	c.want(204, "DELETE schedules/unique/other")
 	c.want(200, "GET schedules/q/yearly").has("state", "running", "zone", "Europe/Berlin", "message.body", "sales", "message.priority", 7)
 
 	c.want(204, "POST schedules/q/yearly/pause")
