@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/view"
@@ -24,9 +23,10 @@ type Source func(context.Context) (Sample, error)
 
 // Cluster reads samples from a cluster. It connects when it has no connection.
 type Cluster struct {
-	Dial    func(context.Context) (*client.Conn, error)
-	Prefix  string        // of the queues
-	Timeout time.Duration // for one sample
+	// The request timeout of the connection is the only limit of Read. A limit of the whole sample
+	// would call a busy cluster with many pages of queues unavailable.
+	Dial   func(context.Context) (*client.Conn, error)
+	Prefix string // of the queues
 
 	conn *client.Conn
 }
@@ -43,8 +43,6 @@ func (c *Cluster) Read(ctx context.Context) (Sample, error) {
 		}
 		c.conn = conn
 	}
-	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
-	defer cancel()
 	// The counters are read last, so that they belong to the time at which Read returns.
 	info, err := c.conn.Cluster(ctx)
 	if err != nil {
