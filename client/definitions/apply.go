@@ -19,7 +19,7 @@ type Options struct {
 	// Prune deletes the definitions that the document lacks. It is refused for a document whose lists
 	// are all nil, as they are for an empty file.
 	Prune  bool
-	Force  bool   // with Prune, also delete queues that have messages or dead letters
+	Force  bool   // with Prune, also delete queues that have messages, dead letters or consumers
 	Prefix string // in place of Document.Prefix, which must be empty or the same
 }
 

@@ -28,7 +28,7 @@ const (
 )
 
 var sections = []field[Document]{
-	textField(keyPrefix, func(d *Document) *string { return &d.Prefix }),
+	prefixField(),
 	section(kindShard, shardFields, func(d *Document) *[]Shard { return &d.Shards }),
 	section(kindQueue, queueFields, func(d *Document) *[]Queue { return &d.Queues }),
 	section(kindTopic, topicFields, func(d *Document) *[]Topic { return &d.Topics }),
@@ -36,6 +36,19 @@ var sections = []field[Document]{
 	section(kindExchange, exchangeFields, func(d *Document) *[]Exchange { return &d.Exchanges }),
 	section(kindBinding, bindingFields, func(d *Document) *[]Binding { return &d.Bindings }),
 	section(kindSchedule, scheduleFields, func(d *Document) *[]Schedule { return &d.Schedules }),
+}
+
+// prefixField refuses an empty prefix, as a template makes it of a variable that is not set.
+// With prune, that file would delete the definitions of all other teams.
+func prefixField() field[Document] {
+	f := textField(keyPrefix, func(d *Document) *string { return &d.Prefix })
+	read := f.read
+	f.read = func(r *reader, d *Document, n *yaml.Node) {
+		if read(r, d, n); d.Prefix == "" && !r.unread[n.Line] {
+			r.failf(n.Line, "it is empty: give the beginning of the names, or remove the key if the file is for the whole cluster")
+		}
+	}
+	return f
 }
 
 // section returns the field with the list of a kind.
@@ -188,6 +201,9 @@ func optionFields(ofSubscription bool) (all []field[Queue]) {
 			return err
 		})
 		f.role, f.byDefault = roleOption, o.Format(o.Kind.None())
+		if o.Kind == view.MillisOption {
+			f.byDefault = "" // "0s" would read as "at once"
+		}
 		all = append(all, f)
 	}
 	return all

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"regexp"
+	"sort"
 	"strconv"
 	"strings"
 	"unicode"
@@ -80,6 +81,7 @@ func parse(m *mistakes, text []byte) (root *yaml.Node) {
 var (
 	syntaxError   = regexp.MustCompile(`(?s)^yaml: (?:line (\d+): )?(.*)`)
 	unknownAnchor = regexp.MustCompile(`^unknown anchor '(.*)' referenced`)
+	misplaced     = regexp.MustCompile(`^did not find expected (key|'-' indicator)`)
 	needsQuotes   = regexp.MustCompile(`(:|^\s*-)\s+([@%]|[*>]([^\w\s]|\s+\S)|\*$)`)
 )
 
@@ -92,12 +94,18 @@ func explainSyntax(m *mistakes, text string, err error) {
 		return
 	}
 	from, _ := strconv.Atoi(parts[1])
+	isMisplaced := misplaced.MatchString(parts[2])
+	if isMisplaced {
+		from = firstLineWith(err, text)
+	}
 	anchor := unknownAnchor.FindStringSubmatch(parts[2])
 	for i, line := range strings.Split(text, "\n") {
 		line = strings.TrimSuffix(line, "\r")
 		switch number, near := i+1, i+1 >= from && i <= from; {
 		case from == 0 && strings.ContainsFunc(line, func(r rune) bool { return unicode.IsControl(r) && r != '\t' && r != '\r' }):
 			m.atLine(number, `invalid YAML: the line has a control character; in double quotes, write it like \x1b`)
+		case strings.HasPrefix(line, "<<<<<<< "):
+			m.atLine(number, "invalid YAML: the line begins a merge conflict: resolve it")
 		case anchor != nil && strings.Contains(line, "*"+anchor[1]):
 			m.atLine(number, "invalid YAML: no anchor &%s comes before this alias; a text that begins with * needs quotes", anchor[1])
 		case near && strings.HasPrefix(strings.TrimLeft(line, " "), "\t"):
@@ -109,7 +117,24 @@ func explainSyntax(m *mistakes, text string, err error) {
 		}
 		return
 	}
+	if isMisplaced {
+		m.atLine(from, "invalid YAML: the line does not fit those above it: check its indentation and its quotes")
+		return
+	}
 	m.atLine(max(from, 1), "invalid YAML, here or below: %s", parts[2])
+}
+
+// firstLineWith returns the smallest number of lines of text for which the parser gives this error.
+func firstLineWith(err error, text string) int {
+	length := sort.Search(len(text), func(n int) bool {
+		rest, _, _ := strings.Cut(text[n:], "\n")
+		for in := yaml.NewDecoder(strings.NewReader(text[:n+len(rest)])); ; {
+			if e := in.Decode(new(yaml.Node)); e != nil {
+				return e.Error() == err.Error()
+			}
+		}
+	})
+	return 1 + strings.Count(text[:length], "\n")
 }
 
 // expander replaces aliases by the nodes that they stand for.

@@ -153,6 +153,7 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 			p.add(s, d.key, "it can be changed only while the %s is empty, and that has %s", s.kind, api.Count(have.holds, "message"))
 		}
 	}
+	warnOfLosses(p, have, &q, differences)
 	t := p.change(phaseUpdates, Update, s, differences)
 	if have.def.Settings.Fair && !q.Settings.Fair {
 		changeWeights(p, t, have.def.Tenants, &q)
@@ -167,6 +168,22 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 	if q.Settings.Fair {
 		changeWeights(p, t, have.def.Tenants, &q)
 	}
+}
+
+// warnOfLosses adds a note for each update that deletes what a queue has, without prune or force.
+func warnOfLosses(p *plan, have *existing[Queue], q *Queue, differences []difference) {
+	for _, d := range differences {
+		switch ttl, old := q.Options.DeadLetterTTL, have.def.Options.DeadLetterTTL; {
+		case d.key == "dlq-ttl" && have.deadLetters > 0 && ttl > 0 && (old == 0 || ttl < old):
+			p.note(q.subject(), d.key, "it has %s, and those older than %s are deleted permanently at once", api.Count(have.deadLetters, "dead letter"), d.To)
+		case have.holds+have.deadLetters > 0 && (d.key == "auto-delete" && q.Options.AutoDelete || d.key == "expires-after" && q.Options.ExpiresAfter > 0):
+			p.note(q.subject(), d.key, "it has %s, which are lost when the queue deletes itself", contentOf(have))
+		}
+	}
+}
+
+func contentOf(q *existing[Queue]) string {
+	return api.Count(q.holds, "message") + " and " + api.Count(q.deadLetters, "dead letter")
 }
 
 // changeOptions names only the options that differ, because naming a target makes the user its owner.
@@ -208,19 +225,27 @@ func changeWeights(p *plan, t *task, have map[string]int, q *Queue) {
 	}
 }
 
+// deleteQueue needs force also for a queue that is consumed: one whose consumers keep up is nearly
+// always empty, so its messages alone would not protect it.
 func deleteQueue(p *plan, q *existing[Queue]) {
 	s := q.def.subject()
 	p.needsRights(s, q.def.Name, access.Manage)
 	var lost []difference
-	if q.holds+q.deadLetters > 0 {
-		has := api.Count(q.holds, "message") + " and " + api.Count(q.deadLetters, "dead letter")
+	switch {
+	case q.holds+q.deadLetters > 0:
+		has := contentOf(q)
 		if lost = []difference{{Difference: Difference{Key: "content", From: has}}}; !p.o.Force {
 			p.add(s, "", "it is not in the file, and has %s: add it to the file, or use force to delete them permanently", has)
 		}
+	case q.consumed:
+		if lost = []difference{{Difference: Difference{Key: "state", From: "in use"}}}; !p.o.Force {
+			p.add(s, "", "it is not in the file, but a program consumes from it: add it to the file, "+
+				"stop the program and wait a minute, or use force to delete it permanently")
+		}
 	}
-	var ifEmpty []client.DeleteOption
+	var guards []client.DeleteOption
 	if !p.o.Force {
-		ifEmpty = append(ifEmpty, client.IfEmpty()) // a message may arrive after the plan is made
+		guards = append(guards, client.IfEmpty(), client.IfUnused()) // a message or consumer may arrive after the plan is made
 	}
-	p.change(phasePruneQueues, Delete, s, lost).then("", func(ctx context.Context) error { return p.conn.DeleteQueue(ctx, q.def.Name, ifEmpty...) })
+	p.change(phasePruneQueues, Delete, s, lost).then("", func(ctx context.Context) error { return p.conn.DeleteQueue(ctx, q.def.Name, guards...) })
 }

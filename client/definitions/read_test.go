@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -155,6 +156,8 @@ var wrongFiles = []struct{ text, want string }{
 	{"shards:\n- {name: a, replicas: 2}", `:2: shard a: replicas: want 1, 3 or 5`},
 	{"shards:\n- {name: a, names: [x]}\n- {name: b, names: [x]}", `:3: shard b: names: x is also assigned to shard a in line 2`},
 	{"prefix: a.\nqueues: [{name: b}]", `:2: queue b: name: it does not begin with the prefix "a."`},
+	{"prefix: ''\nqueues: []", `:1: prefix: it is empty`},
+	{"queues:\n- name: a\n<<<<<<< HEAD\n  ttl: 1h\n=======\n>>>>>>> other\n", `:3: invalid YAML: the line begins a merge conflict`},
 	{"queues: []\n---\ntopics: []", ":2: `---` begins a second YAML document"},
 	{"queues:\n- name: a\n\tttl: 1s", `:3: invalid YAML: the line is indented with a tab`},
 	{"queues:\n- name: a\n  <<: *base", `:3: invalid YAML: no anchor &base`},
@@ -172,6 +175,21 @@ func TestAMistakeIsNamedOnceWithItsLine(t *testing.T) {
 		if assert.ErrorIs(t, err, client.ErrInvalid, c.want) {
 			assert.True(t, strings.HasPrefix(err.Error(), "f.yaml"+c.want), "want %s\ngot %v", c.want, err)
 			assert.NotContains(t, err.Error(), "\n")
+		}
+	}
+}
+
+// The parser itself names the line in which the enclosing list begins, which may be thousands above.
+func TestAWrongIndentationIsNamedByItsLine(t *testing.T) {
+	lines := slices.Collect(strings.Lines(example(t)))
+	for i, line := range lines {
+		if !strings.HasPrefix(line, "  ") || strings.HasSuffix(lines[i-1], ":\n") { // a first line sets the depth
+			continue
+		}
+		text := strings.Join(slices.Concat(lines[:i], []string{line[1:]}, lines[i+1:]), "")
+		for _, end := range []string{"\n", "\r\n"} {
+			_, err := Read("f", []byte(strings.ReplaceAll(text, "\n", end)))
+			assert.ErrorContains(t, err, fmt.Sprintf("f:%d: invalid YAML: the line does not fit", i+1), line)
 		}
 	}
 }

@@ -52,6 +52,7 @@ type existing[T any] struct {
 	// holds is the number of messages of a queue, subscriptions of a topic or bindings from an exchange.
 	holds       uint64
 	deadLetters uint64
+	consumed    bool // a queue has a consumer, or had a take in the last minute
 }
 
 // standing says what Export and Apply may do with an existing definition.
@@ -100,8 +101,9 @@ func (s *state) standingOf(name string) standing {
 }
 
 // standingAt is like standingOf for a binding or schedule, which is temporary if its queue is.
+// The lists are read one after the other, so the queue may be newer than its list, and temporary too.
 func (s *state) standingAt(name string) standing {
-	if q := s.queues[name]; q != nil && (q.standing == leftAlone || q.standing == ofSession) {
+	if q := s.queues[name]; q == nil && s.topics[name] == nil || q != nil && (q.standing == leftAlone || q.standing == ofSession) {
 		return leftAlone
 	}
 	return s.standingOf(name)
@@ -151,6 +153,7 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 			continue
 		}
 		q := &existing[Queue]{def: queueOf(&i), standing: s.standingOf(i.Name), paused: i.Paused, holds: messages[i.Name], deadLetters: messages[i.DeadLetter]}
+		q.consumed = i.Consumers > 0 || i.Polled
 		switch route := i.Rules.DeadLetterRoute; {
 		case i.Rules.Owned || i.Session:
 			q.standing = ofSession
@@ -254,6 +257,8 @@ func (s *state) loadBindings(ctx context.Context, conn *client.Conn) error {
 		b := &existing[Binding]{def: Binding{Binding: i.Binding}, standing: s.standingOf(i.Destination)}
 		if !i.ToExchange {
 			b.standing = s.standingAt(i.Destination)
+		} else if s.exchange(i.Destination) == nil {
+			b.standing = leftAlone
 		}
 		s.bindings[b.def.subject().name] = b
 	}

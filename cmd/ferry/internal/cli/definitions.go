@@ -59,8 +59,8 @@ func applyCommand(a *app) *cobra.Command {
 	}
 	var o definitions.Options
 	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "only print the difference")
-	c.Flags().BoolVar(&o.Prune, "prune", false, "permanently delete what the file lacks, but no queue with messages")
-	c.Flags().BoolVar(&o.Force, "force", false, "with --prune: also delete queues with messages or dead letters, which are lost")
+	c.Flags().BoolVar(&o.Prune, "prune", false, "permanently delete what the file lacks, but no queue with messages or consumers")
+	c.Flags().BoolVar(&o.Force, "force", false, "with --prune: also delete queues with consumers, messages or dead letters; the messages are lost")
 	c.Flags().StringVar(&o.Prefix, "prefix", "", "change and delete only the names that begin with this")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.Force && !o.Prune {

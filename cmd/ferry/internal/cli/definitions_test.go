@@ -320,6 +320,39 @@ func TestPruneSparesMessagesAndTemporaryQueues(t *testing.T) {
 	})
 }
 
+func TestPruneSparesAnEmptyQueueThatIsConsumed(t *testing.T) {
+	s := newSite(t)
+	ctx, c := t.Context(), s.node.Conn
+	s.want(ExitOK, "apply -", "queues: [{name: pushed}, {name: polled}, {name: idle}]")
+	s.must(errorOf(c.Consume(ctx, "pushed", func(context.Context, *client.Delivery) error { return nil })), errorOf(c.Take(ctx, "polled", client.TakeOptions{})))
+	s.refuses("--prune", "queues: []", "queue pushed: it is not in the file, but a program consumes", "queue polled: it is not in the file, but a program consumes")
+	assert.Equal(t, "- queue idle\n- queue polled\n    state: in use\n- queue pushed\n    state: in use\n0 created, 0 updated, 3 deleted.\n",
+		s.want(ExitOK, "apply - --prune --force", "queues: []"))
+}
+
+func TestApplyWarnsOfUpdatesThatDeleteMessages(t *testing.T) {
+	s := newSite(t)
+	s.want(ExitOK, "apply -", "queues: [{name: q, dlq-ttl: 7d}, {name: empty}]")
+	s.want(ExitOK, "publish q dead")
+	taken, err := s.node.Conn.Take(t.Context(), "q", client.TakeOptions{})
+	require.NoError(t, err)
+	s.must(errorOf(s.node.Conn.Settle(t.Context(), taken[0].Handle.Reject("no"))))
+	for keys, warning := range map[string]string{
+		"name: q, dlq-ttl: 1h":           "stdin:1: queue q: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted permanently at once",
+		"name: q, expires-after: 1d":     "stdin:1: queue q: expires-after: it has 0 messages and 1 dead letter, which are lost",
+		"name: q, auto-delete: true":     "stdin:1: queue q: auto-delete: it has 0 messages and 1 dead letter, which are lost",
+		"name: q, dlq-ttl: 8d":           "",
+		"name: q":                        "",
+		"name: empty, dlq-ttl: 1h":       "",
+		"name: empty, expires-after: 1d": "",
+	} {
+		out := s.want(ExitDiffers, "apply - --dry-run", "queues: [{"+keys+"}]")
+		assert.Contains(t, out, warning)
+		assert.Equal(t, warning != "", strings.Contains(out, "Note: "), out)
+		assert.NotContains(t, out, "0s")
+	}
+}
+
 func TestPruneKeepsAMessageThatArrivesAfterThePlan(t *testing.T) {
 	s := newSite(t)
 	s.want(ExitOK, "apply -", "queues: [{name: old}]\ntopics: [{name: t}]")
@@ -331,6 +364,31 @@ func TestPruneKeepsAMessageThatArrivesAfterThePlan(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, printChanges(&app{Streams: Streams{Out: &out}}, result.Changes, false))
 	assert.Regexp(t, "^\\+ queue new\n- queue old: FAILED: .*has messages\n- topic t: NOT BEGUN\n1 created, 0 updated, 0 deleted.\n$", out.String())
+}
+
+func TestTemporaryQueuesThatComeDuringARunAreLeftAlone(t *testing.T) {
+	s := newSite(t)
+	const file = "exchanges:\n  - name: x\n    type: direct\n"
+	s.want(ExitOK, "apply -", file)
+	c, made := s.node.Conn, 0
+	busy := func() context.Context {
+		last := made + 100
+		return &lateContext{Context: t.Context(), due: func() bool {
+			made++
+			name := fmt.Sprintf("reply%d", made)
+			assert.NoError(t, errors.Join(errorOf(c.CreateQueueWithOptions(t.Context(), name, client.QueueSettings{}, client.QueueOptions{Owned: true})),
+				c.Bind(t.Context(), client.Binding{Source: "x", Destination: name}),
+				errorOf(c.Schedules().Create(t.Context(), client.Schedule{Target: name, Name: "s", Every: time.Hour}))))
+			return made == last
+		}}
+	}
+	d, err := definitions.Export(busy(), c, definitions.ExportOptions{})
+	require.NoError(t, err)
+	assert.Empty(t, d.Bindings)
+	assert.Empty(t, d.Schedules)
+	result, err := definitions.Apply(busy(), c, &definitions.Document{Exchanges: d.Exchanges}, definitions.Options{Prune: true})
+	require.NoError(t, err)
+	assert.Empty(t, result.Changes)
 }
 
 // lateContext lets a test act between two steps of a call: it calls due before each, until that reports true.

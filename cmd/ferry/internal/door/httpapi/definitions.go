@@ -23,8 +23,10 @@ const (
 var (
 	dryRun = boolean("dry_run")
 	prune  = boolean("prune")
+	// applyPrefix is never empty: with a variable that is not set, prune would reach the whole cluster.
+	applyPrefix = checked(text("prefix"), client.CheckName)
 
-	applyParams     = fields{dryRun, prune, force, namePrefix}
+	applyParams     = fields{dryRun, prune, force, applyPrefix}
 	definitionsBody = body{raw: true, maxBytes: maxDefinitionsBytes}
 )
 
@@ -56,7 +58,7 @@ func applyDefinitions(c *call) error {
 	var result definitions.Result
 	d, err := readDefinitions(c.raw)
 	if err == nil {
-		result, err = definitions.Apply(ctx, c.conn, d, definitions.Options{DryRun: c.is(dryRun), Prune: c.is(prune), Force: c.is(force), Prefix: c.text(namePrefix)})
+		result, err = definitions.Apply(ctx, c.conn, d, definitions.Options{DryRun: c.is(dryRun), Prune: c.is(prune), Force: c.is(force), Prefix: c.text(applyPrefix)})
 	}
 	if err == nil {
 		return c.answer(http.StatusOK, result)

@@ -22,6 +22,7 @@ func TestDefinitionsAreAppliedAndExported(t *testing.T) {
 	c.want(400, "POST definitions", "queues:\n- nam: a").says("invalid", "line 2: ").has("mistakes.0.line", 2)
 	c.want(400, "POST definitions?prune=true").says("invalid", "the file is empty")
 	c.want(400, "GET definitions?prefix=a.*").says("invalid", "wildcard")
+	c.want(400, "POST definitions?prune=true&prefix=", "queues: []").says("invalid", "prefix")
 	c.want(413, "POST definitions", strings.Repeat("#", 1<<20+1))
 	c.want(200, "POST queues/jobs/messages", "x")
 	c.want(409, "POST definitions?prune=true", "queues: []").says("conflict", "has 1 message")

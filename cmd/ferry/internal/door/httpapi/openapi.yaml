@@ -395,8 +395,8 @@ paths:
       summary: Make the cluster match a file of definitions
       parameters:
         - {name: dry_run, in: query, schema: *boolean, description: Only return the changes.}
-        - {name: prune, in: query, schema: *boolean, description: "Permanently delete what the file lacks, but no queue with messages."}
-        - {name: force, in: query, schema: *boolean, description: "With prune, also delete queues with messages, which are lost."}
+        - {name: prune, in: query, schema: *boolean, description: "Permanently delete what the file lacks, but no queue with messages or consumers."}
+        - {name: force, in: query, schema: *boolean, description: "With prune, also delete queues with consumers or messages. The messages are lost."}
         - {name: prefix, in: query, schema: *text, description: Change and delete only names that begin with it.}
       requestBody:
         description: YAML or JSON of at most 1 MiB.
