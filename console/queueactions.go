@@ -52,34 +52,20 @@ func askNewQueue(t *task) (*form.Form, error) {
 	return queueform.AddForQueue(f.Add(nameField("queue", "Name", "orders"))).Suggest(t.Input), nil
 }
 
-// newQueueName returns the name in the field "queue", which no queue may have.
-func (t *task) newQueueName() string {
-	return t.Checked("queue", func(name string) error {
-		if err := client.CheckName(name); err != nil || !t.by.may(access.Manage, name) { // the node refuses the creation
-			return err
-		}
-		if _, err := t.conn.Queue(t.ctx, name); err == nil {
-			return errors.New("a queue with this name exists already")
-		}
-		return nil
-	})
-}
-
 func createQueue(t *task) (outcome, error) {
-	name, options := t.newQueueName(), queueform.Options(t.Input)
+	name, options := t.name("queue"), queueform.Options(t.Input)
 	settings, err := queueform.Settings(t.Input).Apply(client.QueueSettings{})
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
-	created := done(shown(name) + " is created.").at(queuePath(name))
-	if _, given := options.Change(); !given {
-		return created, t.conn.CreateQueue(t.ctx, name, settings)
-	}
 	found, err := t.conn.CreateQueueWithOptions(t.ctx, name, settings, options.Set)
-	if found == client.ExistedWithOtherSettings {
-		return outcome{}, t.Wrong("queue", "someone has created this queue meanwhile, with other settings")
+	switch found {
+	case client.ExistedWithOtherSettings:
+		return outcome{}, t.Wrong("queue", "a queue with this name exists already, with other settings")
+	case client.Existed: // no mistake, so that a script can repeat it
+		return done(shown(name) + " exists already, and is unchanged.").at(queuePath(name)), err
 	}
-	return created, err
+	return done(shown(name) + " is created.").at(queuePath(name)), err
 }
 
 func settingsForm(q *client.QueueInfo) *form.Form {

@@ -92,6 +92,19 @@ func askSubscription(t *task) (*form.Form, error) {
 	return queueform.AddForSubscription(f).Suggest(t.Input), err
 }
 
+// newQueueName returns the name in the field "queue", which no queue may have.
+func (t *task) newQueueName() string {
+	return t.Checked("queue", func(name string) error {
+		if err := client.CheckName(name); err != nil || !t.by.may(access.Manage, name) { // the node refuses the creation
+			return err
+		}
+		if _, err := t.conn.Queue(t.ctx, name); err == nil {
+			return errors.New("a queue with this name exists already")
+		}
+		return nil
+	})
+}
+
 func subscribe(t *task) (outcome, error) {
 	topic, err := t.conn.Topic(t.ctx, t.Text("topic"))
 	if err != nil {

@@ -268,6 +268,22 @@ func TestListsShowAnActionAtOnce(t *testing.T) {
 	require.NotContains(t, after("delete", "/console/queues"), "row-orders")
 }
 
+// These are the forms of 80cf660b that a script could post twice.
+func TestReleasedFormsCanBeRepeated(t *testing.T) {
+	n := startConsoleNode(t, config.ConsoleWrite)
+	form := url.Values{"queue": {"orders"}, "typed": {"orders"}, "back": {""}}
+	for _, action := range []string{"create", "pause", "resume", "purge"} {
+		for range 2 {
+			status, text := n.post("/console/do/"+action, form)
+			require.Equal(t, http.StatusSeeOther, status, "%s: %s", action, text)
+		}
+	}
+	form.Set("lease", "5m")
+	status, text := n.post("/console/do/create", form)
+	require.Equal(t, http.StatusBadRequest, status)
+	require.Contains(t, text, "exists already, with other settings")
+}
+
 func TestConsoleChangesQueuesAndMessages(t *testing.T) {
 	n := startConsoleNode(t, config.ConsoleWrite)
 	status, _ := n.post("/console/do/create", url.Values{"queue": {"two words"}})
