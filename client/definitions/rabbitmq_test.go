@@ -137,6 +137,14 @@ func TestRabbitMQExportOfOneVhost(t *testing.T) {
 	}
 }
 
+func TestRabbitMQBindingsOfItsOwnExchanges(t *testing.T) {
+	for source, kept := range map[string]bool{"amq.topic": true, "amq.rabbitmq.trace": false, "amq.rabbitmq.event": false} {
+		d := readExport(t, fmt.Sprintf(`{"vhosts":[],"queues":[{"name":"q"}],"bindings":[{"source":%q,"destination":"q","destination_type":"queue"}]}`, source))
+		assert.Equal(t, kept, len(d.Bindings) == 1, source)
+		assert.Equal(t, !kept, strings.Contains(strings.Join(d.Notes, "\n"), "FerryMQ lacks this exchange"), source)
+	}
+}
+
 func TestRabbitMQNotesAreBoundedAndHaveNoSecrets(t *testing.T) {
 	var queues []string
 	for i := range 1000 {

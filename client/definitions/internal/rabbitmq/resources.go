@@ -226,6 +226,8 @@ func (r *reader) lacks(e end) string {
 		return ""
 	case inFile:
 		return "so is its " + string(e.kind)
+	case e.kind == declaration.KindExchange && strings.HasPrefix(e.Name, declaration.ReservedPrefix):
+		return "FerryMQ lacks this exchange of RabbitMQ"
 	case e.kind == declaration.KindExchange:
 		return "its exchange is not in the file; rabbitmqctl exports no internal ones, but the management plugin does"
 	}
