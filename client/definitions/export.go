@@ -15,8 +15,8 @@ type ExportOptions struct {
 }
 
 // Export returns the definitions of a cluster, as far as the user may see them. Only an administrator
-// gets the shards. The Notes name the definitions that are paused, and those that are left out because
-// the user may see only a part of them.
+// gets the shards. The Notes name the definitions that are paused or stopped, and those that are left
+// out because the user may see only a part of them.
 func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document, error) {
 	if err := checkPrefix(o.Prefix); err != nil {
 		return nil, &Error{Mistakes: []Mistake{{Text: err.Error()}}, cause: client.ErrInvalid}
@@ -38,16 +38,26 @@ func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document,
 func exported[T any, P definition[T]](d *Document, have map[string]*existing[T]) []T {
 	all := []T{}
 	for _, name := range slices.Sorted(maps.Keys(have)) {
-		switch x := have[name]; x.standing {
+		x := have[name]
+		switch s := P(&x.def).subject(); x.standing {
 		case partlyShown:
-			d.Notes = append(d.Notes, fmt.Sprintf("%v is left out: %s", P(&x.def).subject(), hiddenPart))
+			d.Notes = append(d.Notes, fmt.Sprintf("%v is left out: %s. An administrator who prunes with this file would permanently delete it", s, hiddenPart(s)))
 		case managed:
 			if all = append(all, x.def); x.paused {
-				d.Notes = append(d.Notes, fmt.Sprintf("%v is paused, which the file does not say", P(&x.def).subject()))
+				d.Notes = append(d.Notes, fmt.Sprintf("%v is paused, which the file does not say", s))
+			}
+			if x.stopped != "" {
+				d.Notes = append(d.Notes, about(s, "", x.stopped))
 			}
 		}
 	}
 	return all
 }
 
-const hiddenPart = "the user may not see its message, or a name in it"
+// hiddenPart says why a definition is partlyShown.
+func hiddenPart(s subject) string {
+	if s.kind == kindSchedule {
+		return "the user may not see its message"
+	}
+	return "the user has no right on a name in it"
+}

@@ -132,6 +132,13 @@ func (p *plan) note(s subject, key, format string, args ...any) {
 	p.notes = append(p.notes, located(p.want.File, s.lineOf(key), about(s, key, fmt.Sprintf(format, args...))))
 }
 
+// noteStopped warns of a definition that stays stopped: only a change gives it a new owner.
+func (p *plan) noteStopped(s subject, why string) {
+	if why != "" {
+		p.note(s, "", "%s", why)
+	}
+}
+
 // needsRights adds a mistake unless the user has the rights on a name. A dry run needs none.
 func (p *plan) needsRights(s subject, name string, verbs ...access.Verb) {
 	for _, verb := range verbs {
@@ -152,7 +159,7 @@ func (p *plan) isComparable(s subject, st standing) bool {
 		p.add(s, "", "a temporary queue has this name, until the session of its client ends")
 	case partlyShown:
 		p.denied = true
-		p.add(s, "", "it cannot be compared with the cluster: %s", hiddenPart)
+		p.add(s, "", "it cannot be compared with the cluster: %s", hiddenPart(s))
 	}
 	return st != ofSession && st != partlyShown
 }

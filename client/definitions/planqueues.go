@@ -64,6 +64,7 @@ func planQueues(p *plan) {
 		case have.def.subject().kind != s.kind:
 			p.add(s, "", "a %s has this name: %s", have.def.subject().kind, recreate)
 		default:
+			p.noteStopped(s, have.stopped)
 			updateQueue(p, have, &q)
 		}
 	}

@@ -22,6 +22,7 @@ func planExchanges(p *plan) {
 		if have := p.have.exchange(e.Name); have != nil {
 			if e.Labels = withDoorLabels(e.Labels, have.def.Labels); p.isComparable(s, have.standing) {
 				p.refuseFixed(s, compare(exchangeFields, &have.def, &e))
+				p.noteStopped(s, have.stopped)
 			}
 			continue
 		}
@@ -45,12 +46,15 @@ func planBindings(p *plan) {
 	}
 	for _, b := range p.want.Bindings {
 		s, alike := b.subject(), others[b.route()]
-		if checkEnds(p, &b); p.have.bindings[s.name] != nil {
+		checkEnds(p, &b)
+		if have := p.have.bindings[s.name]; have != nil {
+			p.noteStopped(s, have.stopped)
 			continue
 		}
 		if i := slices.IndexFunc(alike, func(x *existing[Binding]) bool {
 			return table.Equal(table.Nested(x.def.Arguments), table.Nested(b.Arguments))
 		}); i >= 0 {
+			p.noteStopped(s, alike[i].stopped)
 			staying[alike[i].def.subject().name] = &b
 			others[b.route()] = slices.Delete(alike, i, i+1)
 			continue
@@ -104,6 +108,7 @@ func planSchedules(p *plan) {
 		} else if differences := compare(scheduleFields, &have.def, &x); p.isComparable(s, have.standing) && len(differences) > 0 {
 			x.Paused, t = have.paused, p.change(phaseRoutes, Update, s, differences)
 		} else {
+			p.noteStopped(s, have.stopped)
 			continue
 		}
 		p.needsRights(s, x.Target, access.Manage, access.Publish)
@@ -134,7 +139,7 @@ func pruneSources(p *plan) {
 	}
 	remove := func(s subject, name string, left uint64, what string, remove func(context.Context, string, ...client.DeleteOption) error) {
 		if p.needsRights(s, name, access.Manage); left > 0 {
-			p.add(s, "", "it is not in the file, but keeps %s, such as of a temporary queue or outside of the prefix: add it to the file", api.Count(left, what))
+			p.add(s, "", "it is not in the file, but keeps %s, such as one that is temporary, outside of the prefix or hidden from the user: add it to the file", api.Count(left, what))
 		}
 		p.change(phasePruneSources, Delete, s, nil).then("", func(ctx context.Context) error { return remove(ctx, name, client.IfUnused()) })
 	}

@@ -3,6 +3,7 @@ package definitions
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"maps"
 	"math"
@@ -49,10 +50,16 @@ type existing[T any] struct {
 	def      T
 	standing standing
 	paused   bool
+	stopped  string // why it does nothing for lack of a right, with the way out; "" if it works
 	// holds is the number of messages of a queue, subscriptions of a topic or bindings from an exchange.
 	holds       uint64
 	deadLetters uint64
 	consumed    bool // a queue has a consumer, or had a take in the last minute
+}
+
+// ownerLacksRight returns the text for existing.stopped. adopt is the action that gives it a new owner.
+func ownerLacksRight(what, owner, adopt string) string {
+	return fmt.Sprintf("%s is stopped, because its owner %s lacks a right: give the right back, or %s as a user who has it", what, owner, adopt)
 }
 
 // standing says what Export and Apply may do with an existing definition.
@@ -154,6 +161,9 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 		}
 		q := &existing[Queue]{def: queueOf(&i), standing: s.standingOf(i.Name), paused: i.Paused, holds: messages[i.Name], deadLetters: messages[i.DeadLetter]}
 		q.consumed = i.Consumers > 0 || i.Polled
+		if i.Stopped {
+			q.stopped = ownerLacksRight("it", i.Owner, "subscribe again")
+		}
 		switch route := i.Rules.DeadLetterRoute; {
 		case i.Rules.Owned || i.Session:
 			q.standing = ofSession
@@ -228,6 +238,9 @@ func (s *state) loadExchanges(ctx context.Context, conn *client.Conn) error {
 	infos, err := collect(conn.Exchanges(ctx, ""))
 	for _, i := range infos {
 		e := &existing[Exchange]{def: Exchange{Name: i.Name, Exchange: i.Exchange}, standing: s.standingOf(i.Name), holds: uint64(i.Bindings)}
+		if i.Stopped {
+			e.stopped = ownerLacksRight("its alternate", i.Owner, "create the exchange again")
+		}
 		if i.Standard {
 			e.standing = leftAlone
 		} else if i.Alternate == hiddenName && e.standing == managed {
@@ -255,6 +268,9 @@ func (s *state) loadBindings(ctx context.Context, conn *client.Conn) error {
 	})
 	for _, i := range slices.Concat(lists...) {
 		b := &existing[Binding]{def: Binding{Binding: i.Binding}, standing: s.standingOf(i.Destination)}
+		if i.Stopped {
+			b.stopped = ownerLacksRight("it", i.Owner, "bind again")
+		}
 		if !i.ToExchange {
 			b.standing = s.standingAt(i.Destination)
 		} else if s.exchange(i.Destination) == nil {
@@ -269,6 +285,9 @@ func (s *state) loadSchedules(ctx context.Context, conn *client.Conn) error {
 	infos, err := collect(conn.Schedules().List(ctx, client.ScheduleFilter{}))
 	for _, i := range infos {
 		x := &existing[Schedule]{def: Schedule{Schedule: i.Schedule}, standing: s.standingAt(i.Target), paused: i.Paused}
+		if i.Stopped && !i.Paused {
+			x.stopped = ownerLacksRight("it", i.Owner, "resume it")
+		}
 		if x.def.Paused = false; i.Hidden && x.standing != leftAlone {
 			x.standing = partlyShown
 		}

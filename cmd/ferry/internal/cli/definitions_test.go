@@ -417,7 +417,7 @@ bindings: [{source: shop.x, destination: billing.a}, {source: shop.x, destinatio
 	own := []string{"billing.>"}
 	team := admin.as(access.User{Name: "billing", Manage: own, Publish: own, Consume: []string{"billing.>", "shop.>"}})
 	out := team.want(ExitOK, "export")
-	assert.Contains(t, out, "Note: queue billing.b is left out")
+	assert.Regexp(t, "Note: queue billing.b is left out: the user has no right on a name in it.* would permanently delete it", out)
 	assert.NotRegexp(t, "secret|hidden|far", out)
 	team.refuses("", "queues: [{name: billing.c}, {name: shop.c}, {name: billing.b}]\nshards: [{name: near}]",
 		"queue shop.c: user billing lacks the right manage on shop.c", "queue billing.b: it cannot be compared", "shard near: user billing lacks the right admin")
@@ -429,6 +429,40 @@ bindings: [{source: shop.x, destination: billing.a}, {source: shop.x, destinatio
 	admin.want(ExitUsage, "apply - --prune --prefix shop.", file)
 	assert.Equal(t, "- binding shop.x to billing.a\n- queue billing.a\n0 created, 0 updated, 2 deleted.\n",
 		team.want(ExitOK, "apply - --prune --prefix billing.", "queues: []"))
+}
+
+func TestApplyAndExportNameWhatHasStoppedWithItsOwner(t *testing.T) {
+	const file = `
+queues: [{name: q}]
+topics: [{name: t}]
+subscriptions: [{name: s, topic: t}]
+exchanges: [{name: x, alternate: y}, {name: y}]
+bindings: [{source: x, destination: q}]
+schedules: [{name: n, to: q, every: 1h}]`
+	admin, all := newSite(t), []string{">"}
+	deploy := admin.as(access.User{Name: "deploy", Manage: all, Publish: all, Consume: all})
+	deploy.want(ExitOK, "apply -", file)
+	assert.NotContains(t, admin.want(ExitOK, "apply -", file), "stopped")
+
+	admin.want(ExitOK, "user remove deploy --force")
+	for _, line := range []string{"apply -", "apply - --dry-run", "export"} {
+		out := admin.want(ExitOK, line, file)
+		for _, what := range []string{"subscription s: it", "exchange x: its alternate", "binding x to q: it", "schedule n to q: it"} {
+			assert.Contains(t, out, what+" is stopped, because its owner deploy lacks a right", line)
+		}
+	}
+	changed := strings.Replace(file, "1h", "2h", 1) // which makes the administrator its owner
+	assert.NotContains(t, admin.want(ExitOK, "apply -", changed), "schedule n to q: it is stopped")
+	assert.NotContains(t, admin.want(ExitOK, "export"), "schedule n to q: it is stopped")
+}
+
+func TestARefusalDoesNotCallTheTargetASchedule(t *testing.T) {
+	admin := newSite(t)
+	admin.want(ExitOK, "apply -", "queues: [{name: q}]\nschedules: [{name: n, to: q, every: 1h}]")
+	reader := admin.as(access.User{Name: "reader", Consume: []string{"other"}})
+	for _, verb := range []string{"add n hi --every 1h", "show n", "update n hi", "pause n", "resume n", "run n", "delete n"} {
+		assert.Contains(t, reader.want(ExitRefused, "cron "+verb+" --to q"), `schedule for "q": denied`, verb)
+	}
 }
 
 func TestNamesMoveBetweenShardsInOneRun(t *testing.T) {
