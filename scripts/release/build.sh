@@ -85,13 +85,13 @@ package() {
 	install -D -m 644 "$2/completions/ferry.fish" "$root/usr/share/fish/vendor_completions.d/ferry.fish"
 	install -D -m 644 $debian/ferry.yml "$root/etc/ferry/ferry.yml"
 	install -D -m 644 docs/operating/ferry.logrotate "$root/etc/logrotate.d/ferry"
-	install -d "$root/lib/systemd/system" "$root/DEBIAN"
-	sed 's|/usr/local/bin/|/usr/bin/|' docs/operating/ferry.service >"$root/lib/systemd/system/ferry.service"
+	install -d "$root/usr/lib/systemd/system" "$root/DEBIAN"
+	sed 's|/usr/local/bin/|/usr/bin/|' docs/operating/ferry.service >"$root/usr/lib/systemd/system/ferry.service"
 	manual "$root/usr/share/doc/ferrymq"
 	cp "$2/THIRD-PARTY.txt" "$root/usr/share/doc/ferrymq/"
 
 	install -m 755 $debian/postinst $debian/prerm $debian/postrm "$root/DEBIAN/"
-	(cd "$root" && find etc -type f | sort | sed 's|^|/|' >DEBIAN/conffiles && find lib usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
+	(cd "$root" && find etc -type f | sort | sed 's|^|/|' >DEBIAN/conffiles && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
 	{
 		cat $debian/control
 		echo "Version: $(debian_version)"

@@ -51,7 +51,7 @@ func TestInFreshDebian(t *testing.T) {
 	step("a purge stops the node, and keeps its messages", func(t *testing.T) {
 		require.Contains(t, s.run(t, "apt-get -y purge ferrymq"), "still in /var/lib/ferry")
 		require.Equal(t, "inactive\n", s.run(t, "systemctl show --value -p ActiveState ferry"))
-		require.Empty(t, s.run(t, "find /etc /usr /lib/ -iname '*ferry*'"))
+		require.Empty(t, s.run(t, "find /etc /usr -iname '*ferry*'"))
 		s.run(t, install+" && systemctl start ferry")
 		s.await(t, "ferry health")
 		require.Equal(t, "second\n", s.run(t, "ferry consume kept"))
