@@ -20,7 +20,7 @@ const MaxBatchWait = time.Hour
 // example reject an invalid one; the result applies to the others.
 //
 // The batch is never empty, and is in the order of delivery. ctx ends when the consumer stops, or when
-// a lease is lost and no other is left. Delivery.Context tells of each single lease.
+// a lease is lost and no other is left. Delivery.Context ends with each single lease.
 type BatchHandler func(ctx context.Context, batch []*Delivery) error
 
 // BatchOptions say when a batch is complete.

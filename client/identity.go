@@ -18,7 +18,7 @@ const (
 	LoginCertificate Login = transport.LoginCertificate
 )
 
-// Identity says who a Conn is to the cluster, and what it may do.
+// Identity describes the user of a Conn, with its rights.
 type Identity struct {
 	User         string
 	Login        Login
@@ -30,7 +30,7 @@ type Identity struct {
 }
 
 // Identity returns the user of the Conn with its rights. It needs no right. A node with an older build
-// tells only User and Node: Login is "" then, and Rights is nil.
+// reports only User and Node: Login is "" then, and Rights is nil.
 func (c *Conn) Identity(ctx context.Context, opts ...ReadOption) (Identity, error) {
 	if to := c.contact.Load(); to.version == 0 { // such a node would ask for the right admin
 		return Identity{User: cmp.Or(to.user, access.AnonymousUser), Node: c.Node()}, nil

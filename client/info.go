@@ -169,7 +169,7 @@ type ClusterInfo struct {
 	Usage     []NodeUsage   // of the same nodes, except those with an older build
 }
 
-// NodeUsage is the uptime of a node, and what it uses of memory, disk and open files.
+// NodeUsage is the uptime of a node, and its use of memory, disk and open files.
 type NodeUsage = api.NodeUsage
 
 // NodeWarning is a problem in the setup of a node, such as a certificate that expires soon.

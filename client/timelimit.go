@@ -27,7 +27,7 @@ const (
 // whatever the handler returns later. Only Consume, ConsumeBatches and Respond accept it.
 //
 // Go cannot stop a handler that ignores its context. After 250 ms the consumer abandons it: the message
-// is nacked, the function of WithErrorFunc is told, and the next handler starts beside it. Stop and
+// is nacked, the function of WithErrorFunc is called, and the next handler starts beside it. Stop and
 // Drain do not wait for it. A consumer abandons at most 16 handlers at a time, or as many as its
 // concurrency if that is more. Each further one lowers the concurrency until one of them returns.
 func WithTimeLimit(d time.Duration) ConsumeOption { return func(o *consumeOptions) { o.timeLimit = d } }

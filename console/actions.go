@@ -15,7 +15,7 @@ import (
 type action struct {
 	label  string // of its button
 	danger bool   // it deletes something
-	// on are the values that say what it acts on. A page gives them, and the form passes them on.
+	// on are the values that name its object. A page gives them, and the form passes them on.
 	on []string
 	// may reports whether the user is expected to have the rights. The node decides.
 	may     func(c *caller, on url.Values) bool

@@ -78,7 +78,7 @@ func askSettings(t *task) (*form.Form, error) {
 	return settingsForm(&q), err
 }
 
-// changeSettings applies the changed fields to what the queue has now. Options and settings are two
+// changeSettings applies the changed fields to the current settings of the queue. Options and settings are two
 // operations, and the options go first, because the cluster refuses them more often.
 func changeSettings(t *task) (outcome, error) {
 	q, err := t.queue()

@@ -45,7 +45,7 @@ func queueRows(s *sample, text string) (rows []queueRow) {
 	return rows
 }
 
-// complete adds what is only worth its cost for the rows that are shown.
+// complete adds the costly values, only for the rows that are shown.
 func complete(ctx context.Context, c *caller, rows []queueRow) {
 	for i := range rows {
 		q := &rows[i]

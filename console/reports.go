@@ -13,7 +13,7 @@ const (
 	reportsMax      = 1000
 )
 
-// report tells the user what an action has done.
+// report is the outcome of an action, for its user.
 type report struct {
 	Text           string
 	Warns          bool // the action has not had the effect that the user may expect

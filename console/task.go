@@ -155,7 +155,7 @@ func nameField(name, label, example string) form.Field {
 // name returns the value of a nameField.
 func (t *task) name(field string) string { return t.Checked(field, client.CheckName) }
 
-// typedField asks for a name, so that nobody deletes many messages with a stray click.
+// typedField asks for a name, so that a stray click does not delete many messages.
 func typedField(name string) form.Field {
 	return form.Field{Name: "typed", Label: `Type "` + shown(name) + `" to confirm`, Required: true}
 }

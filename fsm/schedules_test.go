@@ -201,7 +201,7 @@ func TestACopiedStateDoublesNoDueTime(t *testing.T) {
 		}
 		return all
 	}
-	// An interval keeps its rhythm. If it began anew, a long one would never be due in a shard that starts often.
+	// An interval keeps its rhythm. If it started over, a long one would never be due in a shard that starts often.
 	ofQueue := []string{"later -1000 1800000000001", "new 0 0", "now 0 0", "past -1 0"}
 
 	definitions, err := Definitions(&d.s.View)

@@ -196,7 +196,7 @@ func TestRabbitMQPatternThatNeverEndsIsAMistake(t *testing.T) {
 	assert.ErrorContains(t, err, `r.json:3: policy "p": matching the patterns takes too long`)
 }
 
-// FuzzRabbitMQ checks that what is read from RabbitMQ's definitions can be written and read again.
+// FuzzRabbitMQ checks that a document from RabbitMQ's definitions can be written and read again.
 func FuzzRabbitMQ(f *testing.F) {
 	f.Add(debianExport(f))
 	f.Add([]byte(`{"original_vhost_name":"v","metadata":{"default_queue_type":"quorum"},"queues":[{"name":"q"}],

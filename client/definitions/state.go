@@ -32,7 +32,7 @@ const (
 // weights, bindings and schedules only within the prefix.
 type state struct {
 	prefix string
-	user   *access.User // an administrator if the node cannot tell
+	user   *access.User // an administrator if the node does not report rights
 	tooOld error        // why the cluster has no newVersion; nil if it has
 	layout client.ShardLayout
 

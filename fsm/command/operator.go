@@ -18,7 +18,7 @@ type Amend struct {
 	Items    []api.AmendItem
 	Record   []byte // AmendEdit: the new record
 	// DedupIDs is set by the leader if AmendMove or AmendRequeue brings messages into a queue with unique
-	// jobs, see fsm.RecordsToIdentify. It is no part of what the client has sent.
+	// jobs, see fsm.RecordsToIdentify. The client does not send it.
 	DedupIDs []byte
 }
 

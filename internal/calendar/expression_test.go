@@ -62,7 +62,7 @@ func TestExpressionsAreDueAsInCrontab(t *testing.T) {
 			}
 		}
 		if dates == nil {
-			t.Skip("it is not due in this year")
+			return // it is not due in this year
 		}
 		for m := range 24 * 60 {
 			if hour.values[m/60] && minute.values[m%60] {

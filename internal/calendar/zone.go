@@ -60,7 +60,7 @@ func nextInZone(e *expression, t time.Time) time.Time {
 	}
 }
 
-// reading returns what the clocks of its zone show at t, written as UTC.
+// reading returns the local time at t, written as UTC.
 func reading(t time.Time) time.Time {
 	_, offset := t.Zone()
 	return t.UTC().Add(time.Duration(offset) * time.Second)

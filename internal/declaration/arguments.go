@@ -83,7 +83,7 @@ func CheckArgument(name string, v table.Value) (err error) {
 	return err
 }
 
-// HasEffect reports whether an argument of a queue or exchange changes what it does.
+// HasEffect reports whether an argument of a queue or exchange changes its behaviour.
 func HasEffect(kind Kind, name string) bool {
 	if kind == KindExchange {
 		return find(delayedArguments, name) != nil

@@ -158,7 +158,7 @@ type NodeWarning struct {
 	Remedy  string `body:"required"`
 }
 
-// NodeUsage is what a node uses of its machine. A value is 0 if the system does not tell it. Nodes
+// NodeUsage is a node's use of its machine. A value is 0 if the system does not report it. Nodes
 // that share a process, as in `ferry dev`, each report its memory and files.
 type NodeUsage struct {
 	Node           string

@@ -59,7 +59,7 @@ type drawing struct {
 
 type drawnLine struct{ Name, Class, Now, Path, Area string }
 
-// reading is what the script shows for a point.
+// reading has the texts that the script shows for a point.
 type reading struct {
 	X      float32  `json:"x"`               // from 0 to 1
 	Unix   int64    `json:"unix,omitempty"`  // the browser writes it in its own time zone

@@ -8,7 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
-// Unit says what the values of a chart are.
+// Unit is the unit of the values of a chart.
 type Unit int
 
 const (

@@ -25,7 +25,7 @@ const (
 	Full                 // a queue refuses or drops messages, or soon will
 	Degraded             // a node or shard is not well
 	Stuck                // a consumer keeps a message from all others
-	Held                 // messages are not delivered until somebody acts
+	Held                 // messages are not delivered until an operator acts
 	Notice
 )
 

@@ -91,7 +91,7 @@ func standstill(q status.Queue, c cause, detail string) Finding {
 	return f
 }
 
-// explained returns the first reason of the cluster that needs somebody to act.
+// explained returns the first reason of the cluster that needs an operator.
 func explained(ctx context.Context, conn *client.Conn, q status.Queue) []Finding {
 	e, err := conn.Explain(ctx, q.Name, client.Stale())
 	switch {
@@ -115,7 +115,7 @@ func explained(ctx context.Context, conn *client.Conn, q status.Queue) []Finding
 	return []Finding{f}
 }
 
-// unexplained returns what the counts of a queue say about why it is held up.
+// unexplained returns why a queue is held up, according to its counts.
 func unexplained(q status.Queue, mayLook bool) (all []Finding) {
 	for _, c := range causesInCounts(q) {
 		if !mayLook {

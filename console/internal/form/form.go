@@ -71,8 +71,8 @@ type Section struct {
 // Form asks for the values of an action, or only whether to do it.
 type Form struct {
 	Title    string
-	Text     string   // what the action does
-	Loss     string   // what it destroys
+	Text     string   // describes the action
+	Loss     string   // names the data that it destroys
 	Items    []string // that it concerns
 	Sections []Section
 	Hidden   url.Values
@@ -108,7 +108,7 @@ func (f *Form) fields() iter.Seq2[*Section, *Field] {
 }
 
 // Editing declares that the fields have the stored values of something. The browser sends these back
-// too, so that Input.Changed knows what the user has touched. It removes the fields that a browser
+// too, so that Input.Changed knows which fields the user has changed. It removes the fields that a browser
 // would damage: their values stay as they are.
 func (f *Form) Editing() *Form {
 	f.Edits = true
@@ -132,7 +132,7 @@ func (f *Form) Suggest(in *Input) *Form {
 	return f
 }
 
-// Keep fills in what the user has entered, and shows why it has failed. In a form that Edits, the
+// Keep fills in the user's input, and shows why it has failed. In a form that Edits, the
 // fields that the user has not touched keep their newer values.
 func (f *Form) Keep(in *Input, failure error) *Form {
 	mistakes, _ := errors.AsType[Mistakes](failure)

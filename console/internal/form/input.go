@@ -9,7 +9,7 @@ import (
 // wasPrefix begins the name under which a browser sends Field.Was.
 const wasPrefix = "was."
 
-// Mistake says what is wrong with the value of a field, or for the Field "" with the whole form.
+// Mistake is an error in the value of a field, or for the Field "" in the whole form.
 type Mistake struct{ Field, Text string }
 
 // Mistakes is the error of an input that the user can mend.

@@ -8,7 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
-// Cluster is what the console knows of the nodes.
+// Cluster has the last reports of the nodes.
 type Cluster struct {
 	client.ClusterInfo
 	// Confirmed is true if a leader with a majority has answered. If not, the connected node may be

@@ -65,7 +65,7 @@ func (q Queue) Backlog() uint64 { return q.Ready + q.Leased + q.Waiting() }
 // Connected returns the number of consumers that are connected.
 func (q Queue) Connected() int { return q.Consumers - q.ConsumersDetached }
 
-// State returns the state of the queue, as far as a sample tells it.
+// State returns the state of the queue, according to a sample.
 func (q Queue) State() State {
 	switch {
 	case q.Paused:

@@ -25,7 +25,7 @@ type Definitions struct {
 	Exchanges []Exchange
 	Bindings  []Binding
 
-	Notes    []Remark // what is left out or works differently
+	Notes    []Remark // about definitions that are left out or work differently
 	Mistakes []Remark
 }
 
@@ -56,7 +56,7 @@ type Remark struct {
 	Text string
 }
 
-// reader has what is known of a file so far.
+// reader has the parts of a file that were read so far.
 type reader struct {
 	Definitions
 	notes

@@ -27,7 +27,7 @@ func (n *node) onReport(context.Context, string, []byte) ([]byte, error) {
 	return transport.Marshal(&report{n.warnings(), usageOf(n)}), nil
 }
 
-// usageOf measures a node. What the system does not tell stays 0.
+// usageOf measures a node. A value that the system does not report stays 0.
 func usageOf(n *node) api.NodeUsage {
 	live, _ := liveHeap()
 	u := api.NodeUsage{

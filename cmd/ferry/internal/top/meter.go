@@ -15,7 +15,7 @@ type meter struct {
 	before map[queueID]counters // nil after a failure: a rate over an outage would describe no moment
 }
 
-// queueID tells a queue from an earlier one of the same name.
+// queueID distinguishes a queue from an earlier one of the same name.
 type queueID struct {
 	name, shard string
 	incarnation uint64

@@ -34,7 +34,7 @@ const (
 type Terminal interface {
 	io.Writer
 	Size() (width, height int)
-	// Keys has what is typed. It is closed when the terminal is gone.
+	// Keys has the pressed keys. It is closed when the terminal is gone.
 	Keys() <-chan string
 	// Restore gives the terminal the settings that it had before.
 	Restore() error

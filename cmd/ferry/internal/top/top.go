@@ -18,7 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
-// Options say what is shown, and how often.
+// Options choose the queues, their order and the interval.
 type Options struct {
 	Source   Source
 	Interval time.Duration // between two samples
