@@ -420,7 +420,7 @@ func managesExchanges(u user) {
 
 	u.press("New binding")
 	u.fill("destination", "eu", "key", "eu.#", "arguments", "{")
-	u.refused("arguments", "")
+	u.refused("arguments", "write a JSON object")
 	u.fill("arguments", `{"a": "b"}`)
 	u.confirm("eu is bound to shop")
 	typed := client.Binding{Source: "shop", Destination: "eu", Key: "eu.#", Arguments: table.Append(nil, "a", table.Text("b"))}
@@ -537,7 +537,8 @@ func worksWithoutScripts(u user) {
 }
 
 func steersTheCluster(u user, c *nodes.Cluster) {
-	dial(u.T, c, "stray")
+	_, err := dial(u.T, c, "stray").Cluster(u.Context()) // after Dial alone, it may be on its way to the leader
+	require.NoError(u, err)
 	connections := func(name string) (ids []string) {
 		for c, err := range u.conn.Connections(u.Context()) {
 			if require.NoError(u, err); c.Name == name {
@@ -569,7 +570,10 @@ func steersAShard(u user) {
 	u.visit("shards")
 	u.click("#row-tax button", "Move leadership")
 	u.sees("dialog h2", "of the shard tax")
-	require.Len(u, u.eval(`[...document.querySelectorAll("dialog option")].map(o => o.value)`), 2, "the leader is no choice")
+	u.sees("dialog .hint", "leads now")
+	for _, node := range u.eval(`[...document.querySelectorAll("dialog option")].map(o => o.value)`) {
+		require.NotContains(u, u.eval(`[document.querySelector("dialog").innerText]`)[0], "Node "+node+" leads now")
+	}
 	require.False(u, u.has("#row-solo button"), "no other node has a replica")
 	u.looksGood()
 	next := u.value("node")

@@ -132,6 +132,8 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 	b := startBrowser(t)
 	b.open(node, "")
 	b.waitFor("#findings", "missed 691 messages")
+	b.open(node, "queues?filter=long-")
+	b.waitFor("tbody .wide .state:not(.good)", "") // its consumer hangs
 	b.open(node, pages["message"])
 	b.waitFor("main", text+`\u202egpj.exe`)
 

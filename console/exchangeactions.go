@@ -93,11 +93,19 @@ func askBinding(t *task) (*form.Form, error) {
 
 func bind(t *task) (outcome, error) {
 	b := client.Binding{Source: t.name("exchange"), Destination: t.name("destination"), ToExchange: t.On("to-exchange"), Key: t.Text("key"),
-		Arguments: form.Parse(t.Input, "arguments", func(text string) (table.Table, error) { return table.FromJSON([]byte(text)) })}
+		Arguments: form.Parse(t.Input, "arguments", parseArguments)}
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
 	return done(shown(b.Destination) + " is bound to " + shown(b.Source) + "."), t.conn.Bind(t.ctx, b)
+}
+
+func parseArguments(text string) (table.Table, error) {
+	arguments, err := table.FromJSON([]byte(text))
+	if err != nil {
+		return nil, inputf(`write a JSON object like {"region": "eu"} (%v)`, err)
+	}
+	return arguments, nil
 }
 
 // bindingValues identifies a binding. Its key and arguments are in hex, because they may be any bytes.

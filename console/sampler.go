@@ -113,7 +113,7 @@ func (s *sample) measure(info *client.QueueInfo) status.Queue {
 		return q
 	}
 	if was := status.Find(s.queues, q.Name); was != nil && was.Incarnation == q.Incarnation {
-		q.In, q.Out, q.Stuck = was.In, was.Out, was.Stuck
+		q.In, q.Out, q.Stuck, q.HeldUp = was.In, was.Out, was.Stuck, was.HeldUp
 	}
 	return q
 }

@@ -40,7 +40,7 @@ type Finder struct {
 }
 
 // Find returns the problems of the cluster and its queues, for Rank. Call Note for each queue before.
-// It sets Stuck in the queues of the sample.
+// It sets Stuck and HeldUp in the queues of the sample.
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
 	stuck := markStuck(s, f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) }))

@@ -50,24 +50,26 @@ const noLook = "Ask a user with the right look on this queue, who sees more."
 // largest ones, and the counts of the others have to do. A queue with a stuck consumer needs no second finding
 // for the same cause.
 func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
-	var standing []status.Queue
-	for _, q := range s.Queues {
+	var standing []*status.Queue
+	for i, q := range s.Queues {
 		if !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && q.Out == 0 || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
-			standing = append(standing, q)
+			standing = append(standing, &s.Queues[i])
 		}
 	}
 	// Queues whose counts show no cause need an explanation most.
-	slices.SortStableFunc(standing, func(a, b status.Queue) int {
-		return cmp.Or(cmp.Compare(len(causesInCounts(a)), len(causesInCounts(b))), cmp.Compare(b.Ready, a.Ready))
+	slices.SortStableFunc(standing, func(a, b *status.Queue) int {
+		return cmp.Or(cmp.Compare(len(causesInCounts(*a)), len(causesInCounts(*b))), cmp.Compare(b.Ready, a.Ready))
 	})
 	for i, q := range standing {
 		switch {
 		case !s.MayLook(q.Name):
-			all = append(all, unexplained(q, false)...)
+			all = append(all, unexplained(*q, false)...)
 		case i >= askMax || q.Stuck:
-			all = append(all, unexplained(q, true)...)
+			all = append(all, unexplained(*q, true)...)
 		default:
-			all = append(all, explained(ctx, conn, q)...)
+			found := explained(ctx, conn, *q)
+			q.HeldUp = len(found) > 0 && len(causesInCounts(*q)) == 0
+			all = append(all, found...)
 		}
 	}
 	return all

@@ -32,6 +32,7 @@ var (
 	GroupsParked = State{"groups parked", Blocked}
 	NoConsumer   = State{"no consumer", Blocked}
 	Stuck        = State{"consumer stuck", Blocked}
+	HeldUp       = State{"held up", Notice}
 	Stopped      = State{"stopped", Urgent}
 	Empty        = State{"empty", ""}
 	Works        = State{"works", Good}
@@ -43,6 +44,7 @@ type Queue struct {
 	In, Out float32       // messages a second that are published and acked
 	Age     time.Duration // of the oldest ready message; 0 if there is none
 	Stuck   bool          // a consumer has held one of its messages for long
+	HeldUp  bool          // it delivers nothing, for a reason that its counts do not show
 }
 
 // Find returns the queue with a name in a list that is sorted by name, or nil.
@@ -82,6 +84,8 @@ func (q Queue) State() State {
 		return Stopped
 	case q.Stuck && q.Leased > 0:
 		return Stuck
+	case q.HeldUp && q.Ready+q.Parked > 0:
+		return HeldUp
 	case q.Backlog() == 0:
 		return Empty
 	}
