@@ -19,5 +19,5 @@ func TestConsoleShowsExchangeKeyAndHeadersOfAnAMQPMessage(t *testing.T) {
 	require.NoError(t, err)
 	page := n.waitFor("/console/messages/"+r.ID.String()+"?queue=orders", "<dt>Exchange</dt><dd>events</dd>")
 	require.Contains(t, page, "<dt>Routing key</dt><dd>&lt;paid&gt;</dd>")
-	require.Contains(t, page, "<dt>tries</dt><dd>7</dd>")
+	require.Contains(t, page, "<dt>Header tries</dt><dd>7</dd>")
 }
