@@ -37,7 +37,7 @@ func TestInFreshDebian(t *testing.T) {
 	step("the service runs as its own user", func(t *testing.T) {
 		s.run(t, "systemctl enable --now ferry")
 		s.await(t, "ferry health")
-		s.run(t, "ferry queue create kept && ferry publish kept first && ferry publish kept second")
+		s.run(t, "ferry queue create kept && ferry publish kept first")
 		require.Equal(t, "ferry 700\n", s.run(t, "stat -c '%U %a' /var/lib/ferry"))
 	})
 	step("an upgrade restarts the node, and keeps its settings and messages", func(t *testing.T) {
@@ -49,7 +49,7 @@ func TestInFreshDebian(t *testing.T) {
 		require.Equal(t, "first\n", s.run(t, "ferry consume kept"))
 	})
 	step("a purge stops the node, and keeps its messages", func(t *testing.T) {
-		require.Contains(t, s.run(t, "apt-get -y purge ferrymq"), "still in /var/lib/ferry")
+		require.Contains(t, s.run(t, "ferry publish kept second && apt-get -y purge ferrymq"), "still in /var/lib/ferry")
 		require.Equal(t, "inactive\n", s.run(t, "systemctl show --value -p ActiveState ferry"))
 		require.Empty(t, s.run(t, "find /etc /usr -iname '*ferry*'"))
 		s.run(t, install+" && systemctl start ferry")
