@@ -58,6 +58,11 @@ func createQueue(t *task) (outcome, error) {
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
+	created := done(shown(name) + " is created.").at(queuePath(name))
+	// CreateQueueWithOptions would read the queue first, and the audit log would have only that refusal.
+	if _, given := options.Change(); !given && !t.by.may(access.Manage, name) {
+		return created, t.conn.CreateQueue(t.ctx, name, settings)
+	}
 	found, err := t.conn.CreateQueueWithOptions(t.ctx, name, settings, options.Set)
 	switch found {
 	case client.ExistedWithOtherSettings:
@@ -65,7 +70,7 @@ func createQueue(t *task) (outcome, error) {
 	case client.Existed: // no mistake, so that a script can repeat it
 		return done(shown(name) + " exists already, and is unchanged.").at(queuePath(name)), err
 	}
-	return done(shown(name) + " is created.").at(queuePath(name)), err
+	return created, err
 }
 
 func settingsForm(q *client.QueueInfo) *form.Form {
