@@ -42,8 +42,6 @@ var scheduleTable = table.Layout[scheduleRow]{Default: "name", Columns: map[stri
 	"missed": table.Number(func(s *scheduleRow) uint64 { return s.Missed }),
 }}
 
-func schedulesPath(target string) string { return Path + "schedules?target=" + url.QueryEscape(target) }
-
 func schedulesPage(c *caller, r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
 	if err != nil {

@@ -22,7 +22,7 @@ const (
 
 // parser reads what crontab(5) reads, and also L, W and #. As there, a day is due if it matches the
 // day of the month or the day of the week, unless one of the two begins with a star.
-var parser = cron.NewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
+var parser = cron.MustNewParser(cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.Descriptor |
 	cron.Extended | cron.DowOrDom | cron.StepWildcard).WithMaxSearchYears(searchYears)
 
 // field is one of the five parts of an expression.
