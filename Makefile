@@ -68,8 +68,10 @@ test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go S
 test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
-test-release: release ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
-	scripts/release/test.sh build/release
+# One platform of each system, because each takes two minutes to compile.
+test-release: ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
+	scripts/release/build.sh '$(VERSION)' build/test-release $(or $(PLATFORMS),linux/$$(go env GOHOSTARCH) darwin/arm64 windows/amd64)
+	scripts/release/test.sh build/test-release
 
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
 	scripts/test-api.sh $(RELEASED)

@@ -14,14 +14,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// released returns the path of the only file of the release whose name ends with a suffix.
-func released(t *testing.T, suffix string) string {
+// released returns the paths of the files of the release that match a pattern. There must be one.
+func released(t *testing.T, pattern string) []string {
 	folder := os.Getenv("FERRY_RELEASE")
 	require.NotEmpty(t, folder, "FERRY_RELEASE is not set: run make test-release")
-	paths, err := filepath.Glob(filepath.Join(folder, "*"+suffix))
+	paths, err := filepath.Glob(filepath.Join(folder, pattern))
 	require.NoError(t, err)
-	require.Len(t, paths, 1, suffix)
-	return paths[0]
+	require.NotEmpty(t, paths, pattern)
+	return paths
 }
 
 // run returns the output of a program, which must succeed.
@@ -33,36 +33,30 @@ func run(t *testing.T, program string, args ...string) string {
 }
 
 func TestEveryFileHasItsChecksum(t *testing.T) {
-	folder := filepath.Dir(released(t, "SHA256SUMS"))
-	checked := run(t, "env", "-C", folder, "LC_ALL=C", "sha256sum", "--check", "--strict", "SHA256SUMS")
-	files, err := filepath.Glob(filepath.Join(folder, "ferrymq_*"))
-	require.NoError(t, err)
-	require.Len(t, files, 8, "six archives and two packages")
-	for _, file := range files {
+	checked := run(t, "env", "-C", filepath.Dir(released(t, "SHA256SUMS")[0]), "LC_ALL=C", "sha256sum", "--check", "--strict", "SHA256SUMS")
+	for _, file := range released(t, "ferrymq_*") {
 		require.Contains(t, checked, filepath.Base(file)+": OK")
 	}
 }
 
 func TestEachArchiveHasTheProgramOfItsPlatform(t *testing.T) {
-	for _, system := range []string{"linux", "darwin", "windows"} {
-		for _, architecture := range []string{"amd64", "arm64"} {
-			t.Run(system+"/"+architecture, func(t *testing.T) {
-				suffix, program := ".tar.gz", "ferry"
-				if system == "windows" {
-					suffix, program = ".zip", "ferry.exe"
-				}
-				path := released(t, "_"+system+"_"+architecture+suffix)
-				files, err := fs.Sub(unpack(t, path), strings.TrimSuffix(filepath.Base(path), suffix))
-				require.NoError(t, err)
+	for _, system := range []struct{ name, suffix, program string }{
+		{"linux", ".tar.gz", "ferry"}, {"darwin", ".tar.gz", "ferry"}, {"windows", ".zip", "ferry.exe"},
+	} {
+		for _, path := range released(t, "ferrymq_*_"+system.name+"_*"+system.suffix) {
+			folder := strings.TrimSuffix(filepath.Base(path), system.suffix)
+			t.Run(folder, func(t *testing.T) {
+				files := unpack(t, path)
 				read := func(name string) []byte {
-					content, err := fs.ReadFile(files, name)
+					content, err := fs.ReadFile(files, folder+"/"+name)
 					require.NoError(t, err)
 					return content
 				}
 
-				info, err := buildinfo.Read(bytes.NewReader(read(program)))
+				info, err := buildinfo.Read(bytes.NewReader(read(system.program)))
 				require.NoError(t, err)
-				for _, setting := range []string{"GOOS=" + system, "GOARCH=" + architecture, "CGO_ENABLED=0"} {
+				architecture := folder[strings.LastIndex(folder, "_")+1:]
+				for _, setting := range []string{"GOOS=" + system.name, "GOARCH=" + architecture, "CGO_ENABLED=0"} {
 					require.Contains(t, info.String(), setting)
 				}
 				notices := string(read("THIRD-PARTY.txt"))

@@ -32,7 +32,7 @@ func bootDebian(t *testing.T) *system {
 	require.NoError(t, err)
 	defer log.Close()
 	container := exec.CommandContext(t.Context(), "systemd-nspawn", "--boot", "--directory", root, "--private-network", "--register=no",
-		"--keep-unit", "--console=read-only", "--bind-ro", filepath.Dir(released(t, "SHA256SUMS"))+":/release")
+		"--keep-unit", "--console=read-only", "--bind-ro", filepath.Dir(released(t, "SHA256SUMS")[0])+":/release")
 	container.Stdout, container.Stderr = log, log
 	container.Cancel = func() error { return container.Process.Signal(syscall.SIGTERM) } // it shuts the system down
 	container.WaitDelay = time.Minute
