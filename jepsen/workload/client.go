@@ -107,7 +107,7 @@ var controls = map[history.Kind]string{
 	history.Create: "create queue", history.Update: "update queue", history.Delete: "delete queue",
 	history.Purge: "purge queue", history.Pause: "pause queue", history.Resume: "resume queue",
 	check.OpenBreaker: "open breaker", check.CloseBreaker: "close breaker",
-	check.PauseSchedule: "pause schedule", check.ResumeSchedule: "resume schedule", check.RunSchedule: "run schedule",
+	check.PauseSchedule: "pause schedule for", check.ResumeSchedule: "resume schedule for", check.RunSchedule: "run schedule for",
 	check.Remove: "delete messages", check.Redrive: "move messages",
 }
 
