@@ -113,7 +113,7 @@ func (s *sample) measure(info *client.QueueInfo) status.Queue {
 		return q
 	}
 	if was := status.Find(s.queues, q.Name); was != nil && was.Incarnation == q.Incarnation {
-		q.In, q.Out, q.Stuck, q.HeldUp = was.In, was.Out, was.Stuck, was.HeldUp
+		q.In, q.Out, q.Rated, q.Stuck, q.HeldUp = was.In, was.Out, was.Rated, was.Stuck, was.HeldUp
 	}
 	return q
 }
@@ -377,6 +377,7 @@ func (s *sampler) add(last, next *sample) {
 		if before != nil && before.Incarnation == q.Incarnation && next.at.After(last.at) {
 			seconds := float32(next.at.Sub(last.at).Seconds())
 			q.In, q.Out = float32(less(q.Published, before.Published))/seconds, float32(less(q.Acked, before.Acked))/seconds
+			q.Rated = true
 		}
 		next.totals.add(*q)
 		s.finder.Note(q.QueueInfo, before, next.at)

@@ -165,3 +165,12 @@ func TestShortOutageOfANodeIsAFinding(t *testing.T) {
 		require.Empty(t, o.Findings(members, now.Add(outageShown)), polls)
 	}
 }
+
+func TestABusyQueueIsNotHeldUpBeforeItsRatesAreKnown(t *testing.T) {
+	busy := sampleOf(start, client.QueueInfo{Name: "orders", Ready: 9, Leased: 8, Consumers: 1}).Queues[0]
+	require.False(t, stands(busy))
+	busy.Rated = true
+	require.True(t, stands(busy), "it has acked nothing between two samples")
+	busy.Rated, busy.Paused = false, true
+	require.True(t, stands(busy))
+}

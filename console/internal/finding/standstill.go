@@ -52,7 +52,7 @@ const noLook = "Ask a user with the right look on this queue, who sees more."
 func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {
 	var standing []*status.Queue
 	for i, q := range s.Queues {
-		if !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && q.Out == 0 || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed) {
+		if stands(q) {
 			standing = append(standing, &s.Queues[i])
 		}
 	}
@@ -73,6 +73,13 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 		}
 	}
 	return all
+}
+
+// stands reports whether a queue may be held up. Until its rates are known, a queue with leased messages
+// counts as working, unless its counts show a cause.
+func stands(q status.Queue) bool {
+	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
+	return !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
 }
 
 // causesInCounts returns the cause that the counts of a queue show, or none.

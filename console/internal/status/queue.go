@@ -42,6 +42,7 @@ var (
 type Queue struct {
 	*client.QueueInfo
 	In, Out float32       // messages a second that are published and acked
+	Rated   bool          // In and Out are known, which takes two samples
 	Age     time.Duration // of the oldest ready message; 0 if there is none
 	Stuck   bool          // a consumer has held one of its messages for long
 	HeldUp  bool          // it delivers nothing, for a reason that its counts do not show
