@@ -7,7 +7,8 @@
 // reads the first of them once a second, and writes nothing to the log.
 //
 // scheduler.go has the loop, tick.go the times of one tick and the rules for a clock that was set,
-// timetable.go the counts of missed times, rates.go the limits of owners, and metrics.go the counters.
+// settle.go the wait after it was set, timetable.go the counts of missed times, rates.go the limits of
+// owners, and metrics.go the counters.
 package scheduler
 
 import (
@@ -73,6 +74,7 @@ type Scheduler struct {
 	unreadable map[api.Timing]bool // for example because only another node knows the zone
 	counts     counts
 	rates      rates
+	clock      settling
 }
 
 // New returns a Scheduler. It does nothing until Run is called.
@@ -113,6 +115,7 @@ func (s *Scheduler) Run(ctx context.Context) {
 			clear(s.calendars)
 			clear(s.unreadable)
 			clear(s.counts)
+			s.clock = settling{}
 		}
 		var w work
 		if wake = s.wake; s.o.Leads() {
@@ -146,6 +149,9 @@ func (w *work) full() bool { return len(w.due) >= batchTicks || w.bytes >= batch
 // find returns the schedules that are ahead of a corrected clock, and then those that are due the longest.
 func (s *Scheduler) find() (w work) {
 	now := s.o.Now().WallMillis
+	if !s.clock.trusts(now) {
+		return work{sleep: failedPause}
+	}
 	s.rates.renew()
 	w.limited = map[string]int{}
 	add := func(x *schedule.Schedule) {
@@ -183,6 +189,9 @@ func (s *Scheduler) find() (w work) {
 // tick proposes the ticks of a batch, and waits for their results. It returns the pause before the next batch.
 func (s *Scheduler) tick(ctx context.Context, w *work) time.Duration {
 	now := s.o.Now().WallMillis // read after the state, or a pause of this process would look like a step back
+	if !s.clock.trusts(now) {
+		return failedPause
+	}
 	ticks := make([]command.Tick, 0, len(w.due))
 	for _, x := range w.due {
 		if c := s.calendarOf(x); c != nil {

@@ -305,7 +305,7 @@ func TestAClockThatWasYearsAheadLeavesNoScheduleStuck(t *testing.T) {
 		s.add(api.Timing{Cron: "*/5 * * * *"}, "cron")
 		s.add(every(5*time.Minute), "interval")
 		s.setClocks(10 * year)
-		s.sleep(2 * time.Second)
+		s.sleep(settleTime + 2*time.Second)
 		s.add(api.Timing{Cron: "*/5 * * * *"}, "new")
 		s.sleep(time.Second)
 		s.setClocks(0)
@@ -314,6 +314,20 @@ func TestAClockThatWasYearsAheadLeavesNoScheduleStuck(t *testing.T) {
 		s.want("interval", "87600h0m0s+1051199", "5m0s", "10m0s")
 		s.want("new", "5m0s", "10m0s")
 	})
+}
+
+func TestAClockThatIsWrongForAMomentChangesNoDueTime(t *testing.T) {
+	for _, wrong := range []time.Duration{-time.Hour, time.Hour} {
+		run(t, func(s *shard) {
+			s.add(every(5*time.Second), "often")
+			s.sleep(9 * time.Second)
+			s.setClocks(wrong)
+			s.sleep(3 * time.Second)
+			s.setClocks(0)
+			s.sleep(9 * time.Second)
+			s.want("often", "5s", "10s", "15s", "20s")
+		})
+	}
 }
 
 func TestAStepBackDoesNotDoubleTheLastDueTime(t *testing.T) {
@@ -332,7 +346,7 @@ func TestAStepBackDoesNotDoubleTheLastDueTime(t *testing.T) {
 		s.act(api.ScheduleResume, api.Timing{}, "resumed")
 		s.sleep(time.Hour)
 		s.setClocks(day - time.Hour)
-		s.sleep(time.Second)
+		s.sleep(settleTime + time.Second)
 		s.want("nightly", "1h0m0s", "25h0m0s")
 		s.want("resumed", "1h0m0s", "25h0m0s")
 	})
