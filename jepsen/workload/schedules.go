@@ -165,12 +165,13 @@ func (w *Schedules) handle(d *Delivery) {
 // Drain waits until the consumers have acked the rest.
 func (w *Schedules) Drain(ctx context.Context, _ *Env) error { return w.drain(ctx, schedulesQueues...) }
 
-// Checkers has low floors, because the schedules do not follow the rate.
+// Checkers has low floors, because the schedules do not follow the rate, and some nemeses leave hardly a
+// second without an outage.
 func (w *Schedules) Checkers(scale float64) []check.Checker {
 	return []check.Checker{
 		check.Schedules{
 			Workload: w.Name(), Every: scheduleEvery, Pulses: schedulesPulses, Small: schedulesSmall,
-			Floors: check.SchedulesFloors{Times: floor(60, scale), Served: floor(20, scale)},
+			Floors: check.SchedulesFloors{Times: floor(60, scale), Served: floor(5, scale)},
 		},
 		check.Accounting{Workload: w.Name()},
 		check.Conservation{Workload: w.Name(), Floors: check.ConservationFloors{Replicas: 1, Queues: 1}},
