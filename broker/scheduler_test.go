@@ -66,13 +66,14 @@ func TestAnAlarmHoldsBackTheMessagesOfSchedules(t *testing.T) {
 func TestARefusedScheduleIsTriedAgainAfterTheClockIsCorrected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTicking(t, client.QueueSettings{MaxMessages: 1}, "first")
+		const settle = 10 * time.Second // until schedules follow a step of the clock
 		s.g.ahead.Store((10_000 * time.Hour).Milliseconds())
-		time.Sleep(3 * time.Second)
+		time.Sleep(settle + 3*time.Second)
 		require.NotEmpty(t, s.ticking().Refused)
 		s.g.ahead.Store(0)
 		require.NoError(t, s.settle(s.near, s.take(s.near, client.TakeOptions{}, "first")[0].Handle.Ack()))
-		time.Sleep(8 * time.Second)
+		time.Sleep(settle + 8*time.Second)
 		info := s.ticking()
-		require.Equal(t, []uint64{1, 0}, []uint64{info.Sent, info.Missed})
+		require.Equal(t, []uint64{1, 1}, []uint64{info.Sent, info.Missed}, "one message stands for the times at 10 and 20 s")
 	})
 }
