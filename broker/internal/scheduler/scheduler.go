@@ -149,9 +149,6 @@ func (w *work) full() bool { return len(w.due) >= batchTicks || w.bytes >= batch
 // find returns the schedules that are ahead of a corrected clock, and then those that are due the longest.
 func (s *Scheduler) find() (w work) {
 	now := s.o.Now().WallMillis
-	if !s.clock.trusts(now) {
-		return work{sleep: failedPause}
-	}
 	s.rates.renew()
 	w.limited = map[string]int{}
 	add := func(x *schedule.Schedule) {
@@ -160,6 +157,14 @@ func (s *Scheduler) find() (w work) {
 		}
 	}
 	s.o.View(func(v *fsm.View) {
+		for latest := range fsm.SchedulesOf(v).BySeen() {
+			s.clock.begin(latest.SeenMs(), now)
+			break
+		}
+		if !s.clock.trusts(now) {
+			w.sleep = failedPause
+			return
+		}
 		for x := range fsm.SchedulesOf(v).BySeen() {
 			if w.full() || !isAhead(x.SeenMs(), now) {
 				break

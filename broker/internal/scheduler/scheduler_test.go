@@ -330,6 +330,19 @@ func TestAClockThatIsWrongForAMomentChangesNoDueTime(t *testing.T) {
 	}
 }
 
+func TestANewLeaderWaitsOutAClockThatIsBehindForAMoment(t *testing.T) {
+	run(t, func(s *shard) {
+		s.add(every(5*time.Second), "often")
+		s.sleep(6 * time.Second)
+		s.setClocks(-time.Hour)
+		s.elect(1)
+		s.sleep(6 * time.Second)
+		s.setClocks(0)
+		s.sleep(9 * time.Second)
+		s.want("often", "5s", "10s", "15s", "20s")
+	})
+}
+
 func TestAStepBackDoesNotDoubleTheLastDueTime(t *testing.T) {
 	run(t, func(s *shard) {
 		s.add(every(10*time.Second), "often")

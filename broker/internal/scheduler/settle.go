@@ -24,3 +24,11 @@ func (c *settling) trusts(wallMs int64) bool {
 	c.wallMs, c.at = wallMs, now
 	return true
 }
+
+// begin gives a new leader a time to compare with: the latest that a schedule has seen, if the clock is far
+// behind it. A clock that is far ahead looks like an outage.
+func (c *settling) begin(seenMs, wallMs int64) {
+	if c.at.IsZero() && isAhead(seenMs, wallMs) {
+		c.wallMs, c.at = seenMs, time.Now()
+	}
+}
