@@ -239,15 +239,18 @@ func TestNodeWithABackupThatNoMajorityHasConfirmsNothing(t *testing.T) {
 		_, err := propose(l.Group(0), 1)
 		require.NoError(t, err)
 		endedDuringRestore(t, s, old)
-		s.stop(other)
+		// The leader changes its majority in one moment. A stop can take longer than its lease.
+		s.network.Cut(other.name, l.name)
 		s.network.Heal(old.name, l.name)
-		s.network.Heal(old.name, other.name)
+		s.stop(other)
+		s.network.HealAll()
 		var confirmed atomic.Bool
 		go func() {
 			_, err := propose(l.Group(0), 2)
 			confirmed.Store(err == nil)
 		}()
 		time.Sleep(time.Minute)
+		require.Equal(t, raft.Leader, l.Group(0).raft.State())
 		require.False(t, confirmed.Load(), "the node has confirmed an entry")
 		require.NoError(t, old.Err(), "the node is wiped although the others are no majority")
 		require.Error(t, old.NotReady(0))
