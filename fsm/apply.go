@@ -11,11 +11,10 @@ import (
 // means that this node must stop, and every later call returns it too. The state owns the
 // bytes of the entry from now on.
 //
-// Every entry is carried out in the same order: clocks, the delays and TTLs of unique jobs,
-// commands, everything else that is due by time, space for full queues, discarded messages, then
-// the deliveries of each queue that changed. So a lease that has run out but is not ended yet is
-// still valid for the commands, and a message that returns to its queue is delivered again in the
-// same entry.
+// Every entry is carried out in the same order: clocks, commands, everything that is due
+// by time, space for full queues, discarded messages, then the deliveries of each queue
+// that changed. So a lease that has run out but is not ended yet is still valid for the
+// commands, and a message that returns to its queue is delivered again in the same entry.
 func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 	if s.broken != nil {
 		return Applied{}, s.broken
@@ -31,7 +30,6 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 	s.clock = advance(s.clock, h.Clock, s.version)
 	w := &s.work
 	w.begin(entry, s.bounds)
-	expireJobs(s)
 
 	// The count cannot be trusted yet: a command takes three bytes or more.
 	results := make([]Result, 0, min(int64(h.Count), int64(len(entry)/3)))

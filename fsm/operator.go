@@ -198,7 +198,7 @@ func (s *State) amend(q *queue, c *command.Amend, item int) api.Verdict {
 func requeueUnleased(s *State, q *queue, c *command.Amend, item int, m message, at held) (v api.Verdict) {
 	id, sequence := noJobID, c.Items[item].Place
 	if at == heldParked { // its ID was freed when it died
-		if id, v = movedID(q, c, item); v.Code != api.CodeOK {
+		if id, v = claimMovedID(s, q, c, item); v.Code != api.CodeOK {
 			return v
 		}
 	}
@@ -289,7 +289,7 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 		s.fail(err)
 		return api.Verdict{}
 	}
-	id, v := movedID(to, c, item)
+	id, v := claimMovedID(s, to, c, item)
 	if v.Code != api.CodeOK {
 		return v
 	}

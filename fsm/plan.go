@@ -370,6 +370,7 @@ func (b *batch) checkCommit(x *session, c *command.Commit, recordsAt []int) Resu
 	if r := b.checkSize(sum); r.Code != api.CodeOK {
 		return r
 	}
+	expireJobs(b)
 	p := b.newPlan(b.s.freedBy(c.Settles))
 	p.endSubqueues(c.Settles)
 	p.endJobs(c.Settles)

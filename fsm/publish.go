@@ -121,7 +121,8 @@ func (b *batch) prepare(c *command.Publish) Result {
 	return b.read(c.Count, c.Records, c.Ordered)
 }
 
-// read reads the records at the end of the current command. whole says that they are all or nothing.
+// read reads the records at the end of the current command, and makes the batch ready to be stored.
+// whole says that they are all or nothing.
 func (b *batch) read(count uint32, records []byte, whole bool) Result {
 	switch {
 	case count == 0:
@@ -136,7 +137,10 @@ func (b *batch) read(count uint32, records []byte, whole bool) Result {
 	if !whole {
 		b.postpone()
 	}
-	return b.checkSize(sum)
+	if r = b.checkSize(sum); r.Code == api.CodeOK {
+		expireJobs(b)
+	}
+	return r
 }
 
 // addTarget adds the queue or topic of a name to the targets.

@@ -89,6 +89,7 @@ func (s *State) request(x *session, c *command.Request) Result {
 			return Result{Code: api.CodeBusy, Cause: api.CauseRequests, RetryAfterMs: api.RetryCountMillis}
 		}
 	}
+	expireJobs(b)
 	r := b.storeAll()
 	if b.verdicts[0].Code == api.CodeOK && r.Code == api.CodeOK { // a duplicate has another code, and is not a request
 		s.requests.add(&requestState{serial: s.nextSerial(), session: x.serial, number: c.Number,

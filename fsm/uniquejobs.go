@@ -21,6 +21,8 @@ import (
 //     The TTL of a successor begins when it is ready, like that of any scheduled message.
 //  4. A message that is moved to the queue, or requeued from the parked ones, needs its ID to be free. The
 //     state does not know that ID, so the leader puts it into the command (uniquemoves.go).
+//  5. A message whose TTL has ended expires before another one asks for its ID. Its timer is too late for
+//     that: timers fire after the commands, and only as many as the entry's budget allows.
 //
 // uniqueplan.go has the same rules for operations that are all or nothing.
 
@@ -57,10 +59,7 @@ func holderAt(q *queue, sequence uint64) holder {
 }
 
 // holderOf returns the newest message with an ID.
-func holderOf(q *queue, id unique.ID) holder {
-	j := q.jobs.Job(id)
-	return holderAt(q, max(j.First, j.Successor))
-}
+func holderOf(q *queue, id unique.ID) holder { return holderAt(q, q.jobs.Job(id).Newest()) }
 
 // holderFor returns the newest message that has the ID of a new one.
 func holderFor(q *queue, a *arrival) holder {
@@ -254,28 +253,45 @@ func releaseSuccessor(s *State, q *queue, sequence uint64) {
 	s.setTimers(q)
 }
 
-// expireJobs ends the delays and TTLs of unique jobs before the commands of an entry. Other timers fire after
-// them, so a publish would be confirmed as the duplicate of a message that expires in the same entry.
-func expireJobs(s *State) {
-	for _, clock := range [...]struct {
-		kind timerKind
-		now  int64
-	}{{timerSteady, s.clock.SteadyMillis}, {timerWall, s.clock.WallMillis}} {
-		var due []uint64
-		looks := s.bounds.Due
-		s.timers.of(clock.kind).Scan(func(t timer) bool {
-			if looks--; looks < 0 || t.deadline > clock.now {
-				return false
+// expireJobs applies expireJob to the IDs of a batch, before any of its messages is planned or stored. It ends
+// at most one message for each copy of a new one, so the limits of the batch bound its work.
+func expireJobs(b *batch) {
+	for i := range b.messages {
+		m := &b.messages[i]
+		if b.verdicts[i].Code != api.CodeOK || !m.present.Has(record.TagDedupID) {
+			continue
+		}
+		queues := b.queuesOf(m)
+		if q := b.targets[m.to].queue; q != nil {
+			queues = []uint64{q.id}
+		}
+		id := noJobID
+		for _, queueID := range queues {
+			if q, _ := b.s.queues.Get(queueID); q.jobs.Messages() > 0 {
+				if id == noJobID {
+					id, _ = jobID(q, b.arrival(i).info)
+				}
+				expireJob(b.s, q, id)
 			}
-			if q, ok := s.queues.Get(t.id); ok && t.kind == clock.kind && q.rules().Unique {
-				due = append(due, t.id)
-			}
-			return true
-		})
-		for _, queueID := range due {
-			s.wake(s.queue(queueID), clock.kind)
 		}
 	}
+}
+
+// expireJob ends the newest message with an ID if its TTL has ended, and reports whether it did.
+func expireJob(s *State, q *queue, id unique.ID) bool {
+	sequence := q.jobs.Job(id).Newest()
+	if sequence == 0 {
+		return false
+	}
+	m, at := locate(q, sequence)
+	postponed := m.flags.awaitsWall() || m.flags.isSuccessor() && m.flags&flagRequest == 0 // its TTL has not begun
+	if at == heldLeased || postponed || !m.isExpired(s.clock) {
+		return false
+	}
+	q = s.queue(q.id)
+	s.expireMessage(q, sequence)
+	s.setTimers(q)
+	return true
 }
 
 // renumberJob lets a requeued message keep its ID. It has no successor.

@@ -84,9 +84,18 @@ func movedID(q *queue, c *command.Amend, item int) (id unique.ID, v api.Verdict)
 	return id, v
 }
 
+// claimMovedID is like movedID, but first frees the ID of a job whose TTL has ended.
+func claimMovedID(s *State, q *queue, c *command.Amend, item int) (unique.ID, api.Verdict) {
+	id, v := movedID(q, c, item)
+	if v == idTaken && expireJob(s, q, id) {
+		return movedID(q, c, item)
+	}
+	return id, v
+}
+
 var idTaken = api.Verdict{Code: api.CodeConflict, Cause: api.CauseIDTaken}
 
-// takeMovedID gives the result of movedID to the newest message of a queue.
+// takeMovedID gives the result of claimMovedID to the newest message of a queue.
 func takeMovedID(s *State, q *queue, id unique.ID) {
 	if id != noJobID {
 		takeID(s, q, id, q.sequences)

@@ -52,8 +52,10 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 	case api.AmendMove:
 		return m.move(q, to, msg, x)
 	case api.AmendRequeue:
-		if v := q.checkMovedID(msg, x); msg.status == parked && v.Code != api.CodeOK {
-			return v
+		if msg.status == parked {
+			if v := m.checkMovedID(q, msg, x); v.Code != api.CodeOK {
+				return v
+			}
 		}
 		if msg.status != leased {
 			m.unreserveMessage(q, msg)
@@ -162,7 +164,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 			return api.Verdict{Code: api.CodeInvalid}
 		}
 	}
-	if v := to.checkMovedID(msg, x); v.Code != api.CodeOK {
+	if v := m.checkMovedID(to, msg, x); v.Code != api.CodeOK {
 		return v
 	}
 	if to.neverHolds(msg.size()) {

@@ -28,7 +28,6 @@ func (m *Model) Apply(index uint64, clock command.Clock, commands []Command, got
 	}
 	m.begin(index, clock)
 	m.traced, m.machineEffects = events, got.Effects
-	m.expireJobs()
 	for i, c := range commands {
 		want := m.command(c, got.Results[i])
 		if m.takeFault != nil {

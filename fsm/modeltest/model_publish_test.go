@@ -53,6 +53,7 @@ func (m *Model) publish(x *command.Publish, c Command, got fsm.Result) (o Outcom
 	if !affords(&m.work.fanOut, m.fanOutSize(to, c.Drafts), m.bounds.FanOut) {
 		return busy(api.CauseEntry)
 	}
+	m.expireJobs(to, c.Drafts)
 	m.attempt(func() bool {
 		to, _ = m.target(x.Queue)
 		if o = m.faults(to, c.Drafts); o.accepted() {
@@ -163,6 +164,7 @@ func (m *Model) storeEach(to target, drafts []Draft, position uint32, stop api.S
 		n += more
 	}
 	m.work.fanOut += n
+	m.expireJobs(to, drafts[:fit])
 	for i, d := range drafts[:fit] {
 		if m.fault(to, d) == api.CodeOK && m.addressFault(d).Code == api.CodeOK && stops(stop, o.Items...) {
 			o.Items = append(o.Items, api.Verdict{Code: api.CodeOutOfOrder})

@@ -59,6 +59,7 @@ func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Ou
 	case len(s.requests) >= api.MaxRequests:
 		return busy(api.CauseRequests)
 	}
+	m.expireJob(q, d)
 	id := api.MessageID{Group: m.group, Index: m.index, Position: got.Position}
 	v, _ := m.storeMessage(to, d, id)
 	if v.Code == api.CodeOK {

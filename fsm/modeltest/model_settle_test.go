@@ -272,8 +272,16 @@ func (m *Model) commit(x *command.Commit, c Command, got fsm.Result) (o Outcome)
 	case n > api.MaxItems:
 		return answer(api.CodeTooLarge)
 	}
+	s := m.sessions[x.Session]
+	if v := m.firstRefused(s, x.Settles, false); v.Code != api.CodeOK {
+		return Outcome{Code: v.Code, Cause: v.Cause}
+	}
+	parts, o := m.parts(x, c)
+	if o.Code != api.CodeOK {
+		return o
+	}
 	m.attempt(func() bool {
-		o = m.settleAndPublish(x, c, got)
+		o = m.settleAndPublish(s, x, parts, got)
 		return o.accepted()
 	})
 	return o
@@ -288,15 +296,7 @@ func commitItems(x *command.Commit) int {
 	return n
 }
 
-func (m *Model) settleAndPublish(x *command.Commit, c Command, got fsm.Result) (o Outcome) {
-	s := m.sessions[x.Session]
-	if v := m.firstRefused(s, x.Settles, false); v.Code != api.CodeOK {
-		return Outcome{Code: v.Code, Cause: v.Cause}
-	}
-	parts, o := m.parts(x, c)
-	if o.Code != api.CodeOK {
-		return o
-	}
+func (m *Model) settleAndPublish(s *session, x *command.Commit, parts []part, got fsm.Result) (o Outcome) {
 	m.settleActions(s, x.Settles, api.ActionAck, api.ActionExtend)
 	m.startSubqueueCount()
 	position := got.Position
@@ -328,7 +328,7 @@ type part struct {
 	drafts []Draft
 }
 
-// parts returns the parts of a commit, or the outcome if one is invalid.
+// parts returns the parts of a commit, or the outcome if one is invalid. It ends their expired jobs.
 func (m *Model) parts(x *command.Commit, c Command) (all []part, o Outcome) {
 	rest, bytes, spread := c.Drafts, uint64(0), 0
 	for i, p := range x.Publishes {
@@ -352,6 +352,9 @@ func (m *Model) parts(x *command.Commit, c Command) (all []part, o Outcome) {
 	}
 	if !affords(&m.work.fanOut, spread, m.bounds.FanOut) {
 		return nil, busy(api.CauseEntry)
+	}
+	for _, p := range all {
+		m.expireJobs(p.to, p.drafts)
 	}
 	for _, p := range all {
 		if o := m.faults(p.to, p.drafts); !o.accepted() {

@@ -173,23 +173,46 @@ func (m *Model) releaseSuccessor(q *queue, first *message) {
 	}
 }
 
-// expireJobs runs the timers of unique jobs, before the commands of an entry.
-func (m *Model) expireJobs() {
-	for _, q := range m.queueList() {
-		if q.options.rules.Unique {
-			m.runQueueTimers(q, false, m.clock.SteadyMillis)
-			m.runQueueTimers(q, true, m.clock.WallMillis)
+// expireJobs ends the expired jobs that have the IDs of new messages.
+func (m *Model) expireJobs(to target, drafts []Draft) {
+	for _, d := range drafts {
+		switch {
+		case m.fault(to, d) != api.CodeOK:
+		case to.routed:
+			for _, q := range m.allDestinations(d) {
+				m.expireJob(q, d)
+			}
+		case to.topic != nil:
+			for _, q := range m.subscriptions(to.topic) {
+				if matches(q.subscription.options.Filter, d.Subject) {
+					m.expireJob(q, d)
+				}
+			}
+		default:
+			m.expireJob(to.queue, d)
 		}
 	}
 }
 
+// expireJob ends the newest message with the ID of a draft, if its TTL has begun and ended.
+func (m *Model) expireJob(q *queue, d Draft) {
+	switch msg := q.job(d); {
+	case msg == nil, msg.status == leased, msg.expires == 0, msg.expires > m.clock.SteadyMillis:
+	case msg.status == scheduled && !msg.delayed, msg.successor && !msg.request:
+	default:
+		m.expire(q, msg)
+	}
+}
+
 // checkMovedID returns why a stored message cannot enter a queue.
-func (q *queue) checkMovedID(msg *message, x *command.Amend) api.Verdict {
-	switch {
-	case !q.options.rules.Unique:
-	case len(x.DedupIDs) == 0:
+func (m *Model) checkMovedID(q *queue, msg *message, x *command.Amend) api.Verdict {
+	if !q.options.rules.Unique {
+		return api.Verdict{}
+	}
+	if len(x.DedupIDs) == 0 {
 		return api.Verdict{Code: api.CodeBusy, Cause: api.CauseLag}
-	case q.job(msg.draft) != nil:
+	}
+	if m.expireJob(q, msg.draft); q.job(msg.draft) != nil {
 		return api.Verdict{Code: api.CodeConflict, Cause: api.CauseIDTaken}
 	}
 	return api.Verdict{}

@@ -25,6 +25,9 @@ type Job struct {
 	Successor uint64 // runs after First; 0: there is none
 }
 
+// Newest returns the sequence number of the job's last message, or 0 if it has none.
+func (j Job) Newest() uint64 { return max(j.First, j.Successor) }
+
 // Index has the jobs of a queue. A nil index is empty, and can only be read.
 type Index struct {
 	// Replaced counts the messages that newer ones have replaced.
