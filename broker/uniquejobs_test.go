@@ -117,12 +117,39 @@ func TestLettersWithTakenIDsHoldUpNoOthersAndCostNoEntries(t *testing.T) {
 
 			_, err := s.near.PurgeQueue(t.Context(), "failed")
 			require.NoError(t, err)
-			time.Sleep(refusedWait)
+			time.Sleep(rereadWait)
 			require.Equal(t, []string{"0"}, s.contents("failed"))
 			require.False(t, slices.Contains(s.contents("q.dlq"), "0"))
 		})
 	}
 }
 
+func TestLettersWithTakenIDsAreReadLessOftenUntilANewOneComes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const longWait = 40 * time.Second // the letters were read after 31 s, and the next pause is 30 s
+		s := newForwarding(t)
+		s.declare("failed", client.QueueSettings{}, client.QueueOptions{Unique: true})
+		s.job("failed", "a", "there")
+		s.job("q", "a", "blocked")
+		s.reject(1)
+		time.Sleep(longWait)
+		s.job("q", "b", "free")
+		s.reject(1)
+		time.Sleep(refusedWait)
+		require.Equal(t, []string{"there", "free"}, s.contents("failed"))
+
+		time.Sleep(longWait)
+		_, err := s.near.PurgeQueue(t.Context(), "failed")
+		require.NoError(t, err)
+		time.Sleep(refusedWait)
+		require.Empty(t, s.contents("failed"))
+		time.Sleep(rereadWait)
+		require.Equal(t, []string{"blocked"}, s.contents("failed"))
+	})
+}
+
 // refusedWait is longer than the pause of the forwarder after letters that it could not move.
 const refusedWait = 2 * time.Second
+
+// rereadWait is longer than its longest pause after letters whose IDs were taken.
+const rereadWait = 31 * time.Second

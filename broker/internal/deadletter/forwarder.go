@@ -82,6 +82,7 @@ type Forwarder struct {
 type queue struct {
 	cursor    fsm.LetterCursor // for a target
 	taken     uint64           // letters since the cursor's beginning whose IDs are taken in the target
+	reread    reread           // of such letters
 	pace      pace             // for an exchange
 	notBefore time.Time
 }
@@ -221,6 +222,9 @@ func (f *Forwarder) begin(id uint64) (m move, ok bool) {
 	}
 	if !ok {
 		delete(f.queues, id)
+		return m, false
+	}
+	if q.reread.waits(m.Letters) {
 		return m, false
 	}
 	f.queues[id], q.cursor, m.queueID = q, m.Next, id

@@ -12,6 +12,29 @@ import (
 // IDs, so the forwarder reads them, and leaves such letters out. They cost no log entry, and later letters
 // pass them. After each pass over the letters that has left some out, the queue pauses.
 
+// rereadPauseMax is the longest time for which a letter waits after its ID has become free.
+const rereadPauseMax = 30 * time.Second
+
+// reread doubles the pause between passes that move nothing, as long as the number of letters stays the same.
+type reread struct {
+	letters uint64
+	pause   time.Duration
+	at      time.Time
+}
+
+func (r *reread) backOff(letters uint64) {
+	r.pause = min(max(2*r.pause, refusedPause), rereadPauseMax)
+	r.letters, r.at = letters, time.Now().Add(r.pause)
+}
+
+// waits reports whether the pause goes on. Another number of letters ends it, and the next one is short again.
+func (r *reread) waits(letters uint64) bool {
+	if letters != r.letters {
+		*r = reread{}
+	}
+	return time.Now().Before(r.at)
+}
+
 // identify completes a move to a target with unique jobs, and removes the letters that it would refuse.
 func (f *Forwarder) identify(m *move, x *command.Amend) {
 	q := f.queues[m.queueID]
@@ -36,5 +59,6 @@ func (f *Forwarder) identify(m *move, x *command.Amend) {
 		f.Changed([]uint64{m.queueID})
 	default:
 		q.notBefore = time.Now().Add(refusedPause)
+		q.reread.backOff(m.Letters)
 	}
 }
