@@ -25,6 +25,9 @@ type Handler func(ctx context.Context, d *Delivery) error
 // order of delivery. The client prefetches messages, and returns those that it has not
 // started when the consumer stops.
 //
+// If QueueSettings.GroupBatch is above 1, a prefetched message also starts after an earlier
+// one of its group has failed. ConsumeBatches returns it to the queue instead.
+//
 // The consumer continues after a lost connection or a change of leader. If the session
 // expires, the client attaches the consumer to the new session. The leases of the old
 // session are lost, so their messages are delivered again.
