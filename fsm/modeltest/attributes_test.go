@@ -86,6 +86,7 @@ func (g *generator) attribute(t *rapid.T, d *Draft) {
 	}
 	if g.jobs && percent(t, "job") < 75 {
 		d.DedupID = choose(t, "dedup id", "d0", "d0", "d1", "d2")
+		d.TTL = uint64(choose(t, "ttl of a job", 0, 0, 0, 40, 300))
 	}
 	d.Subject = choose(t, "subject", "", "", "a", "a.b", "a.b.c", "b", "b.c")
 	if percent(t, "subject") < 2 {
