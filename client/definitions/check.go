@@ -25,25 +25,17 @@ func check(m *mistakes, d *Document) {
 		m.atLine(0, "%v", err)
 		c.prefix = ""
 	}
-	for i := range d.Shards {
-		c.shard(&d.Shards[i])
-	}
-	for i := range d.Topics {
-		t := &d.Topics[i]
-		c.named(t.subject(), kindQueue, t.Name)
-		c.settings(t.subject(), t.queueSettings())
-	}
-	for i := range d.Queues {
-		c.queue(&d.Queues[i])
-	}
-	for i := range d.Exchanges {
-		c.exchange(&d.Exchanges[i])
-	}
-	for i := range d.Bindings {
-		c.binding(&d.Bindings[i])
-	}
-	for i := range d.Schedules {
-		c.schedule(&d.Schedules[i])
+	checkEach(m, d.Shards, c.shard)
+	checkEach(m, d.Topics, c.topic)
+	checkEach(m, d.Queues, c.queue)
+	checkEach(m, d.Exchanges, c.exchange)
+	checkEach(m, d.Bindings, c.binding)
+	checkEach(m, d.Schedules, c.schedule)
+}
+
+func checkEach[T any](m *mistakes, all []T, check func(*T)) {
+	for i := 0; i < len(all) && !m.enough(); i++ {
+		check(&all[i])
 	}
 }
 
@@ -71,6 +63,8 @@ type checker struct {
 	*mistakes
 	prefix string
 	seen   map[string]subject // by name space and name
+
+	shards, assigned int // the counts and the names of the shards so far
 }
 
 // once refuses a second definition with a name in a name space.
@@ -115,8 +109,14 @@ func (c *checker) shard(x *Shard) {
 	if !slices.Contains([]int{0, 1, 3, 5}, x.Replicas) {
 		c.add(s, "replicas", "want 1, 3 or 5")
 	}
+	// A member of a family counts twice here if it has an entry too. The plan checks the exact number.
 	if x.Count < 0 || x.Count >= api.MaxShards {
 		c.add(s, "count", "a cluster has at most %d shards, including main", api.MaxShards)
+	} else if c.shards += max(x.Count, 1); c.shards > 2*api.MaxShards {
+		c.add(s, "", "a cluster has at most %d shards, including main", api.MaxShards)
+	}
+	if c.assigned += len(x.Names); c.assigned > api.MaxAssignments && len(x.Names) > 0 {
+		c.add(s, "names", "a cluster has at most %d assigned names and prefixes", api.MaxAssignments)
 	}
 	if x.Count > 1 && len(x.Users) > 0 {
 		c.add(s, "users", "a user is assigned to one shard: give %s-0 an entry with the users", x.Name)
@@ -136,6 +136,11 @@ func (c *checker) assignedOnce(s subject, key, name string) {
 		c.add(s, key, "%s is also assigned to %v in line %d", printable(name), first, first.lineOf(key))
 	}
 	c.seen[key+" "+name] = s
+}
+
+func (c *checker) topic(t *Topic) {
+	c.named(t.subject(), kindQueue, t.Name)
+	c.settings(t.subject(), t.queueSettings())
 }
 
 func (c *checker) queue(q *Queue) {

@@ -46,8 +46,10 @@ func exported[T any, P definition[T]](d *Document, have map[string]*existing[T])
 			if all = append(all, x.def); x.paused {
 				d.Notes = append(d.Notes, fmt.Sprintf("%v is paused, which the file does not say", s))
 			}
-			if x.stopped != "" {
-				d.Notes = append(d.Notes, about(s, "", x.stopped))
+			for _, why := range []string{x.stopped, x.stoppedTarget} {
+				if why != "" {
+					d.Notes = append(d.Notes, about(s, "", why))
+				}
 			}
 		}
 	}

@@ -27,6 +27,9 @@ const (
 	keyTenants    = "tenants"
 )
 
+// targetKeys say where dead letters go.
+var targetKeys = []string{keyTarget, keyExchange, keyRoutingKey}
+
 var sections = []field[Document]{
 	prefixField(),
 	section(kindShard, shardFields, func(d *Document) *[]Shard { return &d.Shards }),

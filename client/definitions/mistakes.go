@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	maxMistakes     = 100 // that an Error lists
-	maxMistakeBytes = 600 // of a text, which may quote a value of any length
+	maxMistakes     = 100  // that an Error lists
+	maxFound        = 1000 // after which the search ends, because aliases can repeat a mistake a million times
+	maxMistakeBytes = 600  // of a text, which may quote a value of any length
 )
 
 // Mistake is a reason why a document cannot be applied.
@@ -27,7 +28,7 @@ type Mistake struct {
 type Error struct {
 	File     string    `json:"file"`
 	Mistakes []Mistake `json:"mistakes"`       // the first 100, ordered by line
-	More     int       `json:"more,omitempty"` // the number of further ones
+	More     int       `json:"more,omitempty"` // the number of further ones that were found
 
 	cause error
 }
@@ -61,14 +62,21 @@ func located(file string, line int, text string) string {
 
 // mistakes collects the mistakes of a document.
 type mistakes struct {
-	all  []Mistake
-	more int
+	all   []Mistake
+	more  int
+	found int // also the repeated ones and the consequences
 	// unread has the lines that could not be read. Further mistakes in them would only be consequences.
 	unread map[int]bool
 }
 
+// enough reports whether the search for mistakes has ended.
+func (m *mistakes) enough() bool { return m.found >= maxFound }
+
 func (m *mistakes) atLine(line int, format string, args ...any) {
-	if len(m.all) == maxMistakes {
+	if m.enough() {
+		return
+	}
+	if m.found++; len(m.all) == maxMistakes {
 		m.more++
 		return
 	}
@@ -81,6 +89,8 @@ func (m *mistakes) atLine(line int, format string, args ...any) {
 func (m *mistakes) add(s subject, key, format string, args ...any) {
 	if line := s.lineOf(key); !m.unread[line] {
 		m.atLine(line, "%s", about(s, key, fmt.Sprintf(format, args...)))
+	} else {
+		m.found++
 	}
 }
 

@@ -25,6 +25,7 @@ const (
 	phaseExchanges                 // so these come afterwards
 	phaseUpdates                   // and so do dead-letter targets of memory queues
 	phaseRoutes                    // bindings and schedules need both ends
+	phaseRouted                    // updates of queues with a dead-letter exchange, which deletes letters until it has its bindings
 	phasePruneRoutes               // nothing is deleted before all else is done
 	phasePruneQueues               // no binding or schedule fills them any more
 	phasePruneSources              // topics and exchanges, which are unused now

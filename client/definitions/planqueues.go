@@ -4,8 +4,10 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/duration"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -89,7 +91,7 @@ func checkReferences(p *plan, q *Queue) {
 	case target != "" && p.queues[target] == nil:
 		p.note(s, keyTarget, waits, p.missing(kindQueue, target, p.have.queues[target] != nil))
 	case route != nil && route.Exchange != "" && p.exchange(route.Exchange) == nil:
-		p.note(s, keyExchange, "%s", p.missingExchange(route.Exchange))
+		p.note(s, keyExchange, "%s; dead letters are deleted until it exists", p.missingExchange(route.Exchange))
 	}
 }
 
@@ -132,7 +134,7 @@ func checkOptions(p *plan, q *Queue, differences []difference) {
 	if route := q.Options.DeadLetterRoute; route != nil {
 		key, target = keyExchange, route.Exchange
 	}
-	if target != "" && hasKey(differences, keyTarget, keyExchange, keyRoutingKey) {
+	if target != "" && hasKey(differences, targetKeys...) {
 		p.together(s, key, q.Name, target)
 		p.needsRights(s, q.Name, access.Consume)
 		p.needsRights(s, target, access.Publish)
@@ -143,6 +145,9 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 	q := *want
 	q.Options.Labels = withDoorLabels(q.Options.Labels, have.def.Options.Labels)
 	s, differences := q.subject(), compare(q.fields(), &have.def, &q)
+	if !hasKey(differences, targetKeys...) {
+		p.noteStopped(s, have.stoppedTarget)
+	}
 	if len(differences) == 0 {
 		return
 	}
@@ -155,7 +160,11 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 		}
 	}
 	warnOfLosses(p, have, &q, differences)
-	t := p.change(phaseUpdates, Update, s, differences)
+	when := phaseUpdates
+	if q.Options.DeadLetterRoute != nil {
+		when = phaseRouted
+	}
+	t := p.change(when, Update, s, differences)
 	if have.def.Settings.Fair && !q.Settings.Fair {
 		changeWeights(p, t, have.def.Tenants, &q)
 	}
@@ -173,14 +182,57 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 
 // warnOfLosses adds a note for each update that deletes what a queue has, without prune or force.
 func warnOfLosses(p *plan, have *existing[Queue], q *Queue, differences []difference) {
+	const unrouted = "the exchange permanently deletes those that it routes to no queue"
+	s, o, letters := q.subject(), &q.Options, api.Count(have.deadLetters, "dead letter")
+	switch ttl, old := letterTTL(o), letterTTL(&have.def.Options); {
+	case have.deadLetters == 0:
+	case ttl > 0 && (old == 0 || ttl < old):
+		p.note(s, "dlq-ttl", "it has %s, and those older than %s are deleted permanently at once", letters, duration.Format(ttl))
+	case o.DeadLetterRoute != nil && hasKey(differences, targetKeys...):
+		p.note(s, keyExchange, "it has %s, and %s", letters, unrouted)
+	}
+	const above = "it has %s, and the oldest ones above the limit %s"
+	switch limit := exceededLimit(have, q); {
+	case limit == "" || !hasKey(differences, slices.Concat(targetKeys, []string{limit, "refuse-when-full", "overflow", "drop-dead-letters"})...):
+	case o.DeadLetterRoute != nil:
+		p.note(s, limit, above, api.Count(have.holds, "message"), "become dead letters, and "+unrouted)
+	case o.DropDeadLetters && o.DeadLetterTarget == "":
+		p.note(s, limit, above, api.Count(have.holds, "message"), "are deleted permanently")
+	}
 	for _, d := range differences {
-		switch ttl, old := q.Options.DeadLetterTTL, have.def.Options.DeadLetterTTL; {
-		case d.key == "dlq-ttl" && have.deadLetters > 0 && ttl > 0 && (old == 0 || ttl < old):
-			p.note(q.subject(), d.key, "it has %s, and those older than %s are deleted permanently at once", api.Count(have.deadLetters, "dead letter"), d.To)
-		case have.holds+have.deadLetters > 0 && (d.key == "auto-delete" && q.Options.AutoDelete || d.key == "expires-after" && q.Options.ExpiresAfter > 0):
-			p.note(q.subject(), d.key, "it has %s, which are lost when the queue deletes itself", contentOf(have))
+		if have.holds+have.deadLetters > 0 && (d.key == "auto-delete" && o.AutoDelete || d.key == "expires-after" && o.ExpiresAfter > 0) {
+			p.note(s, d.key, "it has %s, which are lost when the queue deletes itself", contentOf(have))
 		}
 	}
+}
+
+// letterTTL returns after how long dead letters expire, or 0. They do not while they have a target or exchange.
+func letterTTL(o *client.QueueOptions) time.Duration {
+	if forwards(o) {
+		return 0
+	}
+	return o.DeadLetterTTL
+}
+
+func forwards(o *client.QueueOptions) bool {
+	return o.DeadLetterTarget != "" || o.DeadLetterRoute != nil
+}
+
+// exceededLimit returns the key of a limit of q that pushes existing messages out, or "". It counts all
+// messages as ready, because they become so.
+func exceededLimit(have *existing[Queue], q *Queue) string {
+	rules, s := q.Options.Rules(), &q.Settings
+	switch drops := s.Overflow == client.OverflowDropOldest; {
+	case !rules.RefuseWhenFull && !rules.MaxReady.Allows(have.holds):
+		return "max-ready"
+	case !rules.RefuseWhenFull && !rules.MaxReadyBytes.Allows(have.bytes):
+		return "max-ready-bytes"
+	case drops && s.MaxMessages > 0 && have.holds > s.MaxMessages:
+		return "max-messages"
+	case drops && s.MaxBytes > 0 && have.bytes > s.MaxBytes:
+		return "max-bytes"
+	}
+	return ""
 }
 
 func contentOf(q *existing[Queue]) string {
@@ -196,7 +248,7 @@ func changeOptions(p *plan, t *task, oldLabels map[string]string, q *Queue, diff
 		}
 	}
 	switch {
-	case !hasKey(differences, keyTarget, keyExchange, keyRoutingKey):
+	case !hasKey(differences, targetKeys...):
 	case q.Options.DeadLetterRoute != nil:
 		given.Set.DeadLetterRoute = q.Options.DeadLetterRoute
 	default:

@@ -77,6 +77,9 @@ func readList[T any, P definition[T]](r *reader, kind string, all *[]T, fields [
 		*all = []T{}
 	}
 	for _, item := range n.Content {
+		if r.enough() {
+			return
+		}
 		if r.path = kind + ": "; item.Kind != yaml.MappingNode {
 			r.failf(item.Line, "want `- %s: ...`, with further keys below it", fields[0].key)
 			continue
@@ -112,6 +115,9 @@ func isComplete[T any](r *reader, x *T, fields []field[T], at Position) bool {
 func readFields[T any](r *reader, kind string, x *T, fields []field[T], entries []entry) map[string]int {
 	lines, path := map[string]int{}, r.path
 	for _, e := range entries {
+		if r.enough() {
+			break
+		}
 		i := slices.IndexFunc(fields, func(f field[T]) bool { return f.key == e.key })
 		if i < 0 {
 			r.atLine(e.line, "%sunknown key %.64q: %s", path, e.key, adviseKey(kind, e.key, keysOf(fields)))

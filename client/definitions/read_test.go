@@ -108,6 +108,15 @@ func aliasBomb() string {
 	return text
 }
 
+// numbered repeats a format with the numbers below n.
+func numbered(format string, n int) string {
+	var b strings.Builder
+	for i := range n {
+		fmt.Fprintf(&b, format, i)
+	}
+	return b.String()
+}
+
 var wrongFiles = []struct{ text, want string }{
 	{"queus: []", `:1: unknown key "queus": did you mean queues?`},
 	{"queues:\n- name: a\n  laese: 5s", `:3: queue a: unknown key "laese": did you mean lease?`},
@@ -155,6 +164,8 @@ var wrongFiles = []struct{ text, want string }{
 	{"schedules:\n- {name: n, to: q, every: 1m,\n   body: " + strings.Repeat("x", 70000) + "}", `:3: schedule n to q: body: with its headers it has more than 65536 bytes`},
 	{"shards:\n- {name: a, replicas: 2}", `:2: shard a: replicas: want 1, 3 or 5`},
 	{"shards:\n- {name: a, names: [x]}\n- {name: b, names: [x]}", `:3: shard b: names: x is also assigned to shard a in line 2`},
+	{"shards:\n- {name: a, count: 60}\n- {name: b, count: 60}\n- {name: c, count: 60}", `:4: shard c: a cluster has at most 64 shards`},
+	{"shards:\n- name: a\n  names: [" + numbered("n%d, ", 4097) + "]", `:3: shard a: names: a cluster has at most 4096`},
 	{"prefix: a.\nqueues: [{name: b}]", `:2: queue b: name: it does not begin with the prefix "a."`},
 	{"prefix: ''\nqueues: []", `:1: prefix: it is empty`},
 	{"queues:\n- name: a\n<<<<<<< HEAD\n  ttl: 1h\n=======\n>>>>>>> other\n", `:3: invalid YAML: the line begins a merge conflict`},
@@ -204,6 +215,21 @@ func TestAllMistakesAreListedInOrderUpToABound(t *testing.T) {
 	assert.Equal(t, 200+200+199-maxMistakes, e.More)
 	_, err = Read("f", make([]byte, MaxBytes+1))
 	assert.ErrorContains(t, err, "larger than 32MiB")
+}
+
+// Aliases repeat a mistake a million times in a small file, and to explain each would take minutes.
+func TestTheSearchForMistakesEnds(t *testing.T) {
+	const last = "{name: last one}"
+	for _, text := range []string{
+		"x-a: &a {name: a, laese: 1s}\nqueues: [" + strings.Repeat("*a, ", maxFound) + last + "]",
+		"x-a: &a {name: a}\nqueues: [" + strings.Repeat("*a, ", maxFound+1) + last + "]",
+	} {
+		_, err := Read("f", []byte(text))
+		require.ErrorIs(t, err, client.ErrInvalid)
+		assert.NotContains(t, err.Error(), "last one")
+	}
+	_, err := Read("f", []byte("queues: [{"+numbered("k%d: 1, ", 2*maxFound)+"}]"))
+	assert.ErrorContains(t, err, fmt.Sprintf("and %d more", maxFound-maxMistakes))
 }
 
 func TestPruneNeedsAFileThatSaysSomething(t *testing.T) {

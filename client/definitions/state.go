@@ -52,9 +52,12 @@ type existing[T any] struct {
 	paused   bool
 	stopped  string // why it does nothing for lack of a right, with the way out; "" if it works
 	// holds is the number of messages of a queue, subscriptions of a topic or bindings from an exchange.
-	holds       uint64
-	deadLetters uint64
-	consumed    bool // a queue has a consumer, or had a take in the last minute
+	holds uint64
+
+	// Of a queue:
+	bytes, deadLetters uint64
+	consumed           bool   // it has a consumer, or had a take in the last minute
+	stoppedTarget      string // like stopped, while dead letters wait for a right of their target's owner
 }
 
 // ownerLacksRight returns the text for existing.stopped. adopt is the action that gives it a new owner.
@@ -160,7 +163,7 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 			continue
 		}
 		q := &existing[Queue]{def: queueOf(&i), standing: s.standingOf(i.Name), paused: i.Paused, holds: messages[i.Name], deadLetters: messages[i.DeadLetter]}
-		q.consumed = i.Consumers > 0 || i.Polled
+		q.bytes, q.consumed = i.Bytes, i.Consumers > 0 || i.Polled
 		if i.Stopped {
 			q.stopped = ownerLacksRight("it", i.Owner, "subscribe again")
 		}
@@ -183,11 +186,25 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 		if err == nil && q.Settings.Fair {
 			q.Tenants, err = weightsOf(ctx, conn, q.Name)
 		}
+		if err == nil && detailed[i].deadLetters > 0 && forwards(&q.Options) && s.user.May(access.Look, q.Name) {
+			detailed[i].stoppedTarget, err = deniedTarget(ctx, conn, q.Name)
+		}
 		if err != nil || declaration.IsTemporary(q.Name, q.Options) {
 			detailed[i].standing = leftAlone
 		}
 		return err
 	})
+}
+
+// deniedTarget returns the text for existing.stoppedTarget. Only the explanation of a queue has it.
+func deniedTarget(ctx context.Context, conn *client.Conn, queue string) (string, error) {
+	e, err := conn.Explain(ctx, queue)
+	for _, r := range e.Reasons {
+		if r.Kind == api.ExplainTargetDenied {
+			return r.Text, nil
+		}
+	}
+	return "", err
 }
 
 func queueOf(i *client.QueueInfo) Queue {

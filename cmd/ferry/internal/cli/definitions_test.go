@@ -330,27 +330,65 @@ func TestPruneSparesAnEmptyQueueThatIsConsumed(t *testing.T) {
 		s.want(ExitOK, "apply - --prune --force", "queues: []"))
 }
 
+// reject gives a queue a dead letter.
+func (s site) reject(queue string) {
+	s.Helper()
+	s.want(ExitOK, "publish "+queue+" dead")
+	taken, err := s.node.Conn.Take(s.Context(), queue, client.TakeOptions{})
+	require.NoError(s, err)
+	s.must(errorOf(s.node.Conn.Settle(s.Context(), taken[0].Handle.Reject("no"))))
+}
+
 func TestApplyWarnsOfUpdatesThatDeleteMessages(t *testing.T) {
 	s := newSite(t)
-	s.want(ExitOK, "apply -", "queues: [{name: q, dlq-ttl: 7d}, {name: empty}]")
-	s.want(ExitOK, "publish q dead")
-	taken, err := s.node.Conn.Take(t.Context(), "q", client.TakeOptions{})
-	require.NoError(t, err)
-	s.must(errorOf(s.node.Conn.Settle(t.Context(), taken[0].Handle.Reject("no"))))
+	s.want(ExitOK, "apply -", "queues: [{name: q, dlq-ttl: 7d}, {name: empty}, {name: held, dlq-ttl: 1h, dead-letter-to: gone}, {name: two}]")
+	s.reject("q")
+	s.reject("held")
+	s.want(ExitOK, "publish two --lines", "first\nsecond\n")
+	const drops, above = "name: two, drop-dead-letters: true, ", "it has 2 messages, and the oldest ones above the limit "
 	for keys, warning := range map[string]string{
-		"name: q, dlq-ttl: 1h":           "stdin:1: queue q: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted permanently at once",
-		"name: q, expires-after: 1d":     "stdin:1: queue q: expires-after: it has 0 messages and 1 dead letter, which are lost",
-		"name: q, auto-delete: true":     "stdin:1: queue q: auto-delete: it has 0 messages and 1 dead letter, which are lost",
-		"name: q, dlq-ttl: 8d":           "",
-		"name: q":                        "",
-		"name: empty, dlq-ttl: 1h":       "",
-		"name: empty, expires-after: 1d": "",
+		"name: q, dlq-ttl: 1h":                              "stdin:1: queue q: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted permanently at once",
+		"name: held, dlq-ttl: 1h":                           "queue held: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted",
+		"name: q, expires-after: 1d":                        "stdin:1: queue q: expires-after: it has 0 messages and 1 dead letter, which are lost",
+		"name: q, auto-delete: true":                        "stdin:1: queue q: auto-delete: it has 0 messages and 1 dead letter, which are lost",
+		"name: q, dead-letter-exchange: amq.direct":         "dead-letter-exchange: it has 1 dead letter, and the exchange permanently deletes those",
+		"name: empty, dead-letter-exchange: typo":           "the exchange typo is neither in the file nor in the cluster; dead letters are deleted",
+		drops + "max-ready: 1":                              "max-ready: " + above + "are deleted permanently",
+		drops + "max-ready-bytes: 6":                        "max-ready-bytes: " + above + "are deleted permanently",
+		drops + "max-messages: 1, overflow: drop-oldest":    "max-messages: " + above + "are deleted permanently",
+		drops + "max-bytes: 6, overflow: drop-oldest":       "max-bytes: " + above + "are deleted permanently",
+		`name: two, max-ready: 1, dead-letter-exchange: ""`: above + "become dead letters, and the exchange permanently deletes those",
+		drops + "max-ready: 2":                              "",
+		drops + "max-ready: 1, refuse-when-full: true":      "",
+		drops + "max-ready: 1, dead-letter-to: empty":       "",
+		drops + "max-messages: 1":                           "",
+		"name: two, max-ready: 1":                           "",
+		"name: q, dlq-ttl: 1h, dead-letter-to: empty":       "",
+		"name: q, dlq-ttl: 8d":                              "",
+		"name: q":                                           "",
+		"name: empty, dlq-ttl: 1h":                          "",
+		"name: empty, expires-after: 1d":                    "",
 	} {
 		out := s.want(ExitDiffers, "apply - --dry-run", "queues: [{"+keys+"}]")
 		assert.Contains(t, out, warning)
-		assert.Equal(t, warning != "", strings.Contains(out, "Note: "), out)
+		assert.Equal(t, warning != "", strings.Contains(out, "Note: "), "%s:\n%s", keys, out)
 		assert.NotContains(t, out, "0s")
 	}
+}
+
+func TestDeadLettersGoToANewExchangeOnlyWhenItHasItsBindings(t *testing.T) {
+	s := newSite(t)
+	s.want(ExitOK, "apply -", "queues: [{name: q}]")
+	s.reject("q")
+	out := s.want(ExitOK, "apply -", `
+queues: [{name: q, dead-letter-exchange: x}, {name: kept}]
+exchanges: [{name: x, type: fanout}]
+bindings: [{source: x, destination: kept}]`)
+	assert.Contains(t, out, "+ binding x to kept\n~ queue q\n")
+	require.Eventually(t, func() bool {
+		kept, err := s.node.Conn.Queue(t.Context(), "kept")
+		return err == nil && kept.Ready == 1
+	}, 30*time.Second, 20*time.Millisecond, "the dead letter is lost")
 }
 
 func TestPruneKeepsAMessageThatArrivesAfterThePlan(t *testing.T) {
@@ -433,7 +471,7 @@ bindings: [{source: shop.x, destination: billing.a}, {source: shop.x, destinatio
 
 func TestApplyAndExportNameWhatHasStoppedWithItsOwner(t *testing.T) {
 	const file = `
-queues: [{name: q}]
+queues: [{name: q}, {name: moved, dead-letter-to: q}, {name: routed, dead-letter-exchange: y}]
 topics: [{name: t}]
 subscriptions: [{name: s, topic: t}]
 exchanges: [{name: x, alternate: y}, {name: y}]
@@ -445,12 +483,20 @@ schedules: [{name: n, to: q, every: 1h}]`
 	assert.NotContains(t, admin.want(ExitOK, "apply -", file), "stopped")
 
 	admin.want(ExitOK, "user remove deploy --force")
+	admin.reject("moved")
+	admin.reject("routed")
 	for _, line := range []string{"apply -", "apply - --dry-run", "export"} {
 		out := admin.want(ExitOK, line, file)
 		for _, what := range []string{"subscription s: it", "exchange x: its alternate", "binding x to q: it", "schedule n to q: it"} {
 			assert.Contains(t, out, what+" is stopped, because its owner deploy lacks a right", line)
 		}
+		for _, queue := range []string{"moved", "routed"} {
+			assert.Regexp(t, "queue "+queue+": .*the user deploy, who set .*lacks a right", out, line)
+		}
 	}
+	blind := admin.as(access.User{Name: "blind", Manage: all}) // cannot ask why letters wait
+	assert.Contains(t, blind.want(ExitOK, "export"), "name: moved")
+	assert.NotContains(t, admin.want(ExitDiffers, "apply - --dry-run", "queues: [{name: moved, dead-letter-to: routed}]"), "lacks a right")
 	changed := strings.Replace(file, "1h", "2h", 1) // which makes the administrator its owner
 	assert.NotContains(t, admin.want(ExitOK, "apply -", changed), "schedule n to q: it is stopped")
 	assert.NotContains(t, admin.want(ExitOK, "export"), "schedule n to q: it is stopped")
