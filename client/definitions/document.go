@@ -11,6 +11,9 @@ type Document struct {
 	// others. A binding counts by its destination, and a schedule by its target. A document with a
 	// prefix has no shards.
 	Prefix string
+	// SeenBy is the user who has exported the document, unless that was an administrator. The document
+	// lacks what this user may not see, so Apply refuses to prune for any other user.
+	SeenBy string
 
 	Shards    []Shard
 	Queues    []Queue // and subscriptions

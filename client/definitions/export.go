@@ -26,6 +26,9 @@ func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document,
 		return nil, err
 	}
 	d := &Document{Prefix: o.Prefix}
+	if !s.user.Admin {
+		d.SeenBy = s.user.Name
+	}
 	if o.Prefix == "" && !s.user.Admin {
 		d.Notes = append(d.Notes, fmt.Sprintf("user %s is no administrator: the shards are left out, and so is each name without a right", s.user.Name))
 	}
@@ -41,7 +44,7 @@ func exported[T any, P definition[T]](d *Document, have map[string]*existing[T])
 		x := have[name]
 		switch s := P(&x.def).subject(); x.standing {
 		case partlyShown:
-			d.Notes = append(d.Notes, fmt.Sprintf("%v is left out: %s. An administrator who prunes with this file would permanently delete it", s, hiddenPart(s)))
+			d.Notes = append(d.Notes, fmt.Sprintf("%v is left out: %s", s, hiddenPart(s)))
 		case managed:
 			if all = append(all, x.def); x.paused {
 				d.Notes = append(d.Notes, fmt.Sprintf("%v is paused, which the file does not say", s))

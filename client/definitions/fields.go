@@ -19,6 +19,7 @@ import (
 // The keys that rules refer to.
 const (
 	keyPrefix     = "prefix"
+	keySeenBy     = "seen-by"
 	keyDurability = "durability"
 	keyTarget     = "dead-letter-to"
 	keyExchange   = "dead-letter-exchange"
@@ -32,6 +33,7 @@ var targetKeys = []string{keyTarget, keyExchange, keyRoutingKey}
 
 var sections = []field[Document]{
 	prefixField(),
+	textField(keySeenBy, func(d *Document) *string { return &d.SeenBy }),
 	section(kindShard, shardFields, func(d *Document) *[]Shard { return &d.Shards }),
 	section(kindQueue, queueFields, func(d *Document) *[]Queue { return &d.Queues }),
 	section(kindTopic, topicFields, func(d *Document) *[]Topic { return &d.Topics }),

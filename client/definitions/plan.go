@@ -61,6 +61,12 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 	if err != nil {
 		return nil, err
 	}
+	if o.Prune && d.SeenBy != "" && d.SeenBy != have.user.Name {
+		var m mistakes
+		m.atLine(0, "the file has only what user %s may see, and prune would permanently delete the rest: "+
+			"apply it as that user, or remove its key %s and look at a dry run", printable(d.SeenBy), keySeenBy)
+		return nil, m.err(d.File, client.ErrConflict)
+	}
 	if err := have.loadKeptWeights(ctx, conn, d.Queues); err != nil {
 		return nil, err
 	}

@@ -174,7 +174,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 		}
 	}
 	const message = ".Schedules.Schedule.Message."
-	assert.ElementsMatch(t, []string{".Prefix", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
+	assert.ElementsMatch(t, []string{".Prefix", ".SeenBy", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
 		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin"}, unused, "a field of the client is not in the file")
 
 	assert.Contains(t, to.want(ExitRefused, "apply -", file), "the cluster has no user legacy")
@@ -455,11 +455,19 @@ bindings: [{source: shop.x, destination: billing.a}, {source: shop.x, destinatio
 	own := []string{"billing.>"}
 	team := admin.as(access.User{Name: "billing", Manage: own, Publish: own, Consume: []string{"billing.>", "shop.>"}})
 	out := team.want(ExitOK, "export")
-	assert.Regexp(t, "Note: queue billing.b is left out: the user has no right on a name in it.* would permanently delete it", out)
+	assert.Regexp(t, "Note: queue billing.b is left out: the user has no right on a name in it\n", out)
 	assert.NotRegexp(t, "secret|hidden|far", out)
 	team.refuses("", "queues: [{name: billing.c}, {name: shop.c}, {name: billing.b}]\nshards: [{name: near}]",
 		"queue shop.c: user billing lacks the right manage on shop.c", "queue billing.b: it cannot be compared", "shard near: user billing lacks the right admin")
 	team.want(ExitDiffers, "apply - --dry-run", "queues: [{name: shop.c}]")
+
+	seen := team.export()
+	assert.Contains(t, team.want(ExitOK, "apply - --prune", seen), "The cluster matches the file.")
+	assert.Contains(t, admin.want(ExitOK, "apply -", seen), "The cluster matches the file.")
+	for _, flags := range []string{"--prune", "--prune --force", "--prune --dry-run"} {
+		admin.refuses(flags, seen, "stdin: the file has only what user billing may see")
+	}
+	assert.Contains(t, admin.want(ExitDiffers, "apply - --prune --dry-run", strings.TrimPrefix(seen, "seen-by: billing\n")), "- queue secret\n")
 
 	file := admin.want(ExitOK, "export --prefix billing.")
 	assert.Regexp(t, `^prefix: billing.\n(?s:.*)source: shop.x\n    destination: billing.a\n$`, file)
