@@ -73,7 +73,7 @@ func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.Qu
 		return mergePages(ctx, qs, x, &all, func(l *transport.ExchangeList) {
 			all.Exchanges, all.More = mergeByName(all.Exchanges, l.Exchanges, all.More || l.More, exchangePage(x.Limit), func(i *api.ExchangeInfo) string { return i.Name })
 		})
-	case transport.QuerySchedules, transport.QuerySchedulesNamed:
+	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
 		var all transport.ScheduleList
 		return mergePages(ctx, qs, x, &all, func(l *transport.ScheduleList) { all = mergeSchedules(all, *l, x.Limit) })
 	case transport.QueryTopics:

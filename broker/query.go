@@ -177,7 +177,8 @@ var queryScopes = map[string]scope{
 	transport.QueryConsumers: ofEither,
 	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName,
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
-	transport.QuerySchedules: ofEither, transport.QuerySchedulesNamed: ofAll, transport.QuerySchedule: ofName,
+	transport.QuerySchedules: ofEither, transport.QuerySchedule: ofName,
+	transport.QuerySchedulesNamed: ofAll, transport.QuerySchedulesLate: ofAll,
 }
 
 // nameOf returns the queue or topic of a query.
@@ -186,7 +187,7 @@ func nameOf(q *transport.Query) string {
 	case transport.QueryBrowse:
 		queue, _ := browseTarget(q)
 		return queue
-	case transport.QuerySchedulesNamed:
+	case transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
 		return ""
 	}
 	return q.Name
@@ -279,7 +280,7 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 			return transport.QueryReply{}, err
 		}
 	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges,
-		transport.QuerySchedules, transport.QuerySchedulesNamed:
+		transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
 		if x.merged {
 			return qs.mergedList(ctx, x)
 		}

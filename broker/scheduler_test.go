@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -60,6 +61,43 @@ func TestAnAlarmHoldsBackTheMessagesOfSchedules(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		info := s.ticking()
 		require.Equal(t, []uint64{1, 2}, []uint64{info.Sent, info.Missed})
+	})
+}
+
+func TestASearchForFailingSchedulesReadsNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTicking(t, client.QueueSettings{MaxMessages: 1})
+		for _, x := range []client.Schedule{{Name: "daily", Every: 24 * time.Hour}, {Name: "paused", Every: time.Second, Paused: true}} {
+			x.Target = "q"
+			_, err := s.far.Schedules().Create(t.Context(), x)
+			require.NoError(t, err)
+		}
+		expect := func(want ...string) {
+			t.Helper()
+			for _, f := range []client.ScheduleFilter{{Failing: true}, {Failing: true, Target: "q"}, {Failing: true, Name: "tick"}} {
+				var got []string
+				for info, err := range s.far.Schedules().List(t.Context(), f) {
+					require.NoError(t, err)
+					got = append(got, info.Name)
+				}
+				require.Equal(t, want, got, "%+v", f)
+			}
+			var read transport.ScheduleList
+			reply, err := s.a.queries.query(t.Context(), new(s.a.queries.route(transport.Query{Kind: transport.QuerySchedulesLate})))
+			require.NoError(t, err)
+			require.NoError(t, read.Decode(reply.Body))
+			require.Len(t, read.Schedules, len(want))
+		}
+		time.Sleep(time.Second)
+		expect()
+		s.diskFull.Store(true) // only the leader knows this reason
+		time.Sleep(11 * time.Second)
+		expect("tick")
+		s.diskFull.Store(false)
+		time.Sleep(5 * time.Second)
+		expect()
+		time.Sleep(5 * time.Second) // the queue is full
+		expect("tick")
 	})
 }
 

@@ -80,7 +80,11 @@ func scheduleEvent(x *command.Schedule) AuditEvent {
 
 // isScheduleQuery reports whether readSchedules answers a kind of query.
 func isScheduleQuery(kind string) bool {
-	return kind == transport.QuerySchedules || kind == transport.QuerySchedulesNamed || kind == transport.QuerySchedule
+	switch kind {
+	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QuerySchedule:
+		return true
+	}
+	return false
 }
 
 // schedulePage collects a page of schedules. Its limits are a number of schedules, and the bytes of their messages.
@@ -118,9 +122,10 @@ func firstSchedules(l transport.ScheduleList, limit uint32) transport.ScheduleLi
 // readSchedules answers a query about schedules from one replica.
 func readSchedules(g Group, own *scheduler.Scheduler, q *transport.Query) (reply transport.QueryReply, err error) {
 	var list transport.ScheduleList
+	now := g.Now().WallMillis
 	g.View(func(s *fsm.View) {
 		reply.Index = s.Index()
-		list, err = findSchedules(fsm.SchedulesOf(s), q)
+		list, err = findSchedules(fsm.SchedulesOf(s), q, now)
 	})
 	for i := range list.Schedules {
 		list.Schedules[i].Refused = own.Obstacle(&list.Schedules[i])
@@ -129,7 +134,7 @@ func readSchedules(g Group, own *scheduler.Scheduler, q *transport.Query) (reply
 	return reply, err
 }
 
-func findSchedules(all fsm.Schedules, q *transport.Query) (transport.ScheduleList, error) {
+func findSchedules(all fsm.Schedules, q *transport.Query, nowMs int64) (transport.ScheduleList, error) {
 	p := newSchedulePage(q.Limit)
 	ofTarget := q.Kind == transport.QuerySchedule || q.Kind == transport.QuerySchedules && q.Name != ""
 	if ofTarget && !all.HasTarget(q.Name) {
@@ -148,11 +153,12 @@ func findSchedules(all fsm.Schedules, q *transport.Query) (transport.ScheduleLis
 		target, name = q.Name, ""
 	}
 	for x := range all.From(target, name) {
-		if x.Target == target && x.Name == name || q.Kind == transport.QuerySchedulesNamed && x.Name != q.Name {
-			continue
-		}
-		if ofTarget && x.Target != q.Name || !p.add(all.Info(x)) {
-			break
+		switch {
+		case x.Target == target && x.Name == name:
+		case q.Kind == transport.QuerySchedulesNamed && x.Name != q.Name:
+		case q.Kind == transport.QuerySchedulesLate && !isLate(x, nowMs):
+		case ofTarget && x.Target != q.Name, !p.add(all.Info(x)):
+			return p.ScheduleList, nil
 		}
 	}
 	return p.ScheduleList, nil
@@ -172,6 +178,11 @@ func mergeSchedules(a, b transport.ScheduleList, limit uint32) transport.Schedul
 		}
 	}
 	return firstSchedules(all, limit)
+}
+
+// isLate reports whether a schedule may be failing: each that is stopped, or has an obstacle, is late.
+func isLate(x *schedule.Schedule, nowMs int64) bool {
+	return !x.Paused && (x.Stopped || x.Refusal.Text != "" || x.NextMs <= nowMs)
 }
 
 // visibleSchedules is like visibleQuery, for schedules, and adds their upcoming times. Any right on the

@@ -63,6 +63,7 @@ func scheduleRightsRows() (rows []rightsRow) {
 	act("manage:q", api.ScheduleDelete, "q")
 	query("", transport.Query{Kind: transport.QuerySchedules})
 	query("", transport.Query{Kind: transport.QuerySchedulesNamed, Name: "a"})
+	query("", transport.Query{Kind: transport.QuerySchedulesLate})
 	query("any:q", transport.Query{Kind: transport.QuerySchedules, Name: "q"})
 	query("any:q", transport.Query{Kind: transport.QuerySchedule, Name: "q", After: "a"})
 	return rows
@@ -205,6 +206,8 @@ func TestSchedulesOfAllShardsAreListedInOrder(t *testing.T) {
 			require.Equal(t, "web.a/1 web.a/2", list(user, q))
 			q.Kind, q.Name = transport.QuerySchedulesNamed, "2"
 			require.Equal(t, "a/2 billing.a/2 c/2 web.a/2 web.a-b/2 x/2", list(root, q))
+			q.Kind = transport.QuerySchedulesLate
+			require.Empty(t, list(root, q))
 		}
 	})
 }

@@ -103,8 +103,13 @@ func (s *Schedule) wire(op string) (api.Schedule, error) {
 
 // ScheduleFilter selects schedules. An empty field selects any.
 type ScheduleFilter struct {
-	Target string
-	Name   string
+	Target  string
+	Name    string
+	Failing bool // only those that are not paused, and are Stopped or Refused
+}
+
+func (f ScheduleFilter) selects(i *ScheduleInfo) bool {
+	return (f.Name == "" || f.Name == i.Name) && (!f.Failing || !i.Paused && (i.Stopped || i.Refused != ""))
 }
 
 // Schedules manages recurring messages. They need machine version 3; before that, each call fails with
@@ -204,14 +209,18 @@ func (s Schedules) Get(ctx context.Context, target, name string, opts ...ReadOpt
 // has a right. If the list fails, the last pair has the error.
 func (s Schedules) List(ctx context.Context, f ScheduleFilter, opts ...ReadOption) iter.Seq2[ScheduleInfo, error] {
 	q := transport.Query{Kind: transport.QuerySchedules, Name: f.Target, After: readOptionsOf(opts).after}
-	if f.Target == "" && f.Name != "" {
+	switch {
+	case f.Target != "":
+	case f.Name != "":
 		q.Kind, q.Name = transport.QuerySchedulesNamed, f.Name
+	case f.Failing:
+		q.Kind = transport.QuerySchedulesLate
 	}
 	list := paged(q, func(q transport.Query) ([]ScheduleInfo, bool, error) { return s.page(ctx, "list schedules", q, opts) },
 		func(info ScheduleInfo) (ScheduleInfo, string) { return info, info.Cursor() })
 	return func(yield func(ScheduleInfo, error) bool) {
 		for info, err := range list {
-			if (err != nil || f.Name == "" || f.Name == info.Name) && !yield(info, err) {
+			if (err != nil || f.selects(&info)) && !yield(info, err) {
 				return
 			}
 		}

@@ -13,6 +13,7 @@ import (
 const (
 	QuerySchedules      = "schedules"       // those of the queue or topic Name, or all if it is ""
 	QuerySchedulesNamed = "schedules-named" // those that are called Name, whatever their target
+	QuerySchedulesLate  = "schedules-late"  // those that are stopped or refused, or whose next time has come
 	QuerySchedule       = "schedule"        // the one of the target Name that is called After, or CodeNotFound
 )
 

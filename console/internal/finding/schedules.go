@@ -21,13 +21,11 @@ func failingSchedules(ctx context.Context, conn *client.Conn, s *Sample) (all []
 	if !s.Cluster.HasVersion3() {
 		return nil
 	}
-	for i, err := range conn.Schedules().List(ctx, client.ScheduleFilter{}, client.Stale(), client.MissingShards(new([]string))) {
+	for i, err := range conn.Schedules().List(ctx, client.ScheduleFilter{Failing: true}, client.Stale(), client.MissingShards(new([]string))) {
 		if err != nil {
 			break
 		}
-		if !i.Paused && (i.Stopped || i.Refused != "") {
-			all = append(all, failingSchedule(&i))
-		}
+		all = append(all, failingSchedule(&i))
 	}
 	return all
 }
