@@ -53,7 +53,7 @@ func (x *schedule) redefine(d api.Schedule, now int64) {
 	x.Schedule = d
 }
 
-// skipPastTimes does to the schedules what the start of a new cluster does.
+// skipPastTimes drops the past due times of all schedules, as the start of a new cluster does.
 func (m *Model) skipPastTimes(now int64) {
 	for _, x := range m.schedules {
 		if x.Paused || x.next > now {

@@ -27,7 +27,7 @@ const (
 	day  = 24 * time.Hour
 	year = 365 * day
 
-	nobody = -1 // as the leader
+	noNode = -1 // as the leader
 )
 
 // shard is a state with three nodes, each of which has a scheduler and a wall clock. The fake clock
@@ -233,7 +233,7 @@ func TestAMessageIsPublishedAtItsDueTimeAndNotBefore(t *testing.T) {
 func TestOneMessageStandsForAnOutageOrAnAlarm(t *testing.T) {
 	run(t, func(s *shard) {
 		s.add(every(time.Minute), "a")
-		s.elect(nobody)
+		s.elect(noNode)
 		s.sleep(330 * time.Second)
 		s.elect(1)
 		s.want("a", "5m0s+4")
