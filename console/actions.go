@@ -90,8 +90,9 @@ var actions = map[string]*action{
 	"schedule-delete": {label: "Delete", danger: true, on: onSchedule, may: manages("target"), command: cronCommand("delete"),
 		ask: askDeleteSchedule, do: switchSchedule("is deleted.", client.Schedules.Delete)},
 
-	"connection-close": {label: "Close", on: []string{"connection"}, may: isAdmin, command: ferry("connection close", "connection"), do: closeConnection},
-	"transfer-leader":  {label: "Move leadership", on: []string{"shard"}, may: isAdmin, command: leaderCommand, ask: askLeader, do: transferLeader},
+	"connection-close": {label: "Close", on: []string{"connection"}, may: isAdmin, command: ferry("connection close", "connection"),
+		ask: askClose, do: closeConnection},
+	"transfer-leader": {label: "Move leadership", on: []string{"shard"}, may: isAdmin, command: leaderCommand, ask: askLeader, do: transferLeader},
 }
 
 func manages(value string) func(*caller, url.Values) bool {

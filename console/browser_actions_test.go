@@ -43,6 +43,8 @@ func TestEveryActionInABrowser(t *testing.T) {
 		{"dead letters and a parked group", handlesDeadLetters},
 		{"topics", managesTopics},
 		{"exchanges", managesExchanges},
+		{"a list of bindings that changes", keepsButtonsWithTheirBindings},
+		{"names of dots", opensNamesOfDots},
 		{"schedules", managesSchedules},
 		{"a node that does not answer", losesTheNode},
 		{"without scripts", worksWithoutScripts},
@@ -82,6 +84,8 @@ func createsAQueue(u user) {
 	u.fill("lease", "90s", "dedup-window", "")
 	u.confirm("orders is created.")
 	u.isAt("queues/orders")
+	u.sees("#settings", "--ttl\n7d")
+	u.sees("#options", "expire after 2d")
 	u.looksGood()
 	q := u.queue("orders")
 	require.Equal(u, []any{90 * time.Second, 7 * 24 * time.Hour, client.RetryLinear, uint64(1e9)}, []any{q.Settings.Lease, q.Settings.TTL, q.Settings.Retry.Kind, q.Settings.MaxBytes})
@@ -274,6 +278,9 @@ func selectsMessages(u user) {
 
 	u.visit("queues/many/messages")
 	u.tick("many", "a", "b")
+	u.eval(`window.sent = []; addEventListener("submit", e => sent.push(e.submitter.innerText)); []`)
+	u.do(chromedp.KeyEvent(kb.Enter))
+	require.Empty(u, u.eval("sent.filter(Boolean)"), "Enter in a box must not choose an action")
 	u.refreshed()
 	u.looksGood()
 	u.click("#selection button", "Requeue")
@@ -452,6 +459,34 @@ func managesExchanges(u user) {
 	require.ErrorIs(u, err, client.ErrNotFound)
 }
 
+func keepsButtonsWithTheirBindings(u user) {
+	u.create("bound", client.QueueSettings{})
+	bind := func(key string) {
+		require.NoError(u, u.conn.Bind(u.Context(), client.Binding{Source: "amq.direct", Destination: "bound", Key: key}))
+	}
+	bind("second")
+	u.visit("queues/bound")
+	u.click("#bindings td button", "Delete")
+	u.click("dialog a", "Cancel") // the button has the focus again
+	bind("first")
+	u.refreshed()
+	u.sees("#bindings tbody tr:first-child", "first")
+	u.click("#bindings tbody tr:first-child button", "Delete")
+	u.sees("dialog[open] .items", "key first")
+}
+
+func opensNamesOfDots(u user) {
+	for _, name := range []string{".", ".."} {
+		u.create(name, client.QueueSettings{}, "in "+name)
+		u.visit("queues?filter=.")
+		u.click(fmt.Sprintf("a[title=%q]", name), "")
+		u.press("Pause")
+		u.sees("#done", name+" is paused")
+		u.click("#state a", "Look at its messages")
+		u.sees("#messages", "in "+name)
+	}
+}
+
 func managesSchedules(u user) {
 	nightly := func() client.ScheduleInfo {
 		s, err := u.conn.Schedules().Get(u.Context(), "reports", "nightly")
@@ -550,7 +585,9 @@ func steersTheCluster(u user, c *nodes.Cluster) {
 	stray := connections("stray")[0]
 	u.visit("cluster")
 	u.click(fmt.Sprintf("form:has([value=%q]) button", stray), "Close")
-	u.sees("#done", "is closed")
+	u.sees("dialog .items", "stray from 127.0.0.1")
+	require.Contains(u, connections("stray"), stray)
+	u.confirm("is closed")
 	require.NotContains(u, connections("stray"), stray)
 
 	u.press("Move leadership")

@@ -44,6 +44,12 @@ func TestLoginInABrowser(t *testing.T) {
 	const loginPage = `document.activeElement.id === "token"`
 	b.do(chromedp.Navigate("https://" + c.Nodes()[0].HTTP() + "/console/queues"))
 	await(loginPage)
+	b.eval(checks + "; []")
+	b.checkLooks("login", func(string) {})
+	b.do(chromedp.KeyEvent("wrong" + kb.Enter))
+	await(loginPage + ` && document.getElementById("failure")`)
+	b.eval(checks + "; []")
+	b.checkLooks("login-refused", func(string) {})
 	b.do(chromedp.KeyEvent(secret.Reveal() + kb.Enter))
 	await(`location.pathname === "/console/queues" && document.getElementById("row-orders") && document.cookie === ""`)
 	b.eval(`document.querySelector("#user button").click(); []`)

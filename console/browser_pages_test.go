@@ -140,18 +140,26 @@ func TestEveryPageFitsWithTheLongestNames(t *testing.T) {
 	for _, name := range slices.Sorted(maps.Keys(pages)) {
 		b.open(node, pages[name])
 		assert.Empty(t, b.eval("withoutSorting()"), name)
-		for _, look := range []struct {
-			name, colors string
-			width        int64
-		}{{"light", "light", 1280}, {"dark", "dark", 1280}, {"narrow", "light", 400}} {
-			b.do(chromedp.EmulateViewport(look.width, 800), call(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
-				Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: look.colors}}}))
-			b.screenshot(name+"-"+look.name, chromedp.FullScreenshot(100))
-			assert.Empty(t, b.eval("[...tooWide(), ...hardToRead()]"), "%s, %s", name, look.name)
-			assert.Empty(t, b.eval(`beyondTheEdge("button")`), "%s, %s", name, look.name)
+		b.checkLooks(name, func(look string) {
 			if name == "queues" || name == "overview" {
-				assert.Empty(t, b.eval(`beyondTheEdge(innerWidth > 400 ? "td" : "td:nth-child(-n+5)")`), "a long name must not push the numbers out: %s, %s", name, look.name)
+				assert.Empty(t, b.eval(`beyondTheEdge(innerWidth > 400 ? "td" : "td:nth-child(-n+5)")`), "a long name must not push the numbers out: %s, %s", name, look)
 			}
-		}
+		})
+	}
+}
+
+// checkLooks checks the page light, dark and narrow, and calls more for each.
+func (b tab) checkLooks(name string, more func(look string)) {
+	b.Helper()
+	for _, look := range []struct {
+		name, colors string
+		width        int64
+	}{{"light", "light", 1280}, {"dark", "dark", 1280}, {"narrow", "light", 400}} {
+		b.do(chromedp.EmulateViewport(look.width, 800), call(emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
+			Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: look.colors}}}))
+		b.screenshot(name+"-"+look.name, chromedp.FullScreenshot(100))
+		assert.Empty(b, b.eval("[...tooWide(), ...hardToRead()]"), "%s, %s", name, look.name)
+		assert.Empty(b, b.eval(`beyondTheEdge("button")`), "%s, %s", name, look.name)
+		more(look.name)
 	}
 }

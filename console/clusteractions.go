@@ -12,6 +12,21 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// askClose names the connection, because the rows of its list move with each refresh.
+func askClose(t *task) (*form.Form, error) {
+	for c, err := range t.conn.Connections(t.ctx, client.MissingNodes(new([]client.MissingNode))) {
+		if err != nil {
+			return nil, err
+		}
+		if c.ID == t.on.Get("connection") {
+			return &form.Form{Title: "Close this connection?", Submit: "Close the connection", Items: []string{shown(cmp.Or(c.Name, c.ID) + " from " + c.Addr)},
+				Text: "It holds " + plural(c.Held, "message") + ". Other consumers get its messages at once.",
+				Loss: "If it owns queues, such as exclusive ones of AMQP, this permanently deletes them."}, nil
+		}
+	}
+	return nil, inputf("this connection has ended, or its node does not answer")
+}
+
 func closeConnection(t *task) (outcome, error) {
 	id := t.Checked("connection", client.CheckConnectionID)
 	if err := t.Err(); err != nil {

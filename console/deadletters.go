@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -125,7 +126,7 @@ func (c *caller) deadLetters(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	queue := r.PathValue("queue")
+	queue := words.FromPath(r.PathValue("queue"))
 	letters, more, err := readDeadLetters(r.Context(), conn, queue)
 	if err != nil {
 		return view{}, err

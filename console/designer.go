@@ -6,41 +6,12 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/design"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 type setting struct{ Name, Value string }
-
-// settingsOf returns the settings of a queue that differ from the defaults. Nodes report the
-// defaults, too.
-func settingsOf(s client.QueueSettings) (all []setting) {
-	clear := func(v *int, standard int) {
-		if *v == standard {
-			*v = 0
-		}
-	}
-	clearTime := func(v *time.Duration, millis int) {
-		if *v == time.Duration(millis)*time.Millisecond {
-			*v = 0
-		}
-	}
-	clear(&s.FailureLimit, api.DefaultFailureLimit)
-	clear(&s.StarvationGuard, api.DefaultStarvationGuard)
-	clear(&s.GroupBatch, 1)
-	clear(&s.Retry.Factor, api.DefaultRetryFactor)
-	clearTime(&s.Lease, api.DefaultLeaseMillis)
-	clearTime(&s.Retry.Base, api.DefaultRetryBaseMillis)
-	clearTime(&s.Retry.Max, api.DefaultRetryMaxMillis)
-	for _, o := range design.Options(s) {
-		all = append(all, setting{"--" + o.Flag, cmp.Or(o.Value, "on")})
-	}
-	return all
-}
 
 type designData struct {
 	Queue     string

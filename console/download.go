@@ -46,7 +46,7 @@ func findContent(ctx context.Context, conn *client.Conn, queue string, id client
 	switch {
 	case err != nil:
 		return nil, err
-	case m == nil || m.ID != id:
+	case m == nil:
 		return nil, &Refusal{Status: http.StatusNotFound, Reason: "the message is no longer in " + shown(queue)}
 	}
 	return m, m.Err

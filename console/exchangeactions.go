@@ -8,11 +8,12 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-func exchangePath(exchange string) string { return Path + "exchanges/" + pathOf(exchange) }
+func exchangePath(exchange string) string { return Path + "exchanges/" + words.Path(exchange) }
 
 // exchangeOffers returns the buttons on the page of an exchange.
 func exchangeOffers(c *caller, e *client.ExchangeInfo) []offer {

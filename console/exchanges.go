@@ -7,7 +7,9 @@ import (
 	"strconv"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 )
 
 // The pages of exchanges, and the bindings on the page of a queue.
@@ -35,6 +37,9 @@ func exchangesPage(c *caller, r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
+	if lacksVersion3(r.Context(), c) {
+		return upgradeView("Exchanges"), nil
+	}
 	d := exchangesData{Prefix: r.URL.Query().Get("prefix")}
 	rows, more, err := collect(conn.Exchanges(r.Context(), d.Prefix, client.MissingShards(&d.Lacks)), func(e client.ExchangeInfo) exchangeRow {
 		return exchangeRow{e, originalName(e.Name, e.Labels)}
@@ -55,7 +60,10 @@ func exchangePage(c *caller, r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	name := r.PathValue("exchange")
+	if lacksVersion3(r.Context(), c) {
+		return upgradeView("Exchanges"), nil
+	}
+	name := words.FromPath(r.PathValue("exchange"))
 	e, err := conn.Exchange(r.Context(), name)
 	if err != nil {
 		return view{}, err
@@ -76,6 +84,7 @@ type bindingList struct {
 
 type bindingRow struct {
 	client.BindingInfo
+	ID     string // of its row, so that a refresh moves the row with its button
 	Offers []offer
 }
 
@@ -97,21 +106,28 @@ func bindingsOf(ctx context.Context, c *caller, f client.BindingFilter) (l bindi
 func (l bindingList) page(r *http.Request, c *caller, prefix string) bindingList {
 	page, err := arrange(r, table.Layout[bindingRow]{Prefix: prefix, Columns: bindingColumns}, l.Rows, l.More)
 	for i := range page.Rows {
-		page.Rows[i].Offers = c.offers(bindingValues(&page.Rows[i].Binding), "unbind")
+		on := bindingValues(&page.Rows[i].Binding)
+		page.Rows[i].ID, page.Rows[i].Offers = prefix+on.Encode(), c.offers(on, "unbind")
 	}
 	return bindingList{page, errors.Join(l.Failure, err)}
 }
 
-// hasVersion3 reports whether the cluster has exchanges and schedules. Pages do not ask an older one for
-// them, because the client would wait for their machine version.
-func hasVersion3(ctx context.Context, c *caller) bool {
-	s, err := c.sampler.await(ctx)
-	return err == nil && s.cluster.HasVersion3()
+// lacksVersion3 reports whether the cluster is known to have no exchanges and schedules. Pages must not ask
+// for them then, because the client would wait for their machine version. The caller is connected.
+func lacksVersion3(ctx context.Context, c *caller) bool {
+	if s := c.sampler.last(); s != nil && s.cluster.HasVersion3() {
+		return false
+	}
+	info, err := c.conn.Cluster(ctx, client.Stale()) // the sample may be older than the upgrade
+	return err == nil && !status.Cluster{ClusterInfo: info}.HasVersion3()
 }
+
+// upgradeView is in place of a page that needs machine version 3.
+func upgradeView(title string) view { return view{Page: "upgrade", Title: title, Live: true} }
 
 // queueBindings returns the bindings to a queue.
 func queueBindings(ctx context.Context, c *caller, q *client.QueueInfo) bindingList {
-	if q.DeadLetter == "" || !hasVersion3(ctx, c) {
+	if q.DeadLetter == "" || lacksVersion3(ctx, c) {
 		return bindingList{}
 	}
 	return bindingsOf(ctx, c, client.BindingFilter{Destination: q.Name})

@@ -3,11 +3,9 @@ package console
 import (
 	"fmt"
 	"html/template"
-	"net/url"
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/bytesize"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/internal/visible"
@@ -21,9 +19,9 @@ var functions = template.FuncMap{
 	"ago":     func(t time.Time) string { return words.Ago(time.Since(t)) },
 	"time":    func(t time.Time) string { return t.Format("2006-01-02 15:04:05 MST") },
 	"iso":     func(t time.Time) string { return t.UTC().Format(time.RFC3339) },
-	"about":   design.About,
+	"about":   words.About,
 	"shown":   shown,
-	"path":    url.PathEscape,
+	"path":    words.Path,
 	"percent": func(f float64) string { return fmt.Sprintf("%.0f %%", 100*f) },
 	"plural":  plural[uint64],
 	"uint":    func(n int) uint64 { return uint64(n) },

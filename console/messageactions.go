@@ -135,7 +135,11 @@ func (t *task) amend(result string, change func(queue string, refs ...client.Mes
 		return done(plural(len(refs), "message") + " " + result + "."), nil
 	}
 	t.on["id"] = left
-	lines := []error{fmt.Errorf("%d of %s %s; the others have failed", len(refs)-len(left), plural(len(refs), "message"), result)}
+	others := "the others have failed"
+	if errors.Is(errors.Join(failures...), client.ErrUnknownOutcome) {
+		others = "the outcome of others is unknown"
+	}
+	lines := []error{fmt.Errorf("%d of %s %s; %s", len(refs)-len(left), plural(len(refs), "message"), result, others)}
 	if lines = append(lines, failures[:min(len(failures), itemsShown)]...); len(failures) > itemsShown {
 		lines = append(lines, fmt.Errorf("and %d more", len(failures)-itemsShown))
 	}

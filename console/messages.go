@@ -19,6 +19,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
@@ -104,7 +105,7 @@ func (c *caller) messages(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	queue, values := r.PathValue("queue"), r.URL.Query()
+	queue, values := words.FromPath(r.PathValue("queue")), r.URL.Query()
 	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, queue)}
 	if _, err := conn.Queue(r.Context(), queue); err != nil { // the title must not be any text of the address
 		return view{}, err
@@ -215,7 +216,7 @@ func (c *caller) message(r *http.Request) (view, error) {
 // find1 returns a message of a queue, nil if it is not there.
 func find1(ctx context.Context, conn *client.Conn, queue string, id client.MessageID, body bool) (*client.BrowsedMessage, error) {
 	for m, err := range browse(ctx, conn, queue, client.Filter{ID: id}, body) {
-		if err != nil {
+		if err != nil || m.ID != id { // the filter matches all messages for the zero ID
 			return nil, err
 		}
 		return &m, nil
@@ -225,6 +226,7 @@ func find1(ctx context.Context, conn *client.Conn, queue string, id client.Messa
 
 func (d *messageData) show(m *client.Message) {
 	body := m.Body
+	isText := utf8.Valid(body)
 	if d.Cut = len(body) > bodyShownMax; d.Cut {
 		body = body[:bodyShownMax]
 	}
@@ -232,7 +234,7 @@ func (d *messageData) show(m *client.Message) {
 	case isJSON && !d.Cut:
 		d.Kind, d.Body = "JSON", shown(lines)
 		d.Editable = d.Body == lines
-	case utf8.Valid(body) || d.Cut && utf8.ValidString(strings.ToValidUTF8(string(body), "")):
+	case isText:
 		d.Kind, d.Body = "text", shown(string(body))
 		d.Editable = !d.Cut && d.Body == string(body)
 	default:

@@ -1,12 +1,15 @@
 package console
 
 import (
+	"bytes"
+	"net/url"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/form"
 )
 
 func TestOnlyBodiesShownAsTheyAreCanBeEdited(t *testing.T) {
@@ -18,6 +21,22 @@ func TestOnlyBodiesShownAsTheyAreCanBeEdited(t *testing.T) {
 		d.show(&client.Message{Body: []byte(body)})
 		require.Equal(t, want, d.Editable, "%q is shown as %q", body, d.Body)
 	}
+}
+
+func TestLongBodiesKeepTheirKind(t *testing.T) {
+	for unit, want := range map[string]string{"€": "text", "\xff": "binary"} {
+		var d messageData
+		d.show(&client.Message{Body: bytes.Repeat([]byte(unit), bodyShownMax+1)})
+		require.Equal(t, []any{want, true, false}, []any{d.Kind, d.Cut, d.Editable})
+	}
+}
+
+func TestUnknownOutcomeIsNotCalledAFailure(t *testing.T) {
+	on := url.Values{"id": {"0-7-0@1"}}
+	_, err := (&task{Input: form.NewInput(on), on: on}).amend("deleted", func(string, ...client.MessageRef) ([]error, error) {
+		return []error{client.ErrUnknownOutcome}, nil
+	})
+	require.ErrorContains(t, err, "0 of 1 message deleted; the outcome of others is unknown")
 }
 
 func TestMendedMessage(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -88,7 +89,9 @@ func withoutQuotes(err error) string {
 func reason(text string) string { return shown(strings.ReplaceAll(text, "ferry: ", "")) }
 
 func (c *Console) write(w http.ResponseWriter, r *http.Request, status int, v view) {
-	v.Nav = nav(r.URL.Path)
+	if v.Nav = nav(r.URL.Path); v.Nav == "messages" {
+		v.Nav = "queues"
+	}
 	var b bytes.Buffer
 	if err := c.pages[v.Page].ExecuteTemplate(&b, "layout.html", v); err != nil {
 		c.o.Logger.Error("console", "page", r.URL.Path, "err", err)
@@ -105,8 +108,7 @@ func nav(path string) string {
 	return first
 }
 
-func pathOf(name string) string     { return url.PathEscape(name) }
-func queuePath(queue string) string { return Path + "queues/" + pathOf(queue) }
+func queuePath(queue string) string { return Path + "queues/" + words.Path(queue) }
 func messagePath(queue, id string) string {
 	return Path + "messages/" + id + "?queue=" + url.QueryEscape(queue)
 }

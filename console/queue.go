@@ -3,9 +3,14 @@ package console
 import (
 	"net/http"
 	"net/url"
+	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/duration"
+	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -24,12 +29,32 @@ type queueData struct {
 	Bindings  bindingList
 }
 
+// settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
+func settingsOf(q client.QueueSettings) (all []setting) {
+	for _, s := range views.AllSettings {
+		if value := s.Format(s.Get(q)); value != s.Default {
+			all = append(all, setting{"--" + s.Flag, strings.Replace(value, "true", "on", 1)})
+		}
+	}
+	return all
+}
+
+// Options describes the options of the queue, with durations as its form has them.
+func (d queueData) Options() string {
+	text := strings.Join(d.Rules.Texts(), "; ")
+	for _, millis := range []uint64{d.Rules.ExpiresAfterMs, d.Rules.DeadLetterTTLMs} {
+		span := time.Duration(millis) * time.Millisecond
+		text = strings.ReplaceAll(text, " "+span.String(), " "+duration.Format(span))
+	}
+	return text
+}
+
 func (c *caller) queue(r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())
 	if err != nil {
 		return view{}, err
 	}
-	name := r.PathValue("queue")
+	name := words.FromPath(r.PathValue("queue"))
 	q, err := conn.Queue(r.Context(), name)
 	if err != nil {
 		return view{}, err
@@ -41,10 +66,10 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	if q.DeadLetter != "" {
-		d.DeadPath = Path + "dead/" + pathOf(q.DeadLetter)
+		d.DeadPath = Path + "dead/" + words.Path(q.DeadLetter)
 	}
 	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q).page(r, c, "in-")
-	if q.DeadLetter != "" && q.Topic == "" && hasVersion3(r.Context(), c) && c.may(access.Manage, name) {
+	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {
 		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
 	}
 	d.Clients.Missing = []string{"you lack the right look on this queue"}

@@ -84,7 +84,8 @@ func askSettings(t *task) (*form.Form, error) {
 }
 
 // changeSettings applies the changed fields to the current settings of the queue. Options and settings are two
-// operations, and the options go first, because the cluster refuses them more often.
+// operations, and the options go first, because the cluster refuses them more often. The cluster replaces all
+// settings at once, so they are read immediately before they are saved.
 func changeSettings(t *task) (outcome, error) {
 	q, err := t.queue()
 	if err != nil {
@@ -100,17 +101,23 @@ func changeSettings(t *task) (outcome, error) {
 	if !hasOptions && len(changed.Values) == 0 {
 		return done("You have changed nothing."), nil
 	}
-	if hasOptions {
-		if err := t.conn.ChangeQueueOptions(t.ctx, q.Name, change); err != nil {
-			return outcome{}, err
-		}
+	saved := done("The settings of " + shown(q.Name) + " are saved.")
+	if !hasOptions {
+		return saved, t.conn.UpdateQueue(t.ctx, q.Name, settings)
 	}
-	if len(changed.Values) > 0 {
-		if err = t.conn.UpdateQueue(t.ctx, q.Name, settings); err != nil && hasOptions {
-			err = fmt.Errorf("the options are saved, but saving the settings has failed: %w", err)
-		}
+	if err := t.conn.ChangeQueueOptions(t.ctx, q.Name, change); err != nil || len(changed.Values) == 0 {
+		return saved, err
 	}
-	return done("The settings of " + shown(q.Name) + " are saved."), err
+	if q, err = t.queue(); err == nil {
+		settings, err = changed.Update(q)
+	}
+	if err == nil {
+		err = t.conn.UpdateQueue(t.ctx, q.Name, settings)
+	}
+	if err != nil {
+		err = fmt.Errorf("the options are saved, but saving the settings has failed: %w", err)
+	}
+	return saved, err
 }
 
 func switchQueue(result string, do func(*client.Conn, context.Context, string) error) func(*task) (outcome, error) {
@@ -190,6 +197,9 @@ func askDeleteQueue(t *task) (*form.Form, error) {
 	f := &form.Form{Title: "Delete " + shown(q.Name) + "?", Loss: "This permanently deletes the queue with " + listed(lost) + "."}
 	if q.Consumers > 0 {
 		f.Text = "It has " + plural(q.Consumers, "consumer") + " now."
+	}
+	if q.Rules.Owned {
+		f.Text = strings.TrimSpace(f.Text + " It belongs to a program, which loses it.")
 	}
 	return f.Add(typedField(q.Name)), nil
 }

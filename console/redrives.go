@@ -124,14 +124,8 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 	x := &job{Title: title, Total: len(o.IDs), queue: o.From}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if j.stopped {
+	if j.stopped || !j.room() {
 		return false
-	}
-	if len(j.all) >= jobsMax {
-		if !j.all[0].Ended {
-			return false
-		}
-		j.all = j.all[1:]
 	}
 	j.all = append(j.all, x)
 	change := func(f func()) {
@@ -146,20 +140,26 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 		defer release()
 		defer cancel()
 		result, err := conn.Redrive(ctx, o)
-		change(func() {
-			x.Ended, x.Done = true, result.Moved
-			x.Result = fmt.Sprintf("%d returned, %d gone, %d refused", result.Moved, result.Gone, result.Failed)
-			for id, refusal := range result.Errors {
-				x.Result += fmt.Sprintf(", for example %v (%s)", id, reason(refusal.Error()))
-				break
-			}
-			if err != nil {
-				x.Result += ": " + shown(err.Error())
-			} else if len(result.Errors) > 0 {
-				first := views.Refused(result)[0]
-				x.Result += ", for example " + first.String() + ": " + shown(result.Errors[first].Error())
-			}
-		})
+		change(func() { x.Ended, x.Done, x.Result = true, result.Moved, redriveText(result, err) })
 	})
 	return true
+}
+
+// room reports whether another job may start, and drops the oldest ended one if necessary. The caller holds j.mu.
+func (j *jobs) room() bool {
+	if i := slices.IndexFunc(j.all, func(x *job) bool { return x.Ended }); i >= 0 && len(j.all) == jobsMax {
+		j.all = slices.Delete(j.all, i, i+1)
+	}
+	return len(j.all) < jobsMax
+}
+
+func redriveText(r client.RedriveResult, err error) string {
+	text := fmt.Sprintf("%d returned, %d gone, %d refused", r.Moved, r.Gone, r.Failed)
+	if refused := views.Refused(r); len(refused) > 0 {
+		text += fmt.Sprintf(", for example %v (%s)", refused[0], reason(r.Errors[refused[0]].Error()))
+	}
+	if err != nil {
+		text += "; it has ended early: " + reason(err.Error())
+	}
+	return text
 }

@@ -20,9 +20,8 @@ const (
 
 type schedulesData struct {
 	list[scheduleRow]
-	Target      string
-	Unsupported bool // the cluster has an older machine version
-	Mistake     string
+	Target  string
+	Mistake string
 }
 
 type scheduleRow struct {
@@ -47,12 +46,11 @@ func schedulesPage(c *caller, r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	values := r.URL.Query()
-	d := &schedulesData{Target: values.Get("target"), Unsupported: !hasVersion3(r.Context(), c)}
-	v := view{Page: "schedules", Title: "Schedules", Live: true, Data: d}
-	if d.Unsupported {
-		return v, nil
+	if lacksVersion3(r.Context(), c) {
+		return upgradeView("Schedules"), nil
 	}
+	d := &schedulesData{Target: r.URL.Query().Get("target")}
+	v := view{Page: "schedules", Title: "Schedules", Live: true, Data: d}
 	v.Offers = c.offers(url.Values{"target": {d.Target}}, "schedule-add")
 	rows, more, err := collect(conn.Schedules().List(r.Context(), client.ScheduleFilter{Target: d.Target}), func(s client.ScheduleInfo) scheduleRow {
 		return scheduleRowOf(c, s)
@@ -82,7 +80,7 @@ func scheduleRowOf(c *caller, s client.ScheduleInfo) scheduleRow {
 
 // countSchedules returns how many schedules of a queue or topic can be read, up to schedulesCounted.
 func countSchedules(ctx context.Context, c *caller, target string) (n int) {
-	if !hasVersion3(ctx, c) {
+	if lacksVersion3(ctx, c) {
 		return 0
 	}
 	for _, err := range c.conn.Schedules().List(ctx, client.ScheduleFilter{Target: target}) {

@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -41,7 +42,7 @@ func (c *caller) topic(r *http.Request) (view, error) {
 	if err != nil {
 		return view{}, err
 	}
-	name := r.PathValue("topic")
+	name := words.FromPath(r.PathValue("topic"))
 	t, err := conn.Topic(r.Context(), name)
 	if err != nil {
 		return view{}, err

@@ -7,10 +7,11 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/queueform"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-func topicPath(topic string) string { return Path + "topics/" + pathOf(topic) }
+func topicPath(topic string) string { return Path + "topics/" + words.Path(topic) }
 
 func askNewTopic(t *task) (*form.Form, error) {
 	f := &form.Form{Title: "New topic", Text: "A topic gives each message to all subscriptions whose filter matches its subject.", Submit: "Create"}

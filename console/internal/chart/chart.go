@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
@@ -103,7 +103,7 @@ func (c Chart) HTML() template.HTML {
 
 func (c Chart) times() []string {
 	if c.End.IsZero() {
-		return []string{"0", design.About(c.Length / 2), design.About(c.Length)}
+		return []string{"0", words.About(c.Length / 2), words.About(c.Length)}
 	}
 	return []string{duration.Format(c.Length) + " ago", duration.Format(c.Length/2) + " ago", "now"}
 }
@@ -113,7 +113,7 @@ func (c Chart) readings(xs []float32) []reading {
 	for i := range all {
 		r := &all[i]
 		if r.X = xs[i]; c.End.IsZero() {
-			r.After = "after " + design.About(c.At[i])
+			r.After = "after " + words.About(c.At[i])
 		} else {
 			r.Unix = c.End.Add(c.At[i] - c.Length).Unix()
 		}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
@@ -22,7 +21,7 @@ func (u Unit) text(v float32) string {
 	case u == PerSecond:
 		return words.Rate(v)
 	case u == Seconds && v > 0:
-		return design.About(time.Duration(v * float32(time.Second)))
+		return words.About(time.Duration(v * float32(time.Second)))
 	}
 	return words.Count(uint64(v + 0.5))
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 	"github.com/ferrymq/ferrymq/internal/visible"
 )
@@ -64,7 +63,7 @@ func markStuck(s *Sample, found []Finding) (current []Finding) {
 func stuckConsumer(c client.ConsumerInfo, q status.Queue, held time.Duration) Finding {
 	f := about(q, Stuck, stuck, uint64(c.Held))
 	f.Key += fmt.Sprint(" ", c.ID)
-	f.Title = "A consumer of " + words.Name(q.Name) + " has held a message for " + design.About(held)
+	f.Title = "A consumer of " + words.Name(q.Name) + " has held a message for " + words.About(held)
 	f.Aside = words.Name(cmp.Or(c.Name, c.Addr))
 	f.Detail = "It holds " + words.Plural(c.Held, "message") + ", which no other consumer gets while it extends their leases."
 	f.Remedy, f.Command = "If its job hangs, restart the program, and give its handler a time limit.", remedy.Ferry("consumer list", q.Name)

@@ -6,7 +6,6 @@ package finding
 
 import (
 	"cmp"
-	"net/url"
 	"slices"
 	"strings"
 
@@ -78,7 +77,7 @@ const (
 	schedulesPage = "schedules"
 )
 
-func queuePage(queue string) string { return "queues/" + url.PathEscape(queue) }
+func queuePage(queue string) string { return "queues/" + words.Path(queue) }
 
 // Rank joins equal findings, and returns the most harmful first. With equal harm, the finding about more
 // messages is first. The result has a bounded length, however many queues are in trouble.

@@ -6,7 +6,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
@@ -50,7 +49,7 @@ func slowness(q status.Queue, s *Sample) []Finding {
 		return []Finding{f}
 	case q.Out > 0 && q.Age > oldAge:
 		f := about(q, Notice, old, q.Backlog())
-		f.Title = "The oldest message of " + words.Name(q.Name) + " has been ready for " + design.About(q.Age)
+		f.Title = "The oldest message of " + words.Name(q.Name) + " has been ready for " + words.About(q.Age)
 		f.Command = remedy.Ferry("explain", q.Name)
 		return []Finding{f}
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/url"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -130,7 +129,7 @@ func deadLetters(q status.Queue, s *Sample, r rise) (f Finding, found bool) {
 			f.messages = letters.Backlog()
 			f.Title = words.Name(q.Name) + " has " + words.Plural(f.messages, "dead letter")
 		}
-		f.Link = "dead/" + url.PathEscape(q.DeadLetter)
+		f.Link = "dead/" + words.Path(q.DeadLetter)
 		f.Remedy, f.Command = "Look at their errors, and redrive them when the cause is gone.", remedy.Ferry("dlq redrive", q.DeadLetter).Flag("--all").Flag("--dry-run")
 	}
 	return f, f.messages > 0

@@ -8,7 +8,6 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/remedy"
 )
 
@@ -72,7 +71,7 @@ func (o *Outages) Findings(members []client.MemberInfo, now time.Time) (all []Fi
 	defer o.mu.Unlock()
 	for _, m := range members {
 		if x := o.nodes[m.ServerID]; m.Healthy && now.Sub(x.until) < outageShown {
-			length := design.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
+			length := words.About((x.until.Sub(x.from) + outagePoll).Round(time.Second))
 			all = append(all, Finding{Harm: Degraded, Key: "outage " + m.ServerID, Link: clusterPage,
 				kind: kind{"outage", "nodes were unavailable in the last minutes"}, subject: m.Node,
 				Title:  "Node " + m.Node + " was unavailable for about " + length + ", " + words.Ago(now.Sub(x.until)),

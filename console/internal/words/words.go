@@ -3,9 +3,12 @@ package words
 
 import (
 	"fmt"
+	"net/url"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/duration"
 	"github.com/ferrymq/ferrymq/internal/visible"
 )
 
@@ -39,12 +42,23 @@ func Rate(perSecond float32) string {
 	return Count(int(perSecond + 0.5))
 }
 
+// About returns a duration with about two digits. From two days on, it counts days.
+func About(d time.Duration) string {
+	switch {
+	case d >= 2*duration.Day:
+		return duration.Format(d.Round(time.Hour))
+	case d > 0 && d < time.Millisecond:
+		return "< 1ms"
+	}
+	return design.About(d)
+}
+
 // Ago returns how long ago something happened.
 func Ago(d time.Duration) string {
 	if d < time.Second {
 		return "just now"
 	}
-	return design.About(d) + " ago"
+	return About(d) + " ago"
 }
 
 // Name returns a name for a line or a row. A long one loses its middle, because names with a common
@@ -55,3 +69,17 @@ func Name(name string) string {
 	}
 	return visible.Lines(name)
 }
+
+// dotsMark follows the names "." and ".." in an address, because a browser would resolve them. No name has it.
+const dotsMark = "~"
+
+// Path returns a name as a part of an address.
+func Path(name string) string {
+	if name == "." || name == ".." {
+		return name + dotsMark
+	}
+	return url.PathEscape(name)
+}
+
+// FromPath returns the name in a part of an address, which the server has unescaped.
+func FromPath(part string) string { return strings.TrimSuffix(part, dotsMark) }

@@ -2,6 +2,7 @@ package console
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,4 +23,15 @@ func TestQueuePageShowsTheOptions(t *testing.T) {
 	page := render(t, view{Page: "queue", Data: d})
 	require.Contains(t, page, "Options: owned by a session; drops the oldest above 0 ready messages")
 	require.Contains(t, page, "Its owner is not connected")
+}
+
+func TestPagesCountLongDurationsInDays(t *testing.T) {
+	const week = 7 * 24 * time.Hour
+	d := queueData{Settings: settingsOf(client.QueueSettings{TTL: week, Lease: time.Minute, FailureLimit: 10})}
+	require.Equal(t, []setting{{"--ttl", "7d"}}, d.Settings)
+	d.Rules = (&client.QueueOptions{ExpiresAfter: week, DeadLetterTTL: time.Hour}).Rules()
+	d.Clients.Rows = []clientRow{{Oldest: week + 2*time.Hour + time.Minute}}
+	page := render(t, view{Page: "queue", Data: d})
+	require.Contains(t, page, "deleted when unused for 7d; dead letters expire after 1h<")
+	require.Contains(t, page, ">7d2h<")
 }
