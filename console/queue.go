@@ -4,12 +4,10 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/duration"
 	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -39,15 +37,8 @@ func settingsOf(q client.QueueSettings) (all []setting) {
 	return all
 }
 
-// Options describes the options of the queue, with durations as its form has them.
-func (d queueData) Options() string {
-	text := strings.Join(d.Rules.Texts(), "; ")
-	for _, millis := range []uint64{d.Rules.ExpiresAfterMs, d.Rules.DeadLetterTTLMs} {
-		span := time.Duration(millis) * time.Millisecond
-		text = strings.ReplaceAll(text, " "+span.String(), " "+duration.Format(span))
-	}
-	return text
-}
+// Options describes the options of the queue.
+func (d queueData) Options() string { return strings.Join(d.Rules.Texts(), "; ") }
 
 func (c *caller) queue(r *http.Request) (view, error) {
 	conn, err := c.connected(r.Context())

@@ -3,6 +3,8 @@ package api
 import (
 	"fmt"
 	"time"
+
+	"github.com/ferrymq/ferrymq/internal/duration"
 )
 
 // Limits of the rules of queues. They belong to the machine version.
@@ -146,13 +148,13 @@ func (r QueueRules) Texts() (texts []string) {
 	}
 	add(r.Owned, "owned by a session")
 	add(r.AutoDelete, "deleted after its last consumer")
-	add(r.ExpiresAfterMs > 0, "deleted when unused for %v", time.Duration(r.ExpiresAfterMs)*time.Millisecond)
+	add(r.ExpiresAfterMs > 0, "deleted when unused for %s", duration.Format(time.Duration(r.ExpiresAfterMs)*time.Millisecond))
 	add(r.MaxReady.Set, "%s %s", full, Count(r.MaxReady.Max, "ready message"))
 	add(r.MaxReadyBytes.Set, "%s %s", full, Count(r.MaxReadyBytes.Max, "ready byte"))
 	add(r.MaxPriority.Set, "highest priority %d", r.MaxPriority.Max)
 	add(r.DropDeadLetters && !r.DeadLetterRoute.Set, "drops dead letters")
 	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
-	add(r.DeadLetterTTLMs > 0, "dead letters expire after %v", time.Duration(r.DeadLetterTTLMs)*time.Millisecond)
+	add(r.DeadLetterTTLMs > 0, "dead letters expire after %s", duration.Format(time.Duration(r.DeadLetterTTLMs)*time.Millisecond))
 	add(r.Unique && !r.UniqueReplace, "unique jobs")
 	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts

@@ -29,7 +29,7 @@ func testRules(t *testing.T, r *shardRig) {
 	r.fails(ExitUsage, "--max-priority: .* within 0 and 31", "queue update ruled.a --max-priority 32")
 	require.Contains(t, r.ok("explain ruled.a"), "drops the oldest")
 	r.ok("queue update ruled.a --max-ready off --auto-delete=false --refuse-when-full", "publish ruled.a kept")
-	const options = `Options: +deleted when unused for 1h0m0s; refuses more than 1,?024 ready bytes; highest priority 5\n`
+	const options = `Options: +deleted when unused for 1h; refuses more than 1,?024 ready bytes; highest priority 5\n`
 	require.Regexp(t, options, r.ok("queue show ruled.a"))
 
 	_, err := r.admin.CreateQueueWithOptions(t.Context(), "ruled.owned", client.QueueSettings{}, client.QueueOptions{Owned: true})
