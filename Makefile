@@ -80,7 +80,7 @@ test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first rel
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
 
-jepsen: build $(OLD) ## break real clusters in 26 ways, with both sets of workloads (10 min; root)
+jepsen: build $(OLD) ## break real clusters in 26 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen
 
 jepsen-long: build $(OLD) ## the same for an hour: other seeds, longer faults, every pair of them
