@@ -3,13 +3,14 @@ package httpapi
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
+	"github.com/ferrymq/ferrymq/internal/visible"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -18,6 +19,8 @@ const (
 	maxDefinitionsBytes = 1 << 20
 	// definitionsTime limits an export or apply, which makes many calls. Each has the usual limit.
 	definitionsTime = 2 * time.Minute
+	// readingWait limits the wait for other files to be read. The patterns of RabbitMQ's can take 30 s.
+	readingWait = 3 * time.Second
 )
 
 var (
@@ -30,8 +33,8 @@ var (
 	definitionsBody = body{raw: true, maxBytes: maxDefinitionsBytes}
 )
 
-// readingYAML lets a node read one file at a time. The tree of a file can take a hundred times its size.
-var readingYAML sync.Mutex
+// reading lets a node read one file at a time. The tree of a file can take a hundred times its size.
+var reading = make(chan struct{}, 1)
 
 func exportDefinitions(c *call) error {
 	ctx, cancel := context.WithTimeout(c.HTTP.Context(), definitionsTime)
@@ -41,6 +44,9 @@ func exportDefinitions(c *call) error {
 		return definitionsProblem(err)
 	}
 	c.w.Header().Set("Content-Type", "application/yaml")
+	for _, note := range d.Notes {
+		fmt.Fprintf(c.w, "# %s\n", visible.Line(note))
+	}
 	_ = definitions.Write(c.w, d) // the caller has left
 	return nil
 }
@@ -75,9 +81,13 @@ func applyDefinitions(c *call) error {
 }
 
 func readDefinitions(data []byte) (*definitions.Document, error) {
-	readingYAML.Lock()
-	defer readingYAML.Unlock()
-	return definitions.Read("", data)
+	select {
+	case reading <- struct{}{}:
+		defer func() { <-reading }()
+		return definitions.Read("", data)
+	case <-time.After(readingWait):
+		return nil, door.Problemf(api.CodeBusy, "this node is reading another file of definitions: nothing was done")
+	}
 }
 
 func definitionsProblem(err error) *door.Problem {

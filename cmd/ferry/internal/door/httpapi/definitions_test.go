@@ -6,8 +6,10 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/httpapi"
 )
 
 func TestDefinitionsAreAppliedAndExported(t *testing.T) {
@@ -34,4 +36,26 @@ func TestDefinitionsAreAppliedAndExported(t *testing.T) {
 	}
 	c.want(200, "POST definitions", many)
 	assert.Equal(t, many, c.want(200, "GET definitions").text)
+}
+
+func TestAnExportHasItsNotesAsComments(t *testing.T) {
+	c := caller{T: t, node: doortest.Start(t)}
+	const file = "queues:\n  - name: jobs\n"
+	c.want(200, "POST definitions", file)
+	require.NoError(t, c.node.Conn.PauseQueue(t.Context(), "jobs"))
+	exported := c.want(200, "GET definitions").text
+	assert.Equal(t, "# queue jobs is paused, which the file does not say\n"+file, exported)
+	c.want(200, "POST definitions?prune=true", exported).has("changes", []any{})
+}
+
+func TestAFileIsRefusedWhileAnotherTakesLongToRead(t *testing.T) {
+	c := caller{T: t, node: doortest.Start(t)}
+	const file = "queues:\n  - name: jobs\n"
+	done := httpapi.KeepReading()
+	refused := c.send("POST definitions", strings.NewReader(file))
+	done()
+	assert.Equal(t, 429, refused.StatusCode)
+	assert.NotEmpty(t, refused.Header.Get("Retry-After"))
+	refused.says("busy", "another file")
+	c.want(200, "POST definitions", file).has("changes.0.action", "create")
 }

@@ -52,3 +52,9 @@ func CheckAnswer(t testing.TB, resp *http.Response, body []byte) {
 	require.NoError(t, json.Unmarshal(body, &v), "%s", body)
 	checkValue(t, "the answer", described.jsonSchema(), v)
 }
+
+// KeepReading makes the node seem to read a file of definitions until done is called.
+func KeepReading() (done func()) {
+	reading <- struct{}{}
+	return func() { <-reading }
+}
