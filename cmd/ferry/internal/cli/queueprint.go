@@ -72,7 +72,7 @@ func settingsFields(q view.Queue) []string {
 		"Time to live", ttlText(q.Settings),
 		"Retry", retryText(q.Settings),
 		"Priorities", guardText(q.Settings),
-		"Message groups", fmt.Sprintf("on failure: %s; at a time: %d", q.GroupFailure, q.GroupBatch),
+		"Message groups", fmt.Sprintf("on failure: %s; at a time: %d", q.GroupFailure, max(1, q.GroupBatch)),
 		"Consumers at a time", exclusiveText(q.Settings),
 		"Tenants", tenantsText(q),
 		"Deduplication window", dedupText(q.DedupMillis, q.DedupIDs, q.DedupCapacity),
@@ -123,7 +123,7 @@ func retryText(s view.Settings) string {
 }
 
 func guardText(s view.Settings) string {
-	if s.StarvationGuard == client.StarvationGuardOff {
+	if s.StarvationGuard <= 0 { // off, or a dead-letter queue
 		return "a lower priority waits while there are higher ones"
 	}
 	return "a lower priority every " + api.Count(s.StarvationGuard, "message")
