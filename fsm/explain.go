@@ -390,7 +390,7 @@ func (e *explainer) acceptedAfterEvictions(r *space, most int64, drops int) (siz
 			return false
 		}
 		r.deadMessages, r.deadBytes = r.deadMessages+1, r.deadBytes+uint64(m.size)
-		if r.dead.within(r.deadMessages, r.deadBytes) != api.CauseNone {
+		if !r.roomForDropped(r.deadMessages, r.deadBytes) {
 			return false
 		}
 		r.messages, r.bytes = r.messages-1, r.bytes-uint64(m.size)

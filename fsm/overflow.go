@@ -153,7 +153,13 @@ func (s *View) checkSpaceIn(r *space, size uint32, e *eviction, reserved int) (v
 func (r *space) cannotFit(size uint32) bool {
 	messages, bytes := r.needs(size)
 	return r.queue.within(r.fixed.messages+1, r.fixed.bytes+uint64(size)) != api.CauseNone ||
-		r.dead.within(r.deadMessages+messages, r.deadBytes+bytes) != api.CauseNone
+		!r.roomForDropped(r.deadMessages+messages, r.deadBytes+bytes)
+}
+
+// roomForDropped reports whether the dead-letter queue may grow to this size. A queue that deletes what
+// it drops needs no room there.
+func (r *space) roomForDropped(deadMessages, deadBytes uint64) bool {
+	return r.queue.dropsDead(api.DeathOverflow) || r.dead.within(deadMessages, deadBytes) == api.CauseNone
 }
 
 // needs returns the least that a full queue has to drop for a message.
@@ -176,7 +182,7 @@ func (r *space) evictions(size uint32, most int) (n int, enough, final bool) {
 	for !enough && n < most {
 		dropped, ok := r.oldest(n, most)
 		deadMessages, deadBytes = deadMessages+1, deadBytes+uint64(dropped.size)
-		if !ok || r.dead.within(deadMessages, deadBytes) != api.CauseNone {
+		if !ok || !r.roomForDropped(deadMessages, deadBytes) {
 			return n, false, true
 		}
 		messages, bytes = messages-1, bytes-uint64(dropped.size)
@@ -349,9 +355,9 @@ func (s *View) mustEvict(q *queue, b *shortfall) bool {
 	return s.broken == nil && q.settings.Overflow == api.OverflowDropOldest && q.within(messages, bytes) != api.CauseNone && s.canEvict(q)
 }
 
-// canEvict reports whether the dead-letter queue of a queue has space for its oldest message.
+// canEvict reports whether a queue can drop its oldest message.
 func (s *View) canEvict(q *queue) bool {
 	o, ok := q.oldest()
-	d, _ := s.queues.Get(q.deadLetter)
-	return ok && d.fits(q.sizeOf(&o)) == api.CauseNone
+	r := s.spaceOf(q, amount{}, amount{})
+	return ok && r.roomForDropped(r.deadMessages+1, r.deadBytes+uint64(q.sizeOf(&o)))
 }

@@ -37,6 +37,9 @@ func (q *queue) setAside() []*message {
 func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 	for !q.paused && q.breaker.allows() && q.hasToken() {
 		idle := q.idleConsumer()
+		if idle != nil && m.hasExpired(q.setAside()[0]) {
+			idle = nil
+		}
 		if !slices.ContainsFunc(q.messages, func(msg *message) bool { return msg.suspect && msg.status == leased }) {
 			if idle != nil {
 				return m.takeSuspect(q), idle
@@ -44,7 +47,7 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			m.reserveForSuspects(q)
 		}
 		switch msg := q.nextMessage(); {
-		case msg == nil, len(q.available) == 0:
+		case msg == nil, len(q.available) == 0, m.hasExpired(msg):
 		case !q.mustIsolate(msg):
 			if c := q.nextConsumer(msg); c != nil {
 				return msg, c
@@ -89,7 +92,7 @@ func (m *Model) takeSuspect(q *queue) *message {
 // reserveForSuspects reserves the available consumer whose oldest lease is the youngest, if suspects
 // wait and there was no reservation for them.
 func (m *Model) reserveForSuspects(q *queue) {
-	if len(q.setAside()) == 0 || q.reservation != (reservation{}) {
+	if aside := q.setAside(); len(aside) == 0 || m.hasExpired(aside[0]) || q.reservation != (reservation{}) {
 		return
 	}
 	busy := slices.DeleteFunc(slices.Clone(q.available), func(c *consumer) bool { return len(c.held) == 0 || !q.mayReceive(c) || c.isTake() })

@@ -50,7 +50,7 @@ func (m *Model) victims(q *queue, size uint64, reserved int) (all []*message, ca
 	use, dead := q.use(), q.dlq.use()
 	use.messages, use.bytes = use.messages+1, use.bytes+size
 	over := use.over(q)
-	if !q.holds(amount{q.unevictable() + 1, q.leasedBytes() + size}) || !q.dlq.holds(amount{dead.messages + max(1, over.messages), dead.bytes + over.bytes}) {
+	if !q.holds(amount{q.unevictable() + 1, q.leasedBytes() + size}) || !q.mayPushOut(amount{dead.messages + max(1, over.messages), dead.bytes + over.bytes}) {
 		return nil, full
 	}
 	most := uint64(m.bounds.Evictions - *m.evictionCount(q) - reserved + 1)
@@ -70,7 +70,7 @@ func (m *Model) victims(q *queue, size uint64, reserved int) (all []*message, ca
 		}
 		use = amount{use.messages - 1, use.bytes - msg.size()}
 		dead = amount{dead.messages + 1, dead.bytes + msg.size()}
-		if !q.dlq.holds(dead) {
+		if !q.mayPushOut(dead) {
 			return nil, full
 		}
 		all = append(all, msg)
@@ -82,6 +82,11 @@ func (m *Model) victims(q *queue, size uint64, reserved int) (all []*message, ca
 		return nil, room
 	}
 	return nil, full
+}
+
+// mayPushOut reports whether a queue can evict messages with which its dead-letter queue would have an amount.
+func (q *queue) mayPushOut(dead amount) bool {
+	return q.dropsDead(api.DeathOverflow) || q.dlq.holds(dead)
 }
 
 // isEvictable reports whether the message can be evicted. A consumer may be reserved for
@@ -211,7 +216,7 @@ func (q *queue) mustEvict(c shortfall) *message {
 // nil.
 func (q *queue) oldest() *message {
 	i := slices.IndexFunc(q.messages, (*message).isEvictable)
-	if i < 0 || q.dlq.fits(q.messages[i].size()) != api.CauseNone {
+	if dead := q.dlq.use(); i < 0 || !q.mayPushOut(amount{dead.messages + 1, dead.bytes + q.messages[i].size()}) {
 		return nil
 	}
 	return q.messages[i]

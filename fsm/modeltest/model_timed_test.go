@@ -122,6 +122,16 @@ func (m *Model) endDelay(q *queue, msg *message) {
 	q.updateTurns()
 }
 
+// hasExpired reports whether the TTL of a ready message has ended. Timers fire after the commands, so a
+// command that delivers can find such a message. It is not delivered.
+func (m *Model) hasExpired(msg *message) bool {
+	now := m.clock.WallMillis
+	if msg.steady {
+		now = m.clock.SteadyMillis
+	}
+	return msg.expires != 0 && msg.expires <= now
+}
+
 // expire ends a message whose TTL has passed.
 func (m *Model) expire(q *queue, msg *message) {
 	q.expired++
