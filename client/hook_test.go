@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -261,6 +262,16 @@ func TestOnSettleSeesEachSettleAndItsResult(t *testing.T) {
 	new(Delivery).OnSettle(nil) // as in the test of a handler
 }
 
+// fewestAllocations returns the allocations of the cheapest of 100 calls. A mean would vary: fmt
+// uses a sync.Pool, which drops items at random under the race detector.
+func fewestAllocations(f func()) float64 {
+	fewest := math.Inf(1)
+	for range 100 {
+		fewest = min(fewest, testing.AllocsPerRun(1, f))
+	}
+	return fewest
+}
+
 func TestConnWithoutHooksAllocatesNothingForThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn := newFakeCluster(t, "n1").connect()
@@ -268,8 +279,8 @@ func TestConnWithoutHooksAllocatesNothingForThem(t *testing.T) {
 		synctest.Wait()
 		// An invalid name ends a call right after the check for hooks.
 		ctx, m := t.Context(), Message{Header: Header{"h": {"v"}}}
-		refusal := testing.AllocsPerRun(100, func() { _ = checkQueue("publish", "") })
-		calls := testing.AllocsPerRun(100, func() {
+		refusal := fewestAllocations(func() { _ = checkQueue("publish", "") })
+		calls := fewestAllocations(func() {
 			_ = conn.PublishAsync(ctx, "", m, nil)
 			_ = conn.PublishUnconfirmed(ctx, "", m)
 		})
