@@ -15,6 +15,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/testlog"
 )
 
 // What `ferry dev` prints works as it is, also in a shell that was used with a secured cluster.
@@ -56,10 +58,10 @@ func TestAdviceOfDevWorksAsPrinted(t *testing.T) {
 func bannerOfDev(t *testing.T, env map[string]string) (banner string) {
 	ctx, stop := context.WithCancel(t.Context())
 	out, w := io.Pipe()
-	code := make(chan int, 1)
+	code, log := make(chan int, 1), testlog.Writer(t)
 	go func() {
 		defer w.Close()
-		code <- Run(ctx, []string{"dev", "--port", "0"}, Streams{Out: w, Err: t.Output(),
+		code <- Run(ctx, []string{"dev", "--port", "0"}, Streams{Out: w, Err: log,
 			Env: func(name string) (string, bool) { v, ok := env[name]; return v, ok }})
 	}()
 	t.Cleanup(func() {

@@ -22,18 +22,20 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/internal/diskspace"
 	"github.com/ferrymq/ferrymq/internal/smalldisk"
+	"github.com/ferrymq/ferrymq/internal/testlog"
 )
 
 // smallCluster has nodes with default settings, each on a disk of its own.
 type smallCluster struct {
 	*testing.T
+	log   *slog.Logger
 	confs []*config.Config
 	nodes []*Supervisor
 	conn  *client.Conn
 }
 
 func newSmallCluster(t *testing.T, logStore string, mebibytes ...int64) *smallCluster {
-	s := &smallCluster{T: t}
+	s := &smallCluster{T: t, log: testlog.New(t, slog.LevelWarn)}
 	var gossip []string
 	for i, size := range mebibytes {
 		c := consoleConfig(t, config.Default().Console)
@@ -53,7 +55,7 @@ func newSmallCluster(t *testing.T, logStore string, mebibytes ...int64) *smallCl
 func (s *smallCluster) start() {
 	var addrs []string
 	for _, c := range s.confs {
-		n, err := Supervise(c, slog.New(slog.NewTextHandler(s.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), "test")
+		n, err := Supervise(c, s.log, "test")
 		require.NoError(s, err)
 		s.nodes, addrs = append(s.nodes, n), append(addrs, c.Listen)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
+	"github.com/ferrymq/ferrymq/internal/testlog"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -25,6 +26,7 @@ import (
 // The shards billing and web have one replica each, on different nodes.
 type shardScene struct {
 	*testing.T
+	log         *slog.Logger
 	confs       map[string]*config.Config
 	running     map[string]*Supervisor
 	tokens      map[string]string
@@ -39,7 +41,8 @@ const spare = "n4" // the node without a replica
 var sceneQueues = []string{"plain", "billing.q", "web.q"} // by group
 
 func newShardScene(t *testing.T) *shardScene {
-	s := &shardScene{T: t, confs: map[string]*config.Config{}, running: map[string]*Supervisor{}, tokens: map[string]string{}}
+	s := &shardScene{T: t, log: testlog.New(t, slog.LevelError),
+		confs: map[string]*config.Config{}, running: map[string]*Supervisor{}, tokens: map[string]string{}}
 	founders := []string{"n1", "n2", "n3"}
 	var join []string
 	for _, name := range append(founders, spare) {
@@ -96,8 +99,7 @@ func newShardScene(t *testing.T) *shardScene {
 
 func (s *shardScene) start(names ...string) {
 	for _, name := range names {
-		log := slog.New(slog.NewTextHandler(s.Output(), &slog.HandlerOptions{Level: slog.LevelError}))
-		n, err := Supervise(s.confs[name], log, "test")
+		n, err := Supervise(s.confs[name], s.log, "test")
 		require.NoError(s, err)
 		s.running[name] = n
 	}
