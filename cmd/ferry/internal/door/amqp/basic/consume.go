@@ -21,8 +21,8 @@ const (
 	consumerLease = 24 * time.Hour
 	// shortTTL is a time to live that can end while the credit of a consumer grows.
 	shortTTL = time.Second
-	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, it expects a prefetch without
-	// the flag global to limit the channel, and running consumers to follow it.
+	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, Celery expects running
+	// consumers to follow a prefetch without the flag global: it raises it for each task with a countdown.
 	pyAMQP = "py-amqp"
 )
 
@@ -201,18 +201,21 @@ func (s *consumers) closed(c *consumer, why error) {
 }
 
 // qos serves basic.qos. As in RabbitMQ, a prefetch without the flag global is for each later consumer, and
-// removes that of the channel.
+// removes that of the channel. For py-amqp it is for each running consumer too.
 func (s *consumers) qos(ctx context.Context, m *frame.BasicQos) error {
 	if m.PrefetchSize != 0 {
 		return frame.Errorf(frame.NotImplemented, "prefetch_size!=0 (%d)", m.PrefetchSize)
 	}
-	if m.Global || s.link.Product == pyAMQP {
+	if m.Global {
 		s.perChannel = int(m.PrefetchCount)
 	} else {
 		s.perConsumer, s.perChannel = int(m.PrefetchCount), 0
 	}
 	var lowered []<-chan struct{}
 	for _, c := range s.all() {
+		if s.link.Product == pyAMQP {
+			c.prefetch = s.perConsumer
+		}
 		if done := c.credit.setLimit(s.limitOf(c)); done != nil {
 			lowered = append(lowered, done)
 		}

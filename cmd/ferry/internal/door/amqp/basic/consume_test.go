@@ -58,6 +58,16 @@ func TestConsume(t *testing.T) {
 			celery.expect(deliveries, "e")
 			require.Equal(t, 1, celery.ready())
 		},
+		"each consumer of py-amqp has the whole prefetch": func(t *testing.T, p *program) {
+			replies := p.withQueue(".replies", nil)
+			p.send("abc")
+			replies.send("xyz")
+			nameko := connect(t, p.node, p.queue, amqp.Config{Properties: amqp.Table{"product": "py-amqp"}})
+			nameko.must(nameko.Qos(2, 0, false))
+			nameko.expect(nameko.consume(p.queue, "", false), "ab")
+			nameko.expect(nameko.consume(replies.queue, "", false), "xy")
+			require.Equal(t, []int{1, 1}, []int{p.ready(), replies.ready()})
+		},
 		"consumers share a global prefetch": func(t *testing.T, p *program) {
 			second := p.withQueue(".second", nil)
 			p.send("ab")
