@@ -161,6 +161,37 @@ func TestLetterCirclesOnlyWhileItIsRejected(t *testing.T) {
 	})
 }
 
+func TestMessageThatIsPublishedAgainPassesItsDelayQueuesAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, expiring := newTakeStage(t, client.QueueSettings{}), client.QueueSettings{TTL: time.Second, ExpiredDead: true}
+		s.g.raise(command.VersionCurrent)
+		s.declare("wait2", expiring, routeTo("wait1"))
+		s.declare("wait1", expiring, routeTo("q"))
+		worker, m := s.dial(s.a, client.WithEnvelopes()), client.Message{Body: []byte("a")}
+		for round := 1; round <= 3; round++ {
+			_, err := worker.Publish(t.Context(), "wait2", m)
+			require.NoError(t, err)
+			m.Envelope = s.take(worker, client.TakeOptions{Wait: 5 * time.Second}, "a")[0].Envelope
+			deaths, _ := table.HeadersOf(m.Envelope.Properties).Get("x-death")
+			require.Regexp(t, fmt.Sprintf(`^\[{"count":%[1]d,[^}]*"wait1"[^}]*},{"count":%[1]d,[^}]*"wait2"[^}]*}]$`, round), deaths.String())
+		}
+	})
+}
+
+func TestLetterWithoutRoomForItsHistoryDoesNotCircle(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, expiring := newTakeStage(t, client.QueueSettings{}), client.QueueSettings{TTL: time.Second, ExpiredDead: true}
+		s.g.raise(command.VersionCurrent)
+		s.declare("ping", expiring, routeTo("pong"))
+		s.declare("pong", expiring, routeTo("ping"))
+		_, err := s.near.Publish(t.Context(), "ping", client.Message{Body: make([]byte, api.MaxMessageBytes)})
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 1, countOf(t, s.a.metrics.forwarded))
+		s.wantNoEntries()
+	})
+}
+
 func TestEachDeadLetterIsRoutedOnceInFaults(t *testing.T) {
 	for seed := range uint64(3) {
 		synctest.Test(t, func(t *testing.T) {

@@ -73,3 +73,13 @@ func removeForwarded(s *State, letters *queue, it *api.SettleItem) {
 	s.endMessage(letters, it.Place, &m, api.CodeDeadLettered)
 	s.deliverLater(letters)
 }
+
+// QueueNames returns the names of those of the queues that exist.
+func (s *View) QueueNames(ids []uint64) (names []string) {
+	for _, id := range ids {
+		if q, ok := s.queues.Get(id); ok {
+			names = append(names, q.name)
+		}
+	}
+	return names
+}

@@ -58,6 +58,14 @@ func (v Version) KeepsEnvelopes() bool { return v >= VersionDoors }
 // KeepsOptions reports whether queues can have options: labels and a dead-letter target.
 func (v Version) KeepsOptions() bool { return v >= VersionDoors }
 
+// KeepsTrails reports whether the copy of a dead letter has record.TagTrail. In version 3 the header
+// x-death shows circles, although clients publish it again.
+func (v Version) KeepsTrails() bool { return v >= 4 }
+
+// HoldsLetters reports whether dead letters that their target has refused count against the limits of
+// their queue, and whether a commit is refused that would drop a letter of an at-least-once queue.
+func (v Version) HoldsLetters() bool { return v >= 4 }
+
 // NamesFirstInConflict reports whether a conflict in a deduplication window names the first message
 // with the ID, as a duplicate does.
 func (v Version) NamesFirstInConflict() bool { return v >= 3 }

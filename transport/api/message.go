@@ -43,6 +43,9 @@ const (
 	// ActionForward removes a dead letter that is not leased; Token is the index of its ID. Only the
 	// leader's forwarder uses it, and nodes refuse it from clients.
 	ActionForward Action = 5
+	// ActionHold is like ActionForward, but keeps a letter that its target has refused. From now on the
+	// letter counts against the limits of the queue in which it died. It needs machine version 4.
+	ActionHold Action = 6
 )
 
 // Reason is the reason of a nack.

@@ -100,6 +100,13 @@ const (
 	TagRoutingKey Tag = 129
 )
 
+// TagTrail has the queues in which a routed dead letter has died, in at most TrailMax bytes. Only the
+// broker writes and reads it. A client that publishes the message again makes a record without it.
+const (
+	TagTrail Tag = 130
+	TrailMax     = 1024
+)
+
 var tagNames = [...]string{
 	TagContentType: "content type", TagCorrelationID: "correlation id",
 	TagDedupID: "dedup id", TagGroupKey: "group key", TagPriority: "priority",
@@ -153,6 +160,7 @@ type Message struct {
 	Subject         string
 	Exchange        string // the native name
 	RoutingKey      string // need not be UTF-8
+	Trail           string // see TagTrail; View.Message leaves it out
 }
 
 // each calls f for the existing attributes, ordered by tag. Numbers are in n, texts in
@@ -184,6 +192,7 @@ func (m *Message) each(f func(t Tag, s string, n uint64)) {
 	text(TagSubject, m.Subject)
 	text(TagExchange, m.Exchange)
 	text(TagRoutingKey, m.RoutingKey)
+	text(TagTrail, m.Trail)
 }
 
 // Errors in a record or a message. They are wrapped in an *Error, which has the part;

@@ -1,10 +1,13 @@
 package deadletter
 
 import (
+	"encoding/binary"
+	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -112,8 +115,8 @@ func (d *death) fields(headers table.Table) (t table.Table) {
 	return t
 }
 
-// circle returns the queues in which the message has died since it was last rejected. It must not
-// enter them again, or it would circle without end and without any consumer's doing.
+// circle returns the queues in which the message has died since it was last rejected. It stands in for
+// the trail in machine version 3.
 func (h history) circle() (queues []string) {
 	for _, e := range h {
 		if e.reason == reasonRejected {
@@ -141,4 +144,41 @@ func (d *death) summarize(headers table.Table, prefix string) table.Table {
 	exchange, queue, reason := prefix+"exchange", prefix+"queue", prefix+"reason"
 	headers = headers.Without(exchange, queue, reason).With(exchange, table.Text(d.exchange))
 	return table.Append(table.Append(headers, queue, table.Text(d.queue)), reason, table.Text(d.reason))
+}
+
+// trail has the IDs of the queues in which a message has died since a client last published or rejected
+// it, the oldest first. It must not enter them again, or it would circle without any client's doing.
+// The trail is an attribute of the record, so it fits into a message of any size.
+type trail []uint64
+
+// trailMax is the number of IDs that always fit into the attribute.
+const trailMax = record.TrailMax / binary.MaxVarintLen64
+
+func decodeTrail(b []byte) (t trail) {
+	for id, n := binary.Uvarint(b); n > 0 && len(t) < trailMax; id, n = binary.Uvarint(b) {
+		t, b = append(t, id), b[n:]
+	}
+	return t
+}
+
+func (t trail) encode() string {
+	var b []byte
+	for _, id := range t {
+		b = binary.AppendUvarint(b, id)
+	}
+	return string(b)
+}
+
+// with returns the trail after one more death. It reuses the memory of t.
+func (t trail) with(queueID uint64, reason string) trail {
+	switch i := slices.Index(t, queueID); {
+	case reason == reasonRejected:
+		return nil
+	case i >= 0: // no exchange has brought it back here: it was moved, to take its way again
+		t = t[:i]
+	case len(t) == trailMax: // forgetting the oldest would hide every longer circle for good
+		i = rand.IntN(trailMax)
+		t = slices.Delete(t, i, i+1)
+	}
+	return append(t, queueID)
 }

@@ -19,7 +19,9 @@ const persistent = 2
 type rewriter struct {
 	route      api.DeadLetterRoute
 	queue      string // the native name
+	queueID    uint64
 	messageMax int
+	trails     bool // the machine version keeps them
 
 	// The names that AMQP programs know:
 	queueName, exchangeName string
@@ -33,20 +35,27 @@ func originalName(native string, labels []api.Label) string {
 	return vhost.Original(native, nil)
 }
 
+// routedCopy is a letter as the exchange gets it.
+type routedCopy struct {
+	to     routed.Address // its Except lacks the trail, whose names only the state has
+	trail  trail
+	record []byte
+}
+
 // read loads a letter and rewrites it.
-func (w *rewriter) read(letter *fsm.BrowsedMessage) (routed.Address, []byte, error) {
+func (w *rewriter) read(letter *fsm.BrowsedMessage) (routedCopy, error) {
 	stored, err := letter.Body.Load()
 	if err != nil {
-		return routed.Address{}, nil, err
+		return routedCopy{}, err
 	}
 	return w.rewrite(stored, letter.Death)
 }
 
-// rewrite returns the address and the record of a letter's copy. It fails only for a corrupt record.
-func (w *rewriter) rewrite(stored []byte, died *api.Death) (routed.Address, []byte, error) {
+// rewrite returns the copy of a letter. It fails only for a corrupt record.
+func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err error) {
 	v, err := record.Parse(stored)
 	if err != nil {
-		return routed.Address{}, nil, err
+		return c, err
 	}
 	m := v.Message()
 	m.TTLMillis, m.DelayMillis, m.DeliverAtMillis, m.DeadlineMillis, m.DedupID = 0, 0, 0, 0, ""
@@ -54,7 +63,7 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (routed.Address, []by
 	was := letter.Envelope
 	p, err := table.ReadProperties(was.Properties)
 	if err != nil {
-		return routed.Address{}, nil, err
+		return c, err
 	}
 	d := death{
 		queue: w.queueName, reason: reasons[died.Reason], at: time.UnixMilli(died.AtMs),
@@ -65,20 +74,26 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (routed.Address, []by
 		keys, p.Headers = []string{w.route.Key}, p.Headers.Without("CC")
 	}
 	p.Expiration, p.Flags = "", p.Flags&^table.HasExpiration
-	to := w.address(keys, h)
+	if w.trails {
+		c.to, c.trail = w.address(keys, nil), decodeTrail([]byte(v.Text(record.TagTrail))).with(w.queueID, d.reason)
+		m.Trail = c.trail.encode()
+		letter.Trail = m.Trail
+	} else {
+		c.to = w.address(keys, h.circle())
+	}
 
 	// The copy has as much as fits: the history, or else the new exchange and keys, or else nothing new.
 	for _, headers := range [...]table.Table{h.write(p.Headers, &d), p.Headers} {
 		p.Headers = headers
 		letter.Envelope = &record.Envelope{Exchange: w.exchangeName, Keys: keys, Properties: p.AppendTo(nil)}
 		if enclosed && record.LogicalSize(&letter) <= w.messageMax {
-			if data, err := record.Append(nil, &letter); err == nil {
-				return to, data, nil
+			if c.record, err = record.Append(nil, &letter); err == nil {
+				return c, nil
 			}
 		}
 	}
-	data, err := record.Append(nil, &m)
-	return to, data, err
+	c.record, err = record.Append(nil, &m)
+	return c, err
 }
 
 // enclose gives a message of another protocol the envelope of a publish to its exchange, or else to its
@@ -102,8 +117,8 @@ func (w *rewriter) enclose(m record.Message) (record.Message, bool) {
 	return record.Message{Envelope: &e}, false
 }
 
-// address returns where a letter with these keys and this history goes.
-func (w *rewriter) address(keys []string, h history) routed.Address {
+// address returns where a letter with these keys goes, if it must not enter the queues of circle.
+func (w *rewriter) address(keys, circle []string) routed.Address {
 	host := vhost.Of(w.queue)
 	to := routed.Address{Exchange: w.route.Exchange, DeadLetter: true}
 	for _, key := range keys {
@@ -114,7 +129,6 @@ func (w *rewriter) address(keys []string, h history) routed.Address {
 			to.Keys = append(to.Keys, key)
 		}
 	}
-	circle := h.circle()
 	for _, queue := range circle[:min(len(circle), api.MaxRouteKeys)] {
 		to.Except = append(to.Except, w.native(host, queue))
 	}

@@ -1,6 +1,7 @@
 package deadletter
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,12 +34,12 @@ func rewritten(t testing.TB, w *rewriter, m record.Message, reason string) (rout
 	t.Helper()
 	stored, err := record.Append(nil, &m)
 	require.NoError(t, err)
-	to, data, err := w.rewrite(stored, &api.Death{Reason: reason, AtMs: 60_000})
+	c, err := w.rewrite(stored, &api.Death{Reason: reason, AtMs: 60_000})
 	require.NoError(t, err)
-	require.NoError(t, to.Check())
-	v, err := record.Parse(data)
+	require.NoError(t, c.to.Check())
+	v, err := record.Parse(c.record)
 	require.NoError(t, err)
-	return to, v.Message()
+	return c.to, v.Message()
 }
 
 func headerOf(m record.Message, name string) string {
@@ -119,6 +120,21 @@ func TestLetterGetsOnlyWhatFits(t *testing.T) {
 	w.exchangeName = strings.Repeat("x", 100)
 	_, got = rewritten(t, w, m, api.DeathExpired)
 	require.Equal(t, m, got)
+}
+
+func TestCircleLongerThanATrailIsFound(t *testing.T) {
+	const first, length = 1 << 63, 2 * trailMax
+	var passed trail
+	for step := uint64(0); !slices.Contains(passed, first+step%length); step++ {
+		encoded := passed.with(first+step%length, "expired").encode()
+		require.LessOrEqual(t, len(encoded), record.TrailMax)
+		require.Less(t, step, uint64(10*length))
+		passed = decodeTrail([]byte(encoded))
+	}
+}
+
+func TestMessageThatWasMovedBackTakesItsWayAgain(t *testing.T) {
+	require.Equal(t, trail{1, 2}, trail{1, 2, 3}.with(2, "expired"))
 }
 
 // FuzzRewrite checks that no headers and keys of a publisher keep a letter from being routed.

@@ -65,9 +65,10 @@ func (f *Forwarder) setObstacle(queueID uint64, o Obstacle) {
 // commitOf returns the commit for the next letters of a queue, or nil if the first must wait.
 func (f *Forwarder) commitOf(m *move, r *fsm.RoutedLetters, rules *access.Rules) *command.Commit {
 	w := rewriter{
-		route: m.Route, queue: r.Queue, messageMax: f.o.MessageMax,
+		route: m.Route, queue: r.Queue, queueID: m.queueID, messageMax: f.o.MessageMax,
 		queueName: originalName(r.Queue, r.QueueLabels), exchangeName: originalName(m.Route.Exchange, r.ExchangeLabels),
 	}
+	f.o.View(func(s *fsm.View) { w.trails = s.Version().KeepsTrails() })
 	denied := func(key string) bool { // behind the default exchange, each queue needs the right
 		return m.Route.Exchange == "" && key != "" && m.Owner != "" && !rules.May(m.Owner, access.Publish, key)
 	}
@@ -76,11 +77,13 @@ func (f *Forwarder) commitOf(m *move, r *fsm.RoutedLetters, rules *access.Rules)
 	var obstacle Obstacle
 	for i := 0; i < len(r.Letters) && len(settles) < f.queues[m.queueID].pace.limit(); i++ {
 		letter := &r.Letters[i]
-		to, data, err := w.read(letter)
+		c, err := w.read(letter)
 		if err != nil {
 			f.o.Unreadable(letter.ID, err)
 			continue
 		}
+		to, data := c.to, c.record
+		f.o.View(func(s *fsm.View) { to.Except = append(to.Except, s.QueueNames(c.trail)...) })
 		if at := slices.IndexFunc(to.Keys, denied); at >= 0 {
 			obstacle = Obstacle{Kind: api.ExplainTargetDenied, Name: to.Keys[at]}
 			break
