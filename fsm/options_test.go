@@ -13,7 +13,7 @@ import (
 )
 
 func newOptionsDriver(t *testing.T) *driver {
-	d := &driver{t: t, s: New(1)}
+	d := newUsersDriver(t)
 	d.ok(&command.SetVersion{Version: command.VersionDoors})
 	return d
 }

@@ -35,7 +35,7 @@ func TestRecordLogs(t *testing.T) {
 		"histories": readLogs(t, filepath.Join(folder, "histories.gob.gz")),
 	} {
 		for k := range logs {
-			setOutcomes(t, &logs[k], name == "users")
+			setOutcomes(t, &logs[k], name == "users" || name == "histories")
 		}
 		if t.Failed() {
 			t.FailNow()
@@ -59,6 +59,8 @@ func recordEntry(l *recorded.Log) func(*State, []byte) {
 			bounds = b
 			e.Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d move=%d due=%d reclaim=%d words=%d suspects=%d",
 				b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Move, b.Due, b.Collect, b.Words, b.Suspects)
+			e.Bounds += fmt.Sprintf(" takes=%d labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d",
+				b.Takes, b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled)
 		}
 		l.Entries = append(l.Entries, e)
 	}
@@ -135,12 +137,15 @@ type namedTest struct {
 
 // testsOfLimits reach limits which no test can lower.
 var testsOfLimits = []namedTest{
+	{"copies in a commit", TestACommitCountsEachCopyOfARoutedMessage},
 	{"detached consumers", TestDetachedConsumersAreCounted},
 	{"end of grace", TestAttachStopsTheEndOfGrace},
 	{"history", TestHistoryIsCut},
+	{"labels", TestLabelsHaveLimits},
 	{"long queue", changeLongQueue},
 	{"looks", TestLooksInVainAreBounded},
 	{"missed", TestMissedAsPlanned},
+	{"of a queue", reachConsumersOfQueue},
 	{"of a session", reachLimitsOfSession},
 	{"refusals", refuseEverything},
 	{"refused by several", TestRefusedBySeveral},
@@ -162,6 +167,13 @@ var testsOfUsers = []namedTest{
 	{"copies of users", TestShardEndsSessionsByItsCopyOfTheUsers},
 	{"layouts", TestOnlyMainChangesTheLayoutFromTheRevisionThatWasRead},
 	{"unreadable", TestUnreadableMessagesWait},
+	{"owners of bindings", TestBindingsAndAlternatesStopWhileTheirOwnerLacksARight},
+	{"stopped bindings", TestStoppedBindingsAndAlternatesPassNothing},
+	{"owners of schedules", TestAScheduleStopsWhileItsOwnerLacksARight},
+	{"owners of targets", TestDeadLetterTargetPassesToTheUserWhoNamesItAgain},
+	{"letters", TestLetterIsForwardedOnlyOnceAndAsItWasRead},
+	{"rights for takes", TestTakenLeaseIsSettledOnlyWithTheRightConsume},
+	{"lost takes", TestTakesReturnInPiecesWhenTheirUserLosesConsume},
 }
 
 // recordTests runs tests, and records the entries of their drivers.
@@ -188,11 +200,12 @@ func recordTests(t *testing.T, tests []namedTest) (logs []recorded.Log) {
 func reachLimitsOfSession(t *testing.T) {
 	d := newDriver(t)
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "r"})
 	consume := func(i int) command.Command {
-		return &command.Consume{OpHeader: d.op(), Queue: "q", Consumer: uint32(i)}
+		return &command.Consume{OpHeader: d.op(), Queue: []string{"q", "r"}[i%2], Consumer: uint32(i)}
 	}
-	d.many(api.MaxConsumersPerSession, consume)
-	d.refused(consume(api.MaxConsumersPerSession), Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis})
+	d.many(api.MaxConsumersPerSessionV3, consume)
+	d.refused(consume(api.MaxConsumersPerSessionV3), Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis})
 	ask := func(int) command.Command {
 		return &command.Request{OpHeader: d.op(), Queue: "q", Records: recordsOfKind(1, 4, record.Message{DeadlineMillis: uint64(d.lease) + 1000})}
 	}
@@ -201,6 +214,23 @@ func reachLimitsOfSession(t *testing.T) {
 	d.lease = 1000
 	d.do() // the requests end
 	d.ok(ask(0))
+}
+
+// reachConsumersOfQueue makes one consumer more than a queue can have.
+func reachConsumersOfQueue(t *testing.T) {
+	d := newDriver(t)
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+	for n := 0; ; n++ {
+		id := sessionID(fmt.Sprint("c", n))
+		commands := []command.Command{&command.Open{Session: id}, &command.Attach{Session: id, Epoch: 1, Node: "n"}}
+		for i := range uint64(100) {
+			commands = append(commands, &command.Consume{
+				OpHeader: command.OpHeader{Session: id, Epoch: 1, Number: i + 1, AnsweredThrough: i}, Queue: "q", Consumer: uint32(i)})
+		}
+		if d.do(commands...).Results[len(commands)-1].Code != api.CodeOK {
+			return
+		}
+	}
 }
 
 // changeLongQueue removes messages from the middle of queues that have several packed chunks.

@@ -22,6 +22,7 @@ type release struct {
 var releases = []release{
 	{1, command.KindAwait, api.CauseRequeued, []api.Cause{api.CauseSessions, api.CauseRequests}},
 	{2, command.KindAccessSet, api.CauseUnreadable, nil},
+	{3, command.KindScheduleTick, api.CauseIDTaken, nil},
 }
 
 // A log of a released build has the same results, effects and snapshots in this one. During

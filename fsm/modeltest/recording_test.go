@@ -27,6 +27,7 @@ func TestRecordHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newHistory(t, newCoverage())
 		h.generate.newest = command.VersionCurrent
+		h.generate.jobs = len(all)%4 == 1
 		raised := 0
 		if len(all)%4 == 3 {
 			h.generate.newest, raised = command.VersionFirst, entries/2
@@ -85,5 +86,7 @@ func (h *history) recorded(name string) recorded.Log {
 	b := h.bounds
 	l.Entries[0].Bounds = fmt.Sprintf("room=%d tenants=%d groups=%d lines=%d fanout=%d held=%d reclaim=%d suspects=%d takes=%d",
 		b.Evictions, b.Tenants, b.Groups, b.Subqueues, b.FanOut, b.Held, b.Collect, b.Suspects, b.Takes)
+	l.Entries[0].Bounds += fmt.Sprintf(" labels=%d exchanges=%d bindings=%d exchange-bytes=%d unbinds=%d schedules=%d schedule-bytes=%d scheduled=%d",
+		b.Labels, b.Exchanges, b.Bindings, b.ExchangeBytes, b.Unbinds, b.Schedules, b.ScheduleBytes, b.Scheduled)
 	return l
 }
