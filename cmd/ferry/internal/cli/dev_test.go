@@ -450,7 +450,7 @@ func TestDevIsReadyWhenAllShardsAre(t *testing.T) {
 	data := t.TempDir()
 	d := startDev(t, "--data", data)
 	require.Eventually(t, func() bool {
-		return strings.Contains(d.run(t, ExitOK, "", "cluster", "status").out, "machine version 3\n")
+		return strings.Contains(d.run(t, ExitOK, "", "cluster", "status").out, newestVersion)
 	}, time.Minute, 100*time.Millisecond)
 	d.run(t, ExitOK, "", "shard", "create", "web", "--count", "3")
 	d.run(t, ExitOK, "", "queue", "create", "views", "--durability", "memory")

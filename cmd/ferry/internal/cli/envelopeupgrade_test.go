@@ -16,7 +16,7 @@ import (
 // The released program, and so the released Go client, works on a cluster that AMQP programs use.
 func TestOldClientsReadWhatAMQPHasStored(t *testing.T) {
 	r, ctx, host := startShardRig(t, 3, nodes.Options{}), t.Context(), vhost.Name("shop")
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	old := func(node int, args ...string) string {
 		t.Helper()
 		c := exec.CommandContext(r.step(), releasedProgram(t), args...)

@@ -17,7 +17,7 @@ import (
 // The released client replaces all settings when it updates a queue, and knows no options or schedules.
 func TestOldClientsEraseNothingThatIsNew(t *testing.T) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	old := func(line string) string {
 		t.Helper()
 		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)

@@ -22,7 +22,7 @@ import (
 func TestShardsGrowAndShrinkUnderLoad(t *testing.T) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 9})
 	all := r.Nodes()
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory",
 		"queue create billing.kept", "publish billing.kept first")
 	load := r.startLoad("orders", "billing.in", "clicks")
@@ -64,7 +64,7 @@ func TestShardsGrowAndShrinkUnderLoad(t *testing.T) {
 	require.Equal(t, "first\n", r.ok("consume billing.kept --count 1"))
 
 	one := startShardRig(t, 1, nodes.Options{Nodes: 1})
-	one.awaitOutput("cluster status", "machine version 3\n")
+	one.awaitOutput("cluster status", newestVersion)
 	require.Equal(t, "first\n", one.ok("backup restore "+backup, "publish clicks again", "consume billing.kept --count 1"))
 }
 
@@ -162,7 +162,7 @@ func TestRevocationReachesEveryShard(t *testing.T) {
 // they would span shards.
 func TestCommandsWorkInEveryShard(t *testing.T) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory")
 	for _, queue := range []string{"billing.in", "clicks"} {
 		id := strings.Fields(r.ok("publish " + queue + " one"))[1]
@@ -222,7 +222,7 @@ func TestClusterWithShardsIsRecoveredFromOneNode(t *testing.T) {
 
 func TestCrashOfAMemoryShardIsExplainedAndRemembered(t *testing.T) {
 	r := startShardRig(t, 3, nodes.Options{Nodes: 3})
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	r.ok("queue create views --durability memory")
 	r.awaitHealthy(3)
 	require.NotContains(t, r.ok("cluster status"), "shard_recovered")

@@ -168,7 +168,7 @@ func (r *shardRig) addUser(name, rights string) string {
 // others the shard billing with the queue billing.in.
 func startTwoShards(t *testing.T) (r *shardRig, main, billing []*nodes.Node) {
 	r = startShardRig(t, 3, nodes.Options{Nodes: 6, Secure: true})
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	r.ok("cluster rebalance")
 	r.start(r.Nodes()[3:]...)
 	r.awaitHealthy(6)

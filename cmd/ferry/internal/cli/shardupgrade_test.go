@@ -54,7 +54,7 @@ func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 	refused()
 	replace(all[2], r.binary, nil)
 
-	r.awaitOutput("cluster status", "machine version 3\n")
+	r.awaitOutput("cluster status", newestVersion)
 	r.ok("shard create billing", "queue create billing.in", "queue create clicks --durability memory", "publish billing.in a", "publish clicks b")
 	load.continues()
 	load.finish()
