@@ -1,0 +1,8 @@
+// Package overload tests that a node keeps its memory limit: one table of overloads, run through every
+// protocol on real processes with 256 MiB. It has only tests.
+//
+// In each cell, every node stays within its limit, a small neighbour is served unless stored messages
+// fill the node, and all goes on afterwards without a restart.
+//
+// make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
+package overload

@@ -1,0 +1,257 @@
+//go:build e2e && linux
+
+package overload
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/ports"
+)
+
+const (
+	limitMiB = 256
+	// patience is the time for a load, and again for what follows it.
+	patience = 90 * time.Second
+	// neighbourMax is the time for one small message, from its publish to its delivery. It is far below
+	// the 30 s after which a node closes any client that does not read.
+	neighbourMax = 10 * time.Second
+	// parallelMax limits the clients that connect or publish at the same time.
+	parallelMax = 150
+
+	exchange = "events"
+)
+
+type fields = map[string]any
+
+// scene is the cluster of a cell, with its clients.
+type scene struct {
+	t        *testing.T
+	cluster  nodestest.Cluster
+	admin    *client.Conn
+	protocol protocol
+	at       addresses
+
+	ctx     context.Context // of the clients; it also ends when one of them fails
+	cancel  context.CancelCauseFunc
+	clients sync.WaitGroup
+}
+
+func newScene(t *testing.T, binary string, c cell) *scene {
+	free := func() string {
+		_, address, err := ports.Free()
+		require.NoError(t, err)
+		return address
+	}
+	all := []addresses{{amqp: free(), api: free()}}
+	for c.via == "follower" && len(all) < 3 {
+		all = append(all, addresses{amqp: free(), api: free()})
+	}
+	s := &scene{t: t, protocol: c.protocol}
+	s.cluster = nodestest.Start(t, nodes.Options{
+		Binary: binary, Nodes: len(all), Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB")},
+		ArgsOf: func(i int) []string { return []string{"--amqp", all[i].amqp, "--api", all[i].api} },
+	})
+	s.admin = s.cluster.Dial(t, client.WithRetryBusy())
+	i := (slices.Index(s.cluster.Nodes(), s.cluster.SettledLeader(t, s.admin)) + 1) % len(all)
+	s.at = all[i]
+	s.at.native = s.cluster.Nodes()[i].Addr
+	s.admitClients()
+	t.Cleanup(s.clients.Wait)
+	require.Eventually(t, func() bool { return s.admin.RequireMachineVersion(s.ctx, 3) == nil }, patience, 20*time.Millisecond)
+	return s
+}
+
+func (s *scene) admitClients() {
+	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	s.t.Cleanup(cancel)
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
+}
+
+// dismissClients closes all connections of the load.
+func (s *scene) dismissClients() {
+	assert.NoError(s.t, context.Cause(s.ctx))
+	s.cancel(nil)
+	s.clients.Wait()
+	s.admitClients()
+}
+
+// background runs a client until dismissClients. An earlier error fails the cell.
+func (s *scene) background(run func() error) {
+	s.clients.Go(func() {
+		if err := run(); err != nil {
+			s.cancel(err)
+		}
+	})
+}
+
+// each calls run n times in parallel, and waits for the calls.
+func (s *scene) each(n int, run func(i int) error) {
+	s.t.Helper()
+	var all errgroup.Group
+	all.SetLimit(parallelMax)
+	for i := range n {
+		all.Go(func() error { return run(i) })
+	}
+	require.NoError(s.t, all.Wait())
+}
+
+// connect returns a connection that lasts until dismissClients.
+func (s *scene) connect(d dialer) (link, error) {
+	l, err := s.protocol.connect(s.ctx, s.at, d)
+	if err == nil {
+		s.clients.Add(1)
+		context.AfterFunc(s.ctx, func() {
+			defer s.clients.Done()
+			l.close()
+		})
+	}
+	return l, err
+}
+
+// fanout creates queues that are bound to one exchange. settings are those of a file of definitions.
+func (s *scene) fanout(n int, settings fields) (names []string) {
+	var queues, bindings []fields
+	for i := range n {
+		names = append(names, fmt.Sprint("q", i))
+		queues = append(queues, fields{"name": names[i]})
+		maps.Copy(queues[i], settings)
+		bindings = append(bindings, fields{"source": exchange, "destination": names[i]})
+	}
+	text := encode(fields{"exchanges": []fields{{"name": exchange, "type": "fanout"}}, "queues": queues, "bindings": bindings})
+	d, err := definitions.Read("fanout.json", text)
+	require.NoError(s.t, err)
+	_, err = definitions.Apply(s.ctx, s.admin, d, definitions.Options{})
+	require.NoError(s.t, err)
+	return names
+}
+
+func (s *scene) broadcast(messages, size int) {
+	s.each(messages, func(int) error {
+		_, err := s.admin.Route(s.ctx, client.Route{Exchange: exchange, Message: client.Message{Body: bodyOf(size)}})
+		return err
+	})
+}
+
+func bodyOf(size int) []byte { return bytes.Repeat([]byte("x"), size) }
+
+// consume starts a consumer with its own connection for each queue, and returns the count of their messages.
+func (s *scene) consume(queues []string) *atomic.Int64 {
+	received := new(atomic.Int64)
+	s.each(len(queues), func(i int) error {
+		l, err := s.connect(dial)
+		if err == nil {
+			s.background(func() error { return l.consume(s.ctx, queues[i], func(n int) { received.Add(int64(n)) }) })
+		}
+		return err
+	})
+	return received
+}
+
+func (s *scene) await(received *atomic.Int64, want int) {
+	s.t.Helper()
+	for received.Load() < int64(want) {
+		require.NoError(s.t, context.Cause(s.ctx), "%d of %d messages have arrived", received.Load(), want)
+		time.Sleep(10 * time.Millisecond)
+	}
+}
+
+// pass lets each publisher send messages through a new queue, and waits until a consumer has them all.
+func (s *scene) pass(queue string, publishers, messages, size int) {
+	s.t.Helper()
+	require.NoError(s.t, s.admin.CreateQueue(s.ctx, queue, client.QueueSettings{}))
+	received, body := s.consume([]string{queue}), bodyOf(size)
+	s.each(publishers, func(int) error {
+		l, err := s.connect(dial)
+		if err != nil {
+			return err
+		}
+		return l.publish(s.ctx, queue, body, messages)
+	})
+	s.await(received, publishers*messages)
+}
+
+// repeat calls step with pauses, and a last time when the returned function is called.
+func repeat(pause time.Duration, step func()) (stop func()) {
+	var stopping atomic.Bool
+	var running sync.WaitGroup
+	running.Go(func() {
+		for ; !stopping.Load(); time.Sleep(pause) {
+			step()
+		}
+		step()
+	})
+	return func() {
+		stopping.Store(true)
+		running.Wait()
+	}
+}
+
+// watchNeighbour sends one small message after the other through a queue of its own, until check is called.
+func (s *scene) watchNeighbour() (check func()) {
+	const queue = "neighbour"
+	require.NoError(s.t, s.admin.CreateQueue(s.ctx, queue, client.QueueSettings{}))
+	received := s.consume([]string{queue})
+	l, err := s.connect(dial)
+	require.NoError(s.t, err)
+	var slowest time.Duration
+	stop := repeat(50*time.Millisecond, func() {
+		began, before := time.Now(), received.Load()
+		late := time.AfterFunc(neighbourMax, func() { s.cancel(fmt.Errorf("the neighbour was not served for %v", neighbourMax)) })
+		defer late.Stop()
+		if err := l.publish(s.ctx, queue, bodyOf(100), 1); err != nil {
+			s.cancel(fmt.Errorf("the neighbour: %w", err))
+		}
+		for received.Load() == before && s.ctx.Err() == nil {
+			time.Sleep(2 * time.Millisecond)
+		}
+		slowest = max(slowest, time.Since(began))
+	})
+	return func() {
+		stop()
+		s.t.Logf("the neighbour's slowest message took %v", slowest.Round(time.Millisecond))
+	}
+}
+
+// watchMemory measures the nodes until check is called. Mapped files, such as the program, do not count:
+// the kernel can drop their pages.
+func (s *scene) watchMemory() (check func()) {
+	all := s.cluster.Nodes()
+	peaks := make([]int, len(all))
+	stop := repeat(10*time.Millisecond, func() {
+		for i, n := range all {
+			status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.Pid())) // check finds a node that has ended
+			_, rest, _ := strings.Cut(string(status), "RssAnon:")
+			var kib int
+			if _, err := fmt.Sscan(rest, &kib); err == nil {
+				peaks[i] = max(peaks[i], kib>>10)
+			}
+		}
+	})
+	return func() {
+		stop()
+		s.t.Logf("peaks in MiB: %v", peaks)
+		for i, n := range all {
+			assert.True(s.t, n.Running(), "%s has ended", n.Name)
+			assert.Positive(s.t, peaks[i])
+			assert.LessOrEqual(s.t, peaks[i], limitMiB, "MiB of %s", n.Name)
+		}
+	}
+}

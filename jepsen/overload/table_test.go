@@ -1,0 +1,140 @@
+//go:build e2e && linux
+
+package overload
+
+import (
+	"errors"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+)
+
+// overload is a row of the table.
+type overload struct {
+	name  string
+	load  func(*scene)
+	fills bool // stored messages may fill the node, which then refuses the neighbour too
+}
+
+var overloads = []overload{
+	{name: "burst", load: burst},
+	{name: "large", load: largeBodies},
+	{name: "stall", load: stalledReaders},
+	{name: "fanout", load: wideFanout},
+	{name: "idle", load: idleConnections},
+	{name: "letters", load: multiplyingLetters, fills: true},
+}
+
+// cell is an overload through one protocol.
+type cell struct {
+	via      string // "single": the only node; "follower": one of three that does not lead
+	overload overload
+	protocol protocol
+}
+
+func (c cell) name() string { return c.via + "/" + c.overload.name + "/" + c.protocol.name }
+
+func table() (cells []cell) {
+	for _, via := range []string{"single", "follower"} {
+		for _, o := range overloads {
+			for _, p := range protocols {
+				cells = append(cells, cell{via, o, p})
+			}
+		}
+	}
+	return cells
+}
+
+// The slice has each overload and each protocol at least once.
+func TestSliceOfOverloads(t *testing.T) {
+	binary, cells := nodestest.Binary(t), table()
+	for _, name := range []string{
+		"single/burst/amqp", "single/large/http", "single/stall/amqp", "follower/stall/native",
+		"single/fanout/sqs", "single/idle/amqp", "single/letters/native",
+	} {
+		c := cells[slices.IndexFunc(cells, func(c cell) bool { return c.name() == name })]
+		t.Run(name, func(t *testing.T) { c.run(t, binary) })
+	}
+}
+
+func (c cell) run(t *testing.T, binary string) {
+	s := newScene(t, binary, c)
+	defer s.watchMemory()()
+	func() {
+		defer s.dismissClients()
+		if !c.overload.fills {
+			defer s.watchNeighbour()()
+		}
+		c.overload.load(s)
+	}()
+	s.pass("afterwards", 2, 10, 500_000)
+}
+
+func burst(s *scene) { s.pass("burst", 8, 400, 100_000) }
+
+func largeBodies(s *scene) { s.pass("large", 150, 2, 1_000_000) }
+
+// stalledReaders offers 1 GB to clients that do not read. A client that reads must get its messages meanwhile.
+func stalledReaders(s *scene) {
+	const stalled, messages = 100, 20
+	queues := s.fanout(stalled+1, nil)
+	s.broadcast(messages, 500_000)
+	s.each(stalled, func(i int) error {
+		l, err := s.connect(dialStalling)
+		if err == nil {
+			s.background(func() error {
+				_ = l.consume(s.ctx, queues[i], func(int) {}) // the node may close it
+				return nil
+			})
+		}
+		return err
+	})
+	time.Sleep(2 * time.Second)
+	s.await(s.consume(queues[stalled:]), messages)
+}
+
+func wideFanout(s *scene) {
+	const consumers, messages = 500, 3
+	received := s.consume(s.fanout(consumers, nil))
+	s.broadcast(messages, 500_000)
+	s.await(received, consumers*messages)
+}
+
+// idleConnections opens connections of which every fourth waits for messages. The node may refuse some by name.
+func idleConnections(s *scene) {
+	const connections, least = 4000, 1000
+	queues := s.fanout(4, nil)
+	var accepted atomic.Int64
+	s.each(connections, func(i int) error {
+		l, err := s.connect(dial)
+		if err == nil && accepted.Add(1)%4 == 0 {
+			s.background(func() error { return unlessRefused(l.consume(s.ctx, queues[i%len(queues)], func(int) {})) })
+		}
+		return unlessRefused(err)
+	})
+	s.t.Logf("%d of %d connections were accepted", accepted.Load(), connections)
+	require.GreaterOrEqual(s.t, accepted.Load(), int64(least))
+	time.Sleep(2 * time.Second) // an alarm would have begun by then
+}
+
+func unlessRefused(err error) error {
+	if errors.Is(err, errRefused) {
+		return nil
+	}
+	return err
+}
+
+// multiplyingLetters lets messages expire into the fanout of their own queues, until these are deleted.
+func multiplyingLetters(s *scene) {
+	queues := s.fanout(40, fields{"ttl": "100ms", "expired-to-dlq": true, "dead-letter-exchange": exchange})
+	l, err := s.connect(dial)
+	require.NoError(s.t, err)
+	require.NoError(s.t, l.publish(s.ctx, queues[0], bodyOf(10), 1))
+	time.Sleep(12 * time.Second)
+	s.each(len(queues), func(i int) error { return s.admin.DeleteQueue(s.ctx, queues[i]) })
+}

@@ -1,0 +1,17 @@
+//go:build e2e && long && linux
+
+package overload
+
+import (
+	"testing"
+
+	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+)
+
+// A cell has a name like TestOverloads/follower/stall/amqp.
+func TestOverloads(t *testing.T) {
+	binary := nodestest.Binary(t)
+	for _, c := range table() {
+		t.Run(c.name(), func(t *testing.T) { c.run(t, binary) })
+	}
+}
