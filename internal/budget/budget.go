@@ -1,22 +1,31 @@
-// Package budget divides the memory and the disk of a node among its replicas.
+// Package budget divides the memory and the disk of a node among its clients and its replicas.
+//
+// Connections, and messages on their way in or out, take their memory from a Pool before they use it
+// (pool.go). Each purpose has its own, so that publishers never use up the memory that drains the node.
 //
 // Buffers and logs are divided in advance (sizes.go). Backlogs are not: one shard may use all that the
 // others leave. Only when the node is nearly full, the shards above an equal share are short of room, and
 // their leaders refuse publishes (shortage.go). The other shards go on until the node's own limits are
 // reached. A replica that is alone on its node has everything, and never gets a shortage for its backlog.
 //
-// The package measures nothing, starts no goroutine and takes no lock for a reader. Start reading at Share.
+// The package measures nothing. Start reading at Budget, then Pool and Share.
 package budget
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
 )
 
-// Budget has the shares of a node's replicas. Its methods may be called from any goroutine.
+// Budget has the pools of a node and the shares of its replicas. Its methods may be called from any goroutine.
 type Budget struct {
 	Options
+
+	Connections Pool // connections, channels and consumers, also idle ones
+	Publishes   Pool // messages from clients, until they are answered
+	Deliveries  Pool // messages for clients, until the socket has taken them
+	Letters     Pool // dead letters that the node forwards
 
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed
@@ -30,11 +39,34 @@ type Options struct {
 	FillDisk bool  // the node has no disk alarm, so no shard leaves room to the others
 }
 
+// The parts of the memory limit that the pools have.
+const (
+	connectionsPart = 2
+	transitPart     = 8 // each of Publishes and Deliveries
+	lettersPart     = 32
+	// latePart is kept for the connections that come when the node is full.
+	latePart = 32
+
+	poolMin = 8 << 20
+	// assumedMemory sizes the pools for messages of a node without a limit.
+	assumedMemory = 8 << 30
+)
+
 // New returns a budget without replicas.
 func New(o Options) *Budget {
 	b := &Budget{Options: o}
 	b.shares.Store(new([]*Share))
+	memory := cmp.Or(o.Memory, assumedMemory)
+	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
+	b.Publishes.setLimit(max(memory/transitPart, poolMin))
+	b.Deliveries.setLimit(max(memory/transitPart, poolMin))
+	b.Letters.setLimit(max(memory/lettersPart, poolMin))
 	return b
+}
+
+// Pools returns the pools by name.
+func (b *Budget) Pools() map[string]*Pool {
+	return map[string]*Pool{"connections": &b.Connections, "publishes": &b.Publishes, "deliveries": &b.Deliveries, "letters": &b.Letters}
 }
 
 func (b *Budget) all() []*Share { return *b.shares.Load() }

@@ -148,6 +148,11 @@ func (b *Budget) NoteHeap(live, limit int64) (full bool) {
 		on.Store(is)
 		return is
 	}
+	if b.Memory > 0 && !b.heapHigh.Load() {
+		// Connections get the memory that is free below the alarm, and a reserve that is not renewed during it.
+		room := b.Connections.Used() + max(0, limit-limit/4-live) + b.Memory/latePart
+		b.Connections.setLimit(min(room+room/7, b.Memory/connectionsPart)) // a pool keeps its last eighth back
+	}
 	high, full := hold(&b.heapHigh, limit-limit/4), hold(&b.heapFull, limit-limit/8)
 	return full || high && b.Replicas() <= 1
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -58,6 +59,8 @@ type Options struct {
 	Connections int
 	// Memory limits the bytes that all requests hold, from MemoryMin to MemoryMax. 0 means MemoryMax.
 	Memory int64
+	// Budget is that of the node.
+	Budget *budget.Budget
 	// URL is how programs reach the port; "": by the scheme and host of each request.
 	URL string
 	// Hosts are the names, beside localhost and IP addresses, under which anonymous callers may read

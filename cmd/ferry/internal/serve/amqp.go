@@ -8,12 +8,13 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
 // startAMQP opens the port of the AMQP door. It returns nil without --amqp.
-func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
+func startAMQP(a httpAccess, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
 	c := a.conf
 	if !c.HasAMQP() {
 		return nil, nil
@@ -24,7 +25,7 @@ func startAMQP(a httpAccess, sec *security, version string, metrics prometheus.R
 	}
 	port := amqp.Open(l, amqp.Options{
 		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
-		MessageMax: int(c.MessageMax), Memory: portMemory(c), TLS: sec.tls, Refusals: sec.refusals,
+		MessageMax: int(c.MessageMax), Memory: portMemory(c), Budget: b, TLS: sec.tls, Refusals: sec.refusals,
 	})
 	metrics.MustRegister(port.Metrics()...)
 	return port, nil

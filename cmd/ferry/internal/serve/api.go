@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/httpapi"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/sqs"
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -30,7 +31,7 @@ func doors() []door.Door {
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
-func startAPI(a httpAccess, sec *security, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+func startAPI(a httpAccess, sec *security, b *budget.Budget, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
 	c := a.conf
 	if !c.HasAPI() {
 		return nil, nil
@@ -46,7 +47,7 @@ func startAPI(a httpAccess, sec *security, metrics prometheus.Registerer, log *s
 	}
 	port := door.Open(l, door.Options{
 		Doors: doors(), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
-		Connections: filesOf(c).api, Memory: portMemory(c),
+		Connections: filesOf(c).api, Memory: portMemory(c), Budget: b,
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})
 	metrics.MustRegister(port.Metrics()...)

@@ -7,6 +7,8 @@ import (
 	"runtime/metrics"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -48,9 +50,27 @@ func messagesLimit(c *config.Config) int64 {
 	return memoryLimit(c) / budget.MessagesPart / int64(max(1, c.Nodes))
 }
 
-// budgetOf returns the budget of a node's replicas. The nodes of one process share its memory.
+// budgetOf returns the budget of a node. The nodes of one process share its memory.
 func budgetOf(c *config.Config) *budget.Budget {
 	return budget.New(budget.Options{Memory: memoryLimit(c) / int64(max(1, c.Nodes)), FillDisk: c.DiskLow == config.Mark{}})
+}
+
+// budgetMetrics returns the metrics of the pools.
+func budgetMetrics(b *budget.Budget) (all []prometheus.Collector) {
+	for name, p := range b.Pools() {
+		labels := prometheus.Labels{"pool": name}
+		gauge := func(name, help string, value func() int64) prometheus.Collector {
+			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(value()) })
+		}
+		all = append(all,
+			gauge("ferry_budget_used_bytes", "Memory that is taken from a pool of the node's budget.", p.Used),
+			gauge("ferry_budget_limit_bytes", "Size of a pool of the node's budget.", p.Limit),
+			gauge("ferry_budget_waiting", "Connections and requests that wait for memory from a pool.", func() int64 { return int64(p.Waiting()) }),
+			prometheus.NewCounterFunc(prometheus.CounterOpts{
+				Name: "ferry_budget_evictions_total", Help: "Stalled connections that were closed because others needed their memory.", ConstLabels: labels,
+			}, func() float64 { return float64(p.Evictions()) }))
+	}
+	return all
 }
 
 // Sizes of message bodies in memory that are then written to files. With more of them in memory,

@@ -53,7 +53,7 @@ type node struct {
 
 // startNode starts all parts, each after those that it needs. plain is a log without
 // the name of the node.
-func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *slog.Logger, version string) (*node, error) {
+func startNode(c *config.Config, sec *security, reserve *store.Reserve, b *budget.Budget, plain *slog.Logger, version string) (*node, error) {
 	n := &node{
 		conf: c, log: plain.With("node", c.Node), plain: plain, registry: prometheus.NewRegistry(),
 		failed: make(chan error, 1), quit: make(chan struct{}),
@@ -62,7 +62,7 @@ func startNode(c *config.Config, sec *security, reserve *store.Reserve, plain *s
 		files:    filesOf(c),
 		started:  time.Now(),
 		disk:     &disk{conf: c, reserve: reserve},
-		budget:   budgetOf(c),
+		budget:   b,
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
 	}
 	n.keys.Store(new(sec.keys))

@@ -20,6 +20,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 var (
@@ -28,7 +29,7 @@ var (
 )
 
 // Supervisor owns the parts that survive a rebuild of the node: the lock and the reserve of
-// the data folder, the certificates and keys, and the HTTP servers.
+// the data folder, the certificates and keys, the budget, and the HTTP servers.
 type Supervisor struct {
 	conf    *config.Config
 	log     *slog.Logger
@@ -36,6 +37,7 @@ type Supervisor struct {
 	version string
 	lock    *store.DirLock
 	reserve *store.Reserve
+	budget  *budget.Budget
 	http    *httpServer
 	api     *door.Port // nil without --api
 	amqp    *amqp.Port // nil without --amqp
@@ -85,13 +87,14 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
-		stop: make(chan struct{}), done: make(chan struct{}), security: sec, reserve: store.OpenReserve(c.Data),
+		stop: make(chan struct{}), done: make(chan struct{}), security: sec, reserve: store.OpenReserve(c.Data), budget: budgetOf(c),
 	}
 	if err := finishRecovery(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("data folder: %w", err), s.leaveFolder())
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
+	s.base.MustRegister(budgetMetrics(s.budget)...)
 	from := sources{node: s, queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.runningBroker}}
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
@@ -99,8 +102,8 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 		return nil, errors.Join(err, s.leaveFolder())
 	}
 	var first *node
-	if s.api, err = startAPI(from.access, sec, s.base, s.log); err == nil {
-		s.amqp, err = startAMQP(from.access, sec, version, s.base)
+	if s.api, err = startAPI(from.access, sec, s.budget, s.base, s.log); err == nil {
+		s.amqp, err = startAMQP(from.access, sec, s.budget, version, s.base)
 	}
 	if err == nil {
 		first, err = s.open()
@@ -138,13 +141,13 @@ func (s *Supervisor) leaveFolder() error {
 // open starts the node. If the node finds that its replica must be rebuilt, open starts
 // it again with empty stores.
 func (s *Supervisor) open() (*node, error) {
-	n, err := startNode(s.conf, s.security, s.reserve, s.plain, s.version)
+	n, err := startNode(s.conf, s.security, s.reserve, s.budget, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
 		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
 		if err := markRebuild(s.conf, err); err != nil {
 			return nil, err
 		}
-		n, err = startNode(s.conf, s.security, s.reserve, s.plain, s.version)
+		n, err = startNode(s.conf, s.security, s.reserve, s.budget, s.plain, s.version)
 	}
 	if err != nil {
 		return nil, err

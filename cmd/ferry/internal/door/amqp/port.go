@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -40,6 +41,8 @@ type Options struct {
 	MessageMax int
 	// Memory is shared by the consumers whose clients do not read: see channel.Windows. 0 means no limit.
 	Memory int64
+	// Budget is that of the node.
+	Budget *budget.Budget
 	TLS    *transport.TLS // nil: none
 	// Refusals logs why connections were closed, without flooding the log.
 	Refusals *transport.LimitedLog

@@ -1,0 +1,279 @@
+package budget
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// SmallBytes is the most that an account may hold to get the last eighth of a pool.
+	SmallBytes = 64 << 10
+	// StallTime is how long an account may wait for its client before it counts as stalled.
+	StallTime = time.Second
+	// evictEvery is how often a pool without room looks for stalled accounts.
+	evictEvery = StallTime / 4
+)
+
+// Pool is the part of a node's memory for one purpose. The more an account holds, the earlier it must wait:
+//
+//   - The first half is for every account.
+//   - Up to seven eighths, an account gets more only while it holds at most SmallBytes, in the order of
+//     asking. So each client still has one message under way.
+//   - The rest is for accounts that stay within SmallBytes.
+//
+// If an account of the last two kinds finds no room, stalled accounts are evicted until they hold at most
+// half of the pool. Any goroutine may use a Pool and its accounts.
+type Pool struct {
+	limit, used atomic.Int64 // changed under mu
+	evictions   atomic.Int64
+
+	mu        sync.Mutex
+	waiters   []*waiter // the oldest first
+	queued    bool      // a waiter of the second kind has found no room, and others must not overtake it
+	finishing *Account  // may exceed the limit: see Pin
+	evictable map[*Account]struct{}
+	evicting  bool // a call of evict is planned
+}
+
+type waiter struct {
+	account *Account
+	bytes   int64
+	done    chan bool // capacity 1: whether the bytes were taken
+}
+
+// Limit returns the size of the pool in bytes.
+func (p *Pool) Limit() int64 { return p.limit.Load() }
+
+// Used returns the bytes that all accounts hold.
+func (p *Pool) Used() int64 { return p.used.Load() }
+
+// Spare returns how many bytes any account could take now. It is 0 once half of the pool is used.
+func (p *Pool) Spare() int { return int(min(max(0, p.Limit()/2-p.Used()), 1<<30)) }
+
+// Evictions returns how many accounts were evicted so far.
+func (p *Pool) Evictions() int64 { return p.evictions.Load() }
+
+// Waiting returns how many calls wait for room.
+func (p *Pool) Waiting() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.waiters)
+}
+
+func (p *Pool) setLimit(bytes int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.limit.Store(bytes)
+	p.serveWaiters()
+}
+
+// serveWaiters gives the waiters their bytes as far as they fit. The mutex is held.
+func (p *Pool) serveWaiters() {
+	p.queued = false
+	p.waiters = slices.DeleteFunc(p.waiters, func(w *waiter) bool {
+		taken := w.account.take(w.bytes, true)
+		if taken || w.account.closed {
+			w.done <- taken
+			return true
+		}
+		return false
+	})
+}
+
+func (p *Pool) evict() {
+	for _, a := range p.victims() {
+		p.evictions.Add(1)
+		a.evict()
+	}
+}
+
+// victims removes the largest stalled accounts from the evictable ones, and returns them.
+func (p *Pool) victims() []*Account {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.evicting = false
+	p.serveWaiters() // plans the next call if one still starves
+	var stalled []*Account
+	var held int64
+	for a := range p.evictable {
+		if a.held > 0 && a.Stalled() >= StallTime {
+			stalled, held = append(stalled, a), held+a.held
+		}
+	}
+	slices.SortFunc(stalled, func(a, b *Account) int { return cmp.Compare(b.held, a.held) })
+	n := 0
+	for ; held > p.Limit()/2; n++ {
+		held -= stalled[n].held
+		delete(p.evictable, stalled[n])
+	}
+	return stalled[:n]
+}
+
+// Account counts the bytes that one connection or request holds of a pool.
+type Account struct {
+	pool  *Pool
+	evict func()
+	since atomic.Pointer[time.Time] // of Stall; nil after Resume
+
+	// The mutex of the pool guards the rest.
+	held, pinned int64
+	closed       bool
+}
+
+// Open returns an empty account, which the caller must close. evict may be nil. Otherwise it is called at
+// most once, when the account is stalled and others need its memory. It must not block, and must lead to
+// Close, usually by closing the client's connection.
+func (p *Pool) Open(evict func()) *Account {
+	a := &Account{pool: p, evict: evict}
+	if evict != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.evictable == nil {
+			p.evictable = map[*Account]struct{}{}
+		}
+		p.evictable[a] = struct{}{}
+	}
+	return a
+}
+
+// Take takes bytes if they fit now, and reports whether they did.
+func (a *Account) Take(bytes int) bool {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	return a.take(int64(bytes), false)
+}
+
+// take has the rules of Pool. The mutex is held.
+func (a *Account) take(bytes int64, waits bool) bool {
+	p := a.pool
+	limit, moving := p.Limit(), a.held-a.pinned
+	after := p.Used() + min(bytes, limit/4) // so that no size waits for ever
+	switch {
+	case a.closed:
+		return false
+	case after <= limit/2:
+	case moving > SmallBytes:
+		return false
+	case a.held+bytes <= SmallBytes && after <= limit:
+	case after <= limit-limit/8 && !p.queued:
+	case a.pinned > 0 && (p.finishing == a || p.finishing == nil && p.Used() <= limit):
+		p.finishing = a
+	default:
+		p.queued = p.queued || waits
+		if !p.evicting && len(p.evictable) > 0 {
+			p.evicting = true
+			time.AfterFunc(evictEvery, p.evict)
+		}
+		return false
+	}
+	a.add(bytes)
+	return true
+}
+
+func (a *Account) add(bytes int64) {
+	if !a.closed {
+		a.held += bytes
+		a.pool.used.Add(bytes)
+	}
+}
+
+// Wait waits until it has taken bytes. It returns false if stop or the account is closed first. The bytes
+// that the account holds must be given back without the caller's help meanwhile, unless they are pinned.
+func (a *Account) Wait(stop <-chan struct{}, bytes int) bool {
+	w, taken := a.takeOrQueue(int64(bytes))
+	if w == nil {
+		return taken
+	}
+	select {
+	case taken := <-w.done:
+		return taken
+	case <-stop:
+	}
+	p := a.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	i := slices.Index(p.waiters, w)
+	if i < 0 {
+		return <-w.done
+	}
+	p.waiters = slices.Delete(p.waiters, i, i+1)
+	p.serveWaiters()
+	return false
+}
+
+func (a *Account) takeOrQueue(bytes int64) (w *waiter, taken bool) {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	if taken = a.take(bytes, true); !taken && !a.closed {
+		w = &waiter{a, bytes, make(chan bool, 1)}
+		a.pool.waiters = append(a.pool.waiters, w)
+	}
+	return w, taken
+}
+
+// Force counts bytes even if they do not fit. It is for memory that another account has taken and hands over.
+func (a *Account) Force(bytes int) {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	a.add(int64(bytes))
+}
+
+// Give returns bytes.
+func (a *Account) Give(bytes int) {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	a.add(-int64(bytes))
+	a.pool.serveWaiters()
+}
+
+// Pin marks held bytes that can be given back only after more were taken, such as a part of a transaction.
+// A negative number removes the mark. Accounts with such bytes could wait for each other for ever, so one of
+// them at a time may exceed the pool. The caller must limit the sum, which Pin returns.
+func (a *Account) Pin(bytes int) int {
+	p := a.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a.pinned += int64(bytes); a.pinned == 0 && p.finishing == a {
+		p.finishing = nil
+	}
+	p.serveWaiters()
+	return int(a.pinned)
+}
+
+// Held returns the bytes that the account holds.
+func (a *Account) Held() int {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	return int(a.held)
+}
+
+// Stall notes that the account waits for its client from now on, to read or to send.
+func (a *Account) Stall() { a.since.Store(new(time.Now())) }
+
+// Resume notes that the account no longer waits for its client.
+func (a *Account) Resume() { a.since.Store(nil) }
+
+// Stalled returns how long the account has been waiting for its client.
+func (a *Account) Stalled() time.Duration {
+	if since := a.since.Load(); since != nil {
+		return time.Since(*since)
+	}
+	return 0
+}
+
+// Close returns all bytes. Afterwards Take and Wait fail, and the other methods change nothing.
+func (a *Account) Close() {
+	p := a.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	a.add(-a.held)
+	a.closed = true
+	delete(p.evictable, a)
+	if p.finishing == a {
+		p.finishing = nil
+	}
+	p.serveWaiters()
+}
