@@ -118,8 +118,15 @@ func (b *budget) fanOutLeft() int {
 	return min(api.MaxFanOut, max(0, b.limits.FanOut-done))
 }
 
-// wordsLeft returns the number of words that the entry may still compare.
-func (b *budget) wordsLeft() int { return max(0, b.limits.Words-b.words) }
+// wordsLeft returns the number of words that an operation may still compare. Only an operation that has
+// the whole limit learns that it can never fit. So it has that while the others have used less than a quarter.
+func (b *batch) wordsLeft() int {
+	limit, used := b.s.work.budget.limits.Words, b.s.work.budget.words
+	if b.s.version.RefusesWhatNeverFits() && used-b.words < limit/4 {
+		used = b.words
+	}
+	return max(0, limit-used)
+}
 
 // entryFull refuses a command for which this entry has no work left. The client repeats it.
 func entryFull() Result {

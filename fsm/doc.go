@@ -45,7 +45,7 @@
 //	rotation.go                                which consumer gets a message
 //	isolation.go                               messages that may crash their consumers
 //	idindex.go                                 where the message with an ID is
-//	overflow.go                                full queues
+//	overflow.go, capacity.go                   full queues; messages that never fit
 //	access.go                                  users, and what ends when they lose a right
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	options.go                                 labels and the dead-letter target of a queue

@@ -98,7 +98,7 @@ func (s *View) checkSpace(q *queue, a *arrival, e *eviction, reserved int) (v ap
 	if h := holderFor(q, a); h.absorbs(q) {
 		return repeat{of: h, bytes: q.bytes, readyBytes: q.readyBytes()}.check(s, q, a), 0
 	}
-	if !q.holds(a.size) {
+	if !s.everAccepts(q, a.size) {
 		return api.Verdict{Code: api.CodeTooLarge}, 0
 	}
 	if cause := s.subqueueCause(q, a.info, nil); cause != api.CauseNone {

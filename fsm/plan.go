@@ -51,7 +51,7 @@ func (p *plan) check() Result {
 		case v.Code == api.CodeConflict:
 			r.Detail = fmt.Sprintf("message %d: its id was used with other content", i)
 		case p.full != nil && p.neverFits(i):
-			r = p.full.queue.tooMuch()
+			r = b.s.tooMuch(p.full.queue)
 		}
 		p.abandon()
 		return r
@@ -85,7 +85,7 @@ func (p *plan) checkSimple() (r Result, sure bool) {
 	case q.settings.Overflow != api.OverflowReject || len(p.freed) > 0:
 		return Result{}, false
 	case q.within(uint64(len(b.messages)), sum) != api.CauseNone:
-		return q.tooMuch(), true
+		return b.s.tooMuch(q), true
 	}
 	return Result{Code: api.CodeBusy, Cause: full, RetryAfterMs: api.RetryFullMillis}, true
 }
@@ -138,7 +138,7 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 	if v, repeats := p.checkRepeat(q, a); repeats {
 		return v, 0
 	}
-	if !q.holds(a.size) {
+	if !p.b.s.everAccepts(q, a.size) {
 		return api.Verdict{Code: api.CodeTooLarge}, 0
 	}
 	if cause := p.b.s.subqueueCause(q, a.info, p.subqueues[q.id]); cause != api.CauseNone {
@@ -146,6 +146,9 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 	}
 	r := p.space(q)
 	if cause := q.refusesReady(amount{r.taken.messages + r.readied.messages + 1, r.taken.bytes + r.readied.bytes + uint64(a.size)}); cause != api.CauseNone {
+		if p.b.s.version.RefusesWhatNeverFits() && q.settings.Overflow == api.OverflowReject {
+			p.full = r
+		}
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	v, evicted = p.b.s.checkSpaceIn(r, a.size, &p.evictions[why], reserved)
@@ -279,23 +282,7 @@ func (p *plan) neverFits(from int) bool {
 		sum.messages++
 		sum.bytes += uint64(m.size)
 	}
-	return q.within(sum.messages, sum.bytes) != api.CauseNone
-}
-
-// tooMuch refuses messages that a queue could not hold together if it was empty.
-func (q *queue) tooMuch() Result {
-	var limits []string
-	switch n := q.settings.MaxMessages; n {
-	case 0:
-	case 1:
-		limits = append(limits, "1 message")
-	default:
-		limits = append(limits, fmt.Sprintf("%d messages", n))
-	}
-	if n := q.settings.MaxBytes; n > 0 {
-		limits = append(limits, fmt.Sprintf("%d bytes", n))
-	}
-	return Result{Code: api.CodeTooLarge, Detail: q.label() + " cannot hold so much at once: its limit is " + strings.Join(limits, " and ")}
+	return !q.capacity(b.s.version).holds(sum)
 }
 
 // commit settles and publishes in one step, all of it or nothing. If the plan holds, it

@@ -247,7 +247,7 @@ func (b *batch) match(m *newMessage, info *record.Info) {
 		return
 	}
 	b.subject = string(subject)
-	possible := budget.wordsLeft()
+	possible := b.wordsLeft()
 	all, words := b.targets[m.to].topic.filters.match(b.matched, b.subject, possible)
 	budget.words += words
 	b.words += words
@@ -489,7 +489,7 @@ func (b *batch) refusal() string {
 	if q == nil {
 		return b.firstFault()
 	}
-	text := q.label() + " " + q.refusalText(b.refusedAs)
+	text := q.label() + " " + b.s.refusalText(q, b.refusedAs)
 	if b.refusers { // all messages have one text, whichever queue refused them
 		text += ", and others refuse too"
 	}

@@ -71,7 +71,7 @@ func (b *batch) follow(m *newMessage, address []byte) api.Verdict {
 	if b.fanOut > left || b.gaveUp {
 		return api.Verdict{}
 	}
-	at, words := b.router.find(&b.s.View, address, b.record(m), budget.wordsLeft())
+	at, words := b.router.find(&b.s.View, address, b.record(m), b.wordsLeft())
 	budget.words += words
 	b.words += words
 	if at == noWay {
@@ -136,7 +136,7 @@ func (b *batch) storeRouted(m *newMessage, a arrival) api.Verdict {
 		}
 		if !v.Code.Accepted() {
 			b.noteRefusal(q, v)
-			b.s.trace.message(api.TraceDropped, q, a.index, a.position, nil, 0, "the queue "+q.refusalText(v))
+			b.s.trace.message(api.TraceDropped, q, a.index, a.position, nil, 0, "the queue "+b.s.refusalText(q, v))
 			v = refused(v)
 		}
 		if weight(v) > weight(all) {

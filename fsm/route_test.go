@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -102,4 +103,25 @@ func TestRoutedMessagesTakeAsMuchMemoryAsPublishedOnes(t *testing.T) {
 	})
 	require.Less(t, allocations, published+n/10, "a few for each address, and none for each message")
 	require.Equal(t, packed, memory)
+}
+
+func TestContrivedBindingsAreRefusedByNameAlsoBehindOtherPublishes(t *testing.T) {
+	const bits = 13
+	d := newDriver(t)
+	d.ok(&command.SetVersion{Version: command.VersionCurrent})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
+	d.many(1<<bits, func(i int) command.Command {
+		pattern := "#."
+		for k := range bits {
+			pattern += []string{"a.", "*."}[i>>k&1]
+		}
+		return &command.Bind{OpHeader: d.op(), Binding: api.Binding{Source: "amq.topic", Destination: "q", Key: pattern + "b"}}
+	})
+	route := func(key string) command.Command {
+		return &command.Route{OpHeader: d.op(), Count: 1, Records: routedMessage(t, record.Message{}, "amq.topic", key)}
+	}
+	results := d.do(route(strings.Repeat("c.", bits)+"b"), route(strings.Repeat("a.", 20)+"b")).Results
+	require.Equal(t, api.CodeOK, results[0].Code)
+	require.Equal(t, api.CodeTooLarge, results[1].Code)
+	require.Contains(t, results[1].Detail, "the bindings behind exchange amq.topic")
 }

@@ -76,6 +76,9 @@ func (r *router) find(s *View, address, record []byte, most int) (at int32, word
 		return noWay, reach.Words
 	case reach.Words > most:
 		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 1048576 bindings, words and headers to compare"})
+		if s.version.WeighsSearches() {
+			w.fault = "matching the bindings behind exchange " + r.address.Exchange + " takes too much work: use fewer bindings with wildcards or headers, or shorter keys"
+		}
 	case len(w.queues) > api.MaxFanOut:
 		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 100000 queues"})
 	}
@@ -105,7 +108,7 @@ func (r *router) byExchange(s *View, record []byte, most int) (w way, reach exch
 	if refusal.Code != api.CodeOK {
 		return refusedWay(refusal), reach
 	}
-	if reach = r.walker.Walk(s.exchanges, e, a.Keys, record, most); reach.Words > most {
+	if reach = r.walker.Walk(s.version, s.exchanges, e, a.Keys, record, most); reach.Words > most {
 		return way{}, reach
 	}
 	from := len(r.queues)

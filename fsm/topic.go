@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -456,7 +455,7 @@ func (s *View) MissedCounts() []MissedCount {
 func (s *State) recordMissed(q *queue, a *arrival, reason api.Verdict) {
 	q.missed++
 	s.missedLog.add(q.id, reason)
-	s.trace.message(api.TraceMissed, q, a.index, a.position, nil, 0, "the subscription "+q.refusalText(reason))
+	s.trace.message(api.TraceMissed, q, a.index, a.position, nil, 0, "the subscription "+s.refusalText(q, reason))
 }
 
 // label returns the name of a queue as texts of refusals have it.
@@ -469,9 +468,9 @@ func (q *queue) label() string {
 
 // refusalText returns why the queue misses or refuses a message. It includes a limit that
 // the message can never meet.
-func (q *queue) refusalText(reason api.Verdict) string {
+func (s *View) refusalText(q *queue, reason api.Verdict) string {
 	if reason.Code == api.CodeTooLarge {
-		return fmt.Sprintf("%s: its limit is %d bytes", refusalText(reason), q.settings.MaxBytes)
+		return q.capacity(s.version).tooLargeText()
 	}
 	return refusalText(reason)
 }

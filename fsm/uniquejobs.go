@@ -114,7 +114,7 @@ func (r repeat) check(s *View, q *queue, a *arrival) api.Verdict {
 	growth := less(uint64(a.size), uint64(r.of.size))
 	full := growth > 0 && q.within(0, r.bytes+growth) != api.CauseNone
 	switch cause := s.subqueueCause(q, a.info, r.subqueues); {
-	case growth > 0 && !q.holds(a.size):
+	case growth > 0 && !s.everAccepts(q, a.size):
 		return api.Verdict{Code: api.CodeTooLarge}
 	case cause != api.CauseNone:
 		busy.Cause = cause

@@ -70,6 +70,13 @@ func (v Version) HoldsLetters() bool { return v >= 4 }
 // with the ID, as a duplicate does.
 func (v Version) NamesFirstInConflict() bool { return v >= 3 }
 
+// RefusesWhatNeverFits reports whether a publish is too large, and not busy, if it exceeds a limit of
+// ready messages by itself, or the work of an entry in which other publishes came first.
+func (v Version) RefusesWhatNeverFits() bool { return v >= 4 }
+
+// WeighsSearches reports whether a search among bindings counts as the work of several words.
+func (v Version) WeighsSearches() bool { return v >= 4 }
+
 // ChecksContents reports whether an operation number that is used again with other
 // contents is a conflict. Version 1 returns the first result.
 func (v Version) ChecksContents() bool { return v >= 2 }

@@ -82,7 +82,7 @@ func (t *topicMatcher) reach(p path) {
 
 // child returns a path with one more word, if a pattern begins so.
 func (t *topicMatcher) child(p path, word string) (child path, ok bool) {
-	if !t.walk.spend(1) {
+	if !t.walk.spend(t.walk.search) {
 		return child, false
 	}
 	withDot := t.probe(p, word)

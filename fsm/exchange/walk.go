@@ -4,6 +4,7 @@ import (
 	"iter"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -12,6 +13,9 @@ import (
 //
 // The work of a walk is counted in words: one for each exchange, each binding that is looked at, and each
 // word or header that is compared. The count decides outcomes, so it changes only with the machine version.
+
+// searchWords is the work of a search in the index of bindings, which takes up to 0.6 µs.
+const searchWords = 8
 
 // Reach is the outcome of a walk.
 type Reach struct {
@@ -28,6 +32,7 @@ type Walker struct {
 	keys   []string
 	record []byte
 	most   int
+	search int // the words that a search counts as
 	reach  Reach
 
 	seen    map[string]struct{} // looked up, never walked
@@ -44,12 +49,15 @@ const keptMax = 4096
 
 // Walk returns the queues that a message with this record reaches from an exchange. It stops soon after
 // most words.
-func (w *Walker) Walk(s *Store, from *Exchange, keys []string, record []byte, most int) Reach {
+func (w *Walker) Walk(v command.Version, s *Store, from *Exchange, keys []string, record []byte, most int) Reach {
 	if cap(w.reach.Queues) > keptMax {
 		w.reach.Queues = nil
 	}
 	w.store, w.keys, w.record, w.most = s, keys, record, most
 	w.reach, w.seen = Reach{Queues: w.reach.Queues[:0]}, emptied(w.seen)
+	if w.search = 1; v.WeighsSearches() {
+		w.search = searchWords
+	}
 
 	w.enter(from)
 	w.visitAll(false)
@@ -138,7 +146,7 @@ func (w *Walker) visit(e *Exchange) {
 
 // passKey passes the message through the bindings of a source that have a key.
 func (w *Walker) passKey(source, key string) {
-	if !w.spend(1) {
+	if !w.spend(w.search) {
 		return
 	}
 	for b := range w.store.WithKey(source, key) {

@@ -14,6 +14,9 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
+// unweighted is a machine version in which each step of a walk counts as one word.
+const unweighted = 3
+
 // naiveMatch tries each length of each #.
 func naiveMatch(pattern, key []string) bool {
 	switch {
@@ -53,7 +56,7 @@ func checkTopics(t *testing.T, w *Walker, s *Store, key string) (matches int) {
 			want = append(want, b.Destination)
 		}
 	}
-	got := w.Walk(s, s.Get("amq.topic"), []string{key}, nil, api.MaxFilterWords).Queues
+	got := w.Walk(unweighted, s, s.Get("amq.topic"), []string{key}, nil, api.MaxFilterWords).Queues
 	require.ElementsMatch(t, want, got, "key %q", key)
 	return len(want)
 }
@@ -97,10 +100,10 @@ func TestManyHashesTakeQuadraticWorkAndStopAtTheLimit(t *testing.T) {
 	s := topicStore([]string{strings.Repeat("#.a.", 63) + "b"})
 	key := []string{strings.Repeat("a.", 127) + "c"}
 	var w Walker
-	all := w.Walk(s, s.Get("amq.topic"), key, nil, api.MaxFilterWords)
+	all := w.Walk(unweighted, s, s.Get("amq.topic"), key, nil, api.MaxFilterWords)
 	require.Empty(t, all.Queues)
 	require.Less(t, all.Words, 3*127*128)
-	require.InDelta(t, 1100, w.Walk(s, s.Get("amq.topic"), key, nil, 1000).Words, 99)
+	require.InDelta(t, 1100, w.Walk(unweighted, s, s.Get("amq.topic"), key, nil, 1000).Words, 99)
 }
 
 // Celery delays a task by a chain of exchanges, one for each bit of the delay.
@@ -119,7 +122,7 @@ func TestTheDelaysOfCeleryFindTheirQueue(t *testing.T) {
 	}
 	var w Walker
 	for key, want := range map[string]string{strings.Repeat("0.", bits-3) + "1.0.1.tasks": "delay2", strings.Repeat("0.", bits) + "tasks": "tasks"} {
-		reach := w.Walk(s, s.Get(name(bits-1)), []string{key}, nil, api.MaxFilterWords)
+		reach := w.Walk(unweighted, s, s.Get(name(bits-1)), []string{key}, nil, api.MaxFilterWords)
 		require.Equal(t, []string{want}, reach.Queues)
 		require.Less(t, reach.Words, 3000)
 	}
@@ -161,7 +164,7 @@ func TestHeadersMatchByTheirMode(t *testing.T) {
 	} {
 		s := New()
 		s.Bind(api.Binding{Source: "amq.match", Destination: "q", Key: "ignored", Arguments: c.arguments})
-		reach := new(Walker).Walk(s, s.Get("amq.match"), []string{""}, rec, api.MaxFilterWords)
+		reach := new(Walker).Walk(unweighted, s, s.Get("amq.match"), []string{""}, rec, api.MaxFilterWords)
 		require.Equal(t, c.want, len(reach.Queues) == 1, "%v", c.arguments)
 		require.True(t, reach.ByHeaders)
 	}

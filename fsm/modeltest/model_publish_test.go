@@ -137,7 +137,12 @@ func (m *Model) everHolds(q *queue, rest []part) bool {
 			sum = amount{sum.messages + 1, sum.bytes + d.Size}
 		}
 	}
-	return q.holds(sum)
+	return q.holds(sum) && !m.neverReady(q, sum)
+}
+
+// neverReady reports whether messages are too large for the limits of ready messages at which a queue refuses.
+func (m *Model) neverReady(q *queue, use amount) bool {
+	return m.version >= 4 && q.options.rules.RefuseWhenFull && q.readyLimitAt(use) != api.CauseNone
 }
 
 // refusedBy notes a queue that refuses a message and does not evict others for it.
@@ -235,13 +240,16 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 	if !m.attempting && m.refusesReady(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
 		m.deliverInCommand(q)
 	}
-	if q.neverHolds(d.Size) {
+	if q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size}) {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
 	if cause := m.subqueueCause(q, d); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
 	if cause := m.refusesReady(q, d.Size); cause != api.CauseNone {
+		if m.version >= 4 {
+			m.refusedBy(q)
+		}
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
 	if cause := m.makeRoom(q, d.Size); cause != api.CauseNone {

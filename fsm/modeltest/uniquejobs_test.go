@@ -85,7 +85,7 @@ func (m *Model) checkRepeat(q *queue, d Draft) (v api.Verdict, repeats bool) {
 	switch cause := m.subqueueCause(q, d); {
 	case !rules.UniqueReplace:
 		v.Code = api.CodeDuplicate
-	case growth > 0 && q.neverHolds(d.Size):
+	case growth > 0 && (q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size})):
 		v = api.Verdict{Code: api.CodeTooLarge}
 	case cause != api.CauseNone:
 		v = api.Verdict{Code: api.CodeBusy, Cause: cause}

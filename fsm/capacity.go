@@ -1,0 +1,64 @@
+package fsm
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// capacity is the most that an empty queue accepts at once. More than that is too large and not busy,
+// because no retry can succeed.
+type capacity struct{ messages, bytes api.Limit }
+
+// capacity returns the lowest limits at which a queue refuses messages.
+func (q *queue) capacity(v command.Version) capacity {
+	messages, bytes := q.settings.MaxMessages, q.settings.MaxBytes
+	c := capacity{api.Limit{Set: messages > 0, Max: messages}, api.Limit{Set: bytes > 0, Max: bytes}}
+	if r := q.rules(); r.RefuseWhenFull && v.RefusesWhatNeverFits() {
+		c = capacity{lowerLimit(c.messages, r.MaxReady), lowerLimit(c.bytes, r.MaxReadyBytes)}
+	}
+	return c
+}
+
+func lowerLimit(a, b api.Limit) api.Limit {
+	if b.Set && a.Allows(b.Max) {
+		return b
+	}
+	return a
+}
+
+func (c capacity) holds(a amount) bool {
+	return c.messages.Allows(a.messages) && c.bytes.Allows(a.bytes)
+}
+
+// everAccepts reports whether the empty queue accepts a new message of this size.
+func (s *View) everAccepts(q *queue, size uint32) bool {
+	return q.capacity(s.version).holds(amount{1, uint64(size)})
+}
+
+// tooLargeText returns why a queue never accepts a message.
+func (c capacity) tooLargeText() string {
+	if !c.messages.Allows(1) {
+		return "accepts no message: its limit of ready messages is 0"
+	}
+	return fmt.Sprintf("%s: its limit is %d bytes", refusalText(api.Verdict{Code: api.CodeTooLarge}), c.bytes.Max)
+}
+
+// tooMuch refuses messages that a queue could not hold together if it was empty.
+func (s *View) tooMuch(q *queue) Result {
+	var limits []string
+	c := q.capacity(s.version)
+	switch {
+	case !c.messages.Set:
+	case c.messages.Max == 1:
+		limits = append(limits, "1 message")
+	default:
+		limits = append(limits, fmt.Sprintf("%d messages", c.messages.Max))
+	}
+	if c.bytes.Set {
+		limits = append(limits, fmt.Sprintf("%d bytes", c.bytes.Max))
+	}
+	return Result{Code: api.CodeTooLarge, Detail: q.label() + " cannot hold so much at once: its limit is " + strings.Join(limits, " and ")}
+}
