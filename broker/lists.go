@@ -76,6 +76,9 @@ func (qs *queries) mergedList(ctx context.Context, x *routedQuery) (transport.Qu
 	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
 		var all transport.ScheduleList
 		return mergePages(ctx, qs, x, &all, func(l *transport.ScheduleList) { all = mergeSchedules(all, *l, x.Limit) })
+	case transport.QueryDrops:
+		var all transport.DropList
+		return mergePages(ctx, qs, x, &all, func(l *transport.DropList) { all.Drops = latestDrops(append(all.Drops, l.Drops...)) })
 	case transport.QueryTopics:
 		var all transport.TopicList
 		return mergePages(ctx, qs, x, &all, func(l *transport.TopicList) {

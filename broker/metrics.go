@@ -66,6 +66,8 @@ type metrics struct {
 	breakers  *prometheus.Desc
 	missed    *prometheus.Desc // of a queue
 	misses    *prometheus.Desc // of a group
+	drops     *prometheus.Desc
+	lastDrop  *prometheus.Desc
 	schedules *prometheus.Desc
 	shardInfo *prometheus.Desc
 }
@@ -163,7 +165,9 @@ func newMetrics(b *Broker) *metrics {
 	m.messages = desc("queue_messages", "Messages of a queue by state; the first queues by name, up to a bound.", "group", "queue", "state")
 	m.breakers = desc("queue_breaker", "State of a queue's circuit breaker: 1 closed, 2 open, 3 probing.", "group", "queue")
 	m.missed = desc("queue_missed_messages_total", "Messages of its topic that a subscription has missed since it was created; the first queues by name, up to a bound.", "group", "queue")
-	m.misses = desc("missed_messages_total", "Messages that subscriptions of the group have missed since this replica's state was created or restored.", "group")
+	m.misses = desc("missed_messages_total", "Messages that subscriptions of the group have missed.", "group")
+	m.drops = desc("drops_total", "Messages that ended without an ack, or were accepted and not stored, in a group that this node leads. asked is false if no setting or command asked for it.", "group", "reason", "asked")
+	m.lastDrop = desc("last_drop_timestamp_seconds", "Time of the last of these drops, if there was one.", "group", "reason", "asked")
 	m.consumers = desc("queue_consumers", "Consumers of a queue: attached ones are connected, detached ones may reconnect; the first queues by name, up to a bound.", "group", "queue", "state")
 	m.bytes = desc("queue_bytes", "Logical bytes of a queue's messages.", "group", "queue")
 	m.schedules = desc("schedules", "Schedules of a group that this node leads: running, paused, stopped or refused.", "group", "state")
@@ -288,11 +292,12 @@ func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
 	gauge(m.inFlight, float64(status.InFlight), group)
 
 	var page []api.QueueInfo
-	var bodies, misses uint64
+	var bodies uint64
+	var drops dropTotals
 	var schedules map[string]int
 	rep.group.View(func(s *fsm.View) {
 		page, _ = s.Queues("", "", replicaQueues)
-		bodies, misses = s.Bodies().Bytes(), s.MissedTotal()
+		bodies, drops = s.Bodies().Bytes(), s.DropTotals()
 		if status.Route == dispatch.Leads {
 			schedules = scheduler.States(s)
 		}
@@ -301,7 +306,18 @@ func (m *metrics) collectGroup(rep *replica, gauge, counter gaugeFunc) {
 		gauge(m.schedules, float64(n), group, state)
 	}
 	gauge(m.bodies, float64(bodies), group)
-	counter(m.misses, float64(misses), group)
+	for _, d := range drops {
+		if d.Reason == api.DropMissed {
+			counter(m.misses, float64(d.Messages), group)
+		}
+		if status.Route != dispatch.Leads {
+			continue
+		}
+		labels := []string{group, d.Reason.String(), strconv.FormatBool(d.Reason.Asked())}
+		if counter(m.drops, float64(d.Messages), labels...); d.Messages > 0 {
+			gauge(m.lastDrop, float64(d.LastMs)/1000, labels...)
+		}
+	}
 	for i := range page {
 		q := &page[i]
 		gauge(m.messages, float64(q.Ready), group, q.Name, "ready")

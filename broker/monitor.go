@@ -96,14 +96,14 @@ func (m *monitor) watchPressure(ctx context.Context) {
 			m.logBacklog(rep, &status)
 			m.sampleLag(rep)
 			m.sampleWrites(rep)
-			rep.missed.sample(rep.group, m.log, m.now(), false)
+			rep.drops.sample(rep.group, m.log, m.now(), false)
 			rep.leases.sample(rep.group)
 		}
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
 			for _, rep := range m.replicas.all() {
-				rep.missed.sample(rep.group, m.log, m.now(), true)
+				rep.drops.sample(rep.group, m.log, m.now(), true)
 			}
 			return
 		}

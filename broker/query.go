@@ -174,7 +174,7 @@ var queryScopes = map[string]scope{
 	transport.QueryQueue: ofName, transport.QueryTopic: ofName, transport.QuerySubscriptions: ofName,
 	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName, transport.QueryLabels: ofName,
 	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,
-	transport.QueryConsumers: ofEither,
+	transport.QueryConsumers: ofEither, transport.QueryDrops: ofEither,
 	transport.QueryExchanges: ofAll, transport.QueryExchange: ofName,
 	transport.QueryBindings: ofName, transport.QueryBindingsToQueue: ofName, transport.QueryBindingsToExchange: ofName,
 	transport.QuerySchedules: ofEither, transport.QuerySchedule: ofName,
@@ -279,7 +279,7 @@ func (qs *queries) query(ctx context.Context, x *routedQuery) (transport.QueryRe
 		if err := x.shards[0].require(command.VersionDoors, "reading labels"); err != nil {
 			return transport.QueryReply{}, err
 		}
-	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges,
+	case transport.QueryQueues, transport.QueryTopics, transport.QueryConsumers, transport.QueryExchanges, transport.QueryDrops,
 		transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate:
 		if x.merged {
 			return qs.mergedList(ctx, x)
@@ -312,6 +312,9 @@ func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply tr
 		reply, err = qs.askReplica(ctx, sh, &q, x.users)
 	default:
 		reply, err = qs.askLeader(ctx, sh, &q)
+	}
+	if q.Kind == transport.QueryDrops && err == nil && new(transport.DropList).Decode(reply.Body) != nil {
+		err = errNoDrops() // a node with an older build has answered with a list of queues
 	}
 	if reply.Group = sh.id; err == nil && !reply.Stale {
 		err = x.notCompared[sh.id] // a leader has answered after all, and may have newer rules
@@ -470,6 +473,8 @@ func (qs *queries) read(ctx context.Context, sh *shard, g Group, q *transport.Qu
 		return readBrowse(ctx, qs.o, g, q)
 	case transport.QueryTrace:
 		return readTrace(qs.o, g, q)
+	case transport.QueryDrops:
+		return readDrops(g, q)
 	}
 	if isExchangeQuery(q.Kind) {
 		return readExchanges(g, q)

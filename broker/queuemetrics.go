@@ -77,6 +77,7 @@ type queueFamilies struct {
 	maxMessages, maxBytes, breaker           family
 	published, delivered, redelivered, acked family
 	dead, missed, expired, dropped, replaced family
+	drops                                    family
 }
 
 func newQueueFamilies() *queueFamilies {
@@ -105,6 +106,7 @@ func newQueueFamilies() *queueFamilies {
 		missed:      counter("missed", "Messages of its topic that a subscription could not accept."),
 		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer. For a dead-letter queue, the letters that were deleted by age."),
 		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters (drop-oldest)."),
+		drops:       family{name: "ferry_queue_drops_total", counter: true, help: "Messages that ended without an ack, or were accepted and not stored, for each reason that has occurred."},
 		replaced:    counter("replaced", "Unique jobs that newer ones have replaced, if the queue does or did that."),
 	}
 }
@@ -118,7 +120,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 		}
 	}
 	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.polled, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
-		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced} {
+		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced, &f.drops} {
 		if len(x.metrics) == 0 {
 			continue
 		}
@@ -224,6 +226,9 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	}
 	if q.Subscription {
 		f.missed.add(float64(q.Missed), labels)
+	}
+	for _, d := range q.Drops {
+		f.drops.add(float64(d.Messages), append(labels[:2:2], labelPair("reason", d.Reason.String())))
 	}
 	unknown := q.Dead
 	for i, reason := range api.DeathReasons {

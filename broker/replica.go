@@ -19,7 +19,7 @@ type replica struct {
 	*shard
 
 	leases leaseStarts
-	missed missWatch
+	drops  dropWatch
 	health replicaHealth
 }
 

@@ -159,7 +159,7 @@ func (r rights) checkQuery(q *transport.Query) string {
 		return r.need(q.Name, access.Any)
 	case transport.QueryExchange, transport.QueryBindings, transport.QueryBindingsToQueue, transport.QueryBindingsToExchange:
 		return r.need(q.Name, access.Any)
-	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QuerySchedule:
+	case transport.QuerySchedules, transport.QuerySchedulesNamed, transport.QuerySchedulesLate, transport.QuerySchedule, transport.QueryDrops:
 		if nameOf(q) == "" && q.Kind != transport.QuerySchedule {
 			return ""
 		}

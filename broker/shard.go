@@ -49,7 +49,7 @@ type leaderState struct {
 // setLeader takes the leader that the replica reports.
 func (sh *shard) setLeader(info transport.GroupInfo, self bool) {
 	if rep := sh.local.Load(); rep != nil {
-		rep.missed.setLeader(sh.group, self) // before the first entry with messages
+		rep.drops.setLeader(sh.group, self) // before the first entry with messages
 	}
 	reported := leaderState{info: info, self: self}
 	if !self && info.Leader != "" && hasLayout(sh.o) {

@@ -71,6 +71,10 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		return editedReply(ctx, qs, &q, r.hideReasons)
 	case transport.QueryTrace:
 		return editedReply(ctx, qs, &q, r.hideEvents)
+	case transport.QueryDrops:
+		return editedReply(ctx, qs, &q, func(l *transport.DropList) {
+			l.Drops = slices.DeleteFunc(l.Drops, func(d api.DropInfo) bool { return !r.may(access.Any, d.Name) })
+		})
 	case transport.QueryConnections:
 		q.Name = r.user.Name
 	}

@@ -357,7 +357,7 @@ func (c *Conn) queryGroup(ctx context.Context, name string, q transport.Query, i
 		l := c.main
 		switch {
 		case o.stale:
-		case named:
+		case named, q.Kind == transport.QueryDrops && q.Name != "":
 			l = c.laneOf(q.Name)
 		case q.Kind == transport.QueryTrace:
 			l = c.laneTo(q.Group)

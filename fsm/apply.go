@@ -30,6 +30,7 @@ func (s *State) Apply(index uint64, entry []byte) (Applied, error) {
 	s.clock = advance(s.clock, h.Clock, s.version)
 	w := &s.work
 	w.begin(entry, s.bounds)
+	w.startedMillis = 0
 
 	// The count cannot be trusted yet: a command takes three bytes or more.
 	results := make([]Result, 0, min(int64(h.Count), int64(len(entry)/3)))
@@ -278,6 +279,9 @@ func (s *State) raiseVersion(v command.Version) {
 	}
 	was := s.version
 	s.version = max(was, v)
+	if !was.CountsDrops() && v.CountsDrops() {
+		s.drops = groupDrops{} // each replica has counted from its own start
+	}
 	if !was.LimitsIsolation() && v.LimitsIsolation() {
 		s.adoptSuspects()
 	}

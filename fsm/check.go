@@ -333,7 +333,7 @@ func (s *checker) checkTopics() (err error) {
 			err = fmt.Errorf("topic %d: name %q is of %d, or of a queue too", topicID, t.name, at)
 		case dedupFault(t.settings.DedupMs, t.settings.DedupCapacity) != "":
 			err = fmt.Errorf("topic %d: settings %+v", topicID, t.settings)
-		case t.subscriptions.Len() != t.filters.count()+t.stopped || t.subscriptions.Len() > api.MaxSubscriptions:
+		case t.subscriptions.Len() != t.filters.count()+t.stopped.count() || t.subscriptions.Len() > api.MaxSubscriptions:
 			err = fmt.Errorf("topic %d: %d subscriptions, %d filters", topicID, t.subscriptions.Len(), t.filters.count())
 		default:
 			err = checkWindow(topicID, t.window)

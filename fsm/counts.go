@@ -107,6 +107,7 @@ type QueueCounts struct {
 	Delivered   uint64
 	Redelivered uint64
 	DeadBy      [len(api.DeathReasons)]uint64 // in the order of api.DeathReasons
+	Drops       []api.DropInfo                // since machine version 4
 }
 
 // QueueCounts returns the numbers of a queue. It is not ok if there is no queue with this ID.
@@ -121,7 +122,7 @@ func (s *View) QueueCounts(id uint64) (_ QueueCounts, ok bool) {
 		MaxMessages: q.settings.MaxMessages, MaxBytes: q.settings.MaxBytes,
 		Consumers: q.members.Len() - q.detached, OldestReadyMs: q.oldestMillis(), OldestToken: s.oldestToken(q),
 		Published: q.published, Acked: q.acked, Missed: q.missed, Expired: q.expired, Overflowed: q.overflowed, Dead: q.dead,
-		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead,
+		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead, Drops: q.drops.list(q.name),
 	}
 	if q.jobs != nil {
 		c.Replaced = q.jobs.Replaced

@@ -9,7 +9,7 @@ import "github.com/ferrymq/ferrymq/transport/api"
 func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note string) {
 	if q.deadLetter == 0 {
 		s.countDead(q, reason)
-		s.endMessage(q, sequence, &m, api.CodeDeadLettered)
+		s.dropMessage(q, sequence, &m, drop{reason: api.DropRejected})
 		return
 	}
 	if reason == api.DeathFailures || reason == api.DeathRejected {
@@ -17,8 +17,7 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	}
 	if q.dropsDead(reason) {
 		s.countDead(q, reason)
-		s.trace.message(api.TraceDropped, q, m.index, m.position, nil, 0, "the queue drops its dead letters: "+reason)
-		s.endMessage(q, sequence, &m, api.CodeDeadLettered)
+		s.dropMessage(q, sequence, &m, drop{reason: deathDrop(reason), detail: "the queue drops its dead letters: " + reason})
 		return
 	}
 	s.settleRequest(&m, api.CodeDeadLettered)
@@ -39,6 +38,17 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 		return
 	}
 	s.moveToDLQ(q, to, sequence, m)
+}
+
+// deathDrop returns the reason for dropping a dead letter. Letters that have failed are never dropped.
+func deathDrop(death string) api.DropReason {
+	switch death {
+	case api.DeathExpired:
+		return api.DropExpired
+	case api.DeathOverflow:
+		return api.DropOverflow
+	}
+	return api.DropRejected
 }
 
 // moveToDLQ puts a message into the dead-letter queue, as a new message with the same ID.

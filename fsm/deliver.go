@@ -152,8 +152,7 @@ func (s *State) assign(q *queue, c *consumer, sequence uint64, m message) {
 	s.trace.message(api.TraceDelivered, q, l.index, l.position, c, l.token, "")
 	s.startLease(q, m.subqueue, c)
 	if c.noAck {
-		q.acked++
-		s.endMessage(q, sequence, &m, api.CodeOK)
+		s.ackMessage(q, sequence, &m)
 	}
 	s.endTurn(q, c)
 }

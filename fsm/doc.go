@@ -24,7 +24,8 @@
 //	credit.go, sole.go                         how much a consumer may hold; a consumer that locks others out
 //	messages.go, message.go, packed.go         the messages of a queue, and how waiting ones are packed
 //	deliver.go                                 the only place that gives a lease
-//	lease.go                                   the only place that ends a lease or a message
+//	lease.go                                   the only place that ends a lease
+//	drops.go                                   how a message ends: by an ack, or for a counted reason
 //	timers.go                                  deadlines of all kinds
 //	memory.go                                  how much memory the messages take
 //	purge.go                                   purges, with or without taken messages

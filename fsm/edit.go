@@ -34,7 +34,7 @@ func (s *State) edit(c *command.Amend) Result {
 		s.fail(err)
 		return Result{}
 	}
-	s.drop(old.index, old.position)
+	s.releaseBody(old.index, old.position)
 	q.bytes = q.bytes - uint64(old.size) + uint64(m.size)
 	if at == heldWaiting || at == heldParked {
 		q.asideBytes = q.asideBytes - uint64(old.size) + uint64(m.size)

@@ -32,12 +32,18 @@ const (
 	discardReasonLast   = discardUnused
 )
 
+var discardDrops = [discardReasonLast + 1]api.DropReason{
+	discardPurged: api.DropPurged, discardQueueDeleted: api.DropQueueDeleted, discardTopicDeleted: api.DropQueueDeleted,
+	discardSessionEnded: api.DropQueueUnused, discardUnused: api.DropQueueUnused,
+}
+
 // discard takes over the messages of a purged or deleted queue. The next entries remove
 // them.
 func (s *State) discard(q *queue, h messages, reason discardReason) {
 	if h.messageCount() == 0 {
 		return
 	}
+	s.countDrops(q, q.name, discardDrops[reason], h.messageCount(), messageID{})
 	h.ids = idIndex{}
 	j := &discarded{gen: s.gen, serial: s.nextSerial(), queue: q.name, index: s.index, reason: reason, actor: s.trace.actor, messages: h}
 	s.setMemory(&j.memoryCounted, j.memory())
@@ -94,7 +100,7 @@ func (s *State) endDiscarded(j *discarded) func(messageID) {
 			s.trace.to(e)
 		}
 		s.answer(id, api.CodeDeadLettered, messageID{})
-		s.drop(id.index, id.position)
+		s.releaseBody(id.index, id.position)
 	}
 }
 

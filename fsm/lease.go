@@ -70,11 +70,10 @@ func (s *State) endLease(q *queue, sequence uint64, e ending) {
 	}
 	switch {
 	case e.outcome == toDone:
-		q.acked++
-		s.endMessage(q, sequence, &m, api.CodeOK)
+		s.ackMessage(q, sequence, &m)
 	case e.lost && m.flags&flagNoRetry != 0: // the requester gets "responder lost"
 		q.expired++
-		s.endMessage(q, sequence, &m, api.CodeResponderLost)
+		s.dropMessage(q, sequence, &m, drop{reason: api.DropResponderLost})
 	case e.outcome == toBack && hasSuccessor(q, sequence):
 		yieldToSuccessor(s, q, sequence, &m)
 	case e.outcome == toBack:
@@ -114,15 +113,6 @@ func (q *queue) failuresUsed(failures uint32) bool {
 	return q.deadLetter != 0 && limit > 0 && failures >= uint32(limit)
 }
 
-// endMessage ends a message that was removed from messages. It answers the request, if
-// the message is one, and deletes the body if no other subscription needs it. Messages
-// that are purged or deleted with their queue end in garbage.go.
-func (s *State) endMessage(q *queue, sequence uint64, m *message, code api.Code) {
-	s.settleRequest(m, code)
-	s.removeFromQueue(q, sequence, m)
-	s.drop(m.index, m.position)
-}
-
 // removeFromQueue updates the counts and unique jobs of a queue after a message left it.
 func (s *State) removeFromQueue(q *queue, sequence uint64, m *message) {
 	freeID(s, q, sequence)
@@ -139,7 +129,8 @@ func uncount(s *State, q *queue, sequence uint64, m *message) {
 	s.markMovable(q)
 }
 
-func (s *State) drop(index uint64, position uint32) {
+// releaseBody deletes a body, unless another queue needs it.
+func (s *State) releaseBody(index uint64, position uint32) {
 	if err := s.bodies.Drop(index, position); err != nil {
 		s.fail(err)
 	}

@@ -68,9 +68,9 @@ func findLetter(letters *queue, it *api.SettleItem) (m message, at held) {
 func removeForwarded(s *State, letters *queue, it *api.SettleItem) {
 	m, at := findLetter(letters, it)
 	s.takeOut(letters, it.Place, &m, at)
-	letters.acked++
 	s.trace.message(api.TraceAcked, letters, m.index, m.position, nil, 0, "given to the dead-letter exchange")
-	s.endMessage(letters, it.Place, &m, api.CodeDeadLettered)
+	s.work.batch.letters = append(s.work.batch.letters, forwardedLetter{letters.source, m.id()})
+	s.ackMessage(letters, it.Place, &m)
 	s.deliverLater(letters)
 }
 

@@ -144,6 +144,8 @@ type arrival struct {
 	via      string       // of a routed message, for the trace
 }
 
+func (a *arrival) id() messageID { return messageID{a.index, a.position} }
+
 // carried are the attributes that a queue does not use.
 const carried = record.Set(1<<record.TagContentType | 1<<record.TagCorrelationID |
 	1<<record.TagReplyTo | 1<<record.TagDeadline | 1<<record.TagSubject)
@@ -401,10 +403,10 @@ func (s *State) expireMessage(q *queue, sequence uint64) {
 	}
 	q.expired++
 	s.deliverLater(q) // the next message may fit a consumer that this one did not fit
-	s.trace.message(api.TraceExpired, q, m.index, m.position, nil, 0, "")
 	if q.settings.ExpiredDead && m.flags&flagRequest == 0 {
+		s.trace.message(api.TraceExpired, q, m.index, m.position, nil, 0, "")
 		s.deadLetter(q, sequence, m, api.DeathExpired, "")
 		return
 	}
-	s.endMessage(q, sequence, &m, api.CodeExpired)
+	s.dropMessage(q, sequence, &m, drop{reason: api.DropExpired, kind: api.TraceExpired})
 }

@@ -59,6 +59,7 @@ func startAt(s *State, index, token uint64, nowMillis int64, change func()) erro
 			index, token, uint64(firstNumberMax))
 	}
 	s.index, s.tokens = index, token
+	s.work.startedMillis = min(max(nowMillis, 0), command.MaxClock)
 	noLimits := s.bounds
 	noLimits.Due = math.MaxInt
 	s.work.begin(nil, noLimits)

@@ -182,8 +182,7 @@ func (s *State) amend(q *queue, c *command.Amend, item int) api.Verdict {
 	case api.AmendDelete:
 		s.takeOut(q, it.Place, &m, at)
 		q.purged++
-		s.endMessage(q, it.Place, &m, api.CodeDeadLettered)
-		s.trace.message(api.TraceDeleted, q, m.index, m.position, nil, 0, "")
+		s.dropMessage(q, it.Place, &m, drop{reason: api.DropPurged, kind: api.TraceDeleted})
 	case api.AmendMove:
 		return s.moveTo(q, c, item, m, at)
 	case api.AmendRequeue:

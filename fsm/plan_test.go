@@ -181,6 +181,12 @@ func TestMissedAsPlanned(t *testing.T) {
 		Settings: api.QueueSettings{MaxMessages: 1, DLQMessages: 2, Overflow: api.OverflowDropOldest}})
 	one := func(group string) []byte { return recordsOfKind(1, 4, record.Message{GroupKey: group}) }
 	d.ok(&command.Publish{OpHeader: d.op(), Queue: "q", Count: 1, Records: one("a")})
+	var missed []string
+	d.s.SetTrace(func(e TraceEvent) {
+		if e.Kind == api.TraceMissed {
+			missed = append(missed, e.Detail)
+		}
+	})
 	r := d.do(&command.Commit{OpHeader: d.op(), Publishes: []command.CommitPublish{
 		{Queue: "t", Count: 1, Records: one("")},
 		{Queue: "t", Count: 1, Records: one("b")},
@@ -192,7 +198,7 @@ func TestMissedAsPlanned(t *testing.T) {
 	if q, dead := d.queue("q"), d.queue("q.dlq"); q.Ready != 1 || q.Missed != 1 || dead.Ready != 2 {
 		t.Errorf("%+v, %+v", q, dead)
 	}
-	if all := d.s.MissedCounts(); len(all) != 1 || all[0].Why != "has too many message groups" {
-		t.Errorf("%+v", all)
+	if len(missed) != 1 || missed[0] != "the subscription has too many message groups" {
+		t.Errorf("%q", missed)
 	}
 }

@@ -20,6 +20,8 @@ type batch struct {
 	verdicts []api.Verdict // one for each message
 	stop     api.Stop      // of a chained publish
 
+	letters []forwardedLetter // that a commit has removed, in the order of their copies
+
 	router    router
 	matched   []uint64 // subscriptions that messages match, see newMessage
 	subject   string   // of the last message that was matched
@@ -58,6 +60,7 @@ type newMessage struct {
 	flags          flags // of a request
 	to             int32 // index in targets
 	matched        bool  // its queues are known: its part of matched for a topic, else its way
+	stopped        bool  // a stopped subscription matches
 	from, until    int32
 	way            int32 // of a routed message: index in the router's ways
 }
@@ -92,7 +95,7 @@ func (s *State) publish(c *command.Publish) Result {
 // newBatch returns the state's batch, empty.
 func (s *State) newBatch() *batch {
 	b := &s.work.batch
-	b.s, b.stop = s, api.StopNever
+	b.s, b.stop, b.letters = s, api.StopNever, b.letters[:0]
 	b.targets, b.messages, b.verdicts, b.matched = b.targets[:0], b.messages[:0], b.verdicts[:0], b.matched[:0]
 	b.fanOut, b.fannedOut, b.words, b.gaveUp = 0, 0, 0, false
 	b.refusedBy, b.refusers, b.missed = nil, false, nil
@@ -107,7 +110,7 @@ const matchedKept = 16 << 10
 func (b *batch) release() {
 	clear(b.targets)
 	b.router.reset()
-	b.info, b.refusedBy = record.Info{}, nil
+	b.info, b.refusedBy, b.letters = record.Info{}, nil, b.letters[:0]
 	if cap(b.matched) > matchedKept {
 		b.matched = nil
 	}
@@ -242,7 +245,7 @@ func (b *batch) match(m *newMessage, info *record.Info) {
 		if last := &b.messages[n]; b.fanOut+int(last.until-last.from) > left {
 			b.fanOut += int(last.until - last.from)
 		} else {
-			m.from, m.until, m.matched = last.from, last.until, true
+			m.from, m.until, m.matched, m.stopped = last.from, last.until, true, last.stopped
 		}
 		return
 	}
@@ -260,6 +263,7 @@ func (b *batch) match(m *newMessage, info *record.Info) {
 		return
 	}
 	m.from, m.until, m.matched = int32(len(b.matched)), int32(len(all)), true
+	m.stopped = b.targets[m.to].topic.stops(b.subject)
 	b.matched = all
 }
 
@@ -337,7 +341,7 @@ func (b *batch) store(i int) api.Verdict {
 		if v := to.checkID(b.s.version, nil, &x); v.Code != api.CodeOK {
 			if v.Code == api.CodeDuplicate {
 				*to.window().duplicates++
-				b.s.trace.duplicate(to, v)
+				b.s.recordDuplicate(to, v)
 			}
 			return v
 		}
@@ -381,7 +385,7 @@ func (b *batch) storeInQueue(q *queue, m *newMessage, a *arrival, shared bool) a
 			countDuplicate(b.s, q, v)
 		case api.CodeDropped:
 			q.overflowed++
-			b.s.trace.message(api.TraceDropped, q, a.index, a.position, nil, 0, "the queue is full")
+			b.s.recordDrop(q, a.id(), drop{reason: api.DropFull, detail: "the queue is full"})
 		case api.CodeTooLarge:
 			b.noteRefusal(q, v)
 		}
@@ -443,6 +447,11 @@ func (b *batch) storeInSubscriptions(t *topic, m *newMessage, a *arrival) api.Ve
 		stored = true
 		s.arrive(q, a)
 		b.fannedOut++
+	}
+	if m.stopped {
+		s.recordDropAt(t.name, a.id(), api.DropStopped)
+	} else if len(all) == 0 {
+		s.recordDropAt(t.name, a.id(), api.DropUnroutable)
 	}
 	t.published++
 	return api.Verdict{}

@@ -35,6 +35,7 @@ type queue struct {
 	overflowed, missed, duplicates uint64
 	expired                        uint64
 	deliveries                     deliveries
+	drops                          queueDrops
 	recalled                       []uint64 // see settle.go
 
 	lifetime     lifetime      // see lifetime.go

@@ -154,7 +154,7 @@ func (s *State) forgetRequest(a *requestState) {
 	at := a.deadline
 	s.timers.move(a.timer(), a.serial, &at, 0)
 	if a.answer.index != 0 {
-		s.drop(a.answer.index, a.answer.position)
+		s.releaseBody(a.answer.index, a.answer.position)
 	}
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -143,7 +144,36 @@ func (b *batch) storeRouted(m *newMessage, a arrival) api.Verdict {
 			all = v
 		}
 	}
+	b.recordUnrouted(w, &a)
 	return all
+}
+
+// forwardedLetter is a dead letter whose copy a commit routes.
+type forwardedLetter struct {
+	queueID uint64 // in which it died
+	id      messageID
+}
+
+// recordUnrouted records the drop of a routed message that has reached no queue, or has met a stopped
+// binding. That of a dead letter has the ID and the queue that its publisher knows.
+func (b *batch) recordUnrouted(w *way, a *arrival) {
+	reason := api.DropUnroutable
+	switch {
+	case w.stopped != "":
+		reason = api.DropStopped
+	case len(w.queues) > 0:
+		return
+	case w.letter && w.circle:
+		reason = api.DropCircle
+	case w.letter:
+		reason = api.DropNoRoute
+	}
+	if len(b.letters) == len(b.messages) {
+		letter := b.letters[a.position-b.s.work.position]
+		b.s.recordDrop(b.s.queue(letter.queueID), letter.id, drop{reason: reason})
+	} else {
+		b.s.recordDropAt(cmp.Or(w.stopped, w.exchange, defaultExchangeName), a.id(), reason)
+	}
 }
 
 // refused returns the final verdict for a message that a queue does not take.

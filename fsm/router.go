@@ -18,6 +18,10 @@ type way struct {
 	exchange, key string // the first key
 	via           string // see describe
 
+	stopped string // see exchange.Reach
+	letter  bool   // the address is that of a dead letter
+	circle  bool   // it leads only to queues that it excepts
+
 	refusal api.Verdict // of the address; then there are no queues
 	fault   string      // why
 }
@@ -83,6 +87,7 @@ func (r *router) find(s *View, address, record []byte, most int) (at int32, word
 		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 100000 queues"})
 	}
 	at, w.exchange, w.key = int32(len(r.ways)), r.address.Exchange, r.address.Keys[0]
+	w.stopped, w.letter = reach.Stopped, r.address.DeadLetter
 	r.ways = append(r.ways, w)
 	if r.known == nil {
 		r.known = map[string]int32{}
@@ -155,8 +160,12 @@ func (r *router) wayTo(s *View, from, delayed int) way {
 		slices.Sort(except)
 		later, now = without(later, except), without(now, except)
 	}
+	reached := len(all) > 0
 	all = append(later, now...)
 	r.queues = r.queues[:from+len(all)]
+	if len(all) == 0 {
+		return way{circle: reached}
+	}
 	if !r.address.DelayIfDelayed {
 		return way{queues: all, delayed: len(all)}
 	}

@@ -95,7 +95,7 @@ func GiveUp(s *State, lost []body.ID) error {
 		for _, x := range q.lostMessages(lost) {
 			s.takeOut(q, x.sequence, &x.message, x.at)
 			q.purged++
-			s.endMessage(q, x.sequence, &x.message, api.CodeDeadLettered)
+			s.dropMessage(q, x.sequence, &x.message, drop{reason: api.DropDamaged})
 		}
 	}
 	s.endEntry()

@@ -84,6 +84,7 @@ type snapshotHead struct {
 	lastID  uint64
 	serials uint64
 	access  Access
+	drops   groupDrops
 
 	layout     *layout.Layout
 	generation uint64
@@ -95,7 +96,7 @@ func (s *State) Snapshot() *Snapshot {
 	s.gen++
 	return &Snapshot{
 		head: snapshotHead{group: s.group, version: s.version, index: s.index, clock: s.clock, digest: s.digest,
-			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access, layout: s.layout, generation: s.generation},
+			tokens: s.tokens, lastID: s.lastID, serials: s.serials, access: s.access, layout: s.layout, generation: s.generation, drops: s.drops.clone()},
 		topics: s.topics.Copy(), queues: s.queues.Copy(), sessions: s.sessions.Copy(), consumers: s.consumers.Copy(),
 		discarded: s.discarded.Copy(), requests: s.requests.all.Copy(), bodies: s.bodies.View(), exchanges: s.exchanges.Copy(),
 		schedules: s.schedules.Copy(),
@@ -201,6 +202,9 @@ func (p *Snapshot) writeHead(f *frameWriter) {
 	if h.version >= command.VersionSteadyTimes {
 		f.b = wire.AppendUint(f.b, uint64(h.clock.SteadyMillis))
 	}
+	if h.version.CountsDrops() {
+		f.b = h.drops.append(f.b)
+	}
 	f.b = appendCatalog(f.b, h)
 }
 
@@ -224,6 +228,9 @@ func (x *restorer) head(c *wire.Cursor) error {
 	}
 	if s.version.SteadyTimes() {
 		s.clock.SteadyMillis = int64(c.UintMax(command.MaxClock))
+	}
+	if s.version.CountsDrops() {
+		s.drops.read(c)
 	}
 	return x.catalog(c)
 }

@@ -21,6 +21,9 @@ func (f *frameWriter) queue(q *queue) bool {
 	if f.version.CountsDeliveries() {
 		b = q.deliveries.append(b)
 	}
+	if f.version.CountsDrops() {
+		b = q.drops.append(b)
+	}
 	b = wire.AppendArrayLen(b, len(q.recalled))
 	for _, token := range q.recalled {
 		b = wire.AppendUint(b, token)
@@ -48,6 +51,9 @@ func (x *restorer) queue(c *wire.Cursor) error {
 	q.expired = c.Uint()
 	if s.version.CountsDeliveries() {
 		q.deliveries.read(c)
+	}
+	if s.version.CountsDrops() {
+		q.drops = readQueueDrops(c)
 	}
 	for range c.ArrayLen(min(recallMax, c.Left())) {
 		q.recalled = append(q.recalled, c.Uint())

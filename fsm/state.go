@@ -40,6 +40,7 @@ type View struct {
 	exchanges  *exchange.Store
 	schedules  *schedule.Store
 	requests   requests
+	drops      groupDrops
 	access     Access
 	layout     *layout.Layout
 	generation uint64 // of the shard, see layout.Shard
@@ -62,8 +63,6 @@ type View struct {
 	messageMemory uint64 // see memory.go
 	labelMemory   uint64 // see options.go; a part of messageMemory
 	definitions   uint64 // see Definitions
-
-	missedLog missedLog
 
 	bounds Bounds
 }
@@ -89,6 +88,9 @@ type work struct {
 	budget      budget
 	shortfalls  []shortfall // queues that must drop messages, in the order in which they were found
 	delayEnds   delayEnds
+
+	// When a copied state began a new cluster or generation, until its first entry. Its own clock is older.
+	startedMillis int64
 
 	// Of the current command.
 	content  []byte // as it is in the entry
@@ -196,6 +198,7 @@ func (q *queue) clone(gen uint64) *queue {
 		own := q.messages.clone(gen)
 		c.messages = &own
 	}
+	c.drops = slices.Clone(q.drops)
 	c.window, c.jobs = q.window.clone(), q.jobs.Copy()
 	c.breaker, c.bucket = q.breaker.clone(), q.bucket.clone()
 	return &c

@@ -209,9 +209,8 @@ func ackLate(s *State, q *queue, it *api.SettleItem) bool {
 		return false
 	}
 	s.takeOut(q, it.Place, &m, at)
-	q.acked++
 	s.trace.message(api.TraceAcked, q, m.index, m.position, nil, m.lastToken, "after its taken lease ran out")
-	s.endMessage(q, it.Place, &m, api.CodeOK)
+	s.ackMessage(q, it.Place, &m)
 	s.deliverLater(q)
 	return true
 }

@@ -25,7 +25,7 @@ type topic struct {
 	// Snapshot, as they are changed in place.
 	subscriptions btree.Map[uint64, struct{}] // by the ID of the queue
 	filters       filters                     // without the stopped subscriptions
-	stopped       int                         // number of those
+	stopped       filters                     // of those
 }
 
 // subscription has the fields that a queue has as the subscription of a topic. It is never
@@ -232,7 +232,7 @@ func (t *topic) bind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) {
 	sub := q.subscription
 	t.subscriptions.Set(q.id, struct{}{})
 	if sub.stopped {
-		t.stopped++
+		t.stopped.set(sub.filter, q.id, true)
 	} else {
 		t.filters.set(sub.filter, q.id, true)
 	}
@@ -249,7 +249,7 @@ func (t *topic) unbind(q *queue, bound map[uint64]*btree.Map[uint64, struct{}]) 
 	sub := q.subscription
 	t.subscriptions.Delete(q.id)
 	if sub.stopped {
-		t.stopped--
+		t.stopped.set(sub.filter, q.id, false)
 	} else {
 		t.filters.set(sub.filter, q.id, false)
 	}
@@ -405,57 +405,36 @@ func (f *filters) collect(to []uint64, subject string, most int) (all []uint64, 
 	return to, words
 }
 
-// missedCountsMax is the number of subscriptions with missed messages that are counted
-// separately.
-const missedCountsMax = 64
+// stoppedWordsMax is the number of words that are compared to find a stopped subscription for a message.
+// They are in no budget, because that would change outcomes.
+const stoppedWordsMax = 64
 
-// missedLog counts the messages that subscriptions missed, for metrics and warnings. It is
-// counted while entries are applied, and is in no snapshot.
-type missedLog struct {
-	total uint64
-	last  []missedCount // the one that missed a message last is at the end; each subscription once
+// stops reports whether a stopped subscription would get a message. It is true if that takes too long to find out.
+func (t *topic) stops(subject string) bool {
+	left := stoppedWordsMax
+	return t.stopped.mayMatch(subject, &left)
 }
 
-// missedCount has the messages that a subscription missed since it is in the list, and why
-// it missed the last one.
-type missedCount struct {
-	queueID, missed uint64
-	why             api.Verdict
-}
-
-// MissedCount is a subscription that missed messages.
-type MissedCount struct {
-	Queue       string
-	Incarnation uint64
-	Topic       string
-	Missed      uint64 // since it is among those that missed messages last
-	Total       uint64 // since it was created
-	Why         string // why it missed the last one: "is full"
-}
-
-// MissedTotal returns how many messages subscriptions missed since this state was created
-// or restored. A caller that compares it with the previous value knows whether MissedCounts
-// has new ones.
-func (s *View) MissedTotal() uint64 { return s.missedLog.total }
-
-// MissedCounts returns the existing subscriptions that missed messages last, at most 64.
-func (s *View) MissedCounts() []MissedCount {
-	var all []MissedCount
-	for _, m := range s.missedLog.last {
-		if q, ok := s.queues.Get(m.queueID); ok {
-			t, _ := s.topics.Get(q.subscription.topic)
-			all = append(all, MissedCount{Queue: q.name, Incarnation: m.queueID, Topic: t.name, Missed: m.missed,
-				Total: q.missed, Why: refusalText(m.why)})
+func (f *filters) mayMatch(subject string, left *int) bool {
+	if *left--; len(f.rest) > 0 || *left < 0 {
+		return true
+	}
+	if subject == "" {
+		return false
+	}
+	word, rest, more := strings.Cut(subject, ".")
+	for _, child := range [...]*filters{f.next[word], f.any} {
+		if child != nil && (more && child.mayMatch(rest, left) || !more && len(child.here) > 0) {
+			return true
 		}
 	}
-	return all
+	return false
 }
 
 // recordMissed counts and traces a message that a subscription could not accept.
 func (s *State) recordMissed(q *queue, a *arrival, reason api.Verdict) {
 	q.missed++
-	s.missedLog.add(q.id, reason)
-	s.trace.message(api.TraceMissed, q, a.index, a.position, nil, 0, "the subscription "+s.refusalText(q, reason))
+	s.recordDrop(q, a.id(), drop{api.DropMissed, api.TraceMissed, "the subscription " + s.refusalText(q, reason)})
 }
 
 // label returns the name of a queue as texts of refusals have it.
@@ -497,28 +476,4 @@ func refusalText(reason api.Verdict) string {
 	default:
 		return "is full"
 	}
-}
-
-func (x *missedLog) add(queueID uint64, reason api.Verdict) {
-	x.total++
-	n := len(x.last)
-	if n > 0 && x.last[n-1].queueID == queueID {
-		x.last[n-1].missed++
-		x.last[n-1].why = reason
-		return
-	}
-	one := missedCount{queueID: queueID}
-	for i := range x.last {
-		if x.last[i].queueID == queueID {
-			one = x.last[i]
-			x.last = append(x.last[:i], x.last[i+1:]...)
-			break
-		}
-	}
-	if len(x.last) == missedCountsMax {
-		x.last = append(x.last[:0], x.last[1:]...)
-	}
-	one.missed++
-	one.why = reason
-	x.last = append(x.last, one)
 }

@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"cmp"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // TraceEvent is an event of a message.
 type TraceEvent struct {
@@ -59,11 +63,17 @@ func (t *tracer) event(kind, name string, id messageID) TraceEvent {
 		ID: api.MessageID{Group: t.view.group, Index: id.index, Position: id.position}}
 }
 
-// duplicate reports that the first message with an ID was published again.
-func (t *tracer) duplicate(to *target, v api.Verdict) {
-	if t.to != nil {
-		t.to(t.event(api.TraceDuplicate, to.name(), messageID{v.FirstIndex, v.FirstPosition}))
+// drop reports a message that a queue, topic or exchange has dropped.
+func (t *tracer) drop(name string, id messageID, d drop) {
+	if t.to == nil {
+		return
 	}
+	if d.kind == "" {
+		d.kind, d.detail = api.TraceDropped, cmp.Or(d.detail, dropDetails[d.reason])
+	}
+	e := t.event(d.kind, name, id)
+	e.Detail = d.detail
+	t.to(e)
 }
 
 // edit reports an edit under the old and the new ID. Each event names the other ID.

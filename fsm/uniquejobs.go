@@ -140,7 +140,7 @@ func overrulesWindow(q *queue, p *plan, id hash, v api.Verdict) bool {
 // countDuplicate counts and traces a message that a queue has already.
 func countDuplicate(s *State, q *queue, v api.Verdict) {
 	q.duplicates++
-	s.trace.duplicate(&target{queue: q}, v)
+	s.recordDuplicate(&target{queue: q}, v)
 }
 
 // putJob puts a new message with an ID into its queue, which has counted it.
@@ -182,7 +182,7 @@ func putSuccessor(s *State, q *queue, sequence uint64, m message) {
 func replace(s *State, q *queue, sequence uint64, m message) {
 	old, at := locate(q, sequence)
 	m.lastToken, m.lastEnd = old.lastToken, old.lastCause() // a late ack must not delete the new message
-	countReplaced(s, q, &old, m.id())
+	s.recordDrop(q, old.id(), s.countReplaced(q, m.id()))
 	wasSuccessor, waits := old.flags.isSuccessor(), m.flags&flagScheduled != 0
 	if at != heldWaiting && !waits && m.subqueue == old.subqueue { // its tenant keeps its turn
 		q.removeTimes(sequence, &old)
@@ -202,15 +202,17 @@ func replace(s *State, q *queue, sequence uint64, m message) {
 	s.settleRequest(&old, api.CodeDeadLettered)
 	uncount(s, q, sequence, &old)
 	q.ids.add(m.id(), sequence)
-	s.drop(old.index, old.position)
+	s.releaseBody(old.index, old.position)
 }
 
-func countReplaced(s *State, q *queue, old *message, by messageID) {
+// countReplaced counts a job that another one replaces, and returns its drop.
+func (s *State) countReplaced(q *queue, by messageID) drop {
 	q.jobs.Replaced++
+	d := drop{reason: api.DropReplaced, kind: api.TraceReplaced}
 	if s.trace.to != nil {
-		id := api.MessageID{Group: s.group, Index: by.index, Position: by.position}
-		s.trace.message(api.TraceReplaced, q, old.index, old.position, nil, 0, id.Text())
+		d.detail = api.MessageID{Group: s.group, Index: by.index, Position: by.position}.Text()
 	}
+	return d
 }
 
 // hasSuccessor reports whether another message waits for the end of this one's lease.
@@ -220,8 +222,7 @@ func hasSuccessor(q *queue, sequence uint64) bool {
 
 // yieldToSuccessor ends a message whose lease has ended, because only one of the two may wait.
 func yieldToSuccessor(s *State, q *queue, sequence uint64, m *message) {
-	countReplaced(s, q, m, holderAt(q, q.jobs.JobOf(sequence).Successor).id)
-	s.endMessage(q, sequence, m, api.CodeDeadLettered)
+	s.dropMessage(q, sequence, m, s.countReplaced(q, holderAt(q, q.jobs.JobOf(sequence).Successor).id))
 }
 
 // freeID frees the ID of a message that has left its queue or is parked, or passes it to the successor.

@@ -33,6 +33,8 @@ const (
 	VersionShards Version = 3
 	// VersionDoors is the first version with takes, watches and queue options.
 	VersionDoors Version = 3
+	// VersionDrops is the first version whose state counts dropped messages by reason.
+	VersionDrops Version = 4
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
@@ -115,6 +117,9 @@ func (v Version) SavesBodies() bool { return v >= 2 }
 // CountsDeliveries reports whether queues count their deliveries, and their dead letters by
 // reason.
 func (v Version) CountsDeliveries() bool { return v >= 2 }
+
+// CountsDrops reports whether snapshots have the counts of dropped messages.
+func (v Version) CountsDrops() bool { return v >= VersionDrops }
 
 // KeepsBreakerCause reports whether a circuit breaker remembers the last error, and the
 // outcomes that opened it.

@@ -23,7 +23,8 @@ type Reach struct {
 	Delayed int      // the last so many of them are behind a delayed exchange
 	Words   int      // if they are more than the walk was allowed, it has stopped early
 
-	ByHeaders bool // it depends on the headers of the message
+	Stopped   string // an exchange whose stopped binding or alternate would have passed the message
+	ByHeaders bool   // it depends on the headers of the message
 }
 
 // Walker finds the queues of messages. It only reads a store, and uses its memory again.
@@ -141,6 +142,8 @@ func (w *Walker) visit(e *Exchange) {
 	}
 	if name := e.ActiveAlternate(); !w.matched && name != "" {
 		w.enter(w.store.Get(name))
+	} else if !w.matched && e.Stopped {
+		w.reach.Stopped = e.Name
 	}
 }
 
@@ -165,6 +168,8 @@ func (w *Walker) pass(b *Binding) bool {
 		} else {
 			w.reach.Queues = append(w.reach.Queues, b.Destination)
 		}
+	} else if b.Stopped && !w.store.Dangles(&b.Binding) {
+		w.reach.Stopped = b.Source
 	}
 	return w.spend(1)
 }

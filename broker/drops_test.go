@@ -12,13 +12,16 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// warnings collects the lines of a log that are about subscriptions.
+// warnings collects the lines of a log that are about drops.
 type warnings struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -35,7 +38,8 @@ func (w *warnings) take() (lines []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for line := range strings.Lines(w.b.String()) {
-		if _, said, ok := strings.Cut(line, " level=WARN msg="); ok && strings.Contains(said, "subscription") {
+		if _, said, ok := strings.Cut(line, " level=WARN msg="); ok && strings.Contains(said, "were dropped") {
+			said, _, _ = strings.Cut(said, " last_id=")
 			lines = append(lines, strings.TrimSpace(said))
 		}
 	}
@@ -73,13 +77,10 @@ func TestMissedMessages(t *testing.T) {
 			t.Fatalf("%+v", reply)
 		}
 
-		const full = `"a subscription misses messages, see ferry explain" group=0 `
-		const why = ` why="is full"`
+		const full = `"confirmed messages were dropped" group=0 reason=missed `
 		c.wantCode(c.publish("t", "1", "2", "3"), api.CodeOK)
 		awaitSample()
-		want := []string{
-			full + "subscription=s01 topic=t messages=3 total=3" + why, full + "subscription=s00 topic=t messages=3 total=3" + why,
-		}
+		want := []string{full + "messages=6 last_in=s01"}
 		if got := logs["a"].take(); !slices.Equal(got, want) {
 			t.Fatalf("%q, want %q", got, want)
 		}
@@ -100,14 +101,12 @@ func TestMissedMessages(t *testing.T) {
 		if got := logs["a"].take(); got != nil {
 			t.Fatalf("again, at once: %q", got)
 		}
-		time.Sleep(missedEvery)
-		want = []string{
-			full + "subscription=s01 topic=t messages=2 total=5" + why, full + "subscription=s00 topic=t messages=1 total=4" + why,
-		}
+		time.Sleep(dropsEvery)
+		want = []string{full + "messages=3 last_in=s01"}
 		if got := logs["a"].take(); !slices.Equal(got, want) {
 			t.Fatalf("%q, want %q", got, want)
 		}
-		time.Sleep(2 * missedEvery)
+		time.Sleep(2 * dropsEvery)
 		for node, w := range logs {
 			if got := w.take(); got != nil {
 				t.Fatalf("%s: %q", node, got)
@@ -140,7 +139,7 @@ func TestMissedMessages(t *testing.T) {
 }
 
 // TestMissedByMany: the number of warnings is limited, even if many subscriptions miss
-// messages. The last one has the sum of the other subscriptions.
+// messages. One has the sum of all.
 func TestMissedByMany(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log warnings
@@ -150,26 +149,19 @@ func TestMissedByMany(t *testing.T) {
 		c.topicWith(n)
 		c.wantCode(c.publish("t", "1", "2"), api.CodeOK)
 		awaitSample()
-		got := log.take()
-		rest := fmt.Sprintf(`"other subscriptions miss messages" group=0 messages=%d`, 2*n-missedNamed)
-		if len(got) != missedNamed+1 || got[missedNamed] != rest {
-			t.Fatalf("%q, want %d lines, %q the last", got, missedNamed+1, rest)
-		}
+		require.Equal(t, []string{`"confirmed messages were dropped" group=0 reason=missed messages=140 last_in=s69`}, log.take())
 	})
 }
 
 // TestMissedAfterARestore: missed messages are reported although the counters started
 // again from 0.
 func TestMissedAfterARestore(t *testing.T) {
-	w := misses{total: 10, counts: map[uint64]uint64{1: 7, 2: 3}}
-	fresh := w.update(2, []fsm.MissedCount{{Incarnation: 2, Missed: 2}})
-	if len(fresh) != 1 || fresh[0].Missed != 2 || increase(2, 10) != 2 {
-		t.Fatalf("%+v", fresh)
+	missed := func(n uint64) fsm.DropTotal {
+		return fsm.DropTotal{DropInfo: api.DropInfo{Reason: api.DropMissed, Messages: n}}
 	}
-	if fresh = w.update(5, []fsm.MissedCount{{Incarnation: 1, Missed: 1}, {Incarnation: 2, Missed: 4}}); len(fresh) != 2 ||
-		fresh[0].Missed != 2 || fresh[1].Missed != 1 {
-		t.Fatalf("%+v", fresh)
-	}
+	w := dropWatch{logged: dropTotals{missed(10)}}
+	require.Equal(t, []fsm.DropTotal{missed(2)}, w.update(dropTotals{missed(2)}))
+	require.Equal(t, []fsm.DropTotal{missed(3)}, w.update(dropTotals{missed(5)}))
 }
 
 // standby is a group that another node leads at first.
@@ -224,7 +216,7 @@ func TestMissedMessagesAreLoggedOnce(t *testing.T) {
 		c.wantCode(c.publish("t", "4"), api.CodeOK) // before the first sample of the new leader
 		awaitSample()
 		warned(map[string]int{"b": 1})
-		time.Sleep(missedEvery) // shorter than the grace of the session that has leased the message
+		time.Sleep(dropsEvery) // shorter than the grace of the session that has leased the message
 		warned(nil)
 		c.wantCode(c.publish("t", "5"), api.CodeOK)
 		awaitSample()
@@ -244,4 +236,88 @@ func TestMissedMessagesAreLoggedOnce(t *testing.T) {
 		awaitSample()
 		warned(map[string]int{"again": 1})
 	})
+}
+
+// A letter is found under the ID that its publisher got, also during an upgrade.
+func TestDropsAreTracedCountedAndLogged(t *testing.T) {
+	for _, version := range []command.Version{command.VersionDoors, command.VersionDrops} {
+		synctest.Test(t, func(t *testing.T) {
+			var log warnings
+			tr := NewTrace(100)
+			s := &takeStage{stage: newStage(t, version, func(o *Options) {
+				o.Logger, o.Trace = slog.New(slog.NewTextHandler(&log, nil)), func(uint32) *Trace { return tr }
+			})}
+			s.g.state.SetTrace(tr.Add)
+			s.near, s.far = s.dial(s.a), s.dial(s.b)
+			metrics := prometheus.NewRegistry()
+			metrics.MustRegister(s.a.Collector())
+			for reason, options := range map[api.DropReason]client.QueueOptions{
+				api.DropNoRoute: routeTo("missing"), api.DropCircle: routeTo("circle"), api.DropExpired: {DropDeadLetters: true},
+			} {
+				name := reason.String()
+				total := fmt.Sprint("ferry_broker_drops_total ", reason.Asked(), " ", name)
+				wantMetrics(t, gathered(t, metrics), map[string]float64{total: 0})
+				s.declare(name, client.QueueSettings{TTL: time.Second, ExpiredDead: true}, options)
+				r, err := s.far.Publish(t.Context(), name, client.Message{})
+				require.NoError(t, err)
+				time.Sleep(2 * dropsEvery)
+
+				trace, err := s.far.Trace(t.Context(), r.ID)
+				require.NoError(t, err)
+				last := trace.Events[len(trace.Events)-1]
+				require.Equal(t, api.TraceDropped, last.Kind)
+				require.Contains(t, last.Detail, name)
+				var want []string
+				if !reason.Asked() {
+					want = []string{`"confirmed messages were dropped" group=0 reason=` + name + " messages=1 last_in=" + name}
+				}
+				require.Equal(t, want, log.take())
+				wantMetrics(t, gathered(t, metrics), map[string]float64{total: 1})
+
+				began := time.Now()
+				drops, err := s.far.Drops(t.Context(), name)
+				require.Less(t, time.Since(began), time.Second)
+				if !version.CountsDrops() {
+					require.ErrorIs(t, err, client.ErrUnsupported)
+					continue
+				}
+				require.Equal(t, []client.DropInfo{{Name: name, Reason: reason, Messages: 1, Last: last.At}}, drops)
+				wantMetrics(t, gathered(t, s.a.metrics.queues), map[string]float64{"ferry_queue_drops_total " + name + " " + name: 1})
+			}
+		})
+	}
+}
+
+func TestUsersSeeTheDropsOfTheirQueuesInAllShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSharded(t, userWith("look:web.>"))
+		for group, queue := range []string{"a", "billing.a", "web.a"} {
+			s.groups[uint32(group)].raise(command.VersionDrops)
+			c := s.session("c", "root", uint32(group), 1)
+			c.create(queue)
+			c.wantCode(c.publish(queue, "1"), api.CodeOK)
+			c.ok(transport.OpQueuePurge, transport.QueuePurge{OpHeader: c.header(), Queue: queue})
+			time.Sleep(time.Second)
+		}
+		names := func(c *testClient, queue string) (all []string) {
+			var list transport.DropList
+			c.ask(transport.Query{Kind: transport.QueryDrops, Name: queue}, &list)
+			for _, d := range list.Drops {
+				all = append(all, d.Name)
+			}
+			return all
+		}
+		root, _ := s.dial("c", "root", true) // this node has no replica
+		user, _ := s.dial("b", "u", true)
+		require.Equal(t, []string{"web.a", "billing.a", "a"}, names(root, ""))
+		require.Equal(t, []string{"billing.a"}, names(root, "billing.a"))
+		require.Equal(t, []string{"web.a"}, names(user, ""))
+		require.Equal(t, api.CodeDenied, user.outcome(transport.OpQuery, transport.Query{Kind: transport.QueryDrops, Name: "a"}))
+		require.Equal(t, api.CodeNotFound, root.outcome(transport.OpQuery, transport.Query{Kind: transport.QueryDrops, Name: "b"}))
+	})
+}
+
+// A released node answers every query that it does not know with a list of queues.
+func TestListOfQueuesIsNotTakenForDrops(t *testing.T) {
+	require.Error(t, new(transport.DropList).Decode(transport.QueueList{Queues: []api.QueueInfo{{Name: "q", Incarnation: 1}}}.AppendTo(nil)))
 }

@@ -1,0 +1,127 @@
+package broker
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// dropsEvery is the shortest time between two warnings about the drops of one group for one reason.
+const dropsEvery = 10 * time.Second
+
+type dropTotals = [api.DropReasons]fsm.DropTotal
+
+func dropTotalsOf(g Group) (all dropTotals) {
+	g.View(func(s *fsm.View) { all = s.DropTotals() })
+	return all
+}
+
+// dropWatch lets the leader of a group log the drops that nobody has asked for. The counters of the
+// state include what former leaders have logged, so a new leader starts from the current values.
+// When it stops leading, it logs the last changes. If a leader crashes, its unlogged changes are only
+// in the metrics and in the console.
+type dropWatch struct {
+	// Only sample uses these.
+	logged dropTotals
+	led    bool  // at the last check
+	next   int64 // earliest time of the next warning
+
+	mu     sync.Mutex
+	leads  bool
+	before *dropTotals // when this node began to lead; nil: sample has them
+}
+
+// setLeader reports whether this node leads.
+func (w *dropWatch) setLeader(g Group, self bool) {
+	var now dropTotals
+	if self {
+		now = dropTotalsOf(g)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if self && !w.leads {
+		w.before = &now
+	}
+	w.leads = self
+}
+
+// sample logs a warning for each reason with new drops, if this node leads or did until now. last is
+// set for the last call, when the broker stops.
+func (w *dropWatch) sample(g Group, log *slog.Logger, now int64, last bool) {
+	w.mu.Lock()
+	leads, before := w.leads, w.before
+	w.before = nil
+	w.mu.Unlock()
+	led := w.led
+	if before != nil && !led {
+		w.logged, led = *before, true
+	}
+	w.led = leads
+	if !led || leads && !last && now < w.next {
+		return
+	}
+	for _, d := range w.update(dropTotalsOf(g)) {
+		w.next = now + int64(dropsEvery)
+		log.Warn("confirmed messages were dropped", "group", g.ID(), "reason", d.Reason.String(), "messages", d.Messages,
+			"last_in", d.Name, "last_id", d.Last.Text(), "why", d.Reason.Text(), "remedy", d.Reason.Remedy())
+	}
+}
+
+// update returns the drops since the last call that nobody has asked for. A lower counter has started
+// again from 0, as it does until machine version 4 is active.
+func (w *dropWatch) update(now dropTotals) (fresh []fsm.DropTotal) {
+	for i, d := range now {
+		if was := w.logged[i].Messages; d.Messages >= was {
+			d.Messages -= was
+		}
+		if d.Messages > 0 && !d.Reason.Asked() {
+			fresh = append(fresh, d)
+		}
+	}
+	w.logged = now
+	return fresh
+}
+
+// readDrops answers the query "drops" from one replica.
+func readDrops(g Group, q *transport.Query) (reply transport.QueryReply, err error) {
+	var drops []api.DropInfo
+	found, counted := true, false
+	g.View(func(s *fsm.View) {
+		if reply.Index, counted = s.Index(), s.Version().CountsDrops(); q.Name == "" {
+			drops = s.LatestDrops()
+		} else {
+			drops, found = s.QueueDrops(q.Name)
+		}
+	})
+	if !counted {
+		return reply, errNoDrops()
+	}
+	if !found {
+		return reply, transport.Errorf(api.CodeNotFound, "queue %.200q", q.Name)
+	}
+	reply.Stale, reply.Body = true, transport.DropList{Drops: latestDrops(drops)}.AppendTo(nil)
+	return reply, nil
+}
+
+func errNoDrops() error {
+	return transport.Errorf(api.CodeUnsupported, "reading drops needs machine version 4: upgrade all nodes")
+}
+
+// dropsListed is the number of names that a reply has for each reason.
+const dropsListed = pageMax / int(api.DropReasons)
+
+// latestDrops puts the latest drops first, and cuts the list so that no reason pushes out another.
+func latestDrops(all []api.DropInfo) []api.DropInfo {
+	slices.SortStableFunc(all, func(a, b api.DropInfo) int { return cmp.Compare(b.LastMs, a.LastMs) })
+	listed := map[api.DropReason]int{}
+	return slices.DeleteFunc(all, func(d api.DropInfo) bool {
+		listed[d.Reason]++
+		return listed[d.Reason] > dropsListed
+	})
+}

@@ -1,0 +1,21 @@
+package docs
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func TestEveryDropReasonIsInItsTable(t *testing.T) {
+	page, err := os.ReadFile("drops.md")
+	require.NoError(t, err)
+	asked, unasked, _ := strings.Cut(string(page), "Nobody has asked for these.")
+	tables := map[bool]string{true: asked, false: unasked}
+	for reason := api.DropExpired; reason <= api.DropReasons; reason++ {
+		require.Contains(t, tables[reason.Asked()], "\n| `"+reason.String()+"` |")
+	}
+}

@@ -1,0 +1,251 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/wire"
+)
+
+// A stored message ends in ackMessage, or it is dropped. Every drop passes countDrops with its reason,
+// and so does every message that is accepted and not stored.
+//
+// A queue counts its own drops. The group counts all, and remembers the last names for each reason,
+// because a queue may be gone with its messages. No outcome depends on these counts. They are state since
+// machine version 4. Before, only the group counts, from the last start or snapshot of each replica.
+
+// dropNamesMax is the number of names that a group remembers for each reason.
+const dropNamesMax = 16
+
+// drop is why a message is dropped, with its trace event. By default that is api.TraceDropped with the
+// reason in words.
+type drop struct {
+	reason       api.DropReason
+	kind, detail string
+}
+
+// dropDetails are the default details of trace events.
+var dropDetails = func() (all [api.DropReasons + 1]string) {
+	for r := range api.DropReasons + 1 {
+		all[r] = r.String() + ": " + r.Text()
+	}
+	return all
+}()
+
+// ackMessage ends a message that was removed from messages, and is done.
+func (s *State) ackMessage(q *queue, sequence uint64, m *message) {
+	q.acked++
+	s.settleRequest(m, api.CodeOK)
+	s.removeFromQueue(q, sequence, m)
+	s.releaseBody(m.index, m.position)
+}
+
+// dropMessage ends a message that was removed from messages, without an ack. Messages that are purged or
+// deleted with their queue end in garbage.go.
+func (s *State) dropMessage(q *queue, sequence uint64, m *message, d drop) {
+	s.recordDrop(q, m.id(), d)
+	answer := api.CodeDeadLettered
+	switch {
+	case d.kind == api.TraceExpired:
+		answer = api.CodeExpired
+	case d.reason == api.DropResponderLost:
+		answer = api.CodeResponderLost
+	}
+	s.settleRequest(m, answer)
+	s.removeFromQueue(q, sequence, m)
+	s.releaseBody(m.index, m.position)
+}
+
+// recordDrop counts and traces a message that a queue drops, or does not store.
+func (s *State) recordDrop(q *queue, id messageID, d drop) {
+	s.countDrops(q, q.name, d.reason, 1, id)
+	s.trace.drop(q.name, id, d)
+}
+
+// recordDropAt counts and traces a message that a topic or exchange does not pass on.
+func (s *State) recordDropAt(name string, id messageID, reason api.DropReason) {
+	s.countDrops(nil, name, reason, 1, id)
+	s.trace.drop(name, id, drop{reason: reason})
+}
+
+// recordDuplicate counts a message that repeats another, and traces it under the ID of the first.
+func (s *State) recordDuplicate(to *target, v api.Verdict) {
+	first := messageID{v.FirstIndex, v.FirstPosition}
+	s.countDrops(to.queue, to.name(), api.DropDuplicate, 1, first)
+	s.trace.drop(to.name(), first, drop{kind: api.TraceDuplicate})
+}
+
+// countDrops counts n messages. q is nil for a topic or exchange, and last is zero for a whole queue.
+func (s *State) countDrops(q *queue, name string, reason api.DropReason, n uint64, last messageID) {
+	now := cmp.Or(s.work.startedMillis, s.clock.WallMillis)
+	l := &s.drops[reason-1]
+	l.messages, l.last = l.messages+n, last
+	named := l.moveToEnd(name, q == nil)
+	named.add(n, now)
+	if q != nil && s.version.CountsDrops() {
+		if q.drops == nil {
+			q.drops = make(queueDrops, api.DropReasons)
+		}
+		own := &q.drops[reason-1]
+		own.add(n, now)
+		named.messages = max(named.messages, own.messages) // the group may have forgotten the name in between
+	}
+}
+
+// dropCount counts drops.
+type dropCount struct {
+	messages   uint64
+	lastMillis int64 // wall clock
+}
+
+func (c *dropCount) add(n uint64, now int64) { c.messages, c.lastMillis = c.messages+n, now }
+
+func (c dropCount) info(name string, index int) api.DropInfo {
+	return api.DropInfo{Name: name, Reason: api.DropReason(index + 1), Messages: c.messages, LastMs: c.lastMillis}
+}
+
+// queueDrops has a count for each reason, or none before the first drop of its queue.
+type queueDrops []dropCount
+
+// groupDrops has the drops of a group, for each reason.
+type groupDrops [api.DropReasons]reasonDrops
+
+type reasonDrops struct {
+	messages uint64
+	last     messageID
+	names    []namedDrops // the latest at the end
+}
+
+type namedDrops struct {
+	name string
+	dropCount
+}
+
+// moveToEnd makes a name the latest, and returns its count. borrowed says that the name may be part of a
+// longer string.
+func (l *reasonDrops) moveToEnd(name string, borrowed bool) *namedDrops {
+	if n := len(l.names); n == 0 || l.names[n-1].name != name {
+		x := namedDrops{name: name}
+		at := slices.IndexFunc(l.names, func(d namedDrops) bool { return d.name == name })
+		if at >= 0 {
+			x = l.names[at]
+		} else if borrowed {
+			x.name = strings.Clone(name)
+		}
+		if at >= 0 || n == dropNamesMax {
+			l.names = slices.Delete(l.names, max(at, 0), max(at, 0)+1)
+		}
+		l.names = append(l.names, x)
+	}
+	return &l.names[len(l.names)-1]
+}
+
+func (g groupDrops) clone() groupDrops {
+	for i := range g {
+		g[i].names = slices.Clone(g[i].names)
+	}
+	return g
+}
+
+// DropTotal counts the drops of a group for one reason. The name is that of the last drop.
+type DropTotal struct {
+	api.DropInfo
+	Last api.MessageID // its index is 0 if a whole queue was dropped
+}
+
+// DropTotals returns the drops of the group for every reason, in the order of the reasons.
+func (s *View) DropTotals() (all [api.DropReasons]DropTotal) {
+	for i := range all {
+		l, latest := &s.drops[i], namedDrops{}
+		if n := len(l.names); n > 0 {
+			latest = l.names[n-1]
+		}
+		latest.messages = l.messages
+		all[i] = DropTotal{latest.info(latest.name, i), api.MessageID{Group: s.group, Index: l.last.index, Position: l.last.position}}
+	}
+	return all
+}
+
+// LatestDrops returns, for each reason, the queues, topics and exchanges that have dropped messages last.
+// They may be deleted.
+func (s *View) LatestDrops() (all []api.DropInfo) {
+	for i := range s.drops {
+		for _, d := range s.drops[i].names {
+			all = append(all, d.info(d.name, i))
+		}
+	}
+	return all
+}
+
+// QueueDrops returns the drops of a queue. It is not ok if there is no queue with this name.
+func (s *View) QueueDrops(name string) (_ []api.DropInfo, ok bool) {
+	queueID, _ := s.names.Get(name)
+	q, ok := s.queues.Get(queueID)
+	if !ok {
+		return nil, false
+	}
+	return q.drops.list(name), true
+}
+
+func (d queueDrops) list(name string) (all []api.DropInfo) {
+	for i, c := range d {
+		if c.messages > 0 {
+			all = append(all, c.info(name, i))
+		}
+	}
+	return all
+}
+
+func (c dropCount) append(b []byte) []byte {
+	return wire.AppendUint(wire.AppendUint(b, c.messages), uint64(c.lastMillis))
+}
+
+func readDropCount(c *wire.Cursor) dropCount {
+	return dropCount{readCounter(c), int64(c.UintMax(command.MaxClock))}
+}
+
+func (d queueDrops) append(b []byte) []byte {
+	b = wire.AppendBool(b, d != nil)
+	for _, c := range d {
+		b = c.append(b)
+	}
+	return b
+}
+
+func readQueueDrops(c *wire.Cursor) (d queueDrops) {
+	if c.Bool() {
+		d = make(queueDrops, api.DropReasons)
+	}
+	for i := range d {
+		d[i] = readDropCount(c)
+	}
+	return d
+}
+
+func (g *groupDrops) append(b []byte) []byte {
+	for _, l := range g {
+		if b = wire.AppendArrayLen(b, len(l.names)); len(l.names) == 0 {
+			continue
+		}
+		for _, d := range l.names {
+			b = d.append(wire.AppendString(b, d.name))
+		}
+		b = wire.AppendUint(wire.AppendUint(wire.AppendUint(b, l.messages), l.last.index), uint64(l.last.position))
+	}
+	return b
+}
+
+func (g *groupDrops) read(c *wire.Cursor) {
+	for i := range g {
+		l := &g[i]
+		for range c.ArrayLen(dropNamesMax) {
+			l.names = append(l.names, namedDrops{c.String(), readDropCount(c)})
+		}
+		if len(l.names) > 0 {
+			l.messages, l.last = readCounter(c), messageID{readCounter(c), c.Uint32()}
+		}
+	}
+}
