@@ -188,6 +188,15 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 			line("cause "+name, c.causes[cause], leastOf("cause "+name))
 		}
 	}
+	for v := command.VersionFirst; v <= command.VersionCurrent; v++ {
+		what := fmt.Sprint("entries of version ", v)
+		line(what, c.seen[what], entries)
+	}
+	for reason := api.DropExpired; reason <= api.DropReasons; reason++ {
+		if what := "dropped: " + reason.String(); reason != api.DropDamaged && reason != api.DropStopped { // see fsm/drops_test.go
+			line(what, c.seen[what], min(seenMin, 1))
+		}
+	}
 	for _, what := range reached {
 		line(what, c.seen[what], seenMin)
 	}

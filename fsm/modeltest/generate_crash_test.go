@@ -32,8 +32,8 @@ func TestCrashesAgainstModel(t *testing.T) {
 		raisedAt := choose(t, "raised at", 0, 0, entries/4, entries/2)
 		for i := range entries {
 			if i == raisedAt {
-				h.generate.newest = command.VersionCurrent
-				h.apply(t, []Command{{Command: &command.SetVersion{Version: command.VersionCurrent}}})
+				h.generate.newest = sinceVersion3(t)
+				h.apply(t, []Command{{Command: &command.SetVersion{Version: h.generate.newest}}})
 			}
 			h.step(t)
 		}

@@ -48,6 +48,7 @@ func (m *Model) amendOne(q, to *queue, x *command.Amend, it api.AmendItem) api.V
 	case api.AmendDelete:
 		m.answerRequest(msg, api.CodeDeadLettered)
 		q.purged++
+		m.drop(q, api.DropPurged, 1)
 		m.takeAway(q, msg)
 	case api.AmendMove:
 		return m.move(q, to, msg, x)
@@ -178,7 +179,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	}
 	m.answerRequest(msg, api.CodeDeadLettered)
 	m.takeAway(q, msg)
-	q.removed++
+	q.moved++
 	moved := *msg
 	moved.restoreFromDLQ(q)
 	if x.Reset {

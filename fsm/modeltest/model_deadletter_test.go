@@ -17,11 +17,13 @@ func (m *Model) deadLetter(q *queue, msg *message, reason, note string) {
 	m.release(msg)
 	if q.dlq == nil {
 		q.dead++
+		m.drop(q, deathDrops[reason], 1)
 		q.remove(msg)
 		return
 	}
 	if q.dropsDead(reason) {
 		q.dead++
+		m.drop(q, deathDrops[reason], 1)
 		m.takeAway(q, msg)
 		return
 	}
@@ -55,6 +57,7 @@ func (m *Model) moveOrPark(q *queue, msg *message) {
 func (m *Model) moveToDLQ(q *queue, msg *message) {
 	q.remove(msg)
 	q.dead++
+	q.moved++
 	q.dlq.add(&message{id: msg.id, draft: msg.draft, enqueued: msg.enqueued, released: msg.released, status: ready, death: msg.death,
 		entered: onlyIf(m.version >= 3, m.clock.SteadyMillis)})
 }

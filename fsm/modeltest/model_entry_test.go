@@ -158,6 +158,9 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		if m.version = max(was, x.Version); was < 3 && m.version >= 3 {
 			m.limitIsolation()
 		}
+		if was < 4 && m.version >= 4 {
+			m.drops = dropCounts{}
+		}
 		return Outcome{Code: api.CodeOK, Value: uint64(m.version)}
 	case *command.Checkpoint:
 		return answer(api.CodeOK)

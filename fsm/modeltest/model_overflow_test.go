@@ -29,6 +29,7 @@ func (m *Model) evict(q *queue, msg *message) {
 	m.answerRequest(msg, api.CodeDeadLettered)
 	if q.dropsDead(api.DeathOverflow) {
 		q.dead++
+		m.drop(q, api.DropOverflow, 1)
 		q.remove(msg)
 		return
 	}

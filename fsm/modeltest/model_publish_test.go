@@ -215,6 +215,7 @@ func (m *Model) storeMessage(to target, d Draft, id api.MessageID) (v api.Verdic
 	if v := m.checkID(to, d); v.Code != api.CodeOK {
 		if v.Code == api.CodeDuplicate {
 			to.duplicate()
+			m.count(to.queue, api.DropDuplicate)
 		}
 		return v, 0
 	}
@@ -234,6 +235,7 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 	if v, repeats := m.checkRepeat(q, d); repeats {
 		if m.storeRepeat(q, d, id, v); v.Code == api.CodeDropped {
 			q.overflowed++
+			m.count(q, api.DropFull)
 		}
 		return v
 	}
@@ -255,6 +257,7 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 	if cause := m.makeRoom(q, d.Size); cause != api.CauseNone {
 		if q.settings.Overflow == api.OverflowDropNew {
 			q.overflowed++
+			m.count(q, api.DropFull)
 			return api.Verdict{Code: api.CodeDropped}
 		}
 		m.refusedBy(q)

@@ -177,6 +177,7 @@ func (m *Model) delete(x *command.QueueDelete) Outcome {
 // removeQueue deletes a queue and its consumers. The reason is that of the trace events: ""
 // if the queue itself was deleted.
 func (m *Model) removeQueue(q *queue, reason string) {
+	m.drop(q, discardDrops[reason], len(q.messages))
 	m.discard(&discarded{queue: q.name, kind: api.TraceQueueDeleted, reason: reason, messages: q.messages})
 	for _, c := range slices.Clone(q.consumers) {
 		if c.session.attached() && !c.closing {
@@ -225,6 +226,7 @@ func (m *Model) purge(x *command.QueuePurge) Outcome {
 	purged := uint64(len(h.messages))
 	m.discard(h)
 	q.purged += purged
+	m.drop(q, api.DropPurged, len(h.messages))
 	return Outcome{Code: api.CodeOK, Value: purged}
 }
 

@@ -216,7 +216,7 @@ func (m *Model) moveMessage(q *queue, msg *message, e ending) {
 		m.answerRequest(msg, api.CodeOK)
 	case e.responderLost && msg.noRetry:
 		q.expired++
-		q.removed++
+		m.drop(q, api.DropResponderLost, 1)
 		q.remove(msg)
 		m.answerRequest(msg, api.CodeResponderLost)
 	case e.destination == behind && m.yields(q, msg):

@@ -29,6 +29,7 @@ type Model struct {
 	exchanges  map[string]api.Exchange // without the standard ones
 	bindings   []binding
 	schedules  []*schedule
+	drops      dropCounts // since the beginning, or since version 4
 
 	// Of the current entry.
 	effects        []fsm.Effect          // effects of the commands, in order
@@ -160,8 +161,9 @@ type queue struct {
 	delivered                              uint64
 	published, acked, dead, purged         uint64
 	expired, overflowed, missed, duplicate uint64
-	replaced                               uint64 // a part of removed
-	removed                                uint64 // left the queue, and are in none of the other counters
+	replaced                               uint64 // a part of dropped
+	moved, dropped                         uint64 // see conserved
+	drops                                  dropCounts
 }
 
 // session is a session of a client.
@@ -254,12 +256,6 @@ func (q *queue) fits(size uint64) api.Cause {
 		return api.CauseBytes
 	}
 	return api.CauseNone
-}
-
-// conserved reports whether the counters and the current messages together equal the
-// published ones.
-func (q *queue) conserved() bool {
-	return q.published == uint64(len(q.messages))+q.acked+q.dead+q.purged+q.removed
 }
 
 func (c *consumer) heldBytes() (n uint64) {

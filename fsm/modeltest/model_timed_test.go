@@ -140,7 +140,7 @@ func (m *Model) expire(q *queue, msg *message) {
 		m.deadLetter(q, msg, api.DeathExpired, "")
 		return
 	}
-	q.removed++
+	m.drop(q, api.DropExpired, 1)
 	m.takeAway(q, msg)
 }
 

@@ -63,16 +63,23 @@ func (m *Model) fanOut(t *topic, d Draft, id api.MessageID) (v api.Verdict, queu
 		into = append(into, q)
 	}
 	t.published++
+	if len(into) == 0 {
+		m.count(nil, api.DropUnroutable)
+	}
 	for _, q := range into {
 		if v, repeats := m.checkRepeat(q, d); repeats {
 			m.storeRepeat(q, d, id, v)
 			queues += onlyIf(v.Code == api.CodeOK, uint64(1))
-			q.missed += onlyIf(v.Code != api.CodeOK && v.Code != api.CodeDuplicate, uint64(1))
+			if v.Code != api.CodeOK && v.Code != api.CodeDuplicate {
+				q.missed++
+				m.count(q, api.DropMissed)
+			}
 		} else if !q.neverHolds(d.Size) && m.subqueueCause(q, d) == api.CauseNone && m.makeRoom(q, d.Size) == api.CauseNone {
 			m.store(q, d, id)
 			queues++
 		} else {
 			q.missed++
+			m.count(q, api.DropMissed)
 		}
 	}
 	return api.Verdict{}, queues

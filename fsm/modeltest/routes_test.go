@@ -132,6 +132,9 @@ func (m *Model) storeRouted(d Draft, id api.MessageID) (verdict api.Verdict, cop
 		return api.Verdict{Code: api.CodeBusy, Cause: api.CauseRoom}, 0
 	}
 	verdict.Code = api.CodeUnroutable
+	if len(all) == 0 {
+		m.count(nil, m.whyUnrouted(d))
+	}
 	for _, q := range all {
 		own := d
 		if d.Address.DelayIfDelayed && !slices.Contains(delayed, q) {

@@ -22,8 +22,8 @@ func TestUniqueJobsAgainstModel(t *testing.T) {
 	}
 	checkUntil(t, reached, func(t *rapid.T) {
 		h := newHistory(t, c)
-		h.generate.newest, h.generate.jobs = command.VersionCurrent, true
-		h.apply(t, []Command{{Command: &command.SetVersion{Version: command.VersionCurrent}}})
+		h.generate.newest, h.generate.jobs = sinceVersion3(t), true
+		h.apply(t, []Command{{Command: &command.SetVersion{Version: h.generate.newest}}})
 		for range entries {
 			h.step(t)
 		}
@@ -102,6 +102,7 @@ func (m *Model) checkRepeat(q *queue, d Draft) (v api.Verdict, repeats bool) {
 func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) {
 	if v.Code == api.CodeDuplicate {
 		q.duplicate++
+		m.count(q, api.DropDuplicate)
 	}
 	if v.Code != api.CodeOK {
 		return
@@ -119,7 +120,8 @@ func (m *Model) storeRepeat(q *queue, d Draft, id api.MessageID, v api.Verdict) 
 		q.updateTurns() // the turn of its tenant ends if it has no other message
 	}
 	q.messages[slices.Index(q.messages, old)] = msg
-	q.published, q.replaced, q.removed = q.published+1, q.replaced+1, q.removed+1
+	q.published, q.replaced = q.published+1, q.replaced+1
+	m.drop(q, api.DropReplaced, 1)
 	*m.evictionCount(q)--
 	q.prune()
 	q.updateTurns()
@@ -148,7 +150,7 @@ func (m *Model) yields(q *queue, msg *message) bool {
 		return false
 	}
 	q.replaced++
-	q.removed++
+	m.drop(q, api.DropReplaced, 1)
 	q.remove(msg)
 	m.answerRequest(msg, api.CodeDeadLettered)
 	return true
