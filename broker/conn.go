@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,7 @@ type conn struct {
 	home   uint32        // the group in which the client works if it does not route
 	layout atomic.Uint64 // the last revision that was checked against home, or announced
 
+	memory  *connMemory
 	intake  intake // used by the reader
 	sender  sender
 	queries chan struct{} // has one element for each read in flight
@@ -56,13 +58,20 @@ func serve(b *Broker, nc net.Conn, p transport.Preface, from caller) {
 		return
 	}
 	defer b.conns.removeSocket(nc)
-	t := transport.NewConn(nc, transport.ConnOptions{
+	memory := openMemory(b.o.Budget, nc, from.door)
+	defer memory.close()
+	options := transport.ConnOptions{
 		OutboxMax: b.o.OutboxBytes, FrameMax: transport.HelloFrameMax, WriteTimeout: b.o.SendTimeout,
-	})
+		ReadBuffer: pipeReadBuffer, Meter: memory,
+	}
+	if from.door == DoorTCP {
+		options.ReadBuffer = readBuffer
+	}
+	t := transport.NewConn(nc, options)
 	ctx, cancel := context.WithCancel(b.ctx)
 	defer cancel()
 	c := &conn{
-		b: b, t: t, ctx: ctx, caller: from,
+		b: b, t: t, ctx: ctx, caller: from, memory: memory,
 		queries: make(chan struct{}, b.o.QueriesMax),
 	}
 	c.sender = sender{c: c, o: &b.o, wake: make(chan struct{}, 1)}
@@ -134,18 +143,36 @@ func clientError(err error) *transport.Error {
 func (c *conn) read() error {
 	var buf []byte
 	for {
-		f, err := c.t.ReadFrame(buf)
+		size, err := c.t.NextSize()
+		switch {
+		case err != nil:
+		case size > smallFrame:
+			err = c.takeLarge(size)
+		default:
+			buf = slices.Grow(buf, size)
+			err = c.takeNext(buf)
+		}
 		if err != nil {
 			return err
 		}
-		began := c.b.now()
-		if err := c.take(f); err != nil {
-			return err
-		}
-		if c.b.now()-began > int64(c.heartbeat)/4 {
-			c.t.SetReadTimeout(heartbeatsMissed * c.heartbeat) // the broker was slow, not the client
-		}
-		buf = reuse(f.Payload, buf)
+	}
+}
+
+// takeNext reads a frame, into buf if that is large enough, and handles it.
+func (c *conn) takeNext(buf []byte) error {
+	f, err := c.t.ReadFrame(buf)
+	if err != nil {
+		return err
+	}
+	c.memory.requests.Resume()
+	defer c.excuseSilence(c.b.now())
+	return c.take(f)
+}
+
+// excuseSilence gives the client its full time again, if the broker has not read for long.
+func (c *conn) excuseSilence(began int64) {
+	if c.b.now()-began > int64(c.heartbeat)/4 {
+		c.t.SetReadTimeout(heartbeatsMissed * c.heartbeat)
 	}
 }
 
@@ -177,20 +204,6 @@ func refuseHello(*conn, transport.Frame) error {
 
 func refuseFrame(_ *conn, f transport.Frame) error {
 	return transport.Errorf(api.CodeMalformed, "a client must not send %v", f.Op)
-}
-
-// keepBuffer is the size of the largest read buffer that a connection keeps between frames.
-const keepBuffer = 288 << 10 // a full batch of the Go client fits
-
-// reuse returns the buffer for the next frame. Idle connections keep no large buffers.
-func reuse(payload, before []byte) []byte {
-	if cap(payload) > keepBuffer {
-		return nil
-	}
-	if cap(payload) < cap(before) {
-		return before
-	}
-	return payload
 }
 
 // countPublished counts messages that the client has published.

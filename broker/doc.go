@@ -13,6 +13,7 @@
 // The way of an operation:
 //
 //   - conn (conn.go, hello.go) reads the frames of one client. connSet has all connections.
+//     memory.go has what a connection takes from the node's budget.
 //   - intake decodes a frame into a command, checks the right and the rates, and submits it. The
 //     decoders are in files named after their operations, such as publish.go and settle.go.
 //   - Package internal/dispatch takes the command to the leader of its group, and returns results

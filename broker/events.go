@@ -14,6 +14,7 @@ type eventWriter struct {
 	s        *sender
 	e        transport.Events
 	size     int
+	reserved int // of the node's budget, for the frame
 	requests int
 	cost     int
 	scratch  []byte
@@ -72,14 +73,19 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 			continue
 		}
 		size := d.Size()
-		if err := w.room(size); err != nil {
+		if err := w.reserve(size); err != nil {
 			return err
 		}
-		if d.Load() {
+		loaded, err := d.Load(w.s.c.ctx)
+		if err != nil {
+			return err
+		}
+		if loaded {
 			if err := w.convert(&d.Delivery.Record, size); err != nil {
 				return err
 			}
 			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
+			d.Delivery.Record = nil    // the item outlives the frame
 			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
 				ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
 			}
@@ -95,7 +101,7 @@ func (w *eventWriter) answers(item *dispatch.Output) error {
 			continue
 		}
 		size := a.Size()
-		if err := w.room(size); err != nil {
+		if err := w.reserve(size); err != nil {
 			return err
 		}
 		if a.Load() {
@@ -103,6 +109,7 @@ func (w *eventWriter) answers(item *dispatch.Output) error {
 				return err
 			}
 			w.e.Answers = append(w.e.Answers, a.Answer)
+			a.Answer.Record = nil
 			w.s.c.b.metrics.answers.WithLabelValues(a.Answer.Code.String()).Inc()
 		}
 	}
@@ -119,6 +126,29 @@ func (w *eventWriter) convert(data *[]byte, size int) error {
 	*data = w.s.c.records.of(*data)
 	w.size -= size
 	return w.room(size + max(0, len(*data)-stored))
+}
+
+// reserveStep is how much a frame reserves ahead, so that not each small message locks the node's budget.
+const reserveStep = 16 << 10
+
+// reserve is like room, for a record that is loaded next. If the node has no memory for it, reserve sends the
+// current frame and waits.
+func (w *eventWriter) reserve(n int) error {
+	if err := w.room(n); err != nil || w.size <= w.reserved {
+		return err
+	}
+	a, more := w.s.c.memory.deliveries, max(w.size-w.reserved, reserveStep)
+	if !a.Take(more) {
+		w.size -= n
+		if err := w.flush(); err != nil {
+			return err
+		}
+		if w.size, more = n, n; !a.Wait(w.s.Done(), n) {
+			return transport.ErrClosed
+		}
+	}
+	w.reserved += more
+	return nil
 }
 
 // room sends the current frame if n more bytes do not fit.
@@ -152,7 +182,10 @@ func (w *eventWriter) flush() error {
 		w.e.Answers = w.e.Answers[:0]
 		w.e.Results, w.e.Deliveries, w.e.Closed = w.e.Results[:0], w.e.Deliveries[:0], w.e.Closed[:0]
 	}
-	w.size = 0
+	if w.reserved > 0 { // the outbox counts the frame now
+		w.s.c.memory.deliveries.Give(w.reserved)
+	}
+	w.size, w.reserved = 0, 0
 	if requests > 0 {
 		w.s.sent(requests, cost)
 	}

@@ -49,13 +49,16 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 		return err
 	}
 	c.identify(&h)
-	if err := c.b.conns.acceptHello(c.t.NetConn(), c.principal.User); err != nil {
+	if err = c.reserveItself(); err == nil {
+		err = c.b.conns.acceptHello(c.t.NetConn(), c.principal.User)
+	}
+	if err != nil {
 		transport.LogRefusal(c.t.NetConn(), err)
 		return err
 	}
 	c.t.SetReadDeadline(time.Time{})
 	c.t.SetFrameMax(uint32(o.FrameMax))
-	c.t.SetHeartbeat(c.heartbeat)
+	defer c.t.SetHeartbeat(c.heartbeat) // earlier, a slow node would send a Ping before HelloOK
 	l := c.b.shards.layout()
 	ok := transport.HelloOK{
 		Version: c.version, ClusterID: cluster, Node: o.Node,
@@ -89,6 +92,9 @@ func (c *conn) negotiate(h *transport.Hello) error {
 			return transport.Errorf(api.CodeLimit, "frame_max %d is too small, messages need %d", h.FrameMax, least)
 		}
 		c.frameMax = min(c.frameMax, int(h.FrameMax))
+	}
+	if c.door == DoorAMQP {
+		c.frameMax = amqpFrame
 	}
 	c.heartbeat = c.b.o.Heartbeat
 	if h.HeartbeatMs != 0 {

@@ -55,7 +55,7 @@ func (in *intake) require(v command.Version, feature string) error {
 func (in *intake) take(o *operation, f transport.Frame) error {
 	cost := len(f.Payload) + transport.HeaderSize
 	in.request = dispatch.Request{Receiver: &in.c.sender, Kind: o.kind, Stream: f.Stream, Cost: int32(cost), Since: in.c.b.now()}
-	if !in.c.sender.admit(cost) {
+	if !in.c.sender.admit(1, cost) {
 		return nil // the connection has ended
 	}
 	x, err := o.decode(in, f.Payload)

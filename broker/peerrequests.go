@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/watch"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -35,6 +36,9 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	},
 	watch.RequestPolled: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.relay.OnPolled(body)
+	},
+	dispatch.RequestRecord: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.dispatch.OnRecord(body)
 	},
 	requestCloseConnection: onCloseConnection,
 	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {

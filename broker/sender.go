@@ -65,13 +65,13 @@ func (s *sender) refuse(q *dispatch.Request, r transport.Result) {
 	s.Receive(&dispatch.Output{Results: []transport.PeerResult{{Result: r}}, Requests: 1, Cost: int(q.Cost)})
 }
 
-// admit counts an operation. It waits while the client has too many operations whose
+// admit counts operations. It waits while the client has too many operations whose
 // answers it has not read. It returns false if the connection has ended.
-func (s *sender) admit(cost int) bool {
+func (s *sender) admit(requests, cost int) bool {
 	for {
 		s.mu.Lock()
 		if s.requests < s.o.RequestsMax && s.cost < s.o.RequestBytes {
-			s.requests++
+			s.requests += requests
 			s.cost += cost
 			s.mu.Unlock()
 			return true
@@ -103,6 +103,7 @@ func (s *sender) sent(requests, cost int) {
 
 // Receive queues the output of an entry for the sender.
 func (s *sender) Receive(item *dispatch.Output) {
+	item.Hold(s.c.memory.outputs)
 	s.mu.Lock()
 	s.output = append(s.output, item)
 	s.mu.Unlock()
@@ -155,8 +156,8 @@ func (s *sender) sendContext() (context.Context, context.CancelFunc) {
 }
 
 // run converts the output of entries to frames.
-// It builds a frame only when the previous one is in the outbox. The outbox is limited, so
-// message bodies are read only when there is room for them.
+// It builds a frame only when the previous one is in the outbox. Message bodies are read only
+// when the node's budget has room for them.
 func (s *sender) run() {
 	w := &eventWriter{s: s}
 	for {
@@ -183,7 +184,7 @@ func (s *sender) run() {
 	}
 }
 
-// stopSending closes the connection because the client does not read its frames.
+// stopSending closes the connection because the client does not read its frames, or a message cannot be sent.
 func (s *sender) stopSending(err error) {
 	if errors.Is(err, transport.ErrClosed) {
 		return // it is being closed already, and Close would discard the Error frame with the reason

@@ -29,6 +29,18 @@ type TakeOptions struct {
 	// NoWatch writes a log entry at once, instead of first asking whether a message is ready. Then an
 	// empty queue also checks its owner and counts as used. It cannot be combined with Wait or Collect.
 	NoWatch bool
+
+	// Memory lets many takes share a limit of memory, of which those that wait for a message hold nothing. It may be nil.
+	Memory TakeMemory
+}
+
+// TakeMemory gives a take the memory for its messages.
+type TakeMemory interface {
+	// Reserve is called when messages are ready, and may wait. It returns for how many bytes there is room, which
+	// lowers MaxBytes. An error ends the take.
+	Reserve(ctx context.Context) (maxBytes int, err error)
+	// Keep follows each Reserve that has succeeded, with the messages that have come, if any.
+	Keep([]Taken)
 }
 
 func (o *TakeOptions) check(queue string) error {
@@ -149,6 +161,15 @@ func (c *Conn) takeFirst(ctx context.Context, queue string, o *TakeOptions) ([]T
 
 // takeOnce runs the operation. more reports whether further messages were ready.
 func (c *Conn) takeOnce(ctx context.Context, queue string, o *TakeOptions) (taken []Taken, more bool, err error) {
+	if o.Memory != nil {
+		room, err := o.Memory.Reserve(ctx)
+		if err != nil {
+			return nil, false, err
+		}
+		defer func() { o.Memory.Keep(taken) }()
+		o = new(*o)
+		o.MaxBytes = min(cmp.Or(o.MaxBytes, api.MaxTakeBytes), max(1, room))
+	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	err = c.routed(ctx, func() error {

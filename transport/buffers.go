@@ -27,8 +27,8 @@ func FrameBuffer(size int) []byte {
 	return make([]byte, 0, 1<<class)
 }
 
-// freeFrameBuffer keeps a buffer for FrameBuffer, if it has one of its capacities.
-func freeFrameBuffer(b []byte) {
+// FreeFrameBuffer keeps a buffer for FrameBuffer, if it has one of its capacities.
+func FreeFrameBuffer(b []byte) {
 	if class := bits.Len(uint(cap(b))) - 1; class >= bufferBitsMin && class <= bufferBitsMax && cap(b) == 1<<class {
 		frameBuffers[class].Put(new(b[:0]))
 	}

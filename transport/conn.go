@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"sync"
 	"sync/atomic"
@@ -46,8 +47,8 @@ func NewConn(nc net.Conn, opts ConnOptions) *Conn {
 	c := &Conn{
 		nc:   nc,
 		opts: opts,
-		src:  source{nc: nc},
-		out:  newOutbox(opts.OutboxMax),
+		src:  source{nc: nc, meter: opts.Meter},
+		out:  newOutbox(opts.OutboxMax, opts.Meter),
 		gone: make(chan struct{}),
 		done: make(chan struct{}),
 	}
@@ -197,13 +198,40 @@ type ConnOptions struct {
 	// WriteTimeout is the limit for one write of at most about 256 KiB. Then the
 	// connection fails. Default 30 s.
 	WriteTimeout time.Duration
+	// Meter may be nil.
+	Meter Meter
 }
+
+// Meter learns how much memory the outbox of a Conn holds, and whether the other side makes progress. Its
+// methods must not block or call the Conn.
+type Meter interface {
+	// Queued reports more memory in the outbox.
+	Queued(bytes int)
+	// Writing is called before each write of at most about 256 KiB.
+	Writing()
+	// Written reports that writing has ended, and the memory that is free.
+	Written(bytes int)
+	// Reading is called after each 64 KiB that were read.
+	Reading()
+}
+
+const readingBytes = 64 << 10
+
+type noMeter struct{}
+
+func (noMeter) Queued(int)  {}
+func (noMeter) Writing()    {}
+func (noMeter) Written(int) {}
+func (noMeter) Reading()    {}
 
 func (o ConnOptions) withDefaults() ConnOptions {
 	o.OutboxMax = cmp.Or(o.OutboxMax, 4<<20)
 	o.FrameMax = cmp.Or(o.FrameMax, FrameMax)
 	o.ReadBuffer = cmp.Or(o.ReadBuffer, 32<<10)
 	o.WriteTimeout = cmp.Or(o.WriteTimeout, 30*time.Second)
+	if o.Meter == nil {
+		o.Meter = noMeter{}
+	}
 	return o
 }
 
@@ -244,6 +272,20 @@ func (c *Conn) ReadFrame(buf []byte) (Frame, error) {
 	return Frame{}, err
 }
 
+// NextSize waits for the header of the next frame, and returns the size of its payload. It returns 0 if
+// the header is invalid or cut off, which ReadFrame then reports. Only the caller of ReadFrame may use it.
+func (c *Conn) NextSize() (int, error) {
+	h, err := c.in.Peek(HeaderSize)
+	switch {
+	case err == io.EOF:
+		return 0, nil
+	case err != nil:
+		return 0, cmp.Or(c.Err(), err)
+	}
+	_, size, _, _ := parseHeader(h, c.limit.Load())
+	return size, nil
+}
+
 // Buffered reports whether data of the next frame has arrived. If not, ReadFrame may
 // block.
 func (c *Conn) Buffered() bool { return c.in.Buffered() > 0 }
@@ -275,15 +317,21 @@ func (c *Conn) LastRead() time.Time { return time.Unix(0, c.src.last.Load()) }
 // source reads from the network. It stores the time of the last data and extends the
 // deadline.
 type source struct {
-	nc      net.Conn
-	last    atomic.Int64 // Unix nanoseconds, like the next three
-	timeout atomic.Int64
-	until   atomic.Int64
-	armed   atomic.Int64
+	nc        net.Conn
+	meter     Meter
+	unmetered int          // bytes since Meter.Reading
+	last      atomic.Int64 // Unix nanoseconds, like the next three
+	timeout   atomic.Int64
+	until     atomic.Int64
+	armed     atomic.Int64
 }
 
 func (s *source) Read(b []byte) (int, error) {
 	n, err := s.nc.Read(b)
+	if s.unmetered += n; s.unmetered >= readingBytes {
+		s.unmetered = 0
+		s.meter.Reading()
+	}
 	if n > 0 {
 		now := time.Now()
 		s.last.Store(now.UnixNano())

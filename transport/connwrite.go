@@ -2,6 +2,7 @@ package transport
 
 import (
 	"net"
+	"slices"
 	"sync"
 	"time"
 )
@@ -38,6 +39,7 @@ func (c *Conn) write() {
 			c.fail(err)
 			return
 		}
+		clear(buffers) // an idle connection keeps no frame
 		c.out.release(batch)
 	}
 }
@@ -50,9 +52,15 @@ func (c *Conn) writeBatch(to net.Conn, buffers net.Buffers) error {
 	}
 	c.lastWrite.Store(now.UnixNano())
 	if len(buffers) == 1 {
-		_, err := to.Write(buffers[0])
-		return err
+		for part := range slices.Chunk(buffers[0], batchBytes+chunkSize) {
+			c.opts.Meter.Writing()
+			if _, err := to.Write(part); err != nil {
+				return err
+			}
+		}
+		return nil
 	}
+	c.opts.Meter.Writing()
 	if encrypted, ok := to.(*tlsConn); ok {
 		return encrypted.writeAll(buffers...)
 	}
@@ -149,8 +157,9 @@ type segment struct {
 // outbox is the queue of frames to write, limited in bytes. Senders call push. The
 // writer calls take, and release after writing.
 type outbox struct {
-	max  int
-	wake chan struct{} // wakes the writer
+	max   int
+	meter Meter
+	wake  chan struct{} // wakes the writer
 
 	mu     sync.Mutex // guards the fields below; not held while waiting
 	queue  []segment
@@ -159,8 +168,8 @@ type outbox struct {
 	closed bool
 }
 
-func newOutbox(limit int) outbox {
-	return outbox{max: limit, wake: make(chan struct{}, 1)}
+func newOutbox(limit int, meter Meter) outbox {
+	return outbox{max: limit, meter: meter, wake: make(chan struct{}, 1)}
 }
 
 // push queues a copy of a frame.
@@ -191,10 +200,11 @@ func (o *outbox) pushBuilt(b []byte) error {
 	}
 	if len(b) > smallMax {
 		o.queue = append(o.queue, segment{b: b})
+		o.meter.Queued(cap(b))
 	} else {
 		s := o.tail(len(b))
 		s.b = append(s.b, b...)
-		freeFrameBuffer(b)
+		FreeFrameBuffer(b)
 	}
 	o.added(len(b))
 	return nil
@@ -221,6 +231,7 @@ func (o *outbox) tail(n int) *segment {
 		}
 	}
 	chunk := chunks.Get().(*[]byte)
+	o.meter.Queued(chunkSize)
 	o.queue = append(o.queue, segment{b: (*chunk)[:0], chunk: chunk})
 	return &o.queue[len(o.queue)-1]
 }
@@ -279,16 +290,17 @@ func (o *outbox) take(batch []segment) (_ []segment, last bool) {
 
 // release frees the segments after they were written.
 func (o *outbox) release(batch []segment) {
-	bytes := 0
+	bytes, memory := 0, 0
 	for i := range batch {
-		bytes += len(batch[i].b)
+		bytes, memory = bytes+len(batch[i].b), memory+cap(batch[i].b)
 		if chunk := batch[i].chunk; chunk != nil {
 			chunks.Put(chunk)
 		} else {
-			freeFrameBuffer(batch[i].b)
+			FreeFrameBuffer(batch[i].b)
 		}
 		batch[i] = segment{}
 	}
+	o.meter.Written(memory)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.queued -= bytes

@@ -46,6 +46,9 @@ type PeerDelivery struct {
 	Session  api.SessionID
 	Epoch    uint64
 	Delivery Delivery `body:"required"` // without its Handle
+	// RecordBytes is the size of a record that the receiver can find again, in its replica or at the
+	// leader. Delivery.Record may then be empty. Since machine version 4.
+	RecordBytes uint32
 }
 
 // PeerClosed is a Closed for a session that is attached through the receiver.
@@ -157,7 +160,12 @@ func appendSession(b []byte, id *api.SessionID, epoch uint64) []byte {
 
 // AppendTo appends the encoded delivery.
 func (d *PeerDelivery) AppendTo(b []byte) []byte {
-	return d.Delivery.AppendTo(appendSession(b, &d.Session, d.Epoch))
+	if d.RecordBytes == 0 {
+		return d.Delivery.AppendTo(appendSession(b, &d.Session, d.Epoch))
+	}
+	b = wire.AppendBytes(wire.AppendArrayLen(b, 4), d.Session[:])
+	b = d.Delivery.AppendTo(wire.AppendUint(b, d.Epoch))
+	return wire.AppendUint(b, uint64(d.RecordBytes))
 }
 
 func (d *PeerDelivery) read(c *wire.Cursor) {
@@ -165,6 +173,10 @@ func (d *PeerDelivery) read(c *wire.Cursor) {
 	d.Session = api.ReadSession(c)
 	d.Epoch = c.Uint()
 	d.Delivery.read(c)
+	if d.RecordBytes = 0; more >= 1 {
+		d.RecordBytes = c.Uint32()
+		more--
+	}
 	c.SkipN(more)
 }
 

@@ -19,6 +19,9 @@ type Ref struct {
 // Len returns the number of bytes. It is an estimate while the file of the body is lost.
 func (r Ref) Len() int { return len(r.data) + int(r.length) }
 
+// InMemory returns the number of bytes that the reference keeps in memory.
+func (r Ref) InMemory() int { return len(r.data) }
+
 // Load returns the bytes, which must not be changed. If they are in a file, it reads them
 // and verifies their checksum. A damaged record comes from another node.
 func (r Ref) Load() ([]byte, error) {

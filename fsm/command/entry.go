@@ -125,6 +125,9 @@ func (v Version) CountsDrops() bool { return v >= VersionDrops }
 // outcomes that opened it.
 func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 
+// FindsRecordsAgain reports whether every node can take a delivery without its record, and ask the leader for it.
+func (v Version) FindsRecordsAgain() bool { return v >= 4 }
+
 // EditsMessages reports whether an Amend can replace the record of a message.
 func (v Version) EditsMessages() bool { return v >= 2 }
 

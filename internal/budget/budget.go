@@ -23,7 +23,9 @@ type Budget struct {
 	Options
 
 	Connections Pool // connections, channels and consumers, also idle ones
-	Publishes   Pool // messages from clients, until they are answered
+	Publishes   Pool // messages from AMQP clients, until they are answered, which an alarm delays
+	Requests    Pool // frames and HTTP bodies, which are refused rather than kept
+	Outputs     Pool // messages that are assigned to clients and wait for room in Deliveries
 	Deliveries  Pool // messages for clients, until the socket has taken them
 	Letters     Pool // dead letters that the node forwards
 
@@ -42,7 +44,8 @@ type Options struct {
 // The parts of the memory limit that the pools have.
 const (
 	connectionsPart = 2
-	transitPart     = 8 // each of Publishes and Deliveries
+	transitPart     = 8  // each of Publishes and Deliveries
+	briefPart       = 16 // each of Requests and Outputs
 	lettersPart     = 32
 	// latePart is kept for the connections that come when the node is full.
 	latePart = 32
@@ -60,13 +63,18 @@ func New(o Options) *Budget {
 	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
 	b.Publishes.setLimit(max(memory/transitPart, poolMin))
 	b.Deliveries.setLimit(max(memory/transitPart, poolMin))
+	b.Requests.setLimit(max(memory/briefPart, poolMin))
+	b.Outputs.setLimit(max(memory/briefPart, poolMin))
 	b.Letters.setLimit(max(memory/lettersPart, poolMin))
 	return b
 }
 
 // Pools returns the pools by name.
 func (b *Budget) Pools() map[string]*Pool {
-	return map[string]*Pool{"connections": &b.Connections, "publishes": &b.Publishes, "deliveries": &b.Deliveries, "letters": &b.Letters}
+	return map[string]*Pool{
+		"connections": &b.Connections, "publishes": &b.Publishes, "requests": &b.Requests,
+		"outputs": &b.Outputs, "deliveries": &b.Deliveries, "letters": &b.Letters,
+	}
 }
 
 func (b *Budget) all() []*Share { return *b.shares.Load() }

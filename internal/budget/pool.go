@@ -83,6 +83,14 @@ func (p *Pool) serveWaiters() {
 	})
 }
 
+// planEviction lets evict run soon. The mutex is held.
+func (p *Pool) planEviction() {
+	if !p.evicting && len(p.evictable) > 0 {
+		p.evicting = true
+		time.AfterFunc(evictEvery, p.evict)
+	}
+}
+
 func (p *Pool) evict() {
 	for _, a := range p.victims() {
 		p.evictions.Add(1)
@@ -139,6 +147,13 @@ func (p *Pool) Open(evict func()) *Account {
 	return a
 }
 
+// Unlimited returns an account that always has room, for memory that another account counts.
+func Unlimited() *Account {
+	p := new(Pool)
+	p.setLimit(plenty)
+	return p.Open(nil)
+}
+
 // Take takes bytes if they fit now, and reports whether they did.
 func (a *Account) Take(bytes int) bool {
 	a.pool.mu.Lock()
@@ -163,10 +178,7 @@ func (a *Account) take(bytes int64, waits bool) bool {
 		p.finishing = a
 	default:
 		p.queued = p.queued || waits
-		if !p.evicting && len(p.evictable) > 0 {
-			p.evicting = true
-			time.AfterFunc(evictEvery, p.evict)
-		}
+		p.planEviction()
 		return false
 	}
 	a.add(bytes)
@@ -218,7 +230,9 @@ func (a *Account) takeOrQueue(bytes int64) (w *waiter, taken bool) {
 func (a *Account) Force(bytes int) {
 	a.pool.mu.Lock()
 	defer a.pool.mu.Unlock()
-	a.add(int64(bytes))
+	if a.add(int64(bytes)); a.pool.Used() > a.pool.Limit() {
+		a.pool.planEviction()
+	}
 }
 
 // Give returns bytes.

@@ -110,7 +110,7 @@ func (l nativeLink) consume(ctx context.Context, queue string, received func(int
 	k, err := l.conn.Consume(ctx, queue, func(context.Context, *client.Delivery) error {
 		received(1)
 		return nil
-	})
+	}, client.WithPrefetch(32))
 	if err != nil {
 		return err
 	}

@@ -3,6 +3,7 @@ package dispatch
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -51,7 +52,8 @@ type Dispatcher struct {
 	loops  sync.WaitGroup // runner and collector
 	wake   chan struct{}  // capacity 1: there is work for the runner
 
-	sessions sessions
+	sessions     sessions
+	recordsFound atomic.Bool // see command.Version.FindsRecordsAgain
 
 	mu        sync.Mutex
 	route     Route

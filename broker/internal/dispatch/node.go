@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -29,6 +30,12 @@ type Options struct {
 	// Send queues a frame for another node. It blocks while the link's outbox is full. An error
 	// means that the link is down.
 	Send func(ctx context.Context, node string, f transport.Frame) error
+
+	// Request sends a request to another node and returns its reply.
+	Request func(ctx context.Context, node, kind string, body []byte) ([]byte, error)
+
+	// Outputs is the pool of the accounts that receivers pass to Output.Hold.
+	Outputs *budget.Pool
 
 	// MayForward reports whether a leader accepts commands of a kind from another node.
 	MayForward func(command.Kind) bool
@@ -56,6 +63,8 @@ type Node struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 
+	recordRequests chan struct{} // has one element for each RequestRecord in flight
+
 	// The map is never changed, but replaced with mu held.
 	dispatchers atomic.Pointer[map[uint32]*Dispatcher]
 
@@ -65,7 +74,7 @@ type Node struct {
 
 // NewNode returns a Node without groups. When ctx ends, it begins to stop as by Close.
 func NewNode(ctx context.Context, o Options) *Node {
-	n := &Node{o: o, peers: map[string]*peer{}}
+	n := &Node{o: o, peers: map[string]*peer{}, recordRequests: make(chan struct{}, recordRequestsMax)}
 	n.ctx, n.cancel = context.WithCancel(ctx)
 	n.dispatchers.Store(&map[uint32]*Dispatcher{})
 	return n
@@ -125,6 +134,8 @@ type peer struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 	wake   chan struct{} // capacity 1
+
+	waiting atomic.Int64 // bytes of the jobs that are not sent yet
 
 	mu    sync.Mutex
 	queue []relayJob // limited by the credit of the consumers there and by the commands that the node may forward

@@ -7,6 +7,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -21,6 +22,9 @@ type Output struct {
 	Requests int // of a receiver: number of requests that this answers
 	Cost     int // of a receiver: the sum of their costs
 
+	account *budget.Account // see Hold
+	held    int
+
 	link      *peer // of another node: the link for the results; nil if there are none
 	restarted bool  // of another node: this node started to lead again in the same term
 }
@@ -29,6 +33,9 @@ var outputs = sync.Pool{New: func() any { return new(Output) }}
 
 // Release keeps the memory of the output for a later entry.
 func (o *Output) Release() {
+	if o.held > 0 {
+		o.account.Give(o.held)
+	}
 	clear(o.Results)
 	clear(o.Deliveries)
 	*o = Output{Results: o.Results[:0], Deliveries: o.Deliveries[:0]}
@@ -36,7 +43,7 @@ func (o *Output) Release() {
 }
 
 // Delivery is a message for a client. Its record is set if the message came from another
-// node. Otherwise it is loaded when there is room for it.
+// node. Otherwise it is loaded when there is room for it. It may be dropped meanwhile, see records.go.
 type Delivery struct {
 	transport.PeerDelivery
 	Handle *Handle // nil for a client of another node
@@ -45,32 +52,11 @@ type Delivery struct {
 
 // Size returns the largest size of the delivery in a frame.
 func (d *Delivery) Size() int {
-	n := frames.HeadBytes + len(d.Delivery.Record) + d.ref.Len()
+	n := frames.HeadBytes + max(len(d.Delivery.Record), d.ref.Len(), int(d.RecordBytes))
 	if d.Delivery.Death != nil {
 		n += frames.DeathBytes(d.Delivery.Death)
 	}
 	return n
-}
-
-// Load loads the record if necessary. It returns false if the record cannot be read. The
-// message is then delivered again later.
-func (d *Delivery) Load() bool { return d.load(d.Handle.dispatcher) }
-
-func (d *Delivery) load(from *Dispatcher) bool {
-	x := &d.Delivery
-	if x.Record != nil {
-		return true
-	}
-	data, err := d.ref.Load()
-	if err == nil {
-		x.Record = data
-		return true
-	}
-	frames.LogUnreadable(from.node.o.Refusals, "message not delivered", x.Group, x.Index, x.Position, err)
-	if x.Token != 0 {
-		from.submitOwn(newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node}))
-	}
-	return false
 }
 
 // Answer is the response to a request for a client. The record is loaded as for a Delivery.

@@ -15,6 +15,7 @@ type relayJob struct {
 	dispatcher *Dispatcher // nil: the output has only results
 	term       uint64
 	output     *Output
+	bytes      int64 // of the records of its deliveries
 }
 
 // relay queues the output of an entry for another node. If there is no link, the output is
@@ -31,10 +32,11 @@ func (d *Dispatcher) relay(node string, item *Output) {
 	d.mu.Lock()
 	term := d.info.Term
 	d.mu.Unlock()
-	p.push(relayJob{group: d.id, dispatcher: d, term: term, output: item})
+	p.push(relayJob{group: d.id, dispatcher: d, term: term, output: item, bytes: p.limitRecords(d, item)})
 }
 
 func (p *peer) push(j relayJob) {
+	p.waiting.Add(j.bytes)
 	p.mu.Lock()
 	p.queue = append(p.queue, j)
 	p.mu.Unlock()
@@ -54,6 +56,7 @@ func (p *peer) run() {
 				<-p.ctx.Done() // PeerDown ends the link
 				return
 			}
+			p.waiting.Add(-jobs[i].bytes)
 			jobs[i] = relayJob{}
 		}
 		if len(jobs) > 0 {
@@ -91,12 +94,17 @@ func (p *peer) send(j *relayJob) error {
 	}
 	for i := range j.output.Deliveries {
 		d := &j.output.Deliveries[i]
-		if err := room(d.Size()); err != nil {
+		n := d.Size()
+		if d.dropped() {
+			n -= int(d.RecordBytes)
+		}
+		if err := room(n); err != nil {
 			return err
 		}
-		if d.load(j.dispatcher) {
+		if d.dropped() || d.load(j.dispatcher) {
 			e.Deliveries = append(e.Deliveries, d.PeerDelivery)
 		}
+		d.drop()
 	}
 	if j.output.restarted {
 		return p.sendFrame(&e, 0) // an empty frame has this meaning
@@ -156,5 +164,8 @@ func (p *peer) takeEvents(payload []byte) error {
 	g.flush()
 	clear(e.Deliveries) // otherwise their records would live as long as the link
 	clear(e.Answers)
+	if len(e.Deliveries)+len(e.Answers) > 0 {
+		p.slowDown(len(payload))
+	}
 	return nil
 }

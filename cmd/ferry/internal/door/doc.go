@@ -7,6 +7,6 @@
 // after a failover are those of every other client.
 //
 // Start reading at port.go, which admits requests, and request.go, which is all that a door gets.
-// pool.go has the connections to the broker, and knows nothing of HTTP. listener.go and memory.go have
-// the two limits of the port. problem.go turns errors into statuses.
+// pool.go has the connections to the broker, and knows nothing of HTTP. listener.go limits connections,
+// and memory.go has what requests take from the node's budget. problem.go turns errors into statuses.
 package door

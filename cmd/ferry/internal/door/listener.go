@@ -5,6 +5,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 const (
@@ -13,6 +15,9 @@ const (
 	slowTime = 500 * time.Millisecond
 	// roomPoll is the pause of a listener at its limit that has no connection to close yet.
 	roomPoll = 10 * time.Millisecond
+
+	// refusedMax limits the connections without memory, which only get the reason.
+	refusedMax = 64
 
 	// A socket that closes discards at most lingerBytes, for at most RequestTimeout, and only until its
 	// caller has been silent for lingerPause.
@@ -23,24 +28,32 @@ const (
 // listener limits the connections of the port. At the limit it closes the connection whose caller has
 // been silent for the longest time: before a request, within one, or by not reading the answer. It
 // never closes one while a door works on its request. Until there is room, new connections wait.
+// It does the same if the node lacks memory, but then refuses the new connection instead.
 type listener struct {
 	net.Listener
 	most   int
+	budget *budget.Budget
 	closed chan struct{}
 	once   sync.Once
 
 	mu      sync.Mutex
 	open    int
+	refused int       // of the open ones
 	waiting list.List // of the *socket for which the port waits, the longest first
 }
 
-// socket is a connection of a listener. The listener's mutex guards its fields.
+// socket is a connection of a listener.
 type socket struct {
 	net.Conn
 	l       *listener
+	refused bool // the node had no memory for it
+
+	// If the caller is slow, the node's budget closes the socket when others need this memory.
+	itself, input, answer *budget.Account
+
+	// The listener's mutex guards the rest.
 	element *list.Element // in l.waiting, or nil
 	since   time.Time     // of the wait
-	held    int           // bytes of the port's memory that its request holds
 	closed  bool
 }
 
@@ -50,8 +63,8 @@ type socketAddr struct {
 	socket *socket
 }
 
-func newListener(of net.Listener, most int) *listener {
-	return &listener{Listener: of, most: most, closed: make(chan struct{})}
+func newListener(of net.Listener, most int, b *budget.Budget) *listener {
+	return &listener{Listener: of, most: most, budget: b, closed: make(chan struct{})}
 }
 
 // Accept implements net.Listener. One goroutine calls it.
@@ -60,23 +73,44 @@ func (l *listener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	for l.count() >= l.most {
-		if _, ok := l.closeSlowest(false); ok {
+	s := l.newSocket(nc)
+	for !l.admit(s, false) {
+		if l.closeSlowest() {
 			continue
+		}
+		if l.admit(s, true) {
+			break
 		}
 		select {
 		case <-time.After(roomPoll):
 		case <-l.closed:
+			s.closeAccounts()
 			nc.Close()
 			return nil, net.ErrClosed
 		}
 	}
-	s := &socket{Conn: nc, l: l}
-	l.mu.Lock()
-	l.open++
-	l.mu.Unlock()
-	s.awaitCaller(0)
+	s.awaitCaller()
 	return s, nil
+}
+
+func (l *listener) newSocket(nc net.Conn) *socket {
+	s, b := &socket{Conn: nc, l: l}, l.budget
+	s.itself, s.input, s.answer = b.Connections.Open(s.evict), b.Requests.Open(s.evict), b.Deliveries.Open(s.evict)
+	return s
+}
+
+// admit counts a socket if there is room to serve it, or to refuse it.
+func (l *listener) admit(s *socket, refused bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.open >= l.most || refused && l.refused >= refusedMax || !refused && !s.itself.Take(socketBytes) {
+		return false
+	}
+	if s.refused = refused; refused {
+		l.refused++
+	}
+	l.open++
+	return true
 }
 
 // Close implements net.Listener.
@@ -100,36 +134,20 @@ func (l *listener) count() int {
 	return l.open
 }
 
-// closeHolders closes slow connections until their requests give up so much memory, or none is left.
-func (l *listener) closeHolders(bytes int) {
-	for ok := true; ok && bytes > 0; {
-		var held int
-		held, ok = l.closeSlowest(true)
-		bytes -= held
+// closeSlowest closes the connection that has waited for the longest time, if that is at least slowTime.
+func (l *listener) closeSlowest() bool {
+	s := l.takeSlowest()
+	if s != nil {
+		s.Conn.Close()
 	}
+	return s != nil
 }
 
-// closeSlowest closes the connection that has waited for the longest time, if that is at least
-// slowTime. It returns the memory that its request holds.
-func (l *listener) closeSlowest(onlyHolders bool) (held int, ok bool) {
-	s := l.takeSlowest(onlyHolders)
-	if s == nil {
-		return 0, false
-	}
-	s.Conn.Close()
-	return s.held, true // it no longer changes
-}
-
-func (l *listener) takeSlowest(onlyHolders bool) *socket {
+func (l *listener) takeSlowest() *socket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before := time.Now().Add(-slowTime)
-	for e := l.waiting.Front(); e != nil; e = e.Next() {
-		s := e.Value.(*socket)
-		if s.since.After(before) {
-			break
-		}
-		if s.held > 0 || !onlyHolders {
+	if e := l.waiting.Front(); e != nil {
+		if s := e.Value.(*socket); time.Since(s.since) >= slowTime {
 			s.forget()
 			return s
 		}
@@ -137,13 +155,39 @@ func (l *listener) takeSlowest(onlyHolders bool) *socket {
 	return nil
 }
 
-// awaitCaller notes that the port waits for the caller from now on, while its request holds memory.
-func (s *socket) awaitCaller(held int) {
+// evict closes the socket, unless a door has begun to work on its request meanwhile.
+func (s *socket) evict() {
+	s.l.mu.Lock()
+	waits := s.element != nil
+	if waits {
+		s.forget()
+	}
+	s.l.mu.Unlock()
+	if waits {
+		s.Conn.Close()
+	}
+}
+
+func (s *socket) accounts() [3]*budget.Account {
+	return [...]*budget.Account{s.itself, s.input, s.answer}
+}
+
+func (s *socket) closeAccounts() {
+	for _, a := range s.accounts() {
+		a.Close()
+	}
+}
+
+// awaitCaller notes that the port waits for the caller from now on.
+func (s *socket) awaitCaller() {
 	s.l.mu.Lock()
 	defer s.l.mu.Unlock()
 	s.stopWaiting()
 	if !s.closed {
-		s.element, s.since, s.held = s.l.waiting.PushBack(s), time.Now(), held
+		s.element, s.since = s.l.waiting.PushBack(s), time.Now()
+		for _, a := range s.accounts() {
+			a.Stall()
+		}
 	}
 }
 
@@ -159,6 +203,9 @@ func (s *socket) stopWaiting() {
 	if s.element != nil {
 		s.l.waiting.Remove(s.element)
 		s.element = nil
+		for _, a := range s.accounts() {
+			a.Resume()
+		}
 	}
 }
 
@@ -166,7 +213,10 @@ func (s *socket) forget() {
 	s.stopWaiting()
 	if !s.closed {
 		s.closed = true
-		s.l.open--
+		s.closeAccounts()
+		if s.l.open--; s.refused {
+			s.l.refused--
+		}
 	}
 }
 
@@ -194,7 +244,7 @@ func (s *socket) Close() error {
 // that is in the middle of a refused request would then not get the answer. The listener may close the
 // socket in favour of another meanwhile.
 func (s *socket) linger() {
-	s.awaitCaller(0)
+	s.awaitCaller()
 	_ = s.CloseWrite() // if it is closed, so is reading
 	end := time.Now().Add(RequestTimeout)
 	buffer := make([]byte, 4<<10)

@@ -1,48 +1,76 @@
 package door
 
 import (
-	"sync/atomic"
+	"context"
+	"net/http"
 
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Limits of the memory that requests hold, for their bodies and for the messages that they have taken.
 const (
 	// MaxBodyBytes leaves room for a message of 1 MiB, which an encoding can multiply by six.
 	MaxBodyBytes = 8 << 20
-	// MemoryMax and MemoryMin bound Options.Memory.
-	MemoryMax = 256 << 20
-	MemoryMin = 3 * MaxBodyBytes
-	// smallBytes is what a usual request holds. An eighth of the memory is kept for such requests.
-	smallBytes = 64 << 10
+	// socketBytes is the memory of a connection with a small request or a long poll: buffers and stacks.
+	socketBytes = 48 << 10
+	// callerBytes is the memory of both ends of a connection to the broker.
+	callerBytes = 128 << 10
+	// memoryWait is how long a request waits for memory. The rest of its time is for the work.
+	memoryWait = RequestTimeout / 2
 )
 
-var errNoMemory = func() *Problem {
-	p := Problemf(api.CodeBusy, "the requests at this node hold too much memory: nothing was done")
-	p.Cause = api.CauseMemory.String()
+var (
+	errNoMemory = memoryProblem(http.StatusTooManyRequests, "the requests at this node hold too much memory: nothing was done")
+	// A Celery worker exits if a receive gets the status 429.
+	errNoConnection = memoryProblem(http.StatusServiceUnavailable, "this node has no memory for more connections: close some, or raise --memory-limit")
+)
+
+func memoryProblem(status int, text string) *Problem {
+	p := Problemf(api.CodeBusy, "%s", text)
+	p.Status, p.Cause = status, api.CauseMemory.String()
 	return p
-}()
-
-// memory counts the bytes that all requests hold.
-type memory struct {
-	most int64
-	used atomic.Int64
 }
 
-// take counts more bytes for a request that holds some already. It reports whether they fit.
-func (m *memory) take(held, more int) bool {
-	most := m.most
-	if held+more > smallBytes {
-		most -= most / 8
+// await takes bytes, for which it waits up to memoryWait.
+func await(ctx context.Context, a *budget.Account, bytes int) bool {
+	if a.Take(bytes) {
+		return true
 	}
-	if m.used.Add(int64(more)) > most {
-		m.give(more)
-		return false
-	}
-	return true
+	ctx, cancel := context.WithTimeout(ctx, memoryWait)
+	defer cancel()
+	return a.Wait(ctx.Done(), bytes)
 }
 
-func (m *memory) give(bytes int) { m.used.Add(-int64(bytes)) }
+// holding is what a request holds of one account of its socket.
+type holding struct {
+	account *budget.Account
+	bytes   int
+	port    *Port
+}
 
-// free returns how many bytes a large request could take now.
-func (m *memory) free() int { return int(max(0, m.most-m.most/8-m.used.Load())) }
+func (h *holding) add(bytes int) {
+	h.bytes += bytes
+	h.port.held.Add(int64(bytes))
+}
+
+// grow waits for more memory.
+func (h *holding) grow(ctx context.Context, bytes int) error {
+	if !await(ctx, h.account, bytes) {
+		return errNoMemory
+	}
+	h.add(bytes)
+	return nil
+}
+
+// set corrects a reservation to the memory that is in use.
+func (h *holding) set(bytes int) {
+	if bytes > h.bytes {
+		h.account.Force(bytes - h.bytes)
+	} else if bytes < h.bytes {
+		h.account.Give(h.bytes - bytes)
+	}
+	h.add(bytes - h.bytes)
+}
+
+// progressBytes is how much a caller must send or read within budget.StallTime to keep memory that others need.
+const progressBytes = 64 << 10

@@ -25,7 +25,7 @@ func newMetrics(p *Port) *metrics {
 		gauge("connections_limit", "Limit of the connections on --api.", func() int { return p.o.Connections }),
 		gauge("callers", "Callers of the last minute on --api: one for each door, user, token and IP address.", p.pool.size),
 		gauge("waiting_takes", "Long polls on --api.", func() int { return int(p.waiting.Load()) }),
-		gauge("memory_bytes", "Bodies and taken messages that the requests on --api hold.", func() int { return int(p.memory.used.Load()) }),
+		gauge("memory_bytes", "Bodies and taken messages that the requests on --api hold.", func() int { return int(p.held.Load()) }),
 	}}
 }
 

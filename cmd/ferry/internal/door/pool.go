@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -31,6 +32,7 @@ type Caller struct {
 // log entries. The broker limits their number, as it does for all clients.
 type pool struct {
 	connect func(context.Context, Caller, ...client.Option) (*client.Conn, error)
+	memory  *budget.Pool
 	ctx     context.Context // ends with close
 	cancel  context.CancelFunc
 	running sync.WaitGroup
@@ -50,8 +52,8 @@ type sharedConn struct {
 	idle  *time.Timer // runs while there are no users
 }
 
-func newPool(connect func(context.Context, Caller, ...client.Option) (*client.Conn, error)) *pool {
-	p := &pool{connect: connect, conns: map[Caller]*sharedConn{}}
+func newPool(connect func(context.Context, Caller, ...client.Option) (*client.Conn, error), memory *budget.Pool) *pool {
+	p := &pool{connect: connect, memory: memory, conns: map[Caller]*sharedConn{}}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	return p
 }
@@ -126,8 +128,12 @@ func (p *pool) run(ctx context.Context, who Caller, s *sharedConn) {
 			p.remove(who, s, false)
 		}
 	}
-	s.conn, s.err = p.connect(ctx, who, client.WithoutRetryBusy(), client.WithRequestTimeout(RequestTimeout),
-		client.WithSessionExpiry(sessionExpiry), client.WithStateFunc(endIfDenied))
+	account := p.memory.Open(nil)
+	defer account.Close()
+	if s.err = errNoConnection; await(ctx, account, callerBytes) {
+		s.conn, s.err = p.connect(ctx, who, client.WithoutRetryBusy(), client.WithRequestTimeout(RequestTimeout),
+			client.WithSessionExpiry(sessionExpiry), client.WithStateFunc(endIfDenied))
+	}
 	if s.err != nil {
 		p.remove(who, s, false)
 		close(s.ready)

@@ -1,7 +1,6 @@
 package door
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -57,9 +56,7 @@ type Options struct {
 	Node  Node
 	// Connections limits the connections of callers.
 	Connections int
-	// Memory limits the bytes that all requests hold, from MemoryMin to MemoryMax. 0 means MemoryMax.
-	Memory int64
-	// Budget is that of the node.
+	// Budget is the node's. Nil: that of a node without a memory limit.
 	Budget *budget.Budget
 	// URL is how programs reach the port; "": by the scheme and host of each request.
 	URL string
@@ -79,7 +76,7 @@ type Port struct {
 	listener *listener
 	server   *http.Server
 	pool     *pool
-	memory   memory
+	held     atomic.Int64 // bytes that the requests hold
 	waiting  atomic.Int64 // takes that may wait
 	metrics  *metrics
 
@@ -91,8 +88,10 @@ type Port struct {
 
 // Open serves the doors on l until Close.
 func Open(l net.Listener, o Options) *Port {
-	p := &Port{o: o, listener: newListener(l, o.Connections), pool: newPool(o.Node.Connect), served: make(chan struct{})}
-	p.memory.most = min(max(cmp.Or(o.Memory, MemoryMax), MemoryMin), MemoryMax)
+	if o.Budget == nil {
+		o.Budget = budget.New(budget.Options{})
+	}
+	p := &Port{o: o, listener: newListener(l, o.Connections, o.Budget), pool: newPool(o.Node.Connect, &o.Budget.Connections), served: make(chan struct{})}
 	p.metrics = newMetrics(p)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	p.server = &http.Server{
@@ -140,6 +139,7 @@ func (p *Port) serve(w http.ResponseWriter, hr *http.Request) {
 	}
 	d := p.doorOf(hr)
 	r := &Request{HTTP: hr, BaseURL: p.baseURL(hr), port: p, door: d.Name(), socket: s, action: "none"}
+	r.input, r.answer = holding{account: s.input, port: p}, holding{account: s.answer, port: p}
 	answer := &answerWriter{ResponseWriter: w, request: r}
 	defer func() {
 		r.end()
@@ -148,6 +148,11 @@ func (p *Port) serve(w http.ResponseWriter, hr *http.Request) {
 	h := w.Header()
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Cache-Control", "no-store")
+	if s.refused {
+		h.Set("Connection", "close")
+		d.Refuse(answer, hr, errNoConnection)
+		return
+	}
 	if err := p.admit(hr); err != nil {
 		d.Refuse(answer, hr, err)
 		return
@@ -194,22 +199,33 @@ type answerWriter struct {
 	http.ResponseWriter
 	request *Request
 	status  int // 0 before the answer begins
+	unnoted int // bytes since the caller's progress was noted
 }
 
 func (w *answerWriter) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
-		w.request.socket.awaitCaller(w.request.held)
+		w.request.socket.awaitCaller()
 		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(RequestTimeout)) // if it is closed, writing fails
 	}
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *answerWriter) Write(b []byte) (int, error) {
+func (w *answerWriter) Write(b []byte) (written int, _ error) {
 	if w.status == 0 {
 		w.WriteHeader(http.StatusOK)
 	}
-	return w.ResponseWriter.Write(b)
+	for part := range slices.Chunk(b, progressBytes) {
+		n, err := w.ResponseWriter.Write(part)
+		if written += n; err != nil {
+			return written, err
+		}
+		if w.unnoted += n; w.unnoted >= progressBytes {
+			w.unnoted = 0
+			w.request.socket.awaitCaller()
+		}
+	}
+	return written, nil
 }
 
 // Unwrap serves http.ResponseController.

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -93,7 +94,10 @@ func withPort(t *testing.T, o Options, play func(s *scene)) {
 		s.port.Close()
 		time.Sleep(time.Minute)
 		require.Zero(t, s.port.listener.count())
-		require.Zero(t, s.port.memory.used.Load())
+		require.Zero(t, s.port.held.Load())
+		for name, pool := range s.port.o.Budget.Pools() {
+			require.Zero(t, pool.Used(), name)
+		}
 	})
 }
 
@@ -255,35 +259,56 @@ func TestANewConnectionWaitsWhileAllWork(t *testing.T) {
 	})
 }
 
+func smallNode() Options {
+	return Options{Connections: 1000, Budget: budget.New(budget.Options{Memory: 256 << 20})}
+}
+
 func TestOnlyBytesThatHaveArrivedHoldMemory(t *testing.T) {
-	withPort(t, Options{Connections: 100, Memory: MemoryMin}, func(s *scene) {
+	withPort(t, smallNode(), func(s *scene) {
 		for range 50 {
 			s.send(post("/", MaxBodyBytes, 1))
 		}
-		require.EqualValues(t, 50*firstBuffer, s.port.memory.used.Load())
+		require.Zero(t, s.port.o.Budget.Requests.Used())
 		s.want(200, "8388608", s.send(post("/", MaxBodyBytes, MaxBodyBytes)))
 	})
 }
 
 func TestSlowCallersDoNotKeepTheMemory(t *testing.T) {
-	withPort(t, Options{Memory: MemoryMin}, func(s *scene) {
-		for range 2 {
-			s.send(post("/", MaxBodyBytes, MaxBodyBytes-1))
-		}
-		time.Sleep(slowTime)
-		s.want(200, "100 at", s.send(post("/", 100, 100)))
-		s.want(429, "too much memory", s.send(post("/", MaxBodyBytes, MaxBodyBytes)))
-		s.want(200, "8388608", s.send(post("/", MaxBodyBytes, MaxBodyBytes)))
+	for callers, text := range map[int]string{2: post("/", MaxBodyBytes, MaxBodyBytes-1), 384: post("/", 100_000, firstBuffer)} {
+		withPort(t, smallNode(), func(s *scene) {
+			for range callers {
+				s.send(text)
+			}
+			began := time.Now()
+			s.want(200, "100 at", s.send(post("/", 100, 100)))
+			require.Zero(s, time.Since(began), "a small request does not wait")
+			s.want(200, "8388608", s.send(post("/", MaxBodyBytes, MaxBodyBytes)))
+			require.NotZero(s, s.port.o.Budget.Requests.Evictions())
+		})
+	}
+}
+
+func TestABodyWaitsForMemoryAndIsThenRefused(t *testing.T) {
+	withPort(t, smallNode(), func(s *scene) {
+		pool := &s.port.o.Budget.Requests
+		others := pool.Open(nil)
+		others.Force(int(pool.Limit()))
+		s.want(429, "too much memory", s.send(post("/", 1<<20, 1<<20)))
+		time.AfterFunc(memoryWait/2, others.Close)
+		s.want(200, "1048576", s.send(post("/", 1<<20, 1<<20)))
 	})
 }
 
-func TestManySmallSlowCallersDoNotKeepTheMemory(t *testing.T) {
-	withPort(t, Options{Connections: 1000, Memory: MemoryMin}, func(s *scene) {
-		for range MemoryMin / smallBytes {
-			s.send(post("/", 100_000, firstBuffer))
-		}
+func TestWithoutMemoryAConnectionReplacesAnIdleOneOrIsRefused(t *testing.T) {
+	withPort(t, smallNode(), func(s *scene) {
+		pool := &s.port.o.Budget.Connections
+		others := pool.Open(nil)
+		defer others.Close()
+		others.Force(int(pool.Limit()) - socketBytes)
+		working := s.send(post("/hold", 0, 0))
+		s.want(503, "no memory for more connections", s.send(post("/", 0, 0)))
+		s.want(200, "", working)
 		time.Sleep(slowTime)
-		s.want(429, "too much memory", s.send(post("/", 100, 100)))
-		s.want(200, "100 at", s.send(post("/", 100, 100)))
+		s.want(200, "", s.send(post("/", 0, 0)))
 	})
 }

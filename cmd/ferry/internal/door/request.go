@@ -14,7 +14,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// firstBuffer is the most memory that a body gets before any of it has arrived.
+// firstBuffer is the most memory that a body gets before any of it has arrived. It counts as a part of the
+// socket, so that acks and other small requests never wait for memory.
 const firstBuffer = 16 << 10
 
 var errTooLarge = Problemf(api.CodeTooLarge, "the body of a request has at most %d bytes (8 MiB)", MaxBodyBytes)
@@ -30,7 +31,8 @@ type Request struct {
 	door   string
 	socket *socket
 	action string
-	held   int // bytes of the port's memory
+
+	input, answer holding // memory of the body, and of the messages in the answer
 
 	ctx     context.Context
 	body    []byte
@@ -100,15 +102,24 @@ func (r *Request) readBody() (body []byte, _ error) {
 	if n := r.HTTP.ContentLength; n > 0 {
 		most = int(n)
 	}
-	for len(body) < most {
+	body = make([]byte, 0, min(most, firstBuffer))
+	r.socket.awaitCaller()
+	defer func() {
+		if r.input.bytes > 0 {
+			r.input.account.Pin(-r.input.bytes)
+		}
+	}()
+	for noted := 0; len(body) < most; {
 		if len(body) == cap(body) {
-			size := min(max(4*len(body), firstBuffer), most)
-			r.socket.work() // so that it is not closed in its own favour
-			if err := r.Reserve(size - len(body)); err != nil {
+			size := min(4*len(body), most)
+			if err := r.growBody(size - r.input.bytes); err != nil {
 				return nil, err
 			}
 			body = append(make([]byte, 0, size), body...)
-			r.socket.awaitCaller(r.held)
+		}
+		if len(body)-noted >= progressBytes {
+			noted = len(body)
+			r.socket.awaitCaller()
 		}
 		n, err := r.HTTP.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
@@ -127,21 +138,25 @@ func (r *Request) readBody() (body []byte, _ error) {
 	return body, nil
 }
 
-// Reserve counts memory until the request ends. If there is none, it closes slow connections that hold
-// some, so that the next attempt of the caller finds some.
-func (r *Request) Reserve(bytes int) error {
-	if !r.port.memory.take(r.held, bytes) {
-		r.port.listener.closeHolders(MaxBodyBytes)
-		return errNoMemory
+// growBody waits for more memory for a body that is not whole yet.
+func (r *Request) growBody(bytes int) error {
+	r.socket.work() // the caller is not slow meanwhile
+	defer r.socket.awaitCaller()
+	if err := r.input.grow(r.HTTP.Context(), bytes); err != nil {
+		return err
 	}
-	r.held += bytes
+	r.input.account.Pin(bytes)
 	return nil
 }
+
+// Reserve waits for memory for the messages of an answer, and holds it until the request ends.
+func (r *Request) Reserve(bytes int) error { return r.answer.grow(r.HTTP.Context(), bytes) }
 
 func (r *Request) end() {
 	for _, undo := range r.undo {
 		undo()
 	}
-	r.port.memory.give(r.held)
-	r.socket.awaitCaller(0)
+	r.input.set(0)
+	r.answer.set(0)
+	r.socket.awaitCaller()
 }

@@ -11,10 +11,8 @@ import (
 )
 
 const (
-	// takeBytesMin is what a take may ask for even if the port's memory is nearly used up.
-	takeBytesMin = 1 << 20
-	// answerCopies is how often the messages of a take are in memory: as they came, and encoded.
-	answerCopies = 2
+	// takePart is the part of the spare memory that one take may ask for, if that is more than one message.
+	takePart = 4
 	// messageBytes is about what a taken message needs beside its body and headers.
 	messageBytes = 512
 
@@ -40,7 +38,7 @@ func (r *Request) Take(c *client.Conn, queue string, o client.TakeOptions, answe
 	}
 	if r.HTTP.Context().Err() != nil {
 		err = Problemf(api.CodeTimeout, "the caller has left: nothing was taken")
-	} else if err = r.Reserve(answerCopies * sizeOf(taken)); err == nil {
+	} else {
 		err = answer(taken)
 	}
 	if err != nil && len(taken) > 0 {
@@ -56,14 +54,15 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 	defer cancel()
 	if o.Wait > 0 || o.Collect > 0 {
 		// The other connections are for the publishes that the takes wait for, and for their acks.
-		most := p.o.Connections - max(1, p.o.Connections/8)
+		most := int(min(int64(p.o.Connections), p.o.Budget.Connections.Limit()/socketBytes))
+		most -= max(1, most/8)
 		defer p.waiting.Add(-1)
 		if p.waiting.Add(1) > int64(most) {
-			return nil, Problemf(api.CodeLimit, "this node has %d long polls, which is its limit (see --connections)", most)
+			return nil, Problemf(api.CodeLimit, "this node has %d long polls, which is its limit (see --connections and --memory-limit)", most)
 		}
 		defer context.AfterFunc(p.stopping, cancel)()
 	}
-	o.MaxBytes = min(max(p.memory.free()/answerCopies, takeBytesMin), MaxBodyBytes)
+	o.Memory = &takeMemory{holding: &r.answer, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
 	taken, err := c.Take(ctx, queue, o)
 	if p.stopping.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil, nil // the client returns any leases that it still gets
@@ -82,13 +81,40 @@ func inStep(wait time.Duration) time.Duration {
 	return time.Until(time.Now().Add(wait + pollStep).Truncate(pollStep))
 }
 
-func sizeOf(taken []client.Taken) (bytes int) {
+// takeMemory implements client.TakeMemory.
+type takeMemory struct {
+	*holding
+	most         int // bytes that the take could get
+	sum, largest int // of the messages so far
+}
+
+// Reserve takes memory for at least one message, because the first one may have any size.
+func (m *takeMemory) Reserve(ctx context.Context) (int, error) {
+	bytes := min(max(m.port.o.Budget.Deliveries.Spare()/takePart, api.MaxMessageBytes), m.most)
+	if m.sum == 0 {
+		return bytes, m.grow(ctx, bytes)
+	}
+	if !m.account.Take(bytes) { // takes that collect would wait for each other
+		return 0, errNoMemory
+	}
+	m.add(bytes)
+	return bytes, nil
+}
+
+// Keep counts the largest message twice, because the doors encode one message at a time.
+func (m *takeMemory) Keep(taken []client.Taken) {
 	for i := range taken {
-		bytes += messageBytes + len(taken[i].Body)
-		for name, values := range taken[i].Header {
-			for _, value := range values {
-				bytes += len(name) + len(value)
-			}
+		size := sizeOf(&taken[i])
+		m.sum, m.largest = m.sum+size, max(m.largest, size)
+	}
+	m.set(m.sum + m.largest)
+}
+
+func sizeOf(m *client.Taken) int {
+	bytes := messageBytes + len(m.Body)
+	for name, values := range m.Header {
+		for _, value := range values {
+			bytes += len(name) + len(value)
 		}
 	}
 	return bytes

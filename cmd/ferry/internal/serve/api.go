@@ -47,7 +47,7 @@ func startAPI(a httpAccess, sec *security, b *budget.Budget, metrics prometheus.
 	}
 	port := door.Open(l, door.Options{
 		Doors: doors(), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
-		Connections: filesOf(c).api, Memory: portMemory(c), Budget: b,
+		Connections: filesOf(c).api, Budget: b,
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})
 	metrics.MustRegister(port.Metrics()...)

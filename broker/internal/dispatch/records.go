@@ -1,0 +1,193 @@
+package dispatch
+
+import (
+	"context"
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// A delivery that waits for its client keeps its record in memory, and only the credit of each consumer limits
+// such deliveries. But the state has the record as long as the message is leased. So without room a delivery
+// drops its record, and finds it again when its client can take it: in this node's replica, or at the leader.
+//
+// Responses, and messages without acks, exist nowhere else. They are counted past the limit, which closes the
+// clients that do not read, and slows down the link from the leader.
+
+// RequestRecord is the kind of PeerRequest that asks a leader for a record. Its body is a PeerEvents with the
+// delivery. The reply is the record, or empty if the message must not be sent.
+const RequestRecord = "record"
+
+const (
+	dropBytesMin      = 4 << 10 // a smaller record is not worth a request
+	recordRequestsMax = 16      // of a node at the same time
+	recordTimeout     = 10 * time.Second
+
+	// relayBytes limits the records that wait for a link, and so the delay of the results behind them.
+	relayBytes = 16 << 20
+	// overdrawnRate is the bytes of records a second that a node without room still reads from a leader. It
+	// cannot stop, because the link also carries what its clients need to make room.
+	overdrawnRate = 16 << 20
+)
+
+// Hold counts the records in memory until Release. If they do not fit, it drops those that can be found again.
+func (o *Output) Hold(a *budget.Account) {
+	o.account, o.held = a, o.recordBytes()
+	if o.held == 0 || a.Take(o.held) {
+		return
+	}
+	for i := range o.Deliveries {
+		if d := &o.Deliveries[i]; d.allowDrop() {
+			d.drop()
+		}
+	}
+	o.held = o.recordBytes()
+	a.Force(o.held)
+}
+
+func (o *Output) recordBytes() (n int) {
+	for i := range o.Deliveries {
+		n += len(o.Deliveries[i].Delivery.Record) + o.Deliveries[i].ref.InMemory()
+	}
+	for i := range o.Answers {
+		n += len(o.Answers[i].Answer.Record) + o.Answers[i].ref.InMemory()
+	}
+	return n
+}
+
+// allowDrop reports whether the record may be dropped, and then keeps its size. The leader has decided it for
+// a delivery from another node.
+func (d *Delivery) allowDrop() bool {
+	if d.Delivery.Token != 0 && d.ref.Len() >= dropBytesMin {
+		d.RecordBytes = uint32(d.ref.Len())
+	}
+	return d.RecordBytes > 0
+}
+
+func (d *Delivery) drop() { d.Delivery.Record, d.ref = nil, body.Ref{} }
+
+func (d *Delivery) dropped() bool {
+	return d.RecordBytes > 0 && len(d.Delivery.Record)+d.ref.Len() == 0
+}
+
+// limitRecords drops the records that would wait behind relayBytes, and returns the size of the others.
+func (p *peer) limitRecords(from *Dispatcher, item *Output) (bytes int64) {
+	allowed := len(item.Deliveries) > 0 && from.findsRecords()
+	room := relayBytes - p.waiting.Load()
+	for i := range item.Deliveries {
+		d := &item.Deliveries[i]
+		if allowed && d.allowDrop() && bytes >= room {
+			d.drop()
+		}
+		bytes += int64(d.ref.Len())
+	}
+	return bytes
+}
+
+func (d *Dispatcher) findsRecords() bool {
+	if !d.recordsFound.Load() { // a look at the state can wait for an entry
+		d.group.View(func(s *fsm.View) { d.recordsFound.Store(s.Version().FindsRecordsAgain()) })
+	}
+	return d.recordsFound.Load()
+}
+
+// slowDown pauses the link after a frame with deliveries or responses, while there is no room for them.
+func (p *peer) slowDown(frameBytes int) {
+	pool := p.node.o.Outputs
+	if pool.Used() <= pool.Limit() || frameBytes < dropBytesMin {
+		return
+	}
+	ctx, cancel := context.WithTimeout(p.ctx, time.Duration(frameBytes)*time.Second/overdrawnRate)
+	defer cancel()
+	probe := pool.Open(nil)
+	defer probe.Close()
+	probe.Wait(ctx.Done(), 1)
+}
+
+// Load loads the record if necessary. It returns false if the message is gone, or if it cannot be read and is
+// delivered again later. After an error, the client must attach again to get this and all later messages.
+func (d *Delivery) Load(ctx context.Context) (bool, error) {
+	from := d.Handle.dispatcher
+	if !d.dropped() {
+		return d.load(from), nil
+	}
+	record, err := from.findRecord(ctx, d.PeerDelivery)
+	d.Delivery.Record = record
+	return len(record) > 0, err
+}
+
+func (d *Delivery) load(from *Dispatcher) bool {
+	x := &d.Delivery
+	if x.Record != nil {
+		return true
+	}
+	data, err := d.ref.Load()
+	if err == nil {
+		x.Record = data
+		return true
+	}
+	frames.LogUnreadable(from.node.o.Refusals, "message not delivered", x.Group, x.Index, x.Position, err)
+	if x.Token != 0 {
+		from.submitOwn(newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node}))
+	}
+	return false
+}
+
+// findRecord returns a record that was dropped, or nil if the message must not be sent.
+func (d *Dispatcher) findRecord(ctx context.Context, x transport.PeerDelivery) ([]byte, error) {
+	status := d.Status()
+	if status.Route != Forwards {
+		return d.recordAsLeader(x)
+	}
+	if ref := d.bodyOf(&x.Delivery); ref.Len() == int(x.RecordBytes) {
+		if record, err := ref.LoadOwn(); err == nil {
+			return record, nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	defer cancel()
+	select {
+	case d.node.recordRequests <- struct{}{}:
+		defer func() { <-d.node.recordRequests }()
+	case <-ctx.Done():
+		return nil, transport.Errorf(api.CodeTimeout, "the leader has sent no message for %v", recordTimeout)
+	}
+	q := transport.PeerEvents{Group: d.id, Deliveries: []transport.PeerDelivery{x}}
+	return d.node.o.Request(ctx, status.Info.Leader, RequestRecord, q.AppendTo(nil))
+}
+
+// OnRecord answers a RequestRecord.
+func (n *Node) OnRecord(request []byte) ([]byte, error) {
+	var q transport.PeerEvents
+	if err := q.Decode(request); err != nil {
+		return nil, err
+	}
+	d := n.groups()[q.Group]
+	if d == nil || len(q.Deliveries) != 1 {
+		return nil, transport.Errorf(api.CodeInvalid, "the request names no message of a shard on node %s", n.o.Node)
+	}
+	return d.recordAsLeader(q.Deliveries[0])
+}
+
+func (d *Dispatcher) recordAsLeader(x transport.PeerDelivery) ([]byte, error) {
+	found := Delivery{PeerDelivery: x, ref: d.bodyOf(&x.Delivery)}
+	if d.Status().Route != Leads { // then a missing body does not show that the message is gone
+		return nil, transport.Errorf(api.CodeNoLeader, "node %s does not lead group %d", d.node.o.Node, d.id)
+	}
+	if found.Delivery.Record = nil; found.ref.Len() > 0 {
+		found.load(d)
+	}
+	return found.Delivery.Record, nil
+}
+
+// bodyOf returns the body of a message in this node's replica. It is empty if there is none.
+func (d *Dispatcher) bodyOf(x *transport.Delivery) (ref body.Ref) {
+	d.group.View(func(s *fsm.View) { ref, _ = s.Bodies().Get(x.Index, x.Position) })
+	return ref
+}

@@ -1,0 +1,125 @@
+package broker
+
+import (
+	"errors"
+	"net"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	readBuffer     = 8 << 10
+	pipeReadBuffer = 512 // a read from a pipe is no system call
+	// amqpFrame limits a frame with several deliveries, which the door keeps until it has written the last one.
+	amqpFrame = 256 << 10
+	// smallFrame is the largest payload that is read into the connection's own buffer, and never waits for memory.
+	smallFrame = 4 << 10
+	// pooledFrame is the largest payload whose buffer is used again. A full batch of the Go client fits.
+	pooledFrame = 288 << 10
+
+	// The memory of an idle connection: its buffers, the stacks of its goroutines, and its session.
+	plainConnBytes     = 48 << 10
+	encryptedConnBytes = 64 << 10
+)
+
+var errStalled = errors.New("the client has stopped reading or sending, and other clients need its memory")
+
+// connMemory has the accounts of a connection in the node's budget.
+//
+// A door pays for its pipes and for what it sends through them, and closes its own slow clients. HTTP and SQS also
+// reserve what they take or browse: waiting for that memory a second time could last for ever.
+type connMemory struct {
+	itself     *budget.Account
+	requests   *budget.Account // the frame that is being read or submitted
+	outputs    *budget.Account // records of deliveries that wait for the sender
+	deliveries *budget.Account // frames, from before their records are loaded until they are written
+}
+
+func openMemory(b *budget.Budget, nc net.Conn, door Door) *connMemory {
+	switch door {
+	case DoorTCP:
+		evict := func() {
+			transport.LogRefusal(nc, errStalled)
+			go nc.Close() // with TLS it may wait for the client
+		}
+		return &connMemory{b.Connections.Open(nil), b.Requests.Open(evict), b.Outputs.Open(evict), b.Deliveries.Open(evict)}
+	case DoorHTTP, DoorSQS:
+		return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), budget.Unlimited()}
+	}
+	return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), b.Deliveries.Open(nil)}
+}
+
+func (m *connMemory) close() {
+	for _, a := range [...]*budget.Account{m.itself, m.requests, m.outputs, m.deliveries} {
+		a.Close()
+	}
+}
+
+// Queued implements transport.Meter.
+func (m *connMemory) Queued(bytes int) { m.deliveries.Force(bytes) }
+
+// Writing implements transport.Meter.
+func (m *connMemory) Writing() {
+	m.deliveries.Stall()
+	m.outputs.Stall()
+}
+
+// Written implements transport.Meter.
+func (m *connMemory) Written(bytes int) {
+	m.outputs.Resume()
+	m.deliveries.Resume()
+	m.deliveries.Give(bytes)
+}
+
+// Reading implements transport.Meter.
+func (m *connMemory) Reading() { m.requests.Stall() }
+
+// reserveItself takes the memory of an idle connection, or returns the refusal.
+func (c *conn) reserveItself() error {
+	bytes, pool := plainConnBytes, &c.b.o.Budget.Connections
+	if _, encrypted := transport.Peer(c.t.NetConn()); encrypted {
+		bytes = encryptedConnBytes
+	}
+	switch {
+	case c.memory.itself.Take(bytes):
+	case c.principal.User == access.AdminUser && pool.Used() < pool.Limit()+adminReserve*encryptedConnBytes:
+		c.memory.itself.Force(bytes)
+	default:
+		return transport.Errorf(api.CodeLimit, "node %s has no memory for more connections: close some, or raise --memory-limit", c.b.o.Node)
+	}
+	return nil
+}
+
+// takeLarge reads and handles a frame above smallFrame, as soon as there is memory for it. Afterwards the
+// queue of the dispatcher has the command, and its own limit.
+func (c *conn) takeLarge(size int) error {
+	a, began := c.memory.requests, c.b.now()
+	a.Resume()
+	// A client that does not read its answers must wait before it holds the memory.
+	if !c.sender.admit(0, 0) || !a.Wait(c.t.Done(), size) {
+		return c.t.Err()
+	}
+	c.excuseSilence(began)
+	defer a.Give(size)
+	var buf []byte
+	if size <= pooledFrame {
+		buf = transport.FrameBuffer(size)
+		defer transport.FreeFrameBuffer(buf)
+	}
+	a.Stall()
+	return c.takeNext(buf)
+}
+
+// replyBytes returns the memory to reserve for the reply to a query. Its size is not known in advance.
+func (c *conn) replyBytes(q *transport.Query) int {
+	switch {
+	case q.Kind == transport.QueryBrowse:
+		return 2 * c.b.o.MessageMax // loaded and encoded
+	case queryScopes[q.Kind] == ofAll, q.Limit > pageDefault:
+		return budget.SmallBytes
+	}
+	return 0
+}
