@@ -56,21 +56,21 @@ func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 }
 
 // parse returns the only document of a file, or nil if it has none or cannot be read.
-func parse(m *mistakes, text []byte) (root *yaml.Node) {
+func parse(r *reader, text []byte) (root *yaml.Node) {
 	for in := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
 		switch err := in.Decode(&doc); {
 		case errors.Is(err, io.EOF):
-			if e := (expander{m, aliasWeight + len(text)}); root == nil || !e.expand(root, root.Line, 0) {
+			if e := (expander{r, aliasWeight + len(text)}); root == nil || !e.expand(root, root.Line, 0, false) {
 				return nil
 			}
 			return root
 		case err != nil:
-			explainSyntax(m, string(text), err)
+			explainSyntax(&r.mistakes, string(text), err)
 			return nil
 		case len(doc.Content) == 0 || doc.Content[0].ShortTag() == tagNull:
 		case root != nil:
-			m.atLine(doc.Line, "`---` begins a second YAML document, but all definitions must be in one: join their lists")
+			r.atLine(doc.Line, "`---` begins a second YAML document, but all definitions must be in one: join their lists")
 			return nil
 		default:
 			root = doc.Content[0]
@@ -139,12 +139,16 @@ func firstLineWith(err error, text string) int {
 
 // expander replaces aliases by the nodes that they stand for.
 type expander struct {
-	*mistakes
+	*reader
 	weight int // that is left
 }
 
 // expand reports whether the tree stays within its bounds. An alias that contains itself exceeds the depth.
-func (e *expander) expand(n *yaml.Node, line, depth int) bool {
+// repeated says that an alias has led to the node.
+func (e *expander) expand(n *yaml.Node, line, depth int, repeated bool) bool {
+	if repeated && !e.take(valueBytes+len(n.Value)) {
+		return false
+	}
 	if e.weight -= 1 + len(n.Value)/bytesPerWeight; e.weight < 0 {
 		e.atLine(line, "the aliases repeat too much: they may add about a million values to a file")
 		return false
@@ -158,7 +162,7 @@ func (e *expander) expand(n *yaml.Node, line, depth int) bool {
 		if child.Kind == yaml.AliasNode {
 			n.Content[i] = child.Alias
 		}
-		if !e.expand(n.Content[i], line, depth+1) {
+		if !e.expand(n.Content[i], line, depth+1, repeated || child.Kind == yaml.AliasNode) {
 			return false
 		}
 	}

@@ -1,13 +1,17 @@
 package definitions
 
-import "github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+import (
+	"cmp"
+
+	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+)
 
 // isRabbitMQ reports whether a file has the definitions that RabbitMQ exports, of a whole broker or of
 // one virtual host.
 func isRabbitMQ(text []byte) bool { return rabbitmq.Recognize(text) }
 
 func readRabbitMQ(r *reader, text []byte, d *Document) {
-	from := rabbitmq.Read(text)
+	from := rabbitmq.Read(text, cmp.Or(r.limits.MatchTime, defaultMatchTime), r.take)
 	for _, m := range from.Mistakes {
 		r.atLine(m.Line, "%s", m.Text) // not failf: an export is one line, and its other mistakes count too
 	}

@@ -12,9 +12,13 @@ import (
 
 // Read parses a file of definitions, and checks all that needs no cluster. The file is YAML or JSON, in
 // UTF-8, or in UTF-16 with a byte-order mark. name is its name in mistakes. The error is an *Error.
-func Read(name string, data []byte) (*Document, error) {
+func Read(name string, data []byte) (*Document, error) { return ReadWithin(name, data, Limits{}) }
+
+// ReadWithin is like Read. A file that needs more than the limits allow has a mistake that says so.
+func ReadWithin(name string, data []byte, limits Limits) (*Document, error) {
 	d, r := &Document{File: name}, newReader()
-	if text, ok := decode(&r.mistakes, data); ok {
+	r.limits = limits
+	if text, ok := decode(&r.mistakes, data); ok && r.take(textCopies*len(text)+valueBytes*countValues(text)) {
 		read := readYAML
 		if isRabbitMQ(text) {
 			read = readRabbitMQ
@@ -32,6 +36,9 @@ func Read(name string, data []byte) (*Document, error) {
 type reader struct {
 	mistakes
 	path string // to the value that is read, such as "queue orders: lease: "
+
+	limits Limits
+	taken  int // bytes of memory
 }
 
 func newReader() *reader { return &reader{mistakes: mistakes{unread: map[int]bool{}}} }
@@ -53,7 +60,7 @@ func (r *reader) check(n *yaml.Node, err error) bool {
 const extensionPrefix = "x-"
 
 func readYAML(r *reader, text []byte, d *Document) {
-	root := parse(&r.mistakes, text)
+	root := parse(r, text)
 	if root == nil {
 		return
 	}

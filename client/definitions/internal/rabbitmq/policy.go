@@ -26,9 +26,10 @@ import (
 
 const (
 	maxPatternBytes = 16 << 10
-	// Patterns are PCRE, so they can take any time. These bound one match, and all of a file.
+	// Patterns are PCRE, so they can take any time. This bounds one match.
 	maxTimeOfMatch = 2 * time.Second
-	maxMatchTime   = 30 * time.Second
+	// compiledBytes is the memory that a pattern takes for each of its bytes.
+	compiledBytes = 300
 )
 
 // Keys of policies.
@@ -137,11 +138,15 @@ func (r *reader) readPolicy(line int, kind string, e policyEntry, into map[strin
 		r.leaveOut(line, "apply-to "+quote(e.ApplyTo)+" is unknown", p.subject)
 		return
 	}
+	if r.tooSlow || e.Pattern != nil && !r.take(compiledBytes*len(*e.Pattern)) {
+		return
+	}
 	var err error
 	if p.pattern, err = compile(e.Pattern); err != nil {
 		r.failf(line, "%s: pattern: %v", p.subject, err)
 		return
 	}
+	r.checkTime(p, false)
 	p.fits = slices.DeleteFunc(slices.Clone(types), func(t string) bool { return r.lacksKey(t, e.Definition.value) })
 	for key, v := range e.Definition.value.All() {
 		r.readKey(p, string(key), v)
@@ -231,10 +236,15 @@ func (r *reader) matches(p *policy, ofType string, name []rune) (ok bool) {
 	if slices.Contains(p.fits, ofType) {
 		ok, err = p.pattern.MatchRunes(name)
 	}
-	if r.tooSlow = err != nil || time.Now().After(r.matchUntil); r.tooSlow {
+	r.checkTime(p, err != nil)
+	return ok
+}
+
+// checkTime gives up all patterns once their time is over, or that of one match.
+func (r *reader) checkTime(p *policy, timedOut bool) {
+	if r.tooSlow = timedOut || time.Now().After(r.matchUntil); r.tooSlow {
 		r.failf(p.line, "%s: matching the patterns takes too long: simplify them, or export one vhost at a time", p.subject)
 	}
-	return ok
 }
 
 // withPolicies returns the declaration of a queue with the values that its policies give it.

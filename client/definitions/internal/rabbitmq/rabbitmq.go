@@ -71,6 +71,7 @@ type reader struct {
 	allPolicies                []*policy            // in the order of the file
 	matchUntil                 time.Time
 	tooSlow                    bool // matching has been given up
+	take                       func(bytes int) bool
 
 	made  map[end]bool // false: it is left out
 	bound map[bindingKey]bool
@@ -78,13 +79,15 @@ type reader struct {
 }
 
 // Read translates a file in UTF-8. After a mistake it goes on, so that it finds them all.
-func Read(text []byte) Definitions {
+// All patterns together may take matchTime. A pattern is left out if take refuses its memory, which
+// the caller must report.
+func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Definitions {
 	all, mistake := split(text)
 	if mistake != nil {
 		return Definitions{Mistakes: []Remark{*mistake}}
 	}
 	r := &reader{sections: map[string]section{}, defaultTypes: map[string]string{}, policies: map[string][]*policy{},
-		operatorPolicies: map[string][]*policy{}, matchUntil: time.Now().Add(maxMatchTime),
+		operatorPolicies: map[string][]*policy{}, matchUntil: time.Now().Add(matchTime), take: take,
 		made: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
 	for _, s := range all {
 		if first, again := r.sections[s.key]; again {
