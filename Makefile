@@ -2,10 +2,11 @@
 
 VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
 LDFLAGS   := -s -w -X github.com/ferrymq/ferrymq/cmd/ferry/internal/cli.Version=$(VERSION)
-RELEASED  := 80cf660b
+RELEASED  := 3b8d04a4
 OLD       := build/released-$(RELEASED)
+OLDER     := build/released-80cf660b
 OLDEST    := build/released-a5fe9ad
-RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_FIRST_RELEASE='$(abspath $(OLDEST))'
+RELEASES  := FERRY_RELEASED='$(abspath $(OLD))' FERRY_SECOND_RELEASE='$(abspath $(OLDER))' FERRY_FIRST_RELEASE='$(abspath $(OLDEST))'
 IMAGE     ?= ferrymq:local
 FUZZTIME  ?= 1m
 BENCH_OUT ?=
@@ -76,9 +77,10 @@ test-release: ## install the package in a fresh Debian, run the README with it a
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
 	scripts/test-api.sh $(RELEASED)
 
-test-upgrade: $(OLD) $(OLDEST) ## upgrade clusters of the last and the first release under load, and go back (2 min)
+test-upgrade: build $(OLD) $(OLDER) $(OLDEST) ## upgrade clusters of each release under load, and go back (6 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
-	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
+	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfTheLastReleaseAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
+	FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(abspath $(OLDER))' go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$'
 
 jepsen: build $(OLD) ## break real clusters in 26 ways, then with the workloads of features while time is left (10 min; root)
 	bin/ferry jepsen run --old-ferry $(OLD) --seed $(SEED) --budget 10m --dir build/jepsen

@@ -6,10 +6,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 commit=$1
-packages="client design transport/api transport/access"
+packages="client client/definitions design transport/api transport/access"
 apidiff=golang.org/x/exp/cmd/apidiff@v0.0.0-20261121134650-e1094eeca1b5
-# The text of this advice was corrected.
-accepted='^- OpenRemedy: value changed '
 
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
@@ -25,7 +23,7 @@ for package in $packages; do
 	(cd "$dir/release" && "$dir/apidiff" -w "$dir/released" "./$package")
 	# apidiff exits with 0 whatever it finds.
 	"$dir/apidiff" -incompatible "$dir/released" "./$package" >"$dir/changes"
-	if changes=$(grep -v "$accepted" "$dir/changes"); then
+	if changes=$(grep . "$dir/changes"); then
 		printf '%s differs from %s:\n%s\n' "$package" "$commit" "$changes"
 		failed="$failed $package"
 	fi

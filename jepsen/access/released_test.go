@@ -144,11 +144,15 @@ func TestReleasedClusterGetsTLSAndUsersWithoutAFailedPublish(t *testing.T) {
 	requireStoredOnce(t, c.admin, "orders", plain, anonymous, billing)
 }
 
-// A secured cluster of the last release keeps its users through a rolling upgrade. From then on it
+// A secured cluster of machine version 2 keeps its users through a rolling upgrade. From then on it
 // refuses the certificate of a removed user, also after a restart and in a restored backup.
 func TestRemovedUsersCertificateStaysRefusedAfterAnUpgrade(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, nodes.Options{Binary: releasedBuild(t), Secure: true})
+	c := newCluster(t, nodes.Options{Secure: true})
+	for _, n := range c.Nodes() {
+		n.Use(releasedBuild(t), []string{"--machine-version", "2"})
+	}
+	c.start()
 	c.createQueues("orders")
 	p := produce(t, dial(t, "", c.addUser("billing", "--publish", "orders")), "orders", "shop")
 	c.ferry("user", "add", "scraper", "--no-token", "--look", ">").ok(t)

@@ -14,12 +14,14 @@ import (
 )
 
 // The released program, and so the released Go client, works on a cluster that AMQP programs use.
-func TestOldClientsReadWhatAMQPHasStored(t *testing.T) {
+func TestOldClientsReadWhatAMQPHasStored(t *testing.T) { withOldClients(t, readWhatAMQPHasStored) }
+
+func readWhatAMQPHasStored(t *testing.T, program string) {
 	r, ctx, host := startShardRig(t, 3, nodes.Options{}), t.Context(), vhost.Name("shop")
 	r.awaitOutput("cluster status", newestVersion)
 	old := func(node int, args ...string) string {
 		t.Helper()
-		c := exec.CommandContext(r.step(), releasedProgram(t), args...)
+		c := exec.CommandContext(r.step(), program, args...)
 		c.Env = []string{"FERRY_URL=" + r.URL(node), "FERRY_TIMEOUT=" + patience}
 		out, err := c.CombinedOutput()
 		require.NoError(t, err, "%v: %s", args, out)

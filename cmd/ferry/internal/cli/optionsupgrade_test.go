@@ -14,13 +14,15 @@ import (
 	"github.com/ferrymq/ferrymq/internal/nodes"
 )
 
-// The released client replaces all settings when it updates a queue, and knows no options or schedules.
-func TestOldClientsEraseNothingThatIsNew(t *testing.T) {
+// A released client replaces all settings when it updates a queue, and knows none or only some of the options.
+func TestOldClientsEraseNothingThatIsNew(t *testing.T) { withOldClients(t, eraseNothingThatIsNew) }
+
+func eraseNothingThatIsNew(t *testing.T, program string) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
 	r.awaitOutput("cluster status", newestVersion)
 	old := func(line string) string {
 		t.Helper()
-		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)
+		c := exec.CommandContext(r.step(), program, strings.Fields(line)...)
 		c.Env = []string{"FERRY_URL=" + r.URL(0), "FERRY_TIMEOUT=" + patience}
 		out, err := c.CombinedOutput()
 		require.NoError(t, err, "%s: %s", line, out)

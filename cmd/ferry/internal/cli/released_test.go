@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,7 +16,14 @@ import (
 	"testing"
 	"time"
 
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/amqptest"
+	machine "github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // recording is a cluster with what a released build has recorded.
@@ -24,17 +32,26 @@ type recording struct {
 	commit, store string
 	folder        string // with the data folder, and the credentials of the users
 	node          *oneNode
+	api, amqp     string // addresses of the node
+	restored      bool   // from the backup, which has neither leases nor the messages of memory queues
 }
 
 func unpack(t *testing.T, commit, store string) *recording {
 	r := &recording{t: t, commit: commit, store: store, folder: t.TempDir(), node: newOneNode(t)}
 	out, err := exec.Command("tar", "-xzf", released(commit, store+".tar.gz"), "--no-same-owner", "-C", r.folder).CombinedOutput()
 	require.NoError(t, err, string(out))
+	doors, err := nodes.Loopback(0)
+	require.NoError(t, err)
+	r.api, r.amqp = doors.HTTP, doors.Clients
+	r.node.args = append(r.node.args, "--api", r.api, "--amqp", r.amqp)
 	return r
 }
 
 // hasUsers reports whether the recording has users and a backlog in files.
 func (r *recording) hasUsers() bool { return r.commit != "a5fe9ad" }
+
+// hasShards reports whether the recording has shards, and the other features of machine version 3.
+func (r *recording) hasShards() bool { return r.hasUsers() && r.commit != "80cf660b" }
 
 // as runs a command as a user; "": without credentials.
 func (r *recording) as(user string, args ...string) ran {
@@ -53,12 +70,18 @@ func (r *recording) ok(args ...string) string {
 	return got.out
 }
 
-// requireLists compares the lists of queues, topics and users with those of the released build.
+// requireLists compares the lists of queues, topics and so on with those of the released build.
 func (r *recording) requireLists() {
 	r.t.Helper()
 	lists := []string{"queue", "topic"}
 	if r.hasUsers() {
 		lists = append(lists, "user")
+	}
+	if r.hasShards() {
+		lists = append(lists, "exchange", "cron")
+		bindings, err := os.ReadFile(released(r.commit, r.store+"-bindings.json"))
+		require.NoError(r.t, err)
+		require.JSONEq(r.t, string(bindings), r.ok("exchange", "bindings", "-o", "json"))
 	}
 	for _, what := range lists {
 		text, err := os.ReadFile(released(r.commit, r.store+"-"+what+"s.json"))
@@ -84,6 +107,88 @@ func (r *recording) requireContents() {
 	require.Equal(r.t, "paid\n", r.as("billing", "consume", "bills", "--count", "1").out)
 	require.Equal(r.t, ExitRefused, r.as("billing", "queue", "purge", "bills").code)
 	require.Equal(r.t, ExitRefused, r.as("", "queue", "list").code)
+	if r.hasShards() {
+		r.ok("user", "add", "anonymous", "--admin") // for the doors
+		r.requireShardsAndJobs()
+		r.requireAMQP()
+		r.requireSQS()
+	}
+}
+
+func (r *recording) requireShardsAndJobs() {
+	bills := "bill 1\nbill 2\nbill 3\n"
+	if !r.restored {
+		var taken struct{ Messages []struct{ Handle string } }
+		text, err := os.ReadFile(filepath.Join(r.folder, "taken.json"))
+		require.NoError(r.t, err)
+		require.NoError(r.t, json.Unmarshal(text, &taken))
+		r.post("/v1/leases/"+taken.Messages[0].Handle+"/ack", http.Header{}, "")
+		bills = "bill 2\nbill 3\n"
+	}
+	r.requireMessages("billing.in", bills)
+	if !r.restored && r.store == "wal" { // its node was stopped, not killed
+		r.requireMessages("clicks", "click\n")
+	}
+	r.ok("publish", "clicks", "new")
+	require.Contains(r.t, r.ok("publish", "rebuilds", "--dedup-id", "page-7", "rebuild 7", "-o", "json"), `"duplicate":true`)
+	r.requireMessages("rebuilds", "rebuild 7\n")
+	r.ok("cron", "run", "yearly")
+	r.requireMessages("reports", "sales\n")
+}
+
+// requireMessages consumes one message for each line.
+func (r *recording) requireMessages(queue, lines string) {
+	r.t.Helper()
+	require.Equal(r.t, lines, r.ok("consume", queue, "--count", fmt.Sprint(strings.Count(lines, "\n")), "--idle", patience))
+}
+
+// requireAMQP declares a queue as the recorded program did, and rejects its message. That letter
+// follows the one which the released build has forwarded.
+func (r *recording) requireAMQP() {
+	t := r.t
+	conn, err := amqp.Dial("amqp://" + r.amqp)
+	require.NoError(t, err)
+	defer conn.Close()
+	ch := amqptest.Channel(t, conn)
+	_, err = ch.QueueDeclare("tasks", true, false, false, false, amqp.Table{"x-queue-type": "quorum", "x-max-length": 10, "x-dead-letter-exchange": "rest"})
+	require.NoError(t, err)
+	task, _, err := ch.Get("tasks", false)
+	require.NoError(t, err)
+	require.NoError(t, task.Reject(false))
+	letters, err := ch.Consume("retry@shop", "", true, false, false, false, nil)
+	require.NoError(t, err)
+	for _, body := range []string{"task 1", "task 2"} {
+		d := amqptest.Receive(t, letters)
+		require.Equal(t, []any{body, "order.paid", "ops", int32(7), "tasks"},
+			[]any{string(d.Body), d.RoutingKey, d.UserId, d.Headers["n"], d.Headers["x-first-death-queue"]})
+	}
+}
+
+func (r *recording) requireSQS() {
+	call := func(action, fields string) string {
+		header := http.Header{"Content-Type": {"application/x-amz-json-1.0"}, "X-Amz-Target": {"AmazonSQS." + action}}
+		return r.post("/", header, `{"QueueUrl":"http://`+r.api+`/000000000000/mail.fifo"`+fields+`}`)
+	}
+	require.Contains(r.t, call("ListQueueTags", ""), `"team":"shop"`)
+	require.Contains(r.t, call("GetQueueAttributes", `,"AttributeNames":["RedrivePolicy"]`), "failed.fifo")
+	received := call("ReceiveMessage", `,"MaxNumberOfMessages":10,"MessageAttributeNames":["All"]`)
+	require.Regexp(r.t, `(?s)"mail 1".*"mail 2"`, received)
+	require.Contains(r.t, received, `"DataType":"Number"`)
+}
+
+// post sends a request to the port --api, and returns the body of the answer.
+func (r *recording) post(path string, header http.Header, body string) string {
+	r.t.Helper()
+	request, err := http.NewRequestWithContext(r.t.Context(), http.MethodPost, "http://"+r.api+path, strings.NewReader(body))
+	require.NoError(r.t, err)
+	request.Header, request.Close = header, true
+	response, err := http.DefaultClient.Do(request)
+	require.NoError(r.t, err)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	require.NoError(r.t, err)
+	require.Less(r.t, response.StatusCode, 300, string(text))
+	return string(text)
 }
 
 // A data folder of a released build opens completely: every queue and topic has its settings
@@ -91,7 +196,7 @@ func (r *recording) requireContents() {
 // machine version was raised, and for a cluster that is recovered from the folder.
 func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"a5fe9ad", "80cf660b"} {
+	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4"} {
 		for _, store := range []string{"wal", "boltdb"} {
 			t.Run(commit+" "+store, func(t *testing.T) { openReleased(unpack(t, commit, store)) })
 			t.Run(commit+" "+store+" recovered", func(t *testing.T) {
@@ -104,13 +209,32 @@ func TestReleasedDataFoldersOpen(t *testing.T) {
 	}
 }
 
+// awaitNewestVersion waits until every shard has a leader and the newest machine version.
+func (r *recording) awaitNewestVersion() {
+	r.t.Helper()
+	awaitVersion(r.t, machine.VersionCurrent, func() ran { return r.as("ops", "cluster", "status", "-o", "json") })
+}
+
+// awaitVersion waits until every shard in the JSON of ferry cluster status has a leader and a machine version.
+func awaitVersion(t *testing.T, v machine.Version, status func() ran) (c view.Cluster) {
+	t.Helper()
+	require.EventuallyWithT(t, func(t *assert.CollectT) {
+		got := status()
+		require.NoError(t, json.Unmarshal([]byte(got.out), &c), got.err)
+		require.NotEmpty(t, c.Groups)
+		for _, g := range c.Groups {
+			require.True(t, g.Leader != "" && g.MachineVersion == int(v), "%+v", g)
+		}
+	}, time.Minute, 50*time.Millisecond)
+	return c
+}
+
 func openReleased(r *recording) {
 	t := r.t
 	r.node.args = append(r.node.args, "--node", "n1", "--data", filepath.Join(r.folder, r.store), "--log-store", r.store)
 	for _, check := range []func(){r.requireLists, r.requireContents} { // the second start reads what this build has written
 		p := r.node.start(t)
-		require.Eventually(t, func() bool { return strings.Contains(r.as("ops", "cluster", "status").out, newestVersion) },
-			time.Minute, 20*time.Millisecond)
+		r.awaitNewestVersion()
 		check()
 		require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
 		require.Equal(t, ExitOK, p.exit(t), p.err.String())
@@ -120,7 +244,14 @@ func openReleased(r *recording) {
 // A backup of a released build is restored with its queues, topics, messages and users.
 func TestReleasedBackupIsRestored(t *testing.T) {
 	t.Parallel()
-	r := unpack(t, "80cf660b", "wal")
+	for _, commit := range []string{"80cf660b", "3b8d04a4"} {
+		t.Run(commit, func(t *testing.T) { restoreReleased(unpack(t, commit, "wal")) })
+	}
+}
+
+func restoreReleased(r *recording) {
+	t := r.t
+	r.restored = true
 	packed, err := os.Open(released(r.commit, "wal.ferry.gz"))
 	require.NoError(t, err)
 	defer packed.Close()
@@ -136,6 +267,7 @@ func TestReleasedBackupIsRestored(t *testing.T) {
 		got := ferry(t, map[string]string{"FERRY_URL": r.node.url, "FERRY_TIMEOUT": patience}, "", args...)
 		require.Equal(t, ExitOK, got.code, got.err)
 	}
+	r.awaitNewestVersion()
 	r.requireLists()
 	r.requireContents()
 }
@@ -152,8 +284,17 @@ func lasting(t *testing.T, list []byte, known map[string]map[string]any) map[str
 		if ready, some := x["ready"].(float64); some { // leases of a consumer that is gone return
 			x["held"] = ready + x["leased"].(float64)
 		}
-		for _, passing := range []string{"ready", "leased", "consumers", "consumers_detached", "dedup_ids"} {
-			delete(x, passing)
+		passing := []string{"ready", "leased", "consumers", "consumers_detached", "dedup_ids", "polled"}
+		switch name {
+		case "clicks", "clicks.dlq": // a backup has only the definition of a memory queue
+			passing = append(passing, "incarnation", "held", "bytes", "published", "oldest_ready")
+		case "billing.in": // a restore ends the take of its oldest message
+			passing = append(passing, "oldest_ready")
+		case "leap", "ticks": // a running schedule and its topic
+			passing = append(passing, "next", "sent", "missed", "published")
+		}
+		for _, field := range passing {
+			delete(x, field)
 		}
 		for field := range x {
 			if _, some := known[name][field]; known != nil && !some {

@@ -32,7 +32,11 @@ func TestReleasedClientSession(t *testing.T) {
 		release string
 		version machine.Version
 		before  uint64 // entries before the session; 0: as in every new node
-	}{{"a5fe9ad", 1, 0}, {"80cf660b", 2, 17}, {"80cf660b", machine.VersionCurrent, 17}} {
+	}{
+		{"a5fe9ad", 1, 0},
+		{"80cf660b", 2, 17}, {"80cf660b", machine.VersionCurrent, 17},
+		{"3b8d04a4", 3, 18}, {"3b8d04a4", machine.VersionCurrent, 18},
+	} {
 		t.Run(fmt.Sprint(c.release, " at version ", c.version), func(t *testing.T) {
 			o := newOneNode(t)
 			o.args = append(o.args, "--machine-version", fmt.Sprint(c.version))
@@ -125,7 +129,11 @@ func answersIn(t *testing.T, f transport.Frame) map[string]any {
 	if f.Op != transport.OpEvents {
 		value := valueOf(f.Payload)
 		if f.Op == transport.OpHelloOK {
-			value.([]any)[1] = nil // the id of the cluster
+			const clusterID, machineVersion = 1, 13
+			fields := value.([]any)
+			if fields[clusterID] = nil; len(fields) > machineVersion {
+				fields[machineVersion] = nil
+			}
 		}
 		out[fmt.Sprintf("%v of stream %d", f.Op, f.Stream)] = value
 		return out

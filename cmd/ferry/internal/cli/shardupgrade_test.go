@@ -3,27 +3,103 @@
 package cli
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
+	machine "github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/nodes"
 )
 
-func releasedProgram(t *testing.T) string {
-	path := os.Getenv("FERRY_RELEASED")
-	require.NotEmpty(t, path, "FERRY_RELEASED is not set: use make test-upgrade")
+// The variables that name the programs of releases.
+const (
+	lastRelease          = "FERRY_RELEASED"
+	releaseWithoutShards = "FERRY_SECOND_RELEASE"
+)
+
+func releasedProgram(t *testing.T, variable string) string {
+	path := os.Getenv(variable)
+	require.NotEmpty(t, path, "%s is not set: use make test-upgrade", variable)
 	return path
+}
+
+// withOldClients runs a test with the program of each of those releases.
+func withOldClients(t *testing.T, test func(t *testing.T, program string)) {
+	for _, variable := range []string{lastRelease, releaseWithoutShards} {
+		t.Run(variable, func(t *testing.T) { test(t, releasedProgram(t, variable)) })
+	}
+}
+
+// A cluster of the last release with shards goes to this build, back, and forth again under load. Its
+// features work under old and new leaders, no replica is rebuilt, and every shard gets the newest version.
+func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
+	const version = 3
+	old := releasedProgram(t, lastRelease)
+	r := startShardRig(t, 3, nodes.Options{Binary: old})
+	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory",
+		"exchange create shop --type topic", "queue create failed", "exchange bind shop failed --key dead.#",
+		"queue create billing.reports --unique", "cron add often --every 1s --to billing.reports totals")
+	_, err := r.admin.CreateQueueWithOptions(r.step(), "tasks", client.QueueSettings{}, client.QueueOptions{
+		MaxReady: new(uint64(1)), DeadLetterRoute: &client.DeadLetterRoute{Exchange: "shop", Key: new("dead.task")},
+	})
+	require.NoError(t, err)
+	r.ok("exchange bind shop tasks --key order.*")
+	r.awaitHealthy(3)
+	serversAt := func(v machine.Version) (ids []string) {
+		for _, g := range awaitVersion(t, v, func() ran { return r.run("cluster status -o json") }).Groups {
+			for _, m := range g.Members {
+				ids = append(ids, m.ServerID)
+			}
+		}
+		return ids
+	}
+	servers, load := serversAt(version), r.startLoad("orders", "billing.in", "clicks")
+	useFeatures := func() {
+		r.ok("exchange publish shop task --key order.paid", "consume tasks --count 1 --idle 1m --reject bad")
+		for queue, body := range map[string]string{"failed": "task", "billing.reports": "totals"} {
+			taken, err := r.admin.Take(r.step(), queue, client.TakeOptions{Wait: time.Minute})
+			require.NoError(t, err)
+			require.Len(t, taken, 1, queue)
+			require.Equal(t, body, string(taken[0].Body))
+			errs, err := r.admin.Settle(r.step(), taken[0].Handle.Ack())
+			require.NoError(t, errors.Join(append(errs, err)...))
+		}
+		load.continues()
+	}
+	replaceAll := func(binary string, args ...string) {
+		for _, n := range r.Nodes() {
+			require.NoError(t, n.Stop(r.step()))
+			n.Use(binary, args)
+			r.start(n)
+			r.awaitHealthy(3)
+			useFeatures()
+			r.ok("cluster transfer-leader " + n.Name)
+			useFeatures()
+		}
+	}
+	replaceAll(r.binary, "--machine-version", fmt.Sprint(version))
+	require.ElementsMatch(t, servers, serversAt(version))
+	replaceAll(old)
+	replaceAll(r.binary)
+	require.ElementsMatch(t, servers, serversAt(machine.VersionCurrent))
+	useFeatures()
+	load.finish()
+	r.ok("shard create later")
+	serversAt(machine.VersionCurrent)
 }
 
 // Shards and memory queues are refused while a node is old or the machine version is held, and the way
 // back stays open until then.
 func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
-	old := releasedProgram(t)
+	old := releasedProgram(t, releaseWithoutShards)
 	r := startShardRig(t, 3, nodes.Options{Binary: old})
 	all, held := r.Nodes(), []string{"--machine-version", "2"}
 	r.ok("queue create orders")
@@ -60,12 +136,12 @@ func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 	load.finish()
 }
 
-// The released program works in the shard of its user through any node, and is refused by name in others.
+// A program that knows no shards works in the shard of its user through any node, and is refused by name in others.
 func TestShardsServeOldClients(t *testing.T) {
 	r, _, _ := startTwoShards(t)
 	credentials := r.addUser("legacy", "--publish > --consume > --manage > --look >")
 	old := func(n *nodes.Node, line string) (string, int) {
-		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)
+		c := exec.CommandContext(r.step(), releasedProgram(t, releaseWithoutShards), strings.Fields(line)...)
 		c.Env = []string{"FERRY_URL=" + n.URL(), "FERRY_CREDENTIALS=" + credentials, "FERRY_TIMEOUT=" + patience}
 		out, _ := c.CombinedOutput() // the exit code says how it ended
 		return string(out), c.ProcessState.ExitCode()
@@ -91,12 +167,12 @@ func TestShardsServeOldClients(t *testing.T) {
 	r.ok("publish orders new --credentials " + credentials)
 }
 
-// A memory queue breaks no nightly backup by the released program. A second disk shard does, and says why.
+// A memory queue breaks no nightly backup by such a program. A second disk shard does, and says why.
 func TestShardsAndBackupsOfOldClients(t *testing.T) {
 	r := startShardRig(t, 3, nodes.Options{})
 	file := filepath.Join(t.TempDir(), "backup")
 	old := func(line string) (string, int) {
-		c := exec.CommandContext(r.step(), releasedProgram(t), strings.Fields(line)...)
+		c := exec.CommandContext(r.step(), releasedProgram(t, releaseWithoutShards), strings.Fields(line)...)
 		c.Env = []string{"FERRY_URL=" + r.URL(0), "FERRY_TIMEOUT=" + patience}
 		out, _ := c.CombinedOutput() // the exit code says how it ended
 		return string(out), c.ProcessState.ExitCode()
