@@ -80,7 +80,7 @@ var operations = []operation{
 	{op: transport.OpCredit, kind: command.KindCredit, decode: decodeCredit, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpCancel, kind: command.KindCancel, decode: decodeCancel, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpSetCredit, kind: command.KindSetCredit, decode: decodeSetCredit, forward: anyNode, right: anyUser, audit: ifDenied},
-	{op: transport.OpReply, kind: command.KindReply, decode: decodeReply, forward: anyNode, right: anyUser, audit: ifDenied},
+	{op: transport.OpReply, kind: command.KindReply, decode: decodeReply, forward: anyNode, right: by(rights.checkReply), audit: ifDenied},
 	{op: transport.OpAwait, kind: command.KindAwait, decode: decodeAwait, forward: anyNode, right: anyUser, audit: ifDenied},
 
 	// Queues, topics and messages.

@@ -108,18 +108,44 @@ func (r rights) checkTopicDelete(x *command.TopicDelete) string {
 	return r.need(x.Topic, access.Manage)
 }
 
+func (r rights) checkReply(x *command.Reply) string { return checkEach(x.Records, 1, r.checkUserID) }
+
 func (r rights) checkMessages(name string, records []byte, count uint32) string {
-	why := r.need(name, access.Publish)
-	if why != "" || r.may(access.Publish, access.All) {
+	if why := r.need(name, access.Publish); why != "" {
 		return why
 	}
+	if r.may(access.Publish, access.All) {
+		return checkEach(records, count, r.checkUserID)
+	}
+	return checkEach(records, count, r.checkRecord)
+}
+
+// checkEach returns the first refusal of a record, or "".
+func checkEach(records []byte, count uint32, check func([]byte) string) (why string) {
 	_ = transport.EachRecord(records, count, func(data []byte) error { // recordCheck has accepted them
 		if why == "" {
-			why = r.checkReplyTo(data)
+			why = check(data)
 		}
 		return nil
 	})
 	return why
+}
+
+func (r rights) checkRecord(data []byte) string {
+	return cmp.Or(r.checkReplyTo(data), r.checkUserID(data))
+}
+
+// amqpGuest is the name by which AMQP clients log in as the anonymous user.
+const amqpGuest = "guest"
+
+// checkUserID refuses the name of another user in the property user-id, which AMQP consumers trust.
+func (r rights) checkUserID(data []byte) string {
+	id := record.UserID(data)
+	if len(id) == 0 || string(id) == r.user.Name ||
+		string(id) == amqpGuest && r.user.Name == access.AnonymousUser && r.rules.User(amqpGuest) == nil {
+		return ""
+	}
+	return fmt.Sprintf("%s, which a message with the user-id %q of another user needs", r.need("", access.Admin), id)
 }
 
 // checkReplyTo prevents that a responder publishes for a user where that user may not.
@@ -144,7 +170,7 @@ func (r rights) checkAmend(x *command.Amend) string {
 	case api.AmendMove:
 		return r.checkMove(x.Queue, x.Target())
 	case api.AmendEdit:
-		return cmp.Or(r.need(x.Queue, access.Manage, access.Consume, access.Publish), r.checkReplyTo(x.Record))
+		return cmp.Or(r.need(x.Queue, access.Manage, access.Consume, access.Publish), r.checkRecord(x.Record))
 	}
 	return r.need("", access.Admin)
 }

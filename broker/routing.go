@@ -47,29 +47,26 @@ func checkRoute(r rights, x *command.Route) string { return checkRouted(r, x.Rec
 
 // checkRouted returns why the user may not publish routed messages, or "". A message needs the right on its
 // exchange. Through the default exchange it needs the right on each queue.
-func checkRouted(r rights, messages []byte, count uint32) (why string) {
-	if r.may(access.Publish, access.All) {
-		return ""
-	}
+func checkRouted(r rights, messages []byte, count uint32) string {
 	var a routed.Address
-	allowed := map[string]bool{}
-	_ = transport.EachRecord(messages, count, func(message []byte) error {
+	all, allowed := r.may(access.Publish, access.All), map[string]bool{}
+	return checkEach(messages, count, func(message []byte) string {
 		address, record, err := routed.Split(message)
-		if err != nil { // a commit before machine version 3
-			why = r.need("", access.Publish)
-			return err
-		}
-		if why == "" && !allowed[string(address)] {
+		switch {
+		case all:
+			return r.checkUserID(record)
+		case err != nil: // a commit before machine version 3
+			return r.need("", access.Publish)
+		case !allowed[string(address)]:
 			encoded := string(address)
 			a.Read(encoded)
-			why, allowed[encoded] = checkAddress(r, &a), true
+			if why := checkAddress(r, &a); why != "" {
+				return why
+			}
+			allowed[encoded] = true
 		}
-		if why == "" {
-			why = r.checkReplyTo(record)
-		}
-		return nil
+		return r.checkRecord(record)
 	})
-	return why
 }
 
 func checkAddress(r rights, a *routed.Address) string {

@@ -153,6 +153,14 @@ func EnvelopeHeaders(b []byte) (table.Table, bool) {
 	return table.HeadersOf(peekEnvelope(b).properties), HasEnvelope(b)
 }
 
+// UserID returns the property user-id in the envelope of the record b, or nothing. It verifies nothing.
+func UserID(b []byte) []byte {
+	if !HasEnvelope(b) {
+		return nil
+	}
+	return table.UserIDOf(peekEnvelope(b).properties)
+}
+
 // Origin returns the exchange and the routing key in the envelope of the record b, or without one
 // in its attributes, or nothing. It verifies nothing.
 func Origin(b []byte) (exchange, key []byte) {

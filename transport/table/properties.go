@@ -86,16 +86,33 @@ func ReadProperties(b []byte) (Properties, error) {
 func CheckProperties(b []byte) error {
 	r := readFlags(b)
 	headers := r.skipToHeaders()
+	r.skipThrough(HasClusterID)
+	return r.finish(headers)
+}
+
+// UserIDOf returns the property user-id, without checking anything and without
+// allocating.
+func UserIDOf(properties []byte) []byte {
+	r := readFlags(properties)
+	if r.flags&HasUserID == 0 {
+		return nil
+	}
+	r.skipToHeaders()
+	r.skipThrough(HasType)
+	return r.text(HasUserID)
+}
+
+// skipThrough skips the properties after the headers, up to and including last.
+func (r *propertyReader) skipThrough(last uint16) {
 	r.number(HasDeliveryMode, 1)
 	r.number(HasPriority, 1)
-	for flag := HasCorrelationID; flag >= HasClusterID; flag >>= 1 {
+	for flag := HasCorrelationID; flag >= last; flag >>= 1 {
 		if flag == HasTimestamp {
 			r.number(flag, 8)
 		} else {
 			r.text(flag)
 		}
 	}
-	return r.finish(headers)
 }
 
 // HeadersOf returns the headers of encoded properties, without checking
