@@ -86,6 +86,10 @@ type RestoreReport struct {
 	Users   int // in the backup; restored only with RestoreAccess
 	Stopped int // subscriptions that get no messages, because their owners lack the right in this cluster
 
+	// Warning has lines for people. They name those subscriptions, and the dead-letter targets, bindings,
+	// alternate exchanges and schedules that are stopped likewise. A leader of 0.3.0 or older sends none.
+	Warning string
+
 	// Aged is true if the age of the backup was counted. A leader with an older build never does that.
 	Aged bool
 
@@ -122,7 +126,7 @@ func (c *Conn) Restore(ctx context.Context, r io.Reader, size int64, progress fu
 			return err
 		}
 		if reply.Done {
-			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped), Aged: reply.Aged}
+			*o.report = RestoreReport{Users: int(reply.Users), Stopped: int(reply.Stopped), Warning: reply.Warning, Aged: reply.Aged}
 			o.report.Unwatched, err = c.awaitRestoredShards(ctx, op, reply.Revision)
 			return err
 		}

@@ -118,6 +118,7 @@ func (b *receivedBackup) serve(ctx context.Context, body []byte) ([]byte, error)
 	case <-b.done:
 		err = b.err
 		reply.Users, reply.Stopped, reply.Revision, reply.Aged = b.reply.Users, b.reply.Stopped, b.reply.Revision, b.countAge
+		reply.Warning = b.reply.Warning
 	default:
 	}
 	return transport.Marshal(&reply), err
@@ -201,11 +202,10 @@ func (c *copier) restore(r *replica, b *receivedBackup) error {
 	if err != nil {
 		return err
 	}
-	stopped, err := shards.send(ctx, from, state.Access(), b.countAge)
-	if err != nil {
+	if err := shards.send(ctx, from, state.Access(), b.countAge, &b.reply); err != nil {
 		return err
 	}
-	if b.reply.Stopped += stopped; len(shards.layout.Shards) > 1 {
+	if len(shards.layout.Shards) > 1 {
 		b.reply.Revision = shards.layout.Revision
 	}
 	select {
@@ -219,6 +219,9 @@ func (c *copier) restore(r *replica, b *receivedBackup) error {
 	fsm.ReplaceLayout(state, shards.layout)
 	if err := b.renew(state, r.raft.LastIndex(), r.clocks.Peek(time.Now()).WallMillis); err != nil {
 		return err
+	}
+	if b.reply.Warning != "" { // an older client does not show it
+		c.node.log.Warn("owners in the backup lack rights in this cluster", "stopped", b.reply.Warning)
 	}
 	return r.replaceState(state, func() error {
 		if r.access().Rules.Revision() != own.Access.Rules.Revision() {
@@ -246,10 +249,15 @@ func (c *copier) checkRestorable(r *replica, d *backup.Decoder) error {
 	return nil
 }
 
-// renew changes a state of the backup for its new cluster. The arguments are those of fsm.StartNewCluster.
+// renew changes a state of the backup for its new cluster, and adds its stopped feeds to the reply.
+// The arguments are those of fsm.StartNewCluster.
 func (b *receivedBackup) renew(state *fsm.State, lastIndex uint64, nowMillis int64) error {
-	if err := fsm.StartNewCluster(state, lastIndex, nowMillis); err != nil || !b.countAge {
+	if err := fsm.StartNewCluster(state, lastIndex, nowMillis); err != nil {
 		return err
+	}
+	b.reply.Warning = state.StoppedFeeds() + b.reply.Warning // those of sessions have just ended
+	if !b.countAge {
+		return nil
 	}
 	return fsm.CountAge(state, nowMillis)
 }

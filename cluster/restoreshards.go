@@ -92,9 +92,12 @@ func (s *restoredShards) founder(shard *layout.Shard) string {
 	return shard.Nodes[slices.IndexFunc(shard.Nodes, func(node string) bool { return s.layout.Node(node).Folder == shard.Founder })]
 }
 
+// warningBytesMax is the size of a restore's warning from which further shards add only their names.
+const warningBytesMax = 64 << 10
+
 // send passes the remaining sections of a backup on. users are those of the cluster after the restore.
-// It returns the number of stopped subscriptions.
-func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fsm.Access, countAge bool) (stopped uint32, _ error) {
+// It adds the stopped feeds of the shards to total.
+func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fsm.Access, countAge bool, total *transport.RestoreReply) error {
 	for x, in := from.Next(); in != nil; x, in = from.Next() {
 		shard := s.layout.Shard(x.Group)
 		q := SectionWrite{Write: transport.RestoreWrite{Size: x.Size, CountAge: countAge}, Begin: &SectionBegin{
@@ -105,11 +108,15 @@ func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fs
 		_, _ = rand.Read(q.Write.Restore[:]) // never fails
 		reply, err := s.sendSection(ctx, shard, q, in)
 		if err != nil {
-			return 0, err
+			return err
 		}
-		stopped += reply.Stopped
+		if reply.Warning != "" && len(total.Warning) > warningBytesMax {
+			reply.Warning = "more are stopped in shard " + shard.Name + "\n"
+		}
+		total.Stopped += reply.Stopped
+		total.Warning += reply.Warning
 	}
-	return stopped, nil
+	return nil
 }
 
 func (s *restoredShards) sendSection(ctx context.Context, shard *layout.Shard, q SectionWrite, in io.Reader) (reply transport.RestoreReply, _ error) {

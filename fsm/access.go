@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
@@ -102,8 +103,7 @@ func (s *View) checkAttachUser(x *session, c *command.Attach) Result {
 
 // mustStop reports whether the owner of a subscription lacks a right on its topic.
 func (s *View) mustStop(sub *subscription) bool {
-	t, _ := s.topics.Get(sub.topic)
-	return sub.owner != "" && !s.access.Rules.MaySubscribe(sub.owner, t.name, sub.required)
+	return sub.owner != "" && feed.Stops(s.subscriptionFeed("", sub), sub.owner, s.access.Rules)
 }
 
 // reviewSubscriptions stops and restarts subscriptions after a change of the rules. It returns
@@ -112,7 +112,7 @@ func (s *State) reviewSubscriptions() (stopped int) {
 	var changed []uint64
 	s.queues.Scan(func(id uint64, q *queue) bool {
 		if sub := q.subscription; sub != nil && sub.owner != "" {
-			stop := s.access.HasUsers() && s.mustStop(sub)
+			stop := s.mustStop(sub)
 			if stop {
 				stopped++
 			}
@@ -149,10 +149,9 @@ func (s *State) setOwner(q *queue, user string) {
 	t.bind(q, s.boundSubscriptions)
 }
 
-// adopt makes the user who subscribes again the owner of a subscription, so that the old owner can
-// be removed without a gap. A client without credentials adopts only a stopped one.
+// adopt passes a subscription to the user who subscribes again.
 func (s *State) adopt(q *queue, x *session) {
-	if q.subscription.stopped || x.principal != "" {
+	if s.adopts(x, s.subscriptionFeed(q.name, q.subscription), q.subscription.owner) {
 		s.setOwner(q, x.user())
 	}
 }

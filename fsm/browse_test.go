@@ -23,7 +23,7 @@ func TestBrowseHasEveryMessageOnce(t *testing.T) {
 		if i%30 == 0 {
 			s, lease = prepared(t), 0
 		}
-		in := &feed{b: make([]byte, 400)}
+		in := &fuzzInput{b: make([]byte, 400)}
 		for i := range in.b {
 			in.b[i] = byte(rng.Uint32())
 		}
@@ -63,7 +63,7 @@ func TestBrowseIsBoundedAndFiltered(t *testing.T) {
 	d := newDriver(t)
 	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q"})
 	for i := range 15 {
-		m := (&feed{}).message()
+		m := (&fuzzInput{}).message()
 		m.GroupKey = []string{"", "a", "b"}[i%3]
 		d.ok(&command.Publish{OpHeader: d.op(), Queue: "q", Count: 1000, Records: recordsOfKind(1000, 8, m)})
 	}

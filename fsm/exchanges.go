@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/exchange"
+	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -100,9 +101,9 @@ func exchangeNamesFault(name, alternate string) string {
 }
 
 // createExchangeAgain returns the result of creating an exchange that exists. Labels that the command does
-// not name are no difference. Who names the same alternate again becomes its owner, by the rule of adopt.
+// not name are no difference. A user who names the same alternate again may adopt it.
 func createExchangeAgain(s *State, x *session, e *exchange.Exchange, wanted *api.Exchange) Result {
-	if wanted.Alternate == e.Alternate && (e.Stopped || x.principal != "") && s.exchanges.SetAlternateOwner(e, x.user(), s.access.Rules) {
+	if wanted.Alternate == e.Alternate && s.adopts(x, e.Feed(), e.Owner) && s.exchanges.SetAlternateOwner(e, x.user(), s.access.Rules) {
 		s.definitions++
 	}
 	if wanted.Type != e.Type || wanted.AutoDelete != e.AutoDelete || wanted.Internal != e.Internal || wanted.Delayed != e.Delayed ||
@@ -209,7 +210,7 @@ func addBinding(s *State, x *session, c *command.Bind) Result {
 		return entryFull()
 	}
 	if old := s.exchanges.Find(b); old != nil {
-		if (old.Stopped || x.principal != "") && s.exchanges.SetBindingOwner(old, x.user(), s.access.Rules) {
+		if s.adopts(x, feed.Binding(b), old.Owner) && s.exchanges.SetBindingOwner(old, x.user(), s.access.Rules) {
 			s.definitions++
 		}
 		return Result{Code: api.CodeDuplicate}

@@ -11,10 +11,10 @@ import (
 	"github.com/ferrymq/ferrymq/transport/record"
 )
 
-// feed turns fuzzed bytes into choices; at its end it chooses 0.
-type feed struct{ b []byte }
+// fuzzInput turns fuzzed bytes into choices; at its end it chooses 0.
+type fuzzInput struct{ b []byte }
 
-func (f *feed) byte() byte {
+func (f *fuzzInput) byte() byte {
 	if len(f.b) == 0 {
 		return 0
 	}
@@ -23,11 +23,11 @@ func (f *feed) byte() byte {
 	return v
 }
 
-func (f *feed) upTo(n int) uint64 { return uint64(f.byte()) % uint64(n) }
+func (f *fuzzInput) upTo(n int) uint64 { return uint64(f.byte()) % uint64(n) }
 
 // command returns a random command. Its fields have few different values, so that most
 // commands have an effect.
-func (f *feed) command() command.Command {
+func (f *fuzzInput) command() command.Command {
 	session := sessionID(string(rune('a' + f.upTo(3))))
 	name := []string{"q", "r", "q.dlq", "$x", "t"}[f.upTo(5)]
 	h := command.OpHeader{Session: session, Epoch: f.upTo(3), Number: f.upTo(64), AnsweredThrough: f.upTo(40)}
@@ -128,7 +128,7 @@ func (f *feed) command() command.Command {
 
 // message returns a message with random attributes that determine its subqueue and its
 // times.
-func (f *feed) message() (m record.Message) {
+func (f *fuzzInput) message() (m record.Message) {
 	switch kind := f.upTo(8); kind {
 	case 0, 1:
 		m.GroupKey = []string{"x", "y"}[kind]
@@ -145,7 +145,7 @@ func (f *feed) message() (m record.Message) {
 	return m
 }
 
-func (f *feed) settings() api.QueueSettings {
+func (f *fuzzInput) settings() api.QueueSettings {
 	window := uint32(f.upTo(4) / 3)
 	return api.QueueSettings{DedupMs: window * 1000, DedupCapacity: window * 2,
 		StarvationGuard: int32(f.upTo(4)) - 1, GroupFailure: api.GroupFailure(f.upTo(5)), GroupBatch: uint32(f.upTo(3)),
@@ -157,7 +157,7 @@ func (f *feed) settings() api.QueueSettings {
 }
 
 // entry returns an entry of up to eight commands, and sometimes one of random bytes.
-func (f *feed) entry(lease *int64) []byte {
+func (f *fuzzInput) entry(lease *int64) []byte {
 	*lease += int64(f.upTo(16)) * 500
 	at := command.Clock{WallMillis: *lease + 1000, LeaseMillis: *lease}
 	if f.upTo(64) == 63 {
@@ -255,7 +255,7 @@ func FuzzApplyTwoReplicas(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		in := &feed{b: data}
+		in := &fuzzInput{b: data}
 		s := prepared(t)
 		replica := copyOf(t, s)
 		var lease int64
@@ -286,7 +286,7 @@ func FuzzApplyTwoReplicas(f *testing.F) {
 // FuzzEntryDecode decodes arbitrary bytes. An entry that can be decoded is the same after
 // it is encoded and decoded again, and Apply applies or refuses it without a panic.
 func FuzzEntryDecode(f *testing.F) {
-	in := &feed{b: bytes.Repeat([]byte("The quick brown fox jumps over the lazy dog"), 40)}
+	in := &fuzzInput{b: bytes.Repeat([]byte("The quick brown fox jumps over the lazy dog"), 40)}
 	var lease int64
 	for range 20 {
 		f.Add(in.entry(&lease))
@@ -332,7 +332,7 @@ func FuzzSnapshotRestore(f *testing.F) {
 		if n > 0 {
 			s = prepared(f)
 		}
-		in := &feed{b: bytes.Repeat([]byte("Pack my box with five dozen liquor jugs"), n/39)}
+		in := &fuzzInput{b: bytes.Repeat([]byte("Pack my box with five dozen liquor jugs"), n/39)}
 		var lease int64
 		for len(in.b) > 0 {
 			if _, err := s.Apply(s.Index()+1, in.entry(&lease)); err != nil {
@@ -352,7 +352,7 @@ func FuzzSnapshotRestore(f *testing.F) {
 		if copyOf(t, s).Hash() != before {
 			t.Fatal("restored again, it differs")
 		}
-		in := &feed{b: data}
+		in := &fuzzInput{b: data}
 		lease := s.Clock().LeaseMillis
 		for range 4 {
 			if _, err := s.Apply(s.Index()+1, in.entry(&lease)); err != nil {

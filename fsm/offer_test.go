@@ -21,8 +21,8 @@ type offerRun struct {
 	held   []api.SettleItem
 }
 
-func (x *offerRun) feed() *feed {
-	f := &feed{b: make([]byte, 32)}
+func (x *offerRun) feed() *fuzzInput {
+	f := &fuzzInput{b: make([]byte, 32)}
 	for i := range f.b {
 		f.b[i] = byte(x.rng.Uint32())
 	}

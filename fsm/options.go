@@ -181,19 +181,6 @@ func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (
 	return next, Result{}
 }
 
-// adoptTarget makes the user who names the same target or route again its owner, as adopt does for a
-// subscription. A client without credentials replaces only an owner who lacks a right.
-func adoptTarget(s *State, q *queue, x *session, named *api.QueueOptions) {
-	o := q.options.get()
-	if !namesTarget(named) || !sameTarget(named, &o.QueueOptions) || !s.access.HasUsers() {
-		return
-	}
-	if x.principal != "" || !ownerMayForward(&s.View, q) {
-		o.owner = x.user()
-		setOptions(s, q, &o)
-	}
-}
-
 // divertsWith reports whether new settings change which messages reach the dead-letter target without a
 // delivery. With manage alone, a user who can read the target must not get at the queue's messages.
 func (q *queue) divertsWith(next *api.QueueSettings) bool {
@@ -232,7 +219,7 @@ func changeOptions(s *State, x *session, c *command.QueueOptions) Result {
 		return r
 	}
 	setOptions(s, q, next)
-	adoptTarget(s, q, x, &c.Change.Set)
+	s.adoptTarget(q, x, &c.Change.Set, false)
 	return Result{Value: q.id}
 }
 

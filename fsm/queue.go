@@ -186,7 +186,7 @@ func createAgain(s *State, q *queue, x *session, c *command.QueueCreate, setting
 	conflict := otherSettings(s.version, q.settings != *settings || q.options.differ(c.Options), "the queue exists with other settings")
 	r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, conflict))
 	if r.Code.Accepted() {
-		adoptTarget(s, q, x, &c.Options)
+		s.adoptTarget(q, x, &c.Options, true)
 		renew(s, q)
 	}
 	return r

@@ -15,7 +15,7 @@ func TestRandomReplicas(t *testing.T) {
 		s.bounds = lowBounds(rng)
 		var lease int64
 		for range 60 {
-			in := &feed{b: make([]byte, 400)}
+			in := &fuzzInput{b: make([]byte, 400)}
 			for i := range in.b {
 				in.b[i] = byte(rng.Uint32())
 			}

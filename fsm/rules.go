@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -122,13 +123,7 @@ func (q *queue) dropsDead(reason string) bool {
 // ownerMayForward reports whether the owner of a queue's target or route has the rights that it needs.
 // Those on the queues behind the default exchange are checked for each letter.
 func ownerMayForward(s *View, q *queue) bool {
-	o, rules := q.options, s.access.Rules
-	switch {
-	case o.owner == "":
-		return true
-	case o.DeadLetterTarget != "":
-		return rules.MayMove(o.owner, q.name+api.DeadLetterSuffix, o.DeadLetterTarget)
-	default:
-		return rules.MayForward(o.owner, q.name+api.DeadLetterSuffix, o.Rules.DeadLetterRoute.Exchange)
-	}
+	f := q.targetFeed()
+	f.Route.HasKey = false
+	return !feed.Stops(f, q.options.owner, s.access.Rules)
 }

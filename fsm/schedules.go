@@ -103,7 +103,9 @@ func defineSchedule(s *State, x *session, d *api.Schedule, replace bool) Result 
 		if d.Timing != old.Timing || !bytes.Equal(d.Record, old.Record) {
 			return Result{Code: api.CodeConflict, Cause: api.CauseSettings, Detail: "the schedule exists with other times or another message"}
 		}
-		redefineSchedule(s, old, old.OwnedBy(x.user(), s.access.Rules, now))
+		if !s.version.ChecksAdoption() || s.adopts(x, old.Feed(), old.Owner) {
+			redefineSchedule(s, old, old.OwnedBy(x.user(), s.access.Rules, now))
+		}
 		return Result{Code: api.CodeDuplicate}
 	}
 	if r := checkScheduleRoom(&s.View, old, d); r.Code != api.CodeOK {

@@ -26,7 +26,7 @@ func busyState(t testing.TB, entries int) (*State, func()) {
 			b[i] = byte(rng.Uint32() >> 9)
 		}
 		b[1] = 0 // no raw bytes
-		if _, err := s.Apply(s.Index()+1, (&feed{b: b}).entry(&lease)); err != nil {
+		if _, err := s.Apply(s.Index()+1, (&fuzzInput{b: b}).entry(&lease)); err != nil {
 			t.Fatal(err)
 		}
 	}

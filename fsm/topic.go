@@ -157,7 +157,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 		r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, s.conflictWith(q, &sub, &settings, c.Options)))
 		if r.Code.Accepted() && q.subscription != nil {
 			s.adopt(q, x)
-			adoptTarget(s, q, x, &c.Options)
+			s.adoptTarget(q, x, &c.Options, true)
 		}
 		return r
 	}

@@ -63,6 +63,10 @@ type RestoreReply struct {
 	// Again is set without Done if the node is still busy with earlier pieces, and has not taken this one.
 	// That happens only with BackupFormatSections.
 	Again bool
+
+	// Warning comes with Done. Its lines name the subscriptions, dead-letter targets, bindings, alternate exchanges
+	// and schedules that are stopped, because their owners lack a right in this cluster.
+	Warning string
 }
 
 func (q BackupRead) AppendTo(dst []byte) []byte     { return appendBody(dst, &q) }

@@ -140,6 +140,10 @@ func (v Version) KeepsDelayEnds() bool { return v >= 3 }
 // versions one crash is enough, and each such message reserves a consumer without an end.
 func (v Version) LimitsIsolation() bool { return v >= 3 }
 
+// ChecksAdoption reports whether a user who declares a dead-letter route or another feed again becomes its
+// owner only with all the rights that it needs, and whether that rule also covers schedules.
+func (v Version) ChecksAdoption() bool { return v >= 4 }
+
 // ChainsPublishes reports whether a publish can be part of a chain (see api.Stop).
 func (v Version) ChainsPublishes() bool { return v >= 3 }
 

@@ -1,6 +1,9 @@
 package exchange
 
-import "github.com/ferrymq/ferrymq/transport/access"
+import (
+	"github.com/ferrymq/ferrymq/fsm/feed"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
 
 // A binding or an alternate passes messages with the rights of its owner, and stops while the owner
 // lacks one. In a cluster without users nothing has an owner.
@@ -9,15 +12,18 @@ func bindingOwner(b *Binding, user string, rules *access.Rules) (owner string, s
 	if user == "" || rules.Revision() == 0 {
 		return "", false
 	}
-	return user, !rules.MayBind(user, b.Source, b.Destination)
+	return user, feed.Stops(feed.Binding(b.Binding), user, rules)
 }
 
 func alternateOwner(e *Exchange, user string, rules *access.Rules) (owner string, stopped bool) {
 	if user == "" || rules.Revision() == 0 || e.Alternate == "" {
 		return "", false
 	}
-	return user, !rules.MayMove(user, e.Name, e.Alternate)
+	return user, feed.Stops(e.Feed(), user, rules)
 }
+
+// Feed returns the alternate, for the check of its owner.
+func (e *Exchange) Feed() feed.Alternate { return feed.Alternate{Exchange: e.Name, To: e.Alternate} }
 
 // SetBindingOwner makes a user the owner of a binding of the store, and reports whether that has changed it.
 func (s *Store) SetBindingOwner(b *Binding, user string, rules *access.Rules) bool {

@@ -18,6 +18,7 @@ import (
 	"cmp"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -90,13 +91,16 @@ func (x Schedule) Redefined(d api.Schedule, nowMs int64) Schedule {
 	return x
 }
 
+// Feed returns the schedule for the check of its owner.
+func (x *Schedule) Feed() feed.Schedule { return feed.Schedule{Name: x.Name, To: x.Target} }
+
 // OwnedBy returns the schedule with a user as its owner, stopped or restarted by the rights of that
 // user. In a cluster without users nothing has an owner.
 func (x Schedule) OwnedBy(user string, rules *access.Rules, nowMs int64) Schedule {
 	if x.Owner = user; rules.Revision() == 0 {
 		x.Owner = ""
 	}
-	if stopped := x.Owner != "" && !rules.MaySchedule(x.Owner, x.Target); stopped != x.Stopped {
+	if stopped := feed.Stops(x.Feed(), x.Owner, rules); stopped != x.Stopped {
 		x = x.Restarted(nowMs)
 		x.Stopped = stopped
 	}

@@ -157,7 +157,11 @@ func (a *app) upload(ctx context.Context, f *os.File, size int64, users, freeze 
 	if !freeze && !report.Aged {
 		a.say("The age of the backup was not counted, because the leader has an older build: delays and TTLs continue where they were.")
 	}
-	if report.Stopped > 0 {
+	if report.Warning != "" {
+		for line := range strings.Lines(report.Warning) {
+			a.say("%s", plainText(strings.TrimSuffix(line, "\n")))
+		}
+	} else if report.Stopped > 0 { // the leader has an older build
 		a.say("Stopped: %s whose owner lacks a right on the topic in this cluster. `ferry queue list` shows which.", api.Count(report.Stopped, "subscription"))
 	}
 	return nil

@@ -7,132 +7,101 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// stoppingShownMax is the number of queues of each kind that the error of checkOwners names.
-const stoppingShownMax = 50
-
-// stopping lists the subscriptions, dead-letter targets, bindings or schedules that would stop.
-type stopping struct {
-	count int
-	lines strings.Builder
-}
-
-func (s *stopping) add(format string, args ...any) {
-	if s.count++; s.count <= stoppingShownMax {
-		fmt.Fprintf(&s.lines, "  "+format+"\n", args...)
-	}
-}
-
-// err returns client.ErrInUse with the list, or nil if it is empty.
-func (s *stopping) err(kind, effect, remedy string) error {
-	if s.count == 0 {
-		return nil
-	}
-	list := s.lines.String()
-	if s.count > stoppingShownMax {
-		list += fmt.Sprintf("  and %d more\n", s.count-stoppingShownMax)
-	}
-	return fmt.Errorf("%w: %s would stop %s:\n%sto keep one, first %s; to stop them, give --force",
-		client.ErrInUse, api.Count(s.count, kind), effect, list, remedy)
-}
-
-// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets, bindings and schedules that a change of
-// the users would stop. Session subscriptions do not count: they end with their sessions. A shard that
-// does not answer must not prevent a revocation.
-func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) error {
-	old, err := access.Compile(0, before)
-	if err != nil {
+// checkOwners returns client.ErrInUse with the subscriptions, dead-letter targets, bindings and schedules
+// that a change of the users would stop. A shard that does not answer must not prevent a revocation.
+func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte, after *access.Document) (err error) {
+	c := ownerCheck{conn: conn, owned: map[string]bool{}}
+	if c.old, err = access.Compile(1, before); err != nil {
 		return err
 	}
-	next, err := access.Compile(0, after.Encode())
-	if err != nil {
+	if c.next, err = access.Compile(2, after.Encode()); err != nil {
 		return fmt.Errorf("%w: %w", client.ErrInvalid, err)
 	}
-	if users, _ := next.Revoked(old); len(users) == 0 {
+	if users, _ := c.next.Revoked(c.old); len(users) == 0 {
 		return nil
 	}
-	var subscriptions, targets stopping
-	var unchecked []string
-	owned := map[string]bool{}
-	for q, err := range conn.Queues(ctx, "", client.MissingShards(&unchecked)) {
+	if err := c.queues(ctx); err != nil {
+		return err
+	}
+	for _, err := range []error{c.exchanges(ctx), c.schedules(ctx)} {
+		if err != nil && !errors.Is(err, client.ErrUnsupported) { // there are none before machine version 3
+			return err
+		}
+	}
+	if len(c.unchecked) > 0 {
+		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets, bindings and schedules.", strings.Join(c.unchecked, ", "))
+	}
+	if text := c.warning.Text("would stop and"); text != "" {
+		return fmt.Errorf("%w: %sto stop them, give --force", client.ErrInUse, text)
+	}
+	return nil
+}
+
+// ownerCheck finds the feeds that work by the old rules, and not by the next. Session subscriptions and the
+// bindings of owned queues do not count: they end with their sessions.
+type ownerCheck struct {
+	conn      *client.Conn
+	old, next *access.Rules
+	owned     map[string]bool // queues of sessions
+	unchecked []string        // shards that did not answer
+	warning   feed.Warning
+}
+
+func (c *ownerCheck) check(f feed.Feed, owner string) {
+	if !feed.Stops(f, owner, c.old) {
+		c.warning.Check(f, owner, c.next)
+	}
+}
+
+func (c *ownerCheck) queues(ctx context.Context) error {
+	for q, err := range c.conn.Queues(ctx, "", client.MissingShards(&c.unchecked)) {
 		if err != nil {
 			return err
 		}
 		if q.Rules.Owned {
-			owned[q.Name] = true
+			c.owned[q.Name] = true
 		}
-		if q.Owner != "" && !q.Stopped && !q.Session && !next.MaySubscribe(q.Owner, q.Topic, q.Required) {
-			subscriptions.add("%s (topic %s, owner %s)", q.Name, q.Topic, q.Owner)
+		if !q.Session {
+			c.check(feed.Subscription{Queue: q.Name, Topic: q.Topic, Required: q.Required}, q.Owner)
 		}
-		if owner, target := q.DeadLetterOwner, q.DeadLetterTarget; target != "" && old.MayMove(owner, q.DeadLetter, target) && !next.MayMove(owner, q.DeadLetter, target) {
-			targets.add("%s (target %s, owner %s)", q.Name, target, owner)
-		}
-		if owner, route := q.DeadLetterOwner, q.Rules.DeadLetterRoute; route.Set &&
-			old.MayForward(owner, q.DeadLetter, route.Exchange) && !next.MayForward(owner, q.DeadLetter, route.Exchange) {
-			targets.add("%s (%s, owner %s)", q.Name, route.Text(), owner)
-		}
+		c.check(feed.Target{Queue: q.Name, To: q.DeadLetterTarget, Route: q.Rules.DeadLetterRoute}, q.DeadLetterOwner)
 	}
-	ofBindings := checkBindingOwners(ctx, conn, next, owned, &unchecked)
-	ofSchedules := checkScheduleOwners(ctx, conn, next, &unchecked)
-	if len(unchecked) > 0 {
-		a.say("Subscriptions may stop in the shards that did not answer: %s. So may dead-letter targets, bindings and schedules.", strings.Join(unchecked, ", "))
-	}
-	return errors.Join(
-		subscriptions.err("subscription", "and miss all new messages",
-			"subscribe again as another user (ferry topic subscribe TOPIC QUEUE --if-missing, with the same --filter and --required)"),
-		targets.err("dead-letter target", "and get no further letters",
-			"set it again as another user (ferry queue update QUEUE --dead-letter-to TARGET)"),
-		ofBindings, ofSchedules)
+	return nil
 }
 
-// checkScheduleOwners is the part of checkOwners for schedules. It adds the shards that do not answer to unchecked.
-func checkScheduleOwners(ctx context.Context, conn *client.Conn, next *access.Rules, unchecked *[]string) error {
-	var schedules stopping
-	for s, err := range conn.Schedules().List(ctx, client.ScheduleFilter{}, client.MissingShards(unchecked)) {
-		if errors.Is(err, client.ErrUnsupported) { // before machine version 3
-			return nil
-		}
+func (c *ownerCheck) exchanges(ctx context.Context) error {
+	for e, err := range c.conn.Exchanges(ctx, "", client.MissingShards(&c.unchecked)) {
 		if err != nil {
 			return err
 		}
-		if s.Owner != "" && !s.Stopped && !s.Paused && !next.MaySchedule(s.Owner, s.Target) {
-			schedules.add("%s to %s (owner %s)", s.Name, s.Target, s.Owner)
-		}
-	}
-	return schedules.err("schedule", "and publish no further messages", "resume it as another user (ferry cron resume NAME)")
-}
-
-// checkBindingOwners is the part of checkOwners for bindings and alternate exchanges. Bindings of owned
-// queues do not count: they end with their sessions. It adds the shards that do not answer to unchecked.
-func checkBindingOwners(ctx context.Context, conn *client.Conn, next *access.Rules, owned map[string]bool, unchecked *[]string) error {
-	var bindings, alternates stopping
-	for e, err := range conn.Exchanges(ctx, "", client.MissingShards(unchecked)) {
-		if errors.Is(err, client.ErrUnsupported) { // before machine version 3
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		if e.Owner != "" && !e.Stopped && !next.MayMove(e.Owner, e.Name, e.Alternate) {
-			alternates.add("%s (alternate %s, owner %s)", e.Name, e.Alternate, e.Owner)
-		}
+		c.check(feed.Alternate{Exchange: e.Name, To: e.Alternate}, e.Owner)
 		if e.Bindings == 0 {
 			continue
 		}
-		for b, err := range conn.Bindings(ctx, client.BindingFilter{Source: e.Name}) {
+		for b, err := range c.conn.Bindings(ctx, client.BindingFilter{Source: e.Name}) {
 			if err != nil && !errors.Is(err, client.ErrNotFound) {
 				return err
 			}
-			if b.Owner != "" && !b.Stopped && (b.ToExchange || !owned[b.Destination]) && !next.MayBind(b.Owner, b.Source, b.Destination) {
-				bindings.add("%s to %s (key %q, owner %s)", b.Source, destinationText(b.Binding), b.Key, b.Owner)
+			if b.ToExchange || !c.owned[b.Destination] {
+				c.check(feed.Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key}, b.Owner)
 			}
 		}
 	}
-	return errors.Join(
-		bindings.err("binding", "and pass no further messages", "bind again as another user (ferry exchange bind)"),
-		alternates.err("alternate exchange", "and get no further messages",
-			"create its exchange again as another user (ferry exchange create NAME --alternate ALTERNATE --if-missing)"))
+	return nil
+}
+
+func (c *ownerCheck) schedules(ctx context.Context) error {
+	for s, err := range c.conn.Schedules().List(ctx, client.ScheduleFilter{}, client.MissingShards(&c.unchecked)) {
+		if err != nil {
+			return err
+		}
+		if !s.Paused {
+			c.check(feed.Schedule{Name: s.Name, To: s.Target}, s.Owner)
+		}
+	}
+	return nil
 }

@@ -1,0 +1,185 @@
+// Package feed decides whether a subscription, dead-letter target, binding, alternate exchange or
+// schedule is stopped, and words the warning about it.
+//
+// Each of these feeds puts messages somewhere with the rights of its owner, and stops while the owner
+// lacks one. The package has no state. Results of the state machine depend on Stops, so a change of it
+// needs a new machine version.
+//
+// The package is part of the server and no library for users: its names may change.
+package feed
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Feed is one of the five types that follow.
+type Feed interface {
+	allows(rules *access.Rules, user string) bool
+	describe(owner string) (kind, string)
+}
+
+// Stops reports whether an owner lacks a right that a feed needs. A feed from before the first user has
+// the owner "", and never stops.
+func Stops(f Feed, owner string, rules *access.Rules) bool {
+	return owner != "" && rules.Revision() > 0 && !f.allows(rules, owner)
+}
+
+// Subscription copies messages from a topic.
+type Subscription struct {
+	Queue, Topic string
+	Required     bool
+}
+
+func (s Subscription) allows(rules *access.Rules, user string) bool {
+	return rules.MaySubscribe(user, s.Topic, s.Required)
+}
+
+func (s Subscription) describe(owner string) (kind, string) {
+	return subscription, fmt.Sprintf("%s (topic %s, owner %s)", s.Queue, s.Topic, owner)
+}
+
+// Target forwards the dead letters of a queue, either to the queue To or by a route.
+type Target struct {
+	Queue, To string
+	Route     api.DeadLetterRoute
+}
+
+func (t Target) allows(rules *access.Rules, user string) bool {
+	letters := t.Queue + api.DeadLetterSuffix
+	if !t.Route.Set {
+		return rules.MayMove(user, letters, t.To)
+	}
+	to := t.keyQueue()
+	return rules.MayForward(user, letters, t.Route.Exchange) && (to == "" || rules.May(user, access.Publish, to))
+}
+
+// keyQueue returns the queue that the key of a route through the default exchange names, or "".
+func (t Target) keyQueue() string {
+	switch {
+	case t.Route.Exchange != "" || !t.Route.HasKey:
+		return ""
+	case t.Route.Key == vhost.Original(t.Queue, nil): // no AMQP name may map to it
+		return t.Queue
+	}
+	return vhost.Of(t.Queue).Map(t.Route.Key)
+}
+
+// Narrows reports whether some letters could stop if a user replaced the owner, although the target would
+// not. Through the default exchange without a key, each letter needs the right on its own queues.
+func (t Target) Narrows(rules *access.Rules, owner, user string) bool {
+	if !t.Route.Set || t.Route.Exchange != "" || t.Route.HasKey || Stops(t, owner, rules) {
+		return false
+	}
+	patterns := []string{access.All}
+	if u := rules.User(owner); u != nil && !u.Admin {
+		patterns = u.Publish
+	}
+	return slices.ContainsFunc(patterns, func(p string) bool { return !rules.May(user, access.Publish, p) })
+}
+
+func (t Target) describe(owner string) (kind, string) {
+	to := "target " + t.To
+	if t.Route.Set {
+		to = t.Route.Text()
+	}
+	return target, fmt.Sprintf("%s (%s, owner %s)", t.Queue, to, owner)
+}
+
+// Binding passes messages from an exchange on.
+type Binding api.Binding
+
+func (b Binding) allows(rules *access.Rules, user string) bool {
+	return rules.MayBind(user, b.Source, b.Destination)
+}
+
+func (b Binding) describe(owner string) (kind, string) {
+	to := "queue"
+	if b.ToExchange {
+		to = "exchange"
+	}
+	return binding, fmt.Sprintf("%s to %s %s (key %q, owner %s)", b.Source, to, b.Destination, b.Key, owner)
+}
+
+// Alternate passes the messages that match no binding of an exchange to another exchange.
+type Alternate struct{ Exchange, To string }
+
+func (a Alternate) allows(rules *access.Rules, user string) bool {
+	return rules.MayMove(user, a.Exchange, a.To)
+}
+
+func (a Alternate) describe(owner string) (kind, string) {
+	return alternate, fmt.Sprintf("%s (alternate %s, owner %s)", a.Exchange, a.To, owner)
+}
+
+// Schedule publishes to a queue or topic.
+type Schedule struct{ Name, To string }
+
+func (s Schedule) allows(rules *access.Rules, user string) bool { return rules.MaySchedule(user, s.To) }
+
+func (s Schedule) describe(owner string) (kind, string) {
+	return schedule, fmt.Sprintf("%s to %s (owner %s)", s.Name, s.To, owner)
+}
+
+type kind int
+
+const (
+	subscription kind = iota
+	target
+	binding
+	alternate
+	schedule
+)
+
+var kinds = [...]struct{ name, effect, remedy string }{
+	subscription: {"subscription", "miss all new messages",
+		"subscribe again as another user (ferry topic subscribe TOPIC QUEUE --if-missing, with the same --filter and --required)"},
+	target: {"dead-letter target", "get no further letters",
+		"set it again as another user (ferry queue update QUEUE --dead-letter-to TARGET; with a dead-letter exchange, declare the queue again)"},
+	binding: {"binding", "pass no further messages", "bind again as another user (ferry exchange bind)"},
+	alternate: {"alternate exchange", "get no further messages",
+		"create its exchange again as another user (ferry exchange create NAME --alternate ALTERNATE --if-missing)"},
+	schedule: {"schedule", "publish no further messages", "resume it as another user (ferry cron resume NAME)"},
+}
+
+// namedMax is the number of feeds of each kind that a Warning names.
+const namedMax = 50
+
+// Warning lists feeds that stop. The zero value is empty.
+type Warning [len(kinds)]struct {
+	count int
+	lines []string
+}
+
+// Check adds a feed if the rules stop it.
+func (w *Warning) Check(f Feed, owner string, rules *access.Rules) {
+	if !Stops(f, owner, rules) {
+		return
+	}
+	k, line := f.describe(owner)
+	if w[k].count++; w[k].count <= namedMax {
+		w[k].lines = append(w[k].lines, line)
+	}
+}
+
+// Text returns the feeds by kind, with the effect and the way out, or "". Each line ends with a newline.
+// stop is the verb, such as "would stop and".
+func (w *Warning) Text(stop string) string {
+	var b strings.Builder
+	for k, found := range w {
+		if found.count == 0 {
+			continue
+		}
+		fmt.Fprintf(&b, "%s %s %s:\n  %s\n", api.Count(found.count, kinds[k].name), stop, kinds[k].effect, strings.Join(found.lines, "\n  "))
+		if found.count > namedMax {
+			fmt.Fprintf(&b, "  and %d more\n", found.count-namedMax)
+		}
+		fmt.Fprintf(&b, "to give one a new owner, %s\n", kinds[k].remedy)
+	}
+	return b.String()
+}
