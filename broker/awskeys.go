@@ -27,13 +27,17 @@ func errNoSQSKey(node string) error {
 	return fmt.Errorf("node %s has no SQS key: give all nodes the same --sqs-key-file, or sqs.key in the folder of --secure", node)
 }
 
-// verifySignature is like loginFailures.verify, for a signature.
+// verifySignature is like loginFailures.verify, for a signature. But a right signature always passes: SQS
+// workers share the address of their load balancer and one key, and its secret is too long to be guessed.
 func verifySignature(o *Options, f *loginFailures, rules *access.Rules, s *Signature, remote string) (access.Principal, time.Duration, error) {
 	key, now := o.SQSKey(), time.Now()
 	if key.Secret.IsZero() {
 		return access.Principal{}, 0, errNoSQSKey(o.Node)
 	}
-	return f.record(rules, s.Of, remote, now, rules.VerifyKey(s.Of, key.Secret, now, s.Signed))
+	if err := rules.VerifyKey(s.Of, key.Secret, now, s.Signed); err != nil {
+		return f.record(rules, s.Of, remote, now, err)
+	}
+	return s.Of, 0, nil
 }
 
 // awsKeys answers the control "aws-keys" with the keys of the token that the client has logged in

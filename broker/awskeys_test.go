@@ -59,7 +59,7 @@ func TestKeysLogInAsTheirTokenUntilItEnds(t *testing.T) {
 	})
 }
 
-func TestWrongSignaturesAreSlowedLikeWrongTokens(t *testing.T) {
+func TestWrongSignaturesAreSlowedAndRightOnesPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, access.User{Name: "u"})
 		keys, other := s.keysOf("u"), s.keysOf("root")
@@ -71,11 +71,12 @@ func TestWrongSignaturesAreSlowedLikeWrongTokens(t *testing.T) {
 			require.ErrorContains(t, login(keys.KeyID, other.Secret, "192.0.2.1:1"), "wrong signature")
 		}
 		require.NotEmpty(t, s.audited("op=login", "user=u", "door=sqs", "outcome=denied"))
-		require.NotZero(t, transport.AsError(login(keys.KeyID, keys.Secret, "192.0.2.1:2")).RetryAfterMs)
+		require.NotZero(t, transport.AsError(login(keys.KeyID, other.Secret, "192.0.2.1:2")).RetryAfterMs)
+		require.NoError(t, login(keys.KeyID, keys.Secret, "192.0.2.1:2"), "another worker behind the same load balancer")
 		require.NoError(t, login(other.KeyID, other.Secret, "192.0.2.1:2"), "another token at this address")
 		require.NoError(t, login(keys.KeyID, keys.Secret, "192.0.2.2:1"), "another address")
 		time.Sleep(failuresWindow)
-		require.NoError(t, login(keys.KeyID, keys.Secret, "192.0.2.1:2"))
+		require.ErrorContains(t, login(keys.KeyID, other.Secret, "192.0.2.1:2"), "wrong signature")
 	})
 }
 
