@@ -54,6 +54,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 	if code, text := c.Fault(); code != api.CodeOK {
 		return refuse(code, "%s", text)
 	}
+	if c.NamesMinAge() {
+		return in.require(command.VersionMinAge, "a minimum age")
+	}
 	return nil
 }
 

@@ -38,6 +38,7 @@ func TestOptionsReachTheLogOnlyInVersion3AndWithinLimits(t *testing.T) {
 		require.Equal(t, api.CodeUnsupported, c.outcome(transport.OpQuery, transport.Query{Kind: transport.QueryLabels, Name: "q"}))
 
 		p.g.raise(command.VersionDoors)
+		refused(api.CodeUnsupported, api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 1}})
 		refused(api.CodeTooLarge, api.QueueOptions{Labels: []api.Label{{Name: "n", Value: strings.Repeat("v", api.MaxLabelBytes)}}})
 		require.Equal(t, api.CodeOK, create(options))
 		require.Equal(t, api.CodeOK, change(options))

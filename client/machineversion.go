@@ -11,6 +11,9 @@ import (
 // versionDoors is the first machine version with takes, watches and queue options.
 const versionDoors = 3
 
+// versionMinAge is the first machine version with QueueOptions.MinAge.
+const versionMinAge = 4
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

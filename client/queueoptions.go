@@ -56,6 +56,11 @@ type QueueOptions struct {
 	// MaxPriority makes higher priorities count as this one, and a missing one as 0. With 0 the queue
 	// ignores priorities. Values above 31 count as 31.
 	MaxPriority *uint8
+
+	// MinAge keeps a message whose TTL has ended until it has waited this long in the queue. Unlike a
+	// longer TTL, it also saves the messages that are there. It overrides a message's own TTL too, except
+	// that of a request. It needs machine version 4.
+	MinAge time.Duration
 }
 
 // DeadLetterRoute says how dead letters are routed.
@@ -71,7 +76,7 @@ type QueueRules = api.QueueRules
 func (o *QueueOptions) Rules() QueueRules {
 	r := QueueRules{Owned: o.Owned, AutoDelete: o.AutoDelete, ExpiresAfterMs: uint64(roundUp(max(o.ExpiresAfter, 0))),
 		RefuseWhenFull: o.RefuseWhenFull, DropDeadLetters: o.DropDeadLetters, DeadLetterTTLMs: uint64(roundUp(max(o.DeadLetterTTL, 0))),
-		Unique: o.Unique || o.UniqueReplace, UniqueReplace: o.UniqueReplace}
+		Unique: o.Unique || o.UniqueReplace, UniqueReplace: o.UniqueReplace, MinAgeMs: uint64(roundUp(max(o.MinAge, 0)))}
 	if o.MaxReady != nil {
 		r.MaxReady = api.LimitOf(*o.MaxReady)
 	}
@@ -122,6 +127,9 @@ func (c *Conn) checkOptions(ctx context.Context, op, name string, change *api.Op
 	if code, text := change.Fault(); code != api.CodeOK {
 		return errorf(code, op, name, "%s", text)
 	}
+	if change.NamesMinAge() { // an older node would ignore the rule
+		return c.requireVersion(ctx, versionMinAge, op, name)
+	}
 	return c.requireVersion(ctx, versionDoors, op, name)
 }
 
@@ -136,6 +144,9 @@ func (c *Conn) CreateQueueWithOptions(ctx context.Context, name string, s QueueS
 	}
 	if o.DeadLetterTTL < 0 {
 		return 0, errorf(api.CodeInvalid, op, name, "time to live of dead letters %v: must not be negative", o.DeadLetterTTL)
+	}
+	if o.MinAge < 0 {
+		return 0, errorf(api.CodeInvalid, op, name, "minimum age %v: must not be negative", o.MinAge)
 	}
 	change := (&OptionsChange{SetLabels: o.Labels, DeadLetterTarget: &o.DeadLetterTarget, SetRules: o.Rules()}).wire()
 	if change.Set.IsZero() {

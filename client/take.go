@@ -78,6 +78,7 @@ type Taken struct {
 	EnqueuedAt time.Time
 	LeaseUntil time.Time // on this process's clock
 	Death      *Death    // why the message was dead-lettered; nil for other messages
+	Moved      bool      // here from another queue, for example as a dead letter; known from machine version 4 on
 	Remaining  uint64    // ready messages that the take has left in the queue
 
 	size int // of its record
@@ -315,7 +316,7 @@ func (t *pendingTake) messages(queue string, remaining uint64) []Taken {
 		taken = append(taken, Taken{
 			Message: m, Queue: queue, ID: MessageID{d.Group, d.Index, d.Position}, Handle: ref.handle(),
 			Attempt: int(d.Attempt), Failures: int(d.Failures), Token: d.Token, Remaining: remaining, size: len(d.Record),
-			EnqueuedAt: time.UnixMilli(d.EnqueuedMs), LeaseUntil: t.sentAt.Add(millis(d.LeaseMs)), Death: deathOf(d.Death),
+			EnqueuedAt: time.UnixMilli(d.EnqueuedMs), LeaseUntil: t.sentAt.Add(millis(d.LeaseMs)), Death: deathOf(d.Death), Moved: d.Moved,
 		})
 	}
 	return taken

@@ -27,8 +27,8 @@ type Subscription struct {
 	// example with Close. After a session has expired, the program must subscribe again.
 	Session  bool
 	Settings QueueSettings
-	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace and
-	// DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3. An existing
+	// Rules are the options that a new subscription gets in the same step: Unique, UniqueReplace, MinAge and
+	// DeadLetterTTL, as QueueOptions.Rules returns them. They need machine version 3, MinAge 4. An existing
 	// subscription that lacks one of them counts as one with other settings.
 	Rules QueueRules
 }

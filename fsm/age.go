@@ -3,6 +3,8 @@ package fsm
 import (
 	"cmp"
 	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
 )
 
 // A message waits for a consumer from when it was published, or from the end of its delay.
@@ -24,8 +26,77 @@ func (m *more) delayEnd() int64 {
 	return m.delayEnded
 }
 
-func (m *more) hasOnlyDelayEnd() bool {
-	return m.delayEnded != 0 && len(m.history) == 0 && m.forgotten == 0 && m.death == nil
+// movedAt returns the wall clock at which a message was last moved to another queue, or 0.
+func (m *more) movedAt() int64 {
+	if m == nil {
+		return 0
+	}
+	return m.moved
+}
+
+func (m *message) noteMove(wall int64) {
+	x := more{}
+	if m.more != nil {
+		x = *m.more
+	}
+	x.moved = wall
+	m.more = &x
+}
+
+func (m *more) hasTimes() bool { return m.delayEnd() != 0 || m.movedAt() != 0 }
+
+func (m *more) hasOnlyTimes() bool {
+	return m.hasTimes() && len(m.history) == 0 && m.forgotten == 0 && m.death == nil
+}
+
+// onlyTimes returns a more without history and death, or nil if nothing is left.
+func (m *more) onlyTimes() *more {
+	if !m.hasTimes() {
+		return nil
+	}
+	return &more{delayEnded: m.delayEnded, moved: m.moved}
+}
+
+// keptUntil returns the wall clock at which a message reaches the minimum age of its queue, 0 if none
+// applies. Like a TTL, the age counts from when the message became ready in this queue. A request is not
+// kept, because nobody would wait for its answer.
+func (q *queue) keptUntil(m *message, now command.Clock) int64 {
+	age := int64(q.rules().MinAgeMs)
+	switch {
+	case age == 0 || m.expires.zero() || m.flags&flagRequest != 0:
+		return 0
+	case m.flags&flagScheduled != 0:
+		return max(m.readyMillis(now), now.WallMillis) + age
+	}
+	since, _ := m.waitsSince()
+	return min(max(since, m.more.movedAt()), now.WallMillis) + age
+}
+
+// keepYoung gives a later expiry to a message whose TTL has ended before the minimum age, and reports
+// whether it did. So setting that age changes no message. The message stays where it is, so that its group,
+// its tenant and a reserved consumer keep their turns. The caller calls setTimers.
+func (s *State) keepYoung(q *queue, sequence uint64) bool {
+	if q.rules().MinAgeMs == 0 {
+		return false
+	}
+	m, waits := q.waiting.Get(sequence)
+	if !waits {
+		m, _ = q.returnedAt(sequence)
+	}
+	left := q.keptUntil(&m, s.clock) - s.clock.WallMillis
+	if left <= 0 {
+		return false
+	}
+	q.removeTimes(sequence, &m)
+	m.expires, m.flags = millisOf(s.clock.SteadyMillis+left), m.flags|flagSteady
+	if waits {
+		q.waiting.Set(sequence, m)
+		q.addTimes(sequence, &m)
+	} else {
+		s.putReady(q, sequence, m)
+	}
+	s.deliverLater(q) // deliveries may have stopped at it
+	return true
 }
 
 // delayEnds lets the messages whose delays end at the same time share one more, so that they

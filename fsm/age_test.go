@@ -65,3 +65,20 @@ func TestSecondVersionDoesNotKeepTheEndOfADelay(t *testing.T) {
 	d.do()
 	require.EqualValues(t, 1000, d.queue("q").OldestReadyMs)
 }
+
+func TestMinimumAgeHoldsInACopy(t *testing.T) {
+	const made, day = 1_800_000_000_000, 24 * 3600_000
+	d := newDriver(t)
+	d.lease = made
+	d.do(&command.SetVersion{Version: command.VersionCurrent})
+	d.ok(&command.QueueCreate{OpHeader: d.op(), Queue: "q", Settings: api.QueueSettings{TTLMs: day}})
+	for range 5 { // more than one entry can keep
+		d.publish("q", 1000)
+	}
+	d.ok(&command.QueueOptions{OpHeader: d.op(), Queue: "q", Change: api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 3 * day}}}})
+	require.NoError(t, StartNewCluster(d.s, 0, made+2*day))
+	require.NoError(t, CountAge(d.s, made+2*day))
+	require.EqualValues(t, 5000, d.queue("q").Ready)
+	require.NoError(t, CountAge(d.s, made+4*day))
+	require.EqualValues(t, 5000, d.queue("q").Expired)
+}

@@ -64,7 +64,7 @@ func everyCommand() []command.Command {
 		&command.QueueOptions{OpHeader: h, Queue: "q", Change: api.OptionsChange{RemoveLabels: []string{"a", long}, RemoveTarget: true, RemoveRules: 300,
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{
 				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),
-				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}, UniqueReplace: true, DeadLetterTTLMs: 1 << 35}}}},
+				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}, UniqueReplace: true, DeadLetterTTLMs: 1 << 35, MinAgeMs: 1 << 34}}}},
 		&command.QueueTouch{OpHeader: h, Queue: "q"},
 		&command.Schedule{OpHeader: h, Action: api.ScheduleSet, Schedule: api.Schedule{Target: "q", Name: long,
 			Timing: api.Timing{Cron: "0 3 * * *", Zone: "Europe/Berlin", EveryMs: 1 << 40}, Record: []byte("record"), Paused: true}},

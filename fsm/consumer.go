@@ -141,7 +141,7 @@ func (s *State) consume(x *session, c *command.Consume) Result {
 	if r := checkSole(&s.View, q, c.Sole); r.Code != api.CodeOK {
 		return r
 	}
-	if len(x.consumers) >= s.version.MaxConsumers() || q.members.Len() >= api.MaxConsumersPerQueue ||
+	if len(x.consumers) >= s.version.MaxConsumers() || q.members.Len() >= s.version.MaxQueueConsumers() ||
 		s.totalCredit(x)+uint64(want.creditMessages) > api.MaxSessionCredit {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}

@@ -26,7 +26,7 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	if m.more != nil {
 		d.History, d.Forgotten = m.more.history, m.more.forgotten
 	}
-	m.more = &more{death: d, delayEnded: m.more.delayEnd()}
+	m.more = &more{death: d, delayEnded: m.more.delayEnd(), moved: m.more.movedAt()}
 	m.at, m.expires, m.flags = millis{}, millis{}, m.flags&^(flagsOfTime|flagRequest|flagNoRetry)
 	to := s.queue(q.deadLetter)
 	m.flags &^= flagSuspect

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"math"
+	"sort"
 
 	"github.com/ferrymq/ferrymq/fsm/pages"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -44,8 +45,13 @@ func (s *State) deliverReady(q *queue) {
 
 // deliverInOrder delivers from the front of a queue until a message finds no consumer.
 func (s *State) deliverInOrder(q *queue) {
+	var search consumerSearch
+	var taken uint32 // subqueue of the last message that a take got
 	for q.available.Len() > 0 && s.mayDeliver(q) {
 		n, ok := q.next()
+		if ok && taken != 0 {
+			q.stayWithGroup(&n, taken, s.clock)
+		}
 		if !ok || n.message.isExpired(s.clock) {
 			return // a message whose TTL has ended is not delivered: it expires in the next entry
 		}
@@ -55,7 +61,7 @@ func (s *State) deliverInOrder(q *queue) {
 			}
 			continue
 		}
-		serial, ok := s.consumerFor(q, &n)
+		serial, ok := s.consumerFor(q, &n, &search)
 		if !ok {
 			return
 		}
@@ -68,6 +74,9 @@ func (s *State) deliverInOrder(q *queue) {
 		s.takeNext(q, &n)
 		s.assign(q, c, n.sequence, n.message)
 		q.counted(&n)
+		if c.isTake() && s.version.FillsTakesByGroup() {
+			taken = n.subqueue
+		}
 	}
 }
 
@@ -86,7 +95,7 @@ func (s *State) takeNext(q *queue, n *choice) {
 
 // consumerFor returns the consumer that gets the chosen message. For a group this is the
 // consumer that has the rest of the batch or had the last message, if it can take one.
-func (s *View) consumerFor(q *queue, n *choice) (serial uint64, ok bool) {
+func (s *View) consumerFor(q *queue, n *choice, search *consumerSearch) (serial uint64, ok bool) {
 	if n.subqueue != 0 {
 		l, _ := q.subqueues.all.Get(n.subqueue)
 		c, ok := s.consumers.Get(l.last)
@@ -97,19 +106,49 @@ func (s *View) consumerFor(q *queue, n *choice) (serial uint64, ok bool) {
 	if n.message.flags&flagSuspect != 0 {
 		return s.pickForSuspect(q, n.message.size)
 	}
-	return s.pickConsumer(q, n.message.size)
+	return s.pickConsumer(q, n.message.size, search)
+}
+
+// consumerSearch remembers the consumers that were passed over in one run of deliveries, during which no
+// consumer gains room. They keep their turns, so each message would look at thousands of them again.
+type consumerSearch struct {
+	from   uint64           // all consumers with earlier turns were passed over
+	passed []passedConsumer // of these, each one with more room than all before it
+}
+
+type passedConsumer struct{ turn, room uint64 }
+
+// start returns the first turn whose consumer may have room for a message of this size.
+func (x *consumerSearch) start(size uint32) uint64 {
+	if i := sort.Search(len(x.passed), func(i int) bool { return uint64(size) < x.passed[i].room }); i < len(x.passed) {
+		x.from, x.passed = x.passed[i].turn, x.passed[:i]
+	}
+	return x.from
+}
+
+// pass notes that the next consumer has too little room.
+func (x *consumerSearch) pass(turn, room uint64) {
+	if n := len(x.passed); n == 0 || x.passed[n-1].room < room {
+		x.passed = append(x.passed, passedConsumer{turn, room})
+	}
+	x.from = turn + 1
 }
 
 // pickConsumer returns the next consumer with credit for a message of this size.
-func (s *View) pickConsumer(q *queue, size uint32) (serial uint64, ok bool) {
-	if _, serial, _ = q.available.Min(); serial != 0 {
-		if c, _ := s.consumers.Get(serial); c.hasRoom(size) && s.eligible(q, c) {
-			return serial, true
-		}
+func (s *View) pickConsumer(q *queue, size uint32, search *consumerSearch) (serial uint64, ok bool) {
+	if _, serial, _ = q.available.Min(); q.settings.Exclusive {
+		serial = q.active
 	}
-	q.available.Scan(func(_, at uint64) bool {
+	c, ok := s.consumers.Get(serial)
+	if ok = ok && uint64(size) < s.batchRoom(q, c); ok || q.settings.Exclusive {
+		return serial, ok
+	}
+	q.available.Ascend(search.start(size), func(turn, at uint64) bool {
 		c, _ := s.consumers.Get(at)
-		serial, ok = at, c.hasRoom(size) && s.eligible(q, c)
+		room := s.batchRoom(q, c)
+		if serial, ok = at, uint64(size) < room; !ok {
+			search.pass(turn, room)
+		}
 		return !ok
 	})
 	return serial, ok
@@ -210,7 +249,7 @@ func (s *State) send(x *session, c *consumer, q *queue, sequence uint64, l *leas
 		Incarnation: q.id, Place: sequence, Token: l.token,
 		ID:      api.MessageID{Group: s.group, Index: l.index, Position: l.position},
 		Attempt: l.attempts, Failures: l.failures, EnqueuedMillis: l.wall.int64(), Death: l.death(), Body: b,
-		Request: l.flags&flagRequest != 0,
+		Request: l.flags&flagRequest != 0, Moved: l.more.movedAt() != 0,
 	}
 	if c.noAck {
 		e.Number = c.assigned

@@ -103,8 +103,8 @@ func (s *State) openBatch(q *queue, l *subqueue, size uint32) {
 
 func openKey(size, subqueue uint32) uint64 { return uint64(size)<<32 | uint64(subqueue) }
 
-// batchRoom returns the smallest size of a message that a consumer cannot take for one of
-// its open batches.
+// batchRoom returns the smallest size of a message that a consumer cannot take now, for example
+// for one of its open batches.
 func (s *View) batchRoom(q *queue, c *consumer) uint64 {
 	if c.turn == 0 || !s.eligible(q, c) {
 		return 0

@@ -97,7 +97,9 @@ func (s *State) setAside(q *queue, n *choice) bool {
 	n.message.flags |= flagReserved
 	s.putWaiting(q, n.sequence, n.message)
 	s.relist(q, n.subqueue)
-	s.serveFirstSuspect(q)
+	if first, _, _ := q.reservations.Min(); first == n.sequence { // all consumers were just searched for an older one
+		s.serveFirstSuspect(q)
+	}
 	return true
 }
 

@@ -76,6 +76,7 @@ type more struct {
 	death     *death        // of a dead letter, also while it is parked
 
 	delayEnded int64 // wall clock; 0: it was never delayed or scheduled, see age.go
+	moved      int64 // wall clock of its last move to another queue; 0: none, or before version 4
 }
 
 func (m *message) death() *api.Death {
@@ -136,9 +137,10 @@ func (m *message) restoreFromDLQ(q *queue) {
 	if q.deadLetter == 0 {
 		m.attempts, m.failures = m.attempts+d.Attempts, m.failures+d.Failures
 	}
-	m.more = nil
-	if len(d.History) > 0 || d.Forgotten > 0 || since.delayEnded != 0 {
-		m.more = &more{history: d.History, forgotten: d.Forgotten, delayEnded: since.delayEnded}
+	if len(d.History) > 0 || d.Forgotten > 0 {
+		m.more = &more{history: d.History, forgotten: d.Forgotten, delayEnded: since.delayEnded, moved: since.moved}
+	} else {
+		m.more = since.onlyTimes()
 	}
 	for _, a := range since.history {
 		m.remember(a)
@@ -150,11 +152,7 @@ func (m *message) restoreFromDLQ(q *queue) {
 
 // reset removes attempts, failures and history.
 func (m *message) reset() {
-	end := m.more.delayEnd()
-	m.attempts, m.failures, m.more = 0, 0, nil
-	if end != 0 {
-		m.more = &more{delayEnded: end}
-	}
+	m.attempts, m.failures, m.more = 0, 0, m.more.onlyTimes()
 	m.flags &^= flagSuspect
 }
 

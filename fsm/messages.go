@@ -390,9 +390,12 @@ func (s *State) makeReady(q *queue, sequence uint64) {
 	s.trace.message(api.TraceReady, q, m.index, m.position, nil, 0, "")
 }
 
-// expireMessage ends a message whose TTL has ended. The queue's settings decide whether it
-// goes to the dead-letter queue.
+// expireMessage ends a message whose TTL has ended, unless it is below the queue's minimum age. The
+// queue's settings decide whether it goes to the dead-letter queue.
 func (s *State) expireMessage(q *queue, sequence uint64) {
+	if s.keepYoung(q, sequence) {
+		return
+	}
 	m, ok := s.takeReturned(q, sequence)
 	if !ok {
 		m, ok = s.takeWaiting(q, sequence)

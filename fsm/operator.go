@@ -308,6 +308,9 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 	if c.Reset {
 		m.reset()
 	}
+	if s.version.RemembersMoves() {
+		m.noteMove(max(1, s.clock.WallMillis))
+	}
 	m.lastToken, m.lastEnd, m.flags = 0, api.CauseNone, m.flags&flagSuspect
 	s.setTimes(&m, 0, false, to.life(info), 0)
 	s.enter(to, m, info)

@@ -118,6 +118,9 @@ func checkOptions(v command.Version, name string, c *api.OptionsChange) Result {
 	if !v.KeepsOptions() {
 		return needsOptions
 	}
+	if c.NamesMinAge() && !v.KeepsMinAge() {
+		return Result{Code: api.CodeUnsupported, Detail: "a minimum age needs machine version 4: upgrade all nodes"}
+	}
 	if code, text := c.Fault(); code != api.CodeOK {
 		return Result{Code: code, Detail: text}
 	}
@@ -313,6 +316,8 @@ func (s *checker) optionsFault(q *queue) string {
 		return ""
 	case o.IsZero() || q.deadLetter == 0 || !s.version.KeepsOptions():
 		return "it must have none"
+	case o.Rules.MinAgeMs != 0 && !s.version.KeepsMinAge():
+		return "a minimum age before version 4"
 	case o.owner != "" && (!o.forwards() || !s.access.HasUsers()):
 		return "an owner without a target or without users"
 	case q.subscription != nil && !o.Rules.FitSubscription():

@@ -94,6 +94,7 @@ type Effect struct {
 	LeaseMillis    uint32
 	EnqueuedMillis int64
 	Request        bool // the sender waits for a Reply
+	Moved          bool // the message came from another queue
 	Death          *api.Death
 	Body           body.Ref
 }
@@ -146,7 +147,7 @@ func (e *Effect) appendDigest(b []byte) []byte {
 		uint64(e.LeaseMillis), uint64(e.EnqueuedMillis)} {
 		b = binary.AppendUvarint(b, v)
 	}
-	b = append(b, bit(e.Request))
+	b = append(b, bit(e.Request)|bit(e.Moved)<<1)
 	if e.Death == nil {
 		return append(b, 0)
 	}

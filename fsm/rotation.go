@@ -169,7 +169,7 @@ func (s *View) nextConsumer(q *queue) (serial uint64, ok bool) {
 		_, serial, ok = q.available.Min()
 		return serial, ok && q.reservations == nil
 	}
-	return s.consumerFor(q, &n)
+	return s.consumerFor(q, &n, new(consumerSearch))
 }
 
 // An exclusive queue has one active consumer, the oldest that is attached. It stays active

@@ -249,6 +249,9 @@ func (r *script) showEffect(e *Effect) string {
 	if e.Request {
 		s += " request"
 	}
+	if e.Moved {
+		s += " moved"
+	}
 	return s + showDeath(e.Death) + fmt.Sprintf(" %.8q", view.Body())
 }
 

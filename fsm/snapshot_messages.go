@@ -218,6 +218,9 @@ func (f *frameWriter) message(o owner, part uint64, sequence uint64, m *message)
 	if f.version.KeepsOptions() && m.death() != nil {
 		f.b = wire.AppendUint(f.b, uint64(m.more.death.entered))
 	}
+	if f.version.RemembersMoves() {
+		f.b = wire.AppendUint(f.b, uint64(m.more.movedAt()))
+	}
 	return true
 }
 
@@ -244,6 +247,11 @@ func (x *restorer) message(c *wire.Cursor) error {
 	}
 	if x.s.version.KeepsOptions() && m.death() != nil {
 		m.more.death.entered = int64(c.UintMax(command.MaxClock))
+	}
+	if x.s.version.RemembersMoves() {
+		if wall := int64(c.UintMax(command.MaxClock)); wall != 0 {
+			m.noteMove(wall)
+		}
 	}
 	switch part {
 	case partReturned:
@@ -277,7 +285,7 @@ func insert[M any](set *pages.Map[M], sequence uint64, m M, c *wire.Cursor) erro
 }
 
 func (m *more) append(b []byte) []byte {
-	if m == nil || m.hasOnlyDelayEnd() {
+	if m == nil || m.hasOnlyTimes() {
 		return wire.AppendNil(b)
 	}
 	b = appendAttempts(b, m.history)

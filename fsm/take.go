@@ -17,6 +17,7 @@ import (
 //  3. Its leases count as started. It is never reserved for a suspect.
 //  4. Every session whose user may consume the queue can settle its leases.
 //  5. When its user loses this right, its timer is set to endNow. Then its leases return without a failure.
+//  6. From version 4 on it gets all that it can of one message group first, see stayWithGroup.
 
 // causeTakeExpired is message.lastEnd after a taken lease has run out. Results have api.CauseExpired
 // for it. Snapshots have its value.

@@ -45,6 +45,23 @@ func (q *queue) next() (c choice, ok bool) {
 	return c, true
 }
 
+// stayWithGroup changes a choice to the next message of a group, if that can be delivered and has the same
+// tenant and priority. So a take locks as few groups as possible, and leaves the others to other takes.
+func (q *queue) stayWithGroup(c *choice, n uint32, now command.Clock) {
+	l, _ := q.subqueues.all.Get(n)
+	priority := q.plainPriority()
+	if chosen, ok := q.subqueues.all.Get(c.subqueue); ok {
+		priority = chosen.priority
+	}
+	if l.group == "" || !l.listed || l.tenant != c.tenant || l.priority != priority {
+		return
+	}
+	if sequence, m, _ := l.readyList.front(); !m.isExpired(now) {
+		m.subqueue = n
+		c.subqueue, c.sequence, c.message = n, sequence, m
+	}
+}
+
 // readyListOf returns the ready messages of a subqueue, for reading.
 func (h *messages) readyListOf(n uint32) *readyList {
 	if n == 0 {

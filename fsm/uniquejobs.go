@@ -278,7 +278,7 @@ func expireJobs(b *batch) {
 	}
 }
 
-// expireJob ends the newest message with an ID if its TTL has ended, and reports whether it did.
+// expireJob lets the newest message with an ID expire if its TTL has ended, and reports whether it has.
 func expireJob(s *State, q *queue, id unique.ID) bool {
 	sequence := q.jobs.Job(id).Newest()
 	if sequence == 0 {

@@ -144,6 +144,7 @@ func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m 
 	if i.Successor && i.ExpiresMillis != 0 && m.flags&flagRequest == 0 { // its TTL has not begun
 		i.ExpiresMillis += max(0, s.clock.WallMillis-i.ReadyMillis)
 	}
+	i.ExpiresMillis = max(i.ExpiresMillis, q.keptUntil(m, s.clock))
 	if q.letterExpiry != nil {
 		i.ExpiresMillis = s.clock.SteadyOnWall(q.letterExpiry.of(m))
 	}

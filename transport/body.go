@@ -236,9 +236,10 @@ type Delivery struct {
 	Death       *api.Death // only for a dead letter
 	Record      []byte     `body:"required"` // aliases the frame
 
-	// Added later; sent only if true:
+	// Added later; sent only up to the last one that is true:
 
 	Request bool // the message expects a Reply
+	Moved   bool // from another queue, for example as a dead letter
 }
 
 // Closed informs a client that the server has detached a consumer.

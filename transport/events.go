@@ -74,7 +74,9 @@ func (r *Result) read(c *wire.Cursor) {
 // AppendTo appends the encoded delivery.
 func (d *Delivery) AppendTo(b []byte) []byte {
 	n := 15
-	if d.Request {
+	if d.Moved {
+		n = 17
+	} else if d.Request {
 		n = 16
 	}
 	b = wire.AppendArrayLen(b, n)
@@ -97,7 +99,10 @@ func (d *Delivery) AppendTo(b []byte) []byte {
 		b = d.Death.AppendTo(b)
 	}
 	b = wire.AppendBytes(b, d.Record)
-	if d.Request {
+	if n > 15 {
+		b = wire.AppendBool(b, d.Request)
+	}
+	if d.Moved {
 		b = wire.AppendBool(b, true)
 	}
 	return b
@@ -124,9 +129,13 @@ func (d *Delivery) read(c *wire.Cursor) {
 		d.Death.Read(c)
 	}
 	d.Record = c.Bytes()
-	d.Request = false
+	d.Request, d.Moved = false, false
 	if more >= 1 {
 		d.Request = c.Bool()
+		more--
+	}
+	if more >= 1 {
+		d.Moved = c.Bool()
 		more--
 	}
 	c.SkipN(more)

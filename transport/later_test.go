@@ -116,7 +116,7 @@ func TestHotBodiesDoNotAllocate(t *testing.T) {
 	publish, events := benchPublish(), benchEvents(100)
 	events.Results = []Result{{Stream: 8, Index: 1 << 20, Position: 2}}
 	events.Answers = []Answer{{Handle: 1, Number: 7, Index: 9, Record: make([]byte, 100)}}
-	events.Deliveries[0].Request = true
+	events.Deliveries[0].Request, events.Deliveries[1].Moved = true, true
 	settle := Settle{OpHeader: sampleHeader, Items: make([]api.SettleItem, 100)}
 	buf := make([]byte, 0, 1<<20)
 	for name, test := range map[string]struct {

@@ -191,6 +191,9 @@ func warnOfLosses(p *plan, have *existing[Queue], q *Queue, differences []differ
 	case o.DeadLetterRoute != nil && hasKey(differences, targetKeys...):
 		p.note(s, keyExchange, "it has %s, and %s", letters, unrouted)
 	}
+	if was := have.def.Options.MinAge; have.holds > 0 && o.MinAge < was {
+		p.note(s, "min-age", "it has %s, which can then expire before they have waited %s", api.Count(have.holds, "message"), duration.Format(was))
+	}
 	const above = "it has %s, and the oldest ones above the limit %s"
 	switch limit := exceededLimit(have, q); {
 	case limit == "" || !hasKey(differences, slices.Concat(targetKeys, []string{limit, "refuse-when-full", "overflow", "drop-dead-letters"})...):

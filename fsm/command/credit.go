@@ -20,6 +20,18 @@ func (v Version) MaxConsumers() int {
 	return api.MaxConsumersPerSession
 }
 
+// MaxQueueConsumers returns how many consumers a queue may have.
+func (v Version) MaxQueueConsumers() int {
+	if v >= 4 {
+		return api.MaxConsumersPerQueueV4
+	}
+	return api.MaxConsumersPerQueue
+}
+
+// FillsTakesByGroup reports whether a take gets all that it can of one message group before it begins
+// another. In version 3 it gets the oldest messages, whichever groups they have.
+func (v Version) FillsTakesByGroup() bool { return v >= 4 }
+
 // MaxCredit returns the largest credit of a consumer, in messages.
 func (v Version) MaxCredit() uint32 {
 	if v >= VersionStreams {

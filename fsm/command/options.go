@@ -5,6 +5,16 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
+// VersionMinAge is the first version with the option of a minimum age.
+const VersionMinAge Version = 4
+
+// KeepsMinAge reports whether queues can have a minimum age, before which no message expires.
+func (v Version) KeepsMinAge() bool { return v >= VersionMinAge }
+
+// RemembersMoves reports whether a message remembers when it was last moved to another queue. Its minimum
+// age counts from then, and its deliveries say that it was moved.
+func (v Version) RemembersMoves() bool { return v >= 4 }
+
 // QueueOptions changes the options and labels of a queue that it names.
 type QueueOptions struct {
 	OpHeader
@@ -60,6 +70,21 @@ func (f *codec) options(o *api.QueueOptions) {
 	f.bool(&r.Unique)
 	f.bool(&r.UniqueReplace)
 	f.uint(&r.DeadLetterTTLMs)
+	if f.extended(r.MinAgeMs != 0) {
+		f.uint(&r.MinAgeMs)
+	}
+}
+
+// extended writes or reads a nil that announces the rules of version 4, and reports whether they follow. So
+// options without them have the bytes of version 3. The field behind options is never nil.
+func (f *codec) extended(needed bool) bool {
+	if f.reads {
+		return f.in.Nil()
+	}
+	if needed {
+		f.out = wire.AppendNil(f.out)
+	}
+	return needed
 }
 
 // queueCreation is like creation, with the options as the last field. A command with options has all

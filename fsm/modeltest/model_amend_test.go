@@ -187,6 +187,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	}
 	moved.lastToken, moved.takeRanOut, moved.request = 0, false, false
 	m.setTimes(&moved, 0, false, ttlOf(to.settings, msg.draft), 0)
+	moved.moved = onlyIf(m.version >= 4, max(1, m.clock.WallMillis))
 	to.add(&moved)
 	return api.Verdict{}
 }

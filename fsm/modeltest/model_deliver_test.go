@@ -262,7 +262,7 @@ func (q *queue) countDelivery(msg *message) {
 	}
 	first, lower := q.best(tenant)
 	switch {
-	case lower == nil, msg != first:
+	case lower == nil, msg.subqueue.priority != first.subqueue.priority:
 		delete(q.passedOver, tenant)
 	case q.settings.StarvationGuard > 0:
 		q.passedOver[tenant]++

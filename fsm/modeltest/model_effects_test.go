@@ -15,7 +15,7 @@ func (c *consumer) delivery(msg *message) fsm.Effect {
 		Kind: fsm.EffectDeliver, Session: c.session.id, Epoch: c.session.epoch, Node: c.session.node,
 		Consumer: c.number, Incarnation: c.queue.id, Place: msg.seq, Token: msg.token,
 		ID: msg.id, Attempt: msg.attempts, Failures: msg.failures, LeaseMillis: uint32(msg.leaseMillis),
-		EnqueuedMillis: msg.enqueued, Request: msg.request, Death: msg.death,
+		EnqueuedMillis: msg.enqueued, Request: msg.request, Moved: msg.moved != 0, Death: msg.death,
 	}
 }
 

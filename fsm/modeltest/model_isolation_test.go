@@ -46,10 +46,13 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			}
 			m.reserveForSuspects(q)
 		}
-		switch msg := q.nextMessage(); {
+		switch msg := m.preferTakenGroup(q, q.nextMessage()); {
 		case msg == nil, len(q.available) == 0, m.hasExpired(msg):
 		case !q.mustIsolate(msg):
 			if c := q.nextConsumer(msg); c != nil {
+				if c.isTake() && m.version >= 4 {
+					q.taking = msg.subqueue
+				}
 				return msg, c
 			}
 		case !msg.suspect:
@@ -61,11 +64,12 @@ func (m *Model) nextAroundSuspects(q *queue) (*message, *consumer) {
 			q.updateTurns()
 			continue
 		}
-		if idle == nil {
+		if q.taking = nil; idle == nil {
 			break
 		}
 		return m.takeSuspect(q), idle
 	}
+	q.taking = nil
 	return nil, nil
 }
 

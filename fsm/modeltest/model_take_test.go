@@ -145,3 +145,16 @@ func (m *Model) ackLate(q *queue, msg *message) {
 	m.takeAway(q, msg)
 	m.answerRequest(msg, api.CodeOK)
 }
+
+// preferTakenGroup returns the next message of the group that a take has begun, unless it is the turn of
+// another tenant or priority.
+func (m *Model) preferTakenGroup(q *queue, next *message) *message {
+	l := q.taking
+	if next == nil || l == nil || l.group == "" || l.priority != next.subqueue.priority || l.tenant != next.subqueue.tenant {
+		return next
+	}
+	if msg := q.servable(l); msg != nil && !m.hasExpired(msg) {
+		return msg
+	}
+	return next
+}

@@ -81,6 +81,7 @@ type message struct {
 	subqueue *subqueue
 	enqueued int64 // wall clock
 	released int64 // wall clock at which it last stopped being scheduled; 0: never
+	moved    int64 // wall clock of its last move, from version 4 on
 	status   status
 	at       int64 // scheduled: wall clock, or steady clock if delayed; retrying: lease clock
 	delayed  bool  // scheduled by the steady clock
@@ -121,6 +122,8 @@ func (msg *message) size() uint64 { return msg.draft.Size }
 // queue is a queue. A queue that is deleted and created again is a new one. Its messages
 // are in order of their sequence numbers.
 type queue struct {
+	taking *subqueue // of the last message of the running take, from version 4 on
+
 	name          string
 	id            uint64
 	settings      api.QueueSettings // defaults filled in
@@ -386,6 +389,7 @@ func (msg *message) info(q *queue, now command.Clock) fsm.MessageInfo {
 	if msg.successor && !msg.request && msg.expires != 0 {
 		i.ExpiresMillis += max(0, now.WallMillis-i.ReadyMillis)
 	}
+	i.ExpiresMillis = max(i.ExpiresMillis, q.oldEnoughAt(msg, now))
 	if at := q.letterExpires(msg); at != 0 {
 		i.ExpiresMillis = onWall(at)
 	}

@@ -1,8 +1,10 @@
 package modeltest
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -132,8 +134,22 @@ func (m *Model) hasExpired(msg *message) bool {
 	return msg.expires != 0 && msg.expires <= now
 }
 
-// expire ends a message whose TTL has passed.
+// oldEnoughAt returns the wall clock from which the minimum age lets a message expire, 0 without one.
+func (q *queue) oldEnoughAt(msg *message, now command.Clock) int64 {
+	born := min(now.WallMillis, max(cmp.Or(msg.released, msg.enqueued), msg.moved))
+	if msg.status == scheduled {
+		born = max(now.WallMillis, msg.at+onlyIf(msg.delayed, now.WallMillis-now.SteadyMillis))
+	}
+	age := int64(q.options.rules.MinAgeMs)
+	return onlyIf(age != 0 && msg.expires != 0 && !msg.request, born+age)
+}
+
+// expire ends a message whose TTL has passed, or keeps it until it has the minimum age.
 func (m *Model) expire(q *queue, msg *message) {
+	if at := q.oldEnoughAt(msg, m.clock); at > m.clock.WallMillis {
+		msg.expires, msg.steady = at-m.clock.WallMillis+m.clock.SteadyMillis, true
+		return
+	}
 	q.expired++
 	m.answerRequest(msg, api.CodeExpired)
 	if q.settings.ExpiredDead && !msg.request {

@@ -40,6 +40,7 @@ func rulesAfter(r api.QueueRules, c api.OptionsChange) api.QueueRules {
 	next.UniqueReplace = set.UniqueReplace || r.UniqueReplace && kept(api.RuleUnique) && kept(api.RuleUniqueReplace)
 	next.Unique = set.Unique || set.UniqueReplace || r.Unique && kept(api.RuleUnique)
 	next.DeadLetterTTLMs = cmp.Or(set.DeadLetterTTLMs, onlyIf(kept(api.RuleDeadLetterTTL), r.DeadLetterTTLMs))
+	next.MinAgeMs = cmp.Or(set.MinAgeMs, onlyIf(kept(api.RuleMinAge), r.MinAgeMs))
 	next.ExpiresAfterMs = cmp.Or(set.ExpiresAfterMs, onlyIf(kept(api.RuleExpiresAfter), r.ExpiresAfterMs))
 	next.MaxReady = cmp.Or(set.MaxReady, onlyIf(kept(api.RuleMaxReady), r.MaxReady))
 	next.MaxReadyBytes = cmp.Or(set.MaxReadyBytes, onlyIf(kept(api.RuleMaxReadyBytes), r.MaxReadyBytes))
@@ -263,6 +264,9 @@ func (g *generator) rules(t *rapid.T) (r api.QueueRules) {
 	r.MaxReadyBytes = choose(t, "max ready bytes", api.Limit{}, api.Limit{}, api.Limit{}, api.LimitOf(50))
 	r.MaxPriority = choose(t, "max priority", api.Limit{}, api.Limit{}, api.LimitOf(0), api.LimitOf(5))
 	r.DeadLetterTTLMs = uint64(choose(t, "letters expire", 0, 1, 1500, 20_000))
+	if g.m.version >= 4 {
+		r.MinAgeMs = uint64(choose(t, "minimum age", 0, 0, 2500, 30_000))
+	}
 	r.Unique, r.UniqueReplace = g.jobRules(t)
 	if percent(t, "route") < 20 {
 		r.DeadLetterRoute = api.DeadLetterRoute{Set: true, Exchange: choose(t, "exchange", "", "x")}

@@ -29,6 +29,7 @@ type Options struct {
 	DLQTTLMillis       uint64  `json:"dlq_ttl_ms,omitempty"`
 	Unique             bool    `json:"unique,omitempty"`
 	UniqueReplace      bool    `json:"unique_replace,omitempty"`
+	MinAgeMillis       uint64  `json:"min_age_ms,omitempty"`
 }
 
 func optionsOf(q *client.QueueInfo) Options {
@@ -38,7 +39,7 @@ func optionsOf(q *client.QueueInfo) Options {
 		MaxReady: optional(r.MaxReady.Set, r.MaxReady.Max), MaxReadyBytes: optional(r.MaxReadyBytes.Set, r.MaxReadyBytes.Max),
 		RefuseWhenFull: r.RefuseWhenFull, MaxPriority: optional(r.MaxPriority.Set, r.MaxPriority.Max), DropDeadLetters: r.DropDeadLetters,
 		DeadLetterExchange: optional(route.Set, route.Exchange), DeadLetterKey: optional(route.HasKey, route.Key),
-		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace,
+		DLQTTLMillis: r.DeadLetterTTLMs, Unique: r.Unique, UniqueReplace: r.UniqueReplace, MinAgeMillis: r.MinAgeMs,
 	}
 }
 
@@ -114,6 +115,9 @@ var AllOptions = []*Option{
 		func(r *rules) bool { return r.Unique }, func(o *options) { o.Unique = true }),
 	switchOption("unique_replace", "unique-replace", api.RuleUniqueReplace, "be unique, and let a new message replace the waiting one with its ID",
 		func(r *rules) bool { return r.UniqueReplace }, func(o *options) { o.UniqueReplace = true }),
+	millisOption("min_age_ms", "min-age", api.RuleMinAge,
+		"let no message expire before it has waited this long, also those that are there now; 0: only the TTL counts",
+		func(r *rules) uint64 { return r.MinAgeMs }, func(o *options, d time.Duration) { o.MinAge = d }),
 }
 
 func option(o Option) *Option {

@@ -93,5 +93,5 @@ func TestOptionsAreSetShownAndRemovedByTheirRow(t *testing.T) {
 			ofSubscriptions = append(ofSubscriptions, o.Flag)
 		}
 	}
-	assert.Equal(t, []string{"dlq-ttl", "unique", "unique-replace"}, ofSubscriptions)
+	assert.Equal(t, []string{"dlq-ttl", "unique", "unique-replace", "min-age"}, ofSubscriptions)
 }

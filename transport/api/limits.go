@@ -42,6 +42,9 @@ const (
 	MaxConsumersPerSessionV3 = 1024
 	MaxCreditMessagesV3      = 65535
 
+	// From machine version 4 on, this replaces MaxConsumersPerQueue.
+	MaxConsumersPerQueueV4 = 4096
+
 	WindowOperations = 1024  // pending operations of a session in a group
 	WindowItems      = 16384 // messages and settle items in the stored results of a session
 )

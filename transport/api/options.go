@@ -42,6 +42,11 @@ type OptionsChange struct {
 	RemoveRules  RuleSet
 }
 
+// NamesMinAge reports whether the change sets or removes the minimum age, which needs machine version 4.
+func (c *OptionsChange) NamesMinAge() bool {
+	return c.Set.Rules.MinAgeMs != 0 || c.RemoveRules&RuleMinAge != 0
+}
+
 // Fault returns CodeInvalid or CodeTooLarge with a text if no queue could accept the change, or else
 // CodeOK. The texts are in results, so they change only with the machine version.
 func (c *OptionsChange) Fault() (Code, string) {

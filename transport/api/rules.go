@@ -32,11 +32,15 @@ type QueueRules struct {
 	Unique          bool   // a deduplication ID is taken for as long as its message is in the queue
 	UniqueReplace   bool   // a publish with a taken ID replaces the waiting message; implies Unique
 	DeadLetterTTLMs uint64 // a dead letter is deleted so long after it became one; 0: never
+
+	// From machine version 4 on:
+
+	MinAgeMs uint64 // a message that has waited for less does not expire, whatever its TTL is
 }
 
 // FitSubscription reports whether a subscription can have the rules.
 func (r QueueRules) FitSubscription() bool {
-	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs}
+	return r == QueueRules{Unique: r.Unique, UniqueReplace: r.UniqueReplace, DeadLetterTTLMs: r.DeadLetterTTLMs, MinAgeMs: r.MinAgeMs}
 }
 
 // OrNone returns the rules, or for nil the zero value.
@@ -82,8 +86,9 @@ const (
 	RuleUnique // removes UniqueReplace too
 	RuleUniqueReplace
 	RuleDeadLetterTTL
+	RuleMinAge
 
-	allRules = RuleDeadLetterTTL<<1 - 1
+	allRules = RuleMinAge<<1 - 1
 )
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
@@ -100,6 +105,7 @@ func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
 	changeRule(&r.Unique, set.Unique || set.UniqueReplace, remove&RuleUnique)
 	changeRule(&r.UniqueReplace, set.UniqueReplace, remove&(RuleUnique|RuleUniqueReplace))
 	changeRule(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
+	changeRule(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
 	return r
 }
 
@@ -123,6 +129,8 @@ func (r QueueRules) Fault() string {
 		return "the expiry of the queue is longer than ten years"
 	case r.DeadLetterTTLMs > TenYearsMillis:
 		return "the time to live of dead letters is longer than ten years"
+	case r.MinAgeMs > TenYearsMillis:
+		return "the minimum age is longer than ten years"
 	case r.MaxPriority.Max > HighestPriority:
 		return fmt.Sprintf("the highest priority is above %d", HighestPriority)
 	case len(route.Exchange) > MaxNameBytes:
@@ -155,6 +163,7 @@ func (r QueueRules) Texts() (texts []string) {
 	add(r.DropDeadLetters && !r.DeadLetterRoute.Set, "drops dead letters")
 	add(r.DeadLetterRoute.Set, "dead letters go to %s", r.DeadLetterRoute.Text())
 	add(r.DeadLetterTTLMs > 0, "dead letters expire after %s", duration.Format(time.Duration(r.DeadLetterTTLMs)*time.Millisecond))
+	add(r.MinAgeMs > 0, "no message expires before it has waited %s", duration.Format(time.Duration(r.MinAgeMs)*time.Millisecond))
 	add(r.Unique && !r.UniqueReplace, "unique jobs")
 	add(r.UniqueReplace, "unique jobs, a new one replaces the waiting one")
 	return texts

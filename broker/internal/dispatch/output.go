@@ -208,7 +208,7 @@ func (o *Output) add(e *fsm.Effect, h *Handle) {
 			Handle: number, Consumer: e.Consumer, Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Number: e.Number,
 			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
 			Attempt: e.Attempt, Failures: e.Failures, LeaseMs: e.LeaseMillis, EnqueuedMs: e.EnqueuedMillis,
-			Death: e.Death, Request: e.Request,
+			Death: e.Death, Request: e.Request, Moved: e.Moved,
 		}}, h, e.Body})
 	}
 }

@@ -23,13 +23,13 @@ func TestQueueOptionsOnAClusterWithUsersAndShards(t *testing.T) {
 }
 
 func testRules(t *testing.T, r *shardRig) {
-	const create = "queue create ruled.a --max-ready 0 --max-ready-bytes 1KiB --max-priority 5 --auto-delete --expires-after 1h"
+	const create = "queue create ruled.a --max-ready 0 --max-ready-bytes 1KiB --max-priority 5 --auto-delete --expires-after 1h --min-age 2h"
 	r.ok(create, create)
 	r.fails(ExitRefused, "other settings or options", "queue create ruled.a --max-ready 1")
 	r.fails(ExitUsage, "--max-priority: .* within 0 and 31", "queue update ruled.a --max-priority 32")
 	require.Contains(t, r.ok("explain ruled.a"), "drops the oldest")
 	r.ok("queue update ruled.a --max-ready off --auto-delete=false --refuse-when-full", "publish ruled.a kept")
-	const options = `Options: +deleted when unused for 1h; refuses more than 1,?024 ready bytes; highest priority 5\n`
+	const options = `Options: +deleted when unused for 1h; refuses more than 1,?024 ready bytes; highest priority 5; no message expires before it has waited 2h\n`
 	require.Regexp(t, options, r.ok("queue show ruled.a"))
 
 	_, err := r.admin.CreateQueueWithOptions(t.Context(), "ruled.owned", client.QueueSettings{}, client.QueueOptions{Owned: true})

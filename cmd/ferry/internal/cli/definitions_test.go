@@ -374,6 +374,8 @@ func TestApplyWarnsOfUpdatesThatDeleteMessages(t *testing.T) {
 		assert.Equal(t, warning != "", strings.Contains(out, "Note: "), "%s:\n%s", keys, out)
 		assert.NotContains(t, out, "0s")
 	}
+	s.want(ExitOK, "queue update two --min-age 14d")
+	assert.Contains(t, s.want(ExitDiffers, "apply - --dry-run", "queues: [{name: two}]"), "min-age: it has 2 messages, which can then expire")
 }
 
 func TestDeadLettersGoToANewExchangeOnlyWhenItHasItsBindings(t *testing.T) {

@@ -91,7 +91,7 @@ func (a *app) design() *cobra.Command {
 // choose returns the setup for the needs, changed by the given settings.
 func (o *designFlags) choose(queue string, needs design.Needs, given *settings) (*design.Setup, error) {
 	err := mistakes(
-		within("processes", o.processes, 0, api.MaxConsumersPerQueue),
+		within("processes", o.processes, 0, api.MaxConsumersPerQueueV4),
 		within("concurrency", o.concurrency, 0, client.MaxConcurrency),
 		within("prefetch", o.prefetch, 0, client.MaxPrefetch))
 	if err != nil {

@@ -28,7 +28,7 @@ func eraseNothingThatIsNew(t *testing.T, program string) {
 		require.NoError(t, err, "%s: %s", line, out)
 		return string(out)
 	}
-	const options = " --unique-replace --dlq-ttl 7d"
+	const options = " --unique-replace --dlq-ttl 7d --min-age 1h"
 	r.ok("queue create jobs --max-ready 9 --dead-letter-to failed"+options, "topic create events", "topic subscribe events audit"+options)
 	for queue, create := range map[string]string{"jobs": "queue create jobs", "audit": "topic subscribe events audit"} {
 		_, err := r.admin.Schedules().Create(r.step(), client.Schedule{Target: queue, Name: "daily", Every: 24 * time.Hour})
@@ -36,6 +36,7 @@ func eraseNothingThatIsNew(t *testing.T, program string) {
 		want, err := r.admin.Queue(r.step(), queue)
 		require.NoError(t, err)
 		require.Equal(t, []any{true, true, uint64(7 * 24 * 3600_000)}, []any{want.Rules.Unique, want.Rules.UniqueReplace, want.Rules.DeadLetterTTLMs})
+		require.NotZero(t, want.Rules.MinAgeMs)
 
 		old(create)
 		old("queue update " + queue + " --lease 5s")

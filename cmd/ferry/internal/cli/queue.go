@@ -62,7 +62,9 @@ func (a *app) queueUpdate() *cobra.Command {
 			"they are. --fair and --max-priority can be changed only while the queue is empty,\n" +
 			"and --unique can be switched on only then.\n\n" +
 			"--ttl applies to messages that are published afterwards. Waiting messages keep the expiry\n" +
-			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.\n\n" +
+			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.\n" +
+			"--min-age saves waiting messages too: none expires before it has waited that long, whatever\n" +
+			"its TTL is. Lowering it deletes nothing at once.\n\n" +
 			"--dlq-ttl applies to all dead letters: those that are already older are deleted permanently\n" +
 			"at once.",
 	}

@@ -224,7 +224,7 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 	for _, l := range saved.Labels {
 		labels[l.Name] = l.Value
 	}
-	rules.ExpiresAfterMs, rules.DeadLetterRoute = 0, api.DeadLetterRoute{}
+	rules.ExpiresAfterMs, rules.MinAgeMs, rules.DeadLetterRoute = 0, 0, api.DeadLetterRoute{}
 	for _, part := range [...]struct {
 		name   string
 		exists bool
@@ -232,6 +232,7 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 	}{
 		{"labels", len(labels) > 0, client.OptionsChange{SetLabels: labels}},
 		{"options", rules != api.QueueRules{}, client.OptionsChange{SetRules: rules}},
+		{"minimum age", saved.Rules.MinAgeMs != 0, client.OptionsChange{SetRules: api.QueueRules{MinAgeMs: saved.Rules.MinAgeMs}}},
 		{"dead-letter target", saved.DeadLetterTarget != "", client.OptionsChange{DeadLetterTarget: &saved.DeadLetterTarget}},
 		{"dead-letter exchange", route.Set, client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}},
 	} {

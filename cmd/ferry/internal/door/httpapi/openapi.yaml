@@ -481,6 +481,7 @@ components:
           dispatch_rate: {type: integer, format: int64, minimum: 0, maximum: 4294967295, description: Deliveries a second. 0 is no limit.}
           dispatch_burst: {type: integer, format: int64, minimum: 0, maximum: 4294967295}
           dlq_ttl_ms: {<<: *ten_years, description: "Dead letters are deleted this long after they became one, also those that are there now. 0 is never."}
+          min_age_ms: {<<: *ten_years, description: "No message expires before it has waited this long, also those that are there now. With 0 only the TTL counts."}
           unique: {type: boolean, description: "A dedup_id is taken for as long as its message is in the queue. It can be switched on only while the queue is empty."}
           unique_replace: {type: boolean, description: "A new message replaces the waiting one with its dedup_id. It implies unique."}
         durability: *durability
@@ -746,6 +747,7 @@ components:
         dead_letter_key: *string
         drop_dead_letters: *boolean
         dlq_ttl_ms: *integer
+        min_age_ms: *integer
         unique: *boolean
         unique_replace: *boolean
         owned: *boolean

@@ -224,8 +224,13 @@ func visibilityAttribute() queueAttribute {
 	return a
 }
 
+// setRetention sets the TTL of new messages. Waiting messages may have a shorter one, so the queue also gets
+// a minimum age, which from then on follows the retention.
 func setRetention(q *queue, value string) error {
 	n, err := parseNumber(value, minRetentionSeconds, maxRetentionSeconds)
+	if was := q.Settings.TTL; was != 0 && was <= seconds(n) || q.Rules.MinAgeMs != 0 {
+		q.Rules.MinAgeMs = uint64(seconds(n).Milliseconds())
+	}
 	q.Settings.TTL = seconds(n)
 	return err
 }

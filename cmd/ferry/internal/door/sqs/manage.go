@@ -190,8 +190,16 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 		}
 		change.DeadLetterTarget = &q.DeadLetterTarget
 	}
+	if q.Rules != old.Rules {
+		change.SetRules.MinAgeMs = q.Rules.MinAgeMs
+	}
 	defer c.cache.forget(q.Name)
-	if err := c.conn.ChangeQueueOptions(c.context(), q.Name, change); err != nil || q.Settings == old.Settings {
+	err = c.conn.ChangeQueueOptions(c.context(), q.Name, change)
+	if errors.Is(err, client.ErrUnsupported) && change.SetRules.MinAgeMs != 0 { // machine version 3 can save only new messages
+		change.SetRules.MinAgeMs = 0
+		err = c.conn.ChangeQueueOptions(c.context(), q.Name, change)
+	}
+	if err != nil || q.Settings == old.Settings {
 		return nil, err
 	}
 	if err = c.conn.UpdateQueue(c.context(), q.Name, q.Settings); err != nil && door.ProblemOf(err).RetryAfter > 0 {

@@ -1,7 +1,6 @@
 package sqs
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"strconv"
@@ -110,7 +109,10 @@ func (q *queue) visibilitySeconds() int {
 
 // retentionSeconds returns SQS's default for a queue whose messages never expire.
 func (q *queue) retentionSeconds() int {
-	return cmp.Or(wholeSeconds(q.Settings.TTL), defaultRetentionSeconds)
+	if q.Settings.TTL == 0 {
+		return defaultRetentionSeconds
+	}
+	return wholeSeconds(max(q.Settings.TTL, time.Duration(q.Rules.MinAgeMs)*time.Millisecond))
 }
 
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }

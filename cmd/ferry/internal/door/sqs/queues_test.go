@@ -11,22 +11,26 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
 )
 
 func TestQueues(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
-		"are created, found and deleted":      createFindDelete,
-		"have the settings of the mapping":    settingsOfNewQueues,
-		"have attributes that change":         attributesChange,
-		"refuse bad attributes by name":       badAttributes,
-		"of other doors keep their settings":  queuesOfOtherDoors,
-		"keep options and schedules":          optionsAreKept,
-		"of other kinds are found":            otherKinds,
-		"forward their dead letters":          deadLetters,
-		"are listed in pages":                 listsHavePages,
-		"have tags":                           tagsAreKept,
-		"are purged with their taken message": purgeIncludesTaken,
-		"refuse what is not offered":          notOffered,
+		"are created, found and deleted":              createFindDelete,
+		"have the settings of the mapping":            settingsOfNewQueues,
+		"save waiting messages by a longer retention": longerRetention,
+		"take a FIFO dead letter back":                deadLetterIsSentBack,
+		"fill a FIFO receive from one group":          receiveStaysWithGroup,
+		"have attributes that change":                 attributesChange,
+		"refuse bad attributes by name":               badAttributes,
+		"of other doors keep their settings":          queuesOfOtherDoors,
+		"keep options and schedules":                  optionsAreKept,
+		"of other kinds are found":                    otherKinds,
+		"forward their dead letters":                  deadLetters,
+		"are listed in pages":                         listsHavePages,
+		"have tags":                                   tagsAreKept,
+		"are purged with their taken message":         purgeIncludesTaken,
+		"refuse what is not offered":                  notOffered,
 	})
 }
 
@@ -183,6 +187,66 @@ func deadLetters(c *caller) {
 	assert.Empty(c, c.ok("ListDeadLetterSourceQueues", on(dead)).QueueURLs)
 }
 
+func deadLetterIsSentBack(c *caller) {
+	const dedupID = "MessageDeduplicationId"
+	for _, scope := range []string{"queue", "messageGroup"} {
+		dead := c.queue("FifoQueue", "true")
+		q, id := c.queue("FifoQueue", "true", "DeduplicationScope", scope, "RedrivePolicy", redrive(dead, 1)), "order"
+		for range 2 {
+			sent := c.send(q, "x", "MessageGroupId", "g", dedupID, id)
+			m := c.one(q)
+			require.Equal(c, id, m.Attributes[dedupID])
+			c.hide(q, m, 0)
+			letter := c.one(dead)
+			id = letter.Attributes[dedupID]
+			require.Equal(c, sent.MessageID, id)
+			c.delete(dead, letter)
+		}
+		c.send(q, "x", "MessageGroupId", "g", dedupID, "order")
+		assert.Equal(c, "0 0 0", c.counts(q), "a producer's repetition is still a duplicate")
+	}
+}
+
+func receiveStaysWithGroup(c *caller) {
+	q := c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true")
+	for _, body := range []string{"a1", "b1", "c1", "a2", "b2", "c2"} {
+		c.send(q, body, "MessageGroupId", body[:1])
+	}
+	assert.Equal(c, []string{"a1", "a2"}, bodies(c.receive(q, "MaxNumberOfMessages", 2)))
+	assert.Equal(c, []string{"b1", "b2", "c1"}, bodies(c.receive(q, "MaxNumberOfMessages", 3)))
+}
+
+func longerRetention(c *caller) {
+	const retention = "MessageRetentionPeriod"
+	q := c.queue(retention, "3600")
+	hoursLeft := func() (hours []float64) {
+		for m, err := range c.node.Conn.Browse(c.Context(), q, client.Filter{}) {
+			require.NoError(c, err)
+			hours = append(hours, time.Until(m.ExpiresAt).Round(time.Hour).Hours())
+		}
+		return hours
+	}
+	c.send(q, "old")
+	c.ok("SetQueueAttributes", on(q, "Attributes", attributes(retention, "36000")))
+	c.send(q, "new")
+	assert.Equal(c, []float64{10, 10}, hoursLeft())
+
+	c.ok("SetQueueAttributes", on(q, "Attributes", attributes(retention, "7200")))
+	c.send(q, "newest")
+	assert.Equal(c, []float64{2, 10, 2}, hoursLeft())
+
+	require.NoError(c, c.node.Conn.UpdateQueue(c.Context(), q, client.QueueSettings{TTL: time.Minute, Fair: true}))
+	assert.Equal(c, "7200", c.attributes(q)[retention], "the minimum age counts")
+}
+
+func TestRetentionCanBeRaisedBeforeVersion4(t *testing.T) {
+	t.Parallel()
+	c := &caller{T: t, node: doortest.Start(t, "--machine-version", "3")}
+	q := c.queue("MessageRetentionPeriod", "60")
+	c.ok("SetQueueAttributes", on(q, "Attributes", attributes("MessageRetentionPeriod", "3600")))
+	assert.Equal(t, time.Hour, c.settings(q).TTL)
+}
+
 func listsHavePages(c *caller) {
 	prefix := newName()
 	var want []string
@@ -246,7 +310,7 @@ func notOffered(c *caller) {
 }
 
 func optionsAreKept(c *caller) {
-	q, conn, rules := c.queue(), c.node.Conn, client.QueueRules{Unique: true, UniqueReplace: true, DeadLetterTTLMs: 60_000}
+	q, conn, rules := c.queue(), c.node.Conn, client.QueueRules{Unique: true, UniqueReplace: true, DeadLetterTTLMs: 60_000, MinAgeMs: 5000}
 	require.NoError(c, conn.ChangeQueueOptions(c.Context(), q, client.OptionsChange{SetRules: rules}))
 	_, err := conn.Schedules().Create(c.Context(), client.Schedule{Target: q, Name: "daily", Every: 24 * time.Hour})
 	require.NoError(c, err)

@@ -122,10 +122,19 @@ var systemAttributes = []systemAttribute{
 		}
 		return sequenceNumber(m.ID)
 	}},
-	{"MessageDeduplicationId", func(m *client.Taken) string { return cmp.Or(m.Header.Get(dedupHeader), m.DedupID) }},
+	{"MessageDeduplicationId", dedupIDOf},
 	{"MessageGroupId", func(m *client.Taken) string { return cmp.Or(m.GroupKey, m.Tenant) }},
 	{traceAttribute, func(m *client.Taken) string { return m.Header.Get(traceHeader) }},
 	{"DeadLetterQueueSourceArn", func(*client.Taken) string { return "" }}, // a moved message does not name its source
+}
+
+// dedupIDOf returns the deduplication ID of a message. As in SQS, that of a FIFO dead letter is its message ID.
+// A program that sent it back with the original one would lose it as a duplicate.
+func dedupIDOf(m *client.Taken) string {
+	if m.Moved && isFIFO(m.Queue) || m.Death != nil && isFIFO(m.Death.Queue) {
+		return m.ID.UUID()
+	}
+	return cmp.Or(m.Header.Get(dedupHeader), m.DedupID)
 }
 
 func unixMillis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
