@@ -19,6 +19,7 @@ const (
 	argTTL           = "x-message-ttl"
 	argDeadExchange  = "x-dead-letter-exchange"
 	argDeadKey       = "x-dead-letter-routing-key"
+	argDeadStrategy  = "x-dead-letter-strategy"
 	argMaxLength     = "x-max-length"
 	argMaxBytes      = "x-max-length-bytes"
 	argOverflow      = "x-overflow"
@@ -34,6 +35,7 @@ const (
 	typeClassic   = "classic"
 	typeQuorum    = "quorum"
 	rejectPublish = "reject-publish"
+	atLeastOnce   = "at-least-once"
 )
 
 // argument is a known argument of a declaration. All others are ignored.
@@ -57,20 +59,21 @@ var effectiveArguments = []argument{
 	{argDeliveryLimit, number(math.MinInt64, math.MaxInt64)},
 }
 
-// idleArguments have no effect. They are checked and compared, so that a program fails where it would with RabbitMQ.
-var idleArguments = []argument{
+// labelArguments become no setting. They are checked and compared, so that a program fails where it would with
+// RabbitMQ. Only the strategy has an effect: see vhost.AtLeastOnce.
+var labelArguments = []argument{
 	{"x-queue-mode", oneOf("default", "lazy")},
 	{"x-queue-version", number(1, 2)},
 	{"x-queue-master-locator", shortText},
 	{"x-queue-leader-locator", shortText},
-	{"x-dead-letter-strategy", oneOf("at-most-once", "at-least-once")},
+	{argDeadStrategy, oneOf("at-most-once", atLeastOnce)},
 	{"x-quorum-initial-group-size", number(1, math.MaxInt64)},
 	{"x-max-in-memory-length", number(0, math.MaxInt64)},
 	{"x-max-in-memory-bytes", number(0, math.MaxInt64)},
 }
 
 var (
-	queueArguments    = slices.Concat(effectiveArguments, idleArguments)
+	queueArguments    = slices.Concat(effectiveArguments, labelArguments)
 	exchangeArguments = []argument{{argAlternate, shortText}}
 	delayedArguments  = []argument{{argAlternate, shortText}, {argDelayedType, shortText}}
 )
@@ -88,7 +91,7 @@ func HasEffect(kind Kind, name string) bool {
 	if kind == KindExchange {
 		return find(delayedArguments, name) != nil
 	}
-	return find(effectiveArguments, name) != nil
+	return find(effectiveArguments, name) != nil || name == argDeadStrategy
 }
 
 func find(all []argument, name string) *argument {

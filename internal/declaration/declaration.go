@@ -22,7 +22,9 @@ const (
 	fieldDurable       = "durable"
 	fieldAutoDelete    = "auto_delete"
 	fieldInternal      = "internal"
-	fieldTypeByDefault = "type_by_default" // see WithTypeByDefault
+	fieldTypeByDefault = "type_by_default"             // see WithTypeByDefault
+	fieldUnknown       = "unknown"                     // the names of unknown arguments
+	fieldStrategy      = "policy-dead-letter-strategy" // see vhost.AtLeastOnce
 )
 
 // fields are the parts of a declaration that come from the method itself, in the order of comparison.

@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/vhost"
@@ -18,6 +20,9 @@ const QuorumDeliveryLimit = 20
 
 // GeneratedPrefix begins the names that the server chooses for queues.
 const GeneratedPrefix = ReservedPrefix + "gen-"
+
+// unknownMax is how many names of unknown arguments a declaration keeps. Any of them fit into the label.
+const unknownMax = 12
 
 // Queue is how a program declares a queue.
 type Queue struct {
@@ -38,10 +43,18 @@ func OfQueue(q Resource, m Queue) (Declaration, error) {
 	if err != nil {
 		return d, err
 	}
+	var unknown []table.Value
 	for name := range m.Arguments.All() {
 		if bytes.HasPrefix(name, []byte("x-stream-")) || string(name) == "x-max-age" {
 			return d, q.errArgument(string(name), unsupported("streams are not supported"))
 		}
+		if len(unknown) < unknownMax && utf8.Valid(name) && find(queueArguments, string(name)) == nil {
+			unknown = append(unknown, table.Text(string(name)))
+		}
+	}
+	if len(unknown) > 0 {
+		slices.SortFunc(unknown, func(a, b table.Value) int { return strings.Compare(a.String(), b.String()) })
+		d = d.with(fieldUnknown, table.Array(unknown...))
 	}
 	_, hasKey := d.text(argDeadKey)
 	if _, hasExchange := d.text(argDeadExchange); hasKey && !hasExchange {
@@ -94,6 +107,22 @@ func (d Declaration) CompareQueue(q Resource, rules client.QueueRules, labels ma
 func IsQuorum(labels map[string]string) bool {
 	d, _ := inLabels(labels)
 	return d.is(argQueueType, typeQuorum)
+}
+
+// WithoutEffect returns the declared arguments of the queue with these labels that change nothing. routes says
+// that it has a dead-letter exchange.
+func WithoutEffect(labels map[string]string, routes bool) (names []string) {
+	d, _ := inLabels(labels)
+	for _, a := range queueArguments {
+		if _, declared := d.Argument(a.name); declared && (!HasEffect(KindQueue, a.name) || a.name == argDeadStrategy && !routes) {
+			names = append(names, a.name)
+		}
+	}
+	unknown, _ := d.Argument(fieldUnknown)
+	for name := range unknown.Items() {
+		names = append(names, name.String())
+	}
+	return names
 }
 
 // IsTemporary reports whether a program has declared a queue for the time that it runs: with a name that
@@ -150,6 +179,9 @@ func (d Declaration) Options(q Resource) (o client.QueueOptions, err error) {
 		if key, ok := d.text(argDeadKey); ok {
 			o.DeadLetterRoute.Key = &key
 		}
+	}
+	if _, declared := d.entries.Get(argDeadStrategy); !declared && d.is(argDeadStrategy, atLeastOnce) {
+		d = d.with(fieldStrategy, table.Text(atLeastOnce))
 	}
 	o.Labels, err = q.labels(d)
 	return o, err

@@ -27,6 +27,10 @@ const NameLabel = "amqp.name"
 // DeclarationLabel is the label that keeps the declaration of a queue or exchange, as JSON.
 const DeclarationLabel = "amqp.declaration"
 
+// AtLeastOnce is in the DeclarationLabel of a queue with this strategy, by an argument or by a policy. No text
+// value can contain it, because JSON escapes quotes. The state machine looks for it, so it never changes.
+const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`
+
 const (
 	maxBytes   = 64       // of the name of a virtual host
 	root       = "vhost." // begins the native names of all virtual hosts but Default

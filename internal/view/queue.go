@@ -5,8 +5,10 @@ import (
 	"errors"
 	"iter"
 	"strconv"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/declaration"
 	"github.com/ferrymq/ferrymq/internal/vhost"
 )
 
@@ -50,6 +52,10 @@ type Queue struct {
 	// Only with a dead-letter target, or for the owner a dead-letter exchange:
 	DeadLetterTarget string `json:"dead_letter_target,omitempty"`
 	DeadLetterOwner  string `json:"dead_letter_owner,omitempty"` // the user whose rights the moves need
+
+	// Only of a single queue that AMQP has declared:
+	AtLeastOnce   bool     `json:"dead_letters_at_least_once,omitempty"`
+	WithoutEffect []string `json:"arguments_without_effect,omitempty"`
 
 	// Only in a cluster with shards:
 	Shard      string `json:"shard,omitempty"`
@@ -126,6 +132,17 @@ func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts .
 		return name, nil
 	}
 	return "", err
+}
+
+// AddDeclaration adds what only the declaration of an AMQP queue says.
+func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, opts ...client.ReadOption) error {
+	if v.Options == (Options{}) { // AMQP always sets some, and a cluster without options has no labels
+		return nil
+	}
+	labels, err := c.QueueLabels(ctx, v.Name, opts...)
+	v.AtLeastOnce = v.DeadLetterExchange != nil && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
+	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
+	return err
 }
 
 // WeightsOf converts the tenants of a queue, for Queue.TenantWeights.

@@ -41,7 +41,7 @@ const (
 
 // queueKeys are the keys that become settings of a queue. Each is the argument with "x-" in front.
 var queueKeys = []string{"message-ttl", "expires", "max-length", "max-length-bytes", keyOverflow, keyDeliveryLimit,
-	"dead-letter-exchange", "dead-letter-routing-key"}
+	"dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy"}
 
 func argumentOf(key string) string {
 	if key == keyAlternate {

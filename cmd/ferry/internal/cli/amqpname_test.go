@@ -26,3 +26,12 @@ func TestQueuesShowTheirAMQPNames(t *testing.T) {
 	require.NotContains(t, list+show, "\x1b")
 	require.Contains(t, x.ok("queue show vhost.shop.orders -o json"), `"amqp_name":"orders"`)
 }
+
+func TestQueueShowNamesArgumentsWithoutEffect(t *testing.T) {
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{},
+		Labels: map[string]string{vhost.DeclarationLabel: `{"x-queue-mode":"lazy","x-dead-letter-strategy":"at-least-once"}`}})
+	require.NoError(t, err)
+	require.Regexp(t, `those without a route wait\nArguments without effect: +"x-queue-mode"\n`, x.ok("queue show q"))
+	require.Contains(t, x.ok("queue show q -o json"), `"arguments_without_effect":["x-queue-mode"]`)
+}

@@ -220,6 +220,9 @@ func (a *app) queueShow() *cobra.Command {
 			if v.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
 				return err
 			}
+			if err := v.AddDeclaration(ctx, conn, a.readOptions(*stale)...); err != nil {
+				return err
+			}
 			if info.Settings.Fair {
 				if v.TenantWeights, err = view.WeightsOf(conn.Tenants(ctx, args[0], a.readOptions(*stale)...)); err != nil {
 					return err
@@ -228,7 +231,7 @@ func (a *app) queueShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return printQueue(a.Out, v, optionFields(&info)...)
+			return printQueue(a.Out, v, optionFields(&info, &v)...)
 		})
 	}
 	return a.remote(c)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -80,7 +81,7 @@ func (a *app) createWithOptions(ctx context.Context, conn *client.Conn, name str
 }
 
 // optionFields returns the lines of `queue show` for the options that a queue has.
-func optionFields(q *client.QueueInfo) (pairs []string) {
+func optionFields(q *client.QueueInfo, v *view.Queue) (pairs []string) {
 	rules, to := q.Rules, q.DeadLetterTarget
 	if rules.DeadLetterRoute.Set {
 		to = rules.DeadLetterRoute.Text()
@@ -90,6 +91,9 @@ func optionFields(q *client.QueueInfo) (pairs []string) {
 		if q.DeadLetterOwner != "" {
 			to += ", with the rights of " + q.DeadLetterOwner
 		}
+		if v.AtLeastOnce {
+			to += "; those without a route wait"
+		}
 		if rules.DeadLetterTTLMs > 0 {
 			to += "; they do not expire while they wait for that"
 		}
@@ -97,6 +101,9 @@ func optionFields(q *client.QueueInfo) (pairs []string) {
 	}
 	if texts := rules.Texts(); len(texts) > 0 {
 		pairs = append(pairs, "Options", strings.Join(texts, "; "))
+	}
+	if len(v.WithoutEffect) > 0 {
+		pairs = append(pairs, "Arguments without effect", strings.Trim(fmt.Sprintf("%q", v.WithoutEffect), "[]"))
 	}
 	if q.OwnerDetached {
 		pairs = append(pairs, "Owning session", "not connected: the queue is deleted when the session expires")

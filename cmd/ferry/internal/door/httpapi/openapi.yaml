@@ -740,6 +740,8 @@ components:
         groups_parked: *integer
         dedup_ids: *integer
         amqp_name: {type: string, description: "The name in its virtual host, if that is another one. Not in lists."}
+        dead_letters_at_least_once: {type: boolean, description: "AMQP has declared that dead letters without a route wait. Not in lists."}
+        arguments_without_effect: {type: array, items: {type: string}, description: "Arguments of its AMQP declaration that change nothing. Not in lists."}
         dead_letter_queue: *string
         dead_letter_target: *string
         dead_letter_owner: *string

@@ -72,6 +72,9 @@ func showQueue(c *call) error {
 	if v.AMQPName, err = view.AMQPNameOf(c.Context(), c.conn, &info); err != nil {
 		return err
 	}
+	if err := v.AddDeclaration(c.Context(), c.conn); err != nil {
+		return err
+	}
 	if info.Settings.Fair {
 		if v.TenantWeights, err = view.WeightsOf(c.conn.Tenants(c.Context(), c.queue)); err != nil {
 			return err
