@@ -82,7 +82,7 @@ func TestRoutedLettersWaitInOrderForAFullQueue(t *testing.T) {
 		s.reject(5)
 		require.Equal(t, []string{"a", "b"}, s.contents("failed"))
 		for _, queue := range []string{"q", "q.dlq"} {
-			require.Contains(t, s.reasons(queue)[api.ExplainTargetFull], "3 dead letters cannot be moved to the target dlx: a queue behind")
+			require.Contains(t, s.reasons(queue)[api.ExplainTargetFull], "3 dead letters cannot be moved to the target failed: this queue behind")
 		}
 		for _, want := range [][]string{{"c", "d"}, {"e"}} {
 			_, err := s.near.PurgeQueue(t.Context(), "failed")

@@ -327,7 +327,7 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return bindingText(y)
 	case api.ExplainParked:
 		return api.Count(y.Count, "dead message") + " waiting for room in " + y.Name
-	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall, api.ExplainTargetTaken:
+	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall, api.ExplainTargetTaken, api.ExplainTargetAlarm:
 		return api.Count(y.Count, "dead letter") + " cannot be moved to the target " + y.Name + ": " + targetFault(y)
 	}
 	return y.Kind
@@ -369,29 +369,31 @@ func targetFault(y *fsm.ExplainedCause) string {
 func routeFault(y *fsm.ExplainedCause) string {
 	switch y.Kind {
 	case api.ExplainTargetFull:
-		return "a queue behind this exchange is full, or too small for the oldest letter. Consume its messages, or raise its limits"
+		return "this queue behind the dead-letter exchange is full, or too small for a letter. Consume its messages, or raise its limits"
+	case api.ExplainTargetAlarm:
+		return "their copies need room, and the leader has an alarm. They follow when it ends. If they fill the node themselves, consume or purge the dead-letter queue"
 	case api.ExplainTargetDenied:
 		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
 			"Give the right back, or set the exchange again as a user who has it"
 	}
-	return "the oldest letter is for another shard. Change the dead-letter exchange, or move the letter"
+	return "a letter has no route: its queue or binding is missing or stopped, or in another shard, or too many bindings match. " +
+		"Bind a queue for it, change the dead-letter exchange, or move the letter"
 }
 
 // routeReasons returns why the leader's forwarder does not forward the dead letters of a queue. name may
 // be that of its dead-letter queue.
-func routeReasons(s *fsm.View, sh *shard, name string) []transport.ExplainReason {
+func routeReasons(s *fsm.View, sh *shard, name string) (reasons []transport.ExplainReason) {
 	id, _ := s.QueueID(strings.TrimSuffix(name, api.DeadLetterSuffix))
-	o, ok := sh.forwarder.Obstacle(id)
-	if !ok {
-		return nil
+	for _, o := range sh.forwarder.Obstacles(id) {
+		f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
+		y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: o.Kind != api.ExplainTargetTaken}
+		if f.Letters == 0 || f.Route.Set != y.Routed || f.Obstacle != "" {
+			return nil
+		}
+		if !y.Routed {
+			y.Count = min(y.Count, o.Letters)
+		}
+		reasons = append(reasons, transport.ExplainReason{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(&y)})
 	}
-	f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
-	y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: o.Kind != api.ExplainTargetTaken}
-	if f.Letters == 0 || f.Route.Set != y.Routed || f.Obstacle != "" {
-		return nil
-	}
-	if !y.Routed {
-		y.Count = min(y.Count, o.Letters)
-	}
-	return []transport.ExplainReason{{Kind: y.Kind, Count: y.Count, Name: y.Name, Text: reasonText(&y)}}
+	return reasons
 }

@@ -144,7 +144,7 @@ func ruleText(y *fsm.ExplainedCause) string {
 	case y.Kind == api.ExplainOwned:
 		return "only the session that owns the queue may consume it"
 	case y.Kind == api.ExplainReadyLimit && y.Refuses:
-		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + ", and refuses new ones"
+		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + y.Note + ", and refuses new ones"
 	case y.Kind == api.ExplainReadyLimit:
 		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + ", and drops the oldest for new ones"
 	case y.LeaseMillis == 0:

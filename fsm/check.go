@@ -33,10 +33,10 @@ func (s *View) Check() error {
 func (s *checker) checkAfterEntry() (err error) {
 	memory := uint64(0)
 	s.queues.Scan(func(queueID uint64, q *queue) bool {
-		if err = cmp.Or(s.checkNothingDeliverable(q), checkLetterExpiry(s.View, q)); err != nil {
+		if err = cmp.Or(s.checkNothingDeliverable(q), checkLetterExpiry(s.View, q), q.checkRefused()); err != nil {
 			err = fmt.Errorf("queue %d: %w", queueID, err)
 		}
-		if _, listed := s.overfull.Get(queueID); err == nil && listed != q.overfull() {
+		if _, listed := s.overfull.Get(queueID); err == nil && listed != (q.overfull() || s.hasRefusedToDrop(q)) {
 			err = fmt.Errorf("queue %d has too many ready messages: %v, listed: %v", queueID, !listed, listed)
 		}
 		memory += q.memory()

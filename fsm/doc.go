@@ -50,6 +50,7 @@
 //	access.go                                  users, and what ends when they lose a right
 //	catalog.go, ownership.go                   shards: the layout, generations, and the names that a shard owns
 //	options.go                                 labels and the dead-letter target of a queue
+//	refusedletters.go                          dead letters that count against these limits
 //	rules.go, lifetime.go, readylimit.go       its other options: owner, auto-delete, expiry, limits of ready messages
 //	dedup.go                                   deduplication
 //	unique*.go, package unique                 unique jobs: IDs that are taken while their messages are in the queue

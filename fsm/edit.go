@@ -107,6 +107,7 @@ func (s *State) overwrite(q *queue, sequence uint64, m message, at held) {
 		q.removePacked(m.subqueue, sequence)
 		s.putReady(q, sequence, m)
 	default:
+		q.removeRefused(sequence)
 		s.putReady(q, sequence, m)
 	}
 }

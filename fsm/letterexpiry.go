@@ -21,6 +21,7 @@ import (
 type death struct {
 	api.Death
 	entered int64 // the dead-letter queue, on the steady clock; 0: it is parked, or entered before version 3
+	refused bool  // by its target, see refusedletters.go
 }
 
 // markEntered notes that a message enters the dead-letter queue.

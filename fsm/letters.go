@@ -1,7 +1,14 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
 )
 
 // Routing a dead letter needs its keys and headers, which the state machine does not read from disk. So
@@ -9,23 +16,32 @@ import (
 // api.ActionForward, which removes the letter. That settle needs no lease: letters that are refused stay
 // where they are, and a new leader finds none held by the old one.
 
-// RoutedLetters are the oldest ready letters of a queue with a dead-letter route.
+// RoutedLetters are a page of the ready letters of a queue.
 type RoutedLetters struct {
 	Queue          string // in which they died
+	Route          api.DeadLetterRoute
 	QueueLabels    []api.Label
 	ExchangeLabels []api.Label
-	Letters        []BrowsedMessage
+	Trails         bool // their copies can have record.TagTrail
+
+	Letters []BrowsedMessage
+	Next    uint64 // see BrowsePage, also for More
+	More    bool
 
 	lettersID uint64
 }
 
-// RoutedLetters returns up to limit letters of a queue for which Forwarding has returned a route. Its
-// work is bounded like that of Browse.
-func (s *View) RoutedLetters(queueID uint64, limit int) RoutedLetters {
-	q, _ := s.queues.Get(queueID)
-	page, _ := s.Browse(q.name+api.DeadLetterSuffix, BrowseQuery{States: api.StatesOf(api.MessageReady), Limit: limit})
-	r := RoutedLetters{Queue: q.name, QueueLabels: q.options.Labels, Letters: page.Messages, lettersID: q.deadLetter}
-	if e := s.exchanges.Get(q.rules().DeadLetterRoute.Exchange); e != nil {
+// RoutedLetters returns up to limit letters behind a place, and nothing for a queue that is gone. Its work is
+// bounded like that of Browse.
+func (s *View) RoutedLetters(queueID, after uint64, limit int) RoutedLetters {
+	q, ok := s.queues.Get(queueID)
+	if !ok {
+		return RoutedLetters{}
+	}
+	page, _ := s.Browse(q.name+api.DeadLetterSuffix, BrowseQuery{After: after, States: api.StatesOf(api.MessageReady), Limit: limit})
+	r := RoutedLetters{Queue: q.name, Route: q.rules().DeadLetterRoute, QueueLabels: q.options.get().Labels, Trails: s.version.KeepsTrails(),
+		Letters: page.Messages, Next: page.Next, More: page.More, lettersID: q.deadLetter}
+	if e := s.exchanges.Get(r.Route.Exchange); e != nil {
 		r.ExchangeLabels = e.Labels
 	}
 	return r
@@ -36,13 +52,30 @@ func (r *RoutedLetters) Settle(m *BrowsedMessage) api.SettleItem {
 	return api.SettleItem{Incarnation: r.lettersID, Place: m.Place, Token: m.ID.Index, Action: api.ActionForward}
 }
 
-// checkForward returns the dead-letter queue of a settle of api.ActionForward, or why it is refused.
+// letterDrops are the reasons for which a letter goes to no queue.
+var letterDrops = []api.DropReason{api.DropNoRoute, api.DropCircle, api.DropStopped}
+
+// Drop is like Settle, for a letter that goes to no queue. It needs no copy, so its body stays out of the log.
+func (r *RoutedLetters) Drop(m *BrowsedMessage, why api.DropReason) api.SettleItem {
+	it := r.Settle(m)
+	it.Error = why.String()
+	return it
+}
+
+// Hold returns the settle that marks one of the letters as refused.
+func (r *RoutedLetters) Hold(m *BrowsedMessage) api.SettleItem {
+	it := r.Settle(m)
+	it.Action = api.ActionHold
+	return it
+}
+
+// checkForward returns the dead-letter queue of a settle of api.ActionForward or -Hold, or why it is refused.
 func checkForward(s *State, it *api.SettleItem) (*queue, api.Verdict) {
 	letters, ok := s.queues.Get(it.Incarnation)
 	if !ok || letters.source == 0 {
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
-	if source, ok := s.queues.Get(letters.source); !ok || !source.rules().DeadLetterRoute.Set {
+	if source, ok := s.queues.Get(letters.source); !ok || it.Action == api.ActionForward && !source.rules().DeadLetterRoute.Set {
 		return nil, api.Verdict{Code: api.CodeInvalid}
 	}
 	if _, at := findLetter(letters, it); at == heldNowhere {
@@ -64,22 +97,187 @@ func findLetter(letters *queue, it *api.SettleItem) (m message, at held) {
 	return m, at
 }
 
-// removeForwarded carries out a settle that checkForward has accepted.
+// removeForwarded carries out a settle of api.ActionForward that checkForward has accepted.
 func removeForwarded(s *State, letters *queue, it *api.SettleItem) {
 	m, at := findLetter(letters, it)
 	s.takeOut(letters, it.Place, &m, at)
 	s.trace.message(api.TraceAcked, letters, m.index, m.position, nil, 0, "given to the dead-letter exchange")
-	s.work.batch.letters = append(s.work.batch.letters, forwardedLetter{letters.source, m.id()})
+	if i := slices.IndexFunc(letterDrops, func(r api.DropReason) bool { return r.String() == it.Error }); i >= 0 {
+		s.recordDrop(s.queue(letters.source), m.id(), drop{reason: letterDrops[i]})
+	} else {
+		s.work.batch.letters = append(s.work.batch.letters, forwardedLetter{letters.source, m.id()})
+	}
 	s.ackMessage(letters, it.Place, &m)
 	s.deliverLater(letters)
 }
 
-// QueueNames returns the names of those of the queues that exist.
-func (s *View) QueueNames(ids []uint64) (names []string) {
-	for _, id := range ids {
-		if q, ok := s.queues.Get(id); ok {
-			names = append(names, q.name)
+// hasCopy reports whether a settle removes a letter whose copy is in the same commit.
+func hasCopy(it api.SettleItem) bool { return it.Action == api.ActionForward && it.Error == "" }
+
+// lacksRoute reports whether a letter of an at-least-once queue has to wait instead of going this way.
+func (w *way) lacksRoute() bool { return w.stopped != "" || len(w.queues) == 0 && !w.circle }
+
+// checkLetters notes whether a commit is the forwarder's. It refuses letters of an at-least-once queue whose
+// route has ended since the forwarder looked.
+func (b *batch) checkLetters(settles []api.SettleItem) Result {
+	i := slices.IndexFunc(settles, hasCopy)
+	if b.forwarded = i >= 0; !b.forwarded || !b.s.version.HoldsLetters() {
+		return Result{}
+	}
+	letters, _ := b.s.queues.Get(settles[i].Incarnation)
+	source, _ := b.s.queues.Get(letters.source)
+	if source.options.atLeastOnce() && slices.ContainsFunc(b.router.ways, func(w way) bool { return w.lacksRoute() }) {
+		return Result{Code: api.CodeRefused, Detail: "a dead letter has no route"}
+	}
+	return Result{}
+}
+
+// LettersNeedRoom reports whether a commit forwards letters that make more than one copy each, or whose bodies
+// stay for other queues.
+func (s *View) LettersNeedRoom(c *command.Commit) bool {
+	var forwarded uint64
+	for _, it := range c.Settles {
+		if letters, ok := s.queues.Get(it.Incarnation); ok && hasCopy(it) {
+			if m, _ := findLetter(letters, &it); s.bodies.Shared(m.index, m.position) {
+				return true
+			}
+			forwarded++
 		}
 	}
-	return names
+	return forwarded > 0 && s.StoresMoreThan(c.Publishes, forwarded)
+}
+
+// letterQueuesMax is the number of queues of all its letters after which a LetterRouter stops. It bounds the
+// time for which the state is locked, and the copies of one commit.
+const letterQueuesMax = 4096
+
+// LetterRouter finds out what one commit would do with letters of a queue. It is valid as long as its View.
+type LetterRouter struct {
+	s          *View
+	q, letters *queue
+	router     router
+
+	atLeastOnce, holds bool
+
+	words, queues int               // the work so far
+	planned       map[uint64]amount // by queue
+}
+
+// LetterRouter returns a router for a queue, or nil if that is gone or does not forward its letters.
+func (s *View) LetterRouter(queueID uint64) *LetterRouter {
+	q, ok := s.queues.Get(queueID)
+	if !ok || !q.options.forwards() {
+		return nil
+	}
+	letters, _ := s.queues.Get(q.deadLetter)
+	return &LetterRouter{s: s, q: q, letters: letters, atLeastOnce: q.options.atLeastOnce(), holds: s.holdsLetters(q), planned: map[uint64]amount{}}
+}
+
+// RouteRevision changes whenever letters may have other queues than before.
+type RouteRevision struct{ definitions, rights uint64 }
+
+// Revision returns the current revision.
+func (r *LetterRouter) Revision() RouteRevision {
+	return RouteRevision{r.s.definitions, r.s.access.Rules.Revision()}
+}
+
+// LetterWay is where a letter would go now.
+type LetterWay struct {
+	Address []byte         // encoded
+	Queues  []uint64       // valid until the next Find
+	Drop    api.DropReason // of a letter without queues
+
+	Obstacle string // why it must wait: api.ExplainTargetDenied, -Missing, -Full or -Alarm; "": it need not
+	Name     string // of the queue that is denied or full, or else of the exchange
+	Full     uint64 // ID of the queue that is full
+	Refused  bool   // the obstacle makes the letter count against the limits of its own queue
+
+	size uint32
+}
+
+// Find returns the way of a letter's copy, which must not enter the queues of trail. It returns false if
+// the router has done the work of one commit; that never holds for the first letter.
+func (r *LetterRouter) Find(letter *BrowsedMessage, to routed.Address, trail []uint64, data []byte, alarm bool) (_ LetterWay, ok bool) {
+	if r.queues >= letterQueuesMax || r.words >= r.s.bounds.Words {
+		return LetterWay{}, false
+	}
+	for _, id := range trail {
+		if q, ok := r.s.queues.Get(id); ok {
+			to.Except = append(to.Except, q.name)
+		}
+	}
+	address := to.AppendTo(nil)
+	at, words := r.router.find(r.s, address, data, r.s.bounds.Words-r.words)
+	if at == noWay {
+		return LetterWay{}, false
+	}
+	found := &r.router.ways[at]
+	r.words, r.queues = r.words+words, r.queues+len(found.queues)
+	w := LetterWay{Address: address, Queues: found.queues, Drop: found.dropReason(), Name: cmp.Or(to.Exchange, defaultExchangeName)}
+	switch denied, full := r.deniedKey(&to), r.firstFull(&w, data); {
+	case denied != "":
+		w.Obstacle, w.Name = api.ExplainTargetDenied, denied
+	case found.refusal.Code != api.CodeOK:
+		w.Obstacle = api.ExplainTargetMissing
+	case r.atLeastOnce && found.lacksRoute():
+		w.Obstacle, w.Refused = api.ExplainTargetMissing, true
+	case full != nil:
+		w.Obstacle, w.Name, w.Full, w.Refused = api.ExplainTargetFull, full.name, full.id, true
+	case alarm && (len(w.Queues) > 1 || len(w.Queues) == 1 && r.s.bodies.Shared(letter.ID.Index, letter.ID.Position)):
+		w.Obstacle = api.ExplainTargetAlarm
+	}
+	return w, true
+}
+
+// deniedKey returns a queue behind the default exchange to which the owner of the route may not publish, or "".
+func (r *LetterRouter) deniedKey(to *routed.Address) string {
+	if owner := r.q.options.owner; to.Exchange == "" && owner != "" {
+		for _, key := range to.Keys {
+			if key != "" && !r.s.access.Rules.May(owner, access.Publish, key) {
+				return key
+			}
+		}
+	}
+	return ""
+}
+
+// firstFull returns the first queue of a way that refuses a record now, or nil. It sets the size in w.
+func (r *LetterRouter) firstFull(w *LetterWay, data []byte) *queue {
+	var info record.Info
+	if info.Peek(data) != nil {
+		return nil // the commit refuses it
+	}
+	w.size = uint32(info.Logical)
+	a := arrival{size: w.size, info: &info, forwarded: true}
+	for _, id := range w.Queues {
+		q, _ := r.s.queues.Get(id)
+		// With CauseRoom, the refused commit makes the queue drop its oldest messages.
+		if v, _ := r.s.checkSpace(q, &a, &eviction{}, 0); !v.Code.Accepted() && v.Cause != api.CauseRoom {
+			return q
+		}
+	}
+	return nil
+}
+
+// Plan adds a letter without an obstacle to the commit. It returns false if a queue lacks room for it behind
+// the earlier letters; then the commit is complete.
+func (r *LetterRouter) Plan(w *LetterWay) bool {
+	for _, id := range w.Queues {
+		q, _ := r.s.queues.Get(id)
+		all := amount{r.planned[id].messages + 1, r.planned[id].bytes + uint64(w.size)}
+		if all.messages > 1 && (q.refusesReady(all) != api.CauseNone || q.settings.Overflow == api.OverflowReject && q.admits(all) != api.CauseNone) {
+			return false
+		}
+		r.planned[id] = all
+	}
+	return true
+}
+
+// Holds reports whether a refused letter has yet to be marked, see refusedletters.go.
+func (r *LetterRouter) Holds(letter *BrowsedMessage) bool {
+	if !r.holds {
+		return false
+	}
+	m, ok := r.letters.returned.Get(letter.Place)
+	return ok && !m.isRefused()
 }

@@ -17,7 +17,7 @@ func TestLetterIsForwardedOnlyOnceAndAsItWasRead(t *testing.T) {
 	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q", Options: api.QueueOptions{Rules: route}})
 	d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 4, Records: testRecords(4, 4)})
 	d.ok(&command.Settle{OpHeader: d.as(""), Items: d.takeFrom("q", 4, api.ActionReject)})
-	r := d.s.RoutedLetters(d.queue("q").Incarnation, 10)
+	r := d.s.RoutedLetters(d.queue("q").Incarnation, 0, 10)
 	commit := func(which ...int) api.Code {
 		c := &command.Commit{OpHeader: d.as("")}
 		for _, i := range which {

@@ -14,6 +14,7 @@ const (
 	whereBytes    = 8   // a ready message of a subqueue, in addition
 	subqueueBytes = 730 // a subqueue: a message group, or a priority of a tenant
 	jobBytes      = 80  // a unique job, in addition
+	deathBytes    = 176 // a dead letter, in addition
 )
 
 // MessageMemory returns about how much memory the messages of the group take besides their
@@ -60,7 +61,19 @@ func (s *View) StoresMoreThan(publishes []command.CommitPublish, limit uint64) b
 
 // memory returns the part of messageMemory that a queue has.
 func (q *queue) memory() uint64 {
-	return q.messages.memory() + q.options.memory() + uint64(q.jobs.Messages())*jobBytes
+	return q.messages.memory() + q.options.memory() + uint64(q.jobs.Messages())*jobBytes + q.deaths()*deathBytes
+}
+
+// deaths returns the number of dead letters in a queue, with the messages that time alone will make one. These
+// count from the start, because no alarm keeps a message from expiring.
+func (q *queue) deaths() uint64 {
+	switch {
+	case q.source != 0:
+		return q.messageCount()
+	case q.settings.ExpiredDead && q.timed != nil:
+		return uint64(q.parked.Len() + q.timed.steady.Len() + q.timed.wall.Len())
+	}
+	return uint64(q.parked.Len())
 }
 
 // memory returns the part of messageMemory that these messages have.

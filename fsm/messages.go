@@ -142,6 +142,8 @@ type arrival struct {
 	deadline int64        // of a request; 0: none
 	info     *record.Info // nil if it has no attribute that the queue uses
 	via      string       // of a routed message, for the trace
+
+	forwarded bool // it is the copy of a dead letter
 }
 
 func (a *arrival) id() messageID { return messageID{a.index, a.position} }
@@ -323,6 +325,7 @@ func (s *State) putReady(q *queue, sequence uint64, m message) {
 	m.flags &^= flagScheduled | flagDelayed
 	if m.subqueue == 0 {
 		q.returned.Set(sequence, m)
+		q.addRefused(sequence, &m)
 	} else {
 		q.subqueues.at(m.subqueue).returned.Set(sequence, m)
 		q.subqueues.where.Set(sequence, m.subqueue)

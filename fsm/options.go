@@ -12,7 +12,8 @@ import (
 )
 
 // This file changes and stores the options of a queue. Doors interpret the labels, and the leader's
-// forwarder moves dead letters to the target with the rights of the owner. rules.go acts on the rest.
+// forwarder moves dead letters to the target with the rights of the owner. rules.go acts on the rest, and
+// refusedletters.go on one label.
 
 // queueOptions are the options of a queue. They never change, so snapshots share them. A queue
 // without options has nil.
@@ -20,6 +21,7 @@ type queueOptions struct {
 	api.QueueOptions        // the labels are ordered by name
 	owner            string // the user who set the target or route; "": there is none, or the cluster had no users then
 	session          uint64 // serial of the session that owns the queue; 0: none
+	dropsRefused     bool   // they began with a declaration of AMQP in version 4 or later, see refusedletters.go
 }
 
 var spanTarget = spanning{"a queue with its dead-letter target", sameShard}
@@ -168,6 +170,9 @@ func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (
 	if old == nil && c.Set.Rules.Owned {
 		next.session = x.serial
 	}
+	if old == nil && s.version.HoldsLetters() && next.declaration() != "" {
+		next.dropsRefused = true
+	}
 	if !namesTarget(&c.Set) {
 		return next, Result{}
 	}
@@ -269,6 +274,9 @@ func appendOptions(b []byte, q *queue, v command.Version) []byte {
 		return wire.AppendNil(b)
 	}
 	b = wire.AppendUint(wire.AppendString(command.AppendOptions(b, o.QueueOptions), o.owner), o.session)
+	if v.HoldsLetters() {
+		b = wire.AppendBool(b, o.dropsRefused)
+	}
 	return wire.AppendInt(wire.AppendBool(wire.AppendBool(b, q.lifetime.consumed), q.lifetime.overdue), q.lifetime.endsAt)
 }
 
@@ -279,6 +287,7 @@ func (x *restorer) options(c *wire.Cursor, q *queue) {
 	q.options = new(queueOptions)
 	command.ReadOptions(c, &q.options.QueueOptions)
 	q.options.owner, q.options.session = c.StringMax(api.MaxPrincipalBytes), c.Uint()
+	q.options.dropsRefused = x.s.version.HoldsLetters() && c.Bool()
 	q.lifetime.consumed, q.lifetime.overdue = c.Bool(), c.Bool()
 	x.s.timers.move(timerUnused, q.id, &q.lifetime.endsAt, readDeadline(c))
 	x.s.labelMemory += q.options.memory()

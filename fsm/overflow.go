@@ -104,7 +104,7 @@ func (s *View) checkSpace(q *queue, a *arrival, e *eviction, reserved int) (v ap
 	if cause := s.subqueueCause(q, a.info, nil); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
-	if cause := q.refusesReady(amount{1, uint64(a.size)}); cause != api.CauseNone {
+	if cause := s.refusesArrival(q, a, amount{1, uint64(a.size)}); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	if q.fits(a.size) == api.CauseNone {

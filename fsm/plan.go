@@ -68,7 +68,8 @@ func (p *plan) checkSimple() (r Result, sure bool) {
 		return Result{}, true
 	}
 	q := b.targets[0].queue
-	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || q.rules().RefuseWhenFull || q.rules().Unique || !b.s.subqueuesFit(q, len(b.messages)) {
+	if len(b.targets) > 1 || q == nil || q.settings.DedupMs != 0 || q.rules().RefuseWhenFull || q.rules().Unique ||
+		b.s.refusedOf(q) != nil || !b.s.subqueuesFit(q, len(b.messages)) {
 		return Result{}, false
 	}
 	sum := uint64(0)
@@ -145,7 +146,7 @@ func (p *plan) checkSpace(q *queue, a *arrival, why purpose, reserved int) (v ap
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}, 0
 	}
 	r := p.space(q)
-	if cause := q.refusesReady(amount{r.taken.messages + r.readied.messages + 1, r.taken.bytes + r.readied.bytes + uint64(a.size)}); cause != api.CauseNone {
+	if cause := p.b.s.refusesArrival(q, a, amount{r.taken.messages + r.readied.messages + 1, r.taken.bytes + r.readied.bytes + uint64(a.size)}); cause != api.CauseNone {
 		if p.b.s.version.RefusesWhatNeverFits() && q.settings.Overflow == api.OverflowReject {
 			p.full = r
 		}
@@ -355,6 +356,9 @@ func (b *batch) checkCommit(x *session, c *command.Commit, recordsAt []int) Resu
 		}
 	}
 	if r := b.checkSize(sum); r.Code != api.CodeOK {
+		return r
+	}
+	if r := b.checkLetters(c.Settles); r.Code != api.CodeOK {
 		return r
 	}
 	expireJobs(b)

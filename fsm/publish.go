@@ -20,7 +20,8 @@ type batch struct {
 	verdicts []api.Verdict // one for each message
 	stop     api.Stop      // of a chained publish
 
-	letters []forwardedLetter // that a commit has removed, in the order of their copies
+	letters   []forwardedLetter // that a commit has removed, in the order of their copies
+	forwarded bool              // the messages are such copies
 
 	router    router
 	matched   []uint64 // subscriptions that messages match, see newMessage
@@ -99,6 +100,7 @@ func (s *State) newBatch() *batch {
 	b.targets, b.messages, b.verdicts, b.matched = b.targets[:0], b.messages[:0], b.verdicts[:0], b.matched[:0]
 	b.fanOut, b.fannedOut, b.words, b.gaveUp = 0, 0, 0, false
 	b.refusedBy, b.refusers, b.missed = nil, false, nil
+	b.forwarded = false
 	b.router.reset()
 	return b
 }
@@ -362,7 +364,7 @@ func (b *batch) store(i int) api.Verdict {
 func (b *batch) arrival(i int) arrival {
 	m := &b.messages[i]
 	a := arrival{index: b.s.index, wall: b.s.clock.WallMillis, position: b.s.work.position + uint32(i), size: m.size,
-		flags: m.flags, deadline: m.deadline}
+		flags: m.flags, deadline: m.deadline, forwarded: b.forwarded}
 	if m.present&^carried != 0 {
 		if err := b.info.Peek(b.record(m)); err != nil {
 			b.s.fail(err) // readRecords has read it

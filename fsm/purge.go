@@ -59,7 +59,7 @@ func discardUnleased(s *State, q *queue) uint64 {
 		sequence, _, _ := q.reservations.Min()
 		s.freeReserved(q, sequence)
 	}
-	q.timed = nil
+	q.timed, q.refused = nil, nil
 	s.setTimers(q)
 	away := *q.messages
 	kept := q.leased

@@ -64,6 +64,8 @@ type queue struct {
 	timersAt        wakings // times of its timers
 	lettersExpireAt int64   // its timerLetters
 
+	refused *refusedLetters // derived too; nil: none
+
 	memoryCounted uint64 // part of the state's messageMemory, see memory.go
 }
 

@@ -49,7 +49,7 @@ func (q *queue) overfull() bool {
 // also drops by its settings is left out, because a plan relies on the messages that it can drop.
 // So is a unique job that needs no place.
 func deliverBeforeRefusing(s *State, q *queue, a *arrival) {
-	if q.refusesReady(amount{1, uint64(a.size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest && !holderFor(q, a).absorbs(q) {
+	if s.refusesArrival(q, a, amount{1, uint64(a.size)}) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest && !holderFor(q, a).absorbs(q) {
 		s.deliverReady(q)
 	}
 }
@@ -72,12 +72,13 @@ func trimReady(s *State, q *queue) {
 		s.deliverReady(q)
 		s.deliverReady(s.queue(q.deadLetter))
 	}
+	s.trimRefused(q)
 	s.markOverfull(q)
 }
 
 // markOverfull notes whether the next entry has to drop messages of a queue.
 func (s *View) markOverfull(q *queue) {
-	if q.overfull() {
+	if q.overfull() || s.hasRefusedToDrop(q) {
 		s.overfull.Set(q.id, struct{}{})
 	} else {
 		s.overfull.Delete(q.id)

@@ -154,19 +154,27 @@ type forwardedLetter struct {
 	id      messageID
 }
 
+// dropReason returns why a message on this way misses a queue or reaches none, or 0.
+func (w *way) dropReason() api.DropReason {
+	switch {
+	case w.stopped != "":
+		return api.DropStopped
+	case len(w.queues) > 0:
+		return 0
+	case w.letter && w.circle:
+		return api.DropCircle
+	case w.letter:
+		return api.DropNoRoute
+	}
+	return api.DropUnroutable
+}
+
 // recordUnrouted records the drop of a routed message that has reached no queue, or has met a stopped
 // binding. That of a dead letter has the ID and the queue that its publisher knows.
 func (b *batch) recordUnrouted(w *way, a *arrival) {
-	reason := api.DropUnroutable
-	switch {
-	case w.stopped != "":
-		reason = api.DropStopped
-	case len(w.queues) > 0:
+	reason := w.dropReason()
+	if reason == 0 {
 		return
-	case w.letter && w.circle:
-		reason = api.DropCircle
-	case w.letter:
-		reason = api.DropNoRoute
 	}
 	if len(b.letters) == len(b.messages) {
 		letter := b.letters[a.position-b.s.work.position]

@@ -66,7 +66,7 @@ func (s *State) checkSettles(x *session, items []api.SettleItem, lateAcks bool) 
 // checkSettle returns the queue of a settle, or why it is refused. With lateAcks it also accepts
 // the ack of a taken lease that has run out, see lateAckTarget.
 func (s *State) checkSettle(x *session, it *api.SettleItem, lateAcks bool) (*queue, api.Verdict) {
-	if it.Action == api.ActionForward {
+	if it.Action == api.ActionForward || it.Action == api.ActionHold && s.version.HoldsLetters() {
 		return checkForward(s, it)
 	}
 	if it.Action < api.ActionAck || it.Action > api.ActionExtend {
@@ -163,6 +163,9 @@ func (s *State) settle(q *queue, it *api.SettleItem) {
 		return
 	case api.ActionForward:
 		removeForwarded(s, q, it)
+		return
+	case api.ActionHold:
+		s.holdLetter(q, it)
 		return
 	case api.ActionAck:
 		e.outcome = toDone

@@ -221,6 +221,9 @@ func (f *frameWriter) message(o owner, part uint64, sequence uint64, m *message)
 	if f.version.RemembersMoves() {
 		f.b = wire.AppendUint(f.b, uint64(m.more.movedAt()))
 	}
+	if f.version.HoldsLetters() && m.death() != nil {
+		f.b = wire.AppendBool(f.b, m.isRefused())
+	}
 	return true
 }
 
@@ -252,6 +255,9 @@ func (x *restorer) message(c *wire.Cursor) error {
 		if wall := int64(c.UintMax(command.MaxClock)); wall != 0 {
 			m.noteMove(wall)
 		}
+	}
+	if x.s.version.HoldsLetters() && m.death() != nil {
+		m.more.death.refused = c.Bool()
 	}
 	switch part {
 	case partReturned:

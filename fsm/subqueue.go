@@ -376,6 +376,7 @@ func (q *queue) countInSubqueue(n uint32) {
 // takeReturned removes a ready message that was delivered before. The caller calls
 // setTimers.
 func (s *State) takeReturned(q *queue, sequence uint64) (message, bool) {
+	q.removeRefused(sequence)
 	m, ok := q.returned.Delete(sequence)
 	if !ok && q.subqueues != nil {
 		m, ok = q.takeReturnedOfSubqueue(sequence)
@@ -401,6 +402,7 @@ func (q *queue) takeReturnedOfSubqueue(sequence uint64) (m message, ok bool) {
 // takeFront removes the first ready message of a subqueue. The caller calls relist.
 func (q *queue) takeFront(n uint32, sequence uint64) {
 	if n == 0 {
+		q.removeRefused(sequence)
 		q.readyList.take(sequence)
 		return
 	}

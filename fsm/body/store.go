@@ -280,6 +280,16 @@ func (s *Store) Frees(index uint64, position uint32) uint64 {
 	return uint64(b.slots[i].length)
 }
 
+// Shared reports whether a body has several references.
+func (s *Store) Shared(index uint64, position uint32) bool {
+	if x := s.segment(index); x != nil {
+		e, err := s.findLive(x, index, position)
+		return err == nil && x.references(e.ordinal) > 1
+	}
+	b := s.peek(index)
+	return b.find(position) >= 0 && b.references(position) > 1
+}
+
 // Each visits the IDs of all bodies in order, with their numbers of references.
 func (s *Store) Each(visit func(index uint64, position uint32, references uint64)) {
 	for s.Move(moveAll) {

@@ -60,7 +60,7 @@ func (g *generator) item(t *rapid.T, s *session) api.SettleItem {
 	}
 	switch percent(t, "fault") {
 	case 0:
-		it.Action = choose(t, "action", 0, api.ActionForward+1)
+		it.Action = choose(t, "action", 0, api.ActionHold+1)
 	case 1:
 		it.Reason = choose(t, "reason", 0, api.ReasonUnstarted+1)
 	case 2:

@@ -58,6 +58,7 @@ type generator struct {
 
 	group     string // if not empty, the group of all messages that are published
 	crashes   bool   // most commands are from crashCommand
+	letters   bool   // many are from letterCommand
 	reordered bool   // this entry has changed the order of deliveries of groups
 }
 
@@ -165,6 +166,9 @@ func (g *generator) newCommand(t *rapid.T) Command {
 	}
 	if c := g.createMissing(t); c.Command != nil {
 		return c
+	}
+	if g.letters && percent(t, "about letters") < 50 {
+		return g.letterCommand(t)
 	}
 	if c := g.continueRareCase(t); c.Command != nil {
 		return c

@@ -1,5 +1,7 @@
 package modeltest
 
+import "github.com/ferrymq/ferrymq/internal/vhost"
+
 // The model of dead letters that expire.
 
 // letterTTL returns after how long the messages of a dead-letter queue expire; 0: never.
@@ -12,6 +14,10 @@ func (q *queue) letterTTL() int64 {
 
 // setOptions changes the options of a queue, and notes the clocks if its letters begin to expire.
 func (m *Model) setOptions(q *queue, o options) {
+	o.dropsRefused = q.options.dropsRefused
+	if q.options.equal(options{}) {
+		o.dropsRefused = m.version >= 4 && o.labels[vhost.DeclarationLabel] != ""
+	}
 	was := q.dlq.letterTTL()
 	if q.setOptions(o); was == 0 {
 		q.dlq.expiringSince = m.clock

@@ -239,7 +239,7 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 		}
 		return v
 	}
-	if !m.attempting && m.refusesReady(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+	if !m.attempting && m.refusesPublish(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
 		m.deliverInCommand(q)
 	}
 	if q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size}) {
@@ -248,7 +248,7 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 	if cause := m.subqueueCause(q, d); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
-	if cause := m.refusesReady(q, d.Size); cause != api.CauseNone {
+	if cause := m.refusesPublish(q, d.Size); cause != api.CauseNone {
 		if m.version >= 4 {
 			m.refusedBy(q)
 		}

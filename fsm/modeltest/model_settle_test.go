@@ -55,6 +55,8 @@ func (m *Model) firstRefused(s *session, items []api.SettleItem, lateAcks bool) 
 
 func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdict) {
 	switch {
+	case it.Action == api.ActionHold && m.version >= 4:
+		return m.checkHold(it)
 	case it.Action < api.ActionAck || it.Action > api.ActionExtend,
 		it.Action == api.ActionNack && (it.Reason < api.ReasonMessage || it.Reason > api.ReasonUnstarted),
 		it.Action == api.ActionNack && it.DelayMs > api.MaxRetryMillis:
@@ -73,6 +75,10 @@ func (m *Model) checkSettle(s *session, it api.SettleItem) (*message, api.Verdic
 func (m *Model) settleOne(held *message, it api.SettleItem) {
 	e := ending{cause: api.CauseSettled, text: it.Error}
 	switch it.Action {
+	case api.ActionHold:
+		held.refused = true
+		m.arrived++
+		return
 	case api.ActionExtend:
 		held.extended = true
 		if c := held.holder; c.isTake() {
@@ -297,7 +303,7 @@ func commitItems(x *command.Commit) int {
 }
 
 func (m *Model) settleAndPublish(s *session, x *command.Commit, parts []part, got fsm.Result) (o Outcome) {
-	m.settleActions(s, x.Settles, api.ActionAck, api.ActionExtend)
+	m.settleActions(s, x.Settles, api.ActionAck, api.ActionExtend, api.ActionHold)
 	m.startSubqueueCount()
 	position := got.Position
 	for i, p := range parts {

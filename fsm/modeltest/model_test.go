@@ -94,6 +94,7 @@ type message struct {
 	forgotten uint32
 	death     *api.Death
 	entered   int64 // the dead-letter queue, on the steady clock; 0: before version 3
+	refused   bool  // a dead letter, by its target
 
 	suspect     bool      // suspected of crashing a consumer
 	crashed     bool      // a consumer was lost while it processed the message; from version 3 on

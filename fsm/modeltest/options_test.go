@@ -17,6 +17,8 @@ type options struct {
 	labels map[string]string
 	target string
 	rules  api.QueueRules
+
+	dropsRefused bool
 }
 
 // after returns the options after a change.

@@ -170,7 +170,7 @@ func (m *Model) lacksRoom(all []*queue, d Draft) bool {
 		if repeats && v.Code == api.CodeOK {
 			reserved--
 		}
-		if repeats || q.neverHolds(d.Size) || m.refusesReady(q, d.Size) != api.CauseNone {
+		if repeats || q.neverHolds(d.Size) || m.refusesPublish(q, d.Size) != api.CauseNone {
 			continue
 		}
 		switch cause, drops := m.refuses(q, d, reserved); cause {

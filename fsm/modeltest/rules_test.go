@@ -232,6 +232,7 @@ func (m *Model) enforceRules(of map[uint64][]fsm.Effect) (err error) {
 	}
 	for _, q := range m.queueList() {
 		m.trim(q, deliver)
+		m.trimRefused(q, deliver)
 		switch l, after := &q.lifetime, int64(q.options.rules.ExpiresAfterMs); {
 		case q.running() > 0:
 			q.noteConsumer()

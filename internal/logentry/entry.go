@@ -143,7 +143,8 @@ func numbered(h *command.OpHeader) logjson.Command {
 
 // Names of numbers. A default has no name.
 var (
-	actions = [...]string{api.ActionAck: "ack", api.ActionNack: "nack", api.ActionReject: "reject", api.ActionExtend: "extend", api.ActionForward: "forward"}
+	actions = [...]string{api.ActionAck: "ack", api.ActionNack: "nack", api.ActionReject: "reject", api.ActionExtend: "extend", api.ActionForward: "forward",
+		api.ActionHold: "hold"}
 	reasons = [...]string{api.ReasonMessage: "message", api.ReasonDownstream: "downstream", api.ReasonShutdown: "shutdown",
 		api.ReasonUnstarted: "unstarted"}
 	causes = [...]string{command.DetachConnection: "connection", command.DetachNodeLost: "node"}

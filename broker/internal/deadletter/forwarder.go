@@ -9,8 +9,8 @@
 // the next leader would need.
 //
 // forwarder.go has the loop and the moves to a queue. route.go has the moves through an exchange, for
-// which letter.go makes a copy of each letter and history.go its header x-death. unique.go has the moves
-// to a queue with unique jobs.
+// which letter.go makes a copy of each letter and history.go its header x-death, and lanes.go remembers
+// the letters that wait. unique.go has the moves to a queue with unique jobs.
 package deadletter
 
 import (
@@ -24,6 +24,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -44,13 +45,17 @@ const (
 type Options struct {
 	Node       string // the name of this node
 	Logger     *slog.Logger
-	MessageMax int // a letter gets its history only if it stays within this size
+	MessageMax int          // a letter gets its history only if it stays within this size
+	Memory     *budget.Pool // for the letters on their way, of all shards
 
 	// View calls f with this node's state, between two entries.
 	View func(f func(*fsm.View))
 
 	// Leads reports whether this node leads the shard.
 	Leads func() bool
+
+	// Alarm reports whether this leader refuses messages that need room.
+	Alarm func() bool
 
 	// Propose proposes the commands of a session in their order, if this node leads. Each channel
 	// gets the result of one.
@@ -70,12 +75,14 @@ type Options struct {
 type Forwarder struct {
 	o      Options
 	wake   chan struct{}     // capacity 1
-	queues map[uint64]*queue // by ID: those that have letters to forward; Run owns it
+	queues map[uint64]*queue // by ID: those that have letters to forward; Run owns it, and the next two
+	moves  []move            // that wait for their results
+	memory *budget.Account   // of these moves
 
 	mu        sync.Mutex
-	reported  map[uint64]bool     // queues that entries have changed since the last round
-	rescan    bool                // the leader has changed since then
-	obstacles map[uint64]Obstacle // of some of the queues
+	reported  map[uint64]bool       // queues that entries have changed since the last round
+	rescan    bool                  // the leader has changed since then
+	obstacles map[uint64][]Obstacle // of some of the queues
 }
 
 // queue is a queue whose dead letters wait for the forwarder.
@@ -83,7 +90,8 @@ type queue struct {
 	cursor    fsm.LetterCursor // for a target
 	taken     uint64           // letters since the cursor's beginning whose IDs are taken in the target
 	reread    reread           // of such letters
-	pace      pace             // for an exchange
+	held      uint64           // the letters up to this place are marked as refused by the target
+	routing   routing          // for an exchange
 	notBefore time.Time
 }
 
@@ -91,7 +99,7 @@ type queue struct {
 func New(o Options) *Forwarder {
 	return &Forwarder{
 		o: o, wake: make(chan struct{}, 1), queues: map[uint64]*queue{},
-		reported: map[uint64]bool{}, obstacles: map[uint64]Obstacle{},
+		reported: map[uint64]bool{}, obstacles: map[uint64][]Obstacle{},
 	}
 }
 
@@ -120,6 +128,8 @@ func (f *Forwarder) report(queues []uint64, rescan bool) {
 
 // Run forwards letters until ctx ends.
 func (f *Forwarder) Run(ctx context.Context) {
+	f.memory = f.o.Memory.Open(nil)
+	defer f.memory.Close()
 	var recheck <-chan time.Time
 	for {
 		var due []uint64
@@ -166,11 +176,36 @@ func (f *Forwarder) forgetAll() {
 	clear(f.obstacles)
 }
 
+// Obstacle is why dead letters of a queue are not forwarded, if the state does not show it.
+type Obstacle struct {
+	Kind    string // that of a fsm.LetterWay for an exchange; api.ExplainTargetTaken for a target
+	Name    string // of a queue, or else of the exchange
+	Letters uint64 // whose IDs are taken
+}
+
+// Obstacles returns what has stopped the last attempts to forward the letters of a queue, if this node leads.
+// It does not read the state. The caller must not change the list.
+func (f *Forwarder) Obstacles(queueID uint64) []Obstacle {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.obstacles[queueID]
+}
+
+func (f *Forwarder) setObstacles(queueID uint64, all ...Obstacle) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(all) == 0 {
+		delete(f.obstacles, queueID)
+	} else {
+		f.obstacles[queueID] = all
+	}
+}
+
 // move is a batch of letters on its way.
 type move struct {
 	fsm.Forwarding
 	queueID uint64
-	routed  int                     // letters of a Commit
+	step    *step                   // of a move through an exchange
 	result  <-chan transport.Result // of the Amend or Commit
 }
 
@@ -180,47 +215,59 @@ func (f *Forwarder) round(ctx context.Context, ids []uint64) {
 		f.forgetAll()
 		return
 	}
-	var moves []move
 	for _, id := range ids {
-		if m, ok := f.begin(id); ok {
-			moves = append(moves, m)
+		if m, ok := f.begin(ctx, id); ok {
+			f.moves = append(f.moves, m)
 		}
 	}
-	for i := range moves {
+	f.finish(ctx)
+}
+
+// finish waits for the results of the moves that have begun, and gives their memory back.
+func (f *Forwarder) finish(ctx context.Context) {
+	for i := range f.moves {
 		select {
-		case r := <-moves[i].result:
-			if m := &moves[i]; m.Route.Set {
+		case r := <-f.moves[i].result:
+			switch m := &f.moves[i]; {
+			case m.step != nil:
 				f.finishCommit(m, &r)
-			} else {
+			case len(m.Items) > 0:
 				f.finishAmend(m, &r)
+			case r.Code != api.CodeOK:
+				f.queues[m.queueID].held = 0
 			}
 		case <-ctx.Done():
-			return
 		}
 	}
+	f.moves = nil
+	f.memory.Give(f.memory.Held())
+}
+
+// reserve takes memory for a move. It returns false if ctx ends first.
+func (f *Forwarder) reserve(ctx context.Context, bytes int) bool {
+	if f.memory.Take(bytes) {
+		return true
+	}
+	f.finish(ctx)
+	return f.memory.Wait(ctx.Done(), bytes)
 }
 
 // begin proposes the next move of a queue. It returns false if no letter can be moved now.
-func (f *Forwarder) begin(id uint64) (m move, ok bool) {
+func (f *Forwarder) begin(ctx context.Context, id uint64) (m move, ok bool) {
 	q := f.queues[id]
 	if q == nil {
-		q = new(queue)
+		q = &queue{routing: routing{limit: routeLetters}}
 	}
 	if time.Now().Before(q.notBefore) {
 		return m, false
 	}
-	var rules *access.Rules
-	var letters fsm.RoutedLetters
+	var revision uint64 // of the rights
 	f.o.View(func(s *fsm.View) {
 		m.Forwarding, ok = s.Forwarding(id, q.cursor, batchLetters)
-		if rules = s.Access().Rules; m.Route.Set && m.Obstacle == "" {
-			letters = s.RoutedLetters(id, q.pace.limit()+unreadableLetters)
-		}
+		revision = s.Access().Rules.Revision()
 	})
-	if len(letters.Letters) == 0 && (!ok || m.Route.Set) {
-		f.setObstacle(id, Obstacle{})
-	}
 	if !ok {
+		f.setObstacles(id)
 		delete(f.queues, id)
 		return m, false
 	}
@@ -229,17 +276,28 @@ func (f *Forwarder) begin(id uint64) (m move, ok bool) {
 	}
 	f.queues[id], q.cursor, m.queueID = q, m.Next, id
 	switch {
+	case m.Route.Set && m.Obstacle == "":
+		if x := f.route(ctx, &m, &q.routing); x != nil {
+			m.result = f.propose(x, &x.OpHeader, m.Owner, revision)
+		}
 	case !m.Route.Set:
 		x := &command.Amend{Queue: m.From, Action: api.AmendMove, To: m.To, Items: m.Items}
 		if f.identify(&m, x); len(x.Items) > 0 {
-			m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
-		}
-	case len(letters.Letters) > 0:
-		if x := f.commitOf(&m, &letters, rules); x != nil {
-			m.result = f.propose(x, &x.OpHeader, m.Owner, rules.Revision())
+			m.result = f.propose(x, &x.OpHeader, m.Owner, revision)
+		} else if !m.More && (m.Obstacle == api.ExplainTargetFull || m.Obstacle == api.ExplainTargetTooSmall) {
+			f.hold(&m, q, revision)
 		}
 	}
 	return m, m.result != nil
+}
+
+// hold proposes to mark the next letters that a full target refuses, if they count against a limit.
+func (f *Forwarder) hold(m *move, q *queue, revision uint64) {
+	var x command.Commit
+	f.o.View(func(s *fsm.View) { x.Settles, q.held = s.Holds(m.queueID, q.held) })
+	if len(x.Settles) > 0 {
+		m.result = f.propose(&x, &x.OpHeader, m.Owner, revision)
+	}
 }
 
 // propose proposes a command in a new session of the owner. It fills in head, which is that of the command.

@@ -1,142 +1,227 @@
 package deadletter
 
 import (
+	"context"
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
-// Letters go through an exchange by a Commit, which removes them and routes their copies, all or
-// nothing. Only its result shows that a queue behind the exchange is full. So after a refusal the
-// forwarder tries the oldest letter alone, with growing pauses, and the others wait behind it.
+// Letters go through an exchange by a Commit, which removes them and routes their copies, all or nothing.
+// One step reads a page of letters, asks the state where each would go, and commits those that need not
+// wait (lanes.go). So a commit is refused only if the state has changed in between.
 
 const (
-	routeLetters = api.MaxItems / 2 // in one commit; each is a settle and a message
-	routeGrowth  = 4                // a commit may have so many times the letters of the last one that succeeded
-	// unreadableLetters is how many letters that this node cannot read hold up no later one.
-	unreadableLetters = 100
+	routeLetters = api.MaxItems / 2 // in one step; each is a settle and a message
+	routeGrowth  = 4                // a step may read so many times the letters of the last one
+
+	// A step takes this from the budget: for each letter its record as read, as rewritten, in the commit and
+	// in the entry, and its history as often; for each copy its place in a queue, until the alarms count that.
+	recordCopies = 4
+	historyBytes = 512
+	copyBytes    = 300
 )
 
-// pace is the state of the forwarder's attempts to route the letters of one queue.
-type pace struct {
-	letters int           // limit of the next commit; 0: routeLetters
-	pause   time.Duration // after the last refusal; 0: there was none
+// routing is the state of the forwarder's attempts to route the letters of one queue.
+type routing struct {
+	lanes      lanes
+	revision   fsm.RouteRevision // at the last review
+	interrupts int               // see interruptsMax
+	through    uint64            // where the last step has ended
+	limit      int               // of letters in the next step
+	pause      time.Duration     // the last one, since a waiting letter has left
 }
 
-func (p *pace) limit() int {
-	if p.letters == 0 {
-		return routeLetters
-	}
-	return p.letters
+// backOff returns a pause that is twice as long as the last, and at most refusedPause.
+func (r *routing) backOff() time.Duration {
+	r.pause = min(max(2*r.pause, recheckEvery/2), refusedPause)
+	return r.pause
 }
 
-// Obstacle is why dead letters of a queue are not forwarded, if the state does not show it.
-type Obstacle struct {
-	Kind    string // api.ExplainTargetFull, -Denied or -Missing for an exchange; -Taken for a target
-	Name    string // the exchange or target, or for the default exchange the queue that is denied
-	Letters uint64 // whose IDs are taken
+// step deals with one page of letters.
+type step struct {
+	*routing
+	before  lanes // to take the step back
+	page    fsm.RoutedLetters
+	copies  []routedCopy // of the page's letters; one that cannot be read has no record
+	alarm   bool
+	sources int // queues with letters
+
+	settles     []api.SettleItem
+	messages    []byte
+	routed      int  // letters in messages
+	stored      int  // copies that they become
+	dropped     int  // letters that go to no queue
+	interrupted bool // a review comes before the rest of the page
 }
 
-// Obstacle returns what has stopped the last attempt to forward the letters of a queue, if this node leads.
-// It does not read the state.
-func (f *Forwarder) Obstacle(queueID uint64) (Obstacle, bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	o, ok := f.obstacles[queueID]
-	return o, ok
-}
-
-func (f *Forwarder) setObstacle(queueID uint64, o Obstacle) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if o.Kind == "" {
-		delete(f.obstacles, queueID)
-	} else {
-		f.obstacles[queueID] = o
+// route takes the next step for a queue. It returns nil if there is nothing to commit.
+func (f *Forwarder) route(ctx context.Context, m *move, r *routing) *command.Commit {
+	after := r.lanes.next(time.Now())
+	reviews := after < r.lanes.seen
+	if reviews && after != r.through {
+		r.limit = 1 // most lanes close at once
 	}
-}
-
-// commitOf returns the commit for the next letters of a queue, or nil if the first must wait.
-func (f *Forwarder) commitOf(m *move, r *fsm.RoutedLetters, rules *access.Rules) *command.Commit {
-	w := rewriter{
-		route: m.Route, queue: r.Queue, queueID: m.queueID, messageMax: f.o.MessageMax,
-		queueName: originalName(r.Queue, r.QueueLabels), exchangeName: originalName(m.Route.Exchange, r.ExchangeLabels),
-	}
-	f.o.View(func(s *fsm.View) { w.trails = s.Version().KeepsTrails() })
-	denied := func(key string) bool { // behind the default exchange, each queue needs the right
-		return m.Route.Exchange == "" && key != "" && m.Owner != "" && !rules.May(m.Owner, access.Publish, key)
-	}
-	var settles []api.SettleItem
-	var messages []byte
-	var obstacle Obstacle
-	for i := 0; i < len(r.Letters) && len(settles) < f.queues[m.queueID].pace.limit(); i++ {
-		letter := &r.Letters[i]
-		c, err := w.read(letter)
-		if err != nil {
-			f.o.Unreadable(letter.ID, err)
-			continue
-		}
-		to, data := c.to, c.record
-		f.o.View(func(s *fsm.View) { to.Except = append(to.Except, s.QueueNames(c.trail)...) })
-		if at := slices.IndexFunc(to.Keys, denied); at >= 0 {
-			obstacle = Obstacle{Kind: api.ExplainTargetDenied, Name: to.Keys[at]}
-			break
-		}
-		size := to.Size() + len(data)
-		if len(settles) > 0 && len(messages)+size > api.MaxOperationBytes {
-			break
-		}
-		messages = append(to.AppendTo(wire.AppendBytesLen(messages, size)), data...)
-		settles = append(settles, r.Settle(letter))
-	}
-	if m.routed = len(settles); m.routed == 0 {
-		f.wait(m.queueID, obstacle)
+	x := &step{routing: r, before: lanes{all: maps.Clone(r.lanes.all), seen: r.lanes.seen}, sources: len(f.queues)}
+	f.o.View(func(s *fsm.View) { x.page = s.RoutedLetters(m.queueID, after, r.limit) })
+	if x.page.Route != m.Route || !f.read(ctx, m, x) {
 		return nil
 	}
-	return &command.Commit{Settles: settles, Publishes: []command.CommitPublish{{Count: uint32(m.routed), Records: messages}}}
+	x.alarm = f.o.Alarm()
+	var done int
+	f.o.View(func(s *fsm.View) { done = x.sort(s.LetterRouter(m.queueID)) })
+	f.memory.Force(x.stored * copyBytes)
+	more := x.end(done, reviews)
+
+	if !more || len(r.lanes.obstacles) > 0 && !reviews {
+		f.setObstacles(m.queueID, slices.Clone(r.lanes.obstacles)...)
+	}
+	if len(x.settles) == 0 {
+		if more {
+			f.Changed([]uint64{m.queueID})
+		}
+		return nil
+	}
+	m.step = x
+	c := &command.Commit{Settles: x.settles}
+	if x.routed > 0 {
+		c.Publishes = []command.CommitPublish{{Count: uint32(x.routed), Records: x.messages}}
+	}
+	return c
 }
 
-// finishCommit counts the letters that a commit has routed and dropped, or prepares the next attempt.
+// read makes the copies of as many letters of the page as fit into a commit. It returns false if ctx has ended.
+func (f *Forwarder) read(ctx context.Context, m *move, x *step) bool {
+	p, n, bytes := &x.page, 0, 0
+	for ; n < len(p.Letters) && (n == 0 || bytes+p.Letters[n].Body.Len() <= api.MaxOperationBytes); n++ {
+		bytes += p.Letters[n].Body.Len() + historyBytes
+	}
+	if n > 0 && !f.reserve(ctx, recordCopies*bytes) {
+		return false
+	}
+	w := rewriter{
+		route: p.Route, queue: p.Queue, queueID: m.queueID, messageMax: f.o.MessageMax, trails: p.Trails,
+		queueName: originalName(p.Queue, p.QueueLabels), exchangeName: originalName(p.Route.Exchange, p.ExchangeLabels),
+	}
+	x.copies = make([]routedCopy, n)
+	for i := range x.copies {
+		var err error
+		if x.copies[i], err = w.read(&p.Letters[i]); err != nil {
+			f.o.Unreadable(p.Letters[i].ID, err)
+		}
+	}
+	return true
+}
+
+// sort decides which letters leave and which wait, and returns how many it has dealt with.
+func (x *step) sort(router *fsm.LetterRouter) int {
+	if router == nil {
+		return 0
+	}
+	if now := router.Revision(); len(x.lanes.all) == 0 {
+		x.revision = now
+	} else if now != x.revision && x.interrupt() {
+		x.revision, x.lanes.outdated = now, true
+		return 0
+	}
+	for i := range x.copies {
+		if !x.sortLetter(router, &x.page.Letters[i], &x.copies[i]) {
+			return i
+		}
+	}
+	return len(x.copies)
+}
+
+// interrupt asks for a review before its time, and reports whether there will be one.
+func (x *step) interrupt() bool {
+	x.interrupted = x.interrupts < interruptsMax
+	return x.interrupted
+}
+
+// sortLetter deals with one letter, or returns false if it is left to the next step.
+func (x *step) sortLetter(router *fsm.LetterRouter, letter *fsm.BrowsedMessage, c *routedCopy) bool {
+	if c.record == nil {
+		x.lanes.wait(letter, &fsm.LetterWay{}, x.sources)
+		return true
+	}
+	w, ok := router.Find(letter, c.to, c.trail, c.record, x.alarm)
+	if !ok {
+		return false
+	}
+	behind, refused := x.lanes.behind(w.Queues)
+	switch size := len(w.Address) + len(c.record); {
+	case w.Obstacle != "" || behind:
+		if (w.Refused || refused) && router.Holds(letter) {
+			if w.Obstacle == "" && x.interrupt() { // the queue may have room again
+				return false
+			}
+			x.settles = append(x.settles, x.page.Hold(letter))
+		}
+		x.lanes.wait(letter, &w, x.sources)
+	case len(w.Queues) == 0:
+		x.settles, x.dropped = append(x.settles, x.page.Drop(letter, w.Drop)), x.dropped+1
+	case x.routed > 0 && len(x.messages)+size > api.MaxOperationBytes, !router.Plan(&w):
+		return false
+	default:
+		x.messages = append(append(wire.AppendBytesLen(x.messages, size), w.Address...), c.record...)
+		x.settles, x.routed, x.stored = append(x.settles, x.page.Settle(letter)), x.routed+1, x.stored+len(w.Queues)
+	}
+	return true
+}
+
+// end prepares the next step, and reports whether that has work. This one has dealt with done letters.
+func (x *step) end(done int, reviews bool) (more bool) {
+	l := &x.lanes
+	x.through, x.limit, more = x.page.Next, min(routeGrowth*x.limit, routeLetters), x.page.More
+	if done < len(x.page.Letters) {
+		x.through, x.limit, more = x.page.Letters[done].Place-1, min(2*done+1, routeLetters), true
+	} else if !more {
+		x.through = max(x.through, l.seen)
+	}
+	l.advance(x.through)
+	switch {
+	case x.interrupted:
+		x.interrupts++
+		l.review()
+	case len(l.all) == 0 && (!more || len(x.settles) > 0):
+		*l, x.interrupts = lanes{}, 0
+	case !reviews:
+		x.interrupts, l.passed = 0, l.passed || !more
+		if l.reviewAt.IsZero() {
+			l.reviewAt = time.Now().Add(x.backOff() + time.Duration(len(l.all)*x.sources)*pausePerLetter)
+		}
+	}
+	return more || reviews || x.interrupted
+}
+
+// finishCommit counts the letters that a commit has routed and dropped, or takes its step back.
 func (f *Forwarder) finishCommit(m *move, r *transport.Result) {
-	p := &f.queues[m.queueID].pace
+	x := m.step
 	if r.Code.Accepted() { // also if full queues have dropped all copies
-		dropped := 0
 		for i := range r.Items {
 			if r.Items[i].Code == api.CodeUnroutable {
-				dropped++
+				x.routed, x.dropped = x.routed-1, x.dropped+1
 			}
 		}
-		f.o.Moved(m.routed - dropped)
-		f.o.Dropped(dropped)
-		*p = pace{letters: min(routeGrowth*p.limit(), routeLetters)}
-		f.setObstacle(m.queueID, Obstacle{})
+		f.o.Moved(x.routed)
+		f.o.Dropped(x.dropped)
+		if x.settles[0].Place <= x.before.seen || len(x.lanes.all) == 0 {
+			x.pause = 0
+		}
 		return
 	}
 	f.o.Logger.Debug("dead letters not routed", "queue", m.From, "exchange", m.To, "code", r.Code.String(), "detail", r.Detail)
-	if p.letters = 1; m.routed > 1 {
+	x.lanes.all, x.lanes.seen = x.before.all, x.before.seen
+	x.lanes.review()
+	if x.limit = 1; len(x.settles) > 1 {
 		f.Changed([]uint64{m.queueID})
-		return
+	} else {
+		f.queues[m.queueID].notBefore = time.Now().Add(x.backOff())
 	}
-	var obstacle Obstacle
-	switch {
-	case r.Code == api.CodeRefused, r.Code == api.CodeTooLarge:
-		obstacle = Obstacle{Kind: api.ExplainTargetFull, Name: m.To}
-	case r.Cause == api.CauseOtherShard:
-		obstacle = Obstacle{Kind: api.ExplainTargetMissing, Name: m.To}
-	}
-	f.wait(m.queueID, obstacle)
-}
-
-// wait makes a queue pause, twice as long as the last time and at most for refusedPause.
-func (f *Forwarder) wait(queueID uint64, o Obstacle) {
-	q := f.queues[queueID]
-	q.pace.pause = min(max(2*q.pace.pause, recheckEvery/2), refusedPause)
-	q.notBefore = time.Now().Add(q.pace.pause)
-	f.setObstacle(queueID, o)
 }

@@ -46,11 +46,11 @@ func (f *Forwarder) identify(m *move, x *command.Amend) {
 		q.cursor = m.Next
 	}
 	if !m.More {
-		var obstacle Obstacle
 		if q.taken > 0 {
-			obstacle = Obstacle{Kind: api.ExplainTargetTaken, Name: m.To, Letters: q.taken}
+			f.setObstacles(m.queueID, Obstacle{Kind: api.ExplainTargetTaken, Name: m.To, Letters: q.taken})
+		} else {
+			f.setObstacles(m.queueID)
 		}
-		f.setObstacle(m.queueID, obstacle)
 		q.taken = 0
 	}
 	switch {

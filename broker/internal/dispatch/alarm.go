@@ -106,6 +106,12 @@ func (d *Dispatcher) alarms() Alarms {
 	return on
 }
 
+// Refuses reports whether this node leads, and refuses the commands that need room.
+func (d *Dispatcher) Refuses() bool {
+	pressed, _ := d.underAlarm()
+	return pressed
+}
+
 // underAlarm reports whether this node leads and has an alarm, and whether the group has too many
 // messages.
 func (d *Dispatcher) underAlarm() (pressed, backlogFull bool) {

@@ -1,6 +1,8 @@
 package dispatch
 
 import (
+	"slices"
+
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -43,18 +45,23 @@ func (d *Dispatcher) Propose(x command.Command) <-chan transport.Result {
 }
 
 // ProposeInOrder is like Propose, but for the commands of a session. They keep their order, and wait
-// for their turn like those of a client.
+// for their turn like those of a client. If an alarm refuses one of them, it refuses all.
 func (d *Dispatcher) ProposeInOrder(session api.SessionID, commands ...command.Command) (results []<-chan transport.Result) {
+	needsRoom := slices.ContainsFunc(commands, d.needsRoom)
 	defer d.signal()
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	refusal, alarm := d.alarmRefusal()
 	for _, x := range commands {
 		o := newOwn(session, x)
 		o.result = make(chan transport.Result, 1)
-		if results = append(results, o.result); d.route == Leads {
-			d.addOwn(o)
-		} else {
+		switch results = append(results, o.result); {
+		case d.route != Leads:
 			o.result <- frames.Refusal(api.CodeNoLeader, "the leader has changed")
+		case needsRoom && alarm:
+			o.result <- refusal
+		default:
+			d.addOwn(o)
 		}
 	}
 	return results

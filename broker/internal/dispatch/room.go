@@ -10,7 +10,7 @@ import (
 
 // Which commands need room, so that an alarm refuses them.
 
-// needsRoom reports whether an alarm refuses the command of a client of this node. The caller
+// needsRoom reports whether an alarm refuses a command of this node or its clients. The caller
 // must not hold d.mu.
 func (d *Dispatcher) needsRoom(x command.Command) bool {
 	needs := mayNeedRoom(x)
@@ -57,7 +57,12 @@ func mayNeedRoom(x command.Command) bool {
 // refuses it, or already has its result.
 //
 // If the backlog is full, the number of messages must not grow either, whatever they weigh.
+//
+// Dead letters have no lease. One passes if it makes one copy and frees its own body.
 func commitNeedsRoom(s *fsm.View, c *command.Commit, backlogFull bool) bool {
+	if s.LettersNeedRoom(c) {
+		return true
+	}
 	freed, leased := s.AckedBytes(c.Settles, minWeight)
 	return leased && (weightOf(c.Publishes) > freed || backlogFull && s.StoresMoreThan(c.Publishes, acksOf(c.Settles)))
 }

@@ -137,7 +137,7 @@ func unexplained(q status.Queue, mayLook bool) (all []Finding) {
 
 // targetFaults are the reasons why dead letters cannot be moved to their target.
 var targetFaults = []string{api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall,
-	api.ExplainTargetTaken}
+	api.ExplainTargetTaken, api.ExplainTargetAlarm}
 
 // unforwardedLetters returns the queues whose dead letters cannot be moved to their targets.
 func unforwardedLetters(ctx context.Context, conn *client.Conn, s *Sample) (all []Finding) {

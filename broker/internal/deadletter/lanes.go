@@ -1,0 +1,163 @@
+package deadletter
+
+import (
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+)
+
+// Which routed letters of a queue wait:
+//
+//  1. A letter goes to all its queues or to none. While it waits, so does every later letter that shares a
+//     queue with it. The others pass.
+//  2. Waiting letters with the same queues are a lane. A review opens all lanes, and tries their letters in
+//     the order of their places. A lane closes at its first letter that must still wait, and the review skips
+//     the others. So a review of a million letters for a full queue reads one.
+//  3. New definitions or rights may change the queues of any letter. A review follows at once, and then a pass
+//     over all letters from the oldest on, as soon as the pause after the last pass is over.
+//  4. New letters get a step between two reviews, unless interruptsMax allows otherwise.
+
+const (
+	// Beyond these limits all later letters of a queue wait, unless they go to no queue.
+	lanesMax       = 256     // of a queue
+	blockedMax     = 1 << 16 // blocked queues; the queues with letters have equal shares
+	blockedAtLeast = 64
+
+	interruptsMax = 3 // reviews in a row that come before their time
+
+	// For each waiting letter that it reads, the forwarder pauses this long before it reads it again. That
+	// is about ten times as long as reading takes.
+	pausePerLetter = 100 * time.Microsecond
+	pausePerByte   = 10 * time.Nanosecond
+	// passEvery is the further pause between two passes without a change. They find the letters that a
+	// consumer has returned or an operator has edited.
+	passEvery = 30 * time.Second
+)
+
+// laneKey is the hash of a letter's queues, or for a letter without any that of its obstacle.
+type laneKey uint64
+
+// overflowLane has the waiting letters beyond the limits.
+const overflowLane laneKey = 0
+
+var laneSeed = maphash.MakeSeed()
+
+func laneOf(w *fsm.LetterWay) (key laneKey) {
+	if len(w.Queues) == 0 {
+		return laneKey(maphash.String(laneSeed, w.Obstacle))
+	}
+	for _, id := range w.Queues {
+		key += laneKey(maphash.Comparable(laneSeed, id))
+	}
+	return key
+}
+
+type lane struct {
+	first, last uint64 // none of its letters has a place outside of these
+	open        bool
+}
+
+// lanes is what the leader remembers of the waiting letters of one queue. The zero value begins at the oldest.
+type lanes struct {
+	all       map[laneKey]lane
+	blocked   map[uint64]bool // the queues of closed lanes; true for one that has refused a letter
+	overflows bool            // blocked is incomplete
+	obstacles []Obstacle      // of closed lanes: the first of each kind
+	seen      uint64          // each ready letter up to this place is in a lane
+
+	reviewAt time.Time // zero: new letters have not had their step since the last review
+	passAt   time.Time // the end of the pause after this pass
+	passed   bool      // this pass has reached the newest letter
+	outdated bool      // definitions or rights have changed since this pass began
+}
+
+// next returns the place behind which the next step begins. It is l.seen unless a review is under way.
+func (l *lanes) next(now time.Time) (after uint64) {
+	switch {
+	case l.passed && (l.outdated && !now.Before(l.passAt) || now.Sub(l.passAt) >= passEvery):
+		*l = lanes{}
+	case !l.reviewAt.IsZero() && !now.Before(l.reviewAt):
+		l.review()
+	}
+	after = l.seen
+	for _, x := range l.all {
+		if x.open {
+			after = min(after, x.first-1)
+		}
+	}
+	return after
+}
+
+// review opens all lanes.
+func (l *lanes) review() {
+	for key, x := range l.all {
+		x.open = true
+		l.all[key] = x
+	}
+	l.blocked, l.overflows, l.obstacles, l.reviewAt = nil, false, nil, time.Time{}
+}
+
+// behind reports whether an earlier letter for one of the queues waits, and whether that queue has refused it.
+func (l *lanes) behind(queues []uint64) (waits, refused bool) {
+	for _, id := range queues {
+		full, blocked := l.blocked[id]
+		waits, refused = waits || blocked || l.overflows, refused || full
+	}
+	return waits, refused
+}
+
+// wait puts a letter into its lane, and blocks its queues. sources is the number of queues with letters.
+func (l *lanes) wait(letter *fsm.BrowsedMessage, w *fsm.LetterWay, sources int) {
+	if l.blocked == nil {
+		l.blocked = map[uint64]bool{}
+	}
+	for _, id := range w.Queues {
+		if full, known := l.blocked[id]; known || len(l.blocked) < max(blockedMax/sources, blockedAtLeast) {
+			l.blocked[id] = full || id == w.Full
+		} else {
+			l.overflows = true
+		}
+	}
+	l.add(laneOf(w), letter.Place)
+	if w.Obstacle != "" && !slices.ContainsFunc(l.obstacles, func(o Obstacle) bool { return o.Kind == w.Obstacle }) {
+		l.obstacles = append(l.obstacles, Obstacle{Kind: w.Obstacle, Name: w.Name})
+	}
+	if l.passAt.IsZero() {
+		l.passAt = time.Now()
+	}
+	if !l.passed && letter.Place > l.seen {
+		l.passAt = l.passAt.Add(time.Duration(sources) * (pausePerLetter + time.Duration(letter.Body.Len())*pausePerByte))
+	}
+}
+
+// add puts a place into a lane, and closes that.
+func (l *lanes) add(key laneKey, place uint64) {
+	if _, known := l.all[key]; !known && len(l.all) >= lanesMax {
+		key, l.overflows = overflowLane, true
+	}
+	if l.all == nil {
+		l.all = map[laneKey]lane{}
+	}
+	x, known := l.all[key]
+	if !known || x.open {
+		x.first = place
+	}
+	l.all[key] = lane{first: min(x.first, place), last: max(x.last, place)}
+}
+
+// advance notes that a step has dealt with the letters up to a place.
+func (l *lanes) advance(through uint64) {
+	l.seen = max(l.seen, through)
+	for key, x := range l.all {
+		switch {
+		case !x.open:
+		case x.last <= through:
+			delete(l.all, key)
+		default:
+			x.first = max(x.first, through+1)
+			l.all[key] = x
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package fsm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The forwarder marks the dead letters that their target refuses, by api.ActionHold. While they are ready,
+// they count against the limits of ready messages of the queue in which they died. Past these limits:
+//
+//  1. A queue that refuses when it is full, or was declared at-least-once, refuses publishes. For forwarded
+//     and moved messages the letters do not count, or two such queues would block each other for good.
+//  2. Any other queue that AMQP has declared since machine version 4 drops the marked letters that have
+//     overflowed, the oldest first.
+//  3. All other letters wait.
+
+// refusedLetters counts the ready letters of a dead-letter queue that are marked. It is derived.
+type refusedLetters struct {
+	amount
+	overflowed btree.Set[uint64] // sequence numbers of those that died by api.DeathOverflow
+}
+
+func (m *message) isRefused() bool {
+	return m.more != nil && m.more.death != nil && m.more.death.refused
+}
+
+// addRefused counts a message that becomes ready, if it is marked.
+func (q *queue) addRefused(sequence uint64, m *message) {
+	if m.isRefused() {
+		q.refused = q.refused.with(sequence, m)
+	}
+}
+
+// removeRefused undoes addRefused. The message is still ready.
+func (q *queue) removeRefused(sequence uint64) {
+	if q.refused != nil {
+		q.refused = q.refused.without(q, sequence)
+	}
+}
+
+func (r *refusedLetters) with(sequence uint64, m *message) *refusedLetters {
+	if r == nil {
+		r = new(refusedLetters)
+	}
+	r.amount = amount{r.messages + 1, r.bytes + uint64(m.size)}
+	if m.death().Reason == api.DeathOverflow {
+		r.overflowed.Insert(sequence)
+	}
+	return r
+}
+
+func (r *refusedLetters) without(q *queue, sequence uint64) *refusedLetters {
+	if m, _ := q.returned.Get(sequence); m.isRefused() {
+		r.amount = amount{r.messages - 1, r.bytes - uint64(m.size)}
+		r.overflowed.Delete(sequence)
+	}
+	if r.messages == 0 {
+		return nil
+	}
+	return r
+}
+
+// countRefused derives q.refused.
+func (q *queue) countRefused() (r *refusedLetters) {
+	if q.source != 0 {
+		q.returned.Scan(func(sequence uint64, m message) bool {
+			if m.isRefused() {
+				r = r.with(sequence, &m)
+			}
+			return true
+		})
+	}
+	return r
+}
+
+func (q *queue) checkRefused() error {
+	has, want := q.refused, q.countRefused()
+	if (has == nil) != (want == nil) || has != nil && (has.amount != want.amount || !slices.Equal(has.overflowed.Keys(), want.overflowed.Keys())) {
+		return fmt.Errorf("its refused letters are counted as %v, want %v", has, want)
+	}
+	return nil
+}
+
+// declaration returns the label with which AMQP has declared a queue, or "".
+func (o *queueOptions) declaration() string {
+	for _, l := range o.get().Labels {
+		if l.Name == vhost.DeclarationLabel {
+			return l.Value
+		}
+	}
+	return ""
+}
+
+// atLeastOnce reports whether the letters of a queue wait for a route. The label is the only place in
+// which every release has kept this.
+func (o *queueOptions) atLeastOnce() bool {
+	return strings.Contains(o.declaration(), vhost.AtLeastOnce)
+}
+
+// limitsLetters reports whether a queue forwards its letters and has a limit of ready messages.
+func (o *queueOptions) limitsLetters() bool {
+	return o.forwards() && (o.Rules.MaxReady.Set || o.Rules.MaxReadyBytes.Set)
+}
+
+func (o *queueOptions) refusesForLetters() bool { return o.Rules.RefuseWhenFull || o.atLeastOnce() }
+
+// holdsLetters reports whether marks have an effect on a queue.
+func (s *View) holdsLetters(q *queue) bool {
+	return s.version.HoldsLetters() && q.options.limitsLetters() && (q.options.dropsRefused || q.options.refusesForLetters())
+}
+
+// refusedOf returns the letters that count against the limits of a queue, or nil.
+func (s *View) refusedOf(q *queue) *refusedLetters {
+	if !q.options.limitsLetters() || q.deadLetter == 0 { // the latter only in a damaged snapshot
+		return nil
+	}
+	letters, _ := s.queues.Get(q.deadLetter)
+	return letters.refused
+}
+
+// refusesArrival is like refusesReady, for new messages of which a is the last.
+func (s *View) refusesArrival(q *queue, a *arrival, more amount) api.Cause {
+	if r := s.refusedOf(q); r != nil && !a.forwarded && q.options.refusesForLetters() {
+		return q.readyCause(amount{more.messages + r.messages, more.bytes + r.bytes})
+	}
+	return q.refusesReady(more)
+}
+
+// holdLetter carries out a settle of api.ActionHold that checkForward has accepted.
+func (s *State) holdLetter(letters *queue, it *api.SettleItem) {
+	m, at := findLetter(letters, it)
+	x, d := *m.more, *m.more.death
+	x.death, d.refused = &d, true
+	m.more = &x
+	s.overwrite(letters, it.Place, m, at)
+	s.work.budget.arrived++ // so the entry may drop it
+}
+
+// hasRefusedToDrop reports whether overflowed letters are past the limits of a queue that drops them.
+func (s *View) hasRefusedToDrop(q *queue) bool {
+	r := s.refusedOf(q)
+	return r != nil && q.options.dropsRefused && r.overflowed.Len() > 0 && q.readyCause(r.amount) != api.CauseNone && !q.options.refusesForLetters()
+}
+
+// trimRefused drops such letters, with the work that trimReady has left.
+func (s *State) trimRefused(q *queue) {
+	if !s.hasRefusedToDrop(q) {
+		return
+	}
+	b, letters := &s.work.budget, s.queue(q.deadLetter)
+	for ; s.hasRefusedToDrop(q) && b.trimmed < s.bounds.Evictions+b.arrived; b.trimmed++ {
+		sequence, _ := letters.refused.overflowed.Min()
+		m, _ := s.takeReturned(letters, sequence)
+		s.dropMessage(letters, sequence, &m, drop{reason: api.DropOverflow, detail: "overflow: the queue and its dead-letter target are both full"})
+	}
+	s.deliverReady(letters) // the next letter may be small enough for a consumer
+}
+
+// Holds returns the settles that mark the next letters behind a place, for a queue whose target is full, and
+// the place at which to go on. Its work is bounded like that of Browse.
+func (s *View) Holds(queueID, after uint64) (settles []api.SettleItem, next uint64) {
+	router := s.LetterRouter(queueID)
+	if router == nil || !router.holds {
+		return nil, after
+	}
+	page := s.RoutedLetters(queueID, after, api.MaxItems)
+	for i := range page.Letters {
+		if letter := &page.Letters[i]; router.Holds(letter) {
+			settles = append(settles, page.Hold(letter))
+		}
+	}
+	return settles, page.Next
+}
