@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -95,10 +96,12 @@ func (a *agent) enlist(ctx context.Context, own controller.Enlistment) {
 	}
 }
 
-// recoverMain begins a generation of main on this node, as `ferry cluster recover` has
-// decided. It first takes the newest layout and users of all nodes that are not lost.
+// recoverMain begins a generation of main on the node with its newest copy, as `ferry cluster recover`
+// has decided. It first takes the newest layout and users of all nodes that are not lost.
 func (a *agent) recoverMain(ctx context.Context) error {
 	n, lost := a.node, a.node.id.get().LostNodes
+	n.replicas.keep(mainGroup) // it reads the source
+	finished := func(id *Identity) { id.RecoverMain, id.LostNodes = false, nil }
 	asked := n.catalog.Layout()
 	lead, led := n.catalog.Lead(mainGroup)
 	back := slices.DeleteFunc(slices.Clone(lost), func(node string) bool { return !n.catalog.Connected(asked.Node(node)) })
@@ -108,27 +111,32 @@ func (a *agent) recoverMain(ctx context.Context) error {
 		return nil
 	case led && asked.Shards[0].IsOpen() || len(back) > 0:
 		n.log.Error("the recovery of the cluster is cancelled: main has a leader, or a lost node runs with its data", "leader", lead.Node, "not_lost", back)
-		return n.id.update(func(id *Identity) { id.RecoverMain, id.LostNodes = false, nil })
-	case led:
-		return nil // another node may recover main
+		return n.id.update(finished)
+	case led && !slices.ContainsFunc(lost, asked.Shards[0].Lists):
+		return n.id.update(finished) // another node recovers main, and waits for this one to follow
 	}
 	silent := slices.DeleteFunc(controller.Survivors(asked, lost), func(node string) bool { return n.catalog.Compare(ctx, node) == nil })
 	if len(silent) > 0 {
 		a.warnings.warn("the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too", "nodes", silent)
 		return nil
 	}
+	best, known := n.controller.NewestMain(ctx, asked, lost)
 	newest := n.catalog.Current()
-	if newest.Layout != asked {
-		return nil // it may have further nodes
+	if !known || newest.Layout != asked { // a newer layout may have further nodes
+		return nil
+	}
+	if damage := n.replicas.holding(mainGroup).damage; best.Best.Index == 0 && damage != nil {
+		return fmt.Errorf("the shard main cannot be recovered, because no node has a copy that can be read: %w", damage)
 	}
 	own := n.enlistment()
-	next, err := controller.NewMain(newest, layout.Node{Name: n.opts.Name, Folder: own.Folder, Addr: own.Addr, Zone: own.Zone}, lost)
+	next, err := controller.NewMain(newest, layout.Node{Name: n.opts.Name, Folder: own.Folder, Addr: own.Addr, Zone: own.Zone}, best, lost)
 	if err != nil {
 		return err
 	}
-	n.log.Warn("a new generation of the shard main begins on this node", "generation", next.Layout.Revision, "lost", lost)
+	n.log.Warn("a new generation of the shard main begins on the node with its newest copy", "generation", next.Layout.Revision,
+		"founder", best.Node, "source_index", best.Best.Index, "lost", lost)
 	if err := n.catalog.Offer(next); err != nil {
 		return err
 	}
-	return n.id.update(func(id *Identity) { id.RecoverMain, id.LostNodes = false, nil })
+	return n.id.update(finished)
 }

@@ -300,7 +300,7 @@ func TestSingleNodeServesWhatIsIntact(t *testing.T) {
 		b.stop(h)
 
 		old := Stores{Log: h.log, Stable: h.log, Snapshots: h.snaps, Bodies: b.snaps(h)}
-		r, err := ReadReplica(t.Context(), 0, old, testLogger())
+		r, err := ReadReplica(t.Context(), 0, old, testLogger(), nil)
 		require.NoError(t, err)
 		require.EqualValues(t, b.sent, r.State.Bodies().Len())
 		lost := 0
@@ -310,7 +310,7 @@ func TestSingleNodeServesWhatIsIntact(t *testing.T) {
 		require.Contains(t, []int{0, 1, int(g.Len())}, lost)
 		fresh := emptyStores()
 		require.NoError(t, r.StartNewCluster(fresh, "a-1", "a-2"))
-		r, err = ReadReplica(t.Context(), 0, fresh, testLogger())
+		r, err = ReadReplica(t.Context(), 0, fresh, testLogger(), nil)
 		require.NoError(t, err)
 		require.Empty(t, r.Lost)
 		q, _ := r.State.Queue("q")

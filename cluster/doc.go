@@ -29,6 +29,7 @@
 //	unfit.go            why the cluster must not rely on a replica that runs
 //	copies.go           backups that clients read (backup.go) and restore (restore.go)
 //	recover.go          a new cluster from the data of one node
+//	borrow.go           the rule of all recoveries: damaged messages come from the other copies
 //
 // And about a node:
 //

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -16,15 +17,12 @@ const droppedNamed = 20
 
 // found starts a generation of the shard with this node as its only voter, from the source if
 // there is one. The identity first notes that, so a crash leaves an empty replica without a
-// leader, and the controller begins another generation.
+// leader, and another generation begins: by the controller, or for main by the agent.
 func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity) error {
 	n, s := k.node, now.Layout.Shard(k.group)
 	at := k.held.Load().source
 	hasSource := at.Index > 0 && at.Generation >= s.Created
-	if err := k.checkMain(); err != nil {
-		return err
-	}
-	if s.NeedsSource && !hasSource {
+	if s.NeedsSource && !hasSource && k.group != mainGroup {
 		return nil // the controller looks for a node that has one
 	}
 	if err := n.id.addReplica(k.group, own, true); err != nil {
@@ -33,24 +31,16 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 	if err := n.id.wipeReplica(k.group, n.opts.WipeStores); err != nil {
 		return err
 	}
-	var written error
-	write := func(source *StoppedReplica) error {
-		dropped, err := fsm.StartGeneration(source.State, now, source.LastIndex, time.Now().UnixMilli())
-		if err == nil {
-			written = k.writeGeneration(source, dropped)
+	var err error
+	if hasSource {
+		err = k.foundFromSource(ctx, now)
+	} else if damagedMain := k.group == mainGroup && k.held.Load().damage != nil; !s.NeedsSource && !damagedMain {
+		empty := &StoppedReplica{State: fsm.New(k.group)}
+		if _, err = fsm.StartGeneration(empty.State, now, 0, time.Now().UnixMilli()); err == nil {
+			err = k.writeGeneration(empty, nil)
 		}
-		return err
 	}
-	if !hasSource {
-		if err := write(&StoppedReplica{State: fsm.New(k.group)}); err != nil {
-			return err
-		}
-	} else if err := k.readAll(ctx, write); isTemporary(err) {
-		return err
-	} else if err != nil && ctx.Err() == nil {
-		k.giveUpSource(err)
-	}
-	if err := errors.Join(written, k.checkMain(), ctx.Err()); err != nil {
+	if err := errors.Join(err, ctx.Err()); err != nil {
 		return fmt.Errorf("found generation %d of shard %s: %w", s.Generation, s.Name, err)
 	}
 	if err := k.open(); err != nil {
@@ -65,24 +55,31 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 	return nil
 }
 
-// checkMain returns an error if main would have to be founded without its damaged source. Unlike
-// for other shards, no controller could choose another founder.
-func (k *keeper) checkMain() error {
-	if k.group != mainGroup || k.damage == nil {
-		return nil
-	}
-	return fmt.Errorf("the shard main cannot be recovered from the data of this node, so try another one: %w", k.damage)
-}
-
-// readAll calls f with the whole state of the source, whose bodies can be read during the call.
-func (k *keeper) readAll(ctx context.Context, f func(*StoppedReplica) error) error {
-	return k.withSource(func(stores Stores) error {
-		source, err := ReadReplica(ctx, k.group, stores, k.node.log)
+// foundFromSource writes the first snapshot of a generation from the source and the other copies. If
+// they cannot be used, it leaves the replica empty.
+func (k *keeper) foundFromSource(ctx context.Context, now fsm.Catalog) error {
+	var written error
+	err := k.withSource(func(stores Stores) error {
+		source, err := ReadReplica(ctx, k.group, stores, k.node.log, k.otherNodes(ctx, now.Layout.Shard(k.group).Generation))
 		if err != nil {
 			return err
 		}
-		return f(source)
+		dropped, err := fsm.StartGeneration(source.State, now, source.LastIndex, time.Now().UnixMilli())
+		if err == nil {
+			written = k.writeGeneration(source, dropped)
+		}
+		return err
 	})
+	switch {
+	case errors.Is(err, errBorrow), errors.Is(written, body.ErrSegment):
+		k.node.log.Warn("the recovery of a shard was interrupted, and begins again", "group", k.group, "error", errors.Join(err, written))
+		return nil
+	case isTemporary(err):
+		return err
+	case err != nil && ctx.Err() == nil:
+		k.giveUpSource(err)
+	}
+	return written
 }
 
 // writeGeneration writes the first snapshot of a generation to the empty stores of the replica.
@@ -100,6 +97,9 @@ func (k *keeper) writeGeneration(source *StoppedReplica, dropped []string) error
 	if err := errors.Join(err, stores.close()); err != nil {
 		return err
 	}
+	if source.Borrowed > 0 {
+		n.log.Warn("the recovery of a shard has replaced damaged messages with the copies of other nodes", "group", k.group, "messages", source.Borrowed)
+	}
 	notes := describeLosses(source.Lost, dropped)
 	for _, note := range notes {
 		n.log.Warn("the recovery of a shard has dropped data", "group", k.group, "note", note)
@@ -114,7 +114,7 @@ func describeLosses(lost []fsm.LostMessages, dropped []string) (notes []string) 
 			n, strings.Join(dropped[:min(n, droppedNamed)], ", ")))
 	}
 	for _, q := range lost[:min(len(lost), droppedNamed)] {
-		notes = append(notes, fmt.Sprintf("%s of queue %s had damaged bodies, and are lost", api.Count(len(q.IDs), "message"), q.Queue))
+		notes = append(notes, fmt.Sprintf("%s of queue %s had no intact body in any copy, and are lost", api.Count(len(q.IDs), "message"), q.Queue))
 	}
 	return notes
 }

@@ -349,7 +349,7 @@ func TestMainIsRecoveredBesideItsShards(t *testing.T) {
 				require.Len(t, s.layout().Nodes, 4)
 				require.Equal(t, shard, s.generation(1))
 				require.True(t, s.hasQueue("billing.jobs"))
-				require.Equal(t, on == "a", s.hasQueue("jobs"))
+				require.True(t, s.hasQueue("jobs"))
 				require.NotNil(t, s.leaderOf(1).Group(1).fsm.currentCatalog().Access.Rules.User("worker"))
 				s.leader().Group(mainGroup).View(func(v *fsm.View) { require.Greater(t, v.Index(), index+1<<30) })
 

@@ -22,7 +22,7 @@ import (
 //   - A planned node adds an empty replica, which joins. The founder of a generation starts
 //     it instead (found.go).
 //   - A replica retires when its generation is given up, or its log in memory is lost. It never
-//     runs again, and its stores become the source (source.go).
+//     runs again, and its stores become the source (source.go). A founder may borrow from it (borrow.go).
 //   - A replica is deleted when the layout no longer lists its node, which it does until the
 //     removal is committed.
 //   - The source is dropped when this node votes in an open generation, or is not listed in it.
@@ -32,22 +32,23 @@ type keeper struct {
 	group    uint32
 	rebuilds int
 	held     atomic.Pointer[holding]
+	loans    chan *loanCall
 
 	warnings rareWarnings
 	unread   bool                // the source could not be read for a temporary reason
-	damage   error               // why the source cannot be used, or nil
-	damaged  controller.Position // of that source
+	damaged  controller.Position // of the source that has holding.damage
 }
 
 // holding is what a keeper has beside its replica.
 type holding struct {
 	busy   bool // it changes the replica or the source
 	source controller.Position
+	damage error    // why the source cannot be used, or nil
 	notes  []string // of the last founding
 }
 
 func newKeeper(s *replicaSet, group uint32) *keeper {
-	k := &keeper{set: s, node: s.node, group: group, warnings: rareWarnings{log: s.node.log}}
+	k := &keeper{set: s, node: s.node, group: group, loans: make(chan *loanCall), warnings: rareWarnings{log: s.node.log}}
 	k.held.Store(&holding{busy: true})
 	return k
 }
@@ -86,6 +87,8 @@ func (k *keeper) run(ctx context.Context) {
 			again = time.After(n.opts.MembershipEvery)
 		}
 		select {
+		case call := <-k.loans:
+			k.lend(ctx, now.Layout.Shard(k.group), call)
 		case <-ended:
 		case <-changed:
 		case <-again:

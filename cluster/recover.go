@@ -25,7 +25,9 @@ type StoppedReplica struct {
 	LastIndex uint64     // of the log
 	LastTerm  uint64     // of the entry at LastIndex
 
-	// Lost are the messages whose bodies are damaged. The new cluster does not have them.
+	// Borrowed is the number of damaged bodies that come from other copies.
+	Borrowed int
+	// Lost are the messages whose bodies are damaged in every copy. The new cluster does not have them.
 	Lost []fsm.LostMessages
 	// Guessed is true if the log changes lost messages. Their attributes are not known, so entries
 	// from there on may have other results than they had in the old cluster.
@@ -35,39 +37,76 @@ type StoppedReplica struct {
 	term    uint64 // in which the replica has voted, or 0
 	servers raft.Configuration
 	steady  clock.Saved
+
+	// For borrow.go:
+	lenders    Lenders // nil: there is no other copy
+	files      *body.Finder
+	generation uint64
+	committed  uint64 // index of the snapshot
+	terms      []TermEnd
 }
 
 // ReadReplica reads the newest snapshot of a group, applies the log after it, and verifies all bodies.
-func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) (*StoppedReplica, error) {
-	r, err := readReplica(ctx, group, s, log)
+// Damaged ones come from lenders, which may be nil, and must answer until the new stores are written.
+func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger, lenders Lenders) (*StoppedReplica, error) {
+	r, err := readState(ctx, group, s, log, lenders)
+	if err == nil {
+		err = r.verify(ctx)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("read group %d: %w", group, err)
 	}
 	return r, nil
 }
 
-func readReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger) (*StoppedReplica, error) {
-	r := &StoppedReplica{State: fsm.New(group)}
+func readState(ctx context.Context, group uint32, s Stores, log *slog.Logger, lenders Lenders) (*StoppedReplica, error) {
+	r := &StoppedReplica{State: fsm.New(group), lenders: lenders, files: body.NewFinder(s.Bodies)}
 	var err error
+	if r.generation, err = getNumber(s.Stable, generationKey); err != nil {
+		return nil, err
+	}
 	if r.term, err = getNumber(s.Stable, currentTerm); err != nil {
 		return nil, err
 	}
 	if r.steady, err = clock.Load(s.Stable); err != nil {
 		return nil, err
 	}
-	m, state, err := snapshot.ReadNewest(ctx, snapshot.Options{Group: group, Snapshots: s.Snapshots, Bodies: s.Bodies, Logger: log}, s.Log)
+	m, state, err := snapshot.ReadNewest(ctx, snapshot.Options{Group: group, Snapshots: s.Snapshots, Bodies: s.Bodies, Fetch: r.fetch, Logger: log}, s.Log)
 	if err != nil {
 		return nil, err
 	}
 	if m != nil {
-		r.State, r.LastIndex, r.LastTerm, r.servers = state, m.Index, m.Term, m.Configuration
+		r.State, r.committed, r.servers = state, m.Index, m.Configuration
+		r.reach(m.Term, m.Index)
 	}
-	if err := r.applyLog(ctx, s.Log); err != nil {
-		return nil, err
+	return r, r.applyLog(ctx, s.Log)
+}
+
+// verify reads all bodies, and finds the lost messages.
+func (r *StoppedReplica) verify(ctx context.Context) error {
+	damaged, err := r.State.Bodies().View().Unreadable(func(int) error { return ctx.Err() })
+	if err == nil {
+		r.lost, err = r.findLost(damaged)
 	}
-	r.lost, err = r.State.Bodies().View().Unreadable(func(int) error { return ctx.Err() })
 	r.Lost = r.State.MessagesOf(r.lost)
-	return r, err
+	return err
+}
+
+// reach notes the last entry that the state includes.
+func (r *StoppedReplica) reach(term, index uint64) {
+	if len(r.terms) == 0 || term != r.LastTerm {
+		r.terms = append(r.terms, TermEnd{Term: term})
+	}
+	r.LastTerm, r.LastIndex, r.terms[len(r.terms)-1].Index = term, index, index
+}
+
+// Addresses returns the addresses of the replica's last members, by node.
+func (r *StoppedReplica) Addresses() map[string]string {
+	all := make(map[string]string)
+	for _, s := range r.servers.Servers {
+		all[nodeOf(s.ID)] = hostPort(s)
+	}
+	return all
 }
 
 // currentTerm is raft's key of the term in the stable store.
@@ -91,14 +130,20 @@ func (r *StoppedReplica) applyLog(ctx context.Context, log raft.LogStore) error 
 			r.servers = raft.DecodeConfiguration(l.Data)
 		case l.Type == raft.LogCommand && !raftio.Skipped(l):
 			for _, id := range r.State.LackedBy(l.Data) {
-				r.Guessed = true
-				_ = r.State.Bodies().Learn(id, nil) // fails only for a record
+				records, err := r.borrow([]body.ID{id})
+				if err == nil {
+					r.Guessed = r.Guessed || records[0] == nil
+					err = r.State.Bodies().Learn(id, records[0])
+				}
+				if err != nil {
+					return err
+				}
 			}
 			if _, err := r.State.Apply(l.Index, l.Data); err != nil {
 				return fmt.Errorf("%w: %w", ErrCorruptState, err)
 			}
 		}
-		r.LastIndex, r.LastTerm = l.Index, l.Term
+		r.reach(l.Term, l.Index)
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func TestNewClusterFromStoppedReplica(t *testing.T) {
 	// The second new cluster needs a file with message bodies of the first one.
 	from, last, term := old, uint64(5), uint64(3)
 	for _, server := range []string{"a-2", "a-3"} {
-		r, err := ReadReplica(t.Context(), 0, from, slog.New(slog.DiscardHandler))
+		r, err := ReadReplica(t.Context(), 0, from, slog.New(slog.DiscardHandler), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -83,7 +83,7 @@ func TestNewClusterFromStoppedReplica(t *testing.T) {
 			t.Errorf("%+v", metas[0])
 		}
 	}
-	r, err := ReadReplica(t.Context(), 0, from, slog.New(slog.DiscardHandler))
+	r, err := ReadReplica(t.Context(), 0, from, slog.New(slog.DiscardHandler), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

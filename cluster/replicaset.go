@@ -173,14 +173,19 @@ func (s *replicaSet) keep(group uint32) {
 	})
 }
 
+// keeper returns the keeper of a group, or nil.
+func (s *replicaSet) keeper(group uint32) *keeper {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.keepers[group]
+}
+
 // holding returns what the keeper of a group has. A source that no keeper has read counts as busy, and
 // so does the pending section of a restore.
 func (s *replicaSet) holding(group uint32) holding {
 	id := s.node.id.get()
 	_, pending := id.Sections[group]
-	s.mu.Lock()
-	k := s.keepers[group]
-	s.mu.Unlock()
+	k := s.keeper(group)
 	if k == nil || pending {
 		return holding{busy: pending || id.hasSource(group)}
 	}

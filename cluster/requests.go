@@ -19,6 +19,7 @@ const (
 	RequestRoom      = "room"      // roomRequest or empty -> RoomReply
 	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
+	RequestLoan      = "loan"      // LoanRequest -> LoanReply
 
 	RequestSection         = "section"          // SectionRequest -> SectionReply or transport.BackupPiece, by the leader
 	RequestSectionWrite    = "section-write"    // SectionWrite -> transport.RestoreReply
@@ -40,6 +41,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group))
 	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
+	n.peers.Handle(RequestLoan, link.Answer(n.onLoan))
 }
 
 // emptyReply is the reply of a request that returns no data.

@@ -175,6 +175,8 @@ func (p shardParts) onReport(_ context.Context, _ string, q controller.ShardRequ
 		if _, self := r.Leader(); self {
 			r.View(func(v *fsm.View) { report.Numbers = v.Numbers() })
 		}
+	} else if report.HasReplica {
+		report.Busy = true // the replica opens or closes, so Best lacks its position
 	}
 	return report, nil
 }

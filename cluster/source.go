@@ -15,14 +15,18 @@ import (
 )
 
 // A source is the stores of a replica that has retired or crashed. A node keeps one for each
-// group until it has the data again, because a recovery begins with the newest one.
+// group until it has the data again, because a recovery uses all of them (borrow.go).
 
 // generationKey is the key of the generation in the stable store of a replica.
 var generationKey = []byte("FerryGeneration")
 
+func (k *keeper) openSource() (GroupStores, error) {
+	return k.node.opts.OpenStores(StoreRequest{Group: k.group, Existing: true, Source: true}, func(error) {})
+}
+
 // withSource calls f with the stores of the source.
 func (k *keeper) withSource(f func(Stores) error) error {
-	stores, err := k.node.opts.OpenStores(StoreRequest{Group: k.group, Existing: true, Source: true}, func(error) {})
+	stores, err := k.openSource()
 	if err != nil {
 		return err
 	}
@@ -50,11 +54,10 @@ func (k *keeper) readSource() error {
 			return nil
 		}
 	}
-	if k.damage != nil && at.Compare(k.damaged) == 0 {
+	if k.held.Load().damage != nil && at.Compare(k.damaged) == 0 {
 		return nil // only its end can be read
 	}
-	k.damage = nil
-	k.change(func(h *holding) { h.source = at })
+	k.change(func(h *holding) { h.source, h.damage = at, nil })
 	return nil
 }
 
@@ -66,10 +69,10 @@ func isTemporary(err error) bool {
 
 // giveUpSource reports that the source is damaged. A recovery then uses that of another node.
 func (k *keeper) giveUpSource(reason error) {
-	k.node.log.Error("the data of a retired replica cannot be read, so a recovery does not use it", "group", k.group, "error", reason)
-	k.damage, k.damaged = reason, k.held.Load().source
+	k.node.log.Error("the data of a retired replica cannot be read, so a recovery does not begin with it", "group", k.group, "error", reason)
+	k.damaged = k.held.Load().source
 	k.change(func(h *holding) {
-		h.source = controller.Position{}
+		h.source, h.damage = controller.Position{}, reason
 		h.notes = []string{fmt.Sprintf("the data on node %s could not be used: %v", k.node.opts.Name, reason)}
 	})
 }
@@ -138,7 +141,7 @@ func (k *keeper) dropSource(l *layout.Layout) error {
 	case s.Lists(n.opts.Name) && (r == nil || r.generation != s.Generation || r.roleOf(r.ServerID()) != voter):
 		return nil
 	}
-	aside := s != nil && (s.Durability == api.DurabilityDisk || k.damage != nil) && s.Generation > s.Created
+	aside := s != nil && (s.Durability == api.DurabilityDisk || k.held.Load().damage != nil) && s.Generation > s.Created
 	if err := n.opts.DropSource(k.group, aside); err != nil {
 		return fmt.Errorf("drop the retired data of group %d: %w", k.group, err)
 	}

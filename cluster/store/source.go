@@ -38,7 +38,7 @@ const (
 func SourceDir(dir string) string { return filepath.Clean(dir) + sourceSuffix }
 
 // KeepAsSource makes the folder of a group its source, in place of an older one. A folder without a
-// state is deleted instead.
+// state is deleted instead, unless it has message bodies and there is no source.
 func KeepAsSource(dir string) error {
 	dir = filepath.Clean(dir)
 	switch found, err := exists(dir); {
@@ -48,6 +48,9 @@ func KeepAsSource(dir string) error {
 		return syncDir(filepath.Dir(dir)) // an earlier call may have ended before this
 	}
 	useful, err := hasState(dir)
+	if err == nil && !useful {
+		useful, err = hasLastBodies(dir)
+	}
 	if err != nil {
 		return err
 	}
@@ -61,6 +64,19 @@ func KeepAsSource(dir string) error {
 		return err
 	}
 	return syncDir(filepath.Dir(dir))
+}
+
+// hasLastBodies reports whether a folder has files with bodies, and there is no source. A recovery may
+// need their records.
+func hasLastBodies(dir string) (bool, error) {
+	if found, err := exists(SourceDir(dir)); found || err != nil {
+		return false, err
+	}
+	names, err := (&folderBodies{dir: filepath.Join(dir, bodiesFolder)}).Names()
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return len(names) > 0, err
 }
 
 // hasState reports whether a folder has an intact snapshot, or a log that needs none. Only the log of

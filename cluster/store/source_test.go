@@ -161,3 +161,14 @@ func TestDropSourceKeepsFewFolders(t *testing.T) {
 	require.NoError(t, DropSource(dir, false))
 	require.Equal(t, []string{"group-1.source.old-10", "group-1.source.old-11"}, foldersBeside(t, dir))
 }
+
+func TestBodiesOutliveTheirSnapshots(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "group-1")
+	s := open(t, inMemory(dir, false))
+	putBody(t, s, "1-2-ab", "records")
+	snapshot(t, s, 10, 4)
+	require.NoError(t, s.Close())
+	require.NoError(t, os.RemoveAll(filepath.Join(dir, snapshotsFolder)))
+	require.NoError(t, KeepAsSource(dir))
+	requireBody(t, open(t, asSource(dir)), "1-2-ab", "records")
+}

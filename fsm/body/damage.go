@@ -158,3 +158,65 @@ func (s *Store) Copy(id ID) (Ref, error) {
 	}
 	return s.Get(id.Index, id.Position)
 }
+
+// Fits reports whether a record from another node can be this one, which is in a file.
+func (r Ref) Fits(data []byte) bool {
+	return r.segment != nil && r.segment.fits(&entry{length: r.length}, data)
+}
+
+// Finder finds records in files that do not change, without a state that names the files.
+type Finder struct {
+	files Files
+	names []foundFile // nil until they are read
+	ahead readAhead
+}
+
+type foundFile struct {
+	fileName
+	name    string
+	segment *Segment // nil until it is needed
+}
+
+// NewFinder returns a Finder for files, which may be nil.
+func NewFinder(files Files) *Finder { return &Finder{files: files} }
+
+// Find returns the verified record of an ID, or nil if no file has it intact.
+func (f *Finder) Find(id ID) ([]byte, error) {
+	if f.names == nil && f.files != nil {
+		names, err := f.files.Names()
+		if err != nil {
+			return nil, err
+		}
+		f.names, f.ahead = make([]foundFile, len(names)), newReadAhead()
+		for i, name := range names {
+			if n, valid := parseName(name); valid {
+				f.names[i] = foundFile{fileName: n, name: name}
+			}
+		}
+	}
+	for i := range f.names {
+		if data, err := f.findIn(&f.names[i], id); data != nil || err != nil && !errors.Is(err, ErrSegment) {
+			return data, err
+		}
+	}
+	return nil, nil
+}
+
+func (f *Finder) findIn(x *foundFile, id ID) (_ []byte, err error) {
+	if x.first == 0 || id.Index < x.first || id.Index > x.last {
+		return nil, nil
+	}
+	if x.segment == nil {
+		if x.segment, err = OpenDamaged(f.files, x.name); err != nil {
+			return nil, err
+		}
+	}
+	if x.segment.standIn != nil {
+		return nil, nil
+	}
+	e, _, ok := x.segment.find(id.Index, id.Position)
+	if !ok {
+		return nil, nil
+	}
+	return x.segment.loadOwn(f.ahead, e.offset, e.length)
+}

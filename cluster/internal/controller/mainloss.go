@@ -1,10 +1,12 @@
 package controller
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -28,16 +30,37 @@ func Survivors(l *layout.Layout, lost []string) (nodes []string) {
 	return nodes
 }
 
-// NewMain returns the catalog with which a node founds the next generation of main, after its
+// NewestMain returns the report of the survivor with the newest copy of main, or that of this node if
+// none has a newer one. It is false while a survivor is silent, or has not read its copy.
+func (c *Controller) NewestMain(ctx context.Context, l *layout.Layout, lost []string) (best Report, known bool) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	main, nodes := &l.Shards[0], append(Survivors(l, append([]string{c.o.Node}, lost...)), c.o.Node)
+	v := survey{reports: link.AskAll[ShardRequest, Report](ctx, c.o.Peers, nodes, RequestReport, ShardRequest{Group: main.Group})}
+	// An earlier founder is busy for as long as it waits for a node, which may be lost now.
+	unread := func(r Report) bool { return r.Busy && (r.Folder != main.Founder || r.Best.Index == 0) }
+	if len(v.reports) < len(nodes) || slices.ContainsFunc(v.reports, unread) {
+		return best, false
+	}
+	best = *v.of(c.o.Node)
+	for _, node := range nodes {
+		if r := v.of(node); r.Best.Compare(best.Best) > 0 && r.Folder == l.Node(node).Folder {
+			best = *r
+		}
+	}
+	return best, true
+}
+
+// NewMain returns the catalog with which the founder begins the next generation of main, after its
 // majority was lost. newest has the newest layout and users of all survivors. No entry commits
 // the result: it wins because its revisions are far above all others.
-func NewMain(newest fsm.Catalog, founder layout.Node, lost []string) (c fsm.Catalog, err error) {
+func NewMain(newest fsm.Catalog, self layout.Node, founder Report, lost []string) (c fsm.Catalog, err error) {
 	edit := newest.Layout.Edit()
 	gap := revisionGap + uint64(max(0, time.Now().Unix())) // of two recoveries from one layout, the later one wins
 	edit.Revision += gap
 	edit.NextGroup += groupGap
 	edit.Handover = nil
-	edit.SetNode(founder)
+	edit.SetNode(self)
 	main := &edit.Shards[0]
 	for i := range edit.Nodes {
 		if n := &edit.Nodes[i]; slices.Contains(lost, n.Name) {
@@ -46,9 +69,10 @@ func NewMain(newest fsm.Catalog, founder layout.Node, lost []string) (c fsm.Cata
 			main.Release(n.Name)
 		}
 	}
-	main.Release(founder.Name)
-	main.Nodes, main.Planned, main.Recovery = slices.Sorted(slices.Values(append(main.Nodes, founder.Name))), edit.Revision, edit.Revision
-	begin(edit, main, founder.Name, 0)
+	main.Release(founder.Node)
+	main.Nodes, main.Planned, main.Recovery = slices.Sorted(slices.Values(append(main.Nodes, founder.Node))), edit.Revision, edit.Revision
+	main.NeedsSource = founder.Best.Index > 0
+	begin(edit, main, founder.Node, 0)
 	edit.Fill(func(string) bool { return true })
 	if c.Layout, err = edit.Seal(); err != nil {
 		return c, fmt.Errorf("the layout of the recovered cluster: %w", err)

@@ -23,7 +23,8 @@ type bodyMender struct {
 	peers *link.Peers     // nil: there is no other node
 	group uint32
 	state State
-	wake  func() // wakes the bodyKeeper
+	wake  func()                            // wakes the bodyKeeper
+	fetch func([]body.ID) ([][]byte, error) // Options.Fetch
 
 	damaged atomic.Pointer[error]  // why the replica is unfit, or nil
 	helped  atomic.Pointer[string] // the node that answered last
@@ -54,6 +55,9 @@ func (m *bodyMender) setDamage(damaged []*body.Segment) {
 
 // Fetch implements body.Mender.
 func (m *bodyMender) Fetch(ids []body.ID) (records [][]byte, err error) {
+	if m.fetch != nil {
+		return m.fetch(ids)
+	}
 	err = errNoOtherNode
 	for _, node := range m.others() {
 		if records, err = m.fetchFrom(node, ids); err == nil {
@@ -130,13 +134,16 @@ const (
 	restoreApart = 1 << 31
 )
 
+// RestoreBetween reports whether a backup was restored between two indexes of one generation.
+func RestoreBetween(a, b uint64) bool { return max(a, b)-min(a, b) >= restoreApart }
+
 // onBodies handles a bodiesRequest. It returns an error if it does not have the first record.
 func (v server) onBodies(_ context.Context, _ string, q bodiesRequest) (bodiesReply, error) {
 	s, _, err := v.find(q.Group)
 	if err != nil {
 		return bodiesReply{}, err
 	}
-	if own := s.opts.State.Applied(); max(own, q.Applied)-min(own, q.Applied) >= restoreApart {
+	if RestoreBetween(s.opts.State.Applied(), q.Applied) {
 		return bodiesReply{}, transport.Errorf(api.CodeConflict, "only one of the two nodes has the restored backup")
 	}
 	records, err := ownRecords(s.opts.State, q.IDs[:min(len(q.IDs), bodiesIDsMax)])

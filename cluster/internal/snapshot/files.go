@@ -74,7 +74,7 @@ func (f filesOf) size() (bytes int64) {
 func newFiles(ctx context.Context, o Options, wake func()) *Files {
 	return &Files{
 		Files: o.Bodies, room: o.Room, ofSnapshots: make(map[string]neededFiles),
-		bodyMender: &bodyMender{ctx: ctx, peers: o.Peers, group: o.Group, state: o.State, wake: wake},
+		bodyMender: &bodyMender{ctx: ctx, peers: o.Peers, group: o.Group, state: o.State, wake: wake, fetch: o.Fetch},
 	}
 }
 

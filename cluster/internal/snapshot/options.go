@@ -53,6 +53,9 @@ type Options struct {
 	Bodies    body.Files  // nil: the snapshots have all message bodies
 	Peers     *link.Peers // nil: no record comes from another node, and followers get whole files
 
+	// Fetch is body.Mender.Fetch for a replica that does not run. Default: it asks the replicas on Peers.
+	Fetch func(ids []body.ID) ([][]byte, error)
+
 	Share *budget.Share // has the sizes of the log and of the bodies in memory; default: all are 0
 
 	// The next two are for a memory shard, as Share says.

@@ -6,7 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -26,25 +29,29 @@ func (a *app) clusterRecover() *cobra.Command {
 		Long: "Make a new cluster of one node from the data folder of a stopped node. Use it only if\n" +
 			"the majority of the nodes has lost its data, because confirmed messages that this node\n" +
 			"does not have are then lost. Otherwise start the other nodes again.\n\n" +
+			"If further nodes are left, stop them, and name their folders, or copies, with --also. Damaged\n" +
+			"messages then come from there. The command refuses if one of these folders is newer, or if a\n" +
+			"running node may have more. It asks those with the credentials of FERRY_CREDENTIALS.\n\n" +
 			"It is also the way to give up messages whose bodies are damaged on every node, or on the\n" +
 			"only one. It lists them first.\n\n" +
 			"The command shows what the node has, and asks before it changes anything. If it is\n" +
 			"interrupted, run it again, or start the node. The old data is kept in group-0.old-N.\n" +
 			"Other nodes join the new cluster with empty data folders.\n\n" +
 			"A cluster with shards or memory queues stays the same cluster. Name its lost nodes with\n" +
-			"--lost. Only the shard main starts again from this node's data, at its next start and when\n" +
-			"all other nodes run. For the other shards, see ferry shard recover.\n\n" +
+			"--lost. Only the shard main starts again from all its copies, when this node and all\n" +
+			"others run. For the other shards, see ferry shard recover.\n\n" +
 			"Exit codes: 3 no data, 10 a running node uses the folder, 11 the data is damaged.",
 	}
 	f := c.Flags()
 	data := f.String("data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
 	lost := f.StringSlice("lost", nil, "in a cluster with shards: the nodes that are lost, such as n2,n3")
+	also := f.StringArray("also", nil, "without shards: the data `folder` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {
 			return usagef("--data is empty")
 		}
-		s, err := serve.OpenSurvivor(cmd.Context(), *data)
+		s, err := serve.OpenSurvivor(cmd.Context(), *data, *also...)
 		if err != nil {
 			return fmt.Errorf("recover: %w", err)
 		}
@@ -65,6 +72,9 @@ func (a *app) clusterRecover() *cobra.Command {
 			return usagef("--lost is for a cluster with shards: without them, all other nodes are given up")
 		}
 		a.describeSurvivor(s)
+		if err := a.compareWithRunning(cmd.Context(), s); err != nil {
+			return fmt.Errorf("recover: nothing was changed: %w", err)
+		}
 		fmt.Fprint(a.Err, "This makes a new cluster. Nodes of the old one cannot join it with their data, and must\n"+
 			"not run any more.\n\n")
 		if err := confirm(); err != nil {
@@ -80,17 +90,73 @@ func (a *app) clusterRecover() *cobra.Command {
 	return c
 }
 
+// survivorTimeout limits the question to another node, which is usually down.
+const survivorTimeout = 2 * time.Second
+
+// compareWithRunning returns an error if another node runs, and may have messages that the new cluster
+// would lack. It names the nodes that it could not ask.
+func (a *app) compareWithRunning(ctx context.Context, s *serve.Survivor) error {
+	ctx, cancel := context.WithTimeout(ctx, survivorTimeout)
+	defer cancel()
+	nodes := slices.Sorted(maps.Keys(s.Others))
+	more, errs := make([]bool, len(nodes)), make([]error, len(nodes))
+	var asked sync.WaitGroup
+	for i, node := range nodes {
+		asked.Go(func() { more[i], errs[i] = a.mayHaveMore(ctx, s, node) })
+	}
+	asked.Wait()
+	for i, node := range nodes {
+		switch {
+		case more[i]:
+			return fmt.Errorf("node %s runs, and may have messages that are missing or damaged here: "+
+				"run this command there, or stop that node and name its folder with --also", node)
+		case errs[i] != nil:
+			fmt.Fprintf(a.Err, "Node %s could not be asked (%s).\nIf its data is left, name its folder with --also.\n\n", node, plainText(oneLine(errs[i])))
+		}
+	}
+	return nil
+}
+
+func (a *app) mayHaveMore(ctx context.Context, s *serve.Survivor, node string) (bool, error) {
+	scheme, credentials := "ferry://", a.env(credentialsVariable, "")
+	file, _ := client.ReadCredentials(credentials) // Dial returns the error
+	if strings.HasPrefix(a.env(urlVariable, file.URL), "ferrys://") {
+		scheme = "ferrys://"
+	}
+	conn, err := client.Dial(ctx, scheme+s.Others[node], client.WithCredentials(credentials),
+		client.WithFollowLeader(false), client.WithRequestTimeout(survivorTimeout))
+	if err != nil {
+		return false, err
+	}
+	defer conn.Close() // it has only read
+	info, err := conn.Cluster(ctx, client.Stale())
+	if err != nil || info.ClusterID != s.Cluster || len(info.Groups) == 0 {
+		return false, err
+	}
+	g := info.Groups[0]
+	var last uint64
+	for _, m := range g.Members {
+		if m.Node == info.Node {
+			last = max(last, m.LastIndex)
+		}
+	}
+	return last > 0 && (len(s.Lost) > 0 || g.Term > s.LastTerm || g.Term == s.LastTerm && last > s.LastIndex), nil
+}
+
 func (a *app) describeSurvivor(s *serve.Survivor) {
 	fmt.Fprintf(a.Err, "Node %s of cluster %s has %s in %s. Its log ends with entry %d\n"+
 		"in term %d, from %s.\n\n",
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
 		s.LastTime.UTC().Format(time.RFC3339))
 	fmt.Fprint(a.Err, describeUsers(s.Rules))
+	if s.Borrowed > 0 {
+		fmt.Fprintf(a.Err, "The other folders replace %s.\n\n", api.Count(s.Borrowed, "damaged message"))
+	}
 	describeLost(a.Err, s)
 	if s.Rebuild != "" {
 		fmt.Fprintf(a.Err, "This data may be wrong. The next start would have replaced it: %s\n\n", plainText(s.Rebuild))
 	}
-	fmt.Fprint(a.Err, "Other nodes may have confirmed later entries. Messages that were published in them are\n"+
+	fmt.Fprint(a.Err, "Lost nodes may have confirmed later entries. Messages that were published in them are\n"+
 		"lost, and messages that were acked in them are delivered again. It is not known how many,\n"+
 		"because this node does not have these entries. The last entries of its own log may never\n"+
 		"have been confirmed, but are used as well.\n\n")
@@ -106,7 +172,8 @@ func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm 
 		return usagef("this cluster has shards or memory queues, so name the lost nodes with --lost, or none with --lost=. Its other nodes are %s",
 			strings.Join(plan.Waits, ","))
 	}
-	fmt.Fprint(a.Err, "This recovers the shard main. The other shards keep their data.\n\n")
+	fmt.Fprint(a.Err, "This recovers the shard main. The other shards keep their data. If a node that is not lost\n"+
+		"has a newer copy of main, that one is used. Damaged messages come from the other copies.\n\n")
 	if s.LastIndex > 0 {
 		a.describeSurvivor(s)
 	} else {
@@ -140,8 +207,8 @@ func describeLost(w io.Writer, s *serve.Survivor) {
 	if len(s.Lost) == 0 && !s.Guessed {
 		return
 	}
-	fmt.Fprint(w, "The bodies of these messages are damaged or missing. They are given up, so try the folder of\n"+
-		"another node first, if there is one:\n")
+	fmt.Fprint(w, "The bodies of these messages are damaged or missing. They are given up, unless the recovery\n"+
+		"can use an intact copy of another node:\n")
 	for _, q := range s.Lost {
 		fmt.Fprintf(w, "  %s in %s:\n", api.Count(len(q.IDs), "message"), plainText(q.Queue))
 		for ids := q.IDs; len(ids) > 0; {

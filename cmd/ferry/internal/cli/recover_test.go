@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -25,6 +26,7 @@ import (
 type member struct {
 	nodes.Addresses
 	name, data string
+	more       []string // arguments
 	*program
 }
 
@@ -45,7 +47,7 @@ func (m *member) start(t *testing.T, expect string, join ...*member) {
 	for _, other := range join {
 		args = append(args, "--join", other.Gossip)
 	}
-	m.program = startProgram(t, args...)
+	m.program = startProgram(t, append(args, m.more...)...)
 }
 
 func (m *member) kill(t *testing.T) {
@@ -178,6 +180,47 @@ func TestRecoverLostMajority(t *testing.T) {
 	a.start(t, "3", all...)
 	b.start(t, "3", all...)
 	c.voters(t, 3)
+}
+
+func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
+	t.Parallel()
+	all := newMembers(t, "a", "b", "c")
+	stale, newest := all[0], all[1]
+	for _, m := range all {
+		m.more = []string{"--snapshot-bytes", "1MiB", "--log-file-bytes", "2MiB"}
+		m.start(t, "3", all...)
+	}
+	require.Eventually(t, func() bool { return strings.Contains(newest.ferry(t, "", "cluster", "status").out, newestVersion) },
+		time.Minute, 50*time.Millisecond)
+	newest.ok(t, "queue", "create", "q")
+	old := strings.Repeat("old"+strings.Repeat("x", 1<<19)+"\n", 3)
+	require.Equal(t, ExitOK, newest.ferry(t, old, "publish", "q", "--lines").code)
+	files := func(pattern string) []string {
+		found, _ := filepath.Glob(filepath.Join(newest.data, "group-0", pattern)) // the patterns are valid
+		return found
+	}
+	require.Eventually(t, func() bool { return len(files("snapshots/*[0-9]/meta.sum")) > 0 }, time.Minute, 20*time.Millisecond)
+	newest.voters(t, 3)
+	stale.kill(t)
+	newest.ok(t, "publish", "q", "new")
+	all[2].kill(t)
+
+	refused := stale.ferry(t, "", "cluster", "recover", "--force")
+	require.Equal(t, ExitFailed, refused.code, refused.err)
+	require.Contains(t, refused.err, "node b runs")
+	newest.kill(t)
+	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.data).err, "node b has newer data")
+
+	for _, path := range files("bodies/*") {
+		content, err := os.ReadFile(path)
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(content, []byte("oldx"), []byte("bad!")), 0o600))
+	}
+	recovered := newest.ferry(t, "", "cluster", "recover", "--force", "--also", stale.data)
+	require.Equal(t, ExitOK, recovered.code, recovered.err)
+	require.Contains(t, recovered.err, "The other folders replace")
+	newest.start(t, "3", all...)
+	require.True(t, newest.ok(t, "consume", "q", "--count", "4") == old+"new\n")
 }
 
 // A recovery that was killed has either changed nothing or is completed by the next start.

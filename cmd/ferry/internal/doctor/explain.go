@@ -104,7 +104,7 @@ var (
 	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is healthy or deleted, delete the folder to free the space. What only this copy has is lost then."}
 	sourceAside    = Effect{"The node does not need it. It may have confirmed messages that the recovery has lost: `ferry log dump --source --old` prints its log.",
 		"The node ignores it, and keeps the last two such folders of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
-	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}
+	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data, or take messages from it that are damaged on another node.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}
 	noCatalog  = Effect{"No data is lost: every replica and every other node has them too.", "The node gets them again from its replicas and from the other nodes.", "Start the node while the other nodes run."}
 	movedAside = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
 )

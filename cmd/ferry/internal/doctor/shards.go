@@ -134,7 +134,8 @@ func (g *group) shardEffect(kind string, alone bool) (Effect, bool) {
 	case g.role != replica && alone:
 		return Effect{"", "The node starts. A recovery of the shard gets only what can be read here, or nothing.", copyFirst + fromBackup}, true
 	case g.role != replica:
-		return Effect{"", "The node gets the shard from the other nodes. It uses what can be read here only if the shard has to be recovered.",
+		return Effect{"", "The node gets the shard from the other nodes. " +
+			"If the shard has to be recovered, it begins from the newest snapshot that can be read, and damaged messages come from the other copies.",
 			"Start the node while the other nodes run. Check the disk if this happens again."}, true
 	case !g.id.Placed:
 	case g.next == rebuilds && alone:

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -45,8 +46,11 @@ type Survivor struct {
 	Rules     *access.Rules // of the new cluster
 	Rebuild   string        // why the next start would have wiped the data, or ""
 
-	Lost    []fsm.LostMessages // their bodies are damaged, and the new cluster does not have them
-	Guessed bool               // the log changes lost messages, so later entries may have other results
+	Others map[string]string // addresses of the other members, by node, without those whose folders are used
+
+	Borrowed int                // damaged bodies that come from the other folders
+	Lost     []fsm.LostMessages // their bodies are damaged in all folders, and the new cluster does not have them
+	Guessed  bool               // the log changes lost messages, so later entries may have other results
 
 	conf     *config.Config
 	id       cluster.Identity
@@ -55,13 +59,15 @@ type Survivor struct {
 	stores   *store.Store
 	replica  *cluster.StoppedReplica // nil: the node has no replica of main
 	catalog  fsm.Catalog
+	also     []*Survivor // folders of other nodes
 }
 
 // recoveredGroup is the group of the shard main.
 const recoveredGroup = 0
 
-// OpenSurvivor reads the data folder of a stopped node, and applies its whole log.
-func OpenSurvivor(ctx context.Context, data string) (*Survivor, error) {
+// OpenSurvivor reads the data folder of a stopped node, and applies its whole log. Damaged messages
+// come from the folders of other stopped nodes in also. None of them may be newer.
+func OpenSurvivor(ctx context.Context, data string, also ...string) (*Survivor, error) {
 	s := &Survivor{conf: &config.Config{Data: data}, catalog: fsm.EmptyCatalog()}
 	switch info, err := os.Stat(meta(s.conf).Path); {
 	case errors.Is(err, fs.ErrNotExist):
@@ -69,10 +75,46 @@ func OpenSurvivor(ctx context.Context, data string) (*Survivor, error) {
 	case err == nil && ownedByOther(info):
 		return nil, fmt.Errorf("%s belongs to another user, whose node could not read the new files: run this as that user, for example with runuser", data)
 	}
-	if err := s.open(ctx); err != nil {
+	if err := s.openWith(ctx, also); err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
 	return s, nil
+}
+
+func (s *Survivor) openWith(ctx context.Context, also []string) error {
+	for _, data := range also {
+		other, err := OpenSurvivor(ctx, data)
+		if err != nil {
+			return fmt.Errorf("--also %s: %w", data, err)
+		}
+		if s.also = append(s.also, other); other.HasLayout() {
+			return fmt.Errorf("node %s has shards or memory queues: start it, and the recovery uses its copy without --also", other.Node)
+		}
+	}
+	if err := s.open(ctx); err != nil {
+		return err
+	}
+	for _, other := range s.also {
+		switch delete(s.Others, other.Node); {
+		case s.HasLayout():
+			return fmt.Errorf("this cluster has shards or memory queues: start node %s, and the recovery uses its copy without --also", other.Node)
+		case other.Cluster != s.Cluster:
+			return fmt.Errorf("%s belongs to cluster %s, not to %s", other.conf.Data, other.Cluster, s.Cluster)
+		case cmp.Or(cmp.Compare(other.LastTerm, s.LastTerm), cmp.Compare(other.LastIndex, s.LastIndex)) > 0:
+			return fmt.Errorf("node %s has newer data than node %s: recover with --data %s --also %s", other.Node, s.Node, other.conf.Data, s.conf.Data)
+		}
+	}
+	return nil
+}
+
+// lenders implements cluster.Lenders with the other folders.
+func (s *Survivor) lenders(q cluster.Loan, take func([][]byte) bool) error {
+	for _, other := range s.also {
+		if records, err := other.replica.Lend(q); err != nil || take(records) {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *Survivor) open(ctx context.Context) (err error) {
@@ -108,7 +150,7 @@ func (s *Survivor) open(ctx context.Context) (err error) {
 	if s.stores, err = openStopped(dir, s.logStore, s.id.HasStores(recoveredGroup)); err != nil {
 		return err
 	}
-	if s.replica, err = readStopped(ctx, s.stores); err != nil {
+	if s.replica, err = readStopped(ctx, s.stores, s.lenders); err != nil {
 		return err
 	}
 	if s.replica.State.Catalog().Layout.Exists() {
@@ -146,8 +188,8 @@ func storesOf(s *store.Store) cluster.Stores {
 	return cluster.Stores{Log: s.Log(), Stable: s.Stable(), Snapshots: s.Snapshots(), Bodies: s.Bodies()}
 }
 
-func readStopped(ctx context.Context, s *store.Store) (*cluster.StoppedReplica, error) {
-	r, err := cluster.ReadReplica(ctx, recoveredGroup, storesOf(s), slog.New(slog.DiscardHandler))
+func readStopped(ctx context.Context, s *store.Store, lenders cluster.Lenders) (*cluster.StoppedReplica, error) {
+	r, err := cluster.ReadReplica(ctx, recoveredGroup, storesOf(s), slog.New(slog.DiscardHandler), lenders)
 	if errors.Is(err, cluster.ErrRebuild) { // the only snapshot is damaged
 		err = fmt.Errorf("%w: %w", ErrStorage, err)
 	}
@@ -161,7 +203,8 @@ func (s *Survivor) describe() {
 	}
 	s.LastIndex, s.LastTerm, s.Rules = s.replica.LastIndex, s.replica.LastTerm, s.replica.State.Access().Rules
 	s.LastTime = time.UnixMilli(s.replica.State.Clock().WallMillis)
-	s.Lost, s.Guessed = s.replica.Lost, s.replica.Guessed
+	s.Borrowed, s.Lost, s.Guessed, s.Others = s.replica.Borrowed, s.replica.Lost, s.replica.Guessed, s.replica.Addresses()
+	delete(s.Others, s.Node)
 	queues, _ := s.replica.State.Queues("", "", api.MaxQueues)
 	s.Queues = len(queues)
 	for _, q := range queues {
@@ -217,7 +260,7 @@ func (s *Survivor) writeNew(ctx context.Context, serverID string) error {
 	if stores, err = openStopped(dir, s.logStore, true); err != nil {
 		return err
 	}
-	_, err = readStopped(ctx, stores)
+	_, err = readStopped(ctx, stores, nil)
 	return errors.Join(err, stores.Close())
 }
 
@@ -230,9 +273,12 @@ func (s *Survivor) closeStores() error {
 	return stores.Close()
 }
 
-// Close unlocks the folder.
+// Close unlocks the folders.
 func (s *Survivor) Close() error {
 	err := s.closeStores()
+	for _, other := range s.also {
+		err = errors.Join(err, other.Close())
+	}
 	if s.lock != nil {
 		err = errors.Join(err, s.lock.Close())
 	}

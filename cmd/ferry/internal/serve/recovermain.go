@@ -17,7 +17,7 @@ import (
 
 // In a cluster with a layout, a recovery keeps the cluster and its other shards. It only notes
 // in the identity which nodes are lost. At its next start, the node waits for the others and
-// founds a generation of main (cluster/agent.go). Until then, nothing is changed.
+// begins a generation of main from the newest copy (cluster/agent.go). Until then, nothing is changed.
 
 // HasLayout reports whether the cluster has a layout. Then call RecoverMain, and not StartNewCluster.
 func (s *Survivor) HasLayout() bool { return s.catalog.Layout.Exists() }
@@ -45,7 +45,7 @@ func (s *Survivor) readFolder(ctx context.Context, dir string) (err error) {
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
-	s.replica, err = readStopped(ctx, s.stores)
+	s.replica, err = readStopped(ctx, s.stores, nil)
 	return err
 }
 
@@ -106,7 +106,7 @@ func (s *Survivor) PlanMainRecovery(lost []string) (r MainRecovery, _ error) {
 	return r, nil
 }
 
-// RecoverMain makes the next start of the node found a generation of main without the lost
+// RecoverMain makes the next start of the node begin a generation of main without the lost
 // nodes. The Survivor can only be closed afterwards.
 func (s *Survivor) RecoverMain(lost []string) error {
 	if err := s.closeStores(); err != nil {

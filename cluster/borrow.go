@@ -1,0 +1,296 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// Every recovery uses all copies of its shard:
+//
+//  1. The state comes from the newest copy in which it can be read.
+//  2. A record that is damaged there is borrowed from another copy. Its message is given up only
+//     when every copy has answered that it lacks the record. Only an operator gives up a silent node.
+//  3. The copies stay until the new generation is open (source.go).
+
+// Loan asks another copy for the records of messages.
+type Loan struct {
+	Generation uint64    // of the copy that asks
+	Terms      []TermEnd // of that copy, from its snapshot on
+	IDs        []body.ID `body:"required"`
+}
+
+// TermEnd is the last entry that a copy has of a term.
+type TermEnd struct {
+	Term  uint64
+	Index uint64 `body:"required"`
+}
+
+// Lenders passes the answer of each other copy to take, until that returns true. An answer is as
+// for StoppedReplica.Lend. It returns an error if it could not ask all copies.
+type Lenders func(q Loan, take func(records [][]byte) (enough bool)) error
+
+// errBorrow means that a recovery has ended because another copy did not answer. It can be repeated.
+var errBorrow = errors.New("damaged messages could not be read from the other copies")
+
+const (
+	loanIDsMax   = 4096    // IDs of a Loan that are looked up
+	loanBytesMax = 1 << 20 // an answer ends with the record that reaches this size
+	askAgainIn   = 200 * time.Millisecond
+)
+
+// borrow returns the records of the first IDs, with nil for those that it did not get. If the first
+// one is nil, all copies were asked.
+func (r *StoppedReplica) borrow(ids []body.ID) ([][]byte, error) {
+	ids = ids[:min(len(ids), loanIDsMax)]
+	records := make([][]byte, len(ids))
+	if r.lenders == nil {
+		return records, nil
+	}
+	err := r.lenders(Loan{r.generation, r.terms, ids}, func(got [][]byte) bool {
+		if len(got) == 0 {
+			return false
+		}
+		records = records[:min(len(records), len(got))]
+		for i := range records {
+			if own, err := r.State.Bodies().Copy(ids[i]); err == nil && own.Fits(got[i]) && record.Check(got[i]) == nil {
+				records[i] = got[i]
+			}
+		}
+		return records[0] != nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errBorrow, err)
+	}
+	return records, nil
+}
+
+// findLost returns the damaged records that no other copy has. It keeps none of the others, which
+// may not fit in memory: they are borrowed again when their file is written.
+func (r *StoppedReplica) findLost(damaged []body.ID) (lost []body.ID, _ error) {
+	for len(damaged) > 0 {
+		records, err := r.borrow(damaged)
+		if err != nil {
+			return nil, err
+		}
+		for _, data := range records {
+			if data == nil && records[0] != nil {
+				break // a copy that was not asked may have it
+			}
+			if data == nil {
+				lost = append(lost, damaged[0])
+			} else {
+				r.Borrowed++
+			}
+			damaged = damaged[1:]
+		}
+	}
+	return lost, nil
+}
+
+// fetch implements snapshot.Options.Fetch.
+func (r *StoppedReplica) fetch(ids []body.ID) ([][]byte, error) {
+	records, err := r.borrow(ids)
+	if err == nil && records[0] == nil {
+		return nil, errBorrow
+	}
+	return records, err
+}
+
+// Lend returns the verified records of the first IDs of a loan, with nil for those that this copy
+// lacks. An empty result means that it has none.
+func (r *StoppedReplica) Lend(q Loan) (records [][]byte, _ error) {
+	shared, related := r.sharedWith(q)
+	for i, size := 0, 0; related && i < min(len(q.IDs), loanIDsMax) && size < loanBytesMax; i++ {
+		data, err := r.files.Find(q.IDs[i]) // files have only committed entries
+		if ref, missing := r.State.Bodies().Copy(q.IDs[i]); data == nil && err == nil && missing == nil && q.IDs[i].Index <= shared {
+			data, err = ref.LoadOwn()
+		}
+		if err != nil && !errors.Is(err, body.ErrSegment) {
+			return nil, err
+		}
+		records, size = append(records, data), size+len(data)
+	}
+	return records, nil
+}
+
+// sharedWith returns the index up to which both copies are known to have the same entries. After it,
+// this log may have entries that were never committed, with other messages under the same IDs.
+// related is false if only one of the copies has a restored backup.
+func (r *StoppedReplica) sharedWith(q Loan) (index uint64, related bool) {
+	if r.generation != q.Generation || len(r.terms) == 0 || len(q.Terms) == 0 {
+		return r.committed, true
+	}
+	index = r.committed
+	for _, own := range r.terms {
+		if i := slices.IndexFunc(q.Terms, func(t TermEnd) bool { return t.Term == own.Term }); i >= 0 {
+			index = max(index, min(own.Index, q.Terms[i].Index))
+		}
+	}
+	return index, !snapshot.RestoreBetween(r.LastIndex, q.Terms[0].Index)
+}
+
+// LoanRequest is the request of a founder to another node of its shard.
+type LoanRequest struct {
+	Group    uint32
+	Founding uint64 // the generation
+	Loan     Loan   `body:"required"`
+}
+
+// LoanReply answers a LoanRequest.
+type LoanReply struct {
+	Records [][]byte `body:"required"`
+}
+
+// founding returns the shard while a generation is its newest one, and has no leader yet. Otherwise
+// it returns nil.
+func (k *keeper) founding(generation uint64) *layout.Shard {
+	s := k.node.catalog.Layout().Shard(k.group)
+	if _, led := k.node.catalog.Lead(k.group); led || s == nil || s.Generation != generation || !s.IsFounding() {
+		return nil
+	}
+	return s
+}
+
+// otherNodes returns the lenders for the founder of a generation. They wait for a silent node as
+// long as the shard lists it.
+func (k *keeper) otherNodes(ctx context.Context, generation uint64) Lenders {
+	n, helped := k.node, ""
+	return func(q Loan, take func([][]byte) bool) error {
+		answered := []string{n.opts.Name}
+		for s := k.founding(generation); s != nil; s = k.founding(generation) {
+			left := controller.Survivors(n.catalog.Layout(), answered)
+			left = slices.DeleteFunc(left, func(node string) bool { return !s.Lists(node) })
+			if i := slices.Index(left, helped); i > 0 { // so that a frozen node does not delay each request
+				left[0], left[i] = left[i], left[0]
+			}
+			var silent error
+			for _, node := range left {
+				asking, cancel := context.WithTimeout(ctx, requestTimeout)
+				reply, err := link.Ask[LoanRequest, LoanReply](asking, n.peers, node, RequestLoan, LoanRequest{k.group, generation, q})
+				cancel()
+				switch {
+				case err != nil:
+					silent = errors.Join(silent, fmt.Errorf("node %s: %w", node, err))
+				case take(reply.Records):
+					helped = node
+					return nil
+				default:
+					answered = append(answered, node)
+				}
+			}
+			if silent == nil {
+				return nil
+			}
+			k.warnOfSilence(s, silent)
+			if !chans.Pause(ctx, askAgainIn) {
+				return ctx.Err()
+			}
+		}
+		return errors.New("another generation has begun")
+	}
+}
+
+func (k *keeper) warnOfSilence(s *layout.Shard, silent error) {
+	giveUp := remedy.Ferry("shard recover", s.Name)
+	if k.group == mainGroup {
+		giveUp = remedy.Ferry("cluster recover")
+	}
+	k.warnings.warn("a recovery waits for nodes that may have intact copies of damaged messages: start them with this release, or name them as lost",
+		"shard", s.Name, "error", silent, "to_give_up", giveUp.Flag("--lost", "NODE").String(), "loss", giveUp.Loss())
+}
+
+// loanCall is a LoanRequest on its way to the keeper, which owns the source.
+type loanCall struct {
+	LoanRequest
+	records [][]byte
+	done    chan error // capacity 1
+}
+
+var errCannotLendYet = transport.Errorf(api.CodeBusy, "it has not read its copy for this recovery yet")
+
+func (n *Node) onLoan(ctx context.Context, _ string, q LoanRequest) (LoanReply, error) {
+	k := n.replicas.keeper(q.Group)
+	if k == nil {
+		return LoanReply{}, errCannotLendYet
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	call := &loanCall{LoanRequest: q, done: make(chan error, 1)}
+	for loans := k.loans; ; loans = nil {
+		select {
+		case loans <- call:
+		case err := <-call.done:
+			return LoanReply{call.records}, err
+		case <-ctx.Done():
+			return LoanReply{}, errCannotLendYet
+		}
+	}
+}
+
+// lend answers a founder until its generation has a leader, so that the source is read only once.
+// followed is the shard as the keeper has last followed it.
+func (k *keeper) lend(ctx context.Context, followed *layout.Shard, call *loanCall) {
+	generation, r := call.Founding, k.set.get(k.group)
+	if followed == nil || followed.Generation != generation || k.founding(generation) == nil || k.unread || r != nil && r.generation != generation {
+		call.done <- errCannotLendYet
+		return
+	}
+	own, done, err := k.openToLend(ctx, followed)
+	if err != nil {
+		call.done <- err
+		return
+	}
+	defer done()
+	for ctx.Err() == nil {
+		if call != nil {
+			call.records, err = own.Lend(call.Loan)
+			call.done <- err
+		}
+		changed := k.node.catalog.Changed()
+		if call = nil; k.founding(generation) == nil {
+			return
+		}
+		select {
+		case call = <-k.loans:
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// openToLend returns this node's copy. If its state is damaged, its files with bodies may still be
+// intact. An empty replica has those of the stores that it has replaced, even if these cannot be opened.
+func (k *keeper) openToLend(ctx context.Context, s *layout.Shard) (own *StoppedReplica, done func(), _ error) {
+	stores, err := k.openSource()
+	done = func() { _ = stores.close() } // nothing was written
+	if err == nil {
+		own, err = readState(ctx, k.group, stores.Stores, k.node.log, nil)
+	} else if r := k.set.get(k.group); r != nil {
+		stores = GroupStores{Stores: r.stores.Stores}
+	}
+	switch {
+	case isTemporary(err), ctx.Err() != nil:
+		done()
+		return nil, nil, errors.Join(err, ctx.Err())
+	case err != nil:
+		own = &StoppedReplica{State: fsm.New(k.group), files: body.NewFinder(stores.Bodies)}
+	case own.generation < max(s.Created, s.Opened): // an earlier recovery may have kept other entries
+		own = &StoppedReplica{State: fsm.New(k.group), files: body.NewFinder(nil)}
+	}
+	return own, done, nil
+}
