@@ -21,6 +21,7 @@ var shardNemeses = []nemesis{
 	{name: "everything", does: episodes((*episode).everything)},
 	{name: "moves", does: episodes((*episode).moveUnderFaults)},
 	{name: "memory-majority", does: episodes((*episode).crashMajority)},
+	{name: "memory-damage", does: episodes((*episode).damageCopies)},
 	{name: "memory-minority", sturdy: true, does: episodes((*episode).spareMajority)},
 	{name: "overlap", does: episodes((*episode).overlap)},
 	{name: "shard-down", sturdy: true, does: episodes((*episode).freezeMajority)},
@@ -181,19 +182,21 @@ func (e *episode) moveUnderFaults() { e.overlapAt(e.move()...) }
 
 // everything crashes a majority of the memory shard while replicas move, or plays one of the others.
 func (e *episode) everything() {
-	switch e.number % 4 {
-	case 0:
+	switch e.number % 8 {
+	case 0, 4:
 		e.moveUnderFaults()
-	case 1:
+	case 1, 5:
 		e.move()
 		e.strike(e.draw(crashes), e.memoryNodes()[:2]...)
 		e.strike(e.draw(strikes), e.victim(e.layout.Shards[0].Leader))
 		e.pause(1000, 3000)
-	case 2:
+	case 2, 6:
 		e.move()
 		e.strike(powerStrike, e.a.machines...)
-	default:
+	case 3:
 		e.crashMajority()
+	default:
+		e.damageCopies()
 	}
 }
 

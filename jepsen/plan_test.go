@@ -3,6 +3,8 @@
 package jepsen
 
 import (
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
@@ -166,4 +168,22 @@ func TestPlansOfShards(t *testing.T) {
 	o.Nemeses, o.Nodes = []string{"kill-one"}, 3
 	require.ErrorContains(t, o.Validate(), "memory-majority")
 	require.ErrorContains(t, o.Validate(), "six nodes")
+}
+
+func TestFailedRunIsNotOverwritten(t *testing.T) {
+	dir, kept := filepath.Join(t.TempDir(), "001-overlap"), map[string]string{}
+	require.NoError(t, os.Mkdir(dir, 0o755))
+	for _, session := range []string{"first", "second"} {
+		err := os.WriteFile(filepath.Join(dir, "harness.log"), []byte(session), 0o644)
+		require.NoError(t, err)
+		kept[session], err = keepFailed(dir, report.Summary{Seed: 54, Error: session})
+		require.NoError(t, err)
+	}
+	for session, folder := range kept {
+		for _, file := range []string{"harness.log", "failures.txt"} {
+			text, err := os.ReadFile(filepath.Join(folder, file))
+			require.NoError(t, err)
+			require.Contains(t, string(text), session)
+		}
+	}
 }

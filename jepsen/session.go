@@ -142,6 +142,13 @@ func (s *session) runOne(ctx context.Context, p plan) error {
 	s.longest = max(s.longest, time.Since(began))
 	s.summaries = append(s.summaries, summary)
 	s.printResult(p, summary, time.Since(began))
+	if !summary.OK() {
+		kept, err := keepFailed(dir, summary)
+		if err != nil {
+			return fmt.Errorf("keep the history of a failed run: %w", err)
+		}
+		s.screen.Say("    its history is kept in %s", kept)
+	}
 	if err := report.WriteIndex(s.o.Dir, s.summaries); err != nil {
 		return err
 	}
@@ -149,6 +156,20 @@ func (s *session) runOne(ctx context.Context, p plan) error {
 		return failed
 	}
 	return nil
+}
+
+// keepFailed copies the folder of a failed run to a new one, which no later session overwrites. The
+// same seed may never fail again.
+func keepFailed(dir string, r report.Summary) (kept string, err error) {
+	all := filepath.Join(filepath.Dir(dir), "failed")
+	if err := os.MkdirAll(all, 0o755); err != nil {
+		return "", err
+	}
+	if kept, err = os.MkdirTemp(all, fmt.Sprintf("%s-seed-%d-", filepath.Base(dir), r.Seed)); err != nil {
+		return "", err
+	}
+	reasons := []byte(strings.Join(r.Failures(), "\n") + "\n")
+	return kept, errors.Join(os.Chmod(kept, 0o755), os.CopyFS(kept, os.DirFS(dir)), os.WriteFile(filepath.Join(kept, "failures.txt"), reasons, 0o644))
 }
 
 func (s *session) printResult(p plan, r report.Summary, took time.Duration) {
