@@ -1,8 +1,10 @@
 package broker
 
 import (
+	"context"
 	"crypto/sha256"
 	"sync/atomic"
+	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -21,6 +23,7 @@ type handle struct {
 
 	revision atomic.Uint64 // of the rules at its first Attach, which a shard with older ones refuses
 	reviewed uint64        // the last revocation that it was checked for; used by the revoker
+	tied     atomic.Bool   // an Attach has named this process
 
 	work      workload // messages that the client has handled
 	leases    sentLeases
@@ -76,8 +79,35 @@ func decodeAttach(in *intake, payload []byte) (command.Command, error) {
 	return &command.Attach{
 		Session: h.Session, Connection: h.Connection(), Again: h.Attached(),
 		Secret: sha256.Sum256(m.Secret[:]), Epoch: h.Epoch, Node: in.o.Node, Resume: m.Resume, Tokens: m.Tokens,
-		Revision: revision, Principal: in.c.sessionPrincipal(),
+		Revision: revision, Principal: in.c.sessionPrincipal(), Boot: h.tie(),
 	}, nil
+}
+
+// tie returns the boot number for an Attach, or 0. Only an AMQP session is tied to this process: a native
+// client resumes at another node, and the takes of HTTP and SQS can be settled there.
+func (h *handle) tie() (boot uint64) {
+	if h.conn.door != DoorAMQP || !h.shard.version().TiesSessions() {
+		return 0
+	}
+	h.tied.Store(true)
+	return h.shard.o.Boot
+}
+
+// tieSessions waits until the machine version can tie sessions. Then it asks the AMQP sessions that came
+// earlier to attach again: after an upgrade these are all, and they may stay for weeks.
+func (sh *shard) tieSessions(ctx context.Context) {
+	for ready := false; !ready; ready = sh.hasLeader() && sh.version().TiesSessions() {
+		select {
+		case <-time.After(sampleEvery):
+		case <-ctx.Done():
+			return
+		}
+	}
+	for _, h := range sh.handles() {
+		if h.conn.door == DoorAMQP && !h.tied.Load() {
+			h.Receiver.Reattach(h.Number, sh.dispatcher.Status().Info)
+		}
+	}
 }
 
 func decodeEnd(in *intake, payload []byte) (command.Command, error) {

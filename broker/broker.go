@@ -141,6 +141,7 @@ func (b *Broker) connect(sh *shard) {
 	sh.stopLoops = stop
 	b.loops.Go(func() { sh.forwarder.Run(ctx) })
 	b.loops.Go(func() { sh.scheduler.Run(ctx) })
+	b.loops.Go(func() { sh.tieSessions(ctx) })
 }
 
 // OpenGroup adds a replica, or replaces that of the same group. The old one must be closed, and

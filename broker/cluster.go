@@ -104,6 +104,9 @@ type Catalog interface {
 	// within the last seconds, and the revision of the users that it has applied.
 	Leader(group uint32) (info transport.GroupInfo, usersRevision uint64)
 
+	// MachineVersion returns a machine version that a shard has reached, as far as its leader has reported.
+	MachineVersion(group uint32) command.Version
+
 	// AwaitUsers waits until the leader of every shard has applied a revision of the users.
 	// When ctx ends, it returns the names of the shards that have not.
 	AwaitUsers(ctx context.Context, revision uint64) (behind []string)

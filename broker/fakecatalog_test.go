@@ -246,6 +246,14 @@ func (n *shardedNode) Leader(group uint32) (transport.GroupInfo, uint64) {
 	return n.s.leaderOf(group), 0
 }
 
+func (n *shardedNode) MachineVersion(group uint32) command.Version {
+	v := command.VersionShards
+	if g := n.s.groups[group]; g != nil {
+		g.View(func(s *fsm.View) { v = max(v, s.Version()) })
+	}
+	return v
+}
+
 func (n *shardedNode) AwaitUsers(ctx context.Context, revision uint64) (behind []string) {
 	pollUntil(ctx, time.Hour, func() bool {
 		behind = nil

@@ -214,6 +214,7 @@ var operations = []operation{
 	{kind: command.KindLayoutSet, forward: leaderOnly},
 	{kind: command.KindCopy, forward: leaderOnly},
 	{kind: command.KindScheduleTick, forward: leaderOnly},
+	{kind: command.KindProcessEnded, forward: leaderOnly},
 
 	// Frames without a command.
 	{op: transport.OpQuery, serve: serveQuery},

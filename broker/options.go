@@ -23,6 +23,9 @@ type Options struct {
 	// Node is the name of this node. Required.
 	Node string
 
+	// Boot is the number by which other nodes recognize this process. AMQP sessions are tied to it.
+	Boot uint64
+
 	// ClusterID returns the ID of the cluster, or zero while it is unknown.
 	ClusterID func() [16]byte
 

@@ -132,7 +132,7 @@ func (sh *shard) handles() (all []*handle) {
 // version returns a machine version that the group has reached.
 func (sh *shard) version() (v command.Version) {
 	if hasLayout(sh.o) {
-		v = command.VersionShards
+		v = sh.o.Catalog.MachineVersion(sh.id)
 	}
 	sh.group.View(func(s *fsm.View) { v = max(v, s.Version()) })
 	return v

@@ -46,6 +46,7 @@
 //	remove.go           removes servers, by a command or because their node has a newer one
 //	rebuild.go          wipes a replica that differs from the others, or cannot follow its leader
 //	failover.go         an immediate election when the leader's process has ended
+//	processes.go        the end of the sessions that are tied to a process
 //	quorum.go           reachable voters, and how many more nodes may fail; status.go
 //
 // Facts that are not obvious and have caused bugs (docs/internals/decisions.md has the details):

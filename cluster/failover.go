@@ -62,6 +62,7 @@ type FailoverReply struct {
 
 // closedLink is a link that the other side closed.
 type closedLink struct {
+	link  *link.Link
 	hello transport.PeerHello
 	at    time.Time
 }
@@ -72,7 +73,7 @@ func (n *Node) onLinkEnd(hello transport.PeerHello, reason error) {
 		return // a frozen or unreachable process may still be running
 	}
 	select {
-	case n.closedLinks <- closedLink{hello: hello, at: time.Now()}:
+	case n.closedLinks <- closedLink{link: n.peers.LastLink(hello.Node), hello: hello, at: time.Now()}:
 	default: // raft's timeouts replace the leader
 	}
 }
@@ -88,6 +89,7 @@ func (n *Node) failoverLoop() {
 	for {
 		select {
 		case l := <-n.closedLinks:
+			n.loops.Go(func() { n.noteEnd(l) }) // its probes must not delay the next link's election
 			var wg sync.WaitGroup
 			for _, r := range n.replicas.all() {
 				wg.Go(func() { n.replaceLeader(r, l) })
@@ -105,7 +107,8 @@ func (n *Node) replaceLeader(r *replica, l closedLink) {
 	term := r.raft.CurrentTerm()
 	_, id := r.raft.LeaderWithID()
 	leader := string(id)
-	if folderOf(leader) != l.hello.ServerID || r.roleOf(r.ServerID()) != voter || !n.processEnded(r, l) {
+	raftEnded := func() bool { return r.layer.LastEnd().After(l.at.Add(-raftLinkSlack)) }
+	if folderOf(leader) != l.hello.ServerID || r.roleOf(r.ServerID()) != voter || !n.processEnded(l, raftEnded) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(n.ctx, failoverMax)
@@ -125,13 +128,13 @@ func (n *Node) replaceLeader(r *replica, l closedLink) {
 	}
 }
 
-// processEnded reports whether the leader's process has certainly ended.
-func (n *Node) processEnded(r *replica, l closedLink) bool {
+// processEnded reports whether the port of a closed link's node closes too, while a further sign holds.
+func (n *Node) processEnded(l closedLink, sign func() bool) bool {
 	for range probesMax {
 		if n.peers.Up(l.hello.Node) {
 			return false
 		}
-		if n.portClosed(l.hello.PeerAddr) && r.layer.LastEnd().After(l.at.Add(-raftLinkSlack)) {
+		if n.portClosed(l.hello.PeerAddr) && sign() {
 			return true
 		}
 		if !chans.Pause(n.ctx, probeEvery) {
@@ -159,22 +162,25 @@ func (n *Node) portClosed(addr string) bool {
 // majorityAgrees asks the connected voters whether this replica may start an election.
 // A node with an older build does not know the request and counts as a refusal.
 func (n *Node) majorityAgrees(ctx context.Context, r *replica, q FailoverRequest) bool {
+	return majorityOf(ctx, r.otherVoters(), func(ctx context.Context, s raft.Server) bool {
+		if string(s.ID) == q.Leader || !n.roster.connected(s.ID) {
+			return false
+		}
+		reply, err := link.Ask[FailoverRequest, FailoverReply](ctx, n.peers, nodeOf(s.ID), RequestFailover, q)
+		return err == nil && reply.Agreed
+	})
+}
+
+// majorityOf asks the others at once, and reports whether those that agree are a majority with this node.
+func majorityOf[T any](ctx context.Context, others []T, agrees func(context.Context, T) bool) bool {
 	ctx, cancel := context.WithTimeout(ctx, failoverAnswer)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
-	others := r.otherVoters()
-	missing := (len(others) + 1) / 2 // this node agrees
+	missing := (len(others) + 1) / 2
 	answers := make(chan bool, len(others))
-	for _, s := range others {
-		if string(s.ID) == q.Leader || !n.roster.connected(s.ID) {
-			answers <- false
-			continue
-		}
-		wg.Go(func() {
-			reply, err := link.Ask[FailoverRequest, FailoverReply](ctx, n.peers, nodeOf(s.ID), RequestFailover, q)
-			answers <- err == nil && reply.Agreed
-		})
+	for _, other := range others {
+		wg.Go(func() { answers <- agrees(ctx, other) })
 	}
 	for range others {
 		if <-answers {

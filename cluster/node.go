@@ -32,6 +32,7 @@ type Node struct {
 	refusals *transport.LimitedLog // rate limited: other servers can cause these lines at any rate
 
 	closedLinks chan closedLink // links that the other side closed, for failoverLoop
+	endedLinks  sync.Map        // by node: the last *link.Link whose port was closed too
 
 	ctx   context.Context
 	stop  context.CancelFunc

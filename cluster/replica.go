@@ -127,6 +127,7 @@ func (r *replica) start() {
 	r.tasks.Go(func() { r.pilot.run(ctx) })
 	r.tasks.Go(func() { r.memberLoop(ctx) })
 	r.tasks.Go(func() { r.quorumLoop(ctx) })
+	r.tasks.Go(func() { r.processLoop(ctx) })
 	s := steward{r}
 	r.tasks.Go(func() { s.run(ctx, s.copyCatalog) })
 	r.tasks.Go(func() { s.run(ctx, s.followPlan) })

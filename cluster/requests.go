@@ -16,6 +16,7 @@ const (
 	RequestRemovals  = "removals"  // RemovalsRequest -> RemovalsReply
 	RequestAlive     = "alive"     // empty -> empty; shows that the process is running
 	RequestFailover  = "failover"  // FailoverRequest -> FailoverReply
+	RequestEnded     = "ended"     // command.Process -> FailoverReply
 	RequestRoom      = "room"      // roomRequest or empty -> RoomReply
 	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
@@ -37,6 +38,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestRemovals, link.Answer(n.onRemovals))
 	n.peers.Handle(RequestAlive, n.onAlive)
 	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
+	n.peers.Handle(RequestEnded, link.Answer(n.onEnded))
 	snapshot.Serve(n.peers, n.opts.Name, n.refusals, n.findSnapshots)
 	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group))
 	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))

@@ -54,7 +54,7 @@ func (p shardParts) local() (newest fsm.Catalog, leads []catalog.Lead) {
 		servers, settled := r.committedServers()
 		leads = append(leads, catalog.Lead{
 			Group: r.ID(), Generation: r.generation, Term: info.Term, Layout: own.Layout.Revision, Users: own.Access.Rules.Revision(),
-			Members: nodesOf(servers), Voters: nodesOf(votersOf(servers)), Settled: settled,
+			Members: nodesOf(servers), Voters: nodesOf(votersOf(servers)), Settled: settled, MachineVersion: uint16(r.MachineVersion()),
 		})
 	}
 	return newest, leads

@@ -201,6 +201,7 @@ var handlers = [command.Kinds + 1]handler{
 	command.KindLayoutSet:    system((*State).setLayout),
 	command.KindCopy:         system((*State).takeCopy),
 	command.KindScheduleTick: system(tickSchedules),
+	command.KindProcessEnded: system((*State).endProcess),
 
 	command.KindConsume:      operation(0, (*State).consume),
 	command.KindCancel:       operation(0, (*State).cancel),

@@ -89,7 +89,7 @@ func (s *checker) checkQueues(all *tally) (err error) {
 }
 
 func (s *checker) checkSessions() (err error) {
-	known, members, counts := 0, 0, map[string]int{}
+	known, members, counts, processes := 0, 0, map[string]int{}, processCounts{}
 	s.sessions.Scan(func(serial uint64, x *session) bool {
 		if err = s.checkSession(x); err != nil || serial != x.serial || serial > s.serials {
 			err = fmt.Errorf("session %d: %w", serial, cmp.Or(err, ErrBroken))
@@ -98,6 +98,7 @@ func (s *checker) checkSessions() (err error) {
 		if !x.ending {
 			known++
 			counts[x.principal]++
+			processes.add(x.process, 1)
 		}
 		members += len(x.consumers)
 		return true
@@ -107,6 +108,9 @@ func (s *checker) checkSessions() (err error) {
 	}
 	if err == nil && !maps.Equal(counts, s.sessionCounts) {
 		err = fmt.Errorf("sessions by user: %v, counted: %v", counts, s.sessionCounts)
+	}
+	if err == nil && !maps.Equal(processes, s.processes) {
+		err = fmt.Errorf("sessions by process: %v, counted: %v", processes, s.processes)
 	}
 	return err
 }

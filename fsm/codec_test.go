@@ -20,9 +20,9 @@ func everyCommand() []command.Command {
 		DedupMs: 5000, DedupCapacity: 1 << 20, Breaker: true, DispatchRate: 1 << 21, DispatchBurst: 19}
 	long := strings.Repeat("é", 40000)
 	return []command.Command{
-		&command.Leader{Node: "n1"}, &command.DetachNode{Node: "n2"},
+		&command.Leader{Node: "n1"}, &command.DetachNode{Node: "n2"}, &command.ProcessEnded{Process: command.Process{Node: "n3", Boot: 1 << 63}},
 		&command.Open{Session: h.Session, Secret: command.SecretHash{1, 31: 2}, Principal: "p", IdleExpiryMillis: 77},
-		&command.Attach{Session: h.Session, Connection: 1, Again: true, Secret: command.SecretHash{9}, Epoch: 4, Node: "n", Resume: true, Tokens: []uint64{1, 200, 1 << 60}, Revision: 7, Principal: "p"},
+		&command.Attach{Session: h.Session, Connection: 1, Again: true, Secret: command.SecretHash{9}, Epoch: 4, Node: "n", Resume: true, Tokens: []uint64{1, 200, 1 << 60}, Revision: 7, Principal: "p", Boot: 1 << 63},
 		&command.Detach{Session: h.Session, Connection: 2, Epoch: 5, Node: "n", Cause: command.DetachNodeLost},
 		&command.End{Session: h.Session, Connection: 3, Epoch: 6},
 		&command.Publish{OpHeader: h, Queue: "q", Count: 2, Records: testRecords(2, 300)},

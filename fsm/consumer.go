@@ -30,7 +30,8 @@ type consumer struct {
 	reservedFor    uint64 // sequence number of the message that it is reserved for, see rotation.go; 0: none
 	holdsSuspect   bool   // it must get no other message until it has settled this one; derived
 
-	taker api.Taker // only of a take
+	taker  api.Taker // only of a take
+	tiedTo uint64    // of a take: the serial of its session, if that is tied to a process
 
 	held      pages.Map[uint64] // number of a lease to sequence number of its message, in the order of delivery
 	lastLease uint32            // number of the last lease; derived

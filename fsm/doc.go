@@ -21,6 +21,7 @@
 //	publish.go, settle.go, plan.go             the operations of clients; a commit is all or nothing
 //	queue.go, settings.go, operator.go         those of operators
 //	session.go, consumer.go                    sessions and consumers
+//	process.go                                 sessions that end with the process of their node
 //	credit.go, sole.go                         how much a consumer may hold; a consumer that locks others out
 //	messages.go, message.go, packed.go         the messages of a queue, and how waiting ones are packed
 //	deliver.go                                 the only place that gives a lease

@@ -151,11 +151,13 @@ func (l *scriptLine) command() command.Command {
 		return &command.Leader{Node: "n"}
 	case "lost":
 		return &command.DetachNode{Node: l.word(1)}
+	case "ended": // ended n1 boot
+		return &command.ProcessEnded{Process: command.Process{Node: l.word(1), Boot: l.parse(l.word(2))}}
 	case "open":
 		return &command.Open{Session: sessionID(l.word(1)), Secret: secret, Principal: l.text("principal"), IdleExpiryMillis: uint32(l.num("idle", 0))}
 	case "attach":
 		a := &command.Attach{Session: sessionID(l.word(1)), Connection: l.connection(), Again: l.flag("again"), Secret: secret,
-			Epoch: l.num("epoch", 1), Node: l.text("node")}
+			Epoch: l.num("epoch", 1), Node: l.text("node"), Boot: l.num("boot", 0)}
 		if a.Node == "" {
 			a.Node = "n1"
 		}

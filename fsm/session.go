@@ -18,6 +18,7 @@ type session struct {
 	secret     command.SecretHash
 	principal  string
 	idleMillis uint32
+	process    command.Process // to which it is tied, or zero; see process.go
 
 	epoch      uint64
 	connection uint32 // that attached it last; 0: not known
@@ -106,14 +107,16 @@ func (s *State) open(c *command.Open) Result {
 	return Result{}
 }
 
-// register makes a session known by its ID, and counts it for its user.
+// register makes a session known by its ID, and counts it for its user and its process.
 func (s *State) register(x *session) {
 	s.byID[x.id] = x.serial
 	s.sessionCounts[x.principal]++
+	s.processes.add(x.process, 1)
 }
 
 func (s *State) unregister(x *session) {
 	delete(s.byID, x.id)
+	s.processes.add(x.process, -1)
 	if s.sessionCounts[x.principal]--; s.sessionCounts[x.principal] == 0 {
 		delete(s.sessionCounts, x.principal)
 	}
@@ -221,6 +224,7 @@ func (s *State) attach(c *command.Attach) Result {
 	if s.version.FencesConnections() {
 		x.connection = c.Connection
 	}
+	s.tie(x, c)
 	s.timers.move(timerGrace, x.serial, &x.graceAt, 0)
 	s.timers.move(timerIdle, x.serial, &x.idleAt, 0)
 	for _, m := range x.consumers {

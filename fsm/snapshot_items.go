@@ -386,6 +386,9 @@ func (f *frameWriter) session(x *session) bool {
 		b = wire.AppendUint(b, uint64(x.connection))
 		b = wire.AppendInt(b, x.since)
 	}
+	if f.version.TiesSessions() {
+		b = wire.AppendUint(wire.AppendString(b, x.process.Node), x.process.Boot)
+	}
 	f.b = b
 	return true
 }
@@ -411,6 +414,9 @@ func (x *restorer) session(c *wire.Cursor) error {
 	}
 	if s.version >= 2 {
 		y.connection, y.since = c.Uint32(), readDeadline(c)
+	}
+	if s.version.TiesSessions() {
+		y.process.Node, y.process.Boot = c.StringMax(api.MaxNodeBytes), c.Uint()
 	}
 	if last, _, ok := s.sessions.Max(); ok && last >= y.serial {
 		return fmt.Errorf("session %d after %d", y.serial, last)
@@ -479,6 +485,9 @@ func (f *frameWriter) consumer(c *consumer) bool {
 	}
 	if c.isTake() { // a reader knows it by the session 0
 		b = wire.AppendString(wire.AppendString(b, c.taker.User), c.taker.Door)
+		if f.version.TiesSessions() {
+			b = wire.AppendUint(b, c.tiedTo)
+		}
 	}
 	f.b = b
 	return true
@@ -499,6 +508,9 @@ func (x *restorer) consumer(c *wire.Cursor) error {
 	y.sole = s.version.AllowsSoleConsumers() && c.Bool()
 	if y.session == 0 && s.version.AllowsTakes() {
 		y.taker = api.Taker{User: c.StringMax(api.MaxPrincipalBytes), Door: c.StringMax(api.MaxDoorBytes)}
+		if s.version.TiesSessions() {
+			y.tiedTo = c.Uint()
+		}
 	}
 	if last, _, ok := s.consumers.Max(); ok && last >= y.serial {
 		return fmt.Errorf("consumer %d after %d", y.serial, last)

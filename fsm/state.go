@@ -51,6 +51,7 @@ type View struct {
 	topicNames         btree.Map[string, uint64]
 	byID               map[api.SessionID]uint64
 	sessionCounts      map[string]int                          // of the sessions in byID, by principal
+	processes          processCounts                           // the same, by process
 	boundSubscriptions map[uint64]*btree.Map[uint64, struct{}] // subscriptions that are deleted with a session, by its serial
 	ownedQueues        ownedQueues
 	timers             timers
@@ -111,8 +112,9 @@ var noLocks = btree.Options{NoLocks: true}
 func New(group uint32) *State {
 	return &State{View: View{
 		group: group, version: command.VersionFirst, requests: newRequests(), access: Access{Rules: access.OpenRules()}, layout: layout.None(),
-		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
-		ownedQueues: ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(), exchanges: exchange.New(),
+		byID: map[api.SessionID]uint64{}, sessionCounts: map[string]int{}, processes: processCounts{},
+		boundSubscriptions: map[uint64]*btree.Map[uint64, struct{}]{},
+		ownedQueues:        ownedQueues{}, timers: newTimers(), detached: newDues(), bounds: defaultBounds(), exchanges: exchange.New(),
 		schedules: schedule.New(),
 	}}
 }

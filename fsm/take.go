@@ -84,6 +84,9 @@ func startTake(s *State, x *session, c *command.Take) Result {
 		creditMessages: orDefault(c.MaxMessages, 1), creditBytes: orDefault(c.MaxBytes, api.MaxTakeBytes),
 		concurrency: api.MaxItems, leaseMillis: c.LeaseMillis,
 	}
+	if x.process.Boot != 0 {
+		t.tiedTo = x.serial
+	}
 	if c.QueueLease {
 		t.leaseMillis = q.settings.LeaseMs
 	}

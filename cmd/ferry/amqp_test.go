@@ -12,17 +12,13 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/amqptest"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/nodes"
 	"github.com/ferrymq/ferrymq/internal/ports"
 )
 
-// A publisher and a consumer use the two followers, and the leader gets SIGKILL while messages, confirms
-// and acks are under way. Both keep their channels. Every message arrives once and in order, and tags from
-// before the kill can be acked after it.
-func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
-	const queue, messages, kept = "orders", 3000, 10
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
+// startAMQPCluster starts three nodes. channelAfter connects to the node that comes so many steps after n.
+func startAMQPCluster(t *testing.T, ctx context.Context) (_ *nodes.Cluster, _ *client.Conn, channelAfter func(n *nodes.Node, steps int) *amqp.Channel) {
 	var addresses [3]string
 	for i := range addresses {
 		var err error
@@ -32,16 +28,26 @@ func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
 	cluster := startCluster(t, ctx, func(i int) []string { return []string{"--amqp", addresses[i]} })
 	conn, err := client.Dial(ctx, cluster.URL(0), client.WithRequestTimeout(time.Minute))
 	require.NoError(t, err)
-	defer conn.Close()
+	t.Cleanup(func() { _ = conn.Close() })
 	require.NoError(t, cluster.Settled(ctx, conn))
-	leader, _, err := cluster.Leader(ctx, conn)
-	require.NoError(t, err)
-	channelAfter := func(n *nodes.Node, steps int) *amqp.Channel {
+	return cluster, conn, func(n *nodes.Node, steps int) *amqp.Channel {
 		c, err := amqp.Dial("amqp://guest:guest@" + addresses[(slices.Index(cluster.Nodes(), n)+steps)%len(addresses)])
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) })
 		return amqptest.Channel(t, c)
 	}
+}
+
+// A publisher and a consumer use the two followers, and the leader gets SIGKILL while messages, confirms
+// and acks are under way. Both keep their channels. Every message arrives once and in order, and tags from
+// before the kill can be acked after it.
+func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
+	const queue, messages, kept = "orders", 3000, 10
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cluster, conn, channelAfter := startAMQPCluster(t, ctx)
+	leader, _, err := cluster.Leader(ctx, conn)
+	require.NoError(t, err)
 	publisher, consumer := channelAfter(leader, 1), channelAfter(leader, 2)
 
 	_, err = publisher.QueueDeclare(queue, true, false, false, false, nil)
@@ -90,4 +96,43 @@ func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
 	q, err := conn.Queue(ctx, queue)
 	require.NoError(t, err)
 	require.Equal(t, [4]uint64{messages, messages, 0, 0}, [4]uint64{q.Published, q.Acked, q.Ready, q.Leased})
+}
+
+// The clients of a killed node get their exclusive queue, their turn and their unacked messages at another
+// node, long before the 30 s of a silent one. The killed node has no replica of the second shard.
+func TestAMQPClientsOfAKilledNodeGoOnAtOnce(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	defer cancel()
+	cluster, conn, channelAfter := startAMQPCluster(t, ctx)
+	_, err := conn.CreateShard(ctx, "far", client.ShardSettings{Names: []string{"far.>"}, Replicas: 1})
+	require.NoError(t, err)
+	layout, err := conn.Shards(ctx)
+	require.NoError(t, err)
+	victim := cluster.Nodes()[slices.IndexFunc(cluster.Nodes(), func(n *nodes.Node) bool { return n.Name != layout.Shards[1].Nodes[0] })]
+
+	receive := func(ch *amqp.Channel, first bool) {
+		for _, shard := range []string{"far.", "main."} {
+			for _, kind := range []string{"exclusive", "single", "unacked"} {
+				_, err := ch.QueueDeclare(shard+kind, false, false, kind == "exclusive", false, amqp.Table{"x-single-active-consumer": kind == "single"})
+				require.NoError(t, err)
+				if first || kind == "exclusive" {
+					require.NoError(t, ch.Publish("", shard+kind, true, false, amqp.Publishing{}))
+				}
+				deliveries, err := ch.Consume(shard+kind, "", false, false, false, false, nil)
+				require.NoError(t, err)
+				amqptest.Receive(t, deliveries)
+			}
+		}
+	}
+	// The new shard raises its machine version a moment after it opens, and reports that to the victim.
+	require.Eventually(t, func() bool {
+		info, err := conn.Cluster(ctx)
+		return err == nil && len(info.Groups) == 2 && info.Groups[1].MachineVersion == int(command.VersionCurrent)
+	}, time.Minute, 20*time.Millisecond)
+	time.Sleep(2 * time.Second)
+	receive(channelAfter(victim, 0), true)
+	require.NoError(t, victim.Kill())
+	killed := time.Now()
+	receive(channelAfter(victim, 1), false)
+	require.Less(t, time.Since(killed), 25*time.Second)
 }

@@ -64,6 +64,7 @@ const (
 	KindRoute          Kind = 43
 	KindSchedule       Kind = 44
 	KindScheduleTick   Kind = 45
+	KindProcessEnded   Kind = 46
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -117,6 +118,7 @@ var table = [...]struct {
 	KindRoute:          {"route", func() Command { return new(Route) }},
 	KindSchedule:       {"schedule", func() Command { return new(Schedule) }},
 	KindScheduleTick:   {"scheduletick", func() Command { return new(ScheduleTick) }},
+	KindProcessEnded:   {"processended", func() Command { return new(ProcessEnded) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -14,6 +14,24 @@ type DetachNode struct{ Node string }
 func (*DetachNode) Kind() Kind        { return KindDetachNode }
 func (x *DetachNode) fields(f *codec) { f.text(&x.Node) }
 
+// Process is one run of a node.
+type Process struct {
+	Node string
+	Boot uint64 // random, new with every start
+}
+
+// TiesSessions reports whether a session can be tied to the process of its node, and end with it.
+func (v Version) TiesSessions() bool { return v >= 4 }
+
+// ProcessEnded lets the sessions that are tied to a process expire. The leader has a proof of its end.
+type ProcessEnded struct{ Process }
+
+func (*ProcessEnded) Kind() Kind { return KindProcessEnded }
+func (x *ProcessEnded) fields(f *codec) {
+	f.text(&x.Node)
+	f.uint(&x.Boot)
+}
+
 // Open makes a session's record.
 type Open struct {
 	Session          api.SessionID
@@ -47,6 +65,10 @@ type Attach struct {
 
 	Revision  uint64 // of the rules by which the node has let the client in
 	Principal string // as in Open
+
+	// Only with a Connection, from version 4 on:
+
+	Boot uint64 // of the node's process, if the client runs inside of it and ends with it
 }
 
 func (*Attach) Kind() Kind { return KindAttach }
@@ -59,9 +81,12 @@ func (x *Attach) fields(f *codec) {
 	f.numbers(&x.Tokens)
 	if f.version >= VersionConnections {
 		f.bool(&x.Again)
-		if x.Revision > 0 || f.reads && f.in.Left() > 0 {
+		if x.Revision > 0 || x.Boot != 0 || f.reads && f.in.Left() > 0 {
 			f.uint(&x.Revision)
 			f.text(&x.Principal)
+		}
+		if x.Boot != 0 || f.reads && f.in.Left() > 0 {
+			f.uint(&x.Boot)
 		}
 	}
 }

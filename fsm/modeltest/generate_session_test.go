@@ -26,6 +26,9 @@ func (g *generator) attach(t *rapid.T) Command {
 }
 
 func (g *generator) attachOf(t *rapid.T, i int) Command {
+	if c, ok := g.endProcess(t, g.m.sessions[sessionID(i)]); ok {
+		return c
+	}
 	x := &command.Attach{Session: sessionID(i), Secret: secret(i), Epoch: 1, Node: choose(t, "node", nodes...)}
 	if s := g.m.sessions[x.Session]; s != nil {
 		x.Epoch = max(1, s.epoch)
@@ -39,6 +42,9 @@ func (g *generator) attachOf(t *rapid.T, i int) Command {
 	if g.m.version >= 2 {
 		x.Connection = uint32(choose(t, "connection", 0, 1, 1, 1, 2, 3))
 		x.Again = x.Connection != 0 && percent(t, "again") < 50
+	}
+	if g.m.version >= 4 && x.Connection != 0 {
+		x.Boot = uint64(pick(t, 0, 2, "boot"))
 	}
 	switch chance := percent(t, "epoch"); {
 	case chance < 25:
@@ -68,4 +74,12 @@ func (g *generator) detach(t *rapid.T) Command {
 func (g *generator) end(t *rapid.T) Command {
 	h := g.header(t)
 	return Command{Command: &command.End{Session: h.Session, Connection: h.Connection, Epoch: h.Epoch}}
+}
+
+// endProcess sometimes ends the process of a detached session, in place of the session's next Attach.
+func (g *generator) endProcess(t *rapid.T, s *session) (Command, bool) {
+	if s == nil || s.process.Boot == 0 || s.attached() || percent(t, "process ended") >= 15 {
+		return Command{}, false
+	}
+	return Command{Command: &command.ProcessEnded{Process: s.process}}, true
 }

@@ -136,6 +136,8 @@ func (m *Model) unnumbered(c command.Command) Outcome {
 		return m.detachNode("", true)
 	case *command.DetachNode:
 		return m.detachNode(x.Node, false)
+	case *command.ProcessEnded:
+		return m.endProcess(x.Process)
 	case *command.Open:
 		return m.open(x)
 	case *command.Attach:

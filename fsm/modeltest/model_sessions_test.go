@@ -53,6 +53,9 @@ func (m *Model) attach(x *command.Attach) Outcome {
 	if m.version >= 2 {
 		s.connection = x.Connection
 	}
+	if m.version >= 4 && x.Boot != 0 {
+		s.process = command.Process{Node: x.Node, Boot: x.Boot}
+	}
 	for _, c := range s.consumerList() {
 		c.taken, c.untaken, c.timerAt = c.assigned, nil, 0
 		for _, held := range c.held {
@@ -97,6 +100,28 @@ func (m *Model) detachNode(node string, all bool) Outcome {
 		if s.attached() && (all || s.node == node) {
 			m.detachSession(s, api.GraceNodeMillis)
 			o.Value++
+		}
+	}
+	return o
+}
+
+// endProcess makes the deadlines of the detached sessions of a process due, and those of their takes.
+func (m *Model) endProcess(p command.Process) Outcome {
+	if m.version < 4 {
+		return answer(api.CodeUnsupported)
+	}
+	o, now := answer(api.CodeOK), max(1, m.clock.LeaseMillis)
+	for _, s := range m.sessionList() {
+		if s.attached() || s.process != p {
+			continue
+		}
+		o.Value++
+		s.graceEnd, s.idleEnd = min(s.graceEnd, now), min(s.idleEnd, now)
+		for _, c := range s.tiedTakes {
+			c.timerAt = min(c.timerAt, now)
+			for _, msg := range c.held {
+				msg.deadline = min(msg.deadline, now)
+			}
 		}
 	}
 	return o

@@ -74,6 +74,9 @@ func (m *Model) startTake(x *command.Take) Outcome {
 		options: command.Consume{CreditMessages: cmp.Or(x.MaxMessages, 1), CreditBytes: cmp.Or(x.MaxBytes, api.MaxTakeBytes),
 			Concurrency: api.MaxItems, LeaseMillis: x.LeaseMillis},
 	}
+	if s.process.Boot != 0 {
+		s.tiedTakes = append(s.tiedTakes, c)
+	}
 	if x.QueueLease {
 		c.options.LeaseMillis = q.settings.LeaseMs
 	}

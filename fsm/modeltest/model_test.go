@@ -182,6 +182,8 @@ type session struct {
 	node       string // "" if detached
 	graceEnd   int64  // end of its leases while detached; 0: they have ended
 	idleEnd    int64
+	process    command.Process
+	tiedTakes  []*consumer
 
 	lastNumber  uint64
 	answered    uint64

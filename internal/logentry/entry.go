@@ -46,11 +46,13 @@ func describe(x command.Command) (c logjson.Command) {
 		c.Node = x.Node
 	case *command.DetachNode:
 		c.Node = x.Node
+	case *command.ProcessEnded:
+		c.Node, c.Boot = x.Node, x.Boot
 	case *command.Open:
 		c.Session, c.IdleMillis, c.User = id(x.Session), x.IdleExpiryMillis, x.Principal
 	case *command.Attach:
 		c.Session, c.Epoch, c.Node, c.Resume, c.Tokens = id(x.Session), x.Epoch, x.Node, x.Resume, x.Tokens
-		c.Connection, c.Again, c.User, c.Revision = x.Connection, x.Again, x.Principal, x.Revision
+		c.Connection, c.Again, c.User, c.Revision, c.Boot = x.Connection, x.Again, x.Principal, x.Revision, x.Boot
 	case *command.Detach:
 		c.Session, c.Connection, c.Epoch, c.Node, c.Cause = id(x.Session), x.Connection, x.Epoch, x.Node, cause(x.Cause)
 	case *command.End:

@@ -49,6 +49,7 @@ type Command struct {
 	Return         bool               `json:"return,omitempty"`
 	Through        uint64             `json:"through,omitempty"`
 	Node           string             `json:"node,omitempty"`
+	Boot           uint64             `json:"boot,omitempty"`  // attach, processended
 	Cause          string             `json:"cause,omitempty"` // detach: "connection" or "node"
 	Resume         bool               `json:"resume,omitempty"`
 	IdleMillis     uint32             `json:"idle,omitempty"`   // open

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -25,6 +26,8 @@ type Lead struct {
 	Members    []string // nodes in its configuration
 	Voters     []string
 	Settled    bool `body:"required"` // that configuration is committed
+
+	MachineVersion uint16 // 0 from an older build
 }
 
 // leadsAny reports whether one of the leads is of the newest generation of its shard.
@@ -110,6 +113,12 @@ func (c *Catalog) Leader(group uint32) (info transport.GroupInfo, usersRevision 
 		info.LeaderAddr = c.o.Peers.ClientAddr(lead.Node)
 	}
 	return info, lead.Users
+}
+
+// MachineVersion returns a machine version that a shard has reached, as far as its leader has reported.
+func (c *Catalog) MachineVersion(group uint32) command.Version {
+	lead, _ := c.Lead(group)
+	return max(command.VersionShards, command.Version(lead.MachineVersion))
 }
 
 // AwaitUsers waits until the leader of every shard has applied a revision of the users. When

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -115,7 +114,7 @@ func doubtReplicas(members []transport.MemberInfo, self string, runs bool) {
 func (a admin) planned(l *layout.Layout, s *layout.Shard) transport.GroupStatus {
 	catalog := a.node.Catalog()
 	lead, reported := catalog.Lead(s.Group)
-	status := transport.GroupStatus{Group: s.Group, Leader: lead.Node, Term: lead.Term, MachineVersion: uint16(command.VersionShards)}
+	status := transport.GroupStatus{Group: s.Group, Leader: lead.Node, Term: lead.Term, MachineVersion: uint16(catalog.MachineVersion(s.Group))}
 	for _, name := range s.Listed() {
 		if n := l.Node(name); n != nil {
 			status.Members = append(status.Members, transport.MemberInfo{

@@ -211,6 +211,7 @@ func (n *node) openBroker() error {
 	}
 	b, err := broker.New(broker.Options{
 		Node:             n.conf.Node,
+		Boot:             n.cluster.Peers().Boot(),
 		ClusterID:        n.cluster.ClusterID,
 		Groups:           groups,
 		Peers:            n.cluster.Peers(),

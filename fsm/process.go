@@ -1,0 +1,83 @@
+package fsm
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The client of an AMQP connection runs inside of its node, so its session is tied to that process: no
+// other can attach it. Once the process has ended, waiting for the session helps nobody.
+//
+//  1. An Attach with a boot number ties its session to the process, and so all later takes of the session.
+//  2. ProcessEnded only brings deadlines forward. Messages fail and queues are deleted as they would later.
+//  3. It leaves an attached session alone, whose client would not learn of its end.
+
+// Processes returns the processes to which sessions are tied, in any order.
+func (s *View) Processes() []command.Process { return slices.Collect(maps.Keys(s.processes)) }
+
+// processCounts has the number of sessions that are tied to each process.
+type processCounts map[command.Process]int
+
+func (c processCounts) add(p command.Process, n int) {
+	if p.Boot == 0 {
+		return
+	}
+	if c[p] += n; c[p] == 0 {
+		delete(c, p)
+	}
+}
+
+// tie ties a session to the process of an Attach, if that names one.
+func (s *State) tie(x *session, c *command.Attach) {
+	if c.Boot != 0 && s.version.TiesSessions() {
+		s.processes.add(x.process, -1)
+		x.process = command.Process{Node: c.Node, Boot: c.Boot}
+		s.processes.add(x.process, 1)
+	}
+}
+
+// endProcess lets the detached sessions of a process expire now, and the leases of their takes. The value of
+// the result is the number of sessions.
+func (s *State) endProcess(c *command.ProcessEnded) Result {
+	if !s.version.TiesSessions() {
+		return Result{Code: api.CodeUnsupported, Detail: "the end of a process needs machine version 4"}
+	}
+	var sessions, takes []uint64 // ascending
+	s.sessions.Scan(func(serial uint64, x *session) bool {
+		if c.Boot != 0 && x.process == c.Process && !x.attached && !x.ending {
+			sessions = append(sessions, serial)
+		}
+		return true
+	})
+	s.consumers.Scan(func(serial uint64, t *consumer) bool {
+		if _, tied := slices.BinarySearch(sessions, t.tiedTo); tied {
+			takes = append(takes, serial)
+		}
+		return true
+	})
+	now := max(1, s.clock.LeaseMillis) // 0 is no deadline
+	for _, serial := range sessions {
+		x := s.session(serial)
+		s.timers.move(timerGrace, serial, &x.graceAt, min(x.graceAt, now))
+		s.timers.move(timerIdle, serial, &x.idleAt, min(x.idleAt, now))
+	}
+	for _, serial := range takes {
+		s.shortenLeases(s.consumer(serial), now)
+	}
+	return Result{Value: uint64(len(sessions))}
+}
+
+// shortenLeases lets the leases of a take run out by a deadline.
+func (s *State) shortenLeases(t *consumer, deadline int64) {
+	q := s.queue(t.queue)
+	t.held.Scan(func(_, sequence uint64) bool {
+		l, _ := q.leased.Get(sequence)
+		l.at = millisOf(min(l.deadline(), deadline))
+		q.leased.Set(sequence, l)
+		return true
+	})
+	s.timers.move(timerLease, t.serial, &t.armedAt, min(t.armedAt, deadline))
+}
