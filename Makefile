@@ -17,13 +17,14 @@ ROUNDS    ?= 3
 BUDGET    ?= 1h
 POWER     := $(if $(filter command line environment,$(origin ROUNDS)),$(ROUNDS),200)
 MUTANTS   ?=
+CELLS     ?=
 PLATFORMS ?=
 ORDERS    ?=
 TIMERS    ?=
 export BENCH_OUT
 
 .DEFAULT_GOAL := help
-.PHONY: help build static release test test-e2e test-tools test-all test-long test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static release test test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -56,6 +57,9 @@ test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
 	go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
+
+test-overload: build ## six overloads through every protocol, on nodes with 256 MiB (6 min; Linux); CELLS=follower/stall/amqp
+	FERRY_BINARY='$(abspath bin/ferry)' go test -tags e2e,long -count=1 -v -timeout 30m ./jepsen/overload -run '^TestOverloads$$/$(CELLS)'
 
 build/released-%: # the program of a release
 	scripts/build-release.sh $* $@

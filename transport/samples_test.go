@@ -139,6 +139,8 @@ func samples(t testing.TB) []sample {
 		of("peerevents", OpPeerEvents, 0, PeerEvents{Term: 7, Results: []PeerResult{{Number: 1000, Result: results[0]}},
 			Deliveries: []PeerDelivery{{Session: sampleSession, Epoch: 2, Delivery: delivery}},
 			Closed:     []PeerClosed{{Session: sampleSession, Epoch: 2, Closed: Closed{Consumer: 2, Code: api.CodeSessionExpired}}}}),
+		of("peerevents-record-bytes", OpPeerEvents, 0, PeerEvents{Term: 7,
+			Deliveries: []PeerDelivery{{Session: sampleSession, Epoch: 2, Delivery: delivery, RecordBytes: 5000}}}),
 		of("peerevents-connection", OpPeerEvents, 0, PeerEvents{Term: 7,
 			Closed: []PeerClosed{{Session: sampleSession, Epoch: 2, Closed: Closed{Consumer: 2, Code: api.CodeFenced}, Connection: 1 << 31}}}),
 		of("peerrequest", OpPeerRequest, 20, PeerRequest{Kind: "query", Body: []byte{0x90}}),

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -90,7 +91,16 @@ func (c *stallingConn) Close() error {
 type nativeLink struct{ conn *client.Conn }
 
 func connectNative(ctx context.Context, at addresses, d dialer) (link, error) {
-	oneNode := func(ctx context.Context, _ string) (net.Conn, error) { return d(ctx, at.native) }
+	// Dial would wait until the node has room. Its error has the reason of the first attempt.
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	var again atomic.Bool
+	oneNode := func(ctx context.Context, _ string) (net.Conn, error) {
+		if again.Swap(true) {
+			giveUp()
+		}
+		return d(ctx, at.native)
+	}
 	conn, err := client.Dial(ctx, "ferry://"+at.native, client.WithDialer(oneNode), client.WithFollowLeader(false), client.WithRetryBusy())
 	return nativeLink{conn}, named(err)
 }

@@ -80,6 +80,8 @@ type Port struct {
 	waiting  atomic.Int64 // takes that may wait
 	metrics  *metrics
 
+	overtakers chan struct{} // see takeMemory.overtake
+
 	stopping context.Context // ends when Close begins
 	stop     context.CancelFunc
 	served   chan struct{}
@@ -92,6 +94,7 @@ func Open(l net.Listener, o Options) *Port {
 		o.Budget = budget.New(budget.Options{})
 	}
 	p := &Port{o: o, listener: newListener(l, o.Connections, o.Budget), pool: newPool(o.Node.Connect, &o.Budget.Connections), served: make(chan struct{})}
+	p.overtakers = make(chan struct{}, overtakersMax)
 	p.metrics = newMetrics(p)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	p.server = &http.Server{

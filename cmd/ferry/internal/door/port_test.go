@@ -312,3 +312,29 @@ func TestWithoutMemoryAConnectionReplacesAnIdleOneOrIsRefused(t *testing.T) {
 		s.want(200, "", s.send(post("/", 0, 0)))
 	})
 }
+
+func TestATakeWaitsForMemoryButNotBehindLargerOnes(t *testing.T) {
+	withPort(t, smallNode(), func(s *scene) {
+		pool, sock := &s.port.o.Budget.Deliveries, s.port.listener.newSocket(nil)
+		take := func(size int) error {
+			m := takeMemory{holding: &holding{account: sock.answer, port: s.port}, socket: sock, most: MaxBodyBytes}
+			defer m.set(0)
+			_, err := m.Reserve(s.Context())
+			if err == nil {
+				m.Keep([]client.Taken{{Message: client.Message{Body: make([]byte, size)}}})
+				require.Equal(s, 2*(size+messageBytes), sock.answer.Held())
+			}
+			return err
+		}
+		require.NoError(s, take(100))
+		others := pool.Open(nil)
+		others.Force(int(pool.Limit() - pool.Limit()/8))
+		for range overtakersMax + 1 {
+			require.NoError(s, take(100))
+		}
+		require.NoError(s, take(500_000))
+		require.ErrorIs(s, take(500_000), errNoMemory)
+		time.AfterFunc(memoryWait/2, others.Close)
+		require.NoError(s, take(500_000))
+	})
+}

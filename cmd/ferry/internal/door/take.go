@@ -7,12 +7,15 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
 	// takePart is the part of the spare memory that one take may ask for, if that is more than one message.
 	takePart = 4
+	// overtakersMax limits the takes that run with less memory than they could need.
+	overtakersMax = 2
 	// messageBytes is about what a taken message needs beside its body and headers.
 	messageBytes = 512
 
@@ -62,7 +65,7 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 		}
 		defer context.AfterFunc(p.stopping, cancel)()
 	}
-	o.Memory = &takeMemory{holding: &r.answer, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
+	o.Memory = &takeMemory{holding: &r.answer, socket: r.socket, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
 	taken, err := c.Take(ctx, queue, o)
 	if p.stopping.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil, nil // the client returns any leases that it still gets
@@ -84,21 +87,38 @@ func inStep(wait time.Duration) time.Duration {
 // takeMemory implements client.TakeMemory.
 type takeMemory struct {
 	*holding
-	most         int // bytes that the take could get
-	sum, largest int // of the messages so far
+	socket       *socket
+	overtakes    bool // it has an element of Port.overtakers
+	most         int  // bytes that the take could get
+	sum, largest int  // of the messages so far
 }
 
 // Reserve takes memory for at least one message, because the first one may have any size.
 func (m *takeMemory) Reserve(ctx context.Context) (int, error) {
 	bytes := min(max(m.port.o.Budget.Deliveries.Spare()/takePart, api.MaxMessageBytes), m.most)
-	if m.sum == 0 {
-		return bytes, m.grow(ctx, bytes)
-	}
-	if !m.account.Take(bytes) { // takes that collect would wait for each other
+	switch {
+	case m.account.Take(bytes):
+		m.add(bytes)
+		return bytes, nil
+	case m.sum > 0: // takes that collect would wait for each other
 		return 0, errNoMemory
+	case m.socket.tookLittle:
+		select {
+		case m.port.overtakers <- struct{}{}:
+			return budget.SmallBytes, m.overtake(ctx)
+		default:
+		}
 	}
-	m.add(bytes)
-	return bytes, nil
+	return bytes, m.grow(ctx, bytes)
+}
+
+// overtake reserves only for small messages, so that their consumer does not wait behind all those of large ones.
+func (m *takeMemory) overtake(ctx context.Context) error {
+	err := m.grow(ctx, budget.SmallBytes)
+	if m.overtakes = err == nil; !m.overtakes {
+		<-m.port.overtakers
+	}
+	return err
 }
 
 // Keep counts the largest message twice, because the doors encode one message at a time.
@@ -107,7 +127,13 @@ func (m *takeMemory) Keep(taken []client.Taken) {
 		size := sizeOf(&taken[i])
 		m.sum, m.largest = m.sum+size, max(m.largest, size)
 	}
-	m.set(m.sum + m.largest)
+	if m.set(m.sum + m.largest); m.sum > 0 {
+		m.socket.tookLittle = m.bytes <= budget.SmallBytes
+	}
+	if m.overtakes {
+		m.overtakes = false
+		<-m.port.overtakers
+	}
 }
 
 func sizeOf(m *client.Taken) int {
