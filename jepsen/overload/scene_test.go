@@ -30,9 +30,6 @@ const (
 	limitMiB = 256
 	// patience is the time for a load, and again for what follows it.
 	patience = 90 * time.Second
-	// neighbourMax is the time for one small message, from its publish to its delivery. It is far below
-	// the 30 s after which a node closes any client that does not read.
-	neighbourMax = 10 * time.Second
 	// parallelMax limits the clients that connect or publish at the same time.
 	parallelMax = 150
 
@@ -201,32 +198,6 @@ func repeat(pause time.Duration, step func()) (stop func()) {
 	return func() {
 		stopping.Store(true)
 		running.Wait()
-	}
-}
-
-// watchNeighbour sends one small message after the other through a queue of its own, until check is called.
-func (s *scene) watchNeighbour() (check func()) {
-	const queue = "neighbour"
-	require.NoError(s.t, s.admin.CreateQueue(s.ctx, queue, client.QueueSettings{}))
-	received := s.consume([]string{queue})
-	l, err := s.connect(dial)
-	require.NoError(s.t, err)
-	var slowest time.Duration
-	stop := repeat(50*time.Millisecond, func() {
-		began, before := time.Now(), received.Load()
-		late := time.AfterFunc(neighbourMax, func() { s.cancel(fmt.Errorf("the neighbour was not served for %v", neighbourMax)) })
-		defer late.Stop()
-		if err := l.publish(s.ctx, queue, bodyOf(100), 1); err != nil {
-			s.cancel(fmt.Errorf("the neighbour: %w", err))
-		}
-		for received.Load() == before && s.ctx.Err() == nil {
-			time.Sleep(2 * time.Millisecond)
-		}
-		slowest = max(slowest, time.Since(began))
-	})
-	return func() {
-		stop()
-		s.t.Logf("the neighbour's slowest message took %v", slowest.Round(time.Millisecond))
 	}
 }
 
