@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -20,6 +21,8 @@ const (
 	linkOutbox = 1 << 20
 	// linkFrames is how many frames the reader may be ahead of the manager.
 	linkFrames = 16
+	// gatewayBuffer is the read buffer with a fixed session, of which a gateway has thousands.
+	gatewayBuffer = 2 << 10
 	// smallFrame is the size of the largest frame that is copied together with others.
 	smallFrame = 4 << 10
 )
@@ -35,13 +38,14 @@ type incoming struct {
 }
 
 // link is a connection to a node after the handshake. It has a reader goroutine, and
-// another one that waits for room in the outbox for the manager.
+// while the outbox is full another one that waits for room for the manager.
 type link struct {
 	conn   *transport.Conn
 	addr   string
 	hello  transport.HelloOK
 	frames chan incoming
-	full   chan struct{} // capacity 1: wake the manager when there is room
+	wake   chan struct{} // of the manager
+	full   atomic.Bool   // waitRoom runs
 	ctx    context.Context
 	cancel context.CancelFunc
 	ended  sync.WaitGroup
@@ -78,22 +82,24 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 	if err := transport.WritePreface(nc, transport.Preface{Kind: transport.KindClient}); err != nil {
 		return nil, errors.Join(fmt.Errorf("preface to %s: %w", addr, err), nc.Close())
 	}
-	conn := transport.NewConn(nc, transport.ConnOptions{OutboxMax: linkOutbox})
+	sizes := transport.ConnOptions{OutboxMax: linkOutbox}
+	if o.fixed {
+		sizes.ReadBuffer = gatewayBuffer
+	}
+	conn := transport.NewConn(nc, sizes)
 	hello, err := shakeHands(ctx, conn, o, credentials.Token)
 	if err != nil {
 		return nil, errors.Join(helloError(addr, err), conn.Close())
 	}
 	l := &link{
 		conn: conn, addr: addr, hello: hello,
-		frames: make(chan incoming, linkFrames), full: make(chan struct{}, 1),
+		frames: make(chan incoming, linkFrames), wake: wake,
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	if hello.HeartbeatMs > 0 {
 		conn.SetHeartbeat(millis(hello.HeartbeatMs))
 	}
-	l.ended.Add(2)
-	go l.read()
-	go l.waitRoom(wake)
+	l.ended.Go(l.read)
 	return l, nil
 }
 
@@ -144,7 +150,6 @@ func wireError(e *transport.Error, op, resource, node string) *Error {
 
 // read passes frames to the manager until the link ends.
 func (l *link) read() {
-	defer l.ended.Done()
 	var buf []byte
 	for {
 		f, err := l.conn.ReadFrame(buf)
@@ -191,18 +196,10 @@ func (l *link) pass(in incoming) bool {
 }
 
 // waitRoom wakes the manager when the outbox has room again.
-func (l *link) waitRoom(wake chan struct{}) {
-	defer l.ended.Done()
-	for {
-		select {
-		case <-l.full:
-		case <-l.ctx.Done():
-			return
-		}
-		if err := l.conn.WaitRoom(l.ctx); err != nil {
-			return // the reader reports the error to the manager
-		}
-		signal(wake)
+func (l *link) waitRoom() {
+	if l.conn.WaitRoom(l.ctx) == nil { // the reader reports an error to the manager
+		l.full.Store(false)
+		signal(l.wake)
 	}
 }
 
@@ -212,7 +209,9 @@ func (l *link) hasRoom() bool {
 	if l.conn.Queued() < linkOutbox {
 		return true
 	}
-	signal(l.full)
+	if !l.full.Swap(true) {
+		l.ended.Go(l.waitRoom)
+	}
 	return false
 }
 

@@ -117,6 +117,11 @@ func (p *Pool) victims() []*Account {
 		held -= stalled[n].held
 		delete(p.evictable, stalled[n])
 	}
+	// Pinned accounts that wait are not stalled, but may hold the whole pool until this one has finished.
+	if slices.Contains(stalled[n:], p.finishing) && slices.ContainsFunc(p.waiters, func(w *waiter) bool { return w.account.pinned > 0 }) {
+		delete(p.evictable, p.finishing)
+		return append(stalled[:n], p.finishing)
+	}
 	return stalled[:n]
 }
 

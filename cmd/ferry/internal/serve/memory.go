@@ -37,13 +37,6 @@ const (
 // memoryLimit returns the memory limit of the process; 0: none.
 func memoryLimit(c *config.Config) int64 { return int64(c.MemoryLimit.Bytes) }
 
-// portMemoryPart is the part of the node's memory limit that --api and --amqp may each hold for their clients.
-const portMemoryPart = 8
-
-func portMemory(c *config.Config) int64 {
-	return memoryLimit(c) / int64(max(1, c.Nodes)) / portMemoryPart
-}
-
 // messagesLimit returns the limit of message bodies in a group, and of the memory that messages
 // take besides them; 0: none.
 func messagesLimit(c *config.Config) int64 {
@@ -202,8 +195,9 @@ func collectWait(took time.Duration) time.Duration {
 	return min(max(collectShare*took, collectMin), collectMax)
 }
 
+// liveHeap includes the stacks, which are half of the memory of an idle connection.
 func liveHeap() (bytes int64, cycles uint64) {
-	s := [...]metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
+	s := [...]metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 	metrics.Read(s[:])
-	return int64(s[0].Value.Uint64()), s[1].Value.Uint64()
+	return int64(s[0].Value.Uint64() + s[2].Value.Uint64()), s[1].Value.Uint64()
 }

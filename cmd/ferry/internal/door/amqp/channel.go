@@ -2,16 +2,22 @@ package amqp
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
+
+// contentSlack is enough for the method and the header frame of most messages.
+const contentSlack = 256
 
 // openChannel is a channel from channel.open to the last channel.close-ok. It implements channel.Sender.
 type openChannel struct {
 	conn      *connection
 	number    uint16
+	memory    *budget.Account
 	handler   handler
 	commands  commandQueue
 	muted     atomic.Bool // the handler's frames are dropped
@@ -29,8 +35,8 @@ type openChannel struct {
 	reject  frame.BasicReject
 }
 
-func newOpenChannel(c *connection, number uint16) *openChannel {
-	ch := &openChannel{conn: c, number: number, content: content{limits: c.shared}}
+func newOpenChannel(c *connection, number uint16, memory *budget.Account) *openChannel {
+	ch := &openChannel{conn: c, number: number, memory: memory, content: content{limits: c.shared}}
 	ch.handler = c.session.open(&channel.Link{Connection: c.shared, Sender: ch})
 	c.port.metrics.channels.Inc()
 	return ch
@@ -105,6 +111,7 @@ func (ch *openChannel) beginPublish(payload []byte) error {
 		return frame.Errorf(frame.NotImplemented, "immediate=true")
 	}
 	ch.content.expects = frame.TypeHeader
+	c.shared.Inflow.Arrived()
 	c.changes.await(c.ending, func() bool { return !c.blocked.Load() })
 	return nil
 }
@@ -115,7 +122,8 @@ func (ch *openChannel) receiveContent(f frame.Frame) error {
 		return nil
 	}
 	publish := command{method: &ch.content.publish, properties: ch.content.properties, body: body}
-	ch.content.reset()
+	ch.conn.shared.Inflow.Arrived()
+	defer ch.content.reset()
 	switch {
 	case err == nil:
 		ch.submit(publish)
@@ -142,7 +150,7 @@ func (ch *openChannel) submit(c command) {
 		}
 		return
 	}
-	ch.conn.queued.Add(c.bytes())
+	ch.conn.addQueued(c.bytes())
 	if ch.commands.push(c.copied()) {
 		go ch.work(ch.commands.next())
 	}
@@ -154,7 +162,7 @@ func (ch *openChannel) work(waiting []command) {
 		for i, c := range waiting {
 			waiting[i] = command{}
 			ch.run(c)
-			ch.conn.queued.Add(-c.bytes())
+			ch.conn.addQueued(-c.bytes())
 			ch.conn.changes.notify()
 		}
 	}
@@ -259,6 +267,7 @@ func (ch *openChannel) Send(methods ...frame.Method) {
 func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, written func()) bool {
 	out := ch.conn.out
 	return out.add(&ch.muted, written, func(b []byte) []byte {
+		b = slices.Grow(b, len(properties)+len(body)+len(body)/(out.frameMax-frame.Overhead)*frame.Overhead+contentSlack)
 		return frame.AppendContent(frame.AppendMethod(b, ch.number, m), ch.number, properties, body, out.frameMax)
 	})
 }

@@ -50,13 +50,17 @@ type connection struct {
 	frames   *frame.Reader
 	out      *writer
 	shared   *channel.Connection
+	accounts accounts
 	session  session
 	channels channelSet
 	gets     chan struct{} // has a value for each get that runs
 
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
-	blocked atomic.Bool
+	blocked atomic.Bool  // by the broker
+
+	blocksMu sync.Mutex
+	blocks   int // reasons for which publishes wait: the broker, and a lack of memory
 
 	ending    <-chan struct{} // closed when frames are no longer handled
 	end       context.CancelFunc
@@ -73,30 +77,35 @@ type connection struct {
 // newConnection connects to the broker, and answers connection.open.
 func newConnection(h *handshake) (_ *connection, err error) {
 	p := h.port
-	c := &connection{agreement: h.agreement, port: p, nc: h.nc, frames: h.frames, out: newWriter(h.frameMax), gets: make(chan struct{}, getsMax)}
+	c := &connection{agreement: h.agreement, port: p, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
+	c.ending, c.end = newSignal()
+	c.hurried, c.hurry = newSignal()
+	if err := c.openAccounts(); err != nil {
+		return nil, err
+	}
+	c.out = newWriter(h.frameMax, &p.o.Budget.Deliveries, c.accounts.unwritten)
 	c.shared = &channel.Connection{
 		Vhost: c.vhost, User: c.principal.User, Login: c.login, Product: textIn(c.properties, "product"),
 		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2),
-		Budget: new(channel.Budget), Windows: &p.windows, Socket: c.out,
+		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
 	}
-	c.ending, c.end = newSignal()
-	c.hurried, c.hurry = newSignal()
 	c.cleanup, c.giveUp = context.WithCancel(context.Background())
 	c.shared.Context, c.stopWork = context.WithCancel(c.cleanup)
 
 	ctx, cancel := context.WithTimeout(p.stopping, openTimeout)
 	defer cancel()
 	c.session, err = p.connect(ctx, sessionOptions{
-		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote,
+		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote, memory: c.accounts.idle,
 		name:    cmp.Or(textIn(c.properties, "connection_name"), c.shared.Product),
 		blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
 	})
 	if err != nil {
 		c.giveUp()
+		c.accounts.close()
 		return nil, err
 	}
 	_ = c.nc.SetDeadline(time.Time{}) // if it is closed, reading fails
-	h.source.patience = 2 * c.heartbeat
+	h.source.patience, h.source.inflow, h.frames.ReadAhead = 2*c.heartbeat, c.shared.Inflow, c.mayReadAhead
 	c.out.send(0, nil, &frame.ConnectionOpenOk{})
 	return c, nil
 }
@@ -109,6 +118,7 @@ func newSignal() (<-chan struct{}, context.CancelFunc) {
 
 // run serves the connection until it is closed.
 func (c *connection) run() {
+	defer c.accounts.close()
 	defer context.AfterFunc(c.port.stopping, func() { c.fail(errStopping, 0) })()
 	var running sync.WaitGroup
 	read, hasRead := newSignal()
@@ -117,12 +127,15 @@ func (c *connection) run() {
 		c.read()
 	})
 	running.Go(c.write)
-	<-c.ending
+	if why := c.session.wait(c.ending); why != nil {
+		c.fail(why, 0)
+	}
 	running.Go(c.limitClosing)
 	c.closeSession()
 	c.sayGoodbye(read)
 	_ = c.nc.Close()
 	running.Wait()
+	c.setBlocked("") // for the metric; nothing is sent any more
 }
 
 func (c *connection) write() {
@@ -167,7 +180,15 @@ func (c *connection) lose() {
 }
 
 // isAbandoned reports whether the client has left without closing, as it does when it crashes.
-func (c *connection) isAbandoned() bool { return c.lost.Load() && !c.requested.Load() }
+func (c *connection) isAbandoned() bool {
+	return c.lost.Load() && !c.requested.Load() && !c.isEvicted()
+}
+
+// isEvicted reports whether the door has given up the socket for its memory, which is no fault of a message.
+func (c *connection) isEvicted() bool {
+	f := c.failure.Load()
+	return f != nil && f.Error == errStalledReader
+}
 
 // limitClosing applies the timeouts once the connection has failed or is lost.
 func (c *connection) limitClosing() {
@@ -195,16 +216,13 @@ func (c *connection) closeSession() {
 	closing.Wait()
 	c.stopWork()
 	c.session.close(c.cleanup)
-	if c.blocked.Swap(false) {
-		c.port.metrics.blocked.Dec()
-	}
 }
 
 // sayGoodbye sends the last frames. It then leaves closing the socket to the client, if that is quick: some
 // clients take it for an error if the server is first, and others still write.
 func (c *connection) sayGoodbye(read <-chan struct{}) {
 	defer c.out.close()
-	if c.lost.Load() {
+	if c.lost.Load() && !c.isEvicted() {
 		return
 	}
 	if f := c.failure.Load(); f != nil {
@@ -237,8 +255,24 @@ func (c *connection) logEnd(why string) {
 
 // setBlocked notes why publishes wait, or "" when they go on. Its calls never overlap.
 func (c *connection) setBlocked(reason string) {
-	blocked := reason != ""
-	if c.blocked.Swap(blocked) == blocked {
+	switch blocked := reason != ""; {
+	case c.blocked.Swap(blocked) == blocked:
+	case blocked:
+		c.countBlock(1, reason)
+	default:
+		c.countBlock(-1, "")
+		c.changes.notify()
+	}
+}
+
+// countBlock adds 1 or -1 to the reasons for which publishes wait, and tells the client of the first and the last.
+func (c *connection) countBlock(n int, reason string) {
+	c.blocksMu.Lock()
+	defer c.blocksMu.Unlock()
+	was := c.blocks > 0
+	c.blocks += n
+	blocked := c.blocks > 0
+	if blocked == was {
 		return
 	}
 	var m frame.Method = &frame.ConnectionUnblocked{}
@@ -251,7 +285,6 @@ func (c *connection) setBlocked(reason string) {
 	if c.understands("connection.blocked") {
 		c.out.send(0, nil, m)
 	}
-	c.changes.notify()
 }
 
 // channelSet has the channels of a connection, by number.
@@ -286,6 +319,7 @@ func (s *channelSet) remove(ch *openChannel) {
 	defer s.mu.Unlock()
 	if s.all[ch.number] == ch {
 		delete(s.all, ch.number)
+		ch.memory.Close()
 	}
 }
 

@@ -99,7 +99,7 @@ func TestALargeMessageClosesItsChannelAtItsHeader(t *testing.T) {
 func TestUnfinishedMessagesShareABudget(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
 		c := s.connect(usual)
-		const fitting = channel.BudgetBytes / 1_000_002
+		const fitting = channel.UnfinishedMax / 1_000_002
 		for number := uint16(2); number <= fitting+1; number++ {
 			c.open(number)
 			c.write(method(number, &frame.BasicPublish{}), header(number, 1_000_000))

@@ -18,7 +18,7 @@ type content struct {
 	properties []byte
 	body       []byte // the frames so far, if the body has several
 	size       int    // of the whole body
-	held       int    // of the connection's budget
+	held       int    // of the connection's Inflow
 }
 
 // add takes the next frame of a message. The last frame returns the whole body, which like the properties is
@@ -57,7 +57,7 @@ func (c *content) begin(payload []byte) error {
 			h.BodySize, most, len(h.Properties))
 	}
 	c.size = int(h.BodySize)
-	if err := c.limits.Budget.Take(c.size + len(h.Properties)); err != nil {
+	if err := c.limits.Inflow.Reserve(c.size + len(h.Properties)); err != nil {
 		return err
 	}
 	c.expects, c.held, c.properties = frame.TypeBody, c.size+len(h.Properties), append(c.properties[:0], h.Properties...)
@@ -66,7 +66,7 @@ func (c *content) begin(payload []byte) error {
 
 // reset prepares for the next message.
 func (c *content) reset() {
-	c.limits.Budget.Give(c.held)
+	c.limits.Inflow.Add(-c.held, -c.held)
 	c.expects, c.held, c.body = 0, 0, nil
 	if cap(c.properties) > keptBytes {
 		c.properties = nil

@@ -9,7 +9,9 @@
 // handshake, and waits to close everything.
 //
 // Memory is bounded by not reading: the reader waits while too much is unwritten or queued, and at a
-// publish while the connection is blocked. Deliveries never stop the reader, because consumers wait first.
+// publish while the connection is blocked or the node's budget has no room (memory.go). Deliveries wait for
+// the budget in the broker. The door takes them over without waiting, so answers never queue behind a
+// client that does not read.
 //
 // Start reading at port.go, then handshake.go, connection.go and channel.go. session.go leads to the broker.
 package amqp

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -39,8 +38,6 @@ type Options struct {
 	Connections int
 	// MessageMax is the node's limit for the size of a message.
 	MessageMax int
-	// Memory is shared by the consumers whose clients do not read: see channel.Windows. 0 means no limit.
-	Memory int64
 	// Budget is that of the node.
 	Budget *budget.Budget
 	TLS    *transport.TLS // nil: none
@@ -53,7 +50,6 @@ type Port struct {
 	o        Options
 	listener net.Listener
 	sockets  *sockets
-	windows  channel.Windows
 	metrics  *metrics
 	connect  connector
 
@@ -66,7 +62,7 @@ type Port struct {
 func Open(l net.Listener, o Options) *Port { return open(l, o, connectBroker) }
 
 func open(l net.Listener, o Options, connect connector) *Port {
-	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections}, windows: channel.Windows{Memory: o.Memory}, connect: connect}
+	p := &Port{o: o, listener: l, sockets: &sockets{most: o.Connections, memory: &o.Budget.Connections}, connect: connect}
 	p.metrics = newMetrics(p.sockets)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	p.running.Go(p.accept)

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -15,20 +16,26 @@ import (
 const (
 	// unwrittenMax is reached only by answers and returned messages: see deliveriesMax.
 	unwrittenMax = 32 << 20
-	// queuedMax limits the commands that wait behind a method of their channel.
+	// queuedMax limits the commands that wait behind a method of their channel, and queuedMin does while
+	// memory is scarce.
 	queuedMax = 4 << 20
+	queuedMin = 16 << 10
 )
 
 // patientReader fails if its socket is silent for some time. The time starts with each read, so it
 // does not run while the door itself does not read.
 type patientReader struct {
 	nc       net.Conn
-	patience time.Duration // 0: the deadline of the socket stays as it is
+	patience time.Duration   // 0: the deadline of the socket stays as it is
+	inflow   *channel.Inflow // nil during the handshake
 }
 
 func (r *patientReader) Read(b []byte) (int, error) {
 	if r.patience > 0 {
 		_ = r.nc.SetReadDeadline(time.Now().Add(r.patience)) // if it is closed, reading fails
+	}
+	if r.inflow != nil {
+		return r.inflow.Read(r.nc, b)
 	}
 	return r.nc.Read(b)
 }
@@ -106,7 +113,16 @@ func (c *connection) awaitRoom() {
 		c.out.progress.await(c.ending, c.hasRoom)
 		c.port.metrics.stalled.Dec()
 	}
-	c.changes.await(c.ending, func() bool { return c.queued.Load() <= queuedMax })
+	c.awaitDeliveries()
+	c.changes.await(c.ending, func() bool {
+		queued := c.queued.Load()
+		return queued <= queuedMin || queued <= queuedMax && c.mayReadAhead()
+	})
+}
+
+func (c *connection) addQueued(bytes int64) {
+	c.queued.Add(bytes)
+	c.shared.Inflow.Add(int(bytes), 0)
 }
 
 func (c *connection) hasRoom() bool { return c.out.Unwritten() <= unwrittenMax }
@@ -135,8 +151,14 @@ func (c *connection) handle(f frame.Frame) error {
 	case !is[*frame.ChannelOpen](f):
 		return frame.Errorf(frame.ChannelError, "expected 'channel.open'")
 	}
-	if c.channels.add(f.Channel, func() *openChannel { return newOpenChannel(c, f.Channel) }) {
+	memory, err := channel.Admit(c.port.o.Budget, "channel", channelBytes)
+	if err != nil {
+		return err
+	}
+	if c.channels.add(f.Channel, func() *openChannel { return newOpenChannel(c, f.Channel, memory) }) {
 		c.out.send(f.Channel, nil, &frame.ChannelOpenOk{})
+	} else {
+		memory.Close()
 	}
 	return nil
 }

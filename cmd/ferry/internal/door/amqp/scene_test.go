@@ -17,6 +17,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 	"github.com/ferrymq/ferrymq/transport/table"
@@ -46,10 +47,15 @@ type scene struct {
 }
 
 func withScene(t *testing.T, connections int, play func(s *scene)) {
+	withMemory(t, connections, 0, play)
+}
+
+// withMemory is like withScene for a node with a memory limit.
+func withMemory(t *testing.T, connections int, limit int64, play func(s *scene)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{T: t, accepted: make(chan net.Conn, 100)}
 		s.closed, s.close = newSignal()
-		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20}
+		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, Budget: budget.New(budget.Options{Memory: limit})}
 		s.port = open(s, o, func(_ context.Context, o sessionOptions) (session, error) {
 			s.set(func() { s.options = o })
 			return fakeSession{s}, nil
@@ -57,6 +63,9 @@ func withScene(t *testing.T, connections int, play func(s *scene)) {
 		defer func() {
 			s.port.Close()
 			require.Zero(t, s.port.sockets.count())
+			for name, pool := range o.Budget.Pools() {
+				require.Zero(t, pool.Used(), name)
+			}
 			for _, g := range []prometheus.Gauge{s.port.metrics.channels, s.port.metrics.blocked, s.port.metrics.stalled} {
 				require.Zero(t, valueOf(g))
 			}
@@ -113,6 +122,11 @@ func (s fakeSession) open(link *channel.Link) handler {
 }
 
 func (s fakeSession) relogin(access.Principal) {}
+
+func (s fakeSession) wait(stop <-chan struct{}) *frame.Error {
+	<-stop
+	return nil
+}
 
 func (s fakeSession) close(context.Context) { s.note("session closed") }
 
@@ -185,7 +199,8 @@ type rawClient struct {
 // dial opens a socket.
 func (s *scene) dial() *rawClient {
 	ours, theirs := net.Pipe()
-	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax)}
+	pool := &budget.New(budget.Options{}).Deliveries
+	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax, pool, pool.Open(nil))}
 	go func() { _ = c.out.run(ours, nil) }()
 	s.Cleanup(c.hangUp)
 	s.accepted <- theirs

@@ -13,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/declare"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -29,6 +30,8 @@ type session interface {
 	open(*channel.Link) handler
 	// relogin goes on with another token of the same user.
 	relogin(access.Principal)
+	// wait returns why the session has ended, or nil if stop is closed first.
+	wait(stop <-chan struct{}) *frame.Error
 	// close is called once, after the handlers are closed.
 	close(ctx context.Context)
 }
@@ -50,6 +53,7 @@ type sessionOptions struct {
 	shared    *channel.Connection // without Client, which the connector sets
 	principal access.Principal
 	remote    string
+	memory    *budget.Account     // has enough for one pipe
 	name      string              // for lists of connections
 	blocked   func(reason string) // "" when publishes go on
 	ended     func(*frame.Error)  // the session cannot go on
@@ -57,16 +61,14 @@ type sessionOptions struct {
 
 // brokerSession is a session on a client.Conn.
 type brokerSession struct {
-	client   *client.Conn
-	pipes    *pipes
-	declare  *declare.Shared
-	basic    basic.Shared
-	stop     context.CancelFunc // ends watch
-	watching sync.WaitGroup
+	client  *client.Conn
+	pipes   *pipes
+	declare *declare.Shared
+	basic   basic.Shared
 }
 
 func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
-	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, principal: o.principal, open: map[*pipe]bool{}}}
+	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
 	// If an operator closes a connection that has no session yet, the client would only dial again.
 	onState := func(_ client.State, err error) {
 		if errors.Is(err, client.ErrSessionExpired) {
@@ -85,16 +87,16 @@ func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 	}
 	o.shared.Client = s.client
 	s.declare = declare.NewShared(o.shared)
-	var closing <-chan struct{}
-	closing, s.stop = newSignal()
-	s.watching.Go(func() {
-		select {
-		case <-s.client.Done():
-			o.ended(forced(s.client.Err()))
-		case <-closing:
-		}
-	})
 	return s, nil
+}
+
+func (s *brokerSession) wait(stop <-chan struct{}) *frame.Error {
+	select {
+	case <-s.client.Done():
+		return forced(s.client.Err())
+	case <-stop:
+		return nil
+	}
 }
 
 // refusedOpen returns the answer to a connection.open that has failed.
@@ -127,8 +129,6 @@ func (s *brokerSession) relogin(p access.Principal) { s.pipes.relogin(p) }
 
 func (s *brokerSession) close(ctx context.Context) {
 	s.declare.Close(ctx)
-	s.stop()
-	s.watching.Wait()
 	_ = s.client.End(ctx) // a session that was not ended expires
 }
 
@@ -153,10 +153,12 @@ func isDeclaration(id frame.ID) bool {
 type pipes struct {
 	node   Node
 	remote string
+	memory *budget.Account
 
 	mu        sync.Mutex
 	principal access.Principal
 	open      map[*pipe]bool
+	further   int // pipes beside the first that the account has memory for
 }
 
 type pipe struct {
@@ -172,6 +174,10 @@ func (ps *pipes) dial(context.Context, string) (net.Conn, error) {
 		return nil, err
 	}
 	p := &pipe{nc, ps}
+	if len(ps.open) > ps.further { // a client that was admitted may use every shard
+		ps.further++
+		ps.memory.Force(pipeBytes)
+	}
 	ps.open[p] = true
 	return p, nil
 }

@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 const (
@@ -13,12 +15,16 @@ const (
 	slowLogin = 500 * time.Millisecond
 	// roomPoll is the pause of a port at its limit whose sockets are not slow yet.
 	roomPoll = 10 * time.Millisecond
+	// poolPerStranger is the size that the pool of connections must have for each socket that has not logged in.
+	// These then need about an eighth of it. They take nothing from it, or they could keep clients out.
+	poolPerStranger = 96 << 10
 )
 
 // sockets limits the sockets of a port. At the limit it closes the oldest that has not logged in, so that
 // silent sockets cannot keep clients out. It never closes one that has.
 type sockets struct {
-	most int
+	most   int
+	memory *budget.Pool
 
 	mu        sync.Mutex
 	open      int
@@ -53,7 +59,7 @@ func (ss *sockets) admit(ctx context.Context, nc net.Conn) *socket {
 func (ss *sockets) add(nc net.Conn) (added, oldest *socket) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	if ss.open < ss.most {
+	if ss.open < ss.most && int64(ss.strangers.Len()) <= ss.memory.Limit()/poolPerStranger {
 		ss.open++
 		added = &socket{Conn: nc, owner: ss, since: time.Now()}
 		added.stranger = ss.strangers.PushBack(added)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 )
 
 const (
@@ -14,20 +15,24 @@ const (
 	writeBytes = 256 << 10
 	// pooledBytes is the size of the largest buffer that is used again.
 	pooledBytes = 4 << 20
-	// deliveriesMax is the number of unwritten bytes above which consumers wait. It is far below
-	// unwrittenMax, because many clients read nothing while they write.
-	deliveriesMax = 8 << 20
+	// Consumers wait when the unwritten bytes reach one part in deliveriesPart of the pool's spare memory, within
+	// these bounds. That is far below unwrittenMax, because many clients read nothing while they write.
+	deliveriesPart = 32
+	deliveriesMin  = 16 << 10
+	deliveriesMax  = 8 << 20
 )
 
 // writer gathers the frames of a connection, and writes all that have gathered at once. Sending never
 // blocks. The senders limit the unwritten bytes.
 type writer struct {
 	frameMax int
-	progress gate          // notified after each write
-	wake     chan struct{} // has a value if next, waiting or closed has changed
-	sent     atomic.Int64  // bytes
-	written  atomic.Int64  // bytes
-	reported atomic.Int64  // bytes that are written, and whose callbacks have returned
+	pool     *budget.Pool
+	memory   *budget.Account // of the pool; has the capacity of the batches
+	progress gate            // notified after each write
+	wake     chan struct{}   // has a value if next, waiting or closed has changed
+	sent     atomic.Int64    // bytes
+	written  atomic.Int64    // bytes
+	reported atomic.Int64    // bytes that are written, and whose callbacks have returned
 
 	mu      sync.Mutex
 	next    *batch   // nil if nothing has gathered, so that an idle connection has no buffer
@@ -37,8 +42,9 @@ type writer struct {
 
 // batch is a sequence of frames.
 type batch struct {
-	bytes []byte
-	marks []mark
+	bytes   []byte
+	marks   []mark
+	counted int // in the account
 }
 
 // mark is a function to call when the bytes of a batch are written up to end.
@@ -49,8 +55,8 @@ type mark struct {
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
-func newWriter(frameMax int) *writer {
-	return &writer{frameMax: frameMax, wake: make(chan struct{}, 1)}
+func newWriter(frameMax int, pool *budget.Pool, memory *budget.Account) *writer {
+	return &writer{frameMax: frameMax, pool: pool, memory: memory, wake: make(chan struct{}, 1)}
 }
 
 // Unwritten returns how many bytes have been sent, but not yet taken by the socket.
@@ -60,7 +66,9 @@ func (w *writer) Unwritten() int {
 }
 
 // Room implements channel.Socket.
-func (w *writer) Room() int { return deliveriesMax - w.Unwritten() }
+func (w *writer) Room() int {
+	return min(max(w.pool.Spare()/deliveriesPart, deliveriesMin), deliveriesMax) - w.Unwritten()
+}
 
 // WhenRoom implements channel.Socket.
 func (w *writer) WhenRoom(resume func()) {
@@ -100,16 +108,28 @@ func (w *writer) add(muted *atomic.Bool, written func(), appendTo func([]byte) [
 		return false
 	}
 	if w.next == nil {
-		w.next = batches.Get().(*batch)
+		w.next = w.newBatch()
 		w.signal()
 	}
 	b, before := w.next, len(w.next.bytes)
 	b.bytes = appendTo(b.bytes)
+	if more := cap(b.bytes) - b.counted; more > 0 {
+		w.memory.Force(more)
+		b.counted += more
+	}
 	if written != nil {
 		b.marks = append(b.marks, mark{len(b.bytes), written})
 	}
 	w.sent.Add(int64(len(b.bytes) - before))
 	return true
+}
+
+// newBatch returns an empty batch. A used one may be far larger than needed.
+func (w *writer) newBatch() *batch {
+	if w.pool.Spare() == 0 {
+		return new(batch)
+	}
+	return batches.Get().(*batch)
 }
 
 func (w *writer) send(number uint16, muted *atomic.Bool, methods ...frame.Method) {
@@ -154,7 +174,7 @@ func (w *writer) take() (b *batch, last bool) {
 // run writes until close or an error. It sends a heartbeat if it has written nothing else since the
 // last tick. ticks may be nil.
 func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
-	defer w.close()
+	defer w.discard()
 	for idle := true; ; {
 		select {
 		case <-w.wake:
@@ -174,6 +194,13 @@ func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
 	}
 }
 
+// discard closes the writer, and frees the frames that it has not written.
+func (w *writer) discard() {
+	w.close()
+	w.take()
+	w.memory.Close()
+}
+
 // unsignal may only precede take.
 func (w *writer) unsignal() {
 	select {
@@ -188,6 +215,7 @@ func (w *writer) write(to io.Writer, b *batch) error {
 	}
 	marks := b.marks
 	for done := 0; done < len(b.bytes); {
+		w.memory.Stall()
 		n, err := to.Write(b.bytes[done:min(done+writeBytes, len(b.bytes))])
 		if err != nil {
 			return err
@@ -200,9 +228,11 @@ func (w *writer) write(to io.Writer, b *batch) error {
 		w.reported.Store(w.written.Load())
 		w.progress.notify()
 	}
-	if cap(b.bytes) <= pooledBytes {
+	w.memory.Resume()
+	w.memory.Give(b.counted)
+	if cap(b.bytes) <= min(pooledBytes, 2*w.pool.Spare()/deliveriesPart) {
 		clear(b.marks)
-		b.bytes, b.marks = b.bytes[:0], b.marks[:0]
+		*b = batch{bytes: b.bytes[:0], marks: b.marks[:0]}
 		batches.Put(b)
 	}
 	return nil

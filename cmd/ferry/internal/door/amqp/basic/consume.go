@@ -19,6 +19,8 @@ const (
 	// consumerLease is the longest lease. AMQP programs hold messages for hours, and the end of their
 	// session returns them.
 	consumerLease = 24 * time.Hour
+	// consumerBytes is the memory of an idle consumer.
+	consumerBytes = 4 << 10
 	// shortTTL is a time to live that can end while the credit of a consumer grows.
 	shortTTL = time.Second
 	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, Celery expects running
@@ -38,9 +40,11 @@ type consumer struct {
 	requestedDone, automaticDone func(error) // see settler
 
 	// The mutex of the deliverer guards the rest.
-	state    consumerState
-	heldBack []*client.Delivery
-	hasTurn  bool // it is among the deliverer's turns
+	state       consumerState
+	heldBack    []*client.Delivery
+	bodies      bodies
+	shedPlanned bool
+	hasTurn     bool // it is among the deliverer's turns
 }
 
 type consumerState uint8
@@ -78,7 +82,11 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	if c.from, err = s.sourceOf(ctx, m); err != nil {
 		return err
 	}
-	c.credit = newCredit(s.pool, s.link.Windows, s.limitOf(c), s.startOf(ctx, c))
+	memory, err := channel.Admit(s.link.Budget, "consumer", consumerBytes)
+	if err != nil {
+		return err
+	}
+	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), s.startOf(ctx, c))
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -25,7 +25,21 @@ const (
 
 	// A settle that would free more bytes than so many windows waits until the cluster has the lower credit.
 	freedWindows = 4
+
+	// The window of a consumer is the most bytes that it is sent while its client does not read. minWindow has
+	// room for the largest message when half of it is used.
+	minWindow = 2 << 20
+	maxWindow = 8 << 20
+	// windowPart is the part of the spare memory for deliveries that the window of a new consumer has.
+	windowPart = 8
+
+	// unackedBytes is the memory of an unacked message without its body.
+	unackedBytes = 768
 )
+
+func windowOf(deliveries *budget.Pool) int {
+	return min(max(deliveries.Spare()/windowPart, minWindow), maxWindow)
+}
 
 // creditPool shares the credit of a session between its consumers.
 type creditPool struct {
@@ -65,13 +79,15 @@ type allowance struct{ messages, bytes int }
 // credit decides the allowance of a consumer, and sends it to the cluster. Each change is a log entry, so the
 // allowance changes in large steps, and only one change is under way at a time.
 type credit struct {
-	pool    *creditPool
-	windows *channel.Windows
-	window  int // bytes, from windows
+	pool   *creditPool
+	memory *budget.Account // of the consumer; closed by end
 
 	mu       sync.Mutex
 	set      func(allowance) error // nil before start and after end
 	ended    bool
+	window   int // bytes
+	pauses   int // calls of pause without their resume
+	grown    int // messages of reserved for which the account has memory
 	limit    int // the prefetch; 0: none
 	wanted   allowance
 	granted  allowance     // the allowance in the cluster
@@ -85,9 +101,9 @@ type credit struct {
 }
 
 // newCredit returns the credit of a consumer. Without a limit it begins with start messages.
-func newCredit(pool *creditPool, windows *channel.Windows, limit, start int) *credit {
-	first := allowance{pool.takeFirst(cmp.Or(limit, start)), windows.Take()}
-	return &credit{pool: pool, windows: windows, window: first.bytes, limit: limit, wanted: first, granted: first, reserved: first.messages}
+func newCredit(pool *creditPool, memory *budget.Account, window, limit, start int) *credit {
+	first := allowance{pool.takeFirst(cmp.Or(limit, start)), window}
+	return &credit{pool: pool, memory: memory, window: window, limit: limit, wanted: first, granted: first, reserved: first.messages}
 }
 
 // first returns the allowance with which the consumer starts.
@@ -109,9 +125,7 @@ func (c *credit) start(set func(allowance) error) {
 func (c *credit) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.ended {
-		c.windows.Give(c.window)
-	}
+	c.memory.Close()
 	c.set, c.ended = nil, true
 	if c.review != nil {
 		c.review.Stop()
@@ -130,6 +144,35 @@ func (c *credit) setLimit(limit int) <-chan struct{} {
 		return c.changing
 	}
 	return nil
+}
+
+// pause lowers the credit to one message until resume, and waits for the cluster. All earlier deliveries have
+// arrived then. The window stays small afterwards.
+func (c *credit) pause(ctx context.Context) {
+	c.mu.Lock()
+	c.pauses++
+	c.window, c.refused = minWindow, false
+	c.plan()
+	done := c.changing
+	c.mu.Unlock()
+	if done != nil {
+		_ = awaitAll(ctx, []<-chan struct{}{done}) // the connection is closing
+	}
+}
+
+func (c *credit) resume() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.pauses--
+	c.plan()
+}
+
+// next returns the allowance that the cluster should have. The mutex is held.
+func (c *credit) next() allowance {
+	if c.pauses > 0 {
+		return allowance{1, c.window}
+	}
+	return c.wanted
 }
 
 func (c *credit) received(n int) {
@@ -202,7 +245,7 @@ func (c *credit) plan() {
 		if c.limit > 0 {
 			goal, share = min(goal, c.limit), shareWithPrefetch
 		}
-		c.reserved += c.pool.take(goal-c.reserved, share)
+		c.grow(c.pool.take(goal-c.reserved, share))
 		c.wanted.messages = min(goal, c.reserved)
 		starved = c.held >= c.wanted.messages && c.wanted.messages < goal
 	}
@@ -211,6 +254,18 @@ func (c *credit) plan() {
 	if c.review == nil && (starved || c.refused || c.wanted.messages > idleCredit) {
 		c.review = time.AfterFunc(reviewAfter, c.reconsider)
 	}
+}
+
+// grow adds credit from the pool. Above idleCredit the node must have the memory for it. The mutex is held.
+func (c *credit) grow(n int) {
+	if above := min(n, c.reserved+n-idleCredit); above > 0 {
+		if !c.memory.Take(above * unackedBytes) {
+			c.pool.give(n)
+			return
+		}
+		c.grown += above
+	}
+	c.reserved += n
 }
 
 // planBytes keeps the credit in bytes between half a window and a whole one above the unacked bytes that the
@@ -242,10 +297,10 @@ func (c *credit) change() {
 		for more := true; more; {
 			next, more = c.changed(next, set(next))
 		}
-	}(c.set, c.wanted)
+	}(c.set, c.next())
 }
 
-func (c *credit) differs() bool { return c.wanted != c.granted && c.set != nil && !c.refused }
+func (c *credit) differs() bool { return c.next() != c.granted && c.set != nil && !c.refused }
 
 // changed takes the result of a change, and returns the next one.
 func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
@@ -256,7 +311,7 @@ func (c *credit) changed(to allowance, err error) (next allowance, more bool) {
 	}
 	c.giveBack()
 	if c.plan(); c.differs() {
-		return c.wanted, true
+		return c.next(), true
 	}
 	close(c.changing)
 	c.changing = nil
@@ -271,6 +326,8 @@ func (c *credit) giveBack() {
 	}
 	if c.reserved > needed {
 		c.pool.give(c.reserved - needed)
-		c.reserved = needed
+		freed := min(c.grown, c.reserved-needed)
+		c.memory.Give(freed * unackedBytes)
+		c.reserved, c.grown = needed, c.grown-freed
 	}
 }

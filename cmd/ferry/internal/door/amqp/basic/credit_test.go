@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -22,8 +22,10 @@ type creditLog struct {
 	err     error
 }
 
+func anyMemory() *budget.Account { return budget.New(budget.Options{}).Connections.Open(nil) }
+
 func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
-	l := &creditLog{credit: newCredit(pool, &channel.Windows{}, limit, firstCredit)}
+	l := &creditLog{credit: newCredit(pool, anyMemory(), maxWindow, limit, firstCredit)}
 	l.changes = []allowance{l.first()}
 	l.start(func(a allowance) error {
 		time.Sleep(time.Millisecond)
@@ -78,7 +80,7 @@ func TestAllConsumersOfASessionFitBesideGreedyOnes(t *testing.T) {
 		pool := &creditPool{}
 		sum := startCredit(t, pool, 65535).fill() + startCredit(t, pool, 0).fill()
 		for range 1022 {
-			sum += newCredit(pool, &channel.Windows{}, 1000, firstCredit).first().messages
+			sum += newCredit(pool, anyMemory(), maxWindow, 1000, firstCredit).first().messages
 		}
 		require.LessOrEqual(t, sum, api.MaxSessionCredit)
 	})
@@ -118,7 +120,7 @@ func TestManyChangesOfThePrefetchShareFewEntries(t *testing.T) {
 			done = l.setLimit(limit)
 		}
 		<-done
-		require.Equal(t, []allowance{{500, channel.MaxWindow}, {499, channel.MaxWindow}, {100, channel.MaxWindow}}, l.changes)
+		require.Equal(t, []allowance{{500, maxWindow}, {499, maxWindow}, {100, maxWindow}}, l.changes)
 		require.Nil(t, l.setLimit(300), "a higher prefetch is not waited for")
 		require.Equal(t, 300, l.fill())
 	})
@@ -132,37 +134,42 @@ func TestCreditInBytesFollowsWhatTheSocketHasTaken(t *testing.T) {
 			for range 300 {
 				l.addWritten(change)
 				written += change
-				require.GreaterOrEqual(t, l.now().bytes, written+channel.MaxWindow/2)
-				require.LessOrEqual(t, l.now().bytes, written+channel.MaxWindow)
+				require.GreaterOrEqual(t, l.now().bytes, written+maxWindow/2)
+				require.LessOrEqual(t, l.now().bytes, written+maxWindow)
 			}
 		}
 		require.Less(t, len(l.changes), 30)
 	})
 }
 
-func TestConsumersShareTheMemoryOfThePort(t *testing.T) {
-	const extra = channel.MaxWindow - channel.MinWindow
-	windows := &channel.Windows{Memory: extra + 100}
-	next := func() *credit { return newCredit(&creditPool{}, windows, 0, firstCredit) }
-	first := next()
-	require.Equal(t, channel.MaxWindow, first.first().bytes)
-	require.Equal(t, channel.MinWindow+100, next().first().bytes)
-	require.Equal(t, channel.MinWindow, next().first().bytes)
-	first.end()
-	first.end()
-	require.Equal(t, channel.MaxWindow, next().first().bytes)
-	require.Equal(t, channel.MinWindow, next().first().bytes)
+func TestWindowsShrinkWithTheSpareMemory(t *testing.T) {
+	pool := &budget.New(budget.Options{Memory: 2 << 30}).Deliveries
+	require.Equal(t, maxWindow, windowOf(pool))
+	pool.Open(nil).Force(pool.Spare())
+	require.Equal(t, minWindow, windowOf(pool))
+}
+
+func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, pool := startCredit(t, &creditPool{}, 0), &budget.New(budget.Options{Memory: 16 << 20}).Connections
+		l.memory = pool.Open(nil)
+		require.Equal(t, 4*idleCredit, l.fill())
+		require.EqualValues(t, 3*idleCredit*unackedBytes, pool.Used())
+		l.setLimit(10)
+		require.Equal(t, 10, l.now().messages)
+		require.Zero(t, pool.Used())
+	})
 }
 
 func TestTheSmallestWindowAlwaysHasRoomForTheLargestMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, written := startCredit(t, &creditPool{}, 1000), 0
-		l.window = channel.MinWindow
+		l.window = minWindow
 		for range 100 {
 			l.addWritten(100 << 10)
 			written += 100 << 10
 			require.GreaterOrEqual(t, l.now().bytes, written+api.MaxMessageBytes)
-			require.LessOrEqual(t, l.now().bytes, written+channel.MinWindow)
+			require.LessOrEqual(t, l.now().bytes, written+minWindow)
 		}
 	})
 }
@@ -192,6 +199,6 @@ func TestOnlyALargeSettleWaitsForTheLowerCredit(t *testing.T) {
 		lowerCredit(t.Context(), list[:10])
 		require.Zero(t, time.Since(began))
 		lowerCredit(t.Context(), list[10:])
-		require.Equal(t, channel.MaxWindow, l.first().bytes)
+		require.Equal(t, maxWindow, l.first().bytes)
 	})
 }

@@ -41,14 +41,16 @@ func (d *deliverer) receive(c *consumer, list []*client.Delivery) {
 	defer d.mu.Unlock()
 	c.credit.received(len(list))
 	if c.state == ended {
+		dropBodies(list)
 		d.settler.returnUnstarted(c, list)
 		return
 	}
 	waiting := len(c.heldBack) > 0 // for its turn, or for room
-	c.heldBack = append(c.heldBack, list...)
+	d.holdBack(c, list)
 	if c.state == running && !waiting {
 		d.offer(c)
 	}
+	d.planShedding(c)
 }
 
 // start sends the messages of a consumer from now on. Its consume-ok has been sent.
@@ -65,8 +67,7 @@ func (d *deliverer) end(c *consumer) {
 	defer d.mu.Unlock()
 	c.state = ended
 	d.turns = slices.DeleteFunc(d.turns, func(other *consumer) bool { return other == c })
-	d.settler.returnUnstarted(c, c.heldBack)
-	c.heldBack = nil
+	d.settler.returnUnstarted(c, d.removeHeld(c))
 }
 
 // stop holds all further messages back.
@@ -124,6 +125,13 @@ func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
 	for room := d.link.Socket.Room(); room > 0 && fitting < n; fitting++ {
 		room -= c.heldBack[fitting].Size()
 	}
+	if c.bodies == bodiesShed && fitting > 0 {
+		c.bodies = bodiesReturning
+		go d.redeliver(c)
+	}
+	if c.bodies == bodiesReturning {
+		return true // it is offered again with its next delivery
+	}
 	d.send(c, fitting)
 	if waits = fitting < n && !d.stopped; waits {
 		d.link.Socket.WhenRoom(func() {
@@ -151,6 +159,9 @@ func (d *deliverer) send(c *consumer, n int) {
 			d.keep(u, c.noAck)
 			sent++
 		}
+	}
+	if sent > 0 {
+		d.link.HeldBack.Give(bytesOf(c.heldBack[:sent]))
 	}
 	c.heldBack = dropFront(c.heldBack, sent)
 }

@@ -8,7 +8,8 @@
 //     and returns.
 //   - consume.go starts and cancels consumers. credit.go decides how much the cluster sends them.
 //   - deliverer.go sends their messages, content.go gives these their AMQP form, and tags.go keeps
-//     those that are unacked. handback.go returns those that wait too long for a channel's prefetch.
+//     those that are unacked. handback.go returns those that wait too long for a channel's prefetch,
+//     and shed.go frees the memory of waiting ones when the node needs it.
 //   - settler.go acks and returns messages. get.go does so for those of basic.get.
 //   - tx.go is the transaction.
 //

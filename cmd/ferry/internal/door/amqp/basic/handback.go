@@ -42,7 +42,7 @@ func (h *handBack) plan(d *deliverer) {
 
 // hasStalled reports whether a consumer has sent nothing since the check was planned. The mutex is held.
 func (h *handBack) hasStalled(c *consumer) bool {
-	return len(c.heldBack) > 0 && c.heldBack[0] == h.oldest[c]
+	return len(c.heldBack) > 0 && c.heldBack[0] == h.oldest[c] && c.bodies != bodiesReturning
 }
 
 // check returns the messages of stalled consumers. These keep their turn, or a queue without other
@@ -61,8 +61,7 @@ func (h *handBack) check(d *deliverer) {
 	defer d.mu.Unlock()
 	for _, c := range stalled {
 		if h.hasStalled(c) {
-			d.settler.returnUnstarted(c, c.heldBack)
-			c.heldBack = nil
+			d.settler.returnUnstarted(c, d.removeHeld(c))
 		}
 	}
 	h.planned, h.oldest = false, nil

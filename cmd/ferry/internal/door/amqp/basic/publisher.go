@@ -13,6 +13,9 @@ import (
 // keptBytes is the largest copy of a mandatory message whose memory is kept for a later one.
 const keptBytes = 64 << 10
 
+// publicationBytes is about the memory of a publish besides its message.
+const publicationBytes = 128
+
 // publisher publishes the messages of a channel, and reports their outcomes in order, although shards
 // answer independently.
 type publisher struct {
@@ -36,6 +39,7 @@ type publication struct {
 	done  func(client.Receipt, error)
 	owner *publisher
 	returnable
+	bytes     int // of the connection's Inflow
 	mandatory bool
 	answered  bool
 	refused   bool // by a full queue
@@ -102,6 +106,8 @@ func (p *publisher) publish(route *client.Route, mandatory bool) error {
 	if m.mandatory = mandatory; mandatory {
 		m.copyContent(route)
 	}
+	m.bytes = publicationBytes + len(route.Message.Body) + route.Message.Envelope.Size() + len(m.content)
+	p.link.Inflow.Add(m.bytes, 0)
 	if err := p.link.Client.RouteAsync(p.link.Context, *route, m.done); err != nil {
 		failure := p.errorOf(m, err)
 		p.answer(m, err)
@@ -142,6 +148,7 @@ func (p *publisher) answer(m *publication, err error) {
 	default:
 		m.failure = p.errorOf(m, err)
 	}
+	p.link.Inflow.Add(-m.bytes, 0)
 	if cap(m.content) > keptBytes || !p.open[0].answered { // behind a slow shard, no window limits the answered ones
 		m.content = nil
 	}

@@ -17,6 +17,10 @@ import (
 // sentFrames notes what a publisher sends.
 type sentFrames struct{ list []string }
 
+func (s *sentFrames) link() *channel.Link {
+	return &channel.Link{Connection: &channel.Connection{Vhost: vhost.Default, Inflow: channel.NewInflow(anyMemory(), nil)}, Sender: s}
+}
+
 func (s *sentFrames) Send(methods ...frame.Method) {
 	for _, m := range methods {
 		s.list = append(s.list, fmt.Sprint(m.ID(), " ", m))
@@ -35,7 +39,7 @@ func (s *sentFrames) Fail(err error, _ frame.ID) { s.list = append(s.list, err.E
 func answerBackwards(t *testing.T, outcomes ...error) (frames []string, stored uint64) {
 	synctest.Test(t, func(t *testing.T) {
 		sent := &sentFrames{}
-		p := newPublisher(&channel.Link{Connection: &channel.Connection{Vhost: vhost.Default}, Sender: sent}, func(n uint64) { stored = n })
+		p := newPublisher(sent.link(), func(n uint64) { stored = n })
 		p.selectConfirms()
 		var list []*publication
 		for range outcomes {
@@ -72,7 +76,7 @@ func TestUnknownOutcomeClosesTheConnectionWithoutANack(t *testing.T) {
 }
 
 func TestPublishesBehindASlowShardKeepNoCopies(t *testing.T) {
-	p := newPublisher(&channel.Link{Sender: &sentFrames{}}, func(uint64) {})
+	p := newPublisher(new(sentFrames).link(), func(uint64) {})
 	_, err := p.begin()
 	require.NoError(t, err)
 	m, err := p.begin()

@@ -23,7 +23,7 @@ type transaction struct {
 	publishes []txPublish
 	settles   []unacked
 	bytes     int // of the messages
-	budgeted  int // bytes from the connection's budget
+	budgeted  int // bytes from the connection's Inflow
 }
 
 type txPublish struct {
@@ -39,9 +39,8 @@ func (t *transaction) publish(route *client.Route, mandatory bool) error {
 	if mandatory {
 		bytes *= 2 // with the copy for basic.return
 	}
-	if err := t.link.Budget.Take(bytes); err != nil {
-		return err
-	}
+	bytes += publicationBytes
+	t.link.Inflow.Add(bytes, bytes)
 	t.budgeted += bytes
 	p := txPublish{mandatory: mandatory}
 	if p.setAddress(route); mandatory {
@@ -79,6 +78,9 @@ func (t *transaction) commit(ctx context.Context) error {
 	if t == nil {
 		return errNoTransaction
 	}
+	t.link.Inflow.Add(0, -t.budgeted) // the client has done its part
+	defer t.link.Inflow.Add(-t.budgeted, 0)
+	t.budgeted = 0
 	lowerCredit(ctx, t.settles) // if the commit fails, the channel closes
 	result, err := t.open().Commit(ctx)
 	if err != nil {
@@ -127,6 +129,6 @@ func (t *transaction) rollback() error {
 }
 
 func (t *transaction) reset() {
-	t.link.Budget.Give(t.budgeted)
+	t.link.Inflow.Add(-t.budgeted, -t.budgeted)
 	t.tx, t.publishes, t.settles, t.bytes, t.budgeted = nil, reuse(t.publishes), reuse(t.settles), 0, 0
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/vhost"
 )
 
@@ -34,8 +35,9 @@ type Connection struct {
 	CancelNotify bool
 	// MessageMax is the size of the largest message, with its properties.
 	MessageMax int
-	Budget     *Budget
-	Windows    *Windows // of the port
+	Budget     *budget.Budget // of the node
+	Inflow     *Inflow
+	HeldBack   *budget.Account // deliveries that wait for room in the Socket, or for a prefetch
 	Socket     Socket
 }
 

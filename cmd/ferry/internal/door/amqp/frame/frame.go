@@ -3,6 +3,7 @@ package frame
 import (
 	"encoding/binary"
 	"io"
+	"sync"
 )
 
 // Protocol is the header that a client sends first, and a server's answer to any other protocol.
@@ -39,20 +40,27 @@ type Frame struct {
 	Payload []byte // valid until the next call of the Reader
 }
 
-// Reader reads frames. Its buffer starts small, and grows up to about the limit when frames are large or
-// arrive faster than they are read.
+// Reader reads frames. It has a small buffer, and borrows a large one only while frames are large or arrive
+// faster than they are read.
 type Reader struct {
 	// Limit is the size of the largest frame that is accepted.
 	Limit int
+	// ReadAhead reports whether a large buffer may be filled beyond the current frame.
+	ReadAhead func() bool
 
 	from       io.Reader
-	buffer     []byte
-	start, end int // of the unread bytes
+	small      []byte
+	large      *[]byte // from largeBuffers, or nil
+	buffer     []byte  // one of the two
+	start, end int     // of the unread bytes
 }
+
+var largeBuffers = sync.Pool{New: func() any { return new([]byte) }}
 
 // NewReader returns a reader of frames of at most limit bytes.
 func NewReader(from io.Reader, limit int) *Reader {
-	return &Reader{Limit: limit, from: from, buffer: make([]byte, MinLimit)}
+	small := make([]byte, MinLimit)
+	return &Reader{Limit: limit, from: from, small: small, buffer: small, ReadAhead: func() bool { return true }}
 }
 
 // Next returns the next frame. After an *Error the start of the following frame is unknown. After an
@@ -89,13 +97,36 @@ func (r *Reader) fill(n int) error {
 		return nil
 	}
 	unread := r.buffer[r.start:r.end]
-	if size := len(r.buffer); n > size || r.end == size && size < r.Limit {
-		r.buffer = make([]byte, max(n, min(2*size, r.Limit+Overhead)))
+	// Without unread bytes, the next ones may not come for hours.
+	ahead := len(unread) > 0 && (r.end == len(r.buffer) || n > len(r.small)) && r.ReadAhead()
+	borrows := ahead || n > len(r.small)
+	switch {
+	case ahead:
+		r.buffer = r.borrow()
+	case borrows:
+		r.buffer = r.borrow()[:n]
+	default:
+		r.buffer = r.small
 	}
 	r.start, r.end = 0, copy(r.buffer, unread)
+	if !borrows && r.large != nil {
+		largeBuffers.Put(r.large)
+		r.large = nil
+	}
 	read, err := io.ReadAtLeast(r.from, r.buffer[r.end:], n-r.end)
 	r.end += read
 	return err
+}
+
+// borrow returns a buffer for the largest frame.
+func (r *Reader) borrow() []byte {
+	if r.large == nil {
+		r.large = largeBuffers.Get().(*[]byte)
+	}
+	if size := r.Limit + Overhead; len(*r.large) < size {
+		*r.large = make([]byte, size)
+	}
+	return *r.large
 }
 
 // Header is a content header.

@@ -145,3 +145,21 @@ func FuzzFrames(f *testing.F) {
 		}
 	})
 }
+
+func TestAnIdleReaderKeepsNoLargeBuffer(t *testing.T) {
+	for _, ahead := range []bool{true, false} {
+		large := Frame{Type: TypeBody, Channel: 1, Payload: bytes.Repeat([]byte("0123456789"), 5000)}
+		source := bytes.NewReader(Append(Append(nil, large), large))
+		r := NewReader(source, 128<<10)
+		r.ReadAhead = func() bool { return ahead }
+		for i := range 2 {
+			f, err := r.Next()
+			require.NoError(t, err)
+			require.Equal(t, large, f)
+			require.Equal(t, ahead || i == 1, source.Len() == 0)
+		}
+		_, err := r.Next()
+		require.Error(t, err)
+		require.Nil(t, r.large)
+	}
+}

@@ -1,0 +1,99 @@
+package basic
+
+import (
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+)
+
+// Messages that are held back for a slow client take memory that other clients may need. While it is scarce,
+// the deliverer sheds their bodies, and keeps only the leases. When it could send the first of them, it
+// returns them all to their queue, and the cluster delivers them again.
+
+// shedAfter is the least time for which a message is held back with its body.
+const shedAfter = 250 * time.Millisecond
+
+// bodies is the state of the messages that are held back for a consumer.
+type bodies uint8
+
+const (
+	bodiesKept      bodies = iota
+	bodiesShed             // also those that still arrive, so that none overtakes
+	bodiesReturning        // the same, and redeliver runs
+)
+
+// holdBack adds messages to those that are held back. The broker has taken their memory until now. The
+// mutex is held.
+func (d *deliverer) holdBack(c *consumer, list []*client.Delivery) {
+	c.heldBack = append(c.heldBack, list...)
+	if c.bodies == bodiesKept {
+		d.link.HeldBack.Force(bytesOf(list))
+	} else {
+		dropBodies(list)
+	}
+}
+
+// removeHeld removes and returns all messages that are held back. The mutex is held.
+func (d *deliverer) removeHeld(c *consumer) (list []*client.Delivery) {
+	if c.bodies == bodiesKept {
+		d.link.HeldBack.Give(bytesOf(c.heldBack))
+		dropBodies(c.heldBack)
+	}
+	list, c.heldBack, c.bodies = c.heldBack, nil, bodiesKept
+	return list
+}
+
+func bytesOf(list []*client.Delivery) (sum int) {
+	for _, m := range list {
+		sum += m.Size()
+	}
+	return sum
+}
+
+func dropBodies(list []*client.Delivery) {
+	for _, m := range list {
+		m.Message = client.Message{}
+	}
+}
+
+// planShedding plans a check of the messages that are held back now. The mutex is held.
+func (d *deliverer) planShedding(c *consumer) {
+	if c.shedPlanned || c.bodies != bodiesKept || len(c.heldBack) == 0 {
+		return
+	}
+	c.shedPlanned = true
+	newest := c.heldBack[len(c.heldBack)-1].Token
+	time.AfterFunc(shedAfter, func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		pool := &d.link.Budget.Deliveries
+		if len(c.heldBack) > 0 && c.heldBack[0].Token <= newest && pool.Used() > pool.Limit()/4*3 {
+			list := d.removeHeld(c)
+			c.heldBack, c.bodies = list, bodiesShed
+		}
+		c.shedPlanned = false
+		d.planShedding(c)
+	})
+}
+
+// redeliver returns the messages whose bodies were shed. Meanwhile the consumer has the credit for one
+// message, so it gets no later one before them.
+func (d *deliverer) redeliver(c *consumer) {
+	defer c.credit.resume()
+	c.credit.pause(d.link.Context)
+
+	var answers sync.WaitGroup
+	defer answers.Wait() // the end of the client answers too
+	done := func(err error) {
+		c.automaticDone(err)
+		answers.Done()
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, m := range d.removeHeld(c) {
+		answers.Add(1)
+		d.settler.automatic.add(1)
+		unstarted.settleDelivery(m, done)
+	}
+}
