@@ -100,6 +100,7 @@ func newBatch(l *sendQueue, s sharing, gen *generation) *batch {
 // batch.
 func (b *batch) recycle() {
 	if cap(b.records) > pooledBytes {
+		b.records = nil
 		return
 	}
 	clear(b.messages) // releases the callbacks

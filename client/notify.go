@@ -71,7 +71,8 @@ func (w *window) nextCallbacks() (due []callback, from *outbox, r run, closed bo
 	for range w.outboxes {
 		w.turn = (w.turn + 1) % len(w.outboxes)
 		if o := w.outboxes[w.turn]; len(o.runs) > 0 && o.runs[0].batch.decided {
-			r, o.runs = o.runs[0], o.runs[1:]
+			r, o.runs[0] = o.runs[0], run{} // an idle connection keeps no batch
+			o.runs = o.runs[1:]
 			if w.isOverfull() {
 				w.spare = r.to - r.from
 			}

@@ -2,6 +2,7 @@ package client
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -160,7 +161,7 @@ func (o *outbox) removeBatch(b *batch) {
 	l := b.sendQueue
 	for i, other := range l.batches {
 		if other == b {
-			l.batches = append(l.batches[:i], l.batches[i+1:]...)
+			l.batches = slices.Delete(l.batches, i, i+1)
 			break
 		}
 	}
@@ -203,7 +204,7 @@ func (o *outbox) nextBatch(number uint64) payload {
 			continue
 		}
 		b := l.batches[0]
-		l.batches = append(l.batches[:0], l.batches[1:]...)
+		l.batches = slices.Delete(l.batches, 0, 1)
 		if len(b.messages) == 0 { // all were withdrawn
 			o.barrier.leave(b.gen)
 			b.recycle()

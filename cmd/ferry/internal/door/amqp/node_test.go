@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -362,6 +363,31 @@ func TestAConsumerThatDoesNotReadGetsFewMessagesAndLosesNone(t *testing.T) {
 		}
 		require.NoError(t, amqptest.Receive(t, deliveries).Ack(false))
 	}
+}
+
+// It measures the whole process, so it is not parallel.
+func TestAnIdleConnectionKeepsNoMessage(t *testing.T) {
+	const connections, size = 24, 1_000_000
+	n := amqptest.Start(t)
+	var all []*amqp.Connection
+	for i := range connections {
+		all = append(all, n.Dial())
+		ch := amqptest.Channel(t, all[i])
+		require.NoError(t, ch.Publish("", "nowhere", false, false, amqp.Publishing{Body: make([]byte, size)}))
+		require.NoError(t, synced(ch, nil))
+	}
+	live := func() int {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // empties each sync.Pool
+		runtime.ReadMemStats(&m)
+		return int(m.HeapAlloc)
+	}
+	open := live()
+	for _, conn := range all {
+		require.NoError(t, conn.Close())
+	}
+	require.Less(t, open-live(), connections*size/2)
 }
 
 // Clients with one thread, such as py-amqp, read nothing while they publish.

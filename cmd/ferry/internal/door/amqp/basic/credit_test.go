@@ -22,10 +22,8 @@ type creditLog struct {
 	err     error
 }
 
-func anyMemory() *budget.Account { return budget.New(budget.Options{}).Connections.Open(nil) }
-
 func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
-	l := &creditLog{credit: newCredit(pool, anyMemory(), maxWindow, limit, firstCredit)}
+	l := &creditLog{credit: newCredit(pool, budget.Unlimited(), maxWindow, limit, firstCredit)}
 	l.changes = []allowance{l.first()}
 	l.start(func(a allowance) error {
 		time.Sleep(time.Millisecond)
@@ -80,7 +78,7 @@ func TestAllConsumersOfASessionFitBesideGreedyOnes(t *testing.T) {
 		pool := &creditPool{}
 		sum := startCredit(t, pool, 65535).fill() + startCredit(t, pool, 0).fill()
 		for range 1022 {
-			sum += newCredit(pool, anyMemory(), maxWindow, 1000, firstCredit).first().messages
+			sum += newCredit(pool, budget.Unlimited(), maxWindow, 1000, firstCredit).first().messages
 		}
 		require.LessOrEqual(t, sum, api.MaxSessionCredit)
 	})

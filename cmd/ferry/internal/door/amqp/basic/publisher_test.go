@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/channel"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/vhost"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -18,7 +19,7 @@ import (
 type sentFrames struct{ list []string }
 
 func (s *sentFrames) link() *channel.Link {
-	return &channel.Link{Connection: &channel.Connection{Vhost: vhost.Default, Inflow: channel.NewInflow(anyMemory(), nil)}, Sender: s}
+	return &channel.Link{Connection: &channel.Connection{Vhost: vhost.Default, Inflow: channel.NewInflow(budget.Unlimited(), nil)}, Sender: s}
 }
 
 func (s *sentFrames) Send(methods ...frame.Method) {
