@@ -212,6 +212,12 @@ func rightsRows(t *testing.T) []rightsRow {
 	}
 	rows = append(rows, exchangeRightsRows()...)
 	rows = append(rows, scheduleRightsRows()...)
+	for _, x := range []struct{ needs, queue string }{{"", ""}, {"any:q", "q"}} {
+		rows = append(rows, rightsRow{op: transport.OpQuery, needs: x.needs, body: func(s scene) payload {
+			s.g.raise(command.VersionDrops)
+			return transport.Query{Kind: transport.QueryDrops, Name: x.queue}
+		}})
+	}
 	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
 		"create-shard", "delete-shard", "assign", "unassign", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))

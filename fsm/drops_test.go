@@ -93,3 +93,13 @@ func TestReplicasAgreeOnDropsWhenTheVersionIsRaised(t *testing.T) {
 	}
 	require.Equal(t, d.s.Hash(), restarted.s.Hash())
 }
+
+// Short runs of the model test seldom have such a queue.
+func TestDroppedDeadLettersKeepTheReasonOfTheirDeath(t *testing.T) {
+	d := newDropsDriver(t)
+	rules := api.QueueRules{DropDeadLetters: true, MaxReady: api.LimitOf(1)}
+	d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q", Options: api.QueueOptions{Rules: rules}})
+	d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 3, Records: testRecords(3, 4)})
+	d.ok(&command.Settle{OpHeader: d.as(""), Items: d.takeFrom("q", 1, api.ActionReject)})
+	require.Equal(t, []string{"q overflow 2", "q rejected 1"}, d.latestDrops())
+}

@@ -194,7 +194,10 @@ func (c *coverage) table(t *testing.T) (_ string, missed int) {
 		line(what, c.seen[what], entries)
 	}
 	for reason := api.DropExpired; reason <= api.DropReasons; reason++ {
-		if what := "dropped: " + reason.String(); reason != api.DropDamaged && reason != api.DropStopped { // see fsm/drops_test.go
+		switch what := "dropped: " + reason.String(); reason {
+		case api.DropDamaged, api.DropStopped: // see fsm/drops_test.go
+		case api.DropReplaced: // see TestUniqueJobsAgainstModel
+		default:
 			line(what, c.seen[what], min(seenMin, 1))
 		}
 	}

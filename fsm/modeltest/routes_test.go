@@ -250,7 +250,7 @@ func (g *generator) newAddress(t *rapid.T) routed.Address {
 		}
 	}
 	if a.DeadLetter && percent(t, "except") < 50 {
-		a.Except = []string{g.queue(t)}
+		a.Except = []string{choose(t, "excepted", g.queue(t), a.Keys[0])}
 	}
 	return a
 }
