@@ -187,6 +187,14 @@ groups:
         annotations:
           summary: "{{ $labels.queue }} is full and drops messages"
 
+      # It goes by the time of the last drop. The increase of a counter would miss a drop before the first
+      # scrape of a new leader, as in a recovery.
+      - alert: FerryMessagesLost
+        expr: time() - max by (job, group, reason) (last_over_time(ferry_broker_last_drop_timestamp_seconds{asked="false"}[5m])) < 3600
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has dropped confirmed messages that no setting asked it to drop, reason: {{ $labels.reason }}"
+
       - alert: FerryDeadLetters
         expr: sum by (job, group, queue) (ferry_queue_messages{queue=~".+[.]dlq"}) > 0
         for: 1m

@@ -3,6 +3,7 @@
 package monitoring
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -131,7 +132,7 @@ func dashboardQueries(t *testing.T) map[string][]string {
 
 // A real Prometheus scrapes a cluster under load: each query of the dashboard returns data, each
 // alert can be evaluated, the sum of all queues is right before and after a change of leader, and
-// a failed node, a full queue and the end of all nodes cause the right alerts.
+// a failed node, a full queue, one lost letter and the end of all nodes cause the right alerts.
 func TestPrometheus(t *testing.T) {
 	c, conn := startCluster(t)
 	p := startPrometheus(t, c)
@@ -170,12 +171,19 @@ func TestPrometheus(t *testing.T) {
 	require.NoError(t, conn.CreateQueue(t.Context(), "small", client.QueueSettings{MaxMessages: 1}))
 	_, err = conn.Publish(t.Context(), "small", client.Message{})
 	require.NoError(t, err)
-	p.wantAlerts(t, "FerryDeadLetters", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown", "FerryQueueNearlyFull")
+	_, err = conn.CreateQueueWithOptions(t.Context(), "lossy", client.QueueSettings{},
+		client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{Exchange: "missing"}})
+	require.NoError(t, err)
+	_, err = conn.Publish(t.Context(), "lossy", client.Message{})
+	require.NoError(t, err)
+	_, err = conn.Consume(t.Context(), "lossy", func(context.Context, *client.Delivery) error { return client.Permanent(assert.AnError) })
+	require.NoError(t, err)
+	p.wantAlerts(t, "FerryDeadLetters", "FerryMessagesLost", "FerryNoConsumer", "FerryNoFailureTolerated", "FerryNodeDown", "FerryQueueNearlyFull")
 
 	for _, n := range c.Nodes() {
 		require.NoError(t, n.Kill())
 	}
-	p.wantAlerts(t, "FerryClusterDown", "FerryNodeDown")
+	p.wantAlerts(t, "FerryClusterDown", "FerryMessagesLost", "FerryNodeDown")
 }
 
 // wantDashboardData publishes and consumes until each query of the dashboard has returned data. A

@@ -246,6 +246,23 @@ tests:
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
 
+  - name: a single drop that nobody has asked for, and then another leader
+    interval: 1m
+    input_series:
+      - {series: 'ferry_broker_last_drop_timestamp_seconds{job="ferry",instance="n1",group="0",reason="expired",asked="true"}', values: '0+60x70'}
+      - {series: 'ferry_broker_last_drop_timestamp_seconds{job="ferry",instance="n1",group="0",reason="no_route",asked="false"}', values: '_ _ 100 100 stale'}
+      - {series: 'ferry_broker_last_drop_timestamp_seconds{job="ferry",instance="n2",group="0",reason="no_route",asked="false"}', values: '_ _ _ _ _ 100x65'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: FerryMessagesLost, exp_alerts: []}
+      - eval_time: 2m
+        alertname: FerryMessagesLost
+        exp_alerts: &lost
+          - exp_labels: {severity: critical, job: ferry, group: "0", reason: no_route}
+            exp_annotations: {summary: "ferry has dropped confirmed messages that no setting asked it to drop, reason: no_route"}
+      - {eval_time: 4m, alertname: FerryMessagesLost, exp_alerts: *lost}
+      - {eval_time: 60m, alertname: FerryMessagesLost, exp_alerts: *lost}
+      - {eval_time: 62m, alertname: FerryMessagesLost, exp_alerts: []}
+
   - name: schedules that publish nothing
     interval: 1m
     input_series:
