@@ -124,6 +124,15 @@ func TestOverviewOfAClusterInTrouble(t *testing.T) {
 		b.waitFor("#state", "consumer stuck")
 	})
 
+	t.Run("drops have their reason", func(t *testing.T) {
+		b := first.another(t)
+		for _, page := range []string{"dead", "queues/audit"} {
+			b.open(node, page)
+			b.waitFor("#drops", "691")
+			b.waitFor("#drops", "the subscription had no room")
+		}
+	})
+
 	t.Run("a finding unfolds, and stays open", func(t *testing.T) {
 		b := first.another(t)
 		b.open(node, "")

@@ -4,14 +4,16 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
-// deadData lists the dead-letter queues that have messages.
+// deadData lists the dead-letter queues that have messages, and the latest drops.
 type deadData struct {
 	list[status.Queue]
 	SeesAll bool
+	Drops   list[client.DropInfo]
 }
 
 var deadTable = table.Layout[status.Queue]{Default: "letters", Columns: map[string]table.Column[status.Queue]{
@@ -19,6 +21,13 @@ var deadTable = table.Layout[status.Queue]{Default: "letters", Columns: map[stri
 	"letters": table.Number((*status.Queue).Backlog),
 	"bytes":   table.Number(func(q *status.Queue) uint64 { return q.Bytes }),
 	"age":     table.Number(func(q *status.Queue) time.Duration { return q.Age }),
+}}
+
+var dropsTable = table.Layout[client.DropInfo]{Prefix: "drops-", Default: "last", Columns: map[string]table.Column[client.DropInfo]{
+	"name":     table.Text(func(d *client.DropInfo) string { return d.Name }),
+	"reason":   table.Text(func(d *client.DropInfo) string { return d.Reason.String() }),
+	"messages": table.Number(func(d *client.DropInfo) uint64 { return d.Messages }),
+	"last":     table.Number(func(d *client.DropInfo) int64 { return d.Last.UnixMilli() }),
 }}
 
 func (c *caller) dead(r *http.Request) (view, error) {
@@ -33,5 +42,9 @@ func (c *caller) dead(r *http.Request) (view, error) {
 		}
 	}
 	l, err := arrange(r, deadTable, rows, false)
-	return view{Page: "dead", Title: "Dead letters", Live: true, Data: deadData{l, s.seesAll}}, err
+	if err != nil {
+		return view{}, err
+	}
+	drops, err := arrange(r, dropsTable, s.drops, false)
+	return view{Page: "dead", Title: "Dead letters", Live: true, Data: deadData{l, s.seesAll, drops}}, err
 }

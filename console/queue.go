@@ -1,6 +1,7 @@
 package console
 
 import (
+	"errors"
 	"net/http"
 	"net/url"
 	"strings"
@@ -17,6 +18,7 @@ type queueData struct {
 	Waiting   uint64
 	State     status.State
 	Reasons   []client.Reasoned
+	Drops     list[client.DropInfo]
 	Charts    chartSet
 	Settings  []setting
 	Schedules int
@@ -54,6 +56,13 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	now := c.sampler.last().measure(&q)
 	d.State, d.Waiting = now.State(), now.Waiting()
 	if d.Charts, err = chartsOf(r, c.sampler, name); err != nil {
+		return view{}, err
+	}
+	drops, err := conn.Drops(r.Context(), name)
+	if err != nil && !errors.Is(err, client.ErrUnsupported) {
+		return view{}, err
+	}
+	if d.Drops, err = arrange(r, dropsTable, drops, false); err != nil {
 		return view{}, err
 	}
 	if q.DeadLetter != "" {

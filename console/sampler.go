@@ -21,6 +21,7 @@ const (
 	sampleRest  = 20                     // the sampler rests this many times longer than it took to list the queues
 	queueRest   = 500 * time.Microsecond // and at least this long for each queue and dead-letter queue
 	seriesMax   = 1000
+	dropsWait   = time.Second // a silent shard must leave time for the other findings
 	reconnect   = time.Second
 
 	rereadMax  = 10_000 // with more queues and dead-letter queues, the result of an action waits for the next sample
@@ -63,6 +64,7 @@ type sample struct {
 	took     time.Duration  // to list the queues
 	queues   []status.Queue // by name, with the dead-letter queues
 	missing  []string       // shards that did not answer
+	drops    []client.DropInfo
 	cluster  status.Cluster
 	may      rights            // of its user; nil: all
 	seesAll  bool              // its user may look at every queue
@@ -332,10 +334,16 @@ func (s *sampler) read(ctx context.Context, conn *client.Conn) (*sample, error) 
 	return next, nil
 }
 
-// find gives a sample its findings.
+// find gives a sample its drops and its findings.
 func (s *sampler) find(ctx context.Context, conn *client.Conn, next *sample) {
+	asking, cancel := context.WithTimeout(ctx, dropsWait)
+	defer cancel()
+	drops, err := conn.Drops(asking, "", client.Stale(), client.MissingShards(new([]string)))
+	if next.drops = drops; err != nil && s.regular != nil { // the rest of the sample is still of use
+		next.drops = s.regular.drops
+	}
 	next.findings = finding.Rank(s.finder.Find(ctx, conn, &finding.Sample{At: next.at, Queues: next.queues, Missing: next.missing, Cluster: next.cluster,
-		MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown}))
+		Drops: next.drops, MayLook: func(queue string) bool { return next.may(access.Look, queue) }, Grown: s.grown}))
 }
 
 // seesAll reports whether the user may look at every queue. A console without users does not know the

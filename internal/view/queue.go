@@ -45,9 +45,10 @@ type Queue struct {
 	Breaker      Breaker `json:"breaker"`
 	Settings
 	Options
-	TenantWeights map[string]int `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
-	Subscription  *Subscription  `json:"subscription,omitempty"`
-	Unapplied     uint64         `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+	TenantWeights map[string]int    `json:"tenant_weights,omitempty"` // above 1; only of a single queue, not in lists
+	Drops         map[string]uint64 `json:"drops,omitempty"`          // by reason; only of a single queue
+	Subscription  *Subscription     `json:"subscription,omitempty"`
+	Unapplied     uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
 
 	// Only with a dead-letter target, or for the owner a dead-letter exchange:
 	DeadLetterTarget string `json:"dead_letter_target,omitempty"`
@@ -143,6 +144,18 @@ func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, opts ...clie
 	v.AtLeastOnce = v.DeadLetterExchange != nil && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
 	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
 	return err
+}
+
+// DropsOf converts the result of Conn.Drops, for Queue.Drops. A cluster that does not count them yet has none.
+func DropsOf(drops []client.DropInfo, err error) (map[string]uint64, error) {
+	if errors.Is(err, client.ErrUnsupported) {
+		return nil, nil
+	}
+	counts := map[string]uint64{}
+	for _, d := range drops {
+		counts[d.Reason.String()] += d.Messages
+	}
+	return counts, err
 }
 
 // WeightsOf converts the tenants of a queue, for Queue.TenantWeights.

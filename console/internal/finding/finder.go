@@ -20,6 +20,7 @@ type Sample struct {
 	At      time.Time
 	Queues  []status.Queue // by name, with the dead-letter queues
 	Missing []string       // shards that did not answer
+	Drops   []client.DropInfo
 	Cluster status.Cluster
 	MayLook func(queue string) bool
 	Grown   func(queue string) float32 // by how many messages a backlog has grown in the last minutes
@@ -44,7 +45,7 @@ type Finder struct {
 func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Finding {
 	f.forget(s)
 	stuck := markStuck(s, f.consumers.run(func() []Finding { return stuckConsumers(ctx, conn, s) }))
-	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck,
+	all := slices.Concat(OfCluster(s.Cluster), missingFindings(s.Missing), stuck, unaskedDrops(s),
 		f.schedules.run(func() []Finding { return failingSchedules(ctx, conn, s) }),
 		standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0

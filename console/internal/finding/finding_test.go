@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 var start = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -173,4 +174,14 @@ func TestABusyQueueIsNotHeldUpBeforeItsRatesAreKnown(t *testing.T) {
 	require.True(t, stands(busy), "it has acked nothing between two samples")
 	busy.Rated, busy.Paused = false, true
 	require.True(t, stands(busy))
+}
+
+func TestOnlyDropsThatNobodyAskedForAreFindings(t *testing.T) {
+	s := sampleOf(start)
+	s.Drops = []client.DropInfo{
+		{Name: "deleted", Reason: api.DropNoRoute, Messages: 1, Last: start},
+		{Name: "brief", Reason: api.DropExpired, Messages: 9, Last: start},
+		{Name: "mended", Reason: api.DropCircle, Messages: 9, Last: start.Add(-2 * missedShown)},
+	}
+	require.Equal(t, []string{"deleted has dropped 1 message: no_route"}, titles(find(t, &Finder{}, nil, s)))
 }

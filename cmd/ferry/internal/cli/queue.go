@@ -223,6 +223,9 @@ func (a *app) queueShow() *cobra.Command {
 			if err := v.AddDeclaration(ctx, conn, a.readOptions(*stale)...); err != nil {
 				return err
 			}
+			if v.Drops, err = view.DropsOf(conn.Drops(ctx, args[0], a.readOptions(*stale)...)); err != nil {
+				return err
+			}
 			if info.Settings.Fair {
 				if v.TenantWeights, err = view.WeightsOf(conn.Tenants(ctx, args[0], a.readOptions(*stale)...)); err != nil {
 					return err

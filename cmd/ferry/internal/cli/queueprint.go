@@ -47,6 +47,9 @@ func printQueue(w io.Writer, q view.Queue, options ...string) error {
 	if q.Subscription != nil {
 		pairs = append(pairs, "Missed", count(q.Missed))
 	}
+	for _, reason := range slices.Sorted(maps.Keys(q.Drops)) {
+		pairs = append(pairs, "Dropped: "+reason, count(q.Drops[reason]))
+	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
 	pairs = append(pairs, options...)
 	return fields(w, append(pairs, settingsFields(q)...)...)

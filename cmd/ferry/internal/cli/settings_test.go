@@ -82,6 +82,10 @@ func TestShowQueue(t *testing.T) {
 		weights.Tenants = append(weights.Tenants, api.TenantInfo{Name: fmt.Sprint("b", i), Weight: 4})
 	}
 	n.replies[transport.QueryTenants] = weights
+	n.replies[transport.QueryCluster] = transport.ClusterInfo{Groups: []transport.GroupStatus{{MachineVersion: 3}}}
+	require.NotContains(t, n.run(ExitOK, "", "queue", "show", "orders").out, "Dropped")
+	n.replies[transport.QueryCluster] = transport.ClusterInfo{Groups: []transport.GroupStatus{{MachineVersion: 4}}}
+	n.replies[transport.QueryDrops] = transport.DropList{Drops: []api.DropInfo{{Name: "orders", Reason: api.DropCircle, Messages: 12}}}
 	var v map[string]any
 	require.NoError(t, json.Unmarshal([]byte(n.run(ExitOK, "", "queue", "show", "orders", "-o", "json").out), &v))
 	require.Len(t, v["tenant_weights"], 11)
@@ -92,6 +96,7 @@ func TestShowQueue(t *testing.T) {
 		"retry_base_ms": 2_000., "retry_max_ms": 60_000., "retry_factor": 3., "starvation_guard": -1., "group_failure": "dlq-group",
 		"group_batch": 5., "exclusive": true, "fair": true, "dedup_window_ms": 600_000., "dedup_capacity": 1000., "dispatch_rate": 200.,
 		"dispatch_burst": 7., "failure_limit": -1., "max_bytes": 2048., "lease_ms": 30_000.,
+		"drops":        map[string]any{"circle": 12.},
 		"breaker":      map[string]any{"state": "open", "by_hand": true},
 		"subscription": map[string]any{"topic": "events", "filter": "order.>", "required": true, "session": false},
 	} {
@@ -100,7 +105,7 @@ func TestShowQueue(t *testing.T) {
 	out := n.run(ExitOK, "", "queue", "show", "orders").out
 	for _, line := range []string{
 		`Subscription: +of topic events, filter order.>, required`, `State: +breaker open`, `Scheduled: +3`, `Retrying: +4`, `Parked: +5`,
-		`Groups: +6, 1 parked`, `Expired: +7`, `Overflowed: +8`, `Missed: +9`, `Duplicates: +10`, `Breaker: +open, by hand`,
+		`Groups: +6, 1 parked`, `Expired: +7`, `Overflowed: +8`, `Missed: +9`, `Dropped: circle: +12`, `Duplicates: +10`, `Breaker: +open, by hand`,
 		`Limits: +10 messages, 2.0 KiB; when full: drop-oldest`, `Time to live: +1h0m0s, then dead-lettered`, `Retry: +linear: 2s, at most 1m0s`,
 		`Deduplication window: +10m0s, 11 of 1000 ids`, `Dispatch rate: +200 messages a second, bursts of 7`, `Tenants: +take turns, by weight: \(none\) 2, acme 3, b0 4, .*b5 4, 3 more\n`,
 	} {

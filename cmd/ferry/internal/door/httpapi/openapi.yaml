@@ -785,6 +785,7 @@ components:
         dispatch_rate: *integer
         dispatch_burst: *integer
         tenant_weights: {type: object, additionalProperties: *integer, description: Those above 1. Lists leave them out.}
+        drops: {type: object, additionalProperties: *integer, description: Dropped messages by reason. Lists leave them out.}
         subscription: {$ref: "#/components/schemas/Subscription"}
         shard: &sharded {type: string, description: Only in a cluster with shards.}
         durability: *sharded

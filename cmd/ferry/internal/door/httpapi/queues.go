@@ -75,6 +75,9 @@ func showQueue(c *call) error {
 	if err := v.AddDeclaration(c.Context(), c.conn); err != nil {
 		return err
 	}
+	if v.Drops, err = view.DropsOf(c.conn.Drops(c.Context(), c.queue)); err != nil {
+		return err
+	}
 	if info.Settings.Fair {
 		if v.TenantWeights, err = view.WeightsOf(c.conn.Tenants(c.Context(), c.queue)); err != nil {
 			return err
