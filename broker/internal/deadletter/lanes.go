@@ -28,9 +28,10 @@ const (
 	interruptsMax = 3 // reviews in a row that come before their time
 
 	// For each waiting letter that it reads, the forwarder pauses this long before it reads it again. That
-	// is about ten times as long as reading takes.
+	// is several times as long as reading takes.
 	pausePerLetter = 100 * time.Microsecond
 	pausePerByte   = 10 * time.Nanosecond
+	reviewPauseMax = 5 * time.Second
 	// passEvery is the further pause between two passes without a change. They find the letters that a
 	// consumer has returned or an operator has edited.
 	passEvery = 30 * time.Second
@@ -67,10 +68,11 @@ type lanes struct {
 	obstacles []Obstacle      // of closed lanes: the first of each kind
 	seen      uint64          // each ready letter up to this place is in a lane
 
-	reviewAt time.Time // zero: new letters have not had their step since the last review
-	passAt   time.Time // the end of the pause after this pass
-	passed   bool      // this pass has reached the newest letter
-	outdated bool      // definitions or rights have changed since this pass began
+	reviewAt    time.Time     // zero: new letters have not had their step since the last review
+	reviewPause time.Duration // for the letters that the last review has read in vain
+	passAt      time.Time     // the end of the pause after this pass
+	passed      bool          // this pass has reached the newest letter
+	outdated    bool          // definitions or rights have changed since this pass began
 }
 
 // next returns the place behind which the next step begins. It is l.seen unless a review is under way.
@@ -96,7 +98,8 @@ func (l *lanes) review() {
 		x.open = true
 		l.all[key] = x
 	}
-	l.blocked, l.overflows, l.obstacles, l.reviewAt = nil, false, nil, time.Time{}
+	l.blocked, l.overflows, l.obstacles = nil, false, nil
+	l.reviewAt, l.reviewPause = time.Time{}, 0
 }
 
 // behind reports whether an earlier letter for one of the queues waits, and whether that queue has refused it.
@@ -127,8 +130,11 @@ func (l *lanes) wait(letter *fsm.BrowsedMessage, w *fsm.LetterWay, sources int) 
 	if l.passAt.IsZero() {
 		l.passAt = time.Now()
 	}
-	if !l.passed && letter.Place > l.seen {
-		l.passAt = l.passAt.Add(time.Duration(sources) * (pausePerLetter + time.Duration(letter.Body.Len())*pausePerByte))
+	pause := time.Duration(sources) * (pausePerLetter + time.Duration(letter.Body.Len())*pausePerByte)
+	if letter.Place <= l.seen {
+		l.reviewPause = min(l.reviewPause+pause, reviewPauseMax)
+	} else if !l.passed {
+		l.passAt = l.passAt.Add(pause)
 	}
 }
 

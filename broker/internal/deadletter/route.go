@@ -194,7 +194,7 @@ func (x *step) end(done int, reviews bool) (more bool) {
 	case !reviews:
 		x.interrupts, l.passed = 0, l.passed || !more
 		if l.reviewAt.IsZero() {
-			l.reviewAt = time.Now().Add(x.backOff() + time.Duration(len(l.all)*x.sources)*pausePerLetter)
+			l.reviewAt = time.Now().Add(x.backOff() + l.reviewPause)
 		}
 	}
 	return more || reviews || x.interrupted
