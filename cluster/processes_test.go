@@ -30,6 +30,7 @@ func sessionsAfter(t *testing.T, ends bool, disturbances map[string]func(*failov
 				require.Equal(t, api.CodeOK, (<-leader.events.Propose(0, x)).Code)
 			}
 		}
+		time.Sleep(time.Second) // until the followers have applied them
 		victim := leader
 		if role == "follower" {
 			victim = s.others(leader)[0]
