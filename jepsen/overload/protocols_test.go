@@ -92,7 +92,7 @@ type nativeLink struct{ conn *client.Conn }
 
 func connectNative(ctx context.Context, at addresses, d dialer) (link, error) {
 	// Dial would wait until the node has room. Its error has the reason of the first attempt.
-	ctx, giveUp := context.WithCancel(ctx)
+	attempt, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	var again atomic.Bool
 	oneNode := func(ctx context.Context, _ string) (net.Conn, error) {
@@ -101,8 +101,11 @@ func connectNative(ctx context.Context, at addresses, d dialer) (link, error) {
 		}
 		return d(ctx, at.native)
 	}
-	conn, err := client.Dial(ctx, "ferry://"+at.native, client.WithDialer(oneNode), client.WithFollowLeader(false), client.WithRetryBusy())
-	return nativeLink{conn}, named(err)
+	conn, err := client.Dial(attempt, "ferry://"+at.native, client.WithDialer(oneNode), client.WithFollowLeader(false), client.WithRetryBusy())
+	if err = named(err); unlessRefused(err) != nil && again.Load() && ctx.Err() == nil {
+		return connectNative(ctx, at, d) // the attempt has timed out on a busy machine
+	}
+	return nativeLink{conn}, err
 }
 
 func (l nativeLink) publish(ctx context.Context, queue string, body []byte, n int) (err error) {
