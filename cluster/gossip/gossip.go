@@ -271,12 +271,13 @@ func (g *Gossip) joinLoop(ctx context.Context) {
 	}
 }
 
-// missing returns the addresses at which there should be a node but no node is alive.
+// missing returns the addresses at which there should be a node but no node is alive. A node whose
+// metadata has not arrived counts too: a broadcast can miss this node, and no cluster forms without it.
 func (g *Gossip) missing() []string {
 	seen := map[string]bool{g.addr: true}
 	addrs := slices.Clone(g.opts.Join)
 	for _, m := range g.table.list() {
-		if m.alive {
+		if m.alive && len(m.meta) > 0 {
 			seen[m.addr] = true
 		} else {
 			addrs = append(addrs, m.addr)

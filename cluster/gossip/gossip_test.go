@@ -173,3 +173,10 @@ func TestBadPackets(t *testing.T) {
 	require.Contains(t, out.String(), "repeated=")
 	require.Contains(t, out.String(), "from=127.0.0.1 ")
 }
+
+func TestNodeWithoutMetadataIsAskedAgain(t *testing.T) {
+	g := &Gossip{table: newTable()}
+	g.table.members["a"] = member{id: "a", addr: "a:1", alive: true, meta: []byte("known")}
+	g.table.members["b"] = member{id: "b", addr: "b:1", alive: true}
+	require.Equal(t, []string{"b:1"}, g.missing())
+}
