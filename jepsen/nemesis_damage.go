@@ -69,7 +69,12 @@ func sharedBodies(nodes []*machine, group uint32) map[string][]bodyCopy {
 	all, folder := map[string][]bodyCopy{}, fmt.Sprintf("data/group-%d/bodies", group)
 	for _, m := range nodes {
 		files, _ := filepath.Glob(filepath.Join(m.disk.Backing(), folder, "[0-9]*-*-*")) // the pattern is valid
+		saved := m.snapshotIndex(group)
 		for _, file := range files {
+			var first, last uint64
+			if _, err := fmt.Sscanf(filepath.Base(file), "%d-%d-", &first, &last); err != nil || last > saved {
+				continue // no snapshot has it yet, so a crash may undo its messages
+			}
 			content, _ := os.ReadFile(file) // a running node may have removed it
 			path := filepath.Join(m.disk.Mountpoint(), folder, filepath.Base(file))
 			for _, at := range bodyStart.FindAllIndex(content, -1) {

@@ -227,13 +227,13 @@ func (a *arena) awaitBacklog() error {
 			return err == nil
 		})
 		for _, m := range a.machines {
-			saved := func() bool { return m.bodyFiles() > 0 && m.snapshotIndex() >= commit }
+			saved := func() bool { return m.bodyFiles() > 0 && m.snapshotIndex(0) >= commit }
 			err = errors.Join(err, a.until(ctx, "files with message bodies, and a snapshot, on "+m.Name, saved))
 		}
 		return err
 	})
 	for _, m := range a.machines {
-		a.logf("%s has %d files with message bodies, and a snapshot up to %d", m.Name, m.bodyFiles(), m.snapshotIndex())
+		a.logf("%s has %d files with message bodies, and a snapshot up to %d", m.Name, m.bodyFiles(), m.snapshotIndex(0))
 	}
 	a.wait(a.ctx, a.between(0, 500*time.Millisecond))
 	return err
@@ -245,9 +245,9 @@ func (m *machine) bodyFiles() int {
 	return len(files)
 }
 
-// snapshotIndex returns the last entry in the newest snapshot on the machine's disk.
-func (m *machine) snapshotIndex() (newest uint64) {
-	files, _ := filepath.Glob(filepath.Join(m.disk.Backing(), "data/group-0/snapshots/*-*-*/meta.json"))
+// snapshotIndex returns the last entry in a group's newest complete snapshot on the machine's disk.
+func (m *machine) snapshotIndex(group uint32) (newest uint64) {
+	files, _ := filepath.Glob(filepath.Join(m.disk.Backing(), fmt.Sprintf("data/group-%d/snapshots/*-*-*[0-9]/meta.json", group)))
 	for _, f := range files {
 		var term, index uint64
 		if _, err := fmt.Sscanf(filepath.Base(filepath.Dir(f)), "%d-%d-", &term, &index); err == nil {

@@ -116,7 +116,8 @@ func (s *session) runAll(ctx context.Context) error {
 func (s *session) runOne(ctx context.Context, p plan) error {
 	name := fmt.Sprintf("%03d-%s", p.number, p.name())
 	dir := filepath.Join(s.o.Dir, name)
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	// Nodes append to their logs, so the files of an earlier session would mix with this history.
+	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o755)); err != nil {
 		return err
 	}
 	began := time.Now()
