@@ -101,7 +101,8 @@ func connectNative(ctx context.Context, at addresses, d dialer) (link, error) {
 		}
 		return d(ctx, at.native)
 	}
-	conn, err := client.Dial(attempt, "ferry://"+at.native, client.WithDialer(oneNode), client.WithFollowLeader(false), client.WithRetryBusy())
+	conn, err := client.Dial(attempt, "ferry://"+at.native, client.WithDialer(oneNode), client.WithFollowLeader(false),
+		client.WithRetryBusy(), client.WithRequestTimeout(patience))
 	if err = named(err); unlessRefused(err) != nil && again.Load() && ctx.Err() == nil {
 		return connectNative(ctx, at, d) // the attempt has timed out on a busy machine
 	}
