@@ -195,6 +195,67 @@ func TestAtLeastOnceLettersWaitForTheirRoute(t *testing.T) {
 	}
 }
 
+// The forwarder pauses between two passes over many letters. The route comes during that pause.
+func TestLetterOnANewRouteOvertakesNoneThatWaits(t *testing.T) {
+	for name, c := range map[string]struct {
+		exchange string
+		change   func(*takeStage)
+	}{
+		"queue":   {"", func(s *takeStage) { s.declare("late", client.QueueSettings{}, client.QueueOptions{}) }},
+		"binding": {"amq.direct", func(s *takeStage) { s.bindTo("amq.direct", "late", "late") }},
+		"binding of an exchange": {"amq.direct", func(s *takeStage) {
+			require.NoError(s.t, s.near.Bind(s.t.Context(), client.Binding{Source: "amq.direct", Destination: "amq.topic", ToExchange: true, Key: "late"}))
+		}},
+		"alternate": {"dlx", func(s *takeStage) {
+			_, err := s.near.CreateExchange(s.t.Context(), "dlx", client.Exchange{Type: client.ExchangeDirect, Alternate: "amq.topic"})
+			require.NoError(s.t, err)
+		}},
+		"other exchange": {"dlx", func(s *takeStage) {
+			require.NoError(s.t, s.near.ChangeQueueOptions(s.t.Context(), "q", client.OptionsChange{SetRules: api.QueueRules{
+				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "amq.topic"}}}))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+				s.declare("q", client.QueueSettings{TTL: time.Millisecond, ExpiredDead: true}, declaredAs(declaredAtLeastOnce, routeThrough(c.exchange)))
+				if c.exchange != "" {
+					s.declare("late", client.QueueSettings{}, client.QueueOptions{})
+					s.bindTo("amq.topic", "late", "late")
+				}
+				for range 4 {
+					s.put("q", slices.Repeat([]string{"never"}, 1000)...)
+				}
+				s.put("q", "late:1")
+				time.Sleep(2 * time.Second)
+				s.declare("unrelated", client.QueueSettings{}, client.QueueOptions{}) // begins a pass
+				time.Sleep(150 * time.Millisecond)
+				c.change(s)
+				s.put("q", "late:2")
+				time.Sleep(time.Second)
+				require.Equal(t, []string{"late:1", "late:2"}, s.contents("late"))
+			})
+		})
+	}
+}
+
+func TestLetterPassesThoseForHundredsOfFullQueues(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		s.declare("delay", shortLived, routeThrough(""))
+		s.declare("free", client.QueueSettings{}, client.QueueOptions{})
+		s.declare("shared", client.QueueSettings{}, client.QueueOptions{})
+		var full []string
+		for i := range 300 {
+			full = append(full, fmt.Sprint("full", i))
+			s.declare(full[i], client.QueueSettings{}, refusingAt(0, client.QueueOptions{}))
+		}
+		s.put("delay", append(full, "full299,shared:1")...)
+		time.Sleep(time.Second)
+		s.put("delay", "shared:2", "free:3")
+		require.Equal(t, []string{"free:3"}, s.contents("free"))
+		require.Empty(t, s.contents("shared"))
+	})
+}
+
 func TestDuringAnAlarmOnlyLettersPassThatNeedNoRoom(t *testing.T) {
 	lettersTest(t, command.VersionDoors, func(t *testing.T, s *takeStage) {
 		late := client.QueueSettings{TTL: 5 * time.Second, ExpiredDead: true}

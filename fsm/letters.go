@@ -174,11 +174,11 @@ func (s *View) LetterRouter(queueID uint64) *LetterRouter {
 }
 
 // RouteRevision changes whenever letters may have other queues than before.
-type RouteRevision struct{ definitions, rights uint64 }
+type RouteRevision struct{ definitions, rights, bindings, lastQueue uint64 }
 
 // Revision returns the current revision.
 func (r *LetterRouter) Revision() RouteRevision {
-	return RouteRevision{r.s.definitions, r.s.access.Rules.Revision()}
+	return RouteRevision{r.s.definitions, r.s.access.Rules.Revision(), r.s.exchanges.Revision(), r.s.lastID}
 }
 
 // LetterWay is where a letter would go now.
@@ -192,7 +192,13 @@ type LetterWay struct {
 	Full     uint64 // ID of the queue that is full
 	Refused  bool   // the obstacle makes the letter count against the limits of its own queue
 
-	size uint32
+	size  uint32
+	since uint64 // see exchange.Reach
+}
+
+// NewerThan reports whether the way has a binding, an alternate or a queue that it lacked at a revision.
+func (w *LetterWay) NewerThan(r RouteRevision) bool {
+	return w.since > r.bindings || slices.ContainsFunc(w.Queues, func(id uint64) bool { return id > r.lastQueue })
 }
 
 // Find returns the way of a letter's copy, which must not enter the queues of trail. It returns false if
@@ -213,7 +219,7 @@ func (r *LetterRouter) Find(letter *BrowsedMessage, to routed.Address, trail []u
 	}
 	found := &r.router.ways[at]
 	r.words, r.queues = r.words+words, r.queues+len(found.queues)
-	w := LetterWay{Address: address, Queues: found.queues, Drop: found.dropReason(), Name: cmp.Or(to.Exchange, defaultExchangeName)}
+	w := LetterWay{Address: address, Queues: found.queues, Drop: found.dropReason(), Name: cmp.Or(to.Exchange, defaultExchangeName), since: found.since}
 	switch denied, full := r.deniedKey(&to), r.firstFull(&w, data); {
 	case denied != "":
 		w.Obstacle, w.Name = api.ExplainTargetDenied, denied

@@ -18,9 +18,10 @@ type way struct {
 	exchange, key string // the first key
 	via           string // see describe
 
-	stopped string // see exchange.Reach
-	letter  bool   // the address is that of a dead letter
-	circle  bool   // it leads only to queues that it excepts
+	stopped string // see exchange.Reach, also for since
+	since   uint64
+	letter  bool // the address is that of a dead letter
+	circle  bool // it leads only to queues that it excepts
 
 	refusal api.Verdict // of the address; then there are no queues
 	fault   string      // why
@@ -87,7 +88,7 @@ func (r *router) find(s *View, address, record []byte, most int) (at int32, word
 		w = refusedWay(Result{Code: api.CodeTooLarge, Detail: "more than 100000 queues"})
 	}
 	at, w.exchange, w.key = int32(len(r.ways)), r.address.Exchange, r.address.Keys[0]
-	w.stopped, w.letter = reach.Stopped, r.address.DeadLetter
+	w.stopped, w.since, w.letter = reach.Stopped, reach.Since, r.address.DeadLetter
 	r.ways = append(r.ways, w)
 	if r.known == nil {
 		r.known = map[string]int32{}

@@ -14,7 +14,7 @@ func LabelBytes(labels []api.Label) int {
 // Create adds an exchange for which Get returns nil. The store keeps the labels, which must be ordered
 // by name.
 func (s *Store) Create(name string, e api.Exchange) {
-	s.exchanges.Set(name, &Exchange{Name: name, Exchange: e})
+	s.exchanges.Set(name, &Exchange{Name: name, Exchange: e, since: s.nextRevision()})
 	s.bytes += LabelBytes(e.Labels)
 }
 
@@ -38,6 +38,7 @@ func (s *Store) add(b *Binding) {
 
 // index adds a binding to both indexes, or replaces the one that equals it.
 func (s *Store) index(b *Binding) {
+	b.since = s.nextRevision()
 	s.bySource.Set(sourceItem{b.Source, b.Key, b})
 	s.byDestination.Set(destinationItem{destinationOf(&b.Binding), b})
 }
@@ -60,6 +61,7 @@ func (s *Store) Unbind(b *Binding) {
 	case source.Bindings == 0 && source.AutoDelete:
 		s.Delete(End{source.Name, true})
 	default:
+		source.since = s.nextRevision()
 		s.exchanges.Set(source.Name, &source)
 	}
 }

@@ -41,6 +41,7 @@ func (s *Store) SetAlternateOwner(e *Exchange, user string, rules *access.Rules)
 	if next.Owner, next.Stopped = alternateOwner(e, user, rules); next.Owner == e.Owner && next.Stopped == e.Stopped {
 		return false
 	}
+	next.since = s.nextRevision()
 	s.exchanges.Set(e.Name, &next)
 	return true
 }

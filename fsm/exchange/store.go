@@ -29,6 +29,7 @@ type Exchange struct {
 	Owner    string // the user who named the alternate; "": there is none, or the cluster had no users then
 	Stopped  bool   // the owner lacks a right; derived
 	Bindings int    // that have it as their source; derived
+	since    uint64 // the Revision at which its alternate may last have got further messages
 }
 
 // ActiveAlternate returns the exchange that gets the messages which match no binding, or "". That
@@ -45,6 +46,7 @@ type Binding struct {
 	api.Binding        // the arguments are a valid table, ordered by name
 	Owner       string // the user who made it; "": the cluster had no users then
 	Stopped     bool   // the owner lacks a right; derived
+	since       uint64 // the Revision at which it was stored
 }
 
 // End is a queue or an exchange, as an end of bindings.
@@ -64,8 +66,9 @@ type Store struct {
 	bySource      *btree.BTreeG[sourceItem]
 	byDestination *btree.BTreeG[destinationItem]
 	// deleted has the ends that were deleted and still have bindings, see Clear.
-	deleted *btree.BTreeG[End]
-	bytes   int // see Bytes
+	deleted  *btree.BTreeG[End]
+	bytes    int // see Bytes
+	revision uint64
 }
 
 // The items of the indexes repeat the first fields of their order, so that a search allocates no
@@ -94,7 +97,15 @@ func New() *Store {
 
 // Copy returns a copy in constant time. Only the goroutine that changes the store may call it.
 func (s *Store) Copy() *Store {
-	return &Store{s.exchanges.Copy(), s.bySource.Copy(), s.byDestination.Copy(), s.deleted.Copy(), s.bytes}
+	return &Store{s.exchanges.Copy(), s.bySource.Copy(), s.byDestination.Copy(), s.deleted.Copy(), s.bytes, s.revision}
+}
+
+// Revision grows whenever messages may reach further queues. It is in no snapshot, so it decides no outcome.
+func (s *Store) Revision() uint64 { return s.revision }
+
+func (s *Store) nextRevision() uint64 {
+	s.revision++
+	return s.revision
 }
 
 func lessBySource(a, b sourceItem) bool {

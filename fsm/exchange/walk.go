@@ -25,6 +25,7 @@ type Reach struct {
 
 	Stopped   string // an exchange whose stopped binding or alternate would have passed the message
 	ByHeaders bool   // it depends on the headers of the message
+	Since     uint64 // the store's Revision from which on all its bindings and alternates were there
 }
 
 // Walker finds the queues of messages. It only reads a store, and uses its memory again.
@@ -141,6 +142,7 @@ func (w *Walker) visit(e *Exchange) {
 		w.headers.match(w, e.Name)
 	}
 	if name := e.ActiveAlternate(); !w.matched && name != "" {
+		w.reach.Since = max(w.reach.Since, e.since)
 		w.enter(w.store.Get(name))
 	} else if !w.matched && e.Stopped {
 		w.reach.Stopped = e.Name
@@ -162,7 +164,7 @@ func (w *Walker) passKey(source, key string) {
 // pass passes the message through a matching binding, and reports whether the walk may go on.
 func (w *Walker) pass(b *Binding) bool {
 	if w.store.Active(b) {
-		w.matched = true
+		w.matched, w.reach.Since = true, max(w.reach.Since, b.since)
 		if b.ToExchange {
 			w.enter(w.store.Get(b.Destination))
 		} else {

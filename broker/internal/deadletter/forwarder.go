@@ -256,7 +256,7 @@ func (f *Forwarder) reserve(ctx context.Context, bytes int) bool {
 func (f *Forwarder) begin(ctx context.Context, id uint64) (m move, ok bool) {
 	q := f.queues[id]
 	if q == nil {
-		q = &queue{routing: routing{limit: routeLetters}}
+		q = new(queue)
 	}
 	if time.Now().Before(q.notBefore) {
 		return m, false

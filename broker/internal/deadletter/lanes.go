@@ -16,12 +16,14 @@ import (
 //     the order of their places. A lane closes at its first letter that must still wait, and the review skips
 //     the others. So a review of a million letters for a full queue reads one.
 //  3. New definitions or rights may change the queues of any letter. A review follows at once, and then a pass
-//     over all letters from the oldest on, as soon as the pause after the last pass is over.
+//     over all letters from the oldest on, as soon as the pause after the last pass is over. A letter
+//     whose way is newer than the pass waits for the next, because skipped letters may have that way too.
 //  4. New letters get a step between two reviews, unless interruptsMax allows otherwise.
 
 const (
+	lanesMax = 256 // of a queue; further letters share overflowLane
+
 	// Beyond these limits all later letters of a queue wait, unless they go to no queue.
-	lanesMax       = 256     // of a queue
 	blockedMax     = 1 << 16 // blocked queues; the queues with letters have equal shares
 	blockedAtLeast = 64
 
@@ -40,7 +42,7 @@ const (
 // laneKey is the hash of a letter's queues, or for a letter without any that of its obstacle.
 type laneKey uint64
 
-// overflowLane has the waiting letters beyond the limits.
+// overflowLane has the waiting letters beyond lanesMax. While it is closed, it blocks the queues of all of them.
 const overflowLane laneKey = 0
 
 var laneSeed = maphash.MakeSeed()
@@ -58,19 +60,45 @@ func laneOf(w *fsm.LetterWay) (key laneKey) {
 type lane struct {
 	first, last uint64 // none of its letters has a place outside of these
 	open        bool
+	queues      *queueSet // only of overflowLane
+}
+
+// queueSet is a bounded set of queues. Past its bound, it counts as having all queues.
+type queueSet struct {
+	full map[uint64]bool // true for one that has refused a letter
+	all  bool
+}
+
+// add adds the queues of a way. sources is the number of queues with letters.
+func (s *queueSet) add(w *fsm.LetterWay, sources int) {
+	if s.full == nil {
+		s.full = map[uint64]bool{}
+	}
+	for _, id := range w.Queues {
+		if full, known := s.full[id]; known || len(s.full) < max(blockedMax/sources, blockedAtLeast) {
+			s.full[id] = full || id == w.Full
+		} else {
+			s.all = true
+		}
+	}
+}
+
+func (s *queueSet) has(id uint64) bool {
+	_, known := s.full[id]
+	return known || s.all
 }
 
 // lanes is what the leader remembers of the waiting letters of one queue. The zero value begins at the oldest.
 type lanes struct {
 	all       map[laneKey]lane
-	blocked   map[uint64]bool // the queues of closed lanes; true for one that has refused a letter
-	overflows bool            // blocked is incomplete
-	obstacles []Obstacle      // of closed lanes: the first of each kind
-	seen      uint64          // each ready letter up to this place is in a lane
+	blocked   queueSet   // the queues of closed lanes; its map is nil while all lanes are open
+	obstacles []Obstacle // of closed lanes: the first of each kind
+	seen      uint64     // each ready letter up to this place is in a lane
 
 	reviewAt    time.Time     // zero: new letters have not had their step since the last review
 	reviewPause time.Duration // for the letters that the last review has read in vain
 	passAt      time.Time     // the end of the pause after this pass
+	passBy      time.Time     // an earlier end, if a letter waits for the next pass
 	passed      bool          // this pass has reached the newest letter
 	outdated    bool          // definitions or rights have changed since this pass began
 }
@@ -78,7 +106,8 @@ type lanes struct {
 // next returns the place behind which the next step begins. It is l.seen unless a review is under way.
 func (l *lanes) next(now time.Time) (after uint64) {
 	switch {
-	case l.passed && (l.outdated && !now.Before(l.passAt) || now.Sub(l.passAt) >= passEvery):
+	case l.passed && (l.outdated && !now.Before(l.passAt) || now.Sub(l.passAt) >= passEvery),
+		l.passed && !l.passBy.IsZero() && !now.Before(l.passBy):
 		*l = lanes{}
 	case !l.reviewAt.IsZero() && !now.Before(l.reviewAt):
 		l.review()
@@ -98,32 +127,35 @@ func (l *lanes) review() {
 		x.open = true
 		l.all[key] = x
 	}
-	l.blocked, l.overflows, l.obstacles = nil, false, nil
+	l.blocked, l.obstacles = queueSet{}, nil
 	l.reviewAt, l.reviewPause = time.Time{}, 0
 }
 
 // behind reports whether an earlier letter for one of the queues waits, and whether that queue has refused it.
 func (l *lanes) behind(queues []uint64) (waits, refused bool) {
+	rest, overflows := l.all[overflowLane]
 	for _, id := range queues {
-		full, blocked := l.blocked[id]
-		waits, refused = waits || blocked || l.overflows, refused || full
+		waits = waits || l.blocked.has(id) || overflows && !rest.open && rest.queues.has(id)
+		refused = refused || l.blocked.full[id]
 	}
 	return waits, refused
 }
 
+// awaitPass reports whether a closed lane may have letters that were skipped. If so, the next pass comes soon.
+func (l *lanes) awaitPass() bool {
+	if l.blocked.full == nil {
+		return false
+	}
+	if l.passBy.IsZero() {
+		l.passBy = time.Now().Add(refusedPause)
+	}
+	return true
+}
+
 // wait puts a letter into its lane, and blocks its queues. sources is the number of queues with letters.
 func (l *lanes) wait(letter *fsm.BrowsedMessage, w *fsm.LetterWay, sources int) {
-	if l.blocked == nil {
-		l.blocked = map[uint64]bool{}
-	}
-	for _, id := range w.Queues {
-		if full, known := l.blocked[id]; known || len(l.blocked) < max(blockedMax/sources, blockedAtLeast) {
-			l.blocked[id] = full || id == w.Full
-		} else {
-			l.overflows = true
-		}
-	}
-	l.add(laneOf(w), letter.Place)
+	l.blocked.add(w, sources)
+	l.add(w, letter.Place, sources)
 	if w.Obstacle != "" && !slices.ContainsFunc(l.obstacles, func(o Obstacle) bool { return o.Kind == w.Obstacle }) {
 		l.obstacles = append(l.obstacles, Obstacle{Kind: w.Obstacle, Name: w.Name})
 	}
@@ -138,10 +170,11 @@ func (l *lanes) wait(letter *fsm.BrowsedMessage, w *fsm.LetterWay, sources int) 
 	}
 }
 
-// add puts a place into a lane, and closes that.
-func (l *lanes) add(key laneKey, place uint64) {
+// add puts a place into the lane of a way, and closes that.
+func (l *lanes) add(w *fsm.LetterWay, place uint64, sources int) {
+	key := laneOf(w)
 	if _, known := l.all[key]; !known && len(l.all) >= lanesMax {
-		key, l.overflows = overflowLane, true
+		key = overflowLane
 	}
 	if l.all == nil {
 		l.all = map[laneKey]lane{}
@@ -150,7 +183,13 @@ func (l *lanes) add(key laneKey, place uint64) {
 	if !known || x.open {
 		x.first = place
 	}
-	l.all[key] = lane{first: min(x.first, place), last: max(x.last, place)}
+	if key == overflowLane {
+		if !known {
+			x.queues = new(queueSet)
+		}
+		x.queues.add(w, sources)
+	}
+	l.all[key] = lane{first: min(x.first, place), last: max(x.last, place), queues: x.queues}
 }
 
 // advance notes that a step has dealt with the letters up to a place.

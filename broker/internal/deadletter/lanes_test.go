@@ -33,7 +33,7 @@ func TestBeyondItsLimitsTheLeaderLetsAllLettersWait(t *testing.T) {
 		l.waitAt(place, place)
 	}
 	require.Len(t, l.all, lanesMax+1)
-	require.Len(t, l.blocked, blockedAtLeast)
+	require.Len(t, l.blocked.full, blockedAtLeast)
 	waits, _ := l.behind([]uint64{2 * lanesMax})
 	require.True(t, waits)
 }

@@ -31,6 +31,8 @@ const (
 // routing is the state of the forwarder's attempts to route the letters of one queue.
 type routing struct {
 	lanes      lanes
+	route      api.DeadLetterRoute
+	began      fsm.RouteRevision // at the first letter that waits in this pass
 	revision   fsm.RouteRevision // at the last review
 	interrupts int               // see interruptsMax
 	through    uint64            // where the last step has ended
@@ -63,6 +65,9 @@ type step struct {
 
 // route takes the next step for a queue. It returns nil if there is nothing to commit.
 func (f *Forwarder) route(ctx context.Context, m *move, r *routing) *command.Commit {
+	if r.route != m.Route {
+		*r = routing{route: m.Route, limit: routeLetters}
+	}
 	after := r.lanes.next(time.Now())
 	reviews := after < r.lanes.seen
 	if reviews && after != r.through {
@@ -125,7 +130,7 @@ func (x *step) sort(router *fsm.LetterRouter) int {
 		return 0
 	}
 	if now := router.Revision(); len(x.lanes.all) == 0 {
-		x.revision = now
+		x.revision, x.began = now, now
 	} else if now != x.revision && x.interrupt() {
 		x.revision, x.lanes.outdated = now, true
 		return 0
@@ -155,6 +160,9 @@ func (x *step) sortLetter(router *fsm.LetterRouter, letter *fsm.BrowsedMessage, 
 		return false
 	}
 	behind, refused := x.lanes.behind(w.Queues)
+	if len(w.Queues) > 0 && w.NewerThan(x.began) && x.lanes.awaitPass() {
+		behind = true
+	}
 	switch size := len(w.Address) + len(c.record); {
 	case w.Obstacle != "" || behind:
 		if (w.Refused || refused) && router.Holds(letter) {
