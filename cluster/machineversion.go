@@ -20,6 +20,9 @@ import (
 // raises the version by an entry. It does so only when every member, including
 // non-voters, is connected and supports the new version. From then on, a node with an
 // older build gets no entries and no snapshots, because it could not apply them.
+// When one shard has a version, all nodes have agreed to it, and the other shards wait for no
+// absent node. Otherwise a shard that is founded or recovered while a node is down
+// would keep the old rules.
 
 // refusedDialEvery is how often the leader dials a node whose build is too old, so that
 // the log of that node has the reason.
@@ -82,8 +85,9 @@ func buildOnLink(l *link.Link, serverID string) (build, bool) {
 }
 
 // nextVersion returns the newest version that every member supports and every operator
-// allows. If this build knows a newer one, why is the reason for not using it.
-func (n *Node) nextVersion(members []raft.Server) (next command.Version, why string) {
+// allows. If this build knows a newer one, why is the reason for not using it. A node that
+// is not connected counts as supporting the version agreed.
+func (n *Node) nextVersion(members []raft.Server, agreed command.Version) (next command.Version, why string) {
 	next = command.VersionCurrent
 	limit := func(v command.Version, format string, args ...any) {
 		if v < next {
@@ -100,7 +104,8 @@ func (n *Node) nextVersion(members []raft.Server) (next command.Version, why str
 		b, known := n.buildAt(string(s.ID))
 		switch {
 		case !known:
-			return 0, fmt.Sprintf("node %s is not connected", nodeOf(s.ID))
+			limit(agreed, "node %s is not connected", nodeOf(s.ID))
+			continue
 		case b.supports < command.VersionCurrent:
 			limit(b.supports, "node %s runs build %q, which supports machine version %d", b.node, b.name, b.supports)
 		}
@@ -114,15 +119,15 @@ func (n *Node) nextVersion(members []raft.Server) (next command.Version, why str
 func (p *pilot) raiseVersion() {
 	p.warnTooOld()
 	v := &p.r.versions
-	active := p.r.MachineVersion()
-	if next, _ := p.node.nextVersion(p.r.servers()); next <= active {
+	active, agreed := p.r.MachineVersion(), p.node.catalog.HighestVersion()
+	if next, _ := p.node.nextVersion(p.r.servers(), agreed); next <= active {
 		v.raised.Store(0)
 		return
 	}
 	// From here on, new raft connections require the version. The second call of
 	// nextVersion finds a member that was restarted with an older build just before.
 	v.raised.Store(uint32(command.VersionCurrent))
-	next, _ := p.node.nextVersion(p.r.servers())
+	next, _ := p.node.nextVersion(p.r.servers(), agreed)
 	v.raised.Store(uint32(next))
 	if next > active {
 		p.node.log.Info("raising the machine version", "group", p.r.ID(), "from", active, "to", next)
@@ -175,7 +180,7 @@ func (n *Node) versionNote(r *replica) string {
 		}
 		return "refused until they run a newer build: " + strings.Join(notes, "; ")
 	}
-	next, why := n.nextVersion(r.servers())
+	next, why := n.nextVersion(r.servers(), n.catalog.HighestVersion())
 	switch _, self := r.Leader(); {
 	case active >= command.VersionCurrent:
 		return ""

@@ -239,8 +239,13 @@ func (c *copier) checkRestorable(r *replica, d *backup.Decoder) error {
 	if err := cmp.Or(r.checkDisk(uint64(d.Size)), checkOtherDisks(r.Group, uint64(d.Size))); err != nil {
 		return err
 	}
+	return c.node.checkBackupVersion(r, d)
+}
+
+// checkBackupVersion returns an error unless all nodes are connected, and allow the machine version of a section.
+func (n *Node) checkBackupVersion(main *replica, d *backup.Decoder) error {
 	needs := command.Version(d.MachineVersion)
-	switch next, why := c.node.nextVersion(r.servers()); {
+	switch next, why := n.nextVersion(main.servers(), 0); {
 	case next == 0:
 		return transport.Errorf(api.CodeUnsupported, "a restore needs every node, and %s: start it first", why)
 	case next < needs:

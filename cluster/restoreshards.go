@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -99,6 +100,14 @@ const warningBytesMax = 64 << 10
 // It adds the stopped feeds of the shards to total.
 func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fsm.Access, countAge bool, total *transport.RestoreReply) error {
 	for x, in := from.Next(); in != nil; x, in = from.Next() {
+		var header bytes.Buffer
+		d, err := from.Decode(x, io.TeeReader(in, &header))
+		if err == nil && d.MachineVersion > from.Main.MachineVersion { // each shard raises its own
+			err = s.node.checkBackupVersion(s.main, d)
+		}
+		if err != nil {
+			return err
+		}
 		shard := s.layout.Shard(x.Group)
 		q := SectionWrite{Write: transport.RestoreWrite{Size: x.Size, CountAge: countAge}, Begin: &SectionBegin{
 			PendingSection: PendingSection{Mark: s.mark, Base: s.base.Revision}, Generation: shard.Generation,
@@ -106,7 +115,7 @@ func (s *restoredShards) send(ctx context.Context, from *backup.Reader, users fs
 			Users: fsm.Catalog{Layout: layout.None(), Access: users}.CopyFor(0, 0).Access,
 		}}
 		_, _ = rand.Read(q.Write.Restore[:]) // never fails
-		reply, err := s.sendSection(ctx, shard, q, in)
+		reply, err := s.sendSection(ctx, shard, q, io.MultiReader(&header, in))
 		if err != nil {
 			return err
 		}

@@ -213,6 +213,35 @@ func TestRestoredShardsHaveTheUsersOfMain(t *testing.T) {
 	}
 }
 
+func TestRestoreChecksTheVersionOfEveryShard(t *testing.T) {
+	held := func(test func(t *testing.T, s *nodeSim)) {
+		synctest.Test(t, func(t *testing.T) {
+			s := newNodeSim(t, func(_ string, o *NodeOptions) { o.MachineVersion = command.VersionShards })
+			defer s.close()
+			s.formed(threeNodes...)
+			test(t, s)
+		})
+	}
+	var data []byte
+	held(func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+		s.settle()
+		lead, _ := s.leader().catalog.Lead(billingGroup)
+		raised := <-s.hosts[lead.Node].events.Propose(billingGroup, &command.SetVersion{Version: command.VersionCurrent})
+		require.Equal(t, api.CodeOK, raised.Code)
+		var err error
+		data, err = backupOfShards(s.leader().Node)
+		require.NoError(t, err)
+	})
+	from, err := backup.NewReader(bytes.NewReader(data))
+	require.NoError(t, err)
+	require.EqualValues(t, command.VersionShards, from.Main.MachineVersion)
+	held(func(t *testing.T, s *nodeSim) {
+		require.ErrorContains(t, restoreBackup(s.leader().Node, 1, data), "was started with --machine-version 3")
+		s.requireNothingRestored()
+	})
+}
+
 func TestDamagedSectionRestoresNothing(t *testing.T) {
 	from := savedShards(t)
 	a, err := backup.OpenArchive(bytes.NewReader(from.data), int64(len(from.data)))

@@ -53,6 +53,38 @@ func TestShardsAreRefusedWhileAVersionIsHeld(t *testing.T) {
 	})
 }
 
+func TestNewShardFollowsTheVersionOfMainWhileANodeIsDown(t *testing.T) {
+	for _, version := range []command.Version{command.VersionShards, command.VersionCurrent} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBuilds()
+			b.held["c"] = version
+			s := newNodeSim(t, b.tweak)
+			defer s.close()
+			s.formed(threeNodes...)
+			s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "early"})
+			s.settle()
+			s.crash(s.hosts["c"])
+			time.Sleep(10 * time.Second)
+			s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "late", Replicas: 1})
+			time.Sleep(5 * time.Second)
+			for _, shard := range s.layout().Shards {
+				require.Equal(t, version, s.hosts["a"].catalog.MachineVersion(shard.Group), shard.Name)
+			}
+		})
+	}
+}
+
+func TestNodeWithoutAReplicaKnowsTheVersionOfALeaderlessShard(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing", Replicas: 1})
+		s.settle()
+		time.Sleep(5 * time.Second)
+		s.crash(s.hostsOf(s.layout().Shard(billingGroup).Nodes...)...)
+		time.Sleep(10 * time.Second)
+		require.Equal(t, command.VersionCurrent, s.reachable()[0].catalog.MachineVersion(billingGroup))
+	})
+}
+
 func TestShardIsCreatedAssignedAndDeleted(t *testing.T) {
 	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
 		s.mustCreate("old.jobs")

@@ -37,6 +37,7 @@ type Catalog struct {
 	mu      sync.Mutex
 	reports map[string]report // by node, this one included
 	leaders map[uint32]Lead   // by group; replaced, never changed
+	last    map[uint32]Lead   // by group: the present leader, or else the last one
 	changed chan struct{}     // closed and replaced when current or leaders changes
 }
 
@@ -45,7 +46,7 @@ type Catalog struct {
 func Open(o Options) *Catalog {
 	c := &Catalog{
 		o: o, wake: make(chan struct{}, 1), saving: chans.NewMutex(),
-		reports: make(map[string]report), changed: make(chan struct{}),
+		reports: make(map[string]report), last: make(map[uint32]Lead), changed: make(chan struct{}),
 	}
 	saved, err := Load(o.File)
 	if err != nil {

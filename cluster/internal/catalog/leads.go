@@ -92,6 +92,7 @@ func (c *Catalog) chooseLeaders(now time.Time) {
 	}
 	if len(leaders)+len(c.leaders) > 0 && !reflect.DeepEqual(leaders, c.leaders) {
 		c.leaders = leaders
+		maps.Copy(c.last, leaders)
 		c.announce()
 	}
 }
@@ -115,10 +116,28 @@ func (c *Catalog) Leader(group uint32) (info transport.GroupInfo, usersRevision 
 	return info, lead.Users
 }
 
-// MachineVersion returns a machine version that a shard has reached, as far as its leader has reported.
+// MachineVersion returns a machine version that a shard has reached, as far as a leader has reported.
 func (c *Catalog) MachineVersion(group uint32) command.Version {
-	lead, _ := c.Lead(group)
-	return max(command.VersionShards, command.Version(lead.MachineVersion))
+	return max(command.VersionShards, c.reportedVersion(c.Layout().Shard(group)))
+}
+
+// HighestVersion returns the highest machine version that the leader of any shard has reported, or 0.
+func (c *Catalog) HighestVersion() (v command.Version) {
+	shards := c.Layout().Shards
+	for i := range shards {
+		v = max(v, c.reportedVersion(&shards[i]))
+	}
+	return v
+}
+
+// reportedVersion returns the machine version of a shard's newest generation, or 0. It outlasts the leader.
+func (c *Catalog) reportedVersion(s *layout.Shard) command.Version {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s == nil || c.last[s.Group].Generation != s.Generation {
+		return 0
+	}
+	return command.Version(c.last[s.Group].MachineVersion)
 }
 
 // AwaitUsers waits until the leader of every shard has applied a revision of the users. When
