@@ -65,8 +65,19 @@ func TestPlansOfOneSet(t *testing.T) {
 	require.Len(t, o.plans(), len(all), "no run is without a workload")
 }
 
-func TestUpgradesHaveNoWorkloadOfVersion3(t *testing.T) {
+func TestUpgradesHaveTheWorkloadsThatTheOldProgramSupports(t *testing.T) {
 	o := Options{Binary: "ferry", Dir: "report", Set: "features", Nemeses: []string{"kill-one", "upgrade"}}.withDefaults()
+	programWith := func(flag string) string {
+		path := filepath.Join(t.TempDir(), "ferry")
+		require.NoError(t, os.WriteFile(path, []byte("#!/bin/sh\necho "+flag+"\n"), 0o755))
+		return path
+	}
+	for _, o.Old = range []string{"", programWith("--amqp")} {
+		for _, p := range o.plans() {
+			require.Equal(t, namesOf(o.loads(p.set)), namesOf(o.loadsOf(p)), p.name())
+		}
+	}
+	o.Old = programWith("--http")
 	for _, p := range o.plans() {
 		for _, name := range []string{"amqp-work", "amqp-exchanges", "schedules", "unique-jobs"} {
 			require.Equal(t, p.nemesis.name != "upgrade", slices.Contains(namesOf(o.loadsOf(p)), name), "%s in %s", name, p.name())

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -293,13 +294,25 @@ func (o Options) loads(set workload.Set) []workload.Workload {
 	})
 }
 
-// loadsOf returns the workloads of a run. An upgrade begins below the machine version that some need.
+// loadsOf returns the workloads of a run. An upgrade may begin below the machine version that some need.
 func (o Options) loadsOf(p plan) []workload.Workload {
 	if p.set == Shards {
 		_, loads := o.dealShards(p)
 		return loads
 	}
-	return slices.DeleteFunc(o.loads(p.set), func(w workload.Workload) bool { return p.nemesis.old && workload.NeedsVersion3(w) })
+	if p.nemesis.old && o.oldLacksVersion3() {
+		return slices.DeleteFunc(o.loads(p.set), workload.NeedsVersion3)
+	}
+	return o.loads(p.set)
+}
+
+// oldLacksVersion3 reports whether Old is older than machine version 3, which came with the flag --amqp.
+func (o Options) oldLacksVersion3() bool {
+	if o.Old == "" {
+		return false
+	}
+	help, err := exec.Command(o.Old, "server", "--help").Output()
+	return err == nil && !strings.Contains(string(help), "--amqp") // the run reports a program that does not start
 }
 
 // Options of a session of runs.
