@@ -85,5 +85,12 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 		limit := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(0)}}}
 		require.Equal(t, api.CodeDenied, u.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: limit}))
 		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "plain", Change: limit})
+
+		s.g.raise(command.VersionMinAge)
+		s.root.ok(transport.OpQueueUpdate, transport.QueueUpdate{OpHeader: s.root.header(), Queue: "q", Settings: api.QueueSettings{TTLMs: 1, ExpiredDead: true}})
+		keep, expire := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 60_000}}}, api.OptionsChange{RemoveRules: api.RuleMinAge}
+		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: keep})
+		require.Equal(t, api.CodeDenied, u.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: expire}))
+		s.root.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: s.root.header(), Queue: "q", Change: expire})
 	})
 }

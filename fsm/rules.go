@@ -27,6 +27,7 @@ func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
 	was, now := q.rules(), next.get().Rules
 	drops := !now.RefuseWhenFull && (now.MaxReady.Set || now.MaxReadyBytes.Set) &&
 		(was.RefuseWhenFull || now.MaxReady != was.MaxReady || now.MaxReadyBytes != was.MaxReadyBytes)
+	expires := q.settings.ExpiredDead && now.MinAgeMs < was.MinAgeMs
 	switch {
 	case q.subscription != nil && !now.FitSubscription():
 		return notForSubscriptions
@@ -36,7 +37,7 @@ func planRules(s *View, x *session, q *queue, next *queueOptions) Result {
 		return Result{Code: api.CodeConflict, Detail: "the highest priority can be changed only while the queue is empty and no message group is parked"}
 	case now.Unique && !was.Unique && q.messageCount() > 0:
 		return Result{Code: api.CodeConflict, Detail: "unique jobs can be switched on only while the queue is empty"}
-	case drops && next.forwards() && !s.mayConsume(x.user(), q): // see divertsWith
+	case (drops || expires) && next.forwards() && !s.mayConsume(x.user(), q): // see divertsWith
 		return Result{Code: api.CodeDenied, Detail: "these limits send waiting messages to the dead-letter target, which needs the right consume on the queue"}
 	}
 	return Result{}
