@@ -23,6 +23,8 @@ type agent struct {
 // linksWait is how long after its start a node waits for links and leaders before it recovers main.
 const linksWait = 5 * time.Second
 
+const waitsForNodes = "the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too"
+
 func (a *agent) run(ctx context.Context) {
 	n := a.node
 	for {
@@ -117,7 +119,7 @@ func (a *agent) recoverMain(ctx context.Context) error {
 	}
 	silent := slices.DeleteFunc(controller.Survivors(asked, lost), func(node string) bool { return n.catalog.Compare(ctx, node) == nil })
 	if len(silent) > 0 {
-		a.warnings.warn("the recovery of the cluster waits for nodes: start them, or stop this node and name them as lost too", "nodes", silent)
+		a.warnings.warn(waitsForNodes, "nodes", silent)
 		return nil
 	}
 	best, known := n.controller.NewestMain(ctx, asked, lost)

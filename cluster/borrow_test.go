@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -181,6 +182,25 @@ func TestOperatorRecoversFromTheNewestCopyAndMendsIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+// While main has a majority, it confirms entries between the choice of the founder and its own end.
+func TestFounderOfMainGivesWayToACopyThatHasBecomeNewer(t *testing.T) {
+	withMemoryQueue(t, threeNodes, func(t *testing.T, s *nodeSim, _ uint64) {
+		h := s.others(s.leader())[0]
+		chosen, known := h.controller.NewestMain(t.Context(), s.layout(), nil)
+		require.True(t, known)
+		chosen.Node = h.name
+		s.cutOff(h)
+		s.mustCreate("late")
+		next, err := controller.NewMain(h.catalog.Current(), *s.layout().Node(h.name), chosen, nil)
+		require.NoError(t, err)
+		require.NoError(t, h.catalog.Offer(next))
+		time.Sleep(time.Second)
+		s.reconnect(h)
+		s.awaitRecovery(30*time.Second, mainGroup, 0)
+		require.True(t, s.hasQueue("late"))
+	})
 }
 
 func TestMainIsRecoveredOnTwoNodesAtOnce(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -58,9 +59,13 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 // foundFromSource writes the first snapshot of a generation from the source and the other copies. If
 // they cannot be used, it leaves the replica empty.
 func (k *keeper) foundFromSource(ctx context.Context, now fsm.Catalog) error {
+	s := now.Layout.Shard(k.group)
+	if k.group == mainGroup && s.Recovery != 0 && !k.staysNewest(ctx, s.Generation) {
+		return nil
+	}
 	var written error
 	err := k.withSource(func(stores Stores) error {
-		source, err := ReadReplica(ctx, k.group, stores, k.node.log, k.otherNodes(ctx, now.Layout.Shard(k.group).Generation))
+		source, err := ReadReplica(ctx, k.group, stores, k.node.log, k.otherNodes(ctx, s.Generation))
 		if err != nil {
 			return err
 		}
@@ -80,6 +85,24 @@ func (k *keeper) foundFromSource(ctx context.Context, now fsm.Catalog) error {
 		k.giveUpSource(err)
 	}
 	return written
+}
+
+// staysNewest waits until all replicas of main have retired, and reports whether the source is still the
+// newest copy. Unlike that of other shards, the founder of main was chosen while they ran.
+func (k *keeper) staysNewest(ctx context.Context, generation uint64) bool {
+	n := k.node
+	for began := time.Now(); k.founding(generation) != nil; {
+		switch best, pending := n.controller.RetiredMain(ctx, n.catalog.Layout()); {
+		case len(pending) == 0:
+			return best.Best.Compare(k.held.Load().source) <= 0
+		case time.Since(began) > linksWait:
+			k.warnings.warn(waitsForNodes, "nodes", pending)
+		}
+		if !chans.Pause(ctx, askAgainIn) {
+			break
+		}
+	}
+	return false
 }
 
 // writeGeneration writes the first snapshot of a generation to the empty stores of the replica.

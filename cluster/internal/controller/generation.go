@@ -147,12 +147,14 @@ func hasCrashed(s *layout.Shard, v survey, leaderless time.Duration) bool {
 	return len(voters) > 0 && left <= len(voters)/2
 }
 
-// allRetired reports whether the nodes that have answered know of the recovery of a shard,
-// and run no replica from before it.
+// hasRetired reports whether a node knows of the recovery of a shard, and runs no replica from before it.
+func (r Report) hasRetired(s *layout.Shard) bool {
+	return r.Layout >= s.Recovery && (!r.HasReplica || r.Generation > s.Opened)
+}
+
+// allRetired reports whether all nodes that have answered have retired.
 func (v survey) allRetired(s *layout.Shard) bool {
-	return !slices.ContainsFunc(v.reports, func(r Report) bool {
-		return r.Layout < s.Recovery || r.HasReplica && r.Generation <= s.Opened
-	})
+	return !slices.ContainsFunc(v.reports, func(r Report) bool { return !r.hasRetired(s) })
 }
 
 // beginNext begins a generation with the newest data as its source, unless a node that may

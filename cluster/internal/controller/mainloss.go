@@ -51,6 +51,20 @@ func (c *Controller) NewestMain(ctx context.Context, l *layout.Layout, lost []st
 	return best, true
 }
 
+// RetiredMain returns the report with the newest copy of main, for its founder. That is final once no
+// node is pending: until they retire, the old replicas may have a majority and confirm more.
+func (c *Controller) RetiredMain(ctx context.Context, l *layout.Layout) (best Report, pending []string) {
+	main := &l.Shards[0]
+	v := c.ask(ctx, l, main, main.Listed())
+	pending = v.silent
+	for _, r := range v.reports {
+		if r.Node != c.o.Node && (r.Busy || !r.hasRetired(main)) {
+			pending = append(pending, r.Node)
+		}
+	}
+	return v.best(), pending
+}
+
 // NewMain returns the catalog with which the founder begins the next generation of main, after its
 // majority was lost. newest has the newest layout and users of all survivors. No entry commits
 // the result: it wins because its revisions are far above all others.
