@@ -111,6 +111,11 @@ func (r *StoppedReplica) fetch(ids []body.ID) ([][]byte, error) {
 	return records, err
 }
 
+// OnlyBodies returns a copy whose state cannot be read. It only lends from files, which may be nil.
+func OnlyBodies(group uint32, files body.Files) *StoppedReplica {
+	return &StoppedReplica{State: fsm.New(group), files: body.NewFinder(files)}
+}
+
 // Lend returns the verified records of the first IDs of a loan, with nil for those that this copy
 // lacks. An empty result means that it has none.
 func (r *StoppedReplica) Lend(q Loan) (records [][]byte, _ error) {
@@ -288,9 +293,9 @@ func (k *keeper) openToLend(ctx context.Context, s *layout.Shard) (own *StoppedR
 		done()
 		return nil, nil, errors.Join(err, ctx.Err())
 	case err != nil:
-		own = &StoppedReplica{State: fsm.New(k.group), files: body.NewFinder(stores.Bodies)}
+		own = OnlyBodies(k.group, stores.Bodies)
 	case own.generation < max(s.Created, s.Opened): // an earlier recovery may have kept other entries
-		own = &StoppedReplica{State: fsm.New(k.group), files: body.NewFinder(nil)}
+		own = OnlyBodies(k.group, nil)
 	}
 	return own, done, nil
 }

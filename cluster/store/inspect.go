@@ -325,8 +325,12 @@ func (r countedReader) Read(p []byte) (int, error) {
 }
 
 // Bodies returns the files with message bodies. They cannot be changed.
-func (x *Inspection) Bodies() body.Files {
-	return readBodies{&folderBodies{dir: x.path(bodiesFolder), open: newOpenBodies(nil)}}
+func (x *Inspection) Bodies() body.Files { return BodiesOf(x.dir) }
+
+// BodiesOf returns the files with message bodies in the folder of a group, even if its stores cannot be
+// opened. They cannot be changed.
+func BodiesOf(dir string) body.Files {
+	return readBodies{&folderBodies{dir: filepath.Join(dir, bodiesFolder), open: newOpenBodies(nil)}}
 }
 
 type readBodies struct{ *folderBodies }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -31,7 +32,7 @@ func (a *app) clusterRecover() *cobra.Command {
 			"does not have are then lost. Otherwise start the other nodes again.\n\n" +
 			"If further nodes are left, stop them, and name their folders, or copies, with --also. Damaged\n" +
 			"messages then come from there. The command refuses if one of these folders is newer, or if a\n" +
-			"running node may have more. It asks those with the credentials of FERRY_CREDENTIALS.\n\n" +
+			"running node may have more, or cannot be asked with the credentials of FERRY_CREDENTIALS.\n\n" +
 			"It is also the way to give up messages whose bodies are damaged on every node, or on the\n" +
 			"only one. It lists them first.\n\n" +
 			"The command shows what the node has, and asks before it changes anything. If it is\n" +
@@ -44,7 +45,7 @@ func (a *app) clusterRecover() *cobra.Command {
 	}
 	f := c.Flags()
 	data := f.String("data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
-	lost := f.StringSlice("lost", nil, "in a cluster with shards: the nodes that are lost, such as n2,n3")
+	lost := f.StringSlice("lost", nil, "the nodes whose data is given up, such as n2,n3; needed with shards")
 	also := f.StringArray("also", nil, "without shards: the data `folder` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
@@ -65,11 +66,14 @@ func (a *app) clusterRecover() *cobra.Command {
 			}
 			return nil
 		}
-		switch named := f.Changed("lost"); {
-		case s.HasLayout():
-			return a.recoverMain(s, *lost, named, confirm)
-		case named:
-			return usagef("--lost is for a cluster with shards: without them, all other nodes are given up")
+		if s.HasLayout() {
+			return a.recoverMain(s, *lost, f.Changed("lost"), confirm)
+		}
+		for _, node := range *lost {
+			if _, known := s.Others[node]; !known {
+				return usagef("--lost: %q is no other node of the cluster, or is named twice", node)
+			}
+			delete(s.Others, node)
 		}
 		a.describeSurvivor(s)
 		if err := a.compareWithRunning(cmd.Context(), s); err != nil {
@@ -90,14 +94,12 @@ func (a *app) clusterRecover() *cobra.Command {
 	return c
 }
 
-// survivorTimeout limits the question to another node, which is usually down.
+// survivorTimeout limits each step of the question to another node, which is usually down.
 const survivorTimeout = 2 * time.Second
 
 // compareWithRunning returns an error if another node runs, and may have messages that the new cluster
 // would lack. It names the nodes that it could not ask.
 func (a *app) compareWithRunning(ctx context.Context, s *serve.Survivor) error {
-	ctx, cancel := context.WithTimeout(ctx, survivorTimeout)
-	defer cancel()
 	nodes := slices.Sorted(maps.Keys(s.Others))
 	more, errs := make([]bool, len(nodes)), make([]error, len(nodes))
 	var asked sync.WaitGroup
@@ -106,18 +108,25 @@ func (a *app) compareWithRunning(ctx context.Context, s *serve.Survivor) error {
 	}
 	asked.Wait()
 	for i, node := range nodes {
-		switch {
-		case more[i]:
-			return fmt.Errorf("node %s runs, and may have messages that are missing or damaged here: "+
-				"run this command there, or stop that node and name its folder with --also", node)
-		case errs[i] != nil:
+		if errs[i] != nil {
 			fmt.Fprintf(a.Err, "Node %s could not be asked (%s).\nIf its data is left, name its folder with --also.\n\n", node, plainText(oneLine(errs[i])))
+		}
+		if more[i] {
+			return fmt.Errorf("node %s runs, and may have messages that are missing or damaged here: "+
+				"stop it and name its folder with --also, or give its data up with --lost %[1]s", node)
 		}
 	}
 	return nil
 }
 
+// mayHaveMore is also true, with an error, for a node whose port is open and that does not answer: it may be
+// frozen, or need other credentials.
 func (a *app) mayHaveMore(ctx context.Context, s *serve.Survivor, node string) (bool, error) {
+	probe, err := (&net.Dialer{Timeout: survivorTimeout}).DialContext(ctx, "tcp", s.Others[node])
+	if err != nil {
+		return false, err
+	}
+	probe.Close()
 	scheme, credentials := "ferry://", a.env(credentialsVariable, "")
 	file, _ := client.ReadCredentials(credentials) // Dial returns the error
 	if strings.HasPrefix(a.env(urlVariable, file.URL), "ferrys://") {
@@ -126,12 +135,12 @@ func (a *app) mayHaveMore(ctx context.Context, s *serve.Survivor, node string) (
 	conn, err := client.Dial(ctx, scheme+s.Others[node], client.WithCredentials(credentials),
 		client.WithFollowLeader(false), client.WithRequestTimeout(survivorTimeout))
 	if err != nil {
-		return false, err
+		return true, err
 	}
 	defer conn.Close() // it has only read
 	info, err := conn.Cluster(ctx, client.Stale())
 	if err != nil || info.ClusterID != s.Cluster || len(info.Groups) == 0 {
-		return false, err
+		return err != nil, err
 	}
 	g := info.Groups[0]
 	var last uint64
@@ -149,6 +158,9 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
 		s.LastTime.UTC().Format(time.RFC3339))
 	fmt.Fprint(a.Err, describeUsers(s.Rules))
+	for _, err := range s.Unreadable {
+		fmt.Fprintf(a.Err, "One folder gives only message bodies, and its later entries are lost (%s).\n\n", plainText(oneLine(err)))
+	}
 	if s.Borrowed > 0 {
 		fmt.Fprintf(a.Err, "The other folders replace %s.\n\n", api.Count(s.Borrowed, "damaged message"))
 	}

@@ -208,14 +208,25 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	refused := stale.ferry(t, "", "cluster", "recover", "--force")
 	require.Equal(t, ExitFailed, refused.code, refused.err)
 	require.Contains(t, refused.err, "node b runs")
+	unasked := ferry(t, map[string]string{urlVariable: "ferrys://" + newest.Clients}, "no\n", "cluster", "recover", "--data", stale.data)
+	require.Contains(t, unasked.err, "Node b could not be asked")
+	require.Contains(t, unasked.err, "node b runs")
+	require.Contains(t, stale.ferry(t, "no\n", "cluster", "recover", "--lost", "b").err, "the answer is not yes")
+	require.Equal(t, ExitUsage, stale.ferry(t, "", "cluster", "recover", "--lost", "x").code)
 	newest.kill(t)
 	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.data).err, "node b has newer data")
 
+	noLog := t.TempDir()
+	require.NoError(t, os.CopyFS(noLog, os.DirFS(newest.data)))
+	require.NoError(t, os.RemoveAll(filepath.Join(noLog, "group-0", "wal")))
 	for _, path := range files("bodies/*") {
 		content, err := os.ReadFile(path)
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(path, bytes.ReplaceAll(content, []byte("oldx"), []byte("bad!")), 0o600))
 	}
+	onlyBodies := newest.ferry(t, "no\n", "cluster", "recover", "--also", noLog).err
+	require.Contains(t, onlyBodies, "gives only message bodies")
+	require.Contains(t, onlyBodies, "The other folders replace")
 	recovered := newest.ferry(t, "", "cluster", "recover", "--force", "--also", stale.data)
 	require.Equal(t, ExitOK, recovered.code, recovered.err)
 	require.Contains(t, recovered.err, "The other folders replace")

@@ -46,7 +46,8 @@ type Survivor struct {
 	Rules     *access.Rules // of the new cluster
 	Rebuild   string        // why the next start would have wiped the data, or ""
 
-	Others map[string]string // addresses of the other members, by node, without those whose folders are used
+	Others     map[string]string // addresses of the other members, by node, without those whose folders are used
+	Unreadable []error           // of the other folders that give only message bodies
 
 	Borrowed int                // damaged bodies that come from the other folders
 	Lost     []fsm.LostMessages // their bodies are damaged in all folders, and the new cluster does not have them
@@ -68,12 +69,9 @@ const recoveredGroup = 0
 // OpenSurvivor reads the data folder of a stopped node, and applies its whole log. Damaged messages
 // come from the folders of other stopped nodes in also. None of them may be newer.
 func OpenSurvivor(ctx context.Context, data string, also ...string) (*Survivor, error) {
-	s := &Survivor{conf: &config.Config{Data: data}, catalog: fsm.EmptyCatalog()}
-	switch info, err := os.Stat(meta(s.conf).Path); {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: %s is not the data folder of a node", ErrNothingToRecover, data)
-	case err == nil && ownedByOther(info):
-		return nil, fmt.Errorf("%s belongs to another user, whose node could not read the new files: run this as that user, for example with runuser", data)
+	s, err := newSurvivor(data)
+	if err != nil {
+		return nil, err
 	}
 	if err := s.openWith(ctx, also); err != nil {
 		return nil, errors.Join(err, s.Close())
@@ -81,14 +79,21 @@ func OpenSurvivor(ctx context.Context, data string, also ...string) (*Survivor, 
 	return s, nil
 }
 
+func newSurvivor(data string) (*Survivor, error) {
+	s := &Survivor{conf: &config.Config{Data: data}, catalog: fsm.EmptyCatalog()}
+	switch info, err := os.Stat(meta(s.conf).Path); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, fmt.Errorf("%w: %s is not the data folder of a node", ErrNothingToRecover, data)
+	case err == nil && ownedByOther(info):
+		return nil, fmt.Errorf("%s belongs to another user, whose node could not read the new files: run this as that user, for example with runuser", data)
+	}
+	return s, nil
+}
+
 func (s *Survivor) openWith(ctx context.Context, also []string) error {
 	for _, data := range also {
-		other, err := OpenSurvivor(ctx, data)
-		if err != nil {
+		if err := s.addFolder(ctx, data); err != nil {
 			return fmt.Errorf("--also %s: %w", data, err)
-		}
-		if s.also = append(s.also, other); other.HasLayout() {
-			return fmt.Errorf("node %s has shards or memory queues: start it, and the recovery uses its copy without --also", other.Node)
 		}
 	}
 	if err := s.open(ctx); err != nil {
@@ -105,6 +110,25 @@ func (s *Survivor) openWith(ctx context.Context, also []string) error {
 		}
 	}
 	return nil
+}
+
+// addFolder opens the folder of another node. If its log or snapshot is damaged, its bodies still count.
+func (s *Survivor) addFolder(ctx context.Context, data string) error {
+	other, err := newSurvivor(data)
+	if err != nil {
+		return err
+	}
+	s.also = append(s.also, other)
+	switch err = other.open(ctx); {
+	case other.id.Placed, other.HasLayout():
+		return fmt.Errorf("node %s has shards or memory queues: start it, and the recovery uses its copy without --also", other.id.Name)
+	case errors.Is(err, store.ErrDataLost), errors.Is(err, cluster.ErrRebuild), errors.Is(err, ErrState):
+		s.Unreadable = append(s.Unreadable, fmt.Errorf("node %s: %w", other.id.Name, err))
+		other.replica = cluster.OnlyBodies(recoveredGroup, store.BodiesOf(groupDir(other.conf, recoveredGroup)))
+		other.describe()
+		return nil
+	}
+	return err
 }
 
 // lenders implements cluster.Lenders with the other folders.
