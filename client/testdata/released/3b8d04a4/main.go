@@ -1841,7 +1841,9 @@ func _(x interface {
 	Set(text string) error
 	String() string
 	Type() string
-}) design.Value                         { return design.Value(x) }
+}) design.Value {
+	return design.Value(x)
+}
 func _(x design.Value, p0 string) error { return x.Set(p0) }
 func _(x design.Value) string           { return x.String() }
 func _(x design.Value) string           { return x.Type() }
