@@ -152,6 +152,17 @@ func (r *Request) growBody(bytes int) error {
 // Reserve waits for memory for the messages of an answer, and holds it until the request ends.
 func (r *Request) Reserve(bytes int) error { return r.answer.grow(r.HTTP.Context(), bytes) }
 
+// Borrow waits for memory for a short piece of work, and holds it while work runs. work gets the bytes that it
+// may use: those wanted, but at most half of the pool for answers.
+func (r *Request) Borrow(wanted int, work func(bytes int) error) error {
+	bytes := int(min(int64(wanted), r.port.o.Budget.Deliveries.Limit()/2))
+	defer r.answer.set(r.answer.bytes)
+	if err := r.Reserve(bytes); err != nil {
+		return err
+	}
+	return work(bytes)
+}
+
 func (r *Request) end() {
 	for _, undo := range r.undo {
 		undo()

@@ -19,8 +19,14 @@ const (
 	maxDefinitionsBytes = 1 << 20
 	// definitionsTime limits an export or apply, which makes many calls. Each has the usual limit.
 	definitionsTime = 2 * time.Minute
-	// readingWait limits the wait for other files to be read. The patterns of RabbitMQ's can take 30 s.
+	// readingWait limits the wait for other files to be read.
 	readingWait = 3 * time.Second
+	// matchTime limits the patterns in a file of RabbitMQ's, so that the next file gets its turn.
+	matchTime = 2 * time.Second
+
+	// Reading asks the node's budget for readingBytes, and readingFactor times the size of the file.
+	readingBytes  = 8 << 20
+	readingFactor = 160
 )
 
 var (
@@ -33,7 +39,7 @@ var (
 	definitionsBody = body{raw: true, maxBytes: maxDefinitionsBytes}
 )
 
-// reading lets a node read one file at a time. The tree of a file can take a hundred times its size.
+// reading lets a node read one file at a time, because each can take a processor and half of a pool.
 var reading = make(chan struct{}, 1)
 
 func exportDefinitions(c *call) error {
@@ -62,7 +68,7 @@ func applyDefinitions(c *call) error {
 	ctx, cancel := context.WithTimeout(c.HTTP.Context(), definitionsTime)
 	defer cancel()
 	var result definitions.Result
-	d, err := readDefinitions(c.raw)
+	d, err := c.readDefinitions()
 	if err == nil {
 		result, err = definitions.Apply(ctx, c.conn, d, definitions.Options{DryRun: c.is(dryRun), Prune: c.is(prune), Force: c.is(force), Prefix: c.text(applyPrefix)})
 	}
@@ -80,11 +86,15 @@ func applyDefinitions(c *call) error {
 	return c.answer(p.Status, f)
 }
 
-func readDefinitions(data []byte) (*definitions.Document, error) {
+func (c *call) readDefinitions() (d *definitions.Document, err error) {
 	select {
 	case reading <- struct{}{}:
 		defer func() { <-reading }()
-		return definitions.Read("", data)
+		err = c.Borrow(readingBytes+readingFactor*len(c.raw), func(bytes int) error {
+			d, err = definitions.ReadWithin("", c.raw, definitions.Limits{Memory: bytes, MatchTime: matchTime})
+			return err
+		})
+		return d, err
 	case <-time.After(readingWait):
 		return nil, door.Problemf(api.CodeBusy, "this node is reading another file of definitions: nothing was done")
 	}

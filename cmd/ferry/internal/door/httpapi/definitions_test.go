@@ -59,3 +59,9 @@ func TestAFileIsRefusedWhileAnotherTakesLongToRead(t *testing.T) {
 	refused.says("busy", "another file")
 	c.want(200, "POST definitions", file).has("changes.0.action", "create")
 }
+
+func TestAFileWithTooManyValuesIsRefused(t *testing.T) {
+	c := caller{T: t, node: doortest.Start(t)}
+	c.want(400, "POST definitions", "x-a: ["+strings.Repeat("a,", 520_000)+"a]\n").says("invalid", "too many values")
+	c.want(200, "POST definitions", "queues:\n  - name: jobs\n")
+}
