@@ -166,6 +166,13 @@ func (a *Account) Take(bytes int) bool {
 	return a.take(int64(bytes), false)
 }
 
+// TakeSpare is like Take, for memory that the caller can do without. It uses only the first half of the pool.
+func (a *Account) TakeSpare(bytes int) bool {
+	a.pool.mu.Lock()
+	defer a.pool.mu.Unlock()
+	return bytes <= a.pool.Spare() && a.take(int64(bytes), false)
+}
+
 // take has the rules of Pool. The mutex is held.
 func (a *Account) take(bytes int64, waits bool) bool {
 	p := a.pool

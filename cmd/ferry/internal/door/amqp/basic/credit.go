@@ -13,7 +13,9 @@ import (
 const (
 	// firstCredit is the credit with which a consumer without a prefetch starts.
 	firstCredit = 64
-	// A credit above idleCredit is halved if less than a quarter of it was used for reviewAfter.
+	// A consumer keeps a credit up to plainCredit, or idleCredit if it has asked for that much. More needs
+	// memory, and is halved if less than a quarter of it was used for reviewAfter.
+	plainCredit = 128
 	idleCredit  = 1024
 	reviewAfter = 5 * time.Second
 
@@ -33,8 +35,8 @@ const (
 	// windowPart is the part of the spare memory for deliveries that the window of a new consumer has.
 	windowPart = 8
 
-	// unackedBytes is the memory of an unacked message without its body.
-	unackedBytes = 768
+	// unackedBytes is the memory of an unacked message without its body, with the room that the collector needs.
+	unackedBytes = 1280
 )
 
 func windowOf(deliveries *budget.Pool) int {
@@ -81,6 +83,7 @@ type allowance struct{ messages, bytes int }
 type credit struct {
 	pool   *creditPool
 	memory *budget.Account // of the consumer; closed by end
+	least  int             // see kept
 
 	mu       sync.Mutex
 	set      func(allowance) error // nil before start and after end
@@ -103,7 +106,7 @@ type credit struct {
 // newCredit returns the credit of a consumer. Without a limit it begins with start messages.
 func newCredit(pool *creditPool, memory *budget.Account, window, limit, start int) *credit {
 	first := allowance{pool.takeFirst(cmp.Or(limit, start)), window}
-	return &credit{pool: pool, memory: memory, window: window, limit: limit, wanted: first, granted: first, reserved: first.messages}
+	return &credit{pool: pool, memory: memory, least: max(start, plainCredit), window: window, limit: limit, wanted: first, granted: first, reserved: first.messages}
 }
 
 // first returns the allowance with which the consumer starts.
@@ -251,15 +254,18 @@ func (c *credit) plan() {
 	}
 	c.planBytes()
 	c.change()
-	if c.review == nil && (starved || c.refused || c.wanted.messages > idleCredit) {
+	if c.review == nil && (starved || c.refused || c.wanted.messages > c.kept()) {
 		c.review = time.AfterFunc(reviewAfter, c.reconsider)
 	}
 }
 
-// grow adds credit from the pool. Above idleCredit the node must have the memory for it. The mutex is held.
+// kept returns the credit that the consumer may have without using it. The mutex is held.
+func (c *credit) kept() int { return min(max(c.limit, c.least), idleCredit) }
+
+// grow adds credit from the pool. Above kept the node must have the memory for it. The mutex is held.
 func (c *credit) grow(n int) {
-	if above := min(n, c.reserved+n-idleCredit); above > 0 {
-		if !c.memory.Take(above * unackedBytes) {
+	if above := min(n, c.reserved+n-c.kept()); above > 0 {
+		if !c.memory.TakeSpare(above * unackedBytes) {
 			c.pool.give(n)
 			return
 		}
@@ -280,8 +286,8 @@ func (c *credit) planBytes() {
 func (c *credit) reconsider() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if have := c.wanted.messages; have > idleCredit && c.peak < have/4 {
-		c.wanted.messages = max(have/2, idleCredit)
+	if have := c.wanted.messages; have > c.kept() && c.peak < have/4 {
+		c.wanted.messages = max(have/2, c.kept())
 	}
 	c.review, c.refused, c.peak = nil, false, c.held
 	c.plan()

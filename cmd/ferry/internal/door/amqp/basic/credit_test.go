@@ -92,7 +92,7 @@ func TestUnusedCreditGoesToAConsumerThatWaits(t *testing.T) {
 		waiting := startCredit(t, pool, 0)
 		require.Equal(t, firstCredit, waiting.fill())
 		time.Sleep(time.Minute)
-		require.Equal(t, idleCredit, idle.now().messages)
+		require.Equal(t, plainCredit, idle.now().messages)
 		require.Equal(t, 2*firstCredit, waiting.now().messages)
 	})
 }
@@ -149,13 +149,32 @@ func TestWindowsShrinkWithTheSpareMemory(t *testing.T) {
 
 func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, pool := startCredit(t, &creditPool{}, 0), &budget.New(budget.Options{Memory: 16 << 20}).Connections
+		l, pool := startCredit(t, &creditPool{}, 0), &budget.New(budget.Options{Memory: 32 << 20}).Connections
 		l.memory = pool.Open(nil)
 		require.Equal(t, 4*idleCredit, l.fill())
-		require.EqualValues(t, 3*idleCredit*unackedBytes, pool.Used())
+		require.EqualValues(t, (4*idleCredit-plainCredit)*unackedBytes, pool.Used())
 		l.setLimit(10)
 		require.Equal(t, 10, l.now().messages)
 		require.Zero(t, pool.Used())
+	})
+}
+
+func TestConsumersThatDoNotAckLeaveRoomForNewConnections(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const consumers = 50
+		pool, held := &budget.New(budget.Options{Memory: 16 << 20}).Connections, 0
+		fill := func(limit int) int {
+			l := startCredit(t, &creditPool{}, 0)
+			l.memory = pool.Open(nil)
+			l.setLimit(limit)
+			return l.fill()
+		}
+		for range consumers {
+			held += fill(0)
+		}
+		require.EqualValues(t, (held-consumers*plainCredit)*unackedBytes, pool.Used())
+		require.LessOrEqual(t, pool.Used(), pool.Limit()/2)
+		require.Equal(t, 500, fill(500), "a prefetch still holds")
 	})
 }
 
