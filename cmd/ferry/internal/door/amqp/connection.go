@@ -25,6 +25,8 @@ const (
 	cleanupTimeout = workTimeout + 3*time.Second
 	// goodbyeTimeout is for writing the last frame, and for the client's answer.
 	goodbyeTimeout = 2 * time.Second
+	// lingerTimeout is for an evicted client to read the messages without acks that its socket has taken.
+	lingerTimeout = 30 * time.Minute
 )
 
 // deathRoom is the part of the node's limit for a message that is kept for the header x-death.
@@ -133,6 +135,7 @@ func (c *connection) run() {
 	running.Go(c.limitClosing)
 	c.closeSession()
 	c.sayGoodbye(read)
+	c.linger(read)
 	_ = c.nc.Close()
 	running.Wait()
 	c.setBlocked("") // for the metric; nothing is sent any more
@@ -246,6 +249,27 @@ func (c *connection) sayGoodbye(read <-chan struct{}) {
 		if c.out.Unwritten() == 0 || c.out.written.Load() == written || c.port.stopping.Err() != nil {
 			return
 		}
+	}
+}
+
+// linger keeps the socket of an evicted client open while it may have the only copies of messages. A closed
+// socket would answer the client's next frame with a reset, which discards them.
+func (c *connection) linger(read <-chan struct{}) {
+	if !c.isEvicted() || !c.shared.SentWithoutAcks.Load() {
+		return
+	}
+	closeWrite(c.nc)
+	select {
+	case <-read:
+	case <-c.port.stopping.Done():
+	case <-time.After(lingerTimeout):
+	}
+}
+
+// closeWrite lets the client see the end of the socket, behind all that was written.
+func closeWrite(nc net.Conn) {
+	if half, ok := nc.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite() // if it is closed, so is reading
 	}
 }
 

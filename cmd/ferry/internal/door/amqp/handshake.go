@@ -132,9 +132,7 @@ func (h *handshake) checkProtocol() error {
 		return err
 	}
 	_, _ = io.WriteString(h.nc, frame.Protocol) // the connection ends in any case
-	if half, ok := h.nc.(interface{ CloseWrite() error }); ok {
-		_ = half.CloseWrite()
-	}
+	closeWrite(h.nc)
 	_ = h.nc.SetDeadline(time.Now().Add(goodbyeTimeout))
 	_, _ = io.CopyN(io.Discard, h.nc, loginFrameMax) // closing with unread bytes could destroy the answer
 	if header[0] == tlsHandshake {

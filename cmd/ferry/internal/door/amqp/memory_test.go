@@ -89,6 +89,24 @@ func TestUnreadReturnsStayWithinTheBudget(t *testing.T) {
 	})
 }
 
+func TestAnEvictedSocketStaysOpenForItsMessagesWithoutAcks(t *testing.T) {
+	for open, withoutAcks := range []bool{false, true} {
+		withMemory(t, 8, smallNode, func(s *scene) {
+			busy, pool := s.connect(frame.ConnectionTuneOk{ChannelMax: usual.ChannelMax, FrameMax: usual.FrameMax}), &s.port.o.Budget.Deliveries
+			s.link.SentWithoutAcks.Store(withoutAcks)
+			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, pool.Limit()), nil)
+			require.True(s, pool.Open(nil).Wait(nil, 0))
+			time.Sleep(time.Minute)
+			require.Equal(s, []string{"channel closed", "session closed"}, s.happened())
+			require.Equal(s, open, s.port.sockets.count())
+
+			busy.hangUp()
+			synctest.Wait()
+			require.Zero(s, s.port.sockets.count())
+		})
+	}
+}
+
 func TestWithoutMemoryConnectionsAndThenChannelsAreRefused(t *testing.T) {
 	withMemory(t, 8, smallNode, func(s *scene) {
 		c, pool := s.connect(usual), &s.port.o.Budget.Connections

@@ -212,6 +212,7 @@ func (d *deliverer) ackWritten() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.unwritten) > 0 { // otherwise the channel has closed and returned it
+		d.link.SentWithoutAcks.Store(true)
 		d.settler.settleNow(d.unwritten[:1], ack)
 		d.unwritten = dropFront(d.unwritten, 1)
 	}

@@ -9,6 +9,7 @@ package channel
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
@@ -20,7 +21,7 @@ import (
 // also begins the names of such queues.
 const DirectReplyTo = "amq.rabbitmq.reply-to"
 
-// Connection has the values that the channels of a connection share. Its fields do not change.
+// Connection has the values that the channels of a connection share. Only SentWithoutAcks changes.
 type Connection struct {
 	// Context ends when the channels of a closing connection are closed, but at most 3 s after the
 	// connection has failed or is lost. Client works until its queues are deleted too.
@@ -39,6 +40,8 @@ type Connection struct {
 	Inflow     *Inflow
 	HeldBack   *budget.Account // deliveries that wait for room in the Socket, or for a prefetch
 	Socket     Socket
+	// SentWithoutAcks is set once the socket has taken a message that its queue no longer has.
+	SentWithoutAcks atomic.Bool
 }
 
 // Socket is the sending side of a connection. Any goroutine may call it.
