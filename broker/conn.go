@@ -97,6 +97,7 @@ func serve(b *Broker, nc net.Conn, p transport.Preface, from caller) {
 	cancel()
 	b.end(t, err)
 	sending.Wait()
+	b.metrics.unsent.Add(float64(c.sender.unsent.Load()))
 	c.reads.Wait()
 }
 

@@ -87,6 +87,7 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
 			d.Delivery.Record = nil    // the item outlives the frame
 			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
+				w.s.unsent.Add(-1)
 				ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
 			}
 		}

@@ -25,7 +25,8 @@ const (
 	encryptedConnBytes = 64 << 10
 )
 
-var errStalled = errors.New("the client has stopped reading or sending, and other clients need its memory")
+var errStalled = errors.New("the client has stopped reading or sending, and other clients need its memory; " +
+	"messages on their way to a consumer without acks are lost: use acks, a smaller prefetch, or a higher --memory-limit")
 
 // connMemory has the accounts of a connection in the node's budget.
 //

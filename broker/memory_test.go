@@ -146,3 +146,20 @@ func TestClientsThatDoNotReadMakeRoomForOneThatDoes(t *testing.T) {
 		require.NotZero(t, pool.Evictions())
 	})
 }
+
+func TestMessagesWithoutAcksThatEndWithTheirConnectionAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startBroker(t, "a", newLeading(t, "a"), nil, smallBudget)
+		publisher, c := attached(t, b, 1), attached(t, b, 2)
+		c.create("q")
+		c.ok(transport.OpConsume, transport.Consume{OpHeader: c.header(), Queue: "q", Consumer: 1, NoAck: true})
+		publisher.wantCode(publisher.publish("q", "sent"), api.CodeOK)
+		c.delivery()
+		usedUp(&b.o.Budget.Deliveries)
+		publisher.wantCode(publisher.publish("q", "a", "b"), api.CodeOK)
+		synctest.Wait()
+		c.close()
+		synctest.Wait()
+		require.Equal(t, 2, countOf(t, b.metrics.unsent))
+	})
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -18,6 +19,8 @@ type sender struct {
 	c    *conn
 	o    *Options
 	wake chan struct{} // capacity 1: there is work for run
+
+	unsent atomic.Int64 // messages without acks that are in no frame yet
 
 	mu       sync.Mutex
 	output   []*dispatch.Output             // in the order of the entries
@@ -103,6 +106,11 @@ func (s *sender) sent(requests, cost int) {
 
 // Receive queues the output of an entry for the sender.
 func (s *sender) Receive(item *dispatch.Output) {
+	for i := range item.Deliveries {
+		if item.Deliveries[i].Delivery.Token == 0 {
+			s.unsent.Add(1)
+		}
+	}
 	item.Hold(s.c.memory.outputs)
 	s.mu.Lock()
 	s.output = append(s.output, item)
