@@ -67,7 +67,7 @@ func New(o Options) (*Broker, error) {
 	b.metrics = newMetrics(b)
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
 	b.dispatch = dispatch.NewNode(b.ctx, dispatch.Options{
-		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries,
+		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries, Unsent: b.metrics.unsent,
 		Now: b.now, Send: o.Peers.Send, Request: o.Peers.Request, MayForward: mayForward, Outputs: &o.Budget.Outputs,
 		EntryBytes: o.EntryBytes, EntriesInFlight: o.EntriesInFlight,
 		SubmitQueueBytes: o.SubmitQueueBytes, SessionQueueBytes: o.SessionQueueBytes, ForwardBytes: o.ForwardBytes,

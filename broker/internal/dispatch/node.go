@@ -37,6 +37,9 @@ type Options struct {
 	// Outputs is the pool of the accounts that receivers pass to Output.Hold.
 	Outputs *budget.Pool
 
+	// Unsent counts the messages without acks whose client has left this node before they arrive.
+	Unsent prometheus.Counter
+
 	// MayForward reports whether a leader accepts commands of a kind from another node.
 	MayForward func(command.Kind) bool
 

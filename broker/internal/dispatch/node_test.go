@@ -50,7 +50,8 @@ func (g *memoryGroup) Propose(commands []byte, count int) func() (fsm.Applied, e
 func newTestNode(t *testing.T) *Node {
 	start, log, ignored := time.Now(), slog.New(slog.DiscardHandler), prometheus.ObserverFunc(func(float64) {})
 	n := NewNode(t.Context(), Options{
-		Node: "a", Logger: log, Refusals: transport.NewLimitedLog(log),
+		Unsent: prometheus.NewCounter(prometheus.CounterOpts{Name: "unsent"}),
+		Node:   "a", Logger: log, Refusals: transport.NewLimitedLog(log),
 		Metrics:    Metrics{EntryBytes: ignored, EntryCommands: ignored, Commit: ignored, Late: func(string, time.Duration) {}},
 		Now:        func() int64 { return int64(time.Since(start)) },
 		Send:       func(context.Context, string, transport.Frame) error { return transport.ErrClosed },

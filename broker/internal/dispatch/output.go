@@ -223,6 +223,8 @@ func (g *grouping) fromLeader(e *transport.PeerEvents) {
 			x.Delivery.Handle = h.Number
 			item := g.receiver(h.Receiver)
 			item.Deliveries = append(item.Deliveries, Delivery{PeerDelivery: x, Handle: h})
+		} else if x.Delivery.Token == 0 {
+			g.dispatcher.node.o.Unsent.Inc()
 		}
 	}
 	for _, x := range e.Closed {
