@@ -102,10 +102,10 @@ const (
 
 // TagTrail has the queues in which a routed dead letter has died, in at most TrailMax bytes. Only the
 // broker writes and reads it. A client that publishes the message again makes a record without it.
-const (
-	TagTrail Tag = 130
-	TrailMax     = 1024
-)
+const TagTrail Tag = 130
+
+// TrailMax is the size of the longest trail.
+const TrailMax = 1024
 
 var tagNames = [...]string{
 	TagContentType: "content type", TagCorrelationID: "correlation id",
