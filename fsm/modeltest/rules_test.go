@@ -220,6 +220,7 @@ func (m *Model) trim(q *queue, deliver func(*queue)) {
 		deliver(q)
 		deliver(q.dlq)
 	}
+	m.trimRefused(q, deliver)
 }
 
 // enforceRules does what follows the deliveries of an entry. of has the machine's remaining deliveries by queue.
@@ -232,7 +233,6 @@ func (m *Model) enforceRules(of map[uint64][]fsm.Effect) (err error) {
 	}
 	for _, q := range m.queueList() {
 		m.trim(q, deliver)
-		m.trimRefused(q, deliver)
 		switch l, after := &q.lifetime, int64(q.options.rules.ExpiresAfterMs); {
 		case q.running() > 0:
 			q.noteConsumer()
