@@ -371,7 +371,7 @@ func routeFault(y *fsm.ExplainedCause) string {
 	case api.ExplainTargetFull:
 		return "this queue behind the dead-letter exchange is full, or too small for a letter. Consume its messages, or raise its limits"
 	case api.ExplainTargetAlarm:
-		return "their copies need room, and the leader has an alarm. They follow when it ends. If they fill the node themselves, consume or purge the dead-letter queue"
+		return "their copies need room, and the leader has an alarm. They follow when it ends. If they fill the node themselves, let a worker handle the dead-letter queue, or raise --memory-limit"
 	case api.ExplainTargetDenied:
 		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
 			"Give the right back, or set the exchange again as a user who has it"
