@@ -166,11 +166,16 @@ func (a *Account) Take(bytes int) bool {
 	return a.take(int64(bytes), false)
 }
 
-// TakeSpare is like Take, for memory that the caller can do without. It uses only the first half of the pool.
-func (a *Account) TakeSpare(bytes int) bool {
+// TakeSpare is like Take, for memory that the caller can do without. It uses the pool only up to so many
+// quarters, at most three.
+func (a *Account) TakeSpare(bytes, quarters int) bool {
 	a.pool.mu.Lock()
 	defer a.pool.mu.Unlock()
-	return bytes <= a.pool.Spare() && a.take(int64(bytes), false)
+	fits := !a.closed && a.pool.Used()+int64(bytes) <= a.pool.Limit()/4*int64(quarters)
+	if fits {
+		a.add(int64(bytes))
+	}
+	return fits
 }
 
 // take has the rules of Pool. The mutex is held.

@@ -13,8 +13,8 @@ import (
 const (
 	// firstCredit is the credit with which a consumer without a prefetch starts.
 	firstCredit = 64
-	// A consumer keeps a credit up to plainCredit, or idleCredit if it has asked for that much. More needs
-	// memory, and is halved if less than a quarter of it was used for reviewAfter.
+	// A consumer keeps a credit up to plainCredit, or idleCredit if it has asked for that much. More is
+	// halved if less than a quarter of it was used for reviewAfter.
 	plainCredit = 128
 	idleCredit  = 1024
 	reviewAfter = 5 * time.Second
@@ -37,6 +37,13 @@ const (
 
 	// unackedBytes is the memory of an unacked message without its body, with the room that the collector needs.
 	unackedBytes = 1280
+	// leastCredit is the credit that a consumer gets even if the node has no memory to spare.
+	leastCredit = 16
+
+	// More credit may use the pool of connections up to so many quarters. The rest is for new connections.
+	quartersUnused = 1 // before the consumer has shown that it needs the credit
+	quartersGreedy = 2 // without a prefetch, above plainCredit
+	quartersNeeded = 3
 )
 
 func windowOf(deliveries *budget.Pool) int {
@@ -105,8 +112,12 @@ type credit struct {
 
 // newCredit returns the credit of a consumer. Without a limit it begins with start messages.
 func newCredit(pool *creditPool, memory *budget.Account, window, limit, start int) *credit {
-	first := allowance{pool.takeFirst(cmp.Or(limit, start)), window}
-	return &credit{pool: pool, memory: memory, least: max(start, plainCredit), window: window, limit: limit, wanted: first, granted: first, reserved: first.messages}
+	n := pool.takeFirst(cmp.Or(limit, start))
+	c := &credit{pool: pool, memory: memory, least: max(start, plainCredit), window: window, limit: limit, reserved: min(n, leastCredit)}
+	c.grow(n-c.reserved, quartersUnused)
+	c.wanted = allowance{c.reserved, window}
+	c.granted = c.wanted
+	return c
 }
 
 // first returns the allowance with which the consumer starts.
@@ -244,11 +255,13 @@ func (c *credit) plan() {
 	case c.limit > 0 && have >= c.limit:
 		c.wanted.messages = c.limit
 	case c.held >= have:
-		goal, share := max(2*have, firstCredit), shareWithoutPrefetch
+		goal, share, quarters := max(2*have, firstCredit), shareWithoutPrefetch, quartersNeeded
 		if c.limit > 0 {
 			goal, share = min(goal, c.limit), shareWithPrefetch
+		} else if goal > plainCredit {
+			quarters = quartersGreedy
 		}
-		c.grow(c.pool.take(goal-c.reserved, share))
+		c.grow(c.pool.take(goal-c.reserved, share), quarters)
 		c.wanted.messages = min(goal, c.reserved)
 		starved = c.held >= c.wanted.messages && c.wanted.messages < goal
 	}
@@ -262,10 +275,10 @@ func (c *credit) plan() {
 // kept returns the credit that the consumer may have without using it. The mutex is held.
 func (c *credit) kept() int { return min(max(c.limit, c.least), idleCredit) }
 
-// grow adds credit from the pool. Above kept the node must have the memory for it. The mutex is held.
-func (c *credit) grow(n int) {
-	if above := min(n, c.reserved+n-c.kept()); above > 0 {
-		if !c.memory.TakeSpare(above * unackedBytes) {
+// grow adds credit from the pool. Above leastCredit the node must have the memory for it. The mutex is held.
+func (c *credit) grow(n, quarters int) {
+	if above := min(n, c.reserved+n-leastCredit); above > 0 {
+		if !c.memory.TakeSpare(above*unackedBytes, quarters) {
 			c.pool.give(n)
 			return
 		}

@@ -23,7 +23,11 @@ type creditLog struct {
 }
 
 func startCredit(t *testing.T, pool *creditPool, limit int) *creditLog {
-	l := &creditLog{credit: newCredit(pool, budget.Unlimited(), maxWindow, limit, firstCredit)}
+	return startWithMemory(t, pool, budget.Unlimited(), limit)
+}
+
+func startWithMemory(t *testing.T, pool *creditPool, memory *budget.Account, limit int) *creditLog {
+	l := &creditLog{credit: newCredit(pool, memory, maxWindow, limit, firstCredit)}
 	l.changes = []allowance{l.first()}
 	l.start(func(a allowance) error {
 		time.Sleep(time.Millisecond)
@@ -149,10 +153,10 @@ func TestWindowsShrinkWithTheSpareMemory(t *testing.T) {
 
 func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, pool := startCredit(t, &creditPool{}, 0), &budget.New(budget.Options{Memory: 32 << 20}).Connections
-		l.memory = pool.Open(nil)
+		pool := &budget.New(budget.Options{Memory: 32 << 20}).Connections
+		l := startWithMemory(t, &creditPool{}, pool.Open(nil), 0)
 		require.Equal(t, 4*idleCredit, l.fill())
-		require.EqualValues(t, (4*idleCredit-plainCredit)*unackedBytes, pool.Used())
+		require.EqualValues(t, (4*idleCredit-leastCredit)*unackedBytes, pool.Used())
 		l.setLimit(10)
 		require.Equal(t, 10, l.now().messages)
 		require.Zero(t, pool.Used())
@@ -162,19 +166,20 @@ func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 func TestConsumersThatDoNotAckLeaveRoomForNewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const consumers = 50
-		pool, held := &budget.New(budget.Options{Memory: 16 << 20}).Connections, 0
-		fill := func(limit int) int {
-			l := startCredit(t, &creditPool{}, 0)
-			l.memory = pool.Open(nil)
-			l.setLimit(limit)
-			return l.fill()
-		}
+		pool, held := &budget.New(budget.Options{Memory: 128 << 20}).Connections, 0
+		fill := func(limit int) int { return startWithMemory(t, &creditPool{}, pool.Open(nil), limit).fill() }
 		for range consumers {
 			held += fill(0)
 		}
-		require.EqualValues(t, (held-consumers*plainCredit)*unackedBytes, pool.Used())
-		require.LessOrEqual(t, pool.Used(), pool.Limit()/2)
+		require.EqualValues(t, (held-consumers*leastCredit)*unackedBytes, pool.Used())
+		require.LessOrEqual(t, pool.Used()-consumers*plainCredit*unackedBytes, pool.Limit()/2)
 		require.Equal(t, 500, fill(500), "a prefetch still holds")
+
+		for range consumers {
+			fill(1000)
+		}
+		require.Equal(t, leastCredit, fill(1000), "but not beyond the budget")
+		require.LessOrEqual(t, pool.Used(), pool.Limit()/4*3)
 	})
 }
 
