@@ -256,12 +256,14 @@ func TestFixedSessionWaitsForAnAlarmAndReportsIt(t *testing.T) {
 		time.Sleep(2 * sampleEvery)
 		require.NoError(t, conn.PublishAsync(t.Context(), "q", client.Message{}, func(_ client.Receipt, err error) { published <- err }))
 		require.Contains(t, nextOf(t, reasons), "disk")
+		require.Equal(t, api.CauseDisk, conn.BlockedBy("q"))
 		time.Sleep(2 * time.Minute)
 		require.Empty(t, reasons)
 		require.Empty(t, published)
 		s.diskFull.Store(false)
 		require.NoError(t, nextOf(t, published))
 		require.Empty(t, nextOf(t, reasons))
+		require.Equal(t, api.CauseNone, conn.BlockedBy("q"))
 	})
 }
 

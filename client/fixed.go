@@ -37,6 +37,19 @@ func WithFixedSession(onBlocked func(reason string)) Option {
 	return func(o *options) { o.fixed, o.retryBusy, o.blockedFunc = true, true, onBlocked }
 }
 
+// BlockedBy returns the alarm or rate for which this Conn's publishes in the shard of a queue or exchange
+// wait, or api.CauseNone. It needs the onBlocked of WithFixedSession, and asks no node.
+func (c *Conn) BlockedBy(name string) api.Cause {
+	l := c.main
+	if r := c.router.current(); r != nil {
+		l = c.lanes.all()[r.owner(name)] // laneOf would start a lane
+	}
+	if l != nil {
+		return api.Cause(l.blockedBy.Load())
+	}
+	return api.CauseNone
+}
+
 // fixedWatch is what the manager of a lane watches for a fixed session.
 type fixedWatch struct {
 	outageSince  time.Time // zero: the shard is reached, or not needed
@@ -73,6 +86,7 @@ func (w *fixedWatch) answered(m *manager, p payload, r *transport.Result, now ti
 	}
 	switch {
 	case r.Code == api.CodeBusy && slices.Contains(blockingCauses, r.Cause):
+		m.lane.blockedBy.Store(uint32(r.Cause))
 		if w.blockedUntil.IsZero() {
 			m.conn.blocks.change(1, causeText(r.Cause), m.opts.blockedFunc)
 		}
@@ -84,6 +98,7 @@ func (w *fixedWatch) answered(m *manager, p payload, r *transport.Result, now ti
 
 func (w *fixedWatch) unblock(m *manager) {
 	w.blockedUntil = time.Time{}
+	m.lane.blockedBy.Store(uint32(api.CauseNone))
 	m.conn.blocks.change(-1, "", m.opts.blockedFunc)
 }
 

@@ -28,6 +28,8 @@ type lane struct {
 	endErr *Error        // why it ends; set before stop is closed
 	node   atomic.Pointer[string]
 	state  State // guarded by the mutex of the Conn's status
+
+	blockedBy atomic.Uint32 // an api.Cause: see Conn.BlockedBy
 }
 
 // newLane returns a lane whose manager does not run yet.

@@ -33,6 +33,8 @@ type openChannel struct {
 	ack     frame.BasicAck
 	nack    frame.BasicNack
 	reject  frame.BasicReject
+
+	transacts, consumes bool // the client has asked for transactions, and for messages
 }
 
 func newOpenChannel(c *connection, number uint16, memory *budget.Account) *openChannel {
@@ -61,6 +63,10 @@ func (ch *openChannel) receive(f frame.Frame) error {
 	switch m.(type) {
 	case *frame.ChannelOpen, *frame.ChannelClose, *frame.ChannelCloseOk:
 		return ch.receiveWhileClosing(f)
+	case *frame.TxSelect:
+		ch.transacts = true
+	case *frame.BasicConsume, *frame.BasicGet:
+		ch.consumes = true
 	}
 	ch.submit(command{method: m, size: len(f.Payload)})
 	return nil
@@ -117,6 +123,7 @@ func (ch *openChannel) beginPublish(payload []byte) error {
 }
 
 func (ch *openChannel) receiveContent(f frame.Frame) error {
+	ch.conn.reading = ch
 	body, whole, err := ch.content.add(f)
 	if err == nil && !whole {
 		return nil

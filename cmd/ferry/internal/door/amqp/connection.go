@@ -56,6 +56,7 @@ type connection struct {
 	session  session
 	channels channelSet
 	gets     chan struct{} // has a value for each get that runs
+	reading  *openChannel  // of the last content frame; only the reader uses it
 
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
@@ -279,11 +280,15 @@ func (c *connection) logEnd(why string) {
 
 // setBlocked notes why publishes wait, or "" when they go on. Its calls never overlap.
 func (c *connection) setBlocked(reason string) {
-	switch blocked := reason != ""; {
-	case c.blocked.Swap(blocked) == blocked:
-	case blocked:
+	blocked := reason != ""
+	if c.blocked.Swap(blocked) == blocked {
+		return
+	}
+	c.port.blocked.set(c, blocked) // first, so that others who are refused do not get the memory
+	c.shared.Inflow.SetBlocked(blocked)
+	if blocked {
 		c.countBlock(1, reason)
-	default:
+	} else {
 		c.countBlock(-1, "")
 		c.changes.notify()
 	}

@@ -63,12 +63,15 @@ func (a *accounts) close() {
 
 // awaitMemory waits for the memory of a publish, and returns false if the connection ends first.
 func (c *connection) awaitMemory(bytes int) bool {
+	if !c.yields(bytes, bytes) && c.accounts.publishes.Take(bytes) {
+		return true
+	}
 	told := make(chan struct{})
 	timer := time.AfterFunc(blockedAfter, func() {
 		defer close(told)
 		c.countBlock(1, "the publishes at this node hold too much memory")
 	})
-	taken := c.accounts.publishes.Wait(c.ending, bytes)
+	taken := c.awaitTurn(bytes)
 	if !timer.Stop() {
 		<-told
 		c.countBlock(-1, "")

@@ -39,6 +39,30 @@ func TestAPublishWaitsForMemoryAndASmallOnePasses(t *testing.T) {
 	})
 }
 
+func TestBlockedPublishersLeaveMemoryForOtherShards(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		const unanswered = 7 << 20 / 2
+		large := strings.Repeat("x", 500_000)
+		s.connect(usual)
+		first := s.options
+		first.shared.Inflow.Add(unanswered, 0)
+		s.connect(usual).write(message(1, "alarm", large))
+		s.connect(usual).write(message(1, "other", large))
+		require.Empty(s, s.happened())
+
+		first.blocked("low on disk")
+		s.connect(usual).write(message(1, "alarm", large))
+		time.Sleep(time.Minute)
+		require.Equal(s, []string{"publish other xxxxxxxxxx"}, s.happened())
+
+		first.blocked("")
+		first.shared.Inflow.Add(-unanswered, 0)
+		time.Sleep(2 * yieldPause)
+		require.Len(s, s.happened(), 2)
+		require.Zero(s, s.port.o.Budget.Publishes.Used())
+	})
+}
+
 func TestInterleavedMessagesDoNotWaitForEachOther(t *testing.T) {
 	withMemory(t, 20, smallNode, func(s *scene) {
 		const clients, size = 12, 500_000

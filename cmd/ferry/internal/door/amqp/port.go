@@ -52,6 +52,7 @@ type Port struct {
 	sockets  *sockets
 	metrics  *metrics
 	connect  connector
+	blocked  blockedSet
 
 	stopping context.Context // ends when Close begins
 	stop     context.CancelFunc

@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/frame"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -119,6 +120,14 @@ type fakeSession struct{ *scene }
 func (s fakeSession) open(link *channel.Link) handler {
 	s.set(func() { s.link = link })
 	return fakeHandler{s.scene, link}
+}
+
+// blockedBy says that only the shard of the queue "alarm" refuses messages.
+func (s fakeSession) blockedBy(name string) api.Cause {
+	if name == "alarm" {
+		return api.CauseDisk
+	}
+	return api.CauseNone
 }
 
 func (s fakeSession) relogin(access.Principal) {}

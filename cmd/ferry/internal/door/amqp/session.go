@@ -30,6 +30,8 @@ type session interface {
 	open(*channel.Link) handler
 	// relogin goes on with another token of the same user.
 	relogin(access.Principal)
+	// blockedBy is client.Conn.BlockedBy.
+	blockedBy(name string) api.Cause
 	// wait returns why the session has ended, or nil if stop is closed first.
 	wait(stop <-chan struct{}) *frame.Error
 	// close is called once, after the handlers are closed.
@@ -124,6 +126,8 @@ func (s *brokerSession) open(link *channel.Link) handler {
 	queues := declare.NewChannel(link, s.declare)
 	return classes{basic.NewChannel(link, &s.basic, queues), queues}
 }
+
+func (s *brokerSession) blockedBy(name string) api.Cause { return s.client.BlockedBy(name) }
 
 func (s *brokerSession) relogin(p access.Principal) { s.pipes.relogin(p) }
 

@@ -43,9 +43,11 @@ type Inflow struct {
 	waiting          bool // for the pool
 	expected         int  // bytes that the reader waits for
 	stalled          bool
+	blocked          bool
+	resting          int // bytes that count only once: see SetBlocked
 }
 
-// NewInflow returns the Inflow of an account. wait is the account's Wait.
+// NewInflow returns the Inflow of an account. wait takes bytes for it, and returns false if it gives up.
 func NewInflow(a *budget.Account, wait func(bytes int) bool) *Inflow {
 	return &Inflow{account: a, wait: wait}
 }
@@ -56,7 +58,7 @@ func (f *Inflow) Reserve(bytes int) error {
 	if missing == 0 {
 		return err
 	}
-	if !f.account.Take(copies*missing) && !f.wait(copies*missing) {
+	if !f.wait(copies * missing) {
 		return frame.Errorf(frame.ConnectionForced, "the connection has ended while a publish waited for memory")
 	}
 	f.mu.Lock()
@@ -89,6 +91,15 @@ func (f *Inflow) Add(used, unfinished int) {
 	f.add(used, unfinished)
 }
 
+// SetBlocked says whether the broker refuses the publishes for now. They are not on their way to the log
+// then, and count only once.
+func (f *Inflow) SetBlocked(blocked bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.blocked = blocked
+	f.add(0, 0)
+}
+
 // add also brings the account up to date. The mutex is held.
 func (f *Inflow) add(used, unfinished int) {
 	f.used += used
@@ -96,6 +107,14 @@ func (f *Inflow) add(used, unfinished int) {
 	if (f.waiting || f.pinned > 0) && f.pinned != f.unfinished {
 		f.account.Pin(copies * (f.unfinished - f.pinned))
 		f.pinned = f.unfinished
+	}
+	resting := 0
+	if f.blocked {
+		resting = f.used - f.unfinished
+	}
+	if resting != f.resting {
+		f.account.Give(resting - f.resting) // a negative number takes them back
+		f.resting = resting
 	}
 	switch spare := f.taken - f.used; {
 	case spare < 0:
