@@ -239,7 +239,7 @@ func (m *Model) storeInQueue(q *queue, d Draft, id api.MessageID) api.Verdict {
 		}
 		return v
 	}
-	if !m.attempting && m.refusesPublish(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
+	if !m.attempting && !m.requesting && m.refusesPublish(q, d.Size) != api.CauseNone && q.settings.Overflow != api.OverflowDropOldest {
 		m.deliverInCommand(q)
 	}
 	if q.neverHolds(d.Size) || m.neverReady(q, amount{1, d.Size}) {

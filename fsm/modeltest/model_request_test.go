@@ -61,7 +61,9 @@ func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Ou
 	}
 	m.expireJob(q, d)
 	id := api.MessageID{Group: m.group, Index: m.index, Position: got.Position}
+	m.requesting = true
 	v, _ := m.storeMessage(to, d, id)
+	m.requesting = false
 	if v.Code == api.CodeOK {
 		msg := q.messages[slices.IndexFunc(q.messages, func(msg *message) bool { return msg.id == id })]
 		successor := msg.successor

@@ -50,6 +50,7 @@ type Model struct {
 	shortfalls                []shortfall // in the order in which they were found
 	toTopic                   bool        // the current message is published to a topic
 	attempting                bool        // the current operation is all or nothing
+	requesting                bool        // a request is being stored: like an attempt, it is refused without a delivery before
 	refusedShortfall          *shortfall  // shortfall that refuses this operation
 	refusedFull               *queue      // full queue that refuses it, and evicts nothing
 }
