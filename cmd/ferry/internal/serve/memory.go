@@ -105,13 +105,17 @@ func memoryShort(c *config.Config) func() bool {
 	}
 }
 
+// runtimeLimit returns the limit of the runtime for that of the node. It is lower, because garbage fills it,
+// and passes it a little while a collection runs.
+func runtimeLimit(limit int64) int64 { return limit - limit/16 }
+
 // limitMemory makes the runtime collect more often, most of all near the limit.
 func limitMemory(c *config.Config) {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(collectPercent)
 	}
 	if limit := memoryLimit(c); limit > 0 {
-		debug.SetMemoryLimit(limit)
+		debug.SetMemoryLimit(runtimeLimit(limit))
 	}
 }
 
@@ -183,7 +187,7 @@ func (h *heap) look(now time.Time) (live int64) {
 	if h.most > 0 {
 		room = min(room, h.most)
 	}
-	if room = max(room, h.limit); room != h.room {
+	if room = max(room, runtimeLimit(h.limit)); room != h.room {
 		h.room = room
 		debug.SetMemoryLimit(room)
 	}
