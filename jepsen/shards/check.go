@@ -54,9 +54,16 @@ func checkers(run *history.Run, s history.Shard, floors Floors) []check.Checker 
 	if s.Memory {
 		all = append(all, check.Memory{Workload: memory.Name(), Floors: memoryFloors(s, floors)})
 	} else {
-		replay := logcheck.Replay{Start: logcheck.StartOf(run.Log, s.Group), Deliveries: floors.Messages / 2}
-		if slices.ContainsFunc(loads, func(w workload.Workload) bool { return !workload.UsesAMQP(w) }) {
-			replay.Operations = floors.Messages // those of AMQP have no position in the log
+		replay := logcheck.Replay{Start: logcheck.StartOf(run.Log, s.Group)}
+		for _, w := range loads {
+			floor := floors.Messages
+			if _, locks := w.(*workload.Fencing); locks {
+				floor /= 4 // its three locks change hands a few times a second, whatever the rate
+			}
+			replay.Deliveries = max(replay.Deliveries, floor/2)
+			if !workload.UsesAMQP(w) { // its operations have no position in the log
+				replay.Operations = max(replay.Operations, floor)
+			}
 		}
 		all = append(all, replay)
 	}
