@@ -25,9 +25,7 @@ const (
 // which differs by message. So the newest copy is damaged, and only all copies together are complete.
 func (e *episode) damageCopies() {
 	a, nodes, group := e.a, e.memoryNodes(), e.layout.Named(api.MemoryShard)[0].Group
-	e.err = bounded(a.ctx, backlogIn, func(ctx context.Context) error {
-		return a.until(ctx, "a backlog in the files of the memory shard", func() bool { return len(sharedBodies(nodes, group)) >= sharedLeast })
-	})
+	e.awaitSavedBacklog()
 	e.certain = true
 	if e.strike(e.draw(crashes), nodes...); e.err != nil {
 		return
@@ -52,6 +50,14 @@ func (e *episode) damageCopies() {
 		e.pause(0, 2000)
 		e.strike(e.draw(crashes), nodes[0])
 	}
+}
+
+// awaitSavedBacklog waits until the memory shard has messages that a crash cannot undo.
+func (e *episode) awaitSavedBacklog() {
+	nodes, group := e.memoryNodes(), e.layout.Named(api.MemoryShard)[0].Group
+	e.err = bounded(e.a.ctx, backlogIn, func(ctx context.Context) error {
+		return e.a.until(ctx, "a backlog in the files of the memory shard", func() bool { return len(sharedBodies(nodes, group)) >= sharedLeast })
+	})
 }
 
 // bodyCopy is the place of a message's body in a file.

@@ -202,6 +202,9 @@ func (e *episode) everything() {
 
 // crashMajority crashes two or three nodes of the memory shard.
 func (e *episode) crashMajority() {
+	if len(e.a.shards.Memory().Crashes) == 0 {
+		e.awaitSavedBacklog() // the check needs a message that survives, and there may be no further episode
+	}
 	nodes := e.memoryNodes()
 	switch e.certain = true; e.number % 5 {
 	case 0:
