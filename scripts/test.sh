@@ -95,10 +95,14 @@ tests() { go test -race -count=1 -vet=off -ldflags=-w -timeout 20m "$@"; }
 
 # Runs the tests of the files with the tag e2e, and not the other tests of their packages.
 e2e() {
-	list=$(files '*_test.go' | xargs grep -l '^//go:build .*e2e')
+	list=$(files '*_test.go' | grep -v '^jepsen/overload/' | xargs grep -l '^//go:build .*e2e')
 	names=$(sed -nE 's/^func ((Test|Fuzz|Example)[A-Za-z0-9_]*)\(.*/\1/p' $list | sort -u)
 	tests -tags e2e -p 1 -run "^($(either $names))\$" $(echo "$list" | sed -E 's|(.*)/.*|./\1|' | sort -u)
 }
+
+# The nodes under test are other processes. With -race the clients would be too slow to overload them, and
+# would be closed as readers that stall.
+overloads() { go test -count=1 -vet=off -tags e2e ./jepsen/overload; }
 
 # Builds the program that the tests start.
 build() {
@@ -143,6 +147,7 @@ test-e2e)
 	need /dev/fuse test -c /dev/fuse
 	part build build
 	part tests e2e
+	part overloads overloads
 	rm -rf build/test-e2e
 	part core faults core isolate-leader,power-loss-all
 	part features faults features kill-one
