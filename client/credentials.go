@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/wholefile"
+	"github.com/ferrymq/ferrymq/internal/sys/wholefile"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"

@@ -18,7 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/pending"
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // Group is this node's replica of one Raft group. All methods may be called from any

@@ -20,7 +20,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
-	"github.com/ferrymq/ferrymq/internal/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 )
 
 // watchedConsole is a console that notes the actions which a browser has done with success.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/bytesize"
-	"github.com/ferrymq/ferrymq/internal/remedy"
-	"github.com/ferrymq/ferrymq/internal/visible"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 var functions = template.FuncMap{

@@ -20,7 +20,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 const (

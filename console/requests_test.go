@@ -19,8 +19,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // request returns the answer of a console without a browser. With a form, it is a POST.

@@ -9,8 +9,8 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/messageform"
 	"github.com/ferrymq/ferrymq/internal/calendar"
-	"github.com/ferrymq/ferrymq/internal/duration"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 )
 
 // Number returns a number for people, like 1,200,000 or 0.05.

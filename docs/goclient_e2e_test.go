@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
 // TestTheTestOfGoClientPasses runs the test of go-client.md, which reads the output of ferry dev.

@@ -24,6 +24,8 @@ var mayImport = map[string][]string{
 	"client":    {"transport"},
 	"design":    {"client", "transport"},
 	"console":   {"design", "client", "transport"},
+	"protocols": {"design", "client", "transport"}, // a protocol is a user of the broker like any other
+	"server":    {"protocols", "console", "design", "client", "broker", "cluster", "fsm", "transport"},
 
 	"client/definitions": {"design", "transport"}, // it is built on the client, which does not import it
 }
@@ -31,8 +33,9 @@ var mayImport = map[string][]string{
 func TestImportsPointOneWay(t *testing.T) {
 	code, _ := importsOfModule(t)
 	for folder := range mayImport {
-		require.Contains(t, code, folder)
+		require.DirExists(t, path.Join("..", folder))
 	}
+	require.Contains(t, code["protocols/amqp"], "client")
 	for from := range code {
 		allowed, limited := mayImport[from]
 		if !limited {

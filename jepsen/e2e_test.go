@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
 // These scenes need an exact course of events, which the workloads of the fault suite

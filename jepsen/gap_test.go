@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
 var gapKills = flag.Int("gap-kills", 3, "leaders that the gap test kills")

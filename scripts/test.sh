@@ -14,7 +14,7 @@ set -u
 cd "$(dirname "$0")/.." || exit 1
 
 level=${1:-test}
-harness="jepsen internal/nodes"
+harness="jepsen internal/testkit/nodes"
 # Tags that only add test files, so that they need no further build of the product. Those that are
 # no level belong to other targets of the Makefile.
 tags=e2e,tools,access,gap,upgrade,record

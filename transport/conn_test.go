@@ -15,7 +15,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/ferrymq/ferrymq/internal/memnet"
+	"github.com/ferrymq/ferrymq/internal/testkit/memnet"
 	. "github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/memnet"
+	"github.com/ferrymq/ferrymq/internal/testkit/memnet"
 	. "github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )

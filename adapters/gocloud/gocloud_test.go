@@ -16,8 +16,8 @@ import (
 	"gocloud.dev/pubsub/drivertest"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 type harness struct {

@@ -17,8 +17,8 @@ import (
 
 	ferryotel "github.com/ferrymq/ferrymq/adapters/otel"
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 const (

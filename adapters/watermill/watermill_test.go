@@ -14,8 +14,8 @@ import (
 
 	ferrywatermill "github.com/ferrymq/ferrymq/adapters/watermill"
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // retryAtOnce suits tests that nack a message many times, and wait for it only briefly.

@@ -3,7 +3,7 @@ package definitions
 import (
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 )
 
 // Limits bound the reading of a file, for a server that reads the files of others.

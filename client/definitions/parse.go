@@ -14,8 +14,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"github.com/ferrymq/ferrymq/internal/bom"
-	"github.com/ferrymq/ferrymq/internal/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 )
 
 // This file turns the bytes of a file into a tree of bounded size and depth, without aliases.

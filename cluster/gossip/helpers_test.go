@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.uber.org/goleak"
 
-	"github.com/ferrymq/ferrymq/internal/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 )
 
 func TestMain(m *testing.M) {

@@ -24,7 +24,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/internal/hclogger"
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // Open opens or creates the stores in opts.Dir and verifies them. It returns

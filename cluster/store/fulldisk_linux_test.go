@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/shortage"
-	"github.com/ferrymq/ferrymq/internal/smalldisk"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
+	"github.com/ferrymq/ferrymq/internal/testkit/smalldisk"
 )
 
 // onSmallDisk runs a test with each log store on a disk of 60 MiB, whose reserve has 6 MiB.

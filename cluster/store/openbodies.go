@@ -14,7 +14,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // OpenBodiesMax is the number of files with message bodies that a store has open for reading,

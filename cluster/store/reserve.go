@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/diskspace"
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // Reserve is disk space that a node holds in files without content, and gives up piece by piece

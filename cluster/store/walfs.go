@@ -13,7 +13,7 @@ import (
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
 
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // walFS adds six functions to raft-wal's file system:

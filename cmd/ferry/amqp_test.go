@@ -11,10 +11,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/amqp/amqptest"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 )
 
 // startAMQPCluster starts three nodes. channelAfter connects to the node that comes so many steps after n.

@@ -7,7 +7,7 @@ import (
 	"hash/crc32"
 	"io/fs"
 
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // ErrSegment means that a segment is damaged or missing. It never means that the process lacks

@@ -1,6 +1,6 @@
 package modeltest
 
-import "github.com/ferrymq/ferrymq/internal/vhost"
+import "github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 
 // The model of dead letters that expire.
 

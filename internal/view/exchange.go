@@ -6,7 +6,7 @@ import (
 	"reflect"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // Exchange is the JSON of an exchange.

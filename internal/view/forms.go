@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/bytesize"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 // The words that stand for no limit.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 // The delays of a retry policy that names none.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/jepsen/lab/clock"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
 )

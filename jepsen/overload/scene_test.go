@@ -21,9 +21,9 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
-	"github.com/ferrymq/ferrymq/internal/nodes"
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
-	"github.com/ferrymq/ferrymq/internal/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/ports"
 )
 
 const (

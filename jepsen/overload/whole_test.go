@@ -5,7 +5,7 @@ package overload
 import (
 	"testing"
 
-	"github.com/ferrymq/ferrymq/internal/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // A cell has a name like TestOverloads/follower/stall/amqp.

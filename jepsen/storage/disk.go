@@ -8,7 +8,7 @@ import (
 	"os"
 	"syscall"
 
-	"github.com/ferrymq/ferrymq/internal/diskspace"
+	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
 )
 
 // disk is the folder of a file system in memory.

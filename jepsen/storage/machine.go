@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 )
 

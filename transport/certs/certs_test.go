@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/internal/companyca"
+	"github.com/ferrymq/ferrymq/internal/testkit/companyca"
 )
 
 func TestServerIsTrustedByRoleOrHostName(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/shortage"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // Start decodes the snapshot that raft starts from, and makes the log fit it. It returns the term

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 // Unit is the unit of the values of a chart.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 )
 
 // Harm ranks findings. The worst is the lowest.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
-	"github.com/ferrymq/ferrymq/internal/remedy"
-	"github.com/ferrymq/ferrymq/internal/visible"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -7,9 +7,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 	"github.com/ferrymq/ferrymq/internal/view"
-	"github.com/ferrymq/ferrymq/internal/visible"
 )
 
 // OfShards returns the problems of the shards. A node that fails is one finding of

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/design"
-	"github.com/ferrymq/ferrymq/internal/duration"
-	"github.com/ferrymq/ferrymq/internal/visible"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // nameMax is the number of characters of a name that leave room for the numbers beside it.

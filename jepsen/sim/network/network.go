@@ -1,4 +1,4 @@
-// Package network is the network of the simulation: package internal/memnet with
+// Package network is the network of the simulation: package internal/testkit/memnet with
 // rules for each direction between two hosts, drawn from a seeded source, and
 // counts of their effects on the traffic.
 //
@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/memnet"
+	"github.com/ferrymq/ferrymq/internal/testkit/memnet"
 	"github.com/ferrymq/ferrymq/transport"
 )
 

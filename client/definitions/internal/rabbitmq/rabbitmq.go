@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/vhost"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // Definitions are those of a file, with native names.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/sqs/sigv4"
+	"github.com/ferrymq/ferrymq/internal/door/sigv4"
 	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 

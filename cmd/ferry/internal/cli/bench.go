@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/latency"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/load"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/raftalone"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/suite"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/timers"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/latency"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/load"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/raftalone"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/suite"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/timers"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -22,7 +22,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 var update = flag.Bool("update", false, "write the golden files")
@@ -285,11 +285,11 @@ func TestExitCodes(t *testing.T) {
 		{logdump.ErrNoLog, ExitNotFound},
 		{store.ErrLocked, ExitLocked},
 		{store.ErrCorrupt, ExitStorage},
-		{serve.ErrKey, ExitUsage},
-		{serve.ErrLocked, ExitLocked},
-		{serve.ErrStorage, ExitStorage},
-		{serve.ErrState, ExitState},
-		{serve.ErrRemoved, ExitRemoved},
+		{server.ErrKey, ExitUsage},
+		{server.ErrLocked, ExitLocked},
+		{server.ErrStorage, ExitStorage},
+		{server.ErrState, ExitState},
+		{server.ErrRemoved, ExitRemoved},
 		{context.Canceled, ExitInterrupted},
 	} {
 		err := c.err

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/duration"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 )
 
 const (

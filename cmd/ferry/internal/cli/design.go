@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/load"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/load"
 	"github.com/ferrymq/ferrymq/design"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"

@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -76,14 +76,14 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 	defer log.mute() // some goroutines of memberlist log after its shutdown
 	defer func() { err = errors.Join(err, nodes.stop()) }()
 	for _, s := range settings {
-		if err := nodes.start(s, serve.NewLogger(s, log)); err != nil {
+		if err := nodes.start(s, server.NewLogger(s, log)); err != nil {
 			return err
 		}
 	}
-	if ready, err := nodes.await(ctx, devReadyLimit, func(n *serve.Supervisor) error { return n.Ready(false) }); err != nil || !ready {
+	if ready, err := nodes.await(ctx, devReadyLimit, func(n *server.Supervisor) error { return n.Ready(false) }); err != nil || !ready {
 		return err
 	}
-	switch ready, err := nodes.await(ctx, devShardLimit, (*serve.Supervisor).ShardsReady); {
+	switch ready, err := nodes.await(ctx, devShardLimit, (*server.Supervisor).ShardsReady); {
 	case err != nil && ctx.Err() == nil: // the other shards work, and a repair needs the nodes
 		fmt.Fprintf(log, "Warning: %v. `ferry cluster status` says what it waits for.\n", err)
 	case !ready:
@@ -178,12 +178,12 @@ type devCluster struct {
 }
 
 type devNode struct {
-	*serve.Supervisor
+	*server.Supervisor
 	name string
 }
 
 func (d *devCluster) start(c *config.Config, log *slog.Logger) error {
-	n, err := serve.Supervise(c, log, buildVersion())
+	n, err := server.Supervise(c, log, buildVersion())
 	if err != nil {
 		return fmt.Errorf("start %s: %w", c.Node, err)
 	}
@@ -197,7 +197,7 @@ func (d *devCluster) start(c *config.Config, log *slog.Logger) error {
 }
 
 // await waits until ready returns nil for every node. It returns false if a node ended.
-func (d *devCluster) await(ctx context.Context, limit time.Duration, ready func(*serve.Supervisor) error) (bool, error) {
+func (d *devCluster) await(ctx context.Context, limit time.Duration, ready func(*server.Supervisor) error) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	tick := time.NewTicker(devReadyPoll)

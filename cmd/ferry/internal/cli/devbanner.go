@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 )
 
 // devBanner prints the addresses of `ferry dev`, and commands to try.

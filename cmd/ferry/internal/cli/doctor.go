@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 func (a *app) doctor() *cobra.Command {
@@ -33,7 +33,7 @@ func (a *app) doctor() *cobra.Command {
 		conf := config.Default()
 		conf.Data = *data
 		bar := a.progress(doctor.Size(*data), "checking")
-		r, err := doctor.Check(cmd.Context(), doctor.Options{Data: *data, Disk: serve.DiskSpace(conf), Progress: bar.add})
+		r, err := doctor.Check(cmd.Context(), doctor.Options{Data: *data, Disk: server.DiskSpace(conf), Progress: bar.add})
 		bar.finish()
 		if err != nil {
 			return fmt.Errorf("doctor: %w", err)
@@ -45,7 +45,7 @@ func (a *app) doctor() *cobra.Command {
 		case doctor.Good:
 			return nil
 		case doctor.Removed:
-			return fmt.Errorf("%w: %w", errQuiet, serve.ErrRemoved)
+			return fmt.Errorf("%w: %w", errQuiet, server.ErrRemoved)
 		}
 		return fmt.Errorf("%w: %w", errQuiet, store.ErrCorrupt)
 	}

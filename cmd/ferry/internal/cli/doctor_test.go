@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
 // diagnose runs `ferry doctor`, and requires that it changes nothing in the folder.

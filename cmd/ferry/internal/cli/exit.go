@@ -12,7 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 // Exit codes, documented in docs/cli.md. Programs rely on them.
@@ -92,17 +92,17 @@ var exits = []struct {
 	{client.ErrFenced, ExitRefused},
 	{backup.ErrInvalid, ExitRefused},
 	{logdump.ErrNoLog, ExitNotFound},
-	{serve.ErrNothingToRecover, ExitNotFound},
+	{server.ErrNothingToRecover, ExitNotFound},
 	{doctor.ErrNoData, ExitNotFound},
 	{store.ErrLocked, ExitLocked},
 	{store.ErrCorrupt, ExitStorage},
-	{serve.ErrKey, ExitUsage},
-	{serve.ErrSecurity, ExitUsage},
-	{serve.ErrLocked, ExitLocked},
-	{serve.ErrStorage, ExitStorage},
-	{serve.ErrState, ExitState},
-	{serve.ErrRemoved, ExitRemoved},
-	{serve.ErrNameInUse, ExitRefused},
+	{server.ErrKey, ExitUsage},
+	{server.ErrSecurity, ExitUsage},
+	{server.ErrLocked, ExitLocked},
+	{server.ErrStorage, ExitStorage},
+	{server.ErrState, ExitState},
+	{server.ErrRemoved, ExitRemoved},
+	{server.ErrNameInUse, ExitRefused},
 	{context.DeadlineExceeded, ExitUnavailable},
 }
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
+	"github.com/ferrymq/ferrymq/internal/config"
 )
 
 func (a *app) log() *cobra.Command {

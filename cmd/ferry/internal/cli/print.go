@@ -11,8 +11,8 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/ferrymq/ferrymq/internal/bytesize"
-	"github.com/ferrymq/ferrymq/internal/visible"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // table prints rows in aligned columns.

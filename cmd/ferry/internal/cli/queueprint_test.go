@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
 func TestADeadLetterQueueShowsWhatItsUnsetSettingsDo(t *testing.T) {

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -52,7 +52,7 @@ func (a *app) clusterRecover() *cobra.Command {
 		if *data == "" {
 			return usagef("--data is empty")
 		}
-		s, err := serve.OpenSurvivor(cmd.Context(), *data, *also...)
+		s, err := server.OpenSurvivor(cmd.Context(), *data, *also...)
 		if err != nil {
 			return fmt.Errorf("recover: %w", err)
 		}
@@ -99,7 +99,7 @@ const survivorTimeout = 2 * time.Second
 
 // compareWithRunning returns an error if another node runs, and may have messages that the new cluster
 // would lack. It names the nodes that it could not ask.
-func (a *app) compareWithRunning(ctx context.Context, s *serve.Survivor) error {
+func (a *app) compareWithRunning(ctx context.Context, s *server.Survivor) error {
 	nodes := slices.Sorted(maps.Keys(s.Others))
 	more, errs := make([]bool, len(nodes)), make([]error, len(nodes))
 	var asked sync.WaitGroup
@@ -121,7 +121,7 @@ func (a *app) compareWithRunning(ctx context.Context, s *serve.Survivor) error {
 
 // mayHaveMore is also true, with an error, for a node whose port is open and that does not answer: it may be
 // frozen, or need other credentials.
-func (a *app) mayHaveMore(ctx context.Context, s *serve.Survivor, node string) (bool, error) {
+func (a *app) mayHaveMore(ctx context.Context, s *server.Survivor, node string) (bool, error) {
 	probe, err := (&net.Dialer{Timeout: survivorTimeout}).DialContext(ctx, "tcp", s.Others[node])
 	if err != nil {
 		return false, err
@@ -152,7 +152,7 @@ func (a *app) mayHaveMore(ctx context.Context, s *serve.Survivor, node string) (
 	return last > 0 && (len(s.Lost) > 0 || g.Term > s.LastTerm || g.Term == s.LastTerm && last > s.LastIndex), nil
 }
 
-func (a *app) describeSurvivor(s *serve.Survivor) {
+func (a *app) describeSurvivor(s *server.Survivor) {
 	fmt.Fprintf(a.Err, "Node %s of cluster %s has %s in %s. Its log ends with entry %d\n"+
 		"in term %d, from %s.\n\n",
 		s.Node, s.Cluster, api.Count(s.Messages, "message"), api.Count(s.Queues, "queue"), s.LastIndex, s.LastTerm,
@@ -175,7 +175,7 @@ func (a *app) describeSurvivor(s *serve.Survivor) {
 }
 
 // recoverMain recovers the shard main of a cluster with a layout. named reports whether --lost was given.
-func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm func() error) error {
+func (a *app) recoverMain(s *server.Survivor, lost []string, named bool, confirm func() error) error {
 	plan, err := s.PlanMainRecovery(lost)
 	switch {
 	case err != nil:
@@ -215,7 +215,7 @@ func (a *app) recoverMain(s *serve.Survivor, lost []string, named bool, confirm 
 
 // describeLost lists the messages that the new cluster will not have. It writes a range for IDs that
 // follow each other in one entry.
-func describeLost(w io.Writer, s *serve.Survivor) {
+func describeLost(w io.Writer, s *server.Survivor) {
 	if len(s.Lost) == 0 && !s.Guessed {
 		return
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/door/doortest"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
 // backupWithSchedules makes a backup with two schedules of the queue q, and one of the topic of the subscription s.

@@ -4,7 +4,7 @@
 // A command prints tables, or with -o json JSON. Errors are one line on standard
 // error. docs/cli.md lists what programs may rely on. Commands reach a cluster
 // through package client only, except for `ferry server` and `ferry dev`, which
-// start nodes with package serve, `ferry cluster recover`, which changes the data of
+// start nodes with package server, `ferry cluster recover`, which changes the data of
 // a stopped one with the same package, and `ferry log` and `ferry doctor`, which read
 // the files of a stopped one with packages logdump and doctor.
 //

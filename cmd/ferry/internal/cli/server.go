@@ -5,8 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/config"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 func (a *app) server() *cobra.Command {
@@ -30,7 +30,7 @@ func (a *app) server() *cobra.Command {
 			_, err := fmt.Fprint(a.Out, settings.Print())
 			return err
 		}
-		return serve.Run(cmd.Context(), settings, serve.NewLogger(settings, a.Err), buildVersion())
+		return server.Run(cmd.Context(), settings, server.NewLogger(settings, a.Err), buildVersion())
 	}
 	return c
 }

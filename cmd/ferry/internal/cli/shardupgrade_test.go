@@ -16,7 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	machine "github.com/ferrymq/ferrymq/fsm/command"
-	"github.com/ferrymq/ferrymq/internal/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 )
 
 // The variables that name the programs of releases.

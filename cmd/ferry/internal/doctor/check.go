@@ -21,8 +21,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 // Options select a data folder.
@@ -59,7 +59,7 @@ func Check(ctx context.Context, o Options) (*Report, error) {
 	}
 	c := &check{Options: o, ctx: ctx, layout: layout.None(), report: &Report{Data: o.Data, Findings: []Finding{}}}
 	var faults map[string]error
-	c.id, c.known, faults = serve.Identity(o.Data).Inspect()
+	c.id, c.known, faults = server.Identity(o.Data).Inspect()
 	reasons := errors.Join(slices.Collect(maps.Values(faults))...)
 	switch {
 	case errors.Is(reasons, fs.ErrPermission):
@@ -193,7 +193,7 @@ func size(path string) (bytes uint64) {
 func Size(data string) (bytes int64) {
 	groups, _ := findGroups(data)
 	for _, n := range groups {
-		dir := serve.GroupDir(data, n)
+		dir := server.GroupDir(data, n)
 		bytes += int64(size(dir) + size(store.SourceDir(dir)))
 	}
 	return bytes

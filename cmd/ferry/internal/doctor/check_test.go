@@ -12,7 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
+	"github.com/ferrymq/ferrymq/server"
 )
 
 // released returns a copy of a data folder of the first release.
@@ -80,7 +80,7 @@ func TestIdentityRefusesTheData(t *testing.T) {
 		{func(id *cluster.Identity) { id.ServerID = "n1-00000000" }, Fails},
 		{func(id *cluster.Identity) { id.Stored = "0 7" }, Rebuilds},
 	} {
-		file := serve.Identity(data)
+		file := server.Identity(data)
 		was, _, err := file.Load()
 		require.NoError(t, err)
 		id := was

@@ -15,10 +15,10 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -358,7 +358,7 @@ func (g *group) leftovers() {
 
 // otherFolders finds data that a rebuild or a recovery has replaced, or has not completed.
 func (g *group) otherFolders() {
-	dir := serve.GroupDir(g.Data, g.number)
+	dir := server.GroupDir(g.Data, g.number)
 	olds, _ := store.MovedAside(dir)
 	for _, old := range olds {
 		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), movedAside, "A rebuild or a recovery has moved the former data of this node here.")
@@ -367,7 +367,7 @@ func (g *group) otherFolders() {
 	for _, old := range olds {
 		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), sourceAside, "This is the data that the node had before the shard was recovered.")
 	}
-	incomplete := serve.NewDir(g.Data, g.number)
+	incomplete := server.NewDir(g.Data, g.number)
 	switch _, err := os.Stat(incomplete); {
 	case err != nil:
 	case g.dir == incomplete:

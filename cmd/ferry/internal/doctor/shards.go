@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
-	"github.com/ferrymq/ferrymq/internal/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -24,7 +24,7 @@ const (
 
 // catalog reads the layout, which has the names of the shards.
 func (c *check) catalog() {
-	file := serve.Identity(c.Data)
+	file := server.Identity(c.Data)
 	saved, err := file.Catalog()
 	if c.layout = saved.Layout; err != nil || c.id.Placed && !c.layout.Exists() {
 		c.report.add(Finding{Kind: "catalog", Damage: true, File: c.relative(file.CatalogPath()), Detail: c.text(err), Effect: noCatalog,
@@ -35,7 +35,7 @@ func (c *check) catalog() {
 // folders checks all folders of a group.
 func (c *check) folders(number uint32) error {
 	own := c.id.Replica(number)
-	g := c.newGroup(number, serve.NextDir(c.Data, c.id, number), replica)
+	g := c.newGroup(number, server.NextDir(c.Data, c.id, number), replica)
 	if own.Retired {
 		g.role = retiring
 	}
@@ -59,7 +59,7 @@ func (c *check) folders(number uint32) error {
 
 // source checks the source of a group, if it has one.
 func (c *check) source(number uint32) error {
-	g := c.newGroup(number, store.SourceDir(serve.GroupDir(c.Data, number)), source)
+	g := c.newGroup(number, store.SourceDir(server.GroupDir(c.Data, number)), source)
 	if !exists(g.dir) {
 		return nil
 	}

@@ -11,9 +11,9 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -37,13 +37,13 @@ func shardNode(t *testing.T, nodes ...string) string {
 	require.NoError(t, err)
 	saved := fsm.EmptyCatalog()
 	saved.Layout = l
-	require.NoError(t, serve.Identity(data).SetCatalog(saved))
-	require.NoError(t, serve.Identity(data).Save(id))
+	require.NoError(t, server.Identity(data).SetCatalog(saved))
+	require.NoError(t, server.Identity(data).Save(id))
 	return data
 }
 
 func writeReplica(t *testing.T, data string, group uint32, own cluster.ReplicaIdentity) {
-	o := store.Options{Dir: serve.GroupDir(data, group), ServerID: own.ServerID, SegmentBytes: 1 << 16, Logger: slog.New(slog.DiscardHandler)}
+	o := store.Options{Dir: server.GroupDir(data, group), ServerID: own.ServerID, SegmentBytes: 1 << 16, Logger: slog.New(slog.DiscardHandler)}
 	if own.Memory {
 		o.LogStore = store.LogStoreMemory
 	}
@@ -74,12 +74,12 @@ func TestFoldersOfShards(t *testing.T) {
 		return func(t *testing.T, data string) { require.NoError(t, os.Mkdir(filepath.Join(data, name), 0o750)) }
 	}
 	retire := func(t *testing.T, data string) {
-		require.NoError(t, store.KeepAsSource(serve.GroupDir(data, 1)))
-		id, _, err := serve.Identity(data).Load()
+		require.NoError(t, store.KeepAsSource(server.GroupDir(data, 1)))
+		id, _, err := server.Identity(data).Load()
 		require.NoError(t, err)
 		delete(id.Replicas, 1)
 		id.Stored, id.Sources = "2", []uint32{1}
-		require.NoError(t, serve.Identity(data).Save(id))
+		require.NoError(t, server.Identity(data).Save(id))
 	}
 	for name, c := range map[string]struct {
 		changes        []change

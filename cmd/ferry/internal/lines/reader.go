@@ -11,7 +11,7 @@ import (
 	"fmt"
 	"io"
 
-	"github.com/ferrymq/ferrymq/internal/bom"
+	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 

@@ -21,8 +21,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
-	"github.com/ferrymq/ferrymq/cmd/ferry/internal/serve"
 	"github.com/ferrymq/ferrymq/internal/logentry"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -41,7 +41,7 @@ type Options struct {
 
 // folder returns the folder of the group's stores.
 func (o Options) folder() string {
-	dir := serve.GroupDir(o.Data, o.Group)
+	dir := server.GroupDir(o.Data, o.Group)
 	if o.Source {
 		dir = store.SourceDir(dir)
 	}
@@ -56,7 +56,7 @@ func groupOf(data, shard string) (uint32, error) {
 	if shard == api.MainShard {
 		return route.Main, nil
 	}
-	saved, err := serve.Identity(data).Catalog()
+	saved, err := server.Identity(data).Catalog()
 	if err != nil {
 		return 0, fmt.Errorf("the names of the shards are not known, so use --group: %w", err)
 	}

@@ -1,9 +1,0 @@
-//go:build !linux && !darwin && !freebsd
-
-package serve
-
-import "io/fs"
-
-func openFilesMax() int { return 0 }
-
-func ownedByOther(fs.FileInfo) bool { return false }

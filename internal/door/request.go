@@ -1,0 +1,173 @@
+package door
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door/webhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// firstBuffer is the most memory that a body gets before any of it has arrived. It counts as a part of the
+// socket, so that acks and other small requests never wait for memory.
+const firstBuffer = 16 << 10
+
+var errTooLarge = Problemf(api.CodeTooLarge, "the body of a request has at most %d bytes (8 MiB)", MaxBodyBytes)
+
+// Request is a request that the port has admitted. Only the goroutine of Door.Serve may use it, and
+// what it returns is valid until Serve returns.
+type Request struct {
+	HTTP *http.Request
+	// BaseURL is the scheme and host under which the caller reaches the port.
+	BaseURL string
+
+	port   *Port
+	door   string
+	socket *socket
+	action string
+
+	input, answer holding // memory of the body, and of the messages in the answer
+
+	ctx     context.Context
+	body    []byte
+	bodyErr error
+	read    bool
+	undo    []func()
+}
+
+// Note names the route or action for the metrics. It must be a fixed name, not a text of the caller.
+func (r *Request) Note(action string) { r.action = action }
+
+// Context returns the context for calls of the client. It ends RequestTimeout after the first call of
+// Context, or when the caller leaves.
+func (r *Request) Context() context.Context {
+	if r.ctx == nil {
+		ctx, cancel := context.WithTimeout(r.HTTP.Context(), RequestTimeout)
+		r.ctx, r.undo = ctx, append(r.undo, cancel)
+	}
+	return r.ctx
+}
+
+// Login returns the connection for the user of the request's token or certificate, or for the
+// anonymous user.
+func (r *Request) Login() (*client.Conn, error) {
+	return r.connect(r.port.o.Node.Login(r.HTTP, r.door))
+}
+
+// LoginWithKey returns the connection for the user of an SQS key. verify reports whether the request
+// was signed with a secret. An ID of another form than FerryMQ's, or none, is the anonymous user.
+func (r *Request) LoginWithKey(keyID string, verify func(secret string) bool) (*client.Conn, error) {
+	return r.connect(r.port.o.Node.LoginWithKey(r.HTTP, r.door, keyID, verify))
+}
+
+func (r *Request) connect(p access.Principal, refusal error) (*client.Conn, error) {
+	if refusal != nil {
+		return nil, refusal
+	}
+	// Browsers send Origin with every other method, and check the name themselves with TLS.
+	reads := r.HTTP.Method == http.MethodGet || r.HTTP.Method == http.MethodHead
+	if reads && r.HTTP.TLS == nil && p == (access.Principal{User: access.AnonymousUser}) && !webhost.Known(r.HTTP.Host, r.port.o.Hosts) {
+		return nil, Problemf(api.CodeDenied, "without credentials or TLS, this port answers GET only under an IP address, localhost, "+
+			"or the host of --api-url or --advertise-client, and not under %q", r.HTTP.Host)
+	}
+	host, _, _ := net.SplitHostPort(r.HTTP.RemoteAddr)
+	conn, release, err := r.port.pool.get(r.HTTP.Context(), Caller{Door: r.door, Principal: p, Host: host})
+	if err != nil {
+		return nil, err
+	}
+	r.undo = append(r.undo, release)
+	return conn, nil
+}
+
+// Body returns the body. It holds memory only for what has arrived, whatever length was announced.
+func (r *Request) Body() ([]byte, error) {
+	if !r.read && r.HTTP.ContentLength != 0 {
+		r.read = true
+		r.body, r.bodyErr = r.readBody()
+		if !r.socket.work() && r.bodyErr == nil {
+			r.bodyErr = Problemf(api.CodeTimeout, "the body came too slowly")
+		}
+	}
+	return r.body, r.bodyErr
+}
+
+func (r *Request) readBody() (body []byte, _ error) {
+	most := MaxBodyBytes + 1 // one more byte shows that a body of unknown length is too large
+	if n := r.HTTP.ContentLength; n > 0 {
+		most = int(n)
+	}
+	body = make([]byte, 0, min(most, firstBuffer))
+	r.socket.awaitCaller()
+	defer func() {
+		if r.input.bytes > 0 {
+			r.input.account.Pin(-r.input.bytes)
+		}
+	}()
+	for noted := 0; len(body) < most; {
+		if len(body) == cap(body) {
+			size := min(4*len(body), most)
+			if err := r.growBody(size - r.input.bytes); err != nil {
+				return nil, err
+			}
+			body = append(make([]byte, 0, size), body...)
+		}
+		if len(body)-noted >= progressBytes {
+			noted = len(body)
+			r.socket.awaitCaller()
+		}
+		n, err := r.HTTP.Body.Read(body[len(body):cap(body)])
+		body = body[:len(body)+n]
+		switch {
+		case err == io.EOF && len(body) <= MaxBodyBytes:
+			return body, nil
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return nil, Problemf(api.CodeTimeout, "the body has not arrived within %v: nothing was done", RequestTimeout)
+		case err != nil && err != io.EOF:
+			return nil, Invalid("the body cannot be read: %v", err)
+		}
+	}
+	if len(body) > MaxBodyBytes {
+		return nil, errTooLarge
+	}
+	return body, nil
+}
+
+// growBody waits for more memory for a body that is not whole yet.
+func (r *Request) growBody(bytes int) error {
+	r.socket.work() // the caller is not slow meanwhile
+	defer r.socket.awaitCaller()
+	if err := r.input.grow(r.HTTP.Context(), bytes); err != nil {
+		return err
+	}
+	r.input.account.Pin(bytes)
+	return nil
+}
+
+// Reserve waits for memory for the messages of an answer, and holds it until the request ends.
+func (r *Request) Reserve(bytes int) error { return r.answer.grow(r.HTTP.Context(), bytes) }
+
+// Borrow waits for memory for a short piece of work, and holds it while work runs. work gets the bytes that it
+// may use: those wanted, but at most half of the pool for answers.
+func (r *Request) Borrow(wanted int, work func(bytes int) error) error {
+	bytes := int(min(int64(wanted), r.port.o.Budget.Deliveries.Limit()/2))
+	defer r.answer.set(r.answer.bytes)
+	if err := r.Reserve(bytes); err != nil {
+		return err
+	}
+	return work(bytes)
+}
+
+func (r *Request) end() {
+	for _, undo := range r.undo {
+		undo()
+	}
+	r.input.set(0)
+	r.answer.set(0)
+	r.socket.awaitCaller()
+}

@@ -1,0 +1,76 @@
+package declaration
+
+import (
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// typeDelayed is the type of an exchange that applies x-delay, and routes as its argument x-delayed-type says.
+const typeDelayed = "x-delayed-message"
+
+// Exchange is how a program declares an exchange.
+type Exchange struct {
+	Type                          string
+	Durable, AutoDelete, Internal bool
+	Arguments                     table.Table
+}
+
+// OfExchange returns the declaration of an exchange, or why an argument is invalid.
+func OfExchange(x Resource, m Exchange) (Declaration, error) {
+	d := exchangeFields(m)
+	return d.withArguments(x, d.exchangeArguments(), m.Arguments)
+}
+
+// exchangeArguments returns the arguments that the type of the exchange knows.
+func (d Declaration) exchangeArguments() []argument {
+	if d.is(fieldType, typeDelayed) {
+		return delayedArguments
+	}
+	return exchangeArguments
+}
+
+// exchangeFields returns a declaration without arguments.
+func exchangeFields(m Exchange) Declaration {
+	return Declaration{}.with(fieldType, table.Text(m.Type)).with(fieldDurable, table.Bool(m.Durable)).
+		with(fieldAutoDelete, table.Bool(m.AutoDelete)).with(fieldInternal, table.Bool(m.Internal))
+}
+
+// Exchange returns the properties of a new exchange.
+func (d Declaration) Exchange(x Resource) (e client.Exchange, err error) {
+	alternate, _ := d.text(argAlternate)
+	e = client.Exchange{AutoDelete: d.flag(fieldAutoDelete), Internal: d.flag(fieldInternal), Delayed: d.is(fieldType, typeDelayed),
+		Alternate: x.Vhost.Map(alternate)}
+	field := fieldType
+	if e.Delayed {
+		field = argDelayedType
+	}
+	name, _ := d.text(field)
+	if e.Type, err = api.ParseExchangeType(name); err != nil {
+		return e, x.errArgument(field, unsupported(err.Error()))
+	}
+	e.Labels, err = x.labels(d)
+	return e, err
+}
+
+// CompareExchange returns RabbitMQ's error for the first difference from an existing exchange, or nil.
+func (d Declaration) CompareExchange(x Resource, existing client.Exchange) error {
+	return d.compare(x, d.exchangeArguments(), ofExisting(existing))
+}
+
+// ofExisting returns how an exchange was declared. A standard or native one counts as durable.
+func ofExisting(e client.Exchange) Declaration {
+	if d, ok := inLabels(e.Labels); ok {
+		return d
+	}
+	m := Exchange{Type: e.Type.String(), Durable: true, AutoDelete: e.AutoDelete, Internal: e.Internal}
+	if e.Delayed {
+		m.Type = typeDelayed
+	}
+	d := exchangeFields(m).with(argDelayedType, table.Text(e.Type.String())) // compared only for typeDelayed
+	if e.Alternate != "" {
+		d = d.with(argAlternate, table.Text(vhost.Original(e.Alternate, nil)))
+	}
+	return d
+}

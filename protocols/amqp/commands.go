@@ -1,0 +1,82 @@
+package amqp
+
+import (
+	"bytes"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// commandBytes is about the memory that a waiting command takes besides its frames.
+const commandBytes = 256
+
+// command is one thing for a channel to do: a method of the client, or else a step of the door.
+type command struct {
+	method           frame.Method
+	properties, body []byte // of a publish
+	size             int    // of the method's frame
+	step             func()
+}
+
+// isQuick reports whether the command waits for no answer of the broker. The reader uses the methods and
+// bytes of such commands again.
+func (c *command) isQuick() bool {
+	switch c.method.(type) {
+	case *frame.BasicPublish, *frame.BasicAck, *frame.BasicNack, *frame.BasicReject:
+		return true
+	}
+	return false
+}
+
+// copied returns a command that shares nothing with the reader.
+func (c command) copied() command {
+	switch m := c.method.(type) {
+	case *frame.BasicPublish:
+		c.method, c.properties, c.body = new(*m), bytes.Clone(c.properties), bytes.Clone(c.body)
+	case *frame.BasicAck:
+		c.method = new(*m)
+	case *frame.BasicNack:
+		c.method = new(*m)
+	case *frame.BasicReject:
+		c.method = new(*m)
+	}
+	return c
+}
+
+func (c *command) bytes() int64 {
+	return int64(commandBytes + c.size + len(c.properties) + len(c.body))
+}
+
+// commandQueue lets one goroutine at a time run the commands of a channel, in their order.
+type commandQueue struct {
+	mu      sync.Mutex
+	busy    bool // a goroutine has the turn
+	waiting []command
+}
+
+// takeTurn reports whether the queue was idle. The caller then has the turn.
+func (q *commandQueue) takeTurn() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	idle := !q.busy
+	q.busy = true
+	return idle
+}
+
+// push adds a command, and reports whether the caller has got the turn.
+func (q *commandQueue) push(c command) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	idle := !q.busy
+	q.busy, q.waiting = true, append(q.waiting, c)
+	return idle
+}
+
+// next returns the waiting commands. If there are none, it ends the caller's turn.
+func (q *commandQueue) next() []command {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	waiting := q.waiting
+	q.busy, q.waiting = len(waiting) > 0, nil
+	return waiting
+}

@@ -1,0 +1,361 @@
+package amqp
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// Times after a connection has failed or is lost. A client that closes in order gets all the time that its
+// publishes need.
+const (
+	// workTimeout ends the methods that still run, and the wait for earlier publishes.
+	workTimeout = 3 * time.Second
+	// cleanupTimeout ends the returning of messages and the deleting of owned queues. The end of the
+	// session then does both.
+	cleanupTimeout = workTimeout + 3*time.Second
+	// goodbyeTimeout is for writing the last frame, and for the client's answer.
+	goodbyeTimeout = 2 * time.Second
+	// lingerTimeout is for an evicted client to read the messages without acks that its socket has taken.
+	lingerTimeout = 30 * time.Minute
+)
+
+// deathRoom is the part of the node's limit for a message that is kept for the header x-death.
+const deathRoom = 16 << 10
+
+// getsMax limits the gets that run at once, each of which may hold a whole message.
+const getsMax = 16
+
+var errStopping = frame.Errorf(frame.ConnectionForced, "broker forced connection closure with reason 'shutdown'")
+
+// failure is why the door closes a connection or channel.
+type failure struct {
+	*frame.Error
+	cause frame.ID
+}
+
+// connection is an AMQP connection after its handshake. It ends in one of three ways: the client asks for
+// it, the door fails it, or the socket is lost. The last two can follow on any other.
+type connection struct {
+	agreement
+	port     *Port
+	nc       net.Conn
+	frames   *frame.Reader
+	out      *writer
+	shared   *channel.Connection
+	accounts accounts
+	session  session
+	channels channelSet
+	gets     chan struct{} // has a value for each get that runs
+	reading  *openChannel  // of the last content frame; only the reader uses it
+
+	changes gate         // of queued and blocked
+	queued  atomic.Int64 // bytes of the commands that wait in channels
+	blocked atomic.Bool  // by the broker
+
+	blocksMu sync.Mutex
+	blocks   int // reasons for which publishes wait: the broker, and a lack of memory
+
+	ending    <-chan struct{} // closed when frames are no longer handled
+	end       context.CancelFunc
+	hurried   <-chan struct{} // closed when the connection has failed or the client has left
+	hurry     context.CancelFunc
+	stopWork  context.CancelFunc // ends shared.Context
+	cleanup   context.Context
+	giveUp    context.CancelFunc
+	requested atomic.Bool // the client has sent connection.close
+	lost      atomic.Bool
+	failure   atomic.Pointer[failure]
+}
+
+// newConnection connects to the broker, and answers connection.open.
+func newConnection(h *handshake) (_ *connection, err error) {
+	p := h.port
+	c := &connection{agreement: h.agreement, port: p, nc: h.nc, frames: h.frames, gets: make(chan struct{}, getsMax)}
+	c.ending, c.end = newSignal()
+	c.hurried, c.hurry = newSignal()
+	if err := c.openAccounts(); err != nil {
+		return nil, err
+	}
+	c.out = newWriter(h.frameMax, &p.o.Budget.Deliveries, c.accounts.unwritten)
+	c.shared = &channel.Connection{
+		Vhost: c.vhost, User: c.principal.User, Login: c.login, Product: textIn(c.properties, "product"),
+		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2),
+		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
+	}
+	c.cleanup, c.giveUp = context.WithCancel(context.Background())
+	c.shared.Context, c.stopWork = context.WithCancel(c.cleanup)
+
+	ctx, cancel := context.WithTimeout(p.stopping, openTimeout)
+	defer cancel()
+	c.session, err = p.connect(ctx, sessionOptions{
+		port: p.o, shared: c.shared, principal: c.principal, remote: c.peer.remote, memory: c.accounts.idle,
+		name:    cmp.Or(textIn(c.properties, "connection_name"), c.shared.Product),
+		blocked: c.setBlocked, ended: func(why *frame.Error) { c.fail(why, 0) },
+	})
+	if err != nil {
+		c.giveUp()
+		c.accounts.close()
+		return nil, err
+	}
+	_ = c.nc.SetDeadline(time.Time{}) // if it is closed, reading fails
+	h.source.patience, h.source.inflow, h.frames.ReadAhead = 2*c.heartbeat, c.shared.Inflow, c.mayReadAhead
+	c.out.send(0, nil, &frame.ConnectionOpenOk{})
+	return c, nil
+}
+
+// newSignal returns a channel, and a function that closes it and may be called more than once.
+func newSignal() (<-chan struct{}, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(context.Background())
+	return ctx.Done(), cancel
+}
+
+// run serves the connection until it is closed.
+func (c *connection) run() {
+	defer c.accounts.close()
+	defer context.AfterFunc(c.port.stopping, func() { c.fail(errStopping, 0) })()
+	var running sync.WaitGroup
+	read, hasRead := newSignal()
+	running.Go(func() {
+		defer hasRead()
+		c.read()
+	})
+	running.Go(c.write)
+	if why := c.session.wait(c.ending); why != nil {
+		c.fail(why, 0)
+	}
+	running.Go(c.limitClosing)
+	c.closeSession()
+	c.sayGoodbye(read)
+	c.linger(read)
+	_ = c.nc.Close()
+	running.Wait()
+	c.setBlocked("") // for the metric; nothing is sent any more
+}
+
+func (c *connection) write() {
+	var ticks <-chan time.Time
+	if c.heartbeat > 0 {
+		ticker := time.NewTicker(c.heartbeat / 2)
+		defer ticker.Stop()
+		ticks = ticker.C
+	}
+	if c.out.run(c.nc, ticks) != nil {
+		c.lose()
+	}
+}
+
+func (c *connection) isEnding() bool {
+	select {
+	case <-c.ending:
+		return true
+	default:
+		return false
+	}
+}
+
+// requestClose notes the client's connection.close.
+func (c *connection) requestClose() {
+	c.requested.Store(true)
+	c.end()
+}
+
+// fail closes the connection with an error. Only the first counts. It does not block.
+func (c *connection) fail(e *frame.Error, cause frame.ID) {
+	c.failure.CompareAndSwap(nil, &failure{e, cause})
+	c.hurry()
+	c.end()
+}
+
+// lose notes that the socket has failed. The commands that were read still run.
+func (c *connection) lose() {
+	c.lost.Store(true)
+	c.hurry()
+	c.end()
+}
+
+// isAbandoned reports whether the client has left without closing, as it does when it crashes.
+func (c *connection) isAbandoned() bool {
+	return c.lost.Load() && !c.requested.Load() && !c.isEvicted()
+}
+
+// isEvicted reports whether the door has given up the socket for its memory, which is no fault of a message.
+func (c *connection) isEvicted() bool {
+	f := c.failure.Load()
+	return f != nil && f.Error == errStalledReader
+}
+
+// limitClosing applies the timeouts once the connection has failed or is lost.
+func (c *connection) limitClosing() {
+	select {
+	case <-c.hurried:
+		defer time.AfterFunc(workTimeout, c.stopWork).Stop()
+		defer time.AfterFunc(cleanupTimeout, c.giveUp).Stop()
+		<-c.cleanup.Done()
+	case <-c.cleanup.Done():
+	}
+}
+
+// closeSession closes the channels behind their commands, and then the connection to the broker.
+func (c *connection) closeSession() {
+	defer c.giveUp()
+	var closing sync.WaitGroup
+	for _, ch := range c.channels.close() {
+		closing.Add(1)
+		ch.submit(command{step: func() {
+			defer closing.Done()
+			ch.finish()
+			c.channels.remove(ch)
+		}})
+	}
+	closing.Wait()
+	c.stopWork()
+	c.session.close(c.cleanup)
+}
+
+// sayGoodbye sends the last frames. It then leaves closing the socket to the client, if that is quick: some
+// clients take it for an error if the server is first, and others still write.
+func (c *connection) sayGoodbye(read <-chan struct{}) {
+	defer c.out.close()
+	if c.lost.Load() && !c.isEvicted() {
+		return
+	}
+	if f := c.failure.Load(); f != nil {
+		c.port.metrics.count(f.Error)
+		if f.Error != errStopping {
+			c.logEnd(f.Text)
+		}
+		c.out.send(0, nil, &frame.ConnectionClose{Code: f.Code, Text: f.Text, Cause: f.cause})
+	}
+	if c.requested.Load() {
+		c.out.send(0, nil, &frame.ConnectionCloseOk{})
+	}
+	c.out.close()
+	for {
+		written := c.out.written.Load()
+		select {
+		case <-read:
+			return
+		case <-time.After(goodbyeTimeout):
+		}
+		if c.out.Unwritten() == 0 || c.out.written.Load() == written || c.port.stopping.Err() != nil {
+			return
+		}
+	}
+}
+
+// linger keeps the socket of an evicted client open while it may have the only copies of messages. A closed
+// socket would answer the client's next frame with a reset, which discards them.
+func (c *connection) linger(read <-chan struct{}) {
+	if !c.isEvicted() || !c.shared.SentWithoutAcks.Load() {
+		return
+	}
+	closeWrite(c.nc)
+	select {
+	case <-read:
+	case <-c.port.stopping.Done():
+	case <-time.After(lingerTimeout):
+	}
+}
+
+// closeWrite lets the client see the end of the socket, behind all that was written.
+func closeWrite(nc net.Conn) {
+	if half, ok := nc.(interface{ CloseWrite() error }); ok {
+		_ = half.CloseWrite() // if it is closed, so is reading
+	}
+}
+
+func (c *connection) logEnd(why string) {
+	c.port.o.Refusals.Log(slog.LevelWarn, "", "AMQP connection closed: "+why, c.peer.remote)
+}
+
+// setBlocked notes why publishes wait, or "" when they go on. Its calls never overlap.
+func (c *connection) setBlocked(reason string) {
+	blocked := reason != ""
+	if c.blocked.Swap(blocked) == blocked {
+		return
+	}
+	c.port.blocked.set(c, blocked) // first, so that others who are refused do not get the memory
+	c.shared.Inflow.SetBlocked(blocked)
+	if blocked {
+		c.countBlock(1, reason)
+	} else {
+		c.countBlock(-1, "")
+		c.changes.notify()
+	}
+}
+
+// countBlock adds 1 or -1 to the reasons for which publishes wait, and tells the client of the first and the last.
+func (c *connection) countBlock(n int, reason string) {
+	c.blocksMu.Lock()
+	defer c.blocksMu.Unlock()
+	was := c.blocks > 0
+	c.blocks += n
+	blocked := c.blocks > 0
+	if blocked == was {
+		return
+	}
+	var m frame.Method = &frame.ConnectionUnblocked{}
+	if blocked {
+		m = &frame.ConnectionBlocked{Reason: reason}
+		c.port.metrics.blocked.Inc()
+	} else {
+		c.port.metrics.blocked.Dec()
+	}
+	if c.understands("connection.blocked") {
+		c.out.send(0, nil, m)
+	}
+}
+
+// channelSet has the channels of a connection, by number.
+type channelSet struct {
+	mu     sync.Mutex
+	all    map[uint16]*openChannel
+	closed bool
+}
+
+func (s *channelSet) get(number uint16) *openChannel {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.all[number]
+}
+
+// add creates a channel, and returns false after close.
+func (s *channelSet) add(number uint16, create func() *openChannel) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
+		return false
+	}
+	if s.all == nil {
+		s.all = map[uint16]*openChannel{}
+	}
+	s.all[number] = create()
+	return true
+}
+
+func (s *channelSet) remove(ch *openChannel) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.all[ch.number] == ch {
+		delete(s.all, ch.number)
+		ch.memory.Close()
+	}
+}
+
+// close returns the last channels.
+func (s *channelSet) close() []*openChannel {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	return slices.Collect(maps.Values(s.all))
+}

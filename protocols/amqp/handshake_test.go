@@ -1,0 +1,129 @@
+package amqp
+
+import (
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+var usual frame.ConnectionTuneOk
+
+// WantsRefusals are the properties of a client that asks why its login has failed.
+var WantsRefusals = table.Table{}.With("capabilities", table.Nested(table.Table{}.With(failureClose, table.Bool(true))))
+
+func TestABadLoginOfAnOldClientOnlyClosesTheSocket(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.start()
+		c.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
+		c.wantEnd()
+		require.Contains(s, strings.Join(s.happened(), ""), "must be a token")
+	})
+}
+
+func TestTheVersionIsThreeNumbers(t *testing.T) {
+	for version, want := range map[string]string{"dev": "0.0.0", "80cf660b-dirty": "0.0.0", "v0.3.0": "0.3.0", "v1.12.0-4-gabc": "1.12.0"} {
+		require.Equal(t, want, releaseOf(version))
+	}
+}
+
+func TestTheServerHasAllPropertiesOfRabbitMQ(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.dial()
+		c.write([]byte(frame.Protocol))
+		start := next[*frame.ConnectionStart](c, 0)
+		for _, name := range []string{"cluster_name", "copyright", "information", "platform", "product", "version"} {
+			require.NotEmpty(s, textIn(start.Properties, name), name)
+		}
+	})
+}
+
+func TestOtherProtocolsGetTheHeaderOf091(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		for _, first := range []string{"AMQP\x00\x01\x00\x00", "AMQP\x01\x01\x08\x00", "GET / HTTP/1.1\r\n\r\n"} {
+			c := s.dial()
+			c.write([]byte(first))
+			answer, err := io.ReadAll(c.nc)
+			require.NoError(s, err)
+			require.Equal(s, frame.Protocol, string(answer))
+		}
+	})
+}
+
+func TestBadLoginsAreRefusedAndAuditedWithoutTheirSecret(t *testing.T) {
+	_, secret := access.NewToken("app", time.Now(), time.Time{})
+	token := secret.Reveal()
+	withScene(t, 8, func(s *scene) {
+		for _, row := range []struct{ mechanism, response, want string }{
+			{"PLAIN", "\x00guest\x00", "must be a token"},
+			{"PLAIN", "\x00app\x00guest", "must be a token"},
+			{"PLAIN", "\x00other\x00" + token, "must be a token of the named user"},
+			{"PLAIN", "\x00app\x00" + token, "only with TLS"}, // the sockets of a scene are not on loopback
+			{"PLAIN", token, "does not fit"},
+			{"AMQPLAIN", token, "does not fit"},
+			{"AMQPLAIN", "", "must be a token"},
+			{"EXTERNAL", "", "needs TLS and the certificate"},
+			{token, "", "use one of PLAIN AMQPLAIN"},
+		} {
+			c := s.start()
+			c.send(0, &frame.ConnectionStartOk{Mechanism: row.mechanism, Response: row.response, Properties: WantsRefusals})
+			text := c.wantClose(frame.AccessRefused, row.want).Text
+			audited := strings.Join(s.happened(), "")
+			require.Contains(s, audited, row.want)
+			require.NotContains(s, text+audited, token)
+		}
+	})
+}
+
+func TestAHandshakeOutsideOfTheLimitsIsRefused(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		s.tuned(frame.ConnectionTuneOk{FrameMax: frame.MinLimit - 1}, "/").wantClose(frame.NotAllowed, "frame_max")
+		s.tuned(frame.ConnectionTuneOk{FrameMax: frameMax + 1}, "/").wantClose(frame.NotAllowed, "frame_max")
+		s.tuned(frame.ConnectionTuneOk{ChannelMax: channelMax + 1}, "/").wantClose(frame.NotAllowed, "channel_max")
+		s.tuned(usual, "shop").wantClose(frame.NotAllowed, "vhost shop not found")
+		s.tuned(usual, "a.b").wantClose(frame.NotAllowed, "the name of a vhost is")
+
+		c := s.start()
+		c.send(0, &frame.ConnectionStartOk{Properties: table.Table{}.With("a", table.Text(strings.Repeat("x", loginFrameMax)))})
+		c.wantClose(frame.FrameError, "frame_too_large")
+
+		c = s.start()
+		c.send(0, &frame.ConnectionOpen{Vhost: "/"})
+		c.wantClose(frame.CommandInvalid, "expected 'connection.start-ok'")
+	})
+}
+
+func TestAHandshakeHasTenSecondsInAll(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		began, silent, slow := time.Now(), s.dial(), s.start()
+		for range 9 {
+			time.Sleep(time.Second)
+			slow.write(frame.Append(nil, frame.Frame{Type: frame.TypeHeartbeat}))
+		}
+		silent.wantEnd()
+		slow.wantEnd()
+		require.Equal(s, loginTimeout, time.Since(began))
+	})
+}
+
+func TestAtTheLimitOnlySilentSocketsMakeRoom(t *testing.T) {
+	withScene(t, 2, func(s *scene) {
+		began, first, silent := time.Now(), s.connect(usual), s.dial()
+		second := s.connect(usual)
+		silent.wantEnd()
+		require.Less(s, time.Since(began), 2*slowLogin)
+
+		time.Sleep(time.Minute)
+		began = time.Now()
+		s.dial().wantEnd()
+		require.Zero(s, time.Since(began))
+		first.open(2)
+		second.open(2)
+	})
+}

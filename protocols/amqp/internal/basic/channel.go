@@ -1,0 +1,201 @@
+package basic
+
+import (
+	"context"
+
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// Queues has the calls that a channel needs from the class queue.
+type Queues interface {
+	// LastQueue returns the queue that the channel has declared last, or "".
+	LastQueue() string
+	// IsQuorum reports whether a queue was declared as a quorum queue.
+	IsQuorum(ctx context.Context, native string) bool
+	// DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
+	DeclareReplyQueue(ctx context.Context) (string, error)
+}
+
+// Shared is the state that the channels of a connection share.
+type Shared struct{ credit creditPool }
+
+// Channel serves the classes basic, confirm and tx of one channel. Its calls must not overlap. After an
+// error the caller must close it.
+type Channel struct {
+	link      *channel.Link
+	composer  composer
+	publisher *publisher
+	consumers *consumers
+	deliverer *deliverer
+	settler   *settler
+	getter    *getter
+	tx        *transaction // nil before tx.select
+	settling  []unacked    // reused by each settle
+}
+
+// NewChannel returns a channel without consumers, confirms or a transaction.
+func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
+	settler := newSettler(link)
+	deliverer := newDeliverer(link, settler)
+	consumers := &consumers{link: link, queues: queues, pool: &shared.credit, deliverer: deliverer, settler: settler}
+	return &Channel{
+		link: link, consumers: consumers, deliverer: deliverer, settler: settler,
+		composer:  composer{conn: link.Connection, replyQueue: consumers.replyQueue},
+		publisher: newPublisher(link, settler.release),
+		getter:    &getter{link: link, queues: queues, deliverer: deliverer, leases: settler.taken},
+	}
+}
+
+// Publish publishes a message whose properties are well-formed. It waits only for room in the client's
+// window, and keeps none of its arguments.
+func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error {
+	defer c.composer.forget()
+	route, err := c.composer.compose(m, properties, body)
+	switch {
+	case err != nil:
+		return err
+	case c.tx != nil:
+		return c.tx.publish(route, m.Mandatory)
+	}
+	return c.publisher.publish(route, m.Mandatory)
+}
+
+// Handle serves any method but basic.publish, and sends its answer. For basic.ack, basic.nack and
+// basic.reject it waits only in lowerCredit.
+func (c *Channel) Handle(ctx context.Context, method frame.Method) error {
+	switch m := method.(type) {
+	case *frame.BasicAck:
+		return c.settle(ctx, m.DeliveryTag, m.Multiple, ack)
+	case *frame.BasicNack:
+		return c.settle(ctx, m.DeliveryTag, m.Multiple, refusal(m.Requeue))
+	case *frame.BasicReject:
+		return c.settle(ctx, m.DeliveryTag, false, refusal(m.Requeue))
+	}
+	if err := c.Flush(ctx); err != nil {
+		return err
+	}
+	switch m := method.(type) {
+	case *frame.BasicQos:
+		return c.consumers.qos(ctx, m)
+	case *frame.BasicConsume:
+		return c.consumers.consume(ctx, m)
+	case *frame.BasicCancel:
+		return c.consumers.cancel(ctx, m)
+	case *frame.BasicGet:
+		return c.getter.get(ctx, m)
+	case *frame.BasicRecover:
+		return c.answer(c.recover(ctx, m.Requeue), &frame.BasicRecoverOk{})
+	case *frame.BasicRecoverAsync:
+		return c.recover(ctx, m.Requeue)
+	case *frame.ConfirmSelect:
+		if m.NoWait {
+			return c.selectConfirms()
+		}
+		return c.answer(c.selectConfirms(), &frame.ConfirmSelectOk{})
+	case *frame.TxSelect:
+		return c.answer(c.selectTx(), &frame.TxSelectOk{})
+	case *frame.TxCommit:
+		return c.answer(c.tx.commit(ctx), &frame.TxCommitOk{})
+	case *frame.TxRollback:
+		return c.answer(c.tx.rollback(), &frame.TxRollbackOk{})
+	}
+	return frame.Errorf(frame.CommandInvalid, "a client must not send %v", method.ID())
+}
+
+func (c *Channel) answer(err error, ok frame.Method) error {
+	if err == nil {
+		c.link.Send(ok)
+	}
+	return err
+}
+
+func (c *Channel) settle(ctx context.Context, tag uint64, multiple bool, how action) error {
+	list, err := c.deliverer.remove(c.settling[:0], tag, multiple)
+	if err != nil {
+		return err
+	}
+	if c.tx != nil {
+		err = c.tx.settle(list, how)
+	} else {
+		c.apply(ctx, list, how)
+	}
+	c.settling = reuse(list)
+	return err
+}
+
+// apply settles removed messages, after the channel's earlier publishes.
+func (c *Channel) apply(ctx context.Context, list []unacked, how action) {
+	lowerCredit(ctx, list)
+	c.settler.settleAfter(c.publisher.count, list, how)
+	c.deliverer.release(list)
+}
+
+func (c *Channel) recover(ctx context.Context, requeue bool) error {
+	if !requeue {
+		return frame.Errorf(frame.NotImplemented, "requeue=false")
+	}
+	c.apply(ctx, c.deliverer.removeAll(), giveBack)
+	return c.settler.requested.wait(ctx)
+}
+
+func (c *Channel) selectConfirms() error {
+	if c.tx != nil {
+		return frame.Errorf(frame.PreconditionFailed, "cannot switch from tx to confirm mode")
+	}
+	c.publisher.selectConfirms()
+	return nil
+}
+
+func (c *Channel) selectTx() error {
+	if c.publisher.confirms {
+		return frame.Errorf(frame.PreconditionFailed, "cannot switch from confirm to tx mode")
+	}
+	if c.tx == nil {
+		c.tx = &transaction{link: c.link, deliverer: c.deliverer, settler: c.settler}
+	}
+	return nil
+}
+
+// Flush waits until the cluster has answered all publishes and settles of the channel, and sends their
+// confirms. It returns an error if a publish has failed.
+func (c *Channel) Flush(ctx context.Context) error {
+	if err := c.publisher.flush(ctx); err != nil {
+		return err
+	}
+	return c.settler.requested.wait(ctx)
+}
+
+// Close finishes the publishes and settles of the channel, cancels its consumers, and returns its unacked
+// messages to their queues, with those without acks that the socket has not taken. lost says that the client
+// is gone without a word. If ctx ends first, the caller must end the session, which returns the rest.
+func (c *Channel) Close(ctx context.Context, lost bool) {
+	c.deliverer.stop()
+	_ = c.tx.rollback() // fails only if there is no transaction
+	_ = c.Flush(ctx)    // the publisher has reported its failure
+	c.consumers.cancelAll(ctx)
+
+	c.settler.settleNow(c.deliverer.removeUnwritten(), giveBack)
+	held := append(c.settler.withdraw(), c.deliverer.removeAll()...)
+	if lost {
+		var oldest []unacked
+		oldest, held = splitOldest(held)
+		c.settler.settleNow(oldest, crash)
+	}
+	c.settler.settleNow(held, giveBack)
+	c.settler.close(ctx)
+}
+
+// splitOldest returns the first message of each consumer, and the others.
+func splitOldest(list []unacked) (oldest, others []unacked) {
+	seen := map[*consumer]bool{}
+	for _, u := range list {
+		if u.consumer == nil || seen[u.consumer] {
+			others = append(others, u)
+		} else {
+			oldest = append(oldest, u)
+			seen[u.consumer] = true
+		}
+	}
+	return oldest, others
+}

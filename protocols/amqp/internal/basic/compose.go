@@ -1,0 +1,192 @@
+package basic
+
+import (
+	"encoding/binary"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+const (
+	maxPriority = 31
+	// maxExpiration is RabbitMQ's limit of ten years, in milliseconds.
+	maxExpiration = 315_360_000_000
+
+	// meaningful are the properties beside the headers that the door has to read.
+	meaningful = table.HasPriority | table.HasReplyTo | table.HasExpiration | table.HasUserID
+)
+
+// composer turns publishes into routes. It reuses one route, so most publishes allocate nothing.
+type composer struct {
+	conn       *channel.Connection
+	replyQueue func() string // of the channel's consumer of direct replies, or ""
+
+	route           client.Route
+	envelope        client.Envelope
+	queues          []string
+	priority        uint8
+	exchange, queue lastName
+}
+
+// lastName remembers the native form of a name, because a channel usually repeats it.
+type lastName struct{ original, native string }
+
+func (n *lastName) of(v vhost.Name, original string) string {
+	if original != n.original {
+		*n = lastName{original, v.Map(original)}
+	}
+	return n.native
+}
+
+// compose returns the route of a publish. It is valid until the next call, and shares the memory of the arguments.
+func (c *composer) compose(m *frame.BasicPublish, properties, body []byte) (*client.Route, error) {
+	c.envelope = client.Envelope{Exchange: m.Exchange, Keys: append(c.envelope.Keys[:0], m.RoutingKey), Properties: properties}
+	c.route = client.Route{
+		Exchange: c.exchange.of(c.conn.Vhost, m.Exchange), DelayIfDelayed: true,
+		Message: client.Message{Body: body, Envelope: &c.envelope},
+	}
+	blind, err := c.readHeaders(table.HeadersOf(properties))
+	if err == nil && (blind || binary.BigEndian.Uint16(properties)&meaningful != 0) {
+		err = c.readProperties(blind)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c.route.Keys = c.envelope.Keys
+	if c.route.Exchange == "" {
+		c.queues = c.queues[:0]
+		for _, key := range c.envelope.Keys {
+			c.queues = append(c.queues, c.queue.of(c.conn.Vhost, key))
+		}
+		c.route.Keys = c.queues
+	}
+	return &c.route, nil
+}
+
+// forget lets go of the last message, which an idle channel would keep in memory.
+func (c *composer) forget() { c.route.Message.Body, c.envelope.Properties = nil, nil }
+
+// readHeaders takes the further keys, the delay and the deduplication ID from the headers. blind reports whether they have BCC.
+func (c *composer) readHeaders(headers table.Table) (blind bool, err error) {
+	var copies, blindCopies table.Value
+	for name, value := range headers.All() {
+		switch string(name) {
+		case "CC":
+			copies = value
+		case "BCC":
+			blindCopies = value
+		case "x-delay":
+			c.route.Message.Delay = delayOf(value)
+		case dedupHeader:
+			if c.route.Message.DedupID = dedupIDOf(value); len(c.route.Message.DedupID) > api.MaxKeyBytes {
+				return false, frame.Errorf(frame.PreconditionFailed, "invalid message: '%s' may have %d bytes", dedupHeader, api.MaxKeyBytes)
+			}
+		}
+	}
+	if err := c.addKeys("CC", copies); err != nil {
+		return false, err
+	}
+	return blindCopies.Type != 0, c.addKeys("BCC", blindCopies)
+}
+
+// addKeys adds the texts of an array to the keys. Like RabbitMQ, it ignores items of other types.
+func (c *composer) addKeys(header string, value table.Value) error {
+	if value.Type == 0 {
+		return nil
+	}
+	if value.Type != table.TypeArray {
+		return frame.Errorf(frame.PreconditionFailed, "invalid message: unacceptable_type_in_header: '%s' must be an array", header)
+	}
+	for item := range value.Items() {
+		if item.Type != table.TypeText {
+			continue
+		}
+		if len(c.envelope.Keys) == api.MaxRouteKeys || len(item.Raw) > maxShortText {
+			return frame.Errorf(frame.PreconditionFailed, "invalid message: with 'CC' and 'BCC' it may have %d routing keys of %d bytes", api.MaxRouteKeys, maxShortText)
+		}
+		c.envelope.Keys = append(c.envelope.Keys, string(item.Raw))
+	}
+	return nil
+}
+
+// dedupHeader has the deduplication ID of a message, as for RabbitMQ's plugin rabbitmq-message-deduplication.
+const dedupHeader = "x-deduplication-header"
+
+// dedupIDOf returns the deduplication ID of a header: a text or a whole number. Anything else is no ID.
+func dedupIDOf(value table.Value) string {
+	if n, ok := value.Int(); ok {
+		return strconv.FormatInt(n, 10)
+	}
+	text, _ := value.Text()
+	return text
+}
+
+// delayOf returns the delay of the header x-delay: milliseconds as a number or as text. Anything else is no delay.
+func delayOf(value table.Value) time.Duration {
+	millis, _ := value.Float()
+	if n, ok := value.Int(); ok {
+		millis = float64(n)
+	} else if text, ok := value.Text(); ok {
+		n, _ := strconv.ParseInt(text, 10, 64)
+		millis = float64(n)
+	}
+	if millis >= 1 {
+		return time.Duration(min(millis, float64(client.MaxDelay.Milliseconds()))) * time.Millisecond
+	}
+	return 0
+}
+
+// readProperties checks the properties and takes priority and time to live from them. It replaces them
+// in the envelope if they have BCC or ask for a direct reply.
+func (c *composer) readProperties(blind bool) error {
+	p, err := table.ReadProperties(c.envelope.Properties)
+	if err != nil {
+		return frame.Errorf(frame.FrameError, "%v", err)
+	}
+	if p.Flags&table.HasUserID != 0 && p.UserID != c.conn.User && p.UserID != c.conn.Login {
+		return frame.Errorf(frame.PreconditionFailed, "user_id property set to '%s' but authenticated user was '%s'", p.UserID, c.conn.Login)
+	}
+	if p.Flags&table.HasExpiration != 0 {
+		if c.route.Message.TTL, err = timeToLive(p.Expiration); err != nil {
+			return frame.Errorf(frame.PreconditionFailed, "invalid expiration '%s': %v", p.Expiration, err)
+		}
+	}
+	if p.Flags&table.HasPriority != 0 {
+		c.priority = min(p.Priority, maxPriority)
+		c.route.Message.Priority = &c.priority
+	}
+	direct := p.ReplyTo == channel.DirectReplyTo
+	if direct {
+		if p.ReplyTo = c.replyQueue(); p.ReplyTo == "" {
+			return frame.Errorf(frame.PreconditionFailed, "fast reply consumer does not exist")
+		}
+	}
+	if blind {
+		p.Headers = p.Headers.Without("BCC")
+	}
+	if direct || blind {
+		c.envelope.Properties = p.AppendTo(nil)
+	}
+	return nil
+}
+
+// timeToLive parses the property expiration. 0 becomes 1 ms, because a native 0 means no limit.
+func timeToLive(expiration string) (time.Duration, error) {
+	millis, err := strconv.ParseInt(expiration, 10, 64)
+	switch {
+	case errors.Is(err, strconv.ErrSyntax):
+		return 0, errors.New("no_integer")
+	case millis < 0:
+		return 0, errors.New("value_negative")
+	case millis > maxExpiration:
+		return 0, errors.New("value_too_large")
+	}
+	return min(time.Duration(max(millis, 1))*time.Millisecond, client.MaxTTL), nil
+}

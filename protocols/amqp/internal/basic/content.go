@@ -1,0 +1,87 @@
+package basic
+
+import (
+	"maps"
+	"math"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+const (
+	// maxShortText is the length of the longest key, property or name of a header.
+	maxShortText = math.MaxUint8
+	// persistent is the delivery mode of a native message.
+	persistent          = 2
+	deliveryCountHeader = "x-delivery-count"
+)
+
+// content is a message as an AMQP client gets it, without the body.
+type content struct {
+	exchange, key string
+	properties    []byte
+}
+
+// contentOf returns the AMQP form of a message from the queue.
+func (s *source) contentOf(m *client.Message, attempt, failures int) content {
+	var c content
+	if e := m.Envelope; e != nil {
+		c = content{e.Exchange, e.Keys[0], e.Properties}
+	} else {
+		c = content{"", s.name, nativeProperties(m, vhost.Of(s.native))}
+		if o := m.Origin; o != nil {
+			c.exchange, c.key = vhost.Original(o.Exchange, nil), o.Key
+		}
+	}
+	if s.quorum && attempt > 1 {
+		c.properties = withDeliveryCount(c.properties, failures)
+	}
+	return c
+}
+
+// nativeProperties returns the properties of a message without an envelope. A header with several values
+// becomes an array. Texts that are too long for AMQP are left out.
+func nativeProperties(m *client.Message, v vhost.Name) []byte {
+	p := table.Properties{DeliveryMode: persistent, ContentType: ifShort(m.ContentType), CorrelationID: ifShort(m.CorrelationID)}
+	if m.Priority != nil {
+		p.Flags, p.Priority = table.HasPriority, *m.Priority
+	}
+	if name := vhost.Original(m.ReplyTo, nil); v.Map(name) == m.ReplyTo {
+		p.ReplyTo = name
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.Header)) {
+		if len(name) <= maxShortText {
+			p.Headers = table.Append(p.Headers, name, textsValue(m.Header[name]))
+		}
+	}
+	return p.AppendTo(nil)
+}
+
+func ifShort(text string) string {
+	if len(text) > maxShortText {
+		return ""
+	}
+	return text
+}
+
+func textsValue(texts []string) table.Value {
+	if len(texts) == 1 {
+		return table.Text(texts[0])
+	}
+	items := make([]table.Value, len(texts))
+	for i, text := range texts {
+		items[i] = table.Text(text)
+	}
+	return table.Array(items...)
+}
+
+func withDeliveryCount(properties []byte, failures int) []byte {
+	p, err := table.ReadProperties(properties)
+	if err != nil {
+		return properties // not reached: a node accepts only well-formed envelopes
+	}
+	p.Headers = p.Headers.Without(deliveryCountHeader).With(deliveryCountHeader, table.Int(int64(failures)))
+	return p.AppendTo(nil)
+}

@@ -1,0 +1,265 @@
+package basic
+
+import (
+	"slices"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// deliverer sends the messages of a channel's consumers and gets, and keeps them until they are settled.
+// The cluster knows no channels, so the deliverer holds messages back to keep a channel's prefetch. It
+// also does so while the socket has no room.
+type deliverer struct {
+	link    *channel.Link
+	settler *settler
+	ackNext func() // ackWritten, which as a method value would be allocated for each message
+
+	mu        sync.Mutex
+	stopped   bool // the channel is closing
+	lastTag   uint64
+	tags      tagTable
+	unwritten []unacked   // sent without acks, and not yet taken by the socket
+	prefetch  int         // of the channel; 0: no limit
+	counted   int         // unacked messages of consumers
+	turns     []*consumer // that have messages held back, or have handed them back; the next one first
+	handBack  handBack
+	method    frame.BasicDeliver
+}
+
+func newDeliverer(link *channel.Link, settler *settler) *deliverer {
+	d := &deliverer{link: link, settler: settler}
+	d.ackNext = d.ackWritten
+	return d
+}
+
+// receive takes the deliveries of a consumer from the cluster.
+func (d *deliverer) receive(c *consumer, list []*client.Delivery) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c.credit.received(len(list))
+	if c.state == ended {
+		dropBodies(list)
+		d.settler.returnUnstarted(c, list)
+		return
+	}
+	waiting := len(c.heldBack) > 0 // for its turn, or for room
+	d.holdBack(c, list)
+	if c.state == running && !waiting {
+		d.offer(c)
+	}
+	d.planShedding(c)
+}
+
+// start sends the messages of a consumer from now on. Its consume-ok has been sent.
+func (d *deliverer) start(c *consumer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c.state = running
+	d.offer(c)
+}
+
+// end sends no more messages of a consumer, and returns those that were held back.
+func (d *deliverer) end(c *consumer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	c.state = ended
+	d.turns = slices.DeleteFunc(d.turns, func(other *consumer) bool { return other == c })
+	d.settler.returnUnstarted(c, d.removeHeld(c))
+}
+
+// stop holds all further messages back.
+func (d *deliverer) stop() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.stopped = true
+}
+
+func (d *deliverer) setPrefetch(n int) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.prefetch = n
+	d.sendInTurn()
+}
+
+// offer sends the messages of a consumer, as far as the prefetch allows. The mutex is held.
+func (d *deliverer) offer(c *consumer) {
+	switch {
+	case len(c.heldBack) == 0:
+	case c.noAck:
+		d.sendOrWait(c, len(c.heldBack))
+	default:
+		if !c.hasTurn {
+			d.turns, c.hasTurn = append(d.turns, c), true
+		}
+		d.sendInTurn()
+	}
+}
+
+// sendInTurn sends held messages up to the prefetch. Consumers that compete for it get one message each
+// in turn. The mutex is held.
+func (d *deliverer) sendInTurn() {
+	for len(d.turns) > 0 && !d.stopped && (d.prefetch == 0 || d.counted < d.prefetch) {
+		c := d.turns[0]
+		d.turns = dropFront(d.turns, 1)
+		n := min(len(c.heldBack), 1)
+		if d.prefetch == 0 {
+			n = len(c.heldBack)
+		} else if len(d.turns) == 0 {
+			n = min(len(c.heldBack), d.prefetch-d.counted)
+		}
+		waits := d.sendOrWait(c, n)
+		if c.hasTurn = !waits && len(c.heldBack) > 0; c.hasTurn {
+			d.turns = append(d.turns, c)
+		}
+	}
+	d.handBack.plan(d)
+}
+
+// sendOrWait sends the first n held messages of a consumer, as far as the socket has room. It reports
+// whether the consumer waits for more room, and is offered again then. The mutex is held.
+func (d *deliverer) sendOrWait(c *consumer, n int) (waits bool) {
+	fitting := 0
+	for room := d.link.Socket.Room(); room > 0 && fitting < n; fitting++ {
+		room -= c.heldBack[fitting].Size()
+	}
+	if c.bodies == bodiesShed && fitting > 0 {
+		c.bodies = bodiesReturning
+		go d.redeliver(c)
+	}
+	if c.bodies == bodiesReturning {
+		return true // it is offered again with its next delivery
+	}
+	d.send(c, fitting)
+	if waits = fitting < n && !d.stopped; waits {
+		d.link.Socket.WhenRoom(func() {
+			d.mu.Lock()
+			defer d.mu.Unlock()
+			d.offer(c)
+		})
+	}
+	return waits
+}
+
+// send sends the first n held messages of a consumer. The mutex is held.
+func (d *deliverer) send(c *consumer, n int) {
+	sent, bytes := 0, 0
+	for sent < n && !d.stopped {
+		u := unacked{tag: d.lastTag + 1, consumer: c, delivery: c.heldBack[sent], bytes: c.heldBack[sent].Size()}
+		bytes += u.bytes
+		var written func()
+		if c.noAck {
+			written = d.ackNext
+		} else if sum := bytes; sent == n-1 {
+			written = func() { c.credit.addWritten(sum) }
+		}
+		if d.stopped = !d.sendDelivery(&u, written); !d.stopped {
+			d.keep(u, c.noAck)
+			sent++
+		}
+	}
+	if sent > 0 {
+		d.link.HeldBack.Give(bytesOf(c.heldBack[:sent]))
+	}
+	c.heldBack = dropFront(c.heldBack, sent)
+}
+
+func (d *deliverer) sendDelivery(u *unacked, written func()) (sent bool) {
+	m := u.delivery
+	content := u.consumer.from.contentOf(&m.Message, m.Attempt, m.Failures)
+	d.method = frame.BasicDeliver{
+		ConsumerTag: u.consumer.tag, DeliveryTag: u.tag, Redelivered: m.Redelivered, Exchange: content.exchange, RoutingKey: content.key,
+	}
+	sent = d.link.SendContent(&d.method, content.properties, m.Body, written)
+	m.Message = client.Message{} // the lease may last for hours, and needs no body
+	return sent
+}
+
+// sendTaken sends the answer to a get, with the next tag.
+func (d *deliverer) sendTaken(answer *frame.BasicGetOk, properties []byte, t *client.Taken, noAck bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	u := unacked{tag: d.lastTag + 1, handle: t.Handle}
+	answer.DeliveryTag = u.tag
+	var written func()
+	if noAck {
+		written = d.ackNext
+	}
+	if d.stopped = d.stopped || !d.link.SendContent(answer, properties, t.Body, written); d.stopped {
+		d.settler.settleNow([]unacked{u}, unstarted)
+	} else {
+		d.keep(u, noAck)
+	}
+}
+
+// keep keeps a message that was sent. The mutex is held.
+func (d *deliverer) keep(u unacked, noAck bool) {
+	d.lastTag = u.tag
+	if noAck {
+		d.unwritten = append(d.unwritten, u)
+		return
+	}
+	d.tags.add(u)
+	if u.consumer != nil {
+		d.counted++
+	}
+}
+
+// ackWritten acks the oldest message that was sent without acks, which the socket has taken.
+func (d *deliverer) ackWritten() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.unwritten) > 0 { // otherwise the channel has closed and returned it
+		d.link.SentWithoutAcks.Store(true)
+		d.settler.settleNow(d.unwritten[:1], ack)
+		d.unwritten = dropFront(d.unwritten, 1)
+	}
+}
+
+func (d *deliverer) removeUnwritten() (list []unacked) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	list, d.unwritten = d.unwritten, nil
+	return list
+}
+
+// remove appends the messages that a settle names to a list. They count against the prefetch until release.
+func (d *deliverer) remove(to []unacked, tag uint64, multiple bool) ([]unacked, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if tag == 0 && multiple {
+		return d.tags.removeAll(to), nil
+	}
+	to, known := d.tags.remove(to, tag, multiple)
+	if !known {
+		return to, frame.Errorf(frame.PreconditionFailed, "unknown delivery tag %d", tag)
+	}
+	return to, nil
+}
+
+func (d *deliverer) removeAll() []unacked {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.tags.removeAll(nil)
+}
+
+// restore makes removed messages unacked again.
+func (d *deliverer) restore(list []unacked) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.tags.restore(list)
+}
+
+// release lets other messages take the place of removed ones.
+func (d *deliverer) release(list []unacked) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for i := range list {
+		if list[i].consumer != nil {
+			d.counted--
+		}
+	}
+	d.sendInTurn()
+}

@@ -1,0 +1,165 @@
+package basic
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// getLease is the lease of a get. It belongs to no session, so it ends this long after its node is lost.
+	getLease    = 30 * time.Second
+	extendEvery = getLease / 3
+	// maxGets limits the unacked gets of a channel.
+	maxGets = 65536
+)
+
+// getter serves basic.get.
+type getter struct {
+	link      *channel.Link
+	queues    Queues
+	deliverer *deliverer
+	leases    *takenLeases
+}
+
+func (g *getter) get(ctx context.Context, m *frame.BasicGet) error {
+	from, err := sourceOf(g.link, g.queues, m.Queue)
+	if err != nil {
+		return err
+	}
+	if g.leases.count() >= maxGets {
+		return frame.Errorf(frame.PreconditionFailed, "this channel has %d unacked messages from basic.get, which is its limit", maxGets)
+	}
+	var taken []client.Taken
+	err = channel.WhileDetached(ctx, func() (err error) {
+		taken, err = g.link.Client.Take(ctx, from.native, client.TakeOptions{Lease: getLease, NoWatch: true})
+		return err
+	})
+	if err != nil {
+		return from.errorOf(g.link, err)
+	}
+	if len(taken) == 0 {
+		g.link.Send(&frame.BasicGetEmpty{})
+		return nil
+	}
+	t := &taken[0]
+	g.leases.hold(t.Handle)
+	from.quorum = t.Attempt > 1 && g.queues.IsQuorum(ctx, from.native)
+	c := from.contentOf(&t.Message, t.Attempt, t.Failures)
+	answer := frame.BasicGetOk{
+		Redelivered: t.Attempt > 1, Exchange: c.exchange, RoutingKey: c.key, MessageCount: uint32(min(t.Remaining, math.MaxUint32)),
+	}
+	g.deliverer.sendTaken(&answer, c.properties, t, m.NoAck)
+	return nil
+}
+
+// takenLeases extends and settles the leases of a channel's gets.
+type takenLeases struct {
+	link       *channel.Link
+	unanswered *pending
+	check      func(error) // gets the result of each settle
+
+	mu      sync.Mutex
+	held    map[client.Handle]struct{}
+	timer   *time.Timer // of the next extension; nil if none is planned
+	queued  []client.Settlement
+	sending bool // a goroutine sends the queued settlements
+}
+
+func (l *takenLeases) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.held)
+}
+
+// hold extends a lease from now on.
+func (l *takenLeases) hold(h client.Handle) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.held == nil {
+		l.held = map[client.Handle]struct{}{}
+	}
+	l.held[h] = struct{}{}
+	if l.timer == nil {
+		l.timer = time.AfterFunc(extendEvery, l.extend)
+	}
+}
+
+// forget no longer extends a lease.
+func (l *takenLeases) forget(h client.Handle) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.held, h)
+}
+
+func (l *takenLeases) extend() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.held) == 0 {
+		l.timer = nil
+		return
+	}
+	if len(l.queued) < maxGets { // otherwise extensions would pile up while the cluster does not answer
+		for h := range l.held {
+			l.queue(h.Extend(getLease))
+		}
+	}
+	l.timer.Reset(extendEvery)
+}
+
+func (l *takenLeases) settle(h client.Handle, how action) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.held, h)
+	l.queue(how.settlementOf(h))
+}
+
+// queue makes a goroutine send a settlement, with all that come while it waits for earlier ones. The
+// mutex is held.
+func (l *takenLeases) queue(s client.Settlement) {
+	l.queued = append(l.queued, s)
+	l.unanswered.add(1)
+	if !l.sending {
+		l.sending = true
+		go l.send()
+	}
+}
+
+func (l *takenLeases) send() {
+	ctx := context.WithoutCancel(l.link.Context) // a closing connection still settles; the end of its client ends the call
+	for list := l.next(); len(list) > 0; list = l.next() {
+		for part := range slices.Chunk(list, api.MaxItems) {
+			errs, _ := l.link.Client.Settle(ctx, part...)
+			for _, err := range errs {
+				l.check(err)
+			}
+			l.unanswered.done(len(part))
+		}
+	}
+}
+
+// next returns the queued settlements. If there are none, the goroutine must end.
+func (l *takenLeases) next() (list []client.Settlement) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	list, l.queued = l.queued, nil
+	l.sending = len(list) > 0
+	return list
+}
+
+// stop ends the extensions.
+func (l *takenLeases) stop() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	clear(l.held)
+	if l.timer != nil {
+		l.timer.Stop()
+	}
+}

@@ -1,0 +1,134 @@
+package basic
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var errNoTransaction = frame.Errorf(frame.PreconditionFailed, "channel is not transactional")
+
+// transaction collects the publishes and settles of a channel until its commit. commit and rollback may be
+// called on nil, which is a channel without tx.select.
+type transaction struct {
+	link      *channel.Link
+	deliverer *deliverer
+	settler   *settler
+
+	tx        *client.Tx // nil while it is empty
+	publishes []txPublish
+	settles   []unacked
+	bytes     int // of the messages
+	budgeted  int // bytes from the connection's Inflow
+}
+
+type txPublish struct {
+	returnable
+	mandatory bool
+}
+
+func (t *transaction) publish(route *client.Route, mandatory bool) error {
+	bytes := len(route.Message.Body) + route.Message.Envelope.Size()
+	if t.bytes += bytes; t.bytes > api.MaxMessageBytes {
+		return frame.Errorf(frame.PreconditionFailed, "the messages of a transaction may have %d bytes: commit more often", api.MaxMessageBytes)
+	}
+	if mandatory {
+		bytes *= 2 // with the copy for basic.return
+	}
+	bytes += publicationBytes
+	t.link.Inflow.Add(bytes, bytes)
+	t.budgeted += bytes
+	p := txPublish{mandatory: mandatory}
+	if p.setAddress(route); mandatory {
+		p.copyContent(route)
+	}
+	t.publishes = append(t.publishes, p)
+	t.open().Route(*route)
+	return t.checkItems()
+}
+
+func (t *transaction) settle(list []unacked, how action) error {
+	t.settles = append(t.settles, list...)
+	for i := range list {
+		how.addTo(t.open(), &list[i])
+	}
+	return t.checkItems()
+}
+
+func (t *transaction) open() *client.Tx {
+	if t.tx == nil {
+		t.tx = t.link.Client.NewTx()
+	}
+	return t.tx
+}
+
+func (t *transaction) checkItems() error {
+	if len(t.publishes)+len(t.settles) > api.MaxItems {
+		return frame.Errorf(frame.PreconditionFailed, "a transaction may have %d publishes and acks: commit more often", api.MaxItems)
+	}
+	return nil
+}
+
+// commit applies all or nothing, and returns the mandatory messages that no queue got.
+func (t *transaction) commit(ctx context.Context) error {
+	if t == nil {
+		return errNoTransaction
+	}
+	t.link.Inflow.Add(0, -t.budgeted) // the client has done its part
+	defer t.link.Inflow.Add(-t.budgeted, 0)
+	t.budgeted = 0
+	lowerCredit(ctx, t.settles) // if the commit fails, the channel closes
+	result, err := t.open().Commit(ctx)
+	if err != nil {
+		return t.errorOf(err)
+	}
+	for i := range t.publishes {
+		if p := &t.publishes[i]; p.mandatory && result.Receipts[i].Unroutable {
+			p.sendBack(t.link)
+		}
+	}
+	t.settler.committed(t.settles)
+	t.deliverer.release(t.settles)
+	t.reset()
+	return nil
+}
+
+func (t *transaction) errorOf(err error) error {
+	if errors.Is(err, client.ErrRefused) {
+		return frame.Errorf(frame.PreconditionFailed, "a full queue has refused a message, so nothing was committed")
+	}
+	if name, one := t.onlyExchange(); one {
+		return t.link.ErrorAbout(err, "exchange", name)
+	}
+	return err
+}
+
+// onlyExchange reports whether all messages are for one exchange with a name.
+func (t *transaction) onlyExchange() (name string, one bool) {
+	for i, p := range t.publishes {
+		if i > 0 && p.exchange != name {
+			return "", false
+		}
+		name = p.exchange
+	}
+	return name, name != ""
+}
+
+// rollback drops the publishes. The settled messages are unacked again.
+func (t *transaction) rollback() error {
+	if t == nil {
+		return errNoTransaction
+	}
+	t.deliverer.restore(t.settles)
+	t.reset()
+	return nil
+}
+
+func (t *transaction) reset() {
+	t.link.Inflow.Add(-t.budgeted, -t.budgeted)
+	t.tx, t.publishes, t.settles, t.bytes, t.budgeted = nil, reuse(t.publishes), reuse(t.settles), 0, 0
+}

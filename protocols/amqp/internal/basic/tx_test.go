@@ -1,0 +1,97 @@
+package basic_test
+
+import (
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func TestTransaction(t *testing.T) {
+	tests{
+		"a rollback drops publishes and makes tags valid again": func(t *testing.T, p *program) {
+			target := p.withQueue(".target", nil)
+			p.send("abc")
+			p.must(p.Tx())
+			p.get()
+			p.must(p.Qos(1, 0, true))
+			deliveries := p.consume(p.queue, "", false)
+			p.expect(deliveries, "b")
+			work := func(result string) {
+				p.must(p.Publish("", target.queue, false, false, amqp.Publishing{Body: []byte(result)}))
+				p.must(p.Ack(2, true))
+				require.Equal(t, []int{1, 0}, []int{p.ready(), target.ready()})
+			}
+			work("withdrawn")
+			p.must(p.TxRollback())
+			work("result")
+			p.must(p.TxCommit())
+			p.expect(deliveries, "c")
+			p.must(p.TxCommit())
+			require.Equal(t, "result", target.drain(target.queue))
+			require.EqualValues(t, 2, p.info().Acked)
+		},
+		"tags are checked at once, and a closed channel commits nothing": func(t *testing.T, p *program) {
+			p.send("a")
+			p.must(p.Tx())
+			d := p.get()
+			p.publish(amqp.Publishing{Body: []byte("b")})
+			p.must(d.Ack(false))
+			p.must(d.Ack(false))
+			p.expectClose(amqp.PreconditionFailed, "unknown delivery tag 1")
+			require.Equal(t, "a", p.other().drain(p.queue))
+		},
+		"a mandatory message returns before commit-ok": func(t *testing.T, p *program) {
+			returns := p.NotifyReturn(make(chan amqp.Return, 3))
+			p.must(p.Tx())
+			p.must(p.Publish("", p.queue, true, false, amqp.Publishing{Body: []byte("stays")}))
+			p.must(p.Publish("", "nowhere", false, false, amqp.Publishing{Body: []byte("dropped")}))
+			p.must(p.Publish("", "nowhere", true, false, amqp.Publishing{Body: []byte("back")}))
+			p.must(p.TxCommit())
+			require.Len(t, returns, 1)
+			require.Equal(t, "back", string((<-returns).Body))
+			require.Equal(t, "stays", p.drain(p.queue))
+		},
+		"a refused commit returns the acked messages": func(t *testing.T, p *program) {
+			full := p.withQueue(".full", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+			p.send("a")
+			p.must(p.Tx())
+			p.must(p.expect(p.consume(p.queue, "", false), "a").Ack(false))
+			p.must(p.Publish("", full.queue, false, false, amqp.Publishing{}))
+			amqptest.RequireError(t, p.TxCommit(), amqp.PreconditionFailed, "a full queue")
+			require.Equal(t, "a", full.drain(p.queue))
+		},
+		"a transaction is refused as soon as it is too large": func(t *testing.T, p *program) {
+			large := p.other()
+			large.must(large.Tx())
+			large.publish(amqp.Publishing{Body: make([]byte, 600<<10)})
+			large.publish(amqp.Publishing{Body: make([]byte, 600<<10)})
+			large.expectClose(amqp.PreconditionFailed, "bytes: commit more often")
+			p.must(p.Tx())
+			for range api.MaxItems + 1 {
+				p.publish(amqp.Publishing{})
+			}
+			p.expectClose(amqp.PreconditionFailed, "1000 publishes and acks")
+		},
+		"the empty key reaches no queue": func(t *testing.T, p *program) {
+			returns := p.NotifyReturn(make(chan amqp.Return, 2))
+			p.must(p.Publish("", "", true, false, amqp.Publishing{}))
+			p.must(p.Tx())
+			p.must(p.Publish("", "", true, false, amqp.Publishing{}))
+			p.must(p.TxCommit())
+			require.Len(t, returns, 2)
+		},
+		"confirms and transactions exclude each other": func(t *testing.T, p *program) {
+			amqptest.RequireError(t, p.other().TxCommit(), amqp.PreconditionFailed, "channel is not transactional")
+			amqptest.RequireError(t, p.other().TxRollback(), amqp.PreconditionFailed, "channel is not transactional")
+			confirming := p.other()
+			p.must(confirming.Confirm(false))
+			amqptest.RequireError(t, confirming.Tx(), amqp.PreconditionFailed, "from confirm to tx")
+			p.must(p.Tx())
+			amqptest.RequireError(t, p.Confirm(false), amqp.PreconditionFailed, "from tx to confirm")
+		},
+	}.run(t)
+}

@@ -1,0 +1,75 @@
+// Package channel is what an AMQP connection gives to the code that serves its channels, the packages
+// declare and basic. It has no behaviour of a channel itself.
+//
+// The calls for one channel never overlap, and come in the order of the client's frames. Publishes and
+// settles are called by the reader of the connection, unless an earlier method of their channel still
+// runs. All other methods run on a goroutine of their channel and may wait, so different channels of a
+// connection run at the same time.
+package channel
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
+// also begins the names of such queues.
+const DirectReplyTo = "amq.rabbitmq.reply-to"
+
+// Connection has the values that the channels of a connection share. Only SentWithoutAcks changes.
+type Connection struct {
+	// Context ends when the channels of a closing connection are closed, but at most 3 s after the
+	// connection has failed or is lost. Client works until its queues are deleted too.
+	Context context.Context
+	Client  *client.Conn
+	Vhost   vhost.Name
+	// User is the user in FerryMQ. Login is the name that the client gave: "guest" for the anonymous user.
+	User, Login string
+	// Product is the client's library, such as "py-amqp".
+	Product string
+	// CancelNotify reports whether the client understands a basic.cancel from the server.
+	CancelNotify bool
+	// MessageMax is the size of the largest message, with its properties.
+	MessageMax int
+	Budget     *budget.Budget // of the node
+	Inflow     *Inflow
+	HeldBack   *budget.Account // deliveries that wait for room in the Socket, or for a prefetch
+	Socket     Socket
+	// SentWithoutAcks is set once the socket has taken a message that its queue no longer has.
+	SentWithoutAcks atomic.Bool
+}
+
+// Socket is the sending side of a connection. Any goroutine may call it.
+type Socket interface {
+	// Room returns how many more bytes of deliveries may be sent. It is 0 or less while the client reads
+	// too slowly.
+	Room() int
+	// WhenRoom makes the connection's writer call resume once there is room, in the order of the calls, and
+	// never if the connection ends first. resume must not block, and may send.
+	WhenRoom(resume func())
+}
+
+// Link is one channel of a connection.
+type Link struct {
+	*Connection
+	Sender
+}
+
+// Sender sends the frames of one channel, in the order of the calls. Any goroutine may call it, also
+// while it holds a lock: a call never blocks, never calls back, and has copied its arguments when it
+// returns. Once the channel is closing, nothing is sent.
+type Sender interface {
+	Send(methods ...frame.Method)
+	// SendContent sends a method with a message, and reports whether the channel was still open. written
+	// may be nil. Otherwise the connection's writer calls it once the socket has taken the message, in the
+	// order of sending, and never if that fails. It must not block, and may send.
+	SendContent(m frame.Method, properties, body []byte, written func()) bool
+	// Fail closes the channel, or the connection if ErrorOf(err) is hard. cause is the method that has
+	// failed, or 0. A handler returns its error instead. Only the first failure counts.
+	Fail(err error, cause frame.ID)
+}

@@ -1,0 +1,159 @@
+package amqp
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// guest is RabbitMQ's default for both name and password. It stands for the anonymous user.
+const guest = "guest"
+
+// The texts of refusals never repeat the client's response: it may be a secret.
+var (
+	errResponse      = errors.New("the response does not fit the mechanism")
+	errNoToken       = errors.New("the password must be a token of the named user: see ferry user add")
+	errPlainToken    = errors.New("except on loopback, a token is accepted only with TLS: use amqps://")
+	errNoGuest       = errors.New("this cluster has no anonymous user, so guest cannot log in: use the name of a user, and a token as the password")
+	errNoCertificate = errors.New("the mechanism EXTERNAL needs TLS and the certificate of a user")
+)
+
+// peer is the other side of a socket.
+type peer struct {
+	node         Node
+	remote       string
+	role         certs.Role // of its certificate
+	encrypted    bool
+	confidential bool // no other machine can read its frames
+}
+
+func peerOf(node Node, nc net.Conn) peer {
+	p := peer{node: node, remote: nc.RemoteAddr().String()}
+	p.role, p.encrypted = transport.Peer(nc)
+	address, _ := netip.ParseAddrPort(p.remote) // if it is none, it is not loopback
+	p.confidential = p.encrypted || address.Addr().IsLoopback()
+	return p
+}
+
+// mechanisms returns the ways in which the peer can log in.
+func (p peer) mechanisms() string {
+	if p.role.Kind == certs.KindUser {
+		return "PLAIN AMQPLAIN EXTERNAL"
+	}
+	return "PLAIN AMQPLAIN"
+}
+
+// login returns the user of a client, and the name that it gave.
+func (p peer) login(mechanism, response string) (who access.Principal, name string, err error) {
+	var password string
+	switch mechanism {
+	case "PLAIN":
+		name, password, err = readPlain(response)
+	case "AMQPLAIN":
+		name, password, err = readAMQPlain(table.Table(response))
+	case "EXTERNAL":
+		if p.role.Kind == certs.KindUser {
+			who, err = p.node.Login(access.Secret{}, p.role, p.remote)
+			return who, who.User, asRefusal(err)
+		}
+		err = errNoCertificate
+	default:
+		err = fmt.Errorf("the mechanism is unknown: use one of %s", p.mechanisms())
+	}
+	switch {
+	case err != nil:
+		return who, "", p.refuse(err)
+	case name == guest && password == guest:
+		if who, err = p.node.Login(access.Secret{}, certs.Role{}, p.remote); errors.Is(err, api.CodeDenied) {
+			return who, "", loginRefused(errNoGuest.Error())
+		}
+		return who, name, asRefusal(err)
+	}
+	who, err = p.loginWithToken(name, password)
+	return who, name, err
+}
+
+func (p peer) loginWithToken(user, password string) (access.Principal, error) {
+	token := access.NewSecret(password)
+	switch of, err := access.ParseToken(token); {
+	case err != nil || of.User != user:
+		return access.Principal{}, p.refuse(errNoToken)
+	case !p.confidential:
+		return access.Principal{}, p.refuse(errPlainToken)
+	}
+	who, err := p.node.Login(token, certs.Role{}, p.remote)
+	return who, asRefusal(err)
+}
+
+// refuse audits a login that has not reached the broker.
+func (p peer) refuse(why error) error {
+	p.node.LoginFailed(p.remote, why)
+	return loginRefused(why.Error())
+}
+
+// loginRefused begins with RabbitMQ's words, which programs look for.
+func loginRefused(why string) error {
+	return frame.Errorf(frame.AccessRefused, "Login was refused: %s", why)
+}
+
+// asRefusal converts an error of Node.Login, which may be nil. Clients give up after 403, so a node that
+// cannot decide yet answers 320.
+func asRefusal(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, api.CodeDenied):
+		return loginRefused(transport.AsError(err).Message)
+	}
+	return frame.Errorf(frame.ConnectionForced, "%v", err)
+}
+
+// readPlain reads the response of RFC 4616, and ignores the identity to act as.
+func readPlain(response string) (name, password string, err error) {
+	parts := strings.SplitN(response, "\x00", 3)
+	if len(parts) != 3 {
+		return "", "", errResponse
+	}
+	return parts[1], parts[2], nil
+}
+
+func readAMQPlain(response table.Table) (name, password string, err error) {
+	if response.Check() != nil {
+		return "", "", errResponse
+	}
+	return textIn(response, "LOGIN"), textIn(response, "PASSWORD"), nil
+}
+
+// textIn returns a text of a table, or "".
+func textIn(t table.Table, name string) string {
+	v, _ := t.Get(name)
+	text, _ := v.Text()
+	return text
+}
+
+// findVhost returns a virtual host that exists: the default, or one for which any user has a pattern.
+func findVhost(rules *access.Rules, name string) (vhost.Name, error) {
+	v, err := vhost.Parse(name)
+	if err != nil {
+		return "", frame.Errorf(frame.NotAllowed, "vhost %s not found: %v", name, err)
+	}
+	inside := func(pattern string) bool { return strings.HasPrefix(pattern, v.Prefix()) }
+	uses := func(u access.User) bool {
+		return slices.ContainsFunc(slices.Concat(u.Publish, u.Consume, u.Manage, u.Look), inside)
+	}
+	if v != vhost.Default && !slices.ContainsFunc(rules.Document().Users, uses) {
+		return "", frame.Errorf(frame.NotAllowed, "vhost %s not found: it exists once a user has a right on %s>", name, v.Prefix())
+	}
+	return v, nil
+}

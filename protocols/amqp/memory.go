@@ -1,0 +1,93 @@
+package amqp
+
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// The memory of idle things, with the stacks of their goroutines.
+const (
+	connectionBytes = 80 << 10 // with its first pipe
+	pipeBytes       = 56 << 10 // both ends of the way to a further shard
+	encryptedBytes  = 48 << 10 // the buffers of TLS
+	channelBytes    = 3 << 10
+)
+
+// blockedAfter is how long a publish waits for memory before the client is told.
+const blockedAfter = time.Second
+
+var (
+	errStalledReader = frame.Errorf(frame.ConnectionForced,
+		"the client does not read its messages, and others need their memory: set a smaller prefetch, or raise --memory-limit")
+	errStalledWriter = frame.Errorf(frame.ConnectionForced,
+		"the client does not finish a message or transaction, and others need its memory: commit sooner, or raise --memory-limit")
+)
+
+// accounts are those of a connection in the node's budget.
+type accounts struct {
+	idle      *budget.Account // the connection itself
+	publishes *budget.Account // see channel.Inflow
+	heldBack  *budget.Account // see channel.Connection
+	unwritten *budget.Account // the buffers of the writer
+}
+
+// openAccounts takes the memory of the connection, or returns the error that refuses it.
+func (c *connection) openAccounts() error {
+	b, bytes := c.port.o.Budget, connectionBytes+len(c.properties)
+	if c.peer.encrypted {
+		bytes += encryptedBytes
+	}
+	idle, err := channel.Admit(b, "connection", bytes)
+	if err != nil {
+		return err
+	}
+	c.accounts = accounts{
+		idle: idle, heldBack: b.Deliveries.Open(nil),
+		publishes: b.Publishes.Open(func() { c.fail(errStalledWriter, 0) }),
+		unwritten: b.Deliveries.Open(func() {
+			c.fail(errStalledReader, 0)
+			_ = c.nc.SetWriteDeadline(time.Now()) // the writer gives up, and frees its buffers
+		}),
+	}
+	return nil
+}
+
+func (a *accounts) close() {
+	for _, account := range []*budget.Account{a.idle, a.publishes, a.heldBack, a.unwritten} {
+		account.Close()
+	}
+}
+
+// awaitMemory waits for the memory of a publish, and returns false if the connection ends first.
+func (c *connection) awaitMemory(bytes int) bool {
+	if !c.yields(bytes, bytes) && c.accounts.publishes.Take(bytes) {
+		return true
+	}
+	told := make(chan struct{})
+	timer := time.AfterFunc(blockedAfter, func() {
+		defer close(told)
+		c.countBlock(1, "the publishes at this node hold too much memory")
+	})
+	taken := c.awaitTurn(bytes)
+	if !timer.Stop() {
+		<-told
+		c.countBlock(-1, "")
+	}
+	return taken
+}
+
+// awaitDeliveries waits while the pool of deliveries is overdrawn, unless the client has read all. Answers
+// and returned messages cannot wait for memory, so the methods that cause them do.
+func (c *connection) awaitDeliveries() {
+	if pool := &c.port.o.Budget.Deliveries; c.out.Unwritten() > deliveriesMin && pool.Used() > pool.Limit() {
+		a := pool.Open(nil)
+		defer a.Close()
+		a.Wait(c.ending, 0)
+	}
+}
+
+// mayReadAhead reports whether the node has memory for frames that cannot be handled yet.
+func (c *connection) mayReadAhead() bool { return c.port.o.Budget.Publishes.Spare() > 0 }

@@ -1,0 +1,145 @@
+package amqp
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+// smallNode has pools of 8 MiB for publishes and for deliveries.
+const smallNode = 64 << 20
+
+// fill uses a pool up to so many eighths.
+func fill(p *budget.Pool, eighths int64) *budget.Account {
+	a := p.Open(nil)
+	a.Force(int(p.Limit()/8*eighths - p.Used()))
+	return a
+}
+
+func TestAPublishWaitsForMemoryAndASmallOnePasses(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		others := fill(&s.port.o.Budget.Publishes, 7)
+		c := s.connect(usual)
+		c.write(message(1, "large", strings.Repeat("x", 500_000)))
+		s.connect(usual).write(message(1, "small", "y"))
+		require.Equal(s, []string{"publish small y"}, s.happened())
+		require.Contains(s, next[*frame.ConnectionBlocked](c, 0).Reason, "memory")
+
+		others.Close()
+		next[*frame.ConnectionUnblocked](c, 0)
+		require.Equal(s, []string{"publish large xxxxxxxxxx"}, s.happened())
+		require.Zero(s, s.port.o.Budget.Publishes.Used())
+	})
+}
+
+func TestBlockedPublishersLeaveMemoryForOtherShards(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		const unanswered = 7 << 20 / 2
+		large := strings.Repeat("x", 500_000)
+		s.connect(usual)
+		first := s.options
+		first.shared.Inflow.Add(unanswered, 0)
+		s.connect(usual).write(message(1, "alarm", large))
+		s.connect(usual).write(message(1, "other", large))
+		require.Empty(s, s.happened())
+
+		first.blocked("low on disk")
+		s.connect(usual).write(message(1, "alarm", large))
+		time.Sleep(time.Minute)
+		require.Equal(s, []string{"publish other xxxxxxxxxx"}, s.happened())
+
+		first.blocked("")
+		first.shared.Inflow.Add(-unanswered, 0)
+		time.Sleep(2 * yieldPause)
+		require.Len(s, s.happened(), 2)
+		require.Zero(s, s.port.o.Budget.Publishes.Used())
+	})
+}
+
+func TestInterleavedMessagesDoNotWaitForEachOther(t *testing.T) {
+	withMemory(t, 20, smallNode, func(s *scene) {
+		const clients, size = 12, 500_000
+		var all []*rawClient
+		for range clients {
+			c := s.connect(usual)
+			c.open(2)
+			c.write(publish, header(1, size))
+			all = append(all, c)
+		}
+		synctest.Wait()
+		require.Positive(s, s.port.o.Budget.Publishes.Waiting())
+		for _, c := range all {
+			c.write(message(2, "k", strings.Repeat("x", size)), slices.Repeat(body(1, strings.Repeat("x", size/5)), 5))
+		}
+		require.Len(s, s.happened(), 2*clients)
+	})
+}
+
+func TestHalfSentMessagesLoseTheirMemoryOnlyWhenOthersNeedIt(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		var silent []*rawClient
+		for i := range uint64(3) {
+			silent = append(silent, s.connect(usual))
+			silent[i].write(publish, header(1, 1_000_000-i))
+		}
+		time.Sleep(10 * budget.StallTime)
+		require.Empty(s, s.happened())
+
+		silent[0].write(heartbeat)
+		s.connect(usual).write(message(1, "whole", strings.Repeat("x", 1_000_000)))
+		silent[0].wantClose(frame.ConnectionForced, "does not finish")
+		require.Equal(s, []string{"channel closed", "session closed", "publish whole xxxxxxxxxx"}, s.happened())
+	})
+}
+
+func TestUnreadReturnsStayWithinTheBudget(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		deaf, pool := s.connect(usual), &s.port.o.Budget.Deliveries
+		returned := frame.AppendContent(method(1, &frame.BasicPublish{Mandatory: true}), 1, nil, make([]byte, 100_000), frameMax)
+		deaf.write(slices.Repeat(returned, 200))
+		require.Empty(s, s.happened())
+		require.InEpsilon(s, pool.Limit(), pool.Used(), 0.3)
+
+		time.Sleep(2 * budget.StallTime)
+		require.Zero(s, pool.Used())
+		require.Equal(s, []string{"channel closed", "session closed"}, s.happened(), "its messages get no failure")
+	})
+}
+
+func TestAnEvictedSocketStaysOpenForItsMessagesWithoutAcks(t *testing.T) {
+	for open, withoutAcks := range []bool{false, true} {
+		withMemory(t, 8, smallNode, func(s *scene) {
+			busy, pool := s.connect(frame.ConnectionTuneOk{ChannelMax: usual.ChannelMax, FrameMax: usual.FrameMax}), &s.port.o.Budget.Deliveries
+			s.link.SentWithoutAcks.Store(withoutAcks)
+			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, pool.Limit()), nil)
+			require.True(s, pool.Open(nil).Wait(nil, 0))
+			time.Sleep(time.Minute)
+			require.Equal(s, []string{"channel closed", "session closed"}, s.happened())
+			require.Equal(s, open, s.port.sockets.count())
+
+			busy.hangUp()
+			synctest.Wait()
+			require.Zero(s, s.port.sockets.count())
+		})
+	}
+}
+
+func TestWithoutMemoryConnectionsAndThenChannelsAreRefused(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		c, pool := s.connect(usual), &s.port.o.Budget.Connections
+		defer fill(pool, 7).Close()
+		s.tuned(usual, "/").wantClose(frame.NotAllowed, "no memory for another connection")
+		c.open(2)
+
+		defer fill(pool, 8).Close()
+		c.send(3, &frame.ChannelOpen{})
+		c.wantClose(frame.NotAllowed, "no memory for another channel")
+	})
+}

@@ -1,0 +1,331 @@
+package amqp
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// The tests of the protocol run on a fake clock, with sockets in memory and without a broker.
+
+const (
+	sceneMessageMax = 1<<20 - deathRoom
+	slowTime        = 20 * time.Second
+)
+
+// scene is a port, and all that is around it: its listener, its node and its sessions.
+type scene struct {
+	*testing.T
+	Node
+	port     *Port
+	accepted chan net.Conn
+	closed   <-chan struct{}
+	close    context.CancelFunc
+
+	mu        sync.Mutex
+	events    []string
+	options   sessionOptions // of the last session
+	link      *channel.Link  // of the last channel
+	flushTime time.Duration
+}
+
+func withScene(t *testing.T, connections int, play func(s *scene)) {
+	withMemory(t, connections, 0, play)
+}
+
+// withMemory is like withScene for a node with a memory limit.
+func withMemory(t *testing.T, connections int, limit int64, play func(s *scene)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &scene{T: t, accepted: make(chan net.Conn, 100)}
+		s.closed, s.close = newSignal()
+		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, Budget: budget.New(budget.Options{Memory: limit})}
+		s.port = open(s, o, func(_ context.Context, o sessionOptions) (session, error) {
+			s.set(func() { s.options = o })
+			return fakeSession{s}, nil
+		})
+		defer func() {
+			s.port.Close()
+			require.Zero(t, s.port.sockets.count())
+			for name, pool := range o.Budget.Pools() {
+				require.Zero(t, pool.Used(), name)
+			}
+			for _, g := range []prometheus.Gauge{s.port.metrics.channels, s.port.metrics.blocked, s.port.metrics.stalled} {
+				require.Zero(t, valueOf(g))
+			}
+		}()
+		play(s)
+	})
+}
+
+func valueOf(g prometheus.Gauge) float64 {
+	var m dto.Metric
+	_ = g.Write(&m)
+	return m.GetGauge().GetValue()
+}
+
+func (s *scene) Accept() (net.Conn, error) {
+	select {
+	case c := <-s.accepted:
+		return c, nil
+	case <-s.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (s *scene) Close() error   { s.close(); return nil }
+func (s *scene) Addr() net.Addr { return &net.TCPAddr{} }
+
+func (s *scene) Login(access.Secret, certs.Role, string) (access.Principal, error) {
+	return access.Principal{User: access.AnonymousUser}, nil
+}
+
+func (s *scene) LoginFailed(_ string, why error) { s.note("refused: " + why.Error()) }
+func (s *scene) Rules() *access.Rules            { return access.OpenRules() }
+
+func (s *scene) set(change func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	change()
+}
+
+func (s *scene) note(event string) { s.set(func() { s.events = append(s.events, event) }) }
+
+// happened returns the events since its last call, once nothing else can run.
+func (s *scene) happened() (events []string) {
+	synctest.Wait()
+	s.set(func() { events, s.events = s.events, nil })
+	return events
+}
+
+type fakeSession struct{ *scene }
+
+func (s fakeSession) open(link *channel.Link) handler {
+	s.set(func() { s.link = link })
+	return fakeHandler{s.scene, link}
+}
+
+// blockedBy says that only the shard of the queue "alarm" refuses messages.
+func (s fakeSession) blockedBy(name string) api.Cause {
+	if name == "alarm" {
+		return api.CauseDisk
+	}
+	return api.CauseNone
+}
+
+func (s fakeSession) relogin(access.Principal) {}
+
+func (s fakeSession) wait(stop <-chan struct{}) *frame.Error {
+	<-stop
+	return nil
+}
+
+func (s fakeSession) close(context.Context) { s.note("session closed") }
+
+// fakeHandler returns each mandatory message. The queue "slow" takes slowTime to declare, and "missing"
+// fails. A get is answered with 1 MiB.
+type fakeHandler struct {
+	s    *scene
+	link *channel.Link
+}
+
+func (h fakeHandler) Publish(m *frame.BasicPublish, properties, body []byte) error {
+	if m.Mandatory {
+		h.link.SendContent(&frame.BasicReturn{RoutingKey: m.RoutingKey}, properties, body, nil)
+	} else {
+		h.s.note("publish " + m.RoutingKey + " " + string(body[:min(len(body), 10)]))
+	}
+	return nil
+}
+
+func (h fakeHandler) Handle(ctx context.Context, m frame.Method) error {
+	switch m := m.(type) {
+	case *frame.QueueDeclare:
+		if m.Queue == "missing" {
+			return frame.Errorf(frame.NotFound, "no queue")
+		}
+		if m.Queue == "slow" {
+			if err := sleep(ctx, slowTime); err != nil {
+				return err
+			}
+		}
+		h.link.Send(&frame.QueueDeclareOk{Queue: m.Queue})
+	case *frame.BasicGet:
+		h.link.SendContent(&frame.BasicGetOk{}, nil, make([]byte, 1<<20), nil)
+	}
+	h.s.note(m.ID().String())
+	return nil
+}
+
+func (h fakeHandler) Flush(ctx context.Context) error {
+	var d time.Duration
+	h.s.set(func() { d = h.s.flushTime })
+	return sleep(ctx, d)
+}
+
+func (h fakeHandler) Close(_ context.Context, lost bool) {
+	if lost {
+		h.s.note("channel lost")
+	} else {
+		h.s.note("channel closed")
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// rawClient sends and reads single frames. Sending does not wait for the port.
+type rawClient struct {
+	*testing.T
+	nc     net.Conn
+	frames *frame.Reader
+	out    *writer
+}
+
+// dial opens a socket.
+func (s *scene) dial() *rawClient {
+	ours, theirs := net.Pipe()
+	pool := &budget.New(budget.Options{}).Deliveries
+	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax, pool, pool.Open(nil))}
+	go func() { _ = c.out.run(ours, nil) }()
+	s.Cleanup(c.hangUp)
+	s.accepted <- theirs
+	synctest.Wait()
+	return c
+}
+
+var guestLogin = frame.ConnectionStartOk{
+	Mechanism: "PLAIN", Response: "\x00guest\x00guest",
+	Properties: table.Table{}.With("capabilities", table.Nested(table.Table{}.With("connection.blocked", table.Bool(true)))),
+}
+
+// start returns a client that has read connection.start.
+func (s *scene) start() *rawClient {
+	c := s.dial()
+	c.write([]byte(frame.Protocol))
+	next[*frame.ConnectionStart](c, 0)
+	return c
+}
+
+// tuned returns a client that has sent connection.open.
+func (s *scene) tuned(tune frame.ConnectionTuneOk, vhost string) *rawClient {
+	c := s.start()
+	c.send(0, &guestLogin)
+	next[*frame.ConnectionTune](c, 0)
+	c.send(0, &tune, &frame.ConnectionOpen{Vhost: vhost})
+	return c
+}
+
+// connect returns a client with channel 1.
+func (s *scene) connect(tune frame.ConnectionTuneOk) *rawClient {
+	c := s.tuned(tune, "/")
+	next[*frame.ConnectionOpenOk](c, 0)
+	c.open(1)
+	return c
+}
+
+func (c *rawClient) open(number uint16) {
+	c.send(number, &frame.ChannelOpen{})
+	next[*frame.ChannelOpenOk](c, number)
+}
+
+func (c *rawClient) hangUp() {
+	c.out.close()
+	_ = c.nc.Close()
+}
+
+func (c *rawClient) write(parts ...[]byte) {
+	c.out.add(nil, nil, func(b []byte) []byte { return append(b, slices.Concat(parts...)...) })
+}
+
+func (c *rawClient) send(number uint16, methods ...frame.Method) { c.out.send(number, nil, methods...) }
+
+func method(number uint16, m frame.Method) []byte { return frame.AppendMethod(nil, number, m) }
+
+func header(number uint16, size uint64) []byte {
+	return frame.AppendHeader(nil, number, frame.Header{BodySize: size})
+}
+
+func body(number uint16, text string) []byte {
+	return frame.Append(nil, frame.Frame{Type: frame.TypeBody, Channel: number, Payload: []byte(text)})
+}
+
+func message(number uint16, key, text string) []byte {
+	return frame.AppendContent(method(number, &frame.BasicPublish{RoutingKey: key}), number, nil, []byte(text), frameMax)
+}
+
+func (c *rawClient) frame() frame.Frame {
+	c.Helper()
+	f, err := c.frames.Next()
+	require.NoError(c, err)
+	return f
+}
+
+// next returns the next method, and skips other frames.
+func next[M frame.Method](c *rawClient, number uint16) (want M) {
+	c.Helper()
+	f := c.frame()
+	for f.Type != frame.TypeMethod {
+		f = c.frame()
+	}
+	m, err := frame.ReadMethod(f.Payload)
+	require.NoError(c, err)
+	require.IsType(c, want, m, "%+v", m)
+	require.Equal(c, number, f.Channel)
+	return m.(M)
+}
+
+// wantClose reads connection.close, answers it, and waits for the end of the socket.
+func (c *rawClient) wantClose(code uint16, text string) *frame.ConnectionClose {
+	c.Helper()
+	m := next[*frame.ConnectionClose](c, 0)
+	require.Equal(c, code, m.Code, m.Text)
+	require.Contains(c, m.Text, text)
+	c.send(0, &frame.ConnectionCloseOk{})
+	c.wantEnd()
+	return m
+}
+
+func (c *rawClient) wantChannelClose(number, code uint16, text string) *frame.ChannelClose {
+	c.Helper()
+	m := next[*frame.ChannelClose](c, number)
+	require.Equal(c, code, m.Code, m.Text)
+	require.Contains(c, m.Text, text)
+	return m
+}
+
+// wantEnd checks that only heartbeats come before the end of the socket.
+func (c *rawClient) wantEnd() {
+	c.Helper()
+	for {
+		f, err := c.frames.Next()
+		if errors.Is(err, io.EOF) {
+			return
+		}
+		require.NoError(c, err)
+		require.Equal(c, frame.TypeHeartbeat, f.Type, "%v", causeOf(f))
+	}
+}

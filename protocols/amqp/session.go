@@ -1,0 +1,207 @@
+package amqp
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/basic"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/declare"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	// machineVersion is the first with exchanges and envelopes.
+	machineVersion = 3
+	// sessionExpiry is how long the cluster keeps the messages and owned queues of a lost node's clients.
+	sessionExpiry = 30 * time.Second
+)
+
+// session is the side of a connection that faces the broker. Tests of the protocol replace it.
+type session interface {
+	open(*channel.Link) handler
+	// relogin goes on with another token of the same user.
+	relogin(access.Principal)
+	// blockedBy is client.Conn.BlockedBy.
+	blockedBy(name string) api.Cause
+	// wait returns why the session has ended, or nil if stop is closed first.
+	wait(stop <-chan struct{}) *frame.Error
+	// close is called once, after the handlers are closed.
+	close(ctx context.Context)
+}
+
+// handler serves the methods of one channel. See basic.Channel for each call.
+type handler interface {
+	Publish(m *frame.BasicPublish, properties, body []byte) error
+	Handle(context.Context, frame.Method) error
+	Flush(context.Context) error
+	Close(ctx context.Context, lost bool)
+}
+
+// connector returns a session, or gives up when ctx ends.
+type connector func(ctx context.Context, o sessionOptions) (session, error)
+
+// sessionOptions describe a new session. Its functions do not block.
+type sessionOptions struct {
+	port      Options
+	shared    *channel.Connection // without Client, which the connector sets
+	principal access.Principal
+	remote    string
+	memory    *budget.Account     // has enough for one pipe
+	name      string              // for lists of connections
+	blocked   func(reason string) // "" when publishes go on
+	ended     func(*frame.Error)  // the session cannot go on
+}
+
+// brokerSession is a session on a client.Conn.
+type brokerSession struct {
+	client  *client.Conn
+	pipes   *pipes
+	declare *declare.Shared
+	basic   basic.Shared
+}
+
+func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
+	s := &brokerSession{pipes: &pipes{node: o.port.Node, remote: o.remote, memory: o.memory, principal: o.principal, open: map[*pipe]bool{}}}
+	// If an operator closes a connection that has no session yet, the client would only dial again.
+	onState := func(_ client.State, err error) {
+		if errors.Is(err, client.ErrSessionExpired) {
+			o.ended(forced(err))
+		}
+	}
+	var err error
+	s.client, err = client.Dial(ctx, "ferry://"+o.port.Address,
+		client.WithDialer(s.pipes.dial), client.WithFollowLeader(false), client.WithName(o.name), client.WithEnvelopes(),
+		client.WithFixedSession(o.blocked), client.WithSessionExpiry(sessionExpiry), client.WithStateFunc(onState))
+	if err != nil {
+		return nil, refusedOpen(err)
+	}
+	if err := s.client.RequireMachineVersion(ctx, machineVersion); err != nil {
+		return nil, errors.Join(refusedOpen(err), s.client.Close())
+	}
+	o.shared.Client = s.client
+	s.declare = declare.NewShared(o.shared)
+	return s, nil
+}
+
+func (s *brokerSession) wait(stop <-chan struct{}) *frame.Error {
+	select {
+	case <-s.client.Done():
+		return forced(s.client.Err())
+	case <-stop:
+		return nil
+	}
+}
+
+// refusedOpen returns the answer to a connection.open that has failed.
+func refusedOpen(err error) *frame.Error {
+	switch {
+	case errors.Is(err, client.ErrLimit):
+		return frame.Errorf(frame.NotAllowed, "connection refused: %s", reasonOf(err))
+	case errors.Is(err, client.ErrUnsupported):
+		return frame.Errorf(frame.NotImplemented, "the cluster is not upgraded for AMQP yet: %s", reasonOf(err))
+	}
+	return channel.ErrorOf(err)
+}
+
+func forced(why error) *frame.Error { return frame.Errorf(frame.ConnectionForced, "%s", reasonOf(why)) }
+
+// reasonOf returns the words of the broker, if an error has them.
+func reasonOf(err error) string {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Detail != "" && e.Code != api.CodeNoLeader {
+		return e.Detail
+	}
+	return strings.TrimPrefix(err.Error(), "ferry: ")
+}
+
+func (s *brokerSession) open(link *channel.Link) handler {
+	queues := declare.NewChannel(link, s.declare)
+	return classes{basic.NewChannel(link, &s.basic, queues), queues}
+}
+
+func (s *brokerSession) blockedBy(name string) api.Cause { return s.client.BlockedBy(name) }
+
+func (s *brokerSession) relogin(p access.Principal) { s.pipes.relogin(p) }
+
+func (s *brokerSession) close(ctx context.Context) {
+	s.declare.Close(ctx)
+	_ = s.client.End(ctx) // a session that was not ended expires
+}
+
+// classes passes each method to the package of its class.
+type classes struct {
+	*basic.Channel
+	declare *declare.Channel
+}
+
+func (c classes) Handle(ctx context.Context, m frame.Method) error {
+	if isDeclaration(m.ID()) {
+		return c.declare.Handle(ctx, m)
+	}
+	return c.Channel.Handle(ctx, m)
+}
+
+func isDeclaration(id frame.ID) bool {
+	return id.Class() == frame.ClassQueue || id.Class() == frame.ClassExchange
+}
+
+// pipes are the connections of one client.Conn to the broker, one for each shard.
+type pipes struct {
+	node   Node
+	remote string
+	memory *budget.Account
+
+	mu        sync.Mutex
+	principal access.Principal
+	open      map[*pipe]bool
+	further   int // pipes beside the first that the account has memory for
+}
+
+type pipe struct {
+	net.Conn
+	owner *pipes
+}
+
+func (ps *pipes) dial(context.Context, string) (net.Conn, error) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	nc, err := ps.node.Dial(ps.principal, ps.remote)
+	if err != nil {
+		return nil, err
+	}
+	p := &pipe{nc, ps}
+	if len(ps.open) > ps.further { // a client that was admitted may use every shard
+		ps.further++
+		ps.memory.Force(pipeBytes)
+	}
+	ps.open[p] = true
+	return p, nil
+}
+
+// relogin closes the pipes of the former token. The client dials again, and attaches its session.
+func (ps *pipes) relogin(who access.Principal) {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if who != ps.principal {
+		ps.principal = who
+		for p := range ps.open {
+			_ = p.Conn.Close() // a pipe in memory cannot fail
+		}
+	}
+}
+
+// Close implements net.Conn.
+func (p *pipe) Close() error {
+	p.owner.mu.Lock()
+	defer p.owner.mu.Unlock()
+	delete(p.owner.open, p)
+	return p.Conn.Close()
+}

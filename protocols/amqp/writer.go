@@ -1,0 +1,239 @@
+package amqp
+
+import (
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+)
+
+const (
+	// writeBytes limits one write, so that a slow client's progress is seen.
+	writeBytes = 256 << 10
+	// pooledBytes is the size of the largest buffer that is used again.
+	pooledBytes = 4 << 20
+	// Consumers wait when the unwritten bytes reach one part in deliveriesPart of the pool's spare memory, within
+	// these bounds. That is far below unwrittenMax, because many clients read nothing while they write.
+	deliveriesPart = 32
+	deliveriesMin  = 16 << 10
+	deliveriesMax  = 8 << 20
+)
+
+// writer gathers the frames of a connection, and writes all that have gathered at once. Sending never
+// blocks. The senders limit the unwritten bytes.
+type writer struct {
+	frameMax int
+	pool     *budget.Pool
+	memory   *budget.Account // of the pool; has the capacity of the batches
+	progress gate            // notified after each write
+	wake     chan struct{}   // has a value if next, waiting or closed has changed
+	sent     atomic.Int64    // bytes
+	written  atomic.Int64    // bytes
+	reported atomic.Int64    // bytes that are written, and whose callbacks have returned
+
+	mu      sync.Mutex
+	next    *batch   // nil if nothing has gathered, so that an idle connection has no buffer
+	waiting []func() // see WhenRoom
+	closed  bool
+}
+
+// batch is a sequence of frames.
+type batch struct {
+	bytes   []byte
+	marks   []mark
+	counted int // in the account
+}
+
+// mark is a function to call when the bytes of a batch are written up to end.
+type mark struct {
+	end     int
+	written func()
+}
+
+var batches = sync.Pool{New: func() any { return new(batch) }}
+
+func newWriter(frameMax int, pool *budget.Pool, memory *budget.Account) *writer {
+	return &writer{frameMax: frameMax, pool: pool, memory: memory, wake: make(chan struct{}, 1)}
+}
+
+// Unwritten returns how many bytes have been sent, but not yet taken by the socket.
+func (w *writer) Unwritten() int {
+	written := w.written.Load()
+	return int(w.sent.Load() - written)
+}
+
+// Room implements channel.Socket.
+func (w *writer) Room() int {
+	return min(max(w.pool.Spare()/deliveriesPart, deliveriesMin), deliveriesMax) - w.Unwritten()
+}
+
+// WhenRoom implements channel.Socket.
+func (w *writer) WhenRoom(resume func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waiting = append(w.waiting, resume)
+	w.signal() // the last write may have ended since the caller has asked for room
+}
+
+// resumeWaiting calls the waiting functions as long as there is room.
+func (w *writer) resumeWaiting() {
+	for w.Room() > 0 {
+		resume := w.nextWaiting()
+		if resume == nil {
+			return
+		}
+		resume()
+	}
+}
+
+func (w *writer) nextWaiting() (resume func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.waiting) > 0 {
+		resume, w.waiting[0] = w.waiting[0], nil
+		w.waiting = w.waiting[1:]
+	}
+	return resume
+}
+
+// add appends frames, unless the writer is closed or muted is set. muted may be nil. It is read under the
+// mutex, so no frame of a muted channel follows one that was sent after muting.
+func (w *writer) add(muted *atomic.Bool, written func(), appendTo func([]byte) []byte) bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.closed || muted != nil && muted.Load() {
+		return false
+	}
+	if w.next == nil {
+		w.next = w.newBatch()
+		w.signal()
+	}
+	b, before := w.next, len(w.next.bytes)
+	b.bytes = appendTo(b.bytes)
+	if more := cap(b.bytes) - b.counted; more > 0 {
+		w.memory.Force(more)
+		b.counted += more
+	}
+	if written != nil {
+		b.marks = append(b.marks, mark{len(b.bytes), written})
+	}
+	w.sent.Add(int64(len(b.bytes) - before))
+	return true
+}
+
+// newBatch returns an empty batch. A used one may be far larger than needed.
+func (w *writer) newBatch() *batch {
+	if w.pool.Spare() == 0 {
+		return new(batch)
+	}
+	return batches.Get().(*batch)
+}
+
+func (w *writer) send(number uint16, muted *atomic.Bool, methods ...frame.Method) {
+	w.add(muted, nil, func(b []byte) []byte {
+		for _, m := range methods {
+			b = frame.AppendMethod(b, number, m)
+		}
+		return b
+	})
+}
+
+func (w *writer) signal() {
+	select {
+	case w.wake <- struct{}{}:
+	default:
+	}
+}
+
+// awaitWritten waits until all that was sent before is written, or stop is closed.
+func (w *writer) awaitWritten(stop <-chan struct{}) {
+	w.mu.Lock() // waits for a sender that has just passed its check
+	sent := w.sent.Load()
+	w.mu.Unlock()
+	w.progress.await(stop, func() bool { return w.reported.Load() >= sent })
+}
+
+// close makes run return when it has written the earlier frames.
+func (w *writer) close() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.closed = true
+	w.signal()
+}
+
+func (w *writer) take() (b *batch, last bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	b, w.next = w.next, nil
+	return b, w.closed
+}
+
+// run writes until close or an error. It sends a heartbeat if it has written nothing else since the
+// last tick. ticks may be nil.
+func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
+	defer w.discard()
+	for idle := true; ; {
+		select {
+		case <-w.wake:
+			idle = false
+		case <-ticks:
+			if idle {
+				w.add(nil, nil, func(b []byte) []byte { return frame.Append(b, frame.Frame{Type: frame.TypeHeartbeat}) })
+				w.unsignal()
+			}
+			idle = true
+		}
+		b, last := w.take()
+		if err := w.write(to, b); err != nil || last {
+			return err
+		}
+		w.resumeWaiting()
+	}
+}
+
+// discard closes the writer, and frees the frames that it has not written.
+func (w *writer) discard() {
+	w.close()
+	w.take()
+	w.memory.Close()
+}
+
+// unsignal may only precede take.
+func (w *writer) unsignal() {
+	select {
+	case <-w.wake:
+	default:
+	}
+}
+
+func (w *writer) write(to io.Writer, b *batch) error {
+	if b == nil {
+		return nil
+	}
+	marks := b.marks
+	for done := 0; done < len(b.bytes); {
+		w.memory.Stall()
+		n, err := to.Write(b.bytes[done:min(done+writeBytes, len(b.bytes))])
+		if err != nil {
+			return err
+		}
+		done += n
+		w.written.Add(int64(n))
+		for ; len(marks) > 0 && marks[0].end <= done; marks = marks[1:] {
+			marks[0].written()
+		}
+		w.reported.Store(w.written.Load())
+		w.progress.notify()
+	}
+	w.memory.Resume()
+	w.memory.Give(b.counted)
+	if cap(b.bytes) <= min(pooledBytes, 2*w.pool.Spare()/deliveriesPart) {
+		clear(b.marks)
+		*b = batch{bytes: b.bytes[:0], marks: b.marks[:0]}
+		batches.Put(b)
+	}
+	return nil
+}

@@ -1,0 +1,166 @@
+package httpapi
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door"
+)
+
+// Door serves the routes. The zero value is ready for use.
+type Door struct{}
+
+// Name returns the name of the door in lists, metrics and the audit log.
+func (Door) Name() string { return "http" }
+
+// Owns reports whether a request is for this door.
+func (Door) Owns(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, prefix) }
+
+// Serve answers a request.
+func (d Door) Serve(w http.ResponseWriter, r *door.Request) {
+	if err := serve(w, r); err != nil {
+		d.Refuse(w, r.HTTP, err)
+	}
+}
+
+// call is a request that has passed the login and the checks of its fields.
+type call struct {
+	*door.Request
+	names
+	values // parameters, and the members of a JSON body
+	raw    []byte
+	conn   *client.Conn
+	w      http.ResponseWriter
+}
+
+func serve(w http.ResponseWriter, r *door.Request) error {
+	route, names, allowed, noRoute := find(r.HTTP.Method, r.HTTP.URL.EscapedPath())
+	if route != nil {
+		r.Note(route.name)
+	}
+	conn, err := r.Login()
+	if err != nil {
+		return err
+	}
+	if allowed != nil {
+		w.Header().Set("Allow", strings.Join(allowed, ", "))
+	}
+	if noRoute != nil {
+		return noRoute
+	}
+	c := &call{Request: r, names: names, values: values{}, conn: conn, w: w}
+	if err := readQuery(r.HTTP.URL.RawQuery, route.params, c.values); err != nil {
+		return err
+	}
+	if err := c.readBody(route.body); err != nil {
+		return err
+	}
+	return route.serve(c)
+}
+
+// readBody ignores the Content-Type of JSON, because curl -d sends that of a form.
+func (c *call) readBody(b body) error {
+	if encoding := c.HTTP.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
+		return door.Invalid("Content-Encoding %s: send the body as it is to be stored, without this header", quote(encoding))
+	}
+	data, err := c.bodyUpTo(int64(cmp.Or(b.maxBytes, maxSettingsBytes)))
+	switch {
+	case err != nil:
+		return err
+	case b.raw:
+		c.raw = data
+		return nil
+	}
+	return readJSON(data, b.fields, c.values)
+}
+
+// bodyUpTo refuses a longer body without reading more of it than is needed to know that.
+func (c *call) bodyUpTo(most int64) (data []byte, err error) {
+	if c.HTTP.ContentLength < 0 {
+		c.HTTP.Body = io.NopCloser(io.LimitReader(c.HTTP.Body, most+1))
+	}
+	if c.HTTP.ContentLength <= most {
+		data, err = c.Body()
+	}
+	if max(c.HTTP.ContentLength, int64(len(data))) > most {
+		return nil, tooLarge("the body of this request has at most %d bytes", most)
+	}
+	return data, err
+}
+
+// answer sends v as JSON. It returns nil, because a caller that does not take its answer cannot
+// be sent an error either.
+func (c *call) answer(status int, v any) error {
+	_ = begin(c.w, status).Encode(v)
+	return nil
+}
+
+func (c *call) noContent() error {
+	c.w.WriteHeader(http.StatusNoContent)
+	return nil
+}
+
+// begin sends the head of an answer.
+func begin(w http.ResponseWriter, status int) *json.Encoder {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	enc := json.NewEncoder(w)
+	enc.SetEscapeHTML(false)
+	return enc
+}
+
+// writeMessages sends {"messages":[…]} with rest before the last brace. It encodes one message at a
+// time, because JSON can be six times as large as a body.
+func writeMessages[M, V any](w http.ResponseWriter, all []M, convert func(*M) V, rest string) error {
+	enc := begin(w, http.StatusOK)
+	_, err := io.WriteString(w, `{"messages":[`)
+	for i := 0; i < len(all) && err == nil; i++ {
+		if i > 0 {
+			_, err = io.WriteString(w, ",")
+		}
+		err = errors.Join(err, enc.Encode(convert(&all[i])))
+	}
+	if err == nil {
+		_, err = io.WriteString(w, "]"+rest+"}\n")
+	}
+	return err
+}
+
+// failure is the JSON of an error, of a request or of one item. It is empty for an item without one.
+type failure struct {
+	Error *problem `json:"error,omitempty"`
+}
+
+type problem struct {
+	Code    string `json:"code"`
+	Cause   string `json:"cause"`
+	Message string `json:"message"`
+}
+
+func failureOf(err error) failure {
+	if err == nil {
+		return failure{}
+	}
+	p := door.ProblemOf(err)
+	return failure{&problem{p.Code, p.Cause, p.Message}}
+}
+
+// Refuse sends an error.
+func (Door) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
+	p := door.ProblemOf(err)
+	switch p.Status {
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		seconds := max(1, (p.RetryAfter+time.Second-1)/time.Second)
+		w.Header().Set("Retry-After", strconv.Itoa(int(seconds)))
+	}
+	_ = begin(w, p.Status).Encode(failureOf(p)) // the caller has left
+}

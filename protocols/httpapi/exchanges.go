@@ -1,0 +1,178 @@
+package httpapi
+
+import (
+	"cmp"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"iter"
+	"net/http"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+var (
+	exchangeType   = checked(text("type"), checkExchangeType)
+	autoDelete     = boolean("auto_delete")
+	isInternal     = boolean("internal")
+	isDelayed      = boolean("delayed")
+	alternate      = checked(text("alternate"), checkNameOrNone)
+	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate}
+
+	routingKey  = &field{name: "key", max: api.MaxBindingKeyBytes}
+	routeParams = slices.Concat(fields{routingKey}, messageParams)
+
+	// A binding is named by parameters, because a DELETE has no body.
+	destination   = checked(text("destination"), client.CheckName)
+	toExchange    = boolean("to_exchange")
+	arguments     = checked(&field{name: "arguments", max: 4 * api.MaxBindingArgumentBytes}, checkArguments)
+	bindingParams = fields{destination, toExchange, routingKey, arguments}
+
+	afterBinding      = &field{name: "after", max: 2 * api.MaxBindingArgumentBytes}
+	bindingListParams = fields{afterBinding, limit}
+)
+
+func checkExchangeType(name string) error {
+	if _, err := api.ParseExchangeType(name); err != nil {
+		return fmt.Errorf("%s is none of direct, fanout, topic, headers", quote(name))
+	}
+	return nil
+}
+
+func checkArguments(object string) error {
+	_, err := table.FromJSON([]byte(object))
+	return err
+}
+
+func createExchange(c *call) error {
+	e := client.Exchange{AutoDelete: c.is(autoDelete), Internal: c.is(isInternal), Delayed: c.is(isDelayed), Alternate: c.text(alternate)}
+	e.Type, _ = api.ParseExchangeType(cmp.Or(c.text(exchangeType), "direct")) // the field has checked it
+	found, err := c.conn.CreateExchange(c.Context(), c.exchange, e)
+	if err != nil {
+		return err
+	}
+	return c.created(c.exchange, found)
+}
+
+func showExchange(c *call) error {
+	info, err := c.conn.Exchange(c.Context(), c.exchange)
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, view.ExchangeOf(info))
+}
+
+func deleteExchange(c *call) error {
+	if err := c.conn.DeleteExchange(c.Context(), c.exchange, c.deleteOptions()...); err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
+type exchangeList struct {
+	Exchanges []view.Exchange `json:"exchanges"`
+	More      bool            `json:"more"`
+}
+
+func listExchanges(c *call) error {
+	all, more, err := page(c, c.conn.Exchanges(c.Context(), c.text(namePrefix), client.After(c.text(afterName))), view.ExchangeOf)
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, exchangeList{all, more})
+}
+
+func publishToExchange(c *call) error {
+	m, err := rawMessage(c)
+	if err != nil {
+		return err
+	}
+	r, err := c.conn.Route(c.Context(), client.Route{Exchange: c.exchange, Keys: []string{c.text(routingKey)}, Message: m})
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, view.RoutedOf(c.exchange, r))
+}
+
+// bindingOf returns the binding that a request names.
+func bindingOf(c *call) (b client.Binding, err error) {
+	if !c.has(destination) {
+		return b, door.Invalid("the parameter %s is missing", destination.name)
+	}
+	b = client.Binding{Source: c.exchange, Destination: c.text(destination), ToExchange: c.is(toExchange), Key: c.text(routingKey)}
+	b.Arguments, err = table.FromJSON([]byte(cmp.Or(c.text(arguments), "{}")))
+	return b, err
+}
+
+func bind(c *call) error {
+	b, err := bindingOf(c)
+	if err == nil {
+		err = c.conn.Bind(c.Context(), b)
+	}
+	if err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
+func unbind(c *call) error {
+	b, err := bindingOf(c)
+	if err != nil {
+		return err
+	}
+	list := func(f client.BindingFilter) iter.Seq2[client.BindingInfo, error] {
+		return c.conn.Bindings(c.Context(), f)
+	}
+	switch existed, err := c.conn.UnbindIfBound(c.Context(), view.AsStored(b, list)); {
+	case err != nil:
+		return err
+	case !existed:
+		return door.Problemf(api.CodeNotFound, "the exchange %q has no binding to %q with this key and these arguments", b.Source, b.Destination)
+	}
+	return c.noContent()
+}
+
+type bindingList struct {
+	Bindings []view.Binding `json:"bindings"`
+	More     bool           `json:"more"`
+	Next     string         `json:"next,omitempty"` // the parameter after for the next page
+}
+
+// listBindings lists the bindings from the exchange of the path, or to its queue.
+func listBindings(c *call) (err error) {
+	filter := client.BindingFilter{Source: c.exchange, Destination: c.queue}
+	if filter.After, err = parsePosition(c.text(afterBinding)); err != nil {
+		return at(afterBinding.name, err)
+	}
+	var list bindingList
+	var last client.Binding
+	list.Bindings, list.More, err = page(c, c.conn.Bindings(c.Context(), filter), func(b client.BindingInfo) view.Binding {
+		last = b.Binding
+		return view.BindingOf(b)
+	})
+	if err != nil {
+		return err
+	}
+	if list.More {
+		list.Next = base64.RawURLEncoding.EncodeToString(transport.Marshal(&last))
+	}
+	return c.answer(http.StatusOK, list)
+}
+
+// parsePosition returns the binding of bindingList.Next, or nil for "".
+func parsePosition(next string) (*client.Binding, error) {
+	if next == "" {
+		return nil, nil
+	}
+	var b api.Binding
+	if data, err := base64.RawURLEncoding.DecodeString(next); err != nil || transport.Unmarshal(data, &b) != nil {
+		return nil, errors.New("it must be the field next of the page before")
+	}
+	return &client.Binding{Source: b.Source, Destination: b.Destination, ToExchange: b.ToExchange, Key: b.Key, Arguments: b.Arguments}, nil
+}

@@ -1,0 +1,208 @@
+package httpapi
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/view"
+)
+
+// The fields of a message.
+var (
+	delay         = millis("delay_ms", client.MaxDelay)
+	ttl           = millis("ttl_ms", client.MaxTTL)
+	group         = text("group")
+	tenant        = text("tenant")
+	priority      = number("priority", 0, client.MaxPriority)
+	subject       = checked(text("subject"), client.CheckSubject)
+	correlationID = text("correlation_id")
+	replyTo       = checked(text("reply_to"), client.CheckName)
+	header        = &field{name: "header", kind: headerKind}
+	messageParams = fields{delay, ttl, group, tenant, priority, subject, correlationID, replyTo, header}
+
+	// A single publish has these in its body and in headers of HTTP.
+	textBody      = &field{name: "body", kind: bodyKind}
+	base64Body    = &field{name: "body_base64", kind: base64Kind}
+	contentType   = text("content_type")
+	dedupID       = text("dedup_id")
+	messageFields = slices.Concat(fields{textBody, base64Body, contentType, dedupID}, messageParams)
+
+	messages = required(list("messages", messageFields))
+)
+
+// idempotencyKey is the header of HTTP with the deduplication ID of a single message.
+const idempotencyKey = "Idempotency-Key"
+
+func messageOf(v values) (client.Message, error) {
+	m := client.Message{
+		Body: get[[]byte](v, textBody), Header: get[client.Header](v, header),
+		ContentType: v.text(contentType), CorrelationID: v.text(correlationID), DedupID: v.text(dedupID),
+		GroupKey: v.text(group), Tenant: v.text(tenant), Subject: v.text(subject), ReplyTo: v.text(replyTo),
+		Delay: v.duration(delay), TTL: v.duration(ttl),
+	}
+	if v.has(priority) {
+		m.Priority = client.Priority(uint8(v.number(priority)))
+	}
+	if v.has(base64Body) {
+		if v.has(textBody) {
+			return m, errors.New("give either body or body_base64")
+		}
+		m.Body = get[[]byte](v, base64Body)
+	}
+	return m, nil
+}
+
+// messagesOf returns the messages in a list of the body.
+func (c *call) messagesOf(list *field) ([]client.Message, error) {
+	if c.HTTP.Header[idempotencyKey] != nil {
+		return nil, door.Invalid("%s is for a single message; here each message has its own dedup_id", idempotencyKey)
+	}
+	items := get[[]values](c.values, list)
+	all := make([]client.Message, len(items))
+	for i, item := range items {
+		var err error
+		if all[i], err = messageOf(item); err != nil {
+			return nil, atItem(list, i, err)
+		}
+	}
+	return all, nil
+}
+
+func atItem(list *field, i int, err error) error { return at(fmt.Sprintf("%s[%d]", list.name, i), err) }
+
+// readHeader reads a header of HTTP as the value of a field.
+func (c *call) readHeader(name string, f *field) (err error) {
+	switch all := c.HTTP.Header[name]; {
+	case len(all) > 1:
+		err = errTwice
+	case len(all) == 1:
+		c.values[f], err = f.parse(all[0])
+	}
+	if err != nil {
+		return at(name, err)
+	}
+	return nil
+}
+
+// rawMessage returns the message whose body is that of the request.
+func rawMessage(c *call) (client.Message, error) {
+	if err := cmp.Or(c.readHeader("Content-Type", contentType), c.readHeader(idempotencyKey, dedupID)); err != nil {
+		return client.Message{}, err
+	}
+	if c.has(dedupID) && c.text(dedupID) == "" {
+		return client.Message{}, door.Invalid("%s: it is empty", idempotencyKey)
+	}
+	c.values[textBody] = c.raw
+	return messageOf(c.values)
+}
+
+func publish(c *call) error {
+	m, err := rawMessage(c)
+	to := cmp.Or(c.queue, c.topic)
+	if err == nil && m.DedupID != "" {
+		err = c.checkWindow(to, idempotencyKey)
+	}
+	if err != nil {
+		return err
+	}
+	r, err := c.conn.Publish(c.Context(), to, m)
+	if err != nil {
+		return withFirst(r, err)
+	}
+	return c.answer(http.StatusOK, view.ReceiptOf(to, r))
+}
+
+// withFirst adds the message that has the same deduplication ID to a conflict.
+func withFirst(r client.Receipt, err error) error {
+	if !errors.Is(err, client.ErrConflict) || r.First == (client.MessageID{}) {
+		return err
+	}
+	p := *door.ProblemOf(err)
+	p.Message += fmt.Sprintf("; the message %v has this deduplication ID and other content", r.First)
+	return &p
+}
+
+// checkWindow refuses a deduplication ID that the queue or topic would ignore.
+func (c *call) checkWindow(name, given string) error {
+	q, err := c.conn.Queue(c.Context(), name)
+	counts := q.Settings.Dedup != 0 || q.Rules.Unique
+	if errors.Is(err, client.ErrNotFound) {
+		if t, topicErr := c.conn.Topic(c.Context(), name); !errors.Is(topicErr, client.ErrNotFound) {
+			counts, err = t.Settings.Dedup != 0, topicErr
+		}
+		if err == nil && !counts {
+			counts, err = c.hasUniqueSubscription(name)
+		}
+	}
+	if err == nil && !counts {
+		return door.Invalid("%s: %q has no deduplication window; it needs dedup_window_ms and dedup_capacity, or unique jobs", given, name)
+	}
+	return err
+}
+
+// hasUniqueSubscription reports whether a subscription of a topic has unique jobs.
+func (c *call) hasUniqueSubscription(topic string) (bool, error) {
+	for q, err := range c.conn.Subscriptions(c.Context(), topic) {
+		if err != nil || q.Rules.Unique {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// result is the JSON of one message of a batch: a receipt or an error.
+type result struct {
+	*view.Receipt
+	failure
+}
+
+type results[T any] struct {
+	Results []T `json:"results"`
+}
+
+func publishBatch(c *call) error {
+	to := cmp.Or(c.queue, c.topic)
+	all, err := c.messagesOf(messages)
+	if err == nil && slices.ContainsFunc(all, func(m client.Message) bool { return m.DedupID != "" }) {
+		err = c.checkWindow(to, dedupID.name)
+	}
+	if err != nil {
+		return err
+	}
+	published, err := c.conn.PublishBatch(c.Context(), to, all)
+	if err = cmp.Or(err, commonError(published)); err != nil {
+		return err
+	}
+	out := make([]result, len(published))
+	for i, r := range published {
+		if r.Err != nil {
+			out[i].failure = failureOf(withFirst(r.Receipt, r.Err))
+		} else {
+			out[i].Receipt = new(view.ReceiptOf(to, r.Receipt))
+		}
+	}
+	return c.answer(http.StatusOK, results[result]{out})
+}
+
+// commonError returns the error of a batch that has failed as a whole: the queue is missing, the
+// user lacks the right, or the node has no leader. It returns nil if a message has another result.
+func commonError(published []client.PublishResult) error {
+	if len(published) == 0 || published[0].Err == nil {
+		return nil
+	}
+	first := door.ProblemOf(published[0].Err)
+	if !slices.Contains([]int{http.StatusNotFound, http.StatusForbidden, http.StatusServiceUnavailable}, first.Status) {
+		return nil
+	}
+	for _, r := range published[1:] {
+		if r.Err == nil || door.ProblemOf(r.Err).Status != first.Status {
+			return nil
+		}
+	}
+	return first
+}

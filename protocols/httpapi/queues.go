@@ -1,0 +1,289 @@
+package httpapi
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"iter"
+	"math"
+	"net/http"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+var (
+	ifMissing = boolean("if_missing")
+	ifEmpty   = boolean("if_empty")
+	ifUnused  = boolean("if_unused")
+	force     = boolean("force")
+
+	namePrefix = text("prefix")
+	afterName  = text("after")
+	limit      = number("limit", 1, maxItems)
+	listParams = fields{namePrefix, afterName, limit}
+)
+
+// outcome is the JSON of a creation or change.
+type outcome struct {
+	Name          string `json:"name"`
+	Done          string `json:"done"` // created, exists or updated
+	OtherSettings bool   `json:"other_settings,omitempty"`
+}
+
+func createQueue(c *call) error {
+	s, err := c.change().Apply(client.QueueSettings{})
+	if err != nil {
+		return misfit(err)
+	}
+	options, err := c.options()
+	if err != nil {
+		return misfit(err)
+	}
+	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, options.Set)
+	if err != nil {
+		return err
+	}
+	return c.created(c.queue, found)
+}
+
+// created answers a PUT.
+func (c *call) created(name string, found client.Creation) error {
+	others := found == client.ExistedWithOtherSettings
+	switch {
+	case found == client.Created:
+		return c.answer(http.StatusCreated, outcome{Name: name, Done: "created"})
+	case others && !c.is(ifMissing):
+		p := door.Problemf(api.CodeConflict, "%q exists with other settings; GET shows them, and if_missing=true accepts them", name)
+		p.Cause = api.CauseSettings.String()
+		return p
+	}
+	return c.answer(http.StatusOK, outcome{Name: name, Done: "exists", OtherSettings: others})
+}
+
+func showQueue(c *call) error {
+	info, err := c.conn.Queue(c.Context(), c.queue)
+	if err != nil {
+		return err
+	}
+	v := view.QueueOf(info)
+	if v.AMQPName, err = view.AMQPNameOf(c.Context(), c.conn, &info); err != nil {
+		return err
+	}
+	if err := v.AddDeclaration(c.Context(), c.conn); err != nil {
+		return err
+	}
+	if v.Drops, err = view.DropsOf(c.conn.Drops(c.Context(), c.queue)); err != nil {
+		return err
+	}
+	if info.Settings.Fair {
+		if v.TenantWeights, err = view.WeightsOf(c.conn.Tenants(c.Context(), c.queue)); err != nil {
+			return err
+		}
+	}
+	return c.answer(http.StatusOK, v)
+}
+
+// updateQueue changes the options and the settings, which are two operations. The options
+// come first, because a dead-letter target needs more rights.
+func updateQueue(c *call) error {
+	if len(c.values) == 0 {
+		return door.Invalid("the body: it names no setting to change")
+	}
+	change := c.change()
+	info, err := c.conn.Queue(c.Context(), c.queue)
+	if err != nil {
+		return err
+	}
+	s, err := change.Update(info)
+	if err != nil {
+		return misfit(err)
+	}
+	given, err := c.options()
+	if err != nil {
+		return misfit(err)
+	}
+	options, hasOptions := given.Change()
+	if hasOptions {
+		if err := c.conn.ChangeQueueOptions(c.Context(), c.queue, options); err != nil {
+			return err
+		}
+	}
+	if len(change.Values) > 0 {
+		err = c.conn.UpdateQueue(c.Context(), c.queue, s)
+	}
+	switch {
+	case err == nil:
+		return c.answer(http.StatusOK, outcome{Name: c.queue, Done: "updated"})
+	case hasOptions:
+		return partly("the options were changed, but the settings failed", err)
+	}
+	return err
+}
+
+// partly returns the error of a request that has already changed something. It is never 429 or
+// 503, which promise that nothing was done.
+func partly(done string, err error) *door.Problem {
+	p := at(done, door.ProblemOf(err))
+	if p.Status == http.StatusTooManyRequests || p.Status == http.StatusServiceUnavailable {
+		return door.Problemf(api.CodeUnknownOutcome, "%s", p.Message)
+	}
+	return p
+}
+
+func (c *call) deleteOptions() (opts []client.DeleteOption) {
+	if c.is(ifEmpty) {
+		opts = append(opts, client.IfEmpty())
+	}
+	if c.is(ifUnused) {
+		opts = append(opts, client.IfUnused())
+	}
+	if c.is(force) {
+		opts = append(opts, client.Force())
+	}
+	return opts
+}
+
+func deleteQueue(c *call) error {
+	if err := door.DeleteQueue(c.Context(), c.conn, c.queue, c.deleteOptions()...); err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
+type queueList struct {
+	Queues []view.Queue `json:"queues"`
+	More   bool         `json:"more"`
+}
+
+func listQueues(c *call) error {
+	all, more, err := page(c, c.conn.Queues(c.Context(), c.text(namePrefix), client.After(c.text(afterName))), view.QueueOf)
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, queueList{all, more})
+}
+
+// page returns the beginning of a list, and whether it has more than the limit of the request.
+func page[T, V any](c *call, list iter.Seq2[T, error], convert func(T) V) (all []V, more bool, err error) {
+	all = []V{}
+	for item, err := range list {
+		if err != nil {
+			return nil, false, err
+		}
+		if len(all) == cmp.Or(c.number(limit), maxItems) {
+			return all, true, nil
+		}
+		all = append(all, convert(item))
+	}
+	return all, false, nil
+}
+
+func explain(c *call) error {
+	e, err := c.conn.Explain(c.Context(), c.queue)
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, view.ExplanationOf(e))
+}
+
+var purgeTaken = boolean("taken")
+
+type purged struct {
+	Purged uint64 `json:"purged"`
+}
+
+func purge(c *call) error {
+	remove := c.conn.PurgeQueue
+	if c.is(purgeTaken) {
+		remove = c.conn.PurgeQueueAndTaken
+	}
+	n, err := remove(c.Context(), c.queue)
+	if err != nil {
+		return err
+	}
+	return c.answer(http.StatusOK, purged{n})
+}
+
+const (
+	defaultBrowseLimit = 100
+	// maxBrowseBytes ends a page of messages with their bodies.
+	maxBrowseBytes = 4 << 20
+)
+
+var (
+	bodies     = boolean("bodies")
+	afterPlace = number("after", 0, math.MaxInt64)
+)
+
+func browse(c *call) error {
+	look := c.conn.Browse
+	if c.is(bodies) {
+		look = c.conn.BrowseMessages
+		if err := c.Reserve(maxBrowseBytes + api.MaxMessageBytes); err != nil {
+			return err
+		}
+	}
+	var all []client.BrowsedMessage
+	more, bytes := false, 0
+	for m, err := range look(c.Context(), c.queue, client.Filter{After: uint64(c.number(afterPlace))}) {
+		if err != nil {
+			return err
+		}
+		if more = len(all) == cmp.Or(c.number(limit), defaultBrowseLimit) || bytes >= maxBrowseBytes; more {
+			break
+		}
+		if m.Message != nil {
+			bytes += m.Bytes
+		}
+		all = append(all, m)
+	}
+	_ = writeMessages(c.w, all, view.BrowsedOf, fmt.Sprintf(`,"more":%t`, more)) // the caller has left
+	return nil
+}
+
+// maxRedrive limits the dead letters of one request. A redrive first counts them, and must have
+// time left to move them.
+const maxRedrive = 100_000
+
+var (
+	redriveTo    = checked(text("to"), client.CheckName)
+	reset        = boolean("reset")
+	forwarded    = boolean("forwarded")
+	redriveLimit = number("limit", 1, maxRedrive)
+)
+
+type redriven struct {
+	view.Redrive
+	More bool `json:"more"` // another request may move more
+}
+
+func redrive(c *call) error {
+	info, err := c.conn.Queue(c.Context(), c.queue)
+	if err != nil {
+		return err
+	}
+	o := client.RedriveOptions{
+		From: cmp.Or(info.DeadLetter, c.queue), To: c.text(redriveTo), Reset: c.is(reset),
+		Limit: cmp.Or(c.number(redriveLimit), maxRedrive),
+	}
+	if c.is(forwarded) {
+		if o.From = c.queue; o.To == "" {
+			return door.Invalid("forwarded needs to, because a forwarded letter does not name its queue")
+		}
+	}
+	r, err := c.conn.Redrive(c.Context(), o)
+	if err == nil && r.Moved == 0 && r.Failed > 0 {
+		if first := r.Errors[view.Refused(r)[0]]; errors.Is(first, client.ErrDenied) {
+			err = first
+		}
+	}
+	if err != nil && r.Moved == 0 {
+		return err
+	}
+	// After an error, the next request continues, or gets that error.
+	more := err != nil || r.Matched == o.Limit && r.Moved > 0
+	return c.answer(http.StatusOK, redriven{view.RedriveOf(o, r, func(err error) string { return door.ProblemOf(err).Message }), more})
+}

@@ -1,0 +1,234 @@
+package httpapi_test
+
+import (
+	"fmt"
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/protocols/httpapi"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// rightsRow is a request with the rights that it needs. In all of its texts, $Q is a queue with a dead
+// letter and a message that is taken under the handle $H. $O is another queue, $T a topic, and $N a new name.
+// $T is also an exchange, to which it is bound itself, as is $O. $O has the schedule s.
+type rightsRow struct {
+	route, request, body string
+	needs                []string // such as "manage $Q"; "any" stands for each of the four rights
+}
+
+var rightsTable = []rightsRow{
+	{"list_queues", "GET queues", "", nil},
+	{"create_queue", "PUT queues/$N", "", []string{"manage $N"}},
+	{"create_queue", "PUT queues/$N", `{"dead_letter_target":"$O"}`, []string{"manage $N", "consume $N", "publish $O"}},
+	{"show_queue", "GET queues/$Q", "", []string{"any $Q"}},
+	{"update_queue", "PATCH queues/$Q", `{"lease_ms":5000}`, []string{"manage $Q"}},
+	{"update_queue", "PATCH queues/$Q", `{"dead_letter_target":"$O"}`, []string{"manage $Q", "consume $Q", "publish $O"}},
+	{"delete_queue", "DELETE queues/$Q", "", []string{"manage $Q"}},
+	{"publish", "POST queues/$Q/messages", "x", []string{"publish $Q"}},
+	{"publish", "POST queues/$Q/messages?reply_to=$O", "x", []string{"publish $Q", "publish $O"}},
+	{"publish_batch", "POST queues/$Q/batch", `{"messages":[{"dedup_id":"k"}]}`, []string{"publish $Q"}},
+	{"take", "POST queues/$Q/take", "", []string{"consume $Q"}},
+	{"take", "POST queues/$O/take?wait_ms=10", "", []string{"consume $O"}},
+	{"browse", "GET queues/$Q/messages", "", []string{"look $Q"}},
+	{"browse", "GET queues/$Q/messages?bodies=true", "", []string{"look $Q", "consume $Q"}},
+	{"explain", "GET queues/$Q/explain", "", []string{"look $Q"}},
+	{"purge", "POST queues/$Q/purge", "", []string{"manage $Q"}},
+	{"redrive", "POST queues/$Q/redrive", "", []string{"look $Q", "manage $Q", "consume $Q", "publish $Q"}},
+	{"redrive", "POST queues/$Q/redrive?to=$O", "", []string{"look $Q", "manage $Q", "consume $Q", "publish $O"}},
+	{"ack", "POST leases/$H/ack", "", []string{"consume $Q"}},
+	{"nack", "POST leases/$H/nack", "", []string{"consume $Q"}},
+	{"reject", "POST leases/$H/reject", "", []string{"consume $Q"}},
+	{"extend", "POST leases/$H/extend", "", []string{"consume $Q"}},
+	{"settle", "POST settle", `{"items":[{"handle":"$H","action":"ack"}]}`, []string{"consume $Q"}},
+	{"commit", "POST commit", `{"settle":[{"handle":"$H","action":"ack"}],"publish":[{"to":"$O"}]}`, []string{"consume $Q", "publish $O"}},
+	{"list_topics", "GET topics", "", nil},
+	{"create_topic", "PUT topics/$N", "", []string{"manage $N"}},
+	{"show_topic", "GET topics/$T", "", []string{"any $T"}},
+	{"delete_topic", "DELETE topics/$T?if_unused=true", "", []string{"manage $T"}},
+	{"delete_topic", "DELETE topics/$T", "", []string{"manage >"}},
+	{"publish_to_topic", "POST topics/$T/messages", "x", []string{"publish $T"}},
+	{"publish_batch_to_topic", "POST topics/$T/batch", `{"messages":[{"dedup_id":"k"}]}`, []string{"publish $T"}},
+	{"subscribe", "PUT topics/$T/subscriptions/$N", "", []string{"consume $T", "manage $N"}},
+	{"subscribe", "PUT topics/$T/subscriptions/$N", `{"required":true}`, []string{"consume $T", "manage $T", "manage $N"}},
+	{"list_exchanges", "GET exchanges", "", nil},
+	{"create_exchange", "PUT exchanges/$N", "", []string{"manage $N"}},
+	{"create_exchange", "PUT exchanges/$N", `{"alternate":"$T"}`, []string{"manage $N", "consume $N", "publish $T"}},
+	{"show_exchange", "GET exchanges/$T", "", []string{"any $T"}},
+	{"delete_exchange", "DELETE exchanges/$T", "", []string{"manage $T"}},
+	{"publish_to_exchange", "POST exchanges/$T/messages", "x", []string{"publish $T"}},
+	{"bind", "PUT exchanges/$T/bindings?destination=$Q", "", []string{"consume $T", "manage $Q", "publish $Q"}},
+	{"unbind", "DELETE exchanges/$T/bindings?destination=$T&to_exchange=true", "", []string{"manage $T"}},
+	{"list_bindings", "GET exchanges/$T/bindings", "", []string{"any $T"}},
+	{"list_queue_bindings", "GET queues/$O/bindings", "", []string{"any $O"}},
+	{"list_schedules", "GET schedules", "", nil},
+	{"put_schedule", "PUT schedules/$O/new", `{"cron":"@yearly"}`, []string{"manage $O", "publish $O"}},
+	{"put_schedule", "PUT schedules/$O/s?replace=true", `{"cron":"@yearly"}`, []string{"manage $O", "publish $O"}},
+	{"show_schedule", "GET schedules/$O/s", "", []string{"any $O"}},
+	{"delete_schedule", "DELETE schedules/$O/s", "", []string{"manage $O"}},
+	{"pause_schedule", "POST schedules/$O/s/pause", "", []string{"manage $O"}},
+	{"resume_schedule", "POST schedules/$O/s/resume", "", []string{"manage $O", "publish $O"}},
+	{"run_schedule", "POST schedules/$O/s/run", "", []string{"manage $O", "publish $O"}},
+	{"export_definitions", "GET definitions", "", nil},
+	{"apply_definitions", "POST definitions", "queues: [{name: $N}]", []string{"manage $N"}},
+	{"apply_definitions", "POST definitions", "queues: [{name: $N, dead-letter-to: $O}]", []string{"manage $N", "consume $N", "publish $O"}},
+	{"whoami", "GET whoami", "", nil},
+	{"openapi", "GET openapi.json", "", nil},
+}
+
+var fourRights = []string{"publish", "consume", "manage", "look"}
+
+// Each route has a row here, and one in the manual that names the same rights.
+func TestEveryRouteHasItsRights(t *testing.T) {
+	page, err := os.ReadFile(manual)
+	require.NoError(t, err)
+	stated := map[string]string{}
+	for _, row := range regexp.MustCompile("(?m)^\\| `([A-Z]+ /[^`]+)` \\|.*\\| ([^|]+) \\|$").FindAllStringSubmatch(string(page), -1) {
+		stated[row[1]] = row[2]
+	}
+	require.ElementsMatch(t, slices.Collect(maps.Values(httpapi.Routes())), slices.Collect(maps.Keys(stated)))
+	for name, route := range httpapi.Routes() {
+		var needs []string
+		require.True(t, slices.ContainsFunc(rightsTable, func(r rightsRow) bool { return r.route == name }), "%s has no row", name)
+		for _, r := range rightsTable {
+			if r.route == name {
+				needs = append(needs, r.needs...)
+			}
+		}
+		for _, right := range append(fourRights, "any") {
+			assert.Equal(t, strings.Contains(fmt.Sprint(needs), right), strings.Contains(stated[route], right), "%s: %s", route, right)
+		}
+	}
+}
+
+func TestARouteWorksWithExactlyItsRights(t *testing.T) {
+	node := doortest.StartSecure(t)
+	for i, row := range rightsTable {
+		t.Run(row.route, func(t *testing.T) {
+			s := newScene(caller{T: t, node: node}, fmt.Sprint("r", i))
+			a := s.send(s.names.Replace(row.request), nil).has("error.code", "denied")
+			require.Equal(t, 401, a.StatusCode)
+			require.Equal(t, row.route, httpapi.RouteOf(a.Request))
+			for _, lacking := range row.needs {
+				a := s.sendAs(row, allRightsBut(lacking))
+				if row.route == "settle" {
+					a.has("results.0.error.code", "denied")
+				} else {
+					require.Equal(t, 403, a.StatusCode, "without %s: %s", lacking, a.text)
+				}
+			}
+			s.checkUnchanged()
+			for _, rights := range alternatives(row.needs) {
+				a := s.sendAs(row, rights)
+				require.Less(t, a.StatusCode, 300, "with %s: %s", rights, a.text)
+				a.has("results.0.error", nil, "failed.0", nil)
+			}
+		})
+	}
+}
+
+// allRightsBut returns every right on the names of a scene, except one.
+func allRightsBut(lacking string) (all []string) {
+	for _, name := range []string{"$Q", "$O", "$T", "$N"} {
+		for _, right := range fourRights {
+			if lacking != right+" "+name && lacking != "any "+name {
+				all = append(all, right+" "+name)
+			}
+		}
+	}
+	return all
+}
+
+// alternatives returns the sets of rights of which each must be enough.
+func alternatives(needs []string) (all [][]string) {
+	name, ok := strings.CutPrefix(strings.Join(needs, ","), "any ")
+	if !ok {
+		return [][]string{needs}
+	}
+	for _, right := range fourRights {
+		all = append(all, []string{right + " " + name})
+	}
+	return all
+}
+
+// scene has the queues, the topic and the users of one row.
+type scene struct {
+	caller
+	prefix string
+	names  *strings.Replacer
+	users  int
+	before string
+}
+
+func newScene(c caller, prefix string) *scene {
+	ctx, conn, queue := c.Context(), c.node.Conn, prefix+".q"
+	require.NoError(c, conn.CreateQueue(ctx, queue, client.QueueSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
+	require.NoError(c, conn.CreateQueue(ctx, prefix+".o", client.QueueSettings{}))
+	require.NoError(c, conn.CreateTopic(ctx, prefix+".t", client.TopicSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
+	_, err := conn.CreateExchange(ctx, prefix+".t", client.Exchange{})
+	require.NoError(c, err)
+	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".o"}))
+	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".t", ToExchange: true}))
+	_, err = conn.Schedules().Create(ctx, client.Schedule{Target: prefix + ".o", Name: "s", Every: 1000 * time.Hour})
+	require.NoError(c, err)
+	_, err = conn.PublishBatch(ctx, queue, make([]client.Message, 3))
+	require.NoError(c, err)
+	taken, err := conn.Take(ctx, queue, client.TakeOptions{Max: 2, Lease: client.MaxLease})
+	require.NoError(c, err)
+	errs, err := conn.Settle(ctx, taken[0].Handle.Reject("dead"))
+	require.NoError(c, err)
+	require.NoError(c, errs[0])
+	s := &scene{caller: c, prefix: prefix}
+	s.names = strings.NewReplacer("$Q", queue, "$O", prefix+".o", "$T", prefix+".t", "$N", prefix+".n", "$H", string(taken[1].Handle))
+	s.before = s.state()
+	return s
+}
+
+func (s *scene) state() string {
+	var b strings.Builder
+	for q, err := range s.node.Conn.Queues(s.Context(), s.prefix+".") {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, q.Name, q.Settings, q.Ready, q.Leased, q.Published, q.DeadLetterTarget)
+	}
+	for t, err := range s.node.Conn.Topics(s.Context(), s.prefix+".") {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, t)
+	}
+	for e, err := range s.node.Conn.Exchanges(s.Context(), s.prefix+".") {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, e)
+	}
+	for x, err := range s.node.Conn.Schedules().List(s.Context(), client.ScheduleFilter{Target: s.prefix + ".o"}) {
+		require.NoError(s, err)
+		fmt.Fprintln(&b, x.Name, x.Cron, x.Paused, x.Owner, x.Sent)
+	}
+	return b.String()
+}
+
+func (s *scene) checkUnchanged() {
+	require.Equal(s, s.before, s.state(), "a denied request has changed something")
+}
+
+// sendAs sends the request of a row as a new user.
+func (s *scene) sendAs(row rightsRow, rights []string) answer {
+	s.users++
+	u := &access.User{Name: fmt.Sprint(s.prefix, "-", s.users)}
+	lists := map[string]*[]string{"publish": &u.Publish, "consume": &u.Consume, "manage": &u.Manage, "look": &u.Look}
+	for _, text := range rights {
+		right, name, _ := strings.Cut(s.names.Replace(text), " ")
+		*lists[right] = append(*lists[right], name)
+	}
+	return s.with("Authorization", "Bearer "+s.node.AddUser(u)).send(s.names.Replace(row.request), strings.NewReader(s.names.Replace(row.body)))
+}
+
+const manual = "../../docs/http.md"

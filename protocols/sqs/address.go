@@ -1,0 +1,82 @@
+package sqs
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+)
+
+// FerryMQ has no accounts and no regions. Of a URL or an ARN that a caller sends, only the name counts.
+const (
+	account        = "123456789012"
+	defaultRegion  = "us-east-1"
+	maxRegionBytes = 32
+)
+
+// queueOfRequest returns the queue in the path of a request, or "" for the path /. It refuses all
+// requests that are not sent as SDKs send them.
+func queueOfRequest(r *http.Request) (string, error) {
+	switch {
+	case r.Method != http.MethodPost:
+		return "", wire.UnsupportedOperation.Errorf("SQS requests must use POST, not %.20s; the paths of the HTTP API begin with /v1/", r.Method)
+	case r.URL.RawQuery != "":
+		return "", wire.UnsupportedOperation.Errorf("signed URLs and other parameters in the URL are not supported: send them in the body")
+	case r.URL.Path == "/":
+		return "", nil
+	}
+	_, name, ok := strings.Cut(strings.Trim(r.URL.Path, "/"), "/")
+	if !ok || strings.Contains(name, "/") {
+		return "", wire.InvalidAddress.Errorf("the path of an SQS request is / or /ACCOUNT/QUEUE, not %.80q; "+
+			"the paths of the HTTP API begin with /v1/", r.URL.Path)
+	}
+	return name, nil
+}
+
+// queueRef is the parameter of all actions on a queue.
+type queueRef struct {
+	QueueURL string `json:"QueueUrl"`
+}
+
+// queueName returns the name in the parameter QueueUrl, or else that in the path of the request.
+func (c *call) queueName(ref queueRef) (string, error) {
+	name := c.pathQueue
+	switch url := strings.TrimSuffix(ref.QueueURL, "/"); {
+	case ref.QueueURL != "":
+		name = url[strings.LastIndexByte(url, '/')+1:]
+	case name == "":
+		return "", missing("QueueUrl")
+	}
+	return name, possibleName(name)
+}
+
+// possibleName returns an error if no queue can have the name.
+func possibleName(name string) error {
+	if client.CheckName(name) != nil {
+		return wire.QueueDoesNotExist.Errorf("no queue has the name %.80q", name)
+	}
+	return nil
+}
+
+func (c *call) queueURL(name string) string { return c.request.BaseURL + "/" + account + "/" + name }
+
+// regionOf returns the region for the ARNs of an answer. It is that of the request's signature, so that
+// a program finds the region that it has configured.
+func regionOf(signed string) string {
+	if signed == "" || len(signed) > maxRegionBytes || client.CheckName(signed) != nil {
+		return defaultRegion
+	}
+	return signed
+}
+
+func arnOf(region, name string) string { return "arn:aws:sqs:" + region + ":" + account + ":" + name }
+
+// nameInARN returns the last part of arn:PARTITION:sqs:REGION:ACCOUNT:NAME.
+func nameInARN(arn string) (name string, ok bool) {
+	parts := strings.SplitN(arn, ":", 6)
+	if len(parts) < 6 || parts[0] != "arn" || parts[2] != "sqs" {
+		return "", false
+	}
+	return parts[5], client.CheckName(parts[5]) == nil
+}

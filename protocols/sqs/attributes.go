@@ -1,0 +1,311 @@
+package sqs
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+)
+
+// Limits of SQS.
+const (
+	maxDelaySeconds         = 15 * 60
+	maxWaitSeconds          = 20
+	maxVisibilitySeconds    = 12 * 3600
+	minRetentionSeconds     = 60
+	defaultRetentionSeconds = 4 * 86400
+	maxRetentionSeconds     = 14 * 86400
+	minMessageLimit         = 1 << 10
+	maxMessageBytes         = 1 << 20
+	maxReceiveCount         = 1000
+	maxPolicyBytes          = 1 << 10 // of a RedrivePolicy
+)
+
+// The attributes that code outside of the table names, and their values.
+const (
+	attrDelay      = "DelaySeconds"
+	attrWait       = "ReceiveMessageWaitTimeSeconds"
+	attrMaxBytes   = "MaximumMessageSize"
+	attrVisibility = "VisibilityTimeout"
+	attrRedrive    = "RedrivePolicy"
+	attrFIFO       = "FifoQueue"
+	attrByContent  = "ContentBasedDeduplication"
+	attrScope      = "DeduplicationScope"
+	attrThroughput = "FifoThroughputLimit"
+	attrCreated    = "CreatedTimestamp"
+	attrModified   = "LastModifiedTimestamp"
+
+	scopeGroup    = "messageGroup"
+	limitPerGroup = "perMessageGroupId"
+
+	allAttributes = "All"
+)
+
+// queueAttribute is a row of the table of attributes.
+type queueAttribute struct {
+	name string
+	fifo bool // only FIFO queues have it
+	// values is set if a label stores the attribute. It returns a valid value in its shortest form.
+	values func(string) (string, error)
+	// get returns "" if the queue does not have the attribute.
+	get func(q *queue, region string) string
+	// set is nil if callers cannot set the attribute.
+	set func(q *queue, value string) error
+}
+
+var queueAttributes = []queueAttribute{
+	{name: "QueueArn", get: func(q *queue, region string) string { return arnOf(region, q.Name) }},
+	count("ApproximateNumberOfMessages", func(q *queue) uint64 { return q.Ready }),
+	count("ApproximateNumberOfMessagesNotVisible", func(q *queue) uint64 { return q.Leased }),
+	count("ApproximateNumberOfMessagesDelayed", func(q *queue) uint64 { return q.Scheduled + q.Retrying }),
+	timestamp(attrCreated),
+	timestamp(attrModified),
+
+	visibilityAttribute(),
+	{name: "MessageRetentionPeriod", get: func(q *queue, _ string) string { return strconv.Itoa(q.retentionSeconds()) }, set: setRetention},
+	{name: attrRedrive, get: redrivePolicyOf, set: setRedrivePolicy},
+	labelled(attrDelay, "0", numbers(0, maxDelaySeconds)),
+	labelled(attrWait, "0", numbers(0, maxWaitSeconds)),
+	labelled(attrMaxBytes, strconv.Itoa(maxMessageBytes), numbers(minMessageLimit, maxMessageBytes)),
+
+	{name: attrFIFO, get: fifoOf, set: checkFIFO},
+	ofFIFO(labelled(attrByContent, "false", booleans)),
+	ofFIFO(labelled(attrScope, "queue", words("queue", scopeGroup))),
+	ofFIFO(labelled(attrThroughput, "perQueue", words("perQueue", limitPerGroup))),
+
+	turnedOff("Policy", "", useRights),
+	turnedOff("RedriveAllowPolicy", "", useRights),
+	turnedOff("KmsMasterKeyId", "", useDisk),
+	turnedOff("KmsDataKeyReusePeriodSeconds", "", useDisk),
+	turnedOff("SqsManagedSseEnabled", "false", useDisk),
+}
+
+// pair is an attribute of a queue, or a system attribute of a message.
+type pair struct{ Name, Value string }
+
+func attributeNamed(name string) (*queueAttribute, error) {
+	i := slices.IndexFunc(queueAttributes, func(a queueAttribute) bool { return a.name == name })
+	if i < 0 {
+		return nil, wire.InvalidAttributeName.Errorf("a queue has no attribute %.80q", name)
+	}
+	return &queueAttributes[i], nil
+}
+
+// attributes returns those with these names that the queue has. The name All stands for all.
+func (q *queue) attributes(names []string, region string) (list []pair) {
+	all := slices.Contains(names, allAttributes)
+	for _, a := range queueAttributes {
+		if !all && !slices.Contains(names, a.name) || a.fifo && !q.fifo() {
+			continue
+		}
+		if value := a.get(q, region); value != "" {
+			list = append(list, pair{a.name, value})
+		}
+	}
+	return list
+}
+
+// with returns a copy of the queue that has the attributes.
+func (q *queue) with(list []pair) (*queue, error) {
+	q = q.clone()
+	for _, p := range list {
+		a, err := attributeNamed(p.Name)
+		switch {
+		case err != nil:
+			return nil, err
+		case a.set == nil:
+			return nil, wire.InvalidAttributeName.Errorf("the attribute %s cannot be set", a.name)
+		case a.fifo && !q.fifo():
+			return nil, wire.InvalidAttributeName.Errorf("only a FIFO queue has the attribute %s", a.name)
+		}
+		if err := a.set(q, p.Value); err != nil {
+			if _, coded := errors.AsType[*wire.Error](err); coded {
+				return nil, err
+			}
+			return nil, wire.InvalidAttributeValue.Errorf("%s %.200q: %v", a.name, p.Value, err)
+		}
+	}
+	if q.stored[attrThroughput] == limitPerGroup && !q.dedupByGroup() {
+		return nil, wire.InvalidAttributeValue.Errorf("%s %s needs %s %s", attrThroughput, limitPerGroup, attrScope, scopeGroup)
+	}
+	return q, nil
+}
+
+// Kinds of attributes.
+
+func count(name string, of func(*queue) uint64) queueAttribute {
+	return queueAttribute{name: name, get: func(q *queue, _ string) string { return strconv.FormatUint(of(q), 10) }}
+}
+
+// labelled returns an attribute that is stored in a label and nowhere else.
+func labelled(name, fallback string, values func(string) (string, error)) queueAttribute {
+	return queueAttribute{
+		name: name, values: values,
+		get: func(q *queue, _ string) string { return cmp.Or(q.stored[name], fallback) },
+		set: func(q *queue, value string) (err error) {
+			q.stored[name], err = values(value)
+			return err
+		},
+	}
+}
+
+// timestamp returns a time in seconds that the door sets itself. It is 0 for a queue of another door.
+func timestamp(name string) queueAttribute {
+	a := labelled(name, "0", numbers(0, math.MaxInt))
+	a.set = nil
+	return a
+}
+
+func ofFIFO(a queueAttribute) queueAttribute {
+	a.fifo = true
+	return a
+}
+
+// turnedOff returns the attribute of a feature that is not supported. It can only have the value off.
+func turnedOff(name, off, advice string) queueAttribute {
+	return queueAttribute{
+		name: name,
+		get:  func(*queue, string) string { return off },
+		set: func(_ *queue, value string) error {
+			if !strings.EqualFold(value, off) {
+				return wire.UnsupportedOperation.Errorf("the attribute %s is not supported: %s", name, advice)
+			}
+			return nil
+		},
+	}
+}
+
+// Kinds of values.
+
+func parseNumber(text string, least, most int) (int, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < least || n > most {
+		return 0, fmt.Errorf("must be a whole number from %d to %d", least, most)
+	}
+	return n, nil
+}
+
+func numbers(least, most int) func(string) (string, error) {
+	return func(text string) (string, error) {
+		n, err := parseNumber(text, least, most)
+		return strconv.Itoa(n), err
+	}
+}
+
+func words(allowed ...string) func(string) (string, error) {
+	return func(text string) (string, error) {
+		if i := slices.IndexFunc(allowed, func(word string) bool { return strings.EqualFold(word, text) }); i >= 0 {
+			return allowed[i], nil
+		}
+		return "", errors.New("must be " + strings.Join(allowed, " or "))
+	}
+}
+
+var booleans = words("true", "false")
+
+// Attributes that are settings or options of FerryMQ.
+
+func visibilityAttribute() queueAttribute {
+	a := labelled(attrVisibility, "", numbers(0, maxVisibilitySeconds))
+	store := a.set
+	a.get = func(q *queue, _ string) string { return strconv.Itoa(q.visibilitySeconds()) }
+	a.set = func(q *queue, value string) error {
+		err := store(q, value)
+		q.Settings.Lease = max(seconds(q.number(attrVisibility, 0)), client.MinLease)
+		return err
+	}
+	return a
+}
+
+// setRetention sets the TTL of new messages. Waiting messages may have a shorter one, so the queue also gets
+// a minimum age, which from then on follows the retention.
+func setRetention(q *queue, value string) error {
+	n, err := parseNumber(value, minRetentionSeconds, maxRetentionSeconds)
+	if was := q.Settings.TTL; was != 0 && was <= seconds(n) || q.Rules.MinAgeMs != 0 {
+		q.Rules.MinAgeMs = uint64(seconds(n).Milliseconds())
+	}
+	q.Settings.TTL = seconds(n)
+	return err
+}
+
+func fifoOf(q *queue, _ string) string {
+	if q.fifo() {
+		return "true"
+	}
+	return ""
+}
+
+var errFIFOName = wire.InvalidParameterValue.Errorf("a FIFO queue needs both a name that ends in %s and the attribute %s true, "+
+	"and a standard queue neither", fifoSuffix, attrFIFO)
+
+// checkFIFO changes nothing, because the name decides the type of a queue.
+func checkFIFO(q *queue, value string) error {
+	value, err := booleans(value)
+	if err == nil && value != strconv.FormatBool(q.fifo()) {
+		return errFIFOName
+	}
+	return err
+}
+
+type redrivePolicy struct {
+	Target string      `json:"deadLetterTargetArn"`
+	Count  json.Number `json:"maxReceiveCount,omitempty"` // a caller may put it in quotes
+}
+
+func redrivePolicyOf(q *queue, region string) string {
+	if q.DeadLetterTarget == "" {
+		return ""
+	}
+	p := redrivePolicy{Target: arnOf(region, q.DeadLetterTarget)}
+	if limit := q.Settings.FailureLimit; limit != client.FailureLimitUnlimited {
+		p.Count = json.Number(strconv.Itoa(limit))
+	}
+	text, _ := json.Marshal(p) // a string and a number
+	return string(text)
+}
+
+// setRedrivePolicy sets the failure limit and the dead-letter target. An empty policy removes both.
+func setRedrivePolicy(q *queue, value string) error {
+	p, err := parseRedrivePolicy(cmp.Or(value, "{}"))
+	if err != nil {
+		return err
+	}
+	if p == (redrivePolicy{}) {
+		q.DeadLetterTarget, q.Settings.FailureLimit = "", client.FailureLimitUnlimited
+		return nil
+	}
+	limit, err := parseNumber(p.Count.String(), 1, maxReceiveCount)
+	if err != nil {
+		return fmt.Errorf("maxReceiveCount %w", err)
+	}
+	target, ok := nameInARN(p.Target)
+	switch {
+	case !ok:
+		return errors.New("deadLetterTargetArn must be the QueueArn of a queue")
+	case target == q.Name:
+		return errors.New("a queue cannot be its own dead-letter queue")
+	case isFIFO(target) != q.fifo():
+		return errors.New("a queue and its dead-letter queue must both be FIFO queues, or both standard queues")
+	}
+	q.DeadLetterTarget, q.Settings.FailureLimit = target, limit
+	return nil
+}
+
+func parseRedrivePolicy(text string) (p redrivePolicy, _ error) {
+	if len(text) > maxPolicyBytes || !json.Valid([]byte(text)) {
+		return p, fmt.Errorf("must be JSON of at most %d bytes", maxPolicyBytes)
+	}
+	d := json.NewDecoder(strings.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&p); err != nil {
+		return p, fmt.Errorf("must have deadLetterTargetArn and maxReceiveCount: %w", err)
+	}
+	return p, nil
+}

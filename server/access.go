@@ -1,0 +1,83 @@
+package server
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// usersMark returns the path of an empty file that exists if the cluster has users. After a start,
+// the state does not show that until a leader has committed the log.
+func usersMark(c *config.Config) string { return filepath.Join(c.Data, "has-users") }
+
+func hasUsersMark(c *config.Config) bool {
+	_, err := os.Stat(usersMark(c))
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// expectsUsers reports whether the node must catch up with a leader before it lets clients in.
+func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMark(c) }
+
+// openWarning returns the texts of the warning access.WarningOpen, or "" if the node does not have it.
+func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
+	switch {
+	case c.WithoutAuth:
+	case openToAll && c.OffLoopback():
+		return access.OpenProblem, access.OpenRemedy
+	case c.AcceptsAnyNode():
+		return "every machine that reaches this node can connect as a node, which has all rights",
+			"restart all nodes at once with --cluster-key-file, or require TLS (--secure without --tls accept)"
+	}
+	return "", ""
+}
+
+// onRules returns the function for broker.Options.OnRules.
+func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
+	marked, logged := hasUsersMark(n.conf), ""
+	return func(applied *access.Rules, hasUsers, open bool) {
+		n.tokens.follow(applied, time.Now(), n.log)
+		if hasUsers && !marked {
+			err := writeUsersMark(n.conf)
+			if marked = err == nil; !marked {
+				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
+			}
+		}
+		problem, remedy := openWarning(n.conf, open)
+		if problem != "" && problem != logged {
+			n.log.Warn(problem+": "+remedy, "warning", access.WarningOpen)
+		}
+		logged = problem
+	}
+}
+
+func writeUsersMark(c *config.Config) error {
+	f, err := os.OpenFile(usersMark(c), os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	if dir, err := os.Open(c.Data); err == nil {
+		_ = dir.Sync() // not every system can sync a folder
+		_ = dir.Close()
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// keepClosed closes a recovered cluster to all but the built-in administrator, if the lost cluster
+// had users and this node's log ends before them.
+func (s *Survivor) keepClosed() error {
+	if s.replica.State.Access().HasUsers() || !hasUsersMark(s.conf) {
+		return nil
+	}
+	rules, err := access.Compile(1, access.Document{}.Encode())
+	if err == nil {
+		fsm.ReplaceAccess(s.replica.State, fsm.Access{Rules: rules, Revoked: rules.Revision()})
+	}
+	return err
+}

@@ -1,0 +1,53 @@
+package server
+
+import (
+	"fmt"
+	"net"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// startAMQP opens the port of the AMQP door. It returns nil without --amqp.
+func startAMQP(a httpAccess, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
+	c := a.conf
+	if !c.HasAMQP() {
+		return nil, nil
+	}
+	l, err := net.Listen("tcp", c.AMQP)
+	if err != nil {
+		return nil, fmt.Errorf("listen for --amqp: %w", err)
+	}
+	port := amqp.Open(l, amqp.Options{
+		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
+		MessageMax: int(c.MessageMax), Budget: b, TLS: sec.tls, Refusals: sec.refusals,
+	})
+	metrics.MustRegister(port.Metrics()...)
+	return port, nil
+}
+
+// amqpNode implements amqp.Node.
+type amqpNode struct{ httpAccess }
+
+func (n amqpNode) Login(token access.Secret, role certs.Role, remote string) (access.Principal, error) {
+	b, err := n.broker()
+	if err != nil {
+		return access.Principal{}, err
+	}
+	return b.Authenticate(broker.Credentials{Token: token, Role: role}, broker.DoorAMQP, remote)
+}
+
+func (n amqpNode) LoginFailed(remote string, why error) {
+	if b, err := n.broker(); err == nil {
+		b.LoginFailed("", broker.DoorAMQP, remote, why)
+	}
+}
+
+func (n amqpNode) Dial(p access.Principal, remote string) (net.Conn, error) {
+	return n.pipe(p, broker.DoorAMQP, remote)
+}

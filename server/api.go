@@ -1,0 +1,105 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/protocols/httpapi"
+	"github.com/ferrymq/ferrymq/protocols/sqs"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// doors returns the doors of --api. The last one gets the requests that no other owns.
+func doors() []door.Door {
+	return []door.Door{httpapi.Door{}, sqs.New()}
+}
+
+// startAPI opens the port of the doors. It returns nil without --api.
+func startAPI(a httpAccess, sec *security, b *budget.Budget, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+	c := a.conf
+	if !c.HasAPI() {
+		return nil, nil
+	}
+	l, err := net.Listen("tcp", c.API)
+	if err != nil {
+		return nil, fmt.Errorf("listen for --api: %w", err)
+	}
+	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
+	hosts := []string{advertised}
+	if u, err := url.Parse(c.APIURL); err == nil && u.Host != "" {
+		hosts = append(hosts, u.Hostname())
+	}
+	port := door.Open(l, door.Options{
+		Doors: doors(), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Connections: filesOf(c).api, Budget: b,
+		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
+	})
+	metrics.MustRegister(port.Metrics()...)
+	return port, nil
+}
+
+// doorNode implements door.Node.
+type doorNode struct{ httpAccess }
+
+// Login is stricter than the login for metrics: a malformed token is refused on an open cluster too.
+func (n doorNode) Login(r *http.Request, name string) (access.Principal, error) {
+	c := broker.Credentials{Token: bearerToken(r), Role: certs.PeerRole(r.TLS)}
+	if c.Token.IsZero() && strings.EqualFold(strings.TrimSpace(r.Header.Get("Authorization")), "Bearer") {
+		return access.Principal{}, asProblem(&console.Refusal{Status: http.StatusUnauthorized, Reason: `the header Authorization has no token behind "Bearer"`})
+	}
+	p, err := n.authenticate(r, c, broker.Door(name))
+	return p, asProblem(err)
+}
+
+var errNoKeys = &console.Refusal{Status: http.StatusUnauthorized,
+	Reason: "this cluster needs credentials: sign the request with the keys that ferry user aws-keys prints"}
+
+// LoginWithKey logs in as anonymous unless the key ID names a token.
+func (n doorNode) LoginWithKey(r *http.Request, name, keyID string, verify func(secret string) bool) (access.Principal, error) {
+	var c broker.Credentials
+	if user, token, ok := access.ParseKeyID(keyID); ok {
+		c.Signature = &broker.Signature{Of: access.Principal{User: user, Token: token}, Signed: verify}
+	}
+	p, err := n.authenticate(r, c, broker.Door(name))
+	if errors.Is(err, errNoCredentials) {
+		err = errNoKeys
+	}
+	return p, asProblem(err)
+}
+
+func (n doorNode) Connect(ctx context.Context, who door.Caller, opts ...client.Option) (*client.Conn, error) {
+	return n.connect(ctx, who.Principal, broker.Door(who.Door), who.Host, append(opts, client.WithName(who.Door+" door of "+n.conf.Node))...)
+}
+
+// asProblem converts the error of a login, which may be nil, for a door.
+func asProblem(err error) error {
+	if err == nil {
+		return nil
+	}
+	if r, ok := errors.AsType[*console.Refusal](err); ok {
+		return &door.Problem{Status: r.Status, Code: api.CodeDenied.String(), Message: r.Reason, RetryAfter: r.RetryAfter}
+	}
+	if e, ok := errors.AsType[*transport.Error](err); ok {
+		return door.Problemf(e.Code, "%s", e.Message)
+	}
+	if errors.Is(err, errStopping) {
+		return door.Problemf(api.CodeShuttingDown, "%v", err)
+	}
+	return door.Problemf(api.CodeNoLeader, "%v", err)
+}

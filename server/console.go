@@ -1,0 +1,94 @@
+package server
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// newConsole returns the web console of the node, and what ends it. It returns nil if the console
+// is off.
+func newConsole(a httpAccess, log *slog.Logger) (web *console.Console, end func()) {
+	c := a.conf
+	if !hasConsole(c) {
+		return nil, func() {}
+	}
+	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
+	w := console.New(console.Options{
+		Users: consoleUsers{a},
+		Write: c.Console == config.ConsoleWrite, HideBodies: !c.ConsoleBodies,
+		Hosts:  []string{advertised},
+		Logger: log,
+	})
+	return w, w.Close
+}
+
+func hasConsole(c *config.Config) bool {
+	return c.HTTP != config.HTTPOff && (c.Console == config.ConsoleRead || c.Console == config.ConsoleWrite)
+}
+
+// ConsoleURL returns the address of the node's web console for a browser, or "off".
+func (s *Supervisor) ConsoleURL() string { return consoleURL(s.conf, s.http.addr) }
+
+// consoleURL returns the address of a console that listens on bound. It prefers the host that
+// clients use: the console accepts no other name, and the certificate has it.
+func consoleURL(c *config.Config, bound string) string {
+	if !hasConsole(c) {
+		return config.ConsoleOff
+	}
+	host, port, _ := net.SplitHostPort(bound)
+	given, _, _ := net.SplitHostPort(c.HTTP)
+	advertised, _, _ := net.SplitHostPort(c.AdvertiseClient)
+	if given == advertised || net.ParseIP(host).IsUnspecified() {
+		host = advertised
+	}
+	scheme := "http://"
+	if c.TLSCert != "" {
+		scheme = "https://"
+	}
+	return scheme + net.JoinHostPort(host, port) + console.Path
+}
+
+// consoleUsers implements console.Users.
+type consoleUsers struct{ httpAccess }
+
+func (u consoleUsers) Identify(r *http.Request, login access.Secret) (access.Principal, error) {
+	// Without users, a cookie is that of another cluster on the same host.
+	if login.IsZero() || u.Rules().Revision() == 0 {
+		return u.identify(r, broker.DoorConsole)
+	}
+	b, err := u.brokerFor(r, !login.IsZero(), broker.DoorConsole)
+	if err != nil {
+		return access.Principal{}, err
+	}
+	p, err := b.VerifyLogin(login, r.RemoteAddr)
+	return p, asRefusal(err)
+}
+
+func (u consoleUsers) LogIn(r *http.Request, token access.Secret, until time.Time) (access.Secret, error) {
+	b, err := u.broker()
+	if err != nil {
+		return access.Secret{}, err
+	}
+	p, err := u.authenticate(r, broker.Credentials{Token: token}, broker.DoorConsole)
+	if err != nil {
+		return access.Secret{}, err
+	}
+	login, err := b.SignLogin(token, until)
+	if err == nil {
+		b.Audit(broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Door: broker.DoorConsole, Op: "login"})
+	}
+	return login, asRefusal(err)
+}
+
+func (u consoleUsers) Connect(ctx context.Context, p access.Principal, remote string) (*client.Conn, error) {
+	return u.connect(ctx, p, broker.DoorConsole, remote, client.WithName("console of "+u.conf.Node))
+}

@@ -1,0 +1,70 @@
+package server
+
+import (
+	"math"
+	"sync/atomic"
+
+	"github.com/ferrymq/ferrymq/cluster"
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
+)
+
+// Publishes that are accepted when the alarm begins take inFlightBytes in the log and in body
+// files, but count for at most one part in inFlightPart of a small disk.
+const (
+	inFlightBytes = 32 << 20
+	inFlightPart  = 16
+)
+
+// disk is the file system of a node's data folder.
+type disk struct {
+	conf    *config.Config
+	reserve *store.Reserve
+	cluster atomic.Pointer[cluster.Node] // nil until it is open
+}
+
+// DiskSpace returns a function that returns the free disk space of a node that does not run, and
+// the limit below which it would refuse publishes; nil without a limit.
+func DiskSpace(c *config.Config) func() (free, low uint64, err error) {
+	return (&disk{conf: c}).alarm()
+}
+
+// alarm implements broker.Options.Disk.
+func (d *disk) alarm() func() (free, low uint64, err error) {
+	if d.conf.DiskLow == (config.Mark{}) || !diskspace.Known {
+		return nil
+	}
+	return d.space
+}
+
+// space returns the free bytes, and the limit below which publishes are refused: --disk-low is
+// still free when all that is under way has been written.
+func (d *disk) space() (free, low uint64, err error) {
+	free, total, err := diskspace.Of(d.conf.Data)
+	if err != nil || d.conf.DiskLow == (config.Mark{}) {
+		return free, 0, err
+	}
+	low = d.conf.DiskLow.Of(total) + min(inFlightBytes, total/inFlightPart) + store.NextSegmentBytes(uint64(d.conf.LogFileBytes), free)
+	for _, g := range d.open() {
+		low += uint64(g.Space().UnderWay())
+	}
+	return free, low, nil
+}
+
+func (d *disk) open() []*cluster.Group {
+	if n := d.cluster.Load(); n != nil {
+		return n.Groups()
+	}
+	return nil
+}
+
+// room implements cluster.GroupOptions.Room.
+func (d *disk) room() cluster.Room {
+	free, low, err := d.space()
+	if err != nil { // a write finds out
+		return cluster.Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64}
+	}
+	low += low / 8 // the broker's alarm lasts until so much is free
+	return cluster.Room{BeforeAlarm: int64(free - min(free, low)), BeforeFull: int64(free) + d.reserve.ForBodies()}
+}

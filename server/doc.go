@@ -1,0 +1,16 @@
+// Package server assembles a node from the other packages. It owns the order of start
+// and stop, the reaction to failures, the lock of the data folder, and the HTTP
+// server.
+//
+// Start reading at Supervise in supervisor.go (parts that survive a rebuild), then
+// startNode in node.go (all others).
+//
+// A data folder holds
+//
+//	LOCK           locked while the process runs
+//	identity.json  the node's name, server ID and cluster, with a copy in
+//	               identity.json.copy
+//	group-0/       the stores of group 0; see package cluster/store
+//	group-0.old-1/ what a rebuild or a recovery has replaced
+//	group-0.new/   what a recovery is writing; see recover.go
+package server

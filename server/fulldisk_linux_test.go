@@ -1,0 +1,168 @@
+//go:build e2e
+
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/sys/diskspace"
+	"github.com/ferrymq/ferrymq/internal/testkit/smalldisk"
+	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
+)
+
+// smallCluster has nodes with default settings, each on a disk of its own.
+type smallCluster struct {
+	*testing.T
+	log   *slog.Logger
+	confs []*config.Config
+	nodes []*Supervisor
+	conn  *client.Conn
+}
+
+func newSmallCluster(t *testing.T, logStore string, mebibytes ...int64) *smallCluster {
+	s := &smallCluster{T: t, log: testlog.New(t, slog.LevelWarn)}
+	var gossip []string
+	for i, size := range mebibytes {
+		c := consoleConfig(t, config.Default().Console)
+		c.Node, c.Data = fmt.Sprint("n", i+1), filepath.Join(smalldisk.Mount(t, size<<20), "data")
+		c.LogStore, c.BootstrapExpect = logStore, len(mebibytes)
+		s.confs, gossip = append(s.confs, c), append(gossip, c.Gossip)
+	}
+	for _, c := range s.confs {
+		c.Join = gossip
+	}
+	s.start()
+	t.Cleanup(s.stop)
+	require.NoError(t, s.conn.CreateQueue(t.Context(), "q", client.QueueSettings{}))
+	return s
+}
+
+func (s *smallCluster) start() {
+	var addrs []string
+	for _, c := range s.confs {
+		n, err := Supervise(c, s.log, "test")
+		require.NoError(s, err)
+		s.nodes, addrs = append(s.nodes, n), append(addrs, c.Listen)
+	}
+	for _, n := range s.nodes {
+		s.until("a node is ready", func() bool { return n.Ready(true) == nil })
+	}
+	var err error
+	s.conn, err = client.Dial(s.Context(), "ferry://"+strings.Join(addrs, ","))
+	require.NoError(s, err)
+}
+
+// stop fails the test if a node has ended by itself.
+func (s *smallCluster) stop() {
+	_ = s.conn.Close()
+	nodes := s.nodes
+	s.nodes = nil
+	for _, n := range nodes {
+		n.Stop()
+	}
+	for _, n := range nodes {
+		require.NoError(s, n.Wait())
+	}
+}
+
+func (s *smallCluster) until(what string, cond func() bool) {
+	s.Helper()
+	require.Eventually(s, cond, 2*time.Minute, 50*time.Millisecond, what)
+}
+
+// publish returns how many messages were confirmed within a second, and why the others were not.
+func (s *smallCluster) publish(count int) (confirmed int64, failed error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	results, failed := s.conn.PublishBatch(ctx, "q", slices.Repeat([]client.Message{{Body: make([]byte, 64<<10)}}, count))
+	for _, r := range results {
+		if r.Err == nil {
+			confirmed++
+		} else {
+			failed = r.Err
+		}
+	}
+	return confirmed, failed
+}
+
+// publishUntilAlarm returns the number of stored messages. On a busy machine, some are stored but not
+// confirmed in time.
+func (s *smallCluster) publishUntilAlarm() int64 {
+	var confirmed int64
+	s.until("the disk alarm", func() bool {
+		for {
+			n, err := s.publish(64)
+			if confirmed += n; err != nil {
+				return errors.Is(err, client.ErrDisk)
+			}
+		}
+	})
+	info, err := s.conn.Queue(s.Context(), "q")
+	require.NoError(s, err)
+	require.GreaterOrEqual(s, int64(info.Ready), confirmed)
+	return int64(info.Ready)
+}
+
+func (s *smallCluster) drain(stored int64) {
+	var got atomic.Int64
+	var seen sync.Map
+	c, err := s.conn.Consume(s.Context(), "q", func(_ context.Context, d *client.Delivery) error {
+		if _, again := seen.LoadOrStore(d.ID, true); !again {
+			got.Add(1)
+		}
+		return nil
+	})
+	require.NoError(s, err)
+	s.until("all messages are consumed", func() bool { return got.Load() >= stored })
+	s.until("publishing works again", func() bool { _, err := s.publish(1); return err == nil })
+	require.NoError(s, c.Stop(s.Context()))
+}
+
+// The alarm comes in time. Then another program takes the rest of each disk, and the nodes start
+// and are drained all the same.
+func TestFullDiskIsDrained(t *testing.T) {
+	for name, x := range map[string]struct {
+		logStore string
+		disks    []int64
+	}{
+		"one node":             {store.LogStoreWAL, []int64{300}},
+		"one node with boltdb": {store.LogStoreBolt, []int64{300}},
+		"smaller followers":    {store.LogStoreWAL, []int64{1000, 300, 300}},
+	} {
+		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
+			if !smalldisk.Enter(t) {
+				return
+			}
+			s := newSmallCluster(t, x.logStore, x.disks...)
+			s.until("n1 leads", func() bool {
+				return len(x.disks) == 1 || s.conn.TransferLeader(t.Context(), "n1") == nil
+			})
+			stored := s.publishUntilAlarm()
+			require.Greater(t, stored, int64(500))
+			s.stop()
+			for _, c := range s.confs {
+				free, total, err := diskspace.Of(c.Data)
+				require.NoError(t, err)
+				require.Greater(t, free, c.DiskLow.Of(total)/2, c.Node)
+				smalldisk.Fill(t, filepath.Dir(c.Data))
+			}
+			s.start()
+			s.drain(stored)
+		})
+	}
+}

@@ -1,0 +1,75 @@
+package server
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/internal/config"
+)
+
+func TestHTTP(t *testing.T) {
+	reg := prometheus.NewRegistry()
+	reg.MustRegister(collectors.NewGoCollector())
+	notReady := errors.New("no leader (1 of 3 voters reachable)")
+	var why error
+	from := sources{node: reg, ready: func(bool) error { return why }, queues: func(prefix string) (prometheus.Gatherer, error) {
+		if prefix == "" {
+			return nil, errNotStarted
+		}
+		of := prometheus.NewRegistry()
+		of.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: prefix}))
+		return of, nil
+	}}
+	c := config.Default()
+	c.HTTP, c.Data = "127.0.0.1:0", t.TempDir()
+	from.access = httpAccess{c, func() (*broker.Broker, error) { return nil, errNotStarted }}
+	h, err := startHTTP(c, &security{}, from, slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	get := func(path string) (int, string) {
+		t.Helper()
+		r, err := http.Get("http://" + h.addr + path)
+		require.NoError(t, err)
+		body, err := io.ReadAll(r.Body)
+		require.NoError(t, err)
+		require.NoError(t, r.Body.Close())
+		return r.StatusCode, string(body)
+	}
+	status, body := get("/livez")
+	require.Equal(t, http.StatusOK, status)
+	require.Equal(t, "live\n", body)
+
+	status, _ = get("/readyz")
+	require.Equal(t, http.StatusOK, status)
+	why = notReady
+	status, body = get("/readyz")
+	require.Equal(t, http.StatusServiceUnavailable, status)
+	require.Equal(t, "not ready: no leader (1 of 3 voters reachable)\n", body)
+
+	_, body = get("/metrics")
+	require.Contains(t, body, "go_goroutines")
+	status, body = get("/metrics/queues?prefix=orders")
+	require.Equal(t, http.StatusOK, status)
+	require.Contains(t, body, "orders 0")
+	status, body = get("/metrics/queues")
+	require.Equal(t, http.StatusServiceUnavailable, status)
+	require.Equal(t, "the node is starting\n", body)
+	status, body = get("/metrics/queues?perfix=orders")
+	require.Equal(t, http.StatusBadRequest, status)
+	require.Contains(t, body, "prefix")
+	status, _ = get("/debug/pprof/")
+	require.Equal(t, http.StatusNotFound, status, "only with --pprof")
+
+	require.NoError(t, writeUsersMark(c))
+	status, _ = get("/metrics")
+	require.Equal(t, http.StatusServiceUnavailable, status, "a node with users is closed while it starts")
+	http.DefaultClient.CloseIdleConnections()
+	require.NoError(t, h.stop())
+}

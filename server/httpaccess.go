@@ -1,0 +1,196 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+
+	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// httpAccess applies the users and rights of the cluster to HTTP requests. It checks each request,
+// so a right that is taken away also ends on connections that are kept alive.
+type httpAccess struct {
+	conf   *config.Config
+	broker func() (*broker.Broker, error) // fails while the node starts or stops
+}
+
+var (
+	errNoCredentials = &console.Refusal{Status: http.StatusUnauthorized,
+		Reason: `this cluster needs credentials: send a token as "Authorization: Bearer TOKEN", or a user's certificate`}
+	errPlainToken = &console.Refusal{Status: http.StatusForbidden, Reason: "except on loopback, a token is accepted only with TLS: use https://"}
+)
+
+// Rules returns the current rules. While the node starts or stops, it is open only if there is no
+// sign of users.
+func (a httpAccess) Rules() *access.Rules {
+	switch b, err := a.broker(); {
+	case err == nil:
+		return b.Rules()
+	case expectsUsers(a.conf):
+		return access.ClosedRules()
+	}
+	return access.OpenRules()
+}
+
+// identify returns the user of a request's token or certificate, or the anonymous user.
+func (a httpAccess) identify(r *http.Request, door broker.Door) (access.Principal, error) {
+	rules := a.Rules()
+	open := rules.User(access.AnonymousUser) != nil
+	c := broker.Credentials{Token: bearerToken(r), Role: certs.PeerRole(r.TLS)}
+	if _, err := access.ParseToken(c.Token); err != nil && open {
+		c.Token = access.Secret{} // meant for a proxy, or a token that a scraper sends to all its targets
+	}
+	switch none := c == (broker.Credentials{}); {
+	case none && open:
+		return access.Principal{User: access.AnonymousUser}, nil
+	case none && door == broker.DoorConsole && rules.Revision() > 0:
+		return access.Principal{}, errNoCredentials // the way to the login page is no failed login
+	}
+	return a.authenticate(r, c, door)
+}
+
+func (a httpAccess) authenticate(r *http.Request, c broker.Credentials, door broker.Door) (access.Principal, error) {
+	b, err := a.brokerFor(r, !c.Token.IsZero() || c.Signature != nil, door)
+	if err != nil {
+		return access.Principal{}, err
+	}
+	p, err := b.Authenticate(c, door, r.RemoteAddr)
+	if c == (broker.Credentials{}) && errors.Is(err, api.CodeDenied) {
+		return p, errNoCredentials
+	}
+	return p, asRefusal(err)
+}
+
+// brokerFor returns the broker that verifies the secret of a request. It refuses a secret that other
+// machines can have read. A signature counts as one, because they could send its request again.
+func (a httpAccess) brokerFor(r *http.Request, hasSecret bool, door broker.Door) (*broker.Broker, error) {
+	b, err := a.broker()
+	if !hasSecret || isConfidential(r) {
+		return b, err
+	}
+	if err == nil {
+		b.LoginFailed("", door, r.RemoteAddr, errPlainToken)
+	}
+	return nil, errPlainToken
+}
+
+// connect connects a client inside of the process. It stays at this node, which answers from its own
+// replica or forwards, so a change of leader does not interrupt it.
+func (a httpAccess) connect(ctx context.Context, p access.Principal, door broker.Door, remote string, opts ...client.Option) (*client.Conn, error) {
+	dial := func(context.Context, string) (net.Conn, error) { return a.pipe(p, door, remote) }
+	return client.Dial(ctx, "ferry://"+a.conf.AdvertiseClient, append(opts, client.WithDialer(dial), client.WithFollowLeader(false))...)
+}
+
+// pipe returns a connection to the broker with the rights of a principal.
+func (a httpAccess) pipe(p access.Principal, door broker.Door, remote string) (net.Conn, error) {
+	b, err := a.broker()
+	if err != nil {
+		return nil, err
+	}
+	ours, theirs := net.Pipe()
+	go b.ServeAs(theirs, p, door, remote) // it ends when either side closes
+	return ours, nil
+}
+
+// asRefusal adds the HTTP status to a login that the broker has denied.
+func asRefusal(err error) error {
+	switch e, ok := errors.AsType[*transport.Error](err); {
+	case !ok || e.Code != api.CodeDenied:
+		return err
+	case e.RetryAfterMs > 0:
+		return &console.Refusal{Status: http.StatusTooManyRequests, Reason: e.Message, RetryAfter: time.Duration(e.RetryAfterMs) * time.Millisecond}
+	default:
+		return &console.Refusal{Status: http.StatusUnauthorized, Reason: e.Message}
+	}
+}
+
+func bearerToken(r *http.Request) access.Secret {
+	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
+		return access.NewSecret(strings.TrimSpace(token))
+	}
+	return access.Secret{}
+}
+
+// isConfidential reports whether no other machine can have read the request.
+func isConfidential(r *http.Request) bool {
+	remote, _ := netip.ParseAddrPort(r.RemoteAddr)
+	return r.TLS != nil || remote.Addr().IsLoopback()
+}
+
+// userHandler serves a user who has the right that the route needs.
+type userHandler func(w http.ResponseWriter, r *http.Request, user string)
+
+// need returns a handler for users who have a right on at least one name. It audits refusals, and
+// every use of the right admin, as op.
+func (a httpAccess) need(verb access.Verb, op string, serve userHandler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		p, err := a.identify(r, broker.DoorHTTP)
+		if err != nil {
+			refuse(w, err)
+			return
+		}
+		e := broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Door: broker.DoorHTTP, Op: op, Name: r.URL.Path}
+		if !a.Rules().MaySome(p.User, verb) {
+			e.Code, e.Detail = api.CodeDenied, fmt.Sprintf("user %s lacks the right %v", p.User, verb)
+			a.audit(e)
+			say(w, http.StatusForbidden, e.Detail)
+			return
+		}
+		if verb == access.Admin {
+			a.audit(e)
+		}
+		serve(w, r, p.User)
+	}
+}
+
+func (a httpAccess) audit(e broker.AuditEvent) {
+	if b, err := a.broker(); err == nil {
+		b.Audit(e)
+	}
+}
+
+func refuse(w http.ResponseWriter, err error) {
+	status := http.StatusServiceUnavailable
+	if refusal, ok := errors.AsType[*console.Refusal](err); ok {
+		status = refusal.Status
+	}
+	if status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	say(w, status, err.Error())
+}
+
+// visibleMetrics leaves out the metrics of the queues that a user may not look at. of must return
+// new families at each call.
+func visibleMetrics(of prometheus.Gatherer, rules *access.Rules, user string) prometheus.Gatherer {
+	if rules.May(user, access.Look, access.All) {
+		return of
+	}
+	hidden := func(l *dto.LabelPair) bool {
+		return l.GetName() == "queue" && !rules.May(user, access.Look, l.GetValue())
+	}
+	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		families, err := of.Gather()
+		for _, f := range families {
+			f.Metric = slices.DeleteFunc(f.Metric, func(m *dto.Metric) bool { return slices.ContainsFunc(m.Label, hidden) })
+		}
+		return slices.DeleteFunc(families, func(f *dto.MetricFamily) bool { return len(f.Metric) == 0 }), err
+	})
+}

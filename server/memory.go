@@ -1,0 +1,207 @@
+package server
+
+import (
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/metrics"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/sys/memory"
+)
+
+const (
+	// runtimePercentMax is the percentage of the available memory that the runtime may
+	// use when live data exceeds the limit.
+	runtimePercentMax = 92
+
+	// collectPercent is the value of GOGC unless the environment sets another. Go's 100
+	// lets the heap grow to twice the live data before a collection. Most live data are
+	// message bodies, which a collection does not scan: it is cheap, and the peak is a
+	// quarter lower.
+	collectPercent = 50
+
+	// While live data is large, the node runs the garbage collector itself, because
+	// the runtime may not when all publishers wait for memory. Collections take one
+	// part in collectShare of the time, within these bounds.
+	collectShare = 20
+	collectMin   = time.Second
+	collectMax   = 10 * time.Second
+)
+
+// memoryLimit returns the memory limit of the process; 0: none.
+func memoryLimit(c *config.Config) int64 { return int64(c.MemoryLimit.Bytes) }
+
+// messagesLimit returns the limit of message bodies in a group, and of the memory that messages
+// take besides them; 0: none.
+func messagesLimit(c *config.Config) int64 {
+	return memoryLimit(c) / budget.MessagesPart / int64(max(1, c.Nodes))
+}
+
+// budgetOf returns the budget of a node. The nodes of one process share its memory.
+func budgetOf(c *config.Config) *budget.Budget {
+	return budget.New(budget.Options{Memory: memoryLimit(c) / int64(max(1, c.Nodes)), FillDisk: c.DiskLow == config.Mark{}})
+}
+
+// budgetMetrics returns the metrics of the pools.
+func budgetMetrics(b *budget.Budget) (all []prometheus.Collector) {
+	for name, p := range b.Pools() {
+		labels := prometheus.Labels{"pool": name}
+		gauge := func(name, help string, value func() int64) prometheus.Collector {
+			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(value()) })
+		}
+		all = append(all,
+			gauge("ferry_budget_used_bytes", "Memory that is taken from a pool of the node's budget.", p.Used),
+			gauge("ferry_budget_limit_bytes", "Size of a pool of the node's budget.", p.Limit),
+			gauge("ferry_budget_waiting", "Connections and requests that wait for memory from a pool.", func() int64 { return int64(p.Waiting()) }),
+			prometheus.NewCounterFunc(prometheus.CounterOpts{
+				Name: "ferry_budget_evictions_total", Help: "Stalled connections that were closed because others needed their memory.", ConstLabels: labels,
+			}, func() float64 { return float64(p.Evictions()) }))
+	}
+	return all
+}
+
+// Sizes of message bodies in memory that are then written to files. With more of them in memory,
+// publishing is slower, because the process always needs new memory.
+const (
+	bodyShare    = 16 // part of the memory limit
+	bodyBytesMin = 4 << 20
+	bodyBytesMax = 32 << 20
+)
+
+// bodyBytes returns how many message bodies of a node's only replica may be in memory before they are
+// written to files.
+func bodyBytes(c *config.Config) int64 {
+	limit := memoryLimit(c)
+	if limit == 0 {
+		return bodyBytesMax
+	}
+	return min(max(limit/bodyShare/int64(max(1, c.Nodes)), bodyBytesMin), bodyBytesMax)
+}
+
+// snapshotBytes returns the size of the log between two snapshots. At a start, raft may read all of
+// it into memory before it is applied.
+func snapshotBytes(c *config.Config) int64 {
+	if limit := messagesLimit(c); limit > 0 && c.SnapshotBytes == config.DefaultSnapshotBytes {
+		return min(config.DefaultSnapshotBytes, limit/2)
+	}
+	return int64(c.SnapshotBytes)
+}
+
+// secondStateShare is the part of the memory limit beside which a second state always fits. That
+// state may take half of the limit, and the garbage collector needs room too.
+const secondStateShare = 8
+
+// memoryShort implements cluster.GroupOptions.MemoryShort.
+func memoryShort(c *config.Config) func() bool {
+	return func() bool {
+		live, _ := liveHeap()
+		return memoryLimit(c) > 0 && live > memoryLimit(c)/secondStateShare
+	}
+}
+
+// runtimeLimit returns the limit of the runtime for that of the node. It is lower, because garbage fills it,
+// and passes it a little while a collection runs.
+func runtimeLimit(limit int64) int64 { return limit - limit/16 }
+
+// limitMemory makes the runtime collect more often, most of all near the limit.
+func limitMemory(c *config.Config) {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(collectPercent)
+	}
+	if limit := memoryLimit(c); limit > 0 {
+		debug.SetMemoryLimit(runtimeLimit(limit))
+	}
+}
+
+// logMemoryLimit logs the limits, and warns if the backlog exceeds them.
+func (n *node) logMemoryLimit() {
+	limit, bound := n.conf.MemoryLimit.Bytes, messagesLimit(n.conf)
+	if limit == 0 {
+		n.log.Info("no memory limit: a backlog larger than the memory ends the process")
+		return
+	}
+	var bodies, rest int64
+	for _, g := range n.cluster.Groups() {
+		g.View(func(s *fsm.View) {
+			bodies, rest = bodies+int64(s.Bodies().Held()), rest+int64(s.MessageMemory())
+		})
+	}
+	attrs := []any{"limit", limit, "message_bytes", bodies, "message_memory", rest, "each_max", bound}
+	if all, err := memory.Available(); err == nil {
+		attrs = append(attrs, "available", config.Bytes(all.Bytes>>20<<20), "available_by", all.Source)
+	}
+	if max(bodies, rest) < bound {
+		n.log.Info("memory limit (none with --memory-limit 0)", attrs...)
+		return
+	}
+	n.log.Warn("the backlog exceeds the memory limit: publishes are refused until it is smaller; --memory-limit 0 removes the limit", attrs...)
+}
+
+// heap measures the memory of the process. It is used from one goroutine.
+type heap struct {
+	limit     int64 // the memory limit
+	most      int64 // most that the runtime may use; 0: unknown
+	room      int64 // the runtime's present limit, near which it collects more often
+	cycles    uint64
+	collected time.Time     // last collection
+	took      time.Duration // of the last collection by look
+}
+
+// heapOf returns a function that returns the size of live data and its limit; nil
+// without a limit.
+func heapOf(c *config.Config) func() (live, limit int64) {
+	limit := memoryLimit(c)
+	if limit == 0 {
+		return nil
+	}
+	h := &heap{limit: limit}
+	if all, err := memory.Available(); err == nil {
+		h.most = int64(all.Bytes / 100 * runtimePercentMax)
+	}
+	return func() (live, limit int64) { return h.look(time.Now()), h.limit }
+}
+
+// look returns the size of live data after the last collection. It runs a collection
+// if that size is large and the last collection is long ago. When live data is close to
+// the limit, look raises the runtime's limit as far as there is memory: otherwise the
+// runtime would collect all the time and free nothing.
+func (h *heap) look(now time.Time) (live int64) {
+	live, cycles := liveHeap()
+	if cycles != h.cycles {
+		h.cycles, h.collected = cycles, now
+	}
+	if live > h.limit/2 && now.Sub(h.collected) >= collectWait(h.took) {
+		begin := time.Now()
+		runtime.GC()
+		h.took = time.Since(begin)
+		live, h.cycles = liveHeap()
+		h.collected = now
+	}
+	room := live + live/4
+	if h.most > 0 {
+		room = min(room, h.most)
+	}
+	if room = max(room, runtimeLimit(h.limit)); room != h.room {
+		h.room = room
+		debug.SetMemoryLimit(room)
+	}
+	return live
+}
+
+// collectWait returns the time between collections that take took.
+func collectWait(took time.Duration) time.Duration {
+	return min(max(collectShare*took, collectMin), collectMax)
+}
+
+// liveHeap includes the stacks, which are half of the memory of an idle connection.
+func liveHeap() (bytes int64, cycles uint64) {
+	s := [...]metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}, {Name: "/memory/classes/heap/stacks:bytes"}}
+	metrics.Read(s[:])
+	return int64(s[0].Value.Uint64() + s[2].Value.Uint64()), s[1].Value.Uint64()
+}

@@ -1,0 +1,77 @@
+package server
+
+import (
+	"log/slog"
+	"math"
+	"runtime"
+	"runtime/debug"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/cluster/store"
+	"github.com/ferrymq/ferrymq/internal/config"
+)
+
+// heap reports the live data also when only heap itself runs the collector, and the limit
+// of the runtime is always above it.
+func TestHeap(t *testing.T) {
+	require.Nil(t, heapOf(&config.Config{}), "no limit")
+	t.Cleanup(func() { debug.SetMemoryLimit(math.MaxInt64) })
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // only heap collects
+
+	const size = 256 << 20
+	h := &heap{limit: size}
+	begin := time.Now()
+	require.Less(t, h.look(begin), int64(size/2))
+	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+
+	kept := make([]byte, size)
+	debug.SetMemoryLimit(math.MaxInt64) // the limit would have it collected
+	runtime.GC()
+	live := h.look(begin.Add(time.Second))
+	require.GreaterOrEqual(t, live, int64(size))
+	require.EqualValues(t, live+live/4, debug.SetMemoryLimit(-1), "room to collect in")
+	h.most = live + 1<<20
+	require.EqualValues(t, live, h.look(begin.Add(time.Second)))
+	require.EqualValues(t, h.most, debug.SetMemoryLimit(-1), "no more room than there is")
+	runtime.KeepAlive(kept)
+
+	kept = nil
+	require.GreaterOrEqual(t, h.look(begin.Add(time.Second+collectMin-1)), int64(size), "collected again so soon")
+	require.Less(t, h.look(begin.Add(time.Second+collectMax)), int64(size/2))
+	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+}
+
+// Freed memory is noticed within a second, unless a collection takes long.
+func TestCollectWait(t *testing.T) {
+	require.Equal(t, time.Second, collectWait(10*time.Millisecond))
+	require.Equal(t, 4*time.Second, collectWait(200*time.Millisecond))
+	require.Equal(t, 10*time.Second, collectWait(time.Minute))
+}
+
+// TestMessagesLimit: nodes of one process share its memory.
+func TestMessagesLimit(t *testing.T) {
+	c := &config.Config{MemoryLimit: config.Mark{Bytes: 600}}
+	require.EqualValues(t, 300, messagesLimit(c))
+	c.Nodes = 3
+	require.EqualValues(t, 100, messagesLimit(c))
+}
+
+// TestMemoryIsLimitedBeforeAnythingIsRead: where the data folder cannot even be
+// opened, the runtime has its limit all the same. So it has before the state is
+// read, which may be as large as the limit.
+func TestMemoryIsLimitedBeforeAnythingIsRead(t *testing.T) {
+	t.Cleanup(func() { debug.SetMemoryLimit(math.MaxInt64) })
+	debug.SetMemoryLimit(math.MaxInt64)
+	dir := t.TempDir()
+	lock, err := store.Lock(dir)
+	require.NoError(t, err)
+	defer lock.Close()
+
+	const size = 1 << 30
+	err = Run(t.Context(), &config.Config{Data: dir, MemoryLimit: config.Mark{Bytes: size}}, slog.New(slog.DiscardHandler), "test")
+	require.ErrorIs(t, err, ErrLocked)
+	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+}

@@ -1,0 +1,80 @@
+package server
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The warnings of a node are about its setup, or what it knows of the cluster. Unlike those of a group,
+// they do not move leadership.
+const (
+	warningExpiry    = "certificate_expires"
+	warningToken     = "token_expires"
+	warningReload    = "reload_failed"
+	warningMany      = "many_replicas"
+	warningRecovered = "shard_recovered"
+)
+
+// warnings returns the warnings of this node.
+func (n *node) warnings() (all []api.NodeWarning) {
+	add := func(kind, problem, remedy string) {
+		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
+	}
+	if problem, remedy := openWarning(n.conf, n.broker.OpenToAll()); problem != "" {
+		add(access.WarningOpen, problem, remedy)
+	}
+	if problem, remedy := n.security.expiry(); problem != "" {
+		add(warningExpiry, problem, remedy)
+	}
+	if problem := n.tokens.problem(); problem != "" {
+		add(warningToken, problem, tokenRemedy)
+	}
+	if reason := n.security.notReloaded.Load().(string); reason != "" {
+		add(warningReload, reloadProblem+" ("+reason+")", "correct the files, or the next start fails")
+	}
+	if problem := manyReplicas(len(n.cluster.Groups())); problem != "" {
+		add(warningMany, problem, "add nodes and run ferry cluster rebalance, or use fewer shards")
+	}
+	if problem := n.recoveries.problem(n.cluster.Catalog().Layout(), time.Now()); problem != "" {
+		add(warningRecovered, problem, recoveredRemedy)
+	}
+	return all
+}
+
+// manyReplicas returns the problem of a node with so many replicas, or "".
+func manyReplicas(count int) string {
+	if count <= api.ManyReplicas {
+		return ""
+	}
+	return fmt.Sprintf("this node has %d replicas, and more than %d make every one slower", count, api.ManyReplicas)
+}
+
+// withoutRepeats keeps only the first warning of the kinds that all nodes have alike.
+func withoutRepeats(all []api.NodeWarning) []api.NodeWarning {
+	said := map[string]bool{}
+	return slices.DeleteFunc(all, func(w api.NodeWarning) bool {
+		again := said[w.Kind]
+		said[w.Kind] = w.Kind == warningToken || w.Kind == warningRecovered
+		return again
+	})
+}
+
+var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of this node needs attention, by kind. It refuses nothing.", []string{"kind"}, nil)
+
+// collectWarnings is a prometheus.CollectorFunc.
+func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
+	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
+	for _, w := range n.warnings() {
+		values[w.Kind] = 1
+	}
+	for kind, value := range values {
+		ch <- prometheus.MustNewConstMetric(warningDesc, prometheus.GaugeValue, value, kind)
+	}
+	n.tokens.collect(ch)
+}
