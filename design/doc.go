@@ -6,5 +6,5 @@
 // console show its results.
 //
 // Start with Needs and Choose, then Setup.Forecast. Questions and Patterns are the decision
-// table of docs/choosing.md.
+// table of `ferry choose`.
 package design

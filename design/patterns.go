@@ -81,7 +81,7 @@ type Pattern struct {
 	Call    string
 }
 
-// Patterns is the decision table of docs/choosing.md.
+// Patterns is the decision table of `ferry choose`.
 var Patterns = []Pattern{
 	{Answers{Loss: LossNone}, "nothing may be lost",
 		"at-least-once: ack a message when its work is done",

@@ -16,11 +16,14 @@ import (
 	"github.com/ferrymq/ferrymq/design"
 )
 
-// TestCallsOfChoosing checks that the Go functions and fields named in choosing.md exist.
-// A test in cmd/ferry/internal/cli runs the commands of that page.
+// TestCallsOfChoosing checks that the Go functions and fields named in choosing.md and by
+// ferry choose exist. A test in cmd/ferry/internal/cli runs their commands.
 func TestCallsOfChoosing(t *testing.T) {
 	text, err := os.ReadFile("choosing.md")
 	require.NoError(t, err)
+	for _, p := range design.Patterns {
+		text = append(text, "| "+p.Call+" |\n"...)
+	}
 	names := declared(t, "../client")
 	calls := regexp.MustCompile(`\b(client|conn|tx|d)\.([A-Z]\w+)`).FindAllStringSubmatch(string(text), -1)
 	require.Greater(t, len(calls), 50, "calls were not found")

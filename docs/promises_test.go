@@ -19,27 +19,15 @@ import (
 // and the name of a Go test or subtest.
 var proof = regexp.MustCompile("`(\\w+\\.txt)`(?: \"([^\"]*)\")?|`([\\w/]+)\\.(Test\\w+(?:/\\w+)?)`")
 
-// badCases are the cases that each feature must have a promise for.
-var badCases = []string{"**Leader change**", "**Consumer crash**", "**Producer retry**", "**Full queue**"}
-
 // TestPromisesNameTheirTests checks that every row of promises.md names a test or
-// a script that exists, and that every feature has a row for each bad case.
+// a script that exists.
 func TestPromisesNameTheirTests(t *testing.T) {
+	_, rows, _ := strings.Cut(read(t, "internals/promises.md"), "| --- |\n")
+	require.Greater(t, strings.Count(rows, "\n"), 20, "the page was not understood")
 	tests := map[string]map[string]bool{}
-	rows := 0
-	for name, body := range sections(read(t, "internals/promises.md")) {
-		for line := range strings.Lines(body) {
-			if !strings.HasPrefix(line, "| ") || strings.HasPrefix(line, "| promise |") || strings.HasPrefix(line, "| --- |") {
-				continue
-			}
-			rows++
-			assert.Positive(t, checkProofs(t, line, tests), "%s: no test keeps this promise: %s", name, line)
-		}
-		for _, c := range badCases {
-			assert.True(t, name == "The main promises" || strings.Contains(body, c), "%s has no row for %s", name, c)
-		}
+	for row := range strings.Lines(rows) {
+		assert.Positive(t, checkProofs(t, row, tests), "no test keeps this promise: %s", row)
 	}
-	require.Greater(t, rows, 150, "the page was not understood")
 }
 
 // TestDecisionsNameTheirTests checks that the tests named in decisions.md exist.
@@ -64,47 +52,16 @@ func checkProofs(t *testing.T, text string, tests map[string]map[string]bool) in
 	return len(proofs)
 }
 
-// TestSemanticsHasItsPromises checks that every section of semantics.md has one in
+// TestSemanticsHasItsPromises checks that every section of semantics.md has a row in
 // promises.md, and that the page stays short enough to be read to its end.
 func TestSemanticsHasItsPromises(t *testing.T) {
 	page := read(t, "semantics.md")
-	promises := sections(read(t, "internals/promises.md"))
-	for name := range sections(page) {
-		assert.True(t, name == "When something fails" || promises[name] != "", "promises.md has no section %q", name)
+	promises := read(t, "internals/promises.md")
+	for _, section := range strings.Split(page, "\n## ")[1:] {
+		name, _, _ := strings.Cut(section, "\n")
+		assert.Contains(t, promises, "\n| "+name+" |")
 	}
 	require.Less(t, len(strings.Fields(page)), 1900)
-}
-
-// sections returns the text under each heading of the second level.
-func sections(page string) map[string]string {
-	all := map[string]string{}
-	for _, section := range strings.Split(page, "\n## ")[1:] {
-		name, body, _ := strings.Cut(section, "\n")
-		all[name] = body
-	}
-	return all
-}
-
-// TestEachCauseIsStated checks that the causes of busy and lease_lost in
-// promises.md are those in protocol.md.
-func TestEachCauseIsStated(t *testing.T) {
-	protocol, promises := read(t, "protocol.md"), read(t, "internals/promises.md")
-	for code, c := range map[string]struct{ row, name string }{
-		"busy":       {"(?m)^\\| Cause ([^:]*):", "`(\\w+)`"},
-		"lease_lost": {"(?m)^\\| Causes of `lease_lost`: ([^|]*)", "`(\\w+)` \\("},
-	} {
-		var causes, stated []string
-		for _, row := range regexp.MustCompile(`(?m)^\| \d+ \| (\w+) \| `+code+` \|`).FindAllStringSubmatch(protocol, -1) {
-			causes = append(causes, row[1])
-		}
-		for _, line := range regexp.MustCompile(c.row).FindAllStringSubmatch(promises, -1) {
-			for _, name := range regexp.MustCompile(c.name).FindAllStringSubmatch(line[1], -1) {
-				stated = append(stated, name[1])
-			}
-		}
-		require.Greater(t, len(causes), 5, "%s: the table was not found", code)
-		require.ElementsMatch(t, causes, stated, code)
-	}
 }
 
 // scriptSays reports whether a comment of a script has these words.

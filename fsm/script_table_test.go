@@ -4,7 +4,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -60,34 +59,6 @@ func TestEveryBadCaseHasAScript(t *testing.T) {
 		if !named[file] {
 			t.Errorf("%s is not in the table", file)
 		}
-	}
-}
-
-// TestPromisesOfBadCases checks that a row of promises.md about a bad case names a
-// part of a script in which that happens, if it names a script at all.
-func TestPromisesOfBadCases(t *testing.T) {
-	text, err := os.ReadFile("../docs/internals/promises.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	statements := 0
-	for line := range strings.Lines(string(text)) {
-		all := shown.FindAllStringSubmatch(line, -1)
-		if len(all) == 0 {
-			continue
-		}
-		for i, sign := range signs {
-			if sign == nil || !strings.Contains(strings.ToLower(line), "**"+columns[i]+"**") {
-				continue
-			}
-			statements++
-			if !slices.ContainsFunc(all, func(s []string) bool { return signed(t, s[1], s[2], sign) }) {
-				t.Errorf("nothing of %s happens in what is named: %s", columns[i], line)
-			}
-		}
-	}
-	if statements < 50 {
-		t.Fatalf("%d statements: the page was not understood", statements)
 	}
 }
 

@@ -3,7 +3,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -259,16 +258,7 @@ func TestConclusion(t *testing.T) {
 	require.Error(t, conclude([]mutantResult{dead, {mutant: m, fate: survived}}, false, &out))
 	require.True(t, strings.HasSuffix(out.String(), "\nmutants: killed=1 of 2 FAILED\n"), out.String())
 
-	path := filepath.Join(t.TempDir(), "README.md")
-	require.NoError(t, os.WriteFile(path, fmt.Appendf(nil, "before\n%s\nold\n%s\nafter\n", blockBegin, blockEnd), 0o644))
-	for range 2 {
-		require.NoError(t, rewrite(path, table([]mutantResult{dead, tested})))
-	}
-	b, err := os.ReadFile(path)
-	require.NoError(t, err)
-	require.Equal(t, "before\n"+blockBegin+"\n"+
-		"| mutant | bug | caught by | reported as | after |\n| --- | --- | --- | --- | --- |\n"+
+	require.Equal(t, "| mutant | bug | caught by | reported as | after |\n| --- | --- | --- | --- | --- |\n"+
 		"| 01 planted | It is. | `ferry jepsen run` | `lost`, `digest` | 1.5 s |\n"+
-		"| 02 tested | It is. | `go test ./x` | `TestX` |  |\n"+blockEnd+"\nafter\n", string(b))
-	require.Error(t, rewrite(filepath.Join("testdata", "none"), ""))
+		"| 02 tested | It is. | `go test ./x` | `TestX` |  |\n", table([]mutantResult{dead, tested}))
 }

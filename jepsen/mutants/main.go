@@ -7,7 +7,6 @@
 //	go run ./jepsen/mutants           # all of them
 //	go run ./jepsen/mutants 03 12     # some
 //	go run ./jepsen/mutants -tests    # those for Go tests
-//	go run ./jepsen/mutants -table docs/internals/mutants.md
 //
 // It reads the results of a run from its output.
 //
@@ -57,7 +56,6 @@ type options struct {
 	trust bool          // skip the runs on the unchanged tree
 	keep  bool          // keep the copies of those that are not caught
 	limit time.Duration // of one run
-	table string        // a file with a marked block
 }
 
 func main() {
@@ -67,7 +65,6 @@ func main() {
 	flag.BoolVar(&o.trust, "trust", false, "do not make each run without its mutant first")
 	flag.BoolVar(&o.keep, "keep", false, "leave the tree and the report of each mutant that is not killed")
 	flag.DurationVar(&o.limit, "limit", 5*time.Minute, "bound of one run")
-	flag.StringVar(&o.table, "table", "", "write the table into the marked block of this `file`")
 	flag.Parse()
 	o.only = flag.Args()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -93,9 +90,6 @@ func work(ctx context.Context, o options, out io.Writer) error {
 	if list, err = pick(list, o.only, o.tests); err != nil {
 		return err
 	}
-	if o.table != "" && (len(o.only) > 0 || o.tests || o.build) {
-		return errors.New("a table is of all mutants")
-	}
 	l := lab{root: root, limit: o.limit, build: o.build, keep: o.keep, out: out, known: map[string]bool{}}
 	defer l.close()
 	var ends []mutantResult
@@ -108,11 +102,6 @@ func work(ctx context.Context, o options, out io.Writer) error {
 		fmt.Fprintln(out, e)
 		if ctx.Err() != nil {
 			return fmt.Errorf("interrupted after %d of %d", len(ends)-1, len(list))
-		}
-	}
-	if o.table != "" {
-		if err := rewrite(o.table, table(ends)); err != nil {
-			return err
 		}
 	}
 	return conclude(ends, o.build, out)
@@ -149,12 +138,6 @@ func rootOf(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-// The marks around the table in a file.
-const (
-	blockBegin = "<!-- mutants: written by go run ./jepsen/mutants -table -->"
-	blockEnd   = "<!-- /mutants -->"
-)
-
 // table returns the caught mutants in Markdown, for tests without the time, which
 // is mostly that of compiling.
 func table(ends []mutantResult) string {
@@ -171,21 +154,6 @@ func table(ends []mutantResult) string {
 		fmt.Fprintf(&b, "| %s | %s | `%s` | %s | %s |\n", e.mutant, e.bug, strings.Join(e.caughtBy, " "), reported, after)
 	}
 	return b.String()
-}
-
-// rewrite puts the table between the marks of a file.
-func rewrite(path, table string) error {
-	b, err := os.ReadFile(path)
-	if err != nil {
-		return err
-	}
-	before, rest, found := strings.Cut(string(b), blockBegin)
-	_, after, closed := strings.Cut(rest, blockEnd)
-	if !found || !closed {
-		return fmt.Errorf("%s has no block between %q and %q", path, blockBegin, blockEnd)
-	}
-	text := before + blockBegin + "\n" + table + blockEnd + after
-	return os.WriteFile(path, []byte(text), 0o644)
 }
 
 // verdicts counts the problems in a report, by kind: it has a folder for each

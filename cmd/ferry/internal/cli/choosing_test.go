@@ -8,17 +8,25 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/design"
 )
 
-// TestCommandsOfPages checks that every command in the pages for users exists, and accepts
-// the flags and arguments given there. Commands for a cluster run until they find that
-// there is none. Of `ferry design`, only --try needs one.
+// TestCommandsOfPages checks that every command in the pages for users and in the advice of
+// `ferry choose` exists, and accepts the flags and arguments given there. Commands for a cluster run
+// until they find that there is none. Of `ferry design`, only --try needs one.
 func TestCommandsOfPages(t *testing.T) {
-	var lines []string
+	var texts, lines []string
+	for _, p := range design.Patterns {
+		texts = append(texts, p.Command)
+	}
 	for _, page := range []string{"README.md", "docs/choosing.md", "docs/errors.md", "docs/go-client.md", "docs/queue-settings.md", "docs/cluster.md", "docs/operating.md", "docs/scaling.md", "docs/schedules.md", "docs/semantics.md", "docs/performance.md", "docs/internals/decisions.md"} {
 		text, err := os.ReadFile("../../../../" + page)
 		require.NoError(t, err)
-		joined := strings.ReplaceAll(string(text), "\\\n", "")
+		texts = append(texts, string(text))
+	}
+	for _, text := range texts {
+		joined := strings.ReplaceAll(text, "\\\n", "")
 		for _, m := range regexp.MustCompile("(?m)^(?:\\$ )?(?:bin/)?(ferry .*?)(?: +#.*)?$|`(ferry [^`]*)`").FindAllStringSubmatch(joined, -1) {
 			if line := m[1] + m[2]; !strings.HasSuffix(line, " --help") {
 				lines = append(lines, line)

@@ -20,13 +20,13 @@ func TestPageAgreesWithTheHelp(t *testing.T) {
 func TestFaultsOfThePageAreFound(t *testing.T) {
 	page := readPage(t)
 	for _, c := range []struct{ old, wrong, fault string }{
-		{"`ferry cluster recover` |", "|", "the table of commands lacks ferry cluster recover"},
+		{"drain, recover` |", "drain` |", "the table of commands lacks ferry cluster recover"},
 		{"update, delete, purge", "update, delete, erase", "ferry queue has no command erase"},
-		{"`ferry trace ID`**", "`ferry follow ID`**", "ferry has no command follow"},
-		{"`topic subscriptions`", "`topic subscribers`", "ferry topic has no command subscribers"},
+		{"of `ferry trace ID`", "of `ferry follow ID`", "ferry has no command follow"},
+		{"`topic subscribe`", "`topic subscribers`", "ferry topic has no command subscribers"},
 		{"--limit 0 -o json", "--limit 0 -p json", "ferry message browse has no flag -p"},
 		{"`ferry request --no-retry`", "`ferry request --follow`", "ferry request has no flag --follow"},
-		{"| `--reject REASON`", "| `--filter REASON`", "no command of the section Consume has the flag --filter"},
+		{"for `--idle`", "for `--filter`", "no command of the section Consume has the flag --filter"},
 	} {
 		require.Contains(t, page, c.old)
 		require.Contains(t, faultsOfPage(commandTree(), strings.Replace(page, c.old, c.wrong, 1)), c.fault)
