@@ -23,8 +23,13 @@ ORDERS    ?=
 TIMERS    ?=
 export BENCH_OUT
 
+# All targets compile alike, so that they share the compiled packages, also between copies of the
+# source. The compiler is faster without debug information, and with fewer garbage collections.
+export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=false '-toolexec=env GOGC=400'
+export CGO_ENABLED := 0
+
 .DEFAULT_GOAL := help
-.PHONY: help build static release test test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -34,18 +39,24 @@ build: ## build bin/ferry
 
 static: ## build build/image/ferry, static and without the fault suite, for the image
 	@mkdir -p build/image
-	CGO_ENABLED=0 GOOS=linux go build -trimpath -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
+	GOOS=linux go build -tags slim -ldflags '$(LDFLAGS)' -o build/image/ferry ./cmd/ferry
 
 release: ## build archives, Debian packages and checksums in build/release; VERSION=1.2.0, PLATFORMS=linux/amd64
 	scripts/release/build.sh '$(VERSION)' build/release $(PLATFORMS)
 
-test: ## gofmt, vet, staticcheck, the tests in memory with -race, and three nodes that lose their leader
+test: ## the tests in memory, and three nodes that lose their leader; needs only Go
 	scripts/test.sh test
+
+test-race: ## the same with the race detector (C compiler)
+	scripts/test.sh test-race
+
+lint: ## gofmt, vet and staticcheck, for all modules and build tags
+	scripts/lint.sh
 
 test-e2e: ## real processes and disks, one package at a time, and a slice of the fault suite (Linux, root)
 	scripts/test.sh test-e2e
 
-test-tools: ## the tests of the fault suite itself, the simulation, and the builds with other tags (Linux, root)
+test-tools: ## the tests of the fault suite itself, and the simulation (Linux, root)
 	scripts/test.sh test-tools
 
 test-all: ## all that CI runs: the three levels and the other targets in .ci/run (Linux, root, Docker)
@@ -53,9 +64,9 @@ test-all: ## all that CI runs: the three levels and the other targets in .ci/run
 
 test-long: ## the long forms of tests that the three levels keep short (30 min)
 	go test -tags long,invariants -timeout 1h -count=1 ./fsm ./fsm/modeltest
-	go test -race -tags long -timeout 1h -count=1 ./cluster/store ./jepsen/logcheck ./jepsen/report
-	go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
-	go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
+	CGO_ENABLED=1 go test -race -tags long -timeout 1h -count=1 ./cluster/store ./jepsen/logcheck ./jepsen/report
+	CGO_ENABLED=1 go test -race -tags e2e,long -timeout 20m -count=1 ./jepsen -run '^TestUnderKills$$'
+	CGO_ENABLED=1 go test -race -timeout 20m -count=1 ./jepsen/sim -run '^TestSeeds$$' -seeds 20
 	go test -tags long -timeout 10m -count=1 ./jepsen/sim/replay
 
 test-overload: build ## six overloads through every protocol, on nodes with 256 MiB (10 min; Linux); CELLS=follower/stall/amqp
@@ -73,9 +84,8 @@ test-doors: ## adapters, the workers in examples, and boto3, Celery and the Go S
 test-access: build $(OLD) $(OLDEST) ## TLS, users and rights with real processes (3 min; root)
 	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags access -count=1 -parallel 6 -timeout 15m ./jepsen/access
 
-# One platform of each system, because each takes two minutes to compile.
 test-release: ## install the package in a fresh Debian, run the README with it and the archive, check the Kubernetes files (root)
-	scripts/release/build.sh '$(VERSION)' build/test-release $(or $(PLATFORMS),linux/$$(go env GOHOSTARCH) darwin/arm64 windows/amd64)
+	scripts/release/build.sh '$(VERSION)' build/test-release linux/$$(go env GOHOSTARCH)
 	scripts/release/test.sh build/test-release
 
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)

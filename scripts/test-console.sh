@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.." || exit 1
 
 target=test-console
 . scripts/need.sh
+. scripts/parts.sh
 
 need prometheus sh -c 'command -v prometheus && command -v promtool'
 need chromium command -v chromium
@@ -18,10 +19,8 @@ lint_scripts() {
 		/usr/bin/tsc --noEmit --allowJs --checkJs --strict --skipLibCheck --target es2021 --lib es2021,dom,dom.iterable console/web/scripts/*.js
 }
 
-set -- -tags console ./docs/monitoring ./console
-if lint_scripts && go vet "$@" && go tool staticcheck "$@" && go test -race -count=1 -timeout 20m "$@"; then
-	echo "test-console: ok"
-else
-	echo "test-console: FAILED"
-	exit 1
-fi
+require_c
+part scripts lint_scripts
+part build build
+part tests race_tests -tags console ./docs/monitoring ./console
+finish

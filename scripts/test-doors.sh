@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.." || exit 1
 
 target=test-doors
 . scripts/need.sh
+. scripts/parts.sh
 
 python=/usr/bin/python3 # the one that has Debian's packages
 for module in boto3 celery pika pycurl flake8 mypy; do
@@ -18,21 +19,6 @@ done
 need nodejs command -v node
 need eslint test -x /usr/bin/eslint
 need node-typescript test -x /usr/bin/tsc
-
-dir=$(mktemp -d) || exit 1
-trap 'rm -rf "$dir"' EXIT
-trap 'exit 130' INT TERM
-failed=""
-
-# part NAME COMMAND...: run it, print its time, go on if it fails.
-part() {
-	name=$1
-	shift
-	echo "== $name"
-	begin=$(date +%s)
-	"$@" || failed="$failed $name"
-	echo "== $name took $(($(date +%s) - begin)) s"
-}
 
 python_lint() {
 	set -- examples/workers/*.py scripts/doors/testdata/*.py
@@ -64,31 +50,16 @@ node_lint() {
 			--typeRoots "$types" --types node examples/workers/*.mjs
 }
 
-build() {
-	export FERRY_BINARY="$dir/ferry"
-	go build -o "$FERRY_BINARY" ./cmd/ferry && staticcheck=$(go tool -n staticcheck)
-}
+# module FOLDER tests|race_tests
+module() (cd "$1" && "$2" ./...)
 
-# module FOLDER [FLAG]: check and test a module. With the flag of its tests, vet and staticcheck use
-# the packages that are compiled for those.
-module() (
-	cd "$1" || return
-	export GOFLAGS="$flags ${2:-}"
-	go mod tidy -diff && go vet ./... && "$staticcheck" ./... && go test -count=1 -vet=off -ldflags=-w -timeout 15m ./...
-)
-
-flags=$(go env GOFLAGS)
-part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/test-doors.sh
+require_c
+part shell shellcheck -x examples/workers/*.sh scripts/need.sh scripts/parts.sh scripts/lint.sh scripts/test-doors.sh
 part python python_lint
 part node node_lint
 part build build
 for adapter in adapters/*/; do
-	part "${adapter%/}" module "$adapter" -race
+	part "${adapter%/}" module "$adapter" race_tests
 done
-part doors module scripts/doors # without -race: the programs under test are other processes
-
-if [ -n "$failed" ]; then
-	echo "$target: FAILED:$failed"
-	exit 1
-fi
-echo "$target: ok"
+part doors module scripts/doors tests # without -race: the programs under test are other processes
+finish

@@ -131,5 +131,7 @@ done
 mkdir -p "$out"
 rm -f "$out"/ferrymq_*.tar.gz "$out"/ferrymq_*.zip "$out"/ferrymq_*.deb # SHA256SUMS would not list those of an earlier run
 mv "$work"/out/* "$out/"
+FERRY_RELEASE=$(realpath "$out") FERRY_PLATFORMS="$*" go test -C scripts/release -count=1 -vet=off files_test.go ||
+	fail "the files in $out are not complete"
 echo "$target: ok, in $out:"
 cut -d ' ' -f 3 "$out/SHA256SUMS"

@@ -40,11 +40,16 @@ func TestEveryFileHasItsChecksum(t *testing.T) {
 }
 
 func TestEachArchiveHasTheProgramOfItsPlatform(t *testing.T) {
-	for _, system := range []struct{ name, suffix, program string }{
-		{"linux", ".tar.gz", "ferry"}, {"darwin", ".tar.gz", "ferry"}, {"windows", ".zip", "ferry.exe"},
-	} {
-		for _, path := range released(t, "ferrymq_*_"+system.name+"_*"+system.suffix) {
-			folder := strings.TrimSuffix(filepath.Base(path), system.suffix)
+	platforms := strings.Fields(os.Getenv("FERRY_PLATFORMS"))
+	require.NotEmpty(t, platforms, "FERRY_PLATFORMS is not set: run make test-release")
+	for _, platform := range platforms {
+		system, architecture, _ := strings.Cut(platform, "/")
+		suffix, program := ".tar.gz", "ferry"
+		if system == "windows" {
+			suffix, program = ".zip", "ferry.exe"
+		}
+		for _, path := range released(t, "ferrymq_*_"+system+"_"+architecture+suffix) {
+			folder := strings.TrimSuffix(filepath.Base(path), suffix)
 			t.Run(folder, func(t *testing.T) {
 				files := unpack(t, path)
 				read := func(name string) []byte {
@@ -53,10 +58,9 @@ func TestEachArchiveHasTheProgramOfItsPlatform(t *testing.T) {
 					return content
 				}
 
-				info, err := buildinfo.Read(bytes.NewReader(read(system.program)))
+				info, err := buildinfo.Read(bytes.NewReader(read(program)))
 				require.NoError(t, err)
-				architecture := folder[strings.LastIndex(folder, "_")+1:]
-				for _, setting := range []string{"GOOS=" + system.name, "GOARCH=" + architecture, "CGO_ENABLED=0"} {
+				for _, setting := range []string{"GOOS=" + system, "GOARCH=" + architecture, "CGO_ENABLED=0"} {
 					require.Contains(t, info.String(), setting)
 				}
 				notices := string(read("THIRD-PARTY.txt"))

@@ -3,7 +3,8 @@
 # it installs a fresh system; DEBIAN_MIRROR names another one.
 set -u
 FERRY_RELEASE=$(realpath "${1:?the folder of the release}") || exit 1
-export FERRY_RELEASE
+FERRY_PLATFORMS=linux/$(go env GOHOSTARCH)
+export FERRY_RELEASE FERRY_PLATFORMS
 cd "$(dirname "$0")/../.." || exit 1
 
 target=test-release
@@ -18,8 +19,7 @@ for program in debootstrap shellcheck; do
 done
 need systemd-container command -v systemd-nspawn
 
-if shellcheck -x scripts/release/*.sh scripts/release/debian/p* && staticcheck=$(go tool -n staticcheck) && cd scripts/release &&
-	go mod tidy -diff && go vet . && "$staticcheck" . && go test -count=1 -timeout 15m .; then
+if shellcheck -x scripts/release/*.sh scripts/release/debian/p* && go test -C scripts/release -count=1 -vet=off -timeout 15m .; then
 	echo "$target: ok"
 else
 	echo "$target: FAILED"

@@ -117,6 +117,7 @@ func TestWallClockJumpsAndMonotonicDoesNot(t *testing.T) {
 }
 
 func TestSkewWithTheRaceDetectorAndC(t *testing.T) {
+	t.Setenv("CGO_ENABLED", "1")
 	testSkews(t, build(t, "printtimec", "-race"))
 }
 

@@ -1,0 +1,51 @@
+#!/bin/sh
+# Checks the Go code of all modules and build tags with gofmt, vet and staticcheck.
+set -u
+cd "$(dirname "$0")/.." || exit 1
+
+target=lint
+. scripts/parts.sh
+
+# Tags that only add test files, and tags that replace files.
+tags=e2e,tools,access,gap,upgrade,record,console
+other_tags=long,invariants,slim
+
+# none PROBLEM LIST: fail if the list has anything.
+none() {
+	[ -z "$2" ] && return
+	printf '%s:\n%s\n' "$1" "$2"
+	return 1
+}
+
+formatted() {
+	list=$(files '*.go' | xargs gofmt -l) && none "not formatted by gofmt" "$list"
+}
+
+# Finds tests that no target would run.
+placed() {
+	known=$(echo ",linux,unix,darwin,freebsd,windows,wasip1,race,$tags,$other_tags" | tr , '|')
+	none "build tags of tests that no target uses" "$(files '*_test.go' | xargs grep -h '^//go:build ' | cut -d ' ' -f 2- |
+		tr -cs 'a-z0-9_' '\n' | sort -u | grep -vxE "$known")" &&
+		none "the tag tools outside the packages of the harness" \
+			"$(files '*_test.go' | xargs grep -l '^//go:build .*tools' | grep -vE "^($harness)/")"
+}
+
+install_staticcheck() { staticcheck=$(go tool -n staticcheck); }
+
+lint() { go vet "$@" && GOGC=200 "$staticcheck" "$@"; }
+
+module() (cd "$1" && go mod tidy -diff && lint ./...)
+
+require "git, and a clone that this user owns" git ls-files
+part gofmt formatted
+part levels placed
+part staticcheck install_staticcheck
+part packages lint -tags $tags ./...
+part long lint -tags $tags,long ./...
+part invariants lint -tags invariants,long ./fsm ./fsm/modeltest
+part slim lint -tags slim ./cmd/ferry/internal/cli
+for folder in adapters/*/ scripts/doors scripts/release; do
+	part "${folder%/}" module "$folder"
+done
+part scripts/peers go vet -C scripts/peers .
+finish

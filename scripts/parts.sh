@@ -1,0 +1,63 @@
+# shellcheck shell=sh
+# For the scripts of targets that have several parts. They set $target to their name, and get $dir for
+# temporary files.
+
+dir=$(mktemp -d) || exit 1
+trap 'rm -rf "$dir"' EXIT
+trap 'exit 130' INT TERM
+failed=""
+
+# part NAME COMMAND...: run it, note its time, go on if it fails.
+part() {
+	name=$1 verdict=ok begin=$(date +%s)
+	shift
+	echo "== $name"
+	"$@" || verdict=FAILED failed="$failed $name"
+	printf '%6ds  %-20s %s\n' $(($(date +%s) - begin)) "$name" $verdict >>"$dir/times"
+}
+
+# Prints the time of each part, and fails with the names of the failed ones.
+finish() {
+	echo
+	cat "$dir/times"
+	if [ -n "$failed" ]; then
+		echo "${target:?}: FAILED:$failed"
+		exit 1
+	fi
+	echo "$target: ok"
+}
+
+# require WHAT COMMAND...: end at once unless the command succeeds.
+require() {
+	what=$1
+	shift
+	"$@" >/dev/null 2>&1 && return
+	echo "$target: FAILED: it needs $what"
+	exit 1
+}
+
+require_c() { require "a C compiler for the race detector: $(go env CC)" command -v "$(go env CC)"; }
+
+# files PATTERN...: the files of the project. The folder may also contain caches.
+files() {
+	git ls-files -co --exclude-standard -- "$@" | while read -r f; do
+		[ ! -f "$f" ] || echo "$f"
+	done
+}
+
+# The folders whose tests belong to make test-tools, as a regular expression.
+export harness='jepsen|internal/testkit/nodes'
+
+# Builds the program that the tests start.
+build() {
+	export FERRY_BINARY="$dir/ferry"
+	go build -ldflags=-w -o "$FERRY_BINARY" ./cmd/ferry
+}
+
+tests() { go test -count=1 -vet=off -ldflags=-w -timeout 20m "$@"; }
+
+# Only the race detector needs C. Programs that the tests build use the packages compiled without it.
+race_tests() (
+	export CGO_ENABLED=1
+	tests -race -exec 'env CGO_ENABLED=0' "$@"
+)
