@@ -100,6 +100,9 @@ func (n *Node) finishForming() error {
 		if err := g.Bootstrap(plan.Servers); err != nil {
 			return err
 		}
+		if len(plan.Servers) == 1 { // no other server could lead
+			g.electNow()
+		}
 	}
 	return n.id.update(func(id *Identity) { id.Founding = "" })
 }

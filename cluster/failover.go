@@ -242,6 +242,13 @@ func (g *Group) startElection() error {
 	return g.opts.Transport.TimeoutNow(id, addr, &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
+// electNow spares the only voter of a new group the heartbeat timeout before its first election.
+func (g *Group) electNow() {
+	if err := g.startElection(); err != nil {
+		g.log.Debug("could not start an election", "error", err)
+	}
+}
+
 // failover is the state of one failover. A replica that has agreed to another server's
 // election does not start one itself for failoverGrantTime. A replica that starts an
 // election does not agree to another one for the same time. So two candidates cannot

@@ -49,9 +49,7 @@ func (k *keeper) found(ctx context.Context, now fsm.Catalog, own ReplicaIdentity
 	}
 	if r := k.set.get(k.group); r != nil && r.hasState() {
 		n.log.Info("founded a generation of a shard", "shard", s.Name, "group", k.group, "generation", s.Generation, "source_index", at.Index)
-		if err := r.startElection(); err != nil { // or it begins after the heartbeat timeout
-			n.log.Debug("could not start an election", "group", k.group, "error", err)
-		}
+		r.electNow()
 	}
 	return nil
 }
