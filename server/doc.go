@@ -13,4 +13,7 @@
 //	group-0/       the stores of group 0; see package cluster/store
 //	group-0.old-1/ what a rebuild or a recovery has replaced
 //	group-0.new/   what a recovery is writing; see recover.go
+//
+// The package is a part of the program, not of the library: its API may change in any release. To run a
+// broker in a test, use package ferrytest.
 package server

@@ -111,6 +111,9 @@ func runtimeLimit(limit int64) int64 { return limit - limit/16 }
 
 // limitMemory makes the runtime collect more often, most of all near the limit.
 func limitMemory(c *config.Config) {
+	if c.InTest {
+		return
+	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(collectPercent)
 	}
@@ -157,7 +160,7 @@ type heap struct {
 // without a limit.
 func heapOf(c *config.Config) func() (live, limit int64) {
 	limit := memoryLimit(c)
-	if limit == 0 {
+	if limit == 0 || c.InTest {
 		return nil
 	}
 	h := &heap{limit: limit}

@@ -87,7 +87,10 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
-		stop: make(chan struct{}), done: make(chan struct{}), security: sec, reserve: store.OpenReserve(c.Data), budget: budgetOf(c),
+		stop: make(chan struct{}), done: make(chan struct{}), security: sec, budget: budgetOf(c),
+	}
+	if !c.InTest {
+		s.reserve = store.OpenReserve(c.Data)
 	}
 	if err := finishRecovery(c); err != nil {
 		return nil, errors.Join(fmt.Errorf("data folder: %w", err), s.leaveFolder())
@@ -95,7 +98,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
 	s.base.MustRegister(budgetMetrics(s.budget)...)
-	from := sources{node: s, queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.runningBroker}}
+	from := sources{node: prometheus.GathererFunc(s.gather), queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.runningBroker}}
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
@@ -238,9 +241,9 @@ func (s *Supervisor) check(f func(*node) error) error {
 	return f(n)
 }
 
-// Gather implements prometheus.Gatherer with the metrics of the process and of the running
+// gather returns the metrics of the process and of the running
 // node. No name is in two of the parts, so they need no merge as by prometheus.Gatherers.
-func (s *Supervisor) Gather() ([]*dto.MetricFamily, error) {
+func (s *Supervisor) gather() ([]*dto.MetricFamily, error) {
 	parts := []prometheus.Gatherer{s.base}
 	s.mu.Lock()
 	if s.node != nil {

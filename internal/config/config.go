@@ -88,6 +88,9 @@ type Config struct {
 	// Nodes is the number of nodes that share this process, its memory and its open
 	// files; 0: one. It is not a setting.
 	Nodes int
+	// InTest is set for a node inside the process of a test. It leaves the garbage collector alone, and
+	// holds no disk space in reserve. It is not a setting.
+	InTest bool
 }
 
 // Log stores.

@@ -14,4 +14,7 @@
 // client that does not read.
 //
 // Start reading at port.go, then handshake.go, connection.go and channel.go. session.go leads to the broker.
+//
+// The package is a part of the program, not of the library: its API may change in any release. To run a
+// broker in a test, use package ferrytest.
 package amqp

@@ -5,4 +5,7 @@
 // Start reading at the table in routes.go. A route names the fields that it accepts (fields.go).
 // query.go and json.go read those, and refuse everything else before a handler runs. The handlers
 // are in queues.go, topics.go, publish.go and leases.go.
+//
+// The package is a part of the program, not of the library: its API may change in any release. To run a
+// broker in a test, use package ferrytest.
 package httpapi

@@ -14,4 +14,7 @@
 //   - errors.go chooses SQS's code for an error of the broker.
 //
 // What the door does not offer, it refuses by name.
+//
+// The package is a part of the program, not of the library: its API may change in any release. To run a
+// broker in a test, use package ferrytest.
 package sqs

@@ -61,9 +61,7 @@ func startCluster(t testing.TB, secure bool, flags []string) (all []*Node) {
 }
 
 func withPort(t testing.TB, flags []string) []string {
-	_, address, err := ports.Free()
-	require.NoError(t, err)
-	return append([]string{"--amqp", address}, flags...)
+	return append([]string{"--amqp", ports.ForTest(t)}, flags...)
 }
 
 func wrap(t testing.TB, of *doortest.Node) *Node {

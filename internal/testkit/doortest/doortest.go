@@ -1,8 +1,11 @@
-// Package doortest starts nodes inside of the process, for the tests of the doors. It imports server,
-// which imports the doors, so only a door's external test package can use it.
+// Package doortest starts nodes inside the process of a test; package nodestest starts them as processes.
+// It imports server, so the packages that server imports can use it only in their external tests.
+// Users compile it as a part of ferrytest, so it imports no library for tests.
 package doortest
 
 import (
+	"cmp"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"os"
@@ -13,12 +16,13 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
-	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/secure"
 	"github.com/ferrymq/ferrymq/internal/testkit/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/testlog"
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -34,6 +38,8 @@ type Node struct {
 	Config *config.Config
 	Folder secure.Folder // of the certificates; "" without TLS
 	Stop   func()
+
+	NativeURL string // for client.Dial
 
 	supervisor *server.Supervisor
 	t          testing.TB
@@ -57,13 +63,13 @@ func StartCluster(t testing.TB, withUsers bool, flags ...[]string) []*Node {
 	var members []secure.Node
 	var gossip []string
 	for i := range flags {
-		members = append(members, secure.Node{Name: "n" + strconv.Itoa(i+1), Hosts: []string{freeAddress(t)}})
-		gossip = append(gossip, freeAddress(t))
+		members = append(members, secure.Node{Name: "n" + strconv.Itoa(i+1), Hosts: []string{ports.ForTest(t)}})
+		gossip = append(gossip, ports.ForTest(t))
 	}
 	var folder secure.Folder
 	if withUsers {
 		folder = secure.Folder(t.TempDir())
-		require.NoError(t, folder.Init(members, 0))
+		check(t, folder.Init(members, 0))
 	}
 	var nodes []*Node
 	for i, m := range members {
@@ -84,33 +90,29 @@ func StartCluster(t testing.TB, withUsers bool, flags ...[]string) []*Node {
 	for _, n := range nodes {
 		n.connect()
 	}
+	awaitVersion(nodes)
 	return nodes
-}
-
-func freeAddress(t testing.TB) string {
-	_, address, err := ports.Free()
-	require.NoError(t, err)
-	return address
 }
 
 func configure(t testing.TB, flags []string) *config.Config {
 	set := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	registered := config.Register(set)
-	require.NoError(t, set.Parse(append([]string{
-		"--data", t.TempDir(), "--log-file-bytes", "4MiB", "--http", freeAddress(t), "--api", freeAddress(t),
+	check(t, set.Parse(append([]string{
+		"--data", t.TempDir(), "--log-file-bytes", "4MiB", "--http", ports.ForTest(t), "--api", ports.ForTest(t),
 	}, flags...)))
 	c, err := config.Load(registered, func(string) (string, bool) { return "", false })
-	require.NoError(t, err)
+	check(t, err)
+	c.InTest = true
 	return c
 }
 
 func run(t testing.TB, c *config.Config, folder secure.Folder) *Node {
-	s, err := server.Supervise(c, slog.New(slog.DiscardHandler), "test")
-	require.NoError(t, err)
+	s, err := server.Supervise(c, testlog.New(t, slog.LevelError), "test")
+	check(t, err)
 	n := &Node{Config: c, Folder: folder, supervisor: s, t: t}
 	n.Stop = func() {
 		s.Stop()
-		require.NoError(t, s.Wait())
+		check(t, s.Wait())
 	}
 	t.Cleanup(n.Stop)
 	return n
@@ -119,21 +121,77 @@ func run(t testing.TB, c *config.Config, folder secure.Folder) *Node {
 // connect waits until the node is ready, and makes its clients.
 func (n *Node) connect() {
 	t, transport := n.t, &http.Transport{}
-	web, native, credentials := "http://", "ferry://", ""
+	web, native := "http://", "ferry://"
 	if n.Folder != "" {
-		web, native, credentials = "https://", "ferrys://", n.Folder.Admin()
+		web, native = "https://", "ferrys://"
 		ca, err := os.ReadFile(n.Folder.CA())
-		require.NoError(t, err)
+		check(t, err)
 		transport.TLSClientConfig, err = certs.ClientConfig(ca, nil, nil, "127.0.0.1")
-		require.NoError(t, err)
+		check(t, err)
 	}
 	n.URL, n.Client = web+n.Config.API, &http.Client{Transport: transport, Timeout: 2 * time.Minute}
 	t.Cleanup(transport.CloseIdleConnections)
-	require.Eventually(t, func() bool { return n.supervisor.Ready(true) == nil }, startTime, 10*time.Millisecond)
-	var err error
-	n.Conn, err = client.Dial(t.Context(), native+n.Config.Listen, client.WithCredentials(credentials))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = n.Conn.Close() })
+	await(t, func() error { return n.supervisor.Ready(true) })
+	n.NativeURL = native + n.Config.Listen
+	n.Conn = n.Connect()
+}
+
+// awaitVersion waits for the newest machine version that the nodes allow. A new cluster begins with the first.
+func awaitVersion(nodes []*Node) {
+	t, want := nodes[0].t, int(command.VersionCurrent)
+	for _, n := range nodes {
+		want = min(want, cmp.Or(n.Config.MachineVersion, want))
+	}
+	await(t, func() error {
+		info, err := nodes[0].Conn.Cluster(t.Context())
+		if err == nil && max(1, int(info.Groups[0].MachineVersion)) < want {
+			return fmt.Errorf("machine version %d is not in force", want)
+		}
+		return err
+	})
+}
+
+func await(t testing.TB, ready func() error) {
+	end := time.Now().Add(startTime)
+	for err := ready(); err != nil; err = ready() {
+		if time.Now().After(end) {
+			t.Fatalf("the FerryMQ node is not ready after %v: %v", startTime, err)
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("FerryMQ node: %v", err)
+	}
+}
+
+// Connect returns a native connection that closes with the test. It is the administrator's, unless
+// opts has other credentials.
+func (n *Node) Connect(opts ...client.Option) *client.Conn {
+	n.t.Helper()
+	if n.Folder != "" {
+		opts = append([]client.Option{client.WithCredentials(n.Folder.Admin())}, opts...)
+	}
+	conn, err := client.Dial(n.t.Context(), n.NativeURL, opts...)
+	check(n.t, err)
+	n.t.Cleanup(func() { _ = conn.Close() })
+	return conn
+}
+
+// Credentials returns the path of a credentials file with a token.
+func (n *Node) Credentials(token string) string {
+	n.t.Helper()
+	path, text := filepath.Join(n.t.TempDir(), "user.cred"), []byte("token: "+token+"\n")
+	if n.Folder != "" {
+		ca, err := os.ReadFile(n.Folder.CA())
+		check(n.t, err)
+		text = append(text, ca...)
+	}
+	check(n.t, os.WriteFile(path, text, 0o600))
+	return path
 }
 
 // SetUser adds or replaces a user.
@@ -144,7 +202,7 @@ func (n *Node) SetUser(u access.User) {
 		d.Users = append(d.Users, u)
 		return nil
 	})
-	require.NoError(n.t, err)
+	check(n.t, err)
 }
 
 // AddUser adds or replaces a user, with a new token in place of all others. It returns the token.

@@ -1,5 +1,5 @@
 // Package ports chooses free ports for nodes that are killed and started again at the
-// same addresses. It returns no port twice: not in this process and, on Linux, not in
+// same addresses. It returns no port that is taken: not in this process, and not in
 // other processes that use this package, such as tests of several packages.
 package ports
 
@@ -21,7 +21,7 @@ const (
 
 var (
 	mu    sync.Mutex
-	taken = map[int]bool{} // by this process
+	taken = map[int]func(){} // by this process, each with the function that ends its reservation
 )
 
 // Free returns a port of 127.0.0.1 that is free for TCP and UDP, and its address.
@@ -31,16 +31,43 @@ func Free() (port int, address string, err error) {
 	var last error
 	for range portTries {
 		port := portMin + rand.IntN(portMax-portMin)
-		if taken[port] {
+		if taken[port] != nil {
+			continue
+		}
+		// Reserve it first: a probe would make another process fail that begins to listen on its port.
+		var release func()
+		if release, last = reserve(port); last != nil {
 			continue
 		}
 		address := fmt.Sprintf("127.0.0.1:%d", port)
-		if last = errors.Join(probe(address), reserve(port)); last == nil {
-			taken[port] = true
+		if last = probe(address); last == nil {
+			taken[port] = release
 			return port, address, nil
 		}
+		release()
 	}
 	return 0, "", fmt.Errorf("no free port in %d tries: %w", portTries, last)
+}
+
+// Test is a part of testing.TB. The program imports this package, and must not import package testing.
+type Test interface {
+	Fatal(...any)
+	Cleanup(func())
+}
+
+// ForTest returns the address of a free port, which is taken only until the test ends.
+func ForTest(t Test) string {
+	port, address, err := Free()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		mu.Lock()
+		defer mu.Unlock()
+		taken[port]()
+		delete(taken, port)
+	})
+	return address
 }
 
 func probe(address string) error {

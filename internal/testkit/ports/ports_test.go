@@ -28,3 +28,12 @@ func TestUsedPortIsNotFree(t *testing.T) {
 	require.NoError(t, l.Close())
 	require.NoError(t, probe(address))
 }
+
+func TestPortOfATestIsGivenBack(t *testing.T) {
+	before := len(taken)
+	t.Run("a test", func(t *testing.T) {
+		ForTest(t)
+		require.Len(t, taken, before+1)
+	})
+	require.Len(t, taken, before)
+}

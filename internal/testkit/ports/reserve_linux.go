@@ -5,15 +5,9 @@ import (
 	"net"
 )
 
-// reserved are abstract socket names, one for each port. The kernel frees them when this
-// process ends. Like ports, they belong to the network namespace.
-var reserved []net.Listener
-
-// reserve reserves a port among processes. The caller holds mu.
-func reserve(port int) error {
+// reserve reserves a port among processes, by an abstract socket name. The kernel frees the name when
+// this process ends. Like a port, it belongs to the network namespace.
+func reserve(port int) (release func(), err error) {
 	l, err := net.Listen("unix", fmt.Sprintf("@ferrymq/port/%d", port))
-	if err == nil {
-		reserved = append(reserved, l)
-	}
-	return err
+	return func() { _ = l.Close() }, err
 }

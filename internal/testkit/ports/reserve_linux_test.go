@@ -17,7 +17,7 @@ func TestMain(m *testing.M) {
 		if _, err := fmt.Sscan(os.Getenv(triesVariable), &port); err != nil {
 			panic(err) // the test always passes a number
 		}
-		if reserve(port) != nil {
+		if _, err := reserve(port); err != nil {
 			os.Exit(1)
 		}
 		os.Exit(0)
