@@ -1,5 +1,3 @@
-//go:build console
-
 package console_test
 
 import (
@@ -19,8 +17,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
-	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
 // request returns the answer of a console without a browser. With a form, it is a POST.
@@ -36,7 +33,7 @@ func request(c *console.Console, path string, form url.Values) *httptest.Respons
 }
 
 func TestPagesSayThatTheyNeedMachineVersion3(t *testing.T) {
-	conn := nodestest.Start(t, nodes.Options{Nodes: 1, Args: []string{"--machine-version", "2"}}).Dial(t)
+	conn := doortest.Start(t, "--machine-version", "2").Conn
 	c := console.New(console.Options{Conn: conn, Write: true})
 	defer c.Close()
 	for _, path := range []string{"exchanges", "exchanges/amq.direct", "schedules"} {
@@ -59,14 +56,14 @@ func (c hookedConn) Write(b []byte) (int, error) {
 }
 
 func TestSettingsKeepAChangeThatIsMadeWhileTheOptionsAreSaved(t *testing.T) {
-	cluster := nodestest.Start(t, nodes.Options{Nodes: 1})
-	other, ctx := cluster.Dial(t), t.Context()
+	node := doortest.Start(t)
+	other, ctx := node.Conn, t.Context()
 	require.NoError(t, other.CreateQueue(ctx, "jobs", client.QueueSettings{}))
 	meanwhile := sync.OnceFunc(func() {
 		assert.NoError(t, other.CreateQueue(ctx, "failed-jobs", client.QueueSettings{}))
 		assert.NoError(t, other.UpdateQueue(ctx, "jobs", client.QueueSettings{MaxMessages: 77}))
 	})
-	c := console.New(console.Options{Write: true, Conn: cluster.Dial(t, client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+	c := console.New(console.Options{Write: true, Conn: node.Connect(client.WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return hookedConn{conn, func(b []byte) {
 			if bytes.Contains(b, []byte("failed-jobs")) {

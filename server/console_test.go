@@ -1,10 +1,9 @@
-package server
+package server_test
 
 import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
@@ -17,59 +16,32 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/testkit/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 )
 
 // consoleNode is a node with a web console.
 type consoleNode struct {
 	*testing.T
-	http       string
-	url        string // for clients
-	conn       *client.Conn
-	conf       *config.Config
-	supervisor *Supervisor
-	web        http.Client
-	header     http.Header // of each request
+	http   string
+	url    string // for clients
+	conn   *client.Conn
+	conf   *config.Config
+	node   *doortest.Node
+	web    http.Client
+	header http.Header // of each request
 }
 
-func startConsoleNode(t *testing.T, mode string) *consoleNode {
+func startConsoleNode(t *testing.T, mode string, flags ...string) *consoleNode {
 	t.Helper()
-	c := consoleConfig(t, mode)
-	n := runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, "")
+	n := consoleOf(t, "http://", doortest.Start(t, append(flags, "--console", mode, "--pprof")...))
 	n.waitFor("/console/", "Nothing needs you")
 	return n
 }
 
-func consoleConfig(t *testing.T, mode string) *config.Config {
-	t.Helper()
-	c := config.Default()
-	var addrs [3]string
-	for i := range addrs {
-		_, addr, err := ports.Free()
-		require.NoError(t, err)
-		addrs[i] = addr
-	}
-	c.Node, c.Data, c.BootstrapExpect, c.Console, c.Pprof = "n1", t.TempDir(), 1, mode, true
-	c.Listen, c.Gossip, c.HTTP = addrs[0], addrs[1], addrs[2]
-	c.Advertise, c.AdvertiseClient, c.AdvertiseGossip = c.Listen, c.Listen, c.Gossip
-	c.SizeMemoryLimit()
-	return c
-}
-
-func runConsoleNode(t *testing.T, c *config.Config, web, url, credentials string) *consoleNode {
-	t.Helper()
-	s, err := Supervise(c, slog.New(slog.DiscardHandler), "test")
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		s.Stop()
-		require.NoError(t, s.Wait())
-	})
-	conn, err := client.Dial(t.Context(), url, client.WithCredentials(credentials))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	return &consoleNode{T: t, http: web, url: url, conn: conn, conf: c, supervisor: s, web: http.Client{
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, Timeout: 20 * time.Second,
-	}}
+func consoleOf(t *testing.T, scheme string, n *doortest.Node) *consoleNode {
+	web := *n.Client
+	web.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	return &consoleNode{T: t, http: scheme + n.Config.HTTP, url: n.NativeURL, conn: n.Conn, conf: n.Config, node: n, web: web}
 }
 
 // do returns the status and the text of an answer, without following redirections.
@@ -135,6 +107,7 @@ func (n *consoleNode) kill(queue string, reason func(body string) string) {
 }
 
 func TestConsoleShowsWhatIsWrong(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleRead)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{Lease: 2 * time.Minute}))
 	n.publish("orders", `{"order": 1, "note": "<script>alert(1)</script>"}`, "two\x1b[31m")
@@ -200,6 +173,7 @@ func (n *consoleNode) hold(name, queue string, sleeps bool) {
 }
 
 func TestConsoleShowsWhoHoldsMessages(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	n.hold("good worker", "orders", false)
@@ -231,6 +205,7 @@ func TestConsoleShowsWhoHoldsMessages(t *testing.T) {
 }
 
 func TestConsoleRefusesOthers(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleRead)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	form := url.Values{"queue": {"orders"}}
@@ -254,6 +229,7 @@ func TestConsoleRefusesOthers(t *testing.T) {
 }
 
 func TestListsShowAnActionAtOnce(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	after := func(action, path string) string {
 		status, text := n.post("/console/do/"+action, url.Values{"queue": {"orders"}, "typed": {"orders"}})
@@ -270,6 +246,7 @@ func TestListsShowAnActionAtOnce(t *testing.T) {
 
 // These are the forms of 80cf660b that a script could post twice.
 func TestReleasedFormsCanBeRepeated(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	form := url.Values{"queue": {"orders"}, "typed": {"orders"}, "back": {""}}
 	for _, action := range []string{"create", "pause", "resume", "purge"} {
@@ -285,6 +262,7 @@ func TestReleasedFormsCanBeRepeated(t *testing.T) {
 }
 
 func TestConsoleChangesQueuesAndMessages(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	status, _ := n.post("/console/do/create", url.Values{"queue": {"two words"}})
 	require.Equal(t, http.StatusBadRequest, status)

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net/http"
@@ -13,6 +13,7 @@ import (
 )
 
 func TestConsoleShowsExchangesBindingsAndOriginalNames(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleRead)
 	ctx, shop := t.Context(), vhost.Name("shop")
 	queue, exchange := shop.Map("celery@a"), shop.Map("<orders>")

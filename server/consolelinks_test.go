@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"net/http"
@@ -15,6 +15,7 @@ import (
 )
 
 func TestNoLinkMakesTheConsoleSaySomething(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	require.NoError(t, n.conn.CreateTopic(t.Context(), "events", client.TopicSettings{}))
@@ -44,10 +45,9 @@ func TestNoLinkMakesTheConsoleSaySomething(t *testing.T) {
 }
 
 func TestConsoleSendsABodyOnlyAsAFile(t *testing.T) {
-	c := consoleConfig(t, config.ConsoleRead)
-	c.ConsoleBodies = false
+	t.Parallel()
 	for want, n := range map[int]*consoleNode{
-		http.StatusOK: startConsoleNode(t, config.ConsoleRead), http.StatusForbidden: runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, ""),
+		http.StatusOK: startConsoleNode(t, config.ConsoleRead), http.StatusForbidden: startConsoleNode(t, config.ConsoleRead, "--console-bodies=false"),
 	} {
 		require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 		r, err := n.conn.Publish(t.Context(), "orders", client.Message{Body: []byte("<html>"), ContentType: "text/html"})

@@ -1,4 +1,4 @@
-package server
+package server_test
 
 import (
 	"testing"
@@ -11,6 +11,7 @@ import (
 )
 
 func TestConsoleShowsExchangeKeyAndHeadersOfAnAMQPMessage(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleWrite)
 	_, err := n.conn.CreateQueueWithOptions(t.Context(), "orders", client.QueueSettings{}, client.QueueOptions{DropDeadLetters: true})
 	require.NoError(t, err)

@@ -38,7 +38,7 @@ func newSmallCluster(t *testing.T, logStore string, mebibytes ...int64) *smallCl
 	s := &smallCluster{T: t, log: testlog.New(t, slog.LevelWarn)}
 	var gossip []string
 	for i, size := range mebibytes {
-		c := consoleConfig(t, config.Default().Console)
+		c := nodeConfig(t, config.Default().Console)
 		c.Node, c.Data = fmt.Sprint("n", i+1), filepath.Join(smalldisk.Mount(t, size<<20), "data")
 		c.LogStore, c.BootstrapExpect = logStore, len(mebibytes)
 		s.confs, gossip = append(s.confs, c), append(gossip, c.Gossip)

@@ -46,7 +46,7 @@ func newShardScene(t *testing.T) *shardScene {
 	founders := []string{"n1", "n2", "n3"}
 	var join []string
 	for _, name := range append(founders, spare) {
-		c := consoleConfig(t, config.ConsoleOff)
+		c := nodeConfig(t, config.ConsoleOff)
 		c.Node, c.BootstrapExpect, c.Nodes, c.LogFileBytes = name, len(founders), 4, 1<<20
 		s.confs[name], join = c, append(join, c.Gossip)
 	}
@@ -167,6 +167,7 @@ func (s *shardScene) faults(t require.TestingT, node string, stale bool) (shards
 }
 
 func TestShards(t *testing.T) {
+	t.Parallel()
 	s := newShardScene(t)
 	for _, step := range []struct {
 		name string

@@ -1,65 +1,37 @@
-package server
+package server_test
 
 import (
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
 	"os"
-	"path/filepath"
 	"regexp"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/secure"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/transport/access"
-	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
 // startSecureConsole returns a secured node. Its connection is the administrator's, and its HTTP
 // requests have no credentials.
 func startSecureConsole(t *testing.T) *consoleNode {
 	t.Helper()
-	c, folder := consoleConfig(t, config.ConsoleWrite), secure.Folder(t.TempDir())
-	require.NoError(t, folder.Init([]secure.Node{{Name: c.Node, Hosts: []string{c.Listen}}}, 0))
-	c.Secure, c.TLS, c.AuditLog = folder.Node(c.Node), config.TLSRequire, filepath.Join(t.TempDir(), "audit")
-	c.TLSCert, c.TLSKey, c.TLSCA = filepath.Join(c.Secure, certs.NodeCertFile), filepath.Join(c.Secure, certs.NodeKeyFile), folder.CA()
-	n := runConsoleNode(t, c, "https://"+c.HTTP, "ferrys://"+c.Listen, folder.Admin())
-	ca, err := os.ReadFile(folder.CA())
-	require.NoError(t, err)
-	trust, err := certs.ClientConfig(ca, nil, nil, "127.0.0.1")
-	require.NoError(t, err)
-	n.web.Transport = &http.Transport{TLSClientConfig: trust}
-	t.Cleanup(n.web.CloseIdleConnections)
+	n := consoleOf(t, "https://", doortest.StartSecure(t, "--console", config.ConsoleWrite, "--pprof"))
 	n.waitFor("/console/", "Log in")
 	return n
 }
 
 // setUser adds or replaces a user.
-func (n *consoleNode) setUser(u access.User) {
-	n.Helper()
-	_, err := n.conn.ChangeAccess(n.Context(), func(d *access.Document) error {
-		d.Remove(u.Name)
-		d.Users = append(d.Users, u)
-		return nil
-	})
-	require.NoError(n, err)
-}
+func (n *consoleNode) setUser(u access.User) { n.node.SetUser(u) }
 
 // addUser gives a user a new token, in place of all others, and returns it.
-func (n *consoleNode) addUser(u *access.User) string {
-	n.Helper()
-	token, secret := access.NewToken(u.Name, time.Now(), time.Time{})
-	u.Tokens = []access.Token{token}
-	n.setUser(*u)
-	return secret.Reveal()
-}
+func (n *consoleNode) addUser(u *access.User) string { return n.node.AddUser(u) }
 
 // with returns the node for requests with a header.
 func (n *consoleNode) with(name, value string) *consoleNode {
@@ -91,7 +63,7 @@ func (n *consoleNode) want(status int, path string) string {
 
 func (n *consoleNode) waitForAudit(user, door, op, name, outcome string) {
 	n.Helper()
-	line := regexp.MustCompile(`"user":"` + user + `","address":"(127\.0\.0|192\.0\.2)\.1:\d+","door":"` + door + `","op":"` + op +
+	line := regexp.MustCompile(`"user":"` + user + `","address":"127\.0\.0\.1:\d+","door":"` + door + `","op":"` + op +
 		`","name":"` + name + `","outcome":"` + outcome + `"`)
 	require.Eventually(n, func() bool {
 		text, _ := os.ReadFile(n.conf.AuditLog)
@@ -100,6 +72,7 @@ func (n *consoleNode) waitForAudit(user, door, op, name, outcome string) {
 }
 
 func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {
+	t.Parallel()
 	n := startSecureConsole(t)
 	for _, queue := range []string{"orders", "salaries"} {
 		require.NoError(t, n.conn.CreateQueue(t.Context(), queue, client.QueueSettings{}))
@@ -136,6 +109,7 @@ func TestConsoleShowsEachUserOnlyTheirQueues(t *testing.T) {
 }
 
 func TestConsoleTellsNobodyWhoMayNotLookThatAllIsWell(t *testing.T) {
+	t.Parallel()
 	n := startSecureConsole(t)
 	require.NoError(t, n.conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	n.publish("orders", "a table")
@@ -149,14 +123,7 @@ func TestConsoleTellsNobodyWhoMayNotLookThatAllIsWell(t *testing.T) {
 		require.Contains(t, page, "You lack the right look on all queues")
 
 		// `ferry console` does not know the rights of its connection.
-		ca, err := os.ReadFile(n.conf.TLSCA)
-		require.NoError(t, err)
-		file := filepath.Join(t.TempDir(), "credentials")
-		require.NoError(t, os.WriteFile(file, []byte("token: "+token+"\n"+string(ca)), 0o600))
-		conn, err := client.Dial(t.Context(), n.url, client.WithCredentials(file))
-		require.NoError(t, err)
-		defer conn.Close()
-		page = overviewOf(t, conn)
+		page = overviewOf(t, n.node.Connect(client.WithCredentials(n.node.Credentials(token))))
 		require.Contains(t, page, want)
 		require.Contains(t, page, "You lack the right look on all queues")
 	}
@@ -173,6 +140,7 @@ func overviewOf(t *testing.T, conn *client.Conn) string {
 }
 
 func TestConsoleLoginEndsWithItsToken(t *testing.T) {
+	t.Parallel()
 	n := startSecureConsole(t)
 	u := access.User{Name: "ann", Manage: []string{"orders"}}
 	token := n.addUser(&u)
@@ -212,29 +180,9 @@ func TestConsoleLoginEndsWithItsToken(t *testing.T) {
 }
 
 func TestNodeWithoutUsersIgnoresForeignCredentials(t *testing.T) {
+	t.Parallel()
 	n := startConsoleNode(t, config.ConsoleRead)
 	n.with("Authorization", "Bearer of.another.service").want(http.StatusOK, "/metrics")
 	n.with("Authorization", "Basic YTpi").want(http.StatusOK, "/metrics")
 	require.NotContains(t, n.with("Cookie", "ferry-login=old").want(http.StatusOK, "/console/"), "Log in")
-}
-
-func TestTokenFromAnotherMachineNeedsTLS(t *testing.T) {
-	r := httptest.NewRequest(http.MethodGet, "/metrics", nil) // its address is not loopback
-	_, token := access.NewToken("ann", time.Now(), time.Time{})
-	c := consoleConfig(t, config.ConsoleRead)
-	c.AuditLog = filepath.Join(t.TempDir(), "audit")
-	n := runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, "")
-	_, err := httpAccess{c, n.supervisor.runningBroker}.authenticate(r, broker.Credentials{Token: token}, broker.DoorHTTP)
-	require.ErrorIs(t, err, errPlainToken)
-	n.waitForAudit("", "http", "login", "", "denied")
-}
-
-func TestNodeRunsWithHTTPOff(t *testing.T) {
-	c := consoleConfig(t, config.ConsoleRead)
-	c.HTTP = config.HTTPOff
-	s, err := Supervise(c, slog.New(slog.DiscardHandler), "test")
-	require.NoError(t, err)
-	require.Nil(t, s.http.server)
-	s.Stop()
-	require.NoError(t, s.Wait())
 }

@@ -54,7 +54,7 @@ func superviseLogged(t *testing.T, c *config.Config, log io.Writer) (stop func()
 func TestNodeSaysOnceThatItIsReadyAndWhere(t *testing.T) {
 	t.Parallel()
 	var log readyLines
-	stop := superviseLogged(t, consoleConfig(t, config.ConsoleRead), &log)
+	stop := superviseLogged(t, nodeConfig(t, config.ConsoleRead), &log)
 	require.Eventually(t, func() bool { return len(log.get()) > 0 }, time.Minute, time.Millisecond)
 	line := log.get()[0]
 
@@ -75,7 +75,7 @@ func TestNodeSaysOnceThatItIsReadyAndWhere(t *testing.T) {
 func TestNodeWithoutAClusterDoesNotSayThatItIsReady(t *testing.T) {
 	t.Parallel()
 	var log readyLines
-	c := consoleConfig(t, config.ConsoleRead)
+	c := nodeConfig(t, config.ConsoleRead)
 	c.BootstrapExpect = 0
 	stop := superviseLogged(t, c, &log)
 	time.Sleep(5 * readyPoll)

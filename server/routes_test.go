@@ -1,10 +1,9 @@
-package server
+package server_test
 
 import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/http"
 	"net/url"
@@ -15,9 +14,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -105,15 +104,13 @@ var routeRows = map[string]routeRow{
 }
 
 func TestEveryRouteHasARow(t *testing.T) {
-	a := httpAccess{consoleConfig(t, "write"), func() (*broker.Broker, error) { return nil, errNotStarted }}
-	web, end := newConsole(a, slog.New(slog.DiscardHandler))
-	defer end()
-	routes := slices.AppendSeq(web.Routes(), maps.Keys(sources{web: web}.routes(true)))
+	routes := server.Routes(t)
 	slices.Sort(routes)
 	require.Equal(t, slices.Sorted(maps.Keys(routeRows)), slices.Compact(routes))
 }
 
 func TestEveryRouteNeedsExactlyItsRights(t *testing.T) {
+	t.Parallel()
 	node := startSecureConsole(t)
 	user := access.User{Name: "ann"}
 	token := node.addUser(&user)

@@ -11,7 +11,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -65,10 +64,8 @@ func TestSQSKeyOfTheSecureFolderIsReloaded(t *testing.T) {
 }
 
 func TestKeysFromAnotherMachineNeedTLS(t *testing.T) {
-	c := consoleConfig(t, config.ConsoleRead)
-	n := runConsoleNode(t, c, "http://"+c.HTTP, "ferry://"+c.Listen, "")
-	require.NoError(t, n.conn.CreateQueue(t.Context(), "q", client.QueueSettings{})) // waits for a leader
-	node, signed := doorNode{httpAccess{c, n.supervisor.runningBroker}}, func(string) bool { return true }
+	c := nodeConfig(t, config.ConsoleRead)
+	node, signed := doorNode{httpAccess{c, startReady(t, c).runningBroker}}, func(string) bool { return true }
 	r := httptest.NewRequest(http.MethodPost, "/", nil) // its address is not loopback
 	_, err := node.LoginWithKey(r, "sqs", "ann.0123abcd", signed)
 	require.ErrorContains(t, err, "only with TLS")

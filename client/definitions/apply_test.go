@@ -12,8 +12,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The tests with a cluster are those of the commands, in cmd/ferry/internal/cli.
-
 func taskWith(action Action, results ...error) *task {
 	t := &task{Change: Change{Action: action, Kind: kindQueue, Name: "q", Outcome: Planned}, alone: true}
 	for _, err := range results {

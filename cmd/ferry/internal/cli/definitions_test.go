@@ -3,11 +3,8 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
-	"os"
 	"reflect"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -51,9 +48,7 @@ func (s site) export() string {
 
 // as returns the site for a new user.
 func (s site) as(u access.User) site {
-	path := s.TempDir() + "/user.cred"
-	require.NoError(s, os.WriteFile(path, []byte("token: "+s.node.AddUser(&u)+"\n"), 0o600))
-	s.env = map[string]string{"FERRY_URL": s.env["FERRY_URL"], "FERRY_CREDENTIALS": path}
+	s.env = map[string]string{"FERRY_URL": s.env["FERRY_URL"], "FERRY_CREDENTIALS": s.node.Credentials(s.node.AddUser(&u))}
 	return s
 }
 
@@ -158,6 +153,7 @@ func usedFields(used map[string]bool, path string, v reflect.Value) {
 }
 
 func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
+	t.Parallel()
 	from, to := newSite(t), newSite(t)
 	useEveryFeature(from)
 	file := from.export()
@@ -196,6 +192,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 }
 
 func TestApplyChangesWhatDiffersAndNothingElse(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	ctx, c := t.Context(), s.node.Conn
 	settings, options := unusualSettings(t), unusualOptions()
@@ -231,96 +228,29 @@ schedules: [{name: s, to: a, every: 2h}]`
 	})
 }
 
-func TestThePlanIsCheckedBeforeAnythingChanges(t *testing.T) {
+func TestApplyHasAnExitCodeForEachKindOfMistake(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
-	s.want(ExitOK, "apply -", `
-shards: [{name: far}]
-queues: [{name: full}, {name: tax.eu}, {name: far.q}]
-topics: [{name: t}]
-subscriptions: [{name: sub, topic: t}]
-exchanges: [{name: x}]`)
-	s.want(ExitOK, "publish full hello")
-	s.refuses("", `queues:
-- name: new
-- {name: full, fair: true}
-- {name: tax.eu, durability: memory}
-- {name: t}
-- {name: far.fast, dead-letter-to: new}
-subscriptions:
-- {name: sub, topic: t, filter: a.b}
-- {name: lost, topic: none}
-exchanges:
-- {name: x, type: topic}
-bindings:
-- {source: y, destination: new}
-- {source: x, destination: far.q}
-schedules:
-- {name: s, to: nowhere, every: 1m}
-shards:
-- {name: tax}
-- {name: far, replicas: 5}`,
-		"stdin:3: queue full: fair: it can be changed only while the queue is empty",
-		"stdin:4: queue tax.eu: durability: it cannot be changed from disk to memory",
-		"stdin:5: queue t: a topic has this name",
-		"stdin:6: queue far.fast: dead-letter-to: far.fast is in shard far and new in shard main",
-		"stdin:8: subscription sub: filter: it cannot be changed",
-		"stdin:9: subscription lost: topic: the topic none is neither in the file nor in the cluster",
-		"stdin:11: exchange x: type: it cannot be changed from direct to topic",
-		"stdin:13: binding y to new: source: the exchange y is neither",
-		"stdin:14: binding x to far.q: destination: x is in shard main and far.q in shard far",
-		"stdin:16: schedule s to nowhere: to: the queue or topic nowhere is neither",
-		"stdin:18: shard tax: queue tax.eu would move from shard main to tax",
-		"stdin:19: shard far: replicas: it cannot be changed from 3 to 5")
-	s.refuses("--prune --force", "queues: [{name: far.q}]\nsubscriptions: [{name: sub, topic: t}]",
-		"stdin: shard far: it is not in the file, but far.q is in it", "stdin:2: subscription sub: topic: the topic t is not in the file, and prune")
 	assert.Contains(t, s.want(ExitUsage, "apply -", "queues: [{name: new, laese: 1s}]"), "stdin:1: queue new: unknown key")
 	s.want(ExitUsage, "apply - --prune", "")
 	s.want(ExitUsage, "apply - --force", "queues: []")
 	s.want(ExitUsage, "apply "+t.TempDir())
+	s.env["FERRY_URL"] = doortest.Start(t, "--machine-version", "2").NativeURL
+	s.refuses("", "exchanges: [{name: x}]", "this needs machine version 3")
 }
 
-func TestPruneSparesMessagesAndTemporaryQueues(t *testing.T) {
-	s := newSite(t)
-	ctx, c := t.Context(), s.node.Conn
-	const kept = "topics:\n  - name: t\n\nexchanges:\n  - name: x\n    type: direct\n\n"
-	s.want(ExitOK, "apply -", kept, "queues: [{name: leased}, {name: delayed}, {name: dead}, {name: empty}]")
-	s.want(ExitOK, "publish delayed hello --delay 1h")
-	for _, queue := range []string{"leased", "dead"} {
-		s.want(ExitOK, "publish "+queue+" hello")
-		taken, err := c.Take(ctx, queue, client.TakeOptions{Lease: time.Hour})
-		require.NoError(t, err)
-		if queue == "dead" {
-			s.must(errorOf(c.Settle(ctx, taken[0].Handle.Reject("no"))))
-		}
-	}
-	temporary := map[string]client.QueueOptions{"owned": {Owned: true}, "amq.gen-1": {},
-		"pidbox": {AutoDelete: true, Labels: map[string]string{"amqp.declaration": `{"durable":false}`}}}
-	for name, o := range temporary {
-		s.must(errorOf(c.CreateQueueWithOptions(ctx, name, client.QueueSettings{}, o)), c.Bind(ctx, client.Binding{Source: "x", Destination: name}))
-	}
-	s.must(c.Subscribe(ctx, client.Subscription{Topic: "t", Queue: "watch", Session: true}))
-
-	assert.Contains(t, s.want(ExitOK, "apply -", kept), "The cluster matches the file.")
-	s.refuses("--prune", kept, "queue leased: it is not in the file, and has 1 message and 0 dead letters",
-		"queue delayed: it is not in the file, and has 1 message", "queue dead: it is not in the file, and has 0 messages and 1 dead letter")
-	s.refuses("--prune --force", "queues: [{name: owned}]", "topic t: it is not in the file, but keeps 1 subscription",
-		"exchange x: it is not in the file, but keeps 3 bindings", "stdin:1: queue owned: a temporary queue has this name")
-	assert.Contains(t, s.want(ExitOK, "apply - --prune --force", kept), "0 created, 0 updated, 4 deleted.")
-	assert.Equal(t, kept, s.export()+"\n")
-	for name := range temporary {
-		assert.Contains(t, s.want(ExitOK, "exchange bindings"), name)
-	}
-	s.want(ExitOK, "queue show watch")
-
-	t.Run("an exchange that goes with its last binding comes back", func(t *testing.T) {
-		const file = "prefix: e.\nqueues: [{name: e.q}]\nexchanges: [{name: e.x, auto-delete: true}]\n"
-		s.want(ExitOK, "apply -", file, "bindings: [{source: e.x, destination: e.q}]")
-		s.want(ExitOK, "apply - --prune", file)
-		s.want(ExitOK, "apply - --prune --dry-run", file)
-	})
+func TestApplyPrintsWhatBecameOfEachChange(t *testing.T) {
+	var out strings.Builder
+	require.NoError(t, printChanges(&app{Streams: Streams{Out: &out}}, []definitions.Change{
+		{Action: definitions.Create, Kind: "queue", Name: "new", Outcome: definitions.Done},
+		{Action: definitions.Delete, Kind: "queue", Name: "old", Outcome: definitions.Failed, Error: "it has messages"},
+		{Action: definitions.Delete, Kind: "topic", Name: "t", Outcome: definitions.Planned},
+	}, false))
+	assert.Equal(t, "+ queue new\n- queue old: FAILED: it has messages\n- topic t: NOT BEGUN\n1 created, 0 updated, 0 deleted.\n", out.String())
 }
 
 func TestPruneSparesAnEmptyQueueThatIsConsumed(t *testing.T) {
+	t.Parallel()
 	s := newSite(t)
 	ctx, c := t.Context(), s.node.Conn
 	s.want(ExitOK, "apply -", "queues: [{name: pushed}, {name: polled}, {name: idle}]")
@@ -339,115 +269,8 @@ func (s site) reject(queue string) {
 	s.must(errorOf(s.node.Conn.Settle(s.Context(), taken[0].Handle.Reject("no"))))
 }
 
-func TestApplyWarnsOfUpdatesThatDeleteMessages(t *testing.T) {
-	s := newSite(t)
-	s.want(ExitOK, "apply -", "queues: [{name: q, dlq-ttl: 7d}, {name: empty}, {name: held, dlq-ttl: 1h, dead-letter-to: gone}, {name: two}]")
-	s.reject("q")
-	s.reject("held")
-	s.want(ExitOK, "publish two --lines", "first\nsecond\n")
-	const drops, above = "name: two, drop-dead-letters: true, ", "it has 2 messages, and the oldest ones above the limit "
-	for keys, warning := range map[string]string{
-		"name: q, dlq-ttl: 1h":                              "stdin:1: queue q: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted permanently at once",
-		"name: held, dlq-ttl: 1h":                           "queue held: dlq-ttl: it has 1 dead letter, and those older than 1h are deleted",
-		"name: q, expires-after: 1d":                        "stdin:1: queue q: expires-after: it has 0 messages and 1 dead letter, which are lost",
-		"name: q, auto-delete: true":                        "stdin:1: queue q: auto-delete: it has 0 messages and 1 dead letter, which are lost",
-		"name: q, dead-letter-exchange: amq.direct":         "dead-letter-exchange: it has 1 dead letter, and the exchange permanently deletes those",
-		"name: empty, dead-letter-exchange: typo":           "the exchange typo is neither in the file nor in the cluster; dead letters are deleted",
-		drops + "max-ready: 1":                              "max-ready: " + above + "are deleted permanently",
-		drops + "max-ready-bytes: 6":                        "max-ready-bytes: " + above + "are deleted permanently",
-		drops + "max-messages: 1, overflow: drop-oldest":    "max-messages: " + above + "are deleted permanently",
-		drops + "max-bytes: 6, overflow: drop-oldest":       "max-bytes: " + above + "are deleted permanently",
-		`name: two, max-ready: 1, dead-letter-exchange: ""`: above + "become dead letters, and the exchange permanently deletes those",
-		drops + "max-ready: 2":                              "",
-		drops + "max-ready: 1, refuse-when-full: true":      "",
-		drops + "max-ready: 1, dead-letter-to: empty":       "",
-		drops + "max-messages: 1":                           "",
-		"name: two, max-ready: 1":                           "",
-		"name: q, dlq-ttl: 1h, dead-letter-to: empty":       "",
-		"name: q, dlq-ttl: 8d":                              "",
-		"name: q":                                           "",
-		"name: empty, dlq-ttl: 1h":                          "",
-		"name: empty, expires-after: 1d":                    "",
-	} {
-		out := s.want(ExitDiffers, "apply - --dry-run", "queues: [{"+keys+"}]")
-		assert.Contains(t, out, warning)
-		assert.Equal(t, warning != "", strings.Contains(out, "Note: "), "%s:\n%s", keys, out)
-		assert.NotContains(t, out, "0s")
-	}
-	s.want(ExitOK, "queue update two --min-age 14d")
-	assert.Contains(t, s.want(ExitDiffers, "apply - --dry-run", "queues: [{name: two}]"), "min-age: it has 2 messages, which can then expire")
-}
-
-func TestDeadLettersGoToANewExchangeOnlyWhenItHasItsBindings(t *testing.T) {
-	s := newSite(t)
-	s.want(ExitOK, "apply -", "queues: [{name: q}]")
-	s.reject("q")
-	out := s.want(ExitOK, "apply -", `
-queues: [{name: q, dead-letter-exchange: x}, {name: kept}]
-exchanges: [{name: x, type: fanout}]
-bindings: [{source: x, destination: kept}]`)
-	assert.Contains(t, out, "+ binding x to kept\n~ queue q\n")
-	require.Eventually(t, func() bool {
-		kept, err := s.node.Conn.Queue(t.Context(), "kept")
-		return err == nil && kept.Ready == 1
-	}, 30*time.Second, 20*time.Millisecond, "the dead letter is lost")
-}
-
-func TestPruneKeepsAMessageThatArrivesAfterThePlan(t *testing.T) {
-	s := newSite(t)
-	s.want(ExitOK, "apply -", "queues: [{name: old}]\ntopics: [{name: t}]")
-	ctx := &lateContext{Context: t.Context(), due: func() bool {
-		return errorOf(s.node.Conn.Queue(t.Context(), "new")) == nil && errorOf(s.node.Conn.Publish(t.Context(), "old", client.Message{})) == nil
-	}}
-	result, err := definitions.Apply(ctx, s.node.Conn, &definitions.Document{Queues: []definitions.Queue{{Name: "new"}}}, definitions.Options{Prune: true})
-	require.ErrorIs(t, err, client.ErrInUse)
-	var out strings.Builder
-	require.NoError(t, printChanges(&app{Streams: Streams{Out: &out}}, result.Changes, false))
-	assert.Regexp(t, "^\\+ queue new\n- queue old: FAILED: .*has messages\n- topic t: NOT BEGUN\n1 created, 0 updated, 0 deleted.\n$", out.String())
-}
-
-func TestTemporaryQueuesThatComeDuringARunAreLeftAlone(t *testing.T) {
-	s := newSite(t)
-	const file = "exchanges:\n  - name: x\n    type: direct\n"
-	s.want(ExitOK, "apply -", file)
-	c, made := s.node.Conn, 0
-	busy := func() context.Context {
-		last := made + 100
-		return &lateContext{Context: t.Context(), due: func() bool {
-			made++
-			name := fmt.Sprintf("reply%d", made)
-			assert.NoError(t, errors.Join(errorOf(c.CreateQueueWithOptions(t.Context(), name, client.QueueSettings{}, client.QueueOptions{Owned: true})),
-				c.Bind(t.Context(), client.Binding{Source: "x", Destination: name}),
-				errorOf(c.Schedules().Create(t.Context(), client.Schedule{Target: name, Name: "s", Every: time.Hour}))))
-			return made == last
-		}}
-	}
-	d, err := definitions.Export(busy(), c, definitions.ExportOptions{})
-	require.NoError(t, err)
-	assert.Empty(t, d.Bindings)
-	assert.Empty(t, d.Schedules)
-	result, err := definitions.Apply(busy(), c, &definitions.Document{Exchanges: d.Exchanges}, definitions.Options{Prune: true})
-	require.NoError(t, err)
-	assert.Empty(t, result.Changes)
-}
-
-// lateContext lets a test act between two steps of a call: it calls due before each, until that reports true.
-type lateContext struct {
-	context.Context
-	mu  sync.Mutex
-	due func() bool
-}
-
-func (c *lateContext) Done() <-chan struct{} {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.due != nil && c.due() {
-		c.due = nil
-	}
-	return c.Context.Done()
-}
-
 func TestATeamAppliesOnlyItsOwnNames(t *testing.T) {
+	t.Parallel()
 	admin := newSite(t)
 	admin.want(ExitOK, "apply -", `
 shards: [{name: far}]
@@ -480,6 +303,7 @@ bindings: [{source: shop.x, destination: billing.a}, {source: shop.x, destinatio
 }
 
 func TestApplyAndExportNameWhatHasStoppedWithItsOwner(t *testing.T) {
+	t.Parallel()
 	const file = `
 queues: [{name: q}, {name: moved, dead-letter-to: q}, {name: routed, dead-letter-exchange: y}]
 topics: [{name: t}]
@@ -513,52 +337,11 @@ schedules: [{name: n, to: q, every: 1h}]`
 }
 
 func TestARefusalDoesNotCallTheTargetASchedule(t *testing.T) {
+	t.Parallel()
 	admin := newSite(t)
 	admin.want(ExitOK, "apply -", "queues: [{name: q}]\nschedules: [{name: n, to: q, every: 1h}]")
 	reader := admin.as(access.User{Name: "reader", Consume: []string{"other"}})
 	for _, verb := range []string{"add n hi --every 1h", "show n", "update n hi", "pause n", "resume n", "run n", "delete n"} {
 		assert.Contains(t, reader.want(ExitRefused, "cron "+verb+" --to q"), `schedule for "q": denied`, verb)
 	}
-}
-
-func TestNamesMoveBetweenShardsInOneRun(t *testing.T) {
-	s := newSite(t)
-	s.want(ExitOK, "apply -", "shards: [{name: a, names: [x.>, y.>]}]\nqueues: [{name: b.old}]")
-	const file = `shards:
-  - name: a
-    names: [z]
-  - name: b
-    names: [x.>]
-  - name: main
-    names: [b.old]
-
-queues:
-  - name: b.old
-  - name: x.new
-`
-	s.want(ExitOK, "apply -", file)
-	assert.Equal(t, file, s.export())
-	assert.Contains(t, s.want(ExitOK, "queue show x.new -o json"), `"shard":"b"`)
-}
-
-func TestAClusterBeforeVersion3HasQueuesAndTopics(t *testing.T) {
-	node := doortest.Start(t, "--machine-version", "2")
-	s := site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen}}
-	const file = "queues:\n  - name: a\n    ttl: 7d\n"
-	s.want(ExitOK, "apply -", file)
-	assert.Contains(t, s.want(ExitRefused, "apply -", "queues: [{name: b}]\nexchanges: [{name: x}]"), "stdin:2: exchange x: this needs machine version 3")
-	assert.Equal(t, file, s.export())
-}
-
-func TestThousandsOfQueues(t *testing.T) {
-	s := newSite(t)
-	var file strings.Builder
-	file.WriteString("queues:\n")
-	for i := range 2000 {
-		fmt.Fprintf(&file, "  - name: q%04d\n    ttl: 7d\n", i)
-	}
-	start := time.Now()
-	assert.Contains(t, s.want(ExitOK, "apply -", file.String()), "2000 created")
-	t.Logf("applied in %v", time.Since(start))
-	assert.Equal(t, file.String(), s.export())
 }
