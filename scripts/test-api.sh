@@ -2,7 +2,7 @@
 # Compares the Go packages for users with those of a release: test-api.sh COMMIT
 # Fails if a program of that release might no longer compile. The tests of client compile such
 # programs, which covers the aliases in transport, and those of the command line compare commands
-# and flags.
+# and flags. Then test-get.sh checks that other modules can get the packages.
 set -eu
 cd "$(dirname "$0")/.."
 commit=$1
@@ -28,6 +28,7 @@ for package in $packages; do
 		failed="$failed $package"
 	fi
 done
+scripts/test-get.sh || failed="$failed go-get"
 if [ -n "$failed" ]; then
 	echo "test-api: FAILED:$failed"
 	exit 1
