@@ -38,6 +38,9 @@ type BatchOptions struct {
 // call of h. The prefetch is b.Size for each handler, unless WithPrefetch sets it. A batch is also limited
 // by WithPrefetchBytes.
 //
+// A message that has failed twice gets a batch of its own, in the order of delivery. So one bad message
+// does not take the others to the dead-letter queue, if the queue's failure limit is at least 3.
+//
 // Batches that have messages of the same message group run one after the other. If such a message is not
 // acked, the later ones of its group that have not begun return to the queue, without a failure.
 func (c *Conn) ConsumeBatches(ctx context.Context, queue string, b BatchOptions, h BatchHandler, opts ...ConsumeOption) (*Consumer, error) {
@@ -86,6 +89,12 @@ func (b *batcher) work(k *Consumer) {
 	}
 }
 
+// aloneAfter is the number of failures after which a message gets a batch of its own. After one
+// failure, which often has a passing cause, the retry is still a whole batch.
+const aloneAfter = 2
+
+func (d *Delivery) runsAlone() bool { return d.Failures >= aloneAfter }
+
 // collect waits for the next batch. It is empty if the consumer has stopped.
 func (b *batcher) collect(k *Consumer) (batch []*Delivery) {
 	d, err := k.next(context.Background()) // ends with the consumer, not with a context
@@ -98,8 +107,8 @@ func (b *batcher) collect(k *Consumer) (batch []*Delivery) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
-	for ; err == nil; d, err = k.next(ctx) {
-		if batch = append(batch, d); len(batch) == b.Size {
+	for ; err == nil; d, err = k.nextUnless(ctx, (*Delivery).runsAlone) {
+		if batch = append(batch, d); len(batch) == b.Size || d.runsAlone() {
 			break
 		}
 	}

@@ -158,6 +158,7 @@ func TestMessageWhoseLeaseRanOutBeforeItsBatchIsReturned(t *testing.T) {
 }
 
 // deliverGroups delivers messages whose group is their first letter. Their places and tokens count up.
+// Each ! in a body is an earlier failure.
 func deliverGroups(t *testing.T, c *fakeCluster, place, token uint64, bodies ...string) {
 	t.Helper()
 	fc, handle := c.attached()
@@ -166,9 +167,36 @@ func deliverGroups(t *testing.T, c *fakeCluster, place, token uint64, bodies ...
 		data, err := record.Append(nil, &record.Message{Body: []byte(body), GroupKey: body[:1]})
 		require.NoError(t, err)
 		e.Deliveries = append(e.Deliveries, transport.Delivery{
-			Handle: handle, Consumer: 1, Place: place + uint64(i), Token: token + uint64(i), LeaseMs: c.leaseMs, Record: data})
+			Handle: handle, Consumer: 1, Place: place + uint64(i), Token: token + uint64(i), LeaseMs: c.leaseMs, Record: data,
+			Failures: uint32(strings.Count(body, "!"))})
 	}
 	fc.send(transport.OpEvents, 0, &e)
+}
+
+func TestMessageThatFailedTwiceGetsABatchOfItsOwn(t *testing.T) {
+	for _, concurrency := range []int{1, 3} {
+		onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+			_, begun := consumeBatches(t.Context(), t, conn, BatchOptions{Size: 9, Wait: time.Hour}, acceptBatch, WithConcurrency(concurrency))
+			deliverGroups(t, c, 1, 1, "x1", "x2!", "x3!!", "x4!!!", "x5", "x6", "x7!!")
+			require.Len(t, c.settledAfter(0), 7, "no batch waits for more")
+			for _, want := range []string{"x1 x2!", "x3!!", "x4!!!", "x5 x6", "x7!!"} {
+				require.Equal(t, want, <-begun)
+			}
+			require.Empty(t, begun)
+		})
+	}
+}
+
+func TestMessageThatWaitsForItsOwnBatchHasNotStarted(t *testing.T) {
+	onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+		consumeBatches(t.Context(), t, conn, BatchOptions{Size: 9, Wait: time.Hour}, func(context.Context, []*Delivery) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		deliverGroups(t, c, 1, 1, "x", "y!!")
+		require.Equal(t, []string{"nack 2", "ack 1"}, c.settledAfter(time.Minute))
+		require.NotContains(t, actions(c.settles()), "extend 2")
+	})
 }
 
 func TestNoBatchOvertakesAFailedMessageOfItsGroup(t *testing.T) {

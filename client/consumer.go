@@ -204,9 +204,16 @@ func (k *Consumer) forget(d *Delivery) {
 
 // next waits for the next delivery and starts it. An error means that there will be no
 // more.
-func (k *Consumer) next(ctx context.Context) (*Delivery, error) {
+func (k *Consumer) next(ctx context.Context) (*Delivery, error) { return k.nextUnless(ctx, nil) }
+
+// errUnwanted means that the next delivery was not started, and stays the next.
+var errUnwanted = errors.New("the next delivery is not wanted")
+
+// nextUnless is like next, but returns errUnwanted if unwanted is true for the next delivery. That
+// function may be nil. It is called with the mutex held, before the message is decoded.
+func (k *Consumer) nextUnless(ctx context.Context, unwanted func(*Delivery) bool) (*Delivery, error) {
 	for {
-		if d, err := k.poll(); d != nil || err != nil {
+		if d, err := k.poll(unwanted); d != nil || err != nil {
 			return d, err
 		}
 		select {
@@ -217,10 +224,10 @@ func (k *Consumer) next(ctx context.Context) (*Delivery, error) {
 	}
 }
 
-// poll is like next, but returns nil instead of waiting.
-func (k *Consumer) poll() (*Delivery, error) {
+// poll is like nextUnless, but returns nil instead of waiting.
+func (k *Consumer) poll(unwanted func(*Delivery) bool) (*Delivery, error) {
 	for {
-		d, more, err := k.startNext()
+		d, more, err := k.startNext(unwanted)
 		if more || err != nil {
 			signal(k.wake) // for the next goroutine that waits
 		}
@@ -246,7 +253,7 @@ func (k *Consumer) decode(d *Delivery) bool {
 }
 
 // startNext starts the oldest prefetched delivery. It returns nil if there is none.
-func (k *Consumer) startNext() (d *Delivery, more bool, err error) {
+func (k *Consumer) startNext(unwanted func(*Delivery) bool) (d *Delivery, more bool, err error) {
 	now := time.Now()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -269,6 +276,9 @@ func (k *Consumer) startNext() (d *Delivery, more bool, err error) {
 		d := k.ready[0]
 		if !k.opts.noAck && d.state == stateQueued && k.waitsForSession(now) {
 			return nil, false, nil // tried again when the session is attached
+		}
+		if unwanted != nil && d.state == stateQueued && unwanted(d) {
+			return nil, false, errUnwanted
 		}
 		k.ready[0] = nil
 		k.ready = k.ready[1:]

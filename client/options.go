@@ -70,7 +70,10 @@ func WithName(name string) Option { return func(o *options) { o.name = name } }
 // a secret that all users of the machine can read.
 func WithCredentials(path string) Option { return func(o *options) { o.credentials = path } }
 
-// WithLogger sets a logger for events of the connection. By default nothing is logged.
+var noLogger = slog.New(slog.DiscardHandler)
+
+// WithLogger sets a logger for events of the connection. By default nothing is logged, except for
+// ErrStalled.
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l } }
 
 // WithDialer replaces the function that opens TCP connections. For ferrys:// the client adds TLS.
@@ -145,7 +148,7 @@ func WithStateFunc(f func(State, error)) Option {
 
 func (o *options) fillDefaults() {
 	if o.logger == nil {
-		o.logger = slog.New(slog.DiscardHandler)
+		o.logger = noLogger
 	}
 	if o.dialer == nil {
 		var d net.Dialer

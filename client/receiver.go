@@ -45,7 +45,7 @@ func (r *Receiver) Receive(ctx context.Context, n int) ([]*Delivery, error) {
 	}
 	all := []*Delivery{d}
 	for len(all) < n {
-		if d, _ = r.k.poll(); d == nil { // the next call returns the error
+		if d, _ = r.k.poll(nil); d == nil { // the next call returns the error
 			break
 		}
 		all = append(all, d)

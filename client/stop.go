@@ -61,10 +61,14 @@ func (k *Consumer) noAnswer() error {
 // the connection stays open.
 func (k *Consumer) Done() <-chan struct{} { return k.done }
 
-// Err returns why the consumer ended. It is nil while the consumer runs and after Stop.
+// Err returns why the consumer ended. It is nil while the consumer runs and after Stop. It is
+// ErrStalled while abandoned handlers keep the consumer from running (see WithTimeLimit).
 func (k *Consumer) Err() error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if k.err == nil && k.limit != nil {
+		return k.limit.stalled(k.limit.waiting.Load())
+	}
 	return k.err
 }
 

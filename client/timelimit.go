@@ -4,12 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"time"
 )
 
 // ErrTimeLimit is the cause (see context.Cause) with which the context of a handler ends at the limit of
 // WithTimeLimit. That cause also Is context.DeadlineExceeded.
 var ErrTimeLimit = errors.New("ferry: time limit exceeded")
+
+// ErrStalled means that a consumer handles no messages, because too many of its handlers have not
+// returned after their time limit. See WithTimeLimit.
+var ErrStalled = errors.New("ferry: consumer stalled")
 
 const (
 	// MaxTimeLimit is the longest time limit of a handler.
@@ -30,6 +36,9 @@ const (
 // is nacked, the function of WithErrorFunc is called, and the next handler starts beside it. Stop and
 // Drain do not wait for it. A consumer abandons at most 16 handlers at a time, or as many as its
 // concurrency if that is more. Each further one lowers the concurrency until one of them returns.
+//
+// If the concurrency reaches 0, the function of WithErrorFunc gets ErrStalled, and Consumer.Err returns
+// it until a handler returns. Without that function and WithLogger, it goes to the default logger of slog.
 func WithTimeLimit(d time.Duration) ConsumeOption { return func(o *consumeOptions) { o.timeLimit = d } }
 
 // overrun is the error of a handler that has exceeded this time limit.
@@ -50,10 +59,11 @@ type handlerCall func(context.Context) []error
 type timeLimit struct {
 	k         *Consumer
 	abandoned chan struct{} // has a value for each abandoned handler that still runs
+	waiting   atomic.Int32  // goroutines of the consumer that wait for room in abandoned
 }
 
 func newTimeLimit(k *Consumer) *timeLimit {
-	return &timeLimit{k, make(chan struct{}, max(abandonedMin, k.opts.concurrency))}
+	return &timeLimit{k: k, abandoned: make(chan struct{}, max(abandonedMin, k.opts.concurrency))}
 }
 
 // run calls a handler and settles its deliveries. It returns when the next handler may start.
@@ -104,6 +114,10 @@ func (t *timeLimit) abandon(id MessageID, why error, returned <-chan struct{}) {
 		report("the consumer goes on without it")
 	default:
 		report(fmt.Sprintf("so do %d others, and no handler takes its place until one of them returns", cap(t.abandoned)))
+		defer t.waiting.Add(-1)
+		if err := t.stalled(t.waiting.Add(1)); err != nil {
+			t.reportStall(err)
+		}
 		select {
 		case t.abandoned <- struct{}{}:
 		case <-returned:
@@ -116,6 +130,24 @@ func (t *timeLimit) abandon(id MessageID, why error, returned <-chan struct{}) {
 		<-returned
 		<-t.abandoned
 	}()
+}
+
+// stalled returns ErrStalled if the waiting goroutines are all that a running consumer has.
+func (t *timeLimit) stalled(waiting int32) error {
+	if int(waiting) < t.k.opts.concurrency || isClosed(t.k.stopping) {
+		return nil
+	}
+	return fmt.Errorf("%w: it handles no message of queue %s until one of %d handlers returns: %w; pass its context to the calls that block",
+		ErrStalled, t.k.queue, cap(t.abandoned)+int(waiting), overrun(t.k.opts.timeLimit))
+}
+
+func (t *timeLimit) reportStall(err error) {
+	logger := t.k.c.opts.logger
+	if logger == noLogger && !t.k.opts.reportsErrors {
+		logger = slog.Default()
+	}
+	logger.Error("consumer stalled", "queue", t.k.queue, "error", err)
+	t.k.opts.errorFunc(err)
 }
 
 // closedWithin waits until c is closed, and reports whether that happened within d.

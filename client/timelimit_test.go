@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"errors"
+	"log"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -103,6 +105,40 @@ func TestAbandonedHandlersAreBounded(t *testing.T) {
 		require.NoError(t, k.Stop(t.Context()))
 		require.EqualValues(t, abandonedMin+2, started.Load())
 	})
+}
+
+func TestStalledConsumerReportsIt(t *testing.T) {
+	defer log.SetOutput(log.Writer())
+	for _, hasErrorFunc := range []bool{true, false} {
+		onFake(t, func(t *testing.T, c *fakeCluster, conn *Conn) {
+			var logged, reported strings.Builder
+			log.SetOutput(&logged)
+			opts := []ConsumeOption{WithTimeLimit(time.Millisecond), WithPrefetch(32), WithConcurrency(2)}
+			if hasErrorFunc {
+				opts = append(opts, WithErrorFunc(func(err error) {
+					if errors.Is(err, ErrStalled) {
+						reported.WriteString(err.Error())
+					}
+				}))
+			}
+			hang := make(chan struct{})
+			k := consume(t, conn, func(context.Context, *Delivery) error { <-hang; return nil }, opts...)
+			c.deliver(1, 1, false, make([]string, abandonedMin+1)...)
+			require.Len(t, c.settledAfter(time.Minute), abandonedMin+1)
+			require.NoError(t, k.Err(), "one handler can still start")
+
+			c.deliver(1, 18, false, "last")
+			require.Len(t, c.settledAfter(time.Minute), abandonedMin+2)
+			require.ErrorIs(t, k.Err(), ErrStalled)
+			require.Equal(t, 1, strings.Count(logged.String()+reported.String(), "no message of queue q until one of 18 handlers returns"))
+			require.Equal(t, hasErrorFunc, logged.Len() == 0)
+
+			close(hang)
+			c.deliver(1, 19, false, "next")
+			require.Contains(t, c.settledAfter(time.Second), "ack 19")
+			require.NoError(t, k.Err())
+		})
+	}
 }
 
 func TestLeaseIsNotExtendedAfterTheTimeLimitEvenIfTheNackFails(t *testing.T) {
