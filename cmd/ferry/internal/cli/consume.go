@@ -54,7 +54,7 @@ func (a *app) consume() *cobra.Command {
 			"--exec runs a shell command for each message instead, as `ferry reply` does, but its output\n" +
 			"is printed and is no reply. With --batch it runs once for several messages, and reads them\n" +
 			"on its standard input as this command would print them: use -o json if bodies have line\n" +
-			"ends. Its exit code then settles all of them.",
+			"ends. Its exit code then settles all of them. A message that has failed twice runs alone.",
 		Example: "  ferry consume orders --follow -o json\n" +
 			"  ferry consume orders --count 1 --reject 'no such customer'\n" +
 			"  ferry consume events --follow --exec ./load --batch 500 --batch-wait 5s --time-limit 1m",

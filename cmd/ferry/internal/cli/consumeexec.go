@@ -57,7 +57,7 @@ func (e *execFlags) check(f *consumeFlags) error {
 func (a *app) runExec(ctx context.Context, f *consumeFlags, e *execFlags, queue string) error {
 	surviveBrokenPipes()
 	x := &executor{worker: newWorker(a), flags: f, batched: e.batch.Size > 0, done: make(chan struct{})}
-	x.command = shell.Command{Line: e.line, Log: x.log}
+	x.command = shell.Command{Line: e.line, Log: x.log, TimeLimit: e.timeLimit}
 	batch := client.BatchOptions{Size: 1}
 	if x.batched {
 		batch = e.batch

@@ -14,6 +14,7 @@ import (
 
 // replyFlags are the flags of `ferry reply`.
 type replyFlags struct {
+	handlers    *handlerFlags
 	exec        string
 	echo        bool
 	contentType string
@@ -33,15 +34,15 @@ func (a *app) reply() *cobra.Command {
 			"Exit codes of the command: 0 acks the message; 65 dead-letters it (invalid data); 75\n" +
 			"returns it to the queue because a service that the command needs has failed; any other\n" +
 			"returns it as failed. The last line of standard error is the error. If the lease is\n" +
-			"lost, or at --time-limit, the command is killed with its child processes. It has no\n" +
-			"terminal, and Ctrl-Z does not stop it.",
+			"lost, the command is killed with its child processes. At --time-limit they get SIGTERM\n" +
+			"first. The command has no terminal, and Ctrl-Z does not stop it.",
 		Example: "  ferry reply prices --exec 'jq .price' --concurrency 4 --time-limit 30s\n" +
 			"  ferry reply prices --echo",
 	}
 	f := c.Flags()
 	f.StringVar(&r.exec, "exec", "", "command to run")
 	f.BoolVar(&r.echo, "echo", false, "reply with the message itself")
-	handlers := addHandlers(c)
+	r.handlers = addHandlers(c)
 	f.StringVar(&r.contentType, "content-type", "", "content type of the replies of --exec")
 	consumer := addConsumer(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
@@ -52,14 +53,14 @@ func (a *app) reply() *cobra.Command {
 		if r.echo && r.contentType != "" {
 			return usagef("reply: --content-type needs --exec: --echo replies with the content type of the message")
 		}
-		if err := mistakes(handlers.check(), text("content-type", r.contentType)); err != nil {
+		if err := mistakes(r.handlers.check(), text("content-type", r.contentType)); err != nil {
 			return err
 		}
 		if r.consumer, err = consumer.options(); err != nil {
 			return err
 		}
-		r.consumer = append(r.consumer, handlers.options()...)
-		r.consumer = append(r.consumer, client.WithPrefetch(handlers.concurrency))
+		r.consumer = append(r.consumer, r.handlers.options()...)
+		r.consumer = append(r.consumer, client.WithPrefetch(r.handlers.concurrency))
 		return a.runReply(cmd.Context(), r, args[0])
 	}
 	return a.remote(c)
@@ -69,7 +70,7 @@ func (a *app) runReply(ctx context.Context, r *replyFlags, queue string) error {
 	w := &responder{worker: newWorker(a), work: echo}
 	if !r.echo {
 		surviveBrokenPipes()
-		w.work = shell.Command{Line: r.exec, ContentType: r.contentType, Log: w.log}.Run
+		w.work = shell.Command{Line: r.exec, ContentType: r.contentType, Log: w.log, TimeLimit: r.handlers.timeLimit}.Run
 	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		return w.run(ctx, nil, func(ctx context.Context) (*client.Consumer, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
 )
 
 // handlerFlags are the flags of the commands that run something for each message.
@@ -21,7 +22,7 @@ type handlerFlags struct {
 func addHandlers(c *cobra.Command) *handlerFlags {
 	h := &handlerFlags{}
 	c.Flags().IntVar(&h.concurrency, "concurrency", 1, "number of commands that run at the same time")
-	c.Flags().DurationVar(&h.timeLimit, "time-limit", 0, "kill a command after this time, which counts as a failure; 0: no limit")
+	c.Flags().DurationVar(&h.timeLimit, "time-limit", 0, "fail a command after this time: SIGTERM, and 5s later SIGKILL; 0: no limit")
 	return h
 }
 
@@ -34,7 +35,11 @@ func (h *handlerFlags) check() error {
 }
 
 func (h *handlerFlags) options() []client.ConsumeOption {
-	return []client.ConsumeOption{client.WithConcurrency(h.concurrency), client.WithTimeLimit(h.timeLimit)}
+	opts := []client.ConsumeOption{client.WithConcurrency(h.concurrency)}
+	if h.timeLimit > 0 { // package shell ends the command; this frees the message if printing blocks after that
+		opts = append(opts, client.WithTimeLimit(min(h.timeLimit+shell.EndsWithin, client.MaxTimeLimit)))
+	}
+	return opts
 }
 
 // worker runs the consumer of such a command. Its handlers print by writing to it.

@@ -7,6 +7,7 @@ package shell
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -37,11 +38,19 @@ const (
 	// output open.
 	outputDelay = time.Second
 	// killDelay is how long the end of a killed command is awaited. A process that has left its group
-	// survives and keeps the output open, and the client abandons a handler soon after its time limit.
+	// survives and keeps the output open.
 	killDelay = 100 * time.Millisecond
+	// termGrace is the time between SIGTERM and SIGKILL at the time limit.
+	termGrace = 5 * time.Second
+	// deathDelay is how long killed processes are awaited after that. A zombie may never disappear.
+	deathDelay = time.Second
+
+	// EndsWithin is how long a command may take to end after its time limit.
+	EndsWithin = termGrace + deathDelay + outputDelay
 )
 
 var (
+	errTimeLimit  = errors.New("the handler exceeded its time limit")
 	errOutput     = fmt.Errorf("the command printed more than %d bytes", api.MaxMessageBytes)
 	errBackground = errors.New("the command ended, but a background process still had its input or output open: " +
 		"end the command with wait, or start that process with >/dev/null 2>&1")
@@ -52,6 +61,12 @@ type Command struct {
 	Line        string    // for sh -c
 	ContentType string    // of the replies
 	Log         io.Writer // also gets its standard error
+
+	// TimeLimit is the time after which the command has failed; 0: none. Its processes get SIGTERM, and
+	// later SIGKILL. The call returns when they have ended, so the message keeps its lease until then.
+	TimeLimit time.Duration
+
+	grace time.Duration // 0: termGrace
 }
 
 // Run runs the command for a message, and returns its output as the reply. It kills the command when
@@ -59,7 +74,7 @@ type Command struct {
 func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, error) {
 	var out output
 	switch err := c.Handle(ctx, d, &out); {
-	case err != nil && ctx.Err() != nil: // out may still be written
+	case err != nil && ctx.Err() != nil, errors.Is(err, errTimeLimit): // out may still be written
 		return client.Message{}, err
 	case out.exceeded: // the command may have ended with a broken pipe
 		return client.Message{}, client.Permanent(errOutput)
@@ -69,7 +84,7 @@ func (c Command) Run(ctx context.Context, d *client.Delivery) (client.Message, e
 	return client.Message{Body: out.kept, ContentType: c.ContentType}, nil
 }
 
-// Handle is like Run, but writes the output of the command to out. If ctx has ended, the last of
+// Handle is like Run, but writes the output of the command to out. If the command was killed, the last of
 // it may be written after Handle has returned.
 func (c Command) Handle(ctx context.Context, d *client.Delivery, out io.Writer) error {
 	return c.run(ctx, bytes.NewReader(d.Body), out, append(headerVariables(d.Header),
@@ -90,7 +105,15 @@ func (c Command) HandleBatch(ctx context.Context, queue string, size int, input 
 
 func (c Command) run(ctx context.Context, in io.Reader, out io.Writer, variables []string) error {
 	var words lastWords
-	p := exec.CommandContext(ctx, "sh", "-c", c.Line)
+	limited, cancel := c.limit(ctx)
+	defer cancel()
+	alive, killed := context.WithCancel(ctx)
+	defer killed()
+	p := exec.CommandContext(limited, "sh", "-c", c.Line)
+	p.Cancel = func() error { // until it returns, the output stays open for processes that clean up
+		defer killed()
+		return endGroup(ctx, p, cmp.Or(c.grace, termGrace))
+	}
 	p.Stdin, p.Stdout, p.Stderr = in, out, io.MultiWriter(&words, c.Log)
 	p.Env, p.WaitDelay = append(os.Environ(), variables...), outputDelay
 	ended := make(chan error, 1)
@@ -98,17 +121,26 @@ func (c Command) run(ctx context.Context, in io.Reader, out io.Writer, variables
 	var err error
 	select {
 	case err = <-ended:
-	case <-ctx.Done():
+	case <-alive.Done():
+		<-limited.Done() // it may end a moment later
 		select {
 		case err = <-ended:
 		case <-time.After(killDelay):
-			return context.Cause(ctx)
+			return context.Cause(limited)
 		}
 	}
 	if err != nil {
-		return failure(ctx, err, words.line())
+		return failure(limited, err, words.line())
 	}
 	return nil
+}
+
+// limit returns a context that ends at the time limit.
+func (c Command) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	if c.TimeLimit == 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeoutCause(ctx, c.TimeLimit, fmt.Errorf("%w of %v", errTimeLimit, c.TimeLimit))
 }
 
 // headerVariables returns the headers of a message as variables of the environment, like

@@ -3,10 +3,12 @@
 package shell
 
 import (
+	"context"
 	"errors"
 	"os"
 	"os/exec"
 	"syscall"
+	"time"
 )
 
 // detach starts a command in a new session, and so in a new process group. Without
@@ -22,4 +24,29 @@ func killGroup(c *exec.Cmd) error {
 		return os.ErrProcessDone
 	}
 	return err
+}
+
+// endGroup sends SIGTERM to the same processes, kills those that are left after grace, and waits for
+// their end. Once ctx has ended, it kills them at once and does not wait.
+func endGroup(ctx context.Context, c *exec.Cmd, grace time.Duration) error {
+	if ctx.Err() != nil || syscall.Kill(-c.Process.Pid, syscall.SIGTERM) != nil {
+		return killGroup(c)
+	}
+	if !groupEnds(ctx, c, grace) && killGroup(c) == nil {
+		groupEnds(ctx, c, deathDelay)
+	}
+	return nil
+}
+
+// groupPoll is the time between two looks at a process group. No system call waits for its end.
+const groupPoll = 10 * time.Millisecond
+
+// groupEnds reports whether all processes of a command end within d, and before ctx.
+func groupEnds(ctx context.Context, c *exec.Cmd, d time.Duration) bool {
+	for until := time.Now().Add(d); syscall.Kill(-c.Process.Pid, 0) == nil; time.Sleep(groupPoll) {
+		if ctx.Err() != nil || time.Now().After(until) {
+			return false
+		}
+	}
+	return true
 }

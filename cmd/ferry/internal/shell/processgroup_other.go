@@ -2,10 +2,16 @@
 
 package shell
 
-import "os/exec"
+import (
+	"context"
+	"os/exec"
+	"time"
+)
 
-// This system has no process groups: killGroup kills the command alone.
+// This system has no process groups and no SIGTERM: the command alone is killed, at once.
 
 func detach(*exec.Cmd) {}
 
 func killGroup(c *exec.Cmd) error { return c.Process.Kill() }
+
+func endGroup(_ context.Context, c *exec.Cmd, _ time.Duration) error { return killGroup(c) }

@@ -24,11 +24,9 @@ type groups struct {
 	guard  guard
 }
 
-// run runs a command and waits for it. It kills the command and its child processes
-// when the context of the command ends, and the child processes after a failure.
+// run runs a command and waits for it. It kills the child processes after a failure.
 func (g *groups) run(c *exec.Cmd) error {
 	detach(c)
-	c.Cancel = func() error { return killGroup(c) }
 	if err := g.start(c); err != nil {
 		return err
 	}

@@ -7,7 +7,10 @@ import (
 	"errors"
 	"io"
 	"os/exec"
+	"path/filepath"
+	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
@@ -65,6 +68,42 @@ func TestKilledCommandDoesNotWaitForItsOutput(t *testing.T) {
 	_, err := Command{Line: w.Begin() + "echo working >&2; wait", Log: log}.Run(ctx, &client.Delivery{})
 	require.ErrorIs(t, err, client.ErrTimeLimit)
 	w.Gone()
+}
+
+func TestTimeLimitLetsACommandCleanUp(t *testing.T) {
+	t.Parallel()
+	for name, line := range map[string]string{
+		"it exits with 0":                  `trap 'touch "$FILE"; exit 0' TERM; sleep 600`,
+		"a child prints after outputDelay": `(trap 'sleep 1.2; echo bye && touch "$FILE"' TERM; sleep 600) & wait`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			file := filepath.Join(t.TempDir(), "cleaned")
+			c := Command{Line: "FILE=" + strconv.Quote(file) + "; " + line, Log: io.Discard, TimeLimit: time.Second}
+			_, err := c.Run(t.Context(), &client.Delivery{})
+			require.EqualError(t, err, "the handler exceeded its time limit of 1s")
+			require.FileExists(t, file)
+		})
+	}
+}
+
+func TestCommandThatIgnoresSIGTERMIsKilled(t *testing.T) {
+	t.Parallel()
+	for name, grace := range map[string]time.Duration{"after its grace": time.Millisecond, "with its lease": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := pulse.New(t)
+			ctx, lose := context.WithCancel(t.Context())
+			defer lose()
+			c := Command{Line: "trap '' TERM; " + w.Begin() + "trap 'echo no >&2' TERM; wait; wait", Log: io.Discard, TimeLimit: time.Second, grace: grace}
+			if grace == time.Hour {
+				c.Log = stuckWriter{lose, ctx.Done()}
+			}
+			_, err := c.Run(ctx, &client.Delivery{})
+			require.ErrorIs(t, err, errTimeLimit)
+			w.Gone()
+		})
+	}
 }
 
 // A command that reads from the terminal fails instead of waiting for ever.
