@@ -185,14 +185,9 @@ func (x cronCommands) change(call func(client.Schedules, context.Context, string
 	}
 }
 
-// defined is like done, and warns if the queue ignores the deduplication ID of the schedule.
+// defined is like done, and warns if the target ignores the deduplication ID of the schedule.
 func (x cronCommands) defined(ctx context.Context, conn *client.Conn, s *client.Schedule, what string) error {
-	if s.Message.DedupID != "" {
-		if q, err := conn.Queue(ctx, s.Target); err == nil && !q.Rules.Unique && q.Settings.Dedup == 0 {
-			x.a.say("Note: queue %s ignores --dedup-id, so runs can pile up. While it is empty, `%v --unique` changes that.",
-				s.Target, remedy.Ferry("queue update", s.Target))
-		}
-	}
+	x.a.noteIgnoredID(ctx, conn, s.Target, s.Message)
 	return x.done(ctx, conn, s, what)
 }
 
@@ -221,6 +216,7 @@ func (x cronCommands) run() *cobra.Command {
 		if err != nil {
 			return err
 		}
+		defer x.a.noteReceipt(ctx, conn, s.Target, s.Message, receipt)
 		return x.a.printReceipt(s.Target, receipt)
 	})
 }

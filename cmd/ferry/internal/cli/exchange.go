@@ -184,6 +184,7 @@ func (x exchangeCommands) publish() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			defer x.noteIgnoredID(ctx, conn, args[0], m)
 			if x.a.json() {
 				return printJSON(x.a.Out, view.RoutedOf(args[0], receipt))
 			}

@@ -88,6 +88,7 @@ func (a *app) runPublish(ctx context.Context, p *publishFlags, args []string) er
 		if err != nil {
 			return err
 		}
+		defer a.noteReceipt(ctx, conn, args[0], m, receipt)
 		return a.printReceipt(args[0], receipt)
 	})
 }
@@ -100,6 +101,8 @@ func (a *app) publishUnconfirmed(ctx context.Context, conn *client.Conn, queue s
 	if conn.Flush(ctx) != nil {
 		return errNotSent
 	}
+	a.noteNoReceiver(ctx, conn, queue, m.Subject)
+	a.noteIgnoredID(ctx, conn, queue, m)
 	return a.printSent(queue, 1, blankLines{})
 }
 

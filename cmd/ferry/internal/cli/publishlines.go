@@ -71,6 +71,7 @@ type outcome struct {
 	sent        uint64
 	confirmed   uint64
 	dropped     uint64 // confirmed, but dropped by a full queue
+	noCopy      uint64 // confirmed without a copy in a subscription, as is every message to a queue
 	failed      uint64
 	first       error
 	unconfirmed lines.Set // not stored
@@ -85,6 +86,9 @@ func (o *outcome) add(number uint64, r client.Receipt, err error) bool {
 		o.confirmed++
 		if r.Dropped {
 			o.dropped++
+		}
+		if r.Queues == 0 {
+			o.noCopy++
 		}
 		return true
 	}
@@ -125,7 +129,13 @@ func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m
 	err = run.read(reading, lines.NewReader(reading, in, p.raw), only, m)
 	err = errors.Join(err, run.finish(ctx), in.Close())
 	run.bar.finish()
-	return run.report(ctx, err)
+	switch {
+	case run.noCopy > 0:
+		a.noteUnrouted(ctx, conn, queue, m.Subject, run.noCopy)
+	case p.noConfirm && run.sent > 0 && err == nil:
+		a.noteNoReceiver(ctx, conn, queue, m.Subject)
+	}
+	return run.report(ctx, errors.Join(err, conn.Close()))
 }
 
 // isFile reports whether an input is a regular file, as by a shell's <.
@@ -230,24 +240,22 @@ func outlast(ctx context.Context, d time.Duration) (context.Context, context.Can
 	return longer, func() { stop(); cancel() }
 }
 
-// finish waits for outstanding confirms and closes the connection. After it every
-// line has an outcome, possibly unknown.
+// finish waits for outstanding confirms. After it every line has an outcome, possibly unknown.
 func (p *publishing) finish(ctx context.Context) error {
 	ending, cancel := outlast(ctx, confirmWithin)
 	defer cancel()
 	if p.flags.noConfirm {
 		ending, cancel := context.WithTimeout(ending, p.app.flags.timeout)
 		defer cancel()
-		var err error
 		if p.conn.Flush(ending) != nil {
-			err = errNotSent
+			return errNotSent
 		}
-		return errors.Join(err, p.conn.Close())
+		return nil
 	}
 	// Flush would also wait for the answers to lines that have timed out. Close gives each line an outcome.
 	defer context.AfterFunc(ending, func() { _ = p.conn.Close() })()
 	p.awaited.Wait()
-	return p.conn.Close()
+	return nil
 }
 
 // report prints the outcome of all lines.

@@ -63,6 +63,7 @@ func (a *app) runRequest(ctx context.Context, r *requestFlags, args []string) er
 		opts = append(opts, client.WithDurableReply(r.through))
 	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
+		a.noteIgnoredID(ctx, conn, args[0], m)
 		ctx, cancel := context.WithTimeout(ctx, timeout+requestSlack)
 		defer cancel()
 		response, err := conn.Request(ctx, args[0], m, opts...)

@@ -57,7 +57,7 @@ func Main() int {
 // Run runs one command and returns its exit code. The command stops when ctx
 // ends.
 func Run(ctx context.Context, args []string, s Streams) int {
-	a := &app{Streams: s}
+	a := &app{Streams: s, args: args}
 	root := a.root()
 	root.SetArgs(args)
 	root.SetContext(ctx)
@@ -98,6 +98,7 @@ func oneLine(err error) string {
 // app is the state of one run.
 type app struct {
 	Streams
+	args  []string // the command line
 	flags globals
 	path  string // of the command, as its connection is named
 	ran   bool   // the command has started: later errors are not about usage
@@ -116,8 +117,9 @@ func (a *app) root() *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		Args:          cobra.NoArgs,
-		PersistentPreRunE: func(*cobra.Command, []string) error {
+		PersistentPreRunE: func(c *cobra.Command, _ []string) error {
 			a.ran = true
+			a.noteRepeatedFlags(c)
 			return nil
 		},
 	}
