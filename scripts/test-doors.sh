@@ -21,7 +21,8 @@ need eslint test -x /usr/bin/eslint
 need node-typescript test -x /usr/bin/tsc
 
 python_lint() {
-	set -- examples/workers/*.py scripts/doors/testdata/*.py
+	awk '/^```/ { code = /python/; next } code' docs/tutorial.md >"$dir/shop.py"
+	set -- examples/workers/*.py scripts/doors/testdata/*.py "$dir/shop.py"
 	# boto3, Celery and pika have no types.
 	$python -m flake8 --max-line-length 120 "$@" &&
 		$python -m mypy --strict --ignore-missing-imports --allow-untyped-decorators --cache-dir "$dir/mypy" "$@"
