@@ -49,7 +49,7 @@
 //	processes.go        the end of the sessions that are tied to a process
 //	quorum.go           reachable voters, and how many more nodes may fail; status.go
 //
-// Facts that are not obvious and have caused bugs (docs/internals/decisions.md has the details):
+// Facts that are not obvious and have caused bugs:
 //
 //   - Heartbeats pass through raft's main loop like all other messages. Raft's fast
 //     path for them can write an entry of a deposed leader under a new term.
