@@ -37,6 +37,9 @@ func (a *app) design() *cobra.Command {
 		Long: "Choose the settings of a queue and the number of its handlers for a load, and predict\n" +
 			"waiting times, backlog, memory, disk and network. It prints a command that creates the\n" +
 			"queue, and with --program a Go program that consumes it.\n\n" +
+			"Warnings do not change the exit code. --try uses a new queue, and deletes it afterwards. It\n" +
+			"ends with 1 if messages are left, or if their mean waiting time is not within 25 % and 20 ms\n" +
+			"of the simulation.\n\n" +
 			"To see what another choice would lead to, add it: --processes, --concurrency, --prefetch,\n" +
 			"and every flag of `ferry queue create`, such as --failure-limit or --max-messages.",
 		Example: "  ferry design checkout --rate 200 --peak 1000/10m --size 2KiB --handler 80ms\n" +

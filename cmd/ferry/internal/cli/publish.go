@@ -32,7 +32,9 @@ func (a *app) publish() *cobra.Command {
 			"The exit code is 0 only if every message is confirmed. A topic delivers the message to\n" +
 			"every subscription whose filter matches --subject.\n\n" +
 			"If not all --lines are confirmed, the command prints the lines that are not stored and\n" +
-			"those with an unknown outcome; --only publishes these lines of the same file again.\n\n" +
+			"those with an unknown outcome; --only publishes these lines of the same file again.\n" +
+			"It waits for a full queue until that has taken no line for --timeout. After an error that\n" +
+			"concerns all lines, the rest of a file is not tried, but the rest of a pipe is.\n\n" +
 			"With --no-confirm each message is sent once. It is lost if the queue refuses it or if\n" +
 			"the connection or a leader fails. Exit code 0 means that it was sent.",
 		Example: "  ferry publish orders 'hello'\n" +

@@ -135,7 +135,7 @@ func (a *app) queueList() *cobra.Command {
 		Long: "List queues, subscriptions and dead-letter queues. WAITING counts messages that are\n" +
 			"scheduled, or wait for a retry or for room in the dead-letter queue. CONSUMERS are the\n" +
 			"connected ones. Consumers that crashed or were cut off are detached until they come back\n" +
-			"or their session expires.\n\n" +
+			"or their session expires. (polled) means a take in the last minute, as by HTTP and SQS.\n\n" +
 			"If a shard does not answer, the command prints the queues of the others, and then fails.",
 	}
 	stale := staleFlag(c)

@@ -22,7 +22,10 @@ func topCommand(a *app) *cobra.Command {
 		Long: "Watch the queues with the counts of `ferry queue list`, and the messages that are published,\n" +
 			"delivered, acked and dead-lettered a second. Dead-letter queues appear when they are in use.\n\n" +
 			"Keys: s, left and right sort; up, down, page up and page down scroll; q quits.\n\n" +
-			"With --count or -o json, or if the output is no terminal, it prints one frame after another.",
+			"With --count or -o json, or if the output is no terminal, it prints one frame after another.\n" +
+			"In JSON a frame has time, answered, problems, nodes, total and queues. A rate, such as\n" +
+			"acked_per_second, is null until its queue has been read twice. If the cluster does not answer,\n" +
+			"the command keeps trying; with --count it ends with 4 if the last frame had no answer.",
 		Example: "  ferry top\n" +
 			"  ferry top orders. --sort ready\n" +
 			"  ferry top --count 1 -o json | jq .total",
