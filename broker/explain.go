@@ -321,7 +321,9 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return fmt.Sprintf("the topic refuses messages above %d bytes for its required subscription %s, which is nearly full", y.Takes, y.Name)
 	case api.ExplainTopicUnseen:
 		return api.Count(y.Count, "required subscription") + " of topic " + y.Name + " not checked, and may refuse messages as well"
-	case api.ExplainOwned, api.ExplainReadyLimit, api.ExplainUnused:
+	case api.ExplainFull, api.ExplainReadyLimit:
+		return fmt.Sprintf("the queue is at its limit --%s with %s%s, and %s", y.Limit.Name, y.Limit.UsedText(), y.Note, y.Limit.Effect())
+	case api.ExplainOwned, api.ExplainUnused:
 		return ruleText(y)
 	case api.ExplainBound, api.ExplainBindingStopped:
 		return bindingText(y)

@@ -77,7 +77,7 @@ type queueFamilies struct {
 	maxMessages, maxBytes, breaker           family
 	published, delivered, redelivered, acked family
 	dead, missed, expired, dropped, replaced family
-	drops                                    family
+	drops, limit, limitUsed                  family
 }
 
 func newQueueFamilies() *queueFamilies {
@@ -95,6 +95,8 @@ func newQueueFamilies() *queueFamilies {
 		polled:      gauge("polled", "1 if the queue had a take or a wait for one in the last minute, as with HTTP and SQS. Such clients are no consumers."),
 		age:         gauge("oldest_message_age_seconds", "Time since the oldest ready message was published, or since its delay ended; 0: there is none."),
 		leaseAge:    gauge("oldest_lease_age_seconds", "Time since the oldest unsettled message was delivered, however often its lease was extended; 0: there is none."),
+		limit:       gauge("limit", "Each limit that the queue has, in messages or bytes. The label limit is its flag, and overflow is what the queue does there."),
+		limitUsed:   gauge("limit_used", "The messages or bytes that count against ferry_queue_limit."),
 		maxMessages: gauge("limit_messages", "Limit of messages in the queue, if it has one."),
 		maxBytes:    gauge("limit_bytes", "Limit of the size of all messages in the queue, if it has one."),
 		breaker:     gauge("breaker_open", "1 while the queue's circuit breaker is open or probing, if it has one."),
@@ -105,7 +107,7 @@ func newQueueFamilies() *queueFamilies {
 		dead:        counter("dead", "Messages that became dead letters, by reason. Those from before machine version 2 have the reason unknown."),
 		missed:      counter("missed", "Messages of its topic that a subscription could not accept."),
 		expired:     counter("expired", "Messages whose time to live ended, also those that became dead letters by it, and requests that ended without an answer. For a dead-letter queue, the letters that were deleted by age."),
-		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters (drop-oldest)."),
+		dropped:     counter("dropped", "Messages that the queue dropped because it was full: new ones (drop-new), or old ones, which became dead letters or were deleted (drop-oldest)."),
 		drops:       family{name: "ferry_queue_drops_total", counter: true, help: "Messages that ended without an ack, or were accepted and not stored, for each reason that has occurred."},
 		replaced:    counter("replaced", "Unique jobs that newer ones have replaced, if the queue does or did that."),
 	}
@@ -120,7 +122,7 @@ func (m *queueMetrics) Gather() (all []*dto.MetricFamily, _ error) {
 		}
 	}
 	for _, x := range []*family{&f.leftOut, &f.messages, &f.ready, &f.leased, &f.bytes, &f.consumers, &f.polled, &f.age, &f.leaseAge, &f.maxMessages, &f.maxBytes,
-		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced, &f.drops} {
+		&f.breaker, &f.published, &f.delivered, &f.redelivered, &f.acked, &f.dead, &f.missed, &f.expired, &f.dropped, &f.replaced, &f.drops, &f.limit, &f.limitUsed} {
 		if len(x.metrics) == 0 {
 			continue
 		}
@@ -204,11 +206,16 @@ func (f *queueFamilies) addQueue(q *fsm.QueueCounts, labels []*dto.LabelPair, no
 	f.consumers.add(float64(q.Consumers), labels)
 	f.age.add(secondsSince(q.OldestReadyMs, now), labels)
 	f.leaseAge.add(secondsSince(leases.began(q.OldestToken, now), now), labels)
-	if q.MaxMessages != 0 {
-		f.maxMessages.add(float64(q.MaxMessages), labels)
-	}
-	if q.MaxBytes != 0 {
-		f.maxBytes.add(float64(q.MaxBytes), labels)
+	for _, l := range q.Limits {
+		ofLimit := []*dto.LabelPair{labels[0], labelPair("limit", l.Name), labelPair("overflow", l.Overflow.String()), labels[1]} // by name
+		f.limit.add(float64(l.Max), ofLimit)
+		f.limitUsed.add(float64(l.Used), ofLimit)
+		switch l.Name {
+		case api.LimitMessages:
+			f.maxMessages.add(float64(l.Max), labels)
+		case api.LimitBytes:
+			f.maxBytes.add(float64(l.Max), labels)
+		}
 	}
 	if q.Breaker != api.BreakerOff {
 		f.breaker.add(oneIf(q.Breaker != api.BreakerClosed), labels)

@@ -13,7 +13,9 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
@@ -123,6 +125,35 @@ func TestMetricsOfLostMessagesAndOfAges(t *testing.T) {
 				t.Errorf("%s: %v, want about %v", name, got[name], want)
 			}
 		}
+	})
+}
+
+func TestMetricsExplanationsAndClientsSeeTheSameLimits(t *testing.T) {
+	lettersTest(t, command.VersionCurrent, func(t *testing.T, s *takeStage) {
+		s.declare("q", client.QueueSettings{MaxMessages: 3, MaxBytes: 100},
+			client.QueueOptions{MaxReady: new(uint64(2)), MaxReadyBytes: new(uint64(50)), DropDeadLetters: true})
+		_, err := s.far.Publish(t.Context(), "q", client.Message{Body: []byte("later"), Delay: time.Hour})
+		require.NoError(t, err)
+		s.put("q", "one", "two") // 11 bytes each, with their keys
+		q, err := s.far.Queue(t.Context(), "q")
+		require.NoError(t, err)
+		require.Equal(t, []api.QueueLimit{
+			{Name: "max-messages", Used: 3, Max: 3},
+			{Name: "max-bytes", Used: 27, Max: 100},
+			{Name: "max-ready", Used: 2, Max: 2, Overflow: api.OverflowDropOldest, Deletes: true},
+			{Name: "max-ready-bytes", Used: 22, Max: 50, Overflow: api.OverflowDropOldest, Deletes: true},
+		}, q.Limits())
+
+		want := map[string]float64{"ferry_queue_limit_messages q": 3, "ferry_queue_limit_bytes q": 100}
+		for _, l := range q.Limits() {
+			labels := " " + l.Name + " " + l.Overflow.String() + " q"
+			want["ferry_queue_limit"+labels], want["ferry_queue_limit_used"+labels] = float64(l.Max), float64(l.Used)
+		}
+		wantMetrics(t, gathered(t, s.a.QueueMetrics(), s.b.QueueMetrics()), want)
+
+		reasons := s.reasons("q")
+		require.Contains(t, reasons[api.ExplainFull], "--max-messages with 3 of 3 messages, and refuses new messages")
+		require.Contains(t, reasons[api.ExplainReadyLimit], "--max-ready with 2 of 2 ready messages, and drops the oldest messages, which are lost")
 	})
 }
 

@@ -143,10 +143,6 @@ func ruleText(y *fsm.ExplainedCause) string {
 		return "only the session that owns the queue may consume it, and it is not connected. The queue is deleted when that session expires"
 	case y.Kind == api.ExplainOwned:
 		return "only the session that owns the queue may consume it"
-	case y.Kind == api.ExplainReadyLimit && y.Refuses:
-		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + y.Note + ", and refuses new ones"
-	case y.Kind == api.ExplainReadyLimit:
-		return "the queue is at its limit with " + api.Count(y.Count, "ready message") + ", and drops the oldest for new ones"
 	case y.LeaseMillis == 0:
 		return "the queue is unused, and is deleted as soon as its dead letters are forwarded"
 	}

@@ -358,6 +358,9 @@ func TestRefusedLettersCountAgainstTheLimitOfTheirQueue(t *testing.T) {
 			c := attached(t, s.b, 9)
 			c.wantCode(c.publish("q", "3"), api.CodeBusy)
 			require.Contains(t, s.reasons("q")[api.ExplainReadyLimit], "2 refused dead letters, and refuses")
+			q, err := s.far.Queue(t.Context(), "q")
+			require.NoError(t, err)
+			require.Equal(t, []api.QueueLimit{{Name: api.LimitReady, Used: 2, Max: 2, Overflow: api.OverflowReject}}, q.Limits())
 			s.wantNoEntries()
 
 			s.unlimit("full")

@@ -70,6 +70,22 @@ type QueueInfo struct {
 
 	Shard      string     // that owns it; "" in a cluster without further shards
 	Durability Durability // the same as in Settings
+
+	unreadyBytes, refusedLetters, refusedBytes uint64 // see api.QueueInfo
+}
+
+// QueueLimit is a limit of a queue, how much of it is used, and what the queue does when it is reached.
+type QueueLimit = api.QueueLimit
+
+// Limits returns the limits that the queue has. With an older node, all bytes count as ready.
+func (q QueueInfo) Limits() []QueueLimit {
+	return api.QueueLimits(
+		api.QueueSettings{MaxMessages: q.Settings.MaxMessages, MaxBytes: q.Settings.MaxBytes, Overflow: api.Overflow(q.Settings.Overflow)},
+		api.QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Rules: q.Rules},
+		api.QueueUse{
+			Messages: q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked, Bytes: q.Bytes,
+			Ready: q.Ready, ReadyBytes: q.Bytes - q.unreadyBytes, RefusedLetters: q.refusedLetters, RefusedBytes: q.refusedBytes,
+		})
 }
 
 // BreakerState is the state of a circuit breaker.
@@ -139,6 +155,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		},
 		Topic: q.Topic, Filter: q.Filter, Required: q.Required, Session: q.Session, Owner: q.Owner, Stopped: q.Stopped,
 		ConsumersDetached: int(q.ConsumersDetached), Delivered: q.Delivered,
+		unreadyBytes: q.UnreadyBytes, refusedLetters: q.RefusedLetters, refusedBytes: q.RefusedBytes,
 	}
 }
 

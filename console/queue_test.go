@@ -22,6 +22,7 @@ func TestQueuePageShowsTheOptions(t *testing.T) {
 	d.Rules, d.OwnerDetached = (&client.QueueOptions{Owned: true, MaxReady: new(uint64(0))}).Rules(), true
 	page := render(t, view{Page: "queue", Data: d})
 	require.Contains(t, page, "Options: owned by a session; drops the oldest above 0 ready messages")
+	require.Contains(t, page, "0 of 0 ready messages; when full, it drops the oldest messages, which become dead letters")
 	require.Contains(t, page, "Its owner is not connected")
 }
 

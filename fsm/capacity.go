@@ -8,6 +8,19 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// limits returns the limits of a queue with their use, for tools. No rule depends on it.
+func (s *View) limits(q *queue) []api.QueueLimit {
+	return api.QueueLimits(q.settings, q.options.get().QueueOptions, s.limitUse(q))
+}
+
+func (s *View) limitUse(q *queue) api.QueueUse {
+	use := api.QueueUse{Messages: q.messageCount(), Bytes: q.bytes, Ready: q.ready(), ReadyBytes: q.readyBytes()}
+	if r := s.refusedOf(q); r != nil && q.options.refusesForLetters() {
+		use.RefusedLetters, use.RefusedBytes = r.messages, r.bytes
+	}
+	return use
+}
+
 // capacity is the most that an empty queue accepts at once. More than that is too large and not busy,
 // because no retry can succeed.
 type capacity struct{ messages, bytes api.Limit }

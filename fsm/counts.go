@@ -89,8 +89,7 @@ type QueueCounts struct {
 	Ready         uint64
 	Leased        uint64
 	Bytes         uint64
-	MaxMessages   uint64 // 0: no limit
-	MaxBytes      uint64 // 0: no limit
+	Limits        []api.QueueLimit
 	Consumers     int    // connected
 	OldestReadyMs int64  // since when the oldest ready message has waited, in Unix milliseconds; 0: there is none
 	OldestToken   uint64 // of the oldest lease; 0: there is none
@@ -119,7 +118,7 @@ func (s *View) QueueCounts(id uint64) (_ QueueCounts, ok bool) {
 	c := QueueCounts{
 		ID: id, Name: q.name, DeadLetters: q.deadLetter == 0, Subscription: q.subscription != nil,
 		Messages: q.messageCount(), Ready: q.ready() + q.reservedCount(), Leased: uint64(q.leased.Len()), Bytes: q.bytes,
-		MaxMessages: q.settings.MaxMessages, MaxBytes: q.settings.MaxBytes,
+		Limits:    s.limits(q),
 		Consumers: q.members.Len() - q.detached, OldestReadyMs: q.oldestMillis(), OldestToken: s.oldestToken(q),
 		Published: q.published, Acked: q.acked, Missed: q.missed, Expired: q.expired, Overflowed: q.overflowed, Dead: q.dead,
 		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead, Drops: q.drops.list(q.name),

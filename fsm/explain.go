@@ -24,7 +24,6 @@ type ExplainedCause struct {
 	ByHand      bool   // ExplainBreakerOpen: open until an operator closes it
 	Routed      bool   // ExplainTargetFull, -Denied, -Missing: the letters have an exchange in place of a target
 	Full        bool   // ExplainMissed: the subscription would accept larger messages if it was empty
-	Refuses     bool   // ExplainReadyLimit: new messages; otherwise it drops the oldest
 	Detached    bool   // ExplainOwned: the owner is not connected
 	Takes       int64  // ExplainMissed, ExplainTopicRefuses: largest message in bytes that the subscription accepts now; -1: none
 	LeaseMillis int64  // lease clock at which the cause ends by itself; 0: never, or not known
@@ -36,6 +35,8 @@ type ExplainedCause struct {
 	Consumer uint32
 
 	Breaker api.BreakerInfo // ExplainBreakerOpen, ExplainBreakerProbing
+
+	Limit api.QueueLimit // ExplainFull, ExplainReadyLimit
 
 	Taker api.Taker // ExplainTaken: of the oldest take
 
@@ -107,6 +108,21 @@ func (e *explainer) stopped() {
 func (e *explainer) queueState() {
 	e.add(e.q.messageCount() == uint64(e.q.leased.Len()), ExplainedCause{Kind: api.ExplainEmpty})
 	e.add(e.q.paused, ExplainedCause{Kind: api.ExplainPaused})
+}
+
+// limits adds the first limit of all messages that is reached, and the first of ready messages.
+func (e *explainer) limits() {
+	use := e.s.limitUse(e.q)
+	for _, l := range e.s.limits(e.q) {
+		y := ExplainedCause{Kind: api.ExplainFull, Count: use.Messages, Limit: l}
+		if l.CountsReady() {
+			y.Kind, y.Count = api.ExplainReadyLimit, use.Ready
+			if use.RefusedLetters > 0 {
+				y.Note = ", including " + api.Count(use.RefusedLetters, "refused dead letter")
+			}
+		}
+		e.add(l.Used >= l.Max && !slices.ContainsFunc(e.reasons, func(x ExplainedCause) bool { return x.Kind == y.Kind }), y)
+	}
 }
 
 // messageGroups adds the message groups that have ready messages and cannot be served, and the

@@ -117,7 +117,7 @@ func TestExplainLooksAreBounded(t *testing.T) {
 			{Kind: api.ExplainTopicRefuses, Count: c.seen + 1, Takes: 3, Name: "s5"},
 			{Kind: api.ExplainTopicUnseen, Count: 5 - c.seen, Name: "t"},
 		}
-		if got := x.Reasons[max(0, len(x.Reasons)-2):]; !slices.Equal(got, want) {
+		if got := x.Reasons[len(x.Reasons)-3:]; !slices.Equal(got[:2], want) || got[2].Kind != api.ExplainFull {
 			t.Errorf("group %q: %+v, want %+v", c.group, got, want)
 		}
 	}
@@ -136,7 +136,7 @@ func TestExplainSeesTheFirst(t *testing.T) {
 	d.ok(&command.QueueUpdate{OpHeader: d.op(), Queue: "lossy", Settings: api.QueueSettings{Overflow: api.OverflowDropOldest, MaxBytes: 9 * 4 * api.MaxItems}})
 	x, _ := d.s.Explain("lossy", api.MaxMessageBytes)
 	want := ExplainedCause{Kind: api.ExplainMissed, Count: api.MaxItems, Full: true, Takes: 4 * (evictionsMax + 1), Name: "t"}
-	if got := x.Reasons[len(x.Reasons)-1]; got != want {
+	if got := x.Reasons[len(x.Reasons)-2:]; got[0] != want || got[1].Kind != api.ExplainFull {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 }

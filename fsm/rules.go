@@ -86,11 +86,7 @@ func enforceRules(s *State) {
 func (e *explainer) rules() {
 	q, l := e.q, &e.q.lifetime
 	e.add(q.rules().Owned && q.present == 0, ExplainedCause{Kind: api.ExplainOwned, Detached: ownerDetached(e.s, q)})
-	limit := ExplainedCause{Kind: api.ExplainReadyLimit, Count: q.ready(), Refuses: e.s.refusesArrival(q, &arrival{}, amount{1, 1}) != api.CauseNone}
-	if r := e.s.refusedOf(q); r != nil && limit.Refuses {
-		limit.Note = " and " + api.Count(r.messages, "refused dead letter")
-	}
-	e.add(limit.Refuses || q.readyCause(amount{1, 1}) != api.CauseNone, limit)
+	e.limits()
 	e.add(l.overdue || l.endsAt != 0, ExplainedCause{Kind: api.ExplainUnused, LeaseMillis: l.endsAt})
 }
 

@@ -482,6 +482,10 @@ func (s *View) info(q *queue) api.QueueInfo {
 		if o.Rules != noRules {
 			i.Rules, i.OwnerDetached = new(o.Rules), ownerDetached(s, q)
 		}
+		if o.Rules.MaxReady.Set || o.Rules.MaxReadyBytes.Set {
+			use := s.limitUse(q)
+			i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = use.Bytes-use.ReadyBytes, use.RefusedLetters, use.RefusedBytes
+		}
 	}
 	i.ConsumersCancelled = i.Consumers - uint32(runningConsumers(s, q, math.MaxInt))
 	if sub := q.subscription; sub != nil {

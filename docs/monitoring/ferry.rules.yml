@@ -209,10 +209,12 @@ groups:
         annotations:
           summary: "{{ $labels.queue }} is not delivered, because its handlers keep failing"
 
+      # The second line is for nodes up to 0.3.0, which lack ferry_queue_limit.
       - alert: FerryQueueNearlyFull
         expr: |
           max by (job, group, queue) (
-            ferry_queue_messages / ferry_queue_limit_messages > 0.8 or ferry_queue_bytes / ferry_queue_limit_bytes > 0.8
+            ferry_queue_limit_used / clamp_min(ferry_queue_limit, 1) > 0.8
+            or ferry_queue_messages / ferry_queue_limit_messages > 0.8 or ferry_queue_bytes / ferry_queue_limit_bytes > 0.8
           )
         for: 1m
         labels: {severity: warning}

@@ -246,6 +246,20 @@ tests:
         alertname: FerrySubscriptionMisses
         exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: audit}, exp_annotations: {summary: "audit misses messages of its topic"}}]
 
+  - name: limits of ready messages
+    interval: 1m
+    input_series:
+      - {series: 'ferry_queue_limit{job="ferry",instance="n1",group="0",queue="jobs",limit="max-ready",overflow="drop-oldest"}', values: '10x5'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n1",group="0",queue="jobs",limit="max-ready",overflow="drop-oldest"}', values: '10x5'}
+      - {series: 'ferry_queue_limit{job="ferry",instance="n1",group="0",queue="jobs",limit="max-ready-bytes",overflow="drop-oldest"}', values: '100x5'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n1",group="0",queue="jobs",limit="max-ready-bytes",overflow="drop-oldest"}', values: '90x5'}
+      - {series: 'ferry_queue_limit{job="ferry",instance="n1",group="0",queue="direct",limit="max-ready",overflow="drop-oldest"}', values: '0x5'}
+      - {series: 'ferry_queue_limit_used{job="ferry",instance="n1",group="0",queue="direct",limit="max-ready",overflow="drop-oldest"}', values: '0x5'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: FerryQueueNearlyFull
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, group: "0", queue: jobs}, exp_annotations: {summary: "jobs is at 100% of its limit"}}]
+
   - name: a single drop that nobody has asked for, and then another leader
     interval: 1m
     input_series:

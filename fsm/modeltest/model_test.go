@@ -341,6 +341,10 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	i.Groups, i.GroupsParked = q.groups()
 	i.UniqueIDs, _ = q.countJobs()
 	i.Replaced = q.replaced
+	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set {
+		refused := onlyIf(q.refusesForLetters(), q.withRefused(amount{}))
+		i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = q.bytes()-q.readyUse().bytes, refused.messages, refused.bytes
+	}
 	for _, c := range q.consumers {
 		if !c.session.attached() {
 			i.ConsumersDetached++

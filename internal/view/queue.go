@@ -50,6 +50,8 @@ type Queue struct {
 	Subscription  *Subscription     `json:"subscription,omitempty"`
 	Unapplied     uint64            `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
 
+	Limits []client.QueueLimit `json:"limits,omitempty"`
+
 	// Only with a dead-letter target, or for the owner a dead-letter exchange:
 	DeadLetterTarget string `json:"dead_letter_target,omitempty"`
 	DeadLetterOwner  string `json:"dead_letter_owner,omitempty"` // the user whose rights the moves need
@@ -108,7 +110,7 @@ func QueueOf(q client.QueueInfo) Queue {
 		Published: q.Published, Acked: q.Acked, Dead: q.Dead, Purged: q.Purged,
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
-		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady),
+		DeadLetter: q.DeadLetter, OldestReady: Time(q.OldestReady), Limits: q.Limits(),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner,
 		Breaker: BreakerOf(q.Breaker), Settings: settingsOf(q.Settings), Options: optionsOf(&q),
 		Shard: q.Shard, Durability: durabilityOf(q.Shard, q.Durability),

@@ -29,6 +29,8 @@ type TopQueue struct {
 	State string `json:"state"`
 	Shard string `json:"shard,omitempty"`
 	TopFigures
+
+	Limits []client.QueueLimit `json:"limits,omitempty"`
 }
 
 // TopFigures are the figures of a queue, or of all.
@@ -52,6 +54,6 @@ type TopRates struct {
 // TopQueueOf converts a queue, without rates.
 func TopQueueOf(info client.QueueInfo) TopQueue {
 	q := QueueOf(info)
-	return TopQueue{Name: q.Name, State: q.State(), Shard: q.Shard, TopFigures: TopFigures{
+	return TopQueue{Name: q.Name, State: q.State(), Shard: q.Shard, Limits: q.Limits, TopFigures: TopFigures{
 		Ready: q.Ready, Leased: q.Leased, Waiting: q.Waiting(), Bytes: q.Bytes, Consumers: q.Consumers - q.Detached}}
 }

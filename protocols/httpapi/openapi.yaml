@@ -784,6 +784,17 @@ components:
         dedup_capacity: *integer
         dispatch_rate: *integer
         dispatch_burst: *integer
+        limits:
+          type: array
+          description: The limits that the queue has, and what it does at each.
+          items:
+            type: object
+            properties:
+              name: {type: string, description: "max-messages, max-bytes, max-ready or max-ready-bytes."}
+              used: *integer
+              max: *integer
+              overflow: *string
+              deletes: {type: boolean, description: Dropped messages do not become dead letters.}
         tenant_weights: {type: object, additionalProperties: *integer, description: Those above 1. Lists leave them out.}
         drops: {type: object, additionalProperties: *integer, description: Dropped messages by reason. Lists leave them out.}
         subscription: {$ref: "#/components/schemas/Subscription"}

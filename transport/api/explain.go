@@ -35,6 +35,7 @@ const (
 	ExplainTargetTaken       = "target_id_taken"  // the target has unique jobs, and the IDs of dead letters are taken there
 	ExplainTargetAlarm       = "target_alarm"     // the copies of dead letters need room, and the leader has an alarm
 	ExplainOwned             = "owned"            // the only session that may consume the queue does not
+	ExplainFull              = "full"             // the queue has as many messages or bytes as it may
 	ExplainReadyLimit        = "ready_limit"      // the queue has as many ready messages or bytes as it may
 	ExplainUnused            = "unused"           // the queue will be deleted unless it is used
 	ExplainBindingStopped    = "binding_stopped"  // the owner of a binding on the way to the queue lacks a right

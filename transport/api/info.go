@@ -58,6 +58,12 @@ type QueueInfo struct {
 	Delivered uint64 // deliveries since it was created, repeated ones included; 0 at machine version 1
 	UniqueIDs uint64 // taken by unique jobs now
 	Replaced  uint64 // unique jobs that newer ones have replaced
+
+	// Only with a limit of ready messages or bytes:
+
+	UnreadyBytes   uint64 // of the messages that are not ready; included in Bytes
+	RefusedLetters uint64 // dead letters that wait for a full target, and take the room of new messages
+	RefusedBytes   uint64 // of these letters
 }
 
 // BreakerState is the state of a queue's circuit breaker.

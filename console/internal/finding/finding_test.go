@@ -65,6 +65,33 @@ func TestFindingsAreRankedByHarmAndEqualOnesJoined(t *testing.T) {
 	require.Equal(t, all, Rank(all), "the overview ranks them again with the outages")
 }
 
+func TestEachLimitHasAFindingWithItsOwnAdvice(t *testing.T) {
+	type settings = client.QueueSettings
+	type options = client.QueueOptions
+	for _, c := range []struct {
+		settings      settings
+		options       options
+		topic         string
+		raise, effect string
+		advisesReject bool
+	}{
+		{settings{MaxMessages: 15}, options{}, "", "--max-messages 30", "15 messages, it refuses", false},
+		{settings{MaxBytes: 100, Overflow: client.OverflowDropNew}, options{}, "events", "--max-bytes 200", "drops new", false},
+		{settings{MaxMessages: 16}, options{MaxReady: new(uint64(10)), DropDeadLetters: true}, "", "--max-ready 20", "oldest messages, which are lost", true},
+		{settings{}, options{MaxReady: new(uint64(10))}, "", "--max-ready 20", "become dead letters", true},
+		{settings{}, options{MaxReadyBytes: new(uint64(40)), RefuseWhenFull: true}, "", "--max-ready-bytes 200", "refuses", false},
+	} {
+		q := client.QueueInfo{Name: "q", Ready: 10, Leased: 5, Bytes: 100, Settings: c.settings, Rules: c.options.Rules(), Topic: c.topic}
+		all := limits(status.Queue{QueueInfo: &q})
+		require.Len(t, all, 1, c.raise)
+		require.Equal(t, "ferry queue update q "+c.raise, all[0].Command.String())
+		require.Contains(t, all[0].Detail, c.effect)
+		require.Equal(t, c.advisesReject, strings.Contains(all[0].Remedy, "--overflow reject"), c.raise)
+		q.Ready, q.Bytes = 1, 1
+		require.Empty(t, limits(status.Queue{QueueInfo: &q}), c.raise)
+	}
+}
+
 func TestLossesAreFindingsForAWhile(t *testing.T) {
 	var f Finder
 	q := client.QueueInfo{Name: "a", DeadLetterTarget: "failed", Dead: 5, Overflowed: 5}

@@ -7,10 +7,10 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
-	limitNear = 0.8
 	oldAge    = 10 * time.Minute
 	growthMin = 1000 // messages by which a backlog has to grow to be a finding
 )
@@ -22,21 +22,25 @@ var (
 )
 
 // limits returns a finding about the limit that a queue is nearest to, if it is near.
-func limits(q status.Queue) (all []Finding) {
-	nearest := limitNear
-	for _, limit := range []struct {
-		what      string
-		now, most uint64
-	}{{"bytes", q.Bytes, q.Settings.MaxBytes}, {"messages", q.Backlog(), q.Settings.MaxMessages}} {
-		if part := float64(limit.now) / float64(max(1, limit.most)); limit.most > 0 && part >= nearest {
-			f := about(q, Full, full, q.Backlog())
-			f.Title = fmt.Sprintf("%s is %.0f %% full", words.Name(q.Name), 100*part)
-			f.Aside = fmt.Sprintf("%s of %s %s", words.Count(limit.now), words.Count(limit.most), limit.what)
-			f.Remedy, f.Command = "Start more consumers, or raise the limit.", remedy.Ferry("queue update", q.Name).Flag("--max-"+limit.what, fmt.Sprint(2*limit.most))
-			all, nearest = []Finding{f}, part
-		}
+func limits(q status.Queue) []Finding {
+	l := api.Fullest(q.Limits())
+	if !l.Near() {
+		return nil
 	}
-	return all
+	f := about(q, Full, full, q.Backlog())
+	f.Title, f.Aside = fmt.Sprintf("%s is %.0f %% full", words.Name(q.Name), 100*l.Part()), l.UsedText()
+	f.adviseOn(q, l)
+	return []Finding{f}
+}
+
+// adviseOn adds what a queue does at a limit, and how to avoid that.
+func (f *Finding) adviseOn(q status.Queue, l api.QueueLimit) {
+	f.Detail = fmt.Sprintf("At its limit of %s, it %s.", l.MaxText(), l.Effect())
+	f.Remedy = "Start more consumers, or raise the limit."
+	if mayRefuse := q.Topic == "" || q.Required; mayRefuse && l.Overflow != api.OverflowReject {
+		f.Remedy = "Start more consumers, raise the limit, or let it refuse publishes with --overflow reject."
+	}
+	f.Command = remedy.Ferry("queue update", q.Name).Flag("--"+l.Name, fmt.Sprint(2*max(l.Max, l.Used, 1)))
 }
 
 // slowness returns the finding about a queue that delivers, but too slowly.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -12,6 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -96,8 +98,10 @@ func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
 	if r := l.overflowed; r.count > 0 {
 		f := about(q, Lost, overflowed, r.count)
 		f.Title, f.Aside = name+" was full, and has pushed out "+words.Plural(r.count, "message"), "the last "+words.Ago(s.At.Sub(r.last))
-		f.Detail = "Its settings drop or dead-letter the oldest messages to make room for new ones."
-		f.Remedy, f.Command = "Start more consumers, raise its limits, or let it refuse publishes with --overflow reject.", show
+		f.Detail, f.Command = "None of its limits drops messages now.", show
+		if dropping := slices.DeleteFunc(q.Limits(), func(l api.QueueLimit) bool { return l.Overflow == api.OverflowReject }); len(dropping) > 0 {
+			f.adviseOn(q, api.Fullest(dropping))
+		}
 		all = append(all, f)
 	}
 	return all

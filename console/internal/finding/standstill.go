@@ -41,7 +41,7 @@ var otherCause = cause{reason: "other", plural: "queues are held up", command: "
 var harmless = slices.Concat(targetFaults, []string{
 	api.ExplainEmpty, api.ExplainScheduled, api.ExplainRetrying, api.ExplainRate, api.ExplainGroupsBusy, api.ExplainTaken, api.ExplainNoTake,
 	api.ExplainNoLeader, api.ExplainNoQuorum, api.ExplainMemory, api.ExplainBacklog, api.ExplainDisk, api.ExplainLag, api.ExplainSnapshots,
-	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound,
+	api.ExplainStopped, api.ExplainMissed, api.ExplainBindingStopped, api.ExplainBound, api.ExplainFull, api.ExplainReadyLimit,
 })
 
 const noLook = "Ask a user with the right look on this queue, who sees more."

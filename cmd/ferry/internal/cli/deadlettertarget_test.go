@@ -31,6 +31,7 @@ func testRules(t *testing.T, r *shardRig) {
 	r.ok("queue update ruled.a --max-ready off --auto-delete=false --refuse-when-full", "publish ruled.a kept")
 	const options = `Options: +deleted when unused for 1h; refuses more than 1,?024 ready bytes; highest priority 5; no message expires before it has waited 2h\n`
 	require.Regexp(t, options, r.ok("queue show ruled.a"))
+	require.Regexp(t, `Limits: +1.0 KiB in ready messages; when full: reject\n +--max-ready-bytes: +4 B of 1.0 KiB .* refuses new`, r.ok("queue show ruled.a"))
 
 	_, err := r.admin.CreateQueueWithOptions(t.Context(), "ruled.owned", client.QueueSettings{}, client.QueueOptions{Owned: true})
 	require.NoError(t, err)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/view"
@@ -51,7 +52,7 @@ func printQueue(w io.Writer, q view.Queue, options ...string) error {
 		pairs = append(pairs, "Dropped: "+reason, count(q.Drops[reason]))
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
-	pairs = append(pairs, options...)
+	pairs = slices.Concat(pairs, options, limitFields(q))
 	return fields(w, append(pairs, settingsFields(q)...)...)
 }
 
@@ -68,7 +69,6 @@ func shardFields(shard, durability string) []string {
 
 func settingsFields(q view.Queue) []string {
 	return []string{
-		"Limits", limits(q.MaxMessages, q.MaxBytes) + "; when full: " + q.Overflow,
 		"Limits of the dead-letter queue", limits(q.DLQMessages, q.DLQBytes),
 		"Failure limit", failureText(q.FailureLimit),
 		"Lease", millisText(q.LeaseMillis),
@@ -172,6 +172,19 @@ func rateText(s view.Settings) string {
 		return view.Unlimited
 	}
 	return fmt.Sprintf("%s a second, bursts of %d", api.Count(s.DispatchRate, "message"), s.DispatchBurst)
+}
+
+// limitFields returns a line that sums up the limits of a queue, and one with the use of each.
+func limitFields(q view.Queue) []string {
+	if len(q.Limits) == 0 {
+		return []string{"Limits", limits(0, 0) + "; when full: " + q.Overflow}
+	}
+	var bounds, overflows, each []string
+	for _, l := range q.Limits {
+		bounds, overflows = append(bounds, l.MaxText()), append(overflows, l.Overflow.String())
+		each = append(each, "  --"+l.Name, l.String())
+	}
+	return append([]string{"Limits", strings.Join(bounds, ", ") + "; when full: " + strings.Join(slices.Compact(overflows), " or ")}, each...)
 }
 
 func limits(messages, bytes uint64) string {

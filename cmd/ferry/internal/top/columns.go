@@ -2,12 +2,14 @@ package top
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // The orders that are no column of figures.
@@ -36,7 +38,15 @@ var columns = []column{
 	rateColumn("delivered", "DELIV/S", 5, func(q *view.TopQueue) *float64 { return q.Delivered }),
 	rateColumn("acked", "ACK/S", 8, func(q *view.TopQueue) *float64 { return q.Acked }),
 	rateColumn("dead", "DEAD/S", 7, func(q *view.TopQueue) *float64 { return q.Dead }),
-	{head: "STATE", short: "STATE", rank: 3, text: func(q *view.TopQueue) string { return q.State }},
+	{head: "STATE", short: "STATE", rank: 3, text: stateText},
+}
+
+// stateText returns the state of a queue, and how full it is if a limit is near.
+func stateText(q *view.TopQueue) string {
+	if l := api.Fullest(q.Limits); l.Near() {
+		return fmt.Sprintf("%s, %.0f%% full", q.State, 100*l.Part())
+	}
+	return q.State
 }
 
 func countColumn(name string, rank int, text func(uint64) string, of func(*view.TopQueue) uint64) column {

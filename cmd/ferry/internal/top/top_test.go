@@ -55,6 +55,7 @@ func TestATableHasCountsRatesAndTotals(t *testing.T) {
 		busy.Dead, busy.Leased, busy.Consumers, busy.ConsumersDetached = 1, 4, 3, 1
 		idle.Ready, idle.Scheduled, idle.Retrying, idle.Parked, idle.Bytes, idle.Paused = 7, 1, 2, 3, 2048, true
 		idle.Delivered = 2
+		idle.Rules, busy.Settings.MaxMessages = (&client.QueueOptions{MaxReady: new(uint64(7))}).Rules(), 10
 		var out strings.Builder
 		require.NoError(t, Print(t.Context(), &out, script(
 			sample(idle, queue("orders", 100), client.QueueInfo{Name: "orders.dlq"}),
@@ -65,7 +66,7 @@ NAME        READY  LEASED  WAITING    BYTES  CONSUMERS  PUBLISHED/S  DELIVERED/S
 (total)         8       4        6  2.0 KiB          2          100          200      100     0.5
 orders          0       4        0      0 B          2          100          200      100     0.5  running
 orders.dlq      1       0        0      0 B          0          0.5            0        0       0  running
-mail            7       0        6  2.0 KiB          0            0            0        0       0  paused
+mail            7       0        6  2.0 KiB          0            0            0        0       0  paused, 100% full
 
 `, out.String())
 	})
