@@ -34,6 +34,7 @@ const (
 const (
 	typeClassic   = "classic"
 	typeQuorum    = "quorum"
+	dropHead      = "drop-head"
 	rejectPublish = "reject-publish"
 	atLeastOnce   = "at-least-once"
 )
@@ -53,7 +54,7 @@ var effectiveArguments = []argument{
 	{argDeadKey, shortText},
 	{argMaxLength, number(0, math.MaxInt64)},
 	{argMaxBytes, number(0, math.MaxInt64)},
-	{argOverflow, oneOf("drop-head", rejectPublish)},
+	{argOverflow, oneOf(dropHead, rejectPublish)},
 	{argMaxPriority, number(0, math.MaxUint8)},
 	{argSingleActive, boolean},
 	{argDeliveryLimit, number(math.MinInt64, math.MaxInt64)},

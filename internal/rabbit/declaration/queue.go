@@ -91,16 +91,53 @@ func (d Declaration) WithTypeByDefault() Declaration {
 }
 
 // CompareQueue returns RabbitMQ's error for the first difference from an existing queue, or nil. A queue
-// that a native client has created counts as durable and without arguments.
-func (d Declaration) CompareQueue(q Resource, rules client.QueueRules, labels map[string]string) error {
+// without a stored declaration counts as durable, and only the arguments that d has are compared with its settings.
+func (d Declaration) CompareQueue(q Resource, existing *client.QueueInfo, labels map[string]string) error {
 	current, ok := inLabels(labels)
 	if !ok {
-		current = queueFields(!rules.Owned, rules.AutoDelete)
+		current = d.withValuesOf(q, existing)
 	}
 	if _, typed := d.text(argQueueType); !typed && current.flag(fieldTypeByDefault) {
 		current.entries = current.entries.Without(argQueueType)
 	}
 	return d.compare(q, queueArguments, current)
+}
+
+// withValuesOf returns those arguments of d for which a queue has a setting, with the values of the queue. An
+// argument keeps its own value if that means the same, as a TTL of 0 and of 1 ms do.
+func (d Declaration) withValuesOf(q Resource, existing *client.QueueInfo) Declaration {
+	s, r, route := &existing.Settings, &existing.Rules, &existing.Rules.DeadLetterRoute
+	options := d.optionsIn(q.Vhost)
+	settings, rules := d.Settings(), options.Rules()
+	overflow := dropHead
+	if r.RefuseWhenFull {
+		overflow = rejectPublish
+	}
+	current := queueFields(!r.Owned, r.AutoDelete)
+	for _, a := range []struct {
+		name      string
+		same, set bool
+		value     table.Value
+	}{
+		{argExpires, rules.ExpiresAfterMs == r.ExpiresAfterMs, r.ExpiresAfterMs > 0, table.Int(int64(r.ExpiresAfterMs))},
+		{argTTL, settings.TTL == s.TTL, s.TTL > 0, table.Int(s.TTL.Milliseconds())},
+		{argDeadExchange, route.Set && rules.DeadLetterRoute.Exchange == route.Exchange, route.Set, table.Text(vhost.Original(route.Exchange, nil))},
+		{argDeadKey, route.HasKey && rules.DeadLetterRoute.Key == route.Key, route.HasKey, table.Text(route.Key)},
+		{argMaxLength, rules.MaxReady == r.MaxReady, r.MaxReady.Set, table.Int(int64(r.MaxReady.Max))},
+		{argMaxBytes, rules.MaxReadyBytes == r.MaxReadyBytes, r.MaxReadyBytes.Set, table.Int(int64(r.MaxReadyBytes.Max))},
+		{argOverflow, rules.RefuseWhenFull == r.RefuseWhenFull, true, table.Text(overflow)},
+		{argMaxPriority, rules.MaxPriority == r.MaxPriority, r.MaxPriority.Set, table.Int(int64(r.MaxPriority.Max))},
+		{argSingleActive, settings.Exclusive == s.Exclusive, true, table.Bool(s.Exclusive)},
+		{argDeliveryLimit, settings.FailureLimit == s.FailureLimit, s.FailureLimit > 0, table.Int(int64(s.FailureLimit) - 1)},
+	} {
+		switch received, given := d.entries.Get(a.name); {
+		case given && a.same:
+			current = current.with(a.name, received)
+		case given && a.set && !table.Equal(received, a.value): // an equal name is that of another virtual host
+			current = current.with(a.name, a.value)
+		}
+	}
+	return current
 }
 
 // IsQuorum reports whether the queue with these labels was declared as a quorum queue.
@@ -159,9 +196,19 @@ func (d Declaration) Settings() client.QueueSettings {
 
 // Options returns the options of a new queue, except for Owned.
 func (d Declaration) Options(q Resource) (o client.QueueOptions, err error) {
+	o = d.optionsIn(q.Vhost)
+	if _, declared := d.entries.Get(argDeadStrategy); !declared && d.is(argDeadStrategy, atLeastOnce) {
+		d = d.with(fieldStrategy, table.Text(atLeastOnce))
+	}
+	o.Labels, err = q.labels(d)
+	return o, err
+}
+
+// optionsIn returns the options without labels.
+func (d Declaration) optionsIn(v vhost.Name) client.QueueOptions {
 	expires, _ := d.number(argExpires)
 	priority, _ := d.number(argMaxPriority)
-	o = client.QueueOptions{
+	o := client.QueueOptions{
 		AutoDelete:      d.flag(fieldAutoDelete),
 		ExpiresAfter:    time.Duration(expires) * time.Millisecond,
 		RefuseWhenFull:  d.is(argOverflow, rejectPublish),
@@ -175,14 +222,10 @@ func (d Declaration) Options(q Resource) (o client.QueueOptions, err error) {
 		o.MaxReadyBytes = new(uint64(n))
 	}
 	if exchange, ok := d.text(argDeadExchange); ok {
-		o.DeadLetterRoute = &client.DeadLetterRoute{Exchange: q.Vhost.Map(exchange)}
+		o.DeadLetterRoute = &client.DeadLetterRoute{Exchange: v.Map(exchange)}
 		if key, ok := d.text(argDeadKey); ok {
 			o.DeadLetterRoute.Key = &key
 		}
 	}
-	if _, declared := d.entries.Get(argDeadStrategy); !declared && d.is(argDeadStrategy, atLeastOnce) {
-		d = d.with(fieldStrategy, table.Text(atLeastOnce))
-	}
-	o.Labels, err = q.labels(d)
-	return o, err
+	return o
 }

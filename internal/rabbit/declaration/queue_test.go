@@ -33,7 +33,7 @@ func TestLabelShowsAtLeastOnceOfAnArgumentOrPolicy(t *testing.T) {
 
 	byPolicy := labelsOf(t, plain.Override(argDeadStrategy, table.Text(atLeastOnce)))
 	require.Contains(t, byPolicy[vhost.DeclarationLabel], vhost.AtLeastOnce)
-	require.NoError(t, plain.CompareQueue(testQueue, client.QueueRules{}, byPolicy))
+	require.NoError(t, plain.CompareQueue(testQueue, &client.QueueInfo{}, byPolicy))
 }
 
 func TestArgumentsWithoutEffectAreNamed(t *testing.T) {
@@ -41,5 +41,31 @@ func TestArgumentsWithoutEffectAreNamed(t *testing.T) {
 	labels := labelsOf(t, declared(t, known+`,"x-ha-policy":"all"}`))
 	require.Equal(t, []string{"x-queue-mode", "x-ha-policy"}, WithoutEffect(labels, true))
 	require.Contains(t, WithoutEffect(labels, false), argDeadStrategy)
-	require.NoError(t, declared(t, known+`}`).CompareQueue(testQueue, client.QueueRules{}, labels), "unknown arguments are not compared")
+	require.NoError(t, declared(t, known+`}`).CompareQueue(testQueue, &client.QueueInfo{}, labels), "unknown arguments are not compared")
+}
+
+func TestAQueueWithoutADeclarationAcceptsArgumentsThatEqualItsSettings(t *testing.T) {
+	compare := func(existing client.QueueInfo, arguments string) error {
+		existing.Rules.Owned = true // like the declarations here, it is not durable
+		return declared(t, arguments).CompareQueue(testQueue, &existing, nil)
+	}
+	values := map[string][2]string{ // that of the queue, and another
+		argExpires: {"5", "6"}, argTTL: {"0", "2"}, argDeadExchange: {`"again!"`, `""`},
+		argDeadKey:   {`"","x-dead-letter-exchange":""`, `"k","x-dead-letter-exchange":""`},
+		argMaxLength: {"0", "1"}, argMaxBytes: {"9", "0"}, argOverflow: {`"reject-publish"`, `"drop-head"`},
+		argMaxPriority: {"255", "5"}, argSingleActive: {"true", "false"}, argDeliveryLimit: {"3", "-1"},
+	}
+	require.Len(t, values, len(effectiveArguments)-1, "all but the queue type, which is no setting")
+	for name, v := range values {
+		same, other := `{"`+name+`":`+v[0]+`}`, `{"`+name+`":`+v[1]+`}`
+		o := declared(t, same).optionsIn(testQueue.Vhost)
+		existing := client.QueueInfo{Settings: declared(t, same).Settings(), Rules: o.Rules()}
+		require.NoError(t, compare(existing, same))
+		require.NoError(t, compare(existing, `{}`), name)
+		require.ErrorContains(t, compare(existing, other), "inequivalent arg '"+name+"'")
+		require.Error(t, compare(client.QueueInfo{}, same), name)
+	}
+	const again = `{"x-dead-letter-exchange":"again"}`
+	elsewhere := declared(t, again).optionsIn(vhost.Default)
+	require.Error(t, compare(client.QueueInfo{Rules: elsewhere.Rules()}, again), "the exchange of another virtual host")
 }

@@ -104,7 +104,7 @@ func (c *Channel) declareAgain(ctx context.Context, q declaration.Resource, d de
 	if existing.Rules.Owned != exclusive {
 		return client.ErrLocked
 	}
-	if err := d.CompareQueue(q, existing.Rules, existing.Labels); err != nil {
+	if err := d.CompareQueue(q, &existing.QueueInfo, existing.Labels); err != nil {
 		return err
 	}
 	c.shared.note(ctx, q.Native, existing.Rules)

@@ -185,7 +185,8 @@ func TestADeclarationLeavesWhatAnOperatorHasSet(t *testing.T) {
 		fails("the new setting", 406, "received '3600000' but current is '5000'", queue("changed", 0, ttl, 3_600_000)),
 		ok("a native queue", queue("native", durable), queue("native", durable, queueType, "classic")),
 		fails("a native queue is durable", 406, inequivalent("durable", "queue"), queue("native", 0)),
-		fails("a native queue has no arguments", 406, inequivalent(ttl, "queue"), queue("native", durable, ttl, 1)),
+		ok("the setting of a native queue", queue("native", durable, ttl, 3_600_000), queue("native", durable)),
+		fails("another value than its setting", 406, inequivalent(ttl, "queue"), queue("native", durable, ttl, 1)),
 		fails("the name of a topic", 406, "topic", queue("topic", durable)),
 	)
 	for _, name := range []string{"changed", "native"} {
