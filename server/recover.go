@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster"
@@ -112,11 +113,24 @@ func (s *Survivor) openWith(ctx context.Context, also []string) error {
 	return nil
 }
 
+// hasFolderOf reports whether two paths lead to the same data folder.
+func (s *Survivor) hasFolderOf(other *Survivor) bool {
+	a, errA := os.Stat(s.conf.Data)
+	b, errB := os.Stat(other.conf.Data)
+	return errA == nil && errB == nil && os.SameFile(a, b)
+}
+
 // addFolder opens the folder of another node. If its log or snapshot is damaged, its bodies still count.
 func (s *Survivor) addFolder(ctx context.Context, data string) error {
 	other, err := newSurvivor(data)
 	if err != nil {
 		return err
+	}
+	switch {
+	case other.hasFolderOf(s):
+		return errors.New("this is the folder of --data: name only the folders of other nodes")
+	case slices.ContainsFunc(s.also, other.hasFolderOf):
+		return errors.New("this folder is named twice")
 	}
 	s.also = append(s.also, other)
 	switch err = other.open(ctx); {

@@ -99,6 +99,9 @@ func printGroup(b *bytes.Buffer, g client.GroupInfo) error {
 
 func versionText(g client.GroupInfo) string {
 	text := fmt.Sprintf("machine version %d", g.MachineVersion)
+	if g.Fault != "" { // the node knows only a version that the shard has had
+		return text + " or later: only its leader knows"
+	}
 	if g.VersionNote != "" {
 		text += ": " + g.VersionNote
 	}

@@ -215,6 +215,8 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	require.Equal(t, ExitUsage, stale.ferry(t, "", "cluster", "recover", "--lost", "x").code)
 	newest.kill(t)
 	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.data).err, "node b has newer data")
+	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--also", stale.data+"/.").err, "this is the folder of --data")
+	require.Contains(t, newest.ferry(t, "", "cluster", "recover", "--also", stale.data, "--also", stale.data).err, "named twice")
 
 	noLog := t.TempDir()
 	require.NoError(t, os.CopyFS(noLog, os.DirFS(newest.data)))

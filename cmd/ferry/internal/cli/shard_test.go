@@ -230,3 +230,10 @@ func TestDrainFailsIfItWasUndone(t *testing.T) {
 	require.Contains(t, r.err, "its drain was undone")
 	require.Empty(t, r.out)
 }
+
+func TestTheVersionOfAShardWithoutALeaderIsALowerBound(t *testing.T) {
+	g := client.GroupInfo{MachineVersion: 3}
+	require.Equal(t, "machine version 3", versionText(g))
+	g.Fault = "shard billing has no leader"
+	require.Contains(t, versionText(g), "machine version 3 or later")
+}
