@@ -84,6 +84,9 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 	if err != nil {
 		return result, err
 	}
+	if d.Blank() {
+		result.Notes = append(result.Notes, located(d.File, 0, "the file is empty: it defines no queue, topic, exchange or anything else"))
+	}
 	p, err := newPlan(ctx, conn, d, o)
 	if err != nil {
 		return result, err
@@ -118,7 +121,7 @@ func checked(d *Document, o Options) (*Document, error) {
 	if o.Force && !o.Prune {
 		m.atLine(0, "force has an effect only with prune")
 	}
-	if o.Prune && d.blank() {
+	if o.Prune && d.Blank() {
 		m.atLine(0, "the file is empty, so prune would permanently delete everything; if you mean that, write `queues: []`")
 	}
 	check(&m, &limited)

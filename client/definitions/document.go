@@ -26,8 +26,8 @@ type Document struct {
 	Notes []string
 }
 
-// blank reports whether the document has no list at all. An empty list says that there shall be nothing.
-func (d *Document) blank() bool {
+// Blank reports whether the document has no list at all. An empty list says that there shall be nothing.
+func (d *Document) Blank() bool {
 	return d.Shards == nil && d.Queues == nil && d.Topics == nil && d.Exchanges == nil && d.Bindings == nil && d.Schedules == nil
 }
 

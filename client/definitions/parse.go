@@ -45,6 +45,7 @@ func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 		m.atLine(0, "the file is binary, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8")
 		return nil, false
 	}
+	text = bom.WithLF(text)
 	number := 0
 	for line := range bytes.Lines(text) {
 		if number++; !utf8.Valid(line) {

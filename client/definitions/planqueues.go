@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -57,6 +58,7 @@ func planQueues(p *plan) {
 	for _, q := range p.want.Queues {
 		q.Settings.Durability = p.durabilityOf(&q)
 		checkReferences(p, &q)
+		p.noteExpiry(&q)
 		switch s, have := q.subject(), p.have.queues[q.Name]; {
 		case p.have.topics[q.Name] != nil:
 			p.add(s, "", "a topic has this name: %s", recreate)
@@ -93,6 +95,21 @@ func checkReferences(p *plan, q *Queue) {
 	case route != nil && route.Exchange != "" && p.exchange(route.Exchange) == nil:
 		p.note(s, keyExchange, "%s; dead letters are deleted until it exists", p.missingExchange(route.Exchange))
 	}
+}
+
+// noteExpiry warns of a retry queue that loses its messages: unlike in RabbitMQ, expired messages do not
+// follow the dead letters by default. A queue of SQS is meant to delete them.
+func (p *plan) noteExpiry(q *Queue) {
+	const key = "expired-to-dlq"
+	if q.Settings.TTL == 0 || q.Settings.ExpiredDead || q.gives(key) || !forwards(&q.Options) {
+		return
+	}
+	for label := range q.Options.Labels {
+		if strings.HasPrefix(label, "sqs.") {
+			return
+		}
+	}
+	p.note(q.subject(), "ttl", "expired messages are lost, and do not go where its dead letters go: add `%s: true` to send them there, or `%[1]s: false` if this is meant", key)
 }
 
 func createQueue(p *plan, q *Queue) {

@@ -198,7 +198,7 @@ func TestAWrongIndentationIsNamedByItsLine(t *testing.T) {
 			continue
 		}
 		text := strings.Join(slices.Concat(lines[:i], []string{line[1:]}, lines[i+1:]), "")
-		for _, end := range []string{"\n", "\r\n"} {
+		for _, end := range []string{"\n", "\r\n", "\r"} {
 			_, err := Read("f", []byte(strings.ReplaceAll(text, "\n", end)))
 			assert.ErrorContains(t, err, fmt.Sprintf("f:%d: invalid YAML: the line does not fit", i+1), line)
 		}
@@ -237,7 +237,7 @@ func TestPruneNeedsAFileThatSaysSomething(t *testing.T) {
 		_, err := Apply(t.Context(), nil, mustRead(t, text), Options{Prune: true})
 		assert.ErrorContains(t, err, "the file is empty", text)
 	}
-	assert.False(t, mustRead(t, written(t, &Document{})).blank())
+	assert.False(t, mustRead(t, written(t, &Document{})).Blank())
 }
 
 // anyText draws texts that YAML makes hard, and bytes that are no text.

@@ -1,8 +1,10 @@
-// Package bom reads text files as Windows saves them: with a byte-order mark, and perhaps in UTF-16.
+// Package bom reads text files as other systems save them: with a byte-order mark, in UTF-16, or with
+// lines that end in CR alone.
 package bom
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"io"
 	"unicode/utf16"
@@ -37,6 +39,17 @@ func Decode(in *bufio.Reader) *bufio.Reader {
 		return bufio.NewReaderSize(&utf16Reader{in: in, bigEndian: true}, in.Size())
 	}
 	return in
+}
+
+// WithLF returns a copy of a text in which LF replaces each CR that no LF follows. Offsets stay the same.
+func WithLF(text []byte) []byte {
+	text = bytes.Clone(text)
+	for i, c := range text {
+		if c == '\r' && (i+1 == len(text) || text[i+1] != '\n') {
+			text[i] = '\n'
+		}
+	}
+	return text
 }
 
 // utf16Reader converts UTF-16 to UTF-8.

@@ -111,7 +111,9 @@ func apply(ctx context.Context, a *app, conn *client.Conn, d *definitions.Docume
 		err = errors.Join(err, printJSON(a.Out, result))
 	} else {
 		sayNotes(a, result.Notes)
-		err = errors.Join(err, printChanges(a, result.Changes, o.DryRun))
+		if !d.Blank() { // an empty file has a note, and is no match
+			err = errors.Join(err, printChanges(a, result.Changes, o.DryRun))
+		}
 	}
 	if err == nil && o.DryRun && len(result.Changes) > 0 {
 		return errDiffers
