@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/internal/sys/wholefile"
+	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -84,7 +85,7 @@ func parseCredentials(text string) (c Credentials, err error) {
 	}
 	var block []byte // the PEM block that has begun
 	number, first := 0, 0
-	for line := range strings.Lines(text) {
+	for line := range strings.Lines(string(bom.WithLF([]byte(text)))) {
 		line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF"))
 		if number++; block == nil {
 			first = number
@@ -184,7 +185,7 @@ func (c Credentials) Encode() []byte {
 // onlyBlocks removes the descriptions that some tools write between PEM blocks.
 func onlyBlocks(text string) string {
 	var blocks []byte
-	for block, rest := pem.Decode([]byte(strings.ReplaceAll(text, "\uFEFF", ""))); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(bom.WithLF([]byte(strings.ReplaceAll(text, "\uFEFF", "")))); block != nil; block, rest = pem.Decode(rest) {
 		blocks = append(blocks, pem.EncodeToMemory(block)...)
 	}
 	return string(blocks)

@@ -42,7 +42,7 @@ func TestCredentialsSurviveEditors(t *testing.T) {
 	_, withToken, withCert := sampleCredentials(t)
 	for _, want := range []Credentials{withToken, withCert, {CA: withCert.CA}} {
 		text := string(want.Encode())
-		for _, edited := range []string{text, "\uFEFF" + text, strings.ReplaceAll(text, "\n", "\r\n  "), strings.TrimSpace(text)} {
+		for _, edited := range []string{text, "\uFEFF" + text, strings.ReplaceAll(text, "\n", "\r\n  "), strings.ReplaceAll(text, "\n", "\r"), strings.TrimSpace(text)} {
 			got, err := ReadCredentials(fileWith(t, edited))
 			require.NoError(t, err)
 			require.Equal(t, want, got)

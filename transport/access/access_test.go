@@ -50,6 +50,7 @@ var badDocuments = map[string]string{
 	"":                        "empty",
 	"\xff\xfe{\x00":           "UTF-16",
 	"{}":                      `no list "users"`,
+	"{\r\"users\": x}":        "line 2",
 	"{\r\n\"users\": x}":      "line 2",
 	`{"users":[]} {}`:         "after its last brace",
 	`{"users":[],"Users":[]}`: "twice",

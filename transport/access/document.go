@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/internal/text/bom"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -137,6 +138,7 @@ func Parse(text []byte) (Document, error) {
 }
 
 func jsonError(text []byte, err error) error {
+	text = bom.WithLF(text)
 	line := func(offset int64) int { return 1 + bytes.Count(text[:min(int(offset), len(text))], []byte("\n")) }
 	if e, ok := errors.AsType[*json.SyntaxError](err); ok {
 		return fmt.Errorf("the access document is not JSON: line %d: %w", line(e.Offset), err)

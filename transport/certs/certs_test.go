@@ -60,6 +60,7 @@ func TestReloadNamesTheMistakeAndKeepsTheOldCertificate(t *testing.T) {
 	for i := range good { // as an editor on Windows saves them
 		good[i] = append([]byte("\uFEFF"), bytes.ReplaceAll(good[i], []byte("\n"), []byte("\r\n"))...)
 	}
+	good[2] = bytes.ReplaceAll(good[2], []byte("\n"), nil) // CR alone
 	write(good)
 	h, err := NewHolder(files, "n1")
 	require.NoError(t, err)

@@ -10,6 +10,8 @@ import (
 	"io"
 	"os"
 	"runtime"
+
+	"github.com/ferrymq/ferrymq/internal/text/bom"
 )
 
 // The files in the folder of `ferry server --secure`.
@@ -59,12 +61,12 @@ func ReadFile(path string) ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// pemText removes byte order marks, also those of files that were joined.
+// pemText removes byte order marks, also those of files that were joined, and ends all lines with LF.
 func pemText(data []byte) ([]byte, error) {
 	if bytes.HasPrefix(data, []byte{0xFF, 0xFE}) || bytes.HasPrefix(data, []byte{0xFE, 0xFF}) {
 		return nil, errors.New("the text is UTF-16: save it as UTF-8")
 	}
-	return bytes.ReplaceAll(data, []byte("\uFEFF"), nil), nil
+	return bytes.ReplaceAll(bom.WithLF(data), []byte("\uFEFF"), nil), nil
 }
 
 // Parse returns the certificates in PEM text, at least one.

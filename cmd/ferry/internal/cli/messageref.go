@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/bom"
 )
 
 // parseRef reads ID or ID@PLACE, like 0-17-3@42. PLACE is the sequence of the message. With it, a
@@ -49,18 +50,15 @@ func (a *app) refsOf(args []string) ([]client.MessageRef, error) {
 		return parseRefs(args)
 	}
 	var texts []string
-	lines := bufio.NewScanner(a.In)
-	for lines.Scan() {
-		text := strings.TrimSpace(lines.Text())
-		if text == "" {
-			continue
-		}
+	words := bufio.NewScanner(bom.Decode(bufio.NewReader(a.In)))
+	words.Split(bufio.ScanWords) // so lines can end in any way
+	for words.Scan() {
 		if len(texts) == client.MaxRefs {
 			return nil, usagef("standard input has more than %d ids, which is the most at a time; nothing was changed", client.MaxRefs)
 		}
-		texts = append(texts, text)
+		texts = append(texts, words.Text())
 	}
-	if err := lines.Err(); err != nil {
+	if err := words.Err(); err != nil {
 		return nil, fmt.Errorf("read ids: %w", err)
 	}
 	return parseRefs(texts)

@@ -47,7 +47,7 @@ func (a *app) publish() *cobra.Command {
 	p.input.add(c)
 	c.Flags().BoolVar(&p.lines, "lines", false, "publish each line as a message")
 	c.Flags().StringVar(&p.only, "only", "", "with --lines: only these lines, like 5-7,12,31-")
-	c.Flags().BoolVar(&p.raw, "raw", false, "with --lines: keep a byte-order mark, and do not decode UTF-16")
+	c.Flags().BoolVar(&p.raw, "raw", false, "with --lines: keep a byte-order mark and CR without LF, and do not decode UTF-16")
 	c.Flags().BoolVar(&p.skipBlank, "skip-blank", false, "with --lines: leave out lines that are empty or have only white space")
 	c.Flags().BoolVar(&p.noConfirm, "no-confirm", false, "send without confirmation: at most once")
 	p.message = addMessage(c)

@@ -126,9 +126,13 @@ func (a *app) publishLines(ctx context.Context, p *publishFlags, queue string, m
 		app: a, flags: p, conn: conn, queue: queue, stop: stop,
 		bar: a.progress(size, "publishing"), again: size >= 0 || isFile(a.In),
 	}
-	err = run.read(reading, lines.NewReader(reading, in, p.raw), only, m)
+	reader := lines.NewReader(reading, in, p.raw)
+	err = run.read(reading, reader, only, m)
 	err = errors.Join(err, run.finish(ctx), in.Close())
 	run.bar.finish()
+	if note := reader.Note(); note != "" {
+		a.say("%s", note)
+	}
 	switch {
 	case run.noCopy > 0:
 		a.noteUnrouted(ctx, conn, queue, m.Subject, run.noCopy)

@@ -96,6 +96,20 @@ func TestPermanentRefusal(t *testing.T) {
 	require.Contains(t, r.err, "no common protocol version")
 }
 
+func TestLinesThatEndInCRAreReadOrNamed(t *testing.T) {
+	n := newFakeNode(t)
+	require.Contains(t, n.run(ExitOK, "a\rb\r", "publish", "q", "--lines").err, "each CR ended a line")
+	require.Contains(t, n.run(ExitOK, "c\r\nd\re\n", "publish", "q", "--lines").err, "Line 2 is the first with a CR")
+	require.Empty(t, n.run(ExitOK, "f\rg", "publish", "q", "--lines", "--raw").err)
+	require.Equal(t, []string{"a", "b", "c", "d\re", "f\rg"}, n.published())
+
+	var a app
+	a.In = strings.NewReader("\ufeff0-1-0\r0-2-0\r\n\n0-3-0")
+	refs, err := a.refsOf([]string{"-"})
+	require.NoError(t, err)
+	require.Len(t, refs, 3)
+}
+
 func TestBlankLinesAreCountedOrSkipped(t *testing.T) {
 	const input = "\ufeff\r\none\r\n \t\r\n two \n\n"
 	n := newFakeNode(t)

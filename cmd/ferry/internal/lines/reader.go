@@ -6,6 +6,7 @@ package lines
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -28,14 +29,21 @@ var (
 	errUTF16   = fmt.Errorf("%w: --raw publishes the bytes unchanged", bom.ErrNotUTF16)
 )
 
-// Reader reads the lines of an input.
-type Reader struct{ in *bufio.Reader }
+// Reader reads the lines of an input. They end in LF or CRLF. In an input without LF they end in CR.
+// Otherwise a CR is a part of its line, as in HL7.
+type Reader struct {
+	in     *bufio.Reader
+	raw    bool
+	end    byte   // of lines
+	read   uint64 // number of lines
+	withCR uint64 // number of the first line that has a CR in it
+}
 
 // NewReader returns a reader that ends with the error of ctx, also while its input has nothing to
 // read. Unless raw is set, it removes a byte-order mark and converts UTF-16 to UTF-8. For that it
-// waits for the first bytes.
+// waits for the first bytes. With raw, CR alone never ends a line.
 func NewReader(ctx context.Context, in io.Reader, raw bool) *Reader {
-	r := &Reader{bufio.NewReaderSize(readUntil(ctx, in), readAhead)}
+	r := &Reader{in: bufio.NewReaderSize(readUntil(ctx, in), readAhead), raw: raw, end: '\n'}
 	if !raw {
 		r.in = bom.Decode(r.in)
 	}
@@ -45,28 +53,48 @@ func NewReader(ctx context.Context, in io.Reader, raw bool) *Reader {
 // Next returns the next line, copied and without its line end, or io.EOF. The last line needs no
 // line end.
 func (r *Reader) Next() ([]byte, error) {
-	var line []byte
-	for {
-		part, err := r.in.ReadSlice('\n')
-		line = append(line, part...)
-		switch {
-		case errors.Is(err, bufio.ErrBufferFull) && len(line) <= MaxBytes:
-			continue
-		case errors.Is(err, bufio.ErrBufferFull):
-			return nil, errTooLong
-		case errors.Is(err, io.EOF) && len(line) > 0:
-			return line, nil
-		case errors.Is(err, bom.ErrNotUTF16):
-			return nil, errUTF16
-		case err != nil:
-			return nil, err
-		}
-		line = line[:len(line)-1]
-		if n := len(line); n > 0 && line[n-1] == '\r' {
-			line = line[:n-1]
-		}
-		return line, nil
+	line, err := r.untilEnd()
+	tooLong, last := errors.Is(err, bufio.ErrBufferFull), errors.Is(err, io.EOF) && len(line) > 0
+	switch {
+	case (tooLong || last) && r.read == 0 && r.hasCR(line):
+		r.in, r.end = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(line), r.in), readAhead), '\r'
+		return r.Next()
+	case tooLong:
+		return nil, errTooLong
+	case errors.Is(err, bom.ErrNotUTF16):
+		return nil, errUTF16
+	case err == nil:
+		line = bytes.TrimSuffix(line[:len(line)-1], []byte("\r"))
+	case !last:
+		return nil, err
 	}
+	if r.read++; r.withCR == 0 && r.hasCR(line) {
+		r.withCR = r.read
+	}
+	return line, nil
+}
+
+func (r *Reader) hasCR(line []byte) bool { return !r.raw && bytes.IndexByte(line, '\r') >= 0 }
+
+// untilEnd returns a line with its end, or the part of it that came before an error.
+func (r *Reader) untilEnd() (line []byte, _ error) {
+	for {
+		part, err := r.in.ReadSlice(r.end)
+		if line = append(line, part...); !errors.Is(err, bufio.ErrBufferFull) || len(line) > MaxBytes {
+			return line, err
+		}
+	}
+}
+
+// Note tells the user how a CR without LF was read. It returns "" if there was none.
+func (r *Reader) Note() string {
+	switch {
+	case r.end == '\r':
+		return "The input has no LF, so each CR ended a line. --raw keeps CR in the message."
+	case r.withCR > 0:
+		return fmt.Sprintf("Line %d is the first with a CR in it, which did not end the line. If it should, convert the line ends to LF; if not, --raw turns this note off.", r.withCR)
+	}
+	return ""
 }
 
 // endingReader reads ahead in a goroutine, so that Read can return when the context

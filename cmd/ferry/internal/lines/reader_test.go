@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -44,6 +45,7 @@ func TestLinesOfMarkedText(t *testing.T) {
 	text := "größe,\U0001F600\r\n\r\n\u010a\u0d0a\ufeffx\nlast"
 	want := []string{"größe,\U0001F600", "", "\u010a\u0d0a\ufeffx", "last"}
 	long := strings.Repeat("ü", readAhead)
+	many := MaxBytes/len(long) + 2
 	for _, c := range []struct {
 		name, in string
 		raw      bool
@@ -59,6 +61,11 @@ func TestLinesOfMarkedText(t *testing.T) {
 		{"UTF-16 that is kept", "\xff\xfea\x00\n\x00b\x00", true, []string{"\xff\xfea\x00", "\x00b\x00"}},
 		{"no text", "\xfe\x00\xff\n\xef\xbb", false, []string{"\xfe\x00\xff", "\xef\xbb"}},
 		{"UTF-32", "\xff\xfe\x00\x00a\x00\x00\x00", false, []string{"\xff\xfe\x00\x00a\x00\x00\x00"}},
+		{"CR", "a\r\rb\rc", false, []string{"a", "", "b", "c"}},
+		{"CR in UTF-16", inUTF16("a\rb\r", false), false, []string{"a", "b"}},
+		{"CR in more than the longest line", strings.Repeat(long+"\r", many), false, slices.Repeat([]string{long}, many)},
+		{"CR beside LF", "a\rb\nc\rd", false, []string{"a\rb", "c\rd"}},
+		{"CR that is kept", "a\rb", true, []string{"a\rb"}},
 		{"nothing", "", false, nil},
 	} {
 		t.Run(c.name, func(t *testing.T) {
