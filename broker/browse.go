@@ -43,7 +43,7 @@ func readBrowse(ctx context.Context, o *Options, g Group, q *transport.Query) (t
 	now := g.Now().WallMillis
 	b.where = fsm.BrowseQuery{
 		After: b.q.After, States: api.MessageStates(b.q.States),
-		Index: b.q.Index, Position: b.q.Position, Group: b.q.GroupKey, Tenant: b.q.Tenant,
+		Index: b.q.Index, Position: b.q.Position, Group: b.q.GroupKey, Tenant: b.q.Tenant, DedupID: b.q.DedupID,
 	}
 	for _, id := range b.q.IDs {
 		b.where.IDs = append(b.where.IDs, api.MessageID{Index: id.Index, Position: id.Position})
@@ -95,7 +95,7 @@ func (b *browser) run(ctx context.Context) error {
 // checksRecords reports whether a message's record must be read to decide whether it
 // matches.
 func (b *browser) checksRecords() bool {
-	return b.q.HeaderKey != "" || b.q.GroupKey != "" || b.q.Tenant != ""
+	return b.q.HeaderKey != "" || b.q.GroupKey != "" || b.q.Tenant != "" || b.q.DedupID != ""
 }
 
 // add adds a message to the reply if it matches. It returns false if there is no more room;
@@ -148,6 +148,7 @@ func (b *browser) matches(data []byte) bool {
 	i := &b.info
 	return (b.q.GroupKey == "" || i.Present.Has(record.TagGroupKey) && string(i.Group) == b.q.GroupKey) &&
 		(b.q.Tenant == "" || i.Present.Has(record.TagTenant) && string(i.Tenant) == b.q.Tenant) &&
+		(b.q.DedupID == "" || i.Present.Has(record.TagDedupID) && string(i.DedupID) == b.q.DedupID) &&
 		(b.q.HeaderKey == "" || hasHeader(data, b.q.HeaderKey, b.q.HeaderValue))
 }
 

@@ -230,13 +230,13 @@ func (r rights) checkControl(m *transport.Control) string {
 }
 
 // browseTarget returns the queue of a browse, and whether it reveals contents of messages. A search
-// for a header does.
+// for a header or a deduplication ID does.
 func browseTarget(q *transport.Query) (queue string, contents bool) {
 	var m transport.BrowseQuery
 	if m.Decode(q.Body) != nil {
 		return "", false
 	}
-	return m.Queue, m.Bodies || m.HeaderKey != ""
+	return m.Queue, m.Bodies || m.HeaderKey != "" || m.DedupID != ""
 }
 
 // currentRights returns the rights for a query or control, which the state machine does not guard

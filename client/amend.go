@@ -32,6 +32,49 @@ func (c *Conn) DeleteMessages(ctx context.Context, queue string, refs ...Message
 	return c.amend(ctx, "delete messages", transport.Amend{Queue: queue, Action: api.AmendDelete}, refs)
 }
 
+// CancelJob deletes the waiting message with a DedupID from a queue with unique jobs, and returns its
+// ID. If the job runs and has a successor, it deletes the successor.
+//
+// The error Is ErrNotFound if there is no such job, ErrInUse if it runs, and ErrInvalid if the queue has
+// no unique jobs. It needs the rights look, consume and manage, and machine version 4.
+func (c *Conn) CancelJob(ctx context.Context, queue, dedupID string) (MessageID, error) {
+	const name = "cancel job"
+	if dedupID == "" {
+		return MessageID{}, errorf(api.CodeInvalid, name, queue, "the deduplication ID is empty")
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	switch info, err := c.Queue(ctx, queue); {
+	case err != nil:
+		return MessageID{}, about(err, name, queue)
+	case !info.Rules.Unique:
+		return MessageID{}, errorf(api.CodeInvalid, name, queue, "the queue has no unique jobs: delete the message by its ID")
+	}
+	for {
+		var newest MessageRef
+		for m, err := range c.BrowseMessages(ctx, queue, Filter{DedupID: dedupID}) {
+			if err != nil {
+				return MessageID{}, about(err, name, queue)
+			}
+			if m.Message != nil && m.Message.DedupID == dedupID { // a node ignores conditions that it does not know
+				newest = m.MessageRef
+			}
+		}
+		if newest.Place == 0 {
+			return MessageID{}, errorf(api.CodeNotFound, name, queue, "no job has the deduplication ID %q", dedupID)
+		}
+		errs, err := c.DeleteMessages(ctx, queue, newest)
+		switch {
+		case err != nil:
+			return MessageID{}, about(err, name, queue)
+		case errs[0] == nil:
+			return newest.ID, nil
+		case !hasCode(errs[0], api.CodeNotFound): // otherwise a newer message may have replaced it
+			return MessageID{}, about(errs[0], name, queue)
+		}
+	}
+}
+
 // MoveMessages moves messages to another queue. The messages keep their IDs. Leased
 // messages are not moved. If the target is full, the entry in errs Is ErrBusy and the
 // message stays where it is. If the target is in another shard, err Is ErrOtherShard. See

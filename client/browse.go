@@ -44,6 +44,9 @@ type Filter struct {
 	// Error is a part of the last error of a dead letter or parked message. The client checks
 	// it, too.
 	Error string
+	// DedupID is the key of a unique job, which the node finds without reading the queue. In a queue
+	// without unique jobs it reads all messages. It needs the right consume and machine version 4.
+	DedupID string
 }
 
 // MessageRef identifies a message in a queue. ID, as in a Receipt, is sufficient. If Place
@@ -112,6 +115,9 @@ func (c *Conn) BrowseMessages(ctx context.Context, queue string, f Filter, opts 
 func (c *Conn) browse(ctx context.Context, queue string, f Filter, bodies bool, opts []ReadOption) iter.Seq2[BrowsedMessage, error] {
 	return func(yield func(BrowsedMessage, error) bool) {
 		q, err := f.wire(queue, bodies)
+		if err == nil && f.DedupID != "" {
+			err = c.requireVersion(ctx, versionJobKeys, "browse", queue)
+		}
 		if err != nil {
 			yield(BrowsedMessage{}, err)
 			return
@@ -195,7 +201,7 @@ func (f *Filter) wire(queue string, bodies bool) (transport.BrowseQuery, error) 
 		Queue: queue, After: f.After, Limit: browsePage, Index: f.ID.Index, Position: f.ID.Position,
 		HeaderKey: f.Header, HeaderValue: f.HeaderValue, GroupKey: f.Group, Tenant: f.Tenant,
 		OlderThanMs: uint64(roundUp(f.OlderThan)), YoungerThanMs: uint64(roundUp(f.YoungerThan)),
-		Bodies: bodies,
+		Bodies: bodies, DedupID: f.DedupID,
 	}
 	if bodies {
 		q.Limit = browseBodies

@@ -14,6 +14,9 @@ const versionDoors = 3
 // versionMinAge is the first machine version with QueueOptions.MinAge.
 const versionMinAge = 4
 
+// versionJobKeys is the first machine version in which every node knows Filter.DedupID.
+const versionJobKeys = 4
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/pages"
+	"github.com/ferrymq/ferrymq/fsm/unique"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -30,6 +31,7 @@ type BrowseQuery struct {
 	IDs         []api.MessageID // one of these; their groups are ignored
 	Group       string          // excludes messages that are known to be of other groups; Tenant is the same.
 	Tenant      string          // The caller checks the records of the others
+	DedupID     string          // in a queue with unique jobs, only the messages of this job
 	SinceMillis int64           // published then or later, by the wall clock
 	UntilMillis int64           // published then or before
 }
@@ -68,7 +70,9 @@ func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 	}
 	ids := c.sortedIDs()
 	spans, through := []span{{c.After, q.sequences}}, uint64(0)
-	if len(ids) > 0 {
+	if c.DedupID != "" && q.rules().Unique {
+		spans = q.jobSpans(c.DedupID)
+	} else if len(ids) > 0 {
 		spans, through = q.ids.search(ids, c.After)
 	}
 	last := cmp.Or(through, q.sequences)
@@ -79,6 +83,17 @@ func (s *View) Browse(name string, c BrowseQuery) (page BrowsePage, ok bool) {
 	}
 	page.More = page.More || last < q.sequences
 	return page, true
+}
+
+// jobSpans returns a span for each message of a unique job.
+func (q *queue) jobSpans(dedupID string) (spans []span) {
+	j := q.jobs.Job(unique.ID(hashOf([]byte(dedupID))))
+	for _, sequence := range [...]uint64{j.First, j.Successor} {
+		if sequence != 0 {
+			spans = append(spans, span{sequence - 1, sequence})
+		}
+	}
+	return spans
 }
 
 // browseSpan adds the matching messages of a span to a page. It sets More if the page is full before

@@ -23,6 +23,7 @@ type BrowseQuery struct {
 	// Added later, so that an older node returns the other messages, too:
 	IDs       []BrowseID // only messages with one of these IDs; at most api.MaxItems
 	Envelopes bool       // like Hello.Envelopes, which the answering node may not know
+	DedupID   string     // only messages with this deduplication ID; every node knows it from machine version 4 on
 }
 
 // BrowseID is the ID of a message in the queried group.
