@@ -129,6 +129,7 @@ func (b *Broker) connect(sh *shard) {
 			sh.scheduler.LeaderChanged()
 		},
 		PrepareAmend: sh.prepareAmend,
+		Polled:       sh.watches.HasResponder,
 		Applied: func(a fsm.Activity) {
 			sh.watches.Applied(a)
 			sh.forwarder.Changed(a.Forwardings)

@@ -19,6 +19,7 @@ func decodeRequest(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	x := &command.Request{OpHeader: head, Queue: m.Queue, NoRetry: m.NoRetry, Taken: m.Taken, WithinMillis: m.WithinMs, Records: m.Records}
+	x.Polled = in.shard.watches.HasResponder(x.Queue)
 	return x, checkRequest(in, &m)
 }
 

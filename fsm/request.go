@@ -82,7 +82,7 @@ func (s *State) request(x *session, c *command.Request) Result {
 		if c.NoRetry {
 			m.flags |= flagNoRetry
 		}
-		if q.present == 0 {
+		if polled := c.Polled && s.version.CountsPolls(); q.present == 0 && !polled {
 			return Result{Code: api.CodeNoResponders}
 		}
 		if s.requests.count[x.serial] >= api.MaxRequests {

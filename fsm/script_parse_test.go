@@ -234,10 +234,10 @@ func (l *scriptLine) operation() command.Command {
 		return &command.GroupResume{OpHeader: h, Queue: l.word(2), Group: l.word(3)}
 	case "weight": // weight s1 q tenant N
 		return &command.TenantWeight{OpHeader: h, Queue: l.word(2), Tenant: l.word(3), Weight: uint32(l.parse(l.word(4)))}
-	case "request": // request s1 q deadline=wall [noretry] [taken=1,2] [size=N]
+	case "request": // request s1 q deadline=wall [noretry] [polled] [taken=1,2] [size=N]
 		return &command.Request{OpHeader: h, Queue: l.word(2), NoRetry: l.flag("noretry"), Taken: l.numbers("taken"),
-			WithinMillis: uint32(l.num("within", 0)),
-			Records:      recordsOfKind(int(l.num("count", 1)), int(l.num("size", 10)), l.message())}
+			WithinMillis: uint32(l.num("within", 0)), Polled: l.flag("polled"),
+			Records: recordsOfKind(int(l.num("count", 1)), int(l.num("size", 10)), l.message())}
 	case "reply": // reply s1 queue-sequence-token [size=N]
 		it := l.items()[0]
 		return &command.Reply{OpHeader: h, Incarnation: it.Incarnation, Place: it.Place, Token: it.Token,

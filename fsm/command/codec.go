@@ -149,6 +149,12 @@ func (f *codec) bool(v *bool) {
 	}
 }
 
+// nextIsTrue reports whether the next value is the boolean true. It reads from a copy of the cursor.
+func nextIsTrue(ahead wire.Cursor) bool {
+	const encodedTrue = "\xc3"
+	return string(ahead.Raw(1)) == encodedTrue
+}
+
 func (f *codec) text(v *string) {
 	if f.reads {
 		*v = f.in.String()
@@ -446,6 +452,9 @@ func Contents(content []byte) uint32 {
 		c.Skip() // taken
 		if connected {
 			c.Skip() // how far away the deadline is
+			if nextIsTrue(c) {
+				c.Skip() // polled
+			}
 		}
 		from = 1 + c.Offset()
 	}

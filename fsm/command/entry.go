@@ -128,6 +128,9 @@ func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 // FindsRecordsAgain reports whether every node can take a delivery without its record, and ask the leader for it.
 func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 
+// CountsPolls reports whether a worker that polls a queue counts as a responder of requests.
+func (v Version) CountsPolls() bool { return v >= 4 }
+
 // EditsMessages reports whether an Amend can replace the record of a message.
 func (v Version) EditsMessages() bool { return v >= 2 }
 

@@ -152,6 +152,7 @@ type Request struct {
 	Records []byte
 
 	WithinMillis uint32 // how far away the deadline is; 0: only its attribute says it. Only with a Connection
+	Polled       bool   // the leader knows of a worker that polls the queue. Since version 4; it is there only if it is set
 }
 
 func (*Request) Kind() Kind { return KindRequest }
@@ -162,6 +163,9 @@ func (x *Request) fields(f *codec) {
 	f.numbers(&x.Taken)
 	if f.version >= VersionConnections {
 		f.uint32(&x.WithinMillis)
+		if x.Polled || f.reads && nextIsTrue(f.in) {
+			f.bool(&x.Polled)
+		}
 	}
 	f.rest(&x.Records)
 }

@@ -27,6 +27,7 @@ func (g *generator) request(t *rapid.T) Command {
 	if x.Connection != 0 && percent(t, "within") < 50 {
 		x.WithinMillis = uint32(choose(t, "within", 1, 500, 10_000, 60_000, api.MaxRequestMillis+1))
 	}
+	x.Polled = x.Connection != 0 && percent(t, "polled") < 20
 	g.taken(t, x)
 	c := Command{Command: x, Drafts: []Draft{d}}
 	g.few(t, &c)

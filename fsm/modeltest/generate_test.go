@@ -148,7 +148,7 @@ func (g *generator) again(t *rapid.T, c Command) Command {
 	if h.Connection == 0 { // these fields are sent only with a connection
 		switch x := c.Command.(type) {
 		case *command.Request:
-			x.WithinMillis = 0
+			x.WithinMillis, x.Polled = 0, false
 		case *command.QueueCreate:
 			x.IfMissing = false
 		case *command.TopicCreate:

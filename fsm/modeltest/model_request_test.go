@@ -54,7 +54,7 @@ func (m *Model) publishRequest(x *command.Request, c Command, got fsm.Result) Ou
 		return answer(api.CodeExpired)
 	case wait >= left:
 		return answer(api.CodeInvalid)
-	case !q.hasResponder():
+	case !q.hasResponder() && (!x.Polled || m.version < 4):
 		return answer(api.CodeNoResponders)
 	case len(s.requests) >= api.MaxRequests:
 		return busy(api.CauseRequests)

@@ -111,7 +111,7 @@ func traffic(x command.Command) (c logjson.Command) {
 	case *command.Request:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.NoRetry, c.Taken, c.Messages = x.Queue, x.NoRetry, x.Taken, messages(x.Records, 1)
-		c.WithinMillis = x.WithinMillis
+		c.WithinMillis, c.Polled = x.WithinMillis, x.Polled
 	case *command.Reply:
 		c = numbered(&x.OpHeader)
 		c.Items = []logjson.Item{{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Action: "reply"}}

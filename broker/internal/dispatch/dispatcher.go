@@ -33,6 +33,9 @@ type GroupOptions struct {
 	// read the state, and set DedupIDs.
 	PrepareAmend func(*command.Amend) *transport.Result
 
+	// Polled returns the value of Polled for a Request of another node. It may read the state.
+	Polled func(queue string) bool
+
 	// Applied gets the activity of each entry of this leader, after the entry's answers. It may read
 	// the state, and delays the answers of the next entry.
 	Applied func(fsm.Activity)

@@ -63,37 +63,46 @@ func (f *forwarded) renew() { f.next = (f.next>>generationShift + 1) << generati
 // free space and their senders do not retry.
 const forwardedTimes = 4
 
-// preparedAmend is the outcome of GroupOptions.PrepareAmend.
-type preparedAmend struct {
+// prepared is a forwarded command that the leader has refused, or completed with facts that only it has.
+type prepared struct {
 	refusal *transport.Result
 	command []byte // nil: it is unchanged
 }
 
-// preparedAmends calls GroupOptions.PrepareAmend, and returns the outcomes by the position of the command.
-// The caller must not hold d.mu, because an entry may block the state.
-func (d *Dispatcher) preparedAmends(s *transport.PeerSubmit) (prepared map[int]preparedAmend) {
+// prepareAll returns the refused and the completed commands by their position. The caller must not hold
+// d.mu, because an entry may block the state.
+func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) {
 	c := wire.NewCursor(s.Commands)
 	for i := range int(s.Count) {
-		from := c.Offset()
-		if content := c.Bytes(); len(content) == 0 || command.Kind(content[0]) != command.KindAmend || d.o.PrepareAmend == nil {
-			continue
+		if p := d.prepare(c.Bytes()); p.refusal != nil || p.command != nil {
+			if all == nil {
+				all = map[int]prepared{}
+			}
+			all[i] = p
 		}
-		entry := command.AppendEntryHeader(nil, command.VersionCurrent, command.Clock{}, 1)
-		_, commands, err := command.DecodeEntry(append(entry, s.Commands[from:c.Offset()]...))
-		if err != nil {
-			continue
-		}
-		if prepared == nil {
-			prepared = map[int]preparedAmend{}
-		}
-		x := commands[0].(*command.Amend)
-		outcome := preparedAmend{refusal: d.o.PrepareAmend(x)}
-		if len(x.DedupIDs) > 0 {
-			outcome.command = command.Append(nil, x)
-		}
-		prepared[i] = outcome
 	}
-	return prepared
+	return all
+}
+
+func (d *Dispatcher) prepare(content []byte) (p prepared) {
+	if len(content) == 0 || content[0] != byte(command.KindAmend) && content[0] != byte(command.KindRequest) {
+		return p
+	}
+	decoded, _ := command.Decode(content) // nil after an error
+	switch x := decoded.(type) {
+	case *command.Amend:
+		if d.o.PrepareAmend != nil {
+			p.refusal = d.o.PrepareAmend(x)
+		}
+		if len(x.DedupIDs) > 0 {
+			p.command = command.Append(nil, x)
+		}
+	case *command.Request:
+		if x.Polled = d.o.Polled != nil && d.o.Polled(x.Queue); x.Polled {
+			p.command = command.Append(nil, x)
+		}
+	}
+	return p
 }
 
 // takeSubmit queues the commands that another node forwarded to this leader. It never waits
@@ -109,7 +118,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 		return nil
 	}
 	g := newGrouping(d)
-	growing, amends := d.submitNeedsRoom(&s), d.preparedAmends(&s)
+	growing, outcomes := d.submitNeedsRoom(&s), d.prepareAll(&s)
 	number := s.First
 	var malformed error
 	key := flowKey{peer: p}
@@ -142,12 +151,12 @@ func (p *peer) takeSubmit(payload []byte) error {
 			g.peerResult(&o, r)
 			continue
 		}
-		switch amend := amends[i]; {
-		case amend.refusal != nil:
-			g.peerResult(&o, *amend.refusal)
+		switch outcome := outcomes[i]; {
+		case outcome.refusal != nil:
+			g.peerResult(&o, *outcome.refusal)
 			continue
-		case amend.command != nil:
-			command = amend.command
+		case outcome.command != nil:
+			command = outcome.command
 		}
 		if s.Sessions {
 			key.session = sessionOf(content)

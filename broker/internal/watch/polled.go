@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/transport"
 )
 
@@ -76,6 +77,25 @@ func (r *Relay) OnPolled(body []byte) ([]byte, error) {
 	}
 	slices.Sort(reply.IDs)
 	return transport.Marshal(&reply), nil
+}
+
+// HasResponder reports whether this leader may tell the state machine that a worker polls a queue. The
+// poll need not wait at this moment, because a worker has none while it answers an earlier request.
+func (s *Shard) HasResponder(queue string) (polled bool) {
+	if s.board.isEmpty() { // a look at the state can wait for an entry that is being applied
+		return false
+	}
+	s.o.Group.View(func(v *fsm.View) {
+		id, ok := v.QueueID(queue)
+		polled = ok && v.Version().CountsPolls() && s.board.isPolled(id)
+	})
+	return polled
+}
+
+func (b *board) isEmpty() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.queues) == 0
 }
 
 func (b *board) isPolled(id uint64) bool {
