@@ -41,9 +41,9 @@ func WithRequestDeadline(d time.Duration) RequestOption {
 func NoRetry() RequestOption { return func(o *requestOptions) { o.noRetry = true } }
 
 // WithDurableReply sends the response through a queue. Use it for responses above 64 KiB,
-// or if the response must survive a crash of the requester. The responder must publish the
-// response to the queue and ack the request in one Tx, as Respond does. If it only acks the
-// request, Request waits until the deadline.
+// for responders that use AMQP or HTTP, or if the response must survive a crash of the
+// requester. The responder must publish the response to the queue with the CorrelationID of
+// the request, as Respond does. If it only acks the request, Request waits until the deadline.
 //
 // The connection consumes the queue from the first such request until Close, so no other
 // connection may use the queue. Responses that arrive after the deadline of their request
@@ -57,7 +57,7 @@ func WithDurableReply(queue string) RequestOption {
 type Response struct {
 	Message
 	ID    MessageID // ID of the response
-	Empty bool      // the responder acked the request without a response
+	Empty bool      // the responder acked the request without a response; one that uses AMQP or HTTP needs WithDurableReply
 }
 
 // Request publishes a message and waits for the response. A consumer of the queue responds
@@ -70,7 +70,8 @@ type Response struct {
 // another one gets the request, so it may be processed twice. NoRetry prevents that.
 //
 // The error Is one of:
-//   - ErrNoResponders: the queue has no connected consumer. Request returns at once.
+//   - ErrNoResponders: the queue has no connected consumer, and had no take in the last
+//     minute. Request returns at once.
 //   - ErrConflict: a message with the same DedupID was published before.
 //   - ErrExpired: there was no response before the deadline. The request may have been
 //     processed.
@@ -352,7 +353,8 @@ func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...C
 //
 // A Handler should return the error. It is Permanent if another attempt would only repeat the work:
 // the response is too large, the reply queue does not exist or is in another shard, or the user may
-// not publish to it.
+// not publish to it. The reply queue of an AMQP program usually ends with its connection, so a response
+// for a missing one is dropped, as in RabbitMQ.
 func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 	switch {
 	case d.ReplyTo != "":
@@ -361,7 +363,11 @@ func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 		}
 		tx := d.k.c.NewTx()
 		tx.Ack(d)
-		tx.Publish(d.ReplyTo, m)
+		if d.Envelope != nil || d.Header.Get(record.ReplyToHeader) != "" { // from AMQP
+			tx.Route(Route{Keys: []string{d.ReplyTo}, Message: m})
+		} else {
+			tx.Publish(d.ReplyTo, m)
+		}
 		_, err = tx.commit(ctx, true)
 		if hasCode(err, api.CodeInvalid) { // no message can be published under this name
 			return Permanent(err)

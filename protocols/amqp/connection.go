@@ -88,7 +88,7 @@ func newConnection(h *handshake) (_ *connection, err error) {
 	}
 	c.out = newWriter(h.frameMax, &p.o.Budget.Deliveries, c.accounts.unwritten)
 	c.shared = &channel.Connection{
-		Vhost: c.vhost, User: c.principal.User, Login: c.login, Product: textIn(c.properties, "product"),
+		Vhost: c.vhost, User: c.principal.User, Login: c.login, Rules: p.o.Node.Rules, Product: textIn(c.properties, "product"),
 		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2),
 		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
 	}

@@ -11,8 +11,8 @@ import (
 // A plain message is one without an envelope. This file converts between the two forms, for
 // clients that know only plain messages.
 
-// ReplyToHeader is the header that has the reply-to property of an envelope. It cannot be the
-// attribute, which names a queue and needs a right on it.
+// ReplyToHeader is the header that has the reply-to property of an envelope. It is any text,
+// whereas the attribute is the native name of a queue and needs a right on it.
 const ReplyToHeader = "reply-to"
 
 // Plain returns the record b in version 1: b itself if it has no envelope or is corrupt, and else

@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -18,6 +19,9 @@ const (
 	maxPriority = 31
 	// maxExpiration is RabbitMQ's limit of ten years, in milliseconds.
 	maxExpiration = 315_360_000_000
+
+	// rulesLife is how long a channel uses the rights that it has read. Celery gives every task a reply-to.
+	rulesLife = 100 * time.Millisecond
 
 	// meaningful are the properties beside the headers that the door has to read.
 	meaningful = table.HasPriority | table.HasReplyTo | table.HasExpiration | table.HasUserID
@@ -28,11 +32,14 @@ type composer struct {
 	conn       *channel.Connection
 	replyQueue func() string // of the channel's consumer of direct replies, or ""
 
-	route           client.Route
-	envelope        client.Envelope
-	queues          []string
-	priority        uint8
-	exchange, queue lastName
+	route                  client.Route
+	envelope               client.Envelope
+	queues                 []string
+	priority               uint8
+	exchange, queue, reply lastName
+
+	rules   *access.Rules
+	rulesAt time.Time
 }
 
 // lastName remembers the native form of a name, because a channel usually repeats it.
@@ -168,6 +175,7 @@ func (c *composer) readProperties(blind bool) error {
 			return frame.Errorf(frame.PreconditionFailed, "fast reply consumer does not exist")
 		}
 	}
+	c.route.Message.ReplyTo = c.nativeReplyQueue(p.ReplyTo)
 	if blind {
 		p.Headers = p.Headers.Without("BCC")
 	}
@@ -175,6 +183,22 @@ func (c *composer) readProperties(blind bool) error {
 		c.envelope.Properties = p.AppendTo(nil)
 	}
 	return nil
+}
+
+// nativeReplyQueue returns the queue to which workers of other protocols respond. It returns "" if the user
+// may not publish there: the broker would refuse that message, and AMQP allows any text as reply-to.
+func (c *composer) nativeReplyQueue(replyTo string) string {
+	native := c.reply.of(c.conn.Vhost, replyTo)
+	if native == "" {
+		return ""
+	}
+	if time.Since(c.rulesAt) >= rulesLife {
+		c.rules, c.rulesAt = c.conn.Rules(), time.Now()
+	}
+	if !c.rules.May(c.conn.User, access.Publish, native) {
+		return ""
+	}
+	return native
 }
 
 // timeToLive parses the property expiration. 0 becomes 1 ms, because a native 0 means no limit.

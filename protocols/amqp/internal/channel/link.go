@@ -15,6 +15,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // DirectReplyTo stands for the reply queue of a channel, in basic.consume and in the property reply-to. It
@@ -30,6 +31,8 @@ type Connection struct {
 	Vhost   vhost.Name
 	// User is the user in FerryMQ. Login is the name that the client gave: "guest" for the anonymous user.
 	User, Login string
+	// Rules returns the rights of all users. It may wait for an entry that is being applied.
+	Rules func() *access.Rules
 	// Product is the client's library, such as "py-amqp".
 	Product string
 	// CancelNotify reports whether the client understands a basic.cancel from the server.
