@@ -39,7 +39,7 @@ func askMessage(t *task) (f *form.Form, err error) {
 	default:
 		_, err = t.conn.Queue(t.ctx, name)
 	}
-	return messageform.Add(f, &client.Message{}, messageform.Options{Subject: name == t.on.Get("topic")}), err
+	return messageform.Add(f, &client.Message{}, messageform.Options{Subject: name == t.on.Get("topic"), Once: true}), err
 }
 
 func publishMessage(t *task) (outcome, error) {

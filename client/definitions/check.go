@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -313,15 +315,15 @@ func (c *checker) schedule(x *Schedule) {
 const addedHeaders = 3
 
 func (c *checker) message(s subject, m *client.Message) {
-	c.text(s, "group", m.GroupKey)
-	c.text(s, "tenant", m.Tenant)
-	c.text(s, "dedup-id", m.DedupID)
-	c.text(s, "content-type", m.ContentType)
-	c.text(s, "correlation-id", m.CorrelationID)
-	c.millis(s, "ttl", m.TTL)
-	c.millis(s, "delay", m.Delay)
-	if m.Subject != "" {
-		c.check(s, "subject", client.CheckSubject(m.Subject))
+	for _, a := range attribute.Recurring {
+		switch text := a.Format(m); {
+		case text == "":
+		case a.Kind == attribute.Duration:
+			d, _ := duration.Parse(text) // Format has written it
+			c.millis(s, a.Flag, d)
+		default:
+			c.check(s, a.Flag, a.Set(new(client.Message), text))
+		}
 	}
 	if m.ReplyTo != "" || !m.DeliverAt.IsZero() || m.Envelope != nil {
 		c.add(s, "", "its message cannot have a reply-to, a time of delivery or an envelope")

@@ -1,7 +1,6 @@
 package definitions
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -274,21 +274,13 @@ var bindingFields = []field[Binding]{
 }
 
 // One operation replaces all fields of a schedule, so they need no roles.
-var scheduleFields = []field[Schedule]{
+var scheduleFields = slices.Concat([]field[Schedule]{
 	textField("name", func(s *Schedule) *string { return &s.Name }).as(roleName),
 	textField("to", func(s *Schedule) *string { return &s.Target }).as(roleName),
 	textField("at", func(s *Schedule) *string { return &s.Cron }),
 	textField("zone", func(s *Schedule) *string { return &s.Zone }, "UTC"),
 	durationField("every", func(s *Schedule) *time.Duration { return &s.Every }),
-	textField("subject", func(s *Schedule) *string { return &s.Message.Subject }),
-	textField("group", func(s *Schedule) *string { return &s.Message.GroupKey }),
-	textField("tenant", func(s *Schedule) *string { return &s.Message.Tenant }),
-	typedField("priority", func(s *Schedule) **uint8 { return &s.Message.Priority }, func(p *uint8) string { return fmt.Sprint(*p) }, parsePriority),
-	durationField("ttl", func(s *Schedule) *time.Duration { return &s.Message.TTL }),
-	durationField("delay", func(s *Schedule) *time.Duration { return &s.Message.Delay }),
-	textField("dedup-id", func(s *Schedule) *string { return &s.Message.DedupID }),
-	textField("content-type", func(s *Schedule) *string { return &s.Message.ContentType }),
-	textField("correlation-id", func(s *Schedule) *string { return &s.Message.CorrelationID }),
+}, attributeFields(), []field[Schedule]{
 	mapField("headers", func(s *Schedule) *client.Header { return &s.Message.Header }, headerNode,
 		func(r *reader, n *yaml.Node) ([]string, bool) { return r.texts(n), true }),
 	optionalField("body", func(s *Schedule) *string {
@@ -297,14 +289,28 @@ var scheduleFields = []field[Schedule]{
 		}
 		return new(string(s.Message.Body))
 	}, func(s *Schedule, body string) { s.Message.Body = []byte(body) }),
-}
+})
 
-func parsePriority(text string) (*uint8, error) {
-	n, err := strconv.ParseUint(text, 10, 8)
-	if err != nil || n > client.MaxPriority {
-		return nil, fmt.Errorf("%q is no whole number within 0 and %d", text, client.MaxPriority)
+func attributeFields() (all []field[Schedule]) {
+	for _, a := range attribute.Recurring {
+		node := plainNode
+		if a.Kind == attribute.Text {
+			node = textNode
+		}
+		all = append(all, field[Schedule]{key: a.Flag,
+			write: func(s *Schedule) *yaml.Node {
+				if text := a.Format(&s.Message); text != "" {
+					return node(text)
+				}
+				return nil
+			},
+			read: func(r *reader, s *Schedule, n *yaml.Node) {
+				if text, ok := r.text(n); ok {
+					r.check(n, a.Set(&s.Message, text))
+				}
+			}})
 	}
-	return new(uint8(n)), nil
+	return all
 }
 
 func headerNode(values []string) *yaml.Node {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 )
 
 func TestAMessageIsReadAsItWasTyped(t *testing.T) {
@@ -19,6 +20,20 @@ func TestAMessageIsReadAsItWasTyped(t *testing.T) {
 	require.NoError(t, in.Err())
 	values.Set(lineEnds, crlf)
 	require.Equal(t, "\r\n one\r\ntwo \r\n", string(Read(in, client.Message{}).Body))
+}
+
+func TestAFormHasEveryAttributeThatItsMessageCanHave(t *testing.T) {
+	for _, once := range []bool{false, true} {
+		shown := map[string]bool{}
+		for _, s := range Add(new(form.Form), &client.Message{}, Options{Subject: true, Once: once}).Sections {
+			for _, x := range s.Fields {
+				shown[x.Name] = true
+			}
+		}
+		for _, a := range attribute.All {
+			require.Equal(t, once || !a.Once, shown[a.Flag], a.Flag)
+		}
+	}
 }
 
 func TestEachWrongPartIsAMistake(t *testing.T) {
