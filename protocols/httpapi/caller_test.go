@@ -109,3 +109,10 @@ func (a answer) says(code, part string) answer {
 	require.Contains(a.t, a.has("error.code", code).str("error.message"), part)
 	return a
 }
+
+// warns checks a part of the text at a path.
+func (a answer) warns(path, part string) answer {
+	a.t.Helper()
+	require.Contains(a.t, a.str(path), part, a.text)
+	return a
+}

@@ -38,6 +38,7 @@ type call struct {
 	raw    []byte
 	conn   *client.Conn
 	w      http.ResponseWriter
+	topics map[string]bool // the answers of isTopic
 }
 
 func serve(w http.ResponseWriter, r *door.Request) error {

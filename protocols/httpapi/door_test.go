@@ -49,6 +49,12 @@ func TestRoutes(t *testing.T) {
 		{"browsing has pages", browsePages},
 		{"a redrive says when more is left", redriveInSteps},
 		{"topics reach their subscriptions", topics},
+		{"a message is delivered at a time, unless it is cancelled", deliverAtAndCancel},
+		{"a unique job is found and cancelled by its key", jobByKey},
+		{"a nack has a reason, and a paused queue delivers nothing", reasonsAndPause},
+		{"a commit publishes to an exchange", commitToExchange},
+		{"messages carry the trace context of their request", traceContext},
+		{"a message that reaches no subscription has a warning", unmatchedMessage},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(caller{T: t, node: node}, fmt.Sprintf("q%02d", i)) })
 	}

@@ -97,7 +97,41 @@ func publishToExchange(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.answer(http.StatusOK, view.RoutedOf(c.exchange, r))
+	v := routed{Routed: view.RoutedOf(c.exchange, r)}
+	if m.DedupID != "" && c.ignoresDedupIDs(c.exchange) {
+		v.Warning = ignoredDedupID
+	}
+	return c.answer(http.StatusOK, v)
+}
+
+// routed is the JSON of a message that an exchange has confirmed.
+type routed struct {
+	view.Routed
+	warned
+}
+
+const ignoredDedupID = "the deduplication ID was ignored: no queue of the exchange has dedup_window_ms or unique jobs"
+
+// maxCheckedBindings limits the queries of ignoresDedupIDs.
+const maxCheckedBindings = 16
+
+// ignoresDedupIDs reports whether no queue behind an exchange deduplicates. It is false if that is not
+// known: the user may not see them all, they are too many, or a further exchange follows.
+func (c *call) ignoresDedupIDs(exchange string) bool {
+	e, err := c.conn.Exchange(c.Context(), exchange)
+	if err != nil || e.Alternate != "" || e.Bindings > maxCheckedBindings {
+		return false
+	}
+	seen := 0
+	for b, err := range c.conn.Bindings(c.Context(), client.BindingFilter{Source: exchange}) {
+		if seen++; err != nil || b.ToExchange || seen > e.Bindings {
+			return false
+		}
+		if q, err := c.conn.Queue(c.Context(), b.Destination); err != nil || deduplicates(&q) {
+			return false
+		}
+	}
+	return seen == e.Bindings
 }
 
 // bindingOf returns the binding that a request names.

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -23,7 +24,8 @@ type field struct {
 	required bool
 	items    fields // of the objects in a list
 
-	check func(any) error // a further check of the value, or nil
+	check     func(any) error      // a further check of the value, or nil
+	attribute *attribute.Attribute // that it sets in a message, or nil
 }
 
 // kind says how a field is written. The comments name the type of its value.
@@ -127,6 +129,16 @@ func (all fields) named(what, name string) (*field, error) {
 		return nil, fmt.Errorf("unknown %s %s; this route takes none", what, quote(name))
 	}
 	return nil, fmt.Errorf("unknown %s %s; known are %s", what, quote(name), all)
+}
+
+// except returns the fields for which drop is false.
+func (all fields) except(drop func(*field) bool) fields {
+	return slices.DeleteFunc(slices.Clone(all), drop)
+}
+
+// of returns the field with a name, which must exist.
+func (all fields) of(name string) *field {
+	return all[slices.IndexFunc(all, func(f *field) bool { return f.name == name })]
 }
 
 func (all fields) String() string {

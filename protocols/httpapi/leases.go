@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -21,18 +22,20 @@ var (
 	takeCollect = millis("collect_ms", maxWait)
 	lease       = millis("lease_ms", client.MaxLease)
 
+	nackReason = checked(text("reason"), checkReason)
 	retryDelay = millis("delay_ms", client.MaxNackDelay)
 	// The client keeps the beginning of an error, so a stack trace does not make a nack fail.
 	errorText = &field{name: "error", max: maxSettingsBytes}
 
 	handle       = required(text("handle"))
 	actionName   = required(text("action"))
-	settleFields = fields{handle, actionName, retryDelay, errorText, lease}
+	settleFields = fields{handle, actionName, nackReason, retryDelay, errorText, lease}
 
 	settleItems     = required(list("items", settleFields))
 	commitSettles   = list("settle", settleFields)
-	publishTo       = required(checked(text("to"), client.CheckName))
-	commitPublishes = list("publish", fields{publishTo}, messageFields)
+	publishTo       = checked(text("to"), client.CheckName)
+	publishExchange = checked(text("exchange"), client.CheckName)
+	commitPublishes = list("publish", fields{publishTo, publishExchange, routingKey}, messageFields)
 )
 
 func take(c *call) error {
@@ -67,15 +70,29 @@ type action struct {
 
 var (
 	ack    = action{nil, func(h client.Handle, _ values) client.Settlement { return h.Ack() }}
-	nack   = action{fields{retryDelay, errorText}, nackOf}
+	nack   = action{fields{nackReason, retryDelay, errorText}, nackOf}
 	reject = action{fields{errorText}, func(h client.Handle, v values) client.Settlement { return h.Reject(v.text(errorText)) }}
 	extend = action{fields{lease}, func(h client.Handle, v values) client.Settlement { return h.Extend(leaseOf(v)) }}
 
 	actions = map[string]action{"ack": ack, "nack": nack, "reject": reject, "extend": extend}
 )
 
+var nackReasons = map[string]client.Reason{
+	"message": client.ReasonMessage, "downstream": client.ReasonDownstream, "shutdown": client.ReasonShutdown, "unstarted": client.ReasonUnstarted,
+}
+
+func checkReason(name string) error {
+	if _, ok := nackReasons[name]; !ok {
+		return fmt.Errorf("%s is none of message, downstream, shutdown, unstarted", quote(name))
+	}
+	return nil
+}
+
 func nackOf(h client.Handle, v values) client.Settlement {
 	opts := []client.NackOption{client.WithError(v.text(errorText))}
+	if v.has(nackReason) {
+		opts = append(opts, client.WithReason(nackReasons[v.text(nackReason)]))
+	}
 	if v.has(retryDelay) { // to the client, 0 is the delay of the retry policy
 		opts = append(opts, client.WithDelay(max(v.duration(retryDelay), time.Millisecond)))
 	}
@@ -137,7 +154,12 @@ func settle(c *call) error {
 }
 
 func commit(c *call) error {
-	tx, targets, err := c.transaction()
+	all, err := c.messagesOf(commitPublishes)
+	if err != nil {
+		return err
+	}
+	c.addTrace(all)
+	tx, err := c.transaction(all)
 	if err != nil {
 		return err
 	}
@@ -145,38 +167,54 @@ func commit(c *call) error {
 	if err != nil {
 		return err
 	}
-	out := make([]view.Receipt, len(done.Receipts))
+	items := get[[]values](c.values, commitPublishes)
+	out, checkedExchanges := make([]receipt, len(done.Receipts)), map[string]bool{}
 	for i, r := range done.Receipts {
-		out[i] = view.ReceiptOf(targets[i], r)
+		exchange := items[i].text(publishExchange)
+		if exchange == "" {
+			out[i] = c.receiptOf(items[i].text(publishTo), &all[i], r)
+			continue
+		}
+		switch out[i].Receipt = view.ReceiptOf(exchange, r); {
+		case r.Unroutable:
+			out[i].Warning = "the message reached no queue: no binding of the exchange matches it"
+		case all[i].DedupID != "" && !checkedExchanges[exchange]: // one warning for each exchange
+			if checkedExchanges[exchange] = true; c.ignoresDedupIDs(exchange) {
+				out[i].Warning = ignoredDedupID
+			}
+		}
 	}
-	return c.answer(http.StatusOK, results[view.Receipt]{out})
+	return c.answer(http.StatusOK, results[receipt]{out})
 }
 
-// transaction returns the Tx of a commit, and the queue or topic of each message.
-func (c *call) transaction() (tx *client.Tx, targets []string, err error) {
+// transaction returns the Tx of a commit with these messages.
+func (c *call) transaction(all []client.Message) (*client.Tx, error) {
 	settlements, err := c.settlementsOf(commitSettles)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	all, err := c.messagesOf(commitPublishes)
-	if err != nil {
-		return nil, nil, err
-	}
-	tx = c.conn.NewTx()
+	tx := c.conn.NewTx()
 	for _, s := range settlements {
 		tx.Settle(s)
 	}
 	hasWindow := map[string]bool{}
 	for i, item := range get[[]values](c.values, commitPublishes) {
 		to := item.text(publishTo)
-		if all[i].DedupID != "" && !hasWindow[to] {
+		switch {
+		case to == "" && !item.has(publishExchange):
+			return nil, atItem(commitPublishes, i, errors.New("the field to is missing; a message for an exchange has exchange and key"))
+		case to == "":
+			tx.Route(client.Route{Exchange: item.text(publishExchange), Keys: []string{item.text(routingKey)}, Message: all[i]})
+			continue
+		case item.has(publishExchange) || item.has(routingKey):
+			return nil, atItem(commitPublishes, i, errors.New("give either to, or exchange and key"))
+		case all[i].DedupID != "" && !hasWindow[to]:
 			if err := c.checkWindow(to, dedupID.name); err != nil {
-				return nil, nil, err
+				return nil, err
 			}
 			hasWindow[to] = true
 		}
 		tx.Publish(to, all[i])
-		targets = append(targets, to)
 	}
-	return tx, targets, nil
+	return tx, nil
 }

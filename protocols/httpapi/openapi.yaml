@@ -67,6 +67,7 @@ paths:
       summary: Publish the body of the request, with its Content-Type
       parameters: &message_parameters
         - &delay_ms_parameter {name: delay_ms, in: query, schema: &ten_years {type: integer, format: int64, minimum: 0, maximum: 316224000000}, description: Delays the delivery.}
+        - &deliver_at_parameter {name: deliver_at, in: query, schema: &deliver_at {<<: *text, format: date-time}, description: "The earliest time of delivery, in place of delay_ms."}
         - &ttl_ms_parameter {name: ttl_ms, in: query, schema: *ten_years, description: "Time until it expires; 0 is that of the queue."}
         - &group_parameter {name: group, in: query, schema: *text, description: The messages of a group are delivered in order.}
         - &tenant_parameter {name: tenant, in: query, schema: *text, description: The tenants of a fair queue take turns.}
@@ -75,6 +76,7 @@ paths:
         - &correlation_id_parameter {name: correlation_id, in: query, schema: *text}
         - &reply_to_parameter {name: reply_to, in: query, schema: *text, description: The queue for an answer.}
         - &header_parameter {name: header, in: query, schema: &strings {type: array, items: &string {type: string}}, description: "NAME=VALUE, up to 64 times."}
+        - &traceparent {name: traceparent, in: header, schema: *string, description: "It becomes a header of each message that has none, as does tracestate."}
         - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It is refused without dedup_window_ms or unique.}
       requestBody: &raw {description: At most 1 MiB with the headers., content: {"*/*": {schema: {type: string, format: binary}}}}
       responses: &confirmed
@@ -87,14 +89,34 @@ paths:
         - {name: bodies, in: query, schema: *boolean, description: With headers and bodies. A page then ends after 4 MiB.}
         - {name: after, in: query, schema: &size {type: integer, format: int64, minimum: 0}, description: The last place of the page before.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+        - &message_id {name: id, in: query, schema: *text, description: The ID of one message.}
+        - &job_key {name: dedup_id, in: query, schema: *text, description: The deduplication ID of a unique job.}
       responses:
         "200": {description: Ordered by place., content: {application/json: {schema: {$ref: "#/components/schemas/BrowsedList"}}}}
         default: *error
+    delete:
+      operationId: cancel_message
+      summary: Delete one message that is not leased, by either id or dedup_id
+      parameters: [*message_id, *job_key]
+      responses: *done
+  /v1/queues/{queue}/pause:
+    parameters: [*queue]
+    post:
+      operationId: pause_queue
+      summary: Stop the deliveries of a queue, which still accepts messages
+      responses: *done
+  /v1/queues/{queue}/resume:
+    parameters: [*queue]
+    post:
+      operationId: resume_queue
+      summary: Continue the deliveries of a paused queue
+      responses: *done
   /v1/queues/{queue}/batch:
     parameters: [*queue]
     post:
       operationId: publish_batch
       summary: Publish up to 1,000 messages
+      parameters: [*traceparent]
       requestBody: &batch {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/Batch"}}}}
       responses: &batch_results
         "200": {description: A receipt or an error for each message., content: {application/json: {schema: {$ref: "#/components/schemas/BatchResults"}}}}
@@ -155,8 +177,12 @@ paths:
     parameters: [*handle]
     post:
       operationId: nack
-      summary: Count a failure, and return the message for another attempt
+      summary: Return the message for another attempt
       parameters:
+        - name: reason
+          in: query
+          schema: &nack_reason {type: string, enum: [message, downstream, shutdown, unstarted], default: message}
+          description: "What has happened: the message failed, a service that the worker needs failed, the worker stops, or it has not begun."
         - {name: delay_ms, in: query, schema: *one_day, description: The default comes from the retry policy of the queue.}
         - &error_text {name: error, in: query, schema: &long_text {type: string, maxLength: 65536}, description: "The message keeps the first 1,024 bytes."}
       responses: *done
@@ -187,6 +213,7 @@ paths:
       operationId: commit
       summary: Settle and publish in one step, all or nothing
       description: At most 1,000 items and 1 MiB of messages, all in one shard.
+      parameters: [*traceparent]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/Commit"}}}}
       responses:
         "200": {description: A receipt for each message., content: {application/json: {schema: {$ref: "#/components/schemas/CommitResults"}}}}
@@ -234,6 +261,7 @@ paths:
     post:
       operationId: publish_batch_to_topic
       summary: Publish up to 1,000 messages to the subscriptions of a topic
+      parameters: [*traceparent]
       requestBody: *batch
       responses: *batch_results
   /v1/topics/{topic}/subscriptions/{queue}:
@@ -282,6 +310,7 @@ paths:
       parameters:
         - &key {name: key, in: query, schema: {type: string, maxLength: 255}, description: The routing key.}
         - *delay_ms_parameter
+        - *deliver_at_parameter
         - *ttl_ms_parameter
         - *group_parameter
         - *tenant_parameter
@@ -290,6 +319,7 @@ paths:
         - *correlation_id_parameter
         - *reply_to_parameter
         - *header_parameter
+        - *traceparent
         - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It counts only in queues with dedup_window_ms or unique.}
       requestBody: *raw
       responses:
@@ -505,20 +535,22 @@ components:
       type: object
       additionalProperties: false
       properties: &message
-        <<: &content
-          body: {type: string, description: A body that is UTF-8.}
-          body_base64: {type: string, format: byte, description: "Any other body, in place of body."}
-          header: {type: object, additionalProperties: *strings}
-          content_type: *text
-          correlation_id: *text
-          dedup_id: *text
-          subject: *text
-          reply_to: *text
-        delay_ms: *ten_years
-        ttl_ms: *ten_years
-        group: *text
-        tenant: *text
-        priority: *priority
+        <<: &stored_message
+          <<: &content
+            body: {type: string, description: A body that is UTF-8.}
+            body_base64: {type: string, format: byte, description: "Any other body, in place of body."}
+            header: {type: object, additionalProperties: *strings}
+            content_type: *text
+            correlation_id: *text
+            dedup_id: *text
+            subject: *text
+            reply_to: *text
+          delay_ms: *ten_years
+          ttl_ms: *ten_years
+          group: *text
+          tenant: *text
+          priority: *priority
+        deliver_at: *deliver_at
     ScheduleSettings:
       type: object
       additionalProperties: false
@@ -553,6 +585,7 @@ components:
       properties:
         handle: *text
         action: {type: string, enum: [ack, nack, reject, extend]}
+        reason: {<<: *nack_reason, description: Of nack.}
         delay_ms: {<<: *one_day, description: Of nack.}
         error: {<<: *long_text, description: Of nack and reject.}
         lease_ms: {<<: *one_day, description: Of extend.}
@@ -565,10 +598,12 @@ components:
     Publication:
       type: object
       additionalProperties: false
-      required: [to]
+      description: "Either to, or exchange and key."
       properties:
         <<: *message
         to: {<<: *text, description: A queue or topic.}
+        exchange: *text
+        key: {type: string, maxLength: 255, description: The routing key.}
     Commit:
       type: object
       additionalProperties: false
@@ -601,12 +636,13 @@ components:
       required: [id, queue, duplicate, dropped]
       properties: &receipt
         id: *string
-        queue: {type: string, description: Or topic.}
+        queue: {type: string, description: "Or topic, or in a commit the exchange."}
         duplicate: {type: boolean, description: "It was not stored, because first has the same deduplication ID."}
         replaced: {type: boolean, description: "It was stored in the place of first, a unique job with the same deduplication ID."}
         first: *string
         dropped: {type: boolean, description: "It was not stored, because the queue is full and has the overflow drop-new."}
         queues: {type: integer, description: The subscriptions that got a single message.}
+        warning: &warning {type: string, description: "The message reached no queue, or its deduplication ID was ignored."}
     BatchResult:
       type: object
       properties:
@@ -898,6 +934,7 @@ components:
         id: *string
         exchange: *string
         queues: {type: integer, description: The queues that got the message.}
+        warning: *warning
 
     Schedule:
       type: object
@@ -922,7 +959,7 @@ components:
     ScheduledMessage:
       type: object
       description: Only for users with consume or manage on the target.
-      properties: *message
+      properties: *stored_message
     ScheduleList:
       type: object
       required: [schedules, more]

@@ -145,9 +145,9 @@ func checkField(t *testing.T, f *field, schema object) {
 func TestOpenAPIHasEveryFieldOfTheAnswers(t *testing.T) {
 	for name, v := range map[string]any{
 		"Failure": failure{}, "Outcome": outcome{}, "QueueList": queueList{}, "TopicList": topicList{},
-		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[view.Receipt]{},
+		"BatchResults": results[result]{}, "SettleResults": results[failure]{}, "CommitResults": results[receipt]{},
 		"Taken": view.Taken{}, "Browsed": view.Browsed{}, "Explanation": view.Explanation{}, "Purged": purged{}, "Redrive": redriven{},
-		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": view.Routed{}, "Identity": view.Identity{},
+		"ScheduleList": scheduleList{}, "ExchangeList": exchangeList{}, "BindingList": bindingList{}, "Routed": routed{}, "Identity": view.Identity{},
 		"Applied": definitions.Result{}, "ApplyFailure": applyFailure{},
 	} {
 		checkType(t, name, spec(t).at("components", "schemas", name), reflect.TypeOf(v))

@@ -81,7 +81,7 @@ func TestAMistakeInJSONIsNamed(t *testing.T) {
 }
 
 var wrongQueries = []mistake{
-	{"ttl=5", `unknown parameter "ttl"; known are delay_ms, ttl_ms`},
+	{"ttl=5", `unknown parameter "ttl"; known are subject, group, tenant, priority, ttl_ms, delay_ms`},
 	{"ttl_ms", `ttl_ms: "" is not a whole number`},
 	{"ttl_ms=-1", `ttl_ms: "-1" is not a whole number`},
 	{"ttl_ms=1&ttl_ms=1", "ttl_ms: it is given twice"},
@@ -197,7 +197,7 @@ func FuzzReadQuery(f *testing.F) {
 		want, err := url.ParseQuery(strings.ReplaceAll(query, ";", "%3B"))
 		require.NoError(t, err)
 		require.Len(t, v, len(want))
-		require.Equal(t, want.Get("group"), v.text(group))
+		require.Equal(t, want.Get("group"), v.text(attributes.of("group")))
 		for _, pair := range want["header"] {
 			name, value, _ := strings.Cut(pair, "=")
 			require.Contains(t, get[client.Header](v, header)[name], value)

@@ -8,45 +8,62 @@ import (
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // The fields of a message.
 var (
-	delay         = millis("delay_ms", client.MaxDelay)
-	ttl           = millis("ttl_ms", client.MaxTTL)
-	group         = text("group")
-	tenant        = text("tenant")
-	priority      = number("priority", 0, client.MaxPriority)
-	subject       = checked(text("subject"), client.CheckSubject)
-	correlationID = text("correlation_id")
-	replyTo       = checked(text("reply_to"), client.CheckName)
+	attributes    = attributeFields()
 	header        = &field{name: "header", kind: headerKind}
-	messageParams = fields{delay, ttl, group, tenant, priority, subject, correlationID, replyTo, header}
-
-	// A single publish has these in its body and in headers of HTTP.
 	textBody      = &field{name: "body", kind: bodyKind}
 	base64Body    = &field{name: "body_base64", kind: base64Kind}
-	contentType   = text("content_type")
-	dedupID       = text("dedup_id")
-	messageFields = slices.Concat(fields{textBody, base64Body, contentType, dedupID}, messageParams)
+	messageFields = slices.Concat(fields{textBody, base64Body, header}, attributes)
+	messages      = required(list("messages", messageFields))
 
-	messages = required(list("messages", messageFields))
+	// A single publish has these two in headers of HTTP.
+	contentType   = attributes.of("content_type")
+	dedupID       = attributes.of("dedup_id")
+	messageParams = append(attributes.except(func(f *field) bool { return f == contentType || f == dedupID }), header)
 )
+
+func attributeFields() (all fields) {
+	for _, a := range attribute.All {
+		f := text(a.JSON)
+		switch {
+		case a.Kind == attribute.Priority:
+			f = number(a.JSON, 0, client.MaxPriority)
+		case a.Kind == attribute.Duration:
+			f = millis(a.JSON, a.Max)
+		case a.Check != nil:
+			f = checked(f, a.Check)
+		}
+		f.attribute = a
+		all = append(all, f)
+	}
+	return all
+}
 
 // idempotencyKey is the header of HTTP with the deduplication ID of a single message.
 const idempotencyKey = "Idempotency-Key"
 
 func messageOf(v values) (client.Message, error) {
-	m := client.Message{
-		Body: get[[]byte](v, textBody), Header: get[client.Header](v, header),
-		ContentType: v.text(contentType), CorrelationID: v.text(correlationID), DedupID: v.text(dedupID),
-		GroupKey: v.text(group), Tenant: v.text(tenant), Subject: v.text(subject), ReplyTo: v.text(replyTo),
-		Delay: v.duration(delay), TTL: v.duration(ttl),
+	m := client.Message{Body: get[[]byte](v, textBody), Header: get[client.Header](v, header)}
+	for _, f := range attributes {
+		if !v.has(f) {
+			continue
+		}
+		given := fmt.Sprint(v[f])
+		if f.attribute.Kind == attribute.Duration {
+			given += "ms"
+		}
+		if err := f.attribute.Set(&m, given); err != nil {
+			return m, at(f.name, err)
+		}
 	}
-	if v.has(priority) {
-		m.Priority = client.Priority(uint8(v.number(priority)))
+	if m.Delay != 0 && !m.DeliverAt.IsZero() {
+		return m, door.Invalid("give either delay_ms or deliver_at")
 	}
 	if v.has(base64Body) {
 		if v.has(textBody) {
@@ -98,7 +115,10 @@ func rawMessage(c *call) (client.Message, error) {
 		return client.Message{}, door.Invalid("%s: it is empty", idempotencyKey)
 	}
 	c.values[textBody] = c.raw
-	return messageOf(c.values)
+	m, err := messageOf(c.values)
+	one := []client.Message{m}
+	c.addTrace(one)
+	return one[0], err
 }
 
 func publish(c *call) error {
@@ -114,8 +134,44 @@ func publish(c *call) error {
 	if err != nil {
 		return withFirst(r, err)
 	}
-	return c.answer(http.StatusOK, view.ReceiptOf(to, r))
+	return c.answer(http.StatusOK, c.receiptOf(to, &m, r))
 }
+
+// warned is part of the answer to a publish that was confirmed, but may not have done what its sender meant.
+type warned struct {
+	Warning string `json:"warning,omitempty"`
+}
+
+// receipt is the JSON of a confirmed message.
+type receipt struct {
+	view.Receipt
+	warned
+}
+
+// receiptOf returns the receipt of a queue or topic. Only a query tells a topic without a subscription from a
+// queue, so the messages that look like those for a queue are spared it.
+func (c *call) receiptOf(to string, m *client.Message, r client.Receipt) receipt {
+	v := receipt{Receipt: view.ReceiptOf(to, r)}
+	if r.Queues == 0 && !r.Duplicate && (c.topic != "" || m.Subject != "") && c.isTopic(to) {
+		v.Warning = "the message reached no queue: no subscription matches its subject, or each is full, is stopped or has this unique job"
+	}
+	return v
+}
+
+// isTopic reports whether a name is known to be that of a topic. It asks once in a request.
+func (c *call) isTopic(name string) bool {
+	if c.topics == nil {
+		c.topics = map[string]bool{}
+	}
+	if _, asked := c.topics[name]; !asked {
+		_, err := c.conn.Topic(c.Context(), name)
+		c.topics[name] = err == nil
+	}
+	return c.topics[name]
+}
+
+// deduplicates reports whether a queue looks at deduplication IDs.
+func deduplicates(q *client.QueueInfo) bool { return q.Settings.Dedup != 0 || q.Rules.Unique }
 
 // withFirst adds the message that has the same deduplication ID to a conflict.
 func withFirst(r client.Receipt, err error) error {
@@ -130,7 +186,7 @@ func withFirst(r client.Receipt, err error) error {
 // checkWindow refuses a deduplication ID that the queue or topic would ignore.
 func (c *call) checkWindow(name, given string) error {
 	q, err := c.conn.Queue(c.Context(), name)
-	counts := q.Settings.Dedup != 0 || q.Rules.Unique
+	counts := deduplicates(&q)
 	if errors.Is(err, client.ErrNotFound) {
 		if t, topicErr := c.conn.Topic(c.Context(), name); !errors.Is(topicErr, client.ErrNotFound) {
 			counts, err = t.Settings.Dedup != 0, topicErr
@@ -157,7 +213,7 @@ func (c *call) hasUniqueSubscription(topic string) (bool, error) {
 
 // result is the JSON of one message of a batch: a receipt or an error.
 type result struct {
-	*view.Receipt
+	*receipt
 	failure
 }
 
@@ -174,6 +230,9 @@ func publishBatch(c *call) error {
 	if err != nil {
 		return err
 	}
+	for i := range all {
+		c.addTrace(all[i : i+1])
+	}
 	published, err := c.conn.PublishBatch(c.Context(), to, all)
 	if err = cmp.Or(err, commonError(published)); err != nil {
 		return err
@@ -183,7 +242,7 @@ func publishBatch(c *call) error {
 		if r.Err != nil {
 			out[i].failure = failureOf(withFirst(r.Receipt, r.Err))
 		} else {
-			out[i].Receipt = new(view.ReceiptOf(to, r.Receipt))
+			out[i].receipt = new(c.receiptOf(to, &all[i], r.Receipt))
 		}
 	}
 	return c.answer(http.StatusOK, results[result]{out})

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"iter"
@@ -189,6 +190,16 @@ func explain(c *call) error {
 	return c.answer(http.StatusOK, view.ExplanationOf(e))
 }
 
+// setPaused returns the route that pauses or resumes a queue.
+func setPaused(set func(*client.Conn, context.Context, string) error) func(*call) error {
+	return func(c *call) error {
+		if err := set(c.conn, c.Context(), c.queue); err != nil {
+			return err
+		}
+		return c.noContent()
+	}
+}
+
 var purgeTaken = boolean("taken")
 
 type purged struct {
@@ -216,9 +227,50 @@ const (
 var (
 	bodies     = boolean("bodies")
 	afterPlace = number("after", 0, math.MaxInt64)
+	messageID  = text("id")
 )
 
+// filter returns the filter for the messages that a request names.
+func (c *call) filter() (f client.Filter, err error) {
+	f = client.Filter{After: uint64(c.number(afterPlace)), DedupID: c.text(dedupID)}
+	if c.has(dedupID) && f.DedupID == "" {
+		return f, door.Invalid("dedup_id: it is empty")
+	}
+	if c.has(messageID) {
+		id, err := client.ParseMessageID(c.text(messageID))
+		if err != nil {
+			return f, door.Invalid("id: %s is no message ID like 0-17-3", quote(c.text(messageID)))
+		}
+		f.IDs = []client.MessageID{id}
+	}
+	return f, nil
+}
+
+func cancelMessage(c *call) error {
+	f, err := c.filter()
+	switch {
+	case err != nil:
+	case c.has(messageID) == c.has(dedupID):
+		err = door.Invalid("give either id or dedup_id")
+	case c.has(dedupID):
+		_, err = c.conn.CancelJob(c.Context(), c.queue, f.DedupID)
+	default:
+		var errs []error
+		if errs, err = c.conn.DeleteMessages(c.Context(), c.queue, client.MessageRef{ID: f.IDs[0]}); err == nil {
+			err = errs[0]
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return c.noContent()
+}
+
 func browse(c *call) error {
+	f, err := c.filter()
+	if err != nil {
+		return err
+	}
 	look := c.conn.Browse
 	if c.is(bodies) {
 		look = c.conn.BrowseMessages
@@ -228,7 +280,7 @@ func browse(c *call) error {
 	}
 	var all []client.BrowsedMessage
 	more, bytes := false, 0
-	for m, err := range look(c.Context(), c.queue, client.Filter{After: uint64(c.number(afterPlace))}) {
+	for m, err := range look(c.Context(), c.queue, f) {
 		if err != nil {
 			return err
 		}

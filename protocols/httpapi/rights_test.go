@@ -21,7 +21,8 @@ import (
 
 // rightsRow is a request with the rights that it needs. In all of its texts, $Q is a queue with a dead
 // letter and a message that is taken under the handle $H. $O is another queue, $T a topic, and $N a new name.
-// $T is also an exchange, to which it is bound itself, as is $O. $O has the schedule s.
+// $T is also an exchange, to which it is bound itself, as is $O. $O has the schedule s, and the delayed
+// unique job "job" with the ID $I.
 type rightsRow struct {
 	route, request, body string
 	needs                []string // such as "manage $Q"; "any" stands for each of the four rights
@@ -42,6 +43,11 @@ var rightsTable = []rightsRow{
 	{"take", "POST queues/$O/take?wait_ms=10", "", []string{"consume $O"}},
 	{"browse", "GET queues/$Q/messages", "", []string{"look $Q"}},
 	{"browse", "GET queues/$Q/messages?bodies=true", "", []string{"look $Q", "consume $Q"}},
+	{"browse", "GET queues/$O/messages?dedup_id=job", "", []string{"look $O", "consume $O"}},
+	{"cancel_message", "DELETE queues/$O/messages?id=$I", "", []string{"look $O", "manage $O"}},
+	{"cancel_message", "DELETE queues/$O/messages?dedup_id=job", "", []string{"look $O", "manage $O", "consume $O"}},
+	{"pause_queue", "POST queues/$Q/pause", "", []string{"manage $Q"}},
+	{"resume_queue", "POST queues/$Q/resume", "", []string{"manage $Q"}},
 	{"explain", "GET queues/$Q/explain", "", []string{"look $Q"}},
 	{"purge", "POST queues/$Q/purge", "", []string{"manage $Q"}},
 	{"redrive", "POST queues/$Q/redrive", "", []string{"look $Q", "manage $Q", "consume $Q", "publish $Q"}},
@@ -52,6 +58,7 @@ var rightsTable = []rightsRow{
 	{"extend", "POST leases/$H/extend", "", []string{"consume $Q"}},
 	{"settle", "POST settle", `{"items":[{"handle":"$H","action":"ack"}]}`, []string{"consume $Q"}},
 	{"commit", "POST commit", `{"settle":[{"handle":"$H","action":"ack"}],"publish":[{"to":"$O"}]}`, []string{"consume $Q", "publish $O"}},
+	{"commit", "POST commit", `{"publish":[{"exchange":"$T"}]}`, []string{"publish $T"}},
 	{"list_topics", "GET topics", "", nil},
 	{"create_topic", "PUT topics/$N", "", []string{"manage $N"}},
 	{"show_topic", "GET topics/$T", "", []string{"any $T"}},
@@ -173,9 +180,12 @@ type scene struct {
 func newScene(c caller, prefix string) *scene {
 	ctx, conn, queue := c.Context(), c.node.Conn, prefix+".q"
 	require.NoError(c, conn.CreateQueue(ctx, queue, client.QueueSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
-	require.NoError(c, conn.CreateQueue(ctx, prefix+".o", client.QueueSettings{}))
+	_, err := conn.CreateQueueWithOptions(ctx, prefix+".o", client.QueueSettings{}, client.QueueOptions{Unique: true})
+	require.NoError(c, err)
+	job, err := conn.Publish(ctx, prefix+".o", client.Message{DedupID: "job", Delay: time.Hour})
+	require.NoError(c, err)
 	require.NoError(c, conn.CreateTopic(ctx, prefix+".t", client.TopicSettings{Dedup: client.MaxDedup, DedupCapacity: 10}))
-	_, err := conn.CreateExchange(ctx, prefix+".t", client.Exchange{})
+	_, err = conn.CreateExchange(ctx, prefix+".t", client.Exchange{})
 	require.NoError(c, err)
 	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".o"}))
 	require.NoError(c, conn.Bind(ctx, client.Binding{Source: prefix + ".t", Destination: prefix + ".t", ToExchange: true}))
@@ -189,7 +199,7 @@ func newScene(c caller, prefix string) *scene {
 	require.NoError(c, err)
 	require.NoError(c, errs[0])
 	s := &scene{caller: c, prefix: prefix}
-	s.names = strings.NewReplacer("$Q", queue, "$O", prefix+".o", "$T", prefix+".t", "$N", prefix+".n", "$H", string(taken[1].Handle))
+	s.names = strings.NewReplacer("$Q", queue, "$O", prefix+".o", "$T", prefix+".t", "$N", prefix+".n", "$I", job.ID.String(), "$H", string(taken[1].Handle))
 	s.before = s.state()
 	return s
 }
@@ -198,7 +208,7 @@ func (s *scene) state() string {
 	var b strings.Builder
 	for q, err := range s.node.Conn.Queues(s.Context(), s.prefix+".") {
 		require.NoError(s, err)
-		fmt.Fprintln(&b, q.Name, q.Settings, q.Ready, q.Leased, q.Published, q.DeadLetterTarget)
+		fmt.Fprintln(&b, q.Name, q.Settings, q.Paused, q.Ready, q.Scheduled, q.Leased, q.Published, q.DeadLetterTarget)
 	}
 	for t, err := range s.node.Conn.Topics(s.Context(), s.prefix+".") {
 		require.NoError(s, err)

@@ -21,7 +21,7 @@ var (
 
 	scheduleBody = body{
 		fields: slices.Concat(fields{cronExpression, timeZone, every, isPaused},
-			slices.DeleteFunc(slices.Clone(messageFields), func(f *field) bool { return f == replyTo })),
+			messageFields.except(func(f *field) bool { return f.attribute != nil && f.attribute.Once })),
 		maxBytes: 8 * api.MaxScheduleMessageBytes, // an escape of JSON has 6 bytes
 	}
 

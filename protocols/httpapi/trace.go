@@ -1,0 +1,62 @@
+package httpapi
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The headers of W3C Trace Context, in HTTP and in messages.
+const (
+	traceParent = "traceparent"
+	traceState  = "tracestate"
+)
+
+const (
+	maxTraceStateBytes = 512
+	// traceRoom is more than both headers and the encoded lengths of all others need.
+	traceRoom = 2 << 10
+)
+
+var validTraceParent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+
+// addTrace gives the trace context of the request to the messages that have none. The messages share one
+// limit of size. A proxy may have added the context, so it is left out if it is malformed or might not fit.
+func (c *call) addTrace(all []client.Message) {
+	parents := c.HTTP.Header.Values(traceParent)
+	if len(parents) != 1 || !validTraceParent.MatchString(parents[0]) {
+		return
+	}
+	state := strings.Join(c.HTTP.Header.Values(traceState), ",")
+	room := api.MaxMessageBytes
+	for i := range all {
+		room -= contentBytes(&all[i]) + traceRoom
+	}
+	for i := range all {
+		m := &all[i]
+		if room < 0 || !takesTrace(m) {
+			continue
+		}
+		if m.Header == nil {
+			m.Header = client.Header{}
+		}
+		m.Header.Set(traceParent, parents[0])
+		if state != "" && checkText(state, maxTraceStateBytes) == nil {
+			m.Header.Set(traceState, state)
+		}
+	}
+}
+
+// takesTrace reports whether the headers of a message have no trace context, and room for one.
+func takesTrace(m *client.Message) bool {
+	count := 0
+	for name, all := range m.Header {
+		if strings.EqualFold(name, traceParent) || strings.EqualFold(name, traceState) {
+			return false
+		}
+		count += len(all)
+	}
+	return count+2 <= client.MaxHeaders && contentBytes(m)-len(m.Body)+traceRoom <= client.MaxHeaderBytes
+}
