@@ -6,9 +6,10 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
@@ -76,9 +77,17 @@ func TestCronNamesMistakesBeforeItConnects(t *testing.T) {
 }
 
 func TestEveryFlagOfAMessageReachesTheSchedule(t *testing.T) {
-	c := &cobra.Command{}
-	addTimelessMessage(c)
-	c.Flags().VisitAll(func(f *pflag.Flag) { require.Contains(t, scheduledAttributes, f.Name) })
+	for _, a := range attribute.Recurring {
+		f, value := addScheduleFlags(&cobra.Command{}), "7"
+		if a.Kind == attribute.Duration {
+			value = "7s"
+		}
+		require.NoError(t, f.flags.Set(a.Flag, value))
+		require.True(t, f.given(), a.Flag)
+		var s client.Schedule
+		require.NoError(t, f.applyTo(&s))
+		require.Equal(t, value, a.Format(&s.Message), a.Flag)
+	}
 }
 
 func TestAScheduleStopsWithItsOwnerAndSaysSo(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -166,8 +167,7 @@ func (x exchangeCommands) publish() *cobra.Command {
 	var in input
 	in.add(c)
 	keys := c.Flags().StringArray("key", nil, "routing key; may be repeated")
-	message := addMessage(c)
-	message.addReplyTo(c)
+	message := addMessage(c, attribute.All)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		m, err := message.message()
 		if err == nil {

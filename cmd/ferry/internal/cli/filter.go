@@ -17,12 +17,13 @@ var (
 )
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"id", "header", "reason", "error", "group", "tenant", "state", "older-than", "younger-than"}
+var filterNames = []string{"id", "dedup-id", "header", "reason", "error", "group", "tenant", "state", "older-than", "younger-than"}
 
 // filterFlags select messages of a queue.
 type filterFlags struct {
 	flags         *pflag.FlagSet
 	ids           []string
+	dedupID       string
 	header        string
 	reason        string
 	error         string
@@ -37,6 +38,7 @@ func addFilter(c *cobra.Command) *filterFlags {
 	o := &filterFlags{flags: c.Flags()}
 	f := o.flags
 	f.StringSliceVar(&o.ids, "id", nil, "only these; may be repeated")
+	f.StringVar(&o.dedupID, "dedup-id", "", "only with this deduplication ID, such as the key of a unique job")
 	f.StringVar(&o.header, "header", "", "only with this header: name or name=value")
 	f.StringVar(&o.error, "error", "", "only dead letters whose last error contains this text")
 	f.StringVar(&o.reason, "reason", "", "only dead letters with this reason: "+strings.Join(deathWords, ", "))
@@ -70,7 +72,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 	if err := empty(o.flags, filterNames...); err != nil {
 		return client.Filter{}, err
 	}
-	f := client.Filter{Reason: o.reason, Error: o.error, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
+	f := client.Filter{DedupID: o.dedupID, Reason: o.reason, Error: o.error, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
 	f.Header, f.HeaderValue, _ = strings.Cut(o.header, "=")
 	switch {
 	case o.header != "" && f.Header == "":
@@ -94,7 +96,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 // check checks the values of flags that exclude each other.
 func (o *filterFlags) check() error {
 	if err := mistakes(atLeast("older-than", o.older, 0), atLeast("younger-than", o.younger, 0),
-		text("group", o.group), text("tenant", o.tenant)); err != nil {
+		text("dedup-id", o.dedupID), text("group", o.group), text("tenant", o.tenant)); err != nil {
 		return err
 	}
 	if o.younger > 0 && o.older > o.younger {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -23,10 +24,32 @@ func (a *app) messageDelete() *cobra.Command {
 		Use:   "delete QUEUE ID...",
 		Short: "Delete messages, also scheduled ones",
 		Long:  "Delete messages that no consumer holds, also scheduled ones.\n\n" + idsHelp,
+		Example: "  ferry message delete orders 0-17-3\n" +
+			"  ferry message delete rebuilds --dedup-id page-7",
 	}
-	return a.amend(c, "deleted", func(ctx context.Context, conn *client.Conn, queue string, refs []client.MessageRef) ([]error, error) {
+	key := c.Flags().String("dedup-id", "", "cancel the unique job with this deduplication ID, in place of IDs")
+	c.Args = func(c *cobra.Command, args []string) error {
+		if !c.Flags().Changed("dedup-id") {
+			return checkArguments(c.Use)(c, args)
+		}
+		return mistakes(checkArguments("delete QUEUE")(c, args), empty(c.Flags(), "dedup-id"), text("dedup-id", *key))
+	}
+	byID := a.runAmend("deleted", func(ctx context.Context, conn *client.Conn, queue string, refs []client.MessageRef) ([]error, error) {
 		return conn.DeleteMessages(ctx, queue, refs...)
 	})
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if *key == "" {
+			return byID(cmd, args)
+		}
+		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			id, err := conn.CancelJob(ctx, args[0], *key)
+			if err != nil {
+				return err
+			}
+			return a.printAmended(args[0], "deleted", []client.MessageRef{{ID: id}}, nil)
+		})
+	}
+	return a.remote(c)
 }
 
 func (a *app) messageMove() *cobra.Command {
@@ -90,7 +113,8 @@ func (a *app) messageSchedule() *cobra.Command {
 		case c.Flags().Changed("delay"):
 			return time.Now().Add(*delay), within("delay", *delay, 0, client.MaxDelay)
 		}
-		return parseTime("at", *at)
+		t, err := attribute.ParseTime(*at)
+		return t, bad("at", faultOf(err))
 	}
 	c.PreRunE = func(*cobra.Command, []string) error {
 		_, err := when()
@@ -114,7 +138,12 @@ type change func(ctx context.Context, conn *client.Conn, queue string, refs []cl
 
 // amend completes a command that changes messages.
 func (a *app) amend(c *cobra.Command, done string, do change) *cobra.Command {
-	c.RunE = func(cmd *cobra.Command, args []string) error {
+	c.RunE = a.runAmend(done, do)
+	return a.remote(c)
+}
+
+func (a *app) runAmend(done string, do change) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
 		refs, err := a.refsOf(args[1:])
 		if err != nil {
 			return err
@@ -128,7 +157,6 @@ func (a *app) amend(c *cobra.Command, done string, do change) *cobra.Command {
 			return a.printAmended(queue, done, refs, errs)
 		})
 	}
-	return a.remote(c)
 }
 
 func (a *app) printAmended(queue, done string, refs []client.MessageRef, errs []error) error {

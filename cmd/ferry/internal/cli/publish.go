@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -50,8 +51,7 @@ func (a *app) publish() *cobra.Command {
 	c.Flags().BoolVar(&p.raw, "raw", false, "with --lines: keep a byte-order mark and CR without LF, and do not decode UTF-16")
 	c.Flags().BoolVar(&p.skipBlank, "skip-blank", false, "with --lines: leave out lines that are empty or have only white space")
 	c.Flags().BoolVar(&p.noConfirm, "no-confirm", false, "send without confirmation: at most once")
-	p.message = addMessage(c)
-	p.message.addReplyTo(c)
+	p.message = addMessage(c, attribute.All)
 	c.RunE = func(cmd *cobra.Command, args []string) error { return a.runPublish(cmd.Context(), p, args) }
 	return a.remote(c)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -20,7 +21,6 @@ type requestFlags struct {
 	input
 	message *messageFlags
 	noRetry bool
-	through string
 }
 
 func (a *app) request() *cobra.Command {
@@ -36,9 +36,9 @@ func (a *app) request() *cobra.Command {
 		Example: "  ferry request prices '{\"item\": 7}' --timeout 2s",
 	}
 	r.input.add(c)
-	r.message = addMessage(c)
+	r.message = addMessage(c, attribute.All)
 	c.Flags().BoolVar(&r.noRetry, "no-retry", false, "fail when the consumer is lost, instead of asking another one")
-	c.Flags().StringVar(&r.through, "reply-to", "", "queue for the reply, used by this command only: required for replies above 64 KiB")
+	c.Flag("reply-to").Usage = "queue for the reply, used by this command only: required for AMQP and HTTP workers, and for replies above 64 KiB"
 	c.RunE = func(cmd *cobra.Command, args []string) error { return a.runRequest(cmd.Context(), r, args) }
 	return a.remote(c)
 }
@@ -59,8 +59,8 @@ func (a *app) runRequest(ctx context.Context, r *requestFlags, args []string) er
 	if r.noRetry {
 		opts = append(opts, client.NoRetry())
 	}
-	if r.through != "" {
-		opts = append(opts, client.WithDurableReply(r.through))
+	if m.ReplyTo != "" {
+		opts = append(opts, client.WithDurableReply(m.ReplyTo))
 	}
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
 		a.noteIgnoredID(ctx, conn, args[0], m)
@@ -69,6 +69,10 @@ func (a *app) runRequest(ctx context.Context, r *requestFlags, args []string) er
 		response, err := conn.Request(ctx, args[0], m, opts...)
 		if err != nil {
 			return err
+		}
+		if response.Empty {
+			a.say("Note: the worker acked the request without a reply. A worker that uses AMQP or HTTP " +
+				"can reply only through a queue: create one, and name it with --reply-to QUEUE.")
 		}
 		return a.printAnswer(args[0], response)
 	})
