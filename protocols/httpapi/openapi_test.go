@@ -18,6 +18,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // object is an object of the OpenAPI description.
@@ -166,7 +167,7 @@ func checkType(t *testing.T, place string, schema object, of reflect.Type) {
 		return
 	case of == reflect.TypeFor[view.Arguments]():
 		want = "object"
-	case kind == reflect.String, of == reflect.TypeFor[time.Time](), of == reflect.TypeFor[[]byte]():
+	case kind == reflect.String, of == reflect.TypeFor[time.Time](), of == reflect.TypeFor[api.Overflow](), of == reflect.TypeFor[[]byte]():
 		want = "string"
 	case kind == reflect.Bool:
 		want = "boolean"
