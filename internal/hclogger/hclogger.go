@@ -3,9 +3,11 @@ package hclogger
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"regexp"
 	"slices"
 	"strings"
@@ -52,6 +54,9 @@ func (s *sink) Accept(name string, level hclog.Level, msg string, args ...any) {
 	if msg == "failed to get log" && fmt.Sprintln(args...) == "index 1 error log not found\n" {
 		l = slog.LevelDebug // a new replica begins with a snapshot, as in every new shard
 	}
+	if (msg == "failed to decode incoming command" || msg == "Error when computing next state") && slices.ContainsFunc(args, isOwnStop) {
+		l = slog.LevelDebug
+	}
 	if !s.to.Enabled(context.Background(), l) {
 		return
 	}
@@ -69,6 +74,12 @@ func (s *sink) Accept(name string, level hclog.Level, msg string, args ...any) {
 		}
 	}
 	s.to.Log(context.Background(), l, msg, attrs...)
+}
+
+// isOwnStop reports whether a value is the error of a connection or a task that this node has ended itself.
+func isOwnStop(a any) bool {
+	err, _ := a.(error)
+	return errors.Is(err, io.ErrClosedPipe) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled)
 }
 
 func slogLevel(l hclog.Level) slog.Level {

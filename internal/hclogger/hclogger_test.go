@@ -2,9 +2,12 @@ package hclogger
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -71,5 +74,15 @@ func TestRepeatedWarningsAreCounted(t *testing.T) {
 	}
 	if len(s.seen) > repeatsMax {
 		t.Errorf("%d messages are remembered", len(s.seen))
+	}
+}
+
+func TestOwnStopIsNoError(t *testing.T) {
+	for err, shown := range map[error]bool{io.ErrClosedPipe: false, net.ErrClosed: false, context.Canceled: false, io.ErrUnexpectedEOF: true} {
+		var out bytes.Buffer
+		New(slog.New(slog.NewTextHandler(&out, nil)), "raft").Error("failed to decode incoming command", "error", err)
+		if (out.Len() > 0) != shown {
+			t.Errorf("%v: the log is %q", err, &out)
+		}
 	}
 }
