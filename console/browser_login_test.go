@@ -12,16 +12,12 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 func TestLoginInABrowser(t *testing.T) {
-	binary, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
-	c, err := nodes.NewCluster(nodes.Options{Binary: binary, Nodes: 1, Secure: true})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	require.NoError(t, c.Start(t.Context()))
+	c := nodestest.Start(t, nodes.Options{Nodes: 1, Secure: true}).Cluster
 	conn := dial(t, c, "test")
 	require.NoError(t, conn.CreateQueue(t.Context(), "orders", client.QueueSettings{}))
 	setUsers := func(users ...access.User) {

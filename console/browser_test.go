@@ -21,6 +21,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 const shownWithin = 90 * time.Second // the longest rest of a probe, a sample, a refresh of the page, and a busy machine
@@ -94,21 +95,13 @@ func (b tab) waitFor(selector, text string) {
 
 func startCluster(t *testing.T) (*nodes.Cluster, *client.Conn) {
 	t.Helper()
-	binary, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
-	c, err := nodes.NewCluster(nodes.Options{Binary: binary, Args: []string{"--console", "write"}})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	require.NoError(t, c.Start(t.Context()))
+	c := nodestest.Start(t, nodes.Options{Args: []string{"--console", "write"}}).Cluster
 	return c, dial(t, c, "test")
 }
 
 func dial(t *testing.T, c *nodes.Cluster, name string) *client.Conn {
 	t.Helper()
-	conn, err := client.Dial(t.Context(), c.URL(0), client.WithName(name), client.WithCredentials(c.Credentials()))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn
+	return nodestest.Dial(t, c.URL(0), client.WithName(name), client.WithCredentials(c.Credentials()))
 }
 
 func publish(t *testing.T, conn *client.Conn, queue string, n int, body string) {

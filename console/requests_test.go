@@ -33,6 +33,7 @@ func request(c *console.Console, path string, form url.Values) *httptest.Respons
 }
 
 func TestPagesSayThatTheyNeedMachineVersion3(t *testing.T) {
+	t.Parallel()
 	conn := doortest.Start(t, "--machine-version", "2").Conn
 	c := console.New(console.Options{Conn: conn, Write: true})
 	defer c.Close()
@@ -56,6 +57,7 @@ func (c hookedConn) Write(b []byte) (int, error) {
 }
 
 func TestSettingsKeepAChangeThatIsMadeWhileTheOptionsAreSaved(t *testing.T) {
+	t.Parallel()
 	node := doortest.Start(t)
 	other, ctx := node.Conn, t.Context()
 	require.NoError(t, other.CreateQueue(ctx, "jobs", client.QueueSettings{}))

@@ -51,7 +51,7 @@ func (k *killer) run(over <-chan struct{}) {
 // failOver kills the leader and waits until another one serves.
 func (k *killer) failOver() {
 	k.t.Helper()
-	victim, before := k.leading()
+	victim, before := k.cluster.AwaitLeader(k.t, k.admin)
 	killed := time.Now()
 	k.count(func(n *toll) { n.kills++ })
 	k.kill(victim)

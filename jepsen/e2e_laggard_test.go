@@ -196,7 +196,7 @@ func (a *attachments) WithGroup(string) slog.Handler      { return a }
 // term returns the leader's term, as soon as there is a leader.
 func (s *scene) term() uint64 {
 	s.t.Helper()
-	_, group := s.leading()
+	_, group := s.cluster.AwaitLeader(s.t, s.admin)
 	return group.Term
 }
 

@@ -25,7 +25,7 @@ var (
 func TestClientRoutesToRealShards(t *testing.T) {
 	s := start(t, nodes.Options{})
 	early := s.dial(s.cluster.URL(1)) // it has connected without a layout
-	s.await(func() bool { _, g := s.leading(); return g.MachineVersion >= 3 }, "machine version 3")
+	s.await(func() bool { _, g := s.cluster.AwaitLeader(s.t, s.admin); return g.MachineVersion >= 3 }, "machine version 3")
 	_, err := s.admin.CreateShard(s.ctx, "billing", client.ShardSettings{})
 	require.NoError(t, err)
 	require.NoError(t, s.admin.CreateQueue(s.ctx, "orders", client.QueueSettings{}))

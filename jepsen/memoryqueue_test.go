@@ -76,7 +76,7 @@ func (q *trackedQueue) shard() (shard client.ShardInfo) {
 // each node must say so too.
 func (q *trackedQueue) awaitVoters(n int) {
 	q.await(func() bool { return len(q.shard().Voters) == n }, "the voters of the memory shard")
-	if q.cluster == nil {
+	if q.cluster.Cluster == nil {
 		return
 	}
 	for _, node := range q.cluster.Nodes() {

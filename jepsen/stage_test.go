@@ -4,11 +4,8 @@ package jepsen
 
 import (
 	"context"
-	"errors"
 	"os"
-	"os/signal"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -16,30 +13,13 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/watch"
 )
 
-// running lists the clusters that must be stopped when the tests are interrupted.
-var running struct {
-	sync.Mutex
-	clusters map[*nodes.Cluster]bool
-}
-
 func TestMain(m *testing.M) {
-	interrupted := make(chan os.Signal, 1)
-	signal.Notify(interrupted, syscall.SIGINT, syscall.SIGTERM)
-	go func() {
-		<-interrupted
-		running.Lock() // held until the process ends: no new cluster can start
-		for c := range running.clusters {
-			if err := c.Close(); err != nil {
-				println(err.Error())
-			}
-		}
-		os.Exit(130)
-	}()
 	code := m.Run()
 	if built.dir != "" {
 		if err := os.RemoveAll(built.dir); err != nil {
@@ -71,7 +51,7 @@ func ferryBinary() (string, error) {
 type stage struct {
 	t       testing.TB
 	ctx     context.Context
-	cluster *nodes.Cluster
+	cluster nodestest.Cluster
 	admin   *client.Conn
 }
 
@@ -88,50 +68,16 @@ func startFor(t testing.TB, o nodes.Options, within time.Duration) *stage {
 	path, err := ferryBinary()
 	require.NoError(t, err)
 	o.Binary = path
-	c, err := nodes.NewCluster(o)
-	require.NoError(t, err)
-	running.Lock()
-	if running.clusters == nil {
-		running.clusters = map[*nodes.Cluster]bool{}
-	}
-	running.clusters[c] = true
-	running.Unlock()
 	ctx, cancel := context.WithTimeout(t.Context(), within)
-	s := &stage{t: t, ctx: ctx, cluster: c}
-	t.Cleanup(func() { cancel(); s.takeDown() })
-	require.NoError(t, c.Start(ctx))
-	s.admin = s.dial(c.URL(0))
+	t.Cleanup(cancel)
+	s := &stage{t: t, ctx: ctx, cluster: nodestest.Start(t, o)}
+	s.admin = s.dial(s.cluster.URL(0))
 	return s
-}
-
-// takeDown kills every process. It keeps the folder if the test failed.
-func (s *stage) takeDown() {
-	running.Lock()
-	defer running.Unlock()
-	delete(running.clusters, s.cluster)
-	if !s.t.Failed() {
-		if err := s.cluster.Close(); err != nil {
-			s.t.Error(err)
-		}
-		return
-	}
-	dir, err := s.cluster.CloseKeeping()
-	s.t.Logf("data and logs are in %s (%v)", dir, err)
-	for _, n := range s.cluster.Nodes() {
-		s.t.Logf("end of the log of %s:\n%s", n.Name, n.Tail())
-	}
 }
 
 func (s *stage) dial(url string, options ...client.Option) *client.Conn {
 	s.t.Helper()
-	conn, err := client.Dial(s.ctx, url, options...)
-	require.NoError(s.t, err)
-	s.t.Cleanup(func() {
-		if err := conn.Close(); err != nil {
-			s.t.Logf("close: %v", err)
-		}
-	})
-	return conn
+	return nodestest.Dial(s.t, url, options...)
 }
 
 // await waits until met returns true, or the stage's context ends.
@@ -150,41 +96,19 @@ func (s *stage) await(met func() bool, what string) {
 
 func (s *stage) kill(nodes ...*nodes.Node) {
 	s.t.Helper()
-	var all sync.WaitGroup
-	errs := make([]error, len(nodes))
-	for i, n := range nodes {
-		all.Go(func() { errs[i] = n.Kill() })
-	}
-	all.Wait()
-	require.NoError(s.t, errors.Join(errs...))
+	nodestest.Kill(s.t, nodes...)
 }
 
 // restart starts nodes and waits until the whole cluster has recovered.
 func (s *stage) restart(nodes ...*nodes.Node) {
 	s.t.Helper()
-	for _, n := range nodes {
-		require.NoError(s.t, n.Start())
-	}
-	require.NoError(s.t, s.cluster.Ready(s.ctx))
-	require.NoError(s.t, s.cluster.Settled(s.ctx, s.admin))
-}
-
-// leading waits for a leader and returns it. On a busy machine the cluster may elect
-// another leader without a fault.
-func (s *stage) leading() (n *nodes.Node, group client.GroupInfo) {
-	s.t.Helper()
-	s.await(func() bool {
-		var err error
-		n, group, err = s.cluster.Leader(s.ctx, s.admin)
-		return err == nil
-	}, "a leader")
-	return n, group
+	s.cluster.Rejoin(s.t, s.admin, nodes...)
 }
 
 // leader returns the node that leads.
 func (s *stage) leader() *nodes.Node {
 	s.t.Helper()
-	n, _ := s.leading()
+	n, _ := s.cluster.AwaitLeader(s.t, s.admin)
 	return n
 }
 

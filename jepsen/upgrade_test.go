@@ -90,7 +90,7 @@ func (u *rollout) replaceAll(e edition) {
 }
 
 func (u *rollout) serverIDs() map[string]string {
-	_, g := u.leading()
+	_, g := u.cluster.AwaitLeader(u.t, u.admin)
 	ids := map[string]string{}
 	for _, m := range g.Members {
 		ids[m.Node] = m.ServerID
@@ -101,7 +101,7 @@ func (u *rollout) serverIDs() map[string]string {
 func (u *rollout) awaitGroup(what string, met func(client.GroupInfo) bool) {
 	u.t.Helper()
 	u.await(func() bool {
-		_, g := u.leading()
+		_, g := u.cluster.AwaitLeader(u.t, u.admin)
 		return met(g)
 	}, what)
 }

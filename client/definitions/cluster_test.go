@@ -339,7 +339,8 @@ func TestAClusterBeforeVersion3HasQueuesAndTopics(t *testing.T) {
 	s := newSite(t, "--machine-version", "2")
 	const file = "queues:\n  - name: a\n    ttl: 7d\n"
 	s.apply(plainly, file)
-	s.refuses(plainly, "queues: [{name: b}]\nexchanges: [{name: x}]", "stdin:2: exchange x: this needs machine version 3")
+	_, err := s.try(plainly, "queues: [{name: b}]\nexchanges: [{name: x}]")
+	assert.ErrorContains(t, err, "stdin:2: exchange x: this needs machine version 3")
 	assert.Equal(t, file, s.export())
 }
 

@@ -14,24 +14,16 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/testkit/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // startAMQPCluster starts three nodes. channelAfter connects to the node that comes so many steps after n.
-func startAMQPCluster(t *testing.T, ctx context.Context) (_ *nodes.Cluster, _ *client.Conn, channelAfter func(n *nodes.Node, steps int) *amqp.Channel) {
-	var addresses [3]string
-	for i := range addresses {
-		var err error
-		_, addresses[i], err = ports.Free()
-		require.NoError(t, err)
-	}
-	cluster := startCluster(t, ctx, func(i int) []string { return []string{"--amqp", addresses[i]} })
-	conn, err := client.Dial(ctx, cluster.URL(0), client.WithRequestTimeout(time.Minute))
-	require.NoError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
+func startAMQPCluster(t *testing.T, ctx context.Context) (_ nodestest.Cluster, _ *client.Conn, channelAfter func(n *nodes.Node, steps int) *amqp.Channel) {
+	cluster := nodestest.Start(t, nodes.Options{Binary: itself, Addresses: nodes.LoopbackWithAMQP})
+	all, conn := cluster.Nodes(), nodestest.Dial(t, cluster.URL(0), client.WithRequestTimeout(time.Minute))
 	require.NoError(t, cluster.Settled(ctx, conn))
 	return cluster, conn, func(n *nodes.Node, steps int) *amqp.Channel {
-		c, err := amqp.Dial("amqp://guest:guest@" + addresses[(slices.Index(cluster.Nodes(), n)+steps)%len(addresses)])
+		c, err := amqp.Dial("amqp://guest:guest@" + all[(slices.Index(all, n)+steps)%len(all)].AMQP())
 		require.NoError(t, err)
 		t.Cleanup(func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) })
 		return amqptest.Channel(t, c)
@@ -42,15 +34,15 @@ func startAMQPCluster(t *testing.T, ctx context.Context) (_ *nodes.Cluster, _ *c
 // and acks are under way. Both keep their channels. Every message arrives once and in order, and tags from
 // before the kill can be acked after it.
 func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
+	t.Parallel()
 	const queue, messages, kept = "orders", 3000, 10
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cluster, conn, channelAfter := startAMQPCluster(t, ctx)
-	leader, _, err := cluster.Leader(ctx, conn)
-	require.NoError(t, err)
+	leader, _ := cluster.AwaitLeader(t, conn)
 	publisher, consumer := channelAfter(leader, 1), channelAfter(leader, 2)
 
-	_, err = publisher.QueueDeclare(queue, true, false, false, false, nil)
+	_, err := publisher.QueueDeclare(queue, true, false, false, false, nil)
 	require.NoError(t, err)
 	require.NoError(t, publisher.Confirm(false))
 	confirms := publisher.NotifyPublish(make(chan amqp.Confirmation, messages+1))
@@ -101,6 +93,7 @@ func TestAMQPClientsOfSurvivorsDoNotNoticeAKilledLeader(t *testing.T) {
 // The clients of a killed node get their exclusive queue, their turn and their unacked messages at another
 // node, long before the 30 s of a silent one. The killed node has no replica of the second shard.
 func TestAMQPClientsOfAKilledNodeGoOnAtOnce(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	cluster, conn, channelAfter := startAMQPCluster(t, ctx)

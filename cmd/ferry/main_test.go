@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
@@ -11,28 +10,25 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
-const isProgram = "FERRY_TEST_IS_PROGRAM"
+var itself string // the program of the nodes
 
-// The nodes are this program again, so they need no build and have the race detector too.
 func TestMain(m *testing.M) {
-	if os.Getenv(isProgram) != "" {
-		main()
-	}
-	os.Exit(m.Run())
+	itself = nodestest.Itself(main)
+	m.Run()
 }
 
 // Three real nodes lose their leader to SIGKILL while publishes are in progress. Every message is
 // confirmed, and is delivered once and in order, with the ID of its confirm.
 func TestKilledLeaderLosesNothing(t *testing.T) {
+	t.Parallel()
 	const queue, messages = "orders", 600
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	cluster := startCluster(t, ctx, nil)
-	conn, err := client.Dial(ctx, cluster.URL(0), client.WithRequestTimeout(time.Minute))
-	require.NoError(t, err)
-	defer conn.Close()
+	cluster := nodestest.Start(t, nodes.Options{Binary: itself})
+	conn := nodestest.Dial(t, cluster.URL(0), client.WithRequestTimeout(time.Minute))
 	require.NoError(t, conn.CreateQueue(ctx, queue, client.QueueSettings{}))
 	require.NoError(t, cluster.Settled(ctx, conn))
 
@@ -53,16 +49,13 @@ func TestKilledLeaderLosesNothing(t *testing.T) {
 	}
 	publish(0, messages/3)
 	awaitConfirms(messages / 3)
-	leader, _, err := cluster.Leader(ctx, conn)
-	require.NoError(t, err)
+	leader, _ := cluster.AwaitLeader(t, conn)
 	publish(messages/3, 2*messages/3)
 	require.NoError(t, leader.Kill())
 	publish(2*messages/3, messages)
 	awaitConfirms(2 * messages / 3)
 
-	require.NoError(t, leader.Start())
-	require.NoError(t, cluster.Ready(ctx))
-	require.NoError(t, cluster.Settled(ctx, conn))
+	cluster.Rejoin(t, conn, leader)
 	q, err := conn.Queue(ctx, queue)
 	require.NoError(t, err)
 	require.EqualValues(t, messages, q.Ready)
@@ -81,27 +74,4 @@ func TestKilledLeaderLosesNothing(t *testing.T) {
 	awaitConfirms(messages)
 	require.NoError(t, conn.Close())
 	require.NoError(t, cluster.Stop(ctx))
-}
-
-// startCluster starts three nodes. At the end of the test it requires that none has reported a
-// data race, because a killed node cannot say so with its exit code.
-func startCluster(t *testing.T, ctx context.Context, argsOf func(i int) []string) *nodes.Cluster {
-	t.Setenv(isProgram, "1")
-	self, err := os.Executable()
-	require.NoError(t, err)
-	cluster, err := nodes.NewCluster(nodes.Options{Binary: self, Dir: t.TempDir(), ArgsOf: argsOf})
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		require.NoError(t, cluster.Close())
-		for _, n := range cluster.Nodes() {
-			log, err := os.ReadFile(n.Log)
-			require.NoError(t, err)
-			require.NotContains(t, string(log), "DATA RACE")
-			if t.Failed() {
-				t.Logf("end of the log of %s:\n%s", n.Name, n.Tail())
-			}
-		}
-	})
-	require.NoError(t, cluster.Start(ctx))
-	return cluster
 }

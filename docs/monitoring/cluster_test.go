@@ -17,24 +17,16 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // startCluster starts three nodes, and a client.
 func startCluster(t *testing.T) (*nodes.Cluster, *client.Conn) {
 	t.Helper()
-	binary, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
-	c, err := nodes.NewCluster(nodes.Options{Binary: binary})
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
-	require.NoError(t, c.Start(ctx))
-	conn, err := client.Dial(t.Context(), c.URL(0))
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, conn.Close()) })
-	require.NoError(t, c.Settled(ctx, conn))
-	return c, conn
+	c := nodestest.Start(t, nodes.Options{})
+	conn := c.Dial(t)
+	c.SettledLeader(t, conn)
+	return c.Cluster, conn
 }
 
 // work publishes messages to two queues. Of those for "orders", some are acked, some fail once,

@@ -53,7 +53,7 @@ func TestSecuredClusterIsClosedFromItsStartAndAfterRecovery(t *testing.T) {
 	}
 	await(t, patience, "the first entry", staysClosed)
 	require.NoError(t, c.Ready(step(t)))
-	user := c.addUser("u", "--manage=q")
+	user := c.AddUser(c.t, "u", "--manage=q")
 	for _, n := range c.Nodes() {
 		require.NoError(t, n.Kill())
 	}
@@ -85,7 +85,7 @@ func TestRestartedNodeWithoutALeaderIsOpenOnlyIfItHasNoUsers(t *testing.T) {
 	require.NoError(t, restartAlone())
 	ferry(t, "", "cluster", "recover", "--data", c.Nodes()[1].Data).fails(t, 1, "the new cluster is open to all")
 	c.restart(c.Nodes()[1])
-	c.addUser("root", "--admin")
+	c.AddUser(c.t, "root", "--admin")
 	c.ferry("user", "remove", "anonymous").ok(t)
 	require.ErrorIs(t, restartAlone(), api.CodeNoLeader)
 }
@@ -113,13 +113,13 @@ func TestRestoreNeverOpensAClosedCluster(t *testing.T) {
 		c.createQueues("q")
 		c.store("q")
 		if name == "users" {
-			c.addUser("saved", "--look=q") // anonymous stays an administrator
+			c.AddUser(c.t, "saved", "--look=q") // anonymous stays an administrator
 		}
 		backups[name] = filepath.Join(t.TempDir(), name)
 		c.ferry("backup", "create", backups[name]).ok(t)
 	}
 	c := startCluster(t, nodes.Options{Secure: true, Args: []string{"--tls", "accept"}})
-	c.addUser("present", "--look=q")
+	c.AddUser(c.t, "present", "--look=q")
 	for _, x := range []struct{ backup, flag, user string }{{"old", "--access", "present"}, {"users", "--access=false", "present"}, {"users", "--access", "saved"}} {
 		c.ferry("backup", "restore", backups[x.backup], x.flag).ok(t)
 		c.restart(c.leader())

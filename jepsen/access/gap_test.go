@@ -47,7 +47,7 @@ func medianGap(t *testing.T, secured bool) time.Duration {
 	c.createQueues("orders", "idle")
 	credentials := ""
 	if secured {
-		credentials = c.addUser("service", "--publish", "orders", "--consume", "idle")
+		credentials = c.AddUser(c.t, "service", "--publish", "orders", "--consume", "idle")
 	}
 	crowd := exec.Command(os.Args[0], "-test.run=^TestGapWithTLS")
 	crowd.Env = []string{"CROWD_URL=" + c.URL(0), "CROWD_CREDENTIALS=" + credentials}

@@ -23,6 +23,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -133,15 +134,12 @@ func background(t *testing.T, c *exec.Cmd) (p *nodes.Process, log string) {
 // dial returns a connection that ends with the test. url or credentials may be "".
 func dial(t *testing.T, url, credentials string, opts ...client.Option) *client.Conn {
 	t.Helper()
-	conn, err := client.Dial(step(t), url, append([]client.Option{client.WithCredentials(credentials), client.WithRequestTimeout(patience)}, opts...)...)
-	require.NoError(t, err)
-	t.Cleanup(func() { conn.Close() })
-	return conn
+	return nodestest.Dial(t, url, append([]client.Option{client.WithCredentials(credentials), client.WithRequestTimeout(patience)}, opts...)...)
 }
 
 // cluster is a cluster of processes that ends with its test.
 type cluster struct {
-	*nodes.Cluster
+	nodestest.Cluster
 	t     *testing.T
 	admin *client.Conn // set by start
 }
@@ -150,16 +148,8 @@ type cluster struct {
 func newCluster(t *testing.T, o nodes.Options) *cluster {
 	t.Helper()
 	o.Binary, o.Dir = cmp.Or(o.Binary, thisBuild(t)), t.TempDir()
-	c, err := nodes.NewCluster(o)
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		require.NoError(t, c.Close())
-		for _, n := range c.Nodes() {
-			if t.Failed() {
-				t.Logf("end of the log of %s:\n%s", n.Name, n.Tail())
-			}
-		}
-	})
+	c := nodestest.New(t, o)
+	c.Program = thisBuild(t)
 	return &cluster{Cluster: c, t: t}
 }
 
@@ -185,17 +175,12 @@ func (c *cluster) restart(n *nodes.Node) {
 	if n.Running() {
 		require.NoError(c.t, n.Stop(step(c.t)))
 	}
-	require.NoError(c.t, n.Start())
-	require.NoError(c.t, n.Ready(step(c.t)))
-	require.NoError(c.t, c.Settled(step(c.t), c.admin))
+	c.Rejoin(c.t, c.admin, n)
 }
 
 func (c *cluster) leader() (n *nodes.Node) {
 	c.t.Helper()
-	await(c.t, patience, "a leader", func() bool {
-		n, _, _ = c.Leader(step(c.t), c.admin)
-		return n != nil
-	})
+	n, _ = c.AwaitLeader(c.t, c.admin)
 	return n
 }
 
@@ -203,15 +188,6 @@ func (c *cluster) leader() (n *nodes.Node) {
 func (c *cluster) ferry(args ...string) ran {
 	c.t.Helper()
 	return run(c.t, command(c.t, thisBuild(c.t), []string{"FERRY_CREDENTIALS=" + c.Credentials(), "FERRY_URL=" + c.URL(0)}, args...))
-}
-
-// addUser runs `ferry user add` with flags like "--publish", "orders.>". It returns the path of the
-// user's credentials.
-func (c *cluster) addUser(name string, flags ...string) string {
-	c.t.Helper()
-	path := filepath.Join(c.t.TempDir(), name+".cred")
-	c.ferry(append([]string{"user", "add", name, "--out", path}, flags...)...).ok(c.t)
-	return path
 }
 
 func (c *cluster) createQueues(names ...string) {

@@ -22,10 +22,10 @@ func TestHTTPFollowsRightsOnEveryNode(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Secure: true})
 	c.createQueues("orders.new", "salaries")
-	shop := c.addUser("shop", "--look", "orders.>")
+	shop := c.AddUser(c.t, "shop", "--look", "orders.>")
 
 	t.Run("metrics have no name without the right look", func(t *testing.T) {
-		sender := c.addUser("sender", "--publish", ">")
+		sender := c.AddUser(c.t, "sender", "--publish", ">")
 		for _, path := range []string{"/metrics", "/metrics/queues"} {
 			await(t, patience, "the leader exports the queues", func() bool {
 				_, all := get(t, c.leader(), c.Credentials(), path)

@@ -78,7 +78,7 @@ func TestUsersCanBeAddedAfterARollingUpgrade(t *testing.T) {
 		p.continues()
 	}
 	c.awaitUsersPossible()
-	billing := c.addUser("billing", "--publish", "orders")
+	billing := c.AddUser(c.t, "billing", "--publish", "orders")
 	ferry(t, billing, "publish", "orders", "hi").ok(t)
 	ferry(t, billing, "queue", "purge", "orders").fails(t, exitRefused, "denied")
 	c.ferry("user", "remove", "anonymous").fails(t, exitRefused, "--force")
@@ -154,7 +154,7 @@ func TestRemovedUsersCertificateStaysRefusedAfterAnUpgrade(t *testing.T) {
 	}
 	c.start()
 	c.createQueues("orders")
-	p := produce(t, dial(t, "", c.addUser("billing", "--publish", "orders")), "orders", "shop")
+	p := produce(t, dial(t, "", c.AddUser(c.t, "billing", "--publish", "orders")), "orders", "shop")
 	c.ferry("user", "add", "scraper", "--no-token", "--look", ">").ok(t)
 	ferry(t, "", "secure", "cert", "scraper", "--user", "--dir", string(c.Secure())).ok(t)
 	certificate := c.Secure().User("scraper")

@@ -67,7 +67,7 @@ func TestRevokedConsumerGetsNothingAndItsLeasesReturnUncounted(t *testing.T) {
 		if name == "other-node" {
 			at = c.someFollower()
 		}
-		conn := dial(t, at.URL(), c.addUser(name, "--consume", name, "--look", name), client.WithDialer(link.dial), client.WithFollowLeader(at == leader))
+		conn := dial(t, at.URL(), c.AddUser(c.t, name, "--consume", name, "--look", name), client.WithDialer(link.dial), client.WithFollowLeader(at == leader))
 		var deliveries atomic.Int32
 		consumer, err := conn.Consume(t.Context(), name, func(ctx context.Context, _ *client.Delivery) error {
 			deliveries.Add(1)

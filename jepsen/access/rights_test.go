@@ -30,7 +30,7 @@ func (c *cluster) userWith(name string, rights ...string) *client.Conn {
 	for _, right := range rights {
 		flags = append(flags, "--"+right)
 	}
-	return dial(c.t, "", c.addUser(name, flags...))
+	return dial(c.t, "", c.AddUser(c.t, name, flags...))
 }
 
 func (c *cluster) store(queue string) client.MessageID {
@@ -87,7 +87,7 @@ func TestEachCallNeedsExactlyItsRights(t *testing.T) {
 	with := func(rights []string) conn {
 		key := strings.Join(rights, " --")
 		if users[key] == nil {
-			file := c.addUser(fmt.Sprint("u", len(users)), strings.Fields("--"+cmp.Or(key, "publish=other"))...)
+			file := c.AddUser(c.t, fmt.Sprint("u", len(users)), strings.Fields("--"+cmp.Or(key, "publish=other"))...)
 			users[key] = dial(t, "", file)
 			files[users[key]] = file
 		}
@@ -175,10 +175,10 @@ func TestUserCannotTakeTheSessionOfAnother(t *testing.T) {
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
 	c.createQueues("q")
 	var disturbed atomic.Bool
-	a := dial(t, "", c.addUser("a", "--publish=q"), client.WithStateFunc(func(_ client.State, err error) { disturbed.CompareAndSwap(false, err != nil) }))
+	a := dial(t, "", c.AddUser(c.t, "a", "--publish=q"), client.WithStateFunc(func(_ client.State, err error) { disturbed.CompareAndSwap(false, err != nil) }))
 	require.NoError(t, errorOf(a.Publish(step(t), "q", client.Message{})))
 	id, secret := a.Session()
-	b, err := client.Dial(step(t), "", client.WithCredentials(c.addUser("b", "--admin")), client.WithSession(id, secret))
+	b, err := client.Dial(step(t), "", client.WithCredentials(c.AddUser(c.t, "b", "--admin")), client.WithSession(id, secret))
 	if err == nil {
 		_, err = b.Publish(step(t), "q", client.Message{})
 		b.Close()
@@ -210,7 +210,7 @@ func TestUserSeesNoNameWithoutARight(t *testing.T) {
 	for _, queue := range []string{"covert.q", "mine.q"} {
 		require.NoError(t, errorOf(c.admin.Consume(ctx, queue, ackEach)))
 	}
-	file := c.addUser("u", "--look=mine.>", "--publish=mine.t")
+	file := c.AddUser(c.t, "u", "--look=mine.>", "--publish=mine.t")
 	u := dial(t, "", file)
 	for name, read := range map[string]func(*client.Conn) (any, error){
 		"queues":        func(u *client.Conn) (any, error) { return listed(u.Queues(ctx, "")) },
@@ -276,7 +276,7 @@ func TestFourConnectionsShareThePublishRateOfTheirUser(t *testing.T) {
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
 	for name, connections := range map[string]int{"one": 1, "four": 4} {
 		c.createQueues(name)
-		file := c.addUser(name, "--publish", name, "--publish-rate", strconv.Itoa(rate))
+		file := c.AddUser(c.t, name, "--publish", name, "--publish-rate", strconv.Itoa(rate))
 		var publishers sync.WaitGroup
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(t.Context(), lasts)

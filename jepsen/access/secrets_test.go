@@ -28,7 +28,7 @@ func TestNoOutputHasASecret(t *testing.T) {
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true, Args: []string{"--log-level", "debug", "--pprof", "--audit-log", audit}})
 	n := c.Nodes()[0]
 	c.createQueues("jobs")
-	path := c.addUser("operator", "--admin")
+	path := c.AddUser(c.t, "operator", "--admin")
 	valid := readCredentials(t, path)
 	token := valid.Token.Reveal()
 	unknown, unknownPath := valid, filepath.Join(t.TempDir(), "unknown.cred")

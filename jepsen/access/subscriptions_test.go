@@ -17,7 +17,7 @@ func TestChangeOfUsersStopsASubscriptionOnlyWithForce(t *testing.T) {
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
 	c.ferry("topic", "create", "events").ok(t)
 	subscribeAs := func(user string) {
-		ferry(t, c.addUser(user, "--consume", "events", "--manage", "work"), "topic", "subscribe", "events", "work", "--if-missing").ok(t)
+		ferry(t, c.AddUser(c.t, user, "--consume", "events", "--manage", "work"), "topic", "subscribe", "events", "work", "--if-missing").ok(t)
 	}
 	subscribeAs("ann")
 	none := filepath.Join(t.TempDir(), "none.json")

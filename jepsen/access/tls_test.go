@@ -35,7 +35,7 @@ func TestRelaySeesNoSecretAndCannotChangeAByte(t *testing.T) {
 	}
 	c.start()
 	c.createQueues(queue)
-	credentials := c.addUser("confidential-user", "--publish", queue, "--consume", queue)
+	credentials := c.AddUser(c.t, "confidential-user", "--publish", queue, "--consume", queue)
 	token := readCredentials(t, credentials).Token.Reveal()
 	follower := 0 // so that node links carry the messages too
 	if c.leader() == c.Nodes()[0] {
@@ -93,7 +93,7 @@ func TestWrongSchemeIsNamedAndLeaksNoToken(t *testing.T) {
 	require.NotZero(t, old.code)
 	require.Contains(t, old.err, "ferrys://")
 
-	credentials := secured.addUser("billing", "--publish", ">")
+	credentials := secured.AddUser(secured.t, "billing", "--publish", ">")
 	for _, build := range []string{thisBuild(t), releasedBuild(t)} {
 		p := newTap(t, startCluster(t, nodes.Options{Nodes: 1, Binary: build}).Nodes()[0].Addr)
 		r := ferry(t, credentials, "queue", "list", "--timeout", "3s", "--url", "ferrys://"+p.addr)

@@ -63,7 +63,7 @@ func TestBadPacketsAndLoginsAreCountedButHardlyLogged(t *testing.T) {
 	const rounds, perRound = 2000, 5
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
 	n := c.Nodes()[0]
-	_, secret, _ := strings.Cut(readCredentials(t, c.addUser("billing", "--publish", ">")).Token.Reveal(), ".")
+	_, secret, _ := strings.Cut(readCredentials(t, c.AddUser(c.t, "billing", "--publish", ">")).Token.Reveal(), ".")
 	anonymous := tlsOf(t, c.Secure().CA())
 	anonymous.CurvePreferences = []tls.CurveID{tls.X25519} // faster
 	gossip, err := net.Dial("udp", n.Gossip())

@@ -24,7 +24,7 @@ func TestUserWhoLosesOneQueueContinuesWithTheOther(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Secure: true})
 	c.createQueues("kept", "lost")
-	conn := dial(t, "", c.addUser("worker", "--consume", "kept", "--publish", "kept"))
+	conn := dial(t, "", c.AddUser(c.t, "worker", "--consume", "kept", "--publish", "kept"))
 	var last atomic.Value
 	handle := func(_ context.Context, d *client.Delivery) error {
 		last.Store(string(d.Body))
@@ -51,7 +51,7 @@ func TestTokenIsReplacedWithoutAGap(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Secure: true})
 	c.createQueues("orders", "idle")
-	path, oldPath := c.addUser("billing", "--publish", "orders", "--consume", "idle"), filepath.Join(t.TempDir(), "old.cred")
+	path, oldPath := c.AddUser(c.t, "billing", "--publish", "orders", "--consume", "idle"), filepath.Join(t.TempDir(), "old.cred")
 	old := readCredentials(t, path)
 	require.NoError(t, old.Write(oldPath))
 	running := produce(t, dial(t, "", path), "orders", "running") // has logged in with the old token
@@ -86,7 +86,7 @@ func TestNewCredentialsWorkAtOnceOnEveryNode(t *testing.T) {
 	c := startCluster(t, nodes.Options{Secure: true})
 	for _, n := range c.Nodes() {
 		for _, user := range []string{"first-" + n.Name, "second-" + n.Name, "third-" + n.Name} {
-			require.Equal(t, user, dial(t, n.URL(), c.addUser(user), client.WithFollowLeader(false)).User())
+			require.Equal(t, user, dial(t, n.URL(), c.AddUser(c.t, user), client.WithFollowLeader(false)).User())
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestClientContinuesAsTheNewUserOfItsFile(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
 	c.createQueues("orders")
-	path := c.addUser("first", "--consume", "orders")
+	path := c.AddUser(c.t, "first", "--consume", "orders")
 	conn := dial(t, "", path)
 	var delivered atomic.Bool
 	_, err := conn.Consume(step(t), "orders", func(context.Context, *client.Delivery) error {
@@ -103,7 +103,7 @@ func TestClientContinuesAsTheNewUserOfItsFile(t *testing.T) {
 		return nil
 	})
 	require.NoError(t, err)
-	require.NoError(t, os.Rename(c.addUser("second", "--consume", "orders"), path))
+	require.NoError(t, os.Rename(c.AddUser(c.t, "second", "--consume", "orders"), path))
 	c.restart(c.Nodes()[0])
 	c.ferry("publish", "orders", "hi").ok(t)
 	await(t, patience, "a delivery", delivered.Load)
@@ -113,7 +113,7 @@ func TestClientContinuesAsTheNewUserOfItsFile(t *testing.T) {
 func TestAdminGetsInAfterAllUsersAreDeleted(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
-	operator := c.addUser("operator", "--admin")
+	operator := c.AddUser(c.t, "operator", "--admin")
 	file := func(text string) string {
 		path := filepath.Join(t.TempDir(), "access.json")
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
@@ -141,7 +141,7 @@ func TestAdminGetsInAfterAllUsersAreDeleted(t *testing.T) {
 func TestEveryKindOfCommandUsesTheCredentials(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Nodes: 1, Secure: true})
-	tester := c.addUser("tester", "--publish", ">", "--consume", ">", "--manage", ">", "--look", ">")
+	tester := c.AddUser(c.t, "tester", "--publish", ">", "--consume", ">", "--manage", ">", "--look", ">")
 	t.Run("bench", func(t *testing.T) {
 		ferry(t, tester, "bench", "--workload", "e2e", "--connections", "1", "--rate", "200", "--count", "50").ok(t)
 	})
@@ -202,9 +202,9 @@ func TestExpiringTokenIsAnnouncedAndEndsItsConsumer(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, nodes.Options{Secure: true})
 	c.createQueues("orders")
-	c.addUser("lasting", "--consume", "orders", "--expires", "8760h")
+	c.AddUser(c.t, "lasting", "--consume", "orders", "--expires", "8760h")
 	require.NotContains(t, c.ferry("cluster", "status").ok(t), "token_expires")
-	k, err := dial(t, "", c.addUser("billing", "--consume", "orders", "--expires", "20s")).
+	k, err := dial(t, "", c.AddUser(c.t, "billing", "--consume", "orders", "--expires", "20s")).
 		Consume(t.Context(), "orders", func(context.Context, *client.Delivery) error { return nil })
 	require.NoError(t, err)
 

@@ -18,8 +18,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
 )
@@ -204,12 +204,11 @@ func TestCloseEndsProcesses(t *testing.T) {
 // one.
 func TestAClusterRunsHere(t *testing.T) {
 	isolated(t)
-	binary, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
+	binary := nodestest.Binary(t)
 	l := newLab(t, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*soon)
 	defer cancel()
-	c, err := nodes.NewCluster(nodes.Options{
+	c := nodestest.Start(t, nodes.Options{
 		Binary: binary, Dir: t.TempDir(), Start: l.Start, Args: []string{"--without-cluster-key"},
 		Addresses: func(i int) (nodes.Addresses, error) {
 			h, err := l.Host(fmt.Sprintf("n%d", i+1))
@@ -220,17 +219,8 @@ func TestAClusterRunsHere(t *testing.T) {
 			return nodes.Addresses{Clients: at("7700"), Gossip: at("7701"), HTTP: at("7702")}, nil
 		},
 	})
-	require.NoError(t, err)
-	defer func() { require.NoError(t, c.Close()) }()
-	require.NoError(t, c.Start(ctx))
-	conn, err := client.Dial(ctx, c.URL(0))
-	require.NoError(t, err)
-	require.NoError(t, c.Settled(ctx, conn))
-	var old *nodes.Node
-	require.Eventually(t, func() bool { // on a busy machine the leader may change at any time
-		old, _, err = c.Leader(ctx, conn)
-		return err == nil
-	}, soon, 50*time.Millisecond)
+	conn := nodestest.Dial(t, c.URL(0))
+	old := c.SettledLeader(t, conn)
 	require.NoError(t, conn.Close())
 
 	other := c.Nodes()[0]
@@ -242,8 +232,7 @@ func TestAClusterRunsHere(t *testing.T) {
 		}
 	}
 	require.NoError(t, l.Net.Set(old.Name, lab.Clients, wire.Rule{Block: true}))
-	conn, err = client.Dial(ctx, "ferry://"+other.Addr)
-	require.NoError(t, err)
+	conn = nodestest.Dial(t, other.URL())
 	require.Eventually(t, func() bool {
 		ask, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()

@@ -15,7 +15,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
-	"github.com/ferrymq/ferrymq/internal/testkit/ports"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 	"github.com/ferrymq/ferrymq/jepsen/check"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
@@ -31,8 +31,7 @@ const (
 // checkers find the run valid, and reach their floors. On a busy machine a workload may
 // need more time for that: it then runs again, twice as long.
 func TestWorkloadsOnAHealthyCluster(t *testing.T) {
-	ferry, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
+	ferry := nodestest.Binary(t)
 	for traffic, left := trafficMin, workload.All(); len(left) > 0; traffic *= 2 {
 		require.LessOrEqual(t, traffic, trafficMax, "some checkers do not reach their floors")
 		short := belowFloors(t, ferry, left, traffic)
@@ -43,18 +42,10 @@ func TestWorkloadsOnAHealthyCluster(t *testing.T) {
 // belowFloors runs workloads on a new cluster, and returns the names of those whose
 // checkers saw too little. Any other problem fails the test.
 func belowFloors(t *testing.T, ferry string, all []workload.Workload, traffic time.Duration) map[string]bool {
-	c, err := nodes.NewCluster(nodes.Options{Binary: ferry, Dir: t.TempDir(), Addresses: func(i int) (nodes.Addresses, error) {
-		a, err := nodes.Loopback(i)
-		if err == nil {
-			_, a.AMQP, err = ports.Free()
-		}
-		return a, err
-	}})
-	require.NoError(t, err)
+	c := nodestest.Start(t, nodes.Options{Binary: ferry, Dir: t.TempDir(), Addresses: nodes.LoopbackWithAMQP}).Cluster
 	defer func() { require.NoError(t, c.Close()) }()
 	ctx, cancel := context.WithTimeout(t.Context(), traffic+2*time.Minute)
 	defer cancel()
-	require.NoError(t, c.Start(ctx))
 
 	run := work(ctx, t, c, all, traffic)
 	require.False(t, t.Failed())

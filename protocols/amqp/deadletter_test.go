@@ -12,6 +12,7 @@ import (
 
 // The usual retry with a delay: a rejected message waits in a queue with a time to live, and returns.
 func TestRejectedMessageReturnsThroughAWaitingQueueWithItsHistory(t *testing.T) {
+	t.Parallel()
 	const work, wait, retry = "work@1", "wait@1", "retry exchange" // their native names differ
 	ch := amqptest.Start(t).Channel()
 	require.NoError(t, ch.ExchangeDeclare(retry, "fanout", false, false, false, false, nil))

@@ -12,6 +12,7 @@ import (
 
 // Programs choose a handler by the routing key, and bind their dead-letter queues with the same keys.
 func TestNativeMessageKeepsItsExchangeAndKeyAlsoAsADeadLetter(t *testing.T) {
+	t.Parallel()
 	const key = "order.paid"
 	node := amqptest.Start(t)
 	ch := node.Channel()

@@ -21,6 +21,7 @@ import (
 
 // The cases share a node. Each has the names that begin with q.
 func TestRoutes(t *testing.T) {
+	t.Parallel()
 	node := doortest.Start(t)
 	for i, test := range []struct {
 		name string

@@ -11,6 +11,7 @@ import (
 )
 
 func TestExchangesRouteToTheQueuesThatAreBound(t *testing.T) {
+	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	c.want(201, "PUT queues/paid")
 	c.want(201, "PUT exchanges/orders", `{"type":"topic","alternate":"rest"}`)
@@ -35,6 +36,7 @@ func TestExchangesRouteToTheQueuesThatAreBound(t *testing.T) {
 }
 
 func TestBindingsAreListedInPagesAndRemovedAsTheyAreListed(t *testing.T) {
+	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	c.want(201, "PUT queues/q")
 	for _, key := range []string{"a", "b"} { // the argument is an integer of 8 bits

@@ -12,6 +12,7 @@ import (
 )
 
 func TestWhoamiNamesTheTokenAndItsRights(t *testing.T) {
+	t.Parallel()
 	node := doortest.StartSecure(t)
 	token := node.AddUser(&access.User{Name: "ann", Publish: []string{"orders.>"}, PublishRate: 50})
 	a := caller{T: t, node: node}.with("Authorization", "Bearer "+token).want(200, "GET whoami")

@@ -18,6 +18,7 @@ import (
 
 // The examples with curl run in the order of their page, and print what it shows. It needs bash, curl and jq.
 func TestTheExamplesWithCurlRun(t *testing.T) {
+	t.Parallel()
 	for _, path := range []string{manual, "../../README.md"} {
 		t.Run(filepath.Base(path), func(t *testing.T) {
 			node := doortest.Start(t)

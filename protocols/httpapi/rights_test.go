@@ -119,6 +119,7 @@ func TestEveryRouteHasItsRights(t *testing.T) {
 }
 
 func TestARouteWorksWithExactlyItsRights(t *testing.T) {
+	t.Parallel()
 	node := doortest.StartSecure(t)
 	for i, row := range rightsTable {
 		t.Run(row.route, func(t *testing.T) {

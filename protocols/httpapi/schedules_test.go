@@ -8,6 +8,7 @@ import (
 )
 
 func TestSchedulesAreManagedAndPublish(t *testing.T) {
+	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	const yearly = `{"cron":"0 0 1 1 *","zone":"Europe/Berlin","body":"sales","priority":7}`
 	c.want(404, "PUT schedules/q/yearly", yearly)

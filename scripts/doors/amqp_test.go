@@ -32,6 +32,7 @@ func (s *site) awaitQueue(t *testing.T, queue, what string, met func(client.Queu
 }
 
 func TestAMQPExamplesWithFerryDev(t *testing.T) {
+	t.Parallel()
 	s := startDev(t)
 	env := amqpEnv(s.amqp...)
 
@@ -66,8 +67,8 @@ func TestAMQPExamplesWithFerryDev(t *testing.T) {
 func TestProgramOfRabbitMQRunsOnItsDefinitions(t *testing.T) {
 	const folder = "../../client/definitions/testdata/rabbitmq/"
 	s := startServers(t, false)
-	s.ferry(t, "", "apply", folder+"3.10.8.json")
-	s.ferry(t, "", "user", "add", "shop", "--manage", "vhost.shop.>") // so that the vhost exists
+	s.cluster.Ferry(t, "", "apply", folder+"3.10.8.json")
+	s.cluster.Ferry(t, "", "user", "add", "shop", "--manage", "vhost.shop.>") // so that the vhost exists
 	_, port, _ := strings.Cut(s.amqp[0], ":")
 	p := start(t, nil, python, folder+"program.py", port, "declare", "check")
 	require.NoError(t, p.wait(t))
@@ -130,6 +131,7 @@ func (p program) kill(t *testing.T) {
 }
 
 func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
+	t.Parallel()
 	c, tasks := startAMQP(t), *celeryTasks
 	var workers, senders []program
 	for node := range c.addresses {
@@ -170,6 +172,7 @@ func TestCeleryOverAMQPLosesNothingWithTheLeaderAndAWorker(t *testing.T) {
 
 // A worker holds a task with a countdown unacked, and raises the prefetch of its running consumer by one.
 func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
+	t.Parallel()
 	const held, hours = 20, 3 * 3600 // each time five times the prefetch
 	c := startAMQP(t)
 	hold := func(total int) {
@@ -195,6 +198,7 @@ func TestACeleryWorkerGoesOnWhileItHoldsTasksForHours(t *testing.T) {
 }
 
 func TestAClientGetsItsExclusiveQueueBackAfterItsNodeIsKilled(t *testing.T) {
+	t.Parallel()
 	for name, node := range map[string]int{"leader": 0, "follower": 1} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // both only wait for a session to expire

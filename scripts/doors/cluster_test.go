@@ -4,8 +4,6 @@ import (
 	"io"
 	"net"
 	"net/url"
-	"os/exec"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -26,12 +24,11 @@ type site struct {
 	amqp    []string          // the address of each node
 	ca      string            // file; "" without TLS
 	cluster nodestest.Cluster // zero for ferry dev
-	binary  string
 }
 
 func startDev(t *testing.T) *site {
-	s := &site{binary: nodestest.Binary(t)}
-	dev := start(t, nil, s.binary, "dev", "--port", "0")
+	s := &site{}
+	dev := start(t, nil, nodestest.Binary(t), "dev", "--port", "0")
 	t.Cleanup(func() { dev.stop(t) }) // so that it removes its data
 	addresses := regexp.MustCompile(`127\.0\.0\.1:\d+`)
 	for _, address := range addresses.FindAllString(dev.await(t, "  api "), -1) {
@@ -40,50 +37,25 @@ func startDev(t *testing.T) *site {
 	require.Len(t, s.api, 3)
 	s.amqp = addresses.FindAllString(dev.await(t, "  amqp "), -1)
 	require.Len(t, s.amqp, 3)
-	var err error
-	s.admin, err = client.Dial(t.Context(), strings.TrimSpace(dev.await(t, "ferry://")))
-	require.NoError(t, err)
-	t.Cleanup(func() { s.admin.Close() })
+	s.admin = nodestest.Dial(t, strings.TrimSpace(dev.await(t, "ferry://")))
 	return s
 }
 
 // startServers starts three processes, with TLS and users if secure is set.
 func startServers(t *testing.T, secure bool) *site {
-	s, scheme := &site{binary: nodestest.Binary(t)}, "http://"
+	s, scheme := &site{}, "http://"
 	if secure {
 		scheme = "https://"
 	}
-	s.cluster = nodestest.Start(t, nodes.Options{Binary: s.binary, Secure: secure, ArgsOf: func(int) []string {
-		_, address, err := ports.Free()
-		require.NoError(t, err)
-		s.api = append(s.api, scheme+address)
-		_, amqp, err := ports.Free()
-		require.NoError(t, err)
-		s.amqp = append(s.amqp, amqp)
+	s.cluster = nodestest.Start(t, nodes.Options{Secure: secure, ArgsOf: func(int) []string {
+		address, amqp := ports.ForTest(t), ports.ForTest(t)
+		s.api, s.amqp = append(s.api, scheme+address), append(s.amqp, amqp)
 		return []string{"--api", address, "--amqp", amqp}
 	}})
 	if s.admin = s.cluster.Dial(t); secure {
 		s.ca = s.cluster.Secure().CA()
 	}
 	return s
-}
-
-// ferry runs a command of the command line with a credentials file, and returns its output.
-func (s *site) ferry(t *testing.T, credentials string, args ...string) string {
-	t.Helper()
-	var stderr strings.Builder
-	cmd := exec.CommandContext(t.Context(), s.binary, args...)
-	cmd.Env, cmd.Stderr = []string{"FERRY_URL=" + s.cluster.URL(0), "FERRY_CREDENTIALS=" + credentials}, &stderr
-	out, err := cmd.Output()
-	require.NoError(t, err, "ferry %s: %s", args, &stderr)
-	return string(out)
-}
-
-// addUser adds a user with the flags of `ferry user add`, and returns the credentials file.
-func (s *site) addUser(t *testing.T, name string, rights ...string) string {
-	file := filepath.Join(t.TempDir(), name+".cred")
-	s.ferry(t, s.cluster.Credentials(), append([]string{"user", "add", name, "--out", file}, rights...)...)
-	return file
 }
 
 // awaitMessages waits until a queue has this many messages, leased ones included.

@@ -157,6 +157,7 @@ func (d sqsDoor) consume(t *testing.T, queue string) letter {
 }
 
 func TestMessagesCrossDoors(t *testing.T) {
+	t.Parallel()
 	s := startDev(t)
 	sdk := sqsDoor{newSDK(t, s.api[1], "", devKeys)}
 	doors := map[string]door{"go": goDoor{s.admin}, "http": httpDoor{s.api[2]}, "sqs": sdk}

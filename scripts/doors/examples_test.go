@@ -39,7 +39,7 @@ func (s *site) publish(t *testing.T, queue string, bodies ...string) {
 }
 
 // work takes a worker through its life. Each failure dead-letters a message, so an expired lease
-// would show.
+// would show. The lease is short, so these tests do not run beside the loads.
 func (s *site) work(t *testing.T, queue string, run func(...string) program, env ...string) {
 	require.NoError(t, s.admin.CreateQueue(t.Context(), queue, client.QueueSettings{FailureLimit: 1}))
 	first, loseFirst := balance(t, s.api[0])
@@ -86,7 +86,7 @@ func TestWorkersWithFerryDev(t *testing.T) {
 
 func TestWorkersWithTLSAndAToken(t *testing.T) {
 	s := startServers(t, true)
-	credentials, err := client.ReadCredentials(s.addUser(t, "worker", "--consume", "worker.>"))
+	credentials, err := client.ReadCredentials(s.cluster.AddUser(t, "worker", "--consume", "worker.>"))
 	require.NoError(t, err)
 	eachWorker(t, func(t *testing.T, queue string, run func(...string) program) {
 		s.work(t, queue, run, "FERRY_API_CA="+s.ca, "FERRY_API_TOKEN="+credentials.Token.Reveal())
@@ -98,6 +98,7 @@ func TestWorkersWithTLSAndAToken(t *testing.T) {
 }
 
 func TestWorkersWaitForRetryAfter(t *testing.T) {
+	t.Parallel()
 	eachWorker(t, func(t *testing.T, _ string, run func(...string) program) {
 		statuses := []int{http.StatusTooManyRequests, http.StatusServiceUnavailable, http.StatusNotFound}
 		var mu sync.Mutex
@@ -121,6 +122,7 @@ func TestWorkersWaitForRetryAfter(t *testing.T) {
 }
 
 func TestSQSExamplesWithFerryDev(t *testing.T) {
+	t.Parallel()
 	s := startDev(t)
 	env := []string{"FERRY_ENDPOINT=" + strings.Join(s.api, ","), "PYTHONPATH=" + examples}
 

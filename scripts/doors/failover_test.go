@@ -92,6 +92,7 @@ func outputOf(all ...program) func() string {
 }
 
 func TestBoto3LosesNothingWithTheLeader(t *testing.T) {
+	t.Parallel()
 	l := startLoad(t)
 	run := func(role string) program {
 		return start(t, []string{"FERRY_ENDPOINT=" + l.endpoint}, python, "testdata/load_boto3.py", role, l.queueURL, strconv.Itoa(loadMessages))
@@ -109,6 +110,7 @@ func TestBoto3LosesNothingWithTheLeader(t *testing.T) {
 }
 
 func TestCeleryLosesNothingWithTheLeader(t *testing.T) {
+	t.Parallel()
 	l := startLoad(t)
 	env := []string{"FERRY_ENDPOINT=" + l.endpoint, "PYTHONPATH=testdata"}
 	var workers, senders []program
@@ -141,6 +143,7 @@ func (l *lines) output() string {
 }
 
 func TestGoSDKLosesNothingWithTheLeader(t *testing.T) {
+	t.Parallel()
 	l, out := startLoad(t), new(lines)
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup

@@ -20,7 +20,7 @@ func (s *site) awsKeys(t *testing.T, credentials string) aws.Credentials {
 		ID     string `json:"access_key_id"`
 		Secret string `json:"secret_access_key"`
 	}
-	require.NoError(t, json.Unmarshal([]byte(s.ferry(t, credentials, "user", "aws-keys", "-o", "json")), &keys))
+	require.NoError(t, json.Unmarshal([]byte(s.cluster.Ferry(t, credentials, "user", "aws-keys", "-o", "json")), &keys))
 	return aws.Credentials{AccessKeyID: keys.ID, SecretAccessKey: keys.Secret}
 }
 
@@ -30,11 +30,12 @@ func isForbidden(err error) bool {
 }
 
 func TestKeysOfAUserWithTLS(t *testing.T) {
+	t.Parallel()
 	s := startServers(t, true)
 	for _, queue := range []string{"orders", "payroll"} {
 		require.NoError(t, s.admin.CreateQueue(t.Context(), queue, client.QueueSettings{}))
 	}
-	keys := s.awsKeys(t, s.addUser(t, "shop", "--publish", "orders", "--consume", "orders"))
+	keys := s.awsKeys(t, s.cluster.AddUser(t, "shop", "--publish", "orders", "--consume", "orders"))
 	send := func(keys aws.Credentials, queue string) error {
 		url := s.api[0] + "/123456789012/" + queue
 		_, err := newSDK(t, s.api[0], s.ca, keys).SendMessage(t.Context(), &sqs.SendMessageInput{QueueUrl: &url, MessageBody: aws.String("x")})
@@ -50,7 +51,7 @@ func TestKeysOfAUserWithTLS(t *testing.T) {
 	})
 
 	t.Run("the example for boto3 works with them", func(t *testing.T) {
-		own := s.awsKeys(t, s.addUser(t, "shipping", "--publish", "parcels", "--consume", "parcels", "--manage", "parcels"))
+		own := s.awsKeys(t, s.cluster.AddUser(t, "shipping", "--publish", "parcels", "--consume", "parcels", "--manage", "parcels"))
 		example := start(t, []string{
 			"FERRY_ENDPOINT=" + s.api[1], "FERRY_API_CA=" + s.ca, "AWS_ACCESS_KEY_ID=" + own.AccessKeyID, "AWS_SECRET_ACCESS_KEY=" + own.SecretAccessKey,
 		}, python, examples+"sqs_boto3.py", "parcels", "a table")
@@ -73,7 +74,7 @@ func TestKeysOfAUserWithTLS(t *testing.T) {
 
 	t.Run("they end with the user", func(t *testing.T) {
 		require.NoError(t, send(keys, "orders"))
-		s.ferry(t, s.cluster.Credentials(), "user", "remove", "shop")
+		s.cluster.Ferry(t, s.cluster.Credentials(), "user", "remove", "shop")
 		assert.Eventually(t, func() bool { return isForbidden(send(keys, "orders")) }, patience, poll)
 	})
 }

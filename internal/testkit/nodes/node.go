@@ -51,6 +51,14 @@ func Loopback(int) (a Addresses, err error) {
 	return a, nil
 }
 
+// LoopbackWithAMQP is Loopback with a port for AMQP.
+func LoopbackWithAMQP(i int) (a Addresses, err error) {
+	if a, err = Loopback(i); err == nil {
+		_, a.AMQP, err = ports.Free()
+	}
+	return a, err
+}
+
 func newNode(i int, dir string, o Options) (*Node, error) {
 	a, err := o.Addresses(i)
 	if err != nil {
@@ -69,7 +77,8 @@ func newNode(i int, dir string, o Options) (*Node, error) {
 	return n, os.MkdirAll(n.Data, 0o700)
 }
 
-func (n *Node) arguments() []string {
+// Arguments returns the arguments of the next start.
+func (n *Node) Arguments() []string {
 	args := []string{
 		"server", "--node", n.Name, "--data", n.Data, "--listen", n.Addr,
 		"--gossip", n.gossip, "--http", n.http, "--bootstrap-expect", fmt.Sprint(n.expect),
@@ -116,7 +125,7 @@ func (n *Node) Start() error {
 	if n.Running() {
 		return fmt.Errorf("%s runs already", n.Name)
 	}
-	p, err := n.start(n.Name, n.binary, n.arguments(), n.Log)
+	p, err := n.start(n.Name, n.binary, n.Arguments(), n.Log)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 )
 
 func TestQueuesShowTheirAMQPNames(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	require.NotContains(t, x.ok("queue create plain", "queue list")+x.ok("queue show plain"), "AMQP")
 
@@ -28,6 +29,7 @@ func TestQueuesShowTheirAMQPNames(t *testing.T) {
 }
 
 func TestQueueShowNamesArgumentsWithoutEffect(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{}, client.QueueOptions{DeadLetterRoute: &client.DeadLetterRoute{},
 		Labels: map[string]string{vhost.DeclarationLabel: `{"x-queue-mode":"lazy","x-dead-letter-strategy":"at-least-once"}`}})

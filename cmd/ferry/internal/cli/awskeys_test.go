@@ -41,6 +41,7 @@ func createSigned(t *testing.T, n *doortest.Node, keyID, secret, queue string) (
 }
 
 func TestAWSKeysSignRequestsWithTheRightsOfTheirToken(t *testing.T) {
+	t.Parallel()
 	n, file := doortest.StartSecure(t), filepath.Join(t.TempDir(), "shop.cred")
 	run := func(code int, line string) ran {
 		t.Helper()

@@ -20,27 +20,14 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // threeNodes starts a new cluster of three processes.
-func threeNodes(t *testing.T, args ...string) (url string, all []*program) {
+func threeNodes(t *testing.T, args ...string) (url string, c nodestest.Cluster) {
 	t.Helper()
-	var addresses []nodes.Addresses
-	var gossip, clients []string
-	for i := range 3 {
-		a, err := nodes.Loopback(i)
-		require.NoError(t, err)
-		addresses = append(addresses, a)
-		gossip, clients = append(gossip, a.Gossip), append(clients, a.Clients)
-	}
-	for i, a := range addresses {
-		all = append(all, startProgram(t, append([]string{"server", "--node", fmt.Sprintf("n%d", i+1), "--data", filepath.Join(t.TempDir(), "data"),
-			"--listen", a.Clients, "--gossip", a.Gossip, "--http", a.HTTP, "--bootstrap-expect", "3", "--join", strings.Join(gossip, ",")}, args...)...))
-	}
-	for _, a := range addresses {
-		awaitReady(t, a.HTTP)
-	}
-	return "ferry://" + strings.Join(clients, ","), all
+	c = nodestest.Start(t, nodes.Options{Binary: itself, Args: args})
+	return c.URL(0), c
 }
 
 func endAll(t *testing.T, all []*program, how os.Signal) {
@@ -156,7 +143,7 @@ func TestBackupOfALostCluster(t *testing.T) {
 	require.NoError(t, json.Unmarshal([]byte(asked(t, url, "", "cluster", "status", "-o", "json")), &cluster))
 	require.NotEqual(t, cluster.Groups[0].Leader, made.Node, "the leader made the backup")
 	stop()
-	endAll(t, lost, os.Kill)
+	nodestest.Kill(t, lost.Nodes()...)
 
 	check := func(t *testing.T, url string) {
 		for _, queue := range queues {
@@ -181,9 +168,9 @@ func TestBackupOfALostCluster(t *testing.T) {
 	t.Run("three nodes", func(t *testing.T) {
 		url, all := threeNodes(t)
 		restored(t, url)
-		endAll(t, all[:1], os.Kill)
+		nodestest.Kill(t, all.Nodes()[0])
 		check(t, url)
-		endAll(t, all[1:], syscall.SIGTERM)
+		require.NoError(t, all.Stop(nodestest.Step(t)))
 	})
 	for _, store := range []string{"wal", "boltdb"} {
 		t.Run("one node with "+store, func(t *testing.T) {

@@ -54,7 +54,7 @@ func TestBackupOfShards(t *testing.T) {
 	}
 	r.kill(r.Nodes()...)
 
-	one := startShardRig(t, 1, nodes.Options{Nodes: 1, Binary: r.binary})
+	one := startShardRig(t, 1, nodes.Options{Nodes: 1})
 	one.ok("backup restore " + file)
 	l, err := one.admin.Shards(t.Context())
 	require.NoError(t, err)
@@ -92,7 +92,7 @@ func TestRestoreOfShardsWithTheirUsers(t *testing.T) {
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1, Secure: true})
 	file := filepath.Join(t.TempDir(), "backup")
 	r.ok("shard create billing", "queue create billing.in", "publish billing.in kept", "backup create "+file)
-	other := startShardRig(t, 1, nodes.Options{Nodes: 1, Binary: r.binary, Secure: true})
+	other := startShardRig(t, 1, nodes.Options{Nodes: 1, Secure: true})
 	env := map[string]string{"FERRY_URL": other.URL(0), "FERRY_CREDENTIALS": other.addUser("stranger", "--admin"), "FERRY_TIMEOUT": patience}
 	restored := ferry(t, env, "", "backup", "restore", "--access", file)
 	require.Equal(t, ExitOK, restored.code, restored.err)

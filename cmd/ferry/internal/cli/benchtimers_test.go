@@ -12,7 +12,6 @@ import (
 // arrives once, and none arrives early. The limit for late timers is generous, because the
 // machine may be busy.
 func TestTimersBesideALoad(t *testing.T) {
-	t.Setenv("FERRY_TEST_IS_PROGRAM", "1") // of the processes that it starts
 	r := ferry(t, nil, "", "bench", "timers", "--data", t.TempDir(),
 		"--n", "4000", "--window", "2s", "--rate", "300", "--limit", patience)
 	require.Equal(t, ExitOK, r.code, r.err)

@@ -21,6 +21,7 @@ func shownSchedule(x exchangeRig, name string) (s view.Schedule) {
 }
 
 func TestCronCommands(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	const add = "cron add yearly --at @yearly --zone Europe/Berlin --to reports --header a=b --ttl 7d "
 	x.run(ExitNotFound, add+"sales")
@@ -48,6 +49,7 @@ func TestCronCommands(t *testing.T) {
 }
 
 func TestCronSaysThatAQueueIgnoresTheDedupID(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	const add = "cron add sync --at @yearly --to jobs --dedup-id sync m"
 	require.Contains(t, x.run(ExitNotFound, add).err, `create schedule for "jobs": not found`)
@@ -91,6 +93,7 @@ func TestEveryFlagOfAMessageReachesTheSchedule(t *testing.T) {
 }
 
 func TestAScheduleStopsWithItsOwnerAndSaysSo(t *testing.T) {
+	t.Parallel()
 	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "shop.cred")
 	x.ok("user add shop --manage > --publish > --out "+file, "queue create q", "cron add sync --every 1h --to q m --credentials "+file)
 	require.Regexp(t, `1 schedule would stop.*sync to q \(owner shop\)`, x.run(ExitRefused, "user remove shop").err)

@@ -236,7 +236,7 @@ func TestApplyHasAnExitCodeForEachKindOfMistake(t *testing.T) {
 	s.want(ExitUsage, "apply - --force", "queues: []")
 	s.want(ExitUsage, "apply "+t.TempDir())
 	s.env["FERRY_URL"] = doortest.Start(t, "--machine-version", "2").NativeURL
-	s.refuses("", "exchanges: [{name: x}]", "this needs machine version 3")
+	assert.Contains(t, s.want(ExitRefused, "apply -", "exchanges: [{name: x}]"), "this needs machine version 3")
 }
 
 func TestApplyPrintsWhatBecameOfEachChange(t *testing.T) {

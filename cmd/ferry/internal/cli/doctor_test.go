@@ -21,7 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
-	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // diagnose runs `ferry doctor`, and requires that it changes nothing in the folder.
@@ -74,23 +74,11 @@ func contentOf(t *testing.T, dir string) map[string]string {
 // stoppedCluster returns the data folders of three stopped nodes with a backlog in all kinds of files.
 func stoppedCluster(t *testing.T) (folders []string) {
 	t.Helper()
-	var all []nodes.Addresses
-	var gossip, clients []string
-	for range 3 {
-		a, err := nodes.Loopback(0)
-		require.NoError(t, err)
-		all, gossip, clients = append(all, a), append(gossip, a.Gossip), append(clients, a.Clients)
+	url, running := threeNodes(t, "--snapshot-bytes", "64KiB", "--trailing-bytes", "32KiB", "--log-store", "boltdb") // its files are small
+	for _, n := range running.Nodes() {
+		folders = append(folders, n.Data)
 	}
-	dir := t.TempDir()
-	var running []*program
-	for i, a := range all {
-		folders = append(folders, filepath.Join(dir, fmt.Sprint("n", i+1)))
-		running = append(running, startProgram(t, "server", "--node", fmt.Sprint("n", i+1), "--data", folders[i], "--listen", a.Clients,
-			"--gossip", a.Gossip, "--http", a.HTTP, "--join", strings.Join(gossip, ","), "--bootstrap-expect", "3",
-			"--snapshot-bytes", "64KiB", "--trailing-bytes", "32KiB",
-			"--log-store", "boltdb")) // its files are small
-	}
-	env := map[string]string{"FERRY_URL": "ferry://" + strings.Join(clients, ","), "FERRY_TIMEOUT": patience}
+	env := map[string]string{"FERRY_URL": url, "FERRY_TIMEOUT": patience}
 	require.Equal(t, ExitOK, ferry(t, env, "", "queue", "create", "q").code)
 	snapshots := func() int {
 		found, err := filepath.Glob(filepath.Join(folders[0], "group-0", "snapshots", "*", "meta.sum"))
@@ -106,13 +94,18 @@ func stoppedCluster(t *testing.T) (folders []string) {
 		require.Equal(t, ExitOK, r.code, r.err)
 	}
 	require.Equal(t, ExitOK, ferry(t, env, "", "publish", "q", "the last message").code)
-	for _, p := range running {
-		require.NoError(t, p.cmd.Process.Signal(syscall.SIGTERM))
-	}
-	for _, p := range running {
-		require.Equal(t, ExitOK, p.exit(t), p.err.String())
-	}
+	require.NoError(t, running.Stop(nodestest.Step(t)))
 	return folders
+}
+
+// shrinkReserve makes a data folder cheap to copy and to hash. Its reserve is 96 MiB of zeros.
+func shrinkReserve(t *testing.T, data string) {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(data, "reserve", "*"))
+	require.NoError(t, err)
+	for _, path := range files {
+		require.NoError(t, os.Truncate(path, 1<<10))
+	}
 }
 
 // rewrite changes the content of a file.
@@ -138,6 +131,7 @@ func half(raw []byte) []byte { return raw[:len(raw)/2] }
 func TestDoctorNamesDamage(t *testing.T) {
 	t.Parallel()
 	whole := stoppedCluster(t)[0]
+	shrinkReserve(t, whole)
 	good := diagnose(t, whole, ExitOK)
 	require.Equal(t, doctor.Good, good.Verdict)
 	require.Equal(t, "n1", good.Node)

@@ -36,6 +36,7 @@ func (x exchangeRig) ok(lines ...string) (out string) {
 }
 
 func TestExchangeCommands(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	require.Equal(t, "exchange orders created\n", x.ok("queue create paid", "exchange create orders --type topic --alternate rest"))
 	require.Contains(t, x.run(ExitRefused, "exchange create orders").err, "other settings")
@@ -65,6 +66,7 @@ func TestExchangeCommands(t *testing.T) {
 }
 
 func TestRemovingTheOwnerOfABindingNeedsForce(t *testing.T) {
+	t.Parallel()
 	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "shop.cred")
 	x.ok("user add shop --manage > --consume > --publish > --out "+file, "queue create q",
 		"exchange create x --alternate rest --credentials "+file, "exchange bind x q --key k --credentials "+file)
@@ -77,6 +79,7 @@ func TestRemovingTheOwnerOfABindingNeedsForce(t *testing.T) {
 }
 
 func TestARestoredQueueGetsItsBindings(t *testing.T) {
+	t.Parallel()
 	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "backup")
 	before := x.ok("queue create q", "exchange create first --type fanout", "exchange create second --type topic --auto-delete",
 		"exchange bind first second --to-exchange", "exchange bind second second --to-exchange --key loop", "exchange bind second q --key #",
@@ -89,6 +92,7 @@ func TestARestoredQueueGetsItsBindings(t *testing.T) {
 }
 
 func TestARestoredCopyPassesNothingOnAndStays(t *testing.T) {
+	t.Parallel()
 	x, file := exchangeRig{t, doortest.StartSecure(t)}, filepath.Join(t.TempDir(), "backup")
 	ctx, conn := t.Context(), x.node.Conn
 	x.ok("queue create live", "exchange create dead --type fanout", "exchange bind dead live",
@@ -114,6 +118,7 @@ func TestARestoredCopyPassesNothingOnAndStays(t *testing.T) {
 }
 
 func TestExchangesStayInTheirShards(t *testing.T) {
+	t.Parallel()
 	x := exchangeRig{t, doortest.StartSecure(t)}
 	x.ok("shard create shop", "shard assign shop vhost.shop.>", "queue create vhost.shop.q", "exchange create vhost.shop.x", "exchange create x",
 		"exchange create z.x", "exchange bind vhost.shop.amq.topic vhost.shop.q")

@@ -11,6 +11,7 @@ import (
 )
 
 func TestARestoreAndARevocationNameAllThatTheyStop(t *testing.T) {
+	t.Parallel()
 	x, dir := exchangeRig{t, doortest.StartSecure(t)}, t.TempDir()
 	credentials, backup := filepath.Join(dir, "shop.cred"), filepath.Join(dir, "backup")
 	x.ok("user add shop --manage > --consume > --publish > --out "+credentials, "shard create billing", "queue create billing.in", "topic create t")

@@ -24,15 +24,15 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
-// TestMain runs the program instead of the tests if FERRY_TEST_IS_PROGRAM is set, so that
-// tests can signal and kill real processes.
+// itself is the program that tests signal and kill.
+var itself string
+
 func TestMain(m *testing.M) {
-	if os.Getenv("FERRY_TEST_IS_PROGRAM") != "" {
-		os.Exit(Main())
-	}
-	os.Exit(m.Run())
+	itself = nodestest.Itself(func() { os.Exit(Main()) })
+	m.Run()
 }
 
 // program is the program as a process.
@@ -49,11 +49,7 @@ func startProgram(t *testing.T, args ...string) *program {
 // startProgramTo starts the program with its standard output; nil discards it.
 func startProgramTo(t *testing.T, out io.Writer, args ...string) *program {
 	t.Helper()
-	self, err := os.Executable()
-	require.NoError(t, err)
-	p := &program{cmd: exec.Command(self, args...)}
-	// With -race a process sleeps for a second before it exits, unless this is set.
-	p.cmd.Env = append(os.Environ(), "FERRY_TEST_IS_PROGRAM=1", "GORACE="+os.Getenv("GORACE")+" atexit_sleep_ms=0")
+	p := &program{cmd: exec.Command(itself, args...)}
 	p.cmd.Stdout, p.cmd.Stderr = out, &p.err
 	require.NoError(t, p.cmd.Start())
 	t.Cleanup(func() {
@@ -83,7 +79,7 @@ func (p *program) exit(t *testing.T) int {
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// oneNode is a cluster of one `ferry server` process.
+// oneNode is a cluster of one `ferry server` process, whose arguments, signals and exit code the test controls.
 type oneNode struct {
 	args      []string
 	url, http string
@@ -91,13 +87,9 @@ type oneNode struct {
 
 func newOneNode(t *testing.T) *oneNode {
 	t.Helper()
-	a, err := nodes.Loopback(0) // the node is restarted with the same addresses
-	require.NoError(t, err)
-	return &oneNode{
-		url: "ferry://" + a.Clients, http: a.HTTP,
-		args: []string{"server", "--node", "one", "--data", filepath.Join(t.TempDir(), "data"), "--listen", a.Clients,
-			"--gossip", a.Gossip, "--http", a.HTTP, "--bootstrap-expect", "1"},
-	}
+	data := filepath.Join(t.TempDir(), "data") // the node creates it
+	n := nodestest.New(t, nodes.Options{Binary: itself, Nodes: 1, Data: func(string) string { return data }}).Nodes()[0]
+	return &oneNode{args: append(n.Arguments(), "--node", "one"), url: n.URL(), http: n.HTTP()} // as in the recorded sessions
 }
 
 func (o *oneNode) start(t *testing.T) *program {

@@ -23,42 +23,27 @@ import (
 )
 
 // member is a node of a cluster of processes.
-type member struct {
-	nodes.Addresses
-	name, data string
-	more       []string // arguments
-	*program
-}
+type member struct{ *nodes.Node }
 
-func newMembers(t *testing.T, names ...string) []*member {
+func startMembers(t *testing.T, args ...string) (all []*member) {
 	t.Helper()
-	var all []*member
-	for i, name := range names {
-		a, err := nodes.Loopback(i)
-		require.NoError(t, err)
-		all = append(all, &member{Addresses: a, name: name, data: filepath.Join(t.TempDir(), name)})
+	_, c := threeNodes(t, args...)
+	for _, n := range c.Nodes() {
+		all = append(all, &member{n})
 	}
 	return all
 }
 
-func (m *member) start(t *testing.T, expect string, join ...*member) {
-	t.Helper()
-	args := []string{"server", "--node", m.name, "--data", m.data, "--listen", m.Clients, "--gossip", m.Gossip, "--http", m.HTTP, "--bootstrap-expect", expect}
-	for _, other := range join {
-		args = append(args, "--join", other.Gossip)
-	}
-	m.program = startProgram(t, append(args, m.more...)...)
-}
-
+// kill fails the test if the node has ended by itself.
 func (m *member) kill(t *testing.T) {
 	t.Helper()
-	require.NoError(t, m.cmd.Process.Kill())
-	require.Equal(t, -1, m.exit(t))
+	require.True(t, m.Running())
+	require.NoError(t, m.Kill())
 }
 
 func (m *member) ferry(t *testing.T, in string, args ...string) ran {
 	t.Helper()
-	return ferry(t, map[string]string{"FERRY_URL": "ferry://" + m.Clients, "FERRY_TIMEOUT": patience, "FERRY_DATA": m.data}, in, args...)
+	return ferry(t, map[string]string{"FERRY_URL": m.URL(), "FERRY_TIMEOUT": patience, "FERRY_DATA": m.Data}, in, args...)
 }
 
 func (m *member) ok(t *testing.T, args ...string) string {
@@ -100,17 +85,14 @@ func (m *member) browsed(t *testing.T, queue string) map[string]map[string]any {
 
 func TestRecoverLostMajority(t *testing.T) {
 	t.Parallel()
-	all := newMembers(t, "a", "b", "c")
+	all := startMembers(t)
 	a, b, c := all[0], all[1], all[2]
-	for _, m := range all {
-		m.start(t, "3", all...)
-	}
 	a.voters(t, 3)
 	a.ok(t, "queue", "create", "q", "--dedup-window", "1h", "--dedup-capacity", "1000")
 	a.ok(t, "publish", "q", "fails", "--group", "g1")
 	a.ok(t, "consume", "q", "--count", "1", "--nack", "broken", "--delay", "1h")
 	a.ok(t, "publish", "q", "leased", "--group", "g2")
-	conn, err := client.Dial(t.Context(), "ferry://"+a.Clients)
+	conn, err := client.Dial(t.Context(), a.URL())
 	require.NoError(t, err)
 	held := make(chan uint64, 1)
 	_, err = conn.Consume(t.Context(), "q", func(ctx context.Context, d *client.Delivery) error {
@@ -130,10 +112,10 @@ func TestRecoverLostMajority(t *testing.T) {
 		m.kill(t)
 	}
 	conn.Close() // it cannot end its session
-	require.NoError(t, os.RemoveAll(a.data))
+	require.NoError(t, os.RemoveAll(a.Data))
 	require.Equal(t, ExitNotFound, a.ferry(t, "", "cluster", "recover").code)
 
-	c.start(t, "3", all...)
+	require.NoError(t, c.Start())
 	require.Eventually(t, func() bool { return c.ferry(t, "", "cluster", "status", "--stale").code == ExitOK }, time.Minute, 50*time.Millisecond)
 	var v view.Cluster
 	status := c.ferry(t, "", "cluster", "status", "--stale", "-o", "json")
@@ -143,10 +125,10 @@ func TestRecoverLostMajority(t *testing.T) {
 	require.Contains(t, list.err, fmt.Sprintf("has not applied yet: %d.", v.Unapplied))
 	missing := c.ferry(t, "", "queue", "show", "q", "--stale")
 	require.Equal(t, ExitNotFound, missing.code)
-	require.Contains(t, missing.err, fmt.Sprintf("node c has not applied yet: %d)", v.Unapplied))
+	require.Contains(t, missing.err, fmt.Sprintf("node n3 has not applied yet: %d)", v.Unapplied))
 	running := c.ferry(t, "yes\n", "cluster", "recover")
 	require.Equal(t, ExitLocked, running.code)
-	require.Contains(t, running.err, "stop node c first")
+	require.Contains(t, running.err, "stop node n3 first")
 	c.kill(t)
 
 	declined := c.ferry(t, "no\n", "cluster", "recover")
@@ -155,7 +137,7 @@ func TestRecoverLostMajority(t *testing.T) {
 	recovered := c.ferry(t, "yes\n", "cluster", "recover")
 	require.Equal(t, ExitOK, recovered.code, recovered.err)
 
-	c.start(t, "3", all...)
+	require.NoError(t, c.Start())
 	c.voters(t, 1)
 	requireSameMessages(t, before, c.browsed(t, "q"))
 	require.Contains(t, c.ok(t, "publish", "q", "once", "--dedup-id", "d"), "duplicate")
@@ -169,34 +151,30 @@ func TestRecoverLostMajority(t *testing.T) {
 	require.Greater(t, slices.Min(tokens), float64(token+1<<32))
 
 	// A node of the old cluster stays out. With an empty folder it joins.
-	b.start(t, "3", all...)
+	require.NoError(t, b.Start())
 	require.Eventually(t, func() bool {
 		r := b.ferry(t, "", "cluster", "status", "--stale")
 		return r.code == ExitOK && strings.Contains(r.out, "0 of 3 voters healthy")
 	}, time.Minute, 50*time.Millisecond)
 	c.voters(t, 1)
 	b.kill(t)
-	require.NoError(t, os.RemoveAll(b.data))
-	a.start(t, "3", all...)
-	b.start(t, "3", all...)
+	require.NoError(t, os.RemoveAll(b.Data))
+	require.NoError(t, a.Start())
+	require.NoError(t, b.Start())
 	c.voters(t, 3)
 }
 
 func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	t.Parallel()
-	all := newMembers(t, "a", "b", "c")
+	all := startMembers(t, "--snapshot-bytes", "1MiB", "--log-file-bytes", "2MiB")
 	stale, newest := all[0], all[1]
-	for _, m := range all {
-		m.more = []string{"--snapshot-bytes", "1MiB", "--log-file-bytes", "2MiB"}
-		m.start(t, "3", all...)
-	}
 	require.Eventually(t, func() bool { return strings.Contains(newest.ferry(t, "", "cluster", "status").out, newestVersion) },
 		time.Minute, 50*time.Millisecond)
 	newest.ok(t, "queue", "create", "q")
 	old := strings.Repeat("old"+strings.Repeat("x", 1<<19)+"\n", 3)
 	require.Equal(t, ExitOK, newest.ferry(t, old, "publish", "q", "--lines").code)
 	files := func(pattern string) []string {
-		found, _ := filepath.Glob(filepath.Join(newest.data, "group-0", pattern)) // the patterns are valid
+		found, _ := filepath.Glob(filepath.Join(newest.Data, "group-0", pattern)) // the patterns are valid
 		return found
 	}
 	require.Eventually(t, func() bool { return len(files("snapshots/*[0-9]/meta.sum")) > 0 }, time.Minute, 20*time.Millisecond)
@@ -207,19 +185,20 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 
 	refused := stale.ferry(t, "", "cluster", "recover", "--force")
 	require.Equal(t, ExitFailed, refused.code, refused.err)
-	require.Contains(t, refused.err, "node b runs")
-	unasked := ferry(t, map[string]string{urlVariable: "ferrys://" + newest.Clients}, "no\n", "cluster", "recover", "--data", stale.data)
-	require.Contains(t, unasked.err, "Node b could not be asked")
-	require.Contains(t, unasked.err, "node b runs")
-	require.Contains(t, stale.ferry(t, "no\n", "cluster", "recover", "--lost", "b").err, "the answer is not yes")
+	require.Contains(t, refused.err, "node n2 runs")
+	unasked := ferry(t, map[string]string{urlVariable: "ferrys://" + newest.Addr}, "no\n", "cluster", "recover", "--data", stale.Data)
+	require.Contains(t, unasked.err, "Node n2 could not be asked")
+	require.Contains(t, unasked.err, "node n2 runs")
+	require.Contains(t, stale.ferry(t, "no\n", "cluster", "recover", "--lost", "n2").err, "the answer is not yes")
 	require.Equal(t, ExitUsage, stale.ferry(t, "", "cluster", "recover", "--lost", "x").code)
 	newest.kill(t)
-	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.data).err, "node b has newer data")
-	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--also", stale.data+"/.").err, "this is the folder of --data")
-	require.Contains(t, newest.ferry(t, "", "cluster", "recover", "--also", stale.data, "--also", stale.data).err, "named twice")
+	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--force", "--also", newest.Data).err, "node n2 has newer data")
+	require.Contains(t, stale.ferry(t, "", "cluster", "recover", "--also", stale.Data+"/.").err, "this is the folder of --data")
+	require.Contains(t, newest.ferry(t, "", "cluster", "recover", "--also", stale.Data, "--also", stale.Data).err, "named twice")
 
+	shrinkReserve(t, newest.Data)
 	noLog := t.TempDir()
-	require.NoError(t, os.CopyFS(noLog, os.DirFS(newest.data)))
+	require.NoError(t, os.CopyFS(noLog, os.DirFS(newest.Data)))
 	require.NoError(t, os.RemoveAll(filepath.Join(noLog, "group-0", "wal")))
 	for _, path := range files("bodies/*") {
 		content, err := os.ReadFile(path)
@@ -229,10 +208,10 @@ func TestRecoveryUsesTheOtherSurvivors(t *testing.T) {
 	onlyBodies := newest.ferry(t, "no\n", "cluster", "recover", "--also", noLog).err
 	require.Contains(t, onlyBodies, "gives only message bodies")
 	require.Contains(t, onlyBodies, "The other folders replace")
-	recovered := newest.ferry(t, "", "cluster", "recover", "--force", "--also", stale.data)
+	recovered := newest.ferry(t, "", "cluster", "recover", "--force", "--also", stale.Data)
 	require.Equal(t, ExitOK, recovered.code, recovered.err)
 	require.Contains(t, recovered.err, "The other folders replace")
-	newest.start(t, "3", all...)
+	require.NoError(t, newest.Start())
 	require.True(t, newest.ok(t, "consume", "q", "--count", "4") == old+"new\n")
 }
 
@@ -255,6 +234,7 @@ func TestKilledRecovery(t *testing.T) {
 	require.NoError(t, p.cmd.Process.Kill())
 	require.Equal(t, -1, p.exit(t))
 	stopped := o.args[4]
+	shrinkReserve(t, stopped)
 	identity := func(data string) cluster.Identity {
 		id, ok, err := cluster.FileMeta{Path: filepath.Join(data, "identity.json")}.Load()
 		require.NoError(t, err)

@@ -39,6 +39,7 @@ func schedulesOf(t *testing.T, conn *client.Conn) (all []client.Schedule) {
 }
 
 func TestARestoreOfEverythingKeepsSchedules(t *testing.T) {
+	t.Parallel()
 	x, file, saved := backupWithSchedules(t)
 	shown := x.ok("backup show " + file)
 	require.Regexp(t, `nightly +q +0 3 29 2 \*.*Europe/Berlin`, shown)

@@ -89,6 +89,7 @@ func (r *shardRig) killDuringMoves(line string, n *nodes.Node) {
 // Beside a shard without a majority the others keep serving, also through a node that has restarted
 // meanwhile. That holds for main as for any other.
 func TestShardsFailAlone(t *testing.T) {
+	t.Parallel()
 	r, main, billing := startTwoShards(t)
 	shop := r.addUser("shop", "--publish > --consume >")
 	serves := func(queue string, through ...*nodes.Node) {
@@ -119,6 +120,7 @@ func TestShardsFailAlone(t *testing.T) {
 // A revocation stops the consumers of every shard within 2 s, and neither a new nor a recovered shard
 // lets the user in again.
 func TestRevocationReachesEveryShard(t *testing.T) {
+	t.Parallel()
 	r, main, billing := startTwoShards(t)
 	r.ok("queue create clicks --durability memory")
 	queues := []string{"orders", "billing.in", "clicks"}
@@ -161,6 +163,7 @@ func TestRevocationReachesEveryShard(t *testing.T) {
 // The commands for messages and topics work in other shards and in memory, and say what to do where
 // they would span shards.
 func TestCommandsWorkInEveryShard(t *testing.T) {
+	t.Parallel()
 	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
 	r.awaitOutput("cluster status", newestVersion)
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory")
@@ -190,6 +193,7 @@ func TestCommandsWorkInEveryShard(t *testing.T) {
 
 // Two of three nodes are lost for good. The third gets all its shards back, and new nodes join it.
 func TestClusterWithShardsIsRecoveredFromOneNode(t *testing.T) {
+	t.Parallel()
 	r := startShardRig(t, 3, nodes.Options{Nodes: 3, Secure: true})
 	r.ok("shard create billing", "queue create orders", "queue create billing.in", "queue create clicks --durability memory")
 	shop := " --credentials " + r.addUser("shop", "--consume >")
@@ -221,6 +225,7 @@ func TestClusterWithShardsIsRecoveredFromOneNode(t *testing.T) {
 }
 
 func TestCrashOfAMemoryShardIsExplainedAndRemembered(t *testing.T) {
+	t.Parallel()
 	r := startShardRig(t, 3, nodes.Options{Nodes: 3})
 	r.awaitOutput("cluster status", newestVersion)
 	r.ok("queue create views --durability memory")

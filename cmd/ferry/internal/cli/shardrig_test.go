@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,21 +18,20 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/internal/testkit/nodes/nodestest"
 )
 
 // shardRig is a cluster of processes whose nodes are started one after the other.
 type shardRig struct {
-	*nodes.Cluster
-	t      *testing.T
-	binary string // this build
-	admin  *client.Conn
+	nodestest.Cluster
+	t     *testing.T
+	admin *client.Conn
 }
 
 // startShardRig prepares o.Nodes nodes, and forms a cluster of the first ones.
 func startShardRig(t *testing.T, first int, o nodes.Options) *shardRig {
 	t.Helper()
-	binary, err := nodes.Build(t.TempDir())
-	require.NoError(t, err)
+	binary := nodestest.Binary(t)
 	o.Binary, o.Dir = cmp.Or(o.Binary, binary), t.TempDir()
 	o.ArgsOf = func(i int) []string {
 		if i >= first {
@@ -41,52 +39,29 @@ func startShardRig(t *testing.T, first int, o nodes.Options) *shardRig {
 		}
 		return []string{"--bootstrap-expect", fmt.Sprint(first)}
 	}
-	c, err := nodes.NewCluster(o)
-	require.NoError(t, err)
-	r := &shardRig{Cluster: c, t: t, binary: binary}
-	t.Cleanup(func() {
-		require.NoError(t, c.Close())
-		for _, n := range c.Nodes() {
-			if t.Failed() && n.Process() != nil {
-				t.Logf("end of the log of %s:\n%s", n.Name, n.Tail())
-			}
-		}
-	})
+	c := nodestest.New(t, o)
+	c.Program = binary
+	r := &shardRig{Cluster: c, t: t}
 	r.start(c.Nodes()[:first]...)
 	r.admin = r.dial(c.URL(0), c.Credentials())
 	return r
 }
 
-// step returns a context for one step of a test.
-func (r *shardRig) step() context.Context {
-	ctx, cancel := context.WithTimeout(r.t.Context(), 2*time.Minute)
-	r.t.Cleanup(cancel)
-	return ctx
-}
+func (r *shardRig) step() context.Context { return nodestest.Step(r.t) }
 
 func (r *shardRig) start(all ...*nodes.Node) {
 	r.t.Helper()
-	for _, n := range all {
-		require.NoError(r.t, n.Start())
-	}
-	for _, n := range all {
-		require.NoError(r.t, n.Ready(r.step()))
-	}
+	nodestest.StartNodes(r.t, all...)
 }
 
 func (r *shardRig) kill(all ...*nodes.Node) {
 	r.t.Helper()
-	for _, n := range all {
-		require.NoError(r.t, n.Kill())
-	}
+	nodestest.Kill(r.t, all...)
 }
 
 func (r *shardRig) dial(url, credentials string) *client.Conn {
 	r.t.Helper()
-	conn, err := client.Dial(r.step(), url, client.WithCredentials(credentials), client.WithRequestTimeout(time.Minute))
-	require.NoError(r.t, err)
-	r.t.Cleanup(func() { conn.Close() })
-	return conn
+	return nodestest.Dial(r.t, url, client.WithCredentials(credentials), client.WithRequestTimeout(time.Minute))
 }
 
 // run runs a command as the administrator. The words of line have spaces between.
@@ -159,9 +134,7 @@ func (r *shardRig) nodesOf(shard string) (all []*nodes.Node) {
 // addUser adds a user with flags of rights, and returns the path of its credentials.
 func (r *shardRig) addUser(name, rights string) string {
 	r.t.Helper()
-	path := filepath.Join(r.t.TempDir(), name+".cred")
-	r.ok("user add " + name + " " + rights + " --out " + path)
-	return path
+	return r.AddUser(r.t, name, strings.Fields(rights)...)
 }
 
 // startTwoShards returns six secured nodes: three have the shard main with the queue orders, and the

@@ -41,6 +41,7 @@ func withOldClients(t *testing.T, test func(t *testing.T, program string)) {
 // A cluster of the last release with shards goes to this build, back, and forth again under load. Its
 // features work under old and new leaders, no replica is rebuilt, and every shard gets the newest version.
 func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
+	t.Parallel()
 	const version = 3
 	old := releasedProgram(t, lastRelease)
 	r := startShardRig(t, 3, nodes.Options{Binary: old})
@@ -85,10 +86,10 @@ func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
 			useFeatures()
 		}
 	}
-	replaceAll(r.binary, "--machine-version", fmt.Sprint(version))
+	replaceAll(r.Program, "--machine-version", fmt.Sprint(version))
 	require.ElementsMatch(t, servers, serversAt(version))
 	replaceAll(old)
-	replaceAll(r.binary)
+	replaceAll(r.Program)
 	require.ElementsMatch(t, servers, serversAt(machine.VersionCurrent))
 	useFeatures()
 	load.finish()
@@ -99,6 +100,7 @@ func TestShardsOfTheLastReleaseAreUpgraded(t *testing.T) {
 // Shards and memory queues are refused while a node is old or the machine version is held, and the way
 // back stays open until then.
 func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
+	t.Parallel()
 	old := releasedProgram(t, releaseWithoutShards)
 	r := startShardRig(t, 3, nodes.Options{Binary: old})
 	all, held := r.Nodes(), []string{"--machine-version", "2"}
@@ -119,16 +121,16 @@ func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 		r.fails(ExitNotFound, "", "queue show clicks")
 	}
 	refused()
-	replace(all[0], r.binary, held)
+	replace(all[0], r.Program, held)
 	r.ok("cluster transfer-leader n1")
 	refused()
-	replace(all[1], r.binary, nil)
-	replace(all[2], r.binary, nil)
+	replace(all[1], r.Program, nil)
+	replace(all[2], r.Program, nil)
 	refused()
 	replace(all[2], old, nil)
-	replace(all[0], r.binary, nil)
+	replace(all[0], r.Program, nil)
 	refused()
-	replace(all[2], r.binary, nil)
+	replace(all[2], r.Program, nil)
 
 	r.awaitOutput("cluster status", newestVersion)
 	r.ok("shard create billing", "queue create billing.in", "queue create clicks --durability memory", "publish billing.in a", "publish clicks b")
@@ -138,6 +140,7 @@ func TestShardsWaitForTheEndOfAnUpgrade(t *testing.T) {
 
 // A program that knows no shards works in the shard of its user through any node, and is refused by name in others.
 func TestShardsServeOldClients(t *testing.T) {
+	t.Parallel()
 	r, _, _ := startTwoShards(t)
 	credentials := r.addUser("legacy", "--publish > --consume > --manage > --look >")
 	old := func(n *nodes.Node, line string) (string, int) {
@@ -169,6 +172,7 @@ func TestShardsServeOldClients(t *testing.T) {
 
 // A memory queue breaks no nightly backup by such a program. A second disk shard does, and says why.
 func TestShardsAndBackupsOfOldClients(t *testing.T) {
+	t.Parallel()
 	r := startShardRig(t, 3, nodes.Options{})
 	file := filepath.Join(t.TempDir(), "backup")
 	old := func(line string) (string, int) {
@@ -185,7 +189,7 @@ func TestShardsAndBackupsOfOldClients(t *testing.T) {
 	require.Equal(t, ExitRefused, code, out)
 	require.Regexp(t, "shard billing.*newer ferry", out)
 
-	r = startShardRig(t, 1, nodes.Options{Nodes: 1, Binary: r.binary})
+	r = startShardRig(t, 1, nodes.Options{Nodes: 1})
 	r.ok("backup restore "+file, "queue create clicks --durability memory")
 	require.Contains(t, r.ok("consume orders --count 1"), "kept")
 }

@@ -23,6 +23,7 @@ func completions(t *testing.T, url, line string) string {
 	return strings.Join(strings.Fields(strings.TrimSuffix(r.out, ":4\n")), " ")
 }
 
+// This test is not parallel, because completion waits only a second for names.
 func TestEverydayCommands(t *testing.T) {
 	url := "ferry://" + doortest.Start(t).Config.Listen
 	run := func(t *testing.T, code int, in string, args ...string) ran {

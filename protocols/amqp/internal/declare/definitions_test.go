@@ -69,6 +69,7 @@ func (c policyClient) expect(queue, body string) (d amqp.Delivery) {
 }
 
 func TestProgramsRunOnDefinitionsOfRabbitMQ(t *testing.T) {
+	t.Parallel()
 	data, err := os.ReadFile("../../../../client/definitions/testdata/rabbitmq/3.10.8.json")
 	require.NoError(t, err)
 	n := amqptest.Start(t)
@@ -114,6 +115,7 @@ func TestProgramsRunOnDefinitionsOfRabbitMQ(t *testing.T) {
 }
 
 func TestDefinitionsOfRabbitMQMakeWhatDeclarationsMake(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	run(t, n.Channel(), exchange("later!", "x-delayed-message", durable|internal, "x-delayed-type", "topic", "alternate-exchange", "a b"),
 		queue("q 1", durable, "x-queue-type", "quorum", "x-expires", 600000, "x-message-ttl", 0, "x-dead-letter-exchange", "later!",
@@ -129,6 +131,7 @@ func TestDefinitionsOfRabbitMQMakeWhatDeclarationsMake(t *testing.T) {
 }
 
 func TestProgramsNeedNotNameTheDefaultQueueTypeOfRabbitMQ(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	applyFile(t, n, `{"vhosts":[{"name":"/","metadata":{"default_queue_type":"quorum"}}],
 		"queues":[{"vhost":"/","name":"q","durable":true,"arguments":{"x-queue-type":"quorum"}}]}`)

@@ -22,6 +22,7 @@ const (
 )
 
 func TestExchangeMethodsAnswerAsInRabbitMQ(t *testing.T) {
+	t.Parallel()
 	x, q := exchange("x", "direct", 0), queue("q", 0)
 	runAll(t, amqptest.Start(t).Dial(),
 		fails("passive without exchange", 404, noExchange, exchange("x", "direct", passive)),
@@ -58,6 +59,7 @@ func TestExchangeMethodsAnswerAsInRabbitMQ(t *testing.T) {
 }
 
 func TestBindingMethodsAnswerAsInRabbitMQ(t *testing.T) {
+	t.Parallel()
 	x, y, q := exchange("x", "direct", 0), exchange("y", "fanout", 0), queue("q", 0)
 	runAll(t, amqptest.Start(t).Dial(),
 		ok("bind twice, unbind once", x, q, bind("x", "q", "k"), bind("x", "q", "k"), publish("x", "k"), unbind("x", "q", "k"), publish("x", "k"), has("q", 1, 0)),
@@ -88,6 +90,7 @@ func TestBindingMethodsAnswerAsInRabbitMQ(t *testing.T) {
 }
 
 func TestExchangesAreSharedWithNativeClients(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	_, err := n.Conn.CreateExchange(t.Context(), "native", client.Exchange{Type: client.ExchangeTopic, Delayed: true, Alternate: "rest"})
 	require.NoError(t, err)

@@ -19,6 +19,7 @@ func owner(name string, patterns ...string) *access.User {
 }
 
 func TestVhostsHaveTheirOwnNames(t *testing.T) {
+	t.Parallel()
 	n := amqptest.StartSecure(t)
 	token := n.AddUser(owner("ann", ">", "vhost.shop.>"))
 	shop, root := n.DialAs("ann", token, "shop"), n.DialAs("ann", token, "/")
@@ -35,6 +36,7 @@ func TestVhostsHaveTheirOwnNames(t *testing.T) {
 }
 
 func TestAPatternGivesAUserItsServerNamedQueues(t *testing.T) {
+	t.Parallel()
 	n := amqptest.StartSecure(t)
 	ch := amqptest.Channel(t, n.DialAs("ann", n.AddUser(owner("ann", "amq.gen-ann.*")), ""))
 	first, err := declareQueue(ch, "", exclusive)
@@ -50,6 +52,7 @@ func TestAPatternGivesAUserItsServerNamedQueues(t *testing.T) {
 
 // With rights on the reply queues of others, a requester could pause them or divert their replies.
 func TestAPatternGivesAUserOnlyItsOwnReplyQueues(t *testing.T) {
+	t.Parallel()
 	n := amqptest.StartSecure(t)
 	for _, v := range []vhost.Name{"/", "shop"} {
 		ann := strings.Repeat("a", 64) // the longest name gets no hash
@@ -74,6 +77,7 @@ func TestAPatternGivesAUserOnlyItsOwnReplyQueues(t *testing.T) {
 }
 
 func TestAnyRightDeclaresWhatExists(t *testing.T) {
+	t.Parallel()
 	n := amqptest.StartSecure(t)
 	topology := []step{queue("q", 0, dlx, "x"), exchange("x", "direct", 0, alternate, "y")}
 	run(t, amqptest.Channel(t, n.DialAs("ann", n.AddUser(owner("ann", ">")), "")), append(topology, exchange("secret", "direct", 0))...)
@@ -98,6 +102,7 @@ func TestAnyRightDeclaresWhatExists(t *testing.T) {
 }
 
 func TestANewUserTakesOverDeadLettersAndAlternates(t *testing.T) {
+	t.Parallel()
 	n := amqptest.StartSecure(t)
 	for _, user := range []string{"old", "new"} {
 		conn := n.DialAs(user, n.AddUser(owner(user, ">")), "")
@@ -112,6 +117,7 @@ func TestANewUserTakesOverDeadLettersAndAlternates(t *testing.T) {
 }
 
 func TestNothingSpansShards(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	conn := n.Dial() // before the shard, so that its routes are old
 	_, err := n.Conn.CreateShard(t.Context(), "far", client.ShardSettings{Replicas: 1})

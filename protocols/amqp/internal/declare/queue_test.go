@@ -37,6 +37,7 @@ func inequivalent(arg, rest string) string {
 }
 
 func TestQueueMethodsAnswerAsInRabbitMQ(t *testing.T) {
+	t.Parallel()
 	q, job, long := queue("q", 0), publish("", "q"), strings.Repeat("é", 127)
 	runAll(t, amqptest.Start(t).Dial(),
 		fails("passive without queue", 404, noQueue, queue("q", passive)),
@@ -95,6 +96,7 @@ func TestQueueMethodsAnswerAsInRabbitMQ(t *testing.T) {
 }
 
 func TestAWrongArgumentIsRefusedByName(t *testing.T) {
+	t.Parallel()
 	var scripts []script
 	for name, values := range map[string][]any{
 		"x-expires":                   {0, -1, "5", nil, 1.5, int64(api.TenYearsMillis + 1)},
@@ -126,6 +128,7 @@ func TestAWrongArgumentIsRefusedByName(t *testing.T) {
 }
 
 func TestArgumentsBecomeSettingsAndOptions(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	ch := n.Channel()
 	run(t, ch, queue("plain", 0))
@@ -173,6 +176,7 @@ func TestArgumentsBecomeSettingsAndOptions(t *testing.T) {
 }
 
 func TestADeclarationLeavesWhatAnOperatorHasSet(t *testing.T) {
+	t.Parallel()
 	n, ctx := amqptest.Start(t), t.Context()
 	conn := n.Dial()
 	declared := queue("changed", 0, ttl, 5000)
@@ -197,6 +201,7 @@ func TestADeclarationLeavesWhatAnOperatorHasSet(t *testing.T) {
 }
 
 func TestAnExclusiveQueueBelongsToItsConnection(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	owner, other := n.Dial(), n.Dial()
 	run(t, amqptest.Channel(t, owner), queue("dead", 0), queue("q", exclusive, dlx, "", dlk, "dead"))
@@ -210,6 +215,7 @@ func TestAnExclusiveQueueBelongsToItsConnection(t *testing.T) {
 }
 
 func TestADeclarationWaitsForADetachedOwner(t *testing.T) {
+	t.Parallel()
 	n, ctx := amqptest.Start(t), t.Context()
 	network, cut := context.WithCancel(ctx)
 	defer cut()
@@ -236,6 +242,7 @@ func TestADeclarationWaitsForADetachedOwner(t *testing.T) {
 }
 
 func TestAResponderSeesWhetherTheRequesterIsThere(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	requester, responder := n.Dial(), n.Dial()
 	ch := amqptest.Channel(t, requester)
@@ -252,6 +259,7 @@ func TestAResponderSeesWhetherTheRequesterIsThere(t *testing.T) {
 }
 
 func TestOfConcurrentDeclarationsOneWins(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	errs := make([]error, 6)
 	var all sync.WaitGroup
@@ -279,6 +287,7 @@ func TestOfConcurrentDeclarationsOneWins(t *testing.T) {
 }
 
 func TestAnAutoDeleteQueueIsGoneWhenItsConnectionHasClosed(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	conn, other := n.Dial(), n.Dial()
 	run(t, amqptest.Channel(t, conn), queue("dead", 0), queue("q", autoDelete, dlx, "", dlk, "dead"), publish("", "q"), reject("q"), consume("q"))
@@ -287,6 +296,7 @@ func TestAnAutoDeleteQueueIsGoneWhenItsConnectionHasClosed(t *testing.T) {
 }
 
 func TestAConnectionHasALimitOfExclusiveQueues(t *testing.T) {
+	t.Parallel()
 	n := amqptest.Start(t)
 	conn := n.Dial()
 	var all sync.WaitGroup
@@ -307,6 +317,7 @@ func TestAConnectionHasALimitOfExclusiveQueues(t *testing.T) {
 }
 
 func TestDeclarationKeepsOptionsAndSchedulesThatItCannotName(t *testing.T) {
+	t.Parallel()
 	n, ctx := amqptest.Start(t), t.Context()
 	ch := n.Channel()
 	run(t, ch, queue("jobs", durable))

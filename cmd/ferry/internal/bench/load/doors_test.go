@@ -11,6 +11,7 @@ import (
 )
 
 func TestWorkloadsOfTheDoors(t *testing.T) {
+	t.Parallel()
 	node := doortest.Start(t)
 	o := Options{URL: "ferry://" + node.Config.Listen, Connections: 1, Count: 3}
 	queues := func() (all, polled int) {
