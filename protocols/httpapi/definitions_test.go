@@ -12,8 +12,9 @@ import (
 	"github.com/ferrymq/ferrymq/protocols/httpapi"
 )
 
+// These tests are not parallel, because a process reads one file at a time.
+
 func TestDefinitionsAreAppliedAndExported(t *testing.T) {
-	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	const file = "queues:\n  - name: jobs\n    ttl: 7d\n"
 	c.want(200, "POST definitions?dry_run=true", file).has("changes.0.action", "create", "changes.0.outcome", "planned", "changes.0.differences.0.to", "7d")
@@ -40,7 +41,6 @@ func TestDefinitionsAreAppliedAndExported(t *testing.T) {
 }
 
 func TestAnExportHasItsNotesAsComments(t *testing.T) {
-	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	const file = "queues:\n  - name: jobs\n"
 	c.want(200, "POST definitions", file)
@@ -51,7 +51,6 @@ func TestAnExportHasItsNotesAsComments(t *testing.T) {
 }
 
 func TestAFileIsRefusedWhileAnotherTakesLongToRead(t *testing.T) {
-	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	const file = "queues:\n  - name: jobs\n"
 	done := httpapi.KeepReading()
@@ -64,7 +63,6 @@ func TestAFileIsRefusedWhileAnotherTakesLongToRead(t *testing.T) {
 }
 
 func TestAFileWithTooManyValuesIsRefused(t *testing.T) {
-	t.Parallel()
 	c := caller{T: t, node: doortest.Start(t)}
 	c.want(400, "POST definitions", "x-a: ["+strings.Repeat("a,", 520_000)+"a]\n").says("invalid", "too many values")
 	c.want(200, "POST definitions", "queues:\n  - name: jobs\n")
