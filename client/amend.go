@@ -48,7 +48,7 @@ func (c *Conn) CancelJob(ctx context.Context, queue, dedupID string) (MessageID,
 	case err != nil:
 		return MessageID{}, about(err, name, queue)
 	case !info.Rules.Unique:
-		return MessageID{}, errorf(api.CodeInvalid, name, queue, "the queue has no unique jobs: delete the message by its ID")
+		return MessageID{}, errorf(api.CodeInvalid, name, queue, "the queue has no unique jobs: name the message by its ID")
 	}
 	for {
 		var newest MessageRef
