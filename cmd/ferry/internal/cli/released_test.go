@@ -198,8 +198,12 @@ func TestReleasedDataFoldersOpen(t *testing.T) {
 	t.Parallel()
 	for _, commit := range []string{"a5fe9ad", "80cf660b", "3b8d04a4"} {
 		for _, store := range []string{"wal", "boltdb"} {
-			t.Run(commit+" "+store, func(t *testing.T) { openReleased(unpack(t, commit, store)) })
+			t.Run(commit+" "+store, func(t *testing.T) {
+				t.Parallel()
+				openReleased(unpack(t, commit, store))
+			})
 			t.Run(commit+" "+store+" recovered", func(t *testing.T) {
+				t.Parallel()
 				r := unpack(t, commit, store)
 				got := ferry(t, nil, "", "cluster", "recover", "--force", "--data", filepath.Join(r.folder, store))
 				require.Equal(t, ExitOK, got.code, got.err)
