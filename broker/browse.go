@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"math"
 
@@ -114,6 +115,7 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 	x.Exchange, x.RoutingKey = originOf(data)
 	if b.q.Bodies {
 		x.Record = recordForm{envelopes: b.q.Envelopes, messageMax: b.o.MessageMax}.of(data)
+		x.Properties = record.BareProperties(data)
 	}
 	n := browsedBytes(&x)
 	if len(b.reply.Messages) > 0 && b.bytes+n > b.o.MessageMax {
@@ -190,7 +192,7 @@ func browsedOf(m *fsm.BrowsedMessage, at command.Clock) transport.BrowsedMessage
 		EnqueuedMs: m.EnqueuedMillis, ReadyMs: m.ReadyMillis, ExpiresMs: m.ExpiresMillis,
 		Alone: m.Suspect, Successor: m.Successor,
 		Token: m.Token, Session: m.Session, Consumer: m.Consumer, Taker: m.Taker,
-		Death: m.Death, History: m.History, Forgotten: m.Forgotten,
+		Death: cmp.Or(m.Death, m.Origin), History: m.History, Forgotten: m.Forgotten,
 	}
 	if m.State == api.MessageRetrying {
 		x.ReadyMs = at.OnWall(m.ReadyMillis)
@@ -203,7 +205,7 @@ func browsedOf(m *fsm.BrowsedMessage, at command.Clock) transport.BrowsedMessage
 
 func browsedBytes(x *transport.BrowsedMessage) int {
 	n := browseHead + len(x.GroupKey) + len(x.Tenant) + len(x.Record) + len(x.Taker.User) + len(x.Taker.Door)
-	n += len(x.Exchange) + len(x.RoutingKey)
+	n += len(x.Exchange) + len(x.RoutingKey) + len(x.Properties)
 	if x.Death != nil {
 		n += frames.DeathBytes(x.Death)
 	}

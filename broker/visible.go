@@ -69,6 +69,8 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 		return editedReply(ctx, qs, &q, func(i *transport.QueueReply) { r.hideNames((*api.QueueInfo)(i)) })
 	case transport.QueryExplain:
 		return editedReply(ctx, qs, &q, r.hideReasons)
+	case transport.QueryBrowse:
+		return editedReply(ctx, qs, &q, r.hideDeaths)
 	case transport.QueryTrace:
 		return editedReply(ctx, qs, &q, r.hideEvents)
 	case transport.QueryDrops:
@@ -145,6 +147,15 @@ func (r rights) hideReasons(x *transport.ExplainReply) {
 		hideBinding(r, y)
 		if before, ok := namedAfter[y.Kind]; ok {
 			y.Text, y.Name = strings.Replace(y.Text, before+y.Name, before+r.shown(y.Name), 1), r.shown(y.Name)
+		}
+	}
+}
+
+// hideDeaths hides where a forwarded letter died, and with which error.
+func (r rights) hideDeaths(x *transport.BrowseReply) {
+	for i := range x.Messages {
+		if d := x.Messages[i].Death; d != nil && !r.may(access.Any, d.Queue) && !r.may(access.Any, d.Queue+api.DeadLetterSuffix) {
+			d.Queue, d.Error = hiddenName, ""
 		}
 	}
 }

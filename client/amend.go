@@ -3,7 +3,9 @@ package client
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -16,8 +18,8 @@ import (
 
 // Move is the target of MoveMessages.
 type Move struct {
-	// To is the target queue. If it is "", each dead letter returns to the queue that it
-	// came from.
+	// To is the target queue. If it is "", each dead letter returns to the queue in which it
+	// died, also from a dead-letter target or from behind a dead-letter exchange.
 	To string
 	// Reset clears the attempts, failures and history of the messages.
 	Reset bool
@@ -87,7 +89,64 @@ func (c *Conn) MoveMessages(ctx context.Context, queue string, to Move, refs ...
 		}
 	}
 	a := transport.Amend{Queue: queue, Action: api.AmendMove, To: to.To, Reset: to.Reset}
+	if to.To == "" && !strings.HasSuffix(queue, api.DeadLetterSuffix) && len(refs) > 0 && len(refs) <= MaxRefs {
+		return c.returnForwarded(ctx, name, a, refs)
+	}
 	return c.amend(ctx, name, a, refs)
+}
+
+// returnForwarded moves forwarded letters to the queues in which they died. Each move names its queue, so
+// that the node checks the right to publish to it.
+func (c *Conn) returnForwarded(ctx context.Context, name string, a transport.Amend, refs []MessageRef) ([]error, error) {
+	byOrigin, err := c.byOrigin(ctx, a.Queue, refs)
+	if err != nil {
+		return nil, about(err, name, a.Queue)
+	}
+	errs := make([]error, len(refs))
+	for _, a.To = range slices.Sorted(maps.Keys(byOrigin)) {
+		var part []MessageRef
+		for _, i := range byOrigin[a.To] {
+			part = append(part, refs[i])
+		}
+		var results []error
+		if a.To != "" && CheckName(a.To) != nil { // the node has hidden the name
+			err = errorf(api.CodeDenied, name, a.Queue, "you have no right on the queue in which the message died")
+		} else {
+			results, err = c.amend(ctx, name, a, part)
+		}
+		for j, i := range byOrigin[a.To] {
+			if errs[i] = err; err == nil {
+				errs[i] = results[j]
+			}
+		}
+	}
+	return errs, nil
+}
+
+// byOrigin returns the indexes of refs by the queue in which their messages died. Those of other messages
+// than forwarded letters are under "".
+func (c *Conn) byOrigin(ctx context.Context, queue string, refs []MessageRef) (map[string][]int, error) {
+	var f Filter
+	for _, ref := range refs {
+		f.IDs = append(f.IDs, ref.ID)
+	}
+	origins := map[MessageRef]string{} // letters from the subscriptions of a topic share their ID
+	for m, err := range c.Browse(ctx, queue, f) {
+		if err != nil {
+			return nil, err
+		}
+		if m.Death != nil && m.Death.Queue != queue {
+			origins[m.MessageRef] = m.Death.Queue
+		}
+		if _, seen := origins[MessageRef{ID: m.ID}]; !seen { // as in locate
+			origins[MessageRef{ID: m.ID}] = origins[m.MessageRef]
+		}
+	}
+	indexes := map[string][]int{}
+	for i, ref := range refs {
+		indexes[origins[ref]] = append(indexes[origins[ref]], i)
+	}
+	return indexes, nil
 }
 
 // RequeueMessages makes messages ready immediately, behind all other messages of the queue.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // MessageState is the state of a message in a queue.
@@ -47,6 +48,8 @@ type Filter struct {
 	// DedupID is the key of a unique job, which the node finds without reading the queue. In a queue
 	// without unique jobs it reads all messages. It needs the right consume and machine version 4.
 	DedupID string
+	// DiedIn is the queue in which a dead letter died. The client checks it, too.
+	DiedIn string
 }
 
 // MessageRef identifies a message in a queue. ID, as in a Receipt, is sufficient. If Place
@@ -75,6 +78,7 @@ type BrowsedMessage struct {
 	// Of a message with an Envelope only, also without WithEnvelopes.
 	Exchange   string
 	RoutingKey string
+	Properties *table.Properties // without Headers; only from BrowseMessages
 
 	// Of a leased message only.
 	Token      uint64
@@ -83,8 +87,8 @@ type BrowsedMessage struct {
 	Taker      Taker // of a taken message, in place of Session and Consumer
 	LeaseUntil time.Time
 
-	Death     *Death    // of a dead letter or parked message only
-	History   []Attempt // the last 16 failed attempts of any other message, oldest first
+	Death     *Death    // of a dead letter, also a forwarded one, or of a parked message
+	History   []Attempt // the last 16 failed attempts that Death does not have, oldest first
 	Forgotten int       // number of attempts before those
 
 	// Message is nil unless BrowseMessages was called. If it is nil then, Err says why: the
@@ -156,10 +160,10 @@ func (c *Conn) browseAll(ctx context.Context, q transport.BrowseQuery, opts []Re
 
 // fits checks the conditions that nodes do not know.
 func (f *Filter) fits(d *Death) bool {
-	if f.Reason == "" && f.Error == "" {
+	if f.Reason == "" && f.Error == "" && f.DiedIn == "" {
 		return true
 	}
-	return d != nil && (f.Reason == "" || d.Reason == f.Reason) && strings.Contains(d.Error, f.Error)
+	return d != nil && (f.Reason == "" || d.Reason == f.Reason) && (f.DiedIn == "" || d.Queue == f.DiedIn) && strings.Contains(d.Error, f.Error)
 }
 
 type browsed struct {
@@ -225,6 +229,9 @@ func browsedFrom(group uint32, in *transport.BrowsedMessage, bodies bool) Browse
 		Exchange: in.Exchange, RoutingKey: in.RoutingKey,
 		Token: in.Token, Session: in.Session, Consumer: in.Consumer, Taker: Taker(in.Taker), LeaseUntil: timeOf(in.DeadlineMs),
 		Death: deathOf(in.Death), History: attemptsOf(in.History), Forgotten: int(in.Forgotten),
+	}
+	if p, err := table.ReadProperties(in.Properties); err == nil {
+		m.Properties = new(p)
 	}
 	if bodies {
 		message, _, err := MessageOf(slices.Clip(in.Record))

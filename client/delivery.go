@@ -32,8 +32,8 @@ type nackOptions struct {
 // WithReason sets the reason of a nack. The default is ReasonMessage.
 func WithReason(r Reason) NackOption { return func(o *nackOptions) { o.reason = r } }
 
-// WithError sets the error text of a nack. The message keeps the first 1,024 bytes for its
-// history.
+// WithError sets the error text of a nack. The message keeps it for its history and its dead
+// letter. A text above 1,024 bytes loses its middle.
 func WithError(text string) NackOption { return func(o *nackOptions) { o.text = text } }
 
 // WithDelay delays the next attempt by up to 24 h, instead of the delay of the queue's
@@ -243,8 +243,7 @@ func rejectItem(reason string) api.SettleItem {
 // cut shortens a text to what a message keeps of an error, without splitting a character.
 // It replaces invalid UTF-8, because nodes refuse a settle with invalid text.
 func cut(text string) string {
-	text = strings.ToValidUTF8(text, "\uFFFD")
-	return strings.ToValidUTF8(text[:min(len(text), api.MaxErrorBytes)], "")
+	return api.ShortenError(strings.ToValidUTF8(text, "\uFFFD"))
 }
 
 // Extend renews the lease for its full duration.

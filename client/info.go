@@ -49,6 +49,13 @@ type QueueInfo struct {
 	UniqueIDs uint64 // DedupIDs that unique jobs have now
 	Replaced  uint64 // unique jobs that newer ones have replaced, since the queue was created
 
+	// ForwardedLetters is the number of its messages that are dead letters of other queues. They came to it
+	// as a dead-letter target or through a dead-letter exchange, from machine version 4 on.
+	ForwardedLetters uint64
+	// AMQPName is the name for which the hash at the end of Name stands, or "". A dead-letter queue has that
+	// of its queue. Older nodes always report "".
+	AMQPName string
+
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
 
 	Groups       uint64 // message groups with messages, and parked ones
@@ -144,6 +151,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
+		ForwardedLetters: q.ForwardedLetters, AMQPName: q.AMQPName,
 		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		Breaker: BreakerInfo{

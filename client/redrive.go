@@ -1,10 +1,12 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -21,9 +23,9 @@ const (
 
 // RedriveOptions are the options of Redrive.
 type RedriveOptions struct {
-	From string // source, usually a dead-letter queue
-	// To is the target queue. If it is "", each dead letter returns to the queue that it
-	// came from.
+	From string // a dead-letter queue, or a queue with forwarded letters
+	// To is the target queue. If it is "", each dead letter returns to the queue in which it
+	// died, and other messages are refused.
 	To     string
 	IDs    []MessageID // only these messages; empty: all
 	Filter Filter      // only matching messages, as in Browse
@@ -34,6 +36,9 @@ type RedriveOptions struct {
 	// the total. It runs on the goroutine that called Redrive.
 	Progress func(done, total int)
 	Limit    int // only the first so many matching messages; 0: all
+	// Follow also moves the letters that the dead-letter queue From has forwarded to its target or through
+	// its dead-letter exchange. See RedriveResult.Holders.
+	Follow bool
 }
 
 // RedriveResult is the result of Redrive. It is also valid if Redrive returns an error.
@@ -44,6 +49,9 @@ type RedriveResult struct {
 	Failed  int // refused; they stay in the source queue
 	// Errors has the errors of the first 100 failed messages.
 	Errors map[MessageID]error
+	// Holders are the queues in which Follow has found letters. If there are several, they keep their
+	// letters, because an exchange may have given each a copy of the same one. Choose one as From.
+	Holders []string
 }
 
 // Redrive moves messages from a dead-letter queue back to their queues. It moves the
@@ -86,10 +94,7 @@ func (c *Conn) Redrive(ctx context.Context, o RedriveOptions) (RedriveResult, er
 			r.o.Filter.IDs = o.IDs
 		}
 	}
-	err := r.count(ctx)
-	if err == nil && !o.DryRun {
-		err = r.run(ctx)
-	}
+	err := r.run(ctx)
 	if err != nil {
 		err = r.partly(ctx, about(err, "redrive", o.From))
 	}
@@ -129,29 +134,99 @@ type redrive struct {
 	wanted map[MessageID]bool // nil: all
 	pause  *rate.Limiter
 	batch  int
-	last   uint64          // sequence number of the last message that was there at the beginning
 	gone   map[string]bool // whether the original queues of dead letters are deleted
 	result RedriveResult
 }
 
+// redriveSource is a queue from which a redrive moves messages.
+type redriveSource struct {
+	queue  string
+	filter Filter
+	last   uint64 // sequence number of the last message that was there at the beginning; 0: none
+}
+
+func (r *redrive) run(ctx context.Context) error {
+	sources := []redriveSource{{queue: r.o.From, filter: r.o.Filter}}
+	if queue, ok := strings.CutSuffix(r.o.From, api.DeadLetterSuffix); ok && r.o.Follow {
+		f := r.o.Filter
+		f.DiedIn = cmp.Or(f.DiedIn, queue)
+		if err := r.findHolders(ctx, queue, f); err != nil {
+			return err
+		}
+		if len(r.result.Holders) == 1 { // its letters are the older ones
+			sources = slices.Insert(sources, 0, redriveSource{queue: r.result.Holders[0], filter: f})
+		}
+	}
+	for i := range sources {
+		if err := r.count(ctx, &sources[i]); err != nil {
+			return err
+		}
+	}
+	r.progress()
+	for _, s := range sources {
+		if s.last == 0 || r.o.DryRun {
+			continue
+		}
+		if err := r.drain(ctx, &s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findHolders finds the queues with matching letters of a queue, among those that the user may look at.
+func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error {
+	source, err := r.c.Queue(ctx, queue)
+	if errors.Is(err, ErrDenied) {
+		return nil // the user has rights only on the dead-letter queue
+	}
+	if err != nil || f.DiedIn != queue || CheckName(source.DeadLetterTarget) != nil && !source.Rules.DeadLetterRoute.Set {
+		return err
+	}
+	for q, err := range r.c.Queues(ctx, source.DeadLetterTarget, MissingShards(new([]string))) {
+		if err != nil {
+			return err
+		}
+		if q.ForwardedLetters == 0 || q.Shard != source.Shard || q.Name == queue {
+			continue
+		}
+		for _, err := range r.c.Browse(ctx, q.Name, f) {
+			if err == nil {
+				r.result.Holders = append(r.result.Holders, q.Name)
+				break
+			}
+			if !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // count counts the matching messages. Messages that die later have higher sequence numbers
 // and are not moved.
-func (r *redrive) count(ctx context.Context) error {
-	for m, err := range r.c.Browse(ctx, r.o.From, r.o.Filter) {
+func (r *redrive) count(ctx context.Context, s *redriveSource) error {
+	if r.foundAll() {
+		return nil
+	}
+	for m, err := range r.c.Browse(ctx, s.queue, s.filter) {
 		if err != nil {
 			return err
 		}
 		if !r.matches(&m) {
 			continue
 		}
-		r.last = m.Place
-		r.result.Matched++
-		if r.result.Matched == len(r.wanted) || r.result.Matched == r.o.Limit {
+		s.last = m.Place
+		if r.result.Matched++; r.foundAll() {
 			break
 		}
 	}
-	r.progress()
 	return nil
+}
+
+func (r *redrive) foundAll() bool {
+	n := r.result.Matched
+	return n > 0 && (n == len(r.wanted) || n == r.o.Limit)
 }
 
 func (r *redrive) matches(m *BrowsedMessage) bool { return r.wanted == nil || r.wanted[m.ID] }
@@ -162,14 +237,14 @@ func (r *redrive) progress() {
 	}
 }
 
-// run browses the queue again and moves the messages in batches.
-func (r *redrive) run(ctx context.Context) error {
+// drain browses the queue again and moves the messages in batches.
+func (r *redrive) drain(ctx context.Context, s *redriveSource) error {
 	var batch []BrowsedMessage
-	for m, err := range r.c.Browse(ctx, r.o.From, r.o.Filter) {
+	for m, err := range r.c.Browse(ctx, s.queue, s.filter) {
 		if err != nil {
 			return err
 		}
-		if m.Place > r.last {
+		if m.Place > s.last {
 			break
 		}
 		if !r.matches(&m) {
@@ -178,7 +253,7 @@ func (r *redrive) run(ctx context.Context) error {
 		if batch = append(batch, m); len(batch) < r.batch {
 			continue
 		}
-		if err := r.move(ctx, batch); err != nil {
+		if err := r.move(ctx, s.queue, batch); err != nil {
 			return err
 		}
 		batch = batch[:0]
@@ -186,11 +261,11 @@ func (r *redrive) run(ctx context.Context) error {
 	if len(batch) == 0 {
 		return nil
 	}
-	return r.move(ctx, batch)
+	return r.move(ctx, s.queue, batch)
 }
 
 // move moves a batch, and repeats the messages that a busy queue refuses.
-func (r *redrive) move(ctx context.Context, batch []BrowsedMessage) error {
+func (r *redrive) move(ctx context.Context, from string, batch []BrowsedMessage) error {
 	if err := r.pause.WaitN(ctx, len(batch)); err != nil {
 		return localError(api.CodeTimeout, "redrive", r.o.From, "", outOfTime(ctx))
 	}
@@ -201,7 +276,7 @@ func (r *redrive) move(ctx context.Context, batch []BrowsedMessage) error {
 		for i := range batch {
 			refs[i] = batch[i].MessageRef
 		}
-		errs, err := r.c.MoveMessages(ctx, r.o.From, Move{To: r.o.To, Reset: r.o.Reset}, refs...)
+		errs, err := r.c.MoveMessages(ctx, from, Move{To: r.o.To, Reset: r.o.Reset}, refs...)
 		if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrUnknownOutcome) }); i >= 0 {
 			err = errs[i]
 		}
@@ -270,10 +345,10 @@ func (r *redrive) countResults(ctx context.Context, batch []BrowsedMessage, errs
 // originGone reports whether the original queue of a dead letter is deleted. It caches the
 // answers, because the dead letters of a queue have few origins.
 func (r *redrive) originGone(ctx context.Context, m *BrowsedMessage) (bool, error) {
-	queue := ""
-	if m.Death != nil {
-		queue = m.Death.Queue
+	if m.Death == nil {
+		return false, nil
 	}
+	queue := m.Death.Queue
 	if gone, known := r.gone[queue]; known {
 		return gone, nil
 	}

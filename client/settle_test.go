@@ -137,7 +137,7 @@ func TestErrorsAreTexts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := long[:api.MaxErrorBytes-1] // within the last character
+	want := long[:255] + "…" + long[len(long)-764:] // both cuts are within a character
 	for _, item := range []api.SettleItem{nacked, rejectItem(long)} {
 		if item.Error != want {
 			t.Errorf("kept %d bytes, ending in %q", len(item.Error), item.Error[len(item.Error)-2:])

@@ -43,18 +43,21 @@ func (m *message) noteMove(wall int64) {
 	m.more = &x
 }
 
-func (m *more) hasTimes() bool { return m.delayEnd() != 0 || m.movedAt() != 0 }
-
-func (m *more) hasOnlyTimes() bool {
-	return m.hasTimes() && len(m.history) == 0 && m.forgotten == 0 && m.death == nil
+// hasLasting reports whether m has parts that a reset keeps.
+func (m *more) hasLasting() bool {
+	return m != nil && (m.delayEnded != 0 || m.moved != 0 || m.origin != nil)
 }
 
-// onlyTimes returns a more without history and death, or nil if nothing is left.
-func (m *more) onlyTimes() *more {
-	if !m.hasTimes() {
+func (m *more) hasOnlyLasting() bool {
+	return m.hasLasting() && len(m.history) == 0 && m.forgotten == 0 && m.death == nil
+}
+
+// onlyLasting returns a more without history and death, or nil if nothing is left.
+func (m *more) onlyLasting() *more {
+	if !m.hasLasting() {
 		return nil
 	}
-	return &more{delayEnded: m.delayEnded, moved: m.moved}
+	return &more{delayEnded: m.delayEnded, moved: m.moved, origin: m.origin}
 }
 
 // keptUntil returns the wall clock at which a message reaches the minimum age of its queue, 0 if none

@@ -49,6 +49,9 @@ func (s *checker) checkQueue(q *queue, all *tally) error {
 	if aside := q.countAside(); aside != q.asideBytes {
 		return fmt.Errorf("queue %d: %d bytes wait or are parked, %d counted", q.id, aside, q.asideBytes)
 	}
+	if n := q.countForwarded(); n != q.forwarded {
+		return fmt.Errorf("queue %d: %d forwarded letters, %d counted", q.id, n, q.forwarded)
+	}
 	if n := q.ids.len(); n != found.messages {
 		return fmt.Errorf("queue %d: %d of %d messages are in the index of IDs", q.id, n, found.messages)
 	}

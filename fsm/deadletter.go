@@ -26,7 +26,7 @@ func (s *State) deadLetter(q *queue, sequence uint64, m message, reason, note st
 	if m.more != nil {
 		d.History, d.Forgotten = m.more.history, m.more.forgotten
 	}
-	m.more = &more{death: d, delayEnded: m.more.delayEnd(), moved: m.more.movedAt()}
+	m.more = &more{death: d, delayEnded: m.more.delayEnd(), moved: m.more.movedAt(), origin: m.origin()}
 	m.at, m.expires, m.flags = millis{}, millis{}, m.flags&^(flagsOfTime|flagRequest|flagNoRetry)
 	to := s.queue(q.deadLetter)
 	m.flags &^= flagSuspect
@@ -57,6 +57,7 @@ func (s *State) moveToDLQ(q, d *queue, sequence uint64, m message) {
 	s.removeFromQueue(q, sequence, &m)
 	m.attempts, m.failures, m.lastToken, m.lastEnd = 0, 0, 0, api.CauseNone
 	m.expires, m.subqueue, m.flags = millis{}, 0, 0
+	m.setOrigin(nil)
 	m.markEntered(&s.View)
 	d.ownMessages()
 	d.published++

@@ -123,6 +123,9 @@ func (s *State) removeFromQueue(q *queue, sequence uint64, m *message) {
 func uncount(s *State, q *queue, sequence uint64, m *message) {
 	q.ids.remove(m.id(), sequence)
 	q.bytes -= uint64(m.size)
+	if m.origin() != nil {
+		q.forwarded--
+	}
 	if m.subqueue != 0 {
 		s.leaveSubqueue(q, m.subqueue)
 	}

@@ -105,7 +105,7 @@ func removeForwarded(s *State, letters *queue, it *api.SettleItem) {
 	if i := slices.IndexFunc(letterDrops, func(r api.DropReason) bool { return r.String() == it.Error }); i >= 0 {
 		s.recordDrop(s.queue(letters.source), m.id(), drop{reason: letterDrops[i]})
 	} else {
-		s.work.batch.letters = append(s.work.batch.letters, forwardedLetter{letters.source, m.id()})
+		s.work.batch.letters = append(s.work.batch.letters, forwardedLetter{letters.source, m.id(), s.originOf(&m)})
 	}
 	s.ackMessage(letters, it.Place, &m)
 	s.deliverLater(letters)

@@ -61,7 +61,7 @@ func (s *View) StoresMoreThan(publishes []command.CommitPublish, limit uint64) b
 
 // memory returns the part of messageMemory that a queue has.
 func (q *queue) memory() uint64 {
-	return q.messages.memory() + q.options.memory() + uint64(q.jobs.Messages())*jobBytes + q.deaths()*deathBytes
+	return q.messages.memory() + q.options.memory() + uint64(q.jobs.Messages())*jobBytes + (q.deaths()+q.forwarded)*deathBytes
 }
 
 // deaths returns the number of dead letters in a queue, with the messages that time alone will make one. These

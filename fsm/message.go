@@ -74,6 +74,7 @@ type more struct {
 	forgotten uint32        // attempts before those
 	inCrash   bool          // a consumer was lost while it worked on the message, see isolation.go
 	death     *death        // of a dead letter, also while it is parked
+	origin    *api.Death    // of a forwarded letter, see origin.go
 
 	delayEnded int64 // wall clock; 0: it was never delayed or scheduled, see age.go
 	moved      int64 // wall clock of its last move to another queue; 0: none, or before version 4
@@ -138,9 +139,9 @@ func (m *message) restoreFromDLQ(q *queue) {
 		m.attempts, m.failures = m.attempts+d.Attempts, m.failures+d.Failures
 	}
 	if len(d.History) > 0 || d.Forgotten > 0 {
-		m.more = &more{history: d.History, forgotten: d.Forgotten, delayEnded: since.delayEnded, moved: since.moved}
+		m.more = &more{history: d.History, forgotten: d.Forgotten, delayEnded: since.delayEnded, moved: since.moved, origin: since.origin}
 	} else {
-		m.more = since.onlyTimes()
+		m.more = since.onlyLasting()
 	}
 	for _, a := range since.history {
 		m.remember(a)
@@ -152,7 +153,7 @@ func (m *message) restoreFromDLQ(q *queue) {
 
 // reset removes attempts, failures and history.
 func (m *message) reset() {
-	m.attempts, m.failures, m.more = 0, 0, m.more.onlyTimes()
+	m.attempts, m.failures, m.more = 0, 0, m.more.onlyLasting()
 	m.flags &^= flagSuspect
 }
 

@@ -143,7 +143,8 @@ type arrival struct {
 	info     *record.Info // nil if it has no attribute that the queue uses
 	via      string       // of a routed message, for the trace
 
-	forwarded bool // it is the copy of a dead letter
+	forwarded bool       // it is the copy of a dead letter
+	origin    *api.Death // of that letter
 }
 
 func (a *arrival) id() messageID { return messageID{a.index, a.position} }
@@ -158,6 +159,9 @@ func (s *State) enter(q *queue, m message, info *record.Info) {
 	m.subqueue = q.subqueueFor(info)
 	q.countInSubqueue(m.subqueue)
 	q.bytes += uint64(m.size)
+	if m.origin() != nil {
+		q.forwarded++
+	}
 	q.published++
 	s.putReady(q, q.nextSequence(m.id()), m)
 	s.deliverLater(q)
@@ -171,6 +175,10 @@ func (s *State) arrive(q *queue, a *arrival) {
 	wait, forWall := readyIn(s.clock, a.info)
 	s.setTimes(&m, wait, forWall, q.life(a.info), a.deadline)
 	q.bytes += uint64(a.size)
+	if a.origin != nil && !q.passesThrough(a.origin) {
+		m.setOrigin(a.origin)
+		q.forwarded++
+	}
 	s.work.budget.arrived++
 	q.published++
 	s.deliverLater(q)
@@ -188,7 +196,7 @@ func putNew(s *State, q *queue, m message) (sequence uint64) {
 	switch {
 	case m.flags&flagScheduled != 0:
 		s.putWaiting(q, sequence, m)
-	case !m.expires.zero():
+	case !m.expires.zero(), m.origin() != nil:
 		s.putReady(q, sequence, m)
 	default:
 		q.messages.append(m.subqueue, sequence, packed{index: m.index, wall: m.wall.int64(), position: m.position, size: m.size})

@@ -304,6 +304,7 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 	s.takeOut(q, sequence, &m, at)
 	s.removeFromQueue(q, sequence, &m)
 	s.settleRequest(&m, api.CodeDeadLettered)
+	m.setOrigin(s.originAfterMove(&m, q, to))
 	m.restoreFromDLQ(q)
 	if c.Reset {
 		m.reset()

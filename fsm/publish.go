@@ -365,6 +365,9 @@ func (b *batch) arrival(i int) arrival {
 	m := &b.messages[i]
 	a := arrival{index: b.s.index, wall: b.s.clock.WallMillis, position: b.s.work.position + uint32(i), size: m.size,
 		flags: m.flags, deadline: m.deadline, forwarded: b.forwarded}
+	if len(b.letters) == len(b.messages) {
+		a.origin = b.letters[i].origin
+	}
 	if m.present&^carried != 0 {
 		if err := b.info.Peek(b.record(m)); err != nil {
 			b.s.fail(err) // readRecords has read it

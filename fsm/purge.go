@@ -72,6 +72,9 @@ func discardUnleased(s *State, q *queue) uint64 {
 	s.keepSubqueues(q, away.subqueues)
 	s.discard(q, away, discardPurged)
 	q.bytes, q.asideBytes = q.leasedBytes, 0
+	if q.forwarded > 0 {
+		q.forwarded = q.countForwarded()
+	}
 	q.purged += n
 	s.markMovable(q)
 	return n

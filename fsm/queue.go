@@ -30,6 +30,7 @@ type queue struct {
 	bytes       uint64 // headers and bodies of all messages
 	leasedBytes uint64 // of the leased ones
 	asideBytes  uint64 // of the waiting and parked ones; derived
+	forwarded   uint64 // messages with an origin; derived
 
 	published, acked, dead, purged uint64
 	overflowed, missed, duplicates uint64

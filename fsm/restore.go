@@ -24,7 +24,7 @@ func (x *restorer) derive() error {
 	var err error
 	s.queues.Scan(func(_ uint64, q *queue) bool {
 		if q.bytes, err = x.claimBodies(q.messages); err == nil {
-			q.asideBytes, q.refused = q.countAside(), q.countRefused()
+			q.asideBytes, q.refused, q.forwarded = q.countAside(), q.countRefused(), q.countForwarded()
 			x.indexTimes(q)
 			err = (&checker{&s.View}).checkPair(q)
 		}

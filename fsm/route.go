@@ -152,6 +152,7 @@ func (b *batch) storeRouted(m *newMessage, a arrival) api.Verdict {
 type forwardedLetter struct {
 	queueID uint64 // in which it died
 	id      messageID
+	origin  *api.Death
 }
 
 // dropReason returns why a message on this way misses a queue or reaches none, or 0.

@@ -176,13 +176,20 @@ func (s *State) settle(q *queue, it *api.SettleItem) {
 		e.lost = it.Reason == api.ReasonShutdown // a consumer that has not begun nacks with ReasonUnstarted
 		e.delay = it.DelayMs
 		e.reason = it.Reason
-		e.note = cut(it.Error)
+		e.note = s.shortenError(it.Error)
 	case api.ActionReject:
 		e.outcome = toDead
 		e.attempt = true
-		e.note = cut(it.Error)
+		e.note = s.shortenError(it.Error)
 	}
 	s.endLease(q, it.Place, e)
+}
+
+func (s *View) shortenError(text string) string {
+	if s.version.KeepsErrorEnds() {
+		return api.ShortenError(text)
+	}
+	return cut(text)
 }
 
 // cut shortens an error text to the limit, at the end of a character.

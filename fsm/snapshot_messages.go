@@ -224,6 +224,9 @@ func (f *frameWriter) message(o owner, part uint64, sequence uint64, m *message)
 	if f.version.HoldsLetters() && m.death() != nil {
 		f.b = wire.AppendBool(f.b, m.isRefused())
 	}
+	if f.version.KeepsOrigins() {
+		f.b = appendOrigin(f.b, m.origin())
+	}
 	return true
 }
 
@@ -259,6 +262,9 @@ func (x *restorer) message(c *wire.Cursor) error {
 	if x.s.version.HoldsLetters() && m.death() != nil {
 		m.more.death.refused = c.Bool()
 	}
+	if x.s.version.KeepsOrigins() {
+		m.setOrigin(readOrigin(c))
+	}
 	switch part {
 	case partReturned:
 		k, err := x.readyListOf(h, m.subqueue)
@@ -291,15 +297,18 @@ func insert[M any](set *pages.Map[M], sequence uint64, m M, c *wire.Cursor) erro
 }
 
 func (m *more) append(b []byte) []byte {
-	if m == nil || m.hasOnlyTimes() {
+	if m == nil || m.hasOnlyLasting() {
 		return wire.AppendNil(b)
 	}
 	b = appendAttempts(b, m.history)
 	b = wire.AppendUint(b, uint64(m.forgotten))
-	d := m.death
-	if d == nil {
+	if m.death == nil {
 		return wire.AppendNil(b)
 	}
+	return appendStoredDeath(b, &m.death.Death)
+}
+
+func appendStoredDeath(b []byte, d *api.Death) []byte {
 	b = wire.AppendString(b, d.Queue)
 	b = wire.AppendString(b, d.Reason)
 	b = wire.AppendUint(b, uint64(d.Attempts))
@@ -329,10 +338,14 @@ func readMore(c *wire.Cursor) *more {
 	}
 	m := &more{history: readAttempts(c), forgotten: c.Uint32()}
 	if !c.Nil() {
-		m.death = &death{Death: api.Death{Queue: c.String(), Reason: c.String(), Attempts: c.Uint32(), Failures: c.Uint32(),
-			Error: c.String(), AtMs: int64(c.UintMax(command.MaxClock)), History: readAttempts(c), Forgotten: c.Uint32()}}
+		m.death = &death{Death: readStoredDeath(c)}
 	}
 	return m
+}
+
+func readStoredDeath(c *wire.Cursor) api.Death {
+	return api.Death{Queue: c.String(), Reason: c.String(), Attempts: c.Uint32(), Failures: c.Uint32(),
+		Error: c.String(), AtMs: int64(c.UintMax(command.MaxClock)), History: readAttempts(c), Forgotten: c.Uint32()}
 }
 
 func readAttempts(c *wire.Cursor) (all []api.Attempt) {

@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -92,6 +93,7 @@ type MessageInfo struct {
 	DeadlineMillis int64     // lease clock
 	Extended       bool
 	Death          *api.Death
+	Origin         *api.Death // of a forwarded letter
 }
 
 func (i *MessageInfo) setLease(s *View, l *lease) {
@@ -138,7 +140,7 @@ func (s *View) Messages(name string, visit func(MessageInfo) bool) {
 
 func (s *View) messageInfo(q *queue, state api.MessageState, sequence uint64, m *message) MessageInfo {
 	i := MessageInfo{State: state, Place: sequence, ID: api.MessageID{Group: s.group, Index: m.index, Position: m.position},
-		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(),
+		Bytes: m.size, Attempts: m.attempts, Failures: m.failures, EnqueuedMillis: m.wall.int64(), Death: m.death(), Origin: m.origin(),
 		ReadyMillis: m.readyMillis(s.clock), ExpiresMillis: m.expiresMillis(s.clock),
 		Priority: q.plainPriority(), Suspect: m.flags&flagSuspect != 0, Successor: m.flags.isSuccessor()}
 	if i.Successor && i.ExpiresMillis != 0 && m.flags&flagRequest == 0 { // its TTL has not begun
@@ -487,6 +489,7 @@ func (s *View) info(q *queue) api.QueueInfo {
 			i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = use.Bytes-use.ReadyBytes, use.RefusedLetters, use.RefusedBytes
 		}
 	}
+	i.ForwardedLetters, i.AMQPName = q.forwarded, s.amqpName(q)
 	i.ConsumersCancelled = i.Consumers - uint32(runningConsumers(s, q, math.MaxInt))
 	if sub := q.subscription; sub != nil {
 		t, _ := s.topics.Get(sub.topic)
@@ -494,4 +497,17 @@ func (s *View) info(q *queue) api.QueueInfo {
 		i.Owner, i.Stopped = sub.owner, sub.stopped
 	}
 	return i
+}
+
+// amqpName returns api.QueueInfo.AMQPName.
+func (s *View) amqpName(q *queue) string {
+	if source, ok := s.queues.Get(q.source); ok {
+		q = source
+	}
+	for _, l := range q.options.get().Labels {
+		if l.Name == vhost.NameLabel && vhost.Of(q.name).Map(l.Value) == q.name { // any manager can set labels
+			return l.Value
+		}
+	}
+	return ""
 }

@@ -60,7 +60,7 @@ type BrowsedMessage struct {
 	Session    api.SessionID
 	Consumer   uint32
 	DeadlineMs int64
-	Death      *api.Death    // only for a dead or parked message
+	Death      *api.Death    // only for a dead, parked or forwarded message
 	History    []api.Attempt // the last 16 attempts of any other message, oldest first
 	Forgotten  uint32        // number of older attempts
 	Record     []byte        `body:"required"` // only with BrowseQuery.Bodies
@@ -70,7 +70,8 @@ type BrowsedMessage struct {
 	Taker      api.Taker // of a taken lease, in place of Session and Consumer
 	Exchange   string    // of the envelope, like RoutingKey; both are empty without one
 	RoutingKey string
-	Successor  bool // a scheduled unique job that also waits until the leased message with its ID is settled
+	Successor  bool   // a scheduled unique job that also waits until the leased message with its ID is settled
+	Properties []byte // of the envelope, without the headers; only with BrowseQuery.Bodies
 }
 
 // ExplainReply is the reply to the query "explain": the reasons why a queue delivers no

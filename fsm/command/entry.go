@@ -64,6 +64,12 @@ func (v Version) KeepsOptions() bool { return v >= VersionDoors }
 // x-death shows circles, although clients publish it again.
 func (v Version) KeepsTrails() bool { return v >= 4 }
 
+// KeepsOrigins reports whether a forwarded dead letter remembers where and why it died.
+func (v Version) KeepsOrigins() bool { return v >= 4 }
+
+// KeepsErrorEnds reports whether a long error loses its middle. Below version 4 it loses its end.
+func (v Version) KeepsErrorEnds() bool { return v >= 4 }
+
 // HoldsLetters reports whether dead letters that their target has refused count against the limits of
 // their queue, and whether a commit is refused that would drop a letter of an at-least-once queue.
 func (v Version) HoldsLetters() bool { return v >= 4 }

@@ -188,6 +188,11 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	moved.lastToken, moved.takeRanOut, moved.request = 0, false, false
 	m.setTimes(&moved, 0, false, ttlOf(to.settings, msg.draft), 0)
 	moved.moved = onlyIf(m.version >= 4, max(1, m.clock.WallMillis))
+	moved.origin = nil
+	if m.version >= 4 && q.dlq == nil && m.queues[msg.death.Queue].options.target == to.name {
+		moved.origin = new(*msg.death)
+		moved.origin.History, moved.origin.Forgotten = nil, 0
+	}
 	to.add(&moved)
 	return api.Verdict{}
 }

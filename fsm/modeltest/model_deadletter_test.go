@@ -29,7 +29,7 @@ func (m *Model) deadLetter(q *queue, msg *message, reason, note string) {
 	}
 	msg.death = &api.Death{
 		Queue: q.name, Reason: reason, Attempts: msg.attempts, Failures: msg.failures,
-		Error: truncate(note), AtMs: m.clock.WallMillis, History: msg.history, Forgotten: msg.forgotten,
+		Error: m.truncate(note), AtMs: m.clock.WallMillis, History: msg.history, Forgotten: msg.forgotten,
 	}
 	msg.history, msg.forgotten = nil, 0 // death has them
 	m.unreserveMessage(q, msg)

@@ -184,7 +184,7 @@ const (
 func (m *Model) endLease(msg *message, e ending) {
 	c := msg.holder
 	q := c.queue
-	attempt := api.Attempt{AtMs: m.clock.WallMillis, Session: c.session.id, Consumer: c.number, Token: msg.token, Error: truncate(e.text)}
+	attempt := api.Attempt{AtMs: m.clock.WallMillis, Session: c.session.id, Consumer: c.number, Token: msg.token, Error: m.truncate(e.text)}
 	probe := msg.probe
 	c.drop(msg)
 	m.updateAvailable(c)
@@ -256,7 +256,12 @@ func (msg *message) record(a api.Attempt) {
 	}
 }
 
-func truncate(text string) string { return text[:min(len(text), api.MaxErrorBytes)] }
+func (m *Model) truncate(text string) string {
+	if m.version >= 4 {
+		return api.ShortenError(text)
+	}
+	return text[:min(len(text), api.MaxErrorBytes)]
+}
 
 // removeIfDone removes a cancelled consumer without messages.
 func (m *Model) removeIfDone(c *consumer) {

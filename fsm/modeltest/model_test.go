@@ -80,9 +80,10 @@ type message struct {
 	seq      uint64 // sequence number
 	draft    Draft
 	subqueue *subqueue
-	enqueued int64 // wall clock
-	released int64 // wall clock at which it last stopped being scheduled; 0: never
-	moved    int64 // wall clock of its last move, from version 4 on
+	enqueued int64      // wall clock
+	released int64      // wall clock at which it last stopped being scheduled; 0: never
+	moved    int64      // wall clock of its last move, from version 4 on
+	origin   *api.Death // of a letter in the target of its queue
 	status   status
 	at       int64 // scheduled: wall clock, or steady clock if delayed; retrying: lease clock
 	delayed  bool  // scheduled by the steady clock
@@ -345,6 +346,9 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 		refused := onlyIf(q.refusesForLetters(), q.withRefused(amount{}))
 		i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = q.bytes()-q.readyUse().bytes, refused.messages, refused.bytes
 	}
+	for _, msg := range q.messages {
+		i.ForwardedLetters += onlyIf(msg.origin != nil, uint64(1))
+	}
 	for _, c := range q.consumers {
 		if !c.session.attached() {
 			i.ConsumersDetached++
@@ -381,7 +385,7 @@ func (msg *message) info(q *queue, now command.Clock) fsm.MessageInfo {
 		State: api.MessageState(msg.status), Place: msg.seq, ID: msg.id, Bytes: uint32(msg.size()),
 		Attempts: msg.attempts, Failures: msg.failures, EnqueuedMillis: msg.enqueued, ReadyMillis: msg.at,
 		ExpiresMillis: msg.expires, Priority: msg.subqueue.priority, Group: msg.subqueue.group, Tenant: msg.subqueue.tenant,
-		Suspect: msg.suspect, Successor: msg.successor, Death: msg.death,
+		Suspect: msg.suspect, Successor: msg.successor, Death: msg.death, Origin: msg.origin,
 	}
 	switch {
 	case msg.delayed:

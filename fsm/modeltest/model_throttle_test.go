@@ -62,7 +62,7 @@ func (m *Model) recordOutcome(q *queue, o outcome, probe uint64, text string) (c
 	}
 	considers := b.state == api.BreakerClosed || b.state == api.BreakerHalfOpen && probe == b.number
 	if m.version >= 2 && considers && (o == failed || o == downstream) {
-		b.lastError, b.lastErrorMillis = truncate(text), m.clock.WallMillis
+		b.lastError, b.lastErrorMillis = m.truncate(text), m.clock.WallMillis
 	}
 	switch b.state {
 	case api.BreakerClosed:

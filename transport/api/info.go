@@ -64,6 +64,9 @@ type QueueInfo struct {
 	UnreadyBytes   uint64 // of the messages that are not ready; included in Bytes
 	RefusedLetters uint64 // dead letters that wait for a full target, and take the room of new messages
 	RefusedBytes   uint64 // of these letters
+
+	ForwardedLetters uint64 // its messages that are dead letters of other queues; 0 below machine version 4
+	AMQPName         string // the name for which the hash in Name stands, or ""; a dead-letter queue has that of its queue
 }
 
 // BreakerState is the state of a queue's circuit breaker.

@@ -153,6 +153,16 @@ func EnvelopeHeaders(b []byte) (table.Table, bool) {
 	return table.HeadersOf(peekEnvelope(b).properties), HasEnvelope(b)
 }
 
+// BareProperties returns the properties in the envelope of the record b without their headers, or nothing.
+func BareProperties(b []byte) []byte {
+	p, err := table.ReadProperties(peekEnvelope(b).properties)
+	if err != nil {
+		return nil
+	}
+	p.Headers, p.Flags = nil, p.Flags&^table.HasHeaders
+	return p.AppendTo(nil)
+}
+
 // UserID returns the property user-id in the envelope of the record b, or nothing. It verifies nothing.
 func UserID(b []byte) []byte {
 	if !HasEnvelope(b) {

@@ -105,6 +105,24 @@ func Original(native string, labels map[string]string) string {
 	return strings.TrimPrefix(native, v.Prefix())
 }
 
+// Title returns how tools show a queue: one of AMQP by its own name and virtual host, and any other by its
+// native name. amqpName is that of api.QueueInfo.
+func Title(native, amqpName string) string {
+	queue, letters := strings.CutSuffix(native, api.DeadLetterSuffix)
+	v := Of(queue)
+	if !IsHashed(queue) {
+		amqpName = strings.TrimPrefix(queue, v.Prefix())
+	}
+	if amqpName == "" || amqpName == queue {
+		return native
+	}
+	title := amqpName + " in vhost " + string(v)
+	if letters {
+		title += ", dead letters"
+	}
+	return title
+}
+
 // IsHashed reports whether a native name ends with a hash, so that Original needs its labels.
 func IsHashed(native string) bool {
 	at := len(native) - hashDigits
