@@ -65,7 +65,7 @@ var actions = map[string]*action{
 		ask: askBody, do: editMessage},
 	"message-delete": {label: "Delete", danger: true, on: onMessages, may: manages("queue"), command: ferry("message delete", "queue", "id"),
 		ask: askDeleteMessages, do: deleteMessages},
-	"redrive": {label: "Return these to their queues", on: []string{"queue", "error"}, may: mayRedrive, ask: askRedrive, do: redrive},
+	"redrive": {label: "Return these to their queues", on: []string{"queue", "died-in", "error"}, may: mayRedrive, ask: askRedrive, do: redrive},
 
 	"topic-create": {label: "New topic", may: mayCreate, command: ferry("topic create", "topic"), ask: askNewTopic, do: createTopic},
 	"topic-delete": {label: "Delete", danger: true, on: []string{"topic"}, may: manages("topic"), command: ferry("topic delete", "topic"),

@@ -83,7 +83,7 @@ func (c *caller) close() {
 	}
 }
 
-// moves reports whether the user may edit the messages of a queue, and redrive its dead letters.
+// moves reports whether the user may edit the messages of a queue.
 func (c *caller) moves(queue string) bool {
 	return c.may(access.Manage, queue) && c.may(access.Consume, queue) && c.may(access.Publish, queue)
 }

@@ -46,20 +46,20 @@ type Options struct {
 
 // Console serves the pages. Close it to end its work.
 type Console struct {
-	o         Options
-	samplers  *samplers
-	jobs      jobs
-	reports   reports
-	originals originals
-	pages     map[string]*template.Template
-	handler   http.Handler
+	o        Options
+	samplers *samplers
+	jobs     jobs
+	reports  reports
+	pages    map[string]*template.Template
+	handler  http.Handler
 }
 
 // New returns a console that begins to connect to the cluster.
 func New(o Options) *Console {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
-	c := &Console{o: o, pages: parsePages()}
+	c := &Console{o: o}
 	c.samplers = startSamplers(&c.o)
+	c.pages = parsePages(c.samplers)
 	mux := http.NewServeMux()
 	for pattern, handler := range c.routes() {
 		mux.Handle(pattern, handler)

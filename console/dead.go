@@ -9,16 +9,17 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/table"
 )
 
-// deadData lists the dead-letter queues that have messages, and the latest drops.
+// deadData lists the queues that have dead letters, and the latest drops.
 type deadData struct {
 	list[status.Queue]
+	Total   uint64
 	SeesAll bool
 	Drops   list[client.DropInfo]
 }
 
 var deadTable = table.Layout[status.Queue]{Default: "letters", Columns: map[string]table.Column[status.Queue]{
-	"name":    table.Text(func(q *status.Queue) string { return q.Name }),
-	"letters": table.Number((*status.Queue).Backlog),
+	"name":    table.Text((*status.Queue).Title),
+	"letters": table.Number((*status.Queue).Letters),
 	"bytes":   table.Number(func(q *status.Queue) uint64 { return q.Bytes }),
 	"age":     table.Number(func(q *status.Queue) time.Duration { return q.Age }),
 }}
@@ -37,7 +38,7 @@ func (c *caller) dead(r *http.Request) (view, error) {
 	}
 	var rows []status.Queue
 	for _, q := range s.queues {
-		if q.IsDeadLetters() && q.Backlog() > 0 {
+		if q.Letters() > 0 {
 			rows = append(rows, q)
 		}
 	}
@@ -46,5 +47,5 @@ func (c *caller) dead(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	drops, err := arrange(r, dropsTable, s.drops, false)
-	return view{Page: "dead", Title: "Dead letters", Live: true, Data: deadData{l, s.seesAll, drops}}, err
+	return view{Page: "dead", Title: "Dead letters", Live: true, Data: deadData{l, s.totals.Dead, s.seesAll, drops}}, err
 }

@@ -98,7 +98,7 @@ func bind(t *task) (outcome, error) {
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
-	return done(shown(b.Destination) + " is bound to " + shown(b.Source) + "."), t.conn.Bind(t.ctx, b)
+	return done(t.by.title(b.Destination) + " is bound to " + shown(b.Source) + "."), t.conn.Bind(t.ctx, b)
 }
 
 func parseArguments(text string) (table.Table, error) {
@@ -143,8 +143,8 @@ func askUnbind(t *task) (*form.Form, error) {
 			continue
 		}
 		f := &form.Form{Title: "Delete this binding?", Text: "An auto-delete exchange ends with its last binding.",
-			Loss:  "This permanently deletes the binding. " + shown(b.Destination) + " keeps its messages, and gets no more through it.",
-			Items: []string{"from " + shown(b.Source) + " to " + shown(b.Destination)}}
+			Loss:  "This permanently deletes the binding. " + t.by.title(b.Destination) + " keeps its messages, and gets no more through it.",
+			Items: []string{"from " + shown(b.Source) + " to " + t.by.title(b.Destination)}}
 		if b.Key != "" {
 			f.Items = append(f.Items, "key "+shown(b.Key))
 		}

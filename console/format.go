@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
@@ -30,6 +31,7 @@ var functions = template.FuncMap{
 	"message": messagePath,
 	"reason":  reason,
 	"nav":     func(path, text, here string) navLink { return navLink{path, text, path == here} },
+	"summary": letters.Summary,
 	"allowed": anyAllowed,
 }
 

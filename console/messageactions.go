@@ -50,12 +50,16 @@ func messageOffers(c *caller, queue string, m *client.BrowsedMessage, editable b
 }
 
 // selectionOffers returns the buttons for the selected messages of a list.
-func selectionOffers(c *caller, queue string) []offer {
-	on := url.Values{"queue": {queue}}
-	if strings.HasSuffix(queue, api.DeadLetterSuffix) {
+func selectionOffers(c *caller, q *client.QueueInfo) []offer {
+	on := url.Values{"queue": {q.Name}}
+	if q.DeadLetter == "" {
 		return c.offers(on, "message-return", "message-move", "message-delete")
 	}
-	return c.offers(on, "message-requeue", "message-now", "message-move", "message-delete")
+	names := []string{"message-return", "message-requeue", "message-now", "message-move", "message-delete"}
+	if q.ForwardedLetters == 0 {
+		names = names[1:]
+	}
+	return c.offers(on, names...)
 }
 
 // selection returns the messages that the task acts on, in the order of its values "id".
@@ -99,7 +103,7 @@ func (t *task) selectionForm(title string) (*form.Form, error) {
 		}
 		previews[m.ID] = rowOf(queue, m).Preview
 	}
-	f := &form.Form{Title: fmt.Sprintf(title, plural(len(refs), "message")+" of "+shown(queue))}
+	f := &form.Form{Title: fmt.Sprintf(title, plural(len(refs), "message")+" of "+t.by.title(queue))}
 	for _, ref := range first {
 		preview, found := previews[ref.ID]
 		if !found {
@@ -205,7 +209,7 @@ func moveMessages(t *task) (outcome, error) {
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
-	return t.remove("moved to "+shown(move.To), func(queue string, refs ...client.MessageRef) ([]error, error) {
+	return t.remove("moved to "+t.by.title(move.To), func(queue string, refs ...client.MessageRef) ([]error, error) {
 		return t.conn.MoveMessages(t.ctx, queue, move, refs...)
 	})
 }

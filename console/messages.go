@@ -20,7 +20,9 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/table"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
+	views "github.com/ferrymq/ferrymq/internal/view"
 )
 
 const (
@@ -65,7 +67,7 @@ var messageTable = table.Layout[messageRow]{Columns: map[string]table.Column[mes
 	"bytes":     table.Number(func(m *messageRow) int { return m.Bytes }),
 	"failures":  table.Number(func(m *messageRow) int { return m.Failures }),
 	"published": table.Number(func(m *messageRow) int64 { return m.EnqueuedAt.UnixMilli() }),
-	"error":     table.Text(func(m *messageRow) string { return m.Error }),
+	"error":     table.Text(func(m *messageRow) string { return letters.Summary(m.Error) }),
 }}
 
 func states() []string {
@@ -106,11 +108,12 @@ func (c *caller) messages(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	queue, values := words.FromPath(r.PathValue("queue")), r.URL.Query()
-	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, queue)}
-	if _, err := conn.Queue(r.Context(), queue); err != nil { // the title must not be any text of the address
+	q, err := conn.Queue(r.Context(), queue)
+	if err != nil { // the title must not be any text of the address
 		return view{}, err
 	}
-	v := view{Page: "messages", Title: "Messages of " + shown(queue), Data: d}
+	d := &messagesData{Queue: queue, Path: queuePath(queue), Filter: values, States: states(), Hidden: !c.seesBodies(queue), Offers: selectionOffers(c, &q)}
+	v := view{Page: "messages", Title: "Messages of " + c.title(queue), Data: d}
 	f, err := filterOf(values)
 	text := []byte(values.Get("text"))
 	if d.Hidden && (len(text) > 0 || f.Header != "") {
@@ -166,16 +169,17 @@ func rowOf(queue string, m client.BrowsedMessage) messageRow {
 }
 
 type messageData struct {
-	Queue    string
-	ID       string
-	Found    *messageRow // nil: the message is not in the queue
-	Body     string      // as text or JSON, or in hex
-	Kind     string      // of the body
-	Cut      bool        // only the beginning is shown
-	Editable bool
-	Headers  []headerRow
-	Events   []client.TraceEvent
-	Hidden   bool
+	Queue      string
+	ID         string
+	Found      *messageRow // nil: the message is not in the queue
+	Body       string      // as text or JSON, or in hex
+	Kind       string      // of the body
+	Cut        bool        // only the beginning is shown
+	Editable   bool
+	Headers    []headerRow
+	Properties map[string]string // of AMQP
+	Events     []client.TraceEvent
+	Hidden     bool
 }
 
 type headerRow struct{ Name, Value string }
@@ -201,6 +205,7 @@ func (c *caller) message(r *http.Request) (view, error) {
 			d.Found = new(rowOf(d.Queue, *m))
 			if m.Message != nil && !d.Hidden {
 				d.show(m.Message)
+				d.Properties = views.PropertiesOf(m)
 			}
 			offers = messageOffers(c, d.Queue, m, d.Editable)
 		}

@@ -34,6 +34,6 @@ func (c *caller) overview(r *http.Request) (view, error) {
 		return view{}, err
 	}
 	d.Queues.Rows = d.Queues.Rows[:min(overviewQueues, len(d.Queues.Rows))]
-	complete(r.Context(), c, d.Queues.Rows)
+	complete(c, d.Queues.Rows)
 	return view{Page: "overview", Title: "Overview", Live: true, Data: d}, nil
 }

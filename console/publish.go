@@ -29,7 +29,7 @@ func publishCommand(on url.Values) *remedy.Command {
 
 func askMessage(t *task) (f *form.Form, err error) {
 	name := publishTarget(t.on)
-	f = &form.Form{Title: "Publish to " + shown(name), Text: "Consumers get it like any other message.", Submit: "Publish"}
+	f = &form.Form{Title: "Publish to " + t.by.title(name), Text: "Consumers get it like any other message.", Submit: "Publish"}
 	switch name {
 	case t.on.Get("exchange"):
 		_, err = t.conn.Exchange(t.ctx, name)

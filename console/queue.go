@@ -25,7 +25,6 @@ type queueData struct {
 	Bind      []offer
 	DeadPath  string
 	Clients   clientList
-	Original  string // see originalName
 	Bindings  bindingList
 }
 
@@ -68,7 +67,7 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	if q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + words.Path(q.DeadLetter)
 	}
-	d.Original, d.Bindings = c.console.originals.of(r.Context(), c, &q), queueBindings(r.Context(), c, &q).page(r, c, "in-")
+	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {
 		d.Bind = c.offers(url.Values{"destination": {name}}, "bind")
 	}
@@ -80,5 +79,5 @@ func (c *caller) queue(r *http.Request) (view, error) {
 		}
 		d.Reasons, d.Clients = e.Reasons, consumersOf(r, conn, name)
 	}
-	return view{Page: "queue", Title: shown(name), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
+	return view{Page: "queue", Title: shown(now.Title()), Live: true, Offers: queueOffers(c, &q), Data: d}, nil
 }

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"context"
 	"html/template"
 	"net/http"
 	"strings"
@@ -13,13 +12,12 @@ import (
 
 type queueRow struct {
 	status.Queue
-	Original string // see originalName
-	Spark    template.HTML
+	Spark template.HTML
 }
 
 func queueTable(order string) table.Layout[queueRow] {
 	return table.Layout[queueRow]{Default: order, Columns: map[string]table.Column[queueRow]{
-		"name":      table.Text(func(q *queueRow) string { return q.Name }),
+		"name":      table.Text(func(q *queueRow) string { return q.Title() }),
 		"state":     table.Text(func(q *queueRow) string { return q.State().Text }),
 		"ready":     table.Number(func(q *queueRow) uint64 { return q.Ready }),
 		"leased":    table.Number(func(q *queueRow) uint64 { return q.Leased }),
@@ -38,7 +36,7 @@ func queueTable(order string) table.Layout[queueRow] {
 func queueRows(s *sample, text string) (rows []queueRow) {
 	text = strings.ToLower(text)
 	for _, q := range s.queues {
-		if !q.IsDeadLetters() && strings.Contains(strings.ToLower(q.Name), text) {
+		if !q.IsDeadLetters() && strings.Contains(strings.ToLower(q.Name+"\n"+q.Title()), text) {
 			rows = append(rows, queueRow{Queue: q})
 		}
 	}
@@ -46,10 +44,9 @@ func queueRows(s *sample, text string) (rows []queueRow) {
 }
 
 // complete adds the costly values, only for the rows that are shown.
-func complete(ctx context.Context, c *caller, rows []queueRow) {
+func complete(c *caller, rows []queueRow) {
 	for i := range rows {
-		q := &rows[i]
-		q.Original, q.Spark = c.console.originals.of(ctx, c, q.QueueInfo), sparkOf(c.sampler, q.Name)
+		rows[i].Spark = sparkOf(c.sampler, rows[i].Name)
 	}
 }
 
@@ -66,6 +63,6 @@ func (c *caller) queues(r *http.Request) (view, error) {
 	}
 	d := queuesData{Filter: r.URL.Query().Get("filter"), Lacks: s.missing}
 	d.list, err = arrange(r, queueTable("backlog"), queueRows(s, d.Filter), false)
-	complete(r.Context(), c, d.Rows)
+	complete(c, d.Rows)
 	return view{Page: "queues", Title: "Queues", Live: true, Offers: c.offers(nil, "create"), Data: d}, err
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/url"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	views "github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -23,20 +25,21 @@ const (
 	redriveMax = 100_000 // messages a second
 )
 
-func mayRedrive(c *caller, on url.Values) bool { return c.moves(on.Get("queue")) }
+func mayRedrive(c *caller, on url.Values) bool {
+	return mayMove(c, on) && c.may(access.Publish, cmp.Or(on.Get("died-in"), on.Get("queue")))
+}
 
 // deadError returns the dead letters that the task acts on.
-func (t *task) deadError() (*deadError, error) {
-	letters, _, err := readDeadLetters(t.ctx, t.conn, t.Text("queue"))
+func (t *task) deadError() (*letters.Cause, error) {
+	found, err := letters.Read(t.ctx, t.conn, t.Text("queue"), client.Filter{})
 	if err != nil {
 		return nil, err
 	}
-	all := byError(letters)
-	i := slices.IndexFunc(all, func(e *deadError) bool { return e.Key == t.on.Get("error") })
+	i := slices.IndexFunc(found.All, func(e *letters.Cause) bool { return e.Key == t.on.Get("error") })
 	if i < 0 {
 		return nil, inputf("nothing was done: these dead letters are gone, or are now grouped differently; look at the page again")
 	}
-	return all[i], nil
+	return found.All[i], nil
 }
 
 func askRedrive(t *task) (*form.Form, error) {
@@ -45,7 +48,7 @@ func askRedrive(t *task) (*form.Form, error) {
 		return nil, err
 	}
 	f := &form.Form{Title: "Redrive " + plural(len(e.IDs), "dead letter") + "?", Items: []string{e.Title}, Submit: "Redrive",
-		Text: "The dead letters with this error return to the queues in which they died.", Loss: "The counts and errors of earlier attempts are lost."}
+		Text: "The dead letters with this error return to " + t.by.title(e.DiedIn) + ".", Loss: "The counts and errors of earlier attempts are lost."}
 	return f.Add(form.Field{Name: "rate", Label: "Messages a second", Placeholder: "no limit"}), nil
 }
 
@@ -66,11 +69,12 @@ func redrive(t *task) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	if o.IDs = e.IDs; !t.by.moves(o.From) { // the node refuses it at once, and the form shows why
-		_, err := t.conn.Redrive(t.ctx, o)
-		return done("The redrive has ended."), err
+	o.IDs, o.Filter.DiedIn = e.IDs, e.DiedIn
+	if !mayRedrive(t.by, url.Values{"queue": {o.From}, "died-in": {e.DiedIn}}) { // the node refuses it at once, and the form shows why
+		r, err := t.conn.Redrive(t.ctx, o)
+		return done("The redrive has ended."), cmp.Or(err, r.Errors[e.IDs[0]])
 	}
-	if !t.by.console.jobs.start(t.conn, t.by.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+shown(o.From), o) {
+	if !t.by.console.jobs.start(t.conn, t.by.release, "Redrive of "+plural(len(e.IDs), "dead letter")+" of "+t.by.title(o.From), o) {
 		return outcome{}, fmt.Errorf("%d redrives are running already", jobsMax)
 	}
 	t.by.release = nil

@@ -72,7 +72,7 @@ type sample struct {
 	totals   totals
 }
 
-// totals are the sums of all queues. The messages of dead-letter queues count only in Dead.
+// totals are the sums of all queues. Dead letters do not count as ready.
 type totals struct {
 	Ready, Leased, Waiting, Dead uint64
 	Consumers                    int
@@ -81,12 +81,14 @@ type totals struct {
 }
 
 func (t *totals) add(q status.Queue) {
-	if q.IsDeadLetters() {
-		t.Dead += q.Backlog()
+	if t.Dead += q.Letters(); q.IsDeadLetters() {
 		return
 	}
-	t.Ready, t.Leased, t.Waiting = t.Ready+q.Ready, t.Leased+q.Leased, t.Waiting+q.Waiting()
-	t.Consumers, t.In, t.Out, t.Age = t.Consumers+q.Connected(), t.In+q.In, t.Out+q.Out, max(t.Age, q.Age)
+	t.Ready, t.Leased, t.Waiting = t.Ready+less(q.Ready, q.Letters()), t.Leased+q.Leased, t.Waiting+q.Waiting()
+	t.Consumers, t.In, t.Out = t.Consumers+q.Connected(), t.In+q.In, t.Out+q.Out
+	if q.Ready > q.Letters() {
+		t.Age = max(t.Age, q.Age)
+	}
 }
 
 // upToDate reports whether a shard had answered, and the node had caught up with it. If not, queues may
@@ -108,13 +110,18 @@ func (s *sample) couldSee(queue string) bool {
 	return s != nil && (s.may == nil || s.may(access.Any, queue))
 }
 
+// queue returns the queue with a name, or nil. s may be nil.
+func (s *sample) queue(name string) *status.Queue {
+	if s == nil {
+		return nil
+	}
+	return status.Find(s.queues, name)
+}
+
 // measure returns a newer state of a queue with what only a sample knows of it. s may be nil.
 func (s *sample) measure(info *client.QueueInfo) status.Queue {
 	q := status.Queue{QueueInfo: info, Age: ageOf(info, time.Now())}
-	if s == nil {
-		return q
-	}
-	if was := status.Find(s.queues, q.Name); was != nil && was.Incarnation == q.Incarnation {
+	if was := s.queue(q.Name); was != nil && was.Incarnation == q.Incarnation {
 		q.In, q.Out, q.Rated, q.Stuck, q.HeldUp = was.In, was.Out, was.Rated, was.Stuck, was.HeldUp
 	}
 	return q

@@ -23,7 +23,7 @@ func TestFieldsStay(t *testing.T) {
 	for _, v := range []any{
 		Answer{}, Applied{}, Backup{}, Browsed{}, Cluster{}, Connection{}, Console{}, Consumer{}, Delivery{}, Design{},
 		Explanation{}, Failed{}, Issued{}, LayoutChange{}, Queue{}, Secure{}, Shard{}, Taken{}, Topic{}, Trace{}, User{}, Work{},
-		Binding{}, Exchange{}, Routed{}, Schedule{}, Identity{}, Top{},
+		Binding{}, Exchange{}, Routed{}, Schedule{}, Identity{}, Top{}, DeadLetters{},
 	} {
 		for _, full := range []bool{false, true} {
 			value := reflect.New(reflect.TypeOf(v)).Elem()

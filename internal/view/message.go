@@ -1,10 +1,12 @@
 package view
 
 import (
+	"strconv"
 	"time"
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // Content is the JSON of the part of a message that its producer set. The body
@@ -139,6 +141,8 @@ type Browsed struct {
 	Exchange   string    `json:"exchange,omitempty"`  // of an AMQP publisher, like the routing key
 	RoutingKey string    `json:"routing_key,omitempty"`
 
+	Properties map[string]string `json:"amqp_properties,omitempty"` // with bodies; see PropertiesOf
+
 	Token      uint64 `json:"token,omitempty"`
 	Session    string `json:"session,omitempty"` // hex
 	Consumer   uint32 `json:"consumer,omitempty"`
@@ -161,7 +165,7 @@ func BrowsedOf(m *client.BrowsedMessage) Browsed {
 		ReadyAt: Time(m.ReadyAt), ExpiresAt: Time(m.ExpiresAt),
 		Priority: m.Priority, Group: m.Group, Tenant: m.Tenant, Alone: m.Alone, Successor: m.Successor, Exchange: m.Exchange, RoutingKey: m.RoutingKey,
 		Token: m.Token, Session: sessionText(m.Session), Consumer: m.Consumer, Taker: Taker(m.Taker), LeaseUntil: Time(m.LeaseUntil),
-		Death: deathOf(m.Death), History: attemptsOf(m.History), Forgotten: m.Forgotten,
+		Death: deathOf(m.Death), History: attemptsOf(m.History), Forgotten: m.Forgotten, Properties: PropertiesOf(m),
 	}
 	if m.Message != nil {
 		content := contentOf(m.Message)
@@ -171,4 +175,50 @@ func BrowsedOf(m *client.BrowsedMessage) Browsed {
 		v.Error = m.Err.Error()
 	}
 	return v
+}
+
+// PropertiesOf returns the properties that an AMQP publisher has set, as texts. It leaves out those that
+// every message can have: headers, content type, correlation ID and reply-to.
+func PropertiesOf(m *client.BrowsedMessage) map[string]string {
+	p := m.Properties
+	if p == nil {
+		return nil
+	}
+	all := map[string]string{}
+	add := func(flag uint16, name, value string) {
+		if p.Flags&flag != 0 {
+			all[name] = value
+		}
+	}
+	add(table.HasContentEncoding, "content_encoding", p.ContentEncoding)
+	add(table.HasDeliveryMode, "delivery_mode", strconv.Itoa(int(p.DeliveryMode)))
+	add(table.HasPriority, "priority", strconv.Itoa(int(p.Priority)))
+	add(table.HasExpiration, "expiration", p.Expiration)
+	add(table.HasMessageID, "message_id", p.MessageID)
+	add(table.HasTimestamp, "timestamp", strconv.FormatUint(p.Timestamp, 10)) // some programs write milliseconds
+	add(table.HasType, "type", p.Type)
+	add(table.HasUserID, "user_id", p.UserID)
+	add(table.HasAppID, "app_id", p.AppID)
+	add(table.HasClusterID, "cluster_id", p.ClusterID)
+	return all
+}
+
+// DeadLetters is the JSON of `ferry dlq list`.
+type DeadLetters struct {
+	Total  uint64      `json:"total"`
+	Causes []DeadCause `json:"causes"`
+}
+
+// DeadCause describes the dead letters with one cause.
+type DeadCause struct {
+	Queue   string    `json:"queue"` // in which they wait
+	DiedIn  string    `json:"died_in"`
+	Reason  string    `json:"reason"`
+	Cause   string    `json:"cause"`
+	Example string    `json:"example"` // the whole error of one
+	Letters int       `json:"letters"`
+	First   time.Time `json:"first"`
+	Last    time.Time `json:"last"`
+	Command string    `json:"command,omitempty"` // returns them
+	Others  int       `json:"others,omitempty"`  // letters of other causes that the command also returns
 }

@@ -121,10 +121,10 @@ func QueueOf(q client.QueueInfo) Queue {
 	return v
 }
 
-// AMQPNameOf returns Queue.AMQPName. It reads the labels of a queue whose name ends with a hash.
+// AMQPNameOf returns Queue.AMQPName. For a name with a hash, it asks an older node for the labels.
 func AMQPNameOf(ctx context.Context, c *client.Conn, q *client.QueueInfo, opts ...client.ReadOption) (_ string, err error) {
-	var labels map[string]string
-	if vhost.IsHashed(q.Name) {
+	labels := map[string]string{vhost.NameLabel: q.AMQPName}
+	if vhost.IsHashed(q.Name) && q.AMQPName == "" {
 		labels, err = c.QueueLabels(ctx, q.Name, opts...)
 	}
 	if errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrUnsupported) {

@@ -60,6 +60,7 @@ type Redrive struct {
 	Failed  []Failed `json:"failed"` // some of the refused messages
 	From    string   `json:"from"`
 	Gone    int      `json:"gone"`
+	Holders []string `json:"holders,omitempty"` // see client.RedriveResult
 	Matched int      `json:"matched"`
 	Moved   int      `json:"moved"`
 	Refused int      `json:"refused"`
@@ -68,7 +69,7 @@ type Redrive struct {
 
 // RedriveOf converts the result of a redrive. text words the error of a message.
 func RedriveOf(o client.RedriveOptions, r client.RedriveResult, text func(error) string) Redrive {
-	v := Redrive{From: o.From, To: o.To, DryRun: o.DryRun, Matched: r.Matched, Moved: r.Moved, Gone: r.Gone, Refused: r.Failed, Failed: []Failed{}}
+	v := Redrive{From: o.From, To: o.To, DryRun: o.DryRun, Matched: r.Matched, Moved: r.Moved, Gone: r.Gone, Refused: r.Failed, Holders: r.Holders, Failed: []Failed{}}
 	for _, id := range Refused(r) {
 		v.Failed = append(v.Failed, Failed{ID: id.String(), Error: text(r.Errors[id])})
 	}

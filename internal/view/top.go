@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // Top is the JSON of a frame of `ferry top`.
@@ -26,6 +27,7 @@ type TopNode struct {
 // TopQueue is a queue in a Top.
 type TopQueue struct {
 	Name  string `json:"name"`
+	Title string `json:"title,omitempty"` // its name and vhost in AMQP, if that is not Name
 	State string `json:"state"`
 	Shard string `json:"shard,omitempty"`
 	TopFigures
@@ -54,6 +56,10 @@ type TopRates struct {
 // TopQueueOf converts a queue, without rates.
 func TopQueueOf(info client.QueueInfo) TopQueue {
 	q := QueueOf(info)
-	return TopQueue{Name: q.Name, State: q.State(), Shard: q.Shard, Limits: q.Limits, TopFigures: TopFigures{
+	title := vhost.Title(info.Name, info.AMQPName)
+	if title == info.Name {
+		title = ""
+	}
+	return TopQueue{Name: q.Name, Title: title, State: q.State(), Shard: q.Shard, Limits: q.Limits, TopFigures: TopFigures{
 		Ready: q.Ready, Leased: q.Leased, Waiting: q.Waiting(), Bytes: q.Bytes, Consumers: q.Consumers - q.Detached}}
 }

@@ -336,7 +336,7 @@ func redriveInSteps(c caller, q string) {
 	c.want(200, "POST queues/"+q+".dlq/redrive?reset=true&to="+q+".other").has("moved", 1, "more", false)
 	c.takeOne(q+".other", "").has("attempt", 1)
 	c.want(200, "GET queues/"+q).has("ready", 2)
-	c.want(400, "POST queues/"+q+"/redrive?forwarded=true").says("invalid", "needs to")
+	c.want(200, "POST queues/"+q+"/redrive?forwarded=true").has("moved", 0, "refused", 2) // they are no dead letters
 	c.want(200, "POST queues/"+q+"/redrive?forwarded=true&to="+q+".other").has("moved", 2, "from", q)
 }
 

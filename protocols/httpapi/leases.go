@@ -24,7 +24,7 @@ var (
 
 	nackReason = checked(text("reason"), checkReason)
 	retryDelay = millis("delay_ms", client.MaxNackDelay)
-	// The client keeps the beginning of an error, so a stack trace does not make a nack fail.
+	// The client shortens an error, so a stack trace does not make a nack fail.
 	errorText = &field{name: "error", max: maxSettingsBytes}
 
 	handle       = required(text("handle"))

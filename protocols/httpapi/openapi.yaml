@@ -159,7 +159,7 @@ paths:
       summary: Move the dead letters of a queue back
       parameters:
         - {name: to, in: query, schema: *text, description: The default is the queue that each came from.}
-        - {name: forwarded, in: query, schema: *boolean, description: "The queue is a dead-letter target: move the messages in it. Needs to."}
+        - {name: forwarded, in: query, schema: *boolean, description: "Move the messages in the queue itself, which is a dead-letter target or behind a dead-letter exchange."}
         - {name: reset, in: query, schema: *boolean, description: "Clear attempts, failures and their history."}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 100000, default: 100000}}
       responses:
@@ -184,7 +184,7 @@ paths:
           schema: &nack_reason {type: string, enum: [message, downstream, shutdown, unstarted], default: message}
           description: "What has happened: the message failed, a service that the worker needs failed, the worker stops, or it has not begun."
         - {name: delay_ms, in: query, schema: *one_day, description: The default comes from the retry policy of the queue.}
-        - &error_text {name: error, in: query, schema: &long_text {type: string, maxLength: 65536}, description: "The message keeps the first 1,024 bytes."}
+        - &error_text {name: error, in: query, schema: &long_text {type: string, maxLength: 65536}, description: "A text above 1,024 bytes loses its middle."}
       responses: *done
   /v1/leases/{handle}/reject:
     parameters: [*handle]
@@ -707,6 +707,7 @@ components:
         successor: {type: boolean, description: It is a unique job that waits until the leased message with its deduplication ID is settled.}
         exchange: {type: string, description: Where an AMQP client published it; absent for the default exchange.}
         routing_key: {type: string, description: The routing key of an AMQP client.}
+        amqp_properties: {type: object, additionalProperties: *string, description: "With bodies: message_id, type, app_id and the other properties that an AMQP client has set."}
         token: *integer
         session: *string
         consumer: *integer
@@ -1037,6 +1038,7 @@ components:
         matched: *integer
         moved: *integer
         gone: {type: integer, description: Removed by another client in the meantime.}
+        holders: {type: array, items: *string, description: "Other queues that have its letters. If there are several, their letters stay: redrive one with forwarded."}
         refused: {type: integer, description: They stay where they are.}
         failed: {type: array, items: {$ref: "#/components/schemas/Failed"}, description: Up to 100 of the refused messages.}
         more: {type: boolean, description: The limit was reached or the time ran out. Repeat the request.}

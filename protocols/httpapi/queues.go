@@ -319,12 +319,10 @@ func redrive(c *call) error {
 	}
 	o := client.RedriveOptions{
 		From: cmp.Or(info.DeadLetter, c.queue), To: c.text(redriveTo), Reset: c.is(reset),
-		Limit: cmp.Or(c.number(redriveLimit), maxRedrive),
+		Limit: cmp.Or(c.number(redriveLimit), maxRedrive), Follow: info.DeadLetter != "",
 	}
 	if c.is(forwarded) {
-		if o.From = c.queue; o.To == "" {
-			return door.Invalid("forwarded needs to, because a forwarded letter does not name its queue")
-		}
+		o.From, o.Follow = c.queue, false
 	}
 	r, err := c.conn.Redrive(c.Context(), o)
 	if err == nil && r.Moved == 0 && r.Failed > 0 {

@@ -8,6 +8,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -34,6 +36,14 @@ func (s *Sample) queue(name string) (status.Queue, bool) {
 	return status.Queue{}, false
 }
 
+// title returns how pages show a name, which need not be that of a queue.
+func (s *Sample) title(name string) string {
+	if q, ok := s.queue(name); ok {
+		return q.Title()
+	}
+	return name
+}
+
 // Finder finds the problems in one sample after another. The zero value is ready, for one goroutine.
 type Finder struct {
 	losses               map[string]losses // of the queues that have lost messages lately
@@ -50,17 +60,18 @@ func (f *Finder) Find(ctx context.Context, conn *client.Conn, s *Sample) []Findi
 		standstills(ctx, conn, s), unforwardedLetters(ctx, conn, s))
 	asked := 0
 	for _, q := range s.Queues {
-		if q.IsDeadLetters() {
-			continue
-		}
-		lost := f.losses[q.Name]
-		all = append(append(append(all, lostMessages(q, s, lost)...), limits(q)...), slowness(q, s)...)
-		if dead, found := deadLetters(q, s, lost.dead); found {
-			if lost.dead.count > 0 && keepsLetters(q) && asked < askMax && s.MayLook(q.DeadLetter) {
-				asked++
-				dead.Detail = strings.TrimSpace(dead.Detail + " " + newestDeadLetter(ctx, conn, q.DeadLetter, s.At.Sub(lost.dead.last)))
+		if q.Letters() > 0 {
+			dead := deadLetters(q, s)
+			if r := f.losses[strings.TrimSuffix(q.Name, api.DeadLetterSuffix)].dead; r.count > 0 && q.IsDeadLetters() {
+				if dead.Aside = "the last " + words.Ago(s.At.Sub(r.last)); asked < askMax && s.MayLook(q.Name) {
+					asked++
+					dead.Detail = newestDeadLetter(ctx, conn, q.Name, s.At.Sub(r.last))
+				}
 			}
 			all = append(all, dead)
+		}
+		if lost := f.losses[q.Name]; !q.IsDeadLetters() {
+			all = append(all, slices.Concat(lostMessages(q, s, lost), recentDeaths(q, s, lost.dead), limits(q), slowness(q, s))...)
 		}
 	}
 	return all
@@ -83,5 +94,5 @@ func (p *probe) run(search func() []Finding) []Finding {
 
 // about returns a finding about a queue.
 func about(q status.Queue, harm Harm, k kind, messages uint64) Finding {
-	return Finding{Harm: harm, Key: k.id + " " + q.Name, Link: queuePage(q.Name), kind: k, subject: q.Name, messages: messages}
+	return Finding{Harm: harm, Key: k.id + " " + q.Name, Link: queuePage(q.Name), kind: k, subject: q.Title(), messages: messages}
 }

@@ -99,7 +99,7 @@ func TestLossesAreFindingsForAWhile(t *testing.T) {
 	require.Empty(t, find(t, &f, nil, first), "these losses may be old")
 	q.Dead, q.Overflowed, q.Missed = 6, 7, 3
 	all := find(t, &f, first, sampleOf(start.Add(time.Minute), q))
-	require.Equal(t, []string{"The subscription a has missed 3 messages", "a was full, and has pushed out 2 messages", "a has 1 new dead letter"}, titles(all))
+	require.Equal(t, []string{"The subscription a has missed 3 messages", "a was full, and has pushed out 2 messages", "Messages of a have died"}, titles(all))
 	require.Equal(t, "They go to failed.", all[2].Detail)
 	same := sampleOf(start, q)
 	require.Len(t, find(t, &f, same, sampleOf(start.Add(2*lossShown), q)), 1)
@@ -120,6 +120,15 @@ func TestLossesEndWithTheirQueue(t *testing.T) {
 func TestDeadLettersThatWereRedrivenAreNoFinding(t *testing.T) {
 	letters := client.QueueInfo{Name: "a.dlq"}
 	require.Empty(t, find(t, &Finder{}, sampleOf(start, client.QueueInfo{Name: "a"}, letters), sampleOf(start, client.QueueInfo{Name: "a", Dead: 3}, letters)))
+}
+
+func TestFindingsCountEachDeadLetterOnce(t *testing.T) {
+	source := client.QueueInfo{Name: "a", DeadLetterTarget: "failed"}
+	first := sampleOf(start, source)
+	source.Dead = 9
+	all := find(t, &Finder{}, first, sampleOf(start, source, client.QueueInfo{Name: "a.dlq", Ready: 1}, client.QueueInfo{Name: "failed", Ready: 2, ForwardedLetters: 2}))
+	require.Equal(t, []string{"2 queues have dead letters", "Messages of a have died"}, titles(all))
+	require.Equal(t, "3 messages · failed, a", all[0].Aside)
 }
 
 func TestOnlyLettersWithATargetCanBeUnforwarded(t *testing.T) {

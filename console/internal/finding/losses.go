@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -77,6 +78,7 @@ var (
 	missed     = kind{"missed", "subscriptions have missed messages"}
 	overflowed = kind{"overflowed", "full queues have pushed messages out"}
 	dead       = kind{"dead", "queues have dead letters"}
+	died       = kind{"died", "queues had messages that died"}
 )
 
 // lostMessages returns the findings about messages that a queue did not get, or did not keep.
@@ -107,36 +109,40 @@ func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
 	return all
 }
 
-// keepsLetters reports whether dead letters stay in the dead-letter queue.
-func keepsLetters(q status.Queue) bool {
-	return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set
+// deadLetters returns the finding about the dead letters that wait in a queue. Only these findings count
+// letters, so that their sum is the total of the overview.
+func deadLetters(q status.Queue, s *Sample) Finding {
+	f, command := about(q, Dead, dead, q.Letters()), remedy.Ferry("dlq redrive", q.Name)
+	if q.IsDeadLetters() {
+		f.subject = s.title(strings.TrimSuffix(q.Name, api.DeadLetterSuffix))
+	} else {
+		f.Aside, command = "of other queues", command.Flag("--forwarded")
+	}
+	f.Title, f.Link = words.Name(f.subject)+" has "+words.Plural(f.messages, "dead letter"), "dead/"+words.Path(q.Name)
+	f.Remedy, f.Command = "Look at their errors, and redrive them when the cause is gone.", command.Flag("--all").Flag("--dry-run")
+	return f
 }
 
-// deadLetters returns the finding about the letters in the dead-letter queue of q, or about the new
-// ones that went elsewhere.
-func deadLetters(q status.Queue, s *Sample, r rise) (f Finding, found bool) {
-	letters, seen := s.queue(q.DeadLetter)
-	f = about(q, Dead, dead, r.count)
-	f.Title = words.Name(q.Name) + " has " + words.Plural(r.count, "new dead letter")
-	if r.count > 0 {
-		f.Aside = "the last " + words.Ago(s.At.Sub(r.last))
+// recentDeaths returns the finding about a queue that does not keep its new dead letters. A program may have
+// consumed them, so that no other finding shows them.
+func recentDeaths(q status.Queue, s *Sample, r rise) []Finding {
+	if r.count == 0 {
+		return nil
 	}
-	switch route := q.Rules.DeadLetterRoute; {
+	f := about(q, Notice, died, 0)
+	f.Title, f.Aside = "Messages of "+words.Name(q.Title())+" have died", "the last "+words.Ago(s.At.Sub(r.last))
+	f.Command = remedy.Ferry("dlq list", q.Name)
+	switch letters, seen := s.queue(q.DeadLetter); {
 	case q.DeadLetterTarget != "":
-		f.Detail, f.Remedy, f.Command = "They go to "+visible.Lines(q.DeadLetterTarget)+".", "Look at them there.", remedy.Ferry("message browse", q.DeadLetterTarget)
-	case route.Set:
-		f.Detail, f.Remedy, f.Command = "They go to "+visible.Lines(route.Text())+".", "Look at them in the queues behind it.", remedy.Ferry("queue show", q.Name)
+		f.Detail = "They go to " + visible.Lines(s.title(q.DeadLetterTarget)) + "."
+	case !q.KeepsLetters():
+		f.Detail = "They go to " + visible.Lines(q.Rules.DeadLetterRoute.Text()) + "."
 	case q.Rules.DropDeadLetters && (!seen || letters.Backlog() == 0):
-		f.Detail, f.Command = "The queue keeps only those that reached its failure limit.", remedy.Ferry("queue show", q.Name)
-	default:
-		if seen {
-			f.messages = letters.Backlog()
-			f.Title = words.Name(q.Name) + " has " + words.Plural(f.messages, "dead letter")
-		}
-		f.Link = "dead/" + words.Path(q.DeadLetter)
-		f.Remedy, f.Command = "Look at their errors, and redrive them when the cause is gone.", remedy.Ferry("dlq redrive", q.DeadLetter).Flag("--all").Flag("--dry-run")
+		f.Harm, f.Detail, f.Command = Dead, "The queue keeps only those that reached its failure limit.", remedy.Ferry("queue show", q.Name)
+	case seen:
+		return nil
 	}
-	return f, f.messages > 0
+	return []Finding{f}
 }
 
 // newestDeadLetter describes the last message of a dead-letter queue, which was counted so long ago.

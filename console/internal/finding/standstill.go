@@ -79,7 +79,7 @@ func standstills(ctx context.Context, conn *client.Conn, s *Sample) (all []Findi
 // counts as working, unless its counts show a cause.
 func stands(q status.Queue) bool {
 	still := q.Out == 0 && (q.Rated || q.Leased == 0 || len(causesInCounts(q)) > 0)
-	return !q.IsDeadLetters() && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
+	return !q.IsDeadLetters() && q.State() != status.HasLetters && (q.Ready+q.Parked > 0 && still || q.GroupsParked > 0 || q.Breaker.State > client.BreakerClosed)
 }
 
 // causesInCounts returns the cause that the counts of a queue show, or none.
@@ -155,7 +155,7 @@ func unforwardedLetters(ctx context.Context, conn *client.Conn, s *Sample) (all 
 // unforwarded returns the first dead-letter queues that have both letters and a target.
 func unforwarded(s *Sample) (queues []status.Queue) {
 	for _, q := range s.Queues {
-		if q.IsDeadLetters() || keepsLetters(q) {
+		if q.IsDeadLetters() || q.KeepsLetters() {
 			continue
 		}
 		if letters, seen := s.queue(q.DeadLetter); seen && letters.Ready > 0 && len(queues) < askMax && s.MayLook(letters.Name) {

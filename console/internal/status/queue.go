@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/letters"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // State is a state in a word or two.
@@ -31,6 +33,7 @@ var (
 	BreakerTests = State{"breaker tests", Notice}
 	GroupsParked = State{"groups parked", Blocked}
 	NoConsumer   = State{"no consumer", Blocked}
+	HasLetters   = State{"dead letters", Blocked}
 	Stuck        = State{"consumer stuck", Blocked}
 	HeldUp       = State{"held up", Notice}
 	Stopped      = State{"stopped", Urgent}
@@ -59,6 +62,15 @@ func Find(queues []Queue, name string) *Queue {
 // IsDeadLetters reports whether the queue has the dead letters of another.
 func (q Queue) IsDeadLetters() bool { return q.DeadLetter == "" }
 
+// Letters returns how many of its messages are dead letters.
+func (q Queue) Letters() uint64 { return letters.Count(q.QueueInfo) }
+
+// KeepsLetters reports whether its dead letters stay in its dead-letter queue.
+func (q Queue) KeepsLetters() bool { return q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set }
+
+// Title returns its name as pages show it.
+func (q Queue) Title() string { return vhost.Title(q.Name, q.AMQPName) }
+
 // Waiting returns the messages that are neither ready nor leased, like WAITING of `ferry queue list`.
 func (q Queue) Waiting() uint64 { return q.Scheduled + q.Retrying + q.Parked }
 
@@ -80,6 +92,9 @@ func (q Queue) State() State {
 	case q.GroupsParked > 0:
 		return GroupsParked
 	case q.Ready > 0 && q.Connected() <= 0 && !q.Polled:
+		if q.Ready <= q.ForwardedLetters {
+			return HasLetters
+		}
 		return NoConsumer
 	case q.Stopped:
 		return Stopped

@@ -94,7 +94,7 @@ func nativeNameFault(name, kind string) string {
 	if fault == "" || name == "" {
 		return fault
 	}
-	return fmt.Sprintf("%s; `ferry %s list` has the native names of AMQP %ss", fault, kind, kind)
+	return fmt.Sprintf("%s; for the name of an AMQP %s, add --vhost /, or its virtual host", fault, kind)
 }
 
 // detailOf returns the detail of a client's error, without its operation.

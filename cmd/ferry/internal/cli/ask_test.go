@@ -144,7 +144,7 @@ func TestReplyFailures(t *testing.T) {
 		{Action: api.ActionReject},
 		{Action: api.ActionNack, Reason: api.ReasonDownstream},
 	} {
-		want.Incarnation, want.Place, want.Token, want.Error = 5, uint64(i+1), uint64(i+1), "no such chair"
+		want.Incarnation, want.Place, want.Token, want.Error = 5, uint64(i+1), uint64(i+1), "first\nno such chair"
 		require.Contains(t, settled(t, n), want)
 	}
 	n = newFakeNode(t)

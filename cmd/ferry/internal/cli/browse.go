@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -34,7 +36,7 @@ func (a *app) messageBrowse() *cobra.Command {
 	o := addFilter(c)
 	o.addState(c)
 	limit := c.Flags().IntP("limit", "n", browseLimit, "number of messages at most; 0: all")
-	body := c.Flags().Bool("body", false, "with headers and bodies; a table shows the beginning")
+	body := c.Flags().Bool("body", false, "with headers, AMQP properties and bodies; a table shows the beginning")
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		f, err := o.filter()
@@ -110,8 +112,8 @@ func (a *app) printBrowsed(ctx context.Context, conn *client.Conn, queue string,
 }
 
 func printRows(w io.Writer, rows [][]string) error {
-	return tableUsed(w, []string{"ID", "STATE", "AGE", "BYTES", "ATTEMPTS", "FAILURES", "PRIORITY", "GROUP", "TENANT", "EXCHANGE", "ROUTING KEY",
-		"READY AT", "EXPIRES AT", "TOKEN", "SESSION", "HOLDER", "LEASE UNTIL", "DIED IN", "REASON", "ERROR", "BODY"}, rows)
+	return tableWithErrors(w, []string{"ID", "STATE", "AGE", "BYTES", "ATTEMPTS", "FAILURES", "PRIORITY", "GROUP", "TENANT", "EXCHANGE", "ROUTING KEY",
+		"READY AT", "EXPIRES AT", "TOKEN", "SESSION", "HOLDER", "LEASE UNTIL", "DIED IN", "REASON", "ERROR", "AMQP PROPERTIES", "BODY"}, rows, "ERROR")
 }
 
 func browsedRow(m *client.BrowsedMessage, now time.Time) []string {
@@ -133,7 +135,11 @@ func browsedRow(m *client.BrowsedMessage, now time.Time) []string {
 	if m.Message != nil {
 		body = beginning(m.Message.Body)
 	}
-	return append(row, died, reason, text, body)
+	var properties []string
+	for _, name := range slices.Sorted(maps.Keys(v.Properties)) {
+		properties = append(properties, name+"="+v.Properties[name])
+	}
+	return append(row, died, reason, text, strings.Join(properties, " "), body)
 }
 
 // priorityText returns "" for the default priority.

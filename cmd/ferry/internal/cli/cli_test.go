@@ -137,7 +137,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"log", "dump", "--data", ""}, "--data is empty"},
 		{[]string{"log", "dump", "--from", "3", "--to", "2"}, "--from 3 is beyond --to 2"},
 		{[]string{"log", "dump", "--old", "-1"}, "--old"},
-		{[]string{"explain", "celery@a"}, "`ferry queue list` has the native names of AMQP queues"},
+		{[]string{"explain", "celery@a"}, "for the name of an AMQP queue, add --vhost /"},
 		{[]string{"queue", "create", "a b"}, `NAME "a b": a name is made of`},
 		{[]string{"queue", "show", ""}, `NAME "": a name has 1 to 196`},
 		{[]string{"topic", "subscribe", "t", "q", "--session-expiry", "5s"}, "--session-expiry: it needs --session"},

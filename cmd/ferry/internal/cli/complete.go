@@ -42,7 +42,7 @@ var namesOfGroup = map[string][]lister{
 }
 
 var namesOfFlag = map[string][]lister{
-	"to": {queueNames}, "queue": {queueNames}, "reply-to": {queueNames}, deadLetterTo: {queueNames},
+	"to": {queueNames}, "queue": {queueNames}, "died-in": {queueNames}, "reply-to": {queueNames}, deadLetterTo: {queueNames},
 	"alternate": {exchangeNames}, "shard": {shardNames}, "without": {shardNames}, "lost": {nodeNames}, "user": {userNames},
 }
 

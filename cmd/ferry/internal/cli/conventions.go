@@ -13,7 +13,7 @@ import (
 )
 
 // applyConventions gives a command and all below it what every command has: checks of its arguments,
-// ls for list, units in its flags, and the completion of names.
+// ls for list, units in its flags, --vhost, and the completion of names.
 func applyConventions(a *app, c *cobra.Command) {
 	if c.Args == nil {
 		c.Args = checkArguments(c.Use)
@@ -22,6 +22,7 @@ func applyConventions(a *app, c *cobra.Command) {
 		c.Aliases = append(c.Aliases, "ls")
 	}
 	c.Flags().VisitAll(acceptUnits)
+	a.acceptVhost(c)
 	completeNames(a, c)
 	for _, sub := range c.Commands() {
 		applyConventions(a, sub)

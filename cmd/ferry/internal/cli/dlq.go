@@ -4,16 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (a *app) dlq() *cobra.Command {
-	return group("dlq", "Move dead letters back", a.dlqRedrive())
+	return group("dlq", "List dead letters, and move them back", a.dlqList(), a.dlqRedrive())
 }
 
 // redriveFlags are the flags of `ferry dlq redrive`.
@@ -33,19 +35,20 @@ func (a *app) dlqRedrive() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "redrive QUEUE",
 		Short: "Move dead letters back to their queue, or to another one",
-		Long: "Move the dead letters of a queue back to the queue that each came from, or to another\n" +
-			"one. Dead letters that arrive meanwhile stay. QUEUE is the queue or its dead-letter\n" +
-			"queue.\n\n" +
+		Long: "Move the dead letters of a queue back to it, or to another queue. This includes those in\n" +
+			"its dead-letter target, as with SQS, and behind its dead-letter exchange. With a name like\n" +
+			"orders.dlq, only the letters in that dead-letter queue move. Dead letters that arrive\n" +
+			"meanwhile stay.\n\n" +
 			"An interrupted redrive neither loses nor duplicates a message; the next one continues.\n" +
 			"It waits while the target queue is full.",
 		Example: "  ferry dlq redrive orders --all --rate 100\n" +
 			"  ferry dlq redrive orders --reason failures --dry-run\n" +
 			"  ferry dlq redrive orders --id 0-17-3 --to orders-by-hand --reset\n" +
-			"  ferry dlq redrive failed-orders --forwarded --all --to orders --reset",
+			"  ferry dlq redrive failed-orders --forwarded --all --reset",
 	}
 	f := c.Flags()
 	f.StringVar(&r.to, "to", "", "queue to move to (default: where each came from)")
-	f.BoolVar(&r.forwarded, "forwarded", false, "QUEUE is a dead-letter target, as with SQS: move the messages in QUEUE itself; needs --to")
+	f.BoolVar(&r.forwarded, "forwarded", false, "move the messages in QUEUE itself, which is a dead-letter target or behind a dead-letter exchange")
 	f.BoolVar(&r.all, "all", false, "all dead letters")
 	f.Float64Var(&r.rate, "rate", 0, "messages per second; 0: no limit")
 	f.BoolVar(&r.dryRun, "dry-run", false, "only count them")
@@ -59,9 +62,6 @@ func (r *redriveFlags) options(from string) (client.RedriveOptions, error) {
 	o := client.RedriveOptions{From: from, To: r.to, Rate: r.rate, DryRun: r.dryRun, Reset: r.reset}
 	if r.all == r.filter.given() {
 		return o, usagef("dlq redrive: give either --all, or a filter like --id, --header or --reason")
-	}
-	if r.forwarded && r.to == "" {
-		return o, usagef("dlq redrive: --forwarded needs --to, because a forwarded letter does not name its queue")
 	}
 	err := mistakes(atLeast("rate", r.rate, 0), name(r.filter.flags, "to"))
 	if err != nil {
@@ -89,7 +89,10 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 			return err
 		}
 		if info.DeadLetter != "" && !r.forwarded {
-			o.From = info.DeadLetter
+			o.From, o.Follow = info.DeadLetter, true
+			if n := info.ForwardedLetters; n > 0 {
+				a.say("Note: %s itself has %s of other queues. Add --forwarded to move these.", queue, api.Count(n, "dead letter"))
+			}
 		}
 		b := &bar{}
 		o.Progress = func(done, total int) {
@@ -100,6 +103,10 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 		}
 		result, err := conn.Redrive(ctx, o)
 		b.finish()
+		if len(result.Holders) > 1 {
+			a.say("Warning: the letters in %s stay, because they may be copies of the same messages. `%v` has a command for each queue.",
+				strings.Join(result.Holders, ", "), remedy.Ferry("dlq list", queue))
+		}
 		if err != nil && result.Matched == 0 {
 			return err // nothing was moved
 		}
@@ -130,6 +137,9 @@ func (r *redriveFlags) ended(o client.RedriveOptions, result client.RedriveResul
 func (a *app) printRedrive(o client.RedriveOptions, result client.RedriveResult) error {
 	if a.json() {
 		return printJSON(a.Out, view.RedriveOf(o, result, oneLine))
+	}
+	if len(result.Holders) == 1 {
+		o.From += " and " + result.Holders[0]
 	}
 	if o.DryRun {
 		_, err := fmt.Fprintf(a.Out, "%s of %s would be moved\n", api.Count(result.Matched, "message"), o.From)

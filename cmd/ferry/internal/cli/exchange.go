@@ -48,6 +48,7 @@ func (x exchangeCommands) create() *cobra.Command {
 			return err
 		}
 		return x.a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			e.Labels = x.a.nameLabels
 			found, err := conn.CreateExchange(ctx, args[0], e)
 			if err != nil {
 				return err
@@ -94,11 +95,15 @@ func (x exchangeCommands) list() *cobra.Command {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			exchanges, rows := []view.Exchange{}, [][]string{}
 			var missing []string
-			for info, err := range conn.Exchanges(ctx, strings.Join(args, ""), append(a.readOptions(*stale), client.MissingShards(&missing))...) {
+			prefix, wanted := a.listed(args)
+			for info, err := range conn.Exchanges(ctx, prefix, append(a.readOptions(*stale), client.MissingShards(&missing))...) {
 				if err != nil {
 					return err
 				}
 				e := view.ExchangeOf(info)
+				if !wanted(e.Name, e.AMQPName) {
+					continue
+				}
 				e.Unapplied = a.unapplied
 				exchanges = append(exchanges, e)
 				rows = append(rows, []string{e.Name, e.Type, strconv.Itoa(e.Bindings), exchangeFlags(e), e.Alternate, e.AMQPName})

@@ -37,7 +37,7 @@ func (a *app) explain() *cobra.Command {
 			for i, r := range v.Reasons {
 				rows = append(rows, []string{strconv.Itoa(i + 1), r.Kind, r.Text, some(r.Count), r.Name, r.Until})
 			}
-			return tableUsed(a.Out, []string{"", "CAUSE", "WHAT", "COUNT", "NAME", "UNTIL ABOUT"}, rows)
+			return tableWithErrors(a.Out, []string{"", "CAUSE", "WHAT", "COUNT", "NAME", "UNTIL ABOUT"}, rows, "WHAT")
 		})
 	}
 	return a.remote(c)

@@ -17,7 +17,7 @@ var (
 )
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"id", "dedup-id", "header", "reason", "error", "group", "tenant", "state", "older-than", "younger-than"}
+var filterNames = []string{"id", "dedup-id", "header", "reason", "error", "died-in", "group", "tenant", "state", "older-than", "younger-than"}
 
 // filterFlags select messages of a queue.
 type filterFlags struct {
@@ -27,6 +27,7 @@ type filterFlags struct {
 	header        string
 	reason        string
 	error         string
+	diedIn        string
 	group, tenant string
 	states        []string
 	older         time.Duration
@@ -41,6 +42,7 @@ func addFilter(c *cobra.Command) *filterFlags {
 	f.StringVar(&o.dedupID, "dedup-id", "", "only with this deduplication ID, such as the key of a unique job")
 	f.StringVar(&o.header, "header", "", "only with this header: name or name=value")
 	f.StringVar(&o.error, "error", "", "only dead letters whose last error contains this text")
+	f.StringVar(&o.diedIn, "died-in", "", "only dead letters that died in this queue")
 	f.StringVar(&o.reason, "reason", "", "only dead letters with this reason: "+strings.Join(deathWords, ", "))
 	f.StringVar(&o.group, "group", "", "only of this message group")
 	f.StringVar(&o.tenant, "tenant", "", "only of this tenant")
@@ -72,7 +74,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 	if err := empty(o.flags, filterNames...); err != nil {
 		return client.Filter{}, err
 	}
-	f := client.Filter{DedupID: o.dedupID, Reason: o.reason, Error: o.error, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
+	f := client.Filter{DedupID: o.dedupID, Reason: o.reason, Error: o.error, DiedIn: o.diedIn, Group: o.group, Tenant: o.tenant, OlderThan: o.older, YoungerThan: o.younger}
 	f.Header, f.HeaderValue, _ = strings.Cut(o.header, "=")
 	switch {
 	case o.header != "" && f.Header == "":
@@ -96,7 +98,7 @@ func (o *filterFlags) filter() (client.Filter, error) {
 // check checks the values of flags that exclude each other.
 func (o *filterFlags) check() error {
 	if err := mistakes(atLeast("older-than", o.older, 0), atLeast("younger-than", o.younger, 0),
-		text("dedup-id", o.dedupID), text("group", o.group), text("tenant", o.tenant)); err != nil {
+		text("dedup-id", o.dedupID), text("group", o.group), text("tenant", o.tenant), name(o.flags, "died-in")); err != nil {
 		return err
 	}
 	if o.younger > 0 && o.older > o.younger {

@@ -11,6 +11,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
@@ -64,6 +65,38 @@ func tableUsed(w io.Writer, head []string, rows [][]string) error {
 		kept[i] = keep(row)
 	}
 	return table(w, keep(head), kept)
+}
+
+// tableWithNotes is tableUsed with the lines of notes[i] indented below row i.
+func tableWithNotes(w io.Writer, head []string, rows [][]string, notes []string) error {
+	var plain, all strings.Builder
+	if err := tableUsed(&plain, head, rows); err != nil {
+		return err
+	}
+	for i, line := range slices.Collect(strings.Lines(plain.String())) {
+		if all.WriteString(line); i > 0 && notes[i-1] != "" {
+			all.WriteString("    " + indented(notes[i-1]) + "\n")
+		}
+	}
+	_, err := io.WriteString(w, all.String())
+	return err
+}
+
+// tableWithErrors is tableUsed with a column of errors. An error of several lines has its summary in the
+// column, and follows below its row.
+func tableWithErrors(w io.Writer, head []string, rows [][]string, column string) error {
+	at, notes := slices.Index(head, column), make([]string, len(rows))
+	for i, row := range rows {
+		if strings.Contains(row[at], "\n") {
+			notes[i], row[at] = row[at], letters.Summary(row[at])
+		}
+	}
+	return tableWithNotes(w, head, rows, notes)
+}
+
+// indented returns a user's text for a terminal. Its further lines are indented, so that none looks like a row.
+func indented(text string) string {
+	return strings.ReplaceAll(visible.Lines(strings.TrimRight(text, "\r\n")), "\n", "\n    ")
 }
 
 // fields prints pairs of name and value, each on a line.

@@ -140,10 +140,7 @@ func (a *app) queueList() *cobra.Command {
 	}
 	stale := staleFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		prefix := ""
-		if len(args) == 1 {
-			prefix = args[0]
-		}
+		prefix, wanted := a.listed(args)
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			queues := []view.Queue{}
 			var missing []string
@@ -156,7 +153,9 @@ func (a *app) queueList() *cobra.Command {
 				if q.AMQPName, err = view.AMQPNameOf(ctx, conn, &info, a.readOptions(*stale)...); err != nil {
 					return err
 				}
-				queues = append(queues, q)
+				if wanted(q.Name, q.AMQPName) {
+					queues = append(queues, q)
+				}
 			}
 			return errors.Join(a.printQueues(queues), incomplete(missing))
 		})

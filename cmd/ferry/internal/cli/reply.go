@@ -9,6 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -33,7 +34,7 @@ func (a *app) reply() *cobra.Command {
 			"describe the message. Messages that expect no reply are handled too.\n\n" +
 			"Exit codes of the command: 0 acks the message; 65 dead-letters it (invalid data); 75\n" +
 			"returns it to the queue because a service that the command needs has failed; any other\n" +
-			"returns it as failed. The last line of standard error is the error. If the lease is\n" +
+			"returns it as failed. Its standard error is kept as the error. If the lease is\n" +
 			"lost, the command is killed with its child processes. At --time-limit they get SIGTERM\n" +
 			"first. The command has no terminal, and Ctrl-Z does not stop it.",
 		Example: "  ferry reply prices --exec 'jq .price' --concurrency 4 --time-limit 30s\n" +
@@ -98,8 +99,8 @@ func (w *responder) answer(ctx context.Context, d *client.Delivery) error {
 	v := view.Work{Queue: d.Queue, ID: d.ID.String(), Attempt: d.Attempt, Millis: took.Milliseconds()}
 	text := "worked"
 	if err != nil {
-		v.Error = oneLine(err)
-		text = "failed: " + plainText(v.Error)
+		v.Error = withoutPrefixes(err.Error())
+		text = "failed: " + plainText(letters.Summary(v.Error)) // standard error has the other lines
 	}
 	if w.app.json() { // the worker keeps an error of its output
 		_ = printJSON(w, v)

@@ -27,6 +27,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/shell"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
 // Streams are the input and output of a run.
@@ -86,12 +87,15 @@ func oneLine(err error) string {
 		}
 		return fmt.Sprintf("%d mistakes:%s", len(lines), b.String())
 	}
-	// Errors of the client begin with "ferry: ", also when another error wraps
-	// them.
 	for i := range lines {
 		lines[i] = strings.TrimSpace(lines[i])
 	}
-	text := strings.TrimPrefix(strings.Join(lines, "; "), "ferry: ")
+	return withoutPrefixes(strings.Join(lines, "; "))
+}
+
+// withoutPrefixes removes the "ferry: " with which errors of the client begin, also when another error wraps them.
+func withoutPrefixes(text string) string {
+	text = strings.TrimPrefix(text, "ferry: ")
 	return strings.NewReplacer(":; ", ": ", ": ferry: ", ": ", "; ferry: ", "; ").Replace(text)
 }
 
@@ -105,6 +109,9 @@ type app struct {
 
 	forceAccess bool   // --force of a command that changes users
 	unapplied   uint64 // log entries that are missing in the answer to --stale
+
+	vhost      vhost.Name        // of --vhost; "": names are native
+	nameLabels map[string]string // with which a new queue or exchange keeps its name in that vhost
 }
 
 func (a *app) root() *cobra.Command {

@@ -44,7 +44,8 @@ func topCommand(a *app) *cobra.Command {
 		if err := mistakes(unknownOrder, atLeast("interval", o.Interval, topIntervalMin), atLeast("count", *frames, 0)); err != nil {
 			return err
 		}
-		cluster := &top.Cluster{Prefix: strings.Join(args, ""), Dial: func(ctx context.Context) (*client.Conn, error) {
+		prefix, wanted := a.listed(args)
+		cluster := &top.Cluster{Prefix: prefix, Wanted: wanted, Dial: func(ctx context.Context) (*client.Conn, error) {
 			return a.connect(ctx, silently) // a warning would be written across the screen
 		}}
 		defer cluster.Close()

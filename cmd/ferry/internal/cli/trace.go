@@ -47,7 +47,7 @@ func (a *app) printTrace(v view.Trace) error {
 			rows = append(rows, []string{e.At, e.Kind, e.Queue, some(e.Index), some(e.Token), shortSession(e.Session), some(e.Consumer),
 				client.Taker(e.Taker).String(), e.Node, e.Detail})
 		}
-		if err := tableUsed(a.Out, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "HOLDER", "NODE", "DETAIL"}, rows); err != nil {
+		if err := tableWithErrors(a.Out, []string{"TIME", "EVENT", "QUEUE", "INDEX", "TOKEN", "SESSION", "CONSUMER", "HOLDER", "NODE", "DETAIL"}, rows, "DETAIL"); err != nil {
 			return err
 		}
 		if _, err := fmt.Fprintf(a.Out, "\n%s\n", traceReach(v)); err != nil {

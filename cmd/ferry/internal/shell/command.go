@@ -32,7 +32,7 @@ const (
 )
 
 const (
-	// stderrKept bounds the end of standard error that is kept.
+	// stderrKept bounds what is kept of standard error.
 	stderrKept = 4096
 	// outputDelay is how long background processes of a command may keep its
 	// output open.
@@ -130,7 +130,7 @@ func (c Command) run(ctx context.Context, in io.Reader, out io.Writer, variables
 		}
 	}
 	if err != nil {
-		return failure(limited, err, words.line())
+		return failure(limited, err, words.text())
 	}
 	return nil
 }
@@ -205,19 +205,18 @@ func (o *output) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// lastWords keeps the end of the written text.
+// lastWords keeps the end of the written text, and its beginning.
 type lastWords struct{ kept []byte }
 
 func (l *lastWords) Write(p []byte) (int, error) {
 	l.kept = append(l.kept, p...)
 	if extra := len(l.kept) - stderrKept; extra > 0 {
-		l.kept = append(l.kept[:0], l.kept[extra:]...)
+		l.kept = slices.Delete(l.kept, api.MaxErrorBytes, api.MaxErrorBytes+extra)
 	}
 	return len(p), nil
 }
 
-// line returns the last line that is not empty.
-func (l *lastWords) line() string {
-	lines := strings.Split(strings.TrimRight(string(l.kept), "\r\n\t "), "\n")
-	return strings.ToValidUTF8(strings.TrimSpace(lines[len(lines)-1]), "�")
+// text returns the text as the error of a message.
+func (l *lastWords) text() string {
+	return api.ShortenError(strings.ToValidUTF8(strings.TrimSpace(string(l.kept)), "�"))
 }

@@ -96,7 +96,7 @@ func sortQueues(queues []view.TopQueue, order string) {
 		value = columns[i].value
 	}
 	slices.SortFunc(queues, func(a, b view.TopQueue) int {
-		names := strings.Compare(a.Name, b.Name)
+		names := strings.Compare(cmp.Or(a.Title, a.Name), cmp.Or(b.Title, b.Name))
 		if order == byName {
 			return names
 		}

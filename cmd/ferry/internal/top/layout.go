@@ -64,7 +64,7 @@ func table(total view.TopFigures, queues []view.TopQueue, width int, order strin
 	rows := append([]view.TopQueue{{Name: "(total)", TopFigures: total}}, queues...)
 	names := []string{"NAME"}
 	for _, q := range rows {
-		names = append(names, printable(q.Name))
+		names = append(names, printable(cmp.Or(q.Title, q.Name)))
 	}
 	var shown []filled
 	for _, c := range columns {

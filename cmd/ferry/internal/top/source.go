@@ -26,7 +26,8 @@ type Cluster struct {
 	// The request timeout of the connection is the only limit of Read. A limit of the whole sample
 	// would call a busy cluster with many pages of queues unavailable.
 	Dial   func(context.Context) (*client.Conn, error)
-	Prefix string // of the queues
+	Prefix string                             // of the queues
+	Wanted func(native, amqpName string) bool // selects among these; nil: all
 
 	conn *client.Conn
 }
@@ -54,7 +55,9 @@ func (c *Cluster) Read(ctx context.Context) (Sample, error) {
 		if err != nil {
 			return Sample{}, err
 		}
-		s.Queues = append(s.Queues, q)
+		if c.Wanted == nil || c.Wanted(q.Name, q.AMQPName) {
+			s.Queues = append(s.Queues, q)
+		}
 	}
 	for _, shard := range missing {
 		s.Problems = append(s.Problems, fmt.Sprintf("The queues of shard %s are missing, because it does not answer: see ferry cluster status.", shard))

@@ -1,10 +1,12 @@
-package console
+package letters
 
 import (
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/text/visible"
 )
 
 // Errors such as "order 17 is unknown" and "order 18 is unknown" have one cause, but "HTTP 503" and
@@ -24,7 +26,7 @@ var (
 // errorPattern are the parts of an error around the numbers that are left out.
 type errorPattern []string
 
-func (p errorPattern) title() string { return shown(strings.Join(p, "…")) }
+func (p errorPattern) title() string { return visible.Lines(strings.Join(p, "…")) }
 
 // key identifies a pattern in a form. Browsers change line breaks and bytes that are no text, so it
 // has only visible ASCII characters, beside "…".

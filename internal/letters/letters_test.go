@@ -1,4 +1,4 @@
-package console
+package letters
 
 import (
 	"fmt"
@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func rejected(texts ...string) (all []deadLetter) {
+func rejected(texts ...string) (all []letter) {
 	for _, text := range texts {
-		all = append(all, deadLetter{reason: "rejected", text: text})
+		all = append(all, letter{diedIn: "q", reason: "rejected", text: text})
 	}
 	return all
 }
@@ -27,7 +27,7 @@ func many(n int, format string) (all []string) {
 func TestErrorsAreGroupedByCause(t *testing.T) {
 	titles := func(texts ...string) map[string]int {
 		all := map[string]int{}
-		for _, e := range byError(rejected(texts...)) {
+		for _, e := range byCause("q.dlq", rejected(texts...)) {
 			all[e.Title] += len(e.IDs)
 		}
 		return all
@@ -41,15 +41,15 @@ func TestErrorsAreGroupedByCause(t *testing.T) {
 }
 
 func TestRedriveCommandSaysWhatElseItReturns(t *testing.T) {
-	letters := rejected("HTTP 503", "HTTP 503", "HTTP 503 again", "HTTP 404", "panic\n\tat main\x00.go")
+	letters := rejected("HTTP 503", "HTTP 503", "HTTP 503 again", "HTTP 404", "panic\tat main\x00.go")
 	want := map[string]struct {
 		part   string
 		others int
-	}{"HTTP 503": {"'HTTP 503'", 1}, "HTTP 503 again": {"'HTTP 503 again'", 0}, "HTTP 404": {"'HTTP 404'", 0}, "panic\n\tat main\\x00.go": {`$'panic\n\011at main'`, 0}}
-	all := byError(letters)
+	}{"HTTP 503": {"'HTTP 503'", 1}, "HTTP 503 again": {"'HTTP 503 again'", 0}, "HTTP 404": {"'HTTP 404'", 0}, "panic\tat main\\x00.go": {`$'panic\011at main'`, 0}}
+	all := byCause("q.dlq", letters)
 	require.Len(t, all, len(want))
 	for _, e := range all {
-		e.offerRedrive("q.dlq", letters)
+		e.setCommand("q.dlq", letters)
 		require.Equal(t, "ferry dlq redrive q.dlq --reset --reason rejected --error "+want[e.Title].part, e.Command.String())
 		require.Equal(t, want[e.Title].others, e.Others, e.Title)
 	}
@@ -70,10 +70,10 @@ func FuzzErrorPatterns(f *testing.F) {
 		for i := range letters {
 			letters[i].id.Index = uint64(i)
 		}
-		for _, e := range byError(letters) {
+		for _, e := range byCause("q.dlq", letters) {
 			require.Regexp(t, visible, e.Key)
 			for _, id := range e.IDs {
-				rest := texts[id.Index]
+				rest := Summary(texts[id.Index])
 				if len(e.pattern) == 1 {
 					require.Equal(t, e.pattern[0], rest)
 				}
@@ -85,4 +85,16 @@ func FuzzErrorPatterns(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestSummaryIsTheExceptionOfAStackTrace(t *testing.T) {
+	for want, text := range map[string]string{
+		"KeyError: 'sku'":        "Traceback (most recent call last):\r\n  File \"w.py\", line 3\r\nKeyError: 'sku'\r\n",
+		"Caused by: IOException": "RuntimeException\n\tat A.run\nCaused by: IOException\n\tat B.read\n\t... 3 more",
+		"Error: refused":         "Error: refused\n    at main {\n  code: 1\n}\n\nNode.js v22.1.0",
+		"panic: nil map":         "panic: nil map\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:3",
+		"503":                    "503",
+	} {
+		require.Equal(t, want, Summary(text))
+	}
 }

@@ -1,0 +1,147 @@
+// Package letters counts dead letters and groups them by cause, so that the console and the commands
+// agree. It only reads. Start reading at Read.
+package letters
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	lettersMax  = 10_000  // of one queue that are grouped
+	messagesMax = 100_000 // among which they are searched
+	causesMax   = 200     // of one queue
+)
+
+// Count returns how many messages of a queue are dead letters.
+func Count(q *client.QueueInfo) uint64 {
+	if q.DeadLetter == "" {
+		return q.Ready + q.Leased + q.Scheduled + q.Retrying
+	}
+	return q.ForwardedLetters
+}
+
+// Summary returns the line of an error that names its cause: the last one that is no frame of a stack trace.
+func Summary(text string) string {
+	text, _, _ = strings.Cut(text, "\ngoroutine ") // Go does not indent its frames
+	for _, line := range slices.Backward(strings.Split(text, "\n")) {
+		if strings.IndexAny(line, " \t") != 0 && strings.ContainsFunc(line, unicode.IsLetter) && !strings.HasPrefix(line, "Node.js v") {
+			return strings.TrimSuffix(line, "\r")
+		}
+	}
+	return text
+}
+
+// Causes are the dead letters in one queue.
+type Causes struct {
+	All     []*Cause // the most frequent first
+	LeftOut int      // rarer causes
+	Looked  int      // dead letters that were grouped
+	More    bool     // the queue has more messages than were read
+}
+
+// Cause has the dead letters that died in the same queue for the same reason, with the same Summary.
+type Cause struct {
+	Title       string // true of each of them, and safe to show
+	Key         string // identifies it in a form
+	DiedIn      string
+	Reason      string
+	Example     string // the whole error of the first
+	First, Last time.Time
+	IDs         []client.MessageID
+	Command     *remedy.Command // returns them; nil if the user has no right on DiedIn
+	Others      int             // dead letters of other causes that Command also returns
+
+	pattern errorPattern
+}
+
+type letter struct {
+	id                   client.MessageID
+	diedIn, reason, text string
+	at                   time.Time
+}
+
+// Read groups the first dead letters in a queue that match a filter.
+func Read(ctx context.Context, conn *client.Conn, queue string, f client.Filter) (c Causes, _ error) {
+	var found []letter
+	read := 0
+	for m, err := range conn.Browse(ctx, queue, f) {
+		if err != nil {
+			return c, err
+		}
+		if c.More = len(found) == lettersMax || read == messagesMax; c.More {
+			break
+		}
+		if read++; m.Death != nil && m.State != client.Parked {
+			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At})
+		}
+	}
+	all := byCause(queue, found)
+	c.All, c.LeftOut, c.Looked = all[:min(len(all), causesMax)], max(0, len(all)-causesMax), len(found)
+	for _, cause := range c.All {
+		cause.setCommand(queue, found)
+	}
+	return c, nil
+}
+
+func isForwarded(queue string) bool { return !strings.HasSuffix(queue, api.DeadLetterSuffix) }
+
+func byCause(queue string, letters []letter) (all []*Cause) {
+	var patterns errorPatterns
+	for _, l := range letters {
+		patterns.learn(Summary(l.text))
+	}
+	known := map[string]*Cause{}
+	for _, l := range letters {
+		p := patterns.of(Summary(l.text))
+		key := l.reason + ": " + p.key()
+		if isForwarded(queue) {
+			key = l.diedIn + " " + key
+		}
+		c := known[key]
+		if c == nil {
+			c = &Cause{Title: cmp.Or(p.title(), l.reason), Key: key, DiedIn: l.diedIn, Reason: l.reason, Example: l.text, First: l.at, Last: l.at, pattern: p}
+			known[key] = c
+			all = append(all, c)
+		}
+		c.IDs = append(c.IDs, l.id)
+		if l.at.Before(c.First) {
+			c.First = l.at
+		}
+		if l.at.After(c.Last) {
+			c.Last = l.at
+		}
+	}
+	slices.SortStableFunc(all, func(a, b *Cause) int { return cmp.Compare(len(b.IDs), len(a.IDs)) })
+	return all
+}
+
+// setCommand sets the command that comes closest to the cause. It selects by a part of the error.
+func (c *Cause) setCommand(queue string, letters []letter) {
+	if client.CheckName(c.DiedIn) != nil {
+		return // the node has hidden the name
+	}
+	c.Command = remedy.Ferry("dlq redrive", queue)
+	if isForwarded(queue) {
+		c.Command = c.Command.Flag("--forwarded").Flag("--died-in", c.DiedIn)
+	}
+	c.Command = c.Command.Flag("--reset").Flag("--reason", c.Reason)
+	part := c.pattern.longest()
+	if part != "" {
+		c.Command = c.Command.Flag("--error", part)
+	}
+	c.Others = -len(c.IDs)
+	for _, l := range letters {
+		if l.diedIn == c.DiedIn && l.reason == c.Reason && strings.Contains(l.text, part) {
+			c.Others++
+		}
+	}
+}
