@@ -83,7 +83,7 @@ var (
 
 // lostMessages returns the findings about messages that a queue did not get, or did not keep.
 func lostMessages(q status.Queue, s *Sample, l losses) (all []Finding) {
-	name, show := words.Name(q.Name), remedy.Ferry("queue show", q.Name)
+	name, show := words.Name(q.Title()), remedy.Ferry("queue show", q.Name)
 	if q.Stopped {
 		f := about(q, Lost, stopped, q.Missed)
 		f.Title = "The subscription " + name + " is stopped, and misses all new messages"

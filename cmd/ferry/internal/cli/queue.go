@@ -42,7 +42,8 @@ func (a *app) queueCreate() *cobra.Command {
 			return err
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if _, given := options.Change(); *ifMissing || given {
+			options.Set.Labels = a.nameLabels
+			if _, given := options.Change(); *ifMissing || given || a.nameLabels != nil {
 				return a.createWithOptions(ctx, conn, args[0], settings, options.Set, *ifMissing)
 			}
 			if err := conn.CreateQueue(ctx, args[0], settings); err != nil {
