@@ -73,9 +73,9 @@ func TestLettersInATargetReturnToTheirQueuesWithTheUsersRights(t *testing.T) {
 func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 	t.Parallel()
 	const shop = vhost.Name("shop")
-	node := amqptest.Start(t)
-	s := site{t, node.Node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen}}
-	ch := amqptest.Channel(t, node.DialAs("guest", "guest", "shop"))
+	node, all := amqptest.StartSecure(t), []string{"vhost.shop.>"}
+	s := site{t, node.Node, map[string]string{"FERRY_URL": "ferrys://" + node.Config.Listen}}.as(access.User{Name: "root", Admin: true})
+	ch := amqptest.Channel(t, node.DialAs("till", node.AddUser(&access.User{Name: "till", Manage: all, Publish: all, Consume: all}), "shop"))
 	s.want(ExitOK, "exchange create dead:x --type fanout --vhost shop")
 	s.want(ExitOK, "queue create orders.dlq --vhost shop")
 	s.want(ExitOK, "exchange bind dead:x orders.dlq --vhost shop")
