@@ -122,7 +122,7 @@ func changeSettings(t *task) (outcome, error) {
 
 func switchQueue(result string, do func(*client.Conn, context.Context, string) error) func(*task) (outcome, error) {
 	return func(t *task) (outcome, error) {
-		return done(shown(t.Text("queue")) + " " + result), do(t.conn, t.ctx, t.Text("queue"))
+		return done(t.by.title(t.Text("queue")) + " " + result), do(t.conn, t.ctx, t.Text("queue"))
 	}
 }
 
@@ -140,7 +140,7 @@ func (t *task) parkedGroup() string {
 
 func askGroup(t *task) (*form.Form, error) {
 	q, err := t.queue()
-	f := &form.Form{Title: "Resume a group of " + shown(q.Name), Submit: "Resume",
+	f := &form.Form{Title: "Resume a group of " + t.by.title(q.Name), Submit: "Resume",
 		Text: "It has " + plural(q.GroupsParked, "parked group") + ". A group is parked when its first message becomes a dead letter. " +
 			"If you resume it, its next message is delivered, and the dead letter stays where it is."}
 	return f.Add(form.Field{Name: "group", Label: "Group", Value: groupText(t.parkedGroup()), Required: true}), err
@@ -168,7 +168,7 @@ func messagesIn(q *client.QueueInfo) uint64 {
 
 func askPurge(t *task) (*form.Form, error) {
 	q, err := t.queue()
-	f := &form.Form{Title: "Purge " + shown(q.Name) + "?",
+	f := &form.Form{Title: "Purge " + t.by.title(q.Name) + "?",
 		Loss: "This permanently deletes all messages of the queue that no consumer holds: now " + plural(messagesIn(&q)-q.Leased, "message") + "."}
 	return f.Add(typedField(q.Name)), err
 }
@@ -194,7 +194,7 @@ func askDeleteQueue(t *task) (*form.Form, error) {
 		lost = append(lost, plural(n, "binding"))
 	}
 	lost = append(lost, t.lostSchedules(q.Name)...)
-	f := &form.Form{Title: "Delete " + shown(q.Name) + "?", Loss: "This permanently deletes the queue with " + listed(lost) + "."}
+	f := &form.Form{Title: "Delete " + t.by.title(q.Name) + "?", Loss: "This permanently deletes the queue with " + listed(lost) + "."}
 	if q.Consumers > 0 {
 		f.Text = "It has " + plural(q.Consumers, "consumer") + " now."
 	}
@@ -215,7 +215,7 @@ func deleteQueue(t *task) (outcome, error) {
 			err = forced // an administrator may delete an owned queue
 		}
 	}
-	deleted := done(shown(name) + " is deleted.")
+	deleted := done(t.by.title(name) + " is deleted.")
 	if nav(t.back.Path) == "topics" {
 		return deleted, err
 	}
