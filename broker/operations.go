@@ -89,6 +89,10 @@ var operations = []operation{
 		right: by(rights.checkQueueCreate), audit: always, event: as(queueCreateEvent),
 	},
 	{
+		op: transport.OpQueueChange, kind: command.KindQueueChange, decode: decodeQueueChange, forward: anyNode,
+		right: by(rights.checkQueueChange), audit: always, event: as(queueChangeEvent),
+	},
+	{
 		op: transport.OpQueueOptions, kind: command.KindQueueOptions, decode: decodeQueueOptions, forward: anyNode,
 		right: by(rights.checkQueueOptions), audit: always, event: as(queueOptionsEvent),
 	},

@@ -26,6 +26,21 @@ func decodeQueueOptions(in *intake, payload []byte) (command.Command, error) {
 	return &command.QueueOptions{OpHeader: head, Queue: m.Queue, Change: m.Change}, err
 }
 
+func decodeQueueChange(in *intake, payload []byte) (command.Command, error) {
+	var m transport.QueueChange
+	if err := m.Decode(payload); err != nil {
+		return nil, err
+	}
+	head, err := in.namedHeader(&m.OpHeader, m.Queue)
+	if err == nil {
+		err = in.require(command.VersionQueueChange, "changing settings and options at once")
+	}
+	if err == nil {
+		err = in.checkOptions(&m.Change.Options)
+	}
+	return &command.QueueChange{OpHeader: head, Queue: m.Queue, Change: m.Change}, err
+}
+
 func decodeQueueTouch(in *intake, payload []byte) (command.Command, error) {
 	var m transport.QueueTouch
 	if err := m.Decode(payload); err != nil {
@@ -66,6 +81,10 @@ func (r rights) checkQueueCreate(x *command.QueueCreate) string {
 
 func (r rights) checkQueueOptions(x *command.QueueOptions) string {
 	return r.checkOptions(x.Queue, &x.Change.Set)
+}
+
+func (r rights) checkQueueChange(x *command.QueueChange) string {
+	return r.checkOptions(x.Queue, &x.Change.Options.Set)
 }
 
 // checkOptions needs the rights of a move for a dead-letter target. With manage alone, a user could
@@ -113,6 +132,10 @@ func queueDeleteEvent(x *command.QueueDelete) AuditEvent {
 
 func queueOptionsEvent(x *command.QueueOptions) AuditEvent {
 	return AuditEvent{Op: "queue options", Name: x.Queue, Detail: describeOptions(&x.Change)}
+}
+
+func queueChangeEvent(x *command.QueueChange) AuditEvent {
+	return AuditEvent{Op: "queue update", Name: x.Queue, Detail: describeOptions(&x.Change.Options)}
 }
 
 // describeOptions describes a change without the labels' texts, which may be long.

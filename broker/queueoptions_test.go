@@ -86,7 +86,17 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 		require.Equal(t, api.CodeDenied, u.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: limit}))
 		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "plain", Change: limit})
 
+		change := func(c api.QueueChange) api.Code {
+			return u.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: u.header(), Queue: "q", Change: c})
+		}
+		require.Equal(t, api.CodeUnsupported, change(api.QueueChange{Named: api.SettingTTL}))
+		u = s.attach(s.b, "u", 3)
+
 		s.g.raise(command.VersionMinAge)
+		require.Equal(t, api.CodeDenied, change(api.QueueChange{Options: limit}))
+		require.Equal(t, api.CodeDenied, change(api.QueueChange{Settings: api.QueueSettings{TTLMs: 1, ExpiredDead: true}}))
+		require.Equal(t, api.CodeOK, change(api.QueueChange{Options: limit, Named: api.SettingOverflow}))
+		require.Equal(t, api.CodeDenied, change(api.QueueChange{Settings: api.QueueSettings{Overflow: api.OverflowDropOldest}, Named: api.SettingMaxMessages}))
 		s.root.ok(transport.OpQueueUpdate, transport.QueueUpdate{OpHeader: s.root.header(), Queue: "q", Settings: api.QueueSettings{TTLMs: 1, ExpiredDead: true}})
 		keep, expire := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MinAgeMs: 60_000}}}, api.OptionsChange{RemoveRules: api.RuleMinAge}
 		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: keep})

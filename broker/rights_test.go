@@ -141,6 +141,10 @@ func rightsRows(t *testing.T) []rightsRow {
 		optionsRow("manage:q", api.OptionsChange{Set: api.QueueOptions{Labels: []api.Label{{Name: "n"}}}, RemoveTarget: true}),
 		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}}),
 		optionsRow("manage:q consume:q publish:to", api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "to"}}}}),
+		{transport.OpQueueChange, "manage:q consume:q publish:to", func(s scene) payload {
+			s.g.raise(command.VersionQueueChange)
+			return transport.QueueChange{OpHeader: s.h(), Queue: "q", Change: api.QueueChange{Options: api.OptionsChange{Set: api.QueueOptions{DeadLetterTarget: "to"}}}}
+		}},
 		{transport.OpQueueTouch, "any:q", func(s scene) payload {
 			s.g.raise(command.VersionDoors)
 			return transport.QueueTouch{OpHeader: s.h(), Queue: "q"}

@@ -95,6 +95,31 @@ func (o *QueueOptions) Rules() QueueRules {
 	return r
 }
 
+// Options returns the options of the queue, without its labels.
+func (q *QueueInfo) Options() QueueOptions {
+	r := q.Rules
+	o := QueueOptions{DeadLetterTarget: q.DeadLetterTarget, Owned: r.Owned, AutoDelete: r.AutoDelete,
+		RefuseWhenFull: r.RefuseWhenFull, DropDeadLetters: r.DropDeadLetters, Unique: r.Unique, UniqueReplace: r.UniqueReplace,
+		ExpiresAfter: time.Duration(r.ExpiresAfterMs) * time.Millisecond, MinAge: time.Duration(r.MinAgeMs) * time.Millisecond,
+		DeadLetterTTL: time.Duration(r.DeadLetterTTLMs) * time.Millisecond}
+	if r.MaxReady.Set {
+		o.MaxReady = new(r.MaxReady.Max)
+	}
+	if r.MaxReadyBytes.Set {
+		o.MaxReadyBytes = new(r.MaxReadyBytes.Max)
+	}
+	if r.MaxPriority.Set {
+		o.MaxPriority = new(uint8(r.MaxPriority.Max))
+	}
+	if route := r.DeadLetterRoute; route.Set {
+		o.DeadLetterRoute = &DeadLetterRoute{Exchange: route.Exchange}
+		if route.HasKey {
+			o.DeadLetterRoute.Key = &route.Key
+		}
+	}
+	return o
+}
+
 // OptionsChange names the options of a queue that change. All others stay as they are.
 type OptionsChange struct {
 	SetLabels    map[string]string
@@ -182,19 +207,26 @@ func creationOf(r transport.Result, err error) (Creation, error) {
 // ErrTooLarge if the labels would exceed the limit of the queue or of its shard, and ErrOtherShard for
 // a dead-letter target in another shard.
 func (c *Conn) ChangeQueueOptions(ctx context.Context, name string, ch OptionsChange) error {
-	const op = "change queue options"
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	m := transport.QueueOptions{Queue: name, Change: ch.wire()}
-	if err := c.checkOptions(ctx, op, name, &m.Change); err != nil {
+	return c.changeOptions(ctx, "change queue options", name, ch.wire())
+}
+
+func (c *Conn) changeOptions(ctx context.Context, op, name string, change api.OptionsChange) error {
+	if err := c.checkChange(ctx, op, name, &change); err != nil {
 		return err
 	}
-	if target := cmp.Or(m.Change.Set.DeadLetterTarget, ch.SetRules.DeadLetterRoute.Exchange); target != "" {
-		if err := c.together(ctx, op, name, target, targetInOne); err != nil {
-			return err
-		}
-	}
+	m := transport.QueueOptions{Queue: name, Change: change}
 	return c.change(ctx, transport.OpQueueOptions, op, name, &m, &m.OpHeader)
+}
+
+// checkChange is like checkOptions, and also refuses a target or exchange in another shard.
+func (c *Conn) checkChange(ctx context.Context, op, name string, change *api.OptionsChange) error {
+	err := c.checkOptions(ctx, op, name, change)
+	if target := cmp.Or(change.Set.DeadLetterTarget, change.Set.Rules.DeadLetterRoute.Exchange); err == nil && target != "" {
+		return c.together(ctx, op, name, target, targetInOne)
+	}
+	return err
 }
 
 // TouchedQueue is the result of TouchQueue.

@@ -189,16 +189,6 @@ func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (
 	return next, Result{}
 }
 
-// divertsWith reports whether new settings change which messages reach the dead-letter target without a
-// delivery. With manage alone, a user who can read the target must not get at the queue's messages.
-func (q *queue) divertsWith(next *api.QueueSettings) bool {
-	was := &q.settings
-	expires := next.ExpiredDead && (!was.ExpiredDead || next.TTLMs != was.TTLMs)
-	drops := next.Overflow == api.OverflowDropOldest &&
-		(next.Overflow != was.Overflow || next.MaxMessages != was.MaxMessages || next.MaxBytes != was.MaxBytes)
-	return (expires || drops) && q.options.forwards()
-}
-
 func setOptions(s *State, q *queue, o *queueOptions) {
 	if !q.options.equal(o) {
 		s.labelMemory += o.memory() - q.options.memory()
@@ -208,27 +198,6 @@ func setOptions(s *State, q *queue, o *queueOptions) {
 		rulesChanged(s, q, was)
 		s.definitions++
 	}
-}
-
-// changeOptions changes the options that a command names.
-func changeOptions(s *State, x *session, c *command.QueueOptions) Result {
-	if r := checkOptions(s.version, c.Queue, &c.Change); r.Code != api.CodeOK {
-		return r
-	}
-	q, r := s.owned(c.Queue)
-	if q == nil {
-		return r
-	}
-	next, r := planOptions(&s.View, x, q.options, &c.Change)
-	if r.Code == api.CodeOK {
-		r = planRules(&s.View, x, q, next)
-	}
-	if r.Code != api.CodeOK {
-		return r
-	}
-	setOptions(s, q, next)
-	s.adoptTarget(q, x, &c.Change.Set, false)
-	return Result{Value: q.id}
 }
 
 // disownTargets removes the owners of all targets, for a state that has lost its users.

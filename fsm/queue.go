@@ -249,53 +249,6 @@ func (s *State) owned(name string) (*queue, Result) {
 	return q, Result{}
 }
 
-// update replaces the settings. Lower limits refuse new messages and drop none.
-func (s *State) update(x *session, c *command.QueueUpdate) Result {
-	q, r := s.owned(c.Queue)
-	if q == nil {
-		return r
-	}
-	settings, r := withDefaults(c.Settings)
-	if r.Code != api.CodeOK {
-		return r
-	}
-	if q.subscription != nil {
-		if settings, r = q.subscription.adjustSettings(settings); r.Code != api.CodeOK {
-			return r
-		}
-	}
-	if q.divertsWith(&settings) && !s.mayConsume(x.user(), q) {
-		return Result{Code: api.CodeDenied, Detail: "these settings send waiting messages to the dead-letter target, which needs the right consume on the queue"}
-	}
-	if settings.Fair != q.settings.Fair && (q.messageCount() > 0 || q.parksGroups()) {
-		return Result{Code: api.CodeConflict, Detail: "fairness can be changed only while the queue is empty and no message group is parked"}
-	}
-	if q.subqueues != nil && reorders(&settings, &q.settings) && !s.work.budget.take(workSubqueues, q.subqueues.all.Len()) {
-		return entryFull()
-	}
-	was := q.settings
-	q.settings = settings
-	s.definitions++
-	s.reorder(q, &was)
-	s.resetThrottling(q, &was)
-	if settings.Exclusive && !was.Exclusive || was.GroupFailure == api.GroupSkip && settings.GroupFailure != api.GroupSkip {
-		for q.reservations != nil { // a reserved consumer may not be the active one, or its message may be behind a retry
-			sequence, _, _ := q.reservations.Min()
-			s.putBack(q, sequence)
-		}
-	}
-	if settings.Exclusive != was.Exclusive || settings.StarvationGuard != was.StarvationGuard { // another consumer or message may be next
-		s.deliverLater(q)
-	}
-	if settings.FailureLimit != was.FailureLimit && s.version.LimitsIsolation() { // the next message may be a suspect now
-		s.deliverLater(q)
-	}
-	d := s.queue(q.deadLetter)
-	d.settings = deadLetterSettings(settings)
-	s.markMovable(d)
-	return Result{Value: q.id}
-}
-
 // deleteQueue deletes a queue and its dead-letter queue with all messages.
 func (s *State) deleteQueue(x *session, c *command.QueueDelete) Result {
 	if (c.OnlyReady || c.Force) && !s.version.KeepsOptions() {

@@ -36,6 +36,7 @@ const (
 	OpQueueTouch Op = 29 // QueueTouch
 	OpSchedule   Op = 30 // Schedule
 
+	OpQueueChange  Op = 31 // QueueChange
 	OpQueueCreate  Op = 32 // QueueCreate
 	OpQueueUpdate  Op = 33 // QueueUpdate
 	OpQueueDelete  Op = 34 // QueueDelete
@@ -94,8 +95,8 @@ var opNames = map[Op]string{
 	OpQueueBreaker: "QueueBreaker", OpGroupResume: "GroupResume", OpTenantWeight: "TenantWeight",
 	OpTopicCreate: "TopicCreate", OpTopicDelete: "TopicDelete", OpSubscribe: "Subscribe", OpQueueOptions: "QueueOptions",
 	OpExchangeCreate: "ExchangeCreate", OpExchangeDelete: "ExchangeDelete", OpBind: "Bind", OpUnbind: "Unbind",
-	OpQueueTouch: "QueueTouch",
-	OpQuery:      "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
+	OpQueueTouch: "QueueTouch", OpQueueChange: "QueueChange",
+	OpQuery: "Query", OpControl: "Control", OpEvents: "Events", OpError: "Error",
 	OpGoAway: "GoAway", OpQueryReply: "QueryReply", OpLayout: "Layout", OpPeerHello: "PeerHello",
 	OpPeerClock: "PeerClock", OpPeerSubmit: "PeerSubmit", OpPeerEvents: "PeerEvents",
 	OpPeerRequest: "PeerRequest", OpPeerReply: "PeerReply",

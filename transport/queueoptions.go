@@ -15,6 +15,16 @@ type QueueOptions struct {
 func (q QueueOptions) AppendTo(dst []byte) []byte   { return appendBody(dst, &q) }
 func (q *QueueOptions) Decode(payload []byte) error { return Unmarshal(payload, q) }
 
+// QueueChange changes some settings and options of a queue, all or none, from machine version 4 on.
+type QueueChange struct {
+	OpHeader
+	Queue  string
+	Change api.QueueChange `body:"required"`
+}
+
+func (q QueueChange) AppendTo(dst []byte) []byte   { return appendBody(dst, &q) }
+func (q *QueueChange) Decode(payload []byte) error { return Unmarshal(payload, q) }
+
 // QueueTouch renews the expiry of a queue, and is refused if another session owns it. It needs machine
 // version 3.
 type QueueTouch struct {

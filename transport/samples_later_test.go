@@ -62,6 +62,8 @@ func adminSamples() []sample {
 		of("queueoptions", OpQueueOptions, 60, QueueOptions{OpHeader: head(70), Queue: "jobs", Change: api.OptionsChange{
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "team", Value: "billing"}}, DeadLetterTarget: "failed",
 				Rules: api.QueueRules{ExpiresAfterMs: 60_000, MaxReady: api.LimitOf(0)}}, RemoveLabels: []string{"old"}, RemoveRules: api.RuleAutoDelete}}),
+		of("queuechange", OpQueueChange, 60, QueueChange{OpHeader: head(70), Queue: "jobs", Change: api.QueueChange{
+			Settings: api.QueueSettings{MaxMessages: 10}, Named: api.SettingOverflow, Options: api.OptionsChange{RemoveRules: api.RuleMaxReady}}}),
 		of("topiccreate", OpTopicCreate, 31, TopicCreate{OpHeader: head(59), Topic: "events", Settings: api.TopicSettings{DedupMs: 60000, DedupCapacity: 1000}, IfMissing: true}),
 		of("topicdelete", OpTopicDelete, 32, TopicDelete{OpHeader: head(60), Topic: "events", IfUnused: true}),
 		of("subscribe", OpSubscribe, 33, Subscribe{OpHeader: head(61), Topic: "events", Queue: "audit", Filter: "order.*.paid", Required: true, Session: true,

@@ -65,6 +65,7 @@ const (
 	KindSchedule       Kind = 44
 	KindScheduleTick   Kind = 45
 	KindProcessEnded   Kind = 46
+	KindQueueChange    Kind = 47
 )
 
 // table has every command: its name in dumps of the log, and a new one.
@@ -119,6 +120,7 @@ var table = [...]struct {
 	KindSchedule:       {"schedule", func() Command { return new(Schedule) }},
 	KindScheduleTick:   {"scheduletick", func() Command { return new(ScheduleTick) }},
 	KindProcessEnded:   {"processended", func() Command { return new(ProcessEnded) }},
+	KindQueueChange:    {"queuechange", func() Command { return new(QueueChange) }},
 }
 
 // Kinds is the number of kinds; the first is 1.

@@ -26,15 +26,41 @@ func (*QueueOptions) Kind() Kind { return KindQueueOptions }
 func (x *QueueOptions) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
-	f.options(&x.Change.Set)
-	for i := range resize(f, &x.Change.RemoveLabels, 1) {
-		f.text(&x.Change.RemoveLabels[i])
+	f.optionsChange(&x.Change)
+}
+
+func (f *codec) optionsChange(c *api.OptionsChange) {
+	f.options(&c.Set)
+	for i := range resize(f, &c.RemoveLabels, 1) {
+		f.text(&c.RemoveLabels[i])
 	}
-	f.bool(&x.Change.RemoveTarget)
-	remove := uint32(x.Change.RemoveRules)
+	f.bool(&c.RemoveTarget)
+	remove := uint32(c.RemoveRules)
 	if f.uint32(&remove); f.reads {
-		x.Change.RemoveRules = api.RuleSet(remove)
+		c.RemoveRules = api.RuleSet(remove)
 	}
+}
+
+// VersionQueueChange is the first version with the command QueueChange.
+const VersionQueueChange Version = 4
+
+// ChangesQueuesAtOnce reports whether one command can change both settings and options.
+func (v Version) ChangesQueuesAtOnce() bool { return v >= VersionQueueChange }
+
+// QueueChange changes the settings and options of a queue that it names, all or none.
+type QueueChange struct {
+	OpHeader
+	Queue  string
+	Change api.QueueChange
+}
+
+func (*QueueChange) Kind() Kind { return KindQueueChange }
+func (x *QueueChange) fields(f *codec) {
+	f.header(&x.OpHeader)
+	f.text(&x.Queue)
+	f.settings(&x.Change.Settings)
+	f.uint32((*uint32)(&x.Change.Named))
+	f.optionsChange(&x.Change.Options)
 }
 
 // QueueTouch renews the expiry of a queue.

@@ -193,6 +193,8 @@ func (m *Model) numbered(c Command, got fsm.Result) (o Outcome, numbered bool) {
 		return run(&x.OpHeader, 0, func() Outcome { return m.delete(x) })
 	case *command.QueueOptions:
 		return run(&x.OpHeader, 0, func() Outcome { return m.changeOptions(x) })
+	case *command.QueueChange:
+		return run(&x.OpHeader, 0, func() Outcome { return m.change(x) })
 	case *command.QueueTouch:
 		return run(&x.OpHeader, 0, func() Outcome { return m.touch(x) })
 	case *command.QueuePurge:

@@ -3,6 +3,7 @@ package modeltest
 import (
 	"fmt"
 	"maps"
+	"reflect"
 
 	"pgregory.net/rapid"
 
@@ -74,6 +75,40 @@ func (m *Model) refusesOptions(old options, c api.OptionsChange) api.Code {
 }
 
 func (m *Model) changeOptions(x *command.QueueOptions) Outcome {
+	return m.changeOptionsIf(x, func(*queue) Outcome { return answer(api.CodeOK) })
+}
+
+func (m *Model) change(x *command.QueueChange) Outcome {
+	c, o := x.Change, x.Change.Options
+	namesOverflow := c.Named&api.SettingOverflow != 0 || c.Settings.Overflow != 0
+	namesRefusal := o.RemoveRules&api.RuleRefuseWhenFull != 0 || o.Set.Rules.RefuseWhenFull
+	if q := m.queues[x.Queue]; q != nil && q.subscription == nil && namesOverflow && !namesRefusal {
+		o.RemoveRules |= api.RuleRefuseWhenFull
+		o.Set.Rules.RefuseWhenFull = c.Settings.Overflow != api.OverflowDropOldest
+	}
+	return m.changeOptionsIf(&command.QueueOptions{Queue: x.Queue, Change: o}, func(q *queue) Outcome {
+		return m.update(&command.QueueUpdate{Queue: x.Queue, Settings: settingsAfter(q.settings, c)})
+	})
+}
+
+func settingsAfter(was api.QueueSettings, c api.QueueChange) api.QueueSettings {
+	s, set := was, reflect.ValueOf(c.Settings)
+	for i := range set.NumField() {
+		if c.Named&(1<<i) != 0 || !set.Field(i).IsZero() {
+			reflect.ValueOf(&s).Elem().Field(i).Set(set.Field(i))
+		}
+	}
+	if s.DedupMs == 0 {
+		s.DedupCapacity = c.Settings.DedupCapacity
+	}
+	if was.DispatchBurst == max(1, was.DispatchRate/10) {
+		s.DispatchBurst = c.Settings.DispatchBurst
+	}
+	return s
+}
+
+// changeOptionsIf changes the options if they are allowed, and then first succeeds.
+func (m *Model) changeOptionsIf(x *command.QueueOptions, first func(*queue) Outcome) Outcome {
 	if wrongOptions(x.Queue, x.Change.Set) {
 		return answer(api.CodeInvalid)
 	}
@@ -86,6 +121,9 @@ func (m *Model) changeOptions(x *command.QueueOptions) Outcome {
 	}
 	if code != api.CodeOK {
 		return answer(code)
+	}
+	if o := first(q); o.Code != api.CodeOK {
+		return o
 	}
 	m.setOptions(q, q.options.after(x.Change))
 	return Outcome{Code: api.CodeOK, Value: q.id}
@@ -131,6 +169,13 @@ func (g *generator) changeOptions(t *rapid.T) Command {
 	}
 	for range choose(t, "removed labels", 0, 0, 1, 2) {
 		x.Change.RemoveLabels = append(x.Change.RemoveLabels, choose(t, "label", labelNames...))
+	}
+	if g.m.version >= 4 && percent(t, "with settings") < 40 {
+		c := api.QueueChange{Named: api.SettingSet(rapid.IntRange(0, 1<<23-1).Draw(t, "named")), Options: x.Change}
+		if percent(t, "values") < 70 {
+			c.Settings = g.settings(t)
+		}
+		return Command{Command: &command.QueueChange{OpHeader: x.OpHeader, Queue: x.Queue, Change: c}}
 	}
 	return Command{Command: x}
 }

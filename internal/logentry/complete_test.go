@@ -20,7 +20,7 @@ import (
 var examples = []command.Command{
 	&command.Leader{}, &command.DetachNode{}, &command.Open{}, &command.Attach{}, &command.Detach{}, &command.End{}, &command.Publish{}, &command.Settle{},
 	&command.Consume{}, &command.SetCredit{}, &command.Cancel{}, &command.Credit{}, &command.QueueCreate{}, &command.QueueUpdate{}, &command.QueueDelete{},
-	&command.QueueOptions{}, &command.QueueTouch{}, &command.QueuePurge{}, &command.QueuePause{}, &command.SetVersion{}, &command.Checkpoint{}, &command.Commit{}, &command.Amend{}, &command.Breaker{},
+	&command.QueueChange{}, &command.QueueOptions{}, &command.QueueTouch{}, &command.QueuePurge{}, &command.QueuePause{}, &command.SetVersion{}, &command.Checkpoint{}, &command.Commit{}, &command.Amend{}, &command.Breaker{},
 	&command.GroupResume{}, &command.TenantWeight{}, &command.TopicCreate{}, &command.TopicDelete{}, &command.Subscribe{}, &command.Request{},
 	&command.Reply{}, &command.Await{}, &command.AccessSet{}, &command.Certificates{}, &command.LayoutSet{}, &command.Copy{}, &command.Take{},
 	&command.Route{}, &command.Schedule{}, &command.ScheduleTick{}, &command.ProcessEnded{},

@@ -109,6 +109,9 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.QueueOptions:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Options = x.Queue, options(x.Change)
+	case *command.QueueChange:
+		c = numbered(&x.OpHeader)
+		c.Queue, c.Settings, c.Named, c.Options = x.Queue, new(x.Change.Settings), x.Change.Named, options(x.Change.Options)
 	case *command.QueueTouch:
 		c = numbered(&x.OpHeader)
 		c.Queue = x.Queue

@@ -55,6 +55,7 @@ type Command struct {
 	IdleMillis     uint32             `json:"idle,omitempty"`   // open
 	Tokens         []uint64           `json:"tokens,omitempty"` // attach
 	Settings       *api.QueueSettings `json:"settings,omitempty"`
+	Named          api.SettingSet     `json:"named,omitempty"`
 	Options        *api.OptionsChange `json:"options,omitempty"`
 	Exchange       string             `json:"exchange,omitempty"`
 	Properties     *api.Exchange      `json:"properties,omitempty"` // exchangecreate

@@ -42,6 +42,11 @@ type OptionsChange struct {
 	RemoveRules  RuleSet
 }
 
+// IsZero reports whether the change names nothing.
+func (c *OptionsChange) IsZero() bool {
+	return c.Set.IsZero() && len(c.RemoveLabels) == 0 && !c.RemoveTarget && c.RemoveRules == 0
+}
+
 // NamesMinAge reports whether the change sets or removes the minimum age, which needs machine version 4.
 func (c *OptionsChange) NamesMinAge() bool {
 	return c.Set.Rules.MinAgeMs != 0 || c.RemoveRules&RuleMinAge != 0

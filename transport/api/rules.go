@@ -93,27 +93,20 @@ const (
 
 // With returns the rules without the removed ones, and with the fields of set that are not zero.
 func (r QueueRules) With(set QueueRules, remove RuleSet) QueueRules {
-	changeRule(&r.Owned, set.Owned, 0)
-	changeRule(&r.AutoDelete, set.AutoDelete, remove&RuleAutoDelete)
-	changeRule(&r.ExpiresAfterMs, set.ExpiresAfterMs, remove&RuleExpiresAfter)
-	changeRule(&r.MaxReady, set.MaxReady, remove&RuleMaxReady)
-	changeRule(&r.MaxReadyBytes, set.MaxReadyBytes, remove&RuleMaxReadyBytes)
-	changeRule(&r.RefuseWhenFull, set.RefuseWhenFull, remove&RuleRefuseWhenFull)
-	changeRule(&r.MaxPriority, set.MaxPriority, remove&RuleMaxPriority)
-	changeRule(&r.DropDeadLetters, set.DropDeadLetters, remove&RuleDropDeadLetters)
-	changeRule(&r.DeadLetterRoute, set.DeadLetterRoute, remove&RuleDeadLetterRoute)
-	changeRule(&r.Unique, set.Unique || set.UniqueReplace, remove&RuleUnique)
-	changeRule(&r.UniqueReplace, set.UniqueReplace, remove&(RuleUnique|RuleUniqueReplace))
-	changeRule(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
-	changeRule(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
+	changeField(&r.Owned, set.Owned, RuleSet(0))
+	changeField(&r.AutoDelete, set.AutoDelete, remove&RuleAutoDelete)
+	changeField(&r.ExpiresAfterMs, set.ExpiresAfterMs, remove&RuleExpiresAfter)
+	changeField(&r.MaxReady, set.MaxReady, remove&RuleMaxReady)
+	changeField(&r.MaxReadyBytes, set.MaxReadyBytes, remove&RuleMaxReadyBytes)
+	changeField(&r.RefuseWhenFull, set.RefuseWhenFull, remove&RuleRefuseWhenFull)
+	changeField(&r.MaxPriority, set.MaxPriority, remove&RuleMaxPriority)
+	changeField(&r.DropDeadLetters, set.DropDeadLetters, remove&RuleDropDeadLetters)
+	changeField(&r.DeadLetterRoute, set.DeadLetterRoute, remove&RuleDeadLetterRoute)
+	changeField(&r.Unique, set.Unique || set.UniqueReplace, remove&RuleUnique)
+	changeField(&r.UniqueReplace, set.UniqueReplace, remove&(RuleUnique|RuleUniqueReplace))
+	changeField(&r.DeadLetterTTLMs, set.DeadLetterTTLMs, remove&RuleDeadLetterTTL)
+	changeField(&r.MinAgeMs, set.MinAgeMs, remove&RuleMinAge)
 	return r
-}
-
-func changeRule[T comparable](rule *T, set T, remove RuleSet) {
-	var zero T
-	if set != zero || remove != 0 {
-		*rule = set
-	}
 }
 
 // Fault returns why no queue can have the rules, or "". The texts are in results, so they change only

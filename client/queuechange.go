@@ -1,0 +1,143 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// versionQueueChange is the first machine version that changes settings and options in one operation.
+const versionQueueChange = 4
+
+const opChangeQueue = "update queue"
+
+// QueueChange names the settings and options of a queue that change. All others stay as they are.
+type QueueChange struct {
+	// Settings has the new values. A zero field stays as it is, unless it is in Named.
+	Settings QueueSettings
+	// Named has the fields that change even if they are zero: api.SettingTTL to remove the TTL, or
+	// api.SettingOverflow for OverflowReject.
+	Named api.SettingSet
+	OptionsChange
+}
+
+func (ch *QueueChange) wire() (api.QueueChange, error) {
+	s, err := ch.Settings.wire()
+	return api.QueueChange{Settings: s, Named: ch.Named, Options: ch.OptionsChange.wire()}, err
+}
+
+// Preview returns q with the settings and options that it has after the change. It does not check whether
+// the cluster accepts them.
+func (ch *QueueChange) Preview(q QueueInfo) (QueueInfo, error) {
+	change, err := ch.wire()
+	if err != nil {
+		return q, err
+	}
+	was, err := q.Settings.wire()
+	s, o := SettingsOf(change.SettingsFrom(was)), change.OptionsFor(q.Topic != "")
+	s.Durability = q.Settings.Durability
+	q.Settings, q.Rules = s, q.Rules.With(o.Set.Rules, o.RemoveRules)
+	if target := o.Set.DeadLetterTarget; target != "" {
+		q.DeadLetterTarget, q.Rules.DeadLetterRoute = target, api.DeadLetterRoute{}
+	} else if o.RemoveTarget || o.Set.Rules.DeadLetterRoute.Set {
+		q.DeadLetterTarget = ""
+	}
+	return q, err
+}
+
+// ChangeQueue changes some settings and options of a queue or subscription, all or none. It does not undo
+// what another client changes at the same time. An overflow policy also governs MaxReady and MaxReadyBytes,
+// unless the change names RefuseWhenFull too.
+//
+// Before machine version 4 it changes the options, and then reads and replaces the settings. If only the
+// first step succeeds, the error says so.
+func (c *Conn) ChangeQueue(ctx context.Context, name string, ch QueueChange) error {
+	const op = opChangeQueue
+	change, err := ch.wire()
+	if err != nil {
+		return about(err, op, name)
+	}
+	if !change.NamesSettings() && change.Options.IsZero() {
+		return errorf(api.CodeInvalid, op, name, "the change names nothing: a setting whose new value is zero must be in Named")
+	}
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	if d := ch.Settings.Durability; d != DurabilityDisk {
+		if err := c.checkDurability(ctx, op, name, d); err != nil {
+			return err
+		}
+	}
+	version := c.contact.Load().version
+	if version != 0 && version < versionQueueChange { // it may have been raised since the handshake
+		own, err := c.mainStatus(ctx, Stale())
+		if err != nil {
+			return about(err, op, name)
+		}
+		version = max(version, own.MachineVersion)
+	}
+	if version >= versionQueueChange {
+		if err := c.checkChange(ctx, op, name, &change.Options); err != nil {
+			return err
+		}
+		m := transport.QueueChange{Queue: name, Change: change}
+		// The shard of the queue may raise its version later than the shard "main".
+		if err := c.change(ctx, transport.OpQueueChange, op, name, &m, &m.OpHeader); !errors.Is(err, ErrUnsupported) {
+			return err
+		}
+	}
+	return c.changeInSteps(ctx, name, &ch, &change, version)
+}
+
+// changeInSteps changes a queue before machine version 4. The options come first: they need more rights, and
+// a new limit must not send messages to the old target.
+func (c *Conn) changeInSteps(ctx context.Context, name string, ch *QueueChange, change *api.QueueChange, version int) error {
+	options := change.Options
+	if !change.NamesSettings() {
+		return c.changeOptions(ctx, opChangeQueue, name, options)
+	}
+	next, err := c.previewChange(ctx, name, ch)
+	if err != nil {
+		return err
+	}
+	if version >= versionDoors {
+		options = change.OptionsFor(next.Topic != "")
+	}
+	if options.IsZero() {
+		return c.UpdateQueue(ctx, name, next.Settings)
+	}
+	if err := c.changeOptions(ctx, opChangeQueue, name, options); err != nil {
+		return err
+	}
+	if next, err = c.previewChange(ctx, name, ch); err == nil { // another client may have changed the settings
+		err = c.UpdateQueue(ctx, name, next.Settings)
+	}
+	const partly = "the options were changed, but the settings failed"
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, ErrConflict), errors.Is(err, ErrDenied), errors.Is(err, ErrInvalid), errors.Is(err, ErrNotFound):
+		refused, _ := errors.AsType[*Error](err)
+		e := *refused
+		e.Detail = partly + ": " + e.Detail
+		return &e
+	}
+	// An error such as ErrBusy would promise that nothing was done.
+	return localError(api.CodeUnknownOutcome, opChangeQueue, name, fmt.Sprintf("%s, so repeat the change: %v", partly, err), ctxError(ctx))
+}
+
+// previewChange reads a queue, and returns it as it is after a change. It foresees the usual refusal of
+// settings, which would come too late when the options have deleted messages.
+func (c *Conn) previewChange(ctx context.Context, name string, ch *QueueChange) (QueueInfo, error) {
+	q, err := c.Queue(ctx, name)
+	if err != nil {
+		return q, err
+	}
+	next, err := ch.Preview(q)
+	if err == nil && next.Settings.Fair != q.Settings.Fair && q.Ready+q.Leased+q.Scheduled+q.Retrying+q.Parked+q.GroupsParked > 0 {
+		err = errorf(api.CodeConflict, opChangeQueue, name, "fairness can be changed only while the queue is empty and no message group is parked")
+	}
+	return next, err
+}

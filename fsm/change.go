@@ -1,0 +1,140 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// This file changes an existing queue. Every check comes before the first change, so a command that is
+// refused changes nothing. The older commands QueueUpdate and QueueOptions are the two halves of QueueChange.
+
+// changeQueue changes the settings and options that a command names.
+func (s *State) changeQueue(x *session, c *command.QueueChange) Result {
+	if !s.version.ChangesQueuesAtOnce() {
+		return Result{Code: api.CodeUnsupported, Detail: "this change of a queue needs machine version 4: upgrade all nodes"}
+	}
+	if !c.Change.Named.Known() {
+		return Result{Code: api.CodeInvalid, Detail: "a setting to change is unknown"}
+	}
+	q, r := s.queueToChange(c.Queue, &c.Change.Options)
+	if q == nil {
+		return r
+	}
+	change := c.Change.OptionsFor(q.subscription != nil)
+	options, r := s.nextOptions(x, q, &change)
+	if r.Code != api.CodeOK {
+		return r
+	}
+	settings, r := s.nextSettings(x, q, c.Change.SettingsFrom(q.settings), options)
+	if r.Code != api.CodeOK {
+		return r
+	}
+	setOptions(s, q, options)
+	s.adoptTarget(q, x, &change.Set, false)
+	s.setSettings(q, settings)
+	return Result{Value: q.id}
+}
+
+// update replaces the settings.
+func (s *State) update(x *session, c *command.QueueUpdate) Result {
+	q, r := s.owned(c.Queue)
+	if q == nil {
+		return r
+	}
+	settings, r := s.nextSettings(x, q, c.Settings, q.options)
+	if r.Code != api.CodeOK {
+		return r
+	}
+	s.setSettings(q, settings)
+	return Result{Value: q.id}
+}
+
+// changeOptions changes the options that a command names.
+func (s *State) changeOptions(x *session, c *command.QueueOptions) Result {
+	q, r := s.queueToChange(c.Queue, &c.Change)
+	if q == nil {
+		return r
+	}
+	options, r := s.nextOptions(x, q, &c.Change)
+	if r.Code != api.CodeOK {
+		return r
+	}
+	setOptions(s, q, options)
+	s.adoptTarget(q, x, &c.Change.Set, false)
+	return Result{Value: q.id}
+}
+
+// queueToChange returns a queue, or nil if it is missing or the change is invalid.
+func (s *State) queueToChange(name string, c *api.OptionsChange) (*queue, Result) {
+	if r := checkOptions(s.version, name, c); r.Code != api.CodeOK {
+		return nil, r
+	}
+	return s.owned(name)
+}
+
+// nextOptions returns the options of a queue after a change, or why it cannot have them.
+func (s *State) nextOptions(x *session, q *queue, c *api.OptionsChange) (*queueOptions, Result) {
+	next, r := planOptions(&s.View, x, q.options, c)
+	if r.Code != api.CodeOK {
+		return nil, r
+	}
+	return next, planRules(&s.View, x, q, next)
+}
+
+// nextSettings returns the wanted settings with their defaults, or why a queue with the options o cannot
+// have them. It takes the work of setSettings from the entry's budget, so it must be the last check.
+func (s *State) nextSettings(x *session, q *queue, wanted api.QueueSettings, o *queueOptions) (api.QueueSettings, Result) {
+	settings, r := withDefaults(wanted)
+	if r.Code != api.CodeOK {
+		return settings, r
+	}
+	if q.subscription != nil {
+		if settings, r = q.subscription.adjustSettings(settings); r.Code != api.CodeOK {
+			return settings, r
+		}
+	}
+	if q.divertsWith(&settings) && o.forwards() && !s.mayConsume(x.user(), q) {
+		return settings, Result{Code: api.CodeDenied, Detail: "these settings send waiting messages to the dead-letter target, which needs the right consume on the queue"}
+	}
+	if settings.Fair != q.settings.Fair && (q.messageCount() > 0 || q.parksGroups()) {
+		return settings, Result{Code: api.CodeConflict, Detail: "fairness can be changed only while the queue is empty and no message group is parked"}
+	}
+	if q.subqueues != nil && reorders(&settings, &q.settings) && !s.work.budget.take(workSubqueues, q.subqueues.all.Len()) {
+		return settings, entryFull()
+	}
+	return settings, Result{}
+}
+
+// divertsWith reports whether new settings change which messages reach a dead-letter target without a
+// delivery. With manage alone, a user who can read the target must not get at the queue's messages.
+func (q *queue) divertsWith(next *api.QueueSettings) bool {
+	was := &q.settings
+	expires := next.ExpiredDead && (!was.ExpiredDead || next.TTLMs != was.TTLMs)
+	drops := next.Overflow == api.OverflowDropOldest &&
+		(next.Overflow != was.Overflow || next.MaxMessages != was.MaxMessages || next.MaxBytes != was.MaxBytes)
+	return expires || drops
+}
+
+// setSettings replaces the settings of a queue. Lower limits drop no message before the next publish.
+func (s *State) setSettings(q *queue, settings api.QueueSettings) {
+	was := q.settings
+	q.settings = settings
+	s.definitions++
+	s.reorder(q, &was)
+	s.resetThrottling(q, &was)
+	if settings.Exclusive && !was.Exclusive || was.GroupFailure == api.GroupSkip && settings.GroupFailure != api.GroupSkip {
+		for q.reservations != nil { // a reserved consumer may not be the active one, or its message may be behind a retry
+			sequence, _, _ := q.reservations.Min()
+			s.putBack(q, sequence)
+		}
+	}
+	if settings.Exclusive != was.Exclusive || settings.StarvationGuard != was.StarvationGuard { // another consumer or message may be next
+		s.deliverLater(q)
+	}
+	if settings.FailureLimit != was.FailureLimit && s.version.LimitsIsolation() { // the next message may be a suspect now
+		s.deliverLater(q)
+	}
+	d := s.queue(q.deadLetter)
+	d.settings = deadLetterSettings(settings)
+	s.markMovable(d)
+}
