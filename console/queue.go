@@ -9,7 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
-	views "github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -30,8 +30,8 @@ type queueData struct {
 
 // settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
 func settingsOf(q client.QueueSettings) (all []setting) {
-	for _, s := range views.AllSettings {
-		if value := s.Format(s.Get(q)); value != s.Default {
+	for _, s := range settings.WithoutOptions() {
+		if value := s.Format(s.Get(&settings.Queue{QueueSettings: q})); value != s.Default {
 			all = append(all, setting{"--" + s.Flag, strings.Replace(value, "true", "on", 1)})
 		}
 	}

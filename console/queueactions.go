@@ -3,7 +3,6 @@ package console
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -53,22 +52,23 @@ func askNewQueue(t *task) (*form.Form, error) {
 }
 
 func createQueue(t *task) (outcome, error) {
-	name, options := t.name("queue"), queueform.Options(t.Input)
-	settings, err := queueform.Settings(t.Input).Apply(client.QueueSettings{})
+	name, change := t.name("queue"), queueform.Settings(t.Input)
+	q, err := change.Queue()
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
 	created := done(shown(name) + " is created.").at(queuePath(name))
 	// CreateQueueWithOptions would read the queue first, and the audit log would have only that refusal.
-	if _, given := options.Change(); !given && !t.by.may(access.Manage, name) {
-		return created, t.conn.CreateQueue(t.ctx, name, settings)
+	if !q.HasOptions() && !t.by.may(access.Manage, name) {
+		return created, t.conn.CreateQueue(t.ctx, name, q.QueueSettings)
 	}
-	found, err := t.conn.CreateQueueWithOptions(t.ctx, name, settings, options.Set)
+	found, notes, err := change.Create(t.ctx, t.conn, name)
+	created.Text += settingNotes(notes)
 	switch found {
 	case client.ExistedWithOtherSettings:
 		return outcome{}, t.Wrong("queue", "a queue with this name exists already, with other settings")
 	case client.Existed: // no mistake, so that a script can repeat it
-		return done(shown(name) + " exists already, and is unchanged.").at(queuePath(name)), err
+		return done(shown(name) + " exists already, and is unchanged." + settingNotes(notes)).at(queuePath(name)), err
 	}
 	return created, err
 }
@@ -80,44 +80,42 @@ func settingsForm(q *client.QueueInfo) *form.Form {
 
 func askSettings(t *task) (*form.Form, error) {
 	q, err := t.queue()
-	return settingsForm(&q), err
+	f := settingsForm(&q)
+	if t.losses != nil {
+		f.Loss = "Nothing is saved yet, because this change can delete messages." + settingNotes(t.losses)
+		f.Sections = slices.Insert(f.Sections, 0, form.Section{Fields: []form.Field{typedField(q.Name)}})
+	}
+	return f, err
 }
 
-// changeSettings applies the changed fields to the current settings of the queue. Options and settings are two
-// operations, and the options go first, because the cluster refuses them more often. The cluster replaces all
-// settings at once, so they are read immediately before they are saved.
+// settingNotes returns the notes of package settings as sentences, each with a space before it.
+func settingNotes(notes []string) (text string) {
+	for _, note := range notes {
+		text += " With " + strings.TrimPrefix(note, "--") + "."
+	}
+	return text
+}
+
+// changeSettings saves the fields that the user has changed. It asks first if that can delete messages.
 func changeSettings(t *task) (outcome, error) {
 	q, err := t.queue()
 	if err != nil {
 		return outcome{}, err
 	}
 	t.CompareWith(settingsForm(&q))
-	changed, options := queueform.Settings(t.Input), queueform.Options(t.Input)
-	settings, err := changed.Update(q)
+	change := queueform.Settings(t.Input)
+	u, err := change.Plan(t.ctx, t.conn, &q)
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}
-	change, hasOptions := options.Change()
-	if !hasOptions && len(changed.Values) == 0 {
+	if len(change.Values) == 0 {
 		return done("You have changed nothing."), nil
 	}
-	saved := done("The settings of " + shown(q.Name) + " are saved.")
-	if !hasOptions {
-		return saved, t.conn.UpdateQueue(t.ctx, q.Name, settings)
+	if u.Losses != nil && t.Text("typed") != q.Name {
+		t.losses = u.Losses
+		return outcome{}, t.Wrong("typed", "Type the name of the queue, and save again.")
 	}
-	if err := t.conn.ChangeQueueOptions(t.ctx, q.Name, change); err != nil || len(changed.Values) == 0 {
-		return saved, err
-	}
-	if q, err = t.queue(); err == nil {
-		settings, err = changed.Update(q)
-	}
-	if err == nil {
-		err = t.conn.UpdateQueue(t.ctx, q.Name, settings)
-	}
-	if err != nil {
-		err = fmt.Errorf("the options are saved, but saving the settings has failed: %w", err)
-	}
-	return saved, err
+	return done("The settings of " + shown(q.Name) + " are saved." + settingNotes(slices.Concat(u.Losses, u.Notes))), u.Apply(t.ctx, t.conn)
 }
 
 func switchQueue(result string, do func(*client.Conn, context.Context, string) error) func(*task) (outcome, error) {

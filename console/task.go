@@ -23,6 +23,8 @@ type task struct {
 	// on has the values of action.on. An action that is partly done leaves in it what remains to do.
 	on   url.Values
 	back *url.URL // the page with the button
+	// losses are what the input would delete. The action has stopped, so that its form can ask first.
+	losses []string
 }
 
 // outcome is the result of an action that was done.

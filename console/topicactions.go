@@ -111,10 +111,10 @@ func subscribe(t *task) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	options := queueform.Options(t.Input)
-	s := client.Subscription{Topic: topic.Name, Queue: t.newQueueName(), Required: t.On("required"), Rules: options.Set.Rules(),
+	s := client.Subscription{Topic: topic.Name, Queue: t.newQueueName(), Required: t.On("required"),
 		Filter: form.Parse(t.Input, "filter", func(text string) (string, error) { return text, client.CheckFilter(text) })}
-	s.Settings, err = queueform.Settings(t.Input).ApplyToSubscription(client.QueueSettings{Durability: topic.Durability}, s.Required)
+	s.Settings.Durability = topic.Durability
+	err = queueform.Settings(t.Input).Subscription(&s)
 	if err := queueform.Err(t.Input, err); err != nil {
 		return outcome{}, err
 	}

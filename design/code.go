@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 )
 
@@ -22,62 +23,38 @@ type Option struct {
 
 // Options returns the settings that differ from the defaults.
 func Options(s client.QueueSettings) []Option {
-	var o options
-	addNumber(&o, "max-messages", "MaxMessages", s.MaxMessages)
-	o.size("max-bytes", "MaxBytes", s.MaxBytes)
-	addWord(&o, "overflow", "Overflow", "Overflow", s.Overflow)
-	o.numberOr("failure-limit", "FailureLimit", s.FailureLimit, client.FailureLimitUnlimited, "unlimited", "client.FailureLimitUnlimited")
-	o.duration("lease", "Lease", s.Lease)
-	addNumber(&o, "dlq-max-messages", "DLQMessages", s.DLQMessages)
-	o.size("dlq-max-bytes", "DLQBytes", s.DLQBytes)
-	o.duration("ttl", "TTL", s.TTL)
-	o.flag("expired-to-dlq", "ExpiredDead", s.ExpiredDead)
-	addWord(&o, "retry", "Retry.Kind", "Retry", s.Retry.Kind)
-	o.duration("retry-base", "Retry.Base", s.Retry.Base)
-	o.duration("retry-max", "Retry.Max", s.Retry.Max)
-	addNumber(&o, "retry-factor", "Retry.Factor", s.Retry.Factor)
-	o.numberOr("starvation-guard", "StarvationGuard", s.StarvationGuard, client.StarvationGuardOff, "off", "client.StarvationGuardOff")
-	addWord(&o, "group-failure", "GroupFailure", "Group", s.GroupFailure)
-	if s.GroupFailure == client.GroupDead {
-		o[len(o)-1].Value = "dlq-group" // the flag says where the group goes
+	var all []Option
+	q := &settings.Queue{QueueSettings: s}
+	for _, one := range settings.WithoutOptions() {
+		if !one.In(q).IsZero() {
+			all = append(all, optionOf(one, q))
+		}
 	}
-	addNumber(&o, "group-batch", "GroupBatch", s.GroupBatch)
-	o.flag("exclusive", "Exclusive", s.Exclusive)
-	o.flag("fair", "Fair", s.Fair)
-	o.duration("dedup-window", "Dedup", s.Dedup)
-	addNumber(&o, "dedup-capacity", "DedupCapacity", s.DedupCapacity)
-	o.flag("breaker", "Breaker", s.Breaker)
-	addNumber(&o, "dispatch-rate", "DispatchRate", s.DispatchRate)
-	addNumber(&o, "dispatch-burst", "DispatchBurst", s.DispatchBurst)
-	addWord(&o, "durability", "Durability", "Durability", s.Durability)
+	return all
+}
+
+func optionOf(s *settings.Setting, q *settings.Queue) Option {
+	v := s.Get(q)
+	o := Option{Flag: s.Flag, Value: s.Format(v), field: s.Go}
+	switch {
+	case s.Kind == settings.Switch:
+		o.Value, o.code = "", "true"
+	case s.Kind == settings.Duration:
+		o.Value, o.code = durationText(v.(time.Duration)), durationCode(v.(time.Duration))
+	case s.Kind == settings.Size:
+		o.code = sizeCode(v.(uint64))
+	case s.Kind == settings.Word: // such as client.GroupPark
+		prefix, _, _ := strings.Cut(s.Flag, "-")
+		o.code = constant(prefix, fmt.Sprint(s.In(q)))
+	case o.Value == s.None: // such as client.FailureLimitUnlimited
+		o.code = constant(s.Flag, s.None)
+	default:
+		o.code = strings.ReplaceAll(withCommas(o.Value), ",", "_")
+	}
 	return o
 }
 
-type options []Option
-
-func (o *options) add(flag, value, field, code string) {
-	*o = append(*o, Option{flag, value, field, code})
-}
-
-func addNumber[T int | uint64](o *options, flag, field string, v T) {
-	if v != 0 {
-		text := strconv.FormatInt(int64(v), 10)
-		o.add(flag, text, field, strings.ReplaceAll(withCommas(text), ",", "_"))
-	}
-}
-
-func (o *options) numberOr(flag, field string, v, special int, word, code string) {
-	if v == special {
-		o.add(flag, word, field, code)
-		return
-	}
-	addNumber(o, flag, field, v)
-}
-
-func (o *options) size(flag, field string, v uint64) {
-	if v == 0 {
-		return
-	}
+func sizeCode(v uint64) string {
 	shift := 0
 	for shift < 30 && v>>shift%1024 == 0 {
 		shift += 10
@@ -86,19 +63,7 @@ func (o *options) size(flag, field string, v uint64) {
 	if shift > 0 {
 		code += fmt.Sprintf(" << %d", shift)
 	}
-	o.add(flag, sizeText(v), field, code)
-}
-
-func (o *options) flag(flag, field string, v bool) {
-	if v {
-		o.add(flag, "", field, "true")
-	}
-}
-
-func (o *options) duration(flag, field string, v time.Duration) {
-	if v != 0 {
-		o.add(flag, durationText(v), field, durationCode(v))
-	}
+	return code
 }
 
 func durationCode(d time.Duration) string {
@@ -113,19 +78,13 @@ func durationCode(d time.Duration) string {
 	return strconv.FormatInt(int64(d), 10)
 }
 
-// addWord adds a policy. Its constants in package client begin with prefix and end with its name.
-func addWord[T interface {
-	~uint8
-	String() string
-}](o *options, flag, field, prefix string, v T) {
-	if v == 0 {
-		return
-	}
-	code := "client." + prefix
-	for _, part := range strings.Split(v.String(), "-") {
+// constant returns the name of a constant of package client, for words with dashes between them.
+func constant(prefix, word string) string {
+	code := "client."
+	for part := range strings.SplitSeq(prefix+"-"+word, "-") {
 		code += strings.ToUpper(part[:1]) + part[1:]
 	}
-	o.add(flag, v.String(), field, code)
+	return code
 }
 
 // Topic returns the name of the queue's topic, "" if it has none.
@@ -184,12 +143,12 @@ func withOptions(c *remedy.Command, set client.QueueSettings) string {
 // processes of the setup.
 func (s *Setup) Program() string {
 	set, ofTopic := s.split()
-	settings, topic, answer := literal(set), literal(ofTopic), s.Needs.Answer == Yes
+	queue, topic, answer := literal(set), literal(ofTopic), s.Needs.Answer == Yes
 	message, parameters := s.message()
 	var text strings.Builder
 	err := program.Execute(&text, map[string]any{
 		"Queue": s.Queue, "Topic": s.Topic(), "Required": s.required(), "Processes": s.Processes,
-		"Settings": settings, "TopicSettings": topic, "Time": answer || strings.Contains(settings+topic, "time."),
+		"Settings": queue, "TopicSettings": topic, "Time": answer || strings.Contains(queue+topic, "time."),
 		"Concurrency": s.Concurrency, "Prefetch": s.Prefetch, "Message": message, "Parameters": parameters,
 		"Acks": s.Needs.Acks(), "Confirm": s.required(),
 		"Answer": answer, "NoRetry": s.Needs.Twice == No, "Downstream": s.Needs.DownstreamAway > 0,

@@ -27,7 +27,7 @@ var mayImport = map[string][]string{
 	"protocols": {"design", "client", "transport"}, // a protocol is a user of the broker like any other
 	"server":    {"protocols", "console", "design", "client", "broker", "cluster", "fsm", "transport"},
 
-	"client/definitions": {"design", "transport"}, // it is built on the client, which does not import it
+	"client/definitions": {"transport"}, // it is built on the client, which does not import it
 }
 
 func TestImportsPointOneWay(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -190,8 +190,8 @@ func (c *checker) millis(s subject, key string, d time.Duration) {
 }
 
 func (c *checker) settings(s subject, q client.QueueSettings) {
-	for _, setting := range view.AllSettings {
-		v := setting.Get(q)
+	for _, setting := range settings.WithoutOptions() {
+		v := setting.Get(&settings.Queue{QueueSettings: q})
 		if err := setting.Check(v); err != nil {
 			c.check(s, setting.Flag, err)
 		} else if d, ok := v.(time.Duration); ok {

@@ -29,8 +29,8 @@ const (
 	roleFixed   role = iota // it cannot be changed
 	roleName                // it identifies the definition, and a file must give it
 	roleNeeded              // like roleFixed, and a file must give it
-	roleSetting             // the others are changed with one operation for each role
-	roleOption
+	roleSetting             // it can be changed
+	roleOption              // like roleSetting, from machine version 3 on
 	roleWeights
 )
 

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"time"
@@ -9,12 +10,12 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/attribute"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // The keys of the file, in the order in which they are written. They are the names of the flags that
-// set the same. Those of settings and options come from the tables of package view.
+// set the same. Those of settings come from the table of package settings.
 
 // The keys that rules refer to.
 const (
@@ -24,6 +25,7 @@ const (
 	keyTarget     = "dead-letter-to"
 	keyExchange   = "dead-letter-exchange"
 	keyRoutingKey = "dead-letter-key"
+	keyRefuse     = "refuse-when-full"
 	keyLabels     = "labels"
 	keyTenants    = "tenants"
 )
@@ -78,7 +80,7 @@ var shardFields = []field[Shard]{
 
 func shardDurability() field[Shard] {
 	f := typedField(keyDurability, func(s *Shard) *client.Durability { return &s.Durability },
-		client.Durability.String, view.OneOf[client.Durability](view.DurabilityWords))
+		client.Durability.String, settings.ParseDurability)
 	f.byDefault = client.DurabilityDisk.String()
 	return f
 }
@@ -95,41 +97,18 @@ func ownPrefixField() field[Shard] {
 
 var (
 	queueName    = textField("name", func(q *Queue) *string { return &q.Name }).as(roleName)
-	queueTarget  = textField(keyTarget, func(q *Queue) *string { return &q.Options.DeadLetterTarget }).as(roleOption)
 	queueLabels  = mapField(keyLabels, func(q *Queue) *map[string]string { return &q.Options.Labels }, textNode, (*reader).text).as(roleOption)
 	queueTenants = mapField(keyTenants, func(q *Queue) *map[string]int { return &q.Tenants }, weightNode, readWeight).as(roleWeights)
 
-	queueFields = slices.Concat([]field[Queue]{queueName}, settingFields(false), optionFields(false),
-		[]field[Queue]{queueTarget, routeExchange, routeKey, queueTenants, queueLabels})
+	queueFields = slices.Concat([]field[Queue]{queueName}, settingFields(settings.Queues), []field[Queue]{queueTenants, queueLabels})
 
 	subscriptionFields = slices.Concat([]field[Queue]{
 		queueName,
 		textField("topic", func(q *Queue) *string { return &q.Topic }).as(roleNeeded),
 		textField("filter", func(q *Queue) *string { return &q.Filter }, ">"),
 		switchField("required", func(q *Queue) *bool { return &q.Required }),
-	}, settingFields(true), optionFields(true), []field[Queue]{queueTarget, queueTenants, queueLabels})
-
-	routeExchange = optionalField(keyExchange, func(q *Queue) *string {
-		if route := q.Options.DeadLetterRoute; route != nil {
-			return &route.Exchange
-		}
-		return nil
-	}, func(q *Queue, name string) { q.makeRoute().Exchange = name }).as(roleOption)
-
-	routeKey = optionalField(keyRoutingKey, func(q *Queue) *string {
-		if route := q.Options.DeadLetterRoute; route != nil {
-			return route.Key
-		}
-		return nil
-	}, func(q *Queue, key string) { q.makeRoute().Key = &key }).as(roleOption)
+	}, settingFields(settings.Subscriptions), []field[Queue]{queueTenants, queueLabels})
 )
-
-func (q *Queue) makeRoute() *client.DeadLetterRoute {
-	if q.Options.DeadLetterRoute == nil {
-		q.Options.DeadLetterRoute = &client.DeadLetterRoute{}
-	}
-	return q.Options.DeadLetterRoute
-}
 
 // fields returns the keys that the queue or subscription can have.
 func (q *Queue) fields() []field[Queue] {
@@ -139,9 +118,15 @@ func (q *Queue) fields() []field[Queue] {
 	return queueFields
 }
 
+// over returns info with the settings of q.
+func (q *Queue) over(info client.QueueInfo) *client.QueueInfo {
+	info.Settings, info.Rules, info.DeadLetterTarget = q.Settings, q.Options.Rules(), q.Options.DeadLetterTarget
+	return &info
+}
+
 // ownSettings returns the settings without the values that the cluster derives from others.
-func (q *Queue) ownSettings() client.QueueSettings {
-	s := q.Settings
+func (q *Queue) ownSettings() *settings.Queue {
+	s := settings.Of(q.over(client.QueueInfo{}))
 	if s.DispatchRate > 0 && s.DispatchBurst == max(1, s.DispatchRate/10) {
 		s.DispatchBurst = 0
 	}
@@ -151,67 +136,46 @@ func (q *Queue) ownSettings() client.QueueSettings {
 	return s
 }
 
-func settingFields(ofSubscription bool) (all []field[Queue]) {
-	for _, s := range view.AllSettings {
-		if ofSubscription && (!s.Subscriptions || s.Flag == keyDurability) {
-			continue
-		}
-		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) error { return s.Set(&q.Settings, v) })
-		if s.Flag != keyDurability {
+func settingFields(scope settings.Scope) (all []field[Queue]) {
+	for _, s := range settings.For(scope) {
+		f := settingField(s, (*Queue).ownSettings, func(q *Queue, v any) {
+			both := settings.Queue{QueueSettings: q.Settings, QueueOptions: q.Options}
+			s.Set(&both, v)
+			q.Settings, q.Options = both.QueueSettings, both.QueueOptions
+		})
+		if s.IsOption() {
+			f.role = roleOption
+		} else if s != settings.Durability {
 			f.role = roleSetting
 		}
-		if ofSubscription && s.Flag == "overflow" {
-			f.byDefault = "" // it depends on required
+		// The overflow of a subscription depends on required, and "0s" would read as "at once".
+		if scope != settings.Queues && s == settings.Overflow || s.IsOption() && s.Kind == settings.Duration {
+			f.byDefault = ""
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-func settingField[T any](s *view.Setting, get func(*T) client.QueueSettings, set func(*T, any) error) field[T] {
-	byDefault := s.Get(client.QueueSettings{})
-	f := valueField(s.Flag, func(x *T) string {
-		if v := s.Get(get(x)); v != byDefault {
-			return s.Format(v)
+func settingField[T any](s *settings.Setting, get func(*T) *settings.Queue, set func(*T, any)) field[T] {
+	text := func(x *T) *string {
+		if v := s.Get(get(x)); v != s.DefaultValue() {
+			return new(s.Format(v))
 		}
-		return ""
-	}, func(x *T, text string) error {
+		return nil
+	}
+	if s.IsText() {
+		return optionalField(s.Flag, text, func(x *T, v string) { set(x, v) })
+	}
+	f := valueField(s.Flag, func(x *T) string { return *cmp.Or(text(x), new("")) }, func(x *T, text string) error {
 		v, err := s.Parse(text)
-		if err != nil {
-			return err
+		if err == nil {
+			set(x, v)
 		}
-		return set(x, v)
+		return err
 	})
 	f.byDefault = s.Default
 	return f
-}
-
-func optionFields(ofSubscription bool) (all []field[Queue]) {
-	for _, o := range view.AllOptions {
-		if ofSubscription && !o.Subscriptions {
-			continue
-		}
-		f := valueField(o.Flag, func(q *Queue) string {
-			if v := o.Get(q.Options.Rules()); v != o.Kind.None() {
-				return o.Format(v)
-			}
-			return ""
-		}, func(q *Queue, text string) error {
-			v, err := o.Parse(text)
-			if err == nil {
-				g := view.GivenOptions{Set: q.Options}
-				g.Add(o, v)
-				q.Options = g.Set
-			}
-			return err
-		})
-		f.role, f.byDefault = roleOption, o.Format(o.Kind.None())
-		if o.Kind == view.MillisOption {
-			f.byDefault = "" // "0s" would read as "at once"
-		}
-		all = append(all, f)
-	}
-	return all
 }
 
 func weightNode(weight int) *yaml.Node {
@@ -233,15 +197,13 @@ func readWeight(r *reader, n *yaml.Node) (int, bool) {
 var topicFields = append([]field[Topic]{textField("name", func(t *Topic) *string { return &t.Name }).as(roleName)}, topicSettingFields()...)
 
 func topicSettingFields() (all []field[Topic]) {
-	for _, s := range view.AllSettings {
-		if s.Topics {
-			all = append(all, settingField(s, (*Topic).queueSettings, func(t *Topic, v any) error {
-				q := t.queueSettings()
-				err := s.Set(&q, v)
-				t.Settings = client.TopicSettings{Dedup: q.Dedup, DedupCapacity: q.DedupCapacity, Durability: q.Durability}
-				return err
-			}))
-		}
+	get := func(t *Topic) *settings.Queue { return &settings.Queue{QueueSettings: t.queueSettings()} }
+	for _, s := range settings.For(settings.Topics) {
+		all = append(all, settingField(s, get, func(t *Topic, v any) {
+			q := get(t)
+			s.Set(q, v)
+			t.Settings = q.Topic()
+		}))
 	}
 	return all
 }

@@ -5,11 +5,9 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/text/duration"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -59,6 +57,7 @@ func planQueues(p *plan) {
 		q.Settings.Durability = p.durabilityOf(&q)
 		checkReferences(p, &q)
 		p.noteExpiry(&q)
+		p.noteOverflow(&q)
 		switch s, have := q.subject(), p.have.queues[q.Name]; {
 		case p.have.topics[q.Name] != nil:
 			p.add(s, "", "a topic has this name: %s", recreate)
@@ -135,7 +134,7 @@ func createQueue(p *plan, q *Queue) {
 				Settings: q.Settings, Rules: q.Options.Rules()})
 		})
 		if hasKey(differences, keyLabels, keyTarget) {
-			changeOptions(p, t, nil, &first, differences)
+			p.changeQueue(t, nil, &first, withRole(differences, roleOption))
 		}
 	}
 	changeWeights(p, t, nil, q)
@@ -176,7 +175,7 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 			p.add(s, d.key, "it can be changed only while the %s is empty, and that has %s", s.kind, api.Count(have.holds, "message"))
 		}
 	}
-	warnOfLosses(p, have, &q, differences)
+	p.warnOfLosses(have, &q)
 	when := phaseUpdates
 	if q.Options.DeadLetterRoute != nil {
 		when = phaseRouted
@@ -185,12 +184,8 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 	if have.def.Settings.Fair && !q.Settings.Fair {
 		changeWeights(p, t, have.def.Tenants, &q)
 	}
-	// The options come before the settings: a new limit must not send messages to the old target.
-	if len(withRole(differences, roleOption)) > 0 {
-		changeOptions(p, t, have.def.Options.Labels, &q, differences)
-	}
-	if len(withRole(differences, roleSetting)) > 0 {
-		t.then("the change of its settings", func(ctx context.Context) error { return p.conn.UpdateQueue(ctx, q.Name, q.Settings) })
+	if len(withRole(differences, roleWeights)) < len(differences) {
+		p.changeQueue(t, have.def.Options.Labels, &q, differences)
 	}
 	if q.Settings.Fair {
 		changeWeights(p, t, have.def.Tenants, &q)
@@ -198,83 +193,51 @@ func updateQueue(p *plan, have *existing[Queue], want *Queue) {
 }
 
 // warnOfLosses adds a note for each update that deletes what a queue has, without prune or force.
-func warnOfLosses(p *plan, have *existing[Queue], q *Queue, differences []difference) {
-	const unrouted = "the exchange permanently deletes those that it routes to no queue"
-	s, o, letters := q.subject(), &q.Options, api.Count(have.deadLetters, "dead letter")
-	switch ttl, old := letterTTL(o), letterTTL(&have.def.Options); {
-	case have.deadLetters == 0:
-	case ttl > 0 && (old == 0 || ttl < old):
-		p.note(s, "dlq-ttl", "it has %s, and those older than %s are deleted permanently at once", letters, duration.Format(ttl))
-	case o.DeadLetterRoute != nil && hasKey(differences, targetKeys...):
-		p.note(s, keyExchange, "it has %s, and %s", letters, unrouted)
+func (p *plan) warnOfLosses(have *existing[Queue], q *Queue) {
+	if have.info == nil {
+		return
 	}
-	if was := have.def.Options.MinAge; have.holds > 0 && o.MinAge < was {
-		p.note(s, "min-age", "it has %s, which can then expire before they have waited %s", api.Count(have.holds, "message"), duration.Format(was))
-	}
-	const above = "it has %s, and the oldest ones above the limit %s"
-	switch limit := exceededLimit(have, q); {
-	case limit == "" || !hasKey(differences, slices.Concat(targetKeys, []string{limit, "refuse-when-full", "overflow", "drop-dead-letters"})...):
-	case o.DeadLetterRoute != nil:
-		p.note(s, limit, above, api.Count(have.holds, "message"), "become dead letters, and "+unrouted)
-	case o.DropDeadLetters && o.DeadLetterTarget == "":
-		p.note(s, limit, above, api.Count(have.holds, "message"), "are deleted permanently")
-	}
-	for _, d := range differences {
-		if have.holds+have.deadLetters > 0 && (d.key == "auto-delete" && o.AutoDelete || d.key == "expires-after" && o.ExpiresAfter > 0) {
-			p.note(s, d.key, "it has %s, which are lost when the queue deletes itself", contentOf(have))
+	f := settings.Forecast{Was: have.info, Next: q.over(*have.info), Letters: have.deadLetters}
+	for _, e := range f.Effects() {
+		if e.Loses {
+			p.note(q.subject(), e.Flag, "%s", e.Text)
 		}
 	}
 }
 
-// letterTTL returns after how long dead letters expire, or 0. They do not while they have a target or exchange.
-func letterTTL(o *client.QueueOptions) time.Duration {
-	if forwards(o) {
-		return 0
+// noteOverflow adds a note if a file gives a policy that the limits of ready messages do not follow.
+func (p *plan) noteOverflow(q *Queue) {
+	_, differs := settings.ReadyOverflow(q.over(client.QueueInfo{}))
+	if differs && q.gives("overflow") && !q.gives(keyRefuse) {
+		p.note(q.subject(), "overflow", "at a limit of ready messages the queue drops the oldest; add `%s: true` to refuse new ones", keyRefuse)
 	}
-	return o.DeadLetterTTL
 }
 
 func forwards(o *client.QueueOptions) bool {
 	return o.DeadLetterTarget != "" || o.DeadLetterRoute != nil
 }
 
-// exceededLimit returns the key of a limit of q that pushes existing messages out, or "". It counts all
-// messages as ready, because they become so.
-func exceededLimit(have *existing[Queue], q *Queue) string {
-	rules, s := q.Options.Rules(), &q.Settings
-	switch drops := s.Overflow == client.OverflowDropOldest; {
-	case !rules.RefuseWhenFull && !rules.MaxReady.Allows(have.holds):
-		return "max-ready"
-	case !rules.RefuseWhenFull && !rules.MaxReadyBytes.Allows(have.bytes):
-		return "max-ready-bytes"
-	case drops && s.MaxMessages > 0 && have.holds > s.MaxMessages:
-		return "max-messages"
-	case drops && s.MaxBytes > 0 && have.bytes > s.MaxBytes:
-		return "max-bytes"
-	}
-	return ""
-}
-
 func contentOf(q *existing[Queue]) string {
 	return api.Count(q.holds, "message") + " and " + api.Count(q.deadLetters, "dead letter")
 }
 
-// changeOptions names only the options that differ, because naming a target makes the user its owner.
-func changeOptions(p *plan, t *task, oldLabels map[string]string, q *Queue, differences []difference) {
-	var given view.GivenOptions
-	for _, o := range view.AllOptions {
-		if hasKey(differences, o.Flag) {
-			given.Add(o, o.Get(q.Options.Rules()))
-		}
+// changeQueue names only the settings that differ, because naming a target makes the user its owner.
+func (p *plan) changeQueue(t *task, oldLabels map[string]string, q *Queue, differences []difference) {
+	var keys []string
+	for _, d := range differences {
+		keys = append(keys, d.key)
 	}
-	switch {
-	case !hasKey(differences, targetKeys...):
-	case q.Options.DeadLetterRoute != nil:
-		given.Set.DeadLetterRoute = q.Options.DeadLetterRoute
-	default:
-		given.AddTarget(q.Options.DeadLetterTarget)
+	// A file has the values that a change would otherwise derive.
+	if hasKey(differences, targetKeys...) {
+		keys = append(keys, targetKeys...)
 	}
-	change, _ := given.Change()
+	if hasKey(differences, "dispatch-rate") {
+		keys = append(keys, "dispatch-burst")
+	}
+	if hasKey(differences, "overflow") && p.have.tooOld == nil {
+		keys = append(keys, keyRefuse)
+	}
+	change := settings.Pick(q.ownSettings(), keys...).Operation()
 	if hasKey(differences, keyLabels) {
 		change.SetLabels = q.Options.Labels
 		change.RemoveLabels = slices.DeleteFunc(slices.Sorted(maps.Keys(oldLabels)), func(name string) bool {
@@ -282,7 +245,7 @@ func changeOptions(p *plan, t *task, oldLabels map[string]string, q *Queue, diff
 			return stays
 		})
 	}
-	t.then("the change of its options", func(ctx context.Context) error { return p.conn.ChangeQueueOptions(ctx, q.Name, change) })
+	t.then("the change of its settings", func(ctx context.Context) error { return p.conn.ChangeQueue(ctx, q.Name, change) })
 }
 
 // changeWeights sets the weights that differ.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -55,9 +54,10 @@ type existing[T any] struct {
 	holds uint64
 
 	// Of a queue:
-	bytes, deadLetters uint64
-	consumed           bool   // it has a consumer, or had a take in the last minute
-	stoppedTarget      string // like stopped, while dead letters wait for a right of their target's owner
+	info          *client.QueueInfo // nil if the plan creates it
+	deadLetters   uint64
+	consumed      bool   // it has a consumer, or had a take in the last minute
+	stoppedTarget string // like stopped, while dead letters wait for a right of their target's owner
 }
 
 // ownerLacksRight returns the text for existing.stopped. adopt is the action that gives it a new owner.
@@ -163,7 +163,7 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 			continue
 		}
 		q := &existing[Queue]{def: queueOf(&i), standing: s.standingOf(i.Name), paused: i.Paused, holds: messages[i.Name], deadLetters: messages[i.DeadLetter]}
-		q.bytes, q.consumed = i.Bytes, i.Consumers > 0 || i.Polled
+		q.info, q.consumed = &i, i.Consumers > 0 || i.Polled
 		if i.Stopped {
 			q.stopped = ownerLacksRight("it", i.Owner, "subscribe again")
 		}
@@ -208,17 +208,12 @@ func deniedTarget(ctx context.Context, conn *client.Conn, queue string) (string,
 }
 
 func queueOf(i *client.QueueInfo) Queue {
-	var given view.GivenOptions
-	for _, o := range view.AllOptions {
-		given.Add(o, o.Get(i.Rules))
-	}
-	q := Queue{Name: i.Name, Topic: i.Topic, Filter: i.Filter, Required: i.Required, Settings: i.Settings, Options: given.Set}
+	q := Queue{Name: i.Name, Topic: i.Topic, Filter: i.Filter, Required: i.Required, Settings: i.Settings, Options: i.Options()}
 	// A file has no larger sizes, and no queue could notice the difference.
 	q.Settings.MaxBytes, q.Settings.DLQBytes = min(q.Settings.MaxBytes, math.MaxInt64), min(q.Settings.DLQBytes, math.MaxInt64)
-	q.Options.DeadLetterTarget = i.DeadLetterTarget
-	if route := i.Rules.DeadLetterRoute; route.Set {
-		if q.makeRoute().Exchange = route.Exchange; route.HasKey {
-			q.Options.DeadLetterRoute.Key = &route.Key
+	for _, limit := range []*uint64{q.Options.MaxReady, q.Options.MaxReadyBytes} {
+		if limit != nil {
+			*limit = min(*limit, math.MaxInt64)
 		}
 	}
 	return q

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 // maxListedKeys is the largest number of keys that a mistake lists.
@@ -12,14 +12,12 @@ const maxListedKeys = 16
 
 // adviseKey says what to write in place of an unknown key.
 func adviseKey(kind, key string, known []string) string {
-	ofQueues := slices.ContainsFunc(view.AllSettings, func(s *view.Setting) bool { return s.Flag == key }) ||
-		slices.ContainsFunc(view.AllOptions, func(o *view.Option) bool { return o.Flag == key }) || key == keyExchange || key == keyRoutingKey
 	switch {
 	case key == "paused":
 		return "a pause is no definition, and apply neither begins nor ends one"
 	case kind == kindSubscription && key == keyDurability:
 		return "a subscription has the durability of its topic"
-	case (kind == kindSubscription || kind == kindTopic) && ofQueues:
+	case (kind == kindSubscription || kind == kindTopic) && settings.ByFlag(key) != nil:
 		return "a queue has it, but a " + kind + " does not"
 	case kind == kindQueue && (key == "topic" || key == "filter" || key == "required"):
 		return "a queue with a topic belongs into the list subscriptions"

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"strconv"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 // Queue is the JSON of a queue.
@@ -173,33 +173,17 @@ func WeightsOf(tenants iter.Seq2[client.TenantInfo, error]) (map[string]int, err
 }
 
 func settingsOf(s client.QueueSettings) Settings {
+	q := settings.Queue{QueueSettings: s}
 	return Settings{
-		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: wordOf(OverflowWords, s.Overflow),
+		MaxMessages: s.MaxMessages, MaxBytes: s.MaxBytes, Overflow: q.Text("overflow"),
 		FailureLimit: s.FailureLimit, LeaseMillis: s.Lease.Milliseconds(),
 		DLQMessages: s.DLQMessages, DLQBytes: s.DLQBytes,
 		TTLMillis: s.TTL.Milliseconds(), ExpiredToDLQ: s.ExpiredDead,
-		Retry: wordOf(RetryWords, s.Retry.Kind), RetryBaseMillis: s.Retry.Base.Milliseconds(),
+		Retry: q.Text("retry"), RetryBaseMillis: s.Retry.Base.Milliseconds(),
 		RetryMaxMillis: s.Retry.Max.Milliseconds(), RetryFactor: s.Retry.Factor,
-		StarvationGuard: s.StarvationGuard, GroupFailure: wordOf(GroupFailureWords, s.GroupFailure),
+		StarvationGuard: s.StarvationGuard, GroupFailure: q.Text("group-failure"),
 		GroupBatch: s.GroupBatch, Exclusive: s.Exclusive, Fair: s.Fair,
 		DedupMillis: s.Dedup.Milliseconds(), DedupCapacity: s.DedupCapacity,
 		DispatchRate: s.DispatchRate, DispatchBurst: s.DispatchBurst,
 	}
-}
-
-// Words of settings that are an enumeration, by number.
-var (
-	OverflowWords     = []string{"reject", "drop-oldest", "drop-new"}
-	RetryWords        = []string{"exponential", "fixed", "linear", "immediate"}
-	GroupFailureWords = []string{"block", "park", "dlq-group", "skip"}
-	DurabilityWords   = []string{"disk", "memory"}
-)
-
-// wordOf returns the word of a value, or its number if a later version has added
-// the value.
-func wordOf[T ~uint8](all []string, n T) string {
-	if int(n) < len(all) {
-		return all[n]
-	}
-	return strconv.Itoa(int(n))
 }

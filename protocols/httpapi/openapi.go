@@ -15,7 +15,9 @@ import (
 var openAPI []byte
 
 var description = sync.OnceValues(func() (d map[string]any, err error) {
-	err = yaml.Unmarshal(openAPI, &d)
+	if err = yaml.Unmarshal(openAPI, &d); err == nil {
+		describeSettings(d)
+	}
 	return d, err
 })
 

@@ -45,7 +45,7 @@ paths:
         default: *error
     patch:
       operationId: update_queue
-      summary: Change the given settings, and leave the others
+      summary: Change all of the given settings or none, and leave the others
       requestBody: *queue_settings
       responses:
         "200": {description: It was changed., content: *outcome}
@@ -87,7 +87,7 @@ paths:
       summary: List messages without leasing them
       parameters:
         - {name: bodies, in: query, schema: *boolean, description: With headers and bodies. A page then ends after 4 MiB.}
-        - {name: after, in: query, schema: &size {type: integer, format: int64, minimum: 0}, description: The last place of the page before.}
+        - {name: after, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The last place of the page before.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - &message_id {name: id, in: query, schema: *text, description: The ID of one message.}
         - &job_key {name: dedup_id, in: query, schema: *text, description: The deduplication ID of a unique job.}
@@ -468,13 +468,11 @@ components:
   schemas:
     # Requests
 
+    # describeSettings adds the rows of internal/settings to TopicSettings, SubscriptionSettings, QueueSettings and Queue.
     TopicSettings:
       type: object
       additionalProperties: false
-      properties: &topic_settings
-        durability: &durability {type: string, enum: [disk, memory], description: It cannot be changed.}
-        dedup_window_ms: {type: integer, minimum: 0, maximum: 604800000, description: "0, or at least 1000 and with dedup_capacity."}
-        dedup_capacity: {type: integer, minimum: 0, maximum: 4194304}
+      properties: {}
     ExchangeSettings:
       type: object
       additionalProperties: false
@@ -488,48 +486,12 @@ components:
       type: object
       additionalProperties: false
       properties:
-        <<: &settings
-          max_messages: {<<: *size, description: 0 is no limit.}
-          max_bytes: {<<: *size, description: 0 is no limit.}
-          overflow: {type: string, enum: [reject, drop-oldest, drop-new]}
-          failure_limit: {type: integer, minimum: -1, maximum: 2147483647, description: "1 or more, or -1 for no limit."}
-          lease_ms: {type: integer, minimum: 1000, maximum: 86400000}
-          dlq_max_messages: {<<: *size, description: 0 is no limit.}
-          dlq_max_bytes: {<<: *size, description: 0 is no limit.}
-          ttl_ms: {<<: *ten_years, description: 0 is no expiry.}
-          expired_to_dlq: *boolean
-          retry: {type: string, enum: [exponential, fixed, linear, immediate]}
-          retry_base_ms: {type: integer, minimum: 1, maximum: 86400000}
-          retry_max_ms: {type: integer, minimum: 1, maximum: 86400000}
-          retry_factor: {type: integer, format: int64, minimum: 1, maximum: 4294967295}
-          starvation_guard: {type: integer, minimum: -1, maximum: 2147483647, description: "1 or more, or -1 for off."}
-          group_failure: {type: string, enum: [block, park, dlq-group, skip]}
-          group_batch: {type: integer, minimum: 1, maximum: 1000}
-          exclusive: *boolean
-          fair: *boolean
-          breaker: *boolean
-          dispatch_rate: {type: integer, format: int64, minimum: 0, maximum: 4294967295, description: Deliveries a second. 0 is no limit.}
-          dispatch_burst: {type: integer, format: int64, minimum: 0, maximum: 4294967295}
-          dlq_ttl_ms: {<<: *ten_years, description: "Dead letters are deleted this long after they became one, also those that are there now. 0 is never."}
-          min_age_ms: {<<: *ten_years, description: "No message expires before it has waited this long, also those that are there now. With 0 only the TTL counts."}
-          unique: {type: boolean, description: "A dedup_id is taken for as long as its message is in the queue. It can be switched on only while the queue is empty."}
-          unique_replace: {type: boolean, description: "A new message replaces the waiting one with its dedup_id. It implies unique."}
-        durability: *durability
         filter: {<<: *text, description: "Subjects: * matches one word, and > at the end one or more. The default is >."}
         required: {type: boolean, description: The topic refuses messages while the subscription is full.}
     QueueSettings:
       type: object
       additionalProperties: false
-      properties:
-        <<: [*settings, *topic_settings]
-        dead_letter_target: {<<: *text, description: The queue to which dead letters are moved on. An empty text removes it.}
-        drop_dead_letters: {type: boolean, description: "Rejected, expired and overflowed messages are deleted if they have no target."}
-        auto_delete: {type: boolean, description: The queue is deleted after its last consumer.}
-        expires_after_ms: {<<: *ten_years, description: The queue is deleted when it has had no consumer or take for this long. 0 is never.}
-        max_ready: {type: integer, format: int64, minimum: -1, description: Limit of ready messages. -1 is no limit.}
-        max_ready_bytes: {type: integer, format: int64, minimum: -1, description: Limit of their bytes. -1 is no limit.}
-        refuse_when_full: {type: boolean, description: "At these two limits new messages are refused, instead of dead-lettering the oldest."}
-        max_priority: {type: integer, minimum: -1, maximum: 31, description: "The highest priority; messages without one have 0. -1 is off."}
+      properties: {}
 
     Message:
       type: object
@@ -631,6 +593,8 @@ components:
         name: *string
         done: {type: string, enum: [created, exists, updated]}
         other_settings: *boolean
+        deletes: {<<: *integer, description: "The most messages and dead letters that the update deletes at once, or at the next publish."}
+        notes: {type: array, items: *string, description: What the settings do to the messages of the queue.}
     Receipt:
       type: object
       required: [id, queue, duplicate, dropped]
@@ -780,47 +744,11 @@ components:
         dead_letters_at_least_once: {type: boolean, description: "AMQP has declared that dead letters without a route wait. Not in lists."}
         arguments_without_effect: {type: array, items: {type: string}, description: "Arguments of its AMQP declaration that change nothing. Not in lists."}
         dead_letter_queue: *string
-        dead_letter_target: *string
         dead_letter_owner: *string
-        dead_letter_exchange: *string
-        dead_letter_key: *string
-        drop_dead_letters: *boolean
-        dlq_ttl_ms: *integer
-        min_age_ms: *integer
-        unique: *boolean
-        unique_replace: *boolean
         owned: *boolean
         owner_detached: *boolean
-        auto_delete: *boolean
-        expires_after_ms: *integer
-        max_ready: *integer
-        max_ready_bytes: *integer
-        refuse_when_full: *boolean
-        max_priority: *integer
         oldest_ready: *time
         breaker: {$ref: "#/components/schemas/Breaker"}
-        max_messages: *integer
-        max_bytes: *integer
-        overflow: *string
-        failure_limit: *integer
-        lease_ms: *integer
-        dlq_max_messages: *integer
-        dlq_max_bytes: *integer
-        ttl_ms: *integer
-        expired_to_dlq: *boolean
-        retry: *string
-        retry_base_ms: *integer
-        retry_max_ms: *integer
-        retry_factor: *integer
-        starvation_guard: *integer
-        group_failure: *string
-        group_batch: *integer
-        exclusive: *boolean
-        fair: *boolean
-        dedup_window_ms: *integer
-        dedup_capacity: *integer
-        dispatch_rate: *integer
-        dispatch_burst: *integer
         limits:
           type: array
           description: The limits that the queue has, and what it does at each.

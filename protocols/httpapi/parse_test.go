@@ -156,7 +156,7 @@ func FuzzReadJSON(f *testing.F) {
 				continue
 			}
 			require.True(t, len(data) == 0 || json.Valid(data) && utf8.Valid(data))
-			_, _ = v.change().Apply(client.QueueSettings{}) // it panics if a value has the wrong type
+			_, _ = v.change().Queue() // it panics if a value has the wrong type
 			if v.has(messages) {
 				compareBatch(t, data, get[[]values](v, messages))
 			}

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"math"
 	"net/http"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
@@ -32,36 +33,31 @@ type outcome struct {
 	Name          string `json:"name"`
 	Done          string `json:"done"` // created, exists or updated
 	OtherSettings bool   `json:"other_settings,omitempty"`
+
+	Deletes uint64   `json:"deletes,omitempty"` // see settings.Update
+	Notes   []string `json:"notes,omitempty"`
 }
 
 func createQueue(c *call) error {
-	s, err := c.change().Apply(client.QueueSettings{})
+	found, notes, err := c.change().Create(c.Context(), c.conn, c.queue)
 	if err != nil {
 		return misfit(err)
 	}
-	options, err := c.options()
-	if err != nil {
-		return misfit(err)
-	}
-	found, err := c.conn.CreateQueueWithOptions(c.Context(), c.queue, s, options.Set)
-	if err != nil {
-		return err
-	}
-	return c.created(c.queue, found)
+	return c.created(c.queue, found, notes...)
 }
 
 // created answers a PUT.
-func (c *call) created(name string, found client.Creation) error {
+func (c *call) created(name string, found client.Creation, notes ...string) error {
 	others := found == client.ExistedWithOtherSettings
 	switch {
 	case found == client.Created:
-		return c.answer(http.StatusCreated, outcome{Name: name, Done: "created"})
+		return c.answer(http.StatusCreated, outcome{Name: name, Done: "created", Notes: notes})
 	case others && !c.is(ifMissing):
 		p := door.Problemf(api.CodeConflict, "%q exists with other settings; GET shows them, and if_missing=true accepts them", name)
 		p.Cause = api.CauseSettings.String()
 		return p
 	}
-	return c.answer(http.StatusOK, outcome{Name: name, Done: "exists", OtherSettings: others})
+	return c.answer(http.StatusOK, outcome{Name: name, Done: "exists", OtherSettings: others, Notes: notes})
 }
 
 func showQueue(c *call) error {
@@ -87,51 +83,22 @@ func showQueue(c *call) error {
 	return c.answer(http.StatusOK, v)
 }
 
-// updateQueue changes the options and the settings, which are two operations. The options
-// come first, because a dead-letter target needs more rights.
 func updateQueue(c *call) error {
 	if len(c.values) == 0 {
 		return door.Invalid("the body: it names no setting to change")
 	}
-	change := c.change()
 	info, err := c.conn.Queue(c.Context(), c.queue)
 	if err != nil {
 		return err
 	}
-	s, err := change.Update(info)
+	u, err := c.change().Plan(c.Context(), c.conn, &info)
 	if err != nil {
 		return misfit(err)
 	}
-	given, err := c.options()
-	if err != nil {
-		return misfit(err)
+	if err := u.Apply(c.Context(), c.conn); err != nil {
+		return err
 	}
-	options, hasOptions := given.Change()
-	if hasOptions {
-		if err := c.conn.ChangeQueueOptions(c.Context(), c.queue, options); err != nil {
-			return err
-		}
-	}
-	if len(change.Values) > 0 {
-		err = c.conn.UpdateQueue(c.Context(), c.queue, s)
-	}
-	switch {
-	case err == nil:
-		return c.answer(http.StatusOK, outcome{Name: c.queue, Done: "updated"})
-	case hasOptions:
-		return partly("the options were changed, but the settings failed", err)
-	}
-	return err
-}
-
-// partly returns the error of a request that has already changed something. It is never 429 or
-// 503, which promise that nothing was done.
-func partly(done string, err error) *door.Problem {
-	p := at(done, door.ProblemOf(err))
-	if p.Status == http.StatusTooManyRequests || p.Status == http.StatusServiceUnavailable {
-		return door.Problemf(api.CodeUnknownOutcome, "%s", p.Message)
-	}
-	return p
+	return c.answer(http.StatusOK, outcome{Name: c.queue, Done: "updated", Deletes: u.Deletes, Notes: slices.Concat(u.Losses, u.Notes)})
 }
 
 func (c *call) deleteOptions() (opts []client.DeleteOption) {

@@ -1,39 +1,31 @@
 package httpapi
 
 import (
+	"errors"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 // The bodies that create and change queues, topics and subscriptions.
 var (
-	settingFields = fieldsOf(view.AllSettings) // in the same order
-	optionFields  = fieldsOfOptions()          // in the order of view.AllOptions
+	queueFields = settingFields() // in the order of settings.All
 
-	deadLetterTarget = checked(text("dead_letter_target"), checkNameOrNone)
-	filter           = checked(text("filter"), client.CheckFilter)
-	isRequired       = boolean("required")
+	filter     = checked(text("filter"), client.CheckFilter)
+	isRequired = boolean("required")
 
-	queueFields = slices.Concat(settingFields, optionFields, fields{deadLetterTarget})
-	topicFields = where(settingFields, view.AllSettings, func(s *view.Setting) bool { return s.Topics })
-
-	subscriptionFields = slices.Concat(where(settingFields, view.AllSettings, func(s *view.Setting) bool { return s.Subscriptions }),
-		where(optionFields, view.AllOptions, func(o *view.Option) bool { return o.Subscriptions }), fields{filter, isRequired})
+	topicFields        = fieldsFor(settings.Topics)
+	subscriptionFields = append(fieldsFor(settings.NewSubscriptions), filter, isRequired)
 )
 
-// where returns the fields whose rows of the table keep accepts.
-func where[Row any](all fields, table []Row, keep func(Row) bool) (kept fields) {
-	for i, row := range table {
-		if keep(row) {
-			kept = append(kept, all[i])
-		}
+func fieldsFor(scope settings.Scope) (all fields) {
+	for _, s := range settings.For(scope) {
+		all = append(all, queueFields[slices.Index(settings.All, s)])
 	}
-	return kept
+	return all
 }
 
 func checkNameOrNone(name string) error {
@@ -43,80 +35,105 @@ func checkNameOrNone(name string) error {
 	return client.CheckName(name)
 }
 
-// fieldsOf returns a field for each setting. Its bounds are those of the type; the setting has narrower ones.
-func fieldsOf(settings []*view.Setting) (all fields) {
-	for _, s := range settings {
+// settingFields returns a field for each setting. Its bounds are those of the type; the setting has narrower ones.
+func settingFields() (all fields) {
+	for _, s := range settings.All {
 		f := text(s.Field)
-		switch s.Zero.(type) {
-		case uint64:
-			f = number(s.Field, 0, math.MaxInt64)
-		case int:
-			f = number(s.Field, -1, math.MaxInt)
-		case time.Duration:
+		switch s.Kind {
+		case settings.Number, settings.Count, settings.Size:
+			f = number(s.Field, min(0, lowest(s)), math.MaxInt64)
+		case settings.Duration:
 			f = millis(s.Field, math.MaxInt64)
-		case bool:
+		case settings.Switch:
 			f = boolean(s.Field)
 		}
-		f.check = func(v any) error { return s.Check(valueOf(s, v)) }
+		f.check = func(v any) error { return s.Check(s.FromJSON(v)) }
+		if s.Kind == settings.Name {
+			f = checked(f, checkNameOrNone)
+		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// valueOf converts the value of a field to the type of its setting.
-func valueOf(s *view.Setting, v any) any {
-	switch s.Zero.(type) {
-	case uint64:
-		return uint64(v.(int64))
-	case int:
-		return int(v.(int64))
-	case time.Duration:
-		return time.Duration(v.(int64)) * time.Millisecond
+// lowest returns the lowest number that a setting accepts.
+func lowest(s *settings.Setting) int64 {
+	switch {
+	case s.None != "":
+		return -1
+	case s.Check(s.FromJSON(int64(0))) == nil:
+		return 0
 	}
-	return v
+	return s.Min
+}
+
+// schemaOf returns the OpenAPI schema of a setting in a request.
+func schemaOf(s *settings.Setting) map[string]any {
+	schema := map[string]any{"type": "string", "description": s.FieldHelp()}
+	switch s.Kind {
+	case settings.Switch:
+		schema["type"] = "boolean"
+	case settings.Name, settings.Text:
+		schema["maxLength"] = client.MaxTextBytes
+	case settings.Word:
+		var words []any
+		for _, word := range s.Words {
+			words = append(words, word)
+		}
+		schema["enum"] = words
+	default:
+		schema["type"], schema["minimum"] = "integer", int(lowest(s))
+		if s.Max == 0 || s.Max > math.MaxInt32 {
+			schema["format"] = "int64"
+		}
+		if s.Max != 0 && s.Max != math.MaxInt64 {
+			schema["maximum"] = int(s.Max)
+		}
+	}
+	return schema
+}
+
+// describeSettings adds the settings to the schemas of the OpenAPI description.
+func describeSettings(d map[string]any) {
+	properties := func(schema string) map[string]any {
+		at := d
+		for _, name := range []string{"components", "schemas", schema, "properties"} {
+			at = at[name].(map[string]any)
+		}
+		return at
+	}
+	for name, scope := range map[string]settings.Scope{
+		"QueueSettings": settings.Queues, "TopicSettings": settings.Topics, "SubscriptionSettings": settings.NewSubscriptions,
+	} {
+		for _, s := range settings.For(scope) {
+			properties(name)[s.Field] = schemaOf(s)
+		}
+	}
+	for _, s := range settings.All { // an answer has no bounds, because a dead-letter queue has zeros
+		if shown := properties("Queue"); shown[s.Field] == nil {
+			schema := map[string]any{"type": schemaOf(s)["type"]}
+			if shown[s.Field] = schema; schema["type"] == "integer" {
+				schema["format"] = "int64"
+			}
+		}
+	}
 }
 
 // change returns the settings that a request has given.
-func (v values) change() view.Change {
-	c := view.Change{Values: map[*view.Setting]any{}}
-	for i, s := range view.AllSettings {
-		if f := settingFields[i]; v.has(f) {
-			c.Values[s] = valueOf(s, v[f])
+func (v values) change() settings.Change {
+	c := settings.Change{Values: map[*settings.Setting]any{}}
+	for i, s := range settings.All {
+		if f := queueFields[i]; v.has(f) {
+			c.Values[s] = s.FromJSON(v[f])
 		}
 	}
 	return c
 }
 
-func fieldsOfOptions() (all fields) {
-	for _, o := range view.AllOptions {
-		f := number(o.Field, o.Kind.None(), o.Max)
-		if o.Kind == view.SwitchOption {
-			f = boolean(o.Field)
-		}
-		all = append(all, f)
+// misfit makes the error of settings that do not fit together "invalid", and returns others as they are.
+func misfit(err error) error {
+	if _, is := errors.AsType[settings.Misfit](err); is {
+		return door.Invalid("%v", err)
 	}
-	return all
+	return err
 }
-
-// options returns the options that a request has given.
-func (v values) options() (given view.GivenOptions, _ error) {
-	if v.has(deadLetterTarget) {
-		given.AddTarget(v.text(deadLetterTarget))
-	}
-	for i, o := range view.AllOptions {
-		switch value := v[optionFields[i]].(type) {
-		case int64:
-			given.Add(o, value)
-		case bool:
-			if value {
-				given.Add(o, 1)
-			} else {
-				given.Add(o, 0)
-			}
-		}
-	}
-	return given, given.Check()
-}
-
-// misfit returns the error of settings that do not fit together.
-func misfit(err error) error { return door.Invalid("%v", err) }

@@ -49,14 +49,9 @@ func listTopics(c *call) error {
 
 func subscribe(c *call) (err error) {
 	s := client.Subscription{Topic: c.topic, Queue: c.queue, Filter: c.text(filter), Required: c.is(isRequired)}
-	if s.Settings, err = c.change().ApplyToSubscription(client.QueueSettings{}, s.Required); err != nil {
+	if err := c.change().Subscription(&s); err != nil {
 		return misfit(err)
 	}
-	options, err := c.options()
-	if err != nil {
-		return misfit(err)
-	}
-	s.Rules = options.Set.Rules()
 	// SubscribeIfMissing makes the user the owner also if the settings differ. A request that ends
 	// with a conflict must not do that.
 	found := client.Existed

@@ -58,6 +58,8 @@ type queueAttribute struct {
 	get func(q *queue, region string) string
 	// set is nil if callers cannot set the attribute.
 	set func(q *queue, value string) error
+	// setting is the flag of the row of package settings that set changes, or "".
+	setting string
 }
 
 var queueAttributes = []queueAttribute{
@@ -69,8 +71,8 @@ var queueAttributes = []queueAttribute{
 	timestamp(attrModified),
 
 	visibilityAttribute(),
-	{name: "MessageRetentionPeriod", get: func(q *queue, _ string) string { return strconv.Itoa(q.retentionSeconds()) }, set: setRetention},
-	{name: attrRedrive, get: redrivePolicyOf, set: setRedrivePolicy},
+	{name: "MessageRetentionPeriod", get: func(q *queue, _ string) string { return strconv.Itoa(q.retentionSeconds()) }, set: setRetention, setting: "ttl"},
+	{name: attrRedrive, get: redrivePolicyOf, set: setRedrivePolicy, setting: "failure-limit"},
 	labelled(attrDelay, "0", numbers(0, maxDelaySeconds)),
 	labelled(attrWait, "0", numbers(0, maxWaitSeconds)),
 	labelled(attrMaxBytes, strconv.Itoa(maxMessageBytes), numbers(minMessageLimit, maxMessageBytes)),
@@ -215,6 +217,7 @@ var booleans = words("true", "false")
 func visibilityAttribute() queueAttribute {
 	a := labelled(attrVisibility, "", numbers(0, maxVisibilitySeconds))
 	store := a.set
+	a.setting = "lease"
 	a.get = func(q *queue, _ string) string { return strconv.Itoa(q.visibilitySeconds()) }
 	a.set = func(q *queue, value string) error {
 		err := store(q, value)

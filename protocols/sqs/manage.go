@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 )
 
@@ -168,8 +169,6 @@ type setAttributesInput struct {
 	attributeList
 }
 
-// setQueueAttributes needs two operations. The options come first, because they need more rights. A failure
-// between them is reported, and the same request completes the change.
 func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 	if len(in.Attributes) == 0 {
 		return nil, missing("Attributes")
@@ -182,7 +181,14 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	change := client.OptionsChange{SetLabels: q.labelsSince(old)}
+	var flags []string
+	for _, a := range queueAttributes {
+		if slices.ContainsFunc(in.Attributes, named(a.name)) {
+			flags = append(flags, a.setting)
+		}
+	}
+	change := settings.Pick(settings.Of(&q.QueueInfo), flags...).Operation()
+	change.SetLabels = q.labelsSince(old)
 	change.SetLabels[attributeLabel+attrModified] = timestampNow()
 	if slices.ContainsFunc(in.Attributes, named(attrRedrive)) {
 		if err := c.checkTarget(q); err != nil {
@@ -194,16 +200,10 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 		change.SetRules.MinAgeMs = q.Rules.MinAgeMs
 	}
 	defer c.cache.forget(q.Name)
-	err = c.conn.ChangeQueueOptions(c.context(), q.Name, change)
+	err = c.conn.ChangeQueue(c.context(), q.Name, change)
 	if errors.Is(err, client.ErrUnsupported) && change.SetRules.MinAgeMs != 0 { // machine version 3 can save only new messages
 		change.SetRules.MinAgeMs = 0
-		err = c.conn.ChangeQueueOptions(c.context(), q.Name, change)
-	}
-	if err != nil || q.Settings == old.Settings {
-		return nil, err
-	}
-	if err = c.conn.UpdateQueue(c.context(), q.Name, q.Settings); err != nil && door.ProblemOf(err).RetryAfter > 0 {
-		return nil, wire.InternalFailure.Errorf("only a part of the attributes was changed, so repeat the request: %s", errorOf(err).Message)
+		err = c.conn.ChangeQueue(c.context(), q.Name, change)
 	}
 	return nil, err
 }

@@ -1,152 +1,134 @@
-// Package queueform has the fields for the settings and options of queues, subscriptions and topics,
-// and reads them. It derives both from the tables of package view. A field has the name of its flag,
+// Package queueform has the fields for the settings of queues, subscriptions and topics,
+// and reads them. It derives both from the table of package settings. A field has the name of its flag,
 // and an empty one means the default.
 package queueform
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
-const (
-	durability = "durability"
-	overflow   = "overflow"
-	target     = "dead-letter-to"
-)
-
-// common are the fields that are not folded, in their order.
-var common = []string{"max-messages", "ttl", "failure-limit", "lease", "retry", durability, "unique"}
+// emptyText stands for the default exchange and the empty key, because an empty field means none.
+const emptyText = `""`
 
 // AddForQueue adds the fields of a new queue.
-func AddForQueue(f *form.Form) *form.Form {
-	return add(f, &client.QueueInfo{}, func(*view.Setting) bool { return true })
-}
+func AddForQueue(f *form.Form) *form.Form { return add(f, &client.QueueInfo{}, settings.Queues) }
 
 // AddForSubscription adds the fields of a new subscription, which has the durability of its topic.
 func AddForSubscription(f *form.Form) *form.Form {
-	return add(f, &client.QueueInfo{Topic: "any"}, func(s *view.Setting) bool { return s.Subscriptions && s.Flag != durability })
+	return add(f, &client.QueueInfo{Topic: "any"}, settings.NewSubscriptions)
 }
 
 // AddForTopic adds the fields of a new topic.
 func AddForTopic(f *form.Form) *form.Form {
-	for _, s := range view.AllSettings {
-		if s.Topics {
-			f.Add(settingField(s, &client.QueueInfo{}))
-		}
+	for _, s := range settings.For(settings.Topics) {
+		f.Add(field(s, &client.QueueInfo{}))
 	}
 	return f
 }
 
 // AddToChange adds the fields of an existing queue or subscription, with its values.
 func AddToChange(f *form.Form, q *client.QueueInfo) *form.Form {
-	return add(f, q, func(s *view.Setting) bool { return s.Flag != durability && (q.Topic == "" || s.Subscriptions) }).Editing()
+	if q.Topic != "" {
+		return add(f, q, settings.Subscriptions).Editing()
+	}
+	return add(f, q, settings.Queues).Editing()
 }
 
-// add adds the fields for q, which has no name if it is new.
-func add(f *form.Form, q *client.QueueInfo, has func(*view.Setting) bool) *form.Form {
-	var settings, options []form.Field
-	for _, s := range view.AllSettings {
-		if has(s) {
-			settings = append(settings, settingField(s, q))
+// add adds the fields for q, which has no name if it is new. All but the common ones are folded.
+func add(f *form.Form, q *client.QueueInfo, scope settings.Scope) *form.Form {
+	for _, group := range settings.Groups {
+		for _, s := range settings.For(scope) {
+			switch {
+			case s.Group != group, s == settings.Durability && (q.Name != "" || q.Topic != ""):
+			case group == settings.Common:
+				f.Add(field(s, q))
+			default:
+				f.Fold(string(group), field(s, q))
+			}
 		}
 	}
-	if q.Topic == "" || q.Name != "" {
-		options = append(options, form.Field{Name: target, Label: "Dead letters move to", Value: q.DeadLetterTarget,
-			Help: "a queue of the same shard; the cluster moves them with your rights"})
-	}
-	for _, o := range view.AllOptions {
-		if q.Topic == "" || o.Subscriptions {
-			options = append(options, field(o.Flag, o.Help, o.Format(o.Get(q.Rules)), o.Format(o.Kind.None()), o.Kind == view.SwitchOption))
-		}
-	}
-	all := slices.Concat(settings, options)
-	for _, name := range common {
-		if i := slices.IndexFunc(all, func(x form.Field) bool { return x.Name == name }); i >= 0 {
-			f.Add(all[i])
-		}
-	}
-	isCommon := func(x form.Field) bool { return slices.Contains(common, x.Name) }
-	return f.Fold("More settings: limits, retries, order, rates", slices.DeleteFunc(settings, isCommon)...).
-		Fold("More options: dead letters, lifetime", slices.DeleteFunc(options, isCommon)...)
-}
-
-func settingField(s *view.Setting, q *client.QueueInfo) form.Field {
-	_, isSwitch := s.Zero.(bool)
-	value := s.Format(s.Get(q.Settings))
-	x := field(s.Flag, s.Help, value, s.Default, isSwitch)
-	if s.Words != nil {
-		x.Kind, x.Value, x.Choices = form.Choice, value, form.Options(s.Words...)
-		if !slices.Contains(s.Words, value) { // of a newer cluster
-			x.Choices = append(x.Choices, form.Options(value)...)
-		}
-	}
-	if s.Flag == overflow && q.Topic != "" && q.Name == "" {
-		x.Value, x.Choices = "", slices.Insert(x.Choices, 0, form.Option{Text: "reject if required, else drop-oldest"})
-	}
-	return x
+	return f
 }
 
 var capitals = strings.NewReplacer("dlq", "DLQ", "ttl", "TTL", "-", " ")
 
-func field(flag, help, value, byDefault string, isSwitch bool) form.Field {
-	label := capitals.Replace(flag)
-	x := form.Field{Name: flag, Label: strings.ToUpper(label[:1]) + label[1:], Help: strings.ReplaceAll(help, "--", ""), Placeholder: byDefault}
-	if value != byDefault {
-		x.Value = value
+func field(s *settings.Setting, q *client.QueueInfo) form.Field {
+	label, v := capitals.Replace(s.Flag), s.Get(settings.Of(q))
+	x := form.Field{Name: s.Flag, Label: strings.ToUpper(label[:1]) + label[1:], Help: strings.ReplaceAll(s.Help, "--", ""), Placeholder: s.Default}
+	if v != s.DefaultValue() {
+		x.Value = cmp.Or(s.Format(v), emptyText)
 	}
-	if isSwitch {
+	switch s.Kind {
+	case settings.Switch:
 		x.Kind = form.Switch
+	case settings.Word:
+		x.Kind, x.Value, x.Choices = form.Choice, s.Format(v), form.Options(s.Words...)
+		if !slices.Contains(s.Words, x.Value) { // of a newer cluster
+			x.Choices = append(x.Choices, form.Options(x.Value)...)
+		}
+	}
+	if text := mixedOverflow(q); s == settings.Overflow && text != "" {
+		x.Value, x.Choices = "", slices.Insert(x.Choices, 0, form.Option{Text: text})
 	}
 	return x
 }
 
+// mixedOverflow returns what a full queue does if no single policy says it, or else "".
+func mixedOverflow(q *client.QueueInfo) string {
+	if q.Topic != "" && q.Name == "" {
+		return "reject if required, else drop-oldest"
+	}
+	if ready, differs := settings.ReadyOverflow(q); differs {
+		return fmt.Sprintf("%v at max ready, else %v", ready, q.Settings.Overflow)
+	}
+	return ""
+}
+
 // Settings returns the settings that the user has changed. It adds their mistakes to the input.
-func Settings(in *form.Input) view.Change {
-	c := view.Change{Values: map[*view.Setting]any{}, Flags: true}
-	for _, s := range view.AllSettings {
-		if in.Changed(s.Flag) {
-			in.Checked(s.Flag, func(text string) error {
-				v, err := s.Parse(cmp.Or(text, s.Default))
-				if err == nil {
-					c.Values[s] = v
-				}
-				return err
-			})
+func Settings(in *form.Input) settings.Change {
+	c := settings.Change{Values: map[*settings.Setting]any{}, Flags: true}
+	exchange, key := settings.Exchange, settings.Key
+	routes := in.Text(exchange.Flag) != "" && (in.Changed(exchange.Flag) || in.Changed(key.Flag)) // the two change together
+	for _, s := range settings.All {
+		if !in.Changed(s.Flag) && (!routes || s != exchange && s != key || in.Text(s.Flag) == "") {
+			continue
 		}
+		in.Checked(s.Flag, func(text string) error {
+			v, err := parse(s, text)
+			if err == nil {
+				c.Values[s] = v
+			}
+			return err
+		})
 	}
 	return c
 }
 
-// Options returns the options that the user has changed. It adds their mistakes to the input.
-func Options(in *form.Input) (given view.GivenOptions) {
-	if in.Changed(target) {
-		given.AddTarget(form.Parse(in, target, func(name string) (string, error) { return name, client.CheckName(name) }))
+func parse(s *settings.Setting, text string) (any, error) {
+	switch {
+	case text == "":
+		return s.DefaultValue(), nil
+	case text == emptyText && s.IsText():
+		return "", nil
+	case s.Kind == settings.Name:
+		return text, client.CheckName(text)
 	}
-	for _, o := range view.AllOptions {
-		if in.Changed(o.Flag) {
-			in.Checked(o.Flag, func(text string) error {
-				v, err := o.Parse(cmp.Or(text, view.Off))
-				if err == nil {
-					given.Add(o, v)
-				}
-				return err
-			})
-		}
-	}
-	in.Checked("unique", func(string) error { return given.Check() })
-	return given
+	return s.Parse(text)
 }
 
-// Err adds the error of a view.Change to the input, each line at the field that it begins with. It
-// returns all mistakes of the input, or nil.
+// Err adds a settings.Misfit to the input, each line at the field that it begins with. It returns all
+// mistakes of the input, or else any other error of the change.
 func Err(in *form.Input, ofChange error) error {
-	if ofChange == nil {
-		return in.Err()
+	if _, misfit := errors.AsType[settings.Misfit](ofChange); !misfit {
+		return cmp.Or(in.Err(), ofChange)
 	}
 	for line := range strings.SplitSeq(strings.ReplaceAll(ofChange.Error(), "--", ""), "\n") {
 		name, _, _ := strings.Cut(strings.Replace(line, ":", " ", 1), " ")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 // sent returns what a browser sends for a form that nobody has touched.
@@ -28,29 +28,22 @@ func sent(f *form.Form) url.Values {
 
 func TestANewQueueHasAFieldForEverySettingAndOption(t *testing.T) {
 	values := sent(AddForQueue(new(form.Form)))
-	for _, s := range view.AllSettings {
+	for _, s := range settings.All {
 		require.Contains(t, values, s.Flag)
-	}
-	for _, o := range view.AllOptions {
-		require.Contains(t, values, o.Flag)
-	}
-	for _, name := range common {
-		require.Contains(t, values, name)
 	}
 }
 
 func TestAnUntouchedFormMeansTheDefaults(t *testing.T) {
 	in := form.NewInput(sent(AddForQueue(new(form.Form))))
-	s, err := Settings(in).Apply(client.QueueSettings{})
-	require.Zero(t, Options(in))
+	q, err := Settings(in).Queue()
 	require.NoError(t, Err(in, err))
-	require.Zero(t, s)
+	require.Zero(t, *q)
 
 	for _, required := range []bool{false, true} {
 		in = form.NewInput(sent(AddForSubscription(new(form.Form))))
-		s, err = Settings(in).ApplyToSubscription(client.QueueSettings{}, required)
-		require.NoError(t, Err(in, err))
-		require.Zero(t, s)
+		s := client.Subscription{Topic: "events", Required: required}
+		require.NoError(t, Err(in, Settings(in).Subscription(&s)))
+		require.Equal(t, client.Subscription{Topic: "events", Required: required}, s)
 	}
 }
 
@@ -63,22 +56,20 @@ func TestOnlyTouchedFieldsChange(t *testing.T) {
 	in := form.NewInput(values)
 
 	q.Settings.Lease = time.Hour // by someone else
-	s, err := Settings(in).Update(q)
-	options := Options(in)
+	next, err := Settings(in).Over(q)
 	require.NoError(t, Err(in, err))
-	require.Equal(t, client.QueueSettings{Lease: time.Hour, Fair: true, MaxBytes: 1000001}, s)
-	change, _ := options.Change()
+	require.Equal(t, client.QueueSettings{Lease: time.Hour, Fair: true, MaxBytes: 1000001}, next.Settings)
+	change := Settings(in).Operation()
 	require.Nil(t, change.DeadLetterTarget)
 	require.Equal(t, client.QueueRules{Unique: true}, q.Rules.With(change.SetRules, change.RemoveRules))
 }
 
 func TestMistakesAreAtTheirFields(t *testing.T) {
-	in := form.NewInput(url.Values{"lease": {"soon"}, "dedup-window": {"1m"}, "overflow": {"reject"}, "max-priority": {"32"}, target: {"a b"}})
-	_, err := Settings(in).Apply(client.QueueSettings{})
-	Options(in)
+	in := form.NewInput(url.Values{"lease": {"soon"}, "dedup-window": {"1m"}, "overflow": {"reject"}, "max-priority": {"32"}, "dead-letter-to": {"a b"}})
+	_, err := Settings(in).Queue()
 	var fields []string
 	for _, m := range Err(in, err).(form.Mistakes) {
 		fields = append(fields, m.Field)
 	}
-	require.ElementsMatch(t, []string{"lease", "dedup-window", "max-priority", target}, fields)
+	require.ElementsMatch(t, []string{"lease", "dedup-window", "max-priority", "dead-letter-to"}, fields)
 }

@@ -152,7 +152,7 @@ func TestUsage(t *testing.T) {
 		{[]string{"queue", "create", "q", "--max-messages", "-1"}, `--max-messages: "-1" is no whole number of 0 and more`},
 		{[]string{"queue", "create", "q", "--lease", "soon"}, `--lease: "soon" is not a duration`},
 		{[]string{"queue", "create", "q", "--lease", "100ms"}, "--lease: 100ms is not within 1s and 24h0m0s"},
-		{[]string{"queue", "create", "q", "--ttl", "-1s"}, "--ttl: -1s is neither 0 nor within 1ms and 87840h0m0s"},
+		{[]string{"queue", "create", "q", "--ttl", "-1s"}, "--ttl: -1s is neither 0 nor within 1ms and ten years"},
 		{[]string{"queue", "create", "q", "--failure-limit", "3000000000"}, `--failure-limit: "3000000000" is neither "unlimited" nor a number within 1 and 2147483647`},
 		{[]string{"queue", "create", "q", "--group-batch", "-1", "--retry-factor", "-1"}, "2 mistakes"},
 		{[]string{"queue", "update", "q", "--dlq-ttl", "-1s"}, "--dlq-ttl: -1s is neither 0 nor within 1ms and ten years"},

@@ -16,6 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/load"
 	"github.com/ferrymq/ferrymq/design"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -41,20 +42,20 @@ func (a *app) design() *cobra.Command {
 			"ends with 1 if messages are left, or if their mean waiting time is not within 25 % and 20 ms\n" +
 			"of the simulation.\n\n" +
 			"To see what another choice would lead to, add it: --processes, --concurrency, --prefetch,\n" +
-			"and every flag of `ferry queue create`, such as --failure-limit or --max-messages.",
+			"and the flags of `ferry queue create` for size, retries, order and pace, such as --failure-limit.",
 		Example: "  ferry design checkout --rate 200 --peak 1000/10m --size 2KiB --handler 80ms\n" +
 			"  ferry design ledger --rate 50 --handler 20ms --groups 5000 --hottest 1% --downstream-away 2h\n" +
 			"  ferry design checkout --rate 200 --handler 80ms --program > main.go",
 	}
 	flags := c.Flags()
-	given := addSettings(c, ofQueues)
+	given := addSettings(c, settings.WithoutOptions())
 	flags.VisitAll(func(f *pflag.Flag) { f.Hidden = true })
 	needs := design.Defaults()
-	settings := map[*pflag.Flag]design.Field{} // needs that are also settings
+	shared := map[*pflag.Flag]design.Field{} // needs that are also settings
 	for _, f := range needs.Fields() {
 		if same := flags.Lookup(f.Name); same != nil {
 			same.Hidden, same.Usage = false, f.Usage
-			settings[same] = f
+			shared[same] = f
 			continue
 		}
 		flags.Var(f.Value, f.Name, f.Usage)
@@ -74,15 +75,16 @@ func (a *app) design() *cobra.Command {
 		if !flags.Changed("rate") || !flags.Changed("handler") {
 			return usagef("design: it needs --rate, the messages published a second, and --handler, the mean time of a handler")
 		}
-		if _, err := given.change(); err != nil {
+		change, err := given.change()
+		if err != nil {
 			return err
 		}
-		for flag, f := range settings {
+		for flag, f := range shared {
 			if err := f.Value.Set(flag.Value.String()); err != nil {
 				return usagef("--%s: %w", f.Name, err)
 			}
 		}
-		s, err := o.choose(queue, needs, given)
+		s, err := o.choose(queue, needs, change)
 		if err != nil {
 			return err
 		}
@@ -92,7 +94,7 @@ func (a *app) design() *cobra.Command {
 }
 
 // choose returns the setup for the needs, changed by the given settings.
-func (o *designFlags) choose(queue string, needs design.Needs, given *settings) (*design.Setup, error) {
+func (o *designFlags) choose(queue string, needs design.Needs, given settings.Change) (*design.Setup, error) {
 	err := mistakes(
 		within("processes", o.processes, 0, api.MaxConsumersPerQueueV4),
 		within("concurrency", o.concurrency, 0, client.MaxConcurrency),
@@ -104,9 +106,11 @@ func (o *designFlags) choose(queue string, needs design.Needs, given *settings) 
 	if err != nil {
 		return nil, usageError{err}
 	}
-	if s.Settings, err = given.apply(s.Settings); err != nil {
-		return nil, err
+	q, err := given.Over(client.QueueInfo{Settings: s.Settings})
+	if err != nil {
+		return nil, mistakes(err)
 	}
+	s.Settings = q.Settings
 	s.Resize(o.processes, o.concurrency, o.prefetch)
 	return s, nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -29,30 +30,51 @@ func (a *app) queueCreate() *cobra.Command {
 			"--if-missing also one with other settings: a service can run this at each start\n" +
 			"without undoing an operator's changes.",
 	}
-	s := addSettings(c, ofQueues)
+	s := addSettings(c, settings.All)
 	ifMissing := ifMissingFlag(c)
-	addOptions(c)
+	c.SetUsageFunc(usageByPurpose)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		settings, err := s.apply(client.QueueSettings{})
+		change, err := s.change()
 		if err != nil {
 			return err
 		}
-		options, err := givenOptions(cmd.Flags())
+		q, err := change.Queue()
 		if err != nil {
-			return err
+			return mistakes(err)
 		}
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			options.Set.Labels = a.nameLabels
-			if _, given := options.Change(); *ifMissing || given || a.nameLabels != nil {
-				return a.createWithOptions(ctx, conn, args[0], settings, options.Set, *ifMissing)
+			if change.Labels = a.nameLabels; *ifMissing || q.HasOptions() || change.Labels != nil {
+				return a.createWithOptions(ctx, conn, args[0], change, *ifMissing)
 			}
-			if err := conn.CreateQueue(ctx, args[0], settings); err != nil {
+			if err := conn.CreateQueue(ctx, args[0], q.QueueSettings); err != nil {
 				return existsHelp(err, "queue", args[0])
 			}
 			return a.done("queue", args[0], "created")
 		})
 	}
 	return a.remote(c)
+}
+
+// createWithOptions creates a queue with its options, which may be none.
+func (a *app) createWithOptions(ctx context.Context, conn *client.Conn, name string, change settings.Change, ifMissing bool) error {
+	found, notes, err := change.Create(ctx, conn, name)
+	a.sayAll("Note", notes)
+	switch {
+	case err != nil:
+		return err
+	case ifMissing:
+		return a.created("queue", name, found)
+	case found == client.ExistedWithOtherSettings:
+		return existsHelp(&client.Error{Code: api.CodeConflict, Cause: api.CauseSettings, Op: "create queue", Resource: name,
+			Detail: "the queue exists with other settings or options, or another dead-letter target"}, "queue", name)
+	}
+	return a.done("queue", name, "created")
+}
+
+func (a *app) sayAll(kind string, texts []string) {
+	for _, text := range texts {
+		a.say("%s: %s.", kind, text)
+	}
 }
 
 func (a *app) queueUpdate() *cobra.Command {
@@ -66,11 +88,12 @@ func (a *app) queueUpdate() *cobra.Command {
 			"that they have, or none. `ferry message delete` and `ferry queue purge` remove them.\n" +
 			"--min-age saves waiting messages too: none expires before it has waited that long, whatever\n" +
 			"its TTL is. Lowering it deletes nothing at once.\n\n" +
-			"--dlq-ttl applies to all dead letters: those that are already older are deleted permanently\n" +
-			"at once.",
+			"A lower limit or --dlq-ttl can delete messages permanently. The command says how many, and on\n" +
+			"a terminal it asks first. An update that is refused changes nothing.",
 	}
-	s := addSettings(c, ofQueues)
-	addOptions(c)
+	s := addSettings(c, settings.All)
+	force := c.Flags().Bool("force", false, "do not ask before a change that deletes messages permanently")
+	c.SetUsageFunc(usageByPurpose)
 	c.Flag("durability").Hidden = true
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if s.flags.Changed("durability") {
@@ -80,53 +103,45 @@ func (a *app) queueUpdate() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		options, err := givenOptions(cmd.Flags())
-		if err != nil {
-			return err
-		}
-		if _, given := options.Change(); !given && len(change.Values) == 0 {
+		if len(change.Values) == 0 {
 			return usagef("queue update: nothing to change was given")
 		}
-		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
-			if err := a.updateQueue(ctx, conn, args[0], change, options); err != nil {
-				return err
-			}
-			return a.done("queue", args[0], "updated")
+		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error { // an answer may take long
+			return a.updateQueue(ctx, conn, args[0], change, a.Keyboard && a.Terminal && !*force)
 		})
 	}
 	return a.remote(c)
 }
 
-// updateQueue changes the options and then the settings, in two operations.
-func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change view.Change, given view.GivenOptions) error {
-	options, hasOptions := given.Change()
-	if len(change.Values) == 0 {
-		return conn.ChangeQueueOptions(ctx, name, options)
-	}
+// updateQueue changes a queue. With asks, the user must first agree to a loss of messages.
+func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, change settings.Change, asks bool) error {
 	info, err := conn.Queue(ctx, name)
 	if err != nil {
 		return err
 	}
-	settings, err := change.Update(info)
-	if err != nil {
+	u, err := change.Plan(ctx, conn, &info)
+	if _, misfit := errors.AsType[settings.Misfit](err); misfit {
 		return mistakes(err)
-	}
-	if hasOptions {
-		if err := conn.ChangeQueueOptions(ctx, name, options); err != nil {
-			return err
-		}
-	}
-	if err := conn.UpdateQueue(ctx, name, settings); err != nil {
-		if hasOptions {
-			a.say("The options were changed.")
-		}
+	} else if err != nil {
 		return err
 	}
-	if n := info.Ready + info.Leased + info.Scheduled + info.Retrying + info.Parked; n > 0 && settings.TTL != info.Settings.TTL {
-		a.say("The new time to live applies only to messages that are published from now on. It does not change the expiry of the %s in the queue.",
-			api.Count(n, "message"))
+	if asks && len(u.Losses) > 0 {
+		a.sayAll("Warning", u.Losses)
+		if err := a.confirm(ctx); err != nil {
+			return fmt.Errorf("%w, so nothing was changed", err)
+		}
 	}
-	return nil
+	if err := u.Apply(ctx, conn); err != nil {
+		return err
+	}
+	if !asks {
+		a.sayAll("Warning", u.Losses)
+	}
+	a.sayAll("Note", u.Notes)
+	if a.json() && u.Deletes > 0 {
+		return printJSON(a.Out, map[string]any{"queue": name, "done": "updated", "deletes": u.Deletes})
+	}
+	return a.done("queue", name, "updated")
 }
 
 func (a *app) queueList() *cobra.Command {
@@ -234,7 +249,7 @@ func (a *app) queueShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, v)
 			}
-			return printQueue(a.Out, v, optionFields(&info, &v)...)
+			return printQueue(a.Out, v, &info)
 		})
 	}
 	return a.remote(c)

@@ -36,6 +36,7 @@ type Streams struct {
 	Out      io.Writer
 	Err      io.Writer
 	Terminal bool // Err is a terminal: progress bars
+	Keyboard bool // In is a terminal: with Terminal, a command can ask the user
 	Color    bool // Out is a terminal that likes colors
 	Env      func(string) (string, bool)
 	Program  string // path by which the program was started; "": ferry
@@ -51,6 +52,7 @@ func Main() int {
 	return Run(ctx, os.Args[1:], Streams{
 		In: os.Stdin, Out: os.Stdout, Err: os.Stderr, Env: os.LookupEnv, Program: os.Args[0],
 		Terminal: term.IsTerminal(int(os.Stderr.Fd())),
+		Keyboard: term.IsTerminal(int(os.Stdin.Fd())),
 		Color:    term.IsTerminal(int(os.Stdout.Fd())) && !plain,
 	})
 }

@@ -1,33 +1,29 @@
 package cli
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
-	"github.com/ferrymq/ferrymq/internal/view"
 )
 
-// settings are the flags of the settings of a queue, subscription or topic.
-type settings struct{ flags *pflag.FlagSet }
+// settingFlags are the flags of the settings of a queue, subscription or topic.
+type settingFlags struct {
+	flags *pflag.FlagSet
+	rows  []*settings.Setting
+}
 
-// The kinds of things that have settings.
-func ofQueues(*view.Setting) bool          { return true }
-func ofSubscriptions(s *view.Setting) bool { return s.Subscriptions }
-func ofTopics(s *view.Setting) bool        { return s.Topics }
-
-// addSettings adds a flag for each setting that has accepts.
-func addSettings(c *cobra.Command, has func(*view.Setting) bool) *settings {
+// addSettings adds a flag for each setting.
+func addSettings(c *cobra.Command, rows []*settings.Setting) *settingFlags {
 	f := c.Flags()
-	for _, s := range view.AllSettings {
-		if !has(s) {
-			continue
-		}
-		byDefault := s.Get(client.QueueSettings{})
-		if s.OwnForm {
+	for _, s := range rows {
+		byDefault := s.DefaultValue()
+		if s.None != "" || s.Kind == settings.Size {
 			byDefault = s.Default
 		}
 		switch v := byDefault.(type) {
@@ -39,43 +35,58 @@ func addSettings(c *cobra.Command, has func(*view.Setting) bool) *settings {
 			f.Bool(s.Flag, v, s.Help)
 		case time.Duration:
 			f.Duration(s.Flag, v, s.Help)
-		case string:
-			f.String(s.Flag, v, s.Help)
+		default:
+			f.String(s.Flag, s.Default, s.Help)
 		}
 		if s.Words != nil {
 			words(c, s.Flag, s.Words)
 		}
 	}
-	return &settings{flags: f}
+	return &settingFlags{f, rows}
 }
 
-var parseDurability = view.OneOf[client.Durability](view.DurabilityWords)
+// usageByPurpose prints the usage of a command, with the flags of settings in their groups.
+func usageByPurpose(c *cobra.Command) error {
+	const others settings.Group = "Flags"
+	text := "Usage:\n  " + c.UseLine() + "\n"
+	if c.HasExample() {
+		text += "\nExamples:\n" + c.Example + "\n"
+	}
+	for _, group := range append(slices.Clone(settings.Groups), others) {
+		var part pflag.FlagSet
+		for _, s := range settings.All {
+			if f := c.Flag(s.Flag); f != nil && s.Group == group {
+				part.AddFlag(f)
+			}
+		}
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if group == others && settings.ByFlag(f.Name) == nil {
+				part.AddFlag(f)
+			}
+		})
+		if part.HasAvailableFlags() {
+			text += "\n" + string(group) + ":\n" + part.FlagUsages()
+		}
+	}
+	_, err := fmt.Fprint(c.OutOrStderr(), text)
+	return err
+}
 
 // change returns the settings whose flags are given. The error has every wrong value.
-func (s *settings) change() (view.Change, error) {
-	c := view.Change{Values: map[*view.Setting]any{}, Flags: true}
+func (s *settingFlags) change() (settings.Change, error) {
+	c := settings.Change{Values: map[*settings.Setting]any{}, Flags: true}
 	var wrong []error
-	for _, one := range view.AllSettings {
+	for _, one := range s.rows {
 		if !s.flags.Changed(one.Flag) {
 			continue
 		}
-		v, err := one.Parse(s.flags.Lookup(one.Flag).Value.String())
-		if err != nil {
+		if v, err := one.Parse(s.flags.Lookup(one.Flag).Value.String()); err != nil {
 			wrong = append(wrong, usagef("--%s: %w", one.Flag, err))
+		} else {
+			c.Values[one] = v
 		}
-		c.Values[one] = v
 	}
-	return c, mistakes(wrong...)
-}
-
-// apply changes the settings whose flags are given.
-func (s *settings) apply(q client.QueueSettings) (client.QueueSettings, error) {
-	c, err := s.change()
-	if err != nil {
-		return q, err
-	}
-	q, err = c.Apply(q)
-	return q, mistakes(err)
+	return c, mistakes(append(wrong, c.Check())...)
 }
 
 func parseSize(text string) (uint64, error) {

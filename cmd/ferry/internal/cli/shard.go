@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -42,14 +43,14 @@ func (a *app) shardCreate() *cobra.Command {
 	f.IntVar(&s.Replicas, "replicas", 3, "nodes that have a copy of the shard: 1, 3 or 5")
 	f.IntVar(&s.Count, "count", 1, "spread the names over so many shards")
 	durability := f.String("durability", "disk", "of all its queues and topics: disk or memory")
-	words(c, "durability", view.DurabilityWords)
+	words(c, "durability", settings.Durability.Words)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		wrong := []error{within("count", s.Count, 1, api.MaxShards-1), userMistakes(s.Users)}
 		if !slices.Contains([]int{1, 3, 5}, s.Replicas) {
 			wrong = append(wrong, usagef("--replicas: %d is none of 1, 3, 5", s.Replicas))
 		}
 		var err error
-		if s.Durability, err = parseDurability(*durability); err != nil {
+		if s.Durability, err = settings.ParseDurability(*durability); err != nil {
 			wrong = append(wrong, usagef("--durability: %w", err))
 		}
 		if err := mistakes(wrong...); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/route"
@@ -30,7 +31,7 @@ func (a *app) topicCreate() *cobra.Command {
 			"also one with other settings. A topic and a queue cannot have the same name.",
 	}
 	ifMissing := ifMissingFlag(c)
-	given := addSettings(c, ofTopics)
+	given := addSettings(c, settings.For(settings.Topics))
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		change, err := given.change()
 		if err != nil {
@@ -84,7 +85,7 @@ func printTopic(w io.Writer, t view.Topic) error {
 		"Subscriptions", strconv.Itoa(t.Subscriptions),
 		"Published", count(t.Published),
 		"Duplicates", count(t.Duplicates),
-		"Deduplication window", dedupText(t.DedupMillis, t.DedupIDs, t.DedupCapacity),
+		"Deduplication window", settings.DedupText(time.Duration(t.DedupMillis)*time.Millisecond, t.DedupIDs, t.DedupCapacity),
 	)...)
 }
 
@@ -170,8 +171,8 @@ func (a *app) topicSubscribe() *cobra.Command {
 	f.BoolVar(&s.Session, "session", false, "print the messages, and delete the subscription at the end")
 	expiry := f.Duration("session-expiry", sessionExpiry, "with --session: how long the subscription stays if this command is killed or cut off, 1s to 168h")
 	ifMissing := ifMissingFlag(c)
-	queue := addSettings(c, ofSubscriptions)
-	addSubscriptionOptions(c)
+	queue := addSettings(c, settings.For(settings.NewSubscriptions))
+	c.SetUsageFunc(usageByPurpose)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		s.Topic, s.Queue = args[0], args[1]
 		if err := quoted("filter", s.Filter, detailOf(client.CheckFilter(s.Filter))); err != nil {
@@ -191,14 +192,9 @@ func (a *app) topicSubscribe() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if s.Settings, err = change.ApplyToSubscription(client.QueueSettings{}, s.Required); err != nil {
+		if err := change.Subscription(&s); err != nil {
 			return mistakes(err)
 		}
-		options, err := givenOptions(f)
-		if err != nil {
-			return err
-		}
-		s.Rules = options.Set.Rules()
 		if s.Session {
 			return a.watch(cmd.Context(), s, *expiry, f.Changed("durability"))
 		}

@@ -1,0 +1,291 @@
+package settings
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Queue has the values of all settings.
+type Queue struct {
+	client.QueueSettings
+	client.QueueOptions
+}
+
+// Of returns the settings of an existing queue.
+func Of(q *client.QueueInfo) *Queue { return &Queue{q.Settings, q.Options()} }
+
+// Kind says how the values of a setting are written. The comments name their type. A setting whose field
+// is behind a pointer also has the value nil.
+type Kind uint8
+
+const (
+	Switch   Kind = iota // bool
+	Word                 // string; its field has the index in Words
+	Number               // int
+	Count                // uint64
+	Size                 // uint64
+	Duration             // time.Duration
+	Name                 // string: a queue or exchange, or ""
+	Text                 // string
+)
+
+// The words that stand for no limit.
+const (
+	unlimited = "unlimited"
+	off       = "off"
+)
+
+// Setting is a row of the table.
+type Setting struct {
+	Flag  string // without dashes; also its name in forms and definitions
+	Field string // of JSON
+	Go    string // the path of its field in Queue
+
+	Kind     Kind
+	Min, Max int64    // in milliseconds for a Duration; without Max there are no bounds. The default is always allowed
+	None     string   // the word for no limit, which is -1 for a Number and otherwise nil
+	Words    []string // all values of a Word
+	Default  string   // as Format writes it; a row leaves it out if it is the zero value
+
+	Help  string
+	Group Group
+	Line  Line // of `ferry queue show`; without one, the setting gets a line of its own
+
+	scope Scope
+	bit   api.SettingSet // names it in a change, if it is a field of QueueSettings
+	rule  api.RuleSet    // removes it, if it is a field of QueueOptions
+
+	index     []int // of Go
+	byDefault any
+}
+
+// complete fills in the fields that follow from the others.
+func complete(all []*Setting) []*Setting {
+	for _, s := range all {
+		t := reflect.TypeFor[Queue]()
+		for name := range strings.SplitSeq(s.Go, ".") {
+			f, _ := t.FieldByName(name)
+			if s.index, t = append(s.index, f.Index...), f.Type; t.Kind() == reflect.Pointer {
+				t = t.Elem()
+			}
+		}
+		if s.byDefault = s.Stored(&Queue{}); s.Default != "" {
+			s.byDefault, _ = s.parse(s.Default)
+		}
+		s.Default = s.Format(s.byDefault)
+	}
+	return all
+}
+
+// ByFlag returns the setting with a flag, or nil.
+func ByFlag(flag string) *Setting {
+	if i := slices.IndexFunc(All, func(s *Setting) bool { return s.Flag == flag }); i >= 0 {
+		return All[i]
+	}
+	return nil
+}
+
+// For returns the settings of queues, topics or subscriptions.
+func For(scope Scope) []*Setting {
+	return slices.DeleteFunc(slices.Clone(All), func(s *Setting) bool { return s.scope&scope != scope })
+}
+
+// WithoutOptions returns the fields of client.QueueSettings, in the order of that struct.
+func WithoutOptions() []*Setting {
+	all := slices.DeleteFunc(slices.Clone(All), (*Setting).IsOption)
+	slices.SortFunc(all, func(a, b *Setting) int { return slices.Compare(a.index, b.index) })
+	return all
+}
+
+// IsOption reports whether the setting is a field of client.QueueOptions, and so needs machine version 3.
+func (s *Setting) IsOption() bool { return s.rule != 0 }
+
+// IsText reports whether users choose the text of a value.
+func (s *Setting) IsText() bool { return s.Kind == Name || s.Kind == Text }
+
+// FieldHelp returns Help with the names and values of JSON.
+func (s *Setting) FieldHelp() string {
+	words := strings.Fields(strings.Replace(s.Help, " (like 64MiB)", "", 1))
+	for i, word := range words {
+		if flag, is := strings.CutPrefix(word, "--"); is {
+			words[i] = strings.ReplaceAll(flag, "-", "_")
+		} else if word == s.None {
+			words[i] = "-1 for " + word
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+// DefaultValue returns the value of a queue that was given none.
+func (s *Setting) DefaultValue() any { return s.byDefault }
+
+// In returns the field of the setting in q, or the zero Value if a pointer on the way is nil.
+func (s *Setting) In(q *Queue) reflect.Value {
+	f, _ := reflect.ValueOf(q).Elem().FieldByIndexErr(s.index)
+	return reflect.Indirect(f)
+}
+
+// Stored returns the value of the setting in q, which may be a zero that stands for the default.
+func (s *Setting) Stored(q *Queue) any {
+	switch f := s.In(q); {
+	case !f.IsValid():
+		return nil
+	case s.Kind == Word:
+		return api.NameOf(uint8(f.Uint()), s.Words...)
+	case f.CanUint():
+		return f.Uint()
+	default:
+		return f.Interface()
+	}
+}
+
+// Get returns the value of the setting in q, with the default in place of a zero that stands for it.
+func (s *Setting) Get(q *Queue) any {
+	if s.byDefault != nil && s.In(q).IsZero() {
+		return s.byDefault
+	}
+	return s.Stored(q)
+}
+
+// Set gives the setting a value in q. It leaves the pointers of q as they are for nil.
+func (s *Setting) Set(q *Queue, v any) {
+	if v == nil {
+		return
+	}
+	if s.Kind == Word {
+		v = slices.Index(s.Words, v.(string))
+	}
+	f := reflect.ValueOf(q).Elem()
+	for _, i := range s.index {
+		if f = f.Field(i); f.Kind() == reflect.Pointer && f.IsNil() {
+			f.Set(reflect.New(f.Type().Elem()))
+		}
+		f = reflect.Indirect(f)
+	}
+	f.Set(reflect.ValueOf(v).Convert(f.Type()))
+}
+
+// Check returns why the setting cannot have a value of its type.
+func (s *Setting) Check(v any) error {
+	if v == s.byDefault {
+		return nil
+	}
+	var least, most any = s.Min, s.Max
+	within, besides := true, ""
+	switch v := v.(type) {
+	case string:
+		if s.Kind == Word && !slices.Contains(s.Words, v) {
+			return fmt.Errorf("%q is none of %s", v, strings.Join(s.Words, ", "))
+		}
+	case uint64:
+		within, besides = s.Max == 0 || v <= uint64(s.Max), s.None
+	case int:
+		if within = int64(v) >= s.Min && int64(v) <= s.Max; s.None != "" {
+			within, besides = within || v == -1, "-1"
+		}
+	case time.Duration:
+		within, least, most = v >= millis(s.Min) && v <= millis(s.Max), millis(s.Min), millis(s.Max)
+		if s.Max == api.TenYearsMillis {
+			most = "ten years"
+		}
+		if s.byDefault == time.Duration(0) {
+			besides = "0"
+		}
+	}
+	switch {
+	case within:
+		return nil
+	case besides != "":
+		return fmt.Errorf("%v is neither %s nor within %v and %v", v, besides, least, most)
+	}
+	return fmt.Errorf("%v is not within %v and %v", v, least, most)
+}
+
+func millis(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
+
+// Parse reads a value as people write it, and checks it.
+func (s *Setting) Parse(text string) (any, error) {
+	v, err := s.parse(text)
+	if err != nil {
+		return nil, err
+	}
+	return v, s.Check(v)
+}
+
+func (s *Setting) parse(text string) (any, error) {
+	switch {
+	case s.IsText(), s.Kind == Word:
+		return text, nil
+	case text == off && s.IsOption():
+		return s.byDefault, nil
+	case s.Kind == Duration:
+		return duration.Parse(text)
+	case s.Kind == Size:
+		n, err := bytesize.Parse(text)
+		return uint64(n), err
+	case s.Kind != Switch:
+		return s.parseWhole(text)
+	case text != "true" && text != "false":
+		return nil, fmt.Errorf("%q is neither true nor false", text)
+	}
+	return text == "true", nil
+}
+
+func (s *Setting) parseWhole(text string) (any, error) {
+	n, err := strconv.ParseInt(text, 10, 64)
+	switch {
+	case s.None != "" && text == s.None:
+		return s.FromJSON(int64(-1)), nil
+	case s.None != "" && (err != nil || n < s.Min || n > s.Max):
+		return nil, fmt.Errorf("%q is neither %q nor a number within %d and %d", text, s.None, s.Min, s.Max)
+	case err == nil && (s.Kind == Number || n >= 0):
+		return s.FromJSON(n), nil
+	}
+	if large, err := strconv.ParseUint(text, 10, 64); err == nil && s.Kind == Count {
+		return large, nil
+	}
+	return nil, fmt.Errorf("%q is not a whole number of 0 or more, or is too large", text)
+}
+
+// FromJSON returns the value for a bool, string or int64 of JSON, where -1 is no limit.
+func (s *Setting) FromJSON(v any) any {
+	switch n, isNumber := v.(int64); {
+	case !isNumber:
+		return v
+	case s.Kind == Number:
+		return int(n)
+	case s.Kind == Duration:
+		return millis(n)
+	case n < 0:
+		return nil
+	default:
+		return uint64(n)
+	}
+}
+
+// Format returns the text that Parse reads as v. It returns "" for a text that is nil.
+func (s *Setting) Format(v any) string {
+	switch {
+	case v == nil, v == -1 && s.None != "":
+		return s.None
+	case s.Kind == Duration:
+		return duration.Format(v.(time.Duration))
+	case s.Kind == Size:
+		return bytesize.Bytes(v.(uint64)).String()
+	}
+	return fmt.Sprint(v)
+}
+
+// ParseDurability reads the durability of a shard.
+func ParseDurability(text string) (client.Durability, error) {
+	return client.Durability(max(0, slices.Index(Durability.Words, text))), Durability.Check(text)
+}
