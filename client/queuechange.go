@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -115,11 +116,10 @@ func (c *Conn) changeInSteps(ctx context.Context, name string, ch *QueueChange, 
 		err = c.UpdateQueue(ctx, name, next.Settings)
 	}
 	const partly = "the options were changed, but the settings failed"
-	switch {
+	switch refused, coded := errors.AsType[*Error](err); {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrConflict), errors.Is(err, ErrDenied), errors.Is(err, ErrInvalid), errors.Is(err, ErrNotFound):
-		refused, _ := errors.AsType[*Error](err)
+	case coded && slices.Contains([]api.Code{api.CodeConflict, api.CodeDenied, api.CodeInvalid, api.CodeNotFound}, refused.Code):
 		e := *refused
 		e.Detail = partly + ": " + e.Detail
 		return &e

@@ -1,33 +1,22 @@
 package docs
 
 import (
-	"reflect"
 	"regexp"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
 
-	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
-// TestEveryQueueSettingHasOneRow compares the rows of queue-settings.md with the fields of
-// client.QueueSettings.
+// TestEveryQueueSettingHasOneRow compares the rows of queue-settings.md with the table of package settings.
 func TestEveryQueueSettingHasOneRow(t *testing.T) {
-	var rows []string
-	for _, row := range regexp.MustCompile("(?m)^\\| `--[a-z-]+` \\| `([\\w.]+)` \\|(?: [^|]+ \\|){4}$").FindAllStringSubmatch(read(t, "queue-settings.md"), -1) {
-		rows = append(rows, row[1])
+	var want, rows [][]string
+	for _, s := range settings.All {
+		want = append(want, []string{s.Flag, s.Go})
 	}
-	assert.ElementsMatch(t, fieldPaths(reflect.TypeFor[client.QueueSettings](), ""), rows)
-}
-
-// fieldPaths returns the fields of a struct. Those of a struct in it are written Outer.Inner.
-func fieldPaths(of reflect.Type, prefix string) (paths []string) {
-	for field := range of.Fields() {
-		if field.Type.Kind() == reflect.Struct {
-			paths = append(paths, fieldPaths(field.Type, prefix+field.Name+".")...)
-		} else {
-			paths = append(paths, prefix+field.Name)
-		}
+	for _, row := range regexp.MustCompile("(?m)^\\| `--([a-z-]+)` \\| `([\\w.]+)` \\|(?: [^|]+ \\|){2}$").FindAllStringSubmatch(read(t, "queue-settings.md"), -1) {
+		rows = append(rows, row[1:])
 	}
-	return paths
+	assert.ElementsMatch(t, want, rows)
 }

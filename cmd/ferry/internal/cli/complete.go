@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/settings"
 )
 
 const (
@@ -42,7 +43,8 @@ var namesOfGroup = map[string][]lister{
 }
 
 var namesOfFlag = map[string][]lister{
-	"to": {queueNames}, "queue": {queueNames}, "died-in": {queueNames}, "reply-to": {queueNames}, deadLetterTo: {queueNames},
+	"to": {queueNames}, "queue": {queueNames}, "died-in": {queueNames}, "reply-to": {queueNames},
+	settings.Target.Flag: {queueNames}, settings.Exchange.Flag: {exchangeNames},
 	"alternate": {exchangeNames}, "shard": {shardNames}, "without": {shardNames}, "lost": {nodeNames}, "user": {userNames},
 }
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
-	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/access"
 	fieldtable "github.com/ferrymq/ferrymq/transport/table"
 )
@@ -72,32 +72,30 @@ func (s site) must(errs ...error) {
 func errorOf[T any](_ T, err error) error { return err }
 
 // unusualSettings returns settings in which no field has its default.
-func unusualSettings(t *testing.T) (q client.QueueSettings) {
-	for i, s := range view.AllSettings {
-		var v any
-		switch n := 30 + i; s.Zero.(type) {
-		case uint64:
-			v = uint64(n) << 20
-		case int:
-			v = n
-		case time.Duration:
-			v = time.Duration(n) * time.Second
-		case bool:
-			v = true
-		case string:
+func unusualSettings(t *testing.T) client.QueueSettings {
+	var q settings.Queue
+	for i, s := range settings.WithoutOptions() {
+		n := int64(30 + i)
+		v := map[settings.Kind]any{settings.Count: n << 20, settings.Size: n << 20, settings.Number: n, settings.Duration: n * 1000, settings.Switch: true}[s.Kind]
+		if v = s.FromJSON(v); s.Kind == settings.Word {
 			v = s.Words[1]
 		}
-		require.NoError(t, s.Set(&q, v), s.Flag)
+		require.NoError(t, s.Check(v), s.Flag)
+		s.Set(&q, v)
 	}
-	return q
+	return q.QueueSettings
 }
 
 func unusualOptions() client.QueueOptions {
-	var g view.GivenOptions
-	for _, o := range view.AllOptions {
-		g.Add(o, min(o.Max, 86_400_000))
+	var q settings.Queue
+	for _, s := range settings.All {
+		if s.Kind == settings.Switch {
+			s.Set(&q, true)
+		} else if s.IsOption() && !s.IsText() {
+			s.Set(&q, s.FromJSON(min(s.Max, 86_400_000)))
+		}
 	}
-	return g.Set
+	return q.QueueOptions
 }
 
 // useEveryFeature sets a cluster up without the package definitions.

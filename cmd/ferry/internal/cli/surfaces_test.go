@@ -1,0 +1,349 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/console"
+	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+)
+
+// surfaces reaches the settings of queues in every way that a user can.
+type surfaces struct {
+	site
+	console *console.Console
+}
+
+// settingTexts has values by their flags, as people write them.
+type settingTexts map[string]string
+
+func newSurfaces(t *testing.T, flags ...string) surfaces {
+	node := doortest.Start(t, flags...)
+	c := console.New(console.Options{Write: true, Conn: node.Conn})
+	t.Cleanup(func() { c.Close() })
+	return surfaces{site{t, node, map[string]string{"FERRY_URL": "ferry://" + node.Config.Listen, "FERRY_TIMEOUT": "1m"}}, c}
+}
+
+func (s surfaces) run(name string, test func(s surfaces)) {
+	s.Run(name, func(t *testing.T) {
+		s.T = t
+		test(s)
+	})
+}
+
+func (s surfaces) queue(name string) *client.QueueInfo {
+	q, err := s.node.Conn.Queue(s.Context(), name)
+	require.NoError(s, err)
+	return &q
+}
+
+func (s surfaces) request(method, path string, h http.Header, body any) string {
+	var text []byte
+	if body != nil {
+		text, _ = json.Marshal(body)
+	}
+	r, err := http.NewRequest(method, s.node.URL+path, strings.NewReader(string(text)))
+	require.NoError(s, err)
+	maps.Copy(r.Header, h)
+	answer, err := s.node.Client.Do(r)
+	require.NoError(s, err)
+	defer answer.Body.Close()
+	text, err = io.ReadAll(answer.Body)
+	require.NoError(s, err)
+	require.Less(s, answer.StatusCode, 300, "%s", text)
+	return string(text)
+}
+
+func (s surfaces) sqs(action, queue, field string, value any) string {
+	return s.request("POST", "/", http.Header{"X-Amz-Target": {"AmazonSQS." + action}},
+		map[string]any{"QueueUrl": s.node.URL + "/000000000000/" + queue, field: value})
+}
+
+func (s surfaces) page(method, path string, form url.Values) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(method, "http://localhost"+console.Path+path, strings.NewReader(form.Encode()))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	w := httptest.NewRecorder()
+	s.console.ServeHTTP(w, r)
+	return w
+}
+
+// form returns what a browser sends for the untouched form of a queue.
+func (s surfaces) form(queue string) url.Values {
+	values, page := url.Values{"queue": {queue}}, s.page("GET", "do/settings?queue="+queue, nil).Body.String()
+	for _, m := range regexp.MustCompile(`name="was\.([a-z-]+)" value="([^"]*)"`).FindAllStringSubmatch(page, -1) {
+		values.Set(m[1], m[2])
+		values.Set("was."+m[1], m[2])
+	}
+	return values
+}
+
+func (given settingTexts) join(format string) (all string) {
+	for flag, text := range given {
+		all += fmt.Sprintf(format, flag, text)
+	}
+	return all
+}
+
+func (s surfaces) byFlags(queue string, given settingTexts, exists bool) {
+	s.want(ExitOK, map[bool]string{false: "queue create ", true: "queue update "}[exists]+queue+given.join(" --%s=%s"))
+}
+
+func (s surfaces) byHTTP(queue string, given settingTexts, exists bool) {
+	body := map[string]any{}
+	for flag, text := range given {
+		row := settings.ByFlag(flag)
+		body[row.Field] = s.inJSON(row, text)
+	}
+	s.request(map[bool]string{false: "PUT", true: "PATCH"}[exists], "/v1/queues/"+queue, nil, body)
+}
+
+func (s surfaces) inJSON(row *settings.Setting, text string) any {
+	v, err := row.Parse(text)
+	require.NoError(s, err)
+	switch v := v.(type) {
+	case nil:
+		return -1
+	case time.Duration:
+		return v.Milliseconds()
+	}
+	return v
+}
+
+func (s surfaces) byForm(queue string, given settingTexts, exists bool) {
+	values, path := url.Values{"queue": {queue}}, "do/create"
+	if exists {
+		values, path = s.form(queue), "do/settings"
+	}
+	for flag, text := range given {
+		values.Set(flag, text)
+	}
+	answer := s.page("POST", path, values)
+	require.Equal(s, http.StatusSeeOther, answer.Code, answer.Body.String())
+}
+
+func (s surfaces) byFile(queue string, given settingTexts, _ bool) {
+	s.want(ExitOK, "apply -", "queues: [{name: "+queue+given.join(", %s: %q")+"}]")
+}
+
+// The settings that SQS has, with the values of sampleOf.
+var (
+	redrivePolicy = [2]string{"RedrivePolicy", `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:other","maxReceiveCount":30}`}
+	sqsAttributes = map[string][2]string{
+		"lease": {"VisibilityTimeout", "120"}, "ttl": {"MessageRetentionPeriod", "120"}, "failure-limit": redrivePolicy, "dead-letter-to": redrivePolicy,
+	}
+)
+
+// sampleOf returns a value that is not the default.
+func sampleOf(row *settings.Setting) string {
+	if row.Kind == settings.Word {
+		return row.Words[1]
+	}
+	return map[settings.Kind]string{settings.Switch: "true", settings.Number: "30", settings.Count: "30", settings.Size: "3MiB",
+		settings.Duration: "2m", settings.Name: "other", settings.Text: "a.b"}[row.Kind]
+}
+
+// companions are the settings that others need on some surface.
+var companions = map[string]string{
+	"dedup-window": "dedup-capacity", "dedup-capacity": "dedup-window", "dispatch-burst": "dispatch-rate", "refuse-when-full": "max-ready",
+	"unique-replace": "unique", "dead-letter-key": "dead-letter-exchange", "failure-limit": "dead-letter-to", "dead-letter-to": "failure-limit",
+}
+
+// shows checks that every surface shows the sample of a setting.
+func (s surfaces) shows(queue string, row *settings.Setting, plain string) {
+	text := sampleOf(row)
+	field, _ := json.Marshal(s.inJSON(row, text))
+	if row.Line == settings.LineBreaker {
+		field = []byte(`\{"state":"closed"`)
+	}
+	for _, shown := range []string{s.want(ExitOK, "queue show -o json "+queue), s.request("GET", "/v1/queues/"+queue, nil, nil)} {
+		assert.Regexp(s, fmt.Sprintf(`"%s":%s[,}]`, row.Field, field), shown)
+	}
+	assert.Contains(s, s.export(), " "+row.Flag+": "+text+"\n")
+	if row != settings.Durability {
+		assert.Equal(s, text, s.form(queue).Get(row.Flag))
+	}
+	line := regexp.MustCompile(`(?m)^(?:` + string(row.Line) + `|--` + row.Flag + `): +(.*)`)
+	words := line.FindStringSubmatch(s.want(ExitOK, "queue show "+queue))
+	require.NotNil(s, words)
+	assert.NotContains(s, line.FindStringSubmatch(plain), words[1])
+	if a, has := sqsAttributes[row.Flag]; has {
+		assert.Contains(s, s.sqs("GetQueueAttributes", queue, "AttributeNames", a[:1]), strconv.Quote(a[1]))
+	}
+}
+
+func TestEverySettingPassesThroughEverySurface(t *testing.T) {
+	t.Parallel()
+	s := newSurfaces(t)
+	s.want(ExitOK, "queue create other")
+	plain, defaults := s.want(ExitOK, "queue show other"), settings.Of(s.queue("other"))
+	help, openAPI := s.want(ExitOK, "queue create --help"), s.request("GET", "/v1/openapi.json", nil, nil)
+	for _, row := range settings.All {
+		s.run(row.Flag, func(s surfaces) {
+			q, given, removed := row.Flag, settingTexts{}, settingTexts{}
+			for _, one := range []*settings.Setting{row, settings.ByFlag(companions[row.Flag])} {
+				if one != nil && one.IsText() {
+					given[one.Flag], removed[settings.Target.Flag] = sampleOf(one), ""
+				} else if one != nil {
+					given[one.Flag], removed[one.Flag] = sampleOf(one), one.Default
+				}
+			}
+			if row == settings.Overflow {
+				removed["refuse-when-full"] = "false"
+			}
+			assert.Regexp(s, string(row.Group)+`:\n(.+\n)* +--`+row.Flag+" ", help)
+			assert.Contains(s, openAPI, `"`+row.Field+`":{"description"`)
+			if !row.IsOption() {
+				assert.Regexp(s, "ferry queue create .*--"+row.Flag+strings.TrimSuffix(" "+given[row.Flag], " true"),
+					s.want(ExitOK, "design --rate 1 --handler 1ms"+strings.Replace(given.join(" --%s=%s"), " --dead-letter-to=other", "", 1)))
+			}
+			for name, set := range map[string]func(string, settingTexts, bool){"flags": s.byFlags, "HTTP": s.byHTTP, "form": s.byForm, "file": s.byFile} {
+				set(q, given, false)
+				if created := settings.Of(s.queue(q)); row != settings.Durability {
+					removed := maps.Clone(removed)
+					if name == "form" { // it has no other way to remove an exchange than its own field
+						removed[settings.Exchange.Flag] = ""
+					}
+					set(q, removed, true)
+					require.Equal(s, defaults, settings.Of(s.queue(q)), name)
+					set(q, given, true)
+					require.Equal(s, created, settings.Of(s.queue(q)), name)
+				}
+				s.shows(q, row, plain)
+				require.NoError(s, s.node.Conn.DeleteQueue(s.Context(), q))
+			}
+			if a, has := sqsAttributes[row.Flag]; has {
+				s.byHTTP(q, nil, false)
+				s.sqs("SetQueueAttributes", q, "Attributes", map[string]string{a[0]: a[1]})
+				s.shows(q, row, plain)
+				require.NoError(s, s.node.Conn.DeleteQueue(s.Context(), q))
+			}
+		})
+	}
+}
+
+func TestUpdatesOfQueues(t *testing.T) {
+	t.Parallel()
+	for _, version := range []int{3, 4} {
+		s := newSurfaces(t, "--machine-version", strconv.Itoa(version))
+		require.NoError(t, s.node.Conn.RequireMachineVersion(t.Context(), version))
+		s.run(fmt.Sprint("version ", version), func(s surfaces) {
+			s.run("a refused one changes nothing", refusedUpdate)
+			s.run("overflow governs both limits", overflowGovernsBothLimits)
+			s.run("one that deletes says so and asks", deletingUpdate)
+			s.run("an exchange keeps its key", exchangeKeepsItsKey)
+			if version == 4 {
+				s.run("all count at the same time", concurrentUpdates)
+			}
+		})
+	}
+}
+
+func refusedUpdate(s surfaces) {
+	s.want(ExitOK, "queue create refused")
+	s.want(ExitOK, "publish refused x")
+	before := settings.Of(s.queue("refused"))
+	for _, flags := range []string{"--dlq-ttl 1s --max-ready 0 --fair", "--lease 5s --unique"} {
+		s.want(ExitRefused, "queue update refused "+flags)
+		require.Equal(s, before, settings.Of(s.queue("refused")))
+	}
+	require.ErrorContains(s, s.node.Conn.ChangeQueue(s.Context(), "refused", client.QueueChange{}), "must be in Named")
+}
+
+func overflowGovernsBothLimits(s surfaces) {
+	refuses := func(queue string) bool { return s.queue(queue).Rules.RefuseWhenFull }
+	s.want(ExitOK, "queue create full --max-ready 1")
+	for _, set := range []func(string, settingTexts, bool){s.byForm, s.byFlags, s.byHTTP} {
+		for _, overflow := range []string{"reject", "drop-oldest", "drop-new", "drop-oldest"} {
+			set("full", settingTexts{"overflow": overflow}, true)
+			require.Equal(s, overflow != "drop-oldest", refuses("full"), overflow)
+		}
+	}
+	require.Contains(s, s.want(ExitOK, "apply -", "queues: [{name: full, max-ready: 1, overflow: reject}]"), "add `refuse-when-full: true`")
+	require.Contains(s, s.want(ExitOK, "queue create full --max-ready 1 --overflow reject"), "drops the oldest")
+	require.False(s, refuses("full"), "a file and a repeated creation keep their meaning")
+	require.Contains(s, s.want(ExitOK, "queue update full --overflow drop-new"), "refuses new messages")
+	s.want(ExitOK, "queue create new --max-ready 1 --overflow reject")
+	require.True(s, refuses("new"))
+
+	s.want(ExitOK, "topic create events")
+	s.want(ExitOK, "topic subscribe events mails --required")
+	s.want(ExitOK, "queue update mails --overflow reject")
+}
+
+func deletingUpdate(s surfaces) {
+	s.want(ExitOK, "queue create long --drop-dead-letters")
+	s.want(ExitOK, "publish long --lines", strings.Repeat("1234\n", 20))
+	onTerminal := func(answer, flags string) string {
+		var out strings.Builder
+		Run(s.Context(), strings.Fields("queue update long "+flags), Streams{In: strings.NewReader(answer), Out: &out, Err: &out,
+			Terminal: true, Keyboard: true, Env: func(name string) (string, bool) { v, ok := s.env[name]; return v, ok }})
+		return out.String()
+	}
+	leaves := func(ready uint64, out, says string) {
+		s.Helper()
+		require.Contains(s, out, says)
+		require.Equal(s, ready, s.queue("long").Ready)
+	}
+	leaves(20, onTerminal("no\n", "--max-ready 0"), "deleted permanently: 20 messages")
+	leaves(20, onTerminal("", "--max-ready 20"), "updated")
+	leaves(18, onTerminal("yes\n", "--max-ready 18"), "deleted permanently: 2 messages")
+	leaves(15, onTerminal("", "--max-ready-bytes 61 --force"), "deleted permanently: 3 messages")
+	leaves(14, s.want(ExitOK, "queue update long --max-ready 14 -o json"), `"deletes":1`)
+	leaves(10, s.request("PATCH", "/v1/queues/long", nil, map[string]int{"max_ready": 10}), `"deletes":4`)
+
+	form := s.form("long")
+	form.Set("max-ready", "5")
+	leaves(10, s.page("POST", "do/settings", form).Body.String(), "deleted permanently: 5 messages")
+	s.byForm("long", settingTexts{"max-ready": "5", "typed": "long"}, true)
+	leaves(2, onTerminal("", "--max-ready 2 --drop-dead-letters=false"), "become dead letters: 3 messages")
+	require.Eventually(s, func() bool {
+		return strings.Contains(onTerminal("", "--dlq-ttl 1ms"), "at once: 3 dead letters")
+	}, time.Minute, time.Millisecond)
+}
+
+func exchangeKeepsItsKey(s surfaces) {
+	route := func(flags string) string {
+		s.want(ExitOK, "queue update routed "+flags)
+		return s.queue("routed").Rules.DeadLetterRoute.Text()
+	}
+	s.want(ExitOK, "queue create routed --dead-letter-exchange= --dead-letter-key k")
+	require.Equal(s, `the exchange x with the key "k"`, route("--dead-letter-exchange x"))
+	require.Equal(s, "the exchange x", route("--dead-letter-exchange x --dead-letter-to="))
+	for _, flags := range []string{"--dead-letter-exchange=", "--dead-letter-key k", "--dead-letter-exchange x --dead-letter-to q"} {
+		s.want(ExitUsage, "queue update routed "+flags)
+	}
+}
+
+func concurrentUpdates(s surfaces) {
+	s.want(ExitOK, "queue create shared")
+	flags := []string{"max-messages", "failure-limit", "group-batch", "max-ready"}
+	for n := range 10 {
+		var all sync.WaitGroup
+		text := strconv.Itoa(100 + n)
+		for _, flag := range flags {
+			all.Go(func() {
+				assert.Equal(s, ExitOK, ferryContext(s.Context(), s.env, "", "queue", "update", "shared", "--"+flag, text).code)
+			})
+		}
+		all.Wait()
+		for _, flag := range flags {
+			require.Equal(s, text, settings.Of(s.queue("shared")).Text(flag), flag)
+		}
+	}
+}
