@@ -593,7 +593,7 @@ components:
         name: *string
         done: {type: string, enum: [created, exists, updated]}
         other_settings: *boolean
-        deletes: {<<: *integer, description: "The most messages and dead letters that the update deletes at once, or at the next publish."}
+        deletes: {type: integer, format: int64, description: "The most messages and dead letters that the update deletes at once, or at the next publish."}
         notes: {type: array, items: *string, description: What the settings do to the messages of the queue.}
     Receipt:
       type: object
