@@ -72,7 +72,7 @@ func (s surfaces) request(method, path string, h http.Header, body any) string {
 
 func (s surfaces) sqs(action, queue, field string, value any) string {
 	return s.request("POST", "/", http.Header{"X-Amz-Target": {"AmazonSQS." + action}},
-		map[string]any{"QueueUrl": s.node.URL + "/000000000000/" + queue, field: value})
+		map[string]any{"QueueUrl": s.node.URL + "/123456789012/" + queue, field: value})
 }
 
 func (s surfaces) page(method, path string, form url.Values) *httptest.ResponseRecorder {
@@ -143,7 +143,7 @@ func (s surfaces) byFile(queue string, given settingTexts, _ bool) {
 
 // The settings that SQS has, with the values of sampleOf.
 var (
-	redrivePolicy = [2]string{"RedrivePolicy", `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:000000000000:other","maxReceiveCount":30}`}
+	redrivePolicy = [2]string{"RedrivePolicy", `{"deadLetterTargetArn":"arn:aws:sqs:us-east-1:123456789012:other","maxReceiveCount":30}`}
 	sqsAttributes = map[string][2]string{
 		"lease": {"VisibilityTimeout", "120"}, "ttl": {"MessageRetentionPeriod", "120"}, "failure-limit": redrivePolicy, "dead-letter-to": redrivePolicy,
 	}
