@@ -73,14 +73,14 @@ func createQueue(t *task) (outcome, error) {
 	return created, err
 }
 
-func settingsForm(q *client.QueueInfo) *form.Form {
-	return queueform.AddToChange(&form.Form{Title: "Settings of " + shown(q.Name), Submit: "Save",
+func (t *task) settingsForm(q *client.QueueInfo) *form.Form {
+	return queueform.AddToChange(&form.Form{Title: "Settings of " + t.by.title(q.Name), Submit: "Save",
 		Text: "Only the fields that you change are saved. An empty field has its default."}, q)
 }
 
 func askSettings(t *task) (*form.Form, error) {
 	q, err := t.queue()
-	f := settingsForm(&q)
+	f := t.settingsForm(&q)
 	if t.losses != nil {
 		f.Loss = "Nothing is saved yet, because this change can delete messages." + settingNotes(t.losses)
 		f.Sections = slices.Insert(f.Sections, 0, form.Section{Fields: []form.Field{typedField(q.Name)}})
@@ -102,7 +102,7 @@ func changeSettings(t *task) (outcome, error) {
 	if err != nil {
 		return outcome{}, err
 	}
-	t.CompareWith(settingsForm(&q))
+	t.CompareWith(t.settingsForm(&q))
 	change := queueform.Settings(t.Input)
 	u, err := change.Plan(t.ctx, t.conn, &q)
 	if err := queueform.Err(t.Input, err); err != nil {
@@ -115,7 +115,7 @@ func changeSettings(t *task) (outcome, error) {
 		t.losses = u.Losses
 		return outcome{}, t.Wrong("typed", "Type the name of the queue, and save again.")
 	}
-	return done("The settings of " + shown(q.Name) + " are saved." + settingNotes(slices.Concat(u.Losses, u.Notes))), u.Apply(t.ctx, t.conn)
+	return done("The settings of " + t.by.title(q.Name) + " are saved." + settingNotes(slices.Concat(u.Losses, u.Notes))), u.Apply(t.ctx, t.conn)
 }
 
 func switchQueue(result string, do func(*client.Conn, context.Context, string) error) func(*task) (outcome, error) {
