@@ -35,16 +35,18 @@ const (
 	LineDurability Line = "Durability"
 )
 
-// Describe returns the title and the text of each line. more has texts to append to some lines.
-func Describe(q *client.QueueInfo, more map[Line]string) (pairs []string) {
+// Describe returns the title and the text of each line: first those that only some queues have, and then
+// the others. more has texts to append to some lines.
+func Describe(q *client.QueueInfo, more map[Line]string) (special, usual []string) {
 	s := Of(q)
 	add := func(title Line, text string) {
 		if text != "" {
-			pairs = append(pairs, string(title), text+more[title])
+			usual = append(usual, string(title), text+more[title])
 		}
 	}
 	add(LineTarget, targetText(q))
 	add(LineRules, rulesText(q))
+	special, usual = usual, nil
 	add(LineLimits, limitsText(q))
 	for _, l := range q.Limits() {
 		add(Line("  --"+l.Name), l.String())
@@ -66,7 +68,7 @@ func Describe(q *client.QueueInfo, more map[Line]string) (pairs []string) {
 			add(Line("--"+one.Flag), s.Text(one.Flag))
 		}
 	}
-	return pairs
+	return special, usual
 }
 
 // Text returns the value of the setting with a flag, as people write it.

@@ -119,7 +119,9 @@ func deadLetterTarget(c caller, q string) {
 	c.takeOne(q+".dead", "").has("id", id)
 
 	c.want(200, "POST queues/"+q+"/messages", "x")
-	c.want(409, "PATCH queues/"+q, `{"dead_letter_target":"","fair":true}`).says("conflict", "the options were changed, but")
+	c.want(409, "PATCH queues/"+q, `{"dead_letter_target":"","fair":true}`).says("conflict", "fairness")
+	c.want(200, "GET queues/"+q).has("dead_letter_target", q+".dead", "fair", false)
+	c.want(200, "PATCH queues/"+q, `{"dead_letter_target":""}`)
 	c.want(200, "GET queues/"+q).has("dead_letter_target", nil, "fair", false)
 }
 

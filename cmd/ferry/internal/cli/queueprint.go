@@ -52,17 +52,19 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 		pairs = append(pairs, "Dropped: "+reason, count(q.Drops[reason]))
 	}
 	pairs = append(pairs, "Dead-letter queue", orNone(q.DeadLetter))
+	more := map[settings.Line]string{settings.LineTenants: weightsText(q)}
+	if q.AtLeastOnce {
+		more[settings.LineTarget] = "; those without a route wait"
+	}
+	special, usual := settings.Describe(info, more)
+	pairs = append(pairs, special...)
 	if len(q.WithoutEffect) > 0 {
 		pairs = append(pairs, "Arguments without effect", strings.Trim(fmt.Sprintf("%q", q.WithoutEffect), "[]"))
 	}
 	if q.OwnerDetached {
 		pairs = append(pairs, "Owning session", "not connected: the queue is deleted when the session expires")
 	}
-	more := map[settings.Line]string{settings.LineTenants: weightsText(q)}
-	if q.AtLeastOnce {
-		more[settings.LineTarget] = "; those without a route wait"
-	}
-	return fields(w, append(pairs, settings.Describe(info, more)...)...)
+	return fields(w, append(pairs, usual...)...)
 }
 
 // shardFields returns nothing in a cluster without shards.
