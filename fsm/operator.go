@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -292,11 +293,8 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 	if v.Code != api.CodeOK {
 		return v
 	}
-	if !to.holds(m.size) {
-		return api.Verdict{Code: api.CodeTooLarge}
-	}
-	if full := to.admits(amount{1, uint64(m.size)}); full != api.CauseNone {
-		return api.Verdict{Code: api.CodeBusy, Cause: full, RetryAfterMs: api.RetryFullMillis}
+	if v := s.roomForMove(q, to, m.size); v.Code != api.CodeOK {
+		return v
 	}
 	if cause := s.subqueueCause(to, info, nil); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause, RetryAfterMs: api.RetryFullMillis}
@@ -317,5 +315,22 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 	s.enter(to, m, info)
 	takeMovedID(s, to, id)
 	s.trace.message(api.TraceMoved, q, m.index, m.position, nil, 0, to.name)
+	return api.Verdict{}
+}
+
+// roomForMove returns why the limits of a queue refuse a moved message, or OK.
+func (s *State) roomForMove(from, to *queue, size uint32) api.Verdict {
+	more := amount{1, uint64(size)}
+	holds, full := to.holds(size), to.admits(more)
+	if s.version.MovesNeedRoom() && !s.moveForwards(from, to) {
+		holds = holds && to.rules().MaxReadyBytes.Allows(more.bytes)
+		full = cmp.Or(full, to.readyCause(more))
+	}
+	switch {
+	case !holds:
+		return api.Verdict{Code: api.CodeTooLarge}
+	case full != api.CauseNone:
+		return api.Verdict{Code: api.CodeBusy, Cause: full, RetryAfterMs: api.RetryFullMillis}
+	}
 	return api.Verdict{}
 }

@@ -42,10 +42,16 @@ func (s *View) originOf(letter *message) *api.Death {
 
 // originAfterMove returns the origin of a message that is moved, or nil unless the move forwards it.
 func (s *View) originAfterMove(m *message, from, to *queue) *api.Death {
-	if source, ok := s.queues.Get(from.source); ok && source.options.get().DeadLetterTarget == to.name {
+	if s.moveForwards(from, to) {
 		return s.originOf(m)
 	}
 	return nil
+}
+
+// moveForwards reports whether a move leads from a dead-letter queue to its target.
+func (s *View) moveForwards(from, to *queue) bool {
+	source, ok := s.queues.Get(from.source)
+	return ok && source.options.get().DeadLetterTarget == to.name
 }
 
 // passesThrough reports whether a routed letter is alive in this queue. AMQP programs build retries and

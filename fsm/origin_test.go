@@ -66,3 +66,39 @@ func TestRoutedLetterKeepsItsOriginFromVersion4On(t *testing.T) {
 	d.ok(&command.QueuePurge{OpHeader: d.as(""), Queue: "failed"})
 	want("failed", 0, 1) // the leased one
 }
+
+func TestRedrivePushesNothingOutFromVersion4On(t *testing.T) {
+	limit := func(n uint64) api.Limit { return api.Limit{Set: true, Max: n} }
+	for name, c := range map[string]struct {
+		version          command.Version
+		target           string
+		rules            api.QueueRules
+		last             api.Code
+		ready, pushedOut uint64
+	}{
+		"messages":   {4, "", api.QueueRules{MaxReady: limit(2)}, api.CodeBusy, 2, 0},
+		"bytes":      {4, "", api.QueueRules{MaxReadyBytes: limit(250)}, api.CodeBusy, 2, 0},
+		"never fits": {4, "", api.QueueRules{MaxReadyBytes: limit(50)}, api.CodeTooLarge, 0, 0},
+		"forwarded":  {4, "short", api.QueueRules{MaxReady: limit(2)}, api.CodeOK, 2, 1},
+		"version 3":  {3, "", api.QueueRules{MaxReady: limit(2)}, api.CodeOK, 2, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newOptionsDriver(t)
+			d.do(&command.SetVersion{Version: c.version})
+			d.ok(createWith(d.as(""), "short", c.rules))
+			d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "work", Options: api.QueueOptions{DeadLetterTarget: c.target}})
+			first := d.ok(&command.Publish{OpHeader: d.as(""), Queue: "work", Count: 3, Records: testRecords(3, 100)}).Results[0]
+			items := d.takeFrom("work", 3, api.ActionReject)
+			d.ok(&command.Settle{OpHeader: d.as(""), Items: items})
+			var last api.Code
+			for i := range uint32(3) {
+				last = d.code(&command.Amend{OpHeader: d.as(""), Queue: "work.dlq", Action: api.AmendMove, To: "short",
+					Items: []api.AmendItem{{Place: uint64(i + 1), Index: first.Index, Position: first.Position + i}}})
+			}
+			require.Equal(t, c.last, last)
+			require.Equal(t, c.ready, d.queue("short").Ready)
+			require.Equal(t, c.pushedOut, d.queue("short.dlq").Ready)
+			require.Equal(t, 3-c.ready-c.pushedOut, d.queue("work.dlq").Ready)
+		})
+	}
+}

@@ -82,6 +82,10 @@ func (v Version) NamesFirstInConflict() bool { return v >= 3 }
 // ready messages by itself, or the work of an entry in which other publishes came first.
 func (v Version) RefusesWhatNeverFits() bool { return v >= 4 }
 
+// MovesNeedRoom reports whether a limit of ready messages refuses a move or redrive, also in a queue that
+// drops its oldest messages for a publish or a forwarded letter.
+func (v Version) MovesNeedRoom() bool { return v >= 4 }
+
 // WeighsSearches reports whether a search among bindings counts as the work of several words.
 func (v Version) WeighsSearches() bool { return v >= 4 }
 

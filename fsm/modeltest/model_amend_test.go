@@ -168,10 +168,16 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	if v := m.checkMovedID(to, msg, x); v.Code != api.CodeOK {
 		return v
 	}
-	if to.neverHolds(msg.size()) {
+	forwards := q.dlq == nil && m.queues[msg.death.Queue].options.target == to.name
+	needsRoom := m.version >= 4 && !forwards
+	if to.neverHolds(msg.size()) || needsRoom && to.readyLimitAt(amount{0, msg.size()}) != api.CauseNone {
 		return api.Verdict{Code: api.CodeTooLarge}
 	}
-	if cause := cmp.Or(to.fits(msg.size()), m.refusesReady(to, msg.size())); cause != api.CauseNone {
+	full := m.refusesReady(to, msg.size())
+	if use := to.readyUse(); needsRoom {
+		full = to.readyLimitAt(amount{use.messages + 1, use.bytes + msg.size()})
+	}
+	if cause := cmp.Or(to.fits(msg.size()), full); cause != api.CauseNone {
 		return api.Verdict{Code: api.CodeBusy, Cause: cause}
 	}
 	if cause := m.subqueueCause(to, msg.draft); cause != api.CauseNone {
@@ -189,7 +195,7 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	m.setTimes(&moved, 0, false, ttlOf(to.settings, msg.draft), 0)
 	moved.moved = onlyIf(m.version >= 4, max(1, m.clock.WallMillis))
 	moved.origin = nil
-	if m.version >= 4 && q.dlq == nil && m.queues[msg.death.Queue].options.target == to.name {
+	if m.version >= 4 && forwards {
 		moved.origin = new(*msg.death)
 		moved.origin.History, moved.origin.Forgotten = nil, 0
 	}
