@@ -39,7 +39,9 @@ func (c *conn) auditResult(q *dispatch.Request, r *transport.Result) {
 		return
 	}
 	e, failed := *q.Event, 0
-	e.Code = r.Code
+	if e.Code = r.Code; r.Code == api.CodeDenied {
+		e.Detail = cmp.Or(r.Detail, e.Detail) // names the missing right
+	}
 	for _, v := range r.Items {
 		if !v.Code.Accepted() {
 			failed++

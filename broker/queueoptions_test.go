@@ -85,6 +85,9 @@ func TestManageAloneCannotDivertMessagesToATarget(t *testing.T) {
 		limit := api.OptionsChange{Set: api.QueueOptions{Rules: api.QueueRules{MaxReady: api.LimitOf(0)}}}
 		require.Equal(t, api.CodeDenied, u.outcome(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "q", Change: limit}))
 		u.ok(transport.OpQueueOptions, transport.QueueOptions{OpHeader: u.header(), Queue: "plain", Change: limit})
+		for _, what := range []string{"these settings", "these limits"} {
+			require.NotEmpty(t, s.audited("user=u", "outcome=denied", what, "the right consume"))
+		}
 
 		change := func(c api.QueueChange) api.Code {
 			return u.outcome(transport.OpQueueChange, transport.QueueChange{OpHeader: u.header(), Queue: "q", Change: c})
