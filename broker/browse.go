@@ -24,6 +24,7 @@ const (
 type browser struct {
 	o      *Options
 	group  Group
+	queue  string
 	info   record.Info // of the current message
 	q      transport.BrowseQuery
 	where  fsm.BrowseQuery
@@ -34,7 +35,7 @@ type browser struct {
 }
 
 func readBrowse(ctx context.Context, o *Options, g Group, q *transport.Query) (transport.QueryReply, error) {
-	b := browser{o: o, group: g}
+	b := browser{o: o, group: g, queue: q.Name}
 	if err := b.q.Decode(q.Body); err != nil {
 		return transport.QueryReply{}, err
 	}
@@ -112,7 +113,11 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 	}
 	x := browsedOf(m, at)
 	b.describe(&x)
-	x.Exchange, x.RoutingKey = originOf(data)
+	x.Exchange, x.RoutingKey = originOf(data, b.queue)
+	if m.Origin != nil {
+		home := record.HomeOf(data)
+		x.Copied = home.Copied && home.Queue == m.Origin.Queue
+	}
 	if b.q.Bodies {
 		x.Record = recordForm{envelopes: b.q.Envelopes, messageMax: b.o.MessageMax}.of(data)
 		x.Properties = record.BareProperties(data)

@@ -28,9 +28,12 @@ func (f recordForm) of(data []byte) []byte {
 	return record.Plain(data, f.messageMax)
 }
 
-// originOf returns the exchange and routing key of a record, as valid UTF-8.
-func originOf(data []byte) (exchange, key string) {
+// originOf returns the exchange and routing key of a record in a queue, as valid UTF-8.
+func originOf(data []byte, queue string) (exchange, key string) {
 	exchangeBytes, keyBytes := record.Origin(data)
+	if h := record.HomeOf(data); h.Returned(queue) {
+		exchangeBytes, keyBytes = []byte(h.Exchange), []byte(h.Key)
+	}
 	return strings.ToValidUTF8(string(exchangeBytes), "\uFFFD"), strings.ToValidUTF8(string(keyBytes), "\uFFFD")
 }
 
@@ -47,6 +50,7 @@ func keepEnvelope(o *Options, g Group, x *command.Amend) error {
 	}
 	edited, err := v.Message().Enclose(*stored.Envelope, stored.Plain(o.MessageMax))
 	if err == nil {
+		edited.Home = stored.Home
 		x.Record, err = record.Append(nil, &edited)
 	}
 	if err != nil {
@@ -85,5 +89,7 @@ func erasedEnvelope(g Group, x *command.Amend) (stored record.Message, ok bool) 
 		return stored, false
 	}
 	v, err := record.Parse(data)
-	return v.Message(), err == nil
+	stored = v.Message()
+	stored.Home = record.HomeOf(data).Encode()
+	return stored, err == nil
 }

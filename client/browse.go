@@ -90,6 +90,7 @@ type BrowsedMessage struct {
 	Death     *Death    // of a dead letter, also a forwarded one, or of a parked message
 	History   []Attempt // the last 16 failed attempts that Death does not have, oldest first
 	Forgotten int       // number of attempts before those
+	Copied    bool      // its dead-letter exchange has also routed it to other queues
 
 	// Message is nil unless BrowseMessages was called. If it is nil then, Err says why: the
 	// message is corrupt.
@@ -226,7 +227,7 @@ func browsedFrom(group uint32, in *transport.BrowsedMessage, bodies bool) Browse
 		Attempts: int(in.Attempts), Failures: int(in.Failures),
 		EnqueuedAt: timeOf(in.EnqueuedMs), ReadyAt: timeOf(in.ReadyMs), ExpiresAt: timeOf(in.ExpiresMs),
 		Priority: in.Priority, Group: in.GroupKey, Tenant: in.Tenant, Alone: in.Alone, Successor: in.Successor,
-		Exchange: in.Exchange, RoutingKey: in.RoutingKey,
+		Exchange: in.Exchange, RoutingKey: in.RoutingKey, Copied: in.Copied,
 		Token: in.Token, Session: in.Session, Consumer: in.Consumer, Taker: Taker(in.Taker), LeaseUntil: timeOf(in.DeadlineMs),
 		Death: deathOf(in.Death), History: attemptsOf(in.History), Forgotten: int(in.Forgotten),
 	}

@@ -248,6 +248,7 @@ func (k *Consumer) decode(d *Delivery) bool {
 		return false
 	}
 	d.Message, d.Deadline = messageOfView(v)
+	d.Envelope.restore(d.record, d.Queue)
 	d.record, d.size = nil, uint32(v.LogicalSize())
 	return true
 }

@@ -24,6 +24,9 @@ type Envelope struct {
 // Size returns the bytes that the envelope adds to the size of a message.
 func (e *Envelope) Size() int { return record.Envelope(*e).Size() }
 
+// restore gives a redriven letter the exchange and key that it had before it died in this queue.
+func (e *Envelope) restore(stored []byte, queue string) { (*record.Envelope)(e).Restore(stored, queue) }
+
 // WithEnvelopes makes the Conn receive the messages of AMQP publishers with their Envelope.
 // Header, ContentType and CorrelationID of such a message are then empty, because the envelope's
 // properties have them.

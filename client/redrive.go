@@ -49,9 +49,11 @@ type RedriveResult struct {
 	Failed  int // refused; they stay in the source queue
 	// Errors has the errors of the first 100 failed messages.
 	Errors map[MessageID]error
-	// Holders are the queues in which Follow has found letters. If there are several, they keep their
-	// letters, because an exchange may have given each a copy of the same one. Choose one as From.
+	// Holders are the queues in which Follow has found letters.
 	Holders []string
+	// Copies reports that the Holders keep their letters, because there are several, or because the exchange
+	// has copied a letter. Another copy may have returned already. Choose one of them as From.
+	Copies bool
 }
 
 // Redrive moves messages from a dead-letter queue back to their queues. It moves the
@@ -153,7 +155,7 @@ func (r *redrive) run(ctx context.Context) error {
 		if err := r.findHolders(ctx, queue, f); err != nil {
 			return err
 		}
-		if len(r.result.Holders) == 1 { // its letters are the older ones
+		if len(r.result.Holders) == 1 && !r.result.Copies { // its letters are the older ones
 			sources = slices.Insert(sources, 0, redriveSource{queue: r.result.Holders[0], filter: f})
 		}
 	}
@@ -190,14 +192,25 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 		if q.ForwardedLetters == 0 || q.Shard != source.Shard || q.Name == queue {
 			continue
 		}
-		for _, err := range r.c.Browse(ctx, q.Name, f) {
-			if err == nil {
-				r.result.Holders = append(r.result.Holders, q.Name)
-				break
-			}
-			if !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {
-				return err
-			}
+		if err := r.addHolder(ctx, q.Name, f); err != nil && !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {
+			return err
+		}
+	}
+	return nil
+}
+
+// addHolder adds a queue to the holders if it has matching letters.
+func (r *redrive) addHolder(ctx context.Context, queue string, f Filter) error {
+	seen := 0
+	for m, err := range r.c.Browse(ctx, queue, f) {
+		if err != nil {
+			return err
+		}
+		if seen++; seen == 1 {
+			r.result.Holders = append(r.result.Holders, queue)
+		}
+		if r.result.Copies = m.Copied || len(r.result.Holders) > 1; r.result.Copies || seen == r.o.Limit {
+			break
 		}
 	}
 	return nil

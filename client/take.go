@@ -312,6 +312,7 @@ func (t *pendingTake) messages(queue string, remaining uint64) []Taken {
 			t.settle(t.deliveries[i:i+1], nackItem(ReasonMessage, "corrupt: "+err.Error()))
 			continue
 		}
+		m.Envelope.restore(d.Record, queue)
 		ref.messageKey, ref.token = messageKey{d.Incarnation, d.Place}, d.Token
 		taken = append(taken, Taken{
 			Message: m, Queue: queue, ID: MessageID{d.Group, d.Index, d.Position}, Handle: ref.handle(),

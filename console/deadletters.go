@@ -26,6 +26,9 @@ type deadError struct {
 	Offers []offer
 }
 
+// CopiesWarning returns the text for letters that are Copied.
+func (deadError) CopiesWarning() string { return letters.CopiesWarning }
+
 // Samples returns some of the dead letters.
 func (e deadError) Samples() []client.MessageID { return e.IDs[:min(len(e.IDs), samplesShown)] }
 

@@ -72,6 +72,7 @@ type BrowsedMessage struct {
 	RoutingKey string
 	Successor  bool   // a scheduled unique job that also waits until the leased message with its ID is settled
 	Properties []byte // of the envelope, without the headers; only with BrowseQuery.Bodies
+	Copied     bool   // a forwarded letter that its exchange has also routed to other queues
 }
 
 // ExplainReply is the reply to the query "explain": the reasons why a queue delivers no

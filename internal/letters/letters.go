@@ -21,6 +21,9 @@ const (
 	causesMax   = 200     // of one queue
 )
 
+// CopiesWarning is shown with a Cause that is Copied.
+const CopiesWarning = "Other queues got copies of these letters. Return those of only one queue, or the work is done twice."
+
 // Count returns how many messages of a queue are dead letters.
 func Count(q *client.QueueInfo) uint64 {
 	if q.DeadLetter == "" {
@@ -59,6 +62,7 @@ type Cause struct {
 	IDs         []client.MessageID
 	Command     *remedy.Command // returns them; nil if the user has no right on DiedIn
 	Others      int             // dead letters of other causes that Command also returns
+	Copied      bool            // an exchange has also routed some of them to other queues
 
 	pattern errorPattern
 }
@@ -67,6 +71,7 @@ type letter struct {
 	id                   client.MessageID
 	diedIn, reason, text string
 	at                   time.Time
+	copied               bool
 }
 
 // Read groups the first dead letters in a queue that match a filter.
@@ -81,7 +86,7 @@ func Read(ctx context.Context, conn *client.Conn, queue string, f client.Filter)
 			break
 		}
 		if read++; m.Death != nil && m.State != client.Parked {
-			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At})
+			found = append(found, letter{m.ID, m.Death.Queue, m.Death.Reason, m.Death.Error, m.Death.At, m.Copied})
 		}
 	}
 	all := byCause(queue, found)
@@ -112,7 +117,7 @@ func byCause(queue string, letters []letter) (all []*Cause) {
 			known[key] = c
 			all = append(all, c)
 		}
-		c.IDs = append(c.IDs, l.id)
+		c.IDs, c.Copied = append(c.IDs, l.id), c.Copied || l.copied
 		if l.at.Before(c.First) {
 			c.First = l.at
 		}

@@ -221,4 +221,5 @@ type DeadCause struct {
 	Last    time.Time `json:"last"`
 	Command string    `json:"command,omitempty"` // returns them
 	Others  int       `json:"others,omitempty"`  // letters of other causes that the command also returns
+	Copied  bool      `json:"copied,omitempty"`  // other queues got copies
 }

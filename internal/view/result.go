@@ -61,6 +61,7 @@ type Redrive struct {
 	From    string   `json:"from"`
 	Gone    int      `json:"gone"`
 	Holders []string `json:"holders,omitempty"` // see client.RedriveResult
+	Copies  bool     `json:"copies,omitempty"`
 	Matched int      `json:"matched"`
 	Moved   int      `json:"moved"`
 	Refused int      `json:"refused"`
@@ -69,7 +70,7 @@ type Redrive struct {
 
 // RedriveOf converts the result of a redrive. text words the error of a message.
 func RedriveOf(o client.RedriveOptions, r client.RedriveResult, text func(error) string) Redrive {
-	v := Redrive{From: o.From, To: o.To, DryRun: o.DryRun, Matched: r.Matched, Moved: r.Moved, Gone: r.Gone, Refused: r.Failed, Holders: r.Holders, Failed: []Failed{}}
+	v := Redrive{From: o.From, To: o.To, DryRun: o.DryRun, Matched: r.Matched, Moved: r.Moved, Gone: r.Gone, Refused: r.Failed, Holders: r.Holders, Copies: r.Copies, Failed: []Failed{}}
 	for _, id := range Refused(r) {
 		v.Failed = append(v.Failed, Failed{ID: id.String(), Error: text(r.Errors[id])})
 	}

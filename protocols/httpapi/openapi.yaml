@@ -966,7 +966,8 @@ components:
         matched: *integer
         moved: *integer
         gone: {type: integer, description: Removed by another client in the meantime.}
-        holders: {type: array, items: *string, description: "Other queues that have its letters. If there are several, their letters stay: redrive one with forwarded."}
+        holders: {type: array, items: *string, description: "Other queues that have its letters."}
+        copies: {type: boolean, description: "The holders keep their letters, which may be copies: redrive one with forwarded."}
         refused: {type: integer, description: They stay where they are.}
         failed: {type: array, items: {$ref: "#/components/schemas/Failed"}, description: Up to 100 of the refused messages.}
         more: {type: boolean, description: The limit was reached or the time ran out. Repeat the request.}

@@ -124,7 +124,7 @@ func (m *Message) check(s sizes) error {
 		isText, _ := t.text()
 		switch {
 		case err != nil:
-		case t == TagTrail && len(text) <= TrailMax:
+		case t == TagTrail && len(text) <= TrailMax, t == TagHome && len(text) <= homeMax:
 		case t >= tagIgnorable:
 			if len(text) > EnvelopeNameMax {
 				err = bad(ErrTooLarge, "attributes", fmt.Sprintf("exchange and routing key have at most %d bytes", EnvelopeNameMax))

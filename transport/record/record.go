@@ -107,6 +107,9 @@ const TagTrail Tag = 130
 // TrailMax is the size of the longest trail.
 const TrailMax = 1024
 
+// TagHome has the Home of a routed dead letter. Like the trail, it is not published again.
+const TagHome Tag = 131
+
 var tagNames = [...]string{
 	TagContentType: "content type", TagCorrelationID: "correlation id",
 	TagDedupID: "dedup id", TagGroupKey: "group key", TagPriority: "priority",
@@ -161,6 +164,7 @@ type Message struct {
 	Exchange        string // the native name
 	RoutingKey      string // need not be UTF-8
 	Trail           string // see TagTrail; View.Message leaves it out
+	Home            string // see TagHome; View.Message leaves it out
 }
 
 // each calls f for the existing attributes, ordered by tag. Numbers are in n, texts in
@@ -193,6 +197,7 @@ func (m *Message) each(f func(t Tag, s string, n uint64)) {
 	text(TagExchange, m.Exchange)
 	text(TagRoutingKey, m.RoutingKey)
 	text(TagTrail, m.Trail)
+	text(TagHome, m.Home)
 }
 
 // Errors in a record or a message. They are wrapped in an *Error, which has the part;

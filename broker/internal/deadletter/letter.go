@@ -21,7 +21,7 @@ type rewriter struct {
 	queue      string // the native name
 	queueID    uint64
 	messageMax int
-	trails     bool // the machine version keeps them
+	trails     bool // the machine version keeps them, and homes
 
 	// The names that AMQP programs know:
 	queueName, exchangeName string
@@ -59,6 +59,7 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 	}
 	m := v.Message()
 	m.TTLMillis, m.DelayMillis, m.DeliverAtMillis, m.DeadlineMillis, m.DedupID = 0, 0, 0, 0, ""
+	m.Envelope.Restore(stored, w.queue)
 	letter, enclosed := w.enclose(m)
 	was := letter.Envelope
 	p, err := table.ReadProperties(was.Properties)
@@ -77,7 +78,8 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 	if w.trails {
 		c.to, c.trail = w.address(keys, nil), decodeTrail([]byte(v.Text(record.TagTrail))).with(w.queueID, d.reason)
 		m.Trail = c.trail.encode()
-		letter.Trail = m.Trail
+		m.Home = record.Home{Queue: w.queue, Exchange: d.exchange, Key: d.key}.Encode()
+		letter.Trail, letter.Home = m.Trail, m.Home
 	} else {
 		c.to = w.address(keys, h.circle())
 	}
@@ -94,6 +96,20 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 	}
 	c.record, err = record.Append(nil, &m)
 	return c, err
+}
+
+// recordFor returns the record of a letter of the queue source that goes to these queues. Its size stays the same.
+func (c *routedCopy) recordFor(source uint64, queues []uint64) []byte {
+	home := record.HomeOf(c.record)
+	home.Copied, home.Looped = len(queues) > 1, slices.Contains(queues, source)
+	if home.Queue == "" || !home.Copied && !home.Looped {
+		return c.record
+	}
+	v, _ := record.Parse(c.record) // rewrite has made it, so neither step fails
+	m := v.Message()
+	m.Trail, m.Home = c.trail.encode(), home.Encode()
+	marked, _ := record.Append(nil, &m)
+	return marked
 }
 
 // enclose gives a message of another protocol the envelope of a publish to its exchange, or else to its

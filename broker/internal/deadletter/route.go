@@ -49,6 +49,7 @@ func (r *routing) backOff() time.Duration {
 // step deals with one page of letters.
 type step struct {
 	*routing
+	queueID uint64
 	before  lanes // to take the step back
 	page    fsm.RoutedLetters
 	copies  []routedCopy // of the page's letters; one that cannot be read has no record
@@ -73,7 +74,7 @@ func (f *Forwarder) route(ctx context.Context, m *move, r *routing) *command.Com
 	if reviews && after != r.through {
 		r.limit = 1 // most lanes close at once
 	}
-	x := &step{routing: r, before: lanes{all: maps.Clone(r.lanes.all), seen: r.lanes.seen}, sources: len(f.queues)}
+	x := &step{routing: r, queueID: m.queueID, before: lanes{all: maps.Clone(r.lanes.all), seen: r.lanes.seen}, sources: len(f.queues)}
 	f.o.View(func(s *fsm.View) { x.page = s.RoutedLetters(m.queueID, after, r.limit) })
 	if x.page.Route != m.Route || !f.read(ctx, m, x) {
 		return nil
@@ -177,7 +178,7 @@ func (x *step) sortLetter(router *fsm.LetterRouter, letter *fsm.BrowsedMessage, 
 	case x.routed > 0 && len(x.messages)+size > api.MaxOperationBytes, !router.Plan(&w):
 		return false
 	default:
-		x.messages = append(append(wire.AppendBytesLen(x.messages, size), w.Address...), c.record...)
+		x.messages = append(append(wire.AppendBytesLen(x.messages, size), w.Address...), c.recordFor(x.queueID, w.Queues)...)
 		x.settles, x.routed, x.stored = append(x.settles, x.page.Settle(letter)), x.routed+1, x.stored+len(w.Queues)
 	}
 	return true

@@ -36,11 +36,14 @@ func (a *app) consumerList() *cobra.Command {
 		return a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
 			var missing []client.MissingNode
 			var list []client.ConsumerInfo
+			_, wanted := a.listed(nil)
 			for i, err := range conn.Consumers(ctx, queue, append(a.readOptions(*stale), client.MissingNodes(&missing))...) {
 				if err != nil {
 					return err
 				}
-				list = append(list, i)
+				if wanted(i.Queue, "") {
+					list = append(list, i)
+				}
 			}
 			slices.SortStableFunc(list, func(a, b client.ConsumerInfo) int { return longestFirst(a.HeldSince, b.HeldSince) })
 			now, views, rows := time.Now(), []view.Consumer{}, [][]string{}

@@ -103,8 +103,8 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 		}
 		result, err := conn.Redrive(ctx, o)
 		b.finish()
-		if len(result.Holders) > 1 {
-			a.say("Warning: the letters in %s stay, because they may be copies of the same messages. `%v` has a command for each queue.",
+		if result.Copies {
+			a.say("Warning: the letters in %s stay, because they may be copies of letters that other queues got too. `%v` has a command for each queue.",
 				strings.Join(result.Holders, ", "), remedy.Ferry("dlq list", queue))
 		}
 		if err != nil && result.Matched == 0 {
@@ -138,7 +138,7 @@ func (a *app) printRedrive(o client.RedriveOptions, result client.RedriveResult)
 	if a.json() {
 		return printJSON(a.Out, view.RedriveOf(o, result, oneLine))
 	}
-	if len(result.Holders) == 1 {
+	if len(result.Holders) == 1 && !result.Copies {
 		o.From += " and " + result.Holders[0]
 	}
 	if o.DryRun {

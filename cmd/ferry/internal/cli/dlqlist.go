@@ -97,7 +97,7 @@ func (l *letterList) add(ctx context.Context, q *client.QueueInfo) error {
 	}
 	for _, c := range found.All {
 		v := view.DeadCause{Queue: q.Name, DiedIn: c.DiedIn, Reason: c.Reason, Cause: c.Title, Example: c.Example,
-			Letters: len(c.IDs), First: c.First.UTC(), Last: c.Last.UTC(), Others: c.Others}
+			Letters: len(c.IDs), First: c.First.UTC(), Last: c.Last.UTC(), Others: c.Others, Copied: c.Copied}
 		if c.Command != nil {
 			v.Command = c.Command.String()
 		}
@@ -117,6 +117,9 @@ func (l *letterList) print() error {
 			vhost.Title(c.Queue, l.amqpNames[c.Queue]), agoText(c.Last, time.Now()), c.Reason, c.Cause})
 		if c.Others > 0 {
 			c.Command += fmt.Sprintf("\n(it also returns %d with a similar error)", c.Others)
+		}
+		if c.Copied {
+			c.Command += "\n" + letters.CopiesWarning
 		}
 		commands = append(commands, c.Command)
 	}

@@ -127,4 +127,19 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 	s.holds(holder, 2, 1)
 	require.Contains(t, s.want(ExitOK, "dlq redrive <orders> --vhost shop --all"), "may be copies")
 	s.holds(orders, 0, 0)
+
+	s.want(ExitOK, "dlq redrive audit --vhost shop --forwarded --all")
+	require.Contains(t, s.want(ExitOK, "dlq redrive <orders> --vhost shop --all"), "may be copies")
+	s.holds(orders, 1, 0)
+	require.Contains(t, s.want(ExitOK, "dlq list"), "Other queues got copies")
+	require.Contains(t, serve(http.MethodGet, "dead/"+holder, nil).Body.String(), "Other queues got copies")
+
+	s.must(json.Unmarshal([]byte(s.want(ExitOK, "message browse "+orders+" -o json")), &letter))
+	s.want(ExitOK, "message edit "+orders+" "+letter.ID+" corrected")
+	require.NotContains(t, s.want(ExitOK, "message browse "+orders), "dead:x", "it has its former exchange")
+
+	_, err = ch.Consume("<orders>", "", false, false, false, false, nil)
+	s.must(err)
+	require.Contains(t, s.want(ExitOK, "consumer list --vhost shop"), "orders")
+	require.NotContains(t, s.want(ExitOK, "consumer list --vhost /"), "orders")
 }
