@@ -38,7 +38,7 @@ func (ch *QueueChange) Preview(q QueueInfo) (QueueInfo, error) {
 		return q, err
 	}
 	was, err := q.Settings.wire()
-	s, o := SettingsOf(change.SettingsFrom(was)), change.OptionsFor(q.Topic != "")
+	s, o := SettingsOf(change.SettingsFrom(was)), change.OptionsFor(q.Topic != "", q.Rules.DeadLetterRoute)
 	s.Durability = q.Settings.Durability
 	q.Settings, q.Rules = s, q.Rules.With(o.Set.Rules, o.RemoveRules)
 	if target := o.Set.DeadLetterTarget; target != "" {
@@ -51,7 +51,8 @@ func (ch *QueueChange) Preview(q QueueInfo) (QueueInfo, error) {
 
 // ChangeQueue changes some settings and options of a queue or subscription, all or none. It does not undo
 // what another client changes at the same time. An overflow policy also governs MaxReady and MaxReadyBytes,
-// unless the change names RefuseWhenFull too.
+// unless the change names RefuseWhenFull too. A change from one named dead-letter exchange to another keeps
+// the key, unless it gives one or RemoveRules has the route.
 //
 // Before machine version 4 it changes the options, and then reads and replaces the settings. If only the
 // first step succeeds, the error says so.
@@ -96,7 +97,7 @@ func (c *Conn) ChangeQueue(ctx context.Context, name string, ch QueueChange) err
 // a new limit must not send messages to the old target.
 func (c *Conn) changeInSteps(ctx context.Context, name string, ch *QueueChange, change *api.QueueChange, version int) error {
 	options := change.Options
-	if !change.NamesSettings() {
+	if !change.NamesSettings() && !options.Set.Rules.DeadLetterRoute.Set {
 		return c.changeOptions(ctx, opChangeQueue, name, options)
 	}
 	next, err := c.previewChange(ctx, name, ch)
@@ -104,12 +105,12 @@ func (c *Conn) changeInSteps(ctx context.Context, name string, ch *QueueChange, 
 		return err
 	}
 	if version >= versionDoors {
-		options = change.OptionsFor(next.Topic != "")
+		options = change.OptionsFor(next.Topic != "", next.Rules.DeadLetterRoute)
 	}
 	if options.IsZero() {
 		return c.UpdateQueue(ctx, name, next.Settings)
 	}
-	if err := c.changeOptions(ctx, opChangeQueue, name, options); err != nil {
+	if err := c.changeOptions(ctx, opChangeQueue, name, options); err != nil || !change.NamesSettings() {
 		return err
 	}
 	if next, err = c.previewChange(ctx, name, ch); err == nil { // another client may have changed the settings

@@ -20,7 +20,7 @@ func (s *State) changeQueue(x *session, c *command.QueueChange) Result {
 	if q == nil {
 		return r
 	}
-	change := c.Change.OptionsFor(q.subscription != nil)
+	change := c.Change.OptionsFor(q.subscription != nil, q.rules().DeadLetterRoute)
 	options, r := s.nextOptions(x, q, &change)
 	if r.Code != api.CodeOK {
 		return r

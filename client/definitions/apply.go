@@ -27,6 +27,7 @@ type Options struct {
 type Result struct {
 	Changes []Change `json:"changes"`
 	Notes   []string `json:"notes"` // those of the document, and warnings
+	Losses  []string `json:"-"`     // the notes about updates that may delete messages
 }
 
 // Change is the creation, update or deletion of one definition.
@@ -91,7 +92,7 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 	if err != nil {
 		return result, err
 	}
-	result.Notes = append(result.Notes, p.notes...)
+	result.Notes, result.Losses = append(result.Notes, p.notes...), p.losses
 	if !o.DryRun {
 		err = run(ctx, p.phases[:])
 	}

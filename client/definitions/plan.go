@@ -50,6 +50,7 @@ type plan struct {
 
 	phases [phases][]*task
 	notes  []string
+	losses []string // some of the notes
 
 	mistakes
 	denied bool // a mistake is a missing right

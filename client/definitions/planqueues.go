@@ -201,6 +201,7 @@ func (p *plan) warnOfLosses(have *existing[Queue], q *Queue) {
 	for _, e := range f.Effects() {
 		if e.Loses {
 			p.note(q.subject(), e.Flag, "%s", e.Text)
+			p.losses = append(p.losses, p.notes[len(p.notes)-1])
 		}
 	}
 }

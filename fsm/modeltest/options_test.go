@@ -86,6 +86,12 @@ func (m *Model) change(x *command.QueueChange) Outcome {
 		o.RemoveRules |= api.RuleRefuseWhenFull
 		o.Set.Rules.RefuseWhenFull = c.Settings.Overflow != api.OverflowDropOldest
 	}
+	if q, route := m.queues[x.Queue], &o.Set.Rules.DeadLetterRoute; q != nil && o.RemoveRules&api.RuleDeadLetterRoute == 0 {
+		onlyExchange := route.Exchange != "" && !route.HasKey && route.Key == ""
+		if was := q.options.rules.DeadLetterRoute; onlyExchange && was.Exchange != "" {
+			route.HasKey, route.Key = was.HasKey, was.Key
+		}
+	}
 	return m.changeOptionsIf(&command.QueueOptions{Queue: x.Queue, Change: o}, func(q *queue) Outcome {
 		return m.update(&command.QueueUpdate{Queue: x.Queue, Settings: settingsAfter(q.settings, c)})
 	})

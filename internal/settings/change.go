@@ -60,7 +60,7 @@ func (c Change) Operation() client.QueueChange {
 	op := client.QueueChange{Settings: q.QueueSettings}
 	op.SetRules = q.Rules()
 	for s, v := range c.Values {
-		if op.Named |= s.bit; v == s.byDefault && s != Key {
+		if op.Named |= s.bit; v == s.byDefault && (s != Key || c.has(Exchange.Flag)) {
 			op.RemoveRules |= s.rule
 		}
 	}
@@ -216,8 +216,8 @@ func (c Change) Plan(ctx context.Context, conn *client.Conn, was *client.QueueIn
 			Detail: fmt.Sprintf("its durability is %v, which cannot be changed: create another queue", was.Settings.Durability)}
 	}
 	u := &Update{queue: was.Name, op: c.Operation()}
-	if route, old := &u.op.SetRules.DeadLetterRoute, was.Rules.DeadLetterRoute; route.Set && !c.has(Key.Flag) && !c.has(Target.Flag) {
-		route.HasKey, route.Key = old.HasKey, old.Key // the operation replaces both
+	if route, old := &u.op.SetRules.DeadLetterRoute, was.Rules.DeadLetterRoute; route.Set && old.Exchange == "" && !c.has(Key.Flag) && !c.has(Target.Flag) {
+		route.HasKey, route.Key = old.HasKey, old.Key // the operation keeps only the key of a named exchange
 		next.Rules.DeadLetterRoute = *route
 	}
 	if u.op.SetRules.DeadLetterRoute.Key == hiddenName {

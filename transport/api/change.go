@@ -79,8 +79,14 @@ func (c *QueueChange) SettingsFrom(was QueueSettings) QueueSettings {
 // OptionsFor returns the change of the options. An overflow policy also governs the limits of ready
 // messages, unless the change names RefuseWhenFull too. These limits cannot drop a new message, so they
 // refuse it under OverflowDropNew. A subscription has no such limits.
-func (c *QueueChange) OptionsFor(subscription bool) OptionsChange {
+//
+// A dead-letter route without a key keeps that of was, unless the change also removes the route. A key
+// for the default exchange is not kept: it names a queue, which the user may have no right to see.
+func (c *QueueChange) OptionsFor(subscription bool, was DeadLetterRoute) OptionsChange {
 	o := c.Options
+	if r := &o.Set.Rules.DeadLetterRoute; r.Exchange != "" && !r.HasKey && was.Exchange != "" && o.RemoveRules&RuleDeadLetterRoute == 0 {
+		r.HasKey, r.Key = was.HasKey, was.Key
+	}
 	switch {
 	case subscription, o.Set.Rules.RefuseWhenFull, o.RemoveRules&RuleRefuseWhenFull != 0:
 	case c.Settings.Overflow == OverflowDropOldest:

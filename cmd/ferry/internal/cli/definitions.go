@@ -103,6 +103,17 @@ func readDefinitions(in io.Reader, path string) (*definitions.Document, error) {
 var errDiffers = fmt.Errorf("%w: the cluster differs from the file", errQuiet)
 
 func apply(ctx context.Context, a *app, conn *client.Conn, d *definitions.Document, o definitions.Options) error {
+	if a.Keyboard && a.Terminal && !o.DryRun && !o.Force {
+		dry := o
+		dry.DryRun = true
+		planned, err := definitions.Apply(ctx, conn, d, dry)
+		if err == nil {
+			err = a.confirmLosses(ctx, planned.Losses)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	result, err := definitions.Apply(ctx, conn, d, o)
 	if err != nil && len(result.Changes) == 0 {
 		return err

@@ -125,10 +125,9 @@ func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, c
 	} else if err != nil {
 		return err
 	}
-	if asks && len(u.Losses) > 0 {
-		a.sayAll("Warning", u.Losses)
-		if err := a.confirm(ctx); err != nil {
-			return fmt.Errorf("%w, so nothing was changed", err)
+	if asks {
+		if err := a.confirmLosses(ctx, u.Losses); err != nil {
+			return err
 		}
 	}
 	if err := u.Apply(ctx, conn); err != nil {
@@ -142,6 +141,18 @@ func (a *app) updateQueue(ctx context.Context, conn *client.Conn, name string, c
 		return printJSON(a.Out, map[string]any{"queue": name, "done": "updated", "deletes": u.Deletes})
 	}
 	return a.done("queue", name, "updated")
+}
+
+// confirmLosses returns an error unless there are no losses, or the user agrees to them.
+func (a *app) confirmLosses(ctx context.Context, losses []string) error {
+	if len(losses) == 0 {
+		return nil
+	}
+	a.sayAll("Warning", losses)
+	if err := a.confirm(ctx); err != nil {
+		return fmt.Errorf("%w, so nothing was changed", err)
+	}
+	return nil
 }
 
 func (a *app) queueList() *cobra.Command {

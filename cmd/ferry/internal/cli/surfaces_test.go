@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -246,6 +248,7 @@ func TestUpdatesOfQueues(t *testing.T) {
 			s.run("a refused one changes nothing", refusedUpdate)
 			s.run("overflow governs both limits", overflowGovernsBothLimits)
 			s.run("one that deletes says so and asks", deletingUpdate)
+			s.run("a file that deletes asks", deletingFile)
 			s.run("an exchange keeps its key", exchangeKeepsItsKey)
 			if version == 4 {
 				s.run("all count at the same time", concurrentUpdates)
@@ -286,14 +289,34 @@ func overflowGovernsBothLimits(s surfaces) {
 	s.want(ExitOK, "queue update mails --overflow reject")
 }
 
+func (s surfaces) onTerminal(answer string, args ...string) string {
+	var out strings.Builder
+	Run(s.Context(), args, Streams{In: strings.NewReader(answer), Out: &out, Err: &out,
+		Terminal: true, Keyboard: true, Env: func(name string) (string, bool) { v, ok := s.env[name]; return v, ok }})
+	return out.String()
+}
+
+func deletingFile(s surfaces) {
+	s.want(ExitOK, "queue create filed")
+	s.want(ExitOK, "publish filed --lines", strings.Repeat("x\n", 5))
+	file := filepath.Join(s.TempDir(), "ferry.yaml")
+	for _, c := range []struct {
+		limit, left   uint64
+		flags, answer string
+	}{{5, 5, "", ""}, {3, 5, "--dry-run", ""}, {3, 5, "", "no\n"}, {3, 3, "", "yes\n"}, {1, 1, "--prune --force", ""}} {
+		text := fmt.Appendf(nil, "prefix: filed\nqueues: [{name: filed, drop-dead-letters: true, max-ready: %d}]", c.limit)
+		require.NoError(s, os.WriteFile(file, text, 0o600))
+		out := s.onTerminal(c.answer, append([]string{"apply", file}, strings.Fields(c.flags)...)...)
+		require.Equal(s, c.answer != "", strings.Contains(out, "permanently: 2 messages.\nType yes"), out)
+		require.Equal(s, c.left, s.queue("filed").Ready, out)
+	}
+}
+
 func deletingUpdate(s surfaces) {
 	s.want(ExitOK, "queue create long --drop-dead-letters")
 	s.want(ExitOK, "publish long --lines", strings.Repeat("1234\n", 20))
 	onTerminal := func(answer, flags string) string {
-		var out strings.Builder
-		Run(s.Context(), strings.Fields("queue update long "+flags), Streams{In: strings.NewReader(answer), Out: &out, Err: &out,
-			Terminal: true, Keyboard: true, Env: func(name string) (string, bool) { v, ok := s.env[name]; return v, ok }})
-		return out.String()
+		return s.onTerminal(answer, strings.Fields("queue update long "+flags)...)
 	}
 	leaves := func(ready uint64, out, says string) {
 		s.Helper()
@@ -324,6 +347,20 @@ func exchangeKeepsItsKey(s surfaces) {
 	}
 	s.want(ExitOK, "queue create routed --dead-letter-exchange= --dead-letter-key k")
 	require.Equal(s, `the exchange x with the key "k"`, route("--dead-letter-exchange x"))
+
+	change := settings.Change{Values: map[*settings.Setting]any{settings.Exchange: "y"}}
+	slow, err := change.Plan(s.Context(), s.node.Conn, s.queue("routed"))
+	require.NoError(s, err)
+	route("--dead-letter-exchange x --dead-letter-key newer")
+	require.NoError(s, slow.Apply(s.Context(), s.node.Conn))
+	require.Equal(s, `the exchange y with the key "newer"`, s.queue("routed").Rules.DeadLetterRoute.Text())
+	s.byForm("routed", settingTexts{"dead-letter-key": ""}, true)
+	require.Equal(s, "the exchange x", route("--dead-letter-exchange x"))
+	route("--dead-letter-exchange x --dead-letter-key k")
+	s.byFile("routed", settingTexts{"dead-letter-exchange": "y"}, true)
+	require.Equal(s, "the exchange y", s.queue("routed").Rules.DeadLetterRoute.Text())
+
+	route("--dead-letter-exchange x --dead-letter-key k")
 	require.Equal(s, "the exchange x", route("--dead-letter-exchange x --dead-letter-to="))
 	for _, flags := range []string{"--dead-letter-exchange=", "--dead-letter-key k", "--dead-letter-exchange x --dead-letter-to q"} {
 		s.want(ExitUsage, "queue update routed "+flags)
