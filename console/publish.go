@@ -8,6 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/form"
 	"github.com/ferrymq/ferrymq/console/internal/messageform"
+	"github.com/ferrymq/ferrymq/internal/receivers"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -47,15 +48,34 @@ func publishMessage(t *task) (outcome, error) {
 	if err := t.Err(); err != nil {
 		return outcome{}, err
 	}
+	var r client.Receipt
+	var err error
 	if t.on.Get("exchange") == "" {
-		r, err := t.conn.Publish(t.ctx, name, m)
-		return published(t.by, r, name, name != t.on.Get("topic")), err
+		r, err = t.conn.Publish(t.ctx, name, m)
+	} else {
+		r, err = t.conn.Route(t.ctx, client.Route{Exchange: name, Keys: []string{t.Text("key")}, Message: m})
 	}
-	r, err := t.conn.Route(t.ctx, client.Route{Exchange: name, Keys: []string{t.Text("key")}, Message: m})
 	if errors.Is(err, client.ErrUnroutable) {
 		return outcome{}, t.Wrong("key", "no binding leads this message to a queue, so it was not stored")
 	}
-	return published(t.by, r, name, false), err
+	done := published(t.by, r, name, name != t.on.Get("exchange") && name != t.on.Get("topic"))
+	if err == nil && !done.report.Warns && m.DedupID != "" && ignoresDedupID(t, name, m.Subject) {
+		done.report.Text += " Its deduplication ID was ignored: that needs a deduplication window or unique jobs."
+		done.report.Warns = true
+	}
+	return done, err
+}
+
+// ignoresDedupID reports whether the target of a publish is known to ignore deduplication IDs.
+func ignoresDedupID(t *task, name, subject string) bool {
+	switch name {
+	case t.on.Get("exchange"):
+		return receivers.ExchangeIgnoresID(t.ctx, t.conn, name, receivers.Max)
+	case t.on.Get("topic"):
+		return receivers.TopicIgnoresID(t.ctx, t.conn, name, subject)
+	}
+	q, err := t.conn.Queue(t.ctx, name)
+	return err == nil && !receivers.Deduplicates(q)
 }
 
 // published says what has become of a message.

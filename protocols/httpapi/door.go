@@ -38,7 +38,7 @@ type call struct {
 	raw    []byte
 	conn   *client.Conn
 	w      http.ResponseWriter
-	topics map[string]bool // the answers of isTopic
+	topics map[string]subscriptionsFunc // the answers of subscriptionsOf
 }
 
 func serve(w http.ResponseWriter, r *door.Request) error {

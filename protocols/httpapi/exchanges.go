@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/receivers"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -118,20 +119,7 @@ const maxCheckedBindings = 16
 // ignoresDedupIDs reports whether no queue behind an exchange deduplicates. It is false if that is not
 // known: the user may not see them all, they are too many, or a further exchange follows.
 func (c *call) ignoresDedupIDs(exchange string) bool {
-	e, err := c.conn.Exchange(c.Context(), exchange)
-	if err != nil || e.Alternate != "" || e.Bindings > maxCheckedBindings {
-		return false
-	}
-	seen := 0
-	for b, err := range c.conn.Bindings(c.Context(), client.BindingFilter{Source: exchange}) {
-		if seen++; err != nil || b.ToExchange || seen > e.Bindings {
-			return false
-		}
-		if q, err := c.conn.Queue(c.Context(), b.Destination); err != nil || deduplicates(&q) {
-			return false
-		}
-	}
-	return seen == e.Bindings
+	return receivers.ExchangeIgnoresID(c.Context(), c.conn, exchange, maxCheckedBindings)
 }
 
 // bindingOf returns the binding that a request names.

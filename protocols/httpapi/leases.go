@@ -172,7 +172,7 @@ func commit(c *call) error {
 	for i, r := range done.Receipts {
 		exchange := items[i].text(publishExchange)
 		if exchange == "" {
-			out[i] = c.receiptOf(items[i].text(publishTo), &all[i], r)
+			out[i] = c.receiptOf(items[i].text(publishTo), &all[i], r, true)
 			continue
 		}
 		switch out[i].Receipt = view.ReceiptOf(exchange, r); {

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"sync"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/receivers"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
 
@@ -134,7 +136,7 @@ func publish(c *call) error {
 	if err != nil {
 		return withFirst(r, err)
 	}
-	return c.answer(http.StatusOK, c.receiptOf(to, &m, r))
+	return c.answer(http.StatusOK, c.receiptOf(to, &m, r, false))
 }
 
 // warned is part of the answer to a publish that was confirmed, but may not have done what its sender meant.
@@ -150,28 +152,46 @@ type receipt struct {
 
 // receiptOf returns the receipt of a queue or topic. Only a query tells a topic without a subscription from a
 // queue, so the messages that look like those for a queue are spared it.
-func (c *call) receiptOf(to string, m *client.Message, r client.Receipt) receipt {
+// The cluster reports only the sum of the queues of a batch, so the filters are read if the batch is
+// mixed: its subjects or targets may differ.
+func (c *call) receiptOf(to string, m *client.Message, r client.Receipt, mixed bool) receipt {
 	v := receipt{Receipt: view.ReceiptOf(to, r)}
-	if r.Queues == 0 && !r.Duplicate && (c.topic != "" || m.Subject != "") && c.isTopic(to) {
-		v.Warning = "the message reached no queue: no subscription matches its subject, or each is full, is stopped or has this unique job"
+	switch {
+	case r.Duplicate, c.topic == "" && m.Subject == "":
+	case r.Queues == 0 && c.subscriptionsOf(to) != nil:
+		v.Warning = unmatched + ", or each is full, is stopped or has this unique job"
+	case r.Queues < 0 && mixed && c.subscriptionsOf(to) != nil:
+		if all, known := c.subscriptionsOf(to)(); known && !receivers.Match(all, m.Subject) {
+			v.Warning = unmatched
+		}
 	}
 	return v
 }
 
-// isTopic reports whether a name is known to be that of a topic. It asks once in a request.
-func (c *call) isTopic(name string) bool {
-	if c.topics == nil {
-		c.topics = map[string]bool{}
-	}
-	if _, asked := c.topics[name]; !asked {
-		_, err := c.conn.Topic(c.Context(), name)
-		c.topics[name] = err == nil
-	}
-	return c.topics[name]
+const unmatched = "the message reached no queue: no subscription matches its subject"
+
+func subjectsDiffer(all []client.Message) bool {
+	return slices.ContainsFunc(all, func(m client.Message) bool { return m.Subject != all[0].Subject })
 }
 
-// deduplicates reports whether a queue looks at deduplication IDs.
-func deduplicates(q *client.QueueInfo) bool { return q.Settings.Dedup != 0 || q.Rules.Unique }
+// subscriptionsFunc reads the subscriptions of a topic, and reports whether these are all.
+type subscriptionsFunc func() ([]client.QueueInfo, bool)
+
+// subscriptionsOf returns nil unless a name is known to be that of a topic. The topic and its
+// subscriptions are read at most once in a request.
+func (c *call) subscriptionsOf(name string) subscriptionsFunc {
+	if c.topics == nil {
+		c.topics = map[string]subscriptionsFunc{}
+	}
+	read, asked := c.topics[name]
+	if !asked {
+		if t, err := c.conn.Topic(c.Context(), name); err == nil {
+			read = sync.OnceValues(func() ([]client.QueueInfo, bool) { return receivers.Subscriptions(c.Context(), c.conn, t) })
+		}
+		c.topics[name] = read
+	}
+	return read
+}
 
 // withFirst adds the message that has the same deduplication ID to a conflict.
 func withFirst(r client.Receipt, err error) error {
@@ -186,7 +206,7 @@ func withFirst(r client.Receipt, err error) error {
 // checkWindow refuses a deduplication ID that the queue or topic would ignore.
 func (c *call) checkWindow(name, given string) error {
 	q, err := c.conn.Queue(c.Context(), name)
-	counts := deduplicates(&q)
+	counts := receivers.Deduplicates(q)
 	if errors.Is(err, client.ErrNotFound) {
 		if t, topicErr := c.conn.Topic(c.Context(), name); !errors.Is(topicErr, client.ErrNotFound) {
 			counts, err = t.Settings.Dedup != 0, topicErr
@@ -237,12 +257,12 @@ func publishBatch(c *call) error {
 	if err = cmp.Or(err, commonError(published)); err != nil {
 		return err
 	}
-	out := make([]result, len(published))
+	out, mixed := make([]result, len(published)), subjectsDiffer(all)
 	for i, r := range published {
 		if r.Err != nil {
 			out[i].failure = failureOf(withFirst(r.Receipt, r.Err))
 		} else {
-			out[i].receipt = new(c.receiptOf(to, &all[i], r.Receipt))
+			out[i].receipt = new(c.receiptOf(to, &all[i], r.Receipt, mixed))
 		}
 	}
 	return c.answer(http.StatusOK, results[result]{out})

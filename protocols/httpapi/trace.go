@@ -20,13 +20,17 @@ const (
 	traceRoom = 2 << 10
 )
 
-var validTraceParent = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$`)
+// Versions after 00 may append fields, which are passed on. Version ff and IDs of zeros are forbidden.
+var (
+	validTraceParent     = regexp.MustCompile(`^[0-9a-f]{2}-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}(-[ -~]{0,200})?$`)
+	forbiddenTraceParent = regexp.MustCompile(`^(ff|00.{54}|..-0{32}|.{35}-0{16})`)
+)
 
 // addTrace gives the trace context of the request to the messages that have none. The messages share one
 // limit of size. A proxy may have added the context, so it is left out if it is malformed or might not fit.
 func (c *call) addTrace(all []client.Message) {
 	parents := c.HTTP.Header.Values(traceParent)
-	if len(parents) != 1 || !validTraceParent.MatchString(parents[0]) {
+	if len(parents) != 1 || !validTraceParent.MatchString(parents[0]) || forbiddenTraceParent.MatchString(parents[0]) {
 		return
 	}
 	state := strings.Join(c.HTTP.Header.Values(traceState), ",")

@@ -98,6 +98,14 @@ func traceContext(c caller, q string) {
 	traced.want(200, publish+"?header=traceparent=own")
 	c.takeOne(q, "").has("header.traceparent", []any{"own"}, "header.tracestate", nil)
 
+	later, zeros := "01"+parent[2:]+"-more", strings.Repeat("0", 16)
+	c.with("Traceparent", later).want(200, publish)
+	c.takeOne(q, "").has("header.traceparent.0", later)
+	for _, forbidden := range []string{parent + "-more", "ff" + parent[2:], "00-" + zeros + zeros + parent[35:], parent[:36] + zeros + "-01"} {
+		c.with("Traceparent", forbidden).want(200, publish)
+		c.takeOne(q, "").has("header.traceparent", nil)
+	}
+
 	c.with("Traceparent", "junk").want(200, publish)
 	traced.want(200, publish+"?"+strings.Repeat("header=a=b&", client.MaxHeaders))
 	traced.want(200, publish, strings.Repeat("x", api.MaxMessageBytes))
@@ -115,6 +123,10 @@ func unmatchedMessage(c caller, q string) {
 	c.want(200, "POST queues/"+q+"/messages?subject=sent").warns("warning", warning)
 	c.want(200, "POST topics/"+q+"/batch", `{"messages":[{},{}]}`).warns("results.1.warning", warning)
 	c.want(200, "POST commit", `{"publish":[{"to":"`+q+`","subject":"sent"}]}`).warns("results.0.warning", warning)
+	c.want(200, "POST topics/"+q+"/batch", `{"messages":[{"subject":"paid"},{"subject":"sent"},{}]}`).
+		has("results.0.warning", nil).warns("results.1.warning", warning).warns("results.2.warning", warning)
+	c.want(200, "POST commit", `{"publish":[{"to":"`+q+`","subject":"paid"},{"to":"`+q+`","subject":"sent"},{"to":"`+q+`.q"}]}`).
+		has("results.0.warning", nil, "results.2.warning", nil).warns("results.1.warning", warning)
 	c.want(200, "POST topics/"+q+"/messages?subject=paid").has("warning", nil)
 	c.want(200, "POST queues/"+q+".q/messages?subject=sent").has("warning", nil)
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/receivers"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -17,12 +18,8 @@ import (
 // This file has the notes on input that is accepted but has no effect. They go to standard error and
 // change no exit code. So a note is left out if the cluster does not answer, or hides what it depends on.
 
-const (
-	// noteWithin bounds the queries for a note.
-	noteWithin = 2 * time.Second
-	// noteQueuesMax is the number of subscriptions or bindings that are read for a note.
-	noteQueuesMax = 100
-)
+// noteWithin bounds the queries for a note.
+const noteWithin = 2 * time.Second
 
 // noteRepeatedFlags names each flag that takes one text and was given different ones. Numbers, switches,
 // --timeout and --output are left out: a script repeats them to override its defaults.
@@ -86,9 +83,9 @@ func (a *app) noteUnrouted(ctx context.Context, conn *client.Conn, target, subje
 		return
 	}
 	why := "the subscriptions that match are full, stopped or have the same unique job"
-	if matching, known := matchingSubscriptions(ctx, conn, t, subject); !known {
+	if all, known := receivers.Subscriptions(ctx, conn, t); !known {
 		why = "no subscription matches --subject, or " + why
-	} else if len(matching) == 0 {
+	} else if !receivers.Match(all, subject) {
 		why = "no subscription matches --subject " + remedy.Quote(subject)
 	}
 	a.say("Note: %s reached no queue: %s. See `%v`.", api.Count(n, "message"), why, remedy.Ferry("topic subscriptions", target))
@@ -105,28 +102,12 @@ func (a *app) noteNoReceiver(ctx context.Context, conn *client.Conn, target, sub
 	case errors.Is(err, client.ErrNotFound):
 		a.say("Note: this reached no queue: there is no queue or topic %s.", target)
 	case err == nil:
-		if matching, known := matchingSubscriptions(ctx, conn, t, subject); known && len(matching) == 0 {
+		if all, known := receivers.Subscriptions(ctx, conn, t); known && !receivers.Match(all, subject) {
 			a.say("Note: this reached no queue: no subscription matches --subject %s. See `%v`.",
 				remedy.Quote(subject), remedy.Ferry("topic subscriptions", target))
 		}
 	}
 }
-
-// matchingSubscriptions returns the subscriptions whose filters match a subject, and whether these are all.
-func matchingSubscriptions(ctx context.Context, conn *client.Conn, t client.TopicInfo, subject string) (matching []client.QueueInfo, known bool) {
-	seen := 0
-	for q, err := range conn.Subscriptions(ctx, t.Name) {
-		if seen++; err != nil || seen > noteQueuesMax {
-			return matching, false
-		}
-		if api.FilterMatches(q.Filter, subject) {
-			matching = append(matching, q)
-		}
-	}
-	return matching, seen == t.Subscriptions
-}
-
-func usesDedupID(q client.QueueInfo) bool { return q.Rules.Unique || q.Settings.Dedup > 0 }
 
 // noteIgnoredID says if a queue or topic ignores the deduplication ID of a message.
 func (a *app) noteIgnoredID(ctx context.Context, conn *client.Conn, target string, m client.Message) {
@@ -136,14 +117,12 @@ func (a *app) noteIgnoredID(ctx context.Context, conn *client.Conn, target strin
 	ctx, cancel := context.WithTimeout(ctx, noteWithin)
 	defer cancel()
 	if q, err := conn.Queue(ctx, target); err == nil {
-		if !usesDedupID(q) {
+		if !receivers.Deduplicates(q) {
 			a.say("Note: queue %s ignores --dedup-id, so it stores duplicates. It needs --dedup-window, or `%v` while it is empty.",
 				target, remedy.Ferry("queue update", target).Flag("--unique"))
 		}
-	} else if t, err := conn.Topic(ctx, target); err == nil && t.Settings.Dedup == 0 {
-		if matching, known := matchingSubscriptions(ctx, conn, t, m.Subject); known && !slices.ContainsFunc(matching, usesDedupID) {
-			a.say("Note: topic %s ignores --dedup-id: it has no --dedup-window, and no subscription that matches is --unique.", target)
-		}
+	} else if receivers.TopicIgnoresID(ctx, conn, target, m.Subject) {
+		a.say("Note: topic %s ignores --dedup-id: it has no --dedup-window, and no subscription that matches is --unique.", target)
 	}
 }
 
@@ -155,21 +134,7 @@ func (x exchangeCommands) noteIgnoredID(ctx context.Context, conn *client.Conn, 
 	}
 	ctx, cancel := context.WithTimeout(ctx, noteWithin)
 	defer cancel()
-	e, err := conn.Exchange(ctx, exchange)
-	if err != nil || e.Alternate != "" || e.Bindings > noteQueuesMax {
-		return
-	}
-	ignoring := 0
-	for b, err := range conn.Bindings(ctx, client.BindingFilter{Source: exchange}) {
-		if err != nil || b.ToExchange {
-			return
-		}
-		if q, err := conn.Queue(ctx, b.Destination); err != nil || usesDedupID(q) {
-			return
-		}
-		ignoring++
-	}
-	if ignoring > 0 && ignoring == e.Bindings {
+	if receivers.ExchangeIgnoresID(ctx, conn, exchange, receivers.Max) {
 		x.a.say("Note: every queue of exchange %s ignores --dedup-id: none has --dedup-window or --unique.", exchange)
 	}
 }

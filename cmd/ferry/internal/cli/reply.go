@@ -30,7 +30,7 @@ func (a *app) reply() *cobra.Command {
 		Long: "Run a shell command for each message of a queue until interrupted. The body is its\n" +
 			"standard input, its standard output the reply. The variables FERRY_QUEUE, FERRY_ID,\n" +
 			"FERRY_ATTEMPT, FERRY_TOKEN, FERRY_CONTENT_TYPE, FERRY_CORRELATION_ID and FERRY_SUBJECT,\n" +
-			"headers like FERRY_HEADER_TENANT_ID, and the trace context TRACEPARENT and TRACESTATE.\n" +
+			"headers like FERRY_HEADER_TENANT_ID, and the trace context TRACEPARENT and TRACESTATE\n" +
 			"describe the message. Messages that expect no reply are handled too.\n\n" +
 			"Exit codes of the command: 0 acks the message; 65 dead-letters it (invalid data); 75\n" +
 			"returns it to the queue because a service that the command needs has failed; any other\n" +
