@@ -73,7 +73,7 @@ func TestMissedMessages(t *testing.T) {
 		if got := logs["a"].take(); got != nil {
 			t.Fatalf("nothing was missed, %q", got)
 		}
-		if kinds, reply := c.explained("s00"); !slices.Equal(kinds, []string{api.ExplainEmpty}) {
+		if kinds, reply := c.explained("s00"); !slices.Equal(kinds, []string{api.ExplainEmpty, api.ExplainFull}) {
 			t.Fatalf("%+v", reply)
 		}
 
@@ -85,7 +85,7 @@ func TestMissedMessages(t *testing.T) {
 			t.Fatalf("%q, want %q", got, want)
 		}
 		kinds, reply := c.explained("s00")
-		if !slices.Equal(kinds, []string{api.ExplainEmpty, api.ExplainMissed}) {
+		if !slices.Equal(kinds, []string{api.ExplainEmpty, api.ExplainMissed, api.ExplainFull}) {
 			t.Fatalf("%+v", reply)
 		}
 		if r := reply.Reasons[1]; r.Count != 3 || r.Name != "t" || !strings.Contains(r.Text, "misses more") {

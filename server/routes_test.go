@@ -82,7 +82,7 @@ var routeRows = map[string]routeRow{
 	"POST /console/do/message-return":   {needs: "manage consume publish", changes: true, values: "queue={queue}.dlq&id={dead}&place={dead place}"},
 	"POST /console/do/message-edit":     {needs: "look manage consume publish", changes: true, values: "queue={queue}&id={id}&body=new"},
 	"POST /console/do/redrive":          {needs: "look manage consume publish", changes: true, values: "queue={queue}.dlq&error=rejected:+wrong"},
-	"POST /console/do/settings":         {needs: "manage", changes: true, values: "queue={queue}&lease=5m&dlq-ttl=7d"},
+	"POST /console/do/settings":         {needs: "manage", changes: true, values: "queue={queue}&lease=5m&dlq-ttl=7d&typed={queue}"},
 	"POST /console/do/group-resume":     {needs: "manage", values: "queue={queue}&group=g"},
 	"POST /console/do/publish":          {needs: "publish", changes: true, values: "queue={queue}&body=test"},
 	"POST /console/do/message-move":     {needs: "manage consume publish", changes: true, values: "queue={queue}&id={id}@{place}&to={stopped}"},
