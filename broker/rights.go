@@ -154,11 +154,13 @@ func (r rights) checkReplyTo(data []byte) string {
 	if err := info.Peek(data); err != nil {
 		return err.Error()
 	}
-	if !info.Present.Has(record.TagReplyTo) {
-		return ""
-	}
-	if why := r.need(string(info.ReplyTo), access.Publish); why != "" {
-		return why + ", the reply-to of the message"
+	for _, queue := range [][]byte{info.ReplyTo, record.ReplyQueue(data)} {
+		if len(queue) == 0 {
+			continue
+		}
+		if why := r.need(string(queue), access.Publish); why != "" {
+			return why + ", the reply-to of the message"
+		}
 	}
 	return ""
 }

@@ -72,6 +72,9 @@ type Message struct {
 	// Origin is set in a received message that a client has routed through an exchange without an
 	// Envelope. Route replaces it, and Publish keeps it.
 	Origin *Origin
+	// ReplyQueue is set in a received request of an AMQP program: it is the queue to which Respond sends
+	// the response. Publishing ignores it, so passing the message on needs no right on that queue.
+	ReplyQueue string
 }
 
 // Origin is where a message was published. AMQP consumers see it, and a dead letter is routed by its key.
@@ -264,6 +267,8 @@ func messageOfView(v record.View) (m Message, deadline time.Time) {
 			deadline = unixMilli(value)
 		} else if tag == record.TagExchange && m.Envelope == nil {
 			m.Origin = originOf(v)
+		} else if tag == record.TagReplyQueue {
+			m.ReplyQueue = string(record.ReplyQueue(v.Bytes()))
 		} else {
 			m.set(tag, value)
 		}

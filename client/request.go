@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -345,7 +346,7 @@ func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...C
 	}, opts...)
 }
 
-// Respond sends a response in the way that the message asks for. If it has a ReplyTo, Respond
+// Respond sends a response in the way that the message asks for. If it has a ReplyTo or ReplyQueue, Respond
 // publishes the response to that queue and acks the message in one Tx. If it is a request, Respond
 // calls Reply. Otherwise it does nothing. A response without a CorrelationID gets that of the
 // request. Respond retries until ctx ends, because no other consumer would respond while the lease
@@ -357,14 +358,14 @@ func (c *Conn) Respond(ctx context.Context, queue string, f Responder, opts ...C
 // for a missing one is dropped, as in RabbitMQ.
 func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 	switch {
-	case d.ReplyTo != "":
+	case d.ReplyTo != "" || d.ReplyQueue != "":
 		if m.CorrelationID == "" {
 			m.CorrelationID = d.CorrelationID
 		}
 		tx := d.k.c.NewTx()
 		tx.Ack(d)
-		if d.Envelope != nil || d.Header.Get(record.ReplyToHeader) != "" { // from AMQP
-			tx.Route(Route{Keys: []string{d.ReplyTo}, Message: m})
+		if d.ReplyTo == "" {
+			tx.Route(Route{Keys: []string{d.ReplyQueue}, Message: m})
 		} else {
 			tx.Publish(d.ReplyTo, m)
 		}
@@ -373,7 +374,7 @@ func (d *Delivery) Respond(ctx context.Context, m Message) (err error) {
 			return Permanent(err)
 		}
 		if e, _ := err.(*Error); e != nil && e.spans {
-			err = spanError("respond", d.Queue, "%s: %s", d.k.c.router.current().apart(d.Queue, d.ReplyTo), respondInOne)
+			err = spanError("respond", d.Queue, "%s: %s", d.k.c.router.current().apart(d.Queue, cmp.Or(d.ReplyTo, d.ReplyQueue)), respondInOne)
 		}
 	case d.IsRequest:
 		err = d.reply(ctx, m, true)

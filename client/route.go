@@ -31,6 +31,15 @@ type Route struct {
 	DeadLetter bool
 	// Except has the queues that must not get a dead letter, because it would go round in a circle.
 	Except []string
+	// ReplyQueue becomes Message.ReplyQueue for the consumers. It needs the right publish on that queue.
+	ReplyQueue string
+}
+
+// message returns the message as it is sent.
+func (r *Route) message() Message {
+	m := r.Message
+	m.ReplyQueue = r.ReplyQueue
+	return m
 }
 
 var emptyKey = []string{""}
@@ -78,7 +87,7 @@ func routeAndWait(ctx context.Context, c *Conn, r *Route) (Receipt, error) {
 		return Receipt{}, err
 	}
 	p := publisher{conn: c, out: c.laneOf(a.Name()).out, queue: a.Name(), address: &a,
-		ms: []Message{r.Message}, results: make([]PublishResult, 1)}
+		ms: []Message{r.message()}, results: make([]PublishResult, 1)}
 	p.run(ctx)
 	return p.results[0].Receipt, aboutRoute(p.results[0].Err, &a)
 }
@@ -115,7 +124,7 @@ func routeAsync(ctx context.Context, c *Conn, r *Route, done func(Receipt, error
 	if err := checkRoute(ctx, c, &a); err != nil {
 		return err
 	}
-	rec, err := recordFor(&a, &r.Message)
+	rec, err := recordFor(&a, new(r.message()))
 	if err != nil {
 		return aboutRoute(err, &a)
 	}
@@ -130,7 +139,7 @@ func routeAsync(ctx context.Context, c *Conn, r *Route, done func(Receipt, error
 func recordFor(a *routed.Address, m *Message) (record.Message, error) {
 	r, err := recordOf(m)
 	if a != nil {
-		r.Exchange, r.RoutingKey = "", ""
+		r.Exchange, r.RoutingKey, r.ReplyQueue = "", "", m.ReplyQueue
 		if a.Exchange != "" && r.Envelope == nil {
 			r.Exchange, r.RoutingKey = a.Exchange, a.Keys[0]
 		}
@@ -204,7 +213,7 @@ func (t *Tx) Route(r Route) {
 		names = []string{a.Exchange}
 	}
 	t.routed = append(t.routed, names...)
-	t.add("route", a.Name(), &a, &r.Message)
+	t.add("route", a.Name(), &a, new(r.message()))
 }
 
 // routeOf decodes a routed message.
@@ -217,5 +226,6 @@ func routeOf(message []byte) (r Route, err error) {
 	a.Read(string(address))
 	r = Route{Exchange: a.Exchange, Keys: a.Keys, Except: a.Except, DelayIfDelayed: a.DelayIfDelayed, DeadLetter: a.DeadLetter}
 	r.Message, _, err = MessageOf(content)
+	r.ReplyQueue = r.Message.ReplyQueue
 	return r, err
 }

@@ -1,6 +1,7 @@
 package view
 
 import (
+	"cmp"
 	"strconv"
 	"time"
 	"unicode/utf8"
@@ -25,7 +26,7 @@ type Content struct {
 func contentOf(m *client.Message) Content {
 	v := Content{
 		Header: m.Header, ContentType: m.ContentType, CorrelationID: m.CorrelationID,
-		DedupID: m.DedupID, Subject: m.Subject, ReplyTo: m.ReplyTo,
+		DedupID: m.DedupID, Subject: m.Subject, ReplyTo: cmp.Or(m.ReplyTo, m.ReplyQueue),
 	}
 	if utf8.Valid(m.Body) {
 		text := string(m.Body)

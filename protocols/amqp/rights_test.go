@@ -1,6 +1,7 @@
 package amqp_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -196,4 +198,25 @@ func TestEachMethodNeedsExactlyItsRights(t *testing.T) {
 			require.NoError(t, conn.Close(), "a missing right closes only the channel")
 		}
 	}
+}
+
+// Celery gives every task a reply-to, and a worker that only passes tasks on has no right on that queue.
+func TestPassingOnARequestNeedsNoRightOnItsReplyQueue(t *testing.T) {
+	t.Parallel()
+	n, ctx := amqptest.StartSecure(t), t.Context()
+	ch := amqptest.Channel(t, n.DialAs("root", n.AddUser(&access.User{Name: "root", Admin: true}), ""))
+	require.NoError(t, declareQueue("q", nil)(ch))
+	require.NoError(t, ch.Publish("", "q", false, false, amqp.Publishing{ReplyTo: "answers"}))
+
+	token := n.AddUser(&access.User{Name: "worker", Consume: []string{"q"}, Publish: []string{"q"}})
+	worker, got := n.Connect(client.WithCredentials(n.Credentials(token))), make(chan client.Message, 3)
+	_, err := worker.Consume(ctx, "q", func(_ context.Context, d *client.Delivery) error { got <- d.Message; return nil })
+	require.NoError(t, err)
+	request := amqptest.Receive(t, got)
+	require.Equal(t, "answers", request.ReplyQueue)
+
+	require.NoError(t, second(worker.Publish(ctx, "q", request)))
+	require.NoError(t, second(worker.Route(ctx, client.Route{Keys: []string{"q"}, Message: request})))
+	require.Empty(t, amqptest.Receive(t, got).ReplyQueue+amqptest.Receive(t, got).ReplyQueue)
+	require.ErrorIs(t, second(worker.Route(ctx, client.Route{Keys: []string{"q"}, ReplyQueue: "answers"})), client.ErrDenied)
 }

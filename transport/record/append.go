@@ -127,7 +127,7 @@ func (m *Message) check(s sizes) error {
 		case t == TagTrail && len(text) <= TrailMax, t == TagHome && len(text) <= homeMax:
 		case t >= tagIgnorable:
 			if len(text) > EnvelopeNameMax {
-				err = bad(ErrTooLarge, "attributes", fmt.Sprintf("exchange and routing key have at most %d bytes", EnvelopeNameMax))
+				err = bad(ErrTooLarge, "attributes", fmt.Sprintf("exchange, routing key and reply queue have at most %d bytes", EnvelopeNameMax))
 			}
 		case isText && len(text) > KeyMax:
 			err = bad(ErrTooLarge, t.String(), fmt.Sprintf("%d bytes, at most %d", len(text), KeyMax))

@@ -197,6 +197,19 @@ func routedBy(b []byte, h head) (exchange, key []byte) {
 	return exchange, key
 }
 
+// ReplyQueue returns TagReplyQueue of the record b, or nil.
+func ReplyQueue(b []byte) []byte {
+	h, err := scanHead(b)
+	for a := h.eachAttribute(b); err == nil && a.more(); {
+		var t Tag
+		var value []byte
+		if t, value, err = a.next(); t == TagReplyQueue && len(value) <= EnvelopeNameMax {
+			return value
+		}
+	}
+	return nil
+}
+
 // peekEnvelope returns the parts of an envelope that can be read.
 func peekEnvelope(b []byte) (p envelopeParts) {
 	if h, err := scanHead(b); err == nil && h.envelope {

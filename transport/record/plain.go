@@ -12,7 +12,7 @@ import (
 // clients that know only plain messages.
 
 // ReplyToHeader is the header that has the reply-to property of an envelope. It is any text,
-// whereas the attribute is the native name of a queue and needs a right on it.
+// whereas TagReplyQueue is the native name of a queue and needs a right on it.
 const ReplyToHeader = "reply-to"
 
 // Plain returns the record b in version 1: b itself if it has no envelope or is corrupt, and else

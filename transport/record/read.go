@@ -331,6 +331,7 @@ func (v View) shared() Message {
 	}
 	exchange, key := routedBy(v.b, v.h)
 	m.Exchange, m.RoutingKey = string(exchange), string(key)
+	m.ReplyQueue = string(ReplyQueue(v.b))
 	return m
 }
 

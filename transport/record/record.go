@@ -104,6 +104,10 @@ const (
 // broker writes and reads it. A client that publishes the message again makes a record without it.
 const TagTrail Tag = 130
 
+// TagReplyQueue has the native name of the queue in an envelope's reply-to. Like TagReplyTo, it needs a right
+// on that queue. A client that publishes the message again leaves it out, and so needs none.
+const TagReplyQueue Tag = 132
+
 // TrailMax is the size of the longest trail.
 const TrailMax = 1024
 
@@ -165,6 +169,7 @@ type Message struct {
 	RoutingKey      string // need not be UTF-8
 	Trail           string // see TagTrail; View.Message leaves it out
 	Home            string // see TagHome; View.Message leaves it out
+	ReplyQueue      string // see TagReplyQueue
 }
 
 // each calls f for the existing attributes, ordered by tag. Numbers are in n, texts in
@@ -198,6 +203,7 @@ func (m *Message) each(f func(t Tag, s string, n uint64)) {
 	text(TagRoutingKey, m.RoutingKey)
 	text(TagTrail, m.Trail)
 	text(TagHome, m.Home)
+	text(TagReplyQueue, m.ReplyQueue)
 }
 
 // Errors in a record or a message. They are wrapped in an *Error, which has the part;

@@ -191,7 +191,7 @@ func TestAWorkerRepliesOnlyWhereTheAMQPRequesterMayPublish(t *testing.T) {
 		taken, err := node.Conn.Take(t.Context(), queue, client.TakeOptions{Wait: amqptest.Patience})
 		require.NoError(t, err)
 		require.Len(t, taken, 1)
-		require.Equal(t, want, taken[0].ReplyTo)
+		require.Equal(t, want, taken[0].ReplyQueue)
 		require.Equal(t, replyTo, taken[0].Header.Get("reply-to"))
 	}
 }

@@ -175,7 +175,7 @@ func (c *composer) readProperties(blind bool) error {
 			return frame.Errorf(frame.PreconditionFailed, "fast reply consumer does not exist")
 		}
 	}
-	c.route.Message.ReplyTo = c.nativeReplyQueue(p.ReplyTo)
+	c.route.ReplyQueue = c.nativeReplyQueue(p.ReplyTo)
 	if blind {
 		p.Headers = p.Headers.Without("BCC")
 	}

@@ -160,7 +160,7 @@ func TestPublish(t *testing.T) {
 			require.Len(t, taken, 1)
 			require.Equal(t, client.Message{
 				Body: []byte("a"), ContentType: "text/plain", CorrelationID: "c", Header: client.Header{"n": {"5"}, "reply-to": {"any text"}},
-				ReplyTo: vhost.Default.Map("any text"),
+				ReplyQueue: vhost.Default.Map("any text"),
 			}, taken[0].Message)
 		},
 	}.run(t)
