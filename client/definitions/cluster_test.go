@@ -240,6 +240,14 @@ func TestApplyWarnsOfUpdatesThatDeleteMessages(t *testing.T) {
 	assert.Contains(t, s.notes("queues: [{name: two}]"), "min-age: it has 2 messages, which can then expire")
 }
 
+func TestAnUpdateOfOverflowAloneIsNoDriftFromAFileThatSaysTheSame(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.apply(plainly, "queues: [{name: q, refuse-when-full: true}]") // as --overflow reject leaves it
+	assert.Empty(t, s.apply(plainly, "queues: [{name: q, overflow: reject}]"))
+	assert.NotEmpty(t, s.apply(plainly, "queues: [{name: q, overflow: reject, max-ready: 5}]"))
+}
+
 func TestDeadLettersGoToANewExchangeOnlyWhenItHasItsBindings(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
