@@ -60,7 +60,7 @@ func Defaults() Needs {
 	}
 }
 
-// publishedThroughput is the figure of docs/performance.md for three nodes on one machine.
+// publishedThroughput was measured for three nodes on one machine. It is the released default of --throughput.
 const publishedThroughput = 66_600
 
 // Bounds of needs.

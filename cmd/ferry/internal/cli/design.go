@@ -42,7 +42,7 @@ func (a *app) design() *cobra.Command {
 			"ends with 1 if messages are left, or if their mean waiting time is not within 25 % and 20 ms\n" +
 			"of the simulation.\n\n" +
 			"To see what another choice would lead to, add it: --processes, --concurrency, --prefetch,\n" +
-			"and the flags of `ferry queue create` for size, retries, order and pace, such as --failure-limit.",
+			"--max-messages, --max-bytes, and the flags of `ferry queue create` for retries, order and pace.",
 		Example: "  ferry design checkout --rate 200 --peak 1000/10m --size 2KiB --handler 80ms\n" +
 			"  ferry design ledger --rate 50 --handler 20ms --groups 5000 --hottest 1% --downstream-away 2h\n" +
 			"  ferry design checkout --rate 200 --handler 80ms --program > main.go",
