@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -176,7 +177,7 @@ func (r *redrive) run(ctx context.Context) error {
 	return nil
 }
 
-// findHolders finds the queues with matching letters of a queue, among those that the user may look at.
+// findHolders finds the queues with matching letters of a queue, among those from which the user may move them.
 func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error {
 	source, err := r.c.Queue(ctx, queue)
 	if errors.Is(err, ErrDenied) {
@@ -185,11 +186,18 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 	if err != nil || f.DiedIn != queue || CheckName(source.DeadLetterTarget) != nil && !source.Rules.DeadLetterRoute.Set {
 		return err
 	}
+	id, err := r.c.Identity(ctx)
+	if err != nil {
+		return err
+	}
 	for q, err := range r.c.Queues(ctx, source.DeadLetterTarget, MissingShards(new([]string))) {
 		if err != nil {
 			return err
 		}
-		if q.ForwardedLetters == 0 || q.Shard != source.Shard || q.Name == queue {
+		if q.ForwardedLetters == 0 || q.Shard != source.Shard || q.Name == queue || q.Name == r.o.To {
+			continue
+		}
+		if id.Rights != nil && slices.ContainsFunc(access.MoveVerbs(), func(v access.Verb) bool { return !id.Rights.May(v, q.Name) }) {
 			continue
 		}
 		if err := r.addHolder(ctx, q.Name, f); err != nil && !errors.Is(err, ErrDenied) && !errors.Is(err, ErrNotFound) {

@@ -11,7 +11,9 @@ import (
 	"unicode"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -30,6 +32,26 @@ func Count(q *client.QueueInfo) uint64 {
 		return q.Ready + q.Leased + q.Scheduled + q.Retrying
 	}
 	return q.ForwardedLetters
+}
+
+// Unseen returns a warning if a queue has forwarded dead letters, and the user may lack the rights to find or
+// return them. Otherwise, and if the rights cannot be read, it returns "".
+func Unseen(ctx context.Context, conn *client.Conn, q *client.QueueInfo) string {
+	if q.Dead == 0 || q.DeadLetterTarget == "" && !q.Rules.DeadLetterRoute.Set {
+		return ""
+	}
+	holders, where := q.DeadLetterTarget, "its dead-letter target"
+	if holders == "" {
+		holders, where = vhost.Of(q.Name).Prefix()+access.All, "the queues behind its dead-letter exchange"
+	} else if client.CheckName(holders) != nil {
+		holders = access.All // the node has hidden the name
+	}
+	if id, err := conn.Identity(ctx); err != nil || id.Rights == nil ||
+		!slices.ContainsFunc(append(access.MoveVerbs(), access.Look), func(v access.Verb) bool { return !id.Rights.May(v, holders) }) {
+		return ""
+	}
+	return q.Name + " forwards its dead letters. They are found only if you have the right look on " + where +
+		", and returned only with manage and consume there"
 }
 
 // Summary returns the line of an error that names its cause: the last one that is no frame of a stack trace.

@@ -971,6 +971,7 @@ components:
         refused: {type: integer, description: They stay where they are.}
         failed: {type: array, items: {$ref: "#/components/schemas/Failed"}, description: Up to 100 of the refused messages.}
         more: {type: boolean, description: The limit was reached or the time ran out. Repeat the request.}
+        warning: {type: string, description: "Forwarded letters may wait in a queue on which the user lacks a right."}
     Failed:
       type: object
       required: [id, error]

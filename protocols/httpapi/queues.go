@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -276,7 +277,8 @@ var (
 
 type redriven struct {
 	view.Redrive
-	More bool `json:"more"` // another request may move more
+	More    bool   `json:"more"` // another request may move more
+	Warning string `json:"warning,omitempty"`
 }
 
 func redrive(c *call) error {
@@ -302,5 +304,9 @@ func redrive(c *call) error {
 	}
 	// After an error, the next request continues, or gets that error.
 	more := err != nil || r.Matched == o.Limit && r.Moved > 0
-	return c.answer(http.StatusOK, redriven{view.RedriveOf(o, r, func(err error) string { return door.ProblemOf(err).Message }), more})
+	warning := ""
+	if err == nil && o.Follow && len(r.Holders) == 0 {
+		warning = letters.Unseen(c.Context(), c.conn, &info)
+	}
+	return c.answer(http.StatusOK, redriven{view.RedriveOf(o, r, func(err error) string { return door.ProblemOf(err).Message }), more, warning})
 }

@@ -118,6 +118,14 @@ func TestEveryRouteHasItsRights(t *testing.T) {
 	}
 }
 
+func TestRedriveWarnsOfATargetThatTheUserCannotSee(t *testing.T) {
+	t.Parallel()
+	s := newScene(caller{T: t, node: doortest.StartSecure(t)}, "r")
+	rights := []string{"look $Q", "manage $Q", "consume $Q", "publish $Q", "publish $O"}
+	s.sendAs(rightsRow{request: "PATCH queues/$Q", body: `{"dead_letter_target":"$O"}`}, rights).has("done", "updated")
+	require.Contains(t, s.sendAs(rightsRow{request: "POST queues/$Q/redrive"}, rights).str("warning"), "the right look")
+}
+
 func TestARouteWorksWithExactlyItsRights(t *testing.T) {
 	t.Parallel()
 	node := doortest.StartSecure(t)

@@ -53,7 +53,7 @@ func testDeadLetterTarget(t *testing.T, r *shardRig) {
 	require.Contains(t, r.ok("queue show jobs -o json"), `"lease_ms":5000`, "a refused target changes no setting")
 
 	r.ok("queue create failed", "publish failed letter")
-	require.Contains(t, r.run("dlq redrive failed --forwarded --all").err, "others need a queue to move to")
+	require.Contains(t, r.run("dlq redrive failed --forwarded --all").err, "name the queue to move to")
 	require.Contains(t, r.ok("dlq redrive failed --forwarded --all --to jobs"), "moved 1 of 1")
 
 	manager, mover := r.addUser("manager", "--manage jobs"), r.addUser("mover", "--manage jobs --consume jobs --publish failed")

@@ -107,6 +107,9 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 			a.say("Warning: the letters in %s stay, because they may be copies of letters that other queues got too. `%v` has a command for each queue.",
 				strings.Join(result.Holders, ", "), remedy.Ferry("dlq list", queue))
 		}
+		if err == nil && o.Follow && len(result.Holders) == 0 {
+			a.warnOfUnseenLetters(ctx, conn, &info)
+		}
 		if err != nil && result.Matched == 0 {
 			return err // nothing was moved
 		}

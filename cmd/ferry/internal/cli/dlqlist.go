@@ -48,9 +48,10 @@ type letterList struct {
 	amqpNames map[string]string
 }
 
-func (l *letterList) read(ctx context.Context) error {
+func (l *letterList) read(ctx context.Context) (err error) {
+	var named client.QueueInfo
 	if l.Causes = []view.DeadCause{}; l.only != "" {
-		if _, err := l.conn.Queue(ctx, l.only); err != nil {
+		if named, err = l.conn.Queue(ctx, l.only); err != nil {
 			return err
 		}
 	}
@@ -68,7 +69,16 @@ func (l *letterList) read(ctx context.Context) error {
 	for _, shard := range missing {
 		l.a.say("Warning: the dead letters of shard %s are missing, because it does not answer.", shard)
 	}
+	if l.Total == 0 {
+		l.a.warnOfUnseenLetters(ctx, l.conn, &named)
+	}
 	return nil
+}
+
+func (a *app) warnOfUnseenLetters(ctx context.Context, conn *client.Conn, q *client.QueueInfo) {
+	if warning := letters.Unseen(ctx, conn, q); warning != "" {
+		a.say("Warning: %s.", warning)
+	}
 }
 
 // add adds the wanted dead letters that wait in a queue.

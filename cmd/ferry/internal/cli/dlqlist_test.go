@@ -57,6 +57,15 @@ func TestLettersInATargetReturnToTheirQueuesWithTheUsersRights(t *testing.T) {
 	require.Contains(t, s.want(ExitOK, "dlq list b"), "\n1 dead letter\n")
 	require.Regexp(t, `(?s)\n    Traceback:\n      File.*\n    …\n.*\n    KeyError: sku\n$`, s.want(ExitOK, "message browse failed --died-in b"))
 
+	outsider := s.as(access.User{Name: "outsider", Look: []string{"b"}})
+	for _, command := range []string{"dlq list b", "dlq redrive b --all"} {
+		require.Contains(t, outsider.want(ExitOK, command), "the right look on its dead-letter target")
+	}
+	require.NotContains(t, s.want(ExitOK, "dlq redrive b --error other"), "Warning")
+	require.Contains(t, s.as(access.User{Name: "watcher", Look: []string{"b", "failed"}}).want(ExitOK, "dlq redrive b --all"), "manage and consume")
+	s.want(ExitOK, "dlq redrive b --all --to failed")
+	s.holds("failed", 3, 3)
+
 	own := []string{"failed"}
 	clerk := s.as(access.User{Name: "clerk", Look: []string{"failed", "b"}, Manage: own, Consume: own, Publish: []string{"a"}})
 	require.Regexp(t, `\(hidden\) +failed .* rejected +rejected\n`, clerk.want(ExitOK, "dlq list"))
@@ -89,6 +98,7 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 
 	require.Regexp(t, `1 +<orders> in vhost shop +orders.dlq in vhost shop .*KeyError`, s.want(ExitOK, "dlq list"))
 	require.Equal(t, "0 dead letters\n", s.want(ExitOK, "dlq list --vhost /"))
+	require.Contains(t, s.as(access.User{Name: "outsider", Look: []string{orders}}).want(ExitOK, "dlq list "+orders), "the right look on the queues behind")
 	frame := s.want(ExitOK, "top orders --vhost shop -n 1 --interval 100ms")
 	require.Contains(t, frame, "orders.dlq in vhost shop")
 	require.NotContains(t, frame, "<orders>")

@@ -50,7 +50,7 @@ func TestCommandsShowAnEnvelopeAsTextAndKeepIt(t *testing.T) {
 
 	require.Regexp(t, `EXCHANGE +ROUTING KEY.*\n.* events +order.paid`, asked(t, o.url, "", "message", "browse", "q"))
 	require.Contains(t, asked(t, o.url, "", "message", "browse", "q", "--body", "-o", "json"),
-		`"exchange":"events","routing_key":"order.paid","header":{"n":["7"],"reply-to":["any text"]},"content_type":"text/plain"`)
+		`"exchange":"events","routing_key":"order.paid","amqp_properties":{"app_id":"shop"},"header":{"n":["7"],"reply-to":["any text"]},"content_type":"text/plain"`)
 	require.Contains(t, asked(t, o.url, "", "consume", "q", "--count", "1", "--reject", "bad", "-o", "json"), `"header":{"n":["7"]`)
 
 	file := filepath.Join(t.TempDir(), "backup")
