@@ -181,7 +181,7 @@ func checkType(t *testing.T, place string, schema object, of reflect.Type) {
 		want = "object"
 		var names []string
 		for _, f := range reflect.VisibleFields(of) {
-			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && !slices.Contains(neverSent, name) {
+			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" && !slices.Contains(neverSent, name) {
 				names = append(names, name)
 				checkType(t, place+"."+name, schema.at("properties", name), f.Type)
 			}

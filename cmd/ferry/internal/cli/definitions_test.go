@@ -169,7 +169,8 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	}
 	const message = ".Schedules.Schedule.Message."
 	assert.ElementsMatch(t, []string{".Prefix", ".SeenBy", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
-		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin"}, unused, "a field of the client is not in the file")
+		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin", message + "ReplyQueue"},
+		unused, "a field of the client is not in the file")
 
 	assert.Contains(t, to.want(ExitRefused, "apply -", file), "the cluster has no user legacy")
 	to.node.AddUser(&access.User{Name: "legacy"})
