@@ -44,7 +44,7 @@ func (s *blockedSet) refuses(user, name string) bool {
 // its bytes. The transaction of a consumer never yields, because its acks may end the alarm.
 func (c *connection) yields(bytes, lacks int) bool {
 	ch := c.reading
-	if bytes <= neverYieldsBytes || c.port.o.Budget.Publishes.Spare() > lacks || ch.transacts && ch.consumes {
+	if ch == nil || bytes <= neverYieldsBytes || c.port.o.Budget.Publishes.Spare() > lacks || ch.transacts && ch.consumes {
 		return false
 	}
 	m := &ch.content.publish

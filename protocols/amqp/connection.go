@@ -56,7 +56,8 @@ type connection struct {
 	session  session
 	channels channelSet
 	gets     chan struct{} // has a value for each get that runs
-	reading  *openChannel  // of the last content frame; only the reader uses it
+	reading  *openChannel  // of the last content frame, or nil; only the reader uses it
+	reserved int           // bytes of the frame that is being read; likewise
 
 	changes gate         // of queued and blocked
 	queued  atomic.Int64 // bytes of the commands that wait in channels
@@ -108,7 +109,7 @@ func newConnection(h *handshake) (_ *connection, err error) {
 		return nil, err
 	}
 	_ = c.nc.SetDeadline(time.Time{}) // if it is closed, reading fails
-	h.source.patience, h.source.inflow, h.frames.ReadAhead = 2*c.heartbeat, c.shared.Inflow, c.mayReadAhead
+	h.source.patience, h.source.inflow, h.frames.Memory = 2*c.heartbeat, c.shared.Inflow, c
 	c.out.send(0, nil, &frame.ConnectionOpenOk{})
 	return c, nil
 }

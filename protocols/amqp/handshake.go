@@ -19,7 +19,7 @@ import (
 // The offers of the door, and the limits of a handshake.
 const (
 	channelMax       = 2047
-	frameMax         = 128 << 10
+	frameMax         = frame.MaxLimit
 	heartbeatSeconds = 60
 
 	loginFrameMax = 8 << 10

@@ -28,7 +28,7 @@ var (
 
 // accounts are those of a connection in the node's budget.
 type accounts struct {
-	idle      *budget.Account // the connection itself
+	idle      *budget.Account // the connection itself, and the buffer that its reader borrows
 	publishes *budget.Account // see channel.Inflow
 	heldBack  *budget.Account // see channel.Connection
 	unwritten *budget.Account // the buffers of the writer
@@ -89,5 +89,35 @@ func (c *connection) awaitDeliveries() {
 	}
 }
 
-// mayReadAhead reports whether the node has memory for frames that cannot be handled yet.
-func (c *connection) mayReadAhead() bool { return c.port.o.Budget.Publishes.Spare() > 0 }
+// MayReadAhead reports whether the node has memory for frames that cannot be handled yet.
+func (c *connection) MayReadAhead() bool { return c.port.o.Budget.Publishes.Spare() > 0 }
+
+// Borrow implements frame.Memory. A silent client keeps the buffer, so only a quarter of the pool is lent.
+func (c *connection) Borrow(bytes int) bool { return c.accounts.idle.TakeSpare(bytes, 1) }
+
+// Return implements frame.Memory.
+func (c *connection) Return(bytes int) { c.accounts.idle.Give(bytes) }
+
+// Reserve implements frame.Memory. The frame counts as an unfinished message until releaseFrame, unless it is
+// part of a body, whose memory was reserved with its header.
+func (c *connection) Reserve(f frame.Frame, bytes int) error {
+	c.releaseFrame()
+	c.reading = nil
+	if ch := c.channels.get(f.Channel); ch != nil && ch.content.expects == f.Type {
+		if c.reading = ch; bytes <= ch.content.held {
+			return nil
+		}
+	}
+	err := c.shared.Inflow.Reserve(bytes)
+	if err == nil {
+		c.reserved = bytes
+	}
+	return err
+}
+
+func (c *connection) releaseFrame() {
+	if c.reserved > 0 {
+		c.shared.Inflow.Add(-c.reserved, -c.reserved)
+		c.reserved = 0
+	}
+}

@@ -1,6 +1,7 @@
 package amqp
 
 import (
+	"encoding/binary"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // smallNode has pools of 8 MiB for publishes and for deliveries.
@@ -96,6 +98,46 @@ func TestHalfSentMessagesLoseTheirMemoryOnlyWhenOthersNeedIt(t *testing.T) {
 		s.connect(usual).write(message(1, "whole", strings.Repeat("x", 1_000_000)))
 		silent[0].wantClose(frame.ConnectionForced, "does not finish")
 		require.Equal(s, []string{"channel closed", "session closed", "publish whole xxxxxxxxxx"}, s.happened())
+	})
+}
+
+func TestHalfSentFramesCountAndLoseTheirMemoryWhenOthersNeedIt(t *testing.T) {
+	for _, kind := range []frame.Type{frame.TypeMethod, frame.TypeHeader, frame.TypeBody} {
+		withMemory(t, 100, smallNode, func(s *scene) {
+			const clients, size = 70, 120_000
+			b := s.port.o.Budget
+			var silent []*rawClient
+			for range clients {
+				silent = append(silent, s.connect(usual))
+			}
+			idle := b.Connections.Used()
+			for _, c := range silent {
+				c.write(frame.Append(nil, frame.Frame{Type: kind, Channel: 1, Payload: make([]byte, size)})[:size/2])
+			}
+			synctest.Wait()
+			require.GreaterOrEqual(s, b.Connections.Used()-idle+b.Publishes.Used(), int64(clients-b.Publishes.Waiting())*size)
+			require.LessOrEqual(s, b.Publishes.Used(), b.Publishes.Limit())
+
+			c := s.connect(usual)
+			c.write(message(1, "small", "y"))
+			require.Equal(s, []string{"publish small y"}, s.happened())
+			c.write(message(1, "large", strings.Repeat("x", 500_000)))
+			time.Sleep(20 * budget.StallTime)
+			require.Contains(s, s.happened(), "publish large xxxxxxxxxx")
+			require.Positive(s, b.Publishes.Evictions())
+		})
+	}
+}
+
+func TestLargeFramesPassWithoutABorrowedBuffer(t *testing.T) {
+	withMemory(t, 8, smallNode, func(s *scene) {
+		c := s.connect(usual)
+		defer fill(&s.port.o.Budget.Connections, 8).Close()
+		headers := table.Table{}.With("a", table.Text(strings.Repeat("h", 50_000)))
+		properties := append(binary.BigEndian.AppendUint32([]byte{0x20, 0}, uint32(len(headers))), headers...)
+		c.write(frame.AppendContent(method(1, &frame.BasicPublish{RoutingKey: "k"}), 1, properties, []byte(strings.Repeat("x", 500_000)), frameMax))
+		require.Equal(s, []string{"publish k xxxxxxxxxx"}, s.happened())
+		require.Zero(s, s.port.o.Budget.Publishes.Used())
 	})
 }
 

@@ -75,6 +75,7 @@ func (c *connection) read() {
 		if err == nil && !c.isEnding() {
 			err = c.handle(f)
 		}
+		c.releaseFrame()
 		switch e, ok := errors.AsType[*frame.Error](err); {
 		case ok:
 			c.fail(e, causeOf(f))
@@ -116,7 +117,7 @@ func (c *connection) awaitRoom() {
 	c.awaitDeliveries()
 	c.changes.await(c.ending, func() bool {
 		queued := c.queued.Load()
-		return queued <= queuedMin || queued <= queuedMax && c.mayReadAhead()
+		return queued <= queuedMin || queued <= queuedMax && c.MayReadAhead()
 	})
 }
 

@@ -19,8 +19,8 @@ const (
 	// consumerLease is the longest lease. AMQP programs hold messages for hours, and the end of their
 	// session returns them.
 	consumerLease = 24 * time.Hour
-	// consumerBytes is the memory of an idle consumer.
-	consumerBytes = 4 << 10
+	// consumerBytes is the memory of a consumer with its least credit.
+	consumerBytes = 4<<10 + leastCredit*unackedBytes
 	// shortTTL is a time to live that can end while the credit of a consumer grows.
 	shortTTL = time.Second
 	// pyAMQP is the library of Celery. Unless the server calls itself RabbitMQ, Celery expects running

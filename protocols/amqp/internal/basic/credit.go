@@ -37,7 +37,7 @@ const (
 
 	// unackedBytes is the memory of an unacked message without its body, with the room that the collector needs.
 	unackedBytes = 1280
-	// leastCredit is the credit that a consumer gets even if the node has no memory to spare.
+	// leastCredit is the credit that a consumer has paid for when it was admitted.
 	leastCredit = 16
 
 	// More credit may use the pool of connections up to so many quarters. The rest is for new connections.

@@ -163,6 +163,14 @@ func TestCreditGrowsOnlyWithMemoryForTheUnackedMessages(t *testing.T) {
 	})
 }
 
+func TestAConsumerOnAFullNodeHasPaidForItsCredit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := &budget.New(budget.Options{Memory: 32 << 20}).Connections
+		pool.Open(nil).Force(int(pool.Limit()))
+		require.Less(t, startWithMemory(t, &creditPool{}, pool.Open(nil), 0).fill()*unackedBytes, consumerBytes)
+	})
+}
+
 func TestConsumersThatDoNotAckLeaveRoomForNewConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const consumers = 50

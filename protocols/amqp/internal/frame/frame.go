@@ -26,11 +26,13 @@ const (
 const (
 	// Overhead is the number of bytes that a frame adds to its payload. The limits of frames include it.
 	Overhead = headBytes + 1
-	// MinLimit is the smallest limit of frames that a peer may ask for.
+	// MinLimit and MaxLimit are the smallest and the largest limit of frames that a peer may ask for.
 	MinLimit = 4096
+	MaxLimit = 128 << 10
 
-	headBytes = 7
-	endMark   = 0xCE
+	largeBytes = MaxLimit + Overhead
+	headBytes  = 7
+	endMark    = 0xCE
 )
 
 // Frame is a frame that was read.
@@ -40,33 +42,45 @@ type Frame struct {
 	Payload []byte // valid until the next call of the Reader
 }
 
+// Memory decides what a Reader may use beside its small buffer.
+type Memory interface {
+	// Borrow takes the memory of a buffer for the largest frame, if there is some to spare. Return gives it back.
+	Borrow(bytes int) bool
+	Return(bytes int)
+	// MayReadAhead reports whether that buffer may be filled beyond the current frame.
+	MayReadAhead() bool
+	// Reserve waits for the memory of a large frame that has found no buffer to borrow. The frame has no payload
+	// yet, and the Reader keeps nothing of it once Next has returned it.
+	Reserve(f Frame, bytes int) error
+}
+
 // Reader reads frames. It has a small buffer, and borrows a large one only while frames are large or arrive
 // faster than they are read.
 type Reader struct {
 	// Limit is the size of the largest frame that is accepted.
 	Limit int
-	// ReadAhead reports whether a large buffer may be filled beyond the current frame.
-	ReadAhead func() bool
+	// Memory may be nil: each large frame is then allocated without asking. Otherwise Limit is at most MaxLimit.
+	Memory Memory
 
 	from       io.Reader
 	small      []byte
-	large      *[]byte // from largeBuffers, or nil
-	buffer     []byte  // one of the two
-	start, end int     // of the unread bytes
+	large      *[largeBytes]byte // from largeBuffers, or nil
+	buffer     []byte            // one of the two, or that of a single frame
+	start, end int               // of the unread bytes
 }
 
-var largeBuffers = sync.Pool{New: func() any { return new([]byte) }}
+var largeBuffers = sync.Pool{New: func() any { return new([largeBytes]byte) }}
 
 // NewReader returns a reader of frames of at most limit bytes.
 func NewReader(from io.Reader, limit int) *Reader {
 	small := make([]byte, MinLimit)
-	return &Reader{Limit: limit, from: from, small: small, buffer: small, ReadAhead: func() bool { return true }}
+	return &Reader{Limit: limit, from: from, small: small, buffer: small}
 }
 
 // Next returns the next frame. After an *Error the start of the following frame is unknown. After an
 // error of the source, such as a timeout, Next may be called again.
 func (r *Reader) Next() (Frame, error) {
-	if err := r.fill(headBytes); err != nil {
+	if err := r.fill(Frame{}, headBytes); err != nil {
 		return Frame{}, err
 	}
 	head := r.buffer[r.start:]
@@ -79,7 +93,7 @@ func (r *Reader) Next() (Frame, error) {
 	if size > int64(r.Limit) {
 		return Frame{}, Errorf(FrameError, "frame_too_large: a frame has %d bytes, and the limit is %d", size+Overhead, r.Limit)
 	}
-	if err := r.fill(int(size) + Overhead); err != nil {
+	if err := r.fill(f, int(size)+Overhead); err != nil {
 		return Frame{}, err
 	}
 	last := r.start + headBytes + int(size)
@@ -88,23 +102,33 @@ func (r *Reader) Next() (Frame, error) {
 	}
 	f.Payload = r.buffer[r.start+headBytes : last : last]
 	r.start = last + 1
+	if r.large == nil && len(r.buffer) > len(r.small) {
+		r.buffer, r.start, r.end = r.small, 0, 0
+	}
 	return f, nil
 }
 
-// fill reads until n bytes are unread.
-func (r *Reader) fill(n int) error {
+// fill reads until n bytes of a frame are unread.
+func (r *Reader) fill(f Frame, n int) error {
 	if r.end-r.start >= n {
 		return nil
 	}
-	unread := r.buffer[r.start:r.end]
+	unread, isLarge := r.buffer[r.start:r.end], n > len(r.small)
 	// Without unread bytes, the next ones may not come for hours.
-	ahead := len(unread) > 0 && (r.end == len(r.buffer) || n > len(r.small)) && r.ReadAhead()
-	borrows := ahead || n > len(r.small)
+	ahead := len(unread) > 0 && (r.end == len(r.buffer) || isLarge) && r.Memory != nil && r.Memory.MayReadAhead()
+	borrows := (ahead || isLarge) && r.borrow()
 	switch {
-	case ahead:
-		r.buffer = r.borrow()
+	case borrows && ahead:
+		r.buffer = r.large[:r.Limit+Overhead]
 	case borrows:
-		r.buffer = r.borrow()[:n]
+		r.buffer = r.large[:n]
+	case isLarge:
+		if r.Memory != nil {
+			if err := r.Memory.Reserve(f, n-Overhead); err != nil {
+				return err
+			}
+		}
+		r.buffer = make([]byte, n)
 	default:
 		r.buffer = r.small
 	}
@@ -112,21 +136,19 @@ func (r *Reader) fill(n int) error {
 	if !borrows && r.large != nil {
 		largeBuffers.Put(r.large)
 		r.large = nil
+		r.Memory.Return(largeBytes)
 	}
 	read, err := io.ReadAtLeast(r.from, r.buffer[r.end:], n-r.end)
 	r.end += read
 	return err
 }
 
-// borrow returns a buffer for the largest frame.
-func (r *Reader) borrow() []byte {
-	if r.large == nil {
-		r.large = largeBuffers.Get().(*[]byte)
+// borrow reports whether the reader has a large buffer, and tries to get one if not.
+func (r *Reader) borrow() bool {
+	if r.large == nil && r.Memory != nil && r.Memory.Borrow(largeBytes) {
+		r.large = largeBuffers.Get().(*[largeBytes]byte)
 	}
-	if size := r.Limit + Overhead; len(*r.large) < size {
-		*r.large = make([]byte, size)
-	}
-	return *r.large
+	return r.large != nil
 }
 
 // Header is a content header.

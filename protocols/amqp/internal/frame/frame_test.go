@@ -146,20 +146,41 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
+type fakeMemory struct {
+	spare, ahead       bool
+	borrowed, reserved int
+}
+
+func (m *fakeMemory) Borrow(bytes int) bool {
+	if m.spare {
+		m.borrowed += bytes
+	}
+	return m.spare
+}
+func (m *fakeMemory) Return(bytes int)   { m.borrowed -= bytes }
+func (m *fakeMemory) MayReadAhead() bool { return m.ahead }
+func (m *fakeMemory) Reserve(_ Frame, bytes int) error {
+	m.reserved = bytes
+	return nil
+}
+
 func TestAnIdleReaderKeepsNoLargeBuffer(t *testing.T) {
-	for _, ahead := range []bool{true, false} {
+	for _, m := range []*fakeMemory{{spare: true, ahead: true}, {spare: true}, {ahead: true}, {}} {
 		large := Frame{Type: TypeBody, Channel: 1, Payload: bytes.Repeat([]byte("0123456789"), 5000)}
 		source := bytes.NewReader(Append(Append(nil, large), large))
 		r := NewReader(source, 128<<10)
-		r.ReadAhead = func() bool { return ahead }
+		r.Memory = m
 		for i := range 2 {
 			f, err := r.Next()
 			require.NoError(t, err)
 			require.Equal(t, large, f)
-			require.Equal(t, ahead || i == 1, source.Len() == 0)
+			require.Equal(t, m.spare && m.ahead || i == 1, source.Len() == 0)
+			require.GreaterOrEqual(t, m.borrowed+m.reserved, len(f.Payload))
+			require.Equal(t, max(m.borrowed, MinLimit), cap(r.buffer))
 		}
 		_, err := r.Next()
 		require.Error(t, err)
 		require.Nil(t, r.large)
+		require.Zero(t, m.borrowed)
 	}
 }
