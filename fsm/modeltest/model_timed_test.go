@@ -170,6 +170,8 @@ const (
 // leases, grace periods, sessions, retries and breakers. The leases of one consumer end
 // together, and so do the retries of one queue.
 func (m *Model) runLeaseTimers() {
+	// Sessions that end in one entry have equal deadlines, so the older one is first.
+	slices.SortFunc(m.endedSessions, func(a, b *session) int { return cmp.Compare(a.serial, b.serial) })
 	for _, s := range m.endedSessions {
 		m.endConsumers(s)
 		m.removeSession(s)
