@@ -6,9 +6,9 @@ import (
 	"errors"
 	"io"
 	"net"
-	"regexp"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
@@ -149,8 +149,8 @@ func (h *handshake) start() error {
 	for _, name := range capabilities {
 		has = has.With(name, table.Bool(true))
 	}
-	own := table.Table{}.With("product", table.Text("FerryMQ")).With("version", table.Text(releaseOf(h.port.o.Version))).
-		With("platform", table.Text("Go")).With("capabilities", table.Nested(has))
+	own := table.Table{}.With("product", table.Text("FerryMQ")).With("version", table.Text(declaration.RabbitMQVersion)).
+		With("product_version", table.Text(h.port.o.Version)).With("platform", table.Text("Go")).With("capabilities", table.Nested(has))
 	for _, name := range []string{"cluster_name", "copyright", "information"} { // programs read them without a check
 		own = own.With(name, table.Text("FerryMQ"))
 	}
@@ -165,11 +165,6 @@ func (h *handshake) start() error {
 	h.principal, h.login, err = h.peer.login(ok.Mechanism, ok.Response)
 	return err
 }
-
-var release = regexp.MustCompile(`\d+\.\d+\.\d+`)
-
-// releaseOf returns the three numbers of a version, or 0.0.0. Programs parse the server's version.
-func releaseOf(version string) string { return cmp.Or(release.FindString(version), "0.0.0") }
 
 func (h *handshake) tune() error {
 	if err := h.send(&frame.ConnectionTune{ChannelMax: channelMax, FrameMax: frameMax, Heartbeat: heartbeatSeconds}); err != nil {

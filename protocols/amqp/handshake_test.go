@@ -27,12 +27,6 @@ func TestABadLoginOfAnOldClientOnlyClosesTheSocket(t *testing.T) {
 	})
 }
 
-func TestTheVersionIsThreeNumbers(t *testing.T) {
-	for version, want := range map[string]string{"dev": "0.0.0", "80cf660b-dirty": "0.0.0", "v0.3.0": "0.3.0", "v1.12.0-4-gabc": "1.12.0"} {
-		require.Equal(t, want, releaseOf(version))
-	}
-}
-
 func TestTheServerHasAllPropertiesOfRabbitMQ(t *testing.T) {
 	withScene(t, 8, func(s *scene) {
 		c := s.dial()
@@ -41,6 +35,8 @@ func TestTheServerHasAllPropertiesOfRabbitMQ(t *testing.T) {
 		for _, name := range []string{"cluster_name", "copyright", "information", "platform", "product", "version"} {
 			require.NotEmpty(s, textIn(start.Properties, name), name)
 		}
+		require.Equal(s, "FerryMQ", textIn(start.Properties, "product"))
+		require.Equal(s, "4.0.0", textIn(start.Properties, "version"), "libraries choose features by RabbitMQ's version")
 	})
 }
 

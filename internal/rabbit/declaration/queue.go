@@ -15,6 +15,13 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
+// RabbitMQVersion is the version of RabbitMQ whose behaviour the doors follow. They report it, because
+// libraries choose features by it.
+const RabbitMQVersion = "4.0.0"
+
+// streamProbe is a stream that NServiceBus declares at each start, and never uses. It becomes an ordinary queue.
+const streamProbe = "nsb.v2.verify-stream-flag-enabled"
+
 // QuorumDeliveryLimit is the x-delivery-limit of a quorum queue that names none, as in RabbitMQ 4.
 const QuorumDeliveryLimit = 20
 
@@ -38,6 +45,9 @@ func queueFields(durable, autoDelete bool) Declaration {
 
 // OfQueue returns the declaration of a queue, or why no queue can be declared so.
 func OfQueue(q Resource, m Queue) (Declaration, error) {
+	if q.Name == streamProbe {
+		m.Arguments = m.Arguments.Without(argQueueType)
+	}
 	// An exclusive queue ends with its connection, so RabbitMQ does not count it as durable.
 	d, err := queueFields(m.Durable && !m.Exclusive, m.AutoDelete).withArguments(q, queueArguments, m.Arguments)
 	if err != nil {

@@ -69,3 +69,11 @@ func TestAQueueWithoutADeclarationAcceptsArgumentsThatEqualItsSettings(t *testin
 	elsewhere := declared(t, again).optionsIn(vhost.Default)
 	require.Error(t, compare(client.QueueInfo{Rules: elsewhere.Rules()}, again), "the exchange of another virtual host")
 }
+
+func TestTheOnlyStreamIsTheProbeOfNServiceBus(t *testing.T) {
+	stream := Queue{Durable: true, Arguments: table.Table{}.With(argQueueType, table.Text("stream"))}
+	_, err := OfQueue(NewResource(KindQueue, "shop", "nsb.v2.verify-stream-flag-enabled"), stream)
+	require.NoError(t, err)
+	_, err = OfQueue(testQueue, stream)
+	require.ErrorContains(t, err, "'stream' is not supported")
+}
