@@ -20,6 +20,8 @@ const (
 	DoorSQS     Door = "sqs"
 	DoorAMQP    Door = "amqp"
 	DoorConsole Door = "console"
+
+	DoorManagement Door = "management" // RabbitMQ's management API
 )
 
 // Credentials identify a client. A token takes precedence. Without both, the client is anonymous.

@@ -47,7 +47,7 @@ func openMemory(b *budget.Budget, nc net.Conn, door Door) *connMemory {
 			go nc.Close() // with TLS it may wait for the client
 		}
 		return &connMemory{b.Connections.Open(nil), b.Requests.Open(evict), b.Outputs.Open(evict), b.Deliveries.Open(evict)}
-	case DoorHTTP, DoorSQS:
+	case DoorHTTP, DoorSQS, DoorManagement:
 		return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), budget.Unlimited()}
 	}
 	return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), b.Deliveries.Open(nil)}

@@ -124,7 +124,7 @@ func newMetrics(b *Broker) *metrics {
 	m.busy = vec("busy_total", "Operations and messages refused as busy to clients of this node, by cause.", "cause")
 	m.refusals = vec("refusals_total", "Requests and connections refused, by code.", "code")
 	m.failedLogins = vec("failed_logins_total", "Logins with missing or wrong credentials, by door.", "door")
-	for _, door := range []Door{DoorTCP, DoorHTTP, DoorSQS, DoorAMQP, DoorConsole} {
+	for _, door := range []Door{DoorTCP, DoorHTTP, DoorSQS, DoorAMQP, DoorConsole, DoorManagement} {
 		m.failedLogins.WithLabelValues(string(door))
 	}
 	m.auditLost = counter("audit_lines_lost_total", "Lines of the audit log that could not be written.")

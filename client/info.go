@@ -55,6 +55,8 @@ type QueueInfo struct {
 	// AMQPName is the name for which the hash at the end of Name stands, or "". A dead-letter queue has that
 	// of its queue. Older nodes always report "".
 	AMQPName string
+	// AMQPDeclaration has the first 1,024 bytes of the label "amqp.declaration". Older nodes always report "".
+	AMQPDeclaration string
 
 	Polled bool // a client has called Take in the last minute; such clients are not among the Consumers
 
@@ -151,7 +153,7 @@ func queueInfoFrom(q api.QueueInfo) QueueInfo {
 		Expired: q.Expired, Overflowed: q.Overflowed, Missed: q.Missed, Duplicates: q.Duplicates,
 		DeadLetter: q.DeadLetter, OldestReady: timeOf(q.OldestReadyMs),
 		DeadLetterTarget: q.DeadLetterTarget, DeadLetterOwner: q.DeadLetterOwner, Polled: q.Polled,
-		ForwardedLetters: q.ForwardedLetters, AMQPName: q.AMQPName,
+		ForwardedLetters: q.ForwardedLetters, AMQPName: q.AMQPName, AMQPDeclaration: q.AMQPDeclaration,
 		Rules: q.Rules.OrNone(), OwnerDetached: q.OwnerDetached, ConsumersCancelled: int(q.ConsumersCancelled),
 		Groups: q.Groups, GroupsParked: q.GroupsParked, DedupIDs: q.DedupIDs, UniqueIDs: q.UniqueIDs, Replaced: q.Replaced,
 		Breaker: BreakerInfo{

@@ -481,6 +481,11 @@ func (s *View) info(q *queue) api.QueueInfo {
 	i.DedupIDs, i.Shard, i.Durability = uint64(q.window.len()), s.shardName(), s.Durability()
 	if o := q.options; o != nil {
 		i.DeadLetterTarget, i.DeadLetterOwner = o.DeadLetterTarget, o.owner
+		for _, l := range o.Labels {
+			if l.Name == vhost.DeclarationLabel {
+				i.AMQPDeclaration = l.Value[:min(len(l.Value), api.MaxListedLabelBytes)]
+			}
+		}
 		if o.Rules != noRules {
 			i.Rules, i.OwnerDetached = new(o.Rules), ownerDetached(s, q)
 		}

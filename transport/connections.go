@@ -55,7 +55,7 @@ type ConnectionInfo struct {
 	PublishedPerKilosecond uint64   // at the speed of the last 10 to 20 s, like Workload
 	Work                   Workload `body:"required"`
 	User                   string
-	Door                   string // "tcp", "http", "sqs", "amqp" or "console"
+	Door                   string // "tcp", "http", "sqs", "amqp", "management" or "console"
 }
 
 // NodeFault is a node whose connections are missing in a list.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -341,7 +342,7 @@ func (q *queue) info(now command.Clock) api.QueueInfo {
 	}
 	i.Groups, i.GroupsParked = q.groups()
 	i.UniqueIDs, _ = q.countJobs()
-	i.Replaced = q.replaced
+	i.Replaced, i.AMQPDeclaration = q.replaced, q.options.labels[vhost.DeclarationLabel]
 	if r := q.options.rules; r.MaxReady.Set || r.MaxReadyBytes.Set {
 		refused := onlyIf(q.refusesForLetters(), q.withRefused(amount{}))
 		i.UnreadyBytes, i.RefusedLetters, i.RefusedBytes = q.bytes()-q.readyUse().bytes, refused.messages, refused.bytes

@@ -67,7 +67,11 @@ type QueueInfo struct {
 
 	ForwardedLetters uint64 // its messages that are dead letters of other queues; 0 below machine version 4
 	AMQPName         string // the name for which the hash in Name stands, or ""; a dead-letter queue has that of its queue
+	AMQPDeclaration  string // the label with its declaration, cut to MaxListedLabelBytes
 }
+
+// MaxListedLabelBytes keeps a page of queues small, whatever labels they have.
+const MaxListedLabelBytes = 1024
 
 // BreakerState is the state of a queue's circuit breaker.
 type BreakerState uint8
