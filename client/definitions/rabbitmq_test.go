@@ -32,18 +32,18 @@ func readExport(t *testing.T, text string) *definitions.Document {
 
 func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 	d := readExport(t, string(debianExport(t)))
-	assert.Len(t, d.Queues, 20)
+	assert.Len(t, d.Queues, 21)
 	assert.Len(t, d.Exchanges, 6)
 	assert.Len(t, d.Bindings, 10)
 	notes := strings.Join(d.Notes, "\n")
 	for _, want := range []string{
 		`left out .*'stream' is not supported.*: queue "history"`, `left out .*reject-publish-dlx.*: queue "strict"`,
-		`left out .*x-consistent-hash.*: exchange "spread"`, `left out .*name of a vhost.*: queue "orders" in vhost "/old"`,
+		`left out .*x-consistent-hash.*: exchange "spread"`,
 		`left out .*temporary.*: queue "replies"`, `left out .*: queue "amq.gen-`, `left out .*: user "guest"`,
 		`left out .*permissions of "guest" in vhost "shop"`, `left out .*"vhost-limits"`, `left out .*"cluster_name"`,
 		`left out .*replicated.*: "ha-mode" of policy "mirror"`, `left out .*so is its queue.*: binding of "audit" to "history"`,
 		`left out .*internal.*: binding of "inner" to "archive"`, `"x-team" has no effect: queue "urgent"`,
-		`add users for: vhost.shop.>$`, `delivery limit 20.*"ledger"`, `declare later: .*operator policy "cap" in vhost "shop"`,
+		`add users for: .*vhost.shop.>`, `delivery limit 20.*"ledger"`, `declare later: .*operator policy "cap" in vhost "shop"`,
 	} {
 		assert.Regexp(t, "(?m)^r.json:1: .*"+want, notes)
 	}

@@ -83,7 +83,7 @@ func TestAHandshakeOutsideOfTheLimitsIsRefused(t *testing.T) {
 		s.tuned(frame.ConnectionTuneOk{FrameMax: frameMax + 1}, "/").wantClose(frame.NotAllowed, "frame_max")
 		s.tuned(frame.ConnectionTuneOk{ChannelMax: channelMax + 1}, "/").wantClose(frame.NotAllowed, "channel_max")
 		s.tuned(usual, "shop").wantClose(frame.NotAllowed, "vhost shop not found")
-		s.tuned(usual, "a.b").wantClose(frame.NotAllowed, "the name of a vhost is")
+		s.tuned(usual, "a\nb").wantClose(frame.NotAllowed, "the name of a vhost is")
 
 		c := s.start()
 		c.send(0, &frame.ConnectionStartOk{Properties: table.Table{}.With("a", table.Text(strings.Repeat("x", loginFrameMax)))})

@@ -9,12 +9,15 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"net/url"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Name is the name of a virtual host: Default, or one word.
+// Name is the name of a virtual host, as programs know it.
 type Name string
 
 // Default is the virtual host whose queues have no prefix.
@@ -32,7 +35,8 @@ const DeclarationLabel = "amqp.declaration"
 const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`
 
 const (
-	maxBytes   = 64       // of the name of a virtual host
+	maxBytes   = 255      // of the name of a virtual host
+	maxWord    = 64       // the bytes that stand for it in native names
 	root       = "vhost." // begins the native names of all virtual hosts but Default
 	hashMark   = "--"
 	hashDigits = 16
@@ -41,20 +45,51 @@ const (
 
 // Parse returns the virtual host with the given name, or why there cannot be one.
 func Parse(s string) (Name, error) {
-	if Name(s) != Default && !isWord(s) {
-		return "", fmt.Errorf("the name of a vhost is / or 1 to %d of A-Z a-z 0-9 _ -", maxBytes)
+	if s == "" || len(s) > maxBytes || !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) {
+		return "", fmt.Errorf("the name of a vhost has 1 to %d bytes of UTF-8, without control characters", maxBytes)
 	}
 	return Name(s), nil
 }
 
-// Of returns the virtual host to which a native name belongs.
+// Of returns the virtual host to which a native name belongs. If its name was too long for its word, Of
+// returns the word, which maps all names in the same way.
 func Of(native string) Name {
 	if rest, ok := strings.CutPrefix(native, root); ok {
 		if word, _, ok := strings.Cut(rest, "."); ok && isWord(word) {
-			return Name(word)
+			return ofWord(word)
 		}
 	}
 	return Default
+}
+
+// Has reports whether a native name belongs to the virtual host.
+func (v Name) Has(native string) bool { return Of(native).word() == v.word() }
+
+// word returns what stands for the virtual host in native names. A name that is no word is escaped as in a
+// URL, with _ for %, and gets a hash: "/shop" begins with "_2Fshop--".
+func (v Name) word() string {
+	if v == Default || isWord(string(v)) {
+		return string(v)
+	}
+	stem := make([]byte, 0, maxWord)
+	for _, c := range []byte(v) {
+		if c == '.' || c == '_' || !api.NameByte(c) {
+			stem = fmt.Appendf(stem, "_%02X", c)
+		} else {
+			stem = append(stem, c)
+		}
+	}
+	return withHash(stem[:min(len(stem), maxWord-len(hashMark)-hashDigits)], string(v))
+}
+
+func ofWord(word string) Name {
+	if IsHashed(word) {
+		text, _ := url.PathUnescape(strings.ReplaceAll(word[:len(word)-len(hashMark)-hashDigits], "_", "%"))
+		if v, err := Parse(text); err == nil && v.word() == word {
+			return v
+		}
+	}
+	return Name(word)
 }
 
 // Prefix returns the text with which the native names of the virtual host begin.
@@ -62,7 +97,7 @@ func (v Name) Prefix() string {
 	if v == Default {
 		return ""
 	}
-	return root + string(v) + "."
+	return root + v.word() + "."
 }
 
 // Clean removes CR and LF from a name, as RabbitMQ does.
@@ -91,7 +126,11 @@ func (v Name) Map(original string) string {
 	if foreign { // else the rights and the shard of another virtual host would apply
 		stem[len(root)-1] = '_'
 	}
-	sum := sha256.Sum256([]byte(string(v) + "\x00" + original))
+	return withHash(stem, v.word()+"\x00"+original)
+}
+
+func withHash(stem []byte, of string) string {
+	sum := sha256.Sum256([]byte(of))
 	return string(hex.AppendEncode(append(stem, hashMark...), sum[:hashDigits/2]))
 }
 
@@ -154,5 +193,5 @@ func isWord(s string) bool {
 			return false
 		}
 	}
-	return s != "" && len(s) <= maxBytes
+	return s != "" && len(s) <= maxWord
 }

@@ -50,14 +50,28 @@ func TestNamesMapToFixedNativeNames(t *testing.T) {
 	}
 }
 
-func TestAVhostIsASlashOrOneWord(t *testing.T) {
+func TestAVhostIsAShortText(t *testing.T) {
 	for name, valid := range map[string]bool{
-		"/": true, "shop_1-A": true, strings.Repeat("a", 64): true,
-		"": false, "/shop": false, "a.b": false, strings.Repeat("a", 65): false,
+		"/": true, "shop_1-A": true, "/shop": true, "a.b": true, strings.Repeat("a", 255): true,
+		"": false, "a\nb": false, "\xff": false, strings.Repeat("a", 256): false,
 	} {
 		if _, err := Parse(name); (err == nil) != valid {
 			t.Errorf("Parse(%q) = %v", name, err)
 		}
+	}
+}
+
+func TestAVhostThatIsNoWordHasAFixedPrefixThatGivesItsNameBack(t *testing.T) {
+	for v, stem := range map[Name]string{"/shop": "_2Fshop", "rabbit/hole": "rabbit_2Fhole", "a.b_c": "a_2Eb_5Fc", "é%": "_C3_A9_25"} {
+		sum := sha256.Sum256([]byte(v))
+		native := fmt.Sprintf("vhost.%s--%x.orders", stem, sum[:8])
+		if got := v.Map("orders"); got != native || Title(native, "") != "orders in vhost "+string(v) {
+			t.Errorf("orders in %s is %s, shown as %s", v, got, Title(native, ""))
+		}
+	}
+	const word = "_2Fshop--0123456789abcdef"
+	if got := Of("vhost." + word + ".orders"); got != word {
+		t.Errorf("a word with another hash stands for %s", got)
 	}
 }
 
@@ -70,6 +84,8 @@ func TestALabelCannotGiveAQueueAnotherName(t *testing.T) {
 func FuzzAMappedNameIsValidAndStaysInItsVhost(f *testing.F) {
 	for _, m := range mappings {
 		f.Add(string(m.vhost), m.original)
+		f.Add("/shop", m.original)
+		f.Add(strings.Repeat("a/", 100), m.original)
 	}
 	f.Fuzz(func(t *testing.T, name, original string) {
 		v, err := Parse(name)
@@ -82,7 +98,7 @@ func FuzzAMappedNameIsValidAndStaysInItsVhost(f *testing.F) {
 				t.Fatalf("%q has the word %q", native, word)
 			}
 		}
-		if len(native) > api.MaxNameBytes || strings.HasSuffix(native, api.DeadLetterSuffix) || Of(native) != v {
+		if len(native) > api.MaxNameBytes || strings.HasSuffix(native, api.DeadLetterSuffix) || !v.Has(native) || Of(native).Map(original) != native {
 			t.Fatalf("%q in %s maps to %q", original, v, native)
 		}
 		var labels map[string]string

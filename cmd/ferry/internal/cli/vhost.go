@@ -66,6 +66,6 @@ func (a *app) listed(args []string) (prefix string, wanted func(native, amqpName
 	}
 	typed := prefix
 	return a.vhost.Prefix(), func(native, amqpName string) bool {
-		return vhost.Of(native) == a.vhost && strings.HasPrefix(cmp.Or(amqpName, vhost.Original(native, nil)), typed)
+		return a.vhost.Has(native) && strings.HasPrefix(cmp.Or(amqpName, vhost.Original(native, nil)), typed)
 	}
 }
