@@ -75,7 +75,7 @@ func queryEvent(q *transport.Query) (e AuditEvent, always bool) {
 
 var controlOps = map[string]string{
 	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
-	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change",
+	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change", transport.ControlSetExtras: "access change",
 	transport.ControlSetCertificates: "user certificates", transport.ControlAWSKeys: "user aws-keys",
 	transport.ControlCreateShard: "shard create", transport.ControlDeleteShard: "shard delete",
 	transport.ControlAssign: "shard assign", transport.ControlUnassign: "shard unassign",
@@ -150,7 +150,7 @@ func (c *conn) auditControl(m *transport.Control, before fsm.Catalog, reply []by
 	switch m.Kind {
 	case "find-server": // only reads
 		return
-	case transport.ControlSetAccess:
+	case transport.ControlSetAccess, transport.ControlSetExtras:
 		if err != nil {
 			reply = m.Body
 		}

@@ -53,6 +53,8 @@ type revisions struct {
 	Applied uint64 // the receiver of a request waits for it
 	Revoked uint64 // see fsm.Access
 	Leads   bool   `body:"required"`
+
+	WithoutUsers bool // Applied counts only changes of vhosts and policies
 }
 
 func (r *revisions) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
@@ -299,7 +301,7 @@ func (c *comparer) onRevision(ctx context.Context, body []byte) ([]byte, error) 
 	ours := revisions{Leads: c.shards.main.leads()}
 	pollUntil(ctx, rulesWait, func() bool {
 		a := c.rules.newest()
-		ours.Applied, ours.Revoked = a.Rules.Revision(), a.Revoked
+		ours.Applied, ours.Revoked, ours.WithoutUsers = a.Rules.Revision(), a.Revoked, a.Rules.Revision() > 0 && !a.HasUsers()
 		return ours.Applied >= theirs.Applied
 	})
 	return ours.AppendTo(nil), nil

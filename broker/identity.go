@@ -17,7 +17,7 @@ func readIdentity(node string, p access.Principal, r rights) transport.QueryRepl
 	case p.Token != "":
 		id.Login = transport.LoginToken
 	case p.User == access.AnonymousUser:
-		id.Login, id.WithoutUsers = transport.LoginNone, r.rules.Revision() == 0
+		id.Login, id.WithoutUsers = transport.LoginNone, !r.rules.HasUsers()
 	}
 	for _, t := range u.Tokens {
 		if t.ID == p.Token && !t.Expires.IsZero() {

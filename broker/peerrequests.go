@@ -44,6 +44,9 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return onChangeUsers(ctx, b.comparer, transport.ControlSetAccess, body)
 	},
+	transport.ControlSetExtras: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return onChangeUsers(ctx, b.comparer, transport.ControlSetExtras, body)
+	},
 	transport.ControlSetCertificates: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
 		return onChangeUsers(ctx, b.comparer, transport.ControlSetCertificates, body)
 	},

@@ -74,6 +74,8 @@ func serveQuery(c *conn, f transport.Frame) error {
 		switch {
 		case q.Kind == transport.QueryIdentity:
 			reply = readIdentity(c.b.o.Node, c.principal, r)
+		case q.Kind == transport.QueryExtras:
+			reply, err = readExtras(r), x.notCompared[route.Main]
 		case q.Kind == transport.QueryBrowse && c.b.queries.mustWithhold(r, &x):
 			err = transport.Errorf(api.CodeNoLeader, "node %s has reached no leader for %v, so it shows contents of messages only to the user admin", c.b.o.Node, contentsLease)
 		case !c.routes && x.layout.Exists():
@@ -178,7 +180,7 @@ const (
 
 var queryScopes = map[string]scope{
 	transport.QueryCluster: ofNode, transport.QueryNodes: ofNode, transport.QueryShards: ofNode, transport.QueryIdentity: ofNode,
-	transport.QueryAccess: ofMain, transport.QueryTrace: ofGroup,
+	transport.QueryExtras: ofNode, transport.QueryAccess: ofMain, transport.QueryTrace: ofGroup,
 	transport.QueryQueue: ofName, transport.QueryTopic: ofName, transport.QuerySubscriptions: ofName,
 	transport.QueryTenants: ofName, transport.QueryExplain: ofName, transport.QueryBrowse: ofName, transport.QueryLabels: ofName,
 	transport.QueryQueues: ofAll, transport.QueryTopics: ofAll, transport.QueryConnections: ofAll,

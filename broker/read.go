@@ -105,10 +105,3 @@ func readTrace(o *Options, g Group, q *transport.Query) (transport.QueryReply, e
 	reply.Body = t.Find(api.MessageID{Group: g.ID(), Index: m.Index, Position: m.Position}).AppendTo(nil)
 	return reply, nil
 }
-
-// readAccess answers the query "access".
-func readAccess(n *nodeRules) transport.QueryReply {
-	rules := n.newest().Rules
-	body := transport.AccessDocument{Revision: rules.Revision(), Document: rules.Text(), CertificatesRefused: rules.RefusedUsers()}
-	return transport.QueryReply{Stale: true, Index: indexOf(n.shards.main.group), Body: body.AppendTo(nil)}
-}

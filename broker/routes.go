@@ -3,7 +3,6 @@ package broker
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -146,25 +145,5 @@ func (r rights) touches(pattern string) bool {
 	if !wildcard {
 		return r.may(access.Any, pattern) || r.may(access.Any, pattern+api.DeadLetterSuffix)
 	}
-	return slices.ContainsFunc(access.NameVerbs[:], func(verb access.Verb) bool {
-		return slices.ContainsFunc(r.user.Patterns(verb), func(granted string) bool { return reachesBelow(granted, prefix) })
-	})
-}
-
-// reachesBelow reports whether the pattern of a right matches a name that begins with a prefix, which
-// ends with a dot.
-func reachesBelow(granted, prefix string) bool {
-	for prefix != "" {
-		var want, word string
-		var more bool
-		want, granted, more = strings.Cut(granted, ".")
-		word, prefix, _ = strings.Cut(prefix, ".")
-		if want == access.All {
-			return true
-		}
-		if !more || want != "*" && want != word {
-			return false
-		}
-	}
-	return true
+	return r.rules.MayUnder(r.user.Name, prefix)
 }

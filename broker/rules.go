@@ -33,6 +33,7 @@ type nodeRules struct {
 	applied atomic.Pointer[fsm.Access]
 
 	needed    atomic.Uint64 // rules with a lower revision are outdated
+	atStart   atomic.Uint64 // like needed, but no sign of users: the cluster had only vhosts or policies
 	confirmed atomic.Bool   // main's leader has reported its revision since the start
 
 	rebuilds atomic.Uint64 // how often the replica of main was replaced by an empty one
@@ -98,7 +99,11 @@ func (n *nodeRules) rebuilding() bool { return n.caughtUp.Load() != n.rebuilds.L
 // leader was asked.
 func (n *nodeRules) confirm(leader revisions, rebuilds uint64) {
 	n.need(leader.Revoked)
-	if !n.confirmed.Load() {
+	switch {
+	case n.confirmed.Load():
+	case leader.WithoutUsers:
+		n.atStart.Store(leader.Applied)
+	default:
 		n.need(leader.Applied)
 	}
 	if n.rebuilding() {
@@ -137,7 +142,7 @@ func (n *nodeRules) usable(credentials bool) (*access.Rules, bool) {
 	if !confirmed && !signs {
 		signs = hasLayout(n.o) && n.shards.hasLeader() || !hasLayout(n.o) && len(n.shards.all()) > 1
 	}
-	return a.Rules, a.Rules.Revision() >= n.needed.Load() && (confirmed || !signs)
+	return a.Rules, a.Rules.Revision() >= max(n.needed.Load(), n.atStart.Load()) && (confirmed || !signs)
 }
 
 // await returns the rules. If they are outdated and there is a leader, it waits for newer

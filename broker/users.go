@@ -1,15 +1,18 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -29,6 +32,7 @@ var userControls = map[string]struct {
 	parse   func(body []byte) (command.Command, error)
 }{
 	transport.ControlSetAccess:       {"users need", command.VersionUsers, parseAccessSet},
+	transport.ControlSetExtras:       {"passwords, vhosts, policies and the pattern " + access.DefaultVhost + " need", command.VersionExtras, parseExtrasSet},
 	transport.ControlSetCertificates: {"refusing and allowing certificates needs", command.VersionCertificates, parseCertificates},
 }
 
@@ -44,6 +48,23 @@ func parseAccessSet(body []byte) (command.Command, error) {
 	return &command.AccessSet{Revision: m.Revision, Document: document.Encode()}, nil
 }
 
+func parseExtrasSet(body []byte) (command.Command, error) {
+	var m transport.AccessDocument
+	if err := m.Decode(body); err != nil {
+		return nil, err
+	}
+	extras, err := access.ParseExtras(m.Extras)
+	if err == nil && len(m.Document) > 0 {
+		var document access.Document
+		document, err = access.Parse(m.Document)
+		m.Document = document.Encode()
+	}
+	if err != nil {
+		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	return &command.AccessSet{Revision: m.Revision, Document: m.Document, Extras: extras.Encode()}, nil
+}
+
 func parseCertificates(body []byte) (command.Command, error) {
 	var m transport.UserCertificates
 	if err := m.Decode(body); err != nil {
@@ -53,6 +74,33 @@ func parseCertificates(body []byte) (command.Command, error) {
 		return nil, transport.Errorf(api.CodeInvalid, "%v", err)
 	}
 	return &command.Certificates{User: m.User, Allowed: m.Allowed}, nil
+}
+
+// readAccess answers the query "access".
+func readAccess(n *nodeRules) transport.QueryReply {
+	rules := n.newest().Rules
+	body := transport.AccessDocument{Document: rules.TextForOldClients(), CertificatesRefused: rules.RefusedUsers()}
+	if rules.HasUsers() {
+		body.Revision = rules.Revision()
+	}
+	if rules.Extended() {
+		body.FullRevision, body.Extras = rules.Revision(), rules.Extras().Encode()
+	}
+	if !bytes.Equal(body.Document, rules.Text()) {
+		body.FullDocument = rules.Text()
+	}
+	return transport.QueryReply{Stale: true, Index: indexOf(n.shards.main.group), Body: body.AppendTo(nil)}
+}
+
+// readExtras answers the query "extras" from the rules of this node, so that no shard depends on main for it.
+func readExtras(r rights) transport.QueryReply {
+	hidden := func(name string) bool { return !r.rules.MayUnder(r.user.Name, vhost.Name(name).Prefix()) }
+	all := r.rules.Extras()
+	visible := access.Extras{
+		Vhosts:   slices.DeleteFunc(slices.Clone(all.Vhosts), func(v access.Vhost) bool { return hidden(v.Name) }),
+		Policies: slices.DeleteFunc(slices.Clone(all.Policies), func(p access.Policy) bool { return hidden(p.Vhost) }),
+	}
+	return transport.QueryReply{Stale: true, Body: transport.AccessDocument{Extras: visible.Encode()}.AppendTo(nil)}
 }
 
 // changeUsers answers one of userControls.
@@ -98,7 +146,8 @@ func onChangeUsers(ctx context.Context, n *comparer, kind string, body []byte) (
 	if !ok {
 		return nil, nil
 	}
-	return transport.AccessDocument{Revision: r.Value, Document: set.Document, CertificatesRefused: n.rules.newest().Rules.RefusedUsers()}.AppendTo(nil), nil
+	return transport.AccessDocument{Revision: r.Value, Document: set.Document, Extras: set.Extras,
+		CertificatesRefused: n.rules.newest().Rules.RefusedUsers()}.AppendTo(nil), nil
 }
 
 // awaitUsersVersion returns an error that names an old node if the machine version lacks one of
@@ -122,30 +171,53 @@ func awaitUsersVersion(ctx context.Context, n *comparer, kind string) error {
 	return transport.Errorf(api.CodeUnsupported, "%s machine version %d (%s)", needs.what, needs.version, note)
 }
 
-// describeChange returns the users that the request or reply of a "set-access" changes, and how.
+// describeChange returns the users that the request or reply of a "set-access" or "set-extras" changes, and how.
 func describeChange(old *access.Rules, body []byte) (names, detail string) {
 	var m transport.AccessDocument
 	if m.Decode(body) != nil {
 		return "", ""
 	}
+	if len(m.Extras) == 0 {
+		m.Document = old.CompleteText(m.Document)
+	} else if len(m.Document) == 0 {
+		m.Document = old.Text()
+	}
 	next, err := access.Compile(m.Revision, m.Document)
 	if err != nil {
 		return "", ""
 	}
-	var users []string
-	changes := []string{fmt.Sprintf("revision %d", m.Revision)}
-	note := func(how, user string) { users, changes = append(users, user), append(changes, how+" "+user) }
-	for _, u := range next.Document().Users {
-		if was := old.User(u.Name); was == nil {
-			note("added", u.Name)
-		} else if !reflect.DeepEqual(*was, u) {
-			note("changed", u.Name)
+	users, changes := differences(old.Document().Users, next.Document().Users, func(u access.User) string { return u.Name })
+	if is, err := access.ParseExtras(m.Extras); err == nil {
+		was := old.Extras()
+		_, passwords := differences(was.Passwords, is.Passwords, func(p access.Password) string { return "login " + p.Login + " of " + p.User })
+		_, vhosts := differences(was.Vhosts, is.Vhosts, func(v access.Vhost) string { return "vhost " + v.Name })
+		_, policies := differences(was.Policies, is.Policies, func(p access.Policy) string {
+			return map[bool]string{true: "operator "}[p.Operator] + "policy " + p.Name + " in " + p.Vhost
+		})
+		changes = slices.Concat(changes, passwords, vhosts, policies)
+	}
+	return strings.Join(users, ","), strings.Join(slices.Insert(changes, 0, fmt.Sprintf("revision %d", m.Revision)), ", ")
+}
+
+// differences returns the names of the items that differ between two lists, and how each has changed.
+func differences[T any](old, next []T, nameOf func(T) string) (names, changes []string) {
+	note := func(how string, v T) { names, changes = append(names, nameOf(v)), append(changes, how+" "+nameOf(v)) }
+	left := map[string]T{}
+	for _, v := range old {
+		left[nameOf(v)] = v
+	}
+	for _, v := range next {
+		if was, ok := left[nameOf(v)]; !ok {
+			note("added", v)
+		} else if !reflect.DeepEqual(was, v) {
+			note("changed", v)
+		}
+		delete(left, nameOf(v))
+	}
+	for _, v := range old {
+		if _, ok := left[nameOf(v)]; ok {
+			note("removed", v)
 		}
 	}
-	for _, u := range old.Document().Users {
-		if next.User(u.Name) == nil {
-			note("removed", u.Name)
-		}
-	}
-	return strings.Join(users, ","), strings.Join(changes, ", ")
+	return names, changes
 }

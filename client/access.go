@@ -2,8 +2,10 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -14,23 +16,57 @@ import (
 // Access has the users of a cluster with their rights and the hashes of their tokens.
 type Access struct {
 	access.Document
-	Revision uint64 // grows with each change; 0 before the first one
+	Revision uint64 // grows with each change; 0 while the cluster has no users
 	// CertificatesRefused are the users who cannot log in by certificate: see AllowCertificates.
 	CertificatesRefused []string
+	// Extras are the vhosts, the policies, and the hashes of the passwords.
+	Extras access.Extras `json:"-"`
 }
 
 // Access returns the users of the cluster. It needs the right admin.
 func (c *Conn) Access(ctx context.Context, opts ...ReadOption) (Access, error) {
+	a, _, err := c.readAccess(ctx, opts)
+	return a, err
+}
+
+// readAccess also returns the revision for transport.ControlSetExtras.
+func (c *Conn) readAccess(ctx context.Context, opts []ReadOption) (a Access, revision uint64, err error) {
 	const op = "read users"
 	var reply transport.AccessDocument
 	if err := c.query(ctx, op, transport.Query{Kind: transport.QueryAccess}, &reply, opts); err != nil {
-		return Access{}, olderNode(err, op)
+		return Access{}, 0, olderNode(err, op)
 	}
-	d, err := access.Parse(reply.Document)
+	if len(reply.FullDocument) > 0 {
+		reply.Document = reply.FullDocument
+	}
+	a = Access{Revision: reply.Revision, CertificatesRefused: reply.CertificatesRefused}
+	if a.Document, err = access.Parse(reply.Document); err == nil && len(reply.Extras) > 0 {
+		a.Extras, err = access.ParseExtras(reply.Extras)
+	}
 	if err != nil {
-		return Access{}, localError(api.CodeUnsupported, op, "", "this client may be older than the cluster", err)
+		return Access{}, 0, localError(api.CodeUnsupported, op, "", olderClient, err)
 	}
-	return Access{Document: d, Revision: reply.Revision, CertificatesRefused: reply.CertificatesRefused}, nil
+	return a, max(reply.Revision, reply.FullRevision), nil
+}
+
+const olderClient = "this client may be older than the cluster"
+
+// Extras returns the vhosts in which the user has a right, and their policies, as the connected node has
+// them. It needs no right, and returns no passwords.
+func (c *Conn) Extras(ctx context.Context, opts ...ReadOption) (access.Extras, error) {
+	const op = "read vhosts and policies"
+	var reply transport.AccessDocument
+	switch err := c.query(ctx, op, transport.Query{Kind: transport.QueryExtras}, &reply, opts); {
+	case errors.Is(err, ErrUnsupported), errors.Is(err, ErrDenied): // by an older node, whose cluster has none
+		return access.Extras{}, nil
+	case err != nil:
+		return access.Extras{}, err
+	}
+	x, err := access.ParseExtras(reply.Extras)
+	if err != nil {
+		return access.Extras{}, localError(api.CodeUnsupported, op, "", olderClient, err)
+	}
+	return x, nil
 }
 
 const opChangeUsers = "change users"
@@ -44,40 +80,79 @@ const opChangeUsers = "change users"
 // If a shard has not applied a revocation in time, the error Is ErrUnknownOutcome and names the
 // shard. The change stands then, and ChangeAccess also returns the new users.
 func (c *Conn) ChangeAccess(ctx context.Context, change func(*access.Document) error) (Access, error) {
+	return c.changeAccess(ctx, true, func(d *access.Document, _ *access.Extras) error { return change(d) })
+}
+
+// ChangeExtras is like ChangeAccess, and changes the passwords, vhosts and policies in the same step, which
+// needs machine version 4. A cluster without users gets none unless the document is changed. A removed user
+// loses its passwords, and a policy without an owner gets the caller.
+func (c *Conn) ChangeExtras(ctx context.Context, change func(*access.Document, *access.Extras) error) (Access, error) {
+	return c.changeAccess(ctx, false, change)
+}
+
+// changeAccess changes the users and the extras. With startUsers, it stores the first document even if
+// that is unchanged.
+func (c *Conn) changeAccess(ctx context.Context, startUsers bool, change func(*access.Document, *access.Extras) error) (Access, error) {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	for {
-		a, err := c.Access(ctx)
+		a, revision, err := c.readAccess(ctx, nil)
 		if err != nil {
 			return Access{}, err
 		}
-		before := a.Encode()
-		if err := change(&a.Document); err != nil {
+		users, extras, hadPattern := a.Encode(), a.Extras.Encode(), a.UsesDefaultVhost()
+		if err := a.edit(cmp.Or(c.User(), access.AnonymousUser), change); err != nil {
 			return Access{}, err
 		}
-		if err := a.Validate(); err != nil {
-			return Access{}, localError(api.CodeInvalid, opChangeUsers, "", "", err)
+		m := transport.AccessDocument{Revision: revision}
+		if text := a.Encode(); startUsers && a.Revision == 0 || !bytes.Equal(users, text) {
+			m.Document = text
 		}
-		if a.Revision > 0 && bytes.Equal(before, a.Encode()) {
+		if data := a.Extras.Encode(); !bytes.Equal(extras, data) || m.Document != nil && (hadPattern || a.UsesDefaultVhost()) {
+			m.Extras = data
+		}
+		if m.Document == nil && m.Extras == nil {
 			return a, nil
 		}
-		if a, err = c.storeAccess(ctx, a); !errors.Is(err, ErrConflict) {
+		if a, err = c.storeAccess(ctx, a, m); !errors.Is(err, ErrConflict) {
 			return a, err
 		}
 	}
 }
 
-// storeAccess replaces revision a.Revision and returns the new users. After a lost answer it reads
-// the outcome, because a new token would be lost with an unknown one.
-func (c *Conn) storeAccess(ctx context.Context, a Access) (Access, error) {
-	stored, unknown := c.sendAccess(ctx, a)
+// edit calls change, and completes and checks its result.
+func (a *Access) edit(caller string, change func(*access.Document, *access.Extras) error) error {
+	old, x := access.Document{Users: slices.Clone(a.Users)}, &a.Extras
+	if err := change(&a.Document, x); err != nil {
+		return err
+	}
+	for i := range x.Policies {
+		x.Policies[i].Owner = cmp.Or(x.Policies[i].Owner, caller)
+	}
+	if err := cmp.Or(a.Validate(), x.Validate()); err != nil {
+		return localError(api.CodeInvalid, opChangeUsers, "", "", err)
+	}
+	for _, p := range x.Passwords {
+		if a.User(p.User) == nil && old.User(p.User) == nil {
+			return errorf(api.CodeNotFound, opChangeUsers, p.User, "the user of the login %q does not exist", p.Login)
+		}
+	}
+	x.Passwords = slices.DeleteFunc(x.Passwords, func(p access.Password) bool { return a.User(p.User) == nil })
+	return nil
+}
+
+// storeAccess sends the change m, whose result is a, and returns the new users. After a lost answer it
+// reads the outcome, because a new token would be lost with an unknown one.
+func (c *Conn) storeAccess(ctx context.Context, a Access, m transport.AccessDocument) (Access, error) {
+	stored, unknown := c.sendAccess(ctx, a, m)
 	if !errors.Is(unknown, ErrUnknownOutcome) {
 		return stored, unknown
 	}
-	if stored, err := c.sendAccess(ctx, a); err == nil { // the revision lets only one of both succeed
+	if stored, err := c.sendAccess(ctx, a, m); err == nil { // the revision lets only one of both succeed
 		return stored, nil
 	}
-	if now, err := c.Access(ctx); err == nil && bytes.Equal(now.Encode(), a.Encode()) {
+	if now, err := c.Access(ctx); err == nil && (m.Document == nil || bytes.Equal(now.Encode(), m.Document)) &&
+		(m.Extras == nil || bytes.Equal(now.Extras.Encode(), m.Extras)) {
 		return now, c.shardsBehind(ctx, unknown)
 	}
 	return Access{}, unknown
@@ -106,9 +181,12 @@ func (c *Conn) shardsBehind(ctx context.Context, unknown error) error {
 		"the change is applied there as soon as a leader learns of it, see ferry cluster status", strings.Join(behind, ", "))
 }
 
-func (c *Conn) sendAccess(ctx context.Context, a Access) (Access, error) {
-	d := transport.AccessDocument{Revision: a.Revision, Document: a.Encode()}
-	payload, err := c.askControl(ctx, opChangeUsers, transport.Control{Kind: transport.ControlSetAccess, Body: d.AppendTo(nil)}, false)
+func (c *Conn) sendAccess(ctx context.Context, a Access, d transport.AccessDocument) (Access, error) {
+	op, kind := opChangeUsers, transport.ControlSetAccess
+	if d.Extras != nil {
+		op, kind = "change users, vhosts or policies", transport.ControlSetExtras
+	}
+	payload, err := c.askControl(ctx, op, transport.Control{Kind: kind, Body: d.AppendTo(nil)}, false)
 	if err != nil {
 		return Access{}, err
 	}
@@ -117,9 +195,12 @@ func (c *Conn) sendAccess(ctx context.Context, a Access) (Access, error) {
 		err = d.Decode(reply.Body)
 	}
 	if err != nil {
-		return Access{}, about(err, opChangeUsers, "")
+		return Access{}, about(err, op, "")
 	}
-	return Access{Document: a.Document, Revision: d.Revision, CertificatesRefused: d.CertificatesRefused}, nil
+	if a.CertificatesRefused = d.CertificatesRefused; a.Revision > 0 || len(d.Document) > 0 {
+		a.Revision = d.Revision
+	}
+	return a, nil
 }
 
 // AllowCertificates lets a user log in by certificate again. A certificate has only the name of its

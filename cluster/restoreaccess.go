@@ -1,10 +1,13 @@
 package cluster
 
 import (
+	"bytes"
+
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (g *Group) access() (a fsm.Access) {
@@ -15,13 +18,16 @@ func (g *Group) access() (a fsm.Access) {
 // restoreAccess gives the state of a backup the users of the cluster. With fromBackup it keeps the
 // users of the backup, if it has any. Even then, clients without credentials get no right that they
 // lack in the cluster, and the certificates that either refuses stay refused. v is the machine version
-// of the cluster.
+// of the cluster. Passwords go with their users. Vhosts and policies are always those of both.
 func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, fromBackup bool) (transport.RestoreReply, error) {
 	saved := state.Access()
 	d := saved.Rules.Document()
 	d.Remove(access.AnonymousUser)
 	reply := transport.RestoreReply{Users: uint32(len(d.Users))}
+	revision := max(current.Rules.Revision(), saved.Rules.Revision()) + 1 // nodes rely on revisions that only rise
+	extras := joinExtras(current.Rules.Extras(), saved.Rules.Extras())
 	if fromBackup && saved.HasUsers() {
+		extras.Passwords = saved.Rules.Extras().Passwords
 		anonymous := saved.Rules.User(access.AnonymousUser)
 		if current.Rules.Narrows(saved.Rules, access.AnonymousUser) {
 			anonymous = current.Rules.User(access.AnonymousUser)
@@ -29,8 +35,7 @@ func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, from
 		if anonymous != nil {
 			d.Users = append(d.Users, *anonymous)
 		}
-		// Nodes rely on revisions that only rise.
-		rules, err := access.Compile(max(current.Rules.Revision(), saved.Rules.Revision())+1, d.Encode())
+		rules, err := access.Compile(revision, d.Encode())
 		if err != nil {
 			return reply, err
 		}
@@ -40,6 +45,26 @@ func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, from
 		rules = rules.WithRefusals(saved.Rules.Refusals())
 		current = fsm.Access{Rules: rules, Revoked: rules.Revision()}
 	}
+	if !bytes.Equal(extras.Encode(), current.Rules.Extras().Encode()) {
+		rules, err := current.Rules.WithRevision(revision).WithExtras(extras)
+		if err != nil {
+			return reply, transport.Errorf(api.CodeLimit, "the vhosts and policies of the backup do not fit beside those of the cluster: %v", err)
+		}
+		current.Rules = rules
+	}
 	reply.Stopped = uint32(fsm.ReplaceAccess(state, current))
 	return reply, nil
+}
+
+// joinExtras adds the vhosts and policies of a backup to the extras of the cluster. They replace those with
+// the same name, because the restored queues have their settings.
+func joinExtras(current, saved *access.Extras) access.Extras {
+	x := current.Clone()
+	for _, v := range saved.Vhosts {
+		x.SetVhost(v)
+	}
+	for _, p := range saved.Policies {
+		x.SetPolicy(p)
+	}
+	return x
 }

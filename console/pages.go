@@ -49,7 +49,7 @@ func (c *caller) show(w http.ResponseWriter, r *http.Request, v view, err error)
 	v.Done = c.console.reports.get(c.principal.User, r.URL.Query().Get(reportParameter))
 	v.Node, v.Leader, v.Sharded = c.sampler.nodes()
 	if c.principal.User == access.AnonymousUser {
-		v.Login = o.Users.Rules().Revision() > 0
+		v.Login = o.Users.Rules().HasUsers()
 	} else {
 		v.User, v.Logout = c.principal.User, !loginOf(r).IsZero()
 	}

@@ -81,7 +81,7 @@ func (s *samplers) sweep() {
 	switch { // after an error, the next sweep tries again
 	case s.o.Users == nil:
 		_, _ = s.start("")
-	case s.rules.Revision() == 0 && s.rules.User(access.AnonymousUser) != nil:
+	case !s.rules.HasUsers() && s.rules.User(access.AnonymousUser) != nil:
 		_, _ = s.start(access.AnonymousUser)
 	default:
 		s.dropIdle(samplerIdle)

@@ -16,14 +16,14 @@ import (
 // The entry that takes a right away ends the user's sessions, and the takes, subscriptions and
 // schedules that needed the right. After it, no session can be attached through a node with the old rules.
 
-// Access has the users of a cluster.
+// Access has the users of a cluster, and its passwords, vhosts and policies.
 type Access struct {
 	Rules   *access.Rules
 	Revoked uint64 // the last revision that took away a right, a token or certificates; 0: none
 }
 
 // HasUsers reports whether the cluster has ever had an access document.
-func (a Access) HasUsers() bool { return a.Rules.Revision() > 0 }
+func (a Access) HasUsers() bool { return a.Rules.HasUsers() }
 
 // Access returns the users. The result never changes, and may be kept.
 func (s *View) Access() Access { return s.access }
@@ -33,24 +33,27 @@ func (s *View) HasSession(id api.SessionID) bool { return s.byID[id] != 0 }
 
 func (x *session) user() string { return cmp.Or(x.principal, access.AnonymousUser) }
 
-// setAccess replaces the document. The value of its result is the revision afterwards.
+// setAccess replaces the document, the extras, or both. The value of its result is the revision afterwards.
 func (s *State) setAccess(c *command.AccessSet) Result {
 	old := s.access.Rules
+	c = completeChange(*c, old)
 	switch {
 	case !s.version.KeepsUsers():
 		return Result{Code: api.CodeUnsupported, Detail: "users need machine version 2"}
+	case len(c.Extras) > 0 && !s.version.KeepsExtras():
+		return Result{Code: api.CodeUnsupported, Detail: "passwords, vhosts and policies need machine version 4"}
 	case s.keepsCopy():
 		return onlyMain
 	case len(c.Document) > access.MaxDocumentBytes:
 		return Result{Code: api.CodeTooLarge, Detail: "the access document is larger than 256 KiB"}
-	case s.access.HasUsers() && c.Revision == old.Revision()-1 && bytes.Equal(c.Document, old.Text()):
+	case repeats(c, old):
 		return Result{Value: old.Revision()} // repeated after an unknown outcome
 	case c.Revision != old.Revision():
 		return Result{Code: api.CodeConflict, Value: old.Revision(),
 			Detail: fmt.Sprintf("the users are at revision %d, not %d: read them again", old.Revision(), c.Revision)}
 	}
-	rules, err := access.Compile(c.Revision+1, c.Document)
-	if err != nil { // its text depends on the version of Go
+	rules, err := changedRules(c, old)
+	if err != nil || rules.Extended() && !s.version.KeepsExtras() { // the text of the error depends on the version of Go
 		return Result{Code: api.CodeInvalid, Detail: "the access document is invalid"}
 	}
 	if err := rules.CheckChange(old); err != nil {
@@ -61,7 +64,9 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	}
 	users, tokens := rules.Revoked(old)
 	s.access.Rules = rules
-	if len(users) > 0 || tokens {
+	// Nodes that have missed the first users are otherwise known by their revision 0.
+	first := rules.HasUsers() && !old.HasUsers() && old.Revision() > 0
+	if len(users) > 0 || tokens || first {
 		s.access.Revoked = rules.Revision()
 	}
 	s.retireSessionsOf(users)
@@ -70,6 +75,40 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 	reviewSchedules(s)
 	s.reviewSubscriptions()
 	return Result{Value: rules.Revision()}
+}
+
+// completeChange adds to a change without extras what its client may not know: the pattern
+// access.DefaultVhost, and the revision of a cluster without users.
+func completeChange(c command.AccessSet, old *access.Rules) *command.AccessSet {
+	if len(c.Extras) == 0 {
+		if c.Document = old.CompleteText(c.Document); c.Revision == 0 && !old.HasUsers() {
+			c.Revision = old.Revision()
+		}
+	}
+	return &c
+}
+
+func keepsUsers(c *command.AccessSet) bool { return len(c.Document) == 0 && len(c.Extras) > 0 }
+
+// repeats reports whether the rules are the result of the same change.
+func repeats(c *command.AccessSet, r *access.Rules) bool {
+	return r.Revision() > 0 && c.Revision == r.Revision()-1 &&
+		(keepsUsers(c) || r.HasUsers() && bytes.Equal(c.Document, r.Text())) &&
+		(len(c.Extras) == 0 || bytes.Equal(c.Extras, r.Extras().Encode()))
+}
+
+func changedRules(c *command.AccessSet, old *access.Rules) (rules *access.Rules, err error) {
+	rules, extras := old.WithRevision(c.Revision+1), *old.Extras()
+	if !keepsUsers(c) {
+		rules, err = access.Compile(c.Revision+1, c.Document)
+	}
+	if err == nil && len(c.Extras) > 0 {
+		extras, err = access.ParseExtras(c.Extras)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return rules.WithExtras(extras)
 }
 
 func (s *State) retireSessionsOf(users map[string]bool) {
@@ -167,20 +206,27 @@ func ReplaceAccess(s *State, a Access) (stopped int) {
 	if !a.Rules.Refusals().IsZero() {
 		s.raiseVersion(command.VersionCertificates)
 	}
+	if a.Rules.Extended() {
+		s.raiseVersion(command.VersionExtras)
+	}
 	reviewBindings(s)
 	reviewSchedules(s)
 	return s.reviewSubscriptions()
 }
 
-// append appends the users to the head of a snapshot, if there are any.
+// append appends the users and the extras to the head of a snapshot, if there are any. A nil announces
+// the extras.
 func (a Access) append(b []byte, v command.Version) []byte {
-	if !a.HasUsers() {
+	if a.Rules.Revision() == 0 {
 		return b
 	}
 	b = wire.AppendUint(wire.AppendUint(b, a.Rules.Revision()), a.Revoked)
 	b = wire.AppendBytes(b, a.Rules.Text())
 	if v.RefusesCertificates() {
 		b = appendRefusals(b, a.Rules.Refusals())
+	}
+	if a.Rules.Extended() {
+		b = wire.AppendBytes(wire.AppendBool(wire.AppendNil(b), a.HasUsers()), a.Rules.Extras().Encode())
 	}
 	return b
 }
@@ -197,5 +243,20 @@ func readAccess(c *wire.Cursor, v command.Version) (Access, error) {
 	if err == nil && v.RefusesCertificates() {
 		rules, err = readRefusals(c, rules)
 	}
+	if err == nil && v.KeepsExtras() && c.Left() > 0 && c.Nil() {
+		rules, err = readExtras(c, rules)
+	}
 	return Access{rules, revoked}, err
+}
+
+// readExtras reads the extras of a snapshot, and returns the rules with them.
+func readExtras(c *wire.Cursor, rules *access.Rules) (*access.Rules, error) {
+	if hasUsers := c.Bool(); !hasUsers {
+		rules = access.OpenRules().WithRevision(rules.Revision())
+	}
+	extras, err := access.ParseExtras(c.BytesMax(access.MaxExtrasBytes))
+	if err != nil {
+		return nil, err
+	}
+	return rules.WithExtras(extras)
 }

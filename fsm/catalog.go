@@ -46,7 +46,7 @@ func (c Catalog) CopyFor(layoutRevision, usersRevision uint64) *command.Copy {
 		x.Layout = c.Layout.Text()
 	}
 	if c.Access.Rules.Revision() > usersRevision {
-		x.Access = c.Access.append(nil, command.VersionShards)
+		x.Access = c.Access.append(nil, command.VersionExtras)
 	}
 	return x
 }
@@ -61,7 +61,7 @@ func ReadCatalog(x *command.Copy) (c Catalog, err error) {
 	}
 	if len(x.Access) > 0 {
 		in := wire.NewCursor(bytes.Clone(x.Access))
-		if c.Access, err = readAccess(&in, command.VersionShards); err == nil {
+		if c.Access, err = readAccess(&in, command.VersionExtras); err == nil {
 			err = in.Done()
 		}
 	}
@@ -102,7 +102,7 @@ func (s *State) takeCopy(x *command.Copy) Result {
 		return Result{Code: api.CodeUnsupported, Detail: "shards need machine version 3"}
 	}
 	c, err := ReadCatalog(x)
-	if err != nil || s.group == route.Main && s.IsOpen() {
+	if err != nil || s.group == route.Main && s.IsOpen() || c.Access.Rules.Extended() && !s.version.KeepsExtras() {
 		return Result{Code: api.CodeInvalid, Detail: "the copy of the layout and the users is invalid"}
 	}
 	old := s.access
@@ -142,7 +142,7 @@ func appendCatalog(b []byte, h *snapshotHead) []byte {
 	if !h.layout.Exists() {
 		return b
 	}
-	if !h.access.HasUsers() {
+	if h.access.Rules.Revision() == 0 {
 		b = wire.AppendNil(b)
 	}
 	return wire.AppendBytes(wire.AppendUint(b, h.generation), h.layout.Text())

@@ -75,7 +75,11 @@ func (s *Survivor) keepClosed() error {
 	if s.replica.State.Access().HasUsers() || !hasUsersMark(s.conf) {
 		return nil
 	}
-	rules, err := access.Compile(1, access.Document{}.Encode())
+	old := s.replica.State.Access().Rules
+	rules, err := access.Compile(old.Revision()+1, access.Document{}.Encode())
+	if err == nil {
+		rules, err = rules.WithExtras(*old.Extras())
+	}
 	if err == nil {
 		fsm.ReplaceAccess(s.replica.State, fsm.Access{Rules: rules, Revoked: rules.Revision()})
 	}

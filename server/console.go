@@ -62,7 +62,7 @@ type consoleUsers struct{ httpAccess }
 
 func (u consoleUsers) Identify(r *http.Request, login access.Secret) (access.Principal, error) {
 	// Without users, a cookie is that of another cluster on the same host.
-	if login.IsZero() || u.Rules().Revision() == 0 {
+	if login.IsZero() || !u.Rules().HasUsers() {
 		return u.identify(r, broker.DoorConsole)
 	}
 	b, err := u.brokerFor(r, !login.IsZero(), broker.DoorConsole)

@@ -60,7 +60,7 @@ func (a httpAccess) identify(r *http.Request, door broker.Door) (access.Principa
 	switch none := c == (broker.Credentials{}); {
 	case none && open:
 		return access.Principal{User: access.AnonymousUser}, nil
-	case none && door == broker.DoorConsole && rules.Revision() > 0:
+	case none && door == broker.DoorConsole && rules.HasUsers():
 		return access.Principal{}, errNoCredentials // the way to the login page is no failed login
 	}
 	return a.authenticate(r, c, door)

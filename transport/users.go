@@ -6,10 +6,16 @@ const AuthToken = "token"
 // Kinds of Query and Control for the users of a cluster, with the types of the bodies.
 const (
 	QueryAccess = "access" // -> AccessDocument
+	// QueryExtras needs no right. Its reply has only Extras, with the user's vhosts and their policies.
+	QueryExtras = "extras" // -> AccessDocument
 
 	// ControlSetAccess replaces the document if the cluster still has the given revision.
 	// Otherwise the error is CodeConflict. The reply has the new revision.
 	ControlSetAccess = "set-access" // AccessDocument -> AccessDocument
+
+	// ControlSetExtras is like ControlSetAccess, but also replaces the extras, and can take away
+	// access.DefaultVhost. Its Revision is a FullRevision. Without a Document, the users stay.
+	ControlSetExtras = "set-extras" // AccessDocument -> AccessDocument
 
 	// ControlSetCertificates allows or refuses the certificates of a user.
 	ControlSetCertificates = "set-certificates" // UserCertificates -> nothing
@@ -29,6 +35,12 @@ type AccessDocument struct {
 	// CertificatesRefused are the users of the document whose certificates are refused. Only replies
 	// have it.
 	CertificatesRefused []string
+
+	Extras []byte // see access.ParseExtras
+	// FullRevision also counts the changes of extras in a cluster without users. FullDocument is set if it
+	// has patterns that Document leaves out for older clients. Only replies to QueryAccess have them.
+	FullRevision uint64
+	FullDocument []byte
 }
 
 func (d AccessDocument) AppendTo(dst []byte) []byte   { return appendBody(dst, &d) }

@@ -17,12 +17,18 @@ func (*Checkpoint) fields(*codec) {}
 type AccessSet struct {
 	Revision uint64
 	Document []byte // see package access
+	// Extras replace those of the state, from machine version 4 on. With them, an empty Document
+	// leaves the users as they are.
+	Extras []byte
 }
 
 func (*AccessSet) Kind() Kind { return KindAccessSet }
 func (x *AccessSet) fields(f *codec) {
 	f.uint(&x.Revision)
 	f.binary(&x.Document)
+	if f.reads && f.in.Left() > 0 || len(x.Extras) > 0 {
+		f.binary(&x.Extras)
+	}
 }
 
 // Certificates allows or refuses the certificates of a user. Only the leader creates this command,

@@ -35,6 +35,8 @@ const (
 	VersionDoors Version = 3
 	// VersionDrops is the first version whose state counts dropped messages by reason.
 	VersionDrops Version = 4
+	// VersionExtras is the first version with passwords, vhosts, policies and access.DefaultVhost.
+	VersionExtras Version = 4
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
@@ -47,6 +49,9 @@ func (v Version) KeepsUsers() bool { return v >= VersionUsers }
 // RefusesCertificates reports whether the state remembers the names of removed users, whose
 // certificates are refused until an administrator allows them.
 func (v Version) RefusesCertificates() bool { return v >= VersionCertificates }
+
+// KeepsExtras reports whether the state can have rules for which access.Rules.Extended is true.
+func (v Version) KeepsExtras() bool { return v >= VersionExtras }
 
 // AllowsShards reports whether a cluster may have further groups beside group 0.
 func (v Version) AllowsShards() bool { return v >= VersionShards }

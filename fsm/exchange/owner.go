@@ -9,14 +9,14 @@ import (
 // lacks one. In a cluster without users nothing has an owner.
 
 func bindingOwner(b *Binding, user string, rules *access.Rules) (owner string, stopped bool) {
-	if user == "" || rules.Revision() == 0 {
+	if user == "" || !rules.HasUsers() {
 		return "", false
 	}
 	return user, feed.Stops(feed.Binding(b.Binding), user, rules)
 }
 
 func alternateOwner(e *Exchange, user string, rules *access.Rules) (owner string, stopped bool) {
-	if user == "" || rules.Revision() == 0 || e.Alternate == "" {
+	if user == "" || !rules.HasUsers() || e.Alternate == "" {
 		return "", false
 	}
 	return user, feed.Stops(e.Feed(), user, rules)

@@ -27,7 +27,7 @@ type Feed interface {
 // Stops reports whether an owner lacks a right that a feed needs. A feed from before the first user has
 // the owner "", and never stops.
 func Stops(f Feed, owner string, rules *access.Rules) bool {
-	return owner != "" && rules.Revision() > 0 && !f.allows(rules, owner)
+	return owner != "" && rules.HasUsers() && !f.allows(rules, owner)
 }
 
 // Subscription copies messages from a topic.

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/hashicorp/raft"
@@ -63,7 +64,7 @@ func describe(x command.Command) (c logjson.Command) {
 	case *command.Await:
 		c.Session, c.Connection, c.Epoch, c.Number = id(x.Session), x.Connection, x.Epoch, x.Number
 	case *command.AccessSet:
-		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(x.Document))
+		c.Revision, c.Document = x.Revision, fmt.Sprintf("%x", sha256.Sum256(slices.Concat(x.Document, x.Extras)))
 	case *command.Certificates:
 		c.User, c.Allowed = x.User, x.Allowed
 	case *command.LayoutSet:

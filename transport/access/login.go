@@ -22,11 +22,16 @@ func (r *Rules) SignLogin(token Secret, now, until time.Time) (Secret, error) {
 	if err != nil {
 		return Secret{}, err
 	}
+	return r.SignProof(p, NewSecret(string(proofOf(token))), until)
+}
+
+// SignProof is like SignLogin for the result of Password.Prove.
+func (r *Rules) SignProof(p Principal, proof Secret, until time.Time) (Secret, error) {
 	c, err := r.loginCipher(p)
 	if err != nil {
 		return Secret{}, err
 	}
-	plain := append(binary.BigEndian.AppendUint64(nil, uint64(until.UnixMilli())), proofOf(token)...)
+	plain := append(binary.BigEndian.AppendUint64(nil, uint64(until.UnixMilli())), proof.Reveal()...)
 	return NewSecret(p.User + "." + p.Token + "." + textEncoding.EncodeToString(c.Seal(nil, nil, plain, nil))), nil
 }
 
@@ -48,7 +53,7 @@ func (r *Rules) VerifyLogin(login Secret, now time.Time) (Principal, error) {
 }
 
 func (r *Rules) loginCipher(p Principal) (cipher.AEAD, error) {
-	t := r.users[p.User].token(p.Token)
+	t := r.token(p)
 	if t == nil {
 		return nil, ErrUnknown
 	}

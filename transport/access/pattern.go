@@ -3,6 +3,7 @@ package access
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -12,9 +13,19 @@ import (
 // on all names.
 const All = ">"
 
+// DefaultVhost is the pattern that matches every name that does not begin with VhostRoot. It needs
+// machine version 4.
+const DefaultVhost = "/>"
+
+// VhostRoot begins the names of all virtual hosts of AMQP but the default one.
+const VhostRoot = "vhost."
+
 // CheckPattern returns why a pattern is invalid, or nil. A pattern is a name, or words with dots
 // between them, where * is any one word, and > at the end is one or more words.
 func CheckPattern(pattern string) error {
+	if pattern == DefaultVhost {
+		return nil
+	}
 	if pattern == "" {
 		return errors.New("a pattern is empty")
 	}
@@ -52,10 +63,15 @@ func allows(pattern, name string) bool {
 }
 
 // matches compares word by word. Unlike api.FilterMatches it does not allocate, and a name with
-// an empty word matches only itself and All.
+// an empty word matches only itself, All and DefaultVhost.
 func matches(pattern, name string) bool {
-	if pattern == All || pattern == name {
+	switch {
+	case pattern == All || pattern == name:
 		return true
+	case name == DefaultVhost:
+		return false
+	case pattern == DefaultVhost:
+		return name != "" && name != All && !strings.HasPrefix(name, VhostRoot) && !strings.HasPrefix(name, "*.")
 	}
 	for rest := name; ; {
 		want, patternRest, patternGoesOn := strings.Cut(pattern, ".")
@@ -72,4 +88,77 @@ func matches(pattern, name string) bool {
 		}
 		pattern, rest = patternRest, nameRest
 	}
+}
+
+// reachesBelow reports whether the pattern of a right matches a name that begins with a prefix, which
+// is that of Rules.MayUnder.
+func reachesBelow(granted, prefix string) bool {
+	switch {
+	case granted == DefaultVhost:
+		return !strings.HasPrefix(prefix, VhostRoot)
+	case prefix == "":
+		return !strings.HasPrefix(granted, VhostRoot)
+	}
+	for prefix != "" {
+		var want, word string
+		var more bool
+		want, granted, more = strings.Cut(granted, ".")
+		word, prefix, _ = strings.Cut(prefix, ".")
+		if want == All {
+			return true
+		}
+		if !more || want != "*" && want != word {
+			return false
+		}
+	}
+	return true
+}
+
+// Clients before machine version 4 cannot parse a document with DefaultVhost. They get one without it,
+// and their changes keep it.
+
+func (u *User) lists() [len(NameVerbs)]*[]string {
+	return [...]*[]string{&u.Publish, &u.Consume, &u.Manage, &u.Look}
+}
+
+// UsesDefaultVhost reports whether a user has the pattern DefaultVhost.
+func (d Document) UsesDefaultVhost() bool {
+	return slices.ContainsFunc(d.Users, func(u User) bool {
+		return slices.ContainsFunc(NameVerbs[:], func(v Verb) bool { return slices.Contains(u.Patterns(v), DefaultVhost) })
+	})
+}
+
+// TextForOldClients is like Text, but leaves out DefaultVhost.
+func (r *Rules) TextForOldClients() []byte {
+	if !r.defaultVhost {
+		return r.text
+	}
+	d := r.Document()
+	for i := range d.Users {
+		for _, list := range d.Users[i].lists() {
+			*list = slices.DeleteFunc(*list, func(p string) bool { return p == DefaultVhost })
+		}
+	}
+	return d.Encode()
+}
+
+// CompleteText adds the patterns that TextForOldClients leaves out to the users that a changed document
+// still has. It returns an invalid document as it is.
+func (r *Rules) CompleteText(text []byte) []byte {
+	if !r.defaultVhost {
+		return text
+	}
+	d, err := Parse(text)
+	if err != nil {
+		return text
+	}
+	for i := range d.Users {
+		was := r.users[d.Users[i].Name]
+		for v, list := range d.Users[i].lists() {
+			if was != nil && slices.Contains(*was.lists()[v], DefaultVhost) && !slices.Contains(*list, DefaultVhost) {
+				*list = append(*list, DefaultVhost)
+			}
+		}
+	}
+	return d.Encode()
 }

@@ -29,7 +29,7 @@ func (v Verb) String() string { return verbNames[v] }
 // Principal is a user who has logged in.
 type Principal struct {
 	User  string
-	Token string // ID of the token; "" with a certificate or without credentials
+	Token string // ID of the token or password; "" with a certificate or without credentials
 	// Certificate is set if the login was by certificate, and ends when the user's are refused.
 	Certificate bool
 }
@@ -40,6 +40,13 @@ type Rules struct {
 	text     []byte
 	users    map[string]*User
 	refusals Refusals
+
+	hasUsers     bool
+	defaultVhost bool // a user has the pattern DefaultVhost
+
+	extras    Extras
+	logins    map[string]*Password
+	passwords map[Principal]*Password
 }
 
 var (
@@ -61,14 +68,28 @@ func Compile(revision uint64, text []byte) (*Rules, error) {
 		return nil, err
 	}
 	r := &Rules{revision: revision, text: slices.Clone(text), users: map[string]*User{AdminUser: builtInAdmin}}
+	r.hasUsers, r.defaultVhost = revision > 0, d.UsesDefaultVhost()
 	for i := range d.Users {
 		r.users[d.Users[i].Name] = &d.Users[i]
 	}
 	return r, nil
 }
 
-// Revision returns the revision of the document. It is 0 if the cluster has never had one.
+// Revision returns the revision of the document and the extras. It is 0 if the cluster has never had either.
 func (r *Rules) Revision() uint64 { return r.revision }
+
+// WithRevision returns the same rules with another revision.
+func (r *Rules) WithRevision(revision uint64) *Rules {
+	next := *r
+	next.revision = revision
+	return &next
+}
+
+// HasUsers reports whether the cluster has ever had a document.
+func (r *Rules) HasUsers() bool { return r.hasUsers }
+
+// OnlyAnonymous reports whether AnonymousUser is the only user besides AdminUser, as in a cluster without users.
+func (r *Rules) OnlyAnonymous() bool { return len(r.users) == 2 && !r.lacks(AnonymousUser) }
 
 // Text returns the encoded document. The caller must not change it.
 func (r *Rules) Text() []byte { return r.text }
@@ -103,6 +124,15 @@ func (u *User) May(verb Verb, name string) bool {
 func (r *Rules) MaySome(user string, verb Verb) bool {
 	u := r.users[user]
 	return u != nil && (u.Admin || len(u.Patterns(verb)) > 0)
+}
+
+// MayUnder reports whether a user has any right on a name that begins with a prefix, which ends with a
+// dot. The prefix "" stands for the names of DefaultVhost.
+func (r *Rules) MayUnder(user, prefix string) bool {
+	u := r.users[user]
+	return u != nil && (u.Admin || slices.ContainsFunc(NameVerbs[:], func(v Verb) bool {
+		return slices.ContainsFunc(u.Patterns(v), func(p string) bool { return reachesBelow(p, prefix) })
+	}))
 }
 
 // MaySubscribe reports whether a user may own a subscription of a topic.
@@ -155,7 +185,7 @@ func (r *Rules) Narrows(old *Rules, user string) bool {
 }
 
 // Revoked returns the users for which Narrows is true. It also reports whether r removes or
-// changes a token of the old rules.
+// changes a token or password of the old rules.
 func (r *Rules) Revoked(old *Rules) (users map[string]bool, tokens bool) {
 	users = map[string]bool{}
 	for name, was := range old.users {
@@ -166,6 +196,9 @@ func (r *Rules) Revoked(old *Rules) (users map[string]bool, tokens bool) {
 			is := r.users[name].token(t.ID)
 			tokens = tokens || is == nil || is.Hash != t.Hash || !is.Expires.Equal(t.Expires)
 		}
+	}
+	for p := range old.passwords {
+		tokens = tokens || !r.ByPassword(p)
 	}
 	return users, tokens
 }

@@ -126,7 +126,7 @@ func (r *Rules) VerifyToken(token Secret, now time.Time) (Principal, error) {
 
 func (r *Rules) verifyProof(p Principal, proof []byte, now time.Time) error {
 	hash := hashOf(proof)
-	switch t := r.users[p.User].token(p.Token); {
+	switch t := r.token(p); {
 	case t == nil || subtle.ConstantTimeCompare([]byte(hash), []byte(t.Hash)) != 1:
 		return ErrUnknown
 	case t.Expired(now):
@@ -135,13 +135,13 @@ func (r *Rules) verifyProof(p Principal, proof []byte, now time.Time) error {
 	return nil
 }
 
-// Valid reports whether the user of a principal still exists, and its token or certificate is
+// Valid reports whether the user of a principal still exists, and its token, password or certificate is
 // still accepted.
 func (r *Rules) Valid(p Principal, now time.Time) bool {
 	u := r.users[p.User]
 	if p.Token == "" {
 		return u != nil && !(p.Certificate && r.RefusesCertificates(p.User))
 	}
-	t := u.token(p.Token)
+	t := r.token(p)
 	return t != nil && !t.Expired(now)
 }

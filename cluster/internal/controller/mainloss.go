@@ -9,7 +9,6 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
-	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // The lost nodes of main may have used further revisions and numbers of shards. A new
@@ -91,13 +90,8 @@ func NewMain(newest fsm.Catalog, self layout.Node, founder Report, lost []string
 	if c.Layout, err = edit.Seal(); err != nil {
 		return c, fmt.Errorf("the layout of the recovered cluster: %w", err)
 	}
-	if c.Access = newest.Access; c.Access.HasUsers() {
-		old := c.Access.Rules
-		rules, err := access.Compile(old.Revision()+gap, old.Text())
-		if err != nil {
-			return c, fmt.Errorf("the users of the recovered cluster: %w", err)
-		}
-		c.Access.Rules = rules.WithRefusals(old.Refusals())
+	if c.Access = newest.Access; c.Access.Rules.Revision() > 0 {
+		c.Access.Rules = c.Access.Rules.WithRevision(c.Access.Rules.Revision() + gap)
 	}
 	return c, nil
 }

@@ -245,7 +245,7 @@ func describeLost(w io.Writer, s *server.Survivor) {
 
 // describeUsers returns which users a recovered cluster lets in.
 func describeUsers(rules *access.Rules) string {
-	if rules.Revision() == 0 {
+	if !rules.HasUsers() {
 		return "This node knows no users, so the new cluster is open to all.\n\n"
 	}
 	anonymous := "Clients need credentials."
