@@ -6,6 +6,7 @@
 //
 //	calendar.go    Calendar, intervals, and the times that were missed
 //	expression.go  reads a cron expression
+//	dialects.go    explains the expressions of other schedulers
 //	zone.go        finds the moment at which the clocks of a zone show a time
 package calendar
 
@@ -46,7 +47,7 @@ func New(cron, zone string, every time.Duration) (*Calendar, error) {
 	}
 	e, err := parse(cron)
 	if err != nil {
-		return nil, fmt.Errorf("cron expression %.80q: %w", cron, err)
+		return nil, fmt.Errorf("cron expression %.80q: %w", cron, withOurSpelling(cron, err))
 	}
 	location, err := Zone(zone)
 	if err != nil {

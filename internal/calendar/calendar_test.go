@@ -66,7 +66,7 @@ func TestMistakesAreNamed(t *testing.T) {
 		{every: time.Second + 1, want: "whole milliseconds"},
 		{every: time.Hour, zone: "UTC", want: "an interval has no time zone"},
 		{cron: " ", want: "needs 5 fields and has 0"},
-		{cron: "0 0 3 * * *", want: "needs 5 fields and has 6"},
+		{cron: "0 0 3 * * * * *", want: "needs 5 fields and has 8"},
 		{cron: "60 * * * *", want: `the minute is "60": it takes 0-59`},
 		{cron: "*/90 * * * *", want: "use an interval"},
 		{cron: "*/0 * * * *", want: "the minute"},
