@@ -21,6 +21,12 @@ type Options struct {
 	Prune  bool
 	Force  bool   // with Prune, also delete queues that have messages, dead letters or consumers
 	Prefix string // in place of Document.Prefix, which must be empty or the same
+
+	OnlyMissing bool // only create: a definition that the cluster has is neither compared nor changed
+	Strict      bool // each entry of Document.LeftOut is a mistake
+	// Users also adds the users of a file of RabbitMQ's, with their passwords and permissions. It changes
+	// no existing user, and needs the right admin, also in a dry run.
+	Users bool
 }
 
 // Result has the changes of Apply, in the order in which they are begun.
@@ -28,6 +34,8 @@ type Result struct {
 	Changes []Change `json:"changes"`
 	Notes   []string `json:"notes"` // those of the document, and warnings
 	Losses  []string `json:"-"`     // the notes about updates that may delete messages
+
+	LeftOut int `json:"left_out,omitempty"` // the length of Document.LeftOut
 }
 
 // Change is the creation, update or deletion of one definition.
@@ -80,12 +88,12 @@ const (
 // error with a Result that has the outcome of each. Call it again to continue. The error Is
 // client.ErrUnknownOutcome if the cluster became unavailable after some changes.
 func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Result, error) {
-	result := Result{Changes: []Change{}, Notes: append([]string{}, d.Notes...)}
+	result := Result{Changes: []Change{}, Notes: append([]string{}, d.Notes...), LeftOut: len(d.LeftOut)}
 	d, err := checked(d, o)
 	if err != nil {
 		return result, err
 	}
-	if d.Blank() {
+	if d.Blank() && len(d.LeftOut) == 0 && d.users == nil {
 		result.Notes = append(result.Notes, located(d.File, 0, "the file is empty: it defines no queue, topic, exchange or anything else"))
 	}
 	p, err := newPlan(ctx, conn, d, o)
@@ -124,6 +132,14 @@ func checked(d *Document, o Options) (*Document, error) {
 	}
 	if o.Prune && d.Blank() {
 		m.atLine(0, "the file is empty, so prune would permanently delete everything; if you mean that, write `queues: []`")
+	}
+	if o.Prune && o.OnlyMissing {
+		m.atLine(0, "prune cannot be combined with creating only what is missing")
+	}
+	if o.Strict {
+		for _, x := range d.LeftOut {
+			m.atLine(x.Line, "%s", x.Text)
+		}
 	}
 	check(&m, &limited)
 	return &limited, m.err(d.File, client.ErrInvalid)

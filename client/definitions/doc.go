@@ -5,8 +5,9 @@
 // Export returns the Document of a cluster, and Write prints it. Read parses a file, and Apply makes
 // a cluster match a Document. A program can also build a Document itself.
 //
-// A Document has no messages, counters, users or owners, and does not say what is paused. It has no
-// dead-letter queues and no temporary queues, and Apply never deletes those.
+// A Document has no messages, counters or owners, and does not say what is paused. It has no
+// dead-letter queues and no temporary queues, and Apply never deletes those. It has users only if it
+// was read from a file of RabbitMQ's, and Write leaves them out.
 //
 // Start reading at Document. The tables in fields.go have every key of the file: reading, writing and
 // comparing all follow them. state.go reads a cluster, plan.go finds the changes, and apply.go makes them.

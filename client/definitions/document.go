@@ -2,6 +2,7 @@ package definitions
 
 import (
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
 )
 
 // Document has the definitions of a cluster, or of a part of it. A field that is zero has its default.
@@ -24,6 +25,10 @@ type Document struct {
 
 	// Notes say what Export or Read has left out. Write ignores them, and Apply repeats them in its Result.
 	Notes []string
+	// LeftOut has the durable queues, exchanges and bindings of a file of RabbitMQ's that the document lacks.
+	LeftOut []Mistake
+
+	users *rabbitmq.Users // a pointer, so that a printed document shows no password
 }
 
 // Blank reports whether the document has no list at all. An empty list says that there shall be nothing.
@@ -108,6 +113,7 @@ func (s subject) String() string { return s.kind + " " + s.name }
 
 // The values of Change.Kind.
 const (
+	kindUser         = "user"
 	kindShard        = "shard"
 	kindQueue        = "queue"
 	kindTopic        = "topic"

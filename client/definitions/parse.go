@@ -57,14 +57,22 @@ func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 }
 
 // parse returns the only document of a file, or nil if it has none or cannot be read.
-func parse(r *reader, text []byte) (root *yaml.Node) {
+func parse(r *reader, text []byte) *yaml.Node {
+	root := parseJSON(text)
+	if root == nil {
+		root = parseYAML(r, text)
+	}
+	if e := (expander{r, aliasWeight + len(text)}); root == nil || !e.expand(root, root.Line, 0, false) {
+		return nil
+	}
+	return root
+}
+
+func parseYAML(r *reader, text []byte) (root *yaml.Node) {
 	for in := yaml.NewDecoder(bytes.NewReader(text)); ; {
 		var doc yaml.Node
 		switch err := in.Decode(&doc); {
 		case errors.Is(err, io.EOF):
-			if e := (expander{r, aliasWeight + len(text)}); root == nil || !e.expand(root, root.Line, 0, false) {
-				return nil
-			}
 			return root
 		case err != nil:
 			explainSyntax(&r.mistakes, string(text), err)

@@ -26,6 +26,7 @@ const (
 	phaseUpdates                   // and so do dead-letter targets of memory queues
 	phaseRoutes                    // bindings and schedules need both ends
 	phaseRouted                    // updates of queues with a dead-letter exchange, which deletes letters until it has its bindings
+	phaseUsers                     // last, so that their programs find everything
 	phasePruneRoutes               // nothing is deleted before all else is done
 	phasePruneQueues               // no binding or schedule fills them any more
 	phasePruneSources              // topics and exchanges, which are unused now
@@ -68,6 +69,9 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 			"apply it as that user, or remove its key %s and look at a dry run", printable(d.SeenBy), keySeenBy)
 		return nil, m.err(d.File, client.ErrConflict)
 	}
+	if o.OnlyMissing {
+		d = withoutExisting(*d, have)
+	}
 	if err := have.loadKeptWeights(ctx, conn, d.Queues); err != nil {
 		return nil, err
 	}
@@ -83,10 +87,25 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 	planBindings(p)
 	planSchedules(p)
 	pruneSources(p)
+	if err := planUsers(ctx, p); err != nil {
+		return nil, err
+	}
 	if p.denied {
 		return p, p.err(d.File, client.ErrDenied)
 	}
 	return p, p.err(d.File, client.ErrConflict)
+}
+
+// withoutExisting returns a document without the definitions that a cluster has.
+func withoutExisting(d Document, have *state) *Document {
+	d.Shards, d.Queues, d.Topics = lacking(d.Shards, have.shards), lacking(d.Queues, have.queues), lacking(d.Topics, have.topics)
+	d.Exchanges, d.Schedules = lacking(d.Exchanges, have.exchanges), lacking(d.Schedules, have.schedules)
+	d.Bindings = lacking(d.Bindings, have.bindings)
+	return &d
+}
+
+func lacking[T any, P definition[T]](want []T, have map[string]*existing[T]) []T {
+	return slices.DeleteFunc(slices.Clone(want), func(x T) bool { return have[P(&x).subject().name] != nil })
 }
 
 // afterwards returns the definitions of a document, and those of the cluster that stay.

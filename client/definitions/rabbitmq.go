@@ -18,7 +18,10 @@ func readRabbitMQ(r *reader, text []byte, d *Document) {
 	for _, n := range from.Notes {
 		d.Notes = append(d.Notes, located(d.File, n.Line, n.Text))
 	}
-	d.Prefix = from.Prefix
+	for _, x := range from.LeftOut {
+		d.LeftOut = append(d.LeftOut, Mistake(x))
+	}
+	d.Prefix, d.users = from.Prefix, from.Users
 	for _, q := range from.Queues {
 		d.Queues = append(d.Queues, Queue{Position: Position{Line: q.Line}, Name: q.Name, Settings: q.Settings, Options: q.Options})
 	}

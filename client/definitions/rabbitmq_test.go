@@ -14,6 +14,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // debianExport returns what Debian's RabbitMQ has exported: see fill.sh beside it.
@@ -39,9 +40,9 @@ func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 	for _, want := range []string{
 		`left out .*'stream' is not supported.*: queue "history"`, `left out .*reject-publish-dlx.*: queue "strict"`,
 		`left out .*x-consistent-hash.*: exchange "spread"`,
-		`left out .*temporary.*: queue "replies"`, `left out .*: queue "amq.gen-`, `left out .*: user "guest"`,
-		`left out .*permissions of "guest" in vhost "shop"`, `left out .*"vhost-limits"`, `left out .*"cluster_name"`,
-		`left out .*replicated.*: "ha-mode" of policy "mirror"`, `left out .*so is its queue.*: binding of "audit" to "history"`,
+		`left out .*temporary.*: queue "replies"`, `left out .*: queue "amq.gen-`,
+		`left out .*"vhost-limits"`, `left out .*"cluster_name"`,
+		`left out .*replicated.*: "ha-mode" of policy "mirror"`, `left out .*its queue is left out.*: binding of "audit" to "history"`,
 		`left out .*internal.*: binding of "inner" to "archive"`, `"x-team" has no effect: queue "urgent"`,
 		`add users for: .*vhost.shop.>`, `delivery limit 20.*"ledger"`, `declare later: .*operator policy "cap" in vhost "shop"`,
 	} {
@@ -154,7 +155,7 @@ func TestRabbitMQNotesAreBoundedAndHaveNoSecrets(t *testing.T) {
 		`],"parameters":[{"component":"shovel","name":"s","value":{"src-uri":"amqp://u:secret@old"}}]}`)
 	notes := strings.Join(d.Notes, "\n")
 	assert.Less(t, len(d.Notes), 250)
-	for _, want := range []string{`"shovel"`, `user "u"`, `the key "future"`, "and 980 more", "more notes"} {
+	for _, want := range []string{`"shovel"`, `the key "future"`, "and 980 more", "more notes"} {
 		assert.Contains(t, notes, want)
 	}
 	assert.NotContains(t, notes, "secret")
@@ -163,13 +164,12 @@ func TestRabbitMQNotesAreBoundedAndHaveNoSecrets(t *testing.T) {
 
 // rabbitMistakes has the third line of a file, and a part of its mistake.
 var rabbitMistakes = map[string]string{
-	`"queues":[{"name":"q",}]`:                            "invalid JSON",
+	`"queues":[{"name":"q";}]`:                            "invalid JSON",
 	`"queues":[{"name":"q"`:                               "invalid JSON",
 	`"queues":{"name":"q"}`:                               "queues: want a list",
 	`"queues":[{"name":"a"},{"name":"q","durable":1}]`:    "queues, entry 2: durable: want true or false",
 	`"queues":[7]`:                                        "queues, entry 1: want an object",
 	`"queues":[{}]`:                                       "a name has 1 to 255 bytes",
-	`"queues":[{"name":"q"},{"name":"q"}]`:                "defined twice",
 	`"queues":[{"name":"q","arguments":7}]`:               "one JSON object",
 	`"exchanges":[{"name":"x"}]`:                          `exchange "x": type is missing`,
 	`"bindings":[{"source":"x","destination":"q"}]`:       "want queue or exchange",
@@ -209,6 +209,10 @@ func FuzzRabbitMQ(f *testing.F) {
 		if err != nil {
 			require.ErrorIs(t, err, client.ErrInvalid)
 			return
+		}
+		var users access.Document
+		if _, _, err := d.AddUsers(&users, &access.Extras{}); err == nil {
+			assert.Nil(t, users.User(access.AnonymousUser))
 		}
 		var written strings.Builder
 		require.NoError(t, definitions.Write(&written, d))

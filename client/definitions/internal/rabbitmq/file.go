@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -33,20 +34,30 @@ func (s section) empty() bool {
 	return len(s.items) == 0 && slices.Contains([]string{"", "null", "{}"}, string(s.text))
 }
 
+// typicalKeys are keys that only the entries of RabbitMQ have.
+var typicalKeys = []string{"vhost", "destination_type", "password", "password_hash"}
+
 // Recognize reports whether a file has definitions of RabbitMQ, even if it is damaged further down.
 func Recognize(text []byte) bool {
-	all, _ := split(text)
+	all, mistake := split(text)
+	if mistake != nil && len(all) > 0 && all[len(all)-1].key == "users" {
+		return true // the errors of YAML may repeat a password
+	}
 	return slices.ContainsFunc(all, func(s section) bool {
 		var first map[string]json.RawMessage
-		if len(s.items) > 0 && json.Unmarshal(s.items[0].text, &first) == nil && (first["vhost"] != nil || first["destination_type"] != nil) {
+		if len(s.items) > 0 && !strings.HasPrefix(s.key, "x-") && json.Unmarshal(s.items[0].text, &first) == nil && slices.ContainsFunc(typicalKeys, func(key string) bool { return first[key] != nil }) {
 			return true
 		}
 		return slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name", "vhosts", "policies"}, s.key)
 	})
 }
 
+// quotedCharacter finds what an error of package json repeats of the file, which may be a part of a password.
+var quotedCharacter = regexp.MustCompile(` '(\\.[^']*|[^'])'| in literal .*`)
+
 // split returns the sections of a file. With a mistake, it returns those up to there.
 func split(text []byte) ([]section, *Remark) {
+	text = standardize(text)
 	s := splitter{in: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
 	err := s.file()
 	if err == nil {
@@ -58,7 +69,7 @@ func split(text []byte) ([]section, *Remark) {
 	// A decoder does not count its offsets from the beginning of the file.
 	offset := len(text)
 	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(text, &struct{}{})); ok {
-		offset, err = int(syntax.Offset), syntax
+		offset, err = int(syntax.Offset), errors.New(quotedCharacter.ReplaceAllString(syntax.Error(), ""))
 	}
 	line := 1 + bytes.Count(text[:max(offset-1, 0)], []byte("\n"))
 	return s.sections, &Remark{line, fmt.Sprintf("invalid JSON at byte %d: %v", offset, err)}

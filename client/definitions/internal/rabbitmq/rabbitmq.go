@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 )
 
@@ -26,7 +27,10 @@ type Definitions struct {
 	Bindings  []Binding
 
 	Notes    []Remark // about definitions that are left out or work differently
+	LeftOut  []Remark // one for each durable queue, exchange and binding that is left out
 	Mistakes []Remark
+
+	Users *Users // nil if the file has none
 }
 
 // Queue is a queue and its line.
@@ -73,9 +77,10 @@ type reader struct {
 	tooSlow                    bool // matching has been given up
 	take                       func(bytes int) bool
 
-	made  map[end]bool // false: it is left out
-	bound map[bindingKey]bool
-	noted map[vhost.Name]bool
+	made      map[end]bool // false: it is left out
+	transient map[end]bool // RabbitMQ would not have it after a restart either
+	bound     map[bindingKey]bool
+	noted     map[vhost.Name]bool
 }
 
 // Read translates a file in UTF-8. After a mistake it goes on, so that it finds them all.
@@ -88,7 +93,7 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 	}
 	r := &reader{sections: map[string]section{}, defaultTypes: map[string]string{}, policies: map[string][]*policy{},
 		operatorPolicies: map[string][]*policy{}, matchUntil: time.Now().Add(matchTime), take: take,
-		made: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
+		made: map[end]bool{}, transient: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
 	for _, s := range all {
 		if first, again := r.sections[s.key]; again {
 			r.failf(s.line, "the key %.64q is given twice, first in line %d", s.key, first.line)
@@ -99,10 +104,11 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 	r.readVhosts()
 	r.noteOthers(all)
 	r.readPolicies()
-	each(r, "queues", r.readQueue)
-	each(r, "exchanges", r.readExchange)
+	r.readResources(declaration.KindQueue, r.readQueue)
+	r.readResources(declaration.KindExchange, r.readExchange)
 	each(r, "bindings", r.readBinding)
 	r.notePolicies()
+	r.readUsers()
 	r.Notes = r.remarks()
 	return r.Definitions
 }
@@ -202,21 +208,12 @@ func quote(text string) string {
 // silentKeys are the keys of a file that are read elsewhere, or that only describe it.
 var silentKeys = []string{"rabbit_version", "rabbitmq_version", "product_name", "product_version", "rabbitmq_definition_format",
 	"original_vhost_name", "explanation", "description", "metadata", "default_queue_type", "vhosts", "policies", "parameters",
-	"queues", "exchanges", "bindings"}
+	"queues", "exchanges", "bindings", "users", "permissions", "topic_permissions"}
 
 // noteOthers lists the parts of a file that are no queues, exchanges, bindings or policies.
 func (r *reader) noteOthers(all []section) {
 	for _, s := range all {
 		switch s.key {
-		case "users":
-			each(r, s.key, func(line int, u named) {
-				r.leaveOut(line, "`ferry user add` makes users, with tokens in place of passwords", "user "+quote(u.Name))
-			})
-		case "permissions", "topic_permissions":
-			each(r, s.key, func(line int, p struct{ User, Vhost string }) {
-				what := strings.ReplaceAll(s.key, "_", " ") + " of " + quote(p.User)
-				r.leaveOut(line, "rights are patterns of names, such as vhost.NAME.>", r.inVhost(what, named{Vhost: p.Vhost}))
-			})
 		case "global_parameters":
 			each(r, s.key, func(line int, p named) { r.leaveOut(line, noCounterpart, "parameter "+quote(p.Name)) })
 		default:

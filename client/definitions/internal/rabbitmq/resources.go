@@ -43,6 +43,28 @@ func (r *reader) endOf(kind declaration.Kind, n named) end {
 	return end{kind, named{n.Name, r.vhostOf(n)}}
 }
 
+// readResources calls read for each queue or each exchange. As in RabbitMQ, the first entry with a name counts.
+func (r *reader) readResources(kind declaration.Kind, read func(line int, e entry)) {
+	each(r, string(kind)+"s", func(line int, e entry) {
+		at := r.endOf(kind, e.named)
+		if _, again := r.made[at]; again {
+			r.note(line, "only the first entry with this name counts", r.describe(string(kind), e.named))
+			return
+		}
+		r.transient[at] = !e.durable() || strings.HasPrefix(e.Name, declaration.GeneratedPrefix)
+		counted := len(r.LeftOut)
+		if read(line, e); r.transient[at] {
+			r.LeftOut = r.LeftOut[:counted]
+		}
+	})
+}
+
+// lose notes and counts a queue, exchange or binding that is left out.
+func (r *reader) lose(line int, why, subject string) {
+	r.leaveOut(line, why, subject)
+	r.LeftOut = append(r.LeftOut, Remark{line, subject + " cannot be made (" + why + "): change it, or remove it from the file"})
+}
+
 // resource returns the queue or exchange of an entry, unless that is left out or has a mistake.
 func (r *reader) resource(line int, kind declaration.Kind, n named) (_ declaration.Resource, ok bool) {
 	subject := r.describe(string(kind), n)
@@ -52,7 +74,7 @@ func (r *reader) resource(line int, kind declaration.Kind, n named) (_ declarati
 	case vhost.Clean(n.Name) == "" || len(n.Name) > math.MaxUint8:
 		r.failf(line, "%s: a name has 1 to %d bytes", subject, math.MaxUint8)
 	case err != nil:
-		r.leaveOut(line, err.Error()+"; rename it in the file and in the URLs of its programs", subject)
+		r.lose(line, err.Error()+"; rename it in the file and in the URLs of its programs", subject)
 	case strings.HasPrefix(n.Name, declaration.ReservedPrefix):
 		r.leaveOut(line, "only the broker gives names that begin with "+declaration.ReservedPrefix, subject)
 	default:
@@ -77,7 +99,7 @@ func (r *reader) refused(line int, subject string, err error) bool {
 	case err == nil:
 		return false
 	case e != nil && errors.Is(e, errors.ErrUnsupported):
-		r.leaveOut(line, strings.TrimPrefix(e.Part, "invalid ")+": "+e.Cause.Error(), subject)
+		r.lose(line, strings.TrimPrefix(e.Part, "invalid ")+": "+e.Cause.Error(), subject)
 	case e != nil:
 		r.failf(line, "%s: %s: %v", subject, e.Part, e.Cause)
 	default:
@@ -147,7 +169,7 @@ func isStandard(exchange string) bool {
 }
 
 func (r *reader) readExchange(line int, e entry) {
-	if isStandard(e.Name) {
+	if isStandard(e.Name) || e.Name == "" && e.Type == "direct" { // every virtual host has them
 		return
 	}
 	x, ok := r.resource(line, declaration.KindExchange, e.named)
@@ -197,9 +219,11 @@ func (r *reader) readBinding(line int, e bindingEntry) {
 		r.failf(line, "%s: destination_type: want queue or exchange", subject)
 	case r.bound[key], e.Source == "" && e.Key == e.Destination: // the default exchange needs no bindings
 	case err != nil:
-		r.leaveOut(line, "so is its vhost", subject)
-	case why != "":
+		r.lose(line, "its vhost is left out", subject)
+	case why != "" && (r.isTransient(from) || r.isTransient(to)):
 		r.leaveOut(line, why, subject)
+	case why != "":
+		r.lose(line, why, subject)
 	default:
 		r.bound[key] = true
 		r.Bindings = append(r.Bindings, Binding{line, client.Binding{Source: v.Map(e.Source), Destination: v.Map(e.Destination),
@@ -219,13 +243,20 @@ func withUsualIntegers(arguments table.Table) (usual table.Table) {
 	return usual
 }
 
+// isTransient reports whether an end keeps its bindings from being durable. The only queues that an export
+// lacks are exclusive ones.
+func (r *reader) isTransient(e end) bool {
+	transient, inFile := r.transient[e]
+	return transient || !inFile && e.kind == declaration.KindQueue && r.version != newest
+}
+
 // lacks returns why a binding cannot have this end, or "".
 func (r *reader) lacks(e end) string {
 	switch made, inFile := r.made[e]; {
 	case made, e.kind == declaration.KindExchange && isStandard(e.Name):
 		return ""
 	case inFile:
-		return "so is its " + string(e.kind)
+		return "its " + string(e.kind) + " is left out"
 	case e.kind == declaration.KindExchange && strings.HasPrefix(e.Name, declaration.ReservedPrefix):
 		return "FerryMQ lacks this exchange of RabbitMQ"
 	case e.kind == declaration.KindExchange:

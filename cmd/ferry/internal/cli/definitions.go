@@ -55,12 +55,15 @@ func applyCommand(a *app) *cobra.Command {
 			"that the file leaves out gets its default. The whole file is checked before anything changes,\n" +
 			"and the command can be repeated.\n\n" +
 			fmt.Sprintf("With --dry-run, the exit code is 0 if the cluster matches the file, and %d if it differs.", ExitDiffers),
-		Example: "  ferry apply ferry.yaml --dry-run\n  ferry apply ferry.yaml\n  ferry apply billing.yaml --prune",
+		Example: "  ferry apply ferry.yaml --dry-run\n  ferry apply ferry.yaml\n  ferry apply billing.yaml --prune\n" +
+			"  ferry apply rabbitmq-definitions.json --users --strict",
 	}
 	var o definitions.Options
 	c.Flags().BoolVar(&o.DryRun, "dry-run", false, "only print the difference")
 	c.Flags().BoolVar(&o.Prune, "prune", false, "permanently delete what the file lacks, but no queue with messages or consumers")
 	c.Flags().BoolVar(&o.Force, "force", false, "with --prune: also delete queues with consumers, messages or dead letters; the messages are lost")
+	c.Flags().BoolVar(&o.Strict, "strict", false, "change nothing if a durable queue, exchange or binding of RabbitMQ's file would be left out")
+	c.Flags().BoolVar(&o.Users, "users", false, "also add the users of RabbitMQ's file, with their passwords and permissions")
 	c.Flags().StringVar(&o.Prefix, "prefix", "", "change and delete only the names that begin with this")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		if o.Force && !o.Prune {
@@ -122,8 +125,8 @@ func apply(ctx context.Context, a *app, conn *client.Conn, d *definitions.Docume
 		err = errors.Join(err, printJSON(a.Out, result))
 	} else {
 		sayNotes(a, result.Notes)
-		if !d.Blank() { // an empty file has a note, and is no match
-			err = errors.Join(err, printChanges(a, result.Changes, o.DryRun))
+		if !d.Blank() || len(result.Changes)+result.LeftOut > 0 { // an empty file has a note, and is no match
+			err = errors.Join(err, printChanges(a, result, o.DryRun))
 		}
 	}
 	if err == nil && o.DryRun && len(result.Changes) > 0 {
@@ -170,9 +173,9 @@ var unfinished = map[definitions.Outcome]string{
 	definitions.Planned: "NOT BEGUN", definitions.Failed: "FAILED", definitions.Partial: "PARTLY DONE", definitions.Unknown: "OUTCOME UNKNOWN",
 }
 
-func printChanges(a *app, changes []definitions.Change, dryRun bool) error {
+func printChanges(a *app, result definitions.Result, dryRun bool) error {
 	out, counts := bufio.NewWriter(a.Out), map[definitions.Action]int{}
-	for _, c := range changes {
+	for _, c := range result.Changes {
 		line := c.Kind + " " + c.Name
 		if dryRun || c.Outcome == definitions.Done {
 			counts[c.Action]++
@@ -195,7 +198,9 @@ func printChanges(a *app, changes []definitions.Change, dryRun bool) error {
 		}
 		sums = append(sums, fmt.Sprintf("%d %s", counts[x.action], x.done))
 	}
-	if len(changes) == 0 {
+	if result.LeftOut > 0 {
+		sums = append(sums, fmt.Sprintf("%d left out", result.LeftOut))
+	} else if len(result.Changes) == 0 {
 		sums = []string{"The cluster matches the file"}
 	}
 	fmt.Fprintf(out, "%s.\n", strings.Join(sums, ", "))

@@ -238,13 +238,26 @@ func TestApplyHasAnExitCodeForEachKindOfMistake(t *testing.T) {
 	assert.Contains(t, s.want(ExitRefused, "apply -", "exchanges: [{name: x}]"), "this needs machine version 3")
 }
 
+func TestApplyCountsWhatIsLeftOutAndAddsUsersOnDemand(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	const file = `{"users":[{"name":"app","password":"s3cret"}],"queues":[{"vhost":"/","name":"log","arguments":{"x-queue-type":"stream"}}]}`
+	out := s.want(ExitOK, "apply -", file)
+	assert.Contains(t, out, "0 created, 0 updated, 0 deleted, 1 left out.\n")
+	assert.NotRegexp(t, "matches|empty", out)
+	assert.Contains(t, s.want(ExitUsage, "apply - --strict --users", file), `stdin:1: queue "log" cannot be made`)
+	out = s.want(ExitOK, "apply - --users", file)
+	assert.Contains(t, out, "+ user app\n1 created")
+	assert.NotContains(t, out+s.export(), "s3cret")
+}
+
 func TestApplyPrintsWhatBecameOfEachChange(t *testing.T) {
 	var out strings.Builder
-	require.NoError(t, printChanges(&app{Streams: Streams{Out: &out}}, []definitions.Change{
+	require.NoError(t, printChanges(&app{Streams: Streams{Out: &out}}, definitions.Result{Changes: []definitions.Change{
 		{Action: definitions.Create, Kind: "queue", Name: "new", Outcome: definitions.Done},
 		{Action: definitions.Delete, Kind: "queue", Name: "old", Outcome: definitions.Failed, Error: "it has messages"},
 		{Action: definitions.Delete, Kind: "topic", Name: "t", Outcome: definitions.Planned},
-	}, false))
+	}}, false))
 	assert.Equal(t, "+ queue new\n- queue old: FAILED: it has messages\n- topic t: NOT BEGUN\n1 created, 0 updated, 0 deleted.\n", out.String())
 }
 

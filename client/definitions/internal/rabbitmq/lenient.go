@@ -1,0 +1,77 @@
+package rabbitmq
+
+import (
+	"bytes"
+	"strings"
+)
+
+// standardize returns JSON for the text that RabbitMQ up to 3.10 takes for it: with comments, a comma
+// before ] or }, single quotes, and tabs or unknown escapes in strings. Values stay in their lines, and
+// other mistakes stay mistakes.
+func standardize(text []byte) []byte {
+	out := make([]byte, 0, len(text))
+	last := -1 // the index in out of the last byte that is no white space
+	for len(text) > 0 {
+		c, n := text[0], 1
+		switch {
+		case c == ' ' || c == '\t' || c == '\r' || c == '\n':
+			out = append(out, c)
+		case bytes.HasPrefix(text, []byte("//")), bytes.HasPrefix(text, []byte("/*")):
+			if n = commentLength(text); n == 0 {
+				return append(out, text...)
+			}
+			for _, c := range text[:n] {
+				if c != '\n' {
+					c = ' '
+				}
+				out = append(out, c)
+			}
+		case c == '"' || c == '\'':
+			out, n = appendString(out, text)
+			last = len(out) - 1
+		default:
+			if (c == ']' || c == '}') && last >= 0 && out[last] == ',' {
+				out[last] = ' '
+			}
+			last, out = len(out), append(out, c)
+		}
+		text = text[n:]
+	}
+	return out
+}
+
+// commentLength returns the length of the comment with which text begins, or 0 if it has no end.
+func commentLength(text []byte) int {
+	if text[1] == '/' {
+		line, _, _ := bytes.Cut(text, []byte("\n"))
+		return len(line)
+	}
+	if _, rest, ends := bytes.Cut(text[2:], []byte("*/")); ends {
+		return len(text) - len(rest)
+	}
+	return 0
+}
+
+// appendString appends the string with which text begins, and returns how many bytes it has read.
+func appendString(out, text []byte) (_ []byte, n int) {
+	out = append(out, '"')
+	for n = 1; n < len(text); n++ {
+		switch c, escapes := text[n], text[n] == '\\' && n+1 < len(text); {
+		case c == text[0]:
+			return append(out, '"'), n + 1
+		case escapes && strings.IndexByte(`"\/bfnrtu`, text[n+1]) >= 0:
+			n++
+			out = append(out, c, text[n])
+		case escapes && text[n+1] == text[0]:
+			n++
+			out = append(out, text[n])
+		case c == '\\' || c == '"':
+			out = append(out, '\\', c)
+		case c == '\t':
+			out = append(out, `\t`...)
+		default:
+			out = append(out, c)
+		}
+	}
+	return out, n
+}

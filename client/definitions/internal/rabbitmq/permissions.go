@@ -1,0 +1,122 @@
+package rabbitmq
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Configure, write and read become manage, publish and consume. On a queue, two of our rights allow more:
+//
+//  1. manage allows purging, for which RabbitMQ asks for read.
+//  2. publish allows sending through the default exchange, for which RabbitMQ asks for write on amq.default.
+//
+// Our patterns do not tell queues from exchanges. So a pattern that would give more on a queue is replaced
+// by those names of the file on which it does not.
+
+// permission has the regular expressions of a user in one virtual host.
+type permission struct {
+	line                          int
+	vhost, configure, write, read string
+}
+
+// topology has the native names of a file.
+type topology struct {
+	exchanges []string
+	queues    map[string][]string // the exchanges to which each is bound
+}
+
+func topologyOf(d *Definitions) topology {
+	t := topology{queues: map[string][]string{}}
+	for _, e := range d.Exchanges {
+		t.exchanges = append(t.exchanges, e.Name)
+	}
+	for _, q := range d.Queues {
+		t.queues[q.Name] = nil
+	}
+	for _, b := range d.Bindings {
+		if !b.ToExchange {
+			t.queues[b.Destination] = append(t.queues[b.Destination], b.Source)
+		}
+	}
+	return t
+}
+
+// permit adds the rights of a permission to a user, and notes those that the user does not get.
+func (t topology) permit(u *User, p permission, n *notes) {
+	note := func(why, key, expression string) {
+		n.note(p.line, "fewer rights than in RabbitMQ ("+why+"; `ferry user grant` gives more)",
+			key+" "+quote(expression)+" of user "+quote(u.Login)+" in vhost "+quote(p.vhost))
+	}
+	v, err := vhost.Parse(p.vhost)
+	if err != nil {
+		n.leaveOut(p.line, err.Error(), "a permission of user "+quote(u.Login))
+		return
+	}
+	of := func(key, expression string) grant {
+		g := translate(expression, v, u.Name)
+		if g.narrower {
+			note("only whole names are translated, and prefixes that end in a dot and have no _", key, expression)
+		}
+		return g
+	}
+	configure, write, read := of("configure", p.configure), of("write", p.write), of("read", p.read)
+	had := access.User{Manage: configure.patterns, Publish: write.patterns, Consume: read.patterns}
+
+	manage, narrowed := t.narrow(v, had.Manage, had.Consume, func(name string) bool { return had.May(access.Consume, name) })
+	if narrowed {
+		note("manage allows purging, so it is not given on queues that the user may not read", "configure", p.configure)
+	}
+
+	// With read and write on one exchange, a user can bind and fill each queue on which it has write.
+	writes := func(name string) bool { return had.May(access.Publish, name) }
+	routes := func(name string) bool { return writes(name) && had.May(access.Consume, name) }
+	reachesAll := write.toDefault || slices.ContainsFunc(t.exchangesWith(v), routes) ||
+		slices.ContainsFunc(had.Manage, func(name string) bool {
+			return routes(name) && !strings.HasPrefix(name, v.Prefix()+"amq.") // it can declare that exchange
+		})
+	publish, narrowed := t.narrow(v, had.Publish, nil, func(name string) bool { return reachesAll || slices.ContainsFunc(t.queues[name], writes) })
+	if narrowed {
+		note("without amq.default, publish is not given on queues", "write", p.write)
+	}
+	if write.toDefault && !writes(everything(v)) {
+		note("amq.default stands for all queues, but a pattern for them would also cover all exchanges", "write", p.write)
+	}
+	u.Manage, u.Publish, u.Consume = union(u.Manage, manage), union(u.Publish, publish), union(u.Consume, had.Consume)
+}
+
+// exchangesWith returns the exchanges of the file, and the standard ones of a virtual host.
+func (t topology) exchangesWith(v vhost.Name) []string {
+	all := slices.Clone(t.exchanges)
+	for _, name := range api.StandardExchanges() {
+		all = append(all, v.Map(name))
+	}
+	return all
+}
+
+// narrow returns the patterns that are safe on queues. In place of each other one it returns the parts
+// that it covers, and the exchanges that it covers unless an unsafe queue has the same name.
+func (t topology) narrow(v vhost.Name, patterns, parts []string, safe func(pattern string) bool) (kept []string, narrowed bool) {
+	exchanges := t.exchangesWith(v)
+	for _, pattern := range patterns {
+		if safe(pattern) {
+			kept = append(kept, pattern)
+			continue
+		}
+		holder := access.User{Look: []string{pattern}}
+		for _, name := range slices.Concat(parts, exchanges) {
+			if _, isQueue := t.queues[name]; holder.May(access.Look, name) && (!isQueue || safe(name)) {
+				kept = append(kept, name)
+			}
+		}
+		narrowed = narrowed || !slices.Contains(kept, pattern)
+	}
+	return kept, narrowed
+}
+
+func union(a, b []string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+}

@@ -1,0 +1,208 @@
+package rabbitmq
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// Users are the users of a file with their permissions. They are read only on demand, so a mistake in them
+// does not keep the rest of the file from being applied.
+type Users struct {
+	users, permissions, topicPermissions []item
+
+	vhosts []string
+	topology
+}
+
+// User is a user with no more rights than it had in RabbitMQ.
+type User struct {
+	access.User
+	Line  int
+	Login string
+	// Password returns the password to store. Its first call is slow if the file has the password itself.
+	Password func() (access.Password, error)
+}
+
+func (r *reader) readUsers() {
+	list := func(key string) []item {
+		each(r, key, func(int, struct{}) {}) // adds a mistake unless it is a list of objects
+		return r.sections[key].items
+	}
+	u := Users{users: list("users"), permissions: list("permissions"), topicPermissions: list("topic_permissions")}
+	if len(u.users)+len(u.permissions) == 0 {
+		return
+	}
+	vhosts := map[string]bool{}
+	for _, key := range []string{"vhosts", "queues", "exchanges", "permissions"} {
+		for _, it := range r.sections[key].items {
+			var n named
+			if json.Unmarshal(it.text, &n) == nil && key == "vhosts" {
+				n.Vhost = n.Name
+			}
+			vhosts[r.vhostOf(n)] = true
+		}
+	}
+	u.vhosts, u.topology = slices.Sorted(maps.Keys(vhosts)), topologyOf(&r.Definitions)
+	r.Users = &u
+}
+
+// fields is an entry whose keys must match exactly, as in RabbitMQ. A struct would also take "Tags" for "tags".
+type fields map[string]any
+
+func (f fields) text(key string) string {
+	text, _ := f[key].(string)
+	return text
+}
+
+// account has what a file says of one user.
+type account struct {
+	fields
+	line        int
+	permissions map[string]permission // by virtual host
+	refusal     string                // why it is left out
+}
+
+// ambiguous is the reason for leaving out a user of whom RabbitMQ may have taken either entry.
+const ambiguous = "the file gives it, or one of its keys or permissions, twice"
+
+// accounts returns the users that any entry names, by their login names.
+func (u *Users) accounts() map[string]*account {
+	all := map[string]*account{}
+	visit := func(items []item, key string, f func(*account, int, fields)) {
+		for _, it := range items {
+			var e fields
+			err := json.Unmarshal(it.text, &e)
+			a := cmp.Or(all[e.text(key)], &account{line: it.line, permissions: map[string]permission{}})
+			if all[e.text(key)] = a; err != nil || !jsontext.Value(it.text).IsValid() {
+				a.refusal = ambiguous
+			}
+			f(a, it.line, e)
+		}
+	}
+	visit(u.users, "name", func(a *account, _ int, e fields) {
+		if a.fields != nil {
+			a.refusal = ambiguous
+		}
+		a.fields = e
+	})
+	visit(u.permissions, "user", func(a *account, line int, e fields) {
+		first, again := a.permissions[e.text("vhost")]
+		p := permission{cmp.Or(first.line, line), e.text("vhost"), e.text("configure"), e.text("write"), e.text("read")}
+		if a.permissions[p.vhost] = p; again && p != first {
+			a.refusal = ambiguous
+		}
+	})
+	visit(u.topicPermissions, "user", func(a *account, _ int, e fields) {
+		anyKey := []string{".*", "^.*", "^.*$"}
+		if !slices.Contains(anyKey, e.text("write")) || !slices.Contains(anyKey, e.text("read")) {
+			a.refusal = "FerryMQ has no topic permissions, and without them the user would have more rights"
+		}
+	})
+	return all
+}
+
+// Translate returns the users to add, ordered by their login names, and notes on all that they do not get.
+// exists reports whether the cluster has a login name already.
+func (u *Users) Translate(exists func(login string) bool) (all []User, _ []Remark) {
+	var n notes
+	accounts, taken := u.accounts(), map[string]bool{}
+	for _, login := range slices.Sorted(maps.Keys(accounts)) {
+		a, subject := accounts[login], "user "+quote(login)
+		switch name := access.UserFor(login); {
+		case login == "guest":
+			n.leaveOut(a.line, "its password is well known, and FerryMQ would accept it from every machine", subject)
+		case a.fields == nil:
+			n.leaveOut(a.line, "the file has only its permissions", subject)
+		case exists(login) || taken[name]:
+			n.note(a.line, "not changed, because the user exists", subject)
+		case a.refusal != "":
+			n.leaveOut(a.line, a.refusal, subject)
+		default:
+			user := User{User: access.User{Name: name}, Line: a.line, Login: login}
+			if err := u.fill(&user, a, &n); err != nil {
+				n.leaveOut(a.line, err.Error(), subject)
+			} else {
+				all, taken[name] = append(all, user), true
+			}
+		}
+	}
+	return all, n.remarks()
+}
+
+// fill gives a user its password, limit and rights, or returns why the user is left out.
+func (u *Users) fill(user *User, a *account, n *notes) error {
+	if err := user.readPassword(a.fields); err != nil {
+		return err
+	}
+	limits, _ := a.fields["limits"].(map[string]any)
+	if most, given := limits["max-connections"].(float64); given && most >= 0 {
+		if user.Connections = int(min(most, access.MaxLimit)); user.Connections == 0 {
+			return errors.New("max-connections is 0")
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(a.permissions)) {
+		u.permit(user, a.permissions[name], n)
+	}
+	for _, tag := range tagsOf(a.fields) {
+		switch subject := "user " + quote(user.Login); {
+		case tag == "administrator" && u.mayAll(&user.User):
+			user.Admin, user.Manage, user.Publish, user.Consume = true, nil, nil, nil
+		case tag == "administrator":
+			n.note(a.line, "the tag administrator gives the right admin only with all permissions in every vhost of the file", subject)
+		case tag == "monitoring", tag == "policymaker", tag == "impersonator":
+			n.note(a.line, "the tag "+tag+" gives no right", subject)
+		}
+	}
+	return access.Document{Users: []access.User{user.User}}.Validate()
+}
+
+// mayAll reports whether a user has every right in every virtual host of the file.
+func (u *Users) mayAll(user *access.User) bool {
+	return len(u.vhosts) > 0 && !slices.ContainsFunc(u.vhosts, func(name string) bool {
+		v, err := vhost.Parse(name)
+		all := everything(v)
+		return err != nil || !user.May(access.Manage, all) || !user.May(access.Publish, all) || !user.May(access.Consume, all)
+	})
+}
+
+// tagsOf returns the tags of a user, which are a list, or a text with commas.
+func tagsOf(f fields) []string {
+	tags := strings.Split(f.text("tags"), ",")
+	list, _ := f["tags"].([]any)
+	for _, tag := range list {
+		tags = append(tags, fmt.Sprint(tag))
+	}
+	for i := range tags {
+		tags[i] = strings.Trim(tags[i], " ")
+	}
+	return tags
+}
+
+func (u *User) readPassword(f fields) error {
+	plain, hash := f.text("password"), f.text("password_hash")
+	switch {
+	case plain != "" && hash != "":
+		return errors.New("it has both password and password_hash")
+	case len(plain) > access.MaxPasswordBytes:
+		return fmt.Errorf("a password has at most %d bytes", access.MaxPasswordBytes)
+	case plain != "":
+		u.Password = sync.OnceValues(func() (access.Password, error) { return access.NewPassword(u.Login, u.Name, access.NewSecret(plain)) })
+		return nil
+	case hash == "":
+		return errors.New("it has no password")
+	}
+	p, err := access.RabbitPassword(u.Login, u.Name, cmp.Or(f.text("hashing_algorithm"), "rabbit_password_hashing_sha256"), access.NewSecret(hash))
+	u.Password = func() (access.Password, error) { return p, nil }
+	return err
+}

@@ -1,0 +1,41 @@
+package definitions
+
+import (
+	"bytes"
+
+	"github.com/go-json-experiment/json/jsontext"
+	"go.yaml.in/yaml/v3"
+)
+
+// parseJSON returns the tree of a file that is one object of JSON, and otherwise nil. The parser of YAML
+// refuses some valid JSON, such as \/ and surrogate pairs.
+func parseJSON(text []byte) *yaml.Node {
+	repeats := jsontext.AllowDuplicateNames(true) // reader.entries names their lines
+	if v := jsontext.Value(text); v.Kind() != '{' || !v.IsValid(repeats) {
+		return nil
+	}
+	in, open := jsontext.NewDecoder(bytes.NewReader(text), repeats), []*yaml.Node{{}}
+	for line := 1; ; {
+		from := in.InputOffset()
+		token, err := in.ReadToken()
+		if err != nil { // the end, since the text is valid
+			return open[0].Content[0]
+		}
+		line += bytes.Count(text[from:in.InputOffset()], []byte("\n"))
+		n, parent := &yaml.Node{Kind: yaml.ScalarNode, Line: line}, open[len(open)-1]
+		switch token.Kind() {
+		case '}', ']':
+			open = open[:len(open)-1]
+			continue
+		case '{':
+			n.Kind, open = yaml.MappingNode, append(open, n)
+		case '[':
+			n.Kind, open = yaml.SequenceNode, append(open, n)
+		case '"':
+			n.Value, n.Style = token.String(), yaml.DoubleQuotedStyle
+		default:
+			n.Value = token.String()
+		}
+		n.Tag, parent.Content = n.ShortTag(), append(parent.Content, n)
+	}
+}

@@ -1,0 +1,110 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"strconv"
+	"sync"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// AddUsers adds the users of a file of RabbitMQ's as Options.Users does, but inside the caller's own
+// call of client.Conn.ChangeExtras. It returns their names, and notes on what it has left out.
+func (d *Document) AddUsers(to *access.Document, x *access.Extras) (added, notes []string, err error) {
+	users, notes := d.newUsers(to, x)
+	for _, u := range users {
+		added = append(added, u.Name)
+	}
+	return added, notes, addUsers(to, x, users)
+}
+
+func (d *Document) newUsers(have *access.Document, x *access.Extras) (users []rabbitmq.User, notes []string) {
+	if d.users == nil {
+		return nil, nil
+	}
+	users, remarks := d.users.Translate(func(login string) bool { return hasLogin(have, x, login) })
+	for _, r := range remarks {
+		notes = append(notes, located(d.File, r.Line, r.Text))
+	}
+	return users, notes
+}
+
+// planUsers adds the users of a file of RabbitMQ's that the cluster lacks.
+func planUsers(ctx context.Context, p *plan) error {
+	switch {
+	case p.want.users == nil, p.o.OnlyMissing && !p.o.Users:
+		return nil
+	case !p.o.Users:
+		p.notes = append(p.notes, located(p.want.File, 0, "left out (`ferry apply --users` adds them): users and permissions"))
+		return nil
+	case !p.have.user.Admin:
+		p.denied = true
+		p.atLine(0, "user %s lacks the right %v, which adding users needs", p.have.user.Name, access.Admin)
+		return nil
+	}
+	have, err := p.conn.Access(ctx)
+	if err != nil {
+		return err
+	}
+	users, notes := p.want.newUsers(&have.Document, &have.Extras)
+	if p.notes = append(p.notes, notes...); have.User(access.AnonymousUser) != nil {
+		p.notes = append(p.notes, "clients without a password still get in, as the user anonymous: "+
+			"once an administrator can log in, run `ferry user remove anonymous`")
+	}
+	add := sync.OnceValue(func() error { // one operation adds them all
+		for _, u := range users { // hashing is too slow for the time of an operation
+			if _, err := u.Password(); err != nil || ctx.Err() != nil {
+				return cmp.Or(err, ctx.Err())
+			}
+		}
+		_, err := p.conn.ChangeExtras(ctx, func(to *access.Document, x *access.Extras) error { return addUsers(to, x, users) })
+		return err
+	})
+	for _, u := range users {
+		have.Users = append(have.Users, u.User)
+		p.change(phaseUsers, Create, subject{Position{Line: u.Line}, kindUser, u.Name}, describeUser(&u)).
+			then("", func(context.Context) error { return add() })
+	}
+	if err := have.Document.Validate(); err != nil {
+		p.atLine(0, "%v", err)
+	}
+	return nil
+}
+
+func hasLogin(d *access.Document, x *access.Extras, login string) bool {
+	return d.User(access.UserFor(login)) != nil || x.Password(login) != nil
+}
+
+func describeUser(u *rabbitmq.User) (all []difference) {
+	add := func(given bool, key, value string) {
+		if given {
+			all = append(all, difference{Difference: Difference{Key: key, To: value}})
+		}
+	}
+	add(u.Login != u.Name, "login", printable(u.Login))
+	add(u.Admin, access.Admin.String(), "true")
+	for _, verb := range access.NameVerbs {
+		add(len(u.Patterns(verb)) > 0, verb.String(), oneLine(listNode(u.Patterns(verb))))
+	}
+	add(u.Connections > 0, "connections", strconv.Itoa(u.Connections))
+	return all
+}
+
+func addUsers(to *access.Document, x *access.Extras, users []rabbitmq.User) error {
+	for _, u := range users {
+		if hasLogin(to, x, u.Login) {
+			return &client.Error{Code: api.CodeConflict, Op: "add users", Detail: "another client has just added " + u.Name + ": apply again"}
+		}
+		password, err := u.Password()
+		if err != nil {
+			return err
+		}
+		to.Users = append(to.Users, u.User)
+		x.SetPassword(password)
+	}
+	return nil
+}
