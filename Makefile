@@ -29,7 +29,7 @@ export GOFLAGS     := $(shell go env GOFLAGS) -trimpath -gcflags=all=-dwarf=fals
 export CGO_ENABLED := 0
 
 .DEFAULT_GOAL := help
-.PHONY: help build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test fuzz clean
+.PHONY: help build static release lint test test-race test-e2e test-tools test-all test-long test-overload test-console test-doors test-access test-release test-api test-upgrade jepsen jepsen-secure jepsen-long jepsen-storage jepsen-shards test-power sim mutants mutants-fsm gap gap-secure false-election bench bench-peers bench-scale bench-backlog timers demo orders image compose-test container-test fuzz clean
 
 help: ## list the targets
 	@awk 'BEGIN {FS = ":.*## "} /^[a-z0-9-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -166,6 +166,9 @@ image: static ## build the image ferrymq:local
 
 compose-test: build image ## three secured containers: publish, kill the leader, lose nothing
 	FERRY_IMAGE='$(IMAGE)' scripts/compose-test.sh
+
+container-test: image ## the image in place of RabbitMQ and ElasticMQ, with their clients (installed from Debian if missing)
+	FERRY_IMAGE='$(IMAGE)' scripts/container/test.sh
 
 fuzz: ## fuzz every target for FUZZTIME (1m)
 	scripts/fuzz.sh '$(FUZZTIME)'

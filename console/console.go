@@ -128,7 +128,7 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
 		if r.TLS == nil && !webhost.Known(r.Host, c.o.Hosts) { // with TLS, the browser has checked the name
-			http.Error(w, "The console does not answer under this name. Open it with an IP address, as localhost, or under the name that the node advertises.", http.StatusForbidden)
+			http.Error(w, "The console does not answer under this name. Open it with an IP address, under a name without a dot such as localhost, or under the name that the node advertises.", http.StatusForbidden)
 			return
 		}
 		if c.o.Key != "" && !c.admitted(w, r) {

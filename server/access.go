@@ -29,6 +29,8 @@ func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMar
 func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
 	switch {
 	case c.WithoutAuth:
+	case openToAll && c.Container.Credentials != "":
+		return access.OpenProblem, "this container is open; set FERRY_USER and FERRY_PASSWORD to close it, or publish its ports only on 127.0.0.1"
 	case openToAll && c.OffLoopback():
 		return access.OpenProblem, access.OpenRemedy
 	case c.AcceptsAnyNode():
@@ -49,7 +51,7 @@ func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
 				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
 			}
 		}
-		problem, remedy := openWarning(n.conf, open)
+		problem, remedy := openWarning(n.conf, open && !n.setup.keepsOut())
 		if problem != "" && problem != logged {
 			n.log.Warn(problem+": "+remedy, "warning", access.WarningOpen)
 		}

@@ -14,12 +14,12 @@ import (
 )
 
 // startAMQP opens the port of the AMQP door. It returns nil without --amqp.
-func startAMQP(a httpAccess, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
+func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer) (*amqp.Port, error) {
 	c := a.conf
 	if !c.HasAMQP() {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", c.AMQP)
+	l, err := listenForDoor(open, c.AMQP, c.Container.AMQP)
 	if err != nil {
 		return nil, fmt.Errorf("listen for --amqp: %w", err)
 	}

@@ -31,12 +31,12 @@ func doors() []door.Door {
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
-func startAPI(a httpAccess, sec *security, b *budget.Budget, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budget, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
 	c := a.conf
 	if !c.HasAPI() {
 		return nil, nil
 	}
-	l, err := net.Listen("tcp", c.API)
+	l, err := listenForDoor(open, c.API, c.Container.API)
 	if err != nil {
 		return nil, fmt.Errorf("listen for --api: %w", err)
 	}

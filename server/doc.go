@@ -3,7 +3,7 @@
 // server.
 //
 // Start reading at Supervise in supervisor.go (parts that survive a rebuild), then
-// startNode in node.go (all others).
+// startNode in node.go (all others). setup.go applies a file of definitions at the start.
 //
 // A data folder holds
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"sync/atomic"
 	"time"
 
@@ -35,6 +36,7 @@ type node struct {
 	refusals *transport.LimitedLog
 	tokens   tokenWatch
 	security *security
+	setup    *setup
 	keys     atomic.Pointer[keys] // in use
 	linkKeys *transport.Keyring   // nil without a cluster key
 
@@ -53,7 +55,7 @@ type node struct {
 
 // startNode starts all parts, each after those that it needs. plain is a log without
 // the name of the node.
-func startNode(c *config.Config, sec *security, reserve *store.Reserve, b *budget.Budget, plain *slog.Logger, version string) (*node, error) {
+func startNode(c *config.Config, sec *security, setup *setup, reserve *store.Reserve, b *budget.Budget, plain *slog.Logger, version string) (*node, error) {
 	n := &node{
 		conf: c, log: plain.With("node", c.Node), plain: plain, registry: prometheus.NewRegistry(),
 		failed: make(chan error, 1), quit: make(chan struct{}),
@@ -63,6 +65,7 @@ func startNode(c *config.Config, sec *security, reserve *store.Reserve, b *budge
 		started:  time.Now(),
 		disk:     &disk{conf: c, reserve: reserve},
 		budget:   b,
+		setup:    setup,
 		security: sec, refusals: sec.refusals, linkKeys: transport.NewKeyring(sec.keys.link...),
 	}
 	n.keys.Store(new(sec.keys))
@@ -89,8 +92,16 @@ func (n *node) start(version string) error {
 	n.files.log(n.conf, n.log)
 	n.watch()
 	n.cluster.Start(handler{n.broker, &n.traces, n.noteRecoveries})
-	n.mux.Handle(transport.KindClient, n.broker.Serve)
+	n.mux.Handle(transport.KindClient, n.serveClient)
 	return nil
+}
+
+func (n *node) serveClient(nc net.Conn, preface transport.Preface) {
+	if n.setup.keepsOut() {
+		_ = nc.Close() // the client tries again
+		return
+	}
+	n.broker.Serve(nc, preface)
 }
 
 // listen opens the port of clients, nodes and Raft. Connections are refused until
@@ -327,6 +338,7 @@ var (
 	ErrKey     = errors.New("--cluster-key-file") // invalid
 	ErrRemoved = cluster.ErrRemoved
 
-	ErrSecurity  = errors.New("invalid certificate or key")
-	ErrNameInUse = cluster.ErrNameInUse
+	ErrSecurity    = errors.New("invalid certificate or key")
+	ErrDefinitions = errors.New("cannot apply the definitions")
+	ErrNameInUse   = cluster.ErrNameInUse
 )

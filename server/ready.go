@@ -134,19 +134,29 @@ func (c *catchUp) check(ctx context.Context, a admin, g *cluster.Group) error {
 // readyPoll is the time between two checks of a node that has not been ready yet.
 const readyPoll = 100 * time.Millisecond
 
-// announceReady logs one line as soon as the node is ready, in the sense of /readyz. It gives up
-// when ended is closed.
-func (s *Supervisor) announceReady(ended <-chan struct{}) {
-	tick := time.NewTicker(readyPoll)
-	defer tick.Stop()
-	for s.Ready(false) != nil {
-		select {
-		case <-tick.C:
-		case <-ended:
-			return
-		}
+// becomeReady runs the setup, and logs one line as soon as the node is ready, in the sense of /readyz.
+func (s *Supervisor) becomeReady(ctx context.Context) {
+	s.setup.run(ctx, httpAccess{s.conf, s.runningBroker}, func() error {
+		return s.check(func(n *node) error { return n.ready(false) })
+	})
+	if awaitSuccess(ctx, func() error { return s.Ready(false) }) == nil {
+		s.log.Info("ready for clients", "url", clientURL(s.conf), "console", s.ConsoleURL())
 	}
-	s.log.Info("ready for clients", "url", clientURL(s.conf), "console", s.ConsoleURL())
+}
+
+// awaitSuccess waits until check returns nil, or ctx ends.
+func awaitSuccess(ctx context.Context, check func() error) error {
+	for ctx.Err() == nil && check() != nil {
+		sleep(ctx, readyPoll)
+	}
+	return ctx.Err()
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
 }
 
 // clientURL returns the URL at which clients reach the node.

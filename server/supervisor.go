@@ -43,6 +43,7 @@ type Supervisor struct {
 	amqp    *amqp.Port // nil without --amqp
 
 	security   *security
+	setup      *setup
 	endConsole func()
 
 	base *prometheus.Registry
@@ -75,6 +76,10 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	limitMemory(c) // before the state is read, which may be as large as the limit
 
+	setup, err := newSetup(c, log.With("node", c.Node))
+	if err != nil {
+		return nil, err
+	}
 	sec, err := loadSecurity(c, log.With("node", c.Node))
 	if err != nil {
 		return nil, err
@@ -87,7 +92,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	}
 	s := &Supervisor{
 		conf: c, log: log.With("node", c.Node), plain: log, version: version, lock: lock, base: prometheus.NewRegistry(),
-		stop: make(chan struct{}), done: make(chan struct{}), security: sec, budget: budgetOf(c),
+		stop: make(chan struct{}), done: make(chan struct{}), security: sec, setup: setup, budget: budgetOf(c),
 	}
 	if !c.InTest {
 		s.reserve = store.OpenReserve(c.Data)
@@ -98,15 +103,15 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
 	s.base.MustRegister(cluster.RaftMetrics()...)
 	s.base.MustRegister(budgetMetrics(s.budget)...)
-	from := sources{node: prometheus.GathererFunc(s.gather), queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.runningBroker}}
+	from := sources{node: prometheus.GathererFunc(s.gather), queues: s.queueMetrics, ready: s.Ready, access: httpAccess{c, s.brokerForClients}}
 	from.web, s.endConsole = newConsole(from.access, s.log)
 	if s.http, err = startHTTP(c, sec, from, s.log); err != nil {
 		s.endConsole()
 		return nil, errors.Join(err, s.leaveFolder())
 	}
 	var first *node
-	if s.api, err = startAPI(from.access, sec, s.budget, s.base, s.log); err == nil {
-		s.amqp, err = startAMQP(from.access, sec, s.budget, version, s.base)
+	if s.api, err = startAPI(from.access, setup.done, sec, s.budget, s.base, s.log); err == nil {
+		s.amqp, err = startAMQP(from.access, setup.done, sec, s.budget, version, s.base)
 	}
 	if err == nil {
 		first, err = s.open()
@@ -144,13 +149,13 @@ func (s *Supervisor) leaveFolder() error {
 // open starts the node. If the node finds that its replica must be rebuilt, open starts
 // it again with empty stores.
 func (s *Supervisor) open() (*node, error) {
-	n, err := startNode(s.conf, s.security, s.reserve, s.budget, s.plain, s.version)
+	n, err := startNode(s.conf, s.security, s.setup, s.reserve, s.budget, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
 		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
 		if err := markRebuild(s.conf, err); err != nil {
 			return nil, err
 		}
-		n, err = startNode(s.conf, s.security, s.reserve, s.budget, s.plain, s.version)
+		n, err = startNode(s.conf, s.security, s.setup, s.reserve, s.budget, s.plain, s.version)
 	}
 	if err != nil {
 		return nil, err
@@ -163,12 +168,12 @@ func (s *Supervisor) open() (*node, error) {
 
 // run runs the node until it stops, with rebuilds in between.
 func (s *Supervisor) run(n *node) {
-	var announcer sync.WaitGroup
-	ended := make(chan struct{})
-	announcer.Go(func() { s.announceReady(ended) })
+	var starting sync.WaitGroup
+	ctx, cancel := context.WithCancel(context.Background())
+	starting.Go(func() { s.becomeReady(ctx) })
 	err := s.supervise(n)
-	close(ended)
-	announcer.Wait()
+	cancel()
+	starting.Wait()
 	s.endClients()
 	s.err = errors.Join(err, s.http.stop(), s.leaveFolder())
 	s.security.refusals.Close()
@@ -194,6 +199,10 @@ func (s *Supervisor) supervise(n *node) error {
 			s.endClients()
 			s.log.Info("stopping: transferring leadership and finishing requests")
 			return n.shutDown()
+		case err := <-s.setup.failed:
+			s.forget(true)
+			s.endClients()
+			return errors.Join(err, n.shutDown())
 		case reason := <-n.failed:
 			s.forget(false)
 			if !errors.Is(reason, cluster.ErrRebuild) || rebuilds == cluster.RebuildsMax {
@@ -219,9 +228,14 @@ func (s *Supervisor) forget(stopping bool) {
 }
 
 // Ready returns nil once a replica of this node has a leader and has caught up. With asVoter, that
-// must hold for all replicas, and they must vote: only then may a rollout stop the next node.
+// must hold for all replicas, and they must vote: only then may a rollout stop the next node. A node
+// with definitions must also have applied them.
 func (s *Supervisor) Ready(asVoter bool) error {
-	return s.check(func(n *node) error { return n.ready(asVoter) })
+	err := s.check(func(n *node) error { return n.ready(asVoter) })
+	if err == nil && s.setup.pending() {
+		return errSettingUp
+	}
+	return err
 }
 
 // ShardsReady returns nil if every shard is open, and has a leader that the node knows.
@@ -266,6 +280,13 @@ func (s *Supervisor) queueMetrics(prefix string) (prometheus.Gatherer, error) {
 		return nil, err
 	}
 	return b.QueueMetricsOf(prefix), nil
+}
+
+func (s *Supervisor) brokerForClients() (*broker.Broker, error) {
+	if s.setup.keepsOut() {
+		return nil, errSettingUp
+	}
+	return s.runningBroker()
 }
 
 func (s *Supervisor) runningBroker() (*broker.Broker, error) {

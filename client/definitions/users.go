@@ -12,6 +12,9 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// HasUsers reports whether the file has a user besides guest, even one that cannot be imported.
+func (d *Document) HasUsers() bool { return d.users != nil && d.users.BesidesGuest() }
+
 // AddUsers adds the users of a file of RabbitMQ's as Options.Users does, but inside the caller's own
 // call of client.Conn.ChangeExtras. It returns their names, and notes on what it has left out.
 func (d *Document) AddUsers(to *access.Document, x *access.Extras) (added, notes []string, err error) {

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/internal/sys/memory"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Config of a node.
@@ -25,6 +26,8 @@ type Config struct {
 	Node string // name, unique in the cluster
 	Zone string // replicas of a shard are placed in different zones; "": none
 	Data string // folder
+
+	Definitions string // file that is applied before the node is ready; "": none
 
 	Listen          string // clients, peers and Raft
 	Advertise       string // address for other nodes; "": Listen
@@ -91,6 +94,17 @@ type Config struct {
 	// InTest is set for a node inside the process of a test. It leaves the garbage collector alone, and
 	// holds no disk space in reserve. It is not a setting.
 	InTest bool
+
+	Container Container
+}
+
+// Container has what only `ferry dev` in a container gives its node. These are not settings.
+type Container struct {
+	API, AMQP   []string // further addresses
+	Login       string   // of an administrator for a cluster without users; "": none
+	Password    access.Secret
+	Vhost       string // is created if it is missing; "": none
+	Credentials string // file that the node writes for commands in the container, if they need credentials
 }
 
 // Log stores.

@@ -36,6 +36,7 @@ func options(c *Config) []*option {
 		text("node", &c.Node, "name of this node, unique in the cluster (default: the name in --secure, or the host name)"),
 		text("zone", &c.Zone, "zone of this node, such as its rack or data centre: the replicas of a shard are placed in different zones"),
 		text("data", &c.Data, "data folder"),
+		text("definitions", &c.Definitions, "file of definitions, ours or RabbitMQ's: create what the cluster lacks before the node is ready, and its users if the cluster has none"),
 		text("listen", &c.Listen, "address for clients, nodes and Raft"),
 		text("advertise", &c.Advertise, "address for connections of other nodes (default: --listen)"),
 		text("advertise-client", &c.AdvertiseClient, "address for connections of clients (default: --advertise)"),

@@ -73,7 +73,7 @@ func (r *Request) connect(p access.Principal, refusal error) (*client.Conn, erro
 	// Browsers send Origin with every other method, and check the name themselves with TLS.
 	reads := r.HTTP.Method == http.MethodGet || r.HTTP.Method == http.MethodHead
 	if reads && r.HTTP.TLS == nil && p == (access.Principal{User: access.AnonymousUser}) && !webhost.Known(r.HTTP.Host, r.port.o.Hosts) {
-		return nil, Problemf(api.CodeDenied, "without credentials or TLS, this port answers GET only under an IP address, localhost, "+
+		return nil, Problemf(api.CodeDenied, "without credentials or TLS, this port answers GET only under an IP address, a name without a dot, "+
 			"or the host of --api-url or --advertise-client, and not under %q", r.HTTP.Host)
 	}
 	host, _, _ := net.SplitHostPort(r.HTTP.RemoteAddr)

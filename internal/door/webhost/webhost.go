@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Known reports whether host, with or without a port, is an IP address, localhost or one of names.
+// Known reports whether host, with or without a port, is an IP address, one of names, or a name without a
+// dot, such as localhost or a service of Docker Compose. No website can register such a name.
 func Known(host string, names []string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -17,6 +18,6 @@ func Known(host string, names []string) bool {
 	if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 		return true
 	}
-	return strings.EqualFold(host, "localhost") ||
+	return !strings.Contains(host, ".") ||
 		slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(name, host) })
 }

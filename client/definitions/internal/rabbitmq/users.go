@@ -112,6 +112,16 @@ func (u *Users) accounts() map[string]*account {
 	return all
 }
 
+// BesidesGuest reports whether the file defines another user than guest.
+func (u *Users) BesidesGuest() bool {
+	for login, a := range u.accounts() {
+		if login != "guest" && a.fields != nil {
+			return true
+		}
+	}
+	return false
+}
+
 // Translate returns the users to add, ordered by their login names, and notes on all that they do not get.
 // exists reports whether the cluster has a login name already.
 func (u *Users) Translate(exists func(login string) bool) (all []User, _ []Remark) {

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/secure"
@@ -32,10 +34,11 @@ const (
 
 // devFlags are the flags of `ferry dev`.
 type devFlags struct {
-	data     string
-	port     int
-	logLevel string
-	logStore string
+	data        string
+	port        int
+	logLevel    string
+	logStore    string
+	definitions string
 }
 
 func (a *app) dev() *cobra.Command {
@@ -44,18 +47,24 @@ func (a *app) dev() *cobra.Command {
 		Use:   "dev",
 		Short: "Run three nodes on this machine, in one process",
 		Long: "Run three nodes on this machine, in one process, and print how to connect.\n" +
-			"Without --data everything is gone when it ends.",
+			"Without --data everything is gone when it ends.\n\n" +
+			"In the container image it runs one node that other machines can reach, also at the ports of\n" +
+			"RabbitMQ and ElasticMQ, and keeps its data in /data. FERRY_USER and FERRY_PASSWORD close it.",
 	}
 	flags := c.Flags()
 	flags.StringVar(&f.data, "data", "", "folder to keep data in (default: a temporary one)")
 	flags.IntVar(&f.port, "port", devPort, "first node's port; the next are 10 and 20 above; 0: free ones")
 	flags.StringVar(&f.logLevel, "log-level", "error", "debug, info, warn or error")
 	flags.StringVar(&f.logStore, "log-store", config.LogStoreWAL, "store of the Raft log: wal or boltdb")
-	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runDev(cmd.Context(), f) }
+	flags.StringVar(&f.definitions, "definitions", "", "`file` of definitions, ours or RabbitMQ's, to apply before the nodes are ready")
+	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runDev(cmd.Context(), f, flags) }
 	return c
 }
 
-func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
+func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (err error) {
+	if a.inContainer() {
+		f.data = cmp.Or(f.data, a.env(dataVariable, ""))
+	}
 	dir := f.data
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "ferry-dev-"); err != nil {
@@ -63,7 +72,7 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
-	settings, err := f.settings(dir)
+	settings, err := a.devSettings(f, given, dir)
 	if err != nil {
 		return err
 	}
@@ -80,7 +89,11 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 			return err
 		}
 	}
-	if ready, err := nodes.await(ctx, devReadyLimit, func(n *server.Supervisor) error { return n.Ready(false) }); err != nil || !ready {
+	limit := devReadyLimit
+	if len(settings) == 1 {
+		limit = math.MaxInt64 // a container has a health check, and its volume may have a long log
+	}
+	if ready, err := nodes.await(ctx, limit, func(n *server.Supervisor) error { return n.Ready(false) }); err != nil || !ready {
 		return err
 	}
 	switch ready, err := nodes.await(ctx, devShardLimit, (*server.Supervisor).ShardsReady); {
@@ -89,7 +102,12 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 	case !ready:
 		return err
 	}
-	if err := a.devBanner(settings, nodes.nodes[0].ConsoleURL(), dir, f.data == "", time.Since(began)); err != nil {
+	if len(settings) == 1 {
+		err = a.containerBanner(settings[0], dir, time.Since(began))
+	} else {
+		err = a.devBanner(settings, nodes.nodes[0].ConsoleURL(), dir, f.data == "", time.Since(began))
+	}
+	if err != nil {
 		return err
 	}
 	select {
@@ -104,12 +122,28 @@ func (a *app) runDev(ctx context.Context, f *devFlags) (err error) {
 	}
 }
 
+// devSettings returns the settings of the nodes. The data of three nodes needs three in a container, too.
+func (a *app) devSettings(f *devFlags, given *pflag.FlagSet, dir string) ([]*config.Config, error) {
+	if !a.inContainer() || pathExists(dir, "n2") {
+		return f.settings(dir)
+	}
+	if f.port == 0 {
+		return nil, usagef("--port: a container needs ports that are known; %s=false runs three nodes on free ones", containerVariable)
+	}
+	c, err := a.containerSettings(f, given, dir)
+	if err != nil {
+		return nil, usageError{err}
+	}
+	return []*config.Config{c}, secure.EnsureKey(c.ClusterKeyFile)
+}
+
 // settings returns the settings of the three nodes. It checks the flags before it
 // looks for ports.
 func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 	common := config.Default()
 	common.Node, common.LogLevel, common.LogStore = "n1", f.logLevel, f.logStore
 	common.Nodes, common.SQSKeyFile = devNodes, filepath.Join(dir, certs.SQSKeyFile)
+	common.Definitions = f.definitions
 	if err := common.Validate(); err != nil {
 		return nil, usageError{err}
 	}

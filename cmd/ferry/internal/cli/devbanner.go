@@ -38,6 +38,29 @@ func (a *app) devBanner(settings []*config.Config, console, dir string, temporar
 	return err
 }
 
+// containerBanner prints the ports of `ferry dev` in a container, which does not know how they are published.
+func (a *app) containerBanner(c *config.Config, dir string, took time.Duration) error {
+	for _, m := range unusedMounts {
+		if pathExists(m.path) && !strings.HasPrefix(dir, m.path) {
+			a.say("Warning: FerryMQ does not use %s: %s.", m.path, m.advice)
+		}
+	}
+	ports := func(first string, further ...string) string {
+		return strings.Join(append([]string{strings.TrimPrefix(first, "0.0.0.0")}, further...), " ")
+	}
+	_, err := fmt.Fprintf(a.Out, `FerryMQ: one node is ready after %.1f s
+
+  amqp     %s  for RabbitMQ's clients
+  api      %s  HTTP/JSON, SQS and RabbitMQ's management API
+  console  %s
+  clients  %s  for Go and the command line
+  data     %s
+
+Try: docker exec CONTAINER ferry queue list
+`, took.Seconds(), ports(c.AMQP, c.Container.AMQP...), ports(c.API, c.Container.API...), ports(c.HTTP), ports(c.Listen), dir)
+	return err
+}
+
 // firstCommands returns the lines that send a message through the cluster at url, in a shell with
 // the environment of this process.
 func (a *app) firstCommands(url string) (all []string) {

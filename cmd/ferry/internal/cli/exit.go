@@ -64,6 +64,7 @@ var exits = []struct {
 	{client.ErrUnknownOutcome, ExitUnknown},
 	{context.Canceled, ExitInterrupted},
 	{errDiffers, ExitDiffers},
+	{server.ErrDefinitions, ExitUsage},
 	{client.ErrNoResponders, ExitNoResponder},
 	{client.ErrExpired, ExitExpired},
 	{client.ErrResponderLost, ExitLost},

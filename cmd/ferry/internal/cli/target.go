@@ -63,6 +63,9 @@ func (a *app) chooseTarget(flags *pflag.FlagSet) {
 	if t.credentialsFrom == fromVariable {
 		t.credentials = a.env(credentialsVariable, "")
 	}
+	if t.credentialsFrom == fromDefault && t.urlFrom == fromDefault {
+		t.credentials = a.localCredentials()
+	}
 	if t.credentials == "" || t.url != "" && t.urlFrom != fromDefault {
 		return
 	}

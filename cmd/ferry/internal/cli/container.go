@@ -1,0 +1,129 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/certs"
+)
+
+// This file has what differs inside of the image. There `ferry dev` is one node: three would share one
+// volume, and would send native clients to ports that are not published.
+
+const (
+	containerVariable = "FERRY_CONTAINER" // the Dockerfile sets it
+	dataVariable      = "FERRY_DATA"
+
+	containerCredentials = "container.cred" // in the data folder
+	rabbitDefinitions    = "/etc/rabbitmq/definitions.json"
+)
+
+// unusedMounts has the paths of other brokers that a Compose file may still mount, each with the way out.
+var unusedMounts = []struct{ path, advice string }{
+	{"/var/lib/rabbitmq", "mount a volume at /data, or the messages are lost with this container"},
+	{"/etc/rabbitmq/rabbitmq.conf", "set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
+	{"/opt/elasticmq.conf", "write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
+}
+
+func (a *app) inContainer() bool {
+	in, _ := strconv.ParseBool(a.env(containerVariable, ""))
+	return in
+}
+
+func pathExists(parts ...string) bool {
+	_, err := os.Stat(filepath.Join(parts...))
+	return err == nil
+}
+
+// container is the command of a container that is given none. That was `server` up to 0.3.0, and a
+// container with the settings or the data of a server must not become an open `dev`.
+func (a *app) container() *cobra.Command {
+	return &cobra.Command{Use: "container", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
+		c := a.dev()
+		ofServer := []string{"FERRY_CONFIG", "FERRY_ADVERTISE", "FERRY_JOIN", "FERRY_BOOTSTRAP_EXPECT", "FERRY_SECURE"}
+		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || pathExists(a.env(dataVariable, ""), "identity.json") {
+			c = a.server()
+		}
+		return c.RunE(cmd, nil)
+	}}
+}
+
+// localCredentials returns the file with which commands log in to the closed `ferry dev` of their
+// container, or "".
+func (a *app) localCredentials() string {
+	if path := filepath.Join(a.env(dataVariable, ""), containerCredentials); a.inContainer() && pathExists(path) {
+		return path
+	}
+	return ""
+}
+
+// containerSettings returns the settings of the one node. They are those of `ferry server` with other
+// defaults. None depends on the name or address of the container, so the next one can use the volume.
+func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (*config.Config, error) {
+	port := func(offset int) string { return ":" + strconv.Itoa(f.port+offset) }
+	fixed := map[string]string{
+		"FERRY_NODE": "n1", dataVariable: filepath.Join(dir, "n1"), "FERRY_BOOTSTRAP_EXPECT": "1",
+		"FERRY_ADVERTISE": "127.0.0.1" + port(0), "FERRY_GOSSIP": "127.0.0.1" + port(1),
+		"FERRY_CLUSTER_KEY_FILE": filepath.Join(dir, certs.ClusterKeyFile), "FERRY_SQS_KEY_FILE": filepath.Join(dir, certs.SQSKeyFile),
+	}
+	defaults := map[string]string{
+		"FERRY_API": port(3), "FERRY_AMQP": port(4), "FERRY_CONSOLE": config.ConsoleWrite, "FERRY_LOG_LEVEL": "warn",
+		"FERRY_ENCRYPTED_DISKS": "true", "FERRY_PASSWORDS_WITHOUT_TLS": "true",
+	}
+	if given.Changed("port") {
+		fixed["FERRY_LISTEN"], fixed[httpVariable] = port(0), port(2)
+	}
+	if pathExists(rabbitDefinitions) {
+		defaults["FERRY_DEFINITIONS"] = rabbitDefinitions
+	}
+	set := pflag.NewFlagSet("server", pflag.ContinueOnError)
+	flags := config.Register(set)
+	for _, name := range []string{"definitions", "log-level", "log-store"} {
+		if given.Changed(name) {
+			_ = set.Set(name, given.Lookup(name).Value.String()) // Load checks the value
+		}
+	}
+	c, err := config.Load(flags, func(name string) (string, bool) { return cmp.Or(fixed[name], a.env(name, defaults[name])), true })
+	if err != nil {
+		return nil, err
+	}
+	if c.Container, err = a.containerUser(); err != nil {
+		return nil, err
+	}
+	c.Container.Credentials = filepath.Join(dir, containerCredentials)
+	// Other containers do not see published ports, so the node itself has those of the brokers that it replaces.
+	if a.env("FERRY_AMQP", "") == "" && !given.Changed("port") {
+		c.Container.AMQP = []string{":5672"}
+	}
+	if a.env("FERRY_API", "") == "" && !given.Changed("port") {
+		c.Container.API = []string{":15672", ":9324"}
+	}
+	return c, nil
+}
+
+// containerUser returns the user and the vhost of the environment.
+func (a *app) containerUser() (c config.Container, _ error) {
+	login := a.env("FERRY_USER", a.env("RABBITMQ_DEFAULT_USER", ""))
+	password := a.env("FERRY_PASSWORD", a.env("RABBITMQ_DEFAULT_PASS", ""))
+	if password != "" {
+		c.Login, c.Password = cmp.Or(login, "guest"), access.NewSecret(password)
+	} else if login != "" {
+		return c, fmt.Errorf("the user %q has no password: set FERRY_PASSWORD or RABBITMQ_DEFAULT_PASS", login)
+	}
+	if c.Vhost = a.env("RABBITMQ_DEFAULT_VHOST", ""); c.Vhost != "" {
+		if _, err := vhost.Parse(c.Vhost); err != nil {
+			return c, fmt.Errorf("RABBITMQ_DEFAULT_VHOST: %w", err)
+		}
+	}
+	return c, nil
+}

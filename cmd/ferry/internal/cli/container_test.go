@@ -1,0 +1,62 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/config"
+)
+
+// imageEnv returns the environment of a container, with further names and values.
+func imageEnv(t *testing.T, pairs ...string) map[string]string {
+	env := map[string]string{containerVariable: "true", dataVariable: t.TempDir(), "FERRY_LISTEN": "0.0.0.0:7700", "FERRY_GOSSIP": "0.0.0.0:7701"}
+	for i := 0; i < len(pairs); i += 2 {
+		env[pairs[i]] = pairs[i+1]
+	}
+	return env
+}
+
+func settingsOfDev(env map[string]string, port int) ([]*config.Config, error) {
+	a := &app{Streams: Streams{Env: func(name string) (string, bool) { v, ok := env[name]; return v, ok }}}
+	return a.devSettings(&devFlags{port: port, logLevel: "error", logStore: config.LogStoreWAL}, a.dev().Flags(), env[dataVariable])
+}
+
+func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
+	all, err := settingsOfDev(imageEnv(t, "FERRY_API", ":4566"), devPort)
+	require.NoError(t, err)
+	require.Len(t, all, 1)
+	c := all[0]
+	require.FileExists(t, c.ClusterKeyFile)
+	require.False(t, c.AcceptsAnyNode())
+	require.True(t, c.EncryptedDisks)
+	require.Equal(t, []string{":5672", ":7704"}, append(c.Container.AMQP, c.AMQP))
+	require.Equal(t, []string{":4566"}, append(c.Container.API, c.API))
+
+	_, err = settingsOfDev(imageEnv(t, "RABBITMQ_DEFAULT_USER", "shop"), devPort)
+	require.ErrorContains(t, err, `"shop" has no password`)
+}
+
+func TestThreeNodesOfDevStayOnLoopback(t *testing.T) {
+	ofThree := imageEnv(t)
+	require.NoError(t, os.Mkdir(filepath.Join(ofThree[dataVariable], "n2"), 0o700))
+	for _, env := range []map[string]string{imageEnv(t, containerVariable, ""), ofThree} {
+		all, err := settingsOfDev(env, 0)
+		require.NoError(t, err)
+		require.Len(t, all, devNodes)
+		for _, c := range all {
+			require.False(t, c.OffLoopback())
+		}
+	}
+}
+
+func TestContainerOfAServerDoesNotBecomeDev(t *testing.T) {
+	// A user without a password would end dev before it listens.
+	withData := imageEnv(t, "FERRY_USER", "shop")
+	require.NoError(t, os.WriteFile(filepath.Join(withData[dataVariable], "identity.json"), nil, 0o600))
+	for _, env := range []map[string]string{imageEnv(t, "FERRY_USER", "shop", "FERRY_ADVERTISE", "n1:7700"), withData} {
+		require.Contains(t, ferry(t, env, "", "container").err, "--cluster-key-file: required")
+	}
+}

@@ -1,0 +1,116 @@
+#!/bin/sh
+# Runs the Compose services of docs/container.md with programs for RabbitMQ and ElasticMQ, and replaces
+# the containers in between. definitions.json is from `rabbitmqctl export_definitions` of Debian's
+# RabbitMQ 3.10.8. Needs the image, which make container-test builds.
+set -eu
+cd "$(dirname "$0")/../.."
+
+target=container-test
+. scripts/need.sh
+for module in boto3 celery pika; do
+	need "python3-$module" /usr/bin/python3 -c "import $module"
+done
+need rabbitmq-server test -x /usr/bin/rabbitmqadmin
+need curl command -v curl
+engine="docker compose"
+$engine version >/dev/null 2>&1 || engine=docker-compose
+need docker-compose sh -c "$engine version"
+
+image=${FERRY_IMAGE:-ferrymq:local}
+project=ferrymoving$$
+work=$(mktemp -d)
+
+compose() { $engine -p "$project" -f "$work/rabbitmq.yml" -f "$work/elasticmq.yml" "$@"; }
+
+down() {
+	status=$?
+	trap - EXIT
+	[ "$status" -eq 0 ] || { compose logs --tail 40; docker logs "$project"; } || true
+	docker rm -fv "$project" >/dev/null 2>&1 || true
+	compose down -v >/dev/null 2>&1 || echo "$target: could not take everything down"
+	rm -rf "$work"
+	if [ "$status" -eq 0 ]; then echo "$target: ok"; else echo "$target: FAILED"; fi
+	exit "$status"
+}
+trap down EXIT
+trap 'exit 130' INT TERM
+
+# example N: the Nth block of YAML in the manual, with free ports on the host.
+example() {
+	awk -v n="$1" '/^```/ { code = /yaml/ && ++seen == n; next } code' docs/container.md |
+		sed "s|ferrymq:local|$image|; s|127.0.0.1:[0-9]*:|127.0.0.1::|g"
+}
+
+# app PROGRAM...: runs a program of this machine in the network of the services, so it needs no other image.
+app() {
+	set -- --entrypoint /usr/bin/timeout "$image" 60 "$@"
+	for folder in /usr /lib /lib64; do
+		[ ! -d $folder ] || set -- -v "$folder:$folder:ro" "$@"
+	done
+	docker run --rm --no-healthcheck --network "${project}_default" --tmpfs /tmp -v "$PWD/scripts/container:/app:ro" \
+		-e AWS_EC2_METADATA_DISABLED=true -e C_FORCE_ROOT=true -e PYTHONWARNINGS=ignore "$@"
+}
+
+# prints PATTERN COMMAND...: the command must succeed, and print a line that matches.
+prints() {
+	pattern=$1
+	shift
+	"$@" >"$work/out" 2>&1 && grep -Eq "$pattern" "$work/out" && return
+	cat "$work/out"
+	echo "$target: expected \"$pattern\" from: $*"
+	exit 1
+}
+
+healthy() {
+	for _ in $(seq 300); do
+		[ "$(docker inspect -f '{{.State.Health.Status}}' "$1")" = starting ] || break
+		sleep 0.2
+	done
+	prints '^healthy' docker inspect -f '{{.State.Health.Status}}' "$1"
+}
+
+# run send|receive: starts new containers, and runs all programs.
+run() {
+	compose up -d
+	rabbitmq=$(compose ps -q rabbitmq) elasticmq=$(compose ps -q elasticmq)
+	healthy "$rabbitmq"
+	healthy "$elasticmq"
+	for program in order_service invoices mails; do
+		app python3 "/app/$program.py" "$1"
+	done
+}
+
+status_of() { curl -s --noproxy '*' -m 20 -o /dev/null -w '%{http_code}\n' "$@"; }
+
+example 1 >"$work/rabbitmq.yml"
+example 2 >"$work/elasticmq.yml"
+example 3 >"$work/queues.yml"
+cp scripts/container/definitions.json "$work"
+
+run send
+app rabbitmqadmin -H rabbitmq -u admin -p back-office -f tsv list queues vhost name messages >"$work/queues"
+for queue in orders.100 orders.returns.0 failed.1 celery.10; do
+	prints "^/shop.$queue\$" cat "$work/queues"
+done
+prints 'orders +.*100' docker exec "$rabbitmq" ferry queue list
+prints mails docker exec "$elasticmq" ferry queue list
+prints 'this container is open' docker logs "$elasticmq"
+api=http://$(docker port "$elasticmq" 9324)/v1/queues
+prints 200 status_of -H 'Host: elasticmq:9324' "$api"
+prints 403 status_of -H 'Host: foreign.example' "$api"
+echo "$target: the programs run with their old URLs, and rabbitmqadmin lists their queues"
+
+compose down
+run receive
+prints orders docker exec "$rabbitmq" ferry queue list
+echo "$target: the messages have survived new containers"
+
+docker run -d --name "$project" --read-only -p 127.0.0.1::15672 -p 127.0.0.1::7702 \
+	-e RABBITMQ_DEFAULT_USER=guest -e RABBITMQ_DEFAULT_PASS=guest -e RABBITMQ_DEFAULT_VHOST=my.app "$image" dev >/dev/null
+healthy "$project"
+api=http://$(docker port "$project" 15672)
+prints 200 status_of -u guest:guest "$api/api/vhosts/my.app"
+prints 401 status_of -u guest:wrong "$api/api/vhosts/my.app"
+prints 401 status_of "$api/v1/queues"
+prints 'type="password"' curl -sL --noproxy '*' -m 20 "http://$(docker port "$project" 7702)/"
+echo "$target: a user in the environment closes a container"

@@ -1,0 +1,125 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// containerUser is the administrator for the commands that run inside of a container.
+const containerUser = "ferry-container"
+
+var errUsersUnknown = fmt.Errorf("%w: this node does not know the current users yet", client.ErrBusy)
+
+func (s *setup) hasUsers() bool { return s.conf.Container.Login != "" || s.file.HasUsers() }
+
+func hasNamedUser(d *access.Document) bool {
+	return slices.ContainsFunc(d.Users, func(u access.User) bool { return u.Name != access.AnonymousUser })
+}
+
+// setUsers decides by the node's own rules whether there is work, so that a restart needs no leader of
+// the shard main.
+func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *access.Rules) error {
+	c := s.conf.Container
+	if c.Vhost != "" && rules().Extras().Vhost(c.Vhost) == nil {
+		if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
+			x.SetVhost(access.Vhost{Name: c.Vhost})
+			return nil
+		}); err != nil {
+			return err
+		}
+	}
+	if have := rules().Document(); s.hasUsers() && !hasNamedUser(&have) {
+		if err := s.addFirstUsers(ctx, conn); err != nil {
+			return err
+		}
+		if have = rules().Document(); !hasNamedUser(&have) {
+			return errUsersUnknown
+		}
+	}
+	if c.Login != "" {
+		if p := rules().Extras().Password(c.Login); p == nil || !p.Matches(c.Password) {
+			s.log.Warn("the user and password of the environment are ignored, because the volume or the definitions have others: see ferry user password")
+		}
+	}
+	if c.Credentials == "" {
+		return nil
+	}
+	return s.writeCredentials(ctx, conn, rules())
+}
+
+// addFirstUsers replaces anonymous by the users of the environment and the file, unless the cluster has
+// others. That is one change, so no crash leaves a cluster that has these users open.
+func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
+	var first access.Document
+	var secrets access.Extras
+	_, notes, err := s.file.AddUsers(&first, &secrets)
+	if err != nil {
+		return err
+	}
+	if c := s.conf.Container; c.Login != "" && secrets.Password(c.Login) == nil { // as in RabbitMQ, the file wins
+		password, err := access.NewPassword(c.Login, access.UserFor(c.Login), c.Password)
+		if err != nil {
+			return fmt.Errorf("the user of the environment: %w", err)
+		}
+		first.Users = append(first.Users, access.User{Name: password.User, Admin: true})
+		secrets.SetPassword(password)
+	}
+	if len(first.Users) == 0 {
+		return fmt.Errorf("no user of the file can be imported, so correct or remove its users: %s", strings.Join(notes, "; "))
+	}
+	var added bool
+	_, err = conn.ChangeExtras(ctx, func(d *access.Document, x *access.Extras) error {
+		if added = !hasNamedUser(d); added {
+			d.Users, x.Passwords = first.Users, secrets.Passwords
+		}
+		return nil
+	})
+	if err != nil || !added {
+		return err
+	}
+	s.logNotes(notes)
+	s.log.Info("users added: clients now need credentials", "users", len(first.Users))
+	if s.conf.TLSCert == "" && s.conf.Container.Credentials == "" {
+		s.log.Warn("commands need a token or a certificate, but these users have only passwords: to manage the cluster, start its nodes with --secure")
+	}
+	return nil
+}
+
+// writeCredentials keeps a valid token of containerUser in a file, unless anonymous is an administrator.
+// Only the owner of the data folder can read it.
+func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *access.Rules) error {
+	if rules == access.ClosedRules() {
+		return errUsersUnknown
+	}
+	path := s.conf.Container.Credentials
+	if rules.May(access.AnonymousUser, access.Admin, "") {
+		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+	if old, err := client.ReadCredentials(path); err == nil {
+		if _, err := rules.VerifyToken(old.Token, time.Now()); err == nil {
+			return nil
+		}
+	}
+	token, secret := access.NewToken(containerUser, time.Now(), time.Time{})
+	_, err := conn.ChangeAccess(ctx, func(d *access.Document) error {
+		d.Remove(containerUser)
+		d.Users = append(d.Users, access.User{Name: containerUser, Admin: true, Tokens: []access.Token{token}})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return client.Credentials{Token: secret}.Write(path)
+}
