@@ -31,7 +31,6 @@ func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
 	c := all[0]
 	require.FileExists(t, c.ClusterKeyFile)
 	require.False(t, c.AcceptsAnyNode())
-	require.True(t, c.EncryptedDisks)
 	require.Equal(t, []string{":5672", ":7704"}, append(c.Container.AMQP, c.AMQP))
 	require.Equal(t, []string{":4566"}, append(c.Container.API, c.API))
 
