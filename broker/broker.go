@@ -33,19 +33,20 @@ type Broker struct {
 	cancel context.CancelFunc
 	loops  sync.WaitGroup // goroutines in the background
 
-	conns    *connSet
-	shards   *shardSet
-	replicas *replicas
-	dispatch *dispatch.Node
-	relay    *watch.Relay
-	monitor  *monitor
-	queries  *queries
-	rules    *nodeRules
-	comparer *comparer
-	limits   userLimits
-	failures loginFailures
-	auditLog *audit.Log
-	metrics  *metrics
+	conns     *connSet
+	shards    *shardSet
+	replicas  *replicas
+	dispatch  *dispatch.Node
+	relay     *watch.Relay
+	monitor   *monitor
+	queries   *queries
+	rules     *nodeRules
+	comparer  *comparer
+	limits    userLimits
+	failures  loginFailures
+	passwords *passwordChecker
+	auditLog  *audit.Log
+	metrics   *metrics
 
 	announced atomic.Uint64 // revision of the last layout that the connections were told of
 }
@@ -65,6 +66,7 @@ func New(o Options) (*Broker, error) {
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.conns = newConnSet(&b.o)
 	b.metrics = newMetrics(b)
+	b.passwords = newPasswordChecker(&b.failures, o.PasswordsWithoutTLS)
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
 	b.dispatch = dispatch.NewNode(b.ctx, dispatch.Options{
 		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries, Unsent: b.metrics.unsent,
@@ -93,7 +95,7 @@ func New(o Options) (*Broker, error) {
 		rep.setLeader(rep.group.Leader())
 	}
 	b.shards.follow()
-	background((&revoker{o: &b.o, rules: b.rules, shards: b.shards, conns: b.conns, limits: &b.limits, failures: &b.failures}).run)
+	background((&revoker{o: &b.o, rules: b.rules, shards: b.shards, conns: b.conns, limits: &b.limits, failures: &b.failures, passwords: b.passwords}).run)
 	background(b.comparer.run)
 	return b, nil
 }

@@ -99,9 +99,9 @@ const (
 	failureKeysMax = 1 << 14 // above it, new addresses are not counted
 )
 
-var errTooManyFailures = fmt.Errorf("too many failed logins from this address: check the token, and wait %v", failuresWindow)
+var errTooManyFailures = fmt.Errorf("too many failed logins from this address: check the token or password, and wait %v", failuresWindow)
 
-// loginFailures counts the failed logins with tokens and their keys.
+// loginFailures counts the failed logins with tokens, their keys and passwords.
 type loginFailures struct {
 	mu     sync.Mutex
 	counts map[failureKey]failureCount
@@ -125,7 +125,7 @@ func (f *loginFailures) verify(rules *access.Rules, token access.Secret, remote 
 	return f.record(rules, p, remote, now, err)
 }
 
-// record counts the outcome of a login with a token or with its keys, and returns it. While the address
+// record counts the outcome of a login with a token, its keys or a password, and returns it. While the address
 // has to wait, every login fails.
 func (f *loginFailures) record(rules *access.Rules, p access.Principal, remote string, now time.Time, err error) (access.Principal, time.Duration, error) {
 	if rules.User(p.User) == nil {

@@ -29,7 +29,8 @@ type Credentials struct {
 	Token access.Secret
 	Role  certs.Role // of a verified certificate
 
-	Signature *Signature // in place of both
+	Signature *Signature   // in place of both
+	Named     *NamedSecret // likewise
 }
 
 // caller is the client of a connection. It does not change after Hello.
@@ -52,13 +53,13 @@ func (c *caller) sessionPrincipal() string {
 }
 
 // Authenticate returns the principal of a client, and audits a failure. The error is a
-// *transport.Error: CodeNoLeader while this node does not know the users, otherwise CodeDenied.
-// After too many failed logins, CodeDenied has a RetryAfterMs.
+// *transport.Error: CodeNoLeader while this node does not know the users, CodeBusy while it hashes too
+// many passwords, otherwise CodeDenied. After too many failed logins, CodeDenied has a RetryAfterMs.
 func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.Principal, error) {
 	if c == (Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}) {
 		return access.Principal{User: access.AdminUser}, nil
 	}
-	rules, err := b.rules.await(b.ctx, c != Credentials{})
+	rules, err := b.rules.await(b.ctx, c != Credentials{} && !c.Named.isGuest())
 	if err != nil {
 		return access.Principal{}, err
 	}
@@ -67,6 +68,10 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 	switch {
 	case c.Signature != nil:
 		p, wait, err = verifySignature(&b.o, &b.failures, rules, c.Signature, remote)
+	case c.Named != nil:
+		if p, wait, err = b.passwords.verify(rules, c.Named, remote); errors.Is(err, api.CodeBusy) {
+			return access.Principal{}, err
+		}
 	case c.Token.IsZero():
 		p, err = verifyRole(rules, c.Role)
 	default:
@@ -107,14 +112,18 @@ func verifyRole(rules *access.Rules, role certs.Role) (access.Principal, error) 
 	return p, nil
 }
 
-// SignLogin returns a login for a token that Authenticate has accepted. Every node accepts the
-// login until the given time, or until the token ends.
-func (b *Broker) SignLogin(token access.Secret, until time.Time) (access.Secret, error) {
+// SignLogin returns a login for a token or password that Authenticate has accepted as p. Every node accepts
+// the login until the given time, or until the secret ends. The anonymous user gets none.
+func (b *Broker) SignLogin(p access.Principal, secret access.Secret, until time.Time) (login access.Secret, _ error) {
 	rules, err := b.rules.await(b.ctx, true)
-	if err != nil {
+	switch {
+	case err != nil, p.User == access.AnonymousUser:
 		return access.Secret{}, err
+	case rules.ByPassword(p):
+		login, err = rules.SignProof(p, b.passwords.recall(rules.Password(rules.LoginName(p))).proof, until)
+	default:
+		login, err = rules.SignLogin(secret, time.Now(), until)
 	}
-	login, err := rules.SignLogin(token, time.Now(), until)
 	return login, asDenied(err)
 }
 

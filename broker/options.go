@@ -55,6 +55,9 @@ type Options struct {
 	// The node then lets in only the built-in administrator until it has caught up with a leader.
 	ExpectUsers bool
 
+	// PasswordsWithoutTLS accepts passwords that other machines can have read.
+	PasswordsWithoutTLS bool
+
 	// OnRules is called by one goroutine, after a change of users and several times a second.
 	// open is the result of Broker.OpenToAll.
 	OnRules func(applied *access.Rules, hasUsers, open bool)

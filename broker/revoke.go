@@ -13,12 +13,13 @@ import (
 
 // revoker follows the rules of the state, and closes the connections that they no longer allow.
 type revoker struct {
-	o        *Options
-	rules    *nodeRules
-	shards   *shardSet
-	conns    *connSet
-	limits   *userLimits
-	failures *loginFailures
+	o         *Options
+	rules     *nodeRules
+	shards    *shardSet
+	conns     *connSet
+	limits    *userLimits
+	failures  *loginFailures
+	passwords *passwordChecker
 }
 
 func (v *revoker) run(ctx context.Context) {
@@ -37,6 +38,7 @@ func (v *revoker) run(ctx context.Context) {
 			v.limits.forget(a.Rules)
 			if watched != a.Rules {
 				watched = a.Rules
+				v.passwords.forget(v.rules)
 				endRevokedWatches(v.conns.all(), watched)
 			}
 		}
@@ -99,7 +101,7 @@ func review(ctx context.Context, sh *shard, handles []*handle, revoked uint64) {
 // errLoggedOut ends a connection. Its code is not CodeDenied, because the client may have a new
 // token for its next Hello.
 func (c *conn) errLoggedOut() *transport.Error {
-	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user or the token was removed, the token has expired, or the certificate is refused", c.principal.User)
+	return transport.Errorf(api.CodeSessionExpired, "the login of user %s has ended: the user, token or password was removed, the token has expired, or the certificate is refused", c.principal.User)
 }
 
 // evict closes the connection in the background. Controls in flight get some time for their

@@ -135,14 +135,10 @@ func (r rights) checkRecord(data []byte) string {
 	return cmp.Or(r.checkReplyTo(data), r.checkUserID(data))
 }
 
-// amqpGuest is the name by which AMQP clients log in as the anonymous user.
-const amqpGuest = "guest"
-
 // checkUserID refuses the name of another user in the property user-id, which AMQP consumers trust.
 func (r rights) checkUserID(data []byte) string {
 	id := record.UserID(data)
-	if len(id) == 0 || string(id) == r.user.Name ||
-		string(id) == amqpGuest && r.user.Name == access.AnonymousUser && r.rules.User(amqpGuest) == nil {
+	if len(id) == 0 || string(id) == r.user.Name || r.logsInAs(string(id)) {
 		return ""
 	}
 	return fmt.Sprintf("%s, which a message with the user-id %q of another user needs", r.need("", access.Admin), id)

@@ -200,13 +200,17 @@ func rightsRows(t *testing.T) []rightsRow {
 		queryRow("look:q consume:q", "browse", "", transport.BrowseQuery{Queue: "q", Bodies: true}.AppendTo(nil)...),
 		queryRow("look:q consume:q", "browse", "", transport.BrowseQuery{Queue: "q", HeaderKey: "k"}.AppendTo(nil)...),
 		queryRow("look:some", "trace", "", transport.TraceQuery{Index: 1}.AppendTo(nil)...),
-		queryRow("admin", "access", ""),
+		queryRow("admin", "access", ""), queryRow("", "extras", ""),
 		fixedRow(transport.OpControl, "", transport.Control{Kind: transport.ControlAWSKeys}),
 
 		{transport.OpControl, "admin", func(s scene) payload { return s.change() }},
 		{transport.OpControl, "admin", func(s scene) payload {
 			s.g.raise(command.VersionCertificates)
 			return setCertificates("root", false)
+		}},
+		{transport.OpControl, "admin", func(s scene) payload {
+			s.g.raise(command.VersionExtras)
+			return s.passwords(t)
 		}},
 		{transport.OpControl, "admin", func(s scene) payload {
 			var list transport.ConnectionList

@@ -37,20 +37,20 @@ func TestLoginInABrowser(t *testing.T) {
 			return err == nil && met
 		}, shownWithin, 100*time.Millisecond, condition)
 	}
-	const loginPage = `document.activeElement.id === "token"`
+	const loginPage = `document.activeElement.id === "name"`
 	b.do(chromedp.Navigate("https://" + c.Nodes()[0].HTTP() + "/console/queues"))
 	await(loginPage)
 	b.eval(checks + "; []")
 	b.checkLooks("login", func(string) {})
-	b.do(chromedp.KeyEvent("wrong" + kb.Enter))
+	b.do(chromedp.KeyEvent(kb.Tab + "wrong" + kb.Enter))
 	await(loginPage + ` && document.getElementById("failure")`)
 	b.eval(checks + "; []")
 	b.checkLooks("login-refused", func(string) {})
-	b.do(chromedp.KeyEvent(secret.Reveal() + kb.Enter))
+	b.do(chromedp.KeyEvent(kb.Tab + secret.Reveal() + kb.Enter))
 	await(`location.pathname === "/console/queues" && document.getElementById("row-orders") && document.cookie === ""`)
 	b.eval(`document.querySelector("#user button").click(); []`)
 	await(loginPage)
-	b.do(chromedp.KeyEvent(secret.Reveal() + kb.Enter))
+	b.do(chromedp.KeyEvent(kb.Tab + secret.Reveal() + kb.Enter))
 	await(`document.getElementById("user").innerText.includes("ann")`)
 	setUsers()
 	await(loginPage)

@@ -22,8 +22,9 @@ const (
 type Users interface {
 	// Identify returns the user of a request. login is the value of its cookie, or zero.
 	Identify(r *http.Request, login access.Secret) (access.Principal, error)
-	// LogIn verifies a token and returns a login that every node accepts until the given time.
-	LogIn(r *http.Request, token access.Secret, until time.Time) (access.Secret, error)
+	// LogIn verifies a token, or a name with a password, and returns a login that every node accepts until
+	// the given time.
+	LogIn(r *http.Request, name string, secret access.Secret, until time.Time) (access.Secret, error)
 	// Connect returns a connection with the rights of a user. remote is for the audit log. It is ""
 	// for a sampler, whose connection must not count as one of the user.
 	Connect(ctx context.Context, p access.Principal, remote string) (*client.Conn, error)
@@ -49,8 +50,8 @@ func loginOf(r *http.Request) access.Secret {
 	return access.Secret{}
 }
 
-// setLogin sets the cookie, or deletes it if login is zero. A node accepts a login without TLS only
-// on loopback, where some browsers would not return a Secure cookie.
+// setLogin sets the cookie, or deletes it if login is zero. Without TLS, browsers would not return a
+// Secure cookie.
 func setLogin(w http.ResponseWriter, r *http.Request, login access.Secret) {
 	cookie := &http.Cookie{
 		Name: loginCookie, Value: login.Reveal(), Path: Path, MaxAge: int(loginLifetime.Seconds()),
@@ -101,12 +102,16 @@ func (c *Console) loginPage(w http.ResponseWriter, r *http.Request) {
 	c.write(w, r, http.StatusOK, loginView(Path, ""))
 }
 
-// logIn takes the token only from the body, because addresses end up in logs and in the history.
+// logIn takes the secret only from the body, because addresses end up in logs and in the history.
 func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	back := r.PostFormValue("back")
-	login, err := access.Secret{}, inputf("the token is missing")
-	if token := pastedToken(r.PostFormValue("token")); !token.IsZero() {
-		login, err = c.o.Users.LogIn(r, token, time.Now().Add(loginLifetime))
+	name, secret := r.PostFormValue("name"), access.NewSecret(r.PostFormValue("token"))
+	if name == "" {
+		secret = pastedToken(secret.Reveal())
+	}
+	login, err := access.Secret{}, inputf("the password or token is missing")
+	if !secret.IsZero() {
+		login, err = c.o.Users.LogIn(r, name, secret, time.Now().Add(loginLifetime))
 	}
 	if err != nil {
 		c.write(w, r, statusOf(err), loginView(back, "You are not logged in: "+shown(err.Error())))

@@ -34,12 +34,20 @@ func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budg
 // amqpNode implements amqp.Node.
 type amqpNode struct{ httpAccess }
 
-func (n amqpNode) Login(token access.Secret, role certs.Role, remote string) (access.Principal, error) {
+func (n amqpNode) Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error) {
+	return n.login(broker.Credentials{Named: &broker.NamedSecret{Name: name, Secret: password, Confidential: confidential}}, remote)
+}
+
+func (n amqpNode) LoginWithCertificate(role certs.Role, remote string) (access.Principal, error) {
+	return n.login(broker.Credentials{Role: role}, remote)
+}
+
+func (n amqpNode) login(c broker.Credentials, remote string) (access.Principal, error) {
 	b, err := n.broker()
 	if err != nil {
 		return access.Principal{}, err
 	}
-	return b.Authenticate(broker.Credentials{Token: token, Role: role}, broker.DoorAMQP, remote)
+	return b.Authenticate(c, broker.DoorAMQP, remote)
 }
 
 func (n amqpNode) LoginFailed(remote string, why error) {

@@ -60,6 +60,9 @@ type doorNode struct{ httpAccess }
 // Login is stricter than the login for metrics: a malformed token is refused on an open cluster too.
 func (n doorNode) Login(r *http.Request, name string) (access.Principal, error) {
 	c := broker.Credentials{Token: bearerToken(r), Role: certs.PeerRole(r.TLS)}
+	if login, password, ok := r.BasicAuth(); ok && broker.Door(name) == broker.DoorManagement { // elsewhere it is meant for a proxy
+		c = namedSecret(r, login, access.NewSecret(password))
+	}
 	if c.Token.IsZero() && strings.EqualFold(strings.TrimSpace(r.Header.Get("Authorization")), "Bearer") {
 		return access.Principal{}, asProblem(&console.Refusal{Status: http.StatusUnauthorized, Reason: `the header Authorization has no token behind "Bearer"`})
 	}

@@ -65,24 +65,31 @@ func (u consoleUsers) Identify(r *http.Request, login access.Secret) (access.Pri
 	if login.IsZero() || !u.Rules().HasUsers() {
 		return u.identify(r, broker.DoorConsole)
 	}
-	b, err := u.brokerFor(r, !login.IsZero(), broker.DoorConsole)
+	b, err := u.brokerFor(r, !u.conf.PasswordsWithoutTLS, broker.DoorConsole)
 	if err != nil {
 		return access.Principal{}, err
 	}
 	p, err := b.VerifyLogin(login, r.RemoteAddr)
+	if err == nil && !b.Rules().ByPassword(p) { // the flag does not cover the login of a token
+		_, err = u.brokerFor(r, true, broker.DoorConsole)
+	}
 	return p, asRefusal(err)
 }
 
-func (u consoleUsers) LogIn(r *http.Request, token access.Secret, until time.Time) (access.Secret, error) {
+func (u consoleUsers) LogIn(r *http.Request, name string, secret access.Secret, until time.Time) (access.Secret, error) {
 	b, err := u.broker()
 	if err != nil {
 		return access.Secret{}, err
 	}
-	p, err := u.authenticate(r, broker.Credentials{Token: token}, broker.DoorConsole)
+	c := broker.Credentials{Token: secret}
+	if name != "" {
+		c = namedSecret(r, name, secret)
+	}
+	p, err := u.authenticate(r, c, broker.DoorConsole)
 	if err != nil {
 		return access.Secret{}, err
 	}
-	login, err := b.SignLogin(token, until)
+	login, err := b.SignLogin(p, secret, until)
 	if err == nil {
 		b.Audit(broker.AuditEvent{User: p.User, Address: r.RemoteAddr, Door: broker.DoorConsole, Op: "login"})
 	}

@@ -128,6 +128,11 @@ func bearerToken(r *http.Request) access.Secret {
 	return access.Secret{}
 }
 
+// namedSecret returns the credentials for a name and a password that a request has brought.
+func namedSecret(r *http.Request, name string, password access.Secret) broker.Credentials {
+	return broker.Credentials{Named: &broker.NamedSecret{Name: name, Secret: password, Confidential: isConfidential(r)}}
+}
+
 // isConfidential reports whether no other machine can have read the request.
 func isConfidential(r *http.Request) bool {
 	remote, _ := netip.ParseAddrPort(r.RemoteAddr)

@@ -220,7 +220,12 @@ func (n *node) openBroker() error {
 	if err != nil {
 		return err
 	}
+	if n.conf.PasswordsWithoutTLS {
+		n.log.Warn("passwords are accepted without TLS, so other machines in the network can read them: use --secure in place of --passwords-without-tls")
+	}
 	b, err := broker.New(broker.Options{
+		PasswordsWithoutTLS: n.conf.PasswordsWithoutTLS,
+
 		Node:             n.conf.Node,
 		Boot:             n.cluster.Peers().Boot(),
 		ClusterID:        n.cluster.ClusterID,

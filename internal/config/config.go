@@ -56,7 +56,10 @@ type Config struct {
 	TLSCA       string
 	TLS         string // TLSAccept or TLSRequire; "": TLSRequire if there is a certificate
 	WithoutAuth bool   // no warning that clients need no credentials
-	AuditLog    string // file; "": the log
+
+	PasswordsWithoutTLS bool // also from other machines
+
+	AuditLog string // file; "": the log
 
 	LogStore      string // LogStoreWAL or LogStoreBolt
 	StoreDeadline time.Duration

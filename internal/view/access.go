@@ -10,8 +10,9 @@ import (
 // User is the JSON of a user, without the hashes of the tokens.
 type User struct {
 	access.User
-	Tokens              []Token `json:"tokens"`
-	CertificatesRefused bool    `json:"certificates_refused,omitempty"`
+	Tokens              []Token  `json:"tokens"`
+	Logins              []string `json:"logins,omitempty"` // the login names of its passwords
+	CertificatesRefused bool     `json:"certificates_refused,omitempty"`
 }
 
 // Token is a token of a user, without its hash.
@@ -23,11 +24,21 @@ type Token struct {
 
 // UserOf converts one of all users.
 func UserOf(all client.Access, u *access.User) User {
-	v := User{User: *u, Tokens: []Token{}, CertificatesRefused: slices.Contains(all.CertificatesRefused, u.Name)}
+	v := User{User: *u, Tokens: []Token{}, Logins: LoginsOf(&all.Extras, u.Name), CertificatesRefused: slices.Contains(all.CertificatesRefused, u.Name)}
 	for _, t := range u.Tokens {
 		v.Tokens = append(v.Tokens, Token{ID: t.ID, Created: Time(t.Created), Expires: Time(t.Expires)})
 	}
 	return v
+}
+
+// LoginsOf returns the login names of a user's passwords.
+func LoginsOf(x *access.Extras, user string) (logins []string) {
+	for _, p := range x.Passwords {
+		if p.User == user {
+			logins = append(logins, p.Login)
+		}
+	}
+	return logins
 }
 
 // Issued is the JSON of new credentials.

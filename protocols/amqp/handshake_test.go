@@ -23,7 +23,7 @@ func TestABadLoginOfAnOldClientOnlyClosesTheSocket(t *testing.T) {
 		c := s.start()
 		c.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guest\x00wrong"})
 		c.wantEnd()
-		require.Contains(s, strings.Join(s.happened(), ""), "must be a token")
+		require.Contains(s, strings.Join(s.happened(), ""), "wrong password")
 	})
 }
 
@@ -57,13 +57,13 @@ func TestBadLoginsAreRefusedAndAuditedWithoutTheirSecret(t *testing.T) {
 	token := secret.Reveal()
 	withScene(t, 8, func(s *scene) {
 		for _, row := range []struct{ mechanism, response, want string }{
-			{"PLAIN", "\x00guest\x00", "must be a token"},
-			{"PLAIN", "\x00app\x00guest", "must be a token"},
-			{"PLAIN", "\x00other\x00" + token, "must be a token of the named user"},
-			{"PLAIN", "\x00app\x00" + token, "only with TLS"}, // the sockets of a scene are not on loopback
+			{"PLAIN", "\x00guest\x00", "wrong password"},
+			{"PLAIN", "\x00app\x00guest", "wrong password"},
+			{"PLAIN", "\x00other\x00" + token, `wrong password of "other"`},
+			{"PLAIN", "\x00app\x00" + token, "confidential: false"}, // the sockets of a scene are not on loopback
 			{"PLAIN", token, "does not fit"},
 			{"AMQPLAIN", token, "does not fit"},
-			{"AMQPLAIN", "", "must be a token"},
+			{"AMQPLAIN", "", "wrong password"},
 			{"EXTERNAL", "", "needs TLS and the certificate"},
 			{token, "", "use one of PLAIN AMQPLAIN"},
 		} {

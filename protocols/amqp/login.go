@@ -17,15 +17,9 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// guest is RabbitMQ's default for both name and password. It stands for the anonymous user.
-const guest = "guest"
-
 // The texts of refusals never repeat the client's response: it may be a secret.
 var (
 	errResponse      = errors.New("the response does not fit the mechanism")
-	errNoToken       = errors.New("the password must be a token of the named user: see ferry user add")
-	errPlainToken    = errors.New("except on loopback, a token is accepted only with TLS: use amqps://")
-	errNoGuest       = errors.New("this cluster has no anonymous user, so guest cannot log in: use the name of a user, and a token as the password")
 	errNoCertificate = errors.New("the mechanism EXTERNAL needs TLS and the certificate of a user")
 )
 
@@ -64,35 +58,22 @@ func (p peer) login(mechanism, response string) (who access.Principal, name stri
 		name, password, err = readAMQPlain(table.Table(response))
 	case "EXTERNAL":
 		if p.role.Kind == certs.KindUser {
-			who, err = p.node.Login(access.Secret{}, p.role, p.remote)
+			who, err = p.node.LoginWithCertificate(p.role, p.remote)
 			return who, who.User, asRefusal(err)
 		}
 		err = errNoCertificate
 	default:
 		err = fmt.Errorf("the mechanism is unknown: use one of %s", p.mechanisms())
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return who, "", p.refuse(err)
-	case name == guest && password == guest:
-		if who, err = p.node.Login(access.Secret{}, certs.Role{}, p.remote); errors.Is(err, api.CodeDenied) {
-			return who, "", loginRefused(errNoGuest.Error())
-		}
-		return who, name, asRefusal(err)
 	}
-	who, err = p.loginWithToken(name, password)
+	who, err = p.loginWithPassword(name, password)
 	return who, name, err
 }
 
-func (p peer) loginWithToken(user, password string) (access.Principal, error) {
-	token := access.NewSecret(password)
-	switch of, err := access.ParseToken(token); {
-	case err != nil || of.User != user:
-		return access.Principal{}, p.refuse(errNoToken)
-	case !p.confidential:
-		return access.Principal{}, p.refuse(errPlainToken)
-	}
-	who, err := p.node.Login(token, certs.Role{}, p.remote)
+func (p peer) loginWithPassword(name, password string) (access.Principal, error) {
+	who, err := p.node.Login(name, access.NewSecret(password), p.confidential, p.remote)
 	return who, asRefusal(err)
 }
 

@@ -19,9 +19,11 @@ const acceptPause = 50 * time.Millisecond
 
 // Node is the node of a port.
 type Node interface {
-	// Login returns the user of a token, else of a certificate, else the anonymous user. It audits a
-	// refusal, which Is api.CodeDenied.
-	Login(token access.Secret, role certs.Role, remote string) (access.Principal, error)
+	// Login returns the user of a name with a password or token. confidential is set if no other machine
+	// can have read them. It audits a refusal, which Is api.CodeDenied.
+	Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error)
+	// LoginWithCertificate is like Login for the role of a verified certificate.
+	LoginWithCertificate(role certs.Role, remote string) (access.Principal, error)
 	// LoginFailed audits a login that the door has refused itself.
 	LoginFailed(remote string, why error)
 	Rules() *access.Rules

@@ -185,7 +185,10 @@ func (c *connection) handleOwn(payload []byte) error {
 // updateSecret lets the connection outlive the token of its login.
 func (c *connection) updateSecret(secret string) error {
 	if c.principal.User != access.AnonymousUser {
-		who, err := c.peer.loginWithToken(c.principal.User, secret)
+		who, err := c.peer.loginWithPassword(c.login, secret)
+		if err == nil && who.User != c.principal.User {
+			err = loginRefused("it belongs to another user")
+		}
 		if err != nil {
 			return frame.Errorf(frame.NotAllowed, "New secret was refused: %v", err)
 		}

@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/certs"
@@ -93,7 +94,16 @@ func (s *scene) Accept() (net.Conn, error) {
 func (s *scene) Close() error   { s.close(); return nil }
 func (s *scene) Addr() net.Addr { return &net.TCPAddr{} }
 
-func (s *scene) Login(access.Secret, certs.Role, string) (access.Principal, error) {
+func (s *scene) Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error) {
+	if name != "guest" || password.Reveal() != "guest" {
+		err := transport.Errorf(api.CodeDenied, "wrong password of %q, confidential: %v", name, confidential)
+		s.LoginFailed(remote, err)
+		return access.Principal{}, err
+	}
+	return access.Principal{User: access.AnonymousUser}, nil
+}
+
+func (s *scene) LoginWithCertificate(certs.Role, string) (access.Principal, error) {
 	return access.Principal{User: access.AnonymousUser}, nil
 }
 

@@ -17,11 +17,12 @@ import (
 
 func (a *app) user() *cobra.Command {
 	return group("user", "Administer users, their rights and their tokens",
-		a.userAdd(), a.userList(), a.userGrant(), a.userRevoke(), a.userLimit(), a.userToken(), a.userAWSKeys(), a.userCertificates(), a.userRemove())
+		a.userAdd(), a.userList(), a.userGrant(), a.userRevoke(), a.userLimit(), a.userToken(), a.userPassword(), a.userAWSKeys(), a.userCertificates(), a.userRemove())
 }
 
 const patternsHelp = "A right is given for names of queues and topics, or for patterns: * is one word, and > at\n" +
-	"the end is one or more words. Put patterns in quotes. X.dlq has the rights of X."
+	"the end is one or more words. Put patterns in quotes. X.dlq has the rights of X.\n" +
+	"The pattern /> is all names of AMQP's vhost /, and vhost.shop.> all of the vhost shop."
 
 // patternsOf returns the lists of a user in the order of access.NameVerbs.
 func patternsOf(u *access.User) [len(access.NameVerbs)]*[]string {
@@ -110,7 +111,7 @@ func (a *app) userAdd() *cobra.Command {
 	addRightFlags(c, &u)
 	addLimitFlags(c, &u)
 	token := addTokenFlags(c)
-	noToken := c.Flags().Bool("no-token", false, "the user logs in by certificate (ferry secure cert --user)")
+	noToken := c.Flags().Bool("no-token", false, "the user logs in by certificate (ferry secure cert --user) or password")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
 		u.Name = args[0]
 		withToken := !*noToken && u.Name != access.AnonymousUser
@@ -334,12 +335,12 @@ func (a *app) userList() *cobra.Command {
 				certificates = "refused"
 			}
 			views = append(views, v)
-			rows = append(rows, []string{u.Name, orNone(rightsText(&u)), some(u.PublishRate), some(u.Connections), tokensText(&u), certificates})
+			rows = append(rows, []string{u.Name, orNone(rightsText(&u)), some(u.PublishRate), some(u.Connections), tokensText(&u), strings.Join(v.Logins, ", "), certificates})
 		}
 		if a.json() {
 			return printJSON(a.Out, views)
 		}
-		return tableUsed(a.Out, []string{"USER", "RIGHTS", "PUBLISH RATE", "CONNECTIONS", "TOKENS", "CERTIFICATES"}, rows)
+		return tableUsed(a.Out, []string{"USER", "RIGHTS", "PUBLISH RATE", "CONNECTIONS", "TOKENS", "LOGINS", "CERTIFICATES"}, rows)
 	}
 	return a.remote(c)
 }

@@ -1,0 +1,46 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func TestUserPasswordIsSetKeptAndRemoved(t *testing.T) {
+	n := doortest.Start(t)
+	run := func(line, in string) string {
+		r := ferry(t, nil, in, append(strings.Fields(line), "--url", n.NativeURL)...)
+		require.NotRegexp(t, "hunter|pbkdf2", r.out+r.err)
+		return r.out + r.err
+	}
+	stored := func() *access.Password {
+		a, err := n.Conn.Access(t.Context())
+		require.NoError(t, err)
+		return a.Extras.Password("admin")
+	}
+	for _, step := range [][3]string{
+		{"user add ops --no-token --publish />", "", "added"},
+		{"user add other --no-token", "", "added"},
+		{"user password ops", "\n", "1 to 1024 bytes"},
+		{"user password ops", "hunter\n2\n", "one line"},
+		{"user password nobody --remove", "", "user nobody"},
+		{"user password ops --login admin", "hunter1", "login admin set"},
+		{"user password ops", "\ufeffhunter2 \r\n", "login admin set"},
+		{"user password other --login admin --remove", "", "belongs to user ops"},
+		{"user list", "", "LOGINS"},
+		{"user list -o json", "", `"logins"`},
+		{"access show --tokens", "", `"/>"`},
+		{"access apply -f -", `{"users":[{"name":"anonymous","admin":true},{"name":"ops"}]}`, "user ops changed"},
+	} {
+		require.Contains(t, run(step[0], step[1]), step[2], step[0])
+	}
+	require.NotContains(t, run("access show", ""), "/>")
+	require.NotContains(t, run("export", ""), "ops")
+	require.True(t, stored().Matches(access.NewSecret("hunter2 ")))
+	require.Contains(t, run("user password ops --remove", ""), "login admin removed")
+	require.Nil(t, stored())
+}
