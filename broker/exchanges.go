@@ -37,7 +37,7 @@ func decodeExchangeCreate(in *intake, payload []byte) (command.Command, error) {
 		return nil, err
 	}
 	head, err := exchangeHeader(in, &m.OpHeader, m.Name, m.Exchange.Fault)
-	return &command.ExchangeCreate{OpHeader: head, Name: m.Name, Exchange: m.Exchange}, err
+	return &command.ExchangeCreate{OpHeader: head, Name: m.Name, Exchange: m.Exchange, PolicyOwner: in.alternateOwner(m.Name, &m.Exchange)}, err
 }
 
 func decodeExchangeDelete(in *intake, payload []byte) (command.Command, error) {
@@ -70,7 +70,7 @@ func decodeUnbind(in *intake, payload []byte) (command.Command, error) {
 // checkExchangeCreate needs the rights of a move for an alternate, as checkOptions does for a dead-letter target.
 func checkExchangeCreate(r rights, x *command.ExchangeCreate) string {
 	why := r.need(x.Name, access.Manage)
-	if why != "" || x.Exchange.Alternate == "" {
+	if why != "" || x.Exchange.Alternate == "" || x.PolicyOwner != "" {
 		return why
 	}
 	if why = r.checkMove(x.Name, x.Exchange.Alternate); why != "" {

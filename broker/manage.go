@@ -53,6 +53,7 @@ func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 	x := &command.QueueCreate{OpHeader: head, Queue: m.Queue, Settings: m.Settings, IfMissing: m.IfMissing, Durability: m.Durability}
 	if err == nil {
 		x.Options, err = in.firstOptions(m.Options)
+		x.PolicyOwner = in.routeOwner(x.Queue, &x.Options, &x.Settings)
 	}
 	return x, err
 }

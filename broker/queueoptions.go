@@ -38,7 +38,7 @@ func decodeQueueChange(in *intake, payload []byte) (command.Command, error) {
 	if err == nil {
 		err = in.checkOptions(&m.Change.Options)
 	}
-	return &command.QueueChange{OpHeader: head, Queue: m.Queue, Change: m.Change}, err
+	return &command.QueueChange{OpHeader: head, Queue: m.Queue, Change: m.Change, PolicyOwner: in.routeOwner(m.Queue, &m.Change.Options.Set, nil)}, err
 }
 
 func decodeQueueTouch(in *intake, payload []byte) (command.Command, error) {
@@ -76,6 +76,9 @@ func (in *intake) checkOptions(c *api.OptionsChange) error {
 }
 
 func (r rights) checkQueueCreate(x *command.QueueCreate) string {
+	if x.PolicyOwner != "" {
+		return r.need(x.Queue, access.Manage)
+	}
 	return r.checkOptions(x.Queue, &x.Options)
 }
 
@@ -84,6 +87,9 @@ func (r rights) checkQueueOptions(x *command.QueueOptions) string {
 }
 
 func (r rights) checkQueueChange(x *command.QueueChange) string {
+	if x.PolicyOwner != "" {
+		return r.need(x.Queue, access.Manage)
+	}
 	return r.checkOptions(x.Queue, &x.Change.Options.Set)
 }
 

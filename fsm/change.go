@@ -31,6 +31,7 @@ func (s *State) changeQueue(x *session, c *command.QueueChange) Result {
 	}
 	setOptions(s, q, options)
 	s.adoptTarget(q, x, &change.Set, false)
+	s.giveRoute(q, c.PolicyOwner)
 	s.setSettings(q, settings)
 	return Result{Value: q.id}
 }

@@ -46,7 +46,7 @@ func checkExchangeOwner(s *View, name string) Result {
 	return s.checkOwner(name)
 }
 
-// createExchange makes an exchange, and never changes one that exists. The alternate need not exist.
+// createExchange makes an exchange, and changes one that exists only for a policy. The alternate need not exist.
 func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
 	if r := checkExchange(s.version, c); r.Code != api.CodeOK {
 		return r
@@ -56,16 +56,22 @@ func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
 		wanted.Labels = changeLabels(nil, &api.OptionsChange{Set: api.QueueOptions{Labels: wanted.Labels}})
 	}
 	e, r := findExchange(&s.View, c.Name)
-	if e != nil {
+	owner := s.policyOwner(c.PolicyOwner)
+	if e != nil && (owner == "" || len(e.Labels) == 0 || differsBesidesAlternate(e, &wanted)) {
 		return createExchangeAgain(s, x, e, &wanted)
 	}
-	if r.Code != api.CodeNotFound {
+	if e == nil && r.Code != api.CodeNotFound {
 		return r
 	}
 	if alternate := wanted.Alternate; alternate != "" {
 		if r := checkExchangeOwner(&s.View, alternate); r.Code != api.CodeOK {
 			return s.spans(r, spanAlternate, alternate, s.group)
 		}
+	}
+	if e != nil {
+		s.exchanges.SetAlternate(e, wanted.Alternate, owner, s.access.Rules)
+		s.definitions++
+		return Result{Code: api.CodeDuplicate}
 	}
 	if n, _ := s.exchanges.Len(); n >= s.bounds.Exchanges {
 		return Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf("a shard can have at most %d exchanges", s.bounds.Exchanges)}
@@ -74,7 +80,7 @@ func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
 		return exchangesTooLarge
 	}
 	s.exchanges.Create(c.Name, wanted)
-	s.exchanges.SetAlternateOwner(s.exchanges.Get(c.Name), x.user(), s.access.Rules)
+	s.exchanges.SetAlternateOwner(s.exchanges.Get(c.Name), cmp.Or(owner, x.user()), s.access.Rules)
 	s.definitions++
 	return Result{}
 }
@@ -106,11 +112,15 @@ func createExchangeAgain(s *State, x *session, e *exchange.Exchange, wanted *api
 	if wanted.Alternate == e.Alternate && s.adopts(x, e.Feed(), e.Owner) && s.exchanges.SetAlternateOwner(e, x.user(), s.access.Rules) {
 		s.definitions++
 	}
-	if wanted.Type != e.Type || wanted.AutoDelete != e.AutoDelete || wanted.Internal != e.Internal || wanted.Delayed != e.Delayed ||
-		wanted.Alternate != e.Alternate || slices.ContainsFunc(wanted.Labels, func(l api.Label) bool { return !slices.Contains(e.Labels, l) }) {
+	if wanted.Alternate != e.Alternate || differsBesidesAlternate(e, wanted) {
 		return Result{Code: api.CodeDuplicate, Cause: api.CauseSettings}
 	}
 	return Result{Code: api.CodeDuplicate}
+}
+
+func differsBesidesAlternate(e *exchange.Exchange, wanted *api.Exchange) bool {
+	return wanted.Type != e.Type || wanted.AutoDelete != e.AutoDelete || wanted.Internal != e.Internal || wanted.Delayed != e.Delayed ||
+		slices.ContainsFunc(wanted.Labels, func(l api.Label) bool { return !slices.Contains(e.Labels, l) })
 }
 
 // deleteExchange deletes an exchange and the bindings from and to it.

@@ -174,6 +174,7 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 	}
 	q := s.newPair(c.Queue, settings)
 	setOptions(s, q, options)
+	s.giveRoute(q, c.PolicyOwner)
 	return Result{Value: q.id}
 }
 
@@ -189,7 +190,9 @@ func createAgain(s *State, q *queue, x *session, c *command.QueueCreate, setting
 	conflict := otherSettings(s.version, q.settings != *settings || q.options.differ(c.Options), "the queue exists with other settings")
 	r := exists(q.id, c.IfMissing, s.existsWith(c.Durability, conflict))
 	if r.Code.Accepted() {
-		s.adoptTarget(q, x, &c.Options, true)
+		if s.policyOwner(c.PolicyOwner) == "" {
+			s.adoptTarget(q, x, &c.Options, true)
+		}
 		renew(s, q)
 	}
 	return r

@@ -41,7 +41,7 @@ type Result struct {
 // Change is the creation, update or deletion of one definition.
 type Change struct {
 	Action Action `json:"action"`
-	Kind   string `json:"kind"` // shard, queue, topic, subscription, exchange, binding or schedule
+	Kind   string `json:"kind"` // shard, vhost, policy, queue, topic, subscription, exchange, binding or schedule
 	// Name is for people. That of a binding or schedule has all that identifies it: "nightly to reports".
 	Name        string       `json:"name"`
 	Differences []Difference `json:"differences,omitempty"`
@@ -105,7 +105,8 @@ func Apply(ctx context.Context, conn *client.Conn, d *Document, o Options) (Resu
 		err = run(ctx, p.phases[:])
 	}
 	result.Changes = append(result.Changes, p.changes()...)
-	if err == nil && !o.DryRun && p.mayLoseExchanges() {
+	// Programs may have declared queues between the plan and a change of the policies.
+	if err == nil && !o.DryRun && (p.mayLoseExchanges() || len(p.phases[phasePolicies]) > 0) {
 		if p, err = newPlan(ctx, conn, d, o); err == nil {
 			err = run(ctx, p.phases[:])
 			result.Changes = append(result.Changes, p.changes()...)
@@ -132,6 +133,8 @@ func checked(d *Document, o Options) (*Document, error) {
 	}
 	if o.Prune && d.Blank() {
 		m.atLine(0, "the file is empty, so prune would permanently delete everything; if you mean that, write `queues: []`")
+	} else if o.Prune && d.namesNothing() {
+		m.atLine(0, "the file has only vhosts and policies, so prune would permanently delete all queues; if you mean that, add `queues: []`")
 	}
 	if o.Prune && o.OnlyMissing {
 		m.atLine(0, "prune cannot be combined with creating only what is missing")
@@ -169,7 +172,7 @@ func stopped(changes []Change, cause error) error {
 type task struct {
 	Change
 	steps []step
-	// alone is set if it changes the layout of the shards, which the cluster does one at a time.
+	// alone is set if it changes the layout of the shards or the policies, which the cluster does one at a time.
 	alone bool
 }
 

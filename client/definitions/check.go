@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/calendar"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -28,6 +29,17 @@ func check(m *mistakes, d *Document) {
 		c.prefix = ""
 	}
 	checkEach(m, d.Shards, c.shard)
+	checkEach(m, d.Vhosts, func(v *Vhost) {
+		c.once(v.subject(), kindVhost, v.Name)
+		c.check(v.subject(), "", declaration.CheckVhost(v.Vhost))
+	})
+	checkEach(m, d.Policies, func(x *Policy) {
+		c.once(x.subject(), kindPolicy, x.subject().name)
+		c.check(x.subject(), "", declaration.CheckPolicy(x.stored()))
+		if x.gives("name") && !x.gives("pattern") {
+			c.add(x.subject(), "", `pattern is missing; "" matches all names`)
+		}
+	})
 	checkEach(m, d.Topics, c.topic)
 	checkEach(m, d.Queues, c.queue)
 	checkEach(m, d.Exchanges, c.exchange)

@@ -3,6 +3,7 @@ package definitions
 import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Document has the definitions of a cluster, or of a part of it. A field that is zero has its default.
@@ -22,6 +23,11 @@ type Document struct {
 	Exchanges []Exchange
 	Bindings  []Binding
 	Schedules []Schedule
+	// Apply prunes these two only if they are not nil.
+	Vhosts   []Vhost
+	Policies []Policy
+
+	ofRabbitMQ bool // it is read from a file in its format
 
 	// Notes say what Export or Read has left out. Write ignores them, and Apply repeats them in its Result.
 	Notes []string
@@ -32,7 +38,10 @@ type Document struct {
 }
 
 // Blank reports whether the document has no list at all. An empty list says that there shall be nothing.
-func (d *Document) Blank() bool {
+func (d *Document) Blank() bool { return d.namesNothing() && len(d.Vhosts)+len(d.Policies) == 0 }
+
+// namesNothing reports whether the document has at most virtual hosts and policies.
+func (d *Document) namesNothing() bool {
 	return d.Shards == nil && d.Queues == nil && d.Topics == nil && d.Exchanges == nil && d.Bindings == nil && d.Schedules == nil
 }
 
@@ -102,6 +111,18 @@ type Schedule struct {
 	client.Schedule
 }
 
+// Vhost is a virtual host of AMQP.
+type Vhost struct {
+	Position
+	access.Vhost
+}
+
+// Policy gives settings to the queues and exchanges that AMQP programs declare. Its field Owner is ignored.
+type Policy struct {
+	Position
+	access.Policy
+}
+
 // subject is a definition as changes and mistakes name it.
 type subject struct {
 	Position
@@ -121,6 +142,8 @@ const (
 	kindExchange     = "exchange"
 	kindBinding      = "binding"
 	kindSchedule     = "schedule"
+	kindVhost        = "vhost"
+	kindPolicy       = "policy"
 )
 
 // definition is a pointer to one of the types above.
@@ -135,6 +158,15 @@ func (p *Position) position() *Position { return p }
 func (s *Shard) subject() subject    { return subject{s.Position, kindShard, printable(s.Name)} }
 func (t *Topic) subject() subject    { return subject{t.Position, kindTopic, printable(t.Name)} }
 func (e *Exchange) subject() subject { return subject{e.Position, kindExchange, printable(e.Name)} }
+func (v *Vhost) subject() subject    { return subject{v.Position, kindVhost, printable(v.Name)} }
+
+func (x *Policy) subject() subject {
+	name := printable(x.Name) + " in " + printable(x.stored().Vhost)
+	if x.Operator {
+		name += " (operator)"
+	}
+	return subject{x.Position, kindPolicy, name}
+}
 
 func (q *Queue) subject() subject {
 	if q.Topic != "" {

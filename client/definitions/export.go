@@ -34,6 +34,12 @@ func Export(ctx context.Context, conn *client.Conn, o ExportOptions) (*Document,
 	}
 	d.Shards, d.Queues, d.Topics = exported(d, s.shards), exported(d, s.queues), exported(d, s.topics)
 	d.Exchanges, d.Bindings, d.Schedules = exported(d, s.exchanges), exported(d, s.bindings), exported(d, s.schedules)
+	if vhosts := exported(d, s.vhosts); len(vhosts) > 0 {
+		d.Vhosts = vhosts
+	}
+	if policies := exported(d, s.policies); len(policies) > 0 {
+		d.Policies = policies
+	}
 	return d, nil
 }
 

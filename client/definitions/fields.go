@@ -2,8 +2,10 @@ package definitions
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -12,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/attribute"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
 )
 
 // The keys of the file, in the order in which they are written. They are the names of the flags that
@@ -37,6 +40,8 @@ var sections = []field[Document]{
 	prefixField(),
 	textField(keySeenBy, func(d *Document) *string { return &d.SeenBy }),
 	section(kindShard, shardFields, func(d *Document) *[]Shard { return &d.Shards }),
+	section(kindVhost, vhostFields, func(d *Document) *[]Vhost { return &d.Vhosts }),
+	section(kindPolicy, policyFields, func(d *Document) *[]Policy { return &d.Policies }),
 	section(kindQueue, queueFields, func(d *Document) *[]Queue { return &d.Queues }),
 	section(kindTopic, topicFields, func(d *Document) *[]Topic { return &d.Topics }),
 	section(kindSubscription, subscriptionFields, func(d *Document) *[]Queue { return &d.Queues }),
@@ -60,7 +65,7 @@ func prefixField() field[Document] {
 
 // section returns the field with the list of a kind.
 func section[T any, P definition[T]](kind string, fields []field[T], at func(*Document) *[]T) field[Document] {
-	return field[Document]{key: kind + "s",
+	return field[Document]{key: strings.Replace(kind+"s", "ys", "ies", 1),
 		write: func(d *Document) *yaml.Node { return writeList[T, P](kind, *at(d), fields) },
 		read:  func(r *reader, d *Document, n *yaml.Node) { readList[T, P](r, kind, at(d), fields, n) }}
 }
@@ -233,6 +238,33 @@ var bindingFields = []field[Binding]{
 	{key: "arguments",
 		write: func(b *Binding) *yaml.Node { return argumentsNode(b.Arguments) },
 		read:  func(r *reader, b *Binding, n *yaml.Node) { b.Arguments = readArguments(r, n) }},
+}
+
+var vhostFields = []field[Vhost]{
+	textField("name", func(v *Vhost) *string { return &v.Name }).as(roleName),
+	textField("default-queue-type", func(v *Vhost) *string { return &v.DefaultQueueType }, "classic"),
+	textField("rabbitmq-version", func(v *Vhost) *string { return &v.RabbitVersion }),
+}
+
+var policyFields = []field[Policy]{
+	textField("name", func(p *Policy) *string { return &p.Name }).as(roleName),
+	textField("vhost", func(p *Policy) *string { return &p.Vhost }, "/"),
+	switchField("operator", func(p *Policy) *bool { return &p.Operator }),
+	optionalField("pattern", func(p *Policy) *string { return &p.Pattern }, func(p *Policy, text string) { p.Pattern = text }),
+	textField("apply-to", func(p *Policy) *string { return &p.ApplyTo }, "all"),
+	typedField("priority", func(p *Policy) *int { return &p.Priority }, strconv.Itoa, func(text string) (int, error) {
+		n, err := strconv.ParseInt(text, 10, 32)
+		if err != nil {
+			return 0, fmt.Errorf("%q is no whole number of 32 bits", text)
+		}
+		return int(n), nil
+	}),
+	{key: "definition",
+		write: func(p *Policy) *yaml.Node {
+			t, _ := table.FromJSON(p.Definition) // check reports a mistake
+			return argumentsNode(t)
+		},
+		read: func(r *reader, p *Policy, n *yaml.Node) { p.Definition = []byte(readArguments(r, n).String()) }},
 }
 
 // One operation replaces all fields of a schedule, so they need no roles.

@@ -20,6 +20,7 @@ const (
 	phaseAssign       phase = iota // first, because a longer assignment can keep a queue out of a new shard
 	phaseShards                    // before the names that they get
 	phaseMembers                   // of new families
+	phasePolicies                  // and virtual hosts, before the queues whose dead letters have their owner
 	phaseTopics                    // before their subscriptions
 	phaseQueues                    // a memory queue gets its shard when it is created
 	phaseExchanges                 // so these come afterwards
@@ -79,6 +80,9 @@ func newPlan(ctx context.Context, conn *client.Conn, d *Document, o Options) (*p
 		queues: afterwards(d.Queues, have.queues, o.Prune), topics: afterwards(d.Topics, have.topics, o.Prune),
 		exchanges: afterwards(d.Exchanges, have.exchanges, o.Prune)}
 	if err := planShards(ctx, p); err != nil {
+		return nil, err
+	}
+	if err := planPolicies(ctx, p); err != nil {
 		return nil, err
 	}
 	planTopics(p)

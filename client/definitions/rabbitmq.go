@@ -2,13 +2,18 @@ package definitions
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/client/definitions/internal/rabbitmq"
 )
 
 // isRabbitMQ reports whether a file has the definitions that RabbitMQ exports, of a whole broker or of
 // one virtual host.
-func isRabbitMQ(text []byte) bool { return rabbitmq.Recognize(text) }
+func isRabbitMQ(text []byte) bool {
+	own := slices.Concat(keysOf(queueFields[1:]), keysOf(vhostFields[1:]),
+		[]string{keyPrefix, keySeenBy, "shards", "topics", "subscriptions", "schedules", "operator", "alternate", "delayed", "key"})
+	return rabbitmq.Recognize(text, own)
+}
 
 func readRabbitMQ(r *reader, text []byte, d *Document) {
 	from := rabbitmq.Read(text, cmp.Or(r.limits.MatchTime, defaultMatchTime), r.take)
@@ -22,6 +27,15 @@ func readRabbitMQ(r *reader, text []byte, d *Document) {
 		d.LeftOut = append(d.LeftOut, Mistake(x))
 	}
 	d.Prefix, d.users = from.Prefix, from.Users
+	if d.ofRabbitMQ = true; from.Extras.Policies != nil {
+		d.Policies = []Policy{}
+	}
+	for _, v := range from.Extras.Vhosts {
+		d.Vhosts = append(d.Vhosts, Vhost{Vhost: v})
+	}
+	for _, p := range from.Extras.Policies {
+		d.Policies = append(d.Policies, Policy{Policy: p})
+	}
 	for _, q := range from.Queues {
 		d.Queues = append(d.Queues, Queue{Position: Position{Line: q.Line}, Name: q.Name, Settings: q.Settings, Options: q.Options})
 	}

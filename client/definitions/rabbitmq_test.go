@@ -35,6 +35,8 @@ func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 	d := readExport(t, string(debianExport(t)))
 	assert.Len(t, d.Queues, 21)
 	assert.Len(t, d.Exchanges, 6)
+	assert.Len(t, d.Vhosts, 3)
+	assert.Len(t, d.Policies, 8)
 	assert.Len(t, d.Bindings, 10)
 	notes := strings.Join(d.Notes, "\n")
 	for _, want := range []string{
@@ -44,7 +46,6 @@ func TestRabbitMQExportListsWhatIsLeftOut(t *testing.T) {
 		`left out .*"vhost-limits"`, `left out .*"cluster_name"`,
 		`left out .*replicated.*: "ha-mode" of policy "mirror"`, `left out .*its queue is left out.*: binding of "audit" to "history"`,
 		`left out .*internal.*: binding of "inner" to "archive"`, `"x-team" has no effect: queue "urgent"`,
-		`add users for: .*vhost.shop.>`, `delivery limit 20.*"ledger"`, `declare later: .*operator policy "cap" in vhost "shop"`,
 	} {
 		assert.Regexp(t, "(?m)^r.json:1: .*"+want, notes)
 	}
@@ -88,7 +89,7 @@ func effects(q definitions.Queue) string {
 func TestRabbitMQPoliciesAreChosenAndMergedAsRabbitMQDoes(t *testing.T) {
 	const quorum = `"x-queue-type":"quorum"`
 	policy := func(priority int, pattern, applyTo, definition string) string {
-		return fmt.Sprintf(`{"vhost":"/","name":"p","priority":%d,"pattern":%q,"apply-to":%q,"definition":{%s}}`, priority, pattern, applyTo, definition)
+		return fmt.Sprintf(`{"vhost":"/","name":"p%d","priority":%[1]d,"pattern":%q,"apply-to":%q,"definition":{%s}}`, priority, pattern, applyTo, definition)
 	}
 	all := func(definition string) string { return policy(0, "", "all", definition) }
 	for _, c := range []struct{ name, version, arguments, policies, operator, want string }{
@@ -107,7 +108,7 @@ func TestRabbitMQPoliciesAreChosenAndMergedAsRabbitMQDoes(t *testing.T) {
 		{"no delivery limit", "4.1.0", quorum, all(`"delivery-limit":-1`), "", ""},
 		{"a key of quorum queues", "3.10.8", "", all(`"delivery-limit":1,"expires":5`), "", ""},
 		{"which 3.8 ignores", "3.8.9", "", all(`"delivery-limit":1,"expires":5`), "", "expires 5ms"},
-		{"a key of classic queues", "3.13.7", quorum, all(`"expires":5`) + "," + policy(1, "", "all", `"ha-mode":"all"`), "", "deliveries 21, expires 5ms"},
+		{"a key of classic queues", "3.13.7", quorum, all(`"expires":5`) + "," + policy(1, "", "all", `"ha-mode":"all"`), "", "expires 5ms"},
 		{"an operator policy", "4.1.0", "", all(`"expires":5,"max-length":9`), all(`"expires":7,"max-length":2,"message-ttl":4`), "ttl 4ms, expires 5ms, length 2"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -134,8 +135,13 @@ func TestRabbitMQExportOfOneVhost(t *testing.T) {
 		assert.Equal(t, prefix, d.Prefix, "prune must spare other vhosts")
 		assert.Equal(t, prefix+"q", d.Queues[0].Name)
 		assert.Equal(t, 5*time.Millisecond, d.Queues[0].Settings.TTL)
-		assert.Equal(t, prefix == "", strings.Contains(d.Notes[0], "names no vhost"))
+		assert.Equal(t, prefix == "", strings.Contains(strings.Join(d.Notes, "\n"), "names no vhost"))
 	}
+}
+
+func TestOurJSONWithPoliciesIsNotTakenForRabbitMQs(t *testing.T) {
+	d := readExport(t, `{"policies":[{"name":"p","vhost":"shop","pattern":""}],"queues":[{"name":"a"},{"name":"b","ttl":"1h"}]}`)
+	assert.Equal(t, time.Hour, d.Queues[1].Settings.TTL)
 }
 
 func TestRabbitMQBindingsOfItsOwnExchanges(t *testing.T) {

@@ -34,6 +34,7 @@ type state struct {
 	user   *access.User // an administrator if the node does not report rights
 	tooOld error        // why the cluster has no newVersion; nil if it has
 	layout client.ShardLayout
+	extras access.Extras
 
 	// Each by the name of its subject:
 	shards    map[string]*existing[Shard]
@@ -42,6 +43,8 @@ type state struct {
 	exchanges map[string]*existing[Exchange]
 	bindings  map[string]*existing[Binding]
 	schedules map[string]*existing[Schedule]
+	vhosts    map[string]*existing[Vhost]
+	policies  map[string]*existing[Policy]
 }
 
 // existing is a definition in a cluster.
@@ -92,7 +95,7 @@ func load(ctx context.Context, conn *client.Conn, prefix string) (*state, error)
 	}
 	steps := []func(context.Context, *client.Conn) error{s.loadQueues, s.loadTopics}
 	if s.tooOld == nil {
-		steps = append(steps, s.loadShards, s.loadExchanges, s.loadBindings, s.loadSchedules)
+		steps = append(steps, s.loadShards, s.loadExchanges, s.loadBindings, s.loadSchedules, s.loadPolicies)
 	}
 	for _, step := range steps {
 		if err := step(ctx, conn); err != nil {

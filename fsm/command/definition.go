@@ -10,6 +10,9 @@ type QueueCreate struct {
 	IfMissing  bool             // an existing queue is accepted with other settings, too. Only with a Connection
 	Durability api.Durability   // only with a Connection, from machine version 3 on
 	Options    api.QueueOptions // from machine version 3 on
+	// PolicyOwner is set by the node if the dead-letter route is that of a policy. This user owns the
+	// route in place of the session's.
+	PolicyOwner string
 }
 
 func (*QueueCreate) Kind() Kind { return KindQueueCreate }
@@ -18,6 +21,9 @@ func (x *QueueCreate) fields(f *codec) {
 	f.text(&x.Queue)
 	f.settings(&x.Settings)
 	f.queueCreation(&x.IfMissing, &x.Durability, &x.Options)
+	if !x.Options.IsZero() {
+		f.policyOwner(&x.PolicyOwner)
+	}
 }
 
 // QueueUpdate replaces the settings of a queue.

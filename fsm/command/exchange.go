@@ -13,6 +13,9 @@ type ExchangeCreate struct {
 	OpHeader
 	Name     string
 	Exchange api.Exchange
+	// PolicyOwner is like that of QueueCreate, for the alternate. An existing exchange that differs in
+	// nothing else gets the alternate too.
+	PolicyOwner string
 }
 
 func (*ExchangeCreate) Kind() Kind { return KindExchangeCreate }
@@ -20,6 +23,7 @@ func (x *ExchangeCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Name)
 	f.exchange(&x.Exchange)
+	f.policyOwner(&x.PolicyOwner)
 }
 
 // ExchangeDelete deletes an exchange and the bindings from and to it.

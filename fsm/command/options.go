@@ -52,6 +52,8 @@ type QueueChange struct {
 	OpHeader
 	Queue  string
 	Change api.QueueChange
+
+	PolicyOwner string // see QueueCreate
 }
 
 func (*QueueChange) Kind() Kind { return KindQueueChange }
@@ -61,6 +63,17 @@ func (x *QueueChange) fields(f *codec) {
 	f.settings(&x.Change.Settings)
 	f.uint32((*uint32)(&x.Change.Named))
 	f.optionsChange(&x.Change.Options)
+	f.policyOwner(&x.PolicyOwner)
+}
+
+// VersionPolicies is the first version in which a command can have a PolicyOwner.
+const VersionPolicies Version = 4
+
+// policyOwner is the last field of its command, and is written only if it is set.
+func (f *codec) policyOwner(user *string) {
+	if *user != "" || f.reads && f.in.Left() > 0 {
+		f.text(user)
+	}
 }
 
 // QueueTouch renews the expiry of a queue.

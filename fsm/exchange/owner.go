@@ -37,8 +37,14 @@ func (s *Store) SetBindingOwner(b *Binding, user string, rules *access.Rules) bo
 
 // SetAlternateOwner is like SetBindingOwner, for the alternate of an exchange.
 func (s *Store) SetAlternateOwner(e *Exchange, user string, rules *access.Rules) bool {
+	return s.SetAlternate(e, e.Alternate, user, rules)
+}
+
+// SetAlternate is like SetAlternateOwner, and can name another alternate.
+func (s *Store) SetAlternate(e *Exchange, alternate, user string, rules *access.Rules) bool {
 	next := *e
-	if next.Owner, next.Stopped = alternateOwner(e, user, rules); next.Owner == e.Owner && next.Stopped == e.Stopped {
+	next.Alternate = alternate
+	if next.Owner, next.Stopped = alternateOwner(&next, user, rules); alternate == e.Alternate && next.Owner == e.Owner && next.Stopped == e.Stopped {
 		return false
 	}
 	next.since = s.nextRevision()

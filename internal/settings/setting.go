@@ -174,6 +174,11 @@ func (s *Setting) Set(q *Queue, v any) {
 	f.Set(reflect.ValueOf(v).Convert(f.Type()))
 }
 
+// Copy gives the setting in q the value that it has in another queue, also nil. It is not for Exchange and Key.
+func (s *Setting) Copy(q, from *Queue) {
+	reflect.ValueOf(q).Elem().FieldByIndex(s.index).Set(reflect.ValueOf(from).Elem().FieldByIndex(s.index))
+}
+
 // Check returns why the setting cannot have a value of its type.
 func (s *Setting) Check(v any) error {
 	if v == s.byDefault {

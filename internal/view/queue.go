@@ -57,8 +57,10 @@ type Queue struct {
 	DeadLetterOwner  string `json:"dead_letter_owner,omitempty"` // the user whose rights the moves need
 
 	// Only of a single queue that AMQP has declared:
-	AtLeastOnce   bool     `json:"dead_letters_at_least_once,omitempty"`
-	WithoutEffect []string `json:"arguments_without_effect,omitempty"`
+	AtLeastOnce    bool     `json:"dead_letters_at_least_once,omitempty"`
+	WithoutEffect  []string `json:"arguments_without_effect,omitempty"`
+	Policy         string   `json:"policy,omitempty"`
+	OperatorPolicy string   `json:"operator_policy,omitempty"`
 
 	// Only in a cluster with shards:
 	Shard      string `json:"shard,omitempty"`
@@ -144,6 +146,8 @@ func (v *Queue) AddDeclaration(ctx context.Context, c *client.Conn, opts ...clie
 	}
 	labels, err := c.QueueLabels(ctx, v.Name, opts...)
 	v.AtLeastOnce = v.DeadLetterExchange != nil && strings.Contains(labels[vhost.DeclarationLabel], vhost.AtLeastOnce)
+	policies := declaration.PolicyOf(labels)
+	v.Policy, v.OperatorPolicy = policies.Policy, policies.Operator
 	v.WithoutEffect = declaration.WithoutEffect(labels, v.DeadLetterExchange != nil)
 	return err
 }

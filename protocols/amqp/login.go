@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strings"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport"
@@ -123,18 +123,14 @@ func textIn(t table.Table, name string) string {
 	return text
 }
 
-// findVhost returns a virtual host that exists: the default, or one for which any user has a pattern.
+// findVhost returns a virtual host that exists.
 func findVhost(rules *access.Rules, name string) (vhost.Name, error) {
 	v, err := vhost.Parse(name)
 	if err != nil {
 		return "", frame.Errorf(frame.NotAllowed, "vhost %s not found: %v", name, err)
 	}
-	inside := func(pattern string) bool { return strings.HasPrefix(pattern, v.Prefix()) }
-	uses := func(u access.User) bool {
-		return slices.ContainsFunc(slices.Concat(u.Publish, u.Consume, u.Manage, u.Look), inside)
-	}
-	if v != vhost.Default && !slices.ContainsFunc(rules.Document().Users, uses) {
-		return "", frame.Errorf(frame.NotAllowed, "vhost %s not found: it exists once a user has a right on %s>", name, v.Prefix())
+	if !policy.VhostExists(rules, v) {
+		return "", frame.Errorf(frame.NotAllowed, "vhost %s not found: add it with ferry apply, or give a user a right on %s>", name, v.Prefix())
 	}
 	return v, nil
 }

@@ -743,6 +743,8 @@ components:
         amqp_name: {type: string, description: "The name in its virtual host, if that is another one. Not in lists."}
         dead_letters_at_least_once: {type: boolean, description: "AMQP has declared that dead letters without a route wait. Not in lists."}
         arguments_without_effect: {type: array, items: {type: string}, description: "Arguments of its AMQP declaration that change nothing. Not in lists."}
+        policy: {type: string, description: "The policy of an AMQP queue. Not in lists."}
+        operator_policy: *string
         dead_letter_queue: *string
         dead_letter_owner: *string
         owned: *boolean
@@ -948,7 +950,7 @@ components:
       required: [action, kind, name, outcome]
       properties:
         action: {type: string, enum: [create, update, delete]}
-        kind: {type: string, enum: [shard, queue, topic, subscription, exchange, binding, schedule]}
+        kind: {type: string, enum: [shard, vhost, policy, queue, topic, subscription, exchange, binding, schedule]}
         name: *string
         differences: {type: array, items: {type: object, required: [key], properties: {key: *string, from: *string, to: *string}}}
         outcome: {type: string, enum: [planned, done, failed, partial, unknown]}

@@ -37,7 +37,7 @@ type Extras struct {
 type Vhost struct {
 	Name             string // as AMQP programs give it
 	DefaultQueueType string
-	NoDeliveryLimit  bool // quorum queues have none by default, as before RabbitMQ 4
+	RabbitVersion    string // such as "3.13" if its policies and quorum queues follow a RabbitMQ before 4
 }
 
 // Policy is a policy as RabbitMQ has it. This package stores it, and neither matches nor interprets it.
@@ -181,7 +181,7 @@ func appendFields(b []byte, n int, texts ...string) []byte {
 func (p Password) appendTo(b []byte) []byte { return appendFields(b, 3, p.Login, p.User, p.Hash) }
 
 func (v Vhost) appendTo(b []byte) []byte {
-	return wire.AppendBool(appendFields(b, 3, v.Name, v.DefaultQueueType), v.NoDeliveryLimit)
+	return appendFields(b, 3, v.Name, v.DefaultQueueType, v.RabbitVersion)
 }
 
 func (p Policy) appendTo(b []byte) []byte {
@@ -198,7 +198,7 @@ func ParseExtras(data []byte) (x Extras, _ error) {
 	}
 	for range c.ArrayLen(MaxVhosts) {
 		unknown += c.Fields(3)
-		x.Vhosts = append(x.Vhosts, Vhost{Name: c.String(), DefaultQueueType: c.String(), NoDeliveryLimit: c.Bool()})
+		x.Vhosts = append(x.Vhosts, Vhost{Name: c.String(), DefaultQueueType: c.String(), RabbitVersion: c.String()})
 	}
 	for range c.ArrayLen(MaxPolicies) {
 		unknown += c.Fields(8)

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -32,8 +33,8 @@ const (
 
 // Values of arguments.
 const (
-	typeClassic   = "classic"
-	typeQuorum    = "quorum"
+	typeClassic   = policy.Classic
+	typeQuorum    = policy.Quorum
 	dropHead      = "drop-head"
 	rejectPublish = "reject-publish"
 	atLeastOnce   = "at-least-once"
@@ -79,8 +80,8 @@ var (
 	delayedArguments  = []argument{{argAlternate, shortText}, {argDelayedType, shortText}}
 )
 
-// CheckArgument returns why a known argument of a queue or exchange cannot have a value, or nil.
-func CheckArgument(name string, v table.Value) (err error) {
+// checkArgument returns why a known argument of a queue or exchange cannot have a value, or nil.
+func checkArgument(name string, v table.Value) (err error) {
 	if a := find(slices.Concat(queueArguments, delayedArguments), name); a != nil {
 		_, err = a.read(v)
 	}

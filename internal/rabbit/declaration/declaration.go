@@ -4,7 +4,7 @@
 // A label keeps each declaration. A later one is compared with what a program has declared, and not
 // with settings that come from a policy or that an operator has changed since.
 //
-// Start at OfQueue and OfExchange. arguments.go has the table of arguments.
+// Start at Declarer, and at SetPolicy. arguments.go has the table of arguments.
 package declaration
 
 import (
@@ -22,7 +22,11 @@ const (
 	fieldDurable       = "durable"
 	fieldAutoDelete    = "auto_delete"
 	fieldInternal      = "internal"
-	fieldTypeByDefault = "type_by_default"             // see WithTypeByDefault
+	fieldTypeByDefault = "type_by_default"   // see WithDefaults
+	fieldUnlimited     = "no_delivery_limit" // likewise
+	fieldPolicy        = "policy"            // see WithPolicy
+	fieldOperator      = "operator_policy"
+	fieldDefinition    = "policy_definition"
 	fieldUnknown       = "unknown"                     // the names of unknown arguments
 	fieldStrategy      = "policy-dead-letter-strategy" // see vhost.AtLeastOnce
 )
@@ -32,8 +36,7 @@ var fields = []string{fieldType, fieldDurable, fieldAutoDelete, fieldInternal}
 
 // Declaration has the fields and the known arguments with which a queue or exchange is declared.
 type Declaration struct {
-	entries   table.Table
-	overrides table.Table // they take effect in place of entries, and are neither kept nor compared
+	entries table.Table
 }
 
 // inLabels returns the declaration that labels keep. There is none if a native client has created
@@ -46,21 +49,6 @@ func inLabels(labels map[string]string) (d Declaration, ok bool) {
 func (d Declaration) with(name string, v table.Value) Declaration {
 	d.entries = d.entries.With(name, v)
 	return d
-}
-
-// Override returns a declaration in which an argument takes effect with a value that the program has
-// not declared, such as that of a policy. The value must have passed CheckArgument.
-func (d Declaration) Override(name string, v table.Value) Declaration {
-	d.overrides = d.overrides.Without(name).With(name, v)
-	return d
-}
-
-// Argument returns the value with which a known argument takes effect.
-func (d Declaration) Argument(name string) (table.Value, bool) {
-	if v, ok := d.overrides.Get(name); ok {
-		return v, true
-	}
-	return d.entries.Get(name)
 }
 
 // withArguments adds those of a method's arguments that are known, or returns why one is invalid.
@@ -78,12 +66,12 @@ func (d Declaration) withArguments(r Resource, known []argument, given table.Tab
 }
 
 func (d Declaration) number(name string) (int64, bool) {
-	v, _ := d.Argument(name)
+	v, _ := d.argument(name)
 	return v.Int()
 }
 
 func (d Declaration) text(name string) (string, bool) {
-	v, _ := d.Argument(name)
+	v, _ := d.argument(name)
 	return v.Text()
 }
 
@@ -93,7 +81,7 @@ func (d Declaration) is(name, word string) bool {
 }
 
 func (d Declaration) flag(name string) bool {
-	v, _ := d.Argument(name)
+	v, _ := d.argument(name)
 	set, _ := v.Bool()
 	return set
 }

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -94,10 +95,16 @@ func notOfQuorumQueues(m Queue) string {
 	return ""
 }
 
-// WithTypeByDefault returns a declaration whose x-queue-type is the default of RabbitMQ's virtual host.
-// Programs can leave that out when they declare the queue again.
-func (d Declaration) WithTypeByDefault() Declaration {
-	return d.with(fieldTypeByDefault, table.Bool(true))
+// WithDefaults returns the declaration of a queue in a virtual host that follows a release of RabbitMQ. If
+// its type is the default there, programs can leave that out when they declare the queue again.
+func (d Declaration) WithDefaults(typeByDefault bool, v policy.Version) Declaration {
+	if d.is(argQueueType, typeQuorum) && typeByDefault {
+		d = d.with(fieldTypeByDefault, table.Bool(true))
+	}
+	if d.is(argQueueType, typeQuorum) && v < policy.Version4 {
+		d = d.with(fieldUnlimited, table.Bool(true))
+	}
+	return d
 }
 
 // CompareQueue returns RabbitMQ's error for the first difference from an existing queue, or nil. A queue
@@ -161,11 +168,11 @@ func IsQuorum(labels map[string]string) bool {
 func WithoutEffect(labels map[string]string, routes bool) (names []string) {
 	d, _ := inLabels(labels)
 	for _, a := range queueArguments {
-		if _, declared := d.Argument(a.name); declared && (!HasEffect(KindQueue, a.name) || a.name == argDeadStrategy && !routes) {
+		if _, declared := d.entries.Get(a.name); declared && (!HasEffect(KindQueue, a.name) || a.name == argDeadStrategy && !routes) {
 			names = append(names, a.name)
 		}
 	}
-	unknown, _ := d.Argument(fieldUnknown)
+	unknown, _ := d.argument(fieldUnknown)
 	for name := range unknown.Items() {
 		names = append(names, name.String())
 	}
@@ -195,7 +202,7 @@ func (d Declaration) Settings() client.QueueSettings {
 		s.TTL = time.Duration(max(ms, 1)) * time.Millisecond // natively, 0 means none
 	}
 	limit, limited := d.number(argDeliveryLimit)
-	if !limited && d.is(argQueueType, typeQuorum) {
+	if !limited && d.is(argQueueType, typeQuorum) && !d.flag(fieldUnlimited) {
 		limit, limited = QuorumDeliveryLimit, true
 	}
 	if limited && limit >= 0 && limit < math.MaxInt32 {
@@ -207,9 +214,6 @@ func (d Declaration) Settings() client.QueueSettings {
 // Options returns the options of a new queue, except for Owned.
 func (d Declaration) Options(q Resource) (o client.QueueOptions, err error) {
 	o = d.optionsIn(q.Vhost)
-	if _, declared := d.entries.Get(argDeadStrategy); !declared && d.is(argDeadStrategy, atLeastOnce) {
-		d = d.with(fieldStrategy, table.Text(atLeastOnce))
-	}
 	o.Labels, err = q.labels(d)
 	return o, err
 }

@@ -63,7 +63,12 @@ func Of(native string) Name {
 }
 
 // Has reports whether a native name belongs to the virtual host.
-func (v Name) Has(native string) bool { return Of(native).word() == v.word() }
+func (v Name) Has(native string) bool { return Of(native).Is(string(v)) }
+
+// Is reports whether a name stands for the virtual host. That can be the word of a long one: see Of.
+func (v Name) Is(name string) bool {
+	return string(v) == name || (IsHashed(string(v)) || IsHashed(name)) && v.word() == Name(name).word()
+}
 
 // word returns what stands for the virtual host in native names. A name that is no word is escaped as in a
 // URL, with _ for %, and gets a hash: "/shop" begins with "_2Fshop--".

@@ -37,19 +37,32 @@ func (s section) empty() bool {
 // typicalKeys are keys that only the entries of RabbitMQ have.
 var typicalKeys = []string{"vhost", "destination_type", "password", "password_hash"}
 
-// Recognize reports whether a file has definitions of RabbitMQ, even if it is damaged further down.
-func Recognize(text []byte) bool {
+// Recognize reports whether a file has definitions of RabbitMQ, even if it is damaged further down. Both
+// formats have vhosts and policies, so these count only in a file without ownKeys.
+func Recognize(text []byte, ownKeys []string) bool {
 	all, mistake := split(text)
 	if mistake != nil && len(all) > 0 && all[len(all)-1].key == "users" {
 		return true // the errors of YAML may repeat a password
 	}
-	return slices.ContainsFunc(all, func(s section) bool {
-		var first map[string]json.RawMessage
-		if len(s.items) > 0 && !strings.HasPrefix(s.key, "x-") && json.Unmarshal(s.items[0].text, &first) == nil && slices.ContainsFunc(typicalKeys, func(key string) bool { return first[key] != nil }) {
+	var shared, own bool
+	for _, s := range all {
+		shared, own = shared || s.key == "vhosts" || s.key == "policies", own || slices.Contains(ownKeys, s.key)
+		if slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name"}, s.key) {
 			return true
 		}
-		return slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name", "vhosts", "policies"}, s.key)
-	})
+		for i, it := range s.items {
+			var entry map[string]json.RawMessage
+			if strings.HasPrefix(s.key, "x-") || i > 0 && own || json.Unmarshal(it.text, &entry) != nil {
+				break
+			}
+			has := func(key string) bool { return entry[key] != nil }
+			if i == 0 && s.key != "policies" && slices.ContainsFunc(typicalKeys, has) {
+				return true
+			}
+			own = own || slices.ContainsFunc(ownKeys, has)
+		}
+	}
+	return shared && !own
 }
 
 // quotedCharacter finds what an error of package json repeats of the file, which may be a part of a password.

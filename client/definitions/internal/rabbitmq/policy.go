@@ -1,69 +1,18 @@
 package rabbitmq
 
 import (
-	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"time"
-
-	"github.com/dlclark/regexp2/v2"
 
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
-
-// RabbitMQ's rules, which this file follows:
-//
-//  1. Of the policies whose pattern and apply-to fit, only the one with the highest priority counts.
-//  2. A policy does not fit a queue at all if it has a key that the type of the queue lacks.
-//  3. An operator policy is chosen in the same way. Its keys limit or replace those of the policy.
-//  4. Between a policy and an argument, the lower limit wins, and otherwise the argument. Only the
-//     overflow of a quorum queue is that of the policy.
-
-const (
-	maxPatternBytes = 16 << 10
-	// Patterns are PCRE, so they can take any time. This bounds one match.
-	maxTimeOfMatch = 2 * time.Second
-	// compiledBytes is the memory that a pattern takes for each of its bytes.
-	compiledBytes = 300
-)
-
-// Keys of policies.
-const (
-	keyOverflow      = "overflow"
-	keyDeliveryLimit = "delivery-limit"
-	keyAlternate     = "alternate-exchange"
-)
-
-// queueKeys are the keys that become settings of a queue. Each is the argument with "x-" in front.
-var queueKeys = []string{"message-ttl", "expires", "max-length", "max-length-bytes", keyOverflow, keyDeliveryLimit,
-	"dead-letter-exchange", "dead-letter-routing-key", "dead-letter-strategy"}
-
-func argumentOf(key string) string {
-	if key == keyAlternate {
-		return key
-	}
-	return "x-" + key
-}
-
-// lackedKeys are the keys that a type of queue lacks, in the versions from since and before until.
-var lackedKeys = []struct {
-	queueType    string
-	since, until version
-	keys         []string
-}{
-	{typeClassic, 309, newest + 1, []string{"max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
-	{typeClassic, 309, 400, []string{"queue-leader-locator"}},
-	{typeClassic, 310, newest + 1, []string{keyDeliveryLimit, "dead-letter-strategy", "target-group-size"}},
-	{typeClassic, 400, newest + 1, []string{"max-in-memory-length", "max-in-memory-bytes"}},
-	{typeQuorum, 0, 310, []string{"message-ttl"}},
-	{typeQuorum, 0, newest + 1, []string{"max-priority", "queue-mode", "queue-master-locator", "ha-mode", "ha-params", "ha-sync-mode",
-		"ha-promote-on-shutdown", "ha-promote-on-failure", "max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
-}
 
 // policyEntry is a policy in the file, or the value of an operator policy.
 type policyEntry struct {
@@ -90,221 +39,90 @@ func (k *policyKeys) UnmarshalJSON(text []byte) (err error) {
 	return err
 }
 
-type policy struct {
-	line     int
-	subject  string
-	pattern  *regexp2.Regexp
-	priority float64
-	fits     []string    // typeExchange, and types of queues
-	values   table.Table // of the keys that become settings
-	used     bool
-}
-
-// typeExchange stands for exchanges beside the types of queues.
-const typeExchange = "exchange"
-
-var applyTo = map[string][]string{
-	"all": {typeExchange, typeClassic, typeQuorum}, "exchanges": {typeExchange}, "queues": {typeClassic, typeQuorum},
-	"classic_queues": {typeClassic}, "quorum_queues": {typeQuorum}, "streams": {},
-}
-
 func (r *reader) readPolicies() {
-	each(r, "policies", func(line int, e policyEntry) { r.readPolicy(line, "policy", e, r.policies) })
+	if r.sections["policies"].key != "" {
+		r.Extras.Policies = []access.Policy{}
+	}
+	each(r, "policies", func(line int, e policyEntry) { r.readPolicy(line, e, false) })
 	each(r, "parameters", func(line int, p struct {
 		named
 		Component string          `json:"component"`
 		Value     json.RawMessage `json:"value"`
 	}) {
-		const kind = "operator policy"
 		var e policyEntry
 		if p.Component != "operator_policy" {
 			r.leaveOut(line, noCounterpart, r.describe("parameter "+quote(p.Component)+" named", p.named))
-		} else if r.decode(r.describe(kind, p.named), item{line, p.Value}, &e) {
+		} else if r.decode(r.describe("operator policy", p.named), item{line, p.Value}, &e) {
 			e.named = p.named
-			r.readPolicy(line, kind, e, r.operatorPolicies)
+			r.readPolicy(line, e, true)
 		}
 	})
-	for _, byVhost := range []map[string][]*policy{r.policies, r.operatorPolicies} {
-		for _, all := range byVhost {
-			slices.SortStableFunc(all, func(a, b *policy) int { return cmp.Compare(b.priority, a.priority) })
+	for _, v := range r.Extras.Vhosts {
+		for _, name := range api.StandardExchanges() {
+			line := r.sections["policies"].line
+			if c := r.choose(line, declaration.NewResource(declaration.KindExchange, vhost.Name(v.Name), name), policy.Exchange); len(c.Definition) > 0 {
+				r.leaveOut(line, "the exchanges amq.* cannot have an alternate", r.describe("a part of policy", named{c.Policy, v.Name}))
+				break
+			}
 		}
 	}
 }
 
-func (r *reader) readPolicy(line int, kind string, e policyEntry, into map[string][]*policy) {
-	p := &policy{line: line, subject: r.describe(kind, e.named), priority: e.Priority}
-	types, known := applyTo[cmp.Or(e.ApplyTo, "all")]
-	if !known {
-		r.leaveOut(line, "apply-to "+quote(e.ApplyTo)+" is unknown", p.subject)
-		return
+func (r *reader) readPolicy(line int, e policyEntry, operator bool) {
+	subject := r.describe("policy", e.named)
+	if operator {
+		subject = "operator " + subject
 	}
-	if r.tooSlow || e.Pattern != nil && !r.take(compiledBytes*len(*e.Pattern)) {
-		return
-	}
-	var err error
-	if p.pattern, err = compile(e.Pattern); err != nil {
-		r.failf(line, "%s: pattern: %v", p.subject, err)
-		return
-	}
-	r.checkTime(p, false)
-	p.fits = slices.DeleteFunc(slices.Clone(types), func(t string) bool { return r.lacksKey(t, e.Definition.value) })
-	for key, v := range e.Definition.value.All() {
-		r.readKey(p, string(key), v)
-	}
-	into[r.vhostOf(e.named)], r.allPolicies = append(into[r.vhostOf(e.named)], p), append(r.allPolicies, p)
-}
-
-func (r *reader) lacksKey(queueType string, definition table.Table) bool {
-	has := func(key string) bool { _, ok := definition.Get(key); return ok }
-	for _, l := range lackedKeys {
-		if l.queueType == queueType && l.since <= r.version && r.version < l.until && slices.ContainsFunc(l.keys, has) {
-			return true
-		}
-	}
-	return false
-}
-
-func (r *reader) readKey(p *policy, key string, v table.Value) {
-	subject := quote(key) + " of " + p.subject
-	if text, _ := v.Text(); key == keyOverflow && text == "reject-publish-dlx" {
-		r.note(p.line, "reject-publish-dlx becomes reject-publish, so refused messages are not dead-lettered", p.subject)
-		v = table.Text("reject-publish") // the default would drop confirmed messages
-	}
-	switch {
-	case strings.HasPrefix(key, "ha-"):
-		r.leaveOut(p.line, "every queue is replicated", subject)
-	case key != keyAlternate && !slices.Contains(queueKeys, key):
-		r.leaveOut(p.line, noEffect, subject)
-	default:
-		if err := declaration.CheckArgument(argumentOf(key), v); err != nil {
-			r.failf(p.line, "%s: %s: %v", p.subject, key, err)
-		} else {
-			p.values = p.values.Without(key).With(key, v)
+	switch _, err := vhost.Parse(r.vhostOf(e.named)); {
+	case err != nil:
+		r.leaveOut(line, err.Error(), subject)
+	case policy.ApplyTo[e.ApplyTo] == nil:
+		r.leaveOut(line, "apply-to "+quote(e.ApplyTo)+" is unknown", subject)
+	case e.Pattern == nil:
+		r.failf(line, "%s: pattern: it is missing", subject)
+	case len(r.Extras.Policies) == access.MaxPolicies:
+		r.failf(line, "%s: a cluster has at most %d policies", subject, access.MaxPolicies)
+	case r.take(policy.CompiledBytes * len(*e.Pattern)):
+		p := access.Policy{Vhost: r.vhostOf(e.named), Name: e.Name, Operator: operator, Pattern: *e.Pattern, ApplyTo: e.ApplyTo,
+			Priority: int(e.Priority), Definition: []byte(r.readKeys(line, subject, e.Definition.value).String())}
+		if !r.refused(line, subject, declaration.CheckPolicy(p)) {
+			r.listVhost(line, p.Vhost)
+			r.Extras.SetPolicy(p)
 		}
 	}
 }
 
-func compile(pattern *string) (*regexp2.Regexp, error) {
-	switch {
-	case pattern == nil:
-		return nil, errors.New("it is missing")
-	case len(*pattern) > maxPatternBytes:
-		return nil, fmt.Errorf("it has more than %d bytes", maxPatternBytes)
-	}
-	re, err := regexp2.Compile(string(bytesAsRunes(*pattern)), regexp2.RE2) // which limits \w and \d to ASCII
-	if err == nil {
-		re.MatchTimeout = maxTimeOfMatch
-	}
-	return re, err
-}
-
-// bytesAsRunes makes a character of each byte, because RabbitMQ matches bytes.
-func bytesAsRunes(text string) []rune {
-	runes := make([]rune, len(text))
-	for i := range runes {
-		runes[i] = rune(text[i])
-	}
-	return runes
-}
-
-// choose returns the values of the policy that counts for a queue or exchange. all is ordered by priority.
-func (r *reader) choose(all []*policy, ofType, name, subject string) table.Table {
-	var chosen *policy
-	runes := bytesAsRunes(name)
-	for _, p := range all {
-		if r.tooSlow || chosen != nil && p.priority < chosen.priority {
-			break
+// readKeys returns the keys that a cluster stores. Some without an effect still decide which queues a policy fits.
+func (r *reader) readKeys(line int, subject string, given table.Table) (kept table.Table) {
+	for name, v := range given.All() {
+		key := string(name)
+		switch text, _ := v.Text(); {
+		case key == policy.Overflow && text == "reject-publish-dlx":
+			r.note(line, "reject-publish-dlx becomes reject-publish, so refused messages are not dead-lettered", subject)
+			v = table.Text("reject-publish") // the default would drop confirmed messages
+		case strings.HasPrefix(key, "ha-"):
+			r.leaveOut(line, "every queue is replicated", quote(key)+" of "+subject)
+		case !slices.Contains(policy.Keys, key):
+			r.leaveOut(line, noEffect, quote(key)+" of "+subject)
 		}
-		if !r.matches(p, ofType, runes) {
-			continue
-		}
-		if chosen != nil {
-			r.note(chosen.line, fmt.Sprintf("%s is taken, though %s has the same priority", chosen.subject, p.subject), subject)
-			break
-		}
-		chosen = p
-	}
-	if chosen == nil {
-		return nil
-	}
-	chosen.used = true
-	return chosen.values
-}
-
-func (r *reader) matches(p *policy, ofType string, name []rune) (ok bool) {
-	var err error
-	if slices.Contains(p.fits, ofType) {
-		ok, err = p.pattern.MatchRunes(name)
-	}
-	r.checkTime(p, err != nil)
-	return ok
-}
-
-// checkTime gives up all patterns once their time is over, or that of one match.
-func (r *reader) checkTime(p *policy, timedOut bool) {
-	if r.tooSlow = timedOut || time.Now().After(r.matchUntil); r.tooSlow {
-		r.failf(p.line, "%s: matching the patterns takes too long: simplify them, or export one vhost at a time", p.subject)
-	}
-}
-
-// withPolicies returns the declaration of a queue with the values that its policies give it.
-func (r *reader) withPolicies(d declaration.Declaration, n named, queueType string) declaration.Declaration {
-	host, subject := r.vhostOf(n), r.describe("queue", n)
-	ordinary, operator := r.choose(r.policies[host], queueType, n.Name, subject), r.choose(r.operatorPolicies[host], queueType, n.Name, subject)
-	for _, key := range queueKeys {
-		first, _ := operator.Get(key)
-		second, _ := ordinary.Get(key)
-		byPolicy := resolve(first, second)
-		if byPolicy.Type == 0 || key == keyDeliveryLimit && queueType != typeQuorum {
-			continue
-		}
-		if own, _ := d.Argument(argumentOf(key)); key != keyOverflow || queueType != typeQuorum {
-			byPolicy = resolve(own, byPolicy)
-		}
-		d = d.Override(argumentOf(key), byPolicy)
-	}
-	return d
-}
-
-// resolve returns the lower of two limits, where a negative one is none. Of other values it returns the
-// first that is given.
-func resolve(first, second table.Value) table.Value {
-	a, isLimit := first.Int()
-	b, hasSecond := second.Int()
-	if first.Type == 0 || isLimit && hasSecond && b >= 0 && (a < 0 || b < a) {
-		return second
-	}
-	return first
-}
-
-// withExchangePolicy returns the declaration of an exchange with the alternate of its policy.
-func (r *reader) withExchangePolicy(d declaration.Declaration, n named) declaration.Declaration {
-	v, _ := r.choose(r.policies[r.vhostOf(n)], typeExchange, n.Name, r.describe("exchange", n)).Get(keyAlternate)
-	alternate, given := v.Text()
-	if _, own := d.Argument(keyAlternate); given && !own && alternate != n.Name {
-		return d.Override(keyAlternate, v)
-	}
-	return d
-}
-
-// notePolicies says where the policies with settings do not reach.
-func (r *reader) notePolicies() {
-	for _, p := range r.allPolicies {
-		switch {
-		case len(p.values) == 0:
-		case p.used:
-			r.note(p.line, "applied to the queues and exchanges of the file, but not to those that programs declare later", p.subject)
-		default:
-			r.leaveOut(p.line, "it counts for no queue or exchange of the file", p.subject)
-		}
-		if _, ok := p.values.Get(keyAlternate); ok && r.fitsStandardExchange(p) {
-			r.leaveOut(p.line, "the exchanges amq.* cannot have an alternate", "a part of "+p.subject)
+		if policy.Known(key) {
+			kept = kept.With(key, v)
 		}
 	}
+	return kept
 }
 
-func (r *reader) fitsStandardExchange(p *policy) bool {
-	return slices.ContainsFunc(api.StandardExchanges(), func(name string) bool {
-		return !r.tooSlow && r.matches(p, typeExchange, bytesAsRunes(name))
-	})
+// choose returns the policies of a queue or exchange. It gives up all patterns once their time is over.
+func (r *reader) choose(line int, x declaration.Resource, ofType string) policy.Choice {
+	if r.tooSlow {
+		return policy.Choice{}
+	}
+	c, err := policy.ChooseUntil(r.matchUntil, &r.Extras, x.Vhost, ofType, x.Name)
+	if r.tooSlow = err != nil; r.tooSlow {
+		r.failf(line, "%v, or export one vhost at a time", err)
+	} else if c.Tied != "" && !isStandard(x.Name) {
+		r.note(line, fmt.Sprintf("policy %s is taken, though policy %s has the same priority", quote(c.Policy), quote(c.Tied)),
+			r.describe(string(x.Kind), named{x.Name, string(x.Vhost)}))
+	}
+	return c
 }

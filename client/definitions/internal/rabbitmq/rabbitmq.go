@@ -2,7 +2,7 @@
 // virtual host. It returns the queues, exchanges and bindings that the AMQP door would make of them,
 // with the settings of their policies. It knows no cluster, and never repeats passwords or parameters.
 //
-// Start at Read. file.go has the JSON, policy.go the rules of policies, and resources.go the rest.
+// Start at Read. file.go has the JSON, policy.go the policies, and resources.go the rest.
 package rabbitmq
 
 import (
@@ -16,7 +16,9 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Definitions are those of a file, with native names.
@@ -25,6 +27,7 @@ type Definitions struct {
 	Queues    []Queue
 	Exchanges []Exchange
 	Bindings  []Binding
+	Extras    access.Extras // the virtual hosts and policies
 
 	Notes    []Remark // about definitions that are left out or work differently
 	LeftOut  []Remark // one for each durable queue, exchange and binding that is left out
@@ -66,16 +69,14 @@ type reader struct {
 	notes
 
 	sections map[string]section
-	version  version
+	version  string // of RabbitMQ; "": the file names none
 	// onlyVhost is the virtual host of the entries that name none.
 	onlyVhost    string
 	defaultTypes map[string]string // of queues, by virtual host
 
-	policies, operatorPolicies map[string][]*policy // by virtual host, the highest priority first
-	allPolicies                []*policy            // in the order of the file
-	matchUntil                 time.Time
-	tooSlow                    bool // matching has been given up
-	take                       func(bytes int) bool
+	matchUntil time.Time
+	tooSlow    bool // matching has been given up
+	take       func(bytes int) bool
 
 	made      map[end]bool // false: it is left out
 	transient map[end]bool // RabbitMQ would not have it after a restart either
@@ -91,8 +92,7 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 	if mistake != nil {
 		return Definitions{Mistakes: []Remark{*mistake}}
 	}
-	r := &reader{sections: map[string]section{}, defaultTypes: map[string]string{}, policies: map[string][]*policy{},
-		operatorPolicies: map[string][]*policy{}, matchUntil: time.Now().Add(matchTime), take: take,
+	r := &reader{sections: map[string]section{}, defaultTypes: map[string]string{}, matchUntil: time.Now().Add(matchTime), take: take,
 		made: map[end]bool{}, transient: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
 	for _, s := range all {
 		if first, again := r.sections[s.key]; again {
@@ -100,14 +100,13 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 		}
 		r.sections[s.key] = s
 	}
-	r.readVersion()
+	r.version = cmp.Or(value[string](r, "rabbitmq_version"), value[string](r, "rabbit_version"))
 	r.readVhosts()
 	r.noteOthers(all)
 	r.readPolicies()
 	r.readResources(declaration.KindQueue, r.readQueue)
 	r.readResources(declaration.KindExchange, r.readExchange)
 	each(r, "bindings", r.readBinding)
-	r.notePolicies()
 	r.readUsers()
 	r.Notes = r.remarks()
 	return r.Definitions
@@ -116,21 +115,6 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 func (r *reader) failf(line int, format string, args ...any) {
 	if len(r.Mistakes) < maxMistakes {
 		r.Mistakes = append(r.Mistakes, Remark{line, fmt.Sprintf(format, args...)})
-	}
-}
-
-// version is a release of RabbitMQ: 310 is 3.10.
-type version int
-
-// newest counts as the version of a file that names none.
-const newest version = 9999
-
-func (r *reader) readVersion() {
-	text := cmp.Or(value[string](r, "rabbitmq_version"), value[string](r, "rabbit_version"))
-	var major, minor version
-	r.version = newest
-	if _, err := fmt.Sscanf(text, "%2d.%2d", &major, &minor); err == nil {
-		r.version = 100*major + minor
 	}
 }
 
@@ -146,6 +130,7 @@ func (r *reader) readVhosts() {
 		Metadata object[defaults] `json:"metadata"`
 	}) {
 		r.defaultTypes[v.Name] = cmp.Or(v.Metadata.value.QueueType, v.QueueType)
+		r.listVhost(line, v.Name)
 	})
 	const key = "original_vhost_name"
 	r.onlyVhost = value[string](r, key)
@@ -162,6 +147,27 @@ func (r *reader) readVhosts() {
 	if t := cmp.Or(value[object[defaults]](r, "metadata").value.QueueType, value[string](r, "default_queue_type")); t != "" {
 		r.defaultTypes[r.onlyVhost] = t
 	}
+}
+
+// listVhost adds a virtual host, unless it is there or has an invalid name.
+func (r *reader) listVhost(line int, name string) {
+	v, err := vhost.Parse(name)
+	if err != nil || r.noted[v] {
+		return
+	}
+	r.noted[v] = true
+	queueType := r.defaultTypes[name]
+	if queueType == "stream" {
+		r.leaveOut(line, "streams are not supported", "the default queue type of vhost "+quote(name))
+	}
+	if queueType != policy.Classic && queueType != policy.Quorum {
+		queueType = ""
+	}
+	if len(r.Extras.Vhosts) == access.MaxVhosts {
+		r.failf(line, "vhost %s: a cluster has at most %d", quote(name), access.MaxVhosts)
+		return
+	}
+	r.Extras.SetVhost(access.Vhost{Name: name, DefaultQueueType: queueType, RabbitVersion: policy.ParseVersion(r.version).Text()})
 }
 
 func (r *reader) namesVhosts(keys ...string) bool {

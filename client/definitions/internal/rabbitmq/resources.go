@@ -4,22 +4,18 @@ import (
 	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"math"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-const (
-	argQueueType = "x-queue-type"
-	typeClassic  = "classic"
-	typeQuorum   = "quorum"
-)
+const argQueueType = "x-queue-type"
 
 // entry is a queue or exchange in the file.
 type entry struct {
@@ -78,18 +74,10 @@ func (r *reader) resource(line int, kind declaration.Kind, n named) (_ declarati
 	case strings.HasPrefix(n.Name, declaration.ReservedPrefix):
 		r.leaveOut(line, "only the broker gives names that begin with "+declaration.ReservedPrefix, subject)
 	default:
-		r.noteVhost(line, v)
+		r.listVhost(line, string(v))
 		return declaration.NewResource(kind, v, n.Name), true
 	}
 	return declaration.Resource{}, false
-}
-
-// noteVhost says once for each virtual host what its programs still need.
-func (r *reader) noteVhost(line int, v vhost.Name) {
-	if v != vhost.Default && !r.noted[v] {
-		r.noted[v] = true
-		r.note(line, "programs can connect to a vhost only once a user has a right on its names, so add users for", v.Prefix()+">")
-	}
 }
 
 // refused reports whether there is an error. It adds a note if RabbitMQ may accept what the door refuses,
@@ -128,8 +116,8 @@ func (r *reader) queueType(e entry) (name string, byDefault bool) {
 	if standard == none || e.AutoDelete || !e.durable() {
 		standard = ""
 	}
-	name = cmp.Or(own, e.Type, standard, typeClassic)
-	return name, name != typeClassic && (own == "" || own == standard)
+	name = cmp.Or(own, e.Type, standard, policy.Classic)
+	return name, name != policy.Classic && (own == "" || own == standard)
 }
 
 func (r *reader) readQueue(line int, e entry) {
@@ -144,10 +132,7 @@ func (r *reader) readQueue(line int, e entry) {
 	if r.refused(line, subject, err) {
 		return
 	}
-	if byDefault {
-		d = d.WithTypeByDefault()
-	}
-	d = r.withPolicies(d, e.named, queueType)
+	d = d.WithDefaults(byDefault, policy.ParseVersion(r.version)).WithPolicy(r.choose(line, q, queueType))
 	options, err := d.Options(q)
 	if r.refused(line, subject, err) {
 		return
@@ -155,9 +140,6 @@ func (r *reader) readQueue(line int, e entry) {
 	if declaration.IsTemporary(q.Native, options) {
 		r.leaveOut(line, "it is temporary, and its program declares it", subject)
 		return
-	}
-	if _, limited := d.Argument(argumentOf(keyDeliveryLimit)); !limited && queueType == typeQuorum && r.version < 400 {
-		r.note(line, fmt.Sprintf("a quorum queue gets the delivery limit %d, as in RabbitMQ 4", declaration.QuorumDeliveryLimit), subject)
 	}
 	r.accept(line, declaration.KindQueue, e)
 	r.Queues = append(r.Queues, Queue{line, q.Native, d.Settings(), options})
@@ -186,7 +168,10 @@ func (r *reader) readExchange(line int, e entry) {
 	if r.refused(line, subject, err) {
 		return
 	}
-	if exchange, err := r.withExchangePolicy(d, e.named).Exchange(x); !r.refused(line, subject, err) {
+	if exchange, err := d.Exchange(x); !r.refused(line, subject, err) {
+		if _, own := e.Arguments.value.Get(policy.Alternate); !own {
+			exchange.Alternate = r.choose(line, x, policy.Exchange).AlternateOf(x.Native)
+		}
 		r.accept(line, declaration.KindExchange, e)
 		r.Exchanges = append(r.Exchanges, Exchange{line, x.Native, exchange})
 	}
@@ -247,7 +232,7 @@ func withUsualIntegers(arguments table.Table) (usual table.Table) {
 // lacks are exclusive ones.
 func (r *reader) isTransient(e end) bool {
 	transient, inFile := r.transient[e]
-	return transient || !inFile && e.kind == declaration.KindQueue && r.version != newest
+	return transient || !inFile && e.kind == declaration.KindQueue && r.version != ""
 }
 
 // lacks returns why a binding cannot have this end, or "".

@@ -37,3 +37,15 @@ func TestQueueShowNamesArgumentsWithoutEffect(t *testing.T) {
 	require.Regexp(t, `those without a route wait\nArguments without effect: +"x-queue-mode"\n`, x.ok("queue show q"))
 	require.Contains(t, x.ok("queue show q -o json"), `"arguments_without_effect":["x-queue-mode"]`)
 }
+
+func TestQueueShowNamesTheVhostAndThePolicy(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), vhost.Name("/shop").Map("q"), client.QueueSettings{},
+		client.QueueOptions{DropDeadLetters: true, Labels: map[string]string{vhost.DeclarationLabel: `{"durable":true}`}})
+	require.NoError(t, err)
+	const show = "queue show q --vhost /shop"
+	require.Regexp(t, `Vhost: +/shop\nPolicy: +short\n`, x.ok(`policy set short ^q {"message-ttl":7000} --vhost /shop`, show))
+	require.Contains(t, x.ok(show+" -o json"), `"ttl_ms":7000`)
+	require.NotContains(t, x.ok("policy delete short --vhost /shop", show), "Policy")
+}

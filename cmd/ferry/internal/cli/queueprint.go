@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/view"
 )
@@ -18,6 +19,15 @@ func printQueue(w io.Writer, q view.Queue, info *client.QueueInfo) error {
 	pairs := append([]string{"Name", q.Name}, shardFields(q.Shard, q.Durability)...)
 	if q.AMQPName != "" {
 		pairs = append(pairs, "AMQP name", plainText(q.AMQPName))
+	}
+	if v := vhost.Of(q.Name); v != vhost.Default {
+		pairs = append(pairs, "Vhost", plainText(string(v)))
+	}
+	if q.Policy != "" {
+		pairs = append(pairs, "Policy", plainText(q.Policy))
+	}
+	if q.OperatorPolicy != "" {
+		pairs = append(pairs, "Operator policy", plainText(q.OperatorPolicy))
 	}
 	if s := q.Subscription; s != nil {
 		pairs = append(pairs, "Subscription", subscriptionText(*s))

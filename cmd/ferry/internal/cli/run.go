@@ -147,7 +147,7 @@ func (a *app) root() *cobra.Command {
 	}
 	add("nodes", a.dev(), a.server(), a.secure(), a.health(), a.doctor(), a.jepsen())
 	add("messages", a.publish(), a.consume(), a.request(), a.reply(), a.message(), a.dlq(), a.bench())
-	add("admin", a.choose(), a.design(), a.queue(), a.topic(), exchangeGroup(a), cronGroup(a), exportCommand(a), applyCommand(a), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), topCommand(a), a.explain(), a.trace(), a.cluster(), a.shard(), a.user(), whoamiCommand(a), a.access(), a.console(), a.backup(), a.log())
+	add("admin", a.choose(), a.design(), a.queue(), a.topic(), exchangeGroup(a), policyGroup(a), cronGroup(a), exportCommand(a), applyCommand(a), a.breaker(), a.groups(), a.tenant(), a.consumer(), a.connection(), topCommand(a), a.explain(), a.trace(), a.cluster(), a.shard(), a.user(), whoamiCommand(a), a.access(), a.console(), a.backup(), a.log())
 	add("", a.version(), a.raftAlone(), a.container())
 	addVersionFlag(root)
 	applyConventions(a, root)

@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // Channel serves the classes queue and exchange for one channel. Its calls must not overlap.
@@ -77,12 +78,15 @@ func (c *Channel) resource(kind declaration.Kind, name string) declaration.Resou
 	return declaration.NewResource(kind, c.link.Vhost, name)
 }
 
-func errReserved(r declaration.Resource) error {
-	return frame.Errorf(frame.AccessRefused, "%s name '%s' contains reserved prefix '%s*'", r.Kind, r.Name, declaration.ReservedPrefix)
+func (c *Channel) declarer() declaration.Declarer {
+	return declaration.Declarer{Conn: c.link.Client, User: c.user(), Policies: func() *access.Extras { return c.link.Rules().Extras() }}
 }
 
 // errorAbout returns the reply for an error of the client or of a declaration, or nil for nil.
 func (c *Channel) errorAbout(r declaration.Resource, err error) error {
+	if errors.Is(err, declaration.ErrReserved) {
+		return frame.Errorf(frame.AccessRefused, "%s name '%s' contains reserved prefix '%s*'", r.Kind, r.Name, declaration.ReservedPrefix)
+	}
 	if refusal, ok := errors.AsType[*declaration.Error](err); ok {
 		return frame.Errorf(frame.PreconditionFailed, "%v", refusal)
 	}

@@ -77,7 +77,6 @@ func TestProgramsRunOnDefinitionsOfRabbitMQ(t *testing.T) {
 	before := exported(t, n)
 
 	const odd = "café orders/1 🛒"
-	n.AddUser(owner("ann", "vhost.shop.>")) // so that the vhost exists
 	c, shop := newPolicyClient(t, n, ""), newPolicyClient(t, n, "shop")
 	run(t, c.Channel, queue("orders", durable, "x-max-length", 5), queue("short.long", durable, "x-message-ttl", 3600000),
 		queue("full.classic", durable), queue("bills", durable, "x-queue-type", "quorum"), queue("scratch", 0), queue(odd, durable),

@@ -20,43 +20,10 @@ func (c *Channel) declareExchange(ctx context.Context, m *frame.ExchangeDeclare)
 	case m.Passive:
 		_, err = c.link.Client.Exchange(ctx, x.Native)
 	default:
-		err = c.ensureExchange(ctx, x, m)
+		_, err = c.declarer().Exchange(ctx, x, declaration.Exchange{Type: m.Type, Durable: m.Durable, AutoDelete: m.AutoDelete,
+			Internal: m.Internal, Arguments: m.Arguments})
 	}
 	return c.errorAbout(x, err)
-}
-
-// ensureExchange creates an exchange, or compares it with the method, as ensureQueue does.
-func (c *Channel) ensureExchange(ctx context.Context, x declaration.Resource, m *frame.ExchangeDeclare) error {
-	d, err := declaration.OfExchange(x, declaration.Exchange{Type: m.Type, Durable: m.Durable, AutoDelete: m.AutoDelete,
-		Internal: m.Internal, Arguments: m.Arguments})
-	if err != nil {
-		return err
-	}
-	e, err := d.Exchange(x)
-	if err != nil {
-		return err
-	}
-	for range maxRounds {
-		switch existing, err := c.link.Client.Exchange(ctx, x.Native); {
-		case err == nil:
-			if err := d.CompareExchange(x, existing.Exchange); err != nil || !existing.Stopped {
-				return err
-			}
-			// The owner of the alternate has lost a right. This user takes it over, if it has the rights.
-			if _, err := c.link.Client.CreateExchange(ctx, x.Native, e); !errors.Is(err, client.ErrDenied) {
-				return err
-			}
-			return nil
-		case !errors.Is(err, client.ErrNotFound):
-			return err
-		case strings.HasPrefix(x.Name, declaration.ReservedPrefix):
-			return errReserved(x)
-		}
-		if creation, err := c.link.Client.CreateExchange(ctx, x.Native, e); err != nil || creation == client.Created {
-			return err
-		}
-	}
-	return errContended(x)
 }
 
 func (c *Channel) deleteExchange(ctx context.Context, m *frame.ExchangeDelete) error {

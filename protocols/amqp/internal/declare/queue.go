@@ -10,13 +10,11 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
-
-// maxRounds limits how often a declaration starts again because others create and delete the same name.
-const maxRounds = 100
 
 // queue returns the queue that a method other than declare names.
 func (c *Channel) queue(name string) (declaration.Resource, error) {
@@ -37,25 +35,18 @@ func (c *Channel) declareQueue(ctx context.Context, m *frame.QueueDeclare) (*fra
 		var touched client.TouchedQueue
 		touched, err = c.touch(ctx, q)
 		info = touched.QueueInfo
-	case strings.HasPrefix(q.Name, declaration.ReservedPrefix):
-		err = errReserved(q)
 	case q.Name == "":
 		q = c.randomQueue(declaration.GeneratedPrefix)
-		err = c.createRandom(ctx, q, m)
+		fallthrough
 	default:
-		info, err = c.ensureQueue(ctx, q, m)
+		info, err = c.ensureQueue(ctx, q, declaration.Queue{Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete,
+			ServerNamed: vhost.Clean(m.Queue) == "", Arguments: m.Arguments})
 	}
 	if err != nil {
 		return nil, c.errorAbout(q, err)
 	}
 	c.lastQueue = q.Name
 	return &frame.QueueDeclareOk{Queue: q.Name, MessageCount: count(info.Ready), ConsumerCount: uint32(info.Consumers - info.ConsumersCancelled)}, nil
-}
-
-// queueDeclaration returns the declaration of a method, or why no queue can be declared so.
-func queueDeclaration(q declaration.Resource, m *frame.QueueDeclare) (declaration.Declaration, error) {
-	return declaration.OfQueue(q, declaration.Queue{Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete,
-		ServerNamed: m.Queue == "", Arguments: m.Arguments})
 }
 
 func (c *Channel) user() string { return cmp.Or(c.link.User, access.AnonymousUser) }
@@ -72,50 +63,16 @@ func (c *Channel) touch(ctx context.Context, q declaration.Resource) (touched cl
 	return touched, err
 }
 
-// ensureQueue creates a queue, or compares it with the method. It looks before it creates, because that
-// needs no right to manage the queue, and usually no log entry.
-func (c *Channel) ensureQueue(ctx context.Context, q declaration.Resource, m *frame.QueueDeclare) (client.QueueInfo, error) {
-	d, err := queueDeclaration(q, m)
-	if err != nil {
-		return client.QueueInfo{}, err
-	}
-	for range maxRounds {
-		existing, err := c.touch(ctx, q)
-		if err == nil {
-			return existing.QueueInfo, c.declareAgain(ctx, q, d, m.Exclusive, existing)
-		}
-		if !errors.Is(err, client.ErrNotFound) {
-			return client.QueueInfo{}, err
-		}
-		// If another connection was quicker, the next round compares with its queue.
-		if created, err := c.create(ctx, q, d, m.Exclusive); created || err != nil && !errors.Is(err, client.ErrOwnerDetached) {
-			return client.QueueInfo{}, err
-		}
-	}
-	return client.QueueInfo{}, errContended(q)
-}
-
-func errContended(r declaration.Resource) error {
-	return frame.Errorf(frame.PreconditionFailed, "other clients keep creating and deleting %s", r)
-}
-
-// declareAgain returns why an existing queue is not the declared one, or nil.
-func (c *Channel) declareAgain(ctx context.Context, q declaration.Resource, d declaration.Declaration, exclusive bool, existing client.TouchedQueue) error {
-	if existing.Rules.Owned != exclusive {
-		return client.ErrLocked
-	}
-	if err := d.CompareQueue(q, &existing.QueueInfo, existing.Labels); err != nil {
+// ensureQueue creates a queue, or compares it with a declaration.
+func (c *Channel) ensureQueue(ctx context.Context, q declaration.Resource, m declaration.Queue) (info client.QueueInfo, err error) {
+	err = channel.WhileDetached(ctx, func() (err error) {
+		info, _, err = c.declarer().Queue(ctx, q, m)
 		return err
+	})
+	if err == nil {
+		c.shared.note(ctx, q.Native, info.Rules)
 	}
-	c.shared.note(ctx, q.Native, existing.Rules)
-	if !existing.Rules.DeadLetterRoute.Set || cmp.Or(existing.DeadLetterOwner, access.AnonymousUser) == c.user() {
-		return nil
-	}
-	// Dead letters stop when their owner loses a right. So a program that has changed its user takes them over.
-	if _, err := c.create(ctx, q, d, exclusive); !errors.Is(err, client.ErrDenied) {
-		return err
-	}
-	return nil
+	return info, err
 }
 
 // randomQueue returns a queue with a new name. The name has that of the user, so that a pattern can
@@ -124,40 +81,11 @@ func (c *Channel) randomQueue(prefix string) declaration.Resource {
 	return c.resource(declaration.KindQueue, prefix+c.user()+"."+rand.Text())
 }
 
-// createRandom creates a queue whose name is random, so that it cannot exist.
-func (c *Channel) createRandom(ctx context.Context, q declaration.Resource, m *frame.QueueDeclare) error {
-	d, err := queueDeclaration(q, m)
-	if err == nil {
-		_, err = c.create(ctx, q, d, m.Exclusive)
-	}
-	return err
-}
-
-// create creates a queue unless it exists, and reports whether it did.
-func (c *Channel) create(ctx context.Context, q declaration.Resource, d declaration.Declaration, exclusive bool) (created bool, err error) {
-	o, err := d.Options(q)
-	if err != nil {
-		return false, err
-	}
-	o.Owned = exclusive
-	if route := o.DeadLetterRoute; route != nil && route.Exchange == "" && route.Key != nil && *route.Key != "" {
-		// The broker checks the shard of an exchange. Here the key names the target.
-		if err := c.link.Client.CheckSameShard(ctx, q.Native, q.Vhost.Map(*route.Key)); err != nil {
-			return false, err
-		}
-	}
-	creation, err := c.link.Client.CreateQueueWithOptions(ctx, q.Native, d.Settings(), o)
-	if err != nil || creation != client.Created {
-		return false, err
-	}
-	c.shared.note(ctx, q.Native, o.Rules())
-	return true, nil
-}
-
 // DeclareReplyQueue creates a queue for direct replies, which ends with its consumer, and returns its name.
 func (c *Channel) DeclareReplyQueue(ctx context.Context) (string, error) {
 	q := c.randomQueue(channel.DirectReplyTo + ".")
-	return q.Name, c.errorAbout(q, c.createRandom(ctx, q, &frame.QueueDeclare{Exclusive: true, AutoDelete: true}))
+	_, err := c.ensureQueue(ctx, q, declaration.Queue{Exclusive: true, AutoDelete: true, ServerNamed: true})
+	return q.Name, c.errorAbout(q, err)
 }
 
 // findReplyQueue answers the declaration of a name for direct replies. It creates nothing: a responder

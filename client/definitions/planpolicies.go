@@ -1,0 +1,212 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// This file plans the changes of virtual hosts and policies, and what follows from them for queues and exchanges.
+
+// policyVersion is the first machine version that stores virtual hosts and policies.
+const policyVersion = 4
+
+func (s *state) loadPolicies(ctx context.Context, conn *client.Conn) (err error) {
+	s.extras, err = conn.Extras(ctx)
+	s.vhosts, s.policies = map[string]*existing[Vhost]{}, map[string]*existing[Policy]{}
+	for _, v := range s.extras.Vhosts {
+		x := Vhost{Vhost: v}
+		s.vhosts[x.subject().name] = &existing[Vhost]{def: x, standing: s.standingOf(vhost.Name(v.Name).Prefix())}
+	}
+	for _, p := range s.extras.Policies {
+		p.Owner = ""
+		x := Policy{Policy: p}
+		s.policies[x.subject().name] = &existing[Policy]{def: x, standing: s.standingOf(vhost.Name(p.Vhost).Prefix())}
+	}
+	return err
+}
+
+// stored returns the policy with its defaults, and without an owner.
+func (x *Policy) stored() access.Policy {
+	p := x.Policy
+	p.Vhost, p.ApplyTo, p.Owner = cmp.Or(p.Vhost, string(vhost.Default)), cmp.Or(p.ApplyTo, "all"), ""
+	if len(p.Definition) == 0 {
+		p.Definition = []byte("{}")
+	}
+	return p
+}
+
+// policyPlan collects the changes of virtual hosts and policies, which one operation makes.
+type policyPlan struct {
+	*plan
+	extras   access.Extras // afterwards
+	tooOld   error
+	edits    []func(*access.Extras) // that are not made yet
+	unstored bool                   // a note says that some are left out
+}
+
+// planPolicies comes before the queues are planned, because it gives those of the document their policies. It
+// prunes only a list that the document has: the file of an older release knows neither.
+func planPolicies(ctx context.Context, of *plan) error {
+	p := &policyPlan{plan: of}
+	p.extras = p.have.extras.Clone()
+	if len(p.want.Vhosts)+len(p.want.Policies) > 0 {
+		if p.tooOld = p.conn.RequireMachineVersion(ctx, policyVersion); p.tooOld != nil && !errors.Is(p.tooOld, client.ErrUnsupported) {
+			return p.tooOld
+		}
+	}
+	for _, v := range p.want.Vhosts {
+		have := p.have.vhosts[v.subject().name]
+		if have != nil && p.want.ofRabbitMQ { // its import keeps what the file does not name
+			v.DefaultQueueType, v.RabbitVersion = cmp.Or(v.DefaultQueueType, have.def.DefaultQueueType), cmp.Or(v.RabbitVersion, have.def.RabbitVersion)
+		} else if have == nil && v.Name == string(vhost.Default) && given(vhostFields, &v) == nil {
+			continue
+		}
+		planSet(p, vhostFields, have, &v, v.Name, func(x *access.Extras) { x.SetVhost(v.Vhost) })
+	}
+	for _, w := range p.want.Policies {
+		planSet(p, policyFields, p.have.policies[w.subject().name], &w, w.stored().Vhost, func(x *access.Extras) { x.SetPolicy(w.stored()) })
+	}
+	for _, old := range pruned(p.have.policies, afterwards(p.want.Policies, p.have.policies, p.o.Prune && p.want.Policies != nil)) {
+		p.edit(Delete, old.def.subject(), nil, old.def.Vhost, func(x *access.Extras) { declaration.RemovePolicy(x, old.def.Policy) })
+	}
+	for _, old := range pruned(p.have.vhosts, afterwards(p.want.Vhosts, p.have.vhosts, p.o.Prune && p.want.Vhosts != nil)) {
+		p.edit(Delete, old.def.subject(), nil, old.def.Name, func(x *access.Extras) {
+			x.Vhosts = slices.DeleteFunc(x.Vhosts, func(v access.Vhost) bool { return v.Name == old.def.Name })
+		})
+	}
+	if err := p.extras.Validate(); err != nil {
+		p.atLine(0, "%v", err)
+		return nil
+	}
+	if err := p.givePolicies(ctx); err != nil || p.want.Policies == nil || p.unstored || !p.have.user.Admin {
+		return err
+	}
+	return p.planUpdates(ctx)
+}
+
+func planSet[T any, P definition[T]](p *policyPlan, fields []field[T], have *existing[T], want P, host string, edit func(*access.Extras)) {
+	if have == nil {
+		p.edit(Create, want.subject(), given(fields, want), host, edit)
+	} else if differences := compare(fields, &have.def, want); len(differences) > 0 && !p.o.OnlyMissing {
+		p.edit(Update, want.subject(), differences, host, edit)
+	}
+}
+
+// edit adds a change. If that cannot be made, a file of RabbitMQ's still makes its queues, which have the
+// settings of their policies.
+func (p *policyPlan) edit(a Action, s subject, differences []difference, host string, edit func(*access.Extras)) {
+	why := p.tooOld
+	switch {
+	case !strings.HasPrefix(vhost.Name(host).Prefix(), p.want.Prefix):
+		why = fmt.Errorf("the prefix %q does not cover the whole vhost", p.want.Prefix)
+	case !p.have.user.Admin && (!p.o.DryRun || p.want.ofRabbitMQ):
+		why, p.denied = fmt.Errorf("user %s lacks the right admin", p.have.user.Name), !p.want.ofRabbitMQ
+	}
+	switch {
+	case why == nil:
+		edit(&p.extras)
+		p.edits = append(p.edits, edit)
+		t := p.change(phasePolicies, a, s, differences)
+		t.alone = true
+		t.then("", p.store)
+	case !p.want.ofRabbitMQ:
+		p.check(s, "", why)
+	case !p.unstored:
+		p.unstored = true
+		p.note(s, "", "vhosts and policies are not stored, so they do not count for queues that programs declare later: %v", why)
+	}
+}
+
+// store makes all changes when the first one runs.
+func (p *policyPlan) store(ctx context.Context) (err error) {
+	if len(p.edits) > 0 {
+		_, err = p.conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
+			for _, edit := range p.edits {
+				edit(x)
+			}
+			return nil
+		})
+	}
+	p.edits = nil
+	return err
+}
+
+// givePolicies replaces the document by one whose queues and exchanges of AMQP have the policies that the
+// cluster has afterwards. A queue loses the settings of a policy only by a file that decides about policies.
+func (p *policyPlan) givePolicies(ctx context.Context) error {
+	d := *p.want
+	d.Queues, d.Exchanges, p.want = slices.Clone(d.Queues), slices.Clone(d.Exchanges), &d
+	for i := range d.Queues {
+		q := &d.Queues[i]
+		labels, inFile := q.Options.Labels, declaration.PolicyOf(q.Options.Labels)
+		if have := p.have.queues[q.Name]; have != nil {
+			labels = withDoorLabels(labels, declaration.WithoutPolicy(have.def.Options.Labels))
+		}
+		c, err := policy.ForLabels(&p.extras, q.Name, labels, false)
+		if p.check(q.subject(), "", err); err != nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if (d.Policies == nil || p.unstored) && !table.Equal(table.Nested(c.Definition), table.Nested(inFile.Definition)) {
+			labels = declaration.WithoutPolicy(labels)
+		}
+		q.Options.Labels = labels
+		next, _ := declaration.ChangePolicy(q.Name, settings.Queue{QueueSettings: q.Settings, QueueOptions: q.Options}, c)
+		q.Settings, q.Options = next.QueueSettings, next.QueueOptions
+	}
+	for i := range d.Exchanges {
+		e := &d.Exchanges[i]
+		have := p.have.exchanges[e.Name]
+		if have != nil {
+			e.Labels = withDoorLabels(e.Labels, have.def.Labels)
+		}
+		c, err := policy.ForLabels(&p.extras, e.Name, e.Labels, true)
+		if p.check(e.subject(), "", err); err != nil || ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if alternate := c.AlternateOf(e.Name); alternate != "" {
+			if e.Alternate = alternate; have != nil {
+				e.Alternate = have.def.Alternate // planUpdates changes it
+			}
+		}
+	}
+	return nil
+}
+
+// planUpdates gives existing exchanges their policies, and the queues that are not in the document.
+func (p *policyPlan) planUpdates(ctx context.Context) error {
+	inFile := afterwards(p.want.Queues, nil, false)
+	updates, err := declaration.Updates(ctx, p.conn, &p.extras, p.want.Prefix, func(string) bool { return true })
+	for _, u := range updates {
+		var t *task
+		switch q, e := p.have.queues[u.Native], p.have.exchanges[u.Native]; {
+		case u.Exchange != nil && e != nil && p.exchanges[u.Native] != nil:
+			t = p.change(phaseRouted, Update, e.def.subject(), compare(exchangeFields, &e.def, &Exchange{Exchange: *u.Exchange}))
+		case u.Exchange == nil && q != nil && p.queues[u.Native] != nil && inFile[u.Native] == nil:
+			next := q.def
+			next.Settings, next.Options = u.Queue.QueueSettings, u.Queue.QueueOptions
+			next.Options.Labels = q.def.Options.Labels
+			p.warnOfLosses(q, &next)
+			t = p.change(phaseRouted, Update, next.subject(), compare(next.fields(), &q.def, &next))
+		default:
+			continue
+		}
+		t.then("", func(ctx context.Context) error { return u.Run(ctx, p.conn) })
+	}
+	if slow, ok := errors.AsType[*declaration.Error](err); ok {
+		p.atLine(0, "%v", slow)
+		return nil
+	}
+	return err
+}

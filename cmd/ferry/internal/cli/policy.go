@@ -1,0 +1,52 @@
+package cli
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func policyGroup(a *app) *cobra.Command {
+	var p access.Policy
+	change := func(c *cobra.Command, done string, f func(context.Context, *client.Conn, access.Policy) error) error {
+		return a.with(c.Context(), func(ctx context.Context, conn *client.Conn) error {
+			if err := f(ctx, conn, p); err != nil {
+				return err
+			}
+			return a.done("policy", p.Name, done)
+		})
+	}
+	set := &cobra.Command{
+		Use:   "set POLICY REGEXP JSON",
+		Short: "Add or replace a policy, and update its queues",
+		Long: "Add or replace a policy, as rabbitmqctl set_policy does. It counts for the AMQP queues and exchanges\n" +
+			"whose names match, now and later. Lower limits can delete messages. `ferry export` lists all policies.",
+		Example: `  ferry policy set keep '^jobs' '{"dead-letter-exchange": "failed"}' --vhost /shop`,
+		RunE: func(c *cobra.Command, args []string) error {
+			p.Name, p.Pattern, p.Definition = args[0], args[1], []byte(args[2])
+			if err := declaration.CheckPolicy(p); err != nil {
+				return usagef("policy set: %v", err)
+			}
+			return change(c, "set", declaration.SetPolicy)
+		},
+	}
+	set.Flags().IntVar(&p.Priority, "priority", 0, "of the policies that match, only the highest counts")
+	set.Flags().StringVar(&p.ApplyTo, "apply-to", "all", "all, queues, classic_queues, quorum_queues or exchanges")
+	remove := &cobra.Command{
+		Use:   "delete POLICY",
+		Short: "Delete a policy, and update its queues",
+		RunE: func(c *cobra.Command, args []string) error {
+			p.Name = args[0]
+			return change(c, "deleted", declaration.DeletePolicy)
+		},
+	}
+	for _, c := range []*cobra.Command{set, remove} {
+		c.Flags().StringVar(&p.Vhost, "vhost", "/", "its AMQP virtual host")
+		c.Flags().BoolVar(&p.Operator, "operator", false, "an operator policy, which limits the others")
+	}
+	return group("policy", "Set and delete policies for AMQP queues and exchanges", a.remote(set), a.remote(remove))
+}

@@ -1,0 +1,160 @@
+package declaration
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"reflect"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// This file turns policies into settings. The label of a queue keeps the policy that its settings come
+// from, so a new policy changes only the settings in which the two differ.
+
+// CheckVhost returns why a virtual host cannot be stored, or nil.
+func CheckVhost(v access.Vhost) error {
+	if !slices.Contains([]string{"", typeClassic, typeQuorum}, v.DefaultQueueType) {
+		return fmt.Errorf("the default queue type %.32q is not supported: use classic or quorum", v.DefaultQueueType)
+	}
+	if policy.ParseVersion(v.RabbitVersion).Text() != v.RabbitVersion {
+		return errors.New("the version of RabbitMQ is one before 4, such as 3.13, or is left out")
+	}
+	_, err := vhost.Parse(v.Name)
+	return err
+}
+
+// CheckPolicy returns why a policy cannot be stored, or nil.
+func CheckPolicy(p access.Policy) error {
+	if _, err := vhost.Parse(p.Vhost); err != nil {
+		return err
+	}
+	if p.Name == "" || len(p.Name) > math.MaxUint8 || !utf8.ValidString(p.Name) || !utf8.ValidString(p.Pattern) {
+		return errors.New("a policy has a name of 1 to 255 bytes and a pattern, both in UTF-8")
+	}
+	if policy.ApplyTo[p.ApplyTo] == nil {
+		return fmt.Errorf("apply-to %.32q is unknown: use all, queues, classic_queues, quorum_queues or exchanges", p.ApplyTo)
+	}
+	if err := policy.CheckPattern(p.Pattern); err != nil {
+		return fmt.Errorf("pattern: %w", err)
+	}
+	definition, err := table.FromJSON(p.Definition)
+	if err != nil {
+		return fmt.Errorf("definition: %w", err)
+	}
+	for name, v := range definition.All() {
+		key := string(name)
+		if !policy.Known(key) {
+			return fmt.Errorf("the key %.64q is not supported: use %s", key, strings.Join(policy.Keys, ", "))
+		}
+		if err := checkArgument(policy.Argument(key), v); err != nil && slices.Contains(policy.Keys, key) {
+			return fmt.Errorf("%s: %w", key, err)
+		}
+	}
+	return nil
+}
+
+// argument returns the value with which a known argument takes effect. Between an argument and the policy,
+// the lower limit wins, and otherwise the argument. Only the overflow of a quorum queue is that of the policy.
+func (d Declaration) argument(name string) (table.Value, bool) {
+	own, declared := d.entries.Get(name)
+	key := strings.TrimPrefix(name, "x-")
+	v, given := d.policyDefinition().Get(key)
+	switch {
+	case !given || !slices.Contains(policy.Keys, key) || checkArgument(name, v) != nil:
+		return own, declared
+	case name == argOverflow && d.is(argQueueType, typeQuorum):
+		return v, true
+	}
+	return policy.Resolve(own, v), true
+}
+
+func (d Declaration) policyDefinition() table.Table {
+	v, _ := d.entries.Get(fieldDefinition)
+	definition, _ := v.Table()
+	return definition
+}
+
+func (d Declaration) withoutPolicy() Declaration {
+	return Declaration{d.entries.Without(fieldPolicy, fieldOperator, fieldDefinition)}
+}
+
+// WithPolicy returns the declaration of a queue with another policy.
+func (d Declaration) WithPolicy(c policy.Choice) Declaration {
+	next := d.withoutPolicy()
+	waits := next.with(fieldDefinition, table.Nested(c.Definition)).is(argDeadStrategy, atLeastOnce)
+	if waits != d.is(argDeadStrategy, atLeastOnce) {
+		if next.entries = next.entries.Without(fieldStrategy); waits {
+			next = next.with(fieldStrategy, table.Text(atLeastOnce))
+		}
+	}
+	if c.Policy != "" {
+		next = next.with(fieldPolicy, table.Text(c.Policy))
+	}
+	if c.Operator != "" {
+		next = next.with(fieldOperator, table.Text(c.Operator))
+	}
+	if len(c.Definition) > 0 {
+		next = next.with(fieldDefinition, table.Nested(c.Definition))
+	}
+	return next
+}
+
+// PolicyOf returns the policies that the queue with these labels has got, without their owner.
+func PolicyOf(labels map[string]string) (c policy.Choice) {
+	d, _ := inLabels(labels)
+	c.Policy, _ = d.text(fieldPolicy)
+	c.Operator, _ = d.text(fieldOperator)
+	c.Definition = d.policyDefinition()
+	return c
+}
+
+// WithoutPolicy returns labels by which all settings of a queue are its own.
+func WithoutPolicy(labels map[string]string) map[string]string {
+	d, _ := inLabels(labels)
+	return d.relabel(labels, d.withoutPolicy())
+}
+
+// relabel returns the labels with another declaration in place of d.
+func (d Declaration) relabel(labels map[string]string, next Declaration) map[string]string {
+	if text := next.entries.String(); text != d.entries.String() {
+		labels = maps.Clone(labels)
+		labels[vhost.DeclarationLabel] = text
+	}
+	return labels
+}
+
+// routeFlags are the settings that say where dead letters go.
+var routeFlags = []string{settings.Target.Flag, settings.Exchange.Flag, settings.Key.Flag}
+
+// ChangePolicy returns the settings and labels of a queue with another policy, and the flags of the settings
+// that this names. A dead-letter exchange from an argument stays as it is, with its key: an administrator
+// who set it again would lend it their rights.
+func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.Queue, flags []string) {
+	d, _ := inLabels(q.Labels)
+	next, v := d.WithPolicy(c), vhost.Of(native)
+	if next.entries.String() == d.entries.String() {
+		return q, nil
+	}
+	q.Labels = d.relabel(q.Labels, next)
+	from := settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
+	to := settings.Queue{QueueSettings: next.Settings(), QueueOptions: next.optionsIn(v)}
+	for _, s := range settings.For(settings.Queues) {
+		if s.Get(&to) != s.Get(&from) && !slices.Contains(routeFlags, s.Flag) {
+			s.Copy(&q, &to)
+			flags = append(flags, s.Flag)
+		}
+	}
+	if _, own := d.entries.Get(argDeadExchange); !own && q.DeadLetterTarget == "" && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute) {
+		q.DeadLetterRoute, flags = to.DeadLetterRoute, append(flags, routeFlags...)
+	}
+	return q, flags
+}

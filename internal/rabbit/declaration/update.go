@@ -1,0 +1,177 @@
+package declaration
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/settings"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// This file changes policies, and then the queues and exchanges that exist.
+
+const (
+	concurrency = 32 // of updates
+	maxPasses   = 8  // over all queues, while others change policies too
+)
+
+// SetPolicy adds or replaces a policy, and updates the queues and exchanges of its virtual host. The user,
+// an administrator, becomes its owner. After an interruption, call it again.
+func SetPolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
+	if err := CheckPolicy(p); err != nil {
+		return &client.Error{Code: api.CodeInvalid, Op: "set policy", Detail: err.Error()}
+	}
+	p.Owner, p.ApplyTo = "", cmp.Or(p.ApplyTo, "all")
+	return changePolicies(ctx, conn, vhost.Name(p.Vhost), func(x *access.Extras) { x.SetPolicy(p) })
+}
+
+// DeletePolicy is like SetPolicy, and removes the policy with the Vhost, Name and Operator of p. If there
+// is none, it still makes the updates, and then returns client.ErrNotFound.
+func DeletePolicy(ctx context.Context, conn *client.Conn, p access.Policy) error {
+	found := false
+	err := changePolicies(ctx, conn, vhost.Name(p.Vhost), func(x *access.Extras) { found = RemovePolicy(x, p) || found })
+	if err == nil && !found {
+		return &client.Error{Code: api.CodeNotFound, Op: "delete policy", Detail: fmt.Sprintf("vhost %q has no policy %q", p.Vhost, p.Name)}
+	}
+	return err
+}
+
+// RemovePolicy removes a policy from x, and reports whether it was there.
+func RemovePolicy(x *access.Extras, p access.Policy) bool {
+	n := len(x.Policies)
+	x.Policies = slices.DeleteFunc(x.Policies, func(o access.Policy) bool { return o.Vhost == p.Vhost && o.Name == p.Name && o.Operator == p.Operator })
+	return len(x.Policies) < n
+}
+
+// changePolicies reads the policies again after its updates, which may have undone those of a later change.
+func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*access.Extras)) error {
+	if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error { change(x); return nil }); err != nil {
+		return err
+	}
+	const partly = "the policy is changed, but not all queues and exchanges are updated, so repeat the change: %w"
+	for range maxPasses {
+		if updated, err := updateAll(ctx, conn, v); err != nil {
+			return fmt.Errorf(partly, err)
+		} else if !updated {
+			return nil
+		}
+	}
+	return fmt.Errorf(partly, client.ErrConflict)
+}
+
+func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name) (updated bool, _ error) {
+	x, err := conn.Extras(ctx)
+	if err != nil {
+		return false, err
+	}
+	updates, err := Updates(ctx, conn, &x, v.Prefix(), v.Has)
+	var g errgroup.Group // a queue that fails holds up no other
+	g.SetLimit(concurrency)
+	for _, u := range updates {
+		g.Go(func() error { return u.Run(ctx, conn) })
+	}
+	return len(updates) > 0, cmp.Or(g.Wait(), err)
+}
+
+// Update gives a queue or exchange its policy.
+type Update struct {
+	Native   string
+	Exchange *client.Exchange // afterwards; nil for a queue
+	Queue    settings.Queue   // afterwards, without the labels of others
+	flags    []string
+}
+
+// Updates returns the updates that the policies of x need, for the wanted names with a prefix. If a
+// pattern fails for one name, it returns the error with the updates that it has found.
+func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix string, wanted func(native string) bool) (all []*Update, _ error) {
+	add := func(u *Update, err error) error {
+		if u != nil {
+			all = append(all, u)
+		}
+		return cmp.Or(err, ctx.Err())
+	}
+	for q, err := range conn.Queues(ctx, prefix) {
+		if err == nil && q.DeadLetter != "" && wanted(q.Name) {
+			var labels map[string]string
+			if labels, err = LabelsOf(ctx, conn, &q); err == nil {
+				err = add(queueUpdate(x, &q, labels))
+			}
+		}
+		if err != nil {
+			return all, err
+		}
+	}
+	for e, err := range conn.Exchanges(ctx, prefix) {
+		if err == nil && wanted(e.Name) {
+			err = add(exchangeUpdate(x, e))
+		}
+		if err != nil {
+			return all, err
+		}
+	}
+	return all, nil
+}
+
+// queueUpdate returns nil if a queue has its policy.
+func queueUpdate(x *access.Extras, info *client.QueueInfo, labels map[string]string) (*Update, error) {
+	c, err := policy.ForLabels(x, info.Name, labels, false)
+	if err != nil {
+		return nil, errPolicy(KindQueue, info.Name, labels, err)
+	}
+	q := *settings.Of(info)
+	q.Labels = map[string]string{vhost.DeclarationLabel: labels[vhost.DeclarationLabel]}
+	if name := labels[vhost.NameLabel]; name != "" { // the broker needs both labels to find the policy
+		q.Labels[vhost.NameLabel] = name
+	}
+	next, flags := ChangePolicy(info.Name, q, c)
+	if owner := info.DeadLetterOwner; owner != "" && owner != c.Owner && c.OwnsRoute(info.Name, next.Rules().DeadLetterRoute) {
+		flags = append(flags, routeFlags...)
+	} else if maps.Equal(next.Labels, q.Labels) {
+		return nil, nil
+	}
+	return &Update{Native: info.Name, Queue: next, flags: flags}, nil
+}
+
+// exchangeUpdate is like queueUpdate. An exchange never loses its alternate.
+func exchangeUpdate(x *access.Extras, e client.ExchangeInfo) (*Update, error) {
+	c, err := policy.ForLabels(x, e.Name, e.Labels, true)
+	if err != nil {
+		return nil, errPolicy(KindExchange, e.Name, e.Labels, err)
+	}
+	alternate := c.AlternateOf(e.Name)
+	if alternate == "" || alternate == e.Alternate && (e.Owner == "" || e.Owner == c.Owner) {
+		return nil, nil
+	}
+	e.Alternate = alternate
+	return &Update{Native: e.Name, Exchange: &e.Exchange}, nil
+}
+
+func errPolicy(kind Kind, native string, labels map[string]string, cause error) error {
+	return &Error{NewResource(kind, vhost.Of(native), vhost.Original(native, labels)), "invalid policy", cause}
+}
+
+// Run makes the update. It does nothing for nil, or if the queue is gone.
+func (u *Update) Run(ctx context.Context, conn *client.Conn) (err error) {
+	switch {
+	case u == nil:
+	case u.Exchange != nil:
+		_, err = conn.CreateExchange(ctx, u.Native, *u.Exchange)
+	default:
+		change := settings.Pick(&u.Queue, u.flags...).Operation()
+		change.SetLabels = u.Queue.Labels
+		if err = conn.ChangeQueue(ctx, u.Native, change); errors.Is(err, client.ErrNotFound) {
+			return nil
+		}
+	}
+	return err
+}

@@ -1,0 +1,82 @@
+package policy
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/dlclark/regexp2/v2"
+)
+
+const (
+	maxPatternBytes = 16 << 10
+	// Patterns are PCRE, so they can take any time. This bounds one match, and those for one name.
+	maxMatchTime = 2 * time.Second
+	// CompiledBytes is the most memory that a pattern takes for each of its bytes.
+	CompiledBytes = 300
+	// The patterns that stay compiled:
+	maxCached, maxCachedBytes = 1024, 32 << 10
+)
+
+var errTooSlow = errors.New("matching the patterns takes too long: simplify them")
+
+// cache has compiled patterns by their text.
+var cache = struct {
+	sync.Mutex
+	compiled map[string]*regexp2.Regexp
+	bytes    int
+}{compiled: map[string]*regexp2.Regexp{}}
+
+// CheckPattern returns why a policy cannot have a pattern, or nil.
+func CheckPattern(pattern string) error {
+	_, err := compile(pattern)
+	return err
+}
+
+func compile(pattern string) (*regexp2.Regexp, error) {
+	if len(pattern) > maxPatternBytes {
+		return nil, fmt.Errorf("it has more than %d bytes", maxPatternBytes)
+	}
+	cache.Lock()
+	defer cache.Unlock()
+	if re := cache.compiled[pattern]; re != nil {
+		return re, nil
+	}
+	re, err := regexp2.Compile(string(bytesAsRunes(pattern)), regexp2.RE2) // which limits \w and \d to ASCII
+	if err != nil {
+		return nil, err
+	}
+	re.MatchTimeout = maxMatchTime
+	cache.bytes += len(pattern)
+	for other := range cache.compiled {
+		if len(cache.compiled) < maxCached && cache.bytes <= maxCachedBytes {
+			break
+		}
+		delete(cache.compiled, other)
+		cache.bytes -= len(other)
+	}
+	cache.compiled[pattern] = re
+	return re, nil
+}
+
+func match(deadline time.Time, pattern string, name []rune) (bool, error) {
+	re, err := compile(pattern)
+	if err != nil {
+		return false, err
+	}
+	ok, err := re.MatchRunes(name)
+	if err != nil || time.Now().After(deadline) {
+		return false, errTooSlow
+	}
+	return ok, nil
+}
+
+// bytesAsRunes makes a character of each byte, because RabbitMQ matches bytes.
+func bytesAsRunes(text string) []rune {
+	runes := make([]rune, len(text))
+	for i := range runes {
+		runes[i] = rune(text[i])
+	}
+	return runes
+}

@@ -1,0 +1,280 @@
+// Package policy chooses the policy of an AMQP queue or exchange, by the rules of RabbitMQ:
+//
+//  1. Of the policies whose pattern and apply-to fit, only the one with the highest priority counts.
+//  2. A policy does not fit a queue at all if it has a key that the type of the queue lacks.
+//  3. An operator policy is chosen in the same way. Its keys limit or replace those of the policy.
+//
+// Package declaration turns the choice into settings, and the broker decides rights by it. A match can
+// time out, so the state machine never uses this package.
+//
+// Start at Choose.
+package policy
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/table"
+)
+
+// The types to which a policy can apply.
+const (
+	Classic  = "classic"
+	Quorum   = "quorum"
+	Exchange = "exchange"
+)
+
+// ApplyTo has the types for each value of apply-to.
+var ApplyTo = map[string][]string{
+	"": {Exchange, Classic, Quorum}, "all": {Exchange, Classic, Quorum}, "exchanges": {Exchange}, "queues": {Classic, Quorum},
+	"classic_queues": {Classic}, "quorum_queues": {Quorum}, "streams": {},
+}
+
+// Keys of policies.
+const (
+	TTL           = "message-ttl"
+	MaxLength     = "max-length"
+	MaxBytes      = "max-length-bytes"
+	Overflow      = "overflow"
+	DeliveryLimit = "delivery-limit"
+	DeadExchange  = "dead-letter-exchange"
+	DeadKey       = "dead-letter-routing-key"
+	Alternate     = "alternate-exchange"
+)
+
+// Keys are those that have an effect.
+var Keys = []string{TTL, "expires", MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate}
+
+// Argument returns the argument of a declaration that sets the same as a key.
+func Argument(key string) string {
+	if key == Alternate {
+		return key
+	}
+	return "x-" + key
+}
+
+// Version is a release of RabbitMQ: 310 is 3.10.
+type Version int
+
+// Version4 is the release whose rules apply unless a virtual host names an older one.
+const Version4 Version = 400
+
+// ParseVersion returns the release with which a text such as "3.10.8" begins, but at most Version4.
+func ParseVersion(text string) Version {
+	var major, minor uint8
+	if _, err := fmt.Sscanf(text, "%2d.%2d", &major, &minor); err != nil {
+		return Version4
+	}
+	return min(100*Version(major)+Version(minor), Version4)
+}
+
+// Text returns the value for access.Vhost.RabbitVersion.
+func (v Version) Text() string {
+	if v == Version4 {
+		return ""
+	}
+	return fmt.Sprintf("%d.%d", v/100, v%100)
+}
+
+// Defaults returns the type that new queues of a virtual host get, and the release whose rules it follows.
+func Defaults(x *access.Extras, v vhost.Name) (queueType string, _ Version) {
+	for _, listed := range x.Vhosts {
+		if v.Is(listed.Name) {
+			return listed.DefaultQueueType, ParseVersion(listed.RabbitVersion)
+		}
+	}
+	return "", Version4
+}
+
+// VhostExists reports whether programs can open a virtual host.
+func VhostExists(rules *access.Rules, v vhost.Name) bool {
+	prefix := v.Prefix()
+	inside := func(pattern string) bool { return strings.HasPrefix(pattern, prefix) }
+	uses := func(u access.User) bool {
+		return slices.ContainsFunc(slices.Concat(u.Publish, u.Consume, u.Manage, u.Look), inside)
+	}
+	return v == vhost.Default || rules.OnlyAnonymous() || rules.Extras().Vhost(string(v)) != nil || slices.ContainsFunc(rules.Document().Users, uses)
+}
+
+// lackedKeys are the keys that a type of queue lacks, in the releases from first to last.
+var lackedKeys = []struct {
+	queueType   string
+	first, last Version
+	keys        []string
+}{
+	{Classic, 309, Version4, []string{"max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
+	{Classic, 309, 399, []string{"queue-leader-locator"}},
+	{Classic, 310, Version4, []string{DeliveryLimit, "dead-letter-strategy", "target-group-size"}},
+	{Classic, Version4, Version4, []string{"max-in-memory-length", "max-in-memory-bytes"}},
+	{Quorum, 0, 309, []string{TTL}},
+	{Quorum, 0, Version4, []string{"max-priority", "queue-mode", "queue-master-locator", "ha-mode", "ha-params", "ha-sync-mode",
+		"ha-promote-on-shutdown", "ha-promote-on-failure", "max-age", "stream-max-segment-size-bytes", "initial-cluster-size"}},
+}
+
+// Known reports whether RabbitMQ without plugins knows a key.
+func Known(key string) bool {
+	for _, l := range lackedKeys {
+		if slices.Contains(l.keys, key) {
+			return true
+		}
+	}
+	return slices.Contains(Keys, key) || slices.Contains([]string{"ha-sync-batch-size", "queue-version", "consumer-timeout", "stream-filter-size-bytes"}, key)
+}
+
+func lacksKey(queueType string, v Version, definition table.Table) bool {
+	has := func(key string) bool { _, ok := definition.Get(key); return ok }
+	for _, l := range lackedKeys {
+		if l.queueType == queueType && l.first <= v && v <= l.last && slices.ContainsFunc(l.keys, has) {
+			return true
+		}
+	}
+	return false
+}
+
+// Choice is what the policies give a queue or exchange.
+type Choice struct {
+	Policy, Operator string      // the names; "": none fits
+	Definition       table.Table // those of their Keys that the type has
+	Owner            string      // the administrator who named the dead-letter exchange or the alternate
+	Tied             string      // a policy that fits too and has the priority of Policy, but a later name
+}
+
+// Choose returns the policies of a queue or exchange of a type, or why a pattern has failed.
+func Choose(x *access.Extras, v vhost.Name, ofType, name string) (Choice, error) {
+	return ChooseUntil(time.Now().Add(maxMatchTime), x, v, ofType, name)
+}
+
+// ChooseUntil is like Choose, with a time after which it begins no further match.
+func ChooseUntil(deadline time.Time, x *access.Extras, v vhost.Name, ofType, name string) (c Choice, _ error) {
+	if len(x.Policies) == 0 || strings.HasPrefix(name, "amq.rabbitmq.") { // direct replies have no queue in RabbitMQ
+		return c, nil
+	}
+	all, err := candidates(deadline, x, v, ofType, name)
+	var ordinary, operator candidate
+	for _, p := range all {
+		switch {
+		case p.Operator && c.Operator == "":
+			operator, c.Operator = p, p.Name
+		case !p.Operator && c.Policy == "":
+			ordinary, c.Policy = p, p.Name
+		case !p.Operator && p.Priority == ordinary.Priority:
+			c.Tied = p.Name
+		}
+	}
+	for _, key := range Keys {
+		first, byOperator := operator.values.Get(key)
+		second, byOrdinary := ordinary.values.Get(key)
+		if !byOperator && !byOrdinary || (key == Alternate) != (ofType == Exchange) || key == DeliveryLimit && ofType != Quorum {
+			continue
+		}
+		c.Definition = c.Definition.With(key, Resolve(first, second))
+		if key == DeadExchange || key == Alternate {
+			if c.Owner = ordinary.owner(); byOperator {
+				c.Owner = operator.owner()
+			}
+		}
+	}
+	return c, err
+}
+
+// candidate is a policy that fits.
+type candidate struct {
+	access.Policy
+	values table.Table
+}
+
+// owner returns the built-in administrator for a policy of an open cluster, which must outlast the user anonymous.
+func (p *candidate) owner() string {
+	if p.Owner == "" || p.Owner == access.AnonymousUser {
+		return access.AdminUser
+	}
+	return p.Owner
+}
+
+// candidates returns the policies that fit, the highest priority first.
+func candidates(deadline time.Time, x *access.Extras, v vhost.Name, ofType, name string) (all []candidate, _ error) {
+	_, version := Defaults(x, v)
+	runes := bytesAsRunes(name)
+	for i := range x.Policies {
+		p := &x.Policies[i]
+		if !v.Is(p.Vhost) || !slices.Contains(ApplyTo[p.ApplyTo], ofType) {
+			continue
+		}
+		var values table.Table
+		matches, err := match(deadline, p.Pattern, runes)
+		if matches {
+			values, err = table.FromJSON(p.Definition)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("policy %q: %w", p.Name, err)
+		}
+		if matches && !lacksKey(ofType, version, values) {
+			all = append(all, candidate{*p, values})
+		}
+	}
+	slices.SortFunc(all, func(a, b candidate) int {
+		return cmp.Or(cmp.Compare(b.Priority, a.Priority), cmp.Compare(a.Name, b.Name))
+	})
+	return all, nil
+}
+
+// Resolve returns the lower of two limits, where a negative one is none. Of other values it returns the
+// first that is given.
+func Resolve(first, second table.Value) table.Value {
+	a, isLimit := first.Int()
+	b, hasSecond := second.Int()
+	if first.Type == 0 || isLimit && hasSecond && b >= 0 && (a < 0 || b < a) {
+		return second
+	}
+	return first
+}
+
+// ForLabels returns the policies of the queue or exchange with a native name and these labels. Only one that
+// was declared through AMQP has any. There is no Owner if it has its own dead-letter exchange or alternate.
+func ForLabels(x *access.Extras, native string, labels map[string]string, isExchange bool) (Choice, error) {
+	declared, err := table.FromJSON([]byte(labels[vhost.DeclarationLabel]))
+	v, name := vhost.Of(native), vhost.Original(native, labels)
+	if err != nil || len(declared) == 0 || v.Map(name) != native {
+		return Choice{}, nil
+	}
+	ofType, target := Classic, DeadExchange
+	if isExchange {
+		ofType, target = Exchange, Alternate
+	} else if t, _ := text(declared, "x-queue-type"); t == Quorum {
+		ofType = Quorum
+	}
+	c, err := Choose(x, v, ofType, name)
+	if _, own := declared.Get(Argument(target)); own {
+		c.Owner = ""
+	}
+	return c, err
+}
+
+// OwnsRoute reports whether the dead-letter route of a queue is that of its policy, and has the rights of the
+// Owner. The default exchange without a key never has, because each message could then name any queue.
+func (c Choice) OwnsRoute(queue string, r api.DeadLetterRoute) bool {
+	exchange, _ := text(c.Definition, DeadExchange)
+	key, hasKey := text(c.Definition, DeadKey)
+	return c.Owner != "" && (r.Exchange != "" || r.HasKey) &&
+		r == api.DeadLetterRoute{Set: true, Exchange: vhost.Of(queue).Map(exchange), HasKey: hasKey, Key: key}
+}
+
+// AlternateOf returns the native name of the alternate that the policy gives an exchange, or "".
+func (c Choice) AlternateOf(exchange string) string {
+	name, _ := text(c.Definition, Alternate)
+	if alternate := vhost.Of(exchange).Map(name); c.Owner != "" && alternate != exchange {
+		return alternate
+	}
+	return ""
+}
+
+func text(t table.Table, name string) (string, bool) {
+	v, _ := t.Get(name)
+	return v.Text()
+}
