@@ -82,7 +82,6 @@ func TestAHandshakeOutsideOfTheLimitsIsRefused(t *testing.T) {
 		s.tuned(frame.ConnectionTuneOk{FrameMax: frame.MinLimit - 1}, "/").wantClose(frame.NotAllowed, "frame_max")
 		s.tuned(frame.ConnectionTuneOk{FrameMax: frameMax + 1}, "/").wantClose(frame.NotAllowed, "frame_max")
 		s.tuned(frame.ConnectionTuneOk{ChannelMax: channelMax + 1}, "/").wantClose(frame.NotAllowed, "channel_max")
-		s.tuned(usual, "shop").wantClose(frame.NotAllowed, "vhost shop not found")
 		s.tuned(usual, "a\nb").wantClose(frame.NotAllowed, "the name of a vhost is")
 
 		c := s.start()

@@ -166,12 +166,12 @@ func TestACertificateLogsInItsUser(t *testing.T) {
 func TestAVhostExistsOnceAUserHasAPatternInIt(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
-	require.Contains(t, refusal(t, n, false, "guest", "guest", "shop"), "530 NOT_ALLOWED - vhost shop not found")
+	n.DialAs("guest", "guest", "sho") // without users, every vhost exists
 	token := n.AddUser(&access.User{Name: "app", Manage: []string{"vhost.shop.>"}})
 	require.NoError(t, declareQueue("q", nil)(amqptest.Channel(t, n.DialAs("app", token, "shop"))), "on loopback a token needs no TLS")
 	_, err := n.Conn.Queue(t.Context(), "vhost.shop.q")
 	require.NoError(t, err)
-	require.Contains(t, refusal(t, n, false, "app", token, "sho"), "530 ")
+	require.Contains(t, refusal(t, n, false, "app", token, "sho"), "530 NOT_ALLOWED - vhost sho not found")
 	require.NoError(t, n.Dial().UpdateSecret("anything", "from guest"))
 }
 

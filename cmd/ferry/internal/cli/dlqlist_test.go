@@ -103,7 +103,7 @@ func TestToolsKnowTheQueuesAndLettersOfAMQP(t *testing.T) {
 	require.Contains(t, frame, "orders.dlq in vhost shop")
 	require.NotContains(t, frame, "<orders>")
 	require.NotContains(t, s.want(ExitOK, "queue list --vhost /"), "orders")
-	s.want(ExitUsage, "queue show orders --vhost a.b")
+	s.want(ExitUsage, "queue show orders --vhost a\x1bb")
 	var letter view.Browsed
 	s.must(json.Unmarshal([]byte(s.want(ExitOK, "message browse orders.dlq --died-in <orders> --vhost shop --body -o json")), &letter))
 	require.Equal(t, map[string]string{"message_id": "m-7", "app_id": "till"}, letter.Properties)
