@@ -65,6 +65,9 @@ func everyCommand() []command.Command {
 			Set: api.QueueOptions{Labels: []api.Label{{Name: "n", Value: long}, {}}, DeadLetterTarget: "to", Rules: api.QueueRules{
 				Owned: true, ExpiresAfterMs: 1 << 40, MaxReady: api.LimitOf(0), MaxReadyBytes: api.LimitOf(2), RefuseWhenFull: true, MaxPriority: api.LimitOf(3),
 				DeadLetterRoute: api.DeadLetterRoute{Set: true, Exchange: "x", HasKey: true, Key: "k"}, UniqueReplace: true, DeadLetterTTLMs: 1 << 35, MinAgeMs: 1 << 34}}}},
+		&command.QueueCreate{OpHeader: h, Queue: "q", Options: api.QueueOptions{DeadLetterTarget: "d"}, PolicyOwner: "boss"},
+		&command.ExchangeCreate{OpHeader: h, Name: "x", PolicyOwner: "boss"},
+		&command.QueueChange{OpHeader: h, Queue: "q", PolicyOwner: "boss"},
 		&command.QueueChange{OpHeader: h, Queue: "q", Change: api.QueueChange{Settings: set, Named: api.SettingFair, Options: api.OptionsChange{RemoveTarget: true}}},
 		&command.QueueTouch{OpHeader: h, Queue: "q"},
 		&command.Schedule{OpHeader: h, Action: api.ScheduleSet, Schedule: api.Schedule{Target: "q", Name: long,

@@ -82,7 +82,7 @@ func TestAHandshakeOutsideOfTheLimitsIsRefused(t *testing.T) {
 		s.tuned(frame.ConnectionTuneOk{FrameMax: frame.MinLimit - 1}, "/").wantClose(frame.NotAllowed, "frame_max")
 		s.tuned(frame.ConnectionTuneOk{FrameMax: frameMax + 1}, "/").wantClose(frame.NotAllowed, "frame_max")
 		s.tuned(frame.ConnectionTuneOk{ChannelMax: channelMax + 1}, "/").wantClose(frame.NotAllowed, "channel_max")
-		s.tuned(usual, "a\nb").wantClose(frame.NotAllowed, "the name of a vhost is")
+		s.tuned(usual, "a\nb").wantClose(frame.NotAllowed, "the name of a vhost has")
 
 		c := s.start()
 		c.send(0, &frame.ConnectionStartOk{Properties: table.Table{}.With("a", table.Text(strings.Repeat("x", loginFrameMax)))})

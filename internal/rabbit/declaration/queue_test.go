@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -31,7 +32,7 @@ func TestLabelShowsAtLeastOnceOfAnArgumentOrPolicy(t *testing.T) {
 	plain := declared(t, `{"x-dead-letter-exchange":"x-dead-letter-strategy\":\"at-least-once"}`)
 	require.NotContains(t, labelsOf(t, plain)[vhost.DeclarationLabel], vhost.AtLeastOnce)
 
-	byPolicy := labelsOf(t, plain.Override(argDeadStrategy, table.Text(atLeastOnce)))
+	byPolicy := labelsOf(t, plain.WithPolicy(policy.Choice{Definition: table.Table{}.With("dead-letter-strategy", table.Text(atLeastOnce))}))
 	require.Contains(t, byPolicy[vhost.DeclarationLabel], vhost.AtLeastOnce)
 	require.NoError(t, plain.CompareQueue(testQueue, &client.QueueInfo{}, byPolicy))
 }

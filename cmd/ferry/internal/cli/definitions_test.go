@@ -126,6 +126,11 @@ func useEveryFeature(s site) {
 			Alternate: "amq.fanout", Labels: map[string]string{"a": "b"}})),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments.Without("n").With("n", fieldtable.Int(7))}),
+		errorOf(c.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
+			x.SetVhost(access.Vhost{Name: "/shop", DefaultQueueType: "quorum", RabbitVersion: "3.10"})
+			x.SetPolicy(access.Policy{Vhost: "/shop", Name: "p", Operator: true, Pattern: "^a", ApplyTo: "queues", Priority: -1, Definition: []byte(`{"expires":5}`)})
+			return nil
+		})),
 		c.Bind(ctx, client.Binding{Source: "amq.topic", Destination: "shop", ToExchange: true, Key: "#"}),
 		c.Bind(ctx, client.Binding{Source: "vhost.a.amq.direct", Destination: "mails"}),
 		errorOf(c.Schedules().Create(ctx, client.Schedule{Target: "plain", Name: "often", Every: 36 * time.Hour})),
@@ -169,6 +174,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	}
 	const message = ".Schedules.Schedule.Message."
 	assert.ElementsMatch(t, []string{".Prefix", ".SeenBy", ".Notes", ".Queues.Options.Owned", ".Schedules.Schedule.Paused",
+		".LeftOut", ".users", ".ofRabbitMQ", ".Policies.Policy.Owner",
 		message + "DeliverAt", message + "ReplyTo", message + "Envelope", message + "Origin", message + "ReplyQueue"},
 		unused, "a field of the client is not in the file")
 
@@ -186,7 +192,7 @@ func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	assert.Equal(t, a, b)
 
 	assert.Contains(t, from.want(ExitOK, "apply - --prune", file), "The cluster matches the file.")
-	assert.Contains(t, to.want(ExitOK, "apply - --prune", "queues: []"), "- shard web\n")
+	assert.Contains(t, to.want(ExitOK, "apply - --prune", "queues: []\nvhosts: []\npolicies: []"), "- shard web\n")
 	assert.Equal(t, "queues: []\n", to.export())
 }
 
