@@ -40,6 +40,8 @@ type RedriveOptions struct {
 	// Follow also moves the letters that the dead-letter queue From has forwarded to its target or through
 	// its dead-letter exchange. See RedriveResult.Holders.
 	Follow bool
+	// Moved, if not nil, is called like Progress, with the number of messages that have just been moved.
+	Moved func(n int)
 }
 
 // RedriveResult is the result of Redrive. It is also valid if Redrive returns an error.
@@ -325,10 +327,14 @@ func (r *redrive) move(ctx context.Context, from string, batch []BrowsedMessage)
 
 // countResults counts the results and returns the messages to repeat.
 func (r *redrive) countResults(ctx context.Context, batch []BrowsedMessage, errs []error) (again []BrowsedMessage, least time.Duration, err error) {
+	moved := 0
 	for _, refused := range errs { // first, because the following queries may fail
 		if refused == nil {
-			r.result.Moved++
+			moved++
 		}
+	}
+	if r.result.Moved += moved; r.o.Moved != nil {
+		r.o.Moved(moved)
 	}
 	for i, refused := range errs {
 		var e *Error

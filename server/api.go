@@ -26,8 +26,8 @@ import (
 )
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
-func doors() []door.Door {
-	return []door.Door{httpapi.Door{}, sqs.New()}
+func doors(a httpAccess) []door.Door {
+	return []door.Door{httpapi.Door{}, sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
@@ -46,7 +46,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 		hosts = append(hosts, u.Hostname())
 	}
 	port := door.Open(l, door.Options{
-		Doors: doors(), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Doors: doors(a), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
 		Connections: filesOf(c).api, Budget: b,
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})

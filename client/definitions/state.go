@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -185,6 +186,7 @@ func (s *state) loadQueues(ctx context.Context, conn *client.Conn) error {
 		q := &detailed[i].def
 		if s.tooOld == nil {
 			q.Options.Labels, err = conn.QueueLabels(ctx, q.Name)
+			maps.DeleteFunc(q.Options.Labels, func(name, _ string) bool { return strings.HasPrefix(name, letters.MoveTaskLabel) })
 		}
 		if err == nil && q.Settings.Fair {
 			q.Tenants, err = weightsOf(ctx, conn, q.Name)

@@ -49,6 +49,8 @@ type Config struct {
 	ClusterKeyAccept string
 	// SQSKeyFile has the secret from which nodes compute the keys of tokens. See SQSKeyPath.
 	SQSKeyFile string
+	// EncryptedDisks is the operator's statement that Data is on an encrypted disk.
+	EncryptedDisks bool
 
 	Secure      string // folder from which Load takes the name, the certificates and the cluster key
 	TLSCert     string // "": no TLS

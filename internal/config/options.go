@@ -52,6 +52,7 @@ func options(c *Config) []*option {
 		boolean("without-cluster-key", &c.WithoutClusterKey, "accept every node that reaches the ports, also outside loopback"),
 		text("cluster-key-accept", &c.ClusterKeyAccept, "file with a second cluster key that is accepted but not used, to change the key without a restart; it may be missing or empty"),
 		text("sqs-key-file", &c.SQSKeyFile, "file with the secret from which all nodes compute the keys of ferry user aws-keys (at least 32 bytes); with --secure: its sqs.key, if that exists"),
+		boolean("encrypted-disks", &c.EncryptedDisks, "state that the disks of all nodes are encrypted, so that SQS clients may set SqsManagedSseEnabled; FerryMQ itself encrypts no files"),
 		text("secure", &c.Secure, "this node's folder from ferry secure init: sets its name, certificates and cluster key; clients of a new cluster need credentials"),
 		text("tls-cert", &c.TLSCert, "PEM file with this node's certificate and its intermediates; read again every 10s"),
 		text("tls-key", &c.TLSKey, "PEM file with the key of --tls-cert"),

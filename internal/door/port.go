@@ -81,6 +81,7 @@ type Port struct {
 	metrics  *metrics
 
 	overtakers chan struct{} // see takeMemory.overtake
+	jobs       chan struct{} // has an element for each job
 
 	stopping context.Context // ends when Close begins
 	stop     context.CancelFunc
@@ -94,7 +95,7 @@ func Open(l net.Listener, o Options) *Port {
 		o.Budget = budget.New(budget.Options{})
 	}
 	p := &Port{o: o, listener: newListener(l, o.Connections, o.Budget), pool: newPool(o.Node.Connect, &o.Budget.Connections), served: make(chan struct{})}
-	p.overtakers = make(chan struct{}, overtakersMax)
+	p.overtakers, p.jobs = make(chan struct{}, overtakersMax), make(chan struct{}, MaxJobs)
 	p.metrics = newMetrics(p)
 	p.stopping, p.stop = context.WithCancel(context.Background())
 	p.server = &http.Server{
@@ -121,6 +122,7 @@ func (p *Port) Close() {
 	p.closing.Do(func() {
 		p.stop()
 		p.awaitRequests()
+		p.awaitJobs()
 		p.pool.close() // the requests that are left get an error
 		p.awaitRequests()
 		_ = p.server.Close()

@@ -31,6 +31,7 @@ type Request struct {
 	door   string
 	socket *socket
 	action string
+	caller Caller // after the login
 
 	input, answer holding // memory of the body, and of the messages in the answer
 
@@ -77,7 +78,8 @@ func (r *Request) connect(p access.Principal, refusal error) (*client.Conn, erro
 			"or the host of --api-url or --advertise-client, and not under %q", r.HTTP.Host)
 	}
 	host, _, _ := net.SplitHostPort(r.HTTP.RemoteAddr)
-	conn, release, err := r.port.pool.get(r.HTTP.Context(), Caller{Door: r.door, Principal: p, Host: host})
+	r.caller = Caller{Door: r.door, Principal: p, Host: host}
+	conn, release, err := r.port.pool.get(r.HTTP.Context(), r.caller)
 	if err != nil {
 		return nil, err
 	}

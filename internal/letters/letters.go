@@ -23,6 +23,10 @@ const (
 	causesMax   = 200     // of one queue
 )
 
+// MoveTaskLabel begins the names of the labels in which the SQS door keeps its redrives. They are no part of a
+// queue's definition.
+const MoveTaskLabel = "sqs.move."
+
 // CopiesWarning is shown with a Cause that is Copied.
 const CopiesWarning = "Other queues got copies of these letters. Return those of only one queue, or the work is done twice."
 

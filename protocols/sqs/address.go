@@ -1,11 +1,13 @@
 package sqs
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // FerryMQ has no accounts and no regions. Of a URL or an ARN that a caller sends, only the name counts.
@@ -13,6 +15,7 @@ const (
 	account        = "123456789012"
 	defaultRegion  = "us-east-1"
 	maxRegionBytes = 32
+	maxARNBytes    = 400
 )
 
 // queueOfRequest returns the queue in the path of a request, or "" for the path /. It refuses all
@@ -75,8 +78,19 @@ func arnOf(region, name string) string { return "arn:aws:sqs:" + region + ":" + 
 // nameInARN returns the last part of arn:PARTITION:sqs:REGION:ACCOUNT:NAME.
 func nameInARN(arn string) (name string, ok bool) {
 	parts := strings.SplitN(arn, ":", 6)
-	if len(parts) < 6 || parts[0] != "arn" || parts[2] != "sqs" {
+	if len(arn) > maxARNBytes || !isText(arn) || len(parts) < 6 || parts[0] != "arn" || parts[2] != "sqs" {
 		return "", false
 	}
 	return parts[5], client.CheckName(parts[5]) == nil
+}
+
+type callerIdentity struct {
+	Account, Arn string
+	User         string `json:"UserId"`
+}
+
+// getCallerIdentity is an action of STS. Terraform calls it to learn the account for its ARNs.
+func getCallerIdentity(c *call, _ *struct{}) (any, error) {
+	user := cmp.Or(c.conn.User(), access.AnonymousUser)
+	return &callerIdentity{account, "arn:aws:iam::" + account + ":user/" + user, user}, nil
 }

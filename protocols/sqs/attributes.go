@@ -2,7 +2,6 @@ package sqs
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -24,8 +23,8 @@ const (
 	maxRetentionSeconds     = 14 * 86400
 	minMessageLimit         = 1 << 10
 	maxMessageBytes         = 1 << 20
-	maxReceiveCount         = 1000
-	maxPolicyBytes          = 1 << 10 // of a RedrivePolicy
+	minKeyReuseSeconds      = 60
+	maxKeyReuseSeconds      = 86400
 )
 
 // The attributes that code outside of the table names, and their values.
@@ -35,6 +34,8 @@ const (
 	attrMaxBytes   = "MaximumMessageSize"
 	attrVisibility = "VisibilityTimeout"
 	attrRedrive    = "RedrivePolicy"
+	attrAllow      = "RedriveAllowPolicy"
+	attrEncrypted  = "SqsManagedSseEnabled"
 	attrFIFO       = "FifoQueue"
 	attrByContent  = "ContentBasedDeduplication"
 	attrScope      = "DeduplicationScope"
@@ -72,7 +73,7 @@ var queueAttributes = []queueAttribute{
 
 	visibilityAttribute(),
 	{name: "MessageRetentionPeriod", get: func(q *queue, _ string) string { return strconv.Itoa(q.retentionSeconds()) }, set: setRetention, setting: "ttl"},
-	{name: attrRedrive, get: redrivePolicyOf, set: setRedrivePolicy, setting: "failure-limit"},
+	{name: attrRedrive, values: arnPrefixes, get: redrivePolicyOf, set: setRedrivePolicy, setting: "failure-limit"},
 	labelled(attrDelay, "0", numbers(0, maxDelaySeconds)),
 	labelled(attrWait, "0", numbers(0, maxWaitSeconds)),
 	labelled(attrMaxBytes, strconv.Itoa(maxMessageBytes), numbers(minMessageLimit, maxMessageBytes)),
@@ -82,11 +83,11 @@ var queueAttributes = []queueAttribute{
 	ofFIFO(labelled(attrScope, "queue", words("queue", scopeGroup))),
 	ofFIFO(labelled(attrThroughput, "perQueue", words("perQueue", limitPerGroup))),
 
-	turnedOff("Policy", "", useRights),
-	turnedOff("RedriveAllowPolicy", "", useRights),
-	turnedOff("KmsMasterKeyId", "", useDisk),
-	turnedOff("KmsDataKeyReusePeriodSeconds", "", useDisk),
-	turnedOff("SqsManagedSseEnabled", "false", useDisk),
+	labelled("Policy", "", optional(accessPolicies)),
+	labelled(attrAllow, "", optional(allowPolicies)),
+	labelled("KmsMasterKeyId", "", optional(noKeys)),
+	labelled("KmsDataKeyReusePeriodSeconds", "", optional(numbers(minKeyReuseSeconds, maxKeyReuseSeconds))),
+	labelled(attrEncrypted, "false", booleans),
 }
 
 // pair is an attribute of a queue, or a system attribute of a message.
@@ -152,7 +153,9 @@ func labelled(name, fallback string, values func(string) (string, error)) queueA
 		name: name, values: values,
 		get: func(q *queue, _ string) string { return cmp.Or(q.stored[name], fallback) },
 		set: func(q *queue, value string) (err error) {
-			q.stored[name], err = values(value)
+			if q.stored[name], err = values(value); value == "" {
+				delete(q.stored, name)
+			}
 			return err
 		},
 	}
@@ -168,20 +171,6 @@ func timestamp(name string) queueAttribute {
 func ofFIFO(a queueAttribute) queueAttribute {
 	a.fifo = true
 	return a
-}
-
-// turnedOff returns the attribute of a feature that is not supported. It can only have the value off.
-func turnedOff(name, off, advice string) queueAttribute {
-	return queueAttribute{
-		name: name,
-		get:  func(*queue, string) string { return off },
-		set: func(_ *queue, value string) error {
-			if !strings.EqualFold(value, off) {
-				return wire.UnsupportedOperation.Errorf("the attribute %s is not supported: %s", name, advice)
-			}
-			return nil
-		},
-	}
 }
 
 // Kinds of values.
@@ -211,6 +200,30 @@ func words(allowed ...string) func(string) (string, error) {
 }
 
 var booleans = words("true", "false")
+
+// optional also allows the empty value, which removes the attribute.
+func optional(values func(string) (string, error)) func(string) (string, error) {
+	return func(text string) (string, error) {
+		if text == "" {
+			return "", nil
+		}
+		return values(text)
+	}
+}
+
+const useDisks = "FerryMQ encrypts no files: encrypt the disks of the nodes, and start them with --encrypted-disks"
+
+func noKeys(string) (string, error) {
+	return "", wire.UnsupportedOperation.Errorf("KmsMasterKeyId is not supported, only %s. %s", attrEncrypted, useDisks)
+}
+
+// checkEncryption refuses to call a queue encrypted unless the operator has said so.
+func (c *call) checkEncryption(q *queue) error {
+	if q.stored[attrEncrypted] == "true" && !c.EncryptedDisks {
+		return wire.UnsupportedOperation.Errorf("%s must be false here. %s", attrEncrypted, useDisks)
+	}
+	return nil
+}
 
 // Attributes that are settings or options of FerryMQ.
 
@@ -255,60 +268,4 @@ func checkFIFO(q *queue, value string) error {
 		return errFIFOName
 	}
 	return err
-}
-
-type redrivePolicy struct {
-	Target string      `json:"deadLetterTargetArn"`
-	Count  json.Number `json:"maxReceiveCount,omitempty"` // a caller may put it in quotes
-}
-
-func redrivePolicyOf(q *queue, region string) string {
-	if q.DeadLetterTarget == "" {
-		return ""
-	}
-	p := redrivePolicy{Target: arnOf(region, q.DeadLetterTarget)}
-	if limit := q.Settings.FailureLimit; limit != client.FailureLimitUnlimited {
-		p.Count = json.Number(strconv.Itoa(limit))
-	}
-	text, _ := json.Marshal(p) // a string and a number
-	return string(text)
-}
-
-// setRedrivePolicy sets the failure limit and the dead-letter target. An empty policy removes both.
-func setRedrivePolicy(q *queue, value string) error {
-	p, err := parseRedrivePolicy(cmp.Or(value, "{}"))
-	if err != nil {
-		return err
-	}
-	if p == (redrivePolicy{}) {
-		q.DeadLetterTarget, q.Settings.FailureLimit = "", client.FailureLimitUnlimited
-		return nil
-	}
-	limit, err := parseNumber(p.Count.String(), 1, maxReceiveCount)
-	if err != nil {
-		return fmt.Errorf("maxReceiveCount %w", err)
-	}
-	target, ok := nameInARN(p.Target)
-	switch {
-	case !ok:
-		return errors.New("deadLetterTargetArn must be the QueueArn of a queue")
-	case target == q.Name:
-		return errors.New("a queue cannot be its own dead-letter queue")
-	case isFIFO(target) != q.fifo():
-		return errors.New("a queue and its dead-letter queue must both be FIFO queues, or both standard queues")
-	}
-	q.DeadLetterTarget, q.Settings.FailureLimit = target, limit
-	return nil
-}
-
-func parseRedrivePolicy(text string) (p redrivePolicy, _ error) {
-	if len(text) > maxPolicyBytes || !json.Valid([]byte(text)) {
-		return p, fmt.Errorf("must be JSON of at most %d bytes", maxPolicyBytes)
-	}
-	d := json.NewDecoder(strings.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&p); err != nil {
-		return p, fmt.Errorf("must have deadLetterTargetArn and maxReceiveCount: %w", err)
-	}
-	return p, nil
 }

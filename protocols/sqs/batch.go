@@ -53,7 +53,7 @@ func (c *call) prepare(ref queueRef, n int, check func(q *queue, i int) error) (
 	if err != nil {
 		return nil, nil, err
 	}
-	read := func() (*queue, error) { return readQueue(c.context(), c.conn, name) }
+	read := func() (*queue, error) { return c.readQueue(name) }
 	checkAll := func() (ok bool) {
 		for i := range errs {
 			errs[i] = check(q, i)

@@ -32,6 +32,7 @@ type caller struct {
 	node          *doortest.Node
 	query         bool
 	keyID, secret string
+	service       string // of the signature; "": sqs
 	skew          time.Duration
 }
 
@@ -48,6 +49,15 @@ type answer struct {
 	MD5OfBody, MD5OfMessageBody, MD5OfMessageAttributes string
 	MessageAttributes                                   map[string]object
 	Messages, Successful, Failed                        []answer
+	TaskHandle, Arn                                     string
+	Results                                             []task
+}
+
+type task struct {
+	Status, TaskHandle, SourceArn, DestinationArn, FailureReason string
+
+	Moved json.Number `json:"ApproximateNumberOfMessagesMoved"`
+	Total json.Number `json:"ApproximateNumberOfMessagesToMove"`
 }
 
 // inBothForms runs each test in each form, all at the same time against one node.
@@ -108,7 +118,8 @@ func (c *caller) sign(r *http.Request, body []byte) {
 	if r.Header.Get("X-Amz-Target") != "" {
 		signed += ";x-amz-target"
 	}
-	header := fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s/eu-west-1/sqs/aws4_request, SignedHeaders=%s, Signature=", c.keyID, date[:8], signed)
+	header := fmt.Sprintf("AWS4-HMAC-SHA256 Credential=%s/%s/eu-west-1/%s/aws4_request, SignedHeaders=%s, Signature=",
+		c.keyID, date[:8], cmp.Or(c.service, "sqs"), signed)
 	r.Header.Set("X-Amz-Date", date)
 	r.Header.Set("Authorization", header+"0")
 	s, err := sigv4.Parse(r)
@@ -173,6 +184,8 @@ func (e element) value() any {
 			o[name+"s"].(object)[child.Children[0].Text] = child.Children[1].value()
 		case name == "BatchResultErrorEntry":
 			appendTo("Failed", child)
+		case name == "ListMessageMoveTasksResultEntry":
+			appendTo("Results", child)
 		case name == parent+"Entry":
 			appendTo("Successful", child)
 		case parent == "ReceiveMessageResult" || name == "QueueUrl" && strings.HasPrefix(parent, "List"):

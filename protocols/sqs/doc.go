@@ -8,12 +8,14 @@
 //   - door.go admits a request, and has the table of the actions.
 //   - queue.go is a queue as SQS sees it, attributes.go maps its attributes to settings and labels, and
 //     cache.go keeps it for the actions on messages. address.go has URLs and ARNs.
+//   - policies.go has the attributes that are JSON documents.
+//   - move.go has the actions on message move tasks, and movetask.go stores and runs a task.
 //   - manage.go, lists.go and tags.go have the actions on queues.
 //   - send.go, receive.go and settle.go have the actions on messages. A single message is a batch of
 //     one: see batch.go. headers.go maps message attributes to headers and back.
 //   - errors.go chooses SQS's code for an error of the broker.
 //
-// What the door does not offer, it refuses by name.
+// The door accepts what Amazon accepts, unless that would claim a protection that is not there.
 //
 // The package is a part of the program, not of the library: its API may change in any release. To run a
 // broker in a test, use package ferrytest.

@@ -38,19 +38,14 @@ var actions = map[string]action{
 	"TagQueue":                   decoded(tagQueue),
 	"UntagQueue":                 decoded(untagQueue),
 
-	"AddPermission":         unsupported(useRights),
-	"RemovePermission":      unsupported(useRights),
-	"StartMessageMoveTask":  unsupported(useRedrive),
-	"CancelMessageMoveTask": unsupported(useRedrive),
-	"ListMessageMoveTasks":  unsupported(useRedrive),
-}
+	"StartMessageMoveTask":  decoded(startMessageMoveTask),
+	"CancelMessageMoveTask": decoded(cancelMessageMoveTask),
+	"ListMessageMoveTasks":  decoded(listMessageMoveTasks),
 
-// What to use in place of a feature that is not supported.
-const (
-	useRights  = "give rights to users with ferry user grant"
-	useRedrive = "move dead letters with ferry dlq redrive --to QUEUE --forwarded --all --reset DEAD-LETTER-QUEUE"
-	useDisk    = "encrypt the disks of the nodes"
-)
+	"GetCallerIdentity": decoded(getCallerIdentity),
+	"AddPermission":     refusePermission,
+	"RemovePermission":  refusePermission,
+}
 
 func decoded[In any](run func(*call, *In) (any, error)) action {
 	return func(c *call, body []byte) (any, error) {
@@ -62,20 +57,23 @@ func decoded[In any](run func(*call, *In) (any, error)) action {
 	}
 }
 
-func unsupported(advice string) action {
-	return func(c *call, _ []byte) (any, error) {
-		return nil, wire.UnsupportedOperation.Errorf("%s is not supported: %s", c.action, advice)
-	}
-}
-
 // receivePause is how long a receive that is refused as busy waits for its answer.
 const receivePause = 100 * time.Millisecond
 
+// Options configure a Door.
+type Options struct {
+	// EncryptedDisks is the operator's statement that allows SqsManagedSseEnabled.
+	EncryptedDisks bool
+}
+
 // Door answers SQS requests. It is safe for concurrent use.
-type Door struct{ cache queueCache }
+type Door struct {
+	o     Options
+	cache queueCache
+}
 
 // New returns the door of one node.
-func New() *Door { return &Door{} }
+func New(o Options) *Door { return &Door{o: o} }
 
 // Name returns the name of the door in the audit log and in metrics.
 func (*Door) Name() string { return "sqs" }
@@ -93,7 +91,7 @@ func (*Door) Refuse(w http.ResponseWriter, r *http.Request, err error) {
 
 // Serve carries out a request and answers it.
 func (d *Door) Serve(w http.ResponseWriter, r *door.Request) {
-	c := &call{request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &d.cache}
+	c := &call{Options: d.o, request: r, w: w, form: wire.FormOf(r.HTTP.Header), cache: &d.cache}
 	result, err := c.run()
 	switch {
 	case c.answered:
@@ -112,6 +110,7 @@ func (d *Door) Serve(w http.ResponseWriter, r *door.Request) {
 
 // call is one request.
 type call struct {
+	Options
 	request *door.Request
 	w       http.ResponseWriter
 	form    wire.Form

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
@@ -38,6 +39,10 @@ const (
 )
 
 var numberForm = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
+
+func notInName(r rune) bool {
+	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("_-.", r)
+}
 
 type messageAttribute struct {
 	Name  string
@@ -86,8 +91,8 @@ func (a *messageAttribute) size() int {
 
 // fault returns why a caller cannot send the attribute, or "".
 func (a *messageAttribute) fault() string {
-	if !isName(a.Name, maxAttributeNameBytes) || strings.Contains("."+a.Name+".", "..") {
-		return "a name has 1 to 256 of A-Z a-z 0-9 _ - and single dots between them"
+	if len(a.Name) > maxAttributeNameBytes || strings.ContainsFunc(a.Name, notInName) || strings.Contains("."+a.Name+".", "..") {
+		return "a name has 1 to 256 bytes: letters, digits, _ - and single dots between them"
 	}
 	name := strings.ToLower(a.Name)
 	if strings.HasPrefix(name, "aws.") || strings.HasPrefix(name, "amazon.") || slices.Contains(ownHeaders, a.Name) {

@@ -81,6 +81,11 @@ func listDeadLetterSourceQueues(c *call, in *sourcesInput) (any, error) {
 	if _, err := c.conn.Queue(c.context(), target); err != nil {
 		return nil, err
 	}
-	urls, token, err := c.page(in.paging, "", func(q *client.QueueInfo) bool { return q.DeadLetterTarget == target })
+	urls, token, err := c.sourcesOf(target, in.paging)
 	return &sourcesResult{append([]string{}, urls...), token}, err
+}
+
+// sourcesOf returns a page of the queues that have a dead-letter target.
+func (c *call) sourcesOf(target string, p paging) (urls []string, token string, _ error) {
+	return c.page(p, "", func(q *client.QueueInfo) bool { return q.DeadLetterTarget == target })
 }

@@ -28,7 +28,7 @@ func createQueue(c *call, in *createInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkTags(in.Tags), c.checkTarget(q)); err != nil {
+	if err := cmp.Or(checkTags(in.Tags), c.checkEncryption(q), c.checkTarget(q)); err != nil {
 		return nil, err
 	}
 	q.stored[attrCreated], q.stored[attrModified] = timestampNow(), timestampNow()
@@ -64,14 +64,17 @@ func (in *createInput) queue() (*queue, error) {
 
 func named(name string) func(pair) bool { return func(p pair) bool { return p.Name == name } }
 
-// checkTarget returns an error if the queue has a dead-letter target that does not exist. The broker would
-// accept that, and let the dead letters wait.
+// checkTarget returns an error if the queue has a dead-letter target that does not allow it, or does not
+// exist. The broker would accept that, and let the dead letters wait.
 func (c *call) checkTarget(q *queue) error {
 	if q.DeadLetterTarget == "" {
 		return nil
 	}
-	_, err := c.conn.Queue(c.context(), q.DeadLetterTarget)
-	if errors.Is(err, client.ErrNotFound) {
+	target, err := c.readQueue(q.DeadLetterTarget)
+	switch {
+	case err == nil && !target.allowsSource(q.Name):
+		return wire.InvalidParameterValue.Errorf("%s: the %s of %q does not allow the queue %q", attrRedrive, attrAllow, target.Name, q.Name)
+	case errors.Is(err, client.ErrNotFound):
 		return wire.InvalidParameterValue.Errorf("%s: the dead-letter queue %q does not exist", attrRedrive, q.DeadLetterTarget)
 	}
 	return err
@@ -80,10 +83,11 @@ func (c *call) checkTarget(q *queue) error {
 // compare returns an error if an existing queue differs from the wanted one in an attribute or tag that the
 // caller has named.
 func (c *call) compare(wanted *queue, in *createInput) error {
-	existing, err := readQueue(c.context(), c.conn, wanted.Name)
+	existing, err := c.readQueue(wanted.Name)
 	if err != nil {
 		return err
 	}
+	existing.stored[attrRedrive] = wanted.stored[attrRedrive] // of an ARN, only the name counts
 	for _, p := range in.Attributes {
 		names := []string{p.Name}
 		if !slices.Equal(existing.attributes(names, c.region), wanted.attributes(names, c.region)) {
@@ -139,7 +143,7 @@ func (c *call) currentQueue(ref queueRef) (*queue, error) {
 	if err != nil {
 		return nil, err
 	}
-	return readQueue(c.context(), c.conn, name)
+	return c.readQueue(name)
 }
 
 type getAttributesInput struct {
@@ -178,6 +182,9 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 		return nil, err
 	}
 	q, err := old.with(in.Attributes)
+	if err == nil {
+		err = c.checkEncryption(q)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -188,7 +195,7 @@ func setQueueAttributes(c *call, in *setAttributesInput) (any, error) {
 		}
 	}
 	change := settings.Pick(settings.Of(&q.QueueInfo), flags...).Operation()
-	change.SetLabels = q.labelsSince(old)
+	change.SetLabels, change.RemoveLabels = q.labelsSince(old), q.labelsRemovedSince(old)
 	change.SetLabels[attributeLabel+attrModified] = timestampNow()
 	if slices.ContainsFunc(in.Attributes, named(attrRedrive)) {
 		if err := c.checkTarget(q); err != nil {

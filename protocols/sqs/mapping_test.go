@@ -72,6 +72,8 @@ func FuzzHeaders(f *testing.F) {
 // FuzzQueueAttribute checks that a value is refused, or can be read and set again without a change.
 func FuzzQueueAttribute(f *testing.F) {
 	f.Add(attrRedrive, `{"deadLetterTargetArn":"arn:aws:sqs:r:1:dead.fifo","maxReceiveCount":"3"}`)
+	f.Add(attrAllow, `{"redrivePermission":"byQueue","sourceQueueArns":["arn:aws:sqs:r:1:q"]}`)
+	f.Add("Policy", `{"Statement":{"Effect":"Allow"}}`)
 	f.Add(attrVisibility, "+0")
 	f.Add(attrByContent, "True")
 	f.Fuzz(func(t *testing.T, name, value string) {

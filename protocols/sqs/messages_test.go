@@ -3,6 +3,7 @@ package sqs_test
 import (
 	"crypto/md5"
 	"fmt"
+	"net/http"
 	"strconv"
 	"strings"
 	"testing"
@@ -18,6 +19,9 @@ import (
 
 func TestMessages(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
+		"have the names of Amazon":              namesOfAmazon,
+		"keep the trace of a request":           traceOfRequest,
+		"answer a late change":                  lateChange,
 		"arrive unchanged":                      bodyArrives,
 		"keep their attributes":                 attributesArrive,
 		"are refused by name":                   badMessages,
@@ -88,7 +92,7 @@ func badMessages(c *caller) {
 		c.refused("InvalidParameterValue", name, "SendMessage", on(q, "MessageBody", "x", name, value))
 	}
 	for name, value := range map[string]object{
-		"ä": text("String", "x"), "a..b": text("String", "x"), "AWS.x": text("String", "x"), "ferry-types": text("String", "x"),
+		"§": text("String", "x"), "a..b": text("String", "x"), "AWS.x": text("String", "x"), "ferry-types": text("String", "x"),
 		"type": text("Float", "1"), "number": text("Number", "one"), "empty": text("String", ""), "binary": text("Binary", "x"),
 	} {
 		c.refused("InvalidParameterValue", name, "SendMessage", on(q, "MessageBody", "x", "MessageAttributes", map[string]object{name: value}))
@@ -98,7 +102,7 @@ func badMessages(c *caller) {
 	for name, value := range (object{"MaxNumberOfMessages": 11, "WaitTimeSeconds": 21, "VisibilityTimeout": -1}) {
 		c.refused("InvalidParameterValue", name, "ReceiveMessage", on(q, name, value))
 	}
-	c.refused("InvalidAttributeName", "Colour", "ReceiveMessage", on(q, "AttributeNames", []string{"Colour"}))
+
 	assert.Equal(c, "0 0 0", c.counts(q))
 }
 
@@ -275,4 +279,35 @@ func TestABusyReceiveIsUnavailable(t *testing.T) {
 	for range 3 {
 		assert.Equal(t, 200, (<-answers).Status)
 	}
+}
+
+func namesOfAmazon(c *caller) {
+	q, sent := c.queue(), map[string]object{"größe.1": {"DataType": "Number", "StringValue": "1"}}
+	c.send(q, "x", "MessageAttributes", sent)
+	m := c.one(q, "AttributeNames", []string{"VisibilityTimeout", "ApproximateReceiveCount"})
+	assert.Equal(c, sent, m.MessageAttributes)
+	assert.Equal(c, attributes("ApproximateReceiveCount", "1"), m.Attributes)
+}
+
+func traceOfRequest(c *caller) {
+	const own = "&MessageSystemAttribute.1."
+	q := c.queue()
+	for want, more := range map[string]string{
+		"Root=1": "", "own": own + "Name=AWSTraceHeader" + own + "Value.DataType=String" + own + "Value.StringValue=own", "": strings.Repeat("x", 1<<20-1),
+	} {
+		c.do(http.MethodPost, "/1/"+q, http.Header{"X-Amzn-Trace-Id": {"Root=1"}}, []byte("Action=SendMessage&MessageBody=x"+more))
+		assert.Equal(c, want, c.one(q).Attributes["AWSTraceHeader"])
+	}
+}
+
+func lateChange(c *caller) {
+	q := c.queue()
+	c.send(q, "x")
+	m := c.one(q, "VisibilityTimeout", 0)
+	c.await(func() bool { return c.ready(q) == 1 })
+	c.hide(q, m, 0)
+	entries := []object{{"Id": "a", "ReceiptHandle": m.ReceiptHandle, "VisibilityTimeout": 0}}
+	assert.Empty(c, c.ok("ChangeMessageVisibilityBatch", on(q, "Entries", entries)).Failed)
+	c.delete(q, m)
+	c.refused("InvalidParameterValue", "does not exist", "ChangeMessageVisibility", on(q, "ReceiptHandle", m.ReceiptHandle, "VisibilityTimeout", 5))
 }

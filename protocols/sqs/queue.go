@@ -1,7 +1,6 @@
 package sqs
 
 import (
-	"context"
 	"maps"
 	"strconv"
 	"strings"
@@ -43,12 +42,12 @@ func newQueue(name string) *queue {
 
 // readQueue asks the cluster for a queue, which needs any one right on it. A user with manage can write
 // any label, so a label that its attribute cannot have counts as missing.
-func readQueue(ctx context.Context, conn *client.Conn, name string) (*queue, error) {
-	info, err := conn.Queue(ctx, name)
+func (c *call) readQueue(name string) (*queue, error) {
+	info, err := c.conn.Queue(c.context(), name)
 	if err != nil {
 		return nil, err
 	}
-	labels, err := conn.QueueLabels(ctx, name)
+	labels, err := c.conn.QueueLabels(c.context(), name)
 	if err != nil {
 		return nil, err
 	}
@@ -59,6 +58,9 @@ func readQueue(ctx context.Context, conn *client.Conn, name string) (*queue, err
 				q.stored[a.name] = value
 			}
 		}
+	}
+	if !c.EncryptedDisks { // the label may come from a backup or an export of another cluster
+		delete(q.stored, attrEncrypted)
 	}
 	return q, nil
 }
@@ -71,6 +73,16 @@ func (q *queue) labelsSince(old *queue) map[string]string {
 	for name, value := range q.stored {
 		if value != old.stored[name] {
 			labels[attributeLabel+name] = value
+		}
+	}
+	return labels
+}
+
+// labelsRemovedSince returns the names of the labels that only an earlier state has.
+func (q *queue) labelsRemovedSince(old *queue) (labels []string) {
+	for name := range old.stored {
+		if q.stored[name] == "" {
+			labels = append(labels, attributeLabel+name)
 		}
 	}
 	return labels

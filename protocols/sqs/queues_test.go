@@ -28,6 +28,8 @@ func TestQueues(t *testing.T) {
 		"of other kinds are found":                    otherKinds,
 		"forward their dead letters":                  deadLetters,
 		"are listed in pages":                         listsHavePages,
+		"read attributes back as written":             attributesReadBack,
+		"obey a redrive allow policy":                 allowPolicyIsObeyed,
 		"have tags":                                   tagsAreKept,
 		"are purged with their taken message":         purgeIncludesTaken,
 		"refuse what is not offered":                  notOffered,
@@ -94,6 +96,43 @@ func attributesChange(c *caller) {
 	assert.Equal(c, attributes("DelaySeconds", "900"), c.ok("GetQueueAttributes", on(q, "AttributeNames", []string{"DelaySeconds", "Policy"})).Attributes)
 }
 
+func attributesReadBack(c *caller) {
+	q, dead := newName(), c.queue()
+	written := attributes("KmsDataKeyReusePeriodSeconds", "300", "RedriveAllowPolicy", `{ "redrivePermission": "allowAll" }`,
+		"RedrivePolicy", `{"deadLetterTargetArn":"arn:aws-cn:sqs:cn-north-1:000000000000:`+dead+`","maxReceiveCount":4}`,
+		"Policy", `{"Version":"2012-10-17","Id":"<a>","Statement":[{"Effect":"Allow","Principal":{"Service":"sns.amazonaws.com"}}]}`)
+	c.ok("CreateQueue", object{"QueueName": q, "Attributes": written})
+	c.ok("CreateQueue", object{"QueueName": q, "Attributes": attributes("RedrivePolicy", redrive(dead, 4))})
+	assert.Subset(c, c.attributes(q), written)
+	for name := range written {
+		c.ok("SetQueueAttributes", on(q, "Attributes", attributes(name, "")))
+		assert.NotContains(c, c.attributes(q), name)
+	}
+}
+
+func allowPolicyIsObeyed(c *caller) {
+	q := c.queue()
+	dead := c.queue("RedriveAllowPolicy", `{"redrivePermission":"byQueue","sourceQueueArns":["`+arn(q)+`"]}`)
+	policy := attributes("RedrivePolicy", redrive(dead, 5))
+	c.ok("SetQueueAttributes", on(q, "Attributes", policy))
+	c.refused("InvalidParameterValue", "RedriveAllowPolicy", "CreateQueue", object{"QueueName": q[1:], "Attributes": policy})
+	c.ok("SetQueueAttributes", on(dead, "Attributes", attributes("RedriveAllowPolicy", `{"redrivePermission":"denyAll"}`)))
+	c.refused("InvalidParameterValue", "RedriveAllowPolicy", "SetQueueAttributes", on(q, "Attributes", policy))
+}
+
+func TestOnlyTheOperatorStatesThatDisksAreEncrypted(t *testing.T) {
+	t.Parallel()
+	const sse = "SqsManagedSseEnabled"
+	nodes := doortest.StartCluster(t, false, []string{"--encrypted-disks"}, nil, nil)
+	stated, plain := &caller{T: t, node: nodes[0]}, &caller{T: t, node: nodes[1]}
+	q := stated.queue(sse, "true")
+	assert.Equal(t, "true", stated.attributes(q)[sse])
+	assert.Equal(t, "false", stated.attributes(stated.queue())[sse])
+	assert.Equal(t, "false", plain.attributes(q)[sse])
+	plain.refused("UnsupportedOperation", "--encrypted-disks", "CreateQueue", object{"QueueName": "q", "Attributes": attributes(sse, "true")})
+	stated.refused("UnsupportedOperation", "KmsMasterKeyId", "SetQueueAttributes", on(q, "Attributes", attributes("KmsMasterKeyId", "alias/a")))
+}
+
 func badAttributes(c *caller) {
 	q, fifo := c.queue(), c.queue("FifoQueue", "true")
 	for _, bad := range []struct{ queue, name, value, code string }{
@@ -103,7 +142,12 @@ func badAttributes(c *caller) {
 		{q, "VisibilityTimeout", "43201", "InvalidAttributeValue"},
 		{q, "MessageRetentionPeriod", "59", "InvalidAttributeValue"},
 		{q, "FifoQueue", "true", "InvalidParameterValue"},
-		{q, "Policy", "{}", "UnsupportedOperation"},
+		{q, "Policy", `{"Statement":[{"Effect":"Allow"},{"Effect":"Deny"}]}`, "UnsupportedOperation"},
+		{q, "Policy", `{"Statement":{"Effect":"Deny"}}`, "UnsupportedOperation"},
+		{q, "Policy", "{", "InvalidAttributeValue"},
+		{q, "RedriveAllowPolicy", `{"redrivePermission":"some"}`, "InvalidAttributeValue"},
+		{q, "RedriveAllowPolicy", `{"redrivePermission":"byQueue","sourceQueueArns":["q"]}`, "InvalidAttributeValue"},
+		{q, "KmsDataKeyReusePeriodSeconds", "59", "InvalidAttributeValue"},
 		{q, "KmsMasterKeyId", "alias/a", "UnsupportedOperation"},
 		{q, "SqsManagedSseEnabled", "true", "UnsupportedOperation"},
 		{q, "RedrivePolicy", redrive("missing", 1), "InvalidParameterValue"},
@@ -291,7 +335,6 @@ func purgeIncludesTaken(c *caller) {
 func notOffered(c *caller) {
 	q := c.queue()
 	c.refused("UnsupportedOperation", "AddPermission", "AddPermission", on(q, "Label", "x"))
-	c.refused("UnsupportedOperation", "ferry dlq redrive --to", "StartMessageMoveTask", object{"SourceArn": arn(q)})
 	c.refused("InvalidAction", "Publish", "Publish", object{})
 	c.refused("InvalidParameterValue", "Priority", "SendMessage", on(q, "MessageBody", "x", "Priority", 1))
 

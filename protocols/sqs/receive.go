@@ -2,6 +2,7 @@ package sqs
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"slices"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 // encodingAttribute marks a body that is in base64, because XML cannot carry it. It is returned whether the
@@ -45,8 +47,7 @@ type receiveResult struct {
 }
 
 func receiveMessage(c *call, in *receiveInput) (any, error) {
-	system, err := systemAttributesNamed(slices.Concat(in.SystemNames, in.OldSystemNames, []string{in.CelerySystemName}))
-	if err = cmp.Or(err,
+	if err := cmp.Or(
 		inRange("MaxNumberOfMessages", in.MaxNumberOfMessages, 1, maxBatch),
 		inRange("VisibilityTimeout", in.VisibilityTimeout, 0, maxVisibilitySeconds),
 		inRange("WaitTimeSeconds", in.WaitTimeSeconds, 0, maxWaitSeconds)); err != nil {
@@ -56,10 +57,16 @@ func receiveMessage(c *call, in *receiveInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	system := systemAttributesNamed(slices.Concat(in.SystemNames, in.OldSystemNames, []string{in.CelerySystemName}))
 	return &receiveResult{}, c.request.Take(c.conn, q.Name, in.takeOptions(q), func(taken []client.Taken) error {
 		var result receiveResult
+		origins := c.originsOf(taken, system)
 		for i := range taken {
-			result.Messages = append(result.Messages, receivedOf(&taken[i], system, in.wants))
+			r := receivedOf(&taken[i], system, in.wants)
+			if origin := origins[taken[i].ID]; origin != "" {
+				r.Attributes = append(r.Attributes, pair{originAttribute, arnOf(c.region, origin)})
+			}
+			result.Messages = append(result.Messages, r)
 		}
 		return c.answer(&result)
 	})
@@ -125,7 +132,38 @@ var systemAttributes = []systemAttribute{
 	{"MessageDeduplicationId", dedupIDOf},
 	{"MessageGroupId", func(m *client.Taken) string { return cmp.Or(m.GroupKey, m.Tenant) }},
 	{traceAttribute, func(m *client.Taken) string { return m.Header.Get(traceHeader) }},
-	{"DeadLetterQueueSourceArn", func(*client.Taken) string { return "" }}, // a moved message does not name its source
+	{originAttribute, func(*client.Taken) string { return "" }}, // see originsOf
+}
+
+const (
+	originAttribute = "DeadLetterQueueSourceArn"
+	originTimeout   = time.Second
+)
+
+// originsOf returns the queues in which forwarded letters died, if the caller asks for them and may browse.
+// The messages are leased already, so an error only leaves out the attribute.
+func (c *call) originsOf(taken []client.Taken, wanted []systemAttribute) map[client.MessageID]string {
+	var moved client.Filter
+	for i := range taken {
+		if taken[i].Moved {
+			moved.IDs = append(moved.IDs, taken[i].ID)
+		}
+	}
+	if moved.IDs == nil || !slices.ContainsFunc(wanted, func(a systemAttribute) bool { return a.name == originAttribute }) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(c.request.HTTP.Context(), originTimeout)
+	defer cancel()
+	if checkRights(ctx, c.conn, taken[0].Queue, access.Look) != nil { // a denial would be in the audit log
+		return nil
+	}
+	origins := map[client.MessageID]string{}
+	for m, err := range c.conn.Browse(ctx, taken[0].Queue, moved) {
+		if err == nil && m.Death != nil && client.CheckName(m.Death.Queue) == nil { // not hidden
+			origins[m.ID] = m.Death.Queue
+		}
+	}
+	return origins
 }
 
 // dedupIDOf returns the deduplication ID of a message. As in SQS, that of a FIFO dead letter is its message ID.
@@ -139,19 +177,11 @@ func dedupIDOf(m *client.Taken) string {
 
 func unixMillis(t time.Time) string { return strconv.FormatInt(t.UnixMilli(), 10) }
 
-// systemAttributesNamed returns each of the named attributes once. It skips empty names.
-func systemAttributesNamed(names []string) ([]systemAttribute, error) {
-	all := false
-	for _, name := range names {
-		switch {
-		case name == allAttributes || name == ".*":
-			all = true
-		case name != "" && !slices.ContainsFunc(systemAttributes, func(a systemAttribute) bool { return a.name == name }):
-			return nil, wire.InvalidAttributeName.Errorf("a message has no system attribute %.80q", name)
-		}
+// systemAttributesNamed returns each of the named attributes once. It skips other names: SDKs offer those of a
+// queue's attributes here.
+func systemAttributesNamed(names []string) []systemAttribute {
+	if slices.Contains(names, allAttributes) || slices.Contains(names, ".*") {
+		return systemAttributes
 	}
-	if all {
-		return systemAttributes, nil
-	}
-	return slices.DeleteFunc(slices.Clone(systemAttributes), func(a systemAttribute) bool { return !slices.Contains(names, a.name) }), nil
+	return slices.DeleteFunc(slices.Clone(systemAttributes), func(a systemAttribute) bool { return !slices.Contains(names, a.name) })
 }

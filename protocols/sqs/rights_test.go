@@ -23,6 +23,7 @@ import (
 // What an action needs on its queue, in the words of the manual.
 const (
 	anyRight    = "any right"
+	moveRights  = "`manage`, `consume` and `look`" // see TestAMoveTaskHasTheRightsOfItsCaller
 	nothing     = "nothing"
 	unsupported = "not supported"
 )
@@ -50,11 +51,12 @@ var rights = map[string]struct {
 	"ListQueueTags":                {anyRight, nil},
 	"ListDeadLetterSourceQueues":   {anyRight, nil},
 	"ListQueues":                   {nothing, object{"QueueNamePrefix": ""}},
+	"GetCallerIdentity":            {nothing, nil},
 	"AddPermission":                {unsupported, nil},
 	"RemovePermission":             {unsupported, nil},
-	"StartMessageMoveTask":         {unsupported, nil},
-	"CancelMessageMoveTask":        {unsupported, nil},
-	"ListMessageMoveTasks":         {unsupported, nil},
+	startMove:                      {moveRights, object{"SourceArn": ""}},
+	cancelMove:                     {"manage", object{"TaskHandle": ""}},
+	listMoves:                      {anyRight, object{"SourceArn": ""}},
 }
 
 func TestEveryActionHasARowOfRightsHereAndInTheManual(t *testing.T) {
@@ -73,6 +75,8 @@ func parameters(row object, queue, handle string) object {
 		switch name {
 		case "QueueName", "QueueNamePrefix":
 			return object{name: queue}
+		case "SourceArn":
+			return from(queue)
 		case "ReceiptHandle":
 			value = handle
 		case "Entries":
@@ -117,12 +121,21 @@ func TestEachActionNeedsExactlyItsRight(t *testing.T) {
 		admin.send(q, "taken")
 		admin.send(q, "waiting") // the queue is in the cache now
 		in := parameters(row.in, q, admin.one(q).ReceiptHandle)
+		if action == cancelMove { // the task waits for the messages in flight
+			admin.one(q)
+			in = object{"TaskHandle": admin.ok(startMove, slowly(q, admin.queue("RedrivePolicy", redrive(q, 1)))).TaskHandle}
+		}
 		state := func() []any { return []any{admin.attributes(q), admin.ok("ListQueueTags", on(q)).Tags} }
 		before := state()
 		for name, user := range users {
 			switch {
 			case row.needs == unsupported:
 				user.refused("UnsupportedOperation", action, action, in)
+			case action == "GetCallerIdentity":
+				sts := *user
+				sts.service = "sts"
+				a := sts.do(http.MethodPost, "/", http.Header{}, []byte("Action=GetCallerIdentity&Version=2011-06-15"))
+				assert.Equal(t, "arn:aws:iam::123456789012:user/"+name, a.Arn, a.Message)
 			case row.needs == nothing:
 				assert.Equal(t, name == "stranger", len(user.ok(action, in).QueueURLs) == 0, name)
 			case row.needs == anyRight && name != "stranger":

@@ -15,6 +15,7 @@ import (
 
 const (
 	maxIDBytes     = 128 // of a group ID and a deduplication ID
+	maxTraceBytes  = 512 // of the header X-Amzn-Trace-Id
 	traceAttribute = "AWSTraceHeader"
 )
 
@@ -94,7 +95,9 @@ func sendMessageBatch(c *call, in *sendBatchInput) (any, error) {
 func (c *call) send(ref queueRef, list []*outgoing) (results []sent, errs []error, err error) {
 	messages := make([]client.Message, len(list))
 	q, errs, err := c.prepare(ref, len(list), func(q *queue, i int) (err error) {
-		messages[i], err = list[i].message(q)
+		if messages[i], err = list[i].message(q); err == nil {
+			c.addTrace(&messages[i])
+		}
 		return err
 	})
 	for i := 0; err == nil && i < len(list); i++ {
@@ -116,6 +119,15 @@ func (c *call) send(ref queueRef, list []*outgoing) (results []sent, errs []erro
 		}
 	}
 	return results, errs, commonError(errs, places)
+}
+
+// addTrace gives a message without an AWSTraceHeader the trace of the request, which is how X-Ray and
+// OpenTelemetry pass it on. It leaves out large messages, which might not fit with it.
+func (c *call) addTrace(m *client.Message) {
+	trace := c.request.HTTP.Header.Get("X-Amzn-Trace-Id")
+	if trace != "" && len(trace) <= maxTraceBytes && isText(trace) && len(m.Body) <= maxMessageBytes/2 && m.Header.Get(traceHeader) == "" {
+		m.Header.Set(traceHeader, trace)
+	}
 }
 
 // storedID returns the ID under which the queue has a message. SQS deduplicates by the ID alone, so other

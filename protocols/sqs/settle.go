@@ -68,7 +68,13 @@ func (v visibilityChange) item(q *queue) (none client.Settlement, _ error) {
 	return h.Nack(client.WithError("the visibility timeout was set to 0"), client.WithDelay(delay)), nil
 }
 
-func (visibilityChange) lost(_ *queue, err error) error {
+func (v visibilityChange) lost(_ *queue, err error) error {
+	switch {
+	case errors.Is(err, client.ErrLeaseExpired) && *v.VisibilityTimeout == 0: // it has ended, as the caller wants
+		return nil
+	case errors.Is(err, client.ErrSettled): // programs look for these words of SQS
+		return wire.InvalidParameterValue.Errorf("ReceiptHandle is invalid. Reason: Message does not exist or is not available for visibility timeout change.")
+	}
 	return wire.MessageNotInflight.Errorf("the message is no longer in flight under this receipt handle: %s", errorOf(err).Message)
 }
 
@@ -172,7 +178,10 @@ type visibilityEntry struct {
 
 // lost has the code that SQS uses in a batch. Go Cloud's driver ends its subscription at any other.
 func (e visibilityEntry) lost(q *queue, err error) error {
-	return wire.ReceiptHandleIsInvalid.Errorf("%s", errorOf(e.visibilityChange.lost(q, err)).Message)
+	if err = e.visibilityChange.lost(q, err); err == nil {
+		return nil
+	}
+	return wire.ReceiptHandleIsInvalid.Errorf("%s", errorOf(err).Message)
 }
 
 type visibilityBatchInput struct {

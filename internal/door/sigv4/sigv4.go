@@ -26,6 +26,7 @@ const (
 
 	algorithm  = "AWS4-HMAC-SHA256"
 	service    = "sqs"
+	serviceSTS = "sts" // for GetCallerIdentity
 	terminator = "aws4_request"
 	dateLayout = "20060102T150405Z"
 )
@@ -87,7 +88,7 @@ func (s Signature) Check(now time.Time) error {
 	switch {
 	case err != nil:
 		return incomplete("the request needs the header X-Amz-Date, like %s", dateLayout)
-	case s.scope[0] != date.Format("20060102") || s.scope[2] != service || s.scope[3] != terminator:
+	case s.scope[0] != date.Format("20060102") || s.scope[2] != service && s.scope[2] != serviceSTS || s.scope[3] != terminator:
 		return incomplete("Credential must end with the day of the request, a region, %s and %s", service, terminator)
 	case len(s.headers) > maxSignedHeaders || !ascending(s.headers):
 		return incomplete("SignedHeaders must have at most %d different names in lower case and in order", maxSignedHeaders)

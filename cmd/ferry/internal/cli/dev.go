@@ -144,6 +144,7 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 	common.Node, common.LogLevel, common.LogStore = "n1", f.logLevel, f.logStore
 	common.Nodes, common.SQSKeyFile = devNodes, filepath.Join(dir, certs.SQSKeyFile)
 	common.Definitions = f.definitions
+	common.EncryptedDisks = true // so that the Terraform files of production work
 	if err := common.Validate(); err != nil {
 		return nil, usageError{err}
 	}

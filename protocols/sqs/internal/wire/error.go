@@ -36,6 +36,7 @@ var (
 	MissingAction          = code("MissingAction", http.StatusBadRequest)
 	MissingParameter       = code("MissingParameter", http.StatusBadRequest)
 	ReceiptHandleIsInvalid = code("ReceiptHandleIsInvalid", http.StatusBadRequest)
+	ResourceNotFound       = code("ResourceNotFoundException", http.StatusNotFound)
 	SerializationException = code("SerializationException", http.StatusBadRequest)
 
 	BatchEntryIdsNotDistinct     = prefixed("BatchEntryIdsNotDistinct")
@@ -48,6 +49,9 @@ var (
 
 	QueueDoesNotExist = Code{"QueueDoesNotExist", "AWS.SimpleQueueService.NonExistentQueue", http.StatusBadRequest}
 	QueueNameExists   = Code{"QueueNameExists", "QueueAlreadyExists", http.StatusBadRequest}
+
+	// CouldNotDetermineMessageSource is only the FailureReason of a message move task.
+	CouldNotDetermineMessageSource = code("CouldNotDetermineMessageSource", http.StatusBadRequest)
 
 	AccessDenied          = code("AccessDenied", http.StatusForbidden)
 	IncompleteSignature   = code("IncompleteSignature", http.StatusForbidden)

@@ -13,6 +13,7 @@ import (
 
 const (
 	apiVersion = "2012-11-05"
+	stsVersion = "2011-06-15" // for GetCallerIdentity
 	xmlHead    = `<?xml version="1.0" encoding="UTF-8"?>`
 	xmlSpace   = ` xmlns="http://queue.amazonaws.com/doc/` + apiVersion + `/"`
 )
@@ -62,7 +63,7 @@ func (queryForm) decode(body []byte, into any) error {
 			return MalformedQueryString.Errorf("the parameter %q has a %% without two hexadecimal digits", start(rawName))
 		case string(rawName) == "Action":
 		case string(name) == "Version":
-			if string(value) != apiVersion {
+			if string(value) != apiVersion && string(value) != stsVersion {
 				return InvalidParameterValue.Errorf("Version must be %s, not %q", apiVersion, start(value))
 			}
 		default:

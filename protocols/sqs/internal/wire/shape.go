@@ -64,7 +64,7 @@ func newShape(f reflect.StructField) *shape {
 		s.kind = kindBinary
 	case t.Kind() == reflect.String:
 		s.kind = kindString
-	case t.Kind() == reflect.Int:
+	case t.Kind() == reflect.Int || t.Kind() == reflect.Int64:
 		s.kind = kindInt
 	case t.Kind() == reflect.Bool:
 		s.kind = kindBool
