@@ -23,8 +23,8 @@ func TestOurFormatIsReadFromAnyValidJSON(t *testing.T) {
 
 func TestRabbitMQFilesAsPeopleWriteThem(t *testing.T) {
 	d := readExport(t, `// the shop's queues
-		{"users": [{"name": "u",},], /* two
-		lines */ 'queues': [
+		{"users": [{"name": "u",},], /* a /* b */ */ "description": "c:\users
+		", 'queues': [
 			{"vhost": "/", "name": 'it\'s "a",]//\.'}, // one
 			{"vhost": "/", "name": "b", "arguments": {"x-max-length": 1,}},
 			{"vhost": "/", "name": "b"},
@@ -34,6 +34,12 @@ func TestRabbitMQFilesAsPeopleWriteThem(t *testing.T) {
 	assert.Equal(t, 5, d.Queues[1].Line)
 	assert.Equal(t, new(uint64(1)), d.Queues[1].Options.MaxReady)
 	assert.Equal(t, []string{`r.json:6: only the first entry with this name counts: queue "b"`}, d.Notes)
+}
+
+func TestRabbitMQFileWithOnlyQueuesIsRecognized(t *testing.T) {
+	assert.Len(t, readExport(t, `{"queues":[{"name":"q","durable":true}]}`).Queues, 1)
+	_, err := definitions.Read("f", []byte(`{"queues":[{"name":"q","durable":true,"lease":"1m"}]}`))
+	assert.ErrorContains(t, err, `unknown key "durable"`, "a setting of ours is never ignored")
 }
 
 func TestOnlyDurableDefinitionsCountAsLeftOut(t *testing.T) {
@@ -57,7 +63,7 @@ func TestOnlyMissingLeavesExistingDefinitionsAlone(t *testing.T) {
 	s := newSite(t)
 	const file = `
 shards: [{name: s, names: [a7.>]}]
-topics: [{name: t, dedup-window: 7m}]
+topics: [{name: t, dedup-window: 7m, dedup-capacity: 100}]
 exchanges: [{name: x, type: topic}]
 schedules: [{name: tick, to: old, every: 7h}]
 queues:

@@ -202,7 +202,7 @@ func TestAUserThatCannotBeImportedSafelyIsLeftOut(t *testing.T) {
 }
 
 func TestAMistakeRepeatsNothingOfAPassword(t *testing.T) {
-	for _, password := range []string{`ZZ`, `*ZZ`, `!ZZ x`, `"a"ZZ"`, `"\uZZ"`, `tZZ`, `"ZZ`, `"a","ZZ"`} {
+	for _, password := range []string{`ZZ`, `*ZZ`, `!ZZ x`, `"a"ZZ"`, `tZZ`, `"ZZ`, `"a","ZZ"`} {
 		_, err := definitions.Read("r.json", []byte(`{"users":[{"name":"u","password":`+password+`}]}`))
 		require.ErrorContains(t, err, "r.json:1: invalid JSON", password)
 		assert.NotContains(t, err.Error(), "Z")

@@ -38,7 +38,8 @@ func (s section) empty() bool {
 var typicalKeys = []string{"vhost", "destination_type", "password", "password_hash"}
 
 // Recognize reports whether a file has definitions of RabbitMQ, even if it is damaged further down. Both
-// formats have vhosts and policies, so these count only in a file without ownKeys.
+// formats have vhosts and policies, and durable is a likely slip in ours, so these count only in a file
+// without ownKeys.
 func Recognize(text []byte, ownKeys []string) bool {
 	all, mistake := split(text)
 	if mistake != nil && len(all) > 0 && all[len(all)-1].key == "users" {
@@ -47,7 +48,7 @@ func Recognize(text []byte, ownKeys []string) bool {
 	var shared, own bool
 	for _, s := range all {
 		shared, own = shared || s.key == "vhosts" || s.key == "policies", own || slices.Contains(ownKeys, s.key)
-		if slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name"}, s.key) {
+		if slices.Contains([]string{"rabbit_version", "rabbitmq_version", "original_vhost_name", "global_parameters"}, s.key) {
 			return true
 		}
 		for i, it := range s.items {
@@ -59,7 +60,7 @@ func Recognize(text []byte, ownKeys []string) bool {
 			if i == 0 && s.key != "policies" && slices.ContainsFunc(typicalKeys, has) {
 				return true
 			}
-			own = own || slices.ContainsFunc(ownKeys, has)
+			shared, own = shared || has("durable"), own || slices.ContainsFunc(ownKeys, has)
 		}
 	}
 	return shared && !own

@@ -2,12 +2,13 @@ package rabbitmq
 
 import (
 	"bytes"
-	"strings"
+	"regexp"
+	"strconv"
 )
 
 // standardize returns JSON for the text that RabbitMQ up to 3.10 takes for it: with comments, a comma
-// before ] or }, single quotes, and tabs or unknown escapes in strings. Values stay in their lines, and
-// other mistakes stay mistakes.
+// before ] or }, single quotes, and tabs, line breaks or unknown escapes in strings. Values stay in their
+// lines, and other mistakes stay mistakes.
 func standardize(text []byte) []byte {
 	out := make([]byte, 0, len(text))
 	last := -1 // the index in out of the last byte that is no white space
@@ -29,6 +30,7 @@ func standardize(text []byte) []byte {
 		case c == '"' || c == '\'':
 			out, n = appendString(out, text)
 			last = len(out) - 1
+			out = append(out, bytes.Repeat([]byte("\n"), bytes.Count(text[:n], []byte("\n")))...)
 		default:
 			if (c == ']' || c == '}') && last >= 0 && out[last] == ',' {
 				out[last] = ' '
@@ -46,11 +48,20 @@ func commentLength(text []byte) int {
 		line, _, _ := bytes.Cut(text, []byte("\n"))
 		return len(line)
 	}
-	if _, rest, ends := bytes.Cut(text[2:], []byte("*/")); ends {
-		return len(text) - len(rest)
+	for i, depth := 0, 0; i+1 < len(text); i++ { // comments can be nested
+		switch string(text[i : i+2]) {
+		case "/*":
+			i, depth = i+1, depth+1
+		case "*/":
+			if i, depth = i+1, depth-1; depth == 0 {
+				return i + 1
+			}
+		}
 	}
 	return 0
 }
+
+var knownEscape = regexp.MustCompile(`^\\(["\\/bfnrt]|u[[:xdigit:]]{4})`)
 
 // appendString appends the string with which text begins, and returns how many bytes it has read.
 func appendString(out, text []byte) (_ []byte, n int) {
@@ -59,16 +70,16 @@ func appendString(out, text []byte) (_ []byte, n int) {
 		switch c, escapes := text[n], text[n] == '\\' && n+1 < len(text); {
 		case c == text[0]:
 			return append(out, '"'), n + 1
-		case escapes && strings.IndexByte(`"\/bfnrtu`, text[n+1]) >= 0:
+		case escapes && knownEscape.Match(text[n:min(n+6, len(text))]):
 			n++
 			out = append(out, c, text[n])
-		case escapes && text[n+1] == text[0]:
+		case escapes && text[n+1] == '\'':
 			n++
 			out = append(out, text[n])
 		case c == '\\' || c == '"':
 			out = append(out, '\\', c)
-		case c == '\t':
-			out = append(out, `\t`...)
+		case c == '\t' || c == '\n' || c == '\r':
+			out = append(out, strconv.Quote(string(rune(c)))[1:3]...)
 		default:
 			out = append(out, c)
 		}

@@ -16,10 +16,10 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// Users are the users of a file with their permissions. They are read only on demand, so a mistake in them
-// does not keep the rest of the file from being applied.
+// Users are the users of a file with their permissions. They are translated only on demand, so a
+// mistake in them does not keep the rest of the file from being applied.
 type Users struct {
-	users, permissions, topicPermissions []item
+	users, permissions, topicPermissions []record
 
 	vhosts []string
 	topology
@@ -35,9 +35,14 @@ type User struct {
 }
 
 func (r *reader) readUsers() {
-	list := func(key string) []item {
-		each(r, key, func(int, struct{}) {}) // adds a mistake unless it is a list of objects
-		return r.sections[key].items
+	list := func(key string) (all []record) {
+		each(r, key, func(line int, text json.RawMessage) {
+			e := record{line: line, repeats: !jsontext.Value(text).IsValid(jsontext.AllowInvalidUTF8(true))}
+			if r.decode(key, item{line, text}, &e.fields) {
+				all = append(all, e)
+			}
+		})
+		return all
 	}
 	u := Users{users: list("users"), permissions: list("permissions"), topicPermissions: list("topic_permissions")}
 	if len(u.users)+len(u.permissions) == 0 {
@@ -65,6 +70,13 @@ func (f fields) text(key string) string {
 	return text
 }
 
+// record is a user or a permission in the file.
+type record struct {
+	fields
+	line    int
+	repeats bool // it has a key twice
+}
+
 // account has what a file says of one user.
 type account struct {
 	fields
@@ -79,15 +91,13 @@ const ambiguous = "the file gives it, or one of its keys or permissions, twice"
 // accounts returns the users that any entry names, by their login names.
 func (u *Users) accounts() map[string]*account {
 	all := map[string]*account{}
-	visit := func(items []item, key string, f func(*account, int, fields)) {
-		for _, it := range items {
-			var e fields
-			err := json.Unmarshal(it.text, &e)
-			a := cmp.Or(all[e.text(key)], &account{line: it.line, permissions: map[string]permission{}})
-			if all[e.text(key)] = a; err != nil || !jsontext.Value(it.text).IsValid() {
+	visit := func(records []record, key string, f func(*account, int, fields)) {
+		for _, e := range records {
+			a := cmp.Or(all[e.text(key)], &account{line: e.line, permissions: map[string]permission{}})
+			if all[e.text(key)] = a; e.repeats {
 				a.refusal = ambiguous
 			}
-			f(a, it.line, e)
+			f(a, e.line, e.fields)
 		}
 	}
 	visit(u.users, "name", func(a *account, _ int, e fields) {
