@@ -22,10 +22,11 @@ def take(channel: pika.adapters.blocking_connection.BlockingChannel, queue: str,
 
 def expect_refusal(url: str) -> None:
     try:
-        pika.BlockingConnection(pika.URLParameters(url))
-    except (pika.exceptions.ProbableAuthenticationError, pika.exceptions.ProbableAccessDeniedError):
+        pika.BlockingConnection(pika.URLParameters(url)).channel().queue_declare("foreign", durable=True)
+    except pika.exceptions.AMQPError as error:
+        assert "ACCESS_REFUSED" in repr(error) or "NOT_ALLOWED" in repr(error), repr(error)
         return
-    sys.exit(f"{url} was let in")
+    sys.exit(f"{url} may declare a queue")
 
 
 def main() -> None:

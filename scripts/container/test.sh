@@ -75,9 +75,15 @@ run() {
 	rabbitmq=$(compose ps -q rabbitmq) elasticmq=$(compose ps -q elasticmq)
 	healthy "$rabbitmq"
 	healthy "$elasticmq"
+	running="" failures=0
 	for program in order_service invoices mails; do
-		app python3 "/app/$program.py" "$1"
+		app python3 "/app/$program.py" "$1" &
+		running="$running $!"
 	done
+	for pid in $running; do
+		wait "$pid" || failures=$((failures + 1))
+	done
+	[ "$failures" -eq 0 ]
 }
 
 status_of() { curl -s --noproxy '*' -m 20 -o /dev/null -w '%{http_code}\n' "$@"; }
