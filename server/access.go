@@ -29,7 +29,7 @@ func expectsUsers(c *config.Config) bool { return c.TLSCert != "" || hasUsersMar
 func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
 	switch {
 	case c.WithoutAuth:
-	case openToAll && c.Container.Credentials != "":
+	case openToAll && c.OffLoopback() && c.Dev.Credentials != "":
 		return access.OpenProblem, "this container is open; set FERRY_USER and FERRY_PASSWORD to close it, or publish its ports only on 127.0.0.1"
 	case openToAll && c.OffLoopback():
 		return access.OpenProblem, access.OpenRemedy

@@ -19,7 +19,7 @@ func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budg
 	if !c.HasAMQP() {
 		return nil, nil
 	}
-	l, err := listenForDoor(open, c.AMQP, c.Container.AMQP)
+	l, err := listenForDoor(open, c.AMQP, c.Dev.AMQP)
 	if err != nil {
 		return nil, fmt.Errorf("listen for --amqp: %w", err)
 	}

@@ -36,7 +36,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 	if !c.HasAPI() {
 		return nil, nil
 	}
-	l, err := listenForDoor(open, c.API, c.Container.API)
+	l, err := listenForDoor(open, c.API, c.Dev.API)
 	if err != nil {
 		return nil, fmt.Errorf("listen for --api: %w", err)
 	}

@@ -54,7 +54,7 @@ func newSetup(c *config.Config, log *slog.Logger) (*setup, error) {
 		if err := s.read(); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrDefinitions, err)
 		}
-	} else if c.Container.Credentials == "" {
+	} else if c.Dev.Credentials == "" {
 		close(s.done)
 	}
 	s.closes = s.hasUsers() && !hasUsersMark(c)
@@ -75,8 +75,11 @@ func (s *setup) read() error {
 		return err
 	}
 	s.digest = sha256.Sum256(data)
-	s.file, err = definitions.Read(path, data)
-	return err
+	if s.file, err = definitions.Read(path, data); err != nil || len(s.file.LeftOut) == 0 {
+		return err
+	}
+	first := s.file.LeftOut[0]
+	return fmt.Errorf("%s:%d: %s (%d left out: see ferry apply --strict --dry-run)", path, first.Line, first.Text, len(s.file.LeftOut))
 }
 
 func (s *setup) pending() bool {
@@ -158,7 +161,7 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 func (s *setup) createMissing(ctx context.Context, conn *client.Conn) error {
 	// This gives a new cluster time to raise its version. Apply reports what an older one cannot do.
 	_ = conn.RequireMachineVersion(ctx, int(command.VersionCurrent))
-	result, err := definitions.Apply(ctx, conn, s.file, definitions.Options{OnlyMissing: true, Strict: true})
+	result, err := definitions.Apply(ctx, conn, s.file, definitions.Options{OnlyMissing: true})
 	if err != nil {
 		return err
 	}

@@ -144,24 +144,24 @@ func TestRestartOnlyCreatesWhatIsMissing(t *testing.T) {
 func TestUsersAreAddedOnlyToAClusterWithoutAny(t *testing.T) {
 	t.Parallel()
 	c := setupConfig(t, "")
-	c.Container.Credentials = filepath.Join(t.TempDir(), "cred")
+	c.Dev.Credentials = filepath.Join(t.TempDir(), "cred")
 	n := beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "any:thing"))
-	require.NoFileExists(t, c.Container.Credentials)
+	require.NoFileExists(t, c.Dev.Credentials)
 	n.end()
 
-	c.Container.Login, c.Container.Password, c.Container.Vhost = "admin", access.NewSecret("first"), "/shop"
+	c.Dev.Login, c.Dev.Password, c.Dev.Vhost = "admin", access.NewSecret("first"), "/shop"
 	n = beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "admin:first"))
 	n.end()
 
-	c.Container.Password, c.Definitions = access.NewSecret("second"), shopExport
+	c.Dev.Password, c.Definitions = access.NewSecret("second"), shopExport
 	beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "admin:first"))
 	for _, login := range []string{"admin:second", "worker:one-table", "guest:guest"} {
 		require.ErrorIs(t, logInToShop(c, login), amqp.ErrCredentials, login)
 	}
-	conn, err := client.Dial(t.Context(), "ferry://"+c.Listen, client.WithCredentials(c.Container.Credentials))
+	conn, err := client.Dial(t.Context(), "ferry://"+c.Listen, client.WithCredentials(c.Dev.Credentials))
 	require.NoError(t, err)
 	defer conn.Close()
 	users, err := conn.Access(t.Context())

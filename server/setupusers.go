@@ -14,12 +14,12 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// containerUser is the administrator for the commands that run inside of a container.
-const containerUser = "ferry-container"
+// devUser is the administrator for the commands that run beside `ferry dev`.
+const devUser = "ferry-dev"
 
 var errUsersUnknown = fmt.Errorf("%w: this node does not know the current users yet", client.ErrBusy)
 
-func (s *setup) hasUsers() bool { return s.conf.Container.Login != "" || s.file.HasUsers() }
+func (s *setup) hasUsers() bool { return s.conf.Dev.Login != "" || s.file.HasUsers() }
 
 func hasNamedUser(d *access.Document) bool {
 	return slices.ContainsFunc(d.Users, func(u access.User) bool { return u.Name != access.AnonymousUser })
@@ -28,7 +28,7 @@ func hasNamedUser(d *access.Document) bool {
 // setUsers decides by the node's own rules whether there is work, so that a restart needs no leader of
 // the shard main.
 func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *access.Rules) error {
-	c := s.conf.Container
+	c := s.conf.Dev
 	if c.Vhost != "" && rules().Extras().Vhost(c.Vhost) == nil {
 		if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
 			x.SetVhost(access.Vhost{Name: c.Vhost})
@@ -65,7 +65,7 @@ func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 	if err != nil {
 		return err
 	}
-	if c := s.conf.Container; c.Login != "" && secrets.Password(c.Login) == nil { // as in RabbitMQ, the file wins
+	if c := s.conf.Dev; c.Login != "" && secrets.Password(c.Login) == nil { // as in RabbitMQ, the file wins
 		password, err := access.NewPassword(c.Login, access.UserFor(c.Login), c.Password)
 		if err != nil {
 			return fmt.Errorf("the user of the environment: %w", err)
@@ -88,19 +88,19 @@ func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 	}
 	s.logNotes(notes)
 	s.log.Info("users added: clients now need credentials", "users", len(first.Users))
-	if s.conf.TLSCert == "" && s.conf.Container.Credentials == "" {
+	if s.conf.TLSCert == "" && s.conf.Dev.Credentials == "" {
 		s.log.Warn("commands need a token or a certificate, but these users have only passwords: to manage the cluster, start its nodes with --secure")
 	}
 	return nil
 }
 
-// writeCredentials keeps a valid token of containerUser in a file, unless anonymous is an administrator.
+// writeCredentials keeps a valid token of devUser in a file, unless anonymous is an administrator.
 // Only the owner of the data folder can read it.
 func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *access.Rules) error {
 	if rules == access.ClosedRules() {
 		return errUsersUnknown
 	}
-	path := s.conf.Container.Credentials
+	path := s.conf.Dev.Credentials
 	if rules.May(access.AnonymousUser, access.Admin, "") {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -112,10 +112,10 @@ func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *
 			return nil
 		}
 	}
-	token, secret := access.NewToken(containerUser, time.Now(), time.Time{})
+	token, secret := access.NewToken(devUser, time.Now(), time.Time{})
 	_, err := conn.ChangeAccess(ctx, func(d *access.Document) error {
-		d.Remove(containerUser)
-		d.Users = append(d.Users, access.User{Name: containerUser, Admin: true, Tokens: []access.Token{token}})
+		d.Remove(devUser)
+		d.Users = append(d.Users, access.User{Name: devUser, Admin: true, Tokens: []access.Token{token}})
 		return nil
 	})
 	if err != nil {

@@ -100,16 +100,16 @@ type Config struct {
 	// holds no disk space in reserve. It is not a setting.
 	InTest bool
 
-	Container Container
+	Dev Dev
 }
 
-// Container has what only `ferry dev` in a container gives its node. These are not settings.
-type Container struct {
+// Dev has what only `ferry dev` gives a node. These are not settings.
+type Dev struct {
 	API, AMQP   []string // further addresses
 	Login       string   // of an administrator for a cluster without users; "": none
 	Password    access.Secret
 	Vhost       string // is created if it is missing; "": none
-	Credentials string // file that the node writes for commands in the container, if they need credentials
+	Credentials string // file that the node writes for local commands, if they need credentials
 }
 
 // Log stores.

@@ -33,7 +33,7 @@ func TestProgramIsCalledAsItWasStarted(t *testing.T) {
 	require.Equal(t, call{words: "go run ./cmd/ferry", dir: source}, callOf(cached))
 	require.Equal(t, []string{"cd '" + source + "'", "bin/ferry queue create orders"},
 		(&app{Streams: Streams{Program: "bin/ferry", Env: func(string) (string, bool) { return "", false }}}).
-			firstCommands(defaultURL + ",127.0.0.1:7710")[:2])
+			firstCommands(defaultURL+",127.0.0.1:7710", "")[:2])
 
 	t.Chdir(root)
 	require.Equal(t, call{words: cached}, callOf(cached), "go run with a version has no source here")

@@ -24,8 +24,7 @@ const (
 	containerVariable = "FERRY_CONTAINER" // the Dockerfile sets it
 	dataVariable      = "FERRY_DATA"
 
-	containerCredentials = "container.cred" // in the data folder
-	rabbitDefinitions    = "/etc/rabbitmq/definitions.json"
+	rabbitDefinitions = "/etc/rabbitmq/definitions.json"
 )
 
 // unusedMounts has the paths of other brokers that a Compose file may still mount, each with the way out.
@@ -61,7 +60,7 @@ func (a *app) container() *cobra.Command {
 // localCredentials returns the file with which commands log in to the closed `ferry dev` of their
 // container, or "".
 func (a *app) localCredentials() string {
-	if path := filepath.Join(a.env(dataVariable, ""), containerCredentials); a.inContainer() && pathExists(path) {
+	if path := filepath.Join(a.env(dataVariable, ""), devCredentials); a.inContainer() && pathExists(path) {
 		return path
 	}
 	return ""
@@ -97,22 +96,22 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	if err != nil {
 		return nil, err
 	}
-	if c.Container, err = a.containerUser(); err != nil {
+	if c.Dev, err = a.containerUser(); err != nil {
 		return nil, err
 	}
-	c.Container.Credentials = filepath.Join(dir, containerCredentials)
+	c.Dev.Credentials = filepath.Join(dir, devCredentials)
 	// Other containers do not see published ports, so the node itself has those of the brokers that it replaces.
 	if a.env("FERRY_AMQP", "") == "" && !given.Changed("port") {
-		c.Container.AMQP = []string{":5672"}
+		c.Dev.AMQP = []string{":5672"}
 	}
 	if a.env("FERRY_API", "") == "" && !given.Changed("port") {
-		c.Container.API = []string{":15672", ":9324"}
+		c.Dev.API = []string{":15672", ":9324"}
 	}
 	return c, nil
 }
 
 // containerUser returns the user and the vhost of the environment.
-func (a *app) containerUser() (c config.Container, _ error) {
+func (a *app) containerUser() (c config.Dev, _ error) {
 	login := a.env("FERRY_USER", a.env("RABBITMQ_DEFAULT_USER", ""))
 	password := a.env("FERRY_PASSWORD", a.env("RABBITMQ_DEFAULT_PASS", ""))
 	if password != "" {

@@ -31,8 +31,8 @@ func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
 	c := all[0]
 	require.FileExists(t, c.ClusterKeyFile)
 	require.False(t, c.AcceptsAnyNode())
-	require.Equal(t, []string{":5672", ":7704"}, append(c.Container.AMQP, c.AMQP))
-	require.Equal(t, []string{":4566"}, append(c.Container.API, c.API))
+	require.Equal(t, []string{":5672", ":7704"}, append(c.Dev.AMQP, c.AMQP))
+	require.Equal(t, []string{":4566"}, append(c.Dev.API, c.API))
 
 	_, err = settingsOfDev(imageEnv(t, "RABBITMQ_DEFAULT_USER", "shop"), devPort)
 	require.ErrorContains(t, err, `"shop" has no password`)

@@ -30,6 +30,8 @@ const (
 	devReadyLimit = time.Minute
 	devShardLimit = 30 * time.Second // a memory shard may have to recover first
 	devReadyPoll  = 20 * time.Millisecond
+
+	devCredentials = "dev.cred" // in the data folder, while commands need credentials
 )
 
 // devFlags are the flags of `ferry dev`.
@@ -56,7 +58,7 @@ func (a *app) dev() *cobra.Command {
 	flags.IntVar(&f.port, "port", devPort, "first node's port; the next are 10 and 20 above; 0: free ones")
 	flags.StringVar(&f.logLevel, "log-level", "error", "debug, info, warn or error")
 	flags.StringVar(&f.logStore, "log-store", config.LogStoreWAL, "store of the Raft log: wal or boltdb")
-	flags.StringVar(&f.definitions, "definitions", "", "`file` of definitions, ours or RabbitMQ's, to apply before the nodes are ready")
+	flags.StringVar(&f.definitions, "definitions", "", "`file` of definitions, ours or RabbitMQ's, to apply at the start; --log-level warn shows notes on it")
 	c.RunE = func(cmd *cobra.Command, _ []string) error { return a.runDev(cmd.Context(), f, flags) }
 	return c
 }
@@ -171,6 +173,9 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 		c.Join, c.BootstrapExpect = gossip, devNodes
 		c.Console = config.ConsoleWrite
 		all = append(all, &c)
+	}
+	if f.definitions != "" { // its users may close the cluster
+		all[0].Dev.Credentials = filepath.Join(dir, devCredentials)
 	}
 	return all, nil
 }

@@ -23,14 +23,18 @@ func (a *app) devBanner(settings []*config.Config, console, dir string, temporar
 	for _, c := range settings {
 		fmt.Fprintf(&b, "  %s  clients %s   metrics http://%s/metrics\n", bold(c.Node), c.Listen, c.HTTP)
 	}
+	login, credentials := "guest:guest", ""
+	if path := settings[0].Dev.Credentials; pathExists(path) {
+		login, credentials = "USER:PASSWORD", path
+	}
 	if temporary {
 		dir += dim(" (removed at the end)")
 	}
 	fmt.Fprintf(&b, "\n  console  %s\n", bold(console))
 	fmt.Fprintf(&b, "  api      %s  %s\n", bold("http://"+settings[0].API), dim("HTTP/JSON and SQS; also "+settings[1].API+" and "+settings[2].API))
-	fmt.Fprintf(&b, "  amqp     %s  %s\n", bold("amqp://guest:guest@"+settings[0].AMQP), dim("for RabbitMQ's clients; also "+settings[1].AMQP+" and "+settings[2].AMQP))
+	fmt.Fprintf(&b, "  amqp     %s  %s\n", bold("amqp://"+login+"@"+settings[0].AMQP), dim("for RabbitMQ's clients; also "+settings[1].AMQP+" and "+settings[2].AMQP))
 	fmt.Fprintf(&b, "  data     %s\n\nConnect with\n\n  %s\n\nTry, in another terminal\n\n", dir, bold(url))
-	for _, line := range a.firstCommands(url) {
+	for _, line := range a.firstCommands(url, credentials) {
 		fmt.Fprintf(&b, "  %s\n", bold(line))
 	}
 	fmt.Fprintf(&b, "\n%s\n", dim("Ctrl-C stops."))
@@ -57,18 +61,20 @@ func (a *app) containerBanner(c *config.Config, dir string, took time.Duration) 
   data     %s
 
 Try: docker exec CONTAINER ferry queue list
-`, took.Seconds(), ports(c.AMQP, c.Container.AMQP...), ports(c.API, c.Container.API...), ports(c.HTTP), ports(c.Listen), dir)
+`, took.Seconds(), ports(c.AMQP, c.Dev.AMQP...), ports(c.API, c.Dev.API...), ports(c.HTTP), ports(c.Listen), dir)
 	return err
 }
 
 // firstCommands returns the lines that send a message through the cluster at url, in a shell with
 // the environment of this process.
-func (a *app) firstCommands(url string) (all []string) {
+func (a *app) firstCommands(url, credentials string) (all []string) {
 	program := callOf(cmp.Or(a.Program, "ferry"))
 	if program.dir != "" {
 		all = append(all, "cd "+remedy.Quote(program.dir))
 	}
-	if a.env(credentialsVariable, "") != "" {
+	if credentials != "" {
+		all = append(all, "export "+credentialsVariable+"="+remedy.Quote(credentials))
+	} else if a.env(credentialsVariable, "") != "" {
 		all = append(all, "unset "+credentialsVariable)
 	}
 	if first, _, _ := strings.Cut(url, ","); first != a.env(urlVariable, defaultURL) {

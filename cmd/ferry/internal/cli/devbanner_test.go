@@ -34,6 +34,18 @@ func TestAdviceOfDevWorksAsPrinted(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, conn.Close())
 
+	followAdvice(t, banner, left)
+}
+
+func TestAdviceOfDevWorksWhenDefinitionsHaveClosedIt(t *testing.T) {
+	t.Parallel()
+	banner := bannerOfDev(t, nil, "--definitions", "../../../../scripts/container/definitions.json")
+	require.NotContains(t, banner, "guest")
+	followAdvice(t, banner, map[string]string{})
+}
+
+// followAdvice runs the commands of a banner, in a shell that has the variables left.
+func followAdvice(t *testing.T, banner string, left map[string]string) {
 	_, commands, _ := strings.Cut(banner, "another terminal\n\n")
 	env, printed := maps.Clone(left), ""
 	env[timeoutVariable] = patience
@@ -55,13 +67,13 @@ func TestAdviceOfDevWorksAsPrinted(t *testing.T) {
 }
 
 // bannerOfDev runs `ferry dev` until the test ends, and returns what it prints at its start.
-func bannerOfDev(t *testing.T, env map[string]string) (banner string) {
+func bannerOfDev(t *testing.T, env map[string]string, flags ...string) (banner string) {
 	ctx, stop := context.WithCancel(t.Context())
 	out, w := io.Pipe()
 	code, log := make(chan int, 1), testlog.Writer(t)
 	go func() {
 		defer w.Close()
-		code <- Run(ctx, []string{"dev", "--port", "0"}, Streams{Out: w, Err: log,
+		code <- Run(ctx, append([]string{"dev", "--port", "0"}, flags...), Streams{Out: w, Err: log,
 			Env: func(name string) (string, bool) { v, ok := env[name]; return v, ok }})
 	}()
 	t.Cleanup(func() {
