@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/protocols/httpapi"
+	"github.com/ferrymq/ferrymq/protocols/management"
 	"github.com/ferrymq/ferrymq/protocols/sqs"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -26,12 +27,13 @@ import (
 )
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
-func doors(a httpAccess) []door.Door {
-	return []door.Door{httpapi.Door{}, sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
+func doors(a httpAccess, b *budget.Budget, version string) []door.Door {
+	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Console: consoleURL(a.conf, a.conf.HTTP)}
+	return []door.Door{httpapi.Door{}, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
 }
 
 // startAPI opens the port of the doors. It returns nil without --api.
-func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budget, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
+func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budget, version string, metrics prometheus.Registerer, log *slog.Logger) (*door.Port, error) {
 	c := a.conf
 	if !c.HasAPI() {
 		return nil, nil
@@ -46,7 +48,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 		hosts = append(hosts, u.Hostname())
 	}
 	port := door.Open(l, door.Options{
-		Doors: doors(a), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Doors: doors(a, b, version), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
 		Connections: filesOf(c).api, Budget: b,
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})

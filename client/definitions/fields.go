@@ -244,6 +244,8 @@ var vhostFields = []field[Vhost]{
 	textField("name", func(v *Vhost) *string { return &v.Name }).as(roleName),
 	textField("default-queue-type", func(v *Vhost) *string { return &v.DefaultQueueType }, "classic"),
 	textField("rabbitmq-version", func(v *Vhost) *string { return &v.RabbitVersion }),
+	textField("description", func(v *Vhost) *string { return &v.Description }),
+	textField("tags", func(v *Vhost) *string { return &v.Tags }),
 }
 
 var policyFields = []field[Policy]{

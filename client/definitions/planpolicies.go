@@ -70,6 +70,7 @@ func planPolicies(ctx context.Context, of *plan) error {
 		have := p.have.vhosts[v.subject().name]
 		if have != nil && p.want.ofRabbitMQ { // its import keeps what the file does not name
 			v.DefaultQueueType, v.RabbitVersion = cmp.Or(v.DefaultQueueType, have.def.DefaultQueueType), cmp.Or(v.RabbitVersion, have.def.RabbitVersion)
+			v.Description, v.Tags = have.def.Description, have.def.Tags
 		} else if have == nil && v.Name == string(vhost.Default) && given(vhostFields, &v) == nil {
 			continue
 		}
@@ -187,8 +188,7 @@ func (p *policyPlan) givePolicies(ctx context.Context) error {
 // planUpdates gives existing exchanges their policies, and the queues that are not in the document.
 func (p *policyPlan) planUpdates(ctx context.Context) error {
 	inFile := afterwards(p.want.Queues, nil, false)
-	updates, err := declaration.Updates(ctx, p.conn, &p.extras, p.want.Prefix, func(string) bool { return true })
-	for _, u := range updates {
+	err := declaration.Updates(ctx, p.conn, &p.extras, p.want.Prefix, func(string) bool { return true }, func(u *declaration.Update) {
 		var t *task
 		switch q, e := p.have.queues[u.Native], p.have.exchanges[u.Native]; {
 		case u.Exchange != nil && e != nil && p.exchanges[u.Native] != nil:
@@ -200,10 +200,10 @@ func (p *policyPlan) planUpdates(ctx context.Context) error {
 			p.warnOfLosses(q, &next)
 			t = p.change(phaseRouted, Update, next.subject(), compare(next.fields(), &q.def, &next))
 		default:
-			continue
+			return
 		}
 		t.then("", func(ctx context.Context) error { return u.Run(ctx, p.conn) })
-	}
+	})
 	if slow, ok := errors.AsType[*declaration.Error](err); ok {
 		p.atLine(0, "%v", slow)
 		return nil

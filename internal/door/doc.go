@@ -1,6 +1,7 @@
 // Package door is what the doors of a node share. A door lets programs in other languages use
-// FerryMQ: package httpapi speaks HTTP/JSON, package sqs the protocol of Amazon SQS. Package amqp
-// has a port of its own, because its connections have state.
+// FerryMQ: package httpapi speaks HTTP/JSON, package sqs the protocol of Amazon SQS, and package
+// management a part of RabbitMQ's management API. Package amqp has a port of its own, because its
+// connections have state.
 //
 // A door only translates. It is a user of the Go client, with a connection inside of the process, and
 // never imports broker or fsm. So rights, limits, the audit log, routing to shards and the repetition

@@ -99,6 +99,20 @@ func (r *Request) Body() ([]byte, error) {
 	return r.body, r.bodyErr
 }
 
+// BodyUpTo refuses a longer body without reading more of it than is needed to know that.
+func (r *Request) BodyUpTo(most int64) (data []byte, err error) {
+	if r.HTTP.ContentLength < 0 {
+		r.HTTP.Body = io.NopCloser(io.LimitReader(r.HTTP.Body, most+1))
+	}
+	if r.HTTP.ContentLength <= most {
+		data, err = r.Body()
+	}
+	if max(r.HTTP.ContentLength, int64(len(data))) > most {
+		return nil, Problemf(api.CodeTooLarge, "the body of this request has at most %d bytes", most)
+	}
+	return data, err
+}
+
 func (r *Request) readBody() (body []byte, _ error) {
 	most := MaxBodyBytes + 1 // one more byte shows that a body of unknown length is too large
 	if n := r.HTTP.ContentLength; n > 0 {

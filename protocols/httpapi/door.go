@@ -71,7 +71,7 @@ func (c *call) readBody(b body) error {
 	if encoding := c.HTTP.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return door.Invalid("Content-Encoding %s: send the body as it is to be stored, without this header", quote(encoding))
 	}
-	data, err := c.bodyUpTo(int64(cmp.Or(b.maxBytes, maxSettingsBytes)))
+	data, err := c.BodyUpTo(int64(cmp.Or(b.maxBytes, maxSettingsBytes)))
 	switch {
 	case err != nil:
 		return err
@@ -80,20 +80,6 @@ func (c *call) readBody(b body) error {
 		return nil
 	}
 	return readJSON(data, b.fields, c.values)
-}
-
-// bodyUpTo refuses a longer body without reading more of it than is needed to know that.
-func (c *call) bodyUpTo(most int64) (data []byte, err error) {
-	if c.HTTP.ContentLength < 0 {
-		c.HTTP.Body = io.NopCloser(io.LimitReader(c.HTTP.Body, most+1))
-	}
-	if c.HTTP.ContentLength <= most {
-		data, err = c.Body()
-	}
-	if max(c.HTTP.ContentLength, int64(len(data))) > most {
-		return nil, tooLarge("the body of this request has at most %d bytes", most)
-	}
-	return data, err
 }
 
 // answer sends v as JSON. It returns nil, because a caller that does not take its answer cannot

@@ -38,6 +38,8 @@ type Vhost struct {
 	Name             string // as AMQP programs give it
 	DefaultQueueType string
 	RabbitVersion    string // such as "3.13" if its policies and quorum queues follow a RabbitMQ before 4
+	Description      string // only for people and tools, as Tags
+	Tags             string // separated by commas
 }
 
 // Policy is a policy as RabbitMQ has it. This package stores it, and neither matches nor interprets it.
@@ -181,7 +183,7 @@ func appendFields(b []byte, n int, texts ...string) []byte {
 func (p Password) appendTo(b []byte) []byte { return appendFields(b, 3, p.Login, p.User, p.Hash) }
 
 func (v Vhost) appendTo(b []byte) []byte {
-	return appendFields(b, 3, v.Name, v.DefaultQueueType, v.RabbitVersion)
+	return appendFields(b, 5, v.Name, v.DefaultQueueType, v.RabbitVersion, v.Description, v.Tags)
 }
 
 func (p Policy) appendTo(b []byte) []byte {
@@ -197,8 +199,8 @@ func ParseExtras(data []byte) (x Extras, _ error) {
 		x.Passwords = append(x.Passwords, Password{Login: c.String(), User: c.String(), Hash: c.String()})
 	}
 	for range c.ArrayLen(MaxVhosts) {
-		unknown += c.Fields(3)
-		x.Vhosts = append(x.Vhosts, Vhost{Name: c.String(), DefaultQueueType: c.String(), RabbitVersion: c.String()})
+		unknown += c.Fields(5)
+		x.Vhosts = append(x.Vhosts, Vhost{Name: c.String(), DefaultQueueType: c.String(), RabbitVersion: c.String(), Description: c.String(), Tags: c.String()})
 	}
 	for range c.ArrayLen(MaxPolicies) {
 		unknown += c.Fields(8)

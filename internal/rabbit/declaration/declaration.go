@@ -27,6 +27,8 @@ const (
 	fieldPolicy        = "policy"            // see WithPolicy
 	fieldOperator      = "operator_policy"
 	fieldDefinition    = "policy_definition"
+	fieldTypeImplied   = "type_implied"                // x-queue-type is the default of the virtual host, and was not given
+	fieldIgnored       = "ignored"                     // see withIgnored
 	fieldUnknown       = "unknown"                     // the names of unknown arguments
 	fieldStrategy      = "policy-dead-letter-strategy" // see vhost.AtLeastOnce
 )

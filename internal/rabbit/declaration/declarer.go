@@ -79,7 +79,7 @@ func (d Declaration) withDefaults(x *access.Extras, q Resource, m Queue) Declara
 	if _, typed := m.Arguments.Get(argQueueType); !typed && queueType == typeQuorum {
 		m.Arguments = m.Arguments.With(argQueueType, table.Text(typeQuorum))
 		if quorum, err := OfQueue(q, m); err == nil { // a temporary queue stays classic
-			d = quorum
+			d = quorum.with(fieldTypeImplied, table.Bool(true))
 		}
 	}
 	return d.WithDefaults(queueType == typeQuorum, version)

@@ -72,12 +72,12 @@ func OfQueue(q Resource, m Queue) (Declaration, error) {
 		return d, q.errArgument(argDeadKey, errors.New("routing_key_but_no_dlx_defined"))
 	}
 	if !d.is(argQueueType, typeQuorum) {
-		return Declaration{entries: d.entries.Without(argQueueType)}, nil // classic is the default
+		return Declaration{entries: d.entries.Without(argQueueType)}.withIgnored(queueArguments, m.Arguments), nil // classic is the default
 	}
 	if property := notOfQuorumQueues(m); property != "" {
 		return d, &Error{q, fmt.Sprintf("invalid property '%s'", property), errors.New("it is of queue type quorum")}
 	}
-	return d, nil
+	return d.withIgnored(queueArguments, m.Arguments), nil
 }
 
 // notOfQuorumQueues returns the property for which RabbitMQ refuses to make a quorum queue, or "".

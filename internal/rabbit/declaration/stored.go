@@ -23,13 +23,16 @@ func LabelsOf(ctx context.Context, c *client.Conn, q *client.QueueInfo) (map[str
 	return labels, err
 }
 
-// DeclaredQueue returns how a queue was declared, with the known arguments. A native one counts as durable.
-func DeclaredQueue(q *client.QueueInfo, labels map[string]string) Queue {
+// DeclaredQueue returns how a queue was declared, and whether it is a quorum queue. A native one counts as durable.
+func DeclaredQueue(q *client.QueueInfo, labels map[string]string) (_ Queue, quorum bool) {
 	d, ok := inLabels(labels)
 	if !ok {
 		d = queueFields(!q.Rules.Owned, q.Rules.AutoDelete)
 	}
-	return Queue{Durable: d.flag(fieldDurable), Exclusive: q.Rules.Owned, AutoDelete: d.flag(fieldAutoDelete), Arguments: d.declared(queueArguments)}
+	if quorum = d.is(argQueueType, typeQuorum); d.flag(fieldTypeImplied) {
+		d.entries = d.entries.Without(argQueueType)
+	}
+	return Queue{Durable: d.flag(fieldDurable), Exclusive: q.Rules.Owned, AutoDelete: d.flag(fieldAutoDelete), Arguments: d.declared(queueArguments)}, quorum
 }
 
 // DeclaredExchange is like DeclaredQueue.
@@ -39,7 +42,26 @@ func DeclaredExchange(e client.Exchange) Exchange {
 	return Exchange{Type: kind, Durable: d.flag(fieldDurable), AutoDelete: e.AutoDelete, Internal: e.Internal, Arguments: d.declared(d.exchangeArguments())}
 }
 
+// maxIgnoredBytes is the JSON of ignored arguments that fits into the label of an exchange when it is escaped.
+const maxIgnoredBytes = 1024
+
+// withIgnored keeps the given arguments that d lacks, only to show them: Terraform replaces a queue whose
+// arguments it cannot read back. They are one text, so that none can pass for vhost.AtLeastOnce.
+func (d Declaration) withIgnored(known []argument, given table.Table) Declaration {
+	for name := range d.declared(known).All() {
+		given = given.Without(string(name))
+	}
+	if len(given) == 0 || len(given) > maxIgnoredBytes || len(given.String()) > maxIgnoredBytes {
+		return d
+	}
+	return d.with(fieldIgnored, table.Text(given.Sorted().String()))
+}
+
+// declared returns the known arguments of d, and the ignored ones.
 func (d Declaration) declared(known []argument) (arguments table.Table) {
+	if text, ok := d.text(fieldIgnored); ok {
+		arguments, _ = table.FromJSON([]byte(text)) // none if an operator has spoiled the label
+	}
 	for name, v := range d.entries.All() {
 		if a := find(known, string(name)); a != nil {
 			arguments = arguments.With(a.name, v)

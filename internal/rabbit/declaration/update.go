@@ -74,13 +74,13 @@ func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name) (updated bo
 	if err != nil {
 		return false, err
 	}
-	updates, err := Updates(ctx, conn, &x, v.Prefix(), v.Has)
 	var g errgroup.Group // a queue that fails holds up no other
 	g.SetLimit(concurrency)
-	for _, u := range updates {
+	err = Updates(ctx, conn, &x, v.Prefix(), v.Has, func(u *Update) {
+		updated = true
 		g.Go(func() error { return u.Run(ctx, conn) })
-	}
-	return len(updates) > 0, cmp.Or(g.Wait(), err)
+	})
+	return updated, cmp.Or(g.Wait(), err)
 }
 
 // Update gives a queue or exchange its policy.
@@ -91,12 +91,12 @@ type Update struct {
 	flags    []string
 }
 
-// Updates returns the updates that the policies of x need, for the wanted names with a prefix. If a
-// pattern fails for one name, it returns the error with the updates that it has found.
-func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix string, wanted func(native string) bool) (all []*Update, _ error) {
+// Updates visits the updates that the policies of x need, for the wanted names with a prefix. It keeps none,
+// so that a node needs no memory for each queue. It stops if a pattern fails for one name.
+func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix string, wanted func(native string) bool, visit func(*Update)) error {
 	add := func(u *Update, err error) error {
 		if u != nil {
-			all = append(all, u)
+			visit(u)
 		}
 		return cmp.Or(err, ctx.Err())
 	}
@@ -108,7 +108,7 @@ func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix st
 			}
 		}
 		if err != nil {
-			return all, err
+			return err
 		}
 	}
 	for e, err := range conn.Exchanges(ctx, prefix) {
@@ -116,10 +116,10 @@ func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix st
 			err = add(exchangeUpdate(x, e))
 		}
 		if err != nil {
-			return all, err
+			return err
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // queueUpdate returns nil if a queue has its policy.

@@ -60,6 +60,11 @@ func compile(pattern string) (*regexp2.Regexp, error) {
 	return re, nil
 }
 
+// Match reports whether a pattern matches a name. It fails after the deadline.
+func Match(deadline time.Time, pattern, name string) (bool, error) {
+	return match(deadline, pattern, bytesAsRunes(name))
+}
+
 func match(deadline time.Time, pattern string, name []rune) (bool, error) {
 	re, err := compile(pattern)
 	if err != nil {

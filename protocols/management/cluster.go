@@ -1,0 +1,150 @@
+package management
+
+import (
+	"cmp"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func overview(c *call) error {
+	hosts, err := c.survey()
+	if err != nil {
+		return err
+	}
+	var messages counts
+	var traffic stats
+	objects := map[string]int{"queues": 0, "exchanges": 0, "consumers": 0, "connections": 0}
+	for _, h := range hosts {
+		messages = counts{messages.Messages + h.Messages, messages.Ready + h.Ready, messages.Unacked + h.Unacked}
+		traffic.add(h.Stats)
+		objects["queues"] += h.queues
+		objects["exchanges"] += h.exchanges + len(builtInExchanges)
+		objects["consumers"] += h.consumers
+	}
+	if err := c.eachConnection(func(*client.ConnectionInfo) error { objects["connections"]++; return nil }); err != nil {
+		return err
+	}
+	var types []object
+	for t := range client.ExchangeHeaders + 1 {
+		types = append(types, object{"name": t.String(), "enabled": true})
+	}
+	listeners := []object{} // Telegraf refuses null
+	if ip, port := splitAddress(c.o.AMQP); port != 0 {
+		listeners = append(listeners, object{"node": c.conn.Node(), "protocol": "amqp", "ip_address": ip, "port": port})
+	}
+	return c.answer(object{
+		"product_name": "FerryMQ", "product_version": c.o.Version, "cluster_name": "FerryMQ", "node": c.conn.Node(),
+		"rabbitmq_version": declaration.RabbitMQVersion, "management_version": declaration.RabbitMQVersion,
+		"disable_stats": false, "rates_mode": "basic", "exchange_types": types, "listeners": listeners,
+		"queue_totals": messages, "object_totals": objects, "message_stats": traffic,
+	}, nil)
+}
+
+// splitAddress returns the port 0 for an address that has none.
+func splitAddress(address string) (host string, port int) {
+	host, text, _ := net.SplitHostPort(address)
+	port, _ = strconv.Atoi(text)
+	return host, port
+}
+
+func (c *call) user() string { return cmp.Or(c.conn.User(), access.AnonymousUser) }
+
+func whoami(c *call) error {
+	login, _, _ := c.HTTP.BasicAuth()
+	tag := "management"
+	if c.o.Rules().May(c.user(), access.Admin, "") {
+		tag = "administrator"
+	}
+	return c.answer(object{"name": cmp.Or(login, c.user()), "tags": []string{tag}}, nil)
+}
+
+// listFeatures names stream_queue although streams are refused. NServiceBus uses none, but takes the flag as
+// the sign that quorum queues can forward dead letters at least once.
+func listFeatures(c *call) error {
+	return c.answer([]object{{"name": "quorum_queue", "state": "enabled"}, {"name": "stream_queue", "state": "enabled"}}, nil)
+}
+
+// nodes describes the nodes by name. A node has the alarms of the shards that it leads.
+func (c *call) nodes() (map[string]object, error) {
+	info, err := c.conn.Cluster(c.Context())
+	all := map[string]object{}
+	node := func(name string) object {
+		if all[name] == nil {
+			all[name] = object{"name": name, "type": "disc", "running": false, "partitions": []string{}, "mem_alarm": false, "disk_free_alarm": false}
+		}
+		return all[name]
+	}
+	for _, g := range info.Groups {
+		for _, m := range g.Members {
+			n := node(m.Node)
+			n["running"] = n["running"] == true || m.Healthy
+			n["mem_alarm"] = n["mem_alarm"] == true || m.Leader && slices.Contains(g.Alarms, "memory")
+			n["disk_free_alarm"] = n["disk_free_alarm"] == true || m.Leader && slices.Contains(g.Alarms, "disk")
+		}
+	}
+	for _, u := range info.Usage {
+		maps.Copy(node(u.Node), object{"running": true, "uptime": u.UptimeMs, "mem_used": u.MemoryBytes, "mem_limit": u.MemoryLimit,
+			"memory": object{"total": u.MemoryBytes}, "disk_free": u.DiskFree, "fd_used": u.OpenFiles, "fd_total": u.OpenFilesLimit})
+	}
+	return all, err
+}
+
+func addNodes(l *list) error {
+	all, err := l.nodes()
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		err = cmp.Or(err, l.add(name, func() any { return all[name] }))
+	}
+	return err
+}
+
+func showNode(c *call) error {
+	all, err := c.nodes()
+	if err == nil && all[c.path["name"]] == nil {
+		return errNotFound
+	}
+	return c.answer(all[c.path["name"]], err)
+}
+
+// checkHealth fails unless every shard has a leader that accepts messages. It sends none.
+func checkHealth(c *call) error {
+	info, err := c.conn.Cluster(c.Context())
+	for _, g := range info.Groups {
+		if why := cmp.Or(g.Fault, strings.Join(g.Alarms, ", ")); why != "" {
+			send(c.w, http.StatusServiceUnavailable, object{"status": "failed", "reason": "messages are refused (" + why + "): see ferry cluster status"})
+			return nil
+		}
+	}
+	return c.answer(object{"status": "ok"}, err)
+}
+
+// eachConnection visits the connections of AMQP clients.
+func (c *call) eachConnection(visit func(*client.ConnectionInfo) error) error {
+	for i, err := range c.conn.Connections(c.Context()) {
+		if err == nil && i.Door == "amqp" {
+			err = visit(&i)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// addConnections leaves the virtual hosts empty, because the broker does not know them.
+func addConnections(l *list) error {
+	return l.eachConnection(func(i *client.ConnectionInfo) error {
+		return l.add(i.ID, func() any {
+			host, port := splitAddress(i.Addr)
+			return object{"name": i.ID, "node": i.Node, "user": i.User, "vhost": "", "state": "running", "protocol": "AMQP 0-9-1",
+				"peer_host": host, "peer_port": port, "connected_at": i.Since.UnixMilli(), "client_properties": object{"connection_name": i.Name}}
+		})
+	})
+}

@@ -1,0 +1,211 @@
+// Package management serves the part of RabbitMQ's management API that tools use: autoscalers, monitors,
+// rabbitmqadmin and Terraform.
+//
+// It has no rules of queues and grants no rights: each request uses the caller's connection to the broker,
+// and package declaration declares as it does for AMQP. No GET changes anything, because a browser that
+// remembers a password sends it for any website. The port refuses the other methods of a browser.
+//
+// Start at the table in routes.go. list.go writes all lists, and rates.go has the only state.
+package management
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// maxBodyBytes is within the memory that the port counts for each socket.
+const maxBodyBytes = 16 << 10
+
+// Options configure a Door.
+type Options struct {
+	Version string               // of FerryMQ
+	Rules   func() *access.Rules // of the node; for its virtual hosts and policies
+	Memory  *budget.Pool         // for the samples from which rates are computed
+	AMQP    string               // the address on which the node serves AMQP; without a port: none
+	Console string               // the URL of the node's web console; likewise
+}
+
+// Door serves the routes.
+type Door struct {
+	o     Options
+	rates *rates
+}
+
+// New returns a door.
+func New(o Options) *Door { return &Door{o: o, rates: &rates{memory: o.Memory.Open(nil)}} }
+
+// Name returns the name of the door in lists, metrics and the audit log.
+func (*Door) Name() string { return "management" }
+
+// Owns reports whether a request is for this door. The endpoint of an SQS client may have any path.
+func (*Door) Owns(r *http.Request) bool {
+	sqs := r.Header.Get("X-Amz-Target") != "" || r.Header.Get("X-Amz-Date") != ""
+	return !sqs && (strings.HasPrefix(r.URL.Path, prefix) || r.RequestURI == "/" && r.Method == http.MethodGet)
+}
+
+// Serve answers a request.
+func (d *Door) Serve(w http.ResponseWriter, r *door.Request) {
+	if r.HTTP.URL.Path == "/" {
+		d.welcome(w, r.HTTP)
+	} else if err := d.serve(w, r); err != nil {
+		d.Refuse(w, r.HTTP, err)
+	}
+}
+
+// welcome answers where people and health checks expect RabbitMQ's web page. It does not redirect, because a
+// container need not publish the port of the console.
+func (d *Door) welcome(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	page := "<!doctype html><title>FerryMQ</title><h1>FerryMQ</h1>\n<p>This port serves the HTTP API, SQS, and RabbitMQ's management API.\n"
+	if u, err := url.Parse(d.o.Console); err == nil && u.Port() != "" {
+		u.Host = net.JoinHostPort((&url.URL{Host: r.Host}).Hostname(), u.Port())
+		page += fmt.Sprintf("<p>The <a href=\"%s\">web console</a> is on port %s.\n", html.EscapeString(u.String()), u.Port())
+	}
+	_, _ = fmt.Fprint(w, page) // the caller has left
+}
+
+// call is a request that has passed the login.
+type call struct {
+	*door.Request
+	*Door
+	w     http.ResponseWriter
+	conn  *client.Conn
+	path  map[string]string // the variable segments
+	query url.Values
+	vhost vhost.Name // "": all
+}
+
+// object is a JSON object of an answer.
+type object = map[string]any
+
+func (d *Door) serve(w http.ResponseWriter, r *door.Request) (err error) {
+	route, path, noRoute := find(r.HTTP.Method, r.HTTP.URL.EscapedPath())
+	if route != nil {
+		r.Note(route.pattern)
+	}
+	c := &call{Request: r, Door: d, w: w, path: path, query: r.HTTP.URL.Query()}
+	if c.conn, err = r.Login(); err != nil {
+		return err
+	}
+	if noRoute != nil {
+		return noRoute
+	}
+	if err = c.run(route); err == nil {
+		return nil
+	}
+	p := problemOf(err)
+	if p.Status == http.StatusForbidden && r.HTTP.Header.Get("Authorization") == "" {
+		p.Status = http.StatusUnauthorized // some clients send their password only after a challenge
+	}
+	return p
+}
+
+func (c *call) run(r *route) error {
+	for kind, name := range c.path {
+		if vhost.Clean(name) == "" { // the empty name would select any
+			return door.Invalid("the %s in the path is no name: it has only line breaks", kind)
+		}
+	}
+	if name, ok := c.path["vhost"]; ok {
+		if err := c.enterVhost(name); err != nil {
+			return err
+		}
+	}
+	if err := c.Reserve(r.bytes); err != nil {
+		return err
+	}
+	return r.serve(c)
+}
+
+// readBody decodes the body, which may be empty. It ignores unknown fields, as RabbitMQ does.
+func (c *call) readBody(into any) error {
+	data, err := c.BodyUpTo(maxBodyBytes)
+	if err != nil || len(bytes.TrimSpace(data)) == 0 {
+		return err
+	}
+	err = json.Unmarshal(data, into)
+	if e, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+		return door.Invalid("%s cannot be a JSON %.40s", strings.TrimSuffix("body."+e.Field, "."), e.Value)
+	} else if err != nil {
+		return door.Invalid("the body must be a JSON object: %v", err)
+	}
+	return nil
+}
+
+// flag is a boolean that may be in quotes, as rabbitmqadmin sends it.
+type flag bool
+
+func (f *flag) UnmarshalJSON(data []byte) error {
+	if json.Unmarshal(bytes.Trim(data, `"`), (*bool)(f)) != nil {
+		return fmt.Errorf("%.40s is neither true nor false", data)
+	}
+	return nil
+}
+
+// answer sends v, unless there is an error.
+func (c *call) answer(v any, err error) error {
+	if err == nil {
+		send(c.w, http.StatusOK, v)
+	}
+	return err
+}
+
+// done answers a change, unless it has failed.
+func (c *call) done(created bool, err error) error {
+	if err == nil && created {
+		c.w.WriteHeader(http.StatusCreated)
+	} else if err == nil {
+		c.w.WriteHeader(http.StatusNoContent)
+	}
+	return err
+}
+
+func send(w http.ResponseWriter, status int, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(v) // the caller has left
+}
+
+var errNotFound = door.Problemf(api.CodeNotFound, "Not Found")
+
+// problemOf returns a new problem with RabbitMQ's status for an error.
+func problemOf(err error) *door.Problem {
+	p := *door.ProblemOf(err)
+	if _, invalid := errors.AsType[*declaration.Error](err); invalid || errors.Is(err, declaration.ErrReserved) || p.Status == http.StatusConflict {
+		p.Status = http.StatusBadRequest
+	}
+	return &p
+}
+
+// Refuse sends an error in RabbitMQ's form.
+func (*Door) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
+	p := door.ProblemOf(err)
+	name, reason := p.Code, p.Message
+	switch p.Status {
+	case http.StatusBadRequest:
+		name = "bad_request"
+	case http.StatusNotFound:
+		name, reason = "Object Not Found", errNotFound.Message // programs compare both
+	case http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", `Basic realm="RabbitMQ Management"`) // some clients choose the password by the realm
+		fallthrough
+	case http.StatusForbidden:
+		name = "not_authorised"
+	}
+	send(w, p.Status, object{"error": name, "reason": reason})
+}

@@ -1,0 +1,71 @@
+package management
+
+import (
+	"cmp"
+	"encoding/json"
+
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// policyKind serves the routes for ordinary policies, or those for operator policies.
+type policyKind struct{ operator bool }
+
+var policies, operatorPolicies = policyKind{}, policyKind{operator: true}
+
+type policyBody struct {
+	Vhost      string          `json:"vhost"`
+	Name       string          `json:"name"`
+	Pattern    *string         `json:"pattern"`
+	ApplyTo    string          `json:"apply-to"`
+	Priority   int             `json:"priority"`
+	Definition json.RawMessage `json:"definition"`
+}
+
+// find returns the policies that the path names.
+func (k policyKind) find(c *call) (found []policyBody, _ error) {
+	x, err := c.conn.Extras(c.Context())
+	for _, p := range x.Policies {
+		if p.Operator == k.operator && (c.vhost == "" || c.vhost.Is(p.Vhost)) && cmp.Or(c.path["name"], p.Name) == p.Name {
+			found = append(found, policyBody{p.Vhost, p.Name, &p.Pattern, cmp.Or(p.ApplyTo, "all"), p.Priority, p.Definition})
+		}
+	}
+	return found, err
+}
+
+func (k policyKind) add(l *list) error {
+	found, err := k.find(l.call)
+	for i := 0; i < len(found) && err == nil; i++ {
+		err = l.add(found[i].Name, func() any { return found[i] })
+	}
+	return err
+}
+
+func (k policyKind) show(c *call) error {
+	found, err := k.find(c)
+	if len(found) == 0 {
+		return cmp.Or[error](err, errNotFound)
+	}
+	return c.answer(found[0], err)
+}
+
+func (k policyKind) put(c *call) error {
+	var b policyBody
+	if err := c.readBody(&b); err != nil {
+		return err
+	}
+	if b.Pattern == nil || b.Definition == nil { // the empty pattern matches every queue
+		return door.Invalid("a policy needs a pattern and a definition")
+	}
+	found, err := k.find(c)
+	if err != nil {
+		return err
+	}
+	return c.done(len(found) == 0, declaration.SetPolicy(c.Context(), c.conn, access.Policy{Vhost: string(c.vhost), Name: c.path["name"],
+		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: b.Definition}))
+}
+
+func (k policyKind) delete(c *call) error {
+	return c.done(false, declaration.DeletePolicy(c.Context(), c.conn, access.Policy{Vhost: string(c.vhost), Name: c.path["name"], Operator: k.operator}))
+}

@@ -1,0 +1,231 @@
+package management
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/door"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+const (
+	hostBytes    = 512 // the memory of a host
+	maxDeletions = 32  // at once, when a virtual host is deleted
+)
+
+// enterVhost limits the request to a virtual host. It refuses a wrong one, because an autoscaler would take
+// an empty list for a lack of work.
+func (c *call) enterVhost(name string) (err error) {
+	rules := c.o.Rules()
+	switch c.vhost, err = vhost.Parse(name); {
+	case err != nil:
+		return door.Invalid("%v", err)
+	case !rules.MayUnder(c.user(), c.vhost.Prefix()):
+		return door.Problemf(api.CodeDenied, "user %s has no right in vhost '%s': see ferry user grant", c.user(), name)
+	case !policy.VhostExists(rules, c.vhost):
+		return errNotFound
+	}
+	return nil
+}
+
+// prefix returns the text with which all native names begin that the request covers.
+func (c *call) prefix() string { return cmp.Or(c.vhost, vhost.Default).Prefix() }
+
+func (c *call) covers(native string) bool { return c.vhost == "" || c.vhost.Has(native) }
+
+// vhostOf returns the virtual host of a native name that the request covers.
+func (c *call) vhostOf(native string) vhost.Name {
+	if c.vhost != "" {
+		return c.vhost
+	}
+	v := vhost.Of(native)
+	if vhost.IsHashed(string(v)) { // its name is too long for a native one
+		for _, listed := range c.o.Rules().Extras().Vhosts {
+			if v.Is(listed.Name) {
+				return vhost.Name(listed.Name)
+			}
+		}
+	}
+	return v
+}
+
+// host is a virtual host with the sums of what the caller may see in it.
+type host struct {
+	Name        vhost.Name `json:"name"`
+	Description string     `json:"description"`
+	Tags        []string   `json:"tags"`
+	QueueType   string     `json:"default_queue_type"`
+	Tracing     bool       `json:"tracing"`
+	Stats       stats      `json:"message_stats"`
+	counts
+	queues, exchanges, consumers int
+}
+
+// survey returns the virtual hosts of the request that are listed or in use, ordered by name.
+func (c *call) survey() ([]*host, error) {
+	x, err := c.conn.Extras(c.Context())
+	if err != nil {
+		return nil, err
+	}
+	if x.Vhost(string(vhost.Default)) == nil && c.o.Rules().MayUnder(c.user(), "") {
+		x.SetVhost(access.Vhost{Name: string(vhost.Default)})
+	}
+	hosts := map[vhost.Name]*host{}
+	for _, v := range x.Vhosts {
+		if name := vhost.Name(v.Name); c.vhost == "" || c.vhost == name {
+			hosts[name] = newHost(v)
+		}
+	}
+	of := func(native string) (_ *host, err error) {
+		v := c.vhostOf(native)
+		if hosts[v] == nil {
+			if hosts[v] = newHost(access.Vhost{Name: string(v)}); len(hosts) > access.MaxVhosts {
+				err = c.Reserve(hostBytes)
+			}
+		}
+		return hosts[v], err
+	}
+	m := meter{rates: c.rates}
+	err = cmp.Or(c.eachQueue(func(q *client.QueueInfo) error {
+		h, err := of(q.Name)
+		h.counts.add(q)
+		h.Stats.add(m.stats(q))
+		h.queues, h.consumers = h.queues+1, h.consumers+consumersOf(q)
+		return err
+	}), c.eachExchange(func(e *client.ExchangeInfo) error {
+		h, err := of(e.Name)
+		if !e.Standard {
+			h.exchanges++
+		}
+		return err
+	}))
+	return slices.SortedFunc(maps.Values(hosts), func(a, b *host) int { return cmp.Compare(a.Name, b.Name) }), err
+}
+
+func newHost(v access.Vhost) *host {
+	return &host{Name: vhost.Name(v.Name), Description: v.Description, QueueType: cmp.Or(v.DefaultQueueType, policy.Classic),
+		Tags: strings.FieldsFunc(v.Tags, func(r rune) bool { return r == ',' })}
+}
+
+func addVhosts(l *list) error {
+	hosts, err := l.survey()
+	for i := 0; i < len(hosts) && err == nil; i++ {
+		err = l.add(string(hosts[i].Name), func() any { return hosts[i] })
+	}
+	return err
+}
+
+func (c *call) host() (*host, error) {
+	hosts, err := c.survey()
+	if err != nil || len(hosts) == 0 {
+		return nil, cmp.Or[error](err, errNotFound)
+	}
+	return hosts[0], nil
+}
+
+func showVhost(c *call) error { return c.answer(c.host()) }
+
+// tags is a text with commas, which JSON can also have as a list.
+type tags string
+
+func (t *tags) UnmarshalJSON(data []byte) error {
+	var list []string
+	if json.Unmarshal(data, &list) != nil {
+		return json.Unmarshal(data, (*string)(t))
+	}
+	*t = tags(strings.Join(list, ","))
+	return nil
+}
+
+func putVhost(c *call) error {
+	var body struct {
+		Description string `json:"description"`
+		Tags        tags   `json:"tags"`
+		QueueType   string `json:"default_queue_type"`
+		Tracing     flag   `json:"tracing"`
+	}
+	if err := c.readBody(&body); err != nil {
+		return err
+	}
+	if body.Tracing {
+		return door.Invalid("a vhost has no tracing: use ferry trace")
+	}
+	if body.QueueType == "undefined" { // how RabbitMQ and Terraform write none
+		body.QueueType = ""
+	}
+	given := access.Vhost{Name: c.path["name"], DefaultQueueType: body.QueueType}
+	if err := declaration.CheckVhost(given); err != nil {
+		return door.Invalid("%v", err)
+	}
+	var created bool
+	_, err := c.conn.ChangeExtras(c.Context(), func(_ *access.Document, x *access.Extras) error {
+		old := x.Vhost(given.Name)
+		v := *cmp.Or(old, &given)
+		v.Description, v.Tags, v.DefaultQueueType = body.Description, string(body.Tags), cmp.Or(body.QueueType, v.DefaultQueueType)
+		x.SetVhost(v)
+		created = old == nil
+		return nil
+	})
+	return c.done(created, err)
+}
+
+// deleteVhost removes the entry last, so that a repeated request finishes an interrupted one.
+func deleteVhost(c *call) error {
+	ctx := c.Context()
+	if _, err := c.conn.Access(ctx); err != nil { // it needs the right admin, as the last step does
+		return err
+	}
+	if c.vhost == vhost.Default {
+		return door.Invalid("the vhost / also has the queues of all other protocols: use ferry queue delete")
+	}
+	if _, err := c.host(); err != nil {
+		return err
+	}
+	var running errgroup.Group
+	running.SetLimit(maxDeletions)
+	err := cmp.Or(c.eachQueue(func(q *client.QueueInfo) error {
+		running.Go(func() error { return unlessGone(c.conn.DeleteQueue(ctx, q.Name, client.Force())) })
+		return nil
+	}), c.eachExchange(func(e *client.ExchangeInfo) error {
+		running.Go(func() error { return unlessGone(removeExchange(ctx, c.conn, e)) })
+		return nil
+	}), running.Wait())
+	if err == nil {
+		_, err = c.conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
+			x.Vhosts = slices.DeleteFunc(x.Vhosts, func(v access.Vhost) bool { return c.vhost.Is(v.Name) })
+			x.Policies = slices.DeleteFunc(x.Policies, func(p access.Policy) bool { return c.vhost.Is(p.Vhost) })
+			return nil
+		})
+	}
+	if err != nil {
+		return door.Problemf(api.CodeUnknownOutcome, "the vhost may be deleted in part: repeat the request: %v", door.ProblemOf(err))
+	}
+	return c.done(false, nil)
+}
+
+// removeExchange deletes an exchange, or the bindings of a standard one.
+func removeExchange(ctx context.Context, conn *client.Conn, e *client.ExchangeInfo) error {
+	if !e.Standard {
+		return conn.DeleteExchange(ctx, e.Name)
+	}
+	for b, err := range conn.Bindings(ctx, client.BindingFilter{Source: e.Name}) {
+		if err == nil && b.ToExchange { // the others end with their queues
+			err = conn.Unbind(ctx, b.Binding)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
