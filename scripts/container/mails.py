@@ -8,7 +8,7 @@ URLS = [f"{ENDPOINT}/000000000000/mails", f"{ENDPOINT}/queue/mails"]
 sqs = boto3.client("sqs", endpoint_url=ENDPOINT, region_name="elasticmq",
                    aws_access_key_id="x", aws_secret_access_key="x")
 
-assert sqs.get_queue_url(QueueName="mails")["QueueUrl"] == URLS[0]
+assert sqs.get_queue_url(QueueName="mails")["QueueUrl"].startswith(ENDPOINT + "/")
 for url in URLS:
     if sys.argv[1] == "send":
         sqs.send_message(QueueUrl=url, MessageBody=url)

@@ -31,6 +31,7 @@ func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
 	c := all[0]
 	require.FileExists(t, c.ClusterKeyFile)
 	require.False(t, c.AcceptsAnyNode())
+	require.True(t, c.EncryptedDisks)
 	require.Equal(t, []string{":5672", ":7704"}, append(c.Dev.AMQP, c.AMQP))
 	require.Equal(t, []string{":4566"}, append(c.Dev.API, c.API))
 
