@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	hostBytes    = 512 // the memory of a host
-	maxDeletions = 32  // at once, when a virtual host is deleted
+	hostBytes    = 1024 // the memory of a host
+	maxDeletions = 32   // at once, when a virtual host is deleted
 )
 
 // enterVhost limits the request to a virtual host. It refuses a wrong one, because an autoscaler would take
@@ -67,6 +67,7 @@ type host struct {
 	Tags        []string   `json:"tags"`
 	QueueType   string     `json:"default_queue_type"`
 	Tracing     bool       `json:"tracing"`
+	State       object     `json:"cluster_state"` // only at this node
 	Stats       stats      `json:"message_stats"`
 	counts
 	queues, exchanges, consumers int
@@ -84,13 +85,13 @@ func (c *call) survey() ([]*host, error) {
 	hosts := map[vhost.Name]*host{}
 	for _, v := range x.Vhosts {
 		if name := vhost.Name(v.Name); c.vhost == "" || c.vhost == name {
-			hosts[name] = newHost(v)
+			hosts[name] = c.newHost(v)
 		}
 	}
 	of := func(native string) (_ *host, err error) {
 		v := c.vhostOf(native)
 		if hosts[v] == nil {
-			if hosts[v] = newHost(access.Vhost{Name: string(v)}); len(hosts) > access.MaxVhosts {
+			if hosts[v] = c.newHost(access.Vhost{Name: string(v)}); len(hosts) > access.MaxVhosts {
 				err = c.Reserve(hostBytes)
 			}
 		}
@@ -113,9 +114,9 @@ func (c *call) survey() ([]*host, error) {
 	return slices.SortedFunc(maps.Values(hosts), func(a, b *host) int { return cmp.Compare(a.Name, b.Name) }), err
 }
 
-func newHost(v access.Vhost) *host {
+func (c *call) newHost(v access.Vhost) *host {
 	return &host{Name: vhost.Name(v.Name), Description: v.Description, QueueType: cmp.Or(v.DefaultQueueType, policy.Classic),
-		Tags: strings.FieldsFunc(v.Tags, func(r rune) bool { return r == ',' })}
+		State: object{c.conn.Node(): "running"}, Tags: strings.FieldsFunc(v.Tags, func(r rune) bool { return r == ',' })}
 }
 
 func addVhosts(l *list) error {

@@ -127,7 +127,7 @@ func useEveryFeature(s site) {
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments}),
 		c.Bind(ctx, client.Binding{Source: "shop", Destination: "plain", Arguments: arguments.Without("n").With("n", fieldtable.Int(7))}),
 		errorOf(c.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error {
-			x.SetVhost(access.Vhost{Name: "/shop", DefaultQueueType: "quorum", RabbitVersion: "3.10"})
+			x.SetVhost(access.Vhost{Name: "/shop", DefaultQueueType: "quorum", RabbitVersion: "3.10", Description: "the shop", Tags: "eu,live"})
 			x.SetPolicy(access.Policy{Vhost: "/shop", Name: "p", Operator: true, Pattern: "^a", ApplyTo: "queues", Priority: -1, Definition: []byte(`{"expires":5}`)})
 			return nil
 		})),
