@@ -89,10 +89,10 @@ func (qs *queries) visibleQuery(ctx context.Context, r rights, q routedQuery) (t
 func visiblePage[L, T any](ctx context.Context, qs *queries, q routedQuery, list *L, items *[]T, more *bool,
 	visit func(*T) (after string, visible bool)) (transport.QueryReply, error) {
 	limit := page(q.Limit)
-	q.Limit = pageMax
+	q.Limit = uint32(limit + 1) // enough if all are visible
 	var found []T
 	var missing []string
-	for ctx.Err() == nil {
+	for ; ctx.Err() == nil; q.Limit = pageMax {
 		*list = *new(L)
 		reply, err := qs.query(ctx, &q)
 		if err == nil {
