@@ -69,6 +69,9 @@ func (n doorNode) Login(r *http.Request, name string) (access.Principal, error) 
 		return access.Principal{}, asProblem(&console.Refusal{Status: http.StatusUnauthorized, Reason: `the header Authorization has no token behind "Bearer"`})
 	}
 	p, err := n.authenticate(r, c, broker.Door(name))
+	if errors.Is(err, errNoCredentials) && broker.Door(name) == broker.DoorManagement {
+		err = &console.Refusal{Status: http.StatusUnauthorized, Reason: "this cluster needs a name with a password or token: see ferry user password"}
+	}
 	return p, asProblem(err)
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -257,6 +259,9 @@ func withDoorLabels(want, have map[string]string) map[string]string {
 		}
 	}
 	maps.Copy(all, want)
+	if declaration.Equivalent(want, have) {
+		all[vhost.DeclarationLabel] = have[vhost.DeclarationLabel]
+	}
 	return all
 }
 

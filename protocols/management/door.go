@@ -52,7 +52,7 @@ func New(o Options) *Door { return &Door{o: o, rates: &rates{memory: o.Memory.Op
 // Name returns the name of the door in lists, metrics and the audit log.
 func (*Door) Name() string { return "management" }
 
-// Owns reports whether a request is for this door. The endpoint of an SQS client may have any path.
+// Owns reports whether a request is for this door. The endpoint of an SQS client may be a path such as /api/sqs.
 func (*Door) Owns(r *http.Request) bool {
 	sqs := r.Header.Get("X-Amz-Target") != "" || r.Header.Get("X-Amz-Date") != ""
 	return !sqs && (strings.HasPrefix(r.URL.Path, prefix) || r.RequestURI == "/" && r.Method == http.MethodGet)

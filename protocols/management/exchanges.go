@@ -86,7 +86,7 @@ func putExchange(c *call) error {
 		return err
 	}
 	return c.done(d.Exchange(c.Context(), c.exchange(), declaration.Exchange{Type: b.Type, Durable: bool(b.Durable),
-		AutoDelete: bool(b.AutoDelete), Internal: bool(b.Internal), Arguments: b.Arguments, KeepIgnored: true}))
+		AutoDelete: bool(b.AutoDelete), Internal: bool(b.Internal), Arguments: b.Arguments}))
 }
 
 func deleteExchange(c *call) error {

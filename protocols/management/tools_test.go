@@ -295,10 +295,10 @@ func TestAWebsiteCanNeitherChangeNorReadThroughABrowser(t *testing.T) {
 	c.get("bindings").has(`{"#": 0}`)
 }
 
-func TestTheRootLeadsToTheConsoleAndSQSKeepsEveryPath(t *testing.T) {
+func TestTheRootLeadsToTheConsoleAndSQSKeepsItsPaths(t *testing.T) {
 	c, n := start(t)
 	require.Contains(t, c.get("/").text, `href="http://`+n.Config.HTTP+`/console/"`)
 	c.user = ""
 	require.Contains(t, c.want(200, "POST / Action=ListQueues", "Content-Type", "application/x-www-form-urlencoded").text, "ListQueuesResponse")
-	c.want(200, "POST /api/ {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
+	c.want(200, "POST /api/sqs {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 }

@@ -19,7 +19,7 @@ func someExtras(t testing.TB) Extras {
 	const algorithm = "rabbit_password_hashing_sha256"
 	p, err := RabbitPassword("svc.orders", "u", algorithm, NewSecret(rabbitHashes[algorithm]))
 	require.NoError(t, err)
-	return Extras{Passwords: []Password{p}, Vhosts: []Vhost{{"/shop", "quorum", "3.13"}}, Policies: []Policy{
+	return Extras{Passwords: []Password{p}, Vhosts: []Vhost{{"/shop", "quorum", "3.13", "the shop", "eu,live"}}, Policies: []Policy{
 		{Vhost: "/", Name: "p", Pattern: "^(?!amq)", ApplyTo: "queues", Priority: -1, Definition: []byte(`{"expires":9}`), Owner: "u"},
 		{Vhost: "/", Name: "p", Definition: []byte(`{}`), Operator: true},
 	}}

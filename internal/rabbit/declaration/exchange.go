@@ -15,19 +15,13 @@ type Exchange struct {
 	Type                          string
 	Durable, AutoDelete, Internal bool
 	Arguments                     table.Table
-	// KeepIgnored stores the unknown arguments too. A file of definitions does not: it must give the label
-	// that an older release has made, because that of an exchange cannot change.
-	KeepIgnored bool
 }
 
 // OfExchange returns the declaration of an exchange, or why an argument is invalid.
 func OfExchange(x Resource, m Exchange) (Declaration, error) {
 	d := exchangeFields(m)
 	d, err := d.withArguments(x, d.exchangeArguments(), m.Arguments)
-	if m.KeepIgnored {
-		d = d.withIgnored(d.exchangeArguments(), m.Arguments)
-	}
-	return d, err
+	return d.withIgnored(d.exchangeArguments(), m.Arguments), err
 }
 
 // exchangeArguments returns the arguments that the type of the exchange knows.

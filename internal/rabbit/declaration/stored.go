@@ -1,6 +1,7 @@
 package declaration
 
 import (
+	"bytes"
 	"context"
 	"errors"
 
@@ -55,6 +56,13 @@ func (d Declaration) withIgnored(known []argument, given table.Table) Declaratio
 		return d
 	}
 	return d.with(fieldIgnored, table.Text(given.Sorted().String()))
+}
+
+// Equivalent reports whether both labels have a declaration, and these differ at most in what is only shown.
+func Equivalent(a, b map[string]string) bool {
+	x, inA := inLabels(a)
+	y, inB := inLabels(b)
+	return inA && inB && bytes.Equal(x.entries.Without(fieldIgnored, fieldTypeImplied), y.entries.Without(fieldIgnored, fieldTypeImplied))
 }
 
 // declared returns the known arguments of d, and the ignored ones.

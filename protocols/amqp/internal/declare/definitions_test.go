@@ -122,7 +122,7 @@ func TestDefinitionsOfRabbitMQMakeWhatDeclarationsMake(t *testing.T) {
 		queue("q2", durable|autoDelete, "x-max-priority", 200), bind("later!", "q2", "#", "n", int16(7)))
 	assert.Empty(t, applyFile(t, n, `{"rabbit_version":"4.1.0","vhosts":[{"name":"/","metadata":{"default_queue_type":"classic"}}],
 		"exchanges":[{"vhost":"/","name":"later!","type":"x-delayed-message","durable":true,"internal":true,
-			"arguments":{"alternate-exchange":"a b","x-delayed-type":"topic"}}],
+			"arguments":{"alternate-exchange":"a b","x-delayed-type":"topic","team":"a"}}],
 		"queues":[{"vhost":"/","name":"q 1","durable":true,"arguments":{"x-single-active-consumer":true,"x-max-length-bytes":0,
 			"x-dead-letter-routing-key":"k","x-dead-letter-exchange":"later!","x-message-ttl":0,"x-expires":600000,"x-queue-type":"quorum"}},
 			{"vhost":"/","name":"q2","durable":true,"auto_delete":true,"arguments":{"x-queue-type":"classic","x-max-priority":200}}],
