@@ -58,16 +58,16 @@ func (m *Model) trimRefused(q *queue, deliver func(*queue)) {
 	if !q.options.dropsRefused || !q.options.forwards() || q.refusesForLetters() {
 		return
 	}
-	before := m.work.trimmed
-	for ; q.readyLimitAt(q.withRefused(q.readyUse())) != api.CauseNone && m.work.trimmed < m.bounds.Evictions+m.arrived; m.work.trimmed++ {
+	due := false // also if the entry may drop no more
+	for ; q.readyLimitAt(q.withRefused(q.readyUse())) != api.CauseNone; m.work.trimmed++ {
 		i := slices.IndexFunc(q.dlq.messages, func(msg *message) bool { return msg.countsAsRefused() && msg.death.Reason == api.DeathOverflow })
-		if i < 0 {
+		if due = due || i >= 0; i < 0 || m.work.trimmed >= m.bounds.Evictions+m.arrived {
 			break
 		}
 		m.drop(q.dlq, api.DropOverflow, 1)
 		m.takeAway(q.dlq, q.dlq.messages[i])
 	}
-	if m.work.trimmed != before {
+	if due {
 		deliver(q.dlq)
 	}
 }
