@@ -42,6 +42,9 @@ type RedriveOptions struct {
 	Follow bool
 	// Moved, if not nil, is called like Progress, with the number of messages that have just been moved.
 	Moved func(n int)
+	// InOrder moves one message at a time, and waits for a leased one. So none overtakes a message that
+	// has to wait, for example because only smaller ones fit into the target.
+	InOrder bool
 }
 
 // RedriveResult is the result of Redrive. It is also valid if Redrive returns an error.
@@ -89,6 +92,9 @@ func (c *Conn) Redrive(ctx context.Context, o RedriveOptions) (RedriveResult, er
 		r.pause = rate.NewLimiter(rate.Limit(o.Rate), r.batch)
 	} else {
 		r.batch = redriveBatch
+	}
+	if o.InOrder {
+		r.batch = 1
 	}
 	if len(o.IDs) > 0 {
 		r.wanted = map[MessageID]bool{}
@@ -341,7 +347,7 @@ func (r *redrive) countResults(ctx context.Context, batch []BrowsedMessage, errs
 		if !errors.As(refused, &e) { // always true
 			continue
 		}
-		if e.Code == api.CodeBusy {
+		if e.Code == api.CodeBusy || e.Code == api.CodeInUse && r.o.InOrder {
 			again = append(again, batch[i])
 			least = max(least, e.RetryAfter)
 			continue

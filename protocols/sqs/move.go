@@ -92,7 +92,7 @@ func startMessageMoveTask(c *call, in *startMoveInput) (any, error) {
 		id: hex.EncodeToString(id[:]), source: q.Name, Status: statusRunning, Destination: in.Destination, Rate: *cmp.Or(in.Rate, new(0)),
 		Total: int64(q.Ready + q.Leased + q.Scheduled + q.Retrying + q.Parked), Started: time.Now().UnixMilli(),
 	}
-	o := client.RedriveOptions{From: q.Name, To: to, Rate: float64(t.Rate), Limit: int(t.Total), Reset: true}
+	o := client.RedriveOptions{From: q.Name, To: to, Rate: float64(t.Rate), Limit: int(t.Total), Reset: true, InOrder: isFIFO(q.Name)}
 	return &taskRef{taskHandle{t.id, in.Source}.String()}, c.request.Go(taskBytes,
 		func() error { return t.begin(c.context(), c.conn) },
 		func(ctx context.Context, conn *client.Conn) { t.run(ctx, conn, o) })

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +30,7 @@ func TestMoveTasks(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
 		"return each letter to its queue":      lettersReturn,
 		"keep the order of a FIFO queue":       lettersKeepOrder,
+		"keep the order at a full destination": smallLetterWaits,
 		"wait for a message in flight":         taskWaitsForLease,
 		"leave a message without an origin":    originIsUnknown,
 		"fail when the destination is deleted": destinationIsDeleted,
@@ -114,6 +116,23 @@ func lettersKeepOrder(c *caller) {
 	c.hide(dead, first, 0)
 	c.ended(dead, "COMPLETED")
 	assert.Equal(c, want, bodies(c.receive(q)), "although the queue remembers their deduplication IDs")
+}
+
+func smallLetterWaits(c *caller) {
+	dead, to := c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true"), newName()+".fifo"
+	c.queue("FifoQueue", "true", "RedrivePolicy", redrive(dead, 1))
+	require.NoError(c, c.node.Conn.CreateQueue(c.Context(), to, client.QueueSettings{MaxBytes: 3000}))
+	want := []string{strings.Repeat("1", 2000), strings.Repeat("2", 2000), "3"}
+	for _, body := range want {
+		c.send(dead, body, "MessageGroupId", "g")
+	}
+	c.ok(startMove, object{"SourceArn": arn(dead), "DestinationArn": arn(to)})
+	for _, body := range want {
+		m := c.one(to)
+		require.Equal(c, body[:1], m.Body[:1])
+		c.delete(to, m)
+	}
+	c.ended(dead, "COMPLETED")
 }
 
 func taskWaitsForLease(c *caller) {

@@ -211,11 +211,6 @@ func moveAll(ctx context.Context, conn *client.Conn, o client.RedriveOptions, mo
 
 // moveVisible returns the number of messages that must wait. They are the first ones of the queue then.
 func moveVisible(ctx context.Context, conn *client.Conn, o client.RedriveOptions) (left int, _ error) {
-	if isFIFO(o.From) { // the rest of a group would overtake its messages in flight
-		if q, err := conn.Queue(ctx, o.From); err != nil || q.Leased > 0 {
-			return o.Limit, err
-		}
-	}
 	r, err := conn.Redrive(ctx, o)
 	for _, refusal := range r.Errors {
 		if o.To == "" && errors.Is(refusal, client.ErrInvalid) {
