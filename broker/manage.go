@@ -88,7 +88,10 @@ func decodeQueuePurge(in *intake, payload []byte) (command.Command, error) {
 	if err == nil && m.Taken {
 		err = in.require(command.VersionDoors, "a purge of taken messages")
 	}
-	return &command.QueuePurge{OpHeader: head, Queue: m.Queue, Taken: m.Taken}, err
+	if err == nil && m.DedupIDs {
+		err = in.require(command.VersionPurgeIDs, "a purge of deduplication IDs")
+	}
+	return &command.QueuePurge{OpHeader: head, Queue: m.Queue, Taken: m.Taken, DedupIDs: m.DedupIDs}, err
 }
 
 func decodeQueuePause(in *intake, payload []byte) (command.Command, error) {

@@ -158,14 +158,24 @@ func (c *Conn) PurgeQueue(ctx context.Context, name string) (uint64, error) {
 // handles then fail with ErrLeaseLost. Some thousands of them are deleted in one step, so after an
 // error it returns the number that it has deleted so far. It needs machine version 3.
 func (c *Conn) PurgeQueueAndTaken(ctx context.Context, name string) (purged uint64, err error) {
-	const op = "purge queue"
+	return c.purgeInSteps(ctx, versionDoors, transport.QueuePurge{Queue: name, Taken: true})
+}
+
+// PurgeQueueAndDedupIDs is like PurgeQueueAndTaken, and also empties the deduplication window, so that
+// the same messages can be published again. It needs machine version 4.
+func (c *Conn) PurgeQueueAndDedupIDs(ctx context.Context, name string) (purged uint64, err error) {
+	return c.purgeInSteps(ctx, versionPurgeIDs, transport.QueuePurge{Queue: name, Taken: true, DedupIDs: true})
+}
+
+func (c *Conn) purgeInSteps(ctx context.Context, version int, step transport.QueuePurge) (purged uint64, err error) {
+	op, name := "purge queue", step.Queue
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	if err := c.requireVersion(ctx, versionDoors, op, name); err != nil {
+	if err := c.requireVersion(ctx, version, op, name); err != nil {
 		return 0, err
 	}
 	for {
-		m := transport.QueuePurge{Queue: name, Taken: true}
+		m := step
 		r, err := c.result(ctx, transport.OpQueuePurge, op, name, &m, &m.OpHeader)
 		if err != nil && purged > 0 {
 			return purged, localError(api.CodeUnknownOutcome, op, name, "stopped after a part of the messages: "+err.Error(), ctxError(ctx))

@@ -17,6 +17,9 @@ const versionMinAge = 4
 // versionJobKeys is the first machine version in which every node knows Filter.DedupID.
 const versionJobKeys = 4
 
+// versionPurgeIDs is the first machine version with PurgeQueueAndDedupIDs.
+const versionPurgeIDs = 4
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

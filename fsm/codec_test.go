@@ -36,7 +36,7 @@ func everyCommand() []command.Command {
 		&command.Credit{Session: h.Session, Connection: 4, Epoch: 14, Consumer: 15, Through: 16},
 		&command.QueueCreate{OpHeader: h, Queue: "q", Settings: set, IfMissing: true}, &command.QueueUpdate{OpHeader: h, Queue: long, Settings: set},
 		&command.QueueDelete{OpHeader: h, Queue: "q", IfEmpty: true, IfUnused: true, OnlyReady: true, Force: true},
-		&command.QueuePurge{OpHeader: h, Queue: "q", Taken: true}, &command.QueuePause{OpHeader: h, Queue: "q", Paused: true},
+		&command.QueuePurge{OpHeader: h, Queue: "q", Taken: true, DedupIDs: true}, &command.QueuePause{OpHeader: h, Queue: "q", Paused: true},
 		&command.SetVersion{Version: 1}, &command.Checkpoint{},
 		&command.Commit{OpHeader: h, Settles: []api.SettleItem{{Incarnation: 1, Place: 2, Token: 3, Action: api.ActionAck}},
 			Publishes: []command.CommitPublish{{Queue: "a", Count: 1, Records: testRecords(1, 10)}, {Queue: "b", Count: 2, Records: testRecords(2, 300)}}},

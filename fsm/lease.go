@@ -87,7 +87,11 @@ func (s *State) endLease(q *queue, sequence uint64, e ending) {
 	case hasSuccessor(q, sequence):
 		yieldToSuccessor(s, q, sequence, &m)
 	default:
-		if delay := e.retryDelay(q, &m); delay > 0 {
+		delay := e.retryDelay(q, &m)
+		if delay == 0 && c.isTake() && e.reason == api.ReasonMessage && s.version.SlowsEndlessRetries() && q.retriesEndlessly(&m) {
+			delay = endlessRetryMillis
+		}
+		if delay > 0 {
 			m.at = millisOf(s.clock.LeaseMillis + delay)
 			s.putWaiting(q, sequence, m)
 		} else {
@@ -104,6 +108,17 @@ func (e *ending) retryDelay(q *queue, m *message) int64 {
 		return retryDelay(&q.settings, m)
 	}
 	return int64(e.delay)
+}
+
+const (
+	endlessFailures    = 10
+	endlessRetryMillis = 1000
+)
+
+// retriesEndlessly reports whether a message fails often, and no limit will end that. Without a delay it would
+// be first in each take, and a single worker would never get another. An exclusive queue keeps its order.
+func (q *queue) retriesEndlessly(m *message) bool {
+	return m.failures >= endlessFailures && q.deadLetter != 0 && q.settings.FailureLimit == api.FailureLimitUnlimited && !q.settings.Exclusive
 }
 
 // failuresUsed reports whether a message has reached the failure limit of its queue. A

@@ -12,6 +12,9 @@ func purge(s *State, x *session, c *command.QueuePurge) Result {
 	if c.Taken && !s.version.AllowsTakes() {
 		return Result{Code: api.CodeUnsupported, Detail: "takes need machine version 3"}
 	}
+	if c.DedupIDs && !s.version.PurgesIDs() {
+		return Result{Code: api.CodeUnsupported, Detail: "a purge of deduplication IDs needs machine version 4"}
+	}
 	q := s.queueNamed(c.Queue)
 	if q == nil {
 		return s.notFound(c.Queue, "")
@@ -19,12 +22,16 @@ func purge(s *State, x *session, c *command.QueuePurge) Result {
 	if r := checkLock(&s.View, x, q); r.Code != api.CodeOK {
 		return r
 	}
-	taken := c.Taken && q.takes.Len() > 0
+	taken, ids := c.Taken && q.takes.Len() > 0, c.DedupIDs && q.window != nil
 	switch {
-	case q.messageCount() == uint64(q.leased.Len()) && !q.parksGroups() && !taken:
+	case q.messageCount() == uint64(q.leased.Len()) && !q.parksGroups() && !taken && !ids:
 		return Result{} // nothing would change
 	case !s.work.budget.take(workSubqueues, q.subqueuesToKeep()):
 		return entryFull()
+	}
+	if ids {
+		s.timers.move(timerDedup, q.id, &q.window.armedAt, 0)
+		q.window = nil
 	}
 	var r Result
 	if taken && !endTakesOf(s, q) {

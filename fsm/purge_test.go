@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -79,4 +80,20 @@ func TestPurgeOfTakenMessagesEndsAFailedGroup(t *testing.T) {
 		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 3, Records: group})
 		d.takeFrom("q", 3, api.ActionAck)
 	}
+}
+
+func TestPurgeRemovesDeduplicationIDsOnlyWithItsFlag(t *testing.T) {
+	d := newTakeDriver(t, access.User{Name: "a", Admin: true})
+	purge := func(ids bool) api.Code {
+		return d.code(&command.QueuePurge{OpHeader: d.as("a"), Queue: "once", Taken: !ids, DedupIDs: ids})
+	}
+	d.ok(&command.QueueCreate{OpHeader: d.as("a"), Queue: "once", Settings: api.QueueSettings{DedupMs: 60_000, DedupCapacity: 1}})
+	d.ok(&command.Publish{OpHeader: d.as("a"), Queue: "once", Count: 1, Records: recordsOfKind(1, 10, record.Message{DedupID: "x"})})
+	require.Equal(t, api.CodeUnsupported, purge(true))
+	d.ok(&command.SetVersion{Version: command.VersionPurgeIDs})
+	require.Equal(t, api.CodeOK, purge(false))
+	require.EqualValues(t, 1, d.queue("once").DedupIDs)
+	require.Equal(t, api.CodeOK, purge(true))
+	require.Zero(t, d.queue("once").DedupIDs)
+	require.NoError(t, d.s.Check())
 }

@@ -192,6 +192,8 @@ type QueuePurge struct {
 	OpHeader
 	Queue string `body:"required"`
 	Taken bool   // also taken messages, from machine version 3 on; CodeOK with CauseEntry: some are left
+
+	DedupIDs bool // also the deduplication window, from machine version 4 on
 }
 
 type QueuePause struct {

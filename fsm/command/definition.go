@@ -65,19 +65,30 @@ func (x *QueueDelete) fields(f *codec) {
 	}
 }
 
+// VersionPurgeIDs is the first version with QueuePurge.DedupIDs.
+const VersionPurgeIDs Version = 4
+
+// PurgesIDs reports whether a purge can empty the deduplication window.
+func (v Version) PurgesIDs() bool { return v >= VersionPurgeIDs }
+
 // QueuePurge deletes the messages of a queue that no consumer holds.
 type QueuePurge struct {
 	OpHeader
 	Queue string
 	Taken bool // also taken messages; from machine version 3 on, and only written if it is set
+
+	DedupIDs bool // also the deduplication window; only written if it is set
 }
 
 func (*QueuePurge) Kind() Kind { return KindQueuePurge }
 func (x *QueuePurge) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
-	if x.Taken || f.reads && f.in.Left() > 0 {
+	if x.Taken || x.DedupIDs || f.reads && f.in.Left() > 0 {
 		f.bool(&x.Taken)
+	}
+	if x.DedupIDs || f.reads && f.in.Left() > 0 {
+		f.bool(&x.DedupIDs)
 	}
 }
 

@@ -143,6 +143,9 @@ func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 // FindsRecordsAgain reports whether every node can take a delivery without its record, and ask the leader for it.
 func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 
+// SlowsEndlessRetries reports whether a taken message that is nacked again and again lets others pass.
+func (v Version) SlowsEndlessRetries() bool { return v >= 4 }
+
 // CountsPolls reports whether a worker that polls a queue counts as a responder of requests.
 func (v Version) CountsPolls() bool { return v >= 4 }
 

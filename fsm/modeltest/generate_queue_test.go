@@ -129,6 +129,7 @@ func (g *generator) purge(t *rapid.T) Command {
 	if takes := g.m.takeList(); len(takes) > 0 && percent(t, "taken") < 60 {
 		x.Queue, x.Taken = choose(t, "take", takes...).queue.name, true
 	}
+	x.DedupIDs = g.m.version >= 4 && percent(t, "dedup IDs") < 50
 	return Command{Command: x}
 }
 

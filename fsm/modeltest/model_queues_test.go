@@ -201,12 +201,15 @@ func (m *Model) purge(x *command.QueuePurge) Outcome {
 	if m.locked(q, x.Session) {
 		return q.lock()
 	}
-	taken := x.Taken && len(q.takes) > 0
+	taken, ids := x.Taken && len(q.takes) > 0, x.DedupIDs && len(q.window.entries) > 0
 	switch {
-	case len(q.messages) == q.leaseCount() && !q.hasParkedGroups() && !taken:
+	case len(q.messages) == q.leaseCount() && !q.hasParkedGroups() && !taken && !ids:
 		return answer(api.CodeOK)
 	case !affords(&m.work.subqueues, q.purgeWork(), m.bounds.Subqueues):
 		return busy(api.CauseEntry)
+	}
+	if ids {
+		q.window.entries = nil
 	}
 	for taken && len(q.takes) > 0 { // a history has too few of them for the budget of an entry
 		e := ending{cause: api.CauseRequeued}

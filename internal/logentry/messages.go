@@ -124,7 +124,7 @@ func administration(x command.Command) (c logjson.Command) {
 		c.OnlyReady, c.Force = x.OnlyReady, x.Force
 	case *command.QueuePurge:
 		c = numbered(&x.OpHeader)
-		c.Queue, c.WithTaken = x.Queue, x.Taken
+		c.Queue, c.WithTaken, c.WithDedupIDs = x.Queue, x.Taken, x.DedupIDs
 	case *command.QueuePause:
 		c = numbered(&x.OpHeader)
 		c.Queue, c.Paused = x.Queue, x.Paused

@@ -63,6 +63,7 @@ type Command struct {
 	Schedule       *api.Schedule      `json:"schedule,omitempty"` // without its record, which is in Messages
 	Ticks          []Tick             `json:"ticks,omitempty"`
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
+	WithDedupIDs   bool               `json:"with_dedup_ids,omitempty"`
 	OnlyReady      bool               `json:"only_ready,omitempty"`
 	Force          bool               `json:"force,omitempty"`
 	IfMissing      bool               `json:"if_missing,omitempty"` // commands that create something

@@ -115,9 +115,15 @@ func deleteQueue(c *call, in *queueRef) (any, error) {
 
 func purgeQueue(c *call, in *queueRef) (any, error) {
 	name, err := c.queueName(*in)
-	if err == nil {
-		_, err = c.conn.PurgeQueueAndTaken(c.context(), name)
+	if err != nil {
+		return nil, err
 	}
+	if isFIFO(name) {
+		if _, err := c.conn.PurgeQueueAndDedupIDs(c.context(), name); !errors.Is(err, client.ErrUnsupported) { // machine version 3 keeps the IDs
+			return nil, err
+		}
+	}
+	_, err = c.conn.PurgeQueueAndTaken(c.context(), name)
 	return nil, err
 }
 

@@ -32,6 +32,8 @@ func TestMessages(t *testing.T) {
 		"keep their order in a FIFO queue":      fifoOrder,
 		"are deduplicated in a FIFO queue":      fifoDeduplication,
 		"are unique jobs if the queue has them": uniqueJobs,
+		"can be sent again after a purge":       sentAfterPurge,
+		"pass one that always fails":            othersPassFailure,
 		"are not refused by an old cache":       staleCache,
 	})
 }
@@ -147,7 +149,9 @@ func visibility(c *caller) {
 	c.hide(q, first, 1)
 	second := c.receive(q) // waits as the queue says
 	require.Equal(c, []string{"now"}, bodies(second))
-	c.refused("MessageNotInflight", "in flight", "ChangeMessageVisibility", on(q, "ReceiptHandle", first.ReceiptHandle, "VisibilityTimeout", 5))
+	c.hide(q, first, 5)
+	c.hide(q, first, 0)
+	assert.Equal(c, "0 1 1", c.counts(q), "an older handle takes the message from no receiver")
 	c.refused("InvalidParameterValue", "43200", "ChangeMessageVisibility", on(q, "ReceiptHandle", second[0].ReceiptHandle, "VisibilityTimeout", 43201))
 	c.refused("MissingParameter", "VisibilityTimeout", "ChangeMessageVisibility", on(q, "ReceiptHandle", second[0].ReceiptHandle))
 	c.hide(q, second[0], 0)
@@ -306,8 +310,39 @@ func lateChange(c *caller) {
 	m := c.one(q, "VisibilityTimeout", 0)
 	c.await(func() bool { return c.ready(q) == 1 })
 	c.hide(q, m, 0)
+	c.hide(q, m, 600)
+	assert.Equal(c, "1 0 0", c.counts(q))
 	entries := []object{{"Id": "a", "ReceiptHandle": m.ReceiptHandle, "VisibilityTimeout": 0}}
 	assert.Empty(c, c.ok("ChangeMessageVisibilityBatch", on(q, "Entries", entries)).Failed)
 	c.delete(q, m)
 	c.refused("InvalidParameterValue", "does not exist", "ChangeMessageVisibility", on(q, "ReceiptHandle", m.ReceiptHandle, "VisibilityTimeout", 5))
+
+	q = c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true")
+	c.send(q, "x", "MessageGroupId", "g")
+	m = c.one(q, "VisibilityTimeout", 0)
+	c.await(func() bool { return c.ready(q) == 1 })
+	c.refused("MessageNotInflight", "in flight", "ChangeMessageVisibility", on(q, "ReceiptHandle", m.ReceiptHandle, "VisibilityTimeout", 5))
+}
+
+func sentAfterPurge(c *caller) {
+	q := c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true")
+	for _, use := range []func(){func() {}, func() { c.one(q) }, func() { c.delete(q, c.one(q)) }, func() {}} {
+		c.send(q, "x", "MessageGroupId", "g")
+		c.send(q, "x", "MessageGroupId", "g")
+		require.Equal(c, "1 0 0", c.counts(q))
+		use()
+		c.ok("PurgeQueue", on(q))
+	}
+}
+
+func othersPassFailure(c *caller) {
+	for q, group := range map[string]string{c.queue(): "a", c.queue("FifoQueue", "true", "ContentBasedDeduplication", "true"): "b"} {
+		c.send(q, "bad", "MessageGroupId", "a")
+		c.send(q, "good", "MessageGroupId", group)
+		for m, n := c.one(q), 0; m.Body == "bad"; m, n = c.one(q), n+1 {
+			require.Less(c, n, 30, "the other message starves")
+			c.hide(q, m, 0)
+		}
+		assert.Equal(c, []string{"bad"}, bodies(c.receive(q, "WaitTimeSeconds", 20)))
+	}
 }

@@ -68,12 +68,16 @@ func (v visibilityChange) item(q *queue) (none client.Settlement, _ error) {
 	return h.Nack(client.WithError("the visibility timeout was set to 0"), client.WithDelay(delay)), nil
 }
 
-func (v visibilityChange) lost(_ *queue, err error) error {
+// lost lets a late change succeed without effect in a standard queue, as SQS does. The receiver of a FIFO
+// queue must learn that it no longer has its group.
+func (v visibilityChange) lost(q *queue, err error) error {
 	switch {
 	case errors.Is(err, client.ErrLeaseExpired) && *v.VisibilityTimeout == 0: // it has ended, as the caller wants
 		return nil
 	case errors.Is(err, client.ErrSettled): // programs look for these words of SQS
 		return wire.InvalidParameterValue.Errorf("ReceiptHandle is invalid. Reason: Message does not exist or is not available for visibility timeout change.")
+	case !q.fifo():
+		return nil
 	}
 	return wire.MessageNotInflight.Errorf("the message is no longer in flight under this receipt handle: %s", errorOf(err).Message)
 }
