@@ -102,6 +102,7 @@ func administration(x command.Command) (c logjson.Command) {
 	switch x := x.(type) {
 	case *command.QueueCreate:
 		c = numbered(&x.OpHeader)
+		c.PolicyOwner = x.PolicyOwner
 		c.Queue, c.Settings, c.IfMissing = x.Queue, new(x.Settings), x.IfMissing
 		if c.Durability = x.Durability; !x.Options.IsZero() {
 			c.Options = options(api.OptionsChange{Set: x.Options})
@@ -111,6 +112,7 @@ func administration(x command.Command) (c logjson.Command) {
 		c.Queue, c.Options = x.Queue, options(x.Change)
 	case *command.QueueChange:
 		c = numbered(&x.OpHeader)
+		c.PolicyOwner = x.PolicyOwner
 		c.Queue, c.Settings, c.Named, c.Options = x.Queue, new(x.Change.Settings), x.Change.Named, options(x.Change.Options)
 	case *command.QueueTouch:
 		c = numbered(&x.OpHeader)
@@ -144,6 +146,7 @@ func administration(x command.Command) (c logjson.Command) {
 		}
 	case *command.ExchangeCreate:
 		c = numbered(&x.OpHeader)
+		c.PolicyOwner = x.PolicyOwner
 		c.Exchange, c.Properties = x.Name, new(x.Exchange)
 		c.Properties.Labels = slices.Clone(x.Exchange.Labels)
 	case *command.ExchangeDelete:
