@@ -88,7 +88,7 @@ func (s *State) endLease(q *queue, sequence uint64, e ending) {
 		yieldToSuccessor(s, q, sequence, &m)
 	default:
 		delay := e.retryDelay(q, &m)
-		if delay == 0 && c.isTake() && e.reason == api.ReasonMessage && s.version.SlowsEndlessRetries() && q.retriesEndlessly(&m) {
+		if delay == 0 && c.taker.Door == unorderedDoor && e.reason == api.ReasonMessage && s.version.SlowsEndlessRetries() && q.retriesEndlessly(&m) {
 			delay = endlessRetryMillis
 		}
 		if delay > 0 {
@@ -113,6 +113,8 @@ func (e *ending) retryDelay(q *queue, m *message) int64 {
 const (
 	endlessFailures    = 10
 	endlessRetryMillis = 1000
+	// unorderedDoor promises no order between groups. Clients of the others rely on getting the message again at once.
+	unorderedDoor = "sqs"
 )
 
 // retriesEndlessly reports whether a message fails often, and no limit will end that. Without a delay it would

@@ -19,9 +19,14 @@ func (d *driver) purge(queue string, taken bool) Result {
 }
 
 // takeFrom takes messages, and returns an item for each with this action.
-func (d *driver) takeFrom(queue string, n uint32, action api.Action) (items []api.SettleItem) {
+func (d *driver) takeFrom(queue string, n uint32, action api.Action) []api.SettleItem {
 	d.t.Helper()
-	for _, e := range d.ok(&command.Take{OpHeader: d.as(""), Queue: queue, MaxMessages: n, QueueLease: true}).Effects {
+	return d.takeThrough("", queue, n, action)
+}
+
+func (d *driver) takeThrough(door, queue string, n uint32, action api.Action) (items []api.SettleItem) {
+	d.t.Helper()
+	for _, e := range d.ok(&command.Take{OpHeader: d.as(""), Queue: queue, MaxMessages: n, QueueLease: true, Door: door}).Effects {
 		if e.Token != 0 {
 			items = append(items, api.SettleItem{Incarnation: e.Incarnation, Place: e.Place, Token: e.Token, Action: action})
 		}

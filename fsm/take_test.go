@@ -120,14 +120,17 @@ func TestTakesAreListedBetweenConsumersButNotCounted(t *testing.T) {
 
 func TestTakenMessageThatFailsWithoutEndLetsOthersPass(t *testing.T) {
 	for _, x := range []struct {
+		door     string
 		version  command.Version
 		settings api.QueueSettings
 		next     uint64
 	}{
-		{4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 2},
-		{3, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 1},
-		{4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited, Exclusive: true}, 1},
-		{4, api.QueueSettings{FailureLimit: 20}, 1},
+		{"sqs", 4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 2},
+		{"amqp", 4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 1},
+		{"", 4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 1},
+		{"sqs", 3, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited}, 1},
+		{"sqs", 4, api.QueueSettings{FailureLimit: api.FailureLimitUnlimited, Exclusive: true}, 1},
+		{"sqs", 4, api.QueueSettings{FailureLimit: 20}, 1},
 	} {
 		d := newUsersDriver(t)
 		d.ok(&command.SetVersion{Version: x.version})
@@ -135,7 +138,7 @@ func TestTakenMessageThatFailsWithoutEndLetsOthersPass(t *testing.T) {
 		d.ok(&command.QueueCreate{OpHeader: d.as(""), Queue: "q", Settings: x.settings})
 		d.ok(&command.Publish{OpHeader: d.as(""), Queue: "q", Count: 2, Records: testRecords(2, 4)})
 		for range endlessFailures {
-			nack := d.takeFrom("q", 1, api.ActionNack)
+			nack := d.takeThrough(x.door, "q", 1, api.ActionNack)
 			require.EqualValues(t, 1, nack[0].Place)
 			nack[0].Reason = api.ReasonMessage
 			d.ok(&command.Settle{OpHeader: d.as(""), Items: nack})

@@ -143,7 +143,7 @@ func (v Version) KeepsBreakerCause() bool { return v >= 2 }
 // FindsRecordsAgain reports whether every node can take a delivery without its record, and ask the leader for it.
 func (v Version) FindsRecordsAgain() bool { return v >= 4 }
 
-// SlowsEndlessRetries reports whether a taken message that is nacked again and again lets others pass.
+// SlowsEndlessRetries reports whether a message that SQS nacks again and again lets others pass.
 func (v Version) SlowsEndlessRetries() bool { return v >= 4 }
 
 // CountsPolls reports whether a worker that polls a queue counts as a responder of requests.

@@ -207,7 +207,7 @@ func (m *Model) endLease(msg *message, e ending) {
 		msg.crashed = m.version >= 3
 	}
 	msg.suspect = q.mustIsolate(msg)
-	if s := q.settings; m.version >= 4 && c.isTake() && e.failed && e.cause == api.CauseSettled && e.delay == 0 && msg.failures >= 10 &&
+	if s := q.settings; m.version >= 4 && c.taker.Door == "sqs" && e.failed && e.cause == api.CauseSettled && e.delay == 0 && msg.failures >= 10 &&
 		s.Retry == api.RetryImmediate && s.FailureLimit == api.FailureLimitUnlimited && !s.Exclusive && q.dlq != nil {
 		e.delay = 1000
 	}
