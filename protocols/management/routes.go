@@ -89,7 +89,7 @@ var instead = map[string]string{
 	"user-limits":       "use ferry user limit",
 	"vhost-limits":      "limits are for users: use ferry user limit",
 	"publish":           "use ferry publish or ferry exchange publish",
-	"get":               "use ferry message browse or ferry consume",
+	"get":               "use ferry message browse, or ferry consume, which removes the messages permanently",
 	"connections":       "use ferry connection list or ferry connection close",
 	"channels":          "use ferry connection list or ferry consumer list",
 	"consumers":         "use ferry consumer list",

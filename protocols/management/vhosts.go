@@ -188,7 +188,7 @@ func deleteVhost(c *call) error {
 		return err
 	}
 	if c.vhost == vhost.Default {
-		return door.Invalid("the vhost / also has the queues of all other protocols: use ferry queue delete")
+		return door.Invalid("the vhost / also has the queues of all other protocols: ferry queue delete removes one with its messages, permanently")
 	}
 	if _, err := c.host(); err != nil {
 		return err
