@@ -5,7 +5,7 @@
 // and package declaration declares as it does for AMQP. No GET changes anything, because a browser that
 // remembers a password sends it for any website. The port refuses the other methods of a browser.
 //
-// Start at the table in routes.go. list.go writes all lists, and rates.go has the only state.
+// Start at the table in routes.go. list.go writes all lists, and only rates.go and turns.go have state.
 package management
 
 import (
@@ -44,10 +44,13 @@ type Options struct {
 type Door struct {
 	o     Options
 	rates *rates
+	turns turns
 }
 
 // New returns a door.
-func New(o Options) *Door { return &Door{o: o, rates: &rates{memory: o.Memory.Open(nil)}} }
+func New(o Options) *Door {
+	return &Door{o: o, rates: &rates{memory: o.Memory.Open(nil)}, turns: newTurns()}
+}
 
 // Name returns the name of the door in lists, metrics and the audit log.
 func (*Door) Name() string { return "management" }
@@ -125,6 +128,13 @@ func (c *call) run(r *route) error {
 		if err := c.enterVhost(name); err != nil {
 			return err
 		}
+	}
+	if r.bytes == large {
+		end, err := c.turns.take(c.HTTP.Context(), c.user(), c.HTTP.URL.Path)
+		if err != nil {
+			return err
+		}
+		defer end()
 	}
 	if err := c.Reserve(r.bytes); err != nil {
 		return err

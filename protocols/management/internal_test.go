@@ -90,6 +90,28 @@ func TestALongListKeepsLittleAndNeverEndsWellAfterAnError(t *testing.T) {
 	require.NotContains(t, w.Body.String(), "]")
 }
 
+func TestManyRequestsForOneListHoldUpNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		all := newTurns()
+		take := func(user, path string) error {
+			end, err := all.take(t.Context(), user, path)
+			if err == nil {
+				time.AfterFunc(7*time.Second, end)
+			}
+			return err
+		}
+		begin := time.Now()
+		for range maxAlike {
+			require.NoError(t, take("ann", "/api/queues"))
+		}
+		require.NoError(t, take("bob", "/api/queues"))
+		require.NoError(t, take("ann", "/api/queues/shop"))
+		require.Zero(t, time.Since(begin))
+		require.ErrorContains(t, take("ann", "/api/queues"), "try again")
+		require.NoError(t, take("ann", "/api/queues"), "a turn ends while it waits")
+	})
+}
+
 func FuzzPathsKeepAnyName(f *testing.F) {
 	f.Add("/", "a/b%2F+ c")
 	f.Add("..", "contents")
