@@ -127,6 +127,9 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		if err != nil {
 			return nil, err
 		}
+		stored, _ := inLabels(now.Labels)
+		options := stored.optionsIn(q.Vhost)
+		now.Rules.DeadLetterRoute = options.Rules().DeadLetterRoute // the user may not see that of a policy
 		return queueUpdate(x, &now.QueueInfo, now.Labels)
 	})
 }

@@ -137,7 +137,7 @@ var routeFlags = []string{settings.Target.Flag, settings.Exchange.Flag, settings
 
 // ChangePolicy returns the settings and labels of a queue with another policy, and the flags of the settings
 // that this names. A dead-letter exchange from an argument stays as it is, with its key: an administrator
-// who set it again would lend it their rights.
+// who set it again would lend it their rights. So does a target or exchange from an update of the queue.
 func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.Queue, flags []string) {
 	d, _ := inLabels(q.Labels)
 	next, v := d.WithPolicy(c), vhost.Of(native)
@@ -147,13 +147,17 @@ func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.
 	q.Labels = d.relabel(q.Labels, next)
 	from := settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
 	to := settings.Queue{QueueSettings: next.Settings(), QueueOptions: next.optionsIn(v)}
+	updated := q.DeadLetterTarget != "" || q.DeadLetterRoute != nil && !reflect.DeepEqual(q.DeadLetterRoute, from.DeadLetterRoute)
+	if q.ExpiredDead && (updated || !q.DropDeadLetters) {
+		to.ExpiredDead = true // the queue keeps dead letters without a policy too
+	}
 	for _, s := range settings.For(settings.Queues) {
 		if s.Get(&to) != s.Get(&from) && !slices.Contains(routeFlags, s.Flag) {
 			s.Copy(&q, &to)
 			flags = append(flags, s.Flag)
 		}
 	}
-	if _, own := d.entries.Get(argDeadExchange); !own && q.DeadLetterTarget == "" && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute) {
+	if _, own := d.entries.Get(argDeadExchange); !own && !updated && !reflect.DeepEqual(from.DeadLetterRoute, to.DeadLetterRoute) {
 		q.DeadLetterRoute, flags = to.DeadLetterRoute, append(flags, routeFlags...)
 	}
 	return q, flags

@@ -89,6 +89,7 @@ type Update struct {
 	Exchange *client.Exchange // afterwards; nil for a queue
 	Queue    settings.Queue   // afterwards, without the labels of others
 	flags    []string
+	was      *client.QueueInfo
 }
 
 // Updates visits the updates that the policies of x need, for the wanted names with a prefix. It keeps none,
@@ -139,7 +140,7 @@ func queueUpdate(x *access.Extras, info *client.QueueInfo, labels map[string]str
 	} else if maps.Equal(next.Labels, q.Labels) {
 		return nil, nil
 	}
-	return &Update{Native: info.Name, Queue: next, flags: flags}, nil
+	return &Update{Native: info.Name, Queue: next, flags: flags, was: info}, nil
 }
 
 // exchangeUpdate is like queueUpdate. An exchange never loses its alternate.

@@ -49,3 +49,21 @@ func TestQueueShowNamesTheVhostAndThePolicy(t *testing.T) {
 	require.Contains(t, x.ok(show+" -o json"), `"ttl_ms":7000`)
 	require.NotContains(t, x.ok("policy delete short --vhost /shop", show), "Policy")
 }
+
+func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{},
+		client.QueueOptions{DropDeadLetters: true, Labels: map[string]string{vhost.DeclarationLabel: `{"durable":true}`}})
+	require.NoError(t, err)
+	x.ok("publish q a", "publish q b", "publish q c")
+	for _, step := range [][2]string{
+		{`set keep q {"dead-letter-exchange":"x"}`, `^$`},
+		{`set high q {"max-length":9} --priority 2`, `"q", will have no dead-letter exchange`},
+		{`set low q {"max-length":1} --priority 1`, `^$`},
+		{`delete high`, `queue "q".*deleted permanently: 2 messages`},
+		{`set low q {"expires":900000} --priority 1`, `1 message.*lost when the queue deletes itself`},
+	} {
+		require.Regexp(t, step[1], x.run(ExitOK, "policy "+step[0]).err, step[0])
+	}
+}

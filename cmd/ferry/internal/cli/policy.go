@@ -7,13 +7,24 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 func policyGroup(a *app) *cobra.Command {
 	var p access.Policy
-	change := func(c *cobra.Command, done string, f func(context.Context, *client.Conn, access.Policy) error) error {
-		return a.with(c.Context(), func(ctx context.Context, conn *client.Conn) error {
+	var force bool
+	change := func(c *cobra.Command, done string, preview func(*access.Extras), f func(context.Context, *client.Conn, access.Policy) error) error {
+		return a.unbounded(c.Context(), func(ctx context.Context, conn *client.Conn) error {
+			losses, err := declaration.Losses(ctx, conn, vhost.Name(p.Vhost), preview)
+			if err != nil { // a slow pattern or a shard without a leader must not keep a policy from being mended
+				losses = append(losses, "it is unknown which messages the change deletes: "+err.Error())
+			}
+			if force || !a.Keyboard || !a.Terminal {
+				a.sayAll("Warning", losses)
+			} else if err := a.confirmLosses(ctx, losses); err != nil {
+				return err
+			}
 			if err := f(ctx, conn, p); err != nil {
 				return err
 			}
@@ -31,7 +42,7 @@ func policyGroup(a *app) *cobra.Command {
 			if err := declaration.CheckPolicy(p); err != nil {
 				return usagef("policy set: %v", err)
 			}
-			return change(c, "set", declaration.SetPolicy)
+			return change(c, "set", func(x *access.Extras) { x.SetPolicy(p) }, declaration.SetPolicy)
 		},
 	}
 	set.Flags().IntVar(&p.Priority, "priority", 0, "of the policies that match, only the highest counts")
@@ -41,11 +52,12 @@ func policyGroup(a *app) *cobra.Command {
 		Short: "Delete a policy, and update its queues",
 		RunE: func(c *cobra.Command, args []string) error {
 			p.Name = args[0]
-			return change(c, "deleted", declaration.DeletePolicy)
+			return change(c, "deleted", func(x *access.Extras) { declaration.RemovePolicy(x, p) }, declaration.DeletePolicy)
 		},
 	}
 	for _, c := range []*cobra.Command{set, remove} {
 		c.Flags().StringVar(&p.Vhost, "vhost", "/", "its AMQP virtual host")
+		c.Flags().BoolVar(&force, "force", false, "do not ask before a change that deletes messages permanently")
 		c.Flags().BoolVar(&p.Operator, "operator", false, "an operator policy, which limits the others")
 	}
 	return group("policy", "Set and delete policies for AMQP queues and exchanges", a.remote(set), a.remote(remove))

@@ -216,3 +216,16 @@ func TestAnInvalidPolicyIsRefused(t *testing.T) {
 		assert.ErrorContains(t, declaration.CheckPolicy(p), want)
 	}
 }
+
+func TestAPolicyThatComesAndGoesLeavesTheUpdatesThatKeepDeadLetters(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	run(t, n.Channel(), queue("routed", durable), queue("moved", durable), queue("kept", durable))
+	applyFile(t, n, `queues: [{name: routed, expired-to-dlq: true, drop-dead-letters: true, dead-letter-exchange: amq.fanout},
+		{name: moved, expired-to-dlq: true, drop-dead-letters: true, dead-letter-to: kept}, {name: kept, expired-to-dlq: true}]`)
+	before := exported(t, n)
+	setPolicy(t, n.Conn, "", `{"dead-letter-exchange":"x"}`)
+	assert.Equal(t, "x", infoOf(t, n, "kept").Rules.DeadLetterRoute.Exchange)
+	require.NoError(t, declaration.DeletePolicy(t.Context(), n.Conn, policyFor("", "")))
+	assert.Equal(t, before, exported(t, n))
+}
