@@ -72,6 +72,9 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 		if p, wait, err = b.passwords.verify(rules, c.Named, remote); errors.Is(err, api.CodeBusy) {
 			return access.Principal{}, err
 		}
+		if err == nil && rules.ByPassword(p) {
+			err = checkScope(rules.Password(c.Named.Name), door)
+		}
 	case c.Token.IsZero():
 		p, err = verifyRole(rules, c.Role)
 	default:

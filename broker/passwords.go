@@ -112,6 +112,14 @@ func (c *passwordChecker) verifyPassword(rules *access.Rules, stored *access.Pas
 	return c.failures.record(rules, p, remote, time.Now(), err)
 }
 
+// checkScope returns why a right password does not log in at a door, or nil.
+func checkScope(p *access.Password, door Door) error {
+	if p.Scope == access.ScopeAll || door == DoorAMQP || door == DoorManagement && p.Scope == access.ScopeManagement {
+		return nil
+	}
+	return errors.New("this login would allow more here than its tags and permissions did in RabbitMQ: add another with ferry user password USER --login NAME")
+}
+
 func (c *passwordChecker) macOf(password access.Secret) []byte {
 	mac := hmac.New(sha256.New, []byte(c.key))
 	mac.Write([]byte(password.Reveal()))

@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -63,5 +65,39 @@ func TestPasswordFromAnotherMachineLogsInUntilItIsRemoved(t *testing.T) {
 	for _, login := range logins {
 		_, err := login()
 		require.Error(t, err)
+	}
+}
+
+func TestImportedUsersLogInAndLookOnlyWhereRabbitMQLetThem(t *testing.T) {
+	c := nodeConfig(t, config.ConsoleRead)
+	c.Definitions, c.Dev.Credentials = filepath.Join(t.TempDir(), "file"), filepath.Join(t.TempDir(), "cred")
+	const hash = `"password_hash":"c2FsdL7ekDhtRQzqi3e4IviIcGXk5avxMsL53M/Mf71Mul41"` // of "secret"
+	require.NoError(t, os.WriteFile(c.Definitions, []byte(`{"vhosts":[{"name":"/"},{"name":"shop"}],"users":[
+		{"name":"app",`+hash+`}, {"name":"ferry-dev","tags":"impersonator",`+hash+`}, {"name":"keda","tags":["monitoring"],`+hash+`},
+		{"name":"ann","tags":"management",`+hash+`}, {"name":"boss","tags":"administrator",`+hash+`}],"permissions":[
+		{"user":"app","vhost":"shop","read":".*"}, {"user":"keda","vhost":"shop","read":"^$"}, {"user":"ann","vhost":"shop","read":".*"}]}`), 0o600))
+	b, err := startReady(t, c).runningBroker()
+	require.NoError(t, err)
+	doors := []broker.Door{broker.DoorAMQP, broker.DoorManagement, broker.DoorConsole}
+	for login, want := range map[string]struct {
+		doors int
+		look  []string
+	}{
+		"app": {1, nil}, "ferry-dev": {1, nil}, "keda": {2, []string{"vhost.shop.>"}},
+		"ann": {3, []string{"vhost.shop.>"}}, "boss": {3, []string{"/>", "vhost.shop.>"}},
+	} {
+		t.Run(login, func(t *testing.T) {
+			u := b.Rules().User(b.Rules().Password(login).User)
+			require.False(t, u.Admin)
+			require.ElementsMatch(t, want.look, u.Look)
+			named := &broker.NamedSecret{Name: login, Secret: access.NewSecret("secret"), Confidential: true}
+			for i, door := range doors {
+				if _, err := b.Authenticate(broker.Credentials{Named: named}, door, "test"); i < want.doors {
+					require.NoError(t, err, door)
+				} else {
+					require.ErrorContains(t, err, "--login", door)
+				}
+			}
+		})
 	}
 }

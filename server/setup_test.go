@@ -177,6 +177,7 @@ func TestDefinitionsThatCannotBeAppliedFailTheStart(t *testing.T) {
 		"is a folder":             t.TempDir(),
 		`unknown key "tll"`:       definitionsFile(t, "queues: [{name: a, tll: 1h}]"),
 		"stream":                  rabbit(`"queues":[{"name":"log","vhost":"/","durable":true,"arguments":{"x-queue-type":"stream"}}]`),
+		"FERRY_PASSWORD":          rabbit(`"users":[{"name":"guest","password":"changed"}]`),
 		"no user of the file can": rabbit(`"users":[{"name":"shop","password_hash":""}]`),
 	} {
 		t.Run("", func(t *testing.T) {

@@ -14,9 +14,6 @@ import (
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
-// devUser is the administrator for the commands that run beside `ferry dev`.
-const devUser = "ferry-dev"
-
 var errUsersUnknown = fmt.Errorf("%w: this node does not know the current users yet", client.ErrBusy)
 
 func (s *setup) hasUsers() bool { return s.conf.Dev.Login != "" || s.file.HasUsers() }
@@ -74,7 +71,7 @@ func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 		secrets.SetPassword(password)
 	}
 	if len(first.Users) == 0 {
-		return fmt.Errorf("no user of the file can be imported, so correct or remove its users: %s", strings.Join(notes, "; "))
+		return fmt.Errorf("no user of the file can be imported, so correct or remove its users, or give a container FERRY_USER and FERRY_PASSWORD: %s", strings.Join(notes, "; "))
 	}
 	var added bool
 	_, err = conn.ChangeExtras(ctx, func(d *access.Document, x *access.Extras) error {
@@ -94,7 +91,7 @@ func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 	return nil
 }
 
-// writeCredentials keeps a valid token of devUser in a file, unless anonymous is an administrator.
+// writeCredentials keeps a valid token of access.DevUser in a file, unless anonymous is an administrator.
 // Only the owner of the data folder can read it.
 func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *access.Rules) error {
 	if rules == access.ClosedRules() {
@@ -112,10 +109,10 @@ func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *
 			return nil
 		}
 	}
-	token, secret := access.NewToken(devUser, time.Now(), time.Time{})
+	token, secret := access.NewToken(access.DevUser, time.Now(), time.Time{})
 	_, err := conn.ChangeAccess(ctx, func(d *access.Document) error {
-		d.Remove(devUser)
-		d.Users = append(d.Users, access.User{Name: devUser, Admin: true, Tokens: []access.Token{token}})
+		d.Remove(access.DevUser)
+		d.Users = append(d.Users, access.User{Name: access.DevUser, Admin: true, Tokens: []access.Token{token}})
 		return nil
 	})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// HasUsers reports whether the file has a user besides guest, even one that cannot be imported.
+// HasUsers reports whether the file has a user besides guest with its default password, even one that cannot be imported.
 func (d *Document) HasUsers() bool { return d.users != nil && d.users.BesidesGuest() }
 
 // AddUsers adds the users of a file of RabbitMQ's as Options.Users does, but inside the caller's own
@@ -107,6 +107,7 @@ func addUsers(to *access.Document, x *access.Extras, users []rabbitmq.User) erro
 			return err
 		}
 		to.Users = append(to.Users, u.User)
+		password.Scope = u.Scope
 		x.SetPassword(password)
 	}
 	return nil

@@ -129,7 +129,7 @@ func TestAnImportNeverGrantsMoreThanRabbitMQ(t *testing.T) {
 						continue
 					}
 					granted[verb]++
-					allowed := verb == access.Consume && read(name) ||
+					allowed := verb == access.Look || verb == access.Consume && read(name) || // the tags show all queues
 						verb == access.Manage && configure(name) && (!isQueue || read(name)) ||
 						verb == access.Publish && write(name) && (!isQueue || fills)
 					require.True(t, allowed && v == home, "%s gives %v on %q in %s: %+v", entry, verb, name, v, u)
@@ -238,4 +238,14 @@ func TestApplyAddsUsersAndChangesNone(t *testing.T) {
 	after, err := s.conn.Access(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, before, after)
+}
+
+func TestGuestCountsAsAUserOnlyWithItsOwnPassword(t *testing.T) {
+	sum := sha256.Sum256([]byte("saltguest"))
+	hash := base64.StdEncoding.EncodeToString(append([]byte("salt"), sum[:]...))
+	for entry, want := range map[string]bool{
+		`"password":"guest"`: false, `"password_hash":"` + hash + `"`: false, `"password":"own"`: true, `"password_hash":"` + secretHash + `"`: true,
+	} {
+		assert.Equal(t, want, readExport(t, `{"users":[{"name":"guest",`+entry+`}]}`).HasUsers(), entry)
+	}
 }

@@ -19,6 +19,8 @@ const (
 	AdminUser = "admin"
 	// AnonymousUser is every client without credentials.
 	AnonymousUser = "anonymous"
+	// DevUser is the administrator that a closed `ferry dev` adds for the commands that run beside it.
+	DevUser = "ferry-dev"
 )
 
 // WarningOpen is the warning of a node that other machines can reach while AnonymousUser is an

@@ -180,7 +180,9 @@ func appendFields(b []byte, n int, texts ...string) []byte {
 	return b
 }
 
-func (p Password) appendTo(b []byte) []byte { return appendFields(b, 3, p.Login, p.User, p.Hash) }
+func (p Password) appendTo(b []byte) []byte {
+	return wire.AppendUint(appendFields(b, 4, p.Login, p.User, p.Hash), uint64(p.Scope))
+}
 
 func (v Vhost) appendTo(b []byte) []byte {
 	return appendFields(b, 5, v.Name, v.DefaultQueueType, v.RabbitVersion, v.Description, v.Tags)
@@ -195,8 +197,8 @@ func (p Policy) appendTo(b []byte) []byte {
 func ParseExtras(data []byte) (x Extras, _ error) {
 	c, unknown := wire.NewCursor(data), 0
 	for range c.ArrayLen(MaxPasswords) {
-		unknown += c.Fields(3)
-		x.Passwords = append(x.Passwords, Password{Login: c.String(), User: c.String(), Hash: c.String()})
+		unknown += c.Fields(4)
+		x.Passwords = append(x.Passwords, Password{Login: c.String(), User: c.String(), Hash: c.String(), Scope: Scope(c.Uint8())})
 	}
 	for range c.ArrayLen(MaxVhosts) {
 		unknown += c.Fields(5)

@@ -57,7 +57,18 @@ type Password struct {
 	Login string // the name that a client gives, which need not be a valid name of a user
 	User  string
 	Hash  string // "scheme$salt$hash", the last two hexadecimal
+	Scope Scope
 }
+
+// Scope says where a password logs in. An import limits it, so that a user can do no more than in RabbitMQ.
+type Scope uint8
+
+// The scopes, from the widest.
+const (
+	ScopeAll        Scope = iota // AMQP, the management API and the console
+	ScopeManagement              // AMQP and the management API
+	ScopeAMQP
+)
 
 // NewPassword hashes a password, which takes about 0.1 s.
 func NewPassword(login, user string, password Secret) (Password, error) {
@@ -103,6 +114,8 @@ func (p Password) validate() error {
 	switch scheme, salt, hash := p.parts(); {
 	case p.User == AdminUser || p.User == AnonymousUser:
 		return fmt.Errorf("the user %s cannot have a password: give the login name to another user", p.User)
+	case p.Scope > ScopeAMQP:
+		return errors.New("its password has an unknown scope")
 	case schemes[scheme] == nil || !isHex(salt, saltBytes) || !isHex(hash, sha256.Size):
 		return errors.New("the hash of its password has an unknown format")
 	}
@@ -136,7 +149,7 @@ func (p Password) Matches(password Secret) bool { return !p.Prove(password).IsZe
 // UserFor returns a name for the user of a login name: the same if that is possible, and otherwise a
 // similar one that ends with a hash.
 func UserFor(login string) string {
-	if CheckUserName(login) == nil && login != AdminUser && login != AnonymousUser {
+	if CheckUserName(login) == nil && login != AdminUser && login != AnonymousUser && login != DevUser {
 		return login
 	}
 	stem := strings.Map(func(c rune) rune {

@@ -30,6 +30,7 @@ type User struct {
 	access.User
 	Line  int
 	Login string
+	Scope access.Scope // of its password
 	// Password returns the password to store. Its first call is slow if the file has the password itself.
 	Password func() (access.Password, error)
 }
@@ -122,10 +123,22 @@ func (u *Users) accounts() map[string]*account {
 	return all
 }
 
-// BesidesGuest reports whether the file defines another user than guest.
+// guest is RabbitMQ's default for both name and password.
+const guest = "guest"
+
+// hasOwnPassword reports whether the entry of guest is known to have another password than the default.
+func hasOwnPassword(f fields) bool {
+	if plain := f.text("password"); plain != "" {
+		return plain != guest
+	}
+	p, err := f.hashedPassword(guest, guest)
+	return err == nil && !p.Matches(access.NewSecret(guest))
+}
+
+// BesidesGuest reports whether the file defines another user than guest with its default password.
 func (u *Users) BesidesGuest() bool {
 	for login, a := range u.accounts() {
-		if login != "guest" && a.fields != nil {
+		if a.fields != nil && (login != guest || hasOwnPassword(a.fields)) {
 			return true
 		}
 	}
@@ -140,8 +153,8 @@ func (u *Users) Translate(exists func(login string) bool) (all []User, _ []Remar
 	for _, login := range slices.Sorted(maps.Keys(accounts)) {
 		a, subject := accounts[login], "user "+quote(login)
 		switch name := access.UserFor(login); {
-		case login == "guest":
-			n.leaveOut(a.line, "its password is well known, and FerryMQ would accept it from every machine", subject)
+		case login == guest:
+			n.leaveOut(a.line, "FerryMQ would accept this well-known login from every machine", subject)
 		case a.fields == nil:
 			n.leaveOut(a.line, "the file has only its permissions", subject)
 		case exists(login) || taken[name]:
@@ -174,17 +187,46 @@ func (u *Users) fill(user *User, a *account, n *notes) error {
 	for _, name := range slices.Sorted(maps.Keys(a.permissions)) {
 		u.permit(user, a.permissions[name], n)
 	}
-	for _, tag := range tagsOf(a.fields) {
-		switch subject := "user " + quote(user.Login); {
-		case tag == "administrator" && u.mayAll(&user.User):
-			user.Admin, user.Manage, user.Publish, user.Consume = true, nil, nil, nil
-		case tag == "administrator":
-			n.note(a.line, "the tag administrator gives the right admin only with all permissions in every vhost of the file", subject)
-		case tag == "monitoring", tag == "policymaker", tag == "impersonator":
-			n.note(a.line, "the tag "+tag+" gives no right", subject)
+	u.applyTags(user, a, n)
+	return access.Document{Users: []access.User{user.User}}.Validate()
+}
+
+// applyTags gives a user what RabbitMQ's management plugin showed: all queues of each virtual host in which
+// the user has permissions, even empty ones.
+func (u *Users) applyTags(user *User, a *account, n *notes) {
+	tags, subject := tagsOf(a.fields), "user "+quote(user.Login)
+	has := func(tag string) bool { return slices.Contains(tags, tag) }
+	switch {
+	case has("administrator") && u.mayAll(&user.User):
+		user.Admin, user.Manage, user.Publish, user.Consume = true, nil, nil, nil
+		return
+	case has("administrator"):
+		n.note(a.line, "the tag administrator gives the right admin only with all permissions in every vhost of the file", subject)
+		user.Look = everythingIn(u.vhosts)
+	case has("management"), has("monitoring"), has("policymaker"):
+		user.Look = everythingIn(slices.Sorted(maps.Keys(a.permissions)))
+		if slices.ContainsFunc(user.Look, func(all string) bool { return !user.May(access.Consume, all) }) {
+			user.Scope = access.ScopeManagement
+			n.note(a.line, "no login to the console, which would show routing keys of messages that the user may not read", subject)
+		}
+	default:
+		user.Scope = access.ScopeAMQP
+	}
+	for _, tag := range []string{"policymaker", "impersonator"} {
+		if has(tag) {
+			n.note(a.line, "the tag "+tag+" gives no right of its own", subject)
 		}
 	}
-	return access.Document{Users: []access.User{user.User}}.Validate()
+}
+
+// everythingIn returns the patterns for all names of virtual hosts.
+func everythingIn(vhosts []string) (patterns []string) {
+	for _, name := range vhosts {
+		if v, err := vhost.Parse(name); err == nil {
+			patterns = append(patterns, everything(v))
+		}
+	}
+	return patterns
 }
 
 // mayAll reports whether a user has every right in every virtual host of the file.
@@ -222,7 +264,11 @@ func (u *User) readPassword(f fields) error {
 	case hash == "":
 		return errors.New("it has no password")
 	}
-	p, err := access.RabbitPassword(u.Login, u.Name, cmp.Or(f.text("hashing_algorithm"), "rabbit_password_hashing_sha256"), access.NewSecret(hash))
+	p, err := f.hashedPassword(u.Login, u.Name)
 	u.Password = func() (access.Password, error) { return p, nil }
 	return err
+}
+
+func (f fields) hashedPassword(login, user string) (access.Password, error) {
+	return access.RabbitPassword(login, user, cmp.Or(f.text("hashing_algorithm"), "rabbit_password_hashing_sha256"), access.NewSecret(f.text("password_hash")))
 }

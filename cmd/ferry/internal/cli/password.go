@@ -73,6 +73,7 @@ func changePassword(x *access.Extras, p *access.Password) error {
 	case old != nil && old.User != p.User:
 		return fmt.Errorf("%w: the login name %q belongs to user %s: choose another with --login", client.ErrInUse, p.Login, old.User)
 	case p.Hash != "":
+		p.Scope = cmp.Or(old, p).Scope
 		x.SetPassword(*p)
 	case old == nil:
 		return fmt.Errorf("password of the login name %q: %w", p.Login, errNotFound)

@@ -44,3 +44,11 @@ func TestUserPasswordIsSetKeptAndRemoved(t *testing.T) {
 	require.Contains(t, run("user password ops --remove", ""), "login admin removed")
 	require.Nil(t, stored())
 }
+
+func TestANewPasswordKeepsTheScopeOfItsLogin(t *testing.T) {
+	x := access.Extras{Passwords: []access.Password{{Login: "app", User: "app", Hash: "old", Scope: access.ScopeAMQP}}}
+	for login, want := range map[string]access.Scope{"app": access.ScopeAMQP, "second": access.ScopeAll} {
+		require.NoError(t, changePassword(&x, &access.Password{Login: login, User: "app", Hash: "new"}))
+		require.Equal(t, &access.Password{Login: login, User: "app", Hash: "new", Scope: want}, x.Password(login))
+	}
+}
