@@ -1,7 +1,10 @@
 package fsm
 
 import (
+	"strings"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -60,9 +63,18 @@ func (s *State) changeOptions(x *session, c *command.QueueOptions) Result {
 	if r.Code != api.CodeOK {
 		return r
 	}
+	if had := q.options.policy(); s.version >= command.VersionPolicies && had != "" && had != options.policy() {
+		return Result{Code: api.CodeConflict, Detail: "the queue would lose its policy, which clients of 0.3.0 do not know: use a newer ferry, or ChangeQueue in Go"}
+	}
 	setOptions(s, q, options)
 	s.adoptTarget(q, x, &c.Change.Set, false)
 	return Result{Value: q.id}
+}
+
+// policy returns the end of a queue's declaration, which has what its policies have set, or "".
+func (o *queueOptions) policy() string {
+	_, definition, _ := strings.Cut(o.declaration(), `"`+vhost.PolicyField+`":`)
+	return definition
 }
 
 // queueToChange returns a queue, or nil if it is missing or the change is invalid.

@@ -26,7 +26,7 @@ const (
 	fieldUnlimited     = "no_delivery_limit" // likewise
 	fieldPolicy        = "policy"            // see WithPolicy
 	fieldOperator      = "operator_policy"
-	fieldDefinition    = "policy_definition"
+	fieldDefinition    = vhost.PolicyField
 	fieldTypeImplied   = "type_implied"                // x-queue-type is the default of the virtual host, and was not given
 	fieldIgnored       = "ignored"                     // see withIgnored
 	fieldUnknown       = "unknown"                     // the names of unknown arguments

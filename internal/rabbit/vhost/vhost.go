@@ -34,6 +34,10 @@ const DeclarationLabel = "amqp.declaration"
 // value can contain it, because JSON escapes quotes. The state machine looks for it, so it never changes.
 const AtLeastOnce = `-dead-letter-strategy":"at-least-once"`
 
+// PolicyField is the field of the DeclarationLabel that has the definition of the queue's policies. The state
+// machine looks for it too.
+const PolicyField = "policy_definition"
+
 const (
 	maxBytes   = 255      // of the name of a virtual host
 	maxWord    = 64       // the bytes that stand for it in native names
