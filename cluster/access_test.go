@@ -54,3 +54,33 @@ func TestRestoreLetsNoRefusedCertificateIn(t *testing.T) {
 		})
 	}
 }
+
+func TestRestoreStopsNoPolicy(t *testing.T) {
+	stateOf := func(admin string) *fsm.State {
+		d := access.Document{Users: []access.User{{Name: admin, Admin: true}}}
+		var x access.Extras
+		for _, owner := range []string{admin, "removed"} {
+			x.SetPolicy(access.Policy{Vhost: "/", Name: owner, Owner: owner, Definition: []byte("{}")})
+		}
+		rules, err := access.Compile(1, d.Encode())
+		require.NoError(t, err)
+		rules, err = rules.WithExtras(x)
+		require.NoError(t, err)
+		s := fsm.New(0)
+		fsm.ReplaceAccess(s, fsm.Access{Rules: rules})
+		return s
+	}
+	for withUsers, want := range map[bool]map[string]string{
+		false: {"here": "here", "there": access.AdminUser, "removed": "removed"},
+		true:  {"here": access.AdminUser, "there": "there", "removed": "removed"},
+	} {
+		state := stateOf("there")
+		_, err := restoreAccess(state, stateOf("here").Access(), command.VersionExtras, withUsers)
+		require.NoError(t, err)
+		owners := map[string]string{}
+		for _, p := range state.Access().Rules.Extras().Policies {
+			owners[p.Name] = p.Owner
+		}
+		require.Equal(t, want, owners)
+	}
+}

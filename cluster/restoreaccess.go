@@ -20,7 +20,7 @@ func (g *Group) access() (a fsm.Access) {
 // lack in the cluster, and the certificates that either refuses stay refused. v is the machine version
 // of the cluster. Passwords go with their users. Vhosts and policies are always those of both.
 func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, fromBackup bool) (transport.RestoreReply, error) {
-	saved := state.Access()
+	saved, before := state.Access(), current.Rules
 	d := saved.Rules.Document()
 	d.Remove(access.AnonymousUser)
 	reply := transport.RestoreReply{Users: uint32(len(d.Users))}
@@ -44,6 +44,13 @@ func restoreAccess(state *fsm.State, current fsm.Access, v command.Version, from
 		}
 		rules = rules.WithRefusals(saved.Rules.Refusals())
 		current = fsm.Access{Rules: rules, Revoked: rules.Revision()}
+	}
+	// A policy whose administrator is left behind would stop the dead letters of every later queue.
+	for i, p := range extras.Policies {
+		administers := func(r *access.Rules) bool { return r.May(p.Owner, access.Admin, "") }
+		if !administers(current.Rules) && (administers(before) || administers(saved.Rules)) {
+			extras.Policies[i].Owner = access.AdminUser
+		}
 	}
 	if !bytes.Equal(extras.Encode(), current.Rules.Extras().Encode()) {
 		rules, err := current.Rules.WithRevision(revision).WithExtras(extras)
