@@ -187,7 +187,9 @@ func (c *Conn) sendAccess(ctx context.Context, a Access, d transport.AccessDocum
 		op, kind = "change users, vhosts or policies", transport.ControlSetExtras
 	}
 	payload, err := c.askControl(ctx, op, transport.Control{Kind: kind, Body: d.AppendTo(nil)}, false)
-	if err != nil {
+	if errors.Is(err, ErrUnsupported) && d.Extras != nil && strings.Contains(err.Error(), string(kind)) { // it does not know the kind
+		return Access{}, errorf(api.CodeUnsupported, op, "", "a node runs an older build, and this needs machine version 4: upgrade all nodes")
+	} else if err != nil {
 		return Access{}, err
 	}
 	var reply transport.QueryReply

@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (c *fakeCluster) setVersion(v uint16) {
@@ -23,6 +26,23 @@ func TestOlderNodeIsRefusedWithoutWaiting(t *testing.T) {
 		require.ErrorIs(t, err, ErrUnsupported)
 		require.ErrorContains(t, err, "machine version 3")
 		require.Zero(t, time.Since(start))
+	})
+}
+
+func TestOlderNodeRefusesExtrasWithAdvice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		conn := c.connect()
+		defer conn.Close()
+		c.setHook(func(fc *fakeConn, f transport.Frame) bool {
+			if f.Op == transport.OpControl {
+				fc.send(transport.OpError, f.Stream, transport.Errorf(api.CodeUnsupported, `control "set-extras"`))
+			}
+			return f.Op == transport.OpControl
+		})
+		_, err := conn.sendAccess(t.Context(), Access{}, transport.AccessDocument{Extras: []byte{0}})
+		require.ErrorIs(t, err, ErrUnsupported)
+		require.ErrorContains(t, err, "upgrade all nodes")
 	})
 }
 
