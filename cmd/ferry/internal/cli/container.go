@@ -49,7 +49,7 @@ func pathExists(parts ...string) bool {
 func (a *app) container() *cobra.Command {
 	return &cobra.Command{Use: "container", Hidden: true, RunE: func(cmd *cobra.Command, _ []string) error {
 		c := a.dev()
-		ofServer := []string{"FERRY_CONFIG", "FERRY_ADVERTISE", "FERRY_JOIN", "FERRY_BOOTSTRAP_EXPECT", "FERRY_SECURE"}
+		ofServer := []string{"FERRY_CONFIG", "FERRY_ADVERTISE", "FERRY_JOIN", "FERRY_BOOTSTRAP_EXPECT", "FERRY_SECURE", "FERRY_CLUSTER_KEY_FILE"}
 		if slices.ContainsFunc(ofServer, func(name string) bool { return a.env(name, "") != "" }) || pathExists(a.env(dataVariable, ""), "identity.json") {
 			c = a.server()
 		}

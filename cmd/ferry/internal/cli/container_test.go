@@ -59,4 +59,5 @@ func TestContainerOfAServerDoesNotBecomeDev(t *testing.T) {
 	for _, env := range []map[string]string{imageEnv(t, "FERRY_USER", "shop", "FERRY_ADVERTISE", "n1:7700"), withData} {
 		require.Contains(t, ferry(t, env, "", "container").err, "--cluster-key-file: required")
 	}
+	require.Contains(t, ferry(t, imageEnv(t, "FERRY_USER", "shop", "FERRY_CLUSTER_KEY_FILE", "key"), "", "container").err, "--advertise")
 }
