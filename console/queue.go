@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -26,6 +27,8 @@ type queueData struct {
 	DeadPath  string
 	Clients   clientList
 	Bindings  bindingList
+
+	Policy, OperatorPolicy string
 }
 
 // settingsOf returns the settings of a queue that differ from the defaults, as its form has them.
@@ -66,6 +69,12 @@ func (c *caller) queue(r *http.Request) (view, error) {
 	}
 	if q.DeadLetter != "" {
 		d.DeadPath = Path + "dead/" + words.Path(q.DeadLetter)
+		labels, err := declaration.LabelsOf(r.Context(), conn, &q)
+		if err != nil {
+			return view{}, err
+		}
+		chosen := declaration.PolicyOf(labels)
+		d.Policy, d.OperatorPolicy = chosen.Policy, chosen.Operator
 	}
 	d.Bindings = queueBindings(r.Context(), c, &q).page(r, c, "in-")
 	if q.DeadLetter != "" && q.Topic == "" && !lacksVersion3(r.Context(), c) && c.may(access.Manage, name) {

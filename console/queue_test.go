@@ -16,6 +16,11 @@ func TestQueuePageNamesTheDeadLetterTarget(t *testing.T) {
 	require.Contains(t, render(t, view{Page: "queue", Data: d}), "Dead letters move to failed, with the rights of billing")
 }
 
+func TestQueuePageNamesThePolicies(t *testing.T) {
+	d := queueData{Policy: "keep", OperatorPolicy: "cap"}
+	require.Regexp(t, "(?s)Policy: keep.*Operator policy: cap", render(t, view{Page: "queue", Data: d}))
+}
+
 func TestQueuePageShowsTheOptions(t *testing.T) {
 	d := queueData{QueueInfo: client.QueueInfo{Name: "jobs"}}
 	require.NotContains(t, render(t, view{Page: "queue", Data: d}), "Options:")
