@@ -27,6 +27,9 @@ func (in *intake) policyOf(name string, labels []api.Label, isExchange bool) pol
 
 // alternateOwner returns command.ExchangeCreate.PolicyOwner.
 func (in *intake) alternateOwner(name string, e *api.Exchange) string {
+	if u := in.c.rights.user; e.Alternate == name && u.Admin && len(e.Labels) > 0 && in.require(command.VersionPolicies, "a policy") == nil {
+		return u.Name // who removes the alternate of a former policy
+	}
 	if e.Alternate != "" {
 		if c := in.policyOf(name, e.Labels, true); c.AlternateOf(name) == e.Alternate {
 			return c.Owner

@@ -69,6 +69,9 @@ func createExchange(s *State, x *session, c *command.ExchangeCreate) Result {
 		}
 	}
 	if e != nil {
+		if wanted.Alternate == e.Name && e.Alternate != e.Name {
+			wanted.Alternate = ""
+		}
 		s.exchanges.SetAlternate(e, wanted.Alternate, owner, s.access.Rules)
 		s.definitions++
 		return Result{Code: api.CodeDuplicate}

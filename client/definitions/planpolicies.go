@@ -54,12 +54,14 @@ type policyPlan struct {
 	tooOld   error
 	edits    []func(*access.Extras) // that are not made yet
 	unstored bool                   // a note says that some are left out
+
+	ownAlternate map[string]bool // the exchanges to which the document gives one, but no policy
 }
 
 // planPolicies comes before the queues are planned, because it gives those of the document their policies. It
 // prunes only a list that the document has: the file of an older release knows neither.
 func planPolicies(ctx context.Context, of *plan) error {
-	p := &policyPlan{plan: of}
+	p := &policyPlan{plan: of, ownAlternate: map[string]bool{}}
 	p.extras = p.have.extras.Clone()
 	if len(p.want.Vhosts)+len(p.want.Policies) > 0 {
 		if p.tooOld = p.conn.RequireMachineVersion(ctx, policyVersion); p.tooOld != nil && !errors.Is(p.tooOld, client.ErrUnsupported) {
@@ -180,6 +182,10 @@ func (p *policyPlan) givePolicies(ctx context.Context) error {
 			if e.Alternate = alternate; have != nil {
 				e.Alternate = have.def.Alternate // planUpdates changes it
 			}
+		} else if e.Alternate != "" {
+			p.ownAlternate[e.Name] = true
+		} else if have != nil && declaration.GivesAlternate(&p.have.extras, e.Name, have.def.Exchange) {
+			e.Alternate = have.def.Alternate // planUpdates removes it
 		}
 	}
 	return nil
@@ -188,10 +194,10 @@ func (p *policyPlan) givePolicies(ctx context.Context) error {
 // planUpdates gives existing exchanges their policies, and the queues that are not in the document.
 func (p *policyPlan) planUpdates(ctx context.Context) error {
 	inFile := afterwards(p.want.Queues, nil, false)
-	err := declaration.Updates(ctx, p.conn, &p.extras, p.want.Prefix, func(string) bool { return true }, func(u *declaration.Update) {
+	err := declaration.Updates(ctx, p.conn, &p.have.extras, &p.extras, p.want.Prefix, func(string) bool { return true }, func(u *declaration.Update) {
 		var t *task
 		switch q, e := p.have.queues[u.Native], p.have.exchanges[u.Native]; {
-		case u.Exchange != nil && e != nil && p.exchanges[u.Native] != nil:
+		case u.Exchange != nil && e != nil && p.exchanges[u.Native] != nil && !p.ownAlternate[u.Native]:
 			t = p.change(phaseRouted, Update, e.def.subject(), compare(exchangeFields, &e.def, &Exchange{Exchange: *u.Exchange}))
 		case u.Exchange == nil && q != nil && p.queues[u.Native] != nil && inFile[u.Native] == nil:
 			next := q.def

@@ -14,7 +14,7 @@ type ExchangeCreate struct {
 	Name     string
 	Exchange api.Exchange
 	// PolicyOwner is like that of QueueCreate, for the alternate. An existing exchange that differs in
-	// nothing else gets the alternate too.
+	// nothing else gets the alternate too, or loses its own if the command names the exchange itself.
 	PolicyOwner string
 }
 

@@ -22,7 +22,7 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 	change(&x)
 	var dropping []string
 	var failed error
-	err = Updates(ctx, conn, &x, v.Prefix(), v.Has, func(u *Update) {
+	err = Updates(ctx, conn, &x, &x, v.Prefix(), v.Has, func(u *Update) {
 		if len(u.flags) == 0 || failed != nil {
 			return
 		}

@@ -55,12 +55,13 @@ func RemovePolicy(x *access.Extras, p access.Policy) bool {
 
 // changePolicies reads the policies again after its updates, which may have undone those of a later change.
 func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*access.Extras)) error {
-	if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error { change(x); return nil }); err != nil {
+	var before access.Extras
+	if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error { before = x.Clone(); change(x); return nil }); err != nil {
 		return err
 	}
 	const partly = "the policy is changed, but not all queues and exchanges are updated, so repeat the change: %w"
 	for range maxPasses {
-		if updated, err := updateAll(ctx, conn, v); err != nil {
+		if updated, err := updateAll(ctx, conn, v, &before); err != nil {
 			return fmt.Errorf(partly, err)
 		} else if !updated {
 			return nil
@@ -69,14 +70,14 @@ func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change
 	return fmt.Errorf(partly, client.ErrConflict)
 }
 
-func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name) (updated bool, _ error) {
+func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name, before *access.Extras) (updated bool, _ error) {
 	x, err := conn.Extras(ctx)
 	if err != nil {
 		return false, err
 	}
 	var g errgroup.Group // a queue that fails holds up no other
 	g.SetLimit(concurrency)
-	err = Updates(ctx, conn, &x, v.Prefix(), v.Has, func(u *Update) {
+	err = Updates(ctx, conn, before, &x, v.Prefix(), v.Has, func(u *Update) {
 		updated = true
 		g.Go(func() error { return u.Run(ctx, conn) })
 	})
@@ -92,9 +93,9 @@ type Update struct {
 	was      *client.QueueInfo
 }
 
-// Updates visits the updates that the policies of x need, for the wanted names with a prefix. It keeps none,
-// so that a node needs no memory for each queue. It stops if a pattern fails for one name.
-func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix string, wanted func(native string) bool, visit func(*Update)) error {
+// Updates visits the updates for a change of policies from before to x, for the wanted names with a prefix.
+// It keeps none, so that a node needs no memory for each queue. It stops if a pattern fails for one name.
+func Updates(ctx context.Context, conn *client.Conn, before, x *access.Extras, prefix string, wanted func(native string) bool, visit func(*Update)) error {
 	add := func(u *Update, err error) error {
 		if u != nil {
 			visit(u)
@@ -114,7 +115,7 @@ func Updates(ctx context.Context, conn *client.Conn, x *access.Extras, prefix st
 	}
 	for e, err := range conn.Exchanges(ctx, prefix) {
 		if err == nil && wanted(e.Name) {
-			err = add(exchangeUpdate(x, e))
+			err = add(exchangeUpdate(before, x, e))
 		}
 		if err != nil {
 			return err
@@ -143,14 +144,24 @@ func queueUpdate(x *access.Extras, info *client.QueueInfo, labels map[string]str
 	return &Update{Native: info.Name, Queue: next, flags: flags, was: info}, nil
 }
 
-// exchangeUpdate is like queueUpdate. An exchange never loses its alternate.
-func exchangeUpdate(x *access.Extras, e client.ExchangeInfo) (*Update, error) {
+// GivesAlternate reports whether an exchange has the alternate of its policy in x.
+func GivesAlternate(x *access.Extras, native string, e client.Exchange) bool {
+	if e.Alternate == "" {
+		return false
+	}
+	c, err := policy.ForLabels(x, native, e.Labels, true)
+	return err == nil && c.AlternateOf(native) == e.Alternate
+}
+
+// exchangeUpdate is like queueUpdate. An exchange loses only an alternate that a policy gave it before: a
+// file can have given it one, too.
+func exchangeUpdate(before, x *access.Extras, e client.ExchangeInfo) (*Update, error) {
 	c, err := policy.ForLabels(x, e.Name, e.Labels, true)
 	if err != nil {
 		return nil, errPolicy(KindExchange, e.Name, e.Labels, err)
 	}
 	alternate := c.AlternateOf(e.Name)
-	if alternate == "" || alternate == e.Alternate && (e.Owner == "" || e.Owner == c.Owner) {
+	if alternate == "" && !GivesAlternate(before, e.Name, e.Exchange) || alternate == e.Alternate && (e.Owner == "" || e.Owner == c.Owner) {
 		return nil, nil
 	}
 	e.Alternate = alternate
@@ -166,7 +177,9 @@ func (u *Update) Run(ctx context.Context, conn *client.Conn) (err error) {
 	switch {
 	case u == nil:
 	case u.Exchange != nil:
-		_, err = conn.CreateExchange(ctx, u.Native, *u.Exchange)
+		e := *u.Exchange
+		e.Alternate = cmp.Or(e.Alternate, u.Native) // its own name removes the alternate
+		_, err = conn.CreateExchange(ctx, u.Native, e)
 	default:
 		change := settings.Pick(&u.Queue, u.flags...).Operation()
 		change.SetLabels = u.Queue.Labels

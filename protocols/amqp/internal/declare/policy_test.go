@@ -72,6 +72,27 @@ func TestAPolicyCoversEarlierAndLaterDeclarations(t *testing.T) {
 	}
 }
 
+func TestAnExchangeLosesOnlyTheAlternateOfItsPolicy(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	run(t, n.Channel(), exchange("x", "direct", durable), exchange("x.own", "direct", durable, "alternate-exchange", "amq.fanout"))
+	// An import by 0.3.0 has left the alternate of a policy that is not stored.
+	applyFile(t, n, `exchanges: [{name: old, type: direct, alternate: amq.fanout, labels: {amqp.declaration: '{"type":"direct"}'}}]`)
+	plain := exported(t, n)
+	const definition = `{"alternate-exchange":"amq.fanout"}`
+	for way, end := range map[string]func(){
+		"deleted":       func() { require.NoError(t, declaration.DeletePolicy(t.Context(), n.Conn, policyFor("", ""))) },
+		"other pattern": func() { setPolicy(t, n.Conn, "^y", definition) },
+		"other keys":    func() { setPolicy(t, n.Conn, "", `{"max-length":5}`) },
+		"by a file":     func() { applyFile(t, n, "policies: [{name: p, pattern: ^y, definition: "+definition+"}]\n"+plain) },
+	} {
+		setPolicy(t, n.Conn, "^x", definition)
+		require.NotContains(t, exported(t, n), plain)
+		end()
+		assert.Contains(t, exported(t, n), plain, way)
+	}
+}
+
 func TestAChangedPolicyChangesOnlyItsOwnSettings(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
