@@ -78,3 +78,10 @@ queues:
 	_, err := s.try(definitions.Options{OnlyMissing: true, Prune: true}, other)
 	assert.ErrorIs(t, err, client.ErrInvalid)
 }
+
+func TestRabbitMQFileWithARepeatedKeyOrInLatin1(t *testing.T) {
+	d := readExport(t, `{"queues":[{"vhost":"/","name":"first"}],`+"\n\"queues\":[{\"name\":\"gr\xfc\xdfe\"}]}")
+	require.Len(t, d.Queues, 1)
+	assert.Equal(t, "gr\ufffd\ufffde", d.Queues[0].Options.Labels["amqp.name"])
+	assert.Regexp(t, `:1: left out .*"queues".*:2: .*not UTF-8`, strings.Join(d.Notes, " "))
+}

@@ -30,7 +30,7 @@ const (
 	bytesPerWeight = 16
 )
 
-// decode returns a file as UTF-8 without a byte-order mark.
+// decode returns a file without a byte-order mark, and converts UTF-16 to UTF-8.
 func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 	if len(data) > MaxBytes {
 		m.atLine(0, "the file is larger than %v: split it by prefixes", bytesize.Bytes(MaxBytes))
@@ -45,19 +45,25 @@ func decode(m *mistakes, data []byte) (text []byte, ok bool) {
 		m.atLine(0, "the file is binary, UTF-32, or UTF-16 without a byte-order mark: save it as UTF-8")
 		return nil, false
 	}
-	text = bom.WithLF(text)
-	number := 0
+	return bom.WithLF(text), true
+}
+
+// invalidLine returns the first line that is not UTF-8, or 0.
+func invalidLine(text []byte) (number int) {
 	for line := range bytes.Lines(text) {
 		if number++; !utf8.Valid(line) {
-			m.atLine(number, "the line is not UTF-8: save the file as UTF-8")
-			return nil, false
+			return number
 		}
 	}
-	return text, true
+	return 0
 }
 
 // parse returns the only document of a file, or nil if it has none or cannot be read.
 func parse(r *reader, text []byte) *yaml.Node {
+	if line := invalidLine(text); line > 0 {
+		r.atLine(line, "the line is not UTF-8: save the file as UTF-8")
+		return nil
+	}
 	root := parseJSON(text)
 	if root == nil {
 		root = parseYAML(r, text)

@@ -1,6 +1,7 @@
 package definitions
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 
@@ -16,12 +17,21 @@ func isRabbitMQ(text []byte) bool {
 }
 
 func readRabbitMQ(r *reader, text []byte, d *Document) {
+	invalid := invalidLine(text)
+	if invalid > 0 {
+		if text = bytes.Map(func(c rune) rune { return c }, text); !r.take(textCopies * len(text)) {
+			return
+		}
+	}
 	from := rabbitmq.Read(text, cmp.Or(r.limits.MatchTime, defaultMatchTime), r.take)
 	for _, m := range from.Mistakes {
 		r.atLine(m.Line, "%s", m.Text) // not failf: an export is one line, and its other mistakes count too
 	}
 	for _, n := range from.Notes {
 		d.Notes = append(d.Notes, located(d.File, n.Line, n.Text))
+	}
+	if invalid > 0 {
+		d.Notes = append(d.Notes, located(d.File, invalid, "bytes that are not UTF-8 are read as U+FFFD, also in names and passwords: save the file as UTF-8"))
 	}
 	for _, x := range from.LeftOut {
 		d.LeftOut = append(d.LeftOut, Mistake(x))

@@ -170,19 +170,18 @@ func TestRabbitMQNotesAreBoundedAndHaveNoSecrets(t *testing.T) {
 
 // rabbitMistakes has the third line of a file, and a part of its mistake.
 var rabbitMistakes = map[string]string{
-	`"queues":[{"name":"q";}]`:                            "invalid JSON",
-	`"queues":[{"name":"q"`:                               "invalid JSON",
-	`"queues":{"name":"q"}`:                               "queues: want a list",
-	`"queues":[{"name":"a"},{"name":"q","durable":1}]`:    "queues, entry 2: durable: want true or false",
-	`"queues":[7]`:                                        "queues, entry 1: want an object",
-	`"queues":[{}]`:                                       "a name has 1 to 255 bytes",
-	`"queues":[{"name":"q","arguments":7}]`:               "one JSON object",
-	`"exchanges":[{"name":"x"}]`:                          `exchange "x": type is missing`,
-	`"bindings":[{"source":"x","destination":"q"}]`:       "want queue or exchange",
-	`"policies":[{"name":"p"}]`:                           `policy "p": pattern: it is missing`,
-	`"policies":[{"name":"p","pattern":"("}]`:             `policy "p": pattern: `,
-	`"vhosts":[]`:                                         "given twice, first in line 2",
-	`"queues":[{"name":"q","arguments":{"x-expires":0}}]`: `queue "q": invalid arg 'x-expires': 0 is below 1`,
+	`"queues":[{"name":"q";}]`:                                               "invalid JSON",
+	`"queues":[{"name":"q"`:                                                  "invalid JSON",
+	`"queues":{"name":"q"}`:                                                  "queues: want a list",
+	`"queues":[{"name":"a"},{"name":"q","durable":1}]`:                       "queues, entry 2: durable: want true or false",
+	`"queues":[7]`:                                                           "queues, entry 1: want an object",
+	`"queues":[{}]`:                                                          "a name has 1 to 255 bytes",
+	`"queues":[{"name":"q","arguments":7}]`:                                  "one JSON object",
+	`"exchanges":[{"name":"x"}]`:                                             `exchange "x": type is missing`,
+	`"bindings":[{"source":"x","destination":"q"}]`:                          "want queue or exchange",
+	`"policies":[{"name":"p"}]`:                                              `policy "p": pattern: it is missing`,
+	`"policies":[{"name":"p","pattern":"("}]`:                                `policy "p": pattern: `,
+	`"queues":[{"name":"q","arguments":{"x-expires":0}}]`:                    `queue "q": invalid arg 'x-expires': 0 is below 1`,
 	`"policies":[{"name":"p","pattern":"","definition":{"max-length":"7"}}]`: "max-length: expected an integer",
 }
 

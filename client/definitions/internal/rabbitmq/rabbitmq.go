@@ -96,7 +96,7 @@ func Read(text []byte, matchTime time.Duration, take func(bytes int) bool) Defin
 		made: map[end]bool{}, transient: map[end]bool{}, bound: map[bindingKey]bool{}, noted: map[vhost.Name]bool{}}
 	for _, s := range all {
 		if first, again := r.sections[s.key]; again {
-			r.failf(s.line, "the key %.64q is given twice, first in line %d", s.key, first.line)
+			r.leaveOut(first.line, "it is given again, and the last counts, as in RabbitMQ 3.10", "the key "+quote(s.key))
 		}
 		r.sections[s.key] = s
 	}
@@ -219,13 +219,9 @@ var silentKeys = []string{"rabbit_version", "rabbitmq_version", "product_name", 
 // noteOthers lists the parts of a file that are no queues, exchanges, bindings or policies.
 func (r *reader) noteOthers(all []section) {
 	for _, s := range all {
-		switch s.key {
-		case "global_parameters":
-			each(r, s.key, func(line int, p named) { r.leaveOut(line, noCounterpart, "parameter "+quote(p.Name)) })
-		default:
-			if !slices.Contains(silentKeys, s.key) && !s.empty() {
-				r.leaveOut(s.line, noCounterpart, "the key "+quote(s.key))
-			}
+		if s.key != "global_parameters" && !slices.Contains(silentKeys, s.key) && !s.empty() {
+			r.leaveOut(s.line, noCounterpart, "the key "+quote(s.key))
 		}
 	}
+	each(r, "global_parameters", func(line int, p named) { r.leaveOut(line, noCounterpart, "parameter "+quote(p.Name)) })
 }
