@@ -105,6 +105,13 @@ func TestNodesWithDefinitionsLetInNoClientBeforeTheirUsersExist(t *testing.T) {
 		n.awaitReady()
 	}
 	require.NoError(t, <-answered, "a program that came early has waited")
+	for _, c := range all {
+		conn, err := client.Dial(t.Context(), "ferry://"+c.Listen, client.WithCredentials(filepath.Join(c.Data, "local.cred")))
+		require.NoError(t, err)
+		_, err = conn.Access(t.Context())
+		require.NoError(t, err, "commands on each node can manage the cluster")
+		require.NoError(t, conn.Close())
+	}
 }
 
 func TestSecuredNodesCreateTheSameShardsTogether(t *testing.T) {

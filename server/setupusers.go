@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -13,6 +14,12 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
+
+// nodeUserPrefix begins the name of the administrator for commands beside a node of `ferry server`.
+const nodeUserPrefix = "ferry-node_"
+
+// CredentialsFile is in the data folder while commands on the node's machine have no other way to log in.
+const CredentialsFile = "local.cred"
 
 var errUsersUnknown = fmt.Errorf("%w: this node does not know the current users yet", client.ErrBusy)
 
@@ -47,10 +54,24 @@ func (s *setup) setUsers(ctx context.Context, conn *client.Conn, rules func() *a
 			s.log.Warn("the user and password of the environment are ignored, because the volume or the definitions have others: see ferry user password")
 		}
 	}
-	if c.Credentials == "" {
-		return nil
+	switch {
+	case c.Credentials != "":
+		return s.writeCredentials(ctx, conn, rules(), access.DevUser, c.Credentials)
+	case s.hasUsers() && s.conf.TLSCert == "" && !slices.ContainsFunc(rules().Document().Users, canManage):
+		user := access.UserFor(nodeUserPrefix + s.conf.Node)
+		if u := rules().User(user); u != nil && !u.Admin {
+			s.log.Warn("commands cannot log in, because this user is no administrator: start the node with --secure", "user", user)
+			return nil
+		}
+		return s.writeCredentials(ctx, conn, rules(), user, filepath.Join(s.conf.Data, CredentialsFile))
 	}
-	return s.writeCredentials(ctx, conn, rules())
+	return nil
+}
+
+// canManage reports whether a user is an administrator to whom an operator has given a token. Commands
+// take no password.
+func canManage(u access.User) bool {
+	return u.Admin && len(u.Tokens) > 0 && !strings.HasPrefix(u.Name, nodeUserPrefix)
 }
 
 // addFirstUsers replaces anonymous by the users of the environment and the file, unless the cluster has
@@ -85,19 +106,15 @@ func (s *setup) addFirstUsers(ctx context.Context, conn *client.Conn) error {
 	}
 	s.logNotes(notes)
 	s.log.Info("users added: clients now need credentials", "users", len(first.Users))
-	if s.conf.TLSCert == "" && s.conf.Dev.Credentials == "" {
-		s.log.Warn("commands need a token or a certificate, but these users have only passwords: to manage the cluster, start its nodes with --secure")
-	}
 	return nil
 }
 
-// writeCredentials keeps a valid token of access.DevUser in a file, unless anonymous is an administrator.
+// writeCredentials keeps a valid token of an administrator in a file, unless anonymous is one.
 // Only the owner of the data folder can read it.
-func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *access.Rules) error {
+func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *access.Rules, user, path string) error {
 	if rules == access.ClosedRules() {
 		return errUsersUnknown
 	}
-	path := s.conf.Dev.Credentials
 	if rules.May(access.AnonymousUser, access.Admin, "") {
 		if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -109,14 +126,15 @@ func (s *setup) writeCredentials(ctx context.Context, conn *client.Conn, rules *
 			return nil
 		}
 	}
-	token, secret := access.NewToken(access.DevUser, time.Now(), time.Time{})
+	token, secret := access.NewToken(user, time.Now(), time.Time{})
 	_, err := conn.ChangeAccess(ctx, func(d *access.Document) error {
-		d.Remove(access.DevUser)
-		d.Users = append(d.Users, access.User{Name: access.DevUser, Admin: true, Tokens: []access.Token{token}})
+		d.Remove(user)
+		d.Users = append(d.Users, access.User{Name: user, Admin: true, Tokens: []access.Token{token}})
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+	s.log.Info("commands on this machine can log in as an administrator with --credentials", "file", path)
 	return client.Credentials{Token: secret}.Write(path)
 }
