@@ -13,6 +13,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
@@ -21,18 +22,10 @@ import (
 // volume, and would send native clients to ports that are not published.
 
 const (
-	containerVariable = "FERRY_CONTAINER" // the Dockerfile sets it
-	dataVariable      = "FERRY_DATA"
-
-	rabbitDefinitions = "/etc/rabbitmq/definitions.json"
+	containerVariable   = "FERRY_CONTAINER" // the Dockerfile sets it
+	dataVariable        = "FERRY_DATA"
+	definitionsVariable = "FERRY_DEFINITIONS"
 )
-
-// unusedMounts has the paths of other brokers that a Compose file may still mount, each with the way out.
-var unusedMounts = []struct{ path, advice string }{
-	{"/var/lib/rabbitmq", "mount a volume at /data, or the messages are lost with this container"},
-	{"/etc/rabbitmq/rabbitmq.conf", "set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
-	{"/opt/elasticmq.conf", "write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
-}
 
 func (a *app) inContainer() bool {
 	in, _ := strconv.ParseBool(a.env(containerVariable, ""))
@@ -57,10 +50,26 @@ func (a *app) container() *cobra.Command {
 	}}
 }
 
-// localCredentials returns the file with which commands log in to the closed `ferry dev` of their
+// containerData returns the data folder of `ferry dev` in a container.
+func (a *app) containerData() string {
+	if dir := a.env(dataVariable, ""); dir != imageData {
+		return dir
+	}
+	return keptFolder(os.DirFS("/"))
+}
+
+// nodeData returns the default of --data for the tools that read the folder of a node.
+func (a *app) nodeData() string {
+	if a.inContainer() && pathExists(a.containerData(), "n1") {
+		return filepath.Join(a.containerData(), "n1")
+	}
+	return a.env(dataVariable, config.Default().Data)
+}
+
+// localCredentials returns the file with which commands log in to the closed node of their
 // container, or "".
 func (a *app) localCredentials() string {
-	if path := filepath.Join(a.env(dataVariable, ""), devCredentials); a.inContainer() && pathExists(path) {
+	if path := filepath.Join(a.containerData(), server.CredentialsFile); a.inContainer() && pathExists(path) {
 		return path
 	}
 	return ""
@@ -82,9 +91,11 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	if given.Changed("port") {
 		fixed["FERRY_LISTEN"], fixed[httpVariable] = port(0), port(2)
 	}
-	if pathExists(rabbitDefinitions) {
-		defaults["FERRY_DEFINITIONS"] = rabbitDefinitions
+	mounted, err := rabbitDefaults(os.DirFS("/"))
+	if err != nil {
+		return nil, err
 	}
+	env := func(name string) string { return cmp.Or(fixed[name], a.env(name, ""), mounted[name], defaults[name]) }
 	set := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	flags := config.Register(set)
 	for _, name := range []string{"definitions", "log-level", "log-store"} {
@@ -92,14 +103,14 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 			_ = set.Set(name, given.Lookup(name).Value.String()) // Load checks the value
 		}
 	}
-	c, err := config.Load(flags, func(name string) (string, bool) { return cmp.Or(fixed[name], a.env(name, defaults[name])), true })
+	c, err := config.Load(flags, func(name string) (string, bool) { return env(name), true })
 	if err != nil {
 		return nil, err
 	}
-	if c.Dev, err = a.containerUser(); err != nil {
+	if c.Dev, err = containerUser(env); err != nil {
 		return nil, err
 	}
-	c.Dev.Credentials = filepath.Join(dir, devCredentials)
+	c.Dev.Credentials = filepath.Join(dir, server.CredentialsFile)
 	// Other containers do not see published ports, so the node itself has those of the brokers that it replaces.
 	if a.env("FERRY_AMQP", "") == "" && !given.Changed("port") {
 		c.Dev.AMQP = []string{":5672"}
@@ -111,15 +122,15 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 }
 
 // containerUser returns the user and the vhost of the environment.
-func (a *app) containerUser() (c config.Dev, _ error) {
-	login := a.env("FERRY_USER", a.env("RABBITMQ_DEFAULT_USER", ""))
-	password := a.env("FERRY_PASSWORD", a.env("RABBITMQ_DEFAULT_PASS", ""))
+func containerUser(env func(name string) string) (c config.Dev, _ error) {
+	login := cmp.Or(env("FERRY_USER"), env("RABBITMQ_DEFAULT_USER"))
+	password := cmp.Or(env("FERRY_PASSWORD"), env("RABBITMQ_DEFAULT_PASS"))
 	if password != "" {
 		c.Login, c.Password = cmp.Or(login, "guest"), access.NewSecret(password)
 	} else if login != "" {
 		return c, fmt.Errorf("the user %q has no password: set FERRY_PASSWORD or RABBITMQ_DEFAULT_PASS", login)
 	}
-	if c.Vhost = a.env("RABBITMQ_DEFAULT_VHOST", ""); c.Vhost != "" {
+	if c.Vhost = env("RABBITMQ_DEFAULT_VHOST"); c.Vhost != "" {
 		if _, err := vhost.Parse(c.Vhost); err != nil {
 			return c, fmt.Errorf("RABBITMQ_DEFAULT_VHOST: %w", err)
 		}

@@ -3,7 +3,9 @@ package cli
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/fstest"
 
 	"github.com/stretchr/testify/require"
 
@@ -60,4 +62,33 @@ func TestContainerOfAServerDoesNotBecomeDev(t *testing.T) {
 		require.Contains(t, ferry(t, env, "", "container").err, "--cluster-key-file: required")
 	}
 	require.Contains(t, ferry(t, imageEnv(t, "FERRY_USER", "shop", "FERRY_CLUSTER_KEY_FILE", "key"), "", "container").err, "--advertise")
+}
+
+func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
+	const old = "/var/lib/rabbitmq"
+	for _, c := range []struct{ mounts, existing, want string }{
+		{"", "", "/data"},
+		{old, "", old + "/ferrymq"},
+		{old + " " + old + "/mnesia", "", old + "/mnesia/ferrymq"},
+		{old + "/.erlang.cookie", "", "/data"},
+		{old + " /data", "", "/data"},
+		{old + " /data", old + "/ferrymq", old + "/ferrymq"},
+		{old, "/data", "/data"},
+	} {
+		mounts := "9 2 8:0 /volumes/" + strings.Repeat("7d", 32) + "/_data /data rw\n"
+		for at := range strings.FieldsSeq(c.mounts) {
+			mounts += "9 2 8:0 /volumes/shop/_data " + at + " rw\n"
+		}
+		require.Equal(t, c.want, keptFolder(fstest.MapFS{"proc/self/mountinfo": {Data: []byte(mounts)}, (c.existing + "/n1")[1:]: {}}), c)
+	}
+}
+
+func TestContainerTakesItsUserAndDefinitionsFromRabbitMQsSettings(t *testing.T) {
+	defaults, err := rabbitDefaults(fstest.MapFS{
+		"etc/rabbitmq/definitions.json": {},
+		"etc/rabbitmq/rabbitmq.conf":    {Data: []byte("default_user=shop\r\ndefault_pass = old\n# default_vhost = no\nheartbeat = 5")},
+		"etc/rabbitmq/conf.d/10.conf":   {Data: []byte(" default_pass = 'a#=b'\nmanagement.load_definitions = /opt/d.json # ours")},
+	})
+	require.NoError(t, err)
+	require.Equal(t, map[string]string{"RABBITMQ_DEFAULT_USER": "shop", "RABBITMQ_DEFAULT_PASS": "a#=b", definitionsVariable: "/opt/d.json"}, defaults)
 }

@@ -30,8 +30,6 @@ const (
 	devReadyLimit = time.Minute
 	devShardLimit = 30 * time.Second // a memory shard may have to recover first
 	devReadyPoll  = 20 * time.Millisecond
-
-	devCredentials = "dev.cred" // in the data folder, while commands need credentials
 )
 
 // devFlags are the flags of `ferry dev`.
@@ -65,7 +63,7 @@ func (a *app) dev() *cobra.Command {
 
 func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (err error) {
 	if a.inContainer() {
-		f.data = cmp.Or(f.data, a.env(dataVariable, ""))
+		f.data = cmp.Or(f.data, a.containerData())
 	}
 	dir := f.data
 	if dir == "" {
@@ -175,7 +173,7 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 		all = append(all, &c)
 	}
 	if f.definitions != "" { // its users may close the cluster
-		all[0].Dev.Credentials = filepath.Join(dir, devCredentials)
+		all[0].Dev.Credentials = filepath.Join(dir, server.CredentialsFile)
 	}
 	return all, nil
 }

@@ -44,9 +44,9 @@ func (a *app) devBanner(settings []*config.Config, console, dir string, temporar
 
 // containerBanner prints the ports of `ferry dev` in a container, which does not know how they are published.
 func (a *app) containerBanner(c *config.Config, dir string, took time.Duration) error {
-	for _, m := range unusedMounts {
-		if pathExists(m.path) && !strings.HasPrefix(dir, m.path) {
-			a.say("Warning: FerryMQ does not use %s: %s.", m.path, m.advice)
+	for _, m := range mountWarnings {
+		if pathExists(m.path) {
+			a.say("Warning: %s: %s.", m.path, m.text)
 		}
 	}
 	ports := func(first string, further ...string) string {

@@ -25,7 +25,7 @@ func (a *app) doctor() *cobra.Command {
 			"was found, 13 the node was removed from its cluster.",
 		Example: "  ferry doctor --data /var/lib/ferry",
 	}
-	data := c.Flags().String("data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
+	data := c.Flags().String("data", a.nodeData(), "the node's data folder (FERRY_DATA)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *data == "" {
 			return usagef("--data is empty")

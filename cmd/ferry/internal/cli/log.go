@@ -6,7 +6,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
-	"github.com/ferrymq/ferrymq/internal/config"
 )
 
 func (a *app) log() *cobra.Command {
@@ -31,7 +30,7 @@ func (a *app) logDump() *cobra.Command {
 	}
 	var o logdump.Options
 	f := c.Flags()
-	f.StringVar(&o.Data, "data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
+	f.StringVar(&o.Data, "data", a.nodeData(), "the node's data folder (FERRY_DATA)")
 	f.StringVar(&o.Shard, "shard", "", "name of the shard (default: main)")
 	f.Uint32Var(&o.Group, "group", 0, "Raft group")
 	f.BoolVar(&o.Source, "source", false, "read the log of a replica that has retired for a recovery, in group-G.source")

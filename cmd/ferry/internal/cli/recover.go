@@ -16,7 +16,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/server"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -44,7 +43,7 @@ func (a *app) clusterRecover() *cobra.Command {
 			"Exit codes: 3 no data, 10 a running node uses the folder, 11 the data is damaged.",
 	}
 	f := c.Flags()
-	data := f.String("data", a.env("FERRY_DATA", config.Default().Data), "the node's data folder (FERRY_DATA)")
+	data := f.String("data", a.nodeData(), "the node's data folder (FERRY_DATA)")
 	lost := f.StringSlice("lost", nil, "the nodes whose data is given up, such as n2,n3; needed with shards")
 	also := f.StringArray("also", nil, "without shards: the data `folder` of another stopped node; may be repeated")
 	force := f.Bool("force", false, "do not ask")
