@@ -86,7 +86,7 @@ func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
 func TestContainerTakesItsUserAndDefinitionsFromRabbitMQsSettings(t *testing.T) {
 	defaults, err := rabbitDefaults(fstest.MapFS{
 		"etc/rabbitmq/definitions.json": {},
-		"etc/rabbitmq/rabbitmq.conf":    {Data: []byte("default_user=shop\r\ndefault_pass = old\n# default_vhost = no\nheartbeat = 5")},
+		"etc/rabbitmq/rabbitmq.conf":    {Data: []byte("\ufeffdefault_user=shop\r\ndefault_pass = old\n# default_vhost = no\nheartbeat = 5")},
 		"etc/rabbitmq/conf.d/10.conf":   {Data: []byte(" default_pass = 'a#=b'\nmanagement.load_definitions = /opt/d.json # ours")},
 	})
 	require.NoError(t, err)

@@ -21,7 +21,7 @@ var (
 	// anonymousVolume matches the source of a volume that the next container does not get.
 	anonymousVolume = regexp.MustCompile(`/[0-9a-f]{64}(/_data)?$`)
 
-	confLine = regexp.MustCompile(`(?m)^[ \t]*([\w.]+)[ \t]*=[ \t]*(?:'([^'\n]*)'|([^#\n]*))`)
+	confLine = regexp.MustCompile(`(?m)^[ \t\x{feff}]*([\w.]+)[ \t]*=[ \t]*(?:'([^'\n]*)'|([^#\n]*))`)
 	// confVariables has the variables for which the keys of rabbitmq.conf stand.
 	confVariables = map[string]string{
 		"default_user": "RABBITMQ_DEFAULT_USER", "default_pass": "RABBITMQ_DEFAULT_PASS", "default_vhost": "RABBITMQ_DEFAULT_VHOST",
