@@ -19,7 +19,10 @@ app.conf.update(
 @app.task(name="count", bind=True)
 def count(task: Task, n: int) -> None:
     if n % 10 == 0 and task.request.retries == 0:
-        raise task.retry(countdown=1)
+        # An exception reaches the main process in several writes. If Celery 5.2 loses its connection
+        # between them, it never reads that pipe correctly again, and keeps its prefetched tasks.
+        task.retry(countdown=1, throw=False)
+        return
     os.write(1, f"received {n}\n".encode())  # one write, because the processes share the file
 
 
