@@ -16,7 +16,7 @@ import (
 const maxRounds = 100
 
 // ErrReserved is the error for a new name that begins with ReservedPrefix.
-var ErrReserved = errors.New("only the broker gives names that begin with " + ReservedPrefix)
+var ErrReserved = errors.New("names that begin with " + ReservedPrefix + " are reserved for the broker")
 
 // Declarer creates queues and exchanges with their policies, or compares them with a declaration. It looks
 // before it creates, because that needs no right to manage the name, and usually no log entry.
