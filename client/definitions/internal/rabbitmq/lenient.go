@@ -2,7 +2,6 @@ package rabbitmq
 
 import (
 	"bytes"
-	"regexp"
 	"strconv"
 )
 
@@ -61,7 +60,13 @@ func commentLength(text []byte) int {
 	return 0
 }
 
-var knownEscape = regexp.MustCompile(`^\\(["\\/bfnrt]|u[[:xdigit:]]{4})`)
+// isKnownEscape reports whether a text that begins with a backslash begins with an escape of JSON.
+func isKnownEscape(text []byte) bool {
+	if len(text) >= 6 && text[1] == 'u' {
+		return len(bytes.Trim(text[2:6], "0123456789abcdefABCDEF")) == 0
+	}
+	return len(text) >= 2 && bytes.ContainsAny(text[1:2], `"\/bfnrt`)
+}
 
 // appendString appends the string with which text begins, and returns how many bytes it has read.
 func appendString(out, text []byte) (_ []byte, n int) {
@@ -70,7 +75,7 @@ func appendString(out, text []byte) (_ []byte, n int) {
 		switch c, escapes := text[n], text[n] == '\\' && n+1 < len(text); {
 		case c == text[0]:
 			return append(out, '"'), n + 1
-		case escapes && knownEscape.Match(text[n:min(n+6, len(text))]):
+		case escapes && isKnownEscape(text[n:min(n+6, len(text))]):
 			n++
 			out = append(out, c, text[n])
 		case escapes && text[n+1] == '\'':
