@@ -140,7 +140,7 @@ false-election: ## watch a busy cluster for ten minutes: its term must not chang
 bench: build ## measure three processes on this machine; BENCH_OUT=file writes JSON
 	bin/ferry bench suite $(if $(BENCH_OUT),--out '$(BENCH_OUT)')
 
-bench-peers: ## measure FerryMQ beside NATS JetStream and RabbitMQ on this machine (45 min; see scripts/peers/run)
+bench-peers: ## measure FerryMQ beside NATS JetStream and RabbitMQ on this machine (1 h; see scripts/peers/run)
 	scripts/peers/run
 
 bench-scale: build ## measure 3, 6 and 9 nodes with a tenth of a core each (4 min, as root); SCALE='--duration 10s --idle 0'
