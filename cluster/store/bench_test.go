@@ -12,7 +12,7 @@ import (
 // log: the cost that a commit pays twice (leader, then follower).
 func BenchmarkStoreLogs(b *testing.B) {
 	for _, kind := range []string{LogStoreWAL, LogStoreBolt} {
-		for _, size := range []int{1 << 10, 256 << 10} {
+		for _, size := range []int{1 << 10, 4 << 10, 24 << 10, 100 << 10, 256 << 10} {
 			b.Run(fmt.Sprintf("%s/%dKiB", kind, size>>10), func(b *testing.B) {
 				o := options(b.TempDir(), kind)
 				o.SegmentBytes = DefaultSegmentBytes

@@ -199,3 +199,46 @@ func TestLogInMemoryIsSavedWithTheReserve(t *testing.T) {
 	end, _ := s.Log().LastIndex()
 	require.Equal(t, []uint64{last/4*3 + 1, last}, []uint64{first, end})
 }
+
+// A copy of a folder may have holes in its segments, so that zeros need room there.
+func TestReopenedSegmentGetsZerosIfTheyFit(t *testing.T) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	disk := smalldisk.Mount(t, 20<<20)
+	o := options(filepath.Join(disk, "group"), LogStoreWAL)
+	o.OnFatal = func(err error) { t.Errorf("the store has failed: %v", err) }
+	s := open(t, o)
+	fill(t, s, 1, 3)
+	path := segments(t, o.Dir)[0]
+	reopenWithHole := func() {
+		require.NoError(t, s.Close())
+		require.NoError(t, os.Truncate(path, 4096))
+		require.NoError(t, os.Truncate(path, int64(o.SegmentBytes)))
+		s = open(t, o)
+	}
+	taken := func() int {
+		var st syscall.Stat_t
+		require.NoError(t, syscall.Stat(path, &st))
+		return int(st.Blocks) * 512
+	}
+
+	reopenWithHole()
+	fill(t, s, 4, 5)
+	require.Equal(t, zerosAheadBytes, taken())
+
+	reopenWithHole()
+	free := smalldisk.Fill(t, disk)
+	fill(t, s, 6, 7)
+	free()
+
+	// A refused commit cuts the file, and zeros must not take the room that becomes free.
+	reopenWithHole()
+	free = smalldisk.Fill(t, disk)
+	require.ErrorIs(t, s.Log().StoreLog(&raft.Log{Index: 8, Term: 3, Data: make([]byte, 256<<10)}), ErrNoRoom)
+	free()
+	fill(t, s, 8, 9)
+	require.Equal(t, os.Getpagesize(), taken())
+	require.NoError(t, s.Close())
+	requireEntries(t, open(t, o).Log(), 1, 9)
+}

@@ -16,7 +16,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
-// walFS adds six functions to raft-wal's file system:
+// walFS adds seven functions to raft-wal's file system:
 //
 // It fsyncs the folder when a file is created or opened for writing. raft-wal does this
 // only with the first fsync of a file that it has created itself, so the name of a file
@@ -33,6 +33,8 @@ import (
 //
 // It allocates a segment in advance only if the disk has much room, and undoes a write
 // for which it has none.
+//
+// It syncs small commits without the journal of the file system (zerosAhead).
 //
 // It reads only the necessary part of a file (readFrame).
 type walFS struct {
@@ -85,7 +87,15 @@ func (w *walFS) writable(dir, name string, f types.WritableFile, err error) (typ
 		return nil, errors.Join(err, f.Close())
 	}
 	reopen := func() (types.ReadableFile, error) { return w.VFS.OpenWriter(dir, name) }
-	return &walFile{walReader: walReader{w.segments.add(f, true, reopen), w}}, nil
+	return &walFile{walReader: walReader{w.segments.add(f, true, reopen), w}, zeros: newZerosAhead(osFile(f))}, nil
+}
+
+// osFile returns the file behind a segment that raft-wal has created or opened for writing.
+func osFile(f types.ReadableFile) *os.File {
+	if created, ok := f.(*walfs.File); ok {
+		return &created.File
+	}
+	return f.(*os.File)
 }
 
 func (w *walFS) OpenReader(dir, name string) (types.ReadableFile, error) {
@@ -128,6 +138,7 @@ func (r walReader) ReadAt(p []byte, off int64) (int, error) {
 // walFile is a segment that was opened for writing.
 type walFile struct {
 	walReader
+	zeros      zerosAhead
 	cachedFrom int64 // earlier parts were removed from the page cache
 }
 
@@ -138,12 +149,16 @@ func (f *walFile) WriteAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	defer f.release()
-	if file, ok := open.(descriptor); ok && off-f.cachedFrom >= cacheStep {
+	file := osFile(open)
+	if off-f.cachedFrom >= cacheStep {
 		f.cachedFrom = off
 		dropCache(file, 0, off)
 	}
-	n, err := open.(io.WriterAt).WriteAt(p, off)
-	if file, ok := open.(interface{ Truncate(int64) error }); ok && refused(err) {
+	n, err := file.WriteAt(p, off)
+	if err == nil {
+		f.zeros.extend(file, off, n)
+	} else if refused(err) {
+		f.zeros = zerosAhead{} // the file grows from now on
 		// A part may be written. A shorter commit would leave the rest of it behind its end.
 		cut := file.Truncate(off)
 		if cut == nil {
@@ -161,7 +176,7 @@ func (f *walFile) Sync() error {
 	open, err := f.acquire()
 	if err == nil {
 		defer f.release()
-		err = open.(types.WritableFile).Sync()
+		err = fdatasync(osFile(open)) // writable has synced the folder
 	}
 	if err != nil {
 		f.fs.fail(err)

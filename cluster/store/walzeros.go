@@ -1,0 +1,60 @@
+//go:build !wasip1
+
+package store
+
+import (
+	"io"
+	"os"
+)
+
+const (
+	zerosAheadBytes = 512 << 10
+	// zerosWrite is the size of one write of zeros. Larger writes get large pages in the page cache,
+	// which make each later sync more expensive.
+	zerosWrite = 16 << 10
+	// smallCommit is the average size of commits up to which writing twice costs less than the journal.
+	smallCommit = 32 << 10
+	// commitsAveraged is about the number of recent commits that make up the average.
+	commitsAveraged = 8
+)
+
+var zeroBlock [zerosWrite]byte
+
+// zerosAhead writes zeros after the end of a segment's commits. A segment is allocated but not
+// written, so the first write to each block changes the file's metadata, and the sync has to commit
+// the journal of the file system: a second flush. With zeros ahead, only one sync in many does that.
+//
+// Durability never depends on the zeros. They are written only after the last commit, where raft-wal
+// expects zeros anyway, and never make a file longer. The zero value writes nothing.
+type zerosAhead struct {
+	size    int64 // of the file when it was opened
+	end     int64 // of the zeros that were written
+	average int   // size of recent commits
+}
+
+func newZerosAhead(f *os.File) zerosAhead {
+	info, err := f.Stat()
+	if err != nil || !overwriteSavesFlush(f) {
+		return zerosAhead{}
+	}
+	return zerosAhead{size: info.Size()}
+}
+
+// extend is called between the write of a commit of n bytes at off and its sync. After an error it
+// writes no more zeros: if the disk is broken, the sync or the next commit reports that.
+func (z *zerosAhead) extend(f io.WriterAt, off int64, n int) {
+	z.average += (n - z.average) / commitsAveraged
+	from := off + int64(n)
+	if from < z.end || max(n, z.average) > smallCommit {
+		return
+	}
+	z.end = min(z.size, from-from%zerosWrite+zerosAheadBytes)
+	for from < z.end {
+		part := zeroBlock[:min(zerosWrite-from%zerosWrite, z.end-from)]
+		if _, err := f.WriteAt(part, from); err != nil {
+			*z = zerosAhead{}
+			return
+		}
+		from += int64(len(part))
+	}
+}
