@@ -85,7 +85,7 @@ func prepareEdit(in *intake, x *command.Amend) error {
 	if !in.shard.version().EditsMessages() {
 		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
 	}
-	if err := keepEnvelope(in.o, in.shard.group, x); err != nil {
+	if err := keepEnvelope(in.shard.group, x); err != nil {
 		return err
 	}
 	check := recordCheck{in: in}

@@ -104,7 +104,7 @@ func New(o Options) (*Broker, error) {
 func (b *Broker) connect(sh *shard) {
 	sh.watches = watch.NewShard(watch.ShardOptions{Node: b.o.Node, Group: sh.group, Relay: b.relay, Leader: sh.leader})
 	sh.forwarder = deadletter.New(deadletter.Options{
-		Node: b.o.Node, Logger: b.log, MessageMax: b.o.MessageMax, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
+		Node: b.o.Node, Logger: b.log, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
 		Memory: &b.o.Budget.Letters, Alarm: func() bool { return sh.dispatcher.Refuses() },
 		Moved:   func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
 		Dropped: func(letters int) { b.metrics.unroutableLetters.Add(float64(letters)) },

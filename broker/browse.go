@@ -119,11 +119,11 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 		x.Copied = home.Copied && home.Queue == m.Origin.Queue
 	}
 	if b.q.Bodies {
-		x.Record = recordForm{envelopes: b.q.Envelopes, messageMax: b.o.MessageMax}.of(data)
+		x.Record = recordForm{envelopes: b.q.Envelopes, smallMax: record.SmallMax}.of(data)
 		x.Properties = record.BareProperties(data)
 	}
 	n := browsedBytes(&x)
-	if len(b.reply.Messages) > 0 && b.bytes+n > b.o.MessageMax {
+	if len(b.reply.Messages) > 0 && b.bytes+n > b.o.smallMax() {
 		return false
 	}
 	b.bytes += n

@@ -31,7 +31,8 @@ type conn struct {
 	controls atomic.Int32                    // allowed controls whose replies are not sent yet
 
 	version   uint16
-	frameMax  int // largest payload that the client accepts
+	frameMax  int  // largest payload with several items that the client gets
+	large     bool // the client can send and read large messages
 	identity  clientIdentity
 	heartbeat time.Duration
 	records   recordForm

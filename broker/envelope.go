@@ -16,8 +16,8 @@ import (
 
 // recordForm is the form in which a client gets records.
 type recordForm struct {
-	envelopes  bool // see transport.Hello
-	messageMax int  // a converted message must not be larger, or it might not fit into a frame
+	envelopes bool // see transport.Hello
+	smallMax  int  // a message that is not large must stay within this size, or the client might not read it
 }
 
 // of returns a stored record as the client gets it.
@@ -25,7 +25,15 @@ func (f recordForm) of(data []byte) []byte {
 	if f.envelopes {
 		return data
 	}
-	return record.Plain(data, f.messageMax)
+	return record.Plain(data, plainMax(record.IsLarge(data), f.smallMax))
+}
+
+// plainMax returns the size that a message may have after it was converted.
+func plainMax(large bool, smallMax int) int {
+	if large {
+		return record.MessageMax
+	}
+	return smallMax
 }
 
 // originOf returns the exchange and routing key of a record in a queue, as valid UTF-8.
@@ -39,7 +47,7 @@ func originOf(data []byte, queue string) (exchange, key string) {
 
 // keepEnvelope gives an edit without an envelope that of the stored message, with the changes that
 // the edit makes to the headers. Its error is a refusal.
-func keepEnvelope(o *Options, g Group, x *command.Amend) error {
+func keepEnvelope(g Group, x *command.Amend) error {
 	stored, ok := erasedEnvelope(g, x)
 	if !ok {
 		return nil
@@ -48,7 +56,8 @@ func keepEnvelope(o *Options, g Group, x *command.Amend) error {
 	if err != nil {
 		return refuse(api.CodeInvalid, "%v", err)
 	}
-	edited, err := v.Message().Enclose(*stored.Envelope, stored.Plain(o.MessageMax))
+	shown := stored.Plain(plainMax(record.LogicalSize(&stored) > record.SmallMax, record.SmallMax))
+	edited, err := v.Message().Enclose(*stored.Envelope, shown)
 	if err == nil {
 		edited.Home = stored.Home
 		x.Record, err = record.Append(nil, &edited)

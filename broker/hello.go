@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
 )
 
 // Limits of the heartbeat that a client may propose.
@@ -57,12 +58,13 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 		return err
 	}
 	c.t.SetReadDeadline(time.Time{})
-	c.t.SetFrameMax(uint32(o.FrameMax))
+	frameMax, messageMax := c.accepts()
+	c.t.SetFrameMax(uint32(frameMax))
 	defer c.t.SetHeartbeat(c.heartbeat) // earlier, a slow node would send a Ping before HelloOK
 	l := c.b.shards.layout()
 	ok := transport.HelloOK{
 		Version: c.version, ClusterID: cluster, Node: o.Node,
-		FrameMax: uint32(o.FrameMax), MessageMax: uint32(o.MessageMax),
+		FrameMax: uint32(frameMax), MessageMax: uint32(messageMax),
 		MessagesMax: uint32(o.MessagesMax), WindowMax: uint32(o.WindowMax),
 		HeartbeatMs: uint32(c.heartbeat.Milliseconds()),
 		Groups:      c.b.shards.leaders(c.greetWith(l)...), Nodes: o.Peers.Nodes(), Principal: c.principal.User,
@@ -70,6 +72,16 @@ func (c *conn) hello(p transport.Preface, reconnectDelay time.Duration) error {
 		MachineVersion: uint16(max(command.VersionFirst, c.b.shards.main.version())),
 	}
 	return c.t.TrySend(transport.Frame{Op: transport.OpHelloOK, Stream: f.Stream, Payload: ok.AppendTo(nil)})
+}
+
+// accepts returns the largest payload and message that the client may send. They do not depend on the
+// machine version, which may rise while the connection is open.
+func (c *conn) accepts() (frameMax, messageMax int) {
+	o := &c.b.o
+	if c.large {
+		return o.FrameMax, o.MessageMax
+	}
+	return min(o.FrameMax, transport.FrameMax), o.smallMax()
 }
 
 // negotiate sets the version, frame size and heartbeat of the connection, or returns why
@@ -85,14 +97,14 @@ func (c *conn) negotiate(h *transport.Hello) error {
 		return transport.Errorf(api.CodeUnsupported, "compression is not supported yet")
 	}
 	c.version, c.routes = transport.Version, h.Routes
-	c.records = recordForm{envelopes: h.Envelopes, messageMax: c.b.o.MessageMax}
-	c.frameMax = c.b.o.FrameMax
+	c.frameMax, c.large = min(c.b.o.FrameMax, transport.FrameMax), h.FrameMax >= transport.LargeFrameMax
 	if h.FrameMax != 0 {
-		if least := c.b.o.MessageMax + frameSlack; int(h.FrameMax) < least {
+		if least := c.b.o.smallMax() + frameSlack; int(h.FrameMax) < least {
 			return transport.Errorf(api.CodeLimit, "frame_max %d is too small, messages need %d", h.FrameMax, least)
 		}
 		c.frameMax = min(c.frameMax, int(h.FrameMax))
 	}
+	c.records = recordForm{envelopes: h.Envelopes, smallMax: min(c.frameMax-frameSlack, record.SmallMax)}
 	if c.door == DoorAMQP {
 		c.frameMax = amqpFrame
 	}

@@ -118,7 +118,7 @@ func (c *conn) takeLarge(size int) error {
 func (c *conn) replyBytes(q *transport.Query) int {
 	switch {
 	case q.Kind == transport.QueryBrowse:
-		return 2 * c.b.o.MessageMax // loaded and encoded
+		return 2 * c.b.o.smallMax() // loaded and encoded
 	case queryScopes[q.Kind] == ofAll, q.Limit > pageDefault:
 		return budget.SmallBytes
 	}

@@ -65,8 +65,8 @@ type Options struct {
 	// SQSKey returns the current SQS key. Any goroutine calls it. Without it, the node has none.
 	SQSKey func() SQSKey
 
-	MessageMax     int           // bytes of a message, headers included; 1 MiB
-	FrameMax       int           // bytes of a frame's payload; 2 MiB
+	MessageMax     int           // bytes of a message that is accepted, headers included; 1 MiB
+	FrameMax       int           // bytes of a payload that is accepted; 1 MiB above MessageMax, from 2 to 17 MiB
 	MessagesMax    int           // messages or settles in a frame; 1,000
 	WindowMax      int           // unanswered operations of a session; 1,024
 	HelloTimeout   time.Duration // from the preface to Hello; 5 s
@@ -119,9 +119,12 @@ type Options struct {
 	MetricQueues int
 }
 
+// smallMax returns the size of the largest message that the node accepts from every client.
+func (o *Options) smallMax() int { return min(o.MessageMax, api.MaxMessageBytes) }
+
 func withDefaults(o Options) Options {
 	o.MessageMax = cmp.Or(o.MessageMax, api.MaxMessageBytes)
-	o.FrameMax = cmp.Or(o.FrameMax, max(transport.FrameMax, o.MessageMax+frameSlack))
+	o.FrameMax = cmp.Or(o.FrameMax, min(transport.FrameMax+max(0, o.MessageMax-api.MaxMessageBytes), transport.LargeFrameMax))
 	o.MessagesMax = cmp.Or(o.MessagesMax, api.MaxItems)
 	o.WindowMax = cmp.Or(o.WindowMax, api.WindowOperations)
 	o.ConnectionsMax = cmp.Or(o.ConnectionsMax, 10_000)

@@ -59,12 +59,30 @@ func (k *recordCheck) one(r []byte) (err error) {
 		return err
 	}
 	n := v.LogicalSize()
-	if n > k.in.o.MessageMax {
-		return fmt.Errorf("%w: %d bytes, at most %d", record.ErrTooLarge, n, k.in.o.MessageMax)
+	if err := k.checkSize(n); err != nil {
+		return err
 	}
-	if k.bytes += n; k.bytes > api.MaxMessageBytes {
-		return fmt.Errorf("%w: the messages of an operation have more than %d bytes", record.ErrTooLarge, api.MaxMessageBytes)
+	if k.bytes += n; k.bytes > api.MaxOperationBytes && k.messages > 0 {
+		return fmt.Errorf("%w: the messages of an operation have more than %d bytes", record.ErrTooLarge, api.MaxOperationBytes)
 	}
 	k.messages++
+	return nil
+}
+
+// checkSize returns why a message of n bytes is too large for the connection or the shard.
+func (k *recordCheck) checkSize(n int) error {
+	in := k.in
+	if _, most := in.c.accepts(); n > most {
+		return fmt.Errorf("%w: %d bytes, at most %d", record.ErrTooLarge, n, most)
+	}
+	if n <= api.MaxMessageBytes {
+		return nil
+	}
+	if err := in.require(command.VersionLarge, "a message above 1 MiB"); err != nil {
+		return fmt.Errorf("%w: %d bytes, and %v", record.ErrTooLarge, n, err)
+	}
+	if s := in.c.b.shards.layout().Shard(in.shard.id); s != nil && s.Durability == api.DurabilityMemory {
+		return fmt.Errorf("%w: %d bytes, and a memory queue takes at most 1 MiB: use a queue on disk", record.ErrTooLarge, n)
+	}
 	return nil
 }

@@ -82,7 +82,7 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 	if err := transport.WritePreface(nc, transport.Preface{Kind: transport.KindClient}); err != nil {
 		return nil, errors.Join(fmt.Errorf("preface to %s: %w", addr, err), nc.Close())
 	}
-	sizes := transport.ConnOptions{OutboxMax: linkOutbox}
+	sizes := transport.ConnOptions{OutboxMax: linkOutbox, FrameMax: transport.LargeFrameMax}
 	if o.fixed {
 		sizes.ReadBuffer = gatewayBuffer
 	}
@@ -109,7 +109,7 @@ const clientVersion = "ferrymq-go/1"
 func shakeHands(ctx context.Context, conn *transport.Conn, o *options, token access.Secret) (ok transport.HelloOK, err error) {
 	hello := transport.Hello{
 		VersionMin: transport.Version, VersionMax: transport.Version,
-		Client: clientVersion, Name: o.name, FrameMax: transport.FrameMax,
+		Client: clientVersion, Name: o.name, FrameMax: transport.LargeFrameMax,
 		HeartbeatMs: uint32(o.heartbeat.Milliseconds()), TLS: o.encrypted, Routes: true, Envelopes: o.envelopes,
 	}
 	if !token.IsZero() {

@@ -96,7 +96,7 @@ func (o *outbox) pushLocked(to sendQueueKey, a *routed.Address, m *record.Messag
 	}
 	if o.messageMax > 0 && size > o.messageMax && record.LogicalSize(m) > o.messageMax {
 		return false, errorf(api.CodeTooLarge, "publish", to.queue,
-			"at most %d bytes of headers and body are taken", o.messageMax)
+			"at most %d bytes of headers and body are taken: see --message-max of the node", o.messageMax)
 	}
 	if !o.hasRoom(each.size) && (!useSpare || !o.hasSpare(each.size)) {
 		return false, nil

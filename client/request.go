@@ -170,9 +170,9 @@ func (q *requestCall) encode(m *Message) error {
 		return about(err, "request", q.queue)
 	}
 	r.DeadlineMillis = uint64(max(q.deadline.UnixMilli(), 1))
-	if n := record.LogicalSize(&r); n > api.MaxMessageBytes {
+	if n := record.LogicalSize(&r); n > api.MaxMessageBytesV4 {
 		return errorf(api.CodeTooLarge, "request", q.queue,
-			"at most %d bytes of headers and body are taken", api.MaxMessageBytes)
+			"at most %d bytes of headers and body are taken", api.MaxMessageBytesV4)
 	}
 	if q.records, err = recordAlone(&r); err != nil {
 		return about(recordError(q.queue, err), "request", q.queue)

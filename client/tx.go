@@ -145,9 +145,10 @@ func (t *Tx) fits(op, queue string) {
 	switch {
 	case t.items() > api.MaxItems:
 		t.wrong(errorf(api.CodeTooLarge, op, queue, "a Tx has at most %d settles and messages", api.MaxItems))
+	case t.messages == 1 && t.logical > api.MaxMessageBytes: // the node has the limit of a large message
 	case t.logical > api.MaxMessageBytes, t.bytes > txBytes:
 		t.wrong(errorf(api.CodeTooLarge, op, queue,
-			"a Tx has at most %d bytes of headers and bodies", api.MaxMessageBytes))
+			"a Tx has at most %d bytes of headers and bodies, unless it has only one message", api.MaxMessageBytes))
 	}
 }
 

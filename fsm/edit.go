@@ -54,7 +54,7 @@ func (s *State) editFault(c *command.Amend, info *record.Info) string {
 	if len(c.Items) != 1 {
 		return "an edit changes exactly one message"
 	}
-	if err := peekNew(s.version, info, c.Record); err != nil {
+	if err := s.peekNew(info, c.Record); err != nil {
 		return err.Error()
 	}
 	return whenFault(s.clock, info)

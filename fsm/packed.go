@@ -284,7 +284,7 @@ func nextChecked(data []byte, at cursor) (sequence uint64, m packed, next cursor
 		read(maxSequence - at.sequence)
 	}
 	position := read(math.MaxUint32)
-	read(api.MaxMessageBytes)
+	read(api.MaxMessageBytesV4)
 	read(math.MaxUint64) // the difference of wall clocks is negative after the clock was set back
 	di >>= 1
 	if !ok || di > math.MaxUint64-at.index || di == 0 && position+uint64(at.position) > math.MaxUint32 {

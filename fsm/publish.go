@@ -184,7 +184,7 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 		}
 		m := newMessage{offset: offset + c.Offset() - len(data), length: len(data), to: to}
 		var info record.Info
-		err := peekNew(b.s.version, &info, data)
+		err := b.s.peekNew(&info, data)
 		v := api.Verdict{}
 		switch {
 		case errors.Is(err, record.ErrTooLarge):
@@ -211,10 +211,21 @@ func (b *batch) readRecords(count uint32, records []byte, offset int) (sum int, 
 	return sum, Result{}
 }
 
-// peekNew reads a record that is not stored yet, if the machine version knows its format.
-func peekNew(v command.Version, info *record.Info, data []byte) error {
-	if record.HasEnvelope(data) && !v.KeepsEnvelopes() {
+// messageMax returns the size of the largest message of the shard. A log in memory has no room for large ones.
+func (s *View) messageMax() int {
+	if s.version.AllowsLarge() && s.Durability() == api.DurabilityDisk {
+		return api.MaxMessageBytesV4
+	}
+	return api.MaxMessageBytes
+}
+
+// peekNew reads a record that is not stored yet, if the shard allows its format and size.
+func (s *View) peekNew(info *record.Info, data []byte) error {
+	switch {
+	case record.HasEnvelope(data) && !s.version.KeepsEnvelopes():
 		return record.RefuseEnvelope(data)
+	case record.IsLarge(data) && s.messageMax() == api.MaxMessageBytes:
+		return record.RefuseLarge(data)
 	}
 	return info.Peek(data)
 }
@@ -291,7 +302,7 @@ func (b *batch) postpone() {
 func (b *batch) checkSize(sum int) Result {
 	budget := &b.s.work.budget
 	switch {
-	case sum > api.MaxOperationBytes:
+	case sum > api.MaxOperationBytes && len(b.messages) > 1: // peekNew limits a single one
 		return Result{Code: api.CodeTooLarge, Detail: "more than 1 MiB of messages"}
 	case b.fanOut > api.MaxFanOut:
 		return Result{Code: api.CodeTooLarge, Detail: "more than 100000 messages in all subscriptions"}
@@ -520,7 +531,7 @@ func (b *batch) firstFault() string {
 		switch v.Code {
 		case api.CodeInvalid, api.CodeTooLarge:
 			var info record.Info
-			fault := peekNew(b.s.version, &info, b.record(m))
+			fault := b.s.peekNew(&info, b.record(m))
 			if fault == nil {
 				return fmt.Sprintf("message %d: %s", i, attributeFault(b.s.clock, &info, b.targets[m.to].topic != nil))
 			}

@@ -277,7 +277,7 @@ func (s *State) reply(x *session, c *command.Reply) Result {
 		return Result{Code: api.CodeInvalid, Detail: "record: " + err.Error()}
 	}
 	var info record.Info
-	switch err := peekNew(s.version, &info, b); {
+	switch err := s.peekNew(&info, b); {
 	case errors.Is(err, record.ErrTooLarge):
 		return Result{Code: api.CodeTooLarge, Detail: err.Error()}
 	case err != nil:

@@ -36,7 +36,7 @@ const (
 	formatSegments = 2
 	frameHead      = 9
 	frameFull      = 64 << 10 // a frame ends after the item that reaches this length
-	framePayload   = 4 << 20  // a reader refuses a longer payload
+	framePayload   = 20 << 20 // a reader refuses a longer payload; the largest record fits
 )
 
 const (

@@ -237,7 +237,7 @@ func (x *restorer) message(c *wire.Cursor) error {
 	}
 	part, sequence := c.Uint(), c.UintMax(maxSequence)
 	m := message{index: c.Uint(), position: c.Uint32(), wall: readMillis(c, command.MaxClock),
-		size: uint32(c.UintMax(api.MaxMessageBytes)), attempts: c.Uint32(), failures: c.Uint32(),
+		size: uint32(c.UintMax(api.MaxMessageBytesV4)), attempts: c.Uint32(), failures: c.Uint32(),
 		lastToken: c.Uint(), lastEnd: api.Cause(c.Uint8()), at: readMillis(c, deadlineMax),
 		expires: readMillis(c, deadlineMax), subqueue: uint32(c.UintMax(api.MaxGroups)), flags: flags(c.Uint8()), more: readMore(c)}
 	if x.s.version.KeepsDelayEnds() {

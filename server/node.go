@@ -239,7 +239,7 @@ func (n *node) openBroker() error {
 		ExpectUsers:      expectsUsers(n.conf),
 		OnRules:          n.onRules(),
 		SQSKey:           n.security.currentSQSKey,
-		MessageMax:       int(n.conf.MessageMax),
+		MessageMax:       n.conf.MessageBytes(),
 		ConnectionsMax:   n.files.clients,
 		MemoryLimit:      messagesLimit(n.conf),
 		BacklogLimit:     messagesLimit(n.conf),

@@ -1,6 +1,10 @@
 package transport
 
-import "github.com/ferrymq/ferrymq/transport/api"
+import (
+	"time"
+
+	"github.com/ferrymq/ferrymq/transport/api"
+)
 
 // Version of the protocol that this build speaks.
 const Version = 1
@@ -8,11 +12,16 @@ const Version = 1
 // Limits of frames. Package api has the limits of messages and operations. A node may
 // accept only smaller messages; its HelloOK has the limit.
 const (
-	// FrameMax is the largest payload between client and node. It is larger than
+	// FrameMax is the largest payload between client and node without a large message. It is above
 	// api.MaxMessageBytes, because 1,000 messages also need space for their attributes.
 	FrameMax = 2 << 20
+	// LargeFrameMax is the largest payload with a large message. A client gets such messages only if
+	// its Hello has at least this FrameMax.
+	LargeFrameMax = 17 << 20
+	// LargeFrameTime is how long a payload above FrameMax may be under way. It is enough at 1 Mbit/s.
+	LargeFrameTime = 150 * time.Second
 	// PeerFrameMax is the largest payload between nodes.
-	PeerFrameMax = 8 << 20
+	PeerFrameMax = 24 << 20
 	// HelloFrameMax is the largest payload before the answer to Hello.
 	HelloFrameMax = 16 << 10
 

@@ -37,6 +37,8 @@ const (
 	VersionDrops Version = 4
 	// VersionExtras is the first version with passwords, vhosts, policies and access.DefaultVhost.
 	VersionExtras Version = 4
+	// VersionLarge is the first version with messages above api.MaxMessageBytes, and with Unread.Client.
+	VersionLarge Version = 4
 )
 
 // The rules that differ between versions follow, a method for each, so that the place
@@ -61,6 +63,9 @@ func (v Version) AllowsTakes() bool { return v >= VersionDoors }
 
 // KeepsEnvelopes reports whether a record can have an envelope.
 func (v Version) KeepsEnvelopes() bool { return v >= VersionDoors }
+
+// AllowsLarge reports whether the only message of an operation can have api.MaxMessageBytesV4.
+func (v Version) AllowsLarge() bool { return v >= VersionLarge }
 
 // KeepsOptions reports whether queues can have options: labels and a dead-letter target.
 func (v Version) KeepsOptions() bool { return v >= VersionDoors }

@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -48,7 +49,7 @@ func Fault(d *api.Schedule) (api.Code, string) {
 		return api.CodeInvalid, fault
 	}
 	v, err := record.Parse(d.Record)
-	if err != nil {
+	if err = cmp.Or(record.RefuseLarge(d.Record), err); err != nil {
 		return api.CodeInvalid, "the message of the schedule: " + err.Error()
 	}
 	if n := v.LogicalSize(); n > api.MaxScheduleMessageBytes {

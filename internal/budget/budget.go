@@ -29,6 +29,10 @@ type Budget struct {
 	Deliveries  Pool // messages for clients, until the socket has taken them
 	Letters     Pool // dead letters that the node forwards
 
+	// Large messages have their own pools, so that no small one waits behind them.
+	LargeIn  Pool // from before they are read until they are answered
+	LargeOut Pool // from before they are loaded until the socket has taken them
+
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed
 
@@ -44,7 +48,7 @@ type Options struct {
 // The parts of the memory limit that the pools have.
 const (
 	connectionsPart = 2
-	transitPart     = 8  // each of Publishes and Deliveries
+	transitPart     = 8  // each of Publishes, Deliveries, LargeIn and LargeOut
 	briefPart       = 16 // each of Requests and Outputs
 	lettersPart     = 32
 	// latePart is kept for the connections that come when the node is full.
@@ -63,6 +67,8 @@ func New(o Options) *Budget {
 	b.Connections.setLimit(cmp.Or(o.Memory/connectionsPart, plenty))
 	b.Publishes.setLimit(max(memory/transitPart, poolMin))
 	b.Deliveries.setLimit(max(memory/transitPart, poolMin))
+	b.LargeIn.setLimit(max(memory/transitPart, poolMin))
+	b.LargeOut.setLimit(max(memory/transitPart, poolMin))
 	b.Requests.setLimit(max(memory/briefPart, poolMin))
 	b.Outputs.setLimit(max(memory/briefPart, poolMin))
 	b.Letters.setLimit(max(memory/lettersPart, poolMin))
@@ -74,6 +80,7 @@ func (b *Budget) Pools() map[string]*Pool {
 	return map[string]*Pool{
 		"connections": &b.Connections, "publishes": &b.Publishes, "requests": &b.Requests,
 		"outputs": &b.Outputs, "deliveries": &b.Deliveries, "letters": &b.Letters,
+		"large_in": &b.LargeIn, "large_out": &b.LargeOut,
 	}
 }
 

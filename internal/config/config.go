@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/sys/memory"
 	"github.com/ferrymq/ferrymq/internal/text/bytesize"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Config of a node.
@@ -70,7 +71,7 @@ type Config struct {
 	LogFileBytes  Bytes  // size of each file of the log
 	MemoryLimit   Mark   // of message bodies and of the Go runtime; Load turns a percentage into a size
 	DiskLow       Mark   // free disk space below which publishes are refused
-	MessageMax    Bytes  // headers included
+	MessageMax    Bytes  // 0: by the memory limit; see MessageBytes
 	PublishRate   int    // messages per second of one connection; 0: no limit
 	PublishBurst  int    // messages of one connection at once; 0: the rate
 	MetricQueues  int    // queues of a group with their own metrics
@@ -122,7 +123,7 @@ const (
 const (
 	NodeNameMax        = 64
 	BootstrapExpectMax = 9
-	MessageMaxMax      = Bytes(1 << 20) // limit of a frame
+	MessageMaxMax      = Bytes(api.MaxBodyBytesV4)
 	MessageMaxMin      = Bytes(1 << 10)
 	MemoryLimitMin     = Bytes(32 << 20)
 	ConnectionsMax     = 1 << 20
@@ -158,7 +159,6 @@ func Default() *Config {
 		LogFileBytes:    LogFileBytesMax,
 		MemoryLimit:     Mark{Percent: memory.DefaultPercent},
 		DiskLow:         Mark{Percent: 5, Bytes: 1 << 30},
-		MessageMax:      1 << 20,
 		MetricQueues:    1000,
 		TraceEvents:     100_000,
 		Connections:     10000,
@@ -193,6 +193,30 @@ func (c *Config) derive() {
 		}
 	}
 	c.SizeMemoryLimit()
+	c.MessageMax = c.messageMax()
+}
+
+// messagePart is the part of the memory limit that a message may have by default.
+const messagePart = 64
+
+func (c *Config) messageMax() Bytes {
+	switch {
+	case c.MessageMax != 0:
+		return c.MessageMax
+	case c.MemoryLimit.Bytes == 0:
+		return MessageMaxMax
+	}
+	return min(max(c.MemoryLimit.Bytes/messagePart/mebibyte, 1)*mebibyte, MessageMaxMax)
+}
+
+// MessageBytes returns the size of the largest message that the node accepts, with its headers. Above 1 MiB
+// they get room of their own, because RabbitMQ's limit is that of the body.
+func (c *Config) MessageBytes() int {
+	n := int(c.messageMax())
+	if n > api.MaxMessageBytes {
+		n += api.LargeHeaderBytes
+	}
+	return n
 }
 
 // SizeMemoryLimit turns a memory limit in percent into a size. It removes the limit

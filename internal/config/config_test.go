@@ -94,7 +94,7 @@ func TestMistakes(t *testing.T) {
 		{args: []string{"--log-format", "xml"}, want: "--log-format"},
 		{args: []string{"--memory-limit", "1MiB"}, want: "--memory-limit: 1MiB is less than 32MiB"},
 		{args: []string{"--memory-limit", "101%"}, want: `--memory-limit: "101%" is not a percentage between 1% and 100%`},
-		{args: []string{"--message-max", "1025KiB"}, want: "--message-max: 1025KiB is not between 1KiB and 1MiB"},
+		{args: []string{"--message-max", "16385KiB"}, want: "--message-max: 16385KiB is not between 1KiB and 16MiB"},
 		{args: []string{"--message-max", "1M"}, want: `--message-max: "1M" is not a size`},
 		{args: []string{"--message-max", "99999999999GiB"}, want: "too large"},
 		{args: []string{"--connections", "0"}, want: "--connections"},

@@ -69,7 +69,7 @@ func options(c *Config) []*option {
 		size("log-file-bytes", &c.LogFileBytes, "size of each file of the log with --log-store wal, which is allocated in advance: 1MiB to 64MiB"),
 		mark("memory-limit", &c.MemoryLimit, memoryPercentMax, "memory limit of the process: publishes are refused when message bodies in memory, or messages without their bodies, use half of it, or all live data three quarters; a size, or a percentage of the memory of the cgroup or machine; 0: none"),
 		mark("disk-low", &c.DiskLow, diskPercentMax, "refuse publishes when the file system of the data folder has less free space: 5%, 1GiB, or the smaller of both; 0: never"),
-		size("message-max", &c.MessageMax, "largest message, headers included: 1KiB to 1MiB"),
+		size("message-max", &c.MessageMax, "largest message that this node accepts: 1KiB to 16MiB; headers count, but above 1MiB they get 128KiB more (default: 1/64 of --memory-limit, 1MiB to 16MiB)"),
 		number("connections", &c.Connections, "limit of client connections; lower if the process may open few files"),
 		number("publish-rate", &c.PublishRate, "limit of published messages per second and connection; 0: none"),
 		number("publish-burst", &c.PublishBurst, "limit of messages that a connection publishes at once (default: --publish-rate)"),
@@ -297,7 +297,7 @@ func (c *Config) validateLimits(m *mistakes) {
 	if size := c.MemoryLimit.Bytes; size != 0 && size < MemoryLimitMin {
 		m.add("memory-limit", "%s is less than %s", size, MemoryLimitMin)
 	}
-	if c.MessageMax < MessageMaxMin || c.MessageMax > MessageMaxMax {
+	if size := c.messageMax(); size < MessageMaxMin || size > MessageMaxMax {
 		m.add("message-max", "%s is not between %s and %s", c.MessageMax, MessageMaxMin, MessageMaxMax)
 	}
 	if c.Connections < 1 || c.Connections > ConnectionsMax {

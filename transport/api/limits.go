@@ -45,6 +45,12 @@ const (
 	// From machine version 4 on, this replaces MaxConsumersPerQueue.
 	MaxConsumersPerQueueV4 = 4096
 
+	// From machine version 4 on, MaxMessageBytesV4 replaces MaxMessageBytes and MaxOperationBytes for an
+	// operation with exactly one message, except in a memory shard. A message above MaxMessageBytes is large.
+	MaxMessageBytesV4 = MaxBodyBytesV4 + LargeHeaderBytes
+	MaxBodyBytesV4    = 16 << 20  // the largest --message-max
+	LargeHeaderBytes  = 128 << 10 // room for headers beside a --message-max above MaxMessageBytes
+
 	WindowOperations = 1024  // pending operations of a session in a group
 	WindowItems      = 16384 // messages and settle items in the stored results of a session
 )

@@ -124,8 +124,23 @@ func unknownVersion(b []byte) error {
 	return fail(ErrVersion, "head", offVersion, fmt.Sprintf("%d", b[offVersion]))
 }
 
+// IsLarge reports whether the record b has more than SmallMax bytes of headers and body.
+func IsLarge(b []byte) bool {
+	return len(b) > SmallMax && len(b)-HeadSize-int(binary.BigEndian.Uint16(b[offAttributes:])) > SmallMax
+}
+
+// RefuseLarge returns nil unless b is large, and then the error of a build whose limit is SmallMax.
+func RefuseLarge(b []byte) (err error) {
+	if IsLarge(b) {
+		_, err = scanHeadUpTo(b, SmallMax)
+	}
+	return err
+}
+
 // scanHead decodes the fixed part of the record b.
-func scanHead(b []byte) (h head, err error) {
+func scanHead(b []byte) (head, error) { return scanHeadUpTo(b, MessageMax) }
+
+func scanHeadUpTo(b []byte, messageMax int) (h head, err error) {
 	if len(b) < HeadSize {
 		return h, fail(ErrTruncated, "head", len(b), fmt.Sprintf("%d bytes, at least %d", len(b), HeadSize))
 	}
@@ -152,8 +167,8 @@ func scanHead(b []byte) (h head, err error) {
 		return h, fail(ErrTooLarge, "headers", offHeaders, fmt.Sprintf("%d bytes, at most %d", headers, HeaderBytesMax))
 	case int(headers) > left:
 		return h, fail(ErrLength, "headers", offHeaders, "longer than the record")
-	case left > MessageMax:
-		return h, fail(ErrTooLarge, "message", 0, fmt.Sprintf("%d bytes of headers and body, at most %d", left, MessageMax))
+	case left > messageMax:
+		return h, fail(ErrTooLarge, "message", 0, fmt.Sprintf("%d bytes of headers and body, at most %d", left, messageMax))
 	}
 	h.headers = int(headers)
 	return h, nil

@@ -59,8 +59,9 @@ const (
 
 // Limits of a record.
 const (
-	MessageMax     = 1 << 20 // bytes of headers and body together
-	HeadersMax     = 64      // headers
+	MessageMax     = 16<<20 + 128<<10 // bytes of headers and body together
+	SmallMax       = 1 << 20          // the same for a message that every client and machine version can read
+	HeadersMax     = 64               // headers
 	HeaderBytesMax = 64 << 10
 	KeyMax         = 256     // bytes of a header's key and of every text attribute
 	AttributesMax  = 4 << 10 // bytes of all attributes

@@ -43,10 +43,9 @@ const (
 
 // Options are the options of a Forwarder. All are required.
 type Options struct {
-	Node       string // the name of this node
-	Logger     *slog.Logger
-	MessageMax int          // a letter gets its history only if it stays within this size
-	Memory     *budget.Pool // for the letters on their way, of all shards
+	Node   string // the name of this node
+	Logger *slog.Logger
+	Memory *budget.Pool // for the letters on their way, of all shards
 
 	// View calls f with this node's state, between two entries.
 	View func(f func(*fsm.View))
