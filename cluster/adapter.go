@@ -34,6 +34,7 @@ type adapter struct {
 	tracer    Tracer      // nil: no tracer
 	clocks    *clock.Clocks
 	snapshots *snapshot.Store
+	entries   *raftio.Log
 
 	mu       sync.Mutex // guards state; held while an entry is applied
 	state    *fsm.State
@@ -94,7 +95,11 @@ func (a *adapter) Apply(l *raft.Log) any {
 	if a.stopped.Load() {
 		return &outcome{err: ErrCorruptState}
 	}
-	if raftio.Skipped(l) { // every replica skips the entry, so it does not change the digests
+	whole, err := a.entries.Load(l)
+	if err != nil {
+		return a.stopAt(l, err)
+	}
+	if l = whole; raftio.Skipped(l) { // every replica skips the entry, so it does not change the digests
 		a.applied.advance(l.Index)
 		return &outcome{err: errFenced}
 	}

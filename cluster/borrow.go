@@ -185,7 +185,7 @@ func (k *keeper) otherNodes(ctx context.Context, generation uint64) Lenders {
 			}
 			var silent error
 			for _, node := range left {
-				asking, cancel := context.WithTimeout(ctx, requestTimeout)
+				asking, cancel := context.WithTimeout(ctx, snapshot.FetchTimeout)
 				reply, err := link.Ask[LoanRequest, LoanReply](asking, n.peers, node, RequestLoan, LoanRequest{k.group, generation, q})
 				cancel()
 				switch {

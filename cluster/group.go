@@ -100,6 +100,7 @@ func (g *Group) startRaft(steady clock.Saved) error {
 		return fmt.Errorf("a %T cannot be closed, or has no pre-vote", g.opts.Transport)
 	}
 	g.transport, g.entries = raftio.Wrap(inner), g.newLog()
+	g.fsm.entries = g.entries
 	g.transport.WaitForSilent(g.replicates)
 	snapshotTerm, err := g.snapshots.Start(g.entries)
 	if err != nil {

@@ -32,7 +32,7 @@ func (g *Group) newReceiver() *snapshot.Receiver {
 func (g *Group) newScheduler() *snapshot.Scheduler {
 	o := &g.opts
 	return snapshot.NewScheduler(g.snapshots, snapshot.SchedulerOptions{
-		Raft: g.raft, Log: g.entries.Uncached(),
+		Raft: g.raft, Log: g.entries.Uncached(), LargeBeyond: g.entries.LargeBeyond,
 		LogBytes: o.Stores.LogBytes, LongLog: o.TrailingBytes > defaultTrailingBytes, OtherFull: g.space.anyFull.Load,
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"testing/synctest"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // scannedStore is a log store that has already read its entries when it was opened.
@@ -19,15 +21,17 @@ func (s *scannedStore) GetLog(index uint64, out *raft.Log) error {
 	return s.InmemStore.GetLog(index, out)
 }
 
-func (s *scannedStore) Scanned() (last raft.Log, configurations []raft.Log) {
+func (s *scannedStore) Scanned() (last raft.Log, configurations []raft.Log, large []raftio.Large) {
 	end, _ := s.LastIndex()
 	for i := uint64(1); i <= end; i++ {
 		if s.InmemStore.GetLog(i, &last) == nil && last.Type == raft.LogConfiguration {
 			configurations = append(configurations, last)
+		} else if raftio.IsLarge(&last) {
+			large = append(large, raftio.Describe(&last))
 		}
 	}
 	last.Data = nil
-	return last, configurations
+	return last, configurations, large
 }
 
 // raft reads the configurations from the log before it starts. It gets them without

@@ -78,11 +78,12 @@ func TestLogUsesItsReserveAndThenRefusesEntries(t *testing.T) {
 	onSmallDisk(t, func(t *testing.T, disk string, o Options) {
 		s := open(t, o)
 		fill(t, s, 1, 3)
-		require.False(t, s.log.(*watermarkLog).ShortOfRoom())
+		require.False(t, s.log.(*watermarkLog).ShortOfRoom(0))
+		require.True(t, s.log.(*watermarkLog).ShortOfRoom(1<<30))
 		free := smalldisk.Fill(t, disk)
 		last := appendUntilRefused(t, s, 3)
 		require.Greater(t, last, uint64(30), "2 MiB are reserved for the log")
-		require.True(t, s.log.(*watermarkLog).ShortOfRoom())
+		require.True(t, s.log.(*watermarkLog).ShortOfRoom(0))
 
 		// Votes and snapshots have their own room, also after a start.
 		require.NoError(t, s.Close())

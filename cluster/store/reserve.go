@@ -120,6 +120,11 @@ func (r *Reserve) ForBodies() int64 {
 // lacks reports whether a part of the share is given up.
 func (r *Reserve) lacks(s share) bool { return r != nil && r.shares[s].held.Load() < r.shares[s].size }
 
+// neededFor reports whether the disk has less than so many free bytes.
+func (r *Reserve) neededFor(bytes int64) bool {
+	return r != nil && bytes > 0 && freeBytes(filepath.Dir(r.dir)) < bytes
+}
+
 func (r *Reserve) path(s share) string { return filepath.Join(r.dir, shareFiles[s].name) }
 
 func (r *Reserve) measure(s share) { r.shares[s].held.Store(fileSize(r.path(s))) }

@@ -6,6 +6,8 @@ import (
 	"log/slog"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // verify checks at Open whether this replica may vote. It reads the whole log once, in
@@ -60,10 +62,14 @@ func verify(log raft.LogStore, snapshot uint64, promised mark, found *scan, logg
 type scan struct {
 	last           raft.Log // without its data
 	configurations []raft.Log
+	large          []raftio.Large
 }
 
 func (s *scan) note(entry *raft.Log) {
 	s.last = raft.Log{Index: entry.Index, Term: entry.Term, Type: entry.Type}
+	if raftio.IsLarge(entry) {
+		s.large = append(s.large, raftio.Describe(entry))
+	}
 	switch entry.Type {
 	case raft.LogCommand, raft.LogNoop, raft.LogBarrier:
 	default:

@@ -5,6 +5,7 @@ package store
 import (
 	"bytes"
 	"io"
+	"reflect"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -41,7 +42,7 @@ func (c *walCodec) Encode(l *raft.Log, w io.Writer) error {
 	if to, ok := w.(*bytes.Buffer); ok {
 		size := len(l.Data) + len(l.Extensions) + entryOverhead
 		if c.used+size > len(c.buffer) {
-			c.buffer, c.used = make([]byte, max(size, 2*len(c.buffer))), 0
+			c.buffer, c.used = make([]byte, max(size, min(2*len(c.buffer), codecBufferMax))), 0
 		}
 		*to = *bytes.NewBuffer(c.buffer[c.used : c.used : c.used+size])
 		c.used += size
@@ -61,11 +62,12 @@ func (l walLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{l
 // StoreLogs implements raft.LogStore. raft-wal copies the encoded entries before it
 // returns, so the next call overwrites them.
 func (l walLog) StoreLogs(logs []*raft.Log) error {
+	err := l.WAL.StoreLogs(logs)
 	l.codec.used = 0
 	if len(l.codec.buffer) > codecBufferMax {
 		l.codec.buffer = nil
 	}
-	return l.WAL.StoreLogs(logs)
+	return err
 }
 
 // withCodec returns the list with another ID of the codec.
@@ -83,17 +85,51 @@ type codecFiler struct{ walFiler }
 // Create implements types.SegmentFiler.
 func (f codecFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
 	info.Codec = wal.CodecBinaryV1
-	return f.walFiler.Create(info)
+	return lean(f.walFiler.Create(info))
 }
 
 // RecoverTail implements types.SegmentFiler.
 func (f codecFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
 	info.Codec = wal.CodecBinaryV1
-	return f.walFiler.RecoverTail(info)
+	return lean(f.walFiler.RecoverTail(info))
 }
 
 // Open implements types.SegmentFiler.
 func (f codecFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) {
 	info.Codec = wal.CodecBinaryV1
 	return f.walFiler.Open(info)
+}
+
+// leanWriter frees the write buffer of a segment after a large write, and after the last one.
+// raft-wal keeps it until the segment is deleted: 32 MiB for each segment with an entry of 16 MiB.
+type leanWriter struct {
+	types.SegmentWriter
+	buffer *[]byte // has no content between two writes, except the header before the first
+}
+
+// lean wraps a segment.Writer. The library has no method for its buffer. If it renames the field,
+// every test that opens a log fails.
+func lean(w types.SegmentWriter, err error) (types.SegmentWriter, error) {
+	if err != nil {
+		return nil, err
+	}
+	field := reflect.ValueOf(w).Elem().FieldByName("writer").FieldByName("commitBuf")
+	return leanWriter{w, reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Interface().(*[]byte)}, nil
+}
+
+// Append implements types.SegmentWriter.
+func (w leanWriter) Append(entries []types.LogEntry) error {
+	size := 0
+	for _, e := range entries {
+		size += len(e.Data) + entryOverhead
+	}
+	large := size > codecBufferMax
+	if large { // raft-wal would round up to a power of two. The rest is for the index of a full segment.
+		*w.buffer = slices.Grow(*w.buffer, size+size/64)
+	}
+	err := w.SegmentWriter.Append(entries)
+	if sealed, _, _ := w.Sealed(); sealed || large {
+		*w.buffer = append([]byte(nil), *w.buffer...)
+	}
+	return err
 }

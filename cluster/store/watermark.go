@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // watermarkEvery is how long a changed watermark may wait before it is written.
@@ -148,13 +150,16 @@ type watermarkLog struct {
 	reserve   *Reserve
 }
 
-// ShortOfRoom reports whether the log lives on its reserve, and may soon return ErrNoRoom.
-func (l *watermarkLog) ShortOfRoom() bool { return l.reserve.lacks(logShare) }
+// ShortOfRoom reports whether the log lives on its reserve, or would after so many bytes. It may then
+// soon return ErrNoRoom.
+func (l *watermarkLog) ShortOfRoom(bytes int64) bool {
+	return l.reserve.lacks(logShare) || l.reserve.neededFor(bytes)
+}
 
-// Scanned returns the last entry, without data, and all configurations. raft would
-// otherwise read the whole log to find them.
-func (l *watermarkLog) Scanned() (last raft.Log, configurations []raft.Log) {
-	return l.found.last, l.found.configurations
+// Scanned returns the last entry, without data, all configurations and all large entries. raft
+// would otherwise read the whole log to find them.
+func (l *watermarkLog) Scanned() (last raft.Log, configurations []raft.Log, large []raftio.Large) {
+	return l.found.last, l.found.configurations, l.found.large
 }
 
 // AddChecksum adds the checksum to an entry that is sent to followers before it is stored.

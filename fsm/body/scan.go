@@ -105,7 +105,7 @@ func (r *pieces) Read(p []byte) (n int, _ error) {
 		}
 		k := copy(p[n:], r.rest[0])
 		if n, r.rest[0] = n+k, r.rest[0][k:]; len(r.rest[0]) == 0 {
-			r.rest = r.rest[1:]
+			r.rest[0], r.rest = nil, r.rest[1:] // an empty slice would keep its record in memory
 		}
 	}
 	return n, nil

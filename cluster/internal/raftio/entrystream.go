@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -30,6 +31,7 @@ const (
 	streamBuffer    = 16 << 10
 	streamFrameMax  = 64 << 10
 	streamDataMax   = 64 << 20 // of one request
+	streamStep      = 1 << 20  // bytes that must pass within IOTimeout
 )
 
 // streamRequest is a raft.AppendEntriesRequest without the data of its entries.
@@ -229,6 +231,23 @@ func (c *acceptedConn) Read(p []byte) (int, error) {
 // WriteTo implements io.WriterTo, for connFinder.
 func (c *acceptedConn) WriteTo(w io.Writer) (int64, error) { return io.Copy(w, c.Conn) }
 
+// AppendEntries implements raft.Transport. Large entries get a stream of their own, because raft's
+// transport copies them several times, and has one deadline for a request of any size.
+func (t *streamingTransport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if !slices.ContainsFunc(req.Entries, IsLarge) {
+		return t.NetworkTransport.AppendEntries(id, to, req, resp)
+	}
+	stream, err := t.AppendEntriesPipeline(id, to)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	if _, err := stream.AppendEntries(req, resp); err != nil {
+		return err
+	}
+	return (<-stream.Consumer()).Error()
+}
+
 // AppendEntriesPipeline implements raft.Transport.
 func (t *streamingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.ServerAddress) (raft.AppendPipeline, error) {
 	conn, err := t.layer.Dial(to, IOTimeout)
@@ -243,7 +262,7 @@ func (t *streamingTransport) AppendEntriesPipeline(id raft.ServerID, to raft.Ser
 		return nil, err
 	}
 	s := &entryStream{
-		conn: conn, out: bufio.NewWriterSize(conn, streamBuffer), closed: make(chan struct{}),
+		conn: conn, out: bufio.NewWriterSize(steppedWriter{conn}, streamBuffer), closed: make(chan struct{}),
 		sent: make(chan *streamCall, raftInFlightMax), answered: make(chan raft.AppendFuture, raftInFlightMax),
 	}
 	s.reader.Go(s.readAnswers)
@@ -262,6 +281,22 @@ func beginEntryStream(conn net.Conn) error {
 		return err
 	}
 	return fmt.Errorf("the entry stream was answered with byte %#x", b[0])
+}
+
+// steppedWriter allows IOTimeout for each streamStep, so that a large entry passes a slow link.
+type steppedWriter struct{ conn net.Conn }
+
+func (w steppedWriter) Write(p []byte) (written int, _ error) {
+	for step := range slices.Chunk(p, streamStep) {
+		if err := w.conn.SetWriteDeadline(time.Now().Add(IOTimeout)); err != nil {
+			return written, err
+		}
+		n, err := w.conn.Write(step)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
 }
 
 // entryStream is the leader's side. It implements raft.AppendPipeline.
@@ -293,9 +328,6 @@ func (s *entryStream) Consumer() <-chan raft.AppendFuture { return s.answered }
 
 func (s *entryStream) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	c := &streamCall{began: time.Now(), req: req, resp: resp}
-	if err := s.conn.SetWriteDeadline(c.began.Add(IOTimeout)); err != nil {
-		return nil, err
-	}
 	if err := writeStreamRequest(s.out, req); err != nil {
 		return nil, err
 	}

@@ -22,10 +22,10 @@ import (
 // term, and it never leads that term again.
 type leaderLog struct {
 	raft.LogStore
-	needsFollowers func() bool     // reports whether this server leads, and cannot commit alone
-	addChecksum    func(*raft.Log) // so that followers get the checksum which the store would add
-	onFailure      func(error)     // called once, after a write in the background has failed
-	writer         sync.WaitGroup
+	mayWait     func([]*raft.Log) bool // reports whether this server leads, cannot commit alone, and has room
+	addChecksum func(*raft.Log)        // so that followers get the checksum which the store would add
+	onFailure   func(error)            // called once, after a write in the background has failed
+	writer      sync.WaitGroup
 
 	mu        sync.Mutex
 	changed   sync.Cond
@@ -44,7 +44,7 @@ func (l *leaderLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft
 // StoreLogs implements raft.LogStore. Only raft's main loop calls it, which is also the only
 // goroutine that changes the role of this server and the voters.
 func (l *leaderLog) StoreLogs(entries []*raft.Log) error {
-	if onlyCommands(entries) && l.needsFollowers() && l.writeLater(entries) {
+	if onlyCommands(entries) && l.mayWait(entries) && l.writeLater(entries) {
 		return nil
 	}
 	if err := l.flush(); err != nil {
@@ -102,7 +102,7 @@ func (l *leaderLog) written(n int, err error) []*raft.Log {
 		l.unwritten = l.unwritten[n:]
 	}
 	l.changed.Broadcast()
-	return l.unwritten
+	return firstBatch(l.unwritten) // the store copies what it writes
 }
 
 // wait returns when the entries up to index that were stored before the call are durable.

@@ -33,9 +33,10 @@ type LogOptions struct {
 }
 
 // Log is a log store as raft uses it. From the top, its layers are the scan at raft's start, a
-// logCache, a leaderLog and a timedLog.
+// logCache, a largeLog, a leaderLog and a timedLog.
 type Log struct {
 	*logCache
+	large  *largeLog
 	leader *leaderLog
 	timed  *timedLog
 
@@ -46,27 +47,32 @@ type Log struct {
 // NewLog returns the log for a store. Raft must be given the transport that Guard returns.
 func NewLog(store raft.LogStore, o LogOptions) *Log {
 	timed := &timedLog{LogStore: store, onWrite: o.OnWrite}
-	needsFollowers := o.NeedsFollowers
-	if disk, ok := store.(interface{ ShortOfRoom() bool }); ok { // raft must learn at once that an entry is refused
-		needsFollowers = func() bool { return !disk.ShortOfRoom() && o.NeedsFollowers() }
+	mayWait := func([]*raft.Log) bool { return o.NeedsFollowers() }
+	if disk, ok := store.(interface{ ShortOfRoom(bytes int64) bool }); ok { // raft must learn at once that an entry is refused
+		mayWait = func(entries []*raft.Log) bool {
+			return o.NeedsFollowers() && !disk.ShortOfRoom(unwrittenMax*largeBytes(entries))
+		}
 	}
 	addChecksum := func(*raft.Log) {}
 	if s, ok := store.(interface{ AddChecksum(*raft.Log) }); ok {
 		addChecksum = s.AddChecksum
 	}
-	leader := &leaderLog{LogStore: timed, needsFollowers: needsFollowers, addChecksum: addChecksum, onFailure: o.OnFailure}
+	leader := &leaderLog{LogStore: timed, mayWait: mayWait, addChecksum: addChecksum, onFailure: o.OnFailure}
 	leader.changed.L = &leader.mu
-	cache := newLogCache(leader, cacheEntriesMax, int(min(max(o.CacheBytes, appendEntriesBytesMax), cacheBytesMax)))
+	large := &largeLog{LogStore: leader}
+	cache := newLogCache(large, cacheEntriesMax, int(min(max(o.CacheBytes, appendEntriesBytesMax), cacheBytesMax)))
 	if o.Divide != nil {
 		cache.divide = o.Divide
 	}
-	return &Log{logCache: cache, leader: leader, timed: timed}
+	return &Log{logCache: cache, large: large, leader: leader, timed: timed}
 }
 
 // Guard returns t with the rules that the log needs: raft gets a follower's answer only when the
-// entries are durable here too, and the scan ends before raft runs. For the requests of other
-// servers, see Flush.
-func (l *Log) Guard(t Closable) raft.Transport { return scanEnder{durableAnswers{t, l.leader}, l} }
+// entries are durable here too, large entries are loaded, and the scan ends before raft runs. For the
+// requests of other servers, see Flush.
+func (l *Log) Guard(t Closable) raft.Transport {
+	return scanEnder{loadingTransport{durableAnswers{t, l.leader}, l}, l}
+}
 
 // Flush returns when all entries that were stored before the call are durable. Call it before
 // raft gets a request of another server (leaderLog).
@@ -75,8 +81,8 @@ func (l *Log) Flush() error { return l.leader.flush() }
 // Wait returns when no write is under way. Call it after raft has stopped.
 func (l *Log) Wait() { l.leader.writer.Wait() }
 
-// Uncached returns the log below its cache.
-func (l *Log) Uncached() raft.LogStore { return l.leader }
+// Uncached returns the log below its cache. It returns whole entries.
+func (l *Log) Uncached() raft.LogStore { return l.large }
 
 // Slow reports whether the disk is so slow that another node should lead. It also returns the
 // median duration of the last writes.
@@ -96,11 +102,13 @@ type configurationScan struct {
 // return the result with a method Scanned.
 func (l *Log) BeginScan() error {
 	store := l.timed.LogStore
-	scanned, ok := store.(interface{ Scanned() (raft.Log, []raft.Log) })
+	scanned, ok := store.(interface {
+		Scanned() (raft.Log, []raft.Log, []Large)
+	})
 	if !ok {
 		return nil
 	}
-	last, configurations := scanned.Scanned()
+	last, configurations, large := scanned.Scanned()
 	if index, err := store.LastIndex(); err != nil || index != last.Index {
 		return err
 	}
@@ -109,7 +117,7 @@ func (l *Log) BeginScan() error {
 		s.configurations[configurations[i].Index] = &configurations[i]
 	}
 	l.scan.Store(s)
-	return nil
+	return l.large.begin(large)
 }
 
 // ScanEnded reports whether raft has read the log at its start.
@@ -129,12 +137,17 @@ func (t scanEnder) SetHeartbeatHandler(func(raft.RPC)) {
 }
 
 // GetLog implements raft.LogStore. During raft's scan, it returns entries other than
-// configurations without data, and all except the last one without a term.
+// configurations without data, and all except the last one without a term. Afterwards it returns
+// only the head of a large entry, see Load.
 func (l *Log) GetLog(index uint64, out *raft.Log) error {
 	s := l.scan.Load()
 	switch {
 	case s == nil || index > s.last.Index:
-		return l.logCache.GetLog(index, out)
+		x, large := l.large.find(index)
+		if !large {
+			return l.logCache.GetLog(index, out)
+		}
+		*out = x.head()
 	case s.configurations[index] != nil:
 		*out = *s.configurations[index]
 	case index == s.last.Index:

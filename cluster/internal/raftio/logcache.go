@@ -9,7 +9,7 @@ import (
 // logCache keeps the newest entries of a log store in memory, so that the leader does
 // not read them from disk to send them to its followers. Unlike raft.LogCache, it
 // limits the bytes as well as the number of entries, and a deletion removes only the
-// deleted entries from the cache.
+// deleted entries from the cache. It keeps no large entry.
 type logCache struct {
 	raft.LogStore
 
@@ -44,7 +44,7 @@ func (c *logCache) GetLog(index uint64, out *raft.Log) error {
 	c.mu.Lock()
 	cached := c.logs[index]
 	c.mu.Unlock()
-	if cached != nil {
+	if cached != nil && cached.Index == index {
 		*out = *cached
 		return nil
 	}
@@ -68,8 +68,11 @@ func (c *logCache) StoreLogs(logs []*raft.Log) error {
 			c.first = l.Index
 		}
 		kept := *l // a copy: the store may have set Extensions, and raft continues to use l
+		if IsLarge(l) {
+			kept = raft.Log{}
+		}
 		c.logs[l.Index], c.last = &kept, l.Index
-		c.bytes += len(l.Data)
+		c.bytes += len(kept.Data)
 		for c.last-c.first+1 > uint64(c.entriesMax) || c.bytes > bytesMax && c.first < c.last {
 			c.dropFirst()
 		}

@@ -54,20 +54,21 @@ func (l *timedLog) StoreLogs(entries []*raft.Log) error {
 	if err == nil {
 		ended := time.Now()
 		l.onWrite(ended.Sub(began))
-		l.add(began, ended)
+		l.add(began, ended, max(1, largeBytes(entries)/largeEntry))
 	}
 	return err
 }
 
-// add counts a write. If there are enough, it ends the period.
-func (l *timedLog) add(began, ended time.Time) {
+// add counts a write with the time for one of its parts: large entries take long on a good disk too.
+// If there are enough writes, it ends the period.
+func (l *timedLog) add(began, ended time.Time, parts int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.durations) == 0 {
 		l.began = began
 	}
 	if len(l.durations) < writesMax {
-		l.durations = append(l.durations, ended.Sub(began))
+		l.durations = append(l.durations, ended.Sub(began)/time.Duration(parts))
 	}
 	if len(l.durations) < writesMin || ended.Sub(l.began) < writesPeriod {
 		return

@@ -187,12 +187,18 @@ func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 // entry. Raft reads req.Entries after the call and continues after the last entry that
 // was sent.
 func boundEntries(req *raft.AppendEntriesRequest) {
+	if first := firstBatch(req.Entries); len(first) < len(req.Entries) {
+		req.Entries = first
+	}
+}
+
+// firstBatch returns the first entries that fit in appendEntriesBytesMax, and at least one.
+func firstBatch(entries []*raft.Log) []*raft.Log {
 	bytes := 0
-	for i, e := range req.Entries {
-		bytes += len(e.Data)
-		if bytes > appendEntriesBytesMax && i > 0 {
-			req.Entries = req.Entries[:i]
-			return
+	for i, e := range entries {
+		if bytes += dataBytes(e); bytes > appendEntriesBytesMax && i > 0 {
+			return entries[:i]
 		}
 	}
+	return entries
 }

@@ -30,8 +30,9 @@ type bodyMender struct {
 	helped  atomic.Pointer[string] // the node that answered last
 }
 
-// fetchTimeout limits the request to one node.
-const fetchTimeout = 3 * time.Second
+// FetchTimeout limits a request for records to one node. The largest record needs it at 7 Mbit/s. A
+// request to a frozen node ends sooner, with its link.
+const FetchTimeout = 20 * time.Second
 
 var errNoOtherNode = errors.New("none is connected")
 
@@ -89,7 +90,7 @@ func (m *bodyMender) others() (nodes []string) {
 }
 
 func (m *bodyMender) fetchFrom(node string, ids []body.ID) ([][]byte, error) {
-	ctx, cancel := context.WithTimeout(m.ctx, fetchTimeout)
+	ctx, cancel := context.WithTimeout(m.ctx, FetchTimeout)
 	defer cancel()
 	r, err := link.Ask[bodiesRequest, bodiesReply](ctx, m.peers, node, RequestBodies, bodiesRequest{m.group, m.state.Applied(), ids})
 	if link.IsUnsupported(err) {

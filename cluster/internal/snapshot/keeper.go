@@ -48,21 +48,6 @@ func (k *bodyKeeper) keep() error {
 	return errors.Join(err, k.mend(), k.shrink(), k.removeUnused())
 }
 
-func (k *bodyKeeper) look() (state *fsm.State, v *body.View) {
-	_ = k.State.Change(func(s *fsm.State) error { // returns only this function's error
-		state, v = s, s.Bodies().View()
-		return nil
-	})
-	return state, v
-}
-
-// save writes the bodies that are only in memory to files.
-func (k *bodyKeeper) save() error {
-	state, v := k.look()
-	_, err := k.saveBodies(k.changer(state), v)
-	return err
-}
-
 func (k *bodyKeeper) segments() (all []*body.Segment) {
 	k.State.View(func(s *fsm.View) { all = s.Bodies().Segments() })
 	return all

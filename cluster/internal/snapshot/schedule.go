@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
+	"github.com/ferrymq/ferrymq/cluster/internal/option"
 )
 
 const (
@@ -40,6 +41,9 @@ type SchedulerOptions struct {
 	Raft *raft.Raft
 	Log  raft.LogStore // of Raft
 
+	// LargeBeyond is that of raftio.Log. Default: the log has no large entries.
+	LargeBeyond func(bytes int64) uint64
+
 	// The other fields are for trimming (trimmer).
 	LogBytes  func() int64 // returns the size of the log on the disk; nil: the log is never trimmed
 	LongLog   bool         // the operator wants the trailing log to stay also without traffic
@@ -59,6 +63,7 @@ type Scheduler struct {
 // NewScheduler returns the scheduler for a store whose raft has started. From then on,
 // Store.Unfit reports the files that were damaged at the start.
 func NewScheduler(store *Store, o SchedulerOptions) *Scheduler {
+	option.Default(&o.LargeBeyond, func(int64) uint64 { return 0 })
 	s := &Scheduler{opts: o, store: store, mu: chans.NewMutex()}
 	if store.bound != nil {
 		s.keepEntries(math.MaxUint64)
@@ -140,7 +145,9 @@ func (s *Scheduler) keepBodies() (waste bool, _ error) {
 func (s *Scheduler) Take() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.store.setCaptureWaits(true)
 	err := s.opts.Raft.Snapshot().Error()
+	s.store.setCaptureWaits(false)
 	switch {
 	case errors.Is(err, raft.ErrNothingNewToSnapshot):
 		s.store.growth.needsEntry.Store(true)
@@ -149,7 +156,35 @@ func (s *Scheduler) Take() error {
 		s.store.growth.require()
 	}
 	s.store.bound.snapshotTaken()
-	return err
+	if err != nil {
+		return err
+	}
+	return s.cutLarge()
+}
+
+// cutLarge keeps the large entries behind the snapshot within Sizes.Trailing. Raft keeps a number of
+// entries, which fits only those of the average size. The caller holds mu.
+func (s *Scheduler) cutLarge() error {
+	trailing := s.store.opts.Share.Sizes().Trailing
+	until := s.opts.LargeBeyond(trailing)
+	if from, sending := s.store.sent.oldest(time.Now()); sending {
+		until = min(until, max(from-min(from, 1), s.opts.LargeBeyond(sentTrailing*trailing)))
+	}
+	// A snapshot that is being installed is ahead of the state.
+	return s.cutLog(min(until, s.store.rules.newest.Load().index, s.store.opts.State.Applied()))
+}
+
+// cutLog deletes a log on the disk up to an index, but never its last entry. The caller holds mu.
+func (s *Scheduler) cutLog(until uint64) error {
+	if until == 0 || s.store.bound != nil {
+		return nil
+	}
+	first, errFirst := s.opts.Log.FirstIndex()
+	last, errLast := s.opts.Log.LastIndex()
+	if err := errors.Join(errFirst, errLast); err != nil || first == 0 || first > until || first >= last {
+		return err
+	}
+	return s.opts.Log.DeleteRange(first, min(until, last-1))
 }
 
 // NeedsEntry reports whether a snapshot is due that raft takes only after another entry.

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/time/rate"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -37,6 +38,9 @@ type Store struct {
 	bound    *memoryBound // nil: the log is on the disk, or does not know its size
 
 	refusals rate.Sometimes // limits the snapshots that are taken because a follower refused one
+
+	helping      chans.Mutex // guards captureWaits; held while the state machine writes bodies
+	captureWaits bool        // the Scheduler waits for the state machine, and writes no file
 
 	mu      sync.Mutex
 	bad     map[string]bool // IDs of snapshots that could not be decoded at the start
@@ -66,7 +70,7 @@ func NewStore(ctx context.Context, o Options) *Store {
 	}
 	inMemory := o.Share.Sizes().LogMax > 0
 	s := &Store{
-		opts: o, inMemory: inMemory, rules: newSnapshotRules(),
+		opts: o, inMemory: inMemory, rules: newSnapshotRules(), helping: chans.NewMutex(),
 		growth:   newLogGrowth(func() int64 { return o.Share.Sizes().Snapshot }, inMemory),
 		refusals: rate.Sometimes{Interval: refusedEvery}, bad: make(map[string]bool),
 	}
@@ -99,8 +103,25 @@ func (s *Store) Applied(entryBytes int) {
 	s.bound.applied(entryBytes)
 	if s.writer.bodiesDue() {
 		s.growth.wake()
+		s.helpScheduler()
 		s.writer.waitForBodies(entryBytes)
 	}
+}
+
+// helpScheduler writes bodies to files if memory is short while the Scheduler waits for a capture.
+// Raft captures only between two batches, and at a start a batch may have 64 large entries.
+func (s *Store) helpScheduler() {
+	s.helping.Lock()
+	defer s.helping.Unlock()
+	if s.captureWaits && s.writer.behind() {
+		_ = s.writer.save() // the snapshot writes the same bodies, and reports the error
+	}
+}
+
+func (s *Store) setCaptureWaits(waits bool) {
+	s.helping.Lock()
+	defer s.helping.Unlock()
+	s.captureWaits = waits
 }
 
 // AppliedLate counts an entry that raft's state machine has skipped, and that was applied later.
@@ -330,6 +351,7 @@ func (r *decodedReader) Close() error {
 
 // Capture returns the result of raft.FSM.Snapshot. It only captures the state; Persist writes it.
 func (s *Store) Capture() (raft.FSMSnapshot, error) {
+	s.setCaptureWaits(false)
 	c, err := s.writer.capture()
 	if err != nil {
 		return nil, err

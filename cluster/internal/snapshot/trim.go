@@ -81,7 +81,7 @@ func (t *trimmer) look(now time.Time) error {
 	return t.cut()
 }
 
-// cut deletes the log before the newest snapshot, except its last entries, and the older snapshots,
+// cut deletes the log before the newest snapshot, except its last small entries, and the older snapshots,
 // from which the log then no longer continues.
 func (t *trimmer) cut() error {
 	store, o := t.of.store, &t.of.opts
@@ -92,19 +92,12 @@ func (t *trimmer) cut() error {
 		return err
 	}
 	newest := metas[0].Index
-	first, err := o.Log.FirstIndex()
-	if err != nil {
-		return err
-	}
 	last, err := o.Log.LastIndex()
 	if err != nil {
 		return err
 	}
-	// Entries in memory take no space on the disk.
-	if until := min(newest, last-min(last, trailingEntriesMin)); first > 0 && first <= until && store.bound == nil {
-		if err := o.Log.DeleteRange(first, until); err != nil {
-			return err
-		}
+	if err := t.of.cutLog(min(newest, max(last-min(last, trailingEntriesMin), o.LargeBeyond(0)))); err != nil {
+		return err
 	}
 	if disk, ok := store.opts.Snapshots.(interface{ RemoveBefore(uint64) error }); ok && len(metas) > 1 {
 		defer store.growth.wake() // removes their body files

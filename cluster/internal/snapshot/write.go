@@ -89,6 +89,21 @@ func (c *captured) writeTo(out io.Writer, index fsm.SavedIndex) (*body.View, err
 	return c.snap.Bodies().Saved(segments), err
 }
 
+func (w *writer) look() (state *fsm.State, v *body.View) {
+	_ = w.State.Change(func(s *fsm.State) error { // returns only this function's error
+		state, v = s, s.Bodies().View()
+		return nil
+	})
+	return state, v
+}
+
+// save writes the bodies that are only in memory to files.
+func (w *writer) save() error {
+	state, v := w.look()
+	_, err := w.saveBodies(w.changer(state), v)
+	return err
+}
+
 // saveBodies writes the bodies of a view to files, and frees their memory. It returns all
 // segments that the view needs. Calls must not overlap.
 func (w *writer) saveBodies(change changeBodies, v *body.View) ([]*body.Segment, error) {
@@ -188,6 +203,9 @@ func (w *writer) hurry() bool { return w.State.Unsaved() >= 2*w.bodyBytes() || w
 // logWaits reports whether a log in memory has half of its limit.
 func (w *writer) logWaits() bool { return w.bound.reached(2) }
 
+// behind reports whether so many bodies are in memory that entries must wait for them.
+func (w *writer) behind() bool { return w.State.Unsaved() >= 4*w.bodyBytes() }
+
 // behindRate is the bytes of entries that are applied in a second while bodies wait to be written.
 const behindRate = 16 << 20
 
@@ -195,7 +213,7 @@ const behindRate = 16 << 20
 // limited, because the writer may itself wait for raft to capture a snapshot.
 func (w *writer) waitForBodies(entryBytes int) {
 	for w.pause += time.Duration(entryBytes) * time.Second / behindRate; w.pause >= time.Millisecond; w.pause -= time.Millisecond {
-		if w.State.Unsaved() < 4*w.bodyBytes() {
+		if !w.behind() {
 			w.pause = 0
 			return
 		}

@@ -109,7 +109,7 @@ func (q *Queue) countAfter(sequence uint64) (n uint64) {
 const (
 	// batchMax is how many messages a transaction can have, beside the two of the progress queue.
 	batchMax = api.MaxItems - 2
-	// commitLimit limits one attempt to commit. After it, fewer messages are tried.
+	// commitLimit limits one attempt to commit, for each MiB. After it, fewer messages are tried.
 	commitLimit = 2 * time.Second
 )
 
@@ -159,7 +159,11 @@ func concernsMessage(err error) bool {
 }
 
 func (r *run) commit(ctx context.Context, d *client.Delivery, c *batch) (client.TxResult, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), commitLimit) // an interrupt waits for the outcome
+	limit := commitLimit
+	if len(c.messages) == 1 { // a large message is alone
+		limit *= time.Duration(max(1, len(c.messages[0].Body)>>20))
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit) // an interrupt waits for the outcome
 	defer cancel()
 	tx := r.conn.NewTx()
 	tx.Ack(d)
