@@ -79,9 +79,9 @@ func (b *browser) run(ctx context.Context) error {
 			return transport.Errorf(api.CodeNotFound, "queue %q", b.q.Queue)
 		}
 		for i := range piece.Messages {
-			if !b.add(&piece.Messages[i], at) {
+			if added, err := b.reserveAndAdd(ctx, &piece.Messages[i], at); !added {
 				b.reply.More = true
-				return nil
+				return err
 			}
 		}
 		b.reply.Next, b.reply.More = piece.Next, piece.More
@@ -98,6 +98,19 @@ func (b *browser) run(ctx context.Context) error {
 // matches.
 func (b *browser) checksRecords() bool {
 	return b.q.HeaderKey != "" || b.q.GroupKey != "" || b.q.Tenant != "" || b.q.DedupID != ""
+}
+
+// reserveAndAdd is like add, but waits for the memory to read an oversized record. For a query with Large, the
+// client's node has done that.
+func (b *browser) reserveAndAdd(ctx context.Context, m *fsm.BrowsedMessage, at command.Clock) (bool, error) {
+	if n := m.Body.Len() - m.Body.InMemory(); frames.Oversized(n) && !b.q.Large {
+		a := b.o.Budget.LargeOut.Open(nil)
+		defer a.Close()
+		if !a.Wait(ctx.Done(), n) {
+			return false, transport.Errorf(api.CodeBusy, "node %s has no memory to read a large message: try again", b.o.Node)
+		}
+	}
+	return b.add(m, at), nil
 }
 
 // add adds a message to the reply if it matches. It returns false if there is no more room;
@@ -118,7 +131,9 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 		home := record.HomeOf(data)
 		x.Copied = home.Copied && home.Queue == m.Origin.Queue
 	}
-	if b.q.Bodies {
+	if b.q.Bodies && !b.q.Large && record.IsLarge(data) {
+		b.loaded = browseLoads // the page ends here, so that the client can ask for this record
+	} else if b.q.Bodies {
 		x.Record = recordForm{envelopes: b.q.Envelopes, smallMax: record.SmallMax}.of(data)
 		x.Properties = record.BareProperties(data)
 	}
@@ -133,7 +148,7 @@ func (b *browser) add(m *fsm.BrowsedMessage, at command.Clock) bool {
 }
 
 // load reads the record and the attributes of a message. It counts the size only if headers
-// or body are needed.
+// or body are needed, or the message is large.
 func (b *browser) load(m *fsm.BrowsedMessage) []byte {
 	b.info.Present = 0
 	data, err := m.Body.Load()
@@ -144,7 +159,7 @@ func (b *browser) load(m *fsm.BrowsedMessage) []byte {
 		frames.LogUnreadable(b.o.Refusals, "message browsed without its body", b.group.ID(), m.ID.Index, m.ID.Position, err)
 	}
 	b.loaded += browseLoad
-	if b.q.Bodies || b.q.HeaderKey != "" {
+	if b.q.Bodies || b.q.HeaderKey != "" || record.IsLarge(data) {
 		b.loaded += max(len(data), browseLoad) - browseLoad
 	}
 	return data

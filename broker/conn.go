@@ -166,7 +166,10 @@ func (c *conn) takeNext(buf []byte) error {
 	if err != nil {
 		return err
 	}
-	c.memory.requests.Resume()
+	if a := c.memory.reading; a != nil {
+		c.memory.reading = nil
+		a.Resume()
+	}
 	defer c.excuseSilence(c.b.now())
 	return c.take(f)
 }
@@ -189,12 +192,17 @@ func (c *conn) take(f transport.Frame) error {
 		return c.sender.sendFrame(transport.Frame{Op: transport.OpError, Stream: f.Stream, Payload: e.AppendTo(nil)})
 	case o.decode != nil:
 		return c.intake.take(o, f)
+	case len(f.Payload) > transport.FrameMax: // it would be kept without being counted
+		return transport.Errorf(api.CodeTooLarge, "%v has %d bytes, at most %d are taken", f.Op, len(f.Payload), transport.FrameMax)
 	default:
 		return o.serve(c, f)
 	}
 }
 
 func servePing(c *conn, f transport.Frame) error {
+	if f.Stream == 0 && c.sender.writesOversized() {
+		return nil // those bytes are as good as a Pong, and waiting would hold up the client's acks
+	}
 	return c.sender.sendFrame(transport.Frame{Op: transport.OpPong, Stream: f.Stream})
 }
 

@@ -180,11 +180,10 @@ func TestMessageThatIsPublishedAgainPassesItsDelayQueuesAgain(t *testing.T) {
 
 func TestLetterWithoutRoomForItsHistoryDoesNotCircle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, expiring := newTakeStage(t, client.QueueSettings{}), client.QueueSettings{TTL: time.Second, ExpiredDead: true}
-		s.g.raise(command.VersionCurrent)
+		s, expiring := newLargeStage(t, command.VersionCurrent), client.QueueSettings{TTL: time.Second, ExpiredDead: true}
 		s.declare("ping", expiring, routeTo("pong"))
 		s.declare("pong", expiring, routeTo("ping"))
-		_, err := s.near.Publish(t.Context(), "ping", client.Message{Body: make([]byte, api.MaxMessageBytes)})
+		_, err := s.near.Publish(t.Context(), "ping", client.Message{Body: make([]byte, api.MaxMessageBytesV4)})
 		require.NoError(t, err)
 		time.Sleep(5 * time.Second)
 		require.Equal(t, 1, countOf(t, s.a.metrics.forwarded))

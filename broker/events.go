@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+	"fmt"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
@@ -72,27 +74,69 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 		if d.Handle.Replaced() {
 			continue
 		}
-		size := d.Size()
-		if err := w.reserve(size); err != nil {
-			return err
+		var err error
+		if size := d.Size(); frames.Oversized(size) {
+			err = w.oversized(d, size, now)
+		} else if err = w.reserve(size); err == nil {
+			err = w.delivery(d, size, now)
 		}
-		loaded, err := d.Load(w.s.c.ctx)
 		if err != nil {
 			return err
 		}
-		if loaded {
-			if err := w.convert(&d.Delivery.Record, size); err != nil {
-				return err
-			}
-			w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
-			d.Delivery.Record = nil    // the item outlives the frame
-			if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
-				w.s.unsent.Add(-1)
-				ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
-			}
-		}
 	}
 	return nil
+}
+
+// delivery loads a message and adds it to the frame, which has room for size bytes.
+func (w *eventWriter) delivery(d *dispatch.Delivery, size int, now int64) error {
+	if loaded, err := d.Load(w.s.c.ctx); !loaded || err != nil {
+		return err
+	}
+	if !w.s.c.large && record.IsLarge(d.Delivery.Record) {
+		w.withhold(d)
+		return nil
+	}
+	if err := w.convert(&d.Delivery.Record, size); err != nil {
+		return err
+	}
+	w.e.Deliveries = append(w.e.Deliveries, d.Delivery)
+	d.Delivery.Record = nil    // the item outlives the frame
+	if d.Delivery.Token == 0 { // without acks, a message counts as handled when it is sent
+		w.s.unsent.Add(-1)
+		ownerOf(d.Handle).work.add(now, d.Delivery.Incarnation, 1, 0)
+	}
+	return nil
+}
+
+// oversized sends a message in a frame of its own, as soon as the outbox and the node have room for it.
+func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error {
+	c := w.s.c
+	if !c.large {
+		w.withhold(d)
+		return nil
+	}
+	if err := w.flush(); err != nil {
+		return err
+	}
+	need := 2 * size // loaded and encoded
+	if c.t.WaitRoom(c.ctx) != nil || !c.memory.largeOut.Wait(w.s.Done(), need) {
+		return transport.ErrClosed
+	}
+	defer c.memory.largeOut.Give(need)
+	w.size = size
+	if err := w.delivery(d, size, now); err != nil {
+		return err
+	}
+	return w.flush()
+}
+
+// withhold leaves out a large message that the client cannot read.
+func (w *eventWriter) withhold(d *dispatch.Delivery) {
+	if d.Delivery.Token == 0 {
+		w.s.unsent.Add(-1)
+	}
+	id := &w.s.c.identity
+	d.Withhold(fmt.Sprintf("%s (connection %s)", cmp.Or(id.name, id.library, "without a name"), transport.ConnectionID(w.s.o.Node, id.number)))
 }
 
 func (w *eventWriter) answers(item *dispatch.Output) error {

@@ -231,7 +231,7 @@ func reasonsOf(s *fsm.View, name string, messageMax int) (reasons []transport.Ex
 			if y.Session != (api.SessionID{}) {
 				r.Name = fmt.Sprintf("%x/%d", y.Session, y.Consumer)
 			}
-		case api.ExplainUnreadable:
+		case api.ExplainUnreadable, api.ExplainTooLarge:
 			r.Name = fmt.Sprintf("%d-%d-%d", y.ID.Group, y.ID.Index, y.ID.Position)
 		}
 		if y.LeaseMillis != 0 {
@@ -305,6 +305,8 @@ func reasonText(y *fsm.ExplainedCause) string {
 	case api.ExplainUnreadable:
 		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note +
 			". Start the nodes that are down; ferry doctor --data DIR shows the damage of a stopped node"
+	case api.ExplainTooLarge:
+		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note + ". Upgrade its client library, or start a consumer with a newer one"
 	case api.ExplainMissed:
 		text := "the subscription missed " + api.Count(y.Count, "message") + " of topic " + y.Name
 		switch {

@@ -58,6 +58,7 @@ func (in *intake) take(o *operation, f transport.Frame) error {
 	if !in.c.sender.admit(1, cost) {
 		return nil // the connection has ended
 	}
+	in.c.memory.submitted(in.request.Cost)
 	x, err := o.decode(in, f.Payload)
 	if refused, ok := errors.AsType[*refusedError](err); ok {
 		in.c.sender.refuse(&in.request, refused.Result)

@@ -3,7 +3,9 @@ package broker
 import (
 	"errors"
 	"net"
+	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
@@ -31,52 +33,91 @@ var errStalled = errors.New("the client has stopped reading or sending, and othe
 // connMemory has the accounts of a connection in the node's budget.
 //
 // A door pays for its pipes and for what it sends through them, and closes its own slow clients. HTTP and SQS also
-// reserve what they take or browse: waiting for that memory a second time could last for ever.
+// reserve what they take or browse: waiting for that memory a second time could last for ever. But they cannot
+// foresee a large message, so that one is reserved here.
 type connMemory struct {
 	itself     *budget.Account
 	requests   *budget.Account // the frame that is being read or submitted
 	outputs    *budget.Account // records of deliveries that wait for the sender
 	deliveries *budget.Account // frames, from before their records are loaded until they are written
+	largeIn    *budget.Account // oversized frames, until they are answered
+	largeOut   *budget.Account // like deliveries, for oversized frames
+
+	reading *budget.Account // has the frame that is being read, or is nil; used by the reader
 }
 
 func openMemory(b *budget.Budget, nc net.Conn, door Door) *connMemory {
-	switch door {
-	case DoorTCP:
-		evict := func() {
+	var evict func()
+	if door == DoorTCP {
+		evict = func() {
 			transport.LogRefusal(nc, errStalled)
 			go nc.Close() // with TLS it may wait for the client
 		}
-		return &connMemory{b.Connections.Open(nil), b.Requests.Open(evict), b.Outputs.Open(evict), b.Deliveries.Open(evict)}
-	case DoorHTTP, DoorSQS, DoorManagement:
-		return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), budget.Unlimited()}
 	}
-	return &connMemory{budget.Unlimited(), budget.Unlimited(), b.Outputs.Open(nil), b.Deliveries.Open(nil)}
+	m := &connMemory{outputs: b.Outputs.Open(evict), largeOut: b.LargeOut.Open(evict)}
+	if door == DoorTCP {
+		m.itself, m.requests, m.largeIn = b.Connections.Open(nil), b.Requests.Open(evict), b.LargeIn.Open(evict)
+	} else {
+		paid := budget.Unlimited()
+		m.itself, m.requests, m.largeIn, m.deliveries = paid, paid, paid, paid
+	}
+	if door != DoorHTTP && door != DoorSQS && door != DoorManagement {
+		m.deliveries = b.Deliveries.Open(evict)
+	}
+	return m
 }
 
 func (m *connMemory) close() {
-	for _, a := range [...]*budget.Account{m.itself, m.requests, m.outputs, m.deliveries} {
+	for _, a := range [...]*budget.Account{m.itself, m.requests, m.outputs, m.deliveries, m.largeIn, m.largeOut} {
 		a.Close()
 	}
 }
 
+// outgoing returns the account for a frame to the client.
+func (m *connMemory) outgoing(bytes int) *budget.Account {
+	if frames.Oversized(bytes) {
+		return m.largeOut
+	}
+	return m.deliveries
+}
+
+// submitted keeps the memory of an oversized operation until it is answered.
+func (m *connMemory) submitted(cost int32) {
+	if frames.Oversized(int(cost)) {
+		m.largeIn.Force(int(cost))
+	}
+}
+
+func (m *connMemory) answered(cost int32) {
+	if frames.Oversized(int(cost)) {
+		m.largeIn.Give(int(cost))
+	}
+}
+
 // Queued implements transport.Meter.
-func (m *connMemory) Queued(bytes int) { m.deliveries.Force(bytes) }
+func (m *connMemory) Queued(bytes int) { m.outgoing(bytes).Force(bytes) }
 
 // Writing implements transport.Meter.
 func (m *connMemory) Writing() {
 	m.deliveries.Stall()
 	m.outputs.Stall()
+	m.largeOut.Stall()
 }
 
 // Written implements transport.Meter.
 func (m *connMemory) Written(bytes int) {
 	m.outputs.Resume()
 	m.deliveries.Resume()
-	m.deliveries.Give(bytes)
+	m.largeOut.Resume()
+	m.outgoing(bytes).Give(bytes)
 }
 
 // Reading implements transport.Meter.
-func (m *connMemory) Reading() { m.requests.Stall() }
+func (m *connMemory) Reading() {
+	if m.reading != nil {
+		m.reading.Stall()
+	}
+}
 
 // reserveItself takes the memory of an idle connection, or returns the refusal.
 func (c *conn) reserveItself() error {
@@ -98,7 +139,9 @@ func (c *conn) reserveItself() error {
 // queue of the dispatcher has the command, and its own limit.
 func (c *conn) takeLarge(size int) error {
 	a, began := c.memory.requests, c.b.now()
-	a.Resume()
+	if frames.Oversized(size) {
+		a = c.memory.largeIn
+	}
 	// A client that does not read its answers must wait before it holds the memory.
 	if !c.sender.admit(0, 0) || !a.Wait(c.t.Done(), size) {
 		return c.t.Err()
@@ -109,14 +152,22 @@ func (c *conn) takeLarge(size int) error {
 	if size <= pooledFrame {
 		buf = transport.FrameBuffer(size)
 		defer transport.FreeFrameBuffer(buf)
+	} else if frames.Oversized(size) {
+		buf = make([]byte, size) // growing it would need twice the memory
+		c.t.SetReadDeadline(time.Now().Add(transport.LargeFrameTime))
+		defer c.t.SetReadDeadline(time.Time{})
 	}
+	c.memory.reading = a
 	a.Stall()
 	return c.takeNext(buf)
 }
 
 // replyBytes returns the memory to reserve for the reply to a query. Its size is not known in advance.
 func (c *conn) replyBytes(q *transport.Query) int {
+	var browse transport.BrowseQuery
 	switch {
+	case q.Kind == transport.QueryBrowse && browse.Decode(q.Body) == nil && browse.Large:
+		return 3 * api.MaxMessageBytesV4 // loaded, and encoded twice
 	case q.Kind == transport.QueryBrowse:
 		return 2 * c.b.o.smallMax() // loaded and encoded
 	case queryScopes[q.Kind] == ofAll, q.Limit > pageDefault:

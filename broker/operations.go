@@ -82,6 +82,7 @@ var operations = []operation{
 	{op: transport.OpSetCredit, kind: command.KindSetCredit, decode: decodeSetCredit, forward: anyNode, right: anyUser, audit: ifDenied},
 	{op: transport.OpReply, kind: command.KindReply, decode: decodeReply, forward: anyNode, right: by(rights.checkReply), audit: ifDenied},
 	{op: transport.OpAwait, kind: command.KindAwait, decode: decodeAwait, forward: anyNode, right: anyUser, audit: ifDenied},
+	{kind: command.KindUnread, forward: anyNode}, // a message was not sent
 
 	// Queues, topics and messages.
 	{
@@ -212,7 +213,6 @@ var operations = []operation{
 	{kind: command.KindDetachNode, forward: leaderOnly},
 	{kind: command.KindVersion, forward: leaderOnly},
 	{kind: command.KindCheckpoint, forward: leaderOnly},
-	{kind: command.KindUnread, forward: leaderOnly},
 	{kind: command.KindAccessSet, forward: leaderOnly},
 	{kind: command.KindCertificates, forward: leaderOnly},
 	{kind: command.KindLayoutSet, forward: leaderOnly},

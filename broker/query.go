@@ -53,10 +53,10 @@ func serveQuery(c *conn, f transport.Frame) error {
 			}
 		}
 		if n := c.replyBytes(&q); n > 0 {
-			if !c.memory.deliveries.Wait(ctx.Done(), n) {
+			if !c.memory.outgoing(n).Wait(ctx.Done(), n) {
 				return transport.QueryReply{}, transport.Errorf(api.CodeBusy, "node %s has no memory for the reply: try again", c.b.o.Node)
 			}
-			defer c.memory.deliveries.Give(n)
+			defer c.memory.outgoing(n).Give(n)
 		}
 		x := c.b.queries.prepare(ctx, q, c.principal.User == access.AdminUser)
 		r, err := c.currentRights(ctx)
@@ -119,8 +119,9 @@ func (c *conn) reply(stream uint32, reply transport.QueryReply, err error) {
 	} else {
 		frame.Payload = reply.AppendTo(nil)
 	}
-	c.memory.deliveries.Force(len(frame.Payload)) // it may wait for the outbox
-	defer c.memory.deliveries.Give(len(frame.Payload))
+	a := c.memory.outgoing(len(frame.Payload))
+	a.Force(len(frame.Payload)) // it may wait for the outbox
+	defer a.Give(len(frame.Payload))
 	if err := c.sender.sendFrame(frame); err != nil {
 		c.b.log.Debug("reply not sent", "remote", c.t.RemoteAddr(), "err", err)
 	}

@@ -18,6 +18,7 @@ type recordCheck struct {
 	routed   bool    // the records are behind addresses
 	messages int     // so far
 	bytes    int     // headers and bodies of those messages
+	largest  int     // of one of them
 }
 
 // all checks the records for one queue. If one is invalid, it returns the refusal of the
@@ -62,7 +63,7 @@ func (k *recordCheck) one(r []byte) (err error) {
 	if err := k.checkSize(n); err != nil {
 		return err
 	}
-	if k.bytes += n; k.bytes > api.MaxOperationBytes && k.messages > 0 {
+	if k.bytes, k.largest = k.bytes+n, max(k.largest, n); k.bytes > max(api.MaxOperationBytes, k.largest) {
 		return fmt.Errorf("%w: the messages of an operation have more than %d bytes", record.ErrTooLarge, api.MaxOperationBytes)
 	}
 	k.messages++

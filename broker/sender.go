@@ -55,12 +55,14 @@ func (s *sender) complete(q *dispatch.Request, r *transport.Result) {
 	if q.Event != nil || r.Code != api.CodeOK || len(r.Items) > 0 {
 		s.c.auditResult(q, r)
 	}
+	s.c.memory.answered(q.Cost)
 	r.Stream, r.Chains, r.Burst = q.Stream, q.Chains, q.Burst
 }
 
 // refuse sends the result of an operation that was not submitted.
 func (s *sender) refuse(q *dispatch.Request, r transport.Result) {
 	if q.Kind == command.KindCredit { // it has no answer, and the client will repeat it
+		s.c.memory.answered(q.Cost)
 		s.sent(1, int(q.Cost))
 		return
 	}
@@ -158,8 +160,16 @@ func (s *sender) full() bool {
 	return 2*s.c.t.Queued() >= s.o.OutboxBytes || s.requests >= s.o.RequestsMax || s.cost >= s.o.RequestBytes
 }
 
+// writesOversized reports whether the outbox is full and has an oversized frame.
+func (s *sender) writesOversized() bool {
+	return s.c.t.Queued() >= s.o.OutboxBytes && s.c.memory.largeOut.Held() > 0
+}
+
 // sendContext returns a context that limits how long the outbox of a client may stay full.
 func (s *sender) sendContext() (context.Context, context.CancelFunc) {
+	if s.writesOversized() { // each write still has SendTimeout
+		return context.WithTimeout(s.c.b.ctx, s.o.SendTimeout+transport.LargeFrameTime)
+	}
 	return context.WithTimeout(s.c.b.ctx, s.o.SendTimeout)
 }
 

@@ -197,7 +197,7 @@ func (c *Conn) EditMessage(ctx context.Context, queue string, ref MessageRef, m 
 	}
 	r, group, err := c.operate(ctx, queue, func() *control {
 		ctl := amendControl(name, a, refs, c.router.current())
-		ctl.messages, ctl.bytes = 1, len(a.Record)
+		ctl.messages, ctl.bytes, ctl.largest = 1, len(a.Record), record.LogicalSize(&content)
 		return ctl
 	})
 	if err != nil {

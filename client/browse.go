@@ -184,7 +184,19 @@ func (c *Conn) browsePage(ctx context.Context, q transport.BrowseQuery, opts []R
 	}
 	page := browsed{next: reply.Next, more: reply.More}
 	for i := range reply.Messages {
-		page.messages = append(page.messages, browsedFrom(group, &reply.Messages[i], q.Bodies))
+		m := &reply.Messages[i]
+		if !q.Bodies || q.Large || m.Bytes <= api.MaxMessageBytes {
+			page.messages = append(page.messages, browsedFrom(group, m, q.Bodies))
+			continue
+		}
+		one := transport.BrowseQuery{Queue: q.Queue, After: m.Place - 1, Limit: 1, Index: m.Index, Position: m.Position, Bodies: true, Large: true}
+		large, err := c.browsePage(ctx, one, opts)
+		if err != nil {
+			return browsed{}, err
+		}
+		if len(large.messages) > 0 && large.messages[0].Place == m.Place { // otherwise it has left meanwhile
+			page.messages = append(page.messages, large.messages[0])
+		}
 	}
 	if page.more && page.next <= q.After { // a node that returned the same page again would cause an endless loop
 		return browsed{}, errorf(api.CodeMalformed, "browse", q.Queue, "a page that goes nowhere")

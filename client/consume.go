@@ -460,6 +460,7 @@ func WithoutAcks() ConsumeOption { return func(o *consumeOptions) { o.noAck = tr
 // acks. Use it if the program stops after a number of messages; the cluster would otherwise
 // assign and delete more. The limit also reduces the prefetch. Messages that are lost with
 // a connection do not count, and after a reconnect up to one more prefetch may be assigned.
+// Messages above 1 MiB may exceed the prefetched bytes.
 func WithLimit(n uint64) ConsumeOption { return func(o *consumeOptions) { o.limit = n } }
 
 // WithLease replaces the lease duration of the queue, from 1 s to 24 h.
@@ -518,8 +519,10 @@ func (o *consumeOptions) fillDefaults() {
 		o.prefetchBytes = defaultPrefetchBytes
 	}
 	if o.limit > 0 && o.prefetch > 0 && o.prefetchBytes > 0 {
-		few := max(1, o.prefetchBytes/api.MaxMessageBytes)
+		// The last messages are assigned without further credit, so the bytes must never hold them back.
+		few := min(max(1, o.prefetchBytes/api.MaxMessageBytes), MaxPrefetchBytes/api.MaxMessageBytesV4)
 		o.prefetch = int(min(o.limit, uint64(min(o.prefetch, few))))
+		o.prefetchBytes = max(o.prefetchBytes, o.prefetch*api.MaxMessageBytesV4)
 	}
 	if o.errorFunc == nil {
 		o.errorFunc = func(error) {}

@@ -32,6 +32,7 @@ type control struct {
 	count         int  // messages, settles and other items; 0 means 1
 	messages      int  // number of messages, which count towards the window
 	bytes         int  // size of the frame, which counts towards the window; 0: small
+	largest       int  // headers and body of the largest message
 	patient       bool // waits for the answer without a timeout
 	callerRetries bool // the caller retries if the operation is refused as busy
 	out           *outbox
@@ -87,6 +88,9 @@ func (o *outbox) pushInWindow(ctx context.Context, c *control) error {
 	err := o.whenRoom(ctx, c.resource, func(bool) (bool, error) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
+		if o.messageMax > 0 && c.largest > o.messageMax {
+			return false, errorf(api.CodeTooLarge, c.name, c.resource, aboveNodeLimit, o.messageMax)
+		}
 		if o.err == nil && !o.hasRoom(c.bytes) {
 			return false, nil
 		}

@@ -139,7 +139,7 @@ func (hooks publishHooks) async(ctx context.Context, c *Conn, queue string, m Me
 // Tx.Publish has no context and a Tx may be dropped. t keeps its messages for another Commit.
 func (hooks publishHooks) commit(ctx context.Context, t *Tx, patient bool) (TxResult, error) {
 	changed := *t
-	changed.publishes, changed.routed, changed.messages, changed.logical = nil, nil, 0, 0
+	changed.publishes, changed.routed, changed.messages, changed.logical, changed.largest = nil, nil, 0, 0, 0
 	for _, p := range t.publishes {
 		changed.bytes -= len(p.Records)
 	}

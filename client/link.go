@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,15 +41,16 @@ type incoming struct {
 // link is a connection to a node after the handshake. It has a reader goroutine, and
 // while the outbox is full another one that waits for room for the manager.
 type link struct {
-	conn   *transport.Conn
-	addr   string
-	hello  transport.HelloOK
-	frames chan incoming
-	wake   chan struct{} // of the manager
-	full   atomic.Bool   // waitRoom runs
-	ctx    context.Context
-	cancel context.CancelFunc
-	ended  sync.WaitGroup
+	conn    *transport.Conn
+	addr    string
+	hello   transport.HelloOK
+	frames  chan incoming
+	wake    chan struct{} // of the manager
+	full    atomic.Bool   // waitRoom runs
+	largeAt atomic.Int64  // when the last large frame had arrived, in Unix nanoseconds; the maximum while one is read
+	ctx     context.Context
+	cancel  context.CancelFunc
+	ended   sync.WaitGroup
 }
 
 var eventPool = sync.Pool{New: func() any { return new(transport.Events) }}
@@ -152,7 +154,7 @@ func wireError(e *transport.Error, op, resource, node string) *Error {
 func (l *link) read() {
 	var buf []byte
 	for {
-		f, err := l.conn.ReadFrame(buf)
+		f, err := l.readFrame(buf)
 		if err != nil {
 			l.pass(incoming{err: err})
 			return
@@ -186,6 +188,19 @@ func (l *link) read() {
 	}
 }
 
+func (l *link) readFrame(buf []byte) (transport.Frame, error) {
+	size, err := l.conn.NextSize()
+	if err != nil {
+		return transport.Frame{}, err
+	}
+	if size > transport.FrameMax {
+		buf = make([]byte, size) // growing it would need twice the memory
+		l.largeAt.Store(math.MaxInt64)
+		defer func() { l.largeAt.Store(time.Now().UnixNano()) }()
+	}
+	return l.conn.ReadFrame(buf)
+}
+
 func (l *link) pass(in incoming) bool {
 	select {
 	case l.frames <- in:
@@ -217,10 +232,13 @@ func (l *link) hasRoom() bool {
 
 // send queues a frame. Callers must have checked hasRoom, so that it hardly waits. An error
 // means that the link is dead. The reader reports that to the manager, which resends the
-// frame on the next link.
+// frame on the next link. Only after transport.ErrFrameTooLarge the link is still alive.
 func (l *link) send(op transport.Op, stream uint32, size int, body func(dst []byte) []byte) error {
 	dst, start := transport.BeginFrame(transport.FrameBuffer(size + smallFrame/16))
 	dst = body(dst)
+	if len(dst)-transport.HeaderSize > max(int(l.hello.FrameMax), transport.FrameMax) { // the node would end the link
+		return transport.ErrFrameTooLarge
+	}
 	return l.conn.SendBuilt(l.ctx, transport.EndFrame(dst, start, op, 0, stream))
 }
 

@@ -1,6 +1,8 @@
 package client
 
 import (
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/ferrymq/ferrymq/transport"
@@ -264,11 +266,14 @@ func (m *manager) allSettled() bool {
 
 func (m *manager) sendOperation(op *operation, now time.Time) {
 	header := m.session.sending(op, m.newStream(), now)
-	m.sendFrame(op.payload.opcode(), op.stream, op.payload.size(), func(dst []byte) []byte {
+	err := m.link.send(op.payload.opcode(), op.stream, op.payload.size(), func(dst []byte) []byte {
 		return op.payload.appendTo(dst, header)
 	})
 	if isUnconfirmed(op.payload) {
 		m.out.sentOff(op.payload.(*batch))
+	}
+	if errors.Is(err, transport.ErrFrameTooLarge) { // for other errors see sendFrame
+		m.operationAnswered(op, &transport.Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf(aboveNodeLimit, m.link.hello.MessageMax)}, nil, now)
 	}
 }
 
@@ -295,7 +300,11 @@ func (m *manager) checkStall(now time.Time) time.Time {
 	if oldest.IsZero() {
 		return oldest
 	}
-	if due := oldest.Add(stallTimeout); now.Before(due) {
+	due := oldest.Add(stallTimeout)
+	if m.session.operations[0].payload.size() > transport.FrameMax || m.link.largeAt.Load() > oldest.UnixNano() {
+		due = due.Add(transport.LargeFrameTime) // the operation is a large frame, or its answer is behind one
+	}
+	if now.Before(due) {
 		return due
 	}
 	m.dropLink(errorf(api.CodeTimeout, "operation", m.link.hello.Node, "no answer"), true, now)

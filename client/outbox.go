@@ -12,6 +12,8 @@ import (
 	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
+const aboveNodeLimit = "at most %d bytes of headers and body are taken: see --message-max of the node"
+
 // outbox holds the messages, settles and other operations that callers have queued for the
 // manager of a lane. The manager numbers and sends them.
 type outbox struct {
@@ -95,8 +97,7 @@ func (o *outbox) pushLocked(to sendQueueKey, a *routed.Address, m *record.Messag
 		return false, o.err.about("publish", to.queue)
 	}
 	if o.messageMax > 0 && size > o.messageMax && record.LogicalSize(m) > o.messageMax {
-		return false, errorf(api.CodeTooLarge, "publish", to.queue,
-			"at most %d bytes of headers and body are taken: see --message-max of the node", o.messageMax)
+		return false, errorf(api.CodeTooLarge, "publish", to.queue, aboveNodeLimit, o.messageMax)
 	}
 	if !o.hasRoom(each.size) && (!useSpare || !o.hasSpare(each.size)) {
 		return false, nil

@@ -160,6 +160,7 @@ type requestCall struct {
 	noRetry  bool
 	deadline time.Time
 	records  []byte
+	size     int            // of headers and body
 	inbox    *inbox         // nil without a durable reply
 	durable  chan *Response // holds one
 }
@@ -170,7 +171,7 @@ func (q *requestCall) encode(m *Message) error {
 		return about(err, "request", q.queue)
 	}
 	r.DeadlineMillis = uint64(max(q.deadline.UnixMilli(), 1))
-	if n := record.LogicalSize(&r); n > api.MaxMessageBytesV4 {
+	if q.size = record.LogicalSize(&r); q.size > api.MaxMessageBytesV4 {
 		return errorf(api.CodeTooLarge, "request", q.queue,
 			"at most %d bytes of headers and body are taken", api.MaxMessageBytesV4)
 	}
@@ -202,7 +203,7 @@ func (q *requestCall) sendOnce(ctx context.Context) (*Response, error) {
 	m, sends := q.lane.m, 0
 	ctl := &control{
 		op: transport.OpRequest, name: "request", resource: q.queue,
-		messages: 1, bytes: len(q.records), callerRetries: true,
+		messages: 1, bytes: len(q.records), largest: q.size, callerRetries: true,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			sends++
 			m.requests.track(w, m.session, h.Number)

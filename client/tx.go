@@ -18,7 +18,8 @@ import (
 // everything is applied or nothing. A handler may commit its delivery in a Tx instead of
 // returning nil. Only one goroutine at a time may use a Tx.
 //
-// A Tx has at most 1,000 settles and messages, and 1 MiB of headers and bodies. All its queues
+// A Tx has at most 1,000 settles and messages, and 1 MiB of headers and bodies, or else a single
+// larger message. All its queues
 // and topics must be in one shard; otherwise the error of Commit Is ErrOtherShard.
 type Tx struct {
 	c         *Conn
@@ -28,6 +29,7 @@ type Tx struct {
 	routed    []string // the exchanges of its routed messages, and their queues in the default exchange
 	messages  int
 	logical   int
+	largest   int // headers and body of the largest message
 	bytes     int // estimated size of the frame
 	done      bool
 	err       error // the first error of a method
@@ -121,7 +123,8 @@ func (t *Tx) add(op, name string, a *routed.Address, m *Message) {
 		return
 	}
 	t.bytes += len(records) - len(p.Records)
-	t.logical += record.LogicalSize(&r)
+	n := record.LogicalSize(&r)
+	t.logical, t.largest = t.logical+n, max(t.largest, n)
 	p.Records = records
 	p.Count++
 	t.messages++
@@ -145,7 +148,7 @@ func (t *Tx) fits(op, queue string) {
 	switch {
 	case t.items() > api.MaxItems:
 		t.wrong(errorf(api.CodeTooLarge, op, queue, "a Tx has at most %d settles and messages", api.MaxItems))
-	case t.messages == 1 && t.logical > api.MaxMessageBytes: // the node has the limit of a large message
+	case t.logical == t.largest && t.logical > api.MaxMessageBytes: // the node has the limit of a large message
 	case t.logical > api.MaxMessageBytes, t.bytes > txBytes:
 		t.wrong(errorf(api.CodeTooLarge, op, queue,
 			"a Tx has at most %d bytes of headers and bodies, unless it has only one message", api.MaxMessageBytes))
@@ -292,7 +295,7 @@ func (t *Tx) commitOnce(ctx context.Context, patient bool) (TxResult, error) {
 	}
 	ctl := &control{
 		op: transport.OpCommit, name: "commit", count: len(items) + t.messages,
-		messages: max(t.messages, 1), bytes: t.bytes, callerRetries: true, patient: patient,
+		messages: max(t.messages, 1), bytes: t.bytes, largest: t.largest, callerRetries: true, patient: patient,
 		encode: func(dst []byte, h transport.OpHeader) []byte {
 			return transport.Commit{OpHeader: h, Settles: items, Publishes: t.publishes}.AppendTo(dst)
 		},

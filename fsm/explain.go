@@ -40,7 +40,7 @@ type ExplainedCause struct {
 
 	Taker api.Taker // ExplainTaken: of the oldest take
 
-	// ExplainUnreadable: the message that is tried next, and which node could not read it.
+	// ExplainUnreadable, ExplainTooLarge: the message that is tried next, and which node or client could not read it.
 	// ExplainStopped, ExplainTargetDenied, ExplainBindingStopped: Note is the owner.
 	ID   api.MessageID
 	Note string
@@ -194,22 +194,28 @@ func (e *explainer) waitingMessages() {
 // those that failed.
 func (e *explainer) retries(set *btree.BTreeG[due]) {
 	unreadable, failed := ExplainedCause{Kind: api.ExplainUnreadable}, ExplainedCause{Kind: api.ExplainRetrying}
-	looked := 0
+	tooLarge, looked := ExplainedCause{Kind: api.ExplainTooLarge}, 0
 	set.Scan(func(d due) bool {
 		m, _ := e.q.waiting.Get(d.sequence)
+		count := func(y *ExplainedCause) {
+			if y.Count++; y.Count == 1 {
+				y.LeaseMillis, y.Note = d.at, m.lastError()
+				y.ID = api.MessageID{Group: e.s.group, Index: m.index, Position: m.position}
+			}
+		}
 		switch {
 		case m.lastEnd == api.CauseUnreadable:
-			if unreadable.Count++; unreadable.Count == 1 {
-				unreadable.LeaseMillis, unreadable.Note = d.at, m.lastError()
-				unreadable.ID = api.MessageID{Group: e.s.group, Index: m.index, Position: m.position}
-			}
+			count(&unreadable)
+		case m.lastEnd == api.CauseTooLarge:
+			count(&tooLarge)
 		case failed.LeaseMillis == 0:
 			failed.LeaseMillis = d.at
 		}
 		looked++
 		return looked < explainMax
 	})
-	failed.Count = uint64(set.Len()) - unreadable.Count
+	failed.Count = uint64(set.Len()) - unreadable.Count - tooLarge.Count
+	e.add(tooLarge.Count > 0, tooLarge)
 	e.add(unreadable.Count > 0, unreadable)
 	e.add(failed.Count > 0, failed)
 }

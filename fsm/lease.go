@@ -162,6 +162,9 @@ const unreadMillis = 30_000
 
 // unread ends the lease of a message that was not sent to its consumer. It counts as no failure.
 func unread(s *State, c *command.Unread) Result {
+	if c.Client != "" && !s.version.AllowsLarge() || len(c.Client) > api.MaxErrorBytes/2 {
+		return Result{Code: api.CodeInvalid, Detail: "a client needs machine version 4, and a name of at most 512 bytes"}
+	}
 	if len(c.Node) > api.MaxNodeBytes {
 		return Result{Code: api.CodeInvalid, Detail: "node name is longer than 255 bytes"}
 	}
@@ -172,8 +175,11 @@ func unread(s *State, c *command.Unread) Result {
 	if l, ok := q.leased.Get(c.Place); !ok || l.token != c.Token {
 		return Result{Code: api.CodeNotFound}
 	}
-	s.endLease(q, c.Place, ending{attempt: true, delay: unreadMillis, cause: api.CauseUnreadable,
-		note: "node " + c.Node + " cannot read the message from its disk, and no other node has sent it"})
+	cause, note := api.CauseUnreadable, "node "+c.Node+" cannot read the message from its disk, and no other node has sent it"
+	if c.Client != "" {
+		cause, note = api.CauseTooLarge, "the client "+c.Client+" at node "+c.Node+" cannot read messages above 1 MiB"
+	}
+	s.endLease(q, c.Place, ending{attempt: true, delay: unreadMillis, cause: cause, note: note})
 	return Result{}
 }
 

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -301,8 +302,9 @@ func (b *batch) postpone() {
 // checkSize refuses a batch that is too large, or for which the entry has no work left.
 func (b *batch) checkSize(sum int) Result {
 	budget := &b.s.work.budget
+	hasAll := func(m newMessage) bool { return int(m.size) == sum } // then peekNew has checked the sum
 	switch {
-	case sum > api.MaxOperationBytes && len(b.messages) > 1: // peekNew limits a single one
+	case sum > api.MaxOperationBytes && !slices.ContainsFunc(b.messages, hasAll):
 		return Result{Code: api.CodeTooLarge, Detail: "more than 1 MiB of messages"}
 	case b.fanOut > api.MaxFanOut:
 		return Result{Code: api.CodeTooLarge, Detail: "more than 100000 messages in all subscriptions"}

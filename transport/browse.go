@@ -24,6 +24,7 @@ type BrowseQuery struct {
 	IDs       []BrowseID // only messages with one of these IDs; at most api.MaxItems
 	Envelopes bool       // like Hello.Envelopes, which the answering node may not know
 	DedupID   string     // only messages with this deduplication ID; every node knows it from machine version 4 on
+	Large     bool       // with Bodies: return the records of large messages, too; it waits for memory, so ask without it first
 }
 
 // BrowseID is the ID of a message in the queried group.

@@ -209,7 +209,8 @@ type Meter interface {
 	Queued(bytes int)
 	// Writing is called before each write of at most about 256 KiB.
 	Writing()
-	// Written reports that writing has ended, and the memory that is free.
+	// Written reports that writing has ended, and the memory that is free. A number above FrameMax is
+	// that of one call of Queued, and such a number is never part of a sum.
 	Written(bytes int)
 	// Reading is called after each 64 KiB that were read.
 	Reading()

@@ -53,6 +53,11 @@ func (c *Conn) writeBatch(to net.Conn, buffers net.Buffers) error {
 	c.lastWrite.Store(now.UnixNano())
 	if len(buffers) == 1 {
 		for part := range slices.Chunk(buffers[0], batchBytes+chunkSize) {
+			if len(buffers[0]) > FrameMax { // the timeout limits a pause, not the whole frame
+				if err := to.SetWriteDeadline(time.Now().Add(c.opts.WriteTimeout)); err != nil {
+					return err
+				}
+			}
 			c.opts.Meter.Writing()
 			if _, err := to.Write(part); err != nil {
 				return err
@@ -292,6 +297,10 @@ func (o *outbox) take(batch []segment) (_ []segment, last bool) {
 func (o *outbox) release(batch []segment) {
 	bytes, memory := 0, 0
 	for i := range batch {
+		if memory > 0 && memory+cap(batch[i].b) > FrameMax { // see Meter
+			o.meter.Written(memory)
+			memory = 0
+		}
 		bytes, memory = bytes+len(batch[i].b), memory+cap(batch[i].b)
 		if chunk := batch[i].chunk; chunk != nil {
 			chunks.Put(chunk)

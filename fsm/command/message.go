@@ -204,12 +204,14 @@ func (x *Await) fields(f *codec) {
 }
 
 // Unread ends the lease of a message whose body the leader could not read, so that it was not
-// sent to the consumer. Only the leader creates this command, from machine version 2 on.
+// sent to the consumer. Only the leader creates this command, from machine version 2 on. With a Client,
+// the message is too large for that client, and its node creates the command.
 type Unread struct {
 	Incarnation uint64
 	Place       uint64
 	Token       uint64
-	Node        string // the leader
+	Node        string // that has created the command
+	Client      string // from VersionLarge on
 }
 
 func (*Unread) Kind() Kind { return KindUnread }
@@ -218,4 +220,7 @@ func (x *Unread) fields(f *codec) {
 	f.uint(&x.Place)
 	f.uint(&x.Token)
 	f.text(&x.Node)
+	if x.Client != "" || f.reads && f.in.Left() > 0 {
+		f.text(&x.Client)
+	}
 }

@@ -9,18 +9,21 @@ import (
 )
 
 var (
-	tooLarge  = Draft{Record: record(1, nil, make([]byte, api.MaxMessageBytes+1)), Size: api.MaxMessageBytes + 1, Fault: api.CodeTooLarge}
-	large     = Draft{Record: record(1, nil, make([]byte, 600<<10)), Size: 600 << 10}
-	unknown   = Draft{Record: record(1, []byte{99, 1, 7}, []byte("u")), Size: 1, Fault: api.CodeInvalid}
-	newer     = Draft{Record: record(3, nil, []byte("n")), Size: 1, Fault: api.CodeInvalid}
-	truncated = Draft{Record: record(1, nil, []byte("body"))[:18], Size: 4, Fault: api.CodeInvalid}
-	empty     = Draft{Record: record(1, nil, nil)}
+	tooLarge   = Draft{Record: record(1, nil, make([]byte, api.MaxMessageBytes+1)), Size: api.MaxMessageBytes + 1, Fault: api.CodeTooLarge}
+	tooLargeV4 = Draft{Record: record(1, nil, make([]byte, api.MaxMessageBytesV4+1)), Size: api.MaxMessageBytesV4 + 1, Fault: api.CodeTooLarge}
+	large      = Draft{Record: record(1, nil, make([]byte, 600<<10)), Size: 600 << 10}
+	unknown    = Draft{Record: record(1, []byte{99, 1, 7}, []byte("u")), Size: 1, Fault: api.CodeInvalid}
+	newer      = Draft{Record: record(3, nil, []byte("n")), Size: 1, Fault: api.CodeInvalid}
+	truncated  = Draft{Record: record(1, nil, []byte("body"))[:18], Size: 4, Fault: api.CodeInvalid}
+	empty      = Draft{Record: record(1, nil, nil)}
 )
 
 // drafts returns the messages of a publish.
 func (g *generator) drafts(t *rapid.T) []Draft {
 	g.unique++
 	switch chance := bits(t, "messages", 10); {
+	case chance < 2 && g.newest.AllowsLarge():
+		return []Draft{tooLargeV4}
 	case chance < 2:
 		return []Draft{tooLarge}
 	case chance < 4:

@@ -201,3 +201,19 @@ func TestMemoryLimit(t *testing.T) {
 		require.Contains(t, c.Print(), "memory-limit: "+want.String()+"\n")
 	}
 }
+
+func TestLargestMessageFollowsTheMemoryLimit(t *testing.T) {
+	const headers = 128 << 10
+	for args, want := range map[string]int{
+		"32MiB": 1 << 20, "127MiB": 1 << 20, "512MiB": 8<<20 + headers, "8GiB": 16<<20 + headers, "0": 16<<20 + headers,
+		"512MiB --message-max 16MiB": 16<<20 + headers, "8GiB --message-max 2KiB": 2 << 10,
+	} {
+		c, err := load(t, strings.Fields("--node n1 --memory-limit "+args), nil, "")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := c.MessageBytes(); got != want {
+			t.Errorf("%s: %d bytes, want %d", args, got, want)
+		}
+	}
+}

@@ -89,6 +89,8 @@ const (
 	CauseSoleDetached Cause = 35 // busy: the same, but the consumers that are in the way have no connection
 
 	CauseIDTaken Cause = 36 // conflict: the queue has unique jobs, and another message in it has the deduplication ID
+
+	CauseTooLarge Cause = 37 // lease_lost: the client cannot read large messages, so this one was not delivered
 )
 
 // CodeNames maps each code to its name.
@@ -121,7 +123,7 @@ var CauseNames = map[Cause]string{
 	CauseLocked:     "locked", CauseOwnerDetached: "owner_detached",
 	CauseOtherShard: "other_shard", CauseDurability: "durability", CauseLayout: "layout",
 	CauseSoleConsumer: "sole_consumer", CauseSoleDetached: "sole_detached",
-	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken",
+	CauseNoExchange: "no_exchange", CauseIDTaken: "id_taken", CauseTooLarge: "too_large",
 }
 
 // String returns the name of the code, as in the documentation.

@@ -46,7 +46,8 @@ const (
 	MaxConsumersPerQueueV4 = 4096
 
 	// From machine version 4 on, MaxMessageBytesV4 replaces MaxMessageBytes and MaxOperationBytes for an
-	// operation with exactly one message, except in a memory shard. A message above MaxMessageBytes is large.
+	// operation in which one message has all the bytes, except in a memory shard. A message above
+	// MaxMessageBytes is large.
 	MaxMessageBytesV4 = MaxBodyBytesV4 + LargeHeaderBytes
 	MaxBodyBytesV4    = 16 << 20  // the largest --message-max
 	LargeHeaderBytes  = 128 << 10 // room for headers beside a --message-max above MaxMessageBytes

@@ -24,9 +24,10 @@ const (
 
 // forwarded holds the commands that were sent to the leader and are not answered.
 type forwarded struct {
-	ops   map[uint64]op // by number
-	bytes int
-	next  uint64 // number of the next command
+	ops       map[uint64]op // by number
+	bytes     int           // see counted
+	oversized bool          // one of them is
+	next      uint64        // number of the next command
 }
 
 func (f *forwarded) add(ops []op) (first uint64) {
@@ -34,7 +35,8 @@ func (f *forwarded) add(ops []op) (first uint64) {
 	for _, o := range ops {
 		o.number = f.next
 		f.next++
-		f.bytes += int(o.bytes)
+		f.bytes += counted(int(o.bytes))
+		f.oversized = f.oversized || frames.Oversized(int(o.bytes))
 		f.ops[o.number] = o
 	}
 	return first
@@ -43,7 +45,8 @@ func (f *forwarded) add(ops []op) (first uint64) {
 // take removes and returns the command with this number.
 func (f *forwarded) take(number uint64) (o op, ok bool) {
 	o, ok = f.ops[number]
-	f.bytes -= int(o.bytes)
+	f.bytes -= counted(int(o.bytes))
+	f.oversized = f.oversized && !frames.Oversized(int(o.bytes))
 	delete(f.ops, number)
 	return o, ok
 }
@@ -51,7 +54,7 @@ func (f *forwarded) take(number uint64) (o op, ok bool) {
 // takeAll removes and returns all commands in order.
 func (f *forwarded) takeAll() []op {
 	all := slices.SortedFunc(maps.Values(f.ops), func(a, b op) int { return cmp.Compare(a.number, b.number) })
-	f.ops, f.bytes = map[uint64]op{}, 0
+	f.ops, f.bytes, f.oversized = map[uint64]op{}, 0, false
 	return all
 }
 

@@ -19,6 +19,7 @@ type ownCommand struct {
 	kind    command.Kind
 	session api.SessionID // the session that it concerns; empty for a node
 	command []byte
+	local   bool                  // it is not forwarded, although others of its kind are
 	result  chan transport.Result // capacity 1; if it is set, the command is not repeated
 }
 
@@ -84,7 +85,7 @@ func (d *Dispatcher) addOwn(o ownCommand) {
 		if len(d.own) < ownMax {
 			d.own = append(d.own, o)
 		}
-	case d.route != Leads && !d.node.o.MayForward(o.kind): // the first entry of the new leader has done its work
+	case d.route != Leads && (o.local || !d.node.o.MayForward(o.kind)): // the first entry of the new leader has done its work
 	case o.kind == command.KindDetachNode: // before the commands of the node's new link
 		d.queue.push(o.op(), o.command)
 	default:

@@ -6,6 +6,8 @@ import (
 	"math"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -23,18 +25,22 @@ const (
 // fewest bytes after it. So a client that sends little does not wait for the backlog of
 // another one. Settles free space, so they go before the publishes of other sessions. The
 // commands of a session keep their order. The dispatcher's mutex guards the queue.
+//
+// Oversized commands do not count in bytes, and only takeOversized returns them. Each node has one of them
+// in flight and one of its own clients in the queue. So neither they nor the others can be kept out.
 type queue struct {
-	limit    int // of an entry, in bytes
-	turn     int // of a session's turn, in bytes
-	bytes    int
-	commands int
-	first    []*batch          // commands that go before those of all sessions
-	sessions map[flowKey]*flow // with commands, or ahead of the clock
-	turns    turns             // the sessions with commands
-	clock    int64             // position at which the last turn began
-	arrivals uint64            // number of the last session that began to wait
-	sweepAt  int               // number of sessions at which sweep removes idle ones
-	mixed    bool              // a turn had other commands than bulk publishes
+	limit     int // of an entry, in bytes
+	turn      int // of a session's turn, in bytes
+	bytes     int
+	commands  int
+	oversized int               // commands
+	first     []*batch          // commands that go before those of all sessions
+	sessions  map[flowKey]*flow // with commands, or ahead of the clock
+	turns     turns             // the sessions with commands
+	clock     int64             // position at which the last turn began
+	arrivals  uint64            // number of the last session that began to wait
+	sweepAt   int               // number of sessions at which sweep removes idle ones
+	mixed     bool              // a turn had other commands than bulk publishes
 
 	spare       spareBatches
 	spareJoined spareBatches // separate, so that only few batches grow to the size of an entry
@@ -87,14 +93,63 @@ func (q *queue) add(key flowKey, o op, encode func([]byte) []byte) {
 		f.batches = append(f.batches, next)
 	}
 	f.bytes += size
-	q.bytes += size
-	q.commands++
+	q.count(size)
 	if !waits {
 		f.position = max(f.position, q.clock)
 		q.arrivals++
 		f.arrival = q.arrivals
 		q.turns.push(f)
 	}
+}
+
+// counted returns the bytes with which a command or batch counts against the limits.
+func counted(size int) int {
+	if frames.Oversized(size) {
+		return 0
+	}
+	return size
+}
+
+func (q *queue) count(size int) {
+	q.bytes += counted(size)
+	q.commands++
+	if frames.Oversized(size) {
+		q.oversized++
+	}
+}
+
+func (q *queue) uncount(b *batch) {
+	q.bytes -= counted(len(b.commands))
+	q.commands -= len(b.ops)
+	if b.oversized() {
+		q.oversized--
+	}
+}
+
+// hasLocalOversized reports whether an oversized command of this node waits.
+func (q *queue) hasLocalOversized() bool {
+	local := func(b *batch) bool { return b.oversized() && b.ops[0].peer == nil }
+	return slices.ContainsFunc(q.turns, func(f *flow) bool { return slices.ContainsFunc(f.batches, local) })
+}
+
+// takeOversized removes and returns the oversized command of the session that has waited longest, or nil.
+func (q *queue) takeOversized() *batch {
+	if q.oversized == 0 || len(q.first) > 0 {
+		return nil
+	}
+	var oldest *flow
+	for _, f := range q.turns {
+		if f.batches[0].oversized() && (oldest == nil || f.arrival < oldest.arrival) {
+			oldest = f
+		}
+	}
+	if oldest == nil {
+		return nil
+	}
+	q.arrivals++
+	oldest.arrival = q.arrivals
+	defer q.sweep()
+	return q.takeTurn(oldest)
 }
 
 // push queues a command before all others.
@@ -105,10 +160,8 @@ func (q *queue) push(o op, command []byte) {
 	q.first = append([]*batch{b}, q.first...)
 }
 
-// take removes and returns the commands of the next entry, or nil if there are none.
-func (q *queue) take() *batch { return q.takeUpTo(q.limit) }
-
-// takeUpTo is like take, but an entry with few messages may grow beyond the limit of the queue.
+// takeUpTo removes and returns the commands of the next entry, or nil if there are none. Only an
+// entry with few messages may grow beyond the limit of the queue.
 func (q *queue) takeUpTo(limit int) *batch {
 	if len(q.first) > 0 {
 		b := q.first[0]
@@ -117,14 +170,14 @@ func (q *queue) takeUpTo(limit int) *batch {
 		q.commands -= len(b.ops)
 		return b
 	}
-	f := q.next(math.MaxInt)
+	f := q.next(transport.FrameMax)
 	if f == nil {
 		return nil
 	}
 	return q.fill(q.takeTurn(f), limit)
 }
 
-// takeSmall is like take, for an entry of at most smallBytes. It returns nil if the next
+// takeSmall is like takeUpTo, for an entry of at most smallBytes. It returns nil if the next
 // turn has more.
 func (q *queue) takeSmall() *batch {
 	limit := min(smallBytes, q.limit)
@@ -184,14 +237,13 @@ func (q *queue) takeTurn(f *flow) *batch {
 	f.batches[n] = nil
 	f.batches = f.batches[:n]
 	f.bytes -= len(b.commands)
-	q.bytes -= len(b.commands)
-	q.commands -= len(b.ops)
-	f.position += int64(len(b.commands))
+	q.uncount(b)
+	f.position += int64(counted(len(b.commands)))
 	q.mixed = q.mixed || slices.ContainsFunc(b.ops, func(o op) bool { return !o.bulk })
 	if n > 0 {
 		q.turns.fix(f)
 	} else {
-		q.turns.pop()
+		q.turns.remove(f)
 	}
 	return b
 }
@@ -224,7 +276,7 @@ func (q *queue) takeAll() []*batch {
 	for _, f := range q.turns {
 		all = append(all, f.batches...)
 	}
-	q.first, q.turns, q.bytes, q.commands = nil, nil, 0, 0
+	q.first, q.turns, q.bytes, q.commands, q.oversized = nil, nil, 0, 0, 0
 	q.sweep()
 	return all
 }
@@ -238,10 +290,9 @@ func (q *queue) drop(p *peer) {
 		delete(q.sessions, key)
 		if len(f.batches) > 0 {
 			q.turns.remove(f)
-			q.bytes -= f.bytes
 		}
 		for _, b := range f.batches {
-			q.commands -= len(b.ops)
+			q.uncount(b)
 		}
 	}
 }
@@ -259,10 +310,14 @@ func (f *flow) start() int64 {
 }
 
 // end returns the position at which the first command of that turn ends.
-func (f *flow) end() int64 { return f.start() + int64(f.batches[0].ops[0].bytes) }
+func (f *flow) end() int64 {
+	if f.batches[0].oversized() {
+		return math.MaxInt64
+	}
+	return f.start() + int64(f.batches[0].ops[0].bytes)
+}
 
 func (t *turns) push(f *flow)   { heap.Push(t, f) }
-func (t *turns) pop()           { heap.Pop(t) }
 func (t *turns) fix(f *flow)    { heap.Fix(t, f.index) }
 func (t *turns) remove(f *flow) { heap.Remove(t, f.index) }
 
@@ -287,7 +342,7 @@ func (t *turns) Push(x any) {
 	*t = append(*t, f)
 }
 
-// Pop implements heap.Interface. Use pop instead.
+// Pop implements heap.Interface. Use remove instead.
 func (t *turns) Pop() any {
 	last := len(*t) - 1
 	f := (*t)[last]
@@ -328,6 +383,9 @@ func (b *batch) items() (n int) {
 
 // large reports whether small batches need not wait for this one.
 func (b *batch) large() bool { return len(b.commands) > smallBytes }
+
+// oversized reports whether the batch is one oversized command.
+func (b *batch) oversized() bool { return frames.Oversized(len(b.commands)) }
 
 // moveLast moves the last command to another batch.
 func (b *batch) moveLast(to *batch) {

@@ -18,6 +18,8 @@ type queueOf struct {
 
 func newTestQueue(t *testing.T) *queueOf { return &queueOf{T: t, q: newQueue(256 << 10)} }
 
+func (q *queue) take() *batch { return q.takeUpTo(q.limit) }
+
 func sessionKey(session byte) flowKey { return flowKey{session: api.SessionID{session}} }
 
 func (t *queueOf) add(key flowKey, kind command.Kind, size int) {
@@ -209,5 +211,25 @@ func TestEntriesWithManyMessagesDoNotGrow(t *testing.T) {
 		if got := len(q.takeUpTo(1 << 20).ops); got != want {
 			t.Errorf("%d commands of %d messages in an entry, want %d", got, items, want)
 		}
+	}
+}
+
+func TestOversizedCommandsHaveTheirOwnTurnsAndTakeNoRoom(t *testing.T) {
+	q := newTestQueue(t)
+	for _, session := range []byte("AAB") {
+		q.add(sessionKey(session), command.KindPublish, 3<<20)
+	}
+	q.add(sessionKey('A'), command.KindSettle, 100)
+	q.add(sessionKey('x'), command.KindPublish, 1<<20)
+	if b := q.q.take(); len(b.ops) != 1 || b.ops[0].Stream != 'x' || q.q.take() != nil || q.q.bytes != 100 {
+		t.Fatalf("first %+v, and %d bytes are left", b.ops, q.q.bytes)
+	}
+	q.add(sessionKey('y'), command.KindPublish, 100)
+	got := ""
+	for q.q.hasLocalOversized() {
+		got += string(rune(q.q.takeOversized().ops[0].Stream))
+	}
+	if got += " " + q.order(); got != "ABA Ay" || q.q.oversized != 0 {
+		t.Errorf("order %q, and %d are left", got, q.q.oversized)
 	}
 }

@@ -2,6 +2,8 @@ package dispatch
 
 import (
 	"context"
+	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
@@ -16,6 +18,7 @@ import (
 // A delivery that waits for its client keeps its record in memory, and only the credit of each consumer limits
 // such deliveries. But the state has the record as long as the message is leased. So without room a delivery
 // drops its record, and finds it again when its client can take it: in this node's replica, or at the leader.
+// An oversized record is always dropped, so that it takes neither the room nor the link from small ones.
 //
 // Responses, and messages without acks, exist nowhere else. They are counted past the limit, which closes the
 // clients that do not read, and slows down the link from the leader.
@@ -29,6 +32,10 @@ const (
 	recordRequestsMax = 16      // of a node at the same time
 	recordTimeout     = 10 * time.Second
 
+	// A follower waits so long for its replica before it asks the leader for an oversized record.
+	replicaWait = time.Second
+	replicaPoll = 5 * time.Millisecond
+
 	// relayBytes limits the records that wait for a link, and so the delay of the results behind them.
 	relayBytes = 16 << 20
 	// overdrawnRate is the bytes of records a second that a node without room still reads from a leader. It
@@ -38,6 +45,11 @@ const (
 
 // Hold counts the records in memory until Release. If they do not fit, it drops those that can be found again.
 func (o *Output) Hold(a *budget.Account) {
+	for i := range o.Deliveries {
+		if d := &o.Deliveries[i]; frames.Oversized(d.ref.InMemory()) && d.allowDrop() {
+			d.drop()
+		}
+	}
 	o.account, o.held = a, o.recordBytes()
 	if o.held == 0 || a.Take(o.held) {
 		return
@@ -82,7 +94,7 @@ func (p *peer) limitRecords(from *Dispatcher, item *Output) (bytes int64) {
 	room := relayBytes - p.waiting.Load()
 	for i := range item.Deliveries {
 		d := &item.Deliveries[i]
-		if allowed && d.allowDrop() && bytes >= room {
+		if allowed && d.allowDrop() && (bytes >= room || frames.Oversized(d.ref.Len())) {
 			d.drop()
 		}
 		bytes += int64(d.ref.Len())
@@ -134,9 +146,33 @@ func (d *Delivery) load(from *Dispatcher) bool {
 	}
 	frames.LogUnreadable(from.node.o.Refusals, "message not delivered", x.Group, x.Index, x.Position, err)
 	if x.Token != 0 {
-		from.submitOwn(newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node}))
+		d.unread(from, "")
 	}
 	return false
+}
+
+func (d *Delivery) unread(from *Dispatcher, client string) {
+	x := &d.Delivery
+	o := newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node, Client: client})
+	o.local = client == "" // a leader with an older build would end the link
+	from.submitOwn(o)
+}
+
+// Withhold gives up a large message that the client cannot read. With a lease it is delivered again later.
+// Otherwise it is lost, and its credit is returned here, because the client never learns of it.
+func (d *Delivery) Withhold(client string) {
+	x, h := &d.Delivery, d.Handle
+	if d.drop(); x.Token != 0 {
+		d.unread(h.dispatcher, client)
+		return
+	}
+	o := &h.dispatcher.node.o
+	o.Unsent.Inc()
+	o.Refusals.Log(slog.LevelError, "", fmt.Sprintf("message %d-%d-%d lost: the client %s consumes without acks, "+
+		"and cannot read messages above 1 MiB: upgrade its client library", x.Group, x.Index, x.Position, client), "")
+	h.dispatcher.submitOwn(newOwn(h.Session, &command.Credit{
+		Session: h.Session, Connection: h.Connection(), Epoch: h.Epoch, Consumer: x.Consumer, Through: x.Number,
+	}))
 }
 
 // findRecord returns a record that was dropped, or nil if the message must not be sent.
@@ -144,6 +180,9 @@ func (d *Dispatcher) findRecord(ctx context.Context, x transport.PeerDelivery) (
 	status := d.Status()
 	if status.Route != Forwards {
 		return d.recordAsLeader(x)
+	}
+	if frames.Oversized(int(x.RecordBytes)) {
+		d.awaitEntry(ctx, x.Delivery.Index)
 	}
 	if ref := d.bodyOf(&x.Delivery); ref.Len() == int(x.RecordBytes) {
 		if record, err := ref.LoadOwn(); err == nil {
@@ -160,6 +199,16 @@ func (d *Dispatcher) findRecord(ctx context.Context, x transport.PeerDelivery) (
 	}
 	q := transport.PeerEvents{Group: d.id, Deliveries: []transport.PeerDelivery{x}}
 	return d.node.o.Request(ctx, status.Info.Leader, RequestRecord, q.AppendTo(nil))
+}
+
+// awaitEntry gives this node's replica, unless it is empty, a moment to apply an entry.
+func (d *Dispatcher) awaitEntry(ctx context.Context, index uint64) {
+	for end := time.Now().Add(replicaWait); ctx.Err() == nil && time.Now().Before(end); time.Sleep(replicaPoll) {
+		var applied uint64
+		if d.group.View(func(s *fsm.View) { applied = s.Index() }); applied == 0 || applied >= index {
+			return
+		}
+	}
 }
 
 // OnRecord answers a RequestRecord.

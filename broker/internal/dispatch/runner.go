@@ -35,8 +35,9 @@ type proposal struct {
 
 // inFlight counts the entries that are proposed and not decided.
 type inFlight struct {
-	all   int
-	large int // those with more than smallBytes
+	all       int
+	large     int // those with more than smallBytes
+	oversized int
 }
 
 // add adds n to the counts for the entry of a batch, which may be nil.
@@ -44,6 +45,9 @@ func (f *inFlight) add(b *batch, n int) {
 	f.all += n
 	if b != nil && b.large() {
 		f.large += n
+	}
+	if b != nil && b.oversized() {
+		f.oversized += n
 	}
 }
 
@@ -98,7 +102,7 @@ func (r *runner) dispatch() time.Duration {
 func (r *runner) nextEntry() (*batch, time.Duration) {
 	d := r.d
 	now := d.node.o.Now()
-	take := func() *batch { return d.queue.takeUpTo(r.entryBytes(now)) }
+	take := func() *batch { return r.take(r.entryBytes(now), d.inFlight.oversized > 0) }
 	switch full := d.node.o.EntriesInFlight; {
 	case d.inFlight.large >= full && d.inFlight.all == d.inFlight.large:
 		take = d.queue.takeSmall // a small entry need not wait for large ones
@@ -143,6 +147,16 @@ func (r *runner) joinWait(now int64) time.Duration {
 	return joinMax - time.Duration(now-d.clock.lastEntry)
 }
 
+// take returns an oversized command, unless one is in flight, and else other commands up to a limit.
+func (r *runner) take(limit int, oversizedInFlight bool) *batch {
+	if !oversizedInFlight {
+		if b := r.d.queue.takeOversized(); b != nil {
+			return b
+		}
+	}
+	return r.d.queue.takeUpTo(limit)
+}
+
 // entryBytes returns the largest size of the next entry. Large entries cost less for each message,
 // but consumers and clients that publish little wait for them.
 func (r *runner) entryBytes(now int64) int {
@@ -169,7 +183,7 @@ func (r *runner) propose(b *batch) {
 // nextSubmit returns the next batch to forward. The caller holds d.mu.
 func (r *runner) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 	d := r.d
-	take := d.queue.take
+	take := func() *batch { return r.take(d.queue.limit, d.sent.oversized) }
 	switch full := d.node.part(d.node.o.ForwardBytes); {
 	case d.sent.bytes >= full:
 		return nil, 0, idleWake // an answer wakes the runner

@@ -107,6 +107,9 @@ func (d *Dispatcher) Submit(q *Request, x command.Command) (transport.Result, bo
 // hasRoom reports whether a session may queue another command. A full queue still accepts a
 // small command of a session that has none there. The caller holds d.mu.
 func (d *Dispatcher) hasRoom(key flowKey, o *op) bool {
+	if frames.Oversized(int(o.Cost)) && d.queue.hasLocalOversized() {
+		return false
+	}
 	waiting := d.queue.waiting(key)
 	if d.queue.bytes >= d.node.part(d.node.o.SubmitQueueBytes) {
 		return waiting == 0 && o.Cost <= smallBytes

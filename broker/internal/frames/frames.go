@@ -39,6 +39,10 @@ const (
 	attemptBytes = 48  // size of an attempt without its error
 )
 
+// Oversized reports whether only a large message gives a frame, command or record this size. It then has its
+// own memory and its own turn, so that others do not wait behind it.
+func Oversized(bytes int) bool { return bytes > transport.FrameMax }
+
 // ResultBytes returns the largest size of a result.
 func ResultBytes(r *transport.Result) int {
 	n := HeadBytes + len(r.Detail) + 8*len(r.Items)

@@ -1,0 +1,274 @@
+package broker
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func acceptsLarge(o *Options) { o.MessageMax = api.MaxMessageBytesV4 }
+
+// newLargeStage returns a stage with the queue q. It checks in the end that all memory was given back.
+func newLargeStage(t *testing.T, v command.Version, change ...func(*Options)) *takeStage {
+	s := &takeStage{stage: newStage(t, v, append([]func(*Options){acceptsLarge, smallBudget}, change...)...)}
+	s.near, s.far = s.dial(s.a), s.dial(s.b)
+	require.NoError(t, s.near.CreateQueue(t.Context(), "q", client.QueueSettings{}))
+	t.Cleanup(func() {
+		synctest.Wait()
+		for _, b := range []*Broker{s.a, s.b} {
+			require.Zero(t, b.o.Budget.LargeIn.Used())
+			require.Zero(t, b.o.Budget.LargeOut.Used())
+			require.Zero(t, b.o.Budget.Deliveries.Used())
+		}
+	})
+	return s
+}
+
+func messageOfSize(size int) client.Message {
+	body := make([]byte, size)
+	_, _ = rand.NewChaCha8([32]byte{byte(size)}).Read(body) // it never fails
+	return client.Message{Body: body}
+}
+
+func (s *takeStage) publishAt(c *client.Conn, queue string, m client.Message) {
+	s.t.Helper()
+	_, err := c.Publish(s.t.Context(), queue, m)
+	require.NoError(s.t, err)
+}
+
+func (s *takeStage) takeSame(c *client.Conn, queue string, want client.Message) client.Taken {
+	s.t.Helper()
+	taken, err := c.Take(s.t.Context(), queue, client.TakeOptions{Wait: time.Second, Lease: time.Hour})
+	require.NoError(s.t, err)
+	require.True(s.t, len(taken) == 1 && bytes.Equal(want.Body, taken[0].Body), "the message from %s", queue)
+	return taken[0]
+}
+
+func TestOpenConnectionSendsTheLargestMessageOnceTheVersionHasRisen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionDoors), messageOfSize(api.MaxMessageBytesV4)
+		_, err := s.far.Publish(t.Context(), "q", m)
+		require.ErrorIs(t, err, client.ErrTooLarge)
+		require.ErrorContains(t, err, "needs machine version 4")
+		s.g.raise(command.VersionLarge)
+		s.publishAt(s.far, "q", m)
+		s.takeSame(s.far, "q", m)
+	})
+}
+
+func TestNodeDeliversMessagesThatItWouldNotAccept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionLarge, func(o *Options) {
+			if o.Node == "b" {
+				o.MessageMax = 1 << 10
+			}
+		}), messageOfSize(3<<20)
+		_, err := s.far.Publish(t.Context(), "q", m)
+		require.ErrorContains(t, err, "--message-max")
+		_, err = s.far.Request(t.Context(), "q", m)
+		require.ErrorContains(t, err, "--message-max")
+		s.publishAt(s.near, "q", m)
+		s.takeSame(s.far, "q", m)
+	})
+}
+
+func TestLargeMessageGoesEveryWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newLargeStage(t, command.VersionLarge), t.Context()
+		m, edited := messageOfSize(3<<20), messageOfSize(3<<20+1)
+		require.NoError(t, s.near.CreateTopic(ctx, "t", client.TopicSettings{}))
+		require.NoError(t, s.near.Subscribe(ctx, client.Subscription{Topic: "t", Queue: "sub"}))
+		s.declare("first", client.QueueSettings{}, routeTo("q"))
+		s.publishAt(s.far, "t", m)
+
+		tx := s.far.NewTx()
+		tx.Settle(s.takeSame(s.far, "sub", m).Handle.Ack())
+		tx.Route(client.Route{Keys: []string{"first"}, Message: m})
+		_, err := tx.Commit(ctx)
+		require.NoError(t, err)
+
+		require.NoError(t, s.settle(s.near, s.takeSame(s.near, "first", m).Handle.Reject("bad")))
+		letter := s.takeSame(s.far, "q", m)
+		require.Contains(t, letter.Header.Get("x-death"), "first")
+		require.NoError(t, s.settle(s.far, letter.Handle.Reject("bad")))
+
+		for dead, err := range s.far.BrowseMessages(ctx, "q.dlq", client.Filter{}) {
+			require.NoError(t, err)
+			require.True(t, bytes.Equal(m.Body, dead.Message.Body))
+			_, err = s.far.EditMessage(ctx, "q.dlq", dead.MessageRef, edited)
+			require.NoError(t, err)
+		}
+		_, err = s.far.Redrive(ctx, client.RedriveOptions{From: "q.dlq"})
+		require.NoError(t, err)
+		s.takeSame(s.far, "q", edited)
+
+		_, err = s.near.Consume(ctx, "q", func(ctx context.Context, d *client.Delivery) error {
+			require.ErrorIs(t, d.Reply(ctx, m), client.ErrTooLarge)
+			return d.Reply(ctx, client.Message{Body: d.Body[len(d.Body)-8:]})
+		})
+		require.NoError(t, err)
+		response, err := s.far.Request(ctx, "q", m)
+		require.NoError(t, err)
+		require.Equal(t, m.Body[len(m.Body)-8:], response.Body)
+	})
+}
+
+func TestBatchWithLargeMessagesKeepsItsOrderForBrowsingAndALimitedConsumer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLargeStage(t, command.VersionLarge)
+		var batch []client.Message
+		var want []string
+		for _, size := range []int{1, 5 << 20, 4 << 20, 2, 1<<20 + 1, 3} {
+			m := messageOfSize(size)
+			batch, want = append(batch, m), append(want, string(m.Body))
+		}
+		_, err := s.far.PublishBatch(t.Context(), "q", batch)
+		require.NoError(t, err)
+		require.True(t, slices.Equal(want, s.contents("q")))
+
+		got := make(chan string, len(want))
+		_, err = s.far.Consume(t.Context(), "q", func(_ context.Context, d *client.Delivery) error {
+			got <- string(d.Body)
+			return nil
+		}, client.WithoutAcks(), client.WithLimit(5))
+		require.NoError(t, err)
+		time.Sleep(5 * time.Second)
+		require.Equal(t, 5, len(got))
+		for _, body := range want[:5] {
+			require.True(t, body == <-got)
+		}
+	})
+}
+
+func TestReleasedClientGetsTheSmallMessagesBehindLargeOnes(t *testing.T) {
+	for _, noAck := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, first := newLargeStage(t, command.VersionLarge), messageOfSize(1<<20+1) // it would fit into the frame
+			for _, m := range []client.Message{first, messageOfSize(9 << 20), {Body: []byte("small")}} {
+				s.publishAt(s.near, "q", m)
+			}
+			ok := connectTo(t, s.b).hello()
+			require.Equal(t, []uint32{2 << 20, 1 << 20}, []uint32{ok.FrameMax, ok.MessageMax})
+			old := attached(t, s.b, 1)
+			old.wantCode(old.publish("q", string(first.Body)), api.CodeTooLarge)
+			var page transport.BrowseReply
+			old.ask(transport.Query{Kind: transport.QueryBrowse, Body: transport.BrowseQuery{Queue: "q", Bodies: true}.AppendTo(nil)}, &page)
+			require.Zero(t, len(page.Messages[0].Record))
+
+			old.ok(transport.OpConsume, transport.Consume{OpHeader: old.header(), Consumer: 1, Queue: "q", NoAck: noAck})
+			require.Equal(t, "small", bodyOf(t, old.delivery()))
+			time.Sleep(time.Second)
+			if noAck {
+				require.Equal(t, 2, countOf(t, s.b.metrics.unsent))
+				return
+			}
+			require.Contains(t, s.reasons("q")[api.ExplainTooLarge], "2 messages cannot be delivered: the client test (connection b")
+			old.close()
+			time.Sleep(31 * time.Second)
+			require.Zero(t, s.takeSame(s.far, "q", first).Failures)
+		})
+	}
+}
+
+func TestMemoryQueueNamesItsLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSharded(t)
+		s.edit(func(l *layout.Layout) { l.Shards[web].Durability = api.DurabilityMemory })
+		s.groups[web].raise(command.VersionLarge)
+		acceptsLarge(&s.nodes["b"].o)
+		c := connectTo(t, s.nodes["b"].Broker)
+		c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, FrameMax: transport.LargeFrameMax, Routes: true})
+		c.ok(transport.OpOpen, transport.Open{Group: web, Session: sessionID(1)})
+		c.ok(transport.OpAttach, transport.Attach{Group: web, Handle: 1, Session: sessionID(1), Epoch: 1})
+		r := c.wantCode(c.publish("web.q", strings.Repeat("x", 1<<20+1)), api.CodeTooLarge)
+		require.Contains(t, r.Detail, "a memory queue takes at most 1 MiB")
+	})
+}
+
+func TestLargeMessagesWaitForTheirOwnMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, medium := newLargeStage(t, command.VersionLarge), messageOfSize(1<<20)
+		s.declare("other", client.QueueSettings{}, client.QueueOptions{})
+		var arrived atomic.Bool
+		_, err := s.dial(s.b).Consume(t.Context(), "q", func(context.Context, *client.Delivery) error {
+			arrived.Store(true)
+			return nil
+		})
+		require.NoError(t, err)
+		pools := s.b.o.Budget
+		in, out := usedUp(&pools.LargeIn), usedUp(&pools.LargeOut)
+		require.NoError(t, s.dial(s.b).PublishAsync(t.Context(), "q", messageOfSize(3<<20), nil))
+		othersGoOn := func() {
+			time.Sleep(time.Second)
+			s.publishAt(s.far, "other", medium)
+			s.takeSame(s.far, "other", medium)
+			require.False(t, arrived.Load())
+		}
+		othersGoOn()
+		require.Equal(t, 1, pools.LargeIn.Waiting())
+		time.Sleep(commitTime / 2)
+		in.Close()
+		synctest.Wait()
+		require.InDelta(t, 3<<20, pools.LargeIn.Used(), 1000, "until the answer")
+		othersGoOn()
+		require.Equal(t, 1, pools.LargeOut.Waiting())
+		out.Close()
+		time.Sleep(time.Second)
+		require.True(t, arrived.Load())
+	})
+}
+
+// slowLink carries 128 KiB a second in each direction.
+type slowLink struct{ net.Conn }
+
+const slowStep = 16 << 10
+
+func (slowLink) pause(n int) { time.Sleep(time.Duration(n) * time.Second / (128 << 10)) }
+
+func (l slowLink) Read(b []byte) (int, error) {
+	n, err := l.Conn.Read(b[:min(len(b), slowStep)])
+	l.pause(n)
+	return n, err
+}
+
+func TestLargeMessagePassesASlowLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLeading(t, "a")
+		g.raise(command.VersionLarge)
+		b, m := startBroker(t, "a", g, nil, acceptsLarge), messageOfSize(6<<20)
+		var dials atomic.Int32
+		c, err := client.Dial(t.Context(), "ferry://a:7700", client.WithFollowLeader(false), client.WithRequestTimeout(time.Minute),
+			client.WithDialer(func(context.Context, string) (net.Conn, error) {
+				dials.Add(1)
+				ours, theirs := net.Pipe()
+				go func() {
+					if preface, err := transport.ReadPreface(theirs); err == nil {
+						b.Serve(slowLink{theirs}, preface)
+					}
+				}()
+				return slowLink{ours}, nil
+			}))
+		require.NoError(t, err)
+		defer c.Close()
+		require.NoError(t, c.CreateQueue(t.Context(), "q", client.QueueSettings{}))
+		s := &takeStage{stage: &stage{t: t}}
+		s.publishAt(c, "q", m)
+		s.takeSame(c, "q", m)
+		require.EqualValues(t, 1, dials.Load())
+	})
+}
