@@ -98,13 +98,16 @@ func (q *queue) countConsumer(c *consumer, n int) {
 func (c *consumer) hasRoom(size uint32) bool { return uint64(size) < c.room() }
 
 // room returns the smallest size of a message for which the credit is not enough. A
-// message that is larger than the whole credit goes to a consumer that holds nothing.
+// message that is larger than the whole credit goes to a consumer that holds nothing. A large
+// message needs only 1 MiB of credit, or one unacked message would keep it waiting for ever.
 func (c *consumer) room() uint64 {
 	switch n := c.outstanding(); {
 	case n == 0:
 		return math.MaxUint32 + 1
 	case n >= int(c.creditMessages), c.heldBytes > uint64(c.creditBytes):
 		return 0
+	case c.heldBytes+api.MaxMessageBytes <= min(uint64(c.creditBytes), api.MaxCreditBytes-api.MaxMessageBytesV4) && !c.isTake():
+		return math.MaxUint32 + 1
 	}
 	return uint64(c.creditBytes) - c.heldBytes + 1
 }

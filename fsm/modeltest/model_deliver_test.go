@@ -179,6 +179,9 @@ func (c *consumer) isAvailable() bool {
 // consumer without messages can get one of any size.
 func (c *consumer) hasRoom(size uint64) bool {
 	n := len(c.held) + len(c.untaken)
+	if c.taker.User == "" {
+		size = min(size, api.MaxMessageBytes)
+	}
 	return n == 0 || n < int(c.options.CreditMessages) && c.heldBytes()+size <= uint64(c.options.CreditBytes)
 }
 
