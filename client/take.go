@@ -129,6 +129,9 @@ func collectMore(ctx context.Context, c *Conn, queue string, o TakeOptions, take
 	for more := taken; len(more) > 0; taken = append(taken, more...) {
 		for i := range more {
 			o.Max, o.MaxBytes = o.Max-1, o.MaxBytes-more[i].size
+			if o.Memory != nil && len(more[i].Body) > api.MaxMessageBytes {
+				o.Max = 0 // takes that hold a large message would wait for each other's memory
+			}
 		}
 		if o.Wait = time.Until(end); o.Max <= 0 || o.MaxBytes <= 0 || o.Wait <= 0 {
 			break

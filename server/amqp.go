@@ -25,7 +25,7 @@ func startAMQP(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budg
 	}
 	port := amqp.Open(l, amqp.Options{
 		Node: amqpNode{a}, Address: c.AdvertiseClient, Version: version, Connections: filesOf(c).amqp,
-		MessageMax: c.MessageBytes(), Budget: b, TLS: sec.tls, Refusals: sec.refusals,
+		MessageMax: c.MessageBytes(), BodyMax: int(c.LargestBody()), Budget: b, TLS: sec.tls, Refusals: sec.refusals,
 	})
 	metrics.MustRegister(port.Metrics()...)
 	return port, nil

@@ -49,7 +49,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 	}
 	port := door.Open(l, door.Options{
 		Doors: doors(a, b, version), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
-		Connections: filesOf(c).api, Budget: b,
+		Connections: filesOf(c).api, Budget: b, MessageMax: int(c.LargestBody()),
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})
 	metrics.MustRegister(port.Metrics()...)

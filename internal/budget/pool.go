@@ -34,6 +34,7 @@ type Pool struct {
 	waiters   []*waiter // the oldest first
 	queued    bool      // a waiter of the second kind has found no room, and others must not overtake it
 	finishing *Account  // may exceed the limit: see Pin
+	excess    int64     // the most by which an oversized take may have overdrawn the pool
 	evictable map[*Account]struct{}
 	evicting  bool // a call of evict is planned
 }
@@ -129,7 +130,7 @@ func (p *Pool) victims() []*Account {
 type Account struct {
 	pool  *Pool
 	evict func()
-	since atomic.Pointer[time.Time] // of Stall; nil after Resume
+	since *atomic.Pointer[time.Time] // of Stall; nil after Resume
 
 	// The mutex of the pool guards the rest.
 	held, pinned int64
@@ -140,7 +141,15 @@ type Account struct {
 // most once, when the account is stalled and others need its memory. It must not block, and must lead to
 // Close, usually by closing the client's connection.
 func (p *Pool) Open(evict func()) *Account {
-	a := &Account{pool: p, evict: evict}
+	return p.open(evict, new(atomic.Pointer[time.Time]))
+}
+
+// OpenBeside is like Open, for a client that has an account in another pool. Both accounts have the same
+// function evict, and Stall or Resume of one holds for both.
+func (p *Pool) OpenBeside(other *Account) *Account { return p.open(other.evict, other.since) }
+
+func (p *Pool) open(evict func(), since *atomic.Pointer[time.Time]) *Account {
+	a := &Account{pool: p, evict: evict, since: since}
 	if evict != nil {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -191,13 +200,14 @@ func (a *Account) take(bytes int64, waits bool) bool {
 		return false
 	case a.held+bytes <= SmallBytes && after <= limit:
 	case after <= limit-limit/8 && !p.queued:
-	case a.pinned > 0 && (p.finishing == a || p.finishing == nil && p.Used() <= limit):
+	case a.pinned > 0 && (p.finishing == a || p.finishing == nil && p.Used() <= limit+p.excess):
 		p.finishing = a
 	default:
 		p.queued = p.queued || waits
 		p.planEviction()
 		return false
 	}
+	p.excess = max(p.excess, bytes-limit/4)
 	a.add(bytes)
 	return true
 }
@@ -273,6 +283,9 @@ func (a *Account) Pin(bytes int) int {
 	p.serveWaiters()
 	return int(a.pinned)
 }
+
+// Pool returns the pool of the account.
+func (a *Account) Pool() *Pool { return a.pool }
 
 // Held returns the bytes that the account holds.
 func (a *Account) Held() int {

@@ -193,13 +193,14 @@ func (c *Config) derive() {
 		}
 	}
 	c.SizeMemoryLimit()
-	c.MessageMax = c.messageMax()
+	c.MessageMax = c.LargestBody()
 }
 
 // messagePart is the part of the memory limit that a message may have by default.
 const messagePart = 64
 
-func (c *Config) messageMax() Bytes {
+// LargestBody returns --message-max, or its default.
+func (c *Config) LargestBody() Bytes {
 	switch {
 	case c.MessageMax != 0:
 		return c.MessageMax
@@ -212,7 +213,7 @@ func (c *Config) messageMax() Bytes {
 // MessageBytes returns the size of the largest message that the node accepts, with its headers. Above 1 MiB
 // they get room of their own, because RabbitMQ's limit is that of the body.
 func (c *Config) MessageBytes() int {
-	n := int(c.messageMax())
+	n := int(c.LargestBody())
 	if n > api.MaxMessageBytes {
 		n += api.LargeHeaderBytes
 	}

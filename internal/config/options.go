@@ -297,7 +297,7 @@ func (c *Config) validateLimits(m *mistakes) {
 	if size := c.MemoryLimit.Bytes; size != 0 && size < MemoryLimitMin {
 		m.add("memory-limit", "%s is less than %s", size, MemoryLimitMin)
 	}
-	if size := c.messageMax(); size < MessageMaxMin || size > MessageMaxMax {
+	if size := c.LargestBody(); size < MessageMaxMin || size > MessageMaxMax {
 		m.add("message-max", "%s is not between %s and %s", c.MessageMax, MessageMaxMin, MessageMaxMax)
 	}
 	if c.Connections < 1 || c.Connections > ConnectionsMax {

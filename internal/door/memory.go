@@ -9,7 +9,8 @@ import (
 )
 
 const (
-	// MaxBodyBytes leaves room for a message of 1 MiB, which an encoding can multiply by six.
+	// MaxBodyBytes leaves room for a message of 1 MiB, which an encoding can multiply by six. Only
+	// Request.Message reads more.
 	MaxBodyBytes = 8 << 20
 	// socketBytes is the memory of a connection with a small request or a long poll: buffers and stacks.
 	socketBytes = 48 << 10

@@ -24,10 +24,16 @@ const (
 	RequestTimeout = 10 * time.Second
 	headerTimeout  = 5 * time.Second
 	idleTimeout    = 2 * time.Minute
-	headerBytes    = 32 << 10 // with the URL
-	headersMax     = 200      // names; each takes more memory than its bytes
+	headerBytes    = 32 << 10  // with the URL
+	headersMax     = 200       // names; each takes more memory than its bytes
+	largeRate      = 256 << 10 // bytes of a large message for which a caller gets another second
 	stopTimeout    = time.Second
 )
+
+// transferTime returns the time to send a request or to read an answer, with so many bytes of a large message.
+func transferTime(large int) time.Duration {
+	return RequestTimeout + time.Duration(large/largeRate)*time.Second
+}
 
 // Door translates the requests of one protocol.
 type Door interface {
@@ -56,6 +62,8 @@ type Options struct {
 	Node  Node
 	// Connections limits the connections of callers.
 	Connections int
+	// MessageMax is the node's --message-max.
+	MessageMax int
 	// Budget is the node's. Nil: that of a node without a memory limit.
 	Budget *budget.Budget
 	// URL is how programs reach the port; "": by the scheme and host of each request.
@@ -193,8 +201,6 @@ func (p *Port) admit(r *http.Request) error {
 		return Problemf(api.CodeDenied, "requests with the header Origin are refused, so that no website can use a browser to reach this port")
 	case len(r.Header) > headersMax:
 		return Problemf(api.CodeTooLarge, "a request has at most %d headers", headersMax)
-	case r.ContentLength > MaxBodyBytes:
-		return errTooLarge
 	}
 	return nil
 }
@@ -211,7 +217,7 @@ func (w *answerWriter) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 		w.request.socket.awaitCaller()
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(RequestTimeout)) // if it is closed, writing fails
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(transferTime(w.request.largeAnswer.bytes))) // if it is closed, writing fails
 	}
 	w.ResponseWriter.WriteHeader(status)
 }

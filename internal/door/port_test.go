@@ -41,14 +41,18 @@ func (l *pipes) Close() error   { l.once.Do(func() { close(l.closed) }); return 
 func (l *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 // testDoor answers with the size of the body. /hold first works for 5 s, /login logs in, and /large
-// answers with a megabyte.
+// answers with a megabyte. The body of /message may be large.
 type testDoor struct{}
 
 func (testDoor) Name() string            { return "test" }
 func (testDoor) Owns(*http.Request) bool { return true }
 
 func (d testDoor) Serve(w http.ResponseWriter, r *Request) {
-	body, err := r.Body()
+	read := r.Body
+	if r.HTTP.URL.Path == "/message" {
+		read = func() ([]byte, error) { return r.Message(w) }
+	}
+	body, err := read()
 	switch r.HTTP.URL.Path {
 	case "/hold":
 		time.Sleep(5 * time.Second)
@@ -336,5 +340,46 @@ func TestATakeWaitsForMemoryButNotBehindLargerOnes(t *testing.T) {
 		require.ErrorIs(s, take(500_000), errNoMemory)
 		time.AfterFunc(memoryWait/2, others.Close)
 		require.NoError(s, take(500_000))
+	})
+}
+
+const largest = 16 << 20
+
+func withLargeMessages(t *testing.T, play func(s *scene)) {
+	withPort(t, Options{MessageMax: largest, Budget: budget.New(budget.Options{Memory: 512 << 20})}, play)
+}
+
+func TestAMessageHasTheLimitOfTheNode(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		inChunks := func(size int) string { return strings.Replace(chunked(size), "/", "/message", 1) }
+		s.want(200, "16777216", s.send(post("/message", largest, largest)))
+		s.want(200, "16777216", s.send(inChunks(largest)))
+		s.want(413, "--message-max", s.send(inChunks(largest+1)))
+		began := time.Now()
+		s.want(413, "16777216 bytes at this node: see --message-max", s.send(post("/message", largest+1, 0)))
+		require.Zero(t, time.Since(began), "the refusal does not wait for the body")
+	})
+}
+
+func TestALargeMessageGetsMoreTime(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		c := s.send(post("/message", largest, firstBuffer))
+		time.Sleep(time.Minute)
+		_, err := c.Write(make([]byte, largest-firstBuffer))
+		require.NoError(t, err)
+		s.want(200, "16777216", c)
+	})
+}
+
+func TestHalfSentLargeMessagesHoldUpNoSmallOneAndLoseTheirMemory(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		pool, began := &s.port.o.Budget.LargeIn, time.Now()
+		for pool.Waiting() == 0 {
+			s.send(post("/message", largest, 2*firstBuffer))
+		}
+		s.want(200, "1048576", s.send(post("/message", 1<<20, 1<<20)))
+		require.Zero(t, time.Since(began))
+		s.want(200, "16777216", s.send(post("/message", largest, largest)))
+		require.Positive(t, pool.Evictions())
 	})
 }

@@ -7,8 +7,10 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/door/webhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -33,7 +35,8 @@ type Request struct {
 	action string
 	caller Caller // after the login
 
-	input, answer holding // memory of the body, and of the messages in the answer
+	input, answer           holding // memory of the body, and of the messages in the answer
+	largeInput, largeAnswer holding // the same for a large message; without an account until then
 
 	ctx     context.Context
 	body    []byte
@@ -89,9 +92,41 @@ func (r *Request) connect(p access.Principal, refusal error) (*client.Conn, erro
 
 // Body returns the body. It holds memory only for what has arrived, whatever length was announced.
 func (r *Request) Body() ([]byte, error) {
+	return r.readOnce(MaxBodyBytes, nil)
+}
+
+// BodyUpTo refuses a longer body without reading more of it than is needed to know that.
+func (r *Request) BodyUpTo(most int64) ([]byte, error) {
+	data, err := r.readOnce(int(most), nil)
+	if err == errTooLarge {
+		err = Problemf(api.CodeTooLarge, "the body of this request has at most %d bytes", most)
+	}
+	return data, err
+}
+
+// Message is like BodyUpTo for a body that is a message, and may be large. w is that of Door.Serve.
+func (r *Request) Message(w http.ResponseWriter) ([]byte, error) {
+	data, err := r.readOnce(r.MessageMax(), w)
+	if err == errTooLarge {
+		err = Problemf(api.CodeTooLarge, "the body of a message has at most %d bytes at this node: see --message-max", r.MessageMax())
+	}
+	if r.largeInput.bytes > 0 {
+		r.largeInput.set(cap(data) + len(data))
+	}
+	return data, err
+}
+
+// MessageMax returns the node's --message-max.
+func (r *Request) MessageMax() int { return r.port.o.MessageMax }
+
+// readOnce returns the body, or errTooLarge. w is nil unless the body is a message.
+func (r *Request) readOnce(limit int, w http.ResponseWriter) ([]byte, error) {
+	if r.HTTP.ContentLength > int64(limit) {
+		return nil, errTooLarge
+	}
 	if !r.read && r.HTTP.ContentLength != 0 {
 		r.read = true
-		r.body, r.bodyErr = r.readBody()
+		r.body, r.bodyErr = r.readBody(limit, w)
 		if !r.socket.work() && r.bodyErr == nil {
 			r.bodyErr = Problemf(api.CodeTimeout, "the body came too slowly")
 		}
@@ -99,36 +134,23 @@ func (r *Request) Body() ([]byte, error) {
 	return r.body, r.bodyErr
 }
 
-// BodyUpTo refuses a longer body without reading more of it than is needed to know that.
-func (r *Request) BodyUpTo(most int64) (data []byte, err error) {
-	if r.HTTP.ContentLength < 0 {
-		r.HTTP.Body = io.NopCloser(io.LimitReader(r.HTTP.Body, most+1))
-	}
-	if r.HTTP.ContentLength <= most {
-		data, err = r.Body()
-	}
-	if max(r.HTTP.ContentLength, int64(len(data))) > most {
-		return nil, Problemf(api.CodeTooLarge, "the body of this request has at most %d bytes", most)
-	}
-	return data, err
-}
-
-func (r *Request) readBody() (body []byte, _ error) {
-	most := MaxBodyBytes + 1 // one more byte shows that a body of unknown length is too large
+func (r *Request) readBody(limit int, w http.ResponseWriter) (body []byte, err error) {
+	most := limit + 1 // one more byte shows that a body of unknown length is too large
 	if n := r.HTTP.ContentLength; n > 0 {
 		most = int(n)
 	}
 	body = make([]byte, 0, min(most, firstBuffer))
 	r.socket.awaitCaller()
-	defer func() {
-		if r.input.bytes > 0 {
-			r.input.account.Pin(-r.input.bytes)
-		}
-	}()
+	defer r.unpinBody()
 	for noted := 0; len(body) < most; {
 		if len(body) == cap(body) {
 			size := min(4*len(body), most)
-			if err := r.growBody(size - r.input.bytes); err != nil {
+			if w != nil && min(max(size, int(r.HTTP.ContentLength)), limit) > api.MaxMessageBytes {
+				size, err = most, r.reserveLargeBody(w, most)
+			} else {
+				err = r.growBody(size - r.input.bytes)
+			}
+			if err != nil {
 				return nil, err
 			}
 			body = append(make([]byte, 0, size), body...)
@@ -140,18 +162,55 @@ func (r *Request) readBody() (body []byte, _ error) {
 		n, err := r.HTTP.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
 		switch {
-		case err == io.EOF && len(body) <= MaxBodyBytes:
+		case err == io.EOF && len(body) <= limit:
 			return body, nil
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			return nil, Problemf(api.CodeTimeout, "the body has not arrived within %v: nothing was done", RequestTimeout)
+			return nil, Problemf(api.CodeTimeout, "the body has not arrived within %v: nothing was done", transferTime(r.largeInput.bytes/2))
 		case err != nil && err != io.EOF:
 			return nil, Invalid("the body cannot be read: %v", err)
 		}
 	}
-	if len(body) > MaxBodyBytes {
+	if len(body) > limit {
 		return nil, errTooLarge
 	}
 	return body, nil
+}
+
+func (r *Request) unpinBody() {
+	if r.input.bytes > 0 {
+		r.input.account.Pin(-r.input.bytes)
+	}
+}
+
+// reserveLargeBody waits for all the memory of a large message, and of its copy on the way to the log. So
+// half-read messages never wait for each other.
+func (r *Request) reserveLargeBody(w http.ResponseWriter, bytes int) error {
+	r.socket.work() // the caller is not slow meanwhile
+	defer r.socket.awaitCaller()
+	r.largeInput = r.holdingIn(&r.port.o.Budget.LargeIn)
+	if err := r.largeInput.grow(r.HTTP.Context(), 2*bytes); err != nil {
+		return err
+	}
+	r.unpinBody()
+	r.input.set(0)
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(transferTime(bytes))) // if it is closed, reading fails
+	return nil
+}
+
+// KeepLarge counts a large message of the answer, which the broker has reserved until now. The request must not
+// ask for a further one, because requests would then wait for each other.
+func (r *Request) KeepLarge(bytes int) {
+	if r.largeAnswer.account == nil {
+		r.largeAnswer = r.holdingIn(&r.port.o.Budget.LargeOut)
+	}
+	r.largeAnswer.set(r.largeAnswer.bytes + bytes)
+}
+
+// holdingIn opens an account until the end of the request.
+func (r *Request) holdingIn(pool *budget.Pool) holding {
+	account := pool.OpenBeside(r.socket.itself)
+	r.undo = append(r.undo, account.Close)
+	return holding{account: account, port: r.port}
 }
 
 // growBody waits for more memory for a body that is not whole yet.
@@ -185,5 +244,6 @@ func (r *Request) end() {
 	}
 	r.input.set(0)
 	r.answer.set(0)
+	r.port.held.Add(-int64(r.largeInput.bytes + r.largeAnswer.bytes))
 	r.socket.awaitCaller()
 }

@@ -65,7 +65,7 @@ func (r *Request) take(c *client.Conn, queue string, o client.TakeOptions) ([]cl
 		}
 		defer context.AfterFunc(p.stopping, cancel)()
 	}
-	o.Memory = &takeMemory{holding: &r.answer, socket: r.socket, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
+	o.Memory = &takeMemory{holding: &r.answer, socket: r.socket, keepLarge: r.KeepLarge, most: min(max(1, o.Max)*api.MaxMessageBytes, api.MaxTakeBytes)}
 	taken, err := c.Take(ctx, queue, o)
 	if p.stopping.Err() != nil && errors.Is(err, context.Canceled) {
 		return nil, nil // the client returns any leases that it still gets
@@ -88,12 +88,14 @@ func inStep(wait time.Duration) time.Duration {
 type takeMemory struct {
 	*holding
 	socket       *socket
+	keepLarge    func(bytes int)
 	overtakes    bool // it has an element of Port.overtakers
 	most         int  // bytes that the take could get
-	sum, largest int  // of the messages so far
+	sum, largest int  // of the small messages so far
 }
 
-// Reserve takes memory for at least one message, because the first one may have any size.
+// Reserve takes memory for at least one message, because the first one may have any size. The broker
+// reserves for a large one.
 func (m *takeMemory) Reserve(ctx context.Context) (int, error) {
 	bytes := min(max(m.port.o.Budget.Deliveries.Spare()/takePart, api.MaxMessageBytes), m.most)
 	switch {
@@ -124,8 +126,11 @@ func (m *takeMemory) overtake(ctx context.Context) error {
 // Keep counts the largest message twice, because the doors encode one message at a time.
 func (m *takeMemory) Keep(taken []client.Taken) {
 	for i := range taken {
-		size := sizeOf(&taken[i])
-		m.sum, m.largest = m.sum+size, max(m.largest, size)
+		if size := sizeOf(&taken[i]); len(taken[i].Body) > api.MaxMessageBytes {
+			m.keepLarge(size)
+		} else {
+			m.sum, m.largest = m.sum+size, max(m.largest, size)
+		}
 	}
 	if m.set(m.sum + m.largest); m.sum > 0 {
 		m.socket.tookLittle = m.bytes <= budget.SmallBytes

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -42,9 +43,9 @@ func (s *blockedSet) refuses(user, name string) bool {
 
 // yields reports whether the publish that is being read must leave its memory to others. It lacks so many of
 // its bytes. The transaction of a consumer never yields, because its acks may end the alarm.
-func (c *connection) yields(bytes, lacks int) bool {
+func (c *connection) yields(a *budget.Account, bytes, lacks int) bool {
 	ch := c.reading
-	if ch == nil || bytes <= neverYieldsBytes || c.port.o.Budget.Publishes.Spare() > lacks || ch.transacts && ch.consumes {
+	if ch == nil || bytes <= neverYieldsBytes || a.Pool().Spare() > lacks || ch.transacts && ch.consumes {
 		return false
 	}
 	m := &ch.content.publish
@@ -53,16 +54,16 @@ func (c *connection) yields(bytes, lacks int) bool {
 
 // awaitTurn waits until it has the memory of a publish that need not yield. It returns false if the
 // connection ends first.
-func (c *connection) awaitTurn(bytes int) bool {
+func (c *connection) awaitTurn(a *budget.Account, bytes int) bool {
 	for {
-		if !c.yields(bytes, bytes) {
-			if !c.accounts.publishes.Wait(c.ending, bytes) {
+		if !c.yields(a, bytes, bytes) {
+			if !a.Wait(c.ending, bytes) {
 				return false
 			}
-			if !c.yields(bytes, 0) { // the block may have begun meanwhile
+			if !c.yields(a, bytes, 0) { // the block may have begun meanwhile
 				return true
 			}
-			c.accounts.publishes.Give(bytes)
+			a.Give(bytes)
 		}
 		select {
 		case <-time.After(yieldPause):

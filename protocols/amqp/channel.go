@@ -273,7 +273,12 @@ func (ch *openChannel) Send(methods ...frame.Method) {
 // SendContent implements channel.Sender.
 func (ch *openChannel) SendContent(m frame.Method, properties, body []byte, written func()) bool {
 	out := ch.conn.out
-	return out.add(&ch.muted, written, func(b []byte) []byte {
+	if channel.IsLarge(len(body)) {
+		return out.add(&ch.muted, mark{written: written, channel: ch.number, body: body}, func(b []byte) []byte {
+			return frame.AppendHeader(frame.AppendMethod(b, ch.number, m), ch.number, frame.Header{BodySize: uint64(len(body)), Properties: properties})
+		})
+	}
+	return out.add(&ch.muted, mark{written: written}, func(b []byte) []byte {
 		b = slices.Grow(b, len(properties)+len(body)+len(body)/(out.frameMax-frame.Overhead)*frame.Overhead+contentSlack)
 		return frame.AppendContent(frame.AppendMethod(b, ch.number, m), ch.number, properties, body, out.frameMax)
 	})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"sync"
 
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
 
@@ -32,7 +33,10 @@ func (c *command) isQuick() bool {
 func (c command) copied() command {
 	switch m := c.method.(type) {
 	case *frame.BasicPublish:
-		c.method, c.properties, c.body = new(*m), bytes.Clone(c.properties), bytes.Clone(c.body)
+		c.method, c.properties = new(*m), bytes.Clone(c.properties)
+		if !channel.IsLarge(len(c.body)) {
+			c.body = bytes.Clone(c.body)
+		}
 	case *frame.BasicAck:
 		c.method = new(*m)
 	case *frame.BasicNack:

@@ -87,10 +87,10 @@ func newConnection(h *handshake) (_ *connection, err error) {
 	if err := c.openAccounts(); err != nil {
 		return nil, err
 	}
-	c.out = newWriter(h.frameMax, &p.o.Budget.Deliveries, c.accounts.unwritten)
+	c.out = newWriter(h.frameMax, c.accounts.unwritten)
 	c.shared = &channel.Connection{
 		Vhost: c.vhost, User: c.principal.User, Login: c.login, Rules: p.o.Node.Rules, Product: textIn(c.properties, "product"),
-		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2),
+		CancelNotify: c.understands("consumer_cancel_notify"), MessageMax: max(p.o.MessageMax-deathRoom, p.o.MessageMax/2), BodyMax: p.o.BodyMax,
 		Budget: p.o.Budget, Inflow: channel.NewInflow(c.accounts.publishes, c.awaitMemory), HeldBack: c.accounts.heldBack, Socket: c.out,
 	}
 	c.cleanup, c.giveUp = context.WithCancel(context.Background())

@@ -52,9 +52,9 @@ func (c *content) begin(payload []byte) error {
 	if err := table.CheckProperties(h.Properties); err != nil {
 		return frame.Errorf(frame.FrameError, "cannot decode the properties of a message: %v", err)
 	}
-	if most := uint64(c.limits.MessageMax); h.BodySize > most || h.BodySize+uint64(len(h.Properties)) > most {
-		return frame.Errorf(frame.PreconditionFailed, "message size %d is larger than configured max size %d, less the %d bytes of its properties",
-			h.BodySize, most, len(h.Properties))
+	if most := min(c.limits.BodyMax, c.limits.MessageMax-len(h.Properties)); most < 0 || h.BodySize > uint64(most) {
+		return frame.Errorf(frame.PreconditionFailed, "message size %d is larger than configured max size %d, with properties of %d bytes: see --message-max",
+			h.BodySize, max(most, 0), len(h.Properties))
 	}
 	c.size = int(h.BodySize)
 	if err := c.limits.Inflow.Reserve(c.size + len(h.Properties)); err != nil {

@@ -28,10 +28,10 @@ var (
 
 // accounts are those of a connection in the node's budget.
 type accounts struct {
-	idle      *budget.Account // the connection itself, and the buffer that its reader borrows
-	publishes *budget.Account // see channel.Inflow
-	heldBack  *budget.Account // see channel.Connection
-	unwritten *budget.Account // the buffers of the writer
+	idle      *budget.Account  // the connection itself, and the buffer that its reader borrows
+	publishes channel.Accounts // see channel.Inflow
+	heldBack  channel.Accounts // see channel.Connection
+	unwritten channel.Accounts // the buffers of the writer
 }
 
 // openAccounts takes the memory of the connection, or returns the error that refuses it.
@@ -45,9 +45,9 @@ func (c *connection) openAccounts() error {
 		return err
 	}
 	c.accounts = accounts{
-		idle: idle, heldBack: b.Deliveries.Open(nil),
-		publishes: b.Publishes.Open(func() { c.fail(errStalledWriter, 0) }),
-		unwritten: b.Deliveries.Open(func() {
+		idle: idle, heldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, nil),
+		publishes: channel.OpenAccounts(&b.Publishes, &b.LargeIn, func() { c.fail(errStalledWriter, 0) }),
+		unwritten: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, func() {
 			c.fail(errStalledReader, 0)
 			_ = c.nc.SetWriteDeadline(time.Now()) // the writer gives up, and frees its buffers
 		}),
@@ -56,14 +56,15 @@ func (c *connection) openAccounts() error {
 }
 
 func (a *accounts) close() {
-	for _, account := range []*budget.Account{a.idle, a.publishes, a.heldBack, a.unwritten} {
+	a.idle.Close()
+	for _, account := range []channel.Accounts{a.publishes, a.heldBack, a.unwritten} {
 		account.Close()
 	}
 }
 
 // awaitMemory waits for the memory of a publish, and returns false if the connection ends first.
-func (c *connection) awaitMemory(bytes int) bool {
-	if !c.yields(bytes, bytes) && c.accounts.publishes.Take(bytes) {
+func (c *connection) awaitMemory(a *budget.Account, bytes int) bool {
+	if !c.yields(a, bytes, bytes) && a.Take(bytes) {
 		return true
 	}
 	told := make(chan struct{})
@@ -71,7 +72,7 @@ func (c *connection) awaitMemory(bytes int) bool {
 		defer close(told)
 		c.countBlock(1, "the publishes at this node hold too much memory")
 	})
-	taken := c.awaitTurn(bytes)
+	taken := c.awaitTurn(a, bytes)
 	if !timer.Stop() {
 		<-told
 		c.countBlock(-1, "")
@@ -79,10 +80,19 @@ func (c *connection) awaitMemory(bytes int) bool {
 	return taken
 }
 
-// awaitDeliveries waits while the pool of deliveries is overdrawn, unless the client has read all. Answers
+// awaitDeliveries waits while a pool of deliveries is overdrawn, unless the client has read all. Answers
 // and returned messages cannot wait for memory, so the methods that cause them do.
 func (c *connection) awaitDeliveries() {
-	if pool := &c.port.o.Budget.Deliveries; c.out.Unwritten() > deliveriesMin && pool.Used() > pool.Limit() {
+	if c.out.Unwritten() > deliveriesMin {
+		c.awaitPool(&c.port.o.Budget.Deliveries)
+	}
+	if channel.IsLarge(c.out.Unwritten()) && c.accounts.unwritten.Large.Held() > 0 {
+		c.awaitPool(&c.port.o.Budget.LargeOut)
+	}
+}
+
+func (c *connection) awaitPool(pool *budget.Pool) {
+	if pool.Used() > pool.Limit() {
 		a := pool.Open(nil)
 		defer a.Close()
 		a.Wait(c.ending, 0)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -160,7 +161,9 @@ func TestAnEvictedSocketStaysOpenForItsMessagesWithoutAcks(t *testing.T) {
 		withMemory(t, 8, smallNode, func(s *scene) {
 			busy, pool := s.connect(frame.ConnectionTuneOk{ChannelMax: usual.ChannelMax, FrameMax: usual.FrameMax}), &s.port.o.Budget.Deliveries
 			s.link.SentWithoutAcks.Store(withoutAcks)
-			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, pool.Limit()), nil)
+			for range pool.Limit() >> 20 {
+				s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, 1<<20), nil)
+			}
 			require.True(s, pool.Open(nil).Wait(nil, 0))
 			time.Sleep(time.Minute)
 			require.Equal(s, []string{"channel closed", "session closed"}, s.happened())
@@ -183,5 +186,69 @@ func TestWithoutMemoryConnectionsAndThenChannelsAreRefused(t *testing.T) {
 		defer fill(pool, 8).Close()
 		c.send(3, &frame.ChannelOpen{})
 		c.wantClose(frame.NotAllowed, "no memory for another channel")
+	})
+}
+
+// withLargeMessages plays on a node whose pools have room for few messages of largeBody.
+func withLargeMessages(t *testing.T, play func(s *scene)) {
+	withMemory(t, 20, 256<<20, func(s *scene) {
+		s.port.o.MessageMax, s.port.o.BodyMax = api.MaxMessageBytesV4, api.MaxBodyBytesV4
+		play(s)
+	})
+}
+
+const largeBody = 9 << 20
+
+func TestInterleavedLargeMessagesWaitNeitherForEachOtherNorForSmallOnes(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		b := s.port.o.Budget
+		var all []*rawClient
+		for b.LargeIn.Waiting() == 0 {
+			c := s.connect(usual)
+			c.open(2)
+			c.write(publish, header(1, largeBody))
+			all = append(all, c)
+			synctest.Wait()
+		}
+		require.Greater(s, b.LargeIn.Used(), b.LargeIn.Limit())
+		s.connect(usual).write(message(1, "small", strings.Repeat("x", 500_000)))
+		require.Len(s, s.happened(), 1)
+
+		defer fill(&b.Publishes, 9).Close()
+		for _, c := range all {
+			c.write(message(2, "small", "x"), message(2, "k", strings.Repeat("x", 2<<20)), frame.AppendBody(nil, 1, make([]byte, largeBody), frameMax))
+		}
+		require.Len(s, s.happened(), 3*len(all))
+		require.Zero(s, b.LargeIn.Used())
+	})
+}
+
+func TestHalfSentLargeMessagesLoseTheirMemoryWhenOthersNeedIt(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		for range 4 {
+			s.connect(usual).write(publish, header(1, largeBody))
+		}
+		s.connect(usual).write(message(1, "whole", strings.Repeat("x", largeBody)))
+		require.Empty(s, s.happened())
+		time.Sleep(20 * budget.StallTime)
+		require.Contains(s, s.happened(), "publish whole xxxxxxxxxx")
+	})
+}
+
+func TestAnUnreadLargeMessageCountsInItsPoolUntilOthersNeedIt(t *testing.T) {
+	withLargeMessages(t, func(s *scene) {
+		b := s.port.o.Budget
+		s.connect(usual)
+		for range 3 {
+			s.link.SendContent(&frame.BasicDeliver{}, nil, make([]byte, largeBody), nil)
+		}
+		time.Sleep(10 * budget.StallTime)
+		require.EqualValues(s, 3*largeBody, b.LargeOut.Used())
+		require.Less(s, b.Deliveries.Used(), int64(largeBody))
+
+		other := b.LargeOut.Open(nil)
+		defer other.Close()
+		require.True(s, other.Wait(nil, largeBody))
+		require.EqualValues(s, 1, b.LargeOut.Evictions())
 	})
 }

@@ -291,7 +291,7 @@ func TestARateBlocksAConnectionAndLosesNothing(t *testing.T) {
 
 func TestTheLargestMessagePasses(t *testing.T) {
 	t.Parallel()
-	ch, deliveries := consume(t, amqptest.Start(t).Dial())
+	ch, deliveries := consume(t, amqptest.Start(t, "--message-max", "1MiB").Dial())
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	body := []byte(strings.Repeat("x", 1<<20-16<<10-2))
 	require.NoError(t, ch.Publish("", "q", false, false, amqp.Publishing{Body: body}))

@@ -38,8 +38,8 @@ type Options struct {
 	Address, Version string
 	// Connections limits the sockets, including those that have not logged in.
 	Connections int
-	// MessageMax is the node's limit for the size of a message.
-	MessageMax int
+	// MessageMax is the node's limit for the size of a message, and BodyMax its --message-max.
+	MessageMax, BodyMax int
 	// Budget is that of the node.
 	Budget *budget.Budget
 	TLS    *transport.TLS // nil: none

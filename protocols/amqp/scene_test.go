@@ -57,7 +57,7 @@ func withMemory(t *testing.T, connections int, limit int64, play func(s *scene))
 	synctest.Test(t, func(t *testing.T) {
 		s := &scene{T: t, accepted: make(chan net.Conn, 100)}
 		s.closed, s.close = newSignal()
-		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, Budget: budget.New(budget.Options{Memory: limit})}
+		o := Options{Node: s, Connections: connections, MessageMax: 1 << 20, BodyMax: 1 << 20, Budget: budget.New(budget.Options{Memory: limit})}
 		s.port = open(s, o, func(_ context.Context, o sessionOptions) (session, error) {
 			s.set(func() { s.options = o })
 			return fakeSession{s}, nil
@@ -218,8 +218,8 @@ type rawClient struct {
 // dial opens a socket.
 func (s *scene) dial() *rawClient {
 	ours, theirs := net.Pipe()
-	pool := &budget.New(budget.Options{}).Deliveries
-	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax, pool, pool.Open(nil))}
+	memory := channel.Accounts{Small: budget.Unlimited(), Large: budget.Unlimited()}
+	c := &rawClient{s.T, ours, frame.NewReader(ours, frameMax), newWriter(frameMax, memory)}
 	go func() { _ = c.out.run(ours, nil) }()
 	s.Cleanup(c.hangUp)
 	s.accepted <- theirs
@@ -268,7 +268,7 @@ func (c *rawClient) hangUp() {
 }
 
 func (c *rawClient) write(parts ...[]byte) {
-	c.out.add(nil, nil, func(b []byte) []byte { return append(b, slices.Concat(parts...)...) })
+	c.out.add(nil, mark{}, func(b []byte) []byte { return append(b, slices.Concat(parts...)...) })
 }
 
 func (c *rawClient) send(number uint16, methods ...frame.Method) { c.out.send(number, nil, methods...) }

@@ -2,11 +2,13 @@ package amqp
 
 import (
 	"io"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
 
@@ -28,6 +30,7 @@ type writer struct {
 	frameMax int
 	pool     *budget.Pool
 	memory   *budget.Account // of the pool; has the capacity of the batches
+	large    *budget.Account // has the large bodies
 	progress gate            // notified after each write
 	wake     chan struct{}   // has a value if next, waiting or closed has changed
 	sent     atomic.Int64    // bytes
@@ -44,19 +47,22 @@ type writer struct {
 type batch struct {
 	bytes   []byte
 	marks   []mark
+	large   int // marks that have a body
 	counted int // in the account
 }
 
-// mark is a function to call when the bytes of a batch are written up to end.
+// mark says what follows when the bytes of a batch are written up to end: a large body, and then a call.
 type mark struct {
 	end     int
-	written func()
+	channel uint16
+	body    []byte // may be nil
+	written func() // may be nil
 }
 
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
-func newWriter(frameMax int, pool *budget.Pool, memory *budget.Account) *writer {
-	return &writer{frameMax: frameMax, pool: pool, memory: memory, wake: make(chan struct{}, 1)}
+func newWriter(frameMax int, memory channel.Accounts) *writer {
+	return &writer{frameMax: frameMax, pool: memory.Small.Pool(), memory: memory.Small, large: memory.Large, wake: make(chan struct{}, 1)}
 }
 
 // Unwritten returns how many bytes have been sent, but not yet taken by the socket.
@@ -101,7 +107,7 @@ func (w *writer) nextWaiting() (resume func()) {
 
 // add appends frames, unless the writer is closed or muted is set. muted may be nil. It is read under the
 // mutex, so no frame of a muted channel follows one that was sent after muting.
-func (w *writer) add(muted *atomic.Bool, written func(), appendTo func([]byte) []byte) bool {
+func (w *writer) add(muted *atomic.Bool, then mark, appendTo func([]byte) []byte) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closed || muted != nil && muted.Load() {
@@ -117,10 +123,14 @@ func (w *writer) add(muted *atomic.Bool, written func(), appendTo func([]byte) [
 		w.memory.Force(more)
 		b.counted += more
 	}
-	if written != nil {
-		b.marks = append(b.marks, mark{len(b.bytes), written})
+	if then.body != nil {
+		w.large.Force(len(then.body))
+		b.large++
 	}
-	w.sent.Add(int64(len(b.bytes) - before))
+	if then.end = len(b.bytes); then.written != nil || then.body != nil {
+		b.marks = append(b.marks, then)
+	}
+	w.sent.Add(int64(len(b.bytes) - before + len(then.body)))
 	return true
 }
 
@@ -133,7 +143,7 @@ func (w *writer) newBatch() *batch {
 }
 
 func (w *writer) send(number uint16, muted *atomic.Bool, methods ...frame.Method) {
-	w.add(muted, nil, func(b []byte) []byte {
+	w.add(muted, mark{}, func(b []byte) []byte {
 		for _, m := range methods {
 			b = frame.AppendMethod(b, number, m)
 		}
@@ -181,7 +191,7 @@ func (w *writer) run(to io.Writer, ticks <-chan time.Time) error {
 			idle = false
 		case <-ticks:
 			if idle {
-				w.add(nil, nil, func(b []byte) []byte { return frame.Append(b, frame.Frame{Type: frame.TypeHeartbeat}) })
+				w.add(nil, mark{}, func(b []byte) []byte { return frame.Append(b, frame.Frame{Type: frame.TypeHeartbeat}) })
 				w.unsignal()
 			}
 			idle = true
@@ -199,6 +209,7 @@ func (w *writer) discard() {
 	w.close()
 	w.take()
 	w.memory.Close()
+	w.large.Close()
 }
 
 // unsignal may only precede take.
@@ -215,15 +226,24 @@ func (w *writer) write(to io.Writer, b *batch) error {
 	}
 	marks := b.marks
 	for done := 0; done < len(b.bytes); {
-		w.memory.Stall()
-		n, err := to.Write(b.bytes[done:min(done+writeBytes, len(b.bytes))])
-		if err != nil {
+		end := min(done+writeBytes, len(b.bytes))
+		if b.large > 0 {
+			end = min(end, marks[slices.IndexFunc(marks, func(m mark) bool { return m.body != nil })].end)
+		}
+		if err := w.writePart(to, b.bytes[done:end], end-done); err != nil {
 			return err
 		}
-		done += n
-		w.written.Add(int64(n))
-		for ; len(marks) > 0 && marks[0].end <= done; marks = marks[1:] {
-			marks[0].written()
+		for done = end; len(marks) > 0 && marks[0].end <= done; marks = marks[1:] {
+			m := &marks[0]
+			if m.body != nil {
+				if err := w.writeBody(to, m); err != nil {
+					return err
+				}
+				b.large--
+			}
+			if m.written != nil {
+				m.written()
+			}
 		}
 		w.reported.Store(w.written.Load())
 		w.progress.notify()
@@ -235,5 +255,28 @@ func (w *writer) write(to io.Writer, b *batch) error {
 		*b = batch{bytes: b.bytes[:0], marks: b.marks[:0]}
 		batches.Put(b)
 	}
+	return nil
+}
+
+// writeBody writes the large body of a mark, and frees it.
+func (w *writer) writeBody(to io.Writer, m *mark) error {
+	frames := make([]byte, 0, writeBytes)
+	for part := range slices.Chunk(m.body, writeBytes/w.frameMax*(w.frameMax-frame.Overhead)) {
+		if err := w.writePart(to, frame.AppendBody(frames, m.channel, part, w.frameMax), len(part)); err != nil {
+			return err
+		}
+	}
+	w.large.Give(len(m.body))
+	m.body = nil
+	return nil
+}
+
+// writePart writes frames, of which so many bytes were counted as sent.
+func (w *writer) writePart(to io.Writer, frames []byte, sent int) error {
+	w.memory.Stall()
+	if _, err := to.Write(frames); err != nil {
+		return err
+	}
+	w.written.Add(int64(sent))
 	return nil
 }

@@ -3,8 +3,6 @@ package httpapi
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
-	"io"
 	"net/http"
 	"strconv"
 	"strings"
@@ -67,9 +65,13 @@ func serve(w http.ResponseWriter, r *door.Request) error {
 }
 
 // readBody ignores the Content-Type of JSON, because curl -d sends that of a form.
-func (c *call) readBody(b body) error {
+func (c *call) readBody(b body) (err error) {
 	if encoding := c.HTTP.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return door.Invalid("Content-Encoding %s: send the body as it is to be stored, without this header", quote(encoding))
+	}
+	if b.message {
+		c.raw, err = c.Message(c.w)
+		return err
 	}
 	data, err := c.BodyUpTo(int64(cmp.Or(b.maxBytes, maxSettingsBytes)))
 	switch {
@@ -101,23 +103,6 @@ func begin(w http.ResponseWriter, status int) *json.Encoder {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)
 	return enc
-}
-
-// writeMessages sends {"messages":[…]} with rest before the last brace. It encodes one message at a
-// time, because JSON can be six times as large as a body.
-func writeMessages[M, V any](w http.ResponseWriter, all []M, convert func(*M) V, rest string) error {
-	enc := begin(w, http.StatusOK)
-	_, err := io.WriteString(w, `{"messages":[`)
-	for i := 0; i < len(all) && err == nil; i++ {
-		if i > 0 {
-			_, err = io.WriteString(w, ",")
-		}
-		err = errors.Join(err, enc.Encode(convert(&all[i])))
-	}
-	if err == nil {
-		_, err = io.WriteString(w, "]"+rest+"}\n")
-	}
-	return err
 }
 
 // failure is the JSON of an error, of a request or of one item. It is empty for an item without one.

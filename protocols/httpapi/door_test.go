@@ -22,7 +22,7 @@ import (
 // The cases share a node. Each has the names that begin with q.
 func TestRoutes(t *testing.T) {
 	t.Parallel()
-	node := doortest.Start(t)
+	node := doortest.Start(t, "--message-max", "1MiB")
 	for i, test := range []struct {
 		name string
 		run  func(c caller, q string)

@@ -46,7 +46,7 @@ func take(c *call) error {
 	answered := false
 	err := c.Take(c.conn, c.queue, o, func(taken []client.Taken) error {
 		answered = true
-		return writeMessages(c.w, taken, view.TakenOf, "")
+		return writeMessages(c.w, taken, takenJSON, "")
 	})
 	if answered {
 		return nil

@@ -78,7 +78,7 @@ paths:
         - &header_parameter {name: header, in: query, schema: &strings {type: array, items: &string {type: string}}, description: "NAME=VALUE, up to 64 times."}
         - &traceparent {name: traceparent, in: header, schema: *string, description: "It becomes a header of each message that has none, as does tracestate."}
         - {name: Idempotency-Key, in: header, schema: *text, description: The deduplication ID. It is refused without dedup_window_ms or unique.}
-      requestBody: &raw {description: At most 1 MiB with the headers., content: {"*/*": {schema: {type: string, format: binary}}}}
+      requestBody: &raw {description: "At most the node's --message-max, which is up to 16 MiB.", content: {"*/*": {schema: {type: string, format: binary}}}}
       responses: &confirmed
         "200": {description: A majority of the nodes has the message., content: {application/json: {schema: {$ref: "#/components/schemas/Receipt"}}}}
         default: *error
@@ -86,7 +86,7 @@ paths:
       operationId: browse
       summary: List messages without leasing them
       parameters:
-        - {name: bodies, in: query, schema: *boolean, description: With headers and bodies. A page then ends after 4 MiB.}
+        - {name: bodies, in: query, schema: *boolean, description: With headers and bodies. A page then ends after 4 MiB or with a message above 1 MiB.}
         - {name: after, in: query, schema: {type: integer, format: int64, minimum: 0}, description: The last place of the page before.}
         - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
         - &message_id {name: id, in: query, schema: *text, description: The ID of one message.}
@@ -212,7 +212,7 @@ paths:
     post:
       operationId: commit
       summary: Settle and publish in one step, all or nothing
-      description: At most 1,000 items and 1 MiB of messages, all in one shard.
+      description: At most 1,000 items and 1 MiB of messages (a single one may be larger), all in one shard.
       parameters: [*traceparent]
       requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/Commit"}}}}
       responses:

@@ -258,10 +258,23 @@ func browse(c *call) error {
 		if m.Message != nil {
 			bytes += m.Bytes
 		}
-		all = append(all, m)
+		if all = append(all, m); isLarge(m.Message) { // it ends the page, and no further body is loaded
+			c.KeepLarge(m.Bytes)
+			f.After = m.Place
+			more = c.mayHaveMessages(f)
+			break
+		}
 	}
-	_ = writeMessages(c.w, all, view.BrowsedOf, fmt.Sprintf(`,"more":%t`, more)) // the caller has left
+	_ = writeMessages(c.w, all, browsedJSON, fmt.Sprintf(`,"more":%t`, more)) // the caller has left
 	return nil
+}
+
+// mayHaveMessages reports whether a browse finds a message or fails.
+func (c *call) mayHaveMessages(f client.Filter) bool {
+	for range c.conn.Browse(c.Context(), c.queue, f) {
+		return true
+	}
+	return false
 }
 
 // maxRedrive limits the dead letters of one request. A redrive first counts them, and must have

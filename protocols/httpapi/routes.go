@@ -28,6 +28,7 @@ type route struct {
 type body struct {
 	fields   fields
 	raw      bool // it is a message or a file, not JSON
+	message  bool // it is a message, with the limit of the node
 	maxBytes int  // 0: maxSettingsBytes
 }
 
@@ -35,7 +36,7 @@ type body struct {
 const maxSettingsBytes = 64 << 10
 
 var (
-	rawBody   = body{raw: true, maxBytes: api.MaxMessageBytes}
+	rawBody   = body{raw: true, message: true}
 	batchBody = itemsBody(messages)
 )
 

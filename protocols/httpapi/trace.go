@@ -35,6 +35,9 @@ func (c *call) addTrace(all []client.Message) {
 	}
 	state := strings.Join(c.HTTP.Header.Values(traceState), ",")
 	room := api.MaxMessageBytes
+	if len(all) == 1 && isLarge(&all[0]) {
+		room = c.MessageMax() + api.LargeHeaderBytes
+	}
 	for i := range all {
 		room -= contentBytes(&all[i]) + traceRoom
 	}

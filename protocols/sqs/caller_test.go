@@ -63,7 +63,7 @@ type task struct {
 // inBothForms runs each test in each form, all at the same time against one node.
 func inBothForms(t *testing.T, tests map[string]func(c *caller)) {
 	t.Parallel()
-	node := doortest.Start(t)
+	node := doortest.Start(t, "--message-max", "16MiB")
 	for name, test := range tests {
 		for form, query := range map[string]bool{"JSON": false, "Query": true} {
 			t.Run(name+"/"+form, func(t *testing.T) {

@@ -19,22 +19,23 @@ import (
 
 func TestMessages(t *testing.T) {
 	inBothForms(t, map[string]func(*caller){
-		"have the names of Amazon":              namesOfAmazon,
-		"keep the trace of a request":           traceOfRequest,
-		"answer a late change":                  lateChange,
-		"arrive unchanged":                      bodyArrives,
-		"keep their attributes":                 attributesArrive,
-		"are refused by name":                   badMessages,
-		"cross doors":                           crossDoors,
-		"are hidden and return":                 visibility,
-		"are deleted by their newest handle":    handles,
-		"have a result each in a batch":         batches,
-		"keep their order in a FIFO queue":      fifoOrder,
-		"are deduplicated in a FIFO queue":      fifoDeduplication,
-		"are unique jobs if the queue has them": uniqueJobs,
-		"can be sent again after a purge":       sentAfterPurge,
-		"pass one that always fails":            othersPassFailure,
-		"are not refused by an old cache":       staleCache,
+		"have the names of Amazon":    namesOfAmazon,
+		"keep the trace of a request": traceOfRequest,
+		"answer a late change":        lateChange,
+		"arrive unchanged":            bodyArrives,
+		"keep their attributes":       attributesArrive,
+		"are refused by name":         badMessages,
+		"cross doors":                 crossDoors,
+		"a large message of another client is received whole": largeMessageOfAnotherClient,
+		"are hidden and return":                               visibility,
+		"are deleted by their newest handle":                  handles,
+		"have a result each in a batch":                       batches,
+		"keep their order in a FIFO queue":                    fifoOrder,
+		"are deduplicated in a FIFO queue":                    fifoDeduplication,
+		"are unique jobs if the queue has them":               uniqueJobs,
+		"can be sent again after a purge":                     sentAfterPurge,
+		"pass one that always fails":                          othersPassFailure,
+		"are not refused by an old cache":                     staleCache,
 	})
 }
 
@@ -106,6 +107,17 @@ func badMessages(c *caller) {
 	}
 
 	assert.Equal(c, "0 0 0", c.counts(q))
+}
+
+func largeMessageOfAnotherClient(c *caller) {
+	q := c.queue()
+	_, err := c.node.Conn.Publish(c.Context(), q, client.Message{Body: make([]byte, 3<<20)})
+	require.NoError(c, err)
+	c.send(q, "behind")
+	m := c.one(q, "MaxNumberOfMessages", 1)
+	assert.True(c, m.Body == strings.Repeat("A", 4<<20) && m.MD5OfBody == md5Of(m.Body))
+	c.delete(q, m)
+	assert.Equal(c, "behind", c.one(q).Body)
 }
 
 func crossDoors(c *caller) {

@@ -63,6 +63,9 @@ func receiveMessage(c *call, in *receiveInput) (any, error) {
 		origins := c.originsOf(taken, system)
 		for i := range taken {
 			r := receivedOf(&taken[i], system, in.wants)
+			if body := taken[i].Body; len(body) > maxMessageBytes && len(r.Body) > len(body) {
+				c.request.KeepLarge(len(r.Body)) // its copy in base64
+			}
 			if origin := origins[taken[i].ID]; origin != "" {
 				r.Attributes = append(r.Attributes, pair{originAttribute, arnOf(c.region, origin)})
 			}

@@ -48,7 +48,7 @@ func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 }
 
 // Publish publishes a message whose properties are well-formed. It waits only for room in the client's
-// window, and keeps none of its arguments.
+// window, and keeps none of its arguments but a large body.
 func (c *Channel) Publish(m *frame.BasicPublish, properties, body []byte) error {
 	defer c.composer.forget()
 	route, err := c.composer.compose(m, properties, body)

@@ -29,7 +29,7 @@ const (
 	freedWindows = 4
 
 	// The window of a consumer is the most bytes that it is sent while its client does not read. minWindow has
-	// room for the largest message when half of it is used.
+	// room for any message when half of it is used, because 1 MiB of credit also admits a large one.
 	minWindow = 2 << 20
 	maxWindow = 8 << 20
 	// windowPart is the part of the spare memory for deliveries that the window of a new consumer has.

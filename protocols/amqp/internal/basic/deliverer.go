@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
@@ -160,9 +161,7 @@ func (d *deliverer) send(c *consumer, n int) {
 			sent++
 		}
 	}
-	if sent > 0 {
-		d.link.HeldBack.Give(bytesOf(c.heldBack[:sent]))
-	}
+	d.countHeld((*budget.Account).Give, c.heldBack[:sent])
 	c.heldBack = dropFront(c.heldBack, sent)
 }
 

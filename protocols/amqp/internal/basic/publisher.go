@@ -66,8 +66,9 @@ func (m *publication) recycle() {
 // returnable has the parts of a message that basic.return needs.
 type returnable struct {
 	exchange, key string
-	content       []byte // the properties, then the body
+	content       []byte // the properties, then a small body
 	bodyAt        int
+	largeBody     []byte // not a copy
 }
 
 func (r *returnable) setAddress(route *client.Route) {
@@ -75,13 +76,20 @@ func (r *returnable) setAddress(route *client.Route) {
 }
 
 func (r *returnable) copyContent(route *client.Route) {
-	properties := route.Message.Envelope.Properties
-	r.content, r.bodyAt = append(append(r.content[:0], properties...), route.Message.Body...), len(properties)
+	properties, body := route.Message.Envelope.Properties, route.Message.Body
+	if channel.IsLarge(len(body)) {
+		r.largeBody, body = body, nil
+	}
+	r.content, r.bodyAt = append(append(r.content[:0], properties...), body...), len(properties)
 }
 
 func (r *returnable) sendBack(to channel.Sender) {
 	m := frame.BasicReturn{Code: frame.NoRoute, Text: "NO_ROUTE", Exchange: r.exchange, RoutingKey: r.key}
-	to.SendContent(&m, r.content[:r.bodyAt], r.content[r.bodyAt:], nil)
+	body := r.largeBody
+	if body == nil {
+		body = r.content[r.bodyAt:]
+	}
+	to.SendContent(&m, r.content[:r.bodyAt], body, nil)
 }
 
 func newPublisher(link *channel.Link, stored func(count uint64)) *publisher {
@@ -106,7 +114,7 @@ func (p *publisher) publish(route *client.Route, mandatory bool) error {
 	if m.mandatory = mandatory; mandatory {
 		m.copyContent(route)
 	}
-	m.bytes = publicationBytes + len(route.Message.Body) + route.Message.Envelope.Size() + len(m.content)
+	m.bytes = publicationBytes + len(route.Message.Body) + route.Message.Envelope.Size() + len(m.content) + len(m.largeBody)
 	p.link.Inflow.Add(m.bytes, 0)
 	if err := p.link.Client.RouteAsync(p.link.Context, *route, m.done); err != nil {
 		failure := p.errorOf(m, err)
@@ -149,6 +157,7 @@ func (p *publisher) answer(m *publication, err error) {
 		m.failure = p.errorOf(m, err)
 	}
 	p.link.Inflow.Add(-m.bytes, 0)
+	m.largeBody = nil
 	if cap(m.content) > keptBytes || !p.open[0].answered { // behind a slow shard, no window limits the answered ones
 		m.content = nil
 	}

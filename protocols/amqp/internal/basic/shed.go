@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 )
 
 // Messages that are held back for a slow client take memory that other clients may need. While it is scarce,
@@ -28,7 +30,7 @@ const (
 func (d *deliverer) holdBack(c *consumer, list []*client.Delivery) {
 	c.heldBack = append(c.heldBack, list...)
 	if c.bodies == bodiesKept {
-		d.link.HeldBack.Force(bytesOf(list))
+		d.countHeld((*budget.Account).Force, list)
 	} else {
 		dropBodies(list)
 	}
@@ -37,18 +39,40 @@ func (d *deliverer) holdBack(c *consumer, list []*client.Delivery) {
 // removeHeld removes and returns all messages that are held back. The mutex is held.
 func (d *deliverer) removeHeld(c *consumer) (list []*client.Delivery) {
 	if c.bodies == bodiesKept {
-		d.link.HeldBack.Give(bytesOf(c.heldBack))
+		d.countHeld((*budget.Account).Give, c.heldBack)
 		dropBodies(c.heldBack)
 	}
 	list, c.heldBack, c.bodies = c.heldBack, nil, bodiesKept
 	return list
 }
 
-func bytesOf(list []*client.Delivery) (sum int) {
-	for _, m := range list {
-		sum += m.Size()
+// countHeld changes the accounts of held messages by the sizes of a list.
+func (d *deliverer) countHeld(change func(*budget.Account, int), list []*client.Delivery) {
+	small, large := bytesOf(list)
+	if small > 0 {
+		change(d.link.HeldBack.Small, small)
 	}
-	return sum
+	if large > 0 {
+		change(d.link.HeldBack.Large, large)
+	}
+}
+
+func bytesOf(list []*client.Delivery) (small, large int) {
+	for _, m := range list {
+		if size := m.Size(); channel.IsLarge(size) {
+			large += size
+		} else {
+			small += size
+		}
+	}
+	return small, large
+}
+
+// isScarce reports whether other clients need the memory of held messages.
+func (d *deliverer) isScarce(list []*client.Delivery) bool {
+	b := d.link.Budget
+	_, large := bytesOf(list)
+	return b.Deliveries.Used() > b.Deliveries.Limit()/4*3 || large > 0 && b.LargeOut.Waiting() > 0
 }
 
 func dropBodies(list []*client.Delivery) {
@@ -67,8 +91,7 @@ func (d *deliverer) planShedding(c *consumer) {
 	time.AfterFunc(shedAfter, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		pool := &d.link.Budget.Deliveries
-		if len(c.heldBack) > 0 && c.heldBack[0].Token <= newest && pool.Used() > pool.Limit()/4*3 {
+		if len(c.heldBack) > 0 && c.heldBack[0].Token <= newest && d.isScarce(c.heldBack) {
 			list := d.removeHeld(c)
 			c.heldBack, c.bodies = list, bodiesShed
 		}

@@ -71,15 +71,15 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 		}
 		b, socket := budget.New(budget.Options{}), &slowSocket{t: t, bodies: make(chan string, 2*count)}
 		link := &channel.Link{Sender: socket, Connection: &channel.Connection{
-			Context: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: b.Deliveries.Open(nil), Socket: socket,
+			Context: ctx, Client: n.Conn, Vhost: vhost.Default, Budget: b, HeldBack: channel.OpenAccounts(&b.Deliveries, &b.LargeOut, nil), Socket: socket,
 		}}
 		ch := basic.NewChannel(link, new(basic.Shared), declare.NewChannel(link, declare.NewShared(link.Connection)))
 		require.NoError(t, ch.Handle(ctx, &frame.BasicConsume{Queue: queue, NoAck: noAck}))
 		publish(0, before)
-		require.Positive(t, link.HeldBack.Held())
+		require.Positive(t, link.HeldBack.Small.Held())
 
 		b.Deliveries.Open(nil).Force(int(b.Deliveries.Limit()))
-		require.Eventually(t, func() bool { return link.HeldBack.Held() == 0 }, amqptest.Patience, 10*time.Millisecond)
+		require.Eventually(t, func() bool { return link.HeldBack.Small.Held() == 0 }, amqptest.Patience, 10*time.Millisecond)
 		go socket.open()()
 		publish(before, count)
 		for i := range count {
@@ -87,7 +87,7 @@ func TestShedMessagesComeAgainWholeAndInOrder(t *testing.T) {
 		}
 		ch.Close(ctx, false)
 		require.Empty(t, socket.bodies)
-		require.Zero(t, link.HeldBack.Held())
+		require.Zero(t, link.HeldBack.Small.Held())
 		require.Zero(t, b.Connections.Used())
 	}
 }

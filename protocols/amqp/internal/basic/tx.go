@@ -33,10 +33,10 @@ type txPublish struct {
 
 func (t *transaction) publish(route *client.Route, mandatory bool) error {
 	bytes := len(route.Message.Body) + route.Message.Envelope.Size()
-	if t.bytes += bytes; t.bytes > api.MaxMessageBytes {
-		return frame.Errorf(frame.PreconditionFailed, "the messages of a transaction may have %d bytes: commit more often", api.MaxMessageBytes)
+	if t.bytes += bytes; t.bytes > api.MaxMessageBytes && len(t.publishes) > 0 {
+		return frame.Errorf(frame.PreconditionFailed, "a transaction with several messages may have %d bytes: commit more often", api.MaxMessageBytes)
 	}
-	if mandatory {
+	if mandatory && !channel.IsLarge(len(route.Message.Body)) {
 		bytes *= 2 // with the copy for basic.return
 	}
 	bytes += publicationBytes

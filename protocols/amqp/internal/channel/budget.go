@@ -6,20 +6,45 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
-	// UnfinishedMax limits the unfinished messages and transactions of a connection.
+	// UnfinishedMax limits the unfinished messages and transactions of a connection without large messages.
 	UnfinishedMax = 16 << 20
+	// With large ones the limit is the size of their pool, within these bounds.
+	largeUnfinishedMin = 2 * api.MaxMessageBytesV4
+	largeUnfinishedMax = 512 << 20
 
 	// copies is how often the bytes of a publish count: the client keeps them until the answer, and they are
 	// on their way to the log.
 	copies = 2
 	// stepBytes is the least that a connection takes at once, so that a small message seldom locks the pool.
 	stepBytes = 8 << 10
-	// progressBytes must arrive within budget.StallTime while something is unfinished.
-	progressBytes = 16 << 10
+	// progressBytes must arrive within budget.StallTime while something is unfinished. A large message must
+	// come faster, because a few of them fill their pool.
+	progressBytes      = 16 << 10
+	largeProgressBytes = 64 << 10
 )
+
+// IsLarge reports whether so many bytes belong in the pools for large messages. The memory of a large body is
+// never used again, so the door shares it where it copies a small one.
+func IsLarge(bytes int) bool { return bytes > api.MaxMessageBytes }
+
+// Accounts count the same thing for small and for large messages.
+type Accounts struct{ Small, Large *budget.Account }
+
+// OpenAccounts opens an account in each pool. They stall together, and each may call evict.
+func OpenAccounts(small, large *budget.Pool, evict func()) Accounts {
+	a := small.Open(evict)
+	return Accounts{a, large.OpenBeside(a)}
+}
+
+// Close closes both accounts.
+func (a Accounts) Close() {
+	a.Small.Close()
+	a.Large.Close()
+}
 
 // Admit takes the memory of a new connection, channel or consumer, or returns the error that refuses it.
 func Admit(b *budget.Budget, kind string, bytes int) (*budget.Account, error) {
@@ -33,11 +58,15 @@ func Admit(b *budget.Budget, kind string, bytes int) (*budget.Account, error) {
 // Inflow holds the memory of all that a client has sent and the cluster has not answered. Bytes are
 // unfinished while the client must send more before they can go on. Only the reader of the connection
 // may call Reserve, Read and Arrived; any goroutine may call the other methods.
+//
+// All bytes are in one account, which is the large one while the connection has a large message. So an
+// unfinished large message never waits for the small pool, whose holders may wait for the large one.
 type Inflow struct {
-	account *budget.Account
-	wait    func(bytes int) bool
+	accounts Accounts
+	wait     func(a *budget.Account, bytes int) bool
 
 	mu               sync.Mutex
+	account          *budget.Account // one of accounts
 	used, unfinished int
 	taken, pinned    int  // the same in the account, which follows in steps
 	waiting          bool // for the pool
@@ -47,40 +76,52 @@ type Inflow struct {
 	resting          int // bytes that count only once: see SetBlocked
 }
 
-// NewInflow returns the Inflow of an account. wait takes bytes for it, and returns false if it gives up.
-func NewInflow(a *budget.Account, wait func(bytes int) bool) *Inflow {
-	return &Inflow{account: a, wait: wait}
+// NewInflow returns the Inflow of a connection. wait takes bytes for an account, and returns false if it gives up.
+func NewInflow(a Accounts, wait func(a *budget.Account, bytes int) bool) *Inflow {
+	return &Inflow{accounts: a, account: a.Small, wait: wait}
 }
 
 // Reserve waits for the memory of a message, and counts it as unfinished.
 func (f *Inflow) Reserve(bytes int) error {
-	missing, err := f.reserveTaken(bytes)
+	account, missing, err := f.reserveTaken(bytes)
 	if missing == 0 {
 		return err
 	}
-	if !f.wait(copies * missing) {
+	if !f.wait(account, copies*missing) {
 		return frame.Errorf(frame.ConnectionForced, "the connection has ended while a publish waited for memory")
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if account != f.account {
+		f.account.Pin(copies * -f.pinned)
+		f.account.Give(copies*f.taken - f.resting)
+		f.account, f.taken, f.pinned, f.resting = account, 0, 0, 0
+	}
 	f.taken, f.waiting = f.taken+missing, false
 	f.add(bytes, bytes)
 	return nil
 }
 
-// reserveTaken uses bytes that the account has already, or returns how many it must take.
-func (f *Inflow) reserveTaken(bytes int) (missing int, _ error) {
+// reserveTaken uses bytes that the account has already, or returns how many an account must take.
+func (f *Inflow) reserveTaken(bytes int) (account *budget.Account, missing int, _ error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.unfinished+bytes > UnfinishedMax {
-		return 0, frame.Errorf(frame.PreconditionFailed, "the unfinished messages and transactions of this connection exceed %d MiB", UnfinishedMax>>20)
+	account, most := f.accounts.Small, UnfinishedMax
+	if large := f.accounts.Large; IsLarge(bytes) || f.account == large && (IsLarge(f.used) || f.unfinished > 0) {
+		account, most = large, int(min(max(large.Pool().Limit(), largeUnfinishedMin), largeUnfinishedMax))
 	}
-	if f.expected, f.waiting = 0, f.used+bytes >= f.taken; f.waiting {
-		f.add(0, 0)
-		return max(bytes, stepBytes), nil
+	if f.unfinished+bytes > most {
+		return nil, 0, frame.Errorf(frame.PreconditionFailed, "the unfinished messages and transactions of this connection exceed %d MiB", most>>20)
 	}
-	f.add(bytes, bytes)
-	return 0, nil
+	moves := account != f.account
+	if f.expected, f.waiting = 0, moves || f.used+bytes >= f.taken; !f.waiting {
+		f.add(bytes, bytes)
+		return account, 0, nil
+	}
+	if f.add(0, 0); moves {
+		bytes += f.unfinished
+	}
+	return account, max(bytes, stepBytes), nil
 }
 
 // Add changes the bytes in use, and how many of them are unfinished. It never waits, so it is for the
@@ -158,7 +199,9 @@ func (f *Inflow) expect() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.expected <= 0 {
-		f.expected = progressBytes
+		if f.expected = progressBytes; f.account == f.accounts.Large {
+			f.expected = largeProgressBytes
+		}
 	}
 	f.add(0, 0)
 }

@@ -37,12 +37,12 @@ type Connection struct {
 	Product string
 	// CancelNotify reports whether the client understands a basic.cancel from the server.
 	CancelNotify bool
-	// MessageMax is the size of the largest message, with its properties.
-	MessageMax int
-	Budget     *budget.Budget // of the node
-	Inflow     *Inflow
-	HeldBack   *budget.Account // deliveries that wait for room in the Socket, or for a prefetch
-	Socket     Socket
+	// MessageMax is the size of the largest message with its properties, and BodyMax the node's --message-max.
+	MessageMax, BodyMax int
+	Budget              *budget.Budget // of the node
+	Inflow              *Inflow
+	HeldBack            Accounts // deliveries that wait for room in the Socket, or for a prefetch
+	Socket              Socket
 	// SentWithoutAcks is set once the socket has taken a message that its queue no longer has.
 	SentWithoutAcks atomic.Bool
 }
@@ -65,7 +65,7 @@ type Link struct {
 
 // Sender sends the frames of one channel, in the order of the calls. Any goroutine may call it, also
 // while it holds a lock: a call never blocks, never calls back, and has copied its arguments when it
-// returns. Once the channel is closing, nothing is sent.
+// returns, except a large body. Once the channel is closing, nothing is sent.
 type Sender interface {
 	Send(methods ...frame.Method)
 	// SendContent sends a method with a message, and reports whether the channel was still open. written

@@ -185,6 +185,11 @@ func AppendHeader(b []byte, channel uint16, h Header) []byte {
 // cannot split a header.
 func AppendContent(b []byte, channel uint16, properties, body []byte, limit int) []byte {
 	b = AppendHeader(b, channel, Header{BodySize: uint64(len(body)), Properties: properties})
+	return AppendBody(b, channel, body, limit)
+}
+
+// AppendBody appends a body, or a part of it, in frames of at most limit bytes.
+func AppendBody(b []byte, channel uint16, body []byte, limit int) []byte {
 	for len(body) > 0 {
 		n := min(len(body), limit-Overhead)
 		b, body = Append(b, Frame{TypeBody, channel, body[:n]}), body[n:]
