@@ -23,12 +23,14 @@ import (
 	"github.com/ferrymq/ferrymq/internal/letters"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
 	views "github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
 	messagesPerPage = 50
 	searchMax       = 5000            // messages that are searched or sorted for a page
 	searchTime      = 3 * time.Second // for which they are read
+	largePerPage    = 64 << 20        // bytes of large messages after which a page ends
 	previewBytes    = 120
 	bodyShownMax    = 64 << 10
 )
@@ -123,18 +125,22 @@ func (c *caller) messages(r *http.Request) (view, error) {
 		return v.withMistake(&d.Mistake, err)
 	}
 	var rows []messageRow
+	large := 0
 	last, began, sorted := uint64(0), time.Now(), values.Has("sort") // a sorted list needs more messages than one page
 	for m, err := range browse(r.Context(), conn, queue, f, !d.Hidden) {
 		if err != nil {
 			return v.withMistake(&d.Mistake, err)
 		}
-		if !sorted && len(rows) == messagesPerPage || (sorted || len(text) > 0) && (d.Looked == searchMax || time.Since(began) > searchTime) {
+		if large >= largePerPage || !sorted && len(rows) == messagesPerPage || (sorted || len(text) > 0) && (d.Looked == searchMax || time.Since(began) > searchTime) {
 			values.Set("after", strconv.FormatUint(last, 10))
 			values.Del("from")
 			d.Further = d.Path + "/messages?" + values.Encode()
 			break
 		}
 		last = m.Place
+		if m.Message != nil && m.Bytes > api.MaxMessageBytes {
+			large += m.Bytes
+		}
 		if d.Looked++; len(text) == 0 || m.Message != nil && bytes.Contains(m.Message.Body, text) {
 			row := rowOf(queue, m)
 			row.Message = nil // thousands of bodies would fill the memory

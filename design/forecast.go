@@ -50,6 +50,7 @@ const (
 	WarnThroughput = "throughput" // more than half of the measured throughput
 	WarnShards     = "shards"     // one shard is not enough
 	WarnDurability = "durability" // a memory queue does not keep what the answers ask for
+	WarnSize       = "size"       // messages above 1 MiB delay their shard
 )
 
 // Sizes in a node, as in docs/choosing.md.
@@ -59,6 +60,7 @@ const (
 	nodeDisk      = 1 << 30
 	memoryFactor  = 2.5     // publishes are refused when messages need half of the memory limit, which is 80 % of the memory
 	diskFactor    = 1.5     // of segments with acked messages
+	sizeFactor    = 80      // the default of --message-max is a sixty-fourth of the memory limit
 	waitingBytes  = 12      // in memory, of a waiting message
 	timedBytes    = 120     // of one that is leased, expires or waits for a retry
 	deadBytes     = 230     // of a dead letter
@@ -97,6 +99,7 @@ func (s *Setup) Forecast() Forecast {
 	if s.Settings.Durability == client.DurabilityMemory {
 		f.Memory += memoryLog
 	}
+	f.Memory = max(f.Memory, sizeFactor*n.Size)
 	f.Disk = nodeDisk + whole(diskFactor*(messages+dead)*float64(n.Size+diskBytes))
 	f.Network = whole(n.highest() * float64(n.Size) * float64(n.Nodes))
 	f.Warnings = s.warnings(&n, &f)
@@ -187,6 +190,7 @@ func (s *Setup) warnings(n *Needs, f *Forecast) (all []Warning) {
 	warn(n.highest() > possible/2, WarnThroughput, "%s messages a second are more than half of what one shard can do, about %s. Measure yours with `ferry bench --workload e2e --size %d`",
 		Number(n.highest()), Number(possible), n.Size)
 	s.warnShards(warn, n, possible)
+	warn(n.Size > api.MaxMessageBytes, WarnSize, "a message of %s delays all queues of its shard while it is replicated, and --message-max must allow it. Give the queue a shard of its own", sizeText(n.Size))
 	memory := set.Durability == client.DurabilityMemory
 	warn(memory && n.Loss == LossNone, WarnDurability, "a memory queue loses the publishes of the last seconds if a majority of its nodes crashes. "+
 		"Accept that with --loss some (the default is none), or use --durability disk")

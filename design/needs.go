@@ -82,7 +82,7 @@ const (
 func (n *Needs) Validate() error {
 	all := []error{
 		within("rate", n.Rate, rateMin, rateMax, Number),
-		within("size", n.Size, 1, api.MaxMessageBytes, sizeText),
+		within("size", n.Size, 1, api.MaxBodyBytesV4, sizeText),
 		within("handler", n.Handler, handlerMin, client.MaxLease, durationText),
 		within("failures", n.Failures, 0, failuresMax, shareText),
 		within("rejected", n.Rejected, 0, 1, shareText),
@@ -106,6 +106,9 @@ func (n *Needs) Validate() error {
 	}
 	if n.DedupWindow != 0 {
 		all = append(all, within("dedup-window", n.DedupWindow, client.MinDedup, client.MaxDedup, durationText))
+	}
+	if n.Size > api.MaxMessageBytes && n.Durability == client.DurabilityMemory {
+		all = append(all, mistake("size", "a memory queue takes messages of at most %s: use --durability disk", sizeText(api.MaxMessageBytes)))
 	}
 	if n.TTL != 0 {
 		all = append(all, within("ttl", n.TTL, time.Second, client.MaxTTL, durationText))

@@ -52,7 +52,7 @@ const (
 
 	backlogMargin = 1.25               // of the limit, beyond the largest expected backlog
 	limitMin      = 1000               // messages
-	bytesMin      = 16 << 20           // room for several messages of the largest size
+	bytesMin      = 16 << 20           // room for several messages of 1 MiB
 	deadFor       = 3 * 24 * time.Hour // until an operator handles dead letters: a long weekend
 	dedupMargin   = 1.1
 	leaseFactor   = 5    // of the lease, beyond the time of the slowest handlers

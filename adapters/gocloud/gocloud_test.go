@@ -173,7 +173,7 @@ func TestDriver(t *testing.T) {
 		topic := OpenTopic(conn, "mixed")
 		defer topic.Shutdown(ctx)
 		codes := make(chan gcerrors.ErrorCode)
-		for _, size := range []int{1, 1, 2 << 20, 1, 1} {
+		for _, size := range []int{1, 1, 17 << 20, 1, 1} {
 			go func() { codes <- gcerrors.Code(topic.Send(ctx, &pubsub.Message{Body: make([]byte, size)})) }()
 		}
 		counts := map[gcerrors.ErrorCode]int{}

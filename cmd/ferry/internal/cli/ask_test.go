@@ -151,7 +151,7 @@ func TestReplyFailures(t *testing.T) {
 	replying(t, n, []string{"x"}, "--exec", "exit 3")
 	require.Equal(t, "exit status 3", settled(t, n)[0].Error)
 	n = newFakeNode(t)
-	replying(t, n, []string{"x"}, "--exec", "yes | head -c 2000000")
+	replying(t, n, []string{"x"}, "--exec", "yes | head -c 17000000")
 	require.Equal(t, api.ActionReject, settled(t, n)[0].Action, "no attempt would make it shorter")
 }
 

@@ -151,7 +151,7 @@ func testQueues(t *testing.T, d *devServer) {
 	d.run(t, ExitOK, "", "publish", "small", "a")
 	full := refusedUntilTimeout(t, d.url, "message limit", "b\nc", "publish", "small", "--lines", "--timeout", "2s")
 	require.Contains(t, full.out, "not stored: lines 1-2\n")
-	d.run(t, ExitRefused, strings.Repeat("x", 2<<20), "publish", "small")
+	d.run(t, ExitRefused, strings.Repeat("x", 17<<20), "publish", "small")
 	d.run(t, ExitOK, "", "queue", "create", "tiny", "--max-bytes", "10B")
 	require.Contains(t, d.run(t, ExitRefused, "", "publish", "tiny", "eleven byte").err, "queue tiny cannot hold a message that large: its limit is 10 bytes")
 }

@@ -2,12 +2,14 @@ package cli
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"os"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/lines"
 )
 
@@ -55,12 +57,15 @@ func (a *app) open(file string) (io.ReadCloser, int64, error) {
 	return f, -1, nil
 }
 
-// readWhole reads a message, at most one byte more than lines.MaxBytes.
+// readWhole reads a message of at most lines.MaxBytes.
 func (a *app) readWhole(file string) ([]byte, error) {
 	in, _, err := a.open(file)
 	if err != nil {
 		return nil, err
 	}
 	data, err := io.ReadAll(io.LimitReader(in, lines.MaxBytes+1))
+	if len(data) > lines.MaxBytes {
+		err = fmt.Errorf("%w: the message is %w", client.ErrTooLarge, lines.ErrTooLong)
+	}
 	return data, errors.Join(err, in.Close())
 }

@@ -19,13 +19,14 @@ import (
 const (
 	// readAhead is the number of bytes that are read at a time.
 	readAhead = 256 << 10
-	// MaxBytes is the longest message or line that is read: longer than any valid
-	// message, so that the cluster reports its own limit.
-	MaxBytes = 16 * api.MaxMessageBytes
+	// MaxBytes is the longest message or line that is read. No node accepts more, and one with a
+	// lower limit reports that itself.
+	MaxBytes = api.MaxMessageBytesV4
 )
 
 var (
-	errTooLong = fmt.Errorf("longer than %d bytes", MaxBytes)
+	// ErrTooLong is the error for more than MaxBytes.
+	ErrTooLong = fmt.Errorf("longer than %d bytes, the highest --message-max", api.MaxBodyBytesV4)
 	errUTF16   = fmt.Errorf("%w: --raw publishes the bytes unchanged", bom.ErrNotUTF16)
 )
 
@@ -60,7 +61,7 @@ func (r *Reader) Next() ([]byte, error) {
 		r.in, r.end = bufio.NewReaderSize(io.MultiReader(bytes.NewReader(line), r.in), readAhead), '\r'
 		return r.Next()
 	case tooLong:
-		return nil, errTooLong
+		return nil, ErrTooLong
 	case errors.Is(err, bom.ErrNotUTF16):
 		return nil, errUTF16
 	case err == nil:

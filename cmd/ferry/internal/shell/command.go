@@ -51,7 +51,7 @@ const (
 
 var (
 	errTimeLimit  = errors.New("the handler exceeded its time limit")
-	errOutput     = fmt.Errorf("the command printed more than %d bytes", api.MaxMessageBytes)
+	errOutput     = fmt.Errorf("the command printed more than %d bytes", api.MaxBodyBytesV4)
 	errBackground = errors.New("the command ended, but a background process still had its input or output open: " +
 		"end the command with wait, or start that process with >/dev/null 2>&1")
 )
@@ -197,7 +197,7 @@ type output struct {
 }
 
 func (o *output) Write(p []byte) (int, error) {
-	if len(o.kept)+len(p) > api.MaxMessageBytes {
+	if len(o.kept)+len(p) > api.MaxBodyBytesV4 {
 		o.exceeded = true
 		return 0, errOutput
 	}

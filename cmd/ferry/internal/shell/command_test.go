@@ -17,6 +17,6 @@ func TestHeadersAreVariables(t *testing.T) {
 }
 
 func TestOutputOfACommandIsBounded(t *testing.T) {
-	_, err := io.Copy(new(output), io.LimitReader(rand.Reader, api.MaxMessageBytes+1))
+	_, err := io.Copy(new(output), io.LimitReader(rand.Reader, api.MaxBodyBytesV4+1))
 	require.ErrorIs(t, err, errOutput)
 }

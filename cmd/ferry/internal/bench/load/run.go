@@ -16,6 +16,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/bench/latency"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // Run runs one workload. It calls tick, unless nil, every second with the number of
@@ -223,7 +224,7 @@ func Workloads() []string { return []string{Publish, PublishSingle, EndToEnd, Dr
 // Bounds and defaults.
 const (
 	SizeMin        = 16 // for a time and a number
-	SizeMax        = 1 << 20
+	SizeMax        = api.MaxBodyBytesV4
 	ConnectionsMax = 256
 	WindowMax      = 12_000
 	RateMax        = 10_000_000
