@@ -238,12 +238,12 @@ func (w *eventWriter) flush() error {
 }
 
 func (w *eventWriter) frame() error {
-	ctx, cancel := w.s.sendContext()
-	defer cancel()
 	if w.size <= scratchMax {
 		w.scratch = w.e.AppendTo(w.scratch[:0])
-		return w.s.c.t.Send(ctx, transport.Frame{Op: transport.OpEvents, Payload: w.scratch})
+		return w.s.sendFrame(transport.Frame{Op: transport.OpEvents, Payload: w.scratch})
 	}
+	ctx, cancel := w.s.sendContext()
+	defer cancel()
 	b, start := transport.BeginFrame(transport.FrameBuffer(w.size + frames.HeadBytes))
 	return w.s.c.t.SendBuilt(ctx, transport.EndFrame(w.e.AppendTo(b), start, transport.OpEvents, 0, 0))
 }

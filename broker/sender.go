@@ -234,6 +234,9 @@ func (s *sender) sendControl(layout uint64, reattach map[uint32]transport.GroupI
 }
 
 func (s *sender) sendFrame(f transport.Frame) error {
+	if err := s.c.t.TrySend(f); !errors.Is(err, transport.ErrOutboxFull) { // only a wait needs a timer
+		return err
+	}
 	ctx, cancel := s.sendContext()
 	defer cancel()
 	return s.c.t.Send(ctx, f)

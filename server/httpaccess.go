@@ -104,7 +104,7 @@ func (a httpAccess) pipe(p access.Principal, door broker.Door, remote string) (n
 	if err != nil {
 		return nil, err
 	}
-	ours, theirs := net.Pipe()
+	ours, theirs := transport.Pipe()
 	go b.ServeAs(theirs, p, door, remote) // it ends when either side closes
 	return ours, nil
 }

@@ -52,6 +52,7 @@ func NewConn(nc net.Conn, opts ConnOptions) *Conn {
 		gone: make(chan struct{}),
 		done: make(chan struct{}),
 	}
+	c.out.taker, _ = nc.(FrameTaker)
 	now := time.Now()
 	c.src.last.Store(now.UnixNano())
 	c.lastWrite.Store(now.UnixNano())

@@ -165,6 +165,7 @@ type outbox struct {
 	max   int
 	meter Meter
 	wake  chan struct{} // wakes the writer
+	taker FrameTaker    // may be nil
 
 	mu     sync.Mutex // guards the fields below; not held while waiting
 	queue  []segment
@@ -179,7 +180,7 @@ func newOutbox(limit int, meter Meter) outbox {
 
 // push queues a copy of a frame.
 func (o *outbox) push(f Frame) error {
-	if f.Size() > smallMax {
+	if f.Size() > smallMax || o.taker != nil {
 		if err := o.tryRoom(); err != nil { // check before copying the frame
 			return err
 		}
@@ -202,6 +203,9 @@ func (o *outbox) pushBuilt(b []byte) error {
 	defer o.mu.Unlock()
 	if err := o.refusal(); err != nil {
 		return err
+	}
+	if o.taker != nil && o.queued == 0 && len(b) <= smallMax && o.taker.TakeFrame(b) {
+		return nil
 	}
 	if len(b) > smallMax {
 		o.queue = append(o.queue, segment{b: b})

@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/channel"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/declare"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -196,6 +197,12 @@ func (ps *pipes) relogin(who access.Principal) {
 			_ = p.Conn.Close() // a pipe in memory cannot fail
 		}
 	}
+}
+
+// TakeFrame implements transport.FrameTaker.
+func (p *pipe) TakeFrame(b []byte) bool {
+	taker, ok := p.Conn.(transport.FrameTaker)
+	return ok && taker.TakeFrame(b)
 }
 
 // Close implements net.Conn.

@@ -219,7 +219,7 @@ func (d *Dispatcher) answerForwarded(g *grouping, results []transport.PeerResult
 	if len(results) == 0 {
 		return
 	}
-	var answered []forwardedAnswer
+	answered := make([]forwardedAnswer, 0, len(results))
 	var queued failure
 	now := d.node.o.Now()
 	d.mu.Lock()

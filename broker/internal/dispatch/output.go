@@ -117,7 +117,7 @@ func (g *grouping) receiver(r Receiver) *Output {
 func (g *grouping) node(name string) *Output {
 	item := g.nodes[name]
 	if item == nil {
-		item = &Output{}
+		item = outputs.Get().(*Output)
 		g.nodes[name] = item
 	}
 	return item

@@ -57,6 +57,7 @@ func (p *peer) run() {
 				return
 			}
 			p.waiting.Add(-jobs[i].bytes)
+			jobs[i].output.Release()
 			jobs[i] = relayJob{}
 		}
 		if len(jobs) > 0 {
@@ -72,7 +73,10 @@ func (p *peer) run() {
 
 // send sends the output of an entry to the node, in one frame unless it is too large.
 func (p *peer) send(j *relayJob) error {
-	e := transport.PeerEvents{Group: j.group, Term: j.term}
+	e := transport.PeerEvents{
+		Group: j.group, Term: j.term,
+		Results: make([]transport.PeerResult, 0, len(j.output.Results)), Deliveries: make([]transport.PeerDelivery, 0, len(j.output.Deliveries)),
+	}
 	size := 0
 	room := func(n int) error {
 		items := contents(&e)
@@ -139,7 +143,8 @@ func (p *peer) sendEvents(e *transport.PeerEvents, size int) error {
 }
 
 func (p *peer) sendFrame(e *transport.PeerEvents, size int) error {
-	payload := e.AppendTo(make([]byte, 0, size+frames.HeadBytes))
+	payload := e.AppendTo(transport.FrameBuffer(size + frames.HeadBytes))
+	defer transport.FreeFrameBuffer(payload) // Send copies it
 	return p.node.o.Send(p.ctx, p.name, transport.Frame{Op: transport.OpPeerEvents, Payload: payload})
 }
 

@@ -206,7 +206,8 @@ func (r *runner) nextSubmit() (b *batch, first uint64, wait time.Duration) {
 func (r *runner) forward(leader string, b *batch, first uint64) {
 	d := r.d
 	s := transport.PeerSubmit{Group: d.id, First: first, Count: uint32(len(b.ops)), Commands: b.commands, Sessions: true}
-	frame := transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(make([]byte, 0, len(s.Commands)+submitHead))}
+	frame := transport.Frame{Op: transport.OpPeerSubmit, Payload: s.AppendTo(transport.FrameBuffer(len(s.Commands) + submitHead))}
+	defer transport.FreeFrameBuffer(frame.Payload) // Send copies it
 	d.mu.Lock()
 	d.queue.free(b) // sent has its operations, and the frame has its commands
 	d.mu.Unlock()
