@@ -105,7 +105,9 @@ func newManager(l *lane) *manager {
 
 func (m *manager) run() {
 	defer close(m.done)
-	timer := time.NewTimer(0)
+	// The loop runs for each frame. A timer with a channel, or one that is set each time, would be much of its cost.
+	due := time.Now()
+	timer := time.AfterFunc(0, func() { signal(m.out.wake) })
 	defer timer.Stop()
 	m.startRound(m.dialer.first, time.Now())
 	stop := m.lane.stop
@@ -122,7 +124,6 @@ func (m *manager) run() {
 		case f := <-m.calls:
 			f(m)
 		case <-m.out.wake:
-		case <-timer.C:
 		case <-stop:
 			if m.restUntil.IsZero() || m.lane.endErr.misrouted() {
 				m.shutdown()
@@ -136,7 +137,10 @@ func (m *manager) run() {
 			m.shutdown()
 			return
 		}
-		timer.Reset(max(time.Until(next), 0))
+		if wait := next.Sub(now); !now.Before(due) || wait < due.Sub(now) {
+			due = now.Add(wait)
+			timer.Reset(time.Until(due))
+		}
 	}
 }
 

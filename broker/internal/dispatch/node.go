@@ -27,7 +27,7 @@ type Options struct {
 	// Now returns a monotonic time in nanoseconds.
 	Now func() int64
 
-	// Send queues a frame for another node. It blocks while the link's outbox is full. An error
+	// Send queues a copy of a frame for another node. It blocks while the link's outbox is full. An error
 	// means that the link is down.
 	Send func(ctx context.Context, node string, f transport.Frame) error
 

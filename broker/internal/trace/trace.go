@@ -31,6 +31,7 @@ type Trace struct {
 	max      int           // events that are kept
 	blocks   []*eventBlock // ring buffer; after Keep, nil where it has no events
 	spare    *eventBlock   // that was emptied last
+	sources  int           // of the newest block; the next one will need about as many
 	first    uint64        // number of the oldest event
 	next     uint64        // number of the next event
 	text     int           // size of the details
@@ -106,6 +107,7 @@ func (t *Trace) Add(e fsm.TraceEvent) {
 		b.sources = b.sources[:0]
 	}
 	b.events[t.next%blockEvents] = storedEvent{e.Index, e.Token, e.WallMillis, e.ID, b.source(&e)}
+	t.sources = len(b.sources)
 	t.next++
 	t.text += len(e.Detail)
 }
@@ -115,7 +117,7 @@ func (t *Trace) block(number uint64) *eventBlock {
 	b := &t.blocks[number/blockEvents%uint64(len(t.blocks))]
 	if *b == nil {
 		if *b, t.spare = t.spare, nil; *b == nil {
-			*b = new(eventBlock)
+			*b = &eventBlock{sources: make([]eventSource, 0, t.sources+t.sources/8)}
 		}
 	}
 	return *b
