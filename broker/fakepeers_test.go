@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"testing"
@@ -36,6 +37,7 @@ func newFakePeers(t testing.TB, node string) *fakePeers {
 }
 
 func (p *fakePeers) Send(ctx context.Context, node string, f transport.Frame) error {
+	f.Payload = bytes.Clone(f.Payload) // like a link
 	p.mu.Lock()
 	l := p.links[node]
 	if p.keep {
