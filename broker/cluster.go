@@ -49,7 +49,7 @@ type Group interface {
 
 // Peers is the connection to the other nodes.
 type Peers interface {
-	// Send queues a frame. Frames to one node keep their order. Send blocks while the
+	// Send queues a copy of a frame. Frames to one node keep their order. Send blocks while the
 	// link's outbox is full. An error means that the link is down; frames that were queued
 	// before may be lost.
 	Send(ctx context.Context, node string, f transport.Frame) error

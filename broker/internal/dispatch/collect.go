@@ -84,6 +84,9 @@ func (c *collector) entryDone(b *batch) {
 	now := d.group.Now()
 	d.mu.Lock()
 	d.inFlight.add(b, -1)
+	if at := d.node.o.Now(); d.inFlight.all == 0 {
+		d.gathering.done(at, at-d.clock.lastEntry, d.queue.commands)
+	}
 	d.clock.lateness(next.at, now, d.node.o.Metrics.Late)
 	d.clock.update(next, b == nil, d.node.o.Now())
 	d.setMemory(used)

@@ -66,6 +66,7 @@ type Dispatcher struct {
 	roomFreed chan struct{} // closed when the queue has room again; nil if no caller waits
 	closed    bool
 	inFlight  inFlight
+	gathering gathering
 	holdTill  int64 // time until which nothing is proposed after a failure
 	clock     clockState
 	ledTerm   uint64           // the last term in which this node led

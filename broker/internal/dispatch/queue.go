@@ -204,7 +204,7 @@ func (q *queue) fill(entry *batch, limit int) *batch {
 		if !entry.joined {
 			first := entry
 			entry = q.spareJoined.take()
-			entry.joined = true
+			entry.joined, entry.turns = true, 0
 			q.join(entry, first)
 		}
 		q.join(entry, q.takeTurn(f))
@@ -217,6 +217,7 @@ func (q *queue) fill(entry *batch, limit int) *batch {
 func (q *queue) join(entry, turn *batch) {
 	entry.commands = append(entry.commands, turn.commands...)
 	entry.ops = append(entry.ops, turn.ops...)
+	entry.turns++
 	q.free(turn)
 }
 
@@ -362,6 +363,7 @@ type batch struct {
 	commands []byte
 	ops      []op
 	joined   bool // it has the commands of several turns
+	turns    int  // how many, if it is joined
 }
 
 // add appends a command and returns its size. encode writes directly into the entry.

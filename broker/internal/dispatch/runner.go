@@ -1,6 +1,7 @@
 package dispatch
 
 import (
+	"runtime"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -60,6 +61,7 @@ func (r *runner) run() {
 		timer.Reset(r.dispatch())
 		select {
 		case <-d.wake:
+			runtime.Gosched() // the other goroutines that are ready may have commands for the same batch
 		case <-timer.C:
 		case <-d.ctx.Done():
 			d.stop()
@@ -122,6 +124,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 		}
 		d.roomMade()
 		d.inFlight.add(b, 1)
+		d.gathering.proposed(b.turns, len(b.ops))
 		d.clock.lastEntry = now
 		return b, 0
 	}
@@ -133,6 +136,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 		return nil, wait
 	}
 	d.inFlight.add(nil, 1)
+	d.gathering.proposed(0, 0)
 	d.clock.lastEntry = now
 	return nil, 0
 }
@@ -141,10 +145,17 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 // one with others. Each entry costs every node an fsync, and would wait there for the one before it.
 func (r *runner) joinWait(now int64) time.Duration {
 	d := r.d
-	if d.inFlight.all != 1 || d.queue.bytes == 0 || d.queue.bytes >= d.node.o.EntryBytes/2 {
+	if d.inFlight.all > 1 || d.queue.bytes == 0 || d.queue.bytes >= d.node.o.EntryBytes/2 {
 		return 0
 	}
-	return joinMax - time.Duration(now-d.clock.lastEntry)
+	if d.inFlight.all == 0 {
+		return d.gathering.wait(now, d.queue.commands)
+	}
+	most := joinMax
+	if d.gathering.awaited > 0 { // a second entry in flight would keep the clients in two groups
+		most = gatherMax
+	}
+	return most - time.Duration(now-d.clock.lastEntry)
 }
 
 // take returns an oversized command, unless one is in flight, and else other commands up to a limit.

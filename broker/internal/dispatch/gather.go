@@ -1,0 +1,76 @@
+package dispatch
+
+import "time"
+
+// Most clients send their next command when they have the answer to the last. If the next entry began at once,
+// they would all just miss it, and each command would take the time of two entries. So after an entry of many
+// such clients, the leader waits for about as many new commands. It waits at most as long as the entry took, which
+// these clients would lose anyway.
+//
+// Clients that send at their own pace only lose time by that. So waits that do not pay become rare.
+const (
+	gatherSessions = 8                     // of an entry after which the leader waits
+	gatherPercent  = 90                    // of that entry's commands, so that the slowest clients hold up no others
+	gatherMax      = 20 * time.Millisecond // limit of a wait
+	gatherPauseMax = 1024                  // entries between two waits that do not pay
+)
+
+// gathering decides how long the leader waits between two entries. The dispatcher's mutex guards it.
+type gathering struct {
+	awaited int // commands to wait for after the newest entry; 0: none
+
+	began, end int64 // of the wait; equal until the entry is done
+	before     int   // queued commands when it began
+
+	rate        float64 // commands a nanosecond in the complete wait before the newest entry; 0: there was none
+	pause, skip int     // pause grows with each wait that does not pay; skip is the entries until the next wait
+}
+
+// proposed notes a new entry.
+func (g *gathering) proposed(sessions, commands int) {
+	g.awaited, g.end = 0, g.began
+	switch {
+	case g.skip > 0:
+		g.skip--
+	case sessions >= gatherSessions && commands <= 2*sessions:
+		g.awaited = commands * gatherPercent / 100
+	}
+}
+
+// done begins the wait, when the last entry in flight is applied.
+func (g *gathering) done(now, took int64, queued int) {
+	if g.rate > 0 { // the last wait has paid if the clients then fell silent
+		g.judge(float64(queued) < g.rate*float64(took)/2)
+	}
+	g.began, g.end = now, now+min(took, int64(gatherMax))
+	g.before, g.rate = queued, 0
+}
+
+// wait returns how long the queued commands wait for more, if that is positive.
+func (g *gathering) wait(now int64, queued int) time.Duration {
+	if g.awaited == 0 || g.end == g.began {
+		return 0
+	}
+	if arrived := queued - g.before; arrived >= g.awaited {
+		g.awaited, g.rate = 0, float64(arrived)/float64(now-g.began+1)
+		return 0
+	}
+	if now >= g.end {
+		g.awaited = 0
+		g.judge(false)
+	}
+	return time.Duration(g.end - now)
+}
+
+// judge notes whether a wait has paid. A few in a row may fail by chance.
+func (g *gathering) judge(paid bool) {
+	const chance = 8
+	if paid {
+		g.pause /= 2
+		return
+	}
+	g.pause = min(2*g.pause+1, chance*gatherPauseMax)
+	if g.skip = g.pause / chance; g.skip > 0 {
+		g.awaited = 0
+	}
+}

@@ -1,0 +1,90 @@
+package dispatch
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+)
+
+// crowd is a load on a leader whose entries take 100 ticks.
+type crowd struct {
+	waiting int     // clients that send again after their answer
+	back    int64   // within so many ticks
+	paced   float64 // commands of other clients in a tick
+}
+
+// latency returns the mean time from a command to its answer.
+func (c crowd) latency(gathers bool) float64 {
+	const took = 100
+	type command struct {
+		at    int64
+		waits bool
+	}
+	var (
+		g               gathering
+		queued, entry   []command
+		end, sum, count int64
+		random          = rand.New(rand.NewPCG(1, 2))
+		due             = map[int64]int{0: c.waiting / 2, 1: c.waiting - c.waiting/2}
+	)
+	for now := range int64(1000 * took) {
+		for range due[now] {
+			queued = append(queued, command{now, true})
+		}
+		if delete(due, now); random.Float64() < c.paced {
+			queued = append(queued, command{at: now})
+		}
+		if entry != nil && now == end {
+			for _, x := range entry {
+				if sum, count = sum+now-x.at, count+1; x.waits {
+					due[now+1+random.Int64N(c.back)]++
+				}
+			}
+			entry = nil
+			g.done(now, took, len(queued))
+		}
+		if entry == nil && queued != nil && (!gathers || g.wait(now, len(queued)) <= 0) {
+			entry, queued, end = queued, nil, now+took
+			g.proposed(len(entry), len(entry))
+		}
+	}
+	return float64(sum) / float64(count)
+}
+
+func TestGatheringHelpsWaitingClientsAndCostsOthersLittle(t *testing.T) {
+	for _, tc := range []struct {
+		crowd
+		most float64 // of the latency without gathering
+	}{
+		{crowd{waiting: 128, back: 20}, 0.7},
+		{crowd{waiting: 16, back: 20}, 0.7},
+		{crowd{waiting: 1, back: 20}, 1},
+		{crowd{waiting: 128, back: 100}, 1.03},
+		{crowd{waiting: 128, back: 200}, 1.03},
+		{crowd{waiting: 128, back: 1000}, 1.03},
+		{crowd{paced: 0.08}, 1.03},
+		{crowd{paced: 0.8}, 1.03},
+		{crowd{waiting: 40, back: 20, paced: 0.05}, 1.03},
+		{crowd{waiting: 40, back: 20, paced: 0.2}, 1.03},
+	} {
+		ratio := tc.latency(true) / tc.latency(false)
+		if ratio > tc.most {
+			t.Errorf("%+v: gathering multiplies the latency by %.2f, want at most %.2f", tc.crowd, ratio, tc.most)
+		}
+	}
+}
+
+func TestAWaitForClientsThatDoNotReturnIsLimited(t *testing.T) {
+	for took, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: time.Millisecond, time.Minute: gatherMax} {
+		var g gathering
+		g.proposed(64, 64)
+		g.done(0, int64(took), 1)
+		var now time.Duration
+		for left := g.wait(0, 1); left > 0; left = g.wait(int64(now), 1) {
+			now += left
+		}
+		if now != want {
+			t.Errorf("after an entry of %v a command waits %v, want %v", took, now, want)
+		}
+	}
+}
