@@ -202,7 +202,7 @@ func (r *redrive) findHolders(ctx context.Context, queue string, f Filter) error
 		if err != nil {
 			return err
 		}
-		if q.ForwardedLetters == 0 || q.Shard != source.Shard || q.Name == queue || q.Name == r.o.To {
+		if q.ForwardedLetters == 0 || api.ShardName(q.Shard) != api.ShardName(source.Shard) || q.Name == queue || q.Name == r.o.To {
 			continue
 		}
 		if id.Rights != nil && slices.ContainsFunc(access.MoveVerbs(), func(v access.Verb) bool { return !id.Rights.May(v, q.Name) }) {

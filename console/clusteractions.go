@@ -41,7 +41,7 @@ func askLeader(t *task) (*form.Form, error) {
 		return nil, err
 	}
 	shard := cmp.Or(t.on.Get("shard"), api.MainShard)
-	at := slices.IndexFunc(state.Groups, func(g client.GroupInfo) bool { return cmp.Or(g.Shard, api.MainShard) == shard })
+	at := slices.IndexFunc(state.Groups, func(g client.GroupInfo) bool { return api.ShardName(g.Shard) == shard })
 	if at < 0 {
 		return nil, inputf("there is no such shard")
 	}

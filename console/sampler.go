@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/console/internal/status"
 	"github.com/ferrymq/ferrymq/console/internal/words"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -94,7 +95,7 @@ func (t *totals) add(q status.Queue) {
 // upToDate reports whether a shard had answered, and the node had caught up with it. If not, queues may
 // be missing in the sample.
 func (s *sample) upToDate(shard string) bool {
-	i := slices.IndexFunc(s.cluster.Groups, func(g client.GroupInfo) bool { return g.Shard == shard })
+	i := slices.IndexFunc(s.cluster.Groups, func(g client.GroupInfo) bool { return api.ShardName(g.Shard) == api.ShardName(shard) })
 	if i < 0 || slices.Contains(s.missing, shard) {
 		return false
 	}

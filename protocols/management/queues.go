@@ -9,6 +9,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -70,7 +71,7 @@ func (c *call) leaders() (map[string]string, error) {
 	info, err := c.conn.Cluster(c.Context(), client.Stale())
 	leaders := map[string]string{}
 	for _, g := range info.Groups {
-		leaders[g.Shard] = g.Leader
+		leaders[api.ShardName(g.Shard)] = g.Leader
 	}
 	return leaders, err
 }
@@ -109,7 +110,7 @@ func listQueues(c *call) error {
 			if err != nil {
 				return err
 			}
-			return l.add(vhost.Original(q.Name, labels), func() any { return c.describeQueue(q, labels, leaders[q.Shard], m.stats(q)) })
+			return l.add(vhost.Original(q.Name, labels), func() any { return c.describeQueue(q, labels, leaders[api.ShardName(q.Shard)], m.stats(q)) })
 		})
 	}
 	if l.page == 0 || l.sort != "" { // autoscalers ask for a page, and the tools that read all queues cannot wait
@@ -136,7 +137,7 @@ func showQueue(c *call) error {
 	err = m.measure(c.Context(), func() error {
 		q, err := c.conn.Queue(c.Context(), c.queue().Native)
 		if err == nil {
-			v = c.describeQueue(&q, labels, leaders[q.Shard], m.stats(&q))
+			v = c.describeQueue(&q, labels, leaders[api.ShardName(q.Shard)], m.stats(&q))
 		}
 		return err
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -104,7 +105,7 @@ type meter struct {
 
 // stats returns the counters of a queue with their rates. An unknown rate is 0.
 func (m *meter) stats(q *client.QueueInfo) stats {
-	id, now := queueID{q.Shard, q.Incarnation}, sample{time.Now(), q.Published, q.Delivered, q.Acked}
+	id, now := queueID{api.ShardName(q.Shard), q.Incarnation}, sample{time.Now(), q.Published, q.Delivered, q.Acked}
 	before := m.note(id, now)
 	if first, ok := m.first[id]; ok {
 		before = first

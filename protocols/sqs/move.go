@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/protocols/sqs/internal/wire"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
@@ -122,10 +123,15 @@ func (c *call) moveDestination(source *client.QueueInfo, arn string) (string, er
 		return "", nil
 	}
 	q, err := c.queueOfARN("DestinationArn", arn, access.Publish)
-	if err == nil && (q.Name == source.Name || q.DeadLetter == "" || isFIFO(q.Name) != isFIFO(source.Name) || q.Shard != source.Shard) {
+	if err == nil && !canMove(source, &q) {
 		err = wire.InvalidParameterValue.Errorf("DestinationArn must be another queue of the same type (FIFO or standard) and shard as %q", source.Name)
 	}
 	return q.Name, err
+}
+
+func canMove(from, to *client.QueueInfo) bool {
+	return to.Name != from.Name && to.DeadLetter != "" && isFIFO(to.Name) == isFIFO(from.Name) &&
+		api.ShardName(to.Shard) == api.ShardName(from.Shard)
 }
 
 type listMovesInput struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/protocols/sqs"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -219,6 +220,19 @@ func badTasks(c *caller) {
 	c.refused("InvalidParameterValue", "MaxResults", listMoves, object{"SourceArn": arn(dead), "MaxResults": 11})
 	c.refused("InvalidParameterValue", "TaskHandle", cancelMove, object{"TaskHandle": "x"})
 	assert.Empty(c, c.ok(listMoves, from(dead)).Results)
+}
+
+func TestTheFirstShardDoesNotPartTwoQueuesOfMain(t *testing.T) {
+	t.Parallel()
+	c := &caller{T: t, node: doortest.Start(t)}
+	q, dead := c.deadLetterQueue(0)
+	source, err := c.node.Conn.Queue(t.Context(), dead)
+	require.NoError(t, err)
+	require.NoError(t, c.node.Conn.CreateQueue(t.Context(), newName(), client.QueueSettings{Durability: client.DurabilityMemory}))
+	destination, err := c.node.Conn.Queue(t.Context(), q)
+	require.NoError(t, err)
+	require.NotEqual(t, source.Shard, destination.Shard)
+	assert.True(t, sqs.CanMove(&source, &destination))
 }
 
 func TestEveryNodeAnswersForAMoveTask(t *testing.T) {

@@ -23,6 +23,15 @@ const (
 	MemoryShard = "memory" // is created for the first memory queue or topic
 )
 
+// ShardName returns the name for a field Shard of an answer. That field is empty until the cluster has a
+// second shard, which can be created between any two answers. So compare these names, not the fields.
+func ShardName(field string) string {
+	if field == "" {
+		return MainShard
+	}
+	return field
+}
+
 // Limits of the layout.
 const (
 	MaxShards         = 64
