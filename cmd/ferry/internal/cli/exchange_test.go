@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -128,4 +129,22 @@ func TestExchangesStayInTheirShards(t *testing.T) {
 	x.ok("queue delete vhost.shop.q")
 	require.Contains(t, x.run(ExitRefused, "shard delete shop").err, "vhost.shop.x")
 	x.ok("exchange delete vhost.shop.x", "shard delete shop")
+}
+
+func TestReplayAsInTheManual(t *testing.T) {
+	t.Parallel()
+	page, err := os.ReadFile("../../../../docs/exchanges.md")
+	require.NoError(t, err)
+	_, section, _ := strings.Cut(strings.ReplaceAll(string(page), "'", ""), "\n## Replay\n")
+	blocks := strings.Split(section, "```")
+	keep, replay := strings.Split(blocks[1], "\nferry ")[1:], strings.Split(blocks[3], "\nferry ")[1:]
+
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	x.ok("queue create invoices", "exchange create orders --type topic", "exchange bind orders invoices --key order.*.paid")
+	x.ok(keep...)
+	x.ok("exchange publish orders one --key order.eu.paid", "exchange publish orders two --key order.us.paid")
+	require.Equal(t, "one\ntwo\n", x.ok("consume invoices --count 2"))
+	x.ok(replay...)
+	require.Contains(t, x.ok("queue show archive -o json"), `"ready":0,`)
+	require.Equal(t, "one\ntwo\n", x.ok("consume invoices --count 2"))
 }
