@@ -424,3 +424,18 @@ func TestCloseEndsWhatIsOpen(t *testing.T) {
 		conn.Close()
 	})
 }
+
+// A message was queued for a node that takes large ones, and is sent to a node that would end the link for it.
+func TestFrameAboveTheLimitOfTheNextNodeIsRefusedByTheClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		conn := newFakeCluster(t, "n1").connect()
+		defer conn.Close()
+		conn.laneOf("q").out.setLimits(api.MaxMessageBytesV4, 0)
+		if _, err := conn.Publish(t.Context(), "q", Message{Body: make([]byte, 3<<20)}); !errors.Is(err, ErrTooLarge) || errors.Is(err, ErrUnknownOutcome) {
+			t.Errorf("the large message: %v", err)
+		}
+		if _, err := conn.Publish(t.Context(), "q", Message{Body: []byte("m")}); err != nil {
+			t.Errorf("the next one: %v", err)
+		}
+	})
+}

@@ -88,7 +88,7 @@ func (d *Dispatcher) prepareAll(s *transport.PeerSubmit) (all map[int]prepared) 
 }
 
 func (d *Dispatcher) prepare(content []byte) (p prepared) {
-	if len(content) == 0 || content[0] != byte(command.KindAmend) && content[0] != byte(command.KindRequest) {
+	if len(content) == 0 || !slices.Contains([]command.Kind{command.KindAmend, command.KindRequest, command.KindUnread}, command.Kind(content[0])) {
 		return p
 	}
 	decoded, _ := command.Decode(content) // nil after an error
@@ -99,6 +99,10 @@ func (d *Dispatcher) prepare(content []byte) (p prepared) {
 		}
 		if len(x.DedupIDs) > 0 {
 			p.command = command.Append(nil, x)
+		}
+	case *command.Unread:
+		if x.Client == "" {
+			p.refusal = new(frames.Refusal(api.CodeMalformed, "only the leader reports an unreadable message"))
 		}
 	case *command.Request:
 		if x.Polled = d.o.Polled != nil && d.o.Polled(x.Queue); x.Polled {

@@ -154,7 +154,7 @@ func (d *Delivery) load(from *Dispatcher) bool {
 func (d *Delivery) unread(from *Dispatcher, client string) {
 	x := &d.Delivery
 	o := newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node, Client: client})
-	o.local = client == "" // a leader with an older build would end the link
+	o.local = client == "" // another leader would refuse it
 	from.submitOwn(o)
 }
 
