@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -103,6 +104,27 @@ func (b *addressBook) round(first string, now time.Time) []string {
 	return append(all, bad...)
 }
 
+// hasSeveral reports whether the client may know more than one node.
+func (b *addressBook) hasSeveral() bool { return len(b.url) > 1 || len(b.known) > 1 }
+
+// others returns a round without the linked node. The URL may have another name for that node, and
+// a dial to a frozen node takes long. So if a reported address has worked, those come first.
+func (b *addressBook) others(l *link, now time.Time) []string {
+	var first, last []string
+	reachable := slices.Contains(b.known, l.addr)
+	for _, addr := range b.round("", now) {
+		isLinked := func(n transport.NodeInfo) bool { return n.Node == l.hello.Node && n.ClientAddr == addr }
+		switch {
+		case addr == l.addr || slices.ContainsFunc(l.hello.Nodes, isLinked):
+		case reachable && !slices.Contains(b.known, addr):
+			last = append(last, addr)
+		default:
+			first = append(first, addr)
+		}
+	}
+	return append(first, last...)
+}
+
 // A node can lose its connection to the other nodes but keep its clients. It then has no
 // leader, perhaps for long, while the other nodes have elected one. An election also leaves
 // every node without a leader for a moment, so the client keeps its link at first. After
@@ -114,6 +136,9 @@ const (
 	seekInitial    = time.Second
 	seekMultiplier = 1.5
 	seekMax        = 5 * time.Second
+	// seekSilent replaces seekInitial for a silent leader, whose successor is just being elected.
+	// The client then pauses after each node, because all clients of the leader search at once.
+	seekSilent = 200 * time.Millisecond
 )
 
 // leaderless tracks how long the connected node has had no leader.
@@ -122,6 +147,8 @@ type leaderless struct {
 	at    time.Time // when to dial another node
 	round []string  // addresses still to be dialled
 	pause *backoff.ExponentialBackOff
+
+	silent bool // the node has not reported that it has no leader: see silence.go
 }
 
 func newLeaderless() leaderless {
@@ -136,9 +163,24 @@ func isLeaderless(code api.Code) bool { return code == api.CodeNoLeader || code 
 
 // begin records that the connected node has no leader.
 func (l *leaderless) begin(now time.Time) {
+	l.endSilence()
 	if l.since.IsZero() {
 		l.since = now
 		l.at = now.Add(leaderlessFor - leaderlessFor/5 + rand.N(2*leaderlessFor/5))
+	}
+}
+
+// beginSilence records that the connected node is silent.
+func (l *leaderless) beginSilence(now time.Time) {
+	l.since, l.at = now, now.Add(rand.N(seekSilent))
+	l.silent, l.pause.InitialInterval = true, seekSilent
+	l.pause.Reset()
+}
+
+// endSilence undoes beginSilence.
+func (l *leaderless) endSilence() {
+	if l.silent {
+		l.end()
 	}
 }
 
@@ -148,19 +190,22 @@ func (l *leaderless) end() {
 		return
 	}
 	l.since, l.at, l.round = time.Time{}, time.Time{}, nil
+	l.silent, l.pause.InitialInterval = false, seekInitial
 	l.pause.Reset()
 }
 
 // knowsLeader reports whether another node has a leader while the connected one has none.
-// It ignores a claim that the connected node leads, because that is outdated.
+// It ignores a claim that the connected node leads, because that is outdated. A silent node is
+// left only for a newer leader than the one that it has reported.
 func (m *manager) knowsLeader(g transport.GroupInfo) bool {
-	return !m.dialer.leaderless.since.IsZero() && g.Leader != "" && g.Leader != m.link.hello.Node
+	l := &m.dialer.leaderless
+	return !l.since.IsZero() && g.Leader != "" && g.Leader != m.link.hello.Node && (!l.silent || g.Term >= m.dialer.termMin)
 }
 
 // leaveLeaderless replaces the link to a node without a leader.
 func (m *manager) leaveLeaderless(d dialResult, now time.Time) {
 	m.opts.logger.Info("leaving a node without a leader",
-		"node", m.link.hello.Node, "after", now.Sub(m.dialer.leaderless.since), "for", d.link.hello.Node)
+		"node", m.link.hello.Node, "silent", m.dialer.leaderless.silent, "after", now.Sub(m.dialer.leaderless.since), "for", d.link.hello.Node)
 	m.dialer.redirects, m.restUntil = 0, time.Time{}
 	m.dropLink(nil, true, now)
 	m.connected(d, now)

@@ -3,7 +3,6 @@ package client
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -29,6 +28,7 @@ type dialer struct {
 	lastRefusal   *Error // of a dial since the last link was established
 
 	leader     string // address of the leader, if that is another node
+	termMin    uint64 // of a leader for which a silent node is left
 	probeAt    time.Time
 	probeAfter time.Duration
 	leaderless leaderless
@@ -89,9 +89,9 @@ func (d *dialer) probe(now time.Time) time.Time {
 
 // setLeader records the address of the leader, if that is not the connected node.
 func (d *dialer) setLeader(l *link, g transport.GroupInfo, now time.Time) {
-	d.leader = ""
-	if l != nil && g.Leader != l.hello.Node {
-		d.leader = g.LeaderAddr
+	d.leader, d.termMin = "", g.Term
+	if l != nil && g.Leader != "" && g.Leader != l.hello.Node {
+		d.leader, d.termMin = g.LeaderAddr, g.Term+1
 	}
 	d.probeAfter = probeFirst
 	d.probeAt = now.Add(probeFirst)
@@ -99,7 +99,7 @@ func (d *dialer) setLeader(l *link, g transport.GroupInfo, now time.Time) {
 
 // seek dials the next node beside the connected one that may have a leader, if that is due.
 // It returns when to call it again.
-func (d *dialer) seek(here string, now time.Time) time.Time {
+func (d *dialer) seek(here *link, now time.Time) time.Time {
 	if d.leaderless.since.IsZero() || d.dialing {
 		return time.Time{}
 	}
@@ -107,14 +107,14 @@ func (d *dialer) seek(here string, now time.Time) time.Time {
 		return d.leaderless.at
 	}
 	if len(d.leaderless.round) == 0 {
-		d.leaderless.round = slices.DeleteFunc(d.addresses.round("", now), func(addr string) bool { return addr == here })
+		d.leaderless.round = d.addresses.others(here, now)
 	}
 	if len(d.leaderless.round) > 0 {
 		addr := d.leaderless.round[0]
 		d.leaderless.round = d.leaderless.round[1:]
 		d.dial(addr)
 	}
-	if len(d.leaderless.round) == 0 {
+	if len(d.leaderless.round) == 0 || d.leaderless.silent {
 		d.leaderless.at = now.Add(d.leaderless.pause.NextBackOff())
 	}
 	return d.leaderless.at

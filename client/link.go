@@ -51,6 +51,8 @@ type link struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 	ended   sync.WaitGroup
+
+	silence silence
 }
 
 var eventPool = sync.Pool{New: func() any { return new(transport.Events) }}
@@ -64,6 +66,7 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 	if err != nil {
 		return nil, err
 	}
+	began := time.Now()
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	raw, err := o.dialer(dialCtx, addr)
@@ -94,7 +97,7 @@ func dialLink(ctx context.Context, addr string, o *options, wake chan struct{}) 
 		return nil, errors.Join(helloError(addr, err), conn.Close())
 	}
 	l := &link{
-		conn: conn, addr: addr, hello: hello,
+		conn: conn, addr: addr, hello: hello, silence: silence{handshake: time.Since(began)},
 		frames: make(chan incoming, linkFrames), wake: wake,
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())

@@ -190,13 +190,14 @@ func (m *manager) advance(now time.Time) time.Time {
 		sooner(m.checkStall(now))
 		sooner(m.dialer.probe(now))
 	}
-	if m.link != nil {
-		sooner(m.dialer.seek(m.link.addr, now))
-	}
 	m.sendRPCs(now)
 	sooner(m.rpcs.nextDue(now))
 	if m.phase == phaseLive {
 		m.send(now)
+	}
+	if m.link != nil {
+		sooner(m.checkSilence(now))
+		sooner(m.dialer.seek(m.link, now))
 	}
 	m.ending.advance(m)
 	sooner(m.fixed.check(m, now))
@@ -284,6 +285,7 @@ func (m *manager) sendOperation(op *operation, now time.Time) {
 // sendFrame queues a frame. If it fails, the link is dead. The reader reports that, and the
 // frame is sent again on the next link.
 func (m *manager) sendFrame(op transport.Op, stream uint32, size int, body func(dst []byte) []byte) {
+	m.link.silence.traffic = true
 	if err := m.link.send(op, stream, size, body); err != nil {
 		m.opts.logger.Debug("frame not sent", "op", op.String(), "node", m.link.hello.Node, "error", err)
 	}

@@ -118,7 +118,8 @@ func WithoutRetryBusy() Option { return func(o *options) { o.repeats = api.StopB
 func WithFollowLeader(follow bool) Option { return func(o *options) { o.stay = !follow } }
 
 // WithHeartbeat sets the interval of pings. The default is 2 s. The client replaces a
-// connection that was silent for three intervals.
+// connection that was silent for three intervals. It leaves a silent leader sooner, once another
+// node names a new one.
 func WithHeartbeat(d time.Duration) Option { return func(o *options) { o.heartbeat = d } }
 
 // WithSession takes over a session that another process used, with the ID and secret from

@@ -15,6 +15,9 @@ func (m *manager) receive(in incoming, now time.Time) {
 		m.linkFailed(in.err, now)
 		return
 	}
+	if in.op != transport.OpPong {
+		m.link.silence.traffic = true
+	}
 	switch in.op {
 	case transport.OpEvents:
 		m.events(in.events, now)

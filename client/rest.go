@@ -16,7 +16,7 @@ const (
 	restMin = 250 * time.Millisecond
 	restMax = 2250 * time.Millisecond
 	// restWaiting is for a connection with consumers: a message may come for them.
-	restWaiting = 750 * time.Millisecond
+	restWaiting = 500 * time.Millisecond
 )
 
 // restExtraMax limits the time that a node can add to a rest.
