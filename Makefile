@@ -128,8 +128,8 @@ mutants: ## apply known bugs to copies, one by one: each must be found (MUTANTS=
 mutants-fsm: ## those of the state machine that its tests must find, without a cluster
 	go run ./jepsen/mutants -tests
 
-gap: ## kill twenty leaders and measure how long nothing is confirmed
-	go test -tags e2e ./jepsen -count=1 -v -run '^TestGapAtLeaderKill$$' -gap-kills 20
+gap: ## kill and freeze leaders, and measure how long clients wait
+	go test -tags e2e,long ./jepsen -count=1 -v -run '^TestGapAtLeader(Kill|Freeze)$$' -gap-kills 20 -gap-freezes 11
 
 gap-secure: build ## the same gap while 2,000 clients reconnect, with and without TLS and users (idle machine)
 	FERRY_BINARY='$(abspath bin/ferry)' go test -tags access,gap -count=1 -v -timeout 20m ./jepsen/access -run '^TestGapWithTLS'
