@@ -242,6 +242,7 @@ func (l *link) send(op transport.Op, stream uint32, size int, body func(dst []by
 	if len(dst)-transport.HeaderSize > max(int(l.hello.FrameMax), transport.FrameMax) { // the node would end the link
 		return transport.ErrFrameTooLarge
 	}
+	l.silence.traffic = true
 	return l.conn.SendBuilt(l.ctx, transport.EndFrame(dst, start, op, 0, stream))
 }
 

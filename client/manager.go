@@ -285,7 +285,6 @@ func (m *manager) sendOperation(op *operation, now time.Time) {
 // sendFrame queues a frame. If it fails, the link is dead. The reader reports that, and the
 // frame is sent again on the next link.
 func (m *manager) sendFrame(op transport.Op, stream uint32, size int, body func(dst []byte) []byte) {
-	m.link.silence.traffic = true
 	if err := m.link.send(op, stream, size, body); err != nil {
 		m.opts.logger.Debug("frame not sent", "op", op.String(), "node", m.link.hello.Node, "error", err)
 	}
