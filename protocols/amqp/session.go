@@ -24,6 +24,9 @@ const (
 	machineVersion = 3
 	// sessionExpiry is how long the cluster keeps the messages and owned queues of a lost node's clients.
 	sessionExpiry = 30 * time.Second
+	// pipeHeartbeat is the longest that a broker allows. A pipe in memory cannot fail unnoticed, and pings
+	// would be most of the work for an idle connection.
+	pipeHeartbeat = 5 * time.Minute
 )
 
 // session is the side of a connection that faces the broker. Tests of the protocol replace it.
@@ -81,7 +84,8 @@ func connectBroker(ctx context.Context, o sessionOptions) (session, error) {
 	var err error
 	s.client, err = client.Dial(ctx, "ferry://"+o.port.Address,
 		client.WithDialer(s.pipes.dial), client.WithFollowLeader(false), client.WithName(o.name), client.WithEnvelopes(),
-		client.WithFixedSession(o.blocked), client.WithSessionExpiry(sessionExpiry), client.WithStateFunc(onState))
+		client.WithFixedSession(o.blocked), client.WithSessionExpiry(sessionExpiry), client.WithHeartbeat(pipeHeartbeat),
+		client.WithStateFunc(onState))
 	if err != nil {
 		return nil, refusedOpen(err)
 	}

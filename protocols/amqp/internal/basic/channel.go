@@ -160,6 +160,7 @@ func (c *Channel) selectTx() error {
 // Flush waits until the cluster has answered all publishes and settles of the channel, and sends their
 // confirms. It returns an error if a publish has failed.
 func (c *Channel) Flush(ctx context.Context) error {
+	c.deliverer.flushAcks() // the next method may delete their queue, which would count them as dropped
 	if err := c.publisher.flush(ctx); err != nil {
 		return err
 	}

@@ -33,7 +33,8 @@ type consumer struct {
 	tag      string
 	from     source
 	noAck    bool
-	prefetch int // its own; 0: no limit
+	acksLate bool // its automatic acks may wait
+	prefetch int  // its own; 0: no limit
 	credit   *credit
 	stream   *client.Stream
 
@@ -86,7 +87,13 @@ func (s *consumers) consume(ctx context.Context, m *frame.BasicConsume) error {
 	if err != nil {
 		return err
 	}
-	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), s.startOf(ctx, c))
+	start := firstCredit
+	if s.limitOf(c) == 0 {
+		q, _ := s.link.Client.Queue(ctx, c.from.native) // if it fails, starting the consumer says why
+		start = startOf(&q)
+		c.acksLate = start == firstCredit && allowsLateAcks(&q) // a queue that drops needs all of the credit
+	}
+	c.credit = newCredit(s.pool, memory, windowOf(&s.link.Budget.Deliveries), s.limitOf(c), start)
 	c.requestedDone = s.settler.doneFunc(c.credit, s.settler.requested)
 	c.automaticDone = s.settler.doneFunc(c.credit, s.settler.automatic)
 
@@ -249,11 +256,7 @@ func (s *consumers) limitOf(c *consumer) int {
 
 // startOf returns the first credit of a consumer without a prefetch. Messages beyond the credit wait in the
 // queue until it has grown, so a queue that would drop them meanwhile gets the most that stays when idle.
-func (s *consumers) startOf(ctx context.Context, c *consumer) int {
-	if s.limitOf(c) > 0 {
-		return firstCredit
-	}
-	q, _ := s.link.Client.Queue(ctx, c.from.native) // if it fails, starting the consumer says why
+func startOf(q *client.QueueInfo) int {
 	if ttl := q.Settings.TTL; q.Rules.MaxReady.Set || q.Rules.MaxReadyBytes.Set || ttl > 0 && ttl <= shortTTL {
 		return idleCredit
 	}

@@ -197,6 +197,13 @@ func (c *credit) received(n int) {
 	c.plan()
 }
 
+// isHalfUsed reports whether the consumer holds at least half of the messages that it may.
+func (c *credit) isHalfUsed() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return 2*c.held >= c.granted.messages
+}
+
 func (c *credit) settled() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,6 +27,7 @@ type deliverer struct {
 	counted   int         // unacked messages of consumers
 	turns     []*consumer // that have messages held back, or have handed them back; the next one first
 	handBack  handBack
+	late      lateAcks
 	method    frame.BasicDeliver
 }
 
@@ -152,7 +153,7 @@ func (d *deliverer) send(c *consumer, n int) {
 		bytes += u.bytes
 		var written func()
 		if c.noAck {
-			written = d.ackNext
+			written, u.ackMayWait = d.ackNext, c.acksLate && !isAwaited(u.delivery)
 		} else if sum := bytes; sent == n-1 {
 			written = func() { c.credit.addWritten(sum) }
 		}
@@ -203,17 +204,6 @@ func (d *deliverer) keep(u unacked, noAck bool) {
 	d.tags.add(u)
 	if u.consumer != nil {
 		d.counted++
-	}
-}
-
-// ackWritten acks the oldest message that was sent without acks, which the socket has taken.
-func (d *deliverer) ackWritten() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.unwritten) > 0 { // otherwise the channel has closed and returned it
-		d.link.SentWithoutAcks.Store(true)
-		d.settler.settleNow(d.unwritten[:1], ack)
-		d.unwritten = dropFront(d.unwritten, 1)
 	}
 }
 

@@ -10,7 +10,8 @@
 //   - deliverer.go sends their messages, content.go gives these their AMQP form, and tags.go keeps
 //     those that are unacked. handback.go returns those that wait too long for a channel's prefetch,
 //     and shed.go frees the memory of waiting ones when the node needs it.
-//   - settler.go acks and returns messages. get.go does so for those of basic.get.
+//   - settler.go acks and returns messages. get.go does so for those of basic.get. autoack.go
+//     decides when a message that was sent without acks is acked.
 //   - tx.go is the transaction.
 //
 // # Order

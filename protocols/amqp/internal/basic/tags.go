@@ -14,6 +14,8 @@ type unacked struct {
 	delivery *client.Delivery // of a consumer
 	handle   client.Handle    // of a get
 	bytes    int              // that it takes from the consumer's credit
+
+	ackMayWait bool // see autoack.go
 }
 
 func (u *unacked) isHole() bool { return u.delivery == nil && u.handle == "" }
