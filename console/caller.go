@@ -64,7 +64,9 @@ func (c *Console) identify(r *http.Request) (_ *caller, err error) {
 		}
 	}
 	from.may = c.o.rightsOf(from.principal.User)
-	from.sampler, err = c.samplers.of(from.principal.User)
+	if from.sampler, err = c.samplers.of(from.principal.User); err == nil {
+		from.sampler.visit(r.Context())
+	}
 	return from, err
 }
 

@@ -25,6 +25,10 @@ const (
 	dropsWait   = time.Second // a silent shard must leave time for the other findings
 	reconnect   = time.Second
 
+	// Without visitors the sampler only continues the charts. It then rests so long for each queue, up to a limit.
+	unvisitedRest = 10 * queueRest
+	unvisitedMax  = 30 * time.Second
+
 	rereadMax  = 10_000 // with more queues and dead-letter queues, the result of an action waits for the next sample
 	rereadWait = requestTimeout / 2
 )
@@ -43,12 +47,14 @@ type sampler struct {
 	finder  finding.Finder
 	regular *sample // the last one in the histories
 
-	mu     sync.Mutex
-	conn   *client.Conn // nil until it is connected
-	err    error        // of the last attempt to connect or to read
-	now    *sample      // nil before the first one
-	total  history.Series
-	queues map[string]*series // of the queues that were used last
+	mu      sync.Mutex
+	conn    *client.Conn // nil until it is connected
+	err     error        // of the last attempt to connect or to read
+	now     *sample      // nil before the first one
+	visited time.Time    // of the last request of its user
+	asleep  bool         // see sleep
+	total   history.Series
+	queues  map[string]*series // of the queues that were used last
 }
 
 // series is the history of a queue.
@@ -161,6 +167,7 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	watching.Go(func() { s.outages.Watch(ctx, conn) })
+	var visitor chan struct{} // waits for the next sample
 	for {
 		began := time.Now()
 		next, err := s.read(ctx, conn)
@@ -169,7 +176,9 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 			s.now, s.regular = next, next
 		}
 		s.mu.Unlock()
-		tried()
+		if tried(); visitor != nil {
+			close(visitor)
+		}
 		rest := sampleEvery - time.Since(began)
 		if err == nil {
 			rest = max(rest, sampleRest*next.took, time.Duration(len(next.queues))*queueRest)
@@ -177,6 +186,42 @@ func (s *sampler) readRepeatedly(ctx context.Context, conn *client.Conn, tried f
 		if !s.rest(ctx, conn, rest) {
 			return
 		}
+		visitor = s.sleep(ctx, began)
+	}
+}
+
+// sleep makes a rest longer if the console has no visitor, because listing thousands of queues is much of the
+// work of an idle node. If a visitor ends it, sleep returns a channel to close after the next sample.
+func (s *sampler) sleep(ctx context.Context, since time.Time) (visitor chan struct{}) {
+	var left time.Duration
+	s.mu.Lock()
+	if s.err == nil && len(s.now.queues) <= rereadMax && time.Since(s.visited) > samplerInUse {
+		left = min(time.Duration(len(s.now.queues))*unvisitedRest, unvisitedMax) - time.Since(since)
+	}
+	s.asleep = left > 0
+	s.mu.Unlock()
+	if left <= 0 {
+		return nil
+	}
+	select {
+	case visitor = <-s.rereads:
+	case <-time.After(left):
+	case <-ctx.Done():
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asleep = false
+	return visitor
+}
+
+// visit notes a request of the user. If the sampler sleeps, visit waits a short time for a new sample.
+func (s *sampler) visit(ctx context.Context) {
+	s.mu.Lock()
+	asleep := s.asleep
+	s.visited = time.Now()
+	s.mu.Unlock()
+	if asleep {
+		s.showChange(ctx)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -76,4 +77,29 @@ func TestFirstMessagesOfANewQueueAreCounted(t *testing.T) {
 		newSampler(nil, "").add(last, next)
 		require.Equal(t, want, next.totals.In)
 	}
+}
+
+func TestManyQueuesAreReadLessOftenUntilAVisitorComes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSampler(nil, "")
+		slept := func(queues int) time.Duration {
+			s.now = &sample{queues: make([]status.Queue, queues)}
+			began := time.Now()
+			require.Nil(t, s.sleep(t.Context(), began.Add(-sampleEvery)))
+			return time.Since(began)
+		}
+		require.Zero(t, slept(1000))
+		require.Equal(t, 15*time.Second, slept(4000))
+		require.Equal(t, unvisitedMax-sampleEvery, slept(rereadMax))
+
+		began := time.Now()
+		go func() {
+			defer close(s.sleep(t.Context(), began))
+			time.Sleep(time.Millisecond) // it reads the queues
+		}()
+		synctest.Wait()
+		s.visit(t.Context())
+		require.Equal(t, time.Millisecond, time.Since(began), "the visitor waits for the new sample, and no longer")
+		require.Zero(t, slept(4000))
+	})
 }
