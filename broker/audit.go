@@ -38,6 +38,9 @@ func (c *conn) auditResult(q *dispatch.Request, r *transport.Result) {
 		}
 		return
 	}
+	if r.Temporary { // like consuming, it leaves nothing behind
+		return
+	}
 	e, failed := *q.Event, 0
 	if e.Code = r.Code; r.Code == api.CodeDenied {
 		e.Detail = cmp.Or(r.Detail, e.Detail) // names the missing right

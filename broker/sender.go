@@ -56,7 +56,7 @@ func (s *sender) complete(q *dispatch.Request, r *transport.Result) {
 		s.c.auditResult(q, r)
 	}
 	s.c.memory.answered(q.Cost)
-	r.Stream, r.Chains, r.Burst = q.Stream, q.Chains, q.Burst
+	r.Stream, r.Chains, r.Burst, r.Temporary = q.Stream, q.Chains, q.Burst, false
 }
 
 // refuse sends the result of an operation that was not submitted.

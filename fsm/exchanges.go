@@ -200,6 +200,13 @@ func checkDestinationLock(s *View, x *session, b *api.Binding) Result {
 	return checkLockByName(s, x, b.Destination)
 }
 
+// bindsTemporary reports whether the destination of a binding is a queue that ends with a session.
+func bindsTemporary(s *View, x *session, b *api.Binding) bool {
+	queueID, _ := s.names.Get(b.Destination)
+	q, ok := s.queues.Get(queueID)
+	return ok && !b.ToExchange && q.endsWith(x)
+}
+
 // hasOwnQueue reports whether a queue has the name, and is no dead-letter queue.
 func hasOwnQueue(s *View, name string) bool {
 	queueID, _ := s.names.Get(name)
@@ -226,7 +233,7 @@ func addBinding(s *State, x *session, c *command.Bind) Result {
 		if s.adopts(x, feed.Binding(b), old.Owner) && s.exchanges.SetBindingOwner(old, x.user(), s.access.Rules) {
 			s.definitions++
 		}
-		return Result{Code: api.CodeDuplicate}
+		return Result{Code: api.CodeDuplicate, Temporary: bindsTemporary(&s.View, x, &b)}
 	}
 	if _, n := s.exchanges.Len(); n >= s.bounds.Bindings {
 		return Result{Code: api.CodeTooLarge, Detail: fmt.Sprintf("a shard can have at most %d bindings", s.bounds.Bindings)}
@@ -236,7 +243,7 @@ func addBinding(s *State, x *session, c *command.Bind) Result {
 	}
 	s.exchanges.SetBindingOwner(s.exchanges.Bind(b), x.user(), s.access.Rules)
 	s.definitions++
-	return Result{}
+	return Result{Temporary: bindsTemporary(&s.View, x, &b)}
 }
 
 // removeBinding removes a binding. It is no mistake if the binding or one of its ends is missing.
@@ -255,7 +262,7 @@ func removeBinding(s *State, x *session, c *command.Unbind) Result {
 	s.exchanges.Unbind(old)
 	clearBindings(s)
 	s.definitions++
-	return Result{Value: 1}
+	return Result{Value: 1, Temporary: bindsTemporary(&s.View, x, &b)}
 }
 
 // deleteEnd deletes an exchange with its bindings, or the bindings of a deleted queue.

@@ -69,6 +69,11 @@ func checkLockByName(s *View, x *session, name string) Result {
 	return Result{}
 }
 
+// endsWith reports whether a queue is deleted with a session.
+func (q *queue) endsWith(x *session) bool {
+	return q.options.get().session == x.serial || q.subscription != nil && q.subscription.session == x.serial
+}
+
 func ownerDetached(s *View, q *queue) bool {
 	owner, owned := s.sessions.Get(q.options.get().session)
 	return owned && !owner.attached

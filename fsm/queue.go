@@ -175,7 +175,7 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 	q := s.newPair(c.Queue, settings)
 	setOptions(s, q, options)
 	s.giveRoute(q, c.PolicyOwner)
-	return Result{Value: q.id}
+	return Result{Value: q.id, Temporary: q.endsWith(x)}
 }
 
 // createAgain returns the result of creating a queue that exists. Options that the command does not
@@ -194,6 +194,7 @@ func createAgain(s *State, q *queue, x *session, c *command.QueueCreate, setting
 			s.adoptTarget(q, x, &c.Options, true)
 		}
 		renew(s, q)
+		r.Temporary = q.endsWith(x)
 	}
 	return r
 }
@@ -265,7 +266,7 @@ func (s *State) deleteQueue(x *session, c *command.QueueDelete) Result {
 		return r
 	}
 	if c.OnlyReady {
-		return deleteByReady(s, q, c)
+		return deleteByReady(s, x, q, c)
 	}
 	d := s.queue(q.deadLetter)
 	n := q.messageCount() + d.messageCount()
@@ -278,12 +279,13 @@ func (s *State) deleteQueue(x *session, c *command.QueueDelete) Result {
 	if takes := q.takes.Len() + d.takes.Len(); c.IfUnused && takes > 0 {
 		return Result{Code: api.CodeInUse, Value: uint64(takes), Detail: "the queue or its dead-letter queue has taken messages"}
 	}
+	deleted := Result{Value: n, Temporary: q.endsWith(x)}
 	s.dissolvePair(q, discardQueueDeleted)
-	return Result{Value: n}
+	return deleted
 }
 
 // deleteByReady deletes a queue. Only its ready messages and running consumers count.
-func deleteByReady(s *State, q *queue, c *command.QueueDelete) Result {
+func deleteByReady(s *State, x *session, q *queue, c *command.QueueDelete) Result {
 	n := q.ready() + q.reservedCount()
 	if c.IfEmpty && n > 0 {
 		return Result{Code: api.CodeInUse, Value: n, Detail: "the queue has messages"}
@@ -291,8 +293,9 @@ func deleteByReady(s *State, q *queue, c *command.QueueDelete) Result {
 	if used := runningConsumers(&s.View, q, q.members.Len()); c.IfUnused && used > 0 {
 		return Result{Code: api.CodeInUse, Value: uint64(used), Detail: "the queue has consumers"}
 	}
+	deleted := Result{Value: n, Temporary: q.endsWith(x)}
 	s.dissolvePair(q, discardQueueDeleted)
-	return Result{Value: n}
+	return deleted
 }
 
 // users returns the number of consumers that keep a queue in use.

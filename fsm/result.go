@@ -62,6 +62,10 @@ type Result struct {
 	Value        uint64        // depends on the command; CodeFenced: the current epoch
 	Detail       string        // CodeInvalid, CodeTooLarge, CodeUnsupported: the cause in words
 	Items        []api.Verdict // one for each message or settle; empty if all have Code
+
+	// Temporary says that the command has created, bound, unbound or deleted a queue that ends with the
+	// command's session. It is for the audit log: it is no part of the digest, and a repetition lacks it.
+	Temporary bool
 }
 
 // EffectKind is the kind of an Effect.

@@ -182,7 +182,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	setOptions(s, q, options)
 	t.bind(q, s.boundSubscriptions)
 	s.setOwner(q, x.user())
-	return Result{Value: q.id}
+	return Result{Value: q.id, Temporary: c.Session}
 }
 
 // conflictWith returns the difference between an existing queue and the requested

@@ -218,6 +218,10 @@ type Result struct {
 
 	Chains bool   // the group takes chained publishes
 	Burst  uint32 // most messages in one operation that the publish rates allow; 0: no limit
+
+	// Only between nodes, and sent only if it is set:
+
+	Temporary bool // the operation has changed only a queue that ends with its session
 }
 
 // Delivery delivers a message to a consumer.

@@ -19,7 +19,9 @@ const (
 // AppendTo appends the encoded result.
 func (r *Result) AppendTo(b []byte) []byte {
 	n := 9
-	if r.Chains || r.Burst != 0 {
+	if r.Temporary {
+		n = 12
+	} else if r.Chains || r.Burst != 0 {
 		n = 11
 	}
 	b = wire.AppendArrayLen(b, n)
@@ -35,9 +37,12 @@ func (r *Result) AppendTo(b []byte) []byte {
 	for i := range r.Items {
 		b = r.Items[i].AppendTo(b)
 	}
-	if n == 11 {
+	if n >= 11 {
 		b = wire.AppendBool(b, r.Chains)
 		b = wire.AppendUint(b, uint64(r.Burst))
+	}
+	if r.Temporary {
+		b = wire.AppendBool(b, true)
 	}
 	return b
 }
@@ -59,13 +64,17 @@ func (r *Result) read(c *wire.Cursor) {
 	for i := range r.Items {
 		r.Items[i].Read(c)
 	}
-	r.Chains, r.Burst = false, 0
+	r.Chains, r.Burst, r.Temporary = false, 0, false
 	if more > 0 {
 		r.Chains = c.Bool()
 		more--
 	}
 	if more > 0 {
 		r.Burst = c.Uint32()
+		more--
+	}
+	if more > 0 {
+		r.Temporary = c.Bool()
 		more--
 	}
 	c.SkipN(more)

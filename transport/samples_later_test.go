@@ -25,6 +25,7 @@ func commitSamples(record, rich []byte) []sample {
 		of("publish-chained", OpPublish, 13, Publish{OpHeader: OpHeader{Handle: 1, Number: 47, AnsweredThrough: 45, Predecessor: 46},
 			Queue: "jobs", Count: 1, Records: wire.AppendBytes(nil, record), Stop: api.StopBusy}),
 		of("events-terms", OpEvents, 0, Events{Results: []Result{{Stream: 13, Index: 1004, Chains: true, Burst: 20}}}),
+		of("peer-events-temporary", OpPeerEvents, 0, PeerEvents{Results: []PeerResult{{Number: 7, Result: Result{Index: 1004, Temporary: true}}}}),
 		of("commit-settle", OpCommit, 21, Commit{OpHeader: head(49), Settles: []api.SettleItem{{Incarnation: 12, Place: 5, Token: 99, Action: api.ActionAck}}}),
 		of("request", OpRequest, 22, Request{OpHeader: head(50), Queue: "prices", NoRetry: true, Records: wire.AppendBytes(nil, rich), Taken: []uint64{44, 46}, WithinMs: 5000}),
 		of("amend-edit", OpAmend, 27, Amend{OpHeader: head(55), Queue: "jobs", Action: api.AmendEdit,

@@ -87,6 +87,7 @@ type storedResult struct {
 
 func (k storedResult) repeat() Outcome {
 	o := k.outcome
+	k.first.Temporary = false // no part of the answer: a repetition gets its audit line
 	o.First = &k.first
 	return o
 }

@@ -66,7 +66,7 @@ func (c *collector) answerEntry(b *batch, results []fsm.Result) {
 func resultOf(r *fsm.Result) transport.Result {
 	return transport.Result{
 		Code: r.Code, Cause: r.Cause, RetryAfterMs: r.RetryAfterMs, Index: r.Index,
-		Position: r.Position, Value: r.Value, Detail: r.Detail, Items: r.Items,
+		Position: r.Position, Value: r.Value, Detail: r.Detail, Items: r.Items, Temporary: r.Temporary,
 	}
 }
 
