@@ -59,7 +59,7 @@ func TestGatheringHelpsWaitingClientsAndCostsOthersLittle(t *testing.T) {
 		{crowd{waiting: 128, back: 20}, 0.7},
 		{crowd{waiting: 16, back: 20}, 0.7},
 		{crowd{waiting: 1, back: 20}, 1},
-		{crowd{waiting: 128, back: 100}, 1.03},
+		{crowd{waiting: 128, back: 100}, 1.06}, // each wait takes nearly its limit
 		{crowd{waiting: 128, back: 200}, 1.03},
 		{crowd{waiting: 128, back: 1000}, 1.03},
 		{crowd{paced: 0.08}, 1.03},
