@@ -91,8 +91,9 @@ test-release: ## install the package in a fresh Debian, run the README with it a
 test-api: ## compare the Go packages for users with those of the last release (installs apidiff)
 	scripts/test-api.sh $(RELEASED)
 
-test-upgrade: build $(OLD) $(OLDER) $(OLDEST) ## upgrade clusters of each release under load, and go back (6 min)
+test-upgrade: build $(OLD) $(OLDER) $(OLDEST) ## upgrade clusters of each release under load, and go back; messages of 16 MiB (8 min)
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen -run '^TestRollingUpgrade$$'
+	FERRY_BINARY='$(abspath bin/ferry)' $(RELEASES) go test -tags e2e,upgrade -count=1 -v -timeout 15m ./jepsen/overload -run '^TestLargeMessages'
 	$(RELEASES) go test -tags e2e,upgrade -count=1 -timeout 15m ./cmd/ferry/internal/cli -run '^Test(Shards(OfTheLastReleaseAreUpgraded|WaitForTheEndOfAnUpgrade|ServeOldClients|AndBackupsOfOldClients)|OldClients(ReadWhatAMQPHasStored|EraseNothingThatIsNew))$$'
 	FERRY_BINARY='$(abspath bin/ferry)' FERRY_RELEASED='$(abspath $(OLDER))' go test -tags access -count=1 -timeout 15m ./jepsen/access -run '^TestReleased|AfterAnUpgrade$$'
 

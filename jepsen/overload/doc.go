@@ -5,4 +5,7 @@
 // fill the node, and all goes on afterwards without a restart.
 //
 // make test-overload runs the whole table, and make test-e2e a slice. Start reading at table_test.go.
+//
+// large_test.go has messages of 16 MiB on nodes with 512 MiB. It needs the last release, so
+// make test-upgrade runs it.
 package overload

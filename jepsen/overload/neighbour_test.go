@@ -46,21 +46,19 @@ func runNeighbour(p protocol, at addresses) {
 			os.Exit(1)
 		}
 	}
-	ctx, received := context.Background(), make(chan int)
+	ctx, received := context.Background(), make(chan []byte)
 	late := time.AfterFunc(patience, func() { must(fmt.Errorf("not served for %v", neighbourMax)) })
 	consumer, err := p.connect(ctx, at, dial)
 	must(err)
 	publisher, err := p.connect(ctx, at, dial)
 	must(err)
-	go func() { must(consumer.consume(ctx, neighbour, func(n int) { received <- n })) }()
+	go func() { must(consumer.consume(ctx, neighbour, func(body []byte) { received <- body })) }()
 	var slowest time.Duration
 	send := func() {
 		began := time.Now()
 		late.Reset(neighbourMax)
 		must(publisher.publish(ctx, neighbour, bodyOf(100), 1))
-		for n := 0; n == 0; {
-			n = <-received
-		}
+		<-received
 		slowest = max(slowest, time.Since(began))
 	}
 	send()

@@ -36,7 +36,7 @@ type link interface {
 	// publish sends n messages as fast as the protocol allows, and waits until all are confirmed.
 	publish(ctx context.Context, queue string, body []byte, n int) error
 	// consume receives and acks messages until ctx ends.
-	consume(ctx context.Context, queue string, received func(n int)) error
+	consume(ctx context.Context, queue string, received func(body []byte)) error
 	close()
 }
 
@@ -120,9 +120,9 @@ func (l nativeLink) publish(ctx context.Context, queue string, body []byte, n in
 	return err
 }
 
-func (l nativeLink) consume(ctx context.Context, queue string, received func(int)) error {
-	k, err := l.conn.Consume(ctx, queue, func(context.Context, *client.Delivery) error {
-		received(1)
+func (l nativeLink) consume(ctx context.Context, queue string, received func([]byte)) error {
+	k, err := l.conn.Consume(ctx, queue, func(_ context.Context, d *client.Delivery) error {
+		received(d.Body)
 		return nil
 	}, client.WithPrefetch(32))
 	if err != nil {
@@ -137,6 +137,7 @@ func (l nativeLink) close() { _ = l.conn.Close() }
 type amqpLink struct {
 	socket  net.Conn
 	channel *amqp.Channel
+	closed  chan *amqp.Error
 }
 
 func connectAMQP(ctx context.Context, at addresses, d dialer) (link, error) {
@@ -154,6 +155,7 @@ func connectAMQP(ctx context.Context, at addresses, d dialer) (link, error) {
 		l.channel, err = conn.Channel()
 	}
 	if err == nil {
+		l.closed = l.channel.NotifyClose(make(chan *amqp.Error, 1))
 		err = l.channel.Confirm(false)
 	}
 	if err != nil {
@@ -163,6 +165,11 @@ func connectAMQP(ctx context.Context, at addresses, d dialer) (link, error) {
 }
 
 func (l *amqpLink) publish(ctx context.Context, queue string, body []byte, n int) (err error) {
+	defer func() {
+		if err != nil && l.channel.IsClosed() {
+			err = fmt.Errorf("%w: %v", err, <-l.closed)
+		}
+	}()
 	confirms := make([]*amqp.DeferredConfirmation, n)
 	for i := range confirms {
 		if confirms[i], err = l.channel.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{Body: body}); err != nil {
@@ -177,18 +184,17 @@ func (l *amqpLink) publish(ctx context.Context, queue string, body []byte, n int
 	return nil
 }
 
-func (l *amqpLink) consume(_ context.Context, queue string, received func(int)) error {
-	closed := l.channel.NotifyClose(make(chan *amqp.Error, 1))
+func (l *amqpLink) consume(_ context.Context, queue string, received func([]byte)) error {
 	deliveries, err := l.channel.Consume(queue, "", false, false, false, false, nil)
 	if err != nil {
 		return named(err)
 	}
 	for d := range deliveries {
 		if d.Ack(false) == nil {
-			received(1)
+			received(d.Body)
 		}
 	}
-	return fmt.Errorf("the consumer of %s has ended: %v", queue, <-closed)
+	return fmt.Errorf("the consumer of %s has ended: %v", queue, <-l.closed)
 }
 
 func (l *amqpLink) close() { _ = l.socket.Close() }
@@ -231,9 +237,9 @@ func (l webLink) call(ctx context.Context, method, path string, header http.Head
 func (l webLink) close() { l.transport.CloseIdleConnections() }
 
 // valuesOf returns the texts of a JSON field. Decoding the bodies would make the test slower than the node.
-func valuesOf(answer []byte, field string) (values []string) {
+func valuesOf(answer []byte, field string) (values [][]byte) {
 	for _, rest := range bytes.Split(answer, []byte(`"`+field+`":"`))[1:] {
-		values = append(values, string(rest[:bytes.IndexByte(rest, '"')]))
+		values = append(values, rest[:bytes.IndexByte(rest, '"')])
 	}
 	return values
 }
@@ -265,20 +271,25 @@ func (l httpLink) publish(ctx context.Context, queue string, body []byte, n int)
 	return err
 }
 
-func (l httpLink) consume(ctx context.Context, queue string, received func(int)) error {
+func (l httpLink) consume(ctx context.Context, queue string, received func([]byte)) error {
 	for {
 		answer, err := l.post(ctx, "queues/"+queue+"/take?max=32&wait_ms=20000", nil)
+		if err != nil {
+			return err
+		}
 		var items []fields
 		for _, handle := range valuesOf(answer, "handle") {
-			items = append(items, fields{"handle": handle, "action": "ack"})
+			items = append(items, fields{"handle": string(handle), "action": "ack"})
 		}
-		if err == nil && items != nil {
+		for _, body := range valuesOf(answer, "body") {
+			received(body)
+		}
+		if items != nil {
 			_, err = l.post(ctx, "settle", encode(fields{"items": items}))
 		}
 		if err != nil {
 			return err
 		}
-		received(len(items))
 	}
 }
 
@@ -302,12 +313,12 @@ func (l sqsLink) publish(ctx context.Context, queue string, body []byte, n int) 
 	return err
 }
 
-func (l sqsLink) consume(ctx context.Context, queue string, received func(int)) error {
+func (l sqsLink) consume(ctx context.Context, queue string, received func([]byte)) error {
 	for {
 		answer, err := l.ask(ctx, "ReceiveMessage", encode(fields{"QueueUrl": "/1/" + queue, "MaxNumberOfMessages": 10, "WaitTimeSeconds": 20}))
 		var entries []fields
 		for i, handle := range valuesOf(answer, "ReceiptHandle") {
-			entries = append(entries, fields{"Id": fmt.Sprint(i), "ReceiptHandle": handle})
+			entries = append(entries, fields{"Id": fmt.Sprint(i), "ReceiptHandle": string(handle)})
 		}
 		if err == nil && entries != nil {
 			_, err = l.ask(ctx, "DeleteMessageBatch", encode(fields{"QueueUrl": "/1/" + queue, "Entries": entries}))
@@ -315,6 +326,8 @@ func (l sqsLink) consume(ctx context.Context, queue string, received func(int)) 
 		if err != nil {
 			return err
 		}
-		received(len(entries))
+		for _, body := range valuesOf(answer, "Body") {
+			received(body)
+		}
 	}
 }

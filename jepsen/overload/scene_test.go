@@ -45,6 +45,8 @@ type scene struct {
 	admin    *client.Conn
 	protocol protocol
 	at       addresses
+	all      []addresses // by node
+	patience time.Duration
 
 	ctx     context.Context // of the clients; it also ends when one of them fails
 	cancel  context.CancelCauseFunc
@@ -52,32 +54,44 @@ type scene struct {
 }
 
 func newScene(t *testing.T, binary string, c cell) *scene {
+	o := nodes.Options{Binary: binary, Nodes: 1, Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB")}}
+	if c.via == "follower" {
+		o.Nodes = 3
+	}
+	s := startScene(t, o, patience)
+	s.protocol = c.protocol
+	s.awaitVersion(3)
+	return s
+}
+
+func startScene(t *testing.T, o nodes.Options, patience time.Duration) *scene {
 	free := func() string {
 		_, address, err := ports.Free()
 		require.NoError(t, err)
 		return address
 	}
-	all := []addresses{{amqp: free(), api: free()}}
-	for c.via == "follower" && len(all) < 3 {
-		all = append(all, addresses{amqp: free(), api: free()})
+	s := &scene{t: t, patience: patience}
+	for range o.Nodes {
+		s.all = append(s.all, addresses{amqp: free(), api: free()})
 	}
-	s := &scene{t: t, protocol: c.protocol}
-	s.cluster = nodestest.Start(t, nodes.Options{
-		Binary: binary, Nodes: len(all), Args: []string{"--memory-limit", fmt.Sprint(limitMiB, "MiB")},
-		ArgsOf: func(i int) []string { return []string{"--amqp", all[i].amqp, "--api", all[i].api} },
-	})
+	o.ArgsOf = func(i int) []string { return []string{"--amqp", s.all[i].amqp, "--api", s.all[i].api} }
+	s.cluster = nodestest.Start(t, o)
+	for i, n := range s.cluster.Nodes() {
+		s.all[i].native = n.Addr
+	}
 	s.admin = s.cluster.Dial(t, client.WithRetryBusy())
-	i := (slices.Index(s.cluster.Nodes(), s.cluster.SettledLeader(t, s.admin)) + 1) % len(all)
-	s.at = all[i]
-	s.at.native = s.cluster.Nodes()[i].Addr
+	s.at = s.all[(slices.Index(s.cluster.Nodes(), s.cluster.SettledLeader(t, s.admin))+1)%o.Nodes]
 	s.admitClients()
 	t.Cleanup(s.clients.Wait)
-	require.Eventually(t, func() bool { return s.admin.RequireMachineVersion(s.ctx, 3) == nil }, patience, 20*time.Millisecond)
 	return s
 }
 
+func (s *scene) awaitVersion(v int) {
+	require.Eventually(s.t, func() bool { return s.admin.RequireMachineVersion(s.ctx, v) == nil }, patience, 20*time.Millisecond)
+}
+
 func (s *scene) admitClients() {
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), s.patience)
 	s.t.Cleanup(cancel)
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 }
@@ -155,7 +169,7 @@ func (s *scene) consume(queues []string) *atomic.Int64 {
 	s.each(len(queues), func(i int) error {
 		l, err := s.connect(dial)
 		if err == nil {
-			s.background(func() error { return l.consume(s.ctx, queues[i], func(n int) { received.Add(int64(n)) }) })
+			s.background(func() error { return l.consume(s.ctx, queues[i], func([]byte) { received.Add(1) }) })
 		}
 		return err
 	})
@@ -203,8 +217,7 @@ func repeat(pause time.Duration, step func()) (stop func()) {
 
 // watchMemory measures the nodes until check is called. Mapped files, such as the program, do not count:
 // the kernel can drop their pages.
-func (s *scene) watchMemory() (check func()) {
-	all := s.cluster.Nodes()
+func watchMemory(t *testing.T, limitMiB int, all ...*nodes.Node) (check func()) {
 	peaks := make([]int, len(all))
 	stop := repeat(10*time.Millisecond, func() {
 		for i, n := range all {
@@ -218,11 +231,11 @@ func (s *scene) watchMemory() (check func()) {
 	})
 	return func() {
 		stop()
-		s.t.Logf("peaks in MiB: %v", peaks)
+		t.Logf("peaks in MiB: %v", peaks)
 		for i, n := range all {
-			assert.True(s.t, n.Running(), "%s has ended", n.Name)
-			assert.Positive(s.t, peaks[i])
-			assert.LessOrEqual(s.t, peaks[i], limitMiB, "MiB of %s", n.Name)
+			assert.True(t, n.Running(), "%s has ended", n.Name)
+			assert.Positive(t, peaks[i])
+			assert.LessOrEqual(t, peaks[i], limitMiB, "MiB of %s", n.Name)
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestSliceOfOverloads(t *testing.T) {
 
 func (c cell) run(t *testing.T, binary string) {
 	s := newScene(t, binary, c)
-	defer s.watchMemory()()
+	defer watchMemory(t, limitMiB, s.cluster.Nodes()...)()
 	func() {
 		defer s.dismissClients()
 		if !c.overload.fills {
@@ -88,7 +88,7 @@ func stalledReaders(s *scene) {
 		l, err := s.connect(dialStalling)
 		if err == nil {
 			s.background(func() error {
-				_ = l.consume(s.ctx, queues[i], func(int) {}) // the node may close it
+				_ = l.consume(s.ctx, queues[i], func([]byte) {}) // the node may close it
 				return nil
 			})
 		}
@@ -113,7 +113,7 @@ func idleConnections(s *scene) {
 	s.each(connections, func(i int) error {
 		l, err := s.connect(dial)
 		if err == nil && accepted.Add(1)%4 == 0 {
-			s.background(func() error { return unlessRefused(l.consume(s.ctx, queues[i%len(queues)], func(int) {})) })
+			s.background(func() error { return unlessRefused(l.consume(s.ctx, queues[i%len(queues)], func([]byte) {})) })
 		}
 		return unlessRefused(err)
 	})
