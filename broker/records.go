@@ -3,7 +3,10 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -32,8 +35,8 @@ func (k *recordCheck) all(records []byte, count uint32) error {
 		return refuse(api.CodeTooLarge, "%d messages, at most %d", k.messages+int(count), o.MessagesMax)
 	}
 	err := transport.EachRecord(records, count, k.one)
-	if err == nil {
-		return nil
+	if _, refused := errors.AsType[*refusedError](err); err == nil || refused {
+		return err
 	}
 	return refuse(recordCode(err), "message %d: %v", k.messages, err)
 }
@@ -80,10 +83,32 @@ func (k *recordCheck) checkSize(n int) error {
 		return nil
 	}
 	if err := in.require(command.VersionLarge, "a message above 1 MiB"); err != nil {
+		if in.shard.catchesUp() {
+			r := frames.Refusal(api.CodeBusy, "this node is catching up, and does not know yet whether the shard takes a message above 1 MiB")
+			r.Cause, r.RetryAfterMs = api.CauseLag, catchUpRetryMillis
+			return &refusedError{r}
+		}
 		return fmt.Errorf("%w: %d bytes, and %v", record.ErrTooLarge, n, err)
 	}
 	if s := in.c.b.shards.layout().Shard(in.shard.id); s != nil && s.Durability == api.DurabilityMemory {
 		return fmt.Errorf("%w: %d bytes, and a memory queue takes at most 1 MiB: use a queue on disk", record.ErrTooLarge, n)
 	}
 	return nil
+}
+
+const (
+	catchUpRetryMillis = 1000
+	staleState         = 10 * time.Second
+)
+
+// catchesUp reports whether the replica of this node has no state yet, or an old one and entries to
+// apply. The shard may then have a higher machine version than that state.
+func (sh *shard) catchesUp() (behind bool) {
+	if rep := sh.local.Load(); rep != nil {
+		lags := rep.group.Lag() > 0
+		rep.group.View(func(s *fsm.View) {
+			behind = s.Index() == 0 || lags && time.Since(time.UnixMilli(s.Clock().WallMillis)) > staleState
+		})
+	}
+	return behind
 }

@@ -74,6 +74,7 @@ func (s *scene) persist(number int, run func(link) error) {
 				break
 			}
 			s.t.Logf("%s client %d: %v", p.name, number, err)
+			assert.NotContains(s.t, err.Error(), "version", "a node that catches up must not ask for an upgrade")
 		}
 		return nil
 	})
@@ -81,7 +82,7 @@ func (s *scene) persist(number int, run func(link) error) {
 
 // oldConsumer starts a consumer of the last release, and returns the count of its different messages.
 func (s *scene) oldConsumer(queue string) *atomic.Int64 {
-	cmd := exec.CommandContext(s.ctx, releasedProgram(s.t), "consume", queue)
+	cmd := exec.CommandContext(s.ctx, releasedProgram(s.t), "consume", queue, "--follow")
 	cmd.Env, cmd.Stderr = []string{"FERRY_URL=" + s.cluster.URL(0), "FERRY_TIMEOUT=2m"}, os.Stderr
 	output, err := cmd.StdoutPipe()
 	require.NoError(s.t, err)
@@ -223,8 +224,8 @@ func TestLargeMessagesWaitForTheEndOfAnUpgrade(t *testing.T) {
 // requireLarge requires that a queue has the first n large bodies in order, and removes them.
 func (s *scene) requireLarge(queue string, n int) {
 	s.t.Helper()
-	bodies := strings.Fields(s.cluster.Ferry(s.t, "", "consume", queue, "--count", fmt.Sprint(n)))
-	require.Len(s.t, bodies, n)
+	bodies := strings.Fields(s.cluster.Ferry(s.t, "", "consume", queue, "--idle", "1m", "--count", fmt.Sprint(n)))
+	require.Equal(s.t, n, len(bodies))
 	for i, body := range bodies {
 		require.True(s.t, body == string(largeBody(i)), "message %d of %s", i, queue)
 	}
