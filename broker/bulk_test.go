@@ -79,3 +79,34 @@ func TestSmallCommandsShareAnEntry(t *testing.T) {
 		}
 	})
 }
+
+// Publishers with one large message each share an entry, also if a follower forwards the messages.
+func TestSingleLargeMessagesShareAnEntry(t *testing.T) {
+	for _, node := range []string{"leader", "follower"} {
+		t.Run(node, func(t *testing.T) {
+			p := newPair(t, func(o *Options) { o.EntriesInFlight = 1 })
+			b := map[string]*Broker{"leader": p.a, "follower": p.b}[node]
+			var clients [9]*testClient
+			for i := range clients {
+				clients[i] = attached(t, b, byte(i+1))
+			}
+			clients[0].create("q")
+			p.g.hold()
+			var streams []uint32
+			for _, c := range clients {
+				streams = append(streams, c.publish("q", strings.Repeat("x", 100<<10)))
+				waitFor(t, "the leader has the publish", func() bool {
+					return p.g.heldCount() == 1 && p.g.heldOps()+queuedOps(p.a, p.g) == len(streams)
+				})
+			}
+			p.g.release(nil)
+			entries := map[uint64]int{}
+			for i, c := range clients {
+				entries[c.wantCode(streams[i], api.CodeOK).Index]++
+			}
+			if len(entries) > 2 {
+				t.Errorf("publishes by entry: %v, want all after the first in one", entries)
+			}
+		})
+	}
+}

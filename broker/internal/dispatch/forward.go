@@ -145,7 +145,7 @@ func (p *peer) takeSubmit(payload []byte) error {
 			g.peerResult(&o, frames.Refusal(api.CodeMalformed, "this command is not one of a client"))
 			continue
 		}
-		o.Kind = command.Kind(content[0])
+		o.Kind, o.Items = command.Kind(content[0]), messagesOf(content)
 		command := s.Commands[from:c.Offset()]
 		needsRoom := func() bool {
 			if i < len(growing) {
@@ -191,6 +191,21 @@ func (p *peer) refuseUnserved(s *transport.PeerSubmit) {
 		p.unserved[s.Group] = max(p.unserved[s.Group], (s.First+i)>>generationShift+1)
 	}
 	p.push(relayJob{group: s.Group, output: item})
+}
+
+// messagesOf returns the number of messages of a publish with more than smallBytes. It returns 0 for
+// other commands, for which an estimate is good enough.
+func messagesOf(content []byte) uint32 {
+	if len(content) <= smallBytes {
+		return 0
+	}
+	switch decoded, _ := command.Decode(content); x := decoded.(type) {
+	case *command.Publish:
+		return x.Count
+	case *command.Route:
+		return x.Count
+	}
+	return 0
 }
 
 // sessionOf returns the session of a client's command, which follows the kind.

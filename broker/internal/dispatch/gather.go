@@ -17,7 +17,8 @@ const (
 
 // gathering decides how long the leader waits between two entries. The dispatcher's mutex guards it.
 type gathering struct {
-	awaited int // commands to wait for after the newest entry; 0: none
+	awaited int  // commands to wait for after the newest entry; 0: none
+	bulky   bool // see proposed
 
 	began, end int64 // of the wait; equal until the entry is done
 	before     int   // queued commands when it began
@@ -26,12 +27,15 @@ type gathering struct {
 	pause, skip int     // pause grows with each wait that does not pay; skip is the entries until the next wait
 }
 
-// proposed notes a new entry.
-func (g *gathering) proposed(sessions, commands int) {
-	g.awaited, g.end = 0, g.began
+// proposed notes a new entry. bulky means that its messages are large. Such an entry has room for only a few
+// clients, and their next messages take longer to arrive. So the leader waits for all, and up to twice as long.
+func (g *gathering) proposed(sessions, commands int, bulky bool) {
+	g.awaited, g.end, g.bulky = 0, g.began, bulky
 	switch {
 	case g.skip > 0:
 		g.skip--
+	case bulky && sessions >= gatherSessions/2:
+		g.awaited = commands
 	case sessions >= gatherSessions && commands <= 2*sessions:
 		g.awaited = commands * gatherPercent / 100
 	}
@@ -41,6 +45,9 @@ func (g *gathering) proposed(sessions, commands int) {
 func (g *gathering) done(now, took int64, queued int) {
 	if g.rate > 0 { // the last wait has paid if the clients then fell silent
 		g.judge(float64(queued) < g.rate*float64(took)/2)
+	}
+	if g.bulky {
+		took *= 2
 	}
 	g.began, g.end = now, now+min(took, int64(gatherMax))
 	g.before, g.rate = queued, 0

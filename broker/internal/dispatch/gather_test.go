@@ -45,7 +45,7 @@ func (c crowd) latency(gathers bool) float64 {
 		}
 		if entry == nil && queued != nil && (!gathers || g.wait(now, len(queued)) <= 0) {
 			entry, queued, end = queued, nil, now+took
-			g.proposed(len(entry), len(entry))
+			g.proposed(len(entry), len(entry), false)
 		}
 	}
 	return float64(sum) / float64(count)
@@ -77,7 +77,7 @@ func TestGatheringHelpsWaitingClientsAndCostsOthersLittle(t *testing.T) {
 func TestAWaitForClientsThatDoNotReturnIsLimited(t *testing.T) {
 	for took, want := range map[time.Duration]time.Duration{0: 0, time.Millisecond: time.Millisecond, time.Minute: gatherMax} {
 		var g gathering
-		g.proposed(64, 64)
+		g.proposed(64, 64, false)
 		g.done(0, int64(took), 1)
 		var now time.Duration
 		for left := g.wait(0, 1); left > 0; left = g.wait(int64(now), 1) {
@@ -86,5 +86,18 @@ func TestAWaitForClientsThatDoNotReturnIsLimited(t *testing.T) {
 		if now != want {
 			t.Errorf("after an entry of %v a command waits %v, want %v", took, now, want)
 		}
+	}
+}
+
+func TestLeaderWaitsForAllPublishersOfLargeMessages(t *testing.T) {
+	const clients, took = gatherSessions / 2, 1000
+	var g gathering
+	g.proposed(clients, clients, true)
+	g.done(0, took, 0)
+	if wait := g.wait(0, clients-1); wait != 2*took {
+		t.Errorf("it waits %v for the last client", wait)
+	}
+	if wait := g.wait(1, clients); wait > 0 {
+		t.Errorf("it waits %v after the last client", wait)
 	}
 }

@@ -16,7 +16,8 @@ const (
 	settleLead   = 1 << 20  // bytes by which a session may be ahead of the others and still settle first
 	smallBytes   = 16 << 10 // limit of a batch that need not wait for large ones
 	fewItems     = 1280     // messages and settles of a large entry; the state machine limits the work of an entry
-	itemBytes    = 64       // assumed size of a message in a forwarded command
+	itemBytes    = 64       // assumed size of a message in a forwarded command that was not counted
+	fewSessions  = 128      // limit for singlesFit, which looks at each
 	idleSessions = 256      // sessions that are kept before sweep removes any
 )
 
@@ -185,6 +186,22 @@ func (q *queue) takeSmall() *batch {
 		return q.fill(q.takeTurn(f), limit)
 	}
 	return nil
+}
+
+// singlesFit reports whether all commands fit into limit bytes, and are large only because of single
+// messages, at most one of each session. Such publishers mostly wait for their answers. Dividing their
+// messages among several entries would only add fsyncs.
+func (q *queue) singlesFit(limit int) bool {
+	if q.bytes > limit || len(q.turns) > fewSessions {
+		return false
+	}
+	rest := q.bytes
+	for _, f := range q.turns {
+		if o := &f.batches[0].ops[0]; o.Items == 1 && int(o.bytes) == f.bytes {
+			rest -= f.bytes
+		}
+	}
+	return rest <= min(smallBytes, q.limit/2)
 }
 
 // next returns the session with the next turn, or nil if the turn has more than left bytes.

@@ -124,7 +124,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 		}
 		d.roomMade()
 		d.inFlight.add(b, 1)
-		d.gathering.proposed(b.turns, len(b.ops))
+		d.gathering.proposed(b.turns, len(b.ops), len(b.commands) > smallBytes*b.items())
 		d.clock.lastEntry = now
 		return b, 0
 	}
@@ -136,7 +136,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 		return nil, wait
 	}
 	d.inFlight.add(nil, 1)
-	d.gathering.proposed(0, 0)
+	d.gathering.proposed(0, 0, false)
 	d.clock.lastEntry = now
 	return nil, 0
 }
@@ -145,7 +145,7 @@ func (r *runner) nextEntry() (*batch, time.Duration) {
 // one with others. Each entry costs every node an fsync, and would wait there for the one before it.
 func (r *runner) joinWait(now int64) time.Duration {
 	d := r.d
-	if d.inFlight.all > 1 || d.queue.bytes == 0 || d.queue.bytes >= d.node.o.EntryBytes/2 {
+	if d.inFlight.all > 1 || d.queue.bytes == 0 || r.enoughQueued() {
 		return 0
 	}
 	if d.inFlight.all == 0 {
@@ -168,11 +168,17 @@ func (r *runner) take(limit int, oversizedInFlight bool) *batch {
 	return r.d.queue.takeUpTo(limit)
 }
 
+// enoughQueued reports whether the queued commands are worth an entry without waiting for more.
+func (r *runner) enoughQueued() bool {
+	q, full := &r.d.queue, r.d.node.o.EntryBytes
+	return q.bytes >= full/2 && !q.singlesFit(bulkFactor*full)
+}
+
 // entryBytes returns the largest size of the next entry. Large entries cost less for each message,
 // but consumers and clients that publish little wait for them.
 func (r *runner) entryBytes(now int64) int {
 	d := r.d
-	if now-r.mixedSeen > int64(onlyBulk) {
+	if now-r.mixedSeen > int64(onlyBulk) || d.queue.singlesFit(bulkFactor*d.node.o.EntryBytes) {
 		return bulkFactor * d.node.o.EntryBytes
 	}
 	return d.node.o.EntryBytes * 3 / 2 // a full batch of a client fits beside the acks of others
