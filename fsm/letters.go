@@ -23,7 +23,6 @@ type RoutedLetters struct {
 	QueueLabels    []api.Label
 	ExchangeLabels []api.Label
 	Trails         bool // their copies can have record.TagTrail
-	MessageMax     int  // of a copy, in bytes
 
 	Letters []BrowsedMessage
 	Next    uint64 // see BrowsePage, also for More
@@ -41,7 +40,7 @@ func (s *View) RoutedLetters(queueID, after uint64, limit int) RoutedLetters {
 	}
 	page, _ := s.Browse(q.name+api.DeadLetterSuffix, BrowseQuery{After: after, States: api.StatesOf(api.MessageReady), Limit: limit})
 	r := RoutedLetters{Queue: q.name, Route: q.rules().DeadLetterRoute, QueueLabels: q.options.get().Labels, Trails: s.version.KeepsTrails(),
-		MessageMax: s.messageMax(), Letters: page.Messages, Next: page.Next, More: page.More, lettersID: q.deadLetter}
+		Letters: page.Messages, Next: page.Next, More: page.More, lettersID: q.deadLetter}
 	if e := s.exchanges.Get(r.Route.Exchange); e != nil {
 		r.ExchangeLabels = e.Labels
 	}

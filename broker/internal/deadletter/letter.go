@@ -17,11 +17,10 @@ const persistent = 2
 
 // rewriter makes the routed copies of one queue's dead letters.
 type rewriter struct {
-	route      api.DeadLetterRoute
-	queue      string // the native name
-	queueID    uint64
-	messageMax int
-	trails     bool // the machine version keeps them, and homes
+	route   api.DeadLetterRoute
+	queue   string // the native name
+	queueID uint64
+	trails  bool // the machine version keeps them, and homes
 
 	// The names that AMQP programs know:
 	queueName, exchangeName string
@@ -84,11 +83,15 @@ func (w *rewriter) rewrite(stored []byte, died *api.Death) (c routedCopy, err er
 		c.to = w.address(keys, h.circle())
 	}
 
+	messageMax := record.SmallMax // a letter never becomes large, because its consumer may be unable to read it then
+	if record.IsLarge(stored) {
+		messageMax = record.MessageMax
+	}
 	// The copy has as much as fits: the history, or else the new exchange and keys, or else nothing new.
 	for _, headers := range [...]table.Table{h.write(p.Headers, &d), p.Headers} {
 		p.Headers = headers
 		letter.Envelope = &record.Envelope{Exchange: w.exchangeName, Keys: keys, Properties: p.AppendTo(nil)}
-		if enclosed && record.LogicalSize(&letter) <= w.messageMax {
+		if enclosed && record.LogicalSize(&letter) <= messageMax {
 			if c.record, err = record.Append(nil, &letter); err == nil {
 				return c, nil
 			}

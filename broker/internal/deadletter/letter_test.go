@@ -1,6 +1,7 @@
 package deadletter
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 	"testing"
@@ -18,7 +19,7 @@ import (
 func newRewriter() *rewriter {
 	return &rewriter{
 		route: api.DeadLetterRoute{Set: true, Exchange: "vhost.v.dlx"}, queue: "vhost.v.q",
-		queueName: "q", exchangeName: "dlx", messageMax: record.MessageMax,
+		queueName: "q", exchangeName: "dlx",
 	}
 }
 
@@ -110,16 +111,20 @@ func TestMessageOfAnotherProtocolGetsAnEnvelope(t *testing.T) {
 }
 
 func TestLetterGetsOnlyWhatFits(t *testing.T) {
-	m, w := published(t, `{}`), newRewriter()
-	w.messageMax = record.LogicalSize(&m)
-	to, got := rewritten(t, w, m, api.DeathExpired)
-	require.Equal(t, "dlx", got.Envelope.Exchange)
-	require.Empty(t, headerOf(got, "x-death"))
-	require.Equal(t, []string{w.queue}, to.Except)
+	for _, size := range []int{record.SmallMax, record.MessageMax} {
+		m, w := published(t, `{}`), newRewriter()
+		m.Body = append(m.Body, make([]byte, size-record.LogicalSize(&m))...)
+		to, got := rewritten(t, w, m, api.DeathExpired)
+		require.Equal(t, "dlx", got.Envelope.Exchange)
+		require.Empty(t, headerOf(got, "x-death"))
+		require.Equal(t, []string{w.queue}, to.Except)
 
-	w.exchangeName = strings.Repeat("x", 100)
-	_, got = rewritten(t, w, m, api.DeathExpired)
-	require.Equal(t, m, got)
+		w.exchangeName = strings.Repeat("x", 100)
+		_, got = rewritten(t, w, m, api.DeathExpired)
+		require.True(t, bytes.Equal(m.Body, got.Body))
+		m.Body, got.Body = nil, nil // too long to compare by reflection, or to print
+		require.Equal(t, m, got)
+	}
 }
 
 func TestCircleLongerThanATrailIsFound(t *testing.T) {
