@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"fmt"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -45,7 +47,9 @@ func checkCommit(in *intake, m *transport.Commit, messages int) error {
 		p := &m.Publishes[i]
 		check.routed = p.Queue == "" && in.require(command.VersionDoors, "routing") == nil
 		if err := check.all(p.Records, p.Count); err != nil {
-			return refuse(err.(*refusedError).Code, "publish %d: %v", i, err)
+			refused := err.(*refusedError)
+			refused.Detail = fmt.Sprintf("publish %d: %v", i, err)
+			return refused
 		}
 	}
 	return nil

@@ -28,6 +28,7 @@ type intake struct {
 	request dispatch.Request
 	handle  *handle // not set for an Open
 	shard   *shard
+	large   int // size of its large message, if the shard takes that
 }
 
 // refusedError is the answer to an operation that must not reach the log.
@@ -59,7 +60,11 @@ func (in *intake) take(o *operation, f transport.Frame) error {
 		return nil // the connection has ended
 	}
 	in.c.memory.submitted(in.request.Cost)
+	in.large = 0
 	x, err := o.decode(in, f.Payload)
+	if rest := len(f.Payload) - in.large; err == nil && frames.Oversized(rest) { // too much for an older leader, or a log in memory
+		err = refuse(api.CodeTooLarge, "%v has %d bytes that belong to no large message, at most %d are taken", f.Op, rest, transport.FrameMax)
+	}
 	if refused, ok := errors.AsType[*refusedError](err); ok {
 		in.c.sender.refuse(&in.request, refused.Result)
 		return nil

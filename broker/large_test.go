@@ -19,6 +19,9 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/record"
+	"github.com/ferrymq/ferrymq/transport/routed"
+	"github.com/ferrymq/ferrymq/transport/wire"
 )
 
 func acceptsLarge(o *Options) { o.MessageMax = api.MaxMessageBytesV4 }
@@ -181,6 +184,58 @@ func TestReleasedClientGetsTheSmallMessagesBehindLargeOnes(t *testing.T) {
 			old.close()
 			time.Sleep(31 * time.Second)
 			require.Zero(t, s.takeSame(s.far, "q", first).Failures)
+		})
+	}
+}
+
+func TestReleasedClientGetsADeadLetterOfOneMiB(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionLarge), messageOfSize(api.MaxMessageBytes)
+		s.declare("first", client.QueueSettings{}, routeTo("q"))
+		s.publishAt(s.near, "first", m)
+		require.NoError(t, s.settle(s.near, s.takeSame(s.near, "first", m).Handle.Reject("bad")))
+		old := attached(t, s.b, 1)
+		old.consume("q", 1)
+		require.True(t, string(m.Body) == bodyOf(t, old.delivery()))
+	})
+}
+
+func attachedForLarge(t *testing.T, b *Broker) *testClient {
+	c := connectTo(t, b)
+	c.send(transport.OpHello, transport.Hello{VersionMin: 1, VersionMax: 1, FrameMax: transport.LargeFrameMax})
+	c.ok(transport.OpOpen, transport.Open{Session: sessionID(1)})
+	c.attach(1, 1)
+	return c
+}
+
+func TestLargeMessageIsToldToWaitWhileItsNodeCatchesUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newLeading(t, "a")
+		c := attachedForLarge(t, startBroker(t, "a", g, nil, acceptsLarge, func(o *Options) { o.Heartbeat = time.Minute }))
+		g.hold()
+		defer g.release(nil)
+		time.Sleep(staleState + time.Second)
+		g.mu.Lock()
+		g.lag = 1
+		g.mu.Unlock()
+		body := strings.Repeat("x", api.MaxMessageBytes+1)
+		require.Equal(t, api.CauseLag, c.wantCode(c.publish("q", body), api.CodeBusy).Cause)
+		require.Equal(t, api.CauseLag, c.wantCode(c.commit(nil, "q", body), api.CodeBusy).Cause)
+	})
+}
+
+func TestOnlyALargeMessageAllowsALargeOperation(t *testing.T) {
+	for _, v := range []command.Version{command.VersionDoors, command.VersionLarge} {
+		synctest.Test(t, func(t *testing.T) {
+			c := attachedForLarge(t, newLargeStage(t, v).b)
+			c.result(c.publish("q", strings.Repeat("x", 3<<20))) // it must not count for the next operation
+
+			to := routed.Address{Keys: slices.Repeat([]string{strings.Repeat("k", 250)}, 12)}
+			one, err := record.Append(to.AppendTo(nil), &record.Message{})
+			require.NoError(t, err)
+			route := transport.Route{OpHeader: c.header(), Count: api.MaxItems, Records: bytes.Repeat(wire.AppendBytes(nil, one), api.MaxItems)}
+			r := c.wantCode(c.send(transport.OpRoute, route), api.CodeTooLarge)
+			require.Contains(t, r.Detail, "belong to no large message")
 		})
 	}
 }

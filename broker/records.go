@@ -93,6 +93,7 @@ func (k *recordCheck) checkSize(n int) error {
 	if s := in.c.b.shards.layout().Shard(in.shard.id); s != nil && s.Durability == api.DurabilityMemory {
 		return fmt.Errorf("%w: %d bytes, and a memory queue takes at most 1 MiB: use a queue on disk", record.ErrTooLarge, n)
 	}
+	in.large = n
 	return nil
 }
 
