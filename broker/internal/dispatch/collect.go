@@ -34,10 +34,11 @@ func (c *collector) run() {
 			c.answerEntry(p.batch, applied.Results)
 		}
 		c.grouping.effects(applied.Effects)
+		handedOver := p.batch != nil && len(p.batch.ops) == 1 && !p.batch.ops[0].frees() && len(applied.Effects) == 1
 		applied.Release()
 		// entryDone must come before flush. A client may act on an answer at once, and must
 		// then meet the new figures, not those of the previous entry.
-		c.entryDone(p.batch)
+		c.entryDone(p.batch, handedOver)
 		c.grouping.flush()
 		if d.o.Applied != nil {
 			d.o.Applied(applied.Activity)
@@ -71,7 +72,8 @@ func resultOf(r *fsm.Result) transport.Result {
 }
 
 // entryDone allows the next entry, and records the state's next deadline and its size.
-func (c *collector) entryDone(b *batch) {
+// handedOver means that the entry only passed one message to a client.
+func (c *collector) entryDone(b *batch, handedOver bool) {
 	d := c.d
 	var next clockState
 	var used memory
@@ -85,7 +87,10 @@ func (c *collector) entryDone(b *batch) {
 	d.mu.Lock()
 	d.inFlight.add(b, -1)
 	if at := d.node.o.Now(); d.inFlight.all == 0 {
-		d.gathering.done(at, at-d.clock.lastEntry, d.queue.commands)
+		took, queued := at-d.clock.lastEntry, d.queue.commands
+		d.gathering.done(at, took, queued)
+		d.pairing.expectPair(handedOver && queued == 0)
+		d.pairing.done(at, took, queued)
 	}
 	d.clock.lateness(next.at, now, d.node.o.Metrics.Late)
 	d.clock.update(next, b == nil, d.node.o.Now())

@@ -67,7 +67,8 @@ type Dispatcher struct {
 	closed    bool
 	inFlight  inFlight
 	gathering gathering
-	holdTill  int64 // time until which nothing is proposed after a failure
+	pairing   gathering // see expectPair; separate, so that its failed waits do not pause the others
+	holdTill  int64     // time until which nothing is proposed after a failure
 	clock     clockState
 	ledTerm   uint64           // the last term in which this node led
 	sent      forwarded        // commands sent to the leader

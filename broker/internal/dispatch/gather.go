@@ -41,6 +41,16 @@ func (g *gathering) proposed(sessions, commands int, bulky bool) {
 	}
 }
 
+// expectPair takes the place of proposed, just before done. After an entry that only handed over one message, its
+// sender and its receiver often both act at once. After a reply, the worker acks and the caller calls again.
+func (g *gathering) expectPair(handedOver bool) {
+	if g.awaited = 0; g.skip > 0 {
+		g.skip--
+	} else if handedOver {
+		g.awaited = 2
+	}
+}
+
 // done begins the wait, when the last entry in flight is applied.
 func (g *gathering) done(now, took int64, queued int) {
 	if g.rate > 0 { // the last wait has paid if the clients then fell silent

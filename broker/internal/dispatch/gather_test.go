@@ -101,3 +101,43 @@ func TestLeaderWaitsForAllPublishersOfLargeMessages(t *testing.T) {
 		t.Errorf("it waits %v after the last client", wait)
 	}
 }
+
+// pairWaits returns the mean wait of the first command after an entry of 100 ticks that handed over a message,
+// and how often the second command shares its entry. The second comes gap ticks after the first.
+func pairWaits(gap func(round int) int64) (wait, shared float64) {
+	const took, rounds = 100, 5000
+	var g gathering
+	var now int64
+	entry := func(handedOver bool) {
+		now += took
+		g.expectPair(handedOver)
+		g.done(now, took, 0)
+	}
+	for round := range rounds {
+		entry(true)
+		for queued, second := 1, now+gap(round); g.wait(now, queued) > 0; wait++ {
+			if now++; now == second {
+				queued, shared = 2, shared+1
+			}
+		}
+		entry(false)
+	}
+	return wait / rounds, shared / rounds
+}
+
+func TestAnAckAndTheNextCallShareAnEntry(t *testing.T) {
+	if wait, shared := pairWaits(func(int) int64 { return 10 }); wait != 10 || shared != 1 {
+		t.Errorf("the first waits %v ticks, and %v of the pairs share an entry", wait, shared)
+	}
+}
+
+func TestWaitsForASecondCommandBecomeRareIfItIsMostlyLate(t *testing.T) {
+	for name, gap := range map[string]func(int) int64{
+		"always":       func(int) int64 { return 1000 },
+		"two of three": func(round int) int64 { return 10 + 1000*int64(round%3) },
+	} {
+		if wait, _ := pairWaits(gap); wait > 1 {
+			t.Errorf("late %s: the first waits %v ticks", name, wait)
+		}
+	}
+}

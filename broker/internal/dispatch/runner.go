@@ -149,7 +149,7 @@ func (r *runner) joinWait(now int64) time.Duration {
 		return 0
 	}
 	if d.inFlight.all == 0 {
-		return d.gathering.wait(now, d.queue.commands)
+		return max(d.gathering.wait(now, d.queue.commands), d.pairing.wait(now, d.queue.commands))
 	}
 	most := joinMax
 	if d.gathering.awaited > 0 { // a second entry in flight would keep the clients in two groups
