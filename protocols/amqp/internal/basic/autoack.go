@@ -1,6 +1,7 @@
 package basic
 
 import (
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -21,6 +22,16 @@ type lateAcks struct {
 	list  []unacked
 	bytes int
 	timer *time.Timer // runs while the list is not empty
+}
+
+// lateChannels are the channels of a connection in which acks wait.
+type lateChannels struct{ deliverers sync.Map }
+
+// flush sends their acks.
+func (l *lateChannels) flush() {
+	for d := range l.deliverers.Range {
+		d.(*deliverer).flushAcks()
+	}
 }
 
 // allowsLateAcks reports whether a queue is exclusive, and has no rule for which unacked messages count.
@@ -47,6 +58,7 @@ func (d *deliverer) ackWritten() {
 		d.sendLateAcks()
 	case late.timer == nil:
 		late.timer = time.AfterFunc(lateAckTime, d.flushAcks)
+		d.allLate.deliverers.Store(d, nil)
 	}
 }
 
@@ -59,9 +71,10 @@ func (d *deliverer) flushAcks() {
 
 // sendLateAcks is like flushAcks. The mutex is held.
 func (d *deliverer) sendLateAcks() {
+	d.settler.settleNow(d.late.list, ack)
 	if d.late.timer != nil {
 		d.late.timer.Stop()
+		d.allLate.deliverers.Delete(d)
 	}
-	d.settler.settleNow(d.late.list, ack)
 	d.late = lateAcks{list: reuse(d.late.list)}
 }

@@ -93,6 +93,21 @@ func TestAutomaticAcks(t *testing.T) {
 				p.requirePromptAcks(in, m)
 			}
 		},
+		"they are sent before another channel deletes the queue": func(t *testing.T, p *program) {
+			second, err := p.conn.Channel()
+			p.must(err)
+			in := p.subscribe(client.QueueSettings{})
+			p.publish(amqp.Publishing{Body: []byte("a")})
+			p.expect(in, "a")
+			p.must(second.Flow(true)) // the writer has noted the message before it sends this answer
+			_, err = second.QueueDelete(p.queue, false, false, false)
+			p.must(err)
+			drops, err := p.node.Conn.Drops(t.Context(), "")
+			p.must(err)
+			for _, d := range drops {
+				require.NotEqual(t, p.queue, d.Name)
+			}
+		},
 		"they are sent before the channel closes": func(t *testing.T, p *program) {
 			q, err := p.QueueDeclare("", false, false, true, false, nil)
 			p.must(err)

@@ -18,7 +18,10 @@ type Queues interface {
 }
 
 // Shared is the state that the channels of a connection share.
-type Shared struct{ credit creditPool }
+type Shared struct {
+	credit creditPool
+	late   lateChannels
+}
 
 // Channel serves the classes basic, confirm and tx of one channel. Its calls must not overlap. After an
 // error the caller must close it.
@@ -37,7 +40,7 @@ type Channel struct {
 // NewChannel returns a channel without consumers, confirms or a transaction.
 func NewChannel(link *channel.Link, shared *Shared, queues Queues) *Channel {
 	settler := newSettler(link)
-	deliverer := newDeliverer(link, settler)
+	deliverer := newDeliverer(link, settler, &shared.late)
 	consumers := &consumers{link: link, queues: queues, pool: &shared.credit, deliverer: deliverer, settler: settler}
 	return &Channel{
 		link: link, consumers: consumers, deliverer: deliverer, settler: settler,
@@ -160,7 +163,7 @@ func (c *Channel) selectTx() error {
 // Flush waits until the cluster has answered all publishes and settles of the channel, and sends their
 // confirms. It returns an error if a publish has failed.
 func (c *Channel) Flush(ctx context.Context) error {
-	c.deliverer.flushAcks() // the next method may delete their queue, which would count them as dropped
+	c.deliverer.allLate.flush() // the next method may delete the queue of such acks, which would count their messages as dropped
 	if err := c.publisher.flush(ctx); err != nil {
 		return err
 	}

@@ -19,6 +19,7 @@ type program struct {
 	t      *testing.T
 	node   *amqptest.Node
 	socket net.Conn
+	conn   *amqp.Connection
 	closed chan *amqp.Error
 	queue  string
 }
@@ -46,7 +47,7 @@ func connect(t *testing.T, node *amqptest.Node, queue string, c amqp.Config) *pr
 	}
 	conn, err := node.TryDial(c)
 	require.NoError(t, err)
-	p.Channel = amqptest.Channel(t, conn)
+	p.conn, p.Channel = conn, amqptest.Channel(t, conn)
 	p.closed = p.NotifyClose(make(chan *amqp.Error, 1))
 	return p
 }

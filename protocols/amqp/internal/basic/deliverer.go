@@ -16,6 +16,7 @@ import (
 type deliverer struct {
 	link    *channel.Link
 	settler *settler
+	allLate *lateChannels
 	ackNext func() // ackWritten, which as a method value would be allocated for each message
 
 	mu        sync.Mutex
@@ -31,8 +32,8 @@ type deliverer struct {
 	method    frame.BasicDeliver
 }
 
-func newDeliverer(link *channel.Link, settler *settler) *deliverer {
-	d := &deliverer{link: link, settler: settler}
+func newDeliverer(link *channel.Link, settler *settler, allLate *lateChannels) *deliverer {
+	d := &deliverer{link: link, settler: settler, allLate: allLate}
 	d.ackNext = d.ackWritten
 	return d
 }
