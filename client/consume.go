@@ -66,6 +66,24 @@ func (c *Conn) Messages(ctx context.Context, queue string, opts ...ConsumeOption
 	}
 }
 
+// AwaitDeliveries waits until the messages of a queue have arrived that the cluster has assigned to this Conn
+// so far. A large one can take minutes, so call it before you conclude from a pause that the queue is empty.
+// It writes a log entry.
+func (c *Conn) AwaitDeliveries(ctx context.Context, queue string) error {
+	// No result overtakes a delivery, and this operation changes nothing, because no consumer has the number 0.
+	_, err := c.laneOf(queue).operate(ctx, &control{
+		op: transport.OpCancel, name: "await deliveries", resource: queue, followsLarge: true,
+		encode: func(dst []byte, h transport.OpHeader) []byte { return transport.Cancel{OpHeader: h}.AppendTo(dst) },
+	}, nil)
+	switch {
+	case errors.Is(err, ErrNotFound):
+		return nil
+	case errors.Is(err, ErrUnknownOutcome):
+		return localError(api.CodeTimeout, "await deliveries", queue, "", ctx.Err())
+	}
+	return err
+}
+
 func (c *Conn) consume(ctx context.Context, queue string, h Handler, opts []ConsumeOption) (*Consumer, error) {
 	var o consumeOptions
 	for _, opt := range opts {

@@ -34,6 +34,7 @@ type control struct {
 	bytes         int  // size of the frame, which counts towards the window; 0: small
 	largest       int  // headers and body of the largest message
 	patient       bool // waits for the answer without a timeout
+	followsLarge  bool // its answer may be behind a large message that the node has not begun to send
 	callerRetries bool // the caller retries if the operation is refused as busy
 	out           *outbox
 	gen           *generation // set if the operation carries messages

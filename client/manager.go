@@ -306,7 +306,9 @@ func (m *manager) checkStall(now time.Time) time.Time {
 		return oldest
 	}
 	due := oldest.Add(stallTimeout)
-	if m.session.operations[0].payload.size() > transport.FrameMax || m.link.largeAt.Load() > oldest.UnixNano() {
+	first := m.session.operations[0].payload
+	ctl, _ := first.(*control)
+	if first.size() > transport.FrameMax || ctl != nil && ctl.followsLarge || m.link.largeAt.Load() > oldest.UnixNano() {
 		due = due.Add(transport.LargeFrameTime) // the operation is a large frame, or its answer is behind one
 	}
 	if now.Before(due) {

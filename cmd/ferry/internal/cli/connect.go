@@ -11,11 +11,14 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/text/duration"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 const (
 	timeoutVariable = "FERRY_TIMEOUT"
 	defaultTimeout  = 10 * time.Second
+	// largeRate is the bytes of a large message for which the default timeout grows by a second.
+	largeRate = 256 << 10
 	// sessionExpiry is short because no command resumes its session: what belongs
 	// to the session of a killed command is removed soon.
 	sessionExpiry = time.Minute
@@ -33,6 +36,7 @@ func (a *app) remote(c *cobra.Command) *cobra.Command {
 		if a.flags.timeout, err = parseTimeout(*timeout); err != nil {
 			return usagef("%s: %w", a.sourceOf(f, "timeout", timeoutVariable).name("timeout", timeoutVariable), err)
 		}
+		a.flags.timeoutGiven = f.Changed("timeout") || a.env(timeoutVariable, "") != ""
 		a.chooseTarget(f)
 		a.path = cmd.CommandPath()
 		defer a.warnUnapplied()
@@ -94,8 +98,13 @@ var silently = client.WithStateFunc(func(client.State, error) {})
 
 // with connects and runs f within the timeout.
 func (a *app) with(ctx context.Context, f func(context.Context, *client.Conn) error) error {
+	return a.withUpload(ctx, 0, f)
+}
+
+// withUpload is like with, for an f that sends a body of so many bytes.
+func (a *app) withUpload(ctx context.Context, bytes int, f func(context.Context, *client.Conn) error) error {
 	return a.unbounded(ctx, func(ctx context.Context, conn *client.Conn) error {
-		ctx, cancel := context.WithTimeout(ctx, a.flags.timeout)
+		ctx, cancel := context.WithTimeout(ctx, a.flags.timeoutFor(bytes))
 		defer cancel()
 		return f(ctx, conn)
 	})
@@ -120,4 +129,14 @@ type globals struct {
 	target
 	timeout time.Duration
 	output  string
+
+	timeoutGiven bool
+}
+
+// timeoutFor returns the limit of a request with a body of so many bytes.
+func (g *globals) timeoutFor(bytes int) time.Duration {
+	if g.timeoutGiven || bytes <= api.MaxMessageBytes {
+		return g.timeout
+	}
+	return g.timeout + time.Duration(bytes/largeRate)*time.Second
 }

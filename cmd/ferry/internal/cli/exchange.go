@@ -184,7 +184,7 @@ func (x exchangeCommands) publish() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return x.a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+		return x.a.withUpload(cmd.Context(), len(m.Body), func(ctx context.Context, conn *client.Conn) error {
 			receipt, err := conn.Route(ctx, client.Route{Exchange: args[0], Keys: *keys, Message: m})
 			if err != nil {
 				return err

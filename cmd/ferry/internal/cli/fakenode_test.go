@@ -33,6 +33,7 @@ type fakeNode struct {
 	loses     bool                              // after these deliveries the queue has no leader
 	changes   bool                              // after the next reply to a query the leader changes, and refuses further queries
 	held      []transport.Delivery              // delayed deliveries, which are sent just before the next reply to a query
+	large     []transport.Delivery              // deliveries that replies overtake; they are sent with the second Cancel, and the first waits for them
 	queryCode api.Code                          // refuses every query, if it is set
 	refuses   api.Code                          // refuses every connection, if it is set
 	silent    bool                              // answers no operation
@@ -82,6 +83,7 @@ type fakeNodeConn struct {
 	t        *transport.Conn
 	handle   uint32
 	consumer uint32
+	waiting  uint32 // stream of the Cancel behind large
 }
 
 func (n *fakeNode) serve(nc net.Conn) {
@@ -192,6 +194,15 @@ func (c *fakeNodeConn) answerControl(stream uint32) {
 
 func (c *fakeNodeConn) operate(f transport.Frame) {
 	n := c.n
+	if f.Op == transport.OpCancel && n.large != nil {
+		if c.waiting == 0 {
+			c.waiting = f.Stream
+			return
+		}
+		c.sendDeliveries(n.large, c.consumer)
+		n.large = nil
+		c.result(c.waiting, n.results[f.Op])
+	}
 	r, ok := n.results[f.Op]
 	if !ok {
 		r = transport.Result{Index: 100, Value: 3}

@@ -2,11 +2,13 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport"
 )
 
 // idleness measures how long no message has come. The time counts only while the
@@ -73,7 +75,14 @@ func (i *idleness) check(ctx context.Context, conn *client.Conn, queue string) (
 	ctx, cancel := context.WithTimeout(ctx, i.timeout)
 	defer cancel()
 	began := time.Now()
-	if _, err := conn.Queue(ctx, queue); err != nil {
+	q, err := conn.Queue(ctx, queue)
+	if err == nil && q.Delivered > 0 { // nodes that do not count them have no large messages
+		err = conn.AwaitDeliveries(ctx, queue)
+	}
+	if i.mayBeBehindLarge(err) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return lastLook, nil
+	}
+	if err != nil {
 		return 0, fmt.Errorf("check whether messages wait: %w", err)
 	}
 	i.mu.Lock()
@@ -87,4 +96,11 @@ func (i *idleness) leaderAnswered() bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.asked.After(i.since)
+}
+
+// mayBeBehindLarge reports whether a large message can explain a missing answer. A consumer does not stay
+// attached to a node that sends nothing.
+func (i *idleness) mayBeBehindLarge(err error) bool {
+	left, attached := i.left()
+	return attached && -left < transport.LargeFrameTime && errors.Is(err, client.ErrTimeout) && !errors.Is(err, client.ErrNoLeader)
 }

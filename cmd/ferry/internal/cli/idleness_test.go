@@ -51,6 +51,14 @@ func TestConsumeWithoutLeader(t *testing.T) {
 		n.held = one("table")
 		require.Equal(t, "table\n", n.run(ExitOK, "", drain...).out)
 	})
+	t.Run("a message that comes after the answer and the timeout", func(t *testing.T) {
+		t.Parallel()
+		n := newFakeNode(t)
+		n.replies["queue"] = transport.QueueReply{Name: "q", Delivered: 1}
+		n.results[transport.OpCancel] = transport.Result{Index: 100, Code: api.CodeNotFound}
+		n.large = one("piano")
+		require.Equal(t, "piano\n", n.run(ExitOK, "", drain...).out)
+	})
 	t.Run("the leader does not answer", func(t *testing.T) {
 		t.Parallel()
 		n := newFakeNode(t)

@@ -82,7 +82,7 @@ func (a *app) runPublish(ctx context.Context, p *publishFlags, args []string) er
 	if m.Body, err = a.body(p.input, args[1:]); err != nil {
 		return err
 	}
-	return a.with(ctx, func(ctx context.Context, conn *client.Conn) error {
+	return a.withUpload(ctx, len(m.Body), func(ctx context.Context, conn *client.Conn) error {
 		if p.noConfirm {
 			return a.publishUnconfirmed(ctx, conn, args[0], m)
 		}
