@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"context"
+
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -29,17 +31,17 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 	case m.Action == api.AmendEdit:
 		return x, prepareEdit(in, x)
 	case in.shard.leads() && in.c.rights.checkAmend(x) == "": // a change that will be denied must not read records
-		addDedupIDs(in.shard.group, x)
+		addDedupIDs(in.o, in.shard.group, x)
 	}
 	return x, nil
 }
 
 // addDedupIDs completes a change that brings messages into a queue with unique jobs. The leader does it,
 // because another node may not have the records.
-func addDedupIDs(g Group, x *command.Amend) {
+func addDedupIDs(o *Options, g Group, x *command.Amend) {
 	var records fsm.MovedRecords
 	g.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
-	x.DedupIDs = records.DedupIDs()
+	x.DedupIDs = frames.DedupIDs(context.Background(), &o.Budget.LargeReads, records)
 }
 
 func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
@@ -69,7 +71,7 @@ func (sh *shard) prepareAmend(x *command.Amend) *transport.Result {
 	if hasLayout(sh.o) && lacksAttributes(sh.group, x.Items) {
 		return new(frames.Refusal(api.CodeConflict, fileIsLost(sh.o.Node)))
 	}
-	addDedupIDs(sh.group, x)
+	addDedupIDs(sh.o, sh.group, x)
 	return refuseErasingEdit(sh.o, sh.group, x)
 }
 
@@ -85,7 +87,7 @@ func prepareEdit(in *intake, x *command.Amend) error {
 	if !in.shard.version().EditsMessages() {
 		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
 	}
-	if err := keepEnvelope(in.shard.group, x); err != nil {
+	if err := keepEnvelope(in.o, in.shard.group, x); err != nil {
 		return err
 	}
 	check := recordCheck{in: in}

@@ -105,7 +105,7 @@ func (b *Broker) connect(sh *shard) {
 	sh.watches = watch.NewShard(watch.ShardOptions{Node: b.o.Node, Group: sh.group, Relay: b.relay, Leader: sh.leader})
 	sh.forwarder = deadletter.New(deadletter.Options{
 		Node: b.o.Node, Logger: b.log, View: sh.group.View, Leads: sh.leads, Propose: sh.proposeInOrder,
-		Memory: &b.o.Budget.Letters, Alarm: func() bool { return sh.dispatcher.Refuses() },
+		Memory: &b.o.Budget.Letters, Reads: &b.o.Budget.LargeReads, Alarm: func() bool { return sh.dispatcher.Refuses() },
 		Moved:   func(letters int) { b.metrics.forwarded.Add(float64(letters)) },
 		Dropped: func(letters int) { b.metrics.unroutableLetters.Add(float64(letters)) },
 		Unreadable: func(id api.MessageID, err error) {

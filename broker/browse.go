@@ -101,14 +101,14 @@ func (b *browser) checksRecords() bool {
 }
 
 // reserveAndAdd is like add, but waits for the memory to read an oversized record. For a query with Large, the
-// client's node has done that.
+// caller has done that.
 func (b *browser) reserveAndAdd(ctx context.Context, m *fsm.BrowsedMessage, at command.Clock) (bool, error) {
-	if n := m.Body.Len() - m.Body.InMemory(); frames.Oversized(n) && !b.q.Large {
-		a := b.o.Budget.LargeOut.Open(nil)
-		defer a.Close()
-		if !a.Wait(ctx.Done(), n) {
-			return false, transport.Errorf(api.CodeBusy, "node %s has no memory to read a large message: try again", b.o.Node)
+	if !b.q.Large {
+		release, err := frames.ReserveRead(ctx, &b.o.Budget.LargeReads, m.Body.Len()-m.Body.InMemory(), 1)
+		if err != nil {
+			return false, err
 		}
+		defer release()
 	}
 	return b.add(m, at), nil
 }

@@ -46,7 +46,7 @@ type conn struct {
 	sender  sender
 	queries chan struct{} // has one element for each read in flight
 	watches watch.Set
-	reads   sync.WaitGroup // the goroutines of both
+	reads   sync.WaitGroup // the goroutines of both, and of sendLate
 
 	mu        sync.Mutex
 	published meter

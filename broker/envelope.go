@@ -1,10 +1,12 @@
 package broker
 
 import (
+	"context"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -47,8 +49,14 @@ func originOf(data []byte, queue string) (exchange, key string) {
 
 // keepEnvelope gives an edit without an envelope that of the stored message, with the changes that
 // the edit makes to the headers. Its error is a refusal.
-func keepEnvelope(g Group, x *command.Amend) error {
-	stored, ok := erasedEnvelope(g, x)
+func keepEnvelope(o *Options, g Group, x *command.Amend) error {
+	ref := replacedRecord(g, x)
+	release, err := frames.ReserveRead(context.Background(), &o.Budget.LargeReads, ref.Len(), 2) // loaded and decoded
+	if err != nil {
+		return refuse(api.CodeBusy, frames.NoMemoryToRead)
+	}
+	defer release()
+	stored, ok := loadEnveloped(ref)
 	if !ok {
 		return nil
 	}
@@ -71,18 +79,24 @@ func keepEnvelope(g Group, x *command.Amend) error {
 // refuseErasingEdit refuses a forwarded edit for which keepEnvelope did not find the message, because
 // the sender has no replica or one that lags.
 func refuseErasingEdit(o *Options, g Group, x *command.Amend) *transport.Result {
-	if _, ok := erasedEnvelope(g, x); !ok {
+	ref := replacedRecord(g, x)
+	release, err := frames.ReserveRead(context.Background(), &o.Budget.LargeReads, ref.Len(), 2) // loaded and decoded
+	if err != nil {
+		return new(frames.Refusal(api.CodeBusy, frames.NoMemoryToRead))
+	}
+	defer release()
+	if _, ok := loadEnveloped(ref); !ok {
 		return nil
 	}
 	return new(frames.Refusal(api.CodeConflict, "the edit would erase the envelope of an AMQP message: repeat it at the leader, node "+o.Node))
 }
 
-// erasedEnvelope returns the stored message if it has an envelope and x is an edit without one. It
+// replacedRecord returns the stored record if x is an edit without an envelope, or an empty one. It
 // finds the message by its place, not by its ID: an edit that is repeated after it took effect then
 // gets the same record again, and so its first result.
-func erasedEnvelope(g Group, x *command.Amend) (stored record.Message, ok bool) {
+func replacedRecord(g Group, x *command.Amend) body.Ref {
 	if x.Action != api.AmendEdit || len(x.Items) != 1 || record.HasEnvelope(x.Record) {
-		return stored, false
+		return body.Ref{}
 	}
 	var found fsm.BrowsePage
 	g.View(func(s *fsm.View) {
@@ -91,9 +105,14 @@ func erasedEnvelope(g Group, x *command.Amend) (stored record.Message, ok bool) 
 		}
 	})
 	if len(found.Messages) == 0 || found.Messages[0].Place != x.Items[0].Place {
-		return stored, false
+		return body.Ref{}
 	}
-	data, err := found.Messages[0].Body.Load()
+	return found.Messages[0].Body
+}
+
+// loadEnveloped returns a stored message if it has an envelope.
+func loadEnveloped(ref body.Ref) (stored record.Message, ok bool) {
+	data, err := ref.Load()
 	if err != nil || !record.HasEnvelope(data) { // an edit may replace a record that is lost
 		return stored, false
 	}

@@ -2,11 +2,13 @@ package broker
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/record"
 )
@@ -20,6 +22,8 @@ type eventWriter struct {
 	requests int
 	cost     int
 	scratch  []byte
+
+	late []dispatch.Delivery // are in the frame without their records: see announce
 }
 
 // scratchMax is the size of the buffer that a writer keeps between frames. A larger frame
@@ -115,19 +119,53 @@ func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error
 		w.withhold(d)
 		return nil
 	}
+	if sharesConnections(c.door) && d.Delivery.Token != 0 {
+		return w.announce(d)
+	}
 	if err := w.flush(); err != nil {
 		return err
 	}
+	return w.alone(c.ctx, c.memory.largeOut, d, size, now)
+}
+
+// alone waits for room, and sends a frame with one message. It returns transport.ErrClosed if ctx ends first.
+func (w *eventWriter) alone(ctx context.Context, a *budget.Account, d *dispatch.Delivery, size int, now int64) error {
 	need := 2 * size // loaded and encoded
-	if c.t.WaitRoom(c.ctx) != nil || !c.memory.largeOut.Wait(w.s.Done(), need) {
+	if w.s.c.t.WaitRoom(ctx) != nil || !a.Wait(ctx.Done(), need) {
 		return transport.ErrClosed
 	}
-	defer c.memory.largeOut.Give(need)
+	defer a.Give(need)
 	w.size = size
 	if err := w.delivery(d, size, now); err != nil {
 		return err
 	}
 	return w.flush()
+}
+
+// lateWait is how long an announced message waits for memory. The client waits longer, and then returns the lease.
+const lateWait = 5 * time.Second
+
+// announce adds the delivery of a take without its record, so that the other requests of a shared connection
+// do not wait for the memory of a large message. sendLate repeats the delivery with the record.
+func (w *eventWriter) announce(d *dispatch.Delivery) error {
+	bare := dispatch.Delivery{PeerDelivery: transport.PeerDelivery{Delivery: d.Delivery}}
+	bare.Delivery.Record = nil
+	if err := w.room(bare.Size()); err != nil {
+		return err
+	}
+	w.e.Deliveries, w.late = append(w.e.Deliveries, bare.Delivery), append(w.late, *d)
+	return nil
+}
+
+func (s *sender) sendLate(d *dispatch.Delivery) {
+	ctx, cancel := context.WithTimeout(s.c.ctx, lateWait)
+	defer cancel()
+	a := s.o.Budget.LargeOut.Open(nil)
+	defer a.Close()
+	w := eventWriter{s: s}
+	if err := w.alone(ctx, a, d, d.Size(), s.c.b.now()); err != nil {
+		s.c.b.log.Debug("large message not sent", "remote", s.c.remote, "err", err)
+	}
 }
 
 // withhold leaves out a large message that the client cannot read.
@@ -220,7 +258,11 @@ func (w *eventWriter) flush() error {
 		if err := w.frame(); err != nil {
 			return err
 		}
-		w.s.c.b.metrics.delivered.Add(float64(len(w.e.Deliveries)))
+		w.s.c.b.metrics.delivered.Add(float64(len(w.e.Deliveries) - len(w.late)))
+		for _, d := range w.late {
+			w.s.c.reads.Go(func() { w.s.sendLate(&d) })
+		}
+		w.late = nil
 		clear(w.e.Results)
 		clear(w.e.Deliveries)
 		clear(w.e.Answers)

@@ -67,6 +67,8 @@ func (p *fakePeers) Request(ctx context.Context, node, kind string, body []byte)
 	if l == nil {
 		return nil, transport.Errorf(api.CodeNoLeader, "no link to %s", node)
 	}
+	ctx, replied := context.WithCancel(ctx)
+	defer replied()
 	return l.to.HandlePeerRequest(ctx, kind, body)
 }
 

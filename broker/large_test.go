@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -14,10 +15,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
 	"github.com/ferrymq/ferrymq/transport/routed"
@@ -36,6 +39,7 @@ func newLargeStage(t *testing.T, v command.Version, change ...func(*Options)) *t
 		for _, b := range []*Broker{s.a, s.b} {
 			require.Zero(t, b.o.Budget.LargeIn.Used())
 			require.Zero(t, b.o.Budget.LargeOut.Used())
+			require.Zero(t, b.o.Budget.LargeReads.Used())
 			require.Zero(t, b.o.Budget.Deliveries.Used())
 		}
 	})
@@ -285,6 +289,130 @@ func TestLargeMessagesWaitForTheirOwnMemory(t *testing.T) {
 		out.Close()
 		time.Sleep(time.Second)
 		require.True(t, arrived.Load())
+	})
+}
+
+// dialAsDoor returns a connection like the one that the HTTP requests of a caller share.
+func dialAsDoor(t *testing.T, b *Broker) *client.Conn {
+	c, err := client.Dial(t.Context(), "ferry://node:7700", client.WithFollowLeader(false), client.WithoutRetryBusy(),
+		client.WithDialer(func(context.Context, string) (net.Conn, error) {
+			ours, theirs := transport.Pipe()
+			go b.ServeAs(theirs, access.Principal{User: access.AdminUser}, DoorHTTP, "127.0.0.1:1")
+			return ours, nil
+		}))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, c.Close()) })
+	return c
+}
+
+func TestLargeMessagesWithoutMemoryHoldUpNoOtherRequestOfADoor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx := newLargeStage(t, command.VersionLarge), t.Context()
+		door, large, small := dialAsDoor(t, s.b), messageOfSize(3<<20), messageOfSize(1)
+		s.declare("other", client.QueueSettings{}, client.QueueOptions{})
+		s.publishAt(door, "q", large)
+		others := usedUp(&s.b.o.Budget.LargeOut)
+		var waiting sync.WaitGroup
+		var refusal error
+		waiting.Go(func() { _, refusal = door.Take(ctx, "q", client.TakeOptions{}) })
+		for range 2 * s.b.o.QueriesMax {
+			waiting.Go(func() {
+				for range door.BrowseMessages(ctx, "q", client.Filter{}) {
+				}
+			})
+		}
+		time.Sleep(time.Second)
+		began := time.Now()
+		s.publishAt(door, "other", small)
+		s.takeSame(door, "other", small)
+		require.Less(t, time.Since(began), time.Second)
+		waiting.Wait()
+		require.ErrorIs(t, refusal, client.ErrBusy)
+
+		s.publishAt(door, "q", small)
+		time.AfterFunc(time.Second, others.Close)
+		taken, err := door.Take(ctx, "q", client.TakeOptions{Max: 2})
+		require.NoError(t, err)
+		require.True(t, len(taken) == 2 && bytes.Equal(large.Body, taken[0].Body) && bytes.Equal(small.Body, taken[1].Body))
+		require.Zero(t, taken[0].Failures)
+	})
+}
+
+func TestLeaderReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)
+		s.declare("jobs", client.QueueSettings{}, client.QueueOptions{Unique: true})
+		s.declare("first", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "jobs"})
+		waits := func(name string, read func()) {
+			began := time.Now()
+			time.AfterFunc(time.Second/2, usedUp(&s.a.o.Budget.LargeReads).Close)
+			read()
+			require.GreaterOrEqual(t, time.Since(began), time.Second/2, name)
+		}
+		for _, c := range []*client.Conn{s.near, s.far} {
+			s.publishAt(c, "q", m)
+			require.NoError(t, s.settle(c, s.takeSame(c, "q", m).Handle.Reject("bad")))
+			waits("edit", func() {
+				_, err := c.EditMessage(ctx, "q.dlq", browseAll(t, s.near, "q.dlq", client.Filter{})[0].MessageRef, m)
+				require.NoError(t, err)
+			})
+			waits("move", func() {
+				_, err := c.Redrive(ctx, client.RedriveOptions{From: "q.dlq", To: "jobs"})
+				require.NoError(t, err)
+			})
+			s.takeSame(c, "jobs", m)
+		}
+		s.publishAt(s.near, "first", m)
+		taken := s.takeSame(s.near, "first", m)
+		waits("browse of another node", func() {
+			for _, err := range s.far.BrowseMessages(ctx, "first", client.Filter{}) {
+				require.NoError(t, err)
+			}
+		})
+		waits("record for another node", func() {
+			x := transport.PeerDelivery{RecordBytes: 3 << 20, Delivery: transport.Delivery{Index: taken.ID.Index}}
+			q := transport.PeerEvents{Deliveries: []transport.PeerDelivery{x}}
+			record, err := s.b.o.Peers.Request(ctx, "a", dispatch.RequestRecord, q.AppendTo(nil))
+			require.NoError(t, err)
+			require.True(t, bytes.HasSuffix(record, m.Body))
+		})
+
+		others := usedUp(&s.a.o.Budget.LargeReads)
+		require.NoError(t, s.settle(s.near, taken.Handle.Reject("bad")))
+		time.Sleep(7 * time.Second) // the first wait has failed
+		require.Equal(t, 1, len(s.contents("first.dlq")))
+		others.Close()
+		s.takeSame(s.near, "jobs", m)
+	})
+}
+
+func TestLargeBroadcastWithoutAcksCrossesALinkOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)
+		require.NoError(t, s.near.CreateTopic(ctx, "t", client.TopicSettings{}))
+		var intact atomic.Int32
+		for _, queue := range []string{"x", "y", "z"} {
+			require.NoError(t, s.near.Subscribe(ctx, client.Subscription{Topic: "t", Queue: queue}))
+			_, err := s.dial(s.b).Consume(ctx, queue, func(_ context.Context, d *client.Delivery) error {
+				if bytes.Equal(m.Body, d.Body) {
+					intact.Add(1)
+				}
+				return nil
+			}, client.WithoutAcks())
+			require.NoError(t, err)
+		}
+		link := s.a.o.Peers.(*fakePeers)
+		link.record()
+		s.publishAt(s.near, "t", m)
+		time.Sleep(5 * time.Second)
+		require.EqualValues(t, 3, intact.Load())
+		sent := 0
+		for _, e := range recorded[transport.PeerEvents](link, transport.OpPeerEvents) {
+			for _, x := range e.Deliveries {
+				sent += len(x.Delivery.Record)
+			}
+		}
+		require.InDelta(t, len(m.Body), sent, 1000)
 	})
 }
 

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"errors"
 	"net"
 	"time"
@@ -46,6 +47,9 @@ type connMemory struct {
 	reading *budget.Account // has the frame that is being read, or is nil; used by the reader
 }
 
+// sharesConnections reports whether unrelated requests of a door use one connection. Such a door has no consumers.
+func sharesConnections(d Door) bool { return d == DoorHTTP || d == DoorSQS || d == DoorManagement }
+
 func openMemory(b *budget.Budget, nc net.Conn, door Door) *connMemory {
 	var evict func()
 	if door == DoorTCP {
@@ -61,7 +65,7 @@ func openMemory(b *budget.Budget, nc net.Conn, door Door) *connMemory {
 		paid := budget.Unlimited()
 		m.itself, m.requests, m.largeIn, m.deliveries = paid, paid, paid, paid
 	}
-	if door != DoorHTTP && door != DoorSQS && door != DoorManagement {
+	if !sharesConnections(door) {
 		m.deliveries = b.Deliveries.Open(evict)
 	}
 	return m
@@ -164,14 +168,31 @@ func (c *conn) takeLarge(size int) error {
 
 // replyBytes returns the memory to reserve for the reply to a query. Its size is not known in advance.
 func (c *conn) replyBytes(q *transport.Query) int {
-	var browse transport.BrowseQuery
 	switch {
-	case q.Kind == transport.QueryBrowse && browse.Decode(q.Body) == nil && browse.Large:
-		return 3 * api.MaxMessageBytesV4 // loaded, and encoded twice
+	case browsesLarge(q):
+		return largeReplyBytes
 	case q.Kind == transport.QueryBrowse:
 		return 2 * c.b.o.smallMax() // loaded and encoded
 	case queryScopes[q.Kind] == ofAll, q.Limit > pageDefault:
 		return budget.SmallBytes
 	}
 	return 0
+}
+
+// largeReplyBytes is the memory of a reply with a large message: loaded, and encoded twice.
+const largeReplyBytes = 3 * api.MaxMessageBytesV4
+
+func browsesLarge(q *transport.Query) bool {
+	var browse transport.BrowseQuery
+	return q.Kind == transport.QueryBrowse && browse.Decode(q.Body) == nil && browse.Large
+}
+
+// reserveReply takes the memory of a reply. Only half of a connection's queries may wait for that of a large
+// message, because the reader stops when all are in use.
+func (c *conn) reserveReply(ctx context.Context, bytes int) bool {
+	a := c.memory.outgoing(bytes)
+	if frames.Oversized(bytes) && len(c.queries) > (cap(c.queries)+1)/2 {
+		return a.Take(bytes)
+	}
+	return a.Wait(ctx.Done(), bytes)
 }

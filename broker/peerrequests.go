@@ -37,8 +37,8 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 	watch.RequestPolled: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
 		return b.relay.OnPolled(body)
 	},
-	dispatch.RequestRecord: func(_ context.Context, b *Broker, body []byte) ([]byte, error) {
-		return b.dispatch.OnRecord(body)
+	dispatch.RequestRecord: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
+		return b.dispatch.OnRecord(ctx, &b.o.Budget.LargeReads, body)
 	},
 	requestCloseConnection: onCloseConnection,
 	transport.ControlSetAccess: func(ctx context.Context, b *Broker, body []byte) ([]byte, error) {
@@ -55,7 +55,7 @@ var peerRequests = map[string]func(ctx context.Context, b *Broker, body []byte) 
 // PeerRequests returns the kinds of requests between nodes that a broker answers.
 func PeerRequests() []string { return slices.Sorted(maps.Keys(peerRequests)) }
 
-// HandlePeerRequest answers a request of another node.
+// HandlePeerRequest answers a request of another node. A large reply keeps its memory until ctx ends.
 func (b *Broker) HandlePeerRequest(ctx context.Context, kind string, body []byte) ([]byte, error) {
 	if answer := peerRequests[kind]; answer != nil {
 		return answer(ctx, b, body)

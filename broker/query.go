@@ -53,7 +53,7 @@ func serveQuery(c *conn, f transport.Frame) error {
 			}
 		}
 		if n := c.replyBytes(&q); n > 0 {
-			if !c.memory.outgoing(n).Wait(ctx.Done(), n) {
+			if !c.reserveReply(ctx, n) {
 				return transport.QueryReply{}, transport.Errorf(api.CodeBusy, "node %s has no memory for the reply: try again", c.b.o.Node)
 			}
 			defer c.memory.outgoing(n).Give(n)
@@ -400,7 +400,7 @@ func (qs *queries) addUnapplied(sh *shard, reply transport.QueryReply, err error
 // onQuery answers requestQuery: from the state if this node leads, or with this node's part of an
 // explanation.
 func (qs *queries) onQuery(ctx context.Context, body []byte) ([]byte, error) {
-	return qs.answerPeer(body, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
+	return qs.answerPeer(ctx, body, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
 		switch {
 		case q.Kind != transport.QueryExplain:
 			return qs.readVerified(ctx, sh, q)
@@ -422,7 +422,7 @@ func (qs *queries) onStaleQuery(ctx context.Context, body []byte) ([]byte, error
 	if a := qs.rules.followCatalog(); m.Users < a.Revoked || m.Users == 0 && a.HasUsers() {
 		return nil, transport.Errorf(api.CodeDenied, "revision %d of the users is outdated", m.Users)
 	}
-	return qs.answerPeer(m.Query, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
+	return qs.answerPeer(ctx, m.Query, func(sh *shard, q *transport.Query) (transport.QueryReply, error) {
 		if rep := sh.readable(); rep != nil {
 			return qs.readStale(ctx, rep, q)
 		}
@@ -430,10 +430,17 @@ func (qs *queries) onStaleQuery(ctx context.Context, body []byte) ([]byte, error
 	})
 }
 
-func (qs *queries) answerPeer(body []byte, answer func(*shard, *transport.Query) (transport.QueryReply, error)) ([]byte, error) {
+func (qs *queries) answerPeer(ctx context.Context, body []byte, answer func(*shard, *transport.Query) (transport.QueryReply, error)) ([]byte, error) {
 	var q transport.Query
 	if err := q.Decode(body); err != nil {
 		return nil, err
+	}
+	if browsesLarge(&q) {
+		release, err := frames.ReserveRead(ctx, &qs.o.Budget.LargeReads, api.MaxMessageBytesV4, 3) // loaded, and encoded twice
+		if err != nil {
+			return nil, err
+		}
+		context.AfterFunc(ctx, release)
 	}
 	sh, err := qs.shards.find(q.Group)
 	if err != nil && hasLayout(qs.o) {

@@ -294,6 +294,8 @@ func (m *manager) deliver(in *transport.Delivery, now time.Time) {
 		k.receive(in, now)
 	} else if in.Consumer&takeBit == 0 {
 		m.cancelStray(in.Consumer)
+	} else if m.lane.passLate(in) {
+		return
 	} else if _, t := m.session.takeOf(in.Consumer); t != nil {
 		t.add(in)
 	}

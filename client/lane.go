@@ -30,6 +30,7 @@ type lane struct {
 	state  State // guarded by the mutex of the Conn's status
 
 	blockedBy atomic.Uint32 // an api.Cause: see Conn.BlockedBy
+	late      sync.Map      // from lateKey to chan []byte: see pendingTake.late
 }
 
 // newLane returns a lane whose manager does not run yet.

@@ -18,6 +18,8 @@ import (
 const (
 	// redriveBatch is the largest number of messages that move in one log entry.
 	redriveBatch = 100
+	// redriveBytes ends a batch of large messages, which the leader reads if the target has unique jobs.
+	redriveBytes = redriveBatch * api.MaxMessageBytes
 	// maxRedriveErrors limits the errors in a RedriveResult.
 	maxRedriveErrors = 100
 )
@@ -269,6 +271,7 @@ func (r *redrive) progress() {
 // drain browses the queue again and moves the messages in batches.
 func (r *redrive) drain(ctx context.Context, s *redriveSource) error {
 	var batch []BrowsedMessage
+	bytes := 0
 	for m, err := range r.c.Browse(ctx, s.queue, s.filter) {
 		if err != nil {
 			return err
@@ -279,13 +282,13 @@ func (r *redrive) drain(ctx context.Context, s *redriveSource) error {
 		if !r.matches(&m) {
 			continue
 		}
-		if batch = append(batch, m); len(batch) < r.batch {
+		if batch, bytes = append(batch, m), bytes+m.Bytes; len(batch) < r.batch && bytes < redriveBytes {
 			continue
 		}
 		if err := r.move(ctx, s.queue, batch); err != nil {
 			return err
 		}
-		batch = batch[:0]
+		batch, bytes = batch[:0], 0
 	}
 	if len(batch) == 0 {
 		return nil

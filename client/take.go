@@ -39,7 +39,8 @@ type TakeMemory interface {
 	// Reserve is called when messages are ready, and may wait. It returns for how many bytes there is room, which
 	// lowers MaxBytes. An error ends the take.
 	Reserve(ctx context.Context) (maxBytes int, err error)
-	// Keep follows each Reserve that has succeeded, with the messages that have come, if any.
+	// Keep follows each Reserve that has succeeded, with the messages that have come, if any. Inside a node, a
+	// further call without messages comes first if the take must wait for a large message.
 	Keep([]Taken)
 }
 
@@ -180,6 +181,9 @@ func (c *Conn) takeOnce(ctx context.Context, queue string, o *TakeOptions) (take
 		return repeatWhile(ctx, c.opts.repeats, func() error {
 			t := &pendingTake{lane: c.laneOf(queue)}
 			r, err := t.lane.operate(ctx, t.control(queue, o), t.ended)
+			if err == nil && len(t.late) > 0 {
+				err = t.awaitLate(ctx, queue, o.Memory)
+			}
 			if err != nil {
 				t.giveUp()
 				return err
@@ -207,6 +211,10 @@ type pendingTake struct {
 	cluster    clusterTag
 	result     *transport.Result    // of the last send; nil while it has not come
 	deliveries []transport.Delivery // by token
+
+	// On the shared connection of a door, the node leaves out a large record, and repeats the delivery with it
+	// when it has the memory. The operation ends before that, so that it holds up no other.
+	late map[lateKey]chan []byte
 
 	finished atomic.Bool // the operation has ended, or the caller has left without its messages
 }
@@ -270,6 +278,60 @@ func (t *pendingTake) add(d *transport.Delivery) {
 	if !known {
 		t.deliveries = slices.Insert(t.deliveries, i, *d)
 	}
+	if key := lateKeyOf(d); len(d.Record) == 0 && t.late[key] == nil {
+		if t.late == nil {
+			t.late = map[lateKey]chan []byte{}
+		}
+		t.late[key] = make(chan []byte, 1)
+		t.lane.late.Store(key, t.late[key])
+	}
+}
+
+// lateWait is how long a take waits for late records. The node gives up earlier.
+const lateWait = 8 * time.Second
+
+type lateKey struct{ incarnation, token uint64 }
+
+func lateKeyOf(d *transport.Delivery) lateKey { return lateKey{d.Incarnation, d.Token} }
+
+// passLate gives a record to the take that waits for it, and reports whether there is one.
+func (l *lane) passLate(d *transport.Delivery) bool {
+	if len(d.Record) <= api.MaxMessageBytes {
+		return false
+	}
+	record, waits := l.late.LoadAndDelete(lateKeyOf(d))
+	if waits {
+		record.(chan []byte) <- d.Record
+	}
+	return waits
+}
+
+// awaitLate completes the deliveries after the operation has ended. memory may be nil.
+func (t *pendingTake) awaitLate(ctx context.Context, queue string, memory TakeMemory) error {
+	defer t.forgetLate()
+	if memory != nil && len(t.deliveries) == 1 {
+		memory.Keep(nil) // takes of small messages need it
+	}
+	ctx, cancel := context.WithTimeout(ctx, lateWait)
+	defer cancel()
+	for i := range t.deliveries {
+		if d := &t.deliveries[i]; len(d.Record) == 0 {
+			select {
+			case d.Record = <-t.late[lateKeyOf(d)]:
+			case <-ctx.Done():
+				err := errorf(api.CodeBusy, "take", queue, "the node has no memory for a large message now: nothing was taken")
+				err.Cause = api.CauseMemory
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (t *pendingTake) forgetLate() {
+	for key := range t.late {
+		t.lane.late.Delete(key)
+	}
 }
 
 func (t *pendingTake) ended(*transport.Result, *Error) { t.giveUp() }
@@ -277,7 +339,10 @@ func (t *pendingTake) ended(*transport.Result, *Error) { t.giveUp() }
 // giveUp is called when the operation ends, and by a caller that leaves with an error. The second of
 // these calls gives the messages back. If that fails, their leases run out.
 func (t *pendingTake) giveUp() {
-	if t.finished.Swap(true) && len(t.deliveries) > 0 {
+	if !t.finished.Swap(true) {
+		return
+	}
+	if t.forgetLate(); len(t.deliveries) > 0 {
 		t.settle(t.deliveries, nackItem(ReasonUnstarted, ""))
 	}
 }

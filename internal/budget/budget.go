@@ -30,8 +30,9 @@ type Budget struct {
 	Letters     Pool // dead letters that the node forwards
 
 	// Large messages have their own pools, so that no small one waits behind them.
-	LargeIn  Pool // from before they are read until they are answered
-	LargeOut Pool // from before they are loaded until the socket has taken them
+	LargeIn    Pool // from before they are read until they are answered
+	LargeOut   Pool // from before they are loaded until the socket has taken them
+	LargeReads Pool // that the node reads for itself or for another node; no slow client holds them
 
 	mu     sync.Mutex               // held by writers of shares
 	shares atomic.Pointer[[]*Share] // replaced, never changed
@@ -50,7 +51,7 @@ const (
 	connectionsPart = 2
 	transitPart     = 8  // each of Publishes, Deliveries, LargeIn and LargeOut
 	briefPart       = 16 // each of Requests and Outputs
-	lettersPart     = 32
+	lettersPart     = 32 // each of Letters and LargeReads
 	// latePart is kept for the connections that come when the node is full.
 	latePart = 32
 
@@ -71,6 +72,7 @@ func New(o Options) *Budget {
 	b.LargeOut.setLimit(max(memory/transitPart, poolMin))
 	b.Requests.setLimit(max(memory/briefPart, poolMin))
 	b.Outputs.setLimit(max(memory/briefPart, poolMin))
+	b.LargeReads.setLimit(max(memory/lettersPart, poolMin))
 	b.Letters.setLimit(max(memory/lettersPart, poolMin))
 	return b
 }
@@ -80,7 +82,7 @@ func (b *Budget) Pools() map[string]*Pool {
 	return map[string]*Pool{
 		"connections": &b.Connections, "publishes": &b.Publishes, "requests": &b.Requests,
 		"outputs": &b.Outputs, "deliveries": &b.Deliveries, "letters": &b.Letters,
-		"large_in": &b.LargeIn, "large_out": &b.LargeOut,
+		"large_in": &b.LargeIn, "large_out": &b.LargeOut, "large_reads": &b.LargeReads,
 	}
 }
 

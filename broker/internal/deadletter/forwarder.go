@@ -46,6 +46,7 @@ type Options struct {
 	Node   string // the name of this node
 	Logger *slog.Logger
 	Memory *budget.Pool // for the letters on their way, of all shards
+	Reads  *budget.Pool // for large letters that are only read
 
 	// View calls f with this node's state, between two entries.
 	View func(f func(*fsm.View))
@@ -281,7 +282,7 @@ func (f *Forwarder) begin(ctx context.Context, id uint64) (m move, ok bool) {
 		}
 	case !m.Route.Set:
 		x := &command.Amend{Queue: m.From, Action: api.AmendMove, To: m.To, Items: m.Items}
-		if f.identify(&m, x); len(x.Items) > 0 {
+		if f.identify(ctx, &m, x); len(x.Items) > 0 {
 			m.result = f.propose(x, &x.OpHeader, m.Owner, revision)
 		} else if !m.More && (m.Obstacle == api.ExplainTargetFull || m.Obstacle == api.ExplainTargetTooSmall) {
 			f.hold(&m, q, revision)

@@ -1,8 +1,10 @@
 package deadletter
 
 import (
+	"context"
 	"time"
 
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -36,12 +38,15 @@ func (r *reread) waits(letters uint64) bool {
 }
 
 // identify completes a move to a target with unique jobs, and removes the letters that it would refuse.
-func (f *Forwarder) identify(m *move, x *command.Amend) {
+func (f *Forwarder) identify(ctx context.Context, m *move, x *command.Amend) {
 	q := f.queues[m.queueID]
 	var records fsm.MovedRecords
 	f.o.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
 	if records != nil {
-		x.DedupIDs = records.DedupIDs()
+		if x.DedupIDs = frames.DedupIDs(ctx, f.o.Reads, records); x.DedupIDs == nil && len(records) > 0 {
+			x.Items, q.cursor, q.taken = nil, fsm.LetterCursor{}, 0 // no later letter overtakes these
+			return
+		}
 		f.o.View(func(s *fsm.View) { q.taken += uint64(m.SkipTaken(s, x)) })
 		q.cursor = m.Next
 	}

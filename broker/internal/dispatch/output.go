@@ -219,6 +219,9 @@ func (g *grouping) fromLeader(e *transport.PeerEvents) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, x := range e.Deliveries {
+		if sharesRecord(e, &x.Delivery) {
+			x.Delivery.Record = e.Deliveries[0].Delivery.Record
+		}
 		if h := s.find(x.Session, x.Epoch, 0); h != nil {
 			x.Delivery.Handle = h.Number
 			item := g.receiver(h.Receiver)

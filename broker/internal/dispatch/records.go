@@ -211,8 +211,8 @@ func (d *Dispatcher) awaitEntry(ctx context.Context, index uint64) {
 	}
 }
 
-// OnRecord answers a RequestRecord.
-func (n *Node) OnRecord(request []byte) ([]byte, error) {
+// OnRecord answers a RequestRecord. The reply keeps its memory until ctx ends.
+func (n *Node) OnRecord(ctx context.Context, memory *budget.Pool, request []byte) ([]byte, error) {
 	var q transport.PeerEvents
 	if err := q.Decode(request); err != nil {
 		return nil, err
@@ -221,6 +221,11 @@ func (n *Node) OnRecord(request []byte) ([]byte, error) {
 	if d == nil || len(q.Deliveries) != 1 {
 		return nil, transport.Errorf(api.CodeInvalid, "the request names no message of a shard on node %s", n.o.Node)
 	}
+	release, err := frames.ReserveRead(ctx, memory, int(q.Deliveries[0].RecordBytes), 3) // loaded, and encoded twice
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, release)
 	return d.recordAsLeader(q.Deliveries[0])
 }
 

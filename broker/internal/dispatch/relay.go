@@ -99,6 +99,10 @@ func (p *peer) send(j *relayJob) error {
 	for i := range j.output.Deliveries {
 		d := &j.output.Deliveries[i]
 		n := d.Size()
+		if rest := n - d.ref.Len(); sharesRecord(&e, &d.Delivery) && size+rest <= transport.LargeFrameMax && contents(&e) < relayFrameItems {
+			size, e.Deliveries = size+rest, append(e.Deliveries, d.PeerDelivery)
+			continue
+		}
 		if d.dropped() {
 			n -= int(d.RecordBytes)
 		}
@@ -129,6 +133,16 @@ func (p *peer) send(j *relayJob) error {
 		}
 	}
 	return p.sendEvents(&e, size)
+}
+
+// sharesRecord reports whether a delivery without acks has the oversized record that begins a frame. The frame
+// has it only once, however many consumers of the node get the message.
+func sharesRecord(e *transport.PeerEvents, x *transport.Delivery) bool {
+	if x.Token != 0 || len(e.Deliveries) == 0 {
+		return false
+	}
+	first := &e.Deliveries[0].Delivery
+	return frames.Oversized(len(first.Record)) && first.Index == x.Index && first.Position == x.Position
 }
 
 func contents(e *transport.PeerEvents) int {

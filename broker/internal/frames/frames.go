@@ -1,13 +1,17 @@
 // Package frames has what is needed to build frames for clients and for other nodes alike:
-// refusals, and the sizes of the parts of a frame before they are encoded.
+// refusals, the sizes of the parts of a frame before they are encoded, and the memory to read large records.
 //
 // It has no state, and never encodes or sends anything; package transport does.
 package frames
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
+	"time"
 
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -42,6 +46,41 @@ const (
 // Oversized reports whether only a large message gives a frame, command or record this size. It then has its
 // own memory and its own turn, so that others do not wait behind it.
 func Oversized(bytes int) bool { return bytes > transport.FrameMax }
+
+// readWait limits ReserveRead, whose caller may be the reader of a link.
+const readWait = 5 * time.Second
+
+// ReserveRead waits for the memory of some copies of a record, if that is oversized.
+func ReserveRead(ctx context.Context, pool *budget.Pool, bytes, copies int) (release func(), err error) {
+	if !Oversized(bytes) {
+		return func() {}, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readWait)
+	defer cancel()
+	a := pool.Open(nil)
+	if !a.Wait(ctx.Done(), copies*bytes) {
+		a.Close()
+		return nil, transport.Errorf(api.CodeBusy, "%s", NoMemoryToRead)
+	}
+	return a.Close, nil
+}
+
+// NoMemoryToRead is the text of the error of ReserveRead.
+const NoMemoryToRead = "the node has no memory to read a large message: try again"
+
+// DedupIDs is like records.DedupIDs, but reserves the memory of each record. It returns nil if there is none;
+// the state machine then answers the move with CodeBusy.
+func DedupIDs(ctx context.Context, pool *budget.Pool, records fsm.MovedRecords) (ids []byte) {
+	for i, r := range records {
+		release, err := ReserveRead(ctx, pool, r.Len(), 1)
+		if err != nil {
+			return nil
+		}
+		ids = append(ids, records[i:i+1].DedupIDs()...)
+		release()
+	}
+	return ids
+}
 
 // ResultBytes returns the largest size of a result.
 func ResultBytes(r *transport.Result) int {

@@ -202,7 +202,9 @@ func (l *Link) serve(f transport.Frame) error {
 	}
 	l.wg.Go(func() {
 		defer func() { <-l.slots }()
-		body, failure := l.peers.serve(l.ctx, l.node, req.Kind, req.Body)
+		ctx, replied := context.WithCancel(l.ctx) // the handler may count the memory of its reply until then
+		defer replied()
+		body, failure := l.peers.serve(ctx, l.node, req.Kind, req.Body)
 		if err := l.reply(f.Stream, body, failure); err != nil {
 			l.peers.opts.Logger.Debug("could not send a reply", "peer", l.node, "request", req.Kind, "error", err)
 		}
