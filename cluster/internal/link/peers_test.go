@@ -190,6 +190,25 @@ func TestRequests(t *testing.T) {
 	})
 }
 
+func TestContextOfAHandlerEndsWithItsReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newMesh(t, nil, "a", "b")
+		defer m.close()
+		m.up("a", "b")
+		served := make(chan context.Context, 1)
+		m.nodes["b"].Handle("keep", func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+			served <- ctx
+			return nil, ctx.Err()
+		})
+		if _, err := m.nodes["a"].Request(t.Context(), "b", "keep", nil); err != nil {
+			t.Fatal(err)
+		}
+		if synctest.Wait(); (<-served).Err() == nil {
+			t.Error("the context has not ended")
+		}
+	})
+}
+
 func TestTooManyRequestsAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMesh(t, nil, "a", "b")
