@@ -13,7 +13,7 @@ import (
 // A late answer is no silence, because a long poll or a slow disk may be the cause. A node is silent
 // if its heartbeat is late, or the Pong for the one Ping that the client sends when traffic stops.
 const (
-	// pingAfter and lateAfter add up to the second after which the nodes replace a leader.
+	// pingAfter and lateAfter add up to the second after which the nodes may replace a leader.
 	pingAfter = 750 * time.Millisecond
 	lateAfter = 250 * time.Millisecond
 	// uploadPerByte is added for the operation that the Ping has to follow: about 1 s for each MiB.

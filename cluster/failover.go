@@ -18,23 +18,15 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Failover replaces a leader that is lost, without waiting for raft's timeouts. Those are
-// long, so that a busy machine causes no election; they still handle all other cases. A
-// leader is lost if its process has ended or is silent.
+// Failover replaces a leader whose process has ended, without waiting for raft's
+// timeouts. Those are long, so that a busy machine causes no election; they still
+// handle frozen processes and broken networks.
 //
 // When a process ends, the kernel closes its connections and its port. So a follower
 // knows that the leader's process has ended if the leader's side closed both the link
 // between the nodes and a raft connection, and the leader's port refuses new
-// connections.
-//
-// A process is silent if neither raft nor the link between the nodes has heard from it for
-// a heartbeat timeout, during which the follower itself was running. A slow disk or a large
-// entry delays raft, but not the pings of the link. The lease of a leader that is silent for
-// a majority has ended. Raft would find the same, but each follower looks only every one to
-// two timeouts, and a majority must have looked.
-//
-// The follower then asks the other voters whether it may start an election.
-// A voter agrees if it has also found that the leader is lost, and if its own log is
+// connections. The follower then asks the other voters whether it may start an election.
+// A voter agrees if it has also found that the process has ended, and if its own log is
 // not longer than the follower's. The follower needs a majority, including itself.
 //
 // This agreement replaces raft's pre-vote. The election begins with raft's TimeoutNow
@@ -51,14 +43,10 @@ const (
 	failoverGrantTime = 100 * time.Millisecond // how long a voter waits for an election that it has agreed to
 	raftLinkSlack     = 500 * time.Millisecond // a raft connection may end this long before the link
 	closedLinksMax    = 16
-
-	silenceMin   = time.Second            // two pings of the link
-	silenceEvery = 250 * time.Millisecond // between checks
-	stalledAfter = 100 * time.Millisecond // a check that is so late shows that this process was stalled
 )
 
-// FailoverRequest asks a voter whether it has also found that the leader is lost,
-// and whether the sender may start an election.
+// FailoverRequest asks a voter whether it has also found that the leader's process has
+// ended, and whether the sender may start an election.
 type FailoverRequest struct {
 	Group     uint32
 	Leader    string // server ID of the leader
@@ -123,68 +111,12 @@ func (n *Node) replaceLeader(r *replica, l closedLink) {
 	if folderOf(leader) != l.hello.ServerID || r.roleOf(r.ServerID()) != voter || !n.processEnded(l, raftEnded) {
 		return
 	}
-	r.replace(n.ctx, lostLeader{leader, term, func() bool { return r.hasNoOtherLeader(leader, term) }}, "the leader's process ended")
-}
-
-// silenceLoop replaces silent leaders, until ctx ends.
-func (r *replica) silenceLoop(ctx context.Context) {
-	var (
-		leader   string // the last one known: raft forgets it when its own timeout ends
-		term     uint64
-		limit    = max(r.opts.HeartbeatTimeout, silenceMin)
-		watching = time.Now() // since then, this process has run without a stall
-	)
-	for pause := silenceEvery; ; {
-		due := time.Now().Add(pause)
-		if !chans.Pause(ctx, pause) {
-			return
-		}
-		if time.Since(due) > stalledAfter {
-			watching = time.Now() // the leader's messages may be waiting to be read
-		}
-		if _, id := r.raft.LeaderWithID(); id != "" {
-			leader, term = string(id), r.raft.CurrentTerm()
-		}
-		if left := limit - min(r.silenceOf(leader, term), time.Since(watching)); left > 0 {
-			pause = min(left, silenceEvery)
-			continue
-		}
-		if r.roleOf(r.ServerID()) == voter {
-			lost := lostLeader{serverID: leader, term: term}
-			lost.holds = func() bool { return r.silenceOf(lost.serverID, lost.term) >= limit }
-			r.replace(ctx, lost, "the leader is silent")
-			// An old finding must not count in a later silence, nor for a second candidate while
-			// this one writes its term to a slow disk.
-			r.failover.setLost(lostLeader{})
-		}
-		leader, pause = "", silenceEvery
-	}
-}
-
-// silenceOf returns how long nothing has come from the leader of a term. It returns 0 if that is no
-// other server, or if the term has ended.
-func (r *replica) silenceOf(leader string, term uint64) time.Duration {
-	if leader == "" || leader == r.ServerID() || r.raft.CurrentTerm() != term {
-		return 0
-	}
-	silence := time.Since(r.raft.LastContact())
-	if l := r.node.peers.LastLink(nodeOf(raftID(leader))); l != nil {
-		silence = min(silence, time.Since(l.LastRead()))
-	}
-	return silence
-}
-
-// replace starts an election as soon as a majority agrees that the leader is lost.
-func (r *replica) replace(ctx context.Context, lost lostLeader, reason string) {
-	n := r.node
-	ctx, cancel := context.WithTimeout(ctx, failoverMax)
+	ctx, cancel := context.WithTimeout(n.ctx, failoverMax)
 	defer cancel()
-	r.failover.setLost(lost)
-	for lost.holds() {
-		if r.raft.State() == raft.Candidate { // raft ignores TimeoutNow until its pre-vote has timed out
-			r.failover.yield()
-		} else if q, ok := r.electionRequest(lost.serverID); ok && n.majorityAgrees(ctx, r, q) && lost.holds() && r.failover.claim() {
-			n.log.Warn(reason+": starting an election", "group", r.ID(), "leader", nodeOf(raftID(lost.serverID)), "term", lost.term)
+	r.failover.setEnded(leader, term)
+	for r.hasNoOtherLeader(leader, term) {
+		if q, ok := r.electionRequest(leader); ok && n.majorityAgrees(ctx, r, q) && r.failover.claim() {
+			n.log.Warn("the leader's process ended: starting an election", "group", r.ID(), "leader", nodeOf(raftID(leader)), "term", term)
 			if err := r.startElection(); err != nil {
 				n.log.Warn("could not start an election", "group", r.ID(), "error", err)
 			}
@@ -270,7 +202,7 @@ func (n *Node) onFailover(_ context.Context, from string, q FailoverRequest) (Fa
 	if nodeOf(raftID(q.ServerID)) != from {
 		return FailoverReply{}, transport.Errorf(api.CodeInvalid, "node %s asks for server %q", from, q.ServerID)
 	}
-	if !r.failover.isLost(q.Leader) {
+	if !r.failover.hasEnded(r, q.Leader) {
 		return FailoverReply{}, nil
 	}
 	own, ok := r.logPosition(q.Leader)
@@ -323,23 +255,17 @@ func (g *Group) electNow() {
 // split the votes.
 type failover struct {
 	mu           sync.Mutex
-	lost         lostLeader
+	leader       string // server ID of the leader whose process has ended, or ""
+	term         uint64 // the term of that leader
 	claimed      bool   // this replica has started an election
 	grantedTo    string // server ID
 	grantedUntil time.Time
 }
 
-// lostLeader is a replica's finding that a leader is lost.
-type lostLeader struct {
-	serverID string
-	term     uint64
-	holds    func() bool // reports whether the finding is still true; any goroutine may call it
-}
-
-func (f *failover) setLost(lost lostLeader) {
+func (f *failover) setEnded(leader string, term uint64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.lost, f.claimed = lost, false
+	f.leader, f.term, f.claimed = leader, term, false
 }
 
 func (f *failover) waiting(now time.Time) bool {
@@ -361,19 +287,13 @@ func (f *failover) claim() bool {
 	return true
 }
 
-// yield makes this replica agree to any server whose log is as long as its own.
-func (f *failover) yield() {
+// hasEnded reports whether this replica has found that the leader's process has ended,
+// and knows no newer leader.
+func (f *failover) hasEnded(r *replica, leader string) bool {
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.claimed = true
-}
-
-// isLost reports whether this replica has found that the leader is lost, and whether that still holds.
-func (f *failover) isLost(leader string) bool {
-	f.mu.Lock()
-	lost := f.lost
+	found, term := f.leader == leader, f.term
 	f.mu.Unlock()
-	return lost.holds != nil && lost.serverID == leader && lost.holds()
+	return found && r.hasNoOtherLeader(leader, term)
 }
 
 // grant agrees to the election of the server in q, unless this replica's log is longer.

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"net"
-	"slices"
 	"sync"
 	"syscall"
 	"testing"
@@ -111,17 +110,6 @@ func TestLivingLeaderKeepsItsTerm(t *testing.T) {
 			time.Sleep(700 * time.Millisecond)
 			s.network.HealAll()
 		},
-		"one follower hears nothing from it": func(s *failoverSim, leader *host) {
-			s.network.CutOneWay(leader.name, s.others(leader)[0].name)
-		},
-		"each follower is cut off in turn": func(s *failoverSim, leader *host) {
-			for _, x := range s.others(leader) {
-				s.network.Cut(leader.name, x.name)
-				time.Sleep(1200 * time.Millisecond)
-				s.network.HealAll()
-				time.Sleep(300 * time.Millisecond)
-			}
-		},
 		"one follower is refused": func(s *failoverSim, leader *host) {
 			x := s.others(leader)[0]
 			s.networks[x.name].close(leader.opts.PeerAddr)
@@ -184,7 +172,7 @@ func TestLongestLogStartsTheElection(t *testing.T) {
 		{asks: at("c-1", 2, 8), own: at("b-1", 2, 8), want: false},
 		{asks: at("c-1", 2, 8), own: at("b-1", 2, 8), claimed: true, want: true},
 	} {
-		f := &failover{claimed: c.claimed}
+		f := &failover{leader: "a-00000001", claimed: c.claimed}
 		if got := f.grant(c.asks, c.own); got != c.want {
 			t.Errorf("%+v asks %+v: agreed %t", c.asks, c.own, got)
 		}
@@ -192,64 +180,4 @@ func TestLongestLogStartsTheElection(t *testing.T) {
 			t.Errorf("agreed %t, and may start an election: %t", c.want, !c.want)
 		}
 	}
-}
-
-// A silent leader is replaced after one heartbeat timeout, by one election. Raft alone needs two in
-// the median.
-func TestSilentLeaderIsReplacedAfterOneTimeout(t *testing.T) {
-	for _, c := range []struct {
-		nodes  []string
-		oneWay bool
-	}{{[]string{"a", "b", "c"}, false}, {[]string{"a", "b", "c"}, true}, {[]string{"a", "b", "c", "d", "e"}, false}} {
-		synctest.Test(t, func(t *testing.T) {
-			s := newFailoverSim(t)
-			defer s.close()
-			s.formed(c.nodes...)
-			var gaps []time.Duration
-			var terms []uint64
-			for range 7 {
-				old := s.leader()
-				term, began := s.term(old), time.Now()
-				for _, x := range s.others(old) {
-					if s.network.CutOneWay(old.name, x.name); !c.oneWay {
-						s.network.CutOneWay(x.name, old.name)
-					}
-				}
-				eventually(t, "another leader", func() bool {
-					return slices.ContainsFunc(s.others(old), func(h *host) bool { _, self := h.Group(0).Leader(); return self })
-				})
-				gaps = append(gaps, time.Since(began))
-				s.network.HealAll()
-				time.Sleep(5 * time.Second)
-				terms = append(terms, s.term(s.leader())-term)
-			}
-			slices.Sort(gaps)
-			slices.Sort(terms)
-			t.Logf("%+v: gaps %v, elections %v", c, gaps, terms)
-			if gaps[3] > defaultTimeout+3*failoverGrantTime || terms[3] != 1 {
-				t.Error("too slow, or too many elections")
-			}
-		})
-	}
-}
-
-// A leader whose raft sends nothing is not silent while its process answers on the link.
-func TestLeaderWithALivingLinkIsNotSilent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newFailoverSim(t)
-		defer s.close()
-		leader := s.formed("a", "b", "c")
-		x := s.others(leader)[0]
-		r, err := x.findReplica(0)
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.networks[leader.name].close(x.opts.PeerAddr)
-		leader.replicas.all()[0].layer.DropStale(r.ServerID(), "elsewhere:7700")
-		time.Sleep(3 * time.Second)
-		contact, silence := time.Since(r.raft.LastContact()), r.silenceOf(leader.Group(0).ServerID(), s.term(x))
-		if contact < 2*time.Second || silence >= silenceMin {
-			t.Errorf("no contact for %v, silent for %v", contact, silence)
-		}
-	})
 }

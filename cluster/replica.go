@@ -128,7 +128,6 @@ func (r *replica) start() {
 	r.tasks.Go(func() { r.memberLoop(ctx) })
 	r.tasks.Go(func() { r.quorumLoop(ctx) })
 	r.tasks.Go(func() { r.processLoop(ctx) })
-	r.tasks.Go(func() { r.silenceLoop(ctx) })
 	s := steward{r}
 	r.tasks.Go(func() { s.run(ctx, s.copyCatalog) })
 	r.tasks.Go(func() { s.run(ctx, s.followPlan) })

@@ -28,7 +28,7 @@ var gapFreezes = flag.Int("gap-freezes", 1, "leaders that the gap test freezes, 
 
 const (
 	// freezeMedian is the documented limit. It is checked from gapKillsMin freezes on.
-	freezeMedian = 1500 * time.Millisecond
+	freezeMedian = 3 * time.Second
 	probePause   = 50 * time.Millisecond // between the publishes of one client
 )
 

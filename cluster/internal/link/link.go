@@ -30,9 +30,6 @@ type Link struct {
 // Hello returns the PeerHello of the other node. The caller must not change it.
 func (l *Link) Hello() *transport.PeerHello { return &l.hello }
 
-// LastRead returns the time when data last arrived.
-func (l *Link) LastRead() time.Time { return l.conn.LastRead() }
-
 // Close closes the connection. The nodes then open another link.
 func (l *Link) Close() { l.conn.Close() }
 
