@@ -106,8 +106,11 @@ func memoryShort(c *config.Config) func() bool {
 }
 
 // runtimeLimit returns the limit of the runtime for that of the node. It is lower, because garbage fills it,
-// and passes it a little while a collection runs.
-func runtimeLimit(limit int64) int64 { return limit - limit/16 }
+// and passes it a little while a collection runs. The runtime also does not count the program's own file.
+func runtimeLimit(limit int64) int64 { return limit - limit/16 - min(limit/8, programBytes) }
+
+// programBytes is about the size of the program's file.
+const programBytes = 48 << 20
 
 // limitMemory makes the runtime collect more often, most of all near the limit.
 func limitMemory(c *config.Config) {

@@ -25,7 +25,7 @@ func TestHeap(t *testing.T) {
 	h := &heap{limit: size}
 	begin := time.Now()
 	require.Less(t, h.look(begin), int64(size/2))
-	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+	require.EqualValues(t, size/16*13, debug.SetMemoryLimit(-1))
 
 	kept := make([]byte, size)
 	debug.SetMemoryLimit(math.MaxInt64) // the limit would have it collected
@@ -41,7 +41,14 @@ func TestHeap(t *testing.T) {
 	kept = nil
 	require.GreaterOrEqual(t, h.look(begin.Add(time.Second+collectMin-1)), int64(size), "collected again so soon")
 	require.Less(t, h.look(begin.Add(time.Second+collectMax)), int64(size/2))
-	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+	require.EqualValues(t, size/16*13, debug.SetMemoryLimit(-1))
+}
+
+func TestRuntimeLeavesRoomForTheProgramAndALargeMessage(t *testing.T) {
+	for _, limit := range []int64{256 << 20, 512 << 20, 8 << 30} {
+		require.LessOrEqual(t, runtimeLimit(limit)+(32+16)<<20, limit)
+		require.Greater(t, runtimeLimit(limit), limit/4*3, "the memory alarm comes first")
+	}
 }
 
 // Freed memory is noticed within a second, unless a collection takes long.
@@ -73,5 +80,5 @@ func TestMemoryIsLimitedBeforeAnythingIsRead(t *testing.T) {
 	const size = 1 << 30
 	err = Run(t.Context(), &config.Config{Data: dir, MemoryLimit: config.Mark{Bytes: size}}, slog.New(slog.DiscardHandler), "test")
 	require.ErrorIs(t, err, ErrLocked)
-	require.EqualValues(t, size/16*15, debug.SetMemoryLimit(-1))
+	require.EqualValues(t, size/16*15-programBytes, debug.SetMemoryLimit(-1))
 }

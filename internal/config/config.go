@@ -196,8 +196,12 @@ func (c *Config) derive() {
 	c.MessageMax = c.LargestBody()
 }
 
-// messagePart is the part of the memory limit that a message may have by default.
-const messagePart = 64
+// The parts of the memory limit that a message may have by default, and at most. A busy leader has about
+// twenty copies of large messages at a time.
+const (
+	messagePart    = 64
+	messagePartMin = 32
+)
 
 // LargestBody returns --message-max, or its default.
 func (c *Config) LargestBody() Bytes {

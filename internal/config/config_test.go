@@ -95,6 +95,7 @@ func TestMistakes(t *testing.T) {
 		{args: []string{"--memory-limit", "1MiB"}, want: "--memory-limit: 1MiB is less than 32MiB"},
 		{args: []string{"--memory-limit", "101%"}, want: `--memory-limit: "101%" is not a percentage between 1% and 100%`},
 		{args: []string{"--message-max", "16385KiB"}, want: "--message-max: 16385KiB is not between 1KiB and 16MiB"},
+		{args: []string{"--message-max", "16MiB", "--memory-limit", "511MiB"}, want: "--message-max: 16MiB needs a --memory-limit of at least 512MiB"},
 		{args: []string{"--message-max", "1M"}, want: `--message-max: "1M" is not a size`},
 		{args: []string{"--message-max", "99999999999GiB"}, want: "too large"},
 		{args: []string{"--connections", "0"}, want: "--connections"},
@@ -207,6 +208,7 @@ func TestLargestMessageFollowsTheMemoryLimit(t *testing.T) {
 	for args, want := range map[string]int{
 		"32MiB": 1 << 20, "127MiB": 1 << 20, "512MiB": 8<<20 + headers, "8GiB": 16<<20 + headers, "0": 16<<20 + headers,
 		"512MiB --message-max 16MiB": 16<<20 + headers, "8GiB --message-max 2KiB": 2 << 10,
+		"32MiB --message-max 1MiB": 1 << 20, "0 --message-max 16MiB": 16<<20 + headers,
 	} {
 		c, err := load(t, strings.Fields("--node n1 --memory-limit "+args), nil, "")
 		if err != nil {

@@ -297,8 +297,12 @@ func (c *Config) validateLimits(m *mistakes) {
 	if size := c.MemoryLimit.Bytes; size != 0 && size < MemoryLimitMin {
 		m.add("memory-limit", "%s is less than %s", size, MemoryLimitMin)
 	}
+	sized := *c
+	sized.SizeMemoryLimit()
 	if size := c.LargestBody(); size < MessageMaxMin || size > MessageMaxMax {
 		m.add("message-max", "%s is not between %s and %s", c.MessageMax, MessageMaxMin, MessageMaxMax)
+	} else if has, needs := sized.MemoryLimit.Bytes, c.MessageMax*messagePartMin; size > mebibyte && has != 0 && has < needs {
+		m.add("message-max", "%s needs a --memory-limit of at least %s, and this node has %s", size, needs, has)
 	}
 	if c.Connections < 1 || c.Connections > ConnectionsMax {
 		m.add("connections", "%d is not between 1 and %d", c.Connections, ConnectionsMax)
