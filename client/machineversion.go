@@ -20,6 +20,9 @@ const versionJobKeys = 4
 // versionPurgeIDs is the first machine version with PurgeQueueAndDedupIDs.
 const versionPurgeIDs = 4
 
+// versionLarge is the first machine version with messages above 1 MiB.
+const versionLarge = 4
+
 // versionStreams is the first machine version with SetCredit and sole consumers.
 const versionStreams = 3
 

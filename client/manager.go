@@ -308,7 +308,8 @@ func (m *manager) checkStall(now time.Time) time.Time {
 	due := oldest.Add(stallTimeout)
 	first := m.session.operations[0].payload
 	ctl, _ := first.(*control)
-	if first.size() > transport.FrameMax || ctl != nil && ctl.followsLarge || m.link.largeAt.Load() > oldest.UnixNano() {
+	if first.size() > transport.FrameMax || ctl != nil && ctl.followsLarge || m.link.largeAt.Load() > oldest.UnixNano() ||
+		!now.Before(due) && m.mayLoseLarge() {
 		due = due.Add(transport.LargeFrameTime) // the operation is a large frame, or its answer is behind one
 	}
 	if now.Before(due) {
@@ -317,6 +318,17 @@ func (m *manager) checkStall(now time.Time) time.Time {
 	m.dropLink(errorf(api.CodeTimeout, "operation", m.link.hello.Node, "no answer"), true, now)
 	m.startRound("", now)
 	return time.Time{}
+}
+
+// mayLoseLarge reports whether a large message without a lease may be waiting for the node's memory. Answers
+// wait behind it, and it would be lost with the link.
+func (m *manager) mayLoseLarge() bool {
+	for _, k := range m.consumers {
+		if k.opts.noAck {
+			return m.link.hello.MessageMax > api.MaxMessageBytes || m.conn.contact.Load().version >= versionLarge
+		}
+	}
+	return false
 }
 
 // setStalled records why operations are not sent, or nil if they are.

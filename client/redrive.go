@@ -18,7 +18,7 @@ import (
 const (
 	// redriveBatch is the largest number of messages that move in one log entry.
 	redriveBatch = 100
-	// redriveBytes ends a batch of large messages, which the leader reads if the target has unique jobs.
+	// redriveBytes ends a batch of large messages, which a node reads if the target has unique jobs.
 	redriveBytes = redriveBatch * api.MaxMessageBytes
 	// maxRedriveErrors limits the errors in a RedriveResult.
 	maxRedriveErrors = 100

@@ -60,6 +60,24 @@ func TestRedriveStopsAtItsLimit(t *testing.T) {
 	})
 }
 
+func TestRedriveEndsABatchAt100MiB(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1")
+		conn := c.connect()
+		defer conn.Close()
+		c.fill(25)
+		c.mu.Lock()
+		for i := range c.browsed {
+			c.browsed[i].Bytes = 10 << 20
+		}
+		c.mu.Unlock()
+		r, err := conn.Redrive(t.Context(), RedriveOptions{From: "q.dlq"})
+		if err != nil || r.Moved != 25 || len(c.amends) != 3 || len(c.amends[0].Items) != 10 || len(c.amends[1].Items) != 10 {
+			t.Errorf("%+v, %v; batches: %+v", r, err, c.amends)
+		}
+	})
+}
+
 func TestRedriveByID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "n1")
