@@ -2,9 +2,11 @@ package broker
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -30,18 +32,20 @@ func decodeAmend(in *intake, payload []byte) (command.Command, error) {
 		return x, err
 	case m.Action == api.AmendEdit:
 		return x, prepareEdit(in, x)
-	case in.shard.leads() && in.c.rights.checkAmend(x) == "": // a change that will be denied must not read records
-		addDedupIDs(in.o, in.shard.group, x)
+	case in.c.rights.checkAmend(x) == "": // a change that will be denied must not read records
+		addDedupIDs(in.c.ctx, in.shard, x)
 	}
 	return x, nil
 }
 
-// addDedupIDs completes a change that brings messages into a queue with unique jobs. The leader does it,
-// because another node may not have the records.
-func addDedupIDs(o *Options, g Group, x *command.Amend) {
+// addDedupIDs completes a change that brings messages into a queue with unique jobs. The client's node does it
+// if it has the records, so that only this client waits. Otherwise the leader does.
+func addDedupIDs(ctx context.Context, sh *shard, x *command.Amend) {
 	var records fsm.MovedRecords
-	g.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
-	x.DedupIDs = frames.DedupIDs(context.Background(), &o.Budget.LargeReads, records)
+	sh.group.View(func(s *fsm.View) { records = fsm.RecordsToIdentify(s, x) })
+	if sh.leads() || !slices.ContainsFunc(records, func(r body.Ref) bool { return r.Len() == 0 }) {
+		x.DedupIDs = frames.DedupIDs(ctx, &sh.o.Budget.LargeReads, records)
+	}
 }
 
 func checkAmend(o *Options, sh *shard, m *transport.Amend) error {
@@ -71,8 +75,12 @@ func (sh *shard) prepareAmend(x *command.Amend) *transport.Result {
 	if hasLayout(sh.o) && lacksAttributes(sh.group, x.Items) {
 		return new(frames.Refusal(api.CodeConflict, fileIsLost(sh.o.Node)))
 	}
-	addDedupIDs(sh.o, sh.group, x)
-	return refuseErasingEdit(sh.o, sh.group, x)
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // the reader of a link must not wait for memory
+	if len(x.DedupIDs) == 0 {
+		addDedupIDs(ctx, sh, x)
+	}
+	return refuseErasingEdit(ctx, sh.o, sh.group, x)
 }
 
 // lacksAttributes reports whether this replica could not apply a change of the messages now.

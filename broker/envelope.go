@@ -78,9 +78,9 @@ func keepEnvelope(o *Options, g Group, x *command.Amend) error {
 
 // refuseErasingEdit refuses a forwarded edit for which keepEnvelope did not find the message, because
 // the sender has no replica or one that lags.
-func refuseErasingEdit(o *Options, g Group, x *command.Amend) *transport.Result {
+func refuseErasingEdit(ctx context.Context, o *Options, g Group, x *command.Amend) *transport.Result {
 	ref := replacedRecord(g, x)
-	release, err := frames.ReserveRead(context.Background(), &o.Budget.LargeReads, ref.Len(), 2) // loaded and decoded
+	release, err := frames.ReserveRead(ctx, &o.Budget.LargeReads, ref.Len(), 2) // loaded and decoded
 	if err != nil {
 		return new(frames.Refusal(api.CodeBusy, frames.NoMemoryToRead))
 	}

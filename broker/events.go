@@ -97,7 +97,7 @@ func (w *eventWriter) delivery(d *dispatch.Delivery, size int, now int64) error 
 		return err
 	}
 	if !w.s.c.large && record.IsLarge(d.Delivery.Record) {
-		w.withhold(d)
+		w.withhold(d, "")
 		return nil
 	}
 	if err := w.convert(&d.Delivery.Record, size); err != nil {
@@ -116,7 +116,7 @@ func (w *eventWriter) delivery(d *dispatch.Delivery, size int, now int64) error 
 func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error {
 	c := w.s.c
 	if !c.large {
-		w.withhold(d)
+		w.withhold(d, "")
 		return nil
 	}
 	if sharesConnections(c.door) && d.Delivery.Token != 0 {
@@ -128,11 +128,30 @@ func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error
 	return w.alone(c.ctx, c.memory.largeOut, d, size, now)
 }
 
+// leaseWaitPart is the part of its lease for which a message may wait for memory. Then it returns to its
+// queue, because a lease that runs out counts as a failure.
+const leaseWaitPart = 3
+
+// noMemoryNote is in the history of such a message.
+const noMemoryNote = ", while the memory pool large_out is full"
+
 // alone waits for room, and sends a frame with one message. It returns transport.ErrClosed if ctx ends first.
 func (w *eventWriter) alone(ctx context.Context, a *budget.Account, d *dispatch.Delivery, size int, now int64) error {
 	need := 2 * size // loaded and encoded
-	if w.s.c.t.WaitRoom(ctx) != nil || !a.Wait(ctx.Done(), need) {
+	wait, cancel := ctx, func() {}
+	if d.SendBy != 0 {
+		wait, cancel = context.WithTimeout(ctx, time.Duration(d.SendBy-w.s.c.b.now()))
+	}
+	defer cancel()
+	if w.s.c.t.WaitRoom(ctx) != nil {
 		return transport.ErrClosed
+	}
+	if !a.Wait(wait.Done(), need) {
+		if ctx.Err() != nil || wait.Err() == nil {
+			return transport.ErrClosed
+		}
+		w.withhold(d, noMemoryNote)
+		return nil
 	}
 	defer a.Give(need)
 	w.size = size
@@ -168,13 +187,13 @@ func (s *sender) sendLate(d *dispatch.Delivery) {
 	}
 }
 
-// withhold leaves out a large message that the client cannot read.
-func (w *eventWriter) withhold(d *dispatch.Delivery) {
+// withhold leaves out a large message that the client cannot get. The note follows the client's name.
+func (w *eventWriter) withhold(d *dispatch.Delivery, note string) {
 	if d.Delivery.Token == 0 {
 		w.s.unsent.Add(-1)
 	}
 	id := &w.s.c.identity
-	d.Withhold(fmt.Sprintf("%s (connection %s)", cmp.Or(id.name, id.library, "without a name"), transport.ConnectionID(w.s.o.Node, id.number)))
+	d.Withhold(fmt.Sprintf("%s (connection %s%s)", cmp.Or(id.name, id.library, "without a name"), transport.ConnectionID(w.s.o.Node, id.number), note))
 }
 
 func (w *eventWriter) answers(item *dispatch.Output) error {

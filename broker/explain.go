@@ -306,7 +306,11 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note +
 			". Start the nodes that are down; ferry doctor --data DIR shows the damage of a stopped node"
 	case api.ExplainTooLarge:
-		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note + ". Upgrade its client library, or start a consumer with a newer one"
+		advice := ". Upgrade its client library, or start a consumer with a newer one"
+		if strings.Contains(y.Note, noMemoryNote) {
+			advice = ". Raise --memory-limit of that node"
+		}
+		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note + advice
 	case api.ExplainMissed:
 		text := "the subscription missed " + api.Count(y.Count, "message") + " of topic " + y.Name
 		switch {

@@ -3,6 +3,7 @@ package broker
 import (
 	"bytes"
 	"context"
+	"errors"
 	"math/rand/v2"
 	"net"
 	"slices"
@@ -72,6 +73,7 @@ func TestOpenConnectionSendsTheLargestMessageOnceTheVersionHasRisen(t *testing.T
 		_, err := s.far.Publish(t.Context(), "q", m)
 		require.ErrorIs(t, err, client.ErrTooLarge)
 		require.ErrorContains(t, err, "needs machine version 4")
+		require.Equal(t, 1, strings.Count(err.Error(), "too large"), err)
 		s.g.raise(command.VersionLarge)
 		s.publishAt(s.far, "q", m)
 		s.takeSame(s.far, "q", m)
@@ -338,25 +340,25 @@ func TestLargeMessagesWithoutMemoryHoldUpNoOtherRequestOfADoor(t *testing.T) {
 	})
 }
 
-func TestLeaderReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
+func TestNodeReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)
 		s.declare("jobs", client.QueueSettings{}, client.QueueOptions{Unique: true})
 		s.declare("first", client.QueueSettings{}, client.QueueOptions{DeadLetterTarget: "jobs"})
-		waits := func(name string, read func()) {
+		waits := func(name string, reader *Broker, read func()) {
 			began := time.Now()
-			time.AfterFunc(time.Second/2, usedUp(&s.a.o.Budget.LargeReads).Close)
+			time.AfterFunc(time.Second/2, usedUp(&reader.o.Budget.LargeReads).Close)
 			read()
 			require.GreaterOrEqual(t, time.Since(began), time.Second/2, name)
 		}
-		for _, c := range []*client.Conn{s.near, s.far} {
+		for c, node := range map[*client.Conn]*Broker{s.near: s.a, s.far: s.b} {
 			s.publishAt(c, "q", m)
 			require.NoError(t, s.settle(c, s.takeSame(c, "q", m).Handle.Reject("bad")))
-			waits("edit", func() {
+			waits("edit", s.a, func() {
 				_, err := c.EditMessage(ctx, "q.dlq", browseAll(t, s.near, "q.dlq", client.Filter{})[0].MessageRef, m)
 				require.NoError(t, err)
 			})
-			waits("move", func() {
+			waits("move", node, func() {
 				_, err := c.Redrive(ctx, client.RedriveOptions{From: "q.dlq", To: "jobs"})
 				require.NoError(t, err)
 			})
@@ -364,12 +366,12 @@ func TestLeaderReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
 		}
 		s.publishAt(s.near, "first", m)
 		taken := s.takeSame(s.near, "first", m)
-		waits("browse of another node", func() {
+		waits("browse of another node", s.a, func() {
 			for _, err := range s.far.BrowseMessages(ctx, "first", client.Filter{}) {
 				require.NoError(t, err)
 			}
 		})
-		waits("record for another node", func() {
+		waits("record for another node", s.a, func() {
 			x := transport.PeerDelivery{RecordBytes: 3 << 20, Delivery: transport.Delivery{Index: taken.ID.Index}}
 			q := transport.PeerEvents{Deliveries: []transport.PeerDelivery{x}}
 			record, err := s.b.o.Peers.Request(ctx, "a", dispatch.RequestRecord, q.AppendTo(nil))
@@ -384,6 +386,69 @@ func TestLeaderReservesMemoryBeforeItReadsALargeMessage(t *testing.T) {
 		others.Close()
 		s.takeSame(s.near, "jobs", m)
 	})
+}
+
+func TestForwardedMoveDoesNotHoldUpItsLink(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, m := newLargeStage(t, command.VersionLarge), messageOfSize(3<<20)
+		s.declare("jobs", client.QueueSettings{}, client.QueueOptions{Unique: true})
+		m.DedupID = "job"
+		s.publishAt(s.near, "q", m)
+		ref := browseAll(t, s.near, "q", client.Filter{})[0].MessageRef
+		defer usedUp(&s.a.o.Budget.LargeReads).Close()
+		began := time.Now()
+
+		withoutIDs := &command.Amend{Queue: "q", Action: api.AmendMove, To: "jobs", Items: []api.AmendItem{{Place: ref.Place, Index: ref.ID.Index}}}
+		require.Nil(t, s.a.shards.main.prepareAmend(withoutIDs))
+		require.Empty(t, withoutIDs.DedupIDs, "so the state machine answers busy")
+
+		errs, err := s.far.MoveMessages(t.Context(), "q", client.Move{To: "jobs"}, ref)
+		require.NoError(t, errors.Join(append(errs, err)...))
+		require.Less(t, time.Since(began), time.Second)
+		again, err := s.near.Publish(t.Context(), "jobs", client.Message{DedupID: "job"})
+		require.NoError(t, err)
+		require.True(t, again.Duplicate)
+	})
+}
+
+func TestClientThatStallsInALargeFrameIsEvicted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLargeStage(t, command.VersionLarge)
+		frame := transport.AppendFrame(nil, transport.Frame{Op: transport.OpPublish, Stream: 9, Payload: make([]byte, 7<<20)})
+		_, err := attachedForLarge(t, s.b).c.NetConn().Write(frame[:1<<20])
+		require.NoError(t, err)
+		synctest.Wait()
+		began := time.Now()
+		s.publishAt(s.far, "q", messageOfSize(3<<20))
+		require.Less(t, time.Since(began), 2*time.Second)
+		require.EqualValues(t, 1, s.b.o.Budget.LargeIn.Evictions())
+	})
+}
+
+func TestMessageThatWaitsForMemoryNeitherFailsNorIsLost(t *testing.T) {
+	for name, option := range map[string]client.ConsumeOption{"lease": client.WithLease(3 * time.Second), "no acks": client.WithoutAcks()} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s, failures := newLargeStage(t, command.VersionLarge), make(chan int, 100)
+				s.declare("other", client.QueueSettings{}, client.QueueOptions{})
+				_, err := s.far.Consume(t.Context(), "q", func(_ context.Context, d *client.Delivery) error {
+					failures <- d.Failures
+					return nil
+				}, option)
+				require.NoError(t, err)
+				time.AfterFunc(2*time.Minute, usedUp(&s.b.o.Budget.LargeOut).Close)
+				s.publishAt(s.near, "q", messageOfSize(3<<20))
+				require.NoError(t, s.far.PublishAsync(t.Context(), "other", messageOfSize(1), nil)) // its answer waits too
+				if time.Sleep(10 * time.Second); name == "lease" {
+					require.Contains(t, s.reasons("q")[api.ExplainTooLarge], "Raise --memory-limit")
+				}
+				time.Sleep(3 * time.Minute)
+				require.Len(t, failures, 1)
+				require.Zero(t, <-failures)
+				require.Zero(t, len(s.contents("q.dlq")))
+			})
+		})
+	}
 }
 
 func TestLargeBroadcastWithoutAcksCrossesALinkOnce(t *testing.T) {

@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
@@ -38,7 +39,12 @@ func (k *recordCheck) all(records []byte, count uint32) error {
 	if _, refused := errors.AsType[*refusedError](err); err == nil || refused {
 		return err
 	}
-	return refuse(recordCode(err), "message %d: %v", k.messages, err)
+	return refuse(recordCode(err), "message %d: %s", k.messages, recordDetail(err))
+}
+
+// recordDetail returns the text of an error without the words that clients print for its code.
+func recordDetail(err error) string {
+	return strings.TrimPrefix(err.Error(), record.ErrTooLarge.Error()+": ")
 }
 
 // recordCode returns the code for an error of package record.

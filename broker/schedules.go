@@ -50,7 +50,7 @@ func checkDefinition(in *intake, d *api.Schedule) error {
 		return refuse(code, "%s", text)
 	}
 	if err := (&recordCheck{in: in}).one(d.Record); err != nil {
-		return refuse(recordCode(err), "the message of the schedule: %v", err)
+		return refuse(recordCode(err), "the message of the schedule: %s", recordDetail(err))
 	}
 	if _, err := scheduler.CalendarOf(d.Timing); err != nil {
 		return refuse(api.CodeInvalid, "%v", err)

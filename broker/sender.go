@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
+	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -109,8 +111,10 @@ func (s *sender) sent(requests, cost int) {
 // Receive queues the output of an entry for the sender.
 func (s *sender) Receive(item *dispatch.Output) {
 	for i := range item.Deliveries {
-		if item.Deliveries[i].Delivery.Token == 0 {
+		if d := &item.Deliveries[i]; d.Delivery.Token == 0 {
 			s.unsent.Add(1)
+		} else if frames.Oversized(d.Size()) && d.Delivery.LeaseMs > 0 {
+			d.SendBy = s.c.b.now() + int64(d.Delivery.LeaseMs)*int64(time.Millisecond)/leaseWaitPart
 		}
 	}
 	item.Hold(s.c.memory.outputs)

@@ -47,6 +47,7 @@ func (o *Output) Release() {
 type Delivery struct {
 	transport.PeerDelivery
 	Handle *Handle // nil for a client of another node
+	SendBy int64   // only kept for the receiver
 	ref    body.Ref
 }
 
@@ -209,7 +210,7 @@ func (o *Output) add(e *fsm.Effect, h *Handle) {
 			Group: e.ID.Group, Index: e.ID.Index, Position: e.ID.Position,
 			Attempt: e.Attempt, Failures: e.Failures, LeaseMs: e.LeaseMillis, EnqueuedMs: e.EnqueuedMillis,
 			Death: e.Death, Request: e.Request, Moved: e.Moved,
-		}}, h, e.Body})
+		}}, h, 0, e.Body})
 	}
 }
 

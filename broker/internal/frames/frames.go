@@ -47,7 +47,7 @@ const (
 // own memory and its own turn, so that others do not wait behind it.
 func Oversized(bytes int) bool { return bytes > transport.FrameMax }
 
-// readWait limits ReserveRead, whose caller may be the reader of a link.
+// readWait limits ReserveRead, whose caller may be the reader of a connection.
 const readWait = 5 * time.Second
 
 // ReserveRead waits for the memory of some copies of a record, if that is oversized.
