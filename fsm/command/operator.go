@@ -17,7 +17,7 @@ type Amend struct {
 	Reset    bool   // AmendMove: forget attempts, failures and history
 	Items    []api.AmendItem
 	Record   []byte // AmendEdit: the new record
-	// DedupIDs is set by the leader if AmendMove or AmendRequeue brings messages into a queue with unique
+	// DedupIDs is set by a node if AmendMove or AmendRequeue brings messages into a queue with unique
 	// jobs, see fsm.RecordsToIdentify. The client does not send it.
 	DedupIDs []byte
 }
