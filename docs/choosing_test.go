@@ -42,7 +42,7 @@ func TestCallsOfChoosing(t *testing.T) {
 func TestThroughputOfDesign(t *testing.T) {
 	text, err := os.ReadFile("performance.md")
 	require.NoError(t, err)
-	require.Contains(t, string(text), "| published, delivered and acked | "+design.Number(design.Defaults().Throughput)+" a second |")
+	require.Contains(t, string(text), "`ferry design` assumes "+design.Number(design.Defaults().Throughput)+" messages a second")
 }
 
 // TestTablesOfChoosing checks that each table has a heading and at least one row. A row

@@ -10,12 +10,15 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestReadmeFigures checks that each figure of README.md is FerryMQ's in the right row of the
-// first table of performance.md.
+// TestReadmeFigures checks that each figure of README.md is in the right row and column of the
+// first tables of performance.md.
 func TestReadmeFigures(t *testing.T) {
 	readme := read(t, "../README.md")
-	table, _, _ := strings.Cut(read(t, "performance.md"), "\n## ")
+	table, _, _ := strings.Cut(read(t, "performance.md"), "\n## HTTP and SQS")
 	for sentence, row := range map[string]string{
+		`get (\S+) a second from Go`:               `ordinary programs[^|]*\| N a second`,
+		`and (\S+) through AMQP`:                   `\| 64 publishers[^|]*\| N a second`,
+		`where RabbitMQ has (\S+)\.`:               `\| 64 publishers[^|]*\|[^|]*\| N a second`,
 		`confirms (\S+) publishes a second`:        `confirmed publishes, 8 connections \| N a second`,
 		`(\S+) messages a second from publish`:     `published, delivered and acked \| N a second`,
 		`confirmed again after (\S+) ms`:           `is killed, median \| N ms`,
