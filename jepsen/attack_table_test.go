@@ -125,8 +125,9 @@ func unknownQueue(ctx context.Context, t Target) error {
 	return refused(ctx, t, "nowhere", nil, client.ErrNotFound)
 }
 
+// tooLargeMessage sends one byte more than the largest body and its headers may have together.
 func tooLargeMessage(ctx context.Context, t Target) error {
-	return refused(ctx, t, HealthQueue, bytes.Repeat([]byte{'x'}, 1<<20+1), client.ErrTooLarge)
+	return refused(ctx, t, HealthQueue, bytes.Repeat([]byte{'x'}, 16<<20+128<<10+1), client.ErrTooLarge)
 }
 
 // badName tries queue names that users may not create.
