@@ -48,6 +48,9 @@ type ShardInfo struct {
 	Nodes    []string // that have a replica or will get one
 	Leaving  []string // whose replica is being removed
 	Voters   []string // whose replica votes
+	// Waits has the Nodes that have no room for their replica yet, each with what it lacks, such as
+	// "memory (needs 48 MiB, has 12 MiB)".
+	Waits map[string]string
 
 	// Names are the assigned names and prefixes, as far as the rights of the user touch them.
 	// The shards of a family share their prefixes. "main" also has every name without an assignment.
@@ -90,6 +93,12 @@ func layoutFrom(list transport.ShardList) ShardLayout {
 			Name: s.Name, Group: s.Group, Family: s.Family, Durability: s.Durability, State: ShardState(s.State),
 			Generation: s.Generation, Leader: s.Leader, Behind: s.Behind,
 			Replicas: int(s.Replicas), Nodes: s.Nodes, Leaving: s.Leaving, Voters: s.Voters, Users: s.Users,
+		}
+		if len(s.Waits) > 0 {
+			info.Waits = make(map[string]string)
+		}
+		for _, w := range s.Waits {
+			info.Waits[w.Node] = w.Lacks
 		}
 		for _, a := range list.Routes {
 			switch {
@@ -295,6 +304,8 @@ type MoveStep struct {
 	Leaving   bool // the replica is removed
 	Connected bool // Node is connected to the node that answered
 	NoLeader  bool // the shard has no leader, so nothing moves
+
+	Lacks string // what Node lacks for the replica, as in ShardInfo.Waits, or ""
 }
 
 // String says what the step waits for.
@@ -306,6 +317,8 @@ func (s MoveStep) String() string {
 		return fmt.Sprintf("shard %s has yet to remove its replica on node %s", s.Shard, s.Node)
 	case !s.Connected:
 		return fmt.Sprintf("shard %s waits for node %s, which is not connected", s.Shard, s.Node)
+	case s.Lacks != "":
+		return fmt.Sprintf("shard %s waits for node %s, which lacks %s", s.Shard, s.Node, s.Lacks)
 	}
 	return fmt.Sprintf("shard %s waits for node %s to catch up", s.Shard, s.Node)
 }
@@ -317,8 +330,10 @@ func (l ShardLayout) Steps() (steps []MoveStep) {
 	}
 	for _, s := range l.Shards {
 		for _, node := range slices.Concat(s.Nodes, s.Leaving) {
-			if leaving := slices.Contains(s.Leaving, node); leaving || !slices.Contains(s.Voters, node) {
-				steps = append(steps, MoveStep{Shard: s.Name, Node: node, Leaving: leaving, Connected: l.Node(node).Connected, NoLeader: s.Leader == ""})
+			if leaving := slices.Contains(s.Leaving, node); leaving || !slices.Contains(s.Voters, node) || s.Waits[node] != "" {
+				steps = append(steps, MoveStep{
+					Shard: s.Name, Node: node, Leaving: leaving, Connected: l.Node(node).Connected, NoLeader: s.Leader == "", Lacks: s.Waits[node],
+				})
 			}
 		}
 	}

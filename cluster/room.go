@@ -86,7 +86,7 @@ func (s *Space) measure() {
 	var was budget.Shortage
 	for wait := time.Duration(0); chans.Pause(s.g.ctx, wait); {
 		var u budget.Usage
-		if !s.share.Alone() {
+		if !s.share.Alone() || s.g.fsm.currentCatalog().Layout.Exists() { // or a move needs its size
 			s.g.View(func(v *fsm.View) {
 				u = budget.Usage{Messages: int64(v.MessageMemory()), Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
 			})

@@ -44,6 +44,14 @@ type ShardInfo struct {
 	Leader     string   // "" if none is known
 	Behind     bool     // its leader has not applied the last revocation of rights, or it has no leader
 	Users      []string `body:"required"` // whose clients work in this shard if they do not route by themselves
+
+	Waits []ReplicaWait // ordered by node; none from an older build
+}
+
+// ReplicaWait is a planned replica for which its node has no room.
+type ReplicaWait struct {
+	Node  string
+	Lacks string `body:"required"` // such as "memory (needs 48 MiB, has 12 MiB)"
 }
 
 // PlacedNode is a node of the layout.

@@ -25,6 +25,8 @@ type Shard struct {
 	Names       []string `json:"names"`
 	MemoryNames []string `json:"memory_names"` // assigned only for a memory queue or topic
 	Users       []string `json:"users"`
+
+	Waits map[string]string `json:"waits,omitempty"` // by node: what it lacks for its replica
 }
 
 // ShardsOf converts shards.
@@ -35,7 +37,7 @@ func ShardsOf(all []client.ShardInfo) []Shard {
 			Name: s.Name, Group: s.Group, Family: s.Family, Durability: s.Durability.String(), State: string(s.State),
 			Generation: s.Generation, Leader: s.Leader, Behind: s.Behind, Replicas: s.Replicas,
 			Nodes: listOf(s.Nodes), Leaving: listOf(s.Leaving), Voters: listOf(s.Voters),
-			Names: listOf(s.Names), MemoryNames: listOf(s.MemoryNames), Users: listOf(s.Users),
+			Names: listOf(s.Names), MemoryNames: listOf(s.MemoryNames), Users: listOf(s.Users), Waits: s.Waits,
 		})
 	}
 	return views
