@@ -253,10 +253,13 @@ func checkSize(size, want int64) error {
 	return nil
 }
 
+// Reader returns a reader of the whole backup.
+func (f *File) Reader() io.Reader { return io.NewSectionReader(f.from, 0, f.Size) }
+
 // Verify reads the whole backup and compares the checksums. It calls progress with the number
 // of bytes after each piece, and stops if it returns an error.
 func (f *File) Verify(progress func(n int) error) error {
-	d, err := NewDecoder(io.NewSectionReader(f.from, 0, f.Size))
+	d, err := NewDecoder(f.Reader())
 	if err != nil {
 		return err
 	}

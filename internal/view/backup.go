@@ -28,6 +28,21 @@ type BackupShard struct {
 	Bytes      int64  `json:"bytes"`
 }
 
+// BackupSplit is the result of backup split.
+type BackupSplit struct {
+	File   string       `json:"file"`
+	Bytes  int64        `json:"bytes"`
+	Shards []SplitShard `json:"shards"`
+	Notes  []string     `json:"notes"`
+}
+
+// SplitShard is a shard after a split.
+type SplitShard struct {
+	BackupShard
+	Queues   uint64 `json:"queues"` // without dead-letter queues
+	Messages uint64 `json:"messages"`
+}
+
 // BackupQueue is a queue in a backup.
 type BackupQueue struct {
 	Name      string `json:"name"`

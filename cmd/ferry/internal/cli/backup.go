@@ -28,7 +28,7 @@ import (
 
 func (a *app) backup() *cobra.Command {
 	return group("backup", "Back up a cluster, and restore it into a new one",
-		a.backupCreate(), a.backupShow(), a.backupRestore())
+		a.backupCreate(), a.backupShow(), a.backupSplit(), a.backupRestore())
 }
 
 func (a *app) backupCreate() *cobra.Command {
@@ -55,7 +55,9 @@ func (a *app) backupCreate() *cobra.Command {
 		if err := mayCreate(args[0], *force); err != nil {
 			return err
 		}
-		h, err := a.createBackup(cmd.Context(), args[0], *force, *without)
+		h, err := writeBackup(args[0],
+			func(w io.Writer) error { return a.download(cmd.Context(), w, *without) },
+			func(*backup.Archive) error { return mayCreate(args[0], *force) })
 		if err != nil {
 			return err
 		}
@@ -76,9 +78,9 @@ func mayCreate(name string, force bool) error {
 	return nil
 }
 
-// createBackup writes a backup to a temporary file, and verifies it meanwhile. Then it renames the
-// file.
-func (a *app) createBackup(ctx context.Context, name string, force bool, without []string) (_ *backup.Archive, err error) {
+// writeBackup writes a backup to a temporary file that only its owner can read, and verifies it meanwhile.
+// If check accepts the result, the file gets the name.
+func writeBackup(name string, write func(io.Writer) error, check func(*backup.Archive) error) (_ *backup.Archive, err error) {
 	f, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.tmp")
 	if err != nil {
 		return nil, err
@@ -95,10 +97,10 @@ func (a *app) createBackup(ctx context.Context, name string, force bool, without
 		if err == nil {
 			err = d.Verify()
 		}
-		in.CloseWithError(err) // ends the download
+		in.CloseWithError(err) // ends write
 		verified <- err
 	}()
-	err = a.download(ctx, io.MultiWriter(&syncedFile{File: f}, copied), without)
+	err = write(io.MultiWriter(&syncedFile{File: f}, copied))
 	copied.CloseWithError(err)
 	if err = cmp.Or(err, <-verified); err != nil {
 		return nil, err
@@ -113,7 +115,7 @@ func (a *app) createBackup(ctx context.Context, name string, force bool, without
 	if err != nil {
 		return nil, err
 	}
-	if err := mayCreate(name, force); err != nil {
+	if err := check(h); err != nil {
 		return nil, err
 	}
 	if err := os.Rename(f.Name(), name); err != nil {

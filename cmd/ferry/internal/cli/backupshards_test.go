@@ -4,6 +4,7 @@ package cli
 
 import (
 	"encoding/json"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
@@ -84,6 +85,54 @@ func TestBackupOfShards(t *testing.T) {
 	require.Len(t, browse(one.admin, "clicks"), 2)
 	require.NotContains(t, one.ok("queue list"), "restore.")
 	require.NotContains(t, one.ok("shard show billing"), "restore.")
+}
+
+// A cluster without shards is split, and goes on as one of three nodes with three shards.
+func TestSplitBackupIsRestored(t *testing.T) {
+	t.Parallel()
+	r := startShardRig(t, 1, nodes.Options{Nodes: 1})
+	r.ok("queue create stays", "queue create orders --dedup-window 1h --dedup-capacity 10", "queue create billing.in", "queue create web.jobs --unique",
+		"publish stays one", "publish orders bad", "consume orders --count 1 --reject wrong", "publish orders one --dedup-id a --group g",
+		"publish orders later --delay 1h", "publish web.jobs job --dedup-id j", "cron add daily --every 24h --to billing.in tick",
+		"topic create web.news", "topic subscribe web.news web.a", "topic subscribe web.news web.b", "publish web.news --subject s shared",
+		"exchange create billing.x --type fanout", "exchange bind billing.x billing.in")
+	folder := t.TempDir()
+	all, parts := filepath.Join(folder, "all"), filepath.Join(folder, "parts")
+	split := "backup split " + all + " " + parts
+	r.ok("backup create " + all)
+	r.fails(ExitUsage, "at least one new shard", split)
+	r.fails(ExitUsage, `(?s)"a.\*" is no name.*write USER=SHARD`, split+" --shard a=a.* --user b")
+	r.fails(ExitUsage, "exists already", "backup split --shard a --force "+all+" "+all)
+	r.fails(ExitRefused, `web.a \(shard a\) subscribes to web.news \(shard main\)`, split+" --shard a=web.a")
+	require.Regexp(t, `(?s)main +disk +1 +1 .*billing +disk +2 +3 .*web +disk +3 +3 `,
+		r.ok(split+" --shard billing=billing.>,orders --shard web --user anonymous=web"))
+	files, err := os.ReadDir(folder)
+	require.NoError(t, err)
+	require.Len(t, files, 2)
+	info, err := os.Stat(parts)
+	require.NoError(t, err)
+	require.EqualValues(t, 0o600, info.Mode().Perm())
+
+	three := startShardRig(t, 3, nodes.Options{})
+	three.ok("backup restore " + parts)
+	three.awaitHealthy(3)
+	require.Len(t, three.nodesOf("billing"), 3)
+	require.Contains(t, three.ok("shard show web"), "anonymous")
+	require.Contains(t, three.ok("exchange bindings"), "billing.in")
+	three.ok("publish orders one --dedup-id a --group g", "publish orders two --group g", "publish web.jobs repeated --dedup-id j",
+		"publish web.news --subject s new", "cron run daily")
+	for queue, want := range map[string][]string{
+		"stays": {"one"}, "orders": {"one", "later", "two"}, "orders.dlq": {"bad"}, "billing.in": {"tick"},
+		"web.jobs": {"job"}, "web.a": {"shared", "new"}, "web.b": {"shared", "new"},
+	} {
+		var bodies []string
+		for m, err := range three.admin.BrowseMessages(t.Context(), queue, client.Filter{}) {
+			require.NoError(t, err)
+			bodies = append(bodies, string(m.Message.Body))
+		}
+		require.Equal(t, want, bodies, queue)
+	}
+	require.Equal(t, "one\ntwo\n", three.ok("consume orders --count 2"))
 }
 
 // With the users of the backup, the connection of the command loses its rights before the shards are open.

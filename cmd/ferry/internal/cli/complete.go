@@ -69,7 +69,7 @@ func completeNames(a *app, c *cobra.Command) {
 	words := strings.Fields(c.Use)[1:]
 	c.ValidArgsFunction = func(_ *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		word, _ := wordOf(words, len(args))
-		if word == "FILE" {
+		if word == "FILE" || word == "NEWFILE" {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
 		return lookUp(a, c, namesOfArgument(c, word), typed), cobra.ShellCompDirectiveNoFileComp

@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/doctor"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/logdump"
 	"github.com/ferrymq/ferrymq/cmd/ferry/internal/restore"
+	"github.com/ferrymq/ferrymq/cmd/ferry/internal/split"
 	"github.com/ferrymq/ferrymq/server"
 )
 
@@ -92,6 +93,7 @@ var exits = []struct {
 	{client.ErrHandshake, ExitRefused},
 	{client.ErrFenced, ExitRefused},
 	{backup.ErrInvalid, ExitRefused},
+	{split.ErrRefused, ExitRefused},
 	{logdump.ErrNoLog, ExitNotFound},
 	{server.ErrNothingToRecover, ExitNotFound},
 	{doctor.ErrNoData, ExitNotFound},

@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	machine "github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/internal/view"
@@ -32,8 +33,9 @@ type recording struct {
 	commit, store string
 	folder        string // with the data folder, and the credentials of the users
 	node          *oneNode
-	api, amqp     string // addresses of the node
-	restored      bool   // from the backup, which has neither leases nor the messages of memory queues
+	api, amqp     string   // addresses of the node
+	restored      bool     // from the backup, which has neither leases nor the messages of memory queues
+	newShards     []string // into which the backup is split
 }
 
 func unpack(t *testing.T, commit, store string) *recording {
@@ -87,6 +89,11 @@ func (r *recording) requireLists() {
 		text, err := os.ReadFile(released(r.commit, r.store+"-"+what+"s.json"))
 		require.NoError(r.t, err)
 		was := lasting(r.t, text, nil)
+		if len(r.newShards) > 0 {
+			for _, fields := range was {
+				delete(fields, "shard")
+			}
+		}
 		require.Equal(r.t, was, lasting(r.t, []byte(r.ok(what, "list", "-o", "json")), was))
 	}
 }
@@ -253,6 +260,23 @@ func TestReleasedBackupIsRestored(t *testing.T) {
 	}
 }
 
+// The same holds after a split, which changes only the shards of the names.
+func TestReleasedBackupIsSplitAndRestored(t *testing.T) {
+	t.Parallel()
+	for commit, shards := range map[string][]string{
+		"80cf660b": {"a=backlog,full", "b=orders,bills,audit,stopped"},
+		"3b8d04a4": {"a=backlog,rebuilds,reports,mail.fifo,failed.fifo", "b=orders,bills,audit,stopped,full", "c=billing.in", "d=clicks",
+			"e=tasks,rest,shop,unbound,amq.match," + vhost.Default.Map("retry@shop")},
+	} {
+		t.Run(commit, func(t *testing.T) {
+			r := unpack(t, commit, "wal")
+			r.newShards = shards
+			restoreReleased(r)
+			require.Regexp(t, `Shard: +a\b`, r.ok("queue", "show", "backlog"))
+		})
+	}
+}
+
 func restoreReleased(r *recording) {
 	t := r.t
 	r.restored = true
@@ -265,6 +289,14 @@ func restoreReleased(r *recording) {
 	require.NoError(t, err)
 	path := filepath.Join(r.folder, "backup.ferry")
 	require.NoError(t, os.WriteFile(path, content, 0o600))
+	if len(r.newShards) > 0 {
+		args := []string{"backup", "split", path, path + ".split", "--force"}
+		for _, shard := range r.newShards {
+			args = append(args, "--shard", shard)
+		}
+		r.ok(args...)
+		path += ".split"
+	}
 
 	r.node.start(t)
 	for _, args := range [][]string{{"backup", "show", path}, {"backup", "restore", path, "--access"}} {

@@ -1,0 +1,167 @@
+package fsm
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/record"
+)
+
+// The state in a backup can be split into shards. Each shard is made from a copy of its own: PrepareSplit
+// changes all copies in the same way, and KeepShard only removes. So a shard must have the same HashOf
+// as its names had in the prepared state. That holds if the layout parts none of the Ties.
+
+// PrepareSplit ends the sessions of a copied state, as a restore would, and removes the remains of
+// deleted queues and exchanges. No time passes.
+func PrepareSplit(s *State) error {
+	s.raiseVersion(command.VersionShards)
+	if err := startAt(s, s.index+1, s.tokens, s.clock.WallMillis, func() {}); err != nil {
+		return err
+	}
+	return s.finishDeletions()
+}
+
+// KeepShard turns a prepared state into that of a group of the layout, with only the names of that group.
+func KeepShard(s *State, l *layout.Layout, group uint32) error {
+	var drops groupDrops // messages that go to other shards are not dropped, and earlier drops count in one shard
+	if group == s.group {
+		drops = s.drops.clone()
+	}
+	s.group, s.layout, s.generation = group, l, l.Shard(group).Generation
+	s.work.begin(nil, s.bounds)
+	defer s.work.release()
+	s.dropForeign()
+	s.drops = drops
+	return s.finishDeletions()
+}
+
+// finishDeletions removes the messages and bindings that deletions have left to later entries.
+func (s *State) finishDeletions() error {
+	s.exchanges.Clear(math.MaxInt)
+	for s.discarded.Len() > 0 && s.broken == nil {
+		s.collectDiscarded()
+	}
+	s.bodies.Settled(s.index)
+	return s.broken
+}
+
+// Names returns the names of all queues, topics and exchanges in order.
+func (s *View) Names() []string {
+	names := append(s.names.Keys(), s.topicNames.Keys()...)
+	for e := range s.exchanges.Exchanges("") {
+		names = append(names, e.Name)
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// Tie says that two names work only if they are in one shard. Its fields form a sentence.
+type Tie struct{ Name, Relation, Other string }
+
+// Ties visits the ties of a prepared state, some of them many times. It reads all bodies.
+func (s *State) Ties(visit func(Tie)) error {
+	replies, err := s.replyQueues()
+	if err != nil {
+		return err
+	}
+	tie := func(name, relation, other string) {
+		if other != "" {
+			visit(Tie{name, relation, other})
+		}
+	}
+	for _, q := range s.queues.Values() {
+		if q.subscription != nil {
+			t, _ := s.topics.Get(q.subscription.topic)
+			tie(q.name, "subscribes to", t.name)
+		}
+		tie(q.name, "sends its dead letters to", q.letterDestination())
+		if len(replies) == 0 && q.forwarded == 0 {
+			continue
+		}
+		b := s.browse(q, 0)
+		for m, ok := b.next(); ok; m, ok = b.next() {
+			tie(q.name, "has messages that ask for a reply in", replies[m.id()])
+			if d := m.origin(); d != nil && s.HasName(d.Queue) {
+				tie(q.name, "has dead letters that a redrive returns to", d.Queue)
+			}
+		}
+	}
+	for e := range s.exchanges.Exchanges("") {
+		tie(e.Name, "has the alternate exchange", e.Alternate)
+	}
+	for b := range s.exchanges.All() {
+		tie(b.Destination, "is bound to", b.Source)
+	}
+	return nil
+}
+
+// letterDestination returns the queue or exchange to which the options send all dead letters, or "".
+func (q *queue) letterDestination() string {
+	switch r := q.rules().DeadLetterRoute; {
+	case !r.Set:
+		return q.options.get().DeadLetterTarget
+	case r.Exchange == "" && r.HasKey: // the default exchange
+		return vhost.Of(q.name).Map(r.Key)
+	default:
+		return r.Exchange
+	}
+}
+
+// replyQueues returns the reply queues of the messages that name an existing one.
+func (s *State) replyQueues() (map[messageID]string, error) {
+	replies := map[messageID]string{}
+	var info record.Info
+	err := s.bodies.View().Each(func(index uint64, position uint32, data []byte) error {
+		info.ReplyTo = nil
+		err := info.Peek(data)
+		to := info.ReplyTo
+		if len(to) == 0 {
+			to = record.ReplyQueue(data)
+		}
+		if len(to) > 0 && s.HasName(string(to)) {
+			replies[messageID{index, position}] = string(to)
+		}
+		return err
+	})
+	return replies, err
+}
+
+// HashOf returns a hash of all that a snapshot of a prepared state has about some names: queues with their
+// messages, topics, exchanges, bindings and schedules. It leaves out the bodies, which have checksums.
+func (s *View) HashOf(selects func(name string) bool) (sum [sha256.Size]byte) {
+	p, h := New(0).Snapshot(), sha256.New()
+	p.head.version, p.head.access = s.version, s.access
+	for _, q := range s.queues.Values() {
+		if selects(q.name) {
+			p.queues.Set(q.id, q)
+		}
+	}
+	for _, t := range s.topics.Values() {
+		if selects(t.name) {
+			p.topics.Set(t.id, t)
+		}
+	}
+	for x := range s.schedules.All() {
+		if selects(x.Target) {
+			p.schedules.Put(*x)
+		}
+	}
+	p.write(newFrameWriter(h, formatBodies), SavedIndex{})
+	for e := range s.exchanges.Exchanges("") {
+		if selects(e.Name) {
+			fmt.Fprintln(h, e.Name, e.Exchange, e.Owner)
+		}
+	}
+	for b := range s.exchanges.All() {
+		if selects(b.Source) {
+			fmt.Fprintln(h, b.Binding, b.Owner)
+		}
+	}
+	h.Sum(sum[:0])
+	return sum
+}
