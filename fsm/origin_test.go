@@ -54,6 +54,9 @@ func TestRoutedLetterKeepsItsOriginFromVersion4On(t *testing.T) {
 	page, _ := copyOf(t, d.s).Browse("failed", BrowseQuery{})
 	require.Equal(t, "work", page.Messages[0].Origin.Queue)
 	require.Regexp(t, "\nKeyError$", page.Messages[0].Origin.Error)
+	ties := map[Tie]bool{}
+	require.NoError(t, copyOf(t, d.s).Ties(func(tie Tie) { ties[tie] = true }))
+	require.Equal(t, map[Tie]bool{{"failed", "has dead letters that a redrive returns to", "work"}: true}, ties)
 
 	d.lease += 100
 	d.do()
