@@ -80,7 +80,7 @@ var controlOps = map[string]string{
 	transport.ControlBackup: "backup", transport.ControlRestore: "restore",
 	transport.ControlCloseConnection: "connection close", transport.ControlSetAccess: "access change", transport.ControlSetExtras: "access change",
 	transport.ControlSetCertificates: "user certificates", transport.ControlAWSKeys: "user aws-keys",
-	transport.ControlCreateShard: "shard create", transport.ControlDeleteShard: "shard delete",
+	transport.ControlCreateShard: "shard create", transport.ControlDeleteShard: "shard delete", transport.ControlSetReplicas: "shard update",
 	transport.ControlAssign: "shard assign", transport.ControlUnassign: "shard unassign",
 	transport.ControlRecoverShard: "shard recover", transport.ControlPlaceName: "shard place",
 }
@@ -111,6 +111,10 @@ func describeLayoutControl(m *transport.Control, e *AuditEvent) (is, dryRun bool
 		if m.Kind == transport.ControlCreateShard {
 			details = append(details, "durability "+q.Durability.String())
 		}
+	case transport.ControlSetReplicas:
+		var q transport.ReplicaChange
+		read(&q)
+		e.Name, dryRun, details = q.Shard, q.DryRun, []string{api.Count(int(q.Replicas), "replica")}
 	case transport.ControlRecoverShard:
 		var q transport.ShardRecovery
 		read(&q)

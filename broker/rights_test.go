@@ -227,7 +227,7 @@ func rightsRows(t *testing.T) []rightsRow {
 		}})
 	}
 	for _, kind := range []string{"transfer-leader", "remove", "find-server", "backup", "restore",
-		"create-shard", "delete-shard", "assign", "unassign", "recover-shard", "rebalance", "drain", "even-leaders"} {
+		"create-shard", "delete-shard", "assign", "unassign", "set-replicas", "recover-shard", "rebalance", "drain", "even-leaders"} {
 		rows = append(rows, fixedRow(transport.OpControl, "admin", transport.Control{Kind: kind}))
 	}
 	place := transport.Control{Kind: "place-name", Body: transport.Marshal(&transport.NamePlacement{Name: "r", Durability: api.DurabilityMemory})}

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -131,7 +132,7 @@ func (l ShardLayout) Node(name string) LayoutNode {
 type ShardSettings struct {
 	Names    []string // names and prefixes such as "tax.>", beside the prefix of the shard's own name
 	Users    []string // see AssignUsers
-	Replicas int      // 1, 3 or 5; 0: 3
+	Replicas int      // 1, 3 or 5; 0: 3, and for the shard "memory" as many as "main" has
 	// Count above 1 creates a family of so many shards, "web-0", "web-1" and so on. A hash of the
 	// word after a prefix chooses among them: "web.eu.orders" and "web.eu.mails" are in one shard.
 	Count      int
@@ -159,8 +160,8 @@ type ShardMove struct {
 // version 3.
 func (c *Conn) CreateShard(ctx context.Context, name string, s ShardSettings) (LayoutChange, error) {
 	const op = "create shard"
-	if s.Replicas != 0 && s.Replicas != 1 && s.Replicas != 3 && s.Replicas != 5 {
-		return LayoutChange{}, errorf(api.CodeInvalid, op, name, "a shard has 1, 3 or 5 replicas, not %d", s.Replicas)
+	if err := transport.CheckReplicas(s.Replicas); err != nil && s.Replicas != 0 {
+		return LayoutChange{}, errorf(api.CodeInvalid, op, name, "%v", err)
 	}
 	if s.Count < 0 || s.Count >= api.MaxShards {
 		return LayoutChange{}, errorf(api.CodeInvalid, op, name, "the count is %d, and a cluster has at most %d shards, including main", s.Count, api.MaxShards)
@@ -168,6 +169,18 @@ func (c *Conn) CreateShard(ctx context.Context, name string, s ShardSettings) (L
 	return c.changeShard(ctx, op, transport.ControlCreateShard, transport.ShardChange{
 		Shard: name, Names: s.Names, Users: s.Users, Replicas: uint32(s.Replicas), Count: uint32(s.Count), Durability: s.Durability,
 	})
+}
+
+// SetShardReplicas gives a shard, or all shards of a family, 1, 3 or 5 replicas. The shard may be "main".
+// Voters come or go one at a time, those of unreachable nodes first. It waits like Rebalance. The error
+// Is ErrConflict if a shard without a leader would lose replicas.
+func (c *Conn) SetShardReplicas(ctx context.Context, shard string, replicas int, o MoveOptions) (LayoutChange, error) {
+	const op = "update shard"
+	if err := transport.CheckReplicas(replicas); err != nil {
+		return LayoutChange{}, errorf(api.CodeInvalid, op, shard, "%v", err)
+	}
+	body := transport.Marshal(transport.ReplicaChange{Shard: shard, Replicas: uint32(replicas), DryRun: o.DryRun})
+	return c.moveReplicas(ctx, op, shard, transport.Control{Kind: transport.ControlSetReplicas, Body: body}, o)
 }
 
 // DeleteShard deletes a shard, or all shards of a family, and releases their names. The error Is
@@ -255,7 +268,11 @@ func withUpgradeAdvice(err error) error {
 	if e.Code != api.CodeUnsupported || !strings.Contains(e.Detail, `control "`) {
 		return err
 	}
-	e.Detail += ": a node runs an older build, and shards need machine version 3, which begins when all nodes are upgraded"
+	advice := ", and shards need machine version 3, which begins when all nodes are upgraded"
+	if strings.Contains(e.Detail, transport.ControlSetReplicas) {
+		advice = ": upgrade all nodes first"
+	}
+	e.Detail += ": a node runs an older build" + advice
 	return &e
 }
 
@@ -284,7 +301,7 @@ func pollAgain(ctx context.Context) bool {
 	}
 }
 
-// MoveOptions are the options of Rebalance and DrainNode.
+// MoveOptions are the options of Rebalance, DrainNode and SetShardReplicas.
 type MoveOptions struct {
 	DryRun bool // only return the moves of replicas
 	// Progress, unless it is nil, is called several times a second on the caller's goroutine.
@@ -347,7 +364,7 @@ func (l ShardLayout) Steps() (steps []MoveStep) {
 // go on: call it again to wait for them.
 func (c *Conn) Rebalance(ctx context.Context, o MoveOptions) (LayoutChange, error) {
 	const op = "rebalance"
-	change, err := c.moveReplicas(ctx, op, transport.Control{Kind: transport.ControlRebalance}, o)
+	change, err := c.moveReplicas(ctx, op, "", transport.Control{Kind: transport.ControlRebalance}, o)
 	if err != nil || o.DryRun {
 		return change, err
 	}
@@ -362,7 +379,7 @@ func (c *Conn) Rebalance(ctx context.Context, o MoveOptions) (LayoutChange, erro
 // serves clients, until RemoveNode. DrainNode is refused if a replica has nowhere to go. It waits like
 // Rebalance. The error Is ErrConflict if UndoDrain has left replicas on the node meanwhile.
 func (c *Conn) DrainNode(ctx context.Context, node string, o MoveOptions) (LayoutChange, error) {
-	return c.moveReplicas(ctx, "drain node", transport.Control{Kind: transport.ControlDrain, Node: node}, o)
+	return c.moveReplicas(ctx, "drain node", "", transport.Control{Kind: transport.ControlDrain, Node: node}, o)
 }
 
 // UndoDrain lets a drained node get replicas again. Rebalance moves some there.
@@ -373,22 +390,26 @@ func (c *Conn) UndoDrain(ctx context.Context, node string) (LayoutChange, error)
 	return c.awaitLayout(ctx, "undo drain", node, transport.Control{Kind: transport.ControlDrain, Node: node, Body: body})
 }
 
-func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Control, o MoveOptions) (change LayoutChange, err error) {
-	control.Body = transport.Marshal(transport.PlacementChange{DryRun: o.DryRun})
-	reply, err := c.changeLayout(ctx, op, control.Node, control) // it is not repeated while pending, because awaitMoves waits for more
+// moveReplicas sends a control, and waits for the moves of a shard, or for all if shard is "".
+func (c *Conn) moveReplicas(ctx context.Context, op, shard string, control transport.Control, o MoveOptions) (change LayoutChange, err error) {
+	if control.Body == nil {
+		control.Body = transport.Marshal(transport.PlacementChange{DryRun: o.DryRun})
+	}
+	resource := cmp.Or(shard, control.Node)
+	reply, err := c.changeLayout(ctx, op, resource, control) // it is not repeated while pending, because awaitMoves waits for more
 	if err != nil {
 		return change, withUpgradeAdvice(err)
 	}
 	if change.add(reply); o.DryRun {
 		return change, nil
 	}
-	l, err := c.awaitMoves(ctx, change, o.Progress)
+	l, err := c.awaitMoves(ctx, shard, change, o.Progress)
 	if err != nil {
 		texts, left := []string{"the moves go on"}, l.Steps()
 		for _, step := range left[:min(len(left), 3)] {
 			texts = append(texts, step.String())
 		}
-		return change, localError(api.CodeUnknownOutcome, op, control.Node, strings.Join(texts, "; "), err)
+		return change, localError(api.CodeUnknownOutcome, op, resource, strings.Join(texts, "; "), err)
 	}
 	if slices.ContainsFunc(l.Shards, func(s ShardInfo) bool { return slices.Contains(s.Nodes, control.Node) }) {
 		return change, errorf(api.CodeConflict, op, control.Node, "the node has replicas, because its drain was undone meanwhile")
@@ -397,7 +418,7 @@ func (c *Conn) moveReplicas(ctx context.Context, op string, control transport.Co
 }
 
 // awaitMoves waits until no step is left. It returns the layout that it saw last, also with an error.
-func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress func(MoveProgress)) (last ShardLayout, err error) {
+func (c *Conn) awaitMoves(ctx context.Context, shard string, change LayoutChange, progress func(MoveProgress)) (last ShardLayout, err error) {
 	done, total := 0, 0
 	for _, m := range change.Moves {
 		if total++; m.From != "" && m.To != "" {
@@ -410,6 +431,9 @@ func (c *Conn) awaitMoves(ctx context.Context, change LayoutChange, progress fun
 		case err != nil && ctx.Err() == nil:
 			return last, errors.New(err.Error()) // not wrapped, because its code would say that nothing was done
 		case err == nil && l.Revision >= change.Revision:
+			if shard != "" {
+				l.Shards = l.Named(shard)
+			}
 			last = l
 			left := l.Steps()
 			total = max(total, len(left))

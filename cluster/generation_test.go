@@ -486,7 +486,7 @@ func randomChange(random *rand.Rand) transport.Control {
 	n := random.IntN(3)
 	q := transport.ShardChange{Shard: fmt.Sprint("s", n), Durability: api.Durability(n % 2)}
 	c := transport.Control{Kind: transport.ControlCreateShard}
-	switch random.IntN(7) {
+	switch random.IntN(8) {
 	case 0:
 		c.Kind = transport.ControlDeleteShard
 	case 1:
@@ -495,6 +495,9 @@ func randomChange(random *rand.Rand) transport.Control {
 		return transport.Control{Kind: transport.ControlRebalance, Body: transport.Marshal(&transport.PlacementChange{})}
 	case 3:
 		return transport.Control{Kind: transport.ControlDrain, Node: sixNodes[n], Body: transport.Marshal(&transport.PlacementChange{Undo: random.IntN(3) == 0})}
+	case 4:
+		change := transport.ReplicaChange{Shard: []string{q.Shard, api.MainShard}[random.IntN(2)], Replicas: 3 + 2*random.Uint32N(2)}
+		return transport.Control{Kind: transport.ControlSetReplicas, Body: transport.Marshal(&change)}
 	}
 	c.Body = transport.Marshal(&q)
 	return c

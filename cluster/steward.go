@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/transport"
 )
 
 const (
@@ -132,13 +133,28 @@ func (s steward) nextToLeave(l *layout.Layout, plan *layout.Shard, servers []raf
 	slices.SortStableFunc(leaving, func(a, b raft.Server) int { return cmp.Compare(s.worth(a), s.worth(b)) })
 	for _, x := range leaving {
 		node := l.Node(nodeOf(x.ID))
-		due := x.Suffrage != raft.Voter || voters > len(plan.Nodes) || node != nil && node.Removing ||
+		due := x.Suffrage != raft.Voter || voters > len(plan.Nodes) && s.canSpare(x.ID) || node != nil && node.Removing ||
 			successor && voters > 2 && !r.node.roster.connected(x.ID)
 		if due && r.node.checkRemoval(r, x) == nil {
 			return x.ID, true
 		}
 	}
 	return "", false
+}
+
+// canSpare reports whether a voter is unhealthy, or a majority of the others is healthy. A connected
+// voter may be far behind, or need this one to repair its data.
+func (s steward) canSpare(id raft.ServerID) bool {
+	var others transport.GroupStatus
+	for _, m := range s.r.pilot.members() {
+		if m.ServerID != string(id) {
+			others.Members = append(others.Members, m)
+		} else if !m.Healthy {
+			return true
+		}
+	}
+	voters, healthy := others.Voters()
+	return healthy > voters/2
 }
 
 // worth orders the servers that must leave: dead ones go first, and this leader last.

@@ -148,7 +148,7 @@ func TestSpecificationHasEveryField(t *testing.T) {
 		BrowseQuery{}, BrowseID{}, BrowseReply{}, BrowsedMessage{}, ExplainReason{}, TraceReply{}, TraceEvent{},
 		BackupRead{}, BackupPiece{}, RestoreWrite{}, RestoreReply{}, AccessDocument{}, Identity{},
 		ConnectionClose{}, Workload{}, ConnectionInfo{}, NodeFault{}, ConnectionList{}, ConsumerInfo{}, ConsumerList{},
-		ShardList{}, ShardInfo{}, ReplicaWait{}, PlacedNode{}, ShardChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},
+		ShardList{}, ShardInfo{}, ReplicaWait{}, PlacedNode{}, ShardChange{}, ReplicaChange{}, ShardRecovery{}, NamePlacement{}, PlacementChange{}, ShardReply{}, Move{},
 		PeerResult{}, PeerDelivery{}, PeerClosed{}, PeerAnswer{},
 		api.SettleItem{}, api.AmendItem{}, api.QueueSettings{}, api.TopicSettings{}, api.Verdict{}, api.Death{}, api.Attempt{},
 		api.QueueInfo{}, api.BreakerInfo{}, api.TopicInfo{}, api.TenantInfo{}, api.NodeWarning{}, api.NodeUsage{}, api.Taker{},

@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"fmt"
+
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -75,6 +77,7 @@ const (
 	ControlDeleteShard  = "delete-shard"  // ShardChange with only Shard
 	ControlAssign       = "assign"        // ShardChange with Shard, Names and Users
 	ControlUnassign     = "unassign"      // the same
+	ControlSetReplicas  = "set-replicas"  // ReplicaChange
 	ControlRecoverShard = "recover-shard" // ShardRecovery
 	ControlPlaceName    = "place-name"    // NamePlacement; needs the right manage on the name
 	ControlRebalance    = "rebalance"     // PlacementChange
@@ -87,9 +90,24 @@ type ShardChange struct {
 	Shard      string
 	Names      []string // names and prefixes; a new shard also gets "<Shard>.>"
 	Users      []string
-	Replicas   uint32         // 1, 3 or 5; 0 means 3
+	Replicas   uint32         // 1, 3 or 5; 0 means 3, and for the shard memory as many as main has
 	Count      uint32         // above 1: so many shards, "<Shard>-0" and so on, over which the prefixes are spread
 	Durability api.Durability `body:"required"`
+}
+
+// ReplicaChange changes the number of replicas of a shard, or of all shards of a family.
+type ReplicaChange struct {
+	Shard    string
+	Replicas uint32
+	DryRun   bool `body:"required"` // only return the moves
+}
+
+// CheckReplicas returns an error unless a shard can have so many replicas.
+func CheckReplicas(n int) error {
+	if n != 1 && n != 3 && n != 5 {
+		return fmt.Errorf("a shard has 1, 3 or 5 replicas, not %d", n)
+	}
+	return nil
 }
 
 // ShardRecovery begins a new generation of a shard that has lost its majority.

@@ -139,7 +139,7 @@ schedules:
 - {name: s, to: nowhere, every: 1m}
 shards:
 - {name: tax}
-- {name: far, replicas: 5}`,
+- {name: far, durability: memory}`,
 		"stdin:3: queue full: fair: it can be changed only while the queue is empty",
 		"stdin:4: queue tax.eu: durability: it cannot be changed from disk to memory",
 		"stdin:5: queue t: a topic has this name",
@@ -151,7 +151,7 @@ shards:
 		"stdin:14: binding x to far.q: destination: x is in shard main and far.q in shard far",
 		"stdin:16: schedule s to nowhere: to: the queue or topic nowhere is neither",
 		"stdin:18: shard tax: queue tax.eu would move from shard main to tax",
-		"stdin:19: shard far: replicas: it cannot be changed from 3 to 5")
+		"stdin:19: shard far: durability: it cannot be changed from disk to memory")
 	s.refuses(force, "queues: [{name: far.q}]\nsubscriptions: [{name: sub, topic: t}]",
 		"stdin: shard far: it is not in the file, but far.q is in it", "stdin:2: subscription sub: topic: the topic t is not in the file, and prune")
 }

@@ -76,7 +76,7 @@ const defaultReplicas = 3
 var shardFields = []field[Shard]{
 	textField("name", func(s *Shard) *string { return &s.Name }).as(roleName),
 	countField("count", 1, func(s *Shard) *int { return &s.Count }),
-	countField("replicas", defaultReplicas, func(s *Shard) *int { return &s.Replicas }),
+	countField("replicas", defaultReplicas, func(s *Shard) *int { return &s.Replicas }).as(roleSetting),
 	shardDurability(),
 	ownPrefixField(),
 	setField("names", func(s *Shard) *[]string { return &s.Names }).as(roleSetting),

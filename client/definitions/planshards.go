@@ -1,12 +1,14 @@
 package definitions
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -22,6 +24,7 @@ func planShards(ctx context.Context, p *plan) error {
 		old := &Shard{Name: x.Name}
 		if have != nil {
 			old = &have.def
+			keepReplicas(p, old, x)
 		}
 		if len(without(x.Users, old.Users)) > 0 {
 			assignees = append(assignees, x)
@@ -38,12 +41,36 @@ func planShards(ctx context.Context, p *plan) error {
 			if have == nil && x.Name != api.MainShard {
 				when = phaseMembers
 			}
-			assign(p, when, old, x, differences)
+			updateShard(p, when, old, x, differences)
 		}
 	}
 	checkMoves(p, before, want)
 	pruneShards(p)
 	return checkUsers(ctx, p, assignees)
+}
+
+// keepReplicas leaves a shard its number of replicas if the file has a lower one, because an outdated
+// file must not delete copies. The shard memory has no default number.
+func keepReplicas(p *plan, old, x *Shard) {
+	switch want := cmp.Or(x.Replicas, defaultReplicas); {
+	case x.Name == api.MemoryShard && x.Replicas == 0:
+		x.Replicas = old.Replicas
+	case want < old.Replicas:
+		p.note(x.subject(), "replicas", "it keeps its %d replicas: only `%v --replicas %d` lowers the number",
+			old.Replicas, remedy.Ferry("shard update", x.Name), want)
+		x.Replicas = old.Replicas
+	}
+}
+
+// raiseReplicas returns when the further replicas are planned. Copying a backlog may take hours.
+func raiseReplicas(ctx context.Context, conn *client.Conn, x *Shard) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	change, err := conn.SetShardReplicas(ctx, x.Name, cmp.Or(x.Replicas, defaultReplicas), client.MoveOptions{Progress: func(client.MoveProgress) { stop() }})
+	if change.Revision > 0 {
+		return nil
+	}
+	return err
 }
 
 // wantedShards returns the shards of the document, and adds the new ones to p.places.
@@ -140,9 +167,12 @@ func createShard(p *plan, x *Shard) {
 	}
 }
 
-// assign changes the names and users of a shard. A name that another shard gets is left for that to take.
-func assign(p *plan, when phase, old, x *Shard, differences []difference) {
+// updateShard changes the replicas, names and users of a shard. A name that another shard gets is left for that to take.
+func updateShard(p *plan, when phase, old, x *Shard, differences []difference) {
 	t := shardChange(p, when, Update, x, differences)
+	if hasKey(differences, "replicas") {
+		t.then("the change of its replicas", func(ctx context.Context) error { return raiseReplicas(ctx, p.conn, x) })
+	}
 	had, has := p.places.patternsOf(old), p.places.patternsOf(x)
 	released := slices.DeleteFunc(without(had, has), func(pattern string) bool {
 		to := p.places.assigned[pattern]
@@ -217,7 +247,7 @@ func pruneShards(p *plan) {
 		x.Names, x.Users, x.NoOwnPrefix = nil, nil, x.Name == api.MemoryShard
 		if differences := compare(shardFields, old, &x); len(differences) > 0 {
 			checkUnused(p, &left, old)
-			assign(p, phasePruneShards, old, &x, differences)
+			updateShard(p, phasePruneShards, old, &x, differences)
 		}
 	}
 }

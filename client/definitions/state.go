@@ -334,7 +334,9 @@ func (s *state) loadShards(ctx context.Context, conn *client.Conn) (err error) {
 		case i.Family == "":
 			x.Replicas, x.Durability = i.Replicas, i.Durability
 			hideOwnPrefix(&x)
-			add(x, i.Name == api.MemoryShard && x.NoOwnPrefix && i.Replicas == defaultReplicas)
+			main := s.layout.Shards[0]
+			likeMain := i.Replicas == main.Replicas || i.Replicas > defaultReplicas && len(main.Nodes) >= i.Replicas
+			add(x, i.Name == api.MemoryShard && x.NoOwnPrefix && (i.Replicas == defaultReplicas || likeMain))
 		default:
 			shared := func(name string) bool {
 				return slices.Contains(members[0].Names, name) && slices.Contains(members[len(members)-1].Names, name)

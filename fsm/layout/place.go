@@ -51,17 +51,6 @@ func (l *Layout) Rebalance(up func(node string) bool) {
 	}
 }
 
-// LimitMain ends the time in which every new node gets a replica of main.
-func (l *Layout) LimitMain() {
-	switch main := &l.Shards[0]; {
-	case main.Replicas > 0:
-	case len(main.Nodes) >= 5:
-		main.Replicas = 5
-	default:
-		main.Replicas = DefaultReplicas
-	}
-}
-
 func (p *placer) fill(s *Shard) {
 	draining := slices.DeleteFunc(slices.Clone(s.Nodes), func(node string) bool { return !p.l.Node(node).Draining })
 	if len(s.Nodes) == 1 && len(p.free(s)) == 0 {

@@ -68,6 +68,7 @@ var controls = map[string]func(*Controller, context.Context, transport.Control) 
 	transport.ControlDeleteShard:  withBody((*Controller).deleteShard),
 	transport.ControlAssign:       withBody((*Controller).assign),
 	transport.ControlUnassign:     withBody((*Controller).unassign),
+	transport.ControlSetReplicas:  withBody((*Controller).setReplicas),
 	transport.ControlPlaceName:    withBody((*Controller).placeName),
 	transport.ControlRecoverShard: withBody((*Controller).recoverShard),
 	transport.ControlRebalance:    withBody((*Controller).rebalance),

@@ -11,6 +11,7 @@
 //	requests.go  what it asks other nodes
 //	names.go     hands names over; memory queues, and the release of their names
 //	shards.go    creates, assigns and deletes shards
+//	replicas.go  changes the number of a shard's replicas
 //	generation.go  begins and opens generations; recovers a lost majority
 //	nodes.go     adds, drains and removes nodes; rebalance
 //	leaders.go   evens out the leaders

@@ -205,7 +205,7 @@ func (c *Controller) placeName(ctx context.Context, q transport.NamePlacement) (
 			return nil, transport.Errorf(api.CodeConflict, "%s is assigned to shard %s, which keeps its queues on disk: use another name, or see %v",
 				q.Name, l.NameOf(own.Groups[0]), remedy.Ferry("shard unassign", l.NameOf(own.Groups[0]), q.Name))
 		}
-		groups, err := c.ensureShards(edit, transport.ShardChange{Shard: api.MemoryShard, Durability: api.DurabilityMemory}, true)
+		groups, err := c.ensureShards(edit, transport.ShardChange{Shard: api.MemoryShard, Durability: api.DurabilityMemory})
 		return []route.Assignment{{Pattern: q.Name, Groups: groups, Implicit: true}}, err
 	})
 	if err != nil {

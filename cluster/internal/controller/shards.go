@@ -25,7 +25,7 @@ func (c *Controller) createShard(ctx context.Context, q transport.ShardChange) (
 	var groups []uint32
 	l, err := c.handOver(ctx, func(_, edit *layout.Layout) (_ []route.Assignment, err error) {
 		edit.LimitMain()
-		if groups, err = c.ensureShards(edit, q, false); err != nil {
+		if groups, err = c.ensureShards(edit, q); err != nil {
 			return nil, err
 		}
 		return c.give(edit, q, groups)
@@ -44,22 +44,23 @@ func checkCreation(q transport.ShardChange) error {
 		return errors.New("the shard main always exists")
 	case q.Shard == api.MemoryShard && (q.Durability != api.DurabilityMemory || q.Count > 1):
 		return errors.New("the name memory is that of the one shard for memory queues: choose another one")
-	case !slices.Contains([]uint32{0, 1, 3, 5}, q.Replicas):
-		return fmt.Errorf("a shard has 1, 3 or 5 replicas, not %d", q.Replicas)
 	case q.Count >= api.MaxShards:
 		return fmt.Errorf("a cluster has at most %d shards, main included", api.MaxShards)
 	case q.Durability > api.DurabilityMemory:
 		return fmt.Errorf("the durability %v is unknown", q.Durability)
 	}
-	return layout.CheckWord("shard", q.Shard)
+	return cmp.Or(transport.CheckReplicas(cmp.Or(int(q.Replicas), layout.DefaultReplicas)), layout.CheckWord("shard", q.Shard))
 }
 
 // ensureShards adds the shards of a request to an edit, unless they exist, and returns their
-// groups. With anyReplicas, an existing shard may want another number of replicas.
-func (c *Controller) ensureShards(edit *layout.Layout, q transport.ShardChange, anyReplicas bool) ([]uint32, error) {
+// groups. If the request names no number of replicas, an existing shard may want any.
+func (c *Controller) ensureShards(edit *layout.Layout, q transport.ShardChange) ([]uint32, error) {
 	count, replicas := int(max(q.Count, 1)), cmp.Or(int(q.Replicas), layout.DefaultReplicas)
+	if q.Shard == api.MemoryShard && q.Replicas == 0 {
+		replicas = edit.MainReplicas()
+	}
 	if old := edit.Named(q.Shard); len(old) > 0 {
-		if s := old[0]; len(old) != count || s.Durability != q.Durability || s.Replicas != replicas && !anyReplicas {
+		if s := old[0]; len(old) != count || s.Durability != q.Durability || s.Replicas != replicas && q.Replicas > 0 {
 			return nil, transport.Errorf(api.CodeConflict, "shard %s exists with other settings: count %d, durability %v, %s",
 				q.Shard, len(old), s.Durability, api.Count(s.Replicas, "replica"))
 		}

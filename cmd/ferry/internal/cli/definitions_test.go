@@ -155,6 +155,22 @@ func usedFields(used map[string]bool, path string, v reflect.Value) {
 	}
 }
 
+func TestApplyRaisesReplicasAndNeverLowersThem(t *testing.T) {
+	t.Parallel()
+	s := newSite(t)
+	s.want(ExitOK, "shard create billing --replicas 1")
+	s.want(ExitOK, "apply -", "shards: [{name: billing, replicas: 5}]")
+	for _, file := range []string{"shards: [{name: billing, replicas: 3}]", "shards: [{name: billing}]"} {
+		assert.Contains(t, s.want(ExitOK, "apply - --prune", file), "`ferry shard update billing --replicas 3`")
+		assert.Contains(t, s.export(), "replicas: 5")
+	}
+	s.want(ExitOK, "shard create billing")
+	s.want(ExitUsage, "shard update billing")
+	s.want(ExitUsage, "shard update billing --replicas 2")
+	s.want(ExitOK, "shard update billing --replicas 3")
+	assert.NotContains(t, s.export(), "replicas")
+}
+
 func TestAnExportAppliedToAnEmptyClusterExportsTheSame(t *testing.T) {
 	t.Parallel()
 	from, to := newSite(t), newSite(t)

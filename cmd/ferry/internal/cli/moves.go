@@ -107,6 +107,8 @@ func (a *app) printMoves(v view.LayoutChange) error {
 	switch {
 	case v.DryRun:
 		text = replicas + " would be moved; nothing was changed"
+	case v.Shard != "":
+		text = "shard " + v.Shard + " updated"
 	case v.Node != "":
 		text = fmt.Sprintf("node %s drained: it has no replicas", v.Node)
 		defer a.say("`%v` removes it permanently.", remedy.Ferry("cluster remove", v.Node))

@@ -14,12 +14,13 @@ import (
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func (a *app) shard() *cobra.Command {
 	c := group("shard", "Spread queues over several Raft groups",
-		a.shardCreate(), a.shardAssign(true), a.shardAssign(false), a.shardList(), a.shardShow(), a.shardDelete(), a.shardRecover())
+		a.shardCreate(), a.shardUpdate(), a.shardAssign(true), a.shardAssign(false), a.shardList(), a.shardShow(), a.shardDelete(), a.shardRecover())
 	c.Long = "A shard is a Raft group with its own leader, log, queues and topics. The name of a queue\n" +
 		"or topic decides its shard, and the shard main has all names that are not assigned.\n" +
 		"Transactions, subscriptions, reply queues and moves of messages stay within one shard."
@@ -45,9 +46,9 @@ func (a *app) shardCreate() *cobra.Command {
 	durability := f.String("durability", "disk", "of all its queues and topics: disk or memory")
 	words(c, "durability", settings.Durability.Words)
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		wrong := []error{within("count", s.Count, 1, api.MaxShards-1), userMistakes(s.Users)}
-		if !slices.Contains([]int{1, 3, 5}, s.Replicas) {
-			wrong = append(wrong, usagef("--replicas: %d is none of 1, 3, 5", s.Replicas))
+		wrong := []error{within("count", s.Count, 1, api.MaxShards-1), userMistakes(s.Users), replicasMistake(s.Replicas)}
+		if !f.Changed("replicas") {
+			s.Replicas = 0 // the cluster chooses, and an existing shard keeps its number
 		}
 		var err error
 		if s.Durability, err = settings.ParseDurability(*durability); err != nil {
@@ -63,6 +64,40 @@ func (a *app) shardCreate() *cobra.Command {
 				return err
 			}
 			return a.changed(view.LayoutChange{Shard: args[0], Done: "created"}.With(change))
+		})
+	}
+	return a.remote(c)
+}
+
+func replicasMistake(n int) error {
+	if transport.CheckReplicas(n) != nil {
+		return usagef("--replicas: %d is none of 1, 3, 5", n)
+	}
+	return nil
+}
+
+func (a *app) shardUpdate() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "update SHARD",
+		Short: "Change the number of a shard's replicas",
+		Long: "Change the number of replicas of a shard, or of all that were created with one --count. The\n" +
+			"shard may be main. Voters come or go one at a time, those of unreachable nodes first. Three\n" +
+			"replicas survive the loss of one node, and five that of two.\n\n" + movesHelp,
+		Example: "  ferry shard update main --replicas 3",
+	}
+	replicas := c.Flags().Int("replicas", 0, "nodes that have a copy of the shard: 1, 3 or 5")
+	dryRun := c.Flags().Bool("dry-run", false, "only show the moves")
+	c.RunE = func(cmd *cobra.Command, args []string) error {
+		if !c.Flags().Changed("replicas") {
+			return usagef("shard update: give --replicas")
+		}
+		if err := replicasMistake(*replicas); err != nil {
+			return err
+		}
+		return a.unbounded(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
+			return a.move(ctx, view.LayoutChange{Shard: args[0], Done: "updated", DryRun: *dryRun}, func(o client.MoveOptions) (client.LayoutChange, error) {
+				return conn.SetShardReplicas(ctx, args[0], *replicas, o)
+			})
 		})
 	}
 	return a.remote(c)

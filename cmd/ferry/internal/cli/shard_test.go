@@ -101,7 +101,7 @@ func TestPendingChangeIsRepeated(t *testing.T) {
 	n := shardedNode(t, twoShards(), shardReply(transport.ShardReply{Revision: 5, Pending: true, Notes: note}), shardReply(transport.ShardReply{Revision: 7, Notes: note}))
 	r := n.run(ExitOK, "", "shard", "create", "web", "tax.>", "--count", "2", "--user", "old", "--durability", "memory")
 	require.Equal(t, ran{out: "shard web created\n", err: "Note: node n1 has 17 replicas.\n"}, r)
-	require.Equal(t, transport.ShardChange{Shard: "web", Names: []string{"tax.>"}, Users: []string{"old"}, Replicas: 3, Count: 2, Durability: api.DurabilityMemory},
+	require.Equal(t, transport.ShardChange{Shard: "web", Names: []string{"tax.>"}, Users: []string{"old"}, Count: 2, Durability: api.DurabilityMemory},
 		controlBody[transport.ShardChange](n, 1))
 
 	n = shardedNode(t, twoShards(), shardReply(transport.ShardReply{Pending: true}))

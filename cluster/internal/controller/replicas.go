@@ -1,0 +1,67 @@
+package controller
+
+import (
+	"context"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
+)
+
+// setReplicas performs transport.ControlSetReplicas. It changes only the plan. The leader of each
+// shard then adds or removes one voter at a time.
+func (c *Controller) setReplicas(ctx context.Context, q transport.ReplicaChange) (reply transport.ShardReply, _ error) {
+	if err := transport.CheckReplicas(int(q.Replicas)); err != nil {
+		return reply, transport.Errorf(api.CodeInvalid, "%v", err)
+	}
+	l, err := c.update(ctx, func(_, edit *layout.Layout) error {
+		before := edit.Edit()
+		groups, err := find(edit, q.Shard)
+		if err != nil {
+			return err
+		}
+		for _, s := range edit.Named(q.Shard) {
+			if err := c.setReplicasOf(edit, s, q); err != nil {
+				return err
+			}
+		}
+		edit.Fill(c.up(edit))
+		reply.Moves, reply.Notes = layout.Moves(before, edit), warnings(edit, groups)
+		if q.Replicas == 1 {
+			reply.Notes = append(reply.Notes, "with one replica, shard "+q.Shard+" stops with its node, and its messages are lost with that node's data")
+		}
+		if q.DryRun {
+			return errDryRun
+		}
+		return nil
+	})
+	if err == nil {
+		reply.Revision = l.Revision
+	}
+	return reply, err
+}
+
+func (c *Controller) setReplicasOf(edit *layout.Layout, s *layout.Shard, q transport.ReplicaChange) error {
+	lead, led := c.o.Catalog.Lead(s.Group)
+	switch {
+	case s.Family != "" && s.Family != q.Shard:
+		return transport.Errorf(api.CodeInvalid, "all shards of %s have the same number of replicas: name %[1]s in place of %s", s.Family, s.Name)
+	case len(s.Nodes) > int(q.Replicas) && (!led && s.Group != route.Main || !s.IsOpen()):
+		return transport.Errorf(api.CodeConflict, "shard %s has no leader, and gives up replicas only while it has one: see %v",
+			s.Name, remedy.Ferry("shard show", s.Name))
+	}
+	up := c.up(edit)
+	edit.SetReplicas(s, int(q.Replicas), up, func(node string) int {
+		switch {
+		case !up(node):
+			return 0
+		case edit.Node(node).Draining, !slices.Contains(lead.Voters, node):
+			return 1
+		}
+		return 2
+	})
+	return nil
+}

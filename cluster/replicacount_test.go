@@ -1,0 +1,91 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+func withFiveNodes(t *testing.T, test func(t *testing.T, s *nodeSim)) {
+	withNodes(t, sixNodes[:5], test)
+}
+
+func (s *nodeSim) setReplicas(shard string, n uint32) error {
+	_, err := s.change(transport.ControlSetReplicas, "", transport.ReplicaChange{Shard: shard, Replicas: n})
+	return err
+}
+
+func TestEveryShardChangesItsNumberOfReplicas(t *testing.T) {
+	withFiveNodes(t, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlPlaceName, placeInMemory("clicks"))
+		require.Len(t, s.layout().Named("memory")[0].Nodes, 5, "as many as main has")
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "web", Count: 2})
+		queues := []string{"clicks", "jobs", "web.a"}
+		for _, name := range queues {
+			s.mustCreate(name)
+		}
+		s.settle()
+		require.Len(t, s.mustChange(transport.ControlSetReplicas, transport.ReplicaChange{Shard: "main", Replicas: 3, DryRun: true}).Moves, 2)
+		require.Len(t, s.layout().Shards[0].Nodes, 5)
+		for _, n := range []uint32{3, 1, 5} {
+			for _, shard := range []string{"main", "memory", "web", "web"} {
+				require.NoError(t, s.setReplicas(shard, n))
+				s.settle()
+			}
+			for _, x := range s.layout().Shards {
+				require.Len(t, x.Nodes, int(n), x.Name)
+			}
+			for _, name := range queues {
+				require.True(t, s.hasQueue(name), name)
+			}
+		}
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "web", Count: 2})
+		require.Equal(t, 5, s.layout().Named("web")[0].Replicas, "a repeated creation lowers nothing")
+		require.ErrorIs(t, s.setReplicas("web-0", 3), api.CodeInvalid)
+		require.ErrorIs(t, s.setReplicas("web", 0), api.CodeInvalid)
+		require.ErrorIs(t, s.setReplicas("none", 3), api.CodeNotFound)
+	})
+}
+
+func TestDeadReplicasAreGivenUpFirst(t *testing.T) {
+	withFiveNodes(t, func(t *testing.T, s *nodeSim) {
+		dead := s.hostsOf("a", "b")
+		s.crash(dead...)
+		time.Sleep(10 * time.Second)
+		require.NoError(t, s.setReplicas("main", 3))
+		s.settle()
+		require.Equal(t, []string{"c", "d", "e"}, s.layout().Shards[0].Nodes)
+		s.startAll(dead...)
+		s.settle()
+		for _, h := range dead {
+			require.NoError(t, h.Err(), "it is still a node of the cluster")
+		}
+	})
+}
+
+func TestReplicasStayWhileThoseThatRemainAreDown(t *testing.T) {
+	withFiveNodes(t, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+		s.mustCreate("billing.in")
+		s.settle()
+		all := s.hostsOf(s.layout().Shards[1].Nodes...)
+		s.crash(all[:2]...)
+		time.Sleep(10 * time.Second)
+		require.ErrorContains(t, s.setReplicas("billing", 1), "has no leader")
+		s.startAll(all[:2]...)
+		s.settle()
+
+		require.NoError(t, s.setReplicas("billing", 1))
+		last := s.hosts[s.layout().Shards[1].Nodes[0]]
+		s.crash(last)
+		time.Sleep(20 * time.Second)
+		require.NotEmpty(t, s.layout().Shards[1].Leaving)
+		s.start(last)
+		s.settle()
+		require.True(t, s.hasQueue("billing.in"))
+	})
+}
