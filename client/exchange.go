@@ -30,11 +30,14 @@ type Exchange struct {
 	Internal   bool // only other exchanges can route to it
 	Delayed    bool // apply the delay of a routed message
 	// Alternate is an exchange of the same shard that gets the messages which match no binding. It need
-	// not exist. The user who names it becomes its owner, and needs manage and consume on this exchange
-	// and publish on the alternate for as long as it shall get messages.
+	// not exist, unless only its creation puts it into memory. The user who names it becomes its owner, and
+	// needs manage and consume on this exchange and publish on the alternate for as long as it shall get messages.
 	Alternate string
 	// Labels are named texts in UTF-8 that the broker only stores, with 4 KiB of names and values.
 	Labels map[string]string
+	// Durability must be that of the queues and exchanges that it is bound to. nil means disk, or memory
+	// if a memory queue or topic has the same name, or if an operator has assigned it to a memory shard.
+	Durability *Durability
 }
 
 // ExchangeInfo describes an exchange.
@@ -45,14 +48,20 @@ type ExchangeInfo struct {
 	Bindings int    // that have it as their source
 	Owner    string // of the alternate; "" if there is none, or if the cluster had no users then
 	Stopped  bool   // the alternate gets nothing, because the owner lacks a right
+
+	Shard      string     // "" in a cluster without further shards
+	Durability Durability // Exchange has it too, unless it is disk
 }
 
 // ExchangeInfoOf converts an exchange in a backup or an answer.
 func ExchangeInfoOf(i api.ExchangeInfo) ExchangeInfo {
 	e := &i.Exchange
-	info := ExchangeInfo{Name: i.Name, Bindings: int(i.Bindings), Owner: i.Owner, Stopped: i.Stopped,
+	info := ExchangeInfo{Name: i.Name, Bindings: int(i.Bindings), Owner: i.Owner, Stopped: i.Stopped, Shard: i.Shard, Durability: i.Durability,
 		Exchange: Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed, Alternate: e.Alternate}}
 	_, info.Standard = api.StandardExchange(i.Name)
+	if i.Durability != DurabilityDisk {
+		info.Exchange.Durability = &i.Durability
+	}
 	if len(e.Labels) > 0 {
 		info.Labels = make(map[string]string, len(e.Labels))
 	}
@@ -89,14 +98,12 @@ type BindingFilter struct {
 	After *Binding
 }
 
-const (
-	alternateInOne = "choose an alternate exchange in the shard of the exchange"
-	bindInOne      = "a binding needs both ends in one shard: assign their names with `ferry shard assign`"
-)
-
 // CreateExchange creates an exchange unless it exists, and never changes an existing one. It returns
 // ExistedWithOtherSettings if that has other properties, or lacks one of the given labels. If it has the
 // given alternate, the user becomes the owner of that.
+//
+// An exchange shares its shard with a queue or topic of the same name. The error Is ErrOtherDurability if
+// that has another Durability.
 func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Creation, error) {
 	const op = "create exchange"
 	m := transport.ExchangeCreate{Name: name, Exchange: api.Exchange{Type: e.Type, AutoDelete: e.AutoDelete, Internal: e.Internal,
@@ -104,18 +111,34 @@ func (c *Conn) CreateExchange(ctx context.Context, name string, e Exchange) (Cre
 	if code, text := m.Exchange.Fault(); code != api.CodeOK {
 		return 0, errorf(code, op, name, "%s", text)
 	}
+	if d := e.Durability; d != nil && *d > DurabilityMemory {
+		return 0, errorf(api.CodeInvalid, op, name, "durability %d: must be DurabilityDisk or DurabilityMemory", *d)
+	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	err := checkExchange(ctx, c, op, name)
 	if err == nil && e.Alternate != "" {
-		if err = checkOther(op, name, "alternate exchange", e.Alternate); err == nil {
-			err = c.together(ctx, op, name, e.Alternate, alternateInOne)
-		}
+		err = checkOther(op, name, "alternate exchange", e.Alternate)
 	}
 	if err != nil {
 		return 0, err
 	}
-	return creationOf(c.result(ctx, transport.OpExchangeCreate, op, name, &m, &m.OpHeader))
+	var found Creation
+	err = c.routed(ctx, func() error {
+		differs, err := c.placeExchange(ctx, op, name, e.Durability)
+		if differs {
+			found = ExistedWithOtherSettings
+			return nil
+		}
+		if err == nil && e.Alternate != "" {
+			err = c.beside(ctx, op, name, e.Alternate, "an alternate exchange")
+		}
+		if err == nil {
+			found, err = creationOf(c.laneOf(name).operate(ctx, new(controlOf(transport.OpExchangeCreate, op, name, &m, &m.OpHeader)), nil))
+		}
+		return err
+	})
+	return found, err
 }
 
 // checkExchange refuses an invalid name, and a cluster that has no exchanges yet.
@@ -203,7 +226,7 @@ func (c *Conn) Bind(ctx context.Context, b Binding) error {
 	if err := checkBinding(ctx, c, op, &m.Binding); err != nil {
 		return err
 	}
-	if err := c.together(ctx, op, b.Source, b.Destination, bindInOne); err != nil {
+	if err := c.checkEnds(ctx, op, &b); err != nil {
 		return err
 	}
 	return c.change(ctx, transport.OpBind, op, b.Source, &m, &m.OpHeader)

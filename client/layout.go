@@ -1,16 +1,19 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
-// What the layout means for calls: the shard of a new memory queue, and the refusal of operations
-// that would span shards.
+// What the layout means for calls: the shard of a new memory queue or exchange, and the refusal of
+// operations that would span shards.
 
 func shardsQuery(atLeast uint64) transport.Query {
 	return transport.Query{Kind: transport.QueryShards, Body: transport.Marshal(transport.ShardsQuery{AtLeast: atLeast})}
@@ -83,7 +86,7 @@ func (c *Conn) create(ctx context.Context, d Durability, ctl control, sub *Subsc
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	// The owner is asked first, so that finding an existing queue does not need main.
-	misplaced := false
+	misplaced, inUse := false, false
 	try := func() (err error) {
 		if sub != nil {
 			if err := c.checkSubscription(ctx, sub); err != nil {
@@ -91,7 +94,7 @@ func (c *Conn) create(ctx context.Context, d Durability, ctl control, sub *Subsc
 			}
 		}
 		if misplaced || d == DurabilityMemory && c.router.current().shardOf(name).durability != d {
-			inUse, err := c.place(ctx, op, name, d)
+			inUse, err = c.place(ctx, op, name, d)
 			if inUse && sub != nil {
 				err = c.together(ctx, op, name, sub.Topic, subscribeUnused)
 			}
@@ -114,7 +117,59 @@ func (c *Conn) create(ctx context.Context, d Durability, ctl control, sub *Subsc
 			break // an operator has assigned the name
 		}
 	}
+	if inUse && errors.Is(err, ErrOtherDurability) {
+		err = c.errNameTaken(op, name, "an exchange")
+	}
 	return r, err
+}
+
+// errNameTaken refuses a name that something else keeps in a shard with the other durability.
+func (c *Conn) errNameTaken(op, name, by string) error {
+	s := c.router.current().shardOf(name)
+	e := errorf(api.CodeConflict, op, name, "%s keeps this name in shard %s: use another name, or durability %v", by, s.name, s.durability)
+	e.Cause = api.CauseDurability
+	return e
+}
+
+// placeExchange gives the name of a new exchange to a shard with the wanted durability, and reports whether
+// the exchange exists with the other one. Unlike for a queue, the shard does not check the durability: older
+// clients create exchanges in memory shards without naming one.
+func (c *Conn) placeExchange(ctx context.Context, op, name string, wanted *Durability) (differs bool, _ error) {
+	d := *cmp.Or(wanted, new(DurabilityDisk))
+	if r := c.router.current(); r.shardOf(name).durability == d || wanted == nil && !r.isImplicit(name) {
+		return false, nil
+	}
+	// The owner is asked first, as in create. So a standard exchange stays in its shard, even if it is unused.
+	if info, err := c.Exchange(ctx, name); err == nil {
+		return wanted != nil && info.Durability != d, nil
+	} else if !hasCode(err, api.CodeNotFound) {
+		return false, about(err, op, name)
+	}
+	switch inUse, err := c.place(ctx, op, name, d); {
+	case err != nil || wanted == nil || c.router.current().shardOf(name).durability == d:
+		return false, err
+	case inUse:
+		return false, c.errNameTaken(op, name, "a queue or topic")
+	}
+	return false, c.errNameTaken(op, name, "an assignment")
+}
+
+// AssignedDurability returns DurabilityMemory if an operator has assigned a name or its prefix to a memory
+// shard. Otherwise it returns DurabilityDisk, also if a memory queue has the name. It may miss an assignment
+// that was just made, but not after a creation has failed with ErrOtherDurability.
+func (c *Conn) AssignedDurability(ctx context.Context, name string) Durability {
+	inMemory := func() bool {
+		r := c.router.current()
+		return r.shardOf(name).durability == DurabilityMemory && !r.isImplicit(name)
+	}
+	if inMemory() { // old routes must not weaken a queue
+		ctx, cancel := c.bounded(ctx)
+		defer cancel()
+		if c.router.reload(ctx); inMemory() {
+			return DurabilityMemory
+		}
+	}
+	return DurabilityDisk
 }
 
 // placeTries limits the attempts to create a name that others create with another durability.
@@ -172,24 +227,80 @@ func (r *routes) apart(a, b string) string {
 // The ways out of an operation that would span shards.
 const (
 	useOneShard     = "use names of one shard, or publish with a deduplication ID and then ack" + orMissing
-	replyInOne      = "use a reply queue in the shard of the requests, or no durable reply" + orMissing
 	respondInOne    = "set ReplyTo to a queue in the shard of the requests, or respond with Publish and then ack"
 	moveByCopy      = "messages move only within a shard; to copy them, consume and publish them"
 	subscribeInOne  = "give the subscription a name that belongs to the shard of its topic"
-	targetInOne     = "choose a dead-letter target in the shard of the queue" + orMissing
 	subscribeUnused = "the name is in use there; give the subscription another name"
 
 	orMissing = "; or one of the queues does not exist" // a memory queue gets its shard when it is created
 )
 
 // together refuses an operation on two names of different shards.
-func (c *Conn) together(ctx context.Context, op, queue, other, remedy string) error {
+func (c *Conn) together(ctx context.Context, op, queue, other, advice string) error {
 	return c.checkRoutes(ctx, func(r *routes) error {
 		if where := r.apart(queue, other); where != "" {
-			return spanError(op, queue, "%s: %s", where, remedy)
+			return spanError(op, queue, "%s: %s", where, advice)
 		}
 		return nil
 	})
+}
+
+// beside is like together, and says how to get a replacement for other, such as "a reply queue", in the
+// shard of name.
+func (c *Conn) beside(ctx context.Context, op, name, other, what string) error {
+	return c.checkRoutes(ctx, func(r *routes) error {
+		where := r.apart(name, other)
+		if where == "" {
+			return nil
+		}
+		advice := r.howToCreate(what, name, other)
+		if r.isImplicit(other) {
+			advice += fmt.Sprintf("; or, if %q does not exist yet, create that with durability memory", name)
+		}
+		return spanError(op, name, "%s: %s", where, advice)
+	})
+}
+
+// howToCreate says how to create something in the shard of name, in place of other. It never advises to
+// assign either of the two, because a name that exists cannot change its shard.
+func (r *routes) howToCreate(what, name, other string) string {
+	s := r.shardOf(name)
+	advice := fmt.Sprintf("use %s in the shard %s: create a new one with durability %v", what, s.name, s.durability)
+	switch {
+	case s.name != api.MainShard && s.name != api.MemoryShard:
+		return fmt.Sprintf("%s after `%v`", advice, remedy.Ferry("shard assign", s.name, "NEW_NAME"))
+	case r.owner(other) != route.Main && !r.isImplicit(other):
+		return advice + ", under a name that is assigned to no shard"
+	}
+	return advice
+}
+
+// checkEnds refuses a binding between two shards. Beside a memory queue or exchange, an end that does not
+// exist is reported as such, because its shard is chosen when it is created.
+func (c *Conn) checkEnds(ctx context.Context, op string, b *Binding) error {
+	err := c.checkRoutes(ctx, func(r *routes) error {
+		if where := r.apart(b.Source, b.Destination); where != "" {
+			return spanError(op, b.Source, "%s: a binding needs both ends in one shard; %s", where, r.howToCreate("a source exchange", b.Destination, b.Source))
+		}
+		return nil
+	})
+	if r := c.router.current(); err == nil || !r.isImplicit(b.Source) && !r.isImplicit(b.Destination) {
+		return err
+	}
+	exchanges := []string{b.Source}
+	if b.ToExchange {
+		exchanges = append(exchanges, b.Destination)
+	} else if _, missing := c.Queue(ctx, b.Destination); hasCode(missing, api.CodeNotFound) {
+		err = errorf(api.CodeNotFound, op, b.Source, "the destination %s is no queue", b.Destination)
+	}
+	for _, name := range exchanges {
+		if _, missing := c.Exchange(ctx, name); hasCode(missing, api.CodeNotFound) {
+			e := errorf(api.CodeNotFound, op, b.Source, "%s is no exchange", name)
+			e.Cause = api.CauseNoExchange
+			return e
+		}
+	}
+	return err
 }
 
 // CheckSameShard returns an error that Is ErrOtherShard if two names belong to different shards. Neither
@@ -197,7 +308,7 @@ func (c *Conn) together(ctx context.Context, op, queue, other, remedy string) er
 func (c *Conn) CheckSameShard(ctx context.Context, name, other string) error {
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	return c.together(ctx, "compare shards", name, other, "assign both names to one with `ferry shard assign`")
+	return c.beside(ctx, "compare shards", name, other, "a queue")
 }
 
 // checkShards refuses a subscription that would not be in the shard of its topic.

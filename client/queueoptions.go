@@ -187,7 +187,11 @@ func (c *Conn) CreateQueueWithOptions(ctx context.Context, name string, s QueueS
 		return 0, err
 	}
 	m := transport.QueueCreate{Queue: name, Settings: settings, IfMissing: true, Durability: s.Durability, Options: &change.Set}
-	return creationOf(c.create(ctx, s.Durability, controlOf(transport.OpQueueCreate, op, name, &m, &m.OpHeader), nil))
+	r, err := c.create(ctx, s.Durability, controlOf(transport.OpQueueCreate, op, name, &m, &m.OpHeader), nil)
+	if hasCode(err, api.CodeUnsupported) { // only now is the shard of the queue known
+		err = cmp.Or(c.checkTarget(ctx, op, name, &change.Set), err)
+	}
+	return creationOf(r, err)
 }
 
 // creationOf returns the outcome of an operation that creates a missing queue or exchange.
@@ -222,11 +226,21 @@ func (c *Conn) changeOptions(ctx context.Context, op, name string, change api.Op
 
 // checkChange is like checkOptions, and also refuses a target or exchange in another shard.
 func (c *Conn) checkChange(ctx context.Context, op, name string, change *api.OptionsChange) error {
-	err := c.checkOptions(ctx, op, name, change)
-	if target := cmp.Or(change.Set.DeadLetterTarget, change.Set.Rules.DeadLetterRoute.Exchange); err == nil && target != "" {
-		return c.together(ctx, op, name, target, targetInOne)
+	if err := c.checkOptions(ctx, op, name, change); err != nil {
+		return err
 	}
-	return err
+	return c.checkTarget(ctx, op, name, &change.Set)
+}
+
+// checkTarget refuses a dead-letter target or exchange in another shard.
+func (c *Conn) checkTarget(ctx context.Context, op, name string, o *api.QueueOptions) error {
+	switch exchange := o.Rules.DeadLetterRoute.Exchange; {
+	case o.DeadLetterTarget != "":
+		return c.beside(ctx, op, name, o.DeadLetterTarget, "a dead-letter target")
+	case exchange != "":
+		return c.beside(ctx, op, name, exchange, "a dead-letter exchange")
+	}
+	return nil
 }
 
 // TouchedQueue is the result of TouchQueue.

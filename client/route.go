@@ -154,7 +154,7 @@ func checkRoute(ctx context.Context, c *Conn, a *routed.Address) error {
 	}
 	if a.Exchange == "" && c.router.current() != nil {
 		for _, queue := range a.Keys[1:] {
-			if err := c.together(ctx, "route", a.Name(), queue, "the queues of a message must be in one shard"); err != nil {
+			if err := c.together(ctx, "route", a.Name(), queue, "the queues of a message must be in one shard; publish to each by itself"); err != nil {
 				return err
 			}
 		}

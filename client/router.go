@@ -67,7 +67,7 @@ func (r *routes) shardOf(name string) routedShard {
 	return s
 }
 
-// isImplicit reports whether a name is assigned only for the sake of a memory queue or topic.
+// isImplicit reports whether a name is assigned only for the sake of a memory queue, topic or exchange.
 func (r *routes) isImplicit(name string) bool {
 	if r == nil {
 		return false

@@ -56,7 +56,7 @@ type ShardInfo struct {
 	// Names are the assigned names and prefixes, as far as the rights of the user touch them.
 	// The shards of a family share their prefixes. "main" also has every name without an assignment.
 	Names []string
-	// MemoryNames were assigned only to create a memory queue or topic, and are released with it.
+	// MemoryNames were assigned only to create a memory queue, topic or exchange, and are released with it.
 	MemoryNames []string
 	Users       []string // see AssignUsers
 }

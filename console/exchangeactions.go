@@ -46,6 +46,7 @@ func askNewExchange(*task) (*form.Form, error) {
 	}
 	f := &form.Form{Title: "New exchange", Text: "An exchange gives a message to the queues whose bindings match it.", Submit: "Create"}
 	return f.Add(nameField("exchange", "Name", "shop"), kind).Fold("More options",
+		form.Field{Name: "memory", Label: "In memory", Kind: form.Switch, Help: "it can be bound to memory queues, and only to those"},
 		form.Field{Name: "alternate", Label: "Alternate", Help: "an exchange that gets the messages which match no binding"},
 		form.Field{Name: "auto-delete", Label: "Auto delete", Kind: form.Switch, Help: "it ends with its last binding"},
 		form.Field{Name: "internal", Label: "Internal", Kind: form.Switch, Help: "only other exchanges can route to it"},
@@ -55,6 +56,9 @@ func askNewExchange(*task) (*form.Form, error) {
 func createExchange(t *task) (outcome, error) {
 	name := t.name("exchange")
 	e := client.Exchange{Type: form.Parse(t.Input, "type", parseExchangeType), AutoDelete: t.On("auto-delete"), Internal: t.On("internal"), Delayed: t.On("delayed")}
+	if t.On("memory") {
+		e.Durability = new(client.DurabilityMemory)
+	}
 	if t.Text("alternate") != "" {
 		e.Alternate = t.name("alternate")
 	}

@@ -92,5 +92,5 @@ func TestANewGenerationDropsTheExchangesOfOtherShards(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, []string{"amq.direct"}, dropped)
 	left, _ := ExchangesOf(&d.s.View).List("", "", 10)
-	require.Equal(t, []api.ExchangeInfo{{Name: "e.x", Exchange: left[0].Exchange}}, left)
+	require.Equal(t, []api.ExchangeInfo{{Name: "e.x", Exchange: left[0].Exchange, Shard: d.s.shardName()}}, left)
 }

@@ -26,11 +26,12 @@ func (v Exchanges) Get(name string) (info api.ExchangeInfo, exists bool) {
 	if e == nil || !v.s.version.KeepsExchanges() || !v.s.exchanges.Has(name) && !v.s.owns(name) {
 		return info, false
 	}
-	return exchangeInfo(e), true
+	return v.info(e), true
 }
 
-func exchangeInfo(e *exchange.Exchange) api.ExchangeInfo {
-	return api.ExchangeInfo{Name: e.Name, Exchange: e.Exchange, Bindings: uint32(e.Bindings), Owner: e.Owner, Stopped: e.Stopped}
+func (v Exchanges) info(e *exchange.Exchange) api.ExchangeInfo {
+	return api.ExchangeInfo{Name: e.Name, Exchange: e.Exchange, Bindings: uint32(e.Bindings), Owner: e.Owner, Stopped: e.Stopped,
+		Shard: v.s.shardName(), Durability: v.s.Durability()}
 }
 
 // List returns the next exchanges after a name that begin with a prefix, and whether there are more. It has
@@ -41,7 +42,7 @@ func (v Exchanges) List(prefix, after string, limit int) (list []api.ExchangeInf
 			break
 		}
 		if e.Name != after {
-			list = append(list, exchangeInfo(e))
+			list = append(list, v.info(e))
 		}
 	}
 	for _, name := range api.StandardExchanges() {

@@ -2,6 +2,7 @@ package server_test
 
 import (
 	"net/http"
+	"net/url"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,4 +43,13 @@ func TestConsoleShowsExchangesBindingsAndOriginalNames(t *testing.T) {
 	}
 	status, _ := n.get("/console/exchanges/missing")
 	require.Equal(t, http.StatusNotFound, status)
+}
+
+func TestConsoleCreatesAMemoryExchange(t *testing.T) {
+	t.Parallel()
+	n := startConsoleNode(t, config.ConsoleWrite)
+	status, page := n.post("/console/do/exchange-create", url.Values{"exchange": {"site"}, "type": {"fanout"}, "memory": {"true"}})
+	require.Less(t, status, http.StatusBadRequest, page)
+	n.waitFor("/console/exchanges", "in memory")
+	n.waitFor("/console/exchanges/site", "in memory")
 }

@@ -92,7 +92,8 @@ type Topic struct {
 	Settings client.TopicSettings
 }
 
-// Exchange is an exchange without its bindings.
+// Exchange is an exchange without its bindings. If it has no Durability, Apply gives a new one that of the
+// queues and exchanges that it is connected to, and an existing one keeps its own.
 type Exchange struct {
 	Position
 	Name string

@@ -223,11 +223,18 @@ var exchangeFields = []field[Exchange]{
 		e.Type, err = api.ParseExchangeType(text)
 		return err
 	}),
+	exchangeDurability(),
 	textField("alternate", func(e *Exchange) *string { return &e.Alternate }),
 	switchField("auto-delete", func(e *Exchange) *bool { return &e.AutoDelete }),
 	switchField("internal", func(e *Exchange) *bool { return &e.Internal }),
 	switchField("delayed", func(e *Exchange) *bool { return &e.Delayed }),
 	mapField(keyLabels, func(e *Exchange) *map[string]string { return &e.Labels }, textNode, (*reader).text),
+}
+
+// exchangeDurability has no default: see placeExchanges.
+func exchangeDurability() field[Exchange] {
+	return typedField(keyDurability, func(e *Exchange) **client.Durability { return &e.Durability },
+		(*client.Durability).String, settings.ParseExchangeDurability)
 }
 
 var bindingFields = []field[Binding]{

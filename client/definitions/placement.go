@@ -14,7 +14,7 @@ type placement struct {
 	shards   []place             // the index is the group in table; the first is main
 	groups   map[string][]uint32 // by the name of a shard or family
 	assigned map[string]string   // the shard or family of each pattern
-	implicit map[string]bool     // the patterns that are assigned only for a memory queue or topic
+	implicit map[string]bool     // the patterns that are assigned only for a memory queue, topic or exchange
 	table    route.Table         // as of the last call of seal
 }
 
@@ -93,7 +93,7 @@ func (p *placement) release(shard string) {
 	maps.DeleteFunc(p.assigned, func(pattern, to string) bool { return to == shard && !p.implicit[pattern] })
 }
 
-// placeInMemory does for the name of a new memory queue or topic what the cluster will do.
+// placeInMemory does for the name of a new memory queue, topic or exchange what the cluster will do.
 func (p *placement) placeInMemory(name string) {
 	if p.assigned[name] == "" && p.shardOf(name).durability != client.DurabilityMemory {
 		p.addShard(&Shard{Name: api.MemoryShard, ShardSettings: client.ShardSettings{Durability: client.DurabilityMemory}})

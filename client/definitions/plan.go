@@ -235,9 +235,18 @@ func (p *plan) missingExchange(name string) string {
 
 // together adds a mistake unless two names are in one shard afterwards.
 func (p *plan) together(s subject, key, name, other string) {
-	if a, b := p.places.shardOf(name), p.places.shardOf(other); a != b {
-		p.add(s, key, "%s is in shard %s and %s in shard %s, but both must be in one", name, a.name, other, b.name)
+	a, b := p.places.shardOf(name), p.places.shardOf(other)
+	if a == b {
+		return
 	}
+	advice := "use names that are assigned to one shard"
+	if a.durability != b.durability && (p.places.isImplicit(name) || p.places.isImplicit(other)) {
+		advice = "define both with one durability, under a new name if it exists with the other"
+		if s.kind == kindBinding {
+			advice = "use one exchange for the memory queues, and another for the disk queues; an existing exchange keeps its durability"
+		}
+	}
+	p.add(s, key, "%s is in shard %s and %s in shard %s, but both must be in one: %s", name, a.name, other, b.name, advice)
 }
 
 // doorLabels begin the labels in which the doors keep what their clients have declared.

@@ -44,10 +44,14 @@ func checkPlace(p *plan, s subject, name string, d client.Durability) (assigns b
 	return p.places.isImplicit(name)
 }
 
-// durabilityOf returns the durability of a queue, or that of the topic of a subscription.
+// durabilityOf returns the durability of a queue, or that of the topic of a subscription. A queue in a file of
+// RabbitMQ's follows the assignment of its name, as if a program had declared it.
 func (p *plan) durabilityOf(q *Queue) client.Durability {
 	if t := p.topics[q.Topic]; t != nil {
 		return t.Settings.Durability
+	}
+	if p.want.ofRabbitMQ && !p.places.isImplicit(q.Name) {
+		return p.places.shardOf(q.Name).durability
 	}
 	return q.Settings.Durability
 }
@@ -115,7 +119,7 @@ func createQueue(p *plan, q *Queue) {
 	s, first := q.subject(), *q
 	p.needsRights(s, q.Name, access.Manage)
 	assigns := checkPlace(p, s, q.Name, q.Settings.Durability)
-	if assigns { // its target may not be in the memory shard yet
+	if _, target := q.target(); assigns || p.places.isImplicit(target) { // its target may not be in the memory shard yet
 		first.Options.DeadLetterTarget, first.Options.DeadLetterRoute = "", nil
 		defer updateQueue(p, &existing[Queue]{def: first}, q)
 	}
@@ -140,17 +144,21 @@ func createQueue(p *plan, q *Queue) {
 	changeWeights(p, t, nil, q)
 }
 
+// target returns the queue or exchange that gets the dead letters, or "", and the key that names it.
+func (q *Queue) target() (key, name string) {
+	if route := q.Options.DeadLetterRoute; route != nil {
+		return keyExchange, route.Exchange
+	}
+	return keyTarget, q.Options.DeadLetterTarget
+}
+
 // checkOptions checks that the user can give a queue the options that differ.
 func checkOptions(p *plan, q *Queue, differences []difference) {
 	s := q.subject()
 	for _, d := range withRole(differences, roleOption) {
 		p.needsNewVersion(s, d.key)
 	}
-	key, target := keyTarget, q.Options.DeadLetterTarget
-	if route := q.Options.DeadLetterRoute; route != nil {
-		key, target = keyExchange, route.Exchange
-	}
-	if target != "" && hasKey(differences, targetKeys...) {
+	if key, target := q.target(); target != "" && hasKey(differences, targetKeys...) {
 		p.together(s, key, q.Name, target)
 		p.needsRights(s, q.Name, access.Consume)
 		p.needsRights(s, target, access.Publish)

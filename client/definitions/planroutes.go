@@ -10,32 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
-// This file plans the changes of what brings messages to queues: exchanges, bindings and schedules.
-
-func planExchanges(p *plan) {
-	for _, e := range p.want.Exchanges {
-		s := e.subject()
-		p.needsNewVersion(s, "")
-		if e.Alternate != "" && p.exchange(e.Alternate) == nil {
-			p.note(s, "alternate", "%s", p.missingExchange(e.Alternate))
-		}
-		if have := p.have.exchange(e.Name); have != nil {
-			if e.Labels = withDoorLabels(e.Labels, have.def.Labels); p.isComparable(s, have.standing) {
-				p.refuseFixed(s, compare(exchangeFields, &have.def, &e))
-				p.noteStopped(s, have.stopped)
-			}
-			continue
-		}
-		if p.needsRights(s, e.Name, access.Manage); e.Alternate != "" {
-			p.together(s, "alternate", e.Name, e.Alternate)
-			p.needsRights(s, e.Name, access.Consume)
-			p.needsRights(s, e.Alternate, access.Publish)
-		}
-		p.change(phaseExchanges, Create, s, given(exchangeFields, &e)).then("", func(ctx context.Context) error {
-			return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange))
-		})
-	}
-}
+// This file plans the changes of what brings messages to queues: bindings and schedules.
 
 func planBindings(p *plan) {
 	staying := afterwards(p.want.Bindings, p.have.bindings, p.o.Prune)

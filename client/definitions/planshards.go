@@ -130,7 +130,7 @@ func placeNames(p *plan, want []*Shard) {
 			p.places.placeInMemory(q.Name)
 		}
 	}
-	p.places.seal()
+	placeExchanges(p)
 }
 
 func shardChange(p *plan, when phase, a Action, x *Shard, differences []difference) *task {

@@ -294,3 +294,12 @@ func (s *Setting) Format(v any) string {
 func ParseDurability(text string) (client.Durability, error) {
 	return client.Durability(max(0, slices.Index(Durability.Words, text))), Durability.Check(text)
 }
+
+// ParseExchangeDurability reads the durability of an exchange. It returns nil for "".
+func ParseExchangeDurability(text string) (*client.Durability, error) {
+	if text == "" {
+		return nil, nil
+	}
+	d, err := ParseDurability(text)
+	return &d, err
+}

@@ -23,12 +23,17 @@ type Exchange struct {
 	Owner      string `json:"alternate_owner,omitempty"`
 	Stopped    bool   `json:"alternate_stopped,omitempty"`
 	Unapplied  uint64 `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+
+	// Only in a cluster with shards:
+	Shard      string `json:"shard,omitempty"`
+	Durability string `json:"durability,omitempty"`
 }
 
 // ExchangeOf converts an exchange.
 func ExchangeOf(e client.ExchangeInfo) Exchange {
 	v := Exchange{Name: e.Name, Type: e.Type.String(), AutoDelete: e.AutoDelete, Internal: e.Internal, Delayed: e.Delayed,
-		Standard: e.Standard, Bindings: e.Bindings, Alternate: e.Alternate, Owner: e.Owner, Stopped: e.Stopped}
+		Standard: e.Standard, Bindings: e.Bindings, Alternate: e.Alternate, Owner: e.Owner, Stopped: e.Stopped,
+		Shard: e.Shard, Durability: durabilityOf(e.Shard, e.Durability)}
 	if original := vhost.Original(e.Name, e.Labels); original != e.Name {
 		v.AMQPName = original
 	}

@@ -92,6 +92,11 @@ func memoryQueue(c caller, q string) {
 	c.want(200, "GET queues/"+q).has("durability", "memory", "max_messages", 5)
 	c.want(201, "PUT topics/"+q+"-t", `{"durability":"memory"}`)
 	c.want(200, "GET topics/"+q+"-t").has("durability", "memory")
+	c.want(501, "PUT exchanges/amq.fanout/bindings?destination="+q).says("unsupported", "create a new one with durability memory")
+	c.want(400, "PUT exchanges/"+q+"-x", `{"durability":"tape"}`)
+	c.want(201, "PUT exchanges/"+q+"-x", `{"durability":"memory"}`)
+	c.want(200, "GET exchanges/"+q+"-x").has("durability", "memory")
+	c.want(204, "PUT exchanges/"+q+"-x/bindings?destination="+q)
 
 	c.want(201, "PUT queues/"+q+"-disk")
 	var items []string

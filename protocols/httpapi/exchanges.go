@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/receivers"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -24,7 +25,8 @@ var (
 	isInternal     = boolean("internal")
 	isDelayed      = boolean("delayed")
 	alternate      = checked(text("alternate"), checkNameOrNone)
-	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate}
+	durability     = checked(text("durability"), func(word string) error { return settings.Durability.Check(word) })
+	exchangeFields = fields{exchangeType, autoDelete, isInternal, isDelayed, alternate, durability}
 
 	routingKey  = &field{name: "key", max: api.MaxBindingKeyBytes}
 	routeParams = slices.Concat(fields{routingKey}, messageParams)
@@ -54,6 +56,7 @@ func checkArguments(object string) error {
 func createExchange(c *call) error {
 	e := client.Exchange{AutoDelete: c.is(autoDelete), Internal: c.is(isInternal), Delayed: c.is(isDelayed), Alternate: c.text(alternate)}
 	e.Type, _ = api.ParseExchangeType(cmp.Or(c.text(exchangeType), "direct")) // the field has checked it
+	e.Durability, _ = settings.ParseExchangeDurability(c.text(durability))    // likewise
 	found, err := c.conn.CreateExchange(c.Context(), c.exchange, e)
 	if err != nil {
 		return err

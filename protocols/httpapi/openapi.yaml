@@ -482,6 +482,7 @@ components:
         internal: {type: boolean, description: Only other exchanges can route to it.}
         delayed: {type: boolean, description: The header x-delay of an AMQP message delays it.}
         alternate: {<<: *text, description: The exchange that gets the messages which match no binding.}
+        durability: {type: string, enum: [disk, memory], description: "That of the queues that it is bound to. The default is disk, unless a memory shard has the name."}
     SubscriptionSettings:
       type: object
       additionalProperties: false
@@ -834,6 +835,8 @@ components:
         alternate: *string
         alternate_owner: *string
         alternate_stopped: {type: boolean, description: The owner lacks a right.}
+        shard: *sharded
+        durability: *sharded
     ExchangeList:
       type: object
       required: [exchanges, more]

@@ -195,7 +195,7 @@ var errNotFound = door.Problemf(api.CodeNotFound, "Not Found")
 
 // problemOf returns a new problem with RabbitMQ's status for an error.
 func problemOf(err error) *door.Problem {
-	p := *door.ProblemOf(err)
+	p := *door.ProblemOf(declaration.WithVhostAdvice(err))
 	if _, invalid := errors.AsType[*declaration.Error](err); invalid || errors.Is(err, declaration.ErrReserved) || p.Status == http.StatusConflict {
 		p.Status = http.StatusBadRequest
 	}

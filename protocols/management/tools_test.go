@@ -302,3 +302,18 @@ func TestTheRootLeadsToTheConsoleAndSQSKeepsItsPaths(t *testing.T) {
 	require.Contains(t, c.want(200, "POST / Action=ListQueues", "Content-Type", "application/x-www-form-urlencoded").text, "ListQueuesResponse")
 	c.want(200, "POST /api/sqs {}", "X-Amz-Target", "AmazonSQS.ListQueues", "Content-Type", "application/x-amz-json-1.0")
 }
+
+func TestToolsDeclareInAVhostInMemory(t *testing.T) {
+	c, n := start(t)
+	require.NoError(t, n.Conn.CreateQueue(t.Context(), "clicks", client.QueueSettings{Durability: client.DurabilityMemory}))
+	require.Contains(t, c.want(501, "POST bindings/%2F/e/amq.fanout/q/clicks {}").text, "in a new vhost, after `ferry shard assign")
+	_, err := n.Conn.AssignNames(t.Context(), "memory", "vhost.fast.>")
+	require.NoError(t, err)
+	for _, request := range []string{"PUT queues/fast/clicks", `PUT exchanges/fast/site {"type": "fanout"}`,
+		"POST bindings/fast/e/site/q/clicks {}", "POST bindings/fast/e/amq.fanout/q/clicks {}"} {
+		c.want(201, request)
+	}
+	q, err := n.Conn.Queue(t.Context(), "vhost.fast.clicks")
+	require.NoError(t, err)
+	require.Equal(t, client.DurabilityMemory, q.Durability)
+}

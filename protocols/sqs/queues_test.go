@@ -207,7 +207,10 @@ func otherKinds(c *caller) {
 		c.delete(q, c.one(q))
 		assert.Equal(c, "0 0 0", c.counts(q))
 	}
-	c.refused("UnsupportedOperation", "shard", "SetQueueAttributes", on(memory, "Attributes", attributes("RedrivePolicy", redrive(c.queue(), 1))))
+	c.refused("UnsupportedOperation", "shard memory: create a new one with durability memory", "SetQueueAttributes", on(memory, "Attributes", attributes("RedrivePolicy", redrive(c.queue(), 1))))
+	target := newName()
+	require.NoError(c, c.node.Conn.CreateQueue(c.Context(), target, client.QueueSettings{Durability: client.DurabilityMemory}))
+	c.ok("SetQueueAttributes", on(memory, "Attributes", attributes("RedrivePolicy", redrive(target, 1))))
 }
 
 func deadLetters(c *caller) {

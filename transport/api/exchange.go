@@ -74,6 +74,9 @@ type ExchangeInfo struct {
 	Bindings uint32   // that have it as their source
 	Owner    string   // the user who named the alternate; "": there is none, or the cluster had no users then
 	Stopped  bool     `body:"required"` // the alternate gets nothing, because the owner lacks a right
+
+	Shard      string // "" in a cluster without further shards
+	Durability Durability
 }
 
 // Binding passes messages from an exchange to a queue or another exchange. Two bindings are the same if

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -119,7 +121,7 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		}
 	}
 	info = client.QueueInfo{Name: q.Native, Settings: d.Settings(), Rules: o.Rules()}
-	if creation, err := c.Conn.CreateQueueWithOptions(ctx, q.Native, info.Settings, o); err != nil || creation != client.Created {
+	if creation, err := c.createInShard(ctx, &info, o); err != nil || creation != client.Created {
 		return info, false, err
 	}
 	return info, true, c.catchUp(ctx, x, func(x *access.Extras) (*Update, error) {
@@ -132,6 +134,30 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		now.Rules.DeadLetterRoute = options.Rules().DeadLetterRoute // the user may not see that of a policy
 		return queueUpdate(x, &now.QueueInfo, now.Labels)
 	})
+}
+
+// createInShard creates a queue in memory only if an operator has assigned its name to a memory shard. The flag
+// durable has no say: many libraries leave it off by default, and others always set it.
+func (c Declarer) createInShard(ctx context.Context, q *client.QueueInfo, o client.QueueOptions) (creation client.Creation, err error) {
+	for range 2 { // the first attempt may miss a new assignment
+		q.Settings.Durability = c.Conn.AssignedDurability(ctx, q.Name)
+		if creation, err = c.Conn.CreateQueueWithOptions(ctx, q.Name, q.Settings, o); !errors.Is(err, client.ErrOtherDurability) {
+			break
+		}
+	}
+	return creation, err
+}
+
+// WithVhostAdvice replaces the advice in a refusal to span shards, because an AMQP program chooses no durability,
+// and not all of its names. The text fits into a reply. Other errors stay as they are.
+func WithVhostAdvice(err error) error {
+	e, ok := err.(*client.Error)
+	if !ok || !e.Is(client.ErrOtherShard) {
+		return err
+	}
+	where, _, _ := strings.Cut(e.Detail, ": ")
+	return &client.Error{Code: e.Code, Cause: e.Cause, Detail: fmt.Sprintf("%.125s: declare both in a new vhost, after `%v`",
+		where, remedy.Ferry("shard assign", "SHARD", "vhost.NAME.>"))}
 }
 
 // catchUp updates a new queue or exchange if the policies are no longer x.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/attribute"
+	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -41,10 +42,14 @@ func (x exchangeCommands) create() *cobra.Command {
 	f.BoolVar(&e.Internal, "internal", false, "only other exchanges can route to it")
 	f.BoolVar(&e.Delayed, "delayed", false, "the header x-delay of an AMQP message delays it")
 	f.StringVar(&e.Alternate, "alternate", "", "exchange that gets the messages which match no binding")
+	durability := f.String("durability", "", "disk or memory, like the queues that it is bound to; by default disk, unless a memory shard has the name")
+	words(c, "durability", settings.Durability.Words)
 	ifMissing := ifMissingFlag(c)
 	c.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		e.Type, err = api.ParseExchangeType(*typeName)
-		if err := mistakes(bad("type", faultOf(err)), name(f, "alternate")); err != nil {
+		wrongType := bad("type", faultOf(err))
+		e.Durability, err = settings.ParseExchangeDurability(*durability)
+		if err := mistakes(wrongType, bad("durability", faultOf(err)), empty(f, "durability"), name(f, "alternate")); err != nil {
 			return err
 		}
 		return x.a.with(cmd.Context(), func(ctx context.Context, conn *client.Conn) error {
@@ -106,12 +111,12 @@ func (x exchangeCommands) list() *cobra.Command {
 				}
 				e.Unapplied = a.unapplied
 				exchanges = append(exchanges, e)
-				rows = append(rows, []string{e.Name, e.Type, strconv.Itoa(e.Bindings), exchangeFlags(e), e.Alternate, e.AMQPName})
+				rows = append(rows, []string{e.Name, e.Type, strconv.Itoa(e.Bindings), exchangeFlags(e), e.Alternate, e.AMQPName, e.Shard, e.Durability})
 			}
 			if a.json() {
 				return errors.Join(printJSON(a.Out, exchanges), incomplete(missing))
 			}
-			return errors.Join(table(a.Out, []string{"NAME", "TYPE", "BINDINGS", "FLAGS", "ALTERNATE", "AMQP NAME"}, rows), incomplete(missing))
+			return errors.Join(tableWithShards(a.Out, []string{"NAME", "TYPE", "BINDINGS", "FLAGS", "ALTERNATE", "AMQP NAME"}, rows), incomplete(missing))
 		})
 	}
 	return x.a.remote(c)
@@ -154,7 +159,7 @@ func (x exchangeCommands) show() *cobra.Command {
 					pairs = append(pairs, pair[:]...)
 				}
 			}
-			return fields(a.Out, pairs...)
+			return fields(a.Out, append(pairs, shardFields(e.Shard, e.Durability)...)...)
 		})
 	}
 	return x.a.remote(c)

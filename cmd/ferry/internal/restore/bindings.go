@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/fsm"
@@ -27,11 +28,11 @@ func (x binder) bindQueue(ctx context.Context, queue string) error {
 		b := bindings[0].Binding
 		bindings = bindings[1:]
 		created, err := x.bind(ctx, b)
-		if created {
-			before, _ := x.saved.To(b.Source, true, nil, math.MaxInt)
+		for _, exchange := range created {
+			before, _ := x.saved.To(exchange, true, nil, math.MaxInt)
 			bindings = append(bindings, before...)
 		}
-		if isRefusal(err) || errors.Is(err, client.ErrNotFound) {
+		if isRefusal(err) || errors.Is(err, client.ErrNotFound) || errors.Is(err, client.ErrOtherDurability) {
 			x.note("Left out: the binding of %s to the exchange %s with the key %q: %v", b.Destination, b.Source, b.Key, err)
 		} else if err != nil {
 			return err
@@ -40,18 +41,34 @@ func (x binder) bindQueue(ctx context.Context, queue string) error {
 	return nil
 }
 
-// bind adds a binding, and reports whether it had to create the source for that.
-func (x binder) bind(ctx context.Context, saved api.Binding) (created bool, err error) {
+// bind adds a binding, and returns the exchanges that it had to create for that.
+func (x binder) bind(ctx context.Context, saved api.Binding) (created []string, err error) {
 	b := client.Binding{Source: saved.Source, Destination: saved.Destination, ToExchange: saved.ToExchange, Key: saved.Key, Arguments: saved.Arguments}
 	if err := x.conn.Bind(ctx, b); !errors.Is(err, client.ErrNoExchange) {
-		return false, err
+		return nil, err
 	}
-	source, _ := x.saved.Get(b.Source)
-	found, err := x.conn.CreateExchange(ctx, b.Source, client.ExchangeInfoOf(source).Exchange)
-	if err != nil {
-		return false, err
+	for _, e := range slices.Backward(x.withAlternates(b.Source)) {
+		found, err := x.conn.CreateExchange(ctx, e.Name, client.ExchangeInfoOf(e).Exchange)
+		if err != nil {
+			return created, err
+		}
+		if found == client.Created {
+			created = append(created, e.Name)
+		}
 	}
-	return found == client.Created, x.conn.Bind(ctx, b)
+	return created, x.conn.Bind(ctx, b)
+}
+
+// withAlternates returns a saved exchange. One in memory is followed by its alternates, which get into its
+// shard only when they are created.
+func (x binder) withAlternates(name string) (chain []api.ExchangeInfo) {
+	seen := map[string]bool{}
+	for e, ok := x.saved.Get(name); ok && !seen[e.Name]; e, ok = x.saved.Get(e.Exchange.Alternate) {
+		if chain, seen[e.Name] = append(chain, e), true; e.Durability == api.DurabilityDisk {
+			break
+		}
+	}
+	return chain
 }
 
 // isRefusal reports whether an error means that this cluster or user cannot have a part of a queue.

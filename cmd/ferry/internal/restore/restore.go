@@ -81,6 +81,8 @@ type Queue struct {
 // isCopy reports whether the messages go to a queue with another name.
 func (q *Queue) isCopy() bool { return q.Name != q.InBackup.Name }
 
+func (q *Queue) isInMemory() bool { return q.InBackup.Section.Durability == api.DurabilityMemory }
+
 // Plan selects the queues of a restore.
 func Plan(o Options) (*Restore, error) {
 	h := o.Backup
@@ -112,6 +114,11 @@ func (r *Restore) Create(ctx context.Context, conn *client.Conn) error {
 		r.total += q.Messages
 	}
 	for _, q := range r.queues {
+		if q.Created && q.isInMemory() {
+			if err := r.setTarget(ctx, q); err != nil {
+				return fmt.Errorf("nothing was published: %w", err)
+			}
+		}
 		r.checkDeadLetterExchange(ctx, q)
 	}
 	shards, err := readShards(ctx, conn)
@@ -195,6 +202,9 @@ func (r *Restore) create(ctx context.Context, q *Queue) error {
 	if err == nil {
 		err = r.setOptions(ctx, q)
 	}
+	if err == nil && !q.isInMemory() {
+		err = r.setTarget(ctx, q)
+	}
 	if err == nil && !q.isCopy() {
 		err = binder{r.conn, fsm.ExchangesOf(&from.View), r.o.Note}.bindQueue(ctx, q.Name)
 	}
@@ -220,7 +230,7 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 	if q.isCopy() {
 		saved = r.optionsOfCopy(q, saved)
 	}
-	labels, rules, route := map[string]string{}, saved.Rules, saved.Rules.DeadLetterRoute
+	labels, rules := map[string]string{}, saved.Rules
 	for _, l := range saved.Labels {
 		labels[l.Name] = l.Value
 	}
@@ -233,8 +243,6 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 		{"labels", len(labels) > 0, client.OptionsChange{SetLabels: labels}},
 		{"options", rules != api.QueueRules{}, client.OptionsChange{SetRules: rules}},
 		{"minimum age", saved.Rules.MinAgeMs != 0, client.OptionsChange{SetRules: api.QueueRules{MinAgeMs: saved.Rules.MinAgeMs}}},
-		{"dead-letter target", saved.DeadLetterTarget != "", client.OptionsChange{DeadLetterTarget: &saved.DeadLetterTarget}},
-		{"dead-letter exchange", route.Set, client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}}},
 	} {
 		if !part.exists {
 			continue
@@ -242,6 +250,20 @@ func (r *Restore) setOptions(ctx context.Context, q *Queue) error {
 		if err := r.setOption(ctx, q, part.name, part.change); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// setTarget gives a new queue its dead-letter target or exchange. For a memory queue, call it after all
+// creations: only these put the target into its shard.
+func (r *Restore) setTarget(ctx context.Context, q *Queue) error {
+	saved, _ := q.InBackup.state.QueueOptions(q.InBackup.Name)
+	switch route := saved.Rules.DeadLetterRoute; {
+	case q.isCopy():
+	case saved.DeadLetterTarget != "":
+		return r.setOption(ctx, q, "dead-letter target", client.OptionsChange{DeadLetterTarget: &saved.DeadLetterTarget})
+	case route.Set:
+		return r.setOption(ctx, q, "dead-letter exchange", client.OptionsChange{SetRules: api.QueueRules{DeadLetterRoute: route}})
 	}
 	return nil
 }

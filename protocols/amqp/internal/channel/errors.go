@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/protocols/amqp/internal/frame"
 )
 
@@ -37,7 +38,7 @@ func ErrorOf(err error) *frame.Error {
 	if e, ok := errors.AsType[*frame.Error](err); ok {
 		return e
 	}
-	return frame.Errorf(codeOf(err), "%s", textOf(err))
+	return frame.Errorf(codeOf(err), "%s", textOf(declaration.WithVhostAdvice(err)))
 }
 
 func codeOf(err error) uint16 {

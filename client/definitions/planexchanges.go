@@ -1,0 +1,147 @@
+package definitions
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// This file plans the creation of exchanges, and infers their durability.
+
+// placeExchanges completes p.places with the new memory exchanges: those that say so, and those without a
+// durability that are connected to a name in the shard "memory". It refuses nothing. If an exchange is also
+// connected to a disk queue, the check of that connection fails.
+func placeExchanges(p *plan) {
+	undecided := map[string]bool{}
+	for _, e := range p.want.Exchanges {
+		switch {
+		case p.have.exchange(e.Name) != nil:
+		case e.Durability == nil: // a queue or topic of the same name decides
+			undecided[e.Name] = p.queues[e.Name] == nil && p.topics[e.Name] == nil
+		case *e.Durability == client.DurabilityMemory:
+			p.places.placeInMemory(e.Name)
+		}
+	}
+	p.places.seal()
+	connected := connections(p)
+	reached := slices.DeleteFunc(slices.Collect(maps.Keys(connected)), func(name string) bool { return p.places.shardOf(name).name != api.MemoryShard })
+	for i := 0; i < len(reached); i++ {
+		for _, name := range connected[reached[i]] {
+			if undecided[name] {
+				undecided[name], reached = false, append(reached, name)
+				p.places.placeInMemory(name)
+			}
+		}
+	}
+	p.places.seal()
+}
+
+// connections returns for each name those that need its shard: by a binding, or as an alternate or
+// dead-letter exchange, in either direction.
+func connections(p *plan) map[string][]string {
+	all := map[string][]string{}
+	connect := func(a, b string) {
+		if b != "" {
+			all[a], all[b] = append(all[a], b), append(all[b], a)
+		}
+	}
+	for _, b := range p.want.Bindings {
+		connect(b.Source, b.Destination)
+	}
+	for _, e := range p.exchanges {
+		connect(e.Name, e.Alternate)
+	}
+	for _, q := range p.queues {
+		_, target := q.target()
+		connect(q.Name, target)
+	}
+	return all
+}
+
+func planExchanges(p *plan) {
+	planned := map[string]bool{}
+	for _, e := range alternatesFirst(p) {
+		s, d := e.subject(), p.places.shardOf(e.Name).durability
+		planned[e.Name] = true
+		p.needsNewVersion(s, "")
+		if e.Alternate != "" && p.exchange(e.Alternate) == nil {
+			p.note(s, "alternate", "%s", p.missingExchange(e.Alternate))
+		}
+		if have := p.have.exchange(e.Name); have != nil {
+			old := have.def
+			old.Durability, e.Durability = &d, cmp.Or(e.Durability, &d)
+			if e.Labels = withDoorLabels(e.Labels, old.Labels); p.isComparable(s, have.standing) {
+				p.refuseFixed(s, compare(exchangeFields, &old, &e))
+				p.noteStopped(s, have.stopped)
+			}
+			continue
+		}
+		if e.Durability != nil {
+			checkPlace(p, s, e.Name, *e.Durability)
+		} else if d == client.DurabilityMemory {
+			e.Durability = &d
+		}
+		if p.needsRights(s, e.Name, access.Manage); e.Alternate != "" {
+			p.together(s, "alternate", e.Name, e.Alternate)
+			p.needsRights(s, e.Name, access.Consume)
+			p.needsRights(s, e.Alternate, access.Publish)
+		}
+		if p.assignsExchange(e.Alternate) && !planned[e.Alternate] {
+			p.add(s, "alternate", "the alternates form a circle, but that of a memory exchange must be created first: remove one of them")
+		}
+		t := p.change(phaseExchanges, Create, s, given(exchangeFields, &e))
+		t.alone = p.assignsExchange(e.Name) || p.assignsExchange(e.Alternate)
+		t.then("", func(ctx context.Context) error { return created(p.conn.CreateExchange(ctx, e.Name, e.Exchange)) })
+	}
+	checkOldReferences(p)
+}
+
+// assignsExchange reports whether a name gets into the shard "memory" only when the plan creates its exchange.
+func (p *plan) assignsExchange(name string) bool {
+	return p.places.isImplicit(name) && p.exchanges[name] != nil && p.have.exchanges[name] == nil && p.queues[name] == nil && p.topics[name] == nil
+}
+
+// alternatesFirst returns the exchanges of the document, with each new memory exchange before those whose
+// alternate it is.
+func alternatesFirst(p *plan) (all []Exchange) {
+	left := afterwards(p.want.Exchanges, nil, false)
+	for _, first := range p.want.Exchanges {
+		start := len(all)
+		for e := left[first.Name]; e != nil; e = left[e.Alternate] {
+			delete(left, e.Name)
+			if all = append(all, *e); !p.assignsExchange(e.Alternate) {
+				break
+			}
+		}
+		slices.Reverse(all[start:])
+	}
+	return all
+}
+
+// checkOldReferences refuses a new memory exchange that a queue or exchange of another shard names already.
+// It would never get their messages.
+func checkOldReferences(p *plan) {
+	check := func(name, exchange string) {
+		if p.assignsExchange(exchange) {
+			p.together(p.exchanges[exchange].subject(), "", exchange, name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.have.queues)) {
+		if q := p.queues[name]; q != nil {
+			_, old := p.have.queues[name].def.target()
+			if _, target := q.target(); target == old {
+				check(name, target)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.have.exchanges)) {
+		if e := p.exchanges[name]; e != nil {
+			check(name, e.Alternate)
+		}
+	}
+}
