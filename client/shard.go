@@ -403,7 +403,7 @@ func (c *Conn) moveReplicas(ctx context.Context, op, shard string, control trans
 	if change.add(reply); o.DryRun {
 		return change, nil
 	}
-	l, err := c.awaitMoves(ctx, shard, change, o.Progress)
+	l, err := c.awaitMoves(ctx, shard, control.Node, change, o.Progress)
 	if err != nil {
 		texts, left := []string{"the moves go on"}, l.Steps()
 		for _, step := range left[:min(len(left), 3)] {
@@ -417,8 +417,14 @@ func (c *Conn) moveReplicas(ctx context.Context, op, shard string, control trans
 	return change, nil
 }
 
-// awaitMoves waits until no step is left. It returns the layout that it saw last, also with an error.
-func (c *Conn) awaitMoves(ctx context.Context, shard string, change LayoutChange, progress func(MoveProgress)) (last ShardLayout, err error) {
+// concerns reports whether a change moves a shard, or the shard has a replica on the node that it drains.
+func (l *LayoutChange) concerns(s ShardInfo, node string) bool {
+	return slices.Contains(slices.Concat(s.Nodes, s.Leaving), node) || slices.ContainsFunc(l.Moves, func(m ShardMove) bool { return m.Shard == s.Name })
+}
+
+// awaitMoves waits until no step is left, except those of other changes that wait for room.
+// It returns the layout that it saw last, also with an error.
+func (c *Conn) awaitMoves(ctx context.Context, shard, node string, change LayoutChange, progress func(MoveProgress)) (last ShardLayout, err error) {
 	done, total := 0, 0
 	for _, m := range change.Moves {
 		if total++; m.From != "" && m.To != "" {
@@ -433,6 +439,8 @@ func (c *Conn) awaitMoves(ctx context.Context, shard string, change LayoutChange
 		case err == nil && l.Revision >= change.Revision:
 			if shard != "" {
 				l.Shards = l.Named(shard)
+			} else {
+				l.Shards = slices.DeleteFunc(l.Shards, func(s ShardInfo) bool { return len(s.Waits) > 0 && !change.concerns(s, node) })
 			}
 			last = l
 			left := l.Steps()

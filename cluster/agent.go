@@ -131,7 +131,7 @@ func (a *agent) recoverMain(ctx context.Context) error {
 		return fmt.Errorf("the shard main cannot be recovered, because no node has a copy that can be read: %w", damage)
 	}
 	own := n.enlistment()
-	next, err := controller.NewMain(newest, layout.Node{Name: n.opts.Name, Folder: own.Folder, Addr: own.Addr, Zone: own.Zone}, best, lost)
+	next, err := controller.NewMain(newest, layout.Node{Name: n.opts.Name, Folder: own.Folder, Addr: own.Addr, Zone: own.Zone}, best, lost, n.catalog.Rooms())
 	if err != nil {
 		return err
 	}

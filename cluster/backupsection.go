@@ -47,6 +47,7 @@ type SectionReply struct {
 	Generation uint64        // of the captured state; from stepCapture on
 	Shards     []ShardOfMain // in its layout; the same
 	Size       uint64        `body:"required"` // stepWrite
+	Memory     uint64        // for backup.Section; from stepCapture on
 }
 
 // ShardOfMain identifies a generation of a shard.
@@ -205,7 +206,10 @@ func (s *section) captureHeld(ctx context.Context, l *leadership, made *snapshot
 	if err := made.Capture(); err != nil {
 		return err
 	}
-	s.g.View(func(v *fsm.View) { s.describe(v, q) })
+	s.g.View(func(v *fsm.View) {
+		s.describe(v, q)
+		s.reply.Memory = v.MessageMemory()
+	})
 	if _, err := s.next(ctx, stepConfirm, holdMax); err != nil {
 		return err
 	}

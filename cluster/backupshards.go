@@ -258,7 +258,9 @@ func (t *attempt) assemble(ctx context.Context) (io.Reader, int64, error) {
 	}
 	for _, p := range t.parts {
 		sections = append(sections, &sectionReader{ctx: ctx, from: t, part: p})
-		summary.Sections = append(summary.Sections, backup.Section{Group: p.shard.Group, Shard: p.shard.Name, Durability: p.shard.Durability, Size: p.reply.Size})
+		summary.Sections = append(summary.Sections, backup.Section{
+			Group: p.shard.Group, Shard: p.shard.Name, Durability: p.shard.Durability, Size: p.reply.Size, Memory: p.reply.Memory,
+		})
 	}
 	return backup.Assemble(&summary, sections)
 }

@@ -55,7 +55,7 @@ func (j *joiner) check(ctx context.Context) {
 	}
 	member, first := r.member(r.ServerID()), j.asked.IsZero()
 	due := !member || first || now.Sub(j.leaderSeen) > leaderlessMax
-	if !due || now.Sub(j.asked) < joinEvery || r.node.Err() != nil {
+	if !due || now.Sub(j.asked) < joinEvery || r.node.Err() != nil || r.isOutgrown() {
 		return
 	}
 	if j.join(ctx) || (!first || !member) && !r.node.id.get().Placed { // with a layout, the next change may allow it

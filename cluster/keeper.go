@@ -176,6 +176,8 @@ func (k *keeper) endIfUnwanted(r *replica, l *layout.Layout) error {
 		return r.retire()
 	case !s.Lists(k.node.opts.Name):
 		return r.leave("its shard has moved to other nodes")
+	case r.isOutgrown():
+		return r.leave("the node has no room to complete its copy")
 	}
 	return nil
 }
@@ -209,7 +211,7 @@ func (k *keeper) open() error {
 }
 
 // addIfWanted founds a generation, or adds an empty replica of it. A node receives one
-// replica of an open shard at a time, besides those that it has just lost.
+// replica of an open shard at a time, and only with room for it, besides those that it has just lost.
 func (k *keeper) addIfWanted(ctx context.Context, now fsm.Catalog, s *layout.Shard) error {
 	id := k.node.id.get()
 	own := ReplicaIdentity{Generation: s.Generation, Since: now.Layout.Revision, Memory: s.Durability == api.DurabilityMemory}
@@ -221,13 +223,13 @@ func (k *keeper) addIfWanted(ctx context.Context, now fsm.Catalog, s *layout.Sha
 		return k.busy(func() error { return k.found(ctx, now, own) })
 	case !s.Plans(id.Name), s.Recovery != 0 && !s.IsFounding():
 		return nil
-	case s.IsOpen() && !id.hasSource(k.group):
+	case !id.hasSource(k.group):
 		k.set.adding.Lock()
 		defer k.set.adding.Unlock()
-		if slices.ContainsFunc(k.set.all(), (*replica).isReceiving) {
+		if s.IsOpen() && slices.ContainsFunc(k.set.all(), (*replica).isReceiving) || !k.hasRoom(now.Layout, s) {
 			return nil
 		}
-		own.Moving = len(s.Leaving) > 0
+		own.Moving = s.IsOpen() && len(s.Leaving) > 0
 	}
 	if err := k.node.id.addReplica(k.group, own, false); err != nil {
 		return err
@@ -236,7 +238,8 @@ func (k *keeper) addIfWanted(ctx context.Context, now fsm.Catalog, s *layout.Sha
 }
 
 // isReceiving reports whether the replica has a leader, and has not got as far as its own join.
+// An unfit one makes no progress, and must not hold up the next.
 func (r *replica) isReceiving() bool {
 	lead, led := r.node.catalog.Lead(r.ID())
-	return led && lead.Generation == r.generation && !r.hasEnded() && !r.member(r.ServerID())
+	return led && lead.Generation == r.generation && !r.hasEnded() && !r.member(r.ServerID()) && r.unfit() == nil
 }

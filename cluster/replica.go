@@ -31,6 +31,7 @@ type replica struct {
 	failover   failover
 	versions   versions
 	stuckErr   atomic.Pointer[error] // why the replica cannot follow its leader; rebuildIfStuck takes it
+	freeAtOpen int64                 // disk space of the node before the stores were opened
 
 	checkDue  chan struct{} // capacity 1: wakes memberLoop
 	tasks     sync.WaitGroup
@@ -53,7 +54,7 @@ type leaderState struct {
 // openReplica opens the stores of a group and runs raft on them.
 func openReplica(n *Node, group uint32, own ReplicaIdentity) (_ *replica, err error) {
 	serverID := own.ServerID
-	r := &replica{node: n, generation: own.Generation, checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
+	r := &replica{node: n, generation: own.Generation, freeAtOpen: n.freeDisk(), checkDue: make(chan struct{}, 1), ended: make(chan struct{})}
 	r.end = sync.OnceFunc(func() { close(r.ended) })
 	fatal := func(err error) { r.fail(group, serverID, err) }
 	q := StoreRequest{Group: group, ServerID: serverID, Existing: n.id.get().HasStores(group), Memory: own.Memory}

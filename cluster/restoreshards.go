@@ -39,12 +39,12 @@ type restoredShards struct {
 // planShards places the shards of a backup, whose layout is saved, in a cluster with the layout base.
 func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, saved *layout.Layout, sections []backup.Section) (*restoredShards, error) {
 	s := &restoredShards{node: c.node, main: r, mark: mark, term: r.raft.CurrentTerm(), base: base, layout: base}
-	sizes := map[uint32]uint64{}
+	sizes := map[uint32]layout.Size{}
 	for _, x := range sections {
 		if shard := saved.Shard(x.Group); shard == nil || shard.Name != x.Shard || shard.Durability != x.Durability {
 			return nil, transport.Errorf(api.CodeInvalid, "%v: it has a section of shard %s, which is not in its layout", backup.ErrInvalid, x.Shard)
 		}
-		sizes[x.Group] = x.Size
+		sizes[x.Group] = layout.Size{Memory: int64(min(x.Memory, unlimited)), Disk: int64(x.Size)}
 	}
 	if len(saved.Shards) == 1 {
 		return s, nil
@@ -56,36 +56,7 @@ func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, 
 	if err != nil {
 		return nil, final(err)
 	}
-	return s, s.checkRoom(ctx, sizes)
-}
-
-// checkRoom returns an error if a node has no room for the shards that it gets.
-func (s *restoredShards) checkRoom(ctx context.Context, sizes map[uint32]uint64) error {
-	if s.main.opts.RoomOf == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	for _, n := range s.layout.Nodes {
-		var size uint64
-		for _, shard := range s.layout.Shards[1:] {
-			if shard.Plans(n.Name) {
-				size += sizes[shard.Group]
-			}
-		}
-		if size == 0 {
-			continue
-		}
-		if s.layout.Shards[0].Plans(n.Name) && n.Name != s.node.opts.Name { // this node has written it already
-			size += sizes[mainGroup]
-		}
-		if room, answered := s.main.opts.RoomOf(ctx, n.Name); answered {
-			if err := checkRoomOf(n.Name, room, size); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return s, nil
 }
 
 // founder returns the name of the node that founds a shard.

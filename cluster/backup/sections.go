@@ -40,6 +40,7 @@ type Section struct {
 	Shard      string
 	Durability api.Durability // the section of a memory shard has no messages
 	Size       uint64         `body:"required"`
+	Memory     uint64         // that its messages need beside their bodies; 0 from an older build
 }
 
 // size returns the size of all sections, or the first rule that the summary breaks.

@@ -5,7 +5,8 @@
 // package has only data and pure functions. It never talks to a node.
 //
 // Start reading at layout.go. names.go assigns names, place.go decides where replicas are,
-// and check.go has the rules that every layout keeps.
+// room.go counts the memory and disk of their nodes, and check.go has the rules that every
+// layout keeps.
 //
 // The package is part of the server and no library for users: its names may change.
 package layout
@@ -192,6 +193,9 @@ func (s *Shard) IsOpen() bool { return s.Opened == s.Generation && s.Recovery ==
 
 // IsFounding reports whether the newest generation was never open.
 func (s *Shard) IsFounding() bool { return s.Opened != s.Generation }
+
+// StartsEmpty reports whether the newest generation is being founded without data.
+func (s *Shard) StartsEmpty() bool { return s.IsFounding() && !s.NeedsSource }
 
 // Plans reports whether a node should have a replica.
 func (s *Shard) Plans(node string) bool { return slices.Contains(s.Nodes, node) }

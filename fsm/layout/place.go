@@ -11,16 +11,17 @@ import (
 // DefaultReplicas is the number of replicas that a shard wants unless it is told otherwise.
 const DefaultReplicas = 3
 
-// placer changes the nodes of the shards in an edit. It prefers different zones, then
-// equal numbers of replicas on all nodes.
+// placer changes the nodes of the shards in an edit. It prefers nodes with room, then different
+// zones, then nodes that go on accepting publishes, then equal numbers of replicas on all nodes.
 type placer struct {
+	room *bookings
 	l    *Layout
 	up   func(node string) bool
 	load map[string]int // planned replicas, by node
 }
 
-func newPlacer(l *Layout, up func(node string) bool) *placer {
-	p := &placer{l: l, up: up, load: map[string]int{}}
+func newPlacer(l *Layout, up func(node string) bool, rooms Rooms) *placer {
+	p := &placer{room: newBookings(l, rooms), l: l, up: up, load: map[string]int{}}
 	for _, s := range l.Shards {
 		for _, node := range s.Nodes {
 			p.load[node]++
@@ -31,9 +32,10 @@ func newPlacer(l *Layout, up func(node string) bool) *placer {
 
 // Fill changes an edit, so that no draining node is planned, and every shard has as many
 // replicas as it wants, as far as there are nodes. Only nodes that are up get a replica.
-// A shard keeps its last node, even if that drains.
-func (l *Layout) Fill(up func(node string) bool) {
-	p := newPlacer(l, up)
+// A shard keeps its last node, even if that drains. If no node has room for a replica, it is
+// planned anyway and waits (see Waits), until its node has room or a later Fill finds another.
+func (l *Layout) Fill(up func(node string) bool, rooms Rooms) {
+	p := newPlacer(l, up, rooms)
 	for i := range l.Shards {
 		p.fill(&l.Shards[i])
 	}
@@ -41,14 +43,22 @@ func (l *Layout) Fill(up func(node string) bool) {
 
 // Rebalance is like Fill. It also removes surplus replicas, and moves as few as necessary
 // until no move improves the zones or the balance. Nodes that are not up keep theirs.
-func (l *Layout) Rebalance(up func(node string) bool) {
-	p := newPlacer(l, up)
+// It makes no move after which a node would refuse publishes, and returns the best of those, or nil.
+func (l *Layout) Rebalance(up func(node string) bool, rooms Rooms) (leftOut *Wait) {
+	p := newPlacer(l, up, rooms)
 	for i := range l.Shards {
 		p.fill(&l.Shards[i])
 		p.trim(&l.Shards[i])
 	}
-	for p.improve() {
+	for m := p.bestMove(false); m.shard != nil; m = p.bestMove(false) {
+		p.remove(m.shard, m.from)
+		p.add(m.shard, m.to)
 	}
+	if m := p.bestMove(true); m.shard != nil {
+		w := p.room.squeeze(m.shard, m.to)
+		return &w
+	}
+	return nil
 }
 
 func (p *placer) fill(s *Shard) {
@@ -69,6 +79,22 @@ func (p *placer) fill(s *Shard) {
 	if len(s.Nodes) == 0 && len(draining) > 0 {
 		p.add(s, draining[0])
 	}
+	p.redirect(s)
+}
+
+// redirect gives the replicas that wait to nodes with room. It leaves a shard alone that is not open,
+// whose founder must stay.
+func (p *placer) redirect(s *Shard) {
+	for _, node := range s.Nodes {
+		if !s.IsOpen() || !p.room.waits(s, node) {
+			continue
+		}
+		free := slices.DeleteFunc(p.free(s), func(other string) bool { return p.room.full(s, other) || p.room.left[other] == nil })
+		if len(free) > 0 {
+			p.remove(s, node)
+			p.add(s, slices.MinFunc(free, p.byCost(s)))
+		}
+	}
 }
 
 func (p *placer) trim(s *Shard) {
@@ -82,31 +108,31 @@ func (p *placer) trim(s *Shard) {
 	}
 }
 
-// improve makes the best move, and reports whether any move is an improvement.
-func (p *placer) improve() bool {
-	var best struct {
-		shard          *Shard
-		from, to       string
-		zones, balance int // gains
-	}
+type move struct {
+	shard          *Shard
+	from, to       string
+	zones, balance int // gains
+}
+
+// bestMove returns the best move to the nodes that are tight, or to the others. It has no shard if no
+// such move is an improvement.
+func (p *placer) bestMove(tight bool) (best move) {
 	for i := range p.l.Shards {
 		s := &p.l.Shards[i]
 		for _, to := range p.free(s) {
+			if p.room.tight(s, to) != tight {
+				continue
+			}
 			for _, from := range s.Nodes {
 				zones := p.sameZone(s, from, from) - p.sameZone(s, to, from)
 				balance := p.load[from] - p.load[to] - 1
 				if p.up(from) && cmp.Or(cmp.Compare(zones, best.zones), cmp.Compare(balance, best.balance)) > 0 {
-					best.shard, best.from, best.to, best.zones, best.balance = s, from, to, zones, balance
+					best = move{s, from, to, zones, balance}
 				}
 			}
 		}
 	}
-	if best.shard == nil {
-		return false
-	}
-	p.remove(best.shard, best.from)
-	p.add(best.shard, best.to)
-	return true
+	return best
 }
 
 // free returns the nodes that may get a replica of a shard, ordered by name.
@@ -122,8 +148,19 @@ func (p *placer) free(s *Shard) (nodes []string) {
 // byCost orders nodes by how badly they suit a replica of a shard.
 func (p *placer) byCost(s *Shard) func(a, b string) int {
 	return func(a, b string) int {
-		return cmp.Or(cmp.Compare(p.sameZone(s, a, a), p.sameZone(s, b, b)), cmp.Compare(p.load[a], p.load[b]))
+		return cmp.Or(falseFirst(p.room.full(s, a), p.room.full(s, b)), cmp.Compare(p.sameZone(s, a, a), p.sameZone(s, b, b)),
+			falseFirst(p.room.doubtful(s, a), p.room.doubtful(s, b)), cmp.Compare(p.load[a], p.load[b]))
 	}
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return 1
+	}
+	return -1
 }
 
 // sameZone returns how many planned nodes of a shard, except one, are in the zone of a node.
@@ -141,12 +178,14 @@ func (p *placer) add(s *Shard, node string) {
 	s.Nodes, s.Leaving = with(s.Nodes, node), without(s.Leaving, node)
 	s.Planned = p.l.Revision
 	p.load[node]++
+	p.room.book(s, node)
 }
 
 func (p *placer) remove(s *Shard, node string) {
 	s.Nodes, s.Leaving = without(s.Nodes, node), with(s.Leaving, node)
 	s.Planned = p.l.Revision
 	p.load[node]--
+	p.room.cancel(s, node)
 }
 
 func with(nodes []string, node string) []string {

@@ -22,6 +22,8 @@ type Options struct {
 	// Local returns the newest catalog that the replicas of this node have committed, and the
 	// shards that it leads. It must return at once.
 	Local func() (fsm.Catalog, []Lead)
+	// Room returns the room of this node. It must return at once.
+	Room func() layout.Room
 }
 
 // Catalog is one node's copy of the layout and the users. Its methods may be called from any goroutine.
@@ -39,13 +41,15 @@ type Catalog struct {
 	leaders map[uint32]Lead   // by group; replaced, never changed
 	last    map[uint32]Lead   // by group: the present leader, or else the last one
 	changed chan struct{}     // closed and replaced when current or leaders changes
+
+	sizes map[uint32]layout.Size // by group: as another node last reported it as the leader; guarded by mu
 }
 
 // Open reads the file and serves the requests of other nodes. A damaged file is replaced
 // by the catalog of the others.
 func Open(o Options) *Catalog {
 	c := &Catalog{
-		o: o, wake: make(chan struct{}, 1), saving: chans.NewMutex(),
+		o: o, wake: make(chan struct{}, 1), saving: chans.NewMutex(), sizes: make(map[uint32]layout.Size),
 		reports: make(map[string]report), last: make(map[uint32]Lead), changed: make(chan struct{}),
 	}
 	saved, err := Load(o.File)

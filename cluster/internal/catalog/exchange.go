@@ -8,6 +8,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -29,15 +30,17 @@ type Summary struct {
 	Serial uint64 // rises when Leads changes during that boot
 	Leads  []Lead
 	Copy   command.Copy `body:"required"` // the parts that the receiver is known to lack
+
+	Room *layout.Room // nil from an older build
 }
 
 // summary returns the summary of this node for one whose last summary is known, or nil.
 func (c *Catalog) summary(other *Summary) Summary {
-	own := c.refresh()
+	own, room := c.refresh(), c.o.Room()
 	now := c.Current()
 	s := Summary{
 		Layout: now.Layout.Revision, Users: now.Access.Rules.Revision(),
-		Boot: c.o.Peers.Boot(), Serial: own.serial, Leads: own.leads,
+		Boot: c.o.Peers.Boot(), Serial: own.serial, Leads: own.leads, Room: &room,
 	}
 	if other != nil {
 		s.Copy = *now.CopyFor(other.Layout, other.Users)
@@ -58,7 +61,7 @@ func (c *Catalog) receive(from string, s *Summary) error {
 	if leadsAny(now.Layout, s.Leads) && now.Layout.Revision >= s.Layout && now.Access.Rules.Revision() >= s.Users {
 		c.confirmed.Store(true)
 	}
-	c.setLeads(from, report{boot: s.Boot, serial: s.Serial, leads: s.Leads, at: time.Now()})
+	c.setLeads(from, report{boot: s.Boot, serial: s.Serial, leads: s.Leads, room: s.Room, at: time.Now()})
 	return nil
 }
 
@@ -95,9 +98,13 @@ func (c *Catalog) Compare(ctx context.Context, node string) error {
 
 // Spread is Compare with all connected nodes.
 func (c *Catalog) Spread(ctx context.Context) {
-	if c.Refresh(); !c.Layout().Exists() {
-		return
+	if c.Refresh(); c.Layout().Exists() {
+		c.CompareAll(ctx)
 	}
+}
+
+// CompareAll is like Spread, but also asks in a cluster without a layout, to learn the Rooms.
+func (c *Catalog) CompareAll(ctx context.Context) {
 	var asked sync.WaitGroup
 	for _, l := range c.o.Peers.Links() {
 		asked.Go(func() { _ = c.Compare(ctx, l.Hello().Node) }) // Run tries again

@@ -42,6 +42,7 @@ func leadsAny(l *layout.Layout, leads []Lead) bool {
 type report struct {
 	boot, serial uint64
 	leads        []Lead
+	room         *layout.Room // of another node, or nil
 	at           time.Time
 }
 
@@ -66,6 +67,7 @@ func (c *Catalog) setLeads(node string, r report) {
 	defer c.mu.Unlock()
 	if last := c.reports[node]; last.boot != r.boot || last.serial <= r.serial {
 		c.reports[node] = r
+		c.noteSizes(r)
 		c.chooseLeaders(r.at)
 	}
 }
@@ -176,6 +178,7 @@ func (c *Catalog) Shards() transport.ShardList {
 	now := c.Current()
 	l := now.Layout
 	list := transport.ShardList{Revision: l.Revision, Routes: l.Names}
+	waits := l.Waits(c.Rooms())
 	for i := range l.Shards {
 		s := &l.Shards[i]
 		lead, _ := c.Lead(s.Group)
@@ -183,6 +186,11 @@ func (c *Catalog) Shards() transport.ShardList {
 			Group: s.Group, Name: s.Name, Family: s.Family, Durability: s.Durability, State: stateOf(s), Generation: s.Generation,
 			Replicas: uint32(s.Replicas), Nodes: s.Nodes, Leaving: s.Leaving,
 			Voters: lead.Voters, Leader: lead.Node, Behind: c.isBehind(s, now.Access.Revoked),
+		}
+		for _, w := range waits {
+			if w.Shard == s.Name {
+				info.Waits = append(info.Waits, transport.ReplicaWait{Node: w.Node, Lacks: w.Lacks()})
+			}
 		}
 		for _, user := range slices.Sorted(maps.Keys(l.Homes)) {
 			if l.Homes[user] == s.Group {

@@ -243,7 +243,7 @@ func (c *Controller) tidy(ctx context.Context, _ *layout.Layout) error {
 			c.finishMoves(&edit.Shards[i])
 		}
 		c.finishRemovals(edit)
-		edit.Fill(c.up(edit))
+		c.fill(edit)
 		return nil
 	})
 	return err

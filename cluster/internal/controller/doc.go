@@ -14,6 +14,7 @@
 //	replicas.go  changes the number of a shard's replicas
 //	generation.go  begins and opens generations; recovers a lost majority
 //	nodes.go     adds, drains and removes nodes; rebalance
+//	room.go      the replicas that wait for memory or disk space
 //	leaders.go   evens out the leaders
 //	restore.go   the layout of a restored backup
 //	mainloss.go  the first layout after main has lost its majority

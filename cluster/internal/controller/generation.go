@@ -81,14 +81,19 @@ func (c *Controller) advance(ctx context.Context, l *layout.Layout, s *layout.Sh
 	if lead, led := c.o.Catalog.Lead(s.Group); s.IsFounding() && led {
 		w.since = time.Now()
 		voting := slices.DeleteFunc(slices.Clone(lead.Voters), func(node string) bool { return !s.Plans(node) })
-		if !lead.Settled || len(voting) <= len(s.Nodes)/2 {
+		able := c.withRoom(l, s)
+		needed := len(s.Nodes)/2 + 1
+		if s.NeedsSource { // only consumers can make its backlog fit the others
+			needed = min(needed, len(able))
+		}
+		if !lead.Settled || len(voting) < needed {
 			w.majority = time.Time{}
 			return nil
 		}
 		if w.majority.IsZero() {
 			w.majority = time.Now()
 		}
-		late := slices.ContainsFunc(s.Nodes, func(node string) bool { return c.up(l)(node) && !slices.Contains(voting, node) })
+		late := slices.ContainsFunc(able, func(node string) bool { return c.up(l)(node) && !slices.Contains(voting, node) })
 		if late && time.Since(w.majority) < lastVoterWait {
 			return nil
 		}
@@ -193,7 +198,7 @@ func (c *Controller) beginNext(ctx context.Context, l *layout.Layout, s *layout.
 			}
 		}
 		begin(edit, s, best.Node, best.Best.Index)
-		edit.Fill(c.up(edit))
+		c.fill(edit)
 	})
 }
 
@@ -311,10 +316,13 @@ func (c *Controller) giveUp(ctx context.Context, l, edit *layout.Layout, s *layo
 			s.Release(node)
 		}
 	}
-	up := c.up(edit)
-	edit.Fill(func(node string) bool { return up(node) && !isLost(node) })
+	up, rooms := c.up(edit), c.o.Catalog.Rooms()
+	if v.best().Best.Index == 0 {
+		delete(rooms.Shards, s.Group)
+	}
+	edit.Fill(func(node string) bool { return up(node) && !isLost(node) }, rooms)
 	if len(s.Nodes) == 0 {
-		edit.Fill(up) // a node that has only lost its data
+		edit.Fill(up, rooms) // a node that has only lost its data
 	}
 	if len(s.Nodes) == 0 {
 		return nil, transport.Errorf(api.CodeConflict, "no node is left that could take a replica of shard %s", s.Name)
@@ -324,5 +332,6 @@ func (c *Controller) giveUp(ctx context.Context, l, edit *layout.Layout, s *layo
 	if best := v.best(); best.Best.Index > 0 {
 		notes[0] = fmt.Sprintf("the newest data of shard %s is on node %s: entry %d of term %d", s.Name, best.Node, best.Best.Index, best.Best.Term)
 	}
-	return append(notes, "its replicas will be on "+strings.Join(s.Nodes, ", ")), nil
+	notes = append(notes, "its replicas will be on "+strings.Join(s.Nodes, ", "))
+	return append(notes, waitNotes(edit.Waits(rooms), s)...), nil
 }

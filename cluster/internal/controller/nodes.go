@@ -1,9 +1,12 @@
 package controller
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
@@ -26,6 +29,9 @@ func (c *Controller) addMembers(ctx context.Context, edit *layout.Layout) error 
 	slices.Sort(main.Nodes)
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+	var rooms sync.WaitGroup
+	defer rooms.Wait()
+	rooms.Go(func() { c.o.Catalog.CompareAll(ctx) })
 	for _, r := range link.AskAll[ShardRequest, Report](ctx, c.o.Peers, main.Nodes, RequestReport, ShardRequest{}) {
 		if edit.Node(r.Node) != nil { // the others enlist when they are back
 			edit.SetNode(layout.Node{Name: r.Node, Folder: r.Folder, Addr: r.Addr, Zone: r.Zone})
@@ -50,7 +56,7 @@ func (c *Controller) onEnlist(ctx context.Context, from string, q Enlistment) (s
 			n.Draining, n.Removing = old.Draining, old.Removing
 		}
 		edit.SetNode(n)
-		edit.Fill(c.up(edit))
+		c.fill(edit)
 		return nil
 	})
 	return struct{}{}, err
@@ -88,6 +94,7 @@ func (c *Controller) replan(ctx context.Context, dryRun bool, f func(edit *layou
 			return err
 		}
 		reply.Moves, reply.Notes = layout.Moves(before, edit), warnings(edit, nil)
+		reply.Notes = append(reply.Notes, c.roomNotes(edit, reply.Moves, dryRun)...)
 		if dryRun {
 			return errDryRun
 		}
@@ -103,7 +110,9 @@ func (c *Controller) replan(ctx context.Context, dryRun bool, f func(edit *layou
 func (c *Controller) rebalance(ctx context.Context, q transport.PlacementChange) (transport.ShardReply, error) {
 	var notes []string
 	reply, err := c.replan(ctx, q.DryRun, func(edit *layout.Layout) error {
-		edit.Rebalance(c.up(edit))
+		if w := edit.Rebalance(c.up(edit), c.o.Catalog.Rooms()); w != nil {
+			notes = append(notes, fmt.Sprintf("the replicas stay uneven: shard %s does not move to node %s, which lacks %s", w.Shard, w.Node, w.Lacks()))
+		}
 		for _, n := range edit.Nodes {
 			if !c.up(edit)(n.Name) {
 				notes = append(notes, "node "+n.Name+" is not connected: it keeps its replicas, and gets none")
@@ -111,6 +120,11 @@ func (c *Controller) rebalance(ctx context.Context, q transport.PlacementChange)
 		}
 		return nil
 	})
+	if !q.DryRun { // the client does not wait for those of other commands
+		for _, w := range c.waits(c.o.Catalog.Layout()) {
+			notes = append(notes, w.String())
+		}
+	}
 	reply.Notes = append(reply.Notes, notes...)
 	return reply, err
 }
@@ -137,15 +151,46 @@ func (c *Controller) drain(ctx context.Context, m transport.Control) (transport.
 		if n.Draining = !q.Undo; q.Undo {
 			c.cancelMoves(edit, n.Name)
 		}
-		edit.Fill(c.up(edit))
-		for i := range edit.Shards {
-			if s := &edit.Shards[i]; !q.Undo && (s.Plans(n.Name) || len(s.Nodes) < min(s.Replicas, len(before.Shards[i].Nodes))) {
-				return transport.Errorf(api.CodeConflict, "the replica of shard %s on node %s has nowhere to go: "+
-					"add a node first, or remove this one without a drain, which leaves the shard with fewer replicas", s.Name, n.Name)
-			}
+		c.fill(edit)
+		if q.Undo {
+			return nil
 		}
-		return nil
+		return checkDrain(before, edit, n.Name, c.up(edit))
 	})
+}
+
+// checkDrain returns an error if the drain of a node leaves shards with too few nodes. It never advises
+// a removal, whose refusal may advise a drain.
+func checkDrain(before, edit *layout.Layout, node string, up func(node string) bool) error {
+	var shards, commands []string
+	warning, last := "", false
+	for i, s := range edit.Shards {
+		name := cmp.Or(s.Family, s.Name)
+		if slices.Contains(shards, name) || !s.Plans(node) && len(s.Nodes) >= min(s.Replicas, len(before.Shards[i].Nodes)) {
+			continue
+		}
+		replicas := "3"
+		if len(s.Nodes) < 3 {
+			replicas, warning = "1", ". With one replica, a shard stops with its node, and its messages are lost with that node's data"
+		}
+		shards, last = append(shards, name), last || s.Plans(node)
+		commands = append(commands, "`"+remedy.Ferry("shard update", name).Flag("--replicas", replicas).String()+"`")
+	}
+	if len(shards) == 0 {
+		return nil
+	}
+	advice := "add a node first"
+	if i := slices.IndexFunc(edit.Nodes, func(n layout.Node) bool { return !n.Draining && !up(n.Name) && !plansAll(edit, shards, n.Name) }); i >= 0 {
+		advice = "start node " + edit.Nodes[i].Name + " or " + advice
+	}
+	if !last {
+		advice += ", or lower the number of replicas with " + strings.Join(commands, " and ") + warning
+	}
+	return transport.Errorf(api.CodeConflict, "the replica of shard %s on node %s has nowhere to go: %s", strings.Join(shards, " and of "), node, advice)
+}
+
+func plansAll(l *layout.Layout, shards []string, node string) bool {
+	return !slices.ContainsFunc(shards, func(name string) bool { return !l.Named(name)[0].Plans(node) })
 }
 
 // cancelMoves plans a node again for the shards in which it still votes, in place of a node that does not vote yet.

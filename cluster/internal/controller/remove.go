@@ -52,9 +52,12 @@ func (c *Controller) Remove(ctx context.Context, folder string) error {
 		if n.Removing {
 			return nil
 		}
-		c.o.Logger.Warn("removing a node", "other", n.Name, "server", n.Folder)
 		n.Draining, n.Removing = true, true
-		edit.Fill(c.up(edit))
+		c.fill(edit)
+		if err := c.checkSuccessors(edit, n.Name); err != nil {
+			return err
+		}
+		c.o.Logger.Warn("removing a node", "other", n.Name, "server", n.Folder)
 		return nil
 	})
 	if err != nil {

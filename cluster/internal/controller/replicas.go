@@ -28,8 +28,9 @@ func (c *Controller) setReplicas(ctx context.Context, q transport.ReplicaChange)
 				return err
 			}
 		}
-		edit.Fill(c.up(edit))
+		c.fill(edit)
 		reply.Moves, reply.Notes = layout.Moves(before, edit), warnings(edit, groups)
+		reply.Notes = append(reply.Notes, c.roomNotes(edit, reply.Moves, q.DryRun)...)
 		if q.Replicas == 1 {
 			reply.Notes = append(reply.Notes, "with one replica, shard "+q.Shard+" stops with its node, and its messages are lost with that node's data")
 		}
@@ -54,7 +55,7 @@ func (c *Controller) setReplicasOf(edit *layout.Layout, s *layout.Shard, q trans
 			s.Name, remedy.Ferry("shard show", s.Name))
 	}
 	up := c.up(edit)
-	edit.SetReplicas(s, int(q.Replicas), up, func(node string) int {
+	edit.SetReplicas(s, int(q.Replicas), up, c.o.Catalog.Rooms(), func(node string) int {
 		switch {
 		case !up(node):
 			return 0

@@ -11,13 +11,14 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"github.com/ferrymq/ferrymq/transport/route"
 )
 
 // PlanRestore returns the layout of a cluster without shards after a backup is restored to it, and
 // writes nothing. It has the nodes and the shard main of the cluster, whose layout must still have the
 // revision base, and the other shards and the names of the backup's layout, saved. The groups in
-// sizes have a section of so many bytes, which their founders must keep with the mark.
-func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]uint64, mark string) (*layout.Layout, error) {
+// sizes have a section, which their founders must keep with the mark. It fails if a node lacks room.
+func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]layout.Size, mark string) (*layout.Layout, error) {
 	if err := c.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -39,7 +40,12 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 			Group: s.Group, Name: s.Name, Family: s.Family, Durability: s.Durability, Replicas: s.Replicas, Created: edit.Revision, Start: s.Start,
 		})
 	}
-	edit.Fill(c.up(edit))
+	rooms := c.roomsForRestore(sizes)
+	edit.Fill(c.up(edit), rooms)
+	if waits := edit.Waits(rooms); len(waits) > 0 {
+		return nil, transport.Errorf(api.CodeTooLarge, "nothing was restored: node %s has no room for shard %s: it lacks %s. Give it more, or add nodes",
+			waits[0].Node, waits[0].Shard, waits[0].Lacks())
+	}
 	founds := map[string]int{} // by node; founders become the first leaders
 	for i := range edit.Shards[1:] {
 		s := &edit.Shards[1+i]
@@ -56,6 +62,18 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 		}
 	}
 	return seal(edit)
+}
+
+// roomsForRestore returns the rooms for shards of these sizes, which replace all that the nodes have.
+func (c *Controller) roomsForRestore(sizes map[uint32]layout.Size) layout.Rooms {
+	rooms := layout.Rooms{Nodes: c.o.Catalog.Rooms().Nodes, Shards: sizes}
+	for node, r := range rooms.Nodes {
+		if r.Replicas = nil; node == c.o.Node {
+			r.Free.Disk += sizes[route.Main].Disk // it has written that already
+		}
+		rooms.Nodes[node] = r
+	}
+	return rooms
 }
 
 // sectionIsLost reports whether all nodes of a restored shard know it, and none has its data. The shard

@@ -34,7 +34,7 @@ func (c *Controller) createShard(ctx context.Context, q transport.ShardChange) (
 		return transport.ShardReply{}, err
 	}
 	reply := c.await(ctx, l, groups...)
-	reply.Notes = warnings(l, groups)
+	reply.Notes = append(warnings(l, groups), waitNotes(c.waits(l), l.Named(q.Shard)...)...)
 	return reply, nil
 }
 
@@ -77,13 +77,17 @@ func (c *Controller) ensureShards(edit *layout.Layout, q transport.ShardChange) 
 		edit.Shards = append(edit.Shards, s)
 		edit.NextGroup++
 	}
-	edit.Fill(c.up(edit))
+	c.fill(edit)
 	added := edit.Named(q.Shard)
 	for _, s := range added {
 		if len(s.Nodes) == 0 {
 			return nil, transport.Errorf(api.CodeConflict, "no node can take a replica of shard %s: all that are connected are draining", s.Name)
 		}
-		begin(edit, s, c.leastLeading(edit, s.Nodes), 0)
+		founders := c.withRoom(edit, s)
+		if len(founders) == 0 {
+			founders = s.Nodes
+		}
+		begin(edit, s, c.leastLeading(edit, founders), 0)
 	}
 	return groupsOf(added), nil
 }

@@ -128,6 +128,7 @@ type moveWatch struct {
 	done  int
 	since time.Time         // of the last progress
 	told  []client.MoveStep // since then
+	lacks []client.MoveStep // that were told, without their changing figures
 }
 
 func (w *moveWatch) update(p client.MoveProgress, now time.Time) {
@@ -139,15 +140,23 @@ func (w *moveWatch) update(p client.MoveProgress, now time.Time) {
 	if w.since.IsZero() || p.Done != w.done {
 		w.done, w.since, w.told = p.Done, now, nil
 	}
-	if now.Sub(w.since) < stuckAfter {
-		return
-	}
 	for _, step := range p.Left {
-		if !slices.Contains(w.told, step) && !waitsForJoin(step, p.Left) {
+		if step.Lacks != "" {
+			w.sayLack(step)
+		} else if now.Sub(w.since) >= stuckAfter && !slices.Contains(w.told, step) && !waitsForJoin(step, p.Left) {
 			w.told = append(w.told, step)
 			w.bar.clear()
 			w.app.say("Still moving: %v.", step)
 		}
+	}
+}
+
+// sayLack says once that a step waits for room.
+func (w *moveWatch) sayLack(step client.MoveStep) {
+	if key := (client.MoveStep{Shard: step.Shard, Node: step.Node}); !step.NoLeader && !slices.Contains(w.lacks, key) {
+		w.lacks = append(w.lacks, key)
+		w.bar.clear()
+		w.app.say("No room: %v. It goes on by itself when a node has room: let consumers drain queues, give the node more, or add a node.", step)
 	}
 }
 

@@ -155,6 +155,21 @@ func TestRebalanceWaitsForTheMovesAndThenSpreadsLeaders(t *testing.T) {
 	require.Regexp(t, `billing +replica +n1 +n4\nmain +leader +n1 +n2\ncluster rebalanced: 1 replica and 1 leader moved\n$`, r.out)
 }
 
+func TestMoveWithoutRoomSaysSoAtOnceAndOnce(t *testing.T) {
+	var said bytes.Buffer
+	w := &moveWatch{app: &app{Streams: Streams{Err: &said}}}
+	for _, lacks := range []string{"memory (needs 9 MiB, has 1 MiB)", "memory (needs 8 MiB, has 1 MiB)"} {
+		w.update(client.MoveProgress{Total: 1, Left: []client.MoveStep{{Shard: "billing", Node: "n4", Connected: true, Lacks: lacks}}}, time.Unix(1, 0))
+	}
+	require.Regexp(t, `^No room: shard billing waits for node n4, which lacks memory \(needs 9 MiB.*\n$`, said.String())
+}
+
+func TestDrainDoesNotWaitForRoomThatAnotherMoveLacks(t *testing.T) {
+	l := twoShards()
+	l.Shards[1].Voters, l.Shards[1].Waits = []string{"n2", "n3"}, []transport.ReplicaWait{{Node: "n4", Lacks: "memory"}}
+	require.Contains(t, shardedNode(t, l, shardReply(transport.ShardReply{})).run(ExitOK, "", "cluster", "drain", "n5").out, "node n5 drained")
+}
+
 func TestStuckMoveNamesItsNodeOnce(t *testing.T) {
 	var said bytes.Buffer
 	w := &moveWatch{app: &app{Streams: Streams{Err: &said}}}

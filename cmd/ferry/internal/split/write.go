@@ -66,7 +66,7 @@ func (p *Plan) section(shard layout.Shard, temporary *scratch) (x backup.Section
 		return x, nil, err
 	}
 	in, size, err := encode(made.source.File.Header, s.Snapshot(), temporary)
-	return backup.Section{Group: shard.Group, Shard: shard.Name, Durability: shard.Durability, Size: uint64(size)}, in, err
+	return backup.Section{Group: shard.Group, Shard: shard.Name, Durability: shard.Durability, Size: uint64(size), Memory: s.MessageMemory()}, in, err
 }
 
 // encode returns a section with a snapshot and only its live bodies.

@@ -1,0 +1,97 @@
+package cluster
+
+import (
+	"math"
+	"slices"
+
+	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/budget"
+)
+
+// Each node reports its room and the sizes of its replicas with the catalog, and the controller plans
+// with these reports. Shards grow, and a controller of an older build knows no sizes. So the node
+// that gets a replica checks again, before the copy and during it.
+
+const (
+	unlimited = math.MaxInt64 / 4 // and small enough for sums
+
+	// wastePart is the part that a replica needs on the disk beside its backlog: for its log, and for
+	// consumed messages in its files.
+	wastePart = 8
+	// outgrownPart is the part of a shard that must be too much for a node before its copy is given
+	// up. Otherwise a shard that just fits would be copied again and again.
+	outgrownPart = 16
+)
+
+// freeDisk returns the bytes that the node may write before its disk alarm.
+func (n *Node) freeDisk() int64 {
+	if n.opts.Group.Room == nil {
+		return unlimited
+	}
+	return min(n.opts.Group.Room().BeforeAlarm, unlimited)
+}
+
+// room implements catalog.Options.Room.
+func (p shardParts) room() layout.Room {
+	n, id := p.n, p.n.id.get()
+	room := layout.Room{Free: layout.Size{Memory: unlimited, Disk: n.freeDisk()}}
+	used, copying := int64(0), false
+	for _, group := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(id.Groups(), id.Sources)))) {
+		x := layout.Replica{Group: group}
+		if r := n.replicas.get(group); r != nil {
+			x.Size, copying = r.size(room.Free.Disk), copying || !r.hasState()
+		}
+		room.Replicas, used = append(room.Replicas, x), used+x.Size.Memory
+	}
+	if b := n.opts.Group.Budget; b != nil && b.Memory > 0 {
+		limit := b.Memory / budget.MessagesPart
+		room.Free.Memory, room.Spare = limit-used, limit/4 // the budget lets small shards go as far
+		if b.HeapHigh() && !copying {
+			room.Free.Memory = min(room.Free.Memory, 0) // clients have taken it
+		}
+	}
+	return room
+}
+
+// size returns what the replica takes of a node that has so much free disk space.
+func (r *replica) size(freeDisk int64) layout.Size {
+	u := r.space.share.Usage()
+	size := layout.Size{Memory: u.Messages, Disk: u.Stored + u.Stored/wastePart}
+	if r.opts.Memory {
+		logged, _ := r.snapshots.Sizes()
+		size.Memory += logged
+	}
+	if r.roleOf(r.ServerID()) != voter { // files arrive before the state that counts them
+		size.Disk = max(size.Disk, r.freeAtOpen-freeDisk)
+	}
+	return size
+}
+
+// hasRoom reports whether the node may add a planned replica now. If the shard has data, that needs
+// the report of its leader.
+func (k *keeper) hasRoom(l *layout.Layout, s *layout.Shard) bool {
+	n := k.node
+	if _, led := n.catalog.Lead(k.group); !led && !s.StartsEmpty() {
+		return false
+	}
+	w := l.Waits(n.catalog.Rooms()).Of(s.Name, n.opts.Name)
+	if w != nil {
+		k.warnings.warn("a replica waits until this node has room for it", "shard", s.Name, "lacks", w.Lacks())
+	}
+	return w == nil
+}
+
+// isOutgrown reports whether the replica is still empty and without a vote, and the node no longer has
+// room for its shard.
+func (r *replica) isOutgrown() bool {
+	n := r.node
+	lead, led := n.catalog.Lead(r.ID())
+	s := n.catalog.Layout().Shard(r.ID())
+	if !led || s == nil || s.StartsEmpty() || r.hasState() || slices.Contains(lead.Voters, n.opts.Name) || n.id.get().hasSource(r.ID()) {
+		return false
+	}
+	rooms := n.catalog.Rooms()
+	size := rooms.Shards[r.ID()]
+	size = layout.Size{Memory: size.Memory - size.Memory/outgrownPart, Disk: size.Disk - size.Disk/outgrownPart}
+	return !rooms.Nodes[n.opts.Name].Fits(r.ID(), size)
+}
