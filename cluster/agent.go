@@ -10,6 +10,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 )
 
 // agent keeps a node in the layout, and starts a keeper for each shard. It does nothing in a
@@ -31,7 +32,10 @@ func (a *agent) run(ctx context.Context) {
 		changed := n.catalog.Changed()
 		var again <-chan time.Time
 		if l := n.catalog.Layout(); l.Exists() && n.Err() == nil {
-			if err := a.follow(ctx, l); err != nil {
+			switch err := a.follow(ctx, l); {
+			case shortage.Is(err) && !n.id.get().RecoverMain: // each attempt would begin a generation
+				a.warnings.warn("this node cannot follow a change of the shards now, and tries again", "error", err)
+			case err != nil:
 				n.fail(err)
 			}
 			again = time.After(n.opts.MembershipEvery)

@@ -26,6 +26,7 @@
 //	adapter.go          raft.FSM for an fsm.State; applied.go, digests.go, attributes.go
 //	unload.go           frees the state while a snapshot from the leader is decoded
 //	room.go             the disk space of this replica and of the other voters
+//	pause.go            a follower without room stops writing
 //	unfit.go            why the cluster must not rely on a replica that runs
 //	copies.go           backups that clients read (backup.go) and restore (restore.go)
 //	recover.go          a new cluster from the data of one node

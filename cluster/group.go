@@ -101,7 +101,7 @@ func (g *Group) startRaft(steady clock.Saved) error {
 	}
 	g.transport, g.entries = raftio.Wrap(inner), g.newLog()
 	g.fsm.entries = g.entries
-	g.transport.WaitForSilent(g.replicates)
+	g.transport.WaitForSilent(g.replicates, g.space.isPaused)
 	snapshotTerm, err := g.snapshots.Start(g.entries)
 	if err != nil {
 		return err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -98,7 +99,7 @@ func (j *joiner) join(ctx context.Context) bool {
 		switch {
 		case err == nil:
 			if reply.Removed && n.id.get().Placed {
-				if err := r.leave("its leader has removed it"); err != nil {
+				if err := r.leave("its leader has removed it"); err != nil && !shortage.Is(err) { // else it asks again
 					n.fail(err)
 				}
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/controller"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -102,7 +103,8 @@ func (k *keeper) run(ctx context.Context) {
 
 func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 	if inbox := &k.node.copies.inbox; inbox.isDecided(k.group) {
-		if err := k.busy(func() error { return errors.Join(inbox.settle(k.group), k.readSource()) }); err != nil {
+		settle := func() error { return inbox.settle(k.group) }
+		if err := k.busy(func() error { return errors.Join(k.retry(settle), k.readSource()) }); err != nil {
 			return err
 		}
 		now = k.node.catalog.Current() // the layout that has decided may be newer
@@ -117,7 +119,7 @@ func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 	follows := id.Placed && !id.RecoverMain && listed != nil && listed.Folder == id.ServerID
 	if r := k.set.get(k.group); r != nil {
 		if follows && !r.hasEnded() {
-			if err := k.endIfUnwanted(r, l); err != nil {
+			if err := k.retry(func() error { return k.endIfUnwanted(r, l) }); err != nil {
 				return err
 			}
 		}
@@ -130,7 +132,7 @@ func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 	if !follows || ctx.Err() != nil {
 		return nil
 	}
-	if err := k.dropSource(l); err != nil {
+	if err := k.retry(func() error { return k.dropSource(l) }); err != nil {
 		return err
 	}
 	if s := l.Shard(k.group); s != nil && k.set.get(k.group) == nil {
@@ -142,6 +144,20 @@ func (k *keeper) step(ctx context.Context, now fsm.Catalog) error {
 // addAgainAfter is the pause after a new replica could not be opened.
 const addAgainAfter = 3 * time.Second
 
+// retry repeats a change while it fails for a shortage, such as a full disk. The other shards of the node go on.
+func (k *keeper) retry(change func() error) error {
+	for {
+		err := change()
+		if !shortage.Is(err) {
+			return err
+		}
+		k.warnings.warn("this node cannot change its replica of a shard now, and tries again", "group", k.group, "error", err)
+		if !chans.Pause(k.set.ctx, addAgainAfter) {
+			return err
+		}
+	}
+}
+
 // postpone deletes a new replica that could not be founded or opened for a temporary reason,
 // such as a full disk. The other shards of the node go on. It returns all other errors.
 func (k *keeper) postpone(ctx context.Context, err error) error {
@@ -150,7 +166,7 @@ func (k *keeper) postpone(ctx context.Context, err error) error {
 		return err
 	}
 	k.warnings.warn("this node cannot take a replica of a shard now, and tries again", "group", k.group, "error", err)
-	err = k.busy(func() error {
+	remove := func() error {
 		if !id.get().has(k.group) {
 			return nil
 		}
@@ -158,7 +174,8 @@ func (k *keeper) postpone(ctx context.Context, err error) error {
 			return err
 		}
 		return k.open()
-	})
+	}
+	err = k.busy(func() error { return k.retry(remove) })
 	chans.Pause(ctx, addAgainAfter)
 	return err
 }
@@ -194,7 +211,7 @@ func (k *keeper) replace(r *replica) error {
 			return fmt.Errorf("%w: the replica of group %d was rebuilt %d times: %s", ErrCorruptState, k.group, RebuildsMax, old.Rebuild)
 		}
 	}
-	if err := k.open(); err != nil || k.set.get(k.group) != r {
+	if err := k.retry(k.open); err != nil || k.set.get(k.group) != r {
 		return err
 	}
 	k.set.forget(k.group)

@@ -114,9 +114,6 @@ func (g *Group) announce(last *announcement) {
 	*last = announcement{made: true, info: info, self: self}
 	g.opts.Metrics.leadership(g.opts.ID, info.Term, self)
 	g.log.Info("leadership", "leader", info.Leader, "term", info.Term, "self", self)
-	if self {
-		chans.Signal(g.space.leads)
-	}
 	g.opts.OnLeader(g, info, self)
 }
 
@@ -150,6 +147,7 @@ func (g *Group) endLeadership(last *announcement) {
 func (g *Group) beginLeadership(last *announcement) {
 	for failures := 0; g.raft.State() == raft.Leader && g.lead.Load() == nil && !g.closing.Load() && !g.suspended.Load() && !g.fsm.stopped.Load(); {
 		l := &leadership{term: g.raft.CurrentTerm()}
+		chans.Signal(g.space.leads)
 		err := g.proposeFirst(l)
 		if err == nil {
 			var at command.Clock
@@ -232,14 +230,14 @@ func (g *Group) suspend() (resume func(), err error) {
 // is empty. It refuses new proposals. If the transfer fails, this node begins a new
 // leadership.
 //
-// It does not try a server that does not answer heartbeats. Raft's second transfer to
+// It does not try a server that is paused or does not answer heartbeats. Raft's second transfer to
 // such a server would block all proposals until the server is back.
 func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 	targets := slices.DeleteFunc(g.otherVoters(), func(s raft.Server) bool {
-		return len(nodes) > 0 && !slices.Contains(nodes, nodeOf(s.ID)) || g.transport.SilentFor(s.ID) > 0
+		return len(nodes) > 0 && !slices.Contains(nodes, nodeOf(s.ID)) || g.transport.SilentFor(s.ID) > 0 || g.space.isPaused(s.ID)
 	})
 	if len(targets) == 0 {
-		return errors.New("no other voter answers")
+		return errors.New("no other voter answers and has room on its disk")
 	}
 	slices.SortStableFunc(targets, func(a, b raft.Server) int { return cmp.Compare(g.transferRank(a), g.transferRank(b)) })
 	l := g.lead.Load()

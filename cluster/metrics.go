@@ -24,6 +24,7 @@ type Metrics struct {
 	installs    *prometheus.CounterVec
 	checked     *prometheus.CounterVec
 	damaged     *prometheus.GaugeVec
+	paused      *prometheus.GaugeVec
 	mended      *prometheus.CounterVec
 	changes     *prometheus.CounterVec
 	clockSkew   *prometheus.GaugeVec
@@ -78,6 +79,7 @@ func NewMetrics() *Metrics {
 	m.snapBytes = gauge("snapshot_bytes", "Size of the last snapshot taken.", "group")
 	m.snapSecs = seconds("snapshot_seconds", "Time to write a snapshot.", 1e-3, "group")
 	m.installs = counter("snapshot_installs_total", "Snapshots received from a leader.", "group")
+	m.paused = gauge("replica_paused", "1 while this follower writes no entries, because it has used up its room on the disk.", "group")
 	m.checked = counter("body_checked_bytes_total", "Bytes of waiting messages that the check in the background has read.", "group")
 	m.damaged = gauge("body_files_damaged", "Files with message bodies that are damaged or missing, and not mended yet.", "group")
 	m.mended = counter("body_files_mended_total", "Damaged files with message bodies that were mended.", "group")
@@ -132,6 +134,10 @@ func (m *Metrics) proposed(group uint32, outcome string) {
 }
 
 func (m *Metrics) installed(group uint32) { m.installs.WithLabelValues(label(group)).Inc() }
+
+func (m *Metrics) replicaPaused(group uint32, on bool) {
+	m.paused.WithLabelValues(label(group)).Set(boolGauge(on))
+}
 
 func (m *Metrics) leadership(group uint32, term uint64, self bool) {
 	g := label(group)

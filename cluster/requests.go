@@ -40,7 +40,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestFailover, link.Answer(n.onFailover))
 	n.peers.Handle(RequestEnded, link.Answer(n.onEnded))
 	snapshot.Serve(n.peers, n.opts.Name, n.refusals, n.findSnapshots)
-	n.peers.Handle(RequestRoom, serveRoom(n.opts.Group))
+	n.peers.Handle(RequestRoom, serveRoom(n))
 	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 	n.peers.Handle(RequestLoan, link.Answer(n.onLoan))

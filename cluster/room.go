@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -31,8 +32,11 @@ type Space struct {
 	g     *Group
 	share *budget.Share
 
-	anyFull atomic.Bool   // another voter has its disk alarm
-	leads   chan struct{} // signals that this node has become the leader
+	pause  pause
+	bodies atomic.Int64 // bytes of the bodies of its messages, as last measured
+
+	verdict atomic.Pointer[roomVerdict] // the last one; empty on a follower
+	leads   chan struct{}               // signals that this node has become the leader
 }
 
 // Space returns the watcher of the group's memory and disk space.
@@ -55,12 +59,17 @@ const (
 	askRoomMin  = 50 * time.Millisecond
 	askRoomMax  = time.Second
 	askRoomWait = 500 * time.Millisecond
+
+	// A voter keeps up if it has the entries that its leader had so long ago, or at most twice as long.
+	keepsUpWithin = 2 * time.Second
 )
 
 // open is called before the other parts of the group are made.
 func (s *Space) open(g *Group) {
 	o := &g.opts
 	s.g, s.leads = g, make(chan struct{}, 1)
+	s.pause.space, s.pause.spareUntil = s, time.Now().Add(spareFor)
+	s.verdict.Store(&roomVerdict{})
 	s.share = o.Budget.NewShare(o.ID, o.Memory, budget.Sizes{Bodies: o.BodyBytes, Snapshot: o.SnapshotBytes, Trailing: o.TrailingBytes})
 }
 
@@ -86,15 +95,15 @@ func (s *Space) measure() {
 	var was budget.Shortage
 	for wait := time.Duration(0); chans.Pause(s.g.ctx, wait); {
 		var u budget.Usage
-		if !s.share.Alone() || s.g.fsm.currentCatalog().Layout.Exists() { // or a move needs its size
-			s.g.View(func(v *fsm.View) {
-				u = budget.Usage{Messages: int64(v.MessageMemory()), Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
-			})
-			_, size := s.g.snapshots.Sizes()
-			u.Stored += size
-		}
+		s.g.View(func(v *fsm.View) {
+			u = budget.Usage{Messages: int64(v.MessageMemory()), Bodies: int64(v.Bodies().Held()), Stored: int64(v.Bodies().Bytes())}
+		})
+		s.bodies.Store(u.Stored)
+		_, size := s.g.snapshots.Sizes()
+		u.Stored += size
 		u.Room = s.g.opts.Room().BeforeAlarm
 		wait = s.share.Update(u)
+		s.pause.update(s.share.Room(u.Room))
 		if is := s.share.Own(); is != was {
 			s.g.log.Warn("alarm of a shard on this node", "on", is != 0, "alarms", is.String(), "message_memory", u.Messages, "stored_bytes", u.Stored)
 			was = is
@@ -102,9 +111,11 @@ func (s *Space) measure() {
 	}
 }
 
-// watchOthers asks the other replicas for their room while this node leads.
+// watchOthers asks the other replicas for their room while this node leads. It begins before the first
+// entry of the term is committed, because that may need a follower that is paused.
 func (s *Space) watchOthers() {
 	var replies map[string]RoomReply
+	var due dueIndex
 	again := time.NewTimer(askRoomMax)
 	defer again.Stop()
 	for {
@@ -115,12 +126,15 @@ func (s *Space) watchOthers() {
 		case <-again.C:
 		}
 		var others []raft.Server
-		if s.g.leading() != nil {
+		if s.g.raft.State() == raft.Leader {
 			others = slices.DeleteFunc(slices.Clone(s.g.servers()), func(x raft.Server) bool { return string(x.ID) == s.g.opts.ServerID })
+			due.advance(s.g.raft)
 		}
 		replies = s.ask(others, replies)
-		v := judgeRooms(others, replies)
-		s.anyFull.Store(v.anyFull)
+		v := judgeRooms(others, replies, due.index)
+		if was := s.verdict.Swap(&v); v.anyFull && !maps.Equal(was.needed, v.needed) {
+			v.wait = askRoomMin // the next question tells them
+		}
 		changed := s.share.SetOthers(v.shortage) ^ v.shortage
 		if changed&budget.Disk != 0 {
 			s.g.log.Warn("disk alarm of other nodes", "on", v.shortage&budget.Disk != 0, "room_bytes", v.rooms)
@@ -132,11 +146,31 @@ func (s *Space) watchOthers() {
 	}
 }
 
+// dueIndex is the entry that a follower must have to count as keeping up.
+type dueIndex struct {
+	term        uint64
+	index, next uint64
+	since       time.Time // when next was the leader's last entry
+}
+
+func (d *dueIndex) advance(leader *raft.Raft) {
+	switch term := leader.CurrentTerm(); {
+	case term != d.term:
+		*d = dueIndex{term, leader.CommitIndex(), leader.LastIndex(), time.Now()}
+	case time.Since(d.since) >= keepsUpWithin:
+		*d = dueIndex{term, d.next, leader.LastIndex(), time.Now()}
+	}
+}
+
 // roomVerdict is what the replies of the other replicas mean for their leader.
 type roomVerdict struct {
 	shortage budget.Shortage
 	anyFull  bool          // a voter has its disk alarm
-	wait     time.Duration // until the next question
+	wait     time.Duration // until the next question; only for watchOthers
+
+	needed map[string]bool // the nodes that must not pause
+	paused map[string]bool // the nodes that take neither entries nor a snapshot
+	skipTo uint64          // see snapshot.SchedulerOptions.SkipTo
 
 	rooms  map[string]int64  // of the voters, by node
 	alarms map[string]string // by node
@@ -144,45 +178,92 @@ type roomVerdict struct {
 
 // judgeRooms decides whether a leader must refuse publishes. It must if any node would run out of memory.
 // A follower with a full disk or log only falls behind, so it counts if the majority needs it: not even
-// acks could be committed without it.
-func judgeRooms(others []raft.Server, replies map[string]RoomReply) roomVerdict {
-	v := roomVerdict{wait: askRoomMax, rooms: map[string]int64{}, alarms: map[string]string{}}
-	voters, withLog := 0, 0
+// acks could be committed without it. due is a dueIndex.
+func judgeRooms(others []raft.Server, replies map[string]RoomReply, due uint64) roomVerdict {
+	v := roomVerdict{wait: askRoomMax, needed: map[string]bool{}, paused: map[string]bool{}, rooms: map[string]int64{}, alarms: map[string]string{}}
+	var voters, keepUp []string
+	withLog := 0
 	for _, server := range others {
 		node := nodeOf(server.ID)
 		r, answered := replies[node]
-		v.shortage |= r.Shortage & budget.OfMemory
-		if r.Shortage != 0 {
-			v.alarms[node] = r.Shortage.String()
-		}
-		if r.Steady > 0 {
-			v.wait = min(v.wait, max(r.Steady, askRoomMin))
-		}
+		v.note(node, r)
 		if server.Suffrage != raft.Voter {
 			continue
 		}
-		if voters++; answered {
-			v.rooms[node] = r.BeforeAlarm
+		if voters = append(voters, node); !answered {
+			continue
 		}
-		if answered && r.Shortage&budget.Snapshots == 0 {
+		v.rooms[node] = r.BeforeAlarm
+		v.anyFull = v.anyFull || r.BeforeAlarm == 0
+		if r.Shortage&budget.Snapshots == 0 {
 			withLog++
 		}
+		if r.NextIndex == 0 || r.NextIndex > due {
+			keepUp = append(keepUp, node)
+		}
 	}
-	left, needed := slices.Sorted(maps.Values(v.rooms)), (voters+1)/2
-	v.anyFull = len(left) > 0 && left[0] == 0
-	if needed == 0 || len(left) < needed {
-		return v
-	}
-	if withLog < needed {
+	count := (len(voters) + 1) / 2 // of the followers in a majority
+	if len(v.rooms) >= count && withLog < count {
 		v.shortage |= budget.Snapshots
 	}
-	switch room := left[len(left)-needed]; { // of the last voter that the majority needs
-	case room == 0:
-		v.shortage |= budget.Disk
-	case room < fillRate:
-		v.wait = min(v.wait, max(time.Duration(room)*time.Second/fillRate, askRoomMin))
+	for _, node := range v.neededOf(voters, keepUp, count) {
+		v.needed[node] = true
+		switch room, answered := v.rooms[node]; {
+		case answered && room == 0:
+			v.shortage |= budget.Disk
+		case answered && room < fillRate:
+			v.wait = min(v.wait, max(time.Duration(room)*time.Second/fillRate, askRoomMin))
+		}
 	}
 	return v
+}
+
+// note adds the parts of a reply that count for every replica, also one without a vote.
+func (v *roomVerdict) note(node string, r RoomReply) {
+	v.shortage |= r.Shortage & budget.OfMemory
+	if r.Shortage != 0 {
+		v.alarms[node] = r.Shortage.String()
+	}
+	if r.Steady > 0 {
+		v.wait = min(v.wait, max(r.Steady, askRoomMin))
+	}
+	if v.paused[node] = r.Paused && !r.WantsSnapshot; r.WantsSnapshot {
+		v.skipTo = max(v.skipTo, r.NextIndex)
+	}
+}
+
+// neededOf returns the voters that must write on: of those that keep up, the count with the most room.
+func (v *roomVerdict) neededOf(voters, keepUp []string, count int) []string {
+	slices.SortStableFunc(keepUp, func(a, b string) int { return cmp.Compare(v.rooms[b], v.rooms[a]) })
+	switch {
+	case len(keepUp) < count:
+		return voters
+	case count > 0 && v.rooms[keepUp[count-1]] == 0:
+		return keepUp // publishes are refused, and acks make room
+	}
+	return keepUp[:count]
+}
+
+// isPaused reports whether a follower of this leader takes neither entries nor a snapshot.
+func (s *Space) isPaused(id raft.ServerID) bool { return s.verdict.Load().paused[nodeOf(id)] }
+
+// question returns the request for a follower. A shard that is being founded needs all its replicas to open.
+func (s *Space) question(node string) roomRequest {
+	shard := s.g.fsm.currentCatalog().Layout.Shard(s.g.opts.ID)
+	needed := s.verdict.Load().needed[node] || shard != nil && shard.IsFounding()
+	return roomRequest{OfGroup: true, Group: s.g.opts.ID, Spare: !needed, Bodies: s.bodies.Load()}
+}
+
+// answer returns the reply to the leader's question.
+func (s *Space) answer(q roomRequest) RoomReply {
+	room := s.room().BeforeAlarm
+	s.pause.heard(q)
+	s.pause.update(room)
+	r := RoomReply{BeforeAlarm: room, Shortage: s.share.Own(), Steady: s.share.Steady(), NextIndex: s.g.raft.LastIndex() + 1}
+	if s.pause.on.Load() {
+		r.BeforeAlarm, r.Paused, r.WantsSnapshot = 0, true, s.pause.fits(q.Bodies+resumeRoom, room)
+	}
+	return r
 }
 
 // ask returns the replies of the servers that answer, by node.
@@ -195,7 +276,7 @@ func (s *Space) ask(servers []raft.Server, before map[string]RoomReply) map[stri
 	for _, server := range servers {
 		asking.Go(func() {
 			node := nodeOf(server.ID)
-			r, answered := requestRoom(ctx, s.g.opts.Peers, node, roomRequest{OfGroup: true, Group: s.g.opts.ID})
+			r, answered := requestRoom(ctx, s.g.opts.Peers, node, s.question(node))
 			if was, known := before[node]; known && was.BeforeAlarm == 0 && r.BeforeAlarm < snapshot.RoomAgain {
 				r.BeforeAlarm = 0
 			}
@@ -215,6 +296,9 @@ func (s *Space) ask(servers []raft.Server, before map[string]RoomReply) map[stri
 type roomRequest struct {
 	OfGroup bool
 	Group   uint32
+
+	Spare  bool  // the leader has a majority without the replica, which may pause
+	Bodies int64 // Space.bodies of the leader
 }
 
 // RoomReply answers a roomRequest.
@@ -222,21 +306,24 @@ type RoomReply struct {
 	BeforeAlarm int64
 	Shortage    budget.Shortage // of the replica; none from an earlier build
 	Steady      time.Duration   // see budget.Share.Steady; 0 from an earlier build
+
+	NextIndex     uint64 // of the first entry that the replica lacks; 0 from an earlier build
+	Paused        bool   // see pause.go
+	WantsSnapshot bool   // it is paused, and has room for the leader's messages in the place of its own
 }
 
-// serveRoom returns the handler of RequestRoom for a node whose groups have these options.
-func serveRoom(o GroupOptions) RequestHandler {
-	o = o.withDefaults()
+// serveRoom returns the handler of RequestRoom.
+func serveRoom(n *Node) RequestHandler {
+	o := n.opts.Group.withDefaults()
 	return func(_ context.Context, _ string, body []byte) ([]byte, error) {
 		var q roomRequest
 		if transport.Unmarshal(body, &q) != nil {
 			q = roomRequest{}
 		}
-		r := RoomReply{BeforeAlarm: o.Room().BeforeAlarm}
-		if share := o.Budget.Of(q.Group); q.OfGroup && share != nil {
-			r = RoomReply{BeforeAlarm: share.Room(r.BeforeAlarm), Shortage: share.Own(), Steady: share.Steady()}
+		if g := n.Group(q.Group); q.OfGroup && g != nil {
+			return transport.Marshal(new(g.space.answer(q))), nil
 		}
-		return transport.Marshal(&r), nil
+		return transport.Marshal(&RoomReply{BeforeAlarm: o.Room().BeforeAlarm, NextIndex: 1}), nil
 	}
 }
 

@@ -14,7 +14,7 @@ func (g *Group) newSnapshots() *snapshot.Store {
 	memoryLog, _ := o.Stores.Log.(snapshot.MemoryLog)
 	return snapshot.NewStore(g.ctx, snapshot.Options{
 		Group: o.ID, State: snapshotState{g.fsm}, Snapshots: o.Stores.Snapshots, Bodies: o.Stores.Bodies, Peers: o.Peers,
-		Share: g.space.share, Room: g.space.room, Closing: g.fsm.closing,
+		Share: g.space.share, Room: g.space.room, Admit: g.space.pause.admitSnapshot, Closing: g.fsm.closing,
 		MemoryLog: memoryLog, Leads: func() bool { return g.fsm.leads() },
 		Logger: g.log, Metrics: snapshotMetrics{o.Metrics, label(o.ID)},
 	})
@@ -25,15 +25,17 @@ func (g *Group) newReceiver() *snapshot.Receiver {
 		Transport: g.transport, Log: g.entries, NodeOf: nodeOf,
 		Term:         func() uint64 { return g.raft.CurrentTerm() }, // raft is made after the receiver
 		CannotFollow: g.fsm.cannotFollow.Load, Unload: unloader{g}.unload,
-		OnConflict: g.reportStuck, OnFatal: g.reportFatal,
+		AdmitEntries: g.space.pause.admitEntries, OnConflict: g.reportStuck, OnFatal: g.reportFatal,
 	})
 }
 
 func (g *Group) newScheduler() *snapshot.Scheduler {
 	o := &g.opts
 	return snapshot.NewScheduler(g.snapshots, snapshot.SchedulerOptions{
-		Raft: g.raft, Log: g.entries.Uncached(), LargeBeyond: g.entries.LargeBeyond,
-		LogBytes: o.Stores.LogBytes, LongLog: o.TrailingBytes > defaultTrailingBytes, OtherFull: g.space.anyFull.Load,
+		Raft: g.raft, Log: g.entries, LargeBeyond: g.entries.LargeBeyond,
+		LogBytes: o.Stores.LogBytes, LongLog: o.TrailingBytes > defaultTrailingBytes,
+		OtherFull: func() bool { return g.space.verdict.Load().anyFull },
+		SkipTo:    func() uint64 { return g.space.verdict.Load().skipTo },
 	})
 }
 

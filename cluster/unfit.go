@@ -19,6 +19,9 @@ func (g *Group) unfit() error {
 	if g.fsm.cannotFollow.Load() {
 		return ErrCannotFollow
 	}
+	if g.space.pause.on.Load() {
+		return errPaused
+	}
 	return g.snapshots.Unfit()
 }
 

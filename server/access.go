@@ -46,7 +46,7 @@ func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
 	return func(applied *access.Rules, hasUsers, open bool) {
 		n.tokens.follow(applied, time.Now(), n.log)
 		if hasUsers && !marked {
-			err := writeUsersMark(n.conf)
+			err := n.disk.reserve.Retry(func() error { return writeUsersMark(n.conf) })
 			if marked = err == nil; !marked {
 				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
 			}

@@ -68,3 +68,38 @@ func (d *disk) room() cluster.Room {
 	low += low / 8 // the broker's alarm lasts until so much is free
 	return cluster.Room{BeforeAlarm: int64(free - min(free, low)), BeforeFull: int64(free) + d.reserve.ForBodies()}
 }
+
+// reservedMeta lets the files of the identity and the catalog use the reserve.
+type reservedMeta struct {
+	cluster.Meta
+	reserve *store.Reserve
+}
+
+// Load may write too: it repairs the other file.
+func (m reservedMeta) Load() (id cluster.Identity, ok bool, err error) {
+	err = m.reserve.Retry(func() (err error) {
+		id, ok, err = m.Meta.Load()
+		return err
+	})
+	return id, ok, err
+}
+
+func (m reservedMeta) Save(id cluster.Identity) error {
+	return m.reserve.Retry(func() error { return m.Meta.Save(id) })
+}
+
+func (m reservedMeta) SaveCatalog(text []byte) error {
+	return m.reserve.Retry(func() error { return m.Meta.SaveCatalog(text) })
+}
+
+// useReserve lets the small writes of a node's cluster use the reserve.
+func (d *disk) useReserve(o cluster.NodeOptions) cluster.NodeOptions {
+	wipe, keep, drop := o.WipeStores, o.KeepStores, o.DropSource
+	o.Meta = reservedMeta{o.Meta, d.reserve}
+	o.WipeStores = func(group uint32) error { return d.reserve.Retry(func() error { return wipe(group) }) }
+	o.KeepStores = func(group uint32) error { return d.reserve.Retry(func() error { return keep(group) }) }
+	o.DropSource = func(group uint32, aside bool) error {
+		return d.reserve.Retry(func() error { return drop(group, aside) })
+	}
+	return o
+}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -165,4 +166,33 @@ func TestFullDiskIsDrained(t *testing.T) {
 			s.drain(stored)
 		})
 	}
+}
+
+func TestShardsChangeOnAFullDisk(t *testing.T) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	s := newSmallCluster(t, store.LogStoreWAL, 300)
+	disk := filepath.Dir(s.confs[0].Data)
+	for _, shard := range []string{"one", "two"} {
+		_, err := s.conn.CreateShard(t.Context(), shard, client.ShardSettings{Replicas: 1})
+		require.NoError(t, err)
+	}
+	smalldisk.Fill(t, disk)
+	_, err := s.conn.DeleteShard(t.Context(), "one")
+	require.NoError(t, err)
+	s.until("the replica is deleted", func() bool {
+		id, ok, _ := meta(s.confs[0]).Inspect()
+		return ok && len(id.Groups()) == 2
+	})
+	s.stop()
+
+	// A backlog has taken all of the reserve that it can, and the start must repair the identity.
+	for _, name := range []string{"reserve/bodies", "reserve/log", "reserve/snapshots", "identity.json.copy"} {
+		require.NoError(t, os.Remove(filepath.Join(s.confs[0].Data, name)))
+	}
+	smalldisk.Fill(t, disk)
+	n, err := Supervise(s.confs[0], s.log, "test")
+	require.NoError(t, err)
+	s.nodes = append(s.nodes, n)
 }

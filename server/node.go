@@ -156,7 +156,7 @@ func (n *node) openCluster(version string) error {
 		n.log.Warn("could not finish deleting a folder", "error", err)
 	}
 	var err error
-	n.cluster, err = cluster.NewNode(cluster.NodeOptions{
+	n.cluster, err = cluster.NewNode(n.disk.useReserve(cluster.NodeOptions{
 		Name:       c.Node,
 		Meta:       meta(c),
 		OpenStores: n.openStores,
@@ -198,7 +198,7 @@ func (n *node) openCluster(version string) error {
 		Logger:           n.plain, // it adds the name
 		Metrics:          metrics,
 		OnDigestMismatch: n.digestMismatch,
-	})
+	}))
 	if err != nil {
 		return err
 	}

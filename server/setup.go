@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client/definitions"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/sys/shortage"
 	"github.com/ferrymq/ferrymq/internal/sys/wholefile"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -148,7 +149,10 @@ func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
 		if err := s.createMissing(ctx, conn); err != nil {
 			return err
 		}
-		return wholefile.Write(mark, s.digest[:], 0o600)
+		if err := wholefile.Write(mark, s.digest[:], 0o600); !shortage.OfSpace(err) {
+			return err
+		}
+		return nil // the next start applies the file again
 	}
 	ctx, cancel := context.WithTimeout(ctx, setupAgainLimit)
 	defer cancel()

@@ -97,7 +97,7 @@ func Supervise(c *config.Config, log *slog.Logger, version string) (*Supervisor,
 	if !c.InTest {
 		s.reserve = store.OpenReserve(c.Data)
 	}
-	if err := finishRecovery(c); err != nil {
+	if err := s.reserve.Retry(func() error { return finishRecovery(c) }); err != nil {
 		return nil, errors.Join(fmt.Errorf("data folder: %w", err), s.leaveFolder())
 	}
 	s.base.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo(version))
@@ -152,7 +152,7 @@ func (s *Supervisor) open() (*node, error) {
 	n, err := startNode(s.conf, s.security, s.setup, s.reserve, s.budget, s.plain, s.version)
 	if errors.Is(err, cluster.ErrRebuild) {
 		s.log.Error("this replica moves its state to another folder and joins the cluster again", "error", err)
-		if err := markRebuild(s.conf, err); err != nil {
+		if err := s.reserve.Retry(func() error { return markRebuild(s.conf, err) }); err != nil {
 			return nil, err
 		}
 		n, err = startNode(s.conf, s.security, s.setup, s.reserve, s.budget, s.plain, s.version)
@@ -209,7 +209,7 @@ func (s *Supervisor) supervise(n *node) error {
 				s.log.Error("the node has failed", "error", reason)
 				return errors.Join(reason, n.abandon())
 			}
-			if err := errors.Join(n.abandon(), markRebuild(s.conf, reason)); err != nil {
+			if err := errors.Join(n.abandon(), s.reserve.Retry(func() error { return markRebuild(s.conf, reason) })); err != nil {
 				return fmt.Errorf("rebuild: %w", err)
 			}
 		}

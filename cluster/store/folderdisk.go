@@ -30,7 +30,19 @@ import (
 // Open opens or creates the stores in opts.Dir and verifies them. It returns
 // ErrDataLost or ErrCrashed if this replica needs a new server ID, ErrLocked if the folder is in use, and
 // the error of the system if a file cannot be read. For a missing source, that is fs.ErrNotExist.
-func Open(opts Options) (_ *Store, err error) {
+func Open(opts Options) (s *Store, err error) {
+	if !opts.Existing { // a file that was half made would count as damaged
+		opts.Reserve.ensure(0, forSnapshots)
+		return openFolder(opts)
+	}
+	err = opts.Reserve.Retry(func() (err error) {
+		s, err = openFolder(opts)
+		return err
+	})
+	return s, err
+}
+
+func openFolder(opts Options) (_ *Store, err error) {
 	if opts.Source {
 		if _, err := os.Stat(opts.Dir); err != nil {
 			return nil, err

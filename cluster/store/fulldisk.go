@@ -67,11 +67,11 @@ type reservedStable struct {
 }
 
 func (s reservedStable) Set(key, val []byte) error {
-	return s.reserve.retry(forSurvival, func() error { return s.StableFile.Set(key, val) })
+	return s.reserve.Retry(func() error { return s.StableFile.Set(key, val) })
 }
 
 func (s reservedStable) SetUint64(key []byte, val uint64) error {
-	return s.reserve.retry(forSurvival, func() error { return s.StableFile.SetUint64(key, val) })
+	return s.reserve.Retry(func() error { return s.StableFile.SetUint64(key, val) })
 }
 
 // reservedBodies creates body files that may use the reserve.

@@ -38,21 +38,28 @@ const (
 	bodiesShare share = iota
 	logShare
 	snapshotShare
+	nodeShare
 	shares
 )
 
-// shareFiles has the file of each share, and its size in sixths of the reserve.
+// shareFiles has the file of each share, its size in 24ths of the reserve, and how much of it is given up at once.
 var shareFiles = [shares]struct {
-	name   string
-	sixths int64
-}{bodiesShare: {"bodies", 3}, logShare: {"log", 2}, snapshotShare: {"snapshots", 1}}
+	name        string
+	parts, step int64
+}{
+	bodiesShare:   {"bodies", 11, reserveStep},
+	logShare:      {"log", 8, reserveStep},
+	snapshotShare: {"snapshots", 4, reserveStep},
+	nodeShare:     {"node", 1, smallStep},
+}
 
 // The shares that each kind of write may use, in this order.
 var (
 	forEntries   = []share{logShare}
 	forBodies    = []share{bodiesShare}
 	forSnapshots = []share{bodiesShare, snapshotShare}
-	forSurvival  = []share{bodiesShare, logShare, snapshotShare} // small writes whose failure ends the node
+	forSurvival  = []share{bodiesShare, logShare, snapshotShare}            // writes whose failure ends the node
+	forSmall     = []share{bodiesShare, logShare, snapshotShare, nodeShare} // the same, if they are small and can be repeated
 )
 
 const (
@@ -63,6 +70,7 @@ const (
 	reservePart = 10
 
 	reserveStep = 1 << 20         // is given up at once
+	smallStep   = 32 << 10        // of the last share, because a log or a body file may take what is left of a step
 	reserveGap  = 4 * reserveStep // stays free when the reserve grows
 	smallFile   = 2 << 20         // a body file up to this size counts as part of a snapshot, such as that after a drain
 	refillEvery = time.Second
@@ -78,7 +86,7 @@ func OpenReserve(data string) *Reserve {
 	}
 	r := &Reserve{dir: filepath.Join(data, reserveFolder), turn: make(chan struct{}, 1), stop: make(chan struct{})}
 	for s := range shares {
-		r.shares[s].size = int64(min(reserveMax, total/reservePart)) / 6 * shareFiles[s].sixths
+		r.shares[s].size = int64(min(reserveMax, total/reservePart)) / 24 * shareFiles[s].parts
 		r.measure(s)
 	}
 	r.refill()
@@ -192,7 +200,7 @@ func (r *Reserve) giveUp(from []share) bool {
 		if held == 0 {
 			continue
 		}
-		left := max(0, held-reserveStep)
+		left := max(0, held-shareFiles[s].step)
 		if os.Truncate(r.path(s), left) == nil {
 			r.shares[s].held.Store(left)
 			return true
@@ -214,6 +222,10 @@ func (r *Reserve) ensure(bytes int64, from []share) {
 	}
 }
 
+// Retry calls a small write that can be repeated, until the disk has room for it or the whole reserve is
+// used up. Such writes have a share that no backlog can take.
+func (r *Reserve) Retry(write func() error) error { return r.retry(forSmall, write) }
+
 // retry calls write until the disk has room for it, or the shares are used up.
 func (r *Reserve) retry(from []share, write func() error) error {
 	for {
@@ -226,6 +238,9 @@ func (r *Reserve) retry(from []share, write func() error) error {
 // refused reports whether the disk had no room for a write, which can then be repeated. It is
 // false for a failed fsync, after which the content of the file is unknown.
 func refused(err error) bool {
+	if renamed, is := errors.AsType[*os.LinkError](err); is {
+		return shortage.OfSpace(renamed)
+	}
 	var failed *fs.PathError
 	return errors.As(err, &failed) && failed.Op != "sync" && shortage.OfSpace(failed)
 }

@@ -61,7 +61,7 @@ func (w *walFS) Create(dir, name string, size uint64) (types.WritableFile, error
 		_ = os.Remove(filepath.Join(dir, name)) // else it cannot be created again
 	}
 	var f types.WritableFile
-	err := w.reserve.retry(forSurvival, func() (err error) {
+	err := w.reserve.Retry(func() (err error) {
 		f, err = w.VFS.Create(dir, name, 0)
 		return err
 	})

@@ -177,7 +177,7 @@ type walMeta struct {
 
 // CommitState implements types.MetaStore.
 func (m *walMeta) CommitState(s types.PersistentState) error {
-	err := m.reserve.retry(forSurvival, func() error { return m.walList.CommitState(withCodec(s, wal.CodecBinaryV1)) })
+	err := m.reserve.Retry(func() error { return m.walList.CommitState(withCodec(s, wal.CodecBinaryV1)) })
 	if err != nil {
 		m.fail(err)
 	}

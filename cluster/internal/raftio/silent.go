@@ -7,10 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// WaitForSilent makes a failed request wait while its server does not answer heartbeats, and while
+// WaitForSilent makes a failed request wait while its server does not answer heartbeats or is paused, and while
 // replicates reports that raft sends entries to the server in the term. Call it before raft starts.
-func (t *Transport) WaitForSilent(replicates func(id raft.ServerID, term uint64) bool) {
-	t.silent.replicates = replicates
+func (t *Transport) WaitForSilent(replicates func(id raft.ServerID, term uint64) bool, paused func(raft.ServerID) bool) {
+	t.silent.replicates, t.silent.paused = replicates, paused
 }
 
 // SilentFor returns how long a server has not answered the heartbeats of this leader, or 0.
@@ -26,6 +26,7 @@ func (t *Transport) ForgetSilent() {
 // silentServers has the servers that do not answer the heartbeats of this leader.
 type silentServers struct {
 	replicates func(id raft.ServerID, term uint64) bool // see WaitForSilent; nil: no request waits
+	paused     func(raft.ServerID) bool
 
 	mu    sync.Mutex
 	since map[raft.ServerID]time.Time // start of the first heartbeat without an answer
@@ -56,14 +57,14 @@ func (x *silentServers) silentFor(id raft.ServerID) time.Duration {
 	return 0
 }
 
-// wait returns when a server to which a request has failed answers heartbeats.
+// wait returns when a server to which a request has failed answers heartbeats, and is not paused.
 //
 // After each failed request, hashicorp/raft pauses twice as long before the next one, up
 // to 10 s, and does not end the pause when the server is back (raft#494 changed this only
 // for heartbeats). While a request waits here, it does not fail, and the pause stays
 // short.
 func (x *silentServers) wait(id raft.ServerID, term uint64) {
-	for x.replicates != nil && x.silentFor(id) > 0 && x.replicates(id, term) {
+	for x.replicates != nil && (x.silentFor(id) > 0 || x.paused(id)) && x.replicates(id, term) {
 		time.Sleep(silentCheckEvery)
 	}
 }

@@ -20,8 +20,9 @@ func receiving(t *raftio.Transport) (stop func()) {
 	store := snapshot.NewStore(context.Background(), snapshot.Options{Snapshots: raft.NewInmemSnapshotStore(), Logger: testkit.Logger()})
 	r := snapshot.NewReceiver(store, snapshot.ReceiverOptions{
 		Transport: t, Log: raftio.NewLog(raft.NewInmemStore(), raftio.LogOptions{}),
-		Term:   func() uint64 { return 5 },
-		Unload: func(context.Context, context.CancelCauseFunc) (func(), error) { return func() {}, nil },
+		AdmitEntries: func(*raft.AppendEntriesRequest) error { return nil },
+		Term:         func() uint64 { return 5 },
+		Unload:       func(context.Context, context.CancelCauseFunc) (func(), error) { return func() {}, nil },
 	})
 	r.Start()
 	end := make(chan struct{})

@@ -123,21 +123,21 @@ func (t *Transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, req 
 	return t.Closable.RequestPreVote(id, t.currentAddr(id, to), req, resp)
 }
 
-// InstallSnapshot implements raft.Transport. After a failure, it first closes the file of the
-// snapshot, so that the space of a deleted snapshot becomes free, and then waits until the server
-// answers heartbeats again.
+// InstallSnapshot implements raft.Transport. After a failure, the caller calls SnapshotFailed.
 func (t *Transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	t.receivers.Store(id, true)
 	err := t.Closable.InstallSnapshot(id, t.currentAddr(id, to), req, resp, data)
 	t.receivers.Delete(id)
-	if err == nil {
-		return nil
-	}
+	return err
+}
+
+// SnapshotFailed closes the file of a snapshot that was not sent, so that the space of a deleted snapshot
+// becomes free. Then it waits until the server can take another one, see WaitForSilent.
+func (t *Transport) SnapshotFailed(id raft.ServerID, term uint64, data io.Reader) {
 	if file, ok := data.(io.Closer); ok {
 		_ = file.Close() // raft closes it again, and ignores the error
 	}
-	t.silent.wait(id, req.Term)
-	return err
+	t.silent.wait(id, term)
 }
 
 // SendsSnapshot reports whether a server is receiving a snapshot from this one.

@@ -65,6 +65,10 @@ type Options struct {
 	Room    func() Room     // default: there is always room
 	Closing <-chan struct{} // closed when the group begins to close, so that running work ends soon
 
+	// Admit may refuse an incoming snapshot although the disk has room for it. It gets the bytes to
+	// write, and those of all bodies of the snapshot. Default: it refuses none.
+	Admit func(writes, bodies int64) error
+
 	Logger  *slog.Logger
 	Metrics Metrics
 }

@@ -46,7 +46,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	for _, g := range index {
 		keep = append(keep, g.Name())
 	}
-	if _, err := p.prepare(bodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep}); err != nil {
+	if _, err := p.prepare(bodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep, Bodies: int64(bodies.Stored())}); err != nil {
 		return nil, err
 	}
 	plan, err := bodies.Plan(p.ctx, useful, p.list)
@@ -54,7 +54,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 		return nil, err
 	}
 	plan = append(plan, p.wholeFiles(index)...)
-	q := bodyRoomRequest{Bytes: uint64(size)}
+	q := bodyRoomRequest{Bytes: uint64(size), Bodies: int64(bodies.Stored())}
 	for _, s := range plan {
 		if s.Sent == 0 {
 			q.Keep = append(q.Keep, s.Name)
@@ -101,6 +101,8 @@ type bodyRoomRequest struct {
 	Group uint32
 	Bytes uint64   // for which it needs room; 0: it keeps all files, and names them
 	Keep  []string `body:"required"` // files that the snapshot may need
+
+	Bodies int64 // bytes of all bodies of the snapshot; 0 from an earlier build
 }
 
 func (p bodyPlanner) prepare(q bodyRoomRequest) (names []string, _ error) {
@@ -123,7 +125,11 @@ func (v server) onBodyRoom(_ context.Context, from string, q bodyRoomRequest) (B
 	}
 	files.expectOnly(q.Keep)
 	files.wake() // removes the others
-	if err := s.checkRoom(int64(min(q.Bytes, 1<<62))); err != nil {
+	writes := int64(min(q.Bytes, 1<<62))
+	if err = s.checkRoom(writes); err == nil {
+		err = s.opts.Admit(writes, q.Bodies)
+	}
+	if err != nil {
 		v.refusals.Log(slog.LevelError, "", err.Error(), from)
 		return BodyFilesReply{}, transport.Errorf(api.CodeTooLarge, "node %s: %v", v.node, err)
 	}

@@ -57,6 +57,9 @@ type ReceiverOptions struct {
 	Term         func() uint64              // returns raft's current term
 	CannotFollow func() bool                // reports whether the replica refuses the entries of its leader
 
+	// AdmitEntries returns an error if the replica has no room for the entries of a request.
+	AdmitEntries func(*raft.AppendEntriesRequest) error
+
 	// Unload is called before a snapshot is decoded, and may free the memory of the replica's
 	// state. After a success, end is called when the snapshot is installed or discarded. cancel
 	// ends the transfer.
@@ -88,7 +91,17 @@ func (r *Receiver) Consumer() <-chan raft.RPC { return r.rpcs }
 
 // InstallSnapshot implements raft.Transport.
 func (r *Receiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	defer r.store.sent.begin(id, req.LastLogIndex)()
+	finished := r.store.sent.begin(id, req.LastLogIndex)
+	err := r.send(id, to, req, resp, data)
+	finished()
+	if err != nil {
+		r.SnapshotFailed(id, req.Term, data)
+	}
+	return err
+}
+
+// send sends a snapshot with its files.
+func (r *Receiver) send(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if s, ok := data.(interface{ snapshotID() string }); ok && r.store.files != nil {
 		all, size, err := r.store.files.attach(r.opts.NodeOf(id), s.snapshotID(), data, req.Size)
 		if err != nil {
@@ -163,6 +176,9 @@ func (r *Receiver) toRaft(rpc raft.RPC) bool {
 	}
 	if err == nil {
 		rpc.Command, err = r.filter.admit(rpc.Command)
+	}
+	if q, is := rpc.Command.(*raft.AppendEntriesRequest); is && err == nil {
+		err = r.opts.AdmitEntries(q)
 	}
 	if err != nil {
 		rpc.Respond(nil, err)

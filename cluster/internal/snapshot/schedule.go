@@ -48,6 +48,10 @@ type SchedulerOptions struct {
 	LogBytes  func() int64 // returns the size of the log on the disk; nil: the log is never trimmed
 	LongLog   bool         // the operator wants the trailing log to stay also without traffic
 	OtherFull func() bool  // reports whether this replica leads, and another voter has its disk alarm
+
+	// SkipTo returns an entry that a follower must get as part of a snapshot, because it has no room
+	// for the log from there on, or 0.
+	SkipTo func() uint64
 }
 
 // Scheduler takes the snapshots of a replica when they are due, and looks after its files in
@@ -156,7 +160,7 @@ func (s *Scheduler) Take() error {
 		s.store.growth.require()
 	}
 	s.store.bound.snapshotTaken()
-	if err != nil {
+	if err != nil || s.store.bound != nil { // it cuts a log in memory
 		return err
 	}
 	return s.cutLarge()
@@ -174,9 +178,9 @@ func (s *Scheduler) cutLarge() error {
 	return s.cutLog(min(until, s.store.rules.newest.Load().index, s.store.opts.State.Applied()))
 }
 
-// cutLog deletes a log on the disk up to an index, but never its last entry. The caller holds mu.
+// cutLog deletes the log up to an index, but never its last entry. The caller holds mu.
 func (s *Scheduler) cutLog(until uint64) error {
-	if until == 0 || s.store.bound != nil {
+	if until == 0 {
 		return nil
 	}
 	first, errFirst := s.opts.Log.FirstIndex()

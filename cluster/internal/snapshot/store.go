@@ -65,6 +65,7 @@ type snapshotAt struct{ index, term, configuration uint64 }
 // NewStore returns the store of a replica. Its requests to other nodes end with ctx.
 func NewStore(ctx context.Context, o Options) *Store {
 	option.Default(&o.Room, UnlimitedRoom)
+	option.Default(&o.Admit, func(int64, int64) error { return nil })
 	if o.Share == nil {
 		o.Share = budget.New(budget.Options{}).NewShare(o.Group, false, budget.Sizes{})
 	}

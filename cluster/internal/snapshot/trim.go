@@ -2,6 +2,7 @@ package snapshot
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
@@ -20,6 +21,7 @@ type trimmer struct {
 	logged     int64     // growth of the log at quietSince
 	quietSince time.Time // since when the log has grown by less than trimGrowth
 	peak       int64     // most live data since the last snapshot of the trimmer
+	skipped    uint64    // the last SchedulerOptions.SkipTo that was carried out
 }
 
 const (
@@ -39,7 +41,7 @@ func (t *trimmer) run(ctx context.Context) {
 	t.quietSince = time.Now()
 	for wait := trimLook; chans.Pause(ctx, wait) && store.opts.State.Err() == nil; {
 		wait = trimLook
-		if err := t.look(time.Now()); err != nil && ctx.Err() == nil {
+		if err := errors.Join(t.look(time.Now()), t.skip()); err != nil && ctx.Err() == nil {
 			store.opts.Logger.Warn("the log could not be made smaller: trying again", "error", err)
 			wait = trimRetry
 		}
@@ -81,6 +83,32 @@ func (t *trimmer) look(now time.Time) error {
 	return t.cut()
 }
 
+// skip makes raft send a new snapshot to a follower that wants one, which it does only if its log lacks
+// the follower's next entry.
+func (t *trimmer) skip() error {
+	store, to := t.of.store, t.of.opts.SkipTo()
+	if to == 0 || to == t.skipped {
+		t.skipped = to
+		return nil
+	}
+	if to > store.opts.State.Applied() {
+		return nil
+	}
+	if err := t.of.Take(); err != nil {
+		return err
+	}
+	t.of.mu.Lock()
+	defer t.of.mu.Unlock()
+	if to > store.rules.newest.Load().index {
+		return nil
+	}
+	err := t.of.cutLog(to)
+	if err == nil {
+		t.skipped = to
+	}
+	return err
+}
+
 // cut deletes the log before the newest snapshot, except its last small entries, and the older snapshots,
 // from which the log then no longer continues.
 func (t *trimmer) cut() error {
@@ -96,8 +124,10 @@ func (t *trimmer) cut() error {
 	if err != nil {
 		return err
 	}
-	if err := t.of.cutLog(min(newest, max(last-min(last, trailingEntriesMin), o.LargeBeyond(0)))); err != nil {
-		return err
+	if store.bound == nil { // a log in memory takes no room on the disk
+		if err := t.of.cutLog(min(newest, max(last-min(last, trailingEntriesMin), o.LargeBeyond(0)))); err != nil {
+			return err
+		}
 	}
 	if disk, ok := store.opts.Snapshots.(interface{ RemoveBefore(uint64) error }); ok && len(metas) > 1 {
 		defer store.growth.wake() // removes their body files

@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// A follower that has used up its room on the disk pauses: it refuses entries, and so gets no more bodies
+// to write. It still votes, answers heartbeats, and does the work that frees space.
+//
+//   - It pauses only while it is spare, which its leader says with each question for its room (judgeRooms).
+//     A leader of an earlier build never says so.
+//   - It resumes when it has room for what the backlog has grown by.
+//   - It misses the acks too, so a drain alone frees nothing. It therefore takes a snapshot whose messages
+//     fit in the place of its own, and asks its leader for one.
+
+// errPaused is why a paused replica is unfit, and its answer to the leader.
+var errPaused = errors.New("this replica is paused, because its disk is too full, and the others go on without it. " +
+	"It catches up by itself: free some space, enlarge the disk, or let consumers drain the queues")
+
+const (
+	// spareFor is how long a replica stays spare without a word from a leader, also after its start.
+	spareFor = 5 * askRoomMax
+
+	resumeRoom = 1 << 20  // must be left when a paused replica has caught up
+	smallWrite = 64 << 10 // pauses only a replica without any room
+
+	// Entries may take one part in uncheckedPart of the room before the disk is measured again.
+	uncheckedPart = 4
+)
+
+// pause decides whether a follower writes. Its methods may be called from any goroutine.
+type pause struct {
+	space *Space
+
+	on        atomic.Bool  // changed with mu held
+	unchecked atomic.Int64 // bytes that entries may still take, see uncheckedPart
+
+	mu           sync.Mutex
+	spareUntil   time.Time
+	leaderBodies int64  // Space.bodies of the leader
+	refused      int64  // bytes for which the replica had no room
+	refusedAt    uint64 // its last index at that time
+}
+
+// admitEntries returns errPaused if the replica must not store the entries of a request.
+func (p *pause) admitEntries(q *raft.AppendEntriesRequest) error {
+	g := p.space.g
+	if len(q.Entries) == 0 || q.PrevLogEntry > g.raft.LastIndex() || q.Term < g.raft.CurrentTerm() {
+		return nil // raft stores nothing
+	}
+	if p.on.Load() {
+		return errPaused
+	}
+	var bytes int64
+	for _, e := range q.Entries {
+		bytes += int64(len(e.Data))
+	}
+	needs := 2 * bytes // in the log, and in files with bodies
+	if p.unchecked.Add(-needs) > 0 {
+		return nil
+	}
+	// The room does not count the bodies of entries that are not applied yet.
+	needs += int64(min(g.Lag(), pilotTrailingMax)) * bytes / int64(len(q.Entries))
+	if room := p.space.room().BeforeAlarm; room > 0 && needs < max(room, smallWrite) {
+		return nil
+	}
+	return p.begin(needs)
+}
+
+// admitSnapshot implements snapshot.Options.Admit.
+func (p *pause) admitSnapshot(writes, bodies int64) error {
+	if room := p.space.room().BeforeAlarm; writes <= room || p.fits(bodies, room) {
+		return nil
+	}
+	return p.begin(min(writes, bodies-p.space.bodies.Load()))
+}
+
+// fits reports whether the replica stays within its room if a snapshot with so many bytes of bodies
+// replaces its own. The snapshot also frees the log. That counts only if the replica shrinks to half,
+// because it has both for a moment.
+func (p *pause) fits(bodies, room int64) bool {
+	own, o := p.space.bodies.Load(), &p.space.g.opts
+	return bodies-own <= room || !o.Memory && o.Stores.LogBytes != nil && bodies <= (own+o.Stores.LogBytes())/2
+}
+
+// begin pauses the replica and returns errPaused, unless its leader needs it.
+func (p *pause) begin(refused int64) error {
+	p.mu.Lock()
+	spare := time.Now().Before(p.spareUntil)
+	begins := spare && !p.on.Swap(true)
+	p.refused, p.refusedAt = refused, p.space.g.raft.LastIndex()
+	p.mu.Unlock()
+	if begins {
+		p.space.g.log.Warn("replica paused: it has used up its room on the disk, and catches up later", "needs_bytes", refused)
+	}
+	if spare {
+		return errPaused
+	}
+	return nil
+}
+
+// heard records what the leader has said.
+func (p *pause) heard(q roomRequest) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.spareUntil, p.leaderBodies = time.Time{}, q.Bodies
+	if q.Spare {
+		p.spareUntil = time.Now().Add(spareFor)
+	}
+}
+
+// update takes a new measurement of the replica's room, and ends the pause if that is due.
+func (p *pause) update(room int64) {
+	g := p.space.g
+	p.unchecked.Store(room / uncheckedPart)
+	p.mu.Lock()
+	if g.raft.LastIndex() != p.refusedAt { // it has taken a snapshot instead
+		p.refused = 0
+	}
+	needed := !time.Now().Before(p.spareUntil) || g.raft.State() == raft.Leader
+	hasRoom := room >= max(p.refused, p.leaderBodies-p.space.bodies.Load())+resumeRoom
+	ends := (needed || hasRoom) && p.on.Swap(false)
+	p.mu.Unlock()
+	if ends {
+		g.log.Warn("replica resumed", "room_bytes", room, "needed_for_majority", needed)
+	}
+	g.opts.Metrics.replicaPaused(g.opts.ID, p.on.Load())
+}

@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/budget"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// pausedSim is a cluster whose follower full is paused, and has missed messages.
+type pausedSim struct {
+	*queueSim
+	disks             *smallDisks
+	lead, full, other *host
+	pausedAt          uint64
+}
+
+func withPausedFollower(t *testing.T, messages int, test func(*testing.T, pausedSim)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := pausedSim{disks: newSmallDisks()}
+		s.queueSim, s.lead = newQueueSim(t, messages, s.disks.tweak)
+		defer s.close()
+		s.full, s.other = s.others(s.lead)[0], s.others(s.lead)[1]
+		s.disks.alarm[s.full.name].Store(true)
+		time.Sleep(3 * askRoomMax)
+		s.pausedAt = s.full.Group(0).raft.LastIndex()
+		s.publish(100)
+		s.staysPaused()
+		require.Zero(t, s.shortage())
+		test(t, s)
+	})
+}
+
+func (s pausedSim) staysPaused() {
+	s.t.Helper()
+	time.Sleep(2 * spareFor)
+	require.ErrorIs(s.t, s.full.Unfit(), errPaused)
+	require.Equal(s.t, s.pausedAt, s.full.Group(0).raft.LastIndex())
+}
+
+func (s pausedSim) shortage() budget.Shortage { return s.leader().Group(0).opts.Budget.Shortage(0) }
+
+func TestFullFollowerPausesAndCatchesUp(t *testing.T) {
+	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+		for _, m := range s.lead.Status().Groups[0].Members {
+			require.Equal(t, m.Node != s.full.name, m.Healthy, m.Node)
+		}
+		s.publish(1500)
+		time.Sleep(2 * trimQuiet)
+		require.EqualValues(t, trailingEntriesMin, logLength(t, s.lead), "the leader keeps no log for it")
+
+		s.stop(s.full)
+		s.start(s.full)
+		s.staysPaused()
+		require.NoError(t, s.lead.Group(0).transferLeadership(t.Context(), nil))
+		s.staysPaused()
+
+		s.disks.alarm[s.full.name].Store(false)
+		s.await(3*askRoomMax, "it catches up", func() bool { return s.missing(s.full) == "" && s.full.Unfit() == nil })
+	})
+}
+
+func TestPausedFollowerWritesOnWhenTheMajorityNeedsIt(t *testing.T) {
+	for name, lost := range map[string]func(pausedSim) *host{
+		"follower": func(s pausedSim) *host { return s.other },
+		"leader":   func(s pausedSim) *host { return s.lead },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+				s.publish(1500)
+				time.Sleep(2 * trimQuiet) // it needs a snapshot now
+				s.crash(lost(s))
+				s.await(spareFor, "it catches up", func() bool { return s.missing(s.full) == "" })
+				s.amend(api.AmendDelete, func(message int) bool { return message == 0 })
+				require.Equal(t, budget.Disk, s.shortage())
+			})
+		})
+	}
+}
+
+func TestSecondFullFollowerWritesOn(t *testing.T) {
+	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+		s.disks.alarm[s.other.name].Store(true)
+		time.Sleep(2 * askRoomMax)
+		require.Equal(t, budget.Disk, s.shortage())
+		s.amend(api.AmendDelete, func(message int) bool { return message == 0 })
+		s.staysPaused()
+		require.NoError(t, s.other.Unfit())
+	})
+}
+
+// The follower's own messages fill its disk, and it has missed too few entries for raft to send a snapshot.
+func TestDrainReachesAPausedFollower(t *testing.T) {
+	withPausedFollower(t, 1500, func(t *testing.T, s pausedSim) {
+		s.amend(api.AmendDelete, func(message int) bool { return message >= 10 })
+		s.sent = 10
+		s.await(trimQuiet/2, "it has only what is left", func() bool { return s.missing(s.full) == "" })
+	})
+}
+
+// fullMeta cannot save an identity while full is set.
+type fullMeta struct {
+	Meta
+	full *atomic.Bool
+}
+
+func (m fullMeta) Save(id Identity) error {
+	if m.full.Load() {
+		return syscall.ENOSPC
+	}
+	return m.Meta.Save(id)
+}
+
+func TestChangeOfShardsWaitsForAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var full atomic.Bool
+		s := newNodeSim(t, func(_ string, o *NodeOptions) { o.Meta = fullMeta{o.Meta, &full} })
+		defer s.close()
+		s.formed(threeNodes...)
+		time.Sleep(5 * time.Second) // the machine version rises
+		for _, x := range [][2]string{{transport.ControlCreateShard, "one"}, {transport.ControlCreateShard, "two"}, {transport.ControlDeleteShard, "one"}} {
+			full.Store(true)
+			time.AfterFunc(2*addAgainAfter, func() { full.Store(false) })
+			s.mustChange(x[0], transport.ShardChange{Shard: x[1]})
+			s.settle()
+			for _, h := range s.hosts {
+				require.NoError(t, h.Err())
+			}
+		}
+	})
+}
