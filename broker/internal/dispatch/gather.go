@@ -54,7 +54,7 @@ func (g *gathering) expectPair(handedOver bool) {
 // done begins the wait, when the last entry in flight is applied.
 func (g *gathering) done(now, took int64, queued int) {
 	if g.rate > 0 { // the last wait has paid if the clients then fell silent
-		g.judge(float64(queued) < g.rate*float64(took)/2)
+		g.adjustPause(float64(queued) < g.rate*float64(took)/2)
 	}
 	if g.bulky {
 		took *= 2
@@ -74,13 +74,13 @@ func (g *gathering) wait(now int64, queued int) time.Duration {
 	}
 	if now >= g.end {
 		g.awaited = 0
-		g.judge(false)
+		g.adjustPause(false)
 	}
 	return time.Duration(g.end - now)
 }
 
-// judge notes whether a wait has paid. A few in a row may fail by chance.
-func (g *gathering) judge(paid bool) {
+// adjustPause notes whether a wait has paid. A few in a row may fail by chance.
+func (g *gathering) adjustPause(paid bool) {
 	const chance = 8
 	if paid {
 		g.pause /= 2
