@@ -5,7 +5,9 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -33,11 +35,15 @@ func startShardRig(t *testing.T, first int, o nodes.Options) *shardRig {
 	t.Helper()
 	binary := nodestest.Binary(t)
 	o.Binary, o.Dir = cmp.Or(o.Binary, binary), t.TempDir()
-	o.ArgsOf = func(i int) []string {
-		if i >= first {
-			return []string{"--bootstrap-expect", "0"}
+	own := o.ArgsOf
+	o.ArgsOf = func(i int) (args []string) {
+		if own != nil {
+			args = own(i)
 		}
-		return []string{"--bootstrap-expect", fmt.Sprint(first)}
+		if i >= first {
+			return append(args, "--bootstrap-expect", "0")
+		}
+		return append(args, "--bootstrap-expect", fmt.Sprint(first))
 	}
 	c := nodestest.New(t, o)
 	c.Program = binary
@@ -163,9 +169,9 @@ func (r *shardRig) destroy(all ...*nodes.Node) {
 
 // numberLoad publishes rising numbers to queues, one at a time, and consumes them.
 type numberLoad struct {
-	r       *shardRig
-	stop    context.CancelFunc
-	running sync.WaitGroup
+	r          *shardRig
+	stop       func() // ends the publishing
+	disconnect func()
 
 	mu        sync.Mutex
 	confirmed map[string]int                         // by queue
@@ -173,18 +179,28 @@ type numberLoad struct {
 }
 
 func (r *shardRig) startLoad(queues ...string) *numberLoad {
-	ctx, stop := context.WithCancel(context.Background())
-	l := &numberLoad{r: r, stop: stop, confirmed: map[string]int{}, delivered: map[string]map[string]client.MessageID{}}
-	producer, consumer := r.dial(r.URL(0), r.Credentials()), r.dial(r.URL(0), r.Credentials())
-	r.t.Cleanup(func() { stop(); l.running.Wait() })
+	l := &numberLoad{confirmed: map[string]int{}, delivered: map[string]map[string]client.MessageID{}}
 	for _, queue := range queues {
 		l.confirmed[queue], l.delivered[queue] = 0, map[string]client.MessageID{}
 	}
-	for _, queue := range queues {
+	l.start(r)
+	return l
+}
+
+// start runs the load on a cluster, from the last confirmed numbers on.
+func (l *numberLoad) start(r *shardRig) {
+	var running sync.WaitGroup
+	ctx, cancel := context.WithCancel(context.Background())
+	producer, consumer := r.dial(r.URL(0), r.Credentials()), r.dial(r.URL(0), r.Credentials())
+	l.r = r
+	l.stop = func() { cancel(); running.Wait() }
+	l.disconnect = func() { require.NoError(r.t, errors.Join(producer.Close(), consumer.Close())) }
+	r.t.Cleanup(l.stop)
+	for queue, last := range maps.Clone(l.confirmed) {
 		_, err := consumer.Consume(r.t.Context(), queue, l.handle)
 		require.NoError(r.t, err)
-		l.running.Go(func() {
-			for n := 1; ctx.Err() == nil; n++ {
+		running.Go(func() {
+			for n := last + 1; ctx.Err() == nil; n++ {
 				_, err := producer.Publish(context.Background(), queue, client.Message{Body: fmt.Append(nil, n)})
 				if !assert.NoError(r.t, err) {
 					return
@@ -196,7 +212,6 @@ func (r *shardRig) startLoad(queues ...string) *numberLoad {
 			}
 		})
 	}
-	return l
 }
 
 func (l *numberLoad) handle(_ context.Context, d *client.Delivery) error {
@@ -225,7 +240,6 @@ func (l *numberLoad) continues() {
 func (l *numberLoad) finish() {
 	l.r.t.Helper()
 	l.stop()
-	l.running.Wait()
 	l.await(func(queue string, confirmed int) bool { return confirmed > 0 && len(l.delivered[queue]) == confirmed })
 }
 
