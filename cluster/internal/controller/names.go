@@ -129,7 +129,7 @@ func (c *Controller) refuseExisting(ctx context.Context, l *layout.Layout, chang
 
 func errInUse(name, shard string) error {
 	return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue, topic or exchange cannot move to another shard: "+
-		"use another name or prefix for the new one", name, shard)
+		"use another name or prefix for the new one, or see `ferry backup split --help`", name, shard)
 }
 
 func errNoAnswer(shard string) error {
