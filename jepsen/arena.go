@@ -21,6 +21,7 @@ import (
 	"github.com/ferrymq/ferrymq/jepsen/lab"
 	"github.com/ferrymq/ferrymq/jepsen/lab/wire"
 	"github.com/ferrymq/ferrymq/jepsen/shards"
+	"github.com/ferrymq/ferrymq/jepsen/usage"
 	"github.com/ferrymq/ferrymq/jepsen/watch"
 	"github.com/ferrymq/ferrymq/jepsen/workload"
 )
@@ -78,8 +79,13 @@ type arena struct {
 
 	credentials credentials
 
+	// Only of the set Shards.
 	shards   shards.Plan // nil: the cluster has only main
-	keptLogs []keptLog
+	logFiles logFiles
+	usage    usage.Cluster
+	measured *history.Storage
+	stock    *workload.Stock // nil if the nemesis needs none
+	small    *machine        // has the smallest disk
 
 	faults     []history.Fault
 	lastLeader string
@@ -91,6 +97,8 @@ type machine struct {
 	host *lab.Host // named like the node
 	at   *lab.Host // where the node runs now: its host, or another one with the same disk
 	disk *ferryfs.FS
+
+	usage *usage.Node // nil except in the set Shards
 }
 
 func newArena(ctx context.Context, o Options, p plan, reportDir string, events io.Writer) (a *arena, err error) {
@@ -123,7 +131,7 @@ func newArena(ctx context.Context, o Options, p plan, reportDir string, events i
 	}
 	a.net = a.lab.Net
 	for i := range count {
-		if err := a.addMachine(fmt.Sprintf("n%d", i+1)); err != nil {
+		if err := a.addMachine(fmt.Sprintf("n%d", i+1), p.set == Shards); err != nil {
 			return nil, err
 		}
 	}
@@ -141,7 +149,7 @@ func (a *arena) mountMemory() error {
 	return nil
 }
 
-func (a *arena) addMachine(name string) error {
+func (a *arena) addMachine(name string, sharded bool) error {
 	m := &machine{}
 	var err error
 	if m.host, err = a.lab.AddHost(name); err != nil {
@@ -152,7 +160,11 @@ func (a *arena) addMachine(name string) error {
 	if err := errors.Join(os.Mkdir(backing, 0o700), os.Mkdir(mount, 0o700)); err != nil {
 		return err
 	}
-	if m.disk, err = ferryfs.Mount(ferryfs.Options{Backing: backing, Mountpoint: mount}); err != nil {
+	o := ferryfs.Options{Backing: backing, Mountpoint: mount}
+	if sharded {
+		o.Changed = func(path string) { a.logFiles.keep(backing, path) }
+	}
+	if m.disk, err = ferryfs.Mount(o); err != nil {
 		return err
 	}
 	a.machines = append(a.machines, m)
@@ -182,7 +194,7 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 		ArgsOf: func(i int) []string {
 			switch {
 			case sharded:
-				return shardArgs
+				return a.shardArgs(i)
 			case i < len(a.machines)-1:
 				return []string{"--trailing-bytes", trailingLong}
 			case a.nemesis.bolt:
@@ -193,7 +205,12 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 		Addresses: func(i int) (nodes.Addresses, error) { return a.addressesOn(a.machines[i].host), nil },
 		Data:      func(name string) string { return filepath.Join(a.dir, name, "data") },
 		Start: func(name, binary string, args []string, logPath string) (*nodes.Process, error) {
-			return a.lab.Start(a.machine(name).at.Name, binary, args, logPath)
+			m := a.machine(name)
+			p, err := a.lab.Start(m.at.Name, binary, args, logPath)
+			if err == nil && sharded {
+				m.usage.Follow(p)
+			}
+			return p, err
 		},
 	})
 	if err != nil {
@@ -204,6 +221,9 @@ func (a *arena) startCluster(reportDir string, sharded bool) error {
 		if a.nemesis.old {
 			n.Use(a.o.oldProgram())
 		}
+	}
+	if sharded {
+		a.limitNodes()
 	}
 	a.prepareSecurity()
 	err = bounded(a.ctx, startsIn, func(ctx context.Context) error {
@@ -251,6 +271,10 @@ func (a *arena) close() error {
 	for _, m := range a.machines {
 		errs = append(errs, m.disk.Close())
 	}
+	for _, n := range a.usage.Nodes {
+		n.Wait()
+	}
+	errs = append(errs, a.logFiles.close())
 	if a.lab != nil {
 		errs = append(errs, a.lab.Close())
 	}

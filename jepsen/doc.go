@@ -16,6 +16,7 @@
 //   - logcheck: the committed log, replayed through the state machine
 //   - workload: what clients do
 //   - watch: what the nodes report during a run and at its end
+//   - usage: the memory, files and disk space that the nodes use
 //   - storage: runs with a backlog in files under two faults that overlap
 //   - shards: workloads spread over shards, and the checks of each shard
 //   - lab: namespaces, the network between them, their clocks

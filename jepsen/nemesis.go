@@ -30,6 +30,8 @@ type nemesis struct {
 	intact bool
 	// sturdy: no majority of a memory shard crashes.
 	sturdy bool
+	// stock: a further shard has the backlog of the set Storage.
+	stock bool
 	// important: a session has runs with every set of workloads, even if it has no
 	// time for all runs.
 	important bool

@@ -38,6 +38,7 @@ func (e *episode) damageCopies() {
 		for _, c := range copies {
 			if c.on != spared {
 				offsets[c.path], count = append(offsets[c.path], c.offset), count+1
+				c.on.usage.Record.Damaged = true
 			}
 		}
 	}

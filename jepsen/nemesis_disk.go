@@ -105,35 +105,44 @@ func diskFull(ctx context.Context, a *arena) error {
 		if err := a.makeLeader([]*machine{m, a.machines[0]}[min(i, 1)]); err != nil {
 			return err
 		}
-		f := a.begin("disk full", []*machine{m})
-		armed := m.arm(ferryfs.NoSpace, ferryfs.Arming{Bytes: a.rand.Int64N(64 << 10)})
-		a.wait(a.ctx, a.between(2*time.Second, 3*time.Second))
-		// Files are allocated in advance and the node has a reserve, so perhaps no write fails.
-		alarm := history.Bite{What: "disk alarms"}
-		for end := time.Now().Add(fullWithin); time.Now().Before(end) && a.wait(a.ctx, 100*time.Millisecond); {
-			if a.hasDiskAlarm(m) {
-				alarm.Count = 1
-			}
-			if alarm.Count+armed.bites() > 0 {
-				break
-			}
-		}
-		f.end(armed.lift(), alarm)
+		lift := a.fillDisk(m, a.between(2*time.Second, 3*time.Second))
+		lift()
 		return a.up(m)
 	})
 }
 
-// hasDiskAlarm reports whether a node says that its own disk is full.
-func (a *arena) hasDiskAlarm(m *machine) bool {
+// fillDisk leaves a node almost no room. It returns when that has had an effect, but not before a
+// time. lift ends the fault, with further effects that the caller has observed.
+func (a *arena) fillDisk(m *machine, least time.Duration) (lift func(...history.Bite)) {
+	f := a.begin("disk full", []*machine{m})
+	armed := m.arm(ferryfs.NoSpace, ferryfs.Arming{Bytes: a.rand.Int64N(64 << 10)})
+	a.wait(a.ctx, least)
+	// Files are allocated in advance and the node has a reserve, so perhaps no write fails.
+	alarm := history.Bite{What: "disk alarms"}
+	for end := time.Now().Add(fullWithin); time.Now().Before(end) && a.wait(a.ctx, 100*time.Millisecond); {
+		if alarm.Count = int64(len(a.diskAlarms(m))); alarm.Count+armed.bites() > 0 {
+			break
+		}
+	}
+	return func(more ...history.Bite) { f.end(append(more, armed.lift(), alarm)...) }
+}
+
+// diskAlarms returns the shards for which a node says that its disk has no room.
+func (a *arena) diskAlarms(m *machine) (shards []string) {
 	ctx, cancel := context.WithTimeout(a.ctx, time.Second)
 	defer cancel()
 	conn, err := client.Dial(ctx, m.URL(), client.WithFollowLeader(false), client.WithCredentials(a.credentials.harness))
 	if err != nil {
-		return false
+		return nil
 	}
-	defer conn.Close() // it was never used for messages
-	info, err := conn.Cluster(ctx, client.Stale())
-	return err == nil && len(info.Groups) > 0 && slices.Contains(info.Groups[0].Alarms, "disk")
+	defer conn.Close()                           // it was never used for messages
+	info, _ := conn.Cluster(ctx, client.Stale()) // a node that does not answer says nothing
+	for _, g := range info.Groups {
+		if slices.Contains(g.Alarms, "disk") {
+			shards = append(shards, g.Shard)
+		}
+	}
+	return shards
 }
 
 // slowFsync slows down the fsyncs of one follower during the whole run, within the

@@ -20,6 +20,9 @@ import (
 var shardNemeses = []nemesis{
 	{name: "everything", does: episodes((*episode).everything)},
 	{name: "moves", does: episodes((*episode).moveUnderFaults)},
+	{name: "small-node", stock: true, does: episodes((*episode).outgrowSmallNode)},
+	{name: "full-disks", stock: true, does: episodes((*episode).fillDisks)},
+	{name: "replicas", does: episodes((*episode).growAndShrink)},
 	{name: "memory-majority", does: episodes((*episode).crashMajority)},
 	{name: "memory-damage", does: episodes((*episode).damageCopies)},
 	{name: "memory-minority", sturdy: true, does: episodes((*episode).spareMajority)},
@@ -35,14 +38,15 @@ const wholeIn = time.Minute
 // error ends the run; its methods do nothing afterwards.
 type episode struct {
 	a      *arena
-	number int // from 0, plus the seed: runs begin with different variants
+	number int // from a random start: runs begin with different variants
 	layout client.ShardLayout
 	err    error
 
 	blows   []blow          // that are not lifted yet
 	crashed map[string]bool // nodes that have lost their memory
+	hosts   []*machine      // of the memory shard, whenever it was whole
 	certain bool            // a majority of the memory shard had lost it at one moment
-	moved   func()          // waits for the end of the move; nil: none has begun
+	moved   []func()        // each waits for the end of moves that have begun
 }
 
 // blow is a fault of some machines.
@@ -58,34 +62,53 @@ type strike func(e *episode, hit []*machine) (lift func() error, err error)
 func episodes(play func(*episode)) func(context.Context, *arena) error {
 	return func(ctx context.Context, a *arena) error {
 		a.wait(a.ctx, time.Second) // before that, even the creation of a memory queue may be undone
-		return a.each(ctx, 1, func(i int) error {
-			e := &episode{a: a, number: i + int(a.seed%1024), crashed: map[string]bool{}}
+		first := a.rand.IntN(1024)
+		err := a.each(ctx, 1, func(i int) error {
+			e := &episode{a: a, number: first + i, crashed: map[string]bool{}}
 			if e.awaitWhole(); e.err != nil {
 				return e.err
 			}
-			began, before := a.rec.Now(), e.memoryNodes()
+			began := a.rec.Now()
 			play(e)
-			e.liftAll()
-			if e.moved != nil {
-				e.moved()
-			}
-			e.awaitWhole()
-			e.noteCrashes(began, append(before, e.memoryNodes()...))
+			e.settle()
+			e.noteCrashes(began)
 			return e.err
 		})
+		if err != nil {
+			return err
+		}
+		return requireRunning(a.machines) // the healing would start them
 	}
+}
+
+// settle ends the faults, and waits until the moves are done and all shards are whole.
+func (e *episode) settle() {
+	e.liftAll()
+	if e.a.stock != nil && e.err == nil {
+		e.err = bounded(e.a.ctx, drainsIn, e.a.stock.Take)
+	}
+	for _, moved := range e.moved {
+		moved()
+	}
+	e.moved = nil
+	e.awaitWhole()
 }
 
 func (e *episode) awaitWhole() {
 	if e.err != nil {
 		return
 	}
-	e.err = bounded(e.a.ctx, wholeIn, func(ctx context.Context) error {
+	within := wholeIn
+	if e.a.stock != nil {
+		within = fillsIn // a new replica needs all of it
+	}
+	e.err = bounded(e.a.ctx, within, func(ctx context.Context) error {
 		l, err := e.a.wholeShards(ctx)
 		if err != nil {
 			return err
 		}
 		e.layout = l
+		e.hosts = append(e.hosts, e.memoryNodes()...)
 		text := fmt.Sprint("whole at revision ", l.Revision)
 		for _, s := range l.Shards {
 			text += fmt.Sprintf("; %s, generation %d, on %v, led by %s", s.Name, s.Generation, s.Nodes, s.Leader)
@@ -97,9 +120,9 @@ func (e *episode) awaitWhole() {
 
 // noteCrashes records that the memory shard may have lost its majority, if two of the nodes that
 // it has had in the episode have crashed.
-func (e *episode) noteCrashes(began int64, hosts []*machine) {
+func (e *episode) noteCrashes(began int64) {
 	crashed := map[*machine]bool{}
-	for _, m := range hosts {
+	for _, m := range e.hosts {
 		if e.crashed[m.Name] {
 			crashed[m] = true
 		}
@@ -182,7 +205,7 @@ func (e *episode) moveUnderFaults() { e.overlapAt(e.move()...) }
 
 // everything crashes a majority of the memory shard while replicas move, or plays one of the others.
 func (e *episode) everything() {
-	switch e.number % 8 {
+	switch e.number % 11 {
 	case 0, 4:
 		e.moveUnderFaults()
 	case 1, 5:
@@ -195,6 +218,10 @@ func (e *episode) everything() {
 		e.strike(powerStrike, e.a.machines...)
 	case 3:
 		e.crashMajority()
+	case 7, 9:
+		e.fillDisks()
+	case 8:
+		e.growAndShrink()
 	default:
 		e.damageCopies()
 	}
@@ -270,46 +297,80 @@ func (e *episode) freezeMajority() {
 // move begins a drain, or a rebalance after one. It returns the nodes that give or get a replica,
 // when the layout has the moves.
 func (e *episode) move() (nodes []string) {
-	a := e.a
-	name, drained := "drain", e.nodesOf(e.anyShard())[0].Name
+	return e.moveFrom(e.nodesOf(e.anyShard())[0].Name)
+}
+
+// moveFrom is move with the node that a drain empties.
+func (e *episode) moveFrom(drained string) (nodes []string) {
+	a, name := e.a, "drain"
 	run := func(ctx context.Context, o client.MoveOptions) (client.LayoutChange, error) {
 		return a.admin.DrainNode(ctx, drained, o)
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, wholeIn)
-	defer cancel()
-	if i := slices.IndexFunc(e.layout.Nodes, func(n client.LayoutNode) bool { return n.Draining }); i >= 0 {
+	if e.undoDrain() {
 		name, run = "rebalance", a.admin.Rebalance
-		_, e.err = a.admin.UndoDrain(ctx, e.layout.Nodes[i].Name)
 	}
-	if e.err = errors.Join(e.err, a.keepLogs(e.layout)); e.err != nil {
+	if e.err != nil {
 		return nil
 	}
-	// The call ends as soon as it reports progress: the cluster must finish the moves by itself.
-	begun := false
 	f := a.begin(name, nil)
-	change, err := run(ctx, client.MoveOptions{Progress: func(client.MoveProgress) { begun = true; cancel() }})
-	if !begun {
+	moves, err := a.beginMoves(run)
+	if err != nil {
 		e.err = fmt.Errorf("%s: %w", name, err)
 		return nil
 	}
-	a.logf("moves: %v", change.Moves)
-	for _, m := range change.Moves {
+	for _, m := range moves {
 		nodes = append(nodes, m.From, m.To)
 	}
 	nodes = slices.DeleteFunc(nodes, func(node string) bool { return node == "" })
-	e.moved = func() {
+	e.moved = append(e.moved, func() {
 		e.awaitWhole()
 		f.f.Nodes = slices.Compact(slices.Sorted(slices.Values(nodes)))
-		f.end(history.Bite{What: "replicas moved", Count: int64(len(change.Moves))})
+		f.end(history.Bite{What: "replicas moved", Count: int64(len(moves))})
 		if name == "rebalance" && e.err == nil {
 			e.err = bounded(a.ctx, wholeIn, func(ctx context.Context) error { // nothing is left but the leaders
 				_, err := a.admin.Rebalance(ctx, client.MoveOptions{})
 				return err
 			})
 		}
-	}
+	})
 	e.pause(0, 700)
 	return nodes
+}
+
+// undoDrain ends the drain of an earlier episode, and reports whether there was one.
+func (e *episode) undoDrain() bool {
+	i := slices.IndexFunc(e.layout.Nodes, func(n client.LayoutNode) bool { return n.Draining })
+	if i >= 0 && e.err == nil {
+		_, e.err = e.a.admin.UndoDrain(e.a.ctx, e.layout.Nodes[i].Name)
+	}
+	return i >= 0
+}
+
+// growAndShrink takes main and another shard from three replicas to five and back, under faults.
+func (e *episode) growAndShrink() {
+	other := e.layout.Shards[1+e.number%(len(e.layout.Shards)-1)]
+	for _, count := range []int{5, 3} {
+		e.setReplicas(other.Name, count)
+		e.setReplicas(api.MainShard, count)
+		e.pause(0, 300)
+		e.overlapAt(e.layout.Shards[0].Leader, e.layout.Named(other.Name)[0].Leader)
+		e.settle()
+	}
+}
+
+// setReplicas begins to change the number of a shard's replicas.
+func (e *episode) setReplicas(shard string, count int) {
+	if e.err != nil {
+		return
+	}
+	f, before := e.a.begin(fmt.Sprint(count, " replicas of ", shard), nil), len(e.layout.Named(shard)[0].Voters)
+	e.err = e.a.setReplicas(shard, count)
+	e.moved = append(e.moved, func() {
+		e.awaitWhole()
+		f.f.Nodes = e.layout.Named(shard)[0].Voters
+		added := len(f.f.Nodes) - before
+		f.end(history.Bite{What: "voters added or removed", Count: int64(max(added, -added))})
+	})
 }
 
 // startAgain returns the function that ends a fault by starting its machines. It does not wait
@@ -323,11 +384,9 @@ func startAgain(f *fault, hit []*machine, bites ...history.Bite) func() error {
 
 func (e *episode) noteCrashed(hit []*machine) error {
 	for _, m := range hit {
-		if e.crashed[m.Name] = true; !m.Running() {
-			return fmt.Errorf("%s has ended by itself: %s", m.Name, m.Tail())
-		}
+		e.crashed[m.Name] = true
 	}
-	return nil
+	return requireRunning(hit)
 }
 
 func killStrike(e *episode, hit []*machine) (func() error, error) {

@@ -38,6 +38,9 @@ func (a *arena) run(n nemesis, loads []workload.Workload) (*history.Run, []check
 	run := &history.Run{Seed: a.seed, Nemesis: n.name, Began: a.rec.Began(), Nodes: names(a.machines), Edition: workloadEdition, Shards: a.shards}
 	agreement, err := a.phases(n, loads, run)
 	run.Ops, run.Faults, run.Ended = a.rec.Ops(), a.faults, a.rec.Now()
+	if run.Storage = a.measured; run.Storage != nil {
+		run.Storage.Nodes = a.usage.Records()
+	}
 	if err != nil {
 		a.logf("failed: %v", err)
 	}
@@ -52,6 +55,12 @@ func (a *arena) phases(n nemesis, loads []workload.Workload, run *history.Run) (
 	probing := watch.StartProber(a.ctx, a.rec, a.urls(), a.credentials.harness)
 	err = a.untilDrained(n, loads, envs, run)
 	run.Probes = probing.End()
+	if err == nil && a.shards != nil {
+		err = a.restAndRestart()
+	}
+	if err == nil {
+		err = a.readReplicas(run)
+	}
 	if err != nil {
 		return agreement, err
 	}
@@ -85,10 +94,10 @@ func (a *arena) setUp(loads []workload.Workload, envs []*workload.Env) error {
 	if a.shards == nil {
 		return nil
 	}
-	return bounded(a.ctx, startsIn, func(ctx context.Context) error { return errors.Join(a.whole(ctx), a.shards.Number(ctx, a.admin)) })
+	return a.prepareShards()
 }
 
-// untilDrained executes the phases in which the nodes run.
+// untilDrained executes the phases in which the workloads have clients.
 func (a *arena) untilDrained(n nemesis, loads []workload.Workload, envs []*workload.Env, run *history.Run) error {
 	if err := a.traffic(n, loads, envs, run); err != nil {
 		return err
@@ -98,6 +107,11 @@ func (a *arena) untilDrained(n nemesis, loads []workload.Workload, envs []*workl
 		return err
 	}
 	run.Drained = a.rec.Now()
+	return nil
+}
+
+// readReplicas records the replicas when they are at one index.
+func (a *arena) readReplicas(run *history.Run) error {
 	return bounded(a.ctx, agreesIn, func(ctx context.Context) (err error) {
 		if a.shards != nil {
 			run.Replicas, err = a.shardReplicas(ctx)
@@ -194,18 +208,22 @@ const heartbeat = 400 * time.Millisecond
 func (a *arena) environments(loads []workload.Workload) []*workload.Env {
 	var envs []*workload.Env
 	for i := range loads {
-		envs = append(envs, &workload.Env{
-			Dial: func(ctx context.Context, i int, opts ...client.Option) (*client.Conn, error) {
-				opts = append([]client.Option{client.WithHeartbeat(heartbeat), client.WithCredentials(a.credentials.workloads)}, opts...)
-				return a.clients.dial(ctx, a.cluster.URL(i), opts...)
-			},
-			DialAMQP: a.dialAMQP,
-			Recorder: a.rec,
-			Rand:     rand.New(rand.NewPCG(a.seed, uint64(i)+1)),
-			Rate:     a.o.Rate / float64(len(loads)),
-		})
+		envs = append(envs, a.environment(uint64(i)+1, a.o.rateWith(a.shards)/float64(len(loads))))
 	}
 	return envs
+}
+
+func (a *arena) environment(stream uint64, rate float64) *workload.Env {
+	return &workload.Env{
+		Dial: func(ctx context.Context, i int, opts ...client.Option) (*client.Conn, error) {
+			opts = append([]client.Option{client.WithHeartbeat(heartbeat), client.WithCredentials(a.credentials.workloads)}, opts...)
+			return a.clients.dial(ctx, a.cluster.URL(i), opts...)
+		},
+		DialAMQP: a.dialAMQP,
+		Recorder: a.rec,
+		Rand:     rand.New(rand.NewPCG(a.seed, stream)),
+		Rate:     rate,
+	}
 }
 
 // warm waits until there is enough traffic for the first fault.
@@ -279,6 +297,10 @@ func (a *arena) stopNodes(ctx context.Context) error {
 	if err := a.admin.Close(); ignoreClosed(err) != nil {
 		return err
 	}
+	return a.stopAll(ctx)
+}
+
+func (a *arena) stopAll(ctx context.Context) error {
 	return atOnce(a.machines, func(m *machine) error { return m.Stop(ctx) })
 }
 
@@ -336,6 +358,9 @@ var errLeftOver = errors.New("something of a run is left over")
 // next run's cluster.
 func (a *arena) endClients() error {
 	a.clients.close()
+	if a.stock != nil {
+		a.stock.Close()
+	}
 	if a.crew == nil {
 		return nil
 	}

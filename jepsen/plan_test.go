@@ -167,6 +167,8 @@ func TestPlansOfShards(t *testing.T) {
 			require.NotEmpty(t, s.Workloads, s.Name)
 			placed = append(placed, s.Workloads...)
 		}
+		require.Equal(t, p.nemesis.stock, slices.ContainsFunc(shards, isStock))
+		placed = slices.DeleteFunc(placed, func(name string) bool { return name == workload.StockName })
 		require.ElementsMatch(t, namesOf(loads), placed)
 		require.True(t, p.nemesis.sturdy || len(shards.Memory().Workloads) == 1)
 		require.NotContains(t, shards.Memory().Workloads, "admin")

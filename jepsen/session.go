@@ -198,7 +198,11 @@ const aside = 15 * time.Second
 // run that failed.
 func (s *session) makeRun(ctx context.Context, p plan, dir string) (run *history.Run, verdicts []check.Verdict, err error) {
 	o := s.o.of(p)
-	ctx, cancel := context.WithTimeout(ctx, runPatience+o.Time+time.Duration(o.Faults)*faultPatience)
+	patience := runPatience + o.Time + time.Duration(o.Faults)*faultPatience
+	if p.nemesis.stock {
+		patience *= 2
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	events, err := os.Create(filepath.Join(dir, "harness.log"))
 	if err != nil {

@@ -1,6 +1,7 @@
 package check
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -12,21 +13,36 @@ import (
 // it, no node is rebuilt or ends without a cause, and every node can start.
 type Resources struct {
 	DiskConstant int64 // see DiskLimit
+	DiskFurther  int64 // added to the constant for each further replica of a node
 	Reserve      int64 // most space that a node may hold empty, beside DiskLimit
-	Memory       int64
+	Memory       int64 // of a node without a limit of its own
 	OpenFiles    int64
 
 	Nodes int64 // that must have been checked
 	Rests int64 // measurements of all disks
+	Empty bool  // the run has no backlog, so its disks are measured with empty queues
 }
 
 // backlogFactor is how many times the live data must exceed the constant. With less, the
 // constant would hide a disk that does not follow the data.
 const backlogFactor = 4
 
-// DiskLimit returns the disk space that a node may use without traffic: 1.5 times the live data,
-// and the constant.
-func (c Resources) DiskLimit(live int64) int64 { return live + live/2 + c.DiskConstant }
+// DiskLimit returns the disk space that a node may use without traffic: 1.5 times the live data of
+// its replicas, and the constant.
+func (c Resources) DiskLimit(r history.Rest, node string) int64 {
+	live := liveOn(r, node)
+	return live + live/2 + c.DiskConstant + c.DiskFurther*int64(max(0, len(r.Replicas[node])-1))
+}
+
+func liveOn(r history.Rest, node string) (live int64) {
+	if r.Replicas == nil {
+		return r.Live
+	}
+	for _, bytes := range r.Replicas[node] {
+		live += bytes
+	}
+	return live
+}
 
 // DiskUsed returns the disk space of a node, without the reserve that it may have.
 func (c Resources) DiskUsed(r history.Rest, node string) int64 {
@@ -56,11 +72,11 @@ func (c Resources) Check(run *history.Run) Verdict {
 		started += one(n.Started)
 	}
 	for _, r := range s.Rests {
-		v.Saw("live bytes "+r.Name, r.Live, backlogFactor*c.DiskConstant)
+		v.Saw("live bytes "+r.Name, r.Live, one(!c.Empty)*backlogFactor*c.DiskConstant)
 		for _, node := range slices.Sorted(maps.Keys(r.Disk)) {
 			disks++
-			if used, limit := c.DiskUsed(r, node), c.DiskLimit(r.Live); used > limit {
-				v.Add(KindDisk, r.At, "%s uses %.1f MiB %s; %.1f MiB of messages allow %.1f MiB", node, mib(used), r.Name, mib(r.Live), mib(limit))
+			if used, limit := c.DiskUsed(r, node), c.DiskLimit(r, node); used > limit {
+				v.Add(KindDisk, r.At, "%s uses %.1f MiB %s; %.1f MiB of messages allow %.1f MiB", node, mib(used), r.Name, mib(liveOn(r, node)), mib(limit))
 			}
 		}
 	}
@@ -72,8 +88,8 @@ func (c Resources) Check(run *history.Run) Verdict {
 }
 
 func (c Resources) node(v *Verdict, n history.NodeUse) {
-	if n.Memory > c.Memory {
-		v.Add(KindMemory, 0, "%s used %.1f MiB of memory; its limit is %.1f MiB", n.Node, mib(n.Memory), mib(c.Memory))
+	if limit := cmp.Or(n.MemoryLimit, c.Memory); n.Memory > limit {
+		v.Add(KindMemory, 0, "%s used %.1f MiB of memory; its limit is %.1f MiB", n.Node, mib(n.Memory), mib(limit))
 	}
 	if n.OpenFiles > c.OpenFiles {
 		v.Add(KindOpenFiles, 0, "%s had %d open files; the limit is %d", n.Node, n.OpenFiles, c.OpenFiles)

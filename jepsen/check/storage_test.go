@@ -58,6 +58,20 @@ func TestResourcesFindsEachProblem(t *testing.T) {
 	}
 }
 
+func TestResourcesOfANodeFollowItsReplicasAndItsOwnLimit(t *testing.T) {
+	c := Resources{DiskConstant: 10, DiskFurther: 3, Memory: 100}
+	verdict := func(n1, n2, memory int64) Verdict {
+		return c.Check(&history.Run{Storage: &history.Storage{
+			Nodes: []history.NodeUse{{Node: "n1", Memory: memory, MemoryLimit: 50}},
+			Rests: []history.Rest{{Live: 400, Disk: map[string]int64{"n1": n1, "n2": n2}, Replicas: map[string][]int64{"n1": {30, 10}}}},
+		}})
+	}
+	requireKinds(t, verdict(73, 10, 50))
+	requireKinds(t, verdict(74, 10, 50), KindDisk)
+	requireKinds(t, verdict(73, 11, 50), KindDisk) // it has kept a replica that has left
+	requireKinds(t, verdict(73, 10, 51), KindMemory)
+}
+
 // Messages of listedRun, by Seq. Its listing is from 100 to 200.
 const (
 	waits = iota + 1

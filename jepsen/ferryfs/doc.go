@@ -36,4 +36,5 @@
 //
 // Start reading in mount.go; shadow.go and journal.go record the data that a power
 // loss undoes, loss.go undoes it. copy.go copies the files that a loss would leave.
+// space.go counts the free space.
 package ferryfs

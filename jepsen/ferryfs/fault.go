@@ -76,11 +76,13 @@ type faults struct {
 	set   atomic.Uint32
 	bites [faultCount]atomic.Int64
 	hangs atomic.Int64 // fsyncs that hang now
+	size  atomic.Int64 // see Resize
 
 	mu     sync.Mutex
 	armed  [faultCount]*armed
 	wake   chan struct{} // closed and replaced when something changed
 	closed bool
+	used   int64 // bytes of the files with a name, while the disk has a size
 }
 
 func (f *faults) init() { f.wake = make(chan struct{}) }
@@ -275,77 +277,4 @@ func killed(ctx context.Context) bool {
 		}
 	}
 	return false
-}
-
-// folderBytes is the size of a new folder.
-const folderBytes = 4096
-
-// take asks for n bytes of growth and returns how many are granted. A hole
-// counts as if it were filled. Growth by nothing is always granted.
-func (f *faults) take(n int64) int64 {
-	if n <= 0 || f.set.Load()&(1<<NoSpace) == 0 {
-		return n
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	a := f.armed[NoSpace]
-	if a == nil {
-		return n
-	}
-	granted := min(n, a.left)
-	a.left -= granted
-	if granted < n {
-		f.bites[NoSpace].Add(1)
-	}
-	return granted
-}
-
-// takeAll is take for an operation that is done completely or not at all.
-func (f *faults) takeAll(n int64) syscall.Errno {
-	if granted := f.take(n); granted < n {
-		f.give(granted)
-		return syscall.ENOSPC
-	}
-	return 0
-}
-
-// give returns bytes that were freed.
-func (f *faults) give(n int64) {
-	if n <= 0 || f.set.Load()&(1<<NoSpace) == 0 {
-		return
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if a := f.armed[NoSpace]; a != nil {
-		a.left += n
-	}
-}
-
-// left is how much may grow; ok is false without a limit.
-func (f *faults) left() (n int64, ok bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if a := f.armed[NoSpace]; a != nil {
-		return a.left, true
-	}
-	return 0, false
-}
-
-// Statfs reports the numbers of the backing, but no more free space than files may
-// still grow by.
-func (n *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
-	if e := n.fs.call(); e != 0 {
-		return e
-	}
-	defer n.fs.leave()
-	var st syscall.Statfs_t
-	if err := syscall.Statfs(n.fs.options.Backing, &st); err != nil {
-		return errno(err)
-	}
-	out.FromStatfsT(&st)
-	if left, ok := n.fs.left(); ok && out.Bsize > 0 {
-		blocks := uint64(left) / uint64(out.Bsize)
-		out.Bfree, out.Bavail = min(out.Bfree, blocks), min(out.Bavail, blocks)
-	}
-	return 0
 }

@@ -182,6 +182,29 @@ func TestNoSpace(t *testing.T) {
 	require.Greater(t, statfs(t, f).Bavail, uint64(5))
 }
 
+func TestSizeLastsThroughCalmAndPowerLoss(t *testing.T) {
+	const size = 16 * folderBytes
+	f := mounted(t, Options{})
+	put(t, f, "a", strings.Repeat("a", folderBytes), true, true)
+	f.Resize(size)
+	f.Calm()
+	st := statfs(t, f)
+	require.EqualValues(t, size, st.Blocks*uint64(st.Bsize))
+	require.ErrorIs(t, os.WriteFile(f.at("b"), make([]byte, size), 0o644), syscall.ENOSPC)
+	require.EqualValues(t, size, f.Used())
+	require.Zero(t, statfs(t, f).Bavail)
+
+	cut(t, f, Loss{})
+	require.EqualValues(t, size-2*folderBytes, statfs(t, f).Bavail*uint64(st.Bsize), "b was not synced")
+}
+
+func TestDeletedFileIsUsedWhileItIsOpen(t *testing.T) {
+	f := mounted(t, Options{})
+	require.NoError(t, open(t, f, "a").Truncate(100))
+	require.NoError(t, os.Remove(f.at("a")))
+	require.EqualValues(t, folderBytes+100, f.Used())
+}
+
 func TestSlowSync(t *testing.T) {
 	f := mounted(t, Options{})
 	file := open(t, f, "a")

@@ -55,6 +55,7 @@ func (f *FS) rollBack(loss Loss) (lost Lost, err error) {
 	f.gate.mu.Lock()
 	defer f.gate.mu.Unlock()
 	f.boot.Add(1)
+	before, _ := f.measure()
 	var random *rand.Rand
 	if loss.Torn {
 		random = rand.New(rand.NewPCG(loss.Seed, 0x6665727279))
@@ -69,6 +70,8 @@ func (f *FS) rollBack(loss Loss) (lost Lost, err error) {
 	}
 	lost.Names, err = f.journal.lose(random)
 	errs = append(errs, err, f.files.settleAll())
+	after, _ := f.measure()
+	f.grow(after - before)
 	return lost, errors.Join(errs...)
 }
 

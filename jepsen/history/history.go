@@ -234,7 +234,7 @@ type Run struct {
 	Log      []logjson.Entry `json:"-"` // committed, by group and index; entries may be missing
 	Replicas []Replica       `json:"replicas"`
 
-	Storage *Storage `json:"storage,omitempty"` // only of runs of package storage
+	Storage *Storage `json:"storage,omitempty"` // only of the sets storage and shards
 	Shards  []Shard  `json:"shards,omitempty"`  // none: the cluster has only main
 }
 

@@ -1,6 +1,6 @@
 package history
 
-// Storage has what a run of package storage has measured, in addition to its operations.
+// Storage has what a run of the sets storage and shards has measured, in addition to its operations.
 type Storage struct {
 	Nodes    []NodeUse `json:"nodes"`
 	Rests    []Rest    `json:"rests"`
@@ -17,6 +17,9 @@ type NodeUse struct {
 	Node      string `json:"node"`
 	Memory    int64  `json:"memory"`     // peak, in bytes, without the pages of files
 	OpenFiles int64  `json:"open_files"` // peak
+
+	// MemoryLimit is set if the nodes have different limits.
+	MemoryLimit int64 `json:"memory_limit,omitempty"`
 
 	Damaged bool     `json:"damaged,omitempty"` // a fault has damaged its files
 	Rebuilt []string `json:"rebuilt,omitempty"` // server IDs that it took although it had its log and vote
@@ -36,6 +39,8 @@ type Rest struct {
 
 	// Reserve is the part of Disk in files without content, which a node gives up when its disk is full.
 	Reserve map[string]int64 `json:"reserve,omitempty"`
+	// Replicas has the part of Live in each replica, by node. Nil: the cluster has only main.
+	Replicas map[string][]int64 `json:"replicas,omitempty"`
 }
 
 // Listing has all messages of a cluster. Its state is that of one moment between From and To:

@@ -114,6 +114,41 @@ func Fill(committed, other []logjson.Entry) []logjson.Entry {
 	return committed
 }
 
+// Prepend adds the entries before a committed log, as far back as the pieces have them. Each piece
+// has consecutive entries of one replica, which may not have been committed.
+//
+// An entry has the same predecessor in all logs. If it is the first of all its pieces, its
+// predecessor is taken to be the one with the highest possible term.
+func Prepend(committed []logjson.Entry, pieces [][]logjson.Entry) []logjson.Entry {
+	if len(committed) == 0 {
+		return nil
+	}
+	rests := map[uint64][][]logjson.Entry{} // of the pieces, from an index on
+	for _, p := range pieces {
+		for i := range p {
+			rests[p[i].Index] = append(rests[p[i].Index], p[i:])
+		}
+	}
+	var earlier []logjson.Entry
+	for e := predecessor(&committed[0], rests); e != nil; e = predecessor(e, rests) {
+		earlier = append(earlier, *e)
+	}
+	slices.Reverse(earlier)
+	return append(earlier, committed...)
+}
+
+func predecessor(e *logjson.Entry, rests map[uint64][][]logjson.Entry) (best *logjson.Entry) {
+	for _, rest := range rests[e.Index-1] {
+		switch p := &rest[0]; {
+		case len(rest) > 1 && rest[1].Term == e.Term:
+			return p
+		case p.Term <= e.Term && (best == nil || p.Term > best.Term):
+			best = p
+		}
+	}
+	return best
+}
+
 // Agreement checks that the logs of the nodes, by their names, are equal up to
 // the index that all nodes had applied at the end.
 func Agreement(logs map[string][]logjson.Entry, applied uint64, floor int64) check.Verdict {

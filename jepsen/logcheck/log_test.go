@@ -87,3 +87,19 @@ func TestAgreement(t *testing.T) {
 	require.Equal(t, int64(2), v.Found["conflict"], v) // a and c each conflict with b
 	require.Equal(t, map[string]int64{"vacuous": 1}, Agreement(logs, 2, 100).Found)
 }
+
+func TestPrependTakesOnlyCommittedEntries(t *testing.T) {
+	piece := func(first uint64, terms ...uint64) (p []logjson.Entry) {
+		for i, term := range terms {
+			p = append(p, logjson.Entry{Index: first + uint64(i), Term: term})
+		}
+		return p
+	}
+	pieces := [][]logjson.Entry{
+		piece(1, 1),       // before a hole
+		piece(3, 1, 1, 1), // its last two were replaced
+		piece(6, 3),       // of a leader that reached no other node
+		piece(3, 1, 2), piece(5, 2, 2, 4),
+	}
+	require.Equal(t, piece(3, 1, 2, 2, 2, 4, 4), Prepend(piece(8, 4), pieces))
+}

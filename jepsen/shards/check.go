@@ -15,6 +15,7 @@ import (
 type Floors struct {
 	Messages int64
 	Digests  int64 // pairs of nodes at one index
+	Stock    int64 // bytes, of the shard that Plan.WithStock adds
 }
 
 // settle is how long a shard may respond late after the start of a fault that spares its majority.
@@ -47,6 +48,9 @@ func checkers(run *history.Run, s history.Shard, floors Floors) []check.Checker 
 		floors.Messages = 0
 	}
 	all := []check.Checker{placed{s.Group}, check.Unique{}, check.Digests{Floor: floors.Digests}, liveness}
+	if s.Name == workload.StockName { // its log is too large for a replay
+		return append(all, workload.StockCheckers(floors.Stock)...)
+	}
 	memory := &workload.Memory{}
 	loads := slices.DeleteFunc(append(workload.All(), memory, &workload.Takes{Twin: true}), func(w workload.Workload) bool {
 		return !slices.Contains(s.Workloads, w.Name())

@@ -53,6 +53,11 @@ func (p Plan) AddTakes(r *rand.Rand) []workload.Workload {
 	return loads
 }
 
+// WithStock returns the plan with a further disk shard, which has only a workload.Stock and its name.
+func (p Plan) WithStock() Plan {
+	return slices.Insert(p, len(p)-1, history.Shard{Name: workload.StockName, Workloads: []string{workload.StockName}})
+}
+
 // Memory returns the memory shard.
 func (p Plan) Memory() *history.Shard { return &p[len(p)-1] }
 
@@ -67,8 +72,8 @@ func (p Plan) Create(ctx context.Context, admin *client.Conn) error {
 }
 
 // Direct makes a workload create its queues and topics in its shard.
-func (p Plan) Direct(w workload.Workload, e *workload.Env, admin *client.Conn) {
-	switch s := p[slices.IndexFunc(p, func(s history.Shard) bool { return slices.Contains(s.Workloads, w.Name()) })]; {
+func (p Plan) Direct(name string, e *workload.Env, admin *client.Conn) {
+	switch s := p[slices.IndexFunc(p, func(s history.Shard) bool { return slices.Contains(s.Workloads, name) })]; {
 	case s.Memory:
 		e.Durability = client.DurabilityMemory
 	case s.Name != api.MainShard:

@@ -49,7 +49,7 @@ func (o *operator) createShards(envs []*workload.Env) (err error) {
 		return err
 	}
 	for i, w := range p.loads {
-		o.plan.Direct(w, envs[i], o.conn)
+		o.plan.Direct(w.Name(), envs[i], o.conn)
 	}
 	return o.plan.Create(p.ctx, o.conn)
 }

@@ -210,7 +210,7 @@ func (in *injector) restore(ctx context.Context, f Fault, leader *machine, middl
 		return in.backup.send(ctx, in.run.site, func() {})
 	}, middle)
 	if failed != nil {
-		leader.serverID = ""
+		leader.AllowRebuild()
 	}
 	return in.outcome("restores", failed), err
 }

@@ -45,7 +45,7 @@ func (in *injector) damage(ctx context.Context, f Fault, m *machine, middle func
 		}
 		return bite.Count > 0 || err != nil
 	})
-	m.use.Damaged = true
+	m.Record.Damaged = true
 	if err == nil && f.Restart {
 		err = in.startAndWait(ctx, m)
 	}

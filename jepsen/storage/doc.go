@@ -7,8 +7,8 @@
 // It owns the choice of the faults (plan.go), the faults (faults.go, damage.go, backup.go) and
 // the phases of a run (run.go). Each node has a file system of its own in memory (disk.go), so
 // a full disk is a real one, and files that are deleted but open count as used. The package only
-// records: package check judges. It reads no log lines of the nodes, and of their files it knows only
-// those with bodies and the reserve.
+// records: package usage measures, and package check judges. It reads no log lines of the nodes, and
+// of their files it knows only those with bodies.
 //
 // Start reading at plan.go, then run.go.
 package storage

@@ -133,7 +133,7 @@ func (in *injector) startAndWait(ctx context.Context, m *machine) error {
 	if err := m.start(); err != nil {
 		return err
 	}
-	until(ctx, reactsIn, healPause, func() bool { return !m.Running() || m.answers(ctx, "/livez") })
+	until(ctx, reactsIn, healPause, func() bool { return !m.Running() || m.Answers(ctx, "/livez") })
 	return nil
 }
 
@@ -173,7 +173,7 @@ func (in *injector) absence(ctx context.Context, f Fault, m *machine, middle fun
 		}
 	}
 	if !in.quiet { // during a restore it has missed the whole backlog
-		if err := m.disk.leave(max((m.disk.used()-m.reserve())/2, in.run.Plan.published()+alarmRoom)); err != nil {
+		if err := m.disk.leave(max((m.disk.used()-m.Reserve())/2, in.run.Plan.published()+alarmRoom)); err != nil {
 			return bite, err
 		}
 	}

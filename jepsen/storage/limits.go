@@ -20,8 +20,8 @@ const (
 )
 
 const (
-	// backlogBytes is published before the faults. Two fifths of it are kept.
-	backlogBytes = 168 << 20
+	// BacklogBytes is published before the faults. Two fifths of it are kept.
+	BacklogBytes = 168 << 20
 	// missedBytes is published during a fault. It is more than a node keeps of its log, which is
 	// at least 64 entries.
 	missedBytes = 16 << 20
@@ -31,14 +31,14 @@ const (
 	diskBytes = 512 << 20
 )
 
-// resources are the limits of each node. The constant of the disk is for the log, the snapshots
+// Resources are the limits of each node. The constant of the disk is for the log, the snapshots
 // and the dead bytes that are not worth a rewrite. The open files are 16 with message bodies, and
 // 64 for the log, snapshots and connections.
-var resources = check.Resources{
+var Resources = check.Resources{
 	DiskConstant: 16 << 20, Reserve: diskBytes / 10, Memory: memoryLimit, OpenFiles: 16 + 64, Nodes: Nodes, Rests: 2,
 }
 
 // Checkers returns the checkers of a run.
 func Checkers() []check.Checker {
-	return append(workload.StockCheckers(backlogBytes), resources, check.Digests{Floor: Nodes})
+	return append(workload.StockCheckers(BacklogBytes), Resources, check.Digests{Floor: Nodes})
 }

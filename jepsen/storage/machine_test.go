@@ -3,13 +3,13 @@
 package storage
 
 import (
-	"os"
 	"os/exec"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
+	"github.com/ferrymq/ferrymq/jepsen/usage"
 )
 
 // scripted returns a machine whose process is a shell script.
@@ -22,7 +22,7 @@ func scripted(t *testing.T, script string) *machine {
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close()) })
-	return &machine{Node: c.Nodes()[0]}
+	return &machine{Node: usage.NewNode(c.Nodes()[0], nil)}
 }
 
 func TestEveryEndOfANodeIsACrash(t *testing.T) {
@@ -32,8 +32,8 @@ func TestEveryEndOfANodeIsACrash(t *testing.T) {
 		<-m.Process().Done()
 		require.NoError(t, m.kill())
 		m.noteEnd()
-		require.Len(t, m.use.Crashes, 1, script)
-		require.Contains(t, m.use.Crashes[0], "last words")
+		require.Len(t, m.Record.Crashes, 1, script)
+		require.Contains(t, m.Record.Crashes[0], "last words")
 	}
 }
 
@@ -42,35 +42,5 @@ func TestKillIsNoCrash(t *testing.T) {
 	require.NoError(t, m.start())
 	require.NoError(t, m.kill())
 	m.noteEnd()
-	require.Empty(t, m.use.Crashes)
-}
-
-func TestNewServerIDIsARebuildUnlessItIsAllowed(t *testing.T) {
-	m := &machine{}
-	m.sawServer("a")
-	m.sawServer("a")
-	m.serverID = "" // an empty disk
-	m.sawServer("b")
-	require.Empty(t, m.use.Rebuilt)
-	m.sawServer("c")
-	require.Equal(t, []string{"c"}, m.use.Rebuilt)
-}
-
-func TestMeterKeepsThePeaks(t *testing.T) {
-	const more = 100
-	var m meter
-	var files []*os.File
-	for range more {
-		f, err := os.Open(os.DevNull)
-		require.NoError(t, err)
-		files = append(files, f)
-	}
-	m.measure(os.Getpid())
-	for _, f := range files {
-		require.NoError(t, f.Close())
-	}
-	m.measure(os.Getpid())
-	memory, open := m.peaks()
-	require.Greater(t, memory, int64(256<<10))
-	require.Greater(t, open, int64(more))
+	require.Empty(t, m.Record.Crashes)
 }

@@ -32,11 +32,8 @@ type Options struct {
 const (
 	fillsIn  = 2 * time.Minute
 	drainsIn = time.Minute // also for a listing, a backup or a restore
-	restsIn  = time.Minute // until the disks are within their limit, for both measurements together
 	stopsIn  = 20 * time.Second
 	runsIn   = 8 * time.Minute // for all phases together
-
-	restEvery = 250 * time.Millisecond
 )
 
 // heartbeat is that of the clients: short, so that they leave a frozen node.
@@ -49,7 +46,6 @@ type run struct {
 	stock    *workload.Stock
 	history  *history.Run
 	replicas []history.Replica // when the cluster was whole last
-	rested   time.Duration     // the part of restsIn that is used up
 }
 
 // Run makes a run in the lab. It returns the history also after an error, which ends the run early.
@@ -72,7 +68,6 @@ func Run(ctx context.Context, o Options) (*history.Run, error) {
 	h.Storage.Nodes = r.site.uses()
 	for _, n := range h.Storage.Nodes {
 		h.Nodes = append(h.Nodes, n.Node)
-		r.logf("%s used up to %d MiB of memory and %d open files", n.Node, n.Memory>>20, n.OpenFiles)
 	}
 	h.Ops, h.Ended = o.Recorder.Ops(), o.Recorder.Now()
 	return h, errors.Join(err, r.site.close())
@@ -134,7 +129,7 @@ func (r *run) heal(ctx context.Context) (err error) {
 // fill publishes the backlog.
 func (r *run) fill(ctx context.Context) error {
 	err := bounded(ctx, fillsIn, func(ctx context.Context) error {
-		_, err := r.stock.Add(ctx, backlogBytes)
+		_, err := r.stock.Add(ctx, BacklogBytes)
 		return errors.Join(err, ctx.Err())
 	})
 	if err == nil && r.Plan.Take == Before {
@@ -170,36 +165,14 @@ func (r *run) rest(ctx context.Context) error {
 	return r.heal(ctx)
 }
 
-// measureDisks waits until all disks are within their limit or the time is over, and records them.
+// measureDisks records the disk space that the nodes need without traffic.
 func (r *run) measureDisks(ctx context.Context, name string) error {
-	rest := history.Rest{Name: name, Disk: map[string]int64{}, Reserve: map[string]int64{}}
-	err := r.site.ask(ctx, func(admin *client.Conn) error {
-		for q, err := range admin.Queues(ctx, "") {
-			if err != nil {
-				return err
-			}
-			rest.Live += int64(q.Bytes)
-		}
-		return nil
-	})
-	if err != nil {
+	return r.site.ask(ctx, func(admin *client.Conn) error {
+		rest, err := r.site.usage.MeasureDisks(ctx, admin, Resources, name)
+		rest.At = r.Recorder.Now()
+		r.history.Storage.Rests = append(r.history.Storage.Rests, rest)
 		return err
-	}
-	began := time.Now()
-	until(ctx, restsIn-r.rested, restEvery, func() bool {
-		most := int64(0)
-		for _, m := range r.site.machines {
-			rest.Disk[m.Name], rest.Reserve[m.Name] = m.disk.used(), m.reserve()
-			most = max(most, resources.DiskUsed(rest, m.Name))
-		}
-		return most <= resources.DiskLimit(rest.Live)
 	})
-	r.rested += time.Since(began)
-	rest.At = r.Recorder.Now()
-	r.history.Storage.Rests = append(r.history.Storage.Rests, rest)
-	r.logf("%s, %d bytes of messages allow %d bytes on disk; used: %v, of which reserve: %v",
-		name, rest.Live, resources.DiskLimit(rest.Live), rest.Disk, rest.Reserve)
-	return ctx.Err()
 }
 
 // list records the messages of a cluster.
@@ -224,22 +197,7 @@ func (r *run) restart(ctx context.Context) error {
 		all.Go(func() { m.stop(stopping) })
 	}
 	all.Wait()
-	for _, m := range r.site.machines {
-		out, err := m.examine(ctx, r.Binary)
-		if err != nil {
-			return err
-		}
-		if m.use.Doctor != "good" {
-			r.logf("ferry doctor on %s: %s", m.Name, out)
-		}
-	}
-	err := r.heal(ctx)
-	for _, m := range r.site.machines {
-		if m.use.Started = err == nil || m.answers(ctx, "/readyz?voter"); !m.use.Started {
-			m.use.NotStart = string(m.lastLine())
-		}
-	}
-	if err != nil {
+	if err := r.site.usage.ExamineAndStart(ctx, r.Binary, r.heal); err != nil {
 		return err
 	}
 	return r.measureDisks(ctx, "after a restart")

@@ -12,13 +12,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/nodes"
 	"github.com/ferrymq/ferrymq/jepsen/history"
 	"github.com/ferrymq/ferrymq/jepsen/lab"
+	"github.com/ferrymq/ferrymq/jepsen/usage"
 	"github.com/ferrymq/ferrymq/jepsen/watch"
 )
 
@@ -26,13 +26,13 @@ import (
 type site struct {
 	cluster  *nodes.Cluster
 	machines []*machine
-	meters   sync.WaitGroup
+	usage    usage.Cluster
 	logf     func(format string, args ...any)
 }
 
 // newSite mounts the disks of a cluster, whose logs go to a folder. It starts no node.
 func newSite(name, binary, logs string, count int, logf func(string, ...any)) (*site, error) {
-	s := &site{logf: logf}
+	s := &site{logf: logf, usage: usage.Cluster{Logf: logf}}
 	dir := filepath.Join(lab.Dir, name)
 	var err error
 	s.cluster, err = nodes.NewCluster(nodes.Options{
@@ -52,7 +52,8 @@ func newSite(name, binary, logs string, count int, logf func(string, ...any)) (*
 			return nil, errors.Join(err, s.close())
 		}
 		n.Log = filepath.Join(logs, name+"-"+n.Name+".log")
-		s.machines = append(s.machines, &machine{Node: n, disk: d, use: history.NodeUse{Node: n.Name}})
+		m := &machine{Node: usage.NewNode(n, d.used), disk: d}
+		s.machines, s.usage.Nodes = append(s.machines, m), append(s.usage.Nodes, m.Node)
 	}
 	return s, nil
 }
@@ -64,8 +65,7 @@ func (s *site) startProcess(name, binary string, args []string, logPath string) 
 	cmd.Env = append(os.Environ(), "FERRY_LOG_FILE_BYTES="+strconv.Itoa(logFileBytes))
 	p, err := nodes.Start(cmd, logPath)
 	if err == nil {
-		m := s.machine(name)
-		s.meters.Go(func() { m.meter.follow(p) })
+		s.machine(name).Follow(p)
 	}
 	return p, err
 }
@@ -79,19 +79,17 @@ func (s *site) close() error {
 	var errs []error
 	for _, m := range s.machines {
 		errs = append(errs, m.kill(), m.disk.unmount())
+		m.Wait()
 	}
-	s.meters.Wait()
 	return errors.Join(errs...)
 }
 
 // uses returns what the nodes have used so far.
-func (s *site) uses() (all []history.NodeUse) {
+func (s *site) uses() []history.NodeUse {
 	for _, m := range s.machines {
 		m.noteEnd()
-		m.use.Memory, m.use.OpenFiles = m.meter.peaks()
-		all = append(all, m.use)
 	}
-	return all
+	return s.usage.Records()
 }
 
 func (s *site) urls() map[string]string {
@@ -163,7 +161,7 @@ func (s *site) look(ctx context.Context) (replicas []history.Replica, err error)
 			return err
 		}
 		for _, m := range s.machines {
-			if !m.answers(ctx, "/readyz?voter") {
+			if !m.Answers(ctx, "/readyz?voter") {
 				return fmt.Errorf("%s is no ready voter", m.Name)
 			}
 		}
@@ -171,8 +169,8 @@ func (s *site) look(ctx context.Context) (replicas []history.Replica, err error)
 			return err
 		}
 		_, g, err := s.cluster.Leader(ctx, admin)
-		for _, member := range g.Members {
-			s.machine(member.Node).sawServer(member.ServerID)
+		if err == nil {
+			s.usage.SawWhole(g)
 		}
 		return err
 	})

@@ -47,45 +47,47 @@ func removeDead(ctx context.Context, c *nodes.Cluster, admin *client.Conn, logf 
 }
 
 // WholeShards waits until every shard is open, and has a healthy voter on exactly the nodes of its
-// plan. It returns the layout. Nothing helps the cluster.
-func WholeShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (client.ShardLayout, error) {
+// plan, which are as many as it wants. It returns the layout, and the status of each shard. Nothing
+// helps the cluster.
+func WholeShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (client.ShardLayout, []client.GroupInfo, error) {
 	var last error
 	for {
-		l, err := lookAtShards(ctx, c, admin)
+		l, groups, err := lookAtShards(ctx, c, admin)
 		if err == nil {
-			return l, nil
+			return l, groups, nil
 		}
 		select {
 		case <-ctx.Done():
-			return l, fmt.Errorf("the shards are not whole: %w", cmp.Or(last, err))
+			return l, nil, fmt.Errorf("the shards are not whole: %w", cmp.Or(last, err))
 		case <-time.After(2 * replicasPoll):
 			last = err
 		}
 	}
 }
 
-func lookAtShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (l client.ShardLayout, err error) {
+func lookAtShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (l client.ShardLayout, _ []client.GroupInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 4*wholeLook)
 	defer cancel()
 	for _, n := range c.Nodes() { // a leader may not have noticed a restart yet
 		if err := n.CheckVoter(ctx); err != nil {
-			return l, fmt.Errorf("%s: %w", n.Name, err)
+			return l, nil, fmt.Errorf("%s: %w", n.Name, err)
 		}
 	}
 	if l, err = admin.Shards(ctx); err != nil {
-		return l, err
+		return l, nil, err
 	}
 	if steps := l.Steps(); len(steps) > 0 {
-		return l, fmt.Errorf("%v", steps)
+		return l, nil, fmt.Errorf("%v", steps)
 	}
 	info, err := admin.Cluster(ctx)
 	if err != nil || len(info.Groups) != len(l.Shards) {
-		return l, cmp.Or(err, fmt.Errorf("the status has %d groups of %d shards", len(info.Groups), len(l.Shards)))
+		return l, nil, cmp.Or(err, fmt.Errorf("the status has %d groups of %d shards", len(info.Groups), len(l.Shards)))
 	}
 	for i, s := range l.Shards {
-		if g := info.Groups[i]; s.State != client.ShardOpen || s.Leader == "" || g.Fault != "" || g.HealthyVoters != len(s.Nodes) || len(g.Members) != len(s.Nodes) {
-			return l, fmt.Errorf("shard %s is %s on %v, and led by %q: %s %+v", s.Name, s.State, s.Nodes, s.Leader, g.Fault, g.Members)
+		if g := info.Groups[i]; s.State != client.ShardOpen || s.Leader == "" || g.Fault != "" || s.Replicas != len(s.Nodes) ||
+			g.HealthyVoters != len(s.Nodes) || len(g.Members) != len(s.Nodes) {
+			return l, nil, fmt.Errorf("shard %s is %s on %v, and led by %q: %s %+v", s.Name, s.State, s.Nodes, s.Leader, g.Fault, g.Members)
 		}
 	}
-	return l, nil
+	return l, info.Groups, nil
 }

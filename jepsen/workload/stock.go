@@ -63,6 +63,8 @@ const (
 // one goroutine. The clients of a method end with it, or with its counterpart, so a run may
 // replace the cluster in between.
 type Stock struct {
+	Round int // see stockRound, which is its default
+
 	env    *Env
 	bulk   *lanes
 	drops  *lanes // of Trickle
@@ -72,7 +74,7 @@ type Stock struct {
 // NewStock creates the queues.
 func NewStock(ctx context.Context, e *Env) (*Stock, error) {
 	w := newCrew(e, StockName)
-	s := &Stock{env: e, bulk: newLanes(w), drops: newLanes(w)}
+	s := &Stock{Round: stockRound, env: e, bulk: newLanes(w), drops: newLanes(w)}
 	settings := client.QueueSettings{FailureLimit: client.FailureLimitUnlimited, Retry: atOnce}
 	return s, w.setup(ctx, settings, stockQueues(func(shelf) bool { return true })...)
 }
@@ -107,11 +109,14 @@ func newLanes(w *crew) *lanes {
 	return l
 }
 
-// round publishes count messages to each queue, with bodies of about the size for its shelf. It
-// returns the confirmed bytes when all messages have their outcome.
+// round publishes count messages to each queue, with bodies of about the size for its shelf, and
+// none if that is 0. It returns the confirmed bytes when all messages have their outcome.
 func (l *lanes) round(ctx context.Context, w *crew, c *Client, count int, size func(shelf) int) (confirmed int64) {
 	var mu sync.Mutex
 	for i, s := range shelves {
+		if size(s) == 0 {
+			continue
+		}
 		for range count {
 			k := &l.keys[i][l.rand.IntN(len(l.keys[i]))]
 			k.Seq++
@@ -155,11 +160,20 @@ func (s *Stock) publish(ctx context.Context, w *crew, round func(*Client) bool) 
 // Add publishes until so many bytes are confirmed or ctx ends, and returns the confirmed bytes.
 // Its error is one that no fault excuses.
 func (s *Stock) Add(ctx context.Context, bytes int64) (added int64, err error) {
+	return s.add(ctx, bytes, keptBody)
+}
+
+// Surge is Add for only the queues that Take empties.
+func (s *Stock) Surge(ctx context.Context, bytes int64) (added int64, err error) {
+	return s.add(ctx, bytes, 0)
+}
+
+func (s *Stock) add(ctx context.Context, bytes int64, keptSize int) (added int64, err error) {
 	w := newCrew(s.env, StockName)
 	err = s.publish(ctx, w, func(c *Client) bool {
-		n := s.bulk.round(context.WithoutCancel(ctx), w, c, stockRound, func(s shelf) int {
+		n := s.bulk.round(context.WithoutCancel(ctx), w, c, s.Round, func(s shelf) int {
 			if s.kept {
-				return keptBody
+				return keptSize
 			}
 			return takenBody
 		})

@@ -39,8 +39,8 @@ func (a *app) jepsenRun() *cobra.Command {
 			jepsen.SetTexts() + "\n" +
 			"The set storage has a backlog in files under two faults that overlap, and checks disk space,\n" +
 			"memory and open files too. Its faults are pairs, such as record+replace or restore+kill.\n\n" +
-			"The set shards has six nodes with disk and memory shards, faults that overlap, and replicas\n" +
-			"that move. Its faults are " + strings.Join(jepsen.ShardNemesisNames(), ", ") + ".\n\n" +
+			"The set shards has six nodes of unequal size with disk and memory shards, faults that overlap,\n" +
+			"and the same checks. Its faults are " + strings.Join(jepsen.ShardNemesisNames(), ", ") + ".\n\n" +
 			"With a budget, the less important runs come last, and may be left out.\n\n" +
 			"The last line is for programs, and the exit code is 1 if a check failed.",
 		Example: "  ferry jepsen run\n" +
