@@ -47,6 +47,7 @@ type adapter struct {
 	wallMillis    atomic.Int64                // wall clock of the state, in milliseconds
 	unsaved       atomic.Int64                // bytes of bodies in memory
 	digests       digestRing                  // of recent entries
+	history       history                     // of applied entries
 	catalog       atomic.Pointer[fsm.Catalog] // of the state
 	closing       chan struct{}               // closed when the group closes, so that a running snapshot ends soon
 	stopped       atomic.Bool                 // an entry could not be applied; no more entries or snapshots follow
@@ -110,6 +111,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	head, _ := command.DecodeEntryHeader(l.Data) // state.Apply returns the error
 	a.mu.Lock()
 	before, definitions := a.state.Clock().SteadyMillis, a.state.Definitions()
+	id := EntryID{Index: l.Index, Term: l.Term, WallMillis: head.Clock.WallMillis, After: a.state.Index()}
 	applied, err := a.state.Apply(l.Index, l.Data)
 	var digest [32]byte
 	if err == nil {
@@ -131,6 +133,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	}
 	a.cannotFollow.Store(false)
 	a.digests.add(l.Index, digest)
+	a.history.add(id)
 	if redefined || len(applied.Results) > 0 { // an entry that only advances the clocks can be repeated
 		a.snapshots.Changed(redefined)
 	}

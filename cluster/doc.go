@@ -28,6 +28,7 @@
 //	room.go             the disk space of this replica and of the other voters
 //	pause.go            a follower without room stops writing
 //	unfit.go            why the cluster must not rely on a replica that runs
+//	history.go          stops a replica whose leader lacks committed entries
 //	copies.go           backups that clients read (backup.go) and restore (restore.go)
 //	recover.go          a new cluster from the data of one node
 //	borrow.go           the rule of all recoveries: damaged messages come from the other copies

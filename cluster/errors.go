@@ -25,6 +25,10 @@ var (
 	// other node ends with this error, and its next start does it.
 	ErrRebuild = snapshot.ErrRebuild
 
+	// ErrOutdatedMajority means that a leader lacks a committed entry that this node has (history.go).
+	// The node keeps its data.
+	ErrOutdatedMajority = errors.New("cluster: a majority was started with outdated data")
+
 	// ErrCrashed means that a replica has lost the log that it kept in memory. Its snapshot is intact.
 	ErrCrashed = errors.New("cluster: the log in memory was lost in a crash")
 	// ErrWrongServer means that a raft connection was meant for an earlier server of

@@ -79,7 +79,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.fsm.proposes, g.fsm.onCatalog = g.pending.Any, opts.OnCatalog
 	g.fsm.leads = func() bool { return g.fsm.running.Load() && g.raft.State() == raft.Leader }
 	steady, err := clock.Load(opts.Stores.Stable)
-	if err != nil {
+	if err := errors.Join(err, g.fsm.history.load(opts.Stores.Stable)); err != nil {
 		return nil, fmt.Errorf("open group %d: %w", opts.ID, err)
 	}
 	if err := g.startRaft(steady); err != nil {
@@ -89,6 +89,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	g.loops.Go(g.watchClocks)
 	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, opts.Stores.Stable, steady, g.log) })
 	g.loops.Go(g.verifyLoop)
+	g.loops.Go(g.historyLoop)
 	g.loops.Go(func() { g.scheduler.Run(g.ctx) })
 	g.space.start()
 	return g, nil

@@ -95,7 +95,7 @@ func (p *pilot) requestRebuild(ctx context.Context, serverID string, reply Stats
 
 // onRebuild handles a RebuildRequest. It checks that this replica's digest of the entry
 // really differs.
-func (n *Node) onRebuild(_ context.Context, from string, q RebuildRequest) (emptyReply, error) {
+func (n *Node) onRebuild(ctx context.Context, from string, q RebuildRequest) (emptyReply, error) {
 	r, err := n.findReplica(q.Group)
 	if err != nil {
 		return emptyReply{}, err
@@ -106,6 +106,9 @@ func (n *Node) onRebuild(_ context.Context, from string, q RebuildRequest) (empt
 	own, known := r.fsm.digests.at(q.Index)
 	if !known || own == q.Digest {
 		return emptyReply{}, transport.Errorf(api.CodeConflict, "the digest of entry %d does not differ", q.Index)
+	}
+	if err := r.checkLeader(ctx, from); err != nil {
+		return emptyReply{}, err
 	}
 	r.stopAndRebuild(fmt.Errorf("%w: group %d, entry %d: %w", ErrRebuild, q.Group, q.Index, errDiverged))
 	return emptyReply{}, nil
@@ -126,6 +129,9 @@ func (r *replica) rebuildIfStuck(ctx context.Context) error {
 		return nil
 	}
 	leader, _ := r.Leader()
+	if err := r.checkLeader(ctx, leader.Leader); err != nil {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	q := GiveUpRequest{Group: r.ID(), ServerID: r.ServerID()}

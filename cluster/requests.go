@@ -21,6 +21,7 @@ const (
 	RequestRoster    = "roster"    // RosterRequest -> nothing
 	RequestVerify    = "verify"    // VerifyRequest -> VerifyReply, by the leader
 	RequestLoan      = "loan"      // LoanRequest -> LoanReply
+	RequestHistory   = "history"   // HistoryRequest -> HistoryReply, by the leader
 
 	RequestSection         = "section"          // SectionRequest -> SectionReply or transport.BackupPiece, by the leader
 	RequestSectionWrite    = "section-write"    // SectionWrite -> transport.RestoreReply
@@ -44,6 +45,7 @@ func (n *Node) handleRequests() {
 	n.peers.Handle(RequestRoster, link.Answer(n.roster.onRoster))
 	n.peers.Handle(RequestVerify, link.Answer(n.onVerify))
 	n.peers.Handle(RequestLoan, link.Answer(n.onLoan))
+	n.peers.Handle(RequestHistory, link.Answer(n.onHistory))
 }
 
 // emptyReply is the reply of a request that returns no data.

@@ -1,6 +1,8 @@
 package cluster
 
 import (
+	"github.com/hashicorp/raft"
+
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -22,11 +24,18 @@ func (g *Group) newSnapshots() *snapshot.Store {
 
 func (g *Group) newReceiver() *snapshot.Receiver {
 	return snapshot.NewReceiver(g.snapshots, snapshot.ReceiverOptions{
-		Transport: g.transport, Log: g.entries, NodeOf: nodeOf,
+		Transport: g.transport, Log: g.entries, NodeOf: nodeOf, CheckLeader: g.checkLeader,
 		Term:         func() uint64 { return g.raft.CurrentTerm() }, // raft is made after the receiver
 		CannotFollow: g.fsm.cannotFollow.Load, Unload: unloader{g}.unload,
-		AdmitEntries: g.space.pause.admitEntries, OnConflict: g.reportStuck, OnFatal: g.reportFatal,
+		AdmitEntries: g.admitEntries, OnConflict: g.reportStuck, OnFatal: g.reportFatal,
 	})
+}
+
+func (g *Group) admitEntries(q *raft.AppendEntriesRequest) error {
+	if err := g.checkEntries(q); err != nil {
+		return err
+	}
+	return g.space.pause.admitEntries(q)
 }
 
 func (g *Group) newScheduler() *snapshot.Scheduler {

@@ -69,28 +69,44 @@ func (s *Survivor) describeLayout(file fsm.Catalog) error {
 	return nil
 }
 
-// MainRecovery is the effect of RecoverMain on the cluster, as far as this node knows its layout.
-type MainRecovery struct {
-	Waits      []string // nodes that must run before main opens
+// RecoveryPlan is the effect of a recovery on the cluster, as far as this node knows it.
+type RecoveryPlan struct {
+	Left       []string // the other nodes that are not lost; with a layout, they must run before main opens
 	Leaderless []string // further shards that have lost their majority, and need a recovery of their own
-	MainRuns   bool     // the other nodes are a majority of main, so starting them would be enough
+	MainRuns   bool     // the nodes that are not lost are a majority of main, so starting them would be enough
 }
 
-// PlanMainRecovery checks the names of the lost nodes, and returns what RecoverMain would do.
-func (s *Survivor) PlanMainRecovery(lost []string) (r MainRecovery, _ error) {
-	l := s.catalog.Layout
+// placement returns the layout. For a cluster without one, it has the members as the nodes of main.
+func (s *Survivor) placement() *layout.Layout {
+	if s.HasLayout() {
+		return s.catalog.Layout
+	}
+	l := layout.None().Edit()
+	for name := range s.replica.Addresses() {
+		l.SetNode(layout.Node{Name: name})
+		l.Shards[0].Nodes = append(l.Shards[0].Nodes, name)
+	}
+	return l
+}
+
+// Plan checks the names of the lost nodes, and returns what RecoverMain or StartNewCluster would do.
+func (s *Survivor) Plan(lost []string) (r RecoveryPlan, _ error) {
+	l := s.placement()
 	var names []string
 	for _, n := range l.Nodes {
 		if names = append(names, n.Name); n.Name != s.Node && !slices.Contains(lost, n.Name) && !l.Banned(n.Folder) {
-			r.Waits = append(r.Waits, n.Name)
+			r.Left = append(r.Left, n.Name)
 		}
 	}
-	for _, name := range lost {
-		if name == s.Node || l.Node(name) == nil {
+	for i, name := range lost {
+		switch {
+		case slices.Contains(lost[:i], name), slices.ContainsFunc(s.also, func(other *Survivor) bool { return other.Node == name }):
+			return r, fmt.Errorf("node %s is named twice", name)
+		case name == s.Node, l.Node(name) == nil:
 			return r, fmt.Errorf("%q is no other node of the cluster, which has %s", name, strings.Join(names, ", "))
 		}
 	}
-	if holders := slices.DeleteFunc(slices.Clone(r.Waits), func(node string) bool { return !l.Shards[0].Plans(node) }); s.LastIndex == 0 && len(holders) > 0 {
+	if holders := slices.DeleteFunc(slices.Clone(r.Left), func(node string) bool { return !l.Shards[0].Plans(node) }); s.LastIndex == 0 && len(holders) > 0 {
 		return r, fmt.Errorf("node %s has no replica of main, but %s has: run this there, or name it as lost too", s.Node, holders[0])
 	}
 	hasMajority := func(x layout.Shard) bool {

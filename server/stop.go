@@ -21,10 +21,13 @@ const handOverTimeout = 3 * time.Second
 // goodbyeTimeout bounds the announcement in gossip that this node leaves.
 const goodbyeTimeout = time.Second
 
+// ErrOutdatedMajority ends a node whose leader lacks confirmed entries. It has an exit code.
+var ErrOutdatedMajority = cluster.ErrOutdatedMajority
+
 // failureOf returns the error of the process for the end of the cluster part.
 func failureOf(err error) error {
 	switch {
-	case errors.Is(err, cluster.ErrRemoved), errors.Is(err, cluster.ErrRebuild),
+	case errors.Is(err, cluster.ErrRemoved), errors.Is(err, cluster.ErrRebuild), errors.Is(err, ErrOutdatedMajority),
 		errors.Is(err, cluster.ErrNameInUse), errors.Is(err, cluster.ErrCorruptState):
 		return err
 	case errors.Is(err, store.ErrDataLost):

@@ -188,7 +188,9 @@ func (s *Supervisor) run(n *node) {
 func (s *Supervisor) supervise(n *node) error {
 	reload := time.NewTicker(reloadEvery)
 	defer reload.Stop()
+	var olds []string
 	for rebuilds := 0; ; {
+		olds = logOldFolders(s.conf.Data, olds, s.log)
 		select {
 		case <-reload.C:
 			s.security.reload(n)

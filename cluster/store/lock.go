@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -153,4 +154,33 @@ func movedAside(dir string) (olds []string, highest int, err error) {
 		highest = max(highest, n)
 	}
 	return olds, highest, nil
+}
+
+var oldFolderName = regexp.MustCompile(`^group-\d+(\.source)?\.old-\d+$`)
+
+// OldFolders returns the folders in a data folder that were moved aside, and stay only for an operator.
+// That of an unfinished rebuild is still needed.
+func OldFolders(data string) (olds []string) {
+	entries, _ := os.ReadDir(data) // the list is only information
+	for _, e := range entries {
+		if path := filepath.Join(data, e.Name()); oldFolderName.MatchString(e.Name()) {
+			if needed, err := exists(filepath.Join(path, rebuildMark)); err == nil && !needed {
+				olds = append(olds, path)
+			}
+		}
+	}
+	return olds
+}
+
+// Size returns the size of a file, or of the files in a folder, as far as they can be read.
+func Size(path string) (bytes uint64) {
+	_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
+		if err == nil && e.Type().IsRegular() {
+			if info, err := e.Info(); err == nil {
+				bytes += uint64(info.Size())
+			}
+		}
+		return nil
+	})
+	return bytes
 }

@@ -21,6 +21,8 @@ func receiving(t *raftio.Transport) (stop func()) {
 	r := snapshot.NewReceiver(store, snapshot.ReceiverOptions{
 		Transport: t, Log: raftio.NewLog(raft.NewInmemStore(), raftio.LogOptions{}),
 		AdmitEntries: func(*raft.AppendEntriesRequest) error { return nil },
+		CheckLeader:  func(context.Context, string) error { return nil },
+		NodeOf:       func(id raft.ServerID) string { return string(id) },
 		Term:         func() uint64 { return 5 },
 		Unload:       func(context.Context, context.CancelCauseFunc) (func(), error) { return func() {}, nil },
 	})

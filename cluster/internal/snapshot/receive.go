@@ -65,6 +65,9 @@ type ReceiverOptions struct {
 	// ends the transfer.
 	Unload func(ctx context.Context, cancel context.CancelCauseFunc) (end func(), err error)
 
+	// CheckLeader may refuse the snapshot of a node, before it replaces anything.
+	CheckLeader func(ctx context.Context, node string) error
+
 	// OnConflict is called with an ErrRebuild for each request of a leader that lacks this
 	// replica's snapshot.
 	OnConflict func(error)
@@ -241,6 +244,9 @@ func (r *Receiver) install(x *incomingSnapshot, t *raftio.SnapshotStream) (*raft
 			return none, err
 		}
 		return r.compare(x)
+	}
+	if err := r.opts.CheckLeader(x.ctx, r.opts.NodeOf(raft.ServerID(x.req.ID))); err != nil {
+		return none, err
 	}
 	defer r.store.files.receiving()()
 	d, err := r.decode(x, t)

@@ -106,6 +106,7 @@ var exits = []struct {
 	{server.ErrState, ExitState},
 	{server.ErrRemoved, ExitRemoved},
 	{server.ErrNameInUse, ExitRefused},
+	{server.ErrOutdatedMajority, ExitRefused},
 	{context.DeadlineExceeded, ExitUnavailable},
 }
 

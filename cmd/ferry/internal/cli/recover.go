@@ -56,7 +56,15 @@ func (a *app) clusterRecover() *cobra.Command {
 			return fmt.Errorf("recover: %w", err)
 		}
 		defer s.Close() // after an error, which counts more
+		plan, err := s.Plan(*lost)
+		if err != nil {
+			return usagef("--lost: %v", err)
+		}
 		confirm := func() error {
+			if plan.MainRuns && f.Changed("lost") {
+				fmt.Fprint(a.Err, "The nodes that are not lost are a majority of main. If they can start, that loses nothing,\n"+
+					"and no recovery is needed.\n\n")
+			}
 			if *force {
 				return nil
 			}
@@ -66,12 +74,9 @@ func (a *app) clusterRecover() *cobra.Command {
 			return nil
 		}
 		if s.HasLayout() {
-			return a.recoverMain(s, *lost, f.Changed("lost"), confirm)
+			return a.recoverMain(s, plan, *lost, f.Changed("lost"), confirm)
 		}
 		for _, node := range *lost {
-			if _, known := s.Others[node]; !known {
-				return usagef("--lost: %q is no other node of the cluster, or is named twice", node)
-			}
 			delete(s.Others, node)
 		}
 		a.describeSurvivor(s)
@@ -148,7 +153,8 @@ func (a *app) mayHaveMore(ctx context.Context, s *server.Survivor, node string) 
 			last = max(last, m.LastIndex)
 		}
 	}
-	return last > 0 && (len(s.Lost) > 0 || g.Term > s.LastTerm || g.Term == s.LastTerm && last > s.LastIndex), nil
+	leads := g.Leader == info.Node // it can confirm more at any time
+	return last > 0 && (leads || len(s.Lost) > 0 || g.Term > s.LastTerm || g.Term == s.LastTerm && last > s.LastIndex), nil
 }
 
 func (a *app) describeSurvivor(s *server.Survivor) {
@@ -174,14 +180,10 @@ func (a *app) describeSurvivor(s *server.Survivor) {
 }
 
 // recoverMain recovers the shard main of a cluster with a layout. named reports whether --lost was given.
-func (a *app) recoverMain(s *server.Survivor, lost []string, named bool, confirm func() error) error {
-	plan, err := s.PlanMainRecovery(lost)
-	switch {
-	case err != nil:
-		return usagef("--lost: %v", err)
-	case !named && len(plan.Waits) > 0:
+func (a *app) recoverMain(s *server.Survivor, plan server.RecoveryPlan, lost []string, named bool, confirm func() error) error {
+	if !named && len(plan.Left) > 0 {
 		return usagef("this cluster has shards or memory queues, so name the lost nodes with --lost, or none with --lost=. Its other nodes are %s",
-			strings.Join(plan.Waits, ","))
+			strings.Join(plan.Left, ","))
 	}
 	fmt.Fprint(a.Err, "This recovers the shard main. The other shards keep their data. If a node that is not lost\n"+
 		"has a newer copy of main, that one is used. Damaged messages come from the other copies.\n\n")
@@ -189,10 +191,6 @@ func (a *app) recoverMain(s *server.Survivor, lost []string, named bool, confirm
 		a.describeSurvivor(s)
 	} else {
 		fmt.Fprintf(a.Err, "Node %s has no replica of main, so main starts EMPTY, and all its queues are lost.\n\n%s", s.Node, describeUsers(s.Rules))
-	}
-	if plan.MainRuns {
-		fmt.Fprint(a.Err, "The nodes that are not lost are a majority of main. If they can start, that loses nothing,\n"+
-			"and no recovery is needed.\n\n")
 	}
 	if len(lost) > 0 {
 		fmt.Fprintf(a.Err, "Lost: %s. They must not run any more, and return only with empty data folders. If one\n"+
@@ -204,7 +202,7 @@ func (a *app) recoverMain(s *server.Survivor, lost []string, named bool, confirm
 	if err := s.RecoverMain(lost); err != nil {
 		return fmt.Errorf("recover: %w", err)
 	}
-	fmt.Fprintf(a.Out, "main opens when these nodes run: %s\n", strings.Join(append([]string{s.Node}, plan.Waits...), ", "))
+	fmt.Fprintf(a.Out, "main opens when these nodes run: %s\n", strings.Join(append([]string{s.Node}, plan.Left...), ", "))
 	for _, shard := range plan.Leaderless {
 		next := remedy.Ferry("shard recover", shard).Flag("--lost", strings.Join(lost, ","))
 		fmt.Fprintf(a.Out, "shard %s has lost its majority too, so then run: %v\n  %s\n", shard, next, next.Loss())

@@ -1,0 +1,272 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// Raft promises that a leader has every committed entry. That is false if a majority was started with
+// older copies of its folders, and the replica with the newest data would then be overwritten or rebuilt.
+// So a replica remembers some entries that it has applied, and ends with ErrOutdatedMajority if its leader
+// lacks one:
+//
+//   - It accepts no other entry in place of an applied one (checkEntries).
+//   - It asks each new leader. It also asks before it gives its data up for a snapshot, a rebuild or
+//     a removal (checkLeader).
+//
+// Only committed entries are applied, so the end of a deposed leader's log and a restore that was not
+// confirmed raise no alarm. A recovery and a rebuild write new stores, which have no history.
+
+const (
+	historyMax   = 32          // entries, two for each term
+	historyEvery = time.Second // a crash forgets what was applied during this time
+)
+
+// historyKey is the key of the entries, as JSON, in the stable store of a group. Older builds ignore it.
+var historyKey = []byte("FerryHistory")
+
+// EntryID identifies an entry. Outdated folders use terms a second time, so it has the entry's time too.
+type EntryID struct {
+	Index      uint64 `json:"index"`
+	Term       uint64 `json:"term"`
+	WallMillis int64  `json:"ms"`                    // 0: unknown, or no command
+	After      uint64 `json:"after" body:"required"` // no command lies between this index and the entry; 0: unknown
+}
+
+func idOfEntry(l *raft.Log) EntryID {
+	id := EntryID{Index: l.Index, Term: l.Term}
+	if head, err := command.DecodeEntryHeader(l.Data); err == nil && l.Type == raft.LogCommand && !raftio.Skipped(l) {
+		id.WallMillis = head.Clock.WallMillis
+	}
+	return id
+}
+
+// contradicts reports whether no log can have both entries.
+func (e EntryID) contradicts(other EntryID) bool {
+	switch {
+	case e.Index < other.Index:
+		return other.contradicts(e)
+	case e.Index > other.Index:
+		return e.Term < other.Term || e.After != 0 && other.Index > e.After && other.WallMillis != 0
+	}
+	return e.Term != other.Term || e.WallMillis != other.WallMillis && e.WallMillis != 0 && other.WallMillis != 0
+}
+
+// history has the first and the last applied command of the latest terms.
+type history struct {
+	generation uint64      // of the shard
+	lacked     atomic.Bool // a leader lacks one of the entries
+	saved      uint64      // index of the last entry in the stable store; used by historyLoop only
+
+	mu      sync.Mutex
+	entries []EntryID // by index
+}
+
+// load reads the stable store. A damaged history counts as none.
+func (h *history) load(stable raft.StableStore) error {
+	raw, err := raftio.GetStable(stable, historyKey)
+	if err != nil {
+		return err
+	}
+	if sum := len(checksum(nil)); len(raw) > sum && string(raw[:sum]) == checksum(raw[sum:]) {
+		if err := json.Unmarshal(raw[sum:], &h.entries); err != nil {
+			return err
+		}
+	}
+	h.saved = h.lastIndex()
+	h.generation, err = getNumber(stable, generationKey)
+	return err
+}
+
+// save writes the entries behind their checksum, if there are new ones.
+func (h *history) save(stable raft.StableStore) error {
+	last := h.lastIndex()
+	if last == h.saved {
+		return nil
+	}
+	raw, err := json.Marshal(h.all())
+	if err == nil {
+		err = stable.Set(historyKey, append([]byte(checksum(raw)), raw...))
+	}
+	if err == nil {
+		h.saved = last
+	}
+	return err
+}
+
+func (h *history) add(e EntryID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	switch n := len(h.entries); {
+	case e.WallMillis == 0: // the first entry of a term, which is the same each time that the term is used
+	case n > 0 && e.Index <= h.entries[n-1].Index: // applied again after a start
+	case n > 1 && e.Term == h.entries[n-2].Term:
+		h.entries[n-1] = e
+	default:
+		h.entries = lastOf(append(h.entries, e), historyMax)
+	}
+}
+
+func (h *history) all() []EntryID {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.entries)
+}
+
+func (h *history) lastIndex() uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.entries) == 0 {
+		return 0
+	}
+	return h.entries[len(h.entries)-1].Index
+}
+
+// historyLoop saves the history, and checks each new leader.
+func (g *Group) historyLoop() {
+	changed := make(chan raft.Observation, 1)
+	observer := raft.NewObserver(changed, false, func(o *raft.Observation) bool {
+		_, is := o.Data.(raft.LeaderObservation)
+		return is
+	})
+	g.raft.RegisterObserver(observer)
+	defer g.raft.DeregisterObserver(observer)
+	tick := time.NewTicker(historyEvery)
+	defer tick.Stop()
+	warnings := rareWarnings{log: g.log}
+	for open, checked := true, false; open; {
+		if _, leader := g.raft.LeaderWithID(); !checked && leader != "" {
+			checked = string(leader) == g.ServerID() || g.checkLeader(g.ctx, nodeOf(leader)) == nil
+		}
+		select {
+		case <-changed:
+			checked = false
+			continue
+		case <-tick.C:
+		case <-g.ctx.Done():
+			open = false
+		}
+		if err := g.fsm.history.save(g.opts.Stores.Stable); err != nil {
+			warnings.warn("could not save which entries are applied", "error", err)
+		}
+	}
+}
+
+// excludes reports whether the history or the log of this replica shows that it cannot have an entry.
+func (g *Group) excludes(e EntryID) bool {
+	own := g.fsm.history.all()
+	if slices.Contains(own, e) {
+		return false
+	}
+	var l raft.Log
+	return slices.ContainsFunc(own, e.contradicts) || g.entries.GetLog(e.Index, &l) == nil && idOfEntry(&l).contradicts(e)
+}
+
+// checkEntries returns an error if a request would replace an entry that this replica has applied.
+func (g *Group) checkEntries(q *raft.AppendEntriesRequest) error {
+	if g.fsm.history.lacked.Load() {
+		return ErrOutdatedMajority
+	}
+	applied := g.fsm.history.lastIndex() // before the term: a deposed leader may have any entries
+	for _, l := range q.Entries {
+		if l.Index <= applied && q.Term >= g.raft.CurrentTerm() && g.excludes(idOfEntry(l)) {
+			return g.stopAndKeep(nodeOf(raft.ServerID(q.ID)), l.Index)
+		}
+	}
+	return nil
+}
+
+// HistoryRequest asks a leader whether it has entries that the sender has applied.
+type HistoryRequest struct {
+	Group      uint32
+	Generation uint64
+	Term       uint64    // of the sender, after it has applied them
+	Entries    []EntryID `body:"required"`
+}
+
+// HistoryReply answers a HistoryRequest.
+type HistoryReply struct {
+	Lacks uint64 `body:"required"` // index of an entry that the leader certainly lacks, or 0
+}
+
+// checkLeader returns an error if the leader on a node does not answer, or lacks an entry that this
+// replica has applied. The leader of an older build is trusted.
+func (g *Group) checkLeader(ctx context.Context, leader string) error {
+	h := &g.fsm.history
+	q := HistoryRequest{Group: g.ID(), Generation: h.generation, Entries: h.all(), Term: g.raft.CurrentTerm()}
+	if len(q.Entries) == 0 || g.opts.Peers == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	switch reply, err := link.Ask[HistoryRequest, HistoryReply](ctx, g.opts.Peers, leader, RequestHistory, q); {
+	case h.lacked.Load():
+		return ErrOutdatedMajority
+	case reply.Lacks > 0:
+		return g.stopAndKeep(leader, reply.Lacks)
+	case link.IsUnsupported(err):
+		return nil
+	default:
+		return err
+	}
+}
+
+// onHistory handles a HistoryRequest. In the sender's term or a later one, it needs no majority: after a
+// restore, the majority waits for this answer.
+func (n *Node) onHistory(ctx context.Context, from string, q HistoryRequest) (HistoryReply, error) {
+	r, err := n.findReplica(q.Group)
+	if err != nil {
+		return HistoryReply{}, err
+	}
+	term, led := r.raft.CurrentTerm(), r.raft.State() == raft.Leader
+	if term < q.Term {
+		if err := r.Verify(ctx); err != nil {
+			return HistoryReply{}, err
+		}
+	}
+	entries := lastOf(q.Entries, historyMax)
+	i := slices.IndexFunc(entries, func(e EntryID) bool { return e.Index > r.raft.LastIndex() || r.excludes(e) })
+	switch {
+	case !led, r.raft.CurrentTerm() != term, r.fsm.history.generation != q.Generation:
+		return HistoryReply{}, transport.Errorf(api.CodeNotLeader, "this node does not lead generation %d of group %d", q.Generation, q.Group)
+	case i < 0:
+		return HistoryReply{}, nil
+	}
+	n.refusals.Log(slog.LevelError, "", r.outdated(n.opts.Name, from, entries[i].Index).Error(), from)
+	return HistoryReply{Lacks: entries[i].Index}, nil
+}
+
+// stopAndKeep ends the node with its data as it is, because its leader lacks an entry.
+func (g *Group) stopAndKeep(leader string, index uint64) error {
+	err := g.outdated(leader, g.opts.Node, index)
+	g.fsm.history.lacked.Store(true)
+	g.reportFatal(err)
+	return err
+}
+
+// outdated returns the error for an operator. Both sides may have confirmed entries since the folders were
+// copied, so only the operator knows which side is the outdated one.
+func (g *Group) outdated(leader, follower string, index uint64) error {
+	way := "stop a node whose folder was not replaced, run `ferry cluster recover --lost NODES` there, and start it: what only NODES have is lost"
+	if g.ID() != mainGroup {
+		way = "start the others, and run `ferry shard recover SHARD --lost NODES`, after `ferry cluster recover --lost NODES` " +
+			"if they are also a majority of main: what only NODES have is lost"
+	}
+	return fmt.Errorf("%w: the leader %s of %s lacks entry %d, which was confirmed. Node %s has it, keeps its data and stops. "+
+		"Stop the nodes that run with older copies of their folders (NODES), and start them with their newest folders. If those are gone, %s",
+		ErrOutdatedMajority, leader, describeGroup(g.fsm.currentCatalog().Layout, g.ID()), index, follower, way)
+}

@@ -1,0 +1,162 @@
+package cluster
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/transport"
+)
+
+// inBothForms runs a test on three nodes without shards, and on three with the shard billing.
+func inBothForms(t *testing.T, test func(t *testing.T, s *nodeSim)) {
+	for _, shards := range []bool{false, true} {
+		t.Run(fmt.Sprint("shards=", shards), func(t *testing.T) {
+			withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+				if shards {
+					s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "billing"})
+					s.settle()
+				}
+				test(t, s)
+			})
+		})
+	}
+}
+
+// copyStores returns the log with the stable store, and the snapshots. They must have no message bodies.
+func copyStores(t *testing.T, from Stores) (*raft.InmemStore, *memorySnapshots) {
+	to := raft.NewInmemStore()
+	first, _ := from.Log.FirstIndex()
+	for l := new(raft.Log); from.Log.GetLog(first, l) == nil; l, first = new(raft.Log), first+1 {
+		require.NoError(t, to.StoreLog(l))
+	}
+	for _, key := range [][]byte{currentTerm, generationKey} {
+		n, _ := from.Stable.GetUint64(key)
+		require.NoError(t, to.SetUint64(key, n))
+	}
+	return to, &memorySnapshots{snaps: slices.Clone(from.Snapshots.(*memorySnapshots).snaps)}
+}
+
+// copyFolder returns a stopped host with a copy of the data of another one.
+func copyFolder(t *testing.T, h *host) *host {
+	c := &host{name: h.name, at: h.at, meta: &MemoryMeta{id: h.meta.id, saved: true, catalog: h.meta.catalog}, more: newFurtherStores()}
+	c.log, c.snaps = copyStores(t, h.mainStores())
+	for group, f := range h.more.all {
+		log, snaps := copyStores(t, f.Stores)
+		c.more.all[group] = &folder{Stores: Stores{Log: log, Stable: log, Snapshots: snaps, Bodies: bodiesOf(snaps)}}
+	}
+	return c
+}
+
+func TestNodeKeepsItsDataFromAnOutdatedMajority(t *testing.T) {
+	nothing := func(*nodeSim, uint32) {}
+	snapshot := func(s *nodeSim, group uint32) { require.NoError(s.t, s.hosts["c"].Group(group).Snapshot()) }
+	rebuild := func(s *nodeSim, group uint32) {
+		if c := s.hosts["c"]; group == mainGroup {
+			s.replaceDisk(c)
+		} else {
+			c.Group(group).stopAndRebuild(errWipe)
+		}
+		time.Sleep(silentMax + 20*time.Second)
+		s.mustCreate("billing.later")
+	}
+	overtake := func(s *nodeSim, group uint32) {
+		l := s.leaderOf(group).Group(group)
+		require.NoError(s.t, shortenTrailingLog(l))
+		for i := range 70 {
+			s.mustCreate(fmt.Sprint("billing.other", i))
+		}
+		require.NoError(s.t, l.Snapshot())
+	}
+	for name, c := range map[string]struct{ intact, outdated func(*nodeSim, uint32) }{
+		"in its log":                      {nothing, nothing},
+		"in its snapshot":                 {snapshot, nothing},
+		"the leader sends a snapshot":     {nothing, overtake},
+		"the leader does not know its ID": {rebuild, nothing},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothForms(t, func(t *testing.T, s *nodeSim) {
+				group, newest, intact := s.layout().Owner("billing.new"), s.hostsOf("a", "b"), s.hosts["c"]
+				s.mustCreate("billing.old")
+				time.Sleep(5 * time.Second)
+				s.crash(s.others(nil)...)
+				copies := []*host{copyFolder(t, newest[0]), copyFolder(t, newest[1])}
+				s.startAll(s.hostsOf(threeNodes...)...)
+				s.mustCreate("billing.new")
+				time.Sleep(time.Second)
+				c.intact(s, group)
+				time.Sleep(time.Second)
+				server, term, last := intact.Group(group).ServerID(), intact.Group(group).raft.CurrentTerm(), intact.Group(group).raft.LastIndex()
+				s.crash(s.others(nil)...)
+
+				s.hosts["a"], s.hosts["b"] = copies[0], copies[1]
+				s.startAll(copies...)
+				for s.leaderOf(group).Group(group).raft.CurrentTerm() < term { // or the intact node may be elected
+					s.crash(copies...)
+					s.startAll(copies...)
+				}
+				c.outdated(s, group)
+				for range 2 {
+					s.start(intact)
+					s.await(time.Minute, "the node stops", func() bool { return intact.Err() != nil })
+					require.ErrorIs(t, intact.Err(), ErrOutdatedMajority)
+					require.Equal(t, last, intact.Group(group).raft.LastIndex())
+					s.stop(intact)
+				}
+
+				s.crash(copies...)
+				s.hosts["a"], s.hosts["b"] = newest[0], newest[1]
+				s.startAll(newest[0], intact)
+				s.mustCreate("billing.after")
+				require.True(t, s.hasQueue("billing.new"))
+				require.Equal(t, server, intact.Group(group).ServerID())
+			})
+		})
+	}
+}
+
+func TestUnconfirmedEntriesAndOneOutdatedFolderStopNoNode(t *testing.T) {
+	inBothForms(t, func(t *testing.T, s *nodeSim) {
+		group := s.layout().Owner("billing.old")
+		s.mustCreate("billing.old")
+		deposed := s.leaderOf(group)
+		s.cutOff(deposed)
+		_, err := propose(deposed.Group(group), 1)
+		require.Error(t, err)
+		s.mustCreate("billing.new")
+		s.crash(s.others(nil)...)
+		for _, h := range []*host{deposed, copyFolder(t, deposed)} {
+			s.hosts[h.name] = h
+			s.startAll(s.hostsOf(threeNodes...)...)
+			s.mustDelete("billing.new")
+			index := s.mustCreate("billing.new")
+			time.Sleep(10 * time.Second)
+			for _, h := range s.hosts {
+				require.NoError(t, h.Err())
+				require.GreaterOrEqual(t, h.Group(group).fsm.history.lastIndex(), index)
+			}
+			s.crash(s.others(nil)...)
+		}
+	})
+}
+
+func TestHistoryIsBoundedAndIgnoredIfDamaged(t *testing.T) {
+	var h, loaded, damaged history
+	for i := range uint64(1000) {
+		h.add(EntryID{Index: i, Term: i / 10, WallMillis: 1})
+	}
+	h.add(EntryID{Index: 5, WallMillis: 1})
+	stable := raft.NewInmemStore()
+	require.NoError(t, h.save(stable))
+	require.NoError(t, loaded.load(stable))
+	require.Len(t, loaded.all(), historyMax)
+	require.Equal(t, []EntryID{{Index: 990, Term: 99, WallMillis: 1}, {Index: 999, Term: 99, WallMillis: 1}}, lastOf(loaded.all(), 2))
+	raw, _ := stable.Get(historyKey)
+	raw[len(raw)-3]++
+	require.NoError(t, damaged.load(stable))
+	require.Empty(t, damaged.all())
+}
