@@ -113,18 +113,6 @@ func (n *Node) control(ctx context.Context, r *replica, c transport.Control) (_ 
 	return transport.QueryReply{Index: r.raft.CommitIndex(), Body: body}, nil
 }
 
-// removeOrFind performs ControlRemove or ControlFind, and returns the ID of the server.
-func (n *Node) removeOrFind(ctx context.Context, r *replica, c transport.Control) (string, error) {
-	if r.fsm.currentCatalog().Layout.Exists() {
-		return shardParts{n}.removeNode(ctx, c)
-	}
-	id, err := n.findServer(ctx, r, c.Node)
-	if err == nil && c.Kind == ControlRemove {
-		err = n.remove(ctx, r, id)
-	}
-	return string(id), err
-}
-
 func (n *Node) transferLeader(ctx context.Context, r *replica, node string) error {
 	if node == n.opts.Name {
 		return nil // it leads already

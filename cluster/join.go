@@ -97,6 +97,8 @@ func (j *joiner) join(ctx context.Context) bool {
 	for _, node := range j.targets() {
 		reply, err := link.Ask[JoinRequest, JoinReply](ctx, n.peers, node, RequestJoin, q)
 		switch {
+		case (reply.Removed || errors.Is(err, api.CodeFenced)) && r.checkLeader(ctx, node) != nil:
+			return false // an outdated leader does not know a server that has joined later
 		case err == nil:
 			if reply.Removed && n.id.get().Placed {
 				if err := r.leave("its leader has removed it"); err != nil && !shortage.Is(err) { // else it asks again

@@ -38,6 +38,7 @@ type keeper struct {
 	warnings rareWarnings
 	unread   bool                // the source could not be read for a temporary reason
 	damaged  controller.Position // of the source that has holding.damage
+	unopened uint64              // the generations below this one were never open
 }
 
 // holding is what a keeper has beside its replica.

@@ -14,32 +14,68 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
+// removeOrFind performs ControlRemove or ControlFind, and returns the ID of the server.
+func (n *Node) removeOrFind(ctx context.Context, r *replica, c transport.Control) (string, error) {
+	id, err := n.findServer(ctx, r, c.Node)
+	switch {
+	case err != nil, c.Kind == ControlFind:
+	case r.fsm.currentCatalog().Layout.Exists():
+		err = n.controller.Remove(ctx, nodeOf(id), string(id), n.checkVoters)
+	default:
+		err = n.remove(ctx, r, id)
+	}
+	return string(id), err
+}
+
+// clusterServers returns the servers that an operator can remove, and whether that list is committed. They
+// are the data folders in the layout, or else the members of main.
+func (r *replica) clusterServers() (ids []string, committed bool) {
+	l := r.node.catalog.Current().Newest(r.fsm.currentCatalog()).Layout
+	if !l.Exists() {
+		servers, committed := r.committedServers()
+		return serverIDs(servers), committed
+	}
+	for _, n := range l.Nodes {
+		ids = append(ids, n.Folder)
+	}
+	return ids, true
+}
+
 // findServer returns the server for a server ID or a node name. If a remove command is
 // repeated because its answer was lost, it must not remove the server that has replaced
-// the removed one. So a node name is refused if a server of that node was removed
-// within the last day. A server ID always works.
+// the removed one. So a node name is refused if a server of that node was removed or
+// replaced within the last day. A server ID always works.
 func (n *Node) findServer(ctx context.Context, r *replica, name string) (raft.ServerID, error) {
-	servers, committed := r.committedServers()
+	servers, committed := r.clusterServers()
 	if !committed {
 		return "", transport.Errorf(api.CodeBusy, "another configuration change is in progress")
 	}
 	var named []raft.ServerID
 	for _, s := range servers {
-		if string(s.ID) == name {
-			return s.ID, nil
+		switch id := raftID(s); {
+		case s == name:
+			return id, nil
+		case s == folderOf(name):
+			return "", transport.Errorf(api.CodeInvalid, "%s is one replica of node %s: in a cluster with shards, name the node. "+
+				"A replica that has a successor goes by itself", name, nodeOf(id))
+		case nodeOf(id) == name:
+			named = append(named, id)
 		}
-		if nodeOf(s.ID) == name {
-			named = append(named, s.ID)
+	}
+	for _, s := range slices.Backward(n.catalog.Layout().Removed) { // for longer than a day
+		if s == folderOf(name) || len(named) == 0 && nodeOf(raftID(s)) == name {
+			return raftID(s), nil
 		}
 	}
 	var gone []RemovedServer
-	for _, s := range n.removedServers(ctx, r) {
-		if s.ServerID == name {
-			return raftID(name), nil
+	for _, s := range n.removedServers(ctx, servers) {
+		if s.ServerID == folderOf(name) {
+			return raftID(s.ServerID), nil
 		}
 		if nodeOf(raftID(s.ServerID)) == name {
 			gone = append(gone, s)
@@ -47,7 +83,7 @@ func (n *Node) findServer(ctx context.Context, r *replica, name string) (raft.Se
 	}
 	switch {
 	case len(named) == 0 && len(gone) == 0:
-		return "", transport.Errorf(api.CodeNotFound, "group %d has no server %q", r.ID(), name)
+		return "", transport.Errorf(api.CodeNotFound, "the cluster has no node or server %.200q: see %v", name, remedy.Ferry("cluster status"))
 	case len(named) == 0:
 		return raftID(gone[len(gone)-1].ServerID), nil
 	case len(gone) > 0:
@@ -97,21 +133,31 @@ func (r *replica) removeServer(id raft.ServerID) error {
 	if err := configError(r.raft.RemoveServer(id, 0, requestTimeout)); err != nil {
 		return err
 	}
-	r.recordServers(r.servers())
+	if !r.node.catalog.Layout().Exists() {
+		r.recordServers(serverIDs(r.servers()))
+	}
 	return nil
 }
 
 // checkRemoval returns an error if the removal would leave the group without a
 // connected majority.
 func (n *Node) checkRemoval(r *replica, target raft.Server) error {
-	if target.Suffrage != raft.Voter {
+	return n.checkVoters(r.ID(), serverIDs(votersOf(r.servers())), string(target.ID))
+}
+
+// checkVoters returns an error if the voters of a group have no connected majority without the target,
+// which is a server, or a node with all its servers.
+func (n *Node) checkVoters(group uint32, voters []string, target string) error {
+	rest := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == target || nodeOf(raftID(id)) == target })
+	q, advice := n.quorumOf(rest), "another node needs a replica first"
+	switch {
+	case len(rest) == len(voters), q.voters > 0 && !q.lost():
 		return nil
+	case q.voters > 0:
+		advice = "first start " + strings.Join(q.silent, ", ") + ", and wait until `ferry cluster status` shows healthy voters"
 	}
-	if q := n.quorum(r, target.ID); q.voters == 0 || q.lost() {
-		return transport.Errorf(api.CodeConflict,
-			"cannot remove server %s: group %d would have %d voters, of which %d are reachable", target.ID, r.ID(), q.voters, q.reached)
-	}
-	return nil
+	return transport.Errorf(api.CodeConflict, "cannot remove %s: %s would have %d voters, of which %d are reachable: %s",
+		target, describeGroup(n.catalog.Layout(), group), q.voters, q.reached, advice)
 }
 
 const (
@@ -131,8 +177,8 @@ type RemovedServer struct {
 
 func (s RemovedServer) at() time.Time { return time.UnixMilli(s.AtMs) }
 
-// removals stores the servers that were removed from a group within the last day. Every
-// node compares each committed configuration with the one before. So a new leader knows
+// removals stores the servers that were removed from the cluster within the last day. Every
+// replica compares each list of clusterServers with the one before. So a new leader knows
 // the removals of the last one, even if it skipped the entry because of a snapshot.
 type removals struct {
 	stable raft.StableStore
@@ -210,18 +256,15 @@ func recent(all []RemovedServer, now time.Time) (out []RemovedServer) {
 	return out
 }
 
-// updateRemovals stores the latest configuration if it is committed.
+// updateRemovals stores the servers of the cluster if their list is committed.
 func (r *replica) updateRemovals() {
-	all, committed := r.committedServers()
-	if !committed || len(all) == 0 {
-		return
+	if servers, committed := r.clusterServers(); committed && len(servers) > 0 {
+		r.recordServers(servers)
 	}
-	r.recordServers(all)
 }
 
-// recordServers stores the servers of a committed configuration.
-func (r *replica) recordServers(all []raft.Server) {
-	servers := serverIDs(all)
+// recordServers stores a committed list of servers.
+func (r *replica) recordServers(servers []string) {
 	if err := r.removals.update(servers, time.Now()); err != nil {
 		r.log.Warn("could not save the removed servers", "error", err)
 	}
@@ -261,19 +304,21 @@ type RemovalsReply struct {
 	Removed []RemovedServer
 }
 
-func (n *Node) onRemovals(_ context.Context, _ string, q RemovalsRequest) (RemovalsReply, error) {
-	r, err := n.findReplica(q.Group)
-	if err != nil {
-		return RemovalsReply{}, err
+// onRemovals answers from all replicas, because that of main may be newer than a removal.
+func (n *Node) onRemovals(context.Context, string, RemovalsRequest) (reply RemovalsReply, _ error) {
+	for _, r := range n.replicas.all() {
+		if !r.hasEnded() {
+			r.updateRemovals()
+			reply.Removed = append(reply.Removed, r.removals.removed(time.Now())...)
+		}
 	}
-	r.updateRemovals()
-	return RemovalsReply{Removed: r.removals.removed(time.Now())}, nil
+	return reply, nil
 }
 
 // removedServers asks all connected nodes for the servers that were removed within the
 // last day, and returns them ordered by time. This node may have joined after a
 // removal.
-func (n *Node) removedServers(ctx context.Context, r *replica) []RemovedServer {
+func (n *Node) removedServers(ctx context.Context, present []string) []RemovedServer {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	var nodes []string
@@ -282,8 +327,9 @@ func (n *Node) removedServers(ctx context.Context, r *replica) []RemovedServer {
 	}
 	all := make(map[string]int64)
 	// A node whose build does not store removals does not answer.
-	for _, reply := range link.AskAll[RemovalsRequest, RemovalsReply](ctx, n.peers, nodes, RequestRemovals, RemovalsRequest{Group: r.ID()}) {
+	for _, reply := range link.AskAll[RemovalsRequest, RemovalsReply](ctx, n.peers, nodes, RequestRemovals, RemovalsRequest{Group: mainGroup}) {
 		for _, s := range recent(reply.Removed, time.Now()) {
+			s.ServerID = folderOf(s.ServerID) // an older build reports replicas
 			if at, known := all[s.ServerID]; !known || s.AtMs < at {
 				all[s.ServerID] = s.AtMs
 			}
@@ -291,7 +337,7 @@ func (n *Node) removedServers(ctx context.Context, r *replica) []RemovedServer {
 	}
 	var out []RemovedServer
 	for id, at := range all {
-		if !r.member(id) {
+		if !slices.Contains(present, id) {
 			out = append(out, RemovedServer{ServerID: id, AtMs: at})
 		}
 	}
@@ -359,4 +405,16 @@ func (p *pilot) isStable(id raft.ServerID) bool {
 	}
 	x := p.state.Servers[id]
 	return x != nil && x.Health.IsStable(time.Now(), pilotStableFor)
+}
+
+func (n *Node) quorumOf(voters []string) (q quorum) {
+	q.voters = len(voters)
+	for _, id := range voters {
+		if n.roster.connected(raftID(id)) {
+			q.reached++
+		} else {
+			q.silent = append(q.silent, nodeOf(raftID(id)))
+		}
+	}
+	return q
 }

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -36,7 +36,8 @@ func (h *host) control(t *testing.T, kind, target string) (serverID string, err 
 func (s *nodeSim) replaceDisk(h *host) {
 	s.t.Helper()
 	s.stop(h)
-	h.meta, h.log, h.snaps = &MemoryMeta{}, raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+	h.meta, h.log, h.snaps = &MemoryMeta{}, raft.NewInmemStore(), &memorySnapshots{}
+	h.more = nil
 	s.start(h)
 }
 
@@ -63,10 +64,7 @@ func isVoter(n *Node, serverID string) bool {
 // operator repeats the command. The leader has changed, and the new one joined after
 // the removal.
 func TestRepeatedRemovalKeepsTheReplacement(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := newNodeSim(t, nil)
-		defer s.close()
-		s.formed("a", "b", "c")
+	inBothForms(t, func(t *testing.T, s *nodeSim) {
 		h := s.hosts["c"]
 		old := h.ServerID()
 		if id, err := s.hosts["a"].control(t, ControlRemove, "c"); err != nil || id != old {
@@ -104,9 +102,52 @@ func TestRepeatedRemovalKeepsTheReplacement(t *testing.T) {
 			t.Errorf("by server id: %s, %v", id, err)
 		}
 		s.allDown(2 * time.Hour)
+		time.Sleep(5 * time.Second) // every shard elects a leader
 		if id, err := s.hosts["a"].control(t, ControlRemove, "c"); err != nil || id != h.ServerID() {
 			t.Errorf("after a day: removed %s, %v", id, err)
 		}
+	})
+}
+
+func TestRemovalAfterANewDiskKeepsTheMajorityAndTheNode(t *testing.T) {
+	inBothForms(t, func(t *testing.T, s *nodeSim) {
+		a, c := s.hosts["a"], s.hosts["c"]
+		old := c.ServerID()
+		s.replaceDisk(c)
+		time.Sleep(5 * time.Second)
+		_, err := a.control(t, ControlRemove, "b")
+		require.ErrorContains(t, err, "would have 2 voters, of which 1 are reachable", "c runs, but its voter is gone")
+		time.Sleep(silentMax + 10*time.Second)
+		_, err = a.control(t, ControlRemove, "c")
+		require.ErrorContains(t, err, "use its server ID")
+		_, err = a.control(t, ControlRemove, old)
+		require.NoError(t, err)
+		require.True(t, c.Votes())
+		_, err = a.control(t, ControlRemove, "x")
+		require.ErrorContains(t, err, `no node or server "x"`)
+	})
+}
+
+func TestAdviceOfARefusedRemovalWorks(t *testing.T) {
+	inBothForms(t, func(t *testing.T, s *nodeSim) {
+		s.stop(s.hosts["c"])
+		time.Sleep(5 * time.Second)
+		_, err := s.hosts["b"].control(t, ControlRemove, "a")
+		require.ErrorContains(t, err, "first start c")
+		require.NotContains(t, err.Error(), "drain")
+		s.start(s.hosts["c"])
+		time.Sleep(5 * time.Second)
+		s.removeNode("a")
+	})
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "lone", Replicas: 1})
+		s.grow("d")
+		h := s.leaderOf(1)
+		_, err := h.control(t, ControlRemove, h.name)
+		require.ErrorContains(t, err, "`ferry cluster drain "+h.name+"`")
+		require.NoError(t, s.drain(h.name))
+		s.settle()
+		s.removeNode(h.name)
 	})
 }
 

@@ -59,6 +59,12 @@ func (s *nodeSim) setUser(name string) {
 
 // requireRestored waits for the shards, and compares them with those of savedShards.
 func (s *nodeSim) requireRestored(from savedCluster) {
+	defer func() {
+		for _, h := range s.hosts {
+			_, _, aside := h.more.count()
+			require.Zero(s.t, aside, "node %s keeps old folders", h.name)
+		}
+	}()
 	s.t.Helper()
 	s.settle()
 	require.Equal(s.t, savedQueues, s.readyNow())

@@ -224,16 +224,6 @@ func (p shardParts) onUnused(_ context.Context, _ string, q controller.ShardRequ
 	return reply, nil
 }
 
-// removeNode performs ControlFind and ControlRemove in a cluster with a layout, and returns
-// the ID of the node's data folder.
-func (p shardParts) removeNode(ctx context.Context, c transport.Control) (folder string, err error) {
-	now, _ := p.Leading()
-	if folder, err = controller.Find(now.Layout, c.Node); err == nil && c.Kind == ControlRemove {
-		err = p.n.controller.Remove(ctx, folder)
-	}
-	return folder, err
-}
-
 // isLeaderless reports whether a request must be repeated at the next leader.
 func isLeaderless(err error) bool {
 	return errors.Is(err, api.CodeNotLeader) || errors.Is(err, api.CodeNoLeader)

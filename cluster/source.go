@@ -125,13 +125,16 @@ func getNumber(s raft.StableStore, key []byte) (uint64, error) {
 
 // dropSource drops a source that no recovery can need any more. The data of a disk shard's
 // earlier generation may have confirmed messages that the recovery has lost, so it is only
-// moved aside.
+// moved aside. A shard that was never open, as during a restore, has confirmed none.
 func (k *keeper) dropSource(l *layout.Layout) error {
 	n := k.node
+	s, r := l.Shard(k.group), k.set.get(k.group)
+	if s != nil && s.Opened < s.Created && s.Recovery == 0 {
+		k.unopened = s.Generation
+	}
 	if !n.id.get().hasSource(k.group) || k.unread {
 		return nil
 	}
-	s, r := l.Shard(k.group), k.set.get(k.group)
 	switch {
 	case k.held.Load().source.Generation > l.Revision: // a restore may have used the number of a deleted shard
 		return nil
@@ -141,7 +144,7 @@ func (k *keeper) dropSource(l *layout.Layout) error {
 	case s.Lists(n.opts.Name) && (r == nil || r.generation != s.Generation || r.roleOf(r.ServerID()) != voter):
 		return nil
 	}
-	aside := s != nil && (s.Durability == api.DurabilityDisk || k.held.Load().damage != nil) && s.Generation > s.Created
+	aside := s != nil && (s.Durability == api.DurabilityDisk || k.held.Load().damage != nil) && s.Generation > max(s.Created, k.unopened)
 	if err := n.opts.DropSource(k.group, aside); err != nil {
 		return fmt.Errorf("drop the retired data of group %d: %w", k.group, err)
 	}

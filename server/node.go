@@ -164,7 +164,7 @@ func (n *node) openCluster(version string) error {
 
 		DeleteStores: func(group uint32) error { return store.Delete(groupDir(c, group)) },
 		KeepStores:   func(group uint32) error { return store.KeepAsSource(groupDir(c, group)) },
-		DropSource:   func(group uint32, aside bool) error { return dropSource(c, group, aside, n.log) },
+		DropSource:   func(group uint32, aside bool) error { return store.DropSource(groupDir(c, group), aside) },
 
 		Zone: c.Zone,
 

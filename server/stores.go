@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -86,18 +85,6 @@ func wipeStores(c *config.Config, group uint32, log *slog.Logger) error {
 	to, err := store.Rebuild(groupDir(c, group))
 	if err == nil && to != "" {
 		log.Warn("the state of the group was moved", "group", group, "to", to)
-	}
-	return err
-}
-
-// dropSource implements cluster.NodeOptions.DropSource.
-func dropSource(c *config.Config, group uint32, aside bool, log *slog.Logger) error {
-	dir := groupDir(c, group)
-	_, missing := os.Stat(store.SourceDir(dir))
-	err := store.DropSource(dir, aside)
-	if err == nil && aside && missing == nil {
-		log.Warn("the state of an earlier generation of the group was moved aside: ferry doctor lists it",
-			"group", group, "to", store.SourceDir(dir)+".old-N")
 	}
 	return err
 }

@@ -264,8 +264,8 @@ func (c *Controller) recoverShard(ctx context.Context, q transport.ShardRecovery
 		case !q.DryRun && (led && !down && s.Generation > s.Created || begun && !shown && !slices.ContainsFunc(q.Lost, s.Lists)):
 			return nil // a repetition
 		case led:
-			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: to replace a node, see %v",
-				s.Name, lead.Node, remedy.Ferry("cluster drain"))
+			return transport.Errorf(api.CodeConflict, "shard %s has the leader %s, and needs no recovery: see %v",
+				s.Name, lead.Node, remedy.Ferry("shard show", s.Name))
 		}
 		if notes, err = c.giveUp(ctx, l, edit, s, q.Lost); err == nil && q.DryRun {
 			return errDryRun

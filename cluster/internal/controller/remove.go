@@ -3,7 +3,6 @@ package controller
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
@@ -11,41 +10,31 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// Find returns the data folder of the node with a name or a data folder. It also finds a
-// folder that has left the cluster.
-func Find(l *layout.Layout, name string) (folder string, _ error) {
-	for _, n := range l.Nodes {
-		switch {
-		case n.Name == name, n.Folder == name:
-			return n.Folder, nil
-		case strings.HasPrefix(name, n.Folder+"."):
-			return "", transport.Errorf(api.CodeInvalid, "%s is one replica of node %s: in a cluster with shards, name the node. "+
-				"A replica that has a successor goes by itself", name, n.Name)
-		}
-	}
-	for _, folder := range slices.Backward(l.Removed) {
-		if folder == name || strings.HasPrefix(folder, name+"-") && !strings.Contains(folder[len(name)+1:], "-") {
-			return folder, nil
-		}
-	}
-	return "", errNoNode(name)
-}
+// VoterCheck returns an error if the voters of a group, which are server IDs, cannot do without a node.
+type VoterCheck func(group uint32, voters []string, node string) error
 
-// Remove takes the node with a data folder out of every shard, and then out of the layout.
-func (c *Controller) Remove(ctx context.Context, folder string) error {
+// Remove takes a node with a data folder out of every shard, and then out of the layout. If the node has
+// another folder by now, it stays, and only the old folder cannot return.
+func (c *Controller) Remove(ctx context.Context, node, folder string, check VoterCheck) error {
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	listed := func(l *layout.Layout) int {
 		return slices.IndexFunc(l.Nodes, func(n layout.Node) bool { return n.Folder == folder })
 	}
+	needed := false // a shard needs the vote of the node
 	_, err := c.update(ctx, func(_, edit *layout.Layout) error {
 		i := listed(edit)
 		if i < 0 {
-			return nil
+			return c.banReplaced(ctx, edit, node, folder)
 		}
 		n := &edit.Nodes[i]
-		for i := range edit.Shards {
-			if err := c.checkRemoval(edit, &edit.Shards[i], n); err != nil {
+		if !n.Removing || edit.Banned(folder) { // otherwise a leader may be handing over
+			err := c.checkShards(ctx, edit, node, func(group uint32, voters []string, node string) error {
+				err := check(group, voters, node)
+				needed = err != nil
+				return err
+			})
+			if err != nil {
 				return err
 			}
 		}
@@ -60,6 +49,9 @@ func (c *Controller) Remove(ctx context.Context, folder string) error {
 		c.o.Logger.Warn("removing a node", "other", n.Name, "server", n.Folder)
 		return nil
 	})
+	if needed {
+		return c.adviseDrain(ctx, node, err)
+	}
 	if err != nil {
 		return err
 	}
@@ -78,22 +70,41 @@ func (c *Controller) Remove(ctx context.Context, folder string) error {
 	return transport.Errorf(api.CodeUnknownOutcome, "the removal of server %s has begun, and goes on: see %v", folder, remedy.Ferry("shard list"))
 }
 
-// checkRemoval returns an error if a shard would have no connected majority without a node.
-func (c *Controller) checkRemoval(l *layout.Layout, s *layout.Shard, n *layout.Node) error {
-	node := n.Name
-	if !s.Lists(node) || n.Removing && !l.Banned(n.Folder) { // a leader may be handing over
+// banReplaced bans an earlier data folder of a node, unless a shard without a leader may need it.
+func (c *Controller) banReplaced(ctx context.Context, edit *layout.Layout, node, folder string) error {
+	if edit.Banned(folder) {
 		return nil
 	}
-	lead, led := c.o.Catalog.Lead(s.Group)
-	if !led || !s.IsOpen() && !s.IsFounding() {
-		return transport.Errorf(api.CodeConflict, "cannot remove node %s: its shard %s has no leader. Start its other nodes, or see %v",
-			node, s.Name, remedy.Ferry("shard show", s.Name))
-	}
-	others := slices.DeleteFunc(slices.Clone(lead.Voters), func(voter string) bool { return voter == node })
-	reached := len(slices.DeleteFunc(slices.Clone(others), func(voter string) bool { return !c.up(l)(voter) }))
-	if reached <= len(others)/2 {
-		return transport.Errorf(api.CodeConflict, "cannot remove node %s: shard %s would have %d voters, of which %d are reachable. See %v",
-			node, s.Name, len(others), reached, remedy.Ferry("cluster drain", node))
+	edit.Ban(folder)
+	return c.checkShards(ctx, edit, node, func(uint32, []string, string) error { return nil })
+}
+
+// checkShards calls check with the voters of each shard of a node. All these shards must have a leader.
+func (c *Controller) checkShards(ctx context.Context, l *layout.Layout, node string, check VoterCheck) error {
+	for i := range l.Shards {
+		s := &l.Shards[i]
+		if !s.Lists(node) {
+			continue
+		}
+		var voters []string
+		if lead, _ := c.o.Catalog.Lead(s.Group); l.Node(lead.Node) != nil && (s.IsOpen() || s.IsFounding()) {
+			voters = c.ask(ctx, l, s, []string{lead.Node}).best().Best.Voters
+		}
+		if len(voters) == 0 {
+			return transport.Errorf(api.CodeConflict, "cannot remove node %s: its shard %s has no leader. Start its other nodes, or see %v",
+				node, s.Name, remedy.Ferry("shard show", s.Name))
+		}
+		if err := check(s.Group, voters, node); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+// adviseDrain adds the drain of a node to the refusal of its removal, if that drain would be accepted.
+func (c *Controller) adviseDrain(ctx context.Context, node string, refusal error) error {
+	if _, err := c.drain(ctx, transport.Control{Node: node, Body: transport.Marshal(&transport.PlacementChange{DryRun: true})}); err != nil {
+		return refusal
+	}
+	return transport.Errorf(api.CodeConflict, "%s. Or move its replicas first with `%v`", transport.AsError(refusal).Message, remedy.Ferry("cluster drain", node))
 }

@@ -57,7 +57,7 @@ type ReceiverOptions struct {
 	Term         func() uint64              // returns raft's current term
 	CannotFollow func() bool                // reports whether the replica refuses the entries of its leader
 
-	// AdmitEntries returns an error if the replica has no room for the entries of a request.
+	// AdmitEntries returns an error if the replica cannot or must not store the entries of a request.
 	AdmitEntries func(*raft.AppendEntriesRequest) error
 
 	// Unload is called before a snapshot is decoded, and may free the memory of the replica's
