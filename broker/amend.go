@@ -93,7 +93,7 @@ func lacksAttributes(g Group, items []api.AmendItem) (lacks bool) {
 // node with an older build could not decode the command, and would stop.
 func prepareEdit(in *intake, x *command.Amend) error {
 	if !in.shard.version().EditsMessages() {
-		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: upgrade all nodes")
+		return refuse(api.CodeUnsupported, "editing a message needs machine version 2: %s", in.shard.versionAdvice())
 	}
 	if err := keepEnvelope(in.o, in.shard.group, x); err != nil {
 		return err

@@ -51,7 +51,14 @@ func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query, u
 		why.Text, why.Name = theLeader(l, sh, leader)+" does not answer: "+err.Error(), leader
 	}
 	reply, err := qs.askReplica(ctx, sh, q, users)
-	if errors.Is(err, api.CodeNoLeader) { // so it is not even known whether the queue exists
+	return withoutLeader(q, why, reply, err)
+}
+
+// withoutLeader puts the reason why no leader answers before the explanation of a replica. A replica
+// that lacks the queue may be behind, so only a leader can say that it does not exist.
+func withoutLeader(q *transport.Query, why transport.ExplainReason, reply transport.QueryReply, err error) (transport.QueryReply, error) {
+	if errors.Is(err, api.CodeNoLeader) || errors.Is(err, api.CodeNotFound) {
+		why.Text += ". It is not known whether the queue exists"
 		reply, err = transport.QueryReply{Stale: true, Body: transport.ExplainReply{Queue: q.Name}.AppendTo(nil)}, nil
 	}
 	return addReasons(reply, err, func(x []transport.ExplainReason) []transport.ExplainReason { return slices.Insert(x, 0, why) })
@@ -105,10 +112,12 @@ func (qs *queries) explainAsLeader(ctx context.Context, sh *shard, q *transport.
 	case errors.Is(err, api.CodeNotLeader):
 		return transport.QueryReply{}, err
 	case err != nil:
-		return qs.explainLocally(ctx, sh, q, transport.ExplainReason{
+		why := transport.ExplainReason{
 			Kind: api.ExplainNoQuorum, Name: qs.o.Node,
 			Text: theLeader(layoutOf(qs.o), sh, qs.o.Node) + " reaches no majority: " + err.Error(),
-		})
+		}
+		reply, err := qs.explainLocally(ctx, sh, q)
+		return withoutLeader(q, why, reply, err)
 	}
 	reply, err := qs.explainLocally(ctx, sh, q)
 	if sh.group.get() != g {
@@ -155,11 +164,10 @@ func (qs *queries) slowAt(ctx context.Context, node string, ask []byte) (full []
 	return full
 }
 
-// explainLocally explains a queue from this node's state. The reasons in first are already
-// known, and are the most important ones.
-func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Query, first ...transport.ExplainReason) (transport.QueryReply, error) {
+// explainLocally explains a queue from this node's state.
+func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Query) (transport.QueryReply, error) {
 	reply := transport.QueryReply{Stale: true}
-	x := transport.ExplainReply{Queue: q.Name, Reasons: first}
+	x := transport.ExplainReply{Queue: q.Name}
 	var ok bool
 	polled := polledQueues(ctx, sh)
 	sh.group.View(func(s *fsm.View) {
@@ -168,7 +176,7 @@ func (qs *queries) explainLocally(ctx context.Context, sh *shard, q *transport.Q
 		if id, _ := s.QueueID(q.Name); polled(id) {
 			reasons = reasonsOfPolled(s, id, reasons)
 		}
-		x.Reasons = slices.Concat(x.Reasons, reasons, routeReasons(s, sh, q.Name), scheduleReasons(s, q.Name))
+		x.Reasons = slices.Concat(reasons, routeReasons(s, sh, q.Name), scheduleReasons(s, q.Name))
 		reply.Index = s.Index()
 	})
 	if !ok {

@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -240,4 +242,38 @@ func TestExplainFullConnection(t *testing.T) {
 			t.Fatalf("%+v", r)
 		}
 	}
+}
+
+func TestOnlyALeaderSaysThatAQueueDoesNotExist(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		near, far := attached(t, p.a, 1), attached(t, p.b, 2)
+		consumers := func() api.Code {
+			stream := far.send(transport.OpQuery, transport.Query{Kind: transport.QueryConsumers, Name: "q"})
+			var e transport.Error
+			require.NoError(t, e.Decode(far.next("an error", func(f transport.Frame) bool { return f.Stream == stream }).Payload))
+			return e.Code
+		}
+		require.Equal(t, api.CodeNotFound, consumers())
+
+		disconnect(p.pa, p.pb, p.a, p.b)
+		p.g.mu.Lock()
+		p.g.verify = transport.Errorf(api.CodeTimeout, "no majority")
+		p.g.mu.Unlock()
+		for c, want := range map[*testClient]string{near: api.ExplainNoQuorum, far: api.ExplainNoLeader} {
+			kinds, reply := c.explained("q")
+			require.Equal(t, []string{want}, kinds)
+			require.Contains(t, reply.Reasons[0].Text, "not known whether the queue exists")
+		}
+		require.Equal(t, api.CodeNoLeader, consumers())
+	})
+}
+
+func TestOnlyALeaderSaysThatNodesNeedAnUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t)
+		synctest.Wait()
+		require.ErrorContains(t, p.a.shards.main.require(command.VersionCurrent+1, "this"), ": upgrade all nodes")
+		require.ErrorContains(t, p.b.shards.main.require(command.VersionCurrent+1, "this"), "node b is still catching up")
+	})
 }

@@ -39,7 +39,7 @@ func (in *intake) namedHeader(h *transport.OpHeader, name string, texts ...strin
 func (in *intake) createHeader(h *transport.OpHeader, d api.Durability, name string, texts ...string) (command.OpHeader, error) {
 	head, err := in.namedHeader(h, name, texts...)
 	if err == nil && d != api.DurabilityDisk && !in.shard.version().AllowsShards() {
-		err = refuse(api.CodeUnsupported, "memory queues and topics need machine version %d: upgrade all nodes", command.VersionShards)
+		err = refuse(api.CodeUnsupported, "memory queues and topics need machine version %d: %s", command.VersionShards, in.shard.versionAdvice())
 	}
 	return head, err
 }

@@ -320,7 +320,9 @@ func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply tr
 	case q.Kind == transport.QueryExplain:
 		reply, err = qs.explain(ctx, sh, &q, x.users)
 	case q.Stale, q.Kind == transport.QueryConsumers:
-		reply, err = qs.askReplica(ctx, sh, &q, x.users)
+		if reply, err = qs.askReplica(ctx, sh, &q, x.users); !q.Stale && errors.Is(err, api.CodeNotFound) {
+			err = qs.confirmNotFound(ctx, sh, q.Name)
+		}
 	default:
 		reply, err = qs.askLeader(ctx, sh, &q)
 	}
@@ -331,6 +333,15 @@ func (qs *queries) ask(ctx context.Context, x *routedQuery, sh *shard) (reply tr
 		err = x.notCompared[sh.id] // a leader has answered after all, and may have newer rules
 	}
 	return reply, err
+}
+
+// confirmNotFound returns the error for a queue that a replica lacks. It has CodeNotFound only if
+// the leader lacks the queue too.
+func (qs *queries) confirmNotFound(ctx context.Context, sh *shard, queue string) error {
+	if _, err := qs.askLeader(ctx, sh, &transport.Query{Kind: transport.QueryQueue, Group: sh.id, Name: queue}); err != nil {
+		return err
+	}
+	return transport.Errorf(api.CodeNoLeader, "node %s is catching up, and does not know queue %q yet", qs.o.Node, queue)
 }
 
 // askLeader answers a query from the state of the shard's leader.

@@ -144,7 +144,16 @@ func (sh *shard) require(v command.Version, feature string) error {
 	if sh.version() >= v {
 		return nil
 	}
-	return transport.Errorf(api.CodeUnsupported, "%s needs machine version %d: upgrade all nodes", feature, v)
+	return transport.Errorf(api.CodeUnsupported, "%s needs machine version %d: %s", feature, v, sh.versionAdvice())
+}
+
+// versionAdvice says what to do about a machine version that is too old. Only the leader knows that
+// the group has no newer one.
+func (sh *shard) versionAdvice() string {
+	if sh.leads() {
+		return "upgrade all nodes"
+	}
+	return "try again if node " + sh.o.Node + " is still catching up, or upgrade all nodes if `ferry cluster status` shows an older version"
 }
 
 // readable returns the replica of this node, unless there is none or it is still being filled.

@@ -164,7 +164,7 @@ func awaitUsersVersion(ctx context.Context, n *comparer, kind string) error {
 	if pollUntil(ctx, versionWait, func() bool { return main.version() >= needs.version }) {
 		return nil
 	}
-	note := "upgrade all nodes"
+	note := main.versionAdvice()
 	if info, err := n.o.Admin.Status(ctx, true); err == nil && len(info.Groups) > 0 && info.Groups[0].VersionNote != "" {
 		note = info.Groups[0].VersionNote
 	}
