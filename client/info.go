@@ -220,7 +220,7 @@ type GroupInfo struct {
 	// messages. With Stale they are those of the connected node.
 	Warnings []string
 	// FailureTolerance is how many more voters can fail before the group loses its
-	// majority. It is also 0 if the majority is lost.
+	// majority. It is also 0 if the majority is lost, or no leader answers.
 	FailureTolerance int
 	Voters           int
 	HealthyVoters    int
@@ -249,6 +249,7 @@ type MemberInfo struct {
 	Build          string // "": unknown
 	MachineVersion int    // newest version that the build supports; 0: unknown
 	Unfit          string // why a member that answers is not healthy, or ""
+	Lost           bool   // its node is connected, but runs without this replica
 }
 
 func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
@@ -262,12 +263,15 @@ func clusterInfoFrom(c transport.ClusterInfo) ClusterInfo {
 			MachineVersion: max(1, int(g.MachineVersion)), VersionNote: g.VersionNote,
 			Shard: g.Shard, Fault: g.Fault,
 		}
+		if g.Leader == "" || g.Fault != "" {
+			group.FailureTolerance = 0
+		}
 		for _, m := range g.Members {
 			group.Members = append(group.Members, MemberInfo{
 				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr,
 				Voter: m.Voter, Leader: m.Leader, Healthy: m.Healthy, LastIndex: m.LastIndex,
 				LastContact: time.Duration(m.LastContactMs) * time.Millisecond,
-				Build:       m.Build, MachineVersion: int(m.MachineVersion), Unfit: m.Unfit,
+				Build:       m.Build, MachineVersion: int(m.MachineVersion), Unfit: m.Unfit, Lost: m.Lost,
 			})
 		}
 		info.Groups = append(info.Groups, group)

@@ -203,11 +203,9 @@ func (p *pilot) members() []transport.MemberInfo {
 		m := transport.MemberInfo{
 			Node: node, ServerID: string(s.ID), Addr: raftio.HostPort(s.Address), ClientAddr: p.node.peers.ClientAddr(node),
 			Voter: s.Suffrage == raft.Voter, Leader: node == leader.Leader && connected,
-			Healthy: connected, LastContactMs: -1,
+			Healthy: connected, Lost: p.node.roster.lost(s.ID), LastContactMs: -1,
 		}
-		if b, known := p.node.buildAt(string(s.ID)); known {
-			m.Build, m.MachineVersion = b.name, uint16(b.supports)
-		}
+		m.Build, m.MachineVersion = p.node.BuildOf(m.ServerID)
 		if reply, known := replies[m.ServerID]; known {
 			m.LastIndex, m.LastContactMs, m.Unfit = reply.LastIndex, reply.LastContactMs, reply.Unfit
 		} else if m.ServerID == p.r.ServerID() {

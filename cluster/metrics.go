@@ -29,6 +29,7 @@ type Metrics struct {
 	changes     *prometheus.CounterVec
 	clockSkew   *prometheus.GaugeVec
 	tolerates   *prometheus.GaugeVec
+	voters      *prometheus.GaugeVec
 	clockAhead  *prometheus.GaugeVec
 	clockSteps  *prometheus.CounterVec
 	mismatches  *prometheus.CounterVec
@@ -86,6 +87,7 @@ func NewMetrics() *Metrics {
 	m.changes = counter("leader_changes_total", "Changes of leadership seen by this node.", "group")
 	m.clockSkew = gauge("clock_skew_seconds", "This leader's wall clock minus the median of all.", "group")
 	m.tolerates = gauge("failure_tolerance", "Voters that may fail before the group stops, as this node sees it.", "group")
+	m.voters = gauge("voters", "Voters of the group, healthy or not.", "group")
 	m.clockAhead = gauge("clock_ahead_seconds", "The group's wall clock minus this leader's, if it is ahead: messages that go by it are late.", "group")
 	m.clockSteps = counter("clock_steps_total", "How often this leader's wall clock was set by more than 2 s.", "group")
 	m.mismatches = counter("digest_mismatches_total", "Replicas whose state differed from the leader's.", "group", "node")
@@ -163,8 +165,9 @@ func (m *Metrics) wallClock(group uint32, skew, ahead time.Duration) {
 	m.clockAhead.WithLabelValues(g).Set(ahead.Seconds())
 }
 
-func (m *Metrics) tolerance(group uint32, voters int) {
-	m.tolerates.WithLabelValues(label(group)).Set(float64(voters))
+func (m *Metrics) tolerance(group uint32, mayFail, voters int) {
+	m.tolerates.WithLabelValues(label(group)).Set(float64(mayFail))
+	m.voters.WithLabelValues(label(group)).Set(float64(voters))
 }
 
 func (m *Metrics) wallStep(group uint32) { m.clockSteps.WithLabelValues(label(group)).Inc() }

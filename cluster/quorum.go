@@ -157,7 +157,7 @@ func (x *redundancy) update(r *replica) {
 	n := r.node
 	status := transport.GroupStatus{Members: r.pilot.members()}
 	voters, healthy := status.Voters()
-	n.opts.Metrics.tolerance(r.ID(), status.FailureTolerance())
+	n.opts.Metrics.tolerance(r.ID(), status.FailureTolerance(), voters)
 	if _, self := r.Leader(); !self {
 		*x = redundancy{} // the next leader logs the voters that are missing then
 		return

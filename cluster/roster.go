@@ -67,6 +67,14 @@ func (x *roster) connected(server raft.ServerID) bool {
 	return l.Hello().ServerID == id // an older build sends no list, and has no other server
 }
 
+// lost reports whether the node of a server is known to run without it.
+func (x *roster) lost(server raft.ServerID) bool {
+	node := nodeOf(server)
+	l := x.peers.Link(node)
+	known := node == x.id.get().Name || l != nil && (l.Hello().ServerID != folderOf(string(server)) || x.of(node).Boot == l.Hello().Boot)
+	return known && !x.connected(server)
+}
+
 // wiped reports whether another node has said that it has wiped a server.
 func (x *roster) wiped(server raft.ServerID) bool {
 	return slices.Contains(x.of(nodeOf(server)).Wiped, string(server))

@@ -34,6 +34,13 @@ func (n *Node) Status() transport.ClusterInfo {
 	return info
 }
 
+// BuildOf returns the build of a server and the newest machine version that it supports. Both are zero
+// without a link to its data folder.
+func (n *Node) BuildOf(serverID string) (name string, supports uint16) {
+	b, _ := n.buildAt(serverID)
+	return b.name, uint16(b.supports)
+}
+
 // StatsRequest asks for the statistics of a replica.
 type StatsRequest struct {
 	Group uint32 `body:"required"`

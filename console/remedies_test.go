@@ -44,17 +44,17 @@ func clusterPage(t *testing.T, c status.Cluster) string {
 
 func TestRemovalIsOfferedOnlyForANodeThatTheLeaderCannotReach(t *testing.T) {
 	cutOff, replaced := threeNodes("n2", "++-"), threeNodes("n1", "++-")
-	cutOff.Confirmed = false
+	cutOff.Confirmed, cutOff.Groups[0].Fault = false, "timeout"
 	unfit := threeNodes("n1", "++~")
 	unfit.Groups[0].Members[2].Unfit = "its log is ahead"
 	replaced.Groups[0].Members = append(replaced.Groups[0].Members, client.MemberInfo{Node: "n3", ServerID: "n3-0b", Healthy: true})
 	for want, c := range map[string]status.Cluster{
-		"Node n1 is connected, but not in step": threeNodes("n1", "~~~"),
-		"its log is ahead":                      unfit,
-		"3 of 3 voters answer":                  threeNodes("", "~++"),
-		"Start the nodes that are down":         threeNodes("", "~--"),
-		"The leader n2 does not answer":         cutOff,
-		"the leader removes the old server":     replaced,
+		"Node n1 is connected, but not in step":  threeNodes("n1", "~~~"),
+		"its log is ahead":                       unfit,
+		"3 of 3 voters answer":                   threeNodes("", "~++"),
+		"Start the nodes that are not connected": threeNodes("", "~--"),
+		"The leader n2 does not answer":          cutOff,
+		"the leader removes the old server":      replaced,
 	} {
 		page := clusterPage(t, c)
 		require.Contains(t, page, want)

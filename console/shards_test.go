@@ -34,12 +34,12 @@ func sharded(down ...string) status.Cluster {
 func TestEachProblemOfAShardIsOneFinding(t *testing.T) {
 	require.Empty(t, finding.OfCluster(sharded()))
 	for want, change := range map[string]func(*status.Cluster){
-		"Shard billing has no leader":             func(c *status.Cluster) { c.Groups[1].Leader, c.Layout.Shards[1].Behind = "", true },
-		"Shard billing has lost its majority":     func(c *status.Cluster) { c.Layout.Shards[1].State = client.ShardRecovering },
-		"Shard billing is behind":                 func(c *status.Cluster) { c.Layout.Shards[1].Behind = true },
-		"Shard billing: the disk is nearly full":  func(c *status.Cluster) { c.Groups[1].Alarms = []string{"disk"} },
-		"Node n2 is being drained, and still has": func(c *status.Cluster) { c.Layout.Nodes[1].Draining = true },
-		"Node n3 does not answer":                 func(c *status.Cluster) { *c = sharded("n3") },
+		"Shard billing has no leader":                    func(c *status.Cluster) { c.Groups[1].Leader, c.Layout.Shards[1].Behind = "", true },
+		"Shard billing has no leader, and is recovering": func(c *status.Cluster) { c.Layout.Shards[1].State = client.ShardRecovering },
+		"Shard billing is behind":                        func(c *status.Cluster) { c.Layout.Shards[1].Behind = true },
+		"Shard billing: the disk is nearly full":         func(c *status.Cluster) { c.Groups[1].Alarms = []string{"disk"} },
+		"Node n2 is being drained, and still has":        func(c *status.Cluster) { c.Layout.Nodes[1].Draining = true },
+		"Node n3 does not answer":                        func(c *status.Cluster) { *c = sharded("n3") },
 	} {
 		c := sharded()
 		change(&c)

@@ -15,12 +15,18 @@ import (
 )
 
 const (
-	// requestStatus requests the status of a group from its leader.
+	// requestStatus requests the status of a group from its leader, or from any replica.
 	requestStatus = "status"
 
 	// shardTimeout limits how long the status of a cluster with shards waits for one leader.
 	shardTimeout = 2 * time.Second
 )
+
+// statusRequest is the body of requestStatus.
+type statusRequest struct {
+	Group uint32 `body:"required"`
+	Stale bool   // any node answers, without members if it has no replica; an older build ignores this
+}
 
 // admin implements broker.Admin.
 type admin struct {
@@ -43,6 +49,12 @@ func (a admin) Status(ctx context.Context, stale bool) (transport.ClusterInfo, e
 			return transport.ClusterInfo{}, err
 		}
 		info.Groups = []transport.GroupStatus{main}
+	case len(info.Groups[0].Members) == 0:
+		var others []string
+		for _, n := range a.node.Peers().Nodes() {
+			others = append(others, n.Node)
+		}
+		a.askReplicas(ctx, &info.Groups[0], others)
 	}
 	nodes := []string{info.Node}
 	if !stale {
@@ -67,7 +79,7 @@ func nodesOf(l *layout.Layout, members []transport.MemberInfo) (nodes []string) 
 
 // shards asks all leaders at once. own has the status of this node's replicas, which is enough if stale is set.
 func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.GroupStatus, stale bool) []transport.GroupStatus {
-	ctx, cancel := context.WithTimeout(ctx, shardTimeout)
+	short, cancel := context.WithTimeout(ctx, shardTimeout)
 	defer cancel()
 	all := make([]transport.GroupStatus, len(l.Shards))
 	var asking sync.WaitGroup
@@ -80,16 +92,16 @@ func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.Gro
 			continue
 		}
 		asking.Go(func() {
-			switch status, err := a.byLeader(ctx, s.Group); {
+			switch status, err := a.byLeader(short, s.Group); {
 			case err == nil:
 				all[i] = status
-			case ctx.Err() != nil:
+			case short.Err() != nil:
 				all[i].Fault = "the leader did not answer within " + shardTimeout.String()
 			default:
 				all[i].Fault = cmp.Or(transport.AsError(err).Message, err.Error())
 			}
-			if all[i].Fault != "" && s.Durability == api.DurabilityMemory {
-				doubtReplicas(all[i].Members, a.node.Name(), at >= 0)
+			if all[i].Fault != "" && at < 0 && s.IsOpen() {
+				a.askReplicas(ctx, &all[i], s.Listed())
 			}
 		})
 	}
@@ -100,27 +112,42 @@ func (a admin) shards(ctx context.Context, l *layout.Layout, own []transport.Gro
 	return all
 }
 
-// doubtReplicas corrects the members of a memory shard that no leader has reported. A connected node
-// may have lost its replica in a crash, so only that of this node counts, if it runs.
-func doubtReplicas(members []transport.MemberInfo, self string, runs bool) {
-	for i := range members {
-		if m := &members[i]; m.Healthy && (m.Node != self || !runs) {
-			m.Healthy, m.Unfit = false, "the node is connected, but its replica has no vote if it has crashed"
+// askReplicas finds the members of a group of which this node has no replica, and no leader answers.
+// Only a replica knows which servers vote, and so whether a connected node still has its own.
+func (a admin) askReplicas(ctx context.Context, g *transport.GroupStatus, nodes []string) {
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
+	defer cancel()
+	replies, errs := make([]transport.GroupStatus, len(nodes)), make([]error, len(nodes))
+	var asking sync.WaitGroup
+	for i, node := range nodes {
+		asking.Go(func() { replies[i], errs[i] = a.ask(ctx, node, statusRequest{Group: g.Group, Stale: true}) })
+	}
+	asking.Wait()
+	for i, m := range g.Members { // in case that no replica is left
+		at := slices.Index(nodes, m.Node)
+		g.Members[i].Lost = at >= 0 && errs[at] == nil
+	}
+	var term uint64
+	for i, r := range replies {
+		if errs[i] == nil && len(r.Members) > 0 && r.Term >= term {
+			g.Members, term = r.Members, r.Term
 		}
 	}
 }
 
-// planned returns what the layout says of a shard. As on a follower, a member is healthy if it is connected.
+// planned returns what the layout says of a shard. That does not show whether a replica is healthy.
 func (a admin) planned(l *layout.Layout, s *layout.Shard) transport.GroupStatus {
 	catalog := a.node.Catalog()
 	lead, reported := catalog.Lead(s.Group)
 	status := transport.GroupStatus{Group: s.Group, Leader: lead.Node, Term: lead.Term, MachineVersion: uint16(catalog.MachineVersion(s.Group))}
 	for _, name := range s.Listed() {
 		if n := l.Node(name); n != nil {
-			status.Members = append(status.Members, transport.MemberInfo{
+			m := transport.MemberInfo{
 				Node: name, ServerID: n.Folder, Addr: n.Addr, ClientAddr: a.node.Peers().ClientAddr(name),
-				Voter: !reported || slices.Contains(lead.Voters, name), Leader: name == lead.Node, Healthy: catalog.Connected(n), LastContactMs: -1,
-			})
+				Voter: !reported || slices.Contains(lead.Voters, name), Leader: name == lead.Node, LastContactMs: -1,
+			}
+			m.Build, m.MachineVersion = a.node.BuildOf(n.Folder)
+			status.Members = append(status.Members, m)
 		}
 	}
 	return status
@@ -153,7 +180,11 @@ func (a admin) byLeader(ctx context.Context, group uint32) (transport.GroupStatu
 	} else if leader == "" {
 		return transport.GroupStatus{}, transport.Errorf(api.CodeNoLeader, "group %d has no leader", group)
 	}
-	body, err := a.node.Peers().Request(ctx, leader, requestStatus, transport.Marshal(&cluster.StatsRequest{Group: group}))
+	return a.ask(ctx, leader, statusRequest{Group: group})
+}
+
+func (a admin) ask(ctx context.Context, node string, q statusRequest) (transport.GroupStatus, error) {
+	body, err := a.node.Peers().Request(ctx, node, requestStatus, transport.Marshal(&q))
 	if err != nil {
 		return transport.GroupStatus{}, err
 	}
@@ -165,19 +196,31 @@ func (a admin) led(ctx context.Context, g *cluster.Group) (transport.GroupStatus
 	if err := g.Verify(ctx); err != nil {
 		return transport.GroupStatus{}, err
 	}
-	for _, s := range a.status().Groups {
-		if s.Group == g.ID() {
-			return s, nil
-		}
+	if s, here := a.statusOf(g.ID()); here {
+		return s, nil
 	}
 	return transport.GroupStatus{}, transport.Errorf(api.CodeNotFound, "group %d is not here", g.ID())
 }
 
-// onStatus answers requestStatus on the leader.
+// statusOf returns the status of this node's replica of a group.
+func (a admin) statusOf(group uint32) (_ transport.GroupStatus, here bool) {
+	for _, s := range a.status().Groups {
+		if s.Group == group {
+			return s, true
+		}
+	}
+	return transport.GroupStatus{Group: group}, false
+}
+
+// onStatus answers requestStatus.
 func (a admin) onStatus(ctx context.Context, _ string, body []byte) ([]byte, error) {
-	var q cluster.StatsRequest
+	var q statusRequest
 	if err := transport.Unmarshal(body, &q); err != nil {
 		return nil, err
+	}
+	if q.Stale {
+		status, _ := a.statusOf(q.Group)
+		return transport.Marshal(&status), nil
 	}
 	g := a.node.Group(q.Group)
 	if g == nil {

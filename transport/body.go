@@ -412,4 +412,5 @@ type MemberInfo struct {
 	Build          string // "" while the node is not connected
 	MachineVersion uint16 // newest version that the build supports; 0 means unknown
 	Unfit          string // why a member that answers is not healthy, or ""
+	Lost           bool   // its node is connected, but runs without this replica
 }

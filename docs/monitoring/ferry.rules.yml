@@ -44,11 +44,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not answer"
 
-      # A cluster of one node, or a shard with one replica, never tolerates a failure.
+      # A cluster of one node, or a shard with one replica, never tolerates a failure. The second line is
+      # for nodes up to 0.3.0, which lack ferry_cluster_voters.
       - alert: FerryNoFailureTolerated
         expr: |
           max by (job, group) (ferry_cluster_failure_tolerance and on (job, instance, group) ferry_cluster_leader == 1) == 0
           and on (job, group) count by (job, group) (last_over_time(ferry_cluster_term[1h])) > 1
+          unless on (job, group) (ferry_cluster_voters == 1 and on (job, instance, group) ferry_cluster_leader == 1)
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -60,6 +62,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ if ne $labels.group \"0\" }}the shard with group {{ $labels.group }} of {{ end }}{{ $labels.job }} refuses publishes, alarm: {{ $labels.alarm }}"
+
+      - alert: FerryReplicaPaused
+        expr: max by (job, instance, group) (ferry_cluster_replica_paused) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has no disk space for its replica of group {{ $labels.group }}"
 
       - alert: FerryNodeImpaired
         expr: max by (job, instance, warning) (ferry_broker_warning) == 1

@@ -49,6 +49,27 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS) or vector(0)', eval_time: 4m, exp_samples: [{labels: '{}', value: 0}]}
 
+  - name: nor does a shard with one replica that has just moved
+    interval: 15s
+    input_series:
+      - {series: 'ferry_cluster_term{job="one",instance="n1",group="1"}', values: '1x2 stale'}
+      - {series: 'ferry_cluster_term{job="one",instance="n2",group="1"}', values: '1x20'}
+      - {series: 'ferry_cluster_leader{job="one",instance="n2",group="1"}', values: '1x20'}
+      - {series: 'ferry_cluster_voters{job="one",instance="n2",group="1"}', values: '2x2 1x18'}
+      - {series: 'ferry_cluster_failure_tolerance{job="one",instance="n2",group="1"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'count(ALERTS) or vector(0)', eval_time: 4m, exp_samples: [{labels: '{}', value: 0}]}
+
+  - name: a follower pauses a replica, and resumes it
+    interval: 15s
+    input_series:
+      - {series: 'ferry_cluster_replica_paused{job="ferry",instance="n3",group="1"}', values: '1x10 0x10'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FerryReplicaPaused
+        exp_alerts: [{exp_labels: {severity: warning, job: ferry, instance: n3, group: "1"}, exp_annotations: {summary: "n3 has no disk space for its replica of group 1"}}]
+      - {eval_time: 4m, alertname: FerryReplicaPaused, exp_alerts: []}
+
   - name: one of three nodes fails, then another
     interval: 15s
     input_series:

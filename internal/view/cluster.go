@@ -10,10 +10,20 @@ type Cluster struct {
 	Warnings  []NodeWarning `json:"warnings,omitempty"`
 	Usage     []NodeUsage   `json:"usage,omitempty"`             // of the nodes that answer
 	Unapplied uint64        `json:"unapplied_entries,omitempty"` // with --stale: log entries that are missing here
+	Problems  []Problem     `json:"problems,omitempty"`
 
 	// Only in a cluster with shards:
 	Nodes  []Node  `json:"nodes,omitempty"`
 	Shards []Shard `json:"shards,omitempty"`
+}
+
+// Problem is a problem of a node or shard. Its text has the remedy.
+type Problem struct {
+	Severity string `json:"severity"` // critical, degraded or notice
+	Kind     string `json:"kind"`
+	Node     string `json:"node,omitempty"`
+	Shard    string `json:"shard,omitempty"`
+	Text     string `json:"text"`
 }
 
 // NodeWarning is a problem of a node, with its remedy.
@@ -34,6 +44,8 @@ type NodeUsage struct {
 	DiskTotal      uint64 `json:"disk_total_bytes"`
 	OpenFiles      uint64 `json:"open_files"`
 	OpenFilesLimit uint64 `json:"open_files_limit"`
+	DiskFull       bool   `json:"disk_full,omitempty"`
+	Zone           string `json:"zone,omitempty"`
 }
 
 // Group is a Raft group.
@@ -72,6 +84,7 @@ type Member struct {
 	Build          string `json:"build"`           // "": unknown
 	MachineVersion int    `json:"machine_version"` // the newest that the build supports; 0: unknown
 	Unfit          string `json:"unfit,omitempty"` // why a member that answers is not healthy
+	Lost           bool   `json:"lost,omitempty"`  // its node runs without this replica
 }
 
 // ClusterOf converts the status of a cluster.
@@ -92,7 +105,7 @@ func ClusterOf(info client.ClusterInfo) Cluster {
 			w.Members = append(w.Members, Member{
 				Node: m.Node, ServerID: m.ServerID, Addr: m.Addr, ClientAddr: m.ClientAddr, Voter: m.Voter,
 				Leader: m.Leader, Healthy: m.Healthy, LastIndex: m.LastIndex, LastContactMs: contactMillis(m),
-				Build: m.Build, MachineVersion: m.MachineVersion, Unfit: m.Unfit,
+				Build: m.Build, MachineVersion: m.MachineVersion, Unfit: m.Unfit, Lost: m.Lost,
 			})
 		}
 		v.Groups = append(v.Groups, w)

@@ -2,10 +2,8 @@ package view
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/text/remedy"
 )
 
 // Shard is the JSON of a shard.
@@ -106,50 +104,6 @@ func GroupOfShard(info client.ClusterInfo, s client.ShardInfo) client.GroupInfo 
 		return info.Groups[i]
 	}
 	return client.GroupInfo{Group: s.Group, Shard: s.Name, Leader: s.Leader}
-}
-
-// Comeback says how a shard without a leader returns.
-type Comeback struct {
-	Advice  string          // "" for a shard that has a leader or is starting
-	Recover *remedy.Command // gives up the nodes that are not connected; nil if that does not help
-}
-
-// ComebackOf returns how a shard with the status g returns.
-func ComebackOf(l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) (c Comeback) {
-	if s.State != client.ShardRecovering && (s.State != client.ShardOpen || g.Leader != "") {
-		return c
-	}
-	nodes := slices.Concat(s.Nodes, s.Leaving)
-	away := slices.DeleteFunc(slices.Clone(nodes), func(node string) bool { return l.Node(node).Connected })
-	switch {
-	case s.Durability == client.DurabilityMemory:
-		c.Advice = "A replica that has crashed cannot vote, even if its node runs again. " +
-			"The shard returns by itself when its nodes run and the shard main has a leader."
-	case s.State == client.ShardRecovering:
-		c.Advice = "It is recovering, and returns when these nodes have reported what they have: " + strings.Join(nodes, ", ") + "."
-	case len(s.Leaving) > 0:
-		c.Advice = "Its replicas are moving, so it needs a majority of those that vote among " + strings.Join(nodes, ", ") + "."
-	default:
-		c.Advice = "It needs a majority of " + strings.Join(nodes, ", ") + "."
-	}
-	if len(away) == 0 {
-		return c
-	}
-	c.Advice += " Start the nodes that are not connected: " + strings.Join(away, ", ") + "."
-	// A disk shard with a settled majority is only between two leaders.
-	electing := s.Durability == client.DurabilityDisk && s.State == client.ShardOpen && len(s.Leaving) == 0 && 2*len(away) < len(nodes)
-	if s.Group != 0 && !electing && len(away) < len(nodes) {
-		c.Recover = remedy.Ferry("shard recover", s.Name).Flag("--lost", strings.Join(away, ","))
-	}
-	return c
-}
-
-// String returns the advice with the command, and what that loses.
-func (c Comeback) String() string {
-	if c.Recover == nil {
-		return c.Advice
-	}
-	return c.Advice + " If they will not come back, give them up with `" + c.Recover.String() + "`. " + c.Recover.Loss()
 }
 
 // LayoutChange is the JSON of a change of shards, or of moves of their replicas.

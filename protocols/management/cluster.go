@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/health"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
@@ -72,9 +73,9 @@ func listFeatures(c *call) error {
 	return c.answer([]object{{"name": "quorum_queue", "state": "enabled"}, {"name": "stream_queue", "state": "enabled"}}, nil)
 }
 
-// nodes describes the nodes by name. A node has the alarms of the shards that it leads.
+// nodes describes the nodes by name. A node has the alarms of the shards that it leads, and that of its disk.
 func (c *call) nodes() (map[string]object, error) {
-	info, err := c.conn.Cluster(c.Context())
+	info, err := health.Read(c.Context(), c.conn, false)
 	all := map[string]object{}
 	node := func(name string) object {
 		if all[name] == nil {
@@ -88,6 +89,11 @@ func (c *call) nodes() (map[string]object, error) {
 			n["running"] = n["running"] == true || m.Healthy
 			n["mem_alarm"] = n["mem_alarm"] == true || m.Leader && slices.Contains(g.Alarms, "memory")
 			n["disk_free_alarm"] = n["disk_free_alarm"] == true || m.Leader && slices.Contains(g.Alarms, "disk")
+		}
+	}
+	for _, n := range info.Nodes() { // also one that is silent and has no replica
+		if described := node(n.Name); n.Usage.DiskFull {
+			described["disk_free_alarm"] = true
 		}
 	}
 	for _, u := range info.Usage {

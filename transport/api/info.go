@@ -182,4 +182,9 @@ type NodeUsage struct {
 	DiskTotal      uint64
 	OpenFiles      uint64
 	OpenFilesLimit uint64 `body:"required"`
+
+	// Added later:
+
+	DiskFull bool   // the node has no room above --disk-low
+	Zone     string // its --zone
 }

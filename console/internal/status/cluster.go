@@ -5,23 +5,14 @@ import (
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/health"
 )
 
 // Cluster has the last reports of the nodes.
-type Cluster struct {
-	client.ClusterInfo
-	// Confirmed is true if a leader with a majority has answered. If not, the connected node may be
-	// the one that is cut off.
-	Confirmed bool
-	Layout    client.ShardLayout // zero in a cluster without shards
-}
+type Cluster health.Cluster
 
 // Sharded reports whether the cluster has shards.
-func (c Cluster) Sharded() bool { return c.Layout.Revision > 0 }
-
-// Placed returns the nodes of a cluster with shards.
-func (c Cluster) Placed() []view.Node { return view.NodesOf(c.Layout, c.ClusterInfo) }
+func (c Cluster) Sharded() bool { return health.Cluster(c).Sharded() }
 
 // Members returns the servers of the cluster. With shards there is one for each node, which is healthy
 // while it is connected.
@@ -39,36 +30,23 @@ func (c Cluster) Members() (all []client.MemberInfo) {
 func ClusterOf(ctx context.Context, conn *client.Conn) (Cluster, error) {
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if info, err := conn.Cluster(short); err == nil {
-		return withLayout(ctx, conn, Cluster{ClusterInfo: info, Confirmed: true})
+	c, err := health.Read(short, conn, false)
+	if err != nil {
+		c, err = health.ReadWithoutLeader(ctx, conn)
 	}
-	return StaleClusterOf(ctx, conn)
+	return Cluster(c), err
 }
 
 // StaleClusterOf asks only the connected node.
 func StaleClusterOf(ctx context.Context, conn *client.Conn) (Cluster, error) {
-	info, err := conn.Cluster(ctx, client.Stale())
-	if err != nil {
-		return Cluster{}, err
-	}
-	return withLayout(ctx, conn, Cluster{ClusterInfo: info})
+	c, err := health.Read(ctx, conn, true)
+	return Cluster(c), err
 }
-
-func withLayout(ctx context.Context, conn *client.Conn, c Cluster) (_ Cluster, err error) {
-	if len(c.Groups) > 0 && c.Groups[0].Shard != "" {
-		c.Layout, err = conn.Shards(ctx)
-	}
-	return c, err
-}
-
-// Answers reports whether a member runs and can be reached. It may be unhealthy nevertheless: while
-// it catches up, or has no leader. The build of a member is known only while there is a link to it.
-func Answers(m client.MemberInfo) bool { return m.Healthy || m.MachineVersion != 0 }
 
 // Answering returns how many of the members answer.
 func Answering(members []client.MemberInfo) (n int) {
 	for _, m := range members {
-		if Answers(m) {
+		if health.Answers(m) {
 			n++
 		}
 	}

@@ -1,10 +1,11 @@
 package status
 
 import (
-	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/view"
 )
 
 // Node is a server of the cluster.
@@ -25,12 +26,13 @@ type Node struct {
 	Replicas, Leads int
 }
 
-var (
-	answering = State{"answers", Good}
-	notInStep = State{"not in step", Blocked}
-	noLeader  = State{"has no leader", Blocked}
-	silent    = State{"does not answer", Urgent}
-)
+var nodeStates = map[health.State]State{
+	health.Healthy:     {"answers", Good},
+	health.Unhealthy:   {"not in step", Blocked},
+	health.NoLeader:    {"has no leader", Blocked},
+	health.DiskFull:    {"disk full", Urgent},
+	health.Unreachable: {"does not answer", Urgent},
+}
 
 // Uptime returns how long the node has run, or 0.
 func (n Node) Uptime() time.Duration { return time.Duration(n.Usage.UptimeMs) * time.Millisecond }
@@ -41,10 +43,9 @@ func (c Cluster) Nodes() []Node {
 	if c.Sharded() {
 		nodes = c.placedNodes()
 	}
-	for i := range nodes { // a silent server may be the old one of a node that answers
-		n := &nodes[i]
-		if at := slices.IndexFunc(c.Usage, func(u client.NodeUsage) bool { return u.Node == n.Name }); at >= 0 && n.Health != silent {
-			n.Usage = c.Usage[at]
+	for i, n := range health.Cluster(c).Nodes() {
+		if nodes[i].Health = nodeStates[n.State()]; n.Connected {
+			nodes[i].Usage = n.Usage
 		}
 	}
 	return nodes
@@ -56,20 +57,12 @@ func (c Cluster) memberNodes() (nodes []Node) {
 		newest = max(newest, m.LastIndex)
 	}
 	for _, m := range c.Members() {
-		n := Node{Name: m.Node, ServerID: m.ServerID, Addr: m.ClientAddr, Build: m.Build, Role: "learner", Health: silent}
+		n := Node{Name: m.Node, ServerID: m.ServerID, Addr: m.ClientAddr, Build: m.Build, Role: "learner"}
 		switch {
 		case m.Leader:
 			n.Role = "leader"
 		case m.Voter:
 			n.Role = "follower"
-		}
-		switch {
-		case m.Healthy:
-			n.Health = answering
-		case Answers(m) && c.Confirmed:
-			n.Health = notInStep
-		case Answers(m):
-			n.Health = noLeader
 		}
 		if m.LastIndex > 0 {
 			n.Behind = newest - m.LastIndex
@@ -80,16 +73,9 @@ func (c Cluster) memberNodes() (nodes []Node) {
 }
 
 func (c Cluster) placedNodes() (nodes []Node) {
-	for _, p := range c.Placed() {
-		n := Node{Name: p.Name, ServerID: p.ServerID, Addr: p.ClientAddr, Build: p.Build, Health: answering,
-			Zone: p.Zone, Draining: p.Draining, Replicas: len(p.Replicas), Leads: len(p.Leads)}
-		switch {
-		case !p.Connected:
-			n.Health = silent
-		case len(p.Unhealthy) > 0:
-			n.Health = notInStep
-		}
-		nodes = append(nodes, n)
+	for _, p := range view.NodesOf(c.Layout, c.ClusterInfo) {
+		nodes = append(nodes, Node{Name: p.Name, ServerID: p.ServerID, Addr: p.ClientAddr, Build: p.Build,
+			Zone: p.Zone, Draining: p.Draining, Replicas: len(p.Replicas), Leads: len(p.Leads)})
 	}
 	return nodes
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
-	"github.com/ferrymq/ferrymq/internal/view"
+	"github.com/ferrymq/ferrymq/internal/health"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -14,17 +14,17 @@ const namesShown = 8 // of a shard, in its row
 
 // Shard is a shard with the status of its Raft group.
 type Shard struct {
-	client.ShardInfo
-	Status client.GroupInfo
-	Known  bool // Status is from its leader
+	health.Shard
+	Known bool // Status is from its leader
 }
 
 // Shards returns the shards, and none in a cluster without any.
 func (c Cluster) Shards() (rows []Shard) {
-	for _, s := range c.Layout.Shards {
-		g := view.GroupOfShard(c.ClusterInfo, s)
-		s.Leader = g.Leader
-		rows = append(rows, Shard{ShardInfo: s, Status: g, Known: c.Confirmed && g.Leader != "" && g.Fault == "" && g.Voters > 0})
+	if !c.Sharded() {
+		return nil
+	}
+	for _, s := range health.Cluster(c).Shards() {
+		rows = append(rows, Shard{Shard: s, Known: c.Confirmed && s.Led() && s.Status.Voters > 0})
 	}
 	return rows
 }
@@ -46,14 +46,6 @@ func (r Shard) Health() (h State) {
 		h.Text, h.Class = "works", Good
 	}
 	return h
-}
-
-// Replica returns what happens to the replica on a node of the shard, or "".
-func (r Shard) Replica(node string) string {
-	if r.Leader != "" && !slices.Contains(r.Voters, node) {
-		return "joining"
-	}
-	return ""
 }
 
 // Owns returns the first names of the shard.

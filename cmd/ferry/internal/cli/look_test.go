@@ -126,7 +126,7 @@ func TestClusterRedundancy(t *testing.T) {
 		{4, 4, "4 of 4 voters healthy: 1 more node may fail", `"failure_tolerance":1`},
 		{5, 5, "5 of 5 voters healthy: 2 more nodes may fail", `"failure_tolerance":2`},
 	} {
-		g := transport.GroupStatus{Members: []transport.MemberInfo{{Node: "replacement", Healthy: true}}}
+		g := transport.GroupStatus{Leader: "n1", Members: []transport.MemberInfo{{Node: "replacement", Healthy: true}}}
 		for i := range c.voters {
 			g.Members = append(g.Members, transport.MemberInfo{Voter: true, Healthy: i < c.healthy})
 		}

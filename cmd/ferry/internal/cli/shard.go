@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/health"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/internal/view"
@@ -248,8 +249,8 @@ func shardState(s client.ShardInfo) string {
 func replicasText(s client.ShardInfo) string {
 	var all []string
 	for _, node := range s.Nodes {
-		if s.Leader != "" && !slices.Contains(s.Voters, node) {
-			node += " (joining)"
+		if state := (health.Shard{ShardInfo: s}).Replica(node); state != "" {
+			node += " (" + state + ")"
 		}
 		all = append(all, node)
 	}
@@ -282,27 +283,32 @@ func (a *app) shardShow() *cobra.Command {
 			if a.json() {
 				return printJSON(a.Out, view.ShardsOf(shards))
 			}
-			info, err := conn.Cluster(ctx, a.readOptions(*stale)...)
-			if err != nil {
-				return err
-			}
-			var b bytes.Buffer
-			for i, s := range shards {
-				if i > 0 {
-					b.WriteByte('\n')
-				}
-				if err := printShard(&b, l, s, view.GroupOfShard(info, s)); err != nil {
-					return err
-				}
-			}
-			_, err = a.Out.Write(b.Bytes())
-			return err
+			return a.showHealth(ctx, conn, *stale, func(c health.Cluster) error { return a.printShards(c, shards) })
 		})
 	}
 	return a.remote(c)
 }
 
-func printShard(b *bytes.Buffer, l client.ShardLayout, s client.ShardInfo, g client.GroupInfo) error {
+func (a *app) printShards(c health.Cluster, named []client.ShardInfo) error {
+	var b bytes.Buffer
+	for _, s := range c.Shards() {
+		if !slices.ContainsFunc(named, func(x client.ShardInfo) bool { return x.Group == s.Group }) {
+			continue
+		}
+		if b.Len() > 0 {
+			b.WriteByte('\n')
+		}
+		if err := printShard(&b, c, s); err != nil {
+			return err
+		}
+	}
+	_, err := a.Out.Write(b.Bytes())
+	return err
+}
+
+// printShard prints a shard with its problems, and those of its nodes.
+func printShard(b *bytes.Buffer, c health.Cluster, shard health.Shard) error {
+	s, g := shard.ShardInfo, shard.Status
 	wanted := "one on every node"
 	if s.Replicas > 0 {
 		wanted = strconv.Itoa(s.Replicas)
@@ -312,16 +318,13 @@ func printShard(b *bytes.Buffer, l client.ShardLayout, s client.ShardInfo, g cli
 	if err != nil {
 		return err
 	}
-	if g.Fault != "" {
-		fmt.Fprintf(b, "\nnot from its leader: %s\n", plainText(g.Fault))
-	}
-	if back := view.ComebackOf(l, s, g); back.Advice != "" {
-		fmt.Fprintf(b, "\n%s\n", plainText(back.String()))
-	}
+	printProblems(b, slices.DeleteFunc(c.Problems(), func(p health.Problem) bool {
+		return p.Shard != s.Name && !slices.ContainsFunc(g.Members, func(m client.MemberInfo) bool { return m.Node == p.Node })
+	}))
 	if len(g.Members) == 0 {
 		return nil
 	}
-	return printGroup(b, g)
+	return printGroup(b, c, shard)
 }
 
 func (a *app) shardDelete() *cobra.Command {

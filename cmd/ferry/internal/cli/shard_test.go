@@ -190,7 +190,7 @@ func TestStatusWithShardsHasProblemsFirst(t *testing.T) {
 	l = twoShards()
 	l.Nodes[3].Connected, l.Shards[1].Behind = false, true
 	n := shardedNode(t, l)
-	require.Regexp(t, `(?s)problem: node n4 is not connected.*billing stops if one more.*billing is behind.*\nn4 +unreachable.*\nn1 +healthy.*\nbilling +disk +open +n2 +2 of 3 +0 .*\nmain `,
+	require.Regexp(t, `(?s)problem: node n4 does not answer.*one more node fails, shard billing may stop.*billing is behind.*\nn4 +unreachable.*\nn1 +healthy.*\nbilling +disk +open +n2 +2 of 3 +0 .*\nmain `,
 		n.run(ExitOK, "", "cluster", "status").out)
 	var v view.Cluster
 	require.NoError(t, json.Unmarshal([]byte(n.run(ExitOK, "", "cluster", "status", "-o", "json").out), &v))

@@ -89,8 +89,8 @@ func (c *check) inUse(err error) error {
 
 // all makes all checks.
 func (c *check) all(groups []uint32, identityFaults map[string]error) error {
-	c.identity(identityFaults)
 	c.catalog()
+	c.identity(identityFaults)
 	for _, text := range strings.Fields(c.id.Stored) {
 		if n, err := strconv.ParseUint(text, 10, 32); err == nil {
 			groups = append(groups, uint32(n))
@@ -131,7 +131,7 @@ func (c *check) identity(faults map[string]error) {
 	problem, effect := "One of the two copies of the node's identity is missing or damaged.", oneCopy
 	if !c.known {
 		c.report.next = fails
-		problem, effect = "Both copies of the node's identity are missing or damaged.", noIdentity
+		problem, effect = "Both copies of the node's identity are missing or damaged.", c.noIdentity()
 	}
 	for _, path := range slices.Sorted(maps.Keys(faults)) {
 		c.report.add(Finding{Kind: "identity", Damage: true, File: c.relative(path), Problem: problem, Detail: c.text(faults[path]), Effect: effect})

@@ -69,25 +69,14 @@ const (
 
 // Effects that do not depend on other findings.
 var (
-	noIdentity = Effect{
-		"The node does not know its server ID and its cluster. If the cluster has other nodes, they have the same messages.",
-		"The node does not start, or does not become ready.",
-		newFolder,
-	}
-	oneCopy = Effect{"No data is lost.", "The node repairs it from the other copy.", "Nothing."}
-
-	otherIdentity = Effect{
-		"identity.json is from another data folder, or was lost and made again.",
-		"The node is not ready until the cluster takes it in as a new member.",
-		"If you have the former identity.json of this folder, put it back. If not: " + newFolder,
-	}
+	oneCopy    = Effect{"No data is lost.", "The node repairs it from the other copy.", "Nothing."}
 	wasRemoved = Effect{
 		"The cluster does not need this data.",
 		"The node ends with exit code 13.",
 		"To let it join again, start it with an empty data folder. What only this folder has is lost then, so keep it until the node is healthy.",
 	}
 	littleSpace = Effect{
-		"A leader refuses publishes when its disk is almost full.",
+		"Publishes are refused when the leader, or a node that it needs for a majority, has an almost full disk.",
 		"The node starts, and takes acks. It gets missing messages from other nodes only as far as they fit.",
 		"Free some space outside the data folder, or let consumers drain the queues.",
 	}
@@ -101,13 +90,23 @@ var (
 	recovery       = Effect{"The node belongs to the new cluster.", "The node completes the recovery and uses this data.", "Nothing."}
 	removedAtStart = Effect{"The node does not need it.", "The node removes it.", "Nothing."}
 	unusedBodies   = Effect{"They are newer than the snapshots, or left over. The log has the same messages.", "The node removes them when it does not need them.", "Nothing."}
-	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is healthy or deleted, delete the folder to free the space. What only this copy has is lost then."}
+	unlisted       = Effect{"The node does not need it.", "The node does not read it.", "If `ferry shard list` shows that the shard is deleted, or has a leader on other nodes, delete the folder to free the space. What only this copy has is lost then."}
 	sourceAside    = Effect{"The node does not need it. It may have confirmed messages that the recovery has lost: `ferry log dump --source --old` prints its log.",
 		"The node ignores it, and keeps the last two such folders of a shard.", "When you miss no message, delete it to free the space. What only this copy has is lost then."}
 	keptSource = Effect{"If the shard has lost its majority, it may begin again from this data, or take messages from it that are damaged on another node.", "The node keeps it until it votes in the shard again, or no longer belongs to it.", "Nothing. Keep the folder."}
 	noCatalog  = Effect{"No data is lost: every replica and every other node has them too.", "The node gets them again from its replicas and from the other nodes.", "Start the node while the other nodes run."}
 	movedAside = Effect{"The node does not need it.", "The node ignores it. The next rebuild or recovery removes it.", "When all nodes are healthy and you miss no message, delete it to free the space. What only this copy has is lost then."}
 )
+
+func (c *check) noIdentity() Effect {
+	return Effect{"The node does not know its server ID and its cluster. If its messages have replicas on other nodes, they are safe there.",
+		"The node does not start, or does not become ready.", c.emptyFolderAdvice()}
+}
+
+func (c *check) otherIdentity() Effect {
+	return Effect{"identity.json is from another data folder, or was lost and made again.", "The node is not ready until the cluster takes it in as a new member.",
+		"If you have the former identity.json of this folder, put it back. If not: " + c.emptyFolderAdvice()}
+}
 
 // add adds findings: damage before everything else.
 func (r *Report) add(all ...Finding) {
@@ -176,13 +175,18 @@ func (g *group) effect(kind string, alone bool) Effect {
 	case g.next == fails && alone:
 		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file, and copy the folder."}
 	case g.next == fails:
-		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file. If it stays unreadable, use another disk. " + newFolder}
+		return Effect{"", "The node ends with exit code 11.", "Check the disk and the permissions of the file. If it stays unreadable, use another disk. " + g.emptyFolderAdvice()}
 	case g.next == rebuilds && alone:
 		return Effect{"", "The node moves this data aside and waits for other nodes, which do not exist.",
 			"Do not start the node. Copy the folder: `ferry log dump` prints the readable part of the log. " + fromBackup}
 	case g.next == rebuilds:
-		return Effect{"", "The node gets everything from the other nodes, and moves this data aside.",
-			"Check with `ferry cluster status` that the other nodes are healthy. Then start this node."}
+		what := "everything"
+		if g.id.Placed {
+			what = "only this shard"
+		}
+		return Effect{"", "The node gets " + what + " from the other nodes, and moves this data aside.",
+			"Check with `ferry cluster status` that the other nodes are healthy. Then start this node. " +
+				"If most replicas have lost their data, there is no leader until you use " + g.recoverCommand() + ", which loses what only they had."}
 	case kind == "watermark":
 		return oneCopy
 	case kind == "messages" && alone:

@@ -97,7 +97,7 @@ func (g *group) checkAll() error {
 	// In a cluster with shards, a replica has data before it is a member.
 	if g.known && !g.id.Placed && !g.id.Removed && g.members != nil && len(g.members.Servers) > 0 && !g.isMember() {
 		g.report.next = max(g.report.next, fails)
-		g.report.add(Finding{Kind: "identity", Damage: true, File: "identity.json", Effect: otherIdentity,
+		g.report.add(Finding{Kind: "identity", Damage: true, File: "identity.json", Effect: g.otherIdentity(),
 			Problem: fmt.Sprintf("The data of group %d does not know the server ID %s.", g.number, g.id.Replica(g.number).ServerID)})
 	}
 	if g.role == replica {

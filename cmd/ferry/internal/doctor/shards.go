@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/cluster/store"
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
@@ -81,6 +82,20 @@ func (c *check) isInMemory(group uint32) bool {
 	return c.id.Replica(group).Memory || s != nil && s.Durability == api.DurabilityMemory
 }
 
+// emptyFolderAdvice says how to replace the whole data folder, and which shards have no other copy.
+func (c *check) emptyFolderAdvice() string {
+	var sole []string
+	for _, s := range c.layout.Shards {
+		if len(s.Listed()) == 1 && exists(server.GroupDir(c.Data, s.Group)) {
+			sole = append(sole, s.Name)
+		}
+	}
+	if len(sole) == 0 {
+		return newFolder
+	}
+	return "No other node has these shards, so their messages are lost with this folder: " + strings.Join(sole, ", ") + ". Copy it first. " + newFolder
+}
+
 // shardName returns the name of the group's shard, or "" if it is unknown or the cluster has no layout.
 func (g *group) shardName() string {
 	if s := g.layout.Shard(g.number); s != nil && g.layout.Exists() {
@@ -141,10 +156,6 @@ func (g *group) shardEffect(kind string, alone bool) (Effect, bool) {
 	case g.next == rebuilds && alone:
 		return Effect{"", "The node moves this data aside, and serves its other shards. This shard has no leader.",
 			copyFirst + g.recoverCommand() + " then starts the shard again, without its queues. " + fromBackup}, true
-	case g.next == rebuilds:
-		return Effect{"", "The node gets this shard from the other nodes, and moves this data aside. Its other shards are not affected.",
-			"Check with `ferry cluster status` that the other nodes are healthy. Then start this node. " +
-				"If most replicas of the shard have lost their data, it has no leader until you use " + g.recoverCommand() + "."}, true
 	case kind == "bodies" && g.mends && g.loses && alone && g.number != route.Main:
 		return Effect{"", deliversOthers,
 			"Copy the folder. Put the file back if you have a copy of it. If not, let consumers take the other messages, and then purge the queue, which deletes the lost ones permanently."}, true

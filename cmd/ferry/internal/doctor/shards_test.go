@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/hashicorp/raft"
@@ -114,5 +115,26 @@ func TestFoldersOfShards(t *testing.T) {
 			require.Equal(t, c.first, r.Findings[0].Kind+" "+r.Findings[0].Shard, name)
 			require.Contains(t, r.Findings[0].Advice, c.advice, name)
 		}
+	}
+}
+
+func TestAnEmptyFolderIsNotAdvisedWithoutNamingTheShardsThatItLoses(t *testing.T) {
+	for _, nodes := range [][]string{{"a"}, {"a", "b", "c"}} {
+		data := shardNode(t, nodes...)
+		copies, _ := filepath.Glob(filepath.Join(data, "identity*"))
+		for _, path := range copies {
+			require.NoError(t, os.WriteFile(path, []byte("damaged"), 0o640))
+		}
+		r, err := Check(t.Context(), Options{Data: data})
+		require.NoError(t, err)
+		require.Contains(t, r.Findings[0].Advice, "empty data folder")
+		require.Equal(t, len(nodes) == 1, strings.Contains(r.Findings[0].Advice, "lost with this folder: billing, memory"))
+	}
+}
+
+func TestARebuildNamesTheRecoveryWithAndWithoutShards(t *testing.T) {
+	for _, placed := range []bool{false, true} {
+		g := group{check: &check{id: cluster.Identity{Placed: placed}, layout: layout.None()}, next: rebuilds}
+		require.Contains(t, g.effect("log", false).Advice, "`ferry cluster recover`")
 	}
 }

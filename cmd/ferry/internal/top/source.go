@@ -73,7 +73,7 @@ func (c *Cluster) Close() {
 	}
 }
 
-// nodesOf returns the nodes, ordered by name. A node is healthy if all its replicas are.
+// nodesOf returns the nodes, ordered by name. A node is healthy if all its replicas are, and its disk has room.
 func nodesOf(info client.ClusterInfo) []view.TopNode {
 	nodes := map[string]view.TopNode{}
 	for _, g := range info.Groups {
@@ -85,6 +85,11 @@ func nodesOf(info client.ClusterInfo) []view.TopNode {
 			}
 			nodes[m.Node] = n
 		}
+	}
+	for _, u := range info.Usage {
+		n, seen := nodes[u.Node]
+		n.Name, n.Healthy = u.Node, !u.DiskFull && (n.Healthy || !seen)
+		nodes[u.Node] = n
 	}
 	return slices.SortedFunc(maps.Values(nodes), func(a, b view.TopNode) int { return strings.Compare(a.Name, b.Name) })
 }

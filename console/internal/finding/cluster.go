@@ -1,0 +1,53 @@
+package finding
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/console/internal/status"
+	"github.com/ferrymq/ferrymq/internal/health"
+	"github.com/ferrymq/ferrymq/internal/text/remedy"
+	"github.com/ferrymq/ferrymq/internal/text/visible"
+)
+
+var harmOf = map[health.Severity]Harm{health.Critical: Critical, health.Degraded: Degraded, health.Notice: Notice}
+
+// OfCluster returns the problems of the nodes and shards.
+func OfCluster(c status.Cluster) (all []Finding) {
+	for _, w := range c.Warnings {
+		all = append(all, Finding{Harm: Notice, Key: "warning " + w.Node + " " + w.Kind, kind: kind{w.Kind, "nodes have the same warning: " + strings.ReplaceAll(w.Kind, "_", " ")}, subject: w.Node, Link: clusterPage,
+			Title: "Node " + w.Node + ": " + w.Problem, Remedy: "To solve it, " + w.Remedy + "."})
+	}
+	problems := health.Cluster(c).Problems()
+	slices.SortStableFunc(problems, func(a, b health.Problem) int { return cmp.Compare(a.Node, b.Node) }) // shards first
+	for _, p := range problems {
+		title := visible.Lines(p.Title)
+		f := Finding{Harm: harmOf[p.Severity], Key: p.Kind + " " + p.Shard + p.ServerID, Title: strings.ToUpper(title[:1]) + title[1:],
+			Detail: visible.Lines(p.Detail), Remedy: p.Remedy, Command: cmp.Or(p.Command, remedy.Ferry("cluster status")), Link: clusterPage}
+		if what, ofShard := strings.CutPrefix(title, "shard "+p.Shard); ofShard {
+			if !strings.HasPrefix(what, ":") {
+				what = ": each" + what
+			}
+			f.kind, f.subject, f.Link = kind{what, "shards" + what}, p.Shard, shardsPage
+			f.Command = cmp.Or(p.Command, remedy.Ferry("shard show", p.Shard))
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+// OfShards returns the problems for the page of the shards.
+func OfShards(c status.Cluster) []Finding {
+	return slices.DeleteFunc(OfCluster(c), func(f Finding) bool { return f.Link != shardsPage })
+}
+
+// missingFindings says which shards a sample lacks.
+func missingFindings(shards []string) (all []Finding) {
+	for _, name := range shards {
+		all = append(all, Finding{Harm: Degraded, Key: "shard missing " + name, Link: shardsPage, Command: remedy.Ferry("shard show", name),
+			kind: kind{"missing", "shards do not answer, so their queues are missing on these pages"}, subject: name,
+			Title: "Shard " + visible.Lines(name) + " does not answer, so its queues are missing on these pages"})
+	}
+	return all
+}
