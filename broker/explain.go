@@ -57,8 +57,11 @@ func (qs *queries) explain(ctx context.Context, sh *shard, q *transport.Query, u
 // withoutLeader puts the reason why no leader answers before the explanation of a replica. A replica
 // that lacks the queue may be behind, so only a leader can say that it does not exist.
 func withoutLeader(q *transport.Query, why transport.ExplainReason, reply transport.QueryReply, err error) (transport.QueryReply, error) {
-	if errors.Is(err, api.CodeNoLeader) || errors.Is(err, api.CodeNotFound) {
+	lacks := errors.Is(err, api.CodeNotFound)
+	if lacks {
 		why.Text += ". It is not known whether the queue exists"
+	}
+	if lacks || errors.Is(err, api.CodeNoLeader) {
 		reply, err = transport.QueryReply{Stale: true, Body: transport.ExplainReply{Queue: q.Name}.AppendTo(nil)}, nil
 	}
 	return addReasons(reply, err, func(x []transport.ExplainReason) []transport.ExplainReason { return slices.Insert(x, 0, why) })
