@@ -7,8 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -31,17 +29,16 @@ func (q quorum) lost() bool { return q.voters > 0 && q.reached < q.voters/2+1 }
 
 func (q quorum) String() string { return fmt.Sprintf("%d of %d voters reachable", q.reached, q.voters) }
 
-// quorum counts the voters of a group, without one server if without is not empty.
-func (n *Node) quorum(r *replica, without raft.ServerID) (q quorum) {
-	for _, s := range r.servers() {
-		if s.Suffrage != raft.Voter || s.ID == without {
-			continue
-		}
-		q.voters++
-		if n.roster.connected(s.ID) {
+// quorum counts the voters of a group.
+func (n *Node) quorum(r *replica) quorum { return n.quorumOf(serverIDs(votersOf(r.servers()))) }
+
+func (n *Node) quorumOf(voters []string) (q quorum) {
+	q.voters = len(voters)
+	for _, id := range voters {
+		if n.roster.connected(raftID(id)) {
 			q.reached++
 		} else {
-			q.silent = append(q.silent, nodeOf(s.ID))
+			q.silent = append(q.silent, nodeOf(raftID(id)))
 		}
 	}
 	return q
@@ -54,7 +51,7 @@ func (n *Node) NotReady(group uint32) error {
 	if r == nil || r.hasEnded() {
 		return ErrNotMember
 	}
-	q := n.quorum(r, "")
+	q := n.quorum(r)
 	if info, _ := r.Leader(); info.Leader == "" && q.voters > 0 {
 		return fmt.Errorf("%w (%v)", ErrNoLeader, q)
 	}
@@ -104,7 +101,7 @@ func (r *replica) quorumLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		q := r.node.quorum(r, "")
+		q := r.node.quorum(r)
 		switch reachable.changed(q.lost()) {
 		case quorumLost:
 			r.log.Error(q.String()+": no writes", "unreachable", q.silent)

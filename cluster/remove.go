@@ -406,15 +406,3 @@ func (p *pilot) isStable(id raft.ServerID) bool {
 	x := p.state.Servers[id]
 	return x != nil && x.Health.IsStable(time.Now(), pilotStableFor)
 }
-
-func (n *Node) quorumOf(voters []string) (q quorum) {
-	q.voters = len(voters)
-	for _, id := range voters {
-		if n.roster.connected(raftID(id)) {
-			q.reached++
-		} else {
-			q.silent = append(q.silent, nodeOf(raftID(id)))
-		}
-	}
-	return q
-}

@@ -104,7 +104,7 @@ func (c *check) all(groups []uint32, identityFaults map[string]error) error {
 	}
 	deleted, _ := store.UnfinishedDeletions(c.Data) // findGroups has read the folder
 	for _, path := range deleted {
-		c.report.add(Finding{Kind: "incomplete", File: c.relative(path), Bytes: size(path), Problem: "A crash has interrupted the deletion of this folder.", Effect: removedAtStart})
+		c.report.add(Finding{Kind: "incomplete", File: c.relative(path), Bytes: store.Size(path), Problem: "A crash has interrupted the deletion of this folder.", Effect: removedAtStart})
 	}
 	c.disk()
 	c.report.conclude()
@@ -176,25 +176,12 @@ func (c *check) read(bytes int) error {
 	return c.ctx.Err()
 }
 
-// size returns the size of a file, or of all files below a folder.
-func size(path string) (bytes uint64) {
-	_ = filepath.WalkDir(path, func(_ string, e fs.DirEntry, err error) error {
-		if err == nil && e.Type().IsRegular() {
-			if info, err := e.Info(); err == nil {
-				bytes += uint64(info.Size())
-			}
-		}
-		return nil // the size is only information
-	})
-	return bytes
-}
-
 // Size returns the size of the files that Check reads.
 func Size(data string) (bytes int64) {
 	groups, _ := findGroups(data)
 	for _, n := range groups {
 		dir := server.GroupDir(data, n)
-		bytes += int64(size(dir) + size(store.SourceDir(dir)))
+		bytes += int64(store.Size(dir) + store.Size(store.SourceDir(dir)))
 	}
 	return bytes
 }

@@ -145,7 +145,7 @@ func (g *group) snapshots() error {
 		s := &all[i]
 		folder := filepath.Join("snapshots", s.ID)
 		if s.Hidden {
-			g.note("old_snapshot", folder, size(s.Dir), hiddenSnapshot, "An earlier start has found this snapshot damaged.")
+			g.note("old_snapshot", folder, store.Size(s.Dir), hiddenSnapshot, "An earlier start has found this snapshot damaged.")
 			continue
 		}
 		if s.Err != nil {
@@ -336,7 +336,7 @@ func (g *group) leftovers() {
 	for _, path := range paths {
 		short, err := filepath.Rel(g.dir, path)
 		if err == nil {
-			g.note("incomplete", short, size(path), removedAtStart, "A crash has left this incomplete.")
+			g.note("incomplete", short, store.Size(path), removedAtStart, "A crash has left this incomplete.")
 		}
 	}
 	if !g.allNamed {
@@ -348,7 +348,7 @@ func (g *group) leftovers() {
 	for _, name := range names {
 		if _, needed := g.files[name]; !needed {
 			unused.add(name)
-			bytes += size(filepath.Join(g.dir, "bodies", name))
+			bytes += store.Size(filepath.Join(g.dir, "bodies", name))
 		}
 	}
 	if unused.count > 0 {
@@ -361,11 +361,11 @@ func (g *group) otherFolders() {
 	dir := server.GroupDir(g.Data, g.number)
 	olds, _ := store.MovedAside(dir)
 	for _, old := range olds {
-		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), movedAside, "A rebuild or a recovery has moved the former data of this node here.")
+		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), store.Size(old), movedAside, "A rebuild or a recovery has moved the former data of this node here.")
 	}
 	olds, _ = store.MovedAside(store.SourceDir(dir))
 	for _, old := range olds {
-		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), size(old), sourceAside, "This is the data that the node had before the shard was recovered.")
+		g.note("moved_aside", filepath.Join("..", filepath.Base(old)), store.Size(old), sourceAside, "This is the data that the node had before the shard was recovered.")
 	}
 	incomplete := server.NewDir(g.Data, g.number)
 	switch _, err := os.Stat(incomplete); {
@@ -373,7 +373,7 @@ func (g *group) otherFolders() {
 	case g.dir == incomplete:
 		g.note("recovery", ".", 0, recovery, "`ferry cluster recover` was interrupted when the data of the new cluster was complete.")
 	default:
-		g.note("incomplete", filepath.Join("..", filepath.Base(incomplete)), size(incomplete), removedAtStart, "`ferry cluster recover` was interrupted, and has changed nothing.")
+		g.note("incomplete", filepath.Join("..", filepath.Base(incomplete)), store.Size(incomplete), removedAtStart, "`ferry cluster recover` was interrupted, and has changed nothing.")
 	}
 }
 

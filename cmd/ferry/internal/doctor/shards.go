@@ -44,9 +44,9 @@ func (c *check) folders(number uint32) error {
 	switch _, listed := c.id.Replicas[number]; {
 	case !exists(g.dir) && (!c.id.HasStores(number) || own.Removed || own.Retired):
 	case own.Removed:
-		g.note("removed_replica", ".", size(g.dir), removedAtStart, "The node no longer has a replica of this shard.")
+		g.note("removed_replica", ".", store.Size(g.dir), removedAtStart, "The node no longer has a replica of this shard.")
 	case c.id.Placed && !listed:
-		g.note("unlisted", ".", size(g.dir), unlisted, "The node has no replica of this shard.")
+		g.note("unlisted", ".", store.Size(g.dir), unlisted, "The node has no replica of this shard.")
 	default:
 		err = g.run()
 	}
@@ -67,7 +67,7 @@ func (c *check) source(number uint32) error {
 	if err := g.run(); err != nil {
 		return err
 	}
-	g.note("source", ".", size(g.dir), keptSource, "This is the data of a replica that has crashed or retired, or of a restore.")
+	g.note("source", ".", store.Size(g.dir), keptSource, "This is the data of a replica that has crashed or retired, or of a restore.")
 	c.report.addGroup(g)
 	return nil
 }
