@@ -66,7 +66,7 @@ func WholeShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (cli
 }
 
 func lookAtShards(ctx context.Context, c *nodes.Cluster, admin *client.Conn) (l client.ShardLayout, _ []client.GroupInfo, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 4*wholeLook)
+	ctx, cancel := context.WithTimeout(ctx, 10*wholeLook)
 	defer cancel()
 	for _, n := range c.Nodes() { // a leader may not have noticed a restart yet
 		if err := n.CheckVoter(ctx); err != nil {
