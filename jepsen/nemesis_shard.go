@@ -31,8 +31,8 @@ var shardNemeses = []nemesis{
 }
 
 // wholeIn bounds the time from the end of an episode's faults until its moves are done, and all
-// shards are whole.
-const wholeIn = time.Minute
+// shards are whole. The set Storage has the same limit.
+const wholeIn = 90 * time.Second
 
 // episode is a few faults that overlap. All shards are whole before it and after it. Its first
 // error ends the run; its methods do nothing afterwards.
@@ -85,7 +85,7 @@ func episodes(play func(*episode)) func(context.Context, *arena) error {
 func (e *episode) settle() {
 	e.liftAll()
 	if e.a.stock != nil && e.err == nil {
-		e.err = bounded(e.a.ctx, drainsIn, e.a.stock.Take)
+		e.err = bounded(e.a.ctx, fillsIn, e.a.stock.Take)
 	}
 	for _, moved := range e.moved {
 		moved()
@@ -279,6 +279,10 @@ const frozenFor = 10 * time.Second
 
 // freezeMajority stops the majority of one shard. The shards that keep theirs must serve.
 func (e *episode) freezeMajority() {
+	if len(e.layout.Shards[0].Nodes) < 5 { // so that shards share some of their nodes, but not all
+		e.setReplicas(api.MainShard, 5)
+		e.settle()
+	}
 	nodes := e.nodesOf(e.layout.Shards[e.number%len(e.layout.Shards)])
 	hit := nodes[:len(nodes)/2+1]
 	e.strike(freezeStrike, hit...)

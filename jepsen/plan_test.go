@@ -164,7 +164,7 @@ func TestPlansOfShards(t *testing.T) {
 		shards, loads := o.dealShards(p)
 		var placed []string
 		for _, s := range shards {
-			require.NotEmpty(t, s.Workloads, s.Name)
+			require.True(t, len(s.Workloads) > 0 || p.nemesis.stock, s.Name)
 			placed = append(placed, s.Workloads...)
 		}
 		require.Equal(t, p.nemesis.stock, slices.ContainsFunc(shards, isStock))

@@ -33,8 +33,8 @@ const (
 	shardTime      = 20 * time.Second
 
 	// The stock needs most of a small machine, so a run with it has fewer workloads, and a part of the rate.
-	stockWorkloads = 3
-	stockRatePart  = 5
+	stockWorkloads = 1
+	stockRatePart  = 10
 )
 
 var diskShards = []string{"left", "right"}
@@ -42,12 +42,8 @@ var diskShards = []string{"left", "right"}
 // shardArgs returns the last arguments of the i-th node. No disk hangs, so no node has a reason to
 // end. Raft has its default timeouts, because up to nineteen replicas share the machine.
 func (a *arena) shardArgs(i int) []string {
-	snapshots := "512KiB"
-	if a.nemesis.stock {
-		snapshots = "2MiB"
-	}
 	return []string{
-		"--snapshot-bytes", snapshots, "--trailing-bytes", trailingShort, "--log-file-bytes", "1MiB", "--store-deadline", "30s",
+		"--snapshot-bytes", "2MiB", "--trailing-bytes", trailingShort, "--log-file-bytes", "1MiB", "--store-deadline", "30s",
 		"--memory-limit", fmt.Sprint(a.memoryLimit(i)), "--disk-low", "8MiB",
 		"--raft-heartbeat-timeout", "1s", "--raft-election-timeout", "1s",
 	}

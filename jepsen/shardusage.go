@@ -28,7 +28,7 @@ var (
 	largerDisks  = [shardNodes - 1]int64{384 << 20, 448 << 20, 512 << 20, 640 << 20, 768 << 20}
 )
 
-// fillsIn bounds the time in which the stock is published, or copied to another node.
+// fillsIn bounds the time in which the stock is published, consumed, or copied to another node.
 const fillsIn = 2 * time.Minute
 
 func (a *arena) memoryLimit(i int) int64 { return memoryLimits[(a.seed+uint64(i))%shardNodes] }
