@@ -84,7 +84,11 @@ func outgrowStrike(e *episode, hit []*machine) (func() error, error) {
 		return after.Count >= surgeBeyond
 	})
 	await("room for all shards but the stock on ", func() bool {
-		return slices.Equal(slices.Compact(append(a.pausedOn(m), a.diskAlarms(m)...)), []string{workload.StockName})
+		short := append(a.pausedOn(m), a.diskAlarms(m)...)
+		if len(short) == 0 { // it has freed the space of consumed messages meanwhile
+			after.Count += e.surge(surgeStep)
+		}
+		return slices.Equal(slices.Compact(short), []string{workload.StockName})
 	})
 	a.logf("%s uses %d MiB of its disk; paused: %v; disk alarms: %v", m.Name, m.disk.Used()>>20, a.pausedOn(m), a.diskAlarms(m))
 	return func() error {
