@@ -177,6 +177,7 @@ func (p *pilot) ask(ctx context.Context, servers map[raft.ServerID]*autopilot.Se
 	for _, r := range link.AskAll[StatsRequest, StatsReply](ctx, p.node.peers, nodes, RequestStats, StatsRequest{Group: p.r.ID()}) {
 		if servers[raftID(r.ServerID)] != nil {
 			r.markAhead(p.r.raft.LastIndex())
+			r.markStalled(p.r.space.stalled())
 			out[r.ServerID] = r
 		}
 	}

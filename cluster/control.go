@@ -122,6 +122,9 @@ func (n *Node) transferLeader(ctx context.Context, r *replica, node string) erro
 		if !slices.ContainsFunc(r.otherVoters(), func(s raft.Server) bool { return nodeOf(s.ID) == node }) {
 			return transport.Errorf(api.CodeNotFound, "node %s is not a voter of %s", node, describeGroup(n.catalog.Layout(), r.ID()))
 		}
+		if slices.Contains(r.space.stalled(), node) {
+			return transport.Errorf(api.CodeConflict, "node %s cannot lead %s: it is behind, because its disk is too full", node, describeGroup(n.catalog.Layout(), r.ID()))
+		}
 		to = []string{node}
 	}
 	if err := r.transferLeadership(ctx, to); err != nil {

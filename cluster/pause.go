@@ -12,14 +12,16 @@ import (
 // A follower that has used up its room on the disk pauses: it refuses entries, and so gets no more bodies
 // to write. It still votes, answers heartbeats, and does the work that frees space.
 //
-//   - It pauses only while it is spare, which its leader says with each question for its room (judgeRooms).
+//   - It pauses while it is spare, which its leader says with each question for its room (judgeRooms).
 //     A leader of an earlier build never says so.
+//   - If it is needed, it writes on, unless the backlog cannot fit its disk. It would commit nothing then,
+//     and only take the room of the other shards.
 //   - It resumes when it has room for what the backlog has grown by.
 //   - It misses the acks too, so a drain alone frees nothing. It therefore takes a snapshot whose messages
 //     fit in the place of its own, and asks its leader for one.
 
 // errPaused is why a paused replica is unfit, and its answer to the leader.
-var errPaused = errors.New("this replica is paused, because its disk is too full, and the others go on without it. " +
+var errPaused = errors.New("this replica is paused, because its disk is too full. " +
 	"It catches up by itself: free some space, enlarge the disk, or let consumers drain the queues")
 
 const (
@@ -88,17 +90,27 @@ func (p *pause) fits(bodies, room int64) bool {
 	return bodies-own <= room || !o.Memory && o.Stores.LogBytes != nil && bodies <= (own+o.Stores.LogBytes())/2
 }
 
-// begin pauses the replica and returns errPaused, unless its leader needs it.
+// mustWrite reports whether the leader needs the replica, and the backlog may fit its disk. The caller holds mu.
+func (p *pause) mustWrite() bool {
+	if time.Now().Before(p.spareUntil) {
+		return false
+	}
+	o := &p.space.g.opts
+	lacks := p.leaderBodies - p.space.bodies.Load()
+	return lacks <= 0 || o.Memory || o.Stores.LogBytes == nil || lacks-o.Stores.LogBytes() <= o.Room().BeforeFull
+}
+
+// begin pauses the replica and returns errPaused, unless it must write.
 func (p *pause) begin(refused int64) error {
 	p.mu.Lock()
-	spare := time.Now().Before(p.spareUntil)
-	begins := spare && !p.on.Swap(true)
+	pauses := !p.mustWrite()
+	begins := pauses && !p.on.Swap(true)
 	p.refused, p.refusedAt = refused, p.space.g.raft.LastIndex()
 	p.mu.Unlock()
 	if begins {
 		p.space.g.log.Warn("replica paused: it has used up its room on the disk, and catches up later", "needs_bytes", refused)
 	}
-	if spare {
+	if pauses {
 		return errPaused
 	}
 	return nil
@@ -122,7 +134,7 @@ func (p *pause) update(room int64) {
 	if g.raft.LastIndex() != p.refusedAt { // it has taken a snapshot instead
 		p.refused = 0
 	}
-	needed := !time.Now().Before(p.spareUntil) || g.raft.State() == raft.Leader
+	needed := p.on.Load() && p.mustWrite() || g.raft.State() == raft.Leader
 	hasRoom := room >= max(p.refused, p.leaderBodies-p.space.bodies.Load())+resumeRoom
 	ends := (needed || hasRoom) && p.on.Swap(false)
 	p.mu.Unlock()

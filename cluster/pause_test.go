@@ -85,6 +85,39 @@ func TestPausedFollowerWritesOnWhenTheMajorityNeedsIt(t *testing.T) {
 	}
 }
 
+func TestNoCommandMakesTheMajorityNeedAPausedFollower(t *testing.T) {
+	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+		for _, h := range []*host{s.other, s.lead} {
+			_, err := s.lead.control(t, ControlRemove, h.name)
+			require.ErrorContains(t, err, "the disk of "+s.full.name+" is too full")
+		}
+		require.ErrorContains(t, s.lead.transferLeader(t.Context(), s.lead.replicas.get(mainGroup), s.full.name), "its disk is too full")
+		_, err := s.lead.control(t, ControlRemove, s.full.name)
+		require.NoError(t, err)
+	})
+}
+
+func TestNeededFollowerStaysPausedIfTheBacklogCannotFit(t *testing.T) {
+	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+		s.disks.taken.Store(1<<30 - 1)
+		s.crash(s.other)
+		s.staysPaused()
+		s.disks.taken.Store(0)
+		s.await(spareFor, "it catches up", func() bool { return s.missing(s.full) == "" })
+	})
+}
+
+func TestFollowerWithoutRoomForASnapshotPausesAfterARestart(t *testing.T) {
+	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
+		s.publish(1500)
+		time.Sleep(2 * trimQuiet)
+		s.stop(s.full)
+		s.disks.taken.Store(1<<30 - 1)
+		s.start(s.full)
+		s.await(2*spareFor, "it pauses", s.full.Group(0).space.pause.on.Load)
+	})
+}
+
 func TestSecondFullFollowerWritesOn(t *testing.T) {
 	withPausedFollower(t, 10, func(t *testing.T, s pausedSim) {
 		s.disks.alarm[s.other.name].Store(true)

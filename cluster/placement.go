@@ -61,7 +61,8 @@ func (r *replica) size(freeDisk int64) layout.Size {
 		logged, _ := r.snapshots.Sizes()
 		size.Memory += logged
 	}
-	if r.roleOf(r.ServerID()) != voter { // files arrive before the state that counts them
+	// Files arrive before the state that counts them. If the copy has paused, others may have taken the space.
+	if r.roleOf(r.ServerID()) != voter && !r.space.pause.on.Load() {
 		size.Disk = max(size.Disk, r.freeAtOpen-freeDisk)
 	}
 	return size
@@ -81,13 +82,14 @@ func (k *keeper) hasRoom(l *layout.Layout, s *layout.Shard) bool {
 	return w == nil
 }
 
-// isOutgrown reports whether the replica is still empty and without a vote, and the node no longer has
-// room for its shard.
+// isOutgrown reports whether the replica is without a vote and still empty or stalled, and the node no
+// longer has room for its shard.
 func (r *replica) isOutgrown() bool {
 	n := r.node
 	lead, led := n.catalog.Lead(r.ID())
 	s := n.catalog.Layout().Shard(r.ID())
-	if !led || s == nil || s.StartsEmpty() || r.hasState() || slices.Contains(lead.Voters, n.opts.Name) || n.id.get().hasSource(r.ID()) {
+	follows := r.hasState() && !slices.Contains(lead.Stalled, n.opts.Name)
+	if !led || s == nil || s.StartsEmpty() || follows || slices.Contains(lead.Voters, n.opts.Name) || n.id.get().hasSource(r.ID()) {
 		return false
 	}
 	rooms := n.catalog.Rooms()

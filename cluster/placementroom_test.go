@@ -99,6 +99,43 @@ func TestShardThatHasGrownSinceThePlanGoesToAnotherNode(t *testing.T) {
 	})
 }
 
+func TestCopyThatStallsGoesToAnotherNode(t *testing.T) {
+	withUnequalNodes(t, threeNodes, func(t *testing.T, s *unequalSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "large"})
+		s.grow("d")
+		require.NoError(t, s.drain("a"))
+		s.await(time.Minute, "the copy has begun", func() bool {
+			r := s.hosts["d"].replicas.get(1)
+			return r != nil && r.hasState()
+		})
+		s.fullDisks.Store("d", true)
+		s.hosts["d"].Group(1).space.pause.update(0)
+		s.load("large.q")
+		s.requireWaits(1, "d", "disk space", threeNodes...)
+		s.grow("wide")
+		s.await(time.Minute, "it has moved", func() bool {
+			lead, _ := s.hosts["b"].catalog.Lead(1)
+			return slices.Equal(lead.Voters, []string{"b", "c", "wide"})
+		})
+	})
+}
+
+func TestShardKeepsItsWritersBesideAPausedVoter(t *testing.T) {
+	withUnequalNodes(t, threeNodes, func(t *testing.T, s *unequalSim) {
+		s.mustChange(transport.ControlCreateShard, transport.ShardChange{Shard: "large"})
+		s.settle()
+		lead, _ := s.hosts["a"].catalog.Lead(1)
+		followers := s.others(s.hosts[lead.Node])
+		s.fullDisks.Store(followers[0].name, true)
+		time.Sleep(3 * askRoomMax)
+		s.load("large.q")
+		_, err := s.leader().control(t, ControlRemove, followers[1].name)
+		require.ErrorContains(t, err, "would stop")
+		s.mustChange(transport.ControlSetReplicas, transport.ReplicaChange{Shard: "large", Replicas: 1})
+		require.NotContains(t, s.layout().Shards[1].Nodes, followers[0].name)
+	})
+}
+
 // A new node has an empty replica of main before it knows the layout.
 func TestNewNodeTakesOnlyWhatFits(t *testing.T) {
 	withUnequalNodes(t, []string{"a"}, func(t *testing.T, s *unequalSim) {

@@ -151,13 +151,32 @@ func (n *Node) checkVoters(group uint32, voters []string, target string) error {
 	rest := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == target || nodeOf(raftID(id)) == target })
 	q, advice := n.quorumOf(rest), "another node needs a replica first"
 	switch {
-	case len(rest) == len(voters), q.voters > 0 && !q.lost():
+	case len(rest) == len(voters):
 		return nil
+	case q.voters > 0 && !q.lost():
+		return n.checkWriters(group, rest, target)
 	case q.voters > 0:
 		advice = "first start " + strings.Join(q.silent, ", ") + ", and wait until `ferry cluster status` shows healthy voters"
 	}
 	return transport.Errorf(api.CodeConflict, "cannot remove %s: %s would have %d voters, of which %d are reachable: %s",
 		target, describeGroup(n.catalog.Layout(), group), q.voters, q.reached, advice)
+}
+
+// checkWriters returns an error if a majority of the remaining voters needs one that is stalled. Raft
+// uses a configuration before it is committed, so the removal would stop the group and could not be undone.
+func (n *Node) checkWriters(group uint32, rest []string, target string) error {
+	lead, _ := n.catalog.Lead(group)
+	stalled := lead.Stalled
+	if r := n.replicas.get(group); r != nil && r.leading() != nil {
+		stalled = r.space.stalled()
+	}
+	writers := slices.DeleteFunc(slices.Clone(rest), func(id string) bool { return slices.Contains(stalled, nodeOf(raftID(id))) })
+	if n.quorumOf(writers).reached > len(rest)/2 {
+		return nil
+	}
+	return transport.Errorf(api.CodeConflict, "cannot remove %s: %s would stop, because the disk of %s is too full: "+
+		"first make room there, and wait until `ferry cluster status` shows healthy voters",
+		target, describeGroup(n.catalog.Layout(), group), strings.Join(stalled, " and of "))
 }
 
 const (

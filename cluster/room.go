@@ -168,9 +168,10 @@ type roomVerdict struct {
 	anyFull  bool          // a voter has its disk alarm
 	wait     time.Duration // until the next question; only for watchOthers
 
-	needed map[string]bool // the nodes that must not pause
-	paused map[string]bool // the nodes that take neither entries nor a snapshot
-	skipTo uint64          // see snapshot.SchedulerOptions.SkipTo
+	needed  map[string]bool // the nodes that must not pause
+	paused  map[string]bool // the nodes that take neither entries nor a snapshot
+	stalled []string        // the nodes that are paused, or have no room and do not keep up
+	skipTo  uint64          // see snapshot.SchedulerOptions.SkipTo
 
 	rooms  map[string]int64  // of the voters, by node
 	alarms map[string]string // by node
@@ -187,6 +188,10 @@ func judgeRooms(others []raft.Server, replies map[string]RoomReply, due uint64) 
 		node := nodeOf(server.ID)
 		r, answered := replies[node]
 		v.note(node, r)
+		keepsUp := r.NextIndex == 0 || r.NextIndex > due
+		if r.Paused || r.BeforeAlarm == 0 && !keepsUp {
+			v.stalled = append(v.stalled, node)
+		}
 		if server.Suffrage != raft.Voter {
 			continue
 		}
@@ -198,7 +203,7 @@ func judgeRooms(others []raft.Server, replies map[string]RoomReply, due uint64) 
 		if r.Shortage&budget.Snapshots == 0 {
 			withLog++
 		}
-		if r.NextIndex == 0 || r.NextIndex > due {
+		if keepsUp {
 			keepUp = append(keepUp, node)
 		}
 	}
@@ -246,6 +251,9 @@ func (v *roomVerdict) neededOf(voters, keepUp []string, count int) []string {
 
 // isPaused reports whether a follower of this leader takes neither entries nor a snapshot.
 func (s *Space) isPaused(id raft.ServerID) bool { return s.verdict.Load().paused[nodeOf(id)] }
+
+// stalled returns the followers of this leader that fall behind for a full disk.
+func (s *Space) stalled() []string { return s.verdict.Load().stalled }
 
 // question returns the request for a follower. A shard that is being founded needs all its replicas to open.
 func (s *Space) question(node string) roomRequest {

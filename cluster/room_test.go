@@ -14,6 +14,7 @@ import (
 
 // smallDisks gives each node of a simulation a disk whose alarm the test sets.
 type smallDisks struct {
+	taken    atomic.Int64 // of the GiB that a disk with the alarm has left
 	alarm    map[string]*atomic.Bool
 	logBytes atomic.Int64
 }
@@ -25,7 +26,7 @@ func newSmallDisks() *smallDisks {
 func (d *smallDisks) tweak(name string, o *NodeOptions) {
 	o.Group.Room = func() Room {
 		if d.alarm[name].Load() {
-			return Room{BeforeFull: 1 << 30}
+			return Room{BeforeFull: 1<<30 - d.taken.Load()}
 		}
 		return snapshot.UnlimitedRoom()
 	}

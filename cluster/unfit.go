@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 )
@@ -19,10 +20,11 @@ func (g *Group) unfit() error {
 	if g.fsm.cannotFollow.Load() {
 		return ErrCannotFollow
 	}
-	if g.space.pause.on.Load() {
+	err := g.snapshots.Unfit()
+	if err == nil && g.space.pause.on.Load() {
 		return errPaused
 	}
-	return g.snapshots.Unfit()
+	return err
 }
 
 // Unfit returns the reason why a replica of this node is unfit, or nil. One that is moving in does not count.
@@ -33,6 +35,13 @@ func (n *Node) Unfit() error {
 		}
 	}
 	return nil
+}
+
+// markStalled marks a member as unfit if it tries to write on, but falls behind for its full disk.
+func (s *StatsReply) markStalled(stalled []string) {
+	if s.Unfit == "" && slices.Contains(stalled, nodeOf(raftID(s.ServerID))) {
+		s.Unfit = "this replica is behind its leader, and its disk is too full. Free some space, or enlarge the disk"
+	}
 }
 
 // markAhead marks a member as unfit if it has more than its leader, even if the member has not

@@ -79,6 +79,8 @@ func TestJudgementsHoldWithAndWithoutShards(t *testing.T) {
 		"full disk": {nodes: "L++", change: func(c *Cluster) { c.Usage[2].DiskFull = true }, kinds: "degraded disk_full", last: DiskFull},
 		"paused": {nodes: "L+~", change: func(c *Cluster) { c.Groups[0].Members[2].Unfit = "this replica is paused" },
 			kinds: "critical unfit", says: "is paused", last: Unhealthy},
+		"paused and needed": {nodes: "L-~", change: func(c *Cluster) { c.Groups[0].Members[2].Unfit, c.Groups[0].Alarms = "paused", []string{"disk"} },
+			kinds: "critical unreachable, critical unfit, critical disk", says: "acks and purges wait", never: "ferry|still accepted", last: Unhealthy},
 		"alarm": {nodes: "L++", change: func(c *Cluster) { c.Groups[0].Alarms = []string{"memory"} }, kinds: "critical memory", says: "--memory-limit", last: Healthy},
 	} {
 		for _, shards := range [][]string{nil, {"main"}} {

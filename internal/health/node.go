@@ -174,5 +174,5 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 
 // mayRemove reports whether all shards of a node have a leader with a majority that cannot reach it.
 func (c Cluster) mayRemove(n Node) bool {
-	return c.Confirmed && c.mainIsLed() && !n.has(func(r replica) bool { return !r.isLed() || Answers(r.MemberInfo) })
+	return c.Confirmed && c.mainIsLed() && !n.has(func(r replica) bool { return !r.isLed() || r.shard.needsUnfit() || Answers(r.MemberInfo) })
 }

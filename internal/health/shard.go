@@ -67,6 +67,11 @@ func (s Shard) Replica(node string) string {
 	return ""
 }
 
+// needsUnfit reports whether the shard has no majority without a voter that is unfit.
+func (s Shard) needsUnfit() bool {
+	return s.Status.HealthyVoters <= s.Status.Voters/2 && len(s.voters(func(m client.MemberInfo) bool { return m.Unfit != "" })) > 0
+}
+
 // Redundancy says how many more nodes may fail.
 func (s Shard) Redundancy() string {
 	g := s.Status
@@ -74,8 +79,8 @@ func (s Shard) Redundancy() string {
 		return fmt.Sprintf("0 of %d voters healthy: no leader answers, no writes", g.Voters)
 	}
 	text := fmt.Sprintf("%d of %d voters healthy: ", g.HealthyVoters, g.Voters)
-	switch unfit := s.voters(func(m client.MemberInfo) bool { return m.Unfit != "" }); {
-	case g.HealthyVoters <= g.Voters/2 && len(unfit) > 0:
+	switch {
+	case s.needsUnfit():
 		return text + s.title + " has a leader, but no node may be stopped"
 	case g.HealthyVoters <= g.Voters/2:
 		return text + "no majority, no writes"
@@ -204,6 +209,10 @@ var alarms = map[string][2]string{
 func alarmProblems(s Shard) (all []Problem) {
 	for _, name := range slices.Concat(s.Status.Alarms, s.Status.Warnings) {
 		p := Problem{Severity: Degraded, Kind: name, Title: cmp.Or(alarms[name][0], "the leader reports "+name), Remedy: alarms[name][1]}
+		if name == api.ExplainDisk && s.needsUnfit() {
+			p.Detail = "Its majority needs an unhealthy voter. While that cannot catch up, deliveries, acks and purges wait too."
+			p.Remedy = "Start the nodes that do not answer, or give the unhealthy ones more disk space."
+		}
 		if s.Status.Shard != "" {
 			p.Title = s.title + ": " + p.Title
 		}

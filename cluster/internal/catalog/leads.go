@@ -27,7 +27,8 @@ type Lead struct {
 	Voters     []string
 	Settled    bool `body:"required"` // that configuration is committed
 
-	MachineVersion uint16 // 0 from an older build
+	MachineVersion uint16   // 0 from an older build
+	Stalled        []string // members that fall behind for a full disk
 }
 
 // leadsAny reports whether one of the leads is of the newest generation of its shard.

@@ -59,7 +59,7 @@ func (c *Controller) setReplicasOf(edit *layout.Layout, s *layout.Shard, q trans
 		switch {
 		case !up(node):
 			return 0
-		case edit.Node(node).Draining, !slices.Contains(lead.Voters, node):
+		case edit.Node(node).Draining, !slices.Contains(lead.Voters, node), slices.Contains(lead.Stalled, node):
 			return 1
 		}
 		return 2

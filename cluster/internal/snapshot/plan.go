@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -126,10 +127,7 @@ func (v server) onBodyRoom(_ context.Context, from string, q bodyRoomRequest) (B
 	files.expectOnly(q.Keep)
 	files.wake() // removes the others
 	writes := int64(min(q.Bytes, 1<<62))
-	if err = s.checkRoom(writes); err == nil {
-		err = s.opts.Admit(writes, q.Bodies)
-	}
-	if err != nil {
+	if err := cmp.Or(s.checkRoom(writes), s.opts.Admit(writes, q.Bodies)); err != nil {
 		v.refusals.Log(slog.LevelError, "", err.Error(), from)
 		return BodyFilesReply{}, transport.Errorf(api.CodeTooLarge, "node %s: %v", v.node, err)
 	}
