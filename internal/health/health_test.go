@@ -125,3 +125,12 @@ func TestProblemsOfPlacement(t *testing.T) {
 	require.Contains(t, c.Problems()[1].String(), "Node n2 lacks memory")
 	require.Equal(t, "waits for room", c.Shards()[0].Replica("n2"))
 }
+
+func TestAdviceWaitsForNothingThatCannotHappen(t *testing.T) {
+	c := clusterOf("~--", "", "main", "billing")
+	c.Layout.Nodes = append(c.Layout.Nodes, client.LayoutNode{Name: "n4", Connected: true}, client.LayoutNode{Name: "n5"})
+	require.Regexp(t, "add them to --lost: n5.*`ferry cluster recover --lost n2,n3`", fmt.Sprint(c.Problems()))
+	c.Groups[0], c.Layout.Nodes[1].Draining = clusterOf("L", "", "main").Groups[0], true
+	require.NotRegexp(t, "cluster drain|without any queue", fmt.Sprint(c.Problems()))
+	require.Contains(t, fmt.Sprint(clusterOf("0", "", "main").Problems()), "without any queue")
+}

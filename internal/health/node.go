@@ -137,7 +137,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 	case state == Unreachable:
 		add(Degraded, "unreachable", "does not answer node "+c.Node, "Start it with its data folder, or repair the network.", nil)
 	case n.has(replica.isLost):
-		add(Degraded, "lost_replica", "runs without its former replica of "+n.shards(replica.isLost),
+		add(Degraded, "lost_replica", "runs without its replica of "+n.shards(replica.isLost),
 			"Where there is a leader, the node gets a new replica, and the leader removes the old server when that has caught up.", nil)
 	case n.has(replica.fails) && !n.has(replica.isUnfit) && c.Confirmed:
 		add(Degraded, "not_in_step", "is connected, but not in step with the leader of "+n.shards(replica.fails),
@@ -162,6 +162,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 	held := those(c.Layout.Shards, func(s client.ShardInfo) bool { return slices.Contains(listed(s), n.Name) })
 	switch {
 	case !n.Draining || !c.mainIsLed(): // both commands need a leader of main
+	case n.has(func(r replica) bool { return !r.isLed() }): // that replica cannot move
 	case len(held) > 0:
 		add(Notice, "draining", "is being drained, and still has "+api.Count(len(held), "replica"),
 			"This command waits until they have moved.", remedy.Ferry("cluster drain", n.Name))

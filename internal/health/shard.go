@@ -154,29 +154,41 @@ func (c Cluster) comeback(s Shard, nodes []Node) (advice string, _ *remedy.Comma
 		advice += " Start the nodes that are not connected: " + list(away) + "."
 	}
 	if elects && len(lost) > 0 {
-		advice += " These nodes run without their replica, so start them with their former data folders if you can: " + list(lost) + "."
+		advice += " These nodes run without a replica. If they had one, start them with their former data folders: " + list(lost) + "."
 	}
 	left := s.voters(Answers)
 	voters := len(left) + len(s.voters(func(m client.MemberInfo) bool { return !Answers(m) }))
+	if elects && len(left) == 0 {
+		advice += " No voter answers, so a recovery may start without any queue."
+	}
 	switch {
 	case elects && len(left) > voters/2 && (len(s.Leaving) == 0 || len(away) == 0):
 		return advice + fmt.Sprintf(" %d of %d voters answer, so this should end within seconds. If it does not, read their logs.", len(left), voters), nil
 	case s.Leader != "", len(away) == 0 && (!elects || len(lost) == 0): // a recovery is refused while a leader is known
 		return advice, nil
 	case s.Name == api.MainShard:
-		return advice + " " + c.mainRecovery(left), withLost(remedy.Ferry("cluster recover"), c.goneFromMain(s))
+		return advice + " " + c.mainRecovery(s, left), withLost(remedy.Ferry("cluster recover"), c.goneFromMain(s))
 	case !c.mainIsLed():
 		return advice + " If their data is gone for good, bring back the shard main first: no other can be recovered without it.", nil
 	}
 	return advice + " Use this command only if their data is gone for good.", withLost(remedy.Ferry("shard recover", s.Name), away)
 }
 
-// mainRecovery says where the command that recovers main has to run.
-func (c Cluster) mainRecovery(left []string) string {
+// mainRecovery says where the command that recovers main has to run, and which other nodes it needs.
+func (c Cluster) mainRecovery(s Shard, left []string) (advice string) {
+	var others []string
+	for _, n := range c.Layout.Nodes {
+		if !n.Connected && !slices.Contains(listed(s.ShardInfo), n.Name) {
+			others = append(others, n.Name)
+		}
+	}
+	if len(others) > 0 {
+		advice = "A recovery also waits for the other nodes, so start these, or add them to --lost: " + list(others) + ". "
+	}
 	if len(left) == 0 {
 		left = []string{c.Node}
 	}
-	return "Only if their data is gone for good, stop " + list(left) + ", and run this command with the --data of " + left[0] + "."
+	return advice + "Only if their data is gone for good, stop " + list(left) + ", and run this command with the --data of " + left[0] + "."
 }
 
 // goneFromMain returns the nodes whose data folders a recovery of main must give up. Without shards it
