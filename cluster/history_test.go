@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -109,6 +110,15 @@ func TestNodeKeepsItsDataFromAnOutdatedMajority(t *testing.T) {
 				}
 
 				s.crash(copies...)
+				if group == mainGroup { // a recovery must not prefer the outdated folder
+					read := func(h *host) *StoppedReplica {
+						r, err := ReadReplica(t.Context(), group, h.mainStores(), slog.New(slog.DiscardHandler), nil)
+						require.NoError(t, err)
+						return r
+					}
+					require.True(t, read(copies[0]).Lacks(read(intact)))
+					require.False(t, read(newest[0]).Lacks(read(intact)))
+				}
 				s.hosts["a"], s.hosts["b"] = newest[0], newest[1]
 				s.startAll(newest[0], intact)
 				s.mustCreate("billing.after")

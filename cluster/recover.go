@@ -37,6 +37,7 @@ type StoppedReplica struct {
 	term    uint64 // in which the replica has voted, or 0
 	servers raft.Configuration
 	steady  clock.Saved
+	applied []EntryID // its history
 
 	// For borrow.go:
 	lenders    Lenders // nil: there is no other copy
@@ -61,10 +62,12 @@ func ReadReplica(ctx context.Context, group uint32, s Stores, log *slog.Logger, 
 
 func readState(ctx context.Context, group uint32, s Stores, log *slog.Logger, lenders Lenders) (*StoppedReplica, error) {
 	r := &StoppedReplica{State: fsm.New(group), lenders: lenders, files: body.NewFinder(s.Bodies)}
-	var err error
-	if r.generation, err = getNumber(s.Stable, generationKey); err != nil {
+	var h history
+	err := h.load(s.Stable)
+	if err != nil {
 		return nil, err
 	}
+	r.generation, r.applied = h.generation, h.all()
 	if r.term, err = getNumber(s.Stable, currentTerm); err != nil {
 		return nil, err
 	}
@@ -98,6 +101,14 @@ func (r *StoppedReplica) reach(term, index uint64) {
 		r.terms = append(r.terms, TermEnd{Term: term})
 	}
 	r.LastTerm, r.LastIndex, r.terms[len(r.terms)-1].Index = term, index, index
+}
+
+// Lacks reports whether this copy certainly lacks a confirmed entry of another one.
+func (r *StoppedReplica) Lacks(other *StoppedReplica) bool {
+	return slices.ContainsFunc(other.applied, func(e EntryID) bool {
+		i := slices.IndexFunc(r.terms, func(t TermEnd) bool { return t.Index >= e.Index })
+		return i < 0 || e.Index > r.committed && r.terms[i].Term != e.Term || slices.ContainsFunc(r.applied, e.contradicts)
+	})
 }
 
 // Addresses returns the addresses of the replica's last members, by node.

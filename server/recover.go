@@ -101,12 +101,19 @@ func (s *Survivor) openWith(ctx context.Context, also []string) error {
 		return err
 	}
 	for _, other := range s.also {
+		newer, older := s, other
+		if cmp.Or(cmp.Compare(other.LastTerm, s.LastTerm), cmp.Compare(other.LastIndex, s.LastIndex)) > 0 {
+			newer, older = other, s
+		}
 		switch delete(s.Others, other.Node); {
 		case s.HasLayout():
 			return fmt.Errorf("this cluster has shards or memory queues: start node %s, and the recovery uses its copy without --also", other.Node)
 		case other.Cluster != s.Cluster:
 			return fmt.Errorf("%s belongs to cluster %s, not to %s", other.conf.Data, other.Cluster, s.Cluster)
-		case cmp.Or(cmp.Compare(other.LastTerm, s.LastTerm), cmp.Compare(other.LastIndex, s.LastIndex)) > 0:
+		case newer.replica.Lacks(older.replica):
+			return fmt.Errorf("node %s has confirmed entries that node %s lacks, so one of them has run with an outdated folder: "+
+				"recover from the folder that was not replaced, and name the other node with --lost, not with --also. What only that node has is lost", older.Node, newer.Node)
+		case newer == other:
 			return fmt.Errorf("node %s has newer data than node %s: recover with --data %s --also %s", other.Node, s.Node, other.conf.Data, s.conf.Data)
 		}
 	}
