@@ -7,6 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/link"
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 )
@@ -30,12 +33,30 @@ func (q quorum) lost() bool { return q.voters > 0 && q.reached < q.voters/2+1 }
 func (q quorum) String() string { return fmt.Sprintf("%d of %d voters reachable", q.reached, q.voters) }
 
 // quorum counts the voters of a group.
-func (n *Node) quorum(r *replica) quorum { return n.quorumOf(serverIDs(votersOf(r.servers()))) }
+func (n *Node) quorum(r *replica) quorum {
+	return quorumOf(serverIDs(votersOf(r.servers())), n.roster.connected)
+}
 
-func (n *Node) quorumOf(voters []string) (q quorum) {
-	q.voters = len(voters)
+// askQuorum counts the voters that answer now. A node that is frozen or cut off stays connected for some seconds.
+func (n *Node) askQuorum(ctx context.Context, group uint32, voters []string) quorum {
+	ctx, cancel := context.WithTimeout(ctx, pilotContactMax)
+	defer cancel()
+	var nodes []string
 	for _, id := range voters {
 		if n.roster.connected(raftID(id)) {
+			nodes = append(nodes, nodeOf(raftID(id)))
+		}
+	}
+	replies := link.AskAll[StatsRequest, StatsReply](ctx, n.peers, nodes, RequestStats, StatsRequest{Group: group})
+	return quorumOf(voters, func(id raft.ServerID) bool {
+		return slices.ContainsFunc(replies, func(r StatsReply) bool { return r.ServerID == string(id) })
+	})
+}
+
+func quorumOf(voters []string, reached func(raft.ServerID) bool) (q quorum) {
+	q.voters = len(voters)
+	for _, id := range voters {
+		if reached(raftID(id)) {
 			q.reached++
 		} else {
 			q.silent = append(q.silent, nodeOf(raftID(id)))

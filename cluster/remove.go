@@ -115,7 +115,7 @@ func join(ids []raft.ServerID) string {
 func (n *Node) remove(ctx context.Context, r *replica, id raft.ServerID) error {
 	servers := r.servers()
 	if at := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id }); at >= 0 {
-		if err := n.checkRemoval(r, servers[at]); err != nil {
+		if err := n.checkRemoval(ctx, r, servers[at]); err != nil {
 			return err
 		}
 	}
@@ -141,15 +141,18 @@ func (r *replica) removeServer(id raft.ServerID) error {
 
 // checkRemoval returns an error if the removal would leave the group without a
 // connected majority.
-func (n *Node) checkRemoval(r *replica, target raft.Server) error {
-	return n.checkVoters(r.ID(), serverIDs(votersOf(r.servers())), string(target.ID))
+func (n *Node) checkRemoval(ctx context.Context, r *replica, target raft.Server) error {
+	return n.checkVoters(ctx, r.ID(), serverIDs(votersOf(r.servers())), string(target.ID))
 }
 
 // checkVoters returns an error if the voters of a group have no connected majority without the target,
 // which is a server, or a node with all its servers.
-func (n *Node) checkVoters(group uint32, voters []string, target string) error {
+func (n *Node) checkVoters(ctx context.Context, group uint32, voters []string, target string) error {
 	rest := slices.DeleteFunc(slices.Clone(voters), func(id string) bool { return id == target || nodeOf(raftID(id)) == target })
-	q, advice := n.quorumOf(rest), "another node needs a replica first"
+	q, advice := quorumOf(rest, n.roster.connected), "another node needs a replica first"
+	if !q.lost() && q.reached < quorumOf(voters, n.roster.connected).reached { // the group gives up a vote that works
+		q = n.askQuorum(ctx, group, rest)
+	}
 	switch {
 	case len(rest) == len(voters):
 		return nil
@@ -171,7 +174,7 @@ func (n *Node) checkWriters(group uint32, rest []string, target string) error {
 		stalled = r.space.stalled()
 	}
 	writers := slices.DeleteFunc(slices.Clone(rest), func(id string) bool { return slices.Contains(stalled, nodeOf(raftID(id))) })
-	if n.quorumOf(writers).reached > len(rest)/2 {
+	if quorumOf(writers, n.roster.connected).reached > len(rest)/2 {
 		return nil
 	}
 	return transport.Errorf(api.CodeConflict, "cannot remove %s: %s would stop, because the disk of %s is too full: "+
@@ -392,7 +395,7 @@ func (p *pilot) replaceSilent() {
 		if !found {
 			continue
 		}
-		if err := p.node.checkRemoval(p.r, old); err != nil {
+		if err := p.node.checkRemoval(p.r.ctx, p.r, old); err != nil {
 			p.node.log.Warn("a replaced server cannot be removed yet", "group", p.r.ID(), "server", old.ID, "successor", successor, "error", err)
 			return
 		}

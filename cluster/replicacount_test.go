@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -87,5 +88,38 @@ func TestReplicasStayWhileThoseThatRemainAreDown(t *testing.T) {
 		s.start(last)
 		s.settle()
 		require.True(t, s.hasQueue("billing.in"))
+	})
+}
+
+func TestNoVoterGoesJustAfterAnotherHasFallenSilent(t *testing.T) {
+	inBothForms(t, func(t *testing.T, s *nodeSim) {
+		time.Sleep(5 * time.Second)
+		leader := s.leader()
+		others := s.others(leader)
+		if s.leaderOf(s.layout().Owner("billing.in")) == others[0] {
+			slices.Reverse(others)
+		}
+		s.cutOff(others[0])
+		_, err := leader.control(t, ControlRemove, others[1].name)
+		require.ErrorContains(t, err, "first start "+others[0].name)
+		s.mustCreate("billing.in")
+	})
+}
+
+func TestAnotherReplicaStaysIfTheChosenOneFallsSilent(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		_, err := s.leader().control(t, ControlTransferLeader, "c")
+		require.NoError(t, err)
+		s.mustCreate("jobs")
+		time.Sleep(5 * time.Second)
+		s.cutOff(s.hosts["a"])
+		require.NoError(t, s.setReplicas("main", 1))
+		time.Sleep(20 * time.Second)
+		require.Equal(t, []string{"a"}, s.layout().Shards[0].Nodes)
+		s.mustCreate("more")
+		require.NoError(t, s.setReplicas("main", 1))
+		time.Sleep(20 * time.Second)
+		require.Len(t, s.leader().Group(mainGroup).servers(), 1)
+		require.True(t, s.hasQueue("jobs"))
 	})
 }

@@ -88,7 +88,7 @@ func (s steward) followPlan(ctx context.Context) time.Duration {
 		}
 		return foundingEvery
 	case committed:
-		if id, due := s.nextToLeave(l, plan, servers); due {
+		if id, due := s.nextToLeave(ctx, l, plan, servers); due {
 			s.remove(ctx, plan, id)
 		}
 	}
@@ -124,7 +124,7 @@ func (s steward) promoteAtOnce(ctx context.Context, plan *layout.Shard, servers 
 // A voter that runs stays until its successor votes. A dead one goes as soon as the successor
 // has caught up, if two voters remain: with both, the group would need more voters for a
 // majority, and have no more that run.
-func (s steward) nextToLeave(l *layout.Layout, plan *layout.Shard, servers []raft.Server) (raft.ServerID, bool) {
+func (s steward) nextToLeave(ctx context.Context, l *layout.Layout, plan *layout.Shard, servers []raft.Server) (raft.ServerID, bool) {
 	r, voters := s.r, len(votersOf(servers))
 	successor := slices.ContainsFunc(servers, func(x raft.Server) bool {
 		return x.Suffrage != raft.Voter && plan.Plans(nodeOf(x.ID)) && r.pilot.isStable(x.ID)
@@ -135,7 +135,7 @@ func (s steward) nextToLeave(l *layout.Layout, plan *layout.Shard, servers []raf
 		node := l.Node(nodeOf(x.ID))
 		due := x.Suffrage != raft.Voter || voters > len(plan.Nodes) && s.canSpare(x.ID) || node != nil && node.Removing ||
 			successor && voters > 2 && !r.node.roster.connected(x.ID)
-		if due && r.node.checkRemoval(r, x) == nil {
+		if due && r.node.checkRemoval(ctx, r, x) == nil {
 			return x.ID, true
 		}
 	}

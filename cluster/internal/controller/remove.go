@@ -11,7 +11,7 @@ import (
 )
 
 // VoterCheck returns an error if the voters of a group, which are server IDs, cannot do without a node.
-type VoterCheck func(group uint32, voters []string, node string) error
+type VoterCheck func(ctx context.Context, group uint32, voters []string, node string) error
 
 // Remove takes a node with a data folder out of every shard, and then out of the layout. If the node has
 // another folder by now, it stays, and only the old folder cannot return.
@@ -29,8 +29,8 @@ func (c *Controller) Remove(ctx context.Context, node, folder string, check Vote
 		}
 		n := &edit.Nodes[i]
 		if !n.Removing || edit.Banned(folder) { // otherwise a leader may be handing over
-			err := c.checkShards(ctx, edit, node, func(group uint32, voters []string, node string) error {
-				err := check(group, voters, node)
+			err := c.checkShards(ctx, edit, node, func(ctx context.Context, group uint32, voters []string, node string) error {
+				err := check(ctx, group, voters, node)
 				needed = err != nil
 				return err
 			})
@@ -76,7 +76,7 @@ func (c *Controller) banReplaced(ctx context.Context, edit *layout.Layout, node,
 		return nil
 	}
 	edit.Ban(folder)
-	return c.checkShards(ctx, edit, node, func(uint32, []string, string) error { return nil })
+	return c.checkShards(ctx, edit, node, func(context.Context, uint32, []string, string) error { return nil })
 }
 
 // checkShards calls check with the voters of each shard of a node. All these shards must have a leader.
@@ -94,7 +94,7 @@ func (c *Controller) checkShards(ctx context.Context, l *layout.Layout, node str
 			return transport.Errorf(api.CodeConflict, "cannot remove node %s: its shard %s has no leader. Start its other nodes, or see %v",
 				node, s.Name, remedy.Ferry("shard show", s.Name))
 		}
-		if err := check(s.Group, voters, node); err != nil {
+		if err := check(ctx, s.Group, voters, node); err != nil {
 			return err
 		}
 	}

@@ -11,6 +11,13 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
+// The worth of a replica. Those of the least worth go first.
+const (
+	unreachable = iota
+	dispensable
+	voting
+)
+
 // setReplicas performs transport.ControlSetReplicas. It changes only the plan. The leader of each
 // shard then adds or removes one voter at a time.
 func (c *Controller) setReplicas(ctx context.Context, q transport.ReplicaChange) (reply transport.ShardReply, _ error) {
@@ -55,14 +62,23 @@ func (c *Controller) setReplicasOf(edit *layout.Layout, s *layout.Shard, q trans
 			s.Name, remedy.Ferry("shard show", s.Name))
 	}
 	up := c.up(edit)
-	edit.SetReplicas(s, int(q.Replicas), up, c.o.Catalog.Rooms(), func(node string) int {
+	worth := func(node string) int {
 		switch {
 		case !up(node):
-			return 0
+			return unreachable
 		case edit.Node(node).Draining, !slices.Contains(lead.Voters, node), slices.Contains(lead.Stalled, node):
-			return 1
+			return dispensable
 		}
-		return 2
-	})
+		return voting
+	}
+	if s.IsOpen() && len(s.Nodes) >= int(q.Replicas) && slices.ContainsFunc(s.Nodes, func(node string) bool { return !up(node) }) {
+		for _, node := range slices.Clone(s.Leaving) { // a node that was to stay has failed, so choose again
+			if worth(node) == voting {
+				s.Release(node)
+				s.Nodes = slices.Sorted(slices.Values(append(s.Nodes, node)))
+			}
+		}
+	}
+	edit.SetReplicas(s, int(q.Replicas), up, c.o.Catalog.Rooms(), worth)
 	return nil
 }
