@@ -11,6 +11,8 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/dispatch"
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
+	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -18,9 +20,9 @@ import (
 // A node compares its rules with a leader: before the first client after a start, once a second, and
 // before it passes on a query or control. Operations need no comparison, see fsm/access.go.
 //
-// Without a layout, it asks main's leader for revisions, and waits until its replica has them. With a
-// layout, the catalog fetches newer users, and the leader of any shard will do. So the other shards do
-// not depend on main.
+// Without a layout, it asks main's leader for revisions, and waits until its replica has them. If that is
+// paused, the leader sends the users too. With a layout, the catalog fetches newer users, and the leader
+// of any shard will do. So the other shards do not depend on main.
 
 const (
 	// requestRevision is the kind of PeerRequest in which two nodes exchange their revisions.
@@ -55,6 +57,9 @@ type revisions struct {
 	Leads   bool   `body:"required"`
 
 	WithoutUsers bool // Applied counts only changes of vhosts and policies
+
+	UsersFrom uint64 // asks for Users if they have at least this revision; 0: does not ask
+	Users     []byte // as in command.Copy
 }
 
 func (r *revisions) AppendTo(dst []byte) []byte { return append(dst, transport.Marshal(r)...) }
@@ -146,7 +151,8 @@ func errSilentLeader(o *Options, group uint32, leader string, why error) error {
 
 // withMain finds out from main's leader whether the rules of a node without a layout are outdated.
 func (c *comparer) withMain(ctx context.Context) error {
-	if c.compared.Load() && !c.rules.hasUsers() {
+	ours := revisions{UsersFrom: c.rules.wanted()}
+	if c.compared.Load() && !c.rules.hasUsers() && ours.UsersFrom == 0 {
 		return nil // the leader announces the first users
 	}
 	began, rebuilds := c.now(), c.rules.rebuilds.Load()
@@ -157,7 +163,7 @@ func (c *comparer) withMain(ctx context.Context) error {
 	case dispatch.Forwards:
 		ctx, cancel := context.WithTimeout(ctx, rulesWait)
 		defer cancel()
-		if err := askNode(ctx, c.o.Peers, leader, requestRevision, &revisions{}, &theirs); err != nil {
+		if err := askNode(ctx, c.o.Peers, leader, requestRevision, &ours, &theirs); err != nil {
 			theirs = revisions{Leads: errors.Is(err, api.CodeUnsupported)} // a build without users
 		}
 	}
@@ -300,7 +306,13 @@ func (c *comparer) onRevision(ctx context.Context, body []byte) ([]byte, error) 
 	c.rules.need(theirs.Revoked)
 	ours := revisions{Leads: c.shards.main.leads()}
 	pollUntil(ctx, rulesWait, func() bool {
+		if from := c.rules.wanted(); from > 0 && from <= theirs.Applied {
+			_ = c.withMain(ctx) // the next round tries again
+		}
 		a := c.rules.newest()
+		if theirs.UsersFrom > 0 {
+			ours.Users = fsm.Catalog{Layout: layout.None(), Access: a}.CopyFor(0, theirs.UsersFrom-1).Access
+		}
 		ours.Applied, ours.Revoked, ours.WithoutUsers = a.Rules.Revision(), a.Revoked, a.Rules.Revision() > 0 && !a.HasUsers()
 		return ours.Applied >= theirs.Applied
 	})

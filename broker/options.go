@@ -55,6 +55,10 @@ type Options struct {
 	// The node then lets in only the built-in administrator until it has caught up with a leader.
 	ExpectUsers bool
 
+	// Paused reports whether this node's replica of a group takes no entries for now, although it has a
+	// leader. The node then asks others for what it would read from that replica. It must return at once.
+	Paused func(group uint32) bool
+
 	// PasswordsWithoutTLS accepts passwords that other machines can have read.
 	PasswordsWithoutTLS bool
 
@@ -155,6 +159,9 @@ func withDefaults(o Options) Options {
 	}
 	if o.Budget == nil {
 		o.Budget = budget.New(budget.Options{})
+	}
+	if o.Paused == nil {
+		o.Paused = func(uint32) bool { return false }
 	}
 	if o.OnRules == nil {
 		o.OnRules = func(*access.Rules, bool, bool) {}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/broker/internal/frames"
 	"github.com/ferrymq/ferrymq/fsm"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -29,6 +30,7 @@ type nodeRules struct {
 
 	mu        sync.Mutex // also held by writers of applied
 	ofReplica fsm.Access
+	ahead     bool // ofReplica has come from the leader, and the replica has not reached it yet
 
 	applied atomic.Pointer[fsm.Access]
 
@@ -60,8 +62,30 @@ func (n *nodeRules) refresh() fsm.Access {
 func (n *nodeRules) read(s *fsm.View) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if a := s.Access(); hasLayout(n.o) || !n.rebuilding() || a.Rules.Revision() >= n.ofReplica.Rules.Revision() {
-		n.ofReplica = a
+	if a := s.Access(); hasLayout(n.o) || !n.rebuilding() && !n.ahead || a.Rules.Revision() >= n.ofReplica.Rules.Revision() {
+		n.ofReplica, n.ahead = a, false
+	}
+}
+
+// wanted returns the value for revisions.UsersFrom: a replica that is paused, or catches up after a
+// pause, would get a change too late.
+func (n *nodeRules) wanted() uint64 {
+	paused := n.shards.main.paused()
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if hasLayout(n.o) || !paused && !n.ahead {
+		return 0
+	}
+	return n.ofReplica.Rules.Revision() + 1
+}
+
+// take uses the rules in a leader's revisions.Users until the replica has them.
+func (n *nodeRules) take(users []byte) {
+	c, err := fsm.ReadCatalog(&command.Copy{Access: users})
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err == nil && c.Access.Rules.Revision() > n.ofReplica.Rules.Revision() {
+		n.ofReplica, n.ahead = c.Access, true
 	}
 }
 
@@ -98,6 +122,7 @@ func (n *nodeRules) rebuilding() bool { return n.caughtUp.Load() != n.rebuilds.L
 // confirm takes the revisions that main's leader has reported. rebuilds is the number from before the
 // leader was asked.
 func (n *nodeRules) confirm(leader revisions, rebuilds uint64) {
+	n.take(leader.Users)
 	n.need(leader.Revoked)
 	switch {
 	case n.confirmed.Load():

@@ -11,8 +11,8 @@ import (
 )
 
 // A node looks up the sessions of its clients to list them, and to see whether they have ended.
-// Without a layout it reads its own replica. With one it asks the leader, because it may have no
-// replica, or one that is still being filled.
+// Without a layout it reads its own replica, unless that is paused. With one it asks the leader, because
+// it may have no replica, or one that is still being filled.
 
 // requestSessions is the kind of PeerRequest with a sessionsRequest. The answer is a sessionsReply.
 const requestSessions = "sessions"
@@ -57,7 +57,7 @@ func (sh *shard) sessionsOf(ctx context.Context, handles []*handle, queue string
 }
 
 func (sh *shard) askSessions(ctx context.Context, q *sessionsRequest) ([]sessionState, error) {
-	if rep := sh.local.Load(); rep != nil && (!hasLayout(sh.o) || sh.leads()) {
+	if rep := sh.local.Load(); rep != nil && (!hasLayout(sh.o) && !sh.paused() || sh.leads()) {
 		return readSessions(rep, q), nil
 	}
 	leader, err := sh.leader()

@@ -156,10 +156,12 @@ func (sh *shard) versionAdvice() string {
 	return "try again if node " + sh.o.Node + " is still catching up, or upgrade all nodes if `ferry cluster status` shows an older version"
 }
 
-// readable returns the replica of this node, unless there is none or it is still being filled.
+func (sh *shard) paused() bool { return sh.o.Paused(sh.id) }
+
+// readable returns the replica of this node, unless there is none, or it is paused or still being filled.
 func (sh *shard) readable() *replica {
 	rep := sh.local.Load()
-	if rep != nil && hasLayout(sh.o) && !sh.knowsLayout() {
+	if rep != nil && (sh.paused() || hasLayout(sh.o) && !sh.knowsLayout()) {
 		return nil
 	}
 	return rep

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -180,6 +181,36 @@ func TestLaggingNodeCannotKeepARightAlive(t *testing.T) {
 		c.wantCode(c.publish("q", "m"), api.CodeFenced)
 		require.Equal(t, api.CodeNoLeader, c.outcome(transport.OpControl, transport.Control{Kind: "remove"}))
 		c.wantError(api.CodeNoLeader)
+	})
+}
+
+func TestPausedNodeFollowsUsersAndQueues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, replica := newSecured(t, userWith("consume:q")), newFakeGroup(t)
+		replica.raise(command.VersionUsers)
+		var resumed atomic.Bool
+		b, link := s.follower(replica, func(o *Options) { o.Paused = func(uint32) bool { return !resumed.Load() } })
+		link()
+		idle, other := s.attach(b, "u", 2), s.attach(b, "root", 3)
+		other.create("q")
+		other.ok(transport.OpQuery, transport.Query{Kind: transport.QueryQueue, Name: "q", Stale: true})
+
+		s.users.User("u").Publish = []string{"q"}
+		s.root.ok(transport.OpControl, s.change())
+		idle.wantCode(idle.publish("q", "m"), api.CodeOK)
+
+		began := time.Now()
+		s.users.User("u").Consume = nil
+		s.root.ok(transport.OpControl, s.change())
+		idle.wantError(api.CodeSessionExpired)
+		require.Less(t, time.Since(began), 2*time.Second)
+
+		resumed.Store(true) // but it has not caught up
+		s.users.Remove("u")
+		s.applyUsers(s.g)
+		time.Sleep(2 * compareEvery)
+		s.greet(b, "u").wantError(api.CodeDenied)
+		other.wantCode(other.publish("q", "m"), api.CodeOK)
 	})
 }
 

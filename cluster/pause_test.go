@@ -42,6 +42,7 @@ func (s pausedSim) staysPaused() {
 	s.t.Helper()
 	time.Sleep(2 * spareFor)
 	require.ErrorIs(s.t, s.full.Unfit(), errPaused)
+	require.True(s.t, s.full.Paused(0))
 	require.Equal(s.t, s.pausedAt, s.full.Group(0).raft.LastIndex())
 }
 

@@ -44,6 +44,12 @@ func (s *StatsReply) markStalled(stalled []string) {
 	}
 }
 
+// Paused reports whether this node's replica of a group is paused, see pause.go.
+func (n *Node) Paused(group uint32) bool {
+	g := n.Group(group)
+	return g != nil && g.space.pause.on.Load()
+}
+
 // markAhead marks a member as unfit if it has more than its leader, even if the member has not
 // noticed that. leaderLast must be read after the reply has arrived.
 func (s *StatsReply) markAhead(leaderLast uint64) {

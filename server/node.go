@@ -237,6 +237,7 @@ func (n *node) openBroker() error {
 		Refusals:         n.refusals,
 		Audit:            audit,
 		ExpectUsers:      expectsUsers(n.conf),
+		Paused:           n.cluster.Paused,
 		OnRules:          n.onRules(),
 		SQSKey:           n.security.currentSQSKey,
 		MessageMax:       n.conf.MessageBytes(),
