@@ -51,7 +51,7 @@ func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, 
 	}
 	err := r.Verify(ctx)
 	if err == nil {
-		s.layout, err = c.node.controller.PlanRestore(ctx, base.Revision, saved, sizes, mark)
+		s.layout, err = c.node.controller.PlanRestore(ctx, base.Revision, saved, sizes, mark, askRoom(c.node.peers))
 	}
 	if err != nil {
 		return nil, final(err)

@@ -347,6 +347,8 @@ func requestRoom(ctx context.Context, p *Peers, node string, q roomRequest) (_ R
 // askRoom implements GroupOptions.RoomOf.
 func askRoom(p *Peers) func(context.Context, string) (int64, bool) {
 	return func(ctx context.Context, node string) (int64, bool) {
+		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+		defer cancel()
 		r, answered := requestRoom(ctx, p, node, roomRequest{})
 		return r.BeforeAlarm, answered
 	}
@@ -374,10 +376,8 @@ func checkOtherDisks(g *Group, size uint64) (err error) {
 	if g.opts.RoomOf == nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(g.ctx, requestTimeout)
-	defer cancel()
 	for _, s := range g.otherVoters() {
-		if room, answered := g.opts.RoomOf(ctx, nodeOf(s.ID)); answered && err == nil {
+		if room, answered := g.opts.RoomOf(g.ctx, nodeOf(s.ID)); answered && err == nil {
 			err = checkRoomOf(nodeOf(s.ID), room, size)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -14,11 +15,14 @@ import (
 	"github.com/ferrymq/ferrymq/transport/route"
 )
 
+// DiskOf asks a node how many bytes it may write before its disk alarm. Older builds answer that too.
+type DiskOf func(ctx context.Context, node string) (bytes int64, answered bool)
+
 // PlanRestore returns the layout of a cluster without shards after a backup is restored to it, and
 // writes nothing. It has the nodes and the shard main of the cluster, whose layout must still have the
 // revision base, and the other shards and the names of the backup's layout, saved. The groups in
 // sizes have a section, which their founders must keep with the mark. It fails if a node lacks room.
-func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]layout.Size, mark string) (*layout.Layout, error) {
+func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]layout.Size, mark string, diskOf DiskOf) (*layout.Layout, error) {
 	if err := c.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -41,6 +45,13 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 		})
 	}
 	rooms := c.roomsForRestore(sizes)
+	for _, n := range edit.Nodes {
+		if _, reported := rooms.Nodes[n.Name]; !reported {
+			if disk, answered := diskOf(ctx, n.Name); answered {
+				rooms.Nodes[n.Name] = layout.Room{Free: layout.Size{Memory: math.MaxInt64, Disk: disk}}
+			}
+		}
+	}
 	edit.Fill(c.up(edit), rooms)
 	if waits := edit.Waits(rooms); len(waits) > 0 {
 		return nil, transport.Errorf(api.CodeTooLarge, "nothing was restored: node %s has no room for shard %s: it lacks %s. Give it more, or add nodes",
