@@ -22,9 +22,7 @@ type nemesis struct {
 	frozen bool
 	// old: the nodes begin the run with the older program.
 	old bool
-	// bolt: the last machine has its log in raft-boltdb. With raft-wal it would
-	// still serve deleted entries of its newest file, and followers would need no
-	// snapshot.
+	// bolt: the last machine has its log in raft-boltdb.
 	bolt bool
 	// intact: the faults damage no durable data, so no node may find any damage.
 	intact bool

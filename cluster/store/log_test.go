@@ -132,3 +132,13 @@ func TestOptionsNameEveryMistake(t *testing.T) {
 	}
 	require.NoError(t, Options{Dir: "x"}.Validate())
 }
+
+func TestDeletedEntriesOfTheNewestFileAreNotFound(t *testing.T) {
+	both(t, func(t *testing.T, kind string) {
+		s := open(t, options(t.TempDir(), kind))
+		fill(t, s, 1, 5)
+		require.NoError(t, s.Log().DeleteRange(1, 3))
+		require.ErrorIs(t, s.Log().GetLog(3, new(raft.Log)), raft.ErrLogNotFound)
+		requireEntries(t, s.Log(), 4, 5)
+	})
+}

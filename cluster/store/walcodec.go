@@ -56,6 +56,15 @@ type walLog struct {
 	codec *walCodec
 }
 
+// GetLog hides the deleted entries that raft-wal still finds in its newest segment. A leader sends a
+// snapshot only if its log lacks an entry, and a paused follower takes nothing else.
+func (l walLog) GetLog(index uint64, entry *raft.Log) error {
+	if first, err := l.FirstIndex(); err == nil && index < first {
+		return raft.ErrLogNotFound
+	}
+	return l.WAL.GetLog(index, entry)
+}
+
 // StoreLog implements raft.LogStore.
 func (l walLog) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
