@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -194,14 +195,27 @@ func (p shardParts) onLeaving(_ context.Context, _ string, q controller.ShardReq
 		if q.Name != "" {
 			if v.HasName(q.Name) {
 				reply.Names = []string{q.Name}
+			} else {
+				reply = findDestination(v, func(name string) bool { return name == q.Name })
 			}
 		} else if s := l.Shard(q.Group); l.Handover == nil || l.Handover.Revision != q.Revision || s == nil || s.Opened != v.Generation() {
 			err = transport.Errorf(api.CodeBusy, "group %d has not applied the handover of revision %d", q.Group, q.Revision)
 		} else if name := v.LeavingName(); name != "" {
 			reply.Names = []string{name}
+		} else {
+			reply = findDestination(v, l.Leaves)
 		}
 	})
 	return reply, err
+}
+
+func findDestination(v *fsm.View, leaves func(name string) bool) controller.Names {
+	for name := range v.Destinations() {
+		if leaves(name) {
+			return controller.Names{Names: []string{name}, Destination: true}
+		}
+	}
+	return controller.Names{}
 }
 
 // namesAtOnce is the number of names that are looked up in one View, because no entry is applied during it.
@@ -213,16 +227,24 @@ func (p shardParts) onUnused(_ context.Context, _ string, q controller.ShardRequ
 	if err != nil {
 		return reply, err
 	}
+	unused := map[string]bool{}
 	for some := range slices.Chunk(r.fsm.currentCatalog().Layout.Names, namesAtOnce) {
 		r.View(func(v *fsm.View) {
 			for _, a := range some {
 				if a.Implicit && a.Groups[0] == q.Group && !v.HasName(a.Pattern) {
-					reply.Names = append(reply.Names, a.Pattern)
+					unused[a.Pattern] = true
 				}
 			}
 		})
 	}
-	return reply, nil
+	if len(unused) > 0 {
+		r.View(func(v *fsm.View) {
+			for name := range v.Destinations() {
+				delete(unused, name)
+			}
+		})
+	}
+	return controller.Names{Names: slices.Sorted(maps.Keys(unused))}, nil
 }
 
 // isLeaderless reports whether a request must be repeated at the next leader.

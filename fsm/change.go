@@ -87,7 +87,7 @@ func (s *State) queueToChange(name string, c *api.OptionsChange) (*queue, Result
 
 // nextOptions returns the options of a queue after a change, or why it cannot have them.
 func (s *State) nextOptions(x *session, q *queue, c *api.OptionsChange) (*queueOptions, Result) {
-	next, r := planOptions(&s.View, x, q.options, c)
+	next, r := planOptions(&s.View, x, q.name, q.options, c)
 	if r.Code != api.CodeOK {
 		return nil, r
 	}

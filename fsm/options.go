@@ -159,7 +159,7 @@ func targetFault(queue string, o *api.QueueOptions) string {
 
 // planOptions returns the options of a queue after a change that checkOptions has accepted, or why
 // the shard cannot have them. The target need not exist.
-func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (*queueOptions, Result) {
+func planOptions(s *View, x *session, name string, old *queueOptions, c *api.OptionsChange) (*queueOptions, Result) {
 	next := old.with(c)
 	if code, text := api.LabelsFault(next.get().Labels); code != api.CodeOK {
 		return nil, Result{Code: code, Detail: text}
@@ -180,6 +180,9 @@ func planOptions(s *View, x *session, old *queueOptions, c *api.OptionsChange) (
 		return nil, Result{Code: api.CodeInvalid, Detail: "the dead-letter target is a topic, and must be a queue"}
 	}
 	target := cmp.Or(c.Set.DeadLetterTarget, c.Set.Rules.DeadLetterRoute.Exchange)
+	if s.version.KeepsTies() {
+		target = next.letterDestination(name)
+	}
 	if r := s.checkOwner(target); target != "" && r.Code != api.CodeOK && !s.HasName(target) {
 		return nil, s.spans(r, spanTarget, target, s.group)
 	}

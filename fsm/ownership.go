@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 
@@ -128,6 +129,7 @@ type spanning struct{ what, remedy string }
 const (
 	acrossShards = "publish with a deduplication ID, and then ack"
 	sameShard    = "choose a name of the same shard, or assign it with `ferry shard assign`"
+	newName      = "create a new queue or exchange in the same shard, because an existing one cannot move"
 )
 
 var (
@@ -143,6 +145,9 @@ var (
 func (s *View) spans(r Result, op spanning, name string, group uint32) Result {
 	if r.Cause != api.CauseOtherShard {
 		return r
+	}
+	if op.remedy == sameShard && s.version.KeepsTies() {
+		op.remedy = newName
 	}
 	return otherShard(s.layout, fmt.Sprintf("%s cannot span the shards %s and %s, which owns %s: %s",
 		op.what, s.layout.NameOf(group), s.layout.NameOf(s.layout.Owner(name)), name, op.remedy))
@@ -179,6 +184,24 @@ func (s *View) HasName(name string) bool {
 	_, queue := s.names.Get(name)
 	_, topic := s.topicNames.Get(name)
 	return queue || topic || s.exchanges.InUse(name)
+}
+
+// Destinations returns the names of this shard that get dead letters or are alternates, some of them many
+// times. They need not exist, but would get nothing in another shard. It looks at every queue and exchange.
+func (s *View) Destinations() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		more := true
+		visit := func(name string) bool {
+			more = more && (name == "" || !s.owns(name) || yield(name))
+			return more
+		}
+		s.queues.Scan(func(_ uint64, q *queue) bool { return visit(q.options.letterDestination(q.name)) })
+		for e := range s.exchanges.Exchanges("") {
+			if !visit(e.Alternate) {
+				return
+			}
+		}
+	}
 }
 
 // LeavingName returns a queue, topic or exchange whose name the handover in the layout would give to

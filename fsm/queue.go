@@ -168,7 +168,7 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 	if s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
-	options, r := planOptions(&s.View, x, nil, &change)
+	options, r := planOptions(&s.View, x, c.Queue, nil, &change)
 	if r.Code != api.CodeOK {
 		return r
 	}

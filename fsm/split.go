@@ -79,7 +79,7 @@ func (s *State) Ties(visit func(Tie)) error {
 			t, _ := s.topics.Get(q.subscription.topic)
 			tie(q.name, "subscribes to", t.name)
 		}
-		tie(q.name, "sends its dead letters to", q.letterDestination())
+		tie(q.name, "sends its dead letters to", q.options.letterDestination(q.name))
 		if len(replies) == 0 && q.forwarded == 0 {
 			continue
 		}
@@ -100,13 +100,16 @@ func (s *State) Ties(visit func(Tie)) error {
 	return nil
 }
 
-// letterDestination returns the queue or exchange to which the options send all dead letters, or "".
-func (q *queue) letterDestination() string {
-	switch r := q.rules().DeadLetterRoute; {
+// letterDestination returns the queue or exchange to which the options send all dead letters of a queue, or "".
+func (o *queueOptions) letterDestination(queue string) string {
+	if o == nil {
+		return ""
+	}
+	switch r := o.Rules.DeadLetterRoute; {
 	case !r.Set:
-		return q.options.get().DeadLetterTarget
+		return o.DeadLetterTarget
 	case r.Exchange == "" && r.HasKey: // the default exchange
-		return vhost.Of(q.name).Map(r.Key)
+		return vhost.Of(queue).Map(r.Key)
 	default:
 		return r.Exchange
 	}

@@ -173,7 +173,7 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	if t.subscriptions.Len() >= api.MaxSubscriptions || s.queues.Len()+2 > api.MaxQueues {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
-	options, r := planOptions(&s.View, x, nil, &api.OptionsChange{Set: c.Options})
+	options, r := planOptions(&s.View, x, c.Queue, nil, &api.OptionsChange{Set: c.Options})
 	if r.Code != api.CodeOK {
 		return r
 	}

@@ -84,6 +84,10 @@ func (v Version) KeepsErrorEnds() bool { return v >= 4 }
 // their queue, and whether a commit is refused that would drop a letter of an at-least-once queue.
 func (v Version) HoldsLetters() bool { return v >= 4 }
 
+// KeepsTies reports whether the queue that a dead-letter key names must be in the same shard, and whether
+// a refusal to span shards advises a new name.
+func (v Version) KeepsTies() bool { return v >= 4 }
+
 // NamesFirstInConflict reports whether a conflict in a deduplication window names the first message
 // with the ID, as a duplicate does.
 func (v Version) NamesFirstInConflict() bool { return v >= 3 }

@@ -222,6 +222,21 @@ func badTasks(c *caller) {
 	assert.Empty(c, c.ok(listMoves, from(dead)).Results)
 }
 
+func TestAMoveOutOfMemoryIsRefusedWithAdviceThatWorks(t *testing.T) {
+	t.Parallel()
+	c := &caller{T: t, node: doortest.Start(t)}
+	q, dead := newName(), newName()
+	for _, name := range []string{q, dead} {
+		require.NoError(t, c.node.Conn.CreateQueue(t.Context(), name, client.QueueSettings{Durability: client.DurabilityMemory}))
+	}
+	c.ok("SetQueueAttributes", on(q, "Attributes", attributes("RedrivePolicy", redrive(dead, 1))))
+	c.kill(q, dead, "x")
+	c.refused("InvalidParameterValue", "and shard as", startMove, slowly(dead, c.queue()))
+	c.ok(startMove, slowly(dead, q))
+	c.ended(dead, "COMPLETED")
+	assert.Equal(t, []int{1, 0}, []int{c.ready(q), c.ready(dead)})
+}
+
 func TestTheFirstShardDoesNotPartTwoQueuesOfMain(t *testing.T) {
 	t.Parallel()
 	c := &caller{T: t, node: doortest.Start(t)}

@@ -122,12 +122,17 @@ func (c *Controller) refuseExisting(ctx context.Context, l *layout.Layout, chang
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if reply, err := link.Ask[ShardRequest, Names](ctx, c.o.Peers, node, RequestLeaving, ShardRequest{Group: owner, Name: change.Pattern}); err == nil && len(reply.Names) > 0 {
-		return errInUse(reply.Names[0], l.NameOf(owner))
+		return errInUse(reply, l.NameOf(owner))
 	}
 	return nil
 }
 
-func errInUse(name, shard string) error {
+func errInUse(used Names, shard string) error {
+	name := used.Names[0]
+	if used.Destination { // CodeInUse would tell a client that the name exists
+		return transport.Errorf(api.CodeConflict, "%s is named for dead letters or as an alternate in shard %s, and would get no messages in another: "+
+			"create it with the durability of that shard, use another name, or first remove that setting, which `ferry export` shows", name, shard)
+	}
 	return transport.Errorf(api.CodeInUse, "%s exists in shard %s, and a queue, topic or exchange cannot move to another shard: "+
 		"use another name or prefix for the new one, or see `ferry backup split --help`", name, shard)
 }
@@ -172,7 +177,7 @@ func (c *Controller) askGiver(ctx context.Context, marked *layout.Layout, group 
 		case err != nil:
 			chans.Pause(ctx, lookEvery)
 		case len(reply.Names) > 0:
-			return errInUse(reply.Names[0], shard)
+			return errInUse(reply, shard)
 		default:
 			return nil
 		}

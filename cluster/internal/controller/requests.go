@@ -14,8 +14,8 @@ import (
 const (
 	RequestEnlist  = "enlist"  // Enlistment -> nothing, by the leader of main
 	RequestReport  = "report"  // ShardRequest -> Report
-	RequestLeaving = "leaving" // ShardRequest -> Names: one that exists and that the handover would give away, or none
-	RequestUnused  = "unused"  // ShardRequest -> Names: those with an implicit assignment that do not exist
+	RequestLeaving = "leaving" // ShardRequest -> Names: one that is in use and that the handover would give away, or none
+	RequestUnused  = "unused"  // ShardRequest -> Names: those with an implicit assignment that are not in use
 )
 
 // Enlistment asks for a place of a node in the layout.
@@ -35,6 +35,8 @@ type ShardRequest struct {
 // Names answers RequestLeaving and RequestUnused.
 type Names struct {
 	Names []string `body:"required"`
+	// Destination is set if the leaving name does not exist, and is only named for dead letters or as an alternate.
+	Destination bool
 }
 
 // Report says what a node has of a shard.

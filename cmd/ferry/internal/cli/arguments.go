@@ -68,6 +68,10 @@ func argumentFault(word, arg string) string {
 	case "SHARD":
 		return faultOf(layout.CheckWord("shard", arg))
 	case "PATTERN":
+		if arg == ">" || strings.Contains(arg, "/") {
+			return "a shard takes native names and their prefixes, and the vhost / has no prefix: " +
+				"put a vhost such as fast into the URL of the programs, and give 'vhost.fast.>'"
+		}
 		return faultOf(route.CheckPattern(arg))
 	case "CONNECTION":
 		return detailOf(client.CheckConnectionID(arg))

@@ -259,7 +259,7 @@ func placeAdvice(ctx context.Context, conn *client.Conn, t client.TopicInfo, s c
 			}
 		}
 	}
-	return fmt.Sprintf("`%v` gives the name to the shard of the topic", remedy.Ferry("shard assign", t.Shard, s.Queue))
+	return fmt.Sprintf("`%v` gives an unused name to the shard of the topic", remedy.Ferry("shard assign", t.Shard, "NEW_NAME"))
 }
 
 func (a *app) topicSubscriptions() *cobra.Command {

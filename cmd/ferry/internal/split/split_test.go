@@ -108,6 +108,11 @@ func split(t *testing.T, from *backup.Archive, o Options) (*Plan, *backup.Archiv
 	require.NoError(t, p.Write(t.Context(), &out, t.TempDir()))
 	written := open(t, &out)
 	require.NoError(t, p.Check(t.Context(), written))
+	for _, part := range written.Parts {
+		if _, made := p.made[part.Group]; made {
+			require.Equal(t, stateOf(t, part).MessageMemory(), part.Memory, "a restore places shard %s by it", part.Shard)
+		}
+	}
 	return p, written
 }
 
