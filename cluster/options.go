@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"context"
 	"log/slog"
 	"time"
 
@@ -105,9 +104,8 @@ type GroupOptions struct {
 	// goroutine, and costs a system call. Default: there is always room.
 	Room func() Room
 
-	// RoomOf returns Room.BeforeAlarm of another node, or false if it does not answer. Default:
-	// other nodes are not asked.
-	RoomOf func(ctx context.Context, node string) (bytes int64, answered bool)
+	// AsksForRoom makes a leader ask the other replicas for their room.
+	AsksForRoom bool
 
 	// MemoryShort reports whether a second state may not fit in memory. A follower then unloads
 	// its state while it decodes a snapshot from the leader. Default: never.

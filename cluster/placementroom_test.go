@@ -243,3 +243,18 @@ func TestRefusedDrainNamesTheUpdatesThatAllowIt(t *testing.T) {
 		require.NotContains(t, s.drain("a").Error(), "update")
 	})
 }
+
+func TestRestoreWithoutShardsNeedsMemoryOnEveryVoter(t *testing.T) {
+	var data []byte
+	synctest.Test(t, func(t *testing.T) {
+		s, l := newQueueSim(t, 200, nil)
+		defer s.close()
+		var err error
+		data, err = readBackup(l.Node, 1)
+		require.NoError(t, err)
+	})
+	withUnequalNodes(t, []string{"a", "small", "z"}, func(t *testing.T, s *unequalSim) {
+		require.ErrorContains(t, restoreBackup(s.leader().Node, 1, data), "node small has no room for shard main: it lacks memory")
+		require.NoError(t, s.leader().Group(0).checkEmpty())
+	})
+}

@@ -97,9 +97,7 @@ func (r *replica) groupOptions(group uint32, serverID string) GroupOptions {
 	if n.opts.Tracer != nil {
 		o.Tracer = n.opts.Tracer(group)
 	}
-	if o.Room != nil {
-		o.RoomOf = askRoom(n.peers)
-	}
+	o.AsksForRoom = o.Room != nil
 	o.OnLeader = func(_ *Group, info transport.GroupInfo, self bool) { r.leaderChanged(info, self) }
 	o.OnCatalog = n.catalog.Wake
 	o.FirstCommand = func(own fsm.Catalog) command.Command { return newerCatalog(group, own, n.catalog.Current()) }

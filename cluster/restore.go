@@ -14,6 +14,7 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -180,16 +181,22 @@ func (c *copier) restore(r *replica, b *receivedBackup) error {
 	c.restoring.Store(mark, nil)
 	defer c.restoring.Delete(mark)
 	from, err := backup.NewReader(b.in)
-	if err == nil {
-		err = c.checkRestorable(r, from.Main)
-	}
 	if err != nil {
+		return err
+	}
+	rooms := c.node.roomsForRestore(ctx)
+	for _, x := range from.Sections {
+		rooms.Shards[x.Group] = layout.Size{Memory: int64(min(x.Memory, unlimited)), Disk: int64(min(x.Size, unlimited))}
+	}
+	if err := c.checkRestorable(r, from.Main, rooms); err != nil {
 		return err
 	}
 	state, done, err := r.snapshots.Files().ReadBackup(from.Main)
 	defer done()
 	if err == nil {
-		err = from.Sections[0].CheckState(state)
+		// Only newer backups with shards say beforehand how much memory they need.
+		rooms.Shards[mainGroup] = rooms.Shards[mainGroup].Max(layout.Size{Memory: int64(state.MessageMemory())})
+		err = cmp.Or(from.Sections[0].CheckState(state), checkRoomForMain(r, rooms))
 	}
 	if err != nil {
 		return err
@@ -198,7 +205,7 @@ func (c *copier) restore(r *replica, b *receivedBackup) error {
 	if b.reply, err = restoreAccess(state, own.Access, r.MachineVersion(), b.withUsers); err != nil {
 		return err
 	}
-	shards, err := c.planShards(ctx, r, mark, own.Layout, state.Catalog().Layout, from.Sections)
+	shards, err := c.planShards(ctx, r, mark, own.Layout, state.Catalog().Layout, from.Sections, rooms)
 	if err != nil {
 		return err
 	}
@@ -232,11 +239,11 @@ func (c *copier) restore(r *replica, b *receivedBackup) error {
 }
 
 // checkRestorable returns an error unless all nodes can take the section of main.
-func (c *copier) checkRestorable(r *replica, d *backup.Decoder) error {
+func (c *copier) checkRestorable(r *replica, d *backup.Decoder, rooms layout.Rooms) error {
 	if r.snapshots.Files() == nil {
 		return errNoFiles
 	}
-	if err := cmp.Or(r.checkDisk(uint64(d.Size)), checkOtherDisks(r.Group, uint64(d.Size))); err != nil {
+	if err := checkRoomForMain(r, rooms); err != nil {
 		return err
 	}
 	return c.node.checkBackupVersion(r, d)

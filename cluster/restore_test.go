@@ -98,6 +98,6 @@ func TestRestoreNeedsRoomOnEveryVoter(t *testing.T) {
 		})
 		defer s.close()
 		require.NoError(t, s.formed("a", "b", "c").transferLeader(t.Context(), s.leader().replicas.get(0), "a"))
-		require.ErrorContains(t, restoreBackup(s.hosts["a"].Node, 1, data), "the disk of node c has no room")
+		require.ErrorContains(t, restoreBackup(s.hosts["a"].Node, 1, data), "node c has no room for shard main: it lacks disk space")
 	})
 }

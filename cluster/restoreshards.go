@@ -37,21 +37,19 @@ type restoredShards struct {
 }
 
 // planShards places the shards of a backup, whose layout is saved, in a cluster with the layout base.
-func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, saved *layout.Layout, sections []backup.Section) (*restoredShards, error) {
+func (c *copier) planShards(ctx context.Context, r *replica, mark string, base, saved *layout.Layout, sections []backup.Section, rooms layout.Rooms) (*restoredShards, error) {
 	s := &restoredShards{node: c.node, main: r, mark: mark, term: r.raft.CurrentTerm(), base: base, layout: base}
-	sizes := map[uint32]layout.Size{}
 	for _, x := range sections {
 		if shard := saved.Shard(x.Group); shard == nil || shard.Name != x.Shard || shard.Durability != x.Durability {
 			return nil, transport.Errorf(api.CodeInvalid, "%v: it has a section of shard %s, which is not in its layout", backup.ErrInvalid, x.Shard)
 		}
-		sizes[x.Group] = layout.Size{Memory: int64(min(x.Memory, unlimited)), Disk: int64(x.Size)}
 	}
 	if len(saved.Shards) == 1 {
 		return s, nil
 	}
 	err := r.Verify(ctx)
 	if err == nil {
-		s.layout, err = c.node.controller.PlanRestore(ctx, base.Revision, saved, sizes, mark, askRoom(c.node.peers))
+		s.layout, err = c.node.controller.PlanRestore(ctx, base.Revision, saved, rooms, mark)
 	}
 	if err != nil {
 		return nil, final(err)

@@ -77,7 +77,7 @@ func (s *Space) open(g *Group) {
 func (s *Space) start() {
 	s.share.Join()
 	s.g.loops.Go(s.measure)
-	if s.g.opts.RoomOf != nil && s.g.opts.Peers != nil {
+	if s.g.opts.AsksForRoom && s.g.opts.Peers != nil {
 		s.g.loops.Go(s.watchOthers)
 	}
 }
@@ -344,23 +344,9 @@ func requestRoom(ctx context.Context, p *Peers, node string, q roomRequest) (_ R
 	return r, err == nil
 }
 
-// askRoom implements GroupOptions.RoomOf.
-func askRoom(p *Peers) func(context.Context, string) (int64, bool) {
-	return func(ctx context.Context, node string) (int64, bool) {
-		ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-		defer cancel()
-		r, answered := requestRoom(ctx, p, node, roomRequest{})
-		return r.BeforeAlarm, answered
-	}
-}
-
 // checkDisk returns an error if this node's disk has no room for so many more bytes.
 func (g *Group) checkDisk(size uint64) error {
-	return checkRoomOf(g.opts.Node, g.opts.Room().BeforeAlarm, size)
-}
-
-func checkRoomOf(node string, room int64, size uint64) error {
-	switch {
+	switch node, room := g.opts.Node, g.opts.Room().BeforeAlarm; {
 	case room == 0:
 		return transport.Errorf(api.CodeTooLarge, "the disk of node %s has no room: it has the disk alarm", node)
 	case uint64(room) < size:
@@ -368,18 +354,4 @@ func checkRoomOf(node string, room int64, size uint64) error {
 			node, size, room)
 	}
 	return nil
-}
-
-// checkOtherDisks returns an error if another voter has no room for a backup. A cluster has no leader
-// until a majority has the restored state, so it could not be drained either.
-func checkOtherDisks(g *Group, size uint64) (err error) {
-	if g.opts.RoomOf == nil {
-		return nil
-	}
-	for _, s := range g.otherVoters() {
-		if room, answered := g.opts.RoomOf(g.ctx, nodeOf(s.ID)); answered && err == nil {
-			err = checkRoomOf(nodeOf(s.ID), room, size)
-		}
-	}
-	return err
 }

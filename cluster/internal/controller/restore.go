@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"slices"
 	"time"
 
@@ -12,17 +11,13 @@ import (
 	"github.com/ferrymq/ferrymq/fsm/layout"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
-	"github.com/ferrymq/ferrymq/transport/route"
 )
-
-// DiskOf asks a node how many bytes it may write before its disk alarm. Older builds answer that too.
-type DiskOf func(ctx context.Context, node string) (bytes int64, answered bool)
 
 // PlanRestore returns the layout of a cluster without shards after a backup is restored to it, and
 // writes nothing. It has the nodes and the shard main of the cluster, whose layout must still have the
 // revision base, and the other shards and the names of the backup's layout, saved. The groups in
-// sizes have a section, which their founders must keep with the mark. It fails if a node lacks room.
-func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, sizes map[uint32]layout.Size, mark string, diskOf DiskOf) (*layout.Layout, error) {
+// rooms have a section, which their founders must keep with the mark. It fails if a node lacks room.
+func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout.Layout, rooms layout.Rooms, mark string) (*layout.Layout, error) {
 	if err := c.lock(ctx); err != nil {
 		return nil, err
 	}
@@ -44,18 +39,9 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 			Group: s.Group, Name: s.Name, Family: s.Family, Durability: s.Durability, Replicas: s.Replicas, Created: edit.Revision, Start: s.Start,
 		})
 	}
-	rooms := c.roomsForRestore(sizes)
-	for _, n := range edit.Nodes {
-		if _, reported := rooms.Nodes[n.Name]; !reported {
-			if disk, answered := diskOf(ctx, n.Name); answered {
-				rooms.Nodes[n.Name] = layout.Room{Free: layout.Size{Memory: math.MaxInt64, Disk: disk}}
-			}
-		}
-	}
 	edit.Fill(c.up(edit), rooms)
-	if waits := edit.Waits(rooms); len(waits) > 0 {
-		return nil, transport.Errorf(api.CodeTooLarge, "nothing was restored: node %s has no room for shard %s: it lacks %s. Give it more, or add nodes",
-			waits[0].Node, waits[0].Shard, waits[0].Lacks())
+	if err := CheckRestoreRoom(edit, rooms); err != nil {
+		return nil, err
 	}
 	founds := map[string]int{} // by node; founders become the first leaders
 	for i := range edit.Shards[1:] {
@@ -68,23 +54,20 @@ func (c *Controller) PlanRestore(ctx context.Context, base uint64, saved *layout
 		saved := s.Start
 		begin(edit, s, founder, 0)
 		s.Start = restoredStart(saved, time.Now())
-		if _, has := sizes[s.Group]; has {
+		if _, has := rooms.Shards[s.Group]; has {
 			s.NeedsSource, s.Section = true, mark
 		}
 	}
 	return seal(edit)
 }
 
-// roomsForRestore returns the rooms for shards of these sizes, which replace all that the nodes have.
-func (c *Controller) roomsForRestore(sizes map[uint32]layout.Size) layout.Rooms {
-	rooms := layout.Rooms{Nodes: c.o.Catalog.Rooms().Nodes, Shards: sizes}
-	for node, r := range rooms.Nodes {
-		if r.Replicas = nil; node == c.o.Node {
-			r.Free.Disk += sizes[route.Main].Disk // it has written that already
-		}
-		rooms.Nodes[node] = r
+// CheckRestoreRoom returns an error if a node has no room for a replica that a restore plans for it.
+func CheckRestoreRoom(plan *layout.Layout, rooms layout.Rooms) error {
+	if waits := plan.Waits(rooms); len(waits) > 0 {
+		return transport.Errorf(api.CodeTooLarge, "nothing was restored: node %s has no room for shard %s: it lacks %s. Give it more",
+			waits[0].Node, waits[0].Shard, waits[0].Lacks())
 	}
-	return rooms
+	return nil
 }
 
 // sectionIsLost reports whether all nodes of a restored shard know it, and none has its data. The shard
