@@ -180,8 +180,9 @@ func planOptions(s *View, x *session, name string, old *queueOptions, c *api.Opt
 		return nil, Result{Code: api.CodeInvalid, Detail: "the dead-letter target is a topic, and must be a queue"}
 	}
 	target := cmp.Or(c.Set.DeadLetterTarget, c.Set.Rules.DeadLetterRoute.Exchange)
-	if s.version.KeepsTies() {
-		target = next.letterDestination(name)
+	// An earlier version may have accepted a destination in another shard. Other options can still change.
+	if to := next.letterDestination(name); s.version.KeepsTies() && to != old.letterDestination(name) {
+		target = to
 	}
 	if r := s.checkOwner(target); target != "" && r.Code != api.CodeOK && !s.HasName(target) {
 		return nil, s.spans(r, spanTarget, target, s.group)
