@@ -31,8 +31,8 @@ var shardNemeses = []nemesis{
 }
 
 // wholeIn bounds the time from the end of an episode's faults until its moves are done, and all
-// shards are whole. The set Storage has the same limit.
-const wholeIn = 90 * time.Second
+// shards are whole.
+const wholeIn = time.Minute
 
 // episode is a few faults that overlap. All shards are whole before it and after it. Its first
 // error ends the run; its methods do nothing afterwards.
