@@ -158,7 +158,7 @@ func (s *folderSnapshots) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // RemoveBefore removes the snapshots that end before index. A snapshot loses its metadata first,
-// so that Sweep finishes an interrupted removal.
+// so that Sweep finishes an interrupted removal. The removal is durable, because its body files go next.
 func (s *folderSnapshots) RemoveBefore(index uint64) error {
 	if err := s.ReapSnapshots(); err != nil {
 		return err
@@ -166,7 +166,7 @@ func (s *folderSnapshots) RemoveBefore(index uint64) error {
 	metas, err := s.List()
 	for _, m := range metas {
 		if folder := filepath.Join(s.dir, m.ID); m.Index < index && err == nil {
-			err = errors.Join(os.RemoveAll(filepath.Join(folder, snapshotMeta)), os.RemoveAll(folder))
+			err = errors.Join(os.RemoveAll(filepath.Join(folder, snapshotMeta)), os.RemoveAll(folder), s.syncDir(s.dir))
 		}
 	}
 	return err

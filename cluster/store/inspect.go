@@ -254,7 +254,16 @@ func (x *Inspection) Snapshots() (all []InspectedSnapshot, err error) {
 	slices.SortFunc(all, func(a, b InspectedSnapshot) int { // as raft.FileSnapshotStore does
 		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), cmp.Compare(b.ID, a.ID))
 	})
-	return all, nil
+	// A crash may keep or bring back a snapshot that was being removed. The node never lists it, and may
+	// have deleted its body files.
+	listed := 0
+	return slices.DeleteFunc(all, func(s InspectedSnapshot) bool {
+		if s.Err != nil || s.Hidden {
+			return false
+		}
+		listed++
+		return listed > defaultSnapshotsRetained
+	}), nil
 }
 
 func inspectSnapshot(dir string) InspectedSnapshot {

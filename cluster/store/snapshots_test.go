@@ -183,3 +183,26 @@ func TestInterruptedSnapshotIsSwept(t *testing.T) {
 		require.NoError(t, errors.Join(sink.Cancel(), sink.Close()))
 	})
 }
+
+func TestRemovedSnapshotDoesNotCountAfterAPowerLoss(t *testing.T) {
+	r := &syncs{}
+	o := options(t.TempDir(), LogStoreWAL)
+	o.hooks.syncDir, o.SnapshotsRetained = r.hook, defaultSnapshotsRetained+1 // as if a removal was lost
+	s := open(t, o)
+	for _, index := range []uint64{10, 20, 30} {
+		snapshot(t, s, index, 1)
+	}
+	require.NoError(t, s.Close())
+	x, err := Inspect(o.Dir, true)
+	require.NoError(t, err)
+	all, err := x.Snapshots()
+	require.NoError(t, err)
+	require.NoError(t, x.Close())
+	require.Len(t, all, defaultSnapshotsRetained)
+	require.EqualValues(t, 30, all[0].Index)
+
+	s = open(t, o)
+	r.take()
+	require.NoError(t, s.Snapshots().(*snapshots).RemoveBefore(30))
+	require.Contains(t, r.take(), snapshotsFolder)
+}
