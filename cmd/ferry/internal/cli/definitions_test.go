@@ -111,7 +111,7 @@ func useEveryFeature(s site) {
 		"queue create zz --durability memory", "topic create news --durability memory --dedup-window 7d --dedup-capacity 9",
 		"topic subscribe news reader --durability memory", "topic create events",
 		"topic subscribe events mails --filter *.paid --required --overflow drop-oldest --unique --dlq-ttl 3d",
-		"queue update mails --dead-letter-to plain", "queue pause plain",
+		"queue update mails --dead-letter-to plain", "queue pause plain", "exchange create site --durability memory",
 	} {
 		s.want(ExitOK, line)
 	}
