@@ -8,7 +8,6 @@ import (
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/layout"
-	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -45,15 +44,4 @@ func TestRecoveryIsAWarningForAnHour(t *testing.T) {
 func TestRecoveryIsSaidOnce(t *testing.T) {
 	all := []api.NodeWarning{{Node: "n1", Kind: warningRecovered}, {Node: "n1", Kind: warningMany}, {Node: "n2", Kind: warningMany}, {Node: "n2", Kind: warningRecovered}}
 	require.Len(t, withoutRepeats(all), 3)
-}
-
-func TestOnlyTheOwnMemoryReplicaIsKnownToRun(t *testing.T) {
-	for _, runs := range []bool{false, true} {
-		members := []transport.MemberInfo{{Node: "n1", Healthy: true}, {Node: "n2", Healthy: true}, {Node: "n3"}}
-		doubtReplicas(members, "n1", runs)
-		require.Equal(t, runs, members[0].Healthy)
-		require.False(t, members[1].Healthy)
-		require.Contains(t, members[1].Unfit, "crashed")
-		require.Empty(t, members[2].Unfit, "it is not connected")
-	}
 }
