@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
@@ -49,6 +50,7 @@ func newSmallCluster(t *testing.T, logStore string, mebibytes ...int64) *smallCl
 	}
 	s.start()
 	t.Cleanup(s.stop)
+	s.awaitReady(true)
 	require.NoError(t, s.conn.CreateQueue(t.Context(), "q", client.QueueSettings{}))
 	return s
 }
@@ -60,12 +62,17 @@ func (s *smallCluster) start() {
 		require.NoError(s, err)
 		s.nodes, addrs = append(s.nodes, n), append(addrs, c.Listen)
 	}
-	for _, n := range s.nodes {
-		s.until("a node is ready", func() bool { return n.Ready(true) == nil })
-	}
+	s.awaitReady(false)
 	var err error
 	s.conn, err = client.Dial(s.Context(), "ferry://"+strings.Join(addrs, ","))
 	require.NoError(s, err)
+}
+
+func (s *smallCluster) awaitReady(asVoter bool) {
+	s.Helper()
+	for _, n := range s.nodes {
+		require.EventuallyWithT(s, func(t *assert.CollectT) { assert.NoError(t, n.Ready(asVoter)) }, 2*time.Minute, 50*time.Millisecond)
+	}
 }
 
 // stop fails the test if a node has ended by itself.
@@ -144,6 +151,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 		"one node":             {store.LogStoreWAL, []int64{300}},
 		"one node with boltdb": {store.LogStoreBolt, []int64{300}},
 		"smaller followers":    {store.LogStoreWAL, []int64{1000, 300, 300}},
+		"paused follower":      {store.LogStoreWAL, []int64{1000, 300, 200}},
 	} {
 		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
 			if !smalldisk.Enter(t) {
@@ -164,6 +172,7 @@ func TestFullDiskIsDrained(t *testing.T) {
 			}
 			s.start()
 			s.drain(stored)
+			s.awaitReady(true) // a follower that was behind is paused until now
 		})
 	}
 }

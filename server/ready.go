@@ -50,7 +50,7 @@ func (n *node) ready(asVoter bool) error {
 			break
 		}
 		err := n.cluster.NotReady(g.ID())
-		if err == nil {
+		if err == nil && (asVoter || !n.cluster.Paused(g.ID())) { // the leader answers for a paused replica
 			err = n.caughtUp.check(ctx, n.admin(), g)
 		}
 		serves, first = serves || err == nil, cmp.Or(first, err)
