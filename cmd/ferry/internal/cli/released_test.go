@@ -324,6 +324,10 @@ func lasting(t *testing.T, list []byte, known map[string]map[string]any) map[str
 		switch name {
 		case "clicks", "clicks.dlq": // a backup has only the definition of a memory queue
 			passing = append(passing, "incarnation", "held", "bytes", "published", "oldest_ready")
+		case "audit": // the end of its killed consumer delays one message for a second
+			if retrying, some := x["retrying"].(float64); some {
+				x["held"], x["retrying"] = x["held"].(float64)+retrying, 0.0
+			}
 		case "billing.in": // a restore ends the take of its oldest message
 			passing = append(passing, "oldest_ready")
 		case "leap", "ticks": // a running schedule and its topic
