@@ -28,6 +28,7 @@ const (
 	// spareFor is how long a replica stays spare without a word from a leader, also after its start.
 	spareFor = 5 * askRoomMax
 
+	farBehind  = 8 << 20  // bytes of bodies; fewer may only be under way
 	resumeRoom = 1 << 20  // must be left when a paused replica has caught up
 	smallWrite = 64 << 10 // pauses only a replica without any room
 
@@ -95,9 +96,24 @@ func (p *pause) mustWrite() bool {
 	if time.Now().Before(p.spareUntil) {
 		return false
 	}
-	o := &p.space.g.opts
+	g, o := p.space.g, &p.space.g.opts
 	lacks := p.leaderBodies - p.space.bodies.Load()
-	return lacks <= 0 || o.Memory || o.Stores.LogBytes == nil || lacks-o.Stores.LogBytes() <= o.Room().BeforeFull
+	if lacks <= 0 || o.Memory || o.Stores.LogBytes == nil {
+		return true
+	}
+	committed := g.raft.CommitIndex() // 0 after a start
+	applied := committed > 0 && g.fsm.applied.get() >= committed
+	return catchUpBytes(lacks, o.Stores.LogBytes(), applied) <= o.Room().BeforeFull
+}
+
+// catchUpBytes returns the disk space that a replica needs for the bodies that its state lacks. Until it
+// has applied its log, they may be there. Otherwise they are written to the log and to files. A replica
+// that filled its disk on the way could not even take the snapshot after a drain.
+func catchUpBytes(lacks, logBytes int64, applied bool) int64 {
+	if applied && lacks > farBehind {
+		return 2 * lacks
+	}
+	return lacks - logBytes
 }
 
 // begin pauses the replica and returns errPaused, unless it must write.

@@ -170,3 +170,10 @@ func TestChangeOfShardsWaitsForAFullDisk(t *testing.T) {
 		}
 	})
 }
+
+func TestFollowerFarBehindNeedsRoomForLogAndBodies(t *testing.T) {
+	const mib = 1 << 20
+	require.EqualValues(t, 90*mib, catchUpBytes(45*mib, 20*mib, true))
+	require.Negative(t, catchUpBytes(45*mib, 64*mib, false), "after a start, its own log may have them")
+	require.Negative(t, catchUpBytes(mib, 20*mib, true), "a follower that keeps up writes on, so that acks commit")
+}
