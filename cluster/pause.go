@@ -83,6 +83,14 @@ func (p *pause) admitSnapshot(writes, bodies int64) error {
 	return p.begin(min(writes, bodies-p.space.bodies.Load()))
 }
 
+// needsThrough implements snapshot.Options.NeedsThrough.
+func (p *pause) needsThrough(bodies int64) uint64 {
+	if !p.fits(bodies, p.space.room().BeforeAlarm) {
+		return 0
+	}
+	return p.space.g.raft.LastIndex()
+}
+
 // fits reports whether the replica stays within its room if a snapshot with so many bytes of bodies
 // replaces its own. The snapshot also frees the log. That counts only if the replica shrinks to half,
 // because it has both for a moment.
@@ -107,8 +115,7 @@ func (p *pause) mustWrite() bool {
 }
 
 // catchUpBytes returns the disk space that a replica needs for the bodies that its state lacks. Until it
-// has applied its log, they may be there. Otherwise they are written to the log and to files. A replica
-// that filled its disk on the way could not even take the snapshot after a drain.
+// has applied its log, they may be there. Otherwise they are written to the log and to files.
 func catchUpBytes(lacks, logBytes int64, applied bool) int64 {
 	if applied && lacks > farBehind {
 		return 2 * lacks

@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/ferrymq/ferrymq/cluster/internal/snapshot"
 	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -176,4 +177,67 @@ func TestFollowerFarBehindNeedsRoomForLogAndBodies(t *testing.T) {
 	require.EqualValues(t, 90*mib, catchUpBytes(45*mib, 20*mib, true))
 	require.Negative(t, catchUpBytes(45*mib, 64*mib, false), "after a start, its own log may have them")
 	require.Negative(t, catchUpBytes(mib, 20*mib, true), "a follower that keeps up writes on, so that acks commit")
+}
+
+// drainedWithout returns a cluster whose stopped follower has a disk full of deleted messages. It lacks
+// 1,000 new ones, and has room for a tenth of them.
+func drainedWithout(t *testing.T, disk *smallDisk) (*queueSim, *host) {
+	b, full := lagging(t, disk.on("c"))
+	b.amend(api.AmendDelete, func(message int) bool { return message >= 10 })
+	b.sent = 10
+	b.publish(1000)
+	b.onlyInFiles()
+	disk.of.Store(b.snaps(full))
+	disk.size.Store(disk.used() + 100<<10)
+	return b, full
+}
+
+// startWithoutBodies starts a follower whose requests for bodies fail until the others have restarted.
+func (b *queueSim) startWithoutBodies(full *host) {
+	for _, h := range b.others(full) {
+		h.peers.Handle(snapshot.RequestBodies, nil)
+		h.peers.Handle(snapshot.RequestBody, nil)
+	}
+	b.start(full)
+	time.Sleep(time.Minute)
+	require.False(b.t, full.Paused(0))
+	require.ErrorContains(b.t, full.Unfit(), "damaged file")
+}
+
+func TestDiskFullOfDeletedMessagesTakesNewOnes(t *testing.T) {
+	for _, crashes := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := &smallDisk{low: 1 << 20}
+			b, full := drainedWithout(t, disk)
+			defer b.close()
+			if crashes {
+				b.startWithoutBodies(full)
+				b.crash(full)
+				for _, h := range b.others(full) {
+					b.stop(h)
+					b.start(h)
+				}
+			}
+			b.start(full)
+			b.await(time.Minute, "it has its own copies", func() bool {
+				require.LessOrEqual(t, disk.used(), disk.size.Load())
+				return full.Unfit() == nil && b.missing(full) == ""
+			})
+			b.requireAlone(full)
+		})
+	}
+}
+
+func TestNoRemovalLeavesAMajorityThatLacksBodies(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, full := drainedWithout(t, new(smallDisk))
+		defer b.close()
+		b.startWithoutBodies(full)
+		for _, h := range b.others(full) {
+			_, err := b.leader().control(t, ControlRemove, h.name)
+			require.ErrorContains(t, err, "would need c, which is unhealthy")
+		}
+		_, err := b.leader().control(t, ControlRemove, full.name)
+		require.NoError(t, err)
+	})
 }

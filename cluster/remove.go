@@ -140,9 +140,26 @@ func (r *replica) removeServer(id raft.ServerID) error {
 }
 
 // checkRemoval returns an error if the removal would leave the group without a
-// connected majority.
+// connected majority, or with one that needs the target's data.
 func (n *Node) checkRemoval(ctx context.Context, r *replica, target raft.Server) error {
-	return n.checkVoters(ctx, r.ID(), serverIDs(votersOf(r.servers())), string(target.ID))
+	voters := serverIDs(votersOf(r.servers()))
+	if err := n.checkVoters(ctx, r.ID(), voters, string(target.ID)); err != nil {
+		return err
+	}
+	var unfit []transport.MemberInfo
+	for _, m := range r.pilot.members() {
+		if m.ServerID == string(target.ID) && !(m.Voter && m.Healthy) {
+			return nil
+		}
+		if m.Voter && m.Unfit != "" {
+			unfit = append(unfit, m)
+		}
+	}
+	if rest := len(voters) - 1; len(unfit) > 0 && rest-len(unfit) <= rest/2 {
+		return transport.Errorf(api.CodeConflict, "cannot remove %s: %s would need %s, which is unhealthy: %s",
+			target.ID, describeGroup(n.catalog.Layout(), r.ID()), unfit[0].Node, unfit[0].Unfit)
+	}
+	return nil
 }
 
 // checkVoters returns an error if the voters of a group have no connected majority without the target,

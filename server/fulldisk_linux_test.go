@@ -94,10 +94,10 @@ func (s *smallCluster) until(what string, cond func() bool) {
 }
 
 // publish returns how many messages were confirmed within a second, and why the others were not.
-func (s *smallCluster) publish(count int) (confirmed int64, failed error) {
+func (s *smallCluster) publish(queue string, count int) (confirmed int64, failed error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	results, failed := s.conn.PublishBatch(ctx, "q", slices.Repeat([]client.Message{{Body: make([]byte, 64<<10)}}, count))
+	results, failed := s.conn.PublishBatch(ctx, queue, slices.Repeat([]client.Message{{Body: make([]byte, 64<<10)}}, count))
 	for _, r := range results {
 		if r.Err == nil {
 			confirmed++
@@ -114,7 +114,7 @@ func (s *smallCluster) publishUntilAlarm() int64 {
 	var confirmed int64
 	s.until("the disk alarm", func() bool {
 		for {
-			n, err := s.publish(64)
+			n, err := s.publish("q", 64)
 			if confirmed += n; err != nil {
 				return errors.Is(err, client.ErrDisk)
 			}
@@ -137,7 +137,7 @@ func (s *smallCluster) drain(stored int64) {
 	})
 	require.NoError(s, err)
 	s.until("all messages are consumed", func() bool { return got.Load() >= stored })
-	s.until("publishing works again", func() bool { _, err := s.publish(1); return err == nil })
+	s.until("publishing works again", func() bool { _, err := s.publish("q", 1); return err == nil })
 	require.NoError(s, c.Stop(s.Context()))
 }
 
@@ -175,6 +175,41 @@ func TestFullDiskIsDrained(t *testing.T) {
 			s.awaitReady(true) // a follower that was behind is paused until now
 		})
 	}
+}
+
+// The follower's disk and its reserve for bodies are full. Its messages are consumed, and others have come.
+func TestFullFollowerReplacesItsBacklog(t *testing.T) {
+	if !smalldisk.Enter(t) {
+		return
+	}
+	s := newSmallCluster(t, store.LogStoreWAL, 1500, 1500, 400)
+	s.until("n1 leads", func() bool { return s.conn.TransferLeader(t.Context(), "n1") == nil })
+	publish := func(queue string, mebibytes int64) (confirmed int64) {
+		s.until("the messages are confirmed", func() bool {
+			n, _ := s.publish(queue, 64)
+			confirmed += n
+			return confirmed >= 16*mebibytes
+		})
+		return confirmed
+	}
+	stored := publish("q", 400)
+	time.Sleep(5 * time.Second) // the paused follower trims its log
+	s.nodes[2].Stop()
+	require.NoError(t, s.nodes[2].Wait())
+	require.NoError(t, s.conn.CreateQueue(t.Context(), "new", client.QueueSettings{}))
+	publish("new", 50)
+	s.drain(stored)
+	data := s.confs[2].Data
+	require.NoError(t, os.Remove(filepath.Join(data, "reserve/bodies")))
+	smalldisk.Fill(t, filepath.Dir(data))
+
+	n, err := Supervise(s.confs[2], s.log, "test")
+	require.NoError(t, err)
+	s.nodes[2] = n
+	s.until("it has freed the space, and is healthy", func() bool {
+		free, _, _ := diskspace.Of(data)
+		return free > 100<<20 && n.Ready(true) == nil
+	})
 }
 
 func TestShardsChangeOnAFullDisk(t *testing.T) {

@@ -45,7 +45,13 @@ func (v *View) Unstored(after uint64) (from, until uint64, ok bool) {
 }
 
 // Range returns the entries of the segment. Writing them again replaces it.
-func (g *Segment) Range() Range { return Range{From: g.first, Until: g.last, Bytes: uint64(g.size)} }
+func (g *Segment) Range() Range {
+	r := Range{From: g.first, Until: g.last, Bytes: uint64(g.size)}
+	if g.standIn != nil { // its file may be missing
+		r.Bytes = g.bytes - recordOverhead*uint64(g.count)
+	}
+	return r
+}
 
 // kept returns about the size of a file with only the live records.
 func (x *stored) kept() uint64 {

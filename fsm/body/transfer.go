@@ -19,10 +19,14 @@ import (
 //
 // A new file is sent whole, or as a patch (patch.go). A record that no node can send does not keep the
 // receiver from following: it is sent as lost, and the receiver's file is damaged there until it is mended.
+// A sender may leave out the records after some entry in the same way, if the receiver has no room for them yet.
 //
 // The receiver lists the intact records of a file like this, with the index as in a patch:
 //
 //	| index uvarint | position uvarint | CRC32C u32 |
+
+// AllEntries makes Estimate and Plan leave out no record.
+const AllEntries = moveAll
 
 // Shipment is a file that a receiver needs for a snapshot.
 type Shipment struct {
@@ -59,8 +63,9 @@ func sortTheirs(names []string) (files []theirFile) {
 }
 
 // Estimate compares the bodies in segments with the names of a receiver's files, and reads no file. It
-// returns the files that may have some of the bodies, and the bytes of the bodies that none can have.
-func (v *View) Estimate(theirs []string) (useful []string, lacking uint64) {
+// returns the files that may have some of the bodies, and the bytes of the bodies up to the entry through
+// that none can have.
+func (v *View) Estimate(theirs []string, through uint64) (useful []string, lacking uint64) {
 	files := slices.DeleteFunc(sortTheirs(theirs), func(f theirFile) bool {
 		_, needed := v.scan(f.first, f.last).next()
 		return !needed
@@ -68,7 +73,7 @@ func (v *View) Estimate(theirs []string) (useful []string, lacking uint64) {
 	for _, f := range files {
 		useful = append(useful, f.name)
 	}
-	s := v.scan(0, moveAll)
+	s := v.scan(0, through)
 	for e, ok := s.next(); ok; e, ok = s.next() {
 		for len(files) > 0 && files[0].last < e.index {
 			files = files[1:]
@@ -81,8 +86,9 @@ func (v *View) Estimate(theirs []string) (useful []string, lacking uint64) {
 }
 
 // Plan returns the files with all bodies in segments for a receiver, in order. theirs are the names of
-// the receiver's files, and list returns the results of ListIntact for one of them.
-func (v *View) Plan(ctx context.Context, theirs []string, list func(name string) ([][]byte, error)) (plan []Shipment, _ error) {
+// the receiver's files, and list returns the results of ListIntact for one of them. New files with entries
+// after through are left out.
+func (v *View) Plan(ctx context.Context, theirs []string, through uint64, list func(name string) ([][]byte, error)) (plan []Shipment, _ error) {
 	var planned uint64 // the plan has the entries up to here
 	// The receiver may have been ahead of the view. Its later entries come again with the log, and
 	// must not be in a file then.
@@ -110,16 +116,23 @@ func (v *View) Plan(ctx context.Context, theirs []string, list func(name string)
 		if p.Base = f.name; lacks == 0 && from == f.first && f.last <= end && intact.whole {
 			p = Shipment{Name: f.name}
 		}
-		if plan, err = v.planNew(ctx, plan, planned+1, from-1); err != nil {
+		if plan, err = v.planNew(ctx, plan, planned+1, from-1, through); err != nil {
 			return nil, err
 		}
 		plan, planned = append(plan, p), f.last
 	}
-	return v.planNew(ctx, plan, planned+1, moveAll)
+	return v.planNew(ctx, plan, planned+1, moveAll, through)
 }
 
 // planNew adds the files for a range of entries of which the receiver has nothing.
-func (v *View) planNew(ctx context.Context, plan []Shipment, from, until uint64) ([]Shipment, error) {
+func (v *View) planNew(ctx context.Context, plan []Shipment, from, until, through uint64) ([]Shipment, error) {
+	var leftOut []Shipment
+	for _, x := range v.overlapping(max(from, through+1), until) {
+		if first, last := max(from, through+1, x.first), min(until, x.last); first <= last {
+			leftOut = append(leftOut, Shipment{Name: standInName(first, last), Lost: true})
+		}
+	}
+	until = min(until, through)
 	for _, x := range v.overlapping(from, until) {
 		if x.first >= from && x.last <= until && x.Damage() == nil && x.waste() <= x.kept()/8 {
 			plan = append(plan, x.Whole())
@@ -136,7 +149,7 @@ func (v *View) planNew(ctx context.Context, plan []Shipment, from, until uint64)
 			plan = append(plan, p)
 		}
 	}
-	return plan, nil
+	return append(plan, leftOut...), nil
 }
 
 // Limits of one call of ListIntact.

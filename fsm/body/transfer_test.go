@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -14,10 +15,14 @@ import (
 // send makes a receiver's files have the bodies of a view, and returns the files with them and the
 // bytes that were sent. It breaks off after some new files if stop is not negative.
 func send(t *testing.T, v *View, to *MemoryFiles, stop int) (segments []*Segment, sent int64) {
+	return sendThrough(t, v, AllEntries, to, stop)
+}
+
+func sendThrough(t *testing.T, v *View, through uint64, to *MemoryFiles, stop int) (segments []*Segment, sent int64) {
 	names, err := to.Names()
 	require.NoError(t, err)
-	useful, lacking := v.Estimate(names)
-	plan, err := v.Plan(t.Context(), useful, func(name string) (lists [][]byte, _ error) {
+	useful, lacking := v.Estimate(names, through)
+	plan, err := v.Plan(t.Context(), useful, through, func(name string) (lists [][]byte, _ error) {
 		list, next, err := ListIntact(to, name, 0)
 		require.Zero(t, next)
 		return [][]byte{list}, err
@@ -37,7 +42,11 @@ func send(t *testing.T, v *View, to *MemoryFiles, stop int) (segments []*Segment
 				require.NoError(t, Copy(to, bytes.NewReader(content), s.Name, s.Size))
 			}
 		}
-		g, err := OpenSegment(to, s.Name)
+		open := OpenSegment
+		if s.Lost && s.Sent == 0 {
+			open = OpenDamaged
+		}
+		g, err := open(to, s.Name)
 		require.NoError(t, err)
 		segments = append(segments, g)
 	}
@@ -108,6 +117,27 @@ func TestReceiverGetsOnlyWhatItLacks(t *testing.T) {
 		b.restoreWith(OpenSegment, &receiver, segments)
 		b.check()
 		b.checkReferences()
+	}
+}
+
+func TestOnlyRecordsAfterAnEntryAreLeftOut(t *testing.T) {
+	for seed := range uint64(40) {
+		b := newBodies(t, seed)
+		for range 300 {
+			b.add()
+		}
+		var receiver, sender MemoryFiles
+		has, through := b.rng.Uint64N(b.last), b.rng.Uint64N(b.last)
+		b.cutInto(&receiver, has)
+		b.cutInto(&sender, b.last)
+		b.change()
+		segments, _ := sendThrough(t, b.viewOf(&sender), through, &receiver, -1)
+		b.restoreWith(OpenDamaged, &receiver, segments)
+		missing, err := b.store.View().Unreadable(func(int) error { return nil })
+		require.NoError(t, err)
+		for id := range b.model {
+			require.Equal(t, id.index > max(has, through), slices.Contains(missing, ID{id.index, id.position}), "seed %d: %v", seed, id)
+		}
 	}
 }
 

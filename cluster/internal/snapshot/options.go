@@ -69,6 +69,10 @@ type Options struct {
 	// write, and those of all bodies of the snapshot. Default: it refuses none.
 	Admit func(writes, bodies int64) error
 
+	// NeedsThrough returns the last entry of the log if so many bytes of bodies fit in the place of the
+	// replica's own, and otherwise 0. Later bodies may then follow the snapshot (bodyPlanner). Default: 0.
+	NeedsThrough func(bodies int64) uint64
+
 	Logger  *slog.Logger
 	Metrics Metrics
 }

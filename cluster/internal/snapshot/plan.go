@@ -23,11 +23,18 @@ import (
 //     receiver that waits for room makes neither node read a file.
 //  3. It verifies each useful file, and lists the IDs and checksums of the intact records.
 //  4. It keeps the files of the plan, and refuses if it has no room for the new ones.
+//
+// The receiver's disk may be full of messages that are gone, and only the snapshot tells it so. If it
+// refuses, but would have room afterwards, it gets the snapshot without the bodies behind its log. Its
+// bodyKeeper then frees the space, and fetches them like those of a lost file. They were committed
+// without the receiver, so a majority has them meanwhile.
 type bodyPlanner struct {
 	ctx   context.Context
 	peers *link.Peers // nil: the receiver cannot be asked
 	group uint32
 	node  string // the receiver
+	index uint64 // of the snapshot
+	log   *slog.Logger
 }
 
 // plan returns the files with bodies and the index files for a snapshot of a size.
@@ -35,14 +42,27 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	if p.peers == nil {
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
-	theirs, err := p.prepare(bodyRoomRequest{})
+	theirs, err := p.prepare(bodyRoomRequest{Bodies: int64(bodies.Stored())})
 	if link.IsUnsupported(err) {
 		return p.wholeFiles(slices.Concat(bodies.Segments(), index)), nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	useful, lacking := bodies.Estimate(theirs)
+	plan, err := p.planThrough(body.AllEntries, theirs.Names, bodies, index, size)
+	// The snapshot of a restore is not committed before a majority has it.
+	if !errors.Is(err, api.CodeTooLarge) || theirs.Through == 0 || RestoreBetween(theirs.Through, p.index) {
+		return plan, err
+	}
+	if plan, err = p.planThrough(theirs.Through, theirs.Names, bodies, index, size); err == nil {
+		p.log.Warn("a follower with a full disk gets the snapshot first, and mends its missing files when it has freed their space", "follower", p.node)
+	}
+	return plan, err
+}
+
+// planThrough does the steps 2 to 4, and leaves out new files with entries after through.
+func (p bodyPlanner) planThrough(through uint64, theirs []string, bodies *body.View, index []*body.Segment, size int64) ([]body.Shipment, error) {
+	useful, lacking := bodies.Estimate(theirs, through)
 	keep := slices.Clone(useful)
 	for _, g := range index {
 		keep = append(keep, g.Name())
@@ -50,7 +70,7 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	if _, err := p.prepare(bodyRoomRequest{Bytes: uint64(size) + lacking, Keep: keep, Bodies: int64(bodies.Stored())}); err != nil {
 		return nil, err
 	}
-	plan, err := bodies.Plan(p.ctx, useful, p.list)
+	plan, err := bodies.Plan(p.ctx, useful, through, p.list)
 	if err != nil {
 		return nil, err
 	}
@@ -106,10 +126,9 @@ type bodyRoomRequest struct {
 	Bodies int64 // bytes of all bodies of the snapshot; 0 from an earlier build
 }
 
-func (p bodyPlanner) prepare(q bodyRoomRequest) (names []string, _ error) {
+func (p bodyPlanner) prepare(q bodyRoomRequest) (BodyFilesReply, error) {
 	q.Group = p.group
-	r, err := askReceiver[bodyRoomRequest, BodyFilesReply](p, RequestBodyRoom, q)
-	return r.Names, err
+	return askReceiver[bodyRoomRequest, BodyFilesReply](p, RequestBodyRoom, q)
 }
 
 // onBodyRoom handles a bodyRoomRequest.
@@ -122,7 +141,7 @@ func (v server) onBodyRoom(_ context.Context, from string, q bodyRoomRequest) (B
 	if q.Bytes == 0 {
 		names, err := files.Names()
 		files.expect(names...)
-		return BodyFilesReply{Names: names}, err
+		return BodyFilesReply{Names: names, Through: s.opts.NeedsThrough(q.Bodies)}, err
 	}
 	files.expectOnly(q.Keep)
 	files.wake() // removes the others
@@ -183,7 +202,8 @@ type BodyFilesRequest struct {
 
 // BodyFilesReply answers a BodyFilesRequest or a bodyRoomRequest.
 type BodyFilesReply struct {
-	Names []string
+	Names   []string
+	Through uint64 // see Options.NeedsThrough; 0 from an earlier build
 }
 
 // onBodyFiles handles a BodyFilesRequest.

@@ -106,7 +106,9 @@ func (r *Receiver) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, req 
 // send sends a snapshot with its files.
 func (r *Receiver) send(id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
 	if s, ok := data.(interface{ snapshotID() string }); ok && r.store.files != nil {
-		all, size, err := r.store.files.attach(r.opts.NodeOf(id), s.snapshotID(), data, req.Size)
+		files := r.store.files
+		planner := bodyPlanner{files.ctx, files.peers, files.group, r.opts.NodeOf(id), req.LastLogIndex, r.store.opts.Logger}
+		all, size, err := files.attach(planner, s.snapshotID(), data, req.Size)
 		if err != nil {
 			return fmt.Errorf("send snapshot: %w", err)
 		}

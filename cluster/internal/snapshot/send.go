@@ -31,7 +31,7 @@ const (
 type sentFiles struct {
 	Files   []backup.BodyFile // with the size of their contents; 0: the receiver has the file
 	Patches []sentPatch       // never for a receiver of an older release, like the next field
-	Lost    []string          // files that lack records which no node could send
+	Lost    []string          // files that lack records which no node could send, or which are left out
 }
 
 // sentPatch says that the content of a file is a patch, see package body.
@@ -48,8 +48,8 @@ type sentSnapshot struct {
 
 func (s *sentSnapshot) snapshotID() string { return s.id }
 
-// attach returns a snapshot with the files that a node lacks, and the size of everything.
-func (b *Files) attach(node, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
+// attach returns a snapshot with the files that its receiver lacks, and the size of everything.
+func (b *Files) attach(planner bodyPlanner, id string, snapshot io.Reader, size int64) (io.Reader, int64, error) {
 	x, known := b.of(id)
 	if !known || x.bodies == nil && len(x.filesOf) > 0 {
 		return nil, 0, fmt.Errorf("the files of snapshot %s are not known", id)
@@ -68,7 +68,7 @@ func (b *Files) attach(node, id string, snapshot io.Reader, size int64) (io.Read
 		}
 		index = append(index, g)
 	}
-	plan, err := bodyPlanner{b.ctx, b.peers, b.group, node}.plan(x.bodies, index, size)
+	plan, err := planner.plan(x.bodies, index, size)
 	if err != nil {
 		return nil, 0, err
 	}

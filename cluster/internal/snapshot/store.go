@@ -66,6 +66,7 @@ type snapshotAt struct{ index, term, configuration uint64 }
 func NewStore(ctx context.Context, o Options) *Store {
 	option.Default(&o.Room, UnlimitedRoom)
 	option.Default(&o.Admit, func(int64, int64) error { return nil })
+	option.Default(&o.NeedsThrough, func(int64) uint64 { return 0 })
 	if o.Share == nil {
 		o.Share = budget.New(budget.Options{}).NewShare(o.Group, false, budget.Sizes{})
 	}
@@ -364,11 +365,17 @@ func (s *Store) Capture() (raft.FSMSnapshot, error) {
 // Restore returns the state for raft.FSM.Restore, which must then replace the replica's state.
 func (s *Store) Restore(r io.ReadCloser) (*fsm.State, error) {
 	state, err := restoreState(r)
-	if err == nil {
-		s.growth.restored()
-		s.bound.snapshotTaken()
+	if err != nil {
+		return nil, err
 	}
-	return state, err
+	s.growth.restored()
+	s.bound.snapshotTaken()
+	for _, g := range state.Bodies().Segments() {
+		if g.Damage() != nil {
+			s.files.Damaged(g) // the replica is unfit before its bodyKeeper looks
+		}
+	}
+	return state, nil
 }
 
 // restoreState returns the state of a snapshot that raft restores.
