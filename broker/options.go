@@ -56,7 +56,7 @@ type Options struct {
 	ExpectUsers bool
 
 	// Paused reports whether this node's replica of a group takes no entries for now, although it has a
-	// leader. The node then asks others for what it would read from that replica. It must return at once.
+	// leader. The node then asks other nodes instead of reading that replica. It must return at once.
 	Paused func(group uint32) bool
 
 	// PasswordsWithoutTLS accepts passwords that other machines can have read.

@@ -33,7 +33,7 @@ import (
 
 const (
 	historyMax   = 32          // entries, two for each term
-	historyEvery = time.Second // a crash forgets what was applied during this time
+	historyEvery = time.Second // a crash forgets the entries of this time
 )
 
 // historyKey is the key of the entries, as JSON, in the stable store of a group. Older builds ignore it.

@@ -12,11 +12,11 @@ import (
 // A follower that has used up its room on the disk pauses: it refuses entries, and so gets no more bodies
 // to write. It still votes, answers heartbeats, and does the work that frees space.
 //
-//   - It pauses while it is spare, which its leader says with each question for its room (judgeRooms).
+//   - It pauses while it is spare, which its leader says with each question for its room (checkRooms).
 //     A leader of an earlier build never says so.
 //   - If it is needed, it writes on, unless the backlog cannot fit its disk. It would commit nothing then,
 //     and only take the room of the other shards.
-//   - It resumes when it has room for what the backlog has grown by.
+//   - It resumes when it has room for the growth of the backlog.
 //   - It misses the acks too, so a drain alone frees nothing. It therefore takes a snapshot whose messages
 //     fit in the place of its own, and asks its leader for one.
 
@@ -139,7 +139,7 @@ func (p *pause) begin(refused int64) error {
 	return nil
 }
 
-// heard records what the leader has said.
+// heard stores the fields of the leader's request.
 func (p *pause) heard(q roomRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -53,7 +53,7 @@ func (p shardParts) room() layout.Room {
 	return room
 }
 
-// size returns what the replica takes of a node that has so much free disk space.
+// size returns the memory and disk space of the replica. freeDisk is that of its node.
 func (r *replica) size(freeDisk int64) layout.Size {
 	u := r.space.share.Usage()
 	size := layout.Size{Memory: u.Messages, Disk: u.Stored + u.Stored/wastePart}

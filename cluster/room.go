@@ -131,7 +131,7 @@ func (s *Space) watchOthers() {
 			due.advance(s.g.raft)
 		}
 		replies = s.ask(others, replies)
-		v := judgeRooms(others, replies, due.index)
+		v := checkRooms(others, replies, due.index)
 		if was := s.verdict.Swap(&v); v.anyFull && !maps.Equal(was.needed, v.needed) {
 			v.wait = askRoomMin // the next question tells them
 		}
@@ -177,10 +177,10 @@ type roomVerdict struct {
 	alarms map[string]string // by node
 }
 
-// judgeRooms decides whether a leader must refuse publishes. It must if any node would run out of memory.
+// checkRooms decides whether a leader must refuse publishes. It must if any node would run out of memory.
 // A follower with a full disk or log only falls behind, so it counts if the majority needs it: not even
 // acks could be committed without it. due is a dueIndex.
-func judgeRooms(others []raft.Server, replies map[string]RoomReply, due uint64) roomVerdict {
+func checkRooms(others []raft.Server, replies map[string]RoomReply, due uint64) roomVerdict {
 	v := roomVerdict{wait: askRoomMax, needed: map[string]bool{}, paused: map[string]bool{}, rooms: map[string]int64{}, alarms: map[string]string{}}
 	var voters, keepUp []string
 	withLog := 0

@@ -135,7 +135,7 @@ func (a admin) askReplicas(ctx context.Context, g *transport.GroupStatus, nodes 
 	}
 }
 
-// planned returns what the layout says of a shard. That does not show whether a replica is healthy.
+// planned returns the status of a shard from the layout. That does not show whether a replica is healthy.
 func (a admin) planned(l *layout.Layout, s *layout.Shard) transport.GroupStatus {
 	catalog := a.node.Catalog()
 	lead, reported := catalog.Lead(s.Group)

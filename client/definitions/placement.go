@@ -93,7 +93,7 @@ func (p *placement) release(shard string) {
 	maps.DeleteFunc(p.assigned, func(pattern, to string) bool { return to == shard && !p.implicit[pattern] })
 }
 
-// placeInMemory does for the name of a new memory queue, topic or exchange what the cluster will do.
+// placeInMemory places the name of a new memory queue, topic or exchange as the cluster will.
 func (p *placement) placeInMemory(name string) {
 	if p.assigned[name] == "" && p.shardOf(name).durability != client.DurabilityMemory {
 		p.addShard(&Shard{Name: api.MemoryShard, ShardSettings: client.ShardSettings{Durability: client.DurabilityMemory}})

@@ -70,7 +70,7 @@ const (
 	reservePart = 10
 
 	reserveStep = 1 << 20         // is given up at once
-	smallStep   = 32 << 10        // of the last share, because a log or a body file may take what is left of a step
+	smallStep   = 32 << 10        // of the last share, because a log or a body file may take the rest of a step
 	reserveGap  = 4 * reserveStep // stays free when the reserve grows
 	smallFile   = 2 << 20         // a body file up to this size counts as part of a snapshot, such as that after a drain
 	refillEvery = time.Second

@@ -58,7 +58,7 @@ func (r Room) Fits(group uint32, size Size) bool {
 	return r.usable().Max(r.needs(group, size)) == r.usable()
 }
 
-// Rooms is what is known about the sizes of nodes and shards. With the zero value, everything fits.
+// Rooms has the known sizes of nodes and shards. With the zero value, everything fits.
 type Rooms struct {
 	Nodes  map[string]Room // a node without a report counts as having room
 	Shards map[uint32]Size // of one replica, by group
@@ -150,7 +150,7 @@ func (b *bookings) book(s *Shard, node string) {
 	}
 }
 
-// cancel undoes book. What a replica has already is free only when the node has deleted it.
+// cancel undoes book. The space of an existing replica is free only when the node has deleted it.
 func (b *bookings) cancel(s *Shard, node string) {
 	if r := b.left[node]; b.booked[seat{s.Group, node}] {
 		needs := r.needs(s.Group, b.sizes[s.Group])

@@ -159,7 +159,7 @@ func (s *Share) Leave() {
 // Alone reports whether the node has no other replica.
 func (s *Share) Alone() bool { return s.of.Replicas() <= 1 }
 
-// Usage returns what the replica used at its last Update.
+// Usage returns the argument of the last Update.
 func (s *Share) Usage() Usage { return *s.usage.Load() }
 
 // HeapHigh reports whether the live heap is near its limit. See NoteHeap.

@@ -1,7 +1,7 @@
-// Package health judges the status of a cluster: what is wrong with its nodes and shards, and what an
-// operator can do about it. The command line and the console only show these judgements.
+// Package health finds the problems of a cluster's nodes and shards in its status, each with a remedy.
+// The command line and the console only show them.
 //
-// A cluster without shards is judged as one that has only the shard main, so each rule is written
+// A cluster without shards is treated as one that has only the shard main, so each rule is written
 // once. The package changes nothing. Start reading at Cluster.Problems.
 package health
 

@@ -49,7 +49,7 @@ func kindsOf(c Cluster) string {
 	return list(kinds)
 }
 
-func TestJudgementsHoldWithAndWithoutShards(t *testing.T) {
+func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 	for name, x := range map[string]struct {
 		nodes, zones       string
 		change             func(*Cluster)

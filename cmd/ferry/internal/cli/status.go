@@ -101,9 +101,9 @@ func printStatusTables(b *bytes.Buffer, c health.Cluster, problems []health.Prob
 		return printGroup(b, c, shards[0])
 	}
 	var nodes, shards statusRows
-	judged := c.Nodes()
+	checked := c.Nodes()
 	for i, n := range view.NodesOf(c.Layout, c.ClusterInfo) {
-		nodes.add(nodeRow(n, judged[i].State()), judged[i].State() != health.Healthy)
+		nodes.add(nodeRow(n, checked[i].State()), checked[i].State() != health.Healthy)
 	}
 	for _, s := range c.Shards() {
 		shards.add(shardRow(s), s.Status.HealthyVoters < s.Status.Voters || slices.ContainsFunc(problems, func(p health.Problem) bool { return p.Shard == s.Name }))

@@ -57,13 +57,13 @@ type Plan struct {
 	apart       map[vhost.Name]bool  // vhosts that are no longer in one shard
 }
 
-// madeShard is a shard whose section is written anew.
+// madeShard is a shard whose section is written again.
 type madeShard struct {
 	source backup.Part
 	hash   [sha256.Size]byte // of its names in the source
 }
 
-// Contents counts what a shard has after the split. The queues are without dead-letter queues.
+// Contents has the counts of a shard after the split. The queues are without dead-letter queues.
 type Contents struct{ Queues, Messages uint64 }
 
 // NewPlan checks how a verified backup is split.
@@ -209,7 +209,7 @@ func (p *Plan) noteQueue(s *fsm.State, name string) {
 	}
 }
 
-// Contents returns what the shard with a group has after the split.
+// Contents returns the counts of a shard after the split.
 func (p *Plan) Contents(group uint32) Contents { return p.contents[group] }
 
 // Notes returns what an operator must check, because the backup does not show whether it does harm.

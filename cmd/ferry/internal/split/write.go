@@ -118,7 +118,7 @@ func (p *Plan) Check(ctx context.Context, written *backup.Archive) error {
 	return nil
 }
 
-// countingWriter counts what it writes, and fails when ctx has ended.
+// countingWriter counts the written bytes, and fails when ctx has ended.
 type countingWriter struct {
 	ctx     context.Context
 	to      io.Writer
@@ -140,7 +140,7 @@ type scratch struct {
 	file io.ReaderAt
 }
 
-// since returns a reader of what was written from an offset until now.
+// since returns a reader of the bytes that were written from an offset on.
 func (s *scratch) since(start int64) *io.SectionReader {
 	return io.NewSectionReader(s.file, start, s.written-start)
 }
