@@ -78,6 +78,9 @@ func NewPlan(ctx context.Context, from *backup.Archive, o Options) (*Plan, error
 		return nil, err
 	}
 	for _, shard := range o.Shards {
+		if len(shard.Patterns) == 0 {
+			p.unused[shard.Name+".>"] = true
+		}
 		for _, pattern := range shard.Patterns {
 			p.unused[pattern] = true
 		}

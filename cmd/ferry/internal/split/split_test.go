@@ -323,6 +323,12 @@ func TestVhostsKeepTheirPoliciesAndLargeMessages(t *testing.T) {
 	require.Regexp(t, `typo selects no queue.*vhost shop is spread.*'vhost.shop.>'`, fmt.Sprint(p.Notes()))
 }
 
+func TestShardThatGetsNothingIsNoted(t *testing.T) {
+	p, _ := split(t, newSource(t, command.VersionCurrent, "web.q").backup(), shards("web", "wbe"))
+	require.Contains(t, fmt.Sprint(p.Notes()), "wbe.> selects no queue")
+	require.NotContains(t, fmt.Sprint(p.Notes()), "web.>")
+}
+
 func TestPartsThatDoNotAddUpAreFound(t *testing.T) {
 	s := newSource(t, command.VersionCurrent, "x.q")
 	tick, err := record.Append(nil, &record.Message{})
