@@ -62,7 +62,7 @@ func TestProblemsAreTheSameWithAndWithoutShards(t *testing.T) {
 		"five spread": {nodes: "L++++", zones: "aabbc", last: Healthy},
 		"two nodes":   {nodes: "L+", kinds: "notice few_replicas", last: Healthy},
 		"shared zone": {nodes: "L++", zones: "aba", kinds: "degraded one_zone", says: "zone a fails.*n1, n3", never: "rebalance", last: Healthy},
-		"dead node":   {nodes: "L+-", kinds: "critical unreachable", says: "`ferry cluster remove n3-0a`.*permanently", last: Unreachable},
+		"dead node":   {nodes: "L+-", kinds: "critical unreachable", says: "read its log first.*`ferry cluster remove n3-0a`.*permanently", last: Unreachable},
 		"one of five": {nodes: "L+++-", kinds: "degraded unreachable", last: Unreachable},
 		"catching up": {nodes: "L+~", kinds: "critical not_in_step", never: "ferry", last: Unhealthy},
 		"replaced":    {nodes: "L+0", kinds: "critical lost_replica", never: "ferry", last: Unhealthy},

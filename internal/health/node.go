@@ -132,7 +132,7 @@ func (c Cluster) nodeProblems(n Node) (all []Problem) {
 	}
 	switch state := n.State(); {
 	case state == Unreachable && c.mayRemove(n): // by server ID, so that the command never hits its replacement
-		add(Degraded, "unreachable", "does not answer", "Start it, or repair the network. Use this command only if the node will never come back.",
+		add(Degraded, "unreachable", "does not answer", "Start it, or repair the network. If it has stopped by itself, read its log first. Use this command only if the node will never come back.",
 			remedy.Ferry("cluster remove", n.ServerID))
 	case state == Unreachable:
 		add(Degraded, "unreachable", "does not answer node "+c.Node, "Start it with its data folder, or repair the network.", nil)
