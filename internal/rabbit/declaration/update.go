@@ -61,9 +61,12 @@ func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change
 	}
 	const partly = "the policy is changed, but not all queues and exchanges are updated, so repeat the change: %w"
 	for range maxPasses {
-		if updated, err := updateAll(ctx, conn, v, &before); err != nil {
+		switch updated, err := updateAll(ctx, conn, v, &before); {
+		case errors.Is(err, client.ErrOtherShard):
+			return fmt.Errorf("the policy is changed, but cannot apply across shards, so give it a narrower pattern: %w", err)
+		case err != nil:
 			return fmt.Errorf(partly, err)
-		} else if !updated {
+		case !updated:
 			return nil
 		}
 	}

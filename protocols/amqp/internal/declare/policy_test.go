@@ -250,3 +250,28 @@ func TestAPolicyThatComesAndGoesLeavesTheUpdatesThatKeepDeadLetters(t *testing.T
 	require.NoError(t, declaration.DeletePolicy(t.Context(), n.Conn, policyFor("", "")))
 	assert.Equal(t, before, exported(t, n))
 }
+
+func TestAPolicyAcrossShardsAdvisesANarrowerPattern(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	applyFile(t, n, "shards: [{name: far, replicas: 1}]")
+	run(t, newPolicyClient(t, n, "/").Channel, exchange("far.x", "fanout", durable), queue("far.q", durable), queue("q", durable))
+	const definition = `{"dead-letter-exchange":"far.x"}`
+	require.ErrorContains(t, declaration.SetPolicy(t.Context(), n.Conn, policyFor("q", definition)), "narrower pattern")
+	setPolicy(t, n.Conn, "^far", definition)
+}
+
+func TestALetterWhoseOwnKeyIsInAnotherShardWaits(t *testing.T) {
+	t.Parallel()
+	n := amqptest.Start(t)
+	applyFile(t, n, "shards: [{name: far, replicas: 1}]")
+	c := newPolicyClient(t, n, "/")
+	run(t, c.Channel, queue("far.q", durable), queue("q", durable, dlx, ""), bind("amq.fanout", "q", ""))
+	c.send("amq.fanout", "far.q", "letter")
+	require.NoError(t, c.expect("q", "letter").Reject(false))
+	require.Eventually(t, func() bool {
+		why, _ := n.Conn.Explain(t.Context(), "q")
+		return strings.Contains(fmt.Sprint(why), "target_missing")
+	}, 10*time.Second, 10*time.Millisecond)
+	require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
+}
