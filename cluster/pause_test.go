@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -226,6 +227,37 @@ func TestDiskFullOfDeletedMessagesTakesNewOnes(t *testing.T) {
 			b.requireAlone(full)
 		})
 	}
+}
+
+// A write fails a little before the disk seems full, and would do so with each attempt.
+func TestBodiesThatBarelyFitFollowTheSnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := new(smallDisk)
+		b, full := drainedWithout(t, disk)
+		defer b.close()
+		disk.size.Store(disk.used() + 1200<<10)
+		b.startWithoutBodies(full)
+	})
+}
+
+func TestCrashBeforeTheOldFilesAreRemoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &smallDisk{low: 1 << 20}
+		b, full := drainedWithout(t, disk)
+		defer b.close()
+		b.start(full)
+		resume, err := full.Group(0).scheduler.Pause(t.Context())
+		require.NoError(t, err)
+		context.AfterFunc(full.Group(0).ctx, resume)
+		b.awaitBacklog(full)
+		b.crash(full)
+		require.Zero(t, disk.room().BeforeAlarm)
+		snaps := full.snaps.(*memorySnapshots)
+		snaps.snaps = snaps.snaps[:1] // as the trimmer of a real disk does
+		b.publish(10)
+		b.start(full)
+		b.await(time.Minute, "it has its own copies", func() bool { return full.Unfit() == nil && b.missing(full) == "" })
+	})
 }
 
 func TestNoRemovalLeavesAMajorityThatLacksBodies(t *testing.T) {

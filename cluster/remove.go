@@ -148,7 +148,7 @@ func (n *Node) checkRemoval(ctx context.Context, r *replica, target raft.Server)
 	}
 	var unfit []transport.MemberInfo
 	for _, m := range r.pilot.members() {
-		if m.ServerID == string(target.ID) && !(m.Voter && m.Healthy) {
+		if m.ServerID == string(target.ID) && (!m.Voter || m.Unfit != "" || !n.roster.connected(target.ID)) {
 			return nil
 		}
 		if m.Voter && m.Unfit != "" {

@@ -108,7 +108,12 @@ func (b *Files) start(snapshots raft.SnapshotStore, log raft.LogStore) error {
 	}
 	names, errNames := b.Names()
 	last, errLast := log.LastIndex()
-	if last > 0 && b.room().BeforeFull < body.SegmentMax { // it needs their space to apply its log
+	for _, m := range metas {
+		x, _ := b.of(m.ID)
+		names = slices.DeleteFunc(names, func(name string) bool { _, needed := x.filesOf[name]; return needed })
+	}
+	replaced := len(metas) > 0 && last < metas[0].Index                // by a snapshot that it has just installed
+	if replaced || last > 0 && b.room().BeforeFull < body.SegmentMax { // it needs their space to apply its log
 		b.wake()
 	} else {
 		b.expect(names...)

@@ -37,6 +37,10 @@ type bodyPlanner struct {
 	log   *slog.Logger
 }
 
+// roomMargin must stay free if all bodies are sent although some could follow. Writes can fail a
+// little before Room.BeforeFull is used up.
+const roomMargin = 4 << 20
+
 // plan returns the files with bodies and the index files for a snapshot of a size.
 func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) ([]body.Shipment, error) {
 	if p.peers == nil {
@@ -49,9 +53,12 @@ func (p bodyPlanner) plan(bodies *body.View, index []*body.Segment, size int64) 
 	if err != nil {
 		return nil, err
 	}
-	plan, err := p.planThrough(body.AllEntries, theirs.Names, bodies, index, size)
 	// The snapshot of a restore is not committed before a majority has it.
-	if !errors.Is(err, api.CodeTooLarge) || theirs.Through == 0 || RestoreBetween(theirs.Through, p.index) {
+	if theirs.Through == 0 || RestoreBetween(theirs.Through, p.index) {
+		return p.planThrough(body.AllEntries, theirs.Names, bodies, index, size)
+	}
+	plan, err := p.planThrough(body.AllEntries, theirs.Names, bodies, index, size+min(int64(bodies.Stored()), roomMargin))
+	if !errors.Is(err, api.CodeTooLarge) {
 		return plan, err
 	}
 	if plan, err = p.planThrough(theirs.Through, theirs.Names, bodies, index, size); err == nil {

@@ -66,7 +66,8 @@ func (t *trimmer) look(now time.Time) error {
 	_, sending := store.sent.oldest(now)
 	quiet := now.Sub(t.quietSince) >= trimQuiet && !sending
 	// A follower with a full disk takes no more entries, but can take the snapshot after a drain.
-	wanted := o.OtherFull() || !o.LongLog && (outdated || !store.inMemory && o.LogBytes() > trimLogBytes)
+	// A paused one gets no entry for the snapshot that would replace its older one.
+	wanted := o.OtherFull() || t.of.NeedsEntry() || !o.LongLog && (outdated || !store.inMemory && o.LogBytes() > trimLogBytes)
 	if !pressed && !(quiet && wanted) {
 		return nil
 	}
