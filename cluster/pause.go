@@ -99,13 +99,14 @@ func (p *pause) fits(bodies, room int64) bool {
 	return bodies-own <= room || !o.Memory && o.Stores.LogBytes != nil && bodies <= (own+o.Stores.LogBytes())/2
 }
 
-// mustWrite reports whether the leader needs the replica, and the backlog may fit its disk. The caller holds mu.
+// mustWrite reports whether the leader needs the replica, and the backlog may fit its disk. A spare
+// replica writes until it has the entry without which it cannot free space after a start. The caller holds mu.
 func (p *pause) mustWrite() bool {
-	if time.Now().Before(p.spareUntil) {
-		return false
-	}
 	g, o := p.space.g, &p.space.g.opts
 	lacks := p.leaderBodies - p.space.bodies.Load()
+	if time.Now().Before(p.spareUntil) {
+		return p.leaderBodies > 0 && lacks <= farBehind && g.scheduler.NeedsEntry()
+	}
 	if lacks <= 0 || o.Memory || o.Stores.LogBytes == nil {
 		return true
 	}

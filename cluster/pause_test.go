@@ -183,7 +183,10 @@ func TestFollowerFarBehindNeedsRoomForLogAndBodies(t *testing.T) {
 // drainedWithout returns a cluster whose stopped follower has a disk full of deleted messages. It lacks
 // 1,000 new ones, and has room for a tenth of them.
 func drainedWithout(t *testing.T, disk *smallDisk) (*queueSim, *host) {
-	b, full := lagging(t, disk.on("c"))
+	b, full := lagging(t, func(name string, o *NodeOptions) {
+		o.Group.Room = snapshot.UnlimitedRoom // so that a leader lets followers pause
+		disk.on("c")(name, o)
+	})
 	b.amend(api.AmendDelete, func(message int) bool { return message >= 10 })
 	b.sent = 10
 	b.publish(1000)
@@ -242,7 +245,7 @@ func TestBodiesThatBarelyFitFollowTheSnapshot(t *testing.T) {
 
 func TestCrashBeforeTheOldFilesAreRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := &smallDisk{low: 1 << 20}
+		disk := &smallDisk{low: 1 << 30} // the alarm never ends
 		b, full := drainedWithout(t, disk)
 		defer b.close()
 		b.start(full)
@@ -251,12 +254,15 @@ func TestCrashBeforeTheOldFilesAreRemoved(t *testing.T) {
 		context.AfterFunc(full.Group(0).ctx, resume)
 		b.awaitBacklog(full)
 		b.crash(full)
-		require.Zero(t, disk.room().BeforeAlarm)
+		require.Greater(t, disk.used(), int64(3<<20))
 		snaps := full.snaps.(*memorySnapshots)
 		snaps.snaps = snaps.snaps[:1] // as the trimmer of a real disk does
-		b.publish(10)
 		b.start(full)
-		b.await(time.Minute, "it has its own copies", func() bool { return full.Unfit() == nil && b.missing(full) == "" })
+		time.Sleep(2 * askRoomMax) // the leader finds it spare
+		b.publish(10)
+		b.await(time.Minute, "it has its own copies, and nothing else", func() bool {
+			return full.Group(0).snapshots.Unfit() == nil && disk.used() < 1300<<10
+		})
 	})
 }
 
