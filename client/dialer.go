@@ -1,8 +1,10 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/cenkalti/backoff/v5"
@@ -11,7 +13,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// dialer dials one node at a time, and remembers what it has learned about the nodes. The manager
+// dialer makes one link at a time, and remembers what it has learned about the nodes. The manager
 // owns it, and decides what becomes of a new link.
 type dialer struct {
 	conn    *Conn
@@ -57,12 +59,58 @@ func newDialer(l *lane) dialer {
 	return d
 }
 
+// A node that is frozen or cut off fails a dial only after a timeout. So a new client also dials the next
+// addresses while it waits. A client that reconnects does not: all clients of a failed node return at
+// once, and more handshakes would slow the other nodes.
+const (
+	spareAfter = 250 * time.Millisecond
+	sparesMax  = 3
+)
+
 func (d *dialer) dial(addr string) {
 	d.dialing = true
+	var spares []string
+	if !d.everConnected {
+		spares = slices.Clone(d.round[:min(len(d.round), sparesMax)])
+	}
 	d.conn.goroutines.Go(func() {
-		l, err := dialLink(d.lane.ctx, addr, &d.conn.opts, d.lane.out.wake)
-		d.dialed <- dialResult{addr, l, err} // capacity 1 is enough, because only one dial runs at a time
+		d.dialed <- d.firstLink(addr, spares) // capacity 1 is enough, because only one dial runs at a time
 	})
+}
+
+// firstLink returns the result of a dial to addr, or an earlier link to a spare address. It ignores the
+// errors of spares, because their turn in the round is still to come.
+func (d *dialer) firstLink(addr string, spares []string) dialResult {
+	ctx, cancel := context.WithCancel(d.lane.ctx)
+	defer cancel()
+	results, decided := make(chan dialResult), make(chan struct{})
+	defer close(decided)
+	start := func(addr string) {
+		d.conn.goroutines.Go(func() {
+			l, err := dialLink(ctx, addr, &d.conn.opts, d.lane.out.wake)
+			select {
+			case results <- dialResult{addr, l, err}:
+			case <-decided:
+				if err == nil {
+					_ = l.close() // it was never used
+				}
+			}
+		})
+	}
+	start(addr)
+	for next := time.Tick(spareAfter); ; {
+		select {
+		case r := <-results:
+			if r.err == nil || r.addr == addr {
+				return r
+			}
+		case <-next:
+			if len(spares) > 0 {
+				start(spares[0])
+				spares = spares[1:]
+			}
+		}
+	}
 }
 
 // A node that does not lead forwards every operation to the leader, which costs time. So
