@@ -77,6 +77,7 @@ var noLogger = slog.New(slog.DiscardHandler)
 func WithLogger(l *slog.Logger) Option { return func(o *options) { o.logger = l } }
 
 // WithDialer replaces the function that opens TCP connections. For ferrys:// the client adds TLS.
+// Several calls may run at once, for different nodes or shards. Each must return when ctx ends.
 func WithDialer(d func(ctx context.Context, addr string) (net.Conn, error)) Option {
 	return func(o *options) { o.dialer = d }
 }
