@@ -42,14 +42,14 @@ func (c *Clocks) Start(term uint64, at command.Clock, now time.Time) {
 	c.lease.start(at.LeaseMillis, now)
 	c.steady.start(term, at.SteadyMillis)
 	chans.Signal(c.newTerm)
-	c.wall.start(at.WallMillis)
+	c.wall.start(at.WallMillis, now)
 }
 
 // Stamp returns the clock for an entry that is proposed now.
 func (c *Clocks) Stamp(now time.Time) command.Clock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := c.wall.stamp(now, c.lease.elapsedAt(now))
+	d := c.wall.stamp(now)
 	return c.clock(d, now)
 }
 
@@ -57,7 +57,7 @@ func (c *Clocks) Stamp(now time.Time) command.Clock {
 func (c *Clocks) Peek(now time.Time) command.Clock {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	d := c.wall.decide(now, c.lease.elapsedAt(now))
+	d := c.wall.decide(now)
 	return c.clock(d, now)
 }
 
@@ -91,7 +91,7 @@ func (c *Clocks) step(now time.Time) wallDecision {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.lease.step(now)
-	return c.wall.decide(now, c.lease.elapsedAt(now))
+	return c.wall.decide(now)
 }
 
 // Observe stores a sample of another node's wall clock.

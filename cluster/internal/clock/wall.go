@@ -85,11 +85,11 @@ type wallClock struct {
 	skew    func() time.Duration // added to this node's clock; for simulations
 
 	// anchor is the wall clock of the state when the leadership began, or the last
-	// stamp from a correct own clock. anchorElapsed is the leader's elapsed time at
-	// that moment. Stamps that are derived from the anchor do not move it, because
-	// their rounding errors would add up.
-	anchor        int64
-	anchorElapsed time.Duration
+	// stamp from a correct own clock. Stamps that are derived from the anchor do not
+	// move it, because their rounding errors would add up. They count pauses, unlike the
+	// lease clock: samples are read late after a pause, and make a correct clock look fast.
+	anchor   int64
+	anchorAt time.Time // with its monotonic reading
 
 	transferredAt time.Time // when leadership was last transferred because of this clock
 }
@@ -120,8 +120,8 @@ func (c *wallClock) forgetOld(now time.Time) {
 }
 
 // start is called when this node becomes the leader.
-func (c *wallClock) start(stateWallMillis int64) {
-	c.anchor, c.anchorElapsed = stateWallMillis, 0
+func (c *wallClock) start(stateWallMillis int64, now time.Time) {
+	c.anchor, c.anchorAt = stateWallMillis, now
 }
 
 // recent returns the estimated clocks of the other nodes, without old samples.
@@ -143,19 +143,19 @@ func (c *wallClock) near(node string, median int64, now time.Time) bool {
 }
 
 // decide returns the decision for now. It does not move the anchor.
-func (c *wallClock) decide(now time.Time, elapsed time.Duration) wallDecision {
+func (c *wallClock) decide(now time.Time) wallDecision {
 	held := int64(0)
 	if c.anchor != 0 {
-		held = c.anchor + (elapsed - c.anchorElapsed).Milliseconds()
+		held = c.anchor + now.Sub(c.anchorAt).Milliseconds()
 	}
 	return decideWall(now.Add(c.skew()).UnixMilli(), c.recent(now), held)
 }
 
 // stamp returns the decision for an entry that is proposed now.
-func (c *wallClock) stamp(now time.Time, elapsed time.Duration) wallDecision {
-	d := c.decide(now, elapsed)
+func (c *wallClock) stamp(now time.Time) wallDecision {
+	d := c.decide(now)
 	if d.Good {
-		c.anchor, c.anchorElapsed = d.Millis, elapsed
+		c.anchor, c.anchorAt = d.Millis, now
 	}
 	return d
 }

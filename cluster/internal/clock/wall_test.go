@@ -74,14 +74,14 @@ func TestWallClockHoldsWithoutDrift(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	right := start.UnixMilli() - 3_600_000
 	c := newWallClock()
-	c.start(right)
+	c.start(right, start)
 	elapsed := time.Duration(0)
 	for range 10_000 {
 		elapsed += 300 * time.Microsecond
 		now := start.Add(elapsed)
 		c.observe("b", right+elapsed.Milliseconds(), now)
 		c.observe("c", right+elapsed.Milliseconds(), now)
-		if j := c.stamp(now, elapsed); j.Good || j.Millis != right+elapsed.Milliseconds() {
+		if j := c.stamp(now); j.Good || j.Millis != right+elapsed.Milliseconds() {
 			t.Fatalf("after %v: %+v, want %d", elapsed, j, right+elapsed.Milliseconds())
 		}
 	}
@@ -90,21 +90,17 @@ func TestWallClockHoldsWithoutDrift(t *testing.T) {
 func TestWallClockAnchorsAtGoodStamps(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	c := newWallClock()
-	c.start(start.UnixMilli() - 500)
+	c.start(start.UnixMilli()-500, start)
 	for _, node := range []string{"b", "c"} {
 		c.observe(node, start.UnixMilli(), start)
 	}
-	if j := c.stamp(start, 0); !j.Good || j.Millis != start.UnixMilli() {
+	if j := c.stamp(start); !j.Good || j.Millis != start.UnixMilli() {
 		t.Fatalf("good: %+v", j)
 	}
 	// Then the leader's clock jumps by an hour; the samples of the peers' clocks are
 	// a second old.
-	jumped := start.Add(time.Hour)
-	for node, s := range c.samples {
-		s.at = jumped.Add(-time.Second)
-		c.samples[node] = s
-	}
-	if j := c.stamp(jumped, time.Second); j.Good || j.Millis != start.UnixMilli()+1000 || !j.Transfer {
+	c.skew = func() time.Duration { return time.Hour }
+	if j := c.stamp(start.Add(time.Second)); j.Good || j.Millis != start.UnixMilli()+1000 || !j.Transfer {
 		t.Fatalf("after the jump: %+v", j)
 	}
 }
@@ -179,5 +175,23 @@ func TestWallStepsAreFound(t *testing.T) {
 	} {
 		now = now.Add(step.after)
 		require.Equal(t, step.want, s.observe(now, now.UnixMilli()+step.ahead))
+	}
+}
+
+// A leader that was frozen reads samples that have waited in its sockets, so its clock seems to be fast.
+func TestLateSamplesAfterAPauseDoNotSetTheWallClockBack(t *testing.T) {
+	for _, peers := range [][]string{{"b"}, {"b", "c"}} {
+		start := time.Unix(1_700_000_000, 0)
+		c := New(nil, Uptime{})
+		c.Start(1, command.Clock{WallMillis: start.UnixMilli()}, start)
+		c.Stamp(start)
+		resumed := start.Add(10 * time.Second)
+		c.step(resumed)
+		for _, node := range peers {
+			c.Observe(node, start.UnixMilli(), resumed)
+		}
+		if at := c.Stamp(resumed); at.WallMillis != resumed.UnixMilli() || at.LeaseMillis != leaseStepMax.Milliseconds() {
+			t.Errorf("with %v, the wall clock has advanced by %d ms, and the lease clock by %d", peers, at.WallMillis-start.UnixMilli(), at.LeaseMillis)
+		}
 	}
 }
