@@ -274,8 +274,10 @@ func (e *episode) spareMajority() {
 	e.pause(200, 2000)
 }
 
-// frozenFor is how long a shard has no majority.
-const frozenFor = 10 * time.Second
+const (
+	frozenFor = 10 * time.Second // a shard has no majority
+	servesFor = 3 * time.Second  // before that, or a shard that is frozen each time has too few operations to check
+)
 
 // freezeMajority stops the majority of one shard. The shards that keep theirs must serve.
 func (e *episode) freezeMajority() {
@@ -285,6 +287,7 @@ func (e *episode) freezeMajority() {
 	}
 	nodes := e.nodesOf(e.layout.Shards[e.number%len(e.layout.Shards)])
 	hit := nodes[:len(nodes)/2+1]
+	e.a.wait(e.a.ctx, servesFor)
 	e.strike(freezeStrike, hit...)
 	e.a.wait(e.a.ctx, frozenFor)
 	if e.liftAll(); e.err != nil {
