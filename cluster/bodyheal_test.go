@@ -19,6 +19,7 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/body"
 	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
@@ -414,6 +415,8 @@ type smallDisk struct {
 	of   atomic.Pointer[body.MemoryFiles]
 	size atomic.Int64
 	low  int64 // free bytes at which the alarm begins
+
+	alarmed atomic.Bool // at any measurement so far
 }
 
 func (d *smallDisk) used() (bytes int64) {
@@ -430,6 +433,7 @@ func (d *smallDisk) room() Room {
 		return snapshot.UnlimitedRoom()
 	}
 	free := max(0, d.size.Load()-d.used())
+	d.alarmed.CompareAndSwap(false, free <= d.low)
 	return Room{BeforeAlarm: max(0, free-d.low), BeforeFull: free}
 }
 
@@ -463,6 +467,45 @@ func TestDiskFollowsTheLiveMessages(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A file that is written again is on the disk twice for a while. The node's alarm would stop all its shards.
+func TestFreeingSpaceRaisesNoDiskAlarm(t *testing.T) {
+	for _, otherShards := range []uint32{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := &smallDisk{low: 64 << 20}
+			b, _ := newQueueSim(t, 4000, disk.on("a"))
+			defer b.close()
+			b.onlyInFiles()
+			h := b.hosts["a"]
+			for i := range otherShards {
+				h.Group(0).opts.Budget.NewShare(1+i, false, budget.Sizes{}).Join()
+			}
+			_, before := b.bodyFilesOf(h)
+			largest := slices.Max(slices.Collect(maps.Values(stateFiles(h))))
+			disk.size.Store(before + largest/2 + before/12 + disk.low) // for one copy, and for the waste that snapshots may keep
+			disk.of.Store(b.snaps(h))
+			b.amend(api.AmendDelete, func(message int) bool { return message%2 == 0 })
+			time.Sleep(6 * keepEvery)
+			require.False(t, disk.alarmed.Load())
+			require.Less(t, disk.used(), before*65/100)
+		})
+	}
+}
+
+func TestMergingFilesRaisesNoDiskAlarm(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := &smallDisk{low: 64 << 20}
+		b, _ := newQueueSim(t, 10, disk.on("a"))
+		defer b.close()
+		h := b.hosts["a"]
+		disk.size.Store(9<<20 + disk.low)
+		disk.of.Store(b.snaps(h))
+		b.publish(7000)
+		b.awaitBacklog(h)
+		require.False(t, disk.alarmed.Load())
+		require.Less(t, len(stateFiles(h)), 16, "small files are still merged")
+	})
 }
 
 // Each start writes the bodies of the log again, and may cut them at other entries.

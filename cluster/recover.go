@@ -208,7 +208,7 @@ func (r *StoppedReplica) writeSnapshot(w io.Writer, bodies body.Files) error {
 		_, err := captured.WriteTo(w)
 		return err
 	}
-	segments, err := captured.Bodies().Save(bodies, func(*body.Segment, uint64, uint64) error { return nil })
+	segments, err := captured.Bodies().Save(bodies, body.SegmentMax, func(*body.Segment, uint64, uint64) error { return nil })
 	if err != nil {
 		return err
 	}

@@ -85,7 +85,8 @@ func (s *Space) start() {
 // room returns the part of the node's room that this replica may use.
 func (s *Space) room() Room {
 	room := s.g.opts.Room()
-	room.BeforeAlarm = s.share.Room(room.BeforeAlarm)
+	own := s.share.Room(room.BeforeAlarm)
+	room.BeforeAlarm, room.OfOthers = own, room.BeforeAlarm-own
 	return room
 }
 

@@ -16,8 +16,9 @@ const mergeMax = 32 << 20
 
 // Unstored returns a range of entries after an index whose bodies should be written to one
 // segment: those in memory, up to SegmentMax bytes, and those of small segments before them.
-// It returns false if no bodies after the index are in memory.
-func (v *View) Unstored(after uint64) (from, until uint64, ok bool) {
+// Those segments have at most room bytes, or smallBytes if that is more. It returns false if no
+// bodies after the index are in memory.
+func (v *View) Unstored(after, room uint64) (from, until uint64, ok bool) {
 	var sum uint64
 	v.blocks.Ascend(after+1, func(index uint64, b *block) bool {
 		if sum > 0 && sum+b.liveBytes > SegmentMax {
@@ -33,8 +34,9 @@ func (v *View) Unstored(after uint64) (from, until uint64, ok bool) {
 	if !ok || after > 0 {
 		return from, until, ok
 	}
+	limit := min(sum+max(room, smallBytes), mergeMax)
 	v.segments.Reverse(func(_ uint64, x *stored) bool {
-		if x.liveBytes > sum || x.liveBytes+sum > mergeMax || x.Damage() != nil {
+		if x.liveBytes > sum || x.liveBytes+sum > limit || x.Damage() != nil {
 			return false
 		}
 		from = x.first

@@ -133,11 +133,11 @@ func (v *View) Saved(segments []*Segment) *View {
 }
 
 // Save writes the bodies that are in memory to segments, and calls adopt for each of them. It
-// returns the segments that have all bodies of the view.
-func (v *View) Save(files Files, adopt func(g *Segment, from, until uint64) error) (all []*Segment, err error) {
+// returns the segments that have all bodies of the view. room is that of Unstored.
+func (v *View) Save(files Files, room uint64, adopt func(g *Segment, from, until uint64) error) (all []*Segment, err error) {
 	all = v.Segments()
 	for after := uint64(0); ; {
-		from, until, ok := v.Unstored(after)
+		from, until, ok := v.Unstored(after, room)
 		if !ok {
 			return all, nil
 		}

@@ -82,10 +82,7 @@ func (k *bodyKeeper) allowedWaste(live, share int64) int64 {
 // a full disk each round makes room for a larger one. A round needs room for the live bodies of one file.
 func (k *bodyKeeper) shrink() error {
 	state, v := k.look()
-	room := k.files.room().BeforeFull
-	room -= room / 8 // for the snapshots
-	ranges := v.Sparse(uint64(k.allowedWaste(int64(v.Stored()), sparseShare)), uint64(room))
-	for i, r := range ranges {
+	for i, r := range k.nextRound(v) {
 		if i > 0 && (k.bodiesDue() || k.growth.stillDue()) || k.isClosing() {
 			break
 		}
@@ -94,6 +91,29 @@ func (k *bodyKeeper) shrink() error {
 		}
 	}
 	return nil
+}
+
+// nextRound returns the ranges that shrink writes again. It takes room from other shards only if
+// the replica cannot free space otherwise.
+func (k *bodyKeeper) nextRound(v *body.View) []body.Range {
+	room, allowed := k.files.room(), uint64(k.allowedWaste(int64(v.Stored()), sparseShare))
+	all := v.Sparse(allowed, uint64(room.BeforeFull-room.BeforeFull/8)) // the rest is for the snapshots
+	if len(all) == 0 {
+		return nil
+	}
+	if own := v.Sparse(allowed, uint64(room.BeforeAlarm/copiesPart)); len(own) > 0 || k.snapshotsWaste() {
+		return own
+	}
+	ofNode := room.BeforeAlarm + room.OfOthers
+	if ofNode == 0 { // all shards wait already
+		return all
+	}
+	for _, bytes := range []int64{ofNode / copiesPart, ofNode} {
+		if some := v.Sparse(allowed, uint64(bytes)); len(some) > 0 {
+			return some
+		}
+	}
+	return all[:1]
 }
 
 // snapshotsWaste reports whether a new snapshot would help to free much space: old ones may need the

@@ -6,11 +6,14 @@ import (
 	"syscall"
 )
 
-// Room is how many more bytes a replica may write to its disk. Neither number is negative.
+// Room is how many more bytes a replica may write to its disk. No number is negative.
 type Room struct {
 	// BeforeAlarm is the room for new data, such as a backup that is restored. It is 0 during the
 	// disk alarm.
 	BeforeAlarm int64
+
+	// OfOthers is the further room before the node's disk alarm, which the replica leaves to other shards.
+	OfOthers int64
 
 	// BeforeFull is the room for body files and snapshots. Work that frees space, or without which
 	// the replica cannot follow its leader, may use all of it.
@@ -19,6 +22,10 @@ type Room struct {
 
 // RoomAgain is the Room.BeforeAlarm from which on a disk alarm counts as over.
 const RoomAgain = 8 << 20
+
+// A file that is written again stays until no snapshot names it. Such copies take one part in
+// copiesPart of the room, so that they do not raise the disk alarm.
+const copiesPart = 2
 
 // UnlimitedRoom returns the room of a disk that is never full.
 func UnlimitedRoom() Room { return Room{BeforeAlarm: math.MaxInt64, BeforeFull: math.MaxInt64} }
