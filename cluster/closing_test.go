@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 	"github.com/ferrymq/ferrymq/cluster/internal/testkit"
@@ -85,4 +87,51 @@ func TestClosingLeaderEndsTheTransferOfASnapshot(t *testing.T) {
 			t.Errorf("closed after %v", took)
 		}
 	})
+}
+
+// A frozen node accepts connections, and never answers. Raft dials it several times while it shuts down.
+func TestClosingEndsDialsToAFrozenNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		layer := raftio.NewStreamLayer("a-00000001@a:1", func(ctx context.Context, server, addr string) (net.Conn, error) {
+			return DialRaft(ctx, frozenNetwork{}, nil, server, addr, transport.Preface{}, nil)
+		})
+		began := time.Now()
+		time.AfterFunc(time.Millisecond, func() { assert.NoError(t, layer.Close()) })
+		for range 3 {
+			_, err := layer.Dial("b-00000002@b:1", time.Minute)
+			require.Error(t, err)
+		}
+		require.Equal(t, time.Millisecond, time.Since(began))
+	})
+}
+
+type frozenNetwork struct{ transport.Network }
+
+func (frozenNetwork) Dial(context.Context, string) (net.Conn, error) {
+	near, _ := net.Pipe()
+	return near, nil
+}
+
+// No heartbeat has failed yet when a follower has just frozen.
+func TestLeadershipGoesToTheFollowerThatIsNotFrozen(t *testing.T) {
+	for frozen := range 2 {
+		for since, within := range map[time.Duration]time.Duration{0: 3 * time.Second, time.Second: 100 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				s := newNodeSim(t, nil)
+				defer s.close()
+				l := s.formed("a", "b", "c")
+				followers := s.others(l)
+				s.cutOff(followers[frozen])
+				for n := range uint64(300) { // more than raft sends without an answer
+					_, err := propose(l.Group(0), n)
+					require.NoError(t, err)
+				}
+				time.Sleep(since)
+				began := time.Now()
+				require.NoError(t, l.Group(0).transferLeadership(t.Context(), nil))
+				require.Less(t, time.Since(began), within)
+				require.Equal(t, followers[1-frozen].name, s.leader().name)
+			})
+		}
+	}
 }

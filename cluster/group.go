@@ -38,6 +38,7 @@ type Group struct {
 
 	lead      atomic.Pointer[leadership] // nil: this node does not lead or cannot write yet
 	suspended atomic.Bool                // no leadership may begin
+	transfers atomic.Int32               // running leadership transfers; no leadership begins meanwhile
 	wake      chan struct{}              // wakes leadLoop
 	verifies  chan *verifyRequest
 	confirmed *confirmations

@@ -22,6 +22,7 @@ const (
 	observationsMax = 16
 	leadLoopEvery   = time.Second           // leadLoop also checks without an observation, because raft may drop one
 	firstEntryRetry = 25 * time.Millisecond // pause after the first entry of a term failed
+	transferRetry   = 25 * time.Millisecond // raft reports a failed transfer before it accepts the next one
 	drainTimeout    = 2 * time.Second
 )
 
@@ -146,6 +147,9 @@ func (g *Group) endLeadership(last *announcement) {
 // advance.
 func (g *Group) beginLeadership(last *announcement) {
 	for failures := 0; g.raft.State() == raft.Leader && g.lead.Load() == nil && !g.closing.Load() && !g.suspended.Load() && !g.fsm.stopped.Load(); {
+		if g.transfers.Load() > 0 { // the entry would fail, and stepping down would start a second transfer
+			return
+		}
 		l := &leadership{term: g.raft.CurrentTerm()}
 		chans.Signal(g.space.leads)
 		err := g.proposeFirst(l)
@@ -244,6 +248,9 @@ func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 	if l == nil && g.raft.State() != raft.Leader {
 		return raft.ErrNotLeader
 	}
+	g.transfers.Add(1)
+	defer g.Refresh()
+	defer g.transfers.Add(-1)
 	if l != nil {
 		l.proposals.close()
 		drain, cancel := context.WithTimeout(ctx, drainTimeout)
@@ -252,7 +259,6 @@ func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 		if err != nil {
 			g.log.Warn("transferring leadership with pending proposals", "error", err)
 		}
-		defer g.Refresh()
 	}
 	var errs []error
 	// Try each server only once. If a server lags, raft leaves the transfer request
@@ -262,6 +268,9 @@ func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 			break
 		}
 		err := g.tryTransfer(s)
+		if len(errs) > 0 && errors.Is(err, raft.ErrLeadershipTransferInProgress) && chans.Pause(ctx, transferRetry) {
+			err = g.tryTransfer(s)
+		}
 		if err == nil {
 			return nil
 		}
@@ -273,10 +282,10 @@ func (g *Group) transferLeadership(ctx context.Context, nodes []string) error {
 	return errors.Join(errs...)
 }
 
-// transferRank returns 1 for a server that is receiving a snapshot, and 0 for others.
+// transferRank returns 1 for a server that is receiving a snapshot or may be frozen, and 0 for others.
 // Such a server cannot take over yet, and a failed attempt takes an election timeout.
 func (g *Group) transferRank(s raft.Server) int {
-	if g.transport.SendsSnapshot(s.ID) {
+	if g.transport.SendsSnapshot(s.ID) || !g.transport.AnsweredWithin(s.ID, g.opts.HeartbeatTimeout/2) {
 		return 1
 	}
 	return 0

@@ -122,6 +122,11 @@ func DialNode(ctx context.Context, network transport.Network, tls *transport.TLS
 	if err != nil {
 		return nil, err
 	}
+	defer context.AfterFunc(ctx, func() {
+		if errors.Is(ctx.Err(), context.Canceled) { // the handshake has its own deadline
+			_ = nc.Close() // the next read or write fails
+		}
+	})()
 	if err := introduce(nc, p, keys); err != nil {
 		return nil, errors.Join(err, nc.Close())
 	}

@@ -16,11 +16,20 @@ func (t *Transport) WaitForSilent(replicates func(id raft.ServerID, term uint64)
 // SilentFor returns how long a server has not answered the heartbeats of this leader, or 0.
 func (t *Transport) SilentFor(id raft.ServerID) time.Duration { return t.silent.silentFor(id) }
 
-// ForgetSilent counts all servers as answering. Call it at the start of a leadership.
+// AnsweredWithin reports whether a server has recently answered a heartbeat of this leader. It notices a
+// frozen server before SilentFor, which waits for a heartbeat to fail.
+func (t *Transport) AnsweredWithin(id raft.ServerID, d time.Duration) bool {
+	t.silent.mu.Lock()
+	defer t.silent.mu.Unlock()
+	return time.Since(t.silent.answered[id]) <= d
+}
+
+// ForgetSilent forgets all heartbeats, so that no server is silent. Call it at the start of a leadership.
 func (t *Transport) ForgetSilent() {
 	t.silent.mu.Lock()
 	defer t.silent.mu.Unlock()
 	clear(t.silent.since)
+	clear(t.silent.answered)
 }
 
 // silentServers has the servers that do not answer the heartbeats of this leader.
@@ -28,8 +37,9 @@ type silentServers struct {
 	replicates func(id raft.ServerID, term uint64) bool // see WaitForSilent; nil: no request waits
 	paused     func(raft.ServerID) bool
 
-	mu    sync.Mutex
-	since map[raft.ServerID]time.Time // start of the first heartbeat without an answer
+	mu       sync.Mutex
+	since    map[raft.ServerID]time.Time // start of the first heartbeat without an answer
+	answered map[raft.ServerID]time.Time // the last answer
 }
 
 const silentCheckEvery = 100 * time.Millisecond
@@ -38,10 +48,11 @@ func (x *silentServers) heartbeat(id raft.ServerID, began time.Time, err error) 
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.since == nil {
-		x.since = make(map[raft.ServerID]time.Time)
+		x.since, x.answered = map[raft.ServerID]time.Time{}, map[raft.ServerID]time.Time{}
 	}
 	if err == nil {
 		delete(x.since, id)
+		x.answered[id] = time.Now()
 	} else if x.since[id].IsZero() {
 		x.since[id] = began
 	}

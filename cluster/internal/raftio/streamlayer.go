@@ -21,10 +21,10 @@ type StreamLayer struct {
 	dial DialServer
 
 	accepted chan net.Conn
-	closed   chan struct{}
+	ctx      context.Context // ends with Close
+	stop     context.CancelFunc
 
 	mu           sync.Mutex
-	isClosed     bool
 	conns        map[*layerConn]struct{}
 	served       sync.WaitGroup // connections that raft accepted and has not closed
 	lastEndNanos atomic.Int64   // Unix nanoseconds; when raft last closed an accepted connection
@@ -36,10 +36,10 @@ type DialServer func(ctx context.Context, serverID, hostPort string) (net.Conn, 
 
 // NewStreamLayer returns the stream layer of a group. addr is this server's address, see Addr.
 func NewStreamLayer(addr raft.ServerAddress, dial DialServer) *StreamLayer {
+	ctx, stop := context.WithCancel(context.Background())
 	return &StreamLayer{
-		addr: string(addr), dial: dial,
+		addr: string(addr), dial: dial, ctx: ctx, stop: stop,
 		accepted: make(chan net.Conn, acceptedMax),
-		closed:   make(chan struct{}),
 		conns:    make(map[*layerConn]struct{}),
 	}
 }
@@ -59,7 +59,7 @@ func (s *StreamLayer) Deliver(conn net.Conn) {
 		c.Close()
 	}
 	select {
-	case <-s.closed: // Close may have looked before the connection was there
+	case <-s.ctx.Done(): // Close may have looked before the connection was there
 		s.closeAccepted()
 	default:
 	}
@@ -82,25 +82,21 @@ func (s *StreamLayer) Accept() (net.Conn, error) {
 	select {
 	case c := <-s.accepted:
 		return c, nil
-	case <-s.closed:
+	case <-s.ctx.Done():
 		return nil, net.ErrClosed
 	}
 }
 
-// Close closes all connections. Wait then waits until raft has closed those that it
+// Close closes all connections, and ends dials. Wait then waits until raft has closed those that it
 // accepted.
 func (s *StreamLayer) Close() error {
 	s.mu.Lock()
-	first := !s.isClosed
-	s.isClosed = true
+	s.stop()
 	open := make([]*layerConn, 0, len(s.conns))
 	for c := range s.conns {
 		open = append(open, c)
 	}
 	s.mu.Unlock()
-	if first {
-		close(s.closed)
-	}
 	for _, c := range open {
 		c.Conn.Close() // its reader fails and then closes c
 	}
@@ -125,7 +121,7 @@ func (s *StreamLayer) Dial(addr raft.ServerAddress, timeout time.Duration) (net.
 		s.Deliver(far)
 		return near, nil
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), min(timeout, raftDialTimeout))
+	ctx, cancel := context.WithTimeout(s.ctx, min(timeout, raftDialTimeout))
 	defer cancel()
 	conn, err := s.dial(ctx, serverOf(addr), HostPort(addr))
 	if err != nil {
@@ -163,7 +159,7 @@ func (s *StreamLayer) DropStale(serverID, hostPort string) {
 func (s *StreamLayer) track(conn net.Conn, served bool) *layerConn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.isClosed {
+	if s.ctx.Err() != nil {
 		conn.Close()
 		return nil
 	}
