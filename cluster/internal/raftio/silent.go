@@ -1,6 +1,7 @@
 package raftio
 
 import (
+	"maps"
 	"sync"
 	"time"
 
@@ -24,12 +25,12 @@ func (t *Transport) AnsweredWithin(id raft.ServerID, d time.Duration) bool {
 	return time.Since(t.silent.answered[id]) <= d
 }
 
-// ForgetSilent forgets all heartbeats, so that no server is silent. Call it at the start of a leadership.
+// ForgetSilent forgets failed heartbeats and old answers. Call it at the start of a leadership.
 func (t *Transport) ForgetSilent() {
 	t.silent.mu.Lock()
 	defer t.silent.mu.Unlock()
 	clear(t.silent.since)
-	clear(t.silent.answered)
+	maps.DeleteFunc(t.silent.answered, func(_ raft.ServerID, at time.Time) bool { return time.Since(at) > IOTimeout })
 }
 
 // silentServers has the servers that do not answer the heartbeats of this leader.

@@ -1,6 +1,7 @@
 package snapshot
 
 import (
+	"cmp"
 	"errors"
 	"maps"
 	"slices"
@@ -21,7 +22,8 @@ import (
 type bodyKeeper struct {
 	*writer
 
-	damaged map[*body.Segment]*body.LostError // the state or the newest snapshot has them; the value is why the last repair failed, or nil
+	damaged    map[*body.Segment]*body.LostError // the state or the newest snapshot has them; the value is why the last repair failed, or nil
+	waitsUntil int64                             // the value of taken for which nextRound waits, or 0
 }
 
 // keepEvery is how often a bodyKeeper looks at the files if nothing wakes it.
@@ -96,13 +98,20 @@ func (k *bodyKeeper) shrink() error {
 // nextRound returns the ranges that shrink writes again. It takes room from other shards only if
 // the replica cannot free space otherwise.
 func (k *bodyKeeper) nextRound(v *body.View) []body.Range {
+	until := cmp.Or(k.waitsUntil, k.taken.Load()+snapshotsKept)
+	k.waitsUntil = 0
 	room, allowed := k.files.room(), uint64(k.allowedWaste(int64(v.Stored()), sparseShare))
 	all := v.Sparse(allowed, uint64(room.BeforeFull-room.BeforeFull/8)) // the rest is for the snapshots
 	if len(all) == 0 {
 		return nil
 	}
-	if own := v.Sparse(allowed, uint64(room.BeforeAlarm/copiesPart)); len(own) > 0 || k.snapshotsWaste() {
+	if own := v.Sparse(allowed, uint64(room.BeforeAlarm/copiesPart)); len(own) > 0 {
 		return own
+	}
+	// Snapshots free their files first. With traffic they always have some, so the wait has a limit.
+	if k.taken.Load() < until && k.snapshotsWaste() {
+		k.waitsUntil = until
+		return nil
 	}
 	ofNode := room.BeforeAlarm + room.OfOthers
 	if ofNode == 0 { // all shards wait already

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,6 +23,7 @@ type writer struct {
 	growth *logGrowth
 	bound  *memoryBound
 	pause  time.Duration // that waitForBodies has not waited yet
+	taken  atomic.Int64  // snapshots since the start
 }
 
 // captured is a state at one moment. It implements raft.FSMSnapshot.
@@ -54,6 +56,7 @@ func (c *captured) Persist(sink raft.SnapshotSink) error {
 		return fmt.Errorf("snapshot of group %d: %w", c.writer.Group, err)
 	}
 	c.writer.growth.persisted(c.mark, out.n+indexBytes) // the next snapshot reads the index files
+	c.writer.taken.Add(1)
 	c.writer.Metrics.SnapshotTaken(out.n, time.Since(began))
 	return nil
 }
