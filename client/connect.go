@@ -35,7 +35,7 @@ func (m *manager) dialNext(now time.Time) {
 	}
 	addr := m.dialer.round[0]
 	m.dialer.round = m.dialer.round[1:]
-	m.dialer.dial(addr)
+	m.dialer.dial(addr, m.dialer.round)
 }
 
 func (m *manager) connected(d dialResult, now time.Time) {
@@ -145,6 +145,7 @@ func (m *manager) followLeader(g transport.GroupInfo, now time.Time) bool {
 		return false
 	}
 	m.dialer.redirects++
+	m.dialer.hinted = g.LeaderAddr
 	m.opts.logger.Debug("following the leader", "leader", g.Leader, "addr", g.LeaderAddr)
 	m.dropLink(nil, false, now)
 	m.startRound(g.LeaderAddr, now)

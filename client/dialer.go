@@ -19,6 +19,7 @@ type dialer struct {
 	conn    *Conn
 	lane    *lane
 	first   string // the address to dial first, or ""
+	hinted  string // the address of the leader if the next dial follows a hint, or ""
 	dialing bool
 	dialed  chan dialResult
 
@@ -59,28 +60,32 @@ func newDialer(l *lane) dialer {
 	return d
 }
 
-// A node that is frozen or cut off fails a dial only after a timeout. So a new client also dials the next
-// addresses while it waits. A client that reconnects does not: all clients of a failed node return at
-// once, and more handshakes would slow the other nodes.
+// A node that is frozen or cut off fails a dial only after a timeout. So a client also dials the next
+// addresses while it waits. A client that reconnects waits twice as long for that: all clients of a
+// failed node return at once, and more handshakes would slow the other nodes.
 const (
 	spareAfter = 250 * time.Millisecond
 	sparesMax  = 3
 )
 
-func (d *dialer) dial(addr string) {
+func (d *dialer) dial(addr string, next []string) {
 	d.dialing = true
-	var spares []string
-	if !d.everConnected {
-		spares = slices.Clone(d.round[:min(len(d.round), sparesMax)])
+	spares, after := slices.Clone(next[:min(len(next), sparesMax)]), spareAfter
+	if d.everConnected {
+		after *= 2
 	}
+	if addr == d.hinted { // another node would only repeat the hint
+		spares = nil
+	}
+	d.hinted = ""
 	d.conn.goroutines.Go(func() {
-		d.dialed <- d.firstLink(addr, spares) // capacity 1 is enough, because only one dial runs at a time
+		d.dialed <- d.firstLink(addr, spares, after) // capacity 1 is enough, because only one dial runs at a time
 	})
 }
 
 // firstLink returns the result of a dial to addr, or an earlier link to a spare address. It ignores the
-// errors of spares, because their turn in the round is still to come.
-func (d *dialer) firstLink(addr string, spares []string) dialResult {
+// errors of spares, because they have their own turns in the round.
+func (d *dialer) firstLink(addr string, spares []string, after time.Duration) dialResult {
 	ctx, cancel := context.WithCancel(d.lane.ctx)
 	defer cancel()
 	results, decided := make(chan dialResult), make(chan struct{})
@@ -98,7 +103,7 @@ func (d *dialer) firstLink(addr string, spares []string) dialResult {
 		})
 	}
 	start(addr)
-	for next := time.Tick(spareAfter); ; {
+	for next := time.Tick(after); ; {
 		select {
 		case r := <-results:
 			if r.err == nil || r.addr == addr {
@@ -131,7 +136,7 @@ func (d *dialer) probe(now time.Time) time.Time {
 	}
 	d.probeAfter = min(2*d.probeAfter, probeMax)
 	d.probeAt = now.Add(d.probeAfter)
-	d.dial(d.leader)
+	d.dial(d.leader, nil)
 	return d.probeAt
 }
 
@@ -160,7 +165,7 @@ func (d *dialer) seek(here *link, now time.Time) time.Time {
 	if len(d.leaderless.round) > 0 {
 		addr := d.leaderless.round[0]
 		d.leaderless.round = d.leaderless.round[1:]
-		d.dial(addr)
+		d.dial(addr, slices.DeleteFunc(d.addresses.others(here, now), func(a string) bool { return a == addr }))
 	}
 	if len(d.leaderless.round) == 0 || d.leaderless.silent {
 		d.leaderless.at = now.Add(d.leaderless.pause.NextBackOff())

@@ -63,3 +63,41 @@ func TestDialDoesNotWaitForSilentNodes(t *testing.T) {
 		})
 	}
 }
+
+// The leader fails together with two followers, as in a lost zone, and the client tries those first.
+func TestReconnectDoesNotWaitForEachSilentNode(t *testing.T) {
+	for name, x := range map[string]struct {
+		fail   func(*fakeCluster, net.Conn)
+		within time.Duration
+	}{
+		"frozen": {func(c *fakeCluster, _ net.Conn) { c.freeze("n1") }, 2500 * time.Millisecond},
+		"broken": {func(_ *fakeCluster, link net.Conn) { _ = link.Close() }, 1500 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newFakeCluster(t, "n1", "n2", "n3", "n4", "n5", "n6")
+				var silent atomic.Int32
+				var link atomic.Pointer[net.Conn]
+				conn := c.connect(WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+					if silent.Add(-1) >= 0 {
+						unread, _ := net.Pipe()
+						return unread, nil
+					}
+					nc, err := c.dial(ctx, addr)
+					link.Store(&nc)
+					return nc, err
+				}))
+				defer conn.Close()
+				time.Sleep(linkLife)
+				publish(t, conn, "a")
+				silent.Store(2)
+				x.fail(c, *link.Load())
+				c.setLeader("n6")
+				start := time.Now()
+				publish(t, conn, "b")
+				require.Less(t, time.Since(start), x.within)
+				require.Equal(t, "n6", conn.Node())
+			})
+		})
+	}
+}
