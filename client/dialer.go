@@ -165,7 +165,11 @@ func (d *dialer) seek(here *link, now time.Time) time.Time {
 	if len(d.leaderless.round) > 0 {
 		addr := d.leaderless.round[0]
 		d.leaderless.round = d.leaderless.round[1:]
-		d.dial(addr, slices.DeleteFunc(d.addresses.others(here, now), func(a string) bool { return a == addr }))
+		var next []string
+		if d.leaderless.silent { // otherwise the search may last long, and its dials pile up at frozen nodes
+			next = slices.DeleteFunc(d.addresses.others(here, now), func(a string) bool { return a == addr })
+		}
+		d.dial(addr, next)
 	}
 	if len(d.leaderless.round) == 0 || d.leaderless.silent {
 		d.leaderless.at = now.Add(d.leaderless.pause.NextBackOff())
