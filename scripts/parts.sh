@@ -13,6 +13,7 @@ part() {
 	shift
 	echo "== $name"
 	"$@" || verdict=FAILED failed="$failed $name"
+	[ $verdict = ok ] || echo "== $name FAILED"
 	printf '%6ds  %-20s %s\n' $(($(date +%s) - begin)) "$name" $verdict >>"$dir/times"
 }
 
