@@ -101,3 +101,29 @@ func TestReconnectDoesNotWaitForEachSilentNode(t *testing.T) {
 		})
 	}
 }
+
+// A shard can lack a leader for long, and each dial takes an open file of the node that it waits for.
+func TestSearchForALeaderDialsOneNodeAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, "n1", "n2", "n3", "n4", "n5", "n6")
+		var silent, overlapped atomic.Bool
+		var dials, waiting atomic.Int32
+		conn := c.connect(WithDialer(func(ctx context.Context, addr string) (net.Conn, error) {
+			if !silent.Load() {
+				return c.dial(ctx, addr)
+			}
+			dials.Add(1)
+			overlapped.CompareAndSwap(false, waiting.Add(1) > 1)
+			defer waiting.Add(-1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}))
+		defer conn.Close()
+		publish(t, conn, "a")
+		silent.Store(true)
+		c.cutOff("n1", true)
+		time.Sleep(20 * time.Second)
+		require.Greater(t, dials.Load(), int32(2))
+		require.False(t, overlapped.Load())
+	})
+}
