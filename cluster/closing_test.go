@@ -115,21 +115,24 @@ func (frozenNetwork) Dial(context.Context, string) (net.Conn, error) {
 // No heartbeat has failed yet when a follower has just frozen.
 func TestLeadershipGoesToTheFollowerThatIsNotFrozen(t *testing.T) {
 	for frozen := range 2 {
-		for since, within := range map[time.Duration]time.Duration{0: 3 * time.Second, time.Second: 100 * time.Millisecond} {
+		for _, x := range []struct {
+			lacks         uint64 // 300 entries are more than raft sends without an answer
+			since, within time.Duration
+		}{{0, 0, 3 * time.Second}, {300, 0, 3 * time.Second}, {300, time.Second, 100 * time.Millisecond}} {
 			synctest.Test(t, func(t *testing.T) {
 				s := newNodeSim(t, nil)
 				defer s.close()
 				l := s.formed("a", "b", "c")
 				followers := s.others(l)
 				s.cutOff(followers[frozen])
-				for n := range uint64(300) { // more than raft sends without an answer
+				for n := range x.lacks {
 					_, err := propose(l.Group(0), n)
 					require.NoError(t, err)
 				}
-				time.Sleep(since)
+				time.Sleep(x.since)
 				began := time.Now()
 				require.NoError(t, l.Group(0).transferLeadership(t.Context(), nil))
-				require.Less(t, time.Since(began), within)
+				require.Less(t, time.Since(began), x.within)
 				require.Equal(t, followers[1-frozen].name, s.leader().name)
 			})
 		}

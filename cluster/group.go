@@ -114,7 +114,8 @@ func (g *Group) startRaft(steady clock.Saved) error {
 	}
 	log := g.snapshots.Log(clockLog{g.entries, g.clocks}, g.entries.ScanEnded)
 	receiver := g.newReceiver()
-	g.raft, err = raft.NewRaft(raftConfig(g.opts), g.fsm, log, g.opts.Stores.Stable, g.snapshots, g.entries.Guard(confirmingTransport{receiver, g.confirmed}))
+	trans := confirmingTransport{raftio.LimitTimeoutNow(receiver, g.opts.ElectionTimeout), g.confirmed}
+	g.raft, err = raft.NewRaft(raftConfig(g.opts), g.fsm, log, g.opts.Stores.Stable, g.snapshots, g.entries.Guard(trans))
 	if err != nil {
 		return err
 	}

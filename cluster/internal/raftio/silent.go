@@ -1,6 +1,7 @@
 package raftio
 
 import (
+	"fmt"
 	"maps"
 	"sync"
 	"time"
@@ -78,5 +79,29 @@ func (x *silentServers) silentFor(id raft.ServerID) time.Duration {
 func (x *silentServers) wait(id raft.ServerID, term uint64) {
 	for x.replicates != nil && (x.silentFor(id) > 0 || x.paused(id)) && x.replicates(id, term) {
 		time.Sleep(silentCheckEvery)
+	}
+}
+
+// LimitTimeoutNow returns a transport whose TimeoutNow fails after the limit. Until that call returns, raft
+// refuses proposals and other transfers of the leadership, also after it has reported this one as failed.
+func LimitTimeoutNow(inner Closable, limit time.Duration) Closable {
+	return timeoutNowLimit{inner, limit}
+}
+
+type timeoutNowLimit struct {
+	Closable
+	limit time.Duration
+}
+
+func (t timeoutNowLimit) TimeoutNow(id raft.ServerID, to raft.ServerAddress, req *raft.TimeoutNowRequest, resp *raft.TimeoutNowResponse) error {
+	var answer raft.TimeoutNowResponse
+	done := make(chan error, 1)
+	go func() { done <- t.Closable.TimeoutNow(id, to, req, &answer) }() // ends with IOTimeout or Close
+	select {
+	case err := <-done:
+		*resp = answer
+		return err
+	case <-time.After(t.limit):
+		return fmt.Errorf("no answer within %v", t.limit)
 	}
 }
