@@ -54,13 +54,19 @@ func TestLinesEndWithTheirSignal(t *testing.T) {
 	t.Parallel()
 	n := newFakeNode(t)
 	n.results[transport.OpAttach] = transport.Result{Code: api.CodeNoLeader}
-	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(time.Second, cancel)
-	began := time.Now()
-	r := ferryContext(ctx, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": "1h"}, "one\ntwo\nthree", "publish", "q", "--lines")
-	require.Equal(t, ExitInterrupted, r.code, r.err)
-	require.Contains(t, r.out, "confirmed 0 of 3 messages\nnot stored: lines 1-3\n")
-	require.Less(t, time.Since(began), 30*time.Second)
+	// The signal comes later each time, until the command has read all lines before it.
+	for after := time.Millisecond; ; after *= 2 {
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(after, cancel)
+		began := time.Now()
+		r := ferryContext(ctx, map[string]string{"FERRY_URL": n.url, "FERRY_TIMEOUT": "1h"}, "one\ntwo\nthree", "publish", "q", "--lines")
+		require.Equal(t, ExitInterrupted, r.code, r.err)
+		require.Less(t, time.Since(began), 30*time.Second)
+		if r.out == "confirmed 0 of 3 messages\nnot stored: lines 1-3\n" {
+			return
+		}
+		require.Regexp(t, `^(confirmed 0 of [0-2] messages?\nnot stored: lines 1-\n)?$`, r.out)
+	}
 }
 
 // TestLinesEndWithTheirTimeout: the command does not wait for ever for a cluster that has stopped
