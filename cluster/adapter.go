@@ -137,7 +137,7 @@ func (a *adapter) Apply(l *raft.Log) any {
 	if redefined || len(applied.Results) > 0 { // an entry that only advances the clocks can be repeated
 		a.snapshots.Changed(redefined)
 	}
-	a.snapshots.Applied(len(l.Data))
+	a.snapshots.Applied(len(l.Data), time.Since(began))
 	a.applied.advance(l.Index)
 	a.metrics.applied(a.group, l.Index, time.Since(began))
 	if !a.proposes() {

@@ -8,8 +8,9 @@ import (
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 )
 
-// logGrowth counts the bytes of the log since the last snapshot, and signals when the
-// next snapshot is due. Raft's own trigger counts entries, which may have any size.
+// logGrowth counts the bytes of the log since the last snapshot, and the time that a start needs to
+// replay it. It signals when the next snapshot is due.
+// Raft's own trigger counts entries, which may have any size.
 //
 // After a restart, a replica applies the log again from its last snapshot on, so the
 // count is right without being saved.
@@ -24,6 +25,7 @@ type logGrowth struct {
 	mu           sync.Mutex
 	entries      uint64
 	bytes        int64
+	replay       time.Duration
 	snapshotSize int64 // of the last snapshot; 0: there is none
 	required     bool  // a snapshot is due even if the log has not grown
 
@@ -37,6 +39,7 @@ type logGrowth struct {
 type growthMark struct {
 	entries uint64
 	bytes   int64
+	replay  time.Duration
 }
 
 func newLogGrowth(threshold func() int64, inMemory bool) *logGrowth {
@@ -48,12 +51,30 @@ func (g *logGrowth) wake() { chans.Signal(g.due) }
 // memoryEntryBytes is about what a log in memory needs for an entry beside its data.
 const memoryEntryBytes = 128
 
-func (g *logGrowth) add(bytes int) {
+// Bytes say little about the time of a start: entries and messages can be small, and one message can go to
+// many queues.
+const (
+	entryReadTime = 20 * time.Microsecond // a start reads an entry twice: to verify it, and to apply it
+
+	// The replay may take a second for replayLogBytes of the threshold, which is its default, or for
+	// replaySnapshotBytes of the last snapshot.
+	replayLogBytes      = 256 << 20
+	replaySnapshotBytes = 32 << 20
+	replayMin           = time.Second / 2
+
+	// A start also verifies the trailing log. Beyond quickEntries, an entry counts at least smallEntryBytes.
+	quickEntries    = 1 << 15
+	smallEntryBytes = 4 << 10
+)
+
+// add counts an entry, which took some time to apply.
+func (g *logGrowth) add(bytes int, took time.Duration) {
 	if g.inMemory {
 		bytes += memoryEntryBytes
 	}
 	g.mu.Lock()
 	g.entries++
+	g.replay += entryReadTime + took
 	g.bytes += int64(bytes)
 	due := g.isDue()
 	g.mu.Unlock()
@@ -62,11 +83,13 @@ func (g *logGrowth) add(bytes int) {
 	}
 }
 
-// isDue returns true only after the log has grown by at least the size of the last
-// snapshot. Otherwise a large backlog would be written again and again. The caller
-// holds mu.
+// isDue waits longer after a large snapshot. Otherwise a large backlog would be written again and
+// again. The caller holds mu.
 func (g *logGrowth) isDue() bool {
-	return g.required || g.overdue || g.bytes >= g.threshold() && (g.inMemory || g.bytes >= g.snapshotSize)
+	threshold := g.threshold()
+	large := g.bytes >= threshold && (g.inMemory || g.bytes >= g.snapshotSize)
+	slow := g.replay.Seconds() >= max(replayMin.Seconds(), float64(threshold)/replayLogBytes, float64(g.snapshotSize)/replaySnapshotBytes)
+	return g.required || g.overdue || large || slow
 }
 
 // dueWithin makes a snapshot due after a time, unless one is captured before.
@@ -117,7 +140,7 @@ func (g *logGrowth) stillDue() bool {
 func (g *logGrowth) mark() growthMark {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return growthMark{entries: g.entries, bytes: g.bytes}
+	return growthMark{entries: g.entries, bytes: g.bytes, replay: g.replay}
 }
 
 // persisted subtracts the part of the log that a snapshot covers. If raft then fails to
@@ -127,6 +150,7 @@ func (g *logGrowth) persisted(m growthMark, size int64) {
 	defer g.mu.Unlock()
 	g.entries -= min(m.entries, g.entries)
 	g.bytes -= min(m.bytes, g.bytes)
+	g.replay -= min(m.replay, g.replay)
 	g.snapshotSize, g.required = size, false
 }
 
@@ -134,7 +158,7 @@ func (g *logGrowth) persisted(m growthMark, size int64) {
 func (g *logGrowth) restored() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.entries, g.bytes = 0, 0
+	g.entries, g.bytes, g.replay = 0, 0, 0
 }
 
 func (g *logGrowth) setSnapshotSize(size int64) {
@@ -143,7 +167,7 @@ func (g *logGrowth) setSnapshotSize(size int64) {
 	g.snapshotSize = size
 }
 
-// entriesFor returns how many entries of the current average size fit in a number of
+// entriesFor returns how many entries of the current average size fit in a trailing log of some
 // bytes. ok is false while the average is unknown.
 func (g *logGrowth) entriesFor(bytes int64) (n uint64, ok bool) {
 	g.mu.Lock()
@@ -152,7 +176,7 @@ func (g *logGrowth) entriesFor(bytes int64) (n uint64, ok bool) {
 		return 0, false
 	}
 	average := max(g.bytes/int64(g.entries), 1)
-	return uint64(bytes / average), true
+	return uint64(min(bytes/average, max(quickEntries, bytes/smallEntryBytes))), true
 }
 
 // sizes returns the bytes of the log since the last snapshot, and of that snapshot with its index

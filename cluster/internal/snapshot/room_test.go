@@ -13,7 +13,7 @@ import (
 func TestReplicaWithoutRoomIsUnfit(t *testing.T) {
 	for _, bodies := range []body.Files{nil, new(body.MemoryFiles)} {
 		s := NewStore(t.Context(), Options{State: newMachine(), Bodies: bodies, Room: func() Room { return Room{BeforeFull: 100} }})
-		for _, mend := range []func(){func() { require.NoError(t, s.checkRoom(100)) }, func() { s.Applied(1) }} {
+		for _, mend := range []func(){func() { require.NoError(t, s.checkRoom(100)) }, func() { s.Applied(1, 0) }} {
 			err := s.checkRoom(101)
 			require.True(t, shortage.Is(err), "the leader would discard its snapshot")
 			require.Equal(t, err, s.Unfit())

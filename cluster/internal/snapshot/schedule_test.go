@@ -25,7 +25,7 @@ type machine struct {
 func newMachine() *machine { return &machine{state: fsm.New(0)} }
 
 func (m *machine) Apply(l *raft.Log) any {
-	m.store.Applied(len(l.Data))
+	m.store.Applied(len(l.Data), 0)
 	return nil
 }
 

@@ -98,10 +98,10 @@ func (s *Store) Sizes() (logged, snapshot int64) { return s.growth.sizes() }
 
 // Applied is called by raft's state machine after each entry. It waits a little if message bodies
 // or a log in memory grow faster than they are written.
-func (s *Store) Applied(entryBytes int) {
+func (s *Store) Applied(entryBytes int, took time.Duration) {
 	s.growth.needsEntry.Store(false)
 	s.follows()
-	s.growth.add(entryBytes)
+	s.growth.add(entryBytes, took)
 	s.bound.applied(entryBytes)
 	if s.writer.bodiesDue() {
 		s.growth.wake()
@@ -127,7 +127,7 @@ func (s *Store) setCaptureWaits(waits bool) {
 }
 
 // AppliedLate counts an entry that raft's state machine has skipped, and that was applied later.
-func (s *Store) AppliedLate(entryBytes int) { s.growth.add(entryBytes) }
+func (s *Store) AppliedLate(entryBytes int) { s.growth.add(entryBytes, 0) }
 
 // follows is called when the replica has applied an entry or installed a snapshot.
 func (s *Store) follows() {
