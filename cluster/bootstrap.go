@@ -121,24 +121,24 @@ func (g *Group) Bootstrap(servers []Server) error {
 
 // BootstrapConfiguration is Bootstrap for a transport that has other addresses.
 func (g *Group) BootstrapConfiguration(c raft.Configuration) error {
-	return g.raft.BootstrapCluster(c).Error()
+	return g.stable.Bootstrap(g.raft, c)
 }
 
-// reservation reserves this node for a cluster that is being formed, so that the node does
-// not agree to two of them.
+// reservation reserves this node for the founder of a cluster, so that the node does not agree to
+// two of them. A founder that has restarted before it saved its plan asks with another cluster ID.
 type reservation struct {
 	mu      sync.Mutex
-	cluster [16]byte
+	founder string
 	until   time.Time
 }
 
-func (p *reservation) reserve(to [16]byte, now time.Time) bool {
+func (p *reservation) reserve(founder string, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cluster != [16]byte{} && p.cluster != to && now.Before(p.until) {
+	if p.founder != founder && now.Before(p.until) {
 		return false
 	}
-	p.cluster, p.until = to, now.Add(reservationTime)
+	p.founder, p.until = founder, now.Add(reservationTime)
 	return true
 }
 
@@ -154,7 +154,7 @@ func (n *Node) onBootstrap(_ context.Context, from string, q BootstrapRequest) (
 		return emptyReply{}, transport.Errorf(api.CodeConflict, "node %s belongs to cluster %x", n.opts.Name, n.ClusterID())
 	case from != q.Node || q.ClusterID == [16]byte{}:
 		return emptyReply{}, transport.Errorf(api.CodeInvalid, "node %s asks for node %q", from, q.Node)
-	case !n.reservation.reserve(q.ClusterID, time.Now()):
+	case !n.reservation.reserve(from, time.Now()):
 		return emptyReply{}, transport.Errorf(api.CodeConflict, "node %s is reserved for another cluster", n.opts.Name)
 	}
 	return emptyReply{}, nil

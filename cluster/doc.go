@@ -27,6 +27,7 @@
 //	unload.go           frees the state while a snapshot from the leader is decoded
 //	room.go             the disk space of this replica and of the other voters
 //	pause.go            a follower without room stops writing
+//	slowdisk.go         elections and heartbeats when writes are slow
 //	unfit.go            why the cluster must not rely on a replica that runs
 //	history.go          stops a replica whose leader lacks committed entries
 //	copies.go           backups that clients read (backup.go) and restore (restore.go)

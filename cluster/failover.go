@@ -40,7 +40,7 @@ const (
 	failoverEvery     = 10 * time.Millisecond  // between rounds of requests
 	failoverAnswer    = 200 * time.Millisecond // how long a round waits for replies
 	failoverMax       = time.Second            // after this time, raft's timeouts replace the leader
-	failoverGrantTime = 100 * time.Millisecond // how long a voter waits for an election that it has agreed to
+	failoverGrantTime = 100 * time.Millisecond // how long a voter waits for an election that it has agreed to, at least
 	raftLinkSlack     = 500 * time.Millisecond // a raft connection may end this long before the link
 	closedLinksMax    = 16
 )
@@ -115,7 +115,7 @@ func (n *Node) replaceLeader(r *replica, l closedLink) {
 	defer cancel()
 	r.failover.setEnded(leader, term)
 	for r.hasNoOtherLeader(leader, term) {
-		if q, ok := r.electionRequest(leader); ok && n.majorityAgrees(ctx, r, q) && r.failover.claim() {
+		if q, ok := r.electionRequest(leader); ok && n.majorityAgrees(ctx, r, q) && r.failover.claim(r.electionTime()) {
 			n.log.Warn("the leader's process ended: starting an election", "group", r.ID(), "leader", nodeOf(raftID(leader)), "term", term)
 			if err := r.startElection(); err != nil {
 				n.log.Warn("could not start an election", "group", r.ID(), "error", err)
@@ -206,7 +206,7 @@ func (n *Node) onFailover(_ context.Context, from string, q FailoverRequest) (Fa
 		return FailoverReply{}, nil
 	}
 	own, ok := r.logPosition(q.Leader)
-	return FailoverReply{Agreed: ok && r.failover.grant(q, own)}, nil
+	return FailoverReply{Agreed: ok && r.failover.grant(q, own, r.electionTime())}, nil
 }
 
 // hasNoOtherLeader reports whether this replica knows no leader, or still the given one
@@ -242,7 +242,7 @@ func (g *Group) startElection() error {
 	return g.opts.Transport.TimeoutNow(id, addr, &raft.TimeoutNowRequest{RPCHeader: header}, &raft.TimeoutNowResponse{})
 }
 
-// electNow spares the only voter of a new group the heartbeat timeout before its first election.
+// electNow spares the only voter of a group the heartbeat timeout before its first election.
 func (g *Group) electNow() {
 	if err := g.startElection(); err != nil {
 		g.log.Debug("could not start an election", "error", err)
@@ -250,7 +250,7 @@ func (g *Group) electNow() {
 }
 
 // failover is the state of one failover. A replica that has agreed to another server's
-// election does not start one itself for failoverGrantTime. A replica that starts an
+// election does not start one itself for the time of an election. A replica that starts an
 // election does not agree to another one for the same time. So two candidates cannot
 // split the votes.
 type failover struct {
@@ -276,14 +276,14 @@ func (f *failover) waiting(now time.Time) bool {
 
 // claim reports whether this replica may start an election. If so, it agrees to no
 // other election for a while.
-func (f *failover) claim() bool {
+func (f *failover) claim(election time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
 	if now.Before(f.grantedUntil) {
 		return false
 	}
-	f.claimed, f.grantedTo, f.grantedUntil = true, "", now.Add(failoverGrantTime)
+	f.claimed, f.grantedTo, f.grantedUntil = true, "", now.Add(max(failoverGrantTime, election))
 	return true
 }
 
@@ -299,7 +299,7 @@ func (f *failover) hasEnded(r *replica, leader string) bool {
 // grant agrees to the election of the server in q, unless this replica's log is longer.
 // If both logs are equal, this replica refuses a server with a higher ID until it has
 // started an election itself.
-func (f *failover) grant(q, own FailoverRequest) bool {
+func (f *failover) grant(q, own FailoverRequest, election time.Duration) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now := time.Now()
@@ -313,6 +313,6 @@ func (f *failover) grant(q, own FailoverRequest) bool {
 	if order > 0 {
 		return false
 	}
-	f.grantedTo, f.grantedUntil = q.ServerID, now.Add(failoverGrantTime)
+	f.grantedTo, f.grantedUntil = q.ServerID, now.Add(max(failoverGrantTime, election))
 	return true
 }

@@ -173,10 +173,10 @@ func TestLongestLogStartsTheElection(t *testing.T) {
 		{asks: at("c-1", 2, 8), own: at("b-1", 2, 8), claimed: true, want: true},
 	} {
 		f := &failover{leader: "a-00000001", claimed: c.claimed}
-		if got := f.grant(c.asks, c.own); got != c.want {
+		if got := f.grant(c.asks, c.own, 0); got != c.want {
 			t.Errorf("%+v asks %+v: agreed %t", c.asks, c.own, got)
 		}
-		if f.claim() == c.want {
+		if f.claim(0) == c.want {
 			t.Errorf("agreed %t, and may start an election: %t", c.want, !c.want)
 		}
 	}

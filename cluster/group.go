@@ -32,6 +32,7 @@ type Group struct {
 
 	transport *raftio.Transport
 	entries   *raftio.Log
+	stable    *raftio.Stable
 
 	snapshots *snapshot.Store
 	scheduler *snapshot.Scheduler
@@ -70,6 +71,8 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 		verifies:  make(chan *verifyRequest, verifiesMax),
 		confirmed: newConfirmations(),
 	}
+	g.stable = &raftio.Stable{StableStore: opts.Stores.Stable, OnVote: g.Refresh}
+	g.opts.Stores.Stable = g.stable
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.fsm = newAdapter(opts.ID, g.log, opts.Metrics, g.clocks)
 	g.fsm.setTracer(opts.Tracer)
@@ -88,7 +91,7 @@ func OpenGroup(opts GroupOptions) (*Group, error) {
 	}
 	g.loops.Go(g.leadLoop)
 	g.loops.Go(g.watchClocks)
-	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, opts.Stores.Stable, steady, g.log) })
+	g.loops.Go(func() { g.clocks.KeepSaved(g.ctx, g.stable, steady, g.log) })
 	g.loops.Go(g.verifyLoop)
 	g.loops.Go(g.historyLoop)
 	g.loops.Go(func() { g.scheduler.Run(g.ctx) })

@@ -189,7 +189,8 @@ func (n *Node) onJoin(ctx context.Context, from string, q JoinRequest) (JoinRepl
 		return JoinReply{}, transport.Errorf(api.CodeBusy, "revision %d of the layout plans no replica of group %d for server %s", l.Revision, q.Group, q.ServerID)
 	}
 	n.log.Info("server joins as non-voter", "group", q.Group, "server", q.ServerID, "addr", q.PeerAddr)
-	return JoinReply{}, configError(r.raft.AddNonvoter(raftID(q.ServerID), addr, 0, requestTimeout))
+	id := raftID(q.ServerID)
+	return JoinReply{}, r.transport.WhileAdding(id, func() error { return configError(r.raft.AddNonvoter(id, addr, 0, requestTimeout)) })
 }
 
 // configError converts raft's error for a configuration change to an error of the

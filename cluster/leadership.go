@@ -82,12 +82,14 @@ func (g *Group) leadLoop() {
 	defer again.Stop()
 	var last announcement
 	var terms termWatch
+	backoff := electionBackoff{term: g.raft.CurrentTerm()}
 	for {
 		g.endLeadership(&last)
 		g.beginLeadership(&last)
 		g.announce(&last)
 		g.opts.Metrics.indexes(g.opts.ID, g.raft.CurrentTerm(), g.raft.CommitIndex())
 		g.watchTerm(&terms)
+		g.adaptElectionTimeout(&backoff)
 		select {
 		case <-g.ctx.Done():
 			g.lead.Store(nil)

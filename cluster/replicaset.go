@@ -141,6 +141,9 @@ func (s *replicaSet) openOnce(group uint32) (*replica, error) {
 func (s *replicaSet) start() {
 	for _, r := range s.all() {
 		r.start()
+		if r.roleOf(r.ServerID()) == voter && len(r.otherVoters()) == 0 {
+			s.running.Go(r.electNow)
+		}
 		s.keep(r.ID())
 	}
 }

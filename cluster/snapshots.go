@@ -28,7 +28,7 @@ func (g *Group) newReceiver() *snapshot.Receiver {
 		Transport: g.transport, Log: g.entries, NodeOf: nodeOf, CheckLeader: g.checkLeader,
 		Term:         func() uint64 { return g.raft.CurrentTerm() }, // raft is made after the receiver
 		CannotFollow: g.fsm.cannotFollow.Load, Unload: unloader{g}.unload,
-		AdmitEntries: g.admitEntries, OnConflict: g.reportStuck, OnFatal: g.reportFatal,
+		AdmitEntries: g.admitEntries, OnConflict: g.reportStuck, OnFatal: g.reportFatal, AnswerWhileBusy: g.answerWhileWriting,
 	})
 }
 

@@ -9,13 +9,15 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 // Keys of raft's term and vote.
 const (
-	keyTerm     = "CurrentTerm"
-	keyVoteTerm = "LastVoteTerm"
-	keyVoteCand = "LastVoteCand"
+	keyTerm     = raftio.KeyTerm
+	keyVoteTerm = raftio.KeyVoteTerm
+	keyVoteCand = raftio.KeyVoteCand
 )
 
 // keyVote is the key of the record that has all three values:

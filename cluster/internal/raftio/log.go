@@ -84,6 +84,9 @@ func (l *Log) Wait() { l.leader.writer.Wait() }
 // Uncached returns the log below its cache. It returns whole entries.
 func (l *Log) Uncached() raft.LogStore { return l.large }
 
+// Writing reports whether entries are being written to the store.
+func (l *Log) Writing() bool { return l.timed.writing.Load() }
+
 // Slow reports whether the disk is so slow that another node should lead. It also returns the
 // median duration of the last writes.
 func (l *Log) Slow() (slow bool, median time.Duration) {

@@ -3,6 +3,7 @@ package raftio
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -34,6 +35,7 @@ const (
 type timedLog struct {
 	raft.LogStore
 	onWrite func(time.Duration)
+	writing atomic.Bool
 
 	mu        sync.Mutex
 	began     time.Time       // start of the period's first write
@@ -49,6 +51,8 @@ func (l *timedLog) IsMonotonic() bool { return isMonotonic(l.LogStore) }
 func (l *timedLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
 
 func (l *timedLog) StoreLogs(entries []*raft.Log) error {
+	l.writing.Store(true)
+	defer l.writing.Store(false)
 	began := time.Now()
 	err := l.LogStore.StoreLogs(entries)
 	if err == nil {

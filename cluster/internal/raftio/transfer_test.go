@@ -25,6 +25,8 @@ func receiving(t *raftio.Transport) (stop func()) {
 		NodeOf:       func(id raft.ServerID) string { return string(id) },
 		Term:         func() uint64 { return 5 },
 		Unload:       func(context.Context, context.CancelCauseFunc) (func(), error) { return func() {}, nil },
+
+		AnswerWhileBusy: func(any) any { return nil },
 	})
 	r.Start()
 	end := make(chan struct{})

@@ -39,6 +39,7 @@ type Transport struct {
 	addressChanges addressChanges
 	silent         silentServers
 	receivers      sync.Map // raft.ServerID of each server that is receiving a snapshot
+	additions      sync.Map // *addition by raft.ServerID
 }
 
 // NewTransport returns the transport of one group over the connections of a layer. peerAddr
@@ -87,6 +88,11 @@ func (t *networkTransport) Close() error {
 // arrive through Consumer like all other requests.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
+// IsHeartbeat reports whether a request is a heartbeat.
+func IsHeartbeat(q *raft.AppendEntriesRequest) bool {
+	return len(q.Entries) == 0 && q.PrevLogEntry == 0 && q.LeaderCommitIndex == 0
+}
+
 func (t *Transport) currentAddr(id raft.ServerID, addr raft.ServerAddress) raft.ServerAddress {
 	if t.peerAddr == nil {
 		return addr
@@ -97,8 +103,42 @@ func (t *Transport) currentAddr(id raft.ServerID, addr raft.ServerAddress) raft.
 	return addr
 }
 
+// addition is a change of the configuration that adds a server.
+type addition struct {
+	ended chan struct{}
+	err   error
+}
+
+// WhileAdding calls add, which returns when the addition of a server is committed, and holds back the requests
+// to that server. If it got entries earlier, the next leader might not know it, and take it for a removed server.
+func (t *Transport) WhileAdding(id raft.ServerID, add func() error) error {
+	a := &addition{ended: make(chan struct{})}
+	t.additions.Store(id, a)
+	defer t.additions.CompareAndDelete(id, a)
+	defer close(a.ended)
+	a.err = add()
+	return a.err
+}
+
+func (t *Transport) awaitAddition(id raft.ServerID) error {
+	found, adding := t.additions.Load(id)
+	if !adding {
+		return nil
+	}
+	a := found.(*addition)
+	select {
+	case <-a.ended:
+		return a.err
+	case <-time.After(IOTimeout): // raft may have shut down without an answer
+		return errors.New("the addition of the server is not committed yet")
+	}
+}
+
 // AppendEntries implements raft.Transport.
 func (t *Transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if err := t.awaitAddition(id); err != nil {
+		return err
+	}
 	boundEntries(req)
 	began := time.Now()
 	err := t.Closable.AppendEntries(id, t.currentAddr(id, to), req, resp)

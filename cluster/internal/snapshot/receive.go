@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -59,6 +60,9 @@ type ReceiverOptions struct {
 
 	// AdmitEntries returns an error if the replica cannot or must not store the entries of a request.
 	AdmitEntries func(*raft.AppendEntriesRequest) error
+
+	// AnswerWhileBusy returns the answer to a request that must not wait for raft, or nil.
+	AnswerWhileBusy func(request any) any
 
 	// Unload is called before a snapshot is decoded, and may free the memory of the replica's
 	// state. After a success, end is called when the snapshot is installed or discarded. cancel
@@ -174,7 +178,11 @@ func (r *Receiver) forward() {
 	}
 }
 
+// busyEvery is how often a request that waits for raft is passed to AnswerWhileBusy.
+const busyEvery = 50 * time.Millisecond
+
 func (r *Receiver) toRaft(rpc raft.RPC) bool {
+	asSent := rpc.Command
 	err := r.opts.Log.Flush()
 	if err == nil {
 		err = r.store.bound.admit(rpc.Command)
@@ -189,11 +197,18 @@ func (r *Receiver) toRaft(rpc raft.RPC) bool {
 		rpc.Respond(nil, err)
 		return true
 	}
-	select {
-	case r.rpcs <- rpc:
-		return true
-	case <-r.ctx.Done():
-		return false
+	for {
+		if answer := r.opts.AnswerWhileBusy(asSent); answer != nil {
+			rpc.Respond(answer, nil)
+			return true
+		}
+		select {
+		case r.rpcs <- rpc:
+			return true
+		case <-time.After(busyEvery):
+		case <-r.ctx.Done():
+			return false
+		}
 	}
 }
 
@@ -202,8 +217,7 @@ func (r *Receiver) toRaft(rpc raft.RPC) bool {
 // heartbeats in both cases.
 func senderMovedOn(command any, term uint64) bool {
 	a, is := command.(*raft.AppendEntriesRequest)
-	heartbeat := is && len(a.Entries) == 0 && a.PrevLogEntry == 0 && a.LeaderCommitIndex == 0
-	return is && !heartbeat && a.Term >= term
+	return is && !raftio.IsHeartbeat(a) && a.Term >= term
 }
 
 // begin receives a snapshot in a new goroutine and cancels the previous one.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/cluster/internal/chans"
 	"github.com/ferrymq/ferrymq/cluster/internal/option"
+	"github.com/ferrymq/ferrymq/cluster/internal/raftio"
 )
 
 const (
@@ -232,11 +233,8 @@ func (s *Scheduler) ResizeTrailingLog() {
 
 // keepEntries makes raft keep so many entries when it cuts the log.
 func (s *Scheduler) keepEntries(n uint64) {
-	c := s.opts.Raft.ReloadableConfig()
-	trailing := c.TrailingLogs
-	c.TrailingLogs = n
-	if err := s.opts.Raft.ReloadConfig(c); err != nil {
-		s.store.opts.Logger.Warn("could not change the number of trailing log entries", "entries", trailing, "error", err)
+	if err := raftio.Reconfigure(s.opts.Raft, func(c *raft.ReloadableConfig) { c.TrailingLogs = n }); err != nil {
+		s.store.opts.Logger.Warn("could not change the number of trailing log entries", "entries", n, "error", err)
 	}
 }
 
