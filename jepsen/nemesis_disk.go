@@ -24,6 +24,7 @@ var diskNemeses = []nemesis{
 	{name: "fsync-eio", does: fsyncEIO},
 	{name: "disk-full", does: diskFull},
 	{name: "slow-fsync", frozen: true, does: slowFsync},
+	{name: "slow-disks", does: slowDisks},
 	{name: "hanging-fsync", does: hangingFsync},
 	{name: "bit-rot", does: bitRot},
 }
@@ -156,6 +157,40 @@ func slowFsync(ctx context.Context, a *arena) error {
 	return nil
 }
 
+// slowElection bounds an election on slow disks.
+const slowElection = 30 * time.Second
+
+// slowDisks slows down the fsyncs of all nodes, so that an election takes many times raftTimeout, and
+// kills the leader. The others must elect a leader while their disks are still slow.
+func slowDisks(ctx context.Context, a *arena) error {
+	return a.each(ctx, 1, func(int) error {
+		var lifts []func() history.Bite
+		for _, m := range a.machines {
+			lifts = append(lifts, m.arm(ferryfs.SlowSync, ferryfs.Arming{Delay: a.between(200*time.Millisecond, 350*time.Millisecond)}).lift)
+		}
+		slow := a.begin("slow disks", a.machines, lifts...)
+		a.wait(a.ctx, a.between(time.Second, 3*time.Second))
+		m := a.leaderOr(true)
+		killed := a.begin("kill", []*machine{m})
+		err := a.kill(m)
+		if err == nil {
+			err = a.awaitOtherLeader(m, slowElection)
+		}
+		slow.end()
+		if err == nil {
+			err = a.up(m)
+		}
+		killed.end(history.Bite{What: "processes killed", Count: 1})
+		return err
+	})
+}
+
+func (a *arena) awaitOtherLeader(old *machine, within time.Duration) error {
+	return bounded(a.ctx, within, func(ctx context.Context) error {
+		return a.until(ctx, "another leader", func() bool { return a.leader() != old.Name })
+	})
+}
+
 // hangingFsync makes the fsyncs of a node hang, the leader's first. The node must
 // give up its leadership and end, because its heartbeats would keep the cluster from
 // electing another leader.
@@ -166,9 +201,7 @@ func hangingFsync(ctx context.Context, a *arena) error {
 		armed := m.arm(ferryfs.HangSync, ferryfs.Arming{})
 		a.wait(a.ctx, storeDeadline*3/2)
 		// The other nodes must continue before the disk does.
-		err := bounded(a.ctx, storeDeadline+exitsIn, func(ctx context.Context) error {
-			return a.until(ctx, "another leader", func() bool { return a.leader() != m.Name })
-		})
+		err := a.awaitOtherLeader(m, storeDeadline+exitsIn)
 		f.end(armed.lift())
 		if err != nil {
 			return err
