@@ -15,6 +15,9 @@ import (
 // HasUsers reports whether the file has a user besides guest with its default password, even one that cannot be imported.
 func (d *Document) HasUsers() bool { return d.users != nil && d.users.BesidesGuest() }
 
+// DeniesGuest reports whether the file has users, and guest with its default password is no administrator among them.
+func (d *Document) DeniesGuest() bool { return d.users != nil && d.users.DeniesGuest() }
+
 // AddUsers adds the users of a file of RabbitMQ's as Options.Users does, but inside the caller's own
 // call of client.Conn.ChangeExtras. It returns their names, and notes on what it has left out.
 func (d *Document) AddUsers(to *access.Document, x *access.Extras) (added, notes []string, err error) {

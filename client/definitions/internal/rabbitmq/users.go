@@ -145,6 +145,16 @@ func (u *Users) BesidesGuest() bool {
 	return false
 }
 
+// DeniesGuest reports whether the file has users, and guest with its default password is no administrator among them.
+func (u *Users) DeniesGuest() bool {
+	a := u.accounts()[guest]
+	if a == nil || a.refusal == ambiguous || !slices.Contains(tagsOf(a.fields), "administrator") {
+		return len(u.users) > 0
+	}
+	p, err := a.hashedPassword(guest, guest)
+	return a.text("password") != guest && (err != nil || !p.Matches(access.NewSecret(guest)))
+}
+
 // Translate returns the users to add, ordered by their login names, and notes on all that they do not get.
 // exists reports whether the cluster has a login name already.
 func (u *Users) Translate(exists func(login string) bool) (all []User, _ []Remark) {
