@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
@@ -82,5 +83,28 @@ func TestRestoreStopsNoPolicy(t *testing.T) {
 			owners[p.Name] = p.Owner
 		}
 		require.Equal(t, want, owners)
+	}
+}
+
+func TestPasswordOfAnyFounderClosesTheClusterWhicheverNodeLeads(t *testing.T) {
+	for _, owner := range []string{"a", "b", "c", "late"} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newNodeSim(t, func(name string, o *NodeOptions) { o.HasPassword = name == owner })
+			defer s.close()
+			a := s.add("a")
+			s.add("b")
+			s.add("c")
+			eventually(t, "the cluster is formed", a.HasState)
+			for _, h := range s.hosts {
+				s.stop(h)
+			}
+			s.tweak = func(_ string, o *NodeOptions) { o.HasPassword = owner == "late" }
+			for _, h := range s.hosts {
+				s.start(h)
+			}
+			var open bool
+			s.leader().Group(mainGroup).View(func(v *fsm.View) { open = v.Access().Rules.User(access.AnonymousUser) != nil })
+			require.Equal(t, owner == "late", open, owner)
+		})
 	}
 }

@@ -29,6 +29,7 @@ func (n *Node) bootstrap(found []NodeMeta) error {
 		return nil
 	}
 	if servers := n.foundingServers(found); servers != nil {
+		n.chooseCandidate(found)
 		return n.formCluster(servers)
 	}
 	return nil
@@ -66,9 +67,6 @@ type founding struct {
 // not leave a half-formed cluster. The other nodes adopt the cluster ID with their
 // first raft connection.
 func (n *Node) formCluster(servers []Server) error {
-	if n.candidate == [16]byte{} {
-		n.candidate = newClusterID()
-	}
 	ctx, cancel := context.WithTimeout(n.ctx, requestTimeout)
 	defer cancel()
 	q := BootstrapRequest{ClusterID: n.candidate, Node: n.opts.Name}

@@ -37,6 +37,8 @@ type NodeMeta struct {
 	ClusterID  [16]byte
 	HasState   bool
 	Expect     uint32 `body:"required"` // --bootstrap-expect
+
+	HasPassword bool // see NodeOptions
 }
 
 // ErrMeta means that the metadata of a node is too long or malformed.

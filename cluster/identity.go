@@ -201,6 +201,27 @@ func newClusterID() (id [16]byte) {
 	return id
 }
 
+// passwordMark ends the ID of a cluster that was founded with a password. Every node saves the ID before
+// it gets an entry. So the first leader knows of the password without having it, also after crashes, and
+// the identity needs no field that older releases would refuse.
+const passwordMark = "\x9a\x55\x3c\x0d\xe1"
+
+// FoundedWithPassword reports whether a node had NodeOptions.HasPassword when a cluster was formed.
+func FoundedWithPassword(cluster [16]byte) bool {
+	return strings.HasSuffix(string(cluster[:]), passwordMark)
+}
+
+// chooseCandidate sets the ID of the cluster that this node is about to form with the nodes found.
+func (n *Node) chooseCandidate(found []NodeMeta) {
+	password := n.opts.HasPassword || slices.ContainsFunc(found, func(m NodeMeta) bool { return m.HasPassword })
+	if n.candidate == [16]byte{} {
+		n.candidate = newClusterID()
+	}
+	if password {
+		copy(n.candidate[len(n.candidate)-len(passwordMark):], passwordMark)
+	}
+}
+
 // MemoryMeta stores the Identity in memory, for tests and simulations.
 type MemoryMeta struct {
 	mu      sync.Mutex

@@ -183,7 +183,7 @@ func (g *Group) beginLeadership(last *announcement) {
 // users. So no state of that cluster lets in a client without credentials.
 func (g *Group) proposeFirst(l *leadership) error {
 	commands, count := command.Append(nil, &command.Leader{Node: g.opts.Node}), 1
-	if g.opts.StartClosed && g.stateIsNew() {
+	if g.opts.StartClosed != nil && g.opts.StartClosed() && g.stateIsNew() {
 		// After a restart, the state of an old cluster looks new until its log is applied.
 		g.pending.Begin()
 		err := g.raft.Barrier(g.opts.EnqueueTimeout).Error()

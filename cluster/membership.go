@@ -97,7 +97,7 @@ func (m *membership) publish() {
 	id := n.id.get()
 	meta := NodeMeta{
 		Node: n.opts.Name, ServerID: id.ServerID, PeerAddr: n.opts.PeerAddr, ClientAddr: n.opts.ClientAddr,
-		ClusterID: id.ClusterID, HasState: n.HasState(), Expect: uint32(n.opts.Expect),
+		ClusterID: id.ClusterID, HasState: n.HasState(), Expect: uint32(n.opts.Expect), HasPassword: n.opts.HasPassword,
 	}
 	if meta == m.published {
 		return

@@ -105,6 +105,12 @@ type NodeOptions struct {
 	Discovery Discovery
 	Expect    int
 
+	// StartClosed closes a new cluster whose first leader is this node; see GroupOptions.
+	StartClosed bool
+	// HasPassword closes a cluster that is formed while this node waits for it, whichever node
+	// leads. See FoundedWithPassword.
+	HasPassword bool
+
 	WallSkew func() time.Duration      // see GroupOptions
 	Uptime   Uptime                    // see GroupOptions
 	Tracer   func(group uint32) Tracer // see GroupOptions; default: none

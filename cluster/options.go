@@ -82,9 +82,9 @@ type GroupOptions struct {
 	// which must all have the same one. Default: the replica has them alone, and no memory limit.
 	Budget *budget.Budget
 
-	// StartClosed makes a new cluster refuse clients without credentials. It has no effect on a
-	// cluster that has entries.
-	StartClosed bool
+	// StartClosed reports whether a new cluster must refuse clients without credentials. It has no
+	// effect on a cluster that has entries. It may be nil.
+	StartClosed func() bool
 
 	HeartbeatTimeout time.Duration // see Timeouts for the defaults of these three
 	ElectionTimeout  time.Duration

@@ -101,6 +101,7 @@ func (r *replica) groupOptions(group uint32, serverID string) GroupOptions {
 	o.OnLeader = func(_ *Group, info transport.GroupInfo, self bool) { r.leaderChanged(info, self) }
 	o.OnCatalog = n.catalog.Wake
 	o.FirstCommand = func(own fsm.Catalog) command.Command { return newerCatalog(group, own, n.catalog.Current()) }
+	o.StartClosed = func() bool { return n.opts.StartClosed || FoundedWithPassword(n.ClusterID()) }
 	o.OnStuck = func(err error) { r.stuckErr.Store(&err) }
 	o.OnClockAlarm = func(alarm bool, skew time.Duration) { n.opts.OnClockAlarm(group, alarm, skew) }
 	return o

@@ -6,11 +6,13 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // usersMark returns the path of an empty file that exists if the cluster has users. After a start,
@@ -42,7 +44,8 @@ func openWarning(c *config.Config, openToAll bool) (problem, remedy string) {
 
 // onRules returns the function for broker.Options.OnRules.
 func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
-	marked, logged := hasUsersMark(n.conf), ""
+	marked := hasUsersMark(n.conf)
+	var logged []api.NodeWarning
 	return func(applied *access.Rules, hasUsers, open bool) {
 		n.tokens.follow(applied, time.Now(), n.log)
 		if hasUsers && !marked {
@@ -51,11 +54,13 @@ func (n *node) onRules() func(applied *access.Rules, hasUsers, open bool) {
 				n.refusals.Log(slog.LevelError, "", "cannot note that the cluster has users: "+err.Error(), "")
 			}
 		}
-		problem, remedy := openWarning(n.conf, open && !n.setup.keepsOut())
-		if problem != "" && problem != logged {
-			n.log.Warn(problem+": "+remedy, "warning", access.WarningOpen)
+		warnings := n.settingWarnings(open)
+		for _, w := range warnings {
+			if !slices.Contains(logged, w) {
+				n.log.Warn(w.Problem+": "+w.Remedy, "warning", w.Kind)
+			}
 		}
-		logged = problem
+		logged = warnings
 	}
 }
 

@@ -43,7 +43,7 @@ func (a httpAccess) Rules() *access.Rules {
 	switch b, err := a.broker(); {
 	case err == nil:
 		return b.Rules()
-	case expectsUsers(a.conf):
+	case expectsUsers(a.conf), errors.Is(err, errSettingUp):
 		return access.ClosedRules()
 	}
 	return access.OpenRules()

@@ -179,6 +179,9 @@ func (n *node) openCluster(version string) error {
 		MachineVersion: command.Version(c.MachineVersion),
 		Uptime:         cluster.MachineUptime(),
 
+		StartClosed: c.Secure != "",
+		HasPassword: n.setup.hasUsers(),
+
 		Discovery: n.gossip,
 		Tracer:    n.traces.begin,
 		Expect:    c.BootstrapExpect,
@@ -193,7 +196,6 @@ func (n *node) openCluster(version string) error {
 			Budget:           n.budget,
 			Room:             n.disk.room,
 			MemoryShort:      memoryShort(c),
-			StartClosed:      c.Secure != "",
 		},
 		Logger:           n.plain, // it adds the name
 		Metrics:          metrics,
@@ -346,5 +348,6 @@ var (
 
 	ErrSecurity    = errors.New("invalid certificate or key")
 	ErrDefinitions = errors.New("cannot apply the definitions")
+	ErrFounding    = errors.New("cannot set up the first users")
 	ErrNameInUse   = cluster.ErrNameInUse
 )

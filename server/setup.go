@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -11,11 +12,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ferrymq/ferrymq/broker"
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/client/definitions"
+	"github.com/ferrymq/ferrymq/cluster"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/config"
 	"github.com/ferrymq/ferrymq/internal/sys/shortage"
@@ -32,7 +35,7 @@ const (
 	setupAgainLimit = 15 * time.Second
 )
 
-var errSettingUp = errors.New("this node is applying its definitions")
+var errSettingUp = errors.New("this node is applying its definitions or adding its first users")
 
 // setup creates what a node must have before it is ready: the definitions of --definitions, and the first
 // users (setupusers.go). It is a client with the rights of the built-in administrator. Every step can be
@@ -40,30 +43,71 @@ var errSettingUp = errors.New("this node is applying its definitions")
 type setup struct {
 	conf   *config.Config
 	log    *slog.Logger
-	file   *definitions.Document // empty without --definitions
+	path   string                // of the definitions; "": none
+	file   *definitions.Document // empty without a path
 	digest [sha256.Size]byte     // of the file
 	closes bool                  // it has users for a cluster that may still be open to all
+
+	firstUsers func() (firstUsers, error) // slow at its first call
+	ignored    string                     // the problem to report if the cluster is open; "" without a password setting
 
 	done   chan struct{} // closed after a success, or if there is nothing to do
 	failed chan error    // gets one value otherwise
 }
 
-// newSetup reads the file of definitions, and returns the mistakes that need no cluster.
+// newSetup reads the file of definitions, and returns the mistakes that need no cluster. Those of
+// config.Founding stop only a node that has no cluster yet, because an older release may have ignored them.
 func newSetup(c *config.Config, log *slog.Logger) (*setup, error) {
-	s := &setup{conf: c, log: log, file: &definitions.Document{}, done: make(chan struct{}), failed: make(chan error, 1)}
-	if c.Definitions != "" {
-		if err := s.read(); err != nil {
-			return nil, fmt.Errorf("%w: %w", ErrDefinitions, err)
+	f := c.Founding
+	s := &setup{conf: c, log: log, path: cmp.Or(c.Definitions, f.Definitions), done: make(chan struct{}), failed: make(chan error, 1)}
+	s.firstUsers = sync.OnceValues(s.makeFirstUsers)
+	id, _, _ := meta(c).Inspect() // the start of the node reports a damaged identity
+	isNew := id.ClusterID == [16]byte{}
+	mayFound := isNew || cluster.FoundedWithPassword(id.ClusterID)
+
+	unread := s.read()
+	if unread != nil && (isNew || s.fileAtAnyStart()) {
+		return nil, fmt.Errorf("%w: %w", ErrDefinitions, unread)
+	} else if unread != nil {
+		s.dropFile()
+	}
+	if isNew {
+		if err := s.checkFirstStart(); err != nil {
+			return nil, err
 		}
-	} else if c.Dev.Credentials == "" {
+	}
+	s.noteIgnored(cmp.Or(f.Mistake, unread, f.Unused))
+	if _, err := os.Stat(s.appliedMark()); err != nil && s.path != "" && !mayFound && !s.fileAtAnyStart() {
+		log.Warn("RabbitMQ's definitions are ignored, because this node began without them: see ferry apply --dry-run", "file", s.path)
+		s.dropFile()
+	}
+	addsUsers := s.hasUsers() && mayFound || s.usersAtAnyStart()
+	if s.path == "" && c.Dev.Credentials == "" && !addsUsers {
+		if f.Login != "" && hasUsersMark(c) {
+			log.Warn("the default user is ignored, because the cluster was founded without it: remove the setting, and see ferry user password", "setting", f.Source)
+		}
 		close(s.done)
 	}
-	s.closes = s.hasUsers() && !hasUsersMark(c)
+	s.closes = addsUsers && !hasUsersMark(c)
 	return s, nil
 }
 
+// fileAtAnyStart reports whether the definitions also count for a node that began without them.
+func (s *setup) fileAtAnyStart() bool {
+	return s.conf.Definitions != "" || s.conf.Founding.DefinitionsAtAnyStart
+}
+
+// appliedMark returns the path of the file that has the digest of the definitions that were applied last.
+func (s *setup) appliedMark() string { return filepath.Join(s.conf.Data, "definitions-applied") }
+
+func (s *setup) dropFile() { s.path, s.file = "", &definitions.Document{} }
+
 func (s *setup) read() error {
-	path := s.conf.Definitions
+	path := s.path
+	if path == "" {
+		s.dropFile()
+		return nil
+	}
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		return fmt.Errorf("%s is a folder, not a file; Docker mounts a new folder if the file is missing on the host", path)
 	}
@@ -113,12 +157,20 @@ func (s *setup) run(ctx context.Context, node httpAccess, ready func() error) {
 			last, repeats = err.Error(), 0
 		}
 		if repeats++; isUnavailable(err) && repeats == 1 {
-			s.log.Warn("the definitions wait for the cluster", "error", err)
+			s.log.Warn("the definitions or the first users wait for the cluster", "error", err)
 		} else if !isUnavailable(err) && repeats == setupRefusalsMax {
-			s.failed <- fmt.Errorf("%w: %w", ErrDefinitions, err)
+			s.failed <- s.failure(err)
 			return
 		}
 	}
+}
+
+// failure returns the error with which the node ends.
+func (s *setup) failure(cause error) error {
+	if s.path == "" {
+		return fmt.Errorf("%w: %w", ErrFounding, cause)
+	}
+	return fmt.Errorf("%w: %w", ErrDefinitions, cause)
 }
 
 func isUnavailable(err error) bool {
@@ -132,19 +184,30 @@ func (s *setup) attempt(ctx context.Context, node httpAccess) error {
 		return err
 	}
 	defer func() { _ = conn.Close() }() // it has no unfinished operation
+	id, ok, _ := meta(s.conf).Inspect()
+	if !ok {
+		return fmt.Errorf("%w: the identity of the node cannot be read", client.ErrBusy)
+	}
+	founded := cluster.FoundedWithPassword(id.ClusterID)
+	if founded && s.conf.MachineVersion == 0 && len(node.Rules().Document().Users) == 0 {
+		// A founder that is down holds back the version that has passwords. The others must outlast that.
+		if err := conn.RequireMachineVersion(ctx, int(command.VersionExtras)); err != nil {
+			return fmt.Errorf("%w: %w", client.ErrBusy, err)
+		}
+	}
 	if err := s.applyFile(ctx, conn); err != nil {
 		return err
 	}
-	return s.setUsers(ctx, conn, node.Rules)
+	return s.setUsers(ctx, conn, node.Rules, founded)
 }
 
 // applyFile creates what the cluster lacks. A file that the node has applied before never prevents its
 // start: one shard without a leader, or a full disk, would keep the programs from all other queues.
 func (s *setup) applyFile(ctx context.Context, conn *client.Conn) error {
-	if s.conf.Definitions == "" {
+	if s.path == "" {
 		return nil
 	}
-	mark := filepath.Join(s.conf.Data, "definitions-applied")
+	mark := s.appliedMark()
 	if applied, _ := os.ReadFile(mark); !bytes.Equal(applied, s.digest[:]) {
 		if err := s.createMissing(ctx, conn); err != nil {
 			return err
@@ -170,7 +233,7 @@ func (s *setup) createMissing(ctx context.Context, conn *client.Conn) error {
 		return err
 	}
 	s.logNotes(result.Notes)
-	s.log.Info("definitions applied", "file", s.conf.Definitions, "created", len(result.Changes))
+	s.log.Info("definitions applied", "file", s.path, "created", len(result.Changes))
 	return nil
 }
 

@@ -157,12 +157,12 @@ func TestUsersAreAddedOnlyToAClusterWithoutAny(t *testing.T) {
 	require.NoFileExists(t, c.Dev.Credentials)
 	n.end()
 
-	c.Dev.Login, c.Dev.Password, c.Dev.Vhost = "admin", access.NewSecret("first"), "/shop"
+	c.Founding = config.Founding{Login: "admin", Password: access.NewSecret("first"), Vhost: "/shop", UserAtAnyStart: true}
 	n = beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "admin:first"))
 	n.end()
 
-	c.Dev.Password, c.Definitions = access.NewSecret("second"), shopExport
+	c.Founding.Password, c.Definitions = access.NewSecret("second"), shopExport
 	beginSetup(t, c).awaitReady()
 	require.NoError(t, logInToShop(c, "admin:first"))
 	for _, login := range []string{"admin:second", "worker:one-table", "guest:guest"} {

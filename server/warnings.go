@@ -14,6 +14,8 @@ import (
 // The warnings of a node are about its setup, or what it knows of the cluster. Unlike those of a group,
 // they do not move leadership.
 const (
+	warningPassword  = "password_ignored"
+	warningAlone     = "bootstraps_alone"
 	warningExpiry    = "certificate_expires"
 	warningToken     = "token_expires"
 	warningReload    = "reload_failed"
@@ -21,14 +23,31 @@ const (
 	warningRecovered = "shard_recovered"
 )
 
+// settingWarnings returns the warnings about settings that do not suit the node's cluster. onRules logs them.
+func (n *node) settingWarnings(openToAll bool) (all []api.NodeWarning) {
+	add := func(kind, problem, remedy string) {
+		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
+	}
+	openToAll = openToAll && !n.setup.keepsOut()
+	if problem, remedy := openWarning(n.conf, openToAll); problem != "" {
+		add(access.WarningOpen, problem, remedy)
+	}
+	if openToAll && n.setup.ignored != "" {
+		add(warningPassword, n.setup.ignored, n.setup.closingRemedy())
+	}
+	if n.conf.BootstrapExpect == 1 && len(n.cluster.Peers().Nodes()) > 1 { // even with --join, it waits for no other node
+		add(warningAlone, "this node has --bootstrap-expect 1, so if its data is lost, it founds a second cluster beside the other nodes",
+			"restart it without --bootstrap-expect, and with the gossip addresses of the other nodes in --join")
+	}
+	return all
+}
+
 // warnings returns the warnings of this node.
 func (n *node) warnings() (all []api.NodeWarning) {
 	add := func(kind, problem, remedy string) {
 		all = append(all, api.NodeWarning{Node: n.conf.Node, Kind: kind, Problem: problem, Remedy: remedy})
 	}
-	if problem, remedy := openWarning(n.conf, n.broker.OpenToAll()); problem != "" {
-		add(access.WarningOpen, problem, remedy)
-	}
+	all = n.settingWarnings(n.broker.OpenToAll())
 	if problem, remedy := n.security.expiry(); problem != "" {
 		add(warningExpiry, problem, remedy)
 	}
@@ -69,7 +88,7 @@ var warningDesc = prometheus.NewDesc("ferry_node_warning", "1 while the setup of
 
 // collectWarnings is a prometheus.CollectorFunc.
 func (n *node) collectWarnings(ch chan<- prometheus.Metric) {
-	values := map[string]float64{access.WarningOpen: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
+	values := map[string]float64{access.WarningOpen: 0, warningPassword: 0, warningAlone: 0, warningExpiry: 0, warningToken: 0, warningReload: 0, warningMany: 0, warningRecovered: 0}
 	for _, w := range n.warnings() {
 		values[w.Kind] = 1
 	}

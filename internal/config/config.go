@@ -101,16 +101,32 @@ type Config struct {
 	// holds no disk space in reserve. It is not a setting.
 	InTest bool
 
-	Dev Dev
+	Founding Founding
+	Dev      Dev
+}
+
+// Founding has what the environment gives a new cluster: FERRY_USER and FERRY_PASSWORD, and in a container
+// the settings of RabbitMQ. A cluster that was founded without a password does not get these users.
+type Founding struct {
+	Login    string // of the default user, an administrator; "": none
+	Named    bool   // Login is from FERRY_USER, and so no leftover of RabbitMQ
+	Password access.Secret
+	Source   string // the variable or line that has Password
+
+	Vhost       string // is created if it is missing; "": none
+	Definitions string // the file that RabbitMQ would load; "" with Config.Definitions
+
+	// With these, the user or the definitions also count in a cluster that exists, and close it.
+	UserAtAnyStart, DefinitionsAtAnyStart bool
+
+	Mistake error // stops the first start
+	Unused  error // a setting that may have a password; stops the first start unless there are other users
 }
 
 // Dev has what only `ferry dev` gives a node. These are not settings.
 type Dev struct {
 	API, AMQP   []string // further addresses
-	Login       string   // of an administrator for a cluster without users; "": none
-	Password    access.Secret
-	Vhost       string // is created if it is missing; "": none
-	Credentials string // file that the node writes for local commands, if they need credentials
+	Credentials string   // file that the node writes for local commands, if they need credentials
 }
 
 // Log stores.

@@ -189,8 +189,12 @@ func (g *given) Set(text string) error {
 // Load returns the settings from the flags, the environment and the file that
 // --config or FERRY_CONFIG names. Its error joins all mistakes.
 func Load(flags *Flags, lookupEnv func(string) (string, bool)) (*Config, error) {
+	return LoadOver(Default(), flags, lookupEnv)
+}
+
+// LoadOver is like Load with the defaults in c, which it changes.
+func LoadOver(c *Config, flags *Flags, lookupEnv func(string) (string, bool)) (*Config, error) {
 	var mistakes []error
-	c := Default()
 	c.File = flags.file
 	if c.File == "" {
 		c.File, _ = lookupEnv("FERRY_CONFIG")

@@ -120,3 +120,15 @@ prints 401 status_of -u guest:wrong "$api/api/vhosts/my.app"
 prints 401 status_of "$api/v1/queues"
 prints 'type="password"' curl -sL --noproxy '*' -m 20 "http://$(docker port "$project" 7702)/"
 echo "$target: a user in the environment closes a container"
+
+docker rm -fv "$project" >/dev/null
+echo two-chairs >"$work/password"
+docker run -d --name "$project" -p 127.0.0.1::7703 -v "$work/password:/run/secrets/password:ro" \
+	-e FERRY_BOOTSTRAP_EXPECT=1 -e FERRY_LISTEN=127.0.0.1:7700 -e FERRY_GOSSIP=127.0.0.1:7701 -e FERRY_API=:7703 \
+	-e RABBITMQ_USERNAME=shop -e RABBITMQ_PASSWORD_FILE=/run/secrets/password "$image" >/dev/null
+healthy "$project"
+api=http://$(docker port "$project" 7703)
+prints 200 status_of -u shop:two-chairs "$api/api/whoami"
+prints 401 status_of -u other:wrong "$api/api/whoami"
+prints shop docker exec "$project" ferry user list
+echo "$target: a password in a file closes a new cluster"

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,9 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/ferrymq/ferrymq/internal/config"
-	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/server"
-	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/certs"
 )
 
@@ -69,8 +66,10 @@ func (a *app) nodeData() string {
 // localCredentials returns the file with which commands log in to the closed node of their
 // container, or "".
 func (a *app) localCredentials() string {
-	if path := filepath.Join(a.containerData(), server.CredentialsFile); a.inContainer() && pathExists(path) {
-		return path
+	for _, dir := range []string{a.containerData(), a.env(dataVariable, "")} { // of dev, and of server
+		if path := filepath.Join(dir, server.CredentialsFile); a.inContainer() && pathExists(path) {
+			return path
+		}
 	}
 	return ""
 }
@@ -91,11 +90,7 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	if given.Changed("port") {
 		fixed["FERRY_LISTEN"], fixed[httpVariable] = port(0), port(2)
 	}
-	mounted, err := rabbitDefaults(os.DirFS("/"))
-	if err != nil {
-		return nil, err
-	}
-	env := func(name string) string { return cmp.Or(fixed[name], a.env(name, ""), mounted[name], defaults[name]) }
+	env := func(name string) string { return cmp.Or(fixed[name], a.env(name, ""), defaults[name]) }
 	set := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	flags := config.Register(set)
 	for _, name := range []string{"definitions", "log-level", "log-store"} {
@@ -107,9 +102,7 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	if err != nil {
 		return nil, err
 	}
-	if c.Dev, err = containerUser(env); err != nil {
-		return nil, err
-	}
+	c.Founding = a.founding(c.Definitions, true)
 	c.Dev.Credentials = filepath.Join(dir, server.CredentialsFile)
 	// Other containers do not see published ports, so the node itself has those of the brokers that it replaces.
 	if a.env("FERRY_AMQP", "") == "" && !given.Changed("port") {
@@ -117,23 +110,6 @@ func (a *app) containerSettings(f *devFlags, given *pflag.FlagSet, dir string) (
 	}
 	if a.env("FERRY_API", "") == "" && !given.Changed("port") {
 		c.Dev.API = []string{":15672", ":9324"}
-	}
-	return c, nil
-}
-
-// containerUser returns the user and the vhost of the environment.
-func containerUser(env func(name string) string) (c config.Dev, _ error) {
-	login := cmp.Or(env("FERRY_USER"), env("RABBITMQ_DEFAULT_USER"))
-	password := cmp.Or(env("FERRY_PASSWORD"), env("RABBITMQ_DEFAULT_PASS"))
-	if password != "" {
-		c.Login, c.Password = cmp.Or(login, "guest"), access.NewSecret(password)
-	} else if login != "" {
-		return c, fmt.Errorf("the user %q has no password: set FERRY_PASSWORD or RABBITMQ_DEFAULT_PASS", login)
-	}
-	if c.Vhost = env("RABBITMQ_DEFAULT_VHOST"); c.Vhost != "" {
-		if _, err := vhost.Parse(c.Vhost); err != nil {
-			return c, fmt.Errorf("RABBITMQ_DEFAULT_VHOST: %w", err)
-		}
 	}
 	return c, nil
 }

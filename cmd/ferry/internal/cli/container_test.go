@@ -37,8 +37,9 @@ func TestDevInAContainerIsOneNodeThatNoOtherCanJoin(t *testing.T) {
 	require.Equal(t, []string{":5672", ":7704"}, append(c.Dev.AMQP, c.AMQP))
 	require.Equal(t, []string{":4566"}, append(c.Dev.API, c.API))
 
-	_, err = settingsOfDev(imageEnv(t, "RABBITMQ_DEFAULT_USER", "shop"), devPort)
-	require.ErrorContains(t, err, `"shop" has no password`)
+	all, err = settingsOfDev(imageEnv(t, "RABBITMQ_DEFAULT_USER", "shop"), devPort)
+	require.NoError(t, err)
+	require.ErrorContains(t, all[0].Founding.Unused, `"shop" has no password`)
 }
 
 func TestThreeNodesOfDevStayOnLoopback(t *testing.T) {
@@ -81,14 +82,4 @@ func TestContainerKeepsItsDataInAVolumeThatOutlastsIt(t *testing.T) {
 		}
 		require.Equal(t, c.want, keptFolder(fstest.MapFS{"proc/self/mountinfo": {Data: []byte(mounts)}, (c.existing + "/n1")[1:]: {}}), c)
 	}
-}
-
-func TestContainerTakesItsUserAndDefinitionsFromRabbitMQsSettings(t *testing.T) {
-	defaults, err := rabbitDefaults(fstest.MapFS{
-		"etc/rabbitmq/definitions.json": {},
-		"etc/rabbitmq/rabbitmq.conf":    {Data: []byte("\ufeffdefault_user=shop\r\ndefault_pass = old\n# default_vhost = no\nheartbeat = 5")},
-		"etc/rabbitmq/conf.d/10.conf":   {Data: []byte(" default_pass = 'a#=b'\nmanagement.load_definitions = /opt/d.json # ours")},
-	})
-	require.NoError(t, err)
-	require.Equal(t, map[string]string{"RABBITMQ_DEFAULT_USER": "shop", "RABBITMQ_DEFAULT_PASS": "a#=b", definitionsVariable: "/opt/d.json"}, defaults)
 }

@@ -125,7 +125,7 @@ func (a *app) runDev(ctx context.Context, f *devFlags, given *pflag.FlagSet) (er
 // devSettings returns the settings of the nodes. The data of three nodes needs three in a container, too.
 func (a *app) devSettings(f *devFlags, given *pflag.FlagSet, dir string) ([]*config.Config, error) {
 	if !a.inContainer() || pathExists(dir, "n2") {
-		return f.settings(dir)
+		return f.settings(dir, a.founding(f.definitions, false))
 	}
 	if f.port == 0 {
 		return nil, usagef("--port: a container needs ports that are known; %s=false runs three nodes on free ones", containerVariable)
@@ -139,11 +139,11 @@ func (a *app) devSettings(f *devFlags, given *pflag.FlagSet, dir string) ([]*con
 
 // settings returns the settings of the three nodes. It checks the flags before it
 // looks for ports.
-func (f *devFlags) settings(dir string) ([]*config.Config, error) {
+func (f *devFlags) settings(dir string, founding config.Founding) ([]*config.Config, error) {
 	common := config.Default()
 	common.Node, common.LogLevel, common.LogStore = "n1", f.logLevel, f.logStore
 	common.Nodes, common.SQSKeyFile = devNodes, filepath.Join(dir, certs.SQSKeyFile)
-	common.Definitions = f.definitions
+	common.Definitions, common.Founding = f.definitions, founding
 	common.EncryptedDisks = true // so that the Terraform files of production work
 	if err := common.Validate(); err != nil {
 		return nil, usageError{err}
@@ -172,7 +172,7 @@ func (f *devFlags) settings(dir string) ([]*config.Config, error) {
 		c.Console = config.ConsoleWrite
 		all = append(all, &c)
 	}
-	if f.definitions != "" { // its users may close the cluster
+	if f.definitions != "" || founding.Login != "" { // users may close the cluster
 		all[0].Dev.Credentials = filepath.Join(dir, server.CredentialsFile)
 	}
 	return all, nil

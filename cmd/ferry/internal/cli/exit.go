@@ -66,6 +66,7 @@ var exits = []struct {
 	{context.Canceled, ExitInterrupted},
 	{errDiffers, ExitDiffers},
 	{server.ErrDefinitions, ExitUsage},
+	{server.ErrFounding, ExitUsage},
 	{client.ErrNoResponders, ExitNoResponder},
 	{client.ErrExpired, ExitExpired},
 	{client.ErrResponderLost, ExitLost},

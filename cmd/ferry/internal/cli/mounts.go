@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"fmt"
 	"io/fs"
 	"path"
 	"regexp"
@@ -20,21 +19,22 @@ var (
 	rabbitVolumes = []string{"/var/lib/rabbitmq/mnesia", "/var/lib/rabbitmq", "/bitnami/rabbitmq/mnesia", "/bitnami"}
 	// anonymousVolume matches the source of a volume that the next container does not get.
 	anonymousVolume = regexp.MustCompile(`/[0-9a-f]{64}(/_data)?$`)
-
-	confLine = regexp.MustCompile(`(?m)^[ \t\x{feff}]*([\w.]+)[ \t]*=[ \t]*(?:'([^'\n]*)'|([^#\n]*))`)
-	// confVariables has the variables for which the keys of rabbitmq.conf stand.
-	confVariables = map[string]string{
-		"default_user": "RABBITMQ_DEFAULT_USER", "default_pass": "RABBITMQ_DEFAULT_PASS", "default_vhost": "RABBITMQ_DEFAULT_VHOST",
-		"load_definitions": definitionsVariable, "management.load_definitions": definitionsVariable, "definitions.local.path": definitionsVariable,
-	}
 )
 
 // mountWarnings says what FerryMQ does not take from a path.
 var mountWarnings = []struct{ path, text string }{
 	{"/var/lib/rabbitmq/mnesia", "RabbitMQ's queues, users and messages are not read: see docs/rabbitmq.md to bring them over"},
-	{"/etc/rabbitmq/rabbitmq.conf", "only the default user, the default vhost and the path of the definitions count"},
+	{rabbitConf, "only the default user, the default vhost and the path of the definitions count"},
 	{"/etc/rabbitmq/rabbitmq.config", "it is not read: set FERRY_DEFINITIONS, FERRY_USER and FERRY_PASSWORD for its definitions and its user"},
 	{"/opt/elasticmq.conf", "it is not read: write its queues to a file of definitions, and set FERRY_DEFINITIONS"},
+}
+
+func (a *app) warnOfMounts() {
+	for _, m := range mountWarnings {
+		if a.inContainer() && pathExists(m.path) {
+			a.say("Warning: %s: %s.", m.path, m.text)
+		}
+	}
 }
 
 // keptFolder returns the folder that has the node's data, or else the first that outlasts the container:
@@ -61,28 +61,4 @@ func keptFolder(root fs.FS) string {
 		}
 	}
 	return cmp.Or(first, imageData)
-}
-
-// rabbitDefaults returns the defaults of variables that follow from the files in /etc/rabbitmq.
-func rabbitDefaults(root fs.FS) (map[string]string, error) {
-	const definitions = "etc/rabbitmq/definitions.json"
-	values := map[string]string{}
-	if _, err := fs.Stat(root, definitions); err == nil {
-		values[definitionsVariable] = "/" + definitions
-	}
-	for _, pattern := range []string{"etc/rabbitmq/rabbitmq.conf", "etc/rabbitmq/conf.d/*.conf"} {
-		files, _ := fs.Glob(root, pattern) // the pattern is valid
-		for _, file := range files {
-			text, err := fs.ReadFile(root, file)
-			if err != nil {
-				return nil, fmt.Errorf("%w: make the file readable, or do not mount it", err)
-			}
-			for _, m := range confLine.FindAllStringSubmatch(string(text), -1) {
-				if name, ok := confVariables[m[1]]; ok {
-					values[name] = m[2] + strings.TrimSpace(m[3])
-				}
-			}
-		}
-	}
-	return values, nil
 }

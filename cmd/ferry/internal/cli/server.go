@@ -16,13 +16,14 @@ func (a *app) server() *cobra.Command {
 		Long: "Run a node. On SIGTERM, SIGINT or SIGHUP it transfers its leadership, finishes running\n" +
 			"requests and ends with 0. A second SIGTERM or SIGINT ends it at once.\n\n" +
 			"Every flag is also an environment variable and a key of the file that --config\n" +
-			"names. A flag overrides the environment, the environment the file.",
+			"names. A flag overrides the environment, the environment the file.\n\n" +
+			"FERRY_USER and FERRY_PASSWORD close a new cluster, and give it an administrator.",
 	}
 	c.Flags().SortFlags = false
 	flags := config.Register(c.Flags())
 	show := c.Flags().Bool("print-config", false, "print the effective settings as a file for --config, and end")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
-		settings, err := config.Load(flags, a.Env)
+		settings, err := a.serverSettings(flags)
 		if err != nil {
 			return usageError{err}
 		}
@@ -30,7 +31,24 @@ func (a *app) server() *cobra.Command {
 			_, err := fmt.Fprint(a.Out, settings.Print())
 			return err
 		}
+		a.warnOfMounts()
 		return server.Run(cmd.Context(), settings, server.NewLogger(settings, a.Err), buildVersion())
 	}
 	return c
+}
+
+// serverSettings returns the settings of `ferry server`.
+func (a *app) serverSettings(flags *config.Flags) (*config.Config, error) {
+	c, err := config.Load(flags, a.Env)
+	if err != nil {
+		return nil, err
+	}
+	c.Founding = a.founding(c.Definitions, false)
+	if !a.inContainer() || c.TLSCert != "" || c.Founding.Login == "" && c.Founding.Definitions == "" {
+		return c, nil
+	}
+	// No client of a container is on loopback, so the password would otherwise work for none.
+	defaults := config.Default()
+	defaults.Founding, defaults.PasswordsWithoutTLS = c.Founding, true
+	return config.LoadOver(defaults, flags, a.Env)
 }

@@ -1,0 +1,287 @@
+package cli
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/internal/text/bom"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+// This file finds the default user, the default vhost and the definitions of `ferry dev` and `ferry server`.
+// In a container it also reads the variables and files of RabbitMQ's and Bitnami's images. No error repeats
+// any part of a password.
+
+const (
+	rabbitConf        = "/etc/rabbitmq/rabbitmq.conf"
+	rabbitConfFolder  = "/etc/rabbitmq/conf.d"
+	rabbitDefinitions = "/etc/rabbitmq/definitions.json"
+
+	settingsBytesMax = 1 << 20 // of one file
+	confFilesMax     = 256     // files can include each other
+	referencesMax    = 32      // in one value; keys can refer to each other
+)
+
+var (
+	confLine      = regexp.MustCompile(`^([\w.-]+)[ \t]*=[ \t]*(?:'([^']*)'|([^#]*))`)
+	confInclude   = regexp.MustCompile(`^include[ \t]+([^#\s]+)`)
+	confReference = regexp.MustCompile(`\$\([^)]+\)`)
+
+	definitionsKeys = []string{"load_definitions", "management.load_definitions", "definitions.local.path"}
+
+	// These match settings in forms that are not read, such as Erlang's terms, outside of comments.
+	otherPassword    = regexp.MustCompile(`(?i)^([^#%]*[^#%.\w])?default_(pass|users)`)
+	otherDefinitions = regexp.MustCompile(`(?i)^[^#%]*(load_definitions|definitions\.https\.url)`)
+)
+
+// foundValue is the value of a variable or of a key of rabbitmq.conf. It is zero if that is not set.
+type foundValue struct {
+	text, source string
+	err          error // why there is no text
+	// anyStart is set for the sources that the one node of `ferry dev` also applies to an existing volume.
+	// A release has ignored all others, so they must not change a cluster at its upgrade.
+	anyStart bool
+}
+
+// foundingReader reads the sources of a config.Founding.
+type foundingReader struct {
+	env  func(name string) string
+	root string // of the container's files; "" outside of a container
+
+	conf  map[string]foundValue // by key; the last file wins
+	files int
+
+	unreadable        error // a file exists, and cannot be read
+	unreadPassword    error
+	unreadDefinitions error
+}
+
+// founding returns what the environment gives a new cluster. See foundingReader.read for the arguments.
+func (a *app) founding(definitions string, oneOfDev bool) config.Founding {
+	r := foundingReader{env: func(name string) string { return a.env(name, "") }}
+	if a.inContainer() {
+		r.root = "/"
+	}
+	return r.read(definitions, oneOfDev)
+}
+
+// read reads all sources. definitions is the value of --definitions, and oneOfDev is set for the one node
+// of `ferry dev` in a container.
+func (r *foundingReader) read(definitions string, oneOfDev bool) config.Founding {
+	login, password := r.variable("FERRY_USER"), r.variable("FERRY_PASSWORD")
+	f := config.Founding{Named: login.source != ""}
+	own, defaultLogin := f.Named || password.source != "", "guest"
+	var host, file foundValue
+	if r.root != "" {
+		r.readConfs()
+		login = cmp.Or(login, r.variable("RABBITMQ_DEFAULT_USER"), r.key("default_user"), r.variable("RABBITMQ_USERNAME"))
+		password = cmp.Or(password, r.variable("RABBITMQ_DEFAULT_PASS"), r.key("default_pass"))
+		if password.source == "" { // Bitnami's
+			password, defaultLogin = r.variable("RABBITMQ_PASSWORD"), cmp.Or(r.env("RABBITMQ_USER"), "user")
+			password.anyStart = false
+		}
+		host = cmp.Or(r.variable("RABBITMQ_DEFAULT_VHOST"), r.key("default_vhost"), r.variable("RABBITMQ_VHOST"))
+		if definitions == "" {
+			file = r.definitions()
+		}
+	}
+	f.Definitions, f.DefinitionsAtAnyStart = file.text, oneOfDev && file.anyStart
+	if _, err := vhost.Parse(cmp.Or(host.text, "/")); err != nil {
+		host.err = fmt.Errorf("%s: %w", host.source, err)
+	} else {
+		f.Vhost = host.text
+	}
+	wrongUser := cmp.Or(login.err, password.err)
+	switch {
+	case wrongUser != nil:
+	case password.text != "":
+		f.Login, f.Password = cmp.Or(login.text, defaultLogin), access.NewSecret(password.text)
+		f.Source, f.UserAtAnyStart = password.source, oneOfDev && password.anyStart
+	case password.source != "":
+		wrongUser = fmt.Errorf("%s: the password is empty", password.source)
+	case login.text != "":
+		wrongUser = cmp.Or(r.unreadPassword, fmt.Errorf("%s: the user %q has no password: set FERRY_PASSWORD or RABBITMQ_DEFAULT_PASS", login.source, login.text))
+	}
+	f.Mistake = cmp.Or(r.unreadable, host.err, file.err)
+	if own {
+		f.Mistake = cmp.Or(f.Mistake, wrongUser)
+	}
+	f.Unused = cmp.Or(wrongUser, r.unreadPassword)
+	if definitions == "" && file.text == "" {
+		f.Unused = cmp.Or(f.Unused, r.unreadDefinitions)
+	}
+	return f
+}
+
+// variable returns the value of a variable, or else the only line of the file that NAME_FILE names.
+func (r *foundingReader) variable(name string) foundValue {
+	if text := r.env(name); text != "" {
+		return foundValue{text: text, source: name, anyStart: true}
+	}
+	if name += "_FILE"; r.env(name) == "" {
+		return foundValue{}
+	}
+	text, _, err := r.readText(r.env(name))
+	if text = strings.TrimRight(text, "\r\n"); err == nil && (text == "" || strings.ContainsAny(text, "\n\x00")) {
+		err = errors.New("the file must have one line of text")
+	}
+	if err != nil {
+		return foundValue{source: name, err: fmt.Errorf("%s: %w", name, err)}
+	}
+	return foundValue{text: text, source: name}
+}
+
+// readText returns the text of a file, and whether it needed no conversion. Its error does not have the
+// name, which may be a misplaced password.
+func (r *foundingReader) readText(name string) (_ string, plain bool, _ error) {
+	f, err := os.Open(path.Join(r.root, name))
+	if err != nil {
+		return "", false, errors.Unwrap(err)
+	}
+	defer func() { _ = f.Close() }() // only read
+	data, err := io.ReadAll(io.LimitReader(f, settingsBytesMax+1))
+	if err != nil {
+		return "", false, errors.Unwrap(err)
+	} else if len(data) > settingsBytesMax {
+		return "", false, fmt.Errorf("the file is larger than %d bytes", settingsBytesMax)
+	}
+	text, err := io.ReadAll(bom.Decode(bufio.NewReader(bytes.NewReader(data))))
+	text = bom.WithLF(text)
+	return string(text), bytes.HasSuffix(data, text), err
+}
+
+// definitions returns the path of the file that RabbitMQ would load.
+func (r *foundingReader) definitions() foundValue {
+	file := r.key(definitionsKeys[0])
+	if (file.source == "" || file.text == rabbitDefinitions) && pathExists(r.root, rabbitDefinitions) {
+		return foundValue{text: rabbitDefinitions, anyStart: true}
+	}
+	if slices.Contains([]string{"yes", "true", "1"}, strings.ToLower(r.env("RABBITMQ_LOAD_DEFINITIONS"))) {
+		return cmp.Or(file, foundValue{text: cmp.Or(r.env("RABBITMQ_DEFINITIONS_FILE"), "/app/load_definition.json")})
+	}
+	return file
+}
+
+// readConfs reads all files of settings.
+func (r *foundingReader) readConfs() {
+	r.conf = map[string]foundValue{}
+	for _, folder := range []string{"/opt/bitnami/rabbitmq/etc/rabbitmq", "/bitnami/rabbitmq/conf"} {
+		r.readMatches(folder+"/rabbitmq.conf", folder+"/custom.conf", folder+"/conf.d/*.conf", folder+"/*.config")
+	}
+	r.readMatches(rabbitConf, "/etc/rabbitmq/rabbitmq.config", "/etc/rabbitmq/advanced.config")
+	for _, name := range []string{"RABBITMQ_CONFIG_FILE", "RABBITMQ_CONF_FILE", "RABBITMQ_ADVANCED_CONFIG_FILE"} {
+		if file := r.env(name); file != "" && !r.readMatches(file+".conf", file+".config") && !r.readMatches(file) {
+			r.noteUnread(name, file+" is missing")
+		}
+	}
+	r.readMatches(rabbitConfFolder + "/*.conf")
+	if files := r.env("RABBITMQ_CONFIG_FILES"); files != "" {
+		if info, err := os.Stat(path.Join(r.root, files)); err == nil && info.IsDir() {
+			r.readMatches(files + "/*.conf")
+		} else if !r.readMatches(files) {
+			r.noteUnread("RABBITMQ_CONFIG_FILES", files+" is missing")
+		}
+	}
+	for _, name := range []string{"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "RABBITMQ_SERVER_START_ARGS"} {
+		r.noteOtherForms(name, r.env(name))
+	}
+	if name := "RABBITMQ_HASHED_PASSWORD"; r.env(name) != "" {
+		r.noteUnread(name, "a hash is not read")
+	}
+}
+
+// readMatches reads the files that match the patterns, and reports whether there are any.
+func (r *foundingReader) readMatches(patterns ...string) (found bool) {
+	for _, pattern := range patterns {
+		files, _ := fs.Glob(os.DirFS(r.root), path.Join("/", pattern)[1:]) // a malformed pattern matches nothing
+		for _, file := range files {
+			found = true
+			r.readConf("/" + file)
+		}
+	}
+	return found
+}
+
+func (r *foundingReader) readConf(file string) {
+	if r.files++; r.files > confFilesMax {
+		r.noteUnread(file, "too many files are included")
+		return
+	}
+	usual := file == rabbitConf || path.Dir(file) == rabbitConfFolder && path.Ext(file) == ".conf"
+	text, plain, err := r.readText(file)
+	switch {
+	case err != nil && usual:
+		r.unreadable = fmt.Errorf("%s: %w: make the file readable, or do not mount it", file, err)
+	case err != nil:
+		r.noteUnread(file, err.Error())
+	case strings.Contains(text, "\x00"):
+		r.noteUnread(file, "it is neither UTF-8, nor UTF-16 with a byte-order mark")
+	}
+	for i, line := range strings.Split(text, "\n") {
+		line, source := strings.Trim(line, " \t\r\ufeff"), fmt.Sprintf("%s:%d", file, i+1)
+		if m := confInclude.FindStringSubmatch(line); m != nil {
+			if !path.IsAbs(m[1]) {
+				m[1] = path.Join(path.Dir(file), m[1])
+			}
+			if !r.readMatches(m[1]) && !strings.Contains(m[1], "*") {
+				r.noteUnread(source, m[1]+" is missing")
+			}
+			continue
+		}
+		var key string
+		if m := confLine.FindStringSubmatch(line); m != nil {
+			if key = m[1]; slices.Contains(definitionsKeys, key) {
+				key = definitionsKeys[0]
+			}
+			r.conf[key] = foundValue{text: m[2] + strings.TrimSpace(m[3]), source: m[1] + " in " + source, anyStart: usual && plain}
+			line = key
+		}
+		if key != "default_pass" && key != definitionsKeys[0] {
+			r.noteOtherForms(source, line)
+		}
+	}
+}
+
+func (r *foundingReader) noteOtherForms(source, text string) {
+	if otherPassword.MatchString(text) {
+		r.noteUnread(source, "a password in this form is not read")
+	}
+	if otherDefinitions.MatchString(text) {
+		r.unreadDefinitions = fmt.Errorf("%s: definitions in this form are not read, and they may have users: set %s", source, definitionsVariable)
+	}
+}
+
+// noteUnread keeps the first source that may have a password, and is not read.
+func (r *foundingReader) noteUnread(source, why string) {
+	r.unreadPassword = cmp.Or(r.unreadPassword, fmt.Errorf("%s: %s: correct or remove it, or set FERRY_USER and FERRY_PASSWORD", source, why))
+}
+
+// key returns the value of a key. As in RabbitMQ, $(NAME) stands for another key, or else for a variable.
+func (r *foundingReader) key(name string) foundValue {
+	v := r.conf[name]
+	for count := 0; confReference.MatchString(v.text); count++ {
+		reference := confReference.FindString(v.text)
+		other := strings.TrimSpace(reference[2 : len(reference)-1])
+		text := cmp.Or(r.conf[other].text, r.env(other))
+		if text == "" || count == referencesMax {
+			return foundValue{source: v.source, err: fmt.Errorf("%s: the name in $(...) has no value: set that variable", v.source)}
+		}
+		v.text = strings.Replace(v.text, reference, text, 1)
+	}
+	if strings.HasPrefix(v.text, "encrypted:") {
+		return foundValue{source: v.source, err: fmt.Errorf("%s: an encrypted value is not read: set FERRY_USER and FERRY_PASSWORD", v.source)}
+	}
+	return v
+}

@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/pflag"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/internal/config"
+)
+
+// service has the variables of a container, and its files by their absolute paths.
+type service map[string]string
+
+func (s service) founding(t *testing.T) config.Founding {
+	r := foundingReader{root: t.TempDir(), env: func(name string) string { return s[name] }}
+	for name, text := range s {
+		if path := filepath.Join(r.root, name); name[0] == '/' {
+			require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o700))
+			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
+		}
+	}
+	return r.read("", true)
+}
+
+func TestContainerFindsItsPasswordInEverySource(t *testing.T) {
+	const conf = "# ours\ndefault_user = shop\ndefault_pass = s3cret\n"
+	wide := func(text string) string { return "\xff\xfe" + strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
+	for closesVolume, services := range map[bool][]service{
+		true: {
+			{"FERRY_USER": "shop", "FERRY_PASSWORD": "s3cret", "RABBITMQ_DEFAULT_PASS_FILE": "/missing"},
+			{"RABBITMQ_DEFAULT_USER": "shop", "RABBITMQ_DEFAULT_PASS": "s3cret", "RABBITMQ_PASSWORD": "other", rabbitConf: "default_pass = $(NO)"},
+			{rabbitConf: conf + "mqtt.default_pass = other\n# default_pass: old", "/etc/rabbitmq/advanced.config": "%% {default_pass, x}"},
+			{rabbitConf: "cluster_name = shop\ndefault_user = $(cluster_name)\ndefault_pass = s$(A)r$(B)", "A": "3c", "B": "et"},
+		},
+		false: {
+			{"RABBITMQ_USERNAME": "shop", "RABBITMQ_PASSWORD": "s3cret"},
+			{"RABBITMQ_USERNAME": "shop", "RABBITMQ_PASSWORD_FILE": "/p", "/p": "s3cret"},
+			{"RABBITMQ_DEFAULT_USER_FILE": "/u", "/u": "shop\n", "RABBITMQ_DEFAULT_PASS_FILE": "/p", "/p": wide("s3cret\r\n")},
+			{"RABBITMQ_CONFIG_FILE": "/c/my.conf", "/c/my.conf": conf},
+			{"RABBITMQ_CONFIG_FILE": "/c/my", "/c/my.conf": conf},
+			{"RABBITMQ_CONFIG_FILES": "/c", "/c/my.conf": conf},
+			{"/bitnami/rabbitmq/conf/custom.conf": conf},
+			{rabbitConf: "include more/*.conf", "/etc/rabbitmq/more/a.conf": conf},
+			{rabbitConf: wide(conf)},
+			{rabbitConf: strings.ReplaceAll(conf, "\n", "\r")},
+		},
+	} {
+		for _, s := range services {
+			f := s.founding(t)
+			require.NoError(t, cmp.Or(f.Mistake, f.Unused), s)
+			require.Equal(t, "shop:s3cret", f.Login+":"+f.Password.Reveal(), s)
+			require.Equal(t, closesVolume, f.UserAtAnyStart, s)
+		}
+	}
+	require.Equal(t, "user", service{"RABBITMQ_PASSWORD": "s3cret"}.founding(t).Login)
+}
+
+func TestPasswordThatCannotBeReadIsReportedWithoutItsText(t *testing.T) {
+	for want, s := range map[string]service{
+		"PASS_FILE: no such file": {"RABBITMQ_DEFAULT_PASS_FILE": "s3cret"},
+		"one line":                {"FERRY_PASSWORD_FILE": "/p", "/p": "s3cret\nmore"},
+		"has no password":         {"RABBITMQ_USERNAME": "shop"},
+		"HASHED_PASSWORD":         {"RABBITMQ_HASHED_PASSWORD": "s3cret"},
+		"ERL_ARGS":                {"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": `-rabbit default_pass "s3cret"`},
+		"/my is missing":          {"RABBITMQ_CONFIG_FILE": "/my"},
+		"conf:1: the name":        {rabbitConf: "default_pass = $(s3cret)"},
+		"has no value":            {rabbitConf: "default_pass = s3cret$(default_pass)"},
+		"is empty":                {rabbitConf: "default_pass = #s3cret"},
+		"encrypted":               {rabbitConf: "default_pass = encrypted:s3cret"},
+		"conf:2: a password":      {rabbitConf: "\ndefault_pass: s3cret"},
+		"conf:1: a password":      {rabbitConf: "default_users.shop.password = s3cret"},
+		"neither UTF-8":           {rabbitConf: "d\x00e\x00"},
+		"too many":                {rabbitConf: "include rabbitmq.conf"},
+		"config:1: a password":    {"/etc/rabbitmq/rabbitmq.config": `[{rabbit, [{default_pass, <<"s3cret">>}]}].`},
+		definitionsVariable:       {"/etc/rabbitmq/rabbitmq.config": `[{rabbit, [{load_definitions, "/d.json"}]}].`},
+	} {
+		f := s.founding(t)
+		require.Empty(t, f.Login, s)
+		require.ErrorContains(t, f.Unused, want)
+		require.NotContains(t, f.Unused.Error(), "s3cret")
+	}
+}
+
+func TestContainerTakesItsUserAndDefinitionsFromRabbitMQsSettings(t *testing.T) {
+	f := service{
+		rabbitDefinitions:             "",
+		rabbitConf:                    "\ufeffdefault_user=shop\r\ndefault_pass = old\n# default_vhost = no\nheartbeat = 5",
+		rabbitConfFolder + "/10.conf": " default_pass = 'a#=b'\nmanagement.load_definitions = /opt/d.json # ours",
+	}.founding(t)
+	require.Equal(t, []string{"shop", "a#=b", "", "/opt/d.json"}, []string{f.Login, f.Password.Reveal(), f.Vhost, f.Definitions})
+	require.True(t, f.DefinitionsAtAnyStart)
+	require.Equal(t, config.Founding{Definitions: "/app/load_definition.json"}, service{"RABBITMQ_LOAD_DEFINITIONS": "yes"}.founding(t))
+}
+
+func TestServerTakesThePasswordOnlyForANewCluster(t *testing.T) {
+	for _, c := range []struct {
+		env        service
+		login      string
+		withoutTLS bool
+	}{
+		{service{"FERRY_PASSWORD": "p"}, "guest", false},
+		{service{"RABBITMQ_DEFAULT_PASS": "p"}, "", false},
+		{service{containerVariable: "true", "RABBITMQ_DEFAULT_PASS": "p"}, "guest", true},
+		{service{containerVariable: "true", "FERRY_PASSWORD": "p", "FERRY_PASSWORDS_WITHOUT_TLS": "false"}, "guest", false},
+	} {
+		c.env["FERRY_BOOTSTRAP_EXPECT"], c.env["FERRY_NODE"] = "1", "n1"
+		a := &app{Streams: Streams{Env: func(name string) (string, bool) { return c.env[name], true }}}
+		got, err := a.serverSettings(config.Register(pflag.NewFlagSet("server", pflag.ContinueOnError)))
+		require.NoError(t, err)
+		require.Equal(t, c.login, got.Founding.Login, c)
+		require.Equal(t, c.withoutTLS, got.PasswordsWithoutTLS, c)
+		require.False(t, got.Founding.UserAtAnyStart)
+	}
+}

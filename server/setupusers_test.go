@@ -1,0 +1,165 @@
+package server_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/stretchr/testify/require"
+
+	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/testkit/ports"
+	"github.com/ferrymq/ferrymq/server"
+	"github.com/ferrymq/ferrymq/transport/access"
+)
+
+func defaultUser(login, password string) config.Founding {
+	return config.Founding{Login: login, Password: access.NewSecret(password), Source: "RABBITMQ_DEFAULT_PASS", Vhost: "/shop"}
+}
+
+// awaitWarning waits until the status at an open node has a warning with a text.
+func awaitWarning(t *testing.T, at *config.Config, node, kind, text string) {
+	conn, err := client.Dial(t.Context(), "ferry://"+at.Listen, client.WithFollowLeader(false))
+	require.NoError(t, err)
+	defer conn.Close()
+	require.Eventually(t, func() bool {
+		info, _ := conn.Cluster(t.Context())
+		return slices.ContainsFunc(info.Warnings, func(w client.NodeWarning) bool {
+			return w.Node == node && w.Kind == kind && strings.Contains(w.Problem+w.Remedy, text)
+		})
+	}, time.Minute, 10*time.Millisecond, "%s on %s", kind, node)
+}
+
+func TestClusterIsNeverOpenIfOneFounderHasAPassword(t *testing.T) {
+	t.Parallel()
+	all := []*config.Config{setupConfig(t, ""), setupConfig(t, ""), setupConfig(t, "")}
+	for i, c := range all {
+		c.Node, c.BootstrapExpect, c.Join = fmt.Sprint("n", i+1), 3, []string{all[0].Gossip}
+	}
+	all[2].Founding, all[2].HTTP = defaultUser("app", "s3cret"), ports.ForTest(t)
+	nodes := []setupNode{beginSetup(t, all[0]), beginSetup(t, all[2])}
+	metrics, err := http.Get("http://" + all[2].HTTP + "/metrics")
+	require.NoError(t, err)
+	require.NoError(t, metrics.Body.Close())
+	require.Equal(t, http.StatusServiceUnavailable, metrics.StatusCode)
+
+	early, err := client.Dial(t.Context(), "ferry://"+all[0].Listen)
+	require.NoError(t, err)
+	defer early.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	created := make(chan error, 1)
+	go func() { created <- early.CreateTopic(ctx, "early", client.TopicSettings{}) }()
+
+	for _, n := range append(nodes, beginSetup(t, all[1])) {
+		defer n.Stop() // together, because the last one cannot transfer its leadership
+		n.awaitReady()
+	}
+	cancel()
+	require.Error(t, <-created)
+	for _, c := range all {
+		require.Eventually(t, func() bool { return logInToShop(c, "app:s3cret") == nil }, time.Minute, 100*time.Millisecond)
+		require.ErrorIs(t, logInToShop(c, "guest:guest"), amqp.ErrCredentials)
+	}
+}
+
+func TestNodeThatEndsBeforeItsFirstUsersStaysClosedAndAddsThemLater(t *testing.T) {
+	t.Parallel()
+	c := setupConfig(t, "")
+	c.Founding, c.MachineVersion = defaultUser("app", "s3cret"), 3 // it has no passwords
+	n := beginSetup(t, c)
+	require.Eventually(t, func() bool { return strings.Contains(fmt.Sprint(n.Ready(false)), "first users") }, time.Minute, 5*time.Millisecond)
+	n.end()
+
+	c.Founding, c.MachineVersion = config.Founding{}, 0
+	n = beginSetup(t, c).awaitReady()
+	require.Error(t, logInToShop(c, "guest:guest"))
+	n.end()
+
+	c.Founding = defaultUser("app", "s3cret")
+	beginSetup(t, c).awaitReady()
+	require.NoError(t, logInToShop(c, "app:s3cret"))
+}
+
+func TestPasswordSettingDoesNotCloseARunningCluster(t *testing.T) {
+	t.Parallel()
+	old := setupConfig(t, "")
+	beginSetup(t, old).awaitReady().end()
+	for text, f := range map[string]config.Founding{
+		"RABBITMQ_DEFAULT_PASS": defaultUser("app", "s3cret"),
+		shopExport:              {Definitions: shopExport},
+		"missing.json":          {Definitions: filepath.Join(t.TempDir(), "missing.json")},
+		"unreadable":            {Mistake: errors.New("unreadable")},
+	} {
+		old.Founding = f
+		n := beginSetup(t, old).awaitReady()
+		awaitWarning(t, old, "n1", "password_ignored", text)
+		n.end()
+	}
+
+	empty := setupConfig(t, "")
+	empty.Node, empty.BootstrapExpect, empty.Join, empty.Founding = "n2", 3, []string{old.Gossip}, defaultUser("app", "s3cret")
+	defer beginSetup(t, old).awaitReady().Stop()
+	defer beginSetup(t, empty).awaitReady().Stop()
+	awaitWarning(t, old, "n2", "password_ignored", "ferry user remove anonymous")
+	require.NoError(t, logInToShop(empty, "any:thing"))
+}
+
+func TestNodeThatWouldFoundASecondClusterWarns(t *testing.T) {
+	t.Parallel()
+	first, added := setupConfig(t, ""), setupConfig(t, "")
+	added.Node, added.BootstrapExpect, added.Join = "n2", 0, []string{first.Gossip}
+	defer beginSetup(t, first).awaitReady().Stop()
+	defer beginSetup(t, added).awaitReady().Stop()
+	awaitWarning(t, added, "n1", "bootstraps_alone", "--join")
+}
+
+func TestPasswordThatCannotBeUsedStopsTheFirstStart(t *testing.T) {
+	t.Parallel()
+	c := setupConfig(t, "")
+	for _, c.Founding = range []config.Founding{
+		{Mistake: errors.New("unreadable")}, {Unused: errors.New("encrypted")}, defaultUser("app", strings.Repeat("x", access.MaxPasswordBytes+1)),
+	} {
+		_, err := server.Supervise(c, slog.New(slog.DiscardHandler), "test")
+		require.ErrorIs(t, err, server.ErrFounding)
+	}
+}
+
+func TestLeftoverGuestIsNoAdministratorBesideTheUsersOfAFile(t *testing.T) {
+	t.Parallel()
+	const hash = `"password_hash":"c2FsdL7ekDhtRQzqi3e4IviIcGXk5avxMsL53M/Mf71Mul41"` // of "secret"
+	for name, c := range map[string]struct {
+		entry, password string
+		named, added    bool
+	}{
+		"not in the file":      {`"name":"other"`, "guest", false, false},
+		"no administrator":     {`"name":"guest","password":"guest","tags":"management"`, "guest", false, false},
+		"changed in the file":  {`"name":"guest","tags":"administrator",` + hash, "guest", false, false},
+		"without a password":   {`"name":"guest","tags":"administrator","password_hash":""`, "guest", false, false},
+		"administrator":        {`"name":"guest","password":"guest","tags":["administrator"]`, "guest", false, true},
+		"named by FERRY_USER":  {`"name":"other"`, "guest", true, true},
+		"another default user": {`"name":"other"`, "s3cret", false, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			conf := setupConfig(t, definitionsFile(t, `{"rabbit_version":"4.0.0","users":[{"name":"app",`+hash+`},{`+c.entry+`}]}`))
+			conf.Founding = defaultUser("guest", c.password)
+			conf.Founding.Named = c.named
+			beginSetup(t, conf).awaitReady()
+			if err := logInToShop(conf, "guest:"+c.password); c.added {
+				require.NoError(t, err)
+			} else {
+				require.ErrorIs(t, err, amqp.ErrCredentials)
+			}
+		})
+	}
+}
