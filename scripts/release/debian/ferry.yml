@@ -4,6 +4,7 @@
 # everyone. For a secured cluster of three, change it before the first start, as the section "systemd"
 # of /usr/share/doc/ferrymq/docs/operating.md shows.
 data: /var/lib/ferry
+# When you add nodes, replace the next line by join, with their gossip addresses.
 bootstrap-expect: 1
 
 # The ports for HTTP and SQS clients, and for RabbitMQ's clients:
