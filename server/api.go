@@ -27,8 +27,8 @@ import (
 )
 
 // doors returns the doors of --api. The last one gets the requests that no other owns.
-func doors(a httpAccess, b *budget.Budget, version string) []door.Door {
-	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Console: consoleURL(a.conf, a.conf.HTTP)}
+func doors(a httpAccess, b *budget.Budget, version string, log *slog.Logger) []door.Door {
+	rabbit := management.Options{Version: version, Rules: a.Rules, Memory: &b.Connections, AMQP: a.conf.AMQP, Console: consoleURL(a.conf, a.conf.HTTP), Logger: log}
 	return []door.Door{httpapi.Door{}, management.New(rabbit), sqs.New(sqs.Options{EncryptedDisks: a.conf.EncryptedDisks})}
 }
 
@@ -48,7 +48,7 @@ func startAPI(a httpAccess, open <-chan struct{}, sec *security, b *budget.Budge
 		hosts = append(hosts, u.Hostname())
 	}
 	port := door.Open(l, door.Options{
-		Doors: doors(a, b, version), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
+		Doors: doors(a, b, version, log), Node: doorNode{a}, URL: c.APIURL, Hosts: hosts, Logger: log,
 		Connections: filesOf(c).api, Budget: b, MessageMax: int(c.LargestBody()),
 		Encrypt: func(l net.Listener) net.Listener { return sec.tls.Listener(l, sec.refusals) }, RequireTLS: sec.tls.Required(),
 	})

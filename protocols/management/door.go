@@ -14,6 +14,7 @@ import (
 	"errors"
 	"fmt"
 	"html"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -38,6 +39,7 @@ type Options struct {
 	Memory  *budget.Pool         // for the samples from which rates are computed
 	AMQP    string               // the address on which the node serves AMQP; without a port: none
 	Console string               // the URL of the node's web console; likewise
+	Logger  *slog.Logger         // for the messages that a change of policies deletes
 }
 
 // Door serves the routes.

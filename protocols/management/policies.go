@@ -2,7 +2,10 @@ package management
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
+	"strings"
+	"time"
 
 	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
@@ -62,10 +65,36 @@ func (k policyKind) put(c *call) error {
 	if err != nil {
 		return err
 	}
-	return c.done(len(found) == 0, declaration.SetPolicy(c.Context(), c.conn, access.Policy{Vhost: string(c.vhost), Name: c.path["name"],
-		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: b.Definition}))
+	p := access.Policy{Vhost: string(c.vhost), Name: c.path["name"],
+		Operator: k.operator, Pattern: *b.Pattern, ApplyTo: b.ApplyTo, Priority: b.Priority, Definition: b.Definition}
+	if declaration.CheckPolicy(p) == nil {
+		c.warnOfLosses(func(x *access.Extras) { x.SetPolicy(p) })
+	}
+	return c.done(len(found) == 0, declaration.SetPolicy(c.Context(), c.conn, p))
 }
 
 func (k policyKind) delete(c *call) error {
-	return c.done(false, declaration.DeletePolicy(c.Context(), c.conn, access.Policy{Vhost: string(c.vhost), Name: c.path["name"], Operator: k.operator}))
+	p := access.Policy{Vhost: string(c.vhost), Name: c.path["name"], Operator: k.operator}
+	c.warnOfLosses(func(x *access.Extras) { declaration.RemovePolicy(x, p) })
+	return c.done(false, declaration.DeletePolicy(c.Context(), c.conn, p))
+}
+
+// Limits of warnOfLosses.
+const (
+	lossesTime   = 2 * time.Second
+	lossesLogged = 10
+)
+
+// warnOfLosses logs the messages that a change of policies deletes. RabbitMQ's answer has no place for that.
+func (c *call) warnOfLosses(change func(*access.Extras)) {
+	ctx, cancel := context.WithTimeout(c.Context(), lossesTime)
+	defer cancel()
+	if id, err := c.conn.Identity(ctx); err != nil || id.Rights == nil || !id.Rights.Admin {
+		return // the change is refused
+	}
+	losses, _ := declaration.Losses(ctx, c.conn, c.vhost, change) // an error must not keep a policy from being mended
+	if len(losses) > 0 {
+		c.o.Logger.Warn("a change of a policy deletes messages", "vhost", string(c.vhost), "policy", c.path["name"],
+			"count", len(losses), "losses", strings.Join(losses[:min(len(losses), lossesLogged)], "; "))
+	}
 }
