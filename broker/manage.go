@@ -54,6 +54,7 @@ func decodeQueueCreate(in *intake, payload []byte) (command.Command, error) {
 	if err == nil {
 		x.Options, err = in.firstOptions(m.Options)
 		x.PolicyOwner = in.routeOwner(x.Queue, &x.Options, &x.Settings)
+		x.Escapes = in.escapes(x.Queue, x.Options.Labels)
 	}
 	return x, err
 }
@@ -160,6 +161,7 @@ func decodeSubscribe(in *intake, payload []byte) (command.Command, error) {
 	}
 	if err == nil {
 		x.Options, err = in.firstOptions(m.Options)
+		x.Escapes = in.escapes(x.Queue, nil) // a subscription cannot have the limits of a policy
 	}
 	return x, err
 }

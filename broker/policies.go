@@ -1,13 +1,16 @@
 package broker
 
 import (
+	"fmt"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// The dead-letter exchange or alternate of a policy has the rights of the administrator who set the policy.
+// The dead-letter exchange or alternate of a policy has the rights of an administrator, its owner.
 // A client cannot claim that: the node chooses the policy itself, and names its owner only in a command
 // that has exactly the policy's target.
 
@@ -17,12 +20,36 @@ func (in *intake) policyOf(name string, labels []api.Label, isExchange bool) pol
 	if len(r.rules.Extras().Policies) == 0 || !r.may(access.Manage, name) || in.require(command.VersionPolicies, "a policy") != nil {
 		return policy.Choice{}
 	}
-	byName := map[string]string{}
-	for _, l := range labels {
-		byName[l.Name] = l.Value
+	c, _ := policy.ForLabels(r.rules.Extras(), name, policy.LabelMap(labels), isExchange)
+	if c.Owner != "" {
+		c.Owner = r.rules.PolicyOwner(c.Owner)
 	}
-	c, _ := policy.ForLabels(r.rules.Extras(), name, byName, isExchange)
 	return c
+}
+
+// escapes returns command.QueueCreate.Escapes. The default vhost also has the queues of Go, HTTP and SQS
+// programs, to which no policy applies. These programs cannot log in with a password.
+func (in *intake) escapes(queue string, labels []api.Label) string {
+	r := in.c.rights
+	if r.user.Admin || len(r.rules.Extras().Policies) == 0 || !r.may(access.Manage, queue) || in.require(command.VersionEnforcedPolicies, "a policy") != nil {
+		return ""
+	}
+	d := policy.ReadLabels(queue, policy.LabelMap(labels))
+	if d.Type == "" && vhost.Of(queue) == vhost.Default && !r.rules.ByPassword(in.c.principal) {
+		return ""
+	}
+	return policy.Escaped(r.rules.Extras(), queue, d)
+}
+
+// checkLabels refuses to give a queue a declaration that lacks its operator policy. The state machine
+// relies on that label, and refuses to remove it.
+func (r rights) checkLabels(queue string, labels []api.Label) string {
+	if d := policy.ReadLabels(queue, policy.LabelMap(labels)); d.Type != "" && r.may(access.Manage, queue) {
+		if name := policy.Escaped(r.rules.Extras(), queue, d); name != "" {
+			return fmt.Sprintf("%s, which a label %s without the operator policy %q needs", r.need("", access.Admin), vhost.DeclarationLabel, name)
+		}
+	}
+	return ""
 }
 
 // alternateOwner returns command.ExchangeCreate.PolicyOwner.

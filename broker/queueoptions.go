@@ -83,10 +83,13 @@ func (r rights) checkQueueCreate(x *command.QueueCreate) string {
 }
 
 func (r rights) checkQueueOptions(x *command.QueueOptions) string {
-	return r.checkOptions(x.Queue, &x.Change.Set)
+	return cmp.Or(r.checkLabels(x.Queue, x.Change.Set.Labels), r.checkOptions(x.Queue, &x.Change.Set))
 }
 
 func (r rights) checkQueueChange(x *command.QueueChange) string {
+	if why := r.checkLabels(x.Queue, x.Change.Options.Set.Labels); why != "" {
+		return why
+	}
 	if x.PolicyOwner != "" {
 		return r.need(x.Queue, access.Manage)
 	}

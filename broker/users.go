@@ -100,6 +100,9 @@ func readExtras(r rights) transport.QueryReply {
 		Vhosts:   slices.DeleteFunc(slices.Clone(all.Vhosts), func(v access.Vhost) bool { return hidden(v.Name) }),
 		Policies: slices.DeleteFunc(slices.Clone(all.Policies), func(p access.Policy) bool { return hidden(p.Vhost) }),
 	}
+	for i, p := range visible.Policies { // clients repeat their updates until the queues have this owner
+		visible.Policies[i].Owner = r.rules.PolicyOwner(p.Owner)
+	}
 	return transport.QueryReply{Stale: true, Body: transport.AccessDocument{Extras: visible.Encode()}.AppendTo(nil)}
 }
 

@@ -11,8 +11,7 @@ import (
 	"github.com/ferrymq/ferrymq/transport/api"
 )
 
-// hiddenName replaces the name of a queue or topic on which the user has no right.
-const hiddenName = "(hidden)"
+const hiddenName = api.HiddenName
 
 func (r rights) shown(name string) string {
 	if name == "" || r.may(access.Any, name) {

@@ -70,11 +70,19 @@ func (s *State) setAccess(c *command.AccessSet) Result {
 		s.access.Revoked = rules.Revision()
 	}
 	s.retireSessionsOf(users)
+	s.reviewOwners(old)
+	return Result{Value: rules.Revision()}
+}
+
+// reviewOwners applies a change of the rules to takes and feeds.
+func (s *State) reviewOwners(old *access.Rules) {
+	if s.version.EnforcesPolicies() {
+		s.passPolicyFeeds(old)
+	}
 	reviewTakes(s)
 	reviewBindings(s)
 	reviewSchedules(s)
 	s.reviewSubscriptions()
-	return Result{Value: rules.Revision()}
 }
 
 // completeChange adds to a change without extras what its client may not know: the pattern
@@ -198,6 +206,7 @@ func (s *State) adopt(q *queue, x *session) {
 // ReplaceAccess replaces the users of a state that StartNewCluster gets next. It returns the
 // number of subscriptions that are stopped.
 func ReplaceAccess(s *State, a Access) (stopped int) {
+	old := s.access.Rules
 	if s.access = a; a.HasUsers() {
 		s.raiseVersion(command.VersionUsers)
 	} else {
@@ -209,6 +218,7 @@ func ReplaceAccess(s *State, a Access) (stopped int) {
 	if a.Rules.Extended() {
 		s.raiseVersion(command.VersionExtras)
 	}
+	s.passPolicyFeeds(old)
 	reviewBindings(s)
 	reviewSchedules(s)
 	return s.reviewSubscriptions()

@@ -287,4 +287,7 @@ func (s *State) raiseVersion(v command.Version) {
 	if !was.LimitsIsolation() && v.LimitsIsolation() {
 		s.adoptSuspects()
 	}
+	if !was.EnforcesPolicies() && v.EnforcesPolicies() {
+		s.passPolicyFeeds(nil)
+	}
 }

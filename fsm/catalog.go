@@ -110,10 +110,7 @@ func (s *State) takeCopy(x *command.Copy) Result {
 	s.layout, s.access = c.Layout, c.Access
 	if s.access != old {
 		s.retireSessionsOf(s.revokedSince(old))
-		reviewTakes(s)
-		reviewBindings(s)
-		reviewSchedules(s)
-		s.reviewSubscriptions()
+		s.reviewOwners(old.Rules)
 	}
 	return Result{Value: s.layout.Revision}
 }

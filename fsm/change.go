@@ -60,6 +60,9 @@ func (s *State) changeOptions(x *session, c *command.QueueOptions) Result {
 		return r
 	}
 	options, r := s.nextOptions(x, q, &c.Change)
+	if r.Code == api.CodeOK {
+		r = s.checkOperatorPolicy(x, q.name, q, &q.settings, options)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}
@@ -105,6 +108,9 @@ func (s *State) nextSettings(x *session, q *queue, wanted api.QueueSettings, o *
 		if settings, r = q.subscription.adjustSettings(settings); r.Code != api.CodeOK {
 			return settings, r
 		}
+	}
+	if r := s.checkOperatorPolicy(x, q.name, q, &settings, o); r.Code != api.CodeOK {
+		return settings, r
 	}
 	if q.divertsWith(&settings) && o.forwards() && !s.mayConsume(x.user(), q) {
 		return settings, Result{Code: api.CodeDenied, Detail: "these settings send waiting messages to the dead-letter target, which needs the right consume on the queue"}

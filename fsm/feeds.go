@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/feed"
 	"github.com/ferrymq/ferrymq/transport/api"
 )
@@ -33,22 +32,6 @@ func (s *State) adoptTarget(q *queue, x *session, named *api.QueueOptions, decla
 	}
 	if s.adopts(x, f, o.owner) {
 		o.owner = x.user()
-		setOptions(s, q, &o)
-	}
-}
-
-// policyOwner returns the PolicyOwner of a command, or "" if it does not count.
-func (s *View) policyOwner(user string) string {
-	if s.version < command.VersionPolicies || len(user) > api.MaxPrincipalBytes {
-		return ""
-	}
-	return user
-}
-
-// giveRoute passes the route of a queue to the owner of its policy, if a command names one.
-func (s *State) giveRoute(q *queue, user string) {
-	if o := q.options.get(); s.policyOwner(user) != "" && o.forwards() && s.access.HasUsers() {
-		o.owner = user
 		setOptions(s, q, &o)
 	}
 }

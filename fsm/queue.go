@@ -162,6 +162,9 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 	if r := s.checkNewName(c.Queue, c.Durability); r.Code != api.CodeOK {
 		return r
 	}
+	if r := s.checkEscape(c.Escapes); r.Code != api.CodeOK {
+		return r
+	}
 	if c.Options.Rules.Owned && s.ownedQueues.count(x.serial) >= api.MaxOwnedQueues {
 		return Result{Code: api.CodeTooLarge, Detail: "the session owns 1024 queues, which is the most"}
 	}
@@ -169,6 +172,9 @@ func (s *State) create(x *session, c *command.QueueCreate) Result {
 		return Result{Code: api.CodeBusy, Cause: api.CauseSessions, RetryAfterMs: api.RetryCountMillis}
 	}
 	options, r := planOptions(&s.View, x, c.Queue, nil, &change)
+	if r.Code == api.CodeOK {
+		r = s.checkOperatorPolicy(x, c.Queue, nil, &settings, options)
+	}
 	if r.Code != api.CodeOK {
 		return r
 	}

@@ -167,6 +167,9 @@ func (s *State) subscribe(x *session, c *command.Subscribe) Result {
 	if r := s.checkNewName(c.Queue, c.Durability); r.Code != api.CodeOK {
 		return r
 	}
+	if r := s.checkEscape(c.Escapes); r.Code != api.CodeOK {
+		return r
+	}
 	if t.subscriptions.Len() >= api.MaxSubscriptions && s.version.NamesConflicts() {
 		return Result{Code: api.CodeTooLarge, Detail: "the topic has 10000 subscriptions, which is the most"}
 	}

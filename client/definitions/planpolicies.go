@@ -194,7 +194,11 @@ func (p *policyPlan) givePolicies(ctx context.Context) error {
 // planUpdates gives existing exchanges their policies, and the queues that are not in the document.
 func (p *policyPlan) planUpdates(ctx context.Context) error {
 	inFile := afterwards(p.want.Queues, nil, false)
-	err := declaration.Updates(ctx, p.conn, &p.have.extras, &p.extras, p.want.Prefix, func(string) bool { return true }, func(u *declaration.Update) {
+	var set access.Extras
+	for _, edit := range p.edits {
+		edit(&set)
+	}
+	err := declaration.Updates(ctx, p.conn, &p.have.extras, &p.extras, &set, p.want.Prefix, func(string) bool { return true }, func(u *declaration.Update) {
 		var t *task
 		switch q, e := p.have.queues[u.Native], p.have.exchanges[u.Native]; {
 		case u.Exchange != nil && e != nil && p.exchanges[u.Native] != nil && !p.ownAlternate[u.Native]:

@@ -13,6 +13,9 @@ type QueueCreate struct {
 	// PolicyOwner is set by the node if the dead-letter route is that of a policy. This user owns the
 	// route in place of the session's.
 	PolicyOwner string
+	// Escapes is set by the node to an operator policy that the queue would lack. Then the command only accepts
+	// a queue that exists. From VersionEnforcedPolicies on.
+	Escapes string
 }
 
 func (*QueueCreate) Kind() Kind { return KindQueueCreate }
@@ -20,6 +23,7 @@ func (x *QueueCreate) fields(f *codec) {
 	f.header(&x.OpHeader)
 	f.text(&x.Queue)
 	f.settings(&x.Settings)
+	f.escapes(&x.Escapes)
 	f.queueCreation(&x.IfMissing, &x.Durability, &x.Options)
 	if !x.Options.IsZero() {
 		f.policyOwner(&x.PolicyOwner)
@@ -151,6 +155,7 @@ type Subscribe struct {
 	IfMissing  bool             // as of QueueCreate
 	Durability api.Durability   // only with a Connection, from machine version 3 on
 	Options    api.QueueOptions // as of QueueCreate
+	Escapes    string           // as of QueueCreate
 }
 
 func (*Subscribe) Kind() Kind { return KindSubscribe }
@@ -162,5 +167,6 @@ func (x *Subscribe) fields(f *codec) {
 	f.bool(&x.Required)
 	f.bool(&x.Session)
 	f.settings(&x.Settings)
+	f.escapes(&x.Escapes)
 	f.queueCreation(&x.IfMissing, &x.Durability, &x.Options)
 }

@@ -69,6 +69,20 @@ func (x *QueueChange) fields(f *codec) {
 // VersionPolicies is the first version in which a command can have a PolicyOwner.
 const VersionPolicies Version = 4
 
+// VersionEnforcedPolicies is the first version for which EnforcesPolicies is true.
+const VersionEnforcedPolicies Version = 5
+
+// EnforcesPolicies reports whether only an administrator can lift an operator policy, and whether the
+// dead-letter exchange and the alternate of a policy outlive its author.
+func (v Version) EnforcesPolicies() bool { return v >= VersionEnforcedPolicies }
+
+// escapes is written only if it is set, behind a nil. The field after it is missing or never nil.
+func (f *codec) escapes(operator *string) {
+	if (!f.reads || f.in.Left() > 0) && f.extended(*operator != "") {
+		f.text(operator)
+	}
+}
+
 // policyOwner is the last field of its command, and is written only if it is set.
 func (f *codec) policyOwner(user *string) {
 	if *user != "" || f.reads && f.in.Left() > 0 {

@@ -102,7 +102,7 @@ func administration(x command.Command) (c logjson.Command) {
 	switch x := x.(type) {
 	case *command.QueueCreate:
 		c = numbered(&x.OpHeader)
-		c.PolicyOwner = x.PolicyOwner
+		c.PolicyOwner, c.Escapes = x.PolicyOwner, x.Escapes
 		c.Queue, c.Settings, c.IfMissing = x.Queue, new(x.Settings), x.IfMissing
 		if c.Durability = x.Durability; !x.Options.IsZero() {
 			c.Options = options(api.OptionsChange{Set: x.Options})
@@ -140,7 +140,7 @@ func administration(x command.Command) (c logjson.Command) {
 	case *command.Subscribe:
 		c = numbered(&x.OpHeader)
 		c.Topic, c.Queue, c.Filter, c.Settings = x.Topic, x.Queue, x.Filter, new(x.Settings)
-		c.Required, c.Bound, c.IfMissing = x.Required, x.Session, x.IfMissing
+		c.Required, c.Bound, c.IfMissing, c.Escapes = x.Required, x.Session, x.IfMissing, x.Escapes
 		if c.Durability = x.Durability; !x.Options.IsZero() {
 			c.Options = options(api.OptionsChange{Set: x.Options})
 		}

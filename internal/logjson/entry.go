@@ -65,6 +65,7 @@ type Command struct {
 	WithTaken      bool               `json:"with_taken,omitempty"` // queuepurge
 	WithDedupIDs   bool               `json:"with_dedup_ids,omitempty"`
 	PolicyOwner    string             `json:"policy_owner,omitempty"`
+	Escapes        string             `json:"escapes,omitempty"`
 	OnlyReady      bool               `json:"only_ready,omitempty"`
 	Force          bool               `json:"force,omitempty"`
 	IfMissing      bool               `json:"if_missing,omitempty"` // commands that create something

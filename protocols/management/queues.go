@@ -81,7 +81,7 @@ func (c *call) describeQueue(q *client.QueueInfo, labels map[string]string, lead
 	p := declaration.PolicyOf(labels)
 	v := &queue{
 		declared:  declared{vhost.Original(q.Name, labels), c.vhostOf(q.Name), policy.Classic, d.Durable, d.AutoDelete, d.Arguments},
-		Exclusive: d.Exclusive, Policy: p.Policy, Operator: p.Operator, Definition: p.Definition,
+		Exclusive: d.Exclusive, Policy: p.Policy, Operator: p.Operator, Definition: declaration.EffectiveDefinition(q, labels),
 		Node: cmp.Or(leader, c.conn.Node()), State: "running", Consumers: consumersOf(q), Bytes: q.Bytes, Stats: s,
 	}
 	if v.counts.add(q); quorum {

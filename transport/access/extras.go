@@ -50,7 +50,7 @@ type Policy struct {
 	ApplyTo    string
 	Priority   int
 	Definition json.RawMessage // an object
-	Owner      string          // the user who set it, and may have been removed since
+	Owner      string          // the user who set it, and may have been removed since: see Rules.PolicyOwner
 	Operator   bool            // an operator policy, which may have the name of an ordinary one
 }
 
@@ -217,6 +217,15 @@ func ParseExtras(data []byte) (x Extras, _ error) {
 
 // Extras returns the passwords, vhosts and policies. The caller must not change them.
 func (r *Rules) Extras() *Extras { return &r.extras }
+
+// PolicyOwner returns the user whose rights a policy has: its author while that is an administrator, and
+// otherwise AdminUser.
+func (r *Rules) PolicyOwner(author string) string {
+	if r.May(author, Admin, "") {
+		return author
+	}
+	return AdminUser
+}
 
 // WithExtras returns rules with other extras. It leaves out the passwords of users that do not exist.
 func (r *Rules) WithExtras(x Extras) (*Rules, error) {

@@ -188,3 +188,6 @@ type NodeUsage struct {
 	DiskFull bool   // the node has no room above --disk-low
 	Zone     string // its --zone
 }
+
+// HiddenName replaces the name of a queue, topic or exchange on which the user has no right.
+const HiddenName = "(hidden)"

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
@@ -25,7 +26,7 @@ const (
 	fieldTypeByDefault = "type_by_default"   // see WithDefaults
 	fieldUnlimited     = "no_delivery_limit" // likewise
 	fieldPolicy        = "policy"            // see WithPolicy
-	fieldOperator      = "operator_policy"
+	fieldOperator      = policy.OperatorField
 	fieldDefinition    = vhost.PolicyField
 	fieldTypeImplied   = "type_implied"                // x-queue-type is the default of the virtual host, and was not given
 	fieldIgnored       = "ignored"                     // see withIgnored

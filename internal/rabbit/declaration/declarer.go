@@ -132,7 +132,8 @@ func (c Declarer) createQueue(ctx context.Context, x *access.Extras, q Resource,
 		stored, _ := inLabels(now.Labels)
 		options := stored.optionsIn(q.Vhost)
 		now.Rules.DeadLetterRoute = options.Rules().DeadLetterRoute // the user may not see that of a policy
-		return queueUpdate(x, &now.QueueInfo, now.Labels)
+		now.DeadLetterOwner = ""                                    // the state machine replaces an owner who has left
+		return queueUpdate(x, x, &now.QueueInfo, now.Labels)
 	})
 }
 

@@ -19,10 +19,12 @@ func Losses(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*a
 	if err != nil {
 		return nil, err
 	}
+	var set access.Extras
+	change(&set)
 	change(&x)
 	var dropping []string
 	var failed error
-	err = Updates(ctx, conn, &x, &x, v.Prefix(), v.Has, func(u *Update) {
+	err = Updates(ctx, conn, &x, &x, &set, v.Prefix(), v.Has, func(u *Update) {
 		if len(u.flags) == 0 || failed != nil {
 			return
 		}

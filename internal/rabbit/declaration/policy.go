@@ -10,10 +10,12 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/settings"
 	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/table"
 )
 
@@ -161,4 +163,51 @@ func ChangePolicy(native string, q settings.Queue, c policy.Choice) (_ settings.
 		q.DeadLetterRoute, flags = to.DeadLetterRoute, append(flags, routeFlags...)
 	}
 	return q, flags
+}
+
+// limitFlags are the settings for the keys of policy.OperatorLimits.
+var limitFlags = map[string][]string{
+	policy.TTL: {"ttl", "min-age"}, policy.Expires: {"expires-after"}, policy.MaxLength: {"max-ready"},
+	policy.MaxBytes: {"max-ready-bytes"}, policy.DeliveryLimit: {"failure-limit"}, policy.Overflow: {"refuse-when-full"},
+}
+
+func limitsOf(native string, q *settings.Queue, labels map[string]string) policy.Queue {
+	return policy.Queue{Declared: policy.ReadLabels(native, labels), TTLMs: uint64(q.TTL.Milliseconds()), FailureLimit: int64(q.FailureLimit), Rules: q.Rules()}
+}
+
+// applyOperatorLimits resets the settings that exceed the queue's operator policy, if x has that, and
+// returns their flags.
+func applyOperatorLimits(x *access.Extras, native string, q *settings.Queue) (flags []string) {
+	d, _ := inLabels(q.Labels)
+	v := vhost.Of(native)
+	declared := settings.Queue{QueueSettings: d.Settings(), QueueOptions: d.optionsIn(v)}
+	has, wanted := limitsOf(native, q, q.Labels), limitsOf(native, &declared, q.Labels)
+	for _, key := range policy.OperatorLimits(x, v, has.Operator, has.Type) {
+		if has.Excess(key) > wanted.Excess(key) {
+			flags = append(flags, limitFlags[key]...)
+		}
+	}
+	for _, flag := range flags {
+		settings.ByFlag(flag).Copy(q, &declared)
+	}
+	return flags
+}
+
+// EffectiveDefinition returns the definition of a queue's policies, without the keys that an update of the
+// queue has lifted or replaced. As in RabbitMQ, a key stays although an argument wins.
+func EffectiveDefinition(info *client.QueueInfo, labels map[string]string) table.Table {
+	q := limitsOf(info.Name, settings.Of(info), labels)
+	lifted := slices.DeleteFunc(slices.Clone(policy.Keys), func(key string) bool { return q.Excess(key) == 0 })
+	d, _ := inLabels(labels)
+	if want := d.optionsIn(vhost.Of(info.Name)).DeadLetterRoute; want != nil && !q.HasArgument(policy.DeadExchange) {
+		has := info.Rules.DeadLetterRoute
+		differs := func(has, want string) bool { return has != want && has != api.HiddenName }
+		if !has.Set || differs(has.Exchange, want.Exchange) {
+			lifted = append(lifted, policy.DeadExchange)
+		}
+		if want.Key != nil && (!has.HasKey || differs(has.Key, *want.Key)) {
+			lifted = append(lifted, policy.DeadKey)
+		}
+	}
+	return q.Definition.Without(lifted...)
 }

@@ -55,13 +55,14 @@ func RemovePolicy(x *access.Extras, p access.Policy) bool {
 
 // changePolicies reads the policies again after its updates, which may have undone those of a later change.
 func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change func(*access.Extras)) error {
-	var before access.Extras
+	var before, set access.Extras
+	change(&set)
 	if _, err := conn.ChangeExtras(ctx, func(_ *access.Document, x *access.Extras) error { before = x.Clone(); change(x); return nil }); err != nil {
 		return err
 	}
 	const partly = "the policy is changed, but not all queues and exchanges are updated, so repeat the change: %w"
 	for range maxPasses {
-		switch updated, err := updateAll(ctx, conn, v, &before); {
+		switch updated, err := updateAll(ctx, conn, v, &before, &set); {
 		case errors.Is(err, client.ErrOtherShard):
 			return fmt.Errorf("the policy is changed, but cannot apply across shards, so give it a narrower pattern: %w", err)
 		case err != nil:
@@ -73,14 +74,14 @@ func changePolicies(ctx context.Context, conn *client.Conn, v vhost.Name, change
 	return fmt.Errorf(partly, client.ErrConflict)
 }
 
-func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name, before *access.Extras) (updated bool, _ error) {
+func updateAll(ctx context.Context, conn *client.Conn, v vhost.Name, before, set *access.Extras) (updated bool, _ error) {
 	x, err := conn.Extras(ctx)
 	if err != nil {
 		return false, err
 	}
 	var g errgroup.Group // a queue that fails holds up no other
 	g.SetLimit(concurrency)
-	err = Updates(ctx, conn, before, &x, v.Prefix(), v.Has, func(u *Update) {
+	err = Updates(ctx, conn, before, &x, set, v.Prefix(), v.Has, func(u *Update) {
 		updated = true
 		g.Go(func() error { return u.Run(ctx, conn) })
 	})
@@ -97,8 +98,9 @@ type Update struct {
 }
 
 // Updates visits the updates for a change of policies from before to x, for the wanted names with a prefix.
-// It keeps none, so that a node needs no memory for each queue. It stops if a pattern fails for one name.
-func Updates(ctx context.Context, conn *client.Conn, before, x *access.Extras, prefix string, wanted func(native string) bool, visit func(*Update)) error {
+// set has the policies that the change sets: their operator limits also replace the updates of a queue.
+// It keeps no update, so that a node needs no memory for each queue. It stops if a pattern fails for one name.
+func Updates(ctx context.Context, conn *client.Conn, before, x, set *access.Extras, prefix string, wanted func(native string) bool, visit func(*Update)) error {
 	add := func(u *Update, err error) error {
 		if u != nil {
 			visit(u)
@@ -109,7 +111,7 @@ func Updates(ctx context.Context, conn *client.Conn, before, x *access.Extras, p
 		if err == nil && q.DeadLetter != "" && wanted(q.Name) {
 			var labels map[string]string
 			if labels, err = LabelsOf(ctx, conn, &q); err == nil {
-				err = add(queueUpdate(x, &q, labels))
+				err = add(queueUpdate(x, set, &q, labels))
 			}
 		}
 		if err != nil {
@@ -128,7 +130,7 @@ func Updates(ctx context.Context, conn *client.Conn, before, x *access.Extras, p
 }
 
 // queueUpdate returns nil if a queue has its policy.
-func queueUpdate(x *access.Extras, info *client.QueueInfo, labels map[string]string) (*Update, error) {
+func queueUpdate(x, set *access.Extras, info *client.QueueInfo, labels map[string]string) (*Update, error) {
 	c, err := policy.ForLabels(x, info.Name, labels, false)
 	if err != nil {
 		return nil, errPolicy(KindQueue, info.Name, labels, err)
@@ -139,9 +141,15 @@ func queueUpdate(x *access.Extras, info *client.QueueInfo, labels map[string]str
 		q.Labels[vhost.NameLabel] = name
 	}
 	next, flags := ChangePolicy(info.Name, q, c)
+	if c.Operator != "" {
+		if c.Operator != PolicyOf(labels).Operator {
+			set = x
+		}
+		flags = append(flags, applyOperatorLimits(set, info.Name, &next)...)
+	}
 	if owner := info.DeadLetterOwner; owner != "" && owner != c.Owner && c.OwnsRoute(info.Name, next.Rules().DeadLetterRoute) {
 		flags = append(flags, routeFlags...)
-	} else if maps.Equal(next.Labels, q.Labels) {
+	} else if len(flags) == 0 && maps.Equal(next.Labels, q.Labels) {
 		return nil, nil
 	}
 	return &Update{Native: info.Name, Queue: next, flags: flags, was: info}, nil

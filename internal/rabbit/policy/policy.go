@@ -5,7 +5,7 @@
 //  3. An operator policy is chosen in the same way. Its keys limit or replace those of the policy.
 //
 // Package declaration turns the choice into settings, and the broker decides rights by it. A match can
-// time out, so the state machine never uses this package.
+// time out, so the state machine uses only effective.go.
 //
 // Start at Choose.
 package policy
@@ -39,6 +39,7 @@ var ApplyTo = map[string][]string{
 // Keys of policies.
 const (
 	TTL           = "message-ttl"
+	Expires       = "expires"
 	MaxLength     = "max-length"
 	MaxBytes      = "max-length-bytes"
 	Overflow      = "overflow"
@@ -49,7 +50,7 @@ const (
 )
 
 // Keys are those that have an effect.
-var Keys = []string{TTL, "expires", MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate}
+var Keys = []string{TTL, Expires, MaxLength, MaxBytes, Overflow, DeliveryLimit, DeadExchange, DeadKey, "dead-letter-strategy", Alternate}
 
 // Argument returns the argument of a declaration that sets the same as a key.
 func Argument(key string) string {
@@ -238,22 +239,37 @@ func Resolve(first, second table.Value) table.Value {
 // ForLabels returns the policies of the queue or exchange with a native name and these labels. Only one that
 // was declared through AMQP has any. There is no Owner if it has its own dead-letter exchange or alternate.
 func ForLabels(x *access.Extras, native string, labels map[string]string, isExchange bool) (Choice, error) {
-	declared, err := table.FromJSON([]byte(labels[vhost.DeclarationLabel]))
-	v, name := vhost.Of(native), vhost.Original(native, labels)
-	if err != nil || len(declared) == 0 || v.Map(name) != native {
+	d := ReadLabels(native, labels)
+	if d.Type == "" || d.Name == "" {
 		return Choice{}, nil
 	}
-	ofType, target := Classic, DeadExchange
+	ofType, target := d.Type, DeadExchange
 	if isExchange {
 		ofType, target = Exchange, Alternate
-	} else if t, _ := text(declared, "x-queue-type"); t == Quorum {
-		ofType = Quorum
 	}
-	c, err := Choose(x, v, ofType, name)
-	if _, own := declared.Get(Argument(target)); own {
+	c, err := Choose(x, vhost.Of(native), ofType, d.Name)
+	if d.HasArgument(target) {
 		c.Owner = ""
 	}
 	return c, err
+}
+
+// Escaped returns the operator policy whose limits a queue with these labels would lack, or "". A queue
+// without a declaration counts as classic. If the match cannot be made, any policy of the virtual host counts.
+func Escaped(x *access.Extras, native string, d Declared) string {
+	v, ofType := vhost.Of(native), cmp.Or(d.Type, Classic)
+	limits := func(name string) bool { return len(OperatorLimits(x, v, name, ofType)) > 0 }
+	first := slices.IndexFunc(x.Policies, func(p access.Policy) bool { return p.Operator && v.Is(p.Vhost) && limits(p.Name) })
+	if first < 0 {
+		return ""
+	}
+	switch c, err := Choose(x, v, ofType, d.Name); {
+	case err != nil || d.Name == "":
+		return x.Policies[first].Name
+	case limits(c.Operator) && (d.Operator != c.Operator || !table.Equal(table.Nested(d.Definition), table.Nested(c.Definition))):
+		return c.Operator
+	}
+	return ""
 }
 
 // OwnsRoute reports whether the dead-letter route of a queue is that of its policy, and has the rights of the

@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/fsm/feed"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/transport/access"
 )
 
@@ -24,6 +26,7 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 	if users, _ := c.next.Revoked(c.old); len(users) == 0 {
 		return nil
 	}
+	c.succession = feed.NewSuccession(c.old, c.next, lastingPolicies(ctx, conn))
 	if err := c.queues(ctx); err != nil {
 		return err
 	}
@@ -41,14 +44,25 @@ func (a *app) checkOwners(ctx context.Context, conn *client.Conn, before []byte,
 	return nil
 }
 
+// lastingPolicies returns the policies if the cluster lets them outlive their authors. After an error it
+// returns none, so that their feeds are named too.
+func lastingPolicies(ctx context.Context, conn *client.Conn) []access.Policy {
+	x, err := conn.Extras(ctx)
+	if err != nil || len(x.Policies) == 0 || conn.RequireMachineVersion(ctx, int(command.VersionEnforcedPolicies)) != nil {
+		return nil
+	}
+	return x.Policies
+}
+
 // ownerCheck finds the feeds that work by the old rules, and not by the next. Session subscriptions and the
 // bindings of owned queues do not count: they end with their sessions.
 type ownerCheck struct {
-	conn      *client.Conn
-	old, next *access.Rules
-	owned     map[string]bool // queues of sessions
-	unchecked []string        // shards that did not answer
-	warning   feed.Warning
+	conn       *client.Conn
+	old, next  *access.Rules
+	succession *feed.Succession
+	owned      map[string]bool // queues of sessions
+	unchecked  []string        // shards that did not answer
+	warning    feed.Warning
 }
 
 func (c *ownerCheck) check(f feed.Feed, owner string) {
@@ -68,7 +82,10 @@ func (c *ownerCheck) queues(ctx context.Context) error {
 		if !q.Session {
 			c.check(feed.Subscription{Queue: q.Name, Topic: q.Topic, Required: q.Required}, q.Owner)
 		}
-		c.check(feed.Target{Queue: q.Name, To: q.DeadLetterTarget, Route: q.Rules.DeadLetterRoute}, q.DeadLetterOwner)
+		target := feed.Target{Queue: q.Name, To: q.DeadLetterTarget, Route: q.Rules.DeadLetterRoute}
+		if !c.succession.Passes(target, q.DeadLetterOwner, q.AMQPDeclaration) {
+			c.check(target, q.DeadLetterOwner)
+		}
 	}
 	return nil
 }
@@ -78,7 +95,10 @@ func (c *ownerCheck) exchanges(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		c.check(feed.Alternate{Exchange: e.Name, To: e.Alternate}, e.Owner)
+		alternate := feed.Alternate{Exchange: e.Name, To: e.Alternate}
+		if !c.succession.Passes(alternate, e.Owner, e.Labels[vhost.DeclarationLabel]) {
+			c.check(alternate, e.Owner)
+		}
 		if e.Bindings == 0 {
 			continue
 		}

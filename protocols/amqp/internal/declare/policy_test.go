@@ -173,6 +173,29 @@ func TestAPolicyHasTheRightsOfItsAdministratorAndGivesNoOthers(t *testing.T) {
 	assert.Equal(t, "ann", infoOf(t, n, "jobs.own").DeadLetterOwner)
 }
 
+func TestAPolicyOutlivesItsAdministrator(t *testing.T) {
+	t.Parallel()
+	n := amqptest.StartSecure(t)
+	boss, bossConn := login(t, n, &access.User{Name: "boss", Admin: true})
+	ann, _ := login(t, n, owner("ann", "jobs.>"))
+	bob, _ := login(t, n, owner("bob", "failed", "amq.fanout"))
+	setPolicy(t, bossConn, "^jobs", `{"dead-letter-exchange":"amq.fanout","alternate-exchange":"amq.fanout"}`)
+	run(t, bob.Channel, queue("failed", durable), bind("amq.fanout", "failed", ""))
+	run(t, boss.Channel, queue("jobs.own", durable, dlx, "amq.fanout"))
+	run(t, ann.Channel, queue("jobs.old", durable), exchange("jobs.old", "direct", durable))
+	n.SetUser(access.User{Name: "boss"})
+	run(t, ann.Channel, queue("jobs.new", durable), exchange("jobs.new", "direct", durable))
+	for _, name := range []string{"jobs.old", "jobs.new"} {
+		require.Equal(t, "admin", infoOf(t, n, name).DeadLetterOwner)
+		ann.sendAndReject(name)
+		bob.expect("failed", name)
+		ann.send(name, "", "unrouted")
+		bob.expect("failed", "unrouted")
+	}
+	assert.Equal(t, "boss", infoOf(t, n, "jobs.own").DeadLetterOwner)
+	require.ErrorIs(t, declaration.DeletePolicy(t.Context(), n.Conn, access.Policy{Vhost: "/", Name: "other"}), client.ErrNotFound, "its updates end")
+}
+
 func TestOnlyAFileWithPoliciesPrunesThem(t *testing.T) {
 	t.Parallel()
 	n := amqptest.Start(t)
@@ -274,4 +297,7 @@ func TestALetterWhoseOwnKeyIsInAnotherShardWaits(t *testing.T) {
 		return strings.Contains(fmt.Sprint(why), "target_missing")
 	}, 10*time.Second, 10*time.Millisecond)
 	require.EqualValues(t, 1, infoOf(t, n, "q.dlq").Ready)
+	why, err := n.Conn.Explain(t.Context(), "q")
+	require.NoError(t, err)
+	require.Contains(t, fmt.Sprint(why), `with the key "far.q": it leads to the shard far`)
 }

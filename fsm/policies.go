@@ -1,0 +1,89 @@
+package fsm
+
+import (
+	"fmt"
+
+	"github.com/ferrymq/ferrymq/fsm/command"
+	"github.com/ferrymq/ferrymq/fsm/feed"
+	"github.com/ferrymq/ferrymq/internal/rabbit/policy"
+	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
+	"github.com/ferrymq/ferrymq/transport/access"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// The node of a client matches the patterns of policies, and checks that a label names the right ones. The
+// state machine keeps a queue within the operator policy of its label, and gives the feeds of policies their owners.
+
+// policyOwner returns the owner for the PolicyOwner of a command, or "" if that does not count.
+func (s *View) policyOwner(user string) string {
+	switch {
+	case s.version < command.VersionPolicies || user == "" || len(user) > api.MaxPrincipalBytes:
+		return ""
+	case s.version.EnforcesPolicies(): // the node may have missed a change of users
+		return s.access.Rules.PolicyOwner(user)
+	}
+	return user
+}
+
+// giveRoute passes the route of a queue to the owner of its policy, if a command names one.
+func (s *State) giveRoute(q *queue, user string) {
+	if o, owner := q.options.get(), s.policyOwner(user); owner != "" && o.forwards() && s.access.HasUsers() {
+		o.owner = owner
+		setOptions(s, q, &o)
+	}
+}
+
+// passPolicyFeeds gives the built-in administrator the feeds of a feed.Succession from old to the state's rules.
+func (s *State) passPolicyFeeds(old *access.Rules) {
+	rules := s.access.Rules
+	if len(rules.Extras().Policies) == 0 || !rules.HasUsers() {
+		return
+	}
+	succession := feed.NewSuccession(old, rules, rules.Extras().Policies)
+	for _, q := range s.queues.Values() {
+		if o := q.options.get(); o.owner != "" && succession.Passes(q.targetFeed(), o.owner, o.declaration()) {
+			s.giveRoute(q, access.AdminUser)
+		}
+	}
+	for e := range s.exchanges.Copy().Exchanges("") {
+		if e.Owner != "" && succession.Passes(e.Feed(), e.Owner, policy.LabelMap(e.Labels)[vhost.DeclarationLabel]) {
+			s.exchanges.SetAlternateOwner(e, access.AdminUser, rules)
+			s.definitions++
+		}
+	}
+}
+
+// checkOperatorPolicy refuses settings and options that exceed the operator policy of a queue by more than
+// before, unless the user is an administrator. q is nil for a new queue.
+func (s *View) checkOperatorPolicy(x *session, name string, q *queue, settings *api.QueueSettings, o *queueOptions) Result {
+	extras := s.access.Rules.Extras()
+	if !s.version.EnforcesPolicies() || len(extras.Policies) == 0 || s.access.Rules.May(x.user(), access.Admin, "") {
+		return Result{}
+	}
+	read := func(t *api.QueueSettings, o queueOptions) policy.Queue {
+		return policy.Queue{Declared: policy.ReadLabels(name, policy.LabelMap(o.Labels)), TTLMs: t.TTLMs, FailureLimit: int64(t.FailureLimit), Rules: o.Rules}
+	}
+	was, next := policy.Queue{}, read(settings, o.get())
+	if q != nil {
+		was = read(&q.settings, q.options.get())
+	}
+	if (next.Name != was.Name || next.Type != was.Type) && len(policy.OperatorLimits(extras, vhost.Of(name), was.Operator, was.Type)) > 0 {
+		return Result{Code: api.CodeDenied, Detail: `the operator policy "` + was.Operator + `" needs the queue's name and type in the labels amqp.*: only an administrator can change these`}
+	}
+	for _, key := range policy.OperatorLimits(extras, vhost.Of(name), next.Operator, next.Type) {
+		if next.Excess(key) > was.Excess(key) {
+			value, _ := next.Definition.Get(key)
+			return Result{Code: api.CodeDenied, Detail: fmt.Sprintf(`the operator policy "%s" sets %s, which is %.32s for this queue: only an administrator can lift that`, next.Operator, key, value)}
+		}
+	}
+	return Result{}
+}
+
+// checkEscape refuses a new queue whose command names an operator policy that it would escape.
+func (s *View) checkEscape(operator string) Result {
+	if operator == "" || !s.version.EnforcesPolicies() {
+		return Result{}
+	}
+	return Result{Code: api.CodeDenied, Detail: fmt.Sprintf(`the new queue would lack the operator policy "%.255s": `+
+		"declare it through AMQP or the management API, or let an administrator create it", operator)}
+}
