@@ -78,6 +78,7 @@ func (w *eventWriter) deliveries(item *dispatch.Output) error {
 		if d.Handle.Replaced() {
 			continue
 		}
+		w.s.c.hideHistory(&d.Delivery)
 		var err error
 		if size := d.Size(); frames.Oversized(size) {
 			err = w.oversized(d, size, now)

@@ -150,12 +150,54 @@ func (r rights) hideReasons(x *transport.ExplainReply) {
 	}
 }
 
-// hideDeaths hides where a forwarded letter died, and with which error.
+// seesErrorsOf reports whether the user may see the errors that messages had in a queue.
+func (r rights) seesErrorsOf(queue string) bool {
+	return r.may(access.Any, queue) || r.may(access.Any, queue+api.DeadLetterSuffix)
+}
+
+// hideDeaths hides where a forwarded letter died, and the errors that messages had in hidden queues.
 func (r rights) hideDeaths(x *transport.BrowseReply) {
 	for i := range x.Messages {
-		if d := x.Messages[i].Death; d != nil && !r.may(access.Any, d.Queue) && !r.may(access.Any, d.Queue+api.DeadLetterSuffix) {
+		m := &x.Messages[i]
+		if d := m.Death; d != nil && !r.seesErrorsOf(d.Queue) {
+			for j, a := range m.History {
+				if a.Queue == "" && a.AtMs <= d.AtMs { // it was forwarded before machine version 5
+					m.History[j].Queue = d.Queue
+				}
+			}
 			d.Queue, d.Error = hiddenName, ""
 		}
+		m.History, m.Death = r.visibleAttempts(m.History), r.visibleDeath(m.Death)
+	}
+}
+
+func (r rights) hidesAttempt(a api.Attempt) bool { return a.Queue != "" && !r.seesErrorsOf(a.Queue) }
+
+// visibleAttempts returns a copy of a history in which the attempts in hidden queues have only their times.
+func (r rights) visibleAttempts(history []api.Attempt) []api.Attempt {
+	history = slices.Clone(history)
+	for i, a := range history {
+		if r.hidesAttempt(a) {
+			history[i] = api.Attempt{AtMs: a.AtMs, Queue: hiddenName}
+		}
+	}
+	return history
+}
+
+// visibleDeath is like visibleAttempts. It does not change d, which may belong to the state machine.
+func (r rights) visibleDeath(d *api.Death) *api.Death {
+	if d == nil || !slices.ContainsFunc(d.History, r.hidesAttempt) {
+		return d
+	}
+	shown := *d
+	shown.History = r.visibleAttempts(d.History)
+	return &shown
+}
+
+// hideHistory hides attempts in the delivery of a dead letter. Any goroutine may call it.
+func (c *conn) hideHistory(d *transport.Delivery) {
+	if d.Death != nil {
+		d.Death = newRights(c.b.rules.applied.Load().Rules, c.principal.User).visibleDeath(d.Death)
 	}
 }
 

@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
+
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/record"
@@ -190,6 +193,20 @@ func (m *message) remember(a api.Attempt) {
 		x.forgotten++
 	}
 	x.history = append(append(make([]api.Attempt, 0, len(x.history)-from+1), x.history[from:]...), a)
+	m.more = &x
+}
+
+// leaveQueue names a queue in the attempts that were made there, so that a node can hide their errors from
+// users without a right on it.
+func (m *message) leaveQueue(name string) {
+	if m.more == nil || len(m.more.history) == 0 {
+		return
+	}
+	x := *m.more
+	x.history = slices.Clone(x.history)
+	for i := range x.history {
+		x.history[i].Queue = cmp.Or(x.history[i].Queue, name)
+	}
 	m.more = &x
 }
 

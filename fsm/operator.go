@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -306,6 +307,9 @@ func (s *State) moveTo(q *queue, c *command.Amend, item int, m message, at held)
 	m.restoreFromDLQ(q)
 	if c.Reset {
 		m.reset()
+	}
+	if s.version.KeepsAttemptQueues() && q.source != to.id {
+		m.leaveQueue(strings.TrimSuffix(q.name, api.DeadLetterSuffix))
 	}
 	if s.version.RemembersMoves() {
 		m.noteMove(max(1, s.clock.WallMillis))

@@ -181,6 +181,9 @@ func appendDeath(b []byte, d *api.Death) []byte {
 		b = binary.AppendUvarint(b, uint64(a.Consumer))
 		b = binary.AppendUvarint(b, a.Token)
 		b = appendText(b, a.Error)
+		if a.Queue != "" {
+			b = appendText(b, a.Queue)
+		}
 	}
 	return b
 }

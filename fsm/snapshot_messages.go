@@ -323,6 +323,9 @@ func appendAttempts(b []byte, all []api.Attempt) []byte {
 	b = wire.AppendArrayLen(b, len(all))
 	for i := range all {
 		a := &all[i]
+		if a.Queue != "" { // a nil announces it
+			b = wire.AppendString(wire.AppendNil(b), a.Queue)
+		}
 		b = wire.AppendUint(b, uint64(a.AtMs))
 		b = wire.AppendBytes(b, a.Session[:])
 		b = wire.AppendUint(b, uint64(a.Consumer))
@@ -350,7 +353,11 @@ func readStoredDeath(c *wire.Cursor) api.Death {
 
 func readAttempts(c *wire.Cursor) (all []api.Attempt) {
 	for range c.ArrayLen(min(api.MaxHistory, c.Left())) {
-		a := api.Attempt{AtMs: int64(c.UintMax(command.MaxClock))}
+		var a api.Attempt
+		if c.Nil() {
+			a.Queue = c.StringMax(api.MaxNameBytes)
+		}
+		a.AtMs = int64(c.UintMax(command.MaxClock))
 		c.Fixed(a.Session[:])
 		a.Consumer, a.Token, a.Error = c.Uint32(), c.Uint(), c.String()
 		all = append(all, a)

@@ -77,6 +77,9 @@ func (v Version) KeepsTrails() bool { return v >= 4 }
 // KeepsOrigins reports whether a forwarded dead letter remembers where and why it died.
 func (v Version) KeepsOrigins() bool { return v >= 4 }
 
+// KeepsAttemptQueues reports whether the history of a moved message names the queues of its attempts.
+func (v Version) KeepsAttemptQueues() bool { return v >= 5 }
+
 // KeepsErrorEnds reports whether a long error loses its middle. Below version 4 it loses its end.
 func (v Version) KeepsErrorEnds() bool { return v >= 4 }
 

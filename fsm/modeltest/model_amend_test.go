@@ -5,6 +5,8 @@ import (
 	"github.com/ferrymq/ferrymq/fsm"
 	"github.com/ferrymq/ferrymq/fsm/command"
 	"github.com/ferrymq/ferrymq/transport/api"
+	"slices"
+	"strings"
 )
 
 // amend changes messages one by one. Each has its own result.
@@ -190,6 +192,12 @@ func (m *Model) move(q, to *queue, msg *message, x *command.Amend) api.Verdict {
 	moved.restoreFromDLQ(q)
 	if x.Reset {
 		moved.reset()
+	}
+	if from := strings.TrimSuffix(q.name, api.DeadLetterSuffix); m.version >= 5 && from != to.name {
+		moved.history = slices.Clone(moved.history)
+		for i, a := range moved.history {
+			moved.history[i].Queue = cmp.Or(a.Queue, from)
+		}
 	}
 	moved.lastToken, moved.takeRanOut, moved.request = 0, false, false
 	m.setTimes(&moved, 0, false, ttlOf(to.settings, msg.draft), 0)

@@ -117,6 +117,10 @@ type Attempt struct {
 	Consumer uint32
 	Token    uint64
 	Error    string `body:"required"`
+
+	// From machine version 5 on:
+
+	Queue string // of the attempt, if the message was moved to another queue since
 }
 
 // AmendAction is the action of an Amend.
@@ -221,12 +225,20 @@ func (v *Verdict) Read(c *wire.Cursor) {
 
 // AppendTo appends the encoded attempt.
 func (a *Attempt) AppendTo(b []byte) []byte {
-	b = wire.AppendArrayLen(b, 5)
+	fields := 5
+	if a.Queue != "" {
+		fields++
+	}
+	b = wire.AppendArrayLen(b, fields)
 	b = wire.AppendInt(b, a.AtMs)
 	b = wire.AppendBytes(b, a.Session[:])
 	b = wire.AppendUint(b, uint64(a.Consumer))
 	b = wire.AppendUint(b, a.Token)
-	return wire.AppendString(b, a.Error)
+	b = wire.AppendString(b, a.Error)
+	if a.Queue != "" {
+		b = wire.AppendString(b, a.Queue)
+	}
+	return b
 }
 
 func (a *Attempt) read(c *wire.Cursor) {
@@ -236,6 +248,10 @@ func (a *Attempt) read(c *wire.Cursor) {
 	a.Consumer = c.Uint32()
 	a.Token = c.Uint()
 	a.Error = c.String()
+	if more > 0 {
+		a.Queue = c.StringMax(MaxSystemNameBytes)
+		more--
+	}
 	c.SkipN(more)
 }
 

@@ -102,6 +102,9 @@ func DeathBytes(d *api.Death) int {
 func AttemptsBytes(list []api.Attempt) (n int) {
 	for i := range list {
 		n += attemptBytes + len(list[i].Error)
+		if name := list[i].Queue; name != "" {
+			n += len(name) + len(api.HiddenName) // also enough for its length
+		}
 	}
 	return n
 }
