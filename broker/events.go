@@ -98,7 +98,7 @@ func (w *eventWriter) delivery(d *dispatch.Delivery, size int, now int64) error 
 		return err
 	}
 	if !w.s.c.large && record.IsLarge(d.Delivery.Record) {
-		w.withhold(d, "")
+		w.withhold(d, false)
 		return nil
 	}
 	if err := w.convert(&d.Delivery.Record, size); err != nil {
@@ -117,7 +117,7 @@ func (w *eventWriter) delivery(d *dispatch.Delivery, size int, now int64) error 
 func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error {
 	c := w.s.c
 	if !c.large {
-		w.withhold(d, "")
+		w.withhold(d, false)
 		return nil
 	}
 	if sharesConnections(c.door) && d.Delivery.Token != 0 {
@@ -132,9 +132,6 @@ func (w *eventWriter) oversized(d *dispatch.Delivery, size int, now int64) error
 // leaseWaitPart is the part of its lease for which a message may wait for memory. Then it returns to its
 // queue, because a lease that runs out counts as a failure.
 const leaseWaitPart = 3
-
-// noMemoryNote is in the history of such a message.
-const noMemoryNote = ", while the memory pool large_out is full"
 
 // alone waits for room, and sends a frame with one message. It returns transport.ErrClosed if ctx ends first.
 func (w *eventWriter) alone(ctx context.Context, a *budget.Account, d *dispatch.Delivery, size int, now int64) error {
@@ -151,7 +148,7 @@ func (w *eventWriter) alone(ctx context.Context, a *budget.Account, d *dispatch.
 		if ctx.Err() != nil || wait.Err() == nil {
 			return transport.ErrClosed
 		}
-		w.withhold(d, noMemoryNote)
+		w.withhold(d, true)
 		return nil
 	}
 	defer a.Give(need)
@@ -188,13 +185,16 @@ func (s *sender) sendLate(d *dispatch.Delivery) {
 	}
 }
 
-// withhold leaves out a large message that the client cannot get. The note follows the client's name.
-func (w *eventWriter) withhold(d *dispatch.Delivery, note string) {
+// withhold leaves out a large message that the client cannot read, or for which the node has no memory.
+func (w *eventWriter) withhold(d *dispatch.Delivery, noMemory bool) {
 	if d.Delivery.Token == 0 {
 		w.s.unsent.Add(-1)
 	}
-	id := &w.s.c.identity
-	d.Withhold(fmt.Sprintf("%s (connection %s%s)", cmp.Or(id.name, id.library, "without a name"), transport.ConnectionID(w.s.o.Node, id.number), note))
+	id, note := &w.s.c.identity, ""
+	if noMemory && !ownerOf(d.Handle).shard.version().NamesMemoryWaits() {
+		noMemory, note = false, ", while the memory pool large_out is full"
+	}
+	d.Withhold(fmt.Sprintf("%s (connection %s%s)", cmp.Or(id.name, id.library, "without a name"), transport.ConnectionID(w.s.o.Node, id.number), note), noMemory)
 }
 
 func (w *eventWriter) answers(item *dispatch.Output) error {

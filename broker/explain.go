@@ -242,8 +242,11 @@ func reasonsOf(s *fsm.View, name string, messageMax int) (reasons []transport.Ex
 			if y.Session != (api.SessionID{}) {
 				r.Name = fmt.Sprintf("%x/%d", y.Session, y.Consumer)
 			}
-		case api.ExplainUnreadable, api.ExplainTooLarge:
+		case api.ExplainUnreadable, api.ExplainTooLarge, api.ExplainSendMemory:
 			r.Name = fmt.Sprintf("%d-%d-%d", y.ID.Group, y.ID.Index, y.ID.Position)
+		}
+		if y.Kind == api.ExplainTooLarge && !s.Version().NamesMemoryWaits() {
+			r.Text += ". Raise --memory-limit instead if a memory pool is full"
 		}
 		if y.LeaseMillis != 0 {
 			r.AtMs = s.Clock().OnWall(y.LeaseMillis)
@@ -317,11 +320,9 @@ func reasonText(y *fsm.ExplainedCause) string {
 		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note +
 			". Start the nodes that are down; ferry doctor --data DIR shows the damage of a stopped node"
 	case api.ExplainTooLarge:
-		advice := ". Upgrade its client library, or start a consumer with a newer one"
-		if strings.Contains(y.Note, noMemoryNote) {
-			advice = ". Raise --memory-limit of that node"
-		}
-		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note + advice
+		return api.Count(y.Count, "message") + " cannot be delivered: " + y.Note + ". Upgrade its client library, or start a consumer with a newer one"
+	case api.ExplainSendMemory:
+		return api.Count(y.Count, "message") + " waiting for memory: " + y.Note + ". Raise --memory-limit of that node"
 	case api.ExplainMissed:
 		text := "the subscription missed " + api.Count(y.Count, "message") + " of topic " + y.Name
 		switch {

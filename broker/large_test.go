@@ -451,6 +451,19 @@ func TestMessageThatWaitsForMemoryNeitherFailsNorIsLost(t *testing.T) {
 	}
 }
 
+func TestAWaitForMemoryHasItsOwnReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newLargeStage(t, command.VersionCurrent)
+		_, err := s.far.Consume(t.Context(), "q", func(context.Context, *client.Delivery) error { return nil }, client.WithLease(3*time.Second))
+		require.NoError(t, err)
+		defer usedUp(&s.b.o.Budget.LargeOut).Close()
+		s.publishAt(s.near, "q", messageOfSize(3<<20))
+		time.Sleep(10 * time.Second)
+		require.Len(t, s.reasons("q"), 1)
+		require.Contains(t, s.reasons("q")[api.ExplainSendMemory], "large_out of node b had no room")
+	})
+}
+
 func TestLargeBroadcastWithoutAcksCrossesALinkOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, ctx, m := newLargeStage(t, command.VersionLarge), t.Context(), messageOfSize(3<<20)

@@ -55,7 +55,7 @@ func everyCommand() []command.Command {
 		&command.Request{OpHeader: h, Queue: "q", NoRetry: true, Taken: []uint64{3, 1 << 40}, Records: testRecords(1, 9)},
 		&command.Reply{OpHeader: h, Incarnation: 1, Place: 2, Token: 1 << 40, Records: testRecords(1, 9)},
 		&command.Await{Session: h.Session, Connection: 5, Epoch: 4, Number: 9},
-		&command.Unread{Incarnation: 1, Place: 2, Token: 1 << 40, Node: "n1"},
+		&command.Unread{Incarnation: 1, Place: 2, Token: 1 << 40, Node: "n1", Client: "c", NoMemory: true},
 		&command.AccessSet{Revision: 1 << 40, Document: []byte(`{"users":[]}`)},
 		&command.Certificates{User: "u", Allowed: true},
 		&command.LayoutSet{Revision: 1 << 40, Document: []byte("{}")}, &command.Copy{Layout: []byte("{}"), Access: []byte{1}},

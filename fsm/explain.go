@@ -40,7 +40,7 @@ type ExplainedCause struct {
 
 	Taker api.Taker // ExplainTaken: of the oldest take
 
-	// ExplainUnreadable, ExplainTooLarge: the message that is tried next, and which node or client could not read it.
+	// ExplainUnreadable, ExplainTooLarge, ExplainSendMemory: the message that is tried next, and why it was not sent.
 	// ExplainStopped, ExplainTargetDenied, ExplainBindingStopped: Note is the owner.
 	ID   api.MessageID
 	Note string
@@ -194,7 +194,7 @@ func (e *explainer) waitingMessages() {
 // those that failed.
 func (e *explainer) retries(set *btree.BTreeG[due]) {
 	unreadable, failed := ExplainedCause{Kind: api.ExplainUnreadable}, ExplainedCause{Kind: api.ExplainRetrying}
-	tooLarge, looked := ExplainedCause{Kind: api.ExplainTooLarge}, 0
+	tooLarge, noMemory, looked := ExplainedCause{Kind: api.ExplainTooLarge}, ExplainedCause{Kind: api.ExplainSendMemory}, 0
 	set.Scan(func(d due) bool {
 		m, _ := e.q.waiting.Get(d.sequence)
 		count := func(y *ExplainedCause) {
@@ -208,13 +208,16 @@ func (e *explainer) retries(set *btree.BTreeG[due]) {
 			count(&unreadable)
 		case m.lastEnd == api.CauseTooLarge:
 			count(&tooLarge)
+		case m.lastEnd == api.CauseMemory:
+			count(&noMemory)
 		case failed.LeaseMillis == 0:
 			failed.LeaseMillis = d.at
 		}
 		looked++
 		return looked < explainMax
 	})
-	failed.Count = uint64(set.Len()) - unreadable.Count - tooLarge.Count
+	failed.Count = uint64(set.Len()) - unreadable.Count - tooLarge.Count - noMemory.Count
+	e.add(noMemory.Count > 0, noMemory)
 	e.add(tooLarge.Count > 0, tooLarge)
 	e.add(unreadable.Count > 0, unreadable)
 	e.add(failed.Count > 0, failed)

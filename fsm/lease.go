@@ -176,7 +176,9 @@ func unread(s *State, c *command.Unread) Result {
 		return Result{Code: api.CodeNotFound}
 	}
 	cause, note := api.CauseUnreadable, "node "+c.Node+" cannot read the message from its disk, and no other node has sent it"
-	if c.Client != "" {
+	if c.NoMemory && s.version.NamesMemoryWaits() {
+		cause, note = api.CauseMemory, "the memory pool large_out of node "+c.Node+" had no room to send the message to the client "+c.Client
+	} else if c.Client != "" {
 		cause, note = api.CauseTooLarge, "the client "+c.Client+" at node "+c.Node+" cannot read messages above 1 MiB"
 	}
 	s.endLease(q, c.Place, ending{attempt: true, delay: unreadMillis, cause: cause, note: note})

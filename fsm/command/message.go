@@ -212,6 +212,7 @@ type Unread struct {
 	Token       uint64
 	Node        string // that has created the command
 	Client      string // from VersionLarge on
+	NoMemory    bool   // with a Client: it could read the message, but the node had no memory to send it. See NamesMemoryWaits
 }
 
 func (*Unread) Kind() Kind { return KindUnread }
@@ -222,5 +223,11 @@ func (x *Unread) fields(f *codec) {
 	f.text(&x.Node)
 	if x.Client != "" || f.reads && f.in.Left() > 0 {
 		f.text(&x.Client)
+		if x.NoMemory || f.reads && f.in.Left() > 0 {
+			f.bool(&x.NoMemory)
+		}
 	}
 }
+
+// NamesMemoryWaits reports whether Unread can have NoMemory.
+func (v Version) NamesMemoryWaits() bool { return v >= 5 }

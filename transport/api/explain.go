@@ -24,6 +24,7 @@ const (
 	ExplainSuccessors        = "successors"    // unique jobs that wait until the leased messages with their IDs are settled
 	ExplainUnreadable        = "unreadable"    // messages that no node can read from its disk
 	ExplainTooLarge          = "too_large"     // large messages that were assigned to a client that cannot read them
+	ExplainSendMemory        = "send_memory"   // large messages that the node of their consumer had no memory to send
 	ExplainMissed            = "missed"        // of a subscription: messages of its topic that it could not accept
 	ExplainTopicRefuses      = "topic_refuses" // the topic refuses messages because a required subscription is too full for them
 	ExplainTopicUnseen       = "topic_unseen"  // required subscriptions of the topic that were not checked; they may refuse messages, too

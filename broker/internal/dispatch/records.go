@@ -146,24 +146,25 @@ func (d *Delivery) load(from *Dispatcher) bool {
 	}
 	frames.LogUnreadable(from.node.o.Refusals, "message not delivered", x.Group, x.Index, x.Position, err)
 	if x.Token != 0 {
-		d.unread(from, "")
+		d.unread(from, "", false)
 	}
 	return false
 }
 
-func (d *Delivery) unread(from *Dispatcher, client string) {
+func (d *Delivery) unread(from *Dispatcher, client string, noMemory bool) {
 	x := &d.Delivery
-	o := newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node, Client: client})
+	o := newOwn(d.Session, &command.Unread{Incarnation: x.Incarnation, Place: x.Place, Token: x.Token, Node: from.node.o.Node, Client: client, NoMemory: noMemory})
 	o.local = client == "" // another leader would refuse it
 	from.submitOwn(o)
 }
 
 // Withhold gives up a large message that the client cannot read. With a lease it is delivered again later.
 // Otherwise it is lost, and its credit is returned here, because the client never learns of it.
-func (d *Delivery) Withhold(client string) {
+// noMemory is that of command.Unread.
+func (d *Delivery) Withhold(client string, noMemory bool) {
 	x, h := &d.Delivery, d.Handle
 	if d.drop(); x.Token != 0 {
-		d.unread(h.dispatcher, client)
+		d.unread(h.dispatcher, client, noMemory)
 		return
 	}
 	o := &h.dispatcher.node.o
