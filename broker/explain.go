@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -348,7 +349,7 @@ func reasonText(y *fsm.ExplainedCause) string {
 	case api.ExplainParked:
 		return api.Count(y.Count, "dead message") + " waiting for room in " + y.Name
 	case api.ExplainTargetMissing, api.ExplainTargetFull, api.ExplainTargetDenied, api.ExplainTargetTooSmall, api.ExplainTargetTaken, api.ExplainTargetAlarm:
-		return api.Count(y.Count, "dead letter") + " cannot be moved to the target " + y.Name + ": " + targetFault(y)
+		return api.Count(y.Count, "dead letter") + " cannot be moved to the target " + y.Name + letterKey(y) + ": " + targetFault(y)
 	}
 	return y.Kind
 }
@@ -385,6 +386,33 @@ func targetFault(y *fsm.ExplainedCause) string {
 	return "its limit in bytes is below the size of each. Raise the limit, or redrive them to another queue"
 }
 
+// withKey comes before the quoted key of a letter that has no route.
+const withKey = " with the key "
+
+func letterKey(y *fsm.ExplainedCause) string {
+	if y.Kind != api.ExplainTargetMissing || !y.Routed {
+		return ""
+	}
+	return withKey + strconv.Quote(y.Key)
+}
+
+// hideLetterKey removes such a key, unless the user has a right on the exchange. A key for the default exchange
+// names a queue, and needs a right on that.
+func hideLetterKey(r rights, y *transport.ExplainReason) {
+	before, rest, _ := strings.Cut(y.Text, withKey)
+	quoted, err := strconv.QuotedPrefix(rest)
+	if y.Kind != api.ExplainTargetMissing || err != nil {
+		return
+	}
+	name := y.Name
+	if name == fsm.DefaultExchangeName {
+		name, _ = strconv.Unquote(quoted) // QuotedPrefix has checked it
+	}
+	if r.shown(name) == hiddenName {
+		y.Text = before + rest[len(quoted):]
+	}
+}
+
 // routeFault is like targetFault, for letters that go through an exchange.
 func routeFault(y *fsm.ExplainedCause) string {
 	switch y.Kind {
@@ -396,7 +424,10 @@ func routeFault(y *fsm.ExplainedCause) string {
 		return "the user " + y.Note + ", who set the dead-letter exchange, lacks a right (consume on this queue, publish on the target). " +
 			"Give the right back, or set the exchange again as a user who has it"
 	}
-	return "a letter has no route: its queue or binding is missing or stopped, or in another shard, or too many bindings match. " +
+	if y.Shard != "" {
+		return "it leads to the shard " + y.Shard + ", and a letter cannot leave its own. Change the dead-letter exchange or its key, or move the letter"
+	}
+	return "a letter has no route: its queue or binding is missing or stopped, or too many bindings match. " +
 		"Bind a queue for it, change the dead-letter exchange, or move the letter"
 }
 
@@ -406,7 +437,7 @@ func routeReasons(s *fsm.View, sh *shard, name string) (reasons []transport.Expl
 	id, _ := s.QueueID(strings.TrimSuffix(name, api.DeadLetterSuffix))
 	for _, o := range sh.forwarder.Obstacles(id) {
 		f, _ := s.Forwarding(id, fsm.LetterCursor{}, 1)
-		y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Note: f.Owner, Routed: o.Kind != api.ExplainTargetTaken}
+		y := fsm.ExplainedCause{Kind: o.Kind, Count: f.Letters, Name: o.Name, Key: o.Key, Shard: o.Shard, Note: f.Owner, Routed: o.Kind != api.ExplainTargetTaken}
 		if f.Letters == 0 || f.Route.Set != y.Routed || f.Obstacle != "" {
 			return nil
 		}

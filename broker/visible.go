@@ -144,6 +144,7 @@ func (r rights) hideReasons(x *transport.ExplainReply) {
 	for i := range x.Reasons {
 		y := &x.Reasons[i]
 		hideBinding(r, y)
+		hideLetterKey(r, y)
 		if before, ok := namedAfter[y.Kind]; ok {
 			y.Text, y.Name = strings.Replace(y.Text, before+y.Name, before+r.shown(y.Name), 1), r.shown(y.Name)
 		}

@@ -46,7 +46,9 @@ type ExplainedCause struct {
 	Note string
 
 	// ExplainBound, ExplainBindingStopped: Name is the source, and Count the further bindings without a cause.
+	// ExplainTargetMissing, if Routed: Key and Shard are those of a LetterWay.
 	Key      string
+	Shard    string
 	Upstream bool        // it leads to an exchange before the queue
 	Lacks    access.Verb // of the owner: Consume on the source, or another one on the destination
 }

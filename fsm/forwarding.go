@@ -54,8 +54,8 @@ func (s *View) Forwardings(after uint64, limit int) (ids []uint64, last uint64) 
 	return ids, last
 }
 
-// defaultExchangeName is what an explanation calls the default exchange, as RabbitMQ does.
-const defaultExchangeName = "amq.default"
+// DefaultExchangeName is what an explanation calls the default exchange, as RabbitMQ does.
+const DefaultExchangeName = "amq.default"
 
 // Forwarding is the next step for the dead letters of a queue with a target.
 type Forwarding struct {
@@ -98,7 +98,7 @@ func (s *View) Forwarding(queueID uint64, from LetterCursor, limit int) (f Forwa
 	}
 	f = Forwarding{From: letters.name, To: q.options.DeadLetterTarget, Owner: q.options.owner, Letters: letters.ready()}
 	if f.Route = q.options.Rules.DeadLetterRoute; f.Route.Set {
-		f.To = cmp.Or(f.Route.Exchange, defaultExchangeName)
+		f.To = cmp.Or(f.Route.Exchange, DefaultExchangeName)
 	}
 	targetID, exists := s.names.Get(f.To)
 	switch to, _ := s.queues.Get(targetID); {

@@ -189,6 +189,8 @@ type LetterWay struct {
 
 	Obstacle string // why it must wait: api.ExplainTargetDenied, -Missing, -Full or -Alarm; "": it need not
 	Name     string // of the queue that is denied or full, or else of the exchange
+	Key      string // api.ExplainTargetMissing: a key of the letter
+	Shard    string // api.ExplainTargetMissing: the other shard to which the letter would go, or ""
 	Full     uint64 // ID of the queue that is full
 	Refused  bool   // the obstacle makes the letter count against the limits of its own queue
 
@@ -219,20 +221,31 @@ func (r *LetterRouter) Find(letter *BrowsedMessage, to routed.Address, trail []u
 	}
 	found := &r.router.ways[at]
 	r.words, r.queues = r.words+words, r.queues+len(found.queues)
-	w := LetterWay{Address: address, Queues: found.queues, Drop: found.dropReason(), Name: cmp.Or(to.Exchange, defaultExchangeName), since: found.since}
+	w := LetterWay{Address: address, Queues: found.queues, Drop: found.dropReason(), Name: cmp.Or(to.Exchange, DefaultExchangeName), since: found.since}
 	switch denied, full := r.deniedKey(&to), r.firstFull(&w, data); {
 	case denied != "":
 		w.Obstacle, w.Name = api.ExplainTargetDenied, denied
 	case found.refusal.Code != api.CodeOK:
 		w.Obstacle = api.ExplainTargetMissing
+		w.Key, w.Shard = r.foreignKey(&to)
 	case r.atLeastOnce && found.lacksRoute():
-		w.Obstacle, w.Refused = api.ExplainTargetMissing, true
+		w.Obstacle, w.Key, w.Refused = api.ExplainTargetMissing, found.key, true
 	case full != nil:
 		w.Obstacle, w.Name, w.Full, w.Refused = api.ExplainTargetFull, full.name, full.id, true
 	case alarm && (len(w.Queues) > 1 || len(w.Queues) == 1 && r.s.bodies.Shared(letter.ID.Index, letter.ID.Position)):
 		w.Obstacle = api.ExplainTargetAlarm
 	}
 	return w, true
+}
+
+// foreignKey returns a key that leads to another shard, with that shard, or else only the first key.
+func (r *LetterRouter) foreignKey(to *routed.Address) (key, shard string) {
+	for _, key := range to.Keys {
+		if name := cmp.Or(to.Exchange, key); name != "" && !r.s.owns(name) {
+			return key, r.s.layout.NameOf(r.s.layout.Owner(name))
+		}
+	}
+	return to.Keys[0], ""
 }
 
 // deniedKey returns a queue behind the default exchange to which the owner of the route may not publish, or "".

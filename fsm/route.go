@@ -181,7 +181,7 @@ func (b *batch) recordUnrouted(w *way, a *arrival) {
 		letter := b.letters[a.position-b.s.work.position]
 		b.s.recordDrop(b.s.queue(letter.queueID), letter.id, drop{reason: reason})
 	} else {
-		b.s.recordDropAt(cmp.Or(w.stopped, w.exchange, defaultExchangeName), a.id(), reason)
+		b.s.recordDropAt(cmp.Or(w.stopped, w.exchange, DefaultExchangeName), a.id(), reason)
 	}
 }
 

@@ -180,6 +180,8 @@ func (f *Forwarder) forgetAll() {
 type Obstacle struct {
 	Kind    string // that of a fsm.LetterWay for an exchange; api.ExplainTargetTaken for a target
 	Name    string // of a queue, or else of the exchange
+	Key     string // see fsm.LetterWay, also for Shard
+	Shard   string
 	Letters uint64 // whose IDs are taken
 }
 

@@ -3,6 +3,7 @@ package deadletter
 import (
 	"hash/maphash"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/ferrymq/ferrymq/fsm"
@@ -157,7 +158,7 @@ func (l *lanes) wait(letter *fsm.BrowsedMessage, w *fsm.LetterWay, sources int) 
 	l.blocked.add(w, sources)
 	l.add(w, letter.Place, sources)
 	if w.Obstacle != "" && !slices.ContainsFunc(l.obstacles, func(o Obstacle) bool { return o.Kind == w.Obstacle }) {
-		l.obstacles = append(l.obstacles, Obstacle{Kind: w.Obstacle, Name: w.Name})
+		l.obstacles = append(l.obstacles, Obstacle{Kind: w.Obstacle, Name: w.Name, Key: strings.Clone(w.Key), Shard: w.Shard})
 	}
 	if l.passAt.IsZero() {
 		l.passAt = time.Now()
