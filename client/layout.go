@@ -8,6 +8,7 @@ import (
 
 	"github.com/ferrymq/ferrymq/internal/text/remedy"
 	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
 	"github.com/ferrymq/ferrymq/transport/route"
 )
@@ -205,15 +206,25 @@ func spanError(op, resource, format string, args ...any) *Error {
 }
 
 // checkRoutes returns the error of check. Before that it reloads the routes and checks again, because
-// old routes must not refuse an operation.
-func (c *Conn) checkRoutes(ctx context.Context, check func(*routes) error) error {
+// old routes must not refuse an operation. If the user has no right on one of the names, that is the error:
+// the routes may lack the shard of such a name.
+func (c *Conn) checkRoutes(ctx context.Context, check func(*routes) error, names ...string) error {
 	if check(c.router.current()) == nil {
 		return nil
 	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
 	c.router.reload(ctx)
-	return check(c.router.current())
+	err := check(c.router.current())
+	if e, ok := errors.AsType[*Error](err); ok && len(names) > 0 {
+		id, _ := c.Identity(ctx) // without it, the first error stands
+		for _, name := range names {
+			if id.Rights != nil && !id.Rights.May(access.Any, name) {
+				return errorf(api.CodeDenied, e.Op, names[0], "user %s has no right on %q", id.User, name)
+			}
+		}
+	}
+	return err
 }
 
 // apart says in which shards two names are, or returns "" if they are in the same.
@@ -242,7 +253,7 @@ func (c *Conn) together(ctx context.Context, op, queue, other, advice string) er
 			return spanError(op, queue, "%s: %s", where, advice)
 		}
 		return nil
-	})
+	}, queue, other)
 }
 
 // beside is like together, and says how to get a replacement for other, such as "a reply queue", in the
@@ -258,7 +269,7 @@ func (c *Conn) beside(ctx context.Context, op, name, other, what string) error {
 			advice += fmt.Sprintf("; or, if %q does not exist yet, create that with durability memory", name)
 		}
 		return spanError(op, name, "%s: %s", where, advice)
-	})
+	}, name, other)
 }
 
 // howToCreate says how to create something in the shard of name, in place of other. It never advises to
@@ -283,8 +294,8 @@ func (c *Conn) checkEnds(ctx context.Context, op string, b *Binding) error {
 			return spanError(op, b.Source, "%s: a binding needs both ends in one shard; %s", where, r.howToCreate("a source exchange", b.Destination, b.Source))
 		}
 		return nil
-	})
-	if r := c.router.current(); err == nil || !r.isImplicit(b.Source) && !r.isImplicit(b.Destination) {
+	}, b.Source, b.Destination)
+	if r := c.router.current(); !errors.Is(err, ErrOtherShard) || !r.isImplicit(b.Source) && !r.isImplicit(b.Destination) {
 		return err
 	}
 	exchanges := []string{b.Source}
@@ -328,9 +339,9 @@ func (s *Subscription) checkShards(r *routes) error {
 // checkSubscription is checkShards with the newest routes. A topic that does not exist is reported as
 // such, because its shard may be chosen when it is created.
 func (c *Conn) checkSubscription(ctx context.Context, s *Subscription) error {
-	err := c.checkRoutes(ctx, s.checkShards)
-	if err == nil {
-		return nil
+	err := c.checkRoutes(ctx, s.checkShards, s.Queue, s.Topic)
+	if !errors.Is(err, ErrOtherShard) {
+		return err
 	}
 	if _, missing := c.Topic(ctx, s.Topic); hasCode(missing, api.CodeNotFound) {
 		return aboutOther(missing, "subscribe", s.Queue, "topic", s.Topic)
