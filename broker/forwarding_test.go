@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -88,6 +89,20 @@ func TestDeadLetterReachesItsTargetWithItsIDAndAttempts(t *testing.T) {
 		require.NoError(t, s.a.metrics.forwarded.Write(&forwarded))
 		require.EqualValues(t, 1, forwarded.GetCounter().GetValue())
 		s.g.View(func(v *fsm.View) { require.Equal(t, 2, v.Sessions().Sessions, "those of the two clients") })
+	})
+}
+
+func TestAWaitingRedriveGivesItsReason(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newForwarding(t, "a", "b")
+		s.reject(2)
+		require.NoError(t, s.near.UpdateQueue(t.Context(), "q", client.QueueSettings{MaxMessages: 1}))
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		var reason string
+		_, err := s.near.Redrive(ctx, client.RedriveOptions{From: "q.dlq", Waiting: func(why string) { reason = why }})
+		require.Contains(t, reason, "the target q is at its limit of messages")
+		require.ErrorContains(t, err, reason)
 	})
 }
 

@@ -47,6 +47,8 @@ type RedriveOptions struct {
 	// InOrder moves one message at a time, and waits for a leased one. So none overtakes a message that
 	// has to wait, for example because only smaller ones fit into the target.
 	InOrder bool
+	// Waiting, if not nil, is called like Progress before each pause, with the reason why messages have to wait.
+	Waiting func(reason string)
 }
 
 // RedriveResult is the result of Redrive. It is also valid if Redrive returns an error.
@@ -312,6 +314,7 @@ func (r *redrive) move(ctx context.Context, from string, batch []BrowsedMessage)
 		if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, ErrUnknownOutcome) }); i >= 0 {
 			err = errs[i]
 		}
+		reason := r.waitReason(batch, errs, err)
 		var least time.Duration
 		var e *Error
 		switch {
@@ -328,10 +331,37 @@ func (r *redrive) move(ctx context.Context, from string, batch []BrowsedMessage)
 		if len(batch) == 0 {
 			return nil
 		}
+		if r.o.Waiting != nil {
+			r.o.Waiting(reason)
+		}
 		if !sleepBefore(ctx, pause.next(len(batch) < len(refs), least), last) {
-			return localError(api.CodeTimeout, "redrive", r.o.From, "the target is busy", ctxError(ctx))
+			return localError(api.CodeTimeout, "redrive", r.o.From, reason, ctxError(ctx))
 		}
 	}
+}
+
+// waitReason returns why the first message of a move has to wait, or "". err is that of the whole move.
+func (r *redrive) waitReason(batch []BrowsedMessage, errs []error, err error) string {
+	for i := range batch {
+		refused, to := err, r.o.To
+		if err == nil {
+			refused = errs[i]
+		}
+		if d := batch[i].Death; to == "" && d != nil {
+			to = d.Queue
+		}
+		switch e, ok := errors.AsType[*Error](refused); {
+		case !ok:
+		case e.Code == api.CodeInUse && r.o.InOrder:
+			return fmt.Sprintf("a consumer holds the message %v", batch[i].ID)
+		case e.Code != api.CodeBusy:
+		case e.Cause == api.CauseMessages, e.Cause == api.CauseBytes:
+			return fmt.Sprintf("the target %s is at its limit of %v: consume its messages, or raise the limit", to, e.Cause)
+		default:
+			return fmt.Sprintf("the target %s is busy (%v)", to, e.Cause)
+		}
+	}
+	return ""
 }
 
 // countResults counts the results and returns the messages to repeat.

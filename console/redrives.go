@@ -85,6 +85,7 @@ func redrive(t *task) (outcome, error) {
 type job struct {
 	Title       string
 	Done, Total int
+	Waiting     string // why it pauses; "": it does not
 	Ended       bool
 	Result      string
 
@@ -137,7 +138,8 @@ func (j *jobs) start(conn *client.Conn, release func(), title string, o client.R
 		defer j.mu.Unlock()
 		f()
 	}
-	o.Progress = func(done, total int) { change(func() { x.Done, x.Total = done, total }) }
+	o.Progress = func(done, total int) { change(func() { x.Done, x.Total, x.Waiting = done, total, "" }) }
+	o.Waiting = func(why string) { change(func() { x.Waiting = why }) }
 	ctx, cancel := context.WithTimeout(context.Background(), jobTime)
 	x.cancel = cancel
 	j.running.Go(func() {

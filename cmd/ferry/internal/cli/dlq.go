@@ -101,6 +101,14 @@ func (a *app) runRedrive(ctx context.Context, r *redriveFlags, queue string) err
 			}
 			b.set(uint64(done))
 		}
+		said := ""
+		o.Waiting = func(reason string) {
+			if reason != said {
+				said = reason
+				b.clear()
+				a.say("Waiting, because %s.", reason)
+			}
+		}
 		result, err := conn.Redrive(ctx, o)
 		b.finish()
 		if result.Copies {
