@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/internal/testkit/amqptest"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 // tool sends requests with a login, unless user is empty.
@@ -178,6 +179,15 @@ func TestNServiceBusLiftsTheDeliveryLimitAtItsStart(t *testing.T) {
 }
 
 // Terraform replaces a queue, and so deletes its messages, if it reads back anything else than it has written.
+func TestOnlyTheKeysInForceAreEffective(t *testing.T) {
+	c, n := start(t)
+	c.want(201, `PUT policies/%2F/p {"pattern": "", "definition": {"max-length": 3, "message-ttl": 0, "dead-letter-exchange": "x"}}`)
+	c.want(201, `PUT queues/%2F/q {"arguments": {"x-max-length": 2}}`)
+	c.get("queues/%2F/q").has(`{"effective_policy_definition": {"max-length": 3, "message-ttl": 0, "dead-letter-exchange": "x"}}`)
+	require.NoError(t, n.Conn.ChangeQueueOptions(t.Context(), "q", client.OptionsChange{RemoveRules: api.RuleMaxReady | api.RuleDeadLetterRoute}))
+	c.get("queues/%2F/q").has(`{"effective_policy_definition": {"message-ttl": 0}}`)
+}
+
 func TestTerraformReadsBackWhatItHasWritten(t *testing.T) {
 	c, _ := start(t)
 	long := strings.Repeat("x", 250)

@@ -6,8 +6,10 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/client"
+	"github.com/ferrymq/ferrymq/internal/rabbit/declaration"
 	"github.com/ferrymq/ferrymq/internal/rabbit/vhost"
 	"github.com/ferrymq/ferrymq/internal/testkit/doortest"
+	"github.com/ferrymq/ferrymq/transport/access"
 )
 
 func TestQueuesShowTheirAMQPNames(t *testing.T) {
@@ -48,6 +50,17 @@ func TestQueueShowNamesTheVhostAndThePolicy(t *testing.T) {
 	require.Regexp(t, `Vhost: +/shop\nPolicy: +short\n`, x.ok(`policy set short ^q {"message-ttl":7000} --vhost /shop`, show))
 	require.Contains(t, x.ok(show+" -o json"), `"ttl_ms":7000`)
 	require.NotContains(t, x.ok("policy delete short --vhost /shop", show), "Policy")
+}
+
+func TestTheAuthorOfAPolicyIsRemovedWithoutForce(t *testing.T) {
+	t.Parallel()
+	x := exchangeRig{t, doortest.StartSecure(t)}
+	_, err := x.node.Conn.CreateQueueWithOptions(t.Context(), "q", client.QueueSettings{},
+		client.QueueOptions{DropDeadLetters: true, Labels: map[string]string{vhost.DeclarationLabel: `{"durable":true}`}})
+	require.NoError(t, err)
+	ops := x.node.Connect(client.WithCredentials(x.node.Credentials(x.node.AddUser(&access.User{Name: "ops", Admin: true}))))
+	require.NoError(t, declaration.SetPolicy(t.Context(), ops, access.Policy{Vhost: "/", Name: "p", Definition: []byte(`{"dead-letter-exchange":"x"}`)}))
+	require.Contains(t, x.ok("user remove ops", "queue show q -o json"), `"dead_letter_owner":"admin"`)
 }
 
 func TestAChangeOfPoliciesSaysWhatItLoses(t *testing.T) {
