@@ -257,8 +257,8 @@ func (c *Conn) together(ctx context.Context, op, queue, other, advice string) er
 }
 
 // beside is like together, and says how to get a replacement for other, such as "a reply queue", in the
-// shard of name.
-func (c *Conn) beside(ctx context.Context, op, name, other, what string) error {
+// shard of name. rights has other if the user needs a right on it, which is not so for the exchange of a policy.
+func (c *Conn) beside(ctx context.Context, op, name, other, what string, rights ...string) error {
 	return c.checkRoutes(ctx, func(r *routes) error {
 		where := r.apart(name, other)
 		if where == "" {
@@ -269,7 +269,7 @@ func (c *Conn) beside(ctx context.Context, op, name, other, what string) error {
 			advice += fmt.Sprintf("; or, if %q does not exist yet, create that with durability memory", name)
 		}
 		return spanError(op, name, "%s: %s", where, advice)
-	}, name, other)
+	}, append([]string{name}, rights...)...)
 }
 
 // howToCreate says how to create something in the shard of name, in place of other. It never advises to

@@ -236,7 +236,7 @@ func (c *Conn) checkChange(ctx context.Context, op, name string, change *api.Opt
 func (c *Conn) checkTarget(ctx context.Context, op, name string, o *api.QueueOptions) error {
 	switch exchange := o.Rules.DeadLetterRoute.Exchange; {
 	case o.DeadLetterTarget != "":
-		return c.beside(ctx, op, name, o.DeadLetterTarget, "a dead-letter target")
+		return c.beside(ctx, op, name, o.DeadLetterTarget, "a dead-letter target", o.DeadLetterTarget)
 	case exchange != "":
 		return c.beside(ctx, op, name, exchange, "a dead-letter exchange")
 	}

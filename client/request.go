@@ -110,7 +110,7 @@ func (c *Conn) request(ctx context.Context, queue string, m Message, opts []Requ
 		if err := checkReplyQueue(queue, o.replyTo); err != nil {
 			return nil, err
 		}
-		if err := c.beside(ctx, "request", queue, o.replyTo, "a reply queue"); err != nil {
+		if err := c.beside(ctx, "request", queue, o.replyTo, "a reply queue", o.replyTo); err != nil {
 			return nil, err
 		}
 		in, err := c.inbox(ctx, o.replyTo)
@@ -185,7 +185,7 @@ func (q *requestCall) encode(m *Message) error {
 func (q *requestCall) send(ctx context.Context) (response *Response, err error) {
 	err = q.c.routed(ctx, func() error {
 		if q.replyTo != "" { // at each attempt, because the routes may have changed
-			if err := q.c.beside(ctx, "request", q.queue, q.replyTo, "a reply queue"); err != nil {
+			if err := q.c.beside(ctx, "request", q.queue, q.replyTo, "a reply queue", q.replyTo); err != nil {
 				return err
 			}
 		}
