@@ -171,6 +171,8 @@ func (c *fakeCluster) answerRequest(code api.Code, body string) {
 // lookMore answers the queries that query does not handle.
 func (c *fakeCluster) lookMore(q transport.Query) []byte {
 	switch q.Kind {
+	case transport.QueryIdentity:
+		return transport.Marshal(&transport.Identity{Admin: true})
 	case transport.QueryTopic:
 		return transport.TopicReply{Name: q.Name, Subscriptions: 2}.AppendTo(nil)
 	case transport.QueryTopics:
