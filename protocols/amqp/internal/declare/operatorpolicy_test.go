@@ -1,6 +1,9 @@
 package declare_test
 
 import (
+	"io"
+	"net/http/cookiejar"
+	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -121,4 +124,27 @@ func TestSettingAnOperatorPolicyLowersWhatUpdatesHaveRaised(t *testing.T) {
 		require.EqualValues(t, 2, infoOf(t, n, "q").Rules.MaxReady.Max)
 		require.Zero(t, infoOf(t, n, "q").Rules.MinAgeMs)
 	}
+}
+
+func TestAPasswordCreatesNoQueueWithoutItsOperatorPolicyInTheConsole(t *testing.T) {
+	n := amqptest.Start(t, "--console", "write") // alone, because a hash must not outlast the login
+	n.AddUser(owner("ann", ">"))
+	password, err := access.NewPassword("ann", "ann", access.NewSecret("example"))
+	require.NoError(t, err)
+	_, err = n.Conn.ChangeExtras(t.Context(), func(_ *access.Document, x *access.Extras) error { x.SetPassword(password); return nil })
+	require.NoError(t, err)
+	setOperatorPolicy(t, n, "/", "", `{"max-length":3}`)
+	browser := *n.Client
+	browser.Jar, err = cookiejar.New(nil)
+	require.NoError(t, err)
+	post := func(path string, form url.Values) string {
+		answer, err := browser.PostForm("http://"+n.Config.HTTP+"/console/"+path, form)
+		require.NoError(t, err)
+		defer answer.Body.Close()
+		page, err := io.ReadAll(answer.Body)
+		require.NoError(t, err)
+		return string(page)
+	}
+	post("login", url.Values{"name": {"ann"}, "token": {"example"}})
+	require.Contains(t, post("do/create", url.Values{"queue": {"jobs"}}), "would lack the operator policy")
 }
