@@ -29,13 +29,14 @@ func errNoSQSKey(node string) error {
 
 // verifySignature is like loginFailures.verify, for a signature. But a right signature always passes: SQS
 // workers share the address of their load balancer and one key, and its secret is too long to be guessed.
+// One wrong secret gives another signature for each request, so all wrong signatures of a key count once.
 func verifySignature(o *Options, f *loginFailures, rules *access.Rules, s *Signature, remote string) (access.Principal, time.Duration, error) {
 	key, now := o.SQSKey(), time.Now()
 	if key.Secret.IsZero() {
 		return access.Principal{}, 0, errNoSQSKey(o.Node)
 	}
 	if err := rules.VerifyKey(s.Of, key.Secret, now, s.Signed); err != nil {
-		return f.record(rules, s.Of, remote, now, err)
+		return f.record(f.attempt(rules, s.Of, access.Secret{}, remote), now, err)
 	}
 	return s.Of, 0, nil
 }

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -59,7 +60,7 @@ func TestKeysLogInAsTheirTokenUntilItEnds(t *testing.T) {
 	})
 }
 
-func TestWrongSignaturesAreSlowedAndRightOnesPass(t *testing.T) {
+func TestWrongSignaturesCountOnceAndRightOnesPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newSecured(t, access.User{Name: "u"})
 		keys, other := s.keysOf("u"), s.keysOf("root")
@@ -67,10 +68,16 @@ func TestWrongSignaturesAreSlowedAndRightOnesPass(t *testing.T) {
 			_, err := s.b.Authenticate(signedWith(keyID, secret), DoorSQS, remote)
 			return err
 		}
-		for range failuresMax {
+		for range 2 * failuresMax {
 			require.ErrorContains(t, login(keys.KeyID, other.Secret, "192.0.2.1:1"), "wrong signature")
 		}
 		require.NotEmpty(t, s.audited("op=login", "user=u", "door=sqs", "outcome=denied"))
+		_, err := s.b.Authenticate(Credentials{Token: s.secrets["u"]}, DoorHTTP, "192.0.2.1:2")
+		require.NoError(t, err, "the token of these keys")
+		for i := range failuresMax {
+			_, err = s.b.Authenticate(Credentials{Token: access.NewSecret(fmt.Sprintf("%s.%042dA", keys.KeyID, i))}, DoorHTTP, "192.0.2.1:2")
+			require.Error(t, err)
+		}
 		require.NotZero(t, transport.AsError(login(keys.KeyID, other.Secret, "192.0.2.1:2")).RetryAfterMs)
 		require.NoError(t, login(keys.KeyID, keys.Secret, "192.0.2.1:2"), "another worker behind the same load balancer")
 		require.NoError(t, login(other.KeyID, other.Secret, "192.0.2.1:2"), "another token at this address")

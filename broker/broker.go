@@ -61,12 +61,12 @@ func New(o Options) (*Broker, error) {
 	b := &Broker{
 		o: o, log: o.Logger, start: time.Now(), replicas: new(replicas),
 		limits:   userLimits{users: map[string]*usage{}},
-		failures: loginFailures{counts: map[failureKey]failureCount{}},
+		failures: newLoginFailures(),
 	}
 	b.ctx, b.cancel = context.WithCancel(context.Background())
 	b.conns = newConnSet(&b.o)
 	b.metrics = newMetrics(b)
-	b.passwords = newPasswordChecker(&b.failures, o.PasswordsWithoutTLS)
+	b.passwords = newPasswordChecker(b.ctx, &b.failures, o.PasswordsWithoutTLS)
 	b.auditLog = audit.New(audit.Options{Handler: o.Audit.Handler(), Faults: o.Refusals, Lost: b.metrics.auditLost})
 	b.dispatch = dispatch.NewNode(b.ctx, dispatch.Options{
 		Node: o.Node, Logger: o.Logger, Refusals: o.Refusals, Metrics: b.metrics.entries, Unsent: b.metrics.unsent,

@@ -2,6 +2,9 @@ package broker
 
 import (
 	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"net"
@@ -90,21 +93,26 @@ func (l *userLimits) forget(rules *access.Rules) {
 	maps.DeleteFunc(l.users, func(name string, u *usage) bool { return u.connections == 0 && rules.User(name) == nil })
 }
 
-// An address that has failed failuresMax logins within failuresWindow must wait for the end of that
-// time. Each token that exists is counted separately, and all others together. So a service with a
-// wrong token does not lock out the services behind the same address.
+// An address that has tried failuresMax new wrong secrets within failuresWindow must wait for the end of that
+// time. Each token or password that exists is counted separately, and all others together. A repeated secret
+// is no guess, and counts once. So a program with an old password locks out no other behind its load balancer.
 const (
-	failuresMax    = 5
-	failuresWindow = 10 * time.Second
-	failureKeysMax = 1 << 14 // above it, new addresses are not counted
+	failuresMax     = 5
+	failuresWindow  = 10 * time.Second
+	failureKeysMax  = 1 << 14         // above it, new addresses are not counted
+	wrongSecretLife = 5 * time.Minute // after its last use
+	wrongSecretsMax = 1 << 14         // above it, a new wrong secret counts each time
 )
 
-var errTooManyFailures = fmt.Errorf("too many failed logins from this address: check the token or password, and wait %v", failuresWindow)
+var errTooManyFailures = fmt.Errorf("too many failed logins from this address: check the token or password, and try again in %v", failuresWindow)
 
 // loginFailures counts the failed logins with tokens, their keys and passwords.
 type loginFailures struct {
+	macKey []byte
+
 	mu     sync.Mutex
 	counts map[failureKey]failureCount
+	wrong  map[loginAttempt]time.Time // those that were counted, with their last use
 }
 
 type failureKey struct {
@@ -117,44 +125,81 @@ type failureCount struct {
 	until time.Time
 }
 
+// secretMAC is a fast hash of a secret and its principal, under a key that only this process has.
+type secretMAC [sha256.Size]byte
+
+// loginAttempt is equal for all logins from one address with the same secret.
+type loginAttempt struct {
+	failureKey
+	named access.Principal // not verified; zero if the user does not exist
+	mac   secretMAC
+}
+
+func newLoginFailures() loginFailures {
+	return loginFailures{macKey: []byte(rand.Text()), counts: map[failureKey]failureCount{}, wrong: map[loginAttempt]time.Time{}}
+}
+
+// attempt returns the attempt to log in as p with a secret.
+func (f *loginFailures) attempt(rules *access.Rules, p access.Principal, secret access.Secret, remote string) loginAttempt {
+	mac := hmac.New(sha256.New, f.macKey)
+	mac.Write([]byte(p.KeyID() + "." + secret.Reveal()))
+	a := loginAttempt{failureKey: failureKey{host: hostOf(remote)}, mac: secretMAC(mac.Sum(nil))}
+	if rules.User(p.User) != nil {
+		a.named = p
+	}
+	if rules.Valid(p, time.Time{}) {
+		a.token = p
+	}
+	return a
+}
+
 // verify verifies a token unless its address has to wait. With an error, the principal has the user
 // that the token names, if that user exists.
 func (f *loginFailures) verify(rules *access.Rules, token access.Secret, remote string, now time.Time) (p access.Principal, wait time.Duration, err error) {
 	p, _ = access.ParseToken(token)
 	_, err = rules.VerifyToken(token, now)
-	return f.record(rules, p, remote, now, err)
+	return f.record(f.attempt(rules, p, token, remote), now, err)
 }
 
 // record counts the outcome of a login with a token, its keys or a password, and returns it. While the address
-// has to wait, every login fails.
-func (f *loginFailures) record(rules *access.Rules, p access.Principal, remote string, now time.Time, err error) (access.Principal, time.Duration, error) {
-	if rules.User(p.User) == nil {
-		p = access.Principal{}
-	}
-	key := failureKey{host: hostOf(remote)}
-	if rules.Valid(p, time.Time{}) {
-		key.token = p
-	}
+// has to wait, every login fails in the same way. Another answer for a right or an old secret would confirm a guess.
+func (f *loginFailures) record(a loginAttempt, now time.Time, err error) (access.Principal, time.Duration, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	count, counted := f.counts[key]
+	count, counted := f.counts[a.failureKey]
 	if !now.Before(count.until) {
 		count = failureCount{until: now.Add(failuresWindow)}
 	}
 	if count.n >= failuresMax {
-		return p, count.until.Sub(now), errTooManyFailures
+		return a.named, count.until.Sub(now), errTooManyFailures
 	}
-	if err != nil && (counted || len(f.counts) < failureKeysMax) {
+	if err == nil {
+		return a.named, 0, nil
+	}
+	_, repeated := f.wrong[a]
+	if repeated || len(f.wrong) < wrongSecretsMax {
+		f.wrong[a] = now
+	}
+	if !repeated && (counted || len(f.counts) < failureKeysMax) {
 		count.n++
-		f.counts[key] = count
+		f.counts[a.failureKey] = count
 	}
-	return p, 0, err
+	return a.named, 0, err
+}
+
+// hasFailed reports whether the same attempt has failed before.
+func (f *loginFailures) hasFailed(a loginAttempt) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, failed := f.wrong[a]
+	return failed
 }
 
 func (f *loginFailures) forget(now time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.counts, func(_ failureKey, c failureCount) bool { return !now.Before(c.until) })
+	maps.DeleteFunc(f.wrong, func(_ loginAttempt, used time.Time) bool { return now.Sub(used) >= wrongSecretLife })
 }
 
 func hostOf(address string) string {

@@ -53,8 +53,9 @@ func (c *caller) sessionPrincipal() string {
 }
 
 // Authenticate returns the principal of a client, and audits a failure. The error is a
-// *transport.Error: CodeNoLeader while this node does not know the users, CodeBusy while it hashes too
-// many passwords, otherwise CodeDenied. After too many failed logins, CodeDenied has a RetryAfterMs.
+// *transport.Error: CodeNoLeader while this node does not know the users, CodeBusy or CodeShuttingDown if it
+// cannot hash a password, otherwise CodeDenied. After too many failed logins, CodeDenied has a RetryAfterMs.
+// A password may wait long for its hash, so the caller must not count that time against the client.
 func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.Principal, error) {
 	if c == (Credentials{Role: certs.Role{Kind: certs.KindUser, Name: access.AdminUser}}) {
 		return access.Principal{User: access.AdminUser}, nil
@@ -69,7 +70,8 @@ func (b *Broker) Authenticate(c Credentials, door Door, remote string) (access.P
 	case c.Signature != nil:
 		p, wait, err = verifySignature(&b.o, &b.failures, rules, c.Signature, remote)
 	case c.Named != nil:
-		if p, wait, err = b.passwords.verify(rules, c.Named, remote); errors.Is(err, api.CodeBusy) {
+		p, wait, err = b.passwords.verify(rules, c.Named, remote)
+		if _, undecided := errors.AsType[*transport.Error](err); undecided {
 			return access.Principal{}, err
 		}
 		if err == nil && rules.ByPassword(p) {

@@ -1,9 +1,8 @@
 package broker
 
 import (
+	"context"
 	"crypto/hmac"
-	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"maps"
 	"runtime"
@@ -28,7 +27,9 @@ const (
 	// stands for the anonymous user.
 	guest = "guest"
 
-	hashWait = 5 * time.Second // how long a login waits for its turn to hash
+	// hashJobsMax limits the different passwords that wait for their hash: a right and an old one for each
+	// login name. The doors limit the logins that share them.
+	hashJobsMax = 2 * access.MaxPasswords
 )
 
 // These errors repeat neither the password nor the name, which may be a misplaced password.
@@ -43,30 +44,48 @@ func (s *NamedSecret) isGuest() bool {
 }
 
 // passwordChecker verifies names with passwords. Hashing is slow, and some programs connect for each
-// message. So it remembers the right passwords by a fast hash, under a key that only this process has.
+// message. So it remembers the right passwords by their secretMAC. Other logins wait for their hash in the
+// order of arrival. They have no timeout: a hash needs only a processor, so the queue always advances.
 type passwordChecker struct {
 	failures   *loginFailures
 	withoutTLS bool
-	key        string
-	hashing    chan struct{} // has an element for each running hash
+	prove      func(access.Password, access.Secret) access.Secret // the slow hash; tests replace it
+	hashing    chan struct{}                                      // has an element for each running hash
+	stopped    <-chan struct{}
+	stop       context.CancelFunc
 
 	mu    sync.Mutex
 	known map[access.Password]knownPassword
+	jobs  map[secretMAC]*hashJob
 }
 
 type knownPassword struct {
-	mac   []byte
+	mac   secretMAC
 	proof access.Secret
 }
 
-func newPasswordChecker(f *loginFailures, withoutTLS bool) *passwordChecker {
+// hashJob is shared by the logins that wait with the same name and password.
+type hashJob struct {
+	logins int // guarded by passwordChecker.mu
+
+	lock   chan struct{} // capacity 1: full while one of the logins is checked
+	hashed bool
+}
+
+func newPasswordChecker(ctx context.Context, f *loginFailures, withoutTLS bool) *passwordChecker {
+	ctx, stop := context.WithCancel(ctx)
 	return &passwordChecker{
-		failures: f, withoutTLS: withoutTLS, key: rand.Text(),
-		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4)), known: map[access.Password]knownPassword{},
+		failures: f, withoutTLS: withoutTLS, prove: access.Password.Prove,
+		hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/4)), stopped: ctx.Done(), stop: stop,
+		known: map[access.Password]knownPassword{}, jobs: map[secretMAC]*hashJob{},
 	}
 }
 
-// verify is like loginFailures.verify. Its error is CodeBusy if it could not decide.
+// StopHashing refuses the logins that wait for the hash of their password, so that the doors of a stopping
+// node need not wait for them.
+func (b *Broker) StopHashing() { b.passwords.stop() }
+
+// verify is like loginFailures.verify. Its error is a *transport.Error if it could not decide.
 func (c *passwordChecker) verify(rules *access.Rules, s *NamedSecret, remote string) (p access.Principal, wait time.Duration, _ error) {
 	stored := rules.Password(s.Name)
 	of, err := access.ParseToken(s.Secret)
@@ -83,33 +102,72 @@ func (c *passwordChecker) verify(rules *access.Rules, s *NamedSecret, remote str
 	case !s.Confidential && !c.withoutTLS:
 		return p, 0, errPlainPassword
 	case stored == nil:
-		return c.failures.record(rules, p, remote, time.Now(), access.ErrPassword)
+		pair := access.NewSecret(s.Name + "\x00" + s.Secret.Reveal())
+		return c.failures.record(c.failures.attempt(rules, p, pair, remote), time.Now(), access.ErrPassword)
 	}
-	return c.verifyPassword(rules, stored, s.Secret, remote)
+	return c.verifyPassword(c.failures.attempt(rules, stored.Principal(), s.Secret, remote), stored, s.Secret)
 }
 
-func (c *passwordChecker) verifyPassword(rules *access.Rules, stored *access.Password, password access.Secret, remote string) (access.Principal, time.Duration, error) {
-	p := stored.Principal()
-	mustHash := func() bool {
-		_, wait, _ := c.failures.record(rules, p, remote, time.Now(), nil)
-		return wait == 0 && c.recall(stored).mac == nil
+func (c *passwordChecker) verifyPassword(a loginAttempt, stored *access.Password, password access.Secret) (p access.Principal, wait time.Duration, err error) {
+	// decide sets the results, and returns false if it needs the hash for that.
+	decide := func(hashed bool) bool {
+		known := c.recall(stored)
+		certain := hashed || !known.proof.IsZero() || c.failures.hasFailed(a)
+		var wrong error
+		if certain && !hmac.Equal(known.mac[:], a.mac[:]) {
+			wrong = access.ErrPassword
+		}
+		p, wait, err = c.failures.record(a, time.Now(), wrong)
+		return certain || err != nil
 	}
-	if mustHash() {
+	if decide(false) {
+		return p, wait, err
+	}
+	job := c.join(a.mac)
+	if job == nil {
+		return p, 0, transport.Errorf(api.CodeBusy, "the node checks too many passwords: try again")
+	}
+	defer c.leave(a.mac, job)
+	for _, slots := range []chan struct{}{job.lock, c.hashing} {
 		select {
-		case c.hashing <- struct{}{}:
-			defer func() { <-c.hashing }() // after a failure is counted
-		case <-time.After(hashWait):
-			return p, 0, transport.Errorf(api.CodeBusy, "the node checks too many passwords: try again")
+		case slots <- struct{}{}:
+			defer func() { <-slots }() // after a failure is counted
+		case <-c.stopped:
+			return p, 0, transport.Errorf(api.CodeShuttingDown, "the node is stopping: try again")
 		}
-		if mustHash() { // other logins may have ended meanwhile
-			c.learn(stored, password)
+		if decide(job.hashed) { // other logins may have ended meanwhile
+			return p, wait, err
 		}
 	}
-	var err error
-	if !hmac.Equal(c.recall(stored).mac, c.macOf(password)) {
-		err = access.ErrPassword
+	c.learn(stored, password, a.mac)
+	job.hashed = true
+	decide(true)
+	return p, wait, err
+}
+
+// join adds a login to the job for its password. It returns nil if there are too many jobs.
+func (c *passwordChecker) join(mac secretMAC) *hashJob {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	job := c.jobs[mac]
+	if job == nil {
+		if len(c.jobs) >= hashJobsMax {
+			return nil
+		}
+		job = &hashJob{lock: make(chan struct{}, 1)}
+		c.jobs[mac] = job
 	}
-	return c.failures.record(rules, p, remote, time.Now(), err)
+	job.logins++
+	return job
+}
+
+// leave undoes join.
+func (c *passwordChecker) leave(mac secretMAC, job *hashJob) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if job.logins--; job.logins == 0 {
+		delete(c.jobs, mac)
+	}
 }
 
 // checkScope returns why a right password does not log in at a door, or nil.
@@ -120,18 +178,12 @@ func checkScope(p *access.Password, door Door) error {
 	return errors.New("this login would allow more here than its tags and permissions did in RabbitMQ: add another with ferry user password USER --login NAME")
 }
 
-func (c *passwordChecker) macOf(password access.Secret) []byte {
-	mac := hmac.New(sha256.New, []byte(c.key))
-	mac.Write([]byte(password.Reveal()))
-	return mac.Sum(nil)
-}
-
 // learn hashes a password, and remembers it if it is right.
-func (c *passwordChecker) learn(stored *access.Password, password access.Secret) {
-	if proof := stored.Prove(password); !proof.IsZero() {
+func (c *passwordChecker) learn(stored *access.Password, password access.Secret, mac secretMAC) {
+	if proof := c.prove(*stored, password); !proof.IsZero() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.known[*stored] = knownPassword{c.macOf(password), proof}
+		c.known[*stored] = knownPassword{mac, proof}
 	}
 }
 

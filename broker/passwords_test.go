@@ -3,10 +3,14 @@ package broker
 import (
 	"crypto/sha256"
 	"encoding/base64"
+	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/fsm/command"
@@ -69,27 +73,118 @@ func TestWhoANameAndAPasswordLogInAs(t *testing.T) {
 	})
 }
 
-func TestNoHashForAKnownPasswordOrAnAddressThatMustWait(t *testing.T) {
+// slowHashes is a broker that computes one hash in a second. The login names "0" to "49" have the password "secret".
+type slowHashes struct {
+	*secured
+	count atomic.Int64
+}
+
+func withSlowHashes(t *testing.T, play func(*testing.T, *slowHashes)) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newSecured(t, userWith())
+		s := &slowHashes{secured: newSecured(t, userWith())}
 		s.g.raise(command.VersionExtras)
-		s.root.ok(transport.OpControl, s.passwords(t, "known", "new"))
-		login := func(name, password, from string) error {
-			_, err := s.b.Authenticate(Credentials{Named: &NamedSecret{name, access.NewSecret(password), true}}, DoorAMQP, from)
-			return err
+		var logins []string
+		for i := range 50 {
+			logins = append(logins, fmt.Sprint(i))
 		}
-		require.NoError(t, login("known", "secret", "x:1"))
-		for range failuresMax {
-			require.ErrorContains(t, login("new", "guess", "x:1"), "wrong password")
+		s.root.ok(transport.OpControl, s.passwords(t, logins...))
+		s.b.passwords.hashing = make(chan struct{}, 1)
+		s.b.passwords.prove = func(p access.Password, password access.Secret) access.Secret {
+			s.count.Add(1)
+			time.Sleep(time.Second)
+			return p.Prove(password)
 		}
-		for range cap(s.b.passwords.hashing) {
-			s.b.passwords.hashing <- struct{}{}
+		play(t, s)
+		require.Empty(t, s.b.passwords.jobs)
+	})
+}
+
+func (s *slowHashes) try(name, password, from string) error {
+	_, err := s.b.Authenticate(Credentials{Named: &NamedSecret{name, access.NewSecret(password), true}}, DoorAMQP, from)
+	return err
+}
+
+// startLogins starts n logins in order, and returns the function that waits for them.
+func startLogins(n int, login func(i int)) (wait func()) {
+	var all sync.WaitGroup
+	for i := range n {
+		all.Go(func() { login(i) })
+		synctest.Wait()
+	}
+	return all.Wait
+}
+
+func TestNoHashForAKnownPasswordOrAnAddressThatMustWait(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		require.NoError(t, s.try("0", "secret", "x:1"))
+		startLogins(100, func(i int) {
+			assert.Equal(t, i >= failuresMax, transport.AsError(s.try("1", fmt.Sprint("guess", i), "x:1")).RetryAfterMs > 0)
+		})()
+		s.b.passwords.hashing <- struct{}{}
+		require.NoError(t, s.try("0", "secret", "x:1"))
+		for _, password := range []string{"secret", "guess0", "other"} {
+			require.ErrorContains(t, s.try("1", password, "x:1"), errTooManyFailures.Error())
 		}
-		require.NoError(t, login("known", "secret", "x:1"))
-		require.ErrorContains(t, login("new", "secret", "x:1"), "too many failed logins")
-		require.ErrorIs(t, login("new", "secret", "y:1"), api.CodeBusy)
+		require.EqualValues(t, 1+failuresMax, s.count.Load())
 		<-s.b.passwords.hashing
 		time.Sleep(failuresWindow)
-		require.NoError(t, login("new", "secret", "x:1"))
+		require.NoError(t, s.try("1", "secret", "x:1"))
+	})
+}
+
+func TestTheSameWrongPasswordCountsOnce(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		for programs := range 2 * failuresMax { // each has another old password
+			for i := range 100 {
+				old := fmt.Sprint("old", i%(programs+1))
+				require.ErrorContains(t, s.try("0", old, fmt.Sprint("x:", i)), "wrong password")
+				require.ErrorContains(t, s.try("removed", old, "x:1"), "wrong password")
+			}
+			require.NoError(t, s.try("0", "secret", "x:1"))
+			time.Sleep(failuresWindow)
+		}
+		require.EqualValues(t, 2, s.count.Load())
+		s.b.failures.forget(time.Now().Add(wrongSecretLife))
+		synctest.Wait()
+		require.Empty(t, s.b.failures.wrong)
+	})
+}
+
+func TestARefusedPasswordWorksOnceItIsSet(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		require.Error(t, s.try("new", "secret", "x:1"))
+		s.root.ok(transport.OpControl, s.passwords(t, "new"))
+		require.NoError(t, s.try("new", "secret", "x:1"))
+	})
+}
+
+func TestWaitingLoginsShareTheirHashAndAreNotRefused(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		began := time.Now()
+		defer startLogins(20, func(i int) { assert.ErrorContains(t, s.try("0", "old", fmt.Sprint(i, ":1")), "wrong password") })()
+		startLogins(1000, func(i int) {
+			assert.NoError(t, s.try(fmt.Sprint(i%50), "secret", "x:1"))
+			assert.Equal(t, time.Duration(2+i%50)*time.Second, time.Since(began))
+		})()
+		require.EqualValues(t, 51, s.count.Load())
+	})
+}
+
+func TestAnAddressThatMustWaitFailsNoLoginThatSharesItsHash(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		defer startLogins(failuresMax, func(i int) { assert.Error(t, s.try("0", fmt.Sprint(i), "x:1")) })()
+		defer startLogins(1, func(int) { assert.ErrorContains(t, s.try("0", "secret", "x:1"), "too many failed logins") })()
+		require.NoError(t, s.try("0", "secret", "y:1"))
+	})
+}
+
+func TestTheQueueForHashesIsBoundedAndEndsWithTheNode(t *testing.T) {
+	withSlowHashes(t, func(t *testing.T, s *slowHashes) {
+		s.b.passwords.hashing <- struct{}{}
+		defer startLogins(hashJobsMax+1, func(i int) {
+			assert.ErrorIs(t, s.try("0", fmt.Sprint(i%hashJobsMax), "x:1"), api.CodeShuttingDown)
+		})()
+		assert.ErrorIs(t, s.try("1", "secret", "y:1"), api.CodeBusy)
+		s.b.StopHashing()
 	})
 }

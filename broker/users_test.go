@@ -302,8 +302,8 @@ func TestAddressWaitsAfterFiveFailedLogins(t *testing.T) {
 			_, err := s.b.Authenticate(Credentials{Token: token}, DoorTCP, from)
 			return err
 		}
-		wrong := access.NewSecret("u." + s.users.User("u").Tokens[0].ID + "." + strings.Repeat("A", 43))
 		for i := range 100 {
+			wrong := access.NewSecret(fmt.Sprintf("u.%s.%042dA", s.users.User("u").Tokens[0].ID, i))
 			require.Equal(t, i >= failuresMax, transport.AsError(login(wrong, fmt.Sprint("x:", i))).RetryAfterMs > 0)
 		}
 		require.ErrorContains(t, login(s.secrets["u"], "x:1"), "too many failed logins")
@@ -320,6 +320,19 @@ func TestAddressWaitsAfterFiveFailedLogins(t *testing.T) {
 		time.Sleep(audit.Window)
 		require.Len(t, s.audited(`user=""`), audit.RefusalsMax+1)
 		require.Empty(t, s.audited("guess"))
+	})
+}
+
+func TestTheSameWrongTokenCountsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSecured(t, userWith())
+		wrong := access.NewSecret("u." + s.users.User("u").Tokens[0].ID + "." + strings.Repeat("A", 43))
+		for range 2 * failuresMax {
+			_, err := s.b.Authenticate(Credentials{Token: wrong}, DoorTCP, "x:1")
+			require.ErrorContains(t, err, access.ErrUnknown.Error())
+			_, err = s.b.Authenticate(Credentials{Token: s.secrets["u"]}, DoorTCP, "x:1")
+			require.NoError(t, err)
+		}
 	})
 }
 

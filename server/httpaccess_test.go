@@ -169,13 +169,16 @@ func TestConsoleLoginEndsWithItsToken(t *testing.T) {
 	n.addUser(&u)
 	require.Contains(t, ann.want(http.StatusUnauthorized, "/console/"), "Your login has ended")
 	n.waitForAudit("", "console", "login", "", "denied")
-	var statuses []int
 	for range 10 {
 		status, page := n.post("/console/login", url.Values{"token": {token}})
 		require.NotContains(t, page, token)
+		require.Equal(t, http.StatusUnauthorized, status, "the same wrong token counts once")
+	}
+	var statuses []int
+	for _, letter := range "abcdefghij" {
+		status, _ := n.post("/console/login", url.Values{"token": {token + string(letter)}})
 		statuses = append(statuses, status)
 	}
-	require.Equal(t, http.StatusUnauthorized, statuses[0])
 	require.Contains(t, statuses, http.StatusTooManyRequests)
 }
 

@@ -226,6 +226,7 @@ func (s *Supervisor) supervise(n *node) error {
 func (s *Supervisor) forget(stopping bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.node.broker.StopHashing()
 	s.node, s.stopping = nil, stopping
 }
 
