@@ -23,7 +23,7 @@ const (
 	heartbeatSeconds = 60
 
 	loginFrameMax = 8 << 10
-	loginTimeout  = 10 * time.Second // from the accept to connection.open
+	loginTimeout  = 10 * time.Second // from the accept to the login, and from its answer to connection.open
 	openTimeout   = 10 * time.Second // for the connection to the broker
 )
 
@@ -103,7 +103,7 @@ func (h *handshake) run(s *socket) (*connection, error) {
 	if h.port.o.TLS.Required() && !h.peer.encrypted { // before the client sends its password
 		return nil, frame.Errorf(frame.AccessRefused, "this node requires TLS: use amqps://")
 	}
-	if err := h.start(); err != nil {
+	if err := h.start(s); err != nil {
 		return nil, err
 	}
 	if !s.leaveStrangers() {
@@ -144,7 +144,7 @@ func (h *handshake) checkProtocol() error {
 // tlsHandshake is the first byte that a client with TLS sends.
 const tlsHandshake = 0x16
 
-func (h *handshake) start() error {
+func (h *handshake) start(s *socket) error {
 	var has table.Table
 	for _, name := range capabilities {
 		has = has.With(name, table.Bool(true))
@@ -162,8 +162,12 @@ func (h *handshake) start() error {
 		return err
 	}
 	h.properties = ok.Properties
-	h.principal, h.login, err = h.peer.login(ok.Mechanism, ok.Response)
-	return err
+	s.checking.Store(true)
+	if h.principal, h.login, err = h.peer.login(ok.Mechanism, ok.Response); err != nil {
+		s.checking.Store(false)
+		return err
+	}
+	return h.nc.SetDeadline(time.Now().Add(loginTimeout)) // the password may have waited for its hash
 }
 
 func (h *handshake) tune() error {

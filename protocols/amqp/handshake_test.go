@@ -107,6 +107,30 @@ func TestAHandshakeHasTenSecondsInAll(t *testing.T) {
 	})
 }
 
+func TestALoginThatWaitsForTheNodeIsNotClosed(t *testing.T) {
+	withScene(t, 2, func(s *scene) {
+		defer time.Sleep(slowTime)
+		began, waiter := time.Now(), s.start()
+		waiter.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00slow\x00guest"})
+		silent := s.dial()
+		s.connect(usual)
+		silent.wantEnd()
+		require.Less(s, time.Since(began), 2*slowLogin)
+		s.dial()
+		next[*frame.ConnectionTune](waiter, 0)
+		waiter.send(0, &usual, &frame.ConnectionOpen{Vhost: "/"})
+		next[*frame.ConnectionOpenOk](waiter, 0)
+	})
+}
+
+func TestAnAddressThatMustWaitGetsACodeThatClientsRetry(t *testing.T) {
+	withScene(t, 8, func(s *scene) {
+		c := s.start()
+		c.send(0, &frame.ConnectionStartOk{Mechanism: "PLAIN", Response: "\x00guessed\x00right"})
+		c.wantClose(frame.ConnectionForced, "try again")
+	})
+}
+
 func TestAtTheLimitOnlySilentSocketsMakeRoom(t *testing.T) {
 	withScene(t, 2, func(s *scene) {
 		began, first, silent := time.Now(), s.connect(usual), s.dial()

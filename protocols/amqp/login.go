@@ -89,12 +89,12 @@ func loginRefused(why string) error {
 }
 
 // asRefusal converts an error of Node.Login, which may be nil. Clients give up after 403, so a node that
-// cannot decide yet answers 320.
+// cannot decide yet, or makes the address wait, answers 320.
 func asRefusal(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, api.CodeDenied):
+	case errors.Is(err, api.CodeDenied) && transport.AsError(err).RetryAfterMs == 0:
 		return loginRefused(transport.AsError(err).Message)
 	}
 	return frame.Errorf(frame.ConnectionForced, "%v", err)

@@ -189,6 +189,9 @@ func (c *connection) updateSecret(secret string) error {
 		if err == nil && who.User != c.principal.User {
 			err = loginRefused("it belongs to another user")
 		}
+		if e, ok := errors.AsType[*frame.Error](err); ok && e.Code == frame.ConnectionForced {
+			return e // the secret may be right
+		}
 		if err != nil {
 			return frame.Errorf(frame.NotAllowed, "New secret was refused: %v", err)
 		}

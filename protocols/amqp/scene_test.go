@@ -95,6 +95,13 @@ func (s *scene) Close() error   { s.close(); return nil }
 func (s *scene) Addr() net.Addr { return &net.TCPAddr{} }
 
 func (s *scene) Login(name string, password access.Secret, confidential bool, remote string) (access.Principal, error) {
+	switch name {
+	case "slow":
+		time.Sleep(slowTime)
+		name = "guest"
+	case "guessed":
+		return access.Principal{}, &transport.Error{Code: api.CodeDenied, Message: "try again", RetryAfterMs: 1000}
+	}
 	if name != "guest" || password.Reveal() != "guest" {
 		err := transport.Errorf(api.CodeDenied, "wrong password of %q, confidential: %v", name, confidential)
 		s.LoginFailed(remote, err)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ferrymq/ferrymq/internal/budget"
@@ -21,7 +22,7 @@ const (
 )
 
 // sockets limits the sockets of a port. At the limit it closes the oldest that has not logged in, so that
-// silent sockets cannot keep clients out. It never closes one that has.
+// silent sockets cannot keep clients out. It never closes one that has, or whose login the node is checking.
 type sockets struct {
 	most   int
 	memory *budget.Pool
@@ -38,6 +39,7 @@ type socket struct {
 	since    time.Time
 	stranger *list.Element
 	released bool
+	checking atomic.Bool // it has sent a login, which the node has not refused
 }
 
 // admit waits for room, and returns nil if all sockets have logged in or ctx has ended.
@@ -56,6 +58,7 @@ func (ss *sockets) admit(ctx context.Context, nc net.Conn) *socket {
 }
 
 // add returns a new socket. At the limit it returns the oldest that has not logged in instead, if any.
+// It prefers one whose login is not being checked.
 func (ss *sockets) add(nc net.Conn) (added, oldest *socket) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -64,6 +67,9 @@ func (ss *sockets) add(nc net.Conn) (added, oldest *socket) {
 		added = &socket{Conn: nc, owner: ss, since: time.Now()}
 		added.stranger = ss.strangers.PushBack(added)
 	} else if e := ss.strangers.Front(); e != nil {
+		for e.Value.(*socket).checking.Load() && e.Next() != nil {
+			e = e.Next()
+		}
 		oldest = e.Value.(*socket)
 	}
 	return added, oldest
@@ -75,7 +81,9 @@ func (ss *sockets) count() int {
 	return ss.open
 }
 
-func (s *socket) leaveIfSlow() bool { return time.Since(s.since) >= slowLogin && s.leaveStrangers() }
+func (s *socket) leaveIfSlow() bool {
+	return time.Since(s.since) >= slowLogin && !s.checking.Load() && s.leaveStrangers()
+}
 
 // leaveStrangers is called after a login, or to close the socket. It returns true only for the first call.
 func (s *socket) leaveStrangers() bool {
