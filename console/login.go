@@ -112,6 +112,8 @@ func (c *Console) logIn(w http.ResponseWriter, r *http.Request) {
 	login, err := access.Secret{}, inputf("the password or token is missing")
 	if !secret.IsZero() {
 		login, err = c.o.Users.LogIn(r, name, secret, time.Now().Add(loginLifetime))
+		// A password may have waited for its hash beyond the server's deadline.
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(requestTimeout))
 	}
 	if err != nil {
 		c.write(w, r, statusOf(err), loginView(back, "You are not logged in: "+shown(err.Error())))

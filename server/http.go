@@ -28,7 +28,8 @@ const (
 	httpIdleTimeout   = 2 * time.Minute
 	httpHeaderBytes   = 16 << 10
 	httpStopTimeout   = 2 * time.Second
-	scrapesMax        = 4 // concurrent requests for metrics
+	scrapesMax        = 4               // concurrent requests for metrics
+	scrapeWait        = 5 * time.Second // half of the default timeout of Prometheus
 )
 
 // httpServer serves metrics, health and the console.
@@ -145,7 +146,7 @@ func (s sources) serveReady(w http.ResponseWriter, r *http.Request) {
 	say(w, http.StatusOK, "ready")
 }
 
-// limitScrapes refuses more than scrapesMax requests at once.
+// limitScrapes serves scrapesMax requests at once. Further ones wait for up to scrapeWait.
 func limitScrapes(serve userHandler) userHandler {
 	running := make(chan struct{}, scrapesMax)
 	return func(w http.ResponseWriter, r *http.Request, user string) {
@@ -153,7 +154,8 @@ func limitScrapes(serve userHandler) userHandler {
 		case running <- struct{}{}:
 			defer func() { <-running }()
 			serve(w, r, user)
-		default:
+		case <-r.Context().Done():
+		case <-time.After(scrapeWait):
 			say(w, http.StatusServiceUnavailable, "too many requests for metrics at once, try again later")
 		}
 	}

@@ -5,14 +5,20 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"net/http/httptest"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/stretchr/testify/require"
 
 	"github.com/ferrymq/ferrymq/broker"
+	"github.com/ferrymq/ferrymq/internal/budget"
 	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/transport"
+	"github.com/ferrymq/ferrymq/transport/api"
 )
 
 func TestHTTP(t *testing.T) {
@@ -72,4 +78,34 @@ func TestHTTP(t *testing.T) {
 	require.Equal(t, http.StatusServiceUnavailable, status, "a node with users is closed while it starts")
 	http.DefaultClient.CloseIdleConnections()
 	require.NoError(t, h.stop())
+}
+
+func TestAScrapeWaitsForOthers(t *testing.T) {
+	for takes, want := range map[time.Duration]int{time.Second: http.StatusOK, time.Minute: http.StatusServiceUnavailable} {
+		synctest.Test(t, func(t *testing.T) {
+			serve := limitScrapes(func(http.ResponseWriter, *http.Request, string) { time.Sleep(takes) })
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/metrics", nil)
+			for range scrapesMax {
+				go serve(nil, r, "")
+			}
+			synctest.Wait()
+			serve(w, r, "")
+			time.Sleep(takes)
+			require.Equal(t, want, w.Code)
+		})
+	}
+}
+
+func TestAnAddressThatMustWaitIsToldHowLong(t *testing.T) {
+	err := asRefusal(&transport.Error{Code: api.CodeDenied, RetryAfterMs: 2500})
+	answers := map[string]*httptest.ResponseRecorder{"metrics": httptest.NewRecorder()}
+	refuse(answers["metrics"], err)
+	for _, d := range doors(httpAccess{conf: new(config.Config)}, budget.New(budget.Options{}), "") {
+		answers[d.Name()] = httptest.NewRecorder()
+		d.Refuse(answers[d.Name()], httptest.NewRequest(http.MethodGet, "/", nil), asProblem(err))
+	}
+	for name, w := range answers {
+		require.Equal(t, http.StatusTooManyRequests, w.Code, name)
+		require.Equal(t, "3", w.Header().Get("Retry-After"), name)
+	}
 }

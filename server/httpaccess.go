@@ -18,6 +18,7 @@ import (
 	"github.com/ferrymq/ferrymq/client"
 	"github.com/ferrymq/ferrymq/console"
 	"github.com/ferrymq/ferrymq/internal/config"
+	"github.com/ferrymq/ferrymq/internal/door"
 	"github.com/ferrymq/ferrymq/transport"
 	"github.com/ferrymq/ferrymq/transport/access"
 	"github.com/ferrymq/ferrymq/transport/api"
@@ -175,6 +176,7 @@ func refuse(w http.ResponseWriter, err error) {
 	status := http.StatusServiceUnavailable
 	if refusal, ok := errors.AsType[*console.Refusal](err); ok {
 		status = refusal.Status
+		door.SetRetryAfter(w, refusal.RetryAfter)
 	}
 	if status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")

@@ -20,7 +20,8 @@ import (
 // Limits of a request.
 const (
 	// RequestTimeout is the time for each of these: to send a request, for the work on it besides the
-	// wait of a take, and to read the answer.
+	// wait of a take, and to read the answer. Sending and reading get it anew after each progressBytes,
+	// except for a large message, which holds all its memory from the start.
 	RequestTimeout = 10 * time.Second
 	headerTimeout  = 5 * time.Second
 	idleTimeout    = 2 * time.Minute
@@ -217,9 +218,13 @@ func (w *answerWriter) WriteHeader(status int) {
 	if w.status == 0 {
 		w.status = status
 		w.request.socket.awaitCaller()
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(transferTime(w.request.largeAnswer.bytes))) // if it is closed, writing fails
+		w.extendWrite()
 	}
 	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *answerWriter) extendWrite() {
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(transferTime(w.request.largeAnswer.bytes))) // if it is closed, writing fails
 }
 
 func (w *answerWriter) Write(b []byte) (written int, _ error) {
@@ -234,6 +239,9 @@ func (w *answerWriter) Write(b []byte) (written int, _ error) {
 		if w.unnoted += n; w.unnoted >= progressBytes {
 			w.unnoted = 0
 			w.request.socket.awaitCaller()
+			if w.request.largeAnswer.bytes == 0 {
+				w.extendWrite()
+			}
 		}
 	}
 	return written, nil

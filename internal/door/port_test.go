@@ -41,13 +41,16 @@ func (l *pipes) Close() error   { l.once.Do(func() { close(l.closed) }); return 
 func (l *pipes) Addr() net.Addr { return &net.TCPAddr{} }
 
 // testDoor answers with the size of the body. /hold first works for 5 s, /login logs in, and /large
-// answers with a megabyte. The body of /message may be large.
+// answers with a megabyte. The body of /message may be large. /password has a login of a minute before its body.
 type testDoor struct{}
 
 func (testDoor) Name() string            { return "test" }
 func (testDoor) Owns(*http.Request) bool { return true }
 
 func (d testDoor) Serve(w http.ResponseWriter, r *Request) {
+	if r.HTTP.URL.Path == "/password" {
+		_, _ = r.Login()
+	}
 	read := r.Body
 	if r.HTTP.URL.Path == "/message" {
 		read = func() ([]byte, error) { return r.Message(w) }
@@ -75,7 +78,10 @@ func (testDoor) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
 // absentNode lets all callers in as anonymous, and has no broker.
 type absentNode struct{ Node }
 
-func (absentNode) Login(*http.Request, string) (access.Principal, error) {
+func (absentNode) Login(r *http.Request, _ string) (access.Principal, error) {
+	if r.URL.Path == "/password" {
+		time.Sleep(time.Minute)
+	}
 	return access.Principal{User: access.AnonymousUser}, nil
 }
 
@@ -381,5 +387,26 @@ func TestHalfSentLargeMessagesHoldUpNoSmallOneAndLoseTheirMemory(t *testing.T) {
 		require.Zero(t, time.Since(began))
 		s.want(200, "16777216", s.send(post("/message", largest, largest)))
 		require.Positive(t, pool.Evictions())
+	})
+}
+
+func TestTheWaitForALoginDoesNotCountAgainstTheBody(t *testing.T) {
+	withPort(t, Options{}, func(s *scene) { s.want(200, "10000", s.send(post("/password", 10_000, 10_000))) })
+}
+
+func TestACallerOnASlowLineMayFinish(t *testing.T) {
+	withPort(t, Options{}, func(s *scene) {
+		const pieces = 1 << 20 / progressBytes
+		c := s.send(post("/large", 1<<20, 0))
+		for range pieces {
+			time.Sleep(RequestTimeout / 3)
+			_, err := c.Write(make([]byte, progressBytes))
+			require.NoError(s, err)
+		}
+		for range pieces {
+			time.Sleep(RequestTimeout / 3)
+			_, err := io.CopyN(io.Discard, c, progressBytes)
+			require.NoError(s, err)
+		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -22,6 +23,13 @@ type Problem struct {
 }
 
 func (p *Problem) Error() string { return p.Message }
+
+// SetRetryAfter asks the caller to try again after a pause, unless that is 0.
+func SetRetryAfter(w http.ResponseWriter, pause time.Duration) {
+	if pause > 0 {
+		w.Header().Set("Retry-After", strconv.Itoa(int((pause+time.Second-1)/time.Second)))
+	}
+}
 
 // retryDefault is the pause that a caller is asked for if the broker has named none.
 const retryDefault = time.Second

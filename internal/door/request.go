@@ -61,7 +61,17 @@ func (r *Request) Context() context.Context {
 // Login returns the connection for the user of the request's token or certificate, or for the
 // anonymous user.
 func (r *Request) Login() (*client.Conn, error) {
-	return r.connect(r.port.o.Node.Login(r.HTTP, r.door))
+	conn, err := r.connect(r.port.o.Node.Login(r.HTTP, r.door))
+	if !r.read && r.HTTP.ContentLength != 0 {
+		r.extendRead() // a password may have waited for its hash
+	}
+	return conn, err
+}
+
+// extendRead gives the caller RequestTimeout from now to send more. The body must not be complete yet, or the
+// deadline would cancel the request.
+func (r *Request) extendRead() {
+	_ = r.socket.SetReadDeadline(time.Now().Add(RequestTimeout)) // if it is closed, reading fails
 }
 
 // LoginWithKey returns the connection for the user of an SQS key. verify reports whether the request
@@ -158,6 +168,9 @@ func (r *Request) readBody(limit int, w http.ResponseWriter) (body []byte, err e
 		if len(body)-noted >= progressBytes {
 			noted = len(body)
 			r.socket.awaitCaller()
+			if r.largeInput.bytes == 0 {
+				r.extendRead()
+			}
 		}
 		n, err := r.HTTP.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -131,8 +130,7 @@ func (Door) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
 	case http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
-		seconds := max(1, (p.RetryAfter+time.Second-1)/time.Second)
-		w.Header().Set("Retry-After", strconv.Itoa(int(seconds)))
+		door.SetRetryAfter(w, max(time.Second, p.RetryAfter))
 	}
 	_ = begin(w, p.Status).Encode(failureOf(p)) // the caller has left
 }

@@ -207,6 +207,7 @@ func problemOf(err error) *door.Problem {
 // Refuse sends an error in RabbitMQ's form.
 func (*Door) Refuse(w http.ResponseWriter, _ *http.Request, err error) {
 	p := door.ProblemOf(err)
+	door.SetRetryAfter(w, p.RetryAfter)
 	name, reason := p.Code, p.Message
 	switch p.Status {
 	case http.StatusBadRequest:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 
@@ -83,9 +82,7 @@ func (*Door) Owns(r *http.Request) bool { return !strings.HasPrefix(r.URL.Path, 
 
 // Refuse writes an error in the form of the request.
 func (*Door) Refuse(w http.ResponseWriter, r *http.Request, err error) {
-	if wait := door.ProblemOf(err).RetryAfter; wait > 0 {
-		w.Header().Set("Retry-After", strconv.Itoa(wholeSeconds(wait)))
-	}
+	door.SetRetryAfter(w, door.ProblemOf(err).RetryAfter)
 	wire.FormOf(r.Header).Refuse(w, errorOf(err))
 }
 
