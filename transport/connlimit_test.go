@@ -35,3 +35,18 @@ func TestConnLimit(t *testing.T) {
 		t.Fatal("the oldest was not the one that was closed")
 	}
 }
+
+func TestConnLimitKeepsAnOldConnectionThatIsInUse(t *testing.T) {
+	limit := NewConnLimit(2)
+	client, server := net.Pipe()
+	_, silent := net.Pipe()
+	_, third := net.Pipe()
+	used := limit.Add(server)
+	limit.Add(silent)
+	go client.Write([]byte{1, 2})
+	_, err := used.Read(make([]byte, 1))
+	check(t, err)
+	limit.Add(third)
+	_, err = used.Read(make([]byte, 1))
+	check(t, err)
+}

@@ -35,13 +35,13 @@ func (TCP) Listen(addr string) (net.Listener, error) {
 }
 
 // ConnLimit limits the connections of a port that serves requests without a handshake.
-// A connection above the limit closes the oldest one, so that idle connections cannot
-// block others.
+// A connection above the limit closes the one that has been silent for the longest time,
+// so that idle connections cannot block others.
 type ConnLimit struct {
 	most int
 
 	mu   sync.Mutex
-	open list.List // of *limitedConn, oldest first
+	open list.List // of *limitedConn, the longest silent first
 }
 
 // NewConnLimit returns a limit of most connections.
@@ -85,6 +85,17 @@ type limitedConn struct {
 	net.Conn
 	limit   *ConnLimit
 	element *list.Element // nil once closed; guarded by limit.mu
+}
+
+// Read implements net.Conn.
+func (c *limitedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.limit.mu.Lock()
+	defer c.limit.mu.Unlock()
+	if n > 0 && c.element != nil {
+		c.limit.open.MoveToBack(c.element)
+	}
+	return n, err
 }
 
 // Close implements net.Conn.
