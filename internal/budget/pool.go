@@ -54,6 +54,19 @@ func (p *Pool) Used() int64 { return p.used.Load() }
 // Spare returns how many bytes any account could take now. It is 0 once half of the pool is used.
 func (p *Pool) Spare() int { return int(min(max(0, p.Limit()/2-p.Used()), 1<<30)) }
 
+// LimitFor returns how full the pool may get with a new account that takes so many bytes.
+func (p *Pool) LimitFor(bytes int) int64 {
+	if bytes <= SmallBytes {
+		return p.Limit()
+	}
+	return p.Limit() - p.Limit()/8
+}
+
+// Admits returns how many new accounts could each take so many bytes now.
+func (p *Pool) Admits(bytes int) int {
+	return int(min(max(0, p.LimitFor(bytes)-p.Used())/int64(bytes), 1<<30))
+}
+
 // Evictions returns how many accounts were evicted so far.
 func (p *Pool) Evictions() int64 { return p.evictions.Load() }
 

@@ -22,7 +22,9 @@ func newMetrics(p *Port) *metrics {
 	return &metrics{requests: requests, all: []prometheus.Collector{
 		requests,
 		gauge("connections", "Open connections on --api.", p.listener.count),
-		gauge("connections_limit", "Limit of the connections on --api.", func() int { return p.o.Connections }),
+		gauge("connections_limit", "Limit of the connections on --api: the lowest by --connections, open files and free memory.", func() int {
+			return min(p.o.Connections, p.Connections()+p.o.Budget.Connections.Admits(socketBytes))
+		}),
 		gauge("callers", "Callers of the last minute on --api: one for each door, user, token and IP address.", p.pool.size),
 		gauge("waiting_takes", "Long polls on --api.", func() int { return int(p.waiting.Load()) }),
 		gauge("memory_bytes", "Bodies and taken messages that the requests on --api hold.", func() int { return int(p.held.Load()) }),
@@ -35,3 +37,6 @@ func (m *metrics) count(r *Request, status int) {
 
 // Metrics returns the metrics of the port.
 func (p *Port) Metrics() []prometheus.Collector { return p.metrics.all }
+
+// Connections returns the number of open connections.
+func (p *Port) Connections() int { return p.listener.count() }

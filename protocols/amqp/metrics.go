@@ -30,7 +30,9 @@ func newMetrics(ss *sockets) *metrics {
 	m.all = []prometheus.Collector{
 		m.channels, m.blocked, m.stalled, m.errors,
 		prometheus.NewGaugeFunc(opts("connections", "Open connections on --amqp."), func() float64 { return float64(ss.count()) }),
-		prometheus.NewGaugeFunc(opts("connections_limit", "Limit of the connections on --amqp."), func() float64 { return float64(ss.most) }),
+		prometheus.NewGaugeFunc(opts("connections_limit", "Limit of the connections on --amqp: the lowest by --connections, open files and free memory."), func() float64 {
+			return float64(min(ss.most, ss.count()+ss.memory.Admits(connectionBytes)))
+		}),
 	}
 	return m
 }
@@ -39,3 +41,6 @@ func (m *metrics) count(e *frame.Error) { m.errors.WithLabelValues(strconv.Itoa(
 
 // Metrics returns the metrics of the port.
 func (p *Port) Metrics() []prometheus.Collector { return p.metrics.all }
+
+// Connections returns the number of open connections.
+func (p *Port) Connections() int { return p.sockets.count() }
