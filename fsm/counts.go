@@ -77,6 +77,9 @@ func (s *View) QueueLoads(page []QueueLoad, after uint64, limit int) (_ []QueueL
 	return page, last
 }
 
+// LastQueueID returns the last ID that a queue or topic got. Later queues get higher ones.
+func (s *View) LastQueueID() uint64 { return s.lastID }
+
 // QueueCounts has the numbers of a queue for metrics.
 type QueueCounts struct {
 	ID           uint64
@@ -88,6 +91,7 @@ type QueueCounts struct {
 	Messages      uint64 // in any state
 	Ready         uint64
 	Leased        uint64
+	Forwarded     uint64 // messages that are dead letters of other queues
 	Bytes         uint64
 	Limits        []api.QueueLimit
 	Consumers     int    // connected
@@ -118,7 +122,7 @@ func (s *View) QueueCounts(id uint64) (_ QueueCounts, ok bool) {
 	c := QueueCounts{
 		ID: id, Name: q.name, DeadLetters: q.deadLetter == 0, Subscription: q.subscription != nil,
 		Messages: q.messageCount(), Ready: q.ready() + q.reservedCount(), Leased: uint64(q.leased.Len()), Bytes: q.bytes,
-		Limits:    s.limits(q),
+		Limits: s.limits(q), Forwarded: q.forwarded,
 		Consumers: q.members.Len() - q.detached, OldestReadyMs: q.oldestMillis(), OldestToken: s.oldestToken(q),
 		Published: q.published, Acked: q.acked, Missed: q.missed, Expired: q.expired, Overflowed: q.overflowed, Dead: q.dead,
 		Delivered: q.deliveries.total, Redelivered: q.deliveries.repeated, DeadBy: q.deliveries.dead, Drops: q.drops.list(q.name),

@@ -1,0 +1,46 @@
+package fsm
+
+import (
+	"github.com/ferrymq/ferrymq/internal/limit"
+	"github.com/ferrymq/ferrymq/transport/api"
+)
+
+// NoteLimits notes the use of the limits of the whole shard.
+func (s *View) NoteLimits(all *limit.Uses) {
+	note := func(k limit.Kind, used, most int) { limit.Note(all, k, used, most, s.layout.NameOf(s.group)) }
+	// A detached session that holds nothing makes way for a new one (evict). At most so many hold something.
+	holders := s.consumers.Len() - s.takes + len(s.boundSubscriptions) + len(s.ownedQueues) + len(s.requests.count)
+	note(limit.Sessions, s.sessions.Len()-max(0, s.detached.Len()-holders), api.MaxSessions)
+	note(limit.Takes, s.takes, s.bounds.Takes)
+	note(limit.Queues, s.queues.Len(), api.MaxQueues)
+	note(limit.Topics, s.topics.Len(), api.MaxTopics)
+	exchanges, bindings := s.exchanges.Len()
+	note(limit.Exchanges, exchanges, s.bounds.Exchanges)
+	note(limit.Bindings, bindings, s.bounds.Bindings)
+	note(limit.BindingBytes, s.exchanges.Bytes(), s.bounds.ExchangeBytes)
+	note(limit.Schedules, s.schedules.Len(), s.bounds.Schedules)
+	note(limit.ScheduleBytes, s.schedules.Bytes(), s.bounds.ScheduleBytes)
+}
+
+// NoteQueueLimits notes the use of the fixed limits of count queues, from the ID first on. It returns the
+// ID of the next queue, or 0 at the end.
+func (s *View) NoteQueueLimits(all *limit.Uses, first uint64, count int) (next uint64) {
+	s.queues.Ascend(first, func(id uint64, q *queue) bool {
+		if count--; count < 0 {
+			next = id
+			return false
+		}
+		groups, tenants := q.subqueueCounts(nil)
+		limit.Note(all, limit.Consumers, q.members.Len(), s.version.MaxQueueConsumers(), q.name)
+		limit.Note(all, limit.Groups, groups, s.bounds.Groups, q.name)
+		limit.Note(all, limit.Tenants, tenants, s.bounds.Tenants, q.name)
+		if q.subscription == nil {
+			return true
+		}
+		if t, ok := s.topics.Get(q.subscription.topic); ok {
+			limit.Note(all, limit.Subscriptions, t.subscriptions.Len(), api.MaxSubscriptions, t.name)
+		}
+		return true
+	})
+	return next
+}
