@@ -2,6 +2,8 @@ package cluster
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -277,5 +279,22 @@ func TestNoRemovalLeavesAMajorityThatLacksBodies(t *testing.T) {
 		}
 		_, err := b.leader().control(t, ControlRemove, full.name)
 		require.NoError(t, err)
+	})
+}
+
+func TestCatchUpIsNoDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, full := drainedWithout(t, new(smallDisk))
+		defer b.close()
+		for _, h := range b.others(full) {
+			h.peers.Handle(snapshot.RequestBodies, func(ctx context.Context, _ string, _ []byte) ([]byte, error) {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			})
+		}
+		b.start(full)
+		b.await(time.Minute, "it waits for bodies", func() bool { return strings.Contains(fmt.Sprint(full.Unfit()), "message bodies") })
+		time.Sleep(time.Second)
+		require.ErrorContains(t, full.Unfit(), "is catching up")
 	})
 }

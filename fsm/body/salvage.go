@@ -37,6 +37,9 @@ type claim struct {
 // standInName returns a name that no file has, for a stand-in with a range of entries.
 func standInName(from, until uint64) string { return fmt.Sprintf("%d-%d-%024d", from, until, 0) }
 
+// LeftOut reports whether the segment came with a snapshot without its file, so that this node never had it.
+func (g *Segment) LeftOut() bool { return g.name == standInName(g.first, g.last) }
+
 // ErrAttributes means that the attributes of a body are not known, because its file is damaged.
 var ErrAttributes = errors.New("the attributes of a damaged body are not known")
 

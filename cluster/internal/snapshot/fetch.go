@@ -36,9 +36,16 @@ const FetchTimeout = 20 * time.Second
 
 var errNoOtherNode = errors.New("none is connected")
 
+// errCatchingUp is why a replica is unfit that got a snapshot without some of its files (plan.go).
+var errCatchingUp = errors.New("this replica is catching up: it has the snapshot, and fetches message bodies from other nodes as its disk has room")
+
 // Damaged implements body.Mender.
 func (m *bodyMender) Damaged(g *body.Segment) {
-	m.setDamage([]*body.Segment{g})
+	if g.LeftOut() {
+		m.damaged.CompareAndSwap(nil, &errCatchingUp)
+	} else {
+		m.setDamage([]*body.Segment{g})
+	}
 	m.wake()
 }
 

@@ -228,6 +228,7 @@ func (k *bodyKeeper) report() {
 		k.growth.require()
 	}
 	all := slices.SortedFunc(maps.Keys(now), func(a, b *body.Segment) int { return strings.Compare(a.Name(), b.Name()) })
+	all = slices.DeleteFunc(all, k.awaits)
 	for _, g := range all {
 		if _, known := k.damaged[g]; !known {
 			k.Logger.Error("a file with message bodies is damaged: writing it again, with the damaged messages from other nodes", "file", g.Name(), "error", g.Damage())
@@ -235,14 +236,22 @@ func (k *bodyKeeper) report() {
 	}
 	mended := 0
 	for g := range k.damaged {
-		if _, still := now[g]; !still {
+		if _, still := now[g]; !still && !k.awaits(g) {
 			mended++
 		}
 	}
 	if mended > 0 {
-		k.Logger.Warn("damaged files with message bodies were mended", "files", mended, "left", len(now))
+		k.Logger.Warn("damaged files with message bodies were mended", "files", mended, "left", len(all))
 	}
 	k.damaged = now
-	k.files.setDamage(all)
-	k.Metrics.FilesDamaged(len(now), mended)
+	if len(all) == 0 && len(now) > 0 {
+		k.files.damaged.Store(&errCatchingUp)
+	} else {
+		k.files.setDamage(all)
+	}
+	k.Metrics.FilesDamaged(len(all), mended)
 }
+
+// awaits reports whether a file is missing only because the replica catches up. It counts as damaged once
+// no other node has sent its records.
+func (k *bodyKeeper) awaits(g *body.Segment) bool { return g.LeftOut() && k.damaged[g] == nil }
