@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -208,6 +209,10 @@ func (n *Node) refuseOldMember(r *replica, serverID string) error {
 // its ID, refuses the connection and logs it. So it gets no entry that it cannot apply.
 const linkVersions = " (needs machine version %d, sender supports %d)"
 
+// errVersionUnknown refuses a raft connection that names no version, while no old build is connected. A node
+// dials like that just after its start, until it has a link or has applied its log. It then tries again.
+var errVersionUnknown = errors.New("the sender has not named its machine version yet")
+
 // linkTarget returns the text with which a raft connection names its server.
 func (n *Node) linkTarget(r *replica, serverID string) (string, error) {
 	if r.versions.group.Load() == nil {
@@ -246,6 +251,8 @@ func (n *Node) checkLinkTarget(r *replica, meant string) error {
 		return fmt.Errorf("%w: the connection is for server %s, but this is server %s", ErrWrongServer, meant, id)
 	case needed > supports:
 		return fmt.Errorf("%w: the cluster is at machine version %d, this build supports %d: install a newer build", ErrTooOld, needed, supports)
+	case sender == command.VersionFirst && sender < r.MachineVersion() && len(n.tooOld(r.MachineVersion())) == 0:
+		return errVersionUnknown
 	case sender < r.MachineVersion():
 		return fmt.Errorf("%w: the sender supports machine version %d, the cluster is at %d", ErrTooOld, sender, r.MachineVersion())
 	}

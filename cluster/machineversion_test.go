@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -168,6 +169,17 @@ func TestNodeThatMissedTheRaiseIsNotTooOld(t *testing.T) {
 			if err := to.checkLinkTarget(to.replicas.get(0), target); err != nil {
 				t.Errorf("node %s refused the connection: %v", to.name, err)
 			}
+		}
+	})
+}
+
+// Just after its start, a node knows neither the version of the cluster nor the builds of the others.
+func TestNodeThatHasJustStartedIsNotTooOld(t *testing.T) {
+	withNodes(t, threeNodes, func(t *testing.T, s *nodeSim) {
+		eventually(t, "the version is raised", func() bool { return s.atVersion(command.VersionCurrent) })
+		to := s.hosts["a"]
+		if err := to.checkLinkTarget(to.replicas.get(0), to.ServerID()); !errors.Is(err, errVersionUnknown) {
+			t.Errorf("a connection without versions: %v", err)
 		}
 	})
 }

@@ -195,11 +195,11 @@ func (n *Node) acceptRaft(nc net.Conn, p transport.Preface) {
 		}
 		return n.checkLinkTarget(r, meant)
 	})
-	if err != nil {
+	if err == nil {
+		r.layer.Deliver(nc)
+	} else if !errors.Is(err, errVersionUnknown) {
 		transport.LogRefusal(nc, err)
-		return
 	}
-	r.layer.Deliver(nc)
 }
 
 func (n *Node) onClock(node string, wallMillis int64) {
